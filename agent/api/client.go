@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/ipc"
 )
 
-// Limits of a client.
+// Limits on the duration of a client's calls and the size of responses.
 const (
 	// CallTimeout limits a call whose context has no deadline. The wait time of WaitIndex is added to it.
 	CallTimeout = 30 * time.Second

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Pages of Debug.
+// The diagnostic pages that Client.Debug can return.
 const (
 	DebugConfig     = "config"
 	DebugMachine    = "machine"

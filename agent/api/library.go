@@ -378,7 +378,8 @@ func (c *Client) ChangeFiles(ctx context.Context, library string, changes []File
 	if replacedText(b) {
 		return Published{}, ErrNotUTF8
 	}
-	resp, err := c.stream(ctx, http.MethodPost, "/v1/libraries/"+segment(library)+"/changes?"+url.Values{"progress": {""}}.Encode(), "application/json", bytes.NewReader(b), int64(len(b)))
+	path := "/v1/libraries/" + segment(library) + "/changes?" + url.Values{"progress": {""}}.Encode()
+	resp, err := c.stream(ctx, http.MethodPost, path, "application/json", bytes.NewReader(b), int64(len(b)))
 	if err != nil {
 		return Published{}, err
 	}
@@ -386,7 +387,8 @@ func (c *Client) ChangeFiles(ctx context.Context, library string, changes []File
 	for lines := json.NewDecoder(resp.Body); ; {
 		var line PublishLine
 		if err := lines.Decode(&line); err != nil {
-			return Published{}, fmt.Errorf("%w at %s: the response ended early, and the changes may have taken effect: %w", ErrUnreachable, c.where, err)
+			return Published{}, fmt.Errorf("%w at %s: the response ended early, and the changes may have taken effect: %w",
+				ErrUnreachable, c.where, err)
 		}
 		switch {
 		case line.Problem != nil:

@@ -194,7 +194,8 @@ func (c *Client) LicenseFile(ctx context.Context, opts ...Option) (LicenseFile, 
 
 // Seats lists the seats that are taken, by kind and user.
 func (c *Client) Seats(ctx context.Context, f SeatFilter, opts ...Option) (List[Seat], error) {
-	opts = append(opts[:len(opts):len(opts)], param("user", f.User), param("kind", f.Kind), param("node", f.Node), param("document", f.Document))
+	opts = append(opts[:len(opts):len(opts)], param("user", f.User), param("kind", f.Kind),
+		param("node", f.Node), param("document", f.Document))
 	if f.Returning {
 		opts = append(opts, param("returning", "true"))
 	}
@@ -209,7 +210,8 @@ func (c *Client) AssignSeat(ctx context.Context, s SeatSpec, opts ...Option) (Se
 // ReleaseSeat withdraws a user's seat for a document, or the user's named seat if document is "". The result says when the seat
 // becomes available to others.
 func (c *Client) ReleaseSeat(ctx context.Context, user, document string, opts ...Option) (Seat, error) {
-	return exchange[Seat](ctx, c, http.MethodDelete, "/v1/seats/users/"+segment(user), nil, append(opts[:len(opts):len(opts)], param("document", document)))
+	return exchange[Seat](ctx, c, http.MethodDelete, "/v1/seats/users/"+segment(user), nil,
+		append(opts[:len(opts):len(opts)], param("document", document)))
 }
 
 // SeatGroups lists the groups whose members get named seats, by name.

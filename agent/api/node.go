@@ -184,7 +184,7 @@ type Placed struct {
 	Engines int    `json:"engines"` // number of eligible engines
 }
 
-// Codes of Placed.
+// Values of Placed.Code, which say why an engine was chosen.
 const (
 	PlacedOnly     = "only"     // no other engine could take it
 	PlacedDocument = "document" // it was the best of the engines that had the document loaded

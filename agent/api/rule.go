@@ -173,7 +173,9 @@ func InGroups(groups ...string) Option { return param("groups", strings.Join(gro
 // session is and whether it stays there.
 func (c *Client) ExplainRoute(ctx context.Context, q RouteQuery, session string, opts ...Option) (Route, error) {
 	opts = append(opts, func(r *query) {
-		for name, value := range map[string]string{"document": q.Document, "user": q.User, "client": q.Client, "path": q.Path, "session": session} {
+		for name, value := range map[string]string{
+			"document": q.Document, "user": q.User, "client": q.Client, "path": q.Path, "session": session,
+		} {
 			if value != "" {
 				r.values.Set(name, value)
 			}

@@ -85,13 +85,13 @@ func (t AlarmTest) Deliveries() []Delivery {
 	return *t.Receivers
 }
 
-// Severities.
+// Values of Warning.Severity.
 const (
 	SeverityCritical = "critical" // users are locked out, no changes are possible, or data is at risk
 	SeverityWarning  = "warning"
 )
 
-// Codes of warnings.
+// Values of Warning.Code.
 const (
 	WarnNewUsersRefused = "new_users_refused" // at least one door refuses new sessions
 	WarnNoState         = "no_state"          // this node has no state yet
@@ -142,7 +142,8 @@ const (
 // WarningCodes returns the codes of all warnings.
 func WarningCodes() []string {
 	return []string{
-		WarnNewUsersRefused, WarnNoState, WarnNoQuorum, WarnElection, WarnQuorumAtRisk, WarnSiteHoldsQuorum, WarnStatesDiffer, WarnNodeFailed,
+		WarnNewUsersRefused, WarnNoState, WarnNoQuorum, WarnElection, WarnQuorumAtRisk,
+		WarnSiteHoldsQuorum, WarnStatesDiffer, WarnNodeFailed,
 		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnDocumentFailed, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,

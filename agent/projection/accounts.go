@@ -91,6 +91,7 @@ func (a *accounts) SignIn(ctx context.Context, name, password string, try func(s
 	if row == nil && a.directory != nil {
 		return a.unlessLocal(a.directory.SignIn(ctx, name, password, try))
 	}
+	// An unknown name also goes through try and the password check, so that it cannot be told from a wrong password.
 	subject, hash := account.Nobody(name), ""
 	if row != nil {
 		subject, hash = localPrefix+row.Name, row.Hash
@@ -132,7 +133,8 @@ func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error
 		name = refused.User
 	}
 	if findLocalUser(a.p.View(), name) != nil {
-		return nil, account.Fail(account.NotAllowed, "the directory's user %.256q cannot sign in because a local user has that name: remove one of them", name)
+		return nil, account.Fail(account.NotAllowed,
+			"the directory's user %.256q cannot sign in because a local user has that name: remove one of them", name)
 	}
 	return u, err
 }
@@ -152,7 +154,10 @@ func (a *accounts) Again(ctx context.Context, subject string) (*account.User, er
 }
 
 func userOf(row *fsm.User) *account.User {
-	return &account.User{Subject: localPrefix + row.Name, Name: row.Name, Groups: row.Groups, By: account.Everybody, Claims: map[string]string{"preferred_username": row.Name}}
+	return &account.User{
+		Subject: localPrefix + row.Name, Name: row.Name, Groups: row.Groups, By: account.Everybody,
+		Claims: map[string]string{"preferred_username": row.Name},
+	}
 }
 
 // tryLocal implements TryDirectory for local users.

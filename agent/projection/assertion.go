@@ -91,7 +91,10 @@ func assertionWarning(v fsm.View) []Warning {
 		if problem == "" {
 			return nil
 		}
-		return []Warning{{noticeAssertion, "engines of application " + application + " do not receive the user's identity: " + problem, "correct that setting, or set engine.identity to none"}}
+		return []Warning{{
+			noticeAssertion, "engines of application " + application + " do not receive the user's identity: " + problem,
+			"correct that setting, or set engine.identity to none",
+		}}
 	}
 	if w := warn(v.For(nil), fsm.DefaultApplication); w != nil {
 		return w
@@ -137,7 +140,8 @@ func (p *Projection) refreshAssertionKeys(v fsm.View) {
 	p.inputs.assertion = in
 	keys := &assertion.Keys{Certificates: map[uint64]*assertion.Key{}}
 	for _, k := range vault.CookieKeys(certified) {
-		if key := p.openAssertionKey(v, k.Name, func(b []byte) (*assertion.Key, error) { return assertion.ParseCertified(b, k.Number) }); key != nil {
+		parse := func(b []byte) (*assertion.Key, error) { return assertion.ParseCertified(b, k.Number) }
+		if key := p.openAssertionKey(v, k.Name, parse); key != nil {
 			keys.Certificates[k.Number] = key
 		}
 	}
@@ -145,6 +149,7 @@ func (p *Projection) refreshAssertionKeys(v fsm.View) {
 		key := p.openAssertionKey(v, k.Name, assertion.ParseKey)
 		switch {
 		case key == nil:
+			// The key that signs comes first in the ring.
 		case k.Number == signs:
 			keys.Ring = slices.Insert(keys.Ring, 0, key)
 		default:

@@ -25,7 +25,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Settings of the portal.
+// Keys of the portal's settings.
 const (
 	portalAtRoot    = string(fsm.PortalAtRoot)
 	portalAddress   = string(fsm.PortalDocumentAddress)
@@ -76,6 +76,7 @@ func (p *Projection) PortalDocuments() *portal.List {
 	l := &p.portal
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// A negative age means that the clock was set back, which must not freeze the list.
 	if age := p.Now().Sub(l.made); l.list == nil || age < 0 || age >= portalPause {
 		v := p.View()
 		if v.Cluster() == nil || v.Cached() { // a cached state has no catalogue

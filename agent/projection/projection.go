@@ -139,7 +139,8 @@ type inputs struct {
 // New returns a Projection built from the node's current state.
 func New(c Config) *Projection {
 	p := &Projection{
-		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault, ring: c.Ring, passRing: c.PassRing,
+		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault,
+		ring: c.Ring, passRing: c.PassRing,
 		engines: c.Engines, level: c.Level, certificate: c.Certificate, passwords: c.Passwords,
 		inventory: c.Inventory, awaitBoot: c.AwaitBoot, opened: make(chan struct{}),
 	}
@@ -211,6 +212,7 @@ func (p *Projection) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+		// A change after a quiet period is applied at once. Only changes that follow each other closely are delayed.
 		if time.Since(rest) > directoryPause {
 			burst = time.Now()
 			continue
@@ -249,6 +251,7 @@ func (p *Projection) refresh(v fsm.View) {
 	d := directoryOf(v, p.gossip.Peers(), p.Self, p.inputs.owners)
 	p.inputs.since = sinceHealthy(d.Engines, p.inputs.since, p.Now())
 	p.directory.Store(d)
+	// A node that replays history opens its door only when it reaches its own start: see Config.AwaitBoot.
 	if self := v.Node(p.Self); (p.awaitBoot == 0 || self != nil && self.Boot >= p.awaitBoot) && !p.current.Swap(true) {
 		close(p.opened)
 	}
@@ -256,7 +259,10 @@ func (p *Projection) refresh(v fsm.View) {
 
 // directoryOf combines the configured nodes in the state with their live status from gossip.
 func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) *peers.Directory {
-	d := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(), FeatureLevel: v.Cluster().FeatureLevel, Stale: v.Cached()}
+	d := &peers.Directory{
+		Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(),
+		FeatureLevel: v.Cluster().FeatureLevel, Stale: v.Cached(),
+	}
 	wishes := map[peer.EngineID]*fsm.EngineWish{}
 	for _, w := range v.EngineWishes() {
 		wishes[w.ID] = w

@@ -18,7 +18,9 @@ import (
 // directoryConfig returns the LDAP configuration of a provider, without its password.
 func directoryConfig(row *fsm.Provider) ldap.Config {
 	d := &row.Directory
-	return ldap.Config{URLs: d.URLs, BindName: d.BindName, Base: d.Base, Filter: d.Filter, NameClaim: row.NameClaim, Allow: row.Allow, CA: d.CA}
+	return ldap.Config{
+		URLs: d.URLs, BindName: d.BindName, Base: d.Base, Filter: d.Filter, NameClaim: row.NameClaim, Allow: row.Allow, CA: d.CA,
+	}
 }
 
 const watchEvery = 30 * time.Second
@@ -75,7 +77,9 @@ func (p *Projection) TryDirectory(ctx context.Context, provider, user, password 
 }
 
 // tryKeytab checks whether the keytab can decrypt the Kerberos tickets that browsers will send.
-func (p *Projection) tryKeytab(ctx context.Context, v fsm.View, row *fsm.Provider, d *ldap.Directory, report func(format string, args ...any)) error {
+func (p *Projection) tryKeytab(
+	ctx context.Context, v fsm.View, row *fsm.Provider, d *ldap.Directory, report func(format string, args ...any),
+) error {
 	keys, err := p.keytab(v, row)
 	if err != nil || len(keys) == 0 {
 		return err
@@ -113,7 +117,8 @@ func (p *Projection) tryKeytab(ctx context.Context, v fsm.View, row *fsm.Provide
 // samlConfig returns the SAML configuration of a provider, without its key.
 func samlConfig(row *fsm.Provider) saml.Config {
 	return saml.Config{
-		MetadataURL: row.Metadata.URL, Metadata: row.Metadata.Text, EntityID: row.Issuer, ClientID: row.ClientID, NameClaim: row.NameClaim, GroupsClaim: row.GroupsClaim,
+		MetadataURL: row.Metadata.URL, Metadata: row.Metadata.Text, EntityID: row.Issuer, ClientID: row.ClientID,
+		NameClaim: row.NameClaim, GroupsClaim: row.GroupsClaim,
 		Allow: row.Allow,
 	}
 }
@@ -165,11 +170,16 @@ func (p *Projection) ProviderMetadata(ctx context.Context, name string) (api.Pro
 		return api.ProviderMetadata{}, err
 	}
 	text, err := s.OwnMetadata(ctx, callback)
-	return api.ProviderMetadata{XML: string(text), EntityID: s.EntityID(callback), Callback: callback, Address: strings.TrimSuffix(callback, "callback") + "metadata"}, err
+	return api.ProviderMetadata{
+		XML: string(text), EntityID: s.EntityID(callback), Callback: callback,
+		Address: strings.TrimSuffix(callback, "callback") + "metadata",
+	}, err
 }
 
 // trySAML implements TryDirectory for a SAML provider by describing its metadata.
-func (p *Projection) trySAML(ctx context.Context, v fsm.View, row *fsm.Provider, user string, report func(format string, args ...any)) error {
+func (p *Projection) trySAML(
+	ctx context.Context, v fsm.View, row *fsm.Provider, user string, report func(format string, args ...any),
+) error {
 	callback := callbackIn(v)
 	if user != "" {
 		return errors.New("a SAML provider cannot look up users; only LDAP and local providers can")
@@ -184,6 +194,7 @@ func (p *Projection) trySAML(ctx context.Context, v fsm.View, row *fsm.Provider,
 	if err := s.Describe(ctx, report); err != nil {
 		return err
 	}
-	report("register this cluster with the provider as %s; run usher provider metadata %s for the other details", s.EntityID(callback), row.Name)
+	report("register this cluster with the provider as %s; run usher provider metadata %s for the other details",
+		s.EntityID(callback), row.Name)
 	return nil
 }

@@ -151,6 +151,7 @@ func (p *Projection) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTest
 	if dir == nil {
 		return fits, nil
 	}
+	// The condition is evaluated even if the pattern does not match, so that the operator sees both results.
 	ruling := rulingFor("*")
 	q := balancer.FilterRequest{Document: t.Document, User: t.User, Client: t.Client, Path: t.Path}
 	central := p.leader()
@@ -261,6 +262,7 @@ func enginesFor(t *fsm.Task, load peer.Load, applications []*fsm.Application) []
 	}
 	var out []string
 	for _, e := range load.Engines {
+		// A task that names no engine belongs to the default application.
 		if t.Engine == "" && fsm.OwnerOf(applications, e.Name) == nil || t.Engine == e.Name {
 			out = append(out, e.Name)
 		}

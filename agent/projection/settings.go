@@ -190,7 +190,8 @@ func documentLimits(key string, list []string, names document.Names, before stri
 		pattern, value := strings.TrimSpace(text[:at]), strings.TrimSpace(text[at+1:])
 		d, err := time.ParseDuration(value)
 		if err != nil || int64(d) < spec.Min || int64(d) > spec.Max || pattern == "" || len(pattern) > rules.MaxResource {
-			return nil, fmt.Errorf("setting %s: %.64q: the pattern must have 1 to %d bytes, and the limit must be %s", key, text, rules.MaxResource, spec.Range())
+			return nil, fmt.Errorf("setting %s: %.64q: the pattern must have 1 to %d bytes, and the limit must be %s", key,
+				text, rules.MaxResource, spec.Range())
 		}
 		pattern = strings.TrimPrefix(names.Key(pattern), before)
 		fits := func(document string) bool { // normalizes the key again, because it may predate document.ignore_case
@@ -284,8 +285,12 @@ func validateSetting(key, value string) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon),
-		mail.CheckSetting(key, canon), checkACMESetting(key, canon), checkEdgeSetting(key, canon), checkDNSSetting(key, canon)); err != nil {
+	if err := cmp.Or(
+		checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon),
+		checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon),
+		checkDriverSetting(key, canon), branding.Check(key, canon), mail.CheckSetting(key, canon),
+		checkACMESetting(key, canon), checkEdgeSetting(key, canon), checkDNSSetting(key, canon),
+	); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
 	switch key {
@@ -304,7 +309,9 @@ func validateSetting(key, value string) error {
 		return nil
 	case string(fsm.DoorMethods):
 		if strings.Trim(canon, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-,") != "" {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %.64q: methods must be uppercase, such as GET,POST", key, canon)}
+			return &fsm.Error{
+				Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %.64q: methods must be uppercase, such as GET,POST", key, canon),
+			}
 		}
 		return nil
 	case string(fsm.EngineHealthProbe):
@@ -327,7 +334,7 @@ func validateSetting(key, value string) error {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 		}
 		return nil
-	case string(fsm.DoorDocumentPatterns):
+	case string(fsm.DoorDocumentPatterns): // checked below
 	default:
 		return nil
 	}
@@ -354,7 +361,10 @@ func ValidateSettingIn(v fsm.View, key, value string) error {
 		return err
 	}
 	if name := strings.TrimSpace(value); key == signInProvider && name != "" && v.Provider(name) == nil {
-		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: there is no provider %.64q: add it with usher provider add", key, name)}
+		return &fsm.Error{
+			Code:    fsm.CodeInvalid,
+			Message: fmt.Sprintf("setting %s: there is no provider %.64q: add it with usher provider add", key, name),
+		}
 	}
 	if key != allowNetworks {
 		return nil
@@ -368,7 +378,8 @@ func ValidateSettingIn(v fsm.View, key, value string) error {
 		addr, err := netip.ParseAddrPort(n.Addr)
 		if err == nil && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(addr.Addr().Unmap()) }) {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf(
-				"setting %s: node %s would be locked out, because its address %s is not in these networks; add its network", key, n.Name, addr.Addr())}
+				"setting %s: node %s would be locked out, because its address %s is not in these networks; add its network",
+				key, n.Name, addr.Addr())}
 		}
 	}
 	return nil
@@ -393,20 +404,26 @@ func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
 	}
 	for _, f := range a.Request {
 		if slices.ContainsFunc(c.Headers, func(name string) bool { return strings.EqualFold(name, f.Key) }) {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("cannot override header %s, because engine.identity uses it to pass the user's identity to engines", f.Key)}
+			return &fsm.Error{
+				Code: fsm.CodeInvalid,
+				Message: fmt.Sprintf("cannot override header %s, because engine.identity uses it to pass the user's identity to engines",
+					f.Key),
+			}
 		}
 	}
 	for _, f := range slices.Concat(a.Request, a.Answer) {
 		name := strings.ToLower(f.Key)
 		if slices.Contains(reservedHeaders(), name) || slices.Contains([]string{"date", "set-cookie", "strict-transport-security"}, name) ||
 			strings.HasPrefix(name, "x-usher-") || strings.HasPrefix(name, "sec-websocket-") || strings.HasPrefix(name, "proxy-") {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s is reserved for HTTP or for usher and cannot be changed", f.Key)}
+			return &fsm.Error{
+				Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s is reserved for HTTP or for usher and cannot be changed", f.Key),
+			}
 		}
 	}
 	return nil
 }
 
-// allowNetworks is the setting that says from where the cluster port hears connections.
+// allowNetworks is the setting that lists the networks from which the cluster port accepts connections.
 const allowNetworks = string(fsm.ClusterAllowNetworks)
 
 const noticeSettings = "settings"
@@ -426,7 +443,9 @@ func (p *Projection) applySettings(v fsm.View) {
 	p.applyProvider(v, providers)
 	if s, err := p.allSettings(v); err != nil {
 		p.Log.Error().Err(err).Msg("cannot apply the settings; the previous ones stay in effect")
-		p.Notices.Keep(noticeSettings, "this node cannot apply the current settings; it keeps the previous ones, but rejects all users after a restart: "+err.Error(), p.Now())
+		p.Notices.Keep(noticeSettings,
+			"this node cannot apply the current settings; it keeps the previous ones, but rejects all users after a restart: "+
+				err.Error(), p.Now())
 	} else {
 		p.Notices.Clear(noticeSettings)
 		p.clearUnnamed()

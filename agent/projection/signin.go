@@ -34,6 +34,7 @@ func signsIn(v fsm.View) bool { return fsm.UserSource.In(v) == "sign-in" }
 // metadata.
 func (p *Projection) applyProvider(v fsm.View, all []*fsm.Provider) {
 	row := v.Provider(fsm.SignInProvider.In(v))
+	// A provider whose secret could not be decrypted is tried again, although its row is unchanged.
 	if row != p.inputs.opened || !p.canSignIn() {
 		p.inputs.opened, p.inputs.provider, p.inputs.accounts = row, nil, nil
 		p.watched.Store(nil)
@@ -86,7 +87,8 @@ func (p *Projection) openOIDC(v fsm.View, row *fsm.Provider) (*oidc.Provider, er
 		return nil, err
 	}
 	return oidc.New(oidc.Config{
-		Issuer: row.Issuer, ClientID: row.ClientID, Secret: secret, Scopes: row.Scopes, NameClaim: row.NameClaim, GroupsClaim: row.GroupsClaim,
+		Issuer: row.Issuer, ClientID: row.ClientID, Secret: secret, Scopes: row.Scopes,
+		NameClaim: row.NameClaim, GroupsClaim: row.GroupsClaim,
 		Allow: row.Allow, Client: guardedClient(p.egress), Now: p.Now,
 	}), nil
 }
@@ -178,7 +180,8 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 // TLS.
 func checkSignInURL(text string) error {
 	u, err := url.Parse(text)
-	if err != nil || !strings.HasPrefix(text, u.Scheme+"://") || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Path != "" && u.Path != "/" {
+	if err != nil || !strings.HasPrefix(text, u.Scheme+"://") || u.Host == "" || u.User != nil || u.RawQuery != "" ||
+		u.Fragment != "" || u.Path != "" && u.Path != "/" {
 		return fmt.Errorf("%.128q: give only the scheme and host, as users type them, such as https://bi.example.com", text)
 	}
 	a, err := netip.ParseAddr(u.Hostname())
@@ -259,7 +262,8 @@ func (p *Projection) readGrants(v fsm.View) {
 		rows: v.Grants(), names: document.NamesIn(v), ignoreCase: fsm.UserIgnoreCase.In(v),
 		operators: fsm.TextKey(fsm.SignInRoles).In(v), seats: v.SeatGroups(),
 	}
-	if old := &p.inputs.grants; old.application != nil && slices.Equal(old.rows, now.rows) && old.names == now.names && old.ignoreCase == now.ignoreCase {
+	if old := &p.inputs.grants; old.application != nil && slices.Equal(old.rows, now.rows) &&
+		old.names == now.names && old.ignoreCase == now.ignoreCase {
 		if old.operators != now.operators || !slices.Equal(old.seats, now.seats) { // the compiled sets are still valid
 			old.operators, old.seats, old.groups = now.operators, now.seats, now.groupsNamed()
 		}

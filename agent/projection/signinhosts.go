@@ -96,10 +96,13 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 		}
 	}
 	if signsIn(v) && s.Frames != nil && strings.HasPrefix(s.URL, "http:") {
-		out = append(out, fmt.Sprintf("users cannot sign in inside a frame (%s): %s is %s, but browsers keep cookies in frames only over https", signInFrames, signInURL, s.URL))
+		out = append(out,
+			fmt.Sprintf("users cannot sign in inside a frame (%s): %s is %s, but browsers keep cookies in frames only over https",
+				signInFrames, signInURL, s.URL))
 	}
 	if signsIn(v) && strings.HasPrefix(s.URL, "https:") && p.certificate == nil && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
-		out = append(out, "this node's door does not serve https (--door-cert), and door.trusted_networks lists no proxy that could serve it instead")
+		out = append(out,
+			"this node's door does not serve https (--door-cert), and door.trusted_networks lists no proxy that could serve it instead")
 	}
 	return out
 }

@@ -102,17 +102,19 @@ func usesTokens(v fsm.View) bool {
 // readsTokens reports whether the application whose view is v accepts JWTs.
 func readsTokens(v fsm.View) bool { return fsm.UserSource.In(v) == "jwt" || takesSignedTokens(v) }
 
-// identificationProblem describes the first application that is configured to identify users but cannot, or returns "". keys reports whether
-// JWT keys are configured.
+// identificationProblem describes the first application that is configured to identify users but cannot, or returns "". keys
+// reports whether JWT keys are configured.
 func identificationProblem(v fsm.View, keys bool) string {
 	for _, own := range appViews(v) {
 		switch source := fsm.UserSource.In(own.View); {
 		case source == "jwt" && !keys:
 			return "user.source" + own.of + " is jwt, but neither user.jwt_keys nor user.jwt_secret is set, so every token is rejected"
 		case wantsSignedTokens(own.View) && (!keys || !takesSignedTokens(own.View)):
-			return "sign_in.jwt" + own.of + " is true, but user.jwt_keys, user.jwt_issuer or user.jwt_audience is not set, so programs cannot authenticate with a JWT"
+			return "sign_in.jwt" + own.of +
+				" is true, but user.jwt_keys, user.jwt_issuer or user.jwt_audience is not set, so programs cannot authenticate with a JWT"
 		case source == "header" && len(fsm.DoorTrustedNetworks.In(own.View)) == 0:
-			return "user.source" + own.of + " is header, but door.trusted_networks is empty, so the header is ignored and all users are anonymous"
+			return "user.source" + own.of +
+				" is header, but door.trusted_networks is empty, so the header is ignored and all users are anonymous"
 		}
 		if why := forwardAuthProblem(own); why != "" {
 			return why
@@ -142,7 +144,8 @@ func UserWarnings(v fsm.View) []Warning {
 	for _, own := range appViews(v) {
 		if fsm.UserSource.In(own.View) == "jwt" && fsm.UserJWTAudience.In(own.View) == "" { // RFC 7519 4.1.3
 			out = append(out, Warning{
-				noticeAudience, "users' tokens are accepted even if they were issued for a different application", "set user.jwt_audience" + own.of + " to the aud claim of your tokens",
+				noticeAudience, "users' tokens are accepted even if they were issued for a different application",
+				"set user.jwt_audience" + own.of + " to the aud claim of your tokens",
 			})
 			break // report only the first application
 		}
@@ -275,7 +278,8 @@ func checkUserSetting(key, value string) error {
 func reservedHeaders() []string {
 	return []string{
 		"host", "cookie", "connection", "content-length", "content-type", "transfer-encoding", "te", "trailer", "upgrade", "expect",
-		"keep-alive", "proxy-connection", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host", "x-real-ip", "forwarded", "x-request-id",
+		"keep-alive", "proxy-connection", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host",
+		"x-real-ip", "forwarded", "x-request-id",
 	}
 }
 
@@ -338,7 +342,8 @@ func checkForwardAuthSetting(key, value string) error {
 // checkForwardAuthHeader returns an error if a forward-auth service may not use the header to describe users.
 func checkForwardAuthHeader(name string) error {
 	lower := strings.ToLower(name)
-	if slices.Contains([]string{"set-cookie", "content-encoding", "x-forwarded-prefix"}, lower) || strings.HasPrefix(lower, "sec-websocket-") || strings.HasPrefix(lower, "proxy-") {
+	if slices.Contains([]string{"set-cookie", "content-encoding", "x-forwarded-prefix"}, lower) ||
+		strings.HasPrefix(lower, "sec-websocket-") || strings.HasPrefix(lower, "proxy-") {
 		return fmt.Errorf("the header %s is reserved; use another one", name)
 	}
 	return checkUserSetting(string(fsm.UserJWTHeader), name) // this setting's rules also allow Authorization
@@ -364,6 +369,7 @@ func (p *Projection) programsOf(v fsm.View, a *fsm.Application) signin.Programs 
 		signed = p.newIdentifier(v)
 	}
 	return func(token string) (*signin.Program, error) {
+		// A JWT has three parts, which are separated by dots. Anything else is checked as a user token.
 		if signed != nil && strings.Count(token, ".") == 2 {
 			return signedProgram(signed, token)
 		}

@@ -259,7 +259,7 @@ func accessQuery(c *rest.Call) (q record.Query, err error) {
 	return q, nil
 }
 
-// foundAccesses converts the result of a search.
+// foundAccesses converts the result of searching an access log to its API form.
 func foundAccesses(found record.Found, err error) (api.FoundAccesses, error) {
 	if err != nil {
 		return api.FoundAccesses{}, rest.NewProblem(http.StatusInternalServerError, api.CodeInternal,

@@ -102,7 +102,7 @@ func revokeJoinToken(c *rest.Call, _ api.Nothing) (api.JoinToken, error) {
 		return api.JoinToken{}, err
 	}
 	row := c.View.JoinToken(id)
-	if row == nil { // see tokenIn
+	if row == nil { // The Idempotency-Key was used earlier for another token.
 		return api.JoinToken{}, rest.NotFound("there is no join token %s", rest.Truncate(id, 32))
 	}
 	return joinTokenOf(row, c.Now()), nil
@@ -256,7 +256,7 @@ func revokeToken(c *rest.Call, _ api.Nothing) (api.Token, error) {
 	return changeToken(c, &fsm.RevokeToken{ID: c.Request.PathValue("id")})
 }
 
-// signOutToken is for admins and the token's owner: see checkPermission.
+// signOutToken signs out the browsers that used a token. checkPermission allows that only for admins and the token itself.
 func signOutToken(c *rest.Call, _ api.Nothing) (api.Token, error) {
 	return changeToken(c, &fsm.SignOut{ID: c.Request.PathValue("id")})
 }

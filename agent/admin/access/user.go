@@ -133,7 +133,7 @@ func revokeUserToken(c *rest.Call, _ api.Nothing) (api.UserToken, error) {
 		return api.UserToken{}, err
 	}
 	row := c.View.UserToken(id)
-	if row == nil { // see tokenIn
+	if row == nil { // The Idempotency-Key was used earlier for another token.
 		return api.UserToken{}, rest.NotFound("there is no user token %s", rest.Truncate(id, 32))
 	}
 	return userTokenOf(row, c.Now()), nil

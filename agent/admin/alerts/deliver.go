@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	messageGap    = 30 * time.Second // changes within it share a message
+	messageGap    = 30 * time.Second // minimum time between messages; changes during it share the next one
 	perMessage    = 256
 	firstRetry    = 5 * time.Second
 	maxRetry      = time.Minute
 	maxRetryAfter = 10 * time.Minute
-	maxRefusals   = 3 // of a message with one change, before a substitute is sent
+	maxRefusals   = 3 // how often a single change may be refused before a substitute is sent
 )
 
 // lane paces the messages to one receiver. Its mutex is held during an attempt.
@@ -116,12 +116,15 @@ func pending(r *fsm.Receiver, alerts []*fsm.Alert) (out []change, last uint64) {
 	for _, a := range alerts {
 		last = max(last, a.Began, a.Ended)
 		told := slices.Contains(a.Told, r.Name)
+		// Skip alerts that are delivered, or that ended before the receiver existed. A receiver that got the beginning during
+		// an outage also gets the end, whatever its filters say.
 		if max(a.Began, a.Ended) <= r.Progress.Done || !r.Awaits(a) || !told && (a.OnlyTold || !wants(r, a)) {
 			continue
 		}
 		if a.Began > r.Progress.Done && !told {
 			out = append(out, change{a, a.Began})
 		}
+		// An alert that a newer one has replaced has no Until, and no end to report.
 		if a.Until != 0 {
 			out = append(out, change{a, a.Ended})
 		}
@@ -130,7 +133,7 @@ func pending(r *fsm.Receiver, alerts []*fsm.Alert) (out []change, last uint64) {
 	return out, last
 }
 
-// wants applies a receiver's filters. A test passes all of them.
+// wants reports whether an alert passes a receiver's filters. A test alarm passes all of them.
 func wants(r *fsm.Receiver, a *fsm.Alert) bool {
 	passes := func(patterns []string, text string) bool {
 		return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool { return rules.Matches(p, text) })

@@ -41,7 +41,9 @@ func byUrgency(alerts []api.Alert) []int {
 	for i, a := range alerts {
 		group := label(a)
 		if slices.ContainsFunc(alerts[i+1:], func(b api.Alert) bool {
-			return b.State == api.AlertEnded && b.Warning.ID == a.Warning.ID && (b.Episode == a.Episode || !overview.HasPositionalID(a.Warning))
+			// A positional ID may have passed to another notice, so only the episode shows that the end belongs to this alert.
+			return b.State == api.AlertEnded && b.Warning.ID == a.Warning.ID &&
+				(b.Episode == a.Episode || !overview.HasPositionalID(a.Warning))
 		}) {
 			group = "outdated"
 		}
@@ -109,7 +111,9 @@ func payload(format string, n api.Notification) any {
 			blocks = append(blocks, object{"type": "RichTextBlock", "inlines": []object{run}})
 		}
 		card := object{"type": "AdaptiveCard", "version": "1.2", "body": blocks, "msteams": object{"width": "Full"}}
-		return object{"type": "message", "attachments": []object{{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}}}
+		return object{
+			"type": "message", "attachments": []object{{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}},
+		}
 	}
 	return n
 }

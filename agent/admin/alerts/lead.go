@@ -114,7 +114,7 @@ func sightings(s overview.State, reports map[string]report, open map[string]*fsm
 // aboutAbsence lists the warnings about a node that do not come from the node itself.
 var aboutAbsence = []string{api.WarnNodeFailed, api.WarnNodeSilent, api.WarnCAWaits}
 
-// isHidden reports whether the absence of an alert's warning says nothing about its cause.
+// isHidden reports whether an alert's warning cannot be observed now, so that its absence does not mean that it is resolved.
 func isHidden(s overview.State, reports map[string]report, a *fsm.Alert) bool {
 	if l := s.View.Library(a.Object); a.Code == api.WarnLibraryBehind && l != nil { // A node omits this warning about itself.
 		return slices.ContainsFunc(s.View.Carriers(l.ID()), func(c *fsm.Carrier) bool {
@@ -127,7 +127,8 @@ func isHidden(s overview.State, reports map[string]report, a *fsm.Alert) bool {
 
 func alertOf(w api.Warning) fsm.Alert {
 	return fsm.Alert{
-		Key: w.ID, Since: fsm.StampOf(w.Since), Warning: w.ID, Code: w.Code, Severity: w.Severity, Kind: w.Object.Kind, Object: w.Object.Name,
+		Key: w.ID, Since: fsm.StampOf(w.Since), Warning: w.ID, Code: w.Code, Severity: w.Severity,
+		Kind: w.Object.Kind, Object: w.Object.Name,
 		Text: rest.Truncate(w.Text, maxText), Next: rest.Truncate(w.Next, maxText),
 	}
 }

@@ -29,7 +29,7 @@ const (
 	reportPath   = "/v1/internal/alerts"
 )
 
-// report is what only one node knows.
+// report holds the warnings and the outage that only one node knows of.
 type report struct {
 	api.Meta
 	Warnings []api.Warning `json:"warnings,omitempty"`
@@ -135,6 +135,7 @@ func (h *Service) agreeOnOutage(ctx context.Context, s overview.State) (sends bo
 			outage.Told = union(outage.Told, r.Outage.Told)
 		}
 	}
+	// The first keeper that responds is the sender, so that receivers get one message.
 	sends = !slices.ContainsFunc(nodes[:rank], func(n api.Ref) bool { _, responded := reports[n.Name]; return responded })
 	if sends && outage.Key == "" {
 		outage = newOutage(s, s.Now.Add(-time.Since(h.contact)))

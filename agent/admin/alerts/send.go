@@ -84,7 +84,9 @@ func (h *Service) send(ctx context.Context, v fsm.View, r *fsm.Receiver, address
 		transport.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 		return withTimeout(ctx, func(ctx context.Context) error { return post(ctx, transport, address, payload(r.Format, n)) })
 	}
-	s := mail.Server{URL: fsm.SMTPServer.In(v), From: fsm.SMTPFrom.In(v), User: fsm.SMTPUser.In(v), Roots: roots, Dial: h.Egress.DialContext}
+	s := mail.Server{
+		URL: fsm.SMTPServer.In(v), From: fsm.SMTPFrom.In(v), User: fsm.SMTPUser.In(v), Roots: roots, Dial: h.Egress.DialContext,
+	}
 	if fsm.SMTPPassword.In(v) != "" {
 		password, err := h.Open(fsm.SettingSecret(string(fsm.SMTPPassword)))
 		if err != nil {
@@ -106,10 +108,11 @@ func withTimeout(ctx context.Context, send func(context.Context) error) error {
 	return err
 }
 
-// signInPause keeps an outdated password from locking the account.
+// signInPause is how long credentials that the mail server refused are not tried again, so that an outdated password does not
+// lock the account.
 const signInPause = 15 * time.Minute
 
-// signInGate lets one mailbox at a time sign in to the mail server. It holds the last refusal while nobody signs in.
+// signInGate lets one e-mail receiver at a time sign in to the mail server. While it is free, it holds the last refusal.
 type signInGate chan refusedSignIn
 
 type refusedSignIn struct {
@@ -146,7 +149,8 @@ func (e *statusError) Error() string {
 	return fmt.Sprintf("the webhook responded with %d %s", e.status, http.StatusText(e.status))
 }
 
-// post avoids http.Client, which quotes the URL in its errors, and follows a redirect with a GET that delivers nothing.
+// post sends a body to a webhook. It avoids http.Client, which quotes the URL in its errors, and follows a redirect with a GET
+// that delivers nothing.
 func post(ctx context.Context, transport http.RoundTripper, address string, body any) error {
 	b, err := json.Marshal(body)
 	if err != nil {

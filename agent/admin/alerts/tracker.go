@@ -68,6 +68,7 @@ func (t tracker) step(
 			if h.absent += elapsed; h.absent >= endAfter {
 				h.seen = 0
 			}
+			// Each earlier end doubles the wait, so that a slowly flapping warning stays one alert.
 			if h.open && h.absent >= endAfter<<min(h.ends, maxRelapses) {
 				changes = append(changes, fsm.Alert{Key: key, Until: max(h.until, old.Since)})
 			} else if h.absent >= forgetAfter {

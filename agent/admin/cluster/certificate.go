@@ -100,7 +100,8 @@ func CertificateWarnings(s overview.State) []api.Warning {
 			next = `see "A door certificate cannot be obtained" in the runbook`
 		}
 		if c.Error != "" {
-			out = append(out, overview.NewWarning(api.WarnCertificateFailed, about, "cannot obtain a certificate for "+c.Name+": "+c.Error, next))
+			out = append(out,
+				overview.NewWarning(api.WarnCertificateFailed, about, "cannot obtain a certificate for "+c.Name+": "+c.Error, next))
 		}
 		if p.Expiring(row, now) {
 			w := overview.NewWarning(api.WarnCertificateEnds, about,

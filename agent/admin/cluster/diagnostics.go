@@ -76,7 +76,7 @@ func (h *handlers) debugRoutes() []rest.Route {
 	}
 }
 
-// Limits for a CPU profile.
+// The shortest and the longest duration of a CPU profile.
 const (
 	minProfile = time.Second
 	maxProfile = time.Minute
@@ -239,7 +239,8 @@ func (h *handlers) logOf(c *rest.Call, v fsm.View, n api.Ref, f logFilter) (out 
 	switch {
 	case f.engines:
 		return h.archivedLog(c, n.Name, logarchive.Engine, f, rest.NewProblem(http.StatusNotFound, api.CodeNotFound,
-			"node "+n.Name+" has archived no engine logs", "turn on log.archive, and list the files under engine.logs in the node's configuration"))
+			"node "+n.Name+" has archived no engine logs",
+			"turn on log.archive, and list the files under engine.logs in the node's configuration"))
 	case n.ID == c.Self():
 		return h.localLog(c)
 	case v.Removed(n.ID):

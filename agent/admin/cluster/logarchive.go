@@ -26,7 +26,8 @@ func logOwner(v fsm.View, name string) (api.Ref, error) {
 	return api.Ref{}, err
 }
 
-// archivedLog reads a log from the archive alone. If the archive does not have it, the error is otherwise.
+// archivedLog reads a log from the archive alone. If the archive does not have it, archivedLog returns the error in its last
+// argument.
 func (h *handlers) archivedLog(c *rest.Call, node string, kind logarchive.Kind, f logFilter, otherwise error) (api.NodeLog, error) {
 	files := logarchive.List(c.Backend().View(), api.Ref{Name: node}, kind)
 	if len(files) == 0 {

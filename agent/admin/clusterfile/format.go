@@ -52,10 +52,13 @@ func parse(file []byte) ([]section, error) {
 		switch {
 		case i < 0:
 			return nil, &yamlfile.Error{
-				Line: key.Line, What: fmt.Sprintf("there is no section %.64q", key.Key), Next: "use one of " + strings.Join(Sections(), ", "),
+				Line: key.Line, What: fmt.Sprintf("there is no section %.64q", key.Key),
+				Next: "use one of " + strings.Join(Sections(), ", "),
 			}
 		case yamlfile.IsNull(key.Value): // The file may be truncated, and pruning would then remove everything.
-			return nil, &yamlfile.Error{Line: key.Line, What: key.Key + " has no value", Next: "write " + key.Key + ": {} if there are none"}
+			return nil, &yamlfile.Error{
+				Line: key.Line, What: key.Key + " has no value", Next: "write " + key.Key + ": {} if there are none",
+			}
 		}
 		out[i] = section{kind: kinds()[i], line: key.Line}
 		if out[i].entries, err = yamlfile.Pairs(key.Value); err != nil {

@@ -42,7 +42,8 @@ func kinds() []kind {
 		section: "libraries", names: namesOf(configuredLibraries, func(r *fsm.Library) string { return r.Name }),
 		get: getter(fsm.View.Library, libraryOf), put: putter(putLibrary), remove: removeLibrary, pruneLast: true,
 	}, {
-		section: "settings", names: settingNames, get: settingOf, put: normalized(NormalizeSetting, putter(putSetting)), remove: removeSetting,
+		section: "settings", names: settingNames, get: settingOf,
+		put: normalized(NormalizeSetting, putter(putSetting)), remove: removeSetting,
 	}, {
 		section: "applications", names: namesOf(fsm.View.Applications, func(r *fsm.Application) string { return r.Name }),
 		get: getter(fsm.View.Application, applicationOf), put: normalized(normalizeApplication, putter(putApplication)),

@@ -24,7 +24,8 @@ func isBad(w api.Warning) bool {
 func (v *request) alarm(w api.Warning) alarm {
 	a := alarm{Warning: w, Line: sentence(w.Text), Step: sentence(w.Next), Bad: isBad(w)}
 	if w.Code == api.WarnTaskFailed && w.Reason != "" { // The API's text shows the time in UTC, and the buttons replace its advice.
-		a.Line, a.Step = v.T("%s failed %s at %s.", w.Object.Name, v.Day(w.Since), w.Since.In(v.Location).Format("15:04")), sentence(w.Reason)
+		a.Line = v.T("%s failed %s at %s.", w.Object.Name, v.Day(w.Since), w.Since.In(v.Location).Format("15:04"))
+		a.Step = sentence(w.Reason)
 	}
 	details := button{Name: v.T("Details"), Page: true}
 	switch w.Object.Kind {
@@ -173,7 +174,9 @@ func silence(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, &fieldError{"for", v.T("Select one of the options.")}
 	}
-	_, err = v.api.SilenceWarning(v.ctx(), api.SilenceWarning{ID: v.r.PathValue("alarm"), For: api.Duration(d), Reason: strings.TrimSpace(form.Get("reason"))})
+	_, err = v.api.SilenceWarning(v.ctx(), api.SilenceWarning{
+		ID: v.r.PathValue("alarm"), For: api.Duration(d), Reason: strings.TrimSpace(form.Get("reason")),
+	})
 	return redirectTo(at("alarms")), err
 }
 

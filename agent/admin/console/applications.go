@@ -57,7 +57,9 @@ func (v *request) applicationRow(a api.ApplicationSpec, st api.ApplicationStatus
 	case st.Healthy == 0:
 		state = cell{Badge: badge{"warn", "warn", v.T("unavailable")}}
 	}
-	access := map[string]string{"open": v.T("everyone"), fsm.ToSignedIn: v.T("signed-in users"), fsm.AccessGranted: v.T("users with a grant")}
+	access := map[string]string{
+		"open": v.T("everyone"), fsm.ToSignedIn: v.T("signed-in users"), fsm.AccessGranted: v.T("users with a grant"),
+	}
 	r := row{Name: st.Name, Cells: []cell{
 		{Text: strings.Join(a.Hosts, ", "), Href: st.URL},
 		{Text: strings.Join(a.Engines, ", "), More: v.T("%d of %d healthy", st.Healthy, st.Engines)},
@@ -112,7 +114,8 @@ func firstLine(text string) string {
 
 func applicationDialog(v *request) (*dialog, error) {
 	q := &dialog{
-		Title: v.T("New application"), Command: command("usher", "application", "add", "NAME", "--host", "HOST", "--engines", "PATTERN"), Do: v.T("Save"), Back: at("applications"),
+		Title: v.T("New application"), Command: command("usher", "application", "add", "NAME", "--host", "HOST", "--engines", "PATTERN"),
+		Do: v.T("Save"), Back: at("applications"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Required: true},
 			{

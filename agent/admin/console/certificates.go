@@ -25,10 +25,14 @@ func doorCertificates(v *request) (table, error) {
 	for _, c := range all.Items {
 		t.Rows = append(t.Rows, row{
 			Name: c.Name, More: c.Issuer, Cells: []cell{
-				{Text: strings.Join(c.Hosts, ", ")}, {Badge: states[c.State], More: c.Error}, {Text: v.Day(c.Expires)}, {Text: v.When(c.NextOrder)},
+				{Text: strings.Join(c.Hosts, ", ")}, {Badge: states[c.State], More: c.Error},
+				{Text: v.Day(c.Expires)}, {Text: v.When(c.NextOrder)},
 			},
 			Buttons: v.buttons(
-				button{Name: v.T("Renew"), Href: at("certificates", c.Name, "renew"), Needs: "operator", Class: "quiet", Off: c.NextOrder.IsZero()},
+				button{
+					Name: v.T("Renew"), Href: at("certificates", c.Name, "renew"), Needs: "operator",
+					Class: "quiet", Off: c.NextOrder.IsZero(),
+				},
 				button{Name: v.T("Delete"), Href: at("certificates", c.Name, "delete"), Needs: "admin", Class: "quiet"},
 			),
 		})
@@ -70,7 +74,8 @@ func renewCertificate(v *request, _ url.Values) (*pageModel, error) {
 func deleteCertificateDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("certificate")
 	return &dialog{
-		Title: v.T("Delete the certificate %s?", name), Text: []string{v.T("Browsers refuse its hosts until they have another certificate.")},
+		Title:   v.T("Delete the certificate %s?", name),
+		Text:    []string{v.T("Browsers refuse its hosts until they have another certificate.")},
 		Command: command("usher", "cluster", "certificate", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("applications"),
 	}, nil
 }

@@ -90,7 +90,8 @@ func took(altText string, all []api.PastRun, usual time.Duration) template.HTML 
 			class = "plan"
 		}
 		h := max(3, high(r.Took.D()))
-		fmt.Fprintf(&b, `<rect class="%s" x="%s%%" y="%d" width="2.4%%" height="%d" rx="1"/>`, class, tenths((api.MaxRuns-len(all)+i)*1000/api.MaxRuns), height-h, h)
+		fmt.Fprintf(&b, `<rect class="%s" x="%s%%" y="%d" width="2.4%%" height="%d" rx="1"/>`,
+			class, tenths((api.MaxRuns-len(all)+i)*1000/api.MaxRuns), height-h, h)
 	}
 	return template.HTML(b.String() + "</svg>") //nolint:gosec // contains only numbers and escaped text
 }
@@ -107,7 +108,8 @@ func spread(altText string, counts []int) template.HTML {
 		if i == len(counts)-1 && n > 0 {
 			class = "err"
 		}
-		fmt.Fprintf(&b, `<rect class="%s" x="%s%%" y="%d" width="%s%%" height="%d"/>`, class, tenths(i*wide), base-high, tenths(wide-10), high)
+		fmt.Fprintf(&b, `<rect class="%s" x="%s%%" y="%d" width="%s%%" height="%d"/>`,
+			class, tenths(i*wide), base-high, tenths(wide-10), high)
 		if n > 0 {
 			fmt.Fprintf(&b, `<text class="note" x="%s%%" y="%d" text-anchor="middle">%d</text>`, tenths(i*wide+wide/2-5), base-high-4, n)
 		}

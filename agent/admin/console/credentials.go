@@ -50,7 +50,8 @@ func access(v *request) (*pageModel, error) {
 			ends.Badge, ends.Text = badge{"warn", "warn", ends.Text}, ""
 		}
 		people.Rows = append(people.Rows, row{
-			Name: t.Name, More: t.ID, Cells: []cell{{Text: t.Role, More: strings.Join(append(append(t.Documents, t.Tags...), t.Tasks...), ", ")}, ends, used},
+			Name: t.Name, More: t.ID,
+			Cells: []cell{{Text: t.Role, More: strings.Join(append(append(t.Documents, t.Tags...), t.Tasks...), ", ")}, ends, used},
 			Buttons: v.buttons(
 				button{Name: v.T("Rotate"), Href: at("tokens", t.ID, "rotate"), Needs: "admin", Class: "quiet"},
 				button{Name: v.T("Revoke"), Href: at("tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"},
@@ -137,7 +138,8 @@ func newToken(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 	t, err := v.api.CreateToken(v.ctx(), api.TokenSpec{
-		Name: strings.TrimSpace(form.Get("name")), Role: form.Get("role"), TTL: ttl, Documents: words(form.Get("documents")), Tags: words(form.Get("tags")), Tasks: words(form.Get("tasks")),
+		Name: strings.TrimSpace(form.Get("name")), Role: form.Get("role"), TTL: ttl, Documents: words(form.Get("documents")),
+		Tags: words(form.Get("tags")), Tasks: words(form.Get("tasks")),
 	})
 	return v.secret(v.T("Token for %s", t.Name), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
 }
@@ -291,7 +293,8 @@ func userTokens(v *request) (table, error) {
 	for _, t := range tokens.Items {
 		if t.State == api.TokenValid {
 			list.Rows = append(list.Rows, row{
-				Name: t.User, More: strings.TrimSpace(t.ID + " " + t.Note), Cells: text(t.Application, strings.Join(t.Groups, ", "), v.Day(t.Expires)),
+				Name: t.User, More: strings.TrimSpace(t.ID + " " + t.Note),
+				Cells:   text(t.Application, strings.Join(t.Groups, ", "), v.Day(t.Expires)),
 				Buttons: v.buttons(button{Name: v.T("Revoke"), Href: at("user-tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
 			})
 		}
@@ -321,7 +324,8 @@ func newUserToken(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 	t, err := v.api.CreateUserToken(v.ctx(), api.UserTokenSpec{
-		User: form.Get("user"), Groups: lines(form.Get("groups")), Application: strings.TrimSpace(form.Get("application")), Note: strings.TrimSpace(form.Get("note")), TTL: ttl,
+		User: form.Get("user"), Groups: lines(form.Get("groups")), Application: strings.TrimSpace(form.Get("application")),
+		Note: strings.TrimSpace(form.Get("note")), TTL: ttl,
 	})
 	return v.secret(v.T("Token for %s", t.User), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
 }

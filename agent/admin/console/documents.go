@@ -140,7 +140,11 @@ func portal(v *request) (*pageModel, error) {
 			state = cell{Text: v.T("hidden")}
 		}
 		t.Rows = append(t.Rows, row{
-			Name: e.Document, Cells: []cell{{Text: e.Title, More: e.Text}, {Text: e.Category}, {Text: strings.ToUpper(strings.TrimPrefix(e.PictureType, "image/"))}, state},
+			Name: e.Document,
+			Cells: []cell{
+				{Text: e.Title, More: e.Text}, {Text: e.Category},
+				{Text: strings.ToUpper(strings.TrimPrefix(e.PictureType, "image/"))}, state,
+			},
 			Buttons: v.buttons(
 				button{Name: v.T("Edit"), Href: at("portal", e.Document, "edit"), Needs: "operator", Class: "quiet"},
 				button{Name: v.T("Remove"), Href: at("portal", e.Document, "forget"), Needs: "operator", Class: "quiet"},
@@ -180,7 +184,8 @@ func describeDialog(v *request) (*dialog, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.Title, q.Command, q.Fields[0] = v.T("Edit %s", name), command("usher", "catalogue", "set", name, "--title", "TITLE"), field{Name: "etag", Kind: "hidden", Value: e.Etag}
+	q.Title, q.Command = v.T("Edit %s", name), command("usher", "catalogue", "set", name, "--title", "TITLE")
+	q.Fields[0] = field{Name: "etag", Kind: "hidden", Value: e.Etag}
 	for i, value := range []string{e.Title, e.Text, e.Category} {
 		q.Fields[i+1].Value = value
 	}
@@ -196,7 +201,8 @@ func describe(v *request, form url.Values) (*pageModel, error) {
 		name, only = strings.TrimSpace(form.Get("document")), api.IfAbsent()
 	}
 	change := api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{
-		Title: strings.TrimSpace(form.Get("title")), Text: strings.TrimSpace(form.Get("text")), Category: strings.TrimSpace(form.Get("category")), Hidden: form.Get("hidden") != "",
+		Title: strings.TrimSpace(form.Get("title")), Text: strings.TrimSpace(form.Get("text")),
+		Category: strings.TrimSpace(form.Get("category")), Hidden: form.Get("hidden") != "",
 	}}
 	if b := api.Picture(form.Get("picture")); len(b) > 0 || form.Get("none") != "" {
 		change.Picture = &b

@@ -111,7 +111,10 @@ func grantDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	if len(applications) > 1 {
-		q.Fields = append(q.Fields, field{Name: "application", Label: v.T("Application"), Kind: "select", Value: cmp.Or(v.Query("application"), fsm.DefaultApplication), Options: applications})
+		q.Fields = append(q.Fields, field{
+			Name: "application", Label: v.T("Application"), Kind: "select",
+			Value: cmp.Or(v.Query("application"), fsm.DefaultApplication), Options: applications,
+		})
 	}
 	return q, nil
 }
@@ -128,7 +131,8 @@ func (v *request) applicationOptions() ([]option, error) {
 
 func putGrant(v *request, form url.Values) (*pageModel, error) {
 	spec := api.GrantSpec{
-		Application: cmp.Or(form.Get("application"), fsm.DefaultApplication), Document: strings.TrimSpace(form.Get("document")), Path: strings.TrimSpace(form.Get("path")), To: lines(form.Get("to")),
+		Application: cmp.Or(form.Get("application"), fsm.DefaultApplication), Document: strings.TrimSpace(form.Get("document")),
+		Path: strings.TrimSpace(form.Get("path")), To: lines(form.Get("to")),
 	}
 	switch {
 	case (spec.Document == "") == (spec.Path == ""):
@@ -271,7 +275,8 @@ func checkAccess(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	user := strings.TrimSpace(v.Query("user"))
-	r, err := v.api.ExplainRoute(v.ctx(), api.RouteQuery{Document: document, Path: path, User: user}, "", api.AtHost(host), api.InGroups(lines(v.Query("groups"))...))
+	r, err := v.api.ExplainRoute(v.ctx(), api.RouteQuery{Document: document, Path: path, User: user}, "", api.AtHost(host),
+		api.InGroups(lines(v.Query("groups"))...))
 	if err != nil {
 		return nil, err
 	}

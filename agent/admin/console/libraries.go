@@ -86,7 +86,8 @@ func readerOf(l api.Library) string {
 // homesTable shows which node writes the files of each document that is in use.
 func homesTable(v *request, l api.Library) table {
 	t := table{
-		Title: v.T("Home nodes in %s", l.Name), Of: v.T("Document"), Head: []string{v.T("Node"), v.T("State")}, Finder: v.first(len(l.Homes)),
+		Title: v.T("Home nodes in %s", l.Name), Of: v.T("Document"),
+		Head: []string{v.T("Node"), v.T("State")}, Finder: v.first(len(l.Homes)),
 	}
 	for _, h := range l.Homes[:min(len(l.Homes), v.rowsWanted())] {
 		state := badge{"", "ok", v.T("in use")}
@@ -161,7 +162,8 @@ func putLibrary(v *request, form url.Values) (*pageModel, error) {
 	}
 	name, only := v.r.PathValue("library"), api.IfMatch(form.Get("etag"))
 	spec := api.LibrarySpec{
-		Mode: form.Get("mode"), Copies: &n[0], Least: &n[1], Quota: int64(n[2]) * gib, Tags: words(form.Get("tags")), Ignore: lines(form.Get("ignore")),
+		Mode: form.Get("mode"), Copies: &n[0], Least: &n[1], Quota: int64(n[2]) * gib,
+		Tags: words(form.Get("tags")), Ignore: lines(form.Get("ignore")),
 		OneWriter: lines(form.Get("one_writer")),
 	}
 	if name == "" {
@@ -185,7 +187,8 @@ func cleanDialog(v *request) (*dialog, error) {
 		Title: v.T("Delete old versions in %s?", name),
 		Text:  []string{v.T("Previous file versions are permanently deleted on all nodes. Current files are not affected.")},
 		Fields: []field{{Name: "older", Label: v.T("Delete versions replaced"), Kind: "select", Value: "720h", Options: []option{
-			{"24h", v.T("more than a day ago")}, {"168h", v.T("more than a week ago")}, {"720h", v.T("more than 30 days ago")}, {"2160h", v.T("more than 90 days ago")},
+			{"24h", v.T("more than a day ago")}, {"168h", v.T("more than a week ago")}, {"720h", v.T("more than 30 days ago")},
+			{"2160h", v.T("more than 90 days ago")},
 		}}},
 		Command: command("usher", "library", "clean", name, "--older", "AGE"), Try: v.T("Preview"), Do: v.T("Delete versions"),
 		Danger: true, Back: at("libraries"),
@@ -285,7 +288,10 @@ func cutLast(path string) (above, name string, nested bool) {
 }
 
 func (v *request) entry(l api.Library, folder string, e api.Entry) row {
-	r := row{Key: e.Path, Name: strings.TrimPrefix(strings.TrimPrefix(e.Path, folder), "/"), Cells: []cell{{Text: v.Size(e.Size)}, {Text: v.When(e.At)}, {Text: v.Who(e.By)}}}
+	r := row{
+		Key: e.Path, Name: strings.TrimPrefix(strings.TrimPrefix(e.Path, folder), "/"),
+		Cells: []cell{{Text: v.Size(e.Size)}, {Text: v.When(e.At)}, {Text: v.Who(e.By)}},
+	}
 	switch {
 	case e.Folder:
 		r.Href, r.Cells[0].More = folderAddress(l.Name, strings.TrimSuffix(e.Path, "/")), v.Count(e.Files, "1 file", "%s files")
@@ -293,7 +299,9 @@ func (v *request) entry(l api.Library, folder string, e api.Entry) row {
 	case e.Deleted:
 		r.Cells[0] = cell{Badge: badge{"", "off", v.T("deleted")}}
 	case v.holds(l):
-		r.Buttons = v.buttons(button{Name: v.T("Download"), Href: download(l.Name, e.Path, 0), Needs: readerOf(l), Class: "quiet", Page: true})
+		r.Buttons = v.buttons(button{
+			Name: v.T("Download"), Href: download(l.Name, e.Path, 0), Needs: readerOf(l), Class: "quiet", Page: true,
+		})
 	}
 	r.Href = at("libraries", l.Name, "files", e.Path)
 	return r
@@ -346,7 +354,10 @@ func filePage(v *request) (*pageModel, error) {
 			nodes = append(nodes, n.Name)
 		}
 		revision := strconv.FormatUint(f.Revision, 10)
-		r := row{Key: revision, Name: v.When(f.At), Cells: []cell{{Text: v.Size(f.Size)}, {Text: v.Who(f.By)}, {Text: strings.Join(nodes, ", ")}, {Text: revision}}}
+		r := row{
+			Key: revision, Name: v.When(f.At),
+			Cells: []cell{{Text: v.Size(f.Size)}, {Text: v.Who(f.By)}, {Text: strings.Join(nodes, ", ")}, {Text: revision}},
+		}
 		if f.Deleted {
 			r.Cells[0] = cell{Badge: badge{"", "off", v.T("deleted")}}
 		} else {

@@ -178,7 +178,8 @@ func seatMap(altText string, s api.SeatUse) template.HTML {
 		case i >= taken:
 			class = "seat back"
 		}
-		fmt.Fprintf(&b, `<path class="%s" d="M%d %.1fh16v8a5 5 0 0 1-5 5h-6a5 5 0 0 1-5-5z"/>`, class, x, 8+float64(i/inRow*21)+math.Round(120*(1-bow*bow))/10)
+		fmt.Fprintf(&b, `<path class="%s" d="M%d %.1fh16v8a5 5 0 0 1-5 5h-6a5 5 0 0 1-5-5z"/>`,
+			class, x, 8+float64(i/inRow*21)+math.Round(120*(1-bow*bow))/10)
 	}
 	b.WriteString("</svg>")
 	return template.HTML(b.String()) //nolint:gosec // contains only numbers and escaped text
@@ -228,7 +229,9 @@ func applyLicense(v *request, form url.Values) (*pageModel, error) {
 		Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply license"),
 		Danger: len(would.Losses) > 0, Back: at("license"),
 	}
-	for _, o := range []option{{spec.Text, "text"}, {spec.Serial, "serial"}, {spec.Control, "control"}, {would.Etag, "etag"}, {"yes", "sure"}} {
+	for _, o := range []option{
+		{spec.Text, "text"}, {spec.Serial, "serial"}, {spec.Control, "control"}, {would.Etag, "etag"}, {"yes", "sure"},
+	} {
 		q.Fields = append(q.Fields, field{Name: o.Name, Kind: "hidden", Value: o.Value})
 	}
 	if would.Same {
@@ -297,7 +300,9 @@ func giveSeatDialog(v *request) (*dialog, error) {
 }
 
 func giveSeat(v *request, form url.Values) (*pageModel, error) {
-	_, err := v.api.AssignSeat(v.ctx(), api.SeatSpec{User: strings.TrimSpace(form.Get("user")), Document: strings.TrimSpace(form.Get("document"))})
+	_, err := v.api.AssignSeat(v.ctx(), api.SeatSpec{
+		User: strings.TrimSpace(form.Get("user")), Document: strings.TrimSpace(form.Get("document")),
+	})
 	return redirectTo(at("license")), err
 }
 

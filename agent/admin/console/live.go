@@ -90,6 +90,8 @@ func (v *request) follow(ctx context.Context, p page, has []string) (*frame, err
 	// The browser may already show a newer revision, for example after making a change itself.
 	old := last != nil && last.Cluster.Revision < v.Me.Revision
 	for ; ; old = false {
+		// A snapshot from before the browser's page would undo what it shows. When the poll's time is up, any snapshot will
+		// do.
 		if last != nil && (!old && !last.began.Before(loaded) || ctx.Err() != nil) {
 			if f := last.without(has); len(f.Rendered) > 0 || ctx.Err() != nil {
 				return f, nil
@@ -102,6 +104,7 @@ func (v *request) follow(ctx context.Context, p page, has []string) (*frame, err
 		switch {
 		case err != nil:
 			return nil, err
+			// The caller's permissions have changed, so it must not get this audience's page any more.
 		case v.audience() != audience:
 			return nil, &api.Problem{Status: http.StatusGone}
 		}

@@ -125,7 +125,8 @@ func editNodeDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	return &dialog{
-		Title: v.T("Edit %s", n.Name), Command: command("usher", "node", "set", n.Name, "--weight", strconv.Itoa(n.Weight)), Do: v.T("Save"), Back: at("nodes", n.Name),
+		Title: v.T("Edit %s", n.Name), Command: command("usher", "node", "set", n.Name, "--weight", strconv.Itoa(n.Weight)),
+		Do: v.T("Save"), Back: at("nodes", n.Name),
 		Fields: []field{
 			{
 				Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(n.Weight), Kind: "number",
@@ -159,7 +160,8 @@ func editNode(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 	tags, public := words(form.Get("tags")), form.Get("public")
-	_, err = v.api.UpdateNode(v.ctx(), name, api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}, api.IfMatch(form.Get("etag")))
+	_, err = v.api.UpdateNode(v.ctx(), name,
+		api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}, api.IfMatch(form.Get("etag")))
 	return redirectTo(at("nodes", name)), err
 }
 
@@ -319,7 +321,9 @@ func activateEngine(v *request, form url.Values) (*pageModel, error) {
 	return v.setEngineState(form, v.api.ActivateEngine)
 }
 
-func (v *request) setEngineState(form url.Values, set func(context.Context, peer.EngineID, api.StateChange, ...api.Option) (api.Engine, error)) (*pageModel, error) {
+func (v *request) setEngineState(
+	form url.Values, set func(context.Context, peer.EngineID, api.StateChange, ...api.Option) (api.Engine, error),
+) (*pageModel, error) {
 	node := v.r.PathValue("node")
 	_, err := set(v.ctx(), peer.MakeEngineID(peer.ID(node), v.r.PathValue("engine")), api.StateChange{Reason: form.Get("reason")})
 	return redirectTo(at("nodes", node)), err

@@ -125,7 +125,8 @@ func (v *request) others(n api.Node) ([]string, error) {
 	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
 	var out []string
 	for _, o := range all.Items {
-		if o.ID != n.ID && o.State == peer.StateActive && o.Status == peer.StatusAlive && slices.ContainsFunc(o.Engines, func(e api.Engine) bool { return e.Health == peer.Healthy }) {
+		healthy := slices.ContainsFunc(o.Engines, func(e api.Engine) bool { return e.Health == peer.Healthy })
+		if o.ID != n.ID && o.State == peer.StateActive && o.Status == peer.StatusAlive && healthy {
 			out = append(out, o.Name)
 		}
 	}

@@ -174,7 +174,7 @@ type row struct {
 	Name, Href, More string
 	Cells            []cell
 	Buttons          []button
-	NeedsAttention   bool // the row needs attention
+	NeedsAttention   bool // highlights the row
 }
 
 type cell struct {

@@ -61,12 +61,14 @@ func receiverDialog(v *request) (q *dialog, err error) {
 	}
 	q.Fields = append(q.Fields, address,
 		field{Name: "format", Label: v.T("Message format"), Kind: "select", Value: r.Format, Options: []option{
-			{"", v.T("derived from the address")}, {"json", "JSON"}, {"slack", "Slack"}, {"teams", "Teams"}, {"email", v.T("E-mail message")},
+			{"", v.T("derived from the address")}, {"json", "JSON"}, {"slack", "Slack"},
+			{"teams", "Teams"}, {"email", v.T("E-mail message")},
 		}},
 		field{Name: "severity", Label: v.T("Alarms"), Kind: "select", Value: r.Severity, Options: []option{
 			{"", v.T("of any severity")}, {api.SeverityCritical, v.T("only critical ones")},
 		}},
-		patterns("codes", v.T("Alarm codes"), "task_failed", r.Codes), patterns("objects", v.T("Affected objects"), "task/sales-*", r.Objects),
+		patterns("codes", v.T("Alarm codes"), "task_failed", r.Codes),
+		patterns("objects", v.T("Affected objects"), "task/sales-*", r.Objects),
 		field{Name: "ca", Label: v.T("Private CA (PEM)"), Kind: "area", Rows: 2, Value: r.CA},
 	)
 	return q, nil

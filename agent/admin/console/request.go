@@ -40,7 +40,8 @@ type request struct {
 func (c *console) begin(w http.ResponseWriter, r *http.Request) *request {
 	v := &request{Locale: locale.InLanguageOf(r, c.cfg.Now()), console: c, r: r}
 	v.calls = &apiTransport{api: c.cfg.API, browser: r, cookies: func(line string) { w.Header().Add("Set-Cookie", line) }}
-	v.api, _ = api.NewClient(api.ClientConfig{Address: "http://localhost", Transport: v.calls, UserAgent: r.UserAgent()}) // the address is valid
+	// The address is valid, so NewClient cannot fail.
+	v.api, _ = api.NewClient(api.ClientConfig{Address: "http://localhost", Transport: v.calls, UserAgent: r.UserAgent()})
 	return v
 }
 
@@ -69,7 +70,8 @@ func (v *request) loadStatus() error {
 		return err
 	}
 	v.calls.confirmed, v.Now = true, v.console.cfg.Now()
-	v.Alarms = slices.DeleteFunc(slices.Clone(v.Cluster.Alarms), func(w api.Warning) bool { return w.Acknowledged != nil || w.Silenced != nil })
+	v.Alarms = slices.DeleteFunc(slices.Clone(v.Cluster.Alarms),
+		func(w api.Warning) bool { return w.Acknowledged != nil || w.Silenced != nil })
 	slices.SortStableFunc(v.Alarms, func(a, b api.Warning) int { return b2i(isBad(b)) - b2i(isBad(a)) })
 	return nil
 }
@@ -246,7 +248,8 @@ func (c *apiTransport) serve(r *http.Request) *responseRecorder {
 		in.Body = http.NoBody
 	}
 	in.Header.Set("Sec-Fetch-Site", "same-origin")
-	in.Header["Origin"], in.Header["X-Forwarded-Proto"] = c.browser.Header["Origin"], c.browser.Header["X-Forwarded-Proto"] // for Secure cookies
+	// These headers tell the API whether its cookies must be Secure.
+	in.Header["Origin"], in.Header["X-Forwarded-Proto"] = c.browser.Header["Origin"], c.browser.Header["X-Forwarded-Proto"]
 	if mayUseCookie(c.browser) {
 		in.Header["Cookie"] = c.browser.Header["Cookie"]
 	}

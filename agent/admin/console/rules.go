@@ -30,7 +30,8 @@ func ruleList(v *request) (*pageModel, error) {
 			t = &runs
 		}
 		t.Rows = append(t.Rows, row{
-			Name: r.Name, More: r.Comment, Cells: []cell{{Text: r.Resource, Code: true}, {Text: r.Condition, Code: true}, {Text: strconv.Itoa(r.Priority)}},
+			Name: r.Name, More: r.Comment,
+			Cells: []cell{{Text: r.Resource, Code: true}, {Text: r.Condition, Code: true}, {Text: strconv.Itoa(r.Priority)}},
 			Buttons: v.buttons(
 				button{Name: v.T("Edit"), Href: at("rules", r.Name, "edit"), Needs: "admin", Class: "quiet"},
 				button{Name: v.T("Delete"), Href: at("rules", r.Name, "delete"), Needs: "admin", Class: "quiet"},
@@ -80,7 +81,8 @@ func ruleDialog(v *request) (*dialog, error) {
 	}
 	q.Title = v.T("Edit the rule %s", name)
 	q.Command = command("usher", "rule", "add", name, "--replace", // --replace resets any field that is omitted
-		"--action", r.Action, "--resource", r.Resource, "--priority", strconv.Itoa(r.Priority), "--comment", r.Comment, "--condition", "EXPRESSION")
+		"--action", r.Action, "--resource", r.Resource, "--priority", strconv.Itoa(r.Priority),
+		"--comment", r.Comment, "--condition", "EXPRESSION")
 	q.Fields[0] = field{Name: "etag", Kind: "hidden", Value: r.Etag}
 	for i, value := range []string{r.Action, r.Resource, r.Condition, strconv.Itoa(r.Priority), r.Comment} {
 		q.Fields[i+1].Value = value
@@ -101,7 +103,8 @@ func putRule(v *request, form url.Values) (*pageModel, error) {
 		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
 	}
 	_, err = v.api.PutRule(v.ctx(), name, api.RuleSpec{
-		Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")), Priority: &priority, Comment: form.Get("comment"),
+		Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")),
+		Priority: &priority, Comment: form.Get("comment"),
 	}, only)
 	return redirectTo(at("rules")), err
 }
@@ -179,7 +182,8 @@ func route(v *request) (*pageModel, error) {
 		opts = append(opts, api.AtHost(p.Host))
 	}
 	var err error
-	p.Route, err = v.api.ExplainRoute(v.ctx(), api.RouteQuery{Document: v.Query("document"), User: v.Query("user"), Client: v.Query("client"), Path: v.Query("path")}, "", opts...)
+	query := api.RouteQuery{Document: v.Query("document"), User: v.Query("user"), Client: v.Query("client"), Path: v.Query("path")}
+	p.Route, err = v.api.ExplainRoute(v.ctx(), query, "", opts...)
 	if err != nil {
 		return nil, err
 	}

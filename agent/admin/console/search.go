@@ -38,7 +38,9 @@ type chip struct {
 const pageSize = 50
 
 // find fetches the rows of a list, applying the search, sort order and filter in the page's URL.
-func find[T any](v *request, list func(context.Context, ...api.Option) (api.List[T], error), sort, hint string, also ...api.Option) ([]T, *finder, error) {
+func find[T any](
+	v *request, list func(context.Context, ...api.Option) (api.List[T], error), sort, hint string, also ...api.Option,
+) ([]T, *finder, error) {
 	rows := v.rowsWanted()
 	f := &finder{Hint: hint, sort: cmp.Or(v.Query("sort"), sort), v: v}
 	also = slices.Clip(append(slices.Clone(also), api.Page(rows, ""), api.Search(v.Query("search"))))
@@ -262,7 +264,9 @@ func findAll(v *request) (*pageModel, error) {
 }
 
 // searchList searches one list and returns the first few matches as a table.
-func searchList[T any](v *request, text string, list func(context.Context, ...api.Option) (api.List[T], error), t table, make func(T) row) (table, error) {
+func searchList[T any](
+	v *request, text string, list func(context.Context, ...api.Option) (api.List[T], error), t table, make func(T) row,
+) (table, error) {
 	const few = 8
 	l, err := list(v.ctx(), api.Search(text), api.Page(few, ""))
 	for _, item := range l.Items {

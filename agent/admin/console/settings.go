@@ -107,6 +107,7 @@ func valueBefore(s api.Setting, history []api.Audit) string {
 		return ""
 	}
 	c := history[0].Changes[0]
+	// If the newest entry did not produce the current value, undoing it would restore the wrong one.
 	if c.After != s.Value || c.Before == s.Default || c.Before == s.Value || len(c.Before) > 64 {
 		return ""
 	}

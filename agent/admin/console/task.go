@@ -279,7 +279,10 @@ func (p *taskPage) Steps() []step {
 	}
 	out := []step{due}
 	for _, a := range o.History {
-		out = append(out, step{At: a.Ended, Icon: "bad", Bad: true, What: p.T("Attempt %d %s", a.Number, p.word(a.State)), More: p.onNode(a.Name, a.Error), Href: runAt(o.Task, o.ID) + "&attempt=" + strconv.Itoa(a.Number)})
+		out = append(out, step{
+			At: a.Ended, Icon: "bad", Bad: true, What: p.T("Attempt %d %s", a.Number, p.word(a.State)), More: p.onNode(a.Name, a.Error),
+			Href: runAt(o.Task, o.ID) + "&attempt=" + strconv.Itoa(a.Number),
+		})
 	}
 	if !o.Claimed.IsZero() && o.Node != nil {
 		out = append(out, step{At: o.Claimed, Icon: "run", What: p.T("Assigned to %s", o.Node.Name)})

@@ -127,7 +127,10 @@ func (v *request) changeTask(c taskspec.Change, spec api.TaskSpec) error {
 func (v *request) showChanges(changes []taskspec.Change, refused int, form url.Values, seen string) *pageModel {
 	q := &dialog{
 		Title: v.Count(len(changes), "Change 1 task?", "Change %s tasks?"), Do: v.T("Import"), Back: at("tasks"),
-		Fields: []field{{Name: "file", Kind: "hidden", Value: form.Get("file")}, {Name: "remove", Kind: "hidden", Value: form.Get("remove")}, {Name: "seen", Kind: "hidden", Value: seen}},
+		Fields: []field{
+			{Name: "file", Kind: "hidden", Value: form.Get("file")}, {Name: "remove", Kind: "hidden", Value: form.Get("remove")},
+			{Name: "seen", Kind: "hidden", Value: seen},
+		},
 	}
 	if refused > 0 {
 		q.Title, q.Do = v.Count(refused, "1 task cannot be imported", "%s tasks cannot be imported"), v.T("Preview changes")

@@ -127,7 +127,8 @@ func (v *request) taskSpec(form url.Values) (api.TaskSpec, error) {
 	t.Cron, t.Tag, t.Zone = strings.TrimSpace(form.Get("cron")), strings.TrimSpace(form.Get("tag")), strings.TrimSpace(form.Get("zone"))
 	t.Triggers = lines(form.Get("triggers"))
 	if form.Has("not_while") {
-		t.Overlap, t.Missed, t.Spread, t.NotWhile, t.Labels = form.Get("overlap"), form.Get("missed"), form.Get("spread"), lines(form.Get("not_while")), words(form.Get("labels"))
+		t.Overlap, t.Missed, t.Spread = form.Get("overlap"), form.Get("missed"), form.Get("spread")
+		t.NotWhile, t.Labels = lines(form.Get("not_while")), words(form.Get("labels"))
 	}
 	for name, into := range map[string]*int{"attempts": &t.Attempts, "priority": &t.Priority} {
 		if !form.Has(name) {
@@ -215,7 +216,8 @@ func (v *request) previewTask(t api.TaskSpec, form url.Values, saving bool) (*pa
 		q.Text = append(q.Text, v.T("Not saved yet, because this changes the schedule. Review the run times below and save again."))
 	}
 	if saved != "" {
-		if was, err := v.api.Task(v.ctx(), saved, api.NextTimes(taskTimes)); err == nil && !slices.EqualFunc(was.Next, would.Next, time.Time.Equal) {
+		if was, err := v.api.Task(v.ctx(), saved, api.NextTimes(taskTimes)); err == nil &&
+			!slices.EqualFunc(was.Next, would.Next, time.Time.Equal) {
 			q.Preview = append(q.Preview, v.T("Current schedule: %s.", v.times(was.Next)))
 		}
 	}

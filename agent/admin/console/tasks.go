@@ -162,7 +162,7 @@ func (v *request) TaskNote(t api.Task) string {
 	return ""
 }
 
-// NeedsAttention reports whether a task needs attention.
+// NeedsAttention reports whether a task's row is highlighted as a problem.
 func (v *request) NeedsAttention(t api.Task) bool { return v.TaskBadge(t).Class == "bad" }
 
 // NextTime describes when a task runs next.

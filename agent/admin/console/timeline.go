@@ -155,7 +155,8 @@ func figures(v *request) (*pageModel, error) {
 	}
 	for i := len(f.Sessions) - 1; i >= 0; i-- {
 		t.Rows = append(t.Rows, row{Name: v.When(f.From.Add(time.Duration(i) * f.Step.D())), Cells: text(
-			known(f.Users, i, ""), known(f.Sessions, i, ""), known(f.Requests, i, ""), known(f.Failures, i, ""), known(f.AnswerP95, i, " ms"),
+			known(f.Users, i, ""), known(f.Sessions, i, ""), known(f.Requests, i, ""),
+			known(f.Failures, i, ""), known(f.AnswerP95, i, " ms"),
 			known(per(f.CPU, 10), i, " %"), known(per(f.Memory, 10), i, " %"), known(f.Running, i, ""), known(f.Nodes, i, ""),
 		)})
 	}
@@ -183,7 +184,10 @@ func (v *request) absences(all []api.Absence) table {
 		if a.Stopped {
 			how = v.T("stopped")
 		}
-		r := row{Key: a.Node.Name + " " + a.From.Format(time.RFC3339), Name: a.Node.Name, Href: at("nodes", a.Node.Name), Cells: text(v.When(a.From), until, how)}
+		r := row{
+			Key: a.Node.Name + " " + a.From.Format(time.RFC3339), Name: a.Node.Name, Href: at("nodes", a.Node.Name),
+			Cells: text(v.When(a.From), until, how),
+		}
 		if a.Removed {
 			r.Href, r.More = "", v.T("since removed")
 		}
@@ -268,7 +272,8 @@ func (v *request) drawRuns(altText string, all []api.DayRun, d *day) template.HT
 			if from := max(s.place(next), s.now+2); from < 997 {
 				used = max(used, row+1)
 				fmt.Fprintf(&bars, `<rect class="plan" x="%s%%" y="%d" width="%s%%" height="%d" rx="2"><title>%s</title></rect>`,
-					tenths(from), row*rowHeight+6, tenths(max(3, s.place(next.Add(t.Usual.D()))-from)), rowHeight-3, template.HTMLEscapeString(t.Name+", "+v.When(next)))
+					tenths(from), row*rowHeight+6, tenths(max(3, s.place(next.Add(t.Usual.D()))-from)), rowHeight-3,
+					template.HTMLEscapeString(t.Name+", "+v.When(next)))
 			}
 		}
 	}
@@ -295,7 +300,8 @@ func failureLabel(text string, from, to, y int) string {
 	if from > 600 {
 		x, anchor = from-5, "end"
 	}
-	return fmt.Sprintf(`<text class="note bad over wide" x="%s%%" y="%d" text-anchor="%s">%s</text>`, tenths(x), y+rowHeight-4, anchor, template.HTMLEscapeString(text))
+	return fmt.Sprintf(`<text class="note bad over wide" x="%s%%" y="%d" text-anchor="%s">%s</text>`,
+		tenths(x), y+rowHeight-4, anchor, template.HTMLEscapeString(text))
 }
 
 // describeRun describes a run for its tooltip.
@@ -376,7 +382,8 @@ func (s scale) axis() template.HTML {
 			class = ` class="wide"`
 		}
 		if t.At > 20 && t.At < 980 {
-			fmt.Fprintf(&b, `<text x="%s%%" y="13" text-anchor="middle"%s>%s</text>`, tenths(t.At), class, template.HTMLEscapeString(t.Text))
+			fmt.Fprintf(&b, `<text x="%s%%" y="13" text-anchor="middle"%s>%s</text>`,
+				tenths(t.At), class, template.HTMLEscapeString(t.Text))
 		}
 	}
 	return template.HTML(b.String() + "</svg>") //nolint:gosec // contains only numbers and escaped text
@@ -406,7 +413,8 @@ func (s scale) draw(role, altText string, height int, shapes string) template.HT
 
 // curve draws values as an area chart. Unknown values leave gaps.
 func (s scale) curve(values []int, height int) string {
-	return fmt.Sprintf(`<svg width="%s%%" height="%[2]d" viewBox="0 0 1000 %[2]d" preserveAspectRatio="none">%s</svg>`, tenths(s.now), height, area(values, height, height-8))
+	return fmt.Sprintf(`<svg width="%s%%" height="%[2]d" viewBox="0 0 1000 %[2]d" preserveAspectRatio="none">%s</svg>`,
+		tenths(s.now), height, area(values, height, height-8))
 }
 
 // failures draws a bar for each step with failed requests, as a single path. It also labels the latest node outage, which is the
@@ -421,7 +429,8 @@ func (s scale) failures(values []int, height int) string {
 	}
 	out := ""
 	if bars.Len() > 0 {
-		out = fmt.Sprintf(`<svg width="%s%%" height="%[2]d" viewBox="0 0 1000 %[2]d" preserveAspectRatio="none"><path class="err" d="%s"/></svg>`, tenths(s.now), height, bars.String())
+		out = fmt.Sprintf(`<svg width="%s%%" height="%[2]d" viewBox="0 0 1000 %[2]d" preserveAspectRatio="none"><path class="err" d="%s"/></svg>`,
+			tenths(s.now), height, bars.String())
 	}
 	return out + s.lastOutage()
 }

@@ -139,7 +139,8 @@ func (v *request) providers() (table, error) {
 func providerDialog(v *request) (*dialog, error) {
 	q := &dialog{
 		Title: v.T("Add provider"), Do: v.T("Save"), Back: at("people"),
-		Command: command("usher", "provider", "add", "NAME", "--issuer", "URL", "--client-id", "ID", "--secret-file", "FILE", "--allow", "WHO"),
+		Command: command("usher", "provider", "add", "NAME", "--issuer", "URL", "--client-id", "ID",
+			"--secret-file", "FILE", "--allow", "WHO"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Hint: "corp", Required: true},
 			{
@@ -183,7 +184,9 @@ func providerDialog(v *request) (*dialog, error) {
 	q.Title, q.Command = v.T("Edit the provider %s", name), command("usher", "provider", "set", name, "--allow", "WHO")
 	q.Text = []string{v.T("If you change anything other than the secret or the scopes, all users must sign in again, usually without " +
 		"entering a password."), v.callback(p.Callback)}
-	for i, value := range []string{"", p.Issuer, p.ClientID, "", strings.Join(p.Allow, "\n"), strings.Join(p.Scopes, ", "), p.NameClaim, p.GroupsClaim} {
+	for i, value := range []string{
+		"", p.Issuer, p.ClientID, "", strings.Join(p.Allow, "\n"), strings.Join(p.Scopes, ", "), p.NameClaim, p.GroupsClaim,
+	} {
 		q.Fields[i].Value = value
 	}
 	q.Fields[0] = field{Name: "etag", Kind: "hidden", Value: p.Etag}
@@ -196,7 +199,8 @@ func providerDialog(v *request) (*dialog, error) {
 // ldapDialog builds the edit form for an LDAP provider. The form does not change the provider's certificates.
 func (v *request) ldapDialog(p api.Provider) *dialog {
 	return &dialog{
-		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"),
+		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"),
+		Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"),
 		Fields: []field{
 			{Name: "etag", Kind: "hidden", Value: p.Etag},
 			{
@@ -225,7 +229,8 @@ func (v *request) ldapDialog(p api.Provider) *dialog {
 // samlDialog builds the edit form for a SAML provider. Its metadata can be changed only from the command line.
 func (v *request) samlDialog(p api.Provider) *dialog {
 	return &dialog{
-		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"), Text: []string{v.callback(p.Callback)},
+		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"),
+		Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"), Text: []string{v.callback(p.Callback)},
 		Fields: []field{
 			{Name: "etag", Kind: "hidden", Value: p.Etag},
 			{
@@ -269,7 +274,8 @@ func putProvider(v *request, form url.Values) (*pageModel, error) {
 	case "saml":
 		change.GroupsClaim = text("groups-claim")
 	case "":
-		change.Issuer, change.ClientID, change.Scopes, change.GroupsClaim = text("issuer"), text("client"), words(form.Get("scopes")), text("groups-claim")
+		change.Issuer, change.ClientID = text("issuer"), text("client")
+		change.Scopes, change.GroupsClaim = words(form.Get("scopes")), text("groups-claim")
 	default:
 		change.URLs, change.BindName, change.BaseDN, change.Filter = lines(form.Get("urls")), text("bind"), text("base"), text("filter")
 	}

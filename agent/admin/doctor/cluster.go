@@ -59,7 +59,8 @@ func (p Peer) back(f Facts, check string) api.Line {
 		return skipped(check, p.Name+" did not respond: "+oneLine(p.QueryErr))
 	case p.BackErr != nil:
 		return ok(check, "%s cannot connect to this node: %s", p.Name, oneLine(p.BackErr)).As(api.VerdictFailed,
-			"check that this machine's firewall allows connections to the cluster port from "+p.Name+", and that the advertised address is correct")
+			"check that this machine's firewall allows connections to the cluster port from "+p.Name+
+				", and that the advertised address is correct")
 	}
 	return ok(check, "%s can connect to this node", p.Name)
 }
@@ -90,13 +91,15 @@ func clock(f Facts) []api.Line {
 	}
 	worst := slices.MaxFunc(seen, func(a, b Peer) int { return cmp.Compare(a.minOffset(), b.minOffset()) })
 	off := worst.minOffset()
-	l := ok(check, "compared with %s: at most %s apart (%s), give or take %s", plural(len(seen), "node"), durationText(worst.Offset.Abs()), worst.Name, durationText(worst.Within))
+	l := ok(check, "compared with %s: at most %s apart (%s), give or take %s", plural(len(seen), "node"),
+		durationText(worst.Offset.Abs()), worst.Name, durationText(worst.Within))
 	if off <= ClockWarning {
 		return one(l)
 	}
 	l.Seen = fmt.Sprintf("the clock of %s is %s %s this machine's, give or take %s", worst.Name, durationText(worst.Offset.Abs()),
 		direction(worst.Offset), durationText(worst.Within))
-	if len(seen) > 1 && slices.MinFunc(seen, func(a, b Peer) int { return cmp.Compare(a.minOffset(), b.minOffset()) }).minOffset() > ClockWarning {
+	if len(seen) > 1 &&
+		slices.MinFunc(seen, func(a, b Peer) int { return cmp.Compare(a.minOffset(), b.minOffset()) }).minOffset() > ClockWarning {
 		l.Seen = "this machine's clock differs from every other node's: " + l.Seen
 	}
 	switch {

@@ -30,7 +30,7 @@ func Notices(f Facts) (out []node.Notice) {
 		}
 	}
 	for _, l := range slices.Concat(files(f), memory(f)) {
-		if l.Verdict == api.VerdictFailed { // Their warnings are advice, which would notify the operators of every new machine.
+		if l.Verdict == api.VerdictFailed { // Their mere warnings are advice, and would notify the operators of every new machine.
 			add(l.Check, l, false)
 		}
 	}

@@ -37,7 +37,8 @@ func scopeAdvice(s overview.State, library uint64) string {
 		for _, e := range s.Peers.Of(n.ID).Load.Engines {
 			a := fsm.OwnerOf(applications, e.Name)
 			switch v := s.View.For(a); {
-			case fsm.SessionScope.In(v) == "document", fsm.PlacementStrategy.In(v) == "loaded-document", !slices.ContainsFunc(e.Documents, atHome):
+			case fsm.SessionScope.In(v) == "document", fsm.PlacementStrategy.In(v) == "loaded-document",
+				!slices.ContainsFunc(e.Documents, atHome):
 			case a == nil:
 				return "run usher setting set session.scope document"
 			default:
@@ -56,7 +57,8 @@ func homeWarnings(s overview.State, l *fsm.Library) (out []api.Warning) {
 	}
 	if fix := scopeAdvice(s, l.ID()); fix != "" {
 		out = append(out, overview.NewWarning(api.WarnLibraryScope, about,
-			"the documents of library "+l.Name+" have homes, but session.scope is browser, so users who open another one can lose their work", fix))
+			"the documents of library "+l.Name+
+				" have homes, but session.scope is browser, so users who open another one can lose their work", fix))
 	}
 	for _, t := range row.Takeovers {
 		if s.Now > t.At.Add(takeoverShown) {

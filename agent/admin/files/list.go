@@ -73,7 +73,8 @@ func versionsOf(f *fsm.File, past bool) []fsm.Version {
 
 func fileOf(v fsm.View, l *fsm.Library, f *fsm.File, version fsm.Version) api.File {
 	out := api.File{
-		Library: l.Name, Path: f.Path, Revision: version.Revision, Deleted: version.Deleted, Executable: version.Executable, Open: version.Open,
+		Library: l.Name, Path: f.Path, Revision: version.Revision, Deleted: version.Deleted,
+		Executable: version.Executable, Open: version.Open,
 		Size:    version.Size,
 		Changed: version.Changed.Time(), At: version.At.Time(), By: version.By, Run: version.Fence, Nodes: []api.Ref{},
 	}

@@ -352,6 +352,7 @@ func licenseLosses(s overview.State, next *fsm.License) []string {
 	total := has.Tokens
 	for _, k := range fsm.SeatKinds() {
 		total += has.Of(k)
+		// Tokens can buy named and usage seats, so those kinds are not lost if the license has tokens.
 		bought := has.Tokens > 0 && (k == fsm.SeatNamed || k == fsm.SeatUsage)
 		if had.Of(k) > 0 && has.Of(k) == 0 && !bought && has.Room(k, count) == 0 {
 			out = append(out, fmt.Sprintf("%s: the license no longer has any", k.Counted(had.Of(k))))

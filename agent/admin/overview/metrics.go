@@ -28,7 +28,8 @@ func (h *Service) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// series merges warnings with equal labels, since a duplicate would fail the whole scrape.
+// series returns the values of usher_warning by labels. It merges warnings with equal labels, since a duplicate would fail the
+// whole scrape.
 func (s State) series(all []api.Warning) map[[3]string]float64 {
 	out, counts := map[[3]string]float64{{api.WarnTest, api.SeverityWarning, ""}: 0}, map[string]int{}
 	for _, w := range all {

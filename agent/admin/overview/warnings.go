@@ -278,6 +278,7 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 	var out []api.Warning
 	for _, n := range nodes {
 		switch unreachable := slices.Contains(s.unreachable, n.ID); {
+		// With a quorum, the central node's heartbeats still arrive. It is running, so the advice to remove it would be wrong.
 		case n.Central && s.Raft.Quorum && (unreachable || n.Status == peer.StatusFailed || n.Status == peer.StatusSuspect):
 			code := api.WarnNodeSilent
 			if unreachable || n.Status == peer.StatusFailed {
@@ -407,7 +408,8 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 	case !ok && (in.End || in.For <= 0):
 		return api.Warning{}, noWarning(in.ID)
 	case !ok && whyImpossible(v, in.ID) != "":
-		return api.Warning{}, rest.Invalid(fmt.Sprintf("no warning can have the ID %q: %s", rest.Truncate(in.ID, 128), whyImpossible(v, in.ID)),
+		return api.Warning{}, rest.Invalid(
+			fmt.Sprintf("no warning can have the ID %q: %s", rest.Truncate(in.ID, 128), whyImpossible(v, in.ID)),
 			"write the code and the object, such as node_failed/n3; docs/monitoring.md lists the codes")
 	case in.For < 0:
 		return api.Warning{}, rest.Invalid("the duration of a silence must not be negative", "")

@@ -77,6 +77,7 @@ func (c *Call) authenticate() (Caller, error) {
 	}
 	v := c.s.cfg.Backend.View()
 	who, err := c.authenticateTCP(v)
+	// Remember the revision, so that authorizeView can skip a second check against the same state.
 	if err == nil && !v.Cached() {
 		c.authRevision = v.Revision()
 	}
@@ -174,7 +175,7 @@ func (p TokenProof) Check(v fsm.View, text string, now time.Time) (who Caller, w
 	}, ""
 }
 
-// maxCachedTokens bounds the tokenCache.
+// maxCachedTokens is the number of proofs at which the tokenCache is emptied.
 const maxCachedTokens = 1024
 
 // tokenCache keeps the proofs of tokens that were valid once, so that their text is not parsed with
@@ -199,6 +200,7 @@ func (k *tokenCache) check(v fsm.View, text string, now time.Time) (who Caller, 
 		return Caller{}, InvalidToken
 	}
 	p = TokenProof{t.ID(), t.Hash()}
+	// Only valid tokens are cached, so that clients without one cannot evict them.
 	if who, why = p.Check(v, text, now); why == "" {
 		k.add(sum, p)
 	}
@@ -333,7 +335,8 @@ func lacksRole(needs, has fsm.Role) *api.Problem {
 		roles = strings.Join(able[:n], ", ") + " or " + able[n]
 	}
 	return NewProblem(http.StatusForbidden, api.CodeDenied, "this request needs the role "+roles+", but you have the role "+string(has),
-		"use "+hint.Local().Privileged+" on a node, or a token with such a role: "+hint.Local().Sudo+"usher token create NAME --role "+able[0])
+		"use "+hint.Local().Privileged+" on a node, or a token with such a role: "+
+			hint.Local().Sudo+"usher token create NAME --role "+able[0])
 }
 
 // tokenUses records when and from where each token was last used at this node. The zero value is

@@ -133,6 +133,7 @@ func (c *Call) Fail(err error) {
 	if p.RetryAfter > 0 {
 		c.Writer.Header().Set("Retry-After", strconv.Itoa(p.RetryAfter))
 	}
+	// Objects outside the scope are reported as not found, so the scope may be the cause.
 	if c.Caller.Scope != nil && p.Status == http.StatusNotFound {
 		p.Next = "the token is limited to " + c.Caller.Scope.String()
 	}

@@ -140,7 +140,7 @@ func NewProblem(status int, code api.Code, detail, next string) *api.Problem {
 	}
 }
 
-// Truncate shortens what a caller sent before it is echoed.
+// Truncate shortens a text to n bytes, so that an error or a log line can quote a caller's input of any length.
 func Truncate(s string, n int) string {
 	if len(s) <= n {
 		return s

@@ -140,10 +140,12 @@ func (st *eventStream) follow() {
 	}
 	for beat := time.Now().Add(heartbeat); st.err == nil; {
 		news, err := c.waitForTables(tables, st.after, time.Until(beat))
+		// After a change, wait a little longer, so that a burst of changes becomes one event.
 		if news {
 			_, err = c.waitForTables(0, 0, st.batchInterval())
 		}
 		v := c.s.cfg.Backend.View()
+		// A stream must not outlive its caller's access.
 		if err != nil || !c.networkAllowed() || c.Caller.CheckStillValid(v, c.Now()) != nil {
 			return
 		}

@@ -81,6 +81,7 @@ func appendColumn[R any](dst []byte, column func(R) string, descending bool, r R
 	}
 	text, begin := column(r), len(dst)
 	dst = append(append(dst, text[:min(len(text), maxSortKey)]...), 0)
+	// Inverting the bytes reverses the order. The terminating zero is inverted too, so a longer text sorts before its prefix.
 	for i := begin; descending && i < len(dst); i++ {
 		dst[i] = ^dst[i]
 	}

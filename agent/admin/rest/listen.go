@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Limits of a listener.
+// Limits on the size and duration of the requests on a listener.
 const (
 	MaxHeader     = 64 << 10
 	HeaderTimeout = 5 * time.Second
@@ -193,6 +193,7 @@ func (c *limitedListener) slotDelay() time.Duration {
 	if left := PendingGrace - time.Since(oldest.accepted); left > 0 {
 		return left
 	}
+	// The connection never authenticated. This call only frees its slot among the pending ones.
 	c.markAuthenticated(oldest.conn)
 	closeNow(oldest.conn)
 	return 0

@@ -157,6 +157,7 @@ func (s *Server) guardTCP(next http.Handler) http.Handler {
 // refuseAddress refuses a request for its Host or its origin. The usual cause is a reverse proxy, so a browser that wants the
 // console gets a page that says what to configure.
 func (s *Server) refuseAddress(w http.ResponseWriter, r *http.Request, p *api.Problem) {
+	// Programs and API paths get the usual problem document.
 	if r.URL.Path != "/" && !strings.HasPrefix(r.URL.Path+"/", ConsolePath) || !strings.Contains(r.Header.Get("Accept"), "text/html") {
 		s.refuse(OriginTCP, w, r, p)
 		return

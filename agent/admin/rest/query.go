@@ -144,8 +144,8 @@ func editDistance(a, b string) int {
 
 const defaultLimit = 100
 
-// PageRequest is the requested page: at most limit items after the key after. Keys are compared as
-// text, in the order of the list.
+// PageRequest is the requested page: at most Limit items after the key After. Keys are compared as text, in the order of the
+// list.
 type PageRequest struct {
 	Limit int
 	After string

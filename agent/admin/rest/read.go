@@ -33,6 +33,7 @@ func (c *Call) Read() (fsm.View, error) {
 	defer cancel()
 	v, err := c.s.cfg.Backend.Read(ctx)
 	if err != nil {
+		// A stale response is of no use if the client has gone or the agent is stopping.
 		if c.Route.Fallback && c.Ctx.Err() == nil && !errors.Is(err, consensus.ErrClosed) {
 			return c.readLocal()
 		}
@@ -115,6 +116,7 @@ func (c *Call) waitForIndex() error {
 	if err != nil || !news {
 		return err
 	}
+	// One change can wake thousands of requests, so they take turns: see MaxResponding.
 	select {
 	case c.s.responseSlots <- struct{}{}:
 		c.holdsResponseSlot = true
@@ -162,6 +164,7 @@ func (c *Call) waitForChange(after uint64, wait time.Duration) (news bool, err e
 	if c.Caller.Kind != fsm.ActorUser {
 		return c.waitForTables(c.Route.tables, after, wait)
 	}
+	// A user's role can be withdrawn at any time, so the wait also wakes for changes to sign-ins and settings.
 	end := time.Now().Add(wait)
 	for seen := after; ; {
 		changed, err := c.waitForTables(c.Route.tables|signInTables, seen, time.Until(end))
@@ -184,6 +187,7 @@ func (c *Call) waitForTables(tables fsm.Tables, after uint64, d time.Duration) (
 	end := time.NewTimer(d)
 	defer end.Stop()
 	for {
+		// Subscribe before reading the state, so that a change in between is not missed.
 		changed, leave := c.s.changes.watch(tables)
 		if news = c.s.cfg.Backend.View().LastChange(tables) > after; !news {
 			select {

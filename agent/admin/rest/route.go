@@ -55,7 +55,7 @@ type response[T any] interface {
 	api.Answer
 }
 
-// Option is an option that modifies a route.
+// An Option changes a route as it is added to the table.
 type Option func(*Route)
 
 // WithFallback lets a read return stale data if there is no quorum.

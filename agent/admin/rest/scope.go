@@ -103,6 +103,7 @@ func (s *Scope) IncludesTask(v fsm.View, t *fsm.Task) bool {
 	switch {
 	case s == nil:
 		return true
+		// A token that is limited to documents covers only reloads, because other tasks have no document.
 	case t == nil, len(s.Documents) > 0 && t.Action != fsm.ActionReload:
 		return false
 	case len(s.Tasks) > 0 && !slices.ContainsFunc(s.Tasks, func(p string) bool { return rules.Matches(p, t.Name) }):
@@ -120,6 +121,7 @@ func (s *Scope) IncludesSession(v fsm.View, x api.Session) bool {
 	if s == nil {
 		return true
 	}
+	// A session without documents would pass the check below, although none of the token's patterns matches it.
 	if s.tasksOnly() || len(s.Documents) > 0 && len(x.Documents) == 0 || !s.MatchesNode(v, x.Engine.Node()) {
 		return false
 	}

@@ -79,7 +79,7 @@ type Server struct {
 	allowedNetworks    atomic.Pointer[allowedNetworks] // see networkAllowed
 }
 
-// Limits of a server.
+// Limits on the size, number and duration of a server's requests.
 const (
 	MaxBody    = 1 << 20
 	maxStreams = 10_240
@@ -112,7 +112,7 @@ func New(cfg Config, routes []Route) *Server {
 // Origin is the kind of listener on which a request arrived.
 type Origin string
 
-// The listeners of a server.
+// The kinds of listener: the agent's Unix socket, the TCP port for clients, and the cluster port.
 const (
 	OriginSocket Origin = "socket"
 	OriginTCP    Origin = "tcp"
@@ -126,6 +126,7 @@ func (s *Server) Routes() []Route { return s.routes }
 func (s *Server) mux(from Origin) http.Handler {
 	mux, hasConsole := http.NewServeMux(), from == OriginTCP && s.cfg.Console != nil
 	for _, rt := range s.routes {
+		// Internal routes exist only on the cluster port, and the others only off it.
 		if rt.Internal != (from == OriginPeer) || rt.page && !hasConsole {
 			continue
 		}
@@ -188,6 +189,7 @@ func (s *Server) run(from Origin, rt *Route, w http.ResponseWriter, r *http.Requ
 		return
 	}
 	c.markConnAuthenticated()
+	// Without a body the request has been read completely, so a long wait must not run into the read deadline.
 	if r.ContentLength == 0 {
 		c.ClearReadDeadline()
 	}
@@ -201,7 +203,8 @@ func (c *Call) recover() {
 		return
 	}
 	if p != http.ErrAbortHandler { //nolint:errorlint // a panic's value, never wrapped
-		c.s.log.Error().Func(logs.Notify("admin panic")).Interface("panic", p).Bytes("stack", debug.Stack()).Str(logs.Path, c.Route.Pattern).
+		c.s.log.Error().Func(logs.Notify("admin panic")).Interface("panic", p).Bytes("stack", debug.Stack()).
+			Str(logs.Path, c.Route.Pattern).
 			Msg("admin request panicked")
 		c.Writer.status = http.StatusInternalServerError
 	}

@@ -48,6 +48,7 @@ func (c *Call) checkCondition() error {
 	text, ok := strings.CutPrefix(match[0], `"`)
 	text, closed := strings.CutSuffix(text, `"`)
 	rev, err := strconv.ParseUint(text, 10, 64)
+	// Zero and fsm.Absent have special meanings in a command's condition, so they cannot be etags.
 	if !ok || !closed || err != nil || rev == 0 || fsm.Match(rev) == fsm.Absent {
 		return Malformed(fmt.Sprintf("If-Match: %s is not a valid etag", Truncate(match[0], 64)),
 			`use the resource's etag in quotes, as in If-Match: "812"`)
@@ -158,6 +159,7 @@ func (c *Call) Proposal(cmd fsm.Command) (fsm.Proposal, error) {
 	if !printable(key) || len(key) > 128 {
 		return p, Malformed(api.HeaderIdempotency+" is malformed", "use 1 to 128 printable ASCII characters")
 	}
+	// The actor is part of the ID, so that one caller's key never returns another caller's result.
 	sum := sha256.Sum256([]byte(p.Actor.String() + "\x00" + key))
 	copy(p.ID[:], sum[:])
 	if cluster := v.Cluster(); cluster != nil && cluster.FeatureLevel >= fsm.LevelKeys {
@@ -335,6 +337,7 @@ func refuseWidening(all []api.Widening, named []string, consent string) error {
 			sideEffects = append(sideEffects, w)
 		}
 	}
+	// Without the header, a request may open what it names, but nothing else.
 	if len(all) == 0 || consent == api.WidenAllow || consent == "" && len(sideEffects) == 0 {
 		return nil
 	}

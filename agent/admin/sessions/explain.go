@@ -33,6 +33,7 @@ func setVerdicts(r *api.Route, v fsm.View, held peer.EngineID) {
 		if e.Eligible {
 			e.Verdict = api.RouteIn
 		}
+		// An existing session stays on its engine. A new one goes to the first eligible engine, because the best come first.
 		if e.Engine == held && held != "" || held == "" && e.Eligible && best < 0 {
 			best = i
 		}

@@ -26,7 +26,8 @@ const defaultLogLines = 100
 
 func (h *handlers) listingRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/documents/{key}/log", fsm.RoleOperator, "Show the last lines of a document's output on all nodes", h.documentLog,
+		rest.ReadRoute("/v1/documents/{key}/log", fsm.RoleOperator,
+			"Show the last lines of a document's output on all nodes", h.documentLog,
 			rest.WithScope, rest.WithFallback, rest.WithQuery("limit", "number of lines, 1 to 1000; 100 by default")),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/document-log", "Show a document's output on this node", h.internalLog,
 			rest.WithQuery("document", ""), rest.WithQuery("limit", "")),

@@ -48,7 +48,7 @@ func (l *signInLinks) addFirst(first FirstLink) {
 	}
 }
 
-// Limits of sign-in links.
+// How long a sign-in link is valid, and how many a node keeps.
 const (
 	LinkLifetime = 2 * time.Minute
 	maxLinks     = 1000

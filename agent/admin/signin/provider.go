@@ -27,18 +27,19 @@ import (
 // This prevents another site from signing the browser in as a different user. The secret's cookie is SameSite=Lax, because browsers
 // do not send Strict cookies after a redirect from another site.
 
-// Constants of this flow. MaxSignInTries limits redirect loops.
+// The path, the cookie and the limits of this flow.
 const (
 	signInPath = "/console/sign-in"
 
 	secretCookieName = cookie.Reserved + "03"
-	secretLife       = 10 * time.Minute
-	MaxSignInTries   = 3
+	secretLife       = 10 * time.Minute // how long a sign-in at the provider may take
+	MaxSignInTries   = 3                // ends the redirect loop of a browser that accepts no cookies
 )
 
 // consoleAddress returns the entry of sign_in.consoles that matches the request's host, or "" if users cannot sign in there.
 func consoleAddress(c *rest.Call, v fsm.View) string {
-	if c.Origin != rest.OriginTCP || fsm.SignInProvider.In(v) == "" || fsm.SignInURL.In(v) == "" || fsm.TextKey(fsm.SignInRoles).In(v) == "" {
+	if c.Origin != rest.OriginTCP || fsm.SignInProvider.In(v) == "" || fsm.SignInURL.In(v) == "" ||
+		fsm.TextKey(fsm.SignInRoles).In(v) == "" {
 		return ""
 	}
 	for _, address := range fsm.SignInConsoles.In(v) {

@@ -86,6 +86,7 @@ func (p *userCookie) check(v fsm.View, text string, now time.Time) (who rest.Cal
 		p = &again
 	}
 	ends, from := p.ends(v), p.Origin()
+	// A terminal's token has no idle timeout, so only a browser's cookie is checked for activity.
 	if !p.terminal && !p.valid(now) || !now.Before(ends) || v.SignInEnded(p.Provider, p.Name, p.Revision, p.ID, p.id) ||
 		v.LoggedOut(p.Revision, from.Subject, from.Session) {
 		return rest.Caller{}, notSignedIn

@@ -45,6 +45,7 @@ func occurrences(c *rest.Call, task string) (api.List[api.Occurrence], error) {
 		return api.List[api.Occurrence]{}, err
 	}
 	inside := func(o *fsm.Occurrence) bool { return c.Caller.Scope.IncludesTask(v, v.Task(o.Task)) }
+	// A removed task still has its history. A task outside the scope gets the same error as an unknown one.
 	if task != "" && (v.Task(task) == nil && len(v.Occurrences(task)) == 0 || !c.Caller.Scope.IncludesTask(v, v.Task(task))) {
 		return api.List[api.Occurrence]{}, rest.NotFound("there is no task %q", rest.Truncate(task, 64))
 	}

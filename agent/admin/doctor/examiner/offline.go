@@ -130,7 +130,9 @@ func certificateFiles(cfg config.Config) []doctor.Certificate {
 
 // freePorts dials the ports that the agent would listen on. With the agent stopped, they should be free.
 func freePorts(ctx context.Context, nw transport.Network, cfg config.Config) []doctor.Port {
-	out := []doctor.Port{{Name: "cluster port", Addr: cfg.Cluster.Bind, Flag: "--bind"}, {Name: "door", Addr: cfg.Door.Listen, Flag: "--door"}}
+	out := []doctor.Port{
+		{Name: "cluster port", Addr: cfg.Cluster.Bind, Flag: "--bind"}, {Name: "door", Addr: cfg.Door.Listen, Flag: "--door"},
+	}
 	for i := range out {
 		out[i].Err = tryPort(ctx, nw, out[i].Addr)
 	}

@@ -83,8 +83,9 @@ func (e *Examiner) overdueBackups(ctx context.Context, v fsm.View, earlier []str
 	return e.withoutBackup(ctx, v, earlier, func(replicas []*fsm.Carrier) bool { return replicas[0].Node == e.Node.Self })
 }
 
-// withoutBackup returns the libraries that should be backed up, but have no replica on a node with a snapshot_dir. It considers
-// those with a replica on this node for which only returns true. If a node does not respond, its libraries count if assumed has them.
+// withoutBackup returns the libraries that should be backed up, but have no replica on a node with a snapshot_dir. It
+// considers the libraries that have a replica on this node and pass the filter only. If a node does not respond, a library is
+// reported only if it is listed in assumed.
 func (e *Examiner) withoutBackup(ctx context.Context, v fsm.View, assumed []string, only func([]*fsm.Carrier) bool) (out []string) {
 	if v.Cached() || e.SavesLibraries || fsm.SnapshotInterval.In(v) == 0 {
 		return nil
@@ -125,6 +126,7 @@ func (e *Examiner) Gauges() []prometheus.Collector {
 	return []prometheus.Collector{
 		gauge("usher_agent_data_disk_free_bytes", "Free space on the data directory's file system, measured every 30 seconds.",
 			func(d *doctor.Disk) uint64 { return d.Free }),
-		gauge("usher_agent_data_disk_size_bytes", "Size of the data directory's file system.", func(d *doctor.Disk) uint64 { return d.Total }),
+		gauge("usher_agent_data_disk_size_bytes", "Size of the data directory's file system.",
+			func(d *doctor.Disk) uint64 { return d.Total }),
 	}
 }

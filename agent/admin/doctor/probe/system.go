@@ -163,7 +163,8 @@ func Journal(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, nil
 	}
-	cmd := exec.CommandContext(ctx, journalctl, "--unit=usher.service", "--lines="+journalLines, "--output=short-iso", "--no-pager", "--quiet")
+	cmd := exec.CommandContext(ctx, journalctl, "--unit=usher.service", "--lines="+journalLines,
+		"--output=short-iso", "--no-pager", "--quiet")
 	cmd.WaitDelay = time.Second
 	text, err := cmd.Output()
 	if err != nil {

@@ -11,14 +11,14 @@
 # package's testdata/fuzz, where the tests pick it up; commit it with the fix. The generated corpus stays in Go's cache
 # (go clean -fuzzcache). Exit codes: 0 no failure found, 1 a failure found, 2 usage error.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/kit/lib.sh"
 cd "$(dirname "$0")/.."
-
-die() { printf 'fuzz.sh: %s\nnext: see the comment at the top of scripts/fuzz.sh\n' "$1" >&2; exit 2; }
 
 # seconds DURATION converts 90, 90s, 15m or 2h to seconds.
 seconds() {
   local n=${1%[smh]}
-  [[ $n =~ ^0*[1-9][0-9]*$ ]] || die "--for $1 is not a duration such as 90s, 15m or 8h"
+  [[ $n =~ ^0*[1-9][0-9]*$ ]] || usage_error "--for $1 is not a duration such as 90s, 15m or 8h"
   case $1 in *h) printf '%d' $((n * 3600)) ;; *m) printf '%d' $((n * 60)) ;; *) printf '%d' "$n" ;; esac
 }
 
@@ -41,13 +41,14 @@ every() {
 lasts=60 targets=differential
 while [ $# -gt 0 ]; do
   case $1 in
-    --for) [ $# -ge 2 ] || die "--for needs a value"; lasts=$(seconds "$2"); shift 2 ;;
+    -h | --help) help && exit ;;
+    --for) [ $# -ge 2 ] || usage_error "--for needs a value"; lasts=$(seconds "$2"); shift 2 ;;
     --all) targets=every; shift ;;
-    -*) die "unknown flag $1" ;;
+    -*) usage_error "unknown flag $1" ;;
     *)
-      [ $# -eq 2 ] || die "a target is a package's directory and a function: agent/wire/http1 FuzzRequest"
+      [ $# -eq 2 ] || usage_error "a target is a package's directory and a function: agent/wire/http1 FuzzRequest"
       pair="$1 $2"
-      every | grep -qxF "$pair" || die "there is no target $pair"
+      every | grep -qxF "$pair" || usage_error "there is no target $pair"
       targets=one; shift 2 ;;
   esac
 done

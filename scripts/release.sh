@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Builds the files of a release. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/kit/lib.sh"
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/release/package/windows.sh
 . scripts/release/package/windows.sh
@@ -41,25 +43,19 @@ Exit codes: 0 success, 1 failure, 2 usage error.
 TEXT
 }
 
-# die WHAT NEXT [CODE]
-die() {
-  printf 'release.sh: %s\nnext: %s\n' "$1" "$2" >&2
-  exit "${3:-1}"
-}
-
 parse() {
   version='' out=dist target=''
   while [ $# -gt 0 ]; do
     case $1 in
       -h | --help) help && exit 0 ;;
       --out | --target)
-        [ $# -ge 2 ] || die "$1 needs a value" "see release.sh --help" 2
+        [ $# -ge 2 ] || usage_error "$1 needs a value"
         if [ "$1" = --out ]; then out=$2; else target=$2; fi
         shift
         ;;
       *)
         [[ -z $version && $1 =~ ^v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.-]+)?$ ]] ||
-          die "$1 is not a version such as v1.2.3" "see release.sh --help" 2
+          usage_error "$1 is not a version such as v1.2.3"
         version=$1
         ;;
     esac
@@ -73,7 +69,7 @@ checkout() {
   local commit tagged
   commit=$(git rev-parse HEAD)
   tagged=$(git rev-parse --quiet --verify "refs/tags/$version^{commit}") || tagged=$commit
-  [ "$tagged" = "$commit" ] || die "the tag $version points to a different commit" "git checkout $version, or choose another version"
+  [ "$tagged" = "$commit" ] || die "the tag $version points to a different commit"$'\n'"next: git checkout $version, or choose another version"
   [ -z "$(git status --porcelain)" ] || printf 'release.sh: uncommitted changes are not included\n' >&2
   git init --quiet "$work/tree"
   git -C "$work/tree" fetch --quiet --no-tags --depth 1 "$PWD" "$commit"

@@ -19,17 +19,18 @@
 # the script prints a replay command and keeps the output in out/sim. The exit code is 1 if any seed failed. --jobs sets
 # the number of parallel processes; the default is one per CPU.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/kit/lib.sh"
 cd "$(dirname "$0")/.."
-
-die() { printf 'sim.sh: %s\nnext: see the comment at the top of scripts/sim.sh\n' "$1" >&2; exit 2; }
 
 what=both seeds='' from=1 lasts='' jobs='' seed='' repeat=1 log=false operations=2000000 occurrences=100000
 case ${1:-} in raft | cluster | seats | scheduler) what=$1; shift ;; esac
 while [ $# -gt 0 ]; do
   case $1 in
+    -h | --help) help && exit ;;
     --log) log=true; shift; continue ;;
-    --seeds | --from | --for | --jobs | --seed | --repeat | --operations | --occurrences) [ $# -ge 2 ] || die "$1 needs a value" ;;
-    *) die "unknown argument $1" ;;
+    --seeds | --from | --for | --jobs | --seed | --repeat | --operations | --occurrences) [ $# -ge 2 ] || usage_error "$1 needs a value" ;;
+    *) usage_error "unknown argument $1" ;;
   esac
   case $1 in
     --seeds) seeds=$2 ;;
@@ -44,9 +45,9 @@ while [ $# -gt 0 ]; do
   shift 2
 done
 for n in "$from" "${seeds:-1}" "${jobs:-1}" "${seed:-1}" "$repeat" "$operations" "$occurrences"; do
-  [[ $n =~ ^[1-9][0-9]*$ ]] || die "$n is not a positive integer"
+  [[ $n =~ ^[1-9][0-9]*$ ]] || usage_error "$n is not a positive integer"
 done
-if [ "$what" = both ] && [ -n "$seed$seeds" ]; then die "--seed and --seeds need a simulation: raft, cluster, seats or scheduler"; fi
+if [ "$what" = both ] && [ -n "$seed$seeds" ]; then usage_error "--seed and --seeds need a simulation: raft, cluster, seats or scheduler"; fi
 
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests that building the same commit twice produces identical releases. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../kit/lib.sh"
 cd "$(dirname "$0")/../.."
 
 help() {
@@ -31,10 +33,7 @@ parse() {
         target=${2:?--target needs a value}
         shift
         ;;
-      *)
-        printf 'reproducible.sh: unknown argument %s\nnext: see reproducible.sh --help\n' "$1" >&2
-        exit 2
-        ;;
+      *) usage_error "unknown argument $1" ;;
     esac
     shift
   done

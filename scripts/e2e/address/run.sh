@@ -3,19 +3,15 @@
 # It needs root and takes about two minutes. USHER_BINARY names a binary; otherwise one is built.
 #
 #   site a: n1, n2, resolver n11  ---- a link that is cut ----  site b: n3, n4, resolver n12
-# shellcheck disable=SC2317 # the conditions are called through within
+# shellcheck disable=SC2317 # the conditions are called through timed
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 # shellcheck source=scripts/kit/debian.sh
 source scripts/kit/debian.sh
 
 net=10.0.0 name=bi.example.com floating=10.0.0.100 seen=''
-
-fail() {
-  tail -n 8 "$work"/*.log >&2
-  printf 'FAILED: %s\n' "$*" >&2
-  exit 1
-}
 
 # manual LANGUAGE prints the manual's code blocks in that language.
 manual() { sed -n "/^\`\`\`$1\$/,/^\`\`\`\$/{/^\`/!p}" docs/address.md; }
@@ -26,15 +22,13 @@ signal() { kill "-$1" "$(<"$work/n$2/LOCK")"; }
 # background N LOG COMMAND... starts a process that ends with this script's PID namespace at the latest.
 background() { on "$1" setsid --fork "${@:3}" >>"$work/$2.log" 2>&1; }
 
-# within SECONDS WHAT CONDITION... waits for the condition and prints how long that took.
-within() {
-  local began took met=no
+# timed SECONDS WHAT CONDITION... is within, but checks the limit to the millisecond and prints how long the wait took.
+timed() {
+  local began took
   began=$(date +%s%3N)
-  while [ "$met" = no ]; do
-    if "${@:3}"; then met=yes; else sleep 0.2; fi
-    took=$(($(date +%s%3N) - began))
-    [ "$took" -le $(($1 * 1000)) ] || fail "not within $1 s: $2; last seen: $seen"
-  done
+  within "$@"
+  took=$(($(date +%s%3N) - began))
+  [ "$took" -le $(($1 * 1000)) ] || fail "took $took ms, want at most $1 s: $2"
   printf '%3d.%d s  %s\n' $((took / 1000)) $((took % 1000 / 100)) "$2"
 }
 
@@ -66,11 +60,11 @@ form_cluster() {
   on 1 "$work/usher" init --data-dir "$work/n1" --name n1 --advertise "$net.1" --output json |
     sed -n 's/.*"join_token": "\([^"]*\)".*/\1/p' >"$work/token"
   start 1
-  within 60 "the first door serves" serves "$net.1"
+  timed 60 "the first door serves" serves "$net.1"
   start 2 "${join[@]}"
   start 3 "${join[@]}"
   start 4 "${join[@]}" --dns :53
-  within 120 "the cluster has formed" healthy
+  timed 120 "the cluster has formed" healthy
   while read -ra words; do usher "${words[@]}" >/dev/null; done < <(manual sh | sed -n 's/^sudo usher //p')
 }
 
@@ -102,11 +96,11 @@ lists() {
 
 try_queries() {
   local type
-  within 25 "n1 lists all doors" lists 11 '1 2 3 4' "@$net.1" "$name"
-  within 25 "n2 lists them over TCP" lists 11 '1 2 3 4' +tcp "@$net.2" "$name"
+  timed 25 "n1 lists all doors" lists 11 '1 2 3 4' "@$net.1" "$name"
+  timed 25 "n2 lists them over TCP" lists 11 '1 2 3 4' +tcp "@$net.2" "$name"
   on 4 ip address add "$net.44/24" dev eth0
-  within 25 "n4 responds from its second address" lists 11 '1 2 3 4' "@$net.44" "$name"
-  within 25 "the resolver follows the delegation" lists 11 '1 2 3 4' @127.0.0.1 "a.b.$name"
+  timed 25 "n4 responds from its second address" lists 11 '1 2 3 4' "@$net.44" "$name"
+  timed 25 "the resolver follows the delegation" lists 11 '1 2 3 4' @127.0.0.1 "a.b.$name"
   for type in AAAA HTTPS CAA NS; do
     seen=$(on 11 dig @127.0.0.1 "$name" "$type")
     [[ $seen == *NOERROR*"ANSWER: 0"* ]] || fail "the response for $type is not empty: $seen"
@@ -114,29 +108,29 @@ try_queries() {
 }
 
 try_failures() {
-  within 25 "the resolver lists all doors" lists 11 '1 2 3 4'
+  timed 25 "the resolver lists all doors" lists 11 '1 2 3 4'
   usher node drain n2 --detach >/dev/null 2>&1
-  within 25 "a drained door disappears" lists 11 '1 3 4'
+  timed 25 "a drained door disappears" lists 11 '1 3 4'
   usher node activate n2 >/dev/null
-  within 25 "it returns" lists 11 '1 2 3 4'
+  timed 25 "it returns" lists 11 '1 2 3 4'
   signal KILL 1
-  within 25 "a killed door and name server disappears" lists 11 '2 3 4'
+  timed 25 "a killed door and name server disappears" lists 11 '2 3 4'
   start 1
-  within 60 "it returns" lists 11 '1 2 3 4'
+  timed 60 "it returns" lists 11 '1 2 3 4'
 }
 
 try_sites() {
   local n
   for n in 1 2; do usher node set "n$n" --tags site.a >/dev/null; done
   for n in 3 4; do usher node set "n$n" --tags site.b >/dev/null; done
-  within 25 "n1 lists its own site" lists 12 '1 2' "@$net.1" "$name"
-  within 25 "n3 lists its own site" lists 11 '3 4' "@$net.3" "$name"
+  timed 25 "n1 lists its own site" lists 12 '1 2' "@$net.1" "$name"
+  timed 25 "n3 lists its own site" lists 11 '3 4' "@$net.3" "$name"
   for n in 3 4 12; do ip link set "port$n" master apart; done
-  within 25 "after a partition, each site resolves to its own doors" sites_apart
+  timed 25 "after a partition, each site resolves to its own doors" sites_apart
   sleep 15 # until the caches have expired and one side has lost its quorum
-  within 25 "they keep doing so" sites_apart
+  timed 25 "they keep doing so" sites_apart
   for n in 3 4 12; do ip link set "port$n" master joined; done
-  within 120 "the cluster has healed" healthy
+  timed 120 "the cluster has healed" healthy
 }
 
 sites_apart() { lists 11 '1 2' && lists 12 '3 4'; }
@@ -157,21 +151,21 @@ try_keepalived() {
     background "$n" "keepalived$n" env -i "$(command -v keepalived)" --dont-fork --log-console --no-syslog --vrrp \
       --use-file "$work/keepalived.conf" --pid "/run/keepalived$n.pid" --vrrp_pid "/run/vrrp$n.pid"
   done
-  within 30 "one node has the floating address" moved 0
+  timed 30 "one node has the floating address" moved 0
   n=$(holders)
   signal KILL "$n"
-  within 10 "it moves from a killed agent" moved "$n"
+  timed 10 "it moves from a killed agent" moved "$n"
   next=$(holders)
   start "$n"
-  within 60 "the agent is back" healthy
+  timed 60 "the agent is back" healthy
   sleep 7 # long enough for two probes and an election of VRRP
   [ "$(holders)" = "$next" ] || fail "the address did not stay on n$next"
   signal TERM "$next"
-  within 10 "it moves from a stopping agent" moved "$next"
+  timed 10 "it moves from a stopping agent" moved "$next"
   on 11 curl --noproxy '*' -s -o /dev/null "http://$net.$next:8080/usher/status" || fail "the door closed before the address had moved"
   n=$(holders)
   ip link set "port$n" nomaster
-  within 10 "it moves from a silent machine" moved "$n"
+  timed 10 "it moves from a silent machine" moved "$n"
 }
 
 if [ "${1:-}" = --inside ] && [ $$ = 1 ]; then
@@ -186,7 +180,8 @@ if [ "${1:-}" = --inside ] && [ $$ = 1 ]; then
   printf 'ok: %s s\n' "$SECONDS"
   exit
 fi
-[ $# = 0 ] || { printf 'address/run.sh takes no arguments; see the comment at its top\n' >&2 && exit 2; }
+case ${1:-} in -h | --help) help && exit ;; esac
+[ $# = 0 ] || usage_error "unknown argument $1"
 work=$(mktemp -d) binary=''
 trap 'rm -rf "$work"' EXIT
 build_usher -tags ''

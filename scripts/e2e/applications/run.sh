@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests real applications behind the doors, with signed-in users. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 # shellcheck source=scripts/kit/debian.sh
 . scripts/kit/debian.sh
@@ -39,8 +41,7 @@ case "${1:-} $#" in
   "-h "* | "--help "*) help && exit ;;
   " 0") ;;
   *)
-    [ "$*" = "--only placement" ] || [ "$*" = "--only apps" ] ||
-      { printf 'applications/run.sh: wrong arguments: %s\nnext: see applications/run.sh --help\n' "$*" >&2 && exit 2; }
+    [ "$*" = "--only placement" ] || [ "$*" = "--only apps" ] || usage_error "wrong arguments: $*"
     trial=("--$2")
     ;;
 esac

@@ -2,6 +2,8 @@
 # Tests a cluster with third-party clients (curl, nghttp, h2load, gRPC, Firefox, Chromium) and engines (Debian's Shiny
 # and Jupyter), including what happens to a browser's session when agents are killed. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 # shellcheck source=scripts/e2e/clients/cluster.sh
 source scripts/e2e/clients/cluster.sh
@@ -37,11 +39,6 @@ Parts whose programs are missing are reported as skipped. Needs Go and Linux, an
 listens on free loopback ports. Set USHER_CLIENTS_BINARY to test an existing binary instead of building one.
 Exit codes: 0 all parts that ran passed, 1 a part failed, 2 usage error.
 TEXT
-}
-
-usage_error() {
-  printf 'clients/run.sh: %s\nnext: see clients/run.sh --help\n' "$1" >&2
-  exit 2
 }
 
 # need PACKAGE:PROGRAM-OR-FILE... fails and reports a skip if a package is missing. With --install it installs it first.

@@ -6,25 +6,16 @@
 #   ./scripts/e2e/containers/run.sh           with a binary built from this checkout
 #   ./scripts/e2e/containers/run.sh BINARY    with this one
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 
 nodes=(0 1 2)
 pids=()
 
-fail() {
-  tail -n 15 "$work"/*.log >&2 || true
-  printf 'FAILED: %s\n' "$*" >&2
-  exit 1
-}
-
 # await WHAT COMMAND... repeats the command until it succeeds. The limit only guards against a hang.
-await() {
-  local end=$((SECONDS + 120))
-  until "${@:2}" >/dev/null 2>&1; do
-    [ "$SECONDS" -lt "$end" ] || fail "$1"
-    sleep 0.5
-  done
-}
+await() { within 120 "$1" silently "${@:2}"; }
+silently() { "$@" >/dev/null 2>&1; }
 
 # values FILE KEY... prints a value or list from a YAML or JSON file.
 values() { ruby -ryaml -e 'puts YAML.safe_load(File.read(ARGV.shift), aliases: true).dig(*ARGV)' "$@"; }
@@ -148,6 +139,7 @@ inside() {
   printf 'ok: the first node lost its volume and joined again\n'
 }
 
+case ${1:-} in -h | --help) help && exit ;; esac
 umask 022
 if [ "${1:-}" = --inside ]; then
   work=$2

@@ -4,29 +4,12 @@
 #
 #   ./scripts/e2e/edge/run.sh
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 
 outside=203.0.113 dmz=192.0.2
 declare -A pids
-
-# expect WHAT COMMAND...
-expect() {
-  "${@:2}" >said 2>&1 || {
-    tail -n 12 ./*.log said >&2
-    printf 'FAILED: %s\n' "$1" >&2
-    exit 1
-  }
-  printf 'ok: %s\n' "$1"
-}
-
-# soon COMMAND... repeats the command until it succeeds. The limit only guards against a hang.
-soon() {
-  local end=$((SECONDS + 60))
-  until "$@"; do
-    [ "$SECONDS" -lt "$end" ] || return 1
-    sleep 0.2
-  done
-}
 
 says() {
   local text
@@ -35,7 +18,6 @@ says() {
   grep -Eaq -- "$1" <<<"$text"
 }
 
-fails() { ! "$@"; }
 usher() { ./usher --address "unix:$PWD/n3.sock" "$@"; }
 sessions() { usher --output json session list | grep -E '"id": "[0-9a-f]{32}"' | sort; }
 
@@ -162,15 +144,15 @@ sign_in() {
   expect "the user reaches the engine" says engine=app user --cookie-jar jar https://bi.example/
 }
 
-# work requests pages until the file "stop" exists. Like a browser, it repeats a request once if its connection breaks.
-work() { until [ -e stop ]; do status --retry 1 --retry-all-errors https://bi.example/ 2>/dev/null || true; done >>results; }
+# browse requests pages until the file "stop" exists. Like a browser, it repeats a request once if its connection breaks.
+browse() { until [ -e stop ]; do status --retry 1 --retry-all-errors https://bi.example/ 2>/dev/null || true; done >>results; }
 has_results() { [ "$(wc -l <results)" -ge "$1" ]; }
 
 kill_under_load() {
   local before victim
   before=$(sessions)
   touch results
-  for _ in 1 2 3 4; do work & done
+  for _ in 1 2 3 4; do browse & done
   for victim in n1 edge10 ''; do
     soon has_results $(($(wc -l <results) + 100))
     sleep 1.5 # so that a request and its repetition do not meet both failures
@@ -197,8 +179,10 @@ check_isolation() {
   expect "none contains the secret" fails grep -qFf edge.secret shown
 }
 
+case ${1:-} in -h | --help) help && exit ;; esac
 if [ "${1:-}" = --isolated ]; then
-  cd "$2"
+  work=$2
+  cd "$work"
   umask 077
   make_network
   start_cluster

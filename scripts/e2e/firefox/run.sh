@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests in Firefox that an application works in another site's frame. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 
 help() {
@@ -17,15 +19,10 @@ Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
 }
 
-die() {
-  printf 'firefox/run.sh: %s\n' "$1" >&2
-  exit "${2:-1}"
-}
-
 case "${1:-}" in
   '') ;;
   -h | --help) help && exit ;;
-  *) die "unknown argument $1: see --help" 2 ;;
+  *) usage_error "unknown argument $1" ;;
 esac
 
 USHER_FIREFOX=$(command -v "${USHER_FIREFOX:-firefox-esr}") || die "no Firefox: apt-get install firefox-esr"

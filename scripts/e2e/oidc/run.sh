@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests sign-in and sign-out with a third-party OpenID Connect provider. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 # shellcheck source=scripts/kit/debian.sh
 . scripts/kit/debian.sh
@@ -20,20 +22,6 @@ binary instead of building one.
 
 Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
-}
-
-die() {
-  printf 'oidc/run.sh: %s\n' "$1" >&2
-  exit "${2:-1}"
-}
-
-# within SECONDS WHAT COMMAND...: waits until the command succeeds.
-within() {
-  local end=$((SECONDS + $1))
-  until "${@:3}"; do
-    [ "$SECONDS" -lt "$end" ] || die "$2: not within $1 s"$'\n'"$(tail -n 5 "$work"/*.log)"
-    sleep 0.2
-  done
 }
 
 has_line() { [ "$(wc -l <"$1")" -gt 0 ]; }
@@ -143,5 +131,5 @@ run() {
 case ${1:-} in
   '') run ;;
   -h | --help) help ;;
-  *) die "unknown argument $1; see --help" 2 ;;
+  *) usage_error "unknown argument $1" ;;
 esac

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests that a release installs as documented. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 
 help() {
@@ -19,12 +21,7 @@ Exit codes: 0 passed or skipped, 1 failed, 2 usage error.
 TEXT
 }
 
-die() {
-  printf 'packages/run.sh: %s\n' "$1" >&2
-  exit "${2:-1}"
-}
-
-step() { printf -- '-- %s (%d s so far)\n' "$*" "$SECONDS"; }
+show_logs() { :; } # there are no logs in $work
 
 # debian prints the path of a cached archive of a minimal Debian system, creating it if necessary.
 debian() {
@@ -62,16 +59,6 @@ build() {
 in_root() { chroot "$work/root" env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"; }
 # start uses the same umask as the unit.
 start() { in_root sh -c 'umask 077 && exec /usr/share/usher/provision.sh start' && in_root /usr/share/usher/provision.sh wait 1; }
-
-# expect WHAT COMMAND...
-expect() {
-  local what=$1
-  shift
-  "$@" >"$work/said" 2>&1 || {
-    cat "$work/said" >&2
-    die "failed: $what"
-  }
-}
 
 # check_version NAME checks that the installed binary belongs to that release.
 check_version() {
@@ -159,7 +146,7 @@ main() {
       return
       ;;
   esac
-  [ $# -eq 0 ] || [ $# -eq 2 ] || die "give two directories, or none: see --help" 2
+  [ $# -eq 0 ] || [ $# -eq 2 ] || usage_error "give two directories, or none"
   [ "$(id -u)" -eq 0 ] || die "this needs root"
   if ! command -v debootstrap >/dev/null; then
     printf 'SKIPPED: debootstrap is not installed: the packages were not tested\n'
@@ -177,7 +164,7 @@ main() {
   else
     build
   fi
-  unshare --net --mount --pid --fork --kill-child "$0" --inside "$work"
+  unshare --net --mount --pid --fork --kill-child "$self" --inside "$work"
 }
 
 main "$@"

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests third-party proxies in front of the doors, with their usual configurations. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 # shellcheck source=scripts/kit/debian.sh
 . scripts/kit/debian.sh
@@ -30,7 +32,7 @@ TEXT
 case "${1:-} $#" in
   "-h "* | "--help "*) help && exit ;;
   " 0" | "--pause 2") ;;
-  *) printf 'proxies/run.sh: wrong arguments: %s\nnext: see proxies/run.sh --help\n' "$*" >&2 && exit 2 ;;
+  *) usage_error "wrong arguments: $*" ;;
 esac
 [ "$(uname -s)" = Linux ] || { printf 'SKIPPED: proxies/run.sh needs Linux\n' && exit; }
 

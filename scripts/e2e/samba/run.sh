@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests that Active Directory users can sign in. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 
 help() {
@@ -18,11 +20,6 @@ Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
 }
 
-die() {
-  printf 'samba/run.sh: %s\n' "$1" >&2
-  exit "${2:-1}"
-}
-
 # outside downloads the packages, builds the test, and enters new namespaces.
 outside() {
   [ "$(id -u)" -eq 0 ] || die "needs root"
@@ -33,7 +30,7 @@ outside() {
   apt-get install -qq -y --no-install-recommends --download-only -o "Dir::Cache::archives=$debs" \
     samba-ad-dc samba samba-ad-provision winbind >/dev/null
   CGO_ENABLED=0 go test -c -o "$work/ldap.test" ./agent/auth/ldap
-  unshare --net --mount --pid --fork --kill-child "$0" --inside "$work" "$debs"
+  unshare --net --mount --pid --fork --kill-child "$self" --inside "$work" "$debs"
 }
 
 # inside puts Samba into a root whose changes are kept in memory.
@@ -48,8 +45,9 @@ inside() {
   mount -t proc proc "$work/root/proc"
   mount --bind /dev "$work/root/dev"
   mkdir -p "$work/root/samba"
-  cp "$debs"/*.deb "$work/ldap.test" scripts/e2e/samba/run.sh "$work/root/samba"
-  chroot "$work/root" /bin/bash /samba/run.sh --controller
+  cp "$debs"/*.deb "$work/ldap.test" "$work/root/samba"
+  cp --parents scripts/e2e/samba/run.sh scripts/kit/lib.sh "$work/root/samba" # the checkout may be on another file system
+  chroot "$work/root" /bin/bash /samba/scripts/e2e/samba/run.sh --controller
 }
 
 # controller creates the domain corp.example and runs the test against it.
@@ -114,5 +112,5 @@ case ${1:-} in
   --inside) inside "$2" "$3" ;;
   --controller) controller ;;
   -h | --help) help ;;
-  *) die "unknown argument $1; see --help" 2 ;;
+  *) usage_error "unknown argument $1" ;;
 esac

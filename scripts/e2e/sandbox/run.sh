@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests that every agent option works under the systemd unit's system call filter. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 # shellcheck source=scripts/kit/debian.sh
 . scripts/kit/debian.sh
@@ -19,11 +21,6 @@ folders of libraries; an engine of another user reads files there, and saves som
 
 Exit codes: 0 all works, 1 an option does not work, 2 the command line is wrong.
 TEXT
-}
-
-die() {
-  printf 'sandbox/run.sh: %s\n' "$1" >&2
-  exit "${2:-1}"
 }
 
 # calls_of SET prints the system calls of a set, and of the sets in it.
@@ -212,7 +209,7 @@ main() {
   case ${1:-} in
     -h | --help) help && exit 0 ;;
     '' | --inside) ;;
-    *) die "unknown argument $1: see --help" 2 ;;
+    *) usage_error "unknown argument $1" ;;
   esac
   if [ "${1:-}" = --inside ]; then
     work=$2 binary=$2/usher
@@ -224,7 +221,7 @@ main() {
   trap 'rm -rf "$work"' EXIT
   build_usher -tags ''
   [ "$binary" = "$work/usher" ] || cp "$binary" "$work/usher"
-  unshare --net --pid --fork --mount-proc "$0" --inside "$work"
+  unshare --net --pid --fork --mount-proc "$self" --inside "$work"
 }
 
 main "$@"

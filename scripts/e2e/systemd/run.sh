@@ -5,6 +5,8 @@
 #   ./scripts/e2e/systemd/run.sh            with a package built from the last commit
 #   ./scripts/e2e/systemd/run.sh PACKAGE    with this one
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
 
 # boot ROOT runs in the new namespaces and becomes systemd. The kernel's settings are read-only, and only harmless devices
@@ -29,31 +31,11 @@ boot() {
 }
 
 guest() { nsenter --target "$init" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin "$@"; }
+show_logs() { guest journalctl --no-pager -n 30; }
 property() { guest systemctl show --value --property "$1" usher; }
 says() { grep -q -- "$1" <<<"$(guest "${@:2}" 2>&1)"; }
-fails() { ! "$@"; }
 booted() { init=$(ps -o pid= --ppid "$outer" | tr -d ' ') && [ "$(cat "/proc/$init/comm")" = systemd ] && guest systemctl is-active basic.target; }
 restarted() { [ "$(property NRestarts)" = 1 ] && guest systemctl is-active usher; }
-
-# expect WHAT COMMAND...
-expect() {
-  "${@:2}" >"$work/said" 2>&1 || {
-    guest journalctl --no-pager -n 30 >&2 || true
-    cat "$work/said" >&2
-    printf 'FAILED: %s\n' "$1" >&2
-    exit 1
-  }
-  printf 'ok: %s\n' "$1"
-}
-
-# soon COMMAND... repeats the command until it succeeds. The limit only guards against a hang.
-soon() {
-  local end=$((SECONDS + 60))
-  until "$@" >/dev/null 2>&1; do
-    [ "$SECONDS" -lt "$end" ] || return 1
-    sleep 0.5
-  done
-}
 
 # run_app deploys an app that reports what its sandbox allows. It never listens, which does not matter here.
 run_app() {
@@ -127,7 +109,7 @@ cleanup() {
   if [ -n "${outer:-}" ]; then
     kill -KILL "$outer" || true # unshare then kills systemd, and with it the namespace
     wait "$outer" 2>/dev/null || true
-    soon find "$cgroup" -depth -type d -delete
+    soon find "$cgroup" -depth -type d -delete 2>/dev/null
   fi
   rm -rf --one-file-system "$work"
 }
@@ -157,4 +139,8 @@ main() {
   operate
 }
 
-if [ "${1:-}" = --boot ]; then boot "$2"; else main "$@"; fi
+case ${1:-} in
+  -h | --help) help ;;
+  --boot) boot "$2" ;;
+  *) main "$@" ;;
+esac

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tests usher for Windows under Wine. See --help.
 set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
 
 help() {
   cat <<'TEXT'
@@ -20,12 +22,6 @@ Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
 }
 
-die() {
-  printf 'wine/run.sh: %s\n' "$1" >&2
-  exit "${2:-1}"
-}
-
-self=$(realpath "$0")
 system=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/usher-ci/wine-trixie
 # The overrides keep Wine from offering to download .NET and a browser.
 variables=(
@@ -105,8 +101,8 @@ main() {
     --install) install_system; return ;;
     --inside) work=$2; inside "${@:3}"; return ;;
     '' | test | cluster) ;;
-    run) [ $# -gt 1 ] || die "run needs a command" 2 ;;
-    *) die "unknown argument $1: see --help" 2 ;;
+    run) [ $# -gt 1 ] || usage_error "run needs a command" ;;
+    *) usage_error "unknown argument $1" ;;
   esac
   [ "$(id -u)" -eq 0 ] || die "this needs root"
   work=$(mktemp -d)

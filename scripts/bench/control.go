@@ -22,7 +22,7 @@ const (
 	askTimeout = 20 * time.Second       // per request; longer than an agent keeps retrying
 )
 
-// kind is a type of operation.
+// kind says whether a scenario writes, reads linearizably or reads locally.
 type kind int
 
 const (
@@ -31,7 +31,7 @@ const (
 	stale      // a local read, which etcd calls serializable
 )
 
-// scenario is one measurement.
+// scenario is a kind of request, and how many clients send it to which node.
 type scenario struct {
 	name     string
 	kind     kind
@@ -42,7 +42,7 @@ type scenario struct {
 var (
 	oneWriter    = scenario{"writes, 1 writer", put, 1, false}
 	manyWriters  = scenario{"writes, 64 writers", put, 64, false}
-	followWrites = scenario{"writes, 64 writers, through a follower", put, 64, true} // runs next to manyWriters, which it is compared with
+	followWrites = scenario{"writes, 64 writers, through a follower", put, 64, true} // compared with manyWriters, so it runs next to it
 	linearizable = scenario{"linearizable reads, 64 readers", get, 64, false}
 
 	scenarios = []scenario{
@@ -111,7 +111,8 @@ func control(ctx context.Context, args []string, out, progress io.Writer) error 
 				return err
 			})
 			if err == nil && name == "usher" {
-				err = onCluster(ctx, cluster.Config{Binary: r.Binary, Nodes: 3}, func(c *cluster.Cluster) error { return onUsher(ctx, c, on) })
+				cfg := cluster.Config{Binary: r.Binary, Nodes: 3}
+				err = onCluster(ctx, cfg, func(c *cluster.Cluster) error { return onUsher(ctx, c, on) })
 			} else if err == nil {
 				err = inDirectory(func(dir string) error { return onEtcd(ctx, binary, dir, on) })
 			}

@@ -76,7 +76,8 @@ func failover(ctx context.Context, args []string, out, progress io.Writer) error
 				return err
 			}
 			stop := func(i int) (time.Time, error) { at := time.Now(); return at, c.Agents[i].Signal(syscall.SIGSTOP) }
-			if err := m.lose(ctx, c, stopped, max(1, kills/8), stop, func(i int) error { return c.Agents[i].Signal(syscall.SIGCONT) }); err != nil {
+			resume := func(i int) error { return c.Agents[i].Signal(syscall.SIGCONT) }
+			if err := m.lose(ctx, c, stopped, max(1, kills/8), stop, resume); err != nil {
 				return err
 			}
 			return m.move(ctx, c, moves)
@@ -208,8 +209,12 @@ func (m *failing) figures() (report.Table, []report.Goal) {
 	var goals []report.Goal
 	for _, s := range m.found {
 		slices.Sort(s.took)
-		median, p95, most := report.Milliseconds(report.Median(s.took)), report.Milliseconds(report.Percentile(s.took, 0.95)), report.Milliseconds(report.Percentile(s.took, 1))
-		t.Rows = append(t.Rows, []string{s.what, fmt.Sprint(s.nodes), fmt.Sprint(len(s.took)), fmt.Sprintf("%.0f", median), fmt.Sprintf("%.0f", p95), fmt.Sprintf("%.0f", most)})
+		median := report.Milliseconds(report.Median(s.took))
+		p95, most := report.Milliseconds(report.Percentile(s.took, 0.95)), report.Milliseconds(report.Percentile(s.took, 1))
+		t.Rows = append(t.Rows, []string{
+			s.what, fmt.Sprint(s.nodes), fmt.Sprint(len(s.took)),
+			fmt.Sprintf("%.0f", median), fmt.Sprintf("%.0f", p95), fmt.Sprintf("%.0f", most),
+		})
 		goal := func(name string, value, limit float64) {
 			goals = append(goals, report.Goal{Name: fmt.Sprintf("%s, %d nodes, %s", s.what, s.nodes, name), Unit: " ms", Limit: limit, Value: value, Note: fmt.Sprintf("of %d", len(s.took))})
 		}

@@ -61,12 +61,16 @@ func files(ctx context.Context, args []string, out, progress io.Writer) error {
 	if relay {
 		return relayed(ctx, r)
 	}
-	works := []fileWork{{fmt.Sprintf("one file of %d MiB", large), 1, large << 20, 0.8, 0.7}, {fmt.Sprintf("%d files of 20 KiB", many), many, 20 << 10, 0.75, 0}}
+	works := []fileWork{
+		{fmt.Sprintf("one file of %d MiB", large), 1, large << 20, 0.8, 0.7},
+		{fmt.Sprintf("%d files of 20 KiB", many), many, 20 << 10, 0.75, 0},
+	}
 	ours, theirs, others := map[string][]transfer{}, map[string][]transfer{}, map[string][]transfer{}
 	var shown []float64
 	for round := range rounds {
 		r.Say("round %d of %d", round+1, rounds)
-		err := onCluster(ctx, cluster.Config{Binary: r.Binary, Nodes: 2, Engines: []string{"builtin", "builtin"}, Libraries: true}, func(c *cluster.Cluster) error {
+		cfg := cluster.Config{Binary: r.Binary, Nodes: 2, Engines: []string{"builtin", "builtin"}, Libraries: true}
+		err := onCluster(ctx, cfg, func(c *cluster.Cluster) error {
 			b := &fileBench{c: c, dir: c.Agents[0].Top(), rsync: rsync, sshd: sshd}
 			defer b.close()
 			if err := b.open(ctx); err != nil {
@@ -112,7 +116,8 @@ func files(ctx context.Context, args []string, out, progress io.Writer) error {
 		row := []string{w.name, fmt.Sprintf("%.2f", took), "", "", fmt.Sprintf("%.2f", cpu), "", "", "", ""}
 		if rsync != "" {
 			other, otherCPU := medians(theirs[w.name])
-			row[2], row[3], row[5], row[6] = fmt.Sprintf("%.2f", other), fmt.Sprintf("%.2f", took/other), fmt.Sprintf("%.2f", otherCPU), fmt.Sprintf("%.2f", cpu/otherCPU)
+			row[2], row[3] = fmt.Sprintf("%.2f", other), fmt.Sprintf("%.2f", took/other)
+			row[5], row[6] = fmt.Sprintf("%.2f", otherCPU), fmt.Sprintf("%.2f", cpu/otherCPU)
 			goals = append(goals, report.Goal{Name: w.name + ", of rsync's time", Value: took / other, Limit: w.goal})
 			if w.cpu > 0 {
 				goals = append(goals, report.Goal{Name: w.name + ", of its processor time", Value: cpu / otherCPU, Limit: w.cpu})
@@ -153,7 +158,7 @@ func (b *fileBench) open(ctx context.Context) (err error) {
 	return b.serve(ctx)
 }
 
-// makeLibrary makes the library on all nodes, and returns its folders.
+// makeLibrary creates the library with a replica on every node, and returns the replicas' folders.
 func makeLibrary(ctx context.Context, c *cluster.Cluster) (folders []string, err error) {
 	client, all := c.Agents[0].Client, len(c.Agents)
 	if _, err := client.PutLibrary(ctx, library, api.LibrarySpec{Copies: &all, Least: &all}); err != nil {
@@ -175,7 +180,7 @@ func makeLibrary(ctx context.Context, c *cluster.Cluster) (folders []string, err
 	return folders, err
 }
 
-// serve starts an ssh server for this user alone, on loopback.
+// serve starts an SSH server on loopback that accepts only a newly generated key.
 func (b *fileBench) serve(ctx context.Context) error {
 	ports, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
@@ -183,7 +188,8 @@ func (b *fileBench) serve(ctx context.Context) error {
 	}
 	_, b.port, _ = strings.Cut(ports[0], ":")
 	for _, key := range []string{"host", "own"} {
-		if out, err := exec.CommandContext(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", b.path(key)).CombinedOutput(); err != nil {
+		keygen := exec.CommandContext(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", b.path(key))
+		if out, err := keygen.CombinedOutput(); err != nil {
 			return fmt.Errorf("make a key: %w: %s", err, out)
 		}
 	}
@@ -195,6 +201,7 @@ func (b *fileBench) serve(ctx context.Context) error {
 	if err := errors.Join(os.WriteFile(b.path("keys"), known, 0o600), os.WriteFile(b.path("sshd"), []byte(config), 0o600)); err != nil {
 		return err
 	}
+	// As root, sshd needs this directory for privilege separation.
 	if own := "/run/sshd"; os.Geteuid() == 0 && os.Mkdir(own, 0o755) == nil {
 		b.made = own
 	}
@@ -214,11 +221,11 @@ func (b *fileBench) serve(ctx context.Context) error {
 
 func (b *fileBench) close() {
 	if b.server != nil {
-		b.server.Process.Kill() //nolint:errcheck // it has ended, then
+		b.server.Process.Kill() //nolint:errcheck // an error means that it has already exited
 		b.server.Wait()         //nolint:errcheck // it was killed
 	}
 	if b.made != "" {
-		os.Remove(b.made) //nolint:errcheck // it does no harm
+		os.Remove(b.made) //nolint:errcheck // a leftover directory is harmless
 	}
 }
 

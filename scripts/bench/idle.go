@@ -66,11 +66,12 @@ func idleCluster(ctx context.Context, args []string, out, progress io.Writer) er
 // forming is how long a new cluster stays busy promoting voters, distributing keys and monitoring new members.
 const forming = 15 * time.Second
 
-// idling is the percentage of a core that a leader takes in each round, without tasks and with them.
+// idling holds the leader's CPU use in each round, in percent of a core, without and with tasks.
 type idling struct{ bare, planted []float64 }
 
 func idlingOf(ctx context.Context, r *report.Run, binary string, tasks, rounds int, d time.Duration) (out idling, err error) {
-	err = onCluster(ctx, cluster.Config{Binary: binary, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3)}, func(c *cluster.Cluster) (err error) {
+	cfg := cluster.Config{Binary: binary, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3)}
+	err = onCluster(ctx, cfg, func(c *cluster.Cluster) (err error) {
 		p := &planner{Cluster: c}
 		if p.at, err = c.Leader(ctx); err != nil {
 			return err

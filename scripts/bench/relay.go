@@ -50,7 +50,8 @@ func relayed(ctx context.Context, r *report.Run) (err error) {
 		if err != nil {
 			return err
 		}
-		if _, err := w.Nodes[0].Client.ChangeFiles(ctx, library, []api.FileChange{{Path: name, Content: up.Content, Size: up.Size}}, nil); err != nil {
+		change := api.FileChange{Path: name, Content: up.Content, Size: up.Size}
+		if _, err := w.Nodes[0].Client.ChangeFiles(ctx, library, []api.FileChange{change}, nil); err != nil {
 			return err
 		}
 	}
@@ -65,7 +66,8 @@ func relayed(ctx context.Context, r *report.Run) (err error) {
 		return err
 	}
 	carried := float64(relayFiles) * relayBytes * 8 / 1e6 / took.Seconds()
-	return r.Finish([]string{fmt.Sprintf("%d MiB over a relay of %d Mbit/s took %.1f s", relayFiles*relayBytes>>20, relayRate, took.Seconds())}, nil,
+	fact := fmt.Sprintf("%d MiB over a relay of %d Mbit/s took %.1f s", relayFiles*relayBytes>>20, relayRate, took.Seconds())
+	return r.Finish([]string{fact}, nil,
 		report.Goal{Name: "share of the relay", Value: 100 * carried / relayRate, Limit: 80, AtLeast: true, Unit: " %", Note: fmt.Sprintf("%.0f Mbit/s of files", carried)},
 		report.Goal{Name: "files before the document in use", Value: float64(before)})
 }

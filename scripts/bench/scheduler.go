@@ -32,19 +32,19 @@ const (
 // scheduled holds the results for one cluster.
 type scheduled struct {
 	parallel   int
-	writes     float64 // setting writes per second
-	bare, idle resting // before there was a task, and with all of them
-	late       []time.Duration
-	took       time.Duration // from the due time until the last run ended
-	central    time.Duration // CPU time of the central node meanwhile
-	memory     float64       // the central node's peak memory
+	writes     float64         // setting writes per second
+	bare, idle resting         // without tasks, and with all of them
+	late       []time.Duration // how long after its due time each run started
+	took       time.Duration   // from the due time until the last run ended
+	central    time.Duration   // CPU time of the central node meanwhile
+	memory     float64         // the central node's peak memory
 }
 
 // resting holds the CPU use and memory of an idle central node.
 type resting struct{ percent, memory float64 }
 
-// scheduler measures thousands of tasks: how fast three agents run them when all are due at the same moment,
-// and what they cost while none is. Every task must have run once, and succeeded.
+// scheduler measures how fast three agents run thousands of tasks that are due at the same moment, and what the tasks cost while none is
+// due. Every task must run exactly once and succeed.
 func scheduler(ctx context.Context, args []string, out, progress io.Writer) error {
 	var tasks int
 	var idle time.Duration
@@ -64,7 +64,8 @@ func scheduler(ctx context.Context, args []string, out, progress io.Writer) erro
 	var found []scheduled
 	for _, n := range each {
 		r.Say("at most %d runs a node", n)
-		err := onCluster(ctx, cluster.Config{Binary: r.Binary, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3)}, func(c *cluster.Cluster) error {
+		cfg := cluster.Config{Binary: r.Binary, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3)}
+		err := onCluster(ctx, cfg, func(c *cluster.Cluster) error {
 			s := &planner{Cluster: c, scheduled: scheduled{parallel: n}}
 			if err := s.measure(ctx, tasks, idle); err != nil {
 				return err
@@ -80,11 +81,11 @@ func scheduler(ctx context.Context, args []string, out, progress io.Writer) erro
 	return r.Finish([]string{fmt.Sprintf("%d tasks on 3 nodes; an idle cluster is measured for %s", tasks, idle)}, tables, goals...)
 }
 
-// planner is a cluster of which one node has the central role throughout.
+// planner is a cluster whose central node is measured. The measurement fails if that node changes.
 type planner struct {
 	*cluster.Cluster
 	scheduled
-	at int
+	at int // index of the central node
 }
 
 func (p *planner) measure(ctx context.Context, tasks int, idle time.Duration) (err error) {

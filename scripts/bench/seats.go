@@ -58,7 +58,8 @@ func seats(ctx context.Context, args []string, out, progress io.Writer) error {
 		}
 		for _, l := range order {
 			r.Say("round %d of %d, %s", round+1, rounds, l.name)
-			err := onCluster(ctx, cluster.Config{Binary: r.Binary, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3)}, func(c *cluster.Cluster) error {
+			cfg := cluster.Config{Binary: r.Binary, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3)}
+			err := onCluster(ctx, cfg, func(c *cluster.Cluster) error {
 				sync, err := report.DiskSyncs(ctx, c.Agents[0].Top(), time.Second)
 				if err != nil {
 					return err
@@ -78,8 +79,12 @@ func seats(ctx context.Context, args []string, out, progress io.Writer) error {
 			}
 		}
 	}
-	beside := report.Table{Left: 1, Head: []string{"in the same minutes", "median", "least", "most"}, Rows: [][]string{spread(diskAlone, "%.0f", syncs), spread("write a setting, ms", "%.2f", writes)}}
-	return r.Finish([]string{fmt.Sprintf("%d rounds of %s a measurement", rounds, d)}, []report.Table{seatsTable(found), beside}, seatsGoals(found, syncs, writes)...)
+	baselines := report.Table{
+		Left: 1, Head: []string{"in the same minutes", "median", "least", "most"},
+		Rows: [][]string{spread(diskAlone, "%.0f", syncs), spread("write a setting, ms", "%.2f", writes)},
+	}
+	facts := []string{fmt.Sprintf("%d rounds of %s a measurement", rounds, d)}
+	return r.Finish(facts, []report.Table{seatsTable(found), baselines}, seatsGoals(found, syncs, writes)...)
 }
 
 func seatsOf(l license, users int) string { return l.name + " " + strconv.Itoa(users) }

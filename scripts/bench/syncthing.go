@@ -111,7 +111,7 @@ func (s *syncServer) ask(ctx context.Context, method, path string) error {
 func (s *syncthing) close() {
 	for _, one := range s.servers {
 		if one.cmd != nil && one.cmd.Process != nil {
-			one.cmd.Process.Kill() //nolint:errcheck // it has ended, then
+			one.cmd.Process.Kill() //nolint:errcheck // an error means that it has already exited
 			one.cmd.Wait()         //nolint:errcheck // it was killed
 		}
 	}

@@ -55,10 +55,10 @@ func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 	lines := bufio.NewScanner(said)
 	for f.conn == nil {
 		if !lines.Scan() {
-			t.Fatal("Firefox ended, or did not say where it listens")
+			t.Fatal("Firefox exited before it printed its WebDriver address")
 		}
 		if _, address, ok := strings.Cut(lines.Text(), "WebDriver BiDi listening on "); ok {
-			if f.conn, _, err = websocket.Dial(ctx, address+"/session", nil); err != nil { //nolint:bodyclose // websocket.Dial: it need not be
+			if f.conn, _, err = websocket.Dial(ctx, address+"/session", nil); err != nil { //nolint:bodyclose // Dial closes the body
 				t.Fatal(err)
 			}
 		}
@@ -68,9 +68,10 @@ func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 		}
 	}()
 	var tab struct{ Context string }
-	if !f.do("session.new", map[string]any{"capabilities": map[string]any{"alwaysMatch": map[string]any{"acceptInsecureCerts": true}}}, &struct{}{}) ||
+	capabilities := map[string]any{"alwaysMatch": map[string]any{"acceptInsecureCerts": true}}
+	if !f.do("session.new", map[string]any{"capabilities": capabilities}, &struct{}{}) ||
 		!f.do("browsingContext.create", map[string]any{"type": "tab"}, &tab) {
-		t.Fatal("Firefox opens no tab")
+		t.Fatal("Firefox refused to start a session or to open a tab")
 	}
 	f.tab = tab.Context
 	return f
@@ -128,13 +129,17 @@ func (f *firefox) pressButton() {
 	f.t.Helper()
 	var found struct{ Nodes []struct{ SharedID string } }
 	frame := f.frame()
-	f.do("browsingContext.locateNodes", map[string]any{"context": frame, "locator": map[string]string{"type": "css", "value": "button"}}, &found)
+	locator := map[string]string{"type": "css", "value": "button"}
+	f.do("browsingContext.locateNodes", map[string]any{"context": frame, "locator": locator}, &found)
 	if len(found.Nodes) == 0 {
 		f.t.Fatal("the frame has no button")
 	}
 	button := map[string]any{"type": "element", "element": map[string]string{"sharedId": found.Nodes[0].SharedID}}
-	steps := []map[string]any{{"type": "pointerMove", "x": 0, "y": 0, "origin": button}, {"type": "pointerDown", "button": 0}, {"type": "pointerUp", "button": 0}}
-	f.do("input.performActions", map[string]any{"context": frame, "actions": []map[string]any{{"type": "pointer", "id": "mouse", "actions": steps}}}, &struct{}{})
+	steps := []map[string]any{
+		{"type": "pointerMove", "x": 0, "y": 0, "origin": button}, {"type": "pointerDown", "button": 0}, {"type": "pointerUp", "button": 0},
+	}
+	mouse := map[string]any{"type": "pointer", "id": "mouse", "actions": steps}
+	f.do("input.performActions", map[string]any{"context": frame, "actions": []map[string]any{mouse}}, &struct{}{})
 }
 
 // frame returns the frame's context ID, or "" if there is no frame yet.
@@ -156,8 +161,8 @@ func (f *firefox) hasWindow(title string) bool {
 	return false
 }
 
-// TestFirefoxInAFrame is TestBrowserInAFrame in Firefox.
-func TestFirefoxInAFrame(t *testing.T) {
+// TestFramedAppWorksInFirefox is TestFramedAppWorksWithoutThirdPartyCookies in Firefox.
+func TestFramedAppWorksInFirefox(t *testing.T) {
 	testtier.E2E(t, "needs Firefox, and is run by scripts/e2e/firefox/run.sh")
 	program := os.Getenv("USHER_FIREFOX")
 	if program == "" {

@@ -117,7 +117,8 @@ func newFramedBoard(t *testing.T, named string) (f *framedBoard, trust string) {
 // untilOpen waits until the door has an engine for users.
 func (b *testAgent) untilOpen(t *testing.T) {
 	t.Helper()
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}} // the browser checks the certificate
+	// Only the browser needs to check the certificate.
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	defer client.CloseIdleConnections()
 	waitUntil(t, "the door is open", func() bool {
 		resp, err := client.Get("https://" + b.Addrs().Door + "/")
@@ -138,7 +139,7 @@ func waitUntil(t *testing.T, what string, holds func() bool) {
 		select {
 		case <-tick.C:
 		case <-over:
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
@@ -190,22 +191,25 @@ const (
 // try uses the embedded dashboard as a user would.
 func (f *framedBoard) try(b framingBrowser) {
 	t := f.t
+	// A sandbox that forbids pop-ups gets an explanation.
 	f.show(b, f.named, "/", `sandbox="allow-scripts allow-same-origin"`)
 	f.reads(b, "Please sign in")
 	b.pressButton()
 	f.reads(b, "Allow pop-ups")
 
+	// The user signs in through a pop-up, and the frame keeps its address.
 	f.show(b, f.named, "/#totals", "")
 	f.reads(b, "Please sign in")
 	b.pressButton()
 	f.reads(b, "Board of ada")
 	var session string
 	if err := json.Unmarshal([]byte(b.inFrame("document.getElementById('session').textContent")), &session); err != nil || session == "" {
-		t.Fatalf("the frame has the session %q: %v", session, err)
+		t.Fatalf("session in the frame = %q, %v, want an ID", session, err)
 	}
 	if got := b.inFrame("location.hash"); got != `"#totals"` {
-		t.Errorf("the frame is at %s", got)
+		t.Errorf("location.hash after the sign-in = %s, want #totals", got)
 	}
+	// The session survives reloads and an upload.
 	for _, with := range []string{"", "referrerpolicy=no-referrer"} {
 		f.show(b, f.named, "/", with)
 		f.reads(b, session)
@@ -213,24 +217,27 @@ func (f *framedBoard) try(b framingBrowser) {
 	b.inFrame(uploadFile)
 	f.reads(b, "3145728 bytes of ada in "+session)
 
+	// Other sites can neither send requests as the user nor embed the dashboard.
 	if got := b.inPage(fmt.Sprintf(forgeRequests, f.url+"/forged")); got != "true" {
-		t.Errorf("the site's own requests: %s", got)
+		t.Errorf("the script that forges requests returned %s, want true", got)
 	}
 	f.show(b, strangerHost, "/forged", "")
 	if n := f.forged.Load(); n != 0 {
-		t.Errorf("pages of other sites have sent %d requests in the user's name", n)
+		t.Errorf("the engine received %d requests from other sites' pages, want none", n)
 	}
 	for _, host := range []string{intranetHost, strangerHost, neighborHost} {
-		if f.show(b, host, "/", ""); (b.inPage("frames[0].length") == "1") != (host == f.named) {
-			t.Errorf("%s shows the dashboard, or does not", host)
+		f.show(b, host, "/", "")
+		if shown := b.inPage("frames[0].length") == "1"; shown != (host == f.named) {
+			t.Errorf("%s shows the dashboard: %t, want %t", host, shown, host == f.named)
 		}
 	}
 
+	// The frame can open a WebSocket and sign out.
 	f.show(b, f.named, "/", "")
 	f.reads(b, session)
 	socket := "new Promise(done => { const s = new WebSocket('wss://' + location.host + '/socket'); s.onopen = s.onclose = e => done(e.type) })"
 	if got := b.inFrame(socket); got != `"open"` {
-		t.Errorf("the frame's WebSocket: %s", got)
+		t.Errorf("first event of the frame's WebSocket = %s, want open", got)
 	}
 	b.inFrame("document.querySelector('a').click()")
 	f.reads(b, "You are signed out")
@@ -242,7 +249,7 @@ func (f *framedBoard) try(b framingBrowser) {
 func (f *framedBoard) signInCutOff(b framingBrowser) {
 	f.provider.Lock()
 	if f.provider.Logins != 1 {
-		f.t.Errorf("the provider was asked %d times", f.provider.Logins)
+		f.t.Errorf("the provider saw %d sign-ins, want 1", f.provider.Logins)
 	}
 	f.provider.User = map[string]any{"sub": "u2", "preferred_username": "ben", "groups": []string{"finance"}}
 	f.provider.Serve = func(w http.ResponseWriter, _ *http.Request) bool {
@@ -281,9 +288,9 @@ func (c chromiumTab) hasWindow(title string) bool {
 	return slices.ContainsFunc(all.TargetInfos, func(t struct{ Title string }) bool { return t.Title == title })
 }
 
-// TestBrowserInAFrame checks that a dashboard embedded in another site can sign in, keep its session and upload files while the
+// TestFramedAppWorksWithoutThirdPartyCookies checks that a dashboard embedded in another site can sign in, keep its session and upload files while the
 // browser blocks third-party cookies. Unauthorized sites can neither embed it nor send requests as its user.
-func TestBrowserInAFrame(t *testing.T) {
+func TestFramedAppWorksWithoutThirdPartyCookies(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	for _, named := range []string{intranetHost, neighborHost} {
 		t.Run(named, func(t *testing.T) {

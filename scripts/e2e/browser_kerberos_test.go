@@ -95,7 +95,7 @@ kdc = FILE:DIR/log
 		case err := <-gone:
 			gone <- err
 			log, _ := os.ReadFile(filepath.Join(dir, "log"))
-			t.Fatalf("krb5kdc has ended: %v\n%s", err, log)
+			t.Fatalf("krb5kdc exited before it listened: %v\n%s", err, log)
 		default:
 		}
 	}
@@ -105,9 +105,9 @@ kdc = FILE:DIR/log
 	return b
 }
 
-// TestBrowserHasATicket checks that Chromium and curl sign in without a prompt inside a Kerberos domain. Outside it, the password
-// form appears, and the browser's own password dialog does not.
-func TestBrowserHasATicket(t *testing.T) {
+// Chromium and curl sign in without a prompt inside a Kerberos domain. Outside it, the password form appears, and the browser's own
+// password dialog does not.
+func TestKerberosTicketSignsBrowserInWithoutPrompt(t *testing.T) {
 	testtier.E2E(t, "needs Chromium, curl and the MIT Kerberos server")
 	const host = "bi.example"
 	keytab := startDomain(t, "HTTP/"+host, "HTTP/127.0.0.1") // Chromium skips the DNS lookup and so uses the address as the host's name
@@ -133,38 +133,43 @@ func TestBrowserHasATicket(t *testing.T) {
 	testkit.OK(t, err)
 	address := "https://" + net.JoinHostPort(host, port)
 	spec := api.ProviderSpec{Kind: "ldap", URLs: []string{"ldap://" + ln.Addr().String()}, BindName: ldaptest.ServiceName, Allow: []string{"everybody"}}
-	if _, err := b.api.PutProvider(t.Context(), "corp", api.ProviderChange{ProviderSpec: spec, Secret: ldaptest.ServicePassword, Keytab: keytab}); err != nil {
+	change := api.ProviderChange{ProviderSpec: spec, Secret: ldaptest.ServicePassword, Keytab: keytab}
+	if _, err := b.api.PutProvider(t.Context(), "corp", change); err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range [][2]string{
-		{"sign_in.url", address}, {"sign_in.provider", "corp"}, {"engine.identity_headers", "X-Forwarded-User"}, {"engine.identity", "headers"}, {"user.source", "sign-in"},
-	} {
-		if _, err := b.api.SetSetting(t.Context(), s[0], s[1]); err != nil {
-			t.Fatal(err)
-		}
-	}
+	b.set(t, [][2]string{
+		{"sign_in.url", address}, {"sign_in.provider", "corp"},
+		{"engine.identity_headers", "X-Forwarded-User"}, {"engine.identity", "headers"}, {"user.source", "sign-in"},
+	})
 	b.untilClosed(t, &site{host: host, page: "/doc/sales"})
 
+	// A browser outside the domain falls back to the password form.
 	outside := browser.Start(t, trust)
 	form := outside.Open("about:blank")
 	form.Do("Page.navigate", map[string]any{"url": address + "/doc/sales"}, nil)
 	form.Until("document.forms[0] && !document.forms[0].hidden && document.querySelectorAll('link[rel=prefetch]').length === 2")
 	if got := form.Eval("violations.filter(v => !v.startsWith('img-src data')).join()"); got != `""` {
-		t.Errorf("the page breaks its own policy: %s", got)
+		t.Errorf("content security policy violations of the form = %s, want none", got)
 	}
 	form.Eval("document.forms[0].username.value = 'ada', document.forms[0].password.value = 'secret', document.forms[0].submit()")
 	form.Until("document.body && document.body.textContent.includes('ada')")
 
+	// A browser inside the domain uses its ticket.
 	began := time.Now()
 	inside := browser.Start(t, trust, "--auth-server-allowlist=*.example").Open("about:blank")
 	inside.Do("Page.navigate", map[string]any{"url": address + "/doc/sales"}, nil)
 	inside.Until("document.body && document.body.textContent.includes('ada')")
 	t.Logf("signed in after %s", time.Since(began).Round(time.Millisecond))
 
+	// So does curl.
 	jar := filepath.Join(t.TempDir(), "cookies")
 	curl := func(args ...string) string {
 		t.Helper()
-		out, err := exec.CommandContext(t.Context(), "curl", append([]string{"-ksSL", "--max-time", "20", "-b", jar, "-c", jar, "--resolve", fmt.Sprintf("%s:%s:127.0.0.1", host, port), "-H", "Accept: text/html"}, args...)...).Output()
+		common := []string{
+			"-ksSL", "--max-time", "20", "-b", jar, "-c", jar,
+			"--resolve", fmt.Sprintf("%s:%s:127.0.0.1", host, port), "-H", "Accept: text/html",
+		}
+		out, err := exec.CommandContext(t.Context(), "curl", append(common, args...)...).Output()
 		if err != nil {
 			t.Fatalf("curl: %v", err)
 		}
@@ -172,9 +177,9 @@ func TestBrowserHasATicket(t *testing.T) {
 	}
 	to := strings.Replace(curl("-o", os.DevNull, "-w", "%{url_effective}", address+"/doc/sales"), "/password?", "/kerberos?", 1)
 	if got := curl("--negotiate", "-u", ":", to); !strings.Contains(got, "You are signed in") {
-		t.Errorf("curl: %s", got)
+		t.Errorf("curl --negotiate = %s, want the page that confirms the sign-in", got)
 	}
 	if got := curl(address + "/doc/sales"); !strings.Contains(got, "ada") {
-		t.Errorf("curl: %s", got)
+		t.Errorf("curl after the sign-in = %s, want ada's document", got)
 	}
 }

@@ -1,15 +1,10 @@
 package e2e
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -32,7 +27,7 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/devtools"
 )
 
-// site is an application as users see it.
+// site is an application under its own host name, and the browser tab that shows it.
 type site struct {
 	name string // the application's name; "" for the default application
 	host string
@@ -108,28 +103,17 @@ func newLiveEngine(t *testing.T, name string) string {
 // newSitesCertificate writes a certificate for the hosts and its key to files. trust is the flag that makes Chromium accept it.
 func newSitesCertificate(t *testing.T, hosts ...string) (cert, key, trust string) {
 	t.Helper()
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	testkit.OK(t, err)
-	like := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: hosts, NotAfter: time.Now().Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, like, like, private.Public(), private)
-	testkit.OK(t, err)
-	secret, err := x509.MarshalPKCS8PrivateKey(private)
-	testkit.OK(t, err)
-	made, err := x509.ParseCertificate(der)
+	made, _ := testkit.Certificate(t, time.Now().Add(time.Hour), hosts...)
+	secret, err := x509.MarshalPKCS8PrivateKey(made.PrivateKey)
 	testkit.OK(t, err)
 	dir := t.TempDir()
 	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
-	if err := errors.Join(
-		os.WriteFile(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600),
-		os.WriteFile(key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), 0o600),
-	); err != nil {
-		t.Fatal(err)
-	}
-	return cert, key, devtools.Trust(made)
+	testkit.OK(t, os.WriteFile(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: made.Leaf.Raw}), 0o600))
+	testkit.OK(t, os.WriteFile(key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), 0o600))
+	return cert, key, devtools.Trust(made.Leaf)
 }
 
-// TestBrowserSignsIn signs a user in, uses three applications, and signs out.
-func TestBrowserSignsIn(t *testing.T) {
+func TestOneSignInAndSignOutCoverAllApplications(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	sites := signInSites()
 	cert, key, trust := newSitesCertificate(t, sites[0].host, sites[1].host, sites[2].host)
@@ -152,26 +136,30 @@ func TestBrowserSignsIn(t *testing.T) {
 	defer server.Close()
 	b.signUsersIn(t, provider, sites)
 
+	// One sign-in opens all three hosts.
 	for _, s := range sites {
 		s.open(c)
 	}
 	provider.Lock()
 	if provider.Logins != 1 {
-		t.Errorf("the provider was asked %d times for three hosts", provider.Logins)
+		t.Errorf("the provider saw %d sign-ins for three hosts, want 1", provider.Logins)
 	}
 	provider.Unlock()
 
+	// Signing out at one host closes the connections at all of them.
 	at := sites[1].signOut(c)
 	for _, s := range sites {
 		s.tab.Until(ended)
 		if s.tab.Eval("Math.max(live.socketEnded, live.eventsEnded ?? 0) - "+at+" > 2000") != "false" {
-			t.Errorf("%s: what was open has ended %s and %s ms after the sign-out", s.host, s.tab.Eval("live.socketEnded - "+at), s.tab.Eval("live.eventsEnded - "+at))
+			t.Errorf("%s: the WebSocket and the event stream closed %s and %s ms after the sign-out, want at most 2000",
+				s.host, s.tab.Eval("live.socketEnded - "+at), s.tab.Eval("live.eventsEnded - "+at))
 		}
 		if got := s.tab.Eval("fetch('/').then(a => a.status)"); got != "401" {
-			t.Errorf("%s: a script gets %s after the sign-out", s.host, got)
+			t.Errorf("%s: fetch after the sign-out = %s, want 401", s.host, got)
 		}
 	}
 
+	// The next user is in the wrong group, and is refused everywhere.
 	provider.Lock()
 	provider.User = map[string]any{"sub": "u2", "preferred_username": "ben", "groups": []string{"sales"}}
 	provider.Unlock()
@@ -213,8 +201,11 @@ func (b *testAgent) set(t *testing.T, settings [][2]string) {
 // untilClosed waits until the door redirects browsers to the identity provider.
 func (b *testAgent) untilClosed(t *testing.T, s *site) {
 	t.Helper()
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{ServerName: s.host, InsecureSkipVerify: true}}, // the browser checks the certificate
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := &http.Client{
+		// Only the browser needs to check the certificate.
+		Transport:     &http.Transport{TLSClientConfig: &tls.Config{ServerName: s.host, InsecureSkipVerify: true}},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 	defer client.CloseIdleConnections()
 	for status := 0; status != http.StatusSeeOther; {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+b.Addrs().Door+s.page, nil)
@@ -228,8 +219,7 @@ func (b *testAgent) untilClosed(t *testing.T, s *site) {
 	}
 }
 
-// TestBrowserSignsInBySAML checks a sign-in in which the provider posts its response cross-site, so the browser sends no cookies
-// with it.
+// The provider posts its response cross-site, so the browser sends no cookies with it.
 func TestBrowserSignsInBySAML(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	s := signInSites()[0]
@@ -256,13 +246,13 @@ func TestBrowserSignsInBySAML(t *testing.T) {
 	provider.Lock()
 	defer provider.Unlock()
 	if provider.Logins != 1 {
-		t.Errorf("the provider was asked %d times", provider.Logins)
+		t.Errorf("the provider saw %d sign-ins, want 1", provider.Logins)
 	}
 }
 
-// TestAdministratorsBrowser signs in to the console through a door on a different site (localhost versus 127.0.0.1), which checks
-// that a real browser sends the necessary cookies. It then authorizes a terminal as that user.
-func TestAdministratorsBrowser(t *testing.T) {
+// The door and the console are different sites (localhost and 127.0.0.1), which checks that a real browser sends the necessary cookies.
+// The administrator then authorizes a terminal.
+func TestAdministratorSignsInToConsoleAcrossSites(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	b := startAgent(t)
 	_, port, err := net.SplitHostPort(b.Addrs().Door)

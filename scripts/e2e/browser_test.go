@@ -94,10 +94,12 @@ func checkPage(t *testing.T, p *browser.Tab, url string) {
 	p.Visit(url)
 	p.Until("document.querySelector('h1')")
 	if wrong := p.Faults(); wrong != "" {
-		t.Errorf("%s: %s", url, wrong)
+		t.Errorf("%s has accessibility or policy problems, want none: %s", url, wrong)
 	}
-	if got := p.Eval("document.querySelectorAll('main img, main script, main iframe').length + (document.title.includes('owned') ? ' owned' : '')"); got != `"0"` {
-		t.Errorf("%s has elements that somebody wrote: %s", url, got)
+	const injected = "document.querySelectorAll('main img, main script, main iframe').length + " +
+		"(document.title.includes('owned') ? ' owned' : '')"
+	if got := p.Eval(injected); got != `"0"` {
+		t.Errorf("%s has %s injected elements, want 0", url, got)
 	}
 }
 
@@ -105,7 +107,7 @@ func checkPage(t *testing.T, p *browser.Tab, url string) {
 func checkCSP(t *testing.T, p *browser.Tab) {
 	t.Helper()
 	for _, wrong := range p.Violations() {
-		t.Error(wrong)
+		t.Errorf("content security policy: %s; want no violation", wrong)
 	}
 }
 
@@ -150,8 +152,7 @@ func (b *testAgent) visit(t *testing.T, user string) bool {
 	return len(known.Items) > 0
 }
 
-// TestBrowsers drives a real browser against a real agent. It takes about ten seconds.
-func TestBrowsers(t *testing.T) {
+func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c := browser.Start(t)
 	b := startAgent(t)
@@ -165,17 +166,21 @@ func TestBrowsers(t *testing.T) {
 		t.Run(name, func(t *testing.T) { c.T = t; f(t) })
 	}
 
-	step("pages are for everybody, and texts stay texts", func(t *testing.T) {
+	step("pages are accessible and escape user input", func(t *testing.T) {
 		with := b.hostile(t)
-		for _, page := range []string{"", "nodes", "nodes/n1", "nodes/n1/activate", "sessions", "documents", "tasks", "tasks/reload", "tasks/reload/run", "tasks/reload/edit", "import-tasks", "settings?open=log.level", "audit", "alarms", "license", "people", "applications", "libraries", "rules", "route", "access", "safety", "new-task", "new-rule", "enter"} {
+		for _, page := range []string{
+			"", "nodes", "nodes/n1", "nodes/n1/activate", "sessions", "documents", "tasks", "tasks/reload", "tasks/reload/run",
+			"tasks/reload/edit", "import-tasks", "settings?open=log.level", "audit", "alarms", "license", "people", "applications",
+			"libraries", "rules", "route", "access", "safety", "new-task", "new-rule", "enter",
+		} {
 			checkPage(t, p, b.url+"/console/"+page)
 			if slices.Contains(with, page) && p.Eval("document.body.textContent.includes('onerror=')") != "true" {
-				t.Errorf("%s does not show what somebody wrote", page)
+				t.Errorf("%s does not show the XSS payload, want it as text", page)
 			}
 		}
 	})
 
-	step("a question, as a dialog", func(t *testing.T) {
+	step("a confirmation dialog works with the keyboard", func(t *testing.T) {
 		p.Visit(b.url + "/console/nodes/n1")
 		p.Eval("document.querySelector('main a[href$=\"/activate\"]').focus()")
 		p.Press("Enter")
@@ -200,7 +205,7 @@ func TestBrowsers(t *testing.T) {
 		checkCSP(t, p)
 	})
 
-	step("a refresh takes neither focus nor input", func(t *testing.T) {
+	step("a refresh keeps focus and input", func(t *testing.T) {
 		p.Visit(b.url + "/console/settings?open=log.level&rows=500")
 		p.Eval("document.getElementById('val').focus(); window.field = document.getElementById('val')")
 		p.Press("ArrowUp")
@@ -210,31 +215,33 @@ func TestBrowsers(t *testing.T) {
 		}
 		p.Until("document.querySelector('main').textContent.includes('41s')")
 		if got := p.Eval("document.activeElement === field ? field.value : 'lost'"); got != chosen {
-			t.Errorf("the field in use has %s, not %s", got, chosen)
+			t.Errorf("focused field after the refresh = %s, want %s", got, chosen)
 		}
 	})
 
-	step("old addresses", func(t *testing.T) {
+	step("old URLs are redirected", func(t *testing.T) {
 		p.Eval("location.assign('/console/#tasks')")
 		p.Until("location.pathname === '/console/tasks'")
 	})
 
-	step("a link elsewhere", func(t *testing.T) { // for example, a link in an alert
+	step("a link from another site opens the page", func(t *testing.T) { // for example, a link in an alert
 		q := c.Open(strings.Replace(elsewhere.URL, "127.0.0.1", "evil.example", 1) + "/")
 		q.Eval(fmt.Sprintf("{ const a = document.createElement('a'); a.href = %q; document.body.append(a); a.click() }", b.url+"/console/nodes"))
 		q.Until("document.querySelector('h1')?.textContent === 'Nodes'")
 	})
 
-	for name, origin := range map[string]string{"another port": elsewhere.URL, "another site": strings.Replace(elsewhere.URL, "127.0.0.1", "evil.example", 1)} {
-		step(name, func(t *testing.T) {
+	origins := map[string]string{"another port": elsewhere.URL, "another site": strings.Replace(elsewhere.URL, "127.0.0.1", "evil.example", 1)}
+	for name, origin := range origins {
+		step(name+" cannot use the console", func(t *testing.T) {
 			q := c.Open(origin + "/")
 			drain := b.url + "/v1/nodes/n1/drain"
 			q.Eval(fmt.Sprintf(`Promise.allSettled([
 				fetch(%[1]q, {method: 'POST', mode: 'no-cors', credentials: 'include', body: '{}'}),
 				fetch(%[1]q, {method: 'POST', credentials: 'include', body: '{}', headers: {'Content-Type': 'application/json'}}),
 			]).then(() => 0)`, drain))
-			if got := q.Eval(fmt.Sprintf(`fetch(%q, {credentials: 'include'}).then(() => 'read', () => 'not read')`, b.url+"/v1/status")); got != `"not read"` {
-				t.Errorf("its script has %s an answer", got)
+			read := fmt.Sprintf(`fetch(%q, {credentials: 'include'}).then(() => 'read', () => 'not read')`, b.url+"/v1/status")
+			if got := q.Eval(read); got != `"not read"` {
+				t.Errorf("cross-origin fetch of the status = %s, want not read", got)
 			}
 			q.Eval(fmt.Sprintf(`new Promise(done => { const f = document.createElement('iframe'); f.src = %q; f.onload = done; document.body.append(f) }).then(() => 0)`, b.url+"/console/"))
 			var tree struct {
@@ -246,7 +253,7 @@ func TestBrowsers(t *testing.T) {
 			}
 			q.Do("Page.getFrameTree", nil, &tree)
 			if f := tree.FrameTree.ChildFrames; len(f) != 1 || !strings.HasPrefix(f[0].Frame.UnreachableURL, b.url+"/console/") {
-				t.Errorf("it frames the console: %+v", f)
+				t.Errorf("frames = %+v, want one in which the console was blocked", f)
 			}
 			q.Eval(fmt.Sprintf(`{ const f = document.createElement('form'); f.method = 'POST'; f.enctype = 'text/plain'; f.action = %q; document.body.append(f); f.submit() }`, drain))
 			q.Until("document.body && document.body.textContent.includes('cross_origin')")
@@ -254,15 +261,15 @@ func TestBrowsers(t *testing.T) {
 			q.Eval(fmt.Sprintf(`{ const f = document.createElement('form'); f.method = 'POST'; f.action = %q; document.body.append(f); f.submit() }`, b.url+"/console/nodes/n1/drain"))
 			q.Until("document.body && document.body.textContent.includes('requests from pages of other sites are not allowed')")
 			if n, err := b.api.Node(t.Context(), "n1"); err != nil || n.State != peer.StateActive {
-				t.Errorf("it has drained the node: %s, %v", n.State, err)
+				t.Errorf("state after cross-origin drains = %s, %v, want active", n.State, err)
 			}
 		})
 	}
 
-	step("another name for this machine", func(t *testing.T) {
+	step("DNS rebinding is refused", func(t *testing.T) {
 		q := c.Open(strings.Replace(b.url, "127.0.0.1", "rebound.example", 1) + "/v1/health")
 		if got := q.Eval("document.body.textContent"); !strings.Contains(got, "wrong_host") {
-			t.Errorf("it reads %s", got)
+			t.Errorf("GET /v1/health under another host name = %s, want wrong_host", got)
 		}
 	})
 
@@ -270,11 +277,11 @@ func TestBrowsers(t *testing.T) {
 		p.Eval("document.querySelector('form[action$=\"/sign-out\"] button').click()")
 		p.Until("location.pathname === '/console/enter'")
 		if got := p.Eval("fetch('/v1/whoami').then(a => a.status)"); got != "401" {
-			t.Errorf("status %s after that", got)
+			t.Errorf("GET /v1/whoami after the sign-out = %s, want 401", got)
 		}
 	})
 
-	step("without script", func(t *testing.T) {
+	step("the console works without JavaScript", func(t *testing.T) {
 		q := c.Open("about:blank")
 		q.Do("Emulation.setScriptExecutionDisabled", map[string]any{"value": true}, nil)
 		q.Do("Page.navigate", map[string]any{"url": b.url + "/console/nodes/n1"}, nil)
@@ -289,7 +296,7 @@ func TestBrowsers(t *testing.T) {
 		q.Until("document.getElementById('token')")
 	})
 
-	step("a token for a part of the cluster", func(t *testing.T) {
+	step("a scoped token sees only its pages", func(t *testing.T) {
 		made, err := b.api.CreateToken(t.Context(), api.TokenSpec{Name: "part", Role: "runner", Documents: []string{"sales"}})
 		testkit.OK(t, err)
 		if _, err := b.api.PutTask(t.Context(), "early", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}); err != nil {
@@ -298,8 +305,9 @@ func TestBrowsers(t *testing.T) {
 		b.token = made.Secret
 		p := b.signIn(c)
 		p.Until("document.querySelector('h1').textContent === 'Tasks' && document.querySelector('main').textContent.includes('early')")
-		if got := p.Eval("[...document.querySelectorAll('.menu li')].map(a => a.textContent).join()"); got != `"Sessions,Documents,Nodes,Tasks"` {
-			t.Errorf("it has the pages %s", got)
+		const want = `"Sessions,Documents,Nodes,Tasks"`
+		if got := p.Eval("[...document.querySelectorAll('.menu li')].map(a => a.textContent).join()"); got != want {
+			t.Errorf("menu = %s, want %s", got, want)
 		}
 		if _, err := b.api.PutTask(t.Context(), "late", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}); err != nil {
 			t.Fatal(err)
@@ -311,13 +319,13 @@ func TestBrowsers(t *testing.T) {
 	})
 }
 
-// TestPortalInBrowser finds a document, bookmarks it, opens it and ends the session, at desktop and phone sizes and without
-// JavaScript.
-func TestPortalInBrowser(t *testing.T) {
+func TestPortalFindsBookmarksAndOpensDocumentsInChromium(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c, b := browser.Start(t), startAgent(t)
 	for document, spec := range map[string]api.CatalogueSpec{
-		"sales": {Title: "Sales today", Text: "What was sold since midnight", Category: "Business"}, "people": {Category: "Business"}, "evil": {Title: evil, Text: evil, Category: evil},
+		"sales":  {Title: "Sales today", Text: "What was sold since midnight", Category: "Business"},
+		"people": {Category: "Business"},
+		"evil":   {Title: evil, Text: evil, Category: evil},
 	} {
 		if _, err := b.api.PutCatalogueEntry(t.Context(), document, api.CatalogueChange{CatalogueSpec: spec}); err != nil {
 			t.Fatal(err)
@@ -336,10 +344,11 @@ func TestPortalInBrowser(t *testing.T) {
 	for p.Eval("document.querySelectorAll('.cards li').length") != "3" { // the door receives its settings asynchronously
 		p.Visit(url)
 	}
+	// The user searches, bookmarks a document, opens it and ends the session.
 	checkPage(t, p, url)
 	checkPage(t, p, url+"?search=sales")
 	if got := p.Eval("document.querySelector('html').dataset.zone === Intl.DateTimeFormat().resolvedOptions().timeZone"); got != "true" {
-		t.Error("times are not in the browser's zone")
+		t.Errorf("the page uses the browser's time zone: %s, want true", got)
 	}
 	p.Eval("document.querySelector('.star').click()")
 	p.Until("document.querySelector('.star')?.getAttribute('aria-pressed') === 'true' && document.querySelector('#search').value === 'sales'")
@@ -351,6 +360,7 @@ func TestPortalInBrowser(t *testing.T) {
 	p.Eval("document.querySelector('.rows button').click()")
 	p.Until("document.querySelector('main')?.textContent.includes('You have no open sessions.')")
 
+	// The same works on a phone without JavaScript.
 	p.Do("Emulation.setScriptExecutionDisabled", map[string]any{"value": true}, nil) // disables only the page's own scripts
 	p.Show(390, 800, "light")
 	p.Visit(url + "?all=1")

@@ -31,8 +31,8 @@ type sqliteSite struct {
 	committed []string
 }
 
-// TestSQLiteHome drains the database's home twice and then kills it, while users write through all doors.
-func TestSQLiteHome(t *testing.T) {
+// Users write through all doors throughout.
+func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 	testtier.E2E(t, "needs python3 and sqlite3, and runs agents as processes")
 	binary := buildForSQLite(t)
 	for _, mode := range []string{"delete", "wal"} {
@@ -42,6 +42,7 @@ func TestSQLiteHome(t *testing.T) {
 			s.start(binary)
 			stop := s.startUsers()
 			defer stop()
+			// Draining the home, in either way, moves the database with all its rows.
 			var published []string
 			for _, flags := range []string{"--move --yes", "--deadline 2s"} {
 				published = s.awaitRows()
@@ -49,11 +50,12 @@ func TestSQLiteHome(t *testing.T) {
 				s.usher("node drain " + old.Name + " " + flags)
 				rows := s.awaitRows()
 				if home := s.Agents[s.home()]; home == old || len(s.missing(rows, s.database(home))) > 0 {
-					t.Fatalf("drain %s: rows were lost between %s and %s, or the home stayed", flags, old.Name, home.Name)
+					t.Fatalf("drain %s moved the home from %s to %s, want another node that has all rows", flags, old.Name, home.Name)
 				}
 				s.usher("node activate " + old.Name)
 			}
 
+			// A crash may lose only rows that were not published, and raises a warning.
 			at := s.home()
 			old := s.Agents[at]
 			s.ok(errors.Join(old.Kill(t.Context()), s.engines[at].Kill(t.Context())))
@@ -61,13 +63,14 @@ func TestSQLiteHome(t *testing.T) {
 			stop()
 			database := s.database(s.Agents[s.home()])
 			if lost := s.missing(published, database); len(lost) > 0 {
-				t.Errorf("the crash lost %d published rows", len(lost))
+				t.Errorf("the crash lost %d published rows, want none", len(lost))
 			}
 			if !strings.Contains(s.usher("warning list"), api.WarnLibraryHomeLost) {
-				t.Error("no warning")
+				t.Errorf("usher warning list lacks %s after the crash", api.WarnLibraryHomeLost)
 			}
 			lost := s.missing(s.committed, database)
 			t.Logf("%d of %d rows were not published", len(lost), len(s.committed))
+			// The former home returns, takes the new version, and keeps its unpublished rows aside.
 			s.ok(old.Start())
 			// Until the checkpoint, the two nodes have the same database file and differ only in their logs.
 			s.until("the new home has checkpointed its log", func() bool {
@@ -81,7 +84,7 @@ func TestSQLiteHome(t *testing.T) {
 				return slices.Equal(got, want)
 			})
 			if !slices.Equal(s.missing(s.committed, s.database(old)), lost) {
-				t.Error("the former home has other rows")
+				t.Error("the former home lacks different rows than the new home, want the same")
 			}
 			var aside []string
 			s.until("the old version is set aside", func() bool { // Without a journal, this follows the installation.
@@ -99,7 +102,7 @@ func TestSQLiteHome(t *testing.T) {
 func buildForSQLite(t *testing.T) string {
 	binary := filepath.Join(t.TempDir(), "usher")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "../../cmd/usher").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("go build: %v: %s", err, out)
 	}
 	return binary
 }
@@ -136,7 +139,8 @@ func (s *sqliteSite) startUsers() (stop func()) {
 			jar, _ := cookiejar.New(nil)
 			for door := i; cluster.Sleep(ctx, 100*time.Millisecond) == nil; door++ {
 				row := rand.Text()
-				req, _ := http.NewRequestWithContext(s.Context(), http.MethodPost, "http://"+s.Agents[door%3].Door+"/doc/"+s.mode+"/"+row, http.NoBody)
+				url := "http://" + s.Agents[door%3].Door + "/doc/" + s.mode + "/" + row
+				req, _ := http.NewRequestWithContext(s.Context(), http.MethodPost, url, http.NoBody)
 				resp, err := (&http.Client{Jar: jar}).Do(req)
 				if err != nil {
 					continue
@@ -168,7 +172,7 @@ func (s *sqliteSite) awaitRows() []string {
 func (s *sqliteSite) missing(rows []string, database string) []string {
 	out, err := exec.CommandContext(s.Context(), "sqlite3", database, ".timeout 60000", "PRAGMA integrity_check; SELECT id FROM t").Output()
 	if err != nil || !strings.HasPrefix(string(out), "ok\n") {
-		s.Fatalf("%s: %v: %.200s", database, err, out)
+		s.Fatalf("integrity check of %s = %.200s, %v, want ok", database, out, err)
 	}
 	return slices.DeleteFunc(slices.Clone(rows), func(row string) bool { return strings.Contains(string(out), row) })
 }
@@ -184,7 +188,7 @@ func (s *sqliteSite) running() *cluster.Agent {
 func (s *sqliteSite) home() int {
 	l, err := s.running().Client.Library(s.Context(), "data")
 	if err != nil || len(l.Homes) != 1 {
-		s.Fatal(l.Homes, err)
+		s.Fatalf("homes of the library = %+v, %v, want one", l.Homes, err)
 	}
 	return slices.IndexFunc(s.Agents, func(a *cluster.Agent) bool { return a.Name == l.Homes[0].Node.Name })
 }
@@ -194,7 +198,7 @@ func (s *sqliteSite) usher(line string) string {
 	defer cancel()
 	got, err := s.running().Usher(ctx, strings.Fields(line)...)
 	if s.Logf("$ usher %s\n%s%s", line, got.Out, got.Err); err != nil || got.Status != 0 {
-		s.Fatal(got.Status, err)
+		s.Fatalf("usher %s = exit code %d, %v, want 0", line, got.Status, err)
 	}
 	return got.Out
 }

@@ -55,6 +55,7 @@ func TestSQLiteStaysWhole(t *testing.T) {
 			}
 		}
 	}
+	// Publish two versions of each database.
 	source, oldRevision := t.TempDir(), map[crash]uint64{}
 	for _, c := range all {
 		draft := filepath.Join(source, filepath.Base(c.name()))
@@ -68,6 +69,7 @@ func TestSQLiteStaysWhole(t *testing.T) {
 		s.usher("file put " + draft + " " + c.name())
 	}
 
+	// Kill a writer in each. The half-written files must not reach the other nodes.
 	for _, c := range all {
 		s.killWriter(at(n1, c.name()), c.journal)
 	}
@@ -79,6 +81,7 @@ func TestSQLiteStaysWhole(t *testing.T) {
 		s.wantValue(at(n3, c.name()), "base")
 	}
 
+	// Restore or change the databases from another node.
 	for _, c := range all {
 		switch {
 		case c.then == "restore":
@@ -94,6 +97,7 @@ func TestSQLiteStaysWhole(t *testing.T) {
 			s.sql(at(n2, c.name()), "UPDATE t SET v = 'other'")
 		}
 	}
+	// n1 recovers its own database, or sets it aside for the new version. The other nodes end with the final version.
 	for _, c := range all {
 		own := "base"
 		if c.journal == "wal" {

@@ -1,6 +1,6 @@
 //go:build unix
 
-// Package e2e tests the project's shell scripts by running them.
+// Package e2e tests usher with real browsers and SQLite, and tests scripts/test.sh itself. Each subfolder holds a test with other programs.
 package e2e
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestSteps runs a copy of test.sh in a tree whose scripts are stubs.
-func TestSteps(t *testing.T) {
+// The test runs a copy of test.sh in a tree whose scripts are stubs.
+func TestStepRunnerReportsPassesSkipsAndFailures(t *testing.T) {
 	testtier.E2E(t, "it needs bash")
 	script, err := os.ReadFile(filepath.Join("..", "test.sh"))
 	testkit.OK(t, err)
@@ -48,7 +48,7 @@ func TestSteps(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "test.sh"), c.args...)
 			out, _ := cmd.CombinedOutput()
 			if code := cmd.ProcessState.ExitCode(); code != c.code || !regexp.MustCompile(c.want).Match(out) {
-				t.Errorf("got exit code %d, want %d and a match of %q in:\n%s", code, c.code, c.want, out)
+				t.Errorf("test.sh %q = exit code %d, want %d and a match of %q in:\n%s", c.args, code, c.code, c.want, out)
 			}
 		})
 	}

@@ -22,9 +22,8 @@ func (r *runner) finish(ctx context.Context, before []world.Resources) error {
 	if err := r.load.Stop(stop); err != nil {
 		return err
 	}
-	for kind, n := range r.load.Acknowledged() {
+	for _, n := range r.load.Acknowledged() {
 		r.result.Acknowledged += n
-		_ = kind
 	}
 	if least := r.plan.Least(); r.result.Acknowledged < least {
 		r.result.fail("operations", fmt.Sprintf("%d were acknowledged, at least %d are wanted", r.result.Acknowledged, least))
@@ -105,7 +104,7 @@ func (r *runner) stored(ctx context.Context, nodes []history.NodeState) error {
 	return nil
 }
 
-// leaders reads from the logs who led which term.
+// leaders reads each term's leader from the agents' logs.
 func (r *runner) leaders() ([]history.Leader, error) {
 	var out []history.Leader
 	for _, n := range r.w.Nodes {

@@ -44,7 +44,7 @@ func main() {
 // writeRun is the subcommand that agents run as a task's program. See load.Config.Program.
 const writeRun = "write-run"
 
-// scenario is a run with a command line of its own.
+// scenario is a subcommand with its own flags.
 type scenario func(ctx context.Context, args []string, out, progress io.Writer) error
 
 func run(ctx context.Context, args []string, out, progress io.Writer) error {
@@ -148,7 +148,7 @@ func parse(ctx context.Context, args []string, out, progress io.Writer) (o optio
 	return o, o.complete(size, faults, steps, sessions)
 }
 
-// complete checks what was given, and fills in what was not.
+// complete validates the flags and fills in the size's defaults.
 func (o *options) complete(size, faults string, steps, sessions int) error {
 	var ok bool
 	if o.size, ok = plan.SizeOf(size); !ok {

@@ -14,11 +14,11 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
-func TestParse(t *testing.T) {
+func TestParseAppliesSizeDefaultsAndRejectsBadFlags(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		args []string
-		runs int // 0: refused
+		runs int // 0 means a usage error
 		size string
 	}{
 		{"the smallest size", []string{"--binary", "x"}, 1, "smoke"},
@@ -36,21 +36,21 @@ func TestParse(t *testing.T) {
 			o, err := parse(t.Context(), tc.args, io.Discard, io.Discard)
 			switch {
 			case tc.runs == 0 && !errors.Is(err, report.ErrUsage):
-				t.Errorf("%+v, %v: want a usage error", o, err)
+				t.Errorf("parse(%q) = %+v, %v, want a usage error", tc.args, o, err)
 			case tc.runs != 0 && (err != nil || o.runs != tc.runs || o.size.Name != tc.size || o.seed == 0):
-				t.Errorf("%d runs of %s, seed %d, %v", o.runs, o.size.Name, o.seed, err)
+				t.Errorf("parse(%q) = %d runs of %s with seed %d, %v, want %d of %s with a seed",
+					tc.args, o.runs, o.size.Name, o.seed, err, tc.runs, tc.size)
 			}
 		})
 	}
 }
 
-// TestResume checks that an interrupted release series resumes unless the source changed. Runs with custom flags neither resume nor
-// modify it.
-func TestResume(t *testing.T) {
+// Runs with custom flags neither resume nor modify the saved series.
+func TestInterruptedReleaseSeriesResumesOnSameSource(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		args []string
-		done int  // runs that are taken up
+		done int  // finished runs that are kept
 		left bool // whether the saved state remains after the series
 	}{
 		{"the same", []string{"--tree", "a"}, 2, false},
@@ -75,13 +75,13 @@ func TestResume(t *testing.T) {
 			testkit.OK(t, err)
 			s := of(tc.args)
 			if err := s.resume(); err != nil || len(s.state.Results) != tc.done || tc.done > 0 && s.state.Seed != 41 {
-				t.Errorf("%+v, %v", s.state, err)
+				t.Errorf("resume = %v with the state %+v, want %d results, and seed 41 if any", err, s.state, tc.done)
 			}
 			if err := errors.Join(s.save(), s.forget()); err != nil {
 				t.Error(err)
 			}
 			if after, err := os.ReadFile(first.file()); tc.left != (err == nil) || tc.left && !bytes.Equal(before, after) {
-				t.Errorf("what was kept is %q, %v", after, err)
+				t.Errorf("saved state afterwards = %q, %v, want unchanged: %t, or else removed", after, err, tc.left)
 			}
 		})
 	}
@@ -95,29 +95,29 @@ func TestFailedSeriesIsForgotten(t *testing.T) {
 	s.state.Results[7].fail("leaks", "a veth")
 	testkit.OK(t, s.save())
 	if err := s.run(t.Context()); !errors.Is(err, errFailed) {
-		t.Fatal(err)
+		t.Fatalf("run = %v, want errFailed", err)
 	}
 	if _, err := os.Stat(s.file()); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the state is still there: %v", err)
+		t.Errorf("Stat of the saved state = %v, want it removed", err)
 	}
 }
 
-// TestAgain checks that the command printed for a failed run includes everything that its plan depends on.
-func TestAgain(t *testing.T) {
-	o, err := parse(t.Context(), []string{"nightly", "--binary", "x", "--faults", "kill,pause", "--steps", "3", "--sessions", "9"}, io.Discard, io.Discard)
+func TestRerunCommandIncludesAllPlanFlags(t *testing.T) {
+	args := []string{"nightly", "--binary", "x", "--faults", "kill,pause", "--steps", "3", "--sessions", "9"}
+	o, err := parse(t.Context(), args, io.Discard, io.Discard)
 	testkit.OK(t, err)
 	got := (&series{options: o}).again(result{Seed: 5, Nodes: 5})
 	if want := "scripts/lab.sh nightly --seed 5 --nodes 5 --steps 3 --sessions 9 --faults kill,pause"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("rerun command = %s, want %s", got, want)
 	}
 }
 
-func TestStepHas(t *testing.T) {
+func TestStepMatchesOnlyWholeFaultNames(t *testing.T) {
 	s := stepResult{What: "power-cut-all 1s with kill leader 2s"}
 	if !s.has("power-cut-all") || !s.has("kill") || s.has("power-cut") || s.has("kill-all") {
-		t.Error("a step is counted for another fault")
+		t.Errorf("has matches the wrong faults for %q, want power-cut-all and kill only", s.What)
 	}
 	if got := most([]time.Duration{1, 3, 2}); got != 3 {
-		t.Error(got)
+		t.Errorf("most(1ns, 3ns, 2ns) = %s, want 3ns", got)
 	}
 }

@@ -34,7 +34,7 @@ type runner struct {
 	plan     plan.Run
 	size     plan.Size
 	binary   string
-	dir      string // for the history, and what is kept
+	dir      string // receives the history and any saved logs
 	keep     bool   // keep the logs even if the run passes
 	progress io.Writer
 
@@ -92,11 +92,15 @@ func (r *runner) start(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, startWithin)
 	defer cancel()
 	cfg := load.Config{
-		Seed: r.plan.Seed, Rec: r.rec, Writers: 6, Comparers: 6, Readers: 12, Tasks: 3, Publishers: 3, FileReaders: 3, Program: world.Program, Sessions: r.size.Sessions,
-		SocketShare: 5, Pace: pace(r.size.Sessions, r.plan.Nodes), Document: world.Document, Slow: world.SlowDocument, DialEngine: r.dialEngine,
+		Seed: r.plan.Seed, Rec: r.rec, Writers: 6, Comparers: 6, Readers: 12, Tasks: 3,
+		Publishers: 3, FileReaders: 3, Program: world.Program,
+		Sessions: r.size.Sessions, SocketShare: 5, Pace: pace(r.size.Sessions, r.plan.Nodes),
+		Document: world.Document, Slow: world.SlowDocument, DialEngine: r.dialEngine,
 	}
 	for _, n := range r.w.Nodes {
-		cfg.Nodes = append(cfg.Nodes, load.Node{Name: n.Name, API: "unix:" + n.Socket, Door: n.Door, Folder: filepath.Join(n.Libraries(), load.Library), Disk: n.Mounted()})
+		cfg.Nodes = append(cfg.Nodes, load.Node{
+			Name: n.Name, API: "unix:" + n.Socket, Door: n.Door, Folder: filepath.Join(n.Libraries(), load.Library), Disk: n.Mounted(),
+		})
 	}
 	r.load, err = load.Start(ctx, cfg)
 	return err
@@ -239,7 +243,9 @@ func (r *runner) recover(ctx context.Context, s plan.Step, began time.Time) erro
 		return fmt.Errorf("after the healing: %w", err)
 	}
 	r.backAll()
-	r.result.Steps = append(r.result.Steps, stepResult{What: words(s), Took: healed.Sub(began), Written: written, Whole: time.Since(healed)})
+	r.result.Steps = append(r.result.Steps, stepResult{
+		What: words(s), Took: healed.Sub(began), Written: written, Whole: time.Since(healed),
+	})
 	return wait(ctx, s.Rest)
 }
 
@@ -262,7 +268,7 @@ func (r *runner) skip(name string, why error) {
 	r.result.Skipped = append(r.result.Skipped, line)
 }
 
-// lost notes the loss of a node; one that is lost already stays so.
+// lost records the loss of a node. If the node is already lost, the earlier record continues.
 func (r *runner) lost(n *world.Node, kind history.LossKind) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

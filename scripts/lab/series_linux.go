@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/plan"
 )
 
-// series is one run after the other, and the report on them.
+// series executes runs in sequence, and reports on all of them.
 type series struct {
 	options
 	out io.Writer
@@ -36,7 +36,7 @@ type state struct {
 	Results []result  `json:"results"`
 }
 
-// result is what became of one run.
+// result is the outcome of one run.
 type result struct {
 	Seed         uint64          `json:"seed"`
 	Nodes        int             `json:"nodes"`
@@ -51,7 +51,7 @@ type result struct {
 	Failed       []failure       `json:"failed,omitempty"`
 }
 
-// stepResult is what became of one step.
+// stepResult holds the timings of one step.
 type stepResult struct {
 	What    string        `json:"what"`
 	Took    time.Duration `json:"took"`    // until it was healed
@@ -151,8 +151,10 @@ func (s *series) line(i int, r result, dir string) {
 	if len(r.Failed) > 0 {
 		verdict = "FAILED"
 	}
-	written, whole := r.times(func(s stepResult) time.Duration { return s.Written }), r.times(func(s stepResult) time.Duration { return s.Whole })
-	fmt.Fprintf(s.out, "run %d of %d, seed %d: %s: %d nodes, %d steps, %d operations acknowledged, %d requests excused, write after healing %s (at most %s), whole %s (at most %s), %s\n",
+	written := r.times(func(s stepResult) time.Duration { return s.Written })
+	whole := r.times(func(s stepResult) time.Duration { return s.Whole })
+	fmt.Fprintf(s.out, "run %d of %d, seed %d: %s: %d nodes, %d steps, %d operations acknowledged, %d requests excused, "+
+		"write after healing %s (at most %s), whole %s (at most %s), %s\n",
 		i+1, s.runs, r.Seed, verdict, r.Nodes, len(r.Steps), r.Acknowledged, r.Excused,
 		short(report.Median(written)), short(most(written)), short(report.Median(whole)), short(most(whole)), r.Took.Round(time.Second))
 	for _, f := range r.Failed {
@@ -163,9 +165,10 @@ func (s *series) line(i int, r result, dir string) {
 	}
 }
 
-// again is the command that repeats a run.
+// again returns the command that repeats a run.
 func (s *series) again(r result) string {
-	text := fmt.Sprintf("scripts/lab.sh %s --seed %d --nodes %d --steps %d --sessions %d", s.size.Name, r.Seed, r.Nodes, s.size.Steps, s.size.Sessions)
+	text := fmt.Sprintf("scripts/lab.sh %s --seed %d --nodes %d --steps %d --sessions %d",
+		s.size.Name, r.Seed, r.Nodes, s.size.Steps, s.size.Sessions)
 	if s.chosen {
 		text += " --faults "
 		for i, k := range s.kinds {
@@ -201,7 +204,7 @@ func (s *series) file() string { return filepath.Join(s.Dir, s.size.Name+".json"
 // kept reports whether the series can be resumed. A series with custom flags neither reads nor changes the saved state.
 func (s *series) kept() bool { return s.size.Name == "release" && s.whole }
 
-// resume takes up an interrupted series of this size, if it was of the same binary.
+// resume continues an interrupted series of this size, if it tested the same source tree.
 func (s *series) resume() error {
 	s.state = state{Size: s.size.Name, Tree: s.Tree, Seed: s.seed, Began: time.Now()}
 	if !s.kept() || s.fresh {
@@ -222,7 +225,8 @@ func (s *series) resume() error {
 		fmt.Fprintf(s.Progress, "an interrupted series was of %s: a new one begins\n", old.Tree)
 		return nil
 	}
-	fmt.Fprintf(s.Progress, "going on after %d runs of %s; --fresh begins a new series\n", len(old.Results), old.Began.Format(time.DateTime))
+	fmt.Fprintf(s.Progress, "going on after %d runs of %s; --fresh begins a new series\n",
+		len(old.Results), old.Began.Format(time.DateTime))
 	s.state = old
 	return nil
 }
@@ -259,7 +263,7 @@ func writeJSON(name string, v any) error {
 	return nil
 }
 
-// report prints what all runs together have shown.
+// report prints the summary of all runs.
 func (s *series) report() error {
 	facts := []string{fmt.Sprintf("size %s, begun %s", s.size.Name, s.state.Began.Format("2006-01-02 15:04 MST"))}
 	skipped := map[string]bool{}
@@ -275,7 +279,9 @@ func (s *series) report() error {
 }
 
 func (s *series) runTable() report.Table {
-	t := report.Table{Head: []string{"seed", "verdict", "nodes", "steps", "acknowledged", "write after healing, median", "at most", "longest outage of writes", "took"}, Left: 2}
+	t := report.Table{Left: 2, Head: []string{
+		"seed", "verdict", "nodes", "steps", "acknowledged", "write after healing, median", "at most", "longest outage of writes", "took",
+	}}
 	for _, r := range s.state.Results {
 		written := r.times(func(s stepResult) time.Duration { return s.Written })
 		verdict := "passed"
@@ -286,8 +292,10 @@ func (s *series) runTable() report.Table {
 			}
 			verdict = "FAILED: " + strings.Join(slices.Compact(what), ", ")
 		}
-		t.Rows = append(t.Rows, []string{fmt.Sprint(r.Seed), verdict, fmt.Sprint(r.Nodes), fmt.Sprint(len(r.Steps)), fmt.Sprint(r.Acknowledged),
-			short(report.Median(written)), short(most(written)), short(most(r.Outages)), r.Took.Round(time.Second).String()})
+		t.Rows = append(t.Rows, []string{
+			fmt.Sprint(r.Seed), verdict, fmt.Sprint(r.Nodes), fmt.Sprint(len(r.Steps)), fmt.Sprint(r.Acknowledged),
+			short(report.Median(written)), short(most(written)), short(most(r.Outages)), r.Took.Round(time.Second).String(),
+		})
 	}
 	return t
 }
@@ -307,7 +315,10 @@ func (s *series) faultTable() report.Table {
 			}
 		}
 		if times > 0 {
-			t.Rows = append(t.Rows, []string{k.Name, fmt.Sprint(times), short(report.Median(written)), short(most(written)), short(report.Median(whole)), short(most(whole))})
+			t.Rows = append(t.Rows, []string{
+				k.Name, fmt.Sprint(times),
+				short(report.Median(written)), short(most(written)), short(report.Median(whole)), short(most(whole)),
+			})
 		}
 	}
 	return t

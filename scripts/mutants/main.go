@@ -1,5 +1,5 @@
-// Command mutants shows that the tests notice bugs. Each *.patch beside it breaks one
-// promise on purpose, and names the test that has to fail because of it.
+// Command mutants shows that the tests notice bugs. Each *.patch in this folder breaks one promise on purpose, and names the test that
+// must fail because of it.
 //
 //	copy of the tree --> the named test passes --> patch --> builds --> the test fails
 //	                     (once for each test)                           (or: SURVIVED)
@@ -39,7 +39,7 @@ func main() {
 
 var errUsage = errors.New("wrong usage: see mutants/run.sh --help")
 
-// run is the command, started in the root of the tree.
+// run executes the command. The working directory must be the root of the tree.
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("mutants", flag.ContinueOnError)
 	list := flags.Bool("list", false, "print the bugs and their tests")
@@ -67,7 +67,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	return tryAll(ctx, out, chosen, *within, *verbose)
 }
 
-// tryAll works on a copy of the tree, and removes it.
+// tryAll tries the bugs in a temporary copy of the tree.
 func tryAll(ctx context.Context, out io.Writer, chosen []mutant, within time.Duration, verbose bool) (err error) {
 	dir, err := os.MkdirTemp("", "usher-mutants-")
 	if err != nil {
@@ -78,6 +78,7 @@ func tryAll(ctx context.Context, out io.Writer, chosen []mutant, within time.Dur
 	if err := copyTree(ctx, ".", t.tree); err != nil {
 		return err
 	}
+	// With --within, a random order lets repeated runs cover different bugs.
 	rand.Shuffle(len(chosen), func(i, j int) { chosen[i], chosen[j] = chosen[j], chosen[i] })
 	began, missed := time.Now(), 0
 	for i, m := range chosen {
@@ -119,9 +120,9 @@ func checkAll(ctx context.Context, out io.Writer, tree string, all []mutant) err
 		}
 	}
 	if wrong > 0 {
-		return fmt.Errorf("%d of %d bugs fit the tree no more: bring the patch, or the test that it names, up to date", wrong, len(all))
+		return fmt.Errorf("%d of %d bugs no longer match the tree: update the patch, or the test that it names", wrong, len(all))
 	}
-	fmt.Fprintf(out, "%d bugs fit the tree\n", len(all))
+	fmt.Fprintf(out, "%d bugs match the tree\n", len(all))
 	return nil
 }
 
@@ -143,13 +144,13 @@ func hasTest(tree string, m mutant) error {
 
 // mutant is one seeded bug: a patch with a descriptive header.
 type mutant struct {
-	name, file   string // the file, and its name without .patch
+	name, file   string // name is the file's base name without .patch
 	bug, promise string
-	pkg          string // directory from the root of the tree
+	pkg          string // the test's directory, relative to the root of the tree
 	test         string // the test's name, with subtests separated by slashes
 }
 
-// readMutants reads the patches of a directory whose names fit one of the patterns, sorted by name.
+// readMutants reads the patches in dir whose names match one of the patterns, sorted by name.
 func readMutants(dir string, patterns []string) ([]mutant, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.patch"))
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-func TestParseHead(t *testing.T) {
+func TestPatchHeaderNeedsBugPromiseAndTest(t *testing.T) {
 	const diff = "\ndiff --git a/x b/x\n"
 	for text, want := range map[string]mutant{
 		"Bug: b: c\nPromise: p\nTest: agent/door TestToken\n" + diff + "Test: not ours\n": {bug: "b: c", promise: "p", pkg: "agent/door", test: "TestToken"},
@@ -23,12 +23,12 @@ func TestParseHead(t *testing.T) {
 		"Bug: b\nPromise: p\nTest: fsm TestX\n":                                           {},
 	} {
 		if got, err := parseHead(text); got != want || (err == nil) != (want.test != "") {
-			t.Errorf("%q: %+v, %v", text, got, err)
+			t.Errorf("parseHead(%q) = %+v, %v, want %+v", text, got, err, want)
 		}
 	}
 }
 
-// tiny is a module with one function, and what patches do to it.
+// tinyCode and tinyTest make up a module with one function, which the patches break.
 const (
 	tinyCode = "package tiny\n\nfunc Add(a, b int) int {\n\treturn a + b\n}\n"
 	tinyTest = `package tiny
@@ -54,8 +54,7 @@ func tinyPatch(test, to string) string {
 		"@@ -1,5 +1,5 @@\n package tiny\n \n func Add(a, b int) int {\n-\treturn a + b\n+\t" + to + "\n }\n"
 }
 
-// TestTry tries bugs of each sort in a tree of its own.
-func TestTry(t *testing.T) {
+func TestEachKindOfMutantGetsItsVerdict(t *testing.T) {
 	testtier.E2E(t, "it needs Git, and compiles a program several times")
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip(err)
@@ -79,9 +78,10 @@ func TestTry(t *testing.T) {
 	all, err := readMutants(dir, []string{"*"})
 	testkit.OK(t, err)
 	var out strings.Builder
-	if err := checkAll(t.Context(), &out, dir, all); err == nil || strings.Count(out.String(), "\n") < 2 ||
-		!strings.Contains(out.String(), "stale") || !strings.Contains(out.String(), "TestGone") || strings.Contains(out.String(), "caught") {
-		t.Errorf("check says %v and\n%s", err, &out)
+	err = checkAll(t.Context(), &out, dir, all)
+	if report := out.String(); err == nil || strings.Count(report, "\n") < 2 ||
+		!strings.Contains(report, "stale") || !strings.Contains(report, "TestGone") || strings.Contains(report, "caught") {
+		t.Errorf("checkAll() = %v, want an error that reports the stale patch and the missing test; output:\n%s", err, report)
 	}
 	work := t.TempDir()
 	trial := &trial{tree: filepath.Join(work, "tree"), bin: filepath.Join(work, "bin"), sound: map[string]verdict{}}
@@ -96,11 +96,11 @@ func TestTry(t *testing.T) {
 			trial.timeout = 100 * time.Millisecond
 		}
 		if v, err := trial.try(t.Context(), m); v != want[m.name] || err != nil {
-			t.Errorf("%s: %s, %v, want %s\n%s", m.name, v, err, want[m.name], trial.words)
+			t.Errorf("try(%s) = %s, %v, want %s\n%s", m.name, v, err, want[m.name], trial.words)
 		}
 		for _, root := range []string{dir, trial.tree} {
 			if code, err := os.ReadFile(filepath.Join(root, "tiny.go")); err != nil || string(code) != tinyCode {
-				t.Fatalf("%s is left behind in %s", m.name, root)
+				t.Fatalf("after try(%s), tiny.go in %s is %q, %v, want the original", m.name, root, code, err)
 			}
 		}
 	}

@@ -25,7 +25,7 @@ const (
 	noApply   verdict = "DOES NOT APPLY" // the code has changed
 	noBuild   verdict = "DOES NOT BUILD"
 	noTest    verdict = "NO SUCH TEST"
-	unhealthy verdict = "FAILS ANYWAY" // without the bug, too
+	unhealthy verdict = "FAILS ANYWAY" // the test also fails without the bug
 )
 
 // trial tries bugs, one after the other, in a copy of the tree.
@@ -89,7 +89,7 @@ func (t *trial) build(ctx context.Context, pkg, binary string) bool {
 	return err == nil
 }
 
-// test runs the test of a mutant.
+// test runs the mutant's test from the given binary, and returns the verdict.
 func (t *trial) test(ctx context.Context, m mutant, binary string) (verdict, error) {
 	limit, cancel := context.WithTimeout(ctx, t.timeout+10*time.Second)
 	defer cancel()
@@ -112,7 +112,7 @@ func (t *trial) test(ctx context.Context, m mutant, binary string) (verdict, err
 	return judge(t.words, m.test, err != nil), nil
 }
 
-// judge reads what a test binary printed. A test that was skipped was not run.
+// judge derives the verdict from a test binary's output. A skipped test is treated as missing.
 func judge(out, test string, failed bool) verdict {
 	switch {
 	case strings.Contains(out, "panic: test timed out"):
@@ -137,7 +137,7 @@ func copyTree(ctx context.Context, from, to string) error {
 		file := filepath.Join(from, name)
 		st, err := os.Stat(file)
 		if errors.Is(err, os.ErrNotExist) {
-			continue // removed, and git does not know that yet
+			continue // deleted, but the deletion is not staged
 		}
 		text, rerr := os.ReadFile(file)
 		if err := errors.Join(err, rerr, os.MkdirAll(filepath.Dir(filepath.Join(to, name)), 0o750)); err != nil {

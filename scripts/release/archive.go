@@ -19,7 +19,7 @@ func archive(out io.Writer, dir string, at time.Time) error {
 		return err
 	}
 	files := tar.NewWriter(packed)
-	err = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // in the order of the names
+	err = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // WalkDir sorts by name
 		if err != nil {
 			return err
 		}
@@ -37,7 +37,11 @@ func addFile(files *tar.Writer, root, path string, e fs.DirEntry, at time.Time) 
 	if err != nil {
 		return err
 	}
-	h := &tar.Header{Typeflag: tar.TypeReg, Name: filepath.ToSlash(name), Mode: 0o644, Size: info.Size(), ModTime: at.UTC().Truncate(time.Second), Format: tar.FormatUSTAR}
+	h := &tar.Header{
+		Typeflag: tar.TypeReg, Name: filepath.ToSlash(name), Mode: 0o644, Size: info.Size(),
+		ModTime: at.UTC().Truncate(time.Second), Format: tar.FormatUSTAR,
+	}
+	// Only the owner's execute bit is kept, so that the umask does not affect the archive.
 	if info.Mode()&0o100 != 0 {
 		h.Mode = 0o755
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestArchive(t *testing.T) {
+func TestArchiveIsReproducibleUnderAnyUmask(t *testing.T) {
 	at := time.Date(2026, 12, 19, 18, 0, 0, 0, time.UTC)
 	packed := func(modes ...os.FileMode) []byte {
 		t.Helper()
@@ -32,7 +32,7 @@ func TestArchive(t *testing.T) {
 	}
 	first := packed(0o755, 0o644)
 	if !bytes.Equal(first, packed(0o700, 0o600)) {
-		t.Error("another umask gives other bytes")
+		t.Error("archives of files with modes 755/644 and 700/600 differ, want identical bytes")
 	}
 	text, err := gzip.NewReader(bytes.NewReader(first))
 	testkit.OK(t, err)
@@ -50,6 +50,6 @@ func TestArchive(t *testing.T) {
 	}
 	want := []string{`usher/ 755 0 0 ""`, `usher/LICENSE 644 0 0 "free"`, `usher/scripts/ 755 0 0 ""`, `usher/scripts/install.sh 755 0 0 "#!/bin/sh\n"`}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("entries of the archive (-want +got):\n%s", diff)
 	}
 }

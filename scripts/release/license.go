@@ -34,7 +34,8 @@ var texts = []text{
 	{spdx: "BSD-2-Clause", says: "redistribution and use in source and binary forms", size: 215},
 	{spdx: "ISC", says: "distribute this software for any purpose with or without fee is hereby granted", size: 130},
 	{spdx: "Apache-2.0", says: "licensed under the apache license version 2 0 the license", size: 1650},
-	{spdx: "Apache-2.0", says: "terms and conditions for use reproduction and distribution", size: 1650}, // without the notice that files are to have
+	// Some copies lack the appendix with the notice for source files.
+	{spdx: "Apache-2.0", says: "terms and conditions for use reproduction and distribution", size: 1650},
 	{spdx: "MPL-2.0", says: "this source code form is subject to the terms of the mozilla public license v 2 0", size: 2550},
 }
 
@@ -95,14 +96,14 @@ func licenseOf(dir string) (string, error) {
 // module is a Go module that is linked into a binary.
 type module struct {
 	Path, Version string
-	Dir           string // where its source lies, in the module cache
+	Dir           string // its source directory in the module cache
 	Main          bool
 
 	license string // an SPDX expression
 }
 
-// linkedModules lists what ./cmd/usher holds on these platforms, ordered by path, without usher
-// itself. It needs no network if the module cache is filled.
+// linkedModules returns the modules that ./cmd/usher links on these platforms, sorted by path and without usher itself. It needs no
+// network if the module cache is filled.
 func linkedModules(ctx context.Context, targets []string) ([]module, error) {
 	known := make(map[string]module)
 	for _, target := range targets {

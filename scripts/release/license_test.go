@@ -20,7 +20,7 @@ const (
 	mpl    = "This Source Code Form is subject to the terms of the Mozilla Public License, v. 2.0."
 )
 
-func TestIdentify(t *testing.T) {
+func TestIdentifyRecognizesOnlyKnownLicenseTexts(t *testing.T) {
 	tests := []struct{ name, file, want string }{
 		{"MIT", mit, "MIT"},
 		{"two clauses", bsd, "BSD-2-Clause"},
@@ -41,13 +41,13 @@ func TestIdentify(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := identify(tt.file)
 			if got != tt.want || errors.Is(err, errUnknown) != (tt.want == "") {
-				t.Errorf("got %q, %v; want %q", got, err, tt.want)
+				t.Errorf("identify() = %q, %v, want %q", got, err, tt.want)
 			}
 		})
 	}
 }
 
-func TestLicenseOf(t *testing.T) {
+func TestModuleNeedsExactlyOneLicenseFile(t *testing.T) {
 	tests := []struct {
 		name  string
 		files []string
@@ -65,7 +65,7 @@ func TestLicenseOf(t *testing.T) {
 				testkit.OK(t, os.WriteFile(filepath.Join(dir, f), []byte(mit), 0o600))
 			}
 			if got, err := licenseOf(dir); (err == nil) != tt.known || errors.Is(err, errUnknown) == tt.known {
-				t.Errorf("got %q, %v", got, err)
+				t.Errorf("licenseOf(%v) = %q, %v, want a known license: %t", tt.files, got, err, tt.known)
 			}
 		})
 	}

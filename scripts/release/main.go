@@ -1,8 +1,8 @@
-// Command release writes down what a release is made of. It reads what the go command
-// recorded in the binaries, and the LICENSE files in the module cache.
+// Command release lists and packs the contents of a release. It reads the build information in the binaries, and the LICENSE files in
+// the module cache.
 //
 //	release targets                       the platforms of a release, one a line
-//	release licenses [-check] PAGE        the licences of what is linked into the binaries
+//	release licenses [-check] PAGE        the licenses of the linked modules
 //	release sbom [-version V] BINARY...   CycloneDX on standard output
 //	release zip -time T DIR               a zip file on standard output
 //	release archive -time T DIR           a compressed tar archive on standard output
@@ -78,7 +78,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 }
 
-// licenses writes the page, or with check compares it.
+// licenses writes the page of licenses. With check, it only compares the page with what it would write.
 func licenses(ctx context.Context, path string, check bool) error {
 	linked, err := linkedModules(ctx, targets)
 	if err != nil {
@@ -115,7 +115,8 @@ func sbom(ctx context.Context, paths []string, version string, out io.Writer) er
 			return err
 		}
 		if version != "" && b.info.Main.Version != version {
-			return fmt.Errorf("%s says that it is %s, not %s: the go command takes only a version that fits the module's path", path, b.info.Main.Version, version)
+			return fmt.Errorf("%s has version %s, not %s: the go command accepts only a version that matches the module's path",
+				path, b.info.Main.Version, version)
 		}
 		all = append(all, b)
 	}

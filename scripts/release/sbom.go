@@ -16,7 +16,7 @@ import (
 	"strings"
 )
 
-// binary is a file of the release, and what the go command recorded in it.
+// binary is a released executable and its build information.
 type binary struct {
 	name string
 	sum  string // SHA-256, in hex
@@ -131,7 +131,7 @@ func (b bom) sealed() ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// partsOf lists what is linked into a binary, Go's own library first.
+// partsOf returns the modules that are linked into a binary, starting with the standard library.
 func partsOf(bin binary, linked []module) ([]component, error) {
 	version, _, _ := strings.Cut(strings.TrimPrefix(bin.info.GoVersion, "go"), " ")
 	parts := []component{library("stdlib", version, "BSD-3-Clause")}
@@ -148,7 +148,7 @@ func partsOf(bin binary, linked []module) ([]component, error) {
 	return parts, nil
 }
 
-// file is the component of a binary. Its properties say how to build it again.
+// file returns the component for a binary. Its properties record how to rebuild it.
 func file(bin binary) component {
 	c := component{
 		Type: "file", Ref: "file:" + bin.name, Name: bin.name, Version: bin.info.Main.Version,
@@ -161,7 +161,7 @@ func file(bin binary) component {
 	return c
 }
 
-// library is the component of a Go module. Its package URL is its reference, too.
+// library returns the component for a Go module. Its package URL also serves as its reference.
 func library(path, version, spdx string) component {
 	purl := "pkg:golang/" + strings.ToLower(path) + "@" + strings.ReplaceAll(version, "+", "%2B")
 	return component{

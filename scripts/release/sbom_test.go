@@ -18,7 +18,7 @@ func built(name, sum, commit string, deps ...*debug.Module) binary {
 	}}
 }
 
-func TestBill(t *testing.T) {
+func TestSBOMListsEachBinarysModulesReproducibly(t *testing.T) {
 	raft := &debug.Module{Path: "example.org/raft", Version: "v1.7.3+incompatible", Sum: "h1:abc="}
 	ole := &debug.Module{Path: "example.org/ole", Version: "v1.2.6", Sum: "h1:def="}
 	linked := []module{{Path: ole.Path, Version: ole.Version, license: "MIT"}, {Path: raft.Path, Version: raft.Version, license: "MPL-2.0"}}
@@ -29,7 +29,7 @@ func TestBill(t *testing.T) {
 	again, err := bill([]binary{two, one}, linked, "Apache-2.0")
 	testkit.OK(t, err)
 	if diff := cmp.Diff(string(first), string(again)); diff != "" {
-		t.Errorf("the order of the binaries shows (-first +again):\n%s", diff)
+		t.Errorf("the SBOM depends on the order of the binaries (-first +again):\n%s", diff)
 	}
 	var got bom
 	testkit.OK(t, json.Unmarshal(first, &got))
@@ -41,7 +41,7 @@ func TestBill(t *testing.T) {
 		{Ref: "file:usher-windows-amd64.exe", On: []string{std, oleRef, raftRef}},
 	}
 	if diff := cmp.Diff(want, got.Dependencies); diff != "" {
-		t.Errorf("what is in what (-want +got):\n%s", diff)
+		t.Errorf("dependencies (-want +got):\n%s", diff)
 	}
 	i := slices.IndexFunc(got.Components, func(c component) bool { return c.Ref == raftRef })
 	wantRaft := component{
@@ -49,20 +49,20 @@ func TestBill(t *testing.T) {
 		Licenses: []license{{Expression: "MPL-2.0"}}, Properties: []property{{Name: "go.sum", Value: raft.Sum}},
 	}
 	if len(got.Components) != 5 || i < 0 {
-		t.Fatalf("components: %+v", got.Components)
+		t.Fatalf("components = %+v, want five, including %s", got.Components, raftRef)
 	}
 	if diff := cmp.Diff(wantRaft, got.Components[i]); diff != "" {
-		t.Errorf("a module (-want +got):\n%s", diff)
+		t.Errorf("component of a module (-want +got):\n%s", diff)
 	}
 	other, err := bill([]binary{built("usher-linux-amd64", "03", "c1", raft), two}, linked, "Apache-2.0")
 	testkit.OK(t, err)
 	var changed bom
 	if err := json.Unmarshal(other, &changed); err != nil || changed.Serial == got.Serial {
-		t.Errorf("another binary, the same serial number %s (%v)", got.Serial, err)
+		t.Errorf("the SBOM of a different binary has serial number %s (%v), want a new one", changed.Serial, err)
 	}
 }
 
-func TestBillRefuses(t *testing.T) {
+func TestSBOMRejectsBinariesFromOtherSources(t *testing.T) {
 	dep := &debug.Module{Path: "example.org/raft", Version: "v1.7.3"}
 	replaced := &debug.Module{Path: "example.org/raft", Version: "v1.7.3", Replace: &debug.Module{Path: "../raft"}}
 	linked := []module{{Path: dep.Path, Version: dep.Version, license: "MIT"}}
@@ -73,13 +73,13 @@ func TestBillRefuses(t *testing.T) {
 	}{
 		{"nothing", nil, linked},
 		{"two commits", []binary{built("a", "01", "c1", dep), built("b", "02", "c2", dep)}, linked},
-		{"a module that the tree has not", []binary{built("a", "01", "c1", dep)}, nil},
+		{"a module that the tree lacks", []binary{built("a", "01", "c1", dep)}, nil},
 		{"a replaced module", []binary{built("a", "01", "c1", replaced)}, linked},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			if text, err := bill(tt.binaries, tt.linked, "Apache-2.0"); err == nil {
-				t.Errorf("got %s", text)
+				t.Errorf("bill() = %s, want an error", text)
 			}
 		})
 	}

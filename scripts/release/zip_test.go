@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestZip(t *testing.T) {
+func TestZipIsReproducibleAndKeepsContent(t *testing.T) {
 	var out [2]bytes.Buffer
 	for i, mode := range []fs.FileMode{0o600, 0o755} {
 		dir := filepath.Join(t.TempDir(), "usher")
@@ -20,11 +20,11 @@ func TestZip(t *testing.T) {
 		testkit.OK(t, run(t.Context(), []string{"zip", "-time", "1700000000", dir}, &out[i]))
 	}
 	if !bytes.Equal(out[0].Bytes(), out[1].Bytes()) {
-		t.Error("two builds differ")
+		t.Error("zip files of a binary with modes 600 and 755 differ, want identical bytes")
 	}
 	files, err := zip.NewReader(bytes.NewReader(out[0].Bytes()), int64(out[0].Len()))
 	testkit.OK(t, err)
 	if b, err := fs.ReadFile(files, "usher/usher.exe"); err != nil || string(b) != "MZ" || files.File[0].Modified.Unix() != 1700000000 {
-		t.Errorf("got %q of %v, %v", b, files.File[0].Modified, err)
+		t.Errorf("usher.exe in the zip file = %q, modified %v, %v, want MZ and the given time", b, files.File[0].Modified, err)
 	}
 }

@@ -40,7 +40,7 @@ import (
 
 // options configures the driver and its experiments.
 type options struct {
-	usher    string        // binary
+	usher    string        // path of the binary
 	time     time.Duration // duration of each phase
 	warmUp   time.Duration
 	count    int     // slow clients, or starved streams
@@ -117,7 +117,7 @@ func choose(only string) ([]kind, error) {
 	return out, nil
 }
 
-// kind is a kind of abuse.
+// kind describes one way to abuse the door, and its intensity.
 type kind struct {
 	Name string
 	What string // description for the report

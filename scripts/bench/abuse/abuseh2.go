@@ -46,6 +46,7 @@ func (a *abusers) abuseH2(ctx context.Context, c net.Conn) error {
 	case "window-tiny":
 		window, h.slow = 1, true
 	case "many-streams":
+		// Half of the source addresses read slowly.
 		if ip := c.LocalAddr().(*net.TCPAddr).IP; ip[len(ip)-1]%2 == 0 {
 			window, h.slow = 1, true
 		}
@@ -60,6 +61,7 @@ func (a *abusers) abuseH2(ctx context.Context, c net.Conn) error {
 	}()
 	err := h.write(own)
 	_ = c.SetReadDeadline(time.Now().Add(time.Second)) // lets the reader drain frames that were already sent
+	// The reader's error explains more, unless the write failed for a reason of its own.
 	if said := <-ended; errors.As(said, new(endError)) || err == nil || errors.Is(err, context.Canceled) {
 		return said
 	}

@@ -40,12 +40,12 @@ const largePath = "/doc/sales/api/query?limit=400"
 
 // ownAddress returns the abusers' nth source address in the loopback range. It differs from the honest users' address, so that the
 // door can tell them apart.
-func ownAddress(n int) net.IP { return net.IPv4(127, 0, 0, byte(2+n)) } //nolint:gosec // there are few
+func ownAddress(n int) net.IP { return net.IPv4(127, 0, 0, byte(2+n)) } //nolint:gosec // n is at most 50
 
-// Pauses of abusers.
+// These durations pace the abusers.
 const (
 	dribble = time.Second            // between the bytes of slow clients
-	again   = 200 * time.Millisecond // before a connection that was ended is opened again
+	again   = 200 * time.Millisecond // before a closed connection is reopened
 
 	beginWithin = time.Minute // time limit for all abusers to start
 )
@@ -65,6 +65,7 @@ type abusers struct {
 // did counts n abusive actions or refused connections.
 func (a *abusers) did(n int) {
 	all := int64(a.Kind.all(a.Count))
+	// Only the call that crosses the threshold closes the channel.
 	if now := a.attempts.Add(int64(n)); now >= all && now-int64(n) < all {
 		close(a.there)
 	}

@@ -130,7 +130,7 @@ func (d *driver) one(ctx context.Context, k kind) (r result, err error) {
 	return r, nil
 }
 
-// experiment is one kind of abuse of one agent.
+// experiment runs the phases of one kind of abuse against one agent.
 type experiment struct {
 	options
 	kind   kind

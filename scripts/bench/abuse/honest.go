@@ -117,7 +117,10 @@ func newUser(ctx context.Context, t honestTask, i int) (*user, error) {
 			return nil, err
 		}
 	}
-	u := &user{client: &http.Client{Jar: jar, Transport: way, Timeout: patience}, url: scheme + "://" + t.Address + "/doc/sales/api/query?limit=5"}
+	u := &user{
+		client: &http.Client{Jar: jar, Transport: way, Timeout: patience},
+		url:    scheme + "://" + t.Address + "/doc/sales/api/query?limit=5",
+	}
 	// Retry, because a newly started agent does not know yet that its engine is healthy.
 	return u, cluster.Until(ctx, patience, "the door answers", func(ctx context.Context) error {
 		_, err := u.ask(ctx)

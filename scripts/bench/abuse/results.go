@@ -86,7 +86,8 @@ func (r result) goals() []report.Goal {
 	note := fmt.Sprintf("%s, before %s", ms(r.abused().P99), ms(r.baseline()))
 	if r.Kind.Crowd {
 		ratio, growth = mostRatioOfCrowd, mostGrowthOfCrowd
-		note += fmt.Sprintf("; %s during ramp-up, %s during ramp-down", ms(r.Coming.P99), ms(max(r.During.Latencies.P99, r.After.Latencies.P99)))
+		rampDown := max(r.During.Latencies.P99, r.After.Latencies.P99)
+		note += fmt.Sprintf("; %s during ramp-up, %s during ramp-down", ms(r.Coming.P99), ms(rampDown))
 	}
 	return []report.Goal{
 		{Name: r.Kind.Name + ": 99th percentile", Value: r.ratio(), Limit: ratio, Unit: "×", Note: note},

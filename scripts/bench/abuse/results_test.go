@@ -15,8 +15,8 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
-// TestLimits modifies a result that is just within all limits.
-func TestLimits(t *testing.T) {
+// Each case modifies a result that is just within all limits.
+func TestResultBeyondAnyLimitMissesItsGoal(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*result)
 		broken bool
@@ -28,7 +28,7 @@ func TestLimits(t *testing.T) {
 		"nothing measured":         {func(r *result) { *r = result{Kind: r.Kind} }, true},
 		"more memory afterwards":   {func(r *result) { r.After.RSS = 251 << 20 }, true},
 		"one failed afterwards":    {func(r *result) { r.After.Latencies.Failed = 1 }, true},
-		"the abuse took no place":  {func(r *result) { r.Outcome.Acts = 8 }, true},
+		"the abuse did not happen": {func(r *result) { r.Outcome.Acts = 8 }, true},
 		"the abuse was not let in": {func(r *result) { r.Outcome = outcome{Refused: 10} }, false},
 	} {
 		r := result{Kind: kinds[0], Needed: 10, Outcome: outcome{Acts: 9, Refused: 1}}
@@ -38,12 +38,12 @@ func TestLimits(t *testing.T) {
 		r.During.Latencies.P99, r.Control.Latencies.P99, r.During.RSS = 4*time.Millisecond, 2*time.Millisecond, 250<<20
 		tc.change(&r)
 		if err := report.Judge(goals([]result{r})); errors.Is(err, report.ErrMissed) != tc.broken {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Judge() = %v, want a missed goal: %t", name, err, tc.broken)
 		}
 	}
 }
 
-func TestWithin(t *testing.T) {
+func TestLatenciesCoverOnlyRequestsDueInPeriod(t *testing.T) {
 	var all []sample
 	for i := range 200 { // due at 0 to 199 ms, the n-th took n ms
 		all = append(all, sample{due: time.Duration(i) * time.Millisecond, took: time.Duration(i) * time.Millisecond})
@@ -60,26 +60,25 @@ func TestWithin(t *testing.T) {
 		"one":      {60 * ms, 61 * ms, latencies{Requests: 1, Failed: 1, Failure: "second", P50: 60 * ms, P99: 60 * ms, P999: 60 * ms, Max: 60 * ms}},
 	} {
 		if diff := cmp.Diff(tc.want, within(all, tc.from, tc.to)); diff != "" {
-			t.Errorf("%s: %s", name, diff)
+			t.Errorf("%s: within(%s, %s) (-want +got):\n%s", name, tc.from, tc.to, diff)
 		}
 	}
 }
 
-// The users' requests are evenly spaced, and add up to the total rate.
-func TestDue(t *testing.T) {
+func TestUsersRequestsAreEvenlySpaced(t *testing.T) {
 	var last time.Duration = -2 * time.Millisecond
 	for n := range 3 {
 		for user := range 50 {
 			at := due(n, user, 50, 500)
 			if at-last != 2*time.Millisecond {
-				t.Fatalf("request %d of user %d at %v, the one before at %v", n, user, at, last)
+				t.Fatalf("request %d of user %d is due at %v, want 2ms after %v", n, user, at, last)
 			}
 			last = at
 		}
 	}
 }
 
-func TestGovernor(t *testing.T) {
+func TestGovernorLimitsRateAndCPUShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		var cpu time.Duration
@@ -88,11 +87,11 @@ func TestGovernor(t *testing.T) {
 			testkit.OK(t, g.take(t.Context(), 2))
 		}
 		if took := time.Since(began); took < 1900*time.Millisecond || took > 2*time.Second {
-			t.Errorf("2000 acts of 1000 a second took %v", took)
+			t.Errorf("2000 actions at 1000 a second took %v, want 1.9s to 2s", took)
 		}
 		cpu = 2 * time.Second // at a quarter of a core, this takes eight seconds
 		if err := g.take(t.Context(), 1); err != nil || time.Since(began) != 8*time.Second {
-			t.Errorf("after 2 s of processor time: %v, %v", time.Since(began), err)
+			t.Errorf("take() after 2s of CPU time returned after %v with %v, want 8s", time.Since(began), err)
 		}
 		time.Sleep(time.Minute)
 		began = time.Now()
@@ -100,17 +99,17 @@ func TestGovernor(t *testing.T) {
 			_ = g.take(t.Context(), 10)
 		}
 		if took := time.Since(began); took < 900*time.Millisecond {
-			t.Errorf("after a pause 1000 acts took %v: what was not done is made up for", took)
+			t.Errorf("1000 actions after a pause took %v, want at least 900ms, without a burst", took)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := g.take(ctx, 1); !errors.Is(err, context.Canceled) {
-			t.Errorf("at the end: %v", err)
+			t.Errorf("take() with a canceled context = %v, want Canceled", err)
 		}
 	})
 }
 
-func TestTally(t *testing.T) {
+func TestTallySummarizesHowAbusersConnectionsEnded(t *testing.T) {
 	var y tally
 	y.did(3)
 	y.hold(5)
@@ -131,9 +130,10 @@ func TestTally(t *testing.T) {
 	}
 	got := y.outcome()
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("outcome() (-want +got):\n%s", diff)
 	}
-	if line := got.line(); line != "3 closed after 2s, 1 held to the end after 1m0s, 2 refused, 2× 408" {
-		t.Errorf("%q", line)
+	const wantLine = "3 closed after 2s, 1 held to the end after 1m0s, 2 refused, 2× 408"
+	if line := got.line(); line != wantLine {
+		t.Errorf("line() = %q, want %q", line, wantLine)
 	}
 }

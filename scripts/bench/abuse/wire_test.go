@@ -41,13 +41,13 @@ func (s *seen) head(stream uint32) (fields map[string]string, size, frames int) 
 	s.t.Helper()
 	f, is := s.next().(*http2.HeadersFrame)
 	if !is || f.StreamID != stream {
-		s.t.Fatalf("no head of stream %d", stream)
+		s.t.Fatalf("next frame = %v, want HEADERS of stream %d", f, stream)
 	}
 	block, whole := bytes.Clone(f.HeaderBlockFragment()), f.HeadersEnded()
 	for frames = 1; !whole; frames++ {
 		c, is := s.next().(*http2.ContinuationFrame)
 		if !is {
-			s.t.Fatal("the head does not go on")
+			s.t.Fatal("unfinished headers are followed by another kind of frame, want CONTINUATION")
 		}
 		block, whole = append(block, c.HeaderBlockFragment()...), c.HeadersEnded()
 	}
@@ -63,24 +63,24 @@ func (s *seen) head(stream uint32) (fields map[string]string, size, frames int) 
 
 var asked = target{Method: "GET", Path: "/doc/sales", Cookie: "a=b"}
 
-func TestBegin(t *testing.T) {
+func TestPrefaceSendsSettingsAndOpensWindow(t *testing.T) {
 	w, s := newWire(), newSeen(t)
 	w.begin(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1})
 	rest, ok := bytes.CutPrefix(w.take(), []byte(http2.ClientPreface))
 	s.in.Write(rest)
 	f, is := s.next().(*http2.SettingsFrame)
 	if !ok || !is {
-		t.Fatal("no preface, or no settings behind it")
+		t.Fatalf("begin() wrote a preface: %t, and then SETTINGS: %t, want both", ok, is)
 	}
 	if v, _ := f.Value(http2.SettingInitialWindowSize); v != 1 {
-		t.Errorf("a window of %d", v)
+		t.Errorf("initial window = %d, want 1", v)
 	}
 	if f, is := s.next().(*http2.WindowUpdateFrame); !is || f.StreamID != 0 {
-		t.Error("the connection's window is not opened")
+		t.Errorf("frame after SETTINGS = %v, want WINDOW_UPDATE for the connection", f)
 	}
 }
 
-func TestRequests(t *testing.T) {
+func TestWireWritesEachKindOfFrame(t *testing.T) {
 	w, s := newWire(), newSeen(t)
 	post := target{Method: "POST", Path: "/", Length: 60000}
 	w.request(1, asked)
@@ -93,35 +93,34 @@ func TestRequests(t *testing.T) {
 	w.settings(1)
 	s.in.Write(w.take())
 	if f, _, _ := s.head(1); f[":path"] != "/doc/sales" || f["cookie"] != "a=b" || f[":authority"] != cluster.ServerName {
-		t.Errorf("%v", f)
+		t.Errorf("headers of stream 1 = %v, want those of %+v", f, asked)
 	}
 	if f, is := s.next().(*http2.RSTStreamFrame); !is || f.StreamID != 1 || f.ErrCode != http2.ErrCodeCancel {
-		t.Error("it is not taken back")
+		t.Errorf("reset(1) wrote %v, want RST_STREAM with CANCEL", f)
 	}
 	if f, _, _ := s.head(3); f["content-length"] != "60000" || f[":method"] != "POST" {
-		t.Errorf("%v", f)
+		t.Errorf("headers of stream 3 = %v, want those of %+v", f, post)
 	}
 	for _, n := range []int{0, 7} {
 		if f, is := s.next().(*http2.DataFrame); !is || len(f.Data()) != n || f.StreamEnded() {
-			t.Errorf("no %d bytes, or the end of them", n)
+			t.Errorf("data(3, %d) wrote %v, want DATA of that length that does not end the stream", n, f)
 		}
 	}
 	if f, is := s.next().(*http2.WindowUpdateFrame); !is || f.StreamID != 3 || f.Increment != 1 {
-		t.Error("no byte is granted")
+		t.Errorf("grant(3, 1) wrote %v, want WINDOW_UPDATE of one byte", f)
 	}
 	if f, is := s.next().(*http2.PingFrame); !is || f.IsAck() {
-		t.Error("no ping")
+		t.Errorf("ping() wrote %v, want PING", f)
 	}
 	if f, is := s.next().(*http2.SettingsFrame); !is || f.IsAck() || f.NumSettings() != 1 {
-		t.Error("no settings")
+		t.Errorf("settings(1) wrote %v, want SETTINGS with one setting", f)
 	}
 	if len(w.take()) != 0 {
-		t.Error("something was taken twice")
+		t.Error("a second take() returned bytes, want none")
 	}
 }
 
-// A header block in CONTINUATION frames never ends, but is otherwise valid.
-func TestEndless(t *testing.T) {
+func TestContinuationFloodNeverEndsItsValidHeaders(t *testing.T) {
 	w, s := newWire(), newSeen(t)
 	w.endless(1, asked)
 	for range 100 {
@@ -130,35 +129,36 @@ func TestEndless(t *testing.T) {
 	s.in.Write(w.take())
 	first, is := s.next().(*http2.HeadersFrame)
 	if !is || first.HeadersEnded() {
-		t.Fatal("no head, or a whole one")
+		t.Fatalf("endless() wrote %v, want HEADERS without END_HEADERS", first)
 	}
 	block := bytes.Clone(first.HeaderBlockFragment())
 	for i := range 100 {
 		f, is := s.next().(*http2.ContinuationFrame)
 		if !is || f.HeadersEnded() || f.StreamID != 1 {
-			t.Fatalf("frame %d ends the head", i)
+			t.Fatalf("frame %d = %v, want CONTINUATION of stream 1 without END_HEADERS", i, f)
 		}
 		block = append(block, f.HeaderBlockFragment()...)
 	}
 	all, err := s.fields.DecodeFull(block)
 	if err != nil || len(all) < 100 {
-		t.Errorf("%d fields, %v", len(all), err)
+		t.Errorf("the block decodes to %d headers, %v, want at least 100", len(all), err)
 	}
 }
 
-func TestBombs(t *testing.T) {
+func TestHeaderBombsDecodeToTheirIntendedSize(t *testing.T) {
 	w, s := newWire(), newSeen(t)
-	for i := range uint32(4) { // later ones find the table full
+	for i := range uint32(4) { // in later rounds, the HPACK table is already full
 		stream := 4*i + 1
 		w.bomb(stream, asked)
 		w.large(stream+2, asked, 200<<10)
 		b := w.take()
 		s.in.Write(b)
-		if f, size, frames := s.head(stream); size < 40<<20 || frames != 1 || f["x-bomb"] != strings.Repeat("~", bombed) || f[":path"] != asked.Path {
-			t.Errorf("a bomb of %d bytes in %d frames", size, frames)
+		f, size, frames := s.head(stream)
+		if size < 40<<20 || frames != 1 || f["x-bomb"] != strings.Repeat("~", bombed) || f[":path"] != asked.Path {
+			t.Errorf("bomb() decodes to %d bytes from %d frames, want the request with at least 40 MiB from one", size, frames)
 		}
 		if _, size, frames := s.head(stream + 2); size < 200<<10 || frames < 12 {
-			t.Errorf("a large head of %d bytes in %d frames", size, frames)
+			t.Errorf("large() decodes to %d bytes from %d frames, want at least 200 KiB from 12", size, frames)
 		}
 	}
 }

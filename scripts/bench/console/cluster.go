@@ -72,9 +72,12 @@ func newLarge(nodes, tasks int) (*large, error) {
 	for i := range tasks {
 		name := fmt.Sprintf("task-%05d", i)
 		begin = append(begin, &fsm.PutTask{Task: fsm.Task{
-			Name: name, Document: fmt.Sprintf("document-%04d", i%2000), Cron: fmt.Sprintf("%d %d * * *", i%60, i/60%24), Zone: "Europe/Berlin", Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour,
+			Name: name, Document: fmt.Sprintf("document-%04d", i%2000), Cron: fmt.Sprintf("%d %d * * *", i%60, i/60%24),
+			Zone: "Europe/Berlin", Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour,
 		}})
-		claim = append(claim, &fsm.ClaimOccurrence{OccurrenceID: fsm.OccurrenceID{Task: name, Due: due}, Attempt: 1, Node: c.ids[i%nodes], Engine: "builtin"})
+		claim = append(claim, &fsm.ClaimOccurrence{
+			OccurrenceID: fsm.OccurrenceID{Task: name, Due: due}, Attempt: 1, Node: c.ids[i%nodes], Engine: "builtin",
+		})
 	}
 	if err := c.apply(begin...); err != nil {
 		return nil, err
@@ -87,7 +90,9 @@ func newLarge(nodes, tasks int) (*large, error) {
 		id := cmd.(*fsm.ClaimOccurrence)
 		fence := c.View().Occurrences(id.Task)[0].Fence
 		start = append(start, &fsm.StartOccurrence{OccurrenceID: id.OccurrenceID, Fence: fence, Node: id.Node})
-		finish = append(finish, &fsm.FinishOccurrence{OccurrenceID: id.OccurrenceID, Fence: fence, Node: id.Node, Succeeded: i%500 != 0, Took: time.Minute, Error: "out of memory"})
+		finish = append(finish, &fsm.FinishOccurrence{
+			OccurrenceID: id.OccurrenceID, Fence: fence, Node: id.Node, Succeeded: i%500 != 0, Took: time.Minute, Error: "out of memory",
+		})
 	}
 	if err := c.apply(start...); err != nil {
 		return nil, err
@@ -107,12 +112,13 @@ func (c *large) addLibrary(files int) error {
 		return err
 	}
 	id := c.View().Library(libraryName).ID()
-	if err := c.apply(&fsm.ReportCarrier{Node: c.ids[0], Library: id, Disk: []byte("a disk of its own"[:16]), Folder: "/srv/usher/" + libraryName}); err != nil {
+	replica := &fsm.ReportCarrier{Node: c.ids[0], Library: id, Disk: []byte("a disk of its own"[:16]), Folder: "/srv/usher/" + libraryName}
+	if err := c.apply(replica); err != nil {
 		return err
 	}
 	for i := 0; i < files; i += 100 {
 		stage := &fsm.StageFiles{Node: c.ids[0], Library: id}
-		binary.BigEndian.PutUint32(stage.Publication[:], uint32(i+1)) //nolint:gosec // some thousands
+		binary.BigEndian.PutUint32(stage.Publication[:], uint32(i+1)) //nolint:gosec // i is in the thousands
 		for k := i; k < i+100; k++ {
 			path := fmt.Sprintf("folder-%03d/document-%05d.qvw", i/100, k)
 			stage.Changes = append(stage.Changes, fsm.FileChange{Path: path, Content: sha256.Sum256([]byte(path)), Size: 1 << 20, Changed: c.now})
@@ -133,7 +139,7 @@ func (c *large) node(i int) fsm.Node {
 	}
 }
 
-// changeTask gives one task another time limit.
+// changeTask raises one task's timeout, so that the state has a new revision.
 func (c *large) changeTask() error {
 	t := *c.View().Task("task-00000")
 	t.Timeout += time.Second
@@ -211,10 +217,16 @@ func (c *large) Peers() []peer.Peer {
 	out := make([]peer.Peer, 0, len(c.ids))
 	for i, id := range c.ids {
 		busy := 200 + (i*7+int(now.Unix())*13)%500
-		out = append(out, peer.Peer{ID: id, Name: nodeName(i), Status: peer.StatusAlive, Version: "1.0.0", Since: now.Add(-time.Hour), Load: peer.Load{
-			Seq: 1, Received: now, CPUPermille: busy, MemFreeBytes: 1 << 30, MemTotalBytes: 4 << 30,
-			Engines: []peer.EngineLoad{{Name: "builtin", Health: peer.Healthy, Sessions: rowsOfNode, InFlight: busy % 7, Permille: busy, Documents: []string{fmt.Sprintf("document-%04d", i)}}},
-		}})
+		engine := peer.EngineLoad{
+			Name: "builtin", Health: peer.Healthy, Sessions: rowsOfNode, InFlight: busy % 7, Permille: busy,
+			Documents: []string{fmt.Sprintf("document-%04d", i)},
+		}
+		load := peer.Load{
+			Seq: 1, Received: now, CPUPermille: busy, MemFreeBytes: 1 << 30, MemTotalBytes: 4 << 30, Engines: []peer.EngineLoad{engine},
+		}
+		out = append(out, peer.Peer{
+			ID: id, Name: nodeName(i), Status: peer.StatusAlive, Version: "1.0.0", Since: now.Add(-time.Hour), Load: load,
+		})
 	}
 	c.peers.Store(&out)
 	return out

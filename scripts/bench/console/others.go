@@ -32,7 +32,7 @@ const rowsOfNode = 200
 
 // sessionsOf generates a node's sessions, most recently seen first.
 func sessionsOf(node peer.ID) []api.Session {
-	r := rand.New(rand.NewPCG(1, uint64(node[0])<<16|uint64(node[1])<<8|uint64(node[2]))) //nolint:gosec // the same each time
+	r := rand.New(rand.NewPCG(1, uint64(node[0])<<16|uint64(node[1])<<8|uint64(node[2]))) //nolint:gosec // it must be repeatable
 	now, out := time.Now(), make([]api.Session, 0, rowsOfNode)
 	for i := range rowsOfNode {
 		out = append(out, api.Session{

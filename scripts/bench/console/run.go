@@ -113,7 +113,8 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	if err != nil {
 		return err
 	}
-	return r.Finish([]string{fmt.Sprintf("%d nodes, of which %d are late; %d tasks; %d sessions", o.nodes, o.late, o.tasks, o.nodes*rowsOfNode)}, nil, goals...)
+	setup := fmt.Sprintf("%d nodes, of which %d are late; %d tasks; %d sessions", o.nodes, o.late, o.tasks, o.nodes*rowsOfNode)
+	return r.Finish([]string{setup}, nil, goals...)
 }
 
 // busyMinute returns statistics that vary over time, so that every chart on the home page has its full size.
@@ -190,8 +191,10 @@ func measure(ctx context.Context, r *report.Run, o options, c *large, v *visitor
 	var slowest time.Duration
 	for i := range 5 {
 		value := fmt.Sprintf("%dm7s", 11+i)
-		pages := slices.Repeat([]string{"settings?search=session.idle_timeout", "settings?rows=500", "settings?open=session.idle_timeout&search=idle"}, (o.pages+2)/3)
-		took, err := v.visible(ctx, pages, value, func() error { return c.apply(&fsm.SetSetting{Key: "session.idle_timeout", Value: value}) })
+		views := []string{"settings?search=session.idle_timeout", "settings?rows=500", "settings?open=session.idle_timeout&search=idle"}
+		pages := slices.Repeat(views, (o.pages+2)/3)
+		change := func() error { return c.apply(&fsm.SetSetting{Key: "session.idle_timeout", Value: value}) }
+		took, err := v.visible(ctx, pages, value, change)
 		if err != nil {
 			return nil, err
 		}
@@ -252,7 +255,11 @@ func answers(ctx context.Context, o options, c *large, v *visitor) ([]report.Goa
 			}
 			took = append(took, time.Since(began))
 		}
-		out = append(out, report.Goal{Name: "response time of /console/" + page, Value: report.Milliseconds(report.Median(took)), Limit: 30, Unit: " ms", Note: fmt.Sprintf("median of %d; it takes %.0f ms of a core", o.rounds, report.Milliseconds(processor()-from)/float64(o.rounds))})
+		cpu := report.Milliseconds(processor()-from) / float64(o.rounds)
+		out = append(out, report.Goal{
+			Name: "response time of /console/" + page, Value: report.Milliseconds(report.Median(took)), Limit: 30, Unit: " ms",
+			Note: fmt.Sprintf("median of %d; it takes %.0f ms of a core", o.rounds, cpu),
+		})
 	}
 	return out, nil
 }
@@ -294,7 +301,8 @@ func (v *visits) add(t browser.T, p *browser.Tab, address string) {
 	p.Visit(address)
 	p.Until("performance.getEntriesByType('paint').length")
 	v.busy = append(v.busy, taskTime(p)-before)
-	at, err := strconv.ParseFloat(p.Eval("performance.getEntriesByType('paint')[0].startTime - performance.getEntriesByType('navigation')[0].responseStart"), 64)
+	const firstPaint = "performance.getEntriesByType('paint')[0].startTime - performance.getEntriesByType('navigation')[0].responseStart"
+	at, err := strconv.ParseFloat(p.Eval(firstPaint), 64)
 	if err != nil {
 		t.Fatalf("read the first paint: %v", err)
 	}

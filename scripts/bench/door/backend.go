@@ -289,7 +289,7 @@ func accepted(key string) []byte {
 		base64.StdEncoding.EncodeToString(sum[:]) + "\r\n\r\n")
 }
 
-// First bytes of frames: FIN and the opcode.
+// A WebSocket frame's first byte holds the FIN bit and the opcode.
 const (
 	textFrame  = 0x81
 	closeFrame = 0x88

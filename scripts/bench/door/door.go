@@ -215,7 +215,8 @@ func (d *driver) work(ctx context.Context, w work, proxies []proxy, targets []ta
 	}
 	for i, p := range proxies {
 		s := samples[i]
-		d.Say("  %-18s %-9s %9.2f %s each, %s a second, load's core %.2f, others on the proxy's %.2f", w.name, p.name, w.figure(s), w.unit(), s.throughput(), s.LoadCore, s.others())
+		d.Say("  %-18s %-9s %9.2f %s each, %s a second, load's core %.2f, others on the proxy's %.2f",
+			w.name, p.name, w.figure(s), w.unit(), s.throughput(), s.LoadCore, s.others())
 		d.results.add(p.name, w.name, s)
 	}
 	return nil

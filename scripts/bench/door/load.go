@@ -40,7 +40,7 @@ type task struct {
 	out io.Writer // to the driver
 }
 
-// runLoad does what the task says and prints samples as JSON.
+// runLoad is the load generator's process. It runs the task in text, and prints samples as JSON.
 func runLoad(text string, in io.Reader, out io.Writer) error {
 	runtime.LockOSThread()
 	t := task{in: in, out: out}

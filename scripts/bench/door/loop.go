@@ -52,7 +52,7 @@ func (l *loop) add(fd int, h handler) error {
 // edge is EPOLLET, which does not fit the type that it has in package unix.
 const edge = uint32(1) << 31
 
-// drop closes a descriptor.
+// drop removes a descriptor's handler and closes the descriptor.
 func (l *loop) drop(fd int) {
 	l.handlers[fd] = nil
 	_ = unix.Close(fd)

@@ -86,7 +86,7 @@ func withChildren(pids []int) []int {
 		if err != nil {
 			continue
 		}
-		if parent, err := readParent(pid); err == nil { // else it has just ended
+		if parent, err := readParent(pid); err == nil { // an error means that the process has just exited
 			parents[pid] = parent
 		}
 	}
@@ -120,8 +120,8 @@ const tick = 10 * time.Millisecond
 
 var errProc = errors.New("unexpected format in /proc")
 
-// parseParent reads /proc/PID/stat. The second field is the program's name in parentheses
-// and may hold blanks and parentheses itself.
+// parseParent returns the parent's ID from /proc/PID/stat. The second field is the program's name in parentheses, which may itself
+// contain spaces and parentheses.
 func parseParent(text []byte) (int, error) {
 	i := bytes.LastIndexByte(text, ')')
 	fields := strings.Fields(string(text[i+1:]))

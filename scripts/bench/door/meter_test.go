@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestParseParent(t *testing.T) {
+func TestParentIsParsedDespiteOddProgramNames(t *testing.T) {
 	const rest = " S 27861 27861 12898 0 -1 4194304 113 0 0 0 250 31 7 9 20 0 4 0 640950 3133440 360"
 	for name, tc := range map[string]struct {
 		text string
@@ -24,13 +24,13 @@ func TestParseParent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := parseParent([]byte(tc.text))
 			if (err != nil) != tc.bad || !tc.bad && got != tc.want {
-				t.Errorf("got %+v, %v", got, err)
+				t.Errorf("parseParent(%q) = %d, %v, want %d, or an error: %t", tc.text, got, err, tc.want, tc.bad)
 			}
 		})
 	}
 }
 
-func TestParseCore(t *testing.T) {
+func TestCoreBusyTimeExcludesIdleAndIOWait(t *testing.T) {
 	const text = "cpu  339185 101073 179663 573340 12027 0 30837 11270 0 0\n" +
 		"cpu0 100 10 20 800 50 1 2 17 0 0\n" +
 		"cpu1 200 20 40 600 60 2 4 74 5 0\n" +
@@ -49,40 +49,40 @@ func TestParseCore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := parseCore([]byte(text), tc.core)
 			if (err != nil) != tc.bad || got != tc.want {
-				t.Errorf("got %+v, %v", got, err)
+				t.Errorf("parseCore(%d) = %+v, %v, want %+v, or an error: %t", tc.core, got, err, tc.want, tc.bad)
 			}
 		})
 	}
 }
 
-func TestTaken(t *testing.T) {
+func TestCoreUtilizationIsMeasuredBetweenReadings(t *testing.T) {
 	from := coreTime{busy: 10 * tick, all: 100 * tick}
 	if got := (coreTime{busy: 85 * tick, all: 200 * tick}).taken(from); got != 0.75 {
-		t.Errorf("got %v, want 0.75", got)
+		t.Errorf("taken() = %v, want 0.75", got)
 	}
 	if got := from.taken(from); got != 0 {
-		t.Errorf("within no time: got %v", got)
+		t.Errorf("taken() of equal readings = %v, want 0", got)
 	}
 }
 
-func TestParseRSS(t *testing.T) {
+func TestResidentMemoryIsParsedFromKilobytes(t *testing.T) {
 	const text = "55e2fc7a2000-7ffcc2a77000 ---p 00000000 00:00 0                          [rollup]\nRss:                1672 kB\nPss:                 503 kB\n"
 	got, err := parseRSS([]byte(text))
 	if err != nil || got != 1672*1024 {
-		t.Errorf("got %d, %v", got, err)
+		t.Errorf("parseRSS(1672 kB) = %d, %v, want %d", got, err, 1672*1024)
 	}
 	for name, text := range map[string]string{"absent": "Pss: 503 kB\n", "no number": "Rss: x kB\n", "another unit": "Rss: 1 MB\n"} {
 		if got, err := parseRSS([]byte(text)); err == nil {
-			t.Errorf("%s: got %d", name, got)
+			t.Errorf("%s: parseRSS(%q) = %d, want an error", name, text, got)
 		}
 	}
 }
 
-func TestFamily(t *testing.T) {
+func TestProcessFamilyIncludesAllDescendants(t *testing.T) {
 	parents := map[int]int{1: 0, 10: 1, 11: 10, 12: 10, 13: 12, 20: 1, 21: 20}
 	got := family(10, parents)
 	slices.Sort(got)
 	if want := []int{10, 11, 12, 13}; !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+		t.Errorf("family(10) = %v, want %v", got, want)
 	}
 }

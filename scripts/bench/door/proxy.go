@@ -27,7 +27,7 @@ import (
 //go:embed peers
 var configurations embed.FS
 
-// Names of the proxies.
+// These names identify the proxies in flags and reports.
 const (
 	usherName   = "usher"
 	oldName     = "old"       // another build of usher
@@ -59,7 +59,7 @@ type target struct {
 	pids    []int
 	words   func() string
 	close   func() error
-	cluster *cluster.Cluster // nil for other proxies than usher
+	cluster *cluster.Cluster // nil unless the proxy is usher
 	cookie  string           // sent by every user
 }
 
@@ -185,7 +185,8 @@ func (d *driver) openPeer(ctx context.Context, p proxy, s stage, dir, next strin
 	if err := one.Start(); err != nil {
 		return t, err
 	}
-	return target{address: ports[0], pids: []int{one.PID()}, words: one.Words, close: func() error { return one.Stop(context.Background()) }}, nil
+	stop := func() error { return one.Stop(context.Background()) }
+	return target{address: ports[0], pids: []int{one.PID()}, words: one.Words, close: stop}, nil
 }
 
 // answers waits until the server at address responds.

@@ -159,7 +159,7 @@ func (a *response) readChunks(p []byte) error {
 
 func (a *response) chunkLine(line []byte) error {
 	if a.last {
-		a.done = len(line) == 0 // else a trailer
+		a.done = len(line) == 0 // any other line is a trailer
 		return nil
 	}
 	size, err := strconv.ParseUint(string(line), 16, 31)

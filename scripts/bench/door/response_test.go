@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestAnswer(t *testing.T) {
+func TestResponseIsParsedInPiecesOfAnySize(t *testing.T) {
 	const ok = "HTTP/1.1 200 OK\r\n"
 	for name, tc := range map[string]struct {
 		text   string
@@ -34,22 +34,23 @@ func TestAnswer(t *testing.T) {
 				for rest := tc.text; rest != ""; {
 					n := min(step, len(rest))
 					if a.done {
-						t.Fatalf("in pieces of %d: done before the last one", step)
+						t.Fatalf("in pieces of %d: done with %q left, want not yet", step, rest)
 					}
 					if err := a.feed([]byte(rest[:n])); err != nil {
-						t.Fatalf("in pieces of %d: %v", step, err)
+						t.Fatalf("in pieces of %d: feed() = %v, want nil", step, err)
 					}
 					rest = rest[n:]
 				}
 				if !a.done || a.status != tc.status || a.got != tc.size || a.close != tc.closes {
-					t.Fatalf("in pieces of %d: done %v, %d, %d bytes, closes %v", step, a.done, a.status, a.got, a.close)
+					t.Fatalf("in pieces of %d: done %t, status %d, %d bytes, closes %t, want true, %d, %d, %t",
+						step, a.done, a.status, a.got, a.close, tc.status, tc.size, tc.closes)
 				}
 			}
 		})
 	}
 }
 
-func TestAnswerRefused(t *testing.T) {
+func TestResponseParserRejectsUnexpectedFraming(t *testing.T) {
 	const ok = "HTTP/1.1 200 OK\r\n"
 	for name, text := range map[string]string{
 		"no HTTP":                  "SSH-2.0-OpenSSH_9.2\r\n\r\n",
@@ -65,13 +66,13 @@ func TestAnswerRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var a response
 			if err := a.feed([]byte(text)); err == nil {
-				t.Errorf("taken: done %v, %d bytes", a.done, a.got)
+				t.Errorf("feed() succeeded (done %t, %d bytes), want an error", a.done, a.got)
 			}
 		})
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestResponseCheckRequiresStatusAndExactLength(t *testing.T) {
 	for name, tc := range map[string]struct {
 		response response
 		right    bool
@@ -83,30 +84,29 @@ func TestCheck(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := tc.response.check(5); (err == nil) != tc.right {
-				t.Error(err)
+				t.Errorf("check(5) = %v, want success: %t", err, tc.right)
 			}
 		})
 	}
 }
 
-// Skipped bytes count toward the body's length.
-func TestSkip(t *testing.T) {
+func TestSkippedBytesCountTowardBodyLength(t *testing.T) {
 	var a response
 	testkit.OK(t, a.feed([]byte("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc")))
 	if got := a.missing(); got != 7 {
-		t.Fatalf("%d bytes are missing, want 7", got)
+		t.Fatalf("missing() = %d, want 7", got)
 	}
 	a.skip(4)
 	if a.done {
-		t.Fatal("done with 7 of 10 bytes")
+		t.Fatal("the response is done after 7 of 10 bytes, want not yet")
 	}
 	a.skip(3)
 	if !a.done || a.got != 10 {
-		t.Errorf("done %v with %d bytes", a.done, a.got)
+		t.Errorf("after all bytes: done %t with %d bytes, want true with 10", a.done, a.got)
 	}
 }
 
-func TestFrames(t *testing.T) {
+func TestWebSocketFramesRoundTripMaskedAndUnmasked(t *testing.T) {
 	payload := pattern(messageBytes)
 	for name, masked := range map[string]bool{"of a client": true, "of a server": false} {
 		t.Run(name, func(t *testing.T) {
@@ -117,42 +117,44 @@ func TestFrames(t *testing.T) {
 			}
 			for n := range whole {
 				if _, size, err := nextFrame(text[:n]); size != 0 || err != nil {
-					t.Fatalf("%d bytes of %d: taken as %d, %v", n, whole, size, err)
+					t.Fatalf("nextFrame(%d of %d bytes) = size %d, %v, want 0 for an incomplete frame", n, whole, size, err)
 				}
 			}
 			f, size, err := nextFrame(text)
 			if err != nil || size != whole || f.first != textFrame || !bytes.Equal(f.payload, payload) {
-				t.Errorf("got %d bytes, %+v, %v", size, f, err)
+				t.Errorf("nextFrame() = %+v, %d, %v, want the text frame of %d bytes", f, size, err, whole)
 			}
-			if f, size, err = nextFrame(text[whole:]); err != nil || size != len(text)-whole || f.first != pingFrame || len(f.payload) != 0 {
-				t.Errorf("the second one: %d bytes, %+v, %v", size, f, err)
+			f, size, err = nextFrame(text[whole:])
+			if err != nil || size != len(text)-whole || f.first != pingFrame || len(f.payload) != 0 {
+				t.Errorf("second nextFrame() = %+v, %d, %v, want an empty ping", f, size, err)
 			}
 		})
 	}
 	if _, _, err := nextFrame([]byte{textFrame, 126, 1, 0}); err == nil {
-		t.Error("a long frame was taken")
+		t.Error("nextFrame() accepted a frame with an extended length, want an error")
 	}
 }
 
-// The example of RFC 6455 1.3.
-func TestAccepted(t *testing.T) {
-	if got := string(accepted("dGhlIHNhbXBsZSBub25jZQ==")); !strings.Contains(got, "\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n") {
-		t.Error(got)
+// The key is the example in RFC 6455 1.3.
+func TestWebSocketAcceptMatchesRFCExample(t *testing.T) {
+	const want = "\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n"
+	if got := string(accepted("dGhlIHNhbXBsZSBub25jZQ==")); !strings.Contains(got, want) {
+		t.Errorf("accepted() = %q, want it to contain %q", got, want)
 	}
 }
 
-func TestChunksOf(t *testing.T) {
+func TestChunksCoverInputWithoutEmptyParts(t *testing.T) {
 	for _, size := range []int{0, 1, 15, 16, 17, 16 * kib} {
 		var whole []byte
 		n := 0
 		for part := range chunksOf(pattern(size), 16) {
 			if n++; len(part) == 0 {
-				t.Errorf("%d bytes: an empty part", size)
+				t.Errorf("chunksOf(%d bytes) yielded an empty part, want none", size)
 			}
 			whole = append(whole, part...)
 		}
 		if !bytes.Equal(whole, pattern(size)) || n > 16 || size%16 == 0 && size > 0 && n != 16 {
-			t.Errorf("%d bytes: %d in %d parts", size, len(whole), n)
+			t.Errorf("chunksOf(%d bytes) = %d bytes in %d parts, want the input in up to 16, and 16 if it divides evenly", size, len(whole), n)
 		}
 	}
 }

@@ -150,7 +150,8 @@ func (d *driver) goals() []report.Goal {
 	add := func(name string, limit float64, ours, theirs []float64) {
 		g := report.Goal{Name: name, Limit: near * limit, Unit: " x", Skipped: "not measured"}
 		if all := ratios(ours, theirs); len(all) > 0 {
-			g.Value, g.Skipped, g.Note = report.Median(all), "", fmt.Sprintf("%g with 3 %% tolerance; rounds %.2f to %.2f", limit, slices.Min(all), slices.Max(all))
+			g.Value, g.Skipped = report.Median(all), ""
+			g.Note = fmt.Sprintf("%g with 3 %% tolerance; rounds %.2f to %.2f", limit, slices.Min(all), slices.Max(all))
 		}
 		out = append(out, g)
 	}

@@ -10,19 +10,19 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
-func TestInterval(t *testing.T) {
+func TestMedianConfidenceIntervalNeedsSixValues(t *testing.T) {
 	for n, want := range map[int][2]float64{5: {}, 6: {1, 6}, 8: {1, 8}, 9: {2, 8}, 15: {4, 12}, 20: {6, 15}} {
 		var values []float64
 		for i := range n {
 			values = append(values, float64(n-i))
 		}
 		if low, high, ok := interval(values); ok != (n > 5) || [2]float64{low, high} != want {
-			t.Errorf("of %d: %v to %v, want %v", n, low, high, want)
+			t.Errorf("interval(1 to %d) = %v to %v, %t, want %v", n, low, high, ok, want)
 		}
 	}
 }
 
-func TestGoals(t *testing.T) {
+func TestDoorGoalsCompareWithMeasuredProxiesOnly(t *testing.T) {
 	works, err := chooseWorks([]string{getName, forwardName})
 	testkit.OK(t, err)
 	d := &driver{works: works, results: results{}}
@@ -35,10 +35,11 @@ func TestGoals(t *testing.T) {
 	for _, g := range d.goals() {
 		got[g.Name] = g.Verdict()
 	}
-	if len(got) != 4 || got["get-1k against haproxy"] != "reached" || got["get-1k against nginx"] != "skipped" || got["forwarded against get-1k"] != "MISSED" {
-		t.Errorf("%v", got)
+	if len(got) != 4 || got["get-1k against haproxy"] != "reached" ||
+		got["get-1k against nginx"] != "skipped" || got["forwarded against get-1k"] != "MISSED" {
+		t.Errorf("verdicts = %v, want four, with haproxy reached, nginx skipped and forwarded MISSED", got)
 	}
 	if report.Judge(d.goals()) == nil {
-		t.Error("a missed goal is not noticed")
+		t.Error("Judge() = nil, want ErrMissed")
 	}
 }

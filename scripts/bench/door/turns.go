@@ -143,7 +143,8 @@ func (l *load) end() error {
 
 // inTurns runs the tasks in turns, in alternating order, and returns each one's total.
 func inTurns(ctx context.Context, tasks []task, turns int) (sums []sample, err error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(tasks))*(2*(tasks[0].WarmUp+time.Duration(turns)*tasks[0].Turn)+2*time.Minute))
+	each := 2*(tasks[0].WarmUp+time.Duration(turns)*tasks[0].Turn) + 2*time.Minute // only guards against a hang
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(tasks))*each)
 	defer cancel()
 	var loads []*load
 	defer func() {
@@ -167,5 +168,5 @@ func inTurns(ctx context.Context, tasks []task, turns int) (sums []sample, err e
 		}
 		slices.Reverse(order)
 	}
-	return nil, nil
+	return nil, nil // the deferred function collects the sums
 }

@@ -28,7 +28,7 @@ type stage struct {
 	Own    string // if set, only workloads with the same value share the process
 }
 
-// work is one workload.
+// work is one workload: a kind of traffic, its sizes, and the proxy setup that it needs.
 type work struct {
 	name  string
 	group string // optional name that selects several workloads at once

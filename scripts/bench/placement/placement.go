@@ -3,7 +3,7 @@
 // Package placement measures how long identical users wait behind usher and behind HAProxy.
 //
 // Each scenario, seed and balancer has its own proxies and its own four engines. The engines sleep instead of
-// computing, so many of these sites can run at once without affecting each other.
+// computing, so many of these deployments can run at once without affecting each other.
 package placement
 
 import (
@@ -29,10 +29,11 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
-// ratePerCore limits the nominal requests per second, of all sites together, that run at once. A request takes
+// ratePerCore limits the nominal requests per second, of all deployments together, that run at once. A request takes
 // about 0.9 ms of CPU time in all processes together, and timers become late unless the machine is more than half idle.
 const ratePerCore = 500
 
+// bench holds the benchmark's options, and the waits that it has measured.
 type bench struct {
 	*report.Run
 	haproxy, libraries string
@@ -267,7 +268,8 @@ func results(chosen []scenario, waits map[string]*[balancerCount]durations, c co
 	for _, s := range chosen {
 		w, row := waits[s.name], []string{s.name}
 		for i := range w {
-			row = append(row, fmt.Sprintf("%.0f / %.0f", report.Milliseconds(w[i].percentile(95)), report.Milliseconds(w[i].percentile(99))))
+			p95, p99 := report.Milliseconds(w[i].percentile(95)), report.Milliseconds(w[i].percentile(99))
+			row = append(row, fmt.Sprintf("%.0f / %.0f", p95, p99))
 		}
 		at := func(p int) report.Goal {
 			return goal(s, p, w[usher].percentile(p), min(w[leastconn].percentile(p), w[leastconnSingle].percentile(p)), c)

@@ -17,14 +17,14 @@ const ms = time.Millisecond
 func TestScheduleDependsOnlyOnTheSeed(t *testing.T) {
 	s := scenarios()[0]
 	if !reflect.DeepEqual(schedule(s, 1, time.Minute), schedule(s, 1, time.Minute)) {
-		t.Error("the same seed gave different users")
+		t.Error("schedule() gave different users for the same seed, want the same")
 	}
 	if reflect.DeepEqual(schedule(s, 1, time.Minute), schedule(s, 2, time.Minute)) {
-		t.Error("different seeds gave the same users")
+		t.Error("schedule() gave the same users for seeds 1 and 2, want different ones")
 	}
 }
 
-func TestScheduleOffersTheLoad(t *testing.T) {
+func TestScheduleProducesEachScenariosLoad(t *testing.T) {
 	const length = 2 * time.Hour
 	busyWorkers := map[string]float64{"equal": 0.7 * 4, "slow": 0.7 * 3.25, "reload": 0.7 * 3.3, "workers": 0.85 * 26, "websocket": 0.7 * 3.25}
 	for _, s := range scenarios() {
@@ -37,7 +37,7 @@ func TestScheduleOffersTheLoad(t *testing.T) {
 			}
 			life := u.leaves - u.arrives
 			if life < 10*time.Second || life > 30*time.Second || thinking < life {
-				t.Fatalf("%s: a session lasts %s and has pauses for %s", s.name, life, thinking)
+				t.Fatalf("%s: a session lasts %s and has pauses for %s, want 10s to 30s and pauses that cover it", s.name, life, thinking)
 			}
 			work += u.cost.Seconds() * life.Seconds()
 			doors[u.door] = true
@@ -48,7 +48,7 @@ func TestScheduleOffersTheLoad(t *testing.T) {
 	}
 }
 
-func TestQueue(t *testing.T) {
+func TestQueueServesFirstComeFirstServed(t *testing.T) {
 	q := queue{speed: 0.5, freeAt: make([]time.Duration, 2)}
 	for _, step := range []struct {
 		name                    string
@@ -66,7 +66,7 @@ func TestQueue(t *testing.T) {
 	}
 }
 
-func TestBatches(t *testing.T) {
+func TestTrialsAreBatchedWithinRateLimit(t *testing.T) {
 	var trials []trial
 	for seed := range 5 {
 		trials = append(trials, trial{scenarios()[0], seed}) // 91 requests per second
@@ -77,12 +77,12 @@ func TestBatches(t *testing.T) {
 			sizes = append(sizes, len(batch))
 		}
 		if !reflect.DeepEqual(sizes, want) {
-			t.Errorf("limit %v: sizes %v, want %v", limit, sizes, want)
+			t.Errorf("batches(limit %v) has sizes %v, want %v", limit, sizes, want)
 		}
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestUsherMustBeatLeastconnOnUnequalEngines(t *testing.T) {
 	equal, slow, calm := scenarios()[0], scenarios()[1], conditions{lateness: ms, idle: 0.5}
 	for _, c := range []struct {
 		name                string
@@ -108,14 +108,14 @@ func TestVerdict(t *testing.T) {
 		w[leastconnSingle].add(c.single)
 		_, goals := results([]scenario{c.scenario}, map[string]*[balancerCount]durations{c.scenario.name: &w}, c.conditions)
 		if len(goals) != 2 || goals[0].Verdict() != c.want || goals[1].Verdict() != c.want {
-			t.Errorf("%s: %+v, want two that are %s", c.name, goals, c.want)
+			t.Errorf("%s: goals = %+v, want two that are %s", c.name, goals, c.want)
 		}
 	}
 }
 
-func TestChoose(t *testing.T) {
+func TestOnlyFlagSelectsKnownScenarios(t *testing.T) {
 	if got, err := choose("workers,slow,slow"); err != nil || len(got) != 2 || got[0].name != "slow" || got[1].name != "workers" {
-		t.Errorf("got %v, %v; want slow and workers", got, err)
+		t.Errorf("choose(workers,slow,slow) = %v, %v, want slow and workers", got, err)
 	}
 	if _, err := choose("slow,fast"); !errors.Is(err, report.ErrUsage) {
 		t.Errorf("an unknown scenario gave %v, want a usage error", err)

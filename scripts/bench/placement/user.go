@@ -24,7 +24,7 @@ const responseTimeout = 2 * time.Minute
 
 // window is the measured part of a run.
 type window struct {
-	start    time.Time // of the run
+	start    time.Time // when the run began
 	from, to time.Duration
 }
 
@@ -90,7 +90,8 @@ func (b *browser) open(ctx context.Context, sockets bool) error {
 	if _, err := b.request(ctx, 0); err != nil {
 		return err
 	}
-	b.socket, _, err = websocket.Dial(ctx, "ws://"+b.door+"/socket", &websocket.DialOptions{HTTPHeader: http.Header{"Cookie": {b.cookie()}}})
+	options := &websocket.DialOptions{HTTPHeader: http.Header{"Cookie": {b.cookie()}}}
+	b.socket, _, err = websocket.Dial(ctx, "ws://"+b.door+"/socket", options)
 	return err
 }
 

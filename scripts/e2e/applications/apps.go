@@ -138,7 +138,8 @@ func (a *appsTrial) deploy(ctx context.Context) (string, error) {
 	err = a.usher(ctx, lines...)
 	for _, app := range apps {
 		if err == nil {
-			_, err = a.awaitApp(ctx, app.Name(), "is listed without a process", func(d api.Document) bool { return len(d.Versions) == 1 && d.Processes == 0 })
+			listed := func(d api.Document) bool { return len(d.Versions) == 1 && d.Processes == 0 }
+			_, err = a.awaitApp(ctx, app.Name(), "is listed without a process", listed)
 		}
 	}
 	return "", err
@@ -312,8 +313,10 @@ func (a *appsTrial) redeploy(ctx context.Context) (string, error) {
 		if err = errors.Join(err, a.reload(e.name, "Rolls: "), a.edit(ctx, e.name, e.file, "Hello,", "Welcome,")); err != nil {
 			return "", err
 		}
-		_, err = a.awaitApp(ctx, e.name, "has a new version", func(d api.Document) bool { return len(d.Versions) == 1 && d.Versions[0] != old.Versions[0] })
-		if err = errors.Join(err, a.roll(e.name), a.act(e.name, "", showsText("Hello, ada.")+" && live.length === 1 && !live[0].ended")); err != nil {
+		replaced := func(d api.Document) bool { return len(d.Versions) == 1 && d.Versions[0] != old.Versions[0] }
+		_, err = a.awaitApp(ctx, e.name, "has a new version", replaced)
+		undisturbed := showsText("Hello, ada.") + " && live.length === 1 && !live[0].ended"
+		if err = errors.Join(err, a.roll(e.name), a.act(e.name, "", undisturbed)); err != nil {
 			return "", err
 		}
 		if err := errors.Join(a.reload(e.name, "Welcome, ada."), a.roll(e.name)); err != nil {

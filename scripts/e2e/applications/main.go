@@ -59,7 +59,7 @@ type trial struct {
 	cluster  *cluster.Cluster
 	balancer *cluster.Balancer // the one address that users know
 	provider *cluster.Provider
-	jupyter  *server   // nil where it is not installed
+	jupyter  *server   // nil if Jupyter is not installed
 	shiny    []*server // one for each node except the first; empty if Shiny is not installed
 	ada      *person
 }
@@ -115,7 +115,9 @@ func (t *trial) steps() []step {
 		all = append(all, step{"Shiny answers a click", t.click}, step{"Shiny, after its page's door was restarted", t.restartDoor},
 			step{"Shiny, after its agent was restarted", t.restartAgent})
 	}
-	return append(all, step{"Ben cannot open Ada's documents with any spelling of their URLs", t.refuse}, step{"applications receive no forged user name", t.forge},
+	return append(all,
+		step{"Ben cannot open Ada's documents with any spelling of their URLs", t.refuse},
+		step{"applications receive no forged user name", t.forge},
 		step{"Ada signs out at one host, and all her connections close", t.signOut})
 }
 
@@ -143,8 +145,9 @@ func (t *trial) open(ctx context.Context, binary string, engines []string) (err 
 	if err != nil {
 		return err
 	}
-	if t.cluster, err = cluster.Open(ctx, cluster.Config{Binary: binary, Dir: t.dir, Nodes: nodes, Engines: engines, Libraries: true,
-		Flags: []string{"--log-level", "info", "--documents", documents, "--door-cert", t.cert.Cert, "--door-key", t.cert.Key}}); err != nil {
+	flags := []string{"--log-level", "info", "--documents", documents, "--door-cert", t.cert.Cert, "--door-key", t.cert.Key}
+	cfg := cluster.Config{Binary: binary, Dir: t.dir, Nodes: nodes, Engines: engines, Libraries: true, Flags: flags}
+	if t.cluster, err = cluster.Open(ctx, cfg); err != nil {
 		return err
 	}
 	defer func() {
@@ -182,7 +185,9 @@ func (t *trial) configure(ctx context.Context) (string, error) {
 func (t *trial) commands() [][]string {
 	all := [][]string{
 		{"setting", "set", "node.fail_after", "1m"}, // agents share the processors with a browser and the applications
-		{"setting", "set", "door.access_log", "errors"}, {"setting", "set", "engine.identity_headers", "X-Forwarded-User"}, {"setting", "set", "engine.identity", "headers"},
+		{"setting", "set", "door.access_log", "errors"},
+		{"setting", "set", "engine.identity_headers", "X-Forwarded-User"},
+		{"setting", "set", "engine.identity", "headers"},
 		{"grant", "add", "--yes", "--document", "sales", "--to", "group:finance", "--to", "group:sales"},
 		{"grant", "add", "--yes", "--document", "finance", "--to", "group:finance"},
 	}

@@ -22,9 +22,11 @@ import (
 func spellings(folder, name, granted string) []string {
 	first := fmt.Sprintf("%%%02x", name[0])
 	return []string{
-		folder + name, folder + name + "/", folder + name + "/ws", folder + name + "?x=" + granted, folder + first + name[1:], strings.ToUpper(folder) + name,
-		strings.TrimSuffix(folder, "/") + `\` + name, "/" + folder + name, folder + "/" + name, folder + "./" + name, folder + granted + "/../" + name,
-		folder + granted + "/%2e%2e/" + name, strings.TrimSuffix(folder, "/") + "%2f" + name, folder + name + ";x", folder + "%25" + first[1:] + name[1:],
+		folder + name, folder + name + "/", folder + name + "/ws", folder + name + "?x=" + granted,
+		folder + first + name[1:], strings.ToUpper(folder) + name, strings.TrimSuffix(folder, "/") + `\` + name,
+		"/" + folder + name, folder + "/" + name, folder + "./" + name, folder + granted + "/../" + name,
+		folder + granted + "/%2e%2e/" + name, strings.TrimSuffix(folder, "/") + "%2f" + name,
+		folder + name + ";x", folder + "%25" + first[1:] + name[1:],
 	}
 }
 
@@ -99,7 +101,7 @@ func (t *trial) refuseAt(ctx context.Context, door string, ben *http.Client, d d
 		return 0, err
 	}
 	if status, err := get(ctx, ben, at); err != nil || status != http.StatusOK { // the redirects sign him in
-		return 0, errors.Join(err, fmt.Errorf("%s, which Ben may open, is answered %d", at, status))
+		return 0, errors.Join(err, fmt.Errorf("GET %s as Ben = %d, want 200", at, status))
 	}
 	var pairs []string
 	for _, c := range ben.Jar.Cookies(at) {
@@ -121,9 +123,11 @@ func (t *trial) refuseAt(ctx context.Context, door string, ben *http.Client, d d
 		if strings.HasPrefix(path, "//") { // Go's client cannot send such a path
 			path = "/." + path[1:]
 		}
-		resp, err := ben.Do((&http.Request{Method: http.MethodGet, URL: &url.URL{Scheme: at.Scheme, Host: at.Host, Opaque: path, RawQuery: query}, Header: http.Header{
-			"Cookie": {strings.Join(pairs, "; ")},
-		}}).WithContext(ctx))
+		req := &http.Request{
+			Method: http.MethodGet, URL: &url.URL{Scheme: at.Scheme, Host: at.Host, Opaque: path, RawQuery: query},
+			Header: http.Header{"Cookie": {strings.Join(pairs, "; ")}},
+		}
+		resp, err := ben.Do(req.WithContext(ctx))
 		if err != nil {
 			return 0, err
 		}
@@ -157,7 +161,7 @@ func refused(target string, resp *http.Response) error {
 	if resp.StatusCode == http.StatusForbidden && code == "not_granted" || resp.StatusCode == http.StatusBadRequest && code == "two_ways" {
 		return nil
 	}
-	return fmt.Errorf("%s, which Ben may not open, is answered %s %s", target, resp.Status, code)
+	return fmt.Errorf("GET %s as Ben = %s %s, want 403 not_granted or 400 two_ways", target, resp.Status, code)
 }
 
 // forgedHeaders holds headers with which a client might try to impersonate another user.
@@ -186,7 +190,8 @@ func (t *trial) forge(ctx context.Context) (string, error) {
 			text, err := io.ReadAll(resp.Body)
 			_ = c.Close()
 			if err != nil || resp.StatusCode != http.StatusOK || strings.Contains(string(text), "mallory") || !strings.Contains(string(text), "ada") {
-				return "", errors.Join(err, fmt.Errorf("%s through %s, to Ada who says that she is mallory: %s %.2000s", host, a.Name, resp.Status, text))
+				return "", errors.Join(err, fmt.Errorf("%s through %s with forged headers = %s %.2000s, want a page for ada only",
+					host, a.Name, resp.Status, text))
 			}
 		}
 	}
@@ -203,7 +208,8 @@ type open struct {
 func (t *trial) keepOpen(ctx context.Context) (*open, error) {
 	o := &open{ended: make(chan time.Time, 2*nodes)}
 	for _, a := range t.cluster.Agents {
-		if err := t.keep(ctx, o, a.Door, builtin, "/doc/sales/ws", upgrade+"Origin: "+t.url(builtin, "")+"\r\n", http.StatusSwitchingProtocols); err != nil {
+		handshake := upgrade + "Origin: " + t.url(builtin, "") + "\r\n"
+		if err := t.keep(ctx, o, a.Door, builtin, "/doc/sales/ws", handshake, http.StatusSwitchingProtocols); err != nil {
 			return nil, err
 		}
 		if len(t.shiny) == 0 {
@@ -226,7 +232,7 @@ func (t *trial) keep(ctx context.Context, o *open, door, host, target, fields st
 		return err
 	}
 	if resp.StatusCode != want {
-		return errors.Join(fmt.Errorf("%s at %s: %s", target, host, resp.Status), c.Close())
+		return errors.Join(fmt.Errorf("GET %s at %s = %s, want %d", target, host, resp.Status, want), c.Close())
 	}
 	o.count++
 	go func() {

@@ -102,7 +102,9 @@ func (p *person) shows(host string, err error) error {
 	if err == nil {
 		return nil
 	}
-	text, _ := p.tabs[host].Eval(`[location.href, document.body?.innerText.slice(0, 500), ...performance.getEntriesByType("resource").filter(e => e.responseStatus >= 400).map(e => e.responseStatus + " " + e.name)].join("\n")`)
+	text, _ := p.tabs[host].Eval(`[location.href, document.body?.innerText.slice(0, 500), ` +
+		`...performance.getEntriesByType("resource").filter(e => e.responseStatus >= 400).map(e => e.responseStatus + " " + e.name)` +
+		`].join("\n")`)
 	return fmt.Errorf("%w; the page shows %s", err, text)
 }
 
@@ -139,7 +141,7 @@ func (t *trial) signIn(context.Context) (string, error) {
 	t.provider.Lock()
 	defer t.provider.Unlock()
 	if t.provider.Logins != 1 {
-		return "", fmt.Errorf("she was sent to the provider %d times", t.provider.Logins)
+		return "", fmt.Errorf("she was sent to the provider %d times, want once", t.provider.Logins)
 	}
 	return fmt.Sprintf(", %d of them", len(t.ada.tabs)), nil
 }
@@ -198,8 +200,8 @@ func (t *trial) restartAgent(ctx context.Context) (string, error) {
 	return t.restart(ctx, own, (own+1)%nodes, (own+1)%nodes)
 }
 
-// restart restarts node while Ada uses Shiny through door. It reloads the page through the door then, and checks that she reaches
-// the same process.
+// restart restarts node while Ada uses Shiny through door. It then reloads the page through the door with index then, and checks that
+// she reaches the same process.
 func (t *trial) restart(ctx context.Context, node, door, then int) (string, error) {
 	t.lead(door)
 	t.balancer.Cut() // otherwise the browser reuses its HTTP/2 connection, even for WebSockets
@@ -237,7 +239,8 @@ func (t *trial) restart(ctx context.Context, node, door, then int) (string, erro
 	if again != process || clicks != "0 1" {
 		return "", fmt.Errorf("process %s with %s clicks instead of %s with 0 1", again, clicks, process)
 	}
-	return fmt.Sprintf(": gray %.1f s after the agent was told to stop, then the same process", gray.Seconds()), t.cluster.Whole(ctx, stepWithin)
+	said := fmt.Sprintf(": gray %.1f s after the agent was told to stop, then the same process", gray.Seconds())
+	return said, t.cluster.Whole(ctx, stepWithin)
 }
 
 // awaitShiny waits until door would route users to the Shiny on node. A door that detected the node's failure itself notices its
@@ -252,7 +255,7 @@ func (t *trial) awaitShiny(ctx context.Context, node, door int) error {
 		if err == nil && !slices.ContainsFunc(r.Engines, func(e api.RouteEngine) bool {
 			return e.Node.Name == name && e.Engine.Name() == "shiny" && e.Verdict != api.RouteOut
 		}) {
-			return fmt.Errorf("it says %+v", r.Engines)
+			return fmt.Errorf("the route's engines are %+v", r.Engines)
 		}
 		return err
 	})
@@ -263,7 +266,7 @@ func (p *person) cookies(url string) (string, error) {
 	var all struct {
 		Cookies []struct{ Name, Value string }
 	}
-	for _, tab := range p.tabs {
+	for _, tab := range p.tabs { // any tab will do, because they share their cookies
 		if err := tab.Do("Network.getCookies", map[string]any{"urls": []string{url}}, &all); err != nil {
 			return "", err
 		}
@@ -316,7 +319,7 @@ func (t *trial) signOut(ctx context.Context) (string, error) {
 			return "", fmt.Errorf("a WebSocket of %s is still open after %d: %s", host, said.UnixMilli(), all)
 		}
 		if got, err := tab.Eval(`fetch("/").then(a => a.status)`); err != nil || got != "401" {
-			return "", errors.Join(err, fmt.Errorf("a script of %s still gets %s", host, got))
+			return "", errors.Join(err, fmt.Errorf("fetch at %s after the sign-out = %s, want 401", host, got))
 		}
 	}
 	time.Sleep(time.Until(said.Add(2 * time.Second))) // the documented time limit

@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
-// Hosts of the applications.
+// Each application has its own host name, by which the doors route to it.
 const (
 	builtin = "bi.example"
 	jupyter = "jupyter.example"
@@ -106,7 +106,7 @@ func (s *server) serves(ctx context.Context) error {
 	}
 	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
-		return fmt.Errorf("%w; it said: %s", err, s.Words())
+		return fmt.Errorf("%w; end of its log: %s", err, s.Words())
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {

@@ -1,7 +1,7 @@
 //go:build unix
 
-// Command clients is the helper program of scripts/e2e/clients/run.sh. It controls Chromium through the DevTools protocol, and acts as a
-// TCP load balancer. It reads one command per line from standard input, and replies to each with "ok VALUE" or "failed REASON":
+// Command clients is the helper program of run.sh in this folder. It controls Chromium through the DevTools protocol, and acts as a TCP
+// load balancer. It reads one command per line from standard input, and replies to each with "ok VALUE" or "failed REASON":
 //
 //	open URL          load a page and wait until it is complete
 //	ask JS            evaluate an expression, awaiting a promise
@@ -136,7 +136,8 @@ func (d *driver) until(ctx context.Context, rest string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("until wants seconds first: %w", err)
 	}
-	over := time.After(time.Duration(seconds * float64(time.Second))) // not a context, whose expiry would close the DevTools connection
+	// A context would not do here, because its expiry would close the DevTools connection.
+	over := time.After(time.Duration(seconds * float64(time.Second)))
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {

@@ -45,14 +45,14 @@ func handwritten(t *testing.T) []string {
 }
 
 // Each example needs its own copy of the helper, because libraries do not replicate symbolic links.
-func TestExamplesHaveTheSameHelper(t *testing.T) {
+func TestExampleAppsHaveIdenticalStateHelper(t *testing.T) {
 	const shiny, streamlit = "docs/examples/apps/shiny-python/usher_state.py", "docs/examples/apps/streamlit/usher_state.py"
 	if read(t, shiny) != read(t, streamlit) {
 		t.Errorf("%s differs from %s", shiny, streamlit)
 	}
 }
 
-func TestIndexListsEveryPage(t *testing.T) {
+func TestReadmeLinksToEveryPage(t *testing.T) {
 	index := read(t, "README.md")
 	for _, file := range pages(t) {
 		if file != "README.md" && !strings.Contains(index, "]("+file+")") {
@@ -61,8 +61,8 @@ func TestIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-// TestCitedPagesStay checks the pages and headings that the messages of this version or a released one refer to.
-func TestCitedPagesStay(t *testing.T) {
+// Messages of this version or a released one refer to these pages and headings.
+func TestPagesCitedByMessagesExist(t *testing.T) {
 	for _, cited := range []string{
 		"certificates.md#keys-that-systemd-holds", "engine.md#load", "grants.md", "libraries.md#folders", "licensing.md",
 		"migration.md", "monitoring.md", "nodes.md#replace", "operations.md#certificates-and-tokens",
@@ -76,10 +76,10 @@ func TestCitedPagesStay(t *testing.T) {
 	}
 }
 
-func TestCommands(t *testing.T) {
+func TestManualUsesOnlyExistingCommandsAndFlags(t *testing.T) {
 	known := commandsOf(read(t, "docs/cli.md"))
 	if len(known) < 30 {
-		t.Fatalf("only %d commands were found in docs/cli.md", len(known))
+		t.Fatalf("found %d commands in docs/cli.md, want at least 30", len(known))
 	}
 	for _, file := range handwritten(t) {
 		text := read(t, file)
@@ -89,13 +89,13 @@ func TestCommands(t *testing.T) {
 		}
 		for _, line := range shown {
 			if err := known.check(line); err != "" {
-				t.Errorf("%s: usher %s: %s", file, line, err)
+				t.Errorf("%s shows the invalid command usher %s: %s", file, line, err)
 			}
 		}
 	}
 }
 
-func TestCheckFindsWhatIsWrong(t *testing.T) {
+func TestCommandCheckRejectsUnknownCommandsAndFlags(t *testing.T) {
 	known := commandsOf("## Flags of all commands\n| `--output FORMAT` | x |\n## usher node drain\n```\nusher node drain [flags] NODE\n```\n| `--detach` | x |\n## usher node list\n## usher status\n")
 	for line, ok := range map[string]bool{
 		"node drain n2 --detach":         true,
@@ -115,12 +115,12 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			continue
 		}
 		if got := known.check(lines[0]); (got == "") != ok {
-			t.Errorf("%q: %q", line, got)
+			t.Errorf("check(%q) = %q, want valid: %t", line, got, ok)
 		}
 	}
 }
 
-func TestSettings(t *testing.T) {
+func TestManualNamesOnlyExistingSettings(t *testing.T) {
 	groups := map[string]bool{}
 	for _, s := range fsm.Schema() {
 		group, _, _ := strings.Cut(s.Key, ".")
@@ -148,7 +148,7 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-func TestMetrics(t *testing.T) {
+func TestManualNamesOnlyExistingMetrics(t *testing.T) {
 	name := regexp.MustCompile(`usher_[a-z_]+`)
 	known := append(name.FindAllString(read(t, "docs/metrics.md"), -1), "usher_state") // a Python module
 	for _, file := range handwritten(t) {
@@ -160,7 +160,7 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-func TestLinks(t *testing.T) {
+func TestManualHasNoBrokenLinks(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)]*)\)`)
 	for _, file := range handwritten(t) {
 		text := read(t, file)
@@ -171,7 +171,7 @@ func TestLinks(t *testing.T) {
 			case target != "":
 				path := filepath.Join(filepath.Dir(file), target)
 				if _, err := os.Stat(filepath.Join(root, path)); err != nil {
-					t.Errorf("%s: %v", file, err)
+					t.Errorf("%s has a broken link: %v", file, err)
 				} else if anchor != "" && !anchors(read(t, path))[anchor] {
 					t.Errorf("%s: %s has no heading for #%s", file, path, anchor)
 				}
@@ -229,6 +229,7 @@ func (c commands) check(line string) string {
 			words = append(words, w)
 		}
 	}
+	// The longest prefix that is a command wins. The remaining words are its arguments.
 	for n := min(len(words), 3); n > 0; n-- {
 		own, ok := c[strings.Join(words[:n], " ")]
 		if !ok {

@@ -15,8 +15,7 @@ var (
 	scriptName = regexp.MustCompile(`\bscripts/[a-z0-9/-]+\.sh`)
 )
 
-// TestNamedTestsExist keeps the pages and scripts that cite tests from outliving a rename.
-func TestNamedTestsExist(t *testing.T) {
+func TestCitedTestsAndScriptsExist(t *testing.T) {
 	tests := allTests(t)
 	for _, file := range []string{"docs/reliability.md", "docs/security.md", "docs/dev/testing.md", "scripts/test.sh"} {
 		text := read(t, file)
@@ -27,7 +26,7 @@ func TestNamedTestsExist(t *testing.T) {
 		}
 		for _, name := range scriptName.FindAllString(text, -1) {
 			if _, err := fs.Stat(os.DirFS(root), name); err != nil {
-				t.Errorf("%s: %v", file, err)
+				t.Errorf("%s names a missing script: %v", file, err)
 			}
 		}
 	}

@@ -12,7 +12,7 @@ firefox/run.sh: sign in within another site's frame, in Firefox
 Usage:
   firefox/run.sh          with Debian's firefox-esr, or the program that USHER_FIREFOX names
 
-Runs TestFirefoxInAFrame in scripts/e2e, the Firefox version of TestBrowserInAFrame, in a network namespace that has only
+Runs TestFramedAppWorksInFirefox in scripts/e2e, the Firefox version of TestFramedAppWorksWithoutThirdPartyCookies, in a network namespace that has only
 loopback. Takes half a minute on two idle cores.
 
 Exit codes: 0 passed, 1 failed, 2 usage error.
@@ -31,4 +31,4 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 go test -c -o "$work/agent.test" ./scripts/e2e
 "$USHER_FIREFOX" --version
-USHER_TESTS=e2e unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh "$work/agent.test" -test.v -test.run '^TestFirefoxInAFrame$' || exit 1
+USHER_TESTS=e2e unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh "$work/agent.test" -test.v -test.run '^TestFramedAppWorksInFirefox$' || exit 1

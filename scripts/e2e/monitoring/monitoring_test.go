@@ -23,22 +23,16 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
-// site is a cluster of three processes.
+// site is a cluster of three agent processes, and the test that uses it.
 type site struct {
 	*testing.T
 	*cluster.Cluster
 	dir string
-}
-
-func (s *site) ok(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
 }
 
 func newSite(t *testing.T, needs string, flags ...string) *site {
@@ -55,8 +49,8 @@ func newSite(t *testing.T, needs string, flags ...string) *site {
 		Binary: s.dir + "/usher", Dir: s.dir, Nodes: 3, Engines: []string{"builtin", "builtin", "builtin"}, Libraries: true,
 		Flags: append(flags, "--documents", t.TempDir(), "--election-timeout", "2s"),
 	})
-	s.ok(err)
-	t.Cleanup(func() { s.ok(s.Close()) })
+	testkit.OK(s, err)
+	t.Cleanup(func() { testkit.OK(s, s.Close()) })
 	return s
 }
 
@@ -73,7 +67,7 @@ func (s *site) usher(line string) string {
 	s.Helper()
 	got, err := s.Agents[0].Usher(s.Context(), strings.Fields(line)...)
 	if s.Logf("$ usher %s\n%s%s", line, got.Out, got.Err); err != nil || got.Status != 0 {
-		s.Fatal(got.Status, err)
+		s.Fatalf("usher %s = exit code %d, %v, want 0", line, got.Status, err)
 	}
 	return got.Out
 }
@@ -81,29 +75,29 @@ func (s *site) usher(line string) string {
 // testAlert returns the output of usher warning test, which exits with 1 until a receiver is reached.
 func (s *site) testAlert() string {
 	got, err := s.Agents[0].Usher(s.Context(), "warning", "test")
-	s.ok(err)
+	testkit.OK(s, err)
 	return got.Out
 }
 
 func (s *site) read(path string) string {
 	b, err := os.ReadFile(path)
-	s.ok(err)
+	testkit.OK(s, err)
 	return string(b)
 }
 
 // serve starts a program whose last argument is its address, and returns that address.
 func (s *site) serve(args ...string) (*cluster.Process, string) {
 	ports, err := cluster.FreePorts(s.Context(), 1)
-	s.ok(err)
+	testkit.OK(s, err)
 	p := &cluster.Process{Name: args[0], Log: filepath.Join(s.dir, "server.log"), Args: append(args, ports[0])}
-	s.ok(p.StartAt(s.Context(), ports[0]))
-	s.Cleanup(func() { s.ok(p.Stop(context.Background())) })
+	testkit.OK(s, p.StartAt(s.Context(), ports[0]))
+	s.Cleanup(func() { testkit.OK(s, p.Stop(context.Background())) })
 	return p, ports[0]
 }
 
 func (s *site) await(text func() string, parts ...string) {
 	s.Helper()
-	s.ok(cluster.Until(s.Context(), 5*time.Minute, "the expected text appears", func(ctx context.Context) error {
+	testkit.OK(s, cluster.Until(s.Context(), 5*time.Minute, "the expected text appears", func(ctx context.Context) error {
 		got := text()
 		for _, part := range parts {
 			if !strings.Contains(got, part) {
@@ -116,10 +110,11 @@ func (s *site) await(text func() string, parts ...string) {
 }
 
 func (s *site) failTask() {
-	_, err := s.Agents[0].Client.PutTask(s.Context(), "nightly", api.TaskSpec{Document: "missing", Triggers: []string{"external"}, Attempts: 1})
-	s.ok(err)
+	task := api.TaskSpec{Document: "missing", Triggers: []string{"external"}, Attempts: 1}
+	_, err := s.Agents[0].Client.PutTask(s.Context(), "nightly", task)
+	testkit.OK(s, err)
 	_, err = s.Agents[0].Client.RunTask(s.Context(), "nightly")
-	s.ok(err)
+	testkit.OK(s, err)
 }
 
 func (s *site) mailbox() string {
@@ -127,17 +122,17 @@ func (s *site) mailbox() string {
 	files, _ := filepath.Glob(s.dir + "/mail/new/*")
 	for _, file := range files {
 		m, err := mail.ReadMessage(strings.NewReader(s.read(file)))
-		s.ok(err)
+		testkit.OK(s, err)
 		_, err = io.Copy(&all, quotedprintable.NewReader(m.Body))
-		s.ok(err)
+		testkit.OK(s, err)
 	}
 	return all.String()
 }
 
-func TestAlerts(t *testing.T) {
+func TestAlertsSurviveReceiverAndNodeFailures(t *testing.T) {
 	s, ctx := newSite(t, "aiosmtpd"), t.Context()
 	cert, err := cluster.NewCertificate(s.dir, "localhost") // It expires in two days.
-	s.ok(err)
+	testkit.OK(s, err)
 	smtpd, smtpAt := s.serve("aiosmtpd", s.dir+"/mail", "-n", "-c", "aiosmtpd.handlers.Mailbox", "--tlscert", cert.Cert, "--tlskey", cert.Key, "-l")
 	var down atomic.Bool
 	var mu sync.Mutex
@@ -160,44 +155,47 @@ func TestAlerts(t *testing.T) {
 		s.await(func() string { mu.Lock(); defer mu.Unlock(); return posted.String() }, parts...)
 		s.await(s.mailbox, parts...)
 	}
+	// A test alert reaches a mailbox and a webhook.
 	s.usher("setting set smtp.server smtp://" + strings.Replace(smtpAt, "127.0.0.1", "localhost", 1))
 	s.usher("setting set smtp.from usher@example.com")
 	s.usher("warning receiver add ops --email ops@example.com --ca-file " + cert.Cert)
 	s.usher("warning receiver add hook --url " + hook.URL)
 	s.await(s.testAlert, "\ndelivered to hook", "\ndelivered to ops")
 
+	// While both receivers are down, a task fails and the central node dies. The alerts arrive once the receivers are back.
 	down.Store(true)
-	s.ok(smtpd.Stop(ctx))
+	testkit.OK(s, smtpd.Stop(ctx))
 	s.failTask()
 	s.await(func() string { return s.usher("warning list") }, "task_failed/nightly")
 	s.await(s.testAlert, "not delivered to hook: the webhook responded with 503", "connection refused")
 	s.usher("task remove nightly --yes")
 	s.usher("warning receiver list")
 	at, err := s.Leader(ctx)
-	s.ok(err)
+	testkit.OK(s, err)
 	central, second := s.Agents[at], s.Agents[(at+1)%3]
-	s.ok(central.Kill(ctx))
-	s.ok(second.Stop(ctx))
+	testkit.OK(s, central.Kill(ctx))
+	testkit.OK(s, second.Stop(ctx))
 	second.Args = append(second.Args, "--door-cert", cert.Cert, "--door-key", cert.Key)
-	s.ok(second.Start())
+	testkit.OK(s, second.Start())
 	_, err = s.Leader(ctx, at)
-	s.ok(err)
+	testkit.OK(s, err)
 	down.Store(false)
-	s.ok(smtpd.StartAt(ctx, smtpAt))
+	testkit.OK(s, smtpd.StartAt(ctx, smtpAt))
 	expect("WARNING task_failed/nightly", "WARNING node_failed/"+central.Name, "WARNING certificate_ends/"+second.Name)
 
-	s.ok(second.Kill(ctx))
+	// The last node reports the lost quorum, and the recovery ends all warnings but the certificate's.
+	testkit.OK(s, second.Kill(ctx))
 	expect("CRITICAL no_quorum")
-	s.ok(central.Start())
-	s.ok(second.Start())
+	testkit.OK(s, central.Start())
+	testkit.OK(s, second.Start())
 	expect("ENDED no_quorum", "ENDED task_failed/nightly", "ENDED node_failed/"+central.Name)
 	if t.Log(s.mailbox()); strings.Contains(s.mailbox(), "ENDED certificate_ends") {
 		t.Error("the certificate's warning ended, although the certificate was not replaced")
 	}
 }
 
-// TestPrometheus follows the steps in docs/monitoring.md.
-func TestPrometheus(t *testing.T) {
+// TestShippedRulesAndDashboardWorkInPrometheus follows the steps in docs/monitoring.md.
+func TestShippedRulesAndDashboardWorkInPrometheus(t *testing.T) {
 	const shipped = "../../../docs/prometheus/"
 	s := newSite(t, "promtool", "--api-tls", "internal")
 	config := strings.ReplaceAll(s.read(shipped+"prometheus.yml"), "15s", "2s")
@@ -209,7 +207,7 @@ func TestPrometheus(t *testing.T) {
 		"prometheus.yml": config, "usher-rules.yml": rules, "usher-ca.pem": s.usher("cluster ca"),
 		"usher.token": s.usher("token create prometheus --role viewer --ttl never --quiet"),
 	} {
-		s.ok(os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
+		testkit.OK(s, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 	}
 	s.run("promtool", "check", "config", s.dir+"/prometheus.yml")
 	s.run("promtool", "test", "rules", "testdata/rules.yml")
@@ -227,7 +225,7 @@ func TestPrometheus(t *testing.T) {
 	s.usher("warning test")
 	s.usher("library add documents")
 	res, err := http.Get("http://" + s.Agents[0].Door)
-	s.ok(err)
+	testkit.OK(s, err)
 	res.Body.Close()
 	query(`ALERTS{alertstate="firing"}`, `object="nightly"`, `code="test"`)
 	for _, metric := range slices.Compact(regexp.MustCompile(`usher_\w+`).FindAllString(rules, -1)) {
@@ -236,7 +234,7 @@ func TestPrometheus(t *testing.T) {
 	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
-	if s.ok(json.Unmarshal([]byte(s.read(shipped+"usher-dashboard.json")), &dashboard)); len(dashboard.Panels) == 0 {
+	if testkit.OK(s, json.Unmarshal([]byte(s.read(shipped+"usher-dashboard.json")), &dashboard)); len(dashboard.Panels) == 0 {
 		t.Fatal("the dashboard has no panels")
 	}
 	for _, p := range dashboard.Panels {

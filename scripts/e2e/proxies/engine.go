@@ -15,7 +15,7 @@ import (
 	"github.com/coder/websocket"
 )
 
-const size = 20 << 20 // of the upload and of the download
+const size = 20 << 20 // bytes in the upload and in the download
 
 // data returns the incompressible payload for uploads and downloads.
 func data() []byte {
@@ -28,11 +28,11 @@ func data() []byte {
 type engine struct {
 	name  string
 	data  []byte
-	seen  <-chan struct{} // the user has the first event
-	pause time.Duration   // before the second
+	seen  <-chan struct{} // signals that the user has received the first event
+	pause time.Duration   // delay before the second event
 }
 
-// open serves it until ctx ends.
+// open starts the engine on loopback. It serves until ctx ends.
 func (e *engine) open(ctx context.Context) (url string, err error) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", e.page)

@@ -125,7 +125,7 @@ func (t *trial) tryAll(ctx context.Context, how string, files map[string]string,
 		name, begun := p.name, time.Now()
 		said, err := t.try(ctx, p, command, files, trusted)
 		if ctx.Err() != nil {
-			return // we are told to end
+			return // interrupted, which is not the proxy's failure
 		}
 		if err != nil {
 			t.failures++
@@ -166,13 +166,13 @@ func (t *trial) try(ctx context.Context, p proxy, command []string, files map[st
 		return "", err
 	}
 	program := &cluster.Process{Name: p.name, Args: slices.Concat(command, args), Log: filepath.Join(at.dir, "log"),
-		Env: []string{"XDG_CONFIG_HOME=" + at.dir, "XDG_DATA_HOME=" + at.dir}} // where Caddy keeps things
+		Env: []string{"XDG_CONFIG_HOME=" + at.dir, "XDG_DATA_HOME=" + at.dir}} // Caddy writes to these directories
 	if err := program.Start(); err != nil {
 		return "", err
 	}
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("%w\n%s said: %s", err, p.name, program.Words())
+			err = fmt.Errorf("%w\nend of the log of %s: %s", err, p.name, program.Words())
 		}
 		err = errors.Join(err, program.Stop(context.Background()))
 	}()
@@ -229,18 +229,18 @@ func (t *trial) visit(ctx context.Context, address string, trusted bool) (string
 	maps.DeleteFunc(after, func(id string, _ api.Session) bool { _, old := before[id]; return old })
 	engines := slices.Sorted(maps.Keys(u.engines))
 	if len(after) != 1 || len(engines) != 1 {
-		return "", fmt.Errorf("%d sessions at the engines %s; one session at one engine is right", len(after), engines)
+		return "", fmt.Errorf("the visit made %d sessions at the engines %s, want one session at one engine", len(after), engines)
 	}
 	if !trusted {
 		return fmt.Sprintf("one session at %s", engines[0]), nil
 	}
 	for _, s := range after {
 		if s.Client != userAddress {
-			return "", fmt.Errorf("the session is of %s, and the user at %s", s.Client, userAddress)
+			return "", fmt.Errorf("the session's client address is %s, want %s", s.Client, userAddress)
 		}
 	}
 	if len(u.askedAs) != 1 || !u.askedAs[u.url] {
-		return "", fmt.Errorf("the engine heard of %s, and the user asked %s", slices.Sorted(maps.Keys(u.askedAs)), u.url)
+		return "", fmt.Errorf("the engine saw the URLs %s, want only %s", slices.Sorted(maps.Keys(u.askedAs)), u.url)
 	}
 	return fmt.Sprintf("one session at %s", engines[0]), nil
 }

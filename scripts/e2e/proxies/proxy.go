@@ -83,7 +83,7 @@ const page = "docs/proxies.md"
 
 var block = regexp.MustCompile("(?s)\n```[a-z]*\n# (/[^ \n]+)([^\n]*\n.*?)\n```\n")
 
-// examples are the configurations of the page, by path.
+// examples returns the configurations in docs/proxies.md, by path.
 func examples() (map[string]string, error) {
 	text, err := os.ReadFile(page)
 	if err != nil {

@@ -28,9 +28,9 @@ const stepWithin = 20 * time.Second
 // user is a client of one proxy that handles cookies like a browser.
 type user struct {
 	url     string
-	any, h1 *http.Client // with HTTP/2 where the proxy has it, and without
+	any, h1 *http.Client // any uses HTTP/2 if the proxy offers it; h1 never does
 	cookies map[string]*http.Cookie
-	engines map[string]bool // that have answered
+	engines map[string]bool // the engines that have responded
 	askedAs map[string]bool // the schemes and hosts that the engines saw
 	data    []byte
 	seen    chan<- struct{}
@@ -150,7 +150,7 @@ func (u *user) socket(ctx context.Context) error {
 func (u *user) upload(ctx context.Context) error {
 	sum, err := u.text(ctx, http.MethodPost, "/upload", u.data, false)
 	if err == nil && string(sum) != fmt.Sprintf("%x", sha256.Sum256(u.data)) {
-		return errors.New("the engine got something else")
+		return errors.New("the checksum at the engine differs from that of the upload")
 	}
 	return err
 }
@@ -158,7 +158,7 @@ func (u *user) upload(ctx context.Context) error {
 func (u *user) download(ctx context.Context) error {
 	got, err := u.text(ctx, http.MethodGet, "/download", nil, false)
 	if err == nil && !bytes.Equal(got, u.data) {
-		return errors.New("the user got something else")
+		return errors.New("the download differs from what the engine sent")
 	}
 	return err
 }

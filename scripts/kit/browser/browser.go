@@ -26,7 +26,7 @@ type Browser struct {
 	*devtools.Browser
 }
 
-// deadline bounds a browser's life.
+// deadline limits how long a browser runs, so that a hung test ends.
 const deadline = 10 * time.Minute
 
 // Start starts Chromium with the additional flags in more. If Chromium is not installed, it skips the test.
@@ -62,7 +62,8 @@ func (b *Browser) Open(url string) *Tab {
 	page, err := b.Browser.Open()
 	b.must(err)
 	p := &Tab{b, page}
-	b.must(page.Before("window.violations = []; addEventListener('securitypolicyviolation', e => violations.push(e.violatedDirective + ' ' + e.blockedURI + ' ' + e.sample))"))
+	b.must(page.Before("window.violations = []; addEventListener('securitypolicyviolation', " +
+		"e => violations.push(e.violatedDirective + ' ' + e.blockedURI + ' ' + e.sample))"))
 	p.Visit(url)
 	return p
 }
@@ -88,6 +89,7 @@ func Do(ctx context.Context, f func(T)) (err error) {
 	return nil
 }
 
+// program is the T of code that runs outside a test.
 type program struct {
 	ctx  context.Context
 	ends []func()

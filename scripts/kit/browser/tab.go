@@ -50,9 +50,10 @@ func (p *Tab) Press(key string) {
 func (p *Tab) Click(selector string, count int) {
 	p.b.T.Helper()
 	var at []float64
-	place := p.Eval(fmt.Sprintf("(e => { e.scrollIntoView({ block: 'center' }); const b = e.getBoundingClientRect(); return [b.x + b.width / 2, b.y + b.height / 2] })(document.querySelector(%q))", selector))
+	place := p.Eval(fmt.Sprintf("(e => { e.scrollIntoView({ block: 'center' }); const b = e.getBoundingClientRect(); "+
+		"return [b.x + b.width / 2, b.y + b.height / 2] })(document.querySelector(%q))", selector))
 	if err := json.Unmarshal([]byte(place), &at); err != nil || len(at) != 2 {
-		p.b.T.Fatalf("click %s: it is at %s", selector, place)
+		p.b.T.Fatalf("click %s: its position is %s, want two coordinates", selector, place)
 	}
 	for n := 1; n <= count; n++ {
 		for _, event := range []string{"mousePressed", "mouseReleased"} {

@@ -47,7 +47,11 @@ func NewCertificate(dir string, more ...string) (Certificate, error) {
 	}
 	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 	hidden := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
-	return c, errors.Join(os.WriteFile(c.Cert, cert, 0o644), os.WriteFile(c.Key, hidden, 0o600), os.WriteFile(c.Both, slices.Concat(cert, hidden), 0o600))
+	return c, errors.Join(
+		os.WriteFile(c.Cert, cert, 0o644),
+		os.WriteFile(c.Key, hidden, 0o600),
+		os.WriteFile(c.Both, slices.Concat(cert, hidden), 0o600),
+	)
 }
 
 // Trusting returns a client TLS configuration that trusts the certificate in certFile.

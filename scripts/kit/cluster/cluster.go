@@ -48,7 +48,7 @@ type Place struct {
 	Enter []string // command prefix that enters the agent's network namespace
 }
 
-// Agent is one node of usher.
+// Agent is one usher process, with its addresses and a client of its admin API.
 type Agent struct {
 	*Process
 	Place
@@ -180,7 +180,7 @@ func (c *Cluster) Gather(ctx context.Context) error {
 	return c.Whole(ctx, startWithin)
 }
 
-// tokenUses is how many nodes the join token of usher init lets in.
+// tokenUses is how many nodes can join with the token that usher init prints.
 const tokenUses = 10
 
 // Join forms the cluster as an operator would: it runs usher init on the first agent, and starts the others together with the join
@@ -207,11 +207,13 @@ func (c *Cluster) Join(ctx context.Context) error {
 		if err := a.Start(); err != nil {
 			return err
 		}
+		// The others can join only once the first agent leads.
 		if i == 0 && len(c.Agents) > 1 {
 			if err := (&Cluster{Agents: c.Agents[:1]}).Whole(ctx, startWithin); err != nil {
 				return err
 			}
 		}
+		// The token from usher init would run out.
 		if i == 0 && len(c.Agents) > tokenUses {
 			token, err := first.Client.CreateJoinToken(ctx, api.JoinTokenSpec{Uses: len(c.Agents)})
 			if err != nil {
@@ -268,9 +270,10 @@ func (c *Cluster) Whole(ctx context.Context, limit time.Duration) error {
 				return err
 			}
 			if most = max(most, index); index < want {
-				behind = fmt.Errorf("%s is at %d, and %d is wanted", a.Name, index, want)
+				behind = fmt.Errorf("%s is at revision %d, want %d", a.Name, index, want)
 			}
 		}
+		// The first healthy poll only fixes the revision to reach. A target that kept moving might never be met under load.
 		if want == 0 {
 			want = most
 			return errors.New("the agents have only just become healthy")
@@ -295,7 +298,7 @@ func (c *Cluster) well(ctx context.Context, a *Agent, engines int) (index uint64
 	case !s.Quorum:
 		return 0, fmt.Errorf("%s has no quorum", a.Name)
 	case s.Servers.Voters != voters, s.Servers.Reachable != s.Servers.Voters:
-		return 0, fmt.Errorf("%s reaches %d of %d voters; %d are wanted", a.Name, s.Servers.Reachable, s.Servers.Voters, voters)
+		return 0, fmt.Errorf("%s reaches %d of %d voters, want %d", a.Name, s.Servers.Reachable, s.Servers.Voters, voters)
 	case s.Counts.EnginesHealthy != engines:
 		return 0, fmt.Errorf("%s knows of %d healthy engines, not %d", a.Name, s.Counts.EnginesHealthy, engines)
 	}
@@ -322,6 +325,7 @@ func (c *Cluster) Leader(ctx context.Context, except ...int) (at int, err error)
 
 var errNobodyLeads = errors.New("no central node is known")
 
+// agreed returns the index of the central node, or an error unless all running agents other than those in except name the same one.
 func (c *Cluster) agreed(ctx context.Context, except ...int) (int, error) {
 	found := -1
 	for i, a := range c.Agents {
@@ -347,7 +351,7 @@ func (c *Cluster) agreed(ctx context.Context, except ...int) (int, error) {
 		return -1, errNobodyLeads
 	}
 	if slices.Contains(except, found) {
-		return -1, fmt.Errorf("%s still counts as the central node", c.Agents[found].Name)
+		return -1, fmt.Errorf("%s is still reported as the central node", c.Agents[found].Name)
 	}
 	return found, nil
 }

@@ -20,7 +20,7 @@ const maxAnswer = 1 << 20
 // Reply is a response from the admin API. Body is valid until the next request.
 type Reply struct {
 	Status int
-	Index  uint64 // X-Usher-Index: the revision that it shows
+	Index  uint64 // X-Usher-Index: the revision of the state that the response shows
 	Stale  bool   // X-Usher-Stale
 	Body   []byte
 }
@@ -112,7 +112,7 @@ func readAnswer(r *bufio.Reader, buf []byte) (Reply, error) {
 		return a, fmt.Errorf("no status line: %q", line)
 	}
 	if a.Status, err = strconv.Atoi(string(rest[:3])); err != nil || a.Status < 200 {
-		return a, fmt.Errorf("no status that ends an exchange: %q", line)
+		return a, fmt.Errorf("not a final status: %q", line)
 	}
 	length := -1
 	for {
@@ -124,21 +124,21 @@ func readAnswer(r *bufio.Reader, buf []byte) (Reply, error) {
 		}
 		name, value, _ := bytes.Cut(line, []byte(":"))
 		value = bytes.TrimSpace(value)
-		switch string(name) { // as Go's server spells them
+		switch string(name) { // Go's server always sends these names in canonical case
 		case "Content-Length":
 			if length, err = strconv.Atoi(string(value)); err != nil {
-				return a, fmt.Errorf("read the length of the answer: %w", err)
+				return a, fmt.Errorf("read the length of the response: %w", err)
 			}
 		case "X-Usher-Index":
 			if a.Index, err = strconv.ParseUint(string(value), 10, 64); err != nil {
-				return a, fmt.Errorf("read the revision of the answer: %w", err)
+				return a, fmt.Errorf("read the revision of the response: %w", err)
 			}
 		case "X-Usher-Stale":
 			a.Stale = true
 		}
 	}
 	if length < 0 || length > maxAnswer {
-		return a, fmt.Errorf("the answer's length is %d, and has to be 0 to %d", length, maxAnswer)
+		return a, fmt.Errorf("the response's length is %d, want 0 to %d", length, maxAnswer)
 	}
 	if cap(a.Body) < length {
 		a.Body = make([]byte, length)
@@ -150,7 +150,7 @@ func readAnswer(r *bufio.Reader, buf []byte) (Reply, error) {
 	return a, nil
 }
 
-var errLongLine = errors.New("a line of the answer's head is too long")
+var errLongLine = errors.New("a header line of the response is too long")
 
 func readLine(r *bufio.Reader) ([]byte, error) {
 	line, err := r.ReadSlice('\n')
@@ -169,7 +169,7 @@ func Metric(text []byte, name string) float64 {
 	var sum float64
 	for line := range strings.Lines(string(text)) {
 		rest, ok := strings.CutPrefix(line, name)
-		if !ok || rest[0] != '{' && rest[0] != ' ' { // a longer name
+		if !ok || rest[0] != '{' && rest[0] != ' ' { // name may be a prefix of another metric's name
 			continue
 		}
 		if n, err := strconv.ParseFloat(strings.TrimSpace(rest[strings.LastIndexByte(rest, ' ')+1:]), 64); err == nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestExchange(t *testing.T) {
+func TestConnSendsRequestAndParsesResponse(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		w.Header().Set("X-Usher-Index", "812")
@@ -41,26 +41,26 @@ func TestExchange(t *testing.T) {
 		got, err := c.Ask(tc.method, tc.path, tc.body)
 		testkit.OK(t, err)
 		if diff := cmp.Diff(tc.want, got); diff != "" {
-			t.Error(diff)
+			t.Errorf("Ask(%s %s) (-want +got):\n%s", tc.method, tc.path, diff)
 		}
 	}
 }
 
-func TestReadAnswerRefuses(t *testing.T) {
+func TestConnRejectsMalformedResponses(t *testing.T) {
 	for name, text := range map[string]string{
-		"nothing":            "",
-		"another protocol":   "SSH-2.0\r\n\r\n",
-		"an interim answer":  "HTTP/1.1 100 Continue\r\nContent-Length: 0\r\n\r\n",
-		"no length":          "HTTP/1.1 200 OK\r\n\r\n",
-		"a negative length":  "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
-		"far too long":       "HTTP/1.1 200 OK\r\nContent-Length: 1048577\r\n\r\n" + strings.Repeat("x", maxAnswer+1),
-		"a revision of text": "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-Usher-Index: x\r\n\r\n",
-		"half a body":        "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nab",
-		"an endless line":    "HTTP/1.1 200 OK\r\nX: " + strings.Repeat("x", 10000) + "\r\n\r\n",
+		"nothing":             "",
+		"another protocol":    "SSH-2.0\r\n\r\n",
+		"an interim response": "HTTP/1.1 100 Continue\r\nContent-Length: 0\r\n\r\n",
+		"no length":           "HTTP/1.1 200 OK\r\n\r\n",
+		"a negative length":   "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
+		"far too long":        "HTTP/1.1 200 OK\r\nContent-Length: 1048577\r\n\r\n" + strings.Repeat("x", maxAnswer+1),
+		"a revision of text":  "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-Usher-Index: x\r\n\r\n",
+		"half a body":         "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nab",
+		"an endless line":     "HTTP/1.1 200 OK\r\nX: " + strings.Repeat("x", 10000) + "\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			if a, err := readAnswer(bufio.NewReader(strings.NewReader(text)), nil); err == nil {
-				t.Errorf("accepted as %+v", a)
+				t.Errorf("readAnswer() = %+v, want an error", a)
 			}
 		})
 	}
@@ -72,16 +72,16 @@ func FuzzReadAnswer(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		a, err := readAnswer(bufio.NewReader(strings.NewReader(text)), nil)
 		if err == nil && (a.Status < 200 || a.Status > 999 || len(a.Body) > maxAnswer || !strings.Contains(text, string(a.Body))) {
-			t.Errorf("%q was read as %+v", text, a)
+			t.Errorf("readAnswer(%q) = %+v, want a final status and a body taken from the input", text, a)
 		}
 	})
 }
 
-func TestMetric(t *testing.T) {
+func TestMetricSumsSamplesOfExactName(t *testing.T) {
 	text := []byte("# HELP ended of something\n# TYPE ended counter\nended{result=\"a b\"} 3\nended{result=\"c\"} 4.5\nended_long 100\nalone 7\n")
 	for name, want := range map[string]float64{"ended": 7.5, "ended_long": 100, "alone": 7, "alo": 0, "none": 0} {
 		if got := Metric(text, name); got != want {
-			t.Errorf("%s: %v, want %v", name, got, want)
+			t.Errorf("Metric(%q) = %v, want %v", name, got, want)
 		}
 	}
 }

@@ -30,7 +30,7 @@ type Process struct {
 	Name string   // used in messages
 	Args []string // the program and its arguments
 	Env  []string // added to the environment from plainEnv
-	Log  string   // what it prints is appended to this file
+	Log  string   // the file to which its output is appended
 	// Again restarts the process if it exits unexpectedly, as systemd would.
 	Again bool
 	// Born, if set, is called with the ID of each new process.
@@ -38,11 +38,11 @@ type Process struct {
 
 	mu      sync.Mutex
 	cmd     *exec.Cmd     // nil if not running
-	ended   chan struct{} // closed when cmd was reaped
-	wanted  bool
-	due     *time.Timer // timer of the automatic restart, if any
-	next    [2][]string // extra environment and arguments for the next start only
-	excused int
+	ended   chan struct{} // closed once cmd has been reaped
+	wanted  bool          // it should be running, so an exit is unexpected
+	due     *time.Timer   // timer of the automatic restart, if any
+	next    [2][]string   // extra environment and arguments for the next start only
+	excused int           // number of Excuse calls in effect
 	deaths  []Death
 }
 
@@ -50,9 +50,9 @@ type Process struct {
 type Death struct {
 	Node    string
 	At      time.Time
-	Code    int // -1 if killed by a signal
-	Words   string
-	Excused bool // an injected fault allowed the exit
+	Code    int    // -1 if killed by a signal
+	Words   string // the end of its log
+	Excused bool   // an injected fault allowed the exit
 }
 
 // Next adds environment variables and arguments for the next start only.
@@ -194,7 +194,7 @@ func (p *Process) PID() int {
 	return p.cmd.Process.Pid
 }
 
-// Running reports whether there is a process.
+// Running reports whether the process has started and not yet exited.
 func (p *Process) Running() bool { return p.PID() != 0 }
 
 // Signal sends a signal to the process, such as SIGSTOP.

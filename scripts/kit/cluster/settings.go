@@ -24,7 +24,7 @@ var settings = [...]struct {
 	{"session.max_life", 20 * time.Hour},
 }
 
-// Keys is how many keys are written.
+// Keys is the number of settings that the writers change.
 const Keys = len(settings)
 
 // Setting returns the name of key k.
@@ -35,11 +35,11 @@ func Value(k int, seq int64) string {
 	return (settings[k].base + time.Duration(seq)*time.Microsecond).String()
 }
 
-// SeqOf is the inverse of Value; zero is the base.
+// SeqOf is the inverse of Value. It returns zero for the key's base value.
 func SeqOf(k int, value string) (int64, error) {
 	d, err := time.ParseDuration(value)
 	if err != nil {
-		return 0, fmt.Errorf("%s holds what nobody wrote: %w", settings[k].key, err)
+		return 0, fmt.Errorf("%s has a value that no writer wrote: %w", settings[k].key, err)
 	}
 	return int64((d - settings[k].base) / time.Microsecond), nil
 }
@@ -54,7 +54,7 @@ func CheckSetting(a Reply, k int) (version uint64, err error) {
 		return 0, fmt.Errorf("asked for %s, answered %q", settings[k].key, a.Body)
 	}
 	if value, ok := field(a.Body, `"value":"`, '"'); !ok || value == "" || a.Index == 0 {
-		return 0, fmt.Errorf("the answer lacks a value or the revision: %q", a.Body)
+		return 0, fmt.Errorf("the response lacks a value or the revision: %q", a.Body)
 	}
 	text, ok := field(a.Body, `"modified":`, ',')
 	if !ok {
@@ -64,11 +64,12 @@ func CheckSetting(a Reply, k int) (version uint64, err error) {
 		return 0, fmt.Errorf("read the row's revision: %w", err)
 	}
 	if version > a.Index {
-		return 0, fmt.Errorf("the row changed at %d, after the revision %d that the answer shows", version, a.Index)
+		return 0, fmt.Errorf("the row changed at %d, after the revision %d that the response shows", version, a.Index)
 	}
 	return version, nil
 }
 
+// field returns the text between name and the next byte end.
 func field(body []byte, name string, end byte) (string, bool) {
 	_, rest, ok := bytes.Cut(body, []byte(name))
 	if !ok {
@@ -98,7 +99,7 @@ type Write struct {
 	Version uint64 // at least this version of the key was acknowledged
 }
 
-// Final is what a key held at the end.
+// Final is a key's value and version at the end of a run.
 type Final struct {
 	Seq     int64
 	Version uint64
@@ -134,7 +135,7 @@ func Lost(writes []Write, final []Final) error {
 	}
 	for k := range final {
 		switch {
-		case !tried[k] || last[k] == nil && holds[k] == nil:
+		case !tried[k] || last[k] == nil && holds[k] == nil: // nothing was acknowledged, so nothing can be lost
 		case holds[k] == nil:
 			return fmt.Errorf("key %d ended with %d, which nobody wrote", k, final[k].Seq)
 		case last[k] != nil && holds[k].Ended != 0 && holds[k].Ended < last[k].Began:

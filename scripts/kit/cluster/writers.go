@@ -61,7 +61,7 @@ func (w *Writers) Start(workers int) {
 	}
 }
 
-// Stop ends the writers and waits for them. It is no error if there are none.
+// Stop ends the workers and waits for them. It does nothing if none are running.
 func (w *Writers) Stop() {
 	if w.stop != nil {
 		close(w.stop)
@@ -97,6 +97,7 @@ func (w *Writers) loop(i int, stop <-chan struct{}) {
 	}
 }
 
+// try makes one write, records it, and reports whether it was acknowledged.
 func (w *Writers) try(c *Conn) bool {
 	seq := w.seq.Add(1)
 	write := Write{Key: int(seq) % Keys, Seq: seq}
@@ -127,7 +128,7 @@ func (w *Writers) Recovered(ctx context.Context, after time.Time, within time.Du
 		if w.began(from) {
 			return nil
 		}
-		return errors.New("none is")
+		return errors.New("no write has been acknowledged")
 	}); err != nil {
 		return Span{}, err
 	}

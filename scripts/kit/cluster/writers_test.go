@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestLost(t *testing.T) {
+func TestLostDetectsMissingAcknowledgedWrites(t *testing.T) {
 	for name, tc := range map[string]struct {
 		writes []Write
 		final  Final
@@ -34,25 +34,25 @@ func TestLost(t *testing.T) {
 			err := Lost(tc.writes, []Final{tc.final})
 			switch {
 			case tc.want == "" && err != nil:
-				t.Errorf("nothing was lost: %v", err)
+				t.Errorf("Lost() = %v, want nil", err)
 			case tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)):
-				t.Errorf("got %v, want an error with %q", err, tc.want)
+				t.Errorf("Lost() = %v, want an error with %q", err, tc.want)
 			}
 		})
 	}
 }
 
-func TestLostLooksAtEachKey(t *testing.T) {
+func TestLostChecksEveryKey(t *testing.T) {
 	writes := []Write{{0, 1, 10, 20, 1}, {1, 2, 10, 20, 2}, {1, 3, 30, 40, 3}}
 	if err := Lost(writes, []Final{{1, 1}, {3, 3}, {0, 0}}); err != nil {
-		t.Error(err)
+		t.Errorf("Lost() with all writes present = %v, want nil", err)
 	}
 	if err := Lost(writes, []Final{{1, 1}, {2, 2}, {0, 0}}); err == nil || !strings.Contains(err.Error(), "key 1") {
-		t.Errorf("got %v, want key 1", err)
+		t.Errorf("Lost() = %v, want an error about key 1", err)
 	}
 }
 
-func TestValuesAreCanonical(t *testing.T) {
+func TestWrittenValuesSurviveCanonicalization(t *testing.T) {
 	for k := range Keys {
 		for _, seq := range []int64{1, 999, 1000, 1_000_000, 60_000_000, 100_000_000} {
 			v := Value(k, seq)
@@ -60,13 +60,13 @@ func TestValuesAreCanonical(t *testing.T) {
 			testkit.OK(t, err)
 			back, err := SeqOf(k, got)
 			if err != nil || back != seq {
-				t.Errorf("%s: %s became %s, that is %d and not %d (%v)", Setting(k), v, got, back, seq, err)
+				t.Errorf("%s: SeqOf(%q), the canonical form of %q, = %d, %v, want %d", Setting(k), got, v, back, err, seq)
 			}
 		}
 	}
 }
 
-func TestCheckSetting(t *testing.T) {
+func TestCheckSettingRejectsInconsistentResponses(t *testing.T) {
 	const row = `{"etag":"9","created":7,"modified":9,"key":"door.head_timeout","value":"10m0.000001s","source":"cluster"}`
 	for name, tc := range map[string]struct {
 		answer  Reply
@@ -85,32 +85,32 @@ func TestCheckSetting(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			version, err := CheckSetting(tc.answer, 1)
 			if tc.want == "" && (err != nil || version != tc.version) {
-				t.Errorf("got %d, %v", version, err)
+				t.Errorf("CheckSetting() = %d, %v, want %d", version, err, tc.version)
 			}
 			if tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
-				t.Errorf("got %v, want %q", err, tc.want)
+				t.Errorf("CheckSetting() = %v, want an error with %q", err, tc.want)
 			}
 		})
 	}
 	var status *StatusError
 	if _, err := CheckSetting(Reply{Status: 503}, 0); !errors.As(err, &status) || status.Status != 503 {
-		t.Errorf("got %v", err)
+		t.Errorf("CheckSetting(503) = %v, want a StatusError with that status", err)
 	}
 }
 
-func TestOutageAndGap(t *testing.T) {
+func TestSpanMeasuresOutageAndLongestGap(t *testing.T) {
 	for name, tc := range map[string]struct {
 		s           Span
 		outage, gap time.Duration
 	}{
-		"answers still on their way": {Span{100, 1000, []int64{101, 103, 600, 602, 700, 800, 900}, 600}, 500, 497},
-		"a later gap is none of it":  {Span{100, 1000, []int64{110, 120, 700, 900}, 120}, 20, 580},
-		"none came after the loss":   {Span{100, 1000, []int64{150}, 0}, 900, 850},
-		"a move without a gap":       {Span{100, 140, []int64{110, 120, 130}, 110}, 10, 10},
+		"responses still in flight": {Span{100, 1000, []int64{101, 103, 600, 602, 700, 800, 900}, 600}, 500, 497},
+		"a later gap is no outage":  {Span{100, 1000, []int64{110, 120, 700, 900}, 120}, 20, 580},
+		"none came after the loss":  {Span{100, 1000, []int64{150}, 0}, 900, 850},
+		"a move without a gap":      {Span{100, 140, []int64{110, 120, 130}, 110}, 10, 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if tc.s.Outage() != tc.outage || tc.s.Gap() != tc.gap {
-				t.Errorf("outage %d and gap %d, want %d and %d", tc.s.Outage(), tc.s.Gap(), tc.outage, tc.gap)
+				t.Errorf("Outage(), Gap() = %d, %d, want %d, %d", tc.s.Outage(), tc.s.Gap(), tc.outage, tc.gap)
 			}
 		})
 	}

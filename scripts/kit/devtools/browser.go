@@ -70,7 +70,7 @@ func Start(ctx context.Context, program, profile string, more ...string) (*Brows
 	lines := bufio.NewScanner(said)
 	for lines.Scan() {
 		if _, url, ok := strings.Cut(lines.Text(), "DevTools listening on "); ok {
-			if b.conn, _, err = websocket.Dial(b.ctx, url, nil); err != nil { //nolint:bodyclose // websocket.Dial: it need not be
+			if b.conn, _, err = websocket.Dial(b.ctx, url, nil); err != nil { //nolint:bodyclose // Dial closes the body
 				return nil, errors.Join(err, b.Close())
 			}
 			b.conn.SetReadLimit(16 << 20)
@@ -125,13 +125,13 @@ func (b *Browser) do(session, method string, in, out any) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("%s: %w", method, err)
-		case answer.ID != b.last:
+		case answer.ID != b.last: // an event, not the reply
 			if tab := b.tabs[answer.SessionID]; tab != nil {
 				tab.hear(answer.event)
 			}
 			continue
-		case answer.Error != nil && strings.Contains(answer.Error.Message, "navigated or closed"): // the page was left while the script ran
-			return nil
+		case answer.Error != nil && strings.Contains(answer.Error.Message, "navigated or closed"):
+			return nil // the page was left while the script ran
 		case answer.Error != nil:
 			return fmt.Errorf("%s: %w: %s", method, errRefused, answer.Error.Message)
 		case out == nil:

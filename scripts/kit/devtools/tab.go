@@ -34,8 +34,8 @@ func (t *Tab) hear(e event) {
 	switch e.Method {
 	case "Page.frameRequestedNavigation":
 		t.leaving = t.leaving || e.Params.Disposition == "currentTab"
-	case "Page.frameNavigated", "Page.navigatedWithinDocument", "Page.frameStoppedLoading": // the last event covers a canceled navigation
-		t.leaving = false
+	case "Page.frameNavigated", "Page.navigatedWithinDocument", "Page.frameStoppedLoading":
+		t.leaving = false // the last of these events covers a canceled navigation
 	}
 }
 
@@ -150,7 +150,7 @@ func (t *Tab) Until(limit time.Duration, condition string) error {
 		select {
 		case <-tick.C:
 		case <-t.b.ctx.Done():
-			return fmt.Errorf("never: %s: %w", condition, t.b.ctx.Err())
+			return fmt.Errorf("wait for %s: %w", condition, t.b.ctx.Err())
 		case <-over.C:
 			return fmt.Errorf("not within %s: %s", limit, condition)
 		}

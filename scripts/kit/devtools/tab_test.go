@@ -12,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/browser"
 )
 
-// TestUntil checks that Until ignores a page that is being left, and waits for the next one to load.
-func TestUntil(t *testing.T) {
+func TestUntilWaitsForNextPageDuringNavigation(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	asked, release := make(chan struct{}, 1), make(chan struct{})
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -35,11 +34,7 @@ func TestUntil(t *testing.T) {
 	t.Cleanup(s.Close)
 	b := browser.Start(t)
 	p, err := b.Browser.Open()
-	must := func(err error) {
-		t.Helper()
-		testkit.OK(t, err)
-	}
-	must(err)
+	testkit.OK(t, err)
 
 	for _, tt := range []struct{ does, want string }{
 		{"document.links[0].click()", `"/link"`},
@@ -49,20 +44,21 @@ func TestUntil(t *testing.T) {
 		{"frames[0].location.assign('/inner')", `"/"`},
 		{"document.links[1].click()", `"/"`},
 	} {
-		must(p.Go(s.URL))
-		must(p.Until(time.Minute, "location.pathname === '/'"))
+		testkit.OK(t, p.Go(s.URL))
+		testkit.OK(t, p.Until(time.Minute, "location.pathname === '/'"))
 		// The condition itself starts the navigation, so it is sure to run in the page that is being left.
-		must(p.Until(time.Minute, "(location.pathname === '/' && !window.done && "+tt.does+", window.done = true, sessionStorage.met = location.pathname)"))
+		navigate := "location.pathname === '/' && !window.done && " + tt.does
+		testkit.OK(t, p.Until(time.Minute, "("+navigate+", window.done = true, sessionStorage.met = location.pathname)"))
 		if got, err := p.Eval("sessionStorage.met"); err != nil || got != tt.want {
-			t.Errorf("after %s the condition was met at %s, not at %s: %v", tt.does, got, tt.want, err)
+			t.Errorf("after %s, Until returned on the page %s (%v), want %s", tt.does, got, err, tt.want)
 		}
 	}
 
-	must(p.Go(s.URL + "/slow"))
+	testkit.OK(t, p.Go(s.URL+"/slow"))
 	<-asked
 	if p.Until(100*time.Millisecond, "true") == nil {
-		t.Error("a page whose script has not run meets the condition")
+		t.Error("Until succeeded on a page whose script is still loading, want a timeout")
 	}
 	close(release)
-	must(p.Until(time.Minute, "true"))
+	testkit.OK(t, p.Until(time.Minute, "true"))
 }

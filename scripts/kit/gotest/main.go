@@ -133,7 +133,7 @@ func (t *tally) test(ctx context.Context, env string, how, packages []string) er
 		return errors.New("interrupted")
 	case readErr != nil:
 		return fmt.Errorf("read the output of go test: %w", readErr)
-	case errors.As(err, &exit) && len(t.failed)+len(t.broken) > 0:
+	case errors.As(err, &exit) && len(t.failed)+len(t.broken) > 0: // the tally explains the exit code
 		return nil
 	case err != nil:
 		return fmt.Errorf("go test: %w", err)

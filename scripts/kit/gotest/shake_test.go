@@ -8,12 +8,12 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestShake runs a test that fails about one time in eight when shaken. The chance that all 1,000 runs pass is below 1 in 10^50.
-func TestShake(t *testing.T) {
+// The test in testdata/order fails about one time in eight when shaken. The chance that all 1,000 runs pass is below 1 in 10^50.
+func TestShakeExposesRareOrderingBug(t *testing.T) {
 	testtier.Slow(t, "it compiles the Go runtime")
 	var out strings.Builder
 	err := run(t.Context(), []string{"-shake", "1000", "./testdata/order"}, &out)
 	if !errors.Is(err, errFailed) || !strings.Contains(out.String(), "order TestToldBeforeDone") {
-		t.Errorf("%v: %.2000s", err, out.String())
+		t.Errorf("gotest -shake = %v, want a failure of the test in testdata/order; output: %.2000s", err, out.String())
 	}
 }

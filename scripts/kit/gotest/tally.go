@@ -27,9 +27,9 @@ type tally struct {
 	passed  map[string]bool
 	failed  map[string]string // the value is the first message of what may be a long report
 	skipped map[string]string // the value is the reason
-	broken  []string
+	broken  []string          // packages to repeat
 
-	open map[string]*attempt // packages whose tests run
+	open map[string]*attempt // packages whose tests are still running
 }
 
 // attempt collects the results of one run of a package. The test name "" stands for the package itself.

@@ -26,7 +26,7 @@ func said(t *testing.T, pkg, lines string) string {
 	return b.String()
 }
 
-func TestTally(t *testing.T) {
+func TestTallyReportsSkipsFailuresAndTotals(t *testing.T) {
 	plain := said(t, "a", `
 		TestPass output === RUN   TestPass
 		TestPass output of no use
@@ -90,17 +90,17 @@ func TestTally(t *testing.T) {
 			}
 			err := sum.report()
 			if diff := cmp.Diff(tt.want, out.String()); diff != "" || !errors.Is(err, tt.err) {
-				t.Errorf("%v (-want +got):\n%s", err, diff)
+				t.Errorf("report() = %v, want %v; output (-want +got):\n%s", err, tt.err, diff)
 			}
 			if diff := cmp.Diff(tt.broken, sum.broken); diff != "" {
-				t.Errorf("broken (-want +got):\n%s", diff)
+				t.Errorf("packages to repeat (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
 // A race detector crash is tolerated only if no test failed, and only a limited number of times.
-func TestCrashes(t *testing.T) {
+func TestDetectorCrashIsToldApartFromTestFailure(t *testing.T) {
 	for output, want := range map[string]bool{
 		"SIGSEGV: segmentation violation\nPC=0x1\n":                           true,
 		"x\nThreadSanitizer: CHECK failed: sanitizer_stackdepot.cpp\n":        true,
@@ -110,11 +110,12 @@ func TestCrashes(t *testing.T) {
 		"FAIL a [build failed]\n":                                             false,
 	} {
 		if got := detectorBroke(output); got != want {
-			t.Errorf("%q: %v", output, got)
+			t.Errorf("detectorBroke(%q) = %t, want %t", output, got, want)
 		}
 	}
-	sum := newTally(new(strings.Builder)) // which forgives nothing
-	if err := sum.read(strings.NewReader(said(t, "d", "TestRuns output SIGSEGV: segmentation violation\nTestRuns fail\n- fail"))); err != nil || len(sum.failed) != 1 {
-		t.Errorf("%v, failed %v", err, sum.failed)
+	sum := newTally(new(strings.Builder)) // as in the last try, which tolerates no crash
+	crash := said(t, "d", "TestRuns output SIGSEGV: segmentation violation\nTestRuns fail\n- fail")
+	if err := sum.read(strings.NewReader(crash)); err != nil || len(sum.failed) != 1 {
+		t.Errorf("read(a crash in the last try) = %v with failures %v, want one failure", err, sum.failed)
 	}
 }

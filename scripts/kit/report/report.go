@@ -24,10 +24,10 @@ type Goal struct {
 	AtLeast bool   // Limit is a minimum instead of a maximum
 	Unit    string // suffix for Value and Limit
 	Note    string // explains how Value was obtained
-	Skipped string // why it could not be judged; "" otherwise
+	Skipped string // why the goal could not be checked; "" otherwise
 }
 
-// Verdict is reached, MISSED or skipped.
+// Verdict returns "reached", "MISSED" or "skipped".
 func (g Goal) Verdict() string {
 	switch {
 	case g.Skipped != "":
@@ -48,7 +48,7 @@ func Judge(goals []Goal) error {
 	return nil
 }
 
-// GoalTable shows goals with their verdicts.
+// GoalTable returns a table of the goals and their verdicts.
 func GoalTable(goals []Goal) Table {
 	t := Table{Head: []string{"goal", "measured", "wanted", "verdict", ""}, Left: 1}
 	for _, g := range goals {

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestVerdict(t *testing.T) {
+func TestGoalIsMissedOnlyBeyondItsLimit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		goal Goal
 		want string
@@ -28,17 +28,17 @@ func TestVerdict(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := tc.goal.Verdict(); got != tc.want {
-				t.Errorf("got %s, want %s", got, tc.want)
+				t.Errorf("Verdict() = %s, want %s", got, tc.want)
 			}
 			err := Judge([]Goal{{Value: 1, Limit: 1}, tc.goal})
 			if errors.Is(err, ErrMissed) != (tc.want == "MISSED") {
-				t.Errorf("judged as %v", err)
+				t.Errorf("Judge() = %v for the verdict %s, want ErrMissed only for MISSED", err, tc.want)
 			}
 		})
 	}
 }
 
-func TestPrint(t *testing.T) {
+func TestTableAlignsColumnsInTextAndMarkdown(t *testing.T) {
 	table := GoalTable([]Goal{
 		{Name: "writes", Value: 1.5, Limit: 1.3, AtLeast: true, Unit: " x", Note: "of 3"},
 		{Name: "reads", Limit: 0.55, Unit: " x", Skipped: "no etcd"},
@@ -61,13 +61,13 @@ func TestPrint(t *testing.T) {
 			var out strings.Builder
 			table.Print(&out, tc.markdown)
 			if diff := cmp.Diff(tc.want, out.String()); diff != "" {
-				t.Error(diff)
+				t.Errorf("Print() (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestPercentile(t *testing.T) {
+func TestPercentileUsesNearestRank(t *testing.T) {
 	hundred := make([]time.Duration, 100)
 	for i := range hundred {
 		hundred[i] = time.Duration(i + 1)
@@ -89,29 +89,29 @@ func TestPercentile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := Percentile(tc.sorted, tc.p); got != tc.want {
-				t.Errorf("got %d, want %d", got, tc.want)
+				t.Errorf("Percentile(%v) = %d, want %d", tc.p, got, tc.want)
 			}
 		})
 	}
 }
 
-func TestMedian(t *testing.T) {
+func TestMedianTakesUpperMiddleAndKeepsInput(t *testing.T) {
 	values := []float64{3, 1, 2, 4}
 	if got := Median(values); got != 3 {
-		t.Errorf("of four: %v, want the upper one, 3", got)
+		t.Errorf("Median(3, 1, 2, 4) = %v, want 3", got)
 	}
 	if diff := cmp.Diff([]float64{3, 1, 2, 4}, values); diff != "" {
-		t.Errorf("the values were changed: %s", diff)
+		t.Errorf("Median changed its input (-want +got):\n%s", diff)
 	}
 	if got := Median([]int{5, 9, 1}); got != 5 {
-		t.Errorf("of three: %d, want 5", got)
+		t.Errorf("Median(5, 9, 1) = %d, want 5", got)
 	}
 	if got := Median[int](nil); got != 0 {
-		t.Errorf("of nothing: %d", got)
+		t.Errorf("Median(nil) = %d, want 0", got)
 	}
 }
 
-func TestWrite(t *testing.T) {
+func TestOutputWritesFactsBeforeTables(t *testing.T) {
 	table := Table{Head: []string{"a", "b"}, Left: 1, Rows: [][]string{{"x", "1"}}}
 	for _, c := range []struct {
 		o    Output
@@ -123,7 +123,7 @@ func TestWrite(t *testing.T) {
 		var out strings.Builder
 		testkit.OK(t, c.o.Write(&out, []string{"a machine"}, []Table{table}))
 		if diff := cmp.Diff(c.want, out.String()); diff != "" {
-			t.Errorf("%+v: %s", c.o, diff)
+			t.Errorf("%+v.Write() (-want +got):\n%s", c.o, diff)
 		}
 	}
 }

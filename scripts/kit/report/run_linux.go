@@ -19,19 +19,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrUsage is wrapped by errors of the command line.
+// ErrUsage is wrapped by every error in the command line.
 var ErrUsage = errors.New("the command line is wrong")
 
 // Run holds the common options and the output of one benchmark or trial.
 type Run struct {
 	Name     string
-	Binary   string // of usher
+	Binary   string // the path of usher
 	Tree     string // the source version of Binary
 	Output   Output
 	Progress io.Writer
 
 	out   io.Writer
-	where string
+	where string // description of the machine
 	began time.Time
 }
 
@@ -74,7 +74,7 @@ func (r *Run) Finish(facts []string, tables []Table, goals ...Goal) error {
 	return Judge(goals)
 }
 
-// Numbers reads a list such as 3,5, of numbers from least to most.
+// Numbers parses a list such as 3,5. Each number must be between least and most.
 func Numbers(list string, least, most int) ([]int, error) {
 	var out []int
 	for text := range strings.SplitSeq(list, ",") {
@@ -87,7 +87,7 @@ func Numbers(list string, least, most int) ([]int, error) {
 	return out, nil
 }
 
-// Milliseconds of a duration, for goals and tables.
+// Milliseconds converts d for goals and tables.
 func Milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
 // Code prints err and returns the exit code: 0 for success, 2 for a usage error, and 1 otherwise.
@@ -129,7 +129,7 @@ func Directory(pattern string) (string, error) {
 	}
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
-		return "", errors.Join(fmt.Errorf("look at the file system of %s: %w", dir, err), os.Remove(dir))
+		return "", errors.Join(fmt.Errorf("inspect the file system of %s: %w", dir, err), os.Remove(dir))
 	}
 	if fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC {
 		return "", errors.Join(fmt.Errorf("%s is kept in memory: name a directory on a disk in TMPDIR", filepath.Dir(dir)), os.Remove(dir))

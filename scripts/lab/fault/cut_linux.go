@@ -29,7 +29,7 @@ type cut struct {
 	from []*world.Node // the nodes on the other side of the cut
 	what string        // the nftables statement, "drop" by default
 	as   history.LossKind
-	on   map[*world.Node]bool
+	on   map[*world.Node]bool // the nodes that have its rules
 }
 
 func newCut(e Env, s side) *cut {
@@ -39,6 +39,7 @@ func newCut(e Env, s side) *cut {
 // newBridge cuts the link between the victim and one other node. The remaining nodes still reach both.
 func newBridge(e Env) Fault {
 	c := newCut(e, both)
+	// The victims of other faults come last in c.from, and are never chosen.
 	c.from = []*world.Node{c.from[e.Rand.IntN(len(c.from)-len(e.Taken))]}
 	return c
 }
@@ -77,7 +78,8 @@ func (f *cut) apply(ctx context.Context) error {
 
 func (f *cut) rules(ctx context.Context, at *world.Node, from []*world.Node) error {
 	f.on[at] = true
-	return at.Rules(ctx, "inet", f.table(), fmt.Sprintf("chain in {\ntype filter hook input priority 0\nip saddr { %s } %s\n}", addresses(from), f.what))
+	chain := fmt.Sprintf("chain in {\ntype filter hook input priority 0\nip saddr { %s } %s\n}", addresses(from), f.what)
+	return at.Rules(ctx, "inet", f.table(), chain)
 }
 
 func addresses(nodes []*world.Node) string {
@@ -117,7 +119,7 @@ func (f *cut) Heal(ctx context.Context) error {
 	return err
 }
 
-// loss loses a fifth of the packets, each way.
+// loss drops a fifth of the packets in each direction.
 type loss struct{ cut }
 
 func (f *loss) Inject(ctx context.Context) error {
@@ -135,7 +137,7 @@ func (f *loss) Verify(context.Context) error {
 	return err
 }
 
-// resets answers one packet of a hundred with a reset, so that its connection breaks.
+// resets answers one TCP packet in a hundred with a reset, which breaks its connection.
 type resets struct{ cut }
 
 func (f *resets) Inject(ctx context.Context) error {
@@ -155,7 +157,7 @@ func (f *resets) Verify(ctx context.Context) error {
 	})
 }
 
-// flapping cuts off and heals in turn.
+// flapping repeatedly cuts the victim off and reconnects it.
 type flapping struct {
 	cut
 	loop *loop

@@ -139,7 +139,7 @@ func (r *relay) accept() {
 	}
 }
 
-// track notes a connection, so that close ends it.
+// track registers a connection, so that close ends it. If the relay is already closed, it closes c and returns false.
 func (r *relay) track(c net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,7 +161,8 @@ func (r *relay) serve(c net.Conn) {
 	err = r.node.Here(func() (err error) {
 		d := net.Dialer{Timeout: relayDial, Control: func(_, _ string, raw syscall.RawConn) error {
 			var failed error
-			if err := raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, relayMark) }); err != nil {
+			mark := func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, relayMark) }
+			if err := raw.Control(mark); err != nil {
 				return err
 			}
 			return failed
@@ -209,6 +210,7 @@ func (r *relay) pass(from, to net.Conn) {
 	wg.Go(func() {
 		broken := false
 		for c := range queue {
+			// The queue must still be drained, or the reader could block on it.
 			if broken {
 				continue
 			}

@@ -132,14 +132,14 @@ func (f *hangingDisk) Heal(ctx context.Context) error {
 	return errors.Join(err, f.ended(ctx))
 }
 
-// Times of an agent whose disk hangs.
+// These limits describe how an agent reacts to a hanging disk.
 const (
 	givesUpAfter = 9 * time.Second // the agent gives up after 10 s, but measures that time coarsely
 	saysWithin   = time.Second     // time to log that decision once the disk is thawed
 	endsWithin   = 8 * time.Second // a graceful stop may take five seconds
 )
 
-// ended waits until the agent has ended, if it has given up.
+// ended waits for the agent to exit, if its log shows that it has given up on its disk.
 func (f *hangingDisk) ended(ctx context.Context) error {
 	select {
 	case <-time.After(saysWithin):

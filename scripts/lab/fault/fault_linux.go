@@ -24,11 +24,11 @@ type Fault interface {
 	Inject(ctx context.Context) error
 	// Verify returns an error unless a probe confirms, after a short wait at most, that the fault is in effect.
 	Verify(ctx context.Context) error
-	// Heal takes the fault away. It does not wait until the cluster has recovered.
+	// Heal removes the fault. It does not wait until the cluster has recovered.
 	Heal(ctx context.Context) error
 }
 
-// Env is what a fault works with.
+// Env gives a fault its cluster, its victim, its parameters and a way to record losses.
 type Env struct {
 	World *world.World
 	Use   plan.Use
@@ -119,7 +119,7 @@ type loop struct {
 	done   chan error
 }
 
-// begin starts f, which returns when its context ends.
+// begin runs f in the background. f must return when its context ends.
 func begin(ctx context.Context, f func(ctx context.Context) error) *loop {
 	ctx, cancel := context.WithCancel(ctx)
 	l := &loop{cancel: cancel, done: make(chan error, 1)}
@@ -134,11 +134,11 @@ func (l *loop) end() error {
 	}
 	l.cancel()
 	err := <-l.done
-	l.done <- nil
+	l.done <- nil // so that a second call does not block
 	return err
 }
 
-// sleep reports whether the whole time has passed.
+// sleep waits for d, and returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

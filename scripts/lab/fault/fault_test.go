@@ -12,14 +12,13 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/plan"
 )
 
-// TestEveryKindHasItsFault checks that packages plan and fault know the same faults.
-func TestEveryKindHasItsFault(t *testing.T) {
+func TestEveryPlannedFaultIsImplemented(t *testing.T) {
 	var planned []string
 	for _, k := range plan.Kinds() {
 		planned = append(planned, k.Name)
 	}
 	slices.Sort(planned)
 	if d := cmp.Diff(planned, slices.Sorted(maps.Keys(makers()))); d != "" {
-		t.Error(d)
+		t.Errorf("names of faults (-planned +implemented):\n%s", d)
 	}
 }

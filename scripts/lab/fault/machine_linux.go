@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// quota leaves the agent a twentieth to a fifth of one core.
+// quota limits the agent to between 5 and 20 % of one core.
 type quota struct{ Env }
 
 func (f *quota) Healthy(ctx context.Context) error { return running(ctx, f.Victim) }
@@ -40,7 +40,7 @@ func (f *quota) Verify(ctx context.Context) error {
 
 func (f *quota) Heal(context.Context) error { return f.Victim.Quota(0) }
 
-// clock sets the agent's wall clock.
+// clock shifts the agent's wall clock forward or backward.
 type clock struct{ Env }
 
 // steps returns realistic clock errors, from an NTP step to a wrong time zone or date.
@@ -108,13 +108,16 @@ func (f *drain) state(ctx context.Context, want string) error {
 func (f *drain) Inject(ctx context.Context) error {
 	f.Lost(f.Victim, history.LossDrained)
 	return cluster.Until(ctx, 20*time.Second, "the node drains", func(ctx context.Context) error {
-		_, err := f.someOther().Client.Drain(ctx, f.Victim.Name, api.StateChange{Deadline: api.Duration(f.Use.Length / 2), Reason: "laboratory"})
+		change := api.StateChange{Deadline: api.Duration(f.Use.Length / 2), Reason: "laboratory"}
+		_, err := f.someOther().Client.Drain(ctx, f.Victim.Name, change)
 		return err
 	})
 }
 
 func (f *drain) Verify(ctx context.Context) error {
-	return cluster.Until(ctx, 5*time.Second, "the node knows that it drains", func(ctx context.Context) error { return f.state(ctx, "draining") })
+	return cluster.Until(ctx, 5*time.Second, "the node knows that it drains", func(ctx context.Context) error {
+		return f.state(ctx, "draining")
+	})
 }
 
 func (f *drain) Heal(ctx context.Context) error {

@@ -69,10 +69,11 @@ func (f *membership) Verify(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	return fmt.Errorf("%s is a member still, as %s", f.Victim.Name, n.ID)
+	return fmt.Errorf("%s is still a member, with ID %s", f.Victim.Name, n.ID)
 }
 
 func (f *membership) Heal(ctx context.Context) error {
+	// The fault was never injected, or has already been healed.
 	if f.id == "" || f.pardon == nil {
 		return nil
 	}
@@ -143,7 +144,7 @@ func (f *rolledBack) Inject(ctx context.Context) error {
 	if err := f.World.Whole(ctx, time.Minute); err != nil {
 		return err
 	}
-	sleep(ctx, f.between(500*time.Millisecond, 3*time.Second)) // the clients write
+	sleep(ctx, f.between(500*time.Millisecond, 3*time.Second)) // meanwhile the clients' writes make the copy stale
 	if err := f.Victim.Kill(ctx); err != nil {
 		return err
 	}

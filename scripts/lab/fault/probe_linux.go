@@ -95,7 +95,7 @@ func datagrams(from, to *world.Node, count int) (arrived int, err error) {
 	}
 	for buf := make([]byte, 16); arrived < count; arrived++ {
 		if _, _, err := ln.ReadFrom(buf); err != nil {
-			break // all that came were read
+			break // the deadline has passed, so the rest were lost
 		}
 	}
 	return arrived, nil

@@ -113,7 +113,7 @@ func newest(n *world.Node) (uint64, time.Time, error) {
 	for _, e := range entries {
 		parts := strings.Split(e.Name(), "-")
 		if len(parts) != 3 {
-			continue // one that is being written
+			continue // not a snapshot's directory
 		}
 		i, err1 := strconv.ParseUint(parts[1], 10, 64)
 		ms, err2 := strconv.ParseInt(parts[2], 10, 64)
@@ -124,7 +124,7 @@ func newest(n *world.Node) (uint64, time.Time, error) {
 	return index, at, nil
 }
 
-// Heal starts the victim and waits until it has a snapshot that it cannot have made itself.
+// Heal starts the victim, waits until it has received a snapshot from the others, and resets the bulky settings.
 func (f *snapshotTransfer) Heal(ctx context.Context) error {
 	if err := startAll(f.Victim); err != nil || f.last == 0 {
 		return err

@@ -110,6 +110,7 @@ func newEvidence(ops []Op, in Input) *evidence {
 	return e
 }
 
+// filled returns the limits with defaults in place of zero fields.
 func (l Limits) filled() Limits {
 	set := func(d *time.Duration, to time.Duration) {
 		if *d == 0 {
@@ -160,7 +161,9 @@ func (l Loss) overlaps(begin, end, after time.Duration) bool {
 // starvation as paused, and a shaky link as cut.
 func (l Loss) is(kinds ...LossKind) bool {
 	return l.Kind == LossUnknown || l.Kind == "" || slices.Contains(kinds, l.Kind) ||
-		(l.Kind == LossRestarted || l.Kind == LossPower) && slices.Contains(kinds, LossKilled) || l.Kind == LossStarved && slices.Contains(kinds, LossPaused) || l.Kind == LossShaky && slices.Contains(kinds, LossCut)
+		(l.Kind == LossRestarted || l.Kind == LossPower) && slices.Contains(kinds, LossKilled) ||
+		l.Kind == LossStarved && slices.Contains(kinds, LossPaused) ||
+		l.Kind == LossShaky && slices.Contains(kinds, LossCut)
 }
 
 // beyondTolerance reports whether more nodes were lost during [begin, end] than the cluster tolerates (one of three, two of five), in which
@@ -204,11 +207,11 @@ func (o *Op) String() string {
 	return b.String()
 }
 
-// Report is what Check found.
+// Report holds the verdicts of all checks, and the run's statistics.
 type Report struct {
 	Verdicts []Verdict                `json:"verdicts"` // in the order of Verdicts
 	Counts   map[Kind]map[Outcome]int `json:"counts"`
-	Outages  []Outage                 `json:"outages"` // of writes, one for each loss
+	Outages  []Outage                 `json:"outages"` // the write outage for each loss
 	Figures  []Figure                 `json:"figures"`
 	Failures []Failure                `json:"failures"` // every request and message that failed, with its excuse
 }
@@ -216,7 +219,7 @@ type Report struct {
 // Verdict is the result of one check.
 type Verdict struct {
 	Name       string   `json:"name"`
-	Checked    int      `json:"checked"` // how many things were looked at
+	Checked    int      `json:"checked"` // how many items were examined
 	Violations int      `json:"violations"`
 	Excused    int      `json:"excused"`            // would be violations but for a fault, or cannot be decided
 	Without    bool     `json:"without,omitempty"`  // Input.Without declares that the run has no evidence for this check
@@ -226,12 +229,12 @@ type Verdict struct {
 // Passed reports whether something was checked and nothing was wrong.
 func (v Verdict) Passed() bool { return v.Violations == 0 && (v.Checked > 0 || v.Without) }
 
-// Passed reports whether every verdict is there and passed.
+// Passed reports whether the report has all verdicts and all of them passed.
 func (r Report) Passed() bool {
 	return len(r.Verdicts) == len(Verdicts()) && len(r.Failed()) == 0
 }
 
-// Failed are the verdicts that did not pass.
+// Failed returns the verdicts that did not pass.
 func (r Report) Failed() []Verdict {
 	return slices.DeleteFunc(slices.Clone(r.Verdicts), Verdict.Passed)
 }
@@ -243,7 +246,7 @@ type Outage struct {
 	From    time.Duration `json:"from"`    // when that began
 }
 
-// Figure is a number for the report.
+// Figure is a measured value that is reported but not checked.
 type Figure struct {
 	Name  string  `json:"name"`
 	Unit  string  `json:"unit"`
@@ -253,10 +256,10 @@ type Figure struct {
 // Failure is a request or message of a session that failed.
 type Failure struct {
 	Op
-	Excuse string `json:"excuse,omitempty"` // "": there is none
+	Excuse string `json:"excuse,omitempty"` // the fault that explains the failure; empty if none does
 }
 
-// maxEvidence bounds what a verdict shows.
+// maxEvidence is the maximum number of examples in a verdict.
 const maxEvidence = 5
 
 // verdict collects the result of one check.

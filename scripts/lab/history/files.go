@@ -21,7 +21,10 @@ type library struct {
 }
 
 func newLibrary(ops []*Op, nodes []NodeState) *library {
-	l := &library{changes: map[string][]*Op{}, by: map[string]*Op{}, revision: map[*Op]uint64{}, reads: map[string][]*Op{}, folders: map[string][]*Op{}}
+	l := &library{
+		changes: map[string][]*Op{}, by: map[string]*Op{}, revision: map[*Op]uint64{},
+		reads: map[string][]*Op{}, folders: map[string][]*Op{},
+	}
 	for _, o := range ops {
 		switch {
 		case o.Kind == Put || o.Kind == Delete:
@@ -35,7 +38,7 @@ func newLibrary(ops []*Op, nodes []NodeState) *library {
 			for _, path := range o.paths() {
 				l.changes[path] = append(l.changes[path], o)
 			}
-		case o.Outcome != OK:
+		case o.Outcome != OK: // a failed read shows nothing
 		case o.Kind == FileRead:
 			l.reads[o.Key] = append(l.reads[o.Key], o)
 		case o.Kind == FolderRead:
@@ -60,7 +63,7 @@ func newLibrary(ops []*Op, nodes []NodeState) *library {
 	return l
 }
 
-// paths are the files that a publication changes.
+// paths returns the files that a publication changes.
 func (o *Op) paths() []string { return strings.Fields(o.Key) }
 
 // sets groups the paths that are always published together. Every other path forms a set of its own.
@@ -87,7 +90,7 @@ func (l *library) sets() [][]string {
 	return out
 }
 
-// last is the acknowledged change of a path with the highest revision, or nil.
+// last returns the acknowledged change of a path with the highest revision, or nil.
 func (l *library) last(path string) *Op {
 	var last *Op
 	for _, o := range l.changes[path] {
@@ -106,7 +109,7 @@ func (l *library) mayBeGone(path string, revision uint64, end time.Duration) boo
 	})
 }
 
-// filesCheck has the verdicts on a library.
+// filesCheck collects the four verdicts on a library.
 type filesCheck struct {
 	*library
 	kept, returned, together, whole verdict
@@ -150,10 +153,10 @@ func (c *filesCheck) end(n *NodeState) {
 		}
 		v.Checked++
 		switch {
-		case last == nil && is.Value == "" || last != nil && is.Value == last.Value:
+		case last == nil && is.Value == "" || last != nil && is.Value == last.Value: // the last acknowledged change
 		case slices.ContainsFunc(c.changes[path], func(o *Op) bool {
 			return o.Outcome == Unknown && o.Value == is.Value && (last == nil || is.Revision > last.Revision)
-		}):
+		}): // a later change whose outcome was unknown
 		case last == nil:
 			v.violation(fmt.Sprintf("%s: the folder of %s ended with %q, which nobody published", path, n.Name, is.Value))
 		default:
@@ -207,6 +210,7 @@ func (c *filesCheck) readInOrder(set []string) {
 		if best == nil {
 			continue
 		}
+		// The violation belongs to a different verdict, depending on what the read missed: a sibling, the file, or a newer version.
 		v := &c.together
 		same := slices.Contains(best.paths(), o.Key)
 		switch {
@@ -239,7 +243,7 @@ func (c *filesCheck) folderInOrder(e *evidence, reads []*Op) {
 		c.returned.Checked++
 		revision := c.revision[c.by[o.Value]]
 		switch {
-		case o.Value == "":
+		case o.Value == "": // the file was deleted, so only a newer version may appear from now on
 			if last != nil && last.Value != "" {
 				least = max(least, c.revision[c.by[last.Value]]+1)
 			}

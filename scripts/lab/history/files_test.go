@@ -10,7 +10,7 @@ func deleted(paths string, rev uint64) Op {
 	return Op{Kind: Delete, Node: "n1", Key: paths, Revision: rev, Outcome: OK}
 }
 
-// got is a read through the API.
+// got returns a read through the API.
 func got(path, value string, rev uint64) Op {
 	return Op{Kind: FileRead, Node: "n1", Key: path, Value: value, Revision: rev, Outcome: OK}
 }
@@ -20,7 +20,7 @@ func found(path, value string) Op {
 	return Op{Kind: FolderRead, Node: "n1", Key: path, Value: value, Outcome: OK}
 }
 
-// goodFiles are a file that is replaced, one that is deleted, and two that are published together.
+// goodFiles returns a valid history of a file that is replaced, one that is deleted, and two that are published together.
 func goodFiles() []Op {
 	return []Op{
 		put("one", "1", 20).at(0, 5), put("one", "2", 22).at(10, 15),
@@ -36,8 +36,8 @@ func folder() map[string]Setting {
 	return map[string]Setting{"one": {"2", 22}, "gone": {"", 26}, "x": {"5", 30}, "y": {"5", 30}}
 }
 
-// TestFileVerdicts adds to the good run and says what the verdict must be.
-func TestFileVerdicts(t *testing.T) {
+// Each case changes the good run, and states the verdict that must result.
+func TestFileChecksCatchLostStaleAndTornFiles(t *testing.T) {
 	ends := func(path, value string, rev uint64) func(*Input) {
 		return func(in *Input) { in.Nodes[1].Files[path] = Setting{value, rev} }
 	}

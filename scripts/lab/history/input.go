@@ -5,13 +5,13 @@ import "time"
 // Input is the data that Check examines. If a field is empty, its verdict fails for lack of evidence, unless Without names that
 // verdict.
 type Input struct {
-	Path string // of the file that a Recorder wrote
+	Path string // the file that a Recorder wrote
 
 	Nodes       []NodeState // each node's final state, after all faults were healed
 	Occurrences []Occurrence
 	Schedules   []Schedule
 	Chains      []Chain
-	Counts      []Count // of the engines: see load.Load.Counts
+	Counts      []Count // the engines' counters; see load.Load.Counts
 	Leaders     []Leader
 	// Losses lists the faults that affected nodes. If it is nil, they are derived from the history's markers, with kind
 	// LossUnknown.
@@ -23,7 +23,7 @@ type Input struct {
 	Without []string
 }
 
-// Names of verdicts, for Input.Without.
+// Each verdict is named after what it checks. Input.Without takes these names.
 const (
 	VerdictHistory         = "history"         // the file could be read
 	VerdictLinearizability = "linearizability" // of settings, key by key
@@ -43,7 +43,7 @@ const (
 	VerdictWhole           = "file contents"   // every read returns a complete, published version
 )
 
-// Verdicts are the names of all verdicts, in the order of the report.
+// Verdicts returns the names of all verdicts, in the order of the report.
 func Verdicts() []string {
 	return []string{
 		VerdictHistory, VerdictLinearizability, VerdictRefusals, VerdictAcknowledged, VerdictStale,
@@ -68,13 +68,13 @@ type NodeState struct {
 	Files map[string]Setting `json:"files,omitempty"`
 }
 
-// Setting is a row as a node showed it; the revision is 0 when it was never set.
+// Setting is a value and its revision as a node reported them. The revision is 0 if the value was never set.
 type Setting struct {
 	Value    string `json:"value"`
 	Revision uint64 `json:"revision"`
 }
 
-// Occurrence is the record of one due time.
+// Occurrence is the cluster's record of one scheduled, manual or triggered run of a task.
 type Occurrence struct {
 	ID       string         `json:"id"` // TASK@DUE, as api.Occurrence.ID
 	Task     string         `json:"task"`
@@ -86,12 +86,12 @@ type Occurrence struct {
 	Attempts []AttemptState `json:"attempts,omitempty"` // all attempts, oldest first
 }
 
-// AttemptState is one attempt as the state has it.
+// AttemptState is the cluster's record of one attempt at an occurrence.
 type AttemptState struct {
 	Number  int    `json:"number"`
-	Node    string `json:"node"` // its name
+	Node    string `json:"node"` // the node's name
 	Started bool   `json:"started"`
-	State   string `json:"state"` // of the attempt
+	State   string `json:"state"`
 }
 
 // Schedule is a task that ran at a fixed interval, with no change and no pause in it.

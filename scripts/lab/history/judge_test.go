@@ -51,7 +51,7 @@ func node(name, value string, rev uint64) NodeState {
 	return NodeState{Name: name, Revision: 100, Hash: "h", Settings: map[string]Setting{"k": {Value: value, Revision: rev}}, Files: folder()}
 }
 
-// asked is a request of session s at a door, answered by the engine of a node that owned it.
+// asked returns a request of session s at a door, which the session's owner served.
 func asked(s, door, owner string) Op {
 	return Op{Kind: Request, Key: s, Node: door, Owner: owner, Value: owner, Outcome: OK}
 }
@@ -96,7 +96,7 @@ func lost(node string, kind LossKind, at, back int) Loss {
 	return l
 }
 
-// good is a run that passes every check, and gives each something to look at.
+// good returns a run that passes every check, and gives each check some evidence.
 func good() ([]Op, Input) {
 	a, b, hand := due("t", 0), due("t", 2), due("t", 1).manual()
 	ops := []Op{
@@ -124,46 +124,45 @@ func find(t *testing.T, r Report, name string) Verdict {
 	t.Helper()
 	i := slices.IndexFunc(r.Verdicts, func(v Verdict) bool { return v.Name == name })
 	if i < 0 {
-		t.Fatalf("there is no verdict %q", name)
+		t.Fatalf("the report has no verdict %q, want one", name)
 	}
 	return r.Verdicts[i]
 }
 
-func TestGoodRun(t *testing.T) {
+func TestValidHistoryPassesAllChecks(t *testing.T) {
 	r := Judge(good())
 	for _, name := range Verdicts()[1:] {
 		if v := find(t, r, name); !v.Passed() || v.Excused != 0 {
-			t.Errorf("%+v", v)
+			t.Errorf("verdict = %+v, want a pass with nothing excused", v)
 		}
 	}
 	if len(r.Failures) != 0 || r.Counts[Read][OK] != 1 || r.Counts[CompareAndSet][Refused] != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("report = %+v, want no failures, one read and one refused compare-and-set", r)
 	}
 }
 
-// A check that had nothing to look at does not pass, unless the run says so.
-func TestNothingToCheck(t *testing.T) {
+func TestCheckWithoutEvidenceFailsUnlessDeclared(t *testing.T) {
 	for _, name := range Verdicts()[1:] {
 		if v := find(t, Judge(nil, Input{}), name); v.Passed() || len(v.Evidence) != 1 {
-			t.Errorf("passed by doing nothing: %+v", v)
+			t.Errorf("verdict on an empty history = %+v, want a failure with one explanation", v)
 		}
 		if v := find(t, Judge(nil, Input{Without: []string{name}}), name); !v.Passed() {
-			t.Errorf("the run is without: %+v", v)
+			t.Errorf("verdict on an empty history that names it in Without = %+v, want a pass", v)
 		}
 	}
 	ops, in := good()
 	in.Without = Verdicts()
 	in.Leaders = append(in.Leaders, Leader{2, "n1"})
 	if v := find(t, Judge(ops, in), VerdictLeaders); v.Passed() {
-		t.Errorf("a violation is one also without: %+v", v)
+		t.Errorf("verdict on two leaders in one term = %+v, want a failure despite Without", v)
 	}
 	if (Report{}).Passed() {
-		t.Error("an empty report passed")
+		t.Error("Passed() of an empty report = true, want false")
 	}
 }
 
-// TestVerdicts adds to the good run and says what the verdict must be.
-func TestVerdicts(t *testing.T) {
+// Each case changes the good run, and states the verdict that must result.
+func TestChecksCatchViolationsOfSettingsAndTasks(t *testing.T) {
 	two := due("t", 4)
 	for _, tc := range []struct {
 		name    string
@@ -326,13 +325,13 @@ func expect(t *testing.T, v Verdict, why string, excused int) {
 	t.Helper()
 	switch {
 	case why == "" && !v.Passed():
-		t.Errorf("it should pass: %+v", v)
+		t.Errorf("verdict = %+v, want a pass", v)
 	case why != "" && v.Passed():
-		t.Errorf("it should not pass: %+v", v)
+		t.Errorf("verdict = %+v, want a failure", v)
 	case why != "" && !strings.Contains(strings.Join(v.Evidence, "\n"), why):
-		t.Errorf("the evidence does not say %q: %+v", why, v)
+		t.Errorf("verdict = %+v, want evidence with %q", v, why)
 	case v.Excused != excused:
-		t.Errorf("%d excused, not %d: %+v", v.Excused, excused, v)
+		t.Errorf("verdict = %+v, want %d excused", v, excused)
 	}
 }
 
@@ -348,7 +347,7 @@ func opened(key, door, owner string) Op {
 	return o
 }
 
-func TestSessions(t *testing.T) {
+func TestOnlyNodeLossExcusesFailuresAndMoves(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		verdict string
@@ -356,7 +355,7 @@ func TestSessions(t *testing.T) {
 		losses  []Loss
 		why     string
 		excused int
-		five    bool // of five nodes, not three
+		five    bool // the cluster has five nodes instead of three
 	}{
 		{name: "a failure", verdict: VerdictRequests, ops: []Op{asked("1", "n1", "n2").at(40, 50).failed()}, why: "request 1"},
 		{name: "on the wire to the owner", verdict: VerdictRequests, excused: 1,
@@ -479,14 +478,13 @@ func TestSessions(t *testing.T) {
 				}
 			}
 			if len(r.Failures) != failed {
-				t.Errorf("%d failures are listed, not %d", len(r.Failures), failed)
+				t.Errorf("the report lists %d failures, want %d", len(r.Failures), failed)
 			}
 		})
 	}
 }
 
-// Without Input.Losses, the history's markers define the losses.
-func TestMarks(t *testing.T) {
+func TestLossesAreDerivedFromHistoryMarkers(t *testing.T) {
 	ops, in := good()
 	in.Losses = nil
 	ops = append(ops,
@@ -497,11 +495,11 @@ func TestMarks(t *testing.T) {
 	)
 	v := find(t, Judge(ops, in), VerdictRequests)
 	if v.Excused != 1 || v.Violations != 1 {
-		t.Errorf("%+v", v)
+		t.Errorf("verdict = %+v, want one excused failure and one violation", v)
 	}
 }
 
-func TestOutages(t *testing.T) {
+func TestOutageIsLongestGapBetweenAcknowledgedWrites(t *testing.T) {
 	ops, in := good() // acknowledged at 5 and 12 ms
 	ops = append(ops, wrote("c", 14).at(1000, 1700), wrote("d", 15).at(1700, 1750))
 	in.Limits.Settle = 10 * ms
@@ -511,7 +509,7 @@ func TestOutages(t *testing.T) {
 		got = append(got, o.Longest/ms)
 	}
 	if want := []time.Duration{1688, 50, 100}; !slices.Equal(got, want) {
-		t.Errorf("%v, not %v", got, want)
+		t.Errorf("outages in ms = %d, want %d", got, want)
 	}
 }
 

@@ -7,8 +7,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// maxSegment is about how many operations porcupine gets at once. Its memory grows with
-// the square of that.
+// maxSegment is roughly how many operations porcupine checks at once. Its memory use grows with the square of that number.
 const maxSegment = 512
 
 // linearizability checks each key with porcupine. A long history is split at a version R of the key, into the operations up to R
@@ -71,7 +70,7 @@ func (g *register) segments(most int) [][]access {
 // rowOf returns the revision that the access reads, writes, or immediately precedes.
 func rowOf(a access) uint64 { return (a.rank + 1) / 2 }
 
-// across finds an operation that had ended before one of an earlier part began.
+// across checks the order between parts. It describes an operation that ended before one of an earlier part began, or returns "".
 func across(parts [][]access) string {
 	var latest access // the access with the latest start so far
 	for i, part := range parts {
@@ -102,19 +101,19 @@ func step(s state, a access) (bool, state) {
 	switch {
 	case !a.write:
 		return s.any || s == next, next
-	case a.expected != 0 && !s.any && s.rank != a.expected:
+	case a.expected != 0 && !s.any && s.rank != a.expected: // a compare-and-set must find the row that it expected
 		return false, s
-	case a.expected != 0 && s.any && a.rank <= a.expected:
+	case a.expected != 0 && s.any && a.rank <= a.expected: // and must create a later one
 		return false, s
 	case s.any || a.rank > s.rank:
 		return true, next
-	case a.expected == 0 && a.rank == s.rank && a.rank%2 == 1: // several just before the same row
+	case a.expected == 0 && a.rank == s.rank && a.rank%2 == 1: // several unseen writes may precede the same row
 		return true, next
 	}
 	return false, s
 }
 
-// after is what the register holds after a part.
+// after returns the register's state after a part.
 func after(s state, part []access) state {
 	for _, a := range part {
 		if a.write || s.any {
@@ -184,7 +183,7 @@ func explainReads(key string, from state, part []access) string {
 		shown := state{rank: a.rank, value: a.op.Value}
 		w := made[shown]
 		switch {
-		case a.write || shown == from || w == nil && from.any && a.rank < first:
+		case a.write || shown == from || w == nil && from.any && a.rank < first: // not a read, or a read of the part's initial value
 		case w == nil:
 			return fmt.Sprintf("%s: nobody wrote what this shows: %s", key, a.op)
 		case a.end < w.Begin:

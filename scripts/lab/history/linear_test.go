@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// world is a correct register, with the history of its clients.
+// world simulates a correct register, and records the history of its clients.
 type world struct {
 	rng    *rand.Rand
 	now    int
@@ -46,8 +46,7 @@ func (w *world) put(v string, expected uint64) bool {
 	return true
 }
 
-// step makes one operation happen at a moment within its interval. Intervals overlap,
-// because they reach to both sides.
+// step performs one operation now, and records it with a random interval around now, so that intervals overlap.
 func (w *world) step() {
 	w.now += w.rng.IntN(3)
 	around := func(o Op) Op {
@@ -58,7 +57,7 @@ func (w *world) step() {
 		}
 		return o.at(from, w.now+w.rng.IntN(12))
 	}
-	if len(w.late) > 0 && w.rng.IntN(8) == 0 { // one whose outcome nobody knows happens now
+	if len(w.late) > 0 && w.rng.IntN(8) == 0 { // an earlier write with an unknown outcome takes effect now
 		w.put(w.late[0].Value, w.late[0].Expected)
 		w.late = w.late[1:]
 		return
@@ -105,20 +104,19 @@ func (w *world) step() {
 	}
 }
 
-// A correct register always passes, however its history is split.
-func TestCorrectRegister(t *testing.T) {
+func TestCorrectRegisterPassesHoweverItIsSplit(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 60) {
 		ops := random(seed, 300)
 		e := newEvidence(ops, Input{})
 		if v := e.linearizability(); v.Violations != 0 || v.Checked < 200 {
-			t.Fatalf("seed %d: %+v", seed, v)
+			t.Fatalf("seed %d: linearizability() = %+v, want at least 200 checked and no violation", seed, v)
 		}
 		if v := e.refusals(); v.Violations != 0 {
-			t.Fatalf("seed %d: %+v", seed, v)
+			t.Fatalf("seed %d: refusals() = %+v, want no violation", seed, v)
 		}
 		for _, most := range []int{1, 7, 1000} {
 			if !linearizable(e.registers[0], most) {
-				t.Fatalf("seed %d, parts of %d: not linearizable", seed, most)
+				t.Fatalf("seed %d: linearizable(parts of %d) = false, want true", seed, most)
 			}
 		}
 	}
@@ -140,8 +138,8 @@ func linearizable(g *register, most int) bool {
 	return true
 }
 
-// Splitting a history never changes the verdict, even if the history is invalid.
-func TestPartsAgreeWithTheWhole(t *testing.T) {
+// One operation of each history is shifted in time, which makes some histories invalid.
+func TestSplittingHistoryNeverChangesVerdict(t *testing.T) {
 	var bad uint64
 	seeds := testtier.Size[uint64](80, 400)
 	for seed := range seeds {
@@ -157,25 +155,24 @@ func TestPartsAgreeWithTheWhole(t *testing.T) {
 		}
 		for _, most := range []int{1, 3, 10} {
 			if got := linearizable(g, most); got != whole {
-				t.Fatalf("seed %d, parts of %d: %v, the whole: %v", seed, most, got, whole)
+				t.Fatalf("seed %d: linearizable(parts of %d) = %t, want %t as for the whole", seed, most, got, whole)
 			}
 		}
 	}
 	if bad < seeds/8 || bad > seeds*7/8 {
-		t.Errorf("%d of %d histories are bad: too few of one sort", bad, seeds)
+		t.Errorf("%d of %d histories are invalid, want between 1/8 and 7/8, so that both verdicts are tested", bad, seeds)
 	}
 }
 
-// What porcupine could not decide in time is a violation.
-func TestUndecided(t *testing.T) {
+func TestUndecidedLinearizabilityIsAViolation(t *testing.T) {
 	g := newEvidence(random(1, 20), Input{}).registers[0]
 	from := state{any: true}
 	for _, result := range []porcupine.CheckResult{porcupine.Unknown, porcupine.Illegal} {
 		if why := whyNot(result, g.key, from, g.ranked); why == "" {
-			t.Errorf("%s is no violation", result)
+			t.Errorf("whyNot(%s) is empty, want a violation", result)
 		}
 	}
 	if why := whyNot(porcupine.Ok, g.key, from, g.ranked); why != "" {
-		t.Error(why)
+		t.Errorf("whyNot(Ok) = %q, want no violation", why)
 	}
 }

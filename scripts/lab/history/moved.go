@@ -8,7 +8,7 @@ import (
 // Moved summarizes what happened to the sessions in a run in which exactly one node was lost. A session's door is the last one that
 // it used before the loss.
 type Moved struct {
-	Sessions int // that were answered before the loss
+	Sessions int // sessions that were served before the loss
 	Owned    int // sessions that the lost node owned
 	Moved    int // those of Owned that another engine has served since
 	Touched  int // sessions with another owner and another door that failed or moved anyway
@@ -21,11 +21,11 @@ type Moved struct {
 	Waited []time.Duration
 
 	OnWire int // requests and messages that failed on the way to the lost node's engine
-	ByDoor int // that failed because the user was at the lost door
-	Failed int // that failed for no such reason
+	ByDoor int // those that failed because the user was at the lost door
+	Failed int // those that failed for neither reason
 
 	Sockets int // WebSockets that broke, and led to the lost node or through its door
-	Opened  int // of those: in use again
+	Opened  int // those of Sockets that are in use again
 }
 
 // MovedBy summarizes the operations of a run in which l was the only loss.
@@ -58,7 +58,7 @@ func (m *Moved) session(e *evidence, s []*Op, l Loss) {
 	if first < 0 {
 		first = len(s)
 	}
-	var last *Op // that was answered before the loss
+	var last *Op // the last operation that succeeded before the loss
 	for _, o := range s[:first] {
 		if o.Outcome == OK {
 			last = o

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestMovedBy(t *testing.T) {
+func TestSessionMovesAreClassifiedAfterNodeLoss(t *testing.T) {
 	before := func(s, door, owner string) Op { return asked(s, door, owner).at(10, 20) }
 	for _, tc := range []struct {
 		name string
@@ -59,13 +59,13 @@ func TestMovedBy(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if d := cmp.Diff(tc.want, MovedBy(tc.ops, killed("n2", 100, 0), Limits{})); d != "" {
-				t.Error(d)
+				t.Errorf("MovedBy() (-want +got):\n%s", d)
 			}
 		})
 	}
 }
 
-func TestKeptBy(t *testing.T) {
+func TestSurvivorsSessionsAreCountedAtItsOwnDoor(t *testing.T) {
 	ops := []Op{
 		asked("1", "n1", "n1").at(10, 20), asked("1", "n1", "n1").at(110, 120), asked("1", "n2", "n1").at(130, 140).failed(), asked("1", "n1", "n1").at(150, 160),
 		asked("2", "n1", "n1").at(10, 20), asked("2", "n1", "n1").at(110, 120).failed(), asked("2", "n1", "n1").to("n3").at(130, 140),
@@ -73,6 +73,6 @@ func TestKeptBy(t *testing.T) {
 	}
 	want := Kept{Sessions: 2, Asked: 4, Failed: 1, Last: 160 * ms, Left: 1, Taken: 1}
 	if d := cmp.Diff(want, KeptBy(ops, "n1", 100*ms)); d != "" {
-		t.Error(d)
+		t.Errorf("KeptBy(n1) (-want +got):\n%s", d)
 	}
 }

@@ -27,11 +27,10 @@ func Kinds() []Kind {
 	return []Kind{Write, CompareAndSet, Read, StaleRead, Task, Request, Message, Put, Delete, FileRead, FolderRead}
 }
 
-// Outcome is what the client knows of the end of an operation.
+// Outcome says whether an operation succeeded, was refused, or has an unknown result, as far as its client knows.
 type Outcome string
 
-// Outcomes. An operation that was refused has not happened and never will; one whose
-// outcome is unknown may have happened, and may still happen at any later time.
+// A refused operation has not happened and never will. One with an unknown outcome may have happened, or may happen at any later time.
 const (
 	OK      Outcome = "ok"
 	Refused Outcome = "refused"

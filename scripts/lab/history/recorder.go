@@ -33,7 +33,7 @@ type Recorder struct {
 	dropped int   // operations added after an error or Close
 }
 
-// Open makes the file, which must not exist. Times count from began.
+// Open creates the file, which must not exist. Times are measured from began.
 func Open(path string, began time.Time) (*Recorder, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {
@@ -42,10 +42,10 @@ func Open(path string, began time.Time) (*Recorder, error) {
 	return &Recorder{began: began, file: f, buf: make([]byte, 0, bufferBytes+maxLine), flushed: began}, nil
 }
 
-// Now is the time since the run began.
+// Now returns the time since the run began.
 func (r *Recorder) Now() time.Duration { return time.Since(r.began) }
 
-// Add records an operation. Errors are kept for Close: a client has no use for them.
+// Add records an operation. Close reports any error, because a client could not act on it.
 func (r *Recorder) Add(op Op) {
 	if len(op.Detail) > maxDetail {
 		op.Detail = op.Detail[:maxDetail]
@@ -75,8 +75,7 @@ func (r *Recorder) flush() {
 	r.buf, r.flushed = r.buf[:0], time.Now()
 }
 
-// Close writes what is left. It fails if any operation did not get into the file. A
-// second call does nothing.
+// Close flushes and closes the file. It fails if any operation was not written. A second call does nothing.
 func (r *Recorder) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -120,7 +119,7 @@ func ReadFile(path string) (ops []Op, cut bool, err error) {
 	return ReadFrom(f)
 }
 
-// ReadFrom is ReadFile on a stream.
+// ReadFrom is like ReadFile, but reads from r.
 func ReadFrom(r io.Reader) (ops []Op, cut bool, err error) {
 	br := bufio.NewReaderSize(r, maxLine)
 	seen := names{}
@@ -158,7 +157,7 @@ func decode(line []byte) (op Op, why string) {
 	return op, op.fault()
 }
 
-// fault says what is wrong with an operation, "" for nothing.
+// fault returns what is wrong with an operation, or "" if it is valid.
 func (o *Op) fault() string {
 	mark := o.Kind == Lost || o.Kind == Back
 	switch {
@@ -195,7 +194,7 @@ func known(k Kind) bool {
 	return false
 }
 
-// names keeps one copy of each text that repeats.
+// names interns repeated strings, which saves memory in a long history.
 type names map[string]string
 
 func (n names) intern(o *Op) {

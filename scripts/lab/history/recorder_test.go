@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestRecorder(t *testing.T) {
+func TestRecorderKeepsAllConcurrentOperations(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "history.jsonl")
 	r, err := Open(path, time.Now())
 	testkit.OK(t, err)
@@ -32,26 +32,25 @@ func TestRecorder(t *testing.T) {
 	}
 	wg.Wait()
 	if n := cap(r.buf); n > bufferBytes+maxLine {
-		t.Errorf("the buffer grew to %d bytes", n)
+		t.Errorf("the buffer grew to %d bytes, want at most %d", n, bufferBytes+maxLine)
 	}
 	testkit.OK(t, errors.Join(r.Close(), r.Close()))
 	ops, cut, err := ReadFile(path)
 	if err != nil || cut || len(ops) != 16_000 {
-		t.Fatalf("%d operations, cut %v, error %v", len(ops), cut, err)
+		t.Fatalf("ReadFile() = %d operations, cut %t, %v, want 16000 complete ones", len(ops), cut, err)
 	}
 	if r.Add(Op{}); r.dropped != 1 {
-		t.Error("an operation after Close is not counted")
+		t.Errorf("dropped = %d after an Add that followed Close, want 1", r.dropped)
 	}
 	if _, err := Open(path, time.Now()); !errors.Is(err, os.ErrExist) {
-		t.Errorf("an old history would be overwritten: %v", err)
+		t.Errorf("Open(an existing history) = %v, want ErrExist", err)
 	}
 	if v := Check(Input{Path: path}).Verdicts[0]; v.Name != VerdictHistory || !v.Passed() || v.Checked != 16_000 {
-		t.Errorf("%+v", v)
+		t.Errorf("first verdict = %+v, want a pass of the history with 16000 checked", v)
 	}
 }
 
-// Close reports write errors.
-func TestRecorderFailure(t *testing.T) {
+func TestRecorderReportsWriteErrorsOnClose(t *testing.T) {
 	r, err := Open(filepath.Join(t.TempDir(), "history.jsonl"), time.Now())
 	testkit.OK(t, err)
 	r.file.Close()
@@ -62,11 +61,11 @@ func TestRecorderFailure(t *testing.T) {
 		r.mu.Unlock()
 	}
 	if err := r.Close(); !errors.Is(err, os.ErrClosed) || !errors.Is(err, ErrClosed) {
-		t.Errorf("%v", err)
+		t.Errorf("Close() = %v, want both the write error and ErrClosed", err)
 	}
 }
 
-func TestRead(t *testing.T) {
+func TestHistoryReaderRejectsInvalidLines(t *testing.T) {
 	whole := `{"c":1,"k":"write","key":"k","v":"a","b":1,"e":2,"o":"ok"}` + "\n"
 	for _, tc := range []struct {
 		name, text string
@@ -95,9 +94,9 @@ func TestRead(t *testing.T) {
 			var line *LineError
 			switch {
 			case tc.why == "" && (err != nil || len(ops) != tc.ops || cut != tc.cut):
-				t.Errorf("%d operations, cut %v, error %v", len(ops), cut, err)
+				t.Errorf("ReadFrom() = %d operations, cut %t, %v, want %d, cut %t", len(ops), cut, err, tc.ops, tc.cut)
 			case tc.why != "" && (!errors.As(err, &line) || !strings.Contains(err.Error(), tc.why)):
-				t.Errorf("error %v, not %q", err, tc.why)
+				t.Errorf("ReadFrom() = %v, want a LineError with %q", err, tc.why)
 			}
 		})
 	}
@@ -105,7 +104,7 @@ func TestRead(t *testing.T) {
 	testkit.OK(t, os.WriteFile(path, []byte(whole+"{"), 0o600))
 	for _, p := range []string{path, path + ".absent"} {
 		if v := Check(Input{Path: p}).Verdicts[0]; v.Passed() {
-			t.Errorf("%s: %+v", p, v)
+			t.Errorf("Check(%s) = %+v, want a failure", p, v)
 		}
 	}
 }
@@ -134,11 +133,11 @@ func FuzzRead(f *testing.F) {
 			again.Write(append(line, '\n'))
 		}
 		if !cut && bytes.Count(text, []byte("\n")) != len(ops) {
-			t.Errorf("%d lines became %d operations", bytes.Count(text, []byte("\n")), len(ops))
+			t.Errorf("%d lines became %d operations, want one for each line", bytes.Count(text, []byte("\n")), len(ops))
 		}
 		back, _, err := ReadFrom(&again)
 		if err != nil || !slices.Equal(ops, back) {
-			t.Errorf("%v: %s", err, cmp.Diff(ops, back))
+			t.Errorf("reading the encoded operations = %v, want the same ones (-want +got):\n%s", err, cmp.Diff(ops, back))
 		}
 		Judge(ops, in)
 	})

@@ -24,11 +24,11 @@ import (
 //     so it affects none of them, except that it may explain a rejected compare-and-set.
 type register struct {
 	key      string
-	ranked   []access // by rank; those of a rank in the order of the history
-	stale    []*Op    // successful stale reads
-	ghosts   []*Op
-	refused  []*Op // writes and compare-and-sets
-	lastSure uint64
+	ranked   []access          // by rank; those of a rank in the order of the history
+	stale    []*Op             // successful stale reads
+	ghosts   []*Op             // writes with an unknown outcome whose value was never read
+	refused  []*Op             // writes and compare-and-sets
+	lastSure uint64            // the highest rank of an acknowledged write
 	sure     []*Op             // acknowledged writes
 	odd      []*Op             // acknowledged writes that cannot be ranked
 	seen     map[string]row    // values that were shown, or acknowledged with their revision
@@ -111,6 +111,7 @@ func (g *register) add(o *Op) {
 	}
 }
 
+// addSure ranks an acknowledged write, by the rules in the comment on register.
 func (g *register) addSure(o *Op) {
 	g.sure = append(g.sure, o)
 	rank := 2 * o.Revision
@@ -144,7 +145,7 @@ func (g *register) change(o *Op, rank uint64, end time.Duration) access {
 	return access{op: o, rank: rank, write: true, expected: 2 * o.Expected, end: end}
 }
 
-// writeOf is the write with the rank, if there is one.
+// writeOf returns the write with the given rank, or nil.
 func (g *register) writeOf(rank uint64) *Op {
 	i, _ := slices.BinarySearchFunc(g.ranked, rank, func(a access, r uint64) int { return cmp.Compare(a.rank, r) })
 	for ; i < len(g.ranked) && g.ranked[i].rank == rank; i++ {
@@ -155,7 +156,7 @@ func (g *register) writeOf(rank uint64) *Op {
 	return nil
 }
 
-// firstWrite is the rank of the first change that is known, maxRevision*2 for none.
+// firstWrite returns the rank of the first known change, or 2*maxRevision if there is none.
 func (g *register) firstWrite() uint64 {
 	for _, a := range g.ranked {
 		if a.write {

@@ -111,7 +111,7 @@ func (e *evidence) moves() (verdict, []Figure) {
 	var took []time.Duration
 	moved := 0
 	for _, s := range e.sessions {
-		var last *Op // that was answered
+		var last *Op // the last operation that succeeded
 		for _, o := range s {
 			if o.Outcome != OK {
 				continue
@@ -239,7 +239,7 @@ func (e *evidence) shakyBeside(lost string, begin, end time.Duration) bool {
 // waiting returns the time at which the user began to wait for the operation.
 func (o *Op) waiting() time.Duration { return max(o.Begin, o.Sent) }
 
-// doorGone reports whether the door of a try was lost at its begin, or while it was in progress.
+// doorGone reports whether o's door was lost when o began, or while it was in progress.
 func (e *evidence) doorGone(o *Op) bool {
 	return slices.ContainsFunc(e.losses, func(l Loss) bool { return l.Node == o.Node && e.doorLost(l, o) })
 }

@@ -40,8 +40,7 @@ func shownBy(r row) string {
 	return "; " + r.by.String()
 }
 
-// refusal says what is wrong with a refusal of a precondition, and whether only a ghost
-// explains it.
+// refusal returns why a failed precondition is wrong, or "" if it is right. excused reports that only a ghost explains it.
 func (g *register) refusal(o *Op) (why string, excused bool) {
 	row := 2 * o.Expected
 	var next *access
@@ -54,7 +53,7 @@ func (g *register) refusal(o *Op) (why string, excused bool) {
 		if !a.write || a.rank <= row {
 			continue
 		}
-		// The next row, or one that was somewhere before a later row.
+		// The row was replaced by the next write, or by an unconditional write that is only known to precede a later row.
 		between := a.rank%2 == 1 && a.expected == 0
 		if next == nil || a.rank == next.rank || between {
 			begun = begun || a.op.Begin <= o.End
@@ -89,7 +88,7 @@ func (e *evidence) acknowledged() verdict {
 	return v
 }
 
-// ending says what is wrong with the row that a node ended with.
+// ending returns why the row that a node ended with is wrong, or "" if it is right.
 func (g *register) ending(n *NodeState) string {
 	got, ok := n.Settings[g.key]
 	at := fmt.Sprintf("%s: %s ended with %q, revision %d", g.key, n.Name, got.Value, got.Revision)
@@ -143,7 +142,7 @@ func (e *evidence) stale() verdict {
 	return v
 }
 
-// untrue says why the register cannot have held what a stale read shows.
+// untrue returns why the register cannot have held what a stale read shows, or "" if it can.
 func (g *register) untrue(o *Op) string {
 	w := g.writeOf(2 * o.Revision)
 	switch tried := g.written[o.Value]; {
@@ -159,8 +158,8 @@ func (g *register) untrue(o *Op) string {
 	return ""
 }
 
-// backwards finds reads on one node that show an earlier state than one that had ended
-// before they began. Reads while the agent was down and came up tell nothing.
+// backwards reports reads on one node that show an older state than an earlier read did. A restarted agent may go back, so reads
+// are compared only within one run of the agent, and those that overlap a restart are excused.
 func (e *evidence) backwards(v *verdict, node string, reads []*Op) {
 	var down []Loss
 	for _, l := range e.losses {
@@ -229,7 +228,8 @@ func (e *evidence) convergence() verdict {
 		}
 		for _, key := range sortedKeys(first.Settings) {
 			if n.Settings[key] != first.Settings[key] {
-				v.violation(fmt.Sprintf("%s: %s ended with %+v, %s with %+v", key, first.Name, first.Settings[key], n.Name, n.Settings[key]))
+				v.violation(fmt.Sprintf("%s: %s ended with %+v, %s with %+v",
+					key, first.Name, first.Settings[key], n.Name, n.Settings[key]))
 			}
 		}
 		if len(n.Settings) != len(first.Settings) {
@@ -271,7 +271,7 @@ func (e *evidence) leaders() verdict {
 	return v
 }
 
-// outages are the longest times without an acknowledged write around each loss.
+// outages returns the longest time without an acknowledged write around each loss.
 func (e *evidence) outages() []Outage {
 	var acks []time.Duration
 	for _, o := range e.ops {

@@ -61,7 +61,7 @@ func (e *evidence) chain(v *verdict, c Chain) {
 	}
 }
 
-// ran reports whether any work was begun.
+// ran reports whether any attempt of the occurrence started.
 func ran(o Occurrence) bool {
 	return o.State == "succeeded" || o.State == "failed" ||
 		(o.State == "lost" || o.State == "cancelled") && slices.ContainsFunc(o.Attempts, func(a AttemptState) bool { return a.Started })
@@ -71,7 +71,7 @@ func terminal(state string) bool {
 	return slices.Contains([]string{"succeeded", "failed", "cancelled", "lost", "missed", "skipped"}, state)
 }
 
-// schedule looks for due times without a record.
+// schedule checks that a task's records are exactly one interval apart.
 func (e *evidence) schedule(v *verdict, s Schedule) {
 	var due []time.Time
 	for _, o := range e.in.Occurrences {

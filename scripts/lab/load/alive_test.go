@@ -11,8 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestAlive: a kept connection that the other end has closed is not used again.
-func TestAlive(t *testing.T) {
+func TestAliveDetectsConnectionClosedByPeer(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.OK(t, err)
 	defer ln.Close()
@@ -22,15 +21,15 @@ func TestAlive(t *testing.T) {
 	other, err := ln.Accept()
 	testkit.OK(t, err)
 	if !alive(c) {
-		t.Error("an open connection counts as closed")
+		t.Error("alive(open connection) = false, want true")
 	}
 	other.Close()
-	// Wait for the end to arrive by reading it; it can be read again.
+	// Wait until the EOF has arrived. Reading it does not consume it.
 	testkit.OK(t, c.SetReadDeadline(time.Now().Add(time.Minute)))
 	if _, err := c.Read(make([]byte, 1)); err != io.EOF {
-		t.Fatal(err)
+		t.Fatalf("Read after the peer closed = %v, want EOF", err)
 	}
 	if alive(c) {
-		t.Error("a closed connection counts as open")
+		t.Error("alive(closed connection) = true, want false")
 	}
 }

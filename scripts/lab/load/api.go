@@ -112,7 +112,7 @@ func rowOf(op *history.Op, a answer) (row, bool) {
 	return r, true
 }
 
-// read makes one read of a setting.
+// read reads a setting once, and records the operation.
 func (a *apiClient) read(key string, node int, stale bool) (row, bool) {
 	op := history.Op{Kind: history.Read, Key: key}
 	path := "/v1/settings/" + key
@@ -128,8 +128,8 @@ func (a *apiClient) read(key string, node int, stale bool) (row, bool) {
 	return r, ok
 }
 
-// write makes one write of a setting; expected is the revision of the row that it changes, 0
-// for any. It reports whether the client may go on with this node.
+// write writes a setting once, and records the operation. expected is the revision that the row must have, or 0 for any.
+// It reports whether the node gave a definite answer, so that the client can stay with it.
 func (a *apiClient) write(key, value string, node int, expected uint64) (answered bool) {
 	op := history.Op{Kind: history.Write, Key: key, Value: value, Expected: expected}
 	match := ""
@@ -158,8 +158,7 @@ func (a *apiClient) write(key, value string, node int, expected uint64) (answere
 	return true
 }
 
-// again moves on to another node after a try that failed, and waits; it reports whether to
-// go on.
+// again switches to another node and backs off if the last request was not answered. It returns false if the load stops meanwhile.
 func (a *apiClient) again(answered bool) bool {
 	if answered {
 		a.route.worked()
@@ -169,7 +168,7 @@ func (a *apiClient) again(answered bool) bool {
 }
 
 const (
-	homeAfter  = 2 * time.Second // a client tries its own node again
+	homeAfter  = 2 * time.Second // after this time, a client returns to its home node
 	backoffMin = 20 * time.Millisecond
 	backoffMax = time.Second
 )
@@ -187,7 +186,7 @@ func newRoute(nodes, home int) route {
 	return route{nodes: nodes, home: home % nodes, at: home % nodes}
 }
 
-// next is the node to ask now.
+// next returns the node to ask now.
 func (r *route) next(now time.Duration) int {
 	if r.at != r.home && now-r.away >= homeAfter {
 		r.at = r.home
@@ -195,7 +194,7 @@ func (r *route) next(now time.Duration) int {
 	return r.at
 }
 
-// worked notes that a try was answered.
+// worked resets the backoff after a request was answered.
 func (r *route) worked() { r.fails = 0 }
 
 // failed switches to the next node after a failed attempt, and returns how long to back off.

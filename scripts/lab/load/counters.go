@@ -65,8 +65,7 @@ func (t *tally) watch(l *Load, n Node) {
 	})
 }
 
-// look reads the counters once. It returns the engine's URL, "" if that has to be asked for
-// again.
+// look reads the engine's counters once. It returns the engine's URL, or "" if the URL must be looked up again.
 func (t *tally) look(ctx context.Context, l *Load, n Node, client *http.Client, url string) string {
 	ctx, cancel := context.WithTimeout(ctx, l.pace.Patience)
 	defer cancel()

@@ -66,7 +66,7 @@ func (c *fakeCluster) place(door *fakeNode, r *http.Request) (owner *fakeNode, i
 	return c.nodes[n], id, door.dead
 }
 
-// kill has a node refuse everything, and cuts its users off.
+// kill makes a node refuse all requests and closes its users' connections. With dead false, it revives the node.
 func (c *fakeCluster) kill(n *fakeNode, dead bool) {
 	c.mu.Lock()
 	n.dead = dead
@@ -76,7 +76,7 @@ func (c *fakeCluster) kill(n *fakeNode, dead bool) {
 	}
 }
 
-// listener remembers its connections, also those that became WebSockets.
+// listener tracks its connections, including those that became WebSockets.
 type listener struct {
 	net.Listener
 	mu    sync.Mutex
@@ -93,7 +93,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// cut breaks all of them.
+// cut closes all connections.
 func (l *listener) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

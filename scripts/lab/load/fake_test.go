@@ -80,7 +80,10 @@ func newHost() *memnet.Host { return memnet.New().Host("lab", "10.0.0.1") }
 // newCluster starts a cluster on a network in memory. Call it inside a synctest bubble.
 func newCluster(t *testing.T, nodes int) *fakeCluster {
 	t.Helper()
-	c := &fakeCluster{settings: map[string]api.Setting{}, tasks: map[string]api.TaskSpec{}, sessions: map[string]int{}, files: map[string]fakeFile{}, uploads: map[string]string{}}
+	c := &fakeCluster{
+		settings: map[string]api.Setting{}, tasks: map[string]api.TaskSpec{}, sessions: map[string]int{},
+		files: map[string]fakeFile{}, uploads: map[string]string{},
+	}
 	c.host = newHost()
 	dir := documents(t)
 	for i := range nodes {
@@ -199,11 +202,11 @@ func (n *fakeNode) putTask(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	n.c.tasks[r.PathValue("name")] = in
-	n.c.addRun(r.PathValue("name"), false) // the schedule's only one
+	n.c.addRun(r.PathValue("name"), false) // the only scheduled run that the fake makes
 	n.answer(w, 200, api.Task{Name: r.PathValue("name")})
 }
 
-// addRun makes an occurrence and has an engine run it.
+// addRun creates an occurrence and runs it at once.
 func (c *fakeCluster) addRun(task string, manual bool) api.Occurrence {
 	c.revision++
 	n := c.nodes[int(c.revision)%len(c.nodes)]
@@ -226,7 +229,9 @@ func (c *fakeCluster) addRun(task string, manual bool) api.Occurrence {
 }
 
 func (n *fakeNode) reload(o api.Occurrence) {
-	b, _ := json.Marshal(engine.ReloadRequest{Document: document, Task: o.Task, Occurrence: o.Due, Attempt: o.Attempt, Fence: o.Fence, TimeoutSeconds: 60})
+	b, _ := json.Marshal(engine.ReloadRequest{
+		Document: document, Task: o.Task, Occurrence: o.Due, Attempt: o.Attempt, Fence: o.Fence, TimeoutSeconds: 60,
+	})
 	q := httptest.NewRequest(http.MethodPost, "http://"+n.engine+"/.well-known/usher/reload", bytes.NewReader(b))
 	q.RemoteAddr = "127.0.0.1:1"
 	q.Header.Set("Content-Type", "application/json")

@@ -89,11 +89,12 @@ func (n *fakeNode) publish(w http.ResponseWriter, changes ...api.FileChange) {
 	n.answer(w, 200, api.Published{Files: len(changes), At: n.c.revision})
 }
 
-// change lets changes take effect, in the folders of all nodes at once.
+// change applies a publication to the state and to all nodes' folders, with any seeded bugs.
 func (c *fakeCluster) change(changes []api.FileChange) {
 	before := maps.Clone(c.files)
 	for _, change := range changes {
-		f := fakeFile{api.File{Path: change.Path, Revision: c.revision, Deleted: change.Delete, Content: change.Content}, c.uploads[change.Content]}
+		file := api.File{Path: change.Path, Revision: c.revision, Deleted: change.Delete, Content: change.Content}
+		f := fakeFile{file, c.uploads[change.Content]}
 		if f.Deleted {
 			f.text = before[f.Path].text
 		}
@@ -122,7 +123,7 @@ func (c *fakeCluster) change(changes []api.FileChange) {
 	}
 }
 
-// write is what a run of a program does.
+// write publishes the files that the writer task's run with this fencing token would write.
 func (c *fakeCluster) write(fence uint64) {
 	var changes []api.FileChange
 	for _, path := range written() {
@@ -132,7 +133,7 @@ func (c *fakeCluster) write(fence uint64) {
 	c.change(changes)
 }
 
-// show puts a file in place, or removes it.
+// show writes a file to the node's folder, or removes it if it is deleted.
 func (n *fakeNode) show(f fakeFile) error {
 	name := filepath.Join(n.folder, f.Path)
 	switch {

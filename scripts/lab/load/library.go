@@ -29,10 +29,10 @@ const Library = "lab"
 
 const (
 	deleteShare = 4        // about every n-th publication deletes
-	mostBytes   = 16 << 10 // of a file, about
+	mostBytes   = 16 << 10 // approximate maximum size of a file
 )
 
-// sets are the files of the library. Those of a set always change together.
+// sets returns the library's files, grouped into sets whose files always change together.
 func sets() [][]string {
 	return [][]string{{"one"}, {"two"}, {"in/a/folder/three"}, {"set/1", "set/2", "set/3"}}
 }
@@ -156,7 +156,7 @@ func (a *apiClient) publish(op *history.Op, set []string, node int) answer {
 		}
 		changes.Changes = append(changes.Changes, change)
 	}
-	body, _ := json.Marshal(changes) // texts and numbers can be encoded
+	body, _ := json.Marshal(changes) // cannot fail for strings and numbers
 	return a.ask(op, node, http.MethodPost, at+"/changes", string(body))
 }
 
@@ -197,7 +197,7 @@ func (l *Load) watchFolder(id int, n Node) {
 				continue
 			case err == nil:
 				op.Value = valueOf(path, is)
-			case !isMissing(err): // its disk fails
+			case !isMissing(err): // an injected disk fault, which says nothing about the file
 				continue
 			}
 			validated[path] = is
@@ -222,7 +222,7 @@ func (n *Node) readFile(path string) (string, error) {
 	return string(b), err
 }
 
-// readFolder reads all files in a node's folder, by path, but for usher's own.
+// readFolder returns the content of each file in a node's folder by path, except for the .usher directory.
 func (n *Node) readFolder() (map[string]string, error) {
 	var paths []string
 	err := filepath.WalkDir(n.Folder, func(name string, d fs.DirEntry, err error) error {
@@ -265,7 +265,7 @@ func (l *Load) filesOf(ctx context.Context, c *api.Client, n Node) (out map[stri
 	}
 	for _, row := range list.Items {
 		is, ok := there[row.Path]
-		id, _, _ := content.Sum(strings.NewReader(is)) // a text can be read
+		id, _, _ := content.Sum(strings.NewReader(is)) // reading a string cannot fail
 		inPlace = inPlace && ok != row.Deleted && (!ok || id.String() == row.Content)
 		out[row.Path] = history.Setting{Value: out[row.Path].Value, Revision: row.Revision}
 	}

@@ -37,9 +37,9 @@ type Node struct {
 	Name  string
 	API   string // host:port, http://host:port, or unix:/path
 	Door  string // host:port
-	Token string // of an admin; may be empty on a socket
+	Token string // an admin's API token; may be empty on a socket
 
-	Folder string      // of Library, as this machine sees it
+	Folder string      // path of the node's folder for Library on this machine
 	Disk   sync.Locker // if not nil, held while a file in Folder is open
 }
 
@@ -49,19 +49,19 @@ type Config struct {
 	Seed  uint64
 	Rec   *history.Recorder
 
-	Writers   int // of settings
+	Writers   int // write settings unconditionally
 	Comparers int // read a setting, then write it under If-Match
-	Readers   int // of settings; every third reads stale
-	Tasks     int // tasks with a schedule and runs by hand
-	Sessions  int // at the doors
+	Readers   int // read settings; every third makes stale reads
+	Tasks     int // tasks that have a schedule and are also run manually
+	Sessions  int // browser sessions at the doors
 
 	Publishers  int    // clients that publish to Library, which every node must replicate; also enables folder reads
-	FileReaders int    // of those files, at any node
+	FileReaders int    // clients that read those files through any node's API
 	Program     string // name of the program that calls WriteRun; if empty, no task writes files
 
 	SocketShare int    // every n-th session is a WebSocket; 0: none
 	Roam        bool   // sessions without a WebSocket switch doors for each request
-	Document    string // that sessions open and tasks reload
+	Document    string // the document that sessions open and tasks reload
 	Slow        string // a slow document for the first task to reload; defaults to Document
 	// DialEngine connects to an engine's address (loopback) on the machine of a node, for its
 	// counters; nil uses Dial.
@@ -94,7 +94,8 @@ func (p Pace) filled() Pace {
 	}{
 		{&p.Setting, 40 * time.Millisecond}, {&p.Session, 2 * time.Second}, {&p.Message, time.Second},
 		{&p.Run, 5 * time.Second}, {&p.Every, 2 * time.Second}, {&p.Count, 250 * time.Millisecond},
-		{&p.Publish, 200 * time.Millisecond}, {&p.Folder, 20 * time.Millisecond}, {&p.Settle, 30 * time.Second}, {&p.Patience, 5 * time.Second},
+		{&p.Publish, 200 * time.Millisecond}, {&p.Folder, 20 * time.Millisecond},
+		{&p.Settle, 30 * time.Second}, {&p.Patience, 5 * time.Second},
 	} {
 		if *f.d == 0 {
 			*f.d = f.to
@@ -152,7 +153,10 @@ func newLoad(c Config) (*Load, error) {
 	if c.Dial == nil {
 		c.Dial = new(net.Dialer).DialContext
 	}
-	l := &Load{cfg: c, pace: c.Pace.filled(), keys: keys, counts: newTally(), acked: map[history.Kind]*atomic.Int64{}, quit: make(chan struct{})}
+	l := &Load{
+		cfg: c, pace: c.Pace.filled(), keys: keys, counts: newTally(),
+		acked: map[history.Kind]*atomic.Int64{}, quit: make(chan struct{}),
+	}
 	l.buffers, l.sockets = newBuffers(), &http.Transport{DisableKeepAlives: true, DialContext: c.Dial}
 	for _, k := range history.Kinds() {
 		l.acked[k] = new(atomic.Int64)
@@ -199,7 +203,7 @@ func (l *Load) ready(ctx context.Context) error {
 	}
 }
 
-// missing are the kinds that should have an acknowledged operation and have none.
+// missing returns the enabled kinds of operation that have not been acknowledged yet.
 func (l *Load) missing() []string {
 	sockets := 0
 	if l.cfg.SocketShare > 0 {
@@ -211,7 +215,8 @@ func (l *Load) missing() []string {
 		clients int
 	}{
 		{history.Write, l.cfg.Writers}, {history.CompareAndSet, l.cfg.Comparers}, {history.Read, l.cfg.Readers},
-		{history.StaleRead, l.cfg.Readers / staleShare}, {history.Task, l.cfg.Tasks}, {history.Request, l.cfg.Sessions}, {history.Message, sockets},
+		{history.StaleRead, l.cfg.Readers / staleShare}, {history.Task, l.cfg.Tasks},
+		{history.Request, l.cfg.Sessions}, {history.Message, sockets},
 		{history.Put, l.cfg.Publishers}, {history.FileRead, l.cfg.FileReaders}, {history.FolderRead, l.cfg.Publishers},
 	} {
 		if want.clients > 0 && l.acked[want.kind].Load() == 0 {
@@ -270,7 +275,7 @@ func (l *Load) record(o history.Op) {
 	l.cfg.Rec.Add(o)
 }
 
-// sleep waits for about d, or less if the load stops; it reports whether to go on.
+// sleep waits for about d. It returns false at once if the load stops.
 func (l *Load) sleep(rng *rand.Rand, d time.Duration) bool {
 	t := time.NewTimer(l.jitter(rng, d))
 	defer t.Stop()
@@ -282,7 +287,7 @@ func (l *Load) sleep(rng *rand.Rand, d time.Duration) bool {
 	}
 }
 
-// jitter is a time around d, so that clients do not march in step.
+// jitter returns a random duration within 25% of d, so that clients do not run in lockstep.
 func (l *Load) jitter(rng *rand.Rand, d time.Duration) time.Duration {
 	return d*3/4 + time.Duration(rng.Int64N(int64(d/2)+1))
 }

@@ -20,7 +20,8 @@ import (
 
 var quick = Pace{
 	Setting: 5 * time.Millisecond, Session: 50 * time.Millisecond, Message: 50 * time.Millisecond, Run: 40 * time.Millisecond,
-	Every: time.Second, Count: 20 * time.Millisecond, Publish: 10 * time.Millisecond, Folder: 5 * time.Millisecond, Settle: 50 * time.Millisecond, Patience: 5 * time.Second,
+	Every: time.Second, Count: 20 * time.Millisecond, Publish: 10 * time.Millisecond, Folder: 5 * time.Millisecond,
+	Settle: 50 * time.Millisecond, Patience: 5 * time.Second,
 }
 
 // result is a run over a fake cluster.
@@ -30,8 +31,7 @@ type result struct {
 	ops    []history.Op
 }
 
-// run drives load until each kind has had its number of acknowledgments, with a fault in
-// between, and checks.
+// run applies load to c, optionally injects a fault halfway, and checks the history.
 func run(t *testing.T, c *fakeCluster, cfg Config, fault func(*Load, *history.Recorder) []history.Loss) result {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "history.jsonl")
@@ -43,7 +43,7 @@ func run(t *testing.T, c *fakeCluster, cfg Config, fault func(*Load, *history.Re
 	l, err := Start(ctx, cfg)
 	testkit.OK(t, err)
 	if missing := l.missing(); len(missing) > 0 {
-		t.Errorf("started without %v", missing)
+		t.Errorf("Start returned before any %v was acknowledged, want one of each kind", missing)
 	}
 	in := history.Input{Path: path, Losses: []history.Loss{}, Without: []string{history.VerdictHashes, history.VerdictLeaders}}
 	more(ctx, t, l, 15)
@@ -62,7 +62,7 @@ func run(t *testing.T, c *fakeCluster, cfg Config, fault func(*Load, *history.Re
 	return result{l, history.Check(in), ops}
 }
 
-// more waits until every kind that is there has n acknowledged operations more.
+// more waits until n more operations of each active kind have been acknowledged.
 func more(ctx context.Context, t *testing.T, l *Load, n int) {
 	t.Helper()
 	from := l.Acknowledged()
@@ -79,22 +79,23 @@ func more(ctx context.Context, t *testing.T, l *Load, n int) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("from %v to %v only", from, l.Acknowledged())
+			t.Fatalf("acknowledged operations rose from %v to %v, want %d more of each kind", from, l.Acknowledged(), n)
 		}
 	}
 }
 
-var everything = Config{Seed: 1, Writers: 3, Comparers: 2, Readers: 3, Tasks: 2, Publishers: 2, FileReaders: 2, Program: "lab", Sessions: 20, SocketShare: 5}
+var everything = Config{
+	Seed: 1, Writers: 3, Comparers: 2, Readers: 3, Tasks: 2, Publishers: 2, FileReaders: 2, Program: "lab", Sessions: 20, SocketShare: 5,
+}
 
-// On a correct cluster, the load is acknowledged and recorded, and passes all checks.
-func TestLoad(t *testing.T) {
+func TestLoadOnCorrectClusterPassesAllChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // The bubble also fails if a goroutine is left behind.
 		r := run(t, newCluster(t, 3), everything, nil)
 		if !r.report.Passed() {
-			t.Errorf("%+v", r.report.Failed())
+			t.Errorf("failed checks = %+v, want none", r.report.Failed())
 		}
 		if len(r.report.Failures) != 0 {
-			t.Errorf("%d requests failed, the first: %+v", len(r.report.Failures), r.report.Failures[0])
+			t.Errorf("%d requests failed, want none; the first: %+v", len(r.report.Failures), r.report.Failures[0])
 		}
 		recorded := map[history.Kind]int{}
 		values := map[string]bool{}
@@ -108,7 +109,7 @@ func TestLoad(t *testing.T) {
 			}
 			if o.Kind == history.Request {
 				if o.Owner != owner[o.Key] {
-					t.Errorf("session %s belonged to %q: %s", o.Key, owner[o.Key], &o)
+					t.Errorf("request of session %s records the owner %q, want %q: %s", o.Key, o.Owner, owner[o.Key], &o)
 				}
 				owner[o.Key] = o.Value
 			}
@@ -117,7 +118,7 @@ func TestLoad(t *testing.T) {
 			}
 			if o.Kind == history.Write || o.Kind == history.CompareAndSet {
 				if values[o.Value] {
-					t.Errorf("written twice: %s", &o)
+					t.Errorf("a value was written twice, want unique values: %s", &o)
 				}
 				values[o.Value] = true
 			}
@@ -127,23 +128,22 @@ func TestLoad(t *testing.T) {
 		}
 		for k, n := range r.load.Acknowledged() {
 			if n == 0 || recorded[k] < n {
-				t.Errorf("%s: %d acknowledged, %d recorded", k, n, recorded[k])
+				t.Errorf("%s: %d acknowledged and %d recorded, want at least one, and all recorded", k, n, recorded[k])
 			}
 		}
 		if len(asked[history.Read]) != 3 || len(asked[history.StaleRead]) < 2 {
-			t.Errorf("too few nodes were read: %v", asked)
+			t.Errorf("nodes read = %v, want 3 for reads and at least 2 for stale reads", asked)
 		}
 		if len(clients) != everything.Sessions {
-			t.Errorf("%d sessions made requests, not %d", len(clients), everything.Sessions)
+			t.Errorf("%d sessions made requests, want %d", len(clients), everything.Sessions)
 		}
 	})
 }
 
-// A node that is lost: clients go on elsewhere, what fails there is recorded and excused,
-// and its sessions move.
-func TestLostNode(t *testing.T) { synctest.Test(t, testLostNode) }
+// Failures at the lost node are recorded and excused, and its sessions move.
+func TestClientsFailOverFromKilledNode(t *testing.T) { synctest.Test(t, testClientsFailOver) }
 
-func testLostNode(t *testing.T) {
+func testClientsFailOver(t *testing.T) {
 	c := newCluster(t, 3)
 	r := run(t, c, everything, func(l *Load, rec *history.Recorder) []history.Loss {
 		n := c.nodes[1]
@@ -157,7 +157,7 @@ func testLostNode(t *testing.T) {
 		return []history.Loss{loss}
 	})
 	if !r.report.Passed() {
-		t.Errorf("%+v", r.report.Failed())
+		t.Errorf("failed checks = %+v, want none", r.report.Failed())
 	}
 	unknown, marks := 0, 0
 	answered := map[int]time.Duration{}
@@ -166,7 +166,7 @@ func testLostNode(t *testing.T) {
 			answered[o.Client] = o.End
 		}
 		if strings.HasPrefix(o.Detail, "since the last answer") && o.Begin != answered[o.Client] {
-			t.Errorf("it did not break at %s: %s", answered[o.Client], &o)
+			t.Errorf("broken WebSocket's failure begins at %s, want its last answer at %s: %s", o.Begin, answered[o.Client], &o)
 		}
 		switch {
 		case o.Kind == history.Lost || o.Kind == history.Back:
@@ -176,16 +176,16 @@ func testLostNode(t *testing.T) {
 		}
 	}
 	if unknown == 0 || marks != 2 || len(r.report.Failures) == 0 || len(r.report.Outages) != 1 {
-		t.Errorf("%d tries failed at the lost node, %d marks, %d failures, outages %+v", unknown, marks, len(r.report.Failures), r.report.Outages)
+		t.Errorf("%d operations failed at the lost node, %d loss marks, %d failed requests, outages %+v; want some, 2, some and one",
+			unknown, marks, len(r.report.Failures), r.report.Outages)
 	}
 	i := slices.IndexFunc(r.report.Figures, func(f history.Figure) bool { return f.Name == "sessions that moved" })
 	if i < 0 || r.report.Figures[i].Value == 0 {
-		t.Errorf("no session moved: %+v", r.report.Figures)
+		t.Errorf("figures = %+v, want some sessions that moved", r.report.Figures)
 	}
 }
 
-// The checks detect each seeded bug.
-func TestSeededBugs(t *testing.T) {
+func TestChecksDetectBugsSeededInFakeCluster(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		seed    func(*fakeCluster)
@@ -206,15 +206,16 @@ func TestSeededBugs(t *testing.T) {
 				c := newCluster(t, 3)
 				tc.seed(c)
 				r := run(t, c, everything, nil)
-				if !slices.ContainsFunc(r.report.Failed(), func(v history.Verdict) bool { return v.Name == tc.verdict && v.Violations > 0 }) {
-					t.Errorf("%s did not find it: %+v", tc.verdict, r.report.Verdicts)
+				violated := func(v history.Verdict) bool { return v.Name == tc.verdict && v.Violations > 0 }
+				if !slices.ContainsFunc(r.report.Failed(), violated) {
+					t.Errorf("verdicts = %+v, want a violation of %q", r.report.Verdicts, tc.verdict)
 				}
 			})
 		})
 	}
 }
 
-func TestStartFails(t *testing.T) { synctest.Test(t, testStartFails) }
+func TestStartFailsWithoutQuorumOrValidConfig(t *testing.T) { synctest.Test(t, testStartFails) }
 
 func testStartFails(t *testing.T) {
 	c := newCluster(t, 1)
@@ -232,17 +233,18 @@ func testStartFails(t *testing.T) {
 	}))
 	nodes := c.config()
 	nodes[0].API = "http://" + refuses.Addr().String()
-	if _, err := Start(ctx, Config{Nodes: nodes, Rec: rec, Writers: 1, Dial: c.host.DialContext}); err == nil || !strings.Contains(err.Error(), "it is so") {
-		t.Errorf("a cluster without quorum: %v", err)
+	_, err = Start(ctx, Config{Nodes: nodes, Rec: rec, Writers: 1, Dial: c.host.DialContext})
+	if err == nil || !strings.Contains(err.Error(), "it is so") {
+		t.Errorf("Start without a quorum = %v, want an error with the node's explanation", err)
 	}
 	for _, cfg := range []Config{{}, {Nodes: c.config(), Rec: rec, Sessions: 1}, {Nodes: c.config(), Rec: rec, Writers: 57}} {
 		if _, err := Start(t.Context(), cfg); err == nil {
-			t.Errorf("%+v was accepted", cfg)
+			t.Errorf("Start(%+v) succeeded, want an error", cfg)
 		}
 	}
 }
 
-func TestOutcome(t *testing.T) {
+func TestResponsesAreClassifiedAsOKRefusedOrUnknown(t *testing.T) {
 	problem := func(code string) []byte { return []byte(`{"code":"` + code + `","detail":"d"}`) }
 	for _, tc := range []struct {
 		name   string
@@ -270,48 +272,49 @@ func TestOutcome(t *testing.T) {
 		{"cut", 0, nil, http.ErrAbortHandler, history.Unknown},
 	} {
 		if got, _ := outcome(answer{status: tc.status, body: tc.body}, tc.err); got != tc.want {
-			t.Errorf("%s: %s, not %s", tc.name, got, tc.want)
+			t.Errorf("outcome(%s) = %s, want %s", tc.name, got, tc.want)
 		}
 	}
 }
 
-func TestKeysFor(t *testing.T) {
-	for _, tc := range []struct{ w, c, r, want int }{{1, 0, 1, 1}, {1, 1, 1, 2}, {3, 3, 3, 2}, {8, 0, 0, 1}, {8, 8, 8, 4}, {12, 21, 21, 7}, {0, 0, 0, 1}} {
+func TestClientsShareAsFewKeysAsPossible(t *testing.T) {
+	for _, tc := range []struct{ w, c, r, want int }{
+		{1, 0, 1, 1}, {1, 1, 1, 2}, {3, 3, 3, 2}, {8, 0, 0, 1}, {8, 8, 8, 4}, {12, 21, 21, 7}, {0, 0, 0, 1},
+	} {
 		if got, err := keysFor(tc.w, tc.c, tc.r); err != nil || got != tc.want {
-			t.Errorf("%+v: %d, %v", tc, got, err)
+			t.Errorf("keysFor(%d, %d, %d) = %d, %v, want %d", tc.w, tc.c, tc.r, got, err, tc.want)
 		}
 	}
 	if _, err := keysFor(57, 0, 0); err == nil {
-		t.Error("57 writers have no room")
+		t.Error("keysFor(57, 0, 0) succeeded, want an error for too many writers")
 	}
 }
 
-func TestRoute(t *testing.T) {
+func TestRouteFailsOverBacksOffAndReturnsHome(t *testing.T) {
 	r := newRoute(3, 4)
 	if n := r.next(0); n != 1 {
-		t.Fatalf("home is %d", n)
+		t.Fatalf("first node = %d, want the home node 1", n)
 	}
 	if p := r.failed(0); p != backoffMin || r.next(time.Second) != 2 {
-		t.Errorf("pause %s, then at %d", p, r.at)
+		t.Errorf("after one failure: pause %s and node %d, want %s and node 2", p, r.at, backoffMin)
 	}
 	if r.failed(time.Second); r.next(homeAfter-1) != 0 {
-		t.Errorf("at %d", r.at)
+		t.Errorf("node after two failures = %d, want 0", r.at)
 	}
 	if r.next(homeAfter) != 1 {
-		t.Error("it does not come home")
+		t.Errorf("node after %s = %d, want the home node 1", homeAfter, r.at)
 	}
 	for range 100 {
 		if p := r.failed(0); p > backoffMax {
-			t.Fatalf("pause %s", p)
+			t.Fatalf("pause = %s, want at most %s", p, backoffMax)
 		}
 	}
 	if r.worked(); r.failed(0) != backoffMin {
-		t.Error("a success does not end the backing off")
+		t.Error("the pause stayed long after a success, want the minimum again")
 	}
 }
 
-// A client sleeps about as long as it should, and not at all once the load stops.
-func TestSleep(t *testing.T) {
+func TestSleepKeepsPaceAndEndsWhenLoadStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &Load{quit: make(chan struct{})}
 		rng := l.rng(1)
@@ -320,11 +323,11 @@ func TestSleep(t *testing.T) {
 			l.sleep(rng, time.Second)
 		}
 		if d := time.Since(began); d < 90*time.Second || d > 110*time.Second {
-			t.Errorf("100 times a second took %s", d)
+			t.Errorf("100 sleeps of 1s took %s, want 90s to 110s", d)
 		}
 		close(l.quit)
 		if began = time.Now(); l.sleep(rng, time.Hour) || time.Since(began) != 0 {
-			t.Error("it sleeps although the load stops")
+			t.Error("sleep waited or returned true after the load stopped, want false at once")
 		}
 	})
 }

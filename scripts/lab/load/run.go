@@ -28,7 +28,8 @@ func (l *Load) makeWriter(ctx context.Context) error {
 	}
 	return l.anywhere(ctx, "make task "+writer, func(ctx context.Context, c *api.Client) error {
 		_, err := c.PutTask(ctx, writer, api.TaskSpec{
-			Program: l.cfg.Program, Writes: []string{Library + "/run/*"}, Every: api.Duration(l.pace.Every), Attempts: 3, Timeout: api.Duration(time.Minute),
+			Program: l.cfg.Program, Writes: []string{Library + "/run/*"}, Every: api.Duration(l.pace.Every),
+			Attempts: 3, Timeout: api.Duration(time.Minute),
 		})
 		return err
 	})
@@ -40,7 +41,7 @@ func runValue(fence string) string { return "run-" + fence }
 // writePause gives faults a chance to strike while a file is half written.
 const writePause = 50 * time.Millisecond
 
-// WriteRun is the work of a run: it writes the files in place, below the directory of a node's libraries.
+// WriteRun is the writer task's program. It writes the files in place under libraries, the directory of a node's libraries.
 func WriteRun(libraries string) error {
 	value := runValue(os.Getenv("USHER_FENCE"))
 	for _, path := range written() {

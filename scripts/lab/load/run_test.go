@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestWriteRun checks that readers recognize a run's files, including those that overwrite an earlier run's.
-func TestWriteRun(t *testing.T) {
+// The second run overwrites the first one's files.
+func TestWriterTaskFilesCarryTheFencingToken(t *testing.T) {
 	dir := t.TempDir()
 	for _, fence := range []string{"7", "12"} {
 		t.Setenv("USHER_FENCE", fence)
@@ -19,13 +19,13 @@ func TestWriteRun(t *testing.T) {
 		for _, path := range written() {
 			is, err := os.ReadFile(filepath.Join(dir, Library, path))
 			if err != nil || valueOf(path, string(is)) != "run-"+fence {
-				t.Errorf("%s: %s, %v", path, valueOf(path, string(is)), err)
+				t.Errorf("value of %s = %q, %v, want run-%s", path, valueOf(path, string(is)), err, fence)
 			}
 		}
 	}
 }
 
-func TestValueOf(t *testing.T) {
+func TestValueOfRecognizesOnlyIntactFiles(t *testing.T) {
 	whole := text("a/b", "17")
 	for _, tc := range []struct {
 		name, path, text string
@@ -39,7 +39,7 @@ func TestValueOf(t *testing.T) {
 		{"with the end of another", "a/b", whole[:len(whole)/2] + text("a/b", "18"), false},
 	} {
 		if got := valueOf(tc.path, tc.text); (got == "17") != tc.whole {
-			t.Errorf("%s: %q", tc.name, got)
+			t.Errorf("valueOf(%s) = %q, want recognized as 17: %t", tc.name, got, tc.whole)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	firstSession = 10_000 // client number of session 1, less one
-	openAtATime  = 64     // sessions that arrive at once
+	firstSession = 10_000 // session n has the client number firstSession+n
+	openAtATime  = 64     // how many sessions may be opening at once
 )
 
 // session simulates one browser. It is not safe for concurrent use.
@@ -37,7 +37,8 @@ func (l *Load) startSessions() {
 	for i := range l.cfg.Sessions {
 		id := firstSession + i + 1
 		s := &session{
-			l: l, id: id, rng: l.rng(id), route: newRoute(len(l.cfg.Nodes), i), wires: make([]*wire, len(l.cfg.Nodes)), cookies: map[string]string{},
+			l: l, id: id, rng: l.rng(id), route: newRoute(len(l.cfg.Nodes), i),
+			wires: make([]*wire, len(l.cfg.Nodes)), cookies: map[string]string{},
 		}
 		socket := l.cfg.SocketShare > 0 && (i+1)%l.cfg.SocketShare == 0
 		l.wg.Go(func() {
@@ -72,7 +73,7 @@ func (s *session) close() {
 	}
 }
 
-// arrive makes requests until one is answered; it reports whether one was.
+// arrive retries a request until it is answered. It returns false if the load stops first.
 func (s *session) arrive() bool {
 	for !s.ask() {
 		if !s.l.sleep(s.rng, s.route.failed(s.l.cfg.Rec.Now())) {
@@ -99,7 +100,8 @@ func (s *session) path(rest string) string { return "/doc/" + url.PathEscape(s.l
 
 func (s *session) op(k history.Kind, door int) history.Op {
 	return history.Op{
-		Client: s.id, Kind: k, Node: s.l.cfg.Nodes[door].Name, Key: strconv.Itoa(s.id - firstSession), Owner: s.owner, Begin: s.l.cfg.Rec.Now(),
+		Client: s.id, Kind: k, Node: s.l.cfg.Nodes[door].Name, Key: strconv.Itoa(s.id - firstSession),
+		Owner: s.owner, Begin: s.l.cfg.Rec.Now(),
 	}
 }
 
@@ -150,7 +152,7 @@ func (s *session) exchange(door int) (answer, error) {
 	return w.do(s.l.cut, http.MethodGet, w.request(http.MethodGet, s.path("/api/query?limit=1"), "", field{"Cookie", s.cookie()}))
 }
 
-// keep stores the cookies of a response, as far as a door needs a browser to.
+// keep stores a response's cookies, and ignores all attributes but deletion.
 func (s *session) keep(h http.Header) {
 	for _, c := range (&http.Response{Header: h}).Cookies() {
 		if c.MaxAge < 0 {

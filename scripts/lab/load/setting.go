@@ -36,7 +36,7 @@ func keysFor(writers, comparers, readers int) (int, error) {
 	return 0, fmt.Errorf("load: too many clients of settings: at most %d on each of %d keys", maxPerKey, cluster.Keys)
 }
 
-// share is the most clients that one of the keys has.
+// share returns the number of clients on the busiest key.
 func share(clients, keys int) int { return (clients + keys - 1) / keys }
 
 // prepare enables door.show_node, raises the task history limit, and creates the library and the tasks. It also writes each setting
@@ -96,8 +96,7 @@ func (l *Load) doorsSay(ctx context.Context) error {
 	return nil
 }
 
-// isNode reports whether it is a node's name. A node that has just joined goes by its ID
-// for a moment.
+// isNode reports whether name is a node's name. For a moment after it joins, a node goes by its ID instead.
 func (l *Load) isNode(name string) bool {
 	return slices.ContainsFunc(l.cfg.Nodes, func(n Node) bool { return n.Name == name })
 }
@@ -167,7 +166,7 @@ func (a *apiClient) keepWriting(i int) {
 	}
 }
 
-// keepComparing reads, and writes if nobody else has written in between.
+// keepComparing repeatedly reads a setting and writes it with compare-and-set.
 func (a *apiClient) keepComparing(i int) {
 	k := a.l.keys - 1 - i%a.l.keys
 	for a.l.sleep(a.rng, a.l.pace.Setting) {

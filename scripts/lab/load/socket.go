@@ -15,8 +15,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// socket is the open WebSocket of a session. A goroutine of its own reads it, so that a
-// break is noticed when it happens, as in a browser.
+// socket is a session's open WebSocket. A goroutine reads it continuously, so that a break is noticed at once, as in a browser.
 type socket struct {
 	conn     *websocket.Conn
 	door     int
@@ -48,7 +47,7 @@ func (k *socket) listen(ctx context.Context) {
 	}()
 }
 
-// close waits for the goroutine.
+// close closes the connection and waits for the reading goroutine.
 func (k *socket) close() {
 	_ = k.conn.CloseNow()
 	<-k.broken
@@ -95,7 +94,7 @@ func (s *session) connect() *socket {
 	}
 	s.keep(resp.Header)
 	node := resp.Header.Get(nodeHeader)
-	if node == "" { // of a door that has no settings yet
+	if node == "" { // the door has not loaded door.show_node yet
 		_ = conn.CloseNow()
 		op.Outcome, op.Detail = history.Unknown, "open: the answer does not say whose it is"
 		s.l.record(op)
@@ -108,8 +107,7 @@ func (s *session) connect() *socket {
 	return k
 }
 
-// converse sends a message a second until the socket breaks; it reports whether to go on
-// with another one.
+// converse sends messages until the socket breaks or the load stops. It reports whether to open another socket.
 func (s *session) converse(k *socket) bool {
 	for first := true; ; first = false {
 		op := s.op(history.Message, k.door)

@@ -19,13 +19,13 @@ import (
 // nodeHeader names the node whose engine answered.
 const nodeHeader = "X-Usher-Node"
 
-// TaskName is the name of the i-th task.
+// TaskName returns the name of the i-th task.
 func TaskName(i int) string { return "lab-" + strconv.Itoa(i+1) }
 
-// chained is the task that the first one's runs start.
+// chained is the task that each run of the first task triggers.
 const chained = "lab-chain"
 
-// Chains are the tasks that others start, for history.Input.
+// Chains returns the tasks that other tasks trigger, for history.Input.
 func (l *Load) Chains() []history.Chain {
 	if l.cfg.Tasks == 0 {
 		return nil
@@ -49,7 +49,8 @@ func (l *Load) makeTasks(ctx context.Context) error {
 	for _, c := range l.Chains() {
 		err := l.anywhere(ctx, "make task "+c.Task, func(ctx context.Context, client *api.Client) error {
 			_, err := client.PutTask(ctx, c.Task, api.TaskSpec{
-				Document: l.cfg.Document, Triggers: []string{"after " + c.After + " any"}, Attempts: 3, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(10 * time.Minute),
+				Document: l.cfg.Document, Triggers: []string{"after " + c.After + " any"},
+				Attempts: 3, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(10 * time.Minute),
 			})
 			return err
 		})
@@ -112,7 +113,7 @@ func (a *apiClient) keepRunning(task string) {
 	}
 }
 
-// Schedules are the tasks with a schedule, for history.Input.
+// Schedules returns the tasks' schedules, for history.Input.
 func (l *Load) Schedules() []history.Schedule {
 	var out []history.Schedule
 	for i := range l.cfg.Tasks {
@@ -183,7 +184,9 @@ func listOccurrences(ctx context.Context, c *api.Client) ([]history.Occurrence, 
 func occurrenceOf(o *api.Occurrence, name map[peer.ID]string) history.Occurrence {
 	out := history.Occurrence{ID: o.ID, Task: o.Task, Due: o.Due, Manual: o.Manual, State: o.State, Cause: o.Cause, By: o.By}
 	for _, a := range o.History {
-		out.Attempts = append(out.Attempts, history.AttemptState{Number: a.Number, Node: name[a.Node], Started: !a.Started.IsZero(), State: a.State})
+		out.Attempts = append(out.Attempts, history.AttemptState{
+			Number: a.Number, Node: name[a.Node], Started: !a.Started.IsZero(), State: a.State,
+		})
 	}
 	if o.Attempt > 0 && (len(out.Attempts) == 0 || out.Attempts[len(out.Attempts)-1].Number != o.Attempt) {
 		last := history.AttemptState{Number: o.Attempt, Started: !o.Started.IsZero(), State: o.State}

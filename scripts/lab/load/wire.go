@@ -31,7 +31,7 @@ func newBuffers() *sync.Pool {
 	return &sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 4<<10) }}
 }
 
-// newWire understands host:port, http://host:port and unix:/path.
+// newWire returns an unconnected wire to host:port, http://host:port or unix:/path.
 func (l *Load) newWire(address string) (*wire, error) {
 	w := &wire{network: "tcp", patience: l.pace.Patience, buffers: l.buffers, dial: l.cfg.Dial}
 	if path, ok := strings.CutPrefix(address, "unix:"); ok {
@@ -46,7 +46,7 @@ func (l *Load) newWire(address string) (*wire, error) {
 	return w, nil
 }
 
-// address is the API of a node as api.ClientConfig wants it.
+// address converts a node's API address to the form that api.ClientConfig requires.
 func address(api string) string {
 	if strings.HasPrefix(api, "unix:") || strings.Contains(api, "://") {
 		return api
@@ -123,7 +123,7 @@ func (w *wire) close() {
 // field is a request header. It is omitted if its value is empty.
 type field struct{ name, value string }
 
-// request makes the bytes of a request.
+// request encodes an HTTP/1.1 request.
 func (w *wire) request(method, path, body string, fields ...field) []byte {
 	b := fmt.Appendf(nil, "%s %s HTTP/1.1\r\nHost: %s\r\n", method, path, w.host)
 	for _, f := range fields {

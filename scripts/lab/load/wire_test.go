@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// script is a node whose answers the test writes.
+// script returns an idle load whose only node is served by h, and the path of its history.
 func script(t *testing.T, h http.HandlerFunc) (*Load, string) {
 	t.Helper()
 	host := newHost()
@@ -31,7 +31,8 @@ func script(t *testing.T, h http.HandlerFunc) (*Load, string) {
 	rec, err := history.Open(path, time.Now())
 	testkit.OK(t, err)
 	t.Cleanup(func() { _ = rec.Close() })
-	l, err := newLoad(Config{Nodes: []Node{{Name: "n1", API: "http://" + addr, Door: addr}}, Rec: rec, Pace: quick, Dial: host.DialContext})
+	nodes := []Node{{Name: "n1", API: "http://" + addr, Door: addr}}
+	l, err := newLoad(Config{Nodes: nodes, Rec: rec, Pace: quick, Dial: host.DialContext})
 	testkit.OK(t, err)
 	t.Cleanup(l.end)
 	return l, path
@@ -44,7 +45,7 @@ func recorded(t *testing.T, l *Load, path string) []history.Op {
 	testkit.OK(t, err)
 	for i := range ops {
 		if ops[i].End < ops[i].Begin {
-			t.Errorf("%s", &ops[i])
+			t.Errorf("operation ends before it begins: %s", &ops[i])
 		}
 		ops[i].Begin, ops[i].End = 0, 0
 	}
@@ -52,9 +53,9 @@ func recorded(t *testing.T, l *Load, path string) []history.Op {
 }
 
 // If a write's response shows another client's value, it is recorded as both a write and a read.
-func TestOvertaken(t *testing.T) { synctest.Test(t, testOvertaken) }
+func TestOvertakenWriteIsAlsoRecordedAsRead(t *testing.T) { synctest.Test(t, testOvertakenWrite) }
 
-func testOvertaken(t *testing.T) {
+func testOvertakenWrite(t *testing.T) {
 	var sent []string
 	l, path := script(t, func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
@@ -65,24 +66,26 @@ func testOvertaken(t *testing.T) {
 	a := l.newAPIClient(7)
 	defer a.close()
 	if !a.write("k", "mine", 0, 5) {
-		t.Error("it was not answered")
+		t.Error("write = false, want it to count as answered")
 	}
 	want := []history.Op{
 		{Client: 7, Kind: history.CompareAndSet, Node: "n1", Key: "k", Value: "mine", Expected: 5, Index: 9, Outcome: history.OK},
-		{Client: 7, Kind: history.Read, Node: "n1", Key: "k", Value: "other", Revision: 9, Index: 11, Outcome: history.OK, Detail: "shown by the answer to a write"},
+		{
+			Client: 7, Kind: history.Read, Node: "n1", Key: "k", Value: "other", Revision: 9, Index: 11,
+			Outcome: history.OK, Detail: "shown by the answer to a write",
+		},
 	}
 	if d := cmp.Diff(want, recorded(t, l, path)); d != "" {
-		t.Error(d)
+		t.Errorf("recorded operations (-want +got):\n%s", d)
 	}
 	if d := cmp.Diff([]string{`PUT /v1/settings/k "5" {"value":"mine"}`}, sent); d != "" {
-		t.Error(d)
+		t.Errorf("sent requests (-want +got):\n%s", d)
 	}
 }
 
-// A response about a different key is not an acknowledgment.
-func TestStrangeAnswer(t *testing.T) { synctest.Test(t, testStrangeAnswer) }
+func TestUnrelatedResponseDoesNotAcknowledgeWrite(t *testing.T) { synctest.Test(t, testUnrelatedResponse) }
 
-func testStrangeAnswer(t *testing.T) {
+func testUnrelatedResponse(t *testing.T) {
 	for _, body := range []string{"", "{}", `{"key":"l","value":"v","modified":9}`, "<html>"} {
 		l, path := script(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Usher-Index", "11")
@@ -90,19 +93,19 @@ func testStrangeAnswer(t *testing.T) {
 		})
 		a := l.newAPIClient(7)
 		if a.write("k", "mine", 0, 0) {
-			t.Errorf("%q was taken for an answer", body)
+			t.Errorf("write with the response %q = true, want false", body)
 		}
 		a.close()
 		if ops := recorded(t, l, path); len(ops) != 1 || ops[0].Outcome != history.Unknown || l.Acknowledged()[history.Write] != 0 {
-			t.Errorf("%q: %+v", body, ops)
+			t.Errorf("history after the response %q = %+v, want one write with an unknown outcome", body, ops)
 		}
 	}
 }
 
 // A request that times out has an unknown outcome. One that cannot be sent certainly has no effect.
-func TestPatience(t *testing.T) { synctest.Test(t, testPatience) }
+func TestTimeoutIsDistinguishedFromUnsentRequest(t *testing.T) { synctest.Test(t, testTimeoutAndUnsentRequest) }
 
-func testPatience(t *testing.T) {
+func testTimeoutAndUnsentRequest(t *testing.T) {
 	stop := make(chan struct{})
 	l, _ := script(t, func(_ http.ResponseWriter, r *http.Request) {
 		select {
@@ -116,22 +119,22 @@ func testPatience(t *testing.T) {
 	began := time.Now()
 	_, err = w.do(t.Context(), http.MethodGet, w.request(http.MethodGet, "/", ""))
 	if err == nil || errors.Is(err, errNotSent) || w.conn != nil || time.Since(began) != quick.Patience {
-		t.Errorf("%v after %s", err, time.Since(began))
+		t.Errorf("do without a response = %v after %s, want a timeout after %s that closes the connection",
+			err, time.Since(began), quick.Patience)
 	}
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err = w.do(over, http.MethodGet, nil); !errors.Is(err, errNotSent) {
-		t.Errorf("%v", err)
+		t.Errorf("do with a canceled context = %v, want errNotSent", err)
 	}
 	if _, err := l.newWire("nonsense"); err == nil {
-		t.Error("an address without port was accepted")
+		t.Error("newWire without a port succeeded, want an error")
 	}
 }
 
-// A WebSocket client reports it if the engine has lost its session.
-func TestForgottenSession(t *testing.T) { synctest.Test(t, testForgottenSession) }
+func TestWebSocketClientNoticesLostEngineSession(t *testing.T) { synctest.Test(t, testLostEngineSession) }
 
-func testForgottenSession(t *testing.T) {
+func testLostEngineSession(t *testing.T) {
 	l, path := script(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Usher-Node", "n2")
 		c, err := websocket.Accept(w, r, nil)
@@ -150,10 +153,10 @@ func testForgottenSession(t *testing.T) {
 	l.open.Add(1)
 	k := s.connect()
 	if k == nil {
-		t.Fatal("no connection")
+		t.Fatal("connect = nil, want a socket")
 	}
 	if !s.converse(k) {
-		t.Error("it should go on with another one")
+		t.Error("converse = false, want true, so that another socket is opened")
 	}
 	k.close()
 	ops := recorded(t, l, path)
@@ -161,12 +164,13 @@ func testForgottenSession(t *testing.T) {
 	for _, o := range ops {
 		got = append(got, o.Outcome)
 	}
-	if d := cmp.Diff([]history.Outcome{history.OK, history.OK, history.OK, history.Unknown}, got); d != "" || !strings.Contains(ops[len(ops)-1].Detail, "counts 1 requests after 2") {
-		t.Errorf("%s: %+v", d, ops)
+	d := cmp.Diff([]history.Outcome{history.OK, history.OK, history.OK, history.Unknown}, got)
+	if d != "" || !strings.Contains(ops[len(ops)-1].Detail, "counts 1 requests after 2") {
+		t.Errorf("history = %+v, want the last message to fail for its request count; outcomes (-want +got):\n%s", ops, d)
 	}
 }
 
-func TestOccurrenceOf(t *testing.T) {
+func TestConvertedOccurrenceListsAllAttempts(t *testing.T) {
 	at := time.Date(2026, 1, 31, 6, 0, 0, 0, time.UTC)
 	got := occurrenceOf(&api.Occurrence{
 		ID: "t@x", Task: "t", Due: at, Manual: true, State: "succeeded", Attempt: 2, Node: &api.Ref{Name: "n2"}, Started: at,
@@ -176,9 +180,9 @@ func TestOccurrenceOf(t *testing.T) {
 		{Number: 1, Node: "n1", State: "lost"}, {Number: 2, Node: "n2", Started: true, State: "succeeded"},
 	}}
 	if d := cmp.Diff(want, got); d != "" {
-		t.Error(d)
+		t.Errorf("occurrenceOf (-want +got):\n%s", d)
 	}
 	if n := len(occurrenceOf(&api.Occurrence{State: "missed"}, nil).Attempts); n != 0 {
-		t.Errorf("%d attempts of one that was missed", n)
+		t.Errorf("a missed occurrence has %d attempts, want 0", n)
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// Goals of an overloaded cluster.
+// The goals that an overloaded cluster must meet.
 const (
 	recoverWithin = 60 * time.Second // time limit for the cluster to recover from any event
 	answerWithin  = 2 * time.Second  // time limit for an agent's responses on its socket during recovery
@@ -235,7 +235,7 @@ func handshakes(ctx context.Context, agents []*cluster.Agent) (sum float64, err 
 	return sum, nil
 }
 
-// slowestAnswer asks one agent after the other on its socket, as usher status does, until ctx ends.
+// slowestAnswer polls the agents' sockets in turn until ctx ends, as usher status would, and returns the longest response time.
 func slowestAnswer(ctx context.Context, agents []*cluster.Agent) (slowest time.Duration) {
 	for i := 0; cluster.Sleep(ctx, 250*time.Millisecond) == nil; i++ {
 		a := agents[i%len(agents)]

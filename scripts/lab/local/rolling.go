@@ -26,7 +26,7 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
-// Slow uploads.
+// A slow upload sends its body in pieces, with a pause between them.
 const (
 	pieces       = 4
 	piece        = 2 << 10
@@ -116,8 +116,10 @@ func Rolling(ctx context.Context, args []string, out, progress io.Writer) error 
 			return err
 		}
 		slices.Sort(u.took)
-		return r.Finish([]string{fmt.Sprintf("%d agents restarted under %d users: %d requests, none failed; 99 %% within %s, the slowest %s; %d times a session went on at another engine",
-			nodes, users, u.answered.Load(), report.Percentile(u.took, 0.99).Round(time.Millisecond), report.Percentile(u.took, 1).Round(time.Millisecond), u.moved.Load())}, nil)
+		p99, slowest := report.Percentile(u.took, 0.99), report.Percentile(u.took, 1)
+		return r.Finish([]string{fmt.Sprintf("%d agents restarted under %d users: %d requests, none failed; "+
+			"99 %% within %s, the slowest %s; %d times a session went on at another engine",
+			nodes, users, u.answered.Load(), p99.Round(time.Millisecond), slowest.Round(time.Millisecond), u.moved.Load())}, nil)
 	})
 }
 
@@ -177,7 +179,8 @@ func balance(ctx context.Context, haproxy string, c *cluster.Cluster) (front str
 		return "", nil, err
 	}
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	if err := cluster.Until(ctx, 10*time.Second, "HAProxy answers", func(ctx context.Context) error { return get(ctx, client, "http://"+free[0]+"/") }); err != nil {
+	answers := func(ctx context.Context) error { return get(ctx, client, "http://"+free[0]+"/") }
+	if err := cluster.Until(ctx, 10*time.Second, "HAProxy answers", answers); err != nil {
 		return "", nil, errors.Join(fmt.Errorf("%w; end of its log:\n%s", err, p.Words()), p.Stop(ctx))
 	}
 	return free[0], p, nil

@@ -15,7 +15,7 @@ import (
 // visitor simulates a browser that sends its cookies to any door.
 type visitor struct{ cookies map[string]string }
 
-// request makes one request.
+// request sends a query to n's door, keeps the cookies, and requires a 200.
 func (v *visitor) request(ctx context.Context, n *world.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -80,7 +80,7 @@ func collect(ctx context.Context, c *api.Client) (found, error) {
 	return f, err
 }
 
-// each reads a list to its end.
+// each calls do for every item on every page of a list.
 func each[T any](ctx context.Context, page func(context.Context, ...api.Option) (api.List[T], error), do func(T)) error {
 	for cursor := ""; ; {
 		list, err := page(ctx, api.Page(1000, cursor))
@@ -121,7 +121,7 @@ func (s *stage) tokens(ctx context.Context, n *world.Node, tries []try) error {
 		var p *api.Problem
 		switch {
 		case lost && err == nil:
-			return fmt.Errorf("a token that was said to be lost is good: %s", t)
+			return fmt.Errorf("a token that was announced as lost still works: %s", t)
 		case lost && (!errors.As(err, &p) || p.Status != http.StatusUnauthorized), !lost && err != nil:
 			return fmt.Errorf("%s: %w", t, err)
 		}
@@ -145,7 +145,7 @@ func whoami(ctx context.Context, n *world.Node, token string) error {
 	defer c.Close()
 	who, err := c.Whoami(ctx)
 	if err == nil && who.Kind != "token" {
-		err = fmt.Errorf("it counts as %s %s", who.Kind, who.ID)
+		err = fmt.Errorf("whoami = %s %s, want a token", who.Kind, who.ID)
 	}
 	return err
 }

@@ -69,7 +69,7 @@ func wrongChange(ctx context.Context, s *stage) error {
 	}
 	slices.Sort(listed)
 	if d := cmp.Diff(changed, listed); d != "" {
-		return fmt.Errorf("it does not show what would change (-is +shown):\n%s%s", d, preview.Err)
+		return fmt.Errorf("the restore's preview lists other changes than were made (-want +got):\n%s%s", d, preview.Err)
 	}
 	now, err := s.restorable(ctx, n)
 	if err != nil {
@@ -98,7 +98,7 @@ func wrongChange(ctx context.Context, s *stage) error {
 func (s *stage) spoil(ctx context.Context, n *world.Node, before restorable) ([]string, error) {
 	names := slices.Sorted(maps.Keys(before.Tasks))
 	gone, other := names[0], names[1]
-	set := cluster.Setting(firstKey) // which the ledger has set, and the load does not read
+	set := cluster.Setting(firstKey) // the ledger has set this one, and the load does not read it
 	for _, args := range [][]string{
 		{"setting", "set", "snapshot.keep", "3"},
 		{"setting", "unset", set},

@@ -89,7 +89,7 @@ func (s *stage) doesNotLead(ctx context.Context, n *world.Node, ahead time.Durat
 	if err := s.wait(ctx, 3*time.Second); err != nil {
 		return err
 	}
-	_, _ = n.Client.MoveCentral(ctx, n.Name) // whether it had the role for a moment is of no interest
+	_, _ = n.Client.MoveCentral(ctx, n.Name) // it may or may not lead for a moment
 	if err := cluster.Until(ctx, 30*time.Second, "another node leads", func(ctx context.Context) error {
 		leader, err := s.w.Leader(ctx)
 		if err == nil && leader == n {
@@ -126,7 +126,7 @@ func (s *stage) stateTime(ctx context.Context) error {
 	slices.SortFunc(rows, func(a, b api.Token) int { return int(int64(a.Created) - int64(b.Created)) })
 	for i := 1; i < len(rows); i++ {
 		if rows[i].Born.Before(rows[i-1].Born) {
-			return fmt.Errorf("the state's time went back: %s of revision %d is of %s, %s of %d of %s",
+			return fmt.Errorf("the state's time went back: %s at revision %d was created at %s, but %s at revision %d at %s",
 				rows[i].Name, rows[i].Created, rows[i].Born, rows[i-1].Name, rows[i-1].Created, rows[i-1].Born)
 		}
 	}
@@ -142,7 +142,7 @@ func (s *stage) stateTime(ctx context.Context) error {
 		}
 		n++
 		if at.Before(t.Begin.Add(-clockWithin)) || at.After(t.End.Add(clockWithin)) {
-			return fmt.Errorf("the state's time was %s: %s", at.UTC().Format(time.DateTime), t)
+			return fmt.Errorf("creation time = %s, want within %s of the request: %s", at.UTC().Format(time.DateTime), clockWithin, t)
 		}
 	}
 	s.saw("the state's time never went back, and is right for %d tokens", n)

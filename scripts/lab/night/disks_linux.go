@@ -49,7 +49,7 @@ func (s *stage) restored(ctx context.Context, file string, before said) error {
 		return err
 	}
 	if again, err := saidByInspect(shown.Out); err != nil || again != before {
-		return fmt.Errorf("the file was said to be of %+v when it was saved, and now %+v (%w)", before, again, err)
+		return fmt.Errorf("inspect reports %+v (%w), want %+v as when the snapshot was saved", again, err, before)
 	}
 	printed, err := s.runLine(ctx, first, done, lineRestore, means, first.Own()...)
 	if err != nil {
@@ -101,7 +101,7 @@ func (s *stage) comesBack(ctx context.Context, old *world.Node) error {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(old.Data(), "raft")); !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%s was cleared, and has its log still (%w)", old.Name, err)
+		return fmt.Errorf("%s still has its Raft log after the purge (%w)", old.Name, err)
 	}
 	s.saw("%s of the old cluster came back, did no harm, and is cleared", old.Name)
 	return nil

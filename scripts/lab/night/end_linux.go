@@ -91,7 +91,7 @@ func (s *stage) acknowledged(ctx context.Context) error {
 	return s.tokens(ctx, n, tries)
 }
 
-// loadWrites are the load's writes of settings, from the history.
+// loadWrites returns the load's writes of settings from the history, except for rejected ones.
 func (s *stage) loadWrites() ([]try, error) {
 	if err := s.rec.Close(); err != nil {
 		return nil, err
@@ -136,8 +136,10 @@ func (s *stage) history(ctx context.Context) ([]history.NodeState, history.Input
 	occurrences = slices.DeleteFunc(occurrences, func(o history.Occurrence) bool { return o.Task == byHand })
 	counts := slices.DeleteFunc(s.load.Counts(), func(c history.Count) bool { return c.Task == byHand })
 	in = history.Input{
-		Path: filepath.Join(s.dir, "history.jsonl"), Occurrences: occurrences, Schedules: s.load.Schedules(), Chains: s.load.Chains(), Counts: counts,
-		Losses: s.losses, Limits: history.Limits{MoveHung: 8 * time.Second}, Without: append(history.VerdictsOnFiles(), history.VerdictLeaders),
+		Path: filepath.Join(s.dir, "history.jsonl"), Occurrences: occurrences,
+		Schedules: s.load.Schedules(), Chains: s.load.Chains(), Counts: counts,
+		Losses: s.losses, Limits: history.Limits{MoveHung: 8 * time.Second},
+		Without: append(history.VerdictsOnFiles(), history.VerdictLeaders),
 	}
 	for _, n := range s.load.Acknowledged() {
 		s.result.Acknowledged += n
@@ -157,7 +159,7 @@ func (s *stage) onDisks(ctx context.Context, nodes []history.NodeState) error {
 	hash := ""
 	for name, stored := range all {
 		if h := stored.Hashes[at]; hash != "" && h != hash {
-			return fmt.Errorf("at revision %d %s has another state on its disk than another node", at, name)
+			return fmt.Errorf("at revision %d, the state on the disk of %s differs from another node's", at, name)
 		}
 		hash = stored.Hashes[at]
 	}

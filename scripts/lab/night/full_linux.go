@@ -80,7 +80,7 @@ func times(n int) string {
 	return fmt.Sprintf("%d times", n)
 }
 
-// doctorSays waits until usher doctor fails at a check.
+// doctorSays waits until usher doctor reports that the given check failed.
 func (s *stage) doctorSays(ctx context.Context, n *world.Node, check string) error {
 	args, err := s.book.arguments(lineDoctor, nil)
 	if err != nil {
@@ -99,7 +99,8 @@ func (s *stage) doctorSays(ctx context.Context, n *world.Node, check string) err
 // failsAt reports whether the output of usher doctor has a failure whose text starts with check.
 func failsAt(text, check string) bool {
 	for line := range strings.Lines(text) {
-		if rest, failed := strings.CutPrefix(line, "failed "); failed && strings.HasPrefix(strings.Join(apart.Split(strings.TrimSpace(rest), -1), "  "), check) {
+		rest, failed := strings.CutPrefix(line, "failed ")
+		if failed && strings.HasPrefix(strings.Join(apart.Split(strings.TrimSpace(rest), -1), "  "), check) {
 			return true
 		}
 	}

@@ -21,17 +21,17 @@ type try struct {
 	Kind       kind
 	Name       string // key, name or occurrence ID; empty for an unacknowledged run
 	Value      string
-	Revision   uint64 // of the row, when it was acknowledged
+	Revision   uint64 // the row's revision, if the write was acknowledged
 	OK         bool   // acknowledged; otherwise it may have happened or not
 	Begin, End time.Time
-	Secret     string // of a token
+	Secret     string // only for a token
 }
 
 func (t try) String() string {
 	return fmt.Sprintf("%s %s %s, revision %d, acknowledged at %s", t.Kind, t.Name, t.Value, t.Revision, t.End.UTC().Format("15:04:05.000"))
 }
 
-// row is what the state has under a name.
+// row is an object's value and revision in the final state.
 type row struct {
 	Value    string
 	Modified uint64

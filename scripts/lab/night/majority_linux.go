@@ -122,7 +122,7 @@ func (s *stage) cutOff(ctx context.Context, n *world.Node) (func() error, error)
 	return heal, nil
 }
 
-// disksLost takes the disks of nodes away at once.
+// disksLost destroys the nodes' disks at the same time.
 func (s *stage) disksLost(ctx context.Context, nodes ...*world.Node) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(nodes))
@@ -151,7 +151,7 @@ func (s *stage) withoutMajority(ctx context.Context, survivor *world.Node) error
 	return nil
 }
 
-// indexOf is what usher status shows of a node's state.
+// indexOf returns the Raft index that usher status shows on a node.
 func (s *stage) indexOf(ctx context.Context, n *world.Node) (uint64, error) {
 	a, err := s.runLine(ctx, n, done, lineStatus, nil)
 	if err != nil {
@@ -175,7 +175,7 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 		return err
 	}
 	if a <= b {
-		return fmt.Errorf("%s was cut off, and is at index %d; %s is at %d", old.Name, b, newest.Name, a)
+		return fmt.Errorf("%s is at index %d although it was cut off, want it behind %s at %d", old.Name, b, newest.Name, a)
 	}
 	if err := s.stops(ctx, old); err != nil {
 		return err
@@ -203,9 +203,11 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 		revisions = append(revisions, is.Revision)
 	}
 	if revisions[0] <= revisions[1] {
-		return fmt.Errorf("usher recover shows revision %d on %s, and %d on %s, which was cut off", revisions[0], newest.Name, revisions[1], old.Name)
+		return fmt.Errorf("usher recover shows revision %d on %s, and %d on %s, which was cut off",
+			revisions[0], newest.Name, revisions[1], old.Name)
 	}
-	s.saw("%s is behind by %d revisions: usher recover shows it, and refuses there while %s answers", old.Name, revisions[0]-revisions[1], newest.Name)
+	s.saw("%s is behind by %d revisions: usher recover shows it, and refuses there while %s answers",
+		old.Name, revisions[0]-revisions[1], newest.Name)
 	return errors.Join(s.starts(old), s.starts(newest))
 }
 
@@ -225,7 +227,7 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 	}
 	for _, cells := range cellsOf(before.Err, "OTHER SERVER") {
 		if answers := other != nil && cells[0] == other.Name; len(cells) < 4 || (cells[3] == "yes") != answers {
-			return fmt.Errorf("usher recover says of another server %q", cells)
+			return fmt.Errorf("usher recover is wrong about whether another server answers: %q", cells)
 		}
 	}
 	again, err := s.runLine(ctx, survivor, asks, lineRecover, nil, own...)
@@ -250,9 +252,10 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 		return fmt.Errorf("the first write after the recovery: %w", err)
 	}
 	if revision < s.said.Revision+skipped {
-		return fmt.Errorf("revisions go on with %d after %d", revision, s.said.Revision)
+		return fmt.Errorf("first revision after the recovery = %d, want at least %d above %d", revision, skipped, s.said.Revision)
 	}
-	s.saw("recovered from %s, which said: all after revision %d of %s is lost", survivor.Name, s.said.Revision, s.said.AsOf.Format(time.TimeOnly))
+	s.saw("recovered from %s, which said: all after revision %d of %s is lost",
+		survivor.Name, s.said.Revision, s.said.AsOf.Format(time.TimeOnly))
 	return nil
 }
 

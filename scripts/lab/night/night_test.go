@@ -10,21 +10,23 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestBook(t *testing.T) {
-	b := bookOf("Say `usher status` first.\n\n```\nusher recover   # on the survivor\nusher join-token create --quiet --replace bi2 > join.token\n```\nusher not-code\n")
-	for line, want := range map[string]bool{"usher status": true, "usher recover": true, "usher not-code": false, "usher recover --yes": false} {
+func TestRunbookCommandsComeOnlyFromCodeSpansAndBlocks(t *testing.T) {
+	b := bookOf("Say `usher status` first.\n\n" +
+		"```\nusher recover   # on the survivor\nusher join-token create --quiet --replace bi2 > join.token\n```\nusher not-code\n")
+	for line, want := range map[string]bool{
+		"usher status": true, "usher recover": true, "usher not-code": false, "usher recover --yes": false,
+	} {
 		if err := b.has(line); (err == nil) != want {
-			t.Errorf("%s: %v", line, err)
+			t.Errorf("has(%q) = %v, want found: %t", line, err, want)
 		}
 	}
 	got, err := b.arguments("usher join-token create --quiet --replace bi2 > join.token", map[string]string{"bi2": "n3"})
 	if want := []string{"join-token", "create", "--quiet", "--replace", "n3"}; err != nil || !cmp.Equal(got, want) {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("arguments = %q, %v, want %q", got, err, want)
 	}
 }
 
-// TestTheBookIsTheRunbook checks that the runbook contains every command that the scenarios run.
-func TestTheBookIsTheRunbook(t *testing.T) {
+func TestRunbookContainsEveryRehearsedCommand(t *testing.T) {
 	b, err := readBook("../../../docs/runbook.md")
 	testkit.OK(t, err)
 	for _, line := range lines() {
@@ -47,30 +49,30 @@ n3            10.213.1.3:14747  voter  yes      revision 7
 What was acknowledged after revision 790, and came only to servers that are lost, is lost.
 `
 
-func TestSaid(t *testing.T) {
+func TestParsersReadRecoverInspectAndJoinOutput(t *testing.T) {
 	at := time.Date(2026, 11, 23, 4, 5, 6, 0, time.UTC)
 	got, err := saidByRecover(recovers)
 	if err != nil || got != (said{790, at}) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("saidByRecover = %+v, %v, want revision 790 at %s", got, err, at)
 	}
 	if _, err := saidByRecover(strings.Replace(recovers, "after revision 790", "after revision 791", 1)); err == nil {
-		t.Error("two revisions were said")
+		t.Error("saidByRecover accepted two different revisions, want an error")
 	}
 	got, err = saidByInspect("file  x\nrevision     790\nlast change  2026-11-23T04:05:06Z (1 s ago)\n")
 	if err != nil || got != (said{790, at}) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("saidByInspect = %+v, %v, want revision 790 at %s", got, err, at)
 	}
 	env, args, err := joining("a\n\n  USHER_JOIN_TOKEN=ujt_x usher agent --join 10.0.0.1:14747\n")
 	if err != nil || !cmp.Equal(env, []string{"USHER_JOIN_TOKEN=ujt_x"}) || !cmp.Equal(args, []string{"--join", "10.0.0.1:14747"}) {
-		t.Errorf("%v, %v, %v", env, args, err)
+		t.Errorf("joining = %q, %q, %v, want the printed token and --join flag", env, args, err)
 	}
 	rows := cellsOf(recovers, "OTHER SERVER")
 	if len(rows) != 2 || rows[1][0] != "n3" || rows[1][3] != "yes" || rows[0][4] != "no route" {
-		t.Errorf("%q", rows)
+		t.Errorf("cellsOf = %q, want the rows of n1 and n3, with \"no route\" as one cell", rows)
 	}
 }
 
-func TestJudge(t *testing.T) {
+func TestLostWritesMustMatchTheAnnouncedLoss(t *testing.T) {
 	began := time.Date(2026, 11, 23, 4, 5, 0, 0, time.UTC)
 	ack := func(k kind, name, value string, revision uint64) try {
 		at := began.Add(time.Duration(revision) * time.Second)
@@ -94,7 +96,7 @@ func TestJudge(t *testing.T) {
 		is   found
 		said said
 		lost int
-		want string // in the first fault; "" for none
+		want string // part of the first violation; "" for none
 	}{
 		{"all is there", is(row{"3", 8}, "a", "c"), said{}, 0, ""},
 		{"a later write that nobody knows of", is(row{"4", 11}, "a", "c"), said{}, 0, ""},
@@ -113,10 +115,10 @@ func TestJudge(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			v := judge(tries, tc.is, tc.said)
 			if v.Acknowledged != 6 || v.Lost != tc.lost {
-				t.Errorf("%d of %d lost", v.Lost, v.Acknowledged)
+				t.Errorf("judge counts %d of %d acknowledged writes as lost, want %d of 6", v.Lost, v.Acknowledged, tc.lost)
 			}
 			if (tc.want == "") != (len(v.Wrong) == 0) || tc.want != "" && !strings.Contains(v.Wrong[0], tc.want) {
-				t.Errorf("%q, want %q", v.Wrong, tc.want)
+				t.Errorf("violations = %q, want %q in the first", v.Wrong, tc.want)
 			}
 		})
 	}

@@ -39,14 +39,14 @@ func saidByRecover(text string) (said, error) {
 func saidByInspect(text string) (said, error) {
 	r, at := snapshotState.FindStringSubmatch(text), snapshotLast.FindStringSubmatch(text)
 	if r == nil || at == nil {
-		return said{}, fmt.Errorf("usher snapshot does not say of when the file is:\n%s", text)
+		return said{}, fmt.Errorf("usher snapshot does not print the file's revision and last change:\n%s", text)
 	}
 	return saidAs([]string{"", r[1], at[1]})
 }
 
 func saidAs(m []string) (s said, err error) {
 	if m == nil {
-		return s, fmt.Errorf("it does not say of when the state is")
+		return s, fmt.Errorf("it does not print the state's revision and time")
 	}
 	if s.Revision, err = strconv.ParseUint(m[1], 10, 64); err != nil {
 		return s, err
@@ -55,7 +55,7 @@ func saidAs(m []string) (s said, err error) {
 	return s, err
 }
 
-// joining reads the command that a new machine is to run: its environment and arguments.
+// joining finds the printed join command, and returns its environment and the arguments of usher agent.
 func joining(text string) (env, args []string, err error) {
 	m := joinCommand.FindStringSubmatch(text)
 	if m == nil {

@@ -19,7 +19,8 @@ import (
 func reborn(ctx context.Context, s *stage) error {
 	victim := s.w.Nodes[s.rng.IntN(3)]
 	helper := s.w.Others(victim)[s.rng.IntN(2)]
-	if _, err := s.runs(ctx, helper, done, "node", "set", victim.Name, "--weight", "70", "--tags", "loud,north", "--public-name", "bi2.example.com"); err != nil {
+	set := []string{"node", "set", victim.Name, "--weight", "70", "--tags", "loud,north", "--public-name", "bi2.example.com"}
+	if _, err := s.runs(ctx, helper, done, set...); err != nil {
 		return err
 	}
 	before, err := helper.Client.Node(ctx, victim.Name)
@@ -41,7 +42,8 @@ func reborn(ctx context.Context, s *stage) error {
 	if err := os.WriteFile(file, []byte(printed.Out), 0o600); err != nil {
 		return err
 	}
-	if _, err := s.runLine(ctx, victim, done, lineRejoin, map[string]string{"bi1": helper.Addr, "join.token": file}, victim.Own()...); err != nil {
+	means := map[string]string{"bi1": helper.Addr, "join.token": file}
+	if _, err := s.runLine(ctx, victim, done, lineRejoin, means, victim.Own()...); err != nil {
 		return err
 	}
 	if err := victim.Start(); err != nil {
@@ -63,7 +65,8 @@ func (s *stage) sameNode(ctx context.Context, at *world.Node, before api.Node) e
 	if after.ID == before.ID {
 		return fmt.Errorf("%s has its old identity", before.Name)
 	}
-	if after.Weight != before.Weight || after.PublicName != before.PublicName || !slices.Equal(after.Tags, before.Tags) || after.Weight != 70 || len(after.Tags) != 2 {
+	if after.Weight != before.Weight || after.PublicName != before.PublicName || !slices.Equal(after.Tags, before.Tags) ||
+		after.Weight != 70 || len(after.Tags) != 2 {
 		return fmt.Errorf("%s had weight %d, tags %q, public name %q, and has %d, %q, %q",
 			before.Name, before.Weight, before.Tags, before.PublicName, after.Weight, after.Tags, after.PublicName)
 	}
@@ -74,7 +77,7 @@ func (s *stage) sameNode(ctx context.Context, at *world.Node, before api.Node) e
 	}
 	nodes, err := at.Client.Nodes(ctx)
 	if err != nil || len(nodes.Items) != len(s.w.Nodes) {
-		return fmt.Errorf("there are %d nodes (%w)", len(nodes.Items), err)
+		return fmt.Errorf("there are %d nodes (%w), want %d", len(nodes.Items), err, len(s.w.Nodes))
 	}
 	s.saw("%s is back under its name with its weight, tags and public name; its old identity is gone", before.Name)
 	return nil

@@ -165,13 +165,18 @@ func (o options) once(ctx context.Context, i int, s *stage, out io.Writer) error
 
 // report prints the table of results.
 func (o options) report(all []result) error {
-	t := report.Table{Head: []string{"night", "verdict", "what happened and was seen", "acknowledged before", "lost, as was said", "took"}, Left: 3}
+	t := report.Table{Left: 3, Head: []string{
+		"night", "verdict", "what happened and was seen", "acknowledged before", "lost, as was said", "took",
+	}}
 	for i, r := range all {
 		verdict := "passed"
 		if r.Failed != "" {
 			verdict = "FAILED"
 		}
-		t.Rows = append(t.Rows, []string{r.Night, verdict, o.nights[i].about + ": " + strings.Join(r.Checked, "; "), fmt.Sprint(r.Acknowledged), fmt.Sprint(r.Lost), r.Took.Round(time.Second).String()})
+		t.Rows = append(t.Rows, []string{
+			r.Night, verdict, o.nights[i].about + ": " + strings.Join(r.Checked, "; "),
+			fmt.Sprint(r.Acknowledged), fmt.Sprint(r.Lost), r.Took.Round(time.Second).String(),
+		})
 	}
 	return o.Finish([]string{fmt.Sprintf("seed %d", o.Seed)}, []report.Table{t})
 }

@@ -53,7 +53,7 @@ type stage struct {
 	book     book
 	rng      *rand.Rand
 	seed     uint64
-	dir      string // for the history and what is kept
+	dir      string // receives the history, the transcript and any saved logs
 	progress io.Writer
 
 	began    time.Time // the zero of the history's times
@@ -67,7 +67,7 @@ type stage struct {
 	said   said
 	// mustLose means that the scenario is only meaningful if an acknowledged write is lost.
 	mustLose bool
-	alsoGood string // an API token that was printed this night
+	alsoGood string // an admin token that a restore printed, which must work too
 	result   result
 }
 
@@ -101,13 +101,14 @@ func (s *stage) play(ctx context.Context, binary string) (err error) {
 	return s.end(ctx, before)
 }
 
-// begin lets the clients work for a while.
+// begin starts all clients, and lets them work for a few seconds before the incident.
 func (s *stage) begin(ctx context.Context) (err error) {
 	start, cancel := context.WithTimeout(ctx, startWithin)
 	defer cancel()
 	at := map[string]*world.Node{}
 	cfg := load.Config{
-		Seed: s.seed, Rec: s.rec, Writers: 2, Comparers: 2, Readers: 3, Tasks: 2, Sessions: sessions, SocketShare: 5, Document: world.Document,
+		Seed: s.seed, Rec: s.rec, Writers: 2, Comparers: 2, Readers: 3, Tasks: 2, Sessions: sessions, SocketShare: 5,
+		Document:   world.Document,
 		DialEngine: func(ctx context.Context, node, address string) (net.Conn, error) { return at[node].Dial(ctx, address) },
 	}
 	if s.quiet {
@@ -154,7 +155,7 @@ func (s *stage) release() {
 	}
 }
 
-// abandon ends the clients of a cluster that is lost: what they have in progress fails.
+// abandon stops the clients of a lost cluster. Their operations in progress fail.
 func (s *stage) abandon(ctx context.Context) {
 	s.ledger.stop()
 	ctx, cancel := context.WithTimeout(ctx, giveUp)

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// Exit codes of usher that the runbook counts on.
+// The exit codes of usher that the runbook relies on.
 const (
 	done      = 0
 	asks      = 2 // confirmation is needed, but standard input is not a terminal
@@ -23,7 +23,9 @@ const (
 )
 
 // runLine runs a runbook command on a node, with more appended, and checks that it exits with want.
-func (s *stage) runLine(ctx context.Context, n *world.Node, want int, line string, means map[string]string, more ...string) (cluster.Answer, error) {
+func (s *stage) runLine(
+	ctx context.Context, n *world.Node, want int, line string, means map[string]string, more ...string,
+) (cluster.Answer, error) {
 	args, err := s.book.arguments(line, means)
 	if err != nil {
 		return cluster.Answer{}, err
@@ -31,7 +33,7 @@ func (s *stage) runLine(ctx context.Context, n *world.Node, want int, line strin
 	return s.runs(ctx, n, want, append(args, more...)...)
 }
 
-// runs is like types for a command that is not in the runbook.
+// runs is like runLine, for a command that is not in the runbook.
 func (s *stage) runs(ctx context.Context, n *world.Node, want int, args ...string) (cluster.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -43,18 +45,19 @@ func (s *stage) runs(ctx context.Context, n *world.Node, want int, args ...strin
 		return a, err
 	}
 	if a.Status != want {
-		return a, fmt.Errorf("%s on %s ended with %d, not %d:\n%s%s", a.Line, n.Name, a.Status, want, a.Out, a.Err)
+		return a, fmt.Errorf("%s on %s exited with %d, want %d:\n%s%s", a.Line, n.Name, a.Status, want, a.Out, a.Err)
 	}
 	return a, nil
 }
 
-// transcript keeps what a command printed.
+// transcript appends a command and its output to commands.txt.
 func (s *stage) transcript(n *world.Node, a cluster.Answer) error {
 	f, err := os.OpenFile(filepath.Join(s.dir, "commands.txt"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("keep what a command printed: %w", err)
 	}
-	_, err = fmt.Fprintf(f, "--- %s, %s: %s\n%s%s--- exit %d\n\n", time.Now().UTC().Format("15:04:05"), n.Name, a.Line, a.Out, a.Err, a.Status)
+	_, err = fmt.Fprintf(f, "--- %s, %s: %s\n%s%s--- exit %d\n\n",
+		time.Now().UTC().Format("15:04:05"), n.Name, a.Line, a.Out, a.Err, a.Status)
 	return errors.Join(err, f.Close())
 }
 
@@ -97,7 +100,8 @@ func (s *stage) status(ctx context.Context, n *world.Node, words ...string) erro
 	if err != nil {
 		return err
 	}
-	err = cluster.Until(ctx, 30*time.Second, fmt.Sprintf("usher status on %s shows %q", n.Name, words), func(ctx context.Context) (err error) {
+	what := fmt.Sprintf("usher status on %s shows %q", n.Name, words)
+	err = cluster.Until(ctx, 30*time.Second, what, func(ctx context.Context) (err error) {
 		if a, err = n.Usher(ctx, args...); err != nil {
 			return err
 		}

@@ -14,7 +14,7 @@ import (
 const (
 	writePace    = 60 * time.Millisecond
 	writePatient = 2 * time.Second
-	byHand       = "by-hand" // the task that is asked to run
+	byHand       = "by-hand" // the task that the writers run manually
 	firstKey     = 3         // index of the ledger's first setting; the load uses the earlier ones
 )
 
@@ -43,7 +43,10 @@ func openWriters(ctx context.Context, nodes []*world.Node) (*writers, error) {
 
 // specOf returns a task definition that is unique to n, and never due during the rehearsal.
 func specOf(n int) api.TaskSpec {
-	return api.TaskSpec{Document: world.Document, Every: api.Duration(time.Duration(24+n) * time.Hour), Start: time.Now().AddDate(1, 0, 0).Truncate(time.Hour)}
+	return api.TaskSpec{
+		Document: world.Document, Every: api.Duration(time.Duration(24+n) * time.Hour),
+		Start: time.Now().AddDate(1, 0, 0).Truncate(time.Hour),
+	}
 }
 
 func (w *writers) stop() {
@@ -51,8 +54,7 @@ func (w *writers) stop() {
 	w.wg.Wait()
 }
 
-// onlyTokens leaves settings and tasks alone from now on. It returns when no other write is
-// in progress.
+// onlyTokens restricts the writers to API tokens, and waits until all other writes have finished or timed out.
 func (w *writers) onlyTokens() {
 	w.mu.Lock()
 	w.tokens = true
@@ -82,14 +84,14 @@ func (w *writers) write(id int) {
 	}
 }
 
-// add notes a write.
+// add records a write in the ledger.
 func (w *writers) add(t try) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.tries = append(w.tries, t)
 }
 
-// tryOnce makes one write.
+// tryOnce makes the n-th write of writer id, cycling through the kinds of object.
 func (w *writers) tryOnce(node *world.Node, id, n int) try {
 	ctx, cancel := context.WithTimeout(context.Background(), writePatient)
 	defer cancel()

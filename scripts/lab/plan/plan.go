@@ -13,7 +13,7 @@ import (
 // Role selects a fault's victim. The actual node is determined when the fault is injected.
 type Role string
 
-// Roles.
+// The nodes that a fault can strike.
 const (
 	Leader   Role = "leader"
 	Follower Role = "follower"
@@ -21,16 +21,16 @@ const (
 	All      Role = "all" // all nodes, or victims that the fault selects
 )
 
-// Kind is a fault as the plan knows it. The name is the one of package fault.
+// Kind describes a type of fault for planning. Package fault implements it under the same name.
 type Kind struct {
 	Name  string
 	About string
 	Roles []Role // one is chosen at random
 	// Min and Max bound the fault's duration. If they are zero, it lasts until its work is done.
 	Min, Max time.Duration
-	Alone    bool // nothing else happens meanwhile
+	Alone    bool // never overlaps another fault
 	Disks    bool // needs a separate file system for each node
-	Long     bool // takes over ten seconds as a rule: not in the smallest size
+	Long     bool // usually takes over ten seconds, so the smallest size omits it
 }
 
 // Use is one planned injection of a fault.
@@ -82,16 +82,16 @@ type Size struct {
 	Name  string
 	Runs  int
 	Nodes []int // cluster sizes, which the runs cycle through
-	Steps int   // of a run
+	Steps int   // per run
 	Pairs int   // percentage of steps with two faults
-	Long  bool  // with the faults that take long
+	Long  bool  // includes the kinds that are marked Long
 	// Longest caps the duration of faults that have a Min and Max.
 	Longest  time.Duration
 	Rest     time.Duration // between two steps, at most
 	Sessions int
 }
 
-// Sizes, the smallest first.
+// Sizes returns all presets, the smallest first.
 func Sizes() []Size {
 	return []Size{
 		{Name: "smoke", Runs: 1, Nodes: []int{3}, Steps: 8, Longest: 1500 * time.Millisecond, Rest: 500 * time.Millisecond, Sessions: 60},
@@ -110,7 +110,7 @@ func SizeOf(name string) (Size, bool) {
 	return all[i], true
 }
 
-// smoke is what the smallest size does: each kind of loss once, quickly.
+// smoke returns the faults of the smallest size, which injects each of them once, briefly.
 func smoke() []string {
 	return []string{"kill", "isolate", "pause", "power-cut", "one-way", "clock", "delay", "kill-all"}
 }
@@ -144,7 +144,7 @@ func Make(seed uint64, size Size, kinds []Kind, run, nodes int, chosen bool) (Ru
 	return out, nil
 }
 
-// sized are the kinds that a size has.
+// sized returns those of the kinds that the size includes.
 func sized(size Size, kinds []Kind) []Kind {
 	var out []Kind
 	for _, k := range kinds {
@@ -159,7 +159,7 @@ func sized(size Size, kinds []Kind) []Kind {
 func use(r *rand.Rand, k Kind, size Size, after time.Duration) Use {
 	u := Use{Fault: k.Name, Role: k.Roles[r.IntN(len(k.Roles))], Pick: r.Uint64(), After: after}
 	if most := max(min(k.Max, size.Longest), k.Min); most > 0 {
-		// Short ones are as interesting as long ones: the square makes them more frequent.
+		// Squaring makes short faults more frequent. They are as interesting as long ones.
 		f := r.Float64()
 		u.Length = (k.Min + time.Duration(f*f*float64(most-k.Min))).Round(10 * time.Millisecond)
 	}

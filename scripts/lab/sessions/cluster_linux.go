@@ -29,13 +29,13 @@ const (
 	healWithin  = time.Minute
 )
 
-// stage is a world with sessions at its doors.
+// stage is a cluster with simulated users at its doors.
 type stage struct {
 	m    *measurement
 	w    *world.World
 	load *load.Load
 	rec  *history.Recorder
-	path string // of the history
+	path string // the history file
 	loss history.Loss
 }
 
@@ -114,7 +114,8 @@ func (c *stage) ops(ctx context.Context) ([]history.Op, error) {
 // fault creates a fault on victim that records its injection time.
 func (c *stage) fault(what string, victim *world.Node) (fault.Fault, error) {
 	e := fault.Env{
-		World: c.w, Use: plan.Use{Role: plan.Leader, Pick: c.m.Seed, Length: after}, Victim: victim, Rand: rand.New(rand.NewPCG(c.m.Seed, 0)),
+		World: c.w, Use: plan.Use{Role: plan.Leader, Pick: c.m.Seed, Length: after}, Victim: victim,
+		Rand: rand.New(rand.NewPCG(c.m.Seed, 0)),
 		Lost: func(n *world.Node, kind history.LossKind) {
 			c.loss = history.Loss{Node: n.Name, Kind: kind, At: c.rec.Now()}
 			c.load.Lost(n.Name, c.loss.At)
@@ -153,7 +154,7 @@ func (c *stage) lose(ctx context.Context, what string) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healWithin)
 		defer cancel()
 		if err := f.Heal(ctx); err != nil {
-			c.m.Say("  not healed: %v", err) // the world ends now anyway
+			c.m.Say("  not healed: %v", err) // the cluster is removed next anyway
 		}
 	}()
 	if err := f.Inject(ctx); err != nil {
@@ -201,7 +202,8 @@ func (c *stage) withoutQuorum(ctx context.Context) error {
 	}
 	since, began := c.rec.Now(), time.Now()
 	// Make sure that the node has noticed the loss of the quorum.
-	if err := cluster.Until(ctx, 10*time.Second, "the node says that there is no quorum", func(ctx context.Context) error { return hasNone(ctx, left) }); err != nil {
+	noticed := func(ctx context.Context) error { return hasNone(ctx, left) }
+	if err := cluster.Until(ctx, 10*time.Second, "the node says that there is no quorum", noticed); err != nil {
 		return err
 	}
 	if err := cluster.Sleep(ctx, time.Until(began.Add(c.m.stretch))); err != nil {
@@ -222,6 +224,7 @@ func (c *stage) withoutQuorum(ctx context.Context) error {
 	return nil
 }
 
+// hasNone returns an error unless the node reports that there is no quorum.
 func hasNone(ctx context.Context, n *world.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

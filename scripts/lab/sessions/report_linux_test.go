@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-func TestGoals(t *testing.T) {
+func TestLateFailedOrDisturbedSessionsMissTheirGoals(t *testing.T) {
 	well := history.Moved{Sessions: 3, Owned: 1, Moved: 1, Elsewhere: []time.Duration{2 * time.Second}}
 	with := func(change func(*history.Moved)) *measurement {
 		m := well
@@ -40,14 +40,14 @@ func TestGoals(t *testing.T) {
 				}
 			}
 			if !slices.EqualFunc(missed, tc.missed, strings.HasSuffix) {
-				t.Errorf("%q, want %q", missed, tc.missed)
+				t.Errorf("missed goals = %q, want names that end in %q", missed, tc.missed)
 			}
 			what := killed
 			if tc.m.kept != nil {
 				what = noQuorum
 			}
 			if wrong := len(tc.missed) > 0; tc.m.wrong(what) != wrong {
-				t.Errorf("wrong: %t", !wrong)
+				t.Errorf("wrong(%s) = %t, want %t", what, !wrong, wrong)
 			}
 		})
 	}

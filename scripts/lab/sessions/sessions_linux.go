@@ -20,7 +20,7 @@ import (
 // Name is the name of the subcommand.
 const Name = "sessions"
 
-// Losses, in their order.
+// The kinds of failure, in the order in which they are measured.
 const (
 	killed   = "killed"
 	silent   = "black-holed"

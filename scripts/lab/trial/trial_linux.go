@@ -34,7 +34,7 @@ func Parse(ctx context.Context, name string, args []string, out, progress io.Wri
 	return r, err
 }
 
-// Place makes the empty directory for what one cluster leaves behind.
+// Place creates an empty directory for one cluster's logs and history.
 func (r Run) Place(cluster string) (string, error) {
 	dir, err := filepath.Abs(filepath.Join(r.Dir, filepath.Base(r.Name), cluster))
 	if err == nil {

@@ -54,7 +54,7 @@ func openDisk(ctx context.Context, dir, name string) (*disk, error) {
 	return d, d.attach(ctx)
 }
 
-// format makes it empty. It must not be attached.
+// format creates an empty file system. The disk must not be mounted.
 func (d *disk) format(ctx context.Context) error {
 	return run(ctx, "mkfs.ext4", "-q", "-F", "-m", "0", d.image)
 }

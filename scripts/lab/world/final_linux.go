@@ -21,8 +21,8 @@ const askWithin = 2 * time.Second
 
 // Stored is the state that results from replaying a node's snapshot and its entire log.
 type Stored struct {
-	Hashes map[uint64]string // of the last few revisions, one per entry
-	Last   uint64            // revision
+	Hashes map[uint64]string // state hashes by revision, for the last few log entries
+	Last   uint64            // the final revision
 }
 
 // lastEntries is the number of final log entries after which the state is hashed. The agents are stopped one by one, so their logs
@@ -64,8 +64,7 @@ func (n *Node) Replay() (_ Stored, err error) {
 	return s, nil
 }
 
-// Stored stops all agents and reads what is on their disks. at is the last revision that
-// all of them have a hash of.
+// Stored stops all agents and replays their disks. at is the latest revision for which every node has a hash.
 func (w *World) Stored(ctx context.Context) (all map[string]Stored, at uint64, err error) {
 	all = map[string]Stored{}
 	common := map[uint64]int{}
@@ -101,7 +100,7 @@ func entryAt[T any](get func(uint64, *T) error, i uint64) (*T, error) {
 	return entry, get(i, entry)
 }
 
-// restore takes the newest snapshot, and returns the index of its last entry.
+// restore loads the newest snapshot, if any, and returns the index of its last entry.
 func restore(stores *raftdisk.Stores, machine *fsm.FSM) (uint64, error) {
 	list, err := stores.Snapshots.List()
 	if err != nil || len(list) == 0 {
@@ -133,7 +132,7 @@ func (n *Node) OpenFiles() ([]string, error) {
 	return out, nil
 }
 
-// Connections are the TCP connections of the node's network, as the kernel lists them.
+// Connections returns the kernel's list of the TCP connections in the node's namespace.
 func (n *Node) Connections() ([]byte, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/tcp", n.PID()))
 	if err != nil {
@@ -142,7 +141,7 @@ func (n *Node) Connections() ([]byte, error) {
 	return text, nil
 }
 
-// Settings are all settings as the node has them.
+// Settings returns the node's local copy of all settings.
 func (n *Node) Settings(ctx context.Context) (api.List[api.Setting], error) {
 	return n.Client.Settings(ctx, api.Stale())
 }
@@ -155,7 +154,7 @@ func (n *Node) Term(ctx context.Context) (uint64, error) {
 	return s.Raft.Term, err
 }
 
-// Goroutines counts those of the node's agent: see countGoroutines.
+// Goroutines returns the number of the agent's goroutines, without the door's idle workers.
 func (n *Node) Goroutines(ctx context.Context) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()

@@ -22,7 +22,7 @@ const (
 	moreGoroutines  = 30
 )
 
-// Resources of all agents, in the order of the nodes.
+// Resources returns each agent's counts, in the order of the nodes.
 func (w *World) Resources(ctx context.Context) ([]Resources, error) {
 	var out []Resources
 	for _, n := range w.Nodes {

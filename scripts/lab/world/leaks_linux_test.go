@@ -2,7 +2,7 @@ package world
 
 import "testing"
 
-func TestLeaked(t *testing.T) {
+func TestLeakCheckDetectsGrowthButToleratesLeaderChange(t *testing.T) {
 	before := []Resources{{"n1", 60, 130}, {"n2", 40, 100}, {"n3", 41, 99}}
 	for _, tc := range []struct {
 		name string
@@ -21,12 +21,12 @@ func TestLeaked(t *testing.T) {
 		{"a node less", []Resources{{"n2", 40, 100}, {"n3", 41, 99}}, 0, false},
 	} {
 		if err := leaked(before, tc.now, tc.kept); (err != nil) != tc.want {
-			t.Errorf("%s: %v", tc.name, err)
+			t.Errorf("leaked(%s) = %v, want a leak: %t", tc.name, err, tc.want)
 		}
 	}
 }
 
-func TestCountDescriptors(t *testing.T) {
+func TestDescriptorCountSkipsFilesKeptOpenByDesign(t *testing.T) {
 	const segment, past = "/data/raft/wal/1.wal", "/lab/.usher/past"
 	for name, c := range map[string]struct {
 		files []string
@@ -41,17 +41,17 @@ func TestCountDescriptors(t *testing.T) {
 		"a file of the library": {[]string{past + "/sales.csv"}, 1},
 	} {
 		if got := countDescriptors(c.files); got != c.want {
-			t.Errorf("%s: %d, want %d", name, got, c.want)
+			t.Errorf("countDescriptors(%s) = %d, want %d", name, got, c.want)
 		}
 	}
 }
 
-func TestCountGoroutines(t *testing.T) {
+func TestGoroutineCountSkipsIdleWorkers(t *testing.T) {
 	const worker = "usher/agent/wire/serve.(*workers).run(0x1)\n\tworkers.go:34\n"
 	idle := "goroutine 1 [select]:\n" + worker
 	busy := "goroutine 2 [IO wait]:\nusher/agent/wire/serve.(*Conn).run(0x2)\n\tconn.go:90\n" + worker
 	other := "goroutine 3 [running]:\nmain.main()\n\tmain.go:1\n"
 	if got := countGoroutines(idle + "\n" + busy + "\n" + other); got != 2 {
-		t.Errorf("%d goroutines, want 2", got)
+		t.Errorf("countGoroutines = %d, want 2", got)
 	}
 }

@@ -41,13 +41,11 @@ const API = "127.0.0.1:14748"
 // As returns a client that authenticates with token over TCP. The Unix socket would not test the token, because it identifies
 // callers by their OS user.
 func (n *Node) As(token string) (*api.Client, error) {
-	return api.NewClient(api.ClientConfig{Address: "http://" + API, Token: token, Dial: func(ctx context.Context, _, address string) (net.Conn, error) {
-		return n.Dial(ctx, address)
-	}})
+	dial := func(ctx context.Context, _, address string) (net.Conn, error) { return n.Dial(ctx, address) }
+	return api.NewClient(api.ClientConfig{Address: "http://" + API, Token: token, Dial: dial})
 }
 
-// CopyData copies a directory of the data directory, as it is now; what is not there is not
-// copied.
+// CopyData copies a subdirectory of the node's data directory, if it exists.
 func (n *Node) CopyData(name, to string) error {
 	from := filepath.Join(n.Data(), name)
 	if _, err := os.Stat(from); errors.Is(err, os.ErrNotExist) {
@@ -56,7 +54,7 @@ func (n *Node) CopyData(name, to string) error {
 	return run(context.Background(), "cp", "-a", "--sparse=always", from, to)
 }
 
-// Fill makes a file that leaves no room on its file system.
+// Fill creates a file that takes all free space on its file system.
 func Fill(name string) error {
 	file, err := os.Create(name)
 	if err != nil {
@@ -77,12 +75,10 @@ func Fill(name string) error {
 	return nil
 }
 
-// ErrNoQuota means that this machine has no controller for CPU time that we may
-// use.
+// ErrNoQuota means that this machine has no usable cgroup controller for CPU time.
 var ErrNoQuota = errors.New("there is no cgroup controller for processor time here")
 
-// cgroupRoots are where control groups for CPU time may be: of version 2, and
-// of version 1.
+// The roots of cgroup v2 and of v1's CPU controller, and the period over which a quota applies.
 const (
 	cgroupTwo   = "/sys/fs/cgroup"
 	cgroupOne   = "/sys/fs/cgroup/cpu"
@@ -95,7 +91,7 @@ type quota struct {
 	two bool
 }
 
-// quotaRoot is where groups can be made.
+// quotaRoot returns the directory in which CPU cgroups can be created. two reports that it is cgroup v2.
 func quotaRoot() (dir string, two bool, err error) {
 	if _, err := os.Stat(filepath.Join(cgroupOne, "cpu.cfs_quota_us")); err == nil {
 		return cgroupOne, false, nil
@@ -136,7 +132,7 @@ func LimitCPU(percent int) (prefix []string, remove func() error, err error) {
 	return []string{"sh", "-c", `echo $$ >"$0" && exec "$@"`, filepath.Join(q.dir, "cgroup.procs")}, remove, nil
 }
 
-// set bounds the group to a share of one core; 0 takes the bound away.
+// set limits the group to a percentage of one core. Zero removes the limit.
 func (q *quota) set(percent int) error {
 	period := quotaPeriod.Microseconds()
 	name, text := "cpu.cfs_quota_us", "-1"

@@ -20,7 +20,7 @@ const (
 	doorPort    = 8080
 )
 
-const hostPart = 254 // of the bridge's address
+const hostPart = 254 // the last octet of the bridge's address
 
 // network is a bridge in the host's namespace that connects the nodes.
 type network struct {
@@ -52,7 +52,7 @@ func openNetwork(ctx context.Context, tag string, pid, nodes int) (*network, err
 	return n, nil
 }
 
-// bridgeOf is the bridge's name, which the kernel bounds to 15 bytes.
+// bridgeOf returns the bridge's name. It is short because the kernel limits interface names to 15 bytes.
 func bridgeOf(pid int) string { return fmt.Sprintf("ul%d", pid) }
 
 // freePrefix finds a network that this machine does not use.
@@ -147,5 +147,6 @@ func output(ctx context.Context, input, name string, args ...string) (string, er
 
 // throttle limits the i-th node's outgoing traffic to a rate such as 200mbit.
 func (n *network) throttle(ctx context.Context, i int, rate string) error {
-	return run(ctx, "ip", "netns", "exec", n.namespace(i), "tc", "qdisc", "replace", "dev", "uplink", "root", "tbf", "rate", rate, "burst", "256kb", "latency", "50ms")
+	return run(ctx, "ip", "netns", "exec", n.namespace(i), "tc", "qdisc", "replace", "dev", "uplink",
+		"root", "tbf", "rate", rate, "burst", "256kb", "latency", "50ms")
 }

@@ -56,8 +56,7 @@ func (n *Node) Dial(ctx context.Context, address string) (net.Conn, error) {
 // start goroutines that make more.
 func (n *Node) Here(f func() error) error { return inNamespace(n.w.net.namespace(n.index), f) }
 
-// Reaches reports whether a TCP connection from this node's machine to the cluster port of
-// another one comes about within the time.
+// Reaches reports whether this node's machine can connect to another node's cluster port within the time limit.
 func (n *Node) Reaches(ctx context.Context, to *Node, within time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
@@ -76,7 +75,8 @@ func (n *Node) Throttle(ctx context.Context, rate string) error {
 
 // Rules adds an nftables table with the given chains to the node's namespace. family is inet, or ip for NAT.
 func (n *Node) Rules(ctx context.Context, family, name, chains string) error {
-	_, err := output(ctx, "table "+family+" "+name+" {\n"+chains+"\n}\n", "ip", "netns", "exec", n.w.net.namespace(n.index), "nft", "-f", "-")
+	table := "table " + family + " " + name + " {\n" + chains + "\n}\n"
+	_, err := output(ctx, table, "ip", "netns", "exec", n.w.net.namespace(n.index), "nft", "-f", "-")
 	return err
 }
 
@@ -121,7 +121,7 @@ func (n *Node) Freeze() error {
 // Thaw ends Freeze.
 func (n *Node) Thaw() error { return n.disk.thaw() }
 
-// Quota bounds the node to a share of one core, in percent; 0 is no bound.
+// Quota limits the node to a percentage of one core. Zero removes the limit.
 func (n *Node) Quota(percent int) error {
 	if n.quota == nil {
 		if percent == 0 {
@@ -141,7 +141,7 @@ func (n *Node) Quota(percent int) error {
 	return n.quota.set(percent)
 }
 
-// Throttled is how often the node had to wait for its quota.
+// Throttled returns how often the node had to wait for its quota.
 func (n *Node) Throttled() (int, error) {
 	if n.quota == nil {
 		return 0, ErrNoQuota
@@ -162,7 +162,7 @@ func (n *Node) SetClock(ahead time.Duration) error {
 	return nil
 }
 
-// Hits is how many packets the counters of a table of rules have counted.
+// Hits returns the sum of the packet counters in a table that Rules added.
 func (n *Node) Hits(ctx context.Context, family, name string) (int, error) {
 	text, err := output(ctx, "", "ip", "netns", "exec", n.w.net.namespace(n.index), "nft", "list", "table", family, name)
 	if err != nil {
@@ -181,7 +181,7 @@ func (n *Node) Hits(ctx context.Context, family, name string) (int, error) {
 	return sum, nil
 }
 
-// Leave takes the node out of its cluster, as its operator does on the machine itself.
+// Leave runs usher leave --purge on the node.
 func (n *Node) Leave(ctx context.Context) error {
 	a, err := n.Usher(ctx, "leave", "--yes", "--purge", "--data-dir", n.Data())
 	if err == nil && a.Status != 0 {

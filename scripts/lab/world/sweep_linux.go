@@ -40,13 +40,13 @@ func Sweep(ctx context.Context) ([]string, error) {
 	return all, errs
 }
 
-// runs reports whether the process is a laboratory, or a measurement in one of its worlds.
+// runs reports whether pid belongs to a running laboratory or benchmark.
 func runs(pid int) bool {
 	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 	return err == nil && slices.Contains([]string{"lab", "bench"}, strings.TrimSpace(string(name)))
 }
 
-// everyName lists whatever may carry a tag.
+// everyName returns the names of all temporary files, network namespaces and cgroups, any of which may carry a tag.
 func everyName() []string {
 	var out []string
 	for _, dir := range []string{os.TempDir(), "/run/netns", cgroupOne, cgroupTwo} {
@@ -99,7 +99,7 @@ func there(link string) bool {
 	return err == nil
 }
 
-// mounts below directories with the tag, the innermost first.
+// mounts returns the mount points below directories with the tag, the innermost first.
 func mounts(tag string) []string {
 	text, _ := os.ReadFile("/proc/self/mounts")
 	var out []string
@@ -122,7 +122,7 @@ func ports(pid int) []string {
 	return out
 }
 
-// loops are loop devices whose files carry the tag.
+// loops returns the loop devices whose backing files carry the tag.
 func loops(tag string) []string {
 	files, _ := filepath.Glob("/sys/block/loop*/loop/backing_file")
 	var out []string

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
-// Program is the name of Config.Program.
+// Program is the name by which tasks refer to Config.Program.
 const Program = "lab"
 
 // Documents that every engine has.
@@ -30,12 +30,12 @@ const SlowReloads = "USHER_LAB_RELOAD=" + SlowDocument + "=3s"
 
 // Config describes the cluster to create.
 type Config struct {
-	Binary string // of usher, built with the tag lab
+	Binary string // path of usher, built with the tag lab
 	Nodes  int
 	Spare  int      // further machines, with disks and without agents
 	Disks  bool     // each node has a file system of its own, which can lose power
 	API    bool     // also serve the admin API at the address API, where a token is required
-	Env    []string // of the agents, NAME=VALUE; USHER_... changes how they are configured
+	Env    []string // NAME=VALUE entries for the agents' environment
 	// Program is the command that tasks run under the name in the constant Program. The node's library directory is appended as an
 	// argument.
 	Program string
@@ -46,14 +46,14 @@ type World struct {
 	*cluster.Cluster // the agents of Nodes, in their order
 	Dir              string
 	Nodes            []*Node
-	Spare            []*Node // machines that are no members
+	Spare            []*Node // machines that are not members
 
 	cfg  Config
 	all  []*Node
 	pid  int
 	tag  string
 	net  *network
-	over bool // the agents were ended
+	over bool // End was called
 }
 
 // Missing returns the reason why this machine cannot run the laboratory, or "" if it can.
@@ -72,7 +72,7 @@ func Missing() string {
 	return noNetworks()
 }
 
-// noNetworks says why there can be no namespaces and rules here, as in most containers.
+// noNetworks returns why network namespaces or nftables rules cannot be created, as in most containers, or "" if they can.
 func noNetworks() string {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -148,7 +148,7 @@ func (w *World) add(ctx context.Context, i int) (err error) {
 	return nil
 }
 
-// clockFile holds the offset of an agent's wall clock.
+// clockFile returns the path of the file that holds the offset of an agent's wall clock.
 func (w *World) clockFile(name string) string { return filepath.Join(w.Dir, name+".clock") }
 
 func (w *World) documents() string { return filepath.Join(w.Dir, "documents") }
@@ -161,7 +161,7 @@ func (w *World) nameOf(i int) string {
 	return fmt.Sprintf("spare%d", i-w.cfg.Nodes+1)
 }
 
-// rows of the document; enough that a reload takes a moment.
+// rows is the size of each document, large enough that a reload takes a moment.
 const rows = 2000
 
 func (w *World) makeDocuments() error {
@@ -189,7 +189,7 @@ func (w *World) Close() error {
 	defer cancel()
 	w.End(ctx)
 	_, err := sweep(ctx, w.pid)
-	// A loop device goes when its last holder lets go.
+	// A loop device disappears only when its last user has closed it.
 	return errors.Join(err, cluster.Until(ctx, 20*time.Second, "everything is removed", func(context.Context) error {
 		if left := Leftovers(w.pid); len(left) > 0 {
 			return fmt.Errorf("left are %v", left)
@@ -213,12 +213,12 @@ func (w *World) End(ctx context.Context) {
 	}
 }
 
-// Others are all nodes but these.
+// Others returns all nodes except the given ones.
 func (w *World) Others(but ...*Node) []*Node {
 	return slices.DeleteFunc(slices.Clone(w.Nodes), func(n *Node) bool { return slices.Contains(but, n) })
 }
 
-// Find is the node of that name, or nil.
+// Find returns the member with that name, or nil.
 func (w *World) Find(name string) *Node {
 	for _, n := range w.Nodes {
 		if n.Name == name {

@@ -168,7 +168,8 @@ func (f files) archive(out io.Writer, at time.Time) error {
 	w := tar.NewWriter(out)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		e := all[name]
-		if err := w.WriteHeader(&tar.Header{Name: name, Mode: e.mode, Uid: e.owner, Gid: e.owner, Size: int64(len(e.data)), ModTime: at}); err != nil {
+		header := &tar.Header{Name: name, Mode: e.mode, Uid: e.owner, Gid: e.owner, Size: int64(len(e.data)), ModTime: at}
+		if err := w.WriteHeader(header); err != nil {
 			return err
 		}
 		if _, err := w.Write(e.data); err != nil {

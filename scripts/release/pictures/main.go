@@ -1,6 +1,7 @@
 //go:build linux
 
-// Command pictures takes the manual's screenshots of the console and the portal from a running demo. See scripts/release/screenshots.sh.
+// Command pictures takes the manual's screenshots of the console and the portal from a running demo. See
+// scripts/release/screenshots.sh.
 package main
 
 import (
@@ -53,7 +54,7 @@ func main() {
 	}
 	if err := run(ctx, os.Args[1], os.Args[2]); err != nil {
 		fmt.Fprintln(os.Stderr, "pictures:", err)
-		os.Exit(1) //nolint:gocritic // all has ended
+		os.Exit(1) //nolint:gocritic // nothing is left to cancel
 	}
 }
 
@@ -112,7 +113,7 @@ func run(ctx context.Context, usher, dir string) (err error) {
 	})
 }
 
-// save writes what the tab shows.
+// save writes a compressed screenshot of the tab to file.
 func save(p *browser.Tab, file string) error {
 	var shot struct{ Data string }
 	p.Do("Page.captureScreenshot", map[string]any{"format": "png"}, &shot)
@@ -132,5 +133,5 @@ func save(p *browser.Tab, file string) error {
 		return fmt.Errorf("it has %d bytes, more than %d", small.Len(), maxBytes)
 	}
 	fmt.Printf("%s: %d bytes\n", file, small.Len())
-	return os.WriteFile(file, small.Bytes(), 0o644) //nolint:gosec // it is for everybody
+	return os.WriteFile(file, small.Bytes(), 0o644) //nolint:gosec // the screenshots are public
 }

@@ -30,7 +30,8 @@ func (d *demonstration) work(ctx context.Context) error {
 	if _, err := c.SetSetting(ctx, "user.source", "header"); err != nil {
 		return err
 	}
-	if err := c.RemoveTask(ctx, "reload-sales"); err != nil { // it runs twice a minute, which is unrealistic and fails on a busy machine
+	// The demo's own task runs twice a minute, which is unrealistic and fails on a busy machine.
+	if err := c.RemoveTask(ctx, "reload-sales"); err != nil {
 		return err
 	}
 	tasks := map[string]api.TaskSpec{
@@ -69,7 +70,7 @@ func (d *demonstration) work(ctx context.Context) error {
 	return nil
 }
 
-// wait returns when every task has run, and none runs.
+// wait returns once every task has run and none is still running.
 func wait(ctx context.Context, c *api.Client) error {
 	for {
 		l, err := c.Tasks(ctx)

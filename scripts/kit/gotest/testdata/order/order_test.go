@@ -14,6 +14,6 @@ func TestToldBeforeDone(t *testing.T) {
 		done.Store(true)
 	}()
 	if <-told; !done.Load() {
-		t.Error("not done yet")
+		t.Error("done is false after the notification, want true")
 	}
 }

@@ -71,7 +71,7 @@ func files(ctx context.Context, args []string, out, progress io.Writer) error {
 		r.Say("round %d of %d", round+1, rounds)
 		cfg := cluster.Config{Binary: r.Binary, Nodes: 2, Engines: []string{"builtin", "builtin"}, Libraries: true}
 		err := onCluster(ctx, cfg, func(c *cluster.Cluster) error {
-			b := &fileBench{c: c, dir: c.Agents[0].Top(), rsync: rsync, sshd: sshd}
+			b := &transferHosts{c: c, dir: c.Agents[0].Top(), rsync: rsync, sshd: sshd}
 			defer b.close()
 			if err := b.open(ctx); err != nil {
 				return err
@@ -140,8 +140,8 @@ func medians(all []transfer) (took, cpu float64) {
 	return report.Median(a), report.Median(b)
 }
 
-// fileBench holds a two-node cluster and an SSH server.
-type fileBench struct {
+// transferHosts holds a two-node cluster and an SSH server.
+type transferHosts struct {
 	c           *cluster.Cluster
 	dir         string
 	rsync, sshd string
@@ -151,7 +151,7 @@ type fileBench struct {
 	folders     []string
 }
 
-func (b *fileBench) open(ctx context.Context) (err error) {
+func (b *transferHosts) open(ctx context.Context) (err error) {
 	if b.folders, err = makeLibrary(ctx, b.c); err != nil || b.rsync == "" {
 		return err
 	}
@@ -181,7 +181,7 @@ func makeLibrary(ctx context.Context, c *cluster.Cluster) (folders []string, err
 }
 
 // serve starts an SSH server on loopback that accepts only a newly generated key.
-func (b *fileBench) serve(ctx context.Context) error {
+func (b *transferHosts) serve(ctx context.Context) error {
 	ports, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
 		return err
@@ -219,7 +219,7 @@ func (b *fileBench) serve(ctx context.Context) error {
 	})
 }
 
-func (b *fileBench) close() {
+func (b *transferHosts) close() {
 	if b.server != nil {
 		b.server.Process.Kill() //nolint:errcheck // an error means that it has already exited
 		b.server.Wait()         //nolint:errcheck // it was killed
@@ -229,10 +229,10 @@ func (b *fileBench) close() {
 	}
 }
 
-func (b *fileBench) path(name string) string { return filepath.Join(b.dir, name) }
+func (b *transferHosts) path(name string) string { return filepath.Join(b.dir, name) }
 
 // make writes the source files with incompressible content.
-func (b *fileBench) make(w fileWork) error {
+func (b *transferHosts) make(w fileWork) error {
 	dir := b.path("source")
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
@@ -256,7 +256,7 @@ func (b *fileBench) make(w fileWork) error {
 }
 
 // publish measures replication by usher. The clock starts when the first node has all the data, as it would after a reload.
-func (b *fileBench) publish(ctx context.Context, w fileWork) (transfer, error) {
+func (b *transferHosts) publish(ctx context.Context, w fileWork) (transfer, error) {
 	client := b.c.Agents[0].Client
 	var changes []api.FileChange
 	err := filepath.WalkDir(b.path("source"), func(name string, d fs.DirEntry, err error) error {
@@ -293,7 +293,7 @@ func (b *fileBench) publish(ctx context.Context, w fileWork) (transfer, error) {
 }
 
 // everywhere waits until the files appear in both folders.
-func (b *fileBench) everywhere(ctx context.Context, all ...api.FileChange) error {
+func (b *transferHosts) everywhere(ctx context.Context, all ...api.FileChange) error {
 	for _, dir := range b.folders {
 		for _, c := range slices.Backward(all) { // start with the file that arrives last
 			for {
@@ -310,7 +310,7 @@ func (b *fileBench) everywhere(ctx context.Context, all ...api.FileChange) error
 }
 
 // copy measures the transfer with rsync over ssh.
-func (b *fileBench) copy(ctx context.Context) (transfer, error) {
+func (b *transferHosts) copy(ctx context.Context) (transfer, error) {
 	me, err := user.Current()
 	if err != nil {
 		return transfer{}, err
@@ -336,7 +336,7 @@ func (b *fileBench) copy(ctx context.Context) (transfer, error) {
 }
 
 // synchronise measures the transfer between two new Syncthing instances.
-func (b *fileBench) synchronise(ctx context.Context, program string) (transfer, error) {
+func (b *transferHosts) synchronise(ctx context.Context, program string) (transfer, error) {
 	dir := b.path("syncthing")
 	s, err := startSyncthing(ctx, program, dir)
 	if err != nil {
@@ -348,7 +348,7 @@ func (b *fileBench) synchronise(ctx context.Context, program string) (transfer, 
 }
 
 // visible measures how long a file of 1 MiB takes until both folders show it.
-func (b *fileBench) visible(ctx context.Context) (took []float64, err error) {
+func (b *transferHosts) visible(ctx context.Context) (took []float64, err error) {
 	client, text := b.c.Agents[0].Client, make([]byte, 1<<20)
 	for i := range 20 {
 		rand.Read(text) //nolint:errcheck // it never fails

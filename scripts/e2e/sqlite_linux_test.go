@@ -16,12 +16,13 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
-// sqliteSite is a cluster whose engines write to a real SQLite database.
-type sqliteSite struct {
+// sqliteCluster is a cluster whose engines write to a real SQLite database.
+type sqliteCluster struct {
 	*testing.T
 	*cluster.Cluster
 	mode    string
@@ -38,7 +39,7 @@ func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 	for _, mode := range []string{"delete", "wal"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
-			s := &sqliteSite{T: t, mode: mode}
+			s := &sqliteCluster{T: t, mode: mode}
 			s.start(binary)
 			stop := s.startUsers()
 			defer stop()
@@ -58,7 +59,7 @@ func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 			// A crash may lose only rows that were not published, and raises a warning.
 			at := s.home()
 			old := s.Agents[at]
-			s.ok(errors.Join(old.Kill(t.Context()), s.engines[at].Kill(t.Context())))
+			testkit.OK(s.T, errors.Join(old.Kill(t.Context()), s.engines[at].Kill(t.Context())))
 			s.awaitRows()
 			stop()
 			database := s.database(s.Agents[s.home()])
@@ -71,14 +72,14 @@ func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 			lost := s.missing(s.committed, database)
 			t.Logf("%d of %d rows were not published", len(lost), len(s.committed))
 			// The former home returns, takes the new version, and keeps its unpublished rows aside.
-			s.ok(old.Start())
+			testkit.OK(s.T, old.Start())
 			// Until the checkpoint, the two nodes have the same database file and differ only in their logs.
 			s.until("the new home has checkpointed its log", func() bool {
 				_, err := os.Stat(database + "-wal")
 				return errors.Is(err, os.ErrNotExist)
 			})
 			want, err := os.ReadFile(database)
-			s.ok(err)
+			testkit.OK(s.T, err)
 			s.until("the former home has the new version", func() bool {
 				got, _ := os.ReadFile(s.database(old))
 				return slices.Equal(got, want)
@@ -107,31 +108,31 @@ func buildForSQLite(t *testing.T) string {
 	return binary
 }
 
-func (s *sqliteSite) start(binary string) {
+func (s *sqliteCluster) start(binary string) {
 	ports, err := cluster.FreePorts(s.Context(), 3)
-	s.ok(err)
+	testkit.OK(s.T, err)
 	cfg := cluster.Config{Binary: binary, Dir: s.TempDir(), Nodes: 3, Libraries: true, Flags: []string{"--election-timeout", "2s"}}
 	for i, name := range []string{"n1", "n2", "n3"} {
 		e := &cluster.Process{
 			Name: "engine of " + name, Log: filepath.Join(cfg.Dir, name+"-engine.log"),
 			Args: []string{"python3", "testdata/sqlite_engine.py", ports[i], filepath.Join(cfg.Dir, name, "libraries/data")},
 		}
-		s.ok(e.StartAt(s.Context(), ports[i]))
+		testkit.OK(s.T, e.StartAt(s.Context(), ports[i]))
 		s.Cleanup(func() { _ = e.Kill(context.Background()) })
 		s.engines, cfg.Engines = append(s.engines, e), append(cfg.Engines, "http://"+ports[i])
 	}
 	s.Cluster, err = cluster.Open(s.Context(), cfg)
-	s.ok(err)
-	s.Cleanup(func() { s.ok(s.Close()) })
+	testkit.OK(s.T, err)
+	s.Cleanup(func() { testkit.OK(s.T, s.Close()) })
 	s.usher("setting set session.scope document")
 	s.usher("library add data --mode folder --one-writer *.sqlite")
-	s.ok(os.Mkdir(filepath.Dir(s.database(s.Agents[0])), 0o750))
+	testkit.OK(s.T, os.Mkdir(filepath.Dir(s.database(s.Agents[0])), 0o750))
 	for _, a := range s.Agents {
 		s.until("the document's folder is replicated", func() bool { _, err := os.Stat(filepath.Dir(s.database(a))); return err == nil })
 	}
 }
 
-func (s *sqliteSite) startUsers() (stop func()) {
+func (s *sqliteCluster) startUsers() (stop func()) {
 	ctx, cancel := context.WithCancel(s.Context())
 	var users sync.WaitGroup
 	for i := range 6 {
@@ -157,7 +158,7 @@ func (s *sqliteSite) startUsers() (stop func()) {
 }
 
 // awaitRows waits for 100 more rows, and returns all that have been committed.
-func (s *sqliteSite) awaitRows() []string {
+func (s *sqliteCluster) awaitRows() []string {
 	rows := func() []string {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -169,7 +170,7 @@ func (s *sqliteSite) awaitRows() []string {
 }
 
 // missing checks a database's integrity, and returns the rows that it lacks.
-func (s *sqliteSite) missing(rows []string, database string) []string {
+func (s *sqliteCluster) missing(rows []string, database string) []string {
 	out, err := exec.CommandContext(s.Context(), "sqlite3", database, ".timeout 60000", "PRAGMA integrity_check; SELECT id FROM t").Output()
 	if err != nil || !strings.HasPrefix(string(out), "ok\n") {
 		s.Fatalf("integrity check of %s = %.200s, %v, want ok", database, out, err)
@@ -177,15 +178,15 @@ func (s *sqliteSite) missing(rows []string, database string) []string {
 	return slices.DeleteFunc(slices.Clone(rows), func(row string) bool { return strings.Contains(string(out), row) })
 }
 
-func (s *sqliteSite) database(a *cluster.Agent) string {
+func (s *sqliteCluster) database(a *cluster.Agent) string {
 	return filepath.Join(a.Libraries(), "data", s.mode, "data.sqlite")
 }
 
-func (s *sqliteSite) running() *cluster.Agent {
+func (s *sqliteCluster) running() *cluster.Agent {
 	return s.Agents[slices.IndexFunc(s.Agents, (*cluster.Agent).Running)]
 }
 
-func (s *sqliteSite) home() int {
+func (s *sqliteCluster) home() int {
 	l, err := s.running().Client.Library(s.Context(), "data")
 	if err != nil || len(l.Homes) != 1 {
 		s.Fatalf("homes of the library = %+v, %v, want one", l.Homes, err)
@@ -193,7 +194,7 @@ func (s *sqliteSite) home() int {
 	return slices.IndexFunc(s.Agents, func(a *cluster.Agent) bool { return a.Name == l.Homes[0].Node.Name })
 }
 
-func (s *sqliteSite) usher(line string) string {
+func (s *sqliteCluster) usher(line string) string {
 	ctx, cancel := context.WithTimeout(s.Context(), 2*time.Minute)
 	defer cancel()
 	got, err := s.running().Usher(ctx, strings.Fields(line)...)
@@ -203,19 +204,12 @@ func (s *sqliteSite) usher(line string) string {
 	return got.Out
 }
 
-func (s *sqliteSite) until(what string, done func() bool) {
+func (s *sqliteCluster) until(what string, done func() bool) {
 	s.Helper()
-	s.ok(cluster.Until(s.Context(), 2*time.Minute, what, func(context.Context) error {
+	testkit.OK(s.T, cluster.Until(s.Context(), 2*time.Minute, what, func(context.Context) error {
 		if !done() {
 			return errors.New("not yet")
 		}
 		return nil
 	}))
-}
-
-func (s *sqliteSite) ok(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
@@ -63,7 +64,7 @@ func TestSQLiteStaysWhole(t *testing.T) {
 			INSERT INTO t SELECT 'old', randomblob(50) FROM generate_series(1, 3000)`)
 		s.usher("file put " + draft + " " + c.name())
 		versions, err := n1.Client.FileVersions(t.Context(), c.library, filepath.Base(c.name()))
-		s.ok(err)
+		testkit.OK(s.T, err)
 		oldRevision[c] = versions.Items[0].Revision
 		s.sql(draft, "UPDATE t SET v = 'base'")
 		s.usher("file put " + draft + " " + c.name())
@@ -146,7 +147,7 @@ func TestBusySQLiteIsPublished(t *testing.T) {
 		})
 	}
 	for name := range names {
-		s.ok(cluster.Until(ctx, 5*time.Minute, name+" has new rows on n2", func(context.Context) error {
+		testkit.OK(s.T, cluster.Until(ctx, 5*time.Minute, name+" has new rows on n2", func(context.Context) error {
 			if got := s.valueOfMainFile(at(n2, name)); got != "base,busy" {
 				return fmt.Errorf("it has %q", got)
 			}
@@ -157,9 +158,9 @@ func TestBusySQLiteIsPublished(t *testing.T) {
 }
 
 // startLibraries starts three nodes with a library of each mode.
-func startLibraries(t *testing.T) *sqliteSite {
+func startLibraries(t *testing.T) *sqliteCluster {
 	testtier.E2E(t, "needs sqlite3, and runs agents as processes")
-	s := &sqliteSite{T: t}
+	s := &sqliteCluster{T: t}
 	engine := httptest.NewServer(http.NotFoundHandler()) // Only nodes with an engine get replicas.
 	t.Cleanup(engine.Close)
 	var err error
@@ -167,8 +168,8 @@ func startLibraries(t *testing.T) *sqliteSite {
 		Binary: buildForSQLite(t), Dir: t.TempDir(), Nodes: 3, Libraries: true, Engines: []string{engine.URL, engine.URL, engine.URL},
 		Flags: []string{"--election-timeout", "2s"},
 	})
-	s.ok(err)
-	t.Cleanup(func() { s.ok(s.Close()) })
+	testkit.OK(s.T, err)
+	t.Cleanup(func() { testkit.OK(s.T, s.Close()) })
 	for _, library := range []string{"publish", "folder --mode folder", "one-writer --mode folder --one-writer *.sqlite"} {
 		s.usher("library add --copies 3 " + library)
 		name, _, _ := strings.Cut(library, " ")
@@ -182,7 +183,7 @@ func startLibraries(t *testing.T) *sqliteSite {
 
 func at(n *cluster.Agent, name string) string { return filepath.Join(n.Libraries(), name) }
 
-func (s *sqliteSite) sql(database, statements string) string {
+func (s *sqliteCluster) sql(database, statements string) string {
 	s.Helper()
 	out, err := exec.CommandContext(s.Context(), "sqlite3", database, statements).CombinedOutput()
 	if err != nil {
@@ -194,7 +195,7 @@ func (s *sqliteSite) sql(database, statements string) string {
 const selectValues = "SELECT group_concat(v) FROM (SELECT DISTINCT v FROM t NOT INDEXED ORDER BY v)"
 
 // wantValue opens a database as any program would, and checks its integrity and its rows.
-func (s *sqliteSite) wantValue(database, want string) {
+func (s *sqliteCluster) wantValue(database, want string) {
 	s.Helper()
 	if got := s.sql(database, "PRAGMA integrity_check; "+selectValues); got != "ok\n"+want {
 		s.Fatalf("%s: the integrity check and the rows are %.300q, want ok and %s", database, got, want)
@@ -202,13 +203,13 @@ func (s *sqliteSite) wantValue(database, want string) {
 }
 
 // valueOfMainFile reads a database without touching its side files. It returns "" if that fails.
-func (s *sqliteSite) valueOfMainFile(database string) string {
+func (s *sqliteCluster) valueOfMainFile(database string) string {
 	out, _ := exec.CommandContext(s.Context(), "sqlite3", "-readonly", "file:"+database+"?immutable=1", selectValues).Output()
 	return strings.TrimSpace(string(out))
 }
 
 // killWriter kills a program whose transaction has outgrown its cache, and has therefore reached the disk.
-func (s *sqliteSite) killWriter(database, journal string) {
+func (s *sqliteCluster) killWriter(database, journal string) {
 	s.until(database+" has arrived", func() bool { return s.valueOfMainFile(database) == "base" })
 	script := "PRAGMA journal_mode=" + journal + "; PRAGMA cache_size=10;\n"
 	if journal == "wal" {
@@ -216,24 +217,24 @@ func (s *sqliteSite) killWriter(database, journal string) {
 	}
 	cmd := exec.CommandContext(s.Context(), "sqlite3", "-bail", database)
 	in, err := cmd.StdinPipe()
-	s.ok(err)
+	testkit.OK(s.T, err)
 	out, err := cmd.StdoutPipe()
-	s.ok(err)
-	s.ok(cmd.Start())
+	testkit.OK(s.T, err)
+	testkit.OK(s.T, cmd.Start())
 	_, err = io.WriteString(in, script+"BEGIN; UPDATE t SET v = 'half', filler = randomblob(60);\nSELECT 'written';\n")
-	s.ok(err)
+	testkit.OK(s.T, err)
 	for lines := bufio.NewScanner(out); lines.Text() != "written"; {
 		if !lines.Scan() {
 			s.Fatalf("the writer of %s ended early: %v", database, cmd.Wait())
 		}
 	}
-	s.ok(cmd.Process.Kill())
+	testkit.OK(s.T, cmd.Process.Kill())
 	_ = cmd.Wait()
 }
 
-func (s *sqliteSite) awaitSame(name string, first *cluster.Agent, others ...*cluster.Agent) {
+func (s *sqliteCluster) awaitSame(name string, first *cluster.Agent, others ...*cluster.Agent) {
 	want, err := os.ReadFile(at(first, name))
-	s.ok(err)
+	testkit.OK(s.T, err)
 	for _, n := range others {
 		s.until(name+" has reached "+n.Name, func() bool { got, _ := os.ReadFile(at(n, name)); return bytes.Equal(got, want) })
 	}

@@ -145,13 +145,13 @@ func (d *driver) measure(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, backend.Stop(context.WithoutCancel(ctx))) }()
 	for round := range d.rounds {
-		for _, works := range stagesOf(d.works) {
+		for _, works := range groupBySetup(d.works) {
 			order := d.proxiesFor(works[0])
 			if round%2 == 1 {
 				slices.Reverse(order)
 			}
 			d.Say("round %d of %d, %s", round+1, d.rounds, namesOf(order))
-			if err := d.stage(ctx, order, works); err != nil {
+			if err := d.measureOn(ctx, order, works); err != nil {
 				return fmt.Errorf("round %d: %w", round+1, err)
 			}
 		}
@@ -169,8 +169,8 @@ func (d *driver) proxiesFor(w work) []proxy {
 	return slices.Clone(d.proxies)
 }
 
-// stage starts fresh proxies, measures the workloads on them, and stops them.
-func (d *driver) stage(ctx context.Context, proxies []proxy, works []work) (err error) {
+// measureOn starts fresh proxies, measures the workloads on them, and stops them.
+func (d *driver) measureOn(ctx context.Context, proxies []proxy, works []work) (err error) {
 	targets := make([]target, len(proxies))
 	for i, p := range proxies {
 		dir, err2 := os.MkdirTemp(d.dir, p.name)
@@ -181,7 +181,7 @@ func (d *driver) stage(ctx context.Context, proxies []proxy, works []work) (err 
 			return fmt.Errorf("make a directory: %w", err2)
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-		if targets[i], err = d.open(ctx, p, works[0].stage, dir); err != nil {
+		if targets[i], err = d.open(ctx, p, works[0].setup, dir); err != nil {
 			return fmt.Errorf("start %s: %w", p.name, err)
 		}
 		defer func() { err = errors.Join(err, targets[i].close()) }()
@@ -229,14 +229,14 @@ func (d *driver) users() int { return (d.descriptors - 800) / max(2, len(d.proxi
 // task returns the load generator's configuration for one workload and proxy.
 func (d *driver) task(w work, p proxy, t target) task {
 	out := task{
-		Kind: w.kind, Path: w.path, Body: w.body, Size: w.size, TLS: w.stage.TLS, Roots: d.certificate.Cert,
+		Kind: w.kind, Path: w.path, Body: w.body, Size: w.size, TLS: w.setup.TLS, Roots: d.certificate.Cert,
 		Address: t.address, PIDs: t.pids, Connections: d.connections, WarmUp: d.warmUp, Turn: shortTurn, Time: d.time, Host: cluster.ServerName,
 	}
 	if out.large() || w.many > d.connections {
 		out.Turn = longTurn
 	}
 	if d.signedIn {
-		out.Path, out.Host, out.Cookie = documentPath+w.path, signInHost(w.stage), t.cookie
+		out.Path, out.Host, out.Cookie = documentPath+w.path, signInHost(w.setup), t.cookie
 	}
 	if t.cookie != "" && d.identity {
 		out.User = userName
@@ -254,7 +254,7 @@ func (d *driver) task(w work, p proxy, t target) task {
 	switch {
 	case w.kind == messages:
 		out.Sockets = min(d.sockets, d.users())
-	case w.kind == idle && !w.stage.TLS:
+	case w.kind == idle && !w.setup.TLS:
 		out.Sockets = min(4*d.sockets, d.users()-firstSockets)
 	case w.kind == idle: // TLS sockets use more memory, so fewer are enough
 		out.Sockets = min(d.sockets, d.users()-firstSockets)

@@ -80,7 +80,7 @@ func (d *driver) version(ctx context.Context, p proxy) string {
 }
 
 // open starts a proxy on its core and returns when it serves.
-func (d *driver) open(ctx context.Context, p proxy, s stage, dir string) (t target, err error) {
+func (d *driver) open(ctx context.Context, p proxy, s proxySetup, dir string) (t target, err error) {
 	err = pinned(proxyCore, func() error {
 		switch {
 		case p.ours():
@@ -104,9 +104,9 @@ func (d *driver) open(ctx context.Context, p proxy, s stage, dir string) (t targ
 	return t, nil
 }
 
-// openUsher starts one agent with the engine. If the stage has two agents, users connect to the second, which forwards to the
+// openUsher starts one agent with the engine. If the setup has two agents, users connect to the second, which forwards to the
 // first. No feature of the door is disabled, not even connection limits.
-func (d *driver) openUsher(ctx context.Context, p proxy, s stage, dir string) (t target, err error) {
+func (d *driver) openUsher(ctx context.Context, p proxy, s proxySetup, dir string) (t target, err error) {
 	cfg := cluster.Config{Binary: p.binary, Dir: dir, Nodes: s.Agents, Engines: []string{"bench=http://" + d.engine}}
 	if p.name == aloneName {
 		cfg.Nodes = 1
@@ -148,7 +148,7 @@ func (d *driver) openTwoPeers(ctx context.Context, p proxy, dir string) (target,
 }
 
 // openPeer starts a third-party proxy that forwards to next, which is the engine or another proxy.
-func (d *driver) openPeer(ctx context.Context, p proxy, s stage, dir, next string) (t target, err error) {
+func (d *driver) openPeer(ctx context.Context, p proxy, s proxySetup, dir, next string) (t target, err error) {
 	ports, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
 		return t, err

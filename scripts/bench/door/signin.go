@@ -23,7 +23,7 @@ import (
 const userName = "ada"
 
 // signInHost returns the host name for signing in. Without TLS, the door allows sign-in only on localhost.
-func signInHost(s stage) string {
+func signInHost(s proxySetup) string {
 	if s.TLS {
 		return cluster.ServerName
 	}
@@ -31,7 +31,7 @@ func signInHost(s stage) string {
 }
 
 // signIn restricts the door to one group, signs a member in through the door's pages, and returns the sign-in cookie.
-func (d *driver) signIn(ctx context.Context, t target, s stage) (pass string, err error) {
+func (d *driver) signIn(ctx context.Context, t target, s proxySetup) (pass string, err error) {
 	_, port, err := net.SplitHostPort(t.address)
 	if err != nil {
 		return "", fmt.Errorf("read the address: %w", err)

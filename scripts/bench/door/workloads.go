@@ -20,9 +20,9 @@ const (
 	overH2      kind = "http2"       // requests, one after the other on each connection
 )
 
-// stage is the proxy setup that a workload needs. Workloads with equal stages run one after another against the same process. Those
+// proxySetup is the configuration that a workload needs. Workloads with equal setups run one after another against the same process. Those
 // that measure memory get a new process.
-type stage struct {
+type proxySetup struct {
 	TLS    bool
 	Agents int    // number of usher agents
 	Own    string // if set, only workloads with the same value share the process
@@ -36,7 +36,7 @@ type work struct {
 	path  string
 	body  int // bytes of the request's body
 	size  int // bytes of the response's body
-	stage stage
+	setup proxySetup
 	many  int  // overrides the number of connections from the command line
 	few   bool // only a few of the connections have a request in flight
 	ours  bool // uses several agents; see proxiesFor
@@ -61,30 +61,30 @@ const (
 
 // works lists the workloads in the order in which they are measured and reported.
 var works = [...]work{
-	{name: getName, kind: requests, path: "/bytes/1024", size: kib, stage: plain},
-	{name: "get-64k", kind: requests, path: "/bytes/65536", size: 64 * kib, stage: plain},
-	{name: "get-10m", kind: requests, path: "/bytes/10485760", size: 10 * mib, stage: plain},
-	{name: "post-1k", kind: requests, path: "/bytes/2", body: kib, size: 2, stage: plain},
-	{name: "post-1m", kind: requests, path: "/bytes/2", body: mib, size: 2, stage: plain},
-	{name: "chunked", kind: requests, path: "/chunked/16384", size: 16 * kib, stage: plain},
-	{name: "new-connection", kind: connections, path: "/bytes/1024", size: kib, stage: plain},
-	{name: "websocket", kind: messages, path: "/echo", stage: plain},
-	{name: "idle-websocket", kind: idle, path: "/echo", stage: stage{Agents: 1, Own: "memory"}},
-	{name: "idle-websocket-tls", kind: idle, path: "/echo", stage: stage{TLS: true, Agents: 1, Own: "memory"}},
-	{name: "tls-handshake", kind: connections, path: "/bytes/1024", size: kib, stage: secret},
-	{name: "tls-keep-alive", kind: requests, path: "/bytes/1024", size: kib, stage: secret},
-	{name: "http2", kind: overH2, path: "/bytes/1024", size: kib, stage: secret},
-	{name: fewName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 64, stage: linear},
-	{name: manyName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 4000, stage: linear},
-	{name: quietName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 4000, few: true, stage: linear},
-	{name: forwardName, kind: requests, path: "/bytes/1024", size: kib, stage: stage{Agents: 2}, ours: true},
+	{name: getName, kind: requests, path: "/bytes/1024", size: kib, setup: plain},
+	{name: "get-64k", kind: requests, path: "/bytes/65536", size: 64 * kib, setup: plain},
+	{name: "get-10m", kind: requests, path: "/bytes/10485760", size: 10 * mib, setup: plain},
+	{name: "post-1k", kind: requests, path: "/bytes/2", body: kib, size: 2, setup: plain},
+	{name: "post-1m", kind: requests, path: "/bytes/2", body: mib, size: 2, setup: plain},
+	{name: "chunked", kind: requests, path: "/chunked/16384", size: 16 * kib, setup: plain},
+	{name: "new-connection", kind: connections, path: "/bytes/1024", size: kib, setup: plain},
+	{name: "websocket", kind: messages, path: "/echo", setup: plain},
+	{name: "idle-websocket", kind: idle, path: "/echo", setup: proxySetup{Agents: 1, Own: "memory"}},
+	{name: "idle-websocket-tls", kind: idle, path: "/echo", setup: proxySetup{TLS: true, Agents: 1, Own: "memory"}},
+	{name: "tls-handshake", kind: connections, path: "/bytes/1024", size: kib, setup: secret},
+	{name: "tls-keep-alive", kind: requests, path: "/bytes/1024", size: kib, setup: secret},
+	{name: "http2", kind: overH2, path: "/bytes/1024", size: kib, setup: secret},
+	{name: fewName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 64, setup: linear},
+	{name: manyName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 4000, setup: linear},
+	{name: quietName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 4000, few: true, setup: linear},
+	{name: forwardName, kind: requests, path: "/bytes/1024", size: kib, setup: proxySetup{Agents: 2}, ours: true},
 }
 
-// Stages that several workloads share.
+// Setups that several workloads share.
 var (
-	plain  = stage{Agents: 1}
-	secret = stage{TLS: true, Agents: 1}
-	linear = stage{Agents: 1, Own: "linear"}
+	plain  = proxySetup{Agents: 1}
+	secret = proxySetup{TLS: true, Agents: 1}
+	linear = proxySetup{Agents: 1, Own: "linear"}
 )
 
 // memory reports whether the workload measures memory instead of CPU time.
@@ -109,15 +109,15 @@ func chooseWorks(names []string) ([]work, error) {
 	return out, nil
 }
 
-// stagesOf groups workloads by stage, in order of first appearance.
-func stagesOf(all []work) [][]work {
+// groupBySetup groups workloads by proxy setup, in order of first appearance.
+func groupBySetup(all []work) [][]work {
 	var out [][]work
-	at := map[stage]int{}
+	at := map[proxySetup]int{}
 	for _, w := range all {
-		i, ok := at[w.stage]
+		i, ok := at[w.setup]
 		if !ok {
 			i = len(out)
-			at[w.stage] = i
+			at[w.setup] = i
 			out = append(out, nil)
 		}
 		out[i] = append(out[i], w)

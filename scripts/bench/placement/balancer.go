@@ -47,8 +47,8 @@ listen door
     default-server check inter 2s fall 3 rise 2
 `
 
-// site is one balancer with its own engines, for one trial.
-type site struct {
+// deployment is one balancer with its own engines, for one trial.
+type deployment struct {
 	trial
 	balancer  int
 	doors     []string
@@ -56,8 +56,8 @@ type site struct {
 	processes []*cluster.Process
 }
 
-// open starts the engines and the balancer, with their files in dir. The caller must close the site even after an error.
-func (b *bench) open(ctx context.Context, s *site, dir string, late *durations) error {
+// open starts the engines and the balancer, with their files in dir. The caller must close the deployment even after an error.
+func (b *benchmark) open(ctx context.Context, s *deployment, dir string, late *durations) error {
 	for i := range engineCount {
 		// The slow engine changes with the seed, so that no balancer gains from the order of its engines or doors.
 		speed, slow := 1.0, i == s.seed%engineCount
@@ -84,7 +84,7 @@ func (b *bench) open(ctx context.Context, s *site, dir string, late *durations) 
 	return b.startHAProxy(ctx, s, dir, "roundrobin", doorCount)
 }
 
-func (b *bench) startUsher(ctx context.Context, s *site, dir string) error {
+func (b *benchmark) startUsher(ctx context.Context, s *deployment, dir string) error {
 	cfg := cluster.Config{Binary: b.Binary, Dir: dir, Nodes: engineCount}
 	for _, e := range s.engines {
 		cfg.Engines = append(cfg.Engines, "bench=http://"+e.address)
@@ -113,7 +113,7 @@ func (b *bench) startUsher(ctx context.Context, s *site, dir string) error {
 	return nil
 }
 
-func (b *bench) startHAProxy(ctx context.Context, s *site, dir, algorithm string, proxies int) (err error) {
+func (b *benchmark) startHAProxy(ctx context.Context, s *deployment, dir, algorithm string, proxies int) (err error) {
 	if s.doors, err = cluster.FreePorts(ctx, proxies); err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (b *bench) startHAProxy(ctx context.Context, s *site, dir, algorithm string
 	return nil
 }
 
-func (s *site) close() (err error) {
+func (s *deployment) close() (err error) {
 	for _, p := range s.processes {
 		err = errors.Join(err, p.Kill(context.Background()))
 	}
@@ -146,6 +146,6 @@ func (s *site) close() (err error) {
 	return err
 }
 
-func (s *site) String() string {
+func (s *deployment) String() string {
 	return fmt.Sprintf("%s, seed %d, %s", s.name, s.seed, balancerNames[s.balancer])
 }

@@ -33,8 +33,8 @@ import (
 // about 0.9 ms of CPU time in all processes together, and timers become late unless the machine is more than half idle.
 const ratePerCore = 500
 
-// bench holds the benchmark's options, and the waits that it has measured.
-type bench struct {
+// benchmark holds the options, and the waits that it has measured.
+type benchmark struct {
 	*report.Run
 	haproxy, libraries string
 	warmUp, length     time.Duration
@@ -45,7 +45,7 @@ type bench struct {
 
 // Run is bench.sh placement. It returns report.ErrMissed if usher misses a goal.
 func Run(ctx context.Context, args []string, out, progress io.Writer) (err error) {
-	b := &bench{waits: map[string]*[balancerCount]durations{}}
+	b := &benchmark{waits: map[string]*[balancerCount]durations{}}
 	var seeds, rate int
 	var only string
 	if b.Run, err = report.Parse(ctx, "placement", args, out, progress, func(f *flag.FlagSet) {
@@ -117,24 +117,24 @@ func choose(list string) ([]scenario, error) {
 }
 
 // runBatch runs the trials at the same time, behind all balancers. It stops at the first failed request.
-func (b *bench) runBatch(ctx context.Context, trials []trial) (c conditions, err error) {
+func (b *benchmark) runBatch(ctx context.Context, trials []trial) (c conditions, err error) {
 	dir, err := report.Directory("usher-bench-")
 	if err != nil {
 		return c, err
 	}
-	var sites []*site
+	var deployments []*deployment
 	var late durations
 	var wg sync.WaitGroup
 	ctx, fail := context.WithCancelCause(ctx)
 	defer func() {
 		fail(nil)
 		wg.Wait()
-		for _, s := range sites {
+		for _, s := range deployments {
 			err = errors.Join(err, s.close())
 		}
 		err = errors.Join(err, os.RemoveAll(dir))
 	}()
-	start := func(s *site, f func() error) {
+	start := func(s *deployment, f func() error) {
 		wg.Go(func() {
 			if err := f(); err != nil {
 				fail(fmt.Errorf("%s: %w", s, err))
@@ -143,8 +143,8 @@ func (b *bench) runBatch(ctx context.Context, trials []trial) (c conditions, err
 	}
 	for _, t := range trials {
 		for balancer := range balancerCount {
-			s, own := &site{trial: t, balancer: balancer}, filepath.Join(dir, strconv.Itoa(len(sites)))
-			sites = append(sites, s)
+			s, own := &deployment{trial: t, balancer: balancer}, filepath.Join(dir, strconv.Itoa(len(deployments)))
+			deployments = append(deployments, s)
 			start(s, func() error { return b.open(ctx, s, own, &late) })
 		}
 	}
@@ -152,7 +152,7 @@ func (b *bench) runBatch(ctx context.Context, trials []trial) (c conditions, err
 		return c, context.Cause(ctx)
 	}
 	w := window{start: time.Now(), from: b.warmUp, to: b.warmUp + b.length}
-	for _, s := range sites {
+	for _, s := range deployments {
 		for _, u := range schedule(s.scenario, s.seed, w.to) {
 			start(s, func() error {
 				return play(ctx, u, s.websocket, s.doors[u.door%len(s.doors)], w, &b.waits[s.name][s.balancer], &late)
@@ -168,7 +168,7 @@ func (b *bench) runBatch(ctx context.Context, trials []trial) (c conditions, err
 }
 
 // watch shows progress until the window ends, and returns the machine's idle share within the window.
-func (b *bench) watch(ctx context.Context, w window) (float64, error) {
+func (b *benchmark) watch(ctx context.Context, w window) (float64, error) {
 	now, err := readProcessor(ctx)
 	var first processorTime // of the current phase
 	for i, end := range []time.Duration{w.from, w.to} {

@@ -28,21 +28,21 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
-// site is a cluster of three agent processes, and the test that uses it.
-type site struct {
+// monitoredCluster is a cluster of three agent processes, and the test that uses it.
+type monitoredCluster struct {
 	*testing.T
 	*cluster.Cluster
 	dir string
 }
 
-func newSite(t *testing.T, needs string, flags ...string) *site {
+func newMonitoredCluster(t *testing.T, needs string, flags ...string) *monitoredCluster {
 	t.Helper()
 	testtier.E2E(t, "runs agents as processes, and "+needs)
 	if _, err := exec.LookPath(needs); err != nil {
 		t.Skip(err)
 	}
 	t.Parallel()
-	s := &site{T: t, dir: t.TempDir()}
+	s := &monitoredCluster{T: t, dir: t.TempDir()}
 	s.run("go", "build", "-o", s.dir, "../../../cmd/usher")
 	var err error
 	s.Cluster, err = cluster.Open(t.Context(), cluster.Config{
@@ -54,7 +54,7 @@ func newSite(t *testing.T, needs string, flags ...string) *site {
 	return s
 }
 
-func (s *site) run(program string, args ...string) string {
+func (s *monitoredCluster) run(program string, args ...string) string {
 	s.Helper()
 	out, err := exec.CommandContext(s.Context(), program, args...).CombinedOutput()
 	if err != nil {
@@ -63,7 +63,7 @@ func (s *site) run(program string, args ...string) string {
 	return string(out)
 }
 
-func (s *site) usher(line string) string {
+func (s *monitoredCluster) usher(line string) string {
 	s.Helper()
 	got, err := s.Agents[0].Usher(s.Context(), strings.Fields(line)...)
 	if s.Logf("$ usher %s\n%s%s", line, got.Out, got.Err); err != nil || got.Status != 0 {
@@ -73,20 +73,20 @@ func (s *site) usher(line string) string {
 }
 
 // testAlert returns the output of usher warning test, which exits with 1 until a receiver is reached.
-func (s *site) testAlert() string {
+func (s *monitoredCluster) testAlert() string {
 	got, err := s.Agents[0].Usher(s.Context(), "warning", "test")
 	testkit.OK(s, err)
 	return got.Out
 }
 
-func (s *site) read(path string) string {
+func (s *monitoredCluster) read(path string) string {
 	b, err := os.ReadFile(path)
 	testkit.OK(s, err)
 	return string(b)
 }
 
 // serve starts a program whose last argument is its address, and returns that address.
-func (s *site) serve(args ...string) (*cluster.Process, string) {
+func (s *monitoredCluster) serve(args ...string) (*cluster.Process, string) {
 	ports, err := cluster.FreePorts(s.Context(), 1)
 	testkit.OK(s, err)
 	p := &cluster.Process{Name: args[0], Log: filepath.Join(s.dir, "server.log"), Args: append(args, ports[0])}
@@ -95,7 +95,7 @@ func (s *site) serve(args ...string) (*cluster.Process, string) {
 	return p, ports[0]
 }
 
-func (s *site) await(text func() string, parts ...string) {
+func (s *monitoredCluster) await(text func() string, parts ...string) {
 	s.Helper()
 	testkit.OK(s, cluster.Until(s.Context(), 5*time.Minute, "the expected text appears", func(ctx context.Context) error {
 		got := text()
@@ -109,7 +109,7 @@ func (s *site) await(text func() string, parts ...string) {
 	}))
 }
 
-func (s *site) failTask() {
+func (s *monitoredCluster) failTask() {
 	task := api.TaskSpec{Document: "missing", Triggers: []string{"external"}, Attempts: 1}
 	_, err := s.Agents[0].Client.PutTask(s.Context(), "nightly", task)
 	testkit.OK(s, err)
@@ -117,7 +117,7 @@ func (s *site) failTask() {
 	testkit.OK(s, err)
 }
 
-func (s *site) mailbox() string {
+func (s *monitoredCluster) mailbox() string {
 	var all strings.Builder
 	files, _ := filepath.Glob(s.dir + "/mail/new/*")
 	for _, file := range files {
@@ -130,7 +130,7 @@ func (s *site) mailbox() string {
 }
 
 func TestAlertsSurviveReceiverAndNodeFailures(t *testing.T) {
-	s, ctx := newSite(t, "aiosmtpd"), t.Context()
+	s, ctx := newMonitoredCluster(t, "aiosmtpd"), t.Context()
 	cert, err := cluster.NewCertificate(s.dir, "localhost") // It expires in two days.
 	testkit.OK(s, err)
 	smtpd, smtpAt := s.serve("aiosmtpd", s.dir+"/mail", "-n", "-c", "aiosmtpd.handlers.Mailbox", "--tlscert", cert.Cert, "--tlskey", cert.Key, "-l")
@@ -197,7 +197,7 @@ func TestAlertsSurviveReceiverAndNodeFailures(t *testing.T) {
 // TestShippedRulesAndDashboardWorkInPrometheus follows the steps in docs/monitoring.md.
 func TestShippedRulesAndDashboardWorkInPrometheus(t *testing.T) {
 	const shipped = "../../../docs/prometheus/"
-	s := newSite(t, "promtool", "--api-tls", "internal")
+	s := newMonitoredCluster(t, "promtool", "--api-tls", "internal")
 	config := strings.ReplaceAll(s.read(shipped+"prometheus.yml"), "15s", "2s")
 	for i, a := range s.Agents {
 		config = strings.Replace(config, fmt.Sprintf("10.0.0.%d:14748", i+1), a.API, 1)

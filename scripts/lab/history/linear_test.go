@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// world simulates a correct register, and records the history of its clients.
-type world struct {
+// simulatedRegister is a correct register that records the history of its clients.
+type simulatedRegister struct {
 	rng    *rand.Rand
 	now    int
 	rev    uint64
@@ -25,7 +25,7 @@ type world struct {
 
 // random generates a linearizable history with every kind of operation.
 func random(seed uint64, n int) []Op {
-	w := &world{rng: rand.New(rand.NewPCG(seed, 1))}
+	w := &simulatedRegister{rng: rand.New(rand.NewPCG(seed, 1))}
 	w.put(w.next(), 0)
 	w.ops = append(w.ops, wrote(w.value, w.at).at(w.now, w.now+1))
 	w.now += 2
@@ -35,9 +35,9 @@ func random(seed uint64, n int) []Op {
 	return w.ops
 }
 
-func (w *world) next() string { w.unique++; return fmt.Sprintf("v%d", w.unique) }
+func (w *simulatedRegister) next() string { w.unique++; return fmt.Sprintf("v%d", w.unique) }
 
-func (w *world) put(v string, expected uint64) bool {
+func (w *simulatedRegister) put(v string, expected uint64) bool {
 	if expected != 0 && expected != w.at {
 		return false
 	}
@@ -47,7 +47,7 @@ func (w *world) put(v string, expected uint64) bool {
 }
 
 // step performs one operation now, and records it with a random interval around now, so that intervals overlap.
-func (w *world) step() {
+func (w *simulatedRegister) step() {
 	w.now += w.rng.IntN(3)
 	around := func(o Op) Op {
 		o.Client = w.rng.IntN(8)

@@ -83,7 +83,9 @@ func testOvertakenWrite(t *testing.T) {
 	}
 }
 
-func TestUnrelatedResponseDoesNotAcknowledgeWrite(t *testing.T) { synctest.Test(t, testUnrelatedResponse) }
+func TestUnrelatedResponseDoesNotAcknowledgeWrite(t *testing.T) {
+	synctest.Test(t, testUnrelatedResponse)
+}
 
 func testUnrelatedResponse(t *testing.T) {
 	for _, body := range []string{"", "{}", `{"key":"l","value":"v","modified":9}`, "<html>"} {
@@ -103,7 +105,9 @@ func testUnrelatedResponse(t *testing.T) {
 }
 
 // A request that times out has an unknown outcome. One that cannot be sent certainly has no effect.
-func TestTimeoutIsDistinguishedFromUnsentRequest(t *testing.T) { synctest.Test(t, testTimeoutAndUnsentRequest) }
+func TestTimeoutIsDistinguishedFromUnsentRequest(t *testing.T) {
+	synctest.Test(t, testTimeoutAndUnsentRequest)
+}
 
 func testTimeoutAndUnsentRequest(t *testing.T) {
 	stop := make(chan struct{})
@@ -132,7 +136,9 @@ func testTimeoutAndUnsentRequest(t *testing.T) {
 	}
 }
 
-func TestWebSocketClientNoticesLostEngineSession(t *testing.T) { synctest.Test(t, testLostEngineSession) }
+func TestWebSocketClientNoticesLostEngineSession(t *testing.T) {
+	synctest.Test(t, testLostEngineSession)
+}
 
 func testLostEngineSession(t *testing.T) {
 	l, path := script(t, func(w http.ResponseWriter, r *http.Request) {

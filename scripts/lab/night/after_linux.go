@@ -42,7 +42,7 @@ func (v *visitor) request(ctx context.Context, n *world.Node) error {
 }
 
 // doors sends a request from every visitor, with its existing cookies, spread over the given nodes.
-func (s *stage) doors(ctx context.Context, nodes ...*world.Node) error {
+func (s *rehearsal) doors(ctx context.Context, nodes ...*world.Node) error {
 	for i, v := range s.visitors {
 		if err := v.request(ctx, nodes[i%len(nodes)]); err != nil {
 			return err
@@ -52,7 +52,7 @@ func (s *stage) doors(ctx context.Context, nodes ...*world.Node) error {
 }
 
 // servesWithin waits up to limit for the nodes' doors to serve all visitors.
-func (s *stage) servesWithin(ctx context.Context, limit time.Duration, nodes ...*world.Node) error {
+func (s *rehearsal) servesWithin(ctx context.Context, limit time.Duration, nodes ...*world.Node) error {
 	return cluster.Until(ctx, limit, "the doors serve", func(ctx context.Context) error { return s.doors(ctx, nodes...) })
 }
 
@@ -104,7 +104,7 @@ const (
 )
 
 // tokens checks that acknowledged API tokens work, and that those announced as lost do not.
-func (s *stage) tokens(ctx context.Context, n *world.Node, tries []try) error {
+func (s *rehearsal) tokens(ctx context.Context, n *world.Node, tries []try) error {
 	good, bad := 0, 0
 	for i := len(tries) - 1; i >= 0; i-- { // the newest first
 		t := tries[i]

@@ -22,7 +22,7 @@ type restorable struct {
 	Tasks    map[string]api.TaskSpec
 }
 
-func (s *stage) restorable(ctx context.Context, n *world.Node) (restorable, error) {
+func (s *rehearsal) restorable(ctx context.Context, n *world.Node) (restorable, error) {
 	d := restorable{Tasks: map[string]api.TaskSpec{}}
 	set, err := n.Client.ExportSettings(ctx, false)
 	d.Settings = set.Settings
@@ -31,7 +31,7 @@ func (s *stage) restorable(ctx context.Context, n *world.Node) (restorable, erro
 
 // wrongChange makes mistaken changes to settings and tasks, and restores them from a snapshot. Clients keep creating tokens
 // throughout.
-func wrongChange(ctx context.Context, s *stage) error {
+func wrongChange(ctx context.Context, s *rehearsal) error {
 	s.ledger.onlyTokens()
 	n := s.w.Nodes[s.rng.IntN(3)]
 	before, err := s.restorable(ctx, n)
@@ -95,7 +95,7 @@ func wrongChange(ctx context.Context, s *stage) error {
 }
 
 // spoil makes the mistaken changes and returns their sorted names.
-func (s *stage) spoil(ctx context.Context, n *world.Node, before restorable) ([]string, error) {
+func (s *rehearsal) spoil(ctx context.Context, n *world.Node, before restorable) ([]string, error) {
 	names := slices.Sorted(maps.Keys(before.Tasks))
 	gone, other := names[0], names[1]
 	set := cluster.Setting(firstKey) // the ledger has set this one, and the load does not read it

@@ -20,7 +20,7 @@ import (
 const clockWithin = 5 * time.Second
 
 // wrongClock skews the leader's clock and then a follower's, and finally tries to make that follower the leader.
-func wrongClock(ctx context.Context, s *stage) error {
+func wrongClock(ctx context.Context, s *rehearsal) error {
 	leader, err := s.w.Leader(ctx)
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func wrongClock(ctx context.Context, s *stage) error {
 }
 
 // clockOf skews a node's clock, checks that usher doctor reports it, and corrects it.
-func (s *stage) clockOf(ctx context.Context, n *world.Node, ahead time.Duration) error {
+func (s *rehearsal) clockOf(ctx context.Context, n *world.Node, ahead time.Duration) error {
 	s.lost(n, history.LossUnknown)
 	if err := n.SetClock(ahead); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (s *stage) clockOf(ctx context.Context, n *world.Node, ahead time.Duration)
 }
 
 // doesNotLead checks that a node with a wrong clock gives up the leadership.
-func (s *stage) doesNotLead(ctx context.Context, n *world.Node, ahead time.Duration) error {
+func (s *rehearsal) doesNotLead(ctx context.Context, n *world.Node, ahead time.Duration) error {
 	s.lost(n, history.LossUnknown)
 	if err := n.SetClock(ahead); err != nil {
 		return err
@@ -118,7 +118,7 @@ func (s *stage) doesNotLead(ctx context.Context, n *world.Node, ahead time.Durat
 }
 
 // stateTime checks that the tokens' creation times never decrease, and are close to the times of their requests.
-func (s *stage) stateTime(ctx context.Context) error {
+func (s *rehearsal) stateTime(ctx context.Context) error {
 	var rows []api.Token
 	if err := each(ctx, s.w.Nodes[0].Client.Tokens, func(t api.Token) { rows = append(rows, t) }); err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 )
 
 // allDisks loses every node and restores a snapshot on new machines. One old machine returns later.
-func allDisks(ctx context.Context, s *stage) error {
+func allDisks(ctx context.Context, s *rehearsal) error {
 	old := s.w.Nodes
 	file := filepath.Join(s.w.Dir, "saved.usher-snapshot")
 	means := map[string]string{"FILE": file}
@@ -37,7 +37,7 @@ func allDisks(ctx context.Context, s *stage) error {
 }
 
 // restored follows the runbook: it restores the snapshot on the first machine, and joins the others.
-func (s *stage) restored(ctx context.Context, file string, before said) error {
+func (s *rehearsal) restored(ctx context.Context, file string, before said) error {
 	key, err := s.keyFile()
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func (s *stage) restored(ctx context.Context, file string, before said) error {
 var adminToken = regexp.MustCompile(`(?m)^admin token +(\S+)$`)
 
 // comesBack starts a machine of the old cluster, and then wipes it as the runbook describes.
-func (s *stage) comesBack(ctx context.Context, old *world.Node) error {
+func (s *rehearsal) comesBack(ctx context.Context, old *world.Node) error {
 	if err := old.Start(); err != nil {
 		return err
 	}

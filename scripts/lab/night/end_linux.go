@@ -16,7 +16,7 @@ import (
 )
 
 // end runs the checks that apply after every incident.
-func (s *stage) end(ctx context.Context, before []world.Resources) error {
+func (s *rehearsal) end(ctx context.Context, before []world.Resources) error {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Minute)
 	defer cancel()
 	if err := s.w.Whole(ctx, wholeWithin); err != nil {
@@ -62,7 +62,7 @@ func (s *stage) end(ctx context.Context, before []world.Resources) error {
 }
 
 // acknowledged compares the ledger and the load's setting writes with the final state.
-func (s *stage) acknowledged(ctx context.Context) error {
+func (s *rehearsal) acknowledged(ctx context.Context) error {
 	n := s.w.Nodes[s.rng.IntN(len(s.w.Nodes))]
 	is, err := collect(ctx, n.Client)
 	if err != nil {
@@ -92,7 +92,7 @@ func (s *stage) acknowledged(ctx context.Context) error {
 }
 
 // loadWrites returns the load's writes of settings from the history, except for rejected ones.
-func (s *stage) loadWrites() ([]try, error) {
+func (s *rehearsal) loadWrites() ([]try, error) {
 	if err := s.rec.Close(); err != nil {
 		return nil, err
 	}
@@ -115,7 +115,7 @@ func (s *stage) loadWrites() ([]try, error) {
 }
 
 // history stops the load and collects the input for the history checks. It does nothing if the cluster did not survive.
-func (s *stage) history(ctx context.Context) ([]history.NodeState, history.Input, error) {
+func (s *rehearsal) history(ctx context.Context) ([]history.NodeState, history.Input, error) {
 	var in history.Input
 	if !s.lives {
 		return nil, in, nil
@@ -151,7 +151,7 @@ func (s *stage) history(ctx context.Context) ([]history.NodeState, history.Input
 }
 
 // onDisks stops the agents, checks that their stored states are equal, and records the hashes in nodes.
-func (s *stage) onDisks(ctx context.Context, nodes []history.NodeState) error {
+func (s *rehearsal) onDisks(ctx context.Context, nodes []history.NodeState) error {
 	all, at, err := s.w.Stored(ctx)
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 )
 
 // full fills a node's disk with the kinds of files that the runbook says may be deleted.
-func full(ctx context.Context, s *stage) error {
+func full(ctx context.Context, s *rehearsal) error {
 	victim := s.w.Nodes[s.rng.IntN(3)]
 	other := s.w.Others(victim)[0]
 	s.lost(victim, history.LossRestarted) // the agent exits repeatedly
@@ -81,7 +81,7 @@ func times(n int) string {
 }
 
 // doctorSays waits until usher doctor reports that the given check failed.
-func (s *stage) doctorSays(ctx context.Context, n *world.Node, check string) error {
+func (s *rehearsal) doctorSays(ctx context.Context, n *world.Node, check string) error {
 	args, err := s.book.arguments(lineDoctor, nil)
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func failsAt(text, check string) bool {
 
 // writeUntilExit writes heavily until the agent has exited twice, which happens only once its preallocated log space runs out. It checks
 // that the agent logs the error that the runbook quotes.
-func (s *stage) writeUntilExit(ctx context.Context, victim *world.Node) error {
+func (s *rehearsal) writeUntilExit(ctx context.Context, victim *world.Node) error {
 	const writers = 24
 	others := s.w.Others(victim)
 	busy, cancel := context.WithTimeout(ctx, 2*time.Minute)
@@ -146,7 +146,7 @@ func stuff(ctx context.Context, n *world.Node, task string) {
 }
 
 // caughtUp waits until n has reached the current index of than.
-func (s *stage) caughtUp(ctx context.Context, n, than *world.Node) error {
+func (s *rehearsal) caughtUp(ctx context.Context, n, than *world.Node) error {
 	want, err := s.indexOf(ctx, than)
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ import (
 const skipped = 1_000_000
 
 // majority loses two of three disks, and recovers from a random survivor that has every entry it received.
-func majority(ctx context.Context, s *stage) error {
+func majority(ctx context.Context, s *rehearsal) error {
 	survivor := s.w.Nodes[s.rng.IntN(3)]
 	fresh := []*world.Node{s.w.Spare[0], s.w.Others(survivor)[s.rng.IntN(2)]} // a new machine, and an old one with a new disk
 	if err := s.disksLost(ctx, s.w.Others(survivor)...); err != nil {
@@ -37,7 +37,7 @@ func majority(ctx context.Context, s *stage) error {
 }
 
 // majorityBehind is like majority, but the survivor was cut off beforehand and lacks many acknowledged writes.
-func majorityBehind(ctx context.Context, s *stage) error {
+func majorityBehind(ctx context.Context, s *rehearsal) error {
 	leader, err := s.w.Leader(ctx)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func majorityBehind(ctx context.Context, s *stage) error {
 
 // majorityOfFive loses three of five disks. One of the two survivors was cut off beforehand, and usher recover must refuse to run
 // on it.
-func majorityOfFive(ctx context.Context, s *stage) error {
+func majorityOfFive(ctx context.Context, s *rehearsal) error {
 	leader, err := s.w.Leader(ctx)
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func majorityOfFive(ctx context.Context, s *stage) error {
 }
 
 // cutOff cuts a node off from the others, and returns how to undo that.
-func (s *stage) cutOff(ctx context.Context, n *world.Node) (func() error, error) {
+func (s *rehearsal) cutOff(ctx context.Context, n *world.Node) (func() error, error) {
 	f, err := fault.Open(fault.Env{
 		World: s.w, Use: plan.Use{Fault: "isolate", Role: plan.Follower, Pick: 1}, Victim: n, Rand: s.rng, Lost: s.lost, Back: s.back,
 	})
@@ -123,7 +123,7 @@ func (s *stage) cutOff(ctx context.Context, n *world.Node) (func() error, error)
 }
 
 // disksLost destroys the nodes' disks at the same time.
-func (s *stage) disksLost(ctx context.Context, nodes ...*world.Node) error {
+func (s *rehearsal) disksLost(ctx context.Context, nodes ...*world.Node) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(nodes))
 	for _, n := range nodes {
@@ -137,7 +137,7 @@ func (s *stage) disksLost(ctx context.Context, nodes ...*world.Node) error {
 }
 
 // withoutMajority checks the symptoms that an operator sees before turning to the runbook.
-func (s *stage) withoutMajority(ctx context.Context, survivor *world.Node) error {
+func (s *rehearsal) withoutMajority(ctx context.Context, survivor *world.Node) error {
 	if err := s.status(ctx, survivor, "no quorum"); err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (s *stage) withoutMajority(ctx context.Context, survivor *world.Node) error
 }
 
 // indexOf returns the Raft index that usher status shows on a node.
-func (s *stage) indexOf(ctx context.Context, n *world.Node) (uint64, error) {
+func (s *rehearsal) indexOf(ctx context.Context, n *world.Node) (uint64, error) {
 	a, err := s.runLine(ctx, n, done, lineStatus, nil)
 	if err != nil {
 		return 0, err
@@ -165,7 +165,7 @@ func (s *stage) indexOf(ctx context.Context, n *world.Node) (uint64, error) {
 }
 
 // theNewest identifies the newer survivor as the runbook describes, and checks that recovery from the older one is refused.
-func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
+func (s *rehearsal) theNewest(ctx context.Context, newest, old *world.Node) error {
 	a, err := s.indexOf(ctx, newest)
 	if err != nil {
 		return err
@@ -213,7 +213,7 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 
 // recovers turns the survivor into a single-node cluster, following the runbook. other, if not nil, is another node that is still
 // reachable.
-func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error {
+func (s *rehearsal) recovers(ctx context.Context, survivor, other *world.Node) error {
 	if err := s.stops(ctx, survivor); err != nil {
 		return err
 	}
@@ -260,7 +260,7 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 }
 
 // cleared wipes a survivor that was not chosen.
-func (s *stage) cleared(ctx context.Context, n *world.Node) error {
+func (s *rehearsal) cleared(ctx context.Context, n *world.Node) error {
 	defer n.Excuse()() // its agent is told that it was removed
 	if err := s.stops(ctx, n); err != nil {
 		return err
@@ -270,7 +270,7 @@ func (s *stage) cleared(ctx context.Context, n *world.Node) error {
 }
 
 // threeAgain joins the new machines and runs the runbook's final checks.
-func (s *stage) threeAgain(ctx context.Context, survivor *world.Node, fresh ...*world.Node) error {
+func (s *rehearsal) threeAgain(ctx context.Context, survivor *world.Node, fresh ...*world.Node) error {
 	fresh = slices.Clone(fresh)
 	token, err := s.runLine(ctx, survivor, done, lineJoinToken, nil)
 	if err != nil {

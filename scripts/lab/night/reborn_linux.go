@@ -16,7 +16,7 @@ import (
 )
 
 // reborn loses a node's disk, and rejoins the machine under the same name.
-func reborn(ctx context.Context, s *stage) error {
+func reborn(ctx context.Context, s *rehearsal) error {
 	victim := s.w.Nodes[s.rng.IntN(3)]
 	helper := s.w.Others(victim)[s.rng.IntN(2)]
 	set := []string{"node", "set", victim.Name, "--weight", "70", "--tags", "loud,north", "--public-name", "bi2.example.com"}
@@ -57,7 +57,7 @@ func reborn(ctx context.Context, s *stage) error {
 }
 
 // sameNode checks that the replaced node has a new ID, but keeps the properties that the runbook promises.
-func (s *stage) sameNode(ctx context.Context, at *world.Node, before api.Node) error {
+func (s *rehearsal) sameNode(ctx context.Context, at *world.Node, before api.Node) error {
 	after, err := at.Client.Node(ctx, before.Name)
 	if err != nil {
 		return err

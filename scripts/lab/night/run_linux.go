@@ -116,7 +116,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 	var all []result
 	failed := false
 	for i, n := range o.nights {
-		s := &stage{night: n, book: b, seed: o.Seed, dir: filepath.Join(dir, n.name), progress: progress}
+		s := &rehearsal{night: n, book: b, seed: o.Seed, dir: filepath.Join(dir, n.name), progress: progress}
 		s.rng = rand.New(rand.NewPCG(o.Seed, uint64(len(n.name))))
 		if err := o.once(ctx, i, s, out); err != nil {
 			return err
@@ -134,7 +134,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 }
 
 // once rehearses one incident. It returns an error only for an interruption or a failure of the laboratory itself.
-func (o options) once(ctx context.Context, i int, s *stage, out io.Writer) error {
+func (o options) once(ctx context.Context, i int, s *rehearsal, out io.Writer) error {
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
 		return fmt.Errorf("make the night's directory: %w", err)
 	}

@@ -29,8 +29,8 @@ const (
 	healWithin  = time.Minute
 )
 
-// stage is a cluster with simulated users at its doors.
-type stage struct {
+// clusterWithUsers is a cluster with simulated users at its doors.
+type clusterWithUsers struct {
 	m    *measurement
 	w    *world.World
 	load *load.Load
@@ -46,7 +46,7 @@ func (m *measurement) once(ctx context.Context, what string) (err error) {
 		return err
 	}
 	m.Say("%s: %d sessions on %d nodes", what, m.sessions, nodes)
-	c := &stage{m: m, path: filepath.Join(dir, "history.jsonl")}
+	c := &clusterWithUsers{m: m, path: filepath.Join(dir, "history.jsonl")}
 	if c.w, err = world.Open(ctx, world.Config{Binary: m.Binary, Nodes: nodes}); err != nil {
 		return fmt.Errorf("make the world: %w", err)
 	}
@@ -71,7 +71,7 @@ func (m *measurement) once(ctx context.Context, what string) (err error) {
 }
 
 // begin opens all sessions.
-func (c *stage) begin(ctx context.Context) (err error) {
+func (c *clusterWithUsers) begin(ctx context.Context) (err error) {
 	if c.rec, err = history.Open(c.path, time.Now()); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (c *stage) begin(ctx context.Context) (err error) {
 }
 
 // end stops the users, if that was not done, and closes the history.
-func (c *stage) end(ctx context.Context) error {
+func (c *clusterWithUsers) end(ctx context.Context) error {
 	if c.load == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (c *stage) end(ctx context.Context) error {
 }
 
 // ops stops the users and returns their operations.
-func (c *stage) ops(ctx context.Context) ([]history.Op, error) {
+func (c *clusterWithUsers) ops(ctx context.Context) ([]history.Op, error) {
 	if err := c.end(ctx); err != nil {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func (c *stage) ops(ctx context.Context) ([]history.Op, error) {
 }
 
 // fault creates a fault on victim that records its injection time.
-func (c *stage) fault(what string, victim *world.Node) (fault.Fault, error) {
+func (c *clusterWithUsers) fault(what string, victim *world.Node) (fault.Fault, error) {
 	e := fault.Env{
 		World: c.w, Use: plan.Use{Role: plan.Leader, Pick: c.m.Seed, Length: after}, Victim: victim,
 		Rand: rand.New(rand.NewPCG(c.m.Seed, 0)),
@@ -135,7 +135,7 @@ func (c *stage) fault(what string, victim *world.Node) (fault.Fault, error) {
 
 // lose fails a follower, so that the results reflect the doors' failover and not an election. The node stays down until the
 // measurement is complete.
-func (c *stage) lose(ctx context.Context, what string) error {
+func (c *clusterWithUsers) lose(ctx context.Context, what string) error {
 	leader, err := c.w.Leader(ctx)
 	if err != nil {
 		return err
@@ -185,7 +185,7 @@ type kept struct {
 }
 
 // withoutQuorum kills the leader and another node, and lets the last one go on.
-func (c *stage) withoutQuorum(ctx context.Context) error {
+func (c *clusterWithUsers) withoutQuorum(ctx context.Context) error {
 	leader, err := c.w.Leader(ctx)
 	if err != nil {
 		return err

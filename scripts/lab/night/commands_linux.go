@@ -23,7 +23,7 @@ const (
 )
 
 // runLine runs a runbook command on a node, with more appended, and checks that it exits with want.
-func (s *stage) runLine(
+func (s *rehearsal) runLine(
 	ctx context.Context, n *world.Node, want int, line string, means map[string]string, more ...string,
 ) (cluster.Answer, error) {
 	args, err := s.book.arguments(line, means)
@@ -34,7 +34,7 @@ func (s *stage) runLine(
 }
 
 // runs is like runLine, for a command that is not in the runbook.
-func (s *stage) runs(ctx context.Context, n *world.Node, want int, args ...string) (cluster.Answer, error) {
+func (s *rehearsal) runs(ctx context.Context, n *world.Node, want int, args ...string) (cluster.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	a, err := n.Usher(ctx, args...)
@@ -51,7 +51,7 @@ func (s *stage) runs(ctx context.Context, n *world.Node, want int, args ...strin
 }
 
 // transcript appends a command and its output to commands.txt.
-func (s *stage) transcript(n *world.Node, a cluster.Answer) error {
+func (s *rehearsal) transcript(n *world.Node, a cluster.Answer) error {
 	f, err := os.OpenFile(filepath.Join(s.dir, "commands.txt"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("keep what a command printed: %w", err)
@@ -62,7 +62,7 @@ func (s *stage) transcript(n *world.Node, a cluster.Answer) error {
 }
 
 // starts performs the runbook's "systemctl start usher".
-func (s *stage) starts(n *world.Node) error {
+func (s *rehearsal) starts(n *world.Node) error {
 	if err := s.book.has(lineStart); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (s *stage) starts(n *world.Node) error {
 }
 
 // stops performs the runbook's "systemctl stop usher".
-func (s *stage) stops(ctx context.Context, n *world.Node) error {
+func (s *rehearsal) stops(ctx context.Context, n *world.Node) error {
 	if err := s.book.has(lineStop); err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (s *stage) stops(ctx context.Context, n *world.Node) error {
 }
 
 // joins starts the fresh nodes with the join command found in printed. The cluster then consists of members and fresh.
-func (s *stage) joins(printed string, members []*world.Node, fresh ...*world.Node) error {
+func (s *rehearsal) joins(printed string, members []*world.Node, fresh ...*world.Node) error {
 	env, args, err := joining(printed)
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (s *stage) joins(printed string, members []*world.Node, fresh ...*world.Nod
 }
 
 // status waits until usher status on a node shows all of the words.
-func (s *stage) status(ctx context.Context, n *world.Node, words ...string) error {
+func (s *rehearsal) status(ctx context.Context, n *world.Node, words ...string) error {
 	var a cluster.Answer
 	args, err := s.book.arguments(lineStatus, nil)
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *stage) status(ctx context.Context, n *world.Node, words ...string) erro
 }
 
 // keyFile writes the recovery key to a file and returns its path.
-func (s *stage) keyFile() (string, error) {
+func (s *rehearsal) keyFile() (string, error) {
 	name := filepath.Join(s.w.Dir, "recovery.key")
 	return name, os.WriteFile(name, []byte(s.w.RecoveryKey+"\n"), 0o600)
 }

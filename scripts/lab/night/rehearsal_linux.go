@@ -27,7 +27,7 @@ type night struct {
 	// lives means that the cluster survives the incident. Its clients keep running, and their history gets the standard checks.
 	lives bool
 	quiet bool // only the scenario itself changes settings and tasks
-	do    func(ctx context.Context, s *stage) error
+	do    func(ctx context.Context, s *rehearsal) error
 }
 
 // Time limits for the phases of a rehearsal.
@@ -46,8 +46,8 @@ const (
 	knockers = 10 // sessions whose cookies are used again after the night
 )
 
-// stage holds the cluster and the records of one rehearsal, which a single goroutine drives.
-type stage struct {
+// rehearsal holds the cluster and the records for one incident. A single goroutine drives it.
+type rehearsal struct {
 	night
 	w        *world.World
 	book     book
@@ -72,7 +72,7 @@ type stage struct {
 }
 
 // play runs the rehearsal and returns any failure.
-func (s *stage) play(ctx context.Context, binary string) (err error) {
+func (s *rehearsal) play(ctx context.Context, binary string) (err error) {
 	if s.w, err = world.Open(ctx, world.Config{Binary: binary, Nodes: s.nodes, Spare: s.spare, Disks: true, API: true}); err != nil {
 		return fmt.Errorf("make the world: %w", err)
 	}
@@ -102,7 +102,7 @@ func (s *stage) play(ctx context.Context, binary string) (err error) {
 }
 
 // begin starts all clients, and lets them work for a few seconds before the incident.
-func (s *stage) begin(ctx context.Context) (err error) {
+func (s *rehearsal) begin(ctx context.Context) (err error) {
 	start, cancel := context.WithTimeout(ctx, startWithin)
 	defer cancel()
 	at := map[string]*world.Node{}
@@ -134,7 +134,7 @@ func (s *stage) begin(ctx context.Context) (err error) {
 	return s.wait(ctx, 3*time.Second)
 }
 
-func (s *stage) wait(ctx context.Context, d time.Duration) error {
+func (s *rehearsal) wait(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return ctx.Err()
@@ -144,7 +144,7 @@ func (s *stage) wait(ctx context.Context, d time.Duration) error {
 }
 
 // release stops all remaining clients without waiting for their operations.
-func (s *stage) release() {
+func (s *rehearsal) release() {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
 	if s.ledger != nil {
@@ -156,7 +156,7 @@ func (s *stage) release() {
 }
 
 // abandon stops the clients of a lost cluster. Their operations in progress fail.
-func (s *stage) abandon(ctx context.Context) {
+func (s *rehearsal) abandon(ctx context.Context) {
 	s.ledger.stop()
 	ctx, cancel := context.WithTimeout(ctx, giveUp)
 	defer cancel()
@@ -164,7 +164,7 @@ func (s *stage) abandon(ctx context.Context) {
 }
 
 // lost records the loss of a node for the history checks; back records its recovery.
-func (s *stage) lost(n *world.Node, kind history.LossKind) {
+func (s *rehearsal) lost(n *world.Node, kind history.LossKind) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at := s.rec.Now()
@@ -172,7 +172,7 @@ func (s *stage) lost(n *world.Node, kind history.LossKind) {
 	s.losses = append(s.losses, history.Loss{Node: n.Name, Kind: kind, At: at})
 }
 
-func (s *stage) back(n *world.Node) {
+func (s *rehearsal) back(n *world.Node) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at := s.rec.Now()
@@ -185,14 +185,14 @@ func (s *stage) back(n *world.Node) {
 }
 
 // saw adds a passed check to the report.
-func (s *stage) saw(format string, args ...any) {
+func (s *rehearsal) saw(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	s.result.Checked = append(s.result.Checked, line)
 	fmt.Fprintf(s.progress, "  %s: %s\n", s.rec.Now().Round(100*time.Millisecond), line)
 }
 
 // keepLogs saves the agents' logs and Raft directories in the result directory.
-func (s *stage) keepLogs() error {
+func (s *rehearsal) keepLogs() error {
 	var errs error
 	for _, n := range slices.Concat(s.w.Nodes, s.w.Spare) {
 		if err := n.CopyData("raft", filepath.Join(s.dir, n.Name+".raft")); err != nil {

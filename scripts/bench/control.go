@@ -122,12 +122,15 @@ func control(ctx context.Context, args []string, out, progress io.Writer) error 
 		}
 	}
 	facts := []string{fmt.Sprintf("%d rounds of %s a measurement", rounds, d), etcdVersion(ctx, binary)}
-	disk := report.Table{Left: 1, Head: []string{"in the same minutes", "median", "least", "most"}, Rows: [][]string{spread(diskAlone, "%.0f", syncs)}}
+	disk := report.Table{Left: 1, Head: []string{"in the same minutes", "median", "least", "most"},
+		Rows: [][]string{spread(diskAlone, "%.0f", syncs)}}
 	return r.Finish(facts, []report.Table{controlTable(found), disk}, controlGoals(found["usher"], found["etcd"])...)
 }
 
 func controlTable(found map[string]samples) report.Table {
-	t := report.Table{Left: 2, Head: []string{"what", "system", "a second", "p50 ms", "p95 ms", "p99 ms", "CPU µs each", "client CPU µs each"}}
+	t := report.Table{Left: 2, Head: []string{
+		"what", "system", "a second", "p50 ms", "p95 ms", "p99 ms", "CPU µs each", "client CPU µs each",
+	}}
 	for _, what := range scenarios {
 		for _, name := range []string{"usher", "etcd"} {
 			if len(found[name][what.name]) == 0 {

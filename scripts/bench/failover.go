@@ -90,7 +90,8 @@ func failover(ctx context.Context, args []string, out, progress io.Writer) error
 		}
 	}
 	facts := []string{
-		fmt.Sprintf("%d writers during leader failures, %d during planned moves; an attempt times out after %s and is retried at another node", losingWriters, movingWriters, cluster.TryTimeout),
+		fmt.Sprintf("%d writers during leader failures, %d during planned moves; an attempt times out after %s and is retried at another node",
+			losingWriters, movingWriters, cluster.TryTimeout),
 		fmt.Sprintf("acknowledged: %d writes, none was lost; outcome unknown: %d", m.acknowledged, m.unknown),
 		fmt.Sprintf("planned moves in which the chosen node lost the election and the old leader stayed: %d; the results include them", m.unmoved),
 	}
@@ -115,7 +116,9 @@ func (m *failing) holes(ctx context.Context, n, times int) (err error) {
 
 // lose repeatedly fails the leader while the writers use the other nodes. away causes the failure and returns its time; back undoes
 // it.
-func (m *failing) lose(ctx context.Context, c *cluster.Cluster, what string, times int, away func(i int) (time.Time, error), back func(i int) error) error {
+func (m *failing) lose(
+	ctx context.Context, c *cluster.Cluster, what string, times int, away func(i int) (time.Time, error), back func(i int) error,
+) error {
 	return m.series(ctx, c, what, times, losingWriters, func(w *cluster.Writers) (time.Duration, error) {
 		leader, err := c.Leader(ctx)
 		if err != nil {
@@ -177,7 +180,9 @@ func (m *failing) move(ctx context.Context, c *cluster.Cluster, times int) error
 }
 
 // series calls once the given number of times under a write load, and then checks for lost writes.
-func (m *failing) series(ctx context.Context, c *cluster.Cluster, what string, times, writers int, once func(*cluster.Writers) (time.Duration, error)) error {
+func (m *failing) series(
+	ctx context.Context, c *cluster.Cluster, what string, times, writers int, once func(*cluster.Writers) (time.Duration, error),
+) error {
 	s := series{what: what, nodes: len(c.Agents)}
 	w := c.NewWriters()
 	w.Start(writers)
@@ -216,7 +221,10 @@ func (m *failing) figures() (report.Table, []report.Goal) {
 			fmt.Sprintf("%.0f", median), fmt.Sprintf("%.0f", p95), fmt.Sprintf("%.0f", most),
 		})
 		goal := func(name string, value, limit float64) {
-			goals = append(goals, report.Goal{Name: fmt.Sprintf("%s, %d nodes, %s", s.what, s.nodes, name), Unit: " ms", Limit: limit, Value: value, Note: fmt.Sprintf("of %d", len(s.took))})
+			goals = append(goals, report.Goal{
+				Name: fmt.Sprintf("%s, %d nodes, %s", s.what, s.nodes, name),
+				Unit: " ms", Limit: limit, Value: value, Note: fmt.Sprintf("of %d", len(s.took)),
+			})
 		}
 		switch s.what {
 		case killed:

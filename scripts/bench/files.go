@@ -109,7 +109,10 @@ func files(ctx context.Context, args []string, out, progress io.Writer) error {
 			return fmt.Errorf("round %d: %w", round+1, err)
 		}
 	}
-	table := report.Table{Left: 1, Head: []string{"until another node has it", "usher, s", "rsync, s", "ratio", "processor, s", "of rsync, s", "ratio", "syncthing, s", "its processor, s"}}
+	table := report.Table{Left: 1, Head: []string{
+		"until another node has it", "usher, s", "rsync, s", "ratio", "processor, s", "of rsync, s", "ratio",
+		"syncthing, s", "its processor, s",
+	}}
 	goals := []report.Goal{{Name: "1 MiB in every folder, ms", Value: report.Median(shown), Limit: 30}}
 	for _, w := range works {
 		took, cpu := medians(ours[w.name])
@@ -197,7 +200,8 @@ func (b *transferHosts) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nStrictModes no\nUsePAM no\nPidFile none\n", ports[0], b.path("host"), b.path("keys"))
+	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nStrictModes no\nUsePAM no\nPidFile none\n",
+		ports[0], b.path("host"), b.path("keys"))
 	if err := errors.Join(os.WriteFile(b.path("keys"), known, 0o600), os.WriteFile(b.path("sshd"), []byte(config), 0o600)); err != nil {
 		return err
 	}
@@ -320,8 +324,10 @@ func (b *transferHosts) copy(ctx context.Context) (transfer, error) {
 		return transfer{}, err
 	}
 	syscall.Sync()
-	remote := fmt.Sprintf("ssh -p %s -i %s -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR", b.port, b.path("own"))
-	cmd := exec.CommandContext(ctx, b.rsync, "-a", "--whole-file", "--fsync", "--rsync-path", b.rsync, "-e", remote, b.path("source")+"/", me.Username+"@127.0.0.1:"+to)
+	remote := fmt.Sprintf("ssh -p %s -i %s -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR",
+		b.port, b.path("own"))
+	cmd := exec.CommandContext(ctx, b.rsync, "-a", "--whole-file", "--fsync", "--rsync-path", b.rsync, "-e", remote,
+		b.path("source")+"/", me.Username+"@127.0.0.1:"+to)
 	before, err := childrenOf(ctx, b.server.Process.Pid)
 	if err != nil {
 		return transfer{}, err

@@ -49,13 +49,15 @@ func idleCluster(ctx context.Context, args []string, out, progress io.Writer) er
 		return err
 	}
 	with := fmt.Sprintf("%d tasks, none due", tasks)
-	t := report.Table{Left: 1, Head: []string{"the leader, % of a core", "median", "least", "most"}, Rows: [][]string{spread("no task", "%.2f", ours.bare), spread(with, "%.2f", ours.planted)}}
+	t := report.Table{Left: 1, Head: []string{"the leader, % of a core", "median", "least", "most"},
+		Rows: [][]string{spread("no task", "%.2f", ours.bare), spread(with, "%.2f", ours.planted)}}
 	goals := []report.Goal{
 		{Name: "idle leader, no task", Value: mean(ours.bare), Limit: 1.5, Unit: " %", Note: "of a core, over all rounds"},
 		{Name: "idle leader, " + with, Value: mean(ours.planted), Limit: 2, Unit: " %", Note: "of a core, over all rounds"},
 	}
 	if against != "" {
-		t.Rows = append(t.Rows, spread("no task, the other build", "%.2f", theirs.bare), spread(with+", the other build", "%.2f", theirs.planted))
+		t.Rows = append(t.Rows, spread("no task, the other build", "%.2f", theirs.bare),
+			spread(with+", the other build", "%.2f", theirs.planted))
 		for i, all := range [][]float64{theirs.bare, theirs.planted} {
 			goals[i].Note += fmt.Sprintf("; %.2f of the other build's", goals[i].Value/mean(all))
 		}
@@ -165,8 +167,10 @@ func footprint(ctx context.Context, args []string, out, progress io.Writer) erro
 	return r.Finish(nil, nil,
 		report.Goal{Name: "memory (RSS), idle", Value: resident / 1e6, Limit: 50, Unit: " MB"},
 		report.Goal{Name: "processor, idle", Value: processor, Limit: 1, Unit: " %", Note: fmt.Sprintf("of one core, over %s", idle)},
-		report.Goal{Name: "binary", Value: float64(binary.Size()) / 1e6, Limit: 30, Unit: " MB", Note: "built with -trimpath -ldflags=\"-s -w\""},
-		report.Goal{Name: "restart until a leader is known", Value: report.Median(took), Limit: 1, Unit: " s", Note: fmt.Sprintf("median of %d", restarts)},
+		report.Goal{Name: "binary", Value: float64(binary.Size()) / 1e6, Limit: 30, Unit: " MB",
+			Note: "built with -trimpath -ldflags=\"-s -w\""},
+		report.Goal{Name: "restart until a leader is known", Value: report.Median(took), Limit: 1, Unit: " s",
+			Note: fmt.Sprintf("median of %d", restarts)},
 	)
 }
 

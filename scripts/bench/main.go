@@ -90,7 +90,8 @@ type sample struct {
 
 func (s sample) String() string {
 	return fmt.Sprintf("%8.0f/s  p50 %.2f ms  p95 %.2f ms  p99 %.2f ms  CPU %d µs each, client %d µs", s.rate,
-		report.Milliseconds(s.p50), report.Milliseconds(s.p95), report.Milliseconds(s.p99), s.servers.Microseconds(), s.client.Microseconds())
+		report.Milliseconds(s.p50), report.Milliseconds(s.p95), report.Milliseconds(s.p99),
+		s.servers.Microseconds(), s.client.Microseconds())
 }
 
 // loadClient is a client that sends one request at a time on its own connections.

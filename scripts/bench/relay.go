@@ -68,7 +68,8 @@ func relayed(ctx context.Context, r *report.Run) (err error) {
 	carried := float64(relayFiles) * relayBytes * 8 / 1e6 / took.Seconds()
 	fact := fmt.Sprintf("%d MiB over a relay of %d Mbit/s took %.1f s", relayFiles*relayBytes>>20, relayRate, took.Seconds())
 	return r.Finish([]string{fact}, nil,
-		report.Goal{Name: "share of the relay", Value: 100 * carried / relayRate, Limit: 80, AtLeast: true, Unit: " %", Note: fmt.Sprintf("%.0f Mbit/s of files", carried)},
+		report.Goal{Name: "share of the relay", Value: 100 * carried / relayRate, Limit: 80, AtLeast: true, Unit: " %",
+			Note: fmt.Sprintf("%.0f Mbit/s of files", carried)},
 		report.Goal{Name: "files before the document in use", Value: float64(before)})
 }
 

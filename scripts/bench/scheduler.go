@@ -241,7 +241,10 @@ func (p *planner) history(ctx context.Context, tasks int, due time.Time) error {
 // the cluster's plain write throughput. Runs also spend time reloading, so they cannot match that throughput, but the goal is
 // missed if nodes have to wait for the central node's decisions.
 func schedulerFigures(found []scheduled, tasks int) ([]report.Table, []report.Goal) {
-	due := report.Table{Left: 1, Head: []string{"all due at once", "runs a second", "late p50", "late p99", "late most", "central CPU µs each", "central MiB", "settings written a second"}}
+	due := report.Table{Left: 1, Head: []string{
+		"all due at once", "runs a second", "late p50", "late p99", "late most",
+		"central CPU µs each", "central MiB", "settings written a second",
+	}}
 	idle := report.Table{Left: 1, Head: []string{"idle", "central CPU", "central MiB"}}
 	var goals []report.Goal
 	for _, f := range found {
@@ -255,8 +258,10 @@ func schedulerFigures(found []scheduled, tasks int) ([]report.Table, []report.Go
 			idle.Rows = append(idle.Rows, []string{what, fmt.Sprintf("%.2f %%", r.percent), fmt.Sprintf("%.0f", r.memory/(1<<20))})
 		}
 		goals = append(goals,
-			report.Goal{Name: name + ": commands for runs a second", Limit: 0.1, AtLeast: true, Unit: " x", Value: 3 * runs / f.writes, Note: "of the settings that the same cluster writes a second"},
-			report.Goal{Name: fmt.Sprintf("%d idle tasks: processor of the central node", tasks), Limit: 2, Unit: " %", Value: f.idle.percent, Note: "of a core"})
+			report.Goal{Name: name + ": commands for runs a second", Limit: 0.1, AtLeast: true, Unit: " x", Value: 3 * runs / f.writes,
+				Note: "of the settings that the same cluster writes a second"},
+			report.Goal{Name: fmt.Sprintf("%d idle tasks: processor of the central node", tasks), Limit: 2, Unit: " %",
+				Value: f.idle.percent, Note: "of a core"})
 	}
 	slices.SortFunc(idle.Rows, func(a, b []string) int { return strings.Compare(a[0], b[0]) })
 	return []report.Table{due, idle}, goals

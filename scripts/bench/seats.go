@@ -183,7 +183,9 @@ func seatsGoals(found samples, syncs, writes []float64) []report.Goal {
 }
 
 func seatsTable(found samples) report.Table {
-	t := report.Table{Left: 2, Head: []string{"users at once", "license", "new sessions a second", "p50 ms", "p99 ms", "added p50 ms", "CPU µs each"}}
+	t := report.Table{Left: 2, Head: []string{
+		"users at once", "license", "new sessions a second", "p50 ms", "p99 ms", "added p50 ms", "CPU µs each",
+	}}
 	for _, users := range []int{alone, 8, most} {
 		for _, l := range licenses {
 			of := func(f func(sample) float64) float64 { return found.median(seatsOf(l, users), f) }
@@ -192,7 +194,8 @@ func seatsTable(found samples) report.Table {
 				added = fmt.Sprintf("%.2f", of(half)-found.median(seatsOf(licenses[0], users), half))
 			}
 			t.Rows = append(t.Rows, []string{
-				strconv.Itoa(users), l.name, fmt.Sprintf("%.0f", of(rate)), fmt.Sprintf("%.2f", of(half)), fmt.Sprintf("%.2f", of(tail)), added, fmt.Sprintf("%.0f", of(each)),
+				strconv.Itoa(users), l.name, fmt.Sprintf("%.0f", of(rate)), fmt.Sprintf("%.2f", of(half)), fmt.Sprintf("%.2f", of(tail)),
+				added, fmt.Sprintf("%.0f", of(each)),
 			})
 		}
 	}

@@ -90,7 +90,8 @@ func newFramedBoard(t *testing.T, named string) (f *framedBoard, trust string) {
 	t.Cleanup(engine.Close)
 	sites := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
-		fmt.Fprintf(w, `<!doctype html><title>site</title><iframe width=600 height=400 src="%s" %s></iframe>`, html.EscapeString(f.url+r.FormValue("path")), r.FormValue("with"))
+		fmt.Fprintf(w, `<!doctype html><title>site</title><iframe width=600 height=400 src="%s" %s></iframe>`,
+			html.EscapeString(f.url+r.FormValue("path")), r.FormValue("with"))
 	}))
 	t.Cleanup(sites.Close)
 	cert, key, door := newSitesCertificate(t, boardHost)
@@ -283,13 +284,13 @@ func (c chromiumTab) pressButton() { c.inFrame("document.querySelector('button')
 func (c chromiumTab) hasWindow(title string) bool {
 	var all struct{ TargetInfos []struct{ Title string } }
 	if err := c.c.Do("Target.getTargets", nil, &all); err != nil {
-		c.c.T.Fatalf("%v", err)
+		c.c.T.Fatalf("list the windows: %v", err)
 	}
 	return slices.ContainsFunc(all.TargetInfos, func(t struct{ Title string }) bool { return t.Title == title })
 }
 
-// TestFramedAppWorksWithoutThirdPartyCookies checks that a dashboard embedded in another site can sign in, keep its session and upload files while the
-// browser blocks third-party cookies. Unauthorized sites can neither embed it nor send requests as its user.
+// While the browser blocks third-party cookies, a dashboard embedded in another site can sign in, keep its session and upload files.
+// Unauthorized sites can neither embed it nor send requests as its user.
 func TestFramedAppWorksWithoutThirdPartyCookies(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	for _, named := range []string{intranetHost, neighborHost} {

@@ -72,7 +72,7 @@ kdc = FILE:DIR/log
 		cmd := exec.CommandContext(t.Context(), programs[name], args...)
 		cmd.Stdin = strings.NewReader(input)
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", name, err, out)
+			t.Fatalf("run %s: %v\n%s", name, err, out)
 		}
 	}
 	keytab := filepath.Join(dir, "keytab")
@@ -132,7 +132,9 @@ func TestKerberosTicketSignsBrowserInWithoutPrompt(t *testing.T) {
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
 	testkit.OK(t, err)
 	address := "https://" + net.JoinHostPort(host, port)
-	spec := api.ProviderSpec{Kind: "ldap", URLs: []string{"ldap://" + ln.Addr().String()}, BindName: ldaptest.ServiceName, Allow: []string{"everybody"}}
+	spec := api.ProviderSpec{
+		Kind: "ldap", URLs: []string{"ldap://" + ln.Addr().String()}, BindName: ldaptest.ServiceName, Allow: []string{"everybody"},
+	}
 	change := api.ProviderChange{ProviderSpec: spec, Secret: ldaptest.ServicePassword, Keytab: keytab}
 	if _, err := b.api.PutProvider(t.Context(), "corp", change); err != nil {
 		t.Fatal(err)

@@ -184,7 +184,8 @@ func (b *testAgent) signUsersIn(t *testing.T, p *oidctest.Provider, sites []*sit
 		}
 	}
 	b.set(t, [][2]string{
-		{"sign_in.url", sites[0].url}, {"sign_in.provider", "corp"}, {"engine.identity_headers", "X-Forwarded-User"}, {"engine.identity", "headers"},
+		{"sign_in.url", sites[0].url}, {"sign_in.provider", "corp"},
+		{"engine.identity_headers", "X-Forwarded-User"}, {"engine.identity", "headers"},
 		{"user.source", "sign-in"},
 	})
 }
@@ -264,11 +265,15 @@ func TestAdministratorSignsInToConsoleAcrossSites(t *testing.T) {
 	provider.Lock()
 	provider.Issuer = s.URL
 	provider.Unlock()
-	spec := api.ProviderChange{ProviderSpec: api.ProviderSpec{Issuer: s.URL, ClientID: "usher", Allow: []string{oidc.Everybody}}, Secret: "secret"}
+	spec := api.ProviderChange{
+		ProviderSpec: api.ProviderSpec{Issuer: s.URL, ClientID: "usher", Allow: []string{oidc.Everybody}}, Secret: "secret",
+	}
 	if _, err := b.api.PutProvider(t.Context(), "corp", spec); err != nil {
 		t.Fatal(err)
 	}
-	for key, value := range map[string]string{"sign_in.url": door, "sign_in.provider": "corp", "sign_in.consoles": b.url, "sign_in.roles": "group:finance=admin"} {
+	for key, value := range map[string]string{
+		"sign_in.url": door, "sign_in.provider": "corp", "sign_in.consoles": b.url, "sign_in.roles": "group:finance=admin",
+	} {
 		if _, err := b.api.SetSetting(t.Context(), key, value); err != nil {
 			t.Fatal(err)
 		}

@@ -43,7 +43,8 @@ func startAgent(t *testing.T, change ...func(*config.Config)) *testAgent {
 		DataDir: filepath.Join(dir, "data"), Node: config.Node{Name: "n1"},
 		Cluster: config.Cluster{Bind: "127.0.0.1:0", ElectionTimeout: 500 * time.Millisecond},
 		Door:    config.Door{Listen: "127.0.0.1:0"}, API: config.API{Listen: "127.0.0.1:0"},
-		Engines: []string{"builtin"}, Engine: config.Engine{Documents: filepath.Join(dir, "documents")}, Stop: config.Stop{Timeout: time.Second},
+		Engines: []string{"builtin"}, Engine: config.Engine{Documents: filepath.Join(dir, "documents")},
+		Stop: config.Stop{Timeout: time.Second},
 	}
 	for _, f := range change {
 		f(&cfg)
@@ -115,7 +116,9 @@ func checkCSP(t *testing.T, p *browser.Tab) {
 func (b *testAgent) hostile(t *testing.T) []string {
 	t.Helper()
 	ctx := t.Context()
-	for key, value := range map[string]string{"user.source": "header", "door.trusted_networks": "127.0.0.0/8", "door.document_patterns": "?doc={document}"} {
+	for key, value := range map[string]string{
+		"user.source": "header", "door.trusted_networks": "127.0.0.0/8", "door.document_patterns": "?doc={document}",
+	} {
 		if _, err := b.api.SetSetting(ctx, key, value); err != nil {
 			t.Fatal(err)
 		}
@@ -230,7 +233,9 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 		q.Until("document.querySelector('h1')?.textContent === 'Nodes'")
 	})
 
-	origins := map[string]string{"another port": elsewhere.URL, "another site": strings.Replace(elsewhere.URL, "127.0.0.1", "evil.example", 1)}
+	origins := map[string]string{
+		"another port": elsewhere.URL, "another site": strings.Replace(elsewhere.URL, "127.0.0.1", "evil.example", 1),
+	}
 	for name, origin := range origins {
 		step(name+" cannot use the console", func(t *testing.T) {
 			q := c.Open(origin + "/")
@@ -243,7 +248,8 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 			if got := q.Eval(read); got != `"not read"` {
 				t.Errorf("cross-origin fetch of the status = %s, want not read", got)
 			}
-			q.Eval(fmt.Sprintf(`new Promise(done => { const f = document.createElement('iframe'); f.src = %q; f.onload = done; document.body.append(f) }).then(() => 0)`, b.url+"/console/"))
+			q.Eval(fmt.Sprintf(`new Promise(done => { const f = document.createElement('iframe'); f.src = %q; f.onload = done; document.body.append(f) }).then(() => 0)`,
+				b.url+"/console/"))
 			var tree struct {
 				FrameTree struct {
 					ChildFrames []struct {
@@ -258,7 +264,8 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 			q.Eval(fmt.Sprintf(`{ const f = document.createElement('form'); f.method = 'POST'; f.enctype = 'text/plain'; f.action = %q; document.body.append(f); f.submit() }`, drain))
 			q.Until("document.body && document.body.textContent.includes('cross_origin')")
 			q.Visit(origin + "/")
-			q.Eval(fmt.Sprintf(`{ const f = document.createElement('form'); f.method = 'POST'; f.action = %q; document.body.append(f); f.submit() }`, b.url+"/console/nodes/n1/drain"))
+			q.Eval(fmt.Sprintf(`{ const f = document.createElement('form'); f.method = 'POST'; f.action = %q; document.body.append(f); f.submit() }`,
+				b.url+"/console/nodes/n1/drain"))
 			q.Until("document.body && document.body.textContent.includes('requests from pages of other sites are not allowed')")
 			if n, err := b.api.Node(t.Context(), "n1"); err != nil || n.State != peer.StateActive {
 				t.Errorf("state after cross-origin drains = %s, %v, want active", n.State, err)
@@ -334,7 +341,9 @@ func TestPortalFindsBookmarksAndOpensDocumentsInChromium(t *testing.T) {
 	if _, err := b.api.PutTask(t.Context(), "sales", api.TaskSpec{Document: "sales", Every: api.Duration(1e12)}); err != nil {
 		t.Fatal(err)
 	}
-	for key, value := range map[string]string{"portal.enabled": "true", "site.title": "Corp BI", "site.notice": "Call 4711 if something is missing.", "site.colour": "#ffee00"} {
+	for key, value := range map[string]string{
+		"portal.enabled": "true", "site.title": "Corp BI", "site.notice": "Call 4711 if something is missing.", "site.colour": "#ffee00",
+	} {
 		if _, err := b.api.SetSetting(t.Context(), key, value); err != nil {
 			t.Fatal(err)
 		}

@@ -49,7 +49,8 @@ func (r *runner) finish(ctx context.Context, before []world.Resources) error {
 	}
 	r.deaths()
 	in := history.Input{
-		Path: filepath.Join(r.dir, "history.jsonl"), Nodes: nodes, Occurrences: occurrences, Schedules: r.load.Schedules(), Chains: r.load.Chains(),
+		Path: filepath.Join(r.dir, "history.jsonl"), Nodes: nodes, Occurrences: occurrences,
+		Schedules: r.load.Schedules(), Chains: r.load.Chains(),
 		Counts: r.load.Counts(), Leaders: leaders, Losses: r.losses,
 		// These limits only guard against a hang. The scenario "sessions" measures how long moves take.
 		Limits: history.Limits{Move: 8 * time.Second, MoveHung: 40 * time.Second},
@@ -126,7 +127,8 @@ func (r *runner) deaths() {
 			if d.Excused {
 				continue
 			}
-			r.result.fail("deaths", fmt.Sprintf("%s exited unexpectedly with code %d at %s: %s", d.Node, d.Code, d.At.Format(time.TimeOnly), d.Words))
+			r.result.fail("deaths", fmt.Sprintf("%s exited unexpectedly with code %d at %s: %s",
+				d.Node, d.Code, d.At.Format(time.TimeOnly), d.Words))
 		}
 	}
 }

@@ -141,7 +141,8 @@ const streamsEach = 100
 // kinds lists all kinds of abuse. Those that hold resources ramp up slowly, so that their start is not itself a flood of large
 // responses or handshakes.
 var kinds = [...]kind{
-	{Name: "rapid-reset", What: "requests that are reset once the door has started on them", TLS: true, H2: true, Rate: 2000, Act: "resets"},
+	{Name: "rapid-reset", What: "requests that are reset once the door has started on them",
+		TLS: true, H2: true, Rate: 2000, Act: "resets"},
 	{Name: "continuation", What: "endless headers in CONTINUATION frames", TLS: true, H2: true, Rate: 20000, Act: "frames"},
 	{Name: "header-bomb", What: "200 KiB of headers", TLS: true, H2: true, Rate: 200, Act: "heads"},
 	{Name: "hpack-bomb", What: "16 KiB of headers that decompress to 60 MiB", TLS: true, H2: true, Rate: 500, Act: "heads"},
@@ -149,10 +150,14 @@ var kinds = [...]kind{
 	{Name: "ping-deaf", What: "PING frames whose replies are never read", TLS: true, H2: true, Rate: 20000, Act: "frames"},
 	{Name: "settings", What: "SETTINGS frames", TLS: true, H2: true, Rate: 20000, Act: "frames"},
 	{Name: "empty-data", What: "DATA frames without data", TLS: true, H2: true, Rate: 20000, Act: "frames"},
-	{Name: "window-zero", What: "requests for large responses with a zero window", TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
-	{Name: "window-tiny", What: "large responses read one byte at a time", TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
-	{Name: "many-streams", What: "ten streams in each connection, and every other connection reads a byte at a time", TLS: true, H2: true, Many: 10, Rate: 400, Act: "streams", Hold: true, From: 50, Crowd: true},
-	{Name: "slow-body-h2", What: "bodies of a byte a second, many in a connection", TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
+	{Name: "window-zero", What: "requests for large responses with a zero window",
+		TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
+	{Name: "window-tiny", What: "large responses read one byte at a time",
+		TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
+	{Name: "many-streams", What: "ten streams in each connection, and every other connection reads a byte at a time",
+		TLS: true, H2: true, Many: 10, Rate: 400, Act: "streams", Hold: true, From: 50, Crowd: true},
+	{Name: "slow-body-h2", What: "bodies of a byte a second, many in a connection",
+		TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
 	{Name: "slow-head", What: "headers sent at one byte a second", Many: 1, Rate: 100, Act: "connections", Hold: true},
 	{Name: "slow-body", What: "bodies of a byte a second", Many: 1, Rate: 100, Act: "connections", Hold: true},
 	{Name: "slow-reader", What: "large responses read slowly", Many: 1, Rate: 100, Act: "connections", Hold: true},

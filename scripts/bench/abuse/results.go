@@ -93,7 +93,8 @@ func (r result) goals() []report.Goal {
 		{Name: r.Kind.Name + ": 99th percentile", Value: r.ratio(), Limit: ratio, Unit: "×", Note: note},
 		{Name: r.Kind.Name + ": memory", Value: r.growth(), Limit: growth, Unit: " MiB"},
 		{Name: r.Kind.Name + ": honest requests that failed", Value: float64(r.failed()), Note: first},
-		{Name: r.Kind.Name + ": took place", Value: float64(r.Outcome.Acts + r.Outcome.Refused), Limit: float64(r.Needed), AtLeast: true, Note: r.Kind.Act},
+		{Name: r.Kind.Name + ": took place", Value: float64(r.Outcome.Acts + r.Outcome.Refused),
+			Limit: float64(r.Needed), AtLeast: true, Note: r.Kind.Act},
 	}
 }
 
@@ -101,7 +102,8 @@ func (r result) goals() []report.Goal {
 func (r result) perSecond() float64 { return float64(r.Outcome.Acts) / max(r.Lasted.Seconds(), 0.001) }
 
 func (r result) line() string {
-	return fmt.Sprintf("p99 %s alone, %s abused, %s after, %s control: %.2f×; memory %+.0f MiB; %d %s, abusers took %.2f cores, the agent %.2f (alone %.2f); %s",
+	return fmt.Sprintf("p99 %s alone, %s abused, %s after, %s control: %.2f×; memory %+.0f MiB; "+
+		"%d %s, abusers took %.2f cores, the agent %.2f (alone %.2f); %s",
 		ms(r.Alone.Latencies.P99), ms(r.abused().P99), ms(r.After.Latencies.P99), ms(r.Control.Latencies.P99), r.ratio(), r.growth(),
 		r.Outcome.Acts, r.Kind.Act, r.AbuserCPU, r.During.AgentCPU, r.Alone.AgentCPU, r.Outcome.line())
 }
@@ -118,18 +120,24 @@ func goals(all []result) []report.Goal {
 
 // tables returns one table with the honest users' latencies and one with the abusers' outcomes.
 func tables(all []result) []report.Table {
-	users := report.Table{Left: 1, Head: []string{"abuse", "p99 alone", "abused", "after", "control", "ratio", "p50 alone", "abused", "longest", "requests", "failed", "MiB", "grew"}}
-	done := report.Table{Left: 1, Head: []string{"abuse", "done", "a second", "most held", "abusers' cores", "agent's cores", "alone", "outcome"}}
+	users := report.Table{Left: 1, Head: []string{
+		"abuse", "p99 alone", "abused", "after", "control", "ratio", "p50 alone", "abused", "longest", "requests", "failed", "MiB", "grew",
+	}}
+	done := report.Table{Left: 1, Head: []string{
+		"abuse", "done", "a second", "most held", "abusers' cores", "agent's cores", "alone", "outcome",
+	}}
 	for _, r := range all {
 		d := r.abused()
 		users.Rows = append(users.Rows, []string{
-			r.Kind.Name, ms(r.Alone.Latencies.P99), ms(d.P99), ms(r.After.Latencies.P99), ms(r.Control.Latencies.P99), fmt.Sprintf("%.2f", r.ratio()),
+			r.Kind.Name, ms(r.Alone.Latencies.P99), ms(d.P99), ms(r.After.Latencies.P99), ms(r.Control.Latencies.P99),
+			fmt.Sprintf("%.2f", r.ratio()),
 			ms(r.Alone.Latencies.P50), ms(d.P50), ms(d.Max), fmt.Sprint(d.Requests), fmt.Sprint(r.failed()),
 			fmt.Sprintf("%.0f", float64(r.Alone.RSS)/(1<<20)), fmt.Sprintf("%+.0f", r.growth()),
 		})
 		done.Rows = append(done.Rows, []string{
 			r.Kind.Name, fmt.Sprintf("%d %s", r.Outcome.Acts, r.Kind.Act), fmt.Sprintf("%.0f", r.perSecond()), fmt.Sprint(r.Outcome.Most),
-			fmt.Sprintf("%.2f", r.AbuserCPU), fmt.Sprintf("%.2f", r.During.AgentCPU), fmt.Sprintf("%.2f", r.Alone.AgentCPU), r.Outcome.line(),
+			fmt.Sprintf("%.2f", r.AbuserCPU), fmt.Sprintf("%.2f", r.During.AgentCPU), fmt.Sprintf("%.2f", r.Alone.AgentCPU),
+			r.Outcome.line(),
 		})
 	}
 	return []report.Table{users, done}

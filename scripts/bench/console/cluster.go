@@ -121,7 +121,9 @@ func (c *large) addLibrary(files int) error {
 		binary.BigEndian.PutUint32(stage.Publication[:], uint32(i+1)) //nolint:gosec // i is in the thousands
 		for k := i; k < i+100; k++ {
 			path := fmt.Sprintf("folder-%03d/document-%05d.qvw", i/100, k)
-			stage.Changes = append(stage.Changes, fsm.FileChange{Path: path, Content: sha256.Sum256([]byte(path)), Size: 1 << 20, Changed: c.now})
+			stage.Changes = append(stage.Changes, fsm.FileChange{
+				Path: path, Content: sha256.Sum256([]byte(path)), Size: 1 << 20, Changed: c.now,
+			})
 		}
 		p := fsm.Publication{ID: stage.Publication, Files: len(stage.Changes), Disks: []uint64{c.View().Carrier(id, c.ids[0]).Number}}
 		if err := c.apply(stage, &fsm.PublishFiles{Library: libraryName, Publication: p}); err != nil {
@@ -134,7 +136,8 @@ func (c *large) addLibrary(files int) error {
 func (c *large) node(i int) fsm.Node {
 	hash := sha256.Sum256([]byte(nodeName(i)))
 	return fsm.Node{
-		ID: c.ids[i], Name: nodeName(i), Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel, KeyHash: hash[:], Engines: []string{"builtin"}, Version: "1.0.0",
+		ID: c.ids[i], Name: nodeName(i), Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel,
+		KeyHash: hash[:], Engines: []string{"builtin"}, Version: "1.0.0",
 		Addr: nodeName(i) + ":14747", Door: nodeName(i) + ":8080",
 	}
 }
@@ -195,7 +198,9 @@ func (c *large) Sessions(rpc.SessionFilter) []api.Session { return sessionsOf(c.
 func (c *large) Explain(string, api.RouteQuery) (api.RouteView, bool) {
 	out := api.RouteView{Strategy: "least-loaded", Engines: make([]api.RouteEngine, len(c.ids))}
 	for i, id := range c.ids {
-		out.Engines[i] = api.RouteEngine{Engine: peer.MakeEngineID(id, "builtin"), Eligible: true, Sessions: rowsOfNode, Weight: 100, Spare: 500, Score: int64(i)}
+		out.Engines[i] = api.RouteEngine{
+			Engine: peer.MakeEngineID(id, "builtin"), Eligible: true, Sessions: rowsOfNode, Weight: 100, Spare: 500, Score: int64(i),
+		}
 	}
 	return out, true
 }
@@ -205,7 +210,8 @@ func (c *large) Raft() admin.RaftStatus {
 }
 
 func (c *large) Local() rpc.Local {
-	return rpc.Local{Version: "1.0.0", Warnings: []string{}, Engines: []rpc.LocalEngine{{Name: "builtin", Health: peer.Healthy, Sessions: rowsOfNode}}}
+	engines := []rpc.LocalEngine{{Name: "builtin", Health: peer.Healthy, Sessions: rowsOfNode}}
+	return rpc.Local{Version: "1.0.0", Warnings: []string{}, Engines: engines}
 }
 
 // Peers returns the nodes, whose load changes every second. As with real gossip, callers share a precomputed list.

@@ -36,8 +36,10 @@ func sessionsOf(node peer.ID) []api.Session {
 	now, out := time.Now(), make([]api.Session, 0, rowsOfNode)
 	for i := range rowsOfNode {
 		out = append(out, api.Session{
-			ID: fmt.Sprintf("%016x-%s", r.Uint64(), node[:6]), Engine: peer.MakeEngineID(node, "builtin"), User: fmt.Sprintf("user-%d-%s", i, node[:4]), Client: "10.1.2.3",
-			Documents: []string{fmt.Sprintf("document-%04d", r.IntN(2000))}, Created: now.Add(-time.Hour), LastSeen: now.Add(-time.Duration(r.Int64N(int64(time.Hour)))), Requests: r.Uint64N(5000),
+			ID: fmt.Sprintf("%016x-%s", r.Uint64(), node[:6]), Engine: peer.MakeEngineID(node, "builtin"),
+			User: fmt.Sprintf("user-%d-%s", i, node[:4]), Client: "10.1.2.3",
+			Documents: []string{fmt.Sprintf("document-%04d", r.IntN(2000))}, Created: now.Add(-time.Hour),
+			LastSeen: now.Add(-time.Duration(r.Int64N(int64(time.Hour)))), Requests: r.Uint64N(5000),
 		})
 	}
 	slices.SortFunc(out, func(a, b api.Session) int { return b.LastSeen.Compare(a.LastSeen) })
@@ -63,7 +65,10 @@ func startOthers(ctx context.Context, dir string, nodes, late int) (p *cluster.P
 	if err != nil {
 		return nil, "", fmt.Errorf("find this program: %w", err)
 	}
-	p = &cluster.Process{Name: "others", Args: []string{"nice", "-n19", self, "console", "others", fmt.Sprintln(ports[0], nodes, late)}, Log: filepath.Join(dir, "others.log")}
+	p = &cluster.Process{
+		Name: "others", Args: []string{"nice", "-n19", self, "console", "others", fmt.Sprintln(ports[0], nodes, late)},
+		Log: filepath.Join(dir, "others.log"),
+	}
 	return p, ports[0], p.StartAt(ctx, ports[0])
 }
 
@@ -111,16 +116,21 @@ func (o *others) serve(w http.ResponseWriter, r *http.Request) {
 				rows, next = rows[:n], ""
 			}
 		}
-		out = map[string]any{"items": rows[:min(limit, len(rows))], "next": next, "totals": api.Totals{Rows: rowsOfNode, All: rowsOfNode, States: map[string]int{}}}
+		totals := api.Totals{Rows: rowsOfNode, All: rowsOfNode, States: map[string]int{}}
+		out = map[string]any{"items": rows[:min(limit, len(rows))], "next": next, "totals": totals}
 	case "/v1/internal/access":
 		found := api.FoundAccesses{}
 		since, _ := time.Parse(time.RFC3339Nano, r.URL.Query().Get("since")) // without it, the zero time
 		for at := now; len(found.Items) < limit && !at.Before(since); at = at.Add(-time.Minute) {
-			found.Items = append(found.Items, api.Access{At: at, Kind: api.AccessOpened, User: "user-" + r.Host, Document: "document-0777", Client: "10.1.2.3"})
+			found.Items = append(found.Items, api.Access{
+				At: at, Kind: api.AccessOpened, User: "user-" + r.Host, Document: "document-0777", Client: "10.1.2.3",
+			})
 		}
 		out = found
 	case "/v1/internal/turned-away":
-		out = api.List[api.TurnedAway]{Items: []api.TurnedAway{{User: "user-" + r.Host, Document: "document-0777", Reason: "no seat is free", Count: 3, Last: now}}}
+		out = api.List[api.TurnedAway]{Items: []api.TurnedAway{
+			{User: "user-" + r.Host, Document: "document-0777", Reason: "no seat is free", Count: 3, Last: now},
+		}}
 	case "/v1/internal/snapshots":
 		out = api.List[api.SavedSnapshot]{Items: []api.SavedSnapshot{{Name: "daily.snapshot", At: now, Size: 1 << 20}}}
 	default:

@@ -81,7 +81,8 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		day.Cluster.Put(t, busyMinute(t, o.nodes))
 	}
 	s := admin.New(admin.Config{
-		Backend: c, Peers: peers, Log: zerolog.Nop(), ValidateTask: func(fsm.Task) error { return nil }, Figures: day, ConsoleSealer: open{},
+		Backend: c, Peers: peers, Log: zerolog.Nop(), ValidateTask: func(fsm.Task) error { return nil },
+		Figures: day, ConsoleSealer: open{},
 		NextDue: scheduler.NewCalendar().Next, Debug: admin.Debug{Logs: fullLog(), Scrub: scrub.New().Bytes},
 		Console: func(api http.Handler) http.Handler { return console.New(console.Config{API: api}) },
 
@@ -239,9 +240,12 @@ func answers(ctx context.Context, o options, c *large, v *visitor) ([]report.Goa
 	}
 	var out []report.Goal
 	for _, page := range []string{
-		"", "nodes", "nodes/" + nodeName(0), "tasks", "tasks?sort=next", "tasks?search=task-0777", "tasks/task-00777", "documents", "documents/document-0777", "find?search=task-0777", "sessions", "sessions?search=user-7",
-		"license", "people", "applications", "libraries", "rules", "route", "settings", "alarms", "audit", "access", "safety", "figures", "portal",
-		"nodes/" + nodeName(0) + "/log", "audit/access", "libraries/" + libraryName, "libraries/" + libraryName + "?search=0777", "people/may?user=ada&document=document-0777",
+		"", "nodes", "nodes/" + nodeName(0), "tasks", "tasks?sort=next", "tasks?search=task-0777", "tasks/task-00777",
+		"documents", "documents/document-0777", "find?search=task-0777", "sessions", "sessions?search=user-7",
+		"license", "people", "applications", "libraries", "rules", "route",
+		"settings", "alarms", "audit", "access", "safety", "figures", "portal",
+		"nodes/" + nodeName(0) + "/log", "audit/access", "libraries/" + libraryName, "libraries/" + libraryName + "?search=0777",
+		"people/may?user=ada&document=document-0777",
 	} {
 		var took []time.Duration
 		from := processor()

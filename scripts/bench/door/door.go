@@ -134,7 +134,8 @@ func (d *driver) measure(ctx context.Context) (err error) {
 	}
 	d.descriptors = int(min(limit.Cur, 100_000))
 	if d.users() < d.connections+firstSockets {
-		return fmt.Errorf("%d descriptors a process are too few for %d connections: raise the limit with ulimit -n", d.descriptors, d.connections)
+		return fmt.Errorf("%d descriptors a process are too few for %d connections: raise the limit with ulimit -n",
+			d.descriptors, d.connections)
 	}
 	if d.certificate, err = cluster.NewCertificate(d.dir); err != nil {
 		return err
@@ -230,7 +231,8 @@ func (d *driver) users() int { return (d.descriptors - 800) / max(2, len(d.proxi
 func (d *driver) task(w work, p proxy, t target) task {
 	out := task{
 		Kind: w.kind, Path: w.path, Body: w.body, Size: w.size, TLS: w.setup.TLS, Roots: d.certificate.Cert,
-		Address: t.address, PIDs: t.pids, Connections: d.connections, WarmUp: d.warmUp, Turn: shortTurn, Time: d.time, Host: cluster.ServerName,
+		Address: t.address, PIDs: t.pids, Connections: d.connections,
+		WarmUp: d.warmUp, Turn: shortTurn, Time: d.time, Host: cluster.ServerName,
 	}
 	if out.large() || w.many > d.connections {
 		out.Turn = longTurn
@@ -271,7 +273,10 @@ func (d *driver) startBackend(ctx context.Context) (*cluster.Process, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find this program: %w", err)
 	}
-	p := &cluster.Process{Name: "backend", Args: []string{self, "door", "backend", ports[0]}, Env: []string{"GOMAXPROCS=1"}, Log: filepath.Join(d.dir, "backend.log")}
+	p := &cluster.Process{
+		Name: "backend", Args: []string{self, "door", "backend", ports[0]}, Env: []string{"GOMAXPROCS=1"},
+		Log: filepath.Join(d.dir, "backend.log"),
+	}
 	if err := pinned(loadCore, p.Start); err != nil {
 		return nil, err
 	}
@@ -290,7 +295,8 @@ func (d *driver) facts(ctx context.Context) []string {
 	}
 	return []string{
 		strings.Join(versions, ", "),
-		fmt.Sprintf("%d rounds of %s per measurement after %s of warm-up, in turns of %s; %d connections or messages in flight", d.rounds, d.time, d.warmUp, shortTurn, d.connections),
+		fmt.Sprintf("%d rounds of %s per measurement after %s of warm-up, in turns of %s; %d connections or messages in flight",
+			d.rounds, d.time, d.warmUp, shortTurn, d.connections),
 		fmt.Sprintf("at most %d descriptors per process, which allows %d users per proxy", d.descriptors, d.users()),
 		fmt.Sprintf("peak use of the proxy's core by other processes: %.0f %%", 100*d.results.disturbed()),
 	}

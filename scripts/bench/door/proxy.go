@@ -143,7 +143,8 @@ func (d *driver) openTwoPeers(ctx context.Context, p proxy, dir string) (target,
 	}
 	return target{
 		address: front.address, pids: slices.Concat(front.pids, back.pids),
-		words: func() string { return front.words() + back.words() }, close: func() error { return errors.Join(front.close(), back.close()) },
+		words: func() string { return front.words() + back.words() },
+		close: func() error { return errors.Join(front.close(), back.close()) },
 	}, nil
 }
 
@@ -164,7 +165,8 @@ func (d *driver) openPeer(ctx context.Context, p proxy, s proxySetup, dir, next 
 	}
 	var out bytes.Buffer
 	if err := text.Execute(&out, map[string]any{
-		"TLS": s.TLS, "Listen": ports[0], "Engine": next, "EngineTLS": next != d.engine, "Dir": dir, "Cert": d.certificate.Cert, "Key": d.certificate.Key, "Both": d.certificate.Both,
+		"TLS": s.TLS, "Listen": ports[0], "Engine": next, "EngineTLS": next != d.engine, "Dir": dir,
+		"Cert": d.certificate.Cert, "Key": d.certificate.Key, "Both": d.certificate.Both,
 		"Host": host, "Port": port, "Users": d.users(), "Descriptors": d.descriptors, "Root": os.Getuid() == 0,
 	}); err != nil {
 		return t, fmt.Errorf("fill in %s: %w", name, err)

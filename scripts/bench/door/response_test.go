@@ -154,7 +154,8 @@ func TestChunksCoverInputWithoutEmptyParts(t *testing.T) {
 			whole = append(whole, part...)
 		}
 		if !bytes.Equal(whole, pattern(size)) || n > 16 || size%16 == 0 && size > 0 && n != 16 {
-			t.Errorf("chunksOf(%d bytes) = %d bytes in %d parts, want the input in up to 16, and 16 if it divides evenly", size, len(whole), n)
+			t.Errorf("chunksOf(%d bytes) = %d bytes in %d parts, want the input in up to 16, and 16 if it divides evenly",
+				size, len(whole), n)
 		}
 	}
 }

@@ -118,7 +118,8 @@ func (d *driver) tables() []report.Table {
 				ratio = fmt.Sprintf("%.2f", report.Median(ratios(ours, all)))
 			}
 			t.Rows = append(t.Rows, []string{
-				w.name, p.name, fmt.Sprintf(format, report.Median(all)), w.unit(), spread(all), ratio, d.results[[2]string{p.name, w.name}][0].throughput(), strings.Join(rounds, " "),
+				w.name, p.name, fmt.Sprintf(format, report.Median(all)), w.unit(), spread(all), ratio,
+				d.results[[2]string{p.name, w.name}][0].throughput(), strings.Join(rounds, " "),
 			})
 		}
 	}
@@ -208,7 +209,8 @@ func (d *driver) compared() report.Table {
 			between = fmt.Sprintf("%.3f to %.3f", low, high)
 		}
 		t.Rows = append(t.Rows, []string{
-			w.name, w.unit(), fmt.Sprintf("%.2f", report.Median(ours)), fmt.Sprintf("%.2f", report.Median(theirs)), fmt.Sprintf("%.3f", report.Median(ratios)), between, strings.Join(rounds, " "),
+			w.name, w.unit(), fmt.Sprintf("%.2f", report.Median(ours)), fmt.Sprintf("%.2f", report.Median(theirs)),
+			fmt.Sprintf("%.3f", report.Median(ratios)), between, strings.Join(rounds, " "),
 		})
 	}
 	return t

@@ -247,7 +247,8 @@ func openH2(conn io.ReadWriter) (*h2, error) {
 	c.frames.SetReuseFrames()
 	c.out.WriteString(http2.ClientPreface)
 	err := errors.Join(
-		c.frames.WriteSettings(http2.Setting{ID: http2.SettingEnablePush}, http2.Setting{ID: http2.SettingInitialWindowSize, Val: mostWindow}),
+		c.frames.WriteSettings(http2.Setting{ID: http2.SettingEnablePush},
+			http2.Setting{ID: http2.SettingInitialWindowSize, Val: mostWindow}),
 		c.frames.WriteWindowUpdate(0, mostWindow-65535), c.flush())
 	return c, err
 }
@@ -267,7 +268,9 @@ func (c *h2) ask(fields []hpack.HeaderField) (got int, away bool, err error) {
 	}
 	stream := c.stream
 	c.stream += 2
-	err = c.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: c.block.Bytes(), EndStream: true, EndHeaders: true})
+	err = c.frames.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: stream, BlockFragment: c.block.Bytes(), EndStream: true, EndHeaders: true,
+	})
 	if err := errors.Join(err, c.flush()); err != nil {
 		return 0, false, fmt.Errorf("send a request: %w", err)
 	}

@@ -32,7 +32,10 @@ func startEngine(ctx context.Context, speed float64, workers int, reports bool, 
 	if err != nil {
 		return nil, fmt.Errorf("start an engine: %w", err)
 	}
-	e := &engine{address: ln.Addr().String(), began: time.Now(), late: late, queue: queue{speed: speed, freeAt: make([]time.Duration, workers)}}
+	e := &engine{
+		address: ln.Addr().String(), began: time.Now(), late: late,
+		queue: queue{speed: speed, freeAt: make([]time.Duration, workers)},
+	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", e.page)
 	mux.HandleFunc("GET /socket", e.socket)

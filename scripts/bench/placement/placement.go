@@ -263,7 +263,8 @@ func goal(s scenario, p int, ours, peer time.Duration, c conditions) report.Goal
 
 // results returns the table of the waits, which are indexed by scenario name and balancer, and the goals.
 func results(chosen []scenario, waits map[string]*[balancerCount]durations, c conditions) (report.Table, []report.Goal) {
-	table := report.Table{Left: 1, Head: slices.Concat([]string{"wait in ms, p95 / p99"}, balancerNames[:], []string{"usher / better leastconn"})}
+	head := slices.Concat([]string{"wait in ms, p95 / p99"}, balancerNames[:], []string{"usher / better leastconn"})
+	table := report.Table{Left: 1, Head: head}
 	var goals []report.Goal
 	for _, s := range chosen {
 		w, row := waits[s.name], []string{s.name}

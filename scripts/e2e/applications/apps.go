@@ -199,7 +199,8 @@ func (a *appsTrial) openExamples(context.Context) (string, error) {
 	a.provider.Lock()
 	a.provider.User = map[string]any{"sub": "1", "preferred_username": "ada", "groups": []string{"finance"}}
 	a.provider.Unlock()
-	tiles := fmt.Sprintf(`document.querySelectorAll("h3 a").length === %d && !document.body.innerHTML.includes("payroll")`, len(examples)+len(unchanged))
+	tiles := fmt.Sprintf(`document.querySelectorAll("h3 a").length === %d && !document.body.innerHTML.includes("payroll")`,
+		len(examples)+len(unchanged))
 	for _, e := range examples {
 		if err := a.ada.open(e.name, a.url(appsHost, "/"), tiles); err != nil {
 			return "", err
@@ -357,7 +358,8 @@ func (a *appsTrial) killUnchanged(ctx context.Context) (all string, err error) {
 		}
 		const box = `document.querySelector("input[type=checkbox]")`
 		for _, s := range [][2]string{
-			{fmt.Sprintf(`location = "/%s/"`, u.name), "input=0"}, {box + ".click()", "input=1"}, {clickRoll, "server=1"}, {clickRoll, u.before},
+			{fmt.Sprintf(`location = "/%s/"`, u.name), "input=0"}, {box + ".click()", "input=1"},
+			{clickRoll, "server=1"}, {clickRoll, u.before},
 		} {
 			if err := a.act(u.name, s[0], showsText(s[1])+" && "+box+" && "+canRoll); err != nil {
 				return "", err

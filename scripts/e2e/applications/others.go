@@ -165,8 +165,10 @@ func refused(target string, resp *http.Response) error {
 }
 
 // forgedHeaders holds headers with which a client might try to impersonate another user.
-const forgedHeaders = "X-Forwarded-User: mallory\r\nX_Forwarded_User: mallory\r\nx-forwarded-user: mallory\r\nShiny-Server-Credentials: {\"user\":\"mallory\"}\r\nShiny_Server_Credentials: mallory\r\n" +
-	"Remote-User: mallory\r\nX-Remote-User: mallory\r\nX-WEBAUTH-USER: mallory\r\nQVUSER: mallory\r\nX-Auth-Request-User: mallory\r\nX-Usher-User: mallory\r\nX-Forwarded-Email: mallory\r\n"
+const forgedHeaders = "X-Forwarded-User: mallory\r\nX_Forwarded_User: mallory\r\nx-forwarded-user: mallory\r\n" +
+	"Shiny-Server-Credentials: {\"user\":\"mallory\"}\r\nShiny_Server_Credentials: mallory\r\n" +
+	"Remote-User: mallory\r\nX-Remote-User: mallory\r\nX-WEBAUTH-USER: mallory\r\nQVUSER: mallory\r\n" +
+	"X-Auth-Request-User: mallory\r\nX-Usher-User: mallory\r\nX-Forwarded-Email: mallory\r\n"
 
 // forge checks at each door that Ada cannot impersonate Mallory.
 func (t *trial) forge(ctx context.Context) (string, error) {
@@ -189,7 +191,8 @@ func (t *trial) forge(ctx context.Context) (string, error) {
 			}
 			text, err := io.ReadAll(resp.Body)
 			_ = c.Close()
-			if err != nil || resp.StatusCode != http.StatusOK || strings.Contains(string(text), "mallory") || !strings.Contains(string(text), "ada") {
+			if err != nil || resp.StatusCode != http.StatusOK ||
+				strings.Contains(string(text), "mallory") || !strings.Contains(string(text), "ada") {
 				return "", errors.Join(err, fmt.Errorf("%s through %s with forged headers = %s %.2000s, want a page for ada only",
 					host, a.Name, resp.Status, text))
 			}

@@ -133,7 +133,8 @@ func TestAlertsSurviveReceiverAndNodeFailures(t *testing.T) {
 	s, ctx := newMonitoredCluster(t, "aiosmtpd"), t.Context()
 	cert, err := cluster.NewCertificate(s.dir, "localhost") // It expires in two days.
 	testkit.OK(s, err)
-	smtpd, smtpAt := s.serve("aiosmtpd", s.dir+"/mail", "-n", "-c", "aiosmtpd.handlers.Mailbox", "--tlscert", cert.Cert, "--tlskey", cert.Key, "-l")
+	smtpd, smtpAt := s.serve("aiosmtpd", s.dir+"/mail", "-n", "-c", "aiosmtpd.handlers.Mailbox",
+		"--tlscert", cert.Cert, "--tlskey", cert.Key, "-l")
 	var down atomic.Bool
 	var mu sync.Mutex
 	var posted strings.Builder

@@ -124,7 +124,8 @@ type place struct {
 func (at place) write(path, text string) (string, error) {
 	file := filepath.Join(at.dir, filepath.Base(path))
 	pairs := []string{
-		"/etc/haproxy/bi.example.com.pem", at.cert.Both, "/etc/ssl/bi.example.com.pem", at.cert.Cert, "/etc/ssl/bi.example.com.key", at.cert.Key,
+		"/etc/haproxy/bi.example.com.pem", at.cert.Both,
+		"/etc/ssl/bi.example.com.pem", at.cert.Cert, "/etc/ssl/bi.example.com.key", at.cert.Key,
 		"/etc/traefik/usher.yml", filepath.Join(at.dir, "usher.yml"), "bi.example.com", cluster.ServerName,
 		"listen 443", "listen " + at.listen, "bind :443", "bind " + at.listen, `address: ":443"`, fmt.Sprintf("address: %q", at.listen),
 	}

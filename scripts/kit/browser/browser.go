@@ -52,7 +52,7 @@ func Start(t T, more ...string) *Browser {
 func (b *Browser) must(err error) {
 	b.T.Helper()
 	if err != nil {
-		b.T.Fatalf("%v", err)
+		b.T.Fatalf("drive the browser: %v", err)
 	}
 }
 

@@ -139,9 +139,11 @@ func Lost(writes []Write, final []Final) error {
 		case holds[k] == nil:
 			return fmt.Errorf("key %d ended with %d, which nobody wrote", k, final[k].Seq)
 		case last[k] != nil && holds[k].Ended != 0 && holds[k].Ended < last[k].Began:
-			return fmt.Errorf("key %d ended with %d, although %d was begun after that was acknowledged, and was acknowledged", k, final[k].Seq, last[k].Seq)
+			return fmt.Errorf("key %d ended with %d, although %d was begun after that was acknowledged, and was acknowledged",
+				k, final[k].Seq, last[k].Seq)
 		case newest[k] != nil && final[k].Version < newest[k].Version:
-			return fmt.Errorf("key %d ended with version %d, although version %d (%d) was acknowledged", k, final[k].Version, newest[k].Version, newest[k].Seq)
+			return fmt.Errorf("key %d ended with version %d, although version %d (%d) was acknowledged",
+				k, final[k].Version, newest[k].Version, newest[k].Seq)
 		}
 	}
 	return nil

@@ -41,7 +41,9 @@ type attempt struct {
 }
 
 func newTally(out io.Writer) *tally {
-	return &tally{out: out, passed: map[string]bool{}, failed: map[string]string{}, skipped: map[string]string{}, open: map[string]*attempt{}}
+	return &tally{
+		out: out, passed: map[string]bool{}, failed: map[string]string{}, skipped: map[string]string{}, open: map[string]*attempt{},
+	}
 }
 
 func (t *tally) read(r io.Reader) error {

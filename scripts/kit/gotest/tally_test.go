@@ -75,10 +75,14 @@ func TestTallyReportsSkipsFailuresAndTotals(t *testing.T) {
 		broken     []string
 		err        error
 	}{
-		{"one run", "ok a 0.1s\nSKIPPED: a TestLong: a_test.go:1: takes long\nSKIPPED: a TestTool/one: a_test.go:2: there is no tool\n2 passed, 0 failed\n", []string{plain}, nil, nil},
-		{"two runs", "ok a 0.1s\nok a 0.2s\nSKIPPED: a TestTool/one: a_test.go:2: there is no tool\n3 passed, 0 failed\n", []string{plain, detector}, nil, nil},
-		{"failures", "    b_test.go:1: wrong\n--- FAIL: TestFail (0.00s)\nFAIL b 0.1s\nc.go:1: undefined: x\nFAIL c [build failed]\nFAILED: b TestFail: b_test.go:1: wrong\nFAILED: c\n1 passed, 2 failed\n", []string{failure, unbuilt}, nil, errFailed},
-		{"the detector breaks", "SIGSEGV: segmentation violation\nPC=0x1 m=1 sigcode=1\nFAIL d 0.1s\n0 passed, 0 failed\n", []string{crash}, []string{"d"}, errNoTests},
+		{"one run", "ok a 0.1s\nSKIPPED: a TestLong: a_test.go:1: takes long\nSKIPPED: a TestTool/one: a_test.go:2: there is no tool\n2 passed, 0 failed\n",
+			[]string{plain}, nil, nil},
+		{"two runs", "ok a 0.1s\nok a 0.2s\nSKIPPED: a TestTool/one: a_test.go:2: there is no tool\n3 passed, 0 failed\n",
+			[]string{plain, detector}, nil, nil},
+		{"failures", "    b_test.go:1: wrong\n--- FAIL: TestFail (0.00s)\nFAIL b 0.1s\nc.go:1: undefined: x\nFAIL c [build failed]\nFAILED: b TestFail: b_test.go:1: wrong\nFAILED: c\n1 passed, 2 failed\n",
+			[]string{failure, unbuilt}, nil, errFailed},
+		{"the detector breaks", "SIGSEGV: segmentation violation\nPC=0x1 m=1 sigcode=1\nFAIL d 0.1s\n0 passed, 0 failed\n",
+			[]string{crash}, []string{"d"}, errNoTests},
 		{"no test matches", "0 passed, 0 failed\n", []string{said(t, "e", "- output ok e 0.1s [no tests to run]\n- pass")}, nil, errNoTests},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -160,7 +160,8 @@ func (c *filesCheck) end(n *NodeState) {
 		case last == nil:
 			v.violation(fmt.Sprintf("%s: the folder of %s ended with %q, which nobody published", path, n.Name, is.Value))
 		default:
-			v.violation(fmt.Sprintf("%s: the folder of %s ended with %q, and the last that was acknowledged is: %s", path, n.Name, is.Value, last))
+			v.violation(fmt.Sprintf("%s: the folder of %s ended with %q, and the last that was acknowledged is: %s",
+				path, n.Name, is.Value, last))
 		}
 	}
 	for _, path := range sortedKeys(n.Files) {

@@ -48,7 +48,8 @@ func whyNot(result porcupine.CheckResult, key string, from state, part []access)
 	case porcupine.Illegal:
 		return explain(key, from, part)
 	}
-	return fmt.Sprintf("%s: not decided in time: %d operations from revision %d to %d", key, len(part), part[0].rank/2, part[len(part)-1].rank/2)
+	return fmt.Sprintf("%s: not decided in time: %d operations from revision %d to %d",
+		key, len(part), part[0].rank/2, part[len(part)-1].rank/2)
 }
 
 // segments splits the accesses into parts of about most operations. Accesses that belong to the same version stay together.

@@ -26,7 +26,10 @@ func TestRecorderKeepsAllConcurrentOperations(t *testing.T) {
 	for c := range 8 {
 		wg.Go(func() {
 			for i := range 2000 {
-				r.Add(Op{Client: c, Kind: Write, Key: "k", Value: fmt.Sprint(c, i), Begin: r.Now(), End: r.Now(), Outcome: OK, Detail: strings.Repeat("é", 300)})
+				r.Add(Op{
+					Client: c, Kind: Write, Key: "k", Value: fmt.Sprint(c, i), Begin: r.Now(), End: r.Now(),
+					Outcome: OK, Detail: strings.Repeat("é", 300),
+				})
 			}
 		})
 	}

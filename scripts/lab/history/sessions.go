@@ -214,7 +214,8 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 			limit *= 2 // its new node was faulty too, so allow a second failover
 		}
 		if took > limit && !e.beyondTolerance(first.waiting(), o.End) {
-			why = fmt.Sprintf("session %s of %s (%s) was served again after %s: %s; then %s", o.Key, l.Node, l.Kind, took.Round(time.Millisecond), first, o)
+			why = fmt.Sprintf("session %s of %s (%s) was served again after %s: %s; then %s",
+				o.Key, l.Node, l.Kind, took.Round(time.Millisecond), first, o)
 		}
 		return took, why
 	}

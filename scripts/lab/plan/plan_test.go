@@ -64,7 +64,8 @@ func checkStep(t *testing.T, size Size, run Run, s Step) {
 		case !ok:
 			t.Errorf("%s, seed %d: plan has the fault %s, want only known ones", size.Name, run.Seed, u.Fault)
 		case u.Length < k.Min || u.Length > max(k.Min, min(k.Max, size.Longest)):
-			t.Errorf("%s, seed %d: %s lasts %s, want %s to %s, capped at %s", size.Name, run.Seed, u.Fault, u.Length, k.Min, k.Max, size.Longest)
+			t.Errorf("%s, seed %d: %s lasts %s, want %s to %s, capped at %s",
+				size.Name, run.Seed, u.Fault, u.Length, k.Min, k.Max, size.Longest)
 		case k.Alone && len(s.Uses) > 1:
 			t.Errorf("%s, seed %d: %s overlaps another fault, want it alone", size.Name, run.Seed, u.Fault)
 		case k.Disks && !run.Disks:

@@ -38,7 +38,8 @@ func pictures() []picture {
 		{"drain", "nodes/node-3", 1200, 640, "document.querySelector('main a[href$=\"/drain\"]').click()", "document.querySelector('dialog')"},
 		{"task", "tasks/" + nightly, 1200, 640, "", "document.querySelector('.steps')"},
 		{"phone", "", 390, 760, "", "document.querySelector('[data-part=home]')"},
-		{"portal", "/usher/?all=1", 1200, 760, "[...document.querySelectorAll('.star')].at(-1).click()", "document.readyState === 'complete' && document.querySelector('#favourites') && (scrollTo(0, 0), true)"},
+		{"portal", "/usher/?all=1", 1200, 760, "[...document.querySelectorAll('.star')].at(-1).click()",
+			"document.readyState === 'complete' && document.querySelector('#favourites') && (scrollTo(0, 0), true)"},
 		{"portal-phone", "/usher/?all=1", 390, 760, "", "document.querySelector('#favourites')"},
 	}
 }
@@ -107,7 +108,7 @@ func run(ctx context.Context, usher, dir string) (err error) {
 			// a new cluster has no data for the daily chart
 			p.Eval("document.activeElement.blur(); for (const day of document.querySelectorAll('[data-part=day]')) day.style.display = 'none'")
 			if err := save(p, filepath.Join(dir, s.name+".png")); err != nil {
-				t.Fatalf("%s: %v", s.name, err)
+				t.Fatalf("take the picture %s: %v", s.name, err)
 			}
 		}
 	})

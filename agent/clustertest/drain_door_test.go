@@ -130,6 +130,7 @@ func passingThrough(t *testing.T) (*Cluster, []func() error) {
 	ws.CloseRead(t.Context()) // responds to pings
 	closers := []func() error{ws.CloseNow}
 	for method, body := range map[string]io.Reader{http.MethodGet: nil, http.MethodPost: io.MultiReader(strings.NewReader("chunked"))} {
+		get(t, browser, door+"/") // The fast path needs an idle connection to the owner.
 		r, _ := http.NewRequestWithContext(t.Context(), method, door+"/feed", body)
 		resp, err := browser.Do(r)
 		if err != nil {

@@ -129,6 +129,9 @@ const WarnCertificateFailed = "certificate_failed"
 // WarnClusterHeld is the code of the warning that cluster.hold is set, as in a restore drill.
 const WarnClusterHeld = "cluster_held"
 
+// WarnEngineFailing is the code of the warning that a healthy engine responds to most new users with errors.
+const WarnEngineFailing = "engine_failing"
+
 // WarnEdgeUnreachable is the code of the warning that no door is connected to an edge.
 const WarnEdgeUnreachable = "edge_unreachable"
 
@@ -147,7 +150,7 @@ func WarningCodes() []string {
 		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnDocumentFailed, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
-		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld,
+		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld, WarnEngineFailing,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 		WarnLibraryHomeLost, WarnLibraryScope,
 	}

@@ -47,6 +47,8 @@ type lab struct {
 	bad       atomic.Int64 // probes still to be answered with 500
 	badAt     atomic.Int64 // when the last one was, Unix nanoseconds
 
+	failWith atomic.Int64 // if set, the status of all echoes
+
 	reloads    atomic.Int64                     // done
 	reloadTime atomic.Int64                     // how long one takes, nanoseconds
 	write      func(engine.ReloadRequest) error // if set, runs at the end of each reload
@@ -105,6 +107,7 @@ func (e *lab) handler() http.Handler {
 		w.Header().Set("Location", "http://"+e.addr()+"/there")
 		w.WriteHeader(http.StatusFound)
 	})
+	mux.Handle("/start", http.RedirectHandler("/", http.StatusFound))
 	mux.HandleFunc("/slow", func(w http.ResponseWriter, r *http.Request) {
 		pause(r.Context(), askedPause(r))
 		e.echo(w, r)
@@ -132,6 +135,9 @@ func (e *lab) echo(w http.ResponseWriter, r *http.Request) {
 		return // the door gave the request up
 	}
 	w.Header().Set("Content-Type", "application/json")
+	if status := e.failWith.Load(); status != 0 {
+		w.WriteHeader(int(status))
+	}
 	_ = json.NewEncoder(w).Encode(echo{e.node.Name, r.Header}) // the door may have left
 }
 

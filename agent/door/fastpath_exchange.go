@@ -124,7 +124,7 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn) (*http1.Response, error) 
 	}
 	x.engine.Work.Begin(began.UnixNano())
 	resp, err := x.readHead(w)
-	x.engine.Work.End(x.d.cfg.Now().UnixNano())
+	x.engine.Work.End(began.UnixNano(), x.d.cfg.Now().UnixNano())
 	return resp, err
 }
 

@@ -219,6 +219,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		return f
 	}
 	l.Responded(isNotFound(resp.Status))
+	l.RateEngine(c, resp.Status)
 	conn.setPin(e.Pool, resp.Pinned)
 	if f := l.TakeSeat(ctx, c); f != nil {
 		_ = resp.Body.Close() // the response is discarded
@@ -302,8 +303,9 @@ func roundTrip(
 	ctx context.Context, e *session.LocalEngine, q *upstream.Request, b *body, now func() time.Time,
 ) (*upstream.Response, error) {
 	if b == nil || !b.unread() {
-		e.Work.Begin(now().UnixNano())
-		defer func() { e.Work.End(now().UnixNano()) }()
+		began := now().UnixNano()
+		e.Work.Begin(began)
+		defer func() { e.Work.End(began, now().UnixNano()) }()
 		return e.Pool.RoundTrip(ctx, q)
 	}
 	resp, err := e.Pool.RoundTrip(ctx, q)

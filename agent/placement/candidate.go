@@ -33,6 +33,7 @@ type Candidate struct {
 	Local         bool      // on the same node as this door
 	OtherSite     bool      // in another site than this door
 	Since         time.Time // when it was first seen healthy, for SlowStart; zero: long ago
+	Starting      bool      // set by SlowStart; see contenders
 	Tags          []string
 }
 
@@ -130,7 +131,7 @@ func weightOf(w int) int64 {
 const minStartShare = 100
 
 // SlowStart reduces the weights in cs of engines that have just started: a tenth at first,
-// growing to the full weight over ramp.
+// growing to the full weight over ramp. It marks those that started well after the oldest as Starting.
 //
 // Weights are relative, so the oldest eligible engine always has its full weight: a cluster that
 // starts as a whole distributes sessions as evenly as one that has run for a month, and a single
@@ -139,10 +140,13 @@ func SlowStart(cs []Candidate, now time.Time, ramp time.Duration) {
 	if ramp <= 0 {
 		return
 	}
-	most := int64(0)
+	most, oldest := int64(0), now
 	for i := range cs {
 		if ineligible(cs[i], Request{}) == "" {
 			most = max(most, startShare(&cs[i], now, ramp))
+			if cs[i].Since.Before(oldest) {
+				oldest = cs[i].Since
+			}
 		}
 	}
 	if most == 0 {
@@ -151,6 +155,7 @@ func SlowStart(cs []Candidate, now time.Time, ramp time.Duration) {
 	for i := range cs {
 		share := min(most, startShare(&cs[i], now, ramp))
 		cs[i].Weight = int(max(1, weightOf(cs[i].Weight)*share/most))
+		cs[i].Starting = share < most && cs[i].Since.Sub(oldest) > ramp/10
 	}
 }
 

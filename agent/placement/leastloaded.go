@@ -59,8 +59,7 @@ const (
 //
 // The score has two terms. The first is the square of the expected load, because waits grow faster than the load. The second is
 // the fourth power of the engine's sessions relative to its share. That term alone decides among lightly loaded engines. It is
-// negligible under load until an engine holds about twice its share, so weights still matter, and an engine that fails quickly
-// does not attract every user.
+// negligible under load until an engine holds about twice its share, so weights still matter.
 func leastLoadedScore(sessions int, l Load, weight int) int64 {
 	share := float64(weightOf(weight)) / DefaultWeight
 	crowding := math.Pow((float64(sessions+1)/share+fewSessions)/(l.Baseline.Sessions+fewSessions), 4)

@@ -4,7 +4,8 @@ import (
 	"cmp"
 	"math"
 	"math/rand/v2"
-	"slices"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // LoadedDocument chooses an engine that has the document in memory and memory to spare, or else the one with the most free
@@ -36,10 +37,10 @@ func (s LoadedDocument) Choose(cs []Candidate, rng *rand.Rand, _ *State) (first,
 		}
 	}
 	var picked []int
-	for _, i := range sampleRanked(holders, rng, func(a, b *Candidate) int { return compareScores(s, a, b) }) {
+	for _, i := range contenders(holders, maxSample, rng, func(a, b *Candidate) int { return compareScores(s, a, b) }) {
 		picked = append(picked, holderAt[i])
 	}
-	for _, i := range sampleRanked(others, rng, compareHeadroom) {
+	for _, i := range contenders(others, maxSample, rng, compareHeadroom) {
 		picked = append(picked, otherAt[i])
 	}
 	if len(picked) == 0 {
@@ -78,9 +79,9 @@ func (s LoadedDocument) Compare(a, b *Candidate) int {
 
 // Loaded reports whether an engine has the document in memory and its machine has more than reserve percent
 // of its memory free, after an estimate for the unreported sessions of this door. Unknown memory counts as
-// enough.
+// enough. An engine that fails most users gets no preference for its documents.
 func Loaded(c *Candidate, reserve int) bool {
-	if !c.HoldsDocument {
+	if !c.HoldsDocument || c.Load.Usage.Failures == peer.FailuresConfirmed {
 		return false
 	}
 	return c.Load.MemTotalBytes == 0 || freeMemory(c)*100 > float64(reserve)*float64(c.Load.MemTotalBytes)
@@ -100,13 +101,6 @@ func freeMemory(c *Candidate) float64 {
 		shares = max(shares, minHolderShares)
 	}
 	return free - float64(c.Unreported)*used/shares
-}
-
-// sampleRanked draws up to maxSample of cs by weight and sorts their indexes.
-func sampleRanked(cs []Candidate, rng *rand.Rand, compare func(a, b *Candidate) int) []int {
-	drawn := sample(cs, maxSample, rng)
-	slices.SortStableFunc(drawn, func(a, b int) int { return compare(&cs[a], &cs[b]) })
-	return drawn
 }
 
 // compareHeadroom orders by headroom, the most first.

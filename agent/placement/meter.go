@@ -18,6 +18,10 @@ const (
 // would keep users away for minutes from an engine that is idle again.
 const LongestWait = 5 * time.Second
 
+// A request keeps its engine busy for the rest of the period in which it began, and for the next one. After that it counts only as
+// queued, because it may be a long poll, which costs nothing. If it does block the engine, other requests wait too, and show that.
+const busyPeriod = int64(time.Second)
+
 // priorSessions are counted as if they were active at no cost, so that one demanding user does not make an engine look slow.
 const priorSessions = 3
 
@@ -29,10 +33,15 @@ type Meter struct {
 	mu       sync.Mutex
 	waiting  int64 // requests in progress
 	at       int64 // the time up to which the sums are current
-	lastBusy int64 // the latest time at which a request was waiting
+	lastBusy int64 // the latest time at which a request kept the engine busy
+	// recent counts the requests in progress that began in the last even and the last odd busyPeriod.
+	recent   [2]struct{ period, waiting int64 }
+	polled   int64 // when a possible long poll ended that has not been renewed, or 0
+	outcomes outcomes
 
 	// Sums since the last Read.
 	busySum, queueSum, activeSum int64
+	idleSum int64 // the part of queueSum during which the engine was not busy
 	opened                       int
 
 	// Averages as of the last Read.
@@ -47,14 +56,28 @@ func (m *Meter) Begin(now int64) {
 	defer m.mu.Unlock()
 	m.advance(now)
 	m.waiting++
+	polled := m.polled
+	if m.polled = 0; polled != 0 && now-polled < busyPeriod { // A long poll is renewed at once, and must not start as busy each time.
+		return
+	}
+	r := &m.recent[now/busyPeriod&1]
+	if r.period != now/busyPeriod {
+		r.period, r.waiting = now/busyPeriod, 0
+	}
+	r.waiting++
 }
 
-// End records that the response to such a request has begun, or that the request has failed.
-func (m *Meter) End(now int64) {
+// End records that the response to a request has begun, or that the request has failed. began is the time that Begin got.
+func (m *Meter) End(began, now int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
-	m.waiting--
+	if m.waiting--; now-began > 2*busyPeriod && m.lastBusy < now {
+		m.polled = now
+	}
+	if r := &m.recent[began/busyPeriod&1]; r.period == began/busyPeriod && r.waiting > 0 {
+		r.waiting--
+	}
 }
 
 // Waited records a wait that has just ended, for callers that cannot know in advance whether a response will come.
@@ -91,11 +114,16 @@ func (m *Meter) advance(now int64) {
 	if now <= m.at {
 		return
 	}
-	if m.waiting > 0 {
-		m.busySum += now - m.at
-		m.queueSum += (m.waiting - 1) * (now - m.at)
-		m.lastBusy = now
+	busyUntil := m.at
+	for _, r := range m.recent {
+		if r.waiting > 0 {
+			busyUntil = max(busyUntil, min(now, (r.period+2)*busyPeriod))
+			m.lastBusy = max(m.lastBusy, min(now, (r.period+2)*busyPeriod))
+		}
 	}
+	m.busySum += busyUntil - m.at
+	m.queueSum += m.waiting*(now-m.at) - (busyUntil - m.at)
+	m.idleSum += m.waiting * (now - busyUntil)
 	m.at = now
 }
 
@@ -111,16 +139,16 @@ func (m *Meter) Read(now int64) peer.Work {
 		m.busy = min(1, m.busy+fast*(busy-m.busy)) // Waited can report more time than has elapsed
 		m.queue += fast * (queue - m.queue)
 		m.fresh -= fast * m.fresh
-		m.demand += slow * (busy + queueFactor*queue - m.demand)
+		m.demand += slow * (busy + queueFactor*(queue-float64(m.idleSum)/elapsed) - m.demand)
 		m.active += slow * (float64(m.activeSum)/elapsed - m.active)
-		m.read, m.busySum, m.queueSum, m.activeSum = now, 0, 0, 0
+		m.read, m.busySum, m.queueSum, m.idleSum, m.activeSum = now, 0, 0, 0, 0
 	case elapsed < -float64(time.Second): // the clock was set back
 		m.read, m.at, m.lastBusy = now, now, now
 	}
 	m.fresh, m.opened = m.fresh+float64(m.opened), 0
 	return peer.Work{
 		Busy: thousandths(m.busy), Queue: thousandths(m.queue), Fresh: thousandths(m.fresh),
-		SessionCost: thousandths(m.demand / (max(m.active, m.fresh) + priorSessions)),
+		SessionCost: thousandths(m.demand / (max(m.active, m.fresh) + priorSessions)), Failures: m.outcomes.assess(now),
 	}
 }
 

@@ -97,6 +97,7 @@ type Answer struct {
 	Weight int
 	// Unreported counts the sessions that the door has placed on the engine and that Load does not include.
 	Unreported int
+	Starting   bool // Candidate.Starting
 	// Loaded and Free are filled in by the door, for LoadedDocument: Candidate.Loaded, and the free memory by which
 	// the engine was chosen.
 	Loaded bool
@@ -106,7 +107,7 @@ type Answer struct {
 // WithCandidate fills in what the door itself knows about the engine.
 func (a Answer) WithCandidate(c Candidate) Answer {
 	a.Weight, a.Loaded, a.Free = c.Weight, c.Loaded, headroom(&c)
-	a.Load.Baseline = c.Load.Baseline
+	a.Load.Baseline, a.Starting = c.Load.Baseline, c.Starting
 	return a
 }
 
@@ -117,6 +118,9 @@ func Better(s Strategy, a, b Answer) bool {
 	}
 	if avoids(s, a.Load) != avoids(s, b.Load) { // the saturation is newer than the last report
 		return avoids(s, a.Load)
+	}
+	if b.Starting || b.Load.Usage.Failures > a.Load.Usage.Failures { // it may be only the fallback; see contenders
+		return false
 	}
 	return s.Better(a, b)
 }
@@ -138,21 +142,44 @@ const maxSample = 5
 
 // chooseRanked draws sampleSize engines and returns the two best of them.
 func chooseRanked(s Strategy, cs []Candidate, rng *rand.Rand) (first, second int) {
-	drawn := sample(cs, sampleSize, rng)
-	slices.SortStableFunc(drawn, func(a, b int) int { return compareScores(s, &cs[a], &cs[b]) })
+	drawn := contenders(cs, sampleSize, rng, func(a, b *Candidate) int { return compareScores(s, a, b) })
 	return drawn[0], drawn[1]
+}
+
+// contenders draws up to n of cs by weight and returns their indexes, best first.
+//
+// An engine that is starting, or that fails more than another, looks idle and would win every comparison. It therefore competes only
+// if it is drawn first, and otherwise comes last. That limits it to its weight's share of the arrivals, however many doors there are.
+func contenders(cs []Candidate, n int, rng *rand.Rand, compare func(a, b *Candidate) int) []int {
+	fewest := peer.FailuresConfirmed
+	for i := range cs {
+		fewest = min(fewest, cs[i].Load.Usage.Failures)
+	}
+	fails := func(i int) bool { return cs[i].Load.Usage.Failures > fewest }
+	drawn := sample(cs, n, rng)
+	if len(drawn) == 0 {
+		return nil
+	}
+	admitted := drawn[0]
+	if fails(admitted) && rng.IntN(2) == 0 { // Half its share makes up for the users that it got before it was noticed.
+		admitted = -1
+	}
+	limited := func(i int) bool { return i != admitted && (cs[i].Starting || fails(i)) }
+	slices.SortStableFunc(drawn, func(a, b int) int {
+		if limited(a) && limited(b) { // the order of the draw respects their weights
+			return compareBools(fails(a), fails(b))
+		}
+		return cmp.Or(compareBools(limited(a), limited(b)), compare(&cs[a], &cs[b]))
+	})
+	return drawn
 }
 
 // powerOfTwo draws two engines by weight and returns the index of the one with the lower known load.
 func powerOfTwo(s Strategy, cs []Candidate, rng *rand.Rand) int {
-	drawn := sample(cs, 2, rng)
-	switch {
-	case len(drawn) == 0:
+	if len(cs) == 0 {
 		return -1
-	case len(drawn) == 2 && compareScores(s, &cs[drawn[1]], &cs[drawn[0]]) < 0:
-		return drawn[1]
 	}
-	return drawn[0]
+	return contenders(cs, 2, rng, func(a, b *Candidate) int { return compareScores(s, a, b) })[0]
 }
 
 // compareScores ranks two candidates; among equals, one that has the document in memory comes first.

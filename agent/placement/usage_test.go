@@ -28,12 +28,12 @@ func TestMeter(t *testing.T) {
 		want   peer.Work
 	}{
 		{"idle", func(*Meter, clock) {}, peer.Work{}},
-		{"one request at a time", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(400)) }, peer.Work{Busy: 300, SessionCost: 100}},
-		{"overlapping requests", func(m *Meter, at clock) { m.Begin(at(0)); m.Begin(at(100)); m.End(at(400)); m.End(at(570)) },
+		{"one request at a time", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(100), at(400)) }, peer.Work{Busy: 300, SessionCost: 100}},
+		{"overlapping requests", func(m *Meter, at clock) { m.Begin(at(0)); m.Begin(at(100)); m.End(at(0), at(400)); m.End(at(100), at(570)) },
 			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
 		{"the same, reported afterwards", func(m *Meter, at clock) { m.Waited(at(0), at(400)); m.Waited(at(100), at(570)) },
 			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
-		{"a wait beside a request", func(m *Meter, at clock) { m.Begin(at(0)); m.Waited(at(100), at(400)); m.End(at(570)) },
+		{"a wait beside a request", func(m *Meter, at clock) { m.Begin(at(0)); m.Waited(at(100), at(400)); m.End(at(0), at(570)) },
 			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
 		{"seven active sessions share the cost", func(m *Meter, at clock) {
 			for range 7 {
@@ -43,7 +43,7 @@ func TestMeter(t *testing.T) {
 		}, peer.Work{Busy: 500, SessionCost: 50}},
 		{"a session that returns after an hour was not active meanwhile", func(m *Meter, at clock) { m.Resumed(time.Hour); m.Waited(at(0), at(330)) },
 			peer.Work{Busy: 330, SessionCost: 10}},
-		{"callers that read the clock out of order", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(400)); m.Begin(at(390)); m.End(at(395)) },
+		{"callers that read the clock out of order", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(100), at(400)); m.Begin(at(390)); m.End(at(390), at(395)) },
 			peer.Work{Busy: 300, SessionCost: 100}},
 	} {
 		if got := meterAfter(c.second); got != c.want {
@@ -138,7 +138,7 @@ func TestShares(t *testing.T) {
 	}{
 		{"idle engines share evenly", LeastLoaded{}, idle, idle, 30, true, 10, 10},
 		{"a burst does not all land on the idle engine", LeastLoaded{}, idle, busy, 100, false, 40, 70},
-		{"an engine that fails at once looks idle, but does not get everybody", LeastLoaded{}, idle, busy, 900, true, 450, 750},
+		{"an engine that merely looks idle does not get everybody", LeastLoaded{}, idle, busy, 900, true, 450, 750},
 		{"a large burst stays even although busy times differ", LeastLoaded{}, idle,
 			func(c *Candidate) { c.Load.Usage.Busy = 400 }, 600, false, 200, 212},
 		{"a small weight is used from the start", LeastLoaded{}, func(c *Candidate) { c.Weight = 10 }, idle, 42, true, 2, 2},

@@ -136,7 +136,7 @@ func (s *site) request(u *modelUser) {
 		if e.waiting--; s.websocket {
 			e.meter.Waited(began, s.now)
 		} else {
-			e.meter.End(s.now)
+			e.meter.End(began, s.now)
 		}
 		if u.lastReply = s.now; began > int64(max(2*s.life, costWindow)) {
 			s.waits = append(s.waits, time.Duration(s.now-began))

@@ -319,6 +319,7 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID, site
 		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
 		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, OtherSite: n.Site() != site, Tags: n.Tags,
 		OnDemand: e.ListHash != 0,
+		Since: p.Load.Received.Add(-time.Duration(min(p.Load.Seq, 1<<20)) * time.Second), // its agent's start, at one report a second
 		Load: placement.Load{
 			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
 			MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes,
@@ -327,15 +328,19 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID, site
 }
 
 // sinceHealthy sets Candidate.Since, for slow start, to the time since which this node has continuously seen the engine healthy.
-// before is the result of the previous call.
+// before is the result of the previous call, in which the zero time marks an engine that was not healthy.
 func sinceHealthy(cs []placement.Candidate, before map[peer.EngineID]time.Time, now time.Time) map[peer.EngineID]time.Time {
 	after := make(map[peer.EngineID]time.Time, len(cs))
 	for i := range cs {
 		if cs[i].Health != peer.Healthy || cs[i].Status != peer.StatusAlive && cs[i].Status != peer.StatusSuspect {
+			cs[i].Since, after[cs[i].Engine] = time.Time{}, time.Time{}
 			continue
 		}
 		since, known := before[cs[i].Engine]
-		if !known {
+		switch {
+		case !known && cs[i].Load.Sessions > 0: // To a door that has just restarted, all engines would look as new as its own.
+			since = cs[i].Since
+		case since.IsZero():
 			since = now
 		}
 		cs[i].Since, after[cs[i].Engine] = since, since

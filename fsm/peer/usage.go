@@ -14,13 +14,25 @@ type Usage struct {
 	Lasting bool
 }
 
-// Work describes the recent requests and sessions of an engine. All values are moving averages, in thousandths.
+// Work describes the recent requests and sessions of an engine. All numbers are moving averages, in thousandths.
 type Work struct {
-	Busy        int // share of the time in which a request was waiting for its response
-	Queue       int // number of waiting requests beyond the first
+	Busy        int // share of the time in which a recent request was waiting for its response
+	Queue       int // number of waiting requests beyond that one
 	SessionCost int // load that one active session causes
 	Fresh       int // number of sessions that are too new to show in Busy and Queue
+
+	Failures Failures `json:",omitempty"` // never set by agents before feature level 11
 }
+
+// Failures says how strong the evidence is that an engine responds to its new users with errors.
+type Failures uint8
+
+// The levels of evidence, in ascending order.
+const (
+	FailuresNone      Failures = iota
+	FailuresSuspected          // the last few new sessions failed, which a single user can cause
+	FailuresConfirmed          // most of the recent users failed
+)
 
 // Measured reports whether the engine's agent has measured u.
 func (u Usage) Measured() bool { return u.Signal != "" }

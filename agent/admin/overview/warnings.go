@@ -334,7 +334,13 @@ func engineWarnings(n api.Node, load peer.Load) []api.Warning {
 	var out []api.Warning
 	for _, e := range n.Engines {
 		object := api.WarningObject{Kind: "engine", Name: n.Name + "/" + e.Name}
-		switch reported, _ := load.Engine(e.Name); {
+		reported, _ := load.Engine(e.Name)
+		if e.Health == peer.Healthy && reported.Usage.Failures == peer.FailuresConfirmed {
+			out = append(out, NewWarning(api.WarnEngineFailing, object,
+				fmt.Sprintf("engine %s on node %s passes its health probe, but responds to most new users with 404, 410 or 5xx", e.Name, n.Name),
+				"check the engine's log; to keep new users away, run usher node drain "+n.Name+" --engine "+e.Name))
+		}
+		switch {
 		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
 			out = append(out,
 				NewWarning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health),
@@ -435,7 +441,7 @@ func whyImpossible(v fsm.View, id string) string {
 	code, object, _ := strings.Cut(id, "/")
 	name, _, _ := strings.Cut(object, "/")
 	aboutNode := []string{api.WarnNodeFailed, api.WarnNodeSilent, api.WarnEngineUnhealthy, api.WarnEngineSaturated, api.WarnBackupOverdue,
-		api.WarnCAWaits, api.WarnNotice}
+		api.WarnCAWaits, api.WarnNotice, api.WarnEngineFailing}
 	switch {
 	case !slices.Contains(api.WarningCodes(), code):
 		return "its code is unknown"

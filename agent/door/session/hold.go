@@ -16,6 +16,7 @@ const (
 	flagEnded                         // it has ended, rather than moved or lost its engine
 	flagGuest                         // see ID.Guest
 	flagHosted                        // see Owner.hosted
+	flagUnrated                       // it has only been redirected so far; see Lease.RateEngine
 )
 
 // Status is what package recovery needs to know about a session.

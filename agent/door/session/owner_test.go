@@ -225,7 +225,7 @@ func TestOfferTellsAverages(t *testing.T) {
 		t.Errorf("at once: %+v", a)
 	}
 	now = now.Add(time.Minute)
-	if a := o.Offer(ID{1}, "app", placement.Load{}, Querier{}); a.Load.Usage.Busy != 1000 || (a.Load.Usage.Queue+500)/1000 != 39 {
+	if a := o.Offer(ID{1}, "app", placement.Load{}, Querier{}); (a.Load.Usage.Busy+a.Load.Usage.Queue+500)/1000 != 40 {
 		t.Errorf("after a minute: %+v", a)
 	}
 }

@@ -122,7 +122,7 @@ func (t *table) EnterKnown(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r = s.rows[id]
-	if r == nil || r.Engine != e || r.closing || r.flags&(flagAwaitsState|flagHeld) != 0 || r.unconfirmed() {
+	if r == nil || r.Engine != e || r.closing || r.flags&(flagAwaitsState|flagHeld|flagUnrated) != 0 || r.unconfirmed() {
 		return nil, false
 	}
 	if known := len(user) > 0 && by.SignIn != nil && by.SignIn == r.signIn; !known { // the same pointer was checked when it was stored

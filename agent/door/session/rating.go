@@ -1,0 +1,39 @@
+package session
+
+import (
+	"net/http"
+
+	"github.com/ushercluster/usher/agent/base/clientaddr"
+)
+
+// RateEngine reports to placement whether the engine has served a new session or failed it. The session's first response decides,
+// unless that only sends the user on, as a redirect or a request for credentials does.
+func (l *Lease) RateEngine(c Claim, status int) {
+	first := l.fresh && c.Open == OpenNew && !c.Transient() // Clients choose their keys, and so could choose an engine to blame.
+	sendsOn := status/100 == 3 && status != http.StatusNotModified || status == http.StatusUnauthorized
+	if !l.o.table.rates(l.Session, first, sendsOn) {
+		return
+	}
+	missing, cause := status == http.StatusNotFound || status == http.StatusGone, ""
+	switch i, ok := l.Engine.Engine.(Isolating); {
+	case !missing && c.Document != "" && ok && i.Isolates():
+		cause = "document " + c.Document
+	case c.User != "":
+		cause = "user " + c.User
+	case missing: // This leaves no session, so each further request of the same user looks like a new user.
+		cause = clientaddr.Key(c.Client).String()
+	}
+	l.Engine.Work.Served(l.o.cfg.Now().UnixNano(), missing || status >= http.StatusInternalServerError, cause)
+}
+
+// rates reports whether a response is the one that rates the engine for a session. If postpone is true, a later one does.
+func (t *table) rates(r *Session, first, postpone bool) bool {
+	s := t.shard(r.ID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	due := first || r.flags&flagUnrated != 0
+	if r.flags &^= flagUnrated; due && postpone {
+		r.flags |= flagUnrated
+	}
+	return due && !postpone
+}

@@ -1,0 +1,66 @@
+package placement
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const (
+	// suspectStreak is the number of failures in a row that limit an engine to its share. One user can cause them, so they must
+	// have no worse effect.
+	suspectStreak = 3
+	// An engine is failing from failingFrom failures among its last keptOutcomes, until no more than failingUntil are left.
+	keptOutcomes, failingFrom, failingUntil = 8, 5, 2
+	// outcomeLife ends the suspicion of an engine that gets no new users.
+	outcomeLife = 5 * time.Minute
+)
+
+// outcome is how an engine served one new session.
+type outcome struct {
+	at     int64
+	failed bool
+	cause  string
+}
+
+// outcomes tells from an engine's newest sessions whether it fails its users. Errors take no time, so such an engine looks idle.
+type outcomes struct {
+	recent  []outcome // oldest first
+	streak  int
+	failing bool
+}
+
+// Served records the outcome of a new session. cause names what else than the engine may be to blame for a failure, such as a user who
+// asks for missing pages, or is "". All failures with the same cause count as one.
+func (m *Meter) Served(now int64, failed bool, cause string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o := &m.outcomes
+	o.assess(now) // forgets an old streak
+	if o.streak++; !failed {
+		o.streak, cause = 0, ""
+	}
+	o.recent = slices.DeleteFunc(o.recent, func(old outcome) bool { return cause != "" && old.cause == cause })
+	o.recent = append(o.recent[max(0, len(o.recent)+1-keptOutcomes):], outcome{now, failed, cause})
+}
+
+func (o *outcomes) assess(now int64) peer.Failures {
+	o.recent = slices.DeleteFunc(o.recent, func(old outcome) bool { return time.Duration(now-old.at).Abs() > outcomeLife })
+	failures := 0
+	for _, r := range o.recent {
+		if r.failed {
+			failures++
+		}
+	}
+	if failures == 0 {
+		o.streak = 0
+	}
+	switch o.failing = failures >= failingFrom || o.failing && failures > failingUntil; {
+	case o.failing:
+		return peer.FailuresConfirmed
+	case o.streak >= suspectStreak:
+		return peer.FailuresSuspected
+	}
+	return peer.FailuresNone
+}

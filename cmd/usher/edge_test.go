@@ -18,6 +18,7 @@ func TestEdgeRefusesBadInput(t *testing.T) {
 	}{
 		{good, "--secret-file=", "openssl rand", command.ExitUsage},
 		{good, "--max-connections=-1", "negative", command.ExitUsage},
+		{good, "--proxy-protocol-from=192.0.2.5,10.0.0.0/8,lb.example", `"lb.example" is not valid`, command.ExitUsage},
 		{good, "--inside=", "cannot be empty", command.ExitUsage},
 		{good, "--inside=14749", "--inside: ", command.ExitFailed},
 		{"canary", "--inside=127.0.0.1:0", "at least 32", command.ExitPermanent},

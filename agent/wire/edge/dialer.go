@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -20,10 +21,15 @@ import (
 
 const (
 	sparesPerEdge = 16
+	maxExtras     = maxHandshakes/4 - sparesPerEdge // further spares in a burst; an edge refuses more handshakes from one address
+	extraPings    = 10                              // an unused extra spare closes after this many pings
 	redialEvery   = time.Second
 )
 
-var errNotConnected = errors.New("no connection yet")
+var (
+	errNotConnected = errors.New("no connection yet")
+	errUnused       = errors.New("the spare is no longer needed")
+)
 
 // Dialer keeps a door's spare connections to the edges. It is safe for concurrent use.
 type Dialer struct {
@@ -48,6 +54,7 @@ type link struct {
 	users       context.Context    // ends the connections that carry users
 	cut, retire context.CancelFunc // cut closes all connections, and retire only the spares
 	turn        chan struct{}      // makes the spares redial one at a time
+	extras      chan struct{}      // holds a value for each extra spare
 
 	// Dialer.mu guards these.
 	heard time.Time
@@ -78,7 +85,7 @@ func (d *Dialer) Set(addresses []string, secret string) {
 func (d *Dialer) open(address string) *link {
 	users, cut := context.WithCancel(context.Background())
 	spares, retire := context.WithCancel(users)
-	l := &link{address: address, users: users, cut: cut, retire: retire, turn: make(chan struct{}, 1)}
+	l := &link{address: address, users: users, cut: cut, retire: retire, turn: make(chan struct{}, 1), extras: make(chan struct{}, maxExtras)}
 	if l.tls, l.err = tlsConfig(d.secret, roleDoor, roleEdge); l.err != nil {
 		return l
 	}
@@ -130,7 +137,7 @@ func (d *Dialer) record(l *link, err error) {
 // keepSpare replaces one spare whenever it is used or fails.
 func (d *Dialer) keepSpare(ctx context.Context, l *link) {
 	for ctx.Err() == nil {
-		err := d.offer(ctx, l)
+		_, err := d.offer(ctx, l, math.MaxInt)
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
@@ -147,34 +154,54 @@ func (d *Dialer) keepSpare(ctx context.Context, l *link) {
 	}
 }
 
-// offer dials one spare, and passes it to Serve once it has a user.
-func (d *Dialer) offer(ctx context.Context, l *link) error {
+// grow adds an extra spare, unless there are too many. It is replaced only as long as it is in demand.
+func (d *Dialer) grow(ctx context.Context, l *link) {
+	select {
+	case l.extras <- struct{}{}:
+	default:
+		return
+	}
+	d.running.Go(func() {
+		defer func() { <-l.extras }()
+		for inDemand := true; inDemand; {
+			inDemand, _ = d.offer(ctx, l, extraPings) // The permanent spares report failures.
+		}
+	})
+}
+
+// offer dials one spare, and passes it to Serve if it gets a user within maxPings. A spare that is taken before its second ping is in
+// demand, and adds another. The spares thus double with each round trip of a burst, until they last for about a second.
+func (d *Dialer) offer(ctx context.Context, l *link, maxPings int) (inDemand bool, err error) {
 	dialing, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	nc, err := d.Dial(dialing, "tcp", l.address)
 	if err != nil {
-		return err
+		return false, err
 	}
 	c, keep := tls.Client(nc, l.tls), closeWith(ctx, nc)
-	h, err := awaitUser(c, d.Backup, func() { d.record(l, nil) })
+	pings := 0
+	h, err := awaitUser(c, d.Backup, func() bool { d.record(l, nil); pings++; return pings <= maxPings })
 	if !keep() { // The edge gets no confirmation, so it tries another door.
-		return ctx.Err()
+		return false, ctx.Err()
 	}
 	if err == nil {
 		_, err = io.WriteString(c, confirm)
 	}
 	if err != nil {
 		_ = nc.Close()
-		return err
+		return false, err
 	}
 	_ = c.SetDeadline(time.Time{})
 	d.Serve(&userConn{c, closeWith(l.users, nc)}, h)
-	return nil
+	if pings <= 1 {
+		d.grow(ctx, l)
+	}
+	return pings <= 1, nil
 }
 
-// awaitUser confirms pings until the edge announces a user.
-func awaitUser(c net.Conn, isBackup func() bool, pinged func()) (h proxyproto.Header, err error) {
-	for first := make([]byte, 1); ; pinged() {
+// awaitUser confirms pings until the edge announces a user, or until pinged returns false.
+func awaitUser(c net.Conn, isBackup, pinged func() bool) (h proxyproto.Header, err error) {
+	for first := make([]byte, 1); ; {
 		_ = c.SetDeadline(time.Now().Add(stepTimeout))
 		if _, err := io.ReadFull(c, first); err != nil {
 			return h, err
@@ -184,6 +211,9 @@ func awaitUser(c net.Conn, isBackup func() bool, pinged func()) (h proxyproto.He
 				err = errors.New("the edge sent no address for a user")
 			}
 			return h, err
+		}
+		if !pinged() { // The edge gives no user to a spare whose ping is unconfirmed, so closing it now delays no one.
+			return h, errUnused
 		}
 		reply := confirm
 		if isBackup() {

@@ -109,10 +109,13 @@ func addrOf(a net.Addr) netip.AddrPort {
 // proxyHeader returns the PROXY protocol header for a user's connection.
 func proxyHeader(remote, local net.Addr) string {
 	from, to, family := addrOf(remote), addrOf(local), "TCP6"
-	if from.Addr().Is4() {
+	source, destination := from.Addr(), to.Addr()
+	if source.Is4() && destination.Is4() {
 		family = "TCP4"
+	} else { // A balancer may report one address of each family.
+		source, destination = netip.AddrFrom16(source.As16()), netip.AddrFrom16(destination.As16())
 	}
-	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, from.Addr(), to.Addr(), from.Port(), to.Port())
+	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, source, destination, from.Port(), to.Port())
 }
 
 // closeWith closes c when ctx ends, unless stop is called first.

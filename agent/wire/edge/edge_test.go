@@ -155,6 +155,69 @@ func TestBurstLargerThanTheSpares(t *testing.T) {
 	})
 }
 
+func TestSparesGrowInABurstAtADistantEdgeAndShrinkAfterIt(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		z.door(1, secret)
+		z.door(2, secret)
+		z.net.SetDelay(80 * time.Millisecond)
+		time.Sleep(5 * pingEvery)
+		var users sync.WaitGroup
+		var dropped atomic.Int64
+		for range 900 {
+			users.Go(func() {
+				c := z.dial(usersAddr)
+				if z.say(c) == "" {
+					dropped.Add(1)
+				}
+				_ = c.Close()
+			})
+		}
+		if users.Wait(); dropped.Load() > 0 {
+			z.Errorf("%d of 900 users were dropped, want none", dropped.Load())
+		}
+		if time.Sleep(2 * extraPings * pingEvery); z.net.Conns()/2 != 2*sparesPerEdge {
+			z.Errorf("%d spares long after the burst, want %d", z.net.Conns()/2, 2*sparesPerEdge)
+		}
+	})
+}
+
+func TestBalancerPassesUsersAddresses(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		z.door(1, secret)
+		const local = "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00"
+		const v2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc6\x33\x64\x02\xc0\x00\x02\x01\x00\x07\x01\xbb"
+		const v1 = "PROXY TCP4 198.51.100.1 192.0.2.1 7 443\r\n"
+		through := func(addr, header string) net.Conn {
+			c := z.dial(addr)
+			fmt.Fprint(c, header)
+			return c
+		}
+		for _, c := range []struct{ name, header, want string }{
+			{"version 1", v1, "n1 198.51.100.1\n"},
+			{"version 2", v2, "n1 198.51.100.2\n"},
+			{"a user over the limit for one address", v1, ""},
+			{"mixed families", "PROXY TCP6 ::ffff:198.51.100.3 2001:db8::1 7 443\r\n", "n1 198.51.100.3\n"},
+			{"the balancer's own check", local, "n1 203.0.113.7\n"},
+			{"no header", "hello", ""},
+		} {
+			if got := z.say(through(usersAddr, c.header)); got != c.want {
+				z.Errorf("%s: greeting %q, want %q", c.name, got, c.want)
+			}
+		}
+		plain := through("192.0.2.10:80", "PROXY TCP4 198.51.100.4 192.0.2.1 7 80\r\nGET / HTTP/1.1\r\nHost: bi.example\r\n\r\n")
+		began := time.Now()
+		if got, err := io.ReadAll(plain); err != nil || !strings.Contains(string(got), "https://bi.example/") || time.Since(began) > 0 {
+			z.Errorf("the redirect port responds %q, %v after %v; want a redirect that ends at once", got, err, time.Since(began))
+		}
+		z.user = z.net.Host("stranger", "203.0.114.1")
+		if got := z.say(through(usersAddr, "PROXY TCP4 198.51.100.5 192.0.2.1 7 443\r\n")); got != "" {
+			z.Errorf("a header from another network: greeting %q, want none", got)
+		}
+	}, func(s *Server) {
+		s.Balancers, s.Limits.PerAddr = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}, 1
+	})
+}
+
 func TestResponseAfterHalfClose(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret)
@@ -169,6 +232,7 @@ func TestResponseAfterHalfClose(t *testing.T) {
 func TestIdleConnectionsAndSparesStay(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		d := z.door(1, secret)
+		time.Sleep(2 * pingEvery) // A user who comes sooner counts as a burst.
 		c := z.visit("n1")
 		time.Sleep(time.Minute)
 		if d.Set([]string{insideAddr}, secret); d.dials.Load() != sparesPerEdge+1 || d.Err(insideAddr) != nil {
@@ -247,7 +311,7 @@ func TestDoorsReconnect(t *testing.T) {
 		}
 		z.start()
 		z.visit("n1").Close()
-		if time.Sleep(3 * time.Second); z.net.Conns() != 2*sparesPerEdge {
+		if time.Sleep((3 + extraPings) * pingEvery); z.net.Conns() != 2*sparesPerEdge {
 			z.Errorf("%d ends of connections", z.net.Conns())
 		}
 	})
@@ -404,7 +468,7 @@ func FuzzAwaitUser(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, in string) {
 		c := &scripted{in: strings.NewReader(in)}
-		h, err := awaitUser(c, func() bool { return false }, func() {})
+		h, err := awaitUser(c, func() bool { return false }, func() bool { return true })
 		if c.out.String() != strings.Repeat(confirm, len(in)-len(strings.TrimLeft(in, ping))) || err == nil && !h.Source.IsValid() {
 			t.Errorf("%+v, %v, sent %q", h, err, &c.out)
 		}

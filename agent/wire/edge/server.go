@@ -37,6 +37,8 @@ type Server struct {
 	Redirect      net.Listener // optional: redirects plain HTTP to Users
 	Secret        string
 	Limits        clientaddr.Limits // for Users and Redirect together
+	// Balancers, if set, are the only networks that may connect to Users and Redirect, and must send PROXY protocol headers.
+	Balancers []netip.Prefix
 	Log           zerolog.Logger
 
 	tls     *tls.Config
@@ -75,9 +77,14 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	var users, handshakes clientaddr.Counter
 	inside := clientaddr.Limits{All: maxHandshakes, PerAddr: maxHandshakes / 4}
 	s.running.Go(func() { fail(s.accept(run, s.Inside, &handshakes, inside, s.serveDoor)) })
-	s.running.Go(func() { fail(s.accept(run, s.Users, &users, s.Limits, s.serveUser)) })
+	limits, serveUser, redirect := s.Limits, s.serveUser, s.redirect
+	if len(s.Balancers) > 0 {
+		sources := new(clientaddr.Counter)
+		limits.PerAddr, serveUser, redirect = 0, s.behindBalancer(sources, serveUser), s.behindBalancer(sources, redirect)
+	}
+	s.running.Go(func() { fail(s.accept(run, s.Users, &users, limits, serveUser)) })
 	if s.Redirect != nil {
-		s.running.Go(func() { fail(s.accept(run, s.Redirect, &users, s.Limits, s.redirect)) })
+		s.running.Go(func() { fail(s.accept(run, s.Redirect, &users, limits, redirect)) })
 	}
 	s.running.Wait()
 	if ctx.Err() == nil {
@@ -262,9 +269,14 @@ func pipe(dst net.Conn, src io.Reader) {
 			break
 		}
 	}
-	if w, ok := dst.(interface{ CloseWrite() error }); ok {
-		_ = w.CloseWrite()
+	_ = closeWrite(dst)
+}
+
+func closeWrite(c net.Conn) error {
+	if w, ok := c.(interface{ CloseWrite() error }); ok {
+		return w.CloseWrite()
 	}
+	return nil
 }
 
 // redirect responds to one plain HTTP request.

@@ -2,6 +2,8 @@ package machine
 
 import (
 	"net"
+	"net/netip"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/wire/edge"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/fsm"
 )
 
 func edgeCommand(p *command.Program) *cli.Command {
@@ -25,6 +28,8 @@ func edgeCommand(p *command.Program) *cli.Command {
 			command.StringFlag("redirect", "HOST:PORT", "address at which plain HTTP is redirected to HTTPS, such as :80"),
 			command.WithDefaultInt(command.IntFlag("max-connections", "limit of users' connections; 0 means none"), 20_000),
 			command.WithDefaultInt(command.IntFlag("max-connections-per-address", "the same for one address or IPv6 /64"), 1000),
+			command.StringFlag("proxy-protocol-from", "NETWORKS",
+				"accept users only through balancers in these networks, separated by commas, which must send PROXY protocol headers"),
 		},
 		Action: p.PlainAction(edgeRun),
 	}
@@ -44,6 +49,17 @@ func newEdge(p *command.Program, c *cli.Context) (*edge.Server, error) {
 	case limits.All < 0 || limits.PerAddr < 0:
 		return nil, command.Usage("use 0 for no limit", "a connection limit cannot be negative")
 	}
+	var balancers []netip.Prefix
+	for text := range strings.FieldsSeq(strings.ReplaceAll(c.String("proxy-protocol-from"), ",", " ")) {
+		network, err := netip.ParsePrefix(text)
+		if addr, notAddr := netip.ParseAddr(text); notAddr == nil {
+			network, err = addr.Prefix(addr.BitLen())
+		}
+		if err != nil {
+			return nil, command.Usage("use addresses or networks, such as 192.0.2.5,10.1.0.0/24", "--proxy-protocol-from: %.64q is not valid", text)
+		}
+		balancers = append(balancers, fsm.Unmap(network))
+	}
 	secret, err := pki.ReadSecret(c.String("secret-file"), "", p.StdinReader(c.Context))
 	if err == nil {
 		err = edge.CheckSecret(secret)
@@ -51,7 +67,7 @@ func newEdge(p *command.Program, c *cli.Context) (*edge.Server, error) {
 	if err != nil {
 		return nil, command.Permanent("correct --secret-file "+c.String("secret-file"), "%w", err)
 	}
-	return &edge.Server{Secret: secret, Limits: limits}, nil
+	return &edge.Server{Secret: secret, Limits: limits, Balancers: balancers}, nil
 }
 
 func edgeRun(p *command.Program, c *cli.Context) error {

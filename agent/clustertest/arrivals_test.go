@@ -104,14 +104,15 @@ func TestRestartedNodeIsNotFlooded(t *testing.T) {
 		b.set("placement.slow_start", "2m")
 		time.Sleep(3 * time.Minute)
 		b.Node(3).Stop()
-		for i := range 300 {
+		for i := range 200 {
 			b.user(b.nodes[i%2]).get("/")
 		}
+		time.Sleep(15 * time.Second) // The engines report their sessions, which stop being new.
 		b.Node(3).Start()
 		b.Node(3).WaitReady()
 		b.Settle()
-		if on := b.arrive(300, "/", false); on["n3"] == 0 || on["n3"] > 60 { // Its share rises from 5 to about 15 %.
-			t.Errorf("users by node: %v, want about 30 on n3", on)
+		if on := b.arrive(240, "/", false); on["n3"] == 0 || on["n3"] > 60 { // Its share rises from 5 to 13 %.
+			t.Errorf("users by node: %v, want about 20 on n3", on)
 		}
 	})
 }

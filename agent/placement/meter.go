@@ -41,7 +41,7 @@ type Meter struct {
 
 	// Sums since the last Read.
 	busySum, queueSum, activeSum int64
-	idleSum int64 // the part of queueSum during which the engine was not busy
+	idleSum                      int64 // the part of queueSum during which the engine was not busy
 	opened                       int
 
 	// Averages as of the last Read.

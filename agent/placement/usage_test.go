@@ -29,7 +29,12 @@ func TestMeter(t *testing.T) {
 	}{
 		{"idle", func(*Meter, clock) {}, peer.Work{}},
 		{"one request at a time", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(100), at(400)) }, peer.Work{Busy: 300, SessionCost: 100}},
-		{"overlapping requests", func(m *Meter, at clock) { m.Begin(at(0)); m.Begin(at(100)); m.End(at(0), at(400)); m.End(at(100), at(570)) },
+		{"overlapping requests", func(m *Meter, at clock) {
+			m.Begin(at(0))
+			m.Begin(at(100))
+			m.End(at(0), at(400))
+			m.End(at(100), at(570))
+		},
 			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
 		{"the same, reported afterwards", func(m *Meter, at clock) { m.Waited(at(0), at(400)); m.Waited(at(100), at(570)) },
 			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
@@ -43,7 +48,12 @@ func TestMeter(t *testing.T) {
 		}, peer.Work{Busy: 500, SessionCost: 50}},
 		{"a session that returns after an hour was not active meanwhile", func(m *Meter, at clock) { m.Resumed(time.Hour); m.Waited(at(0), at(330)) },
 			peer.Work{Busy: 330, SessionCost: 10}},
-		{"callers that read the clock out of order", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(100), at(400)); m.Begin(at(390)); m.End(at(390), at(395)) },
+		{"callers that read the clock out of order", func(m *Meter, at clock) {
+			m.Begin(at(100))
+			m.End(at(100), at(400))
+			m.Begin(at(390))
+			m.End(at(390), at(395))
+		},
 			peer.Work{Busy: 300, SessionCost: 100}},
 	} {
 		if got := meterAfter(c.second); got != c.want {

@@ -319,7 +319,7 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID, site
 		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
 		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, OtherSite: n.Site() != site, Tags: n.Tags,
 		OnDemand: e.ListHash != 0,
-		Since: p.Load.Received.Add(-time.Duration(min(p.Load.Seq, 1<<20)) * time.Second), // its agent's start, at one report a second
+		Since:    p.Load.Received.Add(-time.Duration(min(p.Load.Seq, 1<<20)) * time.Second), // its agent's start, at one report a second
 		Load: placement.Load{
 			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
 			MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes,

@@ -65,7 +65,10 @@ func (r report) isUrgent(old report) bool {
 
 // sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle.
 func sameNews(a, b peer.EngineLoad) bool {
-	a.Usage, b.Usage = peer.Usage{Saturated: a.Usage.Saturated}, peer.Usage{Saturated: b.Usage.Saturated}
+	news := func(u peer.Usage) peer.Usage {
+		return peer.Usage{Saturated: u.Saturated, Work: peer.Work{Failures: u.Failures}}
+	}
+	a.Usage, b.Usage = news(a.Usage), news(b.Usage)
 	return reflect.DeepEqual(a, b)
 }
 
@@ -104,13 +107,15 @@ func encodeReport(r report) []byte {
 		}
 	}
 	// Optional parts follow. Each is written if it, or a later one, has a value.
-	var noReload uint64 // one bit for each engine
+	var noReload, failures uint64 // one bit and two bits for each engine
 	for i, e := range r.Load.Engines {
+		failures |= uint64(e.Usage.Failures) << (2 * i)
 		if e.NoReload {
 			noReload |= 1 << i
 		}
 	}
-	edges := len(r.Load.Edges) > 0 || noReload != 0 || r.Load.DoorDown
+	door := r.Load.DoorDown || failures != 0
+	edges := len(r.Load.Edges) > 0 || noReload != 0 || door
 	lists := edges || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.ListHash != 0 })
 	usage := lists || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.Usage.Measured() })
 	m, alarms := r.Load.Minute, !r.Load.CertificateEnds.IsZero() || len(r.Load.Unreachable) > 0 || usage
@@ -147,11 +152,16 @@ func encodeReport(r report) []byte {
 			b = binary.AppendUvarint(b, uint64(id))
 		}
 	}
-	if noReload != 0 || r.Load.DoorDown {
+	if noReload != 0 || door {
 		b = binary.AppendUvarint(b, noReload)
 	}
 	if r.Load.DoorDown {
 		b = append(b, 1)
+	} else if door {
+		b = append(b, 0)
+	}
+	if failures != 0 {
+		b = binary.AppendUvarint(b, failures)
 	}
 	return b
 }
@@ -220,6 +230,14 @@ func decodeReport(b []byte) (report, error) {
 	}
 	if d.err == nil && len(d.b) > 0 {
 		r.Load.DoorDown = d.byte("door") != 0
+	}
+	if d.err == nil && len(d.b) > 0 {
+		failures := d.uint("failing engines", 1<<(2*maxEngines)-1)
+		for i := range r.Load.Engines {
+			if u := &r.Load.Engines[i].Usage; u.Measured() {
+				u.Failures = min(peer.Failures(failures>>(2*i)&3), peer.FailuresConfirmed)
+			}
+		}
 	}
 	if d.err != nil {
 		return report{}, d.err
@@ -623,6 +641,7 @@ func fitUsage(u peer.Usage) peer.Usage {
 	if slices.Index(signalCodes, u.Signal) <= 0 {
 		return peer.Usage{}
 	}
+	u.Failures = min(u.Failures, peer.FailuresConfirmed)
 	u.Busy, u.Pressure = clamp(u.Busy, 0, 1000), clamp(u.Pressure, 0, 1000)
 	u.Queue, u.Fresh = clamp(u.Queue, 0, math.MaxInt32), clamp(u.Fresh, 0, math.MaxInt32)
 	u.SessionCost = clamp(u.SessionCost, 0, math.MaxInt32)

@@ -268,6 +268,18 @@ func TestEdgeListExtendsReportCompatibly(t *testing.T) {
 	}
 }
 
+func TestReportOfAFailingEngineIsNewsAndExtendsTheOlderFormat(t *testing.T) {
+	for i := range sample().Load.Engines {
+		old, r := sample(), sample()
+		old.Load.Engines[i].Usage.Signal = peer.SignalRequests
+		r.Load.Engines[i].Usage = peer.Usage{Signal: peer.SignalRequests, Work: peer.Work{Failures: peer.FailuresConfirmed}}
+		b := encodeReport(r)
+		if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) || !bytes.HasPrefix(b, encodeReport(old)) || !r.hasNews(old) {
+			t.Errorf("decoded %+v, %v; want %+v, as news and as an extension of the older format", got, err, r)
+		}
+	}
+}
+
 func TestReportNamesEnginesThatCannotReload(t *testing.T) {
 	for i := range sample().Load.Engines {
 		old, r := sample(), sample()
@@ -298,7 +310,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Refuses, refusing.Load.Minute = "x", peer.Minute{Requests: 1}
 	refusing.Load.Edges, refusing.Load.Engines[0].NoReload = []peer.EdgeID{1}, true
 	refusing.Load.Unreachable, refusing.Load.DoorDown = []peer.ID{refusing.ID}, true
-	refusing.Load.Engines[0].Usage.Signal = peer.SignalRequests
+	refusing.Load.Engines[0].Usage.Signal, refusing.Load.Engines[0].Usage.Failures = peer.SignalRequests, peer.FailuresSuspected
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {
 		t.Errorf("decodeReport of a later version = %+v, %v, want its known fields", got, err)

@@ -39,7 +39,7 @@ type Server struct {
 	Limits        clientaddr.Limits // for Users and Redirect together
 	// Balancers, if set, are the only networks that may connect to Users and Redirect, and must send PROXY protocol headers.
 	Balancers []netip.Prefix
-	Log           zerolog.Logger
+	Log       zerolog.Logger
 
 	tls     *tls.Config
 	spares  chan *spare  // each spare offers itself here between its pings

@@ -28,7 +28,8 @@ func TestMeter(t *testing.T) {
 		want   peer.Work
 	}{
 		{"idle", func(*Meter, clock) {}, peer.Work{}},
-		{"one request at a time", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(100), at(400)) }, peer.Work{Busy: 300, SessionCost: 100}},
+		{"one request at a time", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(100), at(400)) },
+			peer.Work{Busy: 300, SessionCost: 100}},
 		{"overlapping requests", func(m *Meter, at clock) {
 			m.Begin(at(0))
 			m.Begin(at(100))

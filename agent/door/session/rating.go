@@ -6,6 +6,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/clientaddr"
 )
 
+// maxUnrated is how many redirects of a new session are followed to rate the engine. The session takes the slow path meanwhile.
+const maxUnrated = 4
+
 // RateEngine reports to placement whether the engine has served a new session or failed it. The session's first response decides,
 // unless that only sends the user on, as a redirect or a request for credentials does.
 func (l *Lease) RateEngine(c Claim, status int) {
@@ -32,7 +35,7 @@ func (t *table) rates(r *Session, first, postpone bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	due := first || r.flags&flagUnrated != 0
-	if r.flags &^= flagUnrated; due && postpone {
+	if r.flags &^= flagUnrated; due && postpone && r.requests < maxUnrated {
 		r.flags |= flagUnrated
 	}
 	return due && !postpone

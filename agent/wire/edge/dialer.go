@@ -85,7 +85,8 @@ func (d *Dialer) Set(addresses []string, secret string) {
 func (d *Dialer) open(address string) *link {
 	users, cut := context.WithCancel(context.Background())
 	spares, retire := context.WithCancel(users)
-	l := &link{address: address, users: users, cut: cut, retire: retire, turn: make(chan struct{}, 1), extras: make(chan struct{}, maxExtras)}
+	l := &link{address: address, users: users, cut: cut, retire: retire}
+	l.turn, l.extras = make(chan struct{}, 1), make(chan struct{}, maxExtras)
 	if l.tls, l.err = tlsConfig(d.secret, roleDoor, roleEdge); l.err != nil {
 		return l
 	}

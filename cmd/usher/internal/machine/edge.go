@@ -56,7 +56,8 @@ func newEdge(p *command.Program, c *cli.Context) (*edge.Server, error) {
 			network, err = addr.Prefix(addr.BitLen())
 		}
 		if err != nil {
-			return nil, command.Usage("use addresses or networks, such as 192.0.2.5,10.1.0.0/24", "--proxy-protocol-from: %.64q is not valid", text)
+			return nil, command.Usage("use addresses or networks, such as 192.0.2.5,10.1.0.0/24",
+				"--proxy-protocol-from: %.64q is not valid", text)
 		}
 		balancers = append(balancers, fsm.Unmap(network))
 	}

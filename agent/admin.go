@@ -119,7 +119,8 @@ func openSocket(ctx context.Context, nw transport.Network, cfg config.API, log z
 	}
 	if st, err := os.Lstat(path); err == nil {
 		if st.Mode()&fs.ModeSocket == 0 {
-			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: %s is a file, not a socket: choose another path with --socket", path))
+			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: %s is a file, not a socket: choose another path with --socket",
+				path))
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: remove the stale socket: %w", err))
@@ -159,7 +160,9 @@ func licenseFacts(v fsm.View, now time.Time) *doctor.License {
 		return nil
 	}
 	at := fsm.StampOf(now)
-	return &doctor.License{Standing: strings.ReplaceAll(string(l.Standing(at)), "_", " "), Closed: v.SeatsClosed(at) != nil, Warnings: warnings}
+	return &doctor.License{
+		Standing: strings.ReplaceAll(string(l.Standing(at)), "_", " "), Closed: v.SeatsClosed(at) != nil, Warnings: warnings,
+	}
 }
 
 // newScrubber returns a scrubber for the secrets in the node's files and, sealed or hashed, in its state.

@@ -113,6 +113,7 @@ func (b *backend) Local() rpc.Local {
 		}
 		if c := b.door.Circuit(e.Name()); c.State != circuit.Closed {
 			le.Error = "its circuit is " + string(c.State) + ": it did not respond to several requests in a row"
+			// Health checks may still pass while the door sends the engine no requests.
 			if c.State == circuit.Open && le.Health == peer.Healthy {
 				le.Health = peer.Unhealthy
 			}
@@ -279,7 +280,9 @@ func (b *backend) Explain(host string, q api.RouteQuery) (api.RouteView, bool) {
 	if !ok {
 		return api.RouteView{}, false
 	}
-	out := api.RouteView{Application: e.Application, Strategy: e.Strategy.Name(), Rules: append([]string{}, e.Rules...), Documents: e.Documents}
+	out := api.RouteView{
+		Application: e.Application, Strategy: e.Strategy.Name(), Rules: append([]string{}, e.Rules...), Documents: e.Documents,
+	}
 	for _, l := range e.Engines {
 		out.Engines = append(out.Engines, api.RouteEngine{
 			Engine: l.Engine, Eligible: l.Eligible, Reason: string(l.Reason), Rule: l.Rule,

@@ -65,6 +65,7 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 		Member: func(ctx context.Context, m signin.Membership) error { return seatMember(ctx, n, m) },
 		Admit:  func(ctx context.Context, o session.Opening) error { return admitSession(ctx, n.View(), r.seats, o) },
 		Over: func(id session.ID, engine peer.EngineID, unused bool) {
+			// The session may hold a seat although its application no longer uses seats.
 			if v := n.View(); v.TakesSeats(engine.Name()) || v.Seat(fsm.SessionID(id)) != nil {
 				r.seats.SessionEnded(fsm.SessionID(id), unused)
 			}
@@ -120,7 +121,9 @@ func sessionsOf(calls *rpc.Client) func(context.Context, peer.ID, door.SessionQu
 			if err != nil || q.User == "" && id != q.ID { // older versions ignore the Search filter
 				continue
 			}
-			out = append(out, session.Info{ID: id, Engine: s.Engine, Created: s.Created, LastSeen: s.LastSeen, Documents: s.Documents, User: s.User})
+			out = append(out, session.Info{
+				ID: id, Engine: s.Engine, Created: s.Created, LastSeen: s.LastSeen, Documents: s.Documents, User: s.User,
+			})
 		}
 		return out, nil
 	}

@@ -107,7 +107,8 @@ func openEngine(ctx context.Context, cfg config.Config, spec engineSpec, o engin
 		spec.URL = &url.URL{Scheme: "http", Host: e.builtin.ln.Addr().String()}
 	}
 	e.Engine, err = engine.New(spec.Config, engine.Options{
-		Dial: o.dial, Roots: spec.roots, Now: o.node.Now, Log: logs.For(o.node.Log, "engine"), Registerer: e.metrics, Processes: o.processes,
+		Dial: o.dial, Roots: spec.roots, Now: o.node.Now, Log: logs.For(o.node.Log, "engine"),
+		Registerer: e.metrics, Processes: o.processes,
 		Products: qlikDrivers(spec.qlik, spec.Config, spec.roots, o),
 	})
 	if err != nil {
@@ -169,6 +170,7 @@ func engineConfigs(cfg config.Config) ([]engine.Config, error) {
 	}
 	for i := range all {
 		all[i].Process, all[i].TLSName = processes[all[i].Name], tlsNames[all[i].Name]
+		// An engine's own probes override engine.health.
 		if all[i].Health, all[i].OwnHealth = probes(all[i].Name); all[i].OwnHealth || cfg.Engine.Health == "" {
 			continue
 		}

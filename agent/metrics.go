@@ -121,7 +121,8 @@ func reportLogDrops(registry prometheus.Registerer, n *node.Node, drops *logs.Dr
 		drops = new(logs.Drops)
 	}
 	registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "usher_agent_log_lines_dropped_total", Help: "Log lines that were dropped because standard error or standard output did not accept them.",
+		Name: "usher_agent_log_lines_dropped_total",
+		Help: "Log lines that were dropped because standard error or standard output did not accept them.",
 	}, func() float64 { return float64(drops.Count()) }))
 	drops.Notify(func() {
 		n.Notices.Set("log", "this node drops log lines, because the program that reads them has stalled or ended, or their disk is full: "+

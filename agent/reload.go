@@ -58,6 +58,7 @@ func (a *Agent) serveReloads(ctx context.Context, r *running, g *group) error {
 		case done := <-a.reloads:
 			result, err := a.reload(ctx, r, g)
 			a.announceReload(result, err)
+			// This is the only sender, so the send cannot block. One pending signal covers any number of changes.
 			if len(result.Applied) > 0 && len(changed) == 0 {
 				changed <- struct{}{}
 			}

@@ -36,7 +36,7 @@ func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o
 	}
 	var err error
 	switch {
-	case o.AskOnly && o.Known && v.Seat(wanted.ID) != nil:
+	case o.AskOnly && o.Known && v.Seat(wanted.ID) != nil: // The session already has its seat.
 	case o.AskOnly:
 		err = allocator.Check(ctx, wanted)
 	default:
@@ -69,7 +69,10 @@ func seatedSessions(d *door.Door, v fsm.View) []seats.Session {
 	var out []seats.Session
 	names := document.NamesIn(v)
 	for _, s := range d.Sessions(func(s session.Info) bool { return v.TakesSeats(s.Engine.Name()) && !s.Hosted }) {
-		one := seats.Session{ID: fsm.SessionID(s.ID), Engine: s.Engine.Name(), User: s.User, Document: names.Key(s.First), Machine: s.Client, Seen: s.LastSeen}
+		one := seats.Session{
+			ID: fsm.SessionID(s.ID), Engine: s.Engine.Name(), User: s.User,
+			Document: names.Key(s.First), Machine: s.Client, Seen: s.LastSeen,
+		}
 		one.Busy = s.InFlight+s.WebSockets > 0
 		out = append(out, one)
 	}
@@ -167,6 +170,7 @@ func (d *drainer) reportDrained(ctx context.Context) {
 		return
 	case slices.ContainsFunc(d.door.Loads(), func(l peer.EngineLoad) bool { return l.Sessions > 0 }), len(v.HomesOn(d.Self)) > 0:
 		return
+		// Task runs delay the end of a drain only until its deadline.
 	case len(v.RunsOn(d.Self)) > 0 && (n.StateUntil == 0 || d.Now().Before(n.StateUntil.Time())):
 		return
 	}

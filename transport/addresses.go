@@ -63,6 +63,7 @@ func (a *addresses) refusal(to Target, u urgency, now time.Time) error {
 		return nil
 	case to.ID != "" && at.occupant != "" && at.occupant != to.ID && now.Sub(at.met) < occupantFor:
 		return &RefusedError{Identity{ID: at.occupant}, "not the expected node"}
+		// Urgent dials ignore the backoff, because an election must not wait for it.
 	case u != urgent && now.Before(at.retryAt):
 		return fmt.Errorf("backing off after %d failed attempts: %w", at.failures, at.err)
 	}
@@ -95,6 +96,7 @@ func (a *addresses) failed(to Target, began, now time.Time, err error) {
 		a.met(to.Addr, id, now)
 		return
 	}
+	// These failures are local, and say nothing about the address.
 	if errors.Is(err, errOwnDelay) || errors.Is(err, context.Canceled) {
 		return
 	}

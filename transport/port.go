@@ -74,7 +74,7 @@ type Port struct {
 	mu         sync.Mutex
 	listeners  map[Proto]*protoListener
 	conns      map[*Conn]struct{}
-	handshakes map[net.Conn]struct{} // in their handshake
+	handshakes map[net.Conn]struct{} // connections whose handshake is in progress
 	closed     bool
 	wg         sync.WaitGroup
 }
@@ -147,7 +147,7 @@ func (p *Port) Run(ctx context.Context) error {
 			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return nil
 			}
-			// Out of descriptors, most likely: wait for some to come back.
+			// The most likely cause is a lack of descriptors, so wait for some to be closed.
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 			p.log.Warn().Err(err).Msg("cannot accept on the cluster port")
 			select {

@@ -34,7 +34,7 @@ type direction struct {
 	reset bool // a reset has arrived: both directions fail
 }
 
-// segment is what travels: bytes, or one of TCP's signals.
+// segment is the unit of delivery: either data, or a TCP signal such as FIN.
 type segment struct {
 	data             []byte
 	fin, gone, reset bool
@@ -116,7 +116,7 @@ func (l *link) send(i int, s segment) {
 		l.arrive(i, s)
 		return
 	}
-	// A copy: the caller of Write may use its bytes again.
+	// Copy the data, because the caller of Write may reuse its buffer.
 	s.data = append([]byte(nil), s.data...)
 	s.due = time.Now().Add(d.delay)
 	if d.late != nil {

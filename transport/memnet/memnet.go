@@ -33,7 +33,7 @@ type Net struct {
 	cuts    map[path]bool
 	lates   map[path]func() time.Duration
 	links   map[*link]bool
-	changed chan struct{} // closed and replaced when a waiting dial should look again
+	changed chan struct{} // closed and replaced when a waiting dial should retry
 	delay   time.Duration
 }
 
@@ -62,7 +62,9 @@ func (n *Net) Host(name, ip string) *Host {
 	if n.hosts[name] != nil || n.routes[addr] != nil {
 		panic(fmt.Sprintf("memnet: host %s at %s exists", name, ip))
 	}
-	h := &Host{net: n, name: name, ip: addr, tcp: make(map[netip.AddrPort]*listener), unix: make(map[string]*listener), ephemeral: firstEphemeral}
+	h := &Host{
+		net: n, name: name, ip: addr, tcp: make(map[netip.AddrPort]*listener), unix: make(map[string]*listener), ephemeral: firstEphemeral,
+	}
 	n.hosts[name] = h
 	n.routes[addr] = h
 	return h
@@ -241,7 +243,7 @@ func (n *Net) apply() {
 type condition struct {
 	cut   bool
 	delay time.Duration
-	late  func() time.Duration // nil: nothing on top of delay
+	late  func() time.Duration // extra delay for each segment; nil for none
 }
 
 // conditions returns the faults from a to b and from b to a.
@@ -255,7 +257,7 @@ func (n *Net) conditions(a, b *Host) [2]condition {
 	}
 }
 
-// wake makes waiting dials look again. The caller holds mu.
+// wake makes waiting dials retry. The caller holds mu.
 func (n *Net) wake() {
 	close(n.changed)
 	n.changed = make(chan struct{})

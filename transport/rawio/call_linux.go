@@ -35,7 +35,7 @@ func call(what, fd uintptr, p []byte, flags uintptr) (int, error) {
 	return int(n), nil
 }
 
-// vectors are what writev takes.
+// vectors holds the buffers for one call of writev(2).
 type vectors [2]syscall.Iovec
 
 func (v *vectors) write(fd uintptr, a, b []byte) (int, error) {

@@ -102,7 +102,7 @@ func (w *Writer) try(fd uintptr) (done bool) {
 			w.left[0] = w.left[0][n:]
 		}
 		switch {
-		case err == nil && len(w.left[0]) > 0:
+		case err == nil && len(w.left[0]) > 0: // a partial write; continue with the rest
 		case err != nil && errors.Is(err, syscall.EAGAIN):
 			return false
 		default:

@@ -45,7 +45,8 @@ type tolerant struct{ net.Listener }
 // Accept implements net.Listener.
 func (l tolerant) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
-	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.EBADF && errno != syscall.EINVAL && errno != syscall.ENOTSOCK {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.EBADF &&
+		errno != syscall.EINVAL && errno != syscall.ENOTSOCK {
 		return nil, temporaryError{err}
 	}
 	return c, err

@@ -44,7 +44,7 @@ const nobody = "none:"
 // Kind classifies an Error, and determines which message the user sees.
 type Kind uint8
 
-// Values of Kind.
+// The reasons why a sign-in can fail.
 const (
 	Unreachable Kind = iota // the provider is unreachable, or its response is unusable
 	Refused                 // the provider refused to authenticate the user

@@ -33,12 +33,16 @@ type product struct {
 
 func products() map[string]product {
 	return map[string]product{
-		"grafana":     {headers: []string{"X-WEBAUTH-USER"}, naming: "{user}"},
-		"grafana-jwt": {headers: []string{"X-JWT-Assertion"}, naming: "{user}", token: func(name string, groups []string) claims { return claims{Subject: name, Groups: groups} }, groups: true},
-		ownHeaders:    {naming: "{user}"},
-		"qliksense":   {headers: []string{"Authorization"}, naming: `{domain}\{name}`, token: qlikClaims, bearer: true, holds: true},
-		"qlikview":    {headers: []string{"QVUSER"}, naming: "{user}"},
-		"shiny":       {headers: []string{"Shiny-Server-Credentials"}, naming: "{user}", write: shinyCredentials, groups: true},
+		"grafana": {headers: []string{"X-WEBAUTH-USER"}, naming: "{user}"},
+		"grafana-jwt": {
+			headers: []string{"X-JWT-Assertion"}, naming: "{user}",
+			token:  func(name string, groups []string) claims { return claims{Subject: name, Groups: groups} },
+			groups: true,
+		},
+		ownHeaders:  {naming: "{user}"},
+		"qliksense": {headers: []string{"Authorization"}, naming: `{domain}\{name}`, token: qlikClaims, bearer: true, holds: true},
+		"qlikview":  {headers: []string{"QVUSER"}, naming: "{user}"},
+		"shiny":     {headers: []string{"Shiny-Server-Credentials"}, naming: "{user}", write: shinyCredentials, groups: true},
 	}
 }
 
@@ -98,6 +102,7 @@ func In(v fsm.View, application string) (Config, error) {
 	if template == "" {
 		template = p.naming
 	}
+	// The only such product is Qlik Sense, which identifies a user by directory and ID.
 	if p.holds && !strings.Contains(template, `\`) {
 		return c, fmt.Errorf(`engine.identity_name %q has no user directory, which %s requires: use a template such as CORP\{name}`,
 			template, kind)

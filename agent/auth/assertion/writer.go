@@ -61,6 +61,7 @@ func (w *Writer) Value(user []byte, groups string) []byte {
 	}
 	w.mu.Lock()
 	v := w.written[member{string(user), groups}]
+	// A cached value is replaced if another key signs now, or if its token is due for renewal.
 	if v == nil || v.key != k || !v.renew.IsZero() && !now.Before(v.renew) {
 		if v = (&value{key: k}); k != nil {
 			v.renew = now.Add(renewAfter)

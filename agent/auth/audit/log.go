@@ -181,6 +181,7 @@ func (l *Log) append(day string, rows []Record, most int64) (written int, err er
 		if l.size+int64(len(b)) >= most {
 			break
 		}
+		// Find needs strictly increasing times, even if the clock has been set back.
 		if at, err := time.Parse(timeForm, last); err == nil && !r.At.After(at) {
 			r.At = at.Add(1)
 		}

@@ -13,7 +13,7 @@ import (
 // Kind says what happened.
 type Kind string
 
-// Values of Kind.
+// The events that the log records.
 const (
 	Opened   Kind = "opened"    // a session opened a document for the first time
 	SignedIn Kind = "signed-in" // a user signed in through a provider

@@ -86,7 +86,7 @@ func (s *Sealer) newest() *format {
 	return f
 }
 
-// Lacks reports whether sealing t again would add its user u, who is missing from it.
+// Lacks reports whether t does not name its user u yet, and would name them if it were sealed again.
 func (s *Sealer) Lacks(t Token, u User) bool { return t.User == 0 && u != 0 && s.level() >= userLevel }
 
 // Seal encrypts t and returns the value for the cookie with the given name.

@@ -148,7 +148,8 @@ func (q *Question) header() http.Header {
 		"Accept", "Accept-Language", "Access-Control-Request-Headers", "Access-Control-Request-Method", "Authorization", "Origin", "Referer",
 		"Sec-Fetch-Dest", "Sec-Fetch-Mode", "Sec-Fetch-Site", "X-Requested-With")
 	for name, value := range map[string]string{
-		"X-Forwarded-Method": q.Method, "X-Forwarded-Proto": scheme, "X-Forwarded-Host": q.Host, "X-Forwarded-Uri": q.Target, "X-Forwarded-For": q.Client,
+		"X-Forwarded-Method": q.Method, "X-Forwarded-Proto": scheme, "X-Forwarded-Host": q.Host,
+		"X-Forwarded-Uri": q.Target, "X-Forwarded-For": q.Client,
 		"X-Original-Method": q.Method, "X-Original-Url": scheme + "://" + q.Host + q.Target, "X-Real-Ip": q.Client, "X-Request-Id": q.ID,
 		"User-Agent": q.Header.Get("User-Agent"), // An empty value suppresses net/http's default.
 	} {

@@ -31,6 +31,7 @@ func (h *Holder) Judge(q *Request) Answer {
 		}
 	}
 	if asked := withoutSlash(q.Path); h.namesPath(asked) {
+		// A path that some grant covers needs a grant of its own. That grant is named in the answer only if no document's is.
 		if path := h.path(asked); path == "" || by == "" {
 			return Answer{By: path, Path: path == ""}
 		}

@@ -40,7 +40,8 @@ func NobodyGranted(v fsm.View, a *fsm.Application) string {
 	switch p := policyOf(v, a); {
 	case len(p.grants) == 0:
 		return fmt.Sprintf("no user can access application %s: its %s is %s, but it has no grant", p.name, settingAccess, fsm.AccessGranted)
-	case fsm.UserSource.In(p.View) == "none" && !slices.ContainsFunc(p.grants, func(g *fsm.Grant) bool { return slices.Contains(g.To, fsm.ToAnyone) }):
+	case fsm.UserSource.In(p.View) == "none" &&
+		!slices.ContainsFunc(p.grants, func(g *fsm.Grant) bool { return slices.Contains(g.To, fsm.ToAnyone) }):
 		return fmt.Sprintf("no user can access application %s: its grants name users, but its %s is none", p.name, settingSource)
 	}
 	return ""
@@ -84,7 +85,10 @@ func Lockouts(v fsm.View) []Lockout {
 		switch why := NobodyGranted(v, a); {
 		case a.Maintenance != "":
 		case !has[a.Name]:
-			out = append(out, Lockout{a, true, fmt.Sprintf("application %s has no engine: %s matches none that is available to it", a.Name, strings.Join(a.Engines, ", "))})
+			out = append(out, Lockout{
+				a, true,
+				fmt.Sprintf("application %s has no engine: %s matches none that is available to it", a.Name, strings.Join(a.Engines, ", ")),
+			})
 		case why != "":
 			out = append(out, Lockout{a, false, why})
 		}
@@ -119,7 +123,8 @@ func NeverMatches(v fsm.View, g *fsm.Grant) string {
 	switch {
 	case g.Document == "*": // the whole application
 	case len(patterns) == 0:
-		return fmt.Sprintf("grant %s can never match, and admits its users to all of application %s, whose %s is empty", g.Name, g.Application, settingPatterns)
+		return fmt.Sprintf("grant %s can never match, and admits its users to all of application %s, whose %s is empty",
+			g.Name, g.Application, settingPatterns)
 	case strings.Contains(strings.Trim(g.Document, "/"), "/") && !slices.ContainsFunc(patterns, takesFolders):
 		return fmt.Sprintf("grant %s can never match: %s of application %s uses a single path segment as the document name; end a "+
 			"pattern with {document}... to include folders", g.Name, settingPatterns, g.Application)

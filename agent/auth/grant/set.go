@@ -40,7 +40,10 @@ func New(rows []*fsm.Grant, application string, names Names) *Set {
 		if row.Application != application {
 			continue
 		}
-		g := grant{name: row.Name, document: strings.TrimLeft(Key(names, row.Document), "/"), path: withoutSlash(Key(names, row.Path)), to: make([]string, len(row.To))}
+		g := grant{
+			name: row.Name, document: strings.TrimLeft(Key(names, row.Document), "/"),
+			path: withoutSlash(Key(names, row.Path)), to: make([]string, len(row.To)),
+		}
 		g.literal = strings.IndexAny(g.document+"*", "*?")
 		g.folder, _ = strings.CutSuffix(g.path, "/*")
 		if g.folder == g.path {
@@ -137,6 +140,7 @@ func (s *Set) Holder(user string, in func(group string) bool) *Holder {
 		} else {
 			h.more[i-ownBits] = true
 		}
+		// A path that is granted to anyone, such as a webhook, must not open the rest of the application.
 		if h.any == "" && (inPerson || g.document != "") {
 			h.any = g.name
 		}

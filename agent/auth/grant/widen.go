@@ -82,21 +82,26 @@ func applicationLimits() []limit {
 		{"door.websocket_origins", gainsUnlessAll, nil},
 		// The users of a proxy that is no longer trusted all have the proxy's address, which may be an allowed one.
 		{"door.trusted_networks", differs, func(p policy) bool { return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) != "" }},
-		{"door.trusted_networks", gains, func(p policy) bool { return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) == "" && source("header")(p) }},
+		{"door.trusted_networks", gains, func(p policy) bool {
+			return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) == "" && source("header")(p)
+		}},
 		{"user.header", differs, source("header")},
 		{"user.ignore_case", becomes("true"), policy.granted},
 		{"document.ignore_case", differs, policy.granted},
-		{"user.jwt_issuer", differs, tokens}, {"user.jwt_audience", differs, tokens}, {"user.jwt_claim", differs, tokens}, {"user.jwt_keys", replaced, tokens},
+		{"user.jwt_issuer", differs, tokens}, {"user.jwt_audience", differs, tokens},
+		{"user.jwt_claim", differs, tokens}, {"user.jwt_keys", replaced, tokens},
 		{"sign_in.jwt", becomes("true"), source("sign-in")}, {settingProvider, replaced, source("sign-in")},
 		{"user.forward_url", replaced, source("forward-auth")}, {"user.forward_hosts", replaced, source("forward-auth")},
 		// Users can send the headers that the door no longer writes itself.
-		{"engine.identity", differs, asserts}, {"engine.identity_headers", loses, asserts}, {"user.forward_headers", loses, source("forward-auth")},
+		{"engine.identity", differs, asserts}, {"engine.identity_headers", loses, asserts},
+		{"user.forward_headers", loses, source("forward-auth")},
 	}
 }
 
 // Restricts reports whether Widened checks a setting.
 func Restricts(key string) bool {
-	return slices.Contains([]string{settingAccess, settingSource, settingPatterns, settingEdge, "door.strip_prefix", fsm.SettingClosed}, key) ||
+	others := []string{settingAccess, settingSource, settingPatterns, settingEdge, "door.strip_prefix", fsm.SettingClosed}
+	return slices.Contains(others, key) ||
 		slices.ContainsFunc(slices.Concat(clusterLimits(), applicationLimits()), func(l limit) bool { return l.key == key })
 }
 
@@ -150,7 +155,8 @@ func loosened(limits []limit, before, after policy) []api.Widening {
 	var out []api.Widening
 	for _, l := range limits {
 		if (l.applies == nil || l.applies(before)) && l.wider(fsm.ListKey(l.key).In(before.View), fsm.ListKey(l.key).In(after.View)) {
-			out = append(out, changed(l.key, fsm.TextKey(l.key).In(before.View), fsm.TextKey(l.key).In(after.View), "can admit requests that are refused now"))
+			old, next := fsm.TextKey(l.key).In(before.View), fsm.TextKey(l.key).In(after.View)
+			out = append(out, changed(l.key, old, next, "can admit requests that are refused now"))
 		}
 	}
 	return out
@@ -172,9 +178,12 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	out = append(out, p.bypassedBy(next)...)
 	source, nextSource := fsm.UserSource.In(p.View), fsm.UserSource.In(next.View)
 	switch {
+	// Even without a required user, grants and rules depend on where the names come from.
 	case source != nextSource && !p.needsUser() && (p.granted() && len(next.grants) > 0 || len(p.rules()) > 0):
 		out = append(out, changed(settingSource, source, nextSource, "changes whom grants and rules admit"))
-	case !p.needsUser():
+	case !p.needsUser(): // Anonymous users are admitted already, so the cases below cannot admit more.
+		// The exception is a change to no source while grants are required: everyone is then anonymous, which admits no one new. It does
+		// not hold for forward-auth, whose service may also refuse requests.
 	case source != nextSource && (nextSource != "none" || !p.granted() || source == "forward-auth"):
 		out = append(out, changed(settingSource, source, nextSource, "can admit users who are refused now"))
 	case !p.granted() && !next.needsUser():
@@ -205,7 +214,8 @@ func (p policy) bypassed() bool {
 	return (source == "header" || source == "jwt") && p.Published(p.app) && !p.needsUser()
 }
 
-// bypassedBy names the setting whose change makes the next policy bypassed, so that a request for it is not taken for a side effect.
+// bypassedBy reports that the next policy is bypassed while p is not. It names the setting whose change causes that, so that a
+// request to change this setting is not mistaken for a side effect.
 func (p policy) bypassedBy(next policy) []api.Widening {
 	w := api.Widening{Setting: settingAccess}
 	switch source := fsm.UserSource.In(next.View); {
@@ -230,7 +240,9 @@ func (p policy) guardsDocuments() bool {
 
 // rules returns the rules that can refuse users of the application.
 func (p policy) rules() []*fsm.Rule {
-	return slices.DeleteFunc(p.Rules(), func(r *fsm.Rule) bool { return !guardsAccess(r) || !canBeginWith(r.Resource, p.app.DocumentKey("")) })
+	return slices.DeleteFunc(p.Rules(), func(r *fsm.Rule) bool {
+		return !guardsAccess(r) || !canBeginWith(r.Resource, p.app.DocumentKey(""))
+	})
 }
 
 func namesDocuments(r *fsm.Rule) bool { return r.Resource != "*" }
@@ -269,7 +281,9 @@ func (p policy) unseenDocuments(next policy) []api.Widening {
 	var out []api.Widening
 	for _, pattern := range p.DocumentPatterns(p.app) {
 		if slices.ContainsFunc(p.movedTo(next, pattern), unseen) {
-			out = append(out, api.Widening{Text: fmt.Sprintf("%s no longer finds the documents at %s, so grants and rules do not protect them", settingPatterns, pattern)})
+			out = append(out, api.Widening{
+				Text: fmt.Sprintf("%s no longer finds the documents at %s, so grants and rules do not protect them", settingPatterns, pattern),
+			})
 		}
 	}
 	return out
@@ -291,7 +305,9 @@ func (p policy) unfencedPaths(next policy) []api.Widening {
 		}
 		others := func(other *fsm.Grant) bool { return gains(g.To, other.To) }
 		if slices.ContainsFunc(p.movedTo(next, g.Path), unfenced) && slices.ContainsFunc(next.grants, others) {
-			out = append(out, api.Widening{Text: fmt.Sprintf("grant %s no longer reserves %s, so users with any other grant can open it", g.Name, g.Path)})
+			out = append(out, api.Widening{
+				Text: fmt.Sprintf("grant %s no longer reserves %s, so users with any other grant can open it", g.Name, g.Path),
+			})
 		}
 	}
 	return out
@@ -299,7 +315,7 @@ func (p policy) unfencedPaths(next policy) []api.Widening {
 
 // covers reports whether a pattern with * and ? matches everything that another one does.
 func covers(pattern, other string) bool {
-	// No pattern is long enough to match the stand-in for * with anything but a *.
+	// The other pattern's * is replaced by a text so long that only a * can match it.
 	return matches(pattern, []byte(strings.ReplaceAll(strings.ReplaceAll(other, "?", "\x00"), "*", strings.Repeat("\x00", 257))), false)
 }
 
@@ -311,7 +327,10 @@ func handedOver(before, after fsm.View, engine string) (api.Widening, bool) {
 		return api.Widening{}, false
 	case from.name == fsm.ClosedEngines:
 		text := fmt.Sprintf("engine %s is closed, and opens to the users of application %s", engine, to.name)
-		return api.Widening{Setting: fsm.SettingClosed, Text: text, Named: fsm.TextKey(fsm.EngineClosed).In(before) == fsm.TextKey(fsm.EngineClosed).In(after)}, true
+		return api.Widening{
+			Setting: fsm.SettingClosed, Text: text,
+			Named: fsm.TextKey(fsm.EngineClosed).In(before) == fsm.TextKey(fsm.EngineClosed).In(after),
+		}, true
 	}
 	var reasons []string
 	for _, w := range from.widenedBy(to) {
@@ -320,13 +339,15 @@ func handedOver(before, after fsm.View, engine string) (api.Widening, bool) {
 	if from.app != nil && from.app.Maintenance != "" {
 		reasons = append(reasons, "its maintenance ends")
 	}
-	if from.app != nil && slices.ContainsFunc(from.app.Request, func(h fsm.Pair) bool { return to.app == nil || !slices.Contains(to.app.Request, h) }) {
+	dropped := func(h fsm.Pair) bool { return to.app == nil || !slices.Contains(to.app.Request, h) }
+	if from.app != nil && slices.ContainsFunc(from.app.Request, dropped) {
 		reasons = append(reasons, "users can send the headers that the door sets now")
 	}
-	// Every application takes its engines from the default one. But a pattern that begins with a wildcard and leaves the default
-	// one's grants without any engine is probably mistyped.
+	// Every application takes its engines from the default one, so that alone is not reported. But a pattern that begins with a
+	// wildcard and leaves the default application's grants without any engine is probably mistyped.
 	spelled := func(pattern string) bool { return pattern[0] == engine[0] && matches(pattern, []byte(engine), false) }
-	named := from.app == nil && (len(from.grants) == 0 || slices.ContainsFunc(to.app.Engines, spelled) || served(after)[fsm.DefaultApplication])
+	named := from.app == nil &&
+		(len(from.grants) == 0 || slices.ContainsFunc(to.app.Engines, spelled) || served(after)[fsm.DefaultApplication])
 	text := fmt.Sprintf("engine %s moves from application %s to %s: %s", engine, from.name, to.name, strings.Join(reasons, "; "))
 	return api.Widening{Text: text, Named: named}, len(reasons) > 0
 }
@@ -362,17 +383,22 @@ func liftedRules(before, after fsm.View) []api.Widening {
 	var out []api.Widening
 	for _, r := range before.Rules() {
 		next, rivals := after.Rule(r.Name), changed
+		// An unchanged rule can be overtaken only by a changed one, but a changed rule by any.
 		if next != r {
 			rivals = rules
 		}
 		overtakes := func(o *fsm.Rule) bool {
 			old := before.Rule(o.Name)
 			wasAhead := old != nil && old.Action == o.Action && old.Resource == o.Resource && old.Priority < r.Priority
-			return !wasAhead && o.Action == r.Action && o.Priority < next.Priority && (covers(o.Resource, r.Resource) || covers(r.Resource, o.Resource))
+			return !wasAhead && o.Action == r.Action && o.Priority < next.Priority &&
+				(covers(o.Resource, r.Resource) || covers(r.Resource, o.Resource))
 		}
-		if guardsAccess(r) && (next == nil || next.Action != r.Action || next.Condition != r.Condition || !covers(next.Resource, r.Resource) ||
-			slices.ContainsFunc(rivals, overtakes)) {
-			out = append(out, api.Widening{Named: true, Text: fmt.Sprintf("rule %s no longer decides who may open all of %s, which can admit users who are refused now", r.Name, r.Resource)})
+		if guardsAccess(r) && (next == nil || next.Action != r.Action || next.Condition != r.Condition ||
+			!covers(next.Resource, r.Resource) || slices.ContainsFunc(rivals, overtakes)) {
+			out = append(out, api.Widening{
+				Named: true,
+				Text:  fmt.Sprintf("rule %s no longer decides who may open all of %s, which can admit users who are refused now", r.Name, r.Resource),
+			})
 		}
 	}
 	return out
@@ -387,9 +413,13 @@ func freedNames(before, after fsm.View) []api.Widening {
 	operators, _ := Operators(fsm.TextKey(fsm.SignInRoles).In(after))
 	for _, u := range before.Users() {
 		namesUser := func(to string) bool { return strings.EqualFold(to, fsm.ToUser+u.Name) }
-		if after.User(u.Name) == nil && (slices.ContainsFunc(after.Grants(), func(g *fsm.Grant) bool { return slices.ContainsFunc(g.To, namesUser) }) ||
-			slices.ContainsFunc(operators, func(o Operator) bool { return !o.IsGroup && strings.EqualFold(o.Name, u.Name) })) {
-			out = append(out, api.Widening{Named: true, Text: fmt.Sprintf("grants or %s still name user %s, and pass to the directory's user of that name", SettingRoles, u.Name)})
+		isGranted := func(g *fsm.Grant) bool { return slices.ContainsFunc(g.To, namesUser) }
+		hasRole := func(o Operator) bool { return !o.IsGroup && strings.EqualFold(o.Name, u.Name) }
+		if after.User(u.Name) == nil && (slices.ContainsFunc(after.Grants(), isGranted) || slices.ContainsFunc(operators, hasRole)) {
+			out = append(out, api.Widening{
+				Named: true,
+				Text:  fmt.Sprintf("grants or %s still name user %s, and pass to the directory's user of that name", SettingRoles, u.Name),
+			})
 		}
 	}
 	return out

@@ -98,6 +98,7 @@ func ReadKeytab(file []byte, allowRC4 bool) (Keys, error) {
 			break
 		}
 		if left := int32(size); left < 0 { //nolint:gosec // a negative size marks the gap left by a deleted key
+			// The smallest int32 is its own negation, so it has no valid length.
 			if left == -left || !s.Skip(int(-left)) {
 				return nil, errKeytab
 			}
@@ -199,7 +200,9 @@ func (all Keys) OnlyAES() bool {
 func (all Keys) After(former Keys, now time.Time) Keys {
 	out := slices.Clone(all)
 	for _, k := range former {
-		if slices.ContainsFunc(all, func(n Key) bool { return n.Type == k.Type && slices.Equal(n.Secret, k.Secret) }) || len(out) >= maxKeys || k.Realm != all[0].Realm {
+		// Skip a former key that is among the new ones, exceeds the limit, or belongs to another domain.
+		if slices.ContainsFunc(all, func(n Key) bool { return n.Type == k.Type && slices.Equal(n.Secret, k.Secret) }) ||
+			len(out) >= maxKeys || k.Realm != all[0].Realm {
 			continue
 		}
 		if end := now.Add(formerLife).Unix(); k.Until == 0 || k.Until > end {

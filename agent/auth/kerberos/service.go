@@ -212,7 +212,8 @@ func unwrap(token []byte) (method asn1.ObjectIdentifier, rest []byte, ok bool) {
 func offered(b []byte) (methods []asn1.ObjectIdentifier, token []byte, ok bool) {
 	s := cryptobyte.String(b)
 	var in, list, inner cryptobyte.String
-	if !s.ReadASN1(&in, inTag(0)) || !s.Empty() || !in.ReadASN1(&in, tag.SEQUENCE) || !in.ReadASN1(&list, inTag(0)) || !list.ReadASN1(&list, tag.SEQUENCE) {
+	if !s.ReadASN1(&in, inTag(0)) || !s.Empty() || !in.ReadASN1(&in, tag.SEQUENCE) ||
+		!in.ReadASN1(&list, inTag(0)) || !list.ReadASN1(&list, tag.SEQUENCE) {
 		return nil, nil, false
 	}
 	for !list.Empty() {

@@ -114,7 +114,8 @@ type server struct {
 
 func parse(text string) (server, error) {
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "ldaps" && u.Scheme != "ldap" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || u.Scheme != "ldaps" && u.Scheme != "ldap" || u.Hostname() == "" || u.User != nil ||
+		strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
 		return server{}, fmt.Errorf("%.128q is not a valid LDAP URL: use ldaps://dc1.corp.example, "+
 			"or ldap:// for a server that supports StartTLS", text)
 	}
@@ -124,7 +125,9 @@ func parse(text string) (server, error) {
 	if u.Scheme == "ldaps" {
 		port = "636"
 	}
-	return server{text, u.Hostname(), net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port)), u.Scheme == "ldaps", u.Scheme == "ldap" && loopback}, nil
+	return server{
+		text, u.Hostname(), net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port)), u.Scheme == "ldaps", u.Scheme == "ldap" && loopback,
+	}, nil
 }
 
 // withSession runs f in a session with the first server that responds. It describes each step to trace.
@@ -171,6 +174,7 @@ func (d *Directory) tryServers(ctx context.Context, trace func(string, ...any),
 	}
 	var failed []string
 	first, n := int(d.first.Load()), len(d.cfg.URLs)
+	// The first server is always tried, so that there is an error to return even if ctx has ended.
 	for i := 0; i < n && (i == 0 || ctx.Err() == nil); i++ {
 		at, timeout := (first+i)%n, connectTime
 		if until, _ := ctx.Deadline(); i < n-1 {

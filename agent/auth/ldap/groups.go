@@ -102,7 +102,8 @@ func primaryGroupOf(e *wire.Entry) string {
 func (s *session) findGroups(filters []string) ([]group, error) {
 	var all []group
 	for some := range slices.Chunk(filters, filtersPerSearch) {
-		found, err := s.search(s.root, wire.ScopeWholeSubtree, maxGroups, "(|"+strings.Join(some, "")+")", []string{"sAMAccountName", "groupType"})
+		found, err := s.search(s.root, wire.ScopeWholeSubtree, maxGroups,
+			"(|"+strings.Join(some, "")+")", []string{"sAMAccountName", "groupType"})
 		if err != nil && !wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded) {
 			return nil, err
 		}

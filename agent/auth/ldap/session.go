@@ -65,6 +65,7 @@ func (s *session) begin() error {
 	if s.base == "" {
 		s.base = s.root
 	}
+	// Groups are searched below root, so it must cover at least the users' base.
 	if s.root == "" || !contains(s.root, s.base) {
 		s.root = s.base
 	}
@@ -124,6 +125,8 @@ func refusal(r *wire.SimpleBindResult, err error) (account.Kind, string) {
 	if r != nil {
 		for _, c := range r.Controls {
 			if p, ok := c.(*wire.ControlBeheraPasswordPolicy); ok {
+				// The password policy's codes are 0 for an expired password, 1 for a locked account and 2 for a password that was reset.
+				// An expired password may still be accepted for a few grace sign-ins.
 				switch {
 				case p.Error == 1:
 					return account.Locked, "the account is locked"

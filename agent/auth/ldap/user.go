@@ -157,7 +157,8 @@ func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount
 		if known = s.active; !known {
 			return nil, nil
 		}
-		found, err := s.search(s.root, wire.ScopeWholeSubtree, 2, "(servicePrincipalName="+escape(name)+")", []string{"msDS-KeyVersionNumber", "msDS-SupportedEncryptionTypes"})
+		found, err := s.search(s.root, wire.ScopeWholeSubtree, 2, "(servicePrincipalName="+escape(name)+")",
+			[]string{"msDS-KeyVersionNumber", "msDS-SupportedEncryptionTypes"})
 		switch {
 		case wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded), err == nil && len(found) > 1:
 			return nil, account.Fail(account.Unreachable, "several accounts have the service name %.256q, "+
@@ -222,6 +223,7 @@ func (s *session) find(name string) (*wire.Entry, error) {
 	if e == nil || !hasDomain {
 		return e, err
 	}
+	// OTHER\ada is a different person, so her password must not be tried on the ada of this domain.
 	realm := realmOf(e.DN)
 	short, err := s.netBIOSName(realm)
 	if err != nil || !strings.EqualFold(domain, short) && !strings.EqualFold(domain, realm) {
@@ -234,7 +236,8 @@ func (s *session) find(name string) (*wire.Entry, error) {
 // name, which is the default.
 func (s *session) netBIOSName(realm string) (string, error) {
 	if s.config != "" {
-		found, err := s.search("CN=Partitions,"+s.config, wire.ScopeSingleLevel, 1, "(&(dnsRoot="+escape(realm)+")(nETBIOSName=*))", []string{"nETBIOSName"})
+		found, err := s.search("CN=Partitions,"+s.config, wire.ScopeSingleLevel, 1,
+			"(&(dnsRoot="+escape(realm)+")(nETBIOSName=*))", []string{"nETBIOSName"})
 		if isServerFailure(err) {
 			return "", account.Fail(account.Unreachable, "the name of the domain %.128q cannot be read: %s", realm, explain(err))
 		}
@@ -285,7 +288,8 @@ func (s *session) bySubject(subject string) (*wire.Entry, error) {
 
 func (s *session) one(base string, scope int, filter string) (*wire.Entry, error) {
 	found, err := s.search(base, scope, 2, filter, []string{
-		s.nameClaim(), "objectGUID", "entryUUID", "memberOf", "uid", "mail", "displayName", "cn", "userPrincipalName", "objectSid", "primaryGroupID", "gidNumber",
+		s.nameClaim(), "objectGUID", "entryUUID", "memberOf", "uid", "mail", "displayName", "cn",
+		"userPrincipalName", "objectSid", "primaryGroupID", "gidNumber",
 		"userAccountControl", "accountExpires", "nsAccountLock", "pwdAccountLockedTime", computedControl,
 	})
 	switch {
@@ -331,7 +335,9 @@ func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	for _, g := range groups {
 		u.Groups = append(u.Groups, g.name, g.dn)
 	}
-	for name, attributes := range map[string][]string{"email": {"mail"}, "name": {"displayName", "cn"}, "preferred_username": {"userPrincipalName", s.nameClaim()}} {
+	for name, attributes := range map[string][]string{
+		"email": {"mail"}, "name": {"displayName", "cn"}, "preferred_username": {"userPrincipalName", s.nameClaim()},
+	} {
 		for _, a := range attributes {
 			if v := e.GetEqualFoldAttributeValue(a); v != "" {
 				u.Claims[name] = v

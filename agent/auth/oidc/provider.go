@@ -30,7 +30,7 @@ type Error = account.Error
 // Kind classifies an Error.
 type Kind = account.Kind
 
-// See package account.
+// The kinds of Error that this package returns. Package account describes them.
 const (
 	Unreachable = account.Unreachable
 	Refused     = account.Refused
@@ -142,7 +142,8 @@ func (p *Provider) loadMetadata(ctx context.Context, former *metadata) (*metadat
 	}
 	for name, address := range addresses {
 		if u, err := url.Parse(address); err != nil || !discovery.IsSafe(u) {
-			return nil, fail(Unreachable, "the provider at %s has its %s at %.128q, which is neither https nor on this machine", p.cfg.Issuer, name, address)
+			return nil, fail(Unreachable, "the provider at %s has its %s at %.128q, which is neither https nor on this machine",
+				p.cfg.Issuer, name, address)
 		}
 	}
 	return a, nil
@@ -216,7 +217,8 @@ func ScopeWarnings(cfg Config) []string {
 	need := func(scope, claim string) {
 		if !slices.Contains(cfg.Scopes, scope) {
 			out = append(out, fmt.Sprintf("the scope %s is not requested, so the provider may not send the claim %s that users need to sign in; "+
-				"--scope replaces the whole list, so use --scope %s", scope, claim, strings.Join(append(slices.Clone(cfg.Scopes), scope), " --scope ")))
+				"--scope replaces the whole list, so use --scope %s",
+				scope, claim, strings.Join(append(slices.Clone(cfg.Scopes), scope), " --scope ")))
 			cfg.Scopes = append(slices.Clone(cfg.Scopes), scope)
 		}
 	}

@@ -105,7 +105,8 @@ func (p *Provider) complete(ctx context.Context, a *metadata, token *oauth2.Toke
 		return fault(Unreachable, "the provider's userinfo endpoint fails, and its ID token lacks claims", err)
 	}
 	if info.Subject != subject {
-		return fault(Unbelieved, "the provider's userinfo endpoint describes another user", "its claim sub differs from that of the ID token")
+		return fault(Unbelieved, "the provider's userinfo endpoint describes another user",
+			"its claim sub differs from that of the ID token")
 	}
 	if c.add(more); lacksGroups && c.get(p.cfg.GroupsClaim) != nil {
 		p.userInfoHasGroups.Store(true)
@@ -125,7 +126,8 @@ func (p *Provider) admit(subject string, c claims, t *attempt) (*User, error) {
 	email, overage := c.verifiedEmail(), c.hasOverage(p.cfg.GroupsClaim)
 	switch {
 	case p.cfg.NameClaim == "email" && email == "":
-		return nil, fail(NotAllowed, "the user %.128q cannot be named by e-mail address, because %s; or use another claim for the name", subject, unverifiedAdvice)
+		return nil, fail(NotAllowed, "the user %.128q cannot be named by e-mail address, because %s; or use another claim for the name",
+			subject, unverifiedAdvice)
 	case u.Name == "":
 		return nil, fail(NotAllowed, "the provider sends no claim %q for the user name; it sends %s", p.cfg.NameClaim, c.names())
 	}

@@ -21,7 +21,7 @@ import (
 // Kind is the purpose of a sealed value. Its text is part of the key derivation and must never change.
 type Kind string
 
-// Values of Kind.
+// The purposes for which values are sealed.
 const (
 	SignedIn Kind = "pass"  // a Pass, in a cookie
 	Begun    Kind = "login" // the secret of a sign-in in progress, in a cookie

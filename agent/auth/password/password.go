@@ -99,7 +99,8 @@ func parse(hash string) (m, t uint32, salt, sum []byte, err error) {
 	n, err := fmt.Sscanf(parts[3], "m=%d,t=%d,p=1", &m, &t)
 	salt, bad := base64.RawStdEncoding.DecodeString(parts[4])
 	sum, worse := base64.RawStdEncoding.DecodeString(parts[5])
-	if n != 2 || err != nil || bad != nil || worse != nil || m < 8 || m > maxMemory || t < 1 || t > maxRounds || len(salt) < 8 || len(sum) < 16 || len(sum) > 64 {
+	malformed := n != 2 || err != nil || bad != nil || worse != nil
+	if malformed || m < 8 || m > maxMemory || t < 1 || t > maxRounds || len(salt) < 8 || len(sum) < 16 || len(sum) > 64 {
 		return 0, 0, nil, nil, errHash
 	}
 	return m, t, salt, sum, nil

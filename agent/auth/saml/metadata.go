@@ -137,7 +137,8 @@ func (m *metadata) complete() error {
 // short returns the metadata as XML for storage, without the parts that usher does not need.
 func (m *metadata) short() string {
 	out := metadata{EntityID: m.EntityID, Role: &role{
-		WantsSigned: m.Role.WantsSigned, Protocols: protocol, SignOn: []endpoint{{wire.HTTPRedirectBinding, m.at}}, Keys: []key{{Use: "signing"}},
+		WantsSigned: m.Role.WantsSigned, Protocols: protocol,
+		SignOn: []endpoint{{wire.HTTPRedirectBinding, m.at}}, Keys: []key{{Use: "signing"}},
 	}}
 	all := &out.Role.Keys[0].Info.Data.Certificates
 	for _, c := range m.certificates {
@@ -156,7 +157,8 @@ const protocol = "urn:oasis:names:tc:SAML:2.0:protocol"
 func (m *metadata) forLibrary() *wire.EntityDescriptor {
 	signing := wire.KeyDescriptor{Use: "signing"}
 	for _, c := range m.certificates {
-		signing.KeyInfo.X509Data.X509Certificates = append(signing.KeyInfo.X509Data.X509Certificates, wire.X509Certificate{Data: base64.StdEncoding.EncodeToString(c.Raw)})
+		signing.KeyInfo.X509Data.X509Certificates = append(signing.KeyInfo.X509Data.X509Certificates,
+			wire.X509Certificate{Data: base64.StdEncoding.EncodeToString(c.Raw)})
 	}
 	return &wire.EntityDescriptor{EntityID: m.EntityID, IDPSSODescriptors: []wire.IDPSSODescriptor{{
 		SSODescriptor:        wire.SSODescriptor{RoleDescriptor: wire.RoleDescriptor{KeyDescriptors: []wire.KeyDescriptor{signing}}},

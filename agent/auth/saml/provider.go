@@ -146,9 +146,15 @@ func (p *Provider) service(m *metadata, redirect string) (*wire.ServiceProvider,
 		return nil, err
 	}
 	s := &wire.ServiceProvider{
-		EntityID: p.EntityID(redirect), AcsURL: *acs, AssertionConsumerServiceBindings: []string{wire.HTTPPostBinding}, AuthnNameIDFormat: wire.UnspecifiedNameIDFormat,
-		MetadataOmitValidUntil: true, RejectSHA1Signatures: true, RejectUnknownConditions: true, ReplayCache: p,
-		IgnoreCertificateExpiry: true, // In metadata, a certificate is only a container for a key (Metadata Interoperability Profile 2.5).
+		EntityID: p.EntityID(redirect), AcsURL: *acs,
+		AssertionConsumerServiceBindings: []string{wire.HTTPPostBinding},
+		AuthnNameIDFormat:                wire.UnspecifiedNameIDFormat,
+		MetadataOmitValidUntil:           true,
+		RejectSHA1Signatures:             true,
+		RejectUnknownConditions:          true,
+		ReplayCache:                      p,
+		// In metadata, a certificate is only a container for a key (Metadata Interoperability Profile 2.5).
+		IgnoreCertificateExpiry: true,
 	}
 	if len(p.cfg.Key) > 0 {
 		cert, key, err := readKey(p.cfg.Key)
@@ -281,7 +287,9 @@ func NewKey(now time.Time) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("generate a serial number: %w", err)
 	}
-	cert := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: "usher"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(keyLife)}
+	cert := &x509.Certificate{
+		SerialNumber: serial, Subject: pkix.Name{CommonName: "usher"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(keyLife),
+	}
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
 	if err != nil {
 		return nil, fmt.Errorf("create a certificate: %w", err)
@@ -290,7 +298,8 @@ func NewKey(now time.Time) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode a key: %w", err)
 	}
-	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...), nil
+	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...), nil
 }
 
 // readKey parses the output of NewKey.
@@ -317,6 +326,7 @@ type reachability struct {
 // check returns an error if the provider seems to be down. It waits for a second at most.
 func (r *reachability) check(ctx context.Context) error {
 	_, err := r.probes.Soon(ctx)
+	// Browsers reach the provider but no probe ever has, so a failed probe says nothing about the provider.
 	if r.signedIn.Load() && !r.reached.Load() {
 		return nil
 	}

@@ -77,7 +77,8 @@ func (p *Provider) read(ctx context.Context, m *metadata, redirect, response str
 		return nil, err
 	}
 	if u.Until = sessionEnd(found); !u.Until.IsZero() && !p.cfg.Now().Before(u.Until) {
-		return nil, account.Fail(account.Unreachable, "the provider's session ended at %s (SessionNotOnOrAfter), so one of the two clocks is wrong", u.Until.UTC().Format(time.RFC3339))
+		return nil, account.Fail(account.Unreachable, "the provider's session ended at %s (SessionNotOnOrAfter), so one of the two clocks is wrong",
+			u.Until.UTC().Format(time.RFC3339))
 	}
 	return u, nil
 }
@@ -171,7 +172,8 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 		u.Groups = a.all(p.cfg.GroupsClaim)
 	}
 	for claim, names := range map[string][]string{
-		"email": {"emailaddress", "email", "mail", "urn:oid:0.9.2342.19200300.100.1.3"}, "name": {"displayname", "displayName", "urn:oid:2.16.840.1.113730.3.1.241"},
+		"email": {"emailaddress", "email", "mail", "urn:oid:0.9.2342.19200300.100.1.3"},
+		"name":  {"displayname", "displayName", "urn:oid:2.16.840.1.113730.3.1.241"},
 	} {
 		for _, name := range names {
 			if v := a.one(name); v != "" {

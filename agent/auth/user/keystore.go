@@ -32,7 +32,7 @@ type KeyStore struct {
 	now    func() time.Time
 	report func(error) // called after each attempt; nil means success
 
-	all    atomic.Pointer[[]Key] // read and secret
+	all    atomic.Pointer[[]Key] // the keys in read and secret together
 	reload chan struct{}         // wakes Run: the source has changed, or a key is unknown
 
 	mu          sync.Mutex
@@ -127,6 +127,7 @@ func (k *KeyStore) KeyNotFound() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.now()
+	// If the clock has been set back, the last reload seems to lie in the future, and must not block this one.
 	if !k.lastMissing.IsZero() && now.Sub(k.lastMissing) < missingKeyInterval && !now.Before(k.lastMissing) {
 		return
 	}

@@ -138,6 +138,7 @@ func verify(token string, allowed []string, keys []Key) (claims, error) {
 	}
 	header, refusal := s.Signatures[0].Header, errTokenKey
 	for _, k := range keys {
+		// A key without an ID, such as one from a PEM file, is tried for any token, and so is any key for a token without an ID.
 		if k.Algorithm != algorithm(header.Algorithm) || header.KeyID != "" && k.ID != "" && k.ID != header.KeyID {
 			continue
 		}

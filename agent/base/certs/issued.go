@@ -75,7 +75,8 @@ func (s *Issued) Get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	}
 	made, err := s.make(now, signer)
 	if err == nil {
-		s.log.Info().Strs("names", NamesOf(made.cert.Leaf)).Time("ends", made.cert.Leaf.NotAfter).Msg("the cluster's CA has issued a certificate")
+		s.log.Info().Strs("names", NamesOf(made.cert.Leaf)).Time("ends", made.cert.Leaf.NotAfter).
+			Msg("the cluster's CA has issued a certificate")
 		s.held.Store(made)
 		return made.cert, nil
 	}

@@ -35,7 +35,8 @@ func ParseProxy(text string) (*url.URL, error) {
 	}
 	bad := errors.New("write the proxy's address like http://proxy.example.com:3128, or with https://")
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.Trim(u.Path, "/")+u.RawQuery+u.Fragment != "" {
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" ||
+		strings.Trim(u.Path, "/")+u.RawQuery+u.Fragment != "" {
 		return nil, bad
 	}
 	if port, err := strconv.ParseUint(u.Port(), 10, 16); u.Port() != "" && (err != nil || port == 0) {
@@ -71,10 +72,11 @@ func ParseBypass(list []string) (Bypass, error) {
 	return b, nil
 }
 
-// isName reports whether a host in lower case is a DNS name. Resolvers take 2130706433, 127.1 and 0x7f000001 for addresses.
+// isName reports whether a lowercase host is a DNS name. Resolvers treat 2130706433, 127.1 and 0x7f000001 as addresses.
 func isName(host string) bool {
 	last := host[strings.LastIndexByte(host, '.')+1:]
-	return strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == "" && strings.Trim(last, "0123456789") != "" && !strings.HasPrefix(last, "0x")
+	return strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == "" &&
+		strings.Trim(last, "0123456789") != "" && !strings.HasPrefix(last, "0x")
 }
 
 func (b Bypass) hasName(host string) bool {

@@ -9,7 +9,7 @@ type Table struct {
 	Start, Enable, EnableAndStart  string
 	Log, LogTail                   string
 	Sudo                           string // the prefix of a privileged command
-	Privileged, Superuser          string // complete "run the command with ..." and "run it as ..."
+	Privileged, Superuser          string // the endings of "run the command with ..." and of "run it as ..."
 	SetEnvF, ThenF                 string // set a variable for the next command; run a command if the previous one succeeded
 	Apostrophe                     string // how to write one between single quotes
 	ProcessF, DiskF, Ports, Memory string

@@ -41,8 +41,8 @@ type pipeListener struct {
 
 func listenPipe(path string) (net.Listener, error) {
 	l := &pipeListener{addr: pipeAddr(path)}
-	var err error = windows.ERROR_ACCESS_DENIED // what the flag causes if the pipe exists
-	if Find(path) != nil {                      // Wine ignores the flag
+	var err error = windows.ERROR_ACCESS_DENIED // what FILE_FLAG_FIRST_PIPE_INSTANCE causes if the pipe exists
+	if Find(path) != nil {                      // Wine ignores that flag
 		l.next, err = l.instance(windows.FILE_FLAG_FIRST_PIPE_INSTANCE)
 	}
 	if errors.Is(err, windows.ERROR_ACCESS_DENIED) {

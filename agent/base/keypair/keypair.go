@@ -39,6 +39,7 @@ func Parse(certFile, keyFile []byte) (tls.Certificate, error) {
 			sortChain(pair.Certificate)
 			return pair, nil
 		}
+		// All certificates but one are expected not to match, so any other error is more informative.
 		if mismatch == nil || !strings.Contains(err.Error(), "does not match") {
 			mismatch = err
 		}
@@ -90,7 +91,8 @@ func blocks(certFile, keyFile []byte) (certs, keys []*pem.Block, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("the private key: %w", err)
 	}
-	certs, keys = slices.DeleteFunc(slices.Clone(inCert), isKey), slices.DeleteFunc(slices.Clone(inKey), func(b *pem.Block) bool { return !isKey(b) })
+	certs = slices.DeleteFunc(slices.Clone(inCert), isKey)
+	keys = slices.DeleteFunc(slices.Clone(inKey), func(b *pem.Block) bool { return !isKey(b) })
 	certs = slices.DeleteFunc(certs, func(b *pem.Block) bool { return b.Type != "CERTIFICATE" })
 	switch {
 	case len(certs) == 0 && slices.ContainsFunc(inCert, isKey):

@@ -8,8 +8,8 @@ import (
 
 type aboutKey struct{}
 
-// Notify marks a line whose problem no warning covers, as in log.Error().Func(logs.Notify("state cache")). An agent then shows the
-// line's message, without its fields, as a notice. about names the problem; see node.Notice.
+// Notify marks a log line about a problem for which there is no other warning, as in log.Error().Func(logs.Notify("state cache")).
+// The agent shows the line's message, without its fields, as a notice in its status. about names the problem; see node.Notice.
 func Notify(about string) func(*zerolog.Event) {
 	return func(e *zerolog.Event) { e.Ctx(context.WithValue(context.Background(), aboutKey{}, about)) }
 }

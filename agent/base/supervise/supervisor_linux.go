@@ -217,7 +217,8 @@ func descendants() []*os.Process {
 		for _, pid := range slices.Compact(children[parent.Pid]) {
 			p, _ := os.FindProcess(pid)
 			// The ID of the supervisor's own child cannot be reused before the supervisor reaps it.
-			if now := parentOf(pid); parent == self || now == self.Pid || now == parent.Pid && !errors.Is(parent.Signal(syscall.Signal(0)), os.ErrProcessDone) {
+			if now := parentOf(pid); parent == self || now == self.Pid ||
+				now == parent.Pid && !errors.Is(parent.Signal(syscall.Signal(0)), os.ErrProcessDone) {
 				found = append(found, p)
 			} else {
 				_ = p.Release()

@@ -166,7 +166,8 @@ func parseInt(text string) (n int, next string, err error) {
 	if ten, err := strconv.Atoi(s); err == nil { // 010 means ten in YAML 1.2, but eight in earlier versions.
 		eight, err := strconv.ParseInt(s, 8, 0)
 		if strings.HasPrefix(strings.TrimLeft(s, "+-"), "0") && err == nil && int(eight) != ten {
-			return 0, fmt.Sprintf("write %d or %d", ten, eight), fmt.Errorf("%.64s is %d to some programs and %d to others", text, ten, eight)
+			return 0, fmt.Sprintf("write %d or %d", ten, eight),
+				fmt.Errorf("%.64s is %d to some programs and %d to others", text, ten, eight)
 		}
 		return ten, "", nil
 	}
@@ -189,7 +190,10 @@ func parseInt(text string) (n int, next string, err error) {
 func parseTime(text string, zone *time.Location) (t time.Time, next string, err error) {
 	day, clock, _ := strings.Cut(strings.Replace(strings.ToUpper(text), "T", " ", 1), " ")
 	s := day + " " + strings.ReplaceAll(clock, " ", "") // "6:00 +01:00" is "6:00+01:00"
-	for _, layout := range []string{"2006-1-2 15:4:5Z07:00", "2006-1-2 15:4:5Z0700", "2006-1-2 15:4:5Z07", "2006-1-2 15:4Z07:00", "2006-1-2 15:4Z0700", "2006-1-2 15:4Z07"} {
+	for _, layout := range []string{
+		"2006-1-2 15:4:5Z07:00", "2006-1-2 15:4:5Z0700", "2006-1-2 15:4:5Z07",
+		"2006-1-2 15:4Z07:00", "2006-1-2 15:4Z0700", "2006-1-2 15:4Z07",
+	} {
 		if t, err := time.Parse(layout, s); err == nil {
 			return t, "", nil
 		}

@@ -57,7 +57,9 @@ func checkCost(text string, limit int) error {
 		}
 		at += i
 		if before, _ := utf8.DecodeLastRuneInString(text[:at]); at == 0 || strings.ContainsRune("\r\n\u0085\u2028\u2029\ufeff", before) {
-			return &Error{1 + strings.Count(text[:at], "\n"), "the directive %TAG is not supported", "remove the line, and the tags that use it"}
+			return &Error{
+				1 + strings.Count(text[:at], "\n"), "the directive %TAG is not supported", "remove the line, and the tags that use it",
+			}
 		}
 	}
 }

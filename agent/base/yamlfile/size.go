@@ -17,6 +17,7 @@ func ParseSize(text string) (int64, error) {
 			math.Pow(1024, float64(i+1)), math.Pow(1024, float64(i+1)), math.Pow(1000, float64(i+1))
 	}
 	unit, known := units[strings.ToUpper(strings.TrimSpace(text[len(digits):]))]
+	// !(n >= 0) also rejects NaN.
 	if err != nil || !known || !(n >= 0) || n*unit >= math.MaxInt64 {
 		return 0, fmt.Errorf("%.32q is not a valid size", text)
 	}

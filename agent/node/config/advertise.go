@@ -114,6 +114,7 @@ func (s advertiseSpec) choose(ifaces []Interface, prev Previous) (netip.Addr, er
 	}
 	// The previous address may return, unless the operator has chosen another network since.
 	expected := prev.Addr.IsValid() && (s.iface != "" || s.accepts(Interface{}, prev.Addr))
+	// Without a spec, a container bridge could be the only candidate while the real network is still coming up.
 	if expected && s.iface == "" && !s.network.IsValid() {
 		found = slices.DeleteFunc(found, candidate.isContainerBridge)
 	}
@@ -123,7 +124,8 @@ func (s advertiseSpec) choose(ifaces []Interface, prev Previous) (netip.Addr, er
 	case len(found) > 1:
 		return netip.Addr{}, s.choiceError(found, ifaces)
 	case expected && !prev.GivenUp && !s.replaces(found[0], prev.Addr):
-		return netip.Addr{}, notYetError{fmt.Errorf("%w: this node's address %s is missing, and there is only %s (%s)", ErrAdvertise, prev.Addr, found[0].addr, found[0].iface)}
+		return netip.Addr{}, notYetError{fmt.Errorf("%w: this node's address %s is missing, and there is only %s (%s)",
+			ErrAdvertise, prev.Addr, found[0].addr, found[0].iface)}
 	}
 	return found[0].addr, nil
 }
@@ -166,7 +168,8 @@ func parseAdvertise(spec string) (advertiseSpec, error) {
 	ip, err := netip.ParseAddr(host)
 	switch {
 	case err != nil && (len(host) > 15 || strings.ContainsAny(host, " \t\r\n")):
-		return s, fmt.Errorf("%q is not an address, interface or network: host names are not accepted, because their addresses may change", truncate(host))
+		return s, fmt.Errorf("%q is not an address, interface or network: host names are not accepted, because their addresses may change",
+			truncate(host))
 	case err != nil:
 		s.iface = host // empty if the spec is empty
 	case ip.IsUnspecified():
@@ -243,7 +246,8 @@ func (s advertiseSpec) choiceError(found []candidate, ifaces []Interface) error 
 	}
 	text := fmt.Sprintf(what, number)
 	if len(found) == 0 {
-		return fmt.Errorf("%w: %s: give the address with --advertise; 127.0.0.1 is enough if all nodes are on this machine", ErrAdvertise, text)
+		return fmt.Errorf("%w: %s: give the address with --advertise; 127.0.0.1 is enough if all nodes are on this machine",
+			ErrAdvertise, text)
 	}
 	var b strings.Builder
 	for _, c := range found {

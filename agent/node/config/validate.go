@@ -72,7 +72,8 @@ func (v *validator) cluster(c Cluster) {
 	case !peer.ValidName(c.Bootstrap):
 		v.add("cluster.bootstrap", "give the name of the first node", "%q is not a valid name", truncate(c.Bootstrap))
 	case c.SecretFile == "" || len(c.Join) == 0:
-		v.add("cluster.bootstrap", "give --cluster-secret-file, and --join for every node", "a cluster secret and join addresses are required")
+		v.add("cluster.bootstrap", "give --cluster-secret-file, and --join for every node",
+			"a cluster secret and join addresses are required")
 	}
 	if c.ElectionTimeout < 50*time.Millisecond || c.ElectionTimeout > time.Minute {
 		v.add("cluster.election_timeout", "use 50ms to 1m, the same on all nodes", "%s is out of range", c.ElectionTimeout)
@@ -86,18 +87,21 @@ func (v *validator) door(d Door) {
 		v.listen("door.dns", d.DNS)
 	}
 	if d.PublicName != "" && !validHost(d.PublicName) {
-		v.add("door.public_name", "give a host name or an address, without scheme and path", "%q is not a valid host name", truncate(d.PublicName))
+		v.add("door.public_name", "give a host name or an address, without scheme and path", "%q is not a valid host name",
+			truncate(d.PublicName))
 	}
 }
 
 func (v *validator) doorTLS(d Door) {
 	switch {
 	case d.TLS != "" && d.TLS != TLSInternal && d.TLS != TLSCluster:
-		v.add("door.tls", "use cluster or internal, or leave it out and give --door-cert and --door-key", "%q is not a valid value", truncate(d.TLS))
+		v.add("door.tls", "use cluster or internal, or leave it out and give --door-cert and --door-key", "%q is not a valid value",
+			truncate(d.TLS))
 	case d.TLS != "" && len(d.TLSCerts)+len(d.TLSKeys) > 0:
 		v.add("door.tls", "leave one of them out", "--door-tls %s and --door-cert cannot both be given", d.TLS)
 	case len(d.TLSCerts) != len(d.TLSKeys) && (len(d.TLSKeys) > 0 || slices.ContainsFunc(d.TLSCerts, needsKey)):
-		v.add("door.tls_cert", "give one --door-key for each --door-cert, in the same order", "there are %d certificates and %d keys", len(d.TLSCerts), len(d.TLSKeys))
+		v.add("door.tls_cert", "give one --door-key for each --door-cert, in the same order", "there are %d certificates and %d keys",
+			len(d.TLSCerts), len(d.TLSKeys))
 	case slices.Contains(d.TLSCerts, "") || slices.Contains(d.TLSKeys, ""):
 		v.add("door.tls_cert", "give the name of a PEM file", "a file name is empty")
 	case d.Redirect != "" && len(d.TLSCerts) == 0 && d.TLS == "":
@@ -123,7 +127,8 @@ func (v *validator) api(a API) {
 		v.add("api.socket_group", "remove --socket-group, or enable --socket", "a socket group is set, but the socket is disabled")
 	}
 	if len(a.Socket) > maxSocketPath {
-		v.add("api.socket", "give a shorter path with --socket, or --socket off", "the path has %d bytes, and the maximum is %d", len(a.Socket), maxSocketPath)
+		v.add("api.socket", "give a shorter path with --socket, or --socket off", "the path has %d bytes, and the maximum is %d",
+			len(a.Socket), maxSocketPath)
 	}
 	switch {
 	case a.TLS != "" && a.TLS != TLSInternal:
@@ -133,6 +138,7 @@ func (v *validator) api(a API) {
 	case (a.TLSCert == "") != (a.TLSKey == "") && needsKey(a.TLSCert):
 		v.add("api.tls_cert", "give both --api-cert and --api-key, or neither", "a certificate and its key must be given together")
 	}
+	// A key without a certificate has been reported above, and needs no second problem.
 	if a.Listen != "" && v.listen("api.listen", a.Listen) && !a.HasTLS() && a.TLSKey == "" && !isLoopback(a.Listen) {
 		v.add("api.listen", "give --api-cert and --api-key or --api-tls internal, or listen on 127.0.0.1",
 			"%s can be reached from other machines, and tokens must not be sent unencrypted", a.Listen)
@@ -171,7 +177,8 @@ func (v *validator) engines(c Config) {
 	case c.HasBuiltin() && c.Engine.Documents == "":
 		v.add("engine.documents", "give --documents DIR", "the built-in engine needs a directory of CSV files")
 	case isLibrary && !peer.ValidName(library):
-		v.add("engine.documents", "write library:NAME, such as library:documents", "%q does not name a library", truncate(c.Engine.Documents))
+		v.add("engine.documents", "write library:NAME, such as library:documents", "%q does not name a library",
+			truncate(c.Engine.Documents))
 	case !c.HasBuiltin() && c.Engine.Documents != "":
 		v.add("engine.documents", "give --engine builtin too, or leave the directory out", "only the built-in engine reads documents")
 	}
@@ -204,7 +211,9 @@ func (v *validator) library(l Library) {
 			v.add("library.folders", "write NAME=/PATH, such as documents=/data/documents",
 				"%q is not a library name followed by an absolute path", truncate(f))
 		}
-		if slices.ContainsFunc(l.Folders[:i], func(o string) bool { return strings.HasPrefix(o, name+"=") || strings.HasSuffix(o, "="+dir) }) {
+		if slices.ContainsFunc(l.Folders[:i], func(o string) bool {
+			return strings.HasPrefix(o, name+"=") || strings.HasSuffix(o, "="+dir)
+		}) {
 			v.add("library.folders", "give each library one folder of its own", "%q repeats a library or a folder", truncate(f))
 		}
 	}

@@ -234,7 +234,9 @@ func (d *Dir) replace(name string, content []byte) error {
 // Purge removes the node files and nothing else. It removes the certificate first, so that even an
 // interrupted purge removes the identity.
 func (d *Dir) Purge() error {
-	for _, name := range []string{datadir.Certificate, datadir.Pending, datadir.NodeKey, datadir.SealKey, datadir.Authorities, datadir.NodeID} {
+	for _, name := range []string{
+		datadir.Certificate, datadir.Pending, datadir.NodeKey, datadir.SealKey, datadir.Authorities, datadir.NodeID,
+	} {
 		if err := errors.Join(removeFile(d.path, name), removeFile(d.path, name+tempSuffix)); err != nil {
 			return fmt.Errorf("purge node files: %w", err)
 		}

@@ -212,7 +212,8 @@ func (r JoinRequest) checkNode() error {
 	case !r.NodeID.Valid():
 		return fmt.Errorf("node id %.40q is malformed", r.NodeID)
 	case !peer.ValidName(r.Name):
-		return fmt.Errorf("node name %.80q: use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", r.Name)
+		return fmt.Errorf("node name %.80q: use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit",
+			r.Name)
 	case r.Class != peer.ClassServer && r.Class != peer.ClassEdge:
 		return fmt.Errorf("node class %.40q is unknown", r.Class)
 	}

@@ -253,7 +253,9 @@ func (j *joiner) dial(ctx context.Context, addr string) (net.Conn, *x509.Certifi
 }
 
 // dialServer opens a TLS connection for the join protocol, and checks the other side with verify.
-func dialServer(ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string, verify func(tls.ConnectionState) error) (*tls.Conn, error) {
+func dialServer(
+	ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string, verify func(tls.ConnectionState) error,
+) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinDialTimeout)
 	defer cancel()
 	raw, err := dial(ctx, addr)
@@ -294,7 +296,8 @@ func verifyServer(cs tls.ConnectionState, fingerprint [32]byte, now time.Time) (
 	i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return sha256.Sum256(c.Raw) == fingerprint })
 	if i < 0 {
 		last := sha256.Sum256(chain[len(chain)-1].Raw)
-		return nil, fmt.Errorf("%w: its CA is %x..., the token's is %x...: check the address, or use a token of that cluster", ErrOtherCluster, last[:6], fingerprint[:6])
+		return nil, fmt.Errorf("%w: its CA is %x..., the token's is %x...: check the address, or use a token of that cluster",
+			ErrOtherCluster, last[:6], fingerprint[:6])
 	}
 	if err := verifyLeaf(chain[0], chain[i], now); err != nil {
 		return nil, explainVerify(err, chain[0], now)

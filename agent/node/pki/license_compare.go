@@ -125,7 +125,8 @@ func (l *License) hello() (*licenseHello, error) {
 // check validates the format; afterwards the fields are safe to log.
 func (h *licenseHello) check() error {
 	c := &h.Claim
-	if len(h.Nonce) != licenseNonceLen || len(c.Authority) != sha256.Size || !validUUID(c.Cluster) || !peer.ValidName(c.Name) || c.Created <= 0 {
+	if len(h.Nonce) != licenseNonceLen || len(c.Authority) != sha256.Size ||
+		!validUUID(c.Cluster) || !peer.ValidName(c.Name) || c.Created <= 0 {
 		return fmt.Errorf("%w: the other cluster's license claim is malformed", errFrame)
 	}
 	return nil
@@ -212,6 +213,7 @@ func (t *transcript) verifyAnswerer(l *License, p licenseProof, chain []*x509.Ce
 		return LicenseProved
 	}
 	known := l.KnownAuthority(t.answerer.Claim.Cluster)
+	// An answerer without our license sends no proof at all. One that sends a wrong proof has not withdrawn its claim.
 	if len(p.Proof) > 0 || known == nil || !isServerOf(chain, t.answerer.Claim.Cluster, known, l.Now) {
 		return LicenseUnproved
 	}
@@ -243,7 +245,9 @@ var (
 
 // CompareLicenses compares this cluster's license with that of the node at addr (host:port). dial must open a plain TCP connection.
 // The call ends with ctx, or after about 15 seconds. An error implies nothing about the other cluster's license.
-func CompareLicenses(ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string, l License) (ClusterClaim, Verdict, error) {
+func CompareLicenses(
+	ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string, l License,
+) (ClusterClaim, Verdict, error) {
 	conn, err := dialServer(ctx, dial, addr, func(cs tls.ConnectionState) error {
 		if cs.NegotiatedProtocol != string(transport.ProtoJoin) || len(cs.PeerCertificates) == 0 {
 			return ErrNotClusterPort

@@ -74,7 +74,8 @@ func recoveryText(text string) (string, error) {
 		return "", fmt.Errorf("%w: it is over %d bytes long", ErrRecoveryForm, recoveryMaxInput)
 	}
 	if t := strings.TrimSpace(text); strings.HasPrefix(t, joinPrefix) || strings.HasPrefix(t, apiPrefix) {
-		return "", fmt.Errorf("%w: this is a token; a recovery key is %d groups of %d characters", ErrRecoveryForm, recoveryGroups, recoveryGroup)
+		return "", fmt.Errorf("%w: this is a token; a recovery key is %d groups of %d characters",
+			ErrRecoveryForm, recoveryGroups, recoveryGroup)
 	}
 	clean := strings.NewReplacer("-", "", " ", "", "\t", "", "\r", "", "\n", "", "0", "o", "8", "b").
 		Replace(strings.ToLower(text))

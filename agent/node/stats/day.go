@@ -69,6 +69,7 @@ func (d *Day) Fill(f api.Figures) {
 			}
 		}
 		m := from + int64(i)
+		// Copy only minutes that the other node has recorded, and never replace one of this node's own, or a later one.
 		if s := &d.slots[m%minutes]; v[nodesAlive] != unknown && int64(s.minute) < m {
 			*s = slot{int32(m), v}
 		}
@@ -166,6 +167,7 @@ func (d *NodeDays) Put(t time.Time, nodes []peer.Peer) {
 		if day == nil {
 			day = new(nodeDay)
 		}
+		// A node that is down or has not reported yet leaves a gap, which is different from zero sessions.
 		if d.of[n.ID] = day; n.Status != peer.StatusAlive || n.Load.Seq == 0 {
 			continue
 		}

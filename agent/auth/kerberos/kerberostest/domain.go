@@ -81,7 +81,8 @@ func (k Ticket) Token(t *testing.T) []byte {
 	if k.Invalid {
 		types.SetFlag(&about, flags.Invalid)
 	}
-	ticket, session, err := messages.NewTicket(name(k.User), or(k.UserRealm, k.Realm), name(k.Service), k.Realm, about, keys(t, k.Service, k.Realm, k.Version, k.Encryption), k.Encryption, int(k.Version),
+	ticket, session, err := messages.NewTicket(name(k.User), or(k.UserRealm, k.Realm), name(k.Service), k.Realm, about,
+		keys(t, k.Service, k.Realm, k.Version, k.Encryption), k.Encryption, int(k.Version),
 		now.Add(k.Begins), now.Add(k.Begins), now.Add(k.Ends), now.Add(k.Ends))
 	if err != nil {
 		t.Fatal(err)

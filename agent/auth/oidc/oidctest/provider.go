@@ -48,7 +48,9 @@ func New(issuer, clientID, secret string, redirect ...string) *Provider {
 	}
 	return &Provider{
 		Issuer: issuer, ClientID: clientID, Secret: secret, Redirect: redirect, Now: time.Now, key: key, codes: map[string]login{},
-		User: map[string]any{"sub": "u1", "preferred_username": "ada", "groups": []string{"finance"}, "email": "ada@corp.example", "email_verified": true},
+		User: map[string]any{
+			"sub": "u1", "preferred_username": "ada", "groups": []string{"finance"}, "email": "ada@corp.example", "email_verified": true,
+		},
 	}
 }
 
@@ -64,8 +66,10 @@ func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/.well-known/openid-configuration":
 		d := map[string]any{
-			"issuer": p.Issuer, "authorization_endpoint": p.Issuer + "/auth", "token_endpoint": p.Issuer + "/token", "jwks_uri": p.Issuer + "/keys",
-			"userinfo_endpoint": p.Issuer + "/userinfo", "end_session_endpoint": p.Issuer + "/end", "revocation_endpoint": p.Issuer + "/revoke", "id_token_signing_alg_values_supported": []string{"ES256"},
+			"issuer": p.Issuer, "authorization_endpoint": p.Issuer + "/auth",
+			"token_endpoint": p.Issuer + "/token", "jwks_uri": p.Issuer + "/keys",
+			"userinfo_endpoint": p.Issuer + "/userinfo", "end_session_endpoint": p.Issuer + "/end",
+			"revocation_endpoint": p.Issuer + "/revoke", "id_token_signing_alg_values_supported": []string{"ES256"},
 		}
 		if p.About != nil {
 			p.About(d)
@@ -139,7 +143,8 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 	code := r.FormValue("code")
 	l, ok := p.codes[code]
 	delete(p.codes, code)
-	if sum := sha256.Sum256([]byte(r.FormValue("code_verifier"))); !ok || encode(sum[:]) != l.challenge || r.FormValue("redirect_uri") != l.redirect {
+	if sum := sha256.Sum256([]byte(r.FormValue("code_verifier"))); !ok ||
+		encode(sum[:]) != l.challenge || r.FormValue("redirect_uri") != l.redirect {
 		reply(w, http.StatusBadRequest, map[string]string{"error": "invalid_grant"})
 		return
 	}
@@ -148,7 +153,9 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 	for name, value := range l.user {
 		claims[name] = value
 	}
-	reply(w, http.StatusOK, map[string]any{"access_token": rand.Text(), "token_type": "Bearer", "expires_in": 60, "id_token": p.sign(claims)})
+	reply(w, http.StatusOK, map[string]any{
+		"access_token": rand.Text(), "token_type": "Bearer", "expires_in": 60, "id_token": p.sign(claims),
+	})
 }
 
 // LogoutToken returns a signed logout token. claims must contain sub, sid or both. Other entries override the defaults, and a nil

@@ -81,7 +81,9 @@ func (p *Provider) NewKey() {
 	if err != nil {
 		panic(err)
 	}
-	cert := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "provider"}, NotBefore: time.Unix(0, 0), NotAfter: time.Unix(1<<32, 0)}
+	cert := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "provider"}, NotBefore: time.Unix(0, 0), NotAfter: time.Unix(1<<32, 0),
+	}
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
 	if err == nil {
 		p.Key = key
@@ -146,7 +148,8 @@ func (p *Provider) Form(address string) (to string, form url.Values, err error) 
 	}
 	now := time.Now()
 	a := Answer{
-		To: r.ID, Callback: r.Callback, Audience: r.Issuer, Issuer: p.Address + "/metadata", NameID: "ada", Format: "urn:oasis:names:tc:SAML:1.1:nameid-format:unspecified",
+		To: r.ID, Callback: r.Callback, Audience: r.Issuer, Issuer: p.Address + "/metadata", NameID: "ada",
+		Format:     "urn:oasis:names:tc:SAML:1.1:nameid-format:unspecified",
 		Attributes: [][2]string{{"groups", "finance"}, {"groups", "sales"}}, Issued: now, From: now, Until: now.Add(time.Minute),
 		Status: "urn:oasis:names:tc:SAML:2.0:status:Success", Method: dsig.RSASHA256SignatureMethod, Key: p.Key, Certificate: p.Certificate,
 	}
@@ -154,7 +157,9 @@ func (p *Provider) Form(address string) (to string, form url.Values, err error) 
 		p.Answer(&a)
 	}
 	text, err := a.XML()
-	return r.Callback, url.Values{"RelayState": {p.Request.Get("RelayState")}, "SAMLResponse": {base64.StdEncoding.EncodeToString([]byte(text))}}, err
+	return r.Callback, url.Values{
+		"RelayState": {p.Request.Get("RelayState")}, "SAMLResponse": {base64.StdEncoding.EncodeToString([]byte(text))},
+	}, err
 }
 
 // checkSignature verifies the signature of a request (saml-bindings-2.0-os 3.4.4.1).
@@ -226,12 +231,14 @@ func (a *Answer) XML() (string, error) {
 		`<saml:Conditions NotBefore="%[8]s" NotOnOrAfter="%[9]s"><saml:AudienceRestriction><saml:Audience>%[10]s</saml:Audience></saml:AudienceRestriction></saml:Conditions>`+
 		`<saml:AuthnStatement AuthnInstant="%[2]s"><saml:AuthnContext><saml:AuthnContextClassRef>urn:oasis:names:tc:SAML:2.0:ac:classes:Password</saml:AuthnContextClassRef></saml:AuthnContext></saml:AuthnStatement>`+
 		`<saml:AttributeStatement>%[11]s</saml:AttributeStatement></saml:Assertion>`,
-		"a"+rand.Text(), at(a.Issued), escape(a.Issuer), escape(a.Format), a.NameID, escape(a.To), escape(a.Callback), at(a.From), at(a.Until), escape(a.Audience), attributes)
+		"a"+rand.Text(), at(a.Issued), escape(a.Issuer), escape(a.Format), a.NameID, escape(a.To),
+		escape(a.Callback), at(a.From), at(a.Until), escape(a.Audience), attributes)
 	if len(a.Attributes) == 0 {
 		assertion = strings.Replace(assertion, "<saml:AttributeStatement></saml:AttributeStatement>", "", 1)
 	}
 	if !a.SessionEnd.IsZero() {
-		assertion = strings.Replace(assertion, "<saml:AuthnStatement ", `<saml:AuthnStatement SessionNotOnOrAfter="`+at(a.SessionEnd)+`" `, 1)
+		assertion = strings.Replace(assertion, "<saml:AuthnStatement ",
+			`<saml:AuthnStatement SessionNotOnOrAfter="`+at(a.SessionEnd)+`" `, 1)
 	}
 	var err error
 	if !a.SignResponse && !a.Unsigned {

@@ -22,18 +22,18 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// TestStartAfterAChangeOfTheMachine restarts a node that has run at 10.0.0.1.
-func TestStartAfterAChangeOfTheMachine(t *testing.T) {
+// TestStartWaitsForAddressesAndMarksErrorsRetryable restarts a node that has run at 10.0.0.1.
+func TestStartWaitsForAddressesAndMarksErrorsRetryable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, o := newNode(t)
 		noCertificate := cfg
 		noCertificate.Door.TLSCerts, noCertificate.Door.TLSKeys = []string{filepath.Join(t.TempDir(), "crt")}, []string{"key"}
 		if _, err := New(noCertificate, o); !errors.Is(err, config.ErrPermanent) {
-			t.Errorf("a missing file at the first start: %v", err)
+			t.Errorf("first New with a missing file = %v, want ErrPermanent", err)
 		}
 		runAgent(t, cfg, o, func(*Agent) {
 			if _, err := New(cfg, o); err == nil || errors.Is(err, config.ErrPermanent) {
-				t.Errorf("while another process has the data directory: %v", err)
+				t.Errorf("New while the data directory is locked = %v, want a retryable error", err)
 			}
 			time.Sleep(12 * time.Second) // wait until the cache is written
 		})
@@ -47,7 +47,8 @@ func TestStartAfterAChangeOfTheMachine(t *testing.T) {
 				got, err = a.Addrs().Advertise, a.Close()
 			}
 			if took := time.Since(began).Truncate(time.Second); got != address || errors.Is(err, config.ErrPermanent) || took != after {
-				t.Errorf("%s: address %q after %v, %v", what, got, took, err)
+				t.Errorf("%s: New gave the address %q after %v (%v), want %q after %v and no permanent error",
+					what, got, took, err, address, after)
 			}
 		}
 		expect("a file system that is not mounted", noCertificate, "", 0)
@@ -84,8 +85,8 @@ func TestStartAfterAChangeOfTheMachine(t *testing.T) {
 	})
 }
 
-// TestClusterOfALaterVersion lets the node claim a later feature level, as if a newer usher had run in its place.
-func TestClusterOfALaterVersion(t *testing.T) {
+// TestAgentRefusesAClusterOfALaterFeatureLevel lets the node claim a later feature level, as if a newer usher had run in its place.
+func TestAgentRefusesAClusterOfALaterFeatureLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, o := newNode(t)
 		a, err := New(cfg, o)
@@ -103,14 +104,14 @@ func TestClusterOfALaterVersion(t *testing.T) {
 		refuses := func(what string, err error) {
 			t.Helper()
 			if !errors.Is(err, config.ErrPermanent) || !strings.Contains(err.Error(), "feature level") {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s ended with %v, want ErrPermanent about the feature level", what, err)
 			}
 		}
 		select {
 		case err := <-ended:
 			refuses("the running agent", err)
 		case <-time.After(time.Minute):
-			t.Fatal("the agent keeps running")
+			t.Fatal("the agent still runs after a minute, want it to stop")
 		}
 		if a, err = New(cfg, o); err == nil { // the cache may be older than the log
 			err = a.Run(t.Context())
@@ -119,8 +120,7 @@ func TestClusterOfALaterVersion(t *testing.T) {
 	})
 }
 
-// TestCauseIsSaidOnce checks that the error that ended a group is not reported again during teardown.
-func TestCauseIsSaidOnce(t *testing.T) {
+func TestTeardownDoesNotRepeatTheErrorThatCausedIt(t *testing.T) {
 	failed, other := errors.New("failed"), errors.New("cannot be closed")
 	g := newGroup(t.Context())
 	var s teardown
@@ -131,11 +131,11 @@ func TestCauseIsSaidOnce(t *testing.T) {
 	cause := context.Cause(g.ctx)
 	err := errors.Join(cause, s.unwind(cause))
 	if !errors.Is(err, failed) || !errors.Is(err, other) || strings.Count(err.Error(), failed.Error()) != 1 {
-		t.Fatalf("%v", err)
+		t.Fatalf("the combined error is %q, want the cause once and the other error", err)
 	}
 }
 
-func TestEngineRoots(t *testing.T) {
+func TestEngineCAFileIsTrustedOrRejected(t *testing.T) {
 	s := httptest.NewTLSServer(http.NotFoundHandler())
 	defer s.Close()
 	dir := t.TempDir()
@@ -148,14 +148,14 @@ func TestEngineRoots(t *testing.T) {
 	pool, err := engineRoots(good)
 	testkit.OK(t, err)
 	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: pool, DNSName: "example.com"}); err != nil {
-		t.Errorf("its authority is not trusted: %v", err)
+		t.Errorf("Verify with the roots of the file: %v", err)
 	}
 	if pool, err := engineRoots(""); pool != nil || err != nil {
-		t.Errorf("none: %v, %v", pool, err)
+		t.Errorf("engineRoots without a file = %v, %v, want nil and no error", pool, err)
 	}
 	for _, bad := range []string{write("empty", nil), write("garbage", []byte("x")), filepath.Join(dir, "none"), dir} {
 		if _, err := engineRoots(bad); err == nil || !strings.Contains(err.Error(), "--engine-ca") {
-			t.Errorf("%s: %v", bad, err)
+			t.Errorf("engineRoots(%s) = %v, want an error that names --engine-ca", bad, err)
 		}
 	}
 }
@@ -169,14 +169,14 @@ func TestSmoothedCPUReachesItsTarget(t *testing.T) {
 			m = m.smooth(Machine{CPUPermille: target}, n)
 		}
 		if m.CPUPermille != target {
-			t.Errorf("after ten minutes at %d permille: %d", target, m.CPUPermille)
+			t.Errorf("after ten minutes at %d permille the smoothed value is %d, want the same", target, m.CPUPermille)
 		}
 	}
 }
 
-// TestLostSince covers a new node that is in the state before gossip knows it. It must not count as lost since this agent started,
-// or its seats would be reclaimed immediately.
-func TestLostSince(t *testing.T) {
+// TestNewlyJoinedNodeIsNotCountedAsLongLost covers a new node that is in the state before gossip knows it. It must not count as lost
+// since this agent started, or its seats would be reclaimed immediately.
+func TestNewlyJoinedNodeIsNotCountedAsLongLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		withAgent(t, func(a *Agent) {
 			started := a.running.Load().backend.started
@@ -184,17 +184,21 @@ func TestLostSince(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 			for _, c := range []fsm.Command{
 				&fsm.CreateJoinToken{ID: "more", Hash: make([]byte, 32), Uses: 1, Expires: fsm.StampOf(a.node.Now().Add(time.Hour))},
-				&fsm.AdmitNode{TokenID: "more", Node: fsm.Node{ID: other, Name: "n2", Class: peer.ClassEdge, Weight: 100, FeatureLevel: fsm.FeatureLevel, Addr: "10.0.0.2:14747", KeyHash: make([]byte, 32)}},
+				&fsm.AdmitNode{TokenID: "more", Node: fsm.Node{
+					ID: other, Name: "n2", Class: peer.ClassEdge, Weight: 100, FeatureLevel: fsm.FeatureLevel,
+					Addr: "10.0.0.2:14747", KeyHash: make([]byte, 32),
+				}},
 			} {
 				if _, err := a.node.Propose(t.Context(), c); err != nil {
 					t.Fatal(err)
 				}
 			}
 			if since, gone := lostSince(a.View(), a.nodes.Peer(other), started); gone && a.node.Now().Sub(since) > time.Minute {
-				t.Errorf("a node that joined now is gone for %v", a.node.Now().Sub(since))
+				t.Errorf("a node that just joined counts as lost for %v, want at most a minute", a.node.Now().Sub(since))
 			}
-			if since, gone := lostSince(a.View(), a.nodes.Peer("aaaaaaaaaaaaaaay"), started); !gone || a.node.Now().Sub(since) < 5*time.Minute {
-				t.Errorf("a node that nobody knows: %v, %t", since, gone)
+			if since, gone := lostSince(a.View(), a.nodes.Peer("aaaaaaaaaaaaaaay"), started); !gone ||
+				a.node.Now().Sub(since) < 5*time.Minute {
+				t.Errorf("lostSince of an unknown node = %v, %t, want it lost since the agent started", since, gone)
 			}
 		})
 	})

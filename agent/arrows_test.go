@@ -54,7 +54,10 @@ var forTests = map[string][]string{
 	"agent/wire/wiretest": nil, "agent/base/testtier": nil, "fsm/internal/seatoracle": nil,
 	"agent/admin/internal/statetest": nil, "agent/base/mail/mailtest": nil, "cmd/usher/internal/command/commandtest": nil,
 	"agent/engine/qlik/qliktest": nil,
-	"agent/base/testkit":         {"cmd/usher/internal/command/commandtest", "agent/engine/qlik/qliktest", "agent/clustertest"},
+	"agent/base/testkit": {
+		"cmd/usher/internal/command/commandtest", "agent/engine/qlik/qliktest", "agent/clustertest",
+		"agent/auth/ldap/ldaptest", "agent/base/mail/mailtest",
+	},
 }
 
 // confined maps a library to the only packages or folders that may import it.
@@ -82,7 +85,7 @@ var confined = map[string][]string{
 // nondeterministic lists imports that could make replicas reach different states.
 var nondeterministic = []string{"math/rand", "math/rand/v2", "crypto/rand", "os", "net", "net/http"}
 
-func TestImportArrows(t *testing.T) {
+func TestImportsFollowTheLayers(t *testing.T) {
 	layer := map[string]int{}
 	for n, names := range layers {
 		for _, name := range names {
@@ -102,7 +105,7 @@ func TestImportArrows(t *testing.T) {
 		}
 		for _, imp := range p.Imports {
 			if users, ok := confined[imp]; ok && !slices.Contains(users, name) && !slices.Contains(users, folder) {
-				t.Errorf("%s imports %s, which belongs to %v alone", name, imp, users)
+				t.Errorf("%s imports %s, which only %v may import", name, imp, users)
 			}
 			if (name == "fsm" || name == "fsm/peer") && slices.Contains(nondeterministic, imp) {
 				t.Errorf("%s imports %s: replicas would differ", name, imp)
@@ -115,7 +118,7 @@ func TestImportArrows(t *testing.T) {
 				continue
 			}
 			if other := folderOf(to); other != folder && layer[other] >= own {
-				t.Errorf("%s (layer %d) imports %s (layer %d): arrows point down", name, own, to, layer[other])
+				t.Errorf("%s (layer %d) imports %s (layer %d), want only imports from lower layers", name, own, to, layer[other])
 			}
 			if users, ok := forTests[to]; ok && !slices.Contains(users, name) && !slices.Contains(users, folder) {
 				t.Errorf("%s imports %s, which is for tests", name, to)
@@ -124,7 +127,7 @@ func TestImportArrows(t *testing.T) {
 	}
 	for name := range layer {
 		if !there[name] {
-			t.Errorf("%s has a layer, and is not there", name)
+			t.Errorf("layers lists %s, which has no packages", name)
 		}
 	}
 }
@@ -151,7 +154,7 @@ func TestNoModuleIsReplaced(t *testing.T) {
 	}
 	testkit.OK(t, json.Unmarshal(out, &mod))
 	if mod.Module.Path+"/" != module {
-		t.Fatalf("read the go.mod of %q", mod.Module.Path)
+		t.Fatalf("read the go.mod of %q, want that of %s", mod.Module.Path, module)
 	}
 	for _, r := range mod.Replace {
 		t.Errorf("go.mod replaces %s by %s: use a released version of it", r.Old.Path, r.New.Path)

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestShareSocket(t *testing.T) {
+func TestShareSocketOpensOnlyADirectoryItCreated(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		made    bool
@@ -39,11 +39,13 @@ func TestShareSocket(t *testing.T) {
 	}
 }
 
-func TestGroupNumber(t *testing.T) {
-	for name, want := range map[string]int{"": admin.NoGroup, "root": 0, "4711": 4711, strconv.Itoa(1 << 40): 0, "-1": 0, "no such group": 0} {
+func TestSocketGroupIsGivenByNameOrNumber(t *testing.T) {
+	for name, want := range map[string]int{
+		"": admin.NoGroup, "root": 0, "4711": 4711, strconv.Itoa(1 << 40): 0, "-1": 0, "no such group": 0,
+	} {
 		got, err := groupNumber(name)
 		if (err != nil) != (want == 0 && name != "root") || got != want {
-			t.Errorf("%q: %d, %v", name, got, err)
+			t.Errorf("groupNumber(%q) = %d, %v, want %d (an error for 0, except for root)", name, got, err, want)
 		}
 	}
 }

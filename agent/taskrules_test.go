@@ -23,7 +23,9 @@ func withRules(t *testing.T, all []fsm.Rule, f func(*testing.T, *Agent)) {
 	synctest.Test(t, func(t *testing.T) {
 		withAgent(t, func(a *Agent) {
 			for _, r := range all {
-				res, err := a.running.Load().store.Apply(t.Context(), fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.PutRule{Rule: r}})
+				res, err := a.running.Load().store.Apply(t.Context(), fsm.Proposal{
+					Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.PutRule{Rule: r},
+				})
 				if err == nil {
 					err = res.Err()
 				}
@@ -39,7 +41,7 @@ func runRule(name, resource, condition string) fsm.Rule {
 	return fsm.Rule{Name: name, Resource: resource, Condition: condition, Priority: 100, Action: fsm.RuleRun}
 }
 
-func TestTaskAllowed(t *testing.T) {
+func TestTaskRulesDecideWhereATaskMayRun(t *testing.T) {
 	all := []fsm.Rule{
 		runRule("batch", "nightly*", "'batch' in node.tags"),
 		runRule("quiet", "hourly", "engine.name == 'shiny' && engine.id endsWith '/shiny' && engine.sessions < 5 && engine.holds_document"),
@@ -70,8 +72,9 @@ func TestTaskAllowed(t *testing.T) {
 			{"a broken rule", "new", "sales", nil, load(3), "shiny", "newer"},
 		} {
 			n := &fsm.Node{ID: "0123456789abcdef", Name: "bi-1", Tags: c.tags}
-			if got := a.running.Load().projection.TaskRules()(&fsm.Task{Name: c.task, Document: c.document}, n, c.load, c.engine); got != c.want {
-				t.Errorf("%s: kept away by %q, want %q", c.name, got, c.want)
+			task := &fsm.Task{Name: c.task, Document: c.document}
+			if got := a.running.Load().projection.TaskRules()(task, n, c.load, c.engine); got != c.want {
+				t.Errorf("%s: excluded by the rule %q, want %q", c.name, got, c.want)
 			}
 		}
 		reported := 0
@@ -81,14 +84,17 @@ func TestTaskAllowed(t *testing.T) {
 			}
 		}
 		if reported != 1 {
-			t.Errorf("status tells of the broken rule %d times", reported)
+			t.Errorf("the status reports the broken rule %d times, want once", reported)
 		}
 	})
 }
 
 // TestDoorIgnoresTaskRules checks that task rules do not affect sessions, even if a document has the same name as a task.
 func TestDoorIgnoresTaskRules(t *testing.T) {
-	all := []fsm.Rule{runRule("nobody", "*", "false"), runRule("newer", "*", "node.moon == 1"), {Name: "closed", Resource: "closed", Condition: "false", Priority: 100}}
+	all := []fsm.Rule{
+		runRule("nobody", "*", "false"), runRule("newer", "*", "node.moon == 1"),
+		{Name: "closed", Resource: "closed", Condition: "false", Priority: 100},
+	}
 	withRules(t, all, func(t *testing.T, a *Agent) {
 		engines := []placement.Candidate{{Engine: peer.MakeEngineID(a.ID(), "builtin")}}
 		for _, c := range []struct {
@@ -102,14 +108,16 @@ func TestDoorIgnoresTaskRules(t *testing.T) {
 			{"closed", []string{"closed"}, 0, "closed"},
 		} {
 			left, by := a.running.Load().projection.Narrow(balancer.FilterRequest{Document: c.document}, engines)
-			if names := a.running.Load().projection.Names(c.document); len(left) != c.allowed || by != c.by || !slices.Equal(names, c.rules) {
-				t.Errorf("%q: %d engines, by %q, rules %q", c.document, len(left), by, names)
+			if names := a.running.Load().projection.Names(c.document); len(left) != c.allowed ||
+				by != c.by || !slices.Equal(names, c.rules) {
+				t.Errorf("document %q: %d engines are left, decided by %q of the rules %q, want %d, %q and %q",
+					c.document, len(left), by, names, c.allowed, c.by, c.rules)
 			}
 		}
 	})
 }
 
-func TestTestTaskRule(t *testing.T) {
+func TestDryRunOfATaskRuleReportsEachEngine(t *testing.T) {
 	all := []fsm.Rule{runRule("nobody", "nightly*", "false"), runRule("newer", "new", "node.moon == 1")}
 	withRules(t, all, func(t *testing.T, a *Agent) {
 		node, engine := api.Ref{ID: a.ID()}, peer.MakeEngineID(a.ID(), "builtin")
@@ -127,16 +135,19 @@ func TestTestTaskRule(t *testing.T) {
 			{"no rule", api.RuleTest{Task: "other"}, false, api.RuleTestEngine{Node: node, Allowed: true}},
 			{"one", api.RuleTest{Task: "nightly", Resource: "n*", Condition: "engine.name == 'builtin'"}, true, api.RuleTestEngine{Engine: engine, Node: node, Allowed: true}},
 			{"one for others", api.RuleTest{Task: "nightly", Resource: "x*", Condition: "false"}, false, api.RuleTestEngine{Engine: engine, Node: node}},
-			{"a document that is given", api.RuleTest{Task: "new", Resource: "*", Condition: "document.key == 'people'", RouteQuery: api.RouteQuery{Document: "people"}}, true, api.RuleTestEngine{Engine: engine, Node: node, Allowed: true}},
+			{"a document that is given", api.RuleTest{
+				Task: "new", Resource: "*", Condition: "document.key == 'people'", RouteQuery: api.RouteQuery{Document: "people"},
+			}, true, api.RuleTestEngine{Engine: engine, Node: node, Allowed: true}},
 		} {
 			c.ask.Action = api.RuleRuns
 			fits, got := a.running.Load().projection.TestRule(c.ask)
 			if diff := gocmp.Diff([]api.RuleTestEngine{c.want}, got); fits != c.fits || diff != "" {
-				t.Errorf("%s: fits %v (-want +got):\n%s", c.name, fits, diff)
+				t.Errorf("%s: TestRule matched: %v, want %v; engines (-want +got):\n%s", c.name, fits, c.fits, diff)
 			}
 		}
-		if _, got := a.running.Load().projection.TestRule(api.RuleTest{Action: api.RuleRuns, Task: "new"}); len(got) != 1 || got[0].Rule != "newer" || got[0].Error == "" {
-			t.Errorf("a broken rule: %+v", got)
+		if _, got := a.running.Load().projection.TestRule(api.RuleTest{Action: api.RuleRuns, Task: "new"}); len(got) != 1 ||
+			got[0].Rule != "newer" || got[0].Error == "" {
+			t.Errorf("TestRule with a broken rule = %+v, want one engine with the rule newer and its error", got)
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport"
 )
 
@@ -21,18 +22,14 @@ func onSocket(t *testing.T, c net.Conn, f func(fd int)) {
 	if err == nil {
 		err = raw.Control(func(fd uintptr) { f(int(fd)) })
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 }
 
 // The peer acknowledges the first message of the handshake and then loses the connection without sending a packet.
 func TestHalfOpenHandshakeIsRepeated(t *testing.T) {
-	a := newWorld(t).loopbackPort(transport.System{}, 'a')
+	a := newTestNetwork(t).loopbackPort(transport.System{}, 'a')
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	ctx, failed := within(t, 2*time.Minute), make(chan error, 1)
 	go func() {
@@ -40,9 +37,7 @@ func TestHalfOpenHandshakeIsRepeated(t *testing.T) {
 		failed <- err
 	}()
 	c, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer c.Close()
 	if _, err := c.Read(make([]byte, 1<<16)); err != nil {
 		t.Fatal(err)
@@ -77,14 +72,12 @@ func (r *recordingNetwork) DialContext(ctx context.Context, network, addr string
 
 // With the handshake's probes, an idle connection would send a packet every second and break in a ten-second partition.
 func TestFrequentProbesEndWithTheHandshake(t *testing.T) {
-	w, nw := newWorld(t), new(recordingNetwork)
+	w, nw := newTestNetwork(t), new(recordingNetwork)
 	a, b := w.loopbackPort(nw, 'a'), w.loopbackPort(transport.System{}, 'b')
 	go func() { _ = b.Run(t.Context()) }()
 	go greet(b.Listen(transport.ProtoSession))
 	c, err := a.Dial(within(t, 2*time.Minute), transport.Target{ID: nodeID('b'), Addr: b.Addr().String()}, transport.ProtoSession)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer c.Close()
 	onSocket(t, nw.last, func(fd int) {
 		for name, option := range map[string]int{"TCP_KEEPIDLE": unix.TCP_KEEPIDLE, "TCP_KEEPINTVL": unix.TCP_KEEPINTVL} {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestNextTurn(t *testing.T) {
+func TestDialsStartByUrgencyWithinTheLimits(t *testing.T) {
 	at := func(u urgency, addr string, ms int) *turn {
 		return &turn{urgency: u, addr: addr, since: time.UnixMilli(int64(ms))}
 	}
@@ -16,31 +16,31 @@ func TestNextTurn(t *testing.T) {
 		now     inProgress
 		want    int
 	}{
-		"nobody waits":                          {nil, inProgress{}, -1},
-		"who came first":                        {[]*turn{at(prompt, "", 20), at(prompt, "", 10)}, inProgress{}, 1},
-		"an election before all":                {[]*turn{at(prompt, "", 10), at(urgent, "", 9000)}, inProgress{}, 1},
+		"empty queue":                           {nil, inProgress{}, -1},
+		"the oldest goes first":                 {[]*turn{at(prompt, "", 20), at(prompt, "", 10)}, inProgress{}, 1},
+		"urgent dials go first":                 {[]*turn{at(prompt, "", 10), at(urgent, "", 9000)}, inProgress{}, 1},
 		"gossip lets others pass":               {[]*turn{at(patient, "", 10), at(prompt, "", 400)}, inProgress{}, 1},
-		"but not for ever":                      {[]*turn{at(patient, "", 10), at(prompt, "", 600)}, inProgress{}, 0},
-		"some places are kept":                  {[]*turn{at(prompt, "", 10)}, inProgress{handshakes: maxHandshaking - keptForUrgent}, -1},
-		"for elections":                         {[]*turn{at(prompt, "", 10), at(urgent, "", 20)}, inProgress{handshakes: maxHandshaking - 1}, 1},
-		"all are taken":                         {[]*turn{at(urgent, "", 10)}, inProgress{handshakes: maxHandshaking}, -1},
-		"an address that does not answer":       {[]*turn{at(prompt, "a", 10)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, -1},
-		"keeps nobody from another":             {[]*turn{at(prompt, "a", 10), at(prompt, "b", 20)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, 1},
-		"nor from handshakes":                   {[]*turn{at(prompt, "", 10)}, inProgress{dials: map[string]int{"a": 1000}}, 0},
-		"a voter is dialled all the same":       {[]*turn{at(urgent, "a", 10)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, 0},
-		"to connect waits for no handshake":     {[]*turn{at(prompt, "a", 10)}, inProgress{handshakes: maxHandshaking}, 0},
-		"who may not begin holds nobody up":     {[]*turn{at(urgent, "", 10), at(prompt, "a", 20)}, inProgress{handshakes: maxHandshaking}, 1},
+		"gossip does not starve":                {[]*turn{at(patient, "", 10), at(prompt, "", 600)}, inProgress{}, 0},
+		"some slots are reserved":               {[]*turn{at(prompt, "", 10)}, inProgress{handshakes: maxHandshaking - keptForUrgent}, -1},
+		"urgent dials use reserved slots":       {[]*turn{at(prompt, "", 10), at(urgent, "", 20)}, inProgress{handshakes: maxHandshaking - 1}, 1},
+		"all slots are taken":                   {[]*turn{at(urgent, "", 10)}, inProgress{handshakes: maxHandshaking}, -1},
+		"an address is at its limit":            {[]*turn{at(prompt, "a", 10)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, -1},
+		"other addresses are unaffected":        {[]*turn{at(prompt, "a", 10), at(prompt, "b", 20)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, 1},
+		"handshakes are unaffected":             {[]*turn{at(prompt, "", 10)}, inProgress{dials: map[string]int{"a": 1000}}, 0},
+		"urgent dials ignore that limit":        {[]*turn{at(urgent, "a", 10)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, 0},
+		"connecting needs no handshake slot":    {[]*turn{at(prompt, "a", 10)}, inProgress{handshakes: maxHandshaking}, 0},
+		"a blocked dial delays no other":        {[]*turn{at(urgent, "", 10), at(prompt, "a", 20)}, inProgress{handshakes: maxHandshaking}, 1},
 		"one protocol's queue is not another's": {[]*turn{at(patient, "a", 10), at(patient, "", 20)}, inProgress{dials: map[string]int{"a": 2}}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := nextTurn(tc.waiting, tc.now); got != tc.want {
-				t.Errorf("got %d, want %d", got, tc.want)
+				t.Errorf("nextTurn = %d, want %d", got, tc.want)
 			}
 		})
 	}
 }
 
-func TestConcurrentDialsToOneAddress(t *testing.T) {
+func TestConcurrentDialsToOneAddressAreLimited(t *testing.T) {
 	for name, tc := range map[string]struct {
 		urgency       urgency
 		atOnce        int
@@ -53,7 +53,9 @@ func TestConcurrentDialsToOneAddress(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var o dialOrder
-				for dials, want := range map[int]time.Duration{tc.atOnce: time.Second, tc.atOnce + 1: 2 * time.Second, 3 * tc.atOnce: 3 * time.Second} {
+				for dials, want := range map[int]time.Duration{
+					tc.atOnce: time.Second, tc.atOnce + 1: 2 * time.Second, 3 * tc.atOnce: 3 * time.Second,
+				} {
 					if took := dialForASecondEach(t, &o, tc.urgency, dials); took != want {
 						t.Errorf("%d dials of a second each took %s, want %s", dials, took, want)
 					}
@@ -95,7 +97,7 @@ func dialForASecondEach(t *testing.T, o *dialOrder, u urgency, n int) time.Durat
 	return time.Since(began)
 }
 
-func TestUrgency(t *testing.T) {
+func TestUrgencyDependsOnProtocolAndVoters(t *testing.T) {
 	for _, tc := range []struct {
 		proto  Proto
 		voters bool
@@ -106,12 +108,12 @@ func TestUrgency(t *testing.T) {
 		{ProtoGossip, true, patient}, {ProtoGossipStream, true, patient},
 	} {
 		if got := urgencyOf(tc.proto, tc.voters); got != tc.want {
-			t.Errorf("%s between voters %t: %d, want %d", tc.proto, tc.voters, got, tc.want)
+			t.Errorf("urgencyOf(%s, voters: %t) = %d, want %d", tc.proto, tc.voters, got, tc.want)
 		}
 	}
 }
 
-func TestRestAfter(t *testing.T) {
+func TestDialBackoffDoublesUpToItsLimit(t *testing.T) {
 	for _, tc := range []struct {
 		failures int
 		chance   float64
@@ -121,7 +123,7 @@ func TestRestAfter(t *testing.T) {
 		{7, 1, maxBackoff}, {1_000_000, 1, maxBackoff}, {1_000_000, 0, maxBackoff / 2},
 	} {
 		if got := backoffAfter(tc.failures, tc.chance); got != tc.want {
-			t.Errorf("after %d failures, chance %v: %v, want %v", tc.failures, tc.chance, got, tc.want)
+			t.Errorf("backoffAfter(%d, %v) = %v, want %v", tc.failures, tc.chance, got, tc.want)
 		}
 	}
 }

@@ -19,26 +19,31 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
 
 // callers maps each kind of client to its certificate, which may be nil.
-var callers = map[string]func(w *world) *tls.Certificate{
-	"a server":          func(w *world) *tls.Certificate { return w.issue(w.ours, serverID('c'), time.Now()) },
-	"an edge":           func(w *world) *tls.Certificate { return w.issue(w.ours, edgeID('c'), time.Now()) },
-	"a removed node":    func(w *world) *tls.Certificate { return w.issue(w.ours, serverID('r'), time.Now()) },
-	"nobody":            func(*world) *tls.Certificate { return nil },
-	"an expired one":    func(w *world) *tls.Certificate { return w.issue(w.ours, serverID('c'), time.Now().Add(-48*time.Hour)) },
-	"one not yet valid": func(w *world) *tls.Certificate { return w.issue(w.ours, serverID('c'), time.Now().Add(48*time.Hour)) },
-	"another cluster":   func(w *world) *tls.Certificate { return w.issue(w.them, strangerID('c'), time.Now()) },
-	"a CA of our name":  func(w *world) *tls.Certificate { return w.issue(newCA(w.t, clusterA), serverID('c'), time.Now()) },
-	"a self-signed one": func(w *world) *tls.Certificate { return w.sign(nil, x509.ExtKeyUsageClientAuth) },
-	"one for serving":   func(w *world) *tls.Certificate { return w.sign(w.ours, x509.ExtKeyUsageServerAuth) },
-	"one for mail":      func(w *world) *tls.Certificate { return w.sign(w.ours, x509.ExtKeyUsageEmailProtection) },
-	"a door":            (*world).door,
-	"a stolen one":      (*world).stolen,
+var callers = map[string]func(w *testNetwork) *tls.Certificate{
+	"a server":       func(w *testNetwork) *tls.Certificate { return w.issue(w.ours, serverID('c'), time.Now()) },
+	"an edge":        func(w *testNetwork) *tls.Certificate { return w.issue(w.ours, edgeID('c'), time.Now()) },
+	"a removed node": func(w *testNetwork) *tls.Certificate { return w.issue(w.ours, serverID('r'), time.Now()) },
+	"nobody":         func(*testNetwork) *tls.Certificate { return nil },
+	"an expired one": func(w *testNetwork) *tls.Certificate {
+		return w.issue(w.ours, serverID('c'), time.Now().Add(-48*time.Hour))
+	},
+	"one not yet valid": func(w *testNetwork) *tls.Certificate {
+		return w.issue(w.ours, serverID('c'), time.Now().Add(48*time.Hour))
+	},
+	"another cluster":   func(w *testNetwork) *tls.Certificate { return w.issue(w.them, strangerID('c'), time.Now()) },
+	"a CA of our name":  func(w *testNetwork) *tls.Certificate { return w.issue(newCA(w.t, clusterA), serverID('c'), time.Now()) },
+	"a self-signed one": func(w *testNetwork) *tls.Certificate { return w.sign(nil, x509.ExtKeyUsageClientAuth) },
+	"one for serving":   func(w *testNetwork) *tls.Certificate { return w.sign(w.ours, x509.ExtKeyUsageServerAuth) },
+	"one for mail":      func(w *testNetwork) *tls.Certificate { return w.sign(w.ours, x509.ExtKeyUsageEmailProtection) },
+	"a door":            (*testNetwork).door,
+	"a stolen one":      (*testNetwork).stolen,
 }
 
 // welcome lists the callers that each protocol accepts. All others must be rejected. The join protocol requests no certificate, so
@@ -58,21 +63,20 @@ var welcome = map[transport.Proto][]string{
 	},
 }
 
-// TestIntruders has every caller try every protocol.
-func TestIntruders(t *testing.T) {
+func TestEachProtocolAcceptsOnlyItsAllowedCallers(t *testing.T) {
 	for _, proto := range transport.Protos() {
 		in, ok := welcome[proto]
 		if !ok {
-			t.Errorf("protocol %s has no row in welcome: say who gets in", proto)
+			t.Errorf("protocol %s has no row in welcome; list the callers that it accepts", proto)
 		}
 		for name, show := range callers {
 			t.Run(string(proto)+"/"+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					g := newGate(t)
+					g := newPortUnderTest(t)
 					cfg := &tls.Config{RootCAs: g.pool(), ServerName: serverID('b').NodeName(), NextProtos: []string{string(proto)}}
 					// With Certificates, the client would withhold any whose CA the server does not list.
 					cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-						if cert := show(g.world); cert != nil {
+						if cert := show(g.testNetwork); cert != nil {
 							return cert, nil
 						}
 						return new(tls.Certificate), nil
@@ -117,7 +121,7 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 }
 
 // issue returns a node certificate from ca that is valid for an hour from the given time.
-func (w *world) issue(ca *pki.CA, id transport.Identity, at time.Time) *tls.Certificate {
+func (w *testNetwork) issue(ca *pki.CA, id transport.Identity, at time.Time) *tls.Certificate {
 	key := newKey(w.t)
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
@@ -131,7 +135,7 @@ func (w *world) issue(ca *pki.CA, id transport.Identity, at time.Time) *tls.Cert
 }
 
 // sign creates a node certificate like Issue, but with a single key usage. It is self-signed if ca is nil.
-func (w *world) sign(ca *pki.CA, use x509.ExtKeyUsage) *tls.Certificate {
+func (w *testNetwork) sign(ca *pki.CA, use x509.ExtKeyUsage) *tls.Certificate {
 	key, id := newKey(w.t), serverID('c')
 	leaf := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
@@ -155,7 +159,7 @@ func (w *world) sign(ca *pki.CA, use x509.ExtKeyUsage) *tls.Certificate {
 }
 
 // door returns a door certificate, which is signed by the cluster's CA but has no node identity.
-func (w *world) door() *tls.Certificate {
+func (w *testNetwork) door() *tls.Certificate {
 	key := newKey(w.t)
 	leaf, err := w.ours.IssueDoor(&key.PublicKey, pki.DoorSubject{Node: "c"}, time.Now(), time.Hour)
 	if err != nil {
@@ -165,15 +169,15 @@ func (w *world) door() *tls.Certificate {
 }
 
 // stolen returns a valid certificate with the wrong private key.
-func (w *world) stolen() *tls.Certificate {
+func (w *testNetwork) stolen() *tls.Certificate {
 	cert := w.issue(w.ours, serverID('c'), time.Now())
 	cert.PrivateKey = newKey(w.t)
 	return cert
 }
 
-// gate is a port that listens for every protocol, together with a raw client connection to it.
-type gate struct {
-	*world
+// portUnderTest is a port that listens for every protocol, together with a raw client connection to it.
+type portUnderTest struct {
+	*testNetwork
 	wire  *tap
 	began time.Time
 	took  time.Duration // until the port closed the connection
@@ -182,22 +186,20 @@ type gate struct {
 	came  []transport.Proto // protocols of the accepted connections
 }
 
-func newGate(t *testing.T) *gate {
+func newPortUnderTest(t *testing.T) *portUnderTest {
 	t.Helper()
-	g := &gate{world: newWorld(t)}
+	g := &portUnderTest{testNetwork: newTestNetwork(t)}
 	p, closePort := g.port(g.net.Host("b", "10.0.0.2"), g.ours, serverID('b'), func(id peer.ID) bool { return id == nodeID('r') })
 	for _, proto := range transport.Protos() {
 		go g.greet(p.Listen(proto), proto)
 	}
 	raw, err := g.net.Host("c", "10.0.0.3").DialContext(t.Context(), "tcp", "10.0.0.2:14747")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	g.wire, g.began, g.shut = &tap{Conn: raw}, time.Now(), closePort
 	return g
 }
 
-func (g *gate) greet(ln net.Listener, proto transport.Proto) {
+func (g *portUnderTest) greet(ln net.Listener, proto transport.Proto) {
 	for {
 		c, err := ln.Accept()
 		if err != nil {
@@ -211,11 +213,9 @@ func (g *gate) greet(ln net.Listener, proto transport.Proto) {
 	}
 }
 
-func (g *gate) pool() *x509.CertPool {
+func (g *portUnderTest) pool() *x509.CertPool {
 	root, err := x509.ParseCertificate(g.ours.CertDER())
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	testkit.OK(g.t, err)
 	pool := x509.NewCertPool()
 	pool.AddCert(root)
 	return pool
@@ -223,36 +223,36 @@ func (g *gate) pool() *x509.CertPool {
 
 // hello performs a TLS handshake and returns the data that the port sends. In TLS 1.3 the client finishes before the server has
 // verified it, so only a read reveals a rejection.
-func (g *gate) hello(cfg *tls.Config) (string, error) {
+func (g *portUnderTest) hello(cfg *tls.Config) (string, error) {
 	got, err := io.ReadAll(tls.Client(g.wire, cfg))
 	return string(got), err
 }
 
 // leave waits for the port to hang up, and closes everything.
-func (g *gate) leave() {
+func (g *portUnderTest) leave() {
 	g.t.Helper()
 	if _, err := io.Copy(io.Discard, g.wire); err != nil {
-		g.t.Errorf("the port does not hang up in order: %v", err)
+		g.t.Errorf("reading until the port closes the connection: %v", err)
 	}
 	g.took = time.Since(g.began)
 	g.wire.Close()
 	g.shut()
 	if n := g.net.Conns(); n != 0 {
-		g.t.Errorf("%d connections are left", n)
+		g.t.Errorf("%d connections are left open, want 0", n)
 	}
 }
 
 // wantRefused checks that a rejected client received only TLS protocol messages and was disconnected after the given time.
-func (g *gate) wantRefused(got string, err error, after time.Duration) {
+func (g *portUnderTest) wantRefused(got string, err error, after time.Duration) {
 	g.t.Helper()
 	if got != "" || err == nil {
-		g.t.Errorf("the refused caller got %q, %v", got, err)
+		g.t.Errorf("the caller read %q, %v, want nothing and an error", got, err)
 	}
 	if len(g.came) != 0 {
-		g.t.Errorf("listeners were handed the refused connection: %v", g.came)
+		g.t.Errorf("listeners accepted the connection for %v, want none", g.came)
 	}
 	if err := onlyTLS(g.wire.got.Bytes()); err != nil {
-		g.t.Errorf("on the wire: %v", err)
+		g.t.Errorf("the port sent %v, want only TLS records", err)
 	}
 	if g.took != after {
 		g.t.Errorf("closed after %v, want %v", g.took, after)
@@ -293,10 +293,10 @@ func onlyTLS(b []byte) error {
 	return nil
 }
 
-// TestStrangeHellos sends the port handshakes that no agent would send, from a client with a valid certificate.
-func TestStrangeHellos(t *testing.T) {
-	offer := func(change func(*tls.Config)) func(*gate) (string, error) {
-		return func(g *gate) (string, error) {
+// TestUnusualHandshakesAreRejected sends the port handshakes that no agent would send, from a client with a valid certificate.
+func TestUnusualHandshakesAreRejected(t *testing.T) {
+	offer := func(change func(*tls.Config)) func(*portUnderTest) (string, error) {
+		return func(g *portUnderTest) (string, error) {
 			cfg := &tls.Config{
 				RootCAs: g.pool(), ServerName: serverID('b').NodeName(), NextProtos: []string{string(transport.ProtoAPI)},
 				Certificates: []tls.Certificate{*g.issue(g.ours, serverID('c'), time.Now())},
@@ -305,12 +305,12 @@ func TestStrangeHellos(t *testing.T) {
 			return g.hello(cfg)
 		}
 	}
-	protos := func(names ...string) func(*gate) (string, error) {
+	protos := func(names ...string) func(*portUnderTest) (string, error) {
 		return offer(func(cfg *tls.Config) { cfg.NextProtos = names })
 	}
 	// say sends bytes as they are.
-	say := func(b string) func(*gate) (string, error) {
-		return func(g *gate) (string, error) {
+	say := func(b string) func(*portUnderTest) (string, error) {
+		return func(g *portUnderTest) (string, error) {
 			_, err := io.WriteString(g.wire, b)
 			return "", errors.Join(err, errNoTLS)
 		}
@@ -318,7 +318,7 @@ func TestStrangeHellos(t *testing.T) {
 	ssl3 := "\x16\x03\x00\x00\x2d\x01\x00\x00\x29\x03\x00" + strings.Repeat("r", 32) + "\x00\x00\x02\x00\x0a\x01\x00"
 	cases := []struct {
 		name  string
-		say   func(*gate) (string, error)
+		say   func(*portUnderTest) (string, error)
 		after time.Duration
 	}{
 		{"two protocols", protos(string(transport.ProtoAPI), string(transport.ProtoRaft)), 0},
@@ -336,7 +336,7 @@ func TestStrangeHellos(t *testing.T) {
 		{"half a hello", say(ssl3[:20]), transport.HandshakeTimeout},
 		{"silence", say(""), transport.HandshakeTimeout},
 		{"a byte a second", trickle, transport.HandshakeTimeout},
-		{"silence after the hello", func(g *gate) (string, error) {
+		{"silence after the hello", func(g *portUnderTest) (string, error) {
 			return offer(func(cfg *tls.Config) {
 				cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 					time.Sleep(transport.HandshakeTimeout) // The port has sent its part and is waiting.
@@ -348,7 +348,7 @@ func TestStrangeHellos(t *testing.T) {
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newGate(t)
+				g := newPortUnderTest(t)
 				got, err := tc.say(g)
 				g.leave()
 				g.wantRefused(got, err, tc.after)
@@ -360,7 +360,7 @@ func TestStrangeHellos(t *testing.T) {
 var errNoTLS = errors.New("this caller speaks no TLS")
 
 // trickle sends a ClientHello one byte at a time, so that it is slow overall although no single read is.
-func trickle(g *gate) (string, error) {
+func trickle(g *portUnderTest) (string, error) {
 	for _, b := range []byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03") {
 		if _, err := g.wire.Write([]byte{b}); err != nil {
 			break

@@ -18,14 +18,15 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// world is a network with the CAs of two clusters.
-type world struct {
+// testNetwork is an in-memory network with the CAs of two clusters.
+type testNetwork struct {
 	t    *testing.T
 	net  *memnet.Net
 	ours *pki.CA
@@ -37,52 +38,40 @@ const (
 	clusterB = "22222222-2222-4222-8222-222222222222"
 )
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, net: memnet.New()}
+func newTestNetwork(t *testing.T) *testNetwork {
+	w := &testNetwork{t: t, net: memnet.New()}
 	var err, err2 error
 	w.ours, err = pki.NewCA(clusterA, "a", time.Now())
 	w.them, err2 = pki.NewCA(clusterB, "b", time.Now())
-	if err := errors.Join(err, err2); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, err2))
 	return w
 }
 
 func nodeID(c byte) peer.ID { return peer.ID(strings.Repeat(string(c), 16)) }
 
 // cert issues a certificate and the roots that go with it.
-func (w *world) cert(ca *pki.CA, id transport.Identity) (tls.Certificate, []*x509.Certificate) {
+func (w *testNetwork) cert(ca *pki.CA, id transport.Identity) (tls.Certificate, []*x509.Certificate) {
 	w.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	testkit.OK(w.t, err)
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	testkit.OK(w.t, err)
 	leaf, err := ca.Issue(csr, id, time.Now(), time.Hour)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	testkit.OK(w.t, err)
 	root, err := x509.ParseCertificate(ca.CertDER())
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	testkit.OK(w.t, err)
 	return tls.Certificate{Certificate: [][]byte{leaf, ca.CertDER()}, PrivateKey: key}, []*x509.Certificate{root}
 }
 
 // port opens and runs a port. The caller must close it.
-func (w *world) port(host transport.Network, ca *pki.CA, id transport.Identity, removed func(peer.ID) bool) (*transport.Port, func()) {
+func (w *testNetwork) port(
+	host transport.Network, ca *pki.CA, id transport.Identity, removed func(peer.ID) bool,
+) (*transport.Port, func()) {
 	w.t.Helper()
 	creds := transport.NewCredentials(removed, nil)
-	if err := creds.Set(w.cert(ca, id)); err != nil {
-		w.t.Fatal(err)
-	}
+	testkit.OK(w.t, creds.Set(w.cert(ca, id)))
 	p, err := transport.Open(w.t.Context(), transport.Config{Network: host, Addr: ":14747", Credentials: creds, Log: zerolog.Nop()})
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	testkit.OK(w.t, err)
 	done := make(chan error)
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() { done <- p.Run(ctx) }()
@@ -116,46 +105,48 @@ func greet(ln net.Listener) {
 
 func TestPortConnectsNodesOfOneCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestNetwork(t)
 		a, closeA := w.port(w.net.Host("a", "10.0.0.1"), w.ours, serverID('a'), nil)
 		b, closeB := w.port(w.net.Host("b", "10.0.0.2"), w.ours, serverID('b'), nil)
 		go greet(b.Listen(transport.ProtoAPI))
 		c, err := a.Dial(t.Context(), transport.Target{ID: nodeID('b'), Addr: "10.0.0.2:14747"}, transport.ProtoAPI)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		got, _ := io.ReadAll(c)
 		if string(got) != "hello "+string(nodeID('a')) {
-			t.Fatalf("got %q: the accepted side does not know who called", got)
+			t.Fatalf("the greeting is %q, want it to name the caller a", got)
 		}
 		if id, ok := transport.PeerOf(c); !ok || id.ID != nodeID('b') {
-			t.Fatalf("the dialling side takes the other for %v", id)
+			t.Fatalf("PeerOf = %v, want node b", id)
 		}
 		c.Close()
 		closeA()
 		closeB()
 		if n := w.net.Conns(); n != 0 || a.Conns()+b.Conns() != 0 {
-			t.Fatalf("%d connections are left", n)
+			t.Fatalf("%d connections are left open, want 0, also in both ports", n)
 		}
 	})
 }
 
-func TestPortRefuses(t *testing.T) {
+func TestPortRefusesWrongClusterProtocolOrNode(t *testing.T) {
 	cases := []struct {
 		name  string
-		ca    func(w *world) *pki.CA
+		ca    func(w *testNetwork) *pki.CA
 		id    transport.Identity
 		proto transport.Proto
 		to    transport.Target
 	}{
-		{"another cluster", func(w *world) *pki.CA { return w.them }, transport.Identity{Cluster: clusterB, Class: peer.ClassServer, ID: nodeID('c')}, transport.ProtoAPI, transport.Target{}},
-		{"a protocol that nobody listens for", func(w *world) *pki.CA { return w.ours }, serverID('c'), transport.ProtoPulse, transport.Target{}},
-		{"another node than was meant", func(w *world) *pki.CA { return w.ours }, serverID('c'), transport.ProtoAPI, transport.Target{ID: nodeID('x')}},
+		{
+			"another cluster", func(w *testNetwork) *pki.CA { return w.them },
+			transport.Identity{Cluster: clusterB, Class: peer.ClassServer, ID: nodeID('c')}, transport.ProtoAPI,
+			transport.Target{},
+		},
+		{"a protocol that nobody listens for", func(w *testNetwork) *pki.CA { return w.ours }, serverID('c'), transport.ProtoPulse, transport.Target{}},
+		{"another node than was meant", func(w *testNetwork) *pki.CA { return w.ours }, serverID('c'), transport.ProtoAPI, transport.Target{ID: nodeID('x')}},
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newTestNetwork(t)
 				b, closeB := w.port(w.net.Host("b", "10.0.0.2"), w.ours, serverID('b'), nil)
 				var accepted atomic.Int32
 				for _, proto := range []transport.Proto{transport.ProtoAPI, transport.ProtoRaft} {
@@ -187,28 +178,26 @@ func TestPortRefuses(t *testing.T) {
 				closeC()
 				closeB()
 				if accepted.Load() != 0 {
-					t.Fatal("a listener was handed the refused connection")
+					t.Fatal("a listener accepted the refused connection, want none")
 				}
 			})
 		})
 	}
 }
 
-func TestRemovedNodeIsCut(t *testing.T) {
+func TestCloseConnsDisconnectsARemovedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestNetwork(t)
 		a, closeA := w.port(w.net.Host("a", "10.0.0.1"), w.ours, serverID('a'), nil)
 		b, closeB := w.port(w.net.Host("b", "10.0.0.2"), w.ours, serverID('b'), nil)
 		ln := b.Listen(transport.ProtoAPI)
 		go func() { _, _ = ln.Accept() }()
 		c, err := a.Dial(t.Context(), transport.Target{ID: nodeID('b'), Addr: "10.0.0.2:14747"}, transport.ProtoAPI)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		synctest.Wait()
 		b.CloseConns(nodeID('a'))
 		if _, err := c.Read(make([]byte, 1)); err == nil {
-			t.Fatal("the connection lives on")
+			t.Fatal("Read after CloseConns succeeded, want an error")
 		}
 		closeA()
 		closeB()

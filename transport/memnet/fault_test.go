@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestCutHoldsBackAndHealDelivers(t *testing.T) {
@@ -26,7 +28,7 @@ func TestCutHoldsBackAndHealDelivers(t *testing.T) {
 	})
 }
 
-func TestCutOneWay(t *testing.T) {
+func TestOneWayCutBlocksOneDirectionAndAllDials(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.CutOneWay(p.a, p.b)
 		write(t, p.client, "lost")
@@ -47,7 +49,7 @@ func TestCutOneWay(t *testing.T) {
 	})
 }
 
-func TestCutHidesClose(t *testing.T) {
+func TestCutHidesACloseUntilHealed(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.Cut(p.a, p.b)
 		write(t, p.client, "bye")
@@ -56,14 +58,14 @@ func TestCutHidesClose(t *testing.T) {
 		write(t, p.server, "are you there?")
 		p.net.HealHost(p.a)
 		if got, err := io.ReadAll(p.server); err != nil || string(got) != "bye" {
-			t.Fatalf("after healing: %q, %v", got, err)
+			t.Fatalf("ReadAll after healing = %q, %v, want bye", got, err)
 		}
 		_, err := p.server.Write([]byte("x"))
 		wantOp(t, err, "write", syscall.EPIPE)
 	})
 }
 
-func TestIsolate(t *testing.T) {
+func TestIsolatedHostReachesOnlyItself(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.Isolate(p.a)
 		late := p.net.Host("late", "10.0.0.9")
@@ -79,7 +81,7 @@ func TestIsolate(t *testing.T) {
 		time.AfterFunc(5*time.Second, func() { p.net.HealHost(p.a) })
 		client, server := connect(t, p.a, ln)
 		if took := time.Since(began); took != 5*time.Second {
-			t.Errorf("an isolated host reached a late one after %v", took)
+			t.Errorf("the isolated host connected after %v, want 5s, when it was healed", took)
 		}
 		client.Close()
 		server.Close()
@@ -97,7 +99,7 @@ func TestHealDoesNotEndIsolation(t *testing.T) {
 	})
 }
 
-func TestReset(t *testing.T) {
+func TestResetEndsAHostsConnectionsAndListeners(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		ln := listen(t, p.a, "tcp", "127.0.0.1:80")
 		write(t, p.client, "unread")
@@ -109,7 +111,7 @@ func TestReset(t *testing.T) {
 			wantOp(t, err, "write", syscall.ECONNRESET)
 		}
 		if _, err := ln.Accept(); err == nil {
-			t.Error("a listener outlived its process")
+			t.Error("Accept after Reset succeeded, want an error")
 		}
 		if got := p.net.Conns(); got != 1 {
 			t.Errorf("%d ends count as open; want the far one", got)
@@ -121,7 +123,7 @@ func TestReset(t *testing.T) {
 	})
 }
 
-func TestResetBehindCut(t *testing.T) {
+func TestResetArrivesOnlyAfterTheCutHeals(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.Cut(p.a, p.b)
 		write(t, p.client, "never read")
@@ -133,7 +135,7 @@ func TestResetBehindCut(t *testing.T) {
 	})
 }
 
-func TestResetWakesBlocked(t *testing.T) {
+func TestResetWakesBlockedReadersAndWriters(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		done := make(chan error, 2)
 		go func() { _, err := p.server.Read(make([]byte, 1)); done <- err }()
@@ -142,13 +144,13 @@ func TestResetWakesBlocked(t *testing.T) {
 		p.net.Reset(p.a)
 		for range 2 {
 			if err := <-done; err == nil {
-				t.Error("no error")
+				t.Error("a blocked call succeeded after Reset, want an error")
 			}
 		}
 	})
 }
 
-func TestDelay(t *testing.T) {
+func TestDelayAppliesToEachWriteAndDial(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.SetDelay(30 * time.Millisecond)
 		began := time.Now()
@@ -157,17 +159,17 @@ func TestDelay(t *testing.T) {
 		write(t, p.client, "two")
 		read(t, p.server, "one ")
 		if took := time.Since(began); took != 30*time.Millisecond {
-			t.Errorf("the first took %v", took)
+			t.Errorf("the first write arrived after %v, want 30ms", took)
 		}
 		read(t, p.server, "two")
 		if took := time.Since(began); took != 40*time.Millisecond {
-			t.Errorf("the second took %v", took)
+			t.Errorf("the second write arrived after %v, want 40ms", took)
 		}
 		began = time.Now()
 		ln := listen(t, p.b, "tcp", "10.0.0.2:81")
 		client, server := connect(t, p.a, ln)
 		if took := time.Since(began); took != 60*time.Millisecond {
-			t.Errorf("the dial took %v", took)
+			t.Errorf("the dial took %v, want 60ms", took)
 		}
 		client.Close()
 		server.Close()
@@ -185,12 +187,12 @@ func TestDelayKeepsOrder(t *testing.T) {
 		write(t, p.client, "fast")
 		p.client.Close()
 		if got, err := io.ReadAll(p.server); err != nil || string(got) != "slow fast" {
-			t.Errorf("read %q, %v", got, err)
+			t.Errorf("ReadAll = %q, %v, want \"slow fast\"", got, err)
 		}
 	})
 }
 
-func TestHealOneWay(t *testing.T) {
+func TestHealOneWayRestoresOnlyThatDirection(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.Cut(p.a, p.b)
 		write(t, p.client, "heard")
@@ -217,38 +219,38 @@ func TestLateSegmentsKeepTheirOrder(t *testing.T) {
 		write(t, p.client, "two ")
 		read(t, p.server, "one two ") // the second waits for the first, as in TCP
 		if took := time.Since(began); took != 210*time.Millisecond {
-			t.Errorf("arrived after %v", took)
+			t.Errorf("the data arrived after %v, want 210ms", took)
 		}
 		write(t, p.server, "back")
 		began = time.Now()
 		read(t, p.client, "back")
 		if took := time.Since(began); took != 10*time.Millisecond {
-			t.Errorf("the other direction took %v", took)
+			t.Errorf("the other direction took %v, want 10ms", took)
 		}
 		p.net.SetLate(p.a, p.b, nil)
 		write(t, p.client, "three")
 		began = time.Now()
 		read(t, p.server, "three")
 		if took := time.Since(began); took != 10*time.Millisecond {
-			t.Errorf("after it ended: %v", took)
+			t.Errorf("without the extra delay the data arrived after %v, want 10ms", took)
 		}
 		p.net.SetDelay(0)
 	})
 }
 
-func TestLateDials(t *testing.T) {
+func TestExtraDelayAppliesToDials(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.SetLate(p.a, p.b, func() time.Duration { return 30 * time.Millisecond })
 		began := time.Now()
 		_, err := p.a.DialContext(t.Context(), "tcp", "10.0.0.2:81")
 		wantOp(t, err, "dial", syscall.ECONNREFUSED)
 		if took := time.Since(began); took != 30*time.Millisecond {
-			t.Errorf("refused after %v", took)
+			t.Errorf("the dial was refused after %v, want 30ms", took)
 		}
 	})
 }
 
-func TestBreak(t *testing.T) {
+func TestBreakResetsOnlyConnectionsBetweenTwoHosts(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		c := p.net.Host("c", "10.0.0.3")
 		ln := listen(t, c, "tcp", "10.0.0.3:80")
@@ -263,9 +265,7 @@ func TestBreak(t *testing.T) {
 		write(t, other, "whole")
 		read(t, far, "whole")
 		again, err := p.a.DialContext(t.Context(), "tcp", "10.0.0.2:80") // the listener stays
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		again.Close()
 		other.Close()
 		far.Close()

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestListenAddresses(t *testing.T) {
+func TestListenerIsReachableOnlyAtItsAddress(t *testing.T) {
 	n := New()
 	a := n.Host("a", "10.0.0.1")
 	b := n.Host("b", "10.0.0.2")
@@ -37,23 +39,19 @@ func TestListenAddresses(t *testing.T) {
 				wantOp(t, err, "dial", syscall.ECONNREFUSED)
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			c.Close()
 			s, err := ln.Accept()
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			s.Close()
 		})
 	}
 	if got := n.Conns(); got != 0 {
-		t.Errorf("%d ends left", got)
+		t.Errorf("%d connection ends are left open, want 0", got)
 	}
 }
 
-func TestListenConflicts(t *testing.T) {
+func TestListenRejectsTakenAndForeignAddresses(t *testing.T) {
 	a := New().Host("a", "10.0.0.1")
 	ln := listen(t, a, "tcp", ":80")
 	for _, addr := range []string{":80", "127.0.0.1:80", "10.0.0.1:80"} {
@@ -68,17 +66,17 @@ func TestListenConflicts(t *testing.T) {
 
 	first, second := listen(t, a, "tcp", ":0"), listen(t, a, "tcp", "127.0.0.1:0")
 	if first.Addr().String() == second.Addr().String() || first.Addr().(*net.TCPAddr).Port == 0 {
-		t.Errorf("port 0 gave %v and %v", first.Addr(), second.Addr())
+		t.Errorf("listening on port 0 gave %v and %v, want two different real ports", first.Addr(), second.Addr())
 	}
 	ln.Close()
 	listen(t, a, "tcp", ":80") // free again
 	wantOp(t, ln.Close(), "close", net.ErrClosed)
 	if _, err := a.DialContext(t.Context(), "tcp", "a:80"); err != nil {
-		t.Errorf("closing an old listener twice took the new one away: %v", err)
+		t.Errorf("dial after closing the old listener twice = %v, want the new listener to accept", err)
 	}
 }
 
-func TestUnixSocket(t *testing.T) {
+func TestUnixSocketIsReachableOnlyOnItsHost(t *testing.T) {
 	n := New()
 	a, b := n.Host("a", "10.0.0.1"), n.Host("b", "10.0.0.2")
 	ln := listen(t, a, "unix", "/run/x.sock")
@@ -86,13 +84,13 @@ func TestUnixSocket(t *testing.T) {
 	write(t, client, "hi")
 	read(t, server, "hi")
 	if got, ok := client.RemoteAddr().(*net.UnixAddr); !ok || got.Name != "/run/x.sock" {
-		t.Errorf("remote address %v", client.RemoteAddr())
+		t.Errorf("RemoteAddr = %v, want the Unix address /run/x.sock", client.RemoteAddr())
 	}
 	_, err := b.DialContext(t.Context(), "unix", "/run/x.sock")
 	wantOp(t, err, "dial", syscall.ECONNREFUSED)
 }
 
-func TestLookupHost(t *testing.T) {
+func TestLookupHostResolvesKnownNamesAndAddresses(t *testing.T) {
 	n := New()
 	a := n.Host("a", "10.0.0.1")
 	n.Host("b.example", "fd00::2")
@@ -101,40 +99,38 @@ func TestLookupHost(t *testing.T) {
 	} {
 		got, err := a.LookupHost(t.Context(), host)
 		if err != nil {
-			t.Errorf("%s: %v", host, err)
+			t.Errorf("LookupHost(%s): %v", host, err)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("%s: %s", host, diff)
+			t.Errorf("LookupHost(%s) (-want +got):\n%s", host, diff)
 		}
 	}
 	if _, err := a.LookupHost(t.Context(), "nobody"); err == nil {
-		t.Error("an unknown name was resolved")
+		t.Error("LookupHost of an unknown name succeeded, want an error")
 	}
 }
 
-func TestListenerCloseDropsQueue(t *testing.T) {
+func TestClosingAListenerDropsQueuedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New()
 		a, b := n.Host("a", "10.0.0.1"), n.Host("b", "10.0.0.2")
 		ln := listen(t, b, "tcp", ":80")
 		waiting, err := a.DialContext(t.Context(), "tcp", "b:80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		ln.Close()
 		if _, err := waiting.Read(make([]byte, 1)); err == nil {
-			t.Error("a connection in the queue outlived its listener")
+			t.Error("Read on a queued connection succeeded after Close, want an error")
 		}
 		waiting.Close()
 		_, err = ln.Accept()
 		wantOp(t, err, "accept", net.ErrClosed)
 		if got := n.Conns(); got != 0 {
-			t.Errorf("%d ends left", got)
+			t.Errorf("%d connection ends are left open, want 0", got)
 		}
 	})
 }
 
-func TestBacklogMakesDialsWait(t *testing.T) {
+func TestFullBacklogMakesDialsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New()
 		a, b := n.Host("a", "10.0.0.1"), n.Host("b", "10.0.0.2")
@@ -146,44 +142,38 @@ func TestBacklogMakesDialsWait(t *testing.T) {
 			return err
 		}
 		for range backlog {
-			if err := dial(time.Second); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, dial(time.Second))
 		}
 		wantOp(t, dial(time.Second), "dial", context.DeadlineExceeded)
 		time.AfterFunc(time.Second, func() { ln.Accept() })
 		if err := dial(time.Minute); err != nil {
-			t.Errorf("after one was accepted: %v", err)
+			t.Errorf("dial after an Accept made room: %v", err)
 		}
 	})
 }
 
-func TestSetIP(t *testing.T) {
+func TestSetIPMovesAHostAndKeepsItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New()
 		a, b := n.Host("a", "10.0.0.1"), n.Host("b", "10.0.0.2")
 		everywhere, fixed := listen(t, b, "tcp", ":80"), listen(t, b, "tcp", "10.0.0.2:81")
 		client, err := a.DialContext(t.Context(), "tcp", "b:80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		server, err := everywhere.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		b.SetIP("10.0.0.3")
 		write(t, client, "still here")
 		read(t, server, "still here")
 
 		if _, err := a.DialContext(t.Context(), "tcp", "10.0.0.3:80"); err != nil {
-			t.Errorf("wildcard listener at the new address: %v", err)
+			t.Errorf("dial to the wildcard listener at the new address: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = a.DialContext(ctx, "tcp", fixed.Addr().String())
 		wantOp(t, err, "dial", context.DeadlineExceeded) // nobody has that address now
 		if got, _ := a.LookupHost(t.Context(), "b"); len(got) != 1 || got[0] != "10.0.0.3" {
-			t.Errorf("b resolves to %v", got)
+			t.Errorf("LookupHost(b) = %v, want 10.0.0.3", got)
 		}
 
 		a.SetIP("10.0.0.3") // a swap, one step at a time
@@ -191,7 +181,7 @@ func TestSetIP(t *testing.T) {
 		for host, want := range map[*Host]string{a: "10.0.0.3", b: "10.0.0.1"} {
 			ln := listen(t, host, "tcp", want+":90")
 			if _, err := n.hosts["a"].DialContext(t.Context(), "tcp", ln.Addr().String()); err != nil {
-				t.Errorf("%s at %s: %v", host.Name(), host.IP(), err)
+				t.Errorf("dial to %s at %s: %v", host.Name(), host.IP(), err)
 			}
 		}
 	})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport"
 )
 
@@ -41,10 +42,10 @@ func run(t *testing.T, fn func(t *testing.T, p pair)) {
 		p.server.Close()
 		ln.Close()
 		if got := n.Conns(); got != 0 {
-			t.Errorf("%d ends of connections left open", got)
+			t.Errorf("%d connection ends are left open, want 0", got)
 		}
 		if len(n.links) != 0 {
-			t.Errorf("%d closed connections are remembered", len(n.links))
+			t.Errorf("%d closed connections are remembered, want 0", len(n.links))
 		}
 	})
 }
@@ -52,9 +53,7 @@ func run(t *testing.T, fn func(t *testing.T, p pair)) {
 func listen(t *testing.T, h *Host, network, addr string) net.Listener {
 	t.Helper()
 	ln, err := h.Listen(t.Context(), network, addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { ln.Close() })
 	return ln
 }
@@ -62,20 +61,16 @@ func listen(t *testing.T, h *Host, network, addr string) net.Listener {
 func connect(t *testing.T, from *Host, ln net.Listener) (client, server net.Conn) {
 	t.Helper()
 	client, err := from.DialContext(t.Context(), ln.Addr().Network(), ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	server, err = ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return client, server
 }
 
 func write(t *testing.T, c net.Conn, s string) {
 	t.Helper()
 	if n, err := c.Write([]byte(s)); n != len(s) || err != nil {
-		t.Fatalf("write %q: %d, %v", s, n, err)
+		t.Fatalf("Write(%q) = %d, %v, want all of it written", s, n, err)
 	}
 }
 
@@ -108,7 +103,7 @@ func wantOp(t *testing.T, err error, op string, target error) {
 	}
 }
 
-func TestBytesBothWays(t *testing.T) {
+func TestDataFlowsInBothDirections(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		write(t, p.client, "hello ")
 		write(t, p.client, "world")
@@ -118,18 +113,18 @@ func TestBytesBothWays(t *testing.T) {
 	})
 }
 
-func TestAddresses(t *testing.T) {
+func TestBothEndsAgreeOnTheirAddresses(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		remote, ok := p.client.RemoteAddr().(*net.TCPAddr)
 		if !ok || remote.String() != "10.0.0.2:80" {
-			t.Errorf("client's remote address %v", p.client.RemoteAddr())
+			t.Errorf("the client's RemoteAddr = %v, want 10.0.0.2:80", p.client.RemoteAddr())
 		}
 		local, ok := p.server.RemoteAddr().(*net.TCPAddr)
 		if !ok || local.IP.String() != "10.0.0.1" || local.Port < firstEphemeral {
-			t.Errorf("server's remote address %v", p.server.RemoteAddr())
+			t.Errorf("the server's RemoteAddr = %v, want 10.0.0.1 with an ephemeral port", p.server.RemoteAddr())
 		}
 		if diff := cmp.Diff(p.client.LocalAddr().String(), p.server.RemoteAddr().String()); diff != "" {
-			t.Error(diff)
+			t.Errorf("the client's address differs between the ends (-client +server):\n%s", diff)
 		}
 	})
 }
@@ -150,14 +145,12 @@ func TestCloseGivesEOFThenBrokenPipe(t *testing.T) {
 	})
 }
 
-func TestHalfClose(t *testing.T) {
+func TestHalfClosedConnectionStillReceives(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		write(t, p.client, "question")
-		if err := p.client.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, p.client.(interface{ CloseWrite() error }).CloseWrite())
 		if got, err := io.ReadAll(p.server); err != nil || string(got) != "question" {
-			t.Fatalf("read %q, %v", got, err)
+			t.Fatalf("ReadAll = %q, %v, want question", got, err)
 		}
 		write(t, p.server, "answer")
 		read(t, p.client, "answer")
@@ -183,7 +176,7 @@ func TestCloseWakesReaderAndWriter(t *testing.T) {
 	})
 }
 
-func TestWindowBlocksWriter(t *testing.T) {
+func TestFullWindowBlocksTheWriter(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		sent := bytes.Repeat([]byte("0123456789abcdef"), window/8) // two windows
 		done := make(chan error, 1)
@@ -194,16 +187,14 @@ func TestWindowBlocksWriter(t *testing.T) {
 		synctest.Wait()
 		select {
 		case err := <-done:
-			t.Fatalf("a write of two windows did not wait: %v", err)
+			t.Fatalf("a write of two windows returned %v, want it to block", err)
 		default:
 		}
 		got := make([]byte, len(sent))
 		if _, err := io.ReadFull(p.server, got); err != nil || !bytes.Equal(got, sent) {
-			t.Fatalf("read: %v, equal %v", err, bytes.Equal(got, sent))
+			t.Fatalf("ReadFull = %v, data intact: %v, want it intact", err, bytes.Equal(got, sent))
 		}
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, <-done)
 	})
 }
 
@@ -226,10 +217,10 @@ func TestDeadlinesAreExact(t *testing.T) {
 			wantOp(t, err, name, os.ErrDeadlineExceeded)
 			var ne net.Error
 			if !errors.As(err, &ne) || !ne.Timeout() {
-				t.Errorf("%s: %v is no timeout", name, err)
+				t.Errorf("%s = %v, want a timeout", name, err)
 			}
 			if took := time.Since(began); took != 1500*time.Millisecond {
-				t.Errorf("%s took %v", name, took)
+				t.Errorf("%s took %v, want 1.5s", name, took)
 			}
 		}
 		p.server.SetDeadline(time.Now().Add(-time.Second))
@@ -237,12 +228,12 @@ func TestDeadlinesAreExact(t *testing.T) {
 		wantOp(t, err, "read", os.ErrDeadlineExceeded)
 		p.server.SetDeadline(time.Time{})
 		if _, err := p.server.Read(make([]byte, 1)); err != nil {
-			t.Errorf("after the deadline was taken away: %v", err)
+			t.Errorf("Read after clearing the deadline: %v", err)
 		}
 	})
 }
 
-func TestDeadlineMovesWhileReading(t *testing.T) {
+func TestNewDeadlineAppliesToABlockedRead(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		began := time.Now()
 		p.client.SetReadDeadline(began.Add(time.Hour))
@@ -250,12 +241,12 @@ func TestDeadlineMovesWhileReading(t *testing.T) {
 		_, err := p.client.Read(make([]byte, 1))
 		wantOp(t, err, "read", os.ErrDeadlineExceeded)
 		if took := time.Since(began); took != 2*time.Second {
-			t.Errorf("took %v", took)
+			t.Errorf("Read took %v, want 2s", took)
 		}
 	})
 }
 
-func TestManyWriters(t *testing.T) {
+func TestConcurrentWritesAreNotInterleaved(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		const writers, each = 8, 1000
 		var wg sync.WaitGroup
@@ -274,13 +265,13 @@ func TestManyWriters(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(got, bytes.Repeat([]byte("abcd"), writers*each)) {
-			t.Error("writes were interleaved")
+			t.Error("the writes were interleaved, want each one whole")
 		}
 		wg.Wait()
 	})
 }
 
-func TestDialErrors(t *testing.T) {
+func TestDialsFailAsOnARealNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New()
 		a, b := n.Host("a", "10.0.0.1"), n.Host("b", "10.0.0.2")
@@ -291,10 +282,10 @@ func TestDialErrors(t *testing.T) {
 
 		var dns *net.DNSError
 		if _, err = a.DialContext(t.Context(), "tcp", "nobody:80"); !errors.As(err, &dns) || !dns.IsNotFound {
-			t.Errorf("unknown name: %v", err)
+			t.Errorf("dial to an unknown name = %v, want a DNSError that it was not found", err)
 		}
 		if _, err = a.DialContext(t.Context(), "tcp", "10.0.0.2:http"); err == nil {
-			t.Error("a port that is no number was dialled")
+			t.Error("dial to a named port succeeded, want an error")
 		}
 
 		listen(t, b, "tcp", ":80")
@@ -305,7 +296,7 @@ func TestDialErrors(t *testing.T) {
 		_, err = a.DialContext(ctx, "tcp", "10.0.0.2:80")
 		wantOp(t, err, "dial", context.DeadlineExceeded)
 		if took := time.Since(began); took != 3*time.Second {
-			t.Errorf("the dial through a cut took %v", took)
+			t.Errorf("the dial through a cut took %v, want 3s", took)
 		}
 		_, err = a.DialContext(t.Context(), "tcp", "10.0.0.2:80")
 		wantOp(t, err, "dial", syscall.ETIMEDOUT)
@@ -314,7 +305,7 @@ func TestDialErrors(t *testing.T) {
 		began = time.Now()
 		c, err := a.DialContext(t.Context(), "tcp", "10.0.0.2:80")
 		if err != nil || time.Since(began) != time.Second {
-			t.Fatalf("dial until healed: %v after %v", err, time.Since(began))
+			t.Fatalf("dial during a cut = %v after %v, want success after 1s, when it healed", err, time.Since(began))
 		}
 		c.Close()
 	})

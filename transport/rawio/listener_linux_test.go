@@ -16,6 +16,8 @@ import (
 
 	"golang.org/x/net/nettest"
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func lazyListener(t *testing.T, addr string) net.Listener {
@@ -24,9 +26,7 @@ func lazyListener(t *testing.T, addr string) net.Listener {
 	if err == nil {
 		ln, err = NewListener(ln)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { ln.Close() })
 	return ln
 }
@@ -34,13 +34,9 @@ func lazyListener(t *testing.T, addr string) net.Listener {
 func connect(t *testing.T, ln net.Listener, addr string) (here *lazyConn, there *net.TCPConn) {
 	t.Helper()
 	out, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	in, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { in.Close(); out.Close() })
 	return in.(*lazyConn), out.(*net.TCPConn)
 }
@@ -55,9 +51,7 @@ func lazyPair(t *testing.T) (here *lazyConn, there *net.TCPConn) {
 func watched(t *testing.T, fd int) bool {
 	t.Helper()
 	files, err := os.ReadDir("/proc/self/fdinfo")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, f := range files {
 		info, _ := os.ReadFile("/proc/self/fdinfo/" + f.Name()) // The directory's own descriptor is already closed.
 		for line := range strings.Lines(string(info)) {
@@ -115,71 +109,69 @@ func (c *inTurn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func TestPollerHearsOnlyOfWhoWaits(t *testing.T) {
+func TestConnectionJoinsThePollerOnlyWhenItMustWait(t *testing.T) {
 	here, there := lazyPair(t)
 	c, p := NewConn(here).(*conn), make([]byte, 100)
 	_, _ = io.WriteString(there, said)
 	awaitBytes(t, here.fd)
 	if n, err := c.Read(p); err != nil || string(p[:n]) != said {
-		t.Fatalf("%q, %v", p[:n], err)
+		t.Fatalf("Read = %q, %v, want %q", p[:n], err, said)
 	}
 	if _, err := c.Write([]byte(said)); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.CloseWrite(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, c.CloseWrite())
 	if got, err := io.ReadAll(there); err != nil || string(got) != said {
-		t.Fatalf("%q, %v", got, err)
+		t.Fatalf("ReadAll = %q, %v, want %q", got, err, said)
 	}
 	if watched(t, here.fd) {
-		t.Error("watched, though nothing had to wait")
+		t.Error("the poller watches the connection although nothing had to wait, want it unwatched")
 	}
 	late(c, func() { _, _ = io.WriteString(there, "more") })
 	if n, err := c.Read(p); err != nil || string(p[:n]) != "more" {
-		t.Fatalf("%q, %v", p[:n], err)
+		t.Fatalf("Read = %q, %v, want more", p[:n], err)
 	}
 	if !watched(t, here.fd) {
-		t.Error("not watched after a read that found nothing")
+		t.Error("the poller does not watch the connection after a read had to wait, want it watched")
 	}
 }
 
 // A write that starts on the bare descriptor continues correctly after the switch to the poller.
-func TestLazyConnWritesMoreThanFits(t *testing.T) {
+func TestLazyConnWritesMoreThanTheSocketBuffer(t *testing.T) {
 	here, there := lazyPair(t)
 	want := bytes.Repeat([]byte(said), 1<<19)
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		if n, err := NewWriter(here).WriteBoth(want[:7:7], want[7:]); n != len(want) || err != nil {
-			t.Errorf("wrote %d of %d, %v", n, len(want), err)
+			t.Errorf("WriteBoth wrote %d bytes, want %d (%v)", n, len(want), err)
 		}
 		here.Close()
 	})
 	defer writer.Wait()
 	if got, err := io.ReadAll(there); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("read %d of %d or others, %v", len(got), len(want), err)
+		t.Errorf("ReadAll returned %d bytes, want exactly the %d that were written (%v)", len(got), len(want), err)
 	}
 }
 
 // ReadFrom splices like that of net.TCPConn, and obeys the source's deadline.
-func TestLazyConnReadsFrom(t *testing.T) {
+func TestLazyConnReadFromObeysLimitAndDeadline(t *testing.T) {
 	here, there := lazyPair(t)
 	src, engine := pair(t)
 	_, _ = io.WriteString(engine, said)
 	if n, err := here.ReadFrom(&io.LimitedReader{R: src, N: 3}); n != 3 || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("ReadFrom with a limit of 3 = %d, %v, want 3", n, err)
 	}
 	_ = src.SetReadDeadline(time.Unix(1, 0))
 	if n, err := here.ReadFrom(src); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatal(n, err)
+		t.Fatalf("ReadFrom after the deadline = %d, %v, want 0 and ErrDeadlineExceeded", n, err)
 	}
 	here.Close()
 	if got, err := io.ReadAll(there); err != nil || string(got) != said[:3] {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("ReadAll = %q, %v, want %q", got, err, said[:3])
 	}
 }
 
-func TestLazyConnErrors(t *testing.T) {
+func TestLazyConnReportsDeadlinesAndCloseAsNetErrors(t *testing.T) {
 	read := func(c net.Conn) error { _, err := c.Read(make([]byte, 1)); return err }
 	write := func(c net.Conn) error { _, err := c.Write([]byte(said)); return err }
 	calls := map[string]func(*lazyConn) error{
@@ -193,7 +185,7 @@ func TestLazyConnErrors(t *testing.T) {
 			prepare(here)
 			err := call(here)
 			if ne, ok := err.(net.Error); !ok || !errors.Is(err, want) || ne.Timeout() != errors.Is(want, os.ErrDeadlineExceeded) { //nolint:errorlint // as crypto/tls asks
-				t.Errorf("%s: %#v, want %v", name, err, want)
+				t.Errorf("%s = %#v, want a net.Error for %v", name, err, want)
 			}
 		}
 	}
@@ -210,14 +202,12 @@ func TestLazyConnErrors(t *testing.T) {
 }
 
 // The next connection reuses a closed descriptor's number. Operations that race with Close must not affect that connection.
-func TestClosedLazyConnLeavesItsNumberAlone(t *testing.T) {
+func TestClosedLazyConnNeverTouchesAReusedDescriptor(t *testing.T) {
 	ln := lazyListener(t, "127.0.0.1:0")
 	for i := range 300 {
 		old, gone := connect(t, ln, ln.Addr().String())
 		there, err := net.Dial("tcp", ln.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var others sync.WaitGroup
 		others.Go(func() {
 			for w := NewWriter(old); ; {
@@ -232,9 +222,7 @@ func TestClosedLazyConnLeavesItsNumberAlone(t *testing.T) {
 		}
 		old.Close()
 		next, err := ln.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		others.Wait()
 		_, err = io.WriteString(next, "next")
 		next.Close()
@@ -242,12 +230,12 @@ func TestClosedLazyConnLeavesItsNumberAlone(t *testing.T) {
 		there.Close()
 		gone.Close()
 		if err != nil || string(got) != "next" {
-			t.Fatalf("round %d: %.20q, %v", i, got, err)
+			t.Fatalf("round %d: the next connection carried %.20q (%v), want only next", i, got, err)
 		}
 	}
 }
 
-func TestLazyConnAddresses(t *testing.T) {
+func TestLazyConnKnowsItsAddressesEvenAfterClose(t *testing.T) {
 	for _, host := range []string{"127.0.0.1", "::1"} {
 		t.Run(host, func(t *testing.T) {
 			if host == "::1" && !nettest.SupportsIPv6() {
@@ -256,8 +244,9 @@ func TestLazyConnAddresses(t *testing.T) {
 			ln := lazyListener(t, net.JoinHostPort(host, "0"))
 			here, there := connect(t, ln, ln.Addr().String())
 			for range 2 {
-				if got, want := here.RemoteAddr().String()+" "+here.LocalAddr().String(), there.LocalAddr().String()+" "+there.RemoteAddr().String(); got != want {
-					t.Errorf("%s, want %s", got, want)
+				got := here.RemoteAddr().String() + " " + here.LocalAddr().String()
+				if want := there.LocalAddr().String() + " " + there.RemoteAddr().String(); got != want {
+					t.Errorf("the remote and local addresses are %s, want %s", got, want)
 				}
 				here.Close()
 			}
@@ -265,8 +254,7 @@ func TestLazyConnAddresses(t *testing.T) {
 	}
 }
 
-// TestSockaddr covers the addresses that a dual-stack listener sees, and link-local addresses.
-func TestSockaddr(t *testing.T) {
+func TestSockaddrDecodesMappedAndLinkLocalAddresses(t *testing.T) {
 	for want, in := range map[string]unix.RawSockaddrInet6{
 		"192.0.2.7:0":   {Family: unix.AF_INET6, Addr: [16]byte(net.ParseIP("::ffff:192.0.2.7"))},
 		"[fe80::1%3]:0": {Family: unix.AF_INET6, Addr: [16]byte(net.ParseIP("fe80::1")), Scope_id: 3},
@@ -276,20 +264,20 @@ func TestSockaddr(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := s.tcpAddr(); got.String() != want {
-			t.Errorf("%s, want %s", &got, want)
+			t.Errorf("tcpAddr = %s, want %s", &got, want)
 		}
 	}
 }
 
 // Tasks start programs, which must not keep a user's connection open.
-func TestLazyConnIsNotInherited(t *testing.T) {
+func TestChildProcessesDoNotInheritLazyConns(t *testing.T) {
 	here, _ := lazyPair(t)
 	if flags, err := unix.FcntlInt(uintptr(here.fd), unix.F_GETFD, 0); err != nil || flags&unix.FD_CLOEXEC == 0 {
-		t.Errorf("flags %#x, %v", flags, err)
+		t.Errorf("the descriptor's flags are %#x (%v), want FD_CLOEXEC", flags, err)
 	}
 }
 
-func TestListenerCloses(t *testing.T) {
+func TestCloseWakesABlockedAccept(t *testing.T) {
 	ln := lazyListener(t, "127.0.0.1:0")
 	own := ln.(*listener)
 	waits := make(chan struct{})
@@ -297,10 +285,10 @@ func TestListenerCloses(t *testing.T) {
 	own.attempt = func(fd uintptr) bool { defer tell(); return own.try(fd) }
 	go func() { <-waits; ln.Close() }()
 	if _, err := ln.Accept(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("Accept: %v", err)
+		t.Errorf("Accept = %v, want ErrClosed", err)
 	}
 	if err := ln.Close(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("Close again: %v", err)
+		t.Errorf("second Close = %v, want ErrClosed", err)
 	}
 }
 
@@ -308,43 +296,31 @@ func TestListenerCloses(t *testing.T) {
 func TestListenerFreesItsPort(t *testing.T) {
 	ln := lazyListener(t, "127.0.0.1:0")
 	there, err := net.Dial("tcp", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer there.Close()
 	ln.Close()
 	_ = there.SetDeadline(time.Now().Add(time.Minute))
 	if _, err := there.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("a connection that was never accepted: %v", err)
+		t.Errorf("Read on a connection that was never accepted = %v, want ECONNRESET", err)
 	}
 }
 
 // Running out of descriptors is a temporary error, and the pending connection can be accepted afterwards.
-func TestAcceptWithoutDescriptors(t *testing.T) {
+func TestAcceptRecoversFromRunningOutOfDescriptors(t *testing.T) {
 	ln := lazyListener(t, "127.0.0.1:0")
 	there, err := net.Dial("tcp", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer there.Close()
 	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	testkit.OK(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}))
 	_, err = ln.Accept()
-	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
 	var temporary interface{ Temporary() bool }
 	if !errors.Is(err, syscall.EMFILE) || !errors.As(err, &temporary) || !temporary.Temporary() {
-		t.Fatalf("%#v", err)
+		t.Fatalf("Accept = %#v, want a temporary EMFILE", err)
 	}
 	here, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	here.Close()
 }

@@ -7,9 +7,11 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestPipe(t *testing.T) {
+func TestPipeCopiesAStreamBetweenSockets(t *testing.T) {
 	user, from := pair(t)
 	to, engine := pair(t)
 	sent := bytes.Repeat([]byte("0123456789"), 200_000)
@@ -22,29 +24,24 @@ func TestPipe(t *testing.T) {
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := p.WriteTo(to); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
+		testkit.OK(t, p.WriteTo(to))
 	}
 	PutPipe(p)
 	_ = to.CloseWrite()
 	if b := <-got; !bytes.Equal(b, sent) {
-		t.Errorf("%d bytes came", len(b))
+		t.Errorf("%d bytes arrived, want exactly the %d that were sent", len(b), len(sent))
 	}
 }
 
-// A timeout shows whether the source stopped sending or the destination stopped reading.
-func TestPipeTellsWhoIsLate(t *testing.T) {
+func TestPipeTimeoutShowsWhichSideStalled(t *testing.T) {
 	user, from := pair(t)
 	to, _ := pair(t)
 	p := GetPipe()
 	defer PutPipe(p)
 	_ = from.SetReadDeadline(time.Now().Add(time.Millisecond))
 	if _, err := p.ReadFrom(from, 1000); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("nothing was sent: %v", err)
+		t.Errorf("ReadFrom a silent source = %v, want ErrDeadlineExceeded", err)
 	}
 	_ = from.SetReadDeadline(time.Time{})
 	go func() { _, _ = io.Copy(user, endless{}) }()
@@ -55,7 +52,7 @@ func TestPipeTellsWhoIsLate(t *testing.T) {
 		}
 		if err := p.WriteTo(to); err != nil {
 			if !errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Errorf("nothing is taken: %v", err)
+				t.Errorf("WriteTo a stalled destination = %v, want ErrDeadlineExceeded", err)
 			}
 			return
 		}

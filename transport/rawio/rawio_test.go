@@ -8,24 +8,20 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // pair returns the two ends of a connection over loopback.
 func pair(t *testing.T) (here, there *net.TCPConn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	out, err := net.Dial("tcp", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	in, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { in.Close(); out.Close() })
 	return in.(*net.TCPConn), out.(*net.TCPConn)
 }
@@ -43,7 +39,7 @@ func (c *counted) Write(p []byte) (int, error) {
 
 const said = "one and another, a pair, and the last"
 
-func TestWriterWrites(t *testing.T) {
+func TestWriterDeliversToSocketsAndOtherConnections(t *testing.T) {
 	here, there := pair(t)
 	wrapped, beyond := pair(t)
 	through := &counted{TCPConn: wrapped}
@@ -62,43 +58,43 @@ func TestWriterWrites(t *testing.T) {
 			w := NewWriter(c.to)
 			for _, piece := range []string{"one", "", " and another"} {
 				if n, err := w.Write([]byte(piece)); n != len(piece) || err != nil {
-					t.Errorf("%q: %d, %v", piece, n, err)
+					t.Errorf("Write(%q) = %d, %v, want all of it written", piece, n, err)
 				}
 			}
 			for _, p := range [][2]string{{"", ""}, {"", ", a"}, {" pa", ""}, {"ir, ", "and the last"}} {
 				head := append(make([]byte, 0, len(p[0])+3), p[0]...) // with spare capacity
 				if n, err := w.WriteBoth(head, []byte(p[1])); n != len(p[0])+len(p[1]) || err != nil {
-					t.Errorf("%q: %d, %v", p, n, err)
+					t.Errorf("WriteBoth(%q) = %d, %v, want all of it written", p, n, err)
 				}
 			}
 			c.to.Close()
 			if all := <-got; all != said {
-				t.Errorf("%q has arrived", all)
+				t.Errorf("%q arrived, want %q", all, said)
 			}
 			if n, err := w.Write([]byte("x")); n != 0 || !errors.Is(err, net.ErrClosed) && !errors.Is(err, io.ErrClosedPipe) {
-				t.Errorf("after Close: %d, %v", n, err)
+				t.Errorf("Write after Close = %d, %v, want 0 and an error that it is closed", n, err)
 			}
 		})
 	}
 	if through.bytes != len(said)+1 {
-		t.Errorf("the wrapper saw %d bytes: it was passed by", through.bytes)
+		t.Errorf("the wrapper saw %d bytes, want all %d", through.bytes, len(said)+1)
 	}
 }
 
-func TestWriterHeedsDeadlines(t *testing.T) {
+func TestWriterObeysDeadlines(t *testing.T) {
 	here, _ := pair(t)
 	w := NewWriter(here)
 	_ = here.SetWriteDeadline(time.Unix(1, 0))
 	if n, err := w.Write([]byte("x")); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("%d, %v", n, err)
+		t.Errorf("Write after the deadline = %d, %v, want 0 and ErrDeadlineExceeded", n, err)
 	}
 	_ = here.SetWriteDeadline(time.Time{})
 	if n, err := w.Write([]byte("x")); n != 1 || err != nil {
-		t.Errorf("without one: %d, %v", n, err)
+		t.Errorf("Write without a deadline = %d, %v, want 1", n, err)
 	}
 }
 
-func TestYieldBackoff(t *testing.T) {
+func TestYieldingBacksOffWhileItDoesNotHelp(t *testing.T) {
 	always := func(int) bool { return true }
 	never := func(int) bool { return false }
 	for _, c := range []struct {
@@ -115,7 +111,7 @@ func TestYieldBackoff(t *testing.T) {
 		var got []int
 		for wait := 0; len(got) < len(c.want); wait++ {
 			if wait > 1000 {
-				t.Fatalf("%s: none after %v", c.name, got)
+				t.Fatalf("%s: the yields stopped after %v, want %v", c.name, got, c.want)
 			}
 			if h.ShouldYield() {
 				got = append(got, wait)
@@ -123,7 +119,7 @@ func TestYieldBackoff(t *testing.T) {
 			}
 		}
 		if !slices.Equal(got, c.want) {
-			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+			t.Errorf("%s: yielded before the waits %v, want %v", c.name, got, c.want)
 		}
 	}
 }

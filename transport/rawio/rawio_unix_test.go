@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // onceFull returns a Writer that calls do the first time its socket's buffer is full.
@@ -55,17 +57,16 @@ func TestWriterWaitsForASlowReader(t *testing.T) {
 	})
 	for _, p := range [][2][]byte{{sent, []byte("behind it")}, {[]byte("before it"), sent}} {
 		if n, err := w.WriteBoth(p[0], p[1]); n != len(p[0])+len(p[1]) || err != nil {
-			t.Fatalf("%d of %d bytes, %v", n, len(p[0])+len(p[1]), err)
+			t.Fatalf("WriteBoth wrote %d bytes, want %d (%v)", n, len(p[0])+len(p[1]), err)
 		}
 	}
 	here.Close()
 	if all := <-got; !bytes.Equal(all, slices.Concat(sent, []byte("behind it"), []byte("before it"), sent)) {
-		t.Errorf("%d bytes have arrived, or others than were sent", len(all))
+		t.Errorf("%d bytes arrived, want exactly those that were sent", len(all))
 	}
 }
 
-// An interrupted write returns the number of bytes that were written.
-func TestWriterInterrupted(t *testing.T) {
+func TestInterruptedWriteReturnsTheBytesWritten(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		by   func(*net.TCPConn)
@@ -79,26 +80,26 @@ func TestWriterInterrupted(t *testing.T) {
 			sent := large()
 			n, err := onceFull(here, there, func() { c.by(here) }).Write(sent)
 			if n == 0 || n == len(sent) || !errors.Is(err, c.want) {
-				t.Errorf("%d of %d bytes, %v", n, len(sent), err)
+				t.Errorf("Write wrote %d of %d bytes and returned %v, want a part and %v", n, len(sent), err, c.want)
 			}
 			here.Close()
 			if all, err := io.ReadAll(there); err != nil || !bytes.Equal(all, sent[:n]) {
-				t.Errorf("%d bytes have arrived of %d, %v", len(all), n, err)
+				t.Errorf("%d bytes arrived, want exactly the first %d (%v)", len(all), n, err)
 			}
 		})
 	}
 }
 
-func TestWriterToNobody(t *testing.T) {
+func TestWriteToAResetConnectionReturnsEPIPE(t *testing.T) {
 	here, there := pair(t)
 	_ = there.SetLinger(0)
 	there.Close()
 	if _, err := here.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) { // Wait for the reset to arrive.
-		t.Fatal(err)
+		t.Fatalf("Read = %v, want ECONNRESET", err)
 	}
 	n, err := NewWriter(here).Write([]byte("x"))
 	if call := new(os.SyscallError); n != 0 || !errors.As(err, &call) || call.Syscall != "write" || !errors.Is(err, syscall.EPIPE) {
-		t.Errorf("%d, %v", n, err)
+		t.Errorf("Write = %d, %v, want 0 and a SyscallError for EPIPE", n, err)
 	}
 }
 
@@ -106,7 +107,7 @@ func TestWriterAllocatesNothing(t *testing.T) {
 	here, _ := pair(t)
 	w, p := NewWriter(here), []byte("x")
 	if n := testing.AllocsPerRun(100, func() { _, _ = w.Write(p); _, _ = w.WriteBoth(p, p) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("Write and WriteBoth made %v allocations, want 0", n)
 	}
 }
 
@@ -114,20 +115,16 @@ func TestWriterAllocatesNothing(t *testing.T) {
 func sockets(t *testing.T) (here, there uintptr, end func()) {
 	t.Helper()
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, fd := range fds {
-		if err := syscall.SetNonblock(fd, true); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, syscall.SetNonblock(fd, true))
 	}
 	end = sync.OnceFunc(func() { _ = syscall.Close(fds[1]) })
 	t.Cleanup(func() { _ = syscall.Close(fds[0]); end() })
 	return uintptr(fds[0]), uintptr(fds[1]), end
 }
 
-func TestReadAndWrite(t *testing.T) {
+func TestRawReadAndWriteReturnTheSystemsResults(t *testing.T) {
 	here, there, end := sockets(t)
 	buf := make([]byte, 4)
 	const none = ^uintptr(0)
@@ -152,18 +149,18 @@ func TestReadAndWrite(t *testing.T) {
 		}
 	}
 	if string(buf) != "oell" {
-		t.Errorf("%q was read", buf)
+		t.Errorf("the buffer holds %q, want oell", buf)
 	}
 }
 
-func TestWriteWithoutRoom(t *testing.T) {
+func TestWriteToAFullSocketReturnsEAGAIN(t *testing.T) {
 	here, there, _ := sockets(t)
 	sent, got, piece := 0, 0, make([]byte, 64<<10)
 	for {
 		n, err := Write(here, piece)
 		if sent += n; err != nil {
 			if n != 0 || !errors.Is(err, syscall.EAGAIN) {
-				t.Errorf("%d, %v", n, err)
+				t.Errorf("Write to a full socket = %d, %v, want 0 and EAGAIN", n, err)
 			}
 			break
 		}
@@ -175,23 +172,22 @@ func TestWriteWithoutRoom(t *testing.T) {
 		}
 	}
 	if sent == 0 || got != sent {
-		t.Errorf("%d bytes of %d", got, sent)
+		t.Errorf("%d bytes arrived, want the %d that were written, and more than 0", got, sent)
 	}
 }
 
-// TestLastWrite checks that WriteLast delivers all data before the close, even if it does not fit the socket's buffer at first.
-func TestLastWrite(t *testing.T) {
+// TestWriteLastDeliversEverythingBeforeTheClose checks that WriteLast delivers all data before the close, even if it does not fit the
+// socket's buffer at first.
+func TestWriteLastDeliversEverythingBeforeTheClose(t *testing.T) {
 	t.Run("with bytes unread", func(t *testing.T) {
 		here, there := pair(t)
 		_, err1 := io.WriteString(there, "ab")
 		_, err2 := here.Read(make([]byte, 1))
 		_, err3 := NewWriter(here).WriteLast([]byte(said))
-		if err := errors.Join(err1, err2, err3, here.Close()); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(err1, err2, err3, here.Close()))
 		// A reset follows, and other systems then discard the received data.
 		if got, _ := io.ReadAll(there); runtime.GOOS == "linux" && string(got) != said {
-			t.Errorf("%q", got)
+			t.Errorf("%q arrived, want %q", got, said)
 		}
 	})
 	for _, sent := range [][]byte{[]byte(said), large()} {
@@ -203,7 +199,7 @@ func TestLastWrite(t *testing.T) {
 		}()
 		got, err := io.ReadAll(there)
 		if err = errors.Join(err, <-written); err != nil || !bytes.Equal(got, sent) {
-			t.Errorf("%d bytes of %d: %v", len(got), len(sent), err)
+			t.Errorf("%d bytes arrived, want exactly the %d that were sent (%v)", len(got), len(sent), err)
 		}
 	}
 }
@@ -221,7 +217,7 @@ func late(c *conn, do func()) {
 	}
 }
 
-func TestConnReads(t *testing.T) {
+func TestWaitingReadEndsWithDataEOFOrAnError(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		do   func(here, there *net.TCPConn)
@@ -240,20 +236,22 @@ func TestConnReads(t *testing.T) {
 			p := make([]byte, 100)
 			n, err := r.Read(p)
 			if !errors.Is(err, c.want) || err == nil && string(p[:n]) != said || err != nil && n != 0 {
-				t.Errorf("%q, %v, want %v", p[:n], err, c.want)
+				t.Errorf("Read = %q, %v, want %v", p[:n], err, c.want)
 			}
 		})
 	}
 }
 
-// TestConnBelowTLS sends more than the socket takes, both ways at once.
-func TestConnBelowTLS(t *testing.T) {
+// TestConnCarriesTLSInBothDirectionsAtOnce sends more than the socket takes, both ways at once.
+func TestConnCarriesTLSInBothDirectionsAtOnce(t *testing.T) {
 	srv := httptest.NewUnstartedServer(nil)
 	srv.StartTLS() // for its certificate
 	defer srv.Close()
 	here, there := pair(t)
 	server := tls.Server(NewConn(here), srv.TLS.Clone())
-	client := tls.Client(NewConn(there), &tls.Config{RootCAs: srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs, ServerName: "example.com"})
+	client := tls.Client(NewConn(there), &tls.Config{
+		RootCAs: srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs, ServerName: "example.com",
+	})
 	sent := large()
 	errs := make(chan error, 3)
 	go func() { _, err := server.Write(sent); errs <- err }()
@@ -279,9 +277,9 @@ func TestConnBelowTLS(t *testing.T) {
 	}
 }
 
-func TestNewConnOfNoSocket(t *testing.T) {
+func TestNewConnLeavesNonSocketsUnwrapped(t *testing.T) {
 	a, _ := net.Pipe()
 	if NewConn(a) != a {
-		t.Error("a pipe was wrapped")
+		t.Error("NewConn wrapped a pipe, want it returned unchanged")
 	}
 }

@@ -53,22 +53,22 @@ func writer(t *testing.T, kind, template string, now func() time.Time) *Writer {
 	return NewWriter(Config{Headers: p.headers, product: p, naming: naming, audience: "bi", certificate: 1}, testKeys, now)
 }
 
-// TestGroups checks that the same user can have different groups in different browsers or programs.
-func TestGroups(t *testing.T) {
+// TestValueListsTheGroupsOfEachRequest checks that the same user can have different groups in different browsers or programs.
+func TestValueListsTheGroupsOfEachRequest(t *testing.T) {
 	now := func() time.Time { return time.Unix(1_800_000_000, 0) }
 	shiny := writer(t, "shiny", "", now)
 	for groups, want := range map[string]string{"": `[]`, "finance\n": `["finance"]`, "a\"b\nzoë\n": `["a\"b","zo\u00eb"]`} {
 		if got := string(shiny.Value([]byte("ada"), groups)); got != `{"user":"ada","groups":`+want+`}` {
-			t.Errorf("%q: %s", groups, got)
+			t.Errorf("Value(ada, %q) = %s, want the groups %s", groups, got, want)
 		}
 	}
-	if got := claimsOf(t, string(writer(t, "grafana-jwt", "", now).Value([]byte("ada"), "finance\n"))); !strings.Contains(got, `"groups":["finance"]`) {
-		t.Errorf("a token says %s", got)
+	token := writer(t, "grafana-jwt", "", now).Value([]byte("ada"), "finance\n")
+	if got := claimsOf(t, string(token)); !strings.Contains(got, `"groups":["finance"]`) {
+		t.Errorf("the token has the claims %s, want the group finance", got)
 	}
 }
 
-// TestProducts checks the exact header that each product receives, except for signatures.
-func TestProducts(t *testing.T) {
+func TestEachProductGetsItsExactHeader(t *testing.T) {
 	at := time.Unix(1_800_000_000, 0)
 	for _, c := range []struct{ kind, template, user, header, want string }{
 		{"grafana", "", "ada@corp.example", "X-WEBAUTH-USER", "ada@corp.example"},
@@ -90,12 +90,12 @@ func TestProducts(t *testing.T) {
 		token, bearer := strings.CutPrefix(got, "Bearer ")
 		if w.cfg.product.token != nil && got != "" {
 			if bearer != (c.kind == "qliksense") {
-				t.Errorf("%s: %q", c.kind, got)
+				t.Errorf("%s: Value = %q, want the prefix Bearer only for qliksense", c.kind, got)
 			}
 			got = claimsOf(t, token)
 		}
 		if got != c.want {
-			t.Errorf("%s, %s: %s, want %s", c.kind, c.user, got, c.want)
+			t.Errorf("%s: Value(%s) = %s, want %s", c.kind, c.user, got, c.want)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func claimsOf(t *testing.T, token string) string {
 	t.Helper()
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
-		t.Fatalf("%q is no token", token)
+		t.Fatalf("got %q, want a JWT of three parts", token)
 	}
 	var all map[string]any
 	testkit.OK(t, json.Unmarshal(decode(t, parts[1]), &all))
@@ -119,8 +119,7 @@ func claimsOf(t *testing.T, token string) string {
 	return string(b)
 }
 
-// TestTokens verifies tokens with the published keys, as engines do, and checks that a token is renewed after five minutes.
-func TestTokens(t *testing.T) {
+func TestTokensVerifyAndAreRenewedAfterFiveMinutes(t *testing.T) {
 	for _, kind := range []string{"grafana-jwt", "qliksense"} {
 		synctest.Test(t, func(t *testing.T) {
 			w := writer(t, kind, "", time.Now)
@@ -129,23 +128,23 @@ func TestTokens(t *testing.T) {
 			ada := func() string { return strings.TrimPrefix(string(w.Value([]byte("ada@corp.example"), "")), "Bearer ") }
 			first := ada()
 			if !signedBy(t, first, keys[0]) || signedBy(t, first, keys[1]) {
-				t.Errorf("%s: the first key does not sign", kind)
+				t.Errorf("%s: the token verifies with the wrong keys, want only the first published key", kind)
 			}
 			if other := w.Value([]byte("eve@corp.example"), ""); strings.HasSuffix(string(other), first) {
-				t.Error("two users have one token")
+				t.Error("ada and eve got the same token, want one each")
 			}
 			time.Sleep(renewAfter - time.Second)
 			if ada() != first {
-				t.Error("a token is made anew within five minutes")
+				t.Error("the token was renewed within five minutes, want it reused")
 			}
 			time.Sleep(time.Second)
 			if ada() == first {
-				t.Error("a token is older than five minutes")
+				t.Error("the token was reused after five minutes, want a new one")
 			}
 			var c claims
 			testkit.OK(t, json.Unmarshal(decode(t, strings.Split(first, ".")[1]), &c))
 			if left := time.Until(time.Unix(c.Expiry, 0)); left <= 0 || left > time.Minute {
-				t.Errorf("when it is not used any more it is good for %s", left)
+				t.Errorf("the replaced token is valid for another %s, want up to a minute", left)
 			}
 		})
 	}
@@ -176,7 +175,7 @@ func publicKeys(t *testing.T, kind string, text []byte) []*rsa.PublicKey {
 		keys = append(keys, cert.PublicKey.(*rsa.PublicKey))
 	}
 	if len(keys) != 2 {
-		t.Fatalf("%d keys in %s", len(keys), text)
+		t.Fatalf("%d keys are published, want 2:\n%s", len(keys), text)
 	}
 	return keys
 }
@@ -188,20 +187,20 @@ func signedBy(t *testing.T, token string, key *rsa.PublicKey) bool {
 	return rsa.VerifyPKCS1v15(key, crypto.SHA256, sum[:], decode(t, token[at+1:])) == nil
 }
 
-func TestNoKeyYet(t *testing.T) {
+func TestNoTokenIsIssuedUntilAKeyExists(t *testing.T) {
 	for _, keys := range []*Keys{nil, {}} {
 		for _, kind := range []string{"grafana-jwt", "qliksense"} {
 			w := writer(t, kind, "", time.Now)
 			w.keys = func() *Keys { return keys }
 			if v := w.Value([]byte("ada@corp.example"), ""); len(v) > 0 {
-				t.Errorf("%s: %q", kind, v)
+				t.Errorf("%s: Value without a key = %q, want nothing", kind, v)
 			}
 			if _, text := w.PublicKeys(); text != nil {
-				t.Errorf("%s: keys %q", kind, text)
+				t.Errorf("%s: PublicKeys without a key = %q, want nothing", kind, text)
 			}
 			w.keys = testKeys
 			if v := w.Value([]byte("ada@corp.example"), ""); len(v) == 0 {
-				t.Errorf("%s: nothing when the key is there", kind)
+				t.Errorf("%s: Value with a key is empty, want a token", kind)
 			}
 		}
 	}
@@ -214,68 +213,70 @@ func TestEveryNodeHasTheSameCertificate(t *testing.T) {
 	a, errA := ParseCertified(der, 7)
 	b, errB := ParseCertified(der, 7)
 	if errA != nil || errB != nil {
-		t.Fatal(errA, errB)
+		t.Fatalf("ParseCertified twice = %v and %v, want no error", errA, errB)
 	}
 	if diff := cmp.Diff(string(a.certificate), string(b.certificate)); diff != "" {
-		t.Error(diff)
+		t.Errorf("the certificates for one key differ (-first +second):\n%s", diff)
 	}
 }
 
-func TestKnownUsersCostNothing(t *testing.T) {
+func TestValueForACachedUserDoesNotAllocate(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates")
 	for kind := range products() {
 		w := writer(t, kind, "", time.Now)
 		name := []byte("ada@corp.example")
 		w.Value(name, "")
 		if n := testing.AllocsPerRun(100, func() { w.Value(name, "") }); n > 0 {
-			t.Errorf("%s: %v allocations", kind, n)
+			t.Errorf("%s: Value made %v allocations, want 0", kind, n)
 		}
 	}
 }
 
-func TestUsersAreBounded(t *testing.T) {
+func TestCacheOfUsersIsBounded(t *testing.T) {
 	w := writer(t, "grafana", "", time.Now)
 	for i := range 2*maxUsers + 1 {
 		w.Value([]byte{byte('a' + i%26), byte('a' + i/26%26), byte('a' + i/676%26), byte('a' + i/17576)}, "")
 	}
 	if len(w.written) > maxUsers {
-		t.Errorf("%d users are remembered", len(w.written))
+		t.Errorf("%d users are cached, want at most %d", len(w.written), maxUsers)
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestNamingTemplateRewritesUserNames(t *testing.T) {
 	domains := []string{"corp.example=CORP", "Sub.Corp.example = SUB"}
 	for _, c := range []struct{ template, user, want string }{
 		{"{user}", "ada@corp.example", "ada@corp.example"}, {"{user}", `CORP\ada`, `CORP\ada`}, {"{user}", "Zoë", "Zoë"},
-		{`{domain}\{name}`, "ada@corp.example", `CORP\ada`}, {`{domain}\{name}`, "ada@CORP.example", `CORP\ada`}, {`{domain}\{name}`, `CORP\ada`, `CORP\ada`},
+		{`{domain}\{name}`, "ada@corp.example", `CORP\ada`},
+		{`{domain}\{name}`, "ada@CORP.example", `CORP\ada`}, {`{domain}\{name}`, `CORP\ada`, `CORP\ada`},
 		{`{domain}\{name}`, "ada@sub.corp.example", `SUB\ada`}, {`{domain}\{name}`, "ada@evil.example", `evil.example\ada`},
-		{`{domain}\{name}`, "ada", ""}, {`{domain}\{name}`, "ada@", ""}, {`{domain}\{name}`, "@corp.example", ""}, {`{domain}\{name}`, `\ada`, ""},
+		{`{domain}\{name}`, "ada", ""}, {`{domain}\{name}`, "ada@", ""},
+		{`{domain}\{name}`, "@corp.example", ""}, {`{domain}\{name}`, `\ada`, ""},
 		{`{domain}\{name}`, "a@b@corp.example", `CORP\a@b`}, {`{domain}\{name}`, `CORP\ada@corp.example`, `CORP\ada@corp.example`},
 		{`CORP\{name}`, "ada@corp.example", `CORP\ada`}, {`CORP\{name}`, "ada", `CORP\ada`},
 		{"{name}", "{domain}@corp.example", "{domain}"}, {"{domain}/{name}", "{name}@{user}", "{user}/{name}"},
 	} {
 		n, err := ParseNaming(c.template, domains)
 		if err != nil {
-			t.Fatalf("%s: %v", c.template, err)
+			t.Fatalf("ParseNaming(%q): %v", c.template, err)
 		}
 		if got := n.Name(c.user); got != c.want {
 			t.Errorf("%s: %s is called %q, want %q", c.template, c.user, got, c.want)
 		}
 	}
 	if got := (Naming{}).Name("ada"); got != "" {
-		t.Errorf("without a template: %q", got)
+		t.Errorf("Name without a template = %q, want nothing", got)
 	}
 }
 
-func TestBadNaming(t *testing.T) {
+func TestParseNamingRejectsInvalidTemplatesAndDomains(t *testing.T) {
 	for _, template := range []string{"", "ada", "{domain}", "{mail}", "{user", "user}", "{user}\r\nX: y", "{{user}}", "{name}\xff"} {
 		if _, err := ParseNaming(template, nil); err == nil {
-			t.Errorf("%q is taken", template)
+			t.Errorf("ParseNaming(%q) succeeded, want an error", template)
 		}
 	}
 	for _, domains := range [][]string{{"corp"}, {"=A"}, {"a="}, {"a=B", "A=C"}, {"a=B\nC"}} {
 		if _, err := ParseNaming("{user}", domains); err == nil {
-			t.Errorf("%q is taken", domains)
+			t.Errorf("ParseNaming with the domains %q succeeded, want an error", domains)
 		}
 	}
 }

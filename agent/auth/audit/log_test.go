@@ -19,8 +19,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// lab is a Log that runs in a synctest bubble.
-type lab struct {
+// runningLog is a Log that runs in a synctest bubble.
+type runningLog struct {
 	*Log
 	t      *testing.T
 	limits atomic.Pointer[Limits]
@@ -29,12 +29,13 @@ type lab struct {
 	stop   func()
 }
 
-func start(t *testing.T, dir string) *lab {
+func startLog(t *testing.T, dir string) *runningLog {
 	t.Helper()
-	l := &lab{t: t}
+	l := &runningLog{t: t}
 	l.limit(90, 1<<20)
 	l.Log = New(Config{
-		Dir: dir, Limits: func() Limits { return *l.limits.Load() }, Now: func() time.Time { return time.Now().Add(time.Duration(l.ahead.Load())) },
+		Dir: dir, Limits: func() Limits { return *l.limits.Load() },
+		Now: func() time.Time { return time.Now().Add(time.Duration(l.ahead.Load())) },
 		Log: zerolog.Nop(), Notice: func(text string) { l.notice.Store(&text) },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -50,12 +51,12 @@ func start(t *testing.T, dir string) *lab {
 	return l
 }
 
-func (l *lab) limit(days int, size int64) {
+func (l *runningLog) limit(days int, size int64) {
 	l.limits.Store(&Limits{Keep: time.Duration(days) * 24 * time.Hour, Size: size})
 }
 
 // open adds an Opened record for each document and waits until they are written.
-func (l *lab) open(user string, documents ...string) {
+func (l *runningLog) open(user string, documents ...string) {
 	for _, d := range documents {
 		l.Add(Record{Kind: Opened, User: user, Document: d})
 	}
@@ -63,7 +64,7 @@ func (l *lab) open(user string, documents ...string) {
 }
 
 // found returns the user and document of each matching record, newest first.
-func (l *lab) found(q Query) []string {
+func (l *runningLog) found(q Query) []string {
 	l.t.Helper()
 	q.Most = max(q.Most, 1)
 	var out []string
@@ -80,18 +81,18 @@ func (l *lab) found(q Query) []string {
 	}
 }
 
-func (l *lab) wants(want []string, q Query) {
+func (l *runningLog) wantFound(want []string, q Query) {
 	l.t.Helper()
 	if diff := cmp.Diff(want, l.found(q)); diff != "" {
-		l.t.Errorf("%+v: %s", q, diff)
+		l.t.Errorf("Find(%+v) (-want +got):\n%s", q, diff)
 	}
 }
 
-func TestFind(t *testing.T) {
+func TestFindFiltersByTimeUserDocumentAndKind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := start(t, filepath.Join(t.TempDir(), "access"))
+		l := startLog(t, filepath.Join(t.TempDir(), "access"))
 		defer l.stop()
-		l.wants(nil, Query{})
+		l.wantFound(nil, Query{})
 		l.open("ada", "sales", "finance-2030")
 		begin := time.Now()
 		time.Sleep(50 * time.Hour)
@@ -100,23 +101,23 @@ func TestFind(t *testing.T) {
 		time.Sleep(2 * writeEvery)
 
 		all := []string{"ada peoplenot_granted", `ben "user":"ada"`, "ben finance-2031", "ada finance-2030", "ada sales"}
-		l.wants(all, Query{})
-		l.wants(all, Query{Most: 2})
-		l.wants(all, Query{Most: 100})
-		l.wants(all[:3], Query{Since: begin})
-		l.wants(all[3:], Query{Before: begin})
-		l.wants([]string{all[0], all[3], all[4]}, Query{User: "ada"})
-		l.wants([]string{all[2], all[3]}, Query{Document: "finance-*"})
-		l.wants([]string{all[2]}, Query{Document: "finance-2031"})
-		l.wants([]string{all[0]}, Query{Kind: Refused})
-		l.wants(nil, Query{User: "ad"})
+		l.wantFound(all, Query{})
+		l.wantFound(all, Query{Most: 2})
+		l.wantFound(all, Query{Most: 100})
+		l.wantFound(all[:3], Query{Since: begin})
+		l.wantFound(all[3:], Query{Before: begin})
+		l.wantFound([]string{all[0], all[3], all[4]}, Query{User: "ada"})
+		l.wantFound([]string{all[2], all[3]}, Query{Document: "finance-*"})
+		l.wantFound([]string{all[2]}, Query{Document: "finance-2031"})
+		l.wantFound([]string{all[0]}, Query{Kind: Refused})
+		l.wantFound(nil, Query{User: "ad"})
 	})
 }
 
-// TestFindInLargeFile pages through a file that is larger than one read, starting each page where the last one ended.
-func TestFindInLargeFile(t *testing.T) {
+// TestFindPagesThroughALargeFile pages through a file that is larger than one read, starting each page where the last one ended.
+func TestFindPagesThroughALargeFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := start(t, t.TempDir())
+		l := startLog(t, t.TempDir())
 		defer l.stop()
 		l.limit(90, 1<<30)
 		long := strings.Repeat("x", maxText)
@@ -131,21 +132,22 @@ func TestFindInLargeFile(t *testing.T) {
 		slices.Reverse(want)
 		got := l.found(Query{Most: 999})
 		if !slices.Equal(got, want) {
-			t.Errorf("%d records, want %d", len(got), len(want))
+			t.Errorf("Find returned %d records, want all %d, newest first", len(got), len(want))
 		}
 	})
 }
 
-// TestPowerCut checks that garbage after the last complete line is removed and that earlier records survive.
-func TestPowerCut(t *testing.T) {
+// TestTornLastLineIsRemovedAtStart checks that garbage after the last complete line is removed and that earlier records survive.
+func TestTornLastLineIsRemovedAtStart(t *testing.T) {
 	for name, torn := range map[string]string{
-		"whole": "", "half a line": `{"at":"2030-01-02T00:00:00.0000`, "zeros": strings.Repeat("\x00", 200_000), "a broken line": "{\"at\":\n",
+		"whole": "", "half a line": `{"at":"2030-01-02T00:00:00.0000`,
+		"zeros": strings.Repeat("\x00", 200_000), "a broken line": "{\"at\":\n",
 		"no end": `{"at":"2000-01-01T00:00:05.000000000Z","kind":"opened","user":"eve"}`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := t.TempDir()
-				l := start(t, dir)
+				l := startLog(t, dir)
 				l.open("ada", "sales")
 				l.stop()
 				path := filepath.Join(dir, dayOf(time.Now())+ending)
@@ -155,35 +157,34 @@ func TestPowerCut(t *testing.T) {
 					t.Fatal(err)
 				}
 				f.Close()
-				l = start(t, dir)
+				l = startLog(t, dir)
 				defer l.stop()
 				l.open("ben", "sales")
-				l.wants([]string{"ben sales", "ada sales"}, Query{})
+				l.wantFound([]string{"ben sales", "ada sales"}, Query{})
 				if b, err := os.ReadFile(path); err != nil || strings.Count(string(b), "\n") != 2 || strings.ContainsRune(string(b), 0) {
-					t.Errorf("%q, %v", b, err)
+					t.Errorf("the file contains %q (%v), want two complete lines", b, err)
 				}
 			})
 		})
 	}
 }
 
-// TestClockSetBack checks that records stay in order, and that paging misses none, after the clock is set back.
-func TestClockSetBack(t *testing.T) {
+func TestRecordsStayInOrderWhenClockIsSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := start(t, t.TempDir())
+		l := startLog(t, t.TempDir())
 		defer l.stop()
 		time.Sleep(12 * time.Hour)
 		l.open("ada", "1", "2")
 		l.ahead.Store(-int64(time.Hour))
 		l.open("ada", "3", "4")
-		l.wants([]string{"ada 4", "ada 3", "ada 2", "ada 1"}, Query{})
+		l.wantFound([]string{"ada 4", "ada 3", "ada 2", "ada 1"}, Query{})
 	})
 }
 
-func TestLimits(t *testing.T) {
+func TestLogKeepsToItsSizeAndAgeLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 8 * 1000
-		l := start(t, t.TempDir())
+		l := startLog(t, t.TempDir())
 		defer l.stop()
 		l.limit(3, size)
 		flood := make([]string, 100)
@@ -194,20 +195,20 @@ func TestLimits(t *testing.T) {
 		time.Sleep(24 * time.Hour)
 		l.open("eve", flood...)
 		if *l.notice.Load() == "" {
-			t.Error("nobody is told that a day is full")
+			t.Error("the notice is empty, want it to report that the day's file is full")
 		}
 		if n := len(l.found(Query{User: "eve"})); n < 3 || n > 10 {
-			t.Errorf("%d records in 1000 bytes", n)
+			t.Errorf("Find returned %d records from a day limited to 1000 bytes, want 3 to 10", n)
 		}
-		l.wants([]string{"ada sales"}, Query{User: "ada"}) // The flood has not pushed this out.
+		l.wantFound([]string{"ada sales"}, Query{User: "ada"}) // The flood has not pushed this out.
 		kept := len(l.found(Query{User: "eve"}))
 		time.Sleep(24 * time.Hour)
-		l.wants([]string{fmt.Sprint(" ", len(flood)-kept)[1:]}, Query{Kind: Lost})
+		l.wantFound([]string{fmt.Sprint(" ", len(flood)-kept)[1:]}, Query{Kind: Lost})
 		if *l.notice.Load() != "" {
-			t.Error(*l.notice.Load())
+			t.Errorf("on the next day the notice is %q, want none", *l.notice.Load())
 		}
 		time.Sleep(48 * time.Hour)
-		l.wants(nil, Query{User: "ada"}) // three days are over
+		l.wantFound(nil, Query{User: "ada"}) // three days are over
 		for range 10 {
 			time.Sleep(24 * time.Hour)
 			l.limit(90, size)
@@ -219,50 +220,48 @@ func TestLimits(t *testing.T) {
 			all += f.size
 		}
 		if err != nil || all > size || len(files) < 7 {
-			t.Errorf("%d bytes in %d files, %v", all, len(files), err)
+			t.Errorf("the log has %d bytes in %d files (%v), want at most %d bytes in at least 7", all, len(files), err, size)
 		}
 		l.limit(0, size)
 		l.open("eve", "sales")
 		time.Sleep(time.Hour)
-		l.wants(nil, Query{})
+		l.wantFound(nil, Query{})
 	})
 }
 
-// TestNobodyElseReads checks that the files are private and that secrets are scrubbed from names.
-func TestNobodyElseReads(t *testing.T) {
+func TestFilesArePrivateAndSecretsAreScrubbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "access")
-		l := start(t, dir)
+		l := startLog(t, dir)
 		defer l.stop()
 		l.open("ada\xff", "sales?access_token=abcdef123", strings.Repeat("x", 5000))
-		l.wants([]string{"ada " + strings.Repeat("x", maxText), "ada sales?access_token=(secret)"}, Query{})
+		l.wantFound([]string{"ada " + strings.Repeat("x", maxText), "ada sales?access_token=(secret)"}, Query{})
 		path := filepath.Join(dir, dayOf(time.Now())+ending)
 		for name, want := range map[string]os.FileMode{dir: 0o700, path: 0o600} {
 			if st, err := os.Stat(name); err != nil || runtime.GOOS != "windows" && st.Mode().Perm() != want {
-				t.Errorf("%s: %v, %v", name, st.Mode(), err)
+				t.Errorf("Stat(%s) = %v, %v, want the mode %v", name, st.Mode(), err, want)
 			}
 		}
 	})
 }
 
-// TestDiskRefuses checks that the log survives disk errors, reports them, and later records how many entries were lost.
-func TestDiskRefuses(t *testing.T) {
+func TestDiskErrorsAreReportedAndLostRecordsCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "access")
 		if err := os.WriteFile(dir, nil, 0o600); err != nil { // A file blocks the directory's path.
 			t.Fatal(err)
 		}
-		l := start(t, dir)
+		l := startLog(t, dir)
 		defer l.stop()
 		l.open("ada", "1", "2", "3")
 		if *l.notice.Load() == "" {
-			t.Error("nobody is told")
+			t.Error("the notice is empty, want it to report the disk error")
 		}
 		testkit.OK(t, os.Remove(dir))
 		l.open("ada", "4")
-		l.wants([]string{"ada 4", "3"}, Query{})
+		l.wantFound([]string{"ada 4", "3"}, Query{})
 		if *l.notice.Load() != "" {
-			t.Error(*l.notice.Load())
+			t.Errorf("after the disk recovered the notice is %q, want none", *l.notice.Load())
 		}
 	})
 }
@@ -274,7 +273,7 @@ func TestQueueIsBounded(t *testing.T) {
 			l.Add(Record{Kind: Opened})
 		}
 		if len(l.queue) != maxQueue || l.lost != 5 {
-			t.Errorf("%d wait, %d are lost", len(l.queue), l.lost)
+			t.Errorf("%d records are queued and %d lost, want %d and 5", len(l.queue), l.lost, maxQueue)
 		}
 	})
 }

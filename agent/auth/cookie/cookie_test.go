@@ -30,7 +30,10 @@ var (
 )
 
 func testToken() Token {
-	return Token{Session: [16]byte{9, 8, 7}, Engine: peer.MakeEngineID(peer.ID(strings.Repeat("a", 16)), "app"), Issued: time.Unix(1_800_000_000, 0), Moves: 3}
+	return Token{
+		Session: [16]byte{9, 8, 7}, Engine: peer.MakeEngineID(peer.ID(strings.Repeat("a", 16)), "app"),
+		Issued: time.Unix(1_800_000_000, 0), Moves: 3,
+	}
 }
 
 func seal(tb testing.TB, s *Sealer, t Token) string {
@@ -40,7 +43,7 @@ func seal(tb testing.TB, s *Sealer, t Token) string {
 	return text
 }
 
-func TestToken(t *testing.T) {
+func TestOpenAcceptsOnlyIntactCookiesWithKnownKeys(t *testing.T) {
 	text := seal(t, testSealer(0, keyOne), testToken())
 	raw, _ := base64.RawURLEncoding.DecodeString(text)
 	long := testToken()
@@ -79,7 +82,7 @@ func TestToken(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			if _, err := testSealer(0, c.keys...).Open(c.cookie, c.text); !errors.Is(err, c.want) {
-				t.Errorf("error %v, want %v", err, c.want)
+				t.Errorf("Open = %v, want %v", err, c.want)
 			}
 		})
 	}
@@ -88,10 +91,10 @@ func TestToken(t *testing.T) {
 		t.Errorf("token (-want +got):\n%s", diff)
 	}
 	if again := seal(t, testSealer(0, keyTwo, keyOne), testToken()); again == text {
-		t.Error("the second key sealed")
+		t.Error("Seal used the second key, want the first")
 	}
 	if _, err := testSealer(0).Seal(name, testToken()); !errors.Is(err, errNoKeys) {
-		t.Errorf("sealed without keys: %v", err)
+		t.Errorf("Seal without keys = %v, want errNoKeys", err)
 	}
 }
 
@@ -99,7 +102,7 @@ func TestToken(t *testing.T) {
 // depend on every byte of this format.
 const released = "AgAAAAAAAAABdHdlbHZlIGJ5dGVzIUHpoaaGoECbR8TIwidhFH6sOxK1LZQKqyTVzOvESID_Bolu9ZbSEFV_8OspD6ETgj20lyDUau861F5sZWAf0w"
 
-func TestReleasedFormat(t *testing.T) {
+func TestReleasedFormatIsUnchanged(t *testing.T) {
 	s := testSealer(0, keyOne)
 	s.random = strings.NewReader("twelve bytes")
 	if text := seal(t, s, testToken()); text != released {
@@ -167,17 +170,17 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			got, err := door(c.level, c.to).Open(name, text)
 			if !errors.Is(err, c.want) {
-				t.Fatalf("error %v, want %v", err, c.want)
+				t.Fatalf("Open = %v, want %v", err, c.want)
 			}
 			if diff := cmp.Diff(testToken(), got); err == nil && diff != "" {
 				t.Errorf("token (-want +got):\n%s", diff)
 			}
 			if _, err := door(c.level, true).Open("usher-12345678", text); !errors.Is(err, errSeal) {
-				t.Errorf("as the cookie of a document: %v", err)
+				t.Errorf("Open under a document's cookie name = %v, want errSeal", err)
 			}
 			raw[0] ^= newest.version ^ next.version
 			if _, err := door(c.level, true).Open(name, base64.RawURLEncoding.EncodeToString(raw)); !errors.Is(err, errSeal) {
-				t.Errorf("as the other version: %v", err)
+				t.Errorf("Open with the other version byte = %v, want errSeal", err)
 			}
 		})
 	}
@@ -192,7 +195,7 @@ func FuzzToken(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in string) {
 		got, err := s.Open(name, in)
 		if err == nil && (in != text || got.Engine != testToken().Engine) {
-			t.Errorf("%q was opened as %+v", in, got)
+			t.Errorf("Open(%q) = %+v, want an error for all but the sealed cookie", in, got)
 		}
 	})
 }
@@ -208,18 +211,20 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// TestNoChangedCookieIsGood applies many random mutations to a valid cookie. None may open, and neither may the valid cookie under
+// TestMutatedCookiesNeverOpen applies many random mutations to a valid cookie. None may open, and neither may the valid cookie under
 // another name.
-func TestNoChangedCookieIsGood(t *testing.T) {
+func TestMutatedCookiesNeverOpen(t *testing.T) {
 	tries := testtier.Size(20_000, 1_000_000)
 	s := testSealer(0, Key{ID: 7, Key: [32]byte{1}}, Key{ID: 6, Key: [32]byte{2}})
-	good, err := s.Seal("usher", Token{Session: [16]byte{1, 2, 3}, Engine: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "shiny"), Issued: time.Unix(1_800_000_000, 0)})
+	good, err := s.Seal("usher", Token{
+		Session: [16]byte{1, 2, 3}, Engine: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "shiny"), Issued: time.Unix(1_800_000_000, 0),
+	})
 	testkit.OK(t, err)
 	if _, err := s.Open("usher", good); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Open("usher-12345678", good); err == nil {
-		t.Error("it opens as another document's cookie")
+		t.Error("Open under another document's cookie name succeeded, want an error")
 	}
 	const letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_=+/. "
 	r := rand.New(rand.NewPCG(1, 2))
@@ -246,7 +251,7 @@ func TestNoChangedCookieIsGood(t *testing.T) {
 		}
 		if text := string(b); text != good {
 			if got, err := s.Open("usher", text); err == nil {
-				t.Fatalf("%q opens as %+v", text, got)
+				t.Fatalf("Open(%q) = %+v, want an error", text, got)
 			}
 		}
 	}

@@ -35,8 +35,9 @@ func in(groups ...string) func(string) bool {
 	return func(group string) bool { return slices.Contains(groups, group) }
 }
 
-func TestJudge(t *testing.T) {
-	company := grantsOf("finance Finance* group:/Finance user:Ada", "public Public* anyone", "all Wiki signed-in", "hook /hook anyone", "reports /reports/* group:audit")
+func TestJudgeAllowsOnlyGrantedDocumentsAndPaths(t *testing.T) {
+	company := grantsOf("finance Finance* group:/Finance user:Ada", "public Public* anyone",
+		"all Wiki signed-in", "hook /hook anyone", "reports /reports/* group:audit")
 	for _, c := range []struct {
 		name            string
 		grants          []*fsm.Grant
@@ -46,40 +47,40 @@ func TestJudge(t *testing.T) {
 	}{
 		{"a document of a group", company, "eve", "finance", "/doc/Finance2", "Finance2", "finance"},
 		{"a document of a user", company, "ada", "", "/doc/Finance2", "Finance2", "finance"},
-		{"of somebody else", company, "eve", "", "/doc/Finance2", "Finance2", "Finance2"},
-		{"case counts", company, "ada", "", "/doc/finance", "finance", "finance?"},
-		{"no pattern fits", company, "ada", "finance", "/doc/x", "x", "x"},
-		{"of all who are signed in", company, "eve", "", "/", "Wiki", "all"},
-		{"nobody is not signed in", company, "", "", "/", "Wiki", "Wiki"},
-		{"a group without a user is none", company, "", "finance", "/", "Finance", "Finance"},
-		{"of anyone", company, "", "", "/", "Public", "public"},
+		{"a document of another user", company, "eve", "", "/doc/Finance2", "Finance2", "Finance2"},
+		{"case matters", company, "ada", "", "/doc/finance", "finance", "finance?"},
+		{"no pattern matches", company, "ada", "finance", "/doc/x", "x", "x"},
+		{"a document for signed-in users", company, "eve", "", "/", "Wiki", "all"},
+		{"an anonymous user is not signed in", company, "", "", "/", "Wiki", "Wiki"},
+		{"an anonymous user has no groups", company, "", "finance", "/", "Finance", "Finance"},
+		{"a document for anyone", company, "", "", "/", "Public", "public"},
 		{"all documents must be granted", company, "eve", "", "/", "Public Finance", "Finance"},
-		{"in any order", company, "eve", "", "/", "Finance Public", "Finance"},
-		{"and are", company, "ada", "", "/", "Finance Public", "public"},
+		{"documents in another order", company, "eve", "", "/", "Finance Public", "Finance"},
+		{"all documents are granted", company, "ada", "", "/", "Finance Public", "public"},
 		{"no document", company, "eve", "", "/style.css", "", "public"},
-		{"a path that anyone may ask", company, "", "", "/hook", "", "hook"},
+		{"a path for anyone", company, "", "", "/hook", "", "hook"},
 		{"a path of a group", company, "eve", "audit", "/reports/1", "", "reports"},
-		{"of others", company, "ada", "finance", "/reports/1", "", "-"},
-		{"where it begins", company, "ada", "", "/reports", "", "-"},
-		{"in capitals", company, "ada", "audit", "/REPORTS/1", "", "-"},
+		{"a path of another group", company, "ada", "finance", "/reports/1", "", "-"},
+		{"the folder of a path pattern", company, "ada", "", "/reports", "", "-"},
+		{"a path in capitals", company, "ada", "audit", "/REPORTS/1", "", "-"},
 		{"a document does not open a path", company, "ada", "", "/reports/1", "Public", "-"},
 		{"a path does not open a document", company, "eve", "audit", "/reports/1", "Finance", "Finance"},
 		{"both are granted", company, "eve", "audit", "/reports/1", "Public", "public"},
 		{"anyone's path opens nothing else", grantsOf("hook /hook anyone"), "eve", "", "/", "", ""},
-		{"a path of all who are signed in does", grantsOf("hook /hook signed-in"), "eve", "", "/", "", "hook"},
-		{"but not for nobody", grantsOf("hook /hook signed-in"), "", "", "/", "", ""},
+		{"a path for signed-in users opens the rest", grantsOf("hook /hook signed-in"), "eve", "", "/", "", "hook"},
+		{"but not for anonymous users", grantsOf("hook /hook signed-in"), "", "", "/", "", ""},
 		{"an address with a slash at its end", grantsOf("admin /admin group:audit", "all * signed-in"), "eve", "", "/admin/", "", "-"},
-		{"which the group may ask", grantsOf("admin /admin group:audit", "all * signed-in"), "eve", "audit", "/admin/", "", "admin"},
-		{"or without the one of the grant", grantsOf("admin /admin/ group:audit", "all * signed-in"), "eve", "", "/admin", "", "-"},
+		{"the same for the granted group", grantsOf("admin /admin group:audit", "all * signed-in"), "eve", "audit", "/admin/", "", "admin"},
+		{"without the grant's trailing slash", grantsOf("admin /admin/ group:audit", "all * signed-in"), "eve", "", "/admin", "", "-"},
 		{"all addresses", grantsOf("start /* group:audit", "all * signed-in"), "eve", "", "/", "", "-"},
 		{"the first address", grantsOf("start / group:audit", "all * signed-in"), "eve", "", "/", "", "-"},
 		{"not the others", grantsOf("start / group:audit", "all * signed-in"), "eve", "", "/x", "", "all"},
 		{"other letters in capitals", grantsOf("check /prüfung/* group:audit", "all * signed-in"), "eve", "", "/PRÜFUNG/1", "", "-"},
 		{"a slash after a document", grantsOf("folder Finance/* anyone"), "eve", "", "/", "Finance/", "Finance/"},
-		{"or before it", grantsOf("folder */Finance anyone"), "eve", "", "/", "/Finance", "/Finance"},
-		{"which may be there", grantsOf("a Finance anyone"), "eve", "", "/", "/Finance/", "a"},
+		{"a slash before a document", grantsOf("folder */Finance anyone"), "eve", "", "/", "/Finance", "/Finance"},
+		{"surrounding slashes are ignored", grantsOf("a Finance anyone"), "eve", "", "/", "/Finance/", "a"},
 		{"without grants", nil, "ada", "finance", "/", "", ""},
-		{"of another application", []*fsm.Grant{{Name: "a", Application: "wiki", Document: "*", To: []string{"anyone"}}}, "ada", "", "/", "", ""},
+		{"a grant of another application", []*fsm.Grant{{Name: "a", Application: "wiki", Document: "*", To: []string{"anyone"}}}, "ada", "", "/", "", ""},
 	} {
 		set := New(c.grants, fsm.DefaultApplication, names(false))
 		q := &Request{Path: []byte(c.path)}
@@ -88,8 +89,9 @@ func TestJudge(t *testing.T) {
 		}
 		who := set.Holder(c.user, in(strings.Fields(c.groups)...))
 		a := who.Judge(q)
-		if many := who.ForMany().Judge(q); (many.By == "") != (a.By == "") || many.Path != a.Path || string(many.Document) != string(a.Document) {
-			t.Errorf("%s: among many it is %+v, alone %+v", c.name, many, a)
+		if many := who.ForMany().Judge(q); (many.By == "") != (a.By == "") ||
+			many.Path != a.Path || string(many.Document) != string(a.Document) {
+			t.Errorf("%s: ForMany().Judge = %+v, want the same decision as Judge, %+v", c.name, many, a)
 		}
 		got := a.By
 		switch {
@@ -100,24 +102,24 @@ func TestJudge(t *testing.T) {
 		}
 		if c.want == "finance?" { // Expect a denial for a document that has the same name as a grant.
 			if a.By != "" || string(a.Document) != "finance" {
-				t.Errorf("%s: %+v", c.name, a)
+				t.Errorf("%s: Judge = %+v, want the document finance denied", c.name, a)
 			}
 			continue
 		}
 		if got != c.want || (a.By != "") != (a.By == c.want && c.want != "") {
-			t.Errorf("%s: %+v, want %q", c.name, a, c.want)
+			t.Errorf("%s: Judge = %+v, want %q", c.name, a, c.want)
 		}
 	}
 }
 
-func TestCaseOfDocuments(t *testing.T) {
+func TestDocumentGrantsCanIgnoreCase(t *testing.T) {
 	h := New(grantsOf(`f Finance\Über* user:ada`), fsm.DefaultApplication, names(true)).Holder("ada", nil)
 	if a := h.Judge(&Request{Documents: [][]byte{[]byte("finance/übersicht")}}); a.By != "f" {
-		t.Errorf("%+v", a)
+		t.Errorf("Judge(finance/übersicht) = %+v, want it allowed by grant f", a)
 	}
 }
 
-func TestGroup(t *testing.T) {
+func TestGroupNormalizesSpellingsOfTheSameName(t *testing.T) {
 	for _, same := range [][]string{
 		{"finance", "Finance", "/finance", " FINANCE "},
 		{"CN=Finance,OU=Groups,DC=corp,DC=example", "cn=finance, ou=groups, dc=corp, dc=example", "cn = finance,ou=groups,DC=corp,dc=example"},
@@ -127,21 +129,22 @@ func TestGroup(t *testing.T) {
 	} {
 		for _, name := range same {
 			if Group(name) != Group(same[0]) {
-				t.Errorf("%q and %q are two groups", name, same[0])
+				t.Errorf("Group(%q) differs from Group(%q), want them equal", name, same[0])
 			}
 		}
 		if same[0] != "finance" && Group(same[0]) == Group("finance") {
-			t.Errorf("%q is finance", same[0])
+			t.Errorf("Group(%q) equals Group(finance), want them to differ", same[0])
 		}
 	}
 }
 
-// TestGroupsAreAskedOnce checks that membership in each group is tested only once, because each test costs a hash.
-func TestGroupsAreAskedOnce(t *testing.T) {
+// TestHolderChecksEachGroupOnlyOnce checks that membership in each group is tested only once, because each test costs a hash.
+func TestHolderChecksEachGroupOnlyOnce(t *testing.T) {
 	n := 0
-	New(grantsOf("a a group:x group:y", "b b group:y", "c c group:X"), fsm.DefaultApplication, names(false)).Holder("ada", func(string) bool { n++; return false })
+	set := New(grantsOf("a a group:x group:y", "b b group:y", "c c group:X"), fsm.DefaultApplication, names(false))
+	set.Holder("ada", func(string) bool { n++; return false })
 	if n != 2 {
-		t.Errorf("%d questions", n)
+		t.Errorf("Holder checked membership %d times, want 2", n)
 	}
 }
 
@@ -154,13 +157,12 @@ func FuzzFits(f *testing.F) {
 			return
 		}
 		if got, want := matches(pattern, []byte(name), false), rules.Matches(pattern, name); got != want {
-			t.Errorf("%q fits %q: %v, and for rules %v", name, pattern, got, want)
+			t.Errorf("name %q, pattern %q: matches = %v, want %v as from rules.Matches", name, pattern, got, want)
 		}
 	})
 }
 
-// TestIndex checks that the prefix index finds the same matches as trying every pattern.
-func TestIndex(t *testing.T) {
+func TestPrefixIndexAgreesWithTryingEveryPattern(t *testing.T) {
 	var patterns, names []string
 	for _, a := range []string{"", "a", "Ü", "/", "*", "?"} {
 		for _, b := range []string{"", "A", "ü", "*", "?"} {
@@ -189,17 +191,18 @@ func TestJudgeAllocatesNothing(t *testing.T) {
 	h := New(grantsOf("a Finance* user:ada", "r /reports/* user:ada"), fsm.DefaultApplication, names(false)).Holder("ada", nil)
 	q := &Request{Documents: [][]byte{[]byte("Finance 2026")}, Path: []byte("/reports/2026/Finance")}
 	if n := testing.AllocsPerRun(100, func() { h.Judge(q) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("Judge made %v allocations, want 0", n)
 	}
 }
 
-func TestClosed(t *testing.T) {
+func TestClosedListsDocumentsThatAPatternDoesNotCover(t *testing.T) {
 	keys := []string{"sales", "Finance2030", "wiki:start", "old:sales"}
 	for _, c := range []struct {
 		application, pattern string
 		want                 []string
 	}{
-		{fsm.DefaultApplication, "Finance*", []string{"sales", "old:sales"}}, {fsm.DefaultApplication, "", []string{"sales", "Finance2030", "old:sales"}},
+		{fsm.DefaultApplication, "Finance*", []string{"sales", "old:sales"}},
+		{fsm.DefaultApplication, "", []string{"sales", "Finance2030", "old:sales"}},
 		{fsm.DefaultApplication, "*", nil}, {"wiki", "a*", []string{"start"}},
 	} {
 		if got := Closed(c.application, c.pattern, keys, []string{"wiki"}); !slices.Equal(got, c.want) {
@@ -208,8 +211,7 @@ func TestClosed(t *testing.T) {
 	}
 }
 
-// TestManyGrants checks that a grant works regardless of how many others there are.
-func TestManyGrants(t *testing.T) {
+func TestEachOfManyGrantsApplies(t *testing.T) {
 	var lines []string
 	for i := range 200 {
 		lines = append(lines, fmt.Sprintf("g%d doc%d user:%c", i, i, 'a'+rune(i%3)))
@@ -239,7 +241,8 @@ func preview(t *testing.T, v fsm.View, commands ...fsm.Command) fsm.View {
 func newState(t *testing.T, commands ...fsm.Command) fsm.View {
 	t.Helper()
 	return preview(t, fsm.New(fsm.Options{}).View(), append([]fsm.Command{&fsm.InitCluster{
-		UUID: "1", Name: "prod", Node: fsm.Node{ID: "aaaaaaaaaaaaaaaa", Name: "bi-1", Class: "server", Weight: 100, FeatureLevel: fsm.FeatureLevel},
+		UUID: "1", Name: "prod",
+		Node:      fsm.Node{ID: "aaaaaaaaaaaaaaaa", Name: "bi-1", Class: "server", Weight: 100, FeatureLevel: fsm.FeatureLevel},
 		JoinToken: fsm.JoinToken{ID: "jjjjjjjj"}, Token: fsm.Token{ID: "tttttttt"}, DataKey: fsm.DataKey{ID: 1},
 	}}, commands...)...)
 }
@@ -251,26 +254,31 @@ func TestWidenedGrowsLinearly(t *testing.T) {
 		for i := range n + 1 {
 			name := fmt.Sprint("a", i)
 			commands = append(commands, &fsm.PutGrant{Grant: fsm.Grant{Name: name, Path: "/" + name + "/*", To: []string{"user:" + name}}},
-				&fsm.PutRule{Rule: fsm.Rule{Name: name, Action: fsm.RuleOpen, Resource: name + "-*", Condition: "user.name == 'ada'", Priority: i}})
+				&fsm.PutRule{
+					Rule: fsm.Rule{Name: name, Action: fsm.RuleOpen, Resource: name + "-*", Condition: "user.name == 'ada'", Priority: i},
+				})
 		}
 		before := newState(t, commands[2:]...)
 		after := preview(t, before, commands[:2]...)
 		return testing.AllocsPerRun(1, func() {
 			if got := Widened(before, after); len(got) > 0 {
-				t.Errorf("got %v", got)
+				t.Errorf("Widened = %v, want nothing", got)
 			}
 		})
 	}
 	if few, many := allocations(20), allocations(160); many > 10*few {
-		t.Errorf("%v allocations for 20 grants and rules, and %v for 160", few, many)
+		t.Errorf("Widened made %v allocations for 20 grants and rules and %v for 160, want at most ten times as many", few, many)
 	}
 }
 
-func TestRemovedUserFreesItsName(t *testing.T) {
+func TestRemovingAUserWarnsIfItsNameKeepsRights(t *testing.T) {
 	allow := []string{"everybody"}
 	commands := []fsm.Command{
 		&fsm.PutProvider{Provider: fsm.Provider{Name: "own", Kind: fsm.ProviderLocal, Allow: allow}},
-		&fsm.PutProvider{Provider: fsm.Provider{Name: "corp", Kind: fsm.ProviderLDAP, Allow: allow, Directory: fsm.Directory{URLs: []string{"ldaps://corp.example"}, Base: "dc=corp"}}},
+		&fsm.PutProvider{Provider: fsm.Provider{
+			Name: "corp", Kind: fsm.ProviderLDAP, Allow: allow,
+			Directory: fsm.Directory{URLs: []string{"ldaps://corp.example"}, Base: "dc=corp"},
+		}},
 		&fsm.PutGrant{Grant: fsm.Grant{Name: "all", Document: "*", To: []string{"user:Night"}}},
 		&fsm.SetSetting{Key: SettingRoles, Value: "user:root=admin,group:guest=viewer"},
 	}
@@ -284,7 +292,7 @@ func TestRemovedUserFreesItsName(t *testing.T) {
 		before := preview(t, newState(t, commands...), &fsm.SetSetting{Key: settingProvider, Value: c.provider})
 		got := Widened(before, preview(t, before, &fsm.RemoveUser{Name: c.user}))
 		if (len(got) == 1 && got[0].Named && strings.Contains(got[0].Text, c.user)) != c.want {
-			t.Errorf("%+v: got %v", c, got)
+			t.Errorf("Widened after removing %s with provider %s = %v, want a warning about the name: %t", c.user, c.provider, got, c.want)
 		}
 	}
 }

@@ -14,10 +14,10 @@ func FuzzInsert(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name string) {
 		p, err := wire.CompileFilter(insert("(&(a=b)(uid={name}))", name))
 		if err != nil {
-			t.Fatalf("%q: %v", name, err)
+			t.Fatalf("CompileFilter with the name %q: %v", name, err)
 		}
 		if len(p.Children) != 2 || p.Children[1].Tag != wire.FilterEqualityMatch || len(p.Children[1].Children) != 2 {
-			t.Fatalf("%q changes the filter", name)
+			t.Fatalf("inserting %q changed the filter's structure, want one equality match", name)
 		}
 		if got := p.Children[1].Children[1].Data.String(); got != name {
 			t.Errorf("%q is compared as %q", name, got)

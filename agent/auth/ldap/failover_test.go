@@ -30,8 +30,9 @@ func failures() map[string]func(*server) {
 	return all
 }
 
-// TestFailover checks that however the first server fails, the second signs the user in and is preferred from then on.
-func TestFailover(t *testing.T) {
+// TestSignInFailsOverToTheSecondServer checks that however the first server fails, the second signs the user in and is preferred from
+// then on.
+func TestSignInFailsOverToTheSecondServer(t *testing.T) {
 	for name, fail := range failures() {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -43,11 +44,13 @@ func TestFailover(t *testing.T) {
 					s.Lock(func() { s.Binds = nil })
 					u, err := d.SignIn(t.Context(), "ada", "ada pass", func(string) error { counted++; return nil })
 					if err != nil || len(groupNames(u)) != 3 || attempt > 0 && time.Since(began) > 0 {
-						t.Fatalf("attempt %d after %v: %+v, %v", attempt, time.Since(began), u, err)
+						t.Fatalf("SignIn %d took %v and returned %+v, %v, want ada in 3 groups, and no delay the second time",
+							attempt, time.Since(began), u, err)
 					}
 					s.Lock(func() {
-						if sent := slices.DeleteFunc(s.Binds, func(dn string) bool { return dn == ldaptest.ServiceName }); len(sent) > counted {
-							t.Errorf("%d passwords were sent, and %d counted", len(sent), counted)
+						sent := slices.DeleteFunc(s.Binds, func(dn string) bool { return dn == ldaptest.ServiceName })
+						if len(sent) > counted {
+							t.Errorf("%d passwords were sent and %d counted, want each one counted", len(sent), counted)
 						}
 					})
 				}
@@ -56,9 +59,9 @@ func TestFailover(t *testing.T) {
 	}
 }
 
-// TestFailoverOfARecheck checks that a recheck gets past a dead server within two seconds, and that a server that hangs at a later
-// step fails only one recheck.
-func TestFailoverOfARecheck(t *testing.T) {
+// TestRecheckFailsOverWithinTwoSeconds checks that a recheck gets past a dead server within two seconds, and that a server that hangs
+// at a later step fails only one recheck.
+func TestRecheckFailsOverWithinTwoSeconds(t *testing.T) {
 	for name, fail := range failures() {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -83,8 +86,7 @@ func TestFailoverOfARecheck(t *testing.T) {
 	}
 }
 
-// TestServiceAccountInARush checks that concurrent sign-ins send a wrong service account password only once.
-func TestServiceAccountInARush(t *testing.T) {
+func TestConcurrentSignInsSendAWrongServicePasswordOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)
 		d := s.directory(func(c *ldap.Config) {
@@ -98,7 +100,7 @@ func TestServiceAccountInARush(t *testing.T) {
 		all.Wait()
 		s.Lock(func() {
 			if len(s.Binds) != 1 {
-				t.Errorf("%d binds", len(s.Binds))
+				t.Errorf("12 concurrent sign-ins made %d binds, want 1", len(s.Binds))
 			}
 		})
 	})
@@ -112,8 +114,7 @@ func slowly[Conn any](dial func(context.Context, string, string) (Conn, error)) 
 	}
 }
 
-// TestWatch checks that an outage and its end are reported without any further sign-ins.
-func TestWatch(t *testing.T) {
+func TestWatchReportsOutageAndRecoveryWithoutSignIns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)
 		d := s.directory(func(c *ldap.Config) { c.URLs, c.BindPassword = []string{"ldap://localhost"}, "new" })
@@ -121,7 +122,7 @@ func TestWatch(t *testing.T) {
 		time.Sleep(40 * time.Minute)
 		_, _ = d.SignIn(t.Context(), "ada", "ada pass", anyTry)
 		if d.Watch(t.Context()); d.Fault() == "" {
-			t.Fatal("the refusal is not reported")
+			t.Fatal("Fault is empty, want it to report the refused service account")
 		}
 		s.Lock(func() { s.Entries[len(s.Entries)-2].Password = "new" })
 		for ; d.Fault() != "" && time.Now().UTC().Hour() < 3; d.Watch(t.Context()) {
@@ -133,25 +134,24 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-// TestOneLookupIsNoFault checks that one user's failed lookup is not reported as a fault if the directory otherwise works.
-func TestOneLookupIsNoFault(t *testing.T) {
+func TestOneUsersFailedLookupIsNotAFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)
 		s.Entries = append(s.Entries, &ldaptest.Entry{DN: "dc=corp,dc=example"})
 		s.Hangs = map[string]int{firstServer: 4} // the user's bind
 		d := s.directory(func(*ldap.Config) {})
 		if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); err == nil || d.Fault() != "" {
-			t.Errorf("the fault is %q after %v", d.Fault(), err)
+			t.Errorf("Fault = %q after SignIn returned %v, want an error but no fault", d.Fault(), err)
 		}
 		if d.Watch(t.Context()); d.Fault() != "" {
-			t.Errorf("the fault is %q after the check", d.Fault())
+			t.Errorf("Fault after Watch = %q, want none", d.Fault())
 		}
 	})
 }
 
-// TestServiceAccountOfACluster checks that nodes that find the password wrong at different times never add up to a lockout, although users
-// keep signing in. The directory resets its counter 30 minutes after the last wrong password.
-func TestServiceAccountOfACluster(t *testing.T) {
+// TestSeveralNodesNeverLockOutTheServiceAccount checks that nodes that find the password wrong at different times never add up to a
+// lockout, although users keep signing in. The directory resets its counter 30 minutes after the last wrong password.
+func TestSeveralNodesNeverLockOutTheServiceAccount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)
 		var nodes []*ldap.Directory

@@ -22,9 +22,9 @@ func sid(rid byte) string {
 	return "\x01\x02\x00\x00\x00\x00\x00\x05\x15\x00\x00\x00" + string([]byte{rid, 2, 0, 0})
 }
 
-// TestSecurityGroups checks that in Active Directory a user is in the groups that Windows puts into their token. These include the primary
-// group and exclude distribution lists, whether or not the service account may read tokenGroups.
-func TestSecurityGroups(t *testing.T) {
+// TestActiveDirectoryGroupsMatchTheWindowsToken checks that in Active Directory a user is in the groups that Windows puts into their
+// token. These include the primary group and exclude distribution lists, whether or not the service account may read tokenGroups.
+func TestActiveDirectoryGroupsMatchTheWindowsToken(t *testing.T) {
 	for _, readable := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			s := activeDirectory(t)
@@ -48,22 +48,25 @@ func TestSecurityGroups(t *testing.T) {
 			if readable {
 				ada["tokengroups"] = []string{sid(1), sid(2), sid(3)}
 			}
-			u, err := s.directory(func(c *ldap.Config) { c.Allow = []string{"group:Domain Users"} }).SignIn(t.Context(), "ada", "ada pass", anyTry)
+			d := s.directory(func(c *ldap.Config) { c.Allow = []string{"group:Domain Users"} })
+			u, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
 			if err != nil {
-				t.Fatalf("tokenGroups readable %v: %v", readable, err)
+				t.Fatalf("tokenGroups readable %v: SignIn: %v", readable, err)
 			}
 			if got := groupNames(u); !slices.Equal(got, []string{"Domain Users", "finance", "staff"}) {
-				t.Errorf("tokenGroups readable %v: %q", readable, got)
+				t.Errorf("tokenGroups readable %v: groups = %q, want Domain Users, finance and staff", readable, got)
 			}
 		})
 	}
 }
 
-// TestAllKindsOfGroups checks that one kind of membership does not hide another.
-func TestAllKindsOfGroups(t *testing.T) {
+func TestAllKindsOfGroupMembershipAreCombined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		posix := func(name, gid string, members ...string) *ldaptest.Entry {
-			return &ldaptest.Entry{DN: "cn=" + name + groups, Attrs: map[string][]string{"objectclass": {"posixGroup"}, "gidnumber": {gid}, "memberuid": members}}
+			return &ldaptest.Entry{
+				DN:    "cn=" + name + groups,
+				Attrs: map[string][]string{"objectclass": {"posixGroup"}, "gidnumber": {gid}, "memberuid": members},
+			}
 		}
 		s := newServer(t, &ldaptest.Entry{Attrs: map[string][]string{"namingContexts": {"dc=corp,dc=example"}}},
 			person("ada", map[string][]string{"memberof": {"cn=dynamic" + groups, "CN=finance" + groups}, "gidnumber": {"100"}}),
@@ -74,13 +77,14 @@ func TestAllKindsOfGroups(t *testing.T) {
 		u, err := s.directory(nil).SignIn(t.Context(), "ada", "ada pass", anyTry)
 		testkit.OK(t, err)
 		if got := groupNames(u); !slices.Equal(got, []string{"dynamic", "finance", "primary", "unique", "wheel"}) {
-			t.Errorf("%q", got)
+			t.Errorf("groups = %q, want dynamic, finance, primary, unique and wheel", got)
 		}
 	})
 }
 
-// TestPunctuationInNames: companies name entries "Last, First (external)". Such names must not break the search for groups.
-func TestPunctuationInNames(t *testing.T) {
+// TestGroupsAreFoundDespitePunctuationInNames: companies name entries "Last, First (external)". Such names must not break the search
+// for groups.
+func TestGroupsAreFoundDespitePunctuationInNames(t *testing.T) {
 	for _, of := range []func(*testing.T) *server{openDirectory, activeDirectory} {
 		synctest.Test(t, func(t *testing.T) {
 			s := of(t)
@@ -90,17 +94,18 @@ func TestPunctuationInNames(t *testing.T) {
 			outer := groupOf("R&D", team.DN)
 			outer.Attrs["objectcategory"] = []string{"group"}
 			s.Entries = append(s.Entries, team, outer)
-			u, err := s.directory(func(c *ldap.Config) { c.Allow = []string{"group:Sales, EMEA (1)"} }).SignIn(t.Context(), "ada", "ada pass", anyTry)
+			d := s.directory(func(c *ldap.Config) { c.Allow = []string{"group:Sales, EMEA (1)"} })
+			u, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
 			if err != nil || !slices.Equal(groupNames(u), []string{"R&D", "Sales, EMEA (1)"}) {
-				t.Errorf("%+v, %v", u, err)
+				t.Errorf("SignIn = %+v, %v, want the groups R&D and Sales, EMEA (1)", u, err)
 			}
 		})
 	}
 }
 
-// TestGroupsOfAUserNamedByCN: memberUid holds the login name, which need not be in the user's distinguished name. Operators paste
+// TestMemberUIDMatchesAUserNamedByCN: memberUid holds the login name, which need not be in the user's distinguished name. Operators paste
 // the group's distinguished name with other spaces and capitals than the directory has.
-func TestGroupsOfAUserNamedByCN(t *testing.T) {
+func TestMemberUIDMatchesAUserNamedByCN(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)
 		s.Entries[1].DN = "cn=Ada Lovelace" + people
@@ -110,13 +115,13 @@ func TestGroupsOfAUserNamedByCN(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := d.SignIn(t.Context(), "ben", "ben pass", anyTry); kindOf(t, err) != account.NotAllowed {
-			t.Errorf("a user outside the group: %v", err)
+			t.Errorf("SignIn of a user outside the group = %v, want NotAllowed", err)
 		}
 	})
 }
 
-// TestDomainBeforeTheName checks that DOMAIN\ada is ada only if DOMAIN is her domain. Otherwise the password is not sent.
-func TestDomainBeforeTheName(t *testing.T) {
+// TestDomainPrefixMustBeTheUsersDomain checks that DOMAIN\ada is ada only if DOMAIN is her domain. Otherwise the password is not sent.
+func TestDomainPrefixMustBeTheUsersDomain(t *testing.T) {
 	for _, c := range []struct {
 		netBIOS, typed string
 		want           bool
@@ -129,18 +134,20 @@ func TestDomainBeforeTheName(t *testing.T) {
 			const config = "cn=configuration,dc=corp,dc=example"
 			s.Entries[0].Attrs["configurationNamingContext"] = []string{config}
 			domain := func(name, dns string) *ldaptest.Entry {
-				return &ldaptest.Entry{DN: "cn=" + name + ",cn=partitions," + config, Attrs: map[string][]string{"netbiosname": {name}, "dnsroot": {dns}}}
+				return &ldaptest.Entry{
+					DN: "cn=" + name + ",cn=partitions," + config, Attrs: map[string][]string{"netbiosname": {name}, "dnsroot": {dns}},
+				}
 			}
 			if c.netBIOS != "" {
 				s.Entries = append(s.Entries, domain("OTHER", "other.example"), domain(c.netBIOS, "corp.example"))
 			}
 			_, err := s.directory(nil).SignIn(t.Context(), c.typed, "ada pass", anyTry)
 			if (err == nil) != c.want || err != nil && kindOf(t, err) != account.Wrong {
-				t.Errorf("%+v: %v", c, err)
+				t.Errorf("NetBIOS name %q: SignIn(%s) = %v, want success (or else Wrong): %t", c.netBIOS, c.typed, err, c.want)
 			}
 			s.Lock(func() {
 				if slices.Contains(s.Binds, "uid=ada"+people) != c.want {
-					t.Errorf("%+v: binds %q", c, s.Binds)
+					t.Errorf("NetBIOS name %q: SignIn(%s) bound as %q, want ada among them: %t", c.netBIOS, c.typed, s.Binds, c.want)
 				}
 			})
 		})

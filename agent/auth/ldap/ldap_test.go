@@ -33,7 +33,10 @@ func newServer(t *testing.T, entries ...*ldaptest.Entry) *server {
 }
 
 func person(uid string, more map[string][]string) *ldaptest.Entry {
-	e := &ldaptest.Entry{DN: "uid=" + uid + people, Password: uid + " pass", Attrs: map[string][]string{"uid": {uid}, "entryuuid": {"id of " + uid}, "cn": {uid}}}
+	e := &ldaptest.Entry{
+		DN: "uid=" + uid + people, Password: uid + " pass",
+		Attrs: map[string][]string{"uid": {uid}, "entryuuid": {"id of " + uid}, "cn": {uid}},
+	}
 	for name, values := range more {
 		e.Attrs[name] = values
 	}
@@ -49,8 +52,10 @@ func openDirectory(t *testing.T) *server {
 	return newServer(t,
 		&ldaptest.Entry{Attrs: map[string][]string{"namingContexts": {"dc=corp,dc=example"}}},
 		person("ada", map[string][]string{"mail": {"ada@corp.example"}}), person("ben", nil),
-		person("eve", map[string][]string{"nsaccountlock": {"TRUE"}}), person("twin", nil), &ldaptest.Entry{DN: "uid=twin,ou=old,dc=corp,dc=example", Attrs: map[string][]string{"uid": {"twin"}}},
-		groupOf("finance", "uid=ada"+people), groupOf("analysts", "cn=finance"+groups), groupOf("all", "cn=analysts"+groups, "cn=all"+groups),
+		person("eve", map[string][]string{"nsaccountlock": {"TRUE"}}), person("twin", nil),
+		&ldaptest.Entry{DN: "uid=twin,ou=old,dc=corp,dc=example", Attrs: map[string][]string{"uid": {"twin"}}},
+		groupOf("finance", "uid=ada"+people), groupOf("analysts", "cn=finance"+groups),
+		groupOf("all", "cn=analysts"+groups, "cn=all"+groups),
 	)
 }
 
@@ -58,7 +63,8 @@ func openDirectory(t *testing.T) *server {
 func activeDirectory(t *testing.T) *server {
 	user := func(name, control string, more map[string][]string) *ldaptest.Entry {
 		e := person(name, map[string][]string{
-			"samaccountname": {name}, "userprincipalname": {name + "@corp.example"}, "objectguid": {"\x00\xff" + name}, "objectcategory": {"person"}, "objectclass": {"user"},
+			"samaccountname": {name}, "userprincipalname": {name + "@corp.example"},
+			"objectguid": {"\x00\xff" + name}, "objectcategory": {"person"}, "objectclass": {"user"},
 			"useraccountcontrol": {control}, "accountexpires": {"9223372036854775807"},
 		})
 		for name, values := range more {
@@ -74,9 +80,15 @@ func activeDirectory(t *testing.T) *server {
 	finance.Attrs["samaccountname"], analysts.Attrs["samaccountname"] = []string{"finance"}, []string{"analysts"}
 	finance.Attrs["objectcategory"], analysts.Attrs["objectcategory"] = []string{"group"}, []string{"group"}
 	return newServer(t,
-		&ldaptest.Entry{Attrs: map[string][]string{"defaultNamingContext": {"dc=corp,dc=example"}, "namingContexts": {"dc=corp,dc=example", "cn=configuration,dc=corp,dc=example"}, "supportedCapabilities": {"1.2.840.113556.1.4.800"}}},
-		user("ada", "512", nil), user("off", "514", nil), user("gone", "512", map[string][]string{"accountexpires": {"122756256000000000"}}),
-		refused(user("locked", "512", nil), "775"), refused(user("expired", "512", nil), "532"), refused(user("new", "512", nil), "773"), refused(user("closed", "512", nil), "533"),
+		&ldaptest.Entry{Attrs: map[string][]string{
+			"defaultNamingContext":  {"dc=corp,dc=example"},
+			"namingContexts":        {"dc=corp,dc=example", "cn=configuration,dc=corp,dc=example"},
+			"supportedCapabilities": {"1.2.840.113556.1.4.800"},
+		}},
+		user("ada", "512", nil), user("off", "514", nil),
+		user("gone", "512", map[string][]string{"accountexpires": {"122756256000000000"}}),
+		refused(user("locked", "512", nil), "775"), refused(user("expired", "512", nil), "532"),
+		refused(user("new", "512", nil), "773"), refused(user("closed", "512", nil), "533"),
 		refused(user("left", "512", nil), "701"), refused(user("wrong", "512", nil), "52e"), finance, analysts,
 	)
 }
@@ -84,7 +96,8 @@ func activeDirectory(t *testing.T) *server {
 func (s *server) directory(change func(*ldap.Config)) *ldap.Directory {
 	s.t.Helper()
 	c := ldap.Config{
-		URLs: []string{"ldaps://dc1.corp.example"}, BindName: ldaptest.ServiceName, BindPassword: ldaptest.ServicePassword, Allow: []string{account.Everybody}, CA: s.CA, Dial: s.Dial, Now: time.Now,
+		URLs: []string{"ldaps://dc1.corp.example"}, BindName: ldaptest.ServiceName, BindPassword: ldaptest.ServicePassword,
+		Allow: []string{account.Everybody}, CA: s.CA, Dial: s.Dial, Now: time.Now,
 	}
 	if change != nil {
 		change(&c)
@@ -100,13 +113,14 @@ func kindOf(t *testing.T, err error) account.Kind {
 	t.Helper()
 	var e *account.Error
 	if !errors.As(err, &e) {
-		t.Fatalf("%v", err)
+		t.Fatalf("got the error %v, want an *account.Error", err)
 	}
 	return e.Kind
 }
 
-// TestSignIn checks the user and their nested groups for each kind of directory, which must be detected automatically.
-func TestSignIn(t *testing.T) {
+// TestSignInReturnsTheUserWithNestedGroups checks the user and their nested groups for each kind of directory, which must be detected
+// automatically.
+func TestSignInReturnsTheUserWithNestedGroups(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		of     func(*testing.T) *server
@@ -115,17 +129,20 @@ func TestSignIn(t *testing.T) {
 		want   *account.User
 	}{
 		{"a directory", openDirectory, []string{"ada", " Ada "}, nil, &account.User{
-			Subject: "uuid:id of ada", Name: "ada", By: "everybody", Claims: map[string]string{"email": "ada@corp.example", "name": "ada", "preferred_username": "ada"},
+			Subject: "uuid:id of ada", Name: "ada", By: "everybody",
+			Claims: map[string]string{"email": "ada@corp.example", "name": "ada", "preferred_username": "ada"},
 			Groups: []string{"finance", "cn=finance" + groups, "analysts", "cn=analysts" + groups, "all", "cn=all" + groups},
 		}},
 		{"with memberOf", openDirectory, []string{"ada"}, func(s *server) {
 			s.Entries[1].Attrs["memberof"] = []string{"cn=analysts" + groups}
 		}, &account.User{
-			Subject: "uuid:id of ada", Name: "ada", By: "everybody", Claims: map[string]string{"email": "ada@corp.example", "name": "ada", "preferred_username": "ada"},
+			Subject: "uuid:id of ada", Name: "ada", By: "everybody",
+			Claims: map[string]string{"email": "ada@corp.example", "name": "ada", "preferred_username": "ada"},
 			Groups: []string{"analysts", "cn=analysts" + groups, "finance", "cn=finance" + groups, "all", "cn=all" + groups},
 		}},
 		{"Active Directory", activeDirectory, []string{"ada", `CORP\ada`, "ada@corp.example"}, nil, &account.User{
-			Subject: "guid:00ff616461", Name: "ada", By: "everybody", Claims: map[string]string{"name": "ada", "preferred_username": "ada@corp.example"},
+			Subject: "guid:00ff616461", Name: "ada", By: "everybody",
+			Claims: map[string]string{"name": "ada", "preferred_username": "ada@corp.example"},
 			Groups: []string{"finance", "cn=Finance Berlin" + groups, "analysts", "cn=analysts" + groups},
 		}},
 	} {
@@ -141,21 +158,21 @@ func TestSignIn(t *testing.T) {
 					u, err := d.SignIn(t.Context(), typed, "ada pass", func(subject string) error { tried = subject; return nil })
 					testkit.OK(t, err)
 					if diff := cmp.Diff(c.want, u); diff != "" || tried != u.Subject {
-						t.Errorf("%s, tried as %q: %s", typed, tried, diff)
+						t.Errorf("SignIn(%q) called try with %q, want the user's subject; user (-want +got):\n%s", typed, tried, diff)
 					}
 				}
 				u, err := d.Again(t.Context(), c.want.Subject)
 				testkit.OK(t, err)
 				if diff := cmp.Diff(c.want, u); diff != "" {
-					t.Errorf("without a Password: %s", diff)
+					t.Errorf("Again (-want +got):\n%s", diff)
 				}
 			})
 		})
 	}
 }
 
-// TestRefused checks that each reason for a refusal has its own message and that no error reveals a password.
-func TestRefused(t *testing.T) {
+// TestSignInExplainsEachRefusal checks that each reason for a refusal has its own message and that no error reveals a password.
+func TestSignInExplainsEachRefusal(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		of             func(*testing.T) *server
@@ -172,7 +189,7 @@ func TestRefused(t *testing.T) {
 		{"a filter", openDirectory, "x)(uid=ada", "secret", nil, account.Wrong, "no such user", false},
 		{"two of one name", openDirectory, "twin", "twin pass", nil, account.NotAllowed, "more than one", false},
 		{"a closed account", openDirectory, "eve", "eve pass", nil, account.Disabled, "disabled", true},
-		{"who may not come in", openDirectory, "ben", "ben pass", func(c *ldap.Config) { c.Allow = []string{"group:finance"} }, account.NotAllowed, "no group", true},
+		{"not on the allow list", openDirectory, "ben", "ben pass", func(c *ldap.Config) { c.Allow = []string{"group:finance"} }, account.NotAllowed, "no group", true},
 		{"Windows: disabled", activeDirectory, "off", "off pass", nil, account.Disabled, "disabled", true},
 		{"Windows: disabled, as it says itself", activeDirectory, "closed", "secret", nil, account.Disabled, "disabled", true},
 		{"Windows: expired", activeDirectory, "gone", "gone pass", nil, account.Disabled, "expired", true},
@@ -186,12 +203,13 @@ func TestRefused(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := c.of(t)
 				_, err := s.directory(c.change).SignIn(t.Context(), c.typed, c.pass, anyTry)
-				if kindOf(t, err) != c.kind || !strings.Contains(err.Error(), c.want) || c.pass != "" && strings.Contains(err.Error(), c.pass) {
-					t.Errorf("%v", err)
+				if kindOf(t, err) != c.kind || !strings.Contains(err.Error(), c.want) ||
+					c.pass != "" && strings.Contains(err.Error(), c.pass) {
+					t.Errorf("SignIn = %v, want an error of kind %d with %q and without the password", err, c.kind, c.want)
 				}
 				s.Lock(func() {
 					if slices.Contains(s.Binds, "") {
-						t.Error("the directory was asked without a password")
+						t.Error("the directory got an anonymous bind, want none")
 					}
 				})
 			})
@@ -199,48 +217,54 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestAllow checks that group names in the allow list are compared by LDAP's rules.
-func TestAllow(t *testing.T) { synctest.Test(t, testAllow) }
+func TestAllowListComparesGroupsByLDAPRules(t *testing.T) {
+	synctest.Test(t, testAllowListComparesGroupsByLDAPRules)
+}
 
-func testAllow(t *testing.T) {
+func testAllowListComparesGroupsByLDAPRules(t *testing.T) {
 	for allow, want := range map[string]bool{
-		"group:FINANCE": true, "group:all": true, "group:CN=finance, ou=groups,dc=corp,dc=example": true, "group:cn=finance,ou=other,dc=corp,dc=example": false, "group:fin": false,
+		"group:FINANCE": true, "group:all": true, "group:CN=finance, ou=groups,dc=corp,dc=example": true,
+		"group:cn=finance,ou=other,dc=corp,dc=example": false, "group:fin": false,
 	} {
 		d := openDirectory(t).directory(func(c *ldap.Config) { c.Allow = []string{allow} })
 		if u, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); (err == nil) != want || want && u.By != allow {
-			t.Errorf("%s: %v", allow, err)
+			t.Errorf("SignIn with the allow entry %q = %v, want allowed by it: %t", allow, err, want)
 		}
 	}
 }
 
-// TestAgain checks that a recheck without a password detects users who are no longer allowed to sign in.
-func TestAgain(t *testing.T) { synctest.Test(t, testAgain) }
+func TestRecheckDetectsUsersWhoLostAccess(t *testing.T) {
+	synctest.Test(t, testRecheckDetectsUsersWhoLostAccess)
+}
 
-func testAgain(t *testing.T) {
+func testRecheckDetectsUsersWhoLostAccess(t *testing.T) {
 	s := openDirectory(t)
 	d := s.directory(func(c *ldap.Config) { c.Filter = "(&(uid={name})(cn=ada))" })
 	for _, c := range []struct {
 		subject string
 		kind    account.Kind
-	}{{"uuid:id of zoe", account.NotAllowed}, {"uuid:id of ben", account.NotAllowed}, {"dn:uid=ada,dc=other", account.NotAllowed}, {"dn:uid=zoe" + people, account.NotAllowed}, {"", account.NotAllowed}} {
+	}{
+		{"uuid:id of zoe", account.NotAllowed}, {"uuid:id of ben", account.NotAllowed},
+		{"dn:uid=ada,dc=other", account.NotAllowed}, {"dn:uid=zoe" + people, account.NotAllowed}, {"", account.NotAllowed},
+	} {
 		if _, err := d.Again(t.Context(), c.subject); kindOf(t, err) != c.kind {
-			t.Errorf("%s: %v", c.subject, err)
+			t.Errorf("Again(%q) = %v, want an error of kind %d", c.subject, err, c.kind)
 		}
 	}
 	if u, err := d.Again(t.Context(), "dn:uid=ada"+people); err != nil || u.Name != "ada" {
-		t.Errorf("%v, %v", u, err)
+		t.Errorf("Again by DN = %v, %v, want ada", u, err)
 	}
 	s.Lock(func() { s.Entries[1].Attrs["nsaccountlock"] = []string{"TRUE"} })
 	if _, err := d.Again(t.Context(), "uuid:id of ada"); kindOf(t, err) != account.Disabled {
-		t.Error(err)
+		t.Errorf("Again for a locked account = %v, want Disabled", err)
 	}
 }
 
-// TestServers checks that the next server takes over from an unreachable one and is preferred from then on. A wrong service account
-// password must not be retried on other servers.
-func TestServers(t *testing.T) { synctest.Test(t, testServers) }
+func TestWorkingServerIsPreferredAfterFailover(t *testing.T) {
+	synctest.Test(t, testWorkingServerIsPreferredAfterFailover)
+}
 
-func testServers(t *testing.T) {
+func testWorkingServerIsPreferredAfterFailover(t *testing.T) {
 	s := openDirectory(t)
 	s.Down["dc1.corp.example:636"] = true
 	d := s.directory(func(c *ldap.Config) { c.URLs = append(c.URLs, "ldap://dc2.corp.example") })
@@ -258,11 +282,12 @@ the password is correct
 groups: finance, analysts, all
 the user's name in usher is ada, and sign-in is allowed by everybody
 `; said != want {
-		t.Error(cmp.Diff(want, said))
+		t.Errorf("Try reported (-want +got):\n%s", cmp.Diff(want, said))
 	}
 	s.Lock(func() { s.Down["dc1.corp.example:636"], s.Down["dc2.corp.example:389"] = true, true })
-	if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); kindOf(t, err) != account.Unreachable || !strings.Contains(err.Error(), "dc1") || !strings.Contains(err.Error(), "dc2") {
-		t.Error(err)
+	if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); kindOf(t, err) != account.Unreachable ||
+		!strings.Contains(err.Error(), "dc1") || !strings.Contains(err.Error(), "dc2") {
+		t.Errorf("SignIn with both servers down = %v, want Unreachable, naming both", err)
 	}
 }
 
@@ -276,13 +301,14 @@ func testServiceAccountIsNotLocked(t *testing.T) {
 		c.URLs, c.BindPassword, c.Now = append(c.URLs, "ldaps://dc2.corp.example"), "old", func() time.Time { return now }
 	})
 	for range 3 {
-		if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); kindOf(t, err) != account.Unreachable || !strings.Contains(err.Error(), "service account") {
-			t.Error(err)
+		if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); kindOf(t, err) != account.Unreachable ||
+			!strings.Contains(err.Error(), "service account") {
+			t.Errorf("SignIn = %v, want Unreachable, naming the service account", err)
 		}
 	}
 	s.Lock(func() {
 		if len(s.Binds) != 1 {
-			t.Errorf("binds: %q", s.Binds)
+			t.Errorf("three sign-ins bound as %q, want one bind", s.Binds)
 		}
 		s.Entries[len(s.Entries)-1].Password = "old"
 	})
@@ -292,10 +318,11 @@ func testServiceAccountIsNotLocked(t *testing.T) {
 	}
 }
 
-// TestNeverInTheClear checks that passwords are sent only over TLS or to this machine.
-func TestNeverInTheClear(t *testing.T) { synctest.Test(t, testNeverInTheClear) }
+func TestPasswordsAreSentOnlyOverTLSOrLoopback(t *testing.T) {
+	synctest.Test(t, testPasswordsAreSentOnlyOverTLSOrLoopback)
+}
 
-func testNeverInTheClear(t *testing.T) {
+func testPasswordsAreSentOnlyOverTLSOrLoopback(t *testing.T) {
 	for _, c := range []struct {
 		url    string
 		change func(*server)
@@ -322,18 +349,17 @@ func testNeverInTheClear(t *testing.T) {
 		})
 		_, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v", c.url, err)
+			t.Errorf("SignIn at %s = %v, want the error %q", c.url, err, c.want)
 		}
 		s.Lock(func() {
 			if s.Clear != c.clear {
-				t.Errorf("%s: %d binds in the clear", c.url, s.Clear)
+				t.Errorf("%s got %d unencrypted binds, want %d", c.url, s.Clear, c.clear)
 			}
 		})
 	}
 }
 
-// TestOddServers checks the handling of servers that return referrals, never respond, or send too much.
-func TestOddServers(t *testing.T) {
+func TestMisbehavingServersCountAsUnreachable(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
 		change     func(*server)
@@ -349,33 +375,35 @@ func TestOddServers(t *testing.T) {
 				began := time.Now()
 				_, err := s.directory(nil).SignIn(t.Context(), "ada", "ada pass", anyTry)
 				if kindOf(t, err) != account.Unreachable || !strings.Contains(err.Error(), c.want) || time.Since(began) > 15*time.Second {
-					t.Errorf("after %v: %v", time.Since(began), err)
+					t.Errorf("SignIn took %v and returned %v, want Unreachable with %q within 15s", time.Since(began), err, c.want)
 				}
 			})
 		})
 	}
 }
 
-// TestTryFirst checks that the try callback can prevent a password check, and that it is also called for accounts that do not
-// exist.
-func TestTryFirst(t *testing.T) { synctest.Test(t, testTryFirst) }
+// TestTryCallbackCanPreventThePasswordCheck checks that the try callback can prevent a password check, and that it is also called for
+// accounts that do not exist.
+func TestTryCallbackCanPreventThePasswordCheck(t *testing.T) {
+	synctest.Test(t, testTryCallbackCanPreventThePasswordCheck)
+}
 
-func testTryFirst(t *testing.T) {
+func testTryCallbackCanPreventThePasswordCheck(t *testing.T) {
 	s := openDirectory(t)
 	enough := errors.New("enough")
 	for _, name := range []string{"ada", "zoe"} {
 		if _, err := s.directory(nil).SignIn(t.Context(), name, "ada pass", func(string) error { return enough }); !errors.Is(err, enough) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("SignIn(%s) = %v, want the callback's error", name, err)
 		}
 	}
 	s.Lock(func() {
 		if slices.Contains(s.Binds, "uid=ada"+people) {
-			t.Error("the password was tried")
+			t.Error("the directory got a bind for ada, want none")
 		}
 	})
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckRejectsInvalidConfigurations(t *testing.T) {
 	for _, c := range []struct {
 		change func(*ldap.Config)
 		want   string
@@ -390,10 +418,12 @@ func TestCheck(t *testing.T) {
 		{func(c *ldap.Config) { c.Filter = "(uid={name}" }, "not a valid user filter"},
 		{func(c *ldap.Config) { c.Allow = []string{"domain:corp.example"} }, "group:NAME"},
 	} {
-		cfg := ldap.Config{URLs: []string{"ldaps://dc1.corp.example"}, Base: "dc=corp,dc=example", Filter: "(mail={name})", Allow: []string{"everybody"}}
+		cfg := ldap.Config{
+			URLs: []string{"ldaps://dc1.corp.example"}, Base: "dc=corp,dc=example", Filter: "(mail={name})", Allow: []string{"everybody"},
+		}
 		c.change(&cfg)
 		if err := ldap.Check(cfg); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("want %q: %v", c.want, err)
+			t.Errorf("Check = %v, want the error %q", err, c.want)
 		}
 	}
 }

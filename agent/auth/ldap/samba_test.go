@@ -20,9 +20,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestSamba checks the assumptions about Active Directory against a real domain controller. scripts/e2e/samba/run.sh creates one with
-// these users, which locks accounts after ten wrong passwords.
-func TestSamba(t *testing.T) {
+// TestSambaDomainControllerSignsUsersIn checks the assumptions about Active Directory against a real domain controller.
+// scripts/e2e/samba/run.sh creates one with these users, which locks accounts after ten wrong passwords.
+func TestSambaDomainControllerSignsUsersIn(t *testing.T) {
 	testtier.E2E(t, "needs the domain controller that scripts/e2e/samba/run.sh starts")
 	file := os.Getenv("USHER_TEST_CONTROLLER")
 	if file == "" {
@@ -32,7 +32,8 @@ func TestSamba(t *testing.T) {
 	testkit.OK(t, err)
 	const password = "Passw0rd!y"
 	cfg := ldap.Config{
-		URLs: []string{"ldaps://127.0.0.1"}, BindName: "usher@corp.example", BindPassword: password, Allow: []string{"group:analysts"}, CA: string(ca),
+		URLs: []string{"ldaps://127.0.0.1"}, BindName: "usher@corp.example", BindPassword: password,
+		Allow: []string{"group:analysts"}, CA: string(ca),
 		Dial: new(net.Dialer).DialContext, Now: time.Now,
 	}
 	d, err := ldap.New(cfg)
@@ -40,16 +41,17 @@ func TestSamba(t *testing.T) {
 	for _, typed := range []string{"ada", `ACME\ADA`, `corp.example\ada`, "ada@corp.example"} {
 		u, err := d.SignIn(t.Context(), typed, password, anyTry)
 		if err != nil {
-			t.Fatal(typed, err)
+			t.Fatalf("SignIn(%s): %v", typed, err)
 		}
-		if u.Name != "ada" || !strings.HasPrefix(u.Subject, "guid:") || !slices.Contains(u.Groups, "finance") || !slices.Contains(u.Groups, "analysts") {
-			t.Errorf("%s: %+v", typed, u)
+		if u.Name != "ada" || !strings.HasPrefix(u.Subject, "guid:") ||
+			!slices.Contains(u.Groups, "finance") || !slices.Contains(u.Groups, "analysts") {
+			t.Errorf("SignIn(%s) = %+v, want ada with a GUID, in finance and analysts", typed, u)
 		}
 		if got := groupNames(u); !slices.Equal(got, []string{"Domain Users", "Users", "analysts", "finance"}) {
 			t.Errorf("%s is in %q, want the primary group and no distribution list", typed, got)
 		}
 		if again, err := d.Again(t.Context(), u.Subject); err != nil || again.Name != "ada" {
-			t.Errorf("%s, without a password: %+v, %v", typed, again, err)
+			t.Errorf("Again after signing in as %s = %+v, %v, want ada", typed, again, err)
 		}
 	}
 	if err := d.Try(t.Context(), "ada", "", t.Logf); err != nil {
@@ -61,8 +63,10 @@ func TestSamba(t *testing.T) {
 		want       account.Kind
 	}
 	tries := []try{
-		{"ben", password, account.NotAllowed}, {"eve (x)", password, account.NotAllowed}, {"eve (*)", password, account.Wrong}, {"a*", password, account.Wrong},
-		{"off", password, account.Disabled}, {"gone", password, account.Disabled}, {"new", password, account.OldPassword}, {"ada", "", account.Wrong},
+		{"ben", password, account.NotAllowed}, {"eve (x)", password, account.NotAllowed},
+		{"eve (*)", password, account.Wrong}, {"a*", password, account.Wrong},
+		{"off", password, account.Disabled}, {"gone", password, account.Disabled},
+		{"new", password, account.OldPassword}, {"ada", "", account.Wrong},
 		{`CORP\ada`, password, account.Wrong}, {`OTHER\ada`, password, account.Wrong}, // the domain's short name is ACME
 	}
 	for range 9 { // more attempts than doors allow
@@ -74,7 +78,7 @@ func TestSamba(t *testing.T) {
 	}
 	for _, c := range append(tries, try{"ben", password, account.Locked}) {
 		if _, err := d.SignIn(t.Context(), c.name, c.pass, anyTry); kindOf(t, err) != c.want {
-			t.Errorf("%s, %s: %v", c.name, c.pass, err)
+			t.Errorf("SignIn(%q, %q) = %v, want an error of kind %d", c.name, c.pass, err, c.want)
 		}
 	}
 	survivesAnOldPassword(t, cfg)
@@ -100,7 +104,7 @@ func survivesAnOldPassword(t *testing.T, cfg ldap.Config) {
 		_, err = d.SignIn(t.Context(), "ada", right, anyTry)
 	}
 	if err != nil {
-		t.Errorf("with the corrected password: %v", err)
+		t.Errorf("SignIn with the corrected service password: %v", err)
 	}
 }
 
@@ -112,8 +116,9 @@ func knowsTickets(t *testing.T, d *ldap.Directory) {
 	testkit.OK(t, err)
 	keys, err := kerberos.ReadKeytab(file, false)
 	testkit.OK(t, err)
-	if a, known, err := d.Service(t.Context(), service); err != nil || !known || a == nil || !keys.HaveVersion(a.Version) || a.Types != ldap.AES {
-		t.Errorf("%+v, %v, %v; the keytab has %v", a, known, err, keys)
+	if a, known, err := d.Service(t.Context(), service); err != nil || !known ||
+		a == nil || !keys.HaveVersion(a.Version) || a.Types != ldap.AES {
+		t.Errorf("Service = %+v, %v, %v, want an AES account whose key version is in the keytab %v", a, known, err, keys)
 	}
 	var u *account.User
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -138,16 +143,17 @@ func knowsTickets(t *testing.T, d *ldap.Directory) {
 	}))
 	defer s.Close()
 	port := s.URL[strings.LastIndex(s.URL, ":"):]
-	if out, err := exec.Command("curl", "-sS", "--negotiate", "-u", ":", "--resolve", "bi.corp.example"+port+":127.0.0.1", "http://bi.corp.example"+port).CombinedOutput(); err != nil {
+	if out, err := exec.Command("curl", "-sS", "--negotiate", "-u", ":", "--resolve",
+		"bi.corp.example"+port+":127.0.0.1", "http://bi.corp.example"+port).CombinedOutput(); err != nil {
 		t.Fatalf("curl: %v\n%s", err, out)
 	}
 	if u == nil || u.Name != "ada" || !slices.Contains(u.Groups, "analysts") {
-		t.Errorf("by a ticket: %+v", u)
+		t.Errorf("the ticket signed in %+v, want ada in analysts", u)
 	}
 	if _, err := d.Known(t.Context(), "ada", "OTHER.EXAMPLE"); kindOf(t, err) != account.NotAllowed {
-		t.Errorf("of another domain: %v", err)
+		t.Errorf("Known for another domain = %v, want NotAllowed", err)
 	}
 	if _, err := d.Known(t.Context(), "off", "CORP.EXAMPLE"); kindOf(t, err) != account.Disabled {
-		t.Errorf("a closed account: %v", err)
+		t.Errorf("Known for a disabled account = %v, want Disabled", err)
 	}
 }

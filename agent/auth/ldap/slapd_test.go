@@ -49,7 +49,8 @@ ppolicy_use_lockout
 
 // startSlapd runs OpenLDAP's server on a socket in the test's directory. Debian's, as installed or unpacked into a folder:
 //
-//	dpkg-deb -x slapd_*.deb DIR; PATH=$PATH:DIR/usr/sbin LD_LIBRARY_PATH=DIR/usr/lib/x86_64-linux-gnu USHER_TESTS=e2e go test -run Slapd -v ./agent/auth/ldap
+//	dpkg-deb -x slapd_*.deb DIR
+//	PATH=$PATH:DIR/usr/sbin LD_LIBRARY_PATH=DIR/usr/lib/x86_64-linux-gnu USHER_TESTS=e2e go test -run Slapd -v ./agent/auth/ldap
 func startSlapd(t *testing.T) (*server, func(context.Context, string, string) (net.Conn, error)) {
 	t.Helper()
 	testtier.E2E(t, "needs the OpenLDAP server")
@@ -64,8 +65,11 @@ func startSlapd(t *testing.T) (*server, func(context.Context, string, string) (n
 	s := newServer(t) // for its certificate
 	key, err := x509.MarshalPKCS8PrivateKey(s.Cert.PrivateKey)
 	testkit.OK(t, err)
-	conf := strings.NewReplacer("SCHEMA", filepath.Join(root, "etc/ldap/schema"), "MODULES", filepath.Join(root, "usr/lib/ldap"), "DIR", dir).Replace(slapdConf)
-	for name, text := range map[string]string{"slapd.conf": conf, "cert.pem": s.CA, "key.pem": string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))} {
+	conf := strings.NewReplacer("SCHEMA", filepath.Join(root, "etc/ldap/schema"),
+		"MODULES", filepath.Join(root, "usr/lib/ldap"), "DIR", dir).Replace(slapdConf)
+	for name, text := range map[string]string{
+		"slapd.conf": conf, "cert.pem": s.CA, "key.pem": string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})),
+	} {
 		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	testkit.OK(t, os.Mkdir(filepath.Join(dir, "db"), 0o700))
@@ -103,13 +107,13 @@ func addEntries(t *testing.T, c *wire.Conn, entries ...[]string) {
 			r.Attribute(name, strings.Split(value, ";"))
 		}
 		if err := c.Add(r); err != nil {
-			t.Fatalf("%s: %v", e[0], err)
+			t.Fatalf("add %s: %v", e[0], err)
 		}
 	}
 }
 
-// TestSlapd checks the assumptions about directories against a real OpenLDAP server.
-func TestSlapd(t *testing.T) {
+// TestSlapdSignsUsersInAndLocksAccounts checks the assumptions about directories against a real OpenLDAP server.
+func TestSlapdSignsUsersInAndLocksAccounts(t *testing.T) {
 	s, dial := startSlapd(t)
 	raw, err := dial(t.Context(), "", "")
 	testkit.OK(t, err)
@@ -121,29 +125,37 @@ func TestSlapd(t *testing.T) {
 		return []string{"uid=" + uid + people, "objectClass=inetOrgPerson", "cn=" + uid, "sn=" + uid, "userPassword=" + uid + " pass"}
 	}
 	addEntries(t, c,
-		[]string{"dc=corp,dc=example", "objectClass=dcObject;organization", "o=corp"}, []string{"ou=people,dc=corp,dc=example", "objectClass=organizationalUnit"}, []string{"ou=groups,dc=corp,dc=example", "objectClass=organizationalUnit"},
-		[]string{"cn=rules,dc=corp,dc=example", "objectClass=device;pwdPolicy", "pwdAttribute=userPassword", "pwdLockout=TRUE", "pwdMaxFailure=3", "pwdMustChange=TRUE"},
+		[]string{"dc=corp,dc=example", "objectClass=dcObject;organization", "o=corp"},
+		[]string{"ou=people,dc=corp,dc=example", "objectClass=organizationalUnit"},
+		[]string{"ou=groups,dc=corp,dc=example", "objectClass=organizationalUnit"},
+		[]string{
+			"cn=rules,dc=corp,dc=example", "objectClass=device;pwdPolicy", "pwdAttribute=userPassword",
+			"pwdLockout=TRUE", "pwdMaxFailure=3", "pwdMustChange=TRUE",
+		},
 		user("ada"), user("ben"), user("eve"), user("new"), user("o'x (*)"),
-		[]string{"cn=finance" + groups, "objectClass=groupOfNames", "member=uid=ada" + people}, []string{"cn=analysts" + groups, "objectClass=groupOfNames", "member=cn=finance" + groups},
+		[]string{"cn=finance" + groups, "objectClass=groupOfNames", "member=uid=ada" + people},
+		[]string{"cn=analysts" + groups, "objectClass=groupOfNames", "member=cn=finance" + groups},
 	)
 	for uid, change := range map[string][2]string{"eve": {"pwdAccountLockedTime", "000001010000Z"}, "new": {"pwdReset", "TRUE"}} {
 		r := wire.NewModifyRequest("uid="+uid+people, nil)
 		r.Replace(change[0], []string{change[1]})
 		if err := c.Modify(r); err != nil {
-			t.Fatal(uid, err)
+			t.Fatalf("modify %s: %v", uid, err)
 		}
 	}
 	d, err := ldap.New(ldap.Config{
-		URLs: []string{"ldap://dc1.corp.example"}, BindName: ldaptest.ServiceName, BindPassword: ldaptest.ServicePassword, Allow: []string{"group:analysts"}, CA: s.CA, Dial: dial, Now: time.Now,
+		URLs: []string{"ldap://dc1.corp.example"}, BindName: ldaptest.ServiceName, BindPassword: ldaptest.ServicePassword,
+		Allow: []string{"group:analysts"}, CA: s.CA, Dial: dial, Now: time.Now,
 	})
 	testkit.OK(t, err)
 	u, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
 	testkit.OK(t, err)
-	if !strings.HasPrefix(u.Subject, "uuid:") || !slices.Equal(u.Groups, []string{"finance", "cn=finance" + groups, "analysts", "cn=analysts" + groups}) {
-		t.Errorf("%+v", u)
+	if !strings.HasPrefix(u.Subject, "uuid:") ||
+		!slices.Equal(u.Groups, []string{"finance", "cn=finance" + groups, "analysts", "cn=analysts" + groups}) {
+		t.Errorf("SignIn = %+v, want a UUID and the groups finance and analysts", u)
 	}
 	if again, err := d.Again(t.Context(), u.Subject); err != nil || fmt.Sprint(again) != fmt.Sprint(u) {
-		t.Errorf("%+v, %v", again, err)
+		t.Errorf("Again = %+v, %v, want %+v", again, err, u)
 	}
 	for _, c := range []struct {
 		name, pass string
@@ -155,10 +167,10 @@ func TestSlapd(t *testing.T) {
 		{"ada", "1", account.Wrong}, {"ada", "2", account.Wrong}, {"ada", "3", account.Wrong}, {"ada", "ada pass", account.Locked},
 	} {
 		if _, err := d.SignIn(t.Context(), c.name, c.pass, anyTry); kindOf(t, err) != c.want {
-			t.Errorf("%s, %s: %v", c.name, c.pass, err)
+			t.Errorf("SignIn(%q, %q) = %v, want an error of kind %d", c.name, c.pass, err, c.want)
 		}
 	}
 	if _, err := d.Again(t.Context(), u.Subject); err != nil {
-		t.Errorf("others could sign her out: %v", err)
+		t.Errorf("Again after others guessed the password = %v, want the user to stay signed in", err)
 	}
 }

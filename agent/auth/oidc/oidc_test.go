@@ -39,7 +39,8 @@ func open(t *testing.T, change func(*oidc.Config)) (*oidctest.Provider, client) 
 	})
 	browser := &http.Client{Transport: direct, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	cfg := oidc.Config{
-		Issuer: p.Issuer, ClientID: "usher", Secret: "secret", Scopes: []string{"profile"}, NameClaim: "preferred_username", GroupsClaim: "groups",
+		Issuer: p.Issuer, ClientID: "usher", Secret: "secret", Scopes: []string{"profile"},
+		NameClaim: "preferred_username", GroupsClaim: "groups",
 		Allow: []string{oidc.Everybody}, Client: &http.Client{Transport: direct}, Now: time.Now,
 	}
 	if change != nil {
@@ -62,15 +63,15 @@ func signIn(t *testing.T, p client, back oidc.Login) (*oidc.User, error) {
 	_ = resp.Body.Close()
 	at, err := resp.Location()
 	if err != nil {
-		t.Fatalf("%s: %v", resp.Status, err)
+		t.Fatalf("the provider responded with %s (%v), want a redirect", resp.Status, err)
 	}
 	if !strings.HasPrefix(at.String(), redirect) || at.Query().Get("state") != begun.State {
-		t.Fatalf("sent to %s", at)
+		t.Fatalf("the provider redirected to %s, want %s with the same state", at, redirect)
 	}
 	return p.Finish(t.Context(), redirect, at.Query(), back)
 }
 
-func TestSignIn(t *testing.T) {
+func TestSignInReturnsTheUserFromTheToken(t *testing.T) {
 	_, p := open(t, nil)
 	u, err := signIn(t, p, begun)
 	testkit.OK(t, err)
@@ -79,18 +80,17 @@ func TestSignIn(t *testing.T) {
 		Claims: map[string]string{"email": "ada@corp.example", "preferred_username": "ada"},
 	}
 	if diff := cmp.Diff(want, u); diff != "" {
-		t.Error(diff)
+		t.Errorf("user (-want +got):\n%s", diff)
 	}
 	if err := p.Try(t.Context(), redirect); err != nil {
-		t.Errorf("tried without a user: %v", err)
+		t.Errorf("Try = %v, want no error", err)
 	}
 	if got := p.SignOutAddress(t.Context()); !strings.HasSuffix(got, "/end?client_id=usher") {
-		t.Errorf("signs out at %q", got)
+		t.Errorf("SignOutAddress = %q, want the provider's /end?client_id=usher", got)
 	}
 }
 
-// TestWhoMayComeIn checks the allow list: having an account at the provider is not enough.
-func TestWhoMayComeIn(t *testing.T) {
+func TestAllowListAdmitsByGroupOrVerifiedDomain(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		allow string
@@ -102,11 +102,11 @@ func TestWhoMayComeIn(t *testing.T) {
 		{"another group", "group:Finance", nil, false},
 		{"the domain", "domain:Corp.example", nil, true},
 		{"another domain", "domain:example", nil, false},
-		{"an address that nobody has checked", "domain:corp.example", map[string]any{"email_verified": false}, false},
-		{"one of which nothing is said", "domain:corp.example", map[string]any{"email_verified": nil}, false},
+		{"an unverified address", "domain:corp.example", map[string]any{"email_verified": false}, false},
+		{"an address without email_verified", "domain:corp.example", map[string]any{"email_verified": nil}, false},
 		{"a provider that writes true as text", "domain:corp.example", map[string]any{"email_verified": "true"}, true},
 		{"an address with two names", "domain:corp.example", map[string]any{"email": "x@corp.example@evil.example"}, false},
-		{"Google's word", "domain:corp.example", map[string]any{"email": "", "hd": "corp.example"}, true},
+		{"Google's hd claim", "domain:corp.example", map[string]any{"email": "", "hd": "corp.example"}, true},
 		{"no name", "everybody", map[string]any{"preferred_username": ""}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -117,58 +117,58 @@ func TestWhoMayComeIn(t *testing.T) {
 			_, err := signIn(t, p, begun)
 			var e *oidc.Error
 			if (err == nil) != c.ok || err != nil && (!errors.As(err, &e) || e.Kind != oidc.NotAllowed) {
-				t.Errorf("%v", err)
+				t.Errorf("signIn = %v, want success (or else NotAllowed): %t", err, c.ok)
 			}
 		})
 	}
 }
 
-// TestUserInfo covers providers whose ID tokens contain only the subject.
-func TestUserInfo(t *testing.T) {
+// TestMissingClaimsComeFromUserInfo covers providers whose ID tokens contain only the subject.
+func TestMissingClaimsComeFromUserInfo(t *testing.T) {
 	at, p := open(t, nil)
 	at.User, at.Info = map[string]any{"sub": "u1"}, map[string]any{"preferred_username": "ada", "groups": "finance"}
 	if u, err := signIn(t, p, begun); err != nil || u.Name != "ada" || len(u.Groups) != 1 {
-		t.Errorf("%+v, %v", u, err)
+		t.Errorf("signIn = %+v, %v, want ada with one group", u, err)
 	}
 	at.Info["sub"] = "u2"
 	if u, err := signIn(t, p, begun); err == nil {
-		t.Errorf("%+v is somebody else", u)
+		t.Errorf("signIn with the userinfo of another subject = %+v, want an error", u)
 	}
 }
 
-// TestCheckedAddress checks that email_verified may come from the userinfo endpoint, and then applies only to the address given
-// there.
-func TestCheckedAddress(t *testing.T) {
+// TestOnlyAVerifiedEmailAddressIsUsed checks that email_verified may come from the userinfo endpoint, and then applies only to the
+// address given there.
+func TestOnlyAVerifiedEmailAddressIsUsed(t *testing.T) {
 	type all = map[string]any
 	for _, c := range []struct {
 		name        string
 		token, info all
 		want        string // the verified address
 	}{
-		{"told by userinfo", all{"email": "ada@corp.example"}, all{"email": "ada@corp.example", "email_verified": true}, "ada@corp.example"},
+		{"verified by userinfo", all{"email": "ada@corp.example"}, all{"email": "ada@corp.example", "email_verified": true}, "ada@corp.example"},
 		{"both in userinfo", all{}, all{"email": "ada@corp.example", "email_verified": true}, "ada@corp.example"},
 		{"not checked", all{"email": "ada@corp.example"}, all{"email": "ada@corp.example", "email_verified": false}, ""},
 		{"another one is checked", all{"email": "ada@corp.example"}, all{"email": "ada@evil.example", "email_verified": true}, "ada@evil.example"},
-		{"checked is one that nobody names", all{"email_verified": true}, all{"email": "ada@corp.example"}, ""},
+		{"a verification without an address", all{"email_verified": true}, all{"email": "ada@corp.example"}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.token["sub"], c.token["preferred_username"], c.token["groups"] = "u1", "ada", "finance"
 			at, p := open(t, func(cfg *oidc.Config) { cfg.NameClaim = "email" })
 			at.User, at.Info = c.token, c.info
 			if u, err := signIn(t, p, begun); (err == nil) != (c.want != "") || err == nil && u.Name != c.want {
-				t.Errorf("by name: %+v, %v", u, err)
+				t.Errorf("signIn named by email = %+v, %v, want the name %q", u, err, c.want)
 			}
 			at, p = open(t, func(cfg *oidc.Config) { cfg.Allow = []string{"domain:corp.example"} })
 			at.User, at.Info = c.token, c.info
 			if u, err := signIn(t, p, begun); (err == nil) != strings.HasSuffix(c.want, "@corp.example") {
-				t.Errorf("by domain: %+v, %v", u, err)
+				t.Errorf("signIn allowed by domain = %+v, %v, want success only if %q is in corp.example", u, err, c.want)
 			}
 		})
 	}
 }
 
-// TestNotBelieved sends invalid responses, each of which would be accepted if one check were missing.
-func TestNotBelieved(t *testing.T) {
+// TestInvalidResponsesAndTokensAreRejected sends invalid responses, each of which would be accepted if one check were missing.
+func TestInvalidResponsesAndTokensAreRejected(t *testing.T) {
 	token := func(header, claim string, value any) func(*oidctest.Provider) {
 		return func(p *oidctest.Provider) {
 			p.Change = func(h, c map[string]any) {
@@ -193,16 +193,16 @@ func TestNotBelieved(t *testing.T) {
 	}{
 		{"another audience", token("", "aud", "wiki"), begun, oidc.Unbelieved},
 		{"made for another client", token("", "azp", "wiki"), begun, oidc.Unbelieved},
-		{"several audiences, made for nobody", token("", "aud", []string{"usher", "wiki"}), begun, oidc.Unbelieved},
+		{"several audiences without azp", token("", "aud", []string{"usher", "wiki"}), begun, oidc.Unbelieved},
 		{"another issuer", token("", "iss", "https://evil.example"), begun, oidc.Unbelieved},
 		{"another nonce", token("", "nonce", "other"), begun, oidc.Unbelieved},
 		{"no nonce", token("", "nonce", ""), begun, oidc.Unbelieved},
 		{"no signature", token("alg", "", "none"), begun, oidc.Unbelieved},
 		{"another algorithm", token("alg", "", "HS256"), begun, oidc.Unbelieved},
-		{"over", token("", "exp", 1), begun, oidc.Unbelieved},
-		{"nobody", token("", "sub", ""), begun, oidc.Unbelieved},
+		{"expired", token("", "exp", 1), begun, oidc.Unbelieved},
+		{"no subject", token("", "sub", ""), begun, oidc.Unbelieved},
 		{"answered by another provider", answer("iss", "https://evil.example"), begun, oidc.Unbelieved},
-		{"answered by nobody knows whom", func(p *oidctest.Provider) {
+		{"a response without the promised issuer", func(p *oidctest.Provider) {
 			p.About = func(d map[string]any) { d["authorization_response_iss_parameter_supported"] = true }
 		}, begun, oidc.Unbelieved},
 		{"a code of another login", answer("code", "other"), begun, oidc.Unbelieved},
@@ -224,15 +224,14 @@ func TestNotBelieved(t *testing.T) {
 			u, err := signIn(t, p, c.back)
 			var e *oidc.Error
 			if !errors.As(err, &e) || e.Kind != c.kind {
-				t.Fatalf("%+v, %v", u, err)
+				t.Fatalf("signIn = %+v, %v, want an error of kind %d", u, err, c.kind)
 			}
 			t.Log(err)
 		})
 	}
 }
 
-// TestDiscovery checks that problems with a provider's URL or discovery document produce helpful errors.
-func TestDiscovery(t *testing.T) {
+func TestInvalidDiscoveryDocumentsAreExplained(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		about func(map[string]any)
@@ -248,7 +247,7 @@ func TestDiscovery(t *testing.T) {
 			at, p := open(t, nil)
 			at.About = c.about
 			if _, err := p.Address(t.Context(), redirect, begun); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%.300v", err)
+				t.Errorf("Address = %.300v, want an error with %q", err, c.want)
 			}
 		})
 	}
@@ -259,13 +258,13 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestProviderThatHangs checks that callers wait no longer than their deadline, and signed-in users hardly at all.
-func TestProviderThatHangs(t *testing.T) {
+// TestHangingProviderBarelyDelaysSignedInUsers checks that callers wait no longer than their deadline, and signed-in users hardly at all.
+func TestHangingProviderBarelyDelaysSignedInUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at := oidctest.New("https://corp.example", "usher", "secret", redirect)
 		var answers atomic.Bool
 		var asked atomic.Int64
-		p := oidc.New(oidc.Config{Issuer: at.Issuer, ClientID: "usher", Now: time.Now, Client: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+		hanging := roundTrip(func(r *http.Request) (*http.Response, error) {
 			asked.Add(1)
 			if !answers.Load() {
 				<-r.Context().Done()
@@ -274,32 +273,33 @@ func TestProviderThatHangs(t *testing.T) {
 			w := httptest.NewRecorder()
 			at.ServeHTTP(w, r)
 			return w.Result(), nil
-		})}})
+		})
+		p := oidc.New(oidc.Config{Issuer: at.Issuer, ClientID: "usher", Now: time.Now, Client: &http.Client{Transport: hanging}})
 		check := func(who string, address func(context.Context, string, oidc.Login) (string, error), wait time.Duration, ok bool) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 			defer cancel()
 			began := time.Now()
 			if _, err := address(ctx, redirect, begun); (err == nil) != ok || time.Since(began) != wait {
-				t.Errorf("%s: after %s: %v", who, time.Since(began), err)
+				t.Errorf("%s: waited %s and got %v, want %s and success: %t", who, time.Since(began), err, wait, ok)
 			}
 		}
-		check("somebody new", p.Address, 4*time.Second, false)
+		check("a new user", p.Address, 4*time.Second, false)
 		check("a user who is signed in", p.AddressSoon, time.Second, false)
 		check("the next one", p.AddressSoon, 0, false)
 		time.Sleep(30 * time.Second)
 		if check("one after half a minute", p.AddressSoon, 0, false); asked.Load() != 1 {
-			t.Errorf("asked %d times", asked.Load())
+			t.Errorf("the provider got %d requests, want 1", asked.Load())
 		}
 		answers.Store(true)
-		check("somebody new once it answers", p.Address, 0, true)
+		check("a new user once it responds", p.Address, 0, true)
 		time.Sleep(30 * time.Second)
 		check("a user after a minute", p.AddressSoon, 0, true)
 	})
 }
 
-// TestTry checks that a wrong secret is detected, even at providers that check the code before the client.
-func TestTry(t *testing.T) {
+// TestTryDetectsAWrongClientSecret checks that a wrong secret is detected, even at providers that check the code before the client.
+func TestTryDetectsAWrongClientSecret(t *testing.T) {
 	codeFirst := func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path != "/token" {
 			return false
@@ -317,19 +317,21 @@ func TestTry(t *testing.T) {
 		at, p := open(t, func(cfg *oidc.Config) { cfg.Secret = c.secret })
 		at.Serve = c.serve
 		if err := p.Try(t.Context(), redirect); (err == nil) != c.ok {
-			t.Errorf("secret %s, code first %v: %v", c.secret, c.serve != nil, err)
+			t.Errorf("secret %s, code first %v: Try = %v, want success: %t", c.secret, c.serve != nil, err, c.ok)
 		}
 	}
 }
 
-func TestCheckIssuer(t *testing.T) {
+func TestCheckIssuerRequiresHTTPSExceptOnLoopback(t *testing.T) {
 	for issuer, ok := range map[string]bool{
-		"https://login.example.com": true, "https://login.example.com/realms/corp": true, "http://127.0.0.1:5556/dex": true, "http://localhost:8080": true,
-		"http://login.example.com": false, "login.example.com": false, "": false, "https://a:b@login.example.com": false, "https://login.example.com?x": false,
+		"https://login.example.com": true, "https://login.example.com/realms/corp": true,
+		"http://127.0.0.1:5556/dex": true, "http://localhost:8080": true,
+		"http://login.example.com": false, "login.example.com": false, "": false,
+		"https://a:b@login.example.com": false, "https://login.example.com?x": false,
 		"http://localhost.example.com": false,
 	} {
 		if err := oidc.CheckIssuer(issuer); (err == nil) != ok {
-			t.Errorf("%q: %v", issuer, err)
+			t.Errorf("CheckIssuer(%q) = %v, want valid: %t", issuer, err, ok)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func wantError(t *testing.T, name string, err error, kind oidc.Kind, text string
 	}
 }
 
-func TestDomainsAtGoogleAndMicrosoft(t *testing.T) {
+func TestDomainCheckUsesGoogleAndMicrosoftClaims(t *testing.T) {
 	const google, entra, email = "https://accounts.google.com", "https://login.corp.example", "ada@corp.example"
 	for _, c := range []struct {
 		name, issuer string
@@ -75,7 +75,7 @@ func TestDomainsAtGoogleAndMicrosoft(t *testing.T) {
 	}
 }
 
-func TestGroupOverage(t *testing.T) {
+func TestGroupOverageIsExplainedIfGroupsAreNeeded(t *testing.T) {
 	for name, claims := range map[string]object{
 		"_claim_names": {"_claim_names": object{"groups": "src1"}, "_claim_sources": object{"src1": object{"endpoint": "https://graph.example/x"}}},
 		"hasgroups":    {"hasgroups": true},
@@ -85,24 +85,24 @@ func TestGroupOverage(t *testing.T) {
 			at.User = ada(claims)
 			_, err := signIn(t, p, begun)
 			if wantError(t, name, err, oidc.NotAllowed, want); err != nil && strings.Contains(err.Error(), "0 groups") {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: signIn = %v, want no claim that the user has 0 groups", name, err)
 			}
 		}
 	}
 }
 
-func TestIssuerForAllTenants(t *testing.T) {
+func TestMultiTenantIssuerIsRejectedWithAHint(t *testing.T) {
 	at, p := open(t, nil)
 	at.About = func(d object) { d["issuer"] = "https://login.corp.example/{tenantid}/v2.0" }
 	_, err := p.Address(t.Context(), redirect, begun)
 	wantError(t, "discovered", err, oidc.Unreachable, "https://login.corp.example/TENANT-ID/v2.0")
 	if oidc.CheckIssuer("https://login.corp.example/{tenantid}/v2.0") == nil {
-		t.Error("the placeholder is accepted as an issuer")
+		t.Error("CheckIssuer accepted the {tenantid} placeholder, want an error")
 	}
 }
 
-// TestFailingUserInfo covers AD FS, whose userinfo endpoint refuses the access tokens of most applications.
-func TestFailingUserInfo(t *testing.T) {
+// TestFailingUserInfoMattersOnlyIfClaimsAreNeeded covers AD FS, whose userinfo endpoint refuses the access tokens of most applications.
+func TestFailingUserInfoMattersOnlyIfClaimsAreNeeded(t *testing.T) {
 	for _, c := range []struct {
 		name, allow string
 		token       object
@@ -128,7 +128,7 @@ func TestFailingUserInfo(t *testing.T) {
 	wantError(t, "an outage must not take the groups away", err, oidc.Unreachable, "userinfo")
 }
 
-func TestExpiredSecret(t *testing.T) {
+func TestExpiredSecretIsReportedWithoutRevealingIt(t *testing.T) {
 	const body = `{"error": "invalid_client", "error_description": "AADSTS7000222: the key hunter2 has expired"}`
 	for _, path := range []string{"/token", "/revoke"} {
 		at, p := open(t, func(cfg *oidc.Config) { cfg.Secret = "hunter2" })
@@ -137,7 +137,7 @@ func TestExpiredSecret(t *testing.T) {
 	}
 }
 
-func TestFormsOfGroups(t *testing.T) {
+func TestGroupsAreReadFromNestedAndMixedClaims(t *testing.T) {
 	want := []string{"finance"}
 	for _, c := range []struct {
 		claim       string
@@ -157,12 +157,12 @@ func TestFormsOfGroups(t *testing.T) {
 		at, p := open(t, func(cfg *oidc.Config) { cfg.GroupsClaim = c.claim })
 		at.User, at.Info = ada(c.token), c.info
 		if u, err := signIn(t, p, begun); err != nil || !slices.Equal(u.Groups, c.want) {
-			t.Errorf("%s in %v and %v: %+v, %v", c.claim, c.token, c.info, u, err)
+			t.Errorf("claim %s in %v and %v: signIn = %+v, %v, want the groups %q", c.claim, c.token, c.info, u, err, c.want)
 		}
 	}
 }
 
-func TestUnknownCurveInKeySet(t *testing.T) {
+func TestUnknownCurvesInTheKeySetAreIgnored(t *testing.T) {
 	at, p := open(t, nil)
 	w := httptest.NewRecorder()
 	at.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/keys", nil))
@@ -171,7 +171,8 @@ func TestUnknownCurveInKeySet(t *testing.T) {
 	}
 	testkit.OK(t, json.Unmarshal(w.Body.Bytes(), &set))
 	zero := strings.Repeat("A", 43)
-	set.Keys = append([]object{{"kty": "EC", "crv": "secp256k1", "x": zero, "y": zero}, {"kty": "OKP", "crv": "Ed448", "x": zero}}, set.Keys...)
+	set.Keys = append([]object{{"kty": "EC", "crv": "secp256k1", "x": zero, "y": zero}, {"kty": "OKP", "crv": "Ed448", "x": zero}},
+		set.Keys...)
 	body, err := json.Marshal(set)
 	testkit.OK(t, err)
 	at.Serve = respond("/keys", http.StatusOK, string(body))
@@ -180,8 +181,8 @@ func TestUnknownCurveInKeySet(t *testing.T) {
 	}
 }
 
-// TestKeyIsReplacedWithoutNotice covers providers that sign with a new key as soon as they publish it.
-func TestKeyIsReplacedWithoutNotice(t *testing.T) {
+// TestNewSigningKeyIsAcceptedAtOnce covers providers that sign with a new key as soon as they publish it.
+func TestNewSigningKeyIsAcceptedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at, p := open(t, nil)
 		for range 2 {
@@ -203,13 +204,14 @@ func FuzzClaims(f *testing.F) {
 			return
 		}
 		if u, err := signIn(t, p, begun); err == nil && (u.Name == "" || !slices.Contains(u.Groups, "finance")) {
-			t.Errorf("admitted %+v", u)
+			t.Errorf("signIn admitted %+v, want only named users in finance", u)
 		}
 	})
 }
 
-// TestLastAttempt checks which failures the operator has to fix, and which of them the cluster's status reports.
-func TestLastAttempt(t *testing.T) {
+// TestFailuresAreClassifiedAsProblemsOrFaults checks which failures the operator has to fix, and which of them the cluster's status
+// reports.
+func TestFailuresAreClassifiedAsProblemsOrFaults(t *testing.T) {
 	answer := func(name, value string) func(*oidctest.Provider) {
 		return func(p *oidctest.Provider) { p.Answer = func(q url.Values) { q.Set(name, value) } }
 	}
@@ -239,7 +241,8 @@ func TestLastAttempt(t *testing.T) {
 			_, err := signIn(t, p, begun)
 			last := p.LastAttempt()
 			if (last.Problem == "") != (c.problem == "") || !strings.Contains(last.Problem, c.problem) || (p.Fault() != "") != c.fault {
-				t.Errorf("%s: %+v with the fault %q after %v", c.name, last, p.Fault(), err)
+				t.Errorf("%s: LastAttempt = %+v and Fault = %q after %v, want the problem %q and a fault: %t",
+					c.name, last, p.Fault(), err, c.problem, c.fault)
 			}
 			if time.Sleep(5 * time.Minute); p.Fault() != "" {
 				t.Errorf("%s: the fault is still reported after five minutes", c.name)
@@ -248,27 +251,29 @@ func TestLastAttempt(t *testing.T) {
 	}
 }
 
-func TestFaultWhileProviderIsDown(t *testing.T) {
+func TestFaultIsReportedWhileProviderIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at, p := open(t, nil)
-		for _, serve := range []func(http.ResponseWriter, *http.Request) bool{respond("/.well-known/openid-configuration", http.StatusBadGateway, ""), nil} {
+		for _, serve := range []func(http.ResponseWriter, *http.Request) bool{
+			respond("/.well-known/openid-configuration", http.StatusBadGateway, ""), nil,
+		} {
 			at.Serve = serve
 			if _, err := p.Address(t.Context(), redirect, begun); (p.Fault() != "") != (serve != nil) {
-				t.Errorf("the fault is %q after %v", p.Fault(), err)
+				t.Errorf("Fault = %q after Address returned %v, want a fault: %t", p.Fault(), err, serve != nil)
 			}
 			time.Sleep(10 * time.Second)
 		}
 	})
 }
 
-// TestVisitorsDoNotDecideTheFault checks that a visitor can neither raise nor clear a fault, and that one account cannot raise it.
-func TestVisitorsDoNotDecideTheFault(t *testing.T) {
+// TestVisitorsCannotRaiseOrClearAFault checks that a visitor can neither raise nor clear a fault, and that one account cannot raise it.
+func TestVisitorsCannotRaiseOrClearAFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at, p := open(t, func(cfg *oidc.Config) { cfg.Allow = []string{"group:finance"} })
 		check := func(want bool, when string) {
 			t.Helper()
 			if (p.Fault() != "") != want {
-				t.Errorf("%s: the fault is %q", when, p.Fault())
+				t.Errorf("%s: Fault = %q, want a fault: %t", when, p.Fault(), want)
 			}
 		}
 		visit := func() { _, _ = p.Finish(t.Context(), redirect, url.Values{"code": {"odd"}}, begun) }

@@ -12,7 +12,7 @@ import (
 
 const wiki = "https://wiki.example"
 
-func TestHandOver(t *testing.T) {
+func TestHandOverWorksOnlyForItsBrowserHostAndMinute(t *testing.T) {
 	s := sealer(key(1))
 	ask := &Ask{Secret: HashSecret([]byte("of ada's browser")), Address: wiki, Path: "/page?x=1", Tries: 2}
 	ask.Remember(ada())
@@ -20,7 +20,7 @@ func TestHandOver(t *testing.T) {
 	testkit.OK(t, err)
 	got, err := s.OpenAsk(text)
 	if diff := cmp.Diff(ask, got, cmp.AllowUnexported(Ask{})); err != nil || diff != "" {
-		t.Fatal(err, diff)
+		t.Fatalf("OpenAsk returned the error %v and this result (-want +got):\n%s", err, diff)
 	}
 	want := &Answer{Ask: *got, At: now, Pass: ada()}
 	if text, err = s.SealAnswer(want); err != nil {
@@ -28,10 +28,10 @@ func TestHandOver(t *testing.T) {
 	}
 	answer, err := s.OpenAnswer(text)
 	if diff := cmp.Diff(want, answer, cmp.AllowUnexported(Ask{})); err != nil || diff != "" {
-		t.Fatal(err, diff)
+		t.Fatalf("OpenAnswer returned the error %v and this result (-want +got):\n%s", err, diff)
 	}
 	if !answer.Pass.In("finance") {
-		t.Error("the groups are lost on the way")
+		t.Error("the handed-over pass is not in finance, want its groups kept")
 	}
 	for _, c := range []struct {
 		name, secret, address string
@@ -49,57 +49,61 @@ func TestHandOver(t *testing.T) {
 		{"in cleartext", "of ada's browser", "http://wiki.example", 0, false},
 	} {
 		if got := answer.For([]byte(c.secret), c.address, now.Add(c.later)); got != c.want {
-			t.Errorf("%s: %v", c.name, got)
+			t.Errorf("%s: For = %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-func TestHandOverOfAnotherForm(t *testing.T) {
+func TestMalformedHandOversAreRejected(t *testing.T) {
 	s := sealer(key(1))
 	for _, a := range []*Ask{
-		{Address: wiki}, {Address: wiki, Path: "page"}, {Address: wiki, Path: "/" + strings.Repeat("x", MaxPath)}, {Address: strings.Repeat("x", MaxField+1), Path: "/"},
+		{Address: wiki}, {Address: wiki, Path: "page"},
+		{Address: wiki, Path: "/" + strings.Repeat("x", MaxPath)},
+		{Address: strings.Repeat("x", MaxField+1), Path: "/"},
 	} {
 		if _, err := s.SealAsk(a); err == nil {
-			t.Errorf("%.80v is sealed", a)
+			t.Errorf("SealAsk(%.80v) succeeded, want an error", a)
 		}
 	}
 	for kind, open := range map[Kind]func(string) error{
 		Asked:    func(text string) error { _, err := s.OpenAsk(text); return err },
 		Answered: func(text string) error { _, err := s.OpenAnswer(text); return err },
 	} {
-		for _, plain := range []string{"", "\x01", "\x02" + strings.Repeat("\x00", 80), "\x01" + strings.Repeat("\x00", 53), "\x01" + strings.Repeat("\x00", 49) + "\x00\x00\x00\x01/\x00"} {
+		for _, plain := range []string{
+			"", "\x01", "\x02" + strings.Repeat("\x00", 80), "\x01" + strings.Repeat("\x00", 53),
+			"\x01" + strings.Repeat("\x00", 49) + "\x00\x00\x00\x01/\x00",
+		} {
 			text, err := s.Seal(kind, []byte(plain))
 			testkit.OK(t, err)
 			if open(text) == nil {
-				t.Errorf("%q is an %s", plain, kind)
+				t.Errorf("%q opened as kind %s, want an error", plain, kind)
 			}
 		}
 	}
 }
 
-// TestFormerPass checks that a new Pass inherits the previous ID only if it belongs to the same user.
-func TestFormerPass(t *testing.T) {
+func TestNewPassInheritsOnlyTheSameUsersID(t *testing.T) {
 	var ask Ask
 	if got := ask.Former(ada()); got != 0 {
-		t.Errorf("%d, though there was none", got)
+		t.Errorf("Former without an earlier pass = %d, want 0", got)
 	}
 	ask.Remember(ada())
 	again, renamed, bob := ada(), ada(), ada()
 	again.ID, renamed.Name, bob.Subject = 0, "ada.mueller", "00u2"
 	if ask.Former(again) != 77 || ask.Former(renamed) != 0 || ask.Former(bob) != 0 {
-		t.Errorf("%d, %d, %d", ask.Former(again), ask.Former(renamed), ask.Former(bob))
+		t.Errorf("Former for the same, a renamed and another user = %d, %d, %d, want 77, 0, 0",
+			ask.Former(again), ask.Former(renamed), ask.Former(bob))
 	}
 }
 
-// TestLongestAnswer checks that the largest Pass can be handed to another host together with the longest path.
-func TestLongestAnswer(t *testing.T) {
+func TestLargestHandOverFitsInARequestLine(t *testing.T) {
 	s, p := sealer(key(1)), ada()
 	p.Groups = make([]uint64, MaxGroups)
 	a := &Answer{Ask: Ask{Address: wiki, Path: "/" + strings.Repeat("x", MaxPath-1)}, At: now, Pass: p}
 	text, err := s.SealAnswer(a)
 	testkit.OK(t, err)
 	if _, err := s.OpenAnswer(text); err != nil || len(text) > 7<<10 { // The whole request line must stay within the limits of proxies.
-		t.Errorf("%d bytes, %v", len(text), err)
+		t.Errorf("the answer has %d bytes and opens with %v, want at most 7 KiB and no error", len(text), err)
 	}
 }
 

@@ -33,31 +33,32 @@ func ada() *Pass {
 	return p
 }
 
-func TestPass(t *testing.T) {
+func TestPassSurvivesEncodingWithinItsLimits(t *testing.T) {
 	want := ada()
 	b, err := want.Encode()
 	testkit.OK(t, err)
 	got, err := Decode(b)
 	testkit.OK(t, err)
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("Decode (-want +got):\n%s", diff)
 	}
 	if !got.In("finance") || got.In("Finance") || got.In("") {
-		t.Error("the groups are others")
+		t.Errorf("In(finance), In(Finance), In() = %t, %t, %t, want only the first true", got.In("finance"), got.In("Finance"), got.In(""))
 	}
 	other := &Pass{ID: 78, Groups: got.Groups}
 	if other.In("finance") {
-		t.Error("a group has the same mark in every pass")
+		t.Error("the group hashes also match in another pass, want them salted for each pass")
 	}
-	for _, bad := range []*Pass{{Name: strings.Repeat("a", MaxField+1)}, {Groups: make([]uint64, MaxGroups+1)}, {Claims: make([]Claim, maxClaims+1)}} {
+	for _, bad := range []*Pass{
+		{Name: strings.Repeat("a", MaxField+1)}, {Groups: make([]uint64, MaxGroups+1)}, {Claims: make([]Claim, maxClaims+1)},
+	} {
 		if _, err := bad.Encode(); err == nil {
-			t.Error("a pass that is too large is sealed")
+			t.Error("Encode of an oversized pass succeeded, want an error")
 		}
 	}
 }
 
-// TestPassword checks that a Pass renewed without a password keeps the time at which the password was entered.
-func TestPassword(t *testing.T) {
+func TestPassKeepsWhenThePasswordWasEntered(t *testing.T) {
 	want := ada()
 	want.Password = now.Add(-time.Hour)
 	b, err := want.Encode()
@@ -65,24 +66,23 @@ func TestPassword(t *testing.T) {
 	got, err := Decode(b)
 	testkit.OK(t, err)
 	if diff := cmp.Diff(want, got); diff != "" || !got.Began().Equal(want.Password) || !ada().Began().Equal(now) {
-		t.Error(diff)
+		t.Errorf("Began = %v, want %v; Decode (-want +got):\n%s", got.Began(), want.Password, diff)
 	}
 	for n := range b {
 		if _, err := Decode(b[:n]); err == nil && n < 60 {
-			t.Errorf("%d bytes are a pass", n)
+			t.Errorf("Decode of the first %d bytes succeeded, want an error", n)
 		}
 	}
 }
 
-// TestLargestPass checks that a cookie with the maximum number of groups is small enough for browsers.
-func TestLargestPass(t *testing.T) {
+func TestPassWithTheMostGroupsFitsInACookie(t *testing.T) {
 	p := ada()
 	var groups []string
 	for i := range MaxGroups + 7 {
 		groups = append(groups, fmt.Sprint("group ", i))
 	}
 	if left := p.NameGroups(groups); left != 7 {
-		t.Errorf("%d are left out", left)
+		t.Errorf("NameGroups left out %d groups, want 7", left)
 	}
 	b, err := p.Encode()
 	testkit.OK(t, err)
@@ -91,8 +91,8 @@ func TestLargestPass(t *testing.T) {
 	t.Logf("%d bytes", len(text))
 }
 
-// TestKinds checks that no kind is accepted as another, and a session cookie as none, even with the same keys.
-func TestKinds(t *testing.T) {
+// TestSealedValueOpensOnlyAsItsOwnKind checks that no kind is accepted as another, and a session cookie as none, even with the same keys.
+func TestSealedValueOpensOnlyAsItsOwnKind(t *testing.T) {
 	s := sealer(key(1))
 	kinds := []Kind{SignedIn, Begun, State, Asked, Answered}
 	for _, is := range kinds {
@@ -100,7 +100,7 @@ func TestKinds(t *testing.T) {
 		testkit.OK(t, err)
 		for _, as := range kinds {
 			if b, err := s.Open(as, text); (err == nil) != (is == as) || err == nil && string(b) != "hello" {
-				t.Errorf("a %s opens as a %s: %q, %v", is, as, b, err)
+				t.Errorf("a %s opened as a %s gives %q, %v, want hello only for the same kind", is, as, b, err)
 			}
 		}
 	}
@@ -109,12 +109,12 @@ func TestKinds(t *testing.T) {
 	testkit.OK(t, err)
 	for _, as := range kinds {
 		if _, err := s.Open(as, session); err == nil {
-			t.Errorf("a session cookie opens as a %s", as)
+			t.Errorf("a session cookie opened as a %s, want an error", as)
 		}
 	}
 }
 
-func TestKeys(t *testing.T) {
+func TestOpenTellsNewKeysFromRetiredOnes(t *testing.T) {
 	text, err := sealer(key(2), key(1)).Seal(SignedIn, []byte("x"))
 	testkit.OK(t, err)
 	later := sealer(key(1))
@@ -132,15 +132,15 @@ func TestKeys(t *testing.T) {
 		{"another key of that number", sealer(cookie.Key{ID: 2}), errSeal},
 	} {
 		if _, err := c.s.Open(SignedIn, text); !errors.Is(err, c.want) {
-			t.Errorf("%s: %v, want %v", c.name, err, c.want)
+			t.Errorf("%s: Open = %v, want %v", c.name, err, c.want)
 		}
 	}
 	if _, err := sealer().Seal(SignedIn, nil); !errors.Is(err, errNoKeys) {
-		t.Errorf("sealed without a key: %v", err)
+		t.Errorf("Seal without a key = %v, want errNoKeys", err)
 	}
 }
 
-func TestSignOuts(t *testing.T) {
+func TestSignOutsEndPassesByIDUserOrRevision(t *testing.T) {
 	outs := &SignOuts{All: 10, Passes: map[uint64]bool{7: true}, Users: map[string]uint64{"ada": 20}}
 	for _, c := range []struct {
 		id   uint64
@@ -149,11 +149,11 @@ func TestSignOuts(t *testing.T) {
 		want bool
 	}{{1, "bob", 9, true}, {1, "bob", 10, false}, {7, "bob", 30, true}, {1, "ada", 19, true}, {1, "ada", 20, false}} {
 		if got := outs.Ended(c.id, c.user, c.rev); got != c.want {
-			t.Errorf("%+v: %v", c, got)
+			t.Errorf("Ended(%d, %s, %d) = %v, want %v", c.id, c.user, c.rev, got, c.want)
 		}
 	}
 	if (*SignOuts)(nil).Ended(7, "ada", 0) {
-		t.Error("ended without a sign-out")
+		t.Error("Ended without any sign-outs = true, want false")
 	}
 }
 
@@ -171,7 +171,7 @@ func FuzzOpen(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, in string) {
 		if b, err := s.Open(SignedIn, in); err == nil && in != text {
-			t.Errorf("%q was opened as %q", in, b)
+			t.Errorf("Open(%q) = %q, want an error", in, b)
 		}
 	})
 }

@@ -33,8 +33,8 @@ var ours = func() []byte {
 	return key
 }()
 
-// site is a cluster with its provider, in a bubble.
-type site struct {
+// federation is usher's side of SAML (here) together with a fake identity provider (there), in a synctest bubble.
+type federation struct {
 	*testing.T
 	there *samltest.Provider
 	here  *Provider
@@ -42,7 +42,7 @@ type site struct {
 }
 
 // RoundTrip passes the request to the fake provider.
-func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
+func (s *federation) RoundTrip(r *http.Request) (*http.Response, error) {
 	if s.down {
 		return nil, errors.New("connection refused")
 	}
@@ -53,11 +53,14 @@ func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
 
 var there = samltest.New("https://login.example.com")
 
-func bubble(t *testing.T, change func(*Config), f func(*site)) {
+func withFederation(t *testing.T, change func(*Config), f func(*federation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{T: t, there: &samltest.Provider{Address: there.Address, Key: there.Key, Certificate: there.Certificate}}
-		cfg := Config{MetadataURL: s.there.Address + "/metadata", GroupsClaim: "groups", Allow: []string{account.Everybody}, Key: ours, Client: &http.Client{Transport: s}, Now: time.Now}
+		s := &federation{T: t, there: &samltest.Provider{Address: there.Address, Key: there.Key, Certificate: there.Certificate}}
+		cfg := Config{
+			MetadataURL: s.there.Address + "/metadata", GroupsClaim: "groups", Allow: []string{account.Everybody},
+			Key: ours, Client: &http.Client{Transport: s}, Now: time.Now,
+		}
 		if change != nil {
 			change(&cfg)
 		}
@@ -67,12 +70,12 @@ func bubble(t *testing.T, change func(*Config), f func(*site)) {
 }
 
 // signIn performs one sign-in. answer may modify the provider's response.
-func (s *site) signIn(answer func(*samltest.Answer)) (*account.User, error) {
+func (s *federation) signIn(answer func(*samltest.Answer)) (*account.User, error) {
 	s.Helper()
 	return s.send("id-1", s.answer("id-1", answer))
 }
 
-func (s *site) answer(id string, answer func(*samltest.Answer)) string {
+func (s *federation) answer(id string, answer func(*samltest.Answer)) string {
 	s.Helper()
 	s.there.Answer = answer
 	to, err := s.here.Address(context.Background(), callback, account.Login{State: "state", ID: id})
@@ -84,12 +87,12 @@ func (s *site) answer(id string, answer func(*samltest.Answer)) string {
 		s.Fatal(err)
 	}
 	if back != callback || form.Get("RelayState") != "state" {
-		s.Errorf("sent to %s with %q", back, form.Get("RelayState"))
+		s.Errorf("the form posts to %s with the state %q, want the callback and the same state", back, form.Get("RelayState"))
 	}
 	return form.Get("SAMLResponse")
 }
 
-func (s *site) send(id, response string) (*account.User, error) {
+func (s *federation) send(id, response string) (*account.User, error) {
 	return s.here.Read(context.Background(), callback, response, account.Login{ID: id})
 }
 
@@ -101,7 +104,7 @@ func kindOf(err error) account.Kind {
 	return e.Kind
 }
 
-func TestSignIn(t *testing.T) {
+func TestValidResponsesSignTheUserIn(t *testing.T) {
 	for name, answer := range map[string]func(*samltest.Answer){
 		"the assertion is signed": nil,
 		"the response is signed":  func(a *samltest.Answer) { a.SignResponse = true },
@@ -115,18 +118,20 @@ func TestSignIn(t *testing.T) {
 		},
 		"by SHA-512": func(a *samltest.Answer) { a.Method = dsig.RSASHA512SignatureMethod },
 	} {
-		bubble(t, nil, func(s *site) {
+		withFederation(t, nil, func(s *federation) {
 			u, err := s.signIn(answer)
-			want := &account.User{Subject: "ada", Name: "ada", Groups: []string{"finance", "sales"}, By: account.Everybody, Claims: map[string]string{"preferred_username": "ada"}}
+			want := &account.User{
+				Subject: "ada", Name: "ada", Groups: []string{"finance", "sales"}, By: account.Everybody,
+				Claims: map[string]string{"preferred_username": "ada"},
+			}
 			if diff := cmp.Diff(want, u); err != nil || diff != "" {
-				t.Errorf("%s: %v %s", name, err, diff)
+				t.Errorf("%s: signIn returned the error %v and this user (-want +got):\n%s", name, err, diff)
 			}
 		})
 	}
 }
 
-// TestRefused checks that invalid responses are rejected with an explanation.
-func TestRefused(t *testing.T) {
+func TestInvalidResponsesAreRejectedWithAReason(t *testing.T) {
 	other := samltest.New("https://other.example.com")
 	change := func(old, now string) func(*samltest.Answer) {
 		return func(a *samltest.Answer) {
@@ -148,7 +153,10 @@ func TestRefused(t *testing.T) {
 		{"expired", func(a *samltest.Answer) { a.Until = a.Issued.Add(-4 * time.Minute) }, account.Unbelieved, "too old"},
 		{"issued long ago", func(a *samltest.Answer) { a.Issued = a.Issued.Add(-2 * time.Minute) }, account.Unbelieved, "too old"},
 		{"not yet valid", func(a *samltest.Answer) { a.From = a.From.Add(4 * time.Minute) }, account.Unbelieved, "the clock of"},
-		{"for another application", func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }, account.Unreachable, "must be registered there as https://bi.example.com/usher/sign-in/metadata"},
+		{
+			"for another application", func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }, account.Unreachable,
+			"must be registered there as https://bi.example.com/usher/sign-in/metadata",
+		},
 		{"for another recipient", func(a *samltest.Answer) { a.Destination, a.Callback = a.Callback, "https://wiki.example.com" }, account.Unreachable, "for another address"},
 		{"for another destination", func(a *samltest.Answer) { a.Destination = "https://wiki.example.com" }, account.Unreachable, "for another address"},
 		{"to another request", func(a *samltest.Answer) { a.To = "id-2" }, account.Unbelieved, "another request"},
@@ -159,7 +167,11 @@ func TestRefused(t *testing.T) {
 		{"signed with another key, named as ours", func(a *samltest.Answer) { a.Key = other.Key }, account.Unreachable, "not signed correctly"},
 		{"by SHA-1", func(a *samltest.Answer) { a.Method = dsig.RSASHA1SignatureMethod }, account.Unreachable, "SHA-1"},
 		{"changed after it was signed", change(">ada<", ">eve<"), account.Unreachable, "not signed correctly"},
-		{"a group was added", change("<saml:AttributeValue>", "<saml:AttributeValue>admins</saml:AttributeValue><saml:AttributeValue>"), account.Unreachable, "not signed correctly"},
+		{
+			"a group was added",
+			change("<saml:AttributeValue>", "<saml:AttributeValue>admins</saml:AttributeValue><saml:AttributeValue>"),
+			account.Unreachable, "not signed correctly",
+		},
 		{"the provider signs nobody in", func(a *samltest.Answer) { a.Status = "urn:oasis:names:tc:SAML:2.0:status:Responder" }, account.Refused, "Responder"},
 		{"encrypted for somebody else", func(a *samltest.Answer) { a.EncryptFor = other.Certificate }, account.Unreachable, "for another key"},
 		{"a DTD", change("<samlp:Response", `<!DOCTYPE a [<!ENTITY b "eve">]><samlp:Response`), account.Unreachable, "DTD"},
@@ -172,29 +184,30 @@ func TestRefused(t *testing.T) {
 		{"a name that changes", func(a *samltest.Answer) { a.Format = transient }, account.NotAllowed, "transient NameID"},
 		{"no name", func(a *samltest.Answer) { a.NameID = "" }, account.NotAllowed, "names no user"},
 	} {
-		bubble(t, nil, func(s *site) {
+		withFederation(t, nil, func(s *federation) {
 			u, err := s.signIn(c.answer)
 			if u != nil || kindOf(err) != c.kind || !strings.Contains(fmt.Sprint(err), c.want) {
-				t.Errorf("%s: %v, %v", c.name, u, err)
+				t.Errorf("%s: signIn = %v, %v, want an error of kind %d with %q", c.name, u, err, c.kind, c.want)
 			}
 		})
 	}
-	bubble(t, nil, func(s *site) {
-		for _, text := range []string{"", "%", base64.StdEncoding.EncodeToString([]byte("<a")), base64.StdEncoding.EncodeToString([]byte("<a/>"))} {
+	withFederation(t, nil, func(s *federation) {
+		for _, text := range []string{
+			"", "%", base64.StdEncoding.EncodeToString([]byte("<a")), base64.StdEncoding.EncodeToString([]byte("<a/>")),
+		} {
 			if _, err := s.send("id-1", text); kindOf(err) != account.Unreachable {
-				t.Errorf("%q: %v", text, err)
+				t.Errorf("Read(%q) = %v, want Unreachable", text, err)
 			}
 		}
 	})
 }
 
-// TestFault checks that a fault is reported only while it blocks all sign-ins.
-func TestFault(t *testing.T) {
-	bubble(t, nil, func(s *site) {
+func TestFaultIsReportedOnlyWhileAllSignInsFail(t *testing.T) {
+	withFederation(t, nil, func(s *federation) {
 		want := func(when string, reported bool) {
 			s.Helper()
 			if got := s.here.Fault(); (got != "") != reported {
-				s.Errorf("%s: the fault is %q", when, got)
+				s.Errorf("%s: Fault = %q, want a fault: %t", when, got, reported)
 			}
 		}
 		begin := func(ctx context.Context, fails bool) {
@@ -230,15 +243,14 @@ func TestFault(t *testing.T) {
 	})
 }
 
-// TestTakenOnce checks that a response cannot be replayed.
-func TestTakenOnce(t *testing.T) {
-	bubble(t, nil, func(s *site) {
+func TestResponseCannotBeReplayed(t *testing.T) {
+	withFederation(t, nil, func(s *federation) {
 		text := s.answer("id-1", nil)
 		if _, err := s.send("id-1", text); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.send("id-1", text); kindOf(err) != account.Unbelieved || !strings.Contains(err.Error(), "already been used") {
-			t.Error(err)
+			t.Errorf("Read of a used response = %v, want it rejected as already used", err)
 		}
 	})
 }
@@ -279,34 +291,38 @@ func wrapped() map[string]func(xml string) string {
 			good, evil := parts(xml)
 			signature := signatures.FindString(good)
 			inner := strings.Replace(good, signature, "", 1)
-			return strings.Replace(xml, good, strings.Replace(otherID(evil), "</saml:Assertion>", signature+inner+"</saml:Assertion>", 1), 1)
+			return strings.Replace(xml, good,
+				strings.Replace(otherID(evil), "</saml:Assertion>", signature+inner+"</saml:Assertion>", 1), 1)
 		},
 		"in the signature": func(xml string) string {
 			good, evil := parts(xml)
 			signature := signatures.FindString(good)
 			inner := strings.Replace(good, signature, "", 1)
-			return strings.Replace(xml, good, strings.Replace(otherID(evil), "<saml:Subject>", strings.Replace(signature, "</ds:Signature>", "<ds:Object>"+inner+"</ds:Object></ds:Signature>", 1)+"<saml:Subject>", 1), 1)
+			return strings.Replace(xml, good, strings.Replace(otherID(evil), "<saml:Subject>",
+				strings.Replace(signature, "</ds:Signature>", "<ds:Object>"+inner+"</ds:Object></ds:Signature>", 1)+"<saml:Subject>", 1), 1)
 		},
 		"in extensions": func(xml string) string {
 			good, evil := parts(xml)
-			return strings.Replace(strings.Replace(xml, good, otherID(evil), 1), "<samlp:Status>", "<samlp:Extensions>"+good+"</samlp:Extensions><samlp:Status>", 1)
+			return strings.Replace(strings.Replace(xml, good, otherID(evil), 1), "<samlp:Status>",
+				"<samlp:Extensions>"+good+"</samlp:Extensions><samlp:Status>", 1)
 		},
 		"the whole response in another": func(xml string) string {
 			_, evil := parts(xml)
-			outer := strings.Replace(otherID(assertions.ReplaceAllString(signatures.ReplaceAllString(xml, ""), "")), "</samlp:Response>", "", 1)
+			outer := strings.Replace(otherID(assertions.ReplaceAllString(signatures.ReplaceAllString(xml, ""), "")),
+				"</samlp:Response>", "", 1)
 			return outer + "<samlp:Extensions>" + xml + "</samlp:Extensions>" + otherID(evil) + "</samlp:Response>"
 		},
 	}
 }
 
-// TestWrappedSignatures checks that both check and the SAML library accept only the user in the signed assertion.
-func TestWrappedSignatures(t *testing.T) {
+// TestSignatureWrappingCannotChangeTheUser checks that both check and the SAML library accept only the user in the signed assertion.
+func TestSignatureWrappingCannotChangeTheUser(t *testing.T) {
 	for name, wrap := range wrapped() {
 		for _, whole := range []bool{false, true} {
-			bubble(t, nil, func(s *site) {
+			withFederation(t, nil, func(s *federation) {
 				text := s.answer("id-1", func(a *samltest.Answer) { a.SignResponse, a.Change = whole, wrap })
 				if u, err := s.send("id-1", text); err == nil || !whole && !strings.Contains(err.Error(), "more than one") {
-					t.Errorf("%s, whole %t: %v, %v", name, whole, u, err)
+					t.Errorf("%s, whole %t: Read = %v, %v, want it rejected", name, whole, u, err)
 				}
 				xml, err := base64.StdEncoding.DecodeString(text)
 				testkit.OK(t, err)
@@ -314,16 +330,18 @@ func TestWrappedSignatures(t *testing.T) {
 				testkit.OK(t, err)
 				service, err := s.here.service(m, callback)
 				testkit.OK(t, err)
-				if a, err := service.ParseXMLResponse(xml, []string{"id-1"}, service.AcsURL); err == nil && a.Subject.NameID.Value != "ada" {
-					t.Errorf("%s: the library reads %s", name, a.Subject.NameID.Value)
+				if a, err := service.ParseXMLResponse(xml, []string{"id-1"}, service.AcsURL); err == nil &&
+					a.Subject.NameID.Value != "ada" {
+					t.Errorf("%s: the library read the user %s, want ada or an error", name, a.Subject.NameID.Value)
 				}
 			})
 		}
 	}
 }
 
-// TestWrappedAndEncrypted repeats the attacks inside an encrypted assertion, which anyone can create and check cannot inspect.
-func TestWrappedAndEncrypted(t *testing.T) {
+// TestEncryptedSignatureWrappingCannotChangeTheUser repeats the attacks inside an encrypted assertion, which anyone can create and
+// check cannot inspect.
+func TestEncryptedSignatureWrappingCannotChangeTheUser(t *testing.T) {
 	cert, _, err := readKey(ours)
 	testkit.OK(t, err)
 	changes := wrapped()
@@ -332,19 +350,21 @@ func TestWrappedAndEncrypted(t *testing.T) {
 		return strings.Replace(signatures.ReplaceAllString(xml, ""), ">ada<", ">eve<", 1)
 	}
 	for name, change := range changes {
-		bubble(t, nil, func(s *site) {
+		withFederation(t, nil, func(s *federation) {
 			if u, err := s.signIn(func(a *samltest.Answer) { a.EncryptFor, a.ChangeInside = cert, change }); err == nil && u.Name != "ada" {
-				t.Errorf("%s: %s is signed in", name, u.Name)
+				t.Errorf("%s: signed in %s, want ada or an error", name, u.Name)
 			}
 		})
 	}
 }
 
-// TestNames checks that the configured attributes are found by their full name or its last segment.
-func TestNames(t *testing.T) {
+func TestAttributesMatchByFullNameOrLastSegment(t *testing.T) {
 	const claims = "http://schemas.microsoft.com/ws/2008/06/identity/claims/"
 	answer := func(a *samltest.Answer) {
-		a.Attributes = [][2]string{{"upn", "ada@corp.example"}, {claims + "groups", "a"}, {claims + "groups", "b"}, {"x/twice", "1"}, {"y/twice", "2"}, {"mail", "ada@corp.example"}}
+		a.Attributes = [][2]string{
+			{"upn", "ada@corp.example"}, {claims + "groups", "a"}, {claims + "groups", "b"}, {"x/twice", "1"},
+			{"y/twice", "2"}, {"mail", "ada@corp.example"},
+		}
 	}
 	for _, c := range []struct {
 		name, groups, allow, wantName, want string
@@ -359,57 +379,60 @@ func TestNames(t *testing.T) {
 		{"", "groups", "group:c", "", "not allowed to sign in", nil},
 		{"", "", "group:a", "", "not allowed to sign in", nil},
 	} {
-		bubble(t, func(cfg *Config) { cfg.NameClaim, cfg.GroupsClaim, cfg.Allow = c.name, c.groups, []string{c.allow} }, func(s *site) {
+		withFederation(t, func(cfg *Config) {
+			cfg.NameClaim, cfg.GroupsClaim, cfg.Allow = c.name, c.groups, []string{c.allow}
+		}, func(s *federation) {
 			u, err := s.signIn(answer)
 			switch {
 			case c.want != "" && (kindOf(err) != account.NotAllowed || !strings.Contains(err.Error(), c.want)):
-				t.Errorf("%+v: %v", c, err)
-			case c.want == "" && (err != nil || u.Name != c.wantName || !slices.Equal(u.Groups, c.wantGroups) || u.Subject != "ada" || u.Claims["email"] != "ada@corp.example"):
-				t.Errorf("%+v: %+v, %v", c, u, err)
+				t.Errorf("%+v: signIn = %v, want NotAllowed with %q", c, err, c.want)
+			case c.want == "" && (err != nil || u.Name != c.wantName || !slices.Equal(u.Groups, c.wantGroups) ||
+				u.Subject != "ada" || u.Claims["email"] != "ada@corp.example"):
+				t.Errorf("%+v: signIn = %+v, %v, want %s in %q", c, u, err, c.wantName, c.wantGroups)
 			}
 			if last := s.here.LastAnswer(); last == nil || len(last.Attributes) != 5 || (last.Problem != "") != (err != nil) {
-				t.Errorf("%+v: %+v", c, last)
+				t.Errorf("%+v: LastAnswer = %+v, want 5 attributes, and a problem only after a failure", c, last)
 			}
 		})
 	}
 }
 
-// TestKeysOfTheProvider checks that a new key is accepted a minute after it appears in the metadata, and that known keys stay valid
-// while the metadata is unreachable.
-func TestKeysOfTheProvider(t *testing.T) {
-	bubble(t, nil, func(s *site) {
+// TestNewProviderKeyIsAcceptedAfterAMinute checks that a new key is accepted a minute after it appears in the metadata, and that known
+// keys stay valid while the metadata is unreachable.
+func TestNewProviderKeyIsAcceptedAfterAMinute(t *testing.T) {
+	withFederation(t, nil, func(s *federation) {
 		if _, err := s.signIn(nil); err != nil {
 			t.Fatal(err)
 		}
 		s.there.NewKey()
 		if _, err := s.signIn(nil); kindOf(err) != account.Unreachable || !strings.Contains(err.Error(), "not in its metadata") {
-			t.Errorf("at once: %v", err)
+			t.Errorf("signIn right after the key changed = %v, want Unreachable with \"not in its metadata\"", err)
 		}
 		time.Sleep(time.Minute)
 		if _, err := s.signIn(nil); err != nil {
-			t.Errorf("after a minute: %v", err)
+			t.Errorf("signIn a minute after the key changed: %v", err)
 		}
 		s.down = true
 		time.Sleep(time.Hour)
 		if _, err := s.signIn(nil); err != nil {
-			t.Errorf("without the metadata: %v", err)
+			t.Errorf("signIn while the metadata is unreachable: %v", err)
 		}
 		if _, err := s.here.AddressSoon(context.Background(), callback, account.Login{ID: "id-1"}); kindOf(err) != account.Unreachable {
-			t.Errorf("somebody who is signed in is sent to a provider that is away: %v", err)
+			t.Errorf("AddressSoon while the provider is down = %v, want Unreachable", err)
 		}
 	})
 }
 
-// TestSignedRequests checks that if the provider requires it, requests are signed with the key in the cluster's metadata.
-func TestSignedRequests(t *testing.T) {
-	bubble(t, nil, func(s *site) {
+func TestRequestsAreSignedIfTheProviderRequiresIt(t *testing.T) {
+	withFederation(t, nil, func(s *federation) {
 		own := func() string {
 			b, err := s.here.OwnMetadata(context.Background(), callback)
 			testkit.OK(t, err)
 			return string(b)
 		}
-		if _, err := s.signIn(nil); err != nil || s.there.Request.Get("Signature") != "" || strings.Contains(own(), `AuthnRequestsSigned="true"`) {
-			t.Errorf("%v %v", err, s.there.Request)
+		if _, err := s.signIn(nil); err != nil || s.there.Request.Get("Signature") != "" ||
+			strings.Contains(own(), `AuthnRequestsSigned="true"`) {
+			t.Errorf("signIn = %v with the request %v, want success, and no signing in the request or the metadata", err, s.there.Request)
 		}
 		cert, _, err := readKey(ours)
 		testkit.OK(t, err)
@@ -418,62 +441,76 @@ func TestSignedRequests(t *testing.T) {
 		if _, err := s.signIn(nil); err != nil {
 			t.Error(err)
 		}
-		for _, want := range []string{`AuthnRequestsSigned="true"`, `entityID="https://bi.example.com/usher/sign-in/metadata"`, callback, base64.StdEncoding.EncodeToString(cert.Raw), "HTTP-POST", `use="signing"`, `use="encryption"`} {
+		for _, want := range []string{
+			`AuthnRequestsSigned="true"`, `entityID="https://bi.example.com/usher/sign-in/metadata"`, callback,
+			base64.StdEncoding.EncodeToString(cert.Raw), "HTTP-POST", `use="signing"`, `use="encryption"`,
+		} {
 			if !strings.Contains(own(), want) {
-				t.Errorf("no %s in %s", want, own())
+				t.Errorf("the metadata lacks %s:\n%s", want, own())
 			}
 		}
 		for _, no := range []string{"validUntil", "Artifact"} {
 			if strings.Contains(own(), no) {
-				t.Errorf("%s in %s", no, own())
+				t.Errorf("the metadata contains %s, want it left out:\n%s", no, own())
 			}
 		}
 	})
 }
 
-func TestShorten(t *testing.T) {
+func TestShortenKeepsOneProviderAndRejectsBadMetadata(t *testing.T) {
 	good := there.Metadata()
 	short, id, err := Shorten(good, "")
 	if err != nil || id != there.Address+"/metadata" {
-		t.Fatal(short, id, err)
+		t.Fatalf("Shorten = %s, %q, %v, want the provider's entity ID", short, id, err)
 	}
 	if again, _, err := Shorten(short, id); err != nil || again != short {
-		t.Errorf("%v: %s", err, again)
+		t.Errorf("Shorten of its own result returned %v and %s, want it unchanged", err, again)
 	}
 	body := good[strings.Index(good, "<md:"):]
-	both := `<md:EntitiesDescriptor xmlns:md="urn:oasis:names:tc:SAML:2.0:metadata">` + body + strings.Replace(body, there.Address+"/metadata", "other", 1) + "</md:EntitiesDescriptor>"
+	both := `<md:EntitiesDescriptor xmlns:md="urn:oasis:names:tc:SAML:2.0:metadata">` + body +
+		strings.Replace(body, there.Address+"/metadata", "other", 1) + "</md:EntitiesDescriptor>"
 	if _, id, err := Shorten(both, "other"); err != nil || id != "other" {
-		t.Error(id, err)
+		t.Errorf("Shorten of two providers = %q, %v, want the chosen one, other", id, err)
 	}
 	for want, text := range map[string]string{
-		"2 providers": both, "no identity provider": "<a/>", "DTD": "<!DOCTYPE a>" + body, "not valid XML": "<a", "larger than 1024 KiB": strings.Repeat(" ", MaxMetadata) + body,
-		"neither https": strings.Replace(good, there.Address+"/sign-in", "http://login.example.com", 1), "no readable signing certificate": strings.ReplaceAll(good, `use="signing"`, `use="encryption"`),
-		"HTTP-Redirect": strings.ReplaceAll(good, "HTTP-Redirect", "SOAP"), "levels of nesting": strings.Repeat("<a>", maxDepth+1) + strings.Repeat("</a>", maxDepth+1),
+		"2 providers": both, "no identity provider": "<a/>", "DTD": "<!DOCTYPE a>" + body, "not valid XML": "<a",
+		"larger than 1024 KiB":            strings.Repeat(" ", MaxMetadata) + body,
+		"neither https":                   strings.Replace(good, there.Address+"/sign-in", "http://login.example.com", 1),
+		"no readable signing certificate": strings.ReplaceAll(good, `use="signing"`, `use="encryption"`),
+		"HTTP-Redirect":                   strings.ReplaceAll(good, "HTTP-Redirect", "SOAP"),
+		"levels of nesting":               strings.Repeat("<a>", maxDepth+1) + strings.Repeat("</a>", maxDepth+1),
 	} {
 		if _, _, err := Shorten(text, ""); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("Shorten = %v, want an error with %q", err, want)
 		}
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckRejectsInvalidConfigurations(t *testing.T) {
 	for _, c := range []struct {
 		url, file, allow, want string
 	}{
-		{"https://login.example.com/metadata?appid=1", "", "group:a", ""}, {"", there.Metadata(), "everybody", ""}, {"http://127.0.0.1:8080/metadata", "", "everybody", ""},
-		{"", "", "everybody", "a metadata file or a metadata URL"}, {"https://a", there.Metadata(), "everybody", "a metadata file or a metadata URL"}, {"http://login.example.com", "", "everybody", "must use https"},
-		{"login", "", "everybody", "not a valid metadata URL"}, {"", "<a/>", "everybody", "no identity provider"}, {"https://a", "", "domain:a", "e-mail"}, {"https://a", "", "ada", "not a valid allow entry"},
+		{"https://login.example.com/metadata?appid=1", "", "group:a", ""}, {"", there.Metadata(), "everybody", ""},
+		{"http://127.0.0.1:8080/metadata", "", "everybody", ""},
+		{"", "", "everybody", "a metadata file or a metadata URL"},
+		{"https://a", there.Metadata(), "everybody", "a metadata file or a metadata URL"},
+		{"http://login.example.com", "", "everybody", "must use https"},
+		{"login", "", "everybody", "not a valid metadata URL"}, {"", "<a/>", "everybody", "no identity provider"},
+		{"https://a", "", "domain:a", "e-mail"}, {"https://a", "", "ada", "not a valid allow entry"},
 	} {
 		err := Check(Config{MetadataURL: c.url, Metadata: c.file, Allow: []string{c.allow}})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("Check(%+v) = %v, want the error %q", c, err, c.want)
 		}
 	}
 }
 
 // FuzzRead checks that no input signs in a user for whom the provider has not signed an assertion.
 func FuzzRead(f *testing.F) {
-	p := New(Config{Metadata: there.Metadata(), Allow: []string{account.Everybody}, Key: ours, Client: &http.Client{Transport: &site{down: true}}, Now: time.Now})
+	p := New(Config{
+		Metadata: there.Metadata(), Allow: []string{account.Everybody}, Key: ours,
+		Client: &http.Client{Transport: &federation{down: true}}, Now: time.Now,
+	})
 	for _, whole := range []bool{false, true} {
 		there.Answer = func(a *samltest.Answer) { a.SignResponse = whole }
 		to, err := p.Address(context.Background(), callback, account.Login{ID: "id-1"})
@@ -491,7 +528,7 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, xml string) {
 		u, err := p.Read(context.Background(), callback, base64.StdEncoding.EncodeToString([]byte(xml)), account.Login{ID: "id-1"})
 		if err == nil && u.Name != "ada" {
-			t.Errorf("%+v is signed in by %s", u, xml)
+			t.Errorf("Read signed in %+v, want ada or an error, for %s", u, xml)
 		}
 	})
 }
@@ -499,18 +536,18 @@ func FuzzRead(f *testing.F) {
 func fromFile(c *Config) { c.MetadataURL, c.Metadata = "", there.Metadata() }
 
 // wantRecheck checks whether a signed-in user is sent to the provider once earlier results are out of date.
-func (s *site) wantRecheck(when string, want bool) {
+func (s *federation) wantRecheck(when string, want bool) {
 	s.Helper()
 	time.Sleep(2 * time.Minute)
 	if _, err := s.here.AddressSoon(s.Context(), callback, account.Login{ID: "id-2"}); (err == nil) != want {
-		s.Errorf("%s: %v", when, err)
+		s.Errorf("%s: AddressSoon = %v, want a recheck: %t", when, err, want)
 	}
 }
 
-func TestRecheckWhileProviderIsDown(t *testing.T) {
+func TestRecheckIsSkippedWhileProviderIsDown(t *testing.T) {
 	elsewhere := func(c *Config) { c.MetadataURL = "https://federation.example.com/metadata" }
 	for _, source := range []func(*Config){fromFile, elsewhere} {
-		bubble(t, source, func(s *site) {
+		withFederation(t, source, func(s *federation) {
 			if _, err := s.signIn(nil); err != nil {
 				t.Fatal(err)
 			}
@@ -518,7 +555,9 @@ func TestRecheckWhileProviderIsDown(t *testing.T) {
 			s.wantRecheck("connections are refused", false)
 			s.down = false
 			s.wantRecheck("it is back", true)
-			for status, up := range map[int]bool{http.StatusBadGateway: false, http.StatusServiceUnavailable: false, http.StatusInternalServerError: true} {
+			for status, up := range map[int]bool{
+				http.StatusBadGateway: false, http.StatusServiceUnavailable: false, http.StatusInternalServerError: true,
+			} {
 				s.there.Serve = func(w http.ResponseWriter, r *http.Request) bool {
 					if strings.HasPrefix(r.Host, "login.") {
 						w.WriteHeader(status)
@@ -532,9 +571,8 @@ func TestRecheckWhileProviderIsDown(t *testing.T) {
 	}
 }
 
-// TestRecheckBehindAFirewall checks that rechecks take place if browsers reach the provider and the node does not.
-func TestRecheckBehindAFirewall(t *testing.T) {
-	bubble(t, fromFile, func(s *site) {
+func TestRecheckRunsIfOnlyBrowsersReachTheProvider(t *testing.T) {
+	withFederation(t, fromFile, func(s *federation) {
 		s.down = true
 		s.wantRecheck("nothing shows that it is up", false)
 		if _, err := s.signIn(nil); err != nil {

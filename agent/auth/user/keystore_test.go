@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestCheckSource(t *testing.T) {
+func TestCheckSourceAcceptsAbsolutePathsAndSecureURLs(t *testing.T) {
 	for place, ok := range map[string]bool{
 		"/etc/usher/keys.json": true, "https://id.example/.well-known/jwks.json": true, "http://127.0.0.1:8080/keys": true,
 		"http://localhost/keys": true, "http://[::1]/keys": true,
@@ -24,7 +24,7 @@ func TestCheckSource(t *testing.T) {
 		"https://": false, "https://user:secret@id.example/": false, "https://id.example/#x": false, "http://127.0.0.1.example/": false,
 	} {
 		if err := CheckSource(place); (err == nil) != ok {
-			t.Errorf("%q: %v", place, err)
+			t.Errorf("CheckSource(%q) = %v, want valid: %t", place, err, ok)
 		}
 	}
 }
@@ -34,9 +34,9 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestKeysAreReadAgain checks that keys are reloaded regularly, and immediately for an unknown key,
+// TestKeysAreReloadedRegularlyAndOnAMiss checks that keys are reloaded regularly, and immediately for an unknown key,
 // but at most once a minute. After a failure the old keys remain.
-func TestKeysAreReadAgain(t *testing.T) {
+func TestKeysAreReloadedRegularlyAndOnAMiss(t *testing.T) {
 	public := publicOnly(t)
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
@@ -63,7 +63,7 @@ func TestKeysAreReadAgain(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			if asked.Load() != want || len(k.All()) != keys {
-				t.Errorf("%s: asked %d times for %d keys, want %d and %d", when, asked.Load(), len(k.All()), want, keys)
+				t.Errorf("%s: %d fetches and %d keys, want %d and %d", when, asked.Load(), len(k.All()), want, keys)
 			}
 		}
 		times(0, 0, "without a place")
@@ -88,7 +88,7 @@ func TestKeysAreReadAgain(t *testing.T) {
 		time.Sleep(firstRetry)
 		times(6, 1, "tried again")
 		if told != 2 {
-			t.Errorf("told of %d failures", told)
+			t.Errorf("%d failures were reported, want 2", told)
 		}
 		k.Reload()
 		times(7, 1, "asked to")
@@ -107,7 +107,7 @@ func publicOnly(t *testing.T) []byte {
 	return mustJSON(t, map[string]any{"keys": []map[string]any{{"kty": "RSA", "n": b64(i.rsa.N.Bytes()), "e": "AQAB"}}})
 }
 
-func TestKeysOfAFile(t *testing.T) {
+func TestKeyFileIsLoadedOrItsProblemExplained(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "keys.json")
 	k := NewKeyStore(nil, time.Now, nil)
 	for _, c := range []struct {
@@ -124,24 +124,24 @@ func TestKeysOfAFile(t *testing.T) {
 			testkit.OK(t, os.WriteFile(path, []byte(c.content), 0o600))
 		}
 		if err := k.load(t.Context(), path); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: load = %v, want an error with %q", c.name, err, c.want)
 		}
 	}
 	testkit.OK(t, os.WriteFile(path, newIssuer(t).set(), 0o600))
 	k.source = path
 	if err := k.load(t.Context(), path); err != nil || len(k.All()) != 4 {
-		t.Errorf("%d keys, %v", len(k.All()), err)
+		t.Errorf("load found %d keys (%v), want 4", len(k.All()), err)
 	}
 }
 
-func TestAddressGivesNoSecrets(t *testing.T) {
+func TestSharedSecretsFromAURLAreRejected(t *testing.T) {
 	if _, err := ParseKeys(newIssuer(t).set(), false); err == nil || !strings.Contains(err.Error(), "shared secret") {
-		t.Error(err)
+		t.Errorf("ParseKeys = %v, want an error about the shared secret", err)
 	}
 }
 
-// TestBadAnswersChangeNothing covers responses that are not a key set, are too large, or redirect.
-func TestBadAnswersChangeNothing(t *testing.T) {
+// TestBadKeyServerResponsesAreRejected covers responses that are not a key set, are too large, or redirect.
+func TestBadKeyServerResponsesAreRejected(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/elsewhere":
@@ -158,7 +158,7 @@ func TestBadAnswersChangeNothing(t *testing.T) {
 	k := NewKeyStore(client, time.Now, nil)
 	for path, want := range map[string]string{"/elsewhere": "302", "/large": "1 MiB", "/none": "404"} {
 		if err := k.load(t.Context(), s.URL+path); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("load(%s) = %v, want an error with %q", path, err, want)
 		}
 	}
 }

@@ -119,18 +119,20 @@ func (i *testIssuer) identifier(change ...func(*Config)) *Identifier {
 	return New(cfg, k, at)
 }
 
-func TestTokens(t *testing.T) {
+func TestSignedTokensNameTheirUserUnlessModified(t *testing.T) {
 	i := newIssuer(t)
 	id := i.identifier()
 	for _, alg := range []string{HS256, RS256, ES256, EdDSA} {
-		for _, head := range []map[string]any{{"alg": alg}, {"alg": alg, "kid": map[string]string{HS256: "s", RS256: "r", ES256: "e", EdDSA: "d"}[alg], "typ": "JWT"}} {
+		for _, head := range []map[string]any{
+			{"alg": alg}, {"alg": alg, "kid": map[string]string{HS256: "s", RS256: "r", ES256: "e", EdDSA: "d"}[alg], "typ": "JWT"},
+		} {
 			token := i.token(head, validClaims())
 			name, until, err := id.Name("Bearer " + token)
 			if name != "ada" || err != nil || !until.Equal(at().Add(time.Hour+leeway)) {
-				t.Errorf("%v: %q until %s, %v", head, name, until, err)
+				t.Errorf("header %v: Name = %q until %s, %v, want ada until the expiry plus the leeway", head, name, until, err)
 			}
 			if name, _, err := id.Name(token); name != "ada" || err != nil {
-				t.Errorf("%v alone: %q, %v", head, name, err)
+				t.Errorf("header %v: Name without the Bearer prefix = %q, %v, want ada", head, name, err)
 			}
 			for n := range len(token) { // Changing any character must invalidate the token.
 				other := byte('A')
@@ -138,48 +140,50 @@ func TestTokens(t *testing.T) {
 					other = 'B'
 				}
 				if name, _, err := id.Name(token[:n] + string(other) + token[n+1:]); err == nil {
-					t.Fatalf("%v: character %d changed: %q", head, n, name)
+					t.Fatalf("header %v: Name with character %d changed = %q, want an error", head, n, name)
 				}
 			}
 		}
 	}
 }
 
-// TestEd25519 checks that the algorithm name from RFC 9864 is accepted.
-func TestEd25519(t *testing.T) {
+// TestEd25519AlgorithmNameIsAccepted checks that the algorithm name from RFC 9864 is accepted.
+func TestEd25519AlgorithmNameIsAccepted(t *testing.T) {
 	i := newIssuer(t)
 	input := b64([]byte(`{"alg":"Ed25519","kid":"d"}`)) + "." + b64(mustJSON(t, validClaims()))
 	if name, _, err := i.identifier().Name(input + "." + b64(i.sign(EdDSA, []byte(input)))); name != "ada" || err != nil {
-		t.Errorf("%q, %v", name, err)
+		t.Errorf("Name = %q, %v, want ada", name, err)
 	}
 	set := mustJSON(t, map[string]any{"kty": "OKP", "crv": "Ed25519", "alg": "Ed25519", "x": b64(i.ed.Public().(ed25519.PublicKey))})
 	if keys, err := ParseKeys(set, false); len(keys) != 1 || err != nil {
-		t.Errorf("its key: %d, %v", len(keys), err)
+		t.Errorf("ParseKeys found %d keys (%v), want 1", len(keys), err)
 	}
 }
 
-// TestUnusableKeys checks that unsupported or broken keys in a set are skipped and the others are used.
-func TestUnusableKeys(t *testing.T) {
+func TestUnusableKeysInASetAreSkipped(t *testing.T) {
 	i := newIssuer(t)
 	// It has padding, and "Use" must not be read as "use".
 	good := map[string]any{"kty": "RSA", "kid": "r", "n": b64(i.rsa.N.Bytes()) + "==", "e": "AQAB", "Use": "enc"}
 	for name, bad := range map[string]any{
-		"short RSA": map[string]any{"kty": "RSA", "n": b64(make([]byte, 64)), "e": "AQAB"}, "no n": map[string]any{"kty": "RSA", "e": "AQAB"},
-		"another curve": map[string]any{"kty": "EC", "crv": "P-521", "x": "AQAB", "y": "AQAB"}, "no point": map[string]any{"kty": "EC", "crv": "P-256", "x": b64(make([]byte, 32)), "y": b64(make([]byte, 32))},
-		"n is a number": map[string]any{"kty": "RSA", "n": 7, "e": "AQAB"}, "no object": "key", "a short secret": map[string]any{"kty": "oct", "k": "AQAB"},
-		"no base64": map[string]any{"kty": "OKP", "crv": "Ed25519", "x": "!"}, "unknown type": map[string]any{"kty": "AKP"},
+		"short RSA":     map[string]any{"kty": "RSA", "n": b64(make([]byte, 64)), "e": "AQAB"},
+		"no n":          map[string]any{"kty": "RSA", "e": "AQAB"},
+		"another curve": map[string]any{"kty": "EC", "crv": "P-521", "x": "AQAB", "y": "AQAB"},
+		"no point":      map[string]any{"kty": "EC", "crv": "P-256", "x": b64(make([]byte, 32)), "y": b64(make([]byte, 32))},
+		"n is a number": map[string]any{"kty": "RSA", "n": 7, "e": "AQAB"}, "no object": "key",
+		"a short secret": map[string]any{"kty": "oct", "k": "AQAB"},
+		"no base64":      map[string]any{"kty": "OKP", "crv": "Ed25519", "x": "!"}, "unknown type": map[string]any{"kty": "AKP"},
 	} {
 		keys, err := ParseKeys(mustJSON(t, map[string]any{"keys": []any{bad, good}}), false)
 		if err != nil || len(keys) != 1 || keys[0].ID != "r" {
-			t.Errorf("%s beside a good one: %d keys, %v", name, len(keys), err)
+			t.Errorf("%s and a good key: ParseKeys found %d keys (%v), want only the good one", name, len(keys), err)
 		}
 		if keys, err := ParseKeys(mustJSON(t, map[string]any{"keys": []any{bad}}), false); err == nil {
-			t.Errorf("%s alone: %d keys", name, len(keys))
+			t.Errorf("%s alone: ParseKeys found %d keys, want an error", name, len(keys))
 		}
 	}
 }
 
-func TestInvalidTokens(t *testing.T) {
+func TestInvalidTokensAreRejectedWithTheirReason(t *testing.T) {
 	i := newIssuer(t)
 	id := i.identifier()
 	alg := map[string]any{"alg": ES256}
@@ -213,23 +217,25 @@ func TestInvalidTokens(t *testing.T) {
 		{"padded", strings.Replace(none, ".", "=.", 1), errTokenForm},
 		{"no JSON", b64([]byte("x")) + "." + b64([]byte("y")) + "." + b64([]byte("z")), errTokenForm},
 		{"end under another name", i.token(alg, map[string]any{"sub": "ada", "iss": "https://id.example", "aud": "bi", "Exp": at().Add(time.Hour).Unix()}), errTokenNoExpiry},
-		{"a private claim beside the end", i.token(alg, map[string]any{"sub": "ada", "iss": "https://id.example", "aud": "bi", "exp": at().Add(-time.Hour).Unix(), "exP": at().Add(time.Hour).Unix()}), errTokenExpired},
-		{"issuer in odd letters", i.token(alg, map[string]any{"sub": "ada", "i\u017f\u017f": "https://id.example", "aud": "bi", "exp": at().Add(time.Hour).Unix()}), errTokenIssuer},
+		{"a claim exP next to exp", i.token(alg, map[string]any{
+			"sub": "ada", "iss": "https://id.example", "aud": "bi", "exp": at().Add(-time.Hour).Unix(), "exP": at().Add(time.Hour).Unix(),
+		}), errTokenExpired},
+		{"issuer in odd letters", i.token(alg, map[string]any{
+			"sub": "ada", "i\u017f\u017f": "https://id.example", "aud": "bi", "exp": at().Add(time.Hour).Unix(),
+		}), errTokenIssuer},
 		{"a list", b64([]byte("[]")) + "." + b64([]byte("{}")) + ".", errTokenForm},
 		{"too long", strings.Repeat("a", maxToken+1), errTokenForm},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			name, _, err := id.Name("bearer " + c.token)
 			if !errors.Is(err, c.want) || name != "" {
-				t.Errorf("%q, %v, want %v", name, err, c.want)
+				t.Errorf("Name = %q, %v, want %v", name, err, c.want)
 			}
 		})
 	}
 }
 
-// TestPublicKeyIsNoSecret checks that a token is refused if it was signed with the text of a public
-// key as a shared secret.
-func TestPublicKeyIsNoSecret(t *testing.T) {
+func TestPublicKeyCannotServeAsSharedSecret(t *testing.T) {
 	i := newIssuer(t)
 	der, err := x509.MarshalPKIXPublicKey(&i.rsa.PublicKey)
 	testkit.OK(t, err)
@@ -242,52 +248,52 @@ func TestPublicKeyIsNoSecret(t *testing.T) {
 	for _, secret := range [][]byte{public, der, i.rsa.N.Bytes()} {
 		i.secret = secret
 		if name, _, err := id.Name(i.token(map[string]any{"alg": HS256}, validClaims())); !errors.Is(err, errTokenKey) {
-			t.Errorf("%q, %v", name, err)
+			t.Errorf("Name of a token signed with the public key = %q, %v, want errTokenKey", name, err)
 		}
 	}
 	if name, _, err := id.Name(i.token(map[string]any{"alg": RS256, "kid": "any"}, validClaims())); name != "ada" || err != nil {
-		t.Errorf("by a key without an ID: %q, %v", name, err)
+		t.Errorf("Name with a key that has no ID = %q, %v, want ada", name, err)
 	}
 }
 
-func TestAllowedAlgorithms(t *testing.T) {
+func TestOnlyConfiguredAlgorithmsAreAccepted(t *testing.T) {
 	i := newIssuer(t)
 	id := i.identifier(func(c *Config) { c.Algorithms, c.Audience, c.Issuer, c.Claim = []string{ES256}, "", "", "email" })
 	claims := map[string]any{"email": "ada@example.com", "exp": at().Add(time.Minute).Unix()}
 	if name, _, err := id.Name(i.token(map[string]any{"alg": ES256}, claims)); name != "ada@example.com" || err != nil {
-		t.Errorf("%q, %v", name, err)
+		t.Errorf("Name = %q, %v, want ada@example.com", name, err)
 	}
 	if _, _, err := id.Name(i.token(map[string]any{"alg": RS256}, claims)); !errors.Is(err, errTokenAlgorithm) {
-		t.Errorf("an algorithm that is not allowed: %v", err)
+		t.Errorf("Name with an algorithm that is not allowed = %v, want errTokenAlgorithm", err)
 	}
 	for _, nobody := range []string{"", " ", "Basic YTpi", "NTLM xyz", "Negotiate abc"} {
 		if name, _, err := id.Name(nobody); name != "" || err != nil {
-			t.Errorf("%q: %q, %v", nobody, name, err)
+			t.Errorf("Name(%q) = %q, %v, want no user and no error", nobody, name, err)
 		}
 	}
 }
 
-func TestNamesOfAHeader(t *testing.T) {
+func TestHeaderNamesAreTrimmedDecodedAndValidated(t *testing.T) {
 	id := New(Config{}, nil, at)
 	for value, want := range map[string]string{"ada": "ada", " ada@example.com\t": "ada@example.com", "": "", "Zoë": "Zoë", `DOMAIN\ada`: `DOMAIN\ada`,
 		"Zo\xeb M\xfcller": "Zoë Müller", "\x8aimon": "Šimon"} {
 		if name, until, err := id.Name(value); name != want || err != nil || !until.IsZero() {
-			t.Errorf("%q: %q, %v", value, name, err)
+			t.Errorf("Name(%q) = %q, %v, want %q without an expiry", value, name, err, want)
 		}
 	}
 	if name, _, err := New(Config{IgnoreCase: true}, nil, at).Name(`CORP\Zoë.ADA`); name != `corp\zoë.ada` || err != nil {
-		t.Errorf("%q, %v", name, err)
+		t.Errorf("Name with IgnoreCase = %q, %v, want it in lower case", name, err)
 	}
 	for _, value := range []string{"a\x00b", "a\x7f", "\xeb\x81", strings.Repeat("a", MaxName+1)} {
 		if name, _, err := id.Name(value); !errors.Is(err, ErrName) {
-			t.Errorf("%q: %q, %v", value, name, err)
+			t.Errorf("Name(%q) = %q, %v, want ErrName", value, name, err)
 		}
 	}
 }
 
-// TestExamplesOfRFC7515 has the examples of appendices A.1 and A.3: the signatures are valid, but
+// TestRFC7515ExamplesVerifyButHaveExpired has the examples of appendices A.1 and A.3: the signatures are valid, but
 // the tokens expired in 2011.
-func TestExamplesOfRFC7515(t *testing.T) {
+func TestRFC7515ExamplesVerifyButHaveExpired(t *testing.T) {
 	const payload = "eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ"
 	for _, c := range []struct{ name, token, key string }{
 		{"A.1", "eyJ0eXAiOiJKV1QiLA0KICJhbGciOiJIUzI1NiJ9." + payload + ".dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk",
@@ -297,14 +303,14 @@ func TestExamplesOfRFC7515(t *testing.T) {
 	} {
 		keys, err := ParseKeys([]byte(c.key), true)
 		if err != nil {
-			t.Fatalf("%s: %v", c.name, err)
+			t.Fatalf("%s: ParseKeys: %v", c.name, err)
 		}
 		got, err := verify(c.token, []string{HS256, ES256}, keys)
 		if err != nil || got.Issuer != "joe" {
-			t.Errorf("%s: %+v, %v", c.name, got, err)
+			t.Errorf("%s: verify = %+v, %v, want the issuer joe", c.name, got, err)
 		}
 		if _, err := got.validate(Config{}, at()); !errors.Is(err, errTokenExpired) {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: validate = %v, want errTokenExpired", c.name, err)
 		}
 	}
 }
@@ -317,7 +323,7 @@ func FuzzName(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value string) {
 		name, _, err := id.Name(value)
 		if name != "" && (err != nil || name != "ada") {
-			t.Fatalf("%q is %q, %v", value, name, err)
+			t.Fatalf("Name(%q) = %q, %v, want ada or no user", value, name, err)
 		}
 	})
 }
@@ -328,33 +334,34 @@ func FuzzParseKeys(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		keys, err := ParseKeys(b, false)
 		if (err == nil) != (len(keys) > 0) {
-			t.Fatalf("%d keys, %v", len(keys), err)
+			t.Fatalf("ParseKeys returned %d keys and %v, want either keys or an error", len(keys), err)
 		}
 		for _, k := range keys {
 			forged := b64([]byte(`{"alg":"`+k.Algorithm+`"}`)) + "." + b64([]byte("{}")) + "." + b64(make([]byte, 64))
 			if _, err := verify(forged, []string{k.Algorithm}, []Key{k}); k.Algorithm == HS256 || err == nil {
-				t.Fatalf("key %+v", k)
+				t.Fatalf("ParseKeys accepted %+v, want no shared secret and no key that verifies a zero signature", k)
 			}
 		}
 	})
 }
 
-// TestOneSpelling checks that a user is the same one however a proxy, a token or an operator writes the name.
-func TestOneSpelling(t *testing.T) {
+// TestUserNamesHaveOneCanonicalSpelling checks that a user is the same one however a proxy, a token or an operator writes the name.
+func TestUserNamesHaveOneCanonicalSpelling(t *testing.T) {
 	for _, tt := range []struct {
 		in         string
 		ignoreCase bool
 		want       string
 	}{
 		{"ada", false, "ada"}, {" Ada \t", false, "Ada"}, {"ada\u00a0", false, "ada"}, {`CORP\Ada `, true, `corp\ada`},
-		{"Ju\u0308rgen", false, "J\u00fcrgen"}, {"JU\u0308RGEN", true, "j\u00fcrgen"}, {"ada lovelace", false, "ada lovelace"}, {" ", false, ""},
+		{"Ju\u0308rgen", false, "J\u00fcrgen"}, {"JU\u0308RGEN", true, "j\u00fcrgen"},
+		{"ada lovelace", false, "ada lovelace"}, {" ", false, ""},
 	} {
 		if got := Canonical(tt.in, tt.ignoreCase); got != tt.want {
-			t.Errorf("%q is %q, want %q", tt.in, got, tt.want)
+			t.Errorf("Canonical(%q) = %q, want %q", tt.in, got, tt.want)
 		}
 		i := New(Config{IgnoreCase: tt.ignoreCase}, nil, time.Now)
 		if got, _, err := i.Name(tt.in); got != tt.want || err != nil {
-			t.Errorf("a door takes %q for %q, %v", tt.in, got, err)
+			t.Errorf("Name(%q) = %q, %v, want %q", tt.in, got, err, tt.want)
 		}
 	}
 }
@@ -368,7 +375,7 @@ func identifierOf(t *testing.T, set []byte) *Identifier {
 	return New(Config{Token: true, Algorithms: []string{RS256, ES256, EdDSA}, Claim: "sub"}, k, at)
 }
 
-func TestKeysAndTokensThatTheLibraryTreatsDifferently(t *testing.T) {
+func TestUnusualKeysAndTokensAreHandledSafely(t *testing.T) {
 	i := newIssuer(t)
 	rsaKey := func(name string, value any) map[string]any {
 		k := map[string]any{"kty": "RSA", "kid": "r", "n": b64(i.rsa.N.Bytes()), "e": "AQAB"}
@@ -380,7 +387,7 @@ func TestKeysAndTokensThatTheLibraryTreatsDifferently(t *testing.T) {
 	accepts := func(t *testing.T, set []byte) {
 		t.Helper()
 		if name, _, err := identifierOf(t, set).Name(token); name != "ada" || err != nil {
-			t.Errorf("%s: %q, %v", set, name, err)
+			t.Errorf("with the keys %s: Name = %q, %v, want ada", set, name, err)
 		}
 	}
 
@@ -405,9 +412,12 @@ func TestKeysAndTokensThatTheLibraryTreatsDifferently(t *testing.T) {
 	})
 	t.Run("weak keys are refused", func(t *testing.T) {
 		identity := append([]byte{1}, make([]byte, ed25519.PublicKeySize-1)...) // a point of low order
-		for _, k := range []any{rsaKey("e", "AQ"), rsaKey("e", "BA"), rsaKey("e", "AQAAAAE"), map[string]any{"kty": "OKP", "crv": "Ed25519", "x": b64(identity)}} {
+		for _, k := range []any{
+			rsaKey("e", "AQ"), rsaKey("e", "BA"), rsaKey("e", "AQAAAAE"),
+			map[string]any{"kty": "OKP", "crv": "Ed25519", "x": b64(identity)},
+		} {
 			if _, err := ParseKeys(setOf(k), false); err == nil {
-				t.Errorf("accepted %v", k)
+				t.Errorf("ParseKeys accepted %v, want an error", k)
 			}
 		}
 	})
@@ -421,7 +431,7 @@ func TestKeysAndTokensThatTheLibraryTreatsDifferently(t *testing.T) {
 			i.token(map[string]any{"alg": RS256, "b64": false}, validClaims()):                         errTokenExtension,
 		} {
 			if _, _, err := i.identifier().Name(token); !errors.Is(err, want) {
-				t.Errorf("got %v, want %v", err, want)
+				t.Errorf("Name = %v, want %v", err, want)
 			}
 		}
 	})
@@ -429,8 +439,9 @@ func TestKeysAndTokensThatTheLibraryTreatsDifferently(t *testing.T) {
 		id := i.identifier()
 		other := *i
 		other.ed = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-		if _, _, err := id.Name(other.token(map[string]any{"alg": EdDSA}, validClaims())); !errors.Is(err, errTokenSignature) || len(id.keys.reload) != 1 {
-			t.Errorf("%v, %d reloads", err, len(id.keys.reload))
+		if _, _, err := id.Name(other.token(map[string]any{"alg": EdDSA}, validClaims())); !errors.Is(err, errTokenSignature) ||
+			len(id.keys.reload) != 1 {
+			t.Errorf("Name = %v with %d reloads, want errTokenSignature and 1", err, len(id.keys.reload))
 		}
 	})
 }

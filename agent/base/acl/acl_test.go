@@ -16,7 +16,7 @@ import (
 
 const users, stranger = "S-1-5-32-545", "S-1-5-21-1-2-3-1001"
 
-func TestServiceSID(t *testing.T) {
+func TestServiceSIDIsDerivedFromItsName(t *testing.T) {
 	for name, want := range map[string]string{
 		"USHER":            Service,
 		"TRUSTEDINSTALLER": "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464", // well known, so it checks the derivation
@@ -26,12 +26,12 @@ func TestServiceSID(t *testing.T) {
 			got += fmt.Sprint("-", binary.LittleEndian.Uint32(word))
 		}
 		if got != want {
-			t.Errorf("%s: %s, want %s", name, got, want)
+			t.Errorf("the SID of %s is %s, want %s", name, got, want)
 		}
 	}
 }
 
-func TestWhoHasAccess(t *testing.T) {
+func TestEntriesAreClassifiedAsOtherPublicOrWritable(t *testing.T) {
 	for name, c := range map[string]struct {
 		entry                 Entry
 		other, public, writes bool
@@ -48,21 +48,22 @@ func TestWhoHasAccess(t *testing.T) {
 	} {
 		l := List{Administrators, []Entry{c.entry, {System, FullControl}, c.entry}}
 		if (len(l.Others()) == 1) != c.other || (len(l.Public(AnyAccess)) == 1) != c.public || (len(l.Public(AnyWrite)) == 1) != c.writes {
-			t.Errorf("%s: others %v, public %v, writers %v", name, l.Others(), l.Public(AnyAccess), l.Public(AnyWrite))
+			t.Errorf("%s: Others = %v, Public(AnyAccess) = %v, Public(AnyWrite) = %v, want an entry in each: %t, %t, %t",
+				name, l.Others(), l.Public(AnyAccess), l.Public(AnyWrite), c.other, c.public, c.writes)
 		}
 	}
 }
 
-func TestDescriptor(t *testing.T) {
+func TestDescriptorGrantsSystemAndAdministratorsFullControl(t *testing.T) {
 	want := "O:S-1-5-32-544D:PAI(A;OICI;0x1200a9;;;" + Service + ")(A;OICI;0x1f01ff;;;S-1-5-18)(A;OICI;0x1f01ff;;;S-1-5-32-544)"
 	if got := sddl(Administrators, "OICI", []Entry{{Service, ReadAndExecute}}); got != want {
-		t.Errorf("got %s\nwant %s", got, want)
+		t.Errorf("sddl = %s\nwant %s", got, want)
 	}
 }
 
-func TestCheckOwner(t *testing.T) {
+func TestCheckOwnerRejectsWhatAnOrdinaryUserCreated(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, "usher.yaml"), nil, 0o600))
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "usher.yaml"), nil, 0o600))
 	open := List{Administrators, []Entry{{users, Modify}}}
 	for name, c := range map[string]struct {
 		dir       List
@@ -85,12 +86,7 @@ func TestCheckOwner(t *testing.T) {
 			return List{Owner: c.fileOwner}, nil
 		})
 		if (err == nil) != c.ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: checkOwner = %v, want success: %t", name, err, c.ok)
 		}
 	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	testkit.OK(t, err)
 }

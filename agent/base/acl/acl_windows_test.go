@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/windows"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestWindowsParsesDescriptors(t *testing.T) {
@@ -15,30 +17,30 @@ func TestWindowsParsesDescriptors(t *testing.T) {
 		"O:SY":                           {{everyone, FullControl}},
 	} {
 		sd, err := windows.SecurityDescriptorFromString(text)
-		must(t, err)
+		testkit.OK(t, err)
 		if l, err := listOf(sd); err != nil || l.Owner != System || !slices.Equal(l.Entries, want) {
-			t.Errorf("%s: %v, %v", text, l, err)
+			t.Errorf("listOf(%s) = %v, %v, want the owner System and %v", text, l, err, want)
 		}
 	}
 }
 
 // Wine remembers only whether Everyone has access, so this uses that group.
-func TestGrantAndProtect(t *testing.T) {
+func TestGrantOpensADirectoryAndProtectClosesIt(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a b", "ä")
 	check := func(step string, err error, public int) {
 		t.Helper()
-		must(t, err)
+		testkit.OK(t, err)
 		if l, err := Read(dir); err != nil || len(l.Public(AnyAccess)) != public {
-			t.Errorf("after %s: %v, %v", step, l, err)
+			t.Errorf("after %s: Read = %v, %v, want %d public entries", step, l, err, public)
 		}
 	}
 	check("MkdirAll", MkdirAll(dir), 0)
 	check("Grant", Grant(dir, Entry{everyone, Modify}), 1)
 	check("a second MkdirAll", MkdirAll(dir), 1)
 	check("Protect", Protect(dir), 0)
-	must(t, CheckOwner(dir))
-	must(t, CheckOwner(filepath.Join(dir, "missing")))
+	testkit.OK(t, CheckOwner(dir))
+	testkit.OK(t, CheckOwner(filepath.Join(dir, "missing")))
 	if sid, err := Lookup(Name(Administrators)); sid != Administrators {
-		t.Errorf("Lookup: %s, %v", sid, err)
+		t.Errorf("Lookup = %s, %v, want %s", sid, err, Administrators)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestLeft(t *testing.T) {
+func TestWaitEndsAtAMultipleOfTheInterval(t *testing.T) {
 	const ms = time.Millisecond
 	whole := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	for _, c := range []struct{ past, every, want time.Duration }{
@@ -22,13 +22,13 @@ func TestLeft(t *testing.T) {
 	}
 }
 
-func TestChoresMeet(t *testing.T) {
+func TestJobsStartedApartWakeUpTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(130 * time.Millisecond)
 		slow := Next(time.Second)
 		time.Sleep(700 * time.Millisecond)
 		if a, b := <-Next(500*time.Millisecond), <-slow; !a.Equal(b) {
-			t.Errorf("one is due at %s, the other at %s", a, b)
+			t.Errorf("one job is due at %s and the other at %s, want the same time", a, b)
 		}
 	})
 }

@@ -55,7 +55,7 @@ func serial(t *testing.T, s *Store, name string) int64 {
 	return c.Leaf.SerialNumber.Int64()
 }
 
-func TestNames(t *testing.T) {
+func TestCertificateIsChosenByServerName(t *testing.T) {
 	dir, year := t.TempDir(), time.Now().AddDate(1, 0, 0)
 	s, err := Open([]Files{
 		write(t, dir, "first", 1, year, "a.example"),
@@ -68,18 +68,19 @@ func TestNames(t *testing.T) {
 		"": 1, "other": 1, "10.0.0.1": 1,
 	} {
 		if got := serial(t, s, name); got != want {
-			t.Errorf("%q: certificate %d, want %d", name, got, want)
+			t.Errorf("Get(%q) returned certificate %d, want %d", name, got, want)
 		}
 	}
-	for name, want := range map[string]bool{"a.example": true, "y.b.example": true, "*.b.example": true, "z.y.b.example": false, "*.a.example": false, "other": false} {
+	for name, want := range map[string]bool{
+		"a.example": true, "y.b.example": true, "*.b.example": true, "z.y.b.example": false, "*.a.example": false, "other": false,
+	} {
 		if got := s.Covers(name); got != want {
-			t.Errorf("there is a certificate for %s: %v", name, got)
+			t.Errorf("Covers(%s) = %v, want %v", name, got, want)
 		}
 	}
 }
 
-// A replaced file is loaded, unless it is unusable.
-func TestFilesThatChange(t *testing.T) {
+func TestReplacedFilesAreLoadedUnlessUnusable(t *testing.T) {
 	dir, year := t.TempDir(), time.Now().AddDate(1, 0, 0)
 	f := write(t, dir, "door", 1, year, "a.example")
 	var log bytes.Buffer
@@ -99,21 +100,21 @@ func TestFilesThatChange(t *testing.T) {
 	touch()
 	s.Look()
 	if got := serial(t, s, ""); got != 1 || !strings.Contains(log.String(), "stays in use") {
-		t.Errorf("with the key of another one: %d; %s", got, &log)
+		t.Errorf("with a mismatched key, certificate %d is served, want 1 and a warning; log: %s", got, &log)
 	}
 	_ = os.WriteFile(f.Key, fresh, 0o600)
 	s.Look()
 	if got := serial(t, s, ""); got != 2 {
-		t.Errorf("the new one is not used, but %d", got)
+		t.Errorf("after both files were replaced, certificate %d is served, want 2", got)
 	}
 	_ = os.Remove(f.Cert)
 	s.Look()
 	if got := serial(t, s, ""); got != 2 {
-		t.Errorf("with the file gone: %d", got)
+		t.Errorf("after the file was removed, certificate %d is served, want 2", got)
 	}
 }
 
-func TestWhatCannotBeOpened(t *testing.T) {
+func TestOpenRejectsUnusableFilesAndWarnsOfExpiry(t *testing.T) {
 	dir, year := t.TempDir(), time.Now().AddDate(1, 0, 0)
 	good, other := write(t, dir, "a", 1, year, "a"), write(t, dir, "b", 2, year, "b")
 	empty := filepath.Join(dir, "empty")
@@ -133,16 +134,17 @@ func TestWhatCannotBeOpened(t *testing.T) {
 		{[]Files{good, {good.Cert, empty}}, "empty"},
 	} {
 		if _, err := Open(c.files, nil, zerolog.Nop()); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%v: %v, want %q", c.files, err, c.says)
+			t.Errorf("Open(%v) = %v, want %q", c.files, err, c.says)
 		}
 	}
 	var log bytes.Buffer
-	if _, err := Open([]Files{write(t, dir, "old", 3, time.Now().Add(-time.Minute), "a")}, nil, zerolog.New(&log)); err != nil || !strings.Contains(log.String(), "expired") {
-		t.Errorf("expired: %v, %s", err, &log)
+	if _, err := Open([]Files{write(t, dir, "old", 3, time.Now().Add(-time.Minute), "a")}, nil, zerolog.New(&log)); err != nil ||
+		!strings.Contains(log.String(), "expired") {
+		t.Errorf("Open of an expired certificate = %v with the log %s, want only a warning", err, &log)
 	}
 }
 
-func TestEndsSoon(t *testing.T) {
+func TestExpiryWarningDependsOnTheCertificatesLifetime(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range []struct {
 		life, left time.Duration
@@ -156,22 +158,22 @@ func TestEndsSoon(t *testing.T) {
 		s, err := Open(files, func() time.Time { return ends.Add(-c.left) }, zerolog.Nop())
 		testkit.OK(t, err)
 		if got := s.EndsSoon(); got.Equal(ends) != c.soon || !s.Ends().Equal(ends) {
-			t.Errorf("%v of %v left: ends %v, soon %v", c.left, c.life, s.Ends(), got)
+			t.Errorf("%v of %v left: Ends = %v and EndsSoon = %v, want %v and soon: %t", c.left, c.life, s.Ends(), got, ends, c.soon)
 		}
 	}
 }
 
-func TestReplace(t *testing.T) {
+func TestReplaceAppliesOnlyAFullyValidList(t *testing.T) {
 	dir, ends := t.TempDir(), time.Now().Add(time.Hour)
 	first, second := write(t, dir, "a", 1, ends, "a.example"), write(t, dir, "b", 2, ends, "a.example")
 	s, err := Open([]Files{first}, nil, zerolog.Nop())
 	testkit.OK(t, err)
 	err = s.Replace([]Files{second, {Cert: first.Cert, Key: second.Key}})
 	if s.Look(); err == nil || serial(t, s, "a.example") != 1 {
-		t.Errorf("a list with a wrong key was applied: %v", err)
+		t.Errorf("Replace with a wrong key = %v, want an error and certificate 1 still in use", err)
 	}
 	err = s.Replace([]Files{second})
 	if s.Look(); err != nil || serial(t, s, "a.example") != 2 {
-		t.Errorf("the new paths were not applied: %v", err)
+		t.Errorf("Replace = %v, want success and certificate 2 in use", err)
 	}
 }

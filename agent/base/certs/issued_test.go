@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestIssued(t *testing.T) {
+func TestIssuedCertificateIsRenewedAfterTwoThirds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const life = 30 * 24 * time.Hour
 		var fails error
@@ -44,17 +44,18 @@ func TestIssued(t *testing.T) {
 			t.Helper()
 			c, err := s.Get(nil)
 			if asked != wantAsked {
-				t.Errorf("%s: asked %d times, want %d", when, asked, wantAsked)
+				t.Errorf("%s: the issuer was called %d times, want %d", when, asked, wantAsked)
 			}
 			switch {
 			case serial == 0:
 				if !errors.Is(err, fails) || err == nil {
-					t.Errorf("%s: %v", when, err)
+					t.Errorf("%s: Get = %v, want %v", when, err, fails)
 				}
 			case err != nil:
-				t.Errorf("%s: %v", when, err)
+				t.Errorf("%s: Get = %v, want a certificate", when, err)
 			case c.Leaf.SerialNumber.Int64() != serial || time.Now().After(c.Leaf.NotAfter):
-				t.Errorf("%s: certificate %v until %s", when, c.Leaf.SerialNumber, c.Leaf.NotAfter)
+				t.Errorf("%s: Get returned certificate %v, valid until %s, want a valid certificate %d",
+					when, c.Leaf.SerialNumber, c.Leaf.NotAfter, serial)
 			}
 		}
 		fails = errors.New("no state yet")
@@ -73,7 +74,7 @@ func TestIssued(t *testing.T) {
 		step("not renewed", 2, 3)
 		step("not renewed, asked no sooner than in a minute", 2, 3)
 		if !strings.Contains(log.String(), "cannot renew") {
-			t.Errorf("log: %s", &log)
+			t.Errorf("the log is %q, want \"cannot renew\"", &log)
 		}
 		time.Sleep(time.Minute)
 		step("not renewed again", 2, 4)
@@ -84,8 +85,7 @@ func TestIssued(t *testing.T) {
 	})
 }
 
-// TestIssuedFollowsItsSigner checks that after the authority is replaced, a door does not keep presenting a certificate of the former one.
-func TestIssuedFollowsItsSigner(t *testing.T) {
+func TestCertificateIsReissuedWhenTheAuthorityChanges(t *testing.T) {
 	var ca held
 	s := NewIssued(func(pub *ecdsa.PublicKey) ([][]byte, error) {
 		template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().AddDate(0, 1, 0)}
@@ -104,7 +104,7 @@ func TestIssuedFollowsItsSigner(t *testing.T) {
 			t.Errorf("not signed by the %s authority: %v", name, err)
 		}
 		if again, _ := s.Get(nil); again != c {
-			t.Error("a certificate is issued for each handshake")
+			t.Error("the second Get issued another certificate, want the first one reused")
 		}
 	}
 }

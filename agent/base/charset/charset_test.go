@@ -18,7 +18,7 @@ func utf16Text(order binary.AppendByteOrder, s string) string {
 	return string(b)
 }
 
-func TestDecode(t *testing.T) {
+func TestDecodeReadsUTF8AndUTF16AndFindsFaults(t *testing.T) {
 	const text = "Größe 𝄞\r\n二\n"
 	little := utf16Text(binary.LittleEndian, "\uFEFF"+text)
 	for _, tt := range []struct {
@@ -40,17 +40,17 @@ func TestDecode(t *testing.T) {
 	} {
 		got, err := Decode([]byte(tt.file))
 		if err != nil || got != tt.want || FaultyLine(got) != tt.faulty {
-			t.Errorf("%s: %q, line %d, %v", tt.name, got, FaultyLine(got), err)
+			t.Errorf("%s: Decode = %q with faulty line %d, %v, want %q and line %d", tt.name, got, FaultyLine(got), err, tt.want, tt.faulty)
 		}
 	}
 	for name, file := range map[string]string{"half a unit": little[:len(little)-1], "half a character": "\xff\xfe\x34\xd8"} {
 		if got, err := Decode([]byte(file)); err == nil {
-			t.Errorf("%s: %q", name, got)
+			t.Errorf("%s: Decode = %q, want an error", name, got)
 		}
 	}
 }
 
-func TestDetect(t *testing.T) {
+func TestDetectRecognizesUTF8UTF16AndWindows1252(t *testing.T) {
 	const text = "Größe €\r\n"
 	long := strings.Repeat("Grö", 50_000) // A multibyte character straddles each block boundary.
 	for _, tt := range []struct {
@@ -72,13 +72,13 @@ func TestDetect(t *testing.T) {
 	} {
 		got, err := Detect(iotest.OneByteReader(strings.NewReader(tt.file)))
 		if err != nil || got != tt.want {
-			t.Errorf("%s: %s, %v", tt.name, got, err)
+			t.Errorf("%s: Detect = %s, %v, want %s", tt.name, got, err, tt.want)
 		}
 		if read, err := io.ReadAll(got.Reader(strings.NewReader(tt.file))); err != nil || string(read) != tt.text {
-			t.Errorf("%s: %.40q, %v", tt.name, read, err)
+			t.Errorf("%s: Reader returned %.40q, %v, want %.40q", tt.name, read, err, tt.text)
 		}
 	}
 	if _, err := Detect(iotest.ErrReader(io.ErrClosedPipe)); !errors.Is(err, io.ErrClosedPipe) {
-		t.Error(err)
+		t.Errorf("Detect of a failing reader = %v, want its error", err)
 	}
 }

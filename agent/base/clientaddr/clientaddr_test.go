@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestClientsBehindNAT64CountApart(t *testing.T) {
+func TestClientsBehindNAT64HaveSeparateLimits(t *testing.T) {
 	for _, c := range []struct {
 		a, b string
 		same bool
@@ -14,7 +14,7 @@ func TestClientsBehindNAT64CountApart(t *testing.T) {
 		{"2001:db8::1", "2001:db8::2", true},
 	} {
 		if same := Key(netip.MustParseAddr(c.a)) == Key(netip.MustParseAddr(c.b)); same != c.same {
-			t.Errorf("%s and %s share a limit: %v", c.a, c.b, same)
+			t.Errorf("%s and %s share a limit: %v, want %v", c.a, c.b, same, c.same)
 		}
 	}
 }

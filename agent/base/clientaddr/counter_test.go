@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestCensus(t *testing.T) {
+func TestCounterEnforcesTotalAndPerAddressLimits(t *testing.T) {
 	a, b := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
 	var c Counter
 	l := Limits{All: 4, PerAddr: 2}
@@ -26,11 +26,11 @@ func TestCensus(t *testing.T) {
 			continue
 		}
 		if err := c.Enter(step.addr, l); !errors.Is(err, step.want) {
-			t.Errorf("step %d: %v, want %v", i, err, step.want)
+			t.Errorf("step %d: Enter = %v, want %v", i, err, step.want)
 		}
 	}
 	if c.Count() != 0 || len(c.perAddr) != 0 {
-		t.Errorf("%d are counted in the end, of %d addresses", c.Count(), len(c.perAddr))
+		t.Errorf("after all left, the count is %d for %d addresses, want 0", c.Count(), len(c.perAddr))
 	}
 	for range 100 {
 		testkit.OK(t, c.Enter(a, Limits{}))

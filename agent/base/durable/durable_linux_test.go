@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestLikeWindows(t *testing.T) {
+func TestLikeWindowsRefusesToChangeOpenFiles(t *testing.T) {
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
 	write := func(name string) {
@@ -53,12 +53,12 @@ func TestLikeWindows(t *testing.T) {
 	t.Run("a name with a colon", func(t *testing.T) {
 		write("a")
 		if err := Rename(path("a"), path("12:30")); err != nil {
-			t.Errorf("on Unix: %v", err)
+			t.Errorf("Rename to 12:30 on Unix: %v", err)
 		}
 		write("a")
 		t.Cleanup(LikeWindows())
 		if err := Rename(path("a"), path("12:30")); err == nil {
-			t.Error("Windows would take it for a stream of the file 12")
+			t.Error("Rename to 12:30 succeeded, want an error, because Windows reads the name as a stream of the file 12")
 		}
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestRename(t *testing.T) {
+func TestRenameMovesFilesAndReportsMissingOnes(t *testing.T) {
 	dir := t.TempDir()
 	other := filepath.Join(dir, "other")
 	testkit.OK(t, os.Mkdir(other, 0o700))
@@ -20,16 +20,16 @@ func TestRename(t *testing.T) {
 		testkit.OK(t, os.WriteFile(from, []byte(to), 0o600))
 		testkit.OK(t, Rename(from, to))
 		if b, err := os.ReadFile(to); err != nil || string(b) != to {
-			t.Errorf("%s: %q, %v", to, b, err)
+			t.Errorf("ReadFile(%s) = %q, %v, want the renamed file", to, b, err)
 		}
 		if _, err := os.Stat(from); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%s is still there: %v", from, err)
+			t.Errorf("Stat(%s) after Rename = %v, want ErrNotExist", from, err)
 		}
 	}
 	if err := Rename(from, filepath.Join(dir, "d")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a file that is not there: %v", err)
+		t.Errorf("Rename of a missing file = %v, want ErrNotExist", err)
 	}
 	if err := SyncDir(filepath.Join(dir, "absent")); runtime.GOOS != "windows" && !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a directory that is not there: %v", err)
+		t.Errorf("SyncDir of a missing directory = %v, want ErrNotExist", err)
 	}
 }

@@ -23,8 +23,8 @@ const (
 	harmless = "10.0.0.2"
 )
 
-// world is a network with scripted DNS results that records which addresses were reached.
-type world struct {
+// fakeNetwork is an in-memory network with scripted DNS results that records which addresses were reached.
+type fakeNetwork struct {
 	*memnet.Host
 	answers [][]string // results of successive lookups; the last one repeats
 
@@ -34,10 +34,10 @@ type world struct {
 	open    sync.WaitGroup
 }
 
-func newWorld(t *testing.T, answers ...[]string) *world {
+func newFakeNetwork(t *testing.T, answers ...[]string) *fakeNetwork {
 	t.Helper()
 	n := memnet.New()
-	w := &world{Host: n.Host("agent", "10.0.0.1"), answers: answers}
+	w := &fakeNetwork{Host: n.Host("agent", "10.0.0.1"), answers: answers}
 	t.Cleanup(w.open.Wait) // after the listeners are closed
 	for _, ip := range []string{metadata, harmless} {
 		ln, err := n.Host(ip, ip).Listen(t.Context(), "tcp", ip+":80")
@@ -59,7 +59,7 @@ func newWorld(t *testing.T, answers ...[]string) *world {
 	return w
 }
 
-func (w *world) LookupHost(context.Context, string) ([]string, error) {
+func (w *fakeNetwork) LookupHost(context.Context, string) ([]string, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	i := min(w.asked, len(w.answers)-1)
@@ -68,7 +68,7 @@ func (w *world) LookupHost(context.Context, string) ([]string, error) {
 }
 
 // DialContext resolves names itself, as net.Dialer does.
-func (w *world) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+func (w *fakeNetwork) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func TestGuardDialsWhatItChecked(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, c.answers...)
+				w := newFakeNetwork(t, c.answers...)
 				g := New(w)
 				if c.allow != "" {
 					g.Allow([]netip.Prefix{netip.MustParsePrefix(c.allow)})
@@ -116,7 +116,7 @@ func TestGuardDialsWhatItChecked(t *testing.T) {
 					defer func() { _ = conn.Close() }()
 				}
 				if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
-					t.Errorf("error %v, want %q", err, c.err)
+					t.Errorf("DialContext = %v, want %q", err, c.err)
 				}
 				synctest.Wait()
 				if diff := cmp.Diff(c.reached, w.reached); diff != "" || w.asked != c.asked {
@@ -127,7 +127,7 @@ func TestGuardDialsWhatItChecked(t *testing.T) {
 	}
 }
 
-func TestAllowIsTakenBack(t *testing.T) {
+func TestWithdrawnAllowanceForbidsTheAddressAgain(t *testing.T) {
 	g := New(nil)
 	g.Allow([]netip.Prefix{netip.MustParsePrefix("169.254.0.0/16")})
 	if err := g.Check(metadata); err != nil {
@@ -136,29 +136,30 @@ func TestAllowIsTakenBack(t *testing.T) {
 	g.Allow(nil)
 	var forbidden *ForbiddenError
 	if err := g.Check(metadata); !errors.As(err, &forbidden) || forbidden.Addr.String() != metadata {
-		t.Errorf("%v", err)
+		t.Errorf("Check after Allow(nil) = %v, want a ForbiddenError for %s", err, metadata)
 	}
 	if err := g.Check("engine.example"); err != nil {
-		t.Errorf("a name: %v", err)
+		t.Errorf("Check of a host name = %v, want no error", err)
 	}
 }
 
-// TestNextAddress checks that an unresponsive address leaves time for the next, and that the first address's error is returned.
-func TestNextAddress(t *testing.T) {
+// TestSilentAddressLeavesTimeForTheNext checks that an unresponsive address leaves time for the next, and that the first address's
+// error is returned.
+func TestSilentAddressLeavesTimeForTheNext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, []string{"10.0.0.99", harmless})
+		w := newFakeNetwork(t, []string{"10.0.0.99", harmless})
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		began := time.Now()
 		conn, err := New(w).DialContext(ctx, "tcp", "engine:80")
 		if err != nil || time.Since(began) != 1500*time.Millisecond {
-			t.Fatalf("after %v: %v", time.Since(began), err)
+			t.Fatalf("DialContext took %v and returned %v, want success after 1.5s", time.Since(began), err)
 		}
 		_ = conn.Close() // The connection is not needed.
 
 		w.answers = [][]string{{harmless, "10.0.0.99"}}
 		if _, err = New(w).DialContext(ctx, "tcp", "engine:81"); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("refused, then silence: %v", err)
+			t.Errorf("DialContext to a refusing and a silent address = %v, want ECONNREFUSED", err)
 		}
 	})
 }
@@ -169,17 +170,17 @@ type nowhere struct{}
 func (nowhere) DialContext(context.Context, string, string) (net.Conn, error) { return nil, nil }
 func (nowhere) LookupHost(context.Context, string) ([]string, error)          { return nil, nil }
 
-// TestGuardCostsNothing checks that the guard does not allocate, because the door dials engines through it.
-func TestGuardCostsNothing(t *testing.T) {
+// TestGuardDoesNotAllocate checks that the guard does not allocate, because the door dials engines through it.
+func TestGuardDoesNotAllocate(t *testing.T) {
 	g, ctx := New(nowhere{}), t.Context()
 	for _, addr := range []string{"127.0.0.1:3838", "[::1]:3838"} {
 		if n := testing.AllocsPerRun(100, func() { _, _ = g.DialContext(ctx, "tcp", addr) }); n != 0 {
-			t.Errorf("%s: %v allocations", addr, n)
+			t.Errorf("DialContext(%s) made %v allocations, want 0", addr, n)
 		}
 	}
 }
 
-func TestForbidden(t *testing.T) {
+func TestMetadataLinkLocalAndMulticastAddressesAreForbidden(t *testing.T) {
 	for addr, want := range map[string]string{
 		"127.0.0.1": "", "::1": "", "10.0.0.1": "", "172.16.0.1": "", "192.168.1.1": "", "fd00::1": "", "fd12:3456::1": "",
 		"100.64.0.1": "", "8.8.8.8": "", "2001:db8::1": "", "169.253.255.255": "", "169.255.0.0": "", "168.63.129.17": "",
@@ -190,7 +191,8 @@ func TestForbidden(t *testing.T) {
 		"fe80::1": "link-local", "fe80::1%eth0": "link-local", "febf::1": "link-local", "fe80::a9fe:a9fe": "link-local",
 		"0.0.0.0": "unspecified", "::": "unspecified",
 		"224.0.0.1": "multicast", "239.255.255.255": "multicast", "ff02::1": "multicast",
-		"fd00:ec2::254": "Amazon", "fd00:ec2::23": "Amazon", "fd20:ce::254": "Google", "fd00:42::42": "Scaleway", "fd00:a9fe:a9fe::1": "Akamai",
+		"fd00:ec2::254": "Amazon", "fd00:ec2::23": "Amazon", "fd20:ce::254": "Google",
+		"fd00:42::42": "Scaleway", "fd00:a9fe:a9fe::1": "Akamai",
 		"100.100.100.200": "Alibaba", "fd00:100::100:200": "Alibaba", "168.63.129.16": "Azure",
 		"192.0.0.192": "Oracle", "fd00:c1::a9fe:a9fe": "Oracle",
 
@@ -201,11 +203,11 @@ func TestForbidden(t *testing.T) {
 	} {
 		why := Forbidden(netip.MustParseAddr(addr))
 		if (why == "") != (want == "") || !strings.Contains(why, want) {
-			t.Errorf("%s: %q, want %q", addr, why, want)
+			t.Errorf("Forbidden(%s) = %q, want %q", addr, why, want)
 		}
 	}
 	if Forbidden(netip.Addr{}) == "" {
-		t.Error("the zero address is good")
+		t.Error("Forbidden allows the zero address, want a reason")
 	}
 }
 
@@ -223,13 +225,13 @@ func FuzzForbidden(f *testing.F) {
 		}
 		want := Forbidden(a)
 		if got := Forbidden(a.WithZone(zone)); got != want {
-			t.Errorf("%s with a zone: %q, without %q", a, got, want)
+			t.Errorf("Forbidden(%s) with a zone = %q, want %q", a, got, want)
 		}
 		if a.Is6() {
 			return
 		}
 		if want := a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified(); want && Forbidden(a) == "" {
-			t.Errorf("%s is good", a)
+			t.Errorf("Forbidden allows %s, want a reason", a)
 		}
 		for form, b := range map[string][16]byte{
 			"mapped":     a.As16(),
@@ -238,7 +240,7 @@ func FuzzForbidden(f *testing.F) {
 			"6to4":       carried(a, []byte{0x20, 0x02}, 2),
 		} {
 			if got := Forbidden(netip.AddrFrom16(b)); got != want {
-				t.Errorf("%s as %s, %s: %q, as such %q", a, netip.AddrFrom16(b), form, got, want)
+				t.Errorf("Forbidden(%s as %s, %s) = %q, want %q", a, netip.AddrFrom16(b), form, got, want)
 			}
 		}
 	})

@@ -35,10 +35,11 @@ func (n names) DialContext(ctx context.Context, network, addr string) (net.Conn,
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
-// TestProxyChoice only asks which proxy a request would use. It makes no connection.
-func TestProxyChoice(t *testing.T) {
+// The test only asks which proxy a request would use. It makes no connection.
+func TestRequestsAreProxiedSentDirectlyOrRefused(t *testing.T) {
 	g := New(names{hosts: map[string][]string{
-		"public.example": {"192.0.2.1"}, "inner.example": {"10.1.2.3"}, "self.example": {"127.0.0.1"}, "mixed.example": {"192.0.2.1", "224.0.0.1"},
+		"public.example": {"192.0.2.1"}, "inner.example": {"10.1.2.3"}, "self.example": {"127.0.0.1"},
+		"mixed.example": {"192.0.2.1", "224.0.0.1"},
 	}})
 	proxy, fallback := &url.URL{Scheme: "http", Host: "proxy:3128"}, &url.URL{Scheme: "http", Host: "fallback:3128"}
 	choose := func(fallback func(*http.Request) (*url.URL, error), host string) string {
@@ -54,11 +55,11 @@ func TestProxyChoice(t *testing.T) {
 	expect := func(host, want string) {
 		t.Helper()
 		if got := choose(http.ProxyURL(fallback), host); got != want {
-			t.Errorf("%s: %s, want %s", host, got, want)
+			t.Errorf("the route to %s is %s, want %s", host, got, want)
 		}
 	}
 	if got := choose(nil, "public.example"); got != "direct" {
-		t.Errorf("without a proxy: %s", got)
+		t.Errorf("the route without a proxy is %s, want direct", got)
 	}
 	expect("public.example", "fallback")
 	expect("224.0.0.1", "refused")
@@ -83,7 +84,7 @@ func TestProxyChoice(t *testing.T) {
 	expect("corp.example", "direct")
 }
 
-func TestRequestsThroughAProxy(t *testing.T) {
+func TestProxyGetsRequestsAndItsRefusalIsReported(t *testing.T) {
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodConnect {
 			w.WriteHeader(http.StatusProxyAuthRequired)
@@ -101,22 +102,25 @@ func TestRequestsThroughAProxy(t *testing.T) {
 	testkit.OK(t, err)
 	defer res.Body.Close()
 	if got, _ := io.ReadAll(res.Body); string(got) != "http://site.example/a" {
-		t.Errorf("the proxy was asked for %q", got)
+		t.Errorf("the proxy was asked for %q, want http://site.example/a", got)
 	}
 	if _, err := client.Get("https://site.example/a"); err == nil || !strings.Contains(err.Error(), "the proxy "+u.Host+" answered 407") {
-		t.Errorf("a refused tunnel: %v", err)
+		t.Errorf("Get through a refused tunnel = %v, want an error that names the proxy and 407", err)
 	}
 }
 
-func TestBadProxySettings(t *testing.T) {
-	for _, text := range []string{"proxy:3128", "socks5://proxy", "http://", "http://proxy:0", "http://proxy:70000", "http://proxy/proxy.pac", "http://ada:hunter2@proxy", "http://ada:hunter2%@proxy"} {
+func TestInvalidProxySettingsAreRejected(t *testing.T) {
+	for _, text := range []string{
+		"proxy:3128", "socks5://proxy", "http://", "http://proxy:0", "http://proxy:70000",
+		"http://proxy/proxy.pac", "http://ada:hunter2@proxy", "http://ada:hunter2%@proxy",
+	} {
 		if _, err := ParseProxy(text); err == nil || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("proxy %s: %v", text, err)
+			t.Errorf("ParseProxy(%s) = %v, want an error without the password", text, err)
 		}
 	}
 	for _, text := range []string{"*", ".", "corp.example:443", "http://corp.example", "10.0.0.0/33", "10.*", "10.0.0"} {
 		if _, err := ParseBypass([]string{text}); err == nil {
-			t.Errorf("bypass %s is accepted", text)
+			t.Errorf("ParseBypass(%s) succeeded, want an error", text)
 		}
 	}
 }
@@ -128,11 +132,11 @@ func FuzzProxySettings(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		if u, _ := ParseProxy(text); u != nil {
 			if _, password := u.User.Password(); password || u.Hostname() == "" {
-				t.Errorf("%q is accepted as a proxy", text)
+				t.Errorf("ParseProxy(%q) succeeded, want an error for a password or a missing host", text)
 			}
 		}
 		if b, err := ParseBypass([]string{text}); err == nil && len(b.domains)+len(b.networks) != 1 {
-			t.Errorf("%q is read as %v", text, b)
+			t.Errorf("ParseBypass(%q) = %v, want one entry", text, b)
 		}
 	})
 }

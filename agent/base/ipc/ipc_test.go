@@ -21,17 +21,17 @@ import (
 func listen(t *testing.T) (string, net.Listener) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "k") // the path of a socket must be short
-	must(t, err)
+	testkit.OK(t, err)
 	path := Path(dir, "s")
 	ln, err := Listen(path)
-	must(t, err)
+	testkit.OK(t, err)
 	t.Cleanup(func() { _, _ = ln.Close(), os.RemoveAll(dir) })
 	return path, ln
 }
 
-func TestConcurrentRequests(t *testing.T) {
+func TestConcurrentLargeRequestsArriveIntact(t *testing.T) {
 	path, ln := listen(t)
-	must(t, Find(path)) // a client that leaves before Accept must not end the server
+	testkit.OK(t, Find(path)) // a client that leaves before Accept must not end the server
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if body, _ := io.ReadAll(r.Body); r.Context().Err() == nil {
 			_, _ = w.Write(body)
@@ -53,33 +53,28 @@ func TestConcurrentRequests(t *testing.T) {
 					return
 				}
 				if got, err := io.ReadAll(r.Body); errors.Join(err, r.Body.Close()) != nil || string(got) != want {
-					t.Errorf("%d bytes, %v", len(got), err)
+					t.Errorf("the echo has %d bytes (%v), want the %d that were sent", len(got), err, len(want))
 				}
 			}
 		})
 	}
 	wg.Wait()
-	must(t, server.Close())
+	testkit.OK(t, server.Close())
 	if err := <-served; !errors.Is(err, http.ErrServerClosed) {
-		t.Error(err)
+		t.Errorf("Serve = %v, want ErrServerClosed", err)
 	}
 }
 
-func TestOneListenerAtATime(t *testing.T) {
+func TestPathHasOneListenerAtATime(t *testing.T) {
 	path, ln := listen(t)
 	if _, err := Listen(path); !errors.Is(err, syscall.EADDRINUSE) {
-		t.Errorf("second listener: %v", err)
+		t.Errorf("second Listen = %v, want EADDRINUSE", err)
 	}
-	must(t, ln.Close())
+	testkit.OK(t, ln.Close())
 	if _, err := ln.Accept(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("Accept after Close: %v", err)
+		t.Errorf("Accept after Close = %v, want ErrClosed", err)
 	}
 	if err := Find(path); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Find after Close: %v", err)
+		t.Errorf("Find after Close = %v, want ErrNotExist", err)
 	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	testkit.OK(t, err)
 }

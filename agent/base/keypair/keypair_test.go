@@ -18,11 +18,16 @@ import (
 )
 
 // issue creates a certificate and its key. It is self-signed if parent and by are nil.
-func issue(t *testing.T, name string, parent *x509.Certificate, by *ecdsa.PrivateKey) (cert *x509.Certificate, key *ecdsa.PrivateKey, certPEM, keyPEM []byte) {
+func issue(
+	t *testing.T, name string, parent *x509.Certificate, by *ecdsa.PrivateKey,
+) (cert *x509.Certificate, key *ecdsa.PrivateKey, certPEM, keyPEM []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	testkit.OK(t, err)
-	cert = &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{name}, NotAfter: time.Now().Add(time.Hour), IsCA: by == nil, BasicConstraintsValid: true}
+	cert = &x509.Certificate{
+		SerialNumber: big.NewInt(1), DNSNames: []string{name}, NotAfter: time.Now().Add(time.Hour),
+		IsCA: by == nil, BasicConstraintsValid: true,
+	}
 	if by == nil {
 		parent, by = cert, key
 	}
@@ -30,7 +35,8 @@ func issue(t *testing.T, name string, parent *x509.Certificate, by *ecdsa.Privat
 	testkit.OK(t, err)
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	testkit.OK(t, err)
-	return cert, key, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})
+	certPEM = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	return cert, key, certPEM, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})
 }
 
 func utf16File(b []byte) []byte {
@@ -41,13 +47,15 @@ func utf16File(b []byte) []byte {
 	return out
 }
 
-func TestParse(t *testing.T) {
+func TestParseAcceptsCommonPEMLayoutsAndExplainsMistakes(t *testing.T) {
 	ca, caKey, caPEM, _ := issue(t, "ca", nil, nil)
 	_, _, leaf, key := issue(t, "door.example", ca, caKey)
 	_, _, _, otherKey := issue(t, "other.example", ca, caKey)
 	mark := []byte("\xef\xbb\xbf")
 	encrypted := pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte("x")})
-	oldEncrypted := pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED"}, Bytes: []byte("x")})
+	oldEncrypted := pem.EncodeToMemory(&pem.Block{
+		Type: "RSA PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED"}, Bytes: []byte("x"),
+	})
 	for _, c := range []struct {
 		name      string
 		cert, key []byte
@@ -70,9 +78,9 @@ func TestParse(t *testing.T) {
 		pair, err := Parse(c.cert, c.key)
 		switch {
 		case err == nil && c.want != "", err != nil && (c.want == "" || !strings.Contains(err.Error(), c.want)):
-			t.Errorf("%s: %v, want %q", c.name, err, c.want)
+			t.Errorf("%s: Parse = %v, want %q", c.name, err, c.want)
 		case err == nil && pair.Leaf.DNSNames[0] != "door.example":
-			t.Errorf("%s: it is for %v", c.name, pair.Leaf.DNSNames)
+			t.Errorf("%s: the leaf is for %v, want door.example", c.name, pair.Leaf.DNSNames)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func rootFirst(tb testing.TB) (chain []*x509.Certificate, key *ecdsa.PrivateKey)
 	return chain, key
 }
 
-func TestPFX(t *testing.T) {
+func TestParseReadsPFXFilesAndExplainsFailures(t *testing.T) {
 	chain, key := rootFirst(t)
 	pfx := func(e *pkcs12.Encoder, password string) []byte {
 		file, err := e.Encode(key, chain[0], chain[1:], password)
@@ -74,7 +74,7 @@ func TestPFX(t *testing.T) {
 		pair, err := Parse(c.file, []byte(c.password))
 		if c.want != "" {
 			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%s: %v, want %q", c.name, err, c.want)
+				t.Errorf("%s: Parse = %v, want %q", c.name, err, c.want)
 			}
 		} else if !slices.EqualFunc(pair.Certificate, [][]byte{chain[2].Raw, chain[1].Raw, chain[0].Raw}, bytes.Equal) {
 			t.Errorf("%s: the chain does not lead from the leaf to the root: %v", c.name, err)
@@ -82,7 +82,7 @@ func TestPFX(t *testing.T) {
 	}
 }
 
-func TestParseRoots(t *testing.T) {
+func TestParseRootsAcceptsOnlyCertificatesInPEMOrDER(t *testing.T) {
 	chain, _ := rootFirst(t)
 	_, _, cert, key := issue(t, "root", nil, nil)
 	text := string(cert)
@@ -91,7 +91,7 @@ func TestParseRoots(t *testing.T) {
 		FormatRoots(chain): 3, "": 0, "root.pem": 0, text + string(key): 0, strings.Replace(text, "MII", "MI", 1): 0,
 	} {
 		if got, err := ParseRoots([]byte(file)); len(got) != want || (err != nil) != (want == 0) {
-			t.Errorf("%q: %d roots, %v", file, len(got), err)
+			t.Errorf("ParseRoots(%q) found %d roots (%v), want %d", file, len(got), err, want)
 		}
 	}
 }
@@ -104,13 +104,13 @@ func FuzzFiles(f *testing.F) {
 	f.Fuzz(func(t *testing.T, file []byte) {
 		if roots, err := ParseRoots(file); err == nil {
 			if again, err := ParseRoots([]byte(FormatRoots(roots))); !slices.EqualFunc(roots, again, (*x509.Certificate).Equal) {
-				t.Errorf("the roots changed: %v", err)
+				t.Errorf("formatting and parsing changed the roots (%v), want them unchanged", err)
 			}
 		}
 		if pair, err := Parse(file, nil); err == nil {
 			bundle, _ := Marshal(pair)
 			if again, err := Parse(bundle, nil); err != nil || !again.Leaf.Equal(pair.Leaf) {
-				t.Errorf("the leaf changed: %v", err)
+				t.Errorf("Marshal and Parse changed the leaf (%v), want it unchanged", err)
 			}
 		}
 	})

@@ -22,9 +22,9 @@ import (
 
 const problemFile = "../../door/page/problem.go"
 
-// TestTexts checks that the catalog translates every text that a page can show exactly once, with the same format verbs, and that
-// it has no unused entries.
-func TestTexts(t *testing.T) {
+// TestGermanCatalogMatchesTheTextsInUse checks that the catalog translates every text that a page can show exactly once, with the same
+// format verbs, and that it has no unused entries.
+func TestGermanCatalogMatchesTheTextsInUse(t *testing.T) {
 	used := map[string]bool{}
 	for d := range time.Weekday(7) {
 		used[d.String()], used[d.String()[:3]] = true, true
@@ -39,7 +39,7 @@ func TestTexts(t *testing.T) {
 	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
-			t.Fatalf("%s: %v", pattern, err)
+			t.Fatalf("Glob(%s) found no files (%v), want some", pattern, err)
 		}
 		for _, file := range files {
 			if strings.HasSuffix(file, "_test.go") {
@@ -54,10 +54,10 @@ func TestTexts(t *testing.T) {
 	}
 	for text, own := range de {
 		if !used[text] {
-			t.Errorf("nothing uses %q", text)
+			t.Errorf("the catalog has %q, which no page uses", text)
 		}
 		if !slices.Equal(values(text), values(own)) {
-			t.Errorf("%q has other values in German: %q", text, own)
+			t.Errorf("%q is translated as %q, want the same format verbs", text, own)
 		}
 	}
 	entries := 0
@@ -65,16 +65,17 @@ func TestTexts(t *testing.T) {
 		entries += len(part)
 	}
 	if entries != len(de) {
-		t.Errorf("%d texts stand in two parts of the catalogue", entries-len(de))
+		t.Errorf("%d texts are in two parts of the catalog, want each in one", entries-len(de))
 	}
 }
 
-func TestValues(t *testing.T) {
+func TestFormatVerbsAreListedByArgumentPosition(t *testing.T) {
 	for text, want := range map[string][]string{
-		"All": nil, "%s of %d": {"1s", "2d"}, "%[2]d: %[1]s": {"1s", "2d"}, "%[2]s, %s": {"2s", "3s"}, "at %02d:%02d": {"1d", "2d"}, "%d %%, 95 % in": {"1d"},
+		"All": nil, "%s of %d": {"1s", "2d"}, "%[2]d: %[1]s": {"1s", "2d"}, "%[2]s, %s": {"2s", "3s"},
+		"at %02d:%02d": {"1d", "2d"}, "%d %%, 95 % in": {"1d"},
 	} {
 		if got := values(text); !slices.Equal(got, want) {
-			t.Errorf("%q: %q, want %q", text, got, want)
+			t.Errorf("values(%q) = %q, want %q", text, got, want)
 		}
 	}
 }
@@ -155,7 +156,7 @@ func shownByGo(t *testing.T, file string, source []byte, add func(place, text st
 			if text, ok := literal(arg); ok {
 				add(place, text)
 			} else {
-				t.Errorf("%s: a text that is no literal cannot be looked up in the catalogue by this test", place)
+				t.Errorf("%s: the text is not a string literal, so this test cannot look it up in the catalog", place)
 			}
 		}
 		return true
@@ -241,23 +242,24 @@ func shownByTemplate(t *testing.T, tree *parse.Tree, n parse.Node, add func(plac
 			if text, ok := arg.(*parse.StringNode); ok {
 				add(place, text.Text)
 			} else {
-				t.Errorf("%s: %s is no literal, so that this test cannot look it up in the catalogue", place, arg)
+				t.Errorf("%s: %s is not a string literal, so this test cannot look it up in the catalog", place, arg)
 			}
 		}
 	}
 }
 
-func TestLanguages(t *testing.T) {
+func TestLanguageFollowsTheAcceptLanguageHeader(t *testing.T) {
 	for accept, want := range map[string]string{
-		"": "en", "de": "de", "de-CH": "de", "DE": "de", "fr, de;q=0.8, en;q=0.9": "en", "fr,de;q=0.9,en;q=0.8": "de", "en,de": "en", "de;q=0": "en", "*": "en", "de;q=x,en;q=0.1": "en", "x;;;,": "en",
+		"": "en", "de": "de", "de-CH": "de", "DE": "de", "fr, de;q=0.8, en;q=0.9": "en", "fr,de;q=0.9,en;q=0.8": "de",
+		"en,de": "en", "de;q=0": "en", "*": "en", "de;q=x,en;q=0.1": "en", "x;;;,": "en",
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
 		r.Header.Set("Accept-Language", accept)
 		if got := InLanguageOf(r, time.Now()); got.Language != want {
-			t.Errorf("%q: %s, want %s", accept, got.Language, want)
+			t.Errorf("InLanguageOf(%q) chose %s, want %s", accept, got.Language, want)
 		}
 		if got := Of(r, time.Now()); got.Language != "en" { // Of serves pages that may not be fully translated
-			t.Errorf("%q, on a page that does not ask: %s", accept, got.Language)
+			t.Errorf("Of(%q) chose %s, want en", accept, got.Language)
 		}
 	}
 }

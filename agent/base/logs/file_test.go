@@ -32,10 +32,10 @@ func TestFileRotates(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "usher.log")
 	for _, step := range [][2]string{{"012", "2 01"}, {"34", "4 23 01"}, {"56789abcde", "e cd ab 89 67 45"}} {
 		if got := writeDigits(t, path, step[0]); got != step[1] {
-			t.Errorf("got %q, want %q", got, step[1])
+			t.Errorf("the files contain %q, want %q", got, step[1])
 		}
 	}
 	if _, err := OpenFile(filepath.Dir(path)); err == nil {
-		t.Error("opened a directory")
+		t.Error("OpenFile of a directory succeeded, want an error")
 	}
 }

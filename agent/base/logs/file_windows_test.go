@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestViewerOnlyDelaysRotation(t *testing.T) {
+func TestOpenLogViewerOnlyDelaysRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usher.log")
 	writeDigits(t, path, "012")
 	viewer, err := os.Open(path)
@@ -16,6 +16,6 @@ func TestViewerOnlyDelaysRotation(t *testing.T) {
 	during := writeDigits(t, path, "3456789abc")
 	_ = viewer.Close()
 	if after := writeDigits(t, path, "d"); during != "23456789abc 01" || after != "d 23456789abc 01" {
-		t.Errorf("with a viewer %q, afterward %q", during, after)
+		t.Errorf("the files contain %q with a viewer and %q afterward, want \"23456789abc 01\" and \"d 23456789abc 01\"", during, after)
 	}
 }

@@ -40,7 +40,7 @@ func levels(t *testing.T, b *bytes.Buffer) []string {
 	return out
 }
 
-func TestLevelsOfTheLibrary(t *testing.T) {
+func TestRaftNetworkErrorsAndRepeatsAreLoggedLower(t *testing.T) {
 	errQuiet := errors.New("shut down")
 	refused := &net.OpError{Op: "dial", Net: "raft", Err: errors.New("no address is known")}
 	for _, c := range []struct {
@@ -68,13 +68,13 @@ func TestLevelsOfTheLibrary(t *testing.T) {
 			var b bytes.Buffer
 			c.log(HCLog(zerolog.New(&b), errQuiet))
 			if diff := cmp.Diff(c.want, levels(t, &b)); diff != "" {
-				t.Fatal(diff)
+				t.Fatalf("log lines (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestDampingEnds(t *testing.T) {
+func TestRepeatedWarningIsLoggedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
 		l := HCLog(zerolog.New(&b).Level(zerolog.WarnLevel))
@@ -84,17 +84,17 @@ func TestDampingEnds(t *testing.T) {
 		}
 		want := []string{"warn failed to heartbeat to", "warn failed to heartbeat to +59", "warn failed to heartbeat to +59"}
 		if diff := cmp.Diff(want, levels(t, &b)); diff != "" {
-			t.Fatal(diff)
+			t.Fatalf("log lines (-want +got):\n%s", diff)
 		}
 	})
 }
 
-func TestDamperIsBounded(t *testing.T) {
+func TestDamperRemembersALimitedNumberOfMessages(t *testing.T) {
 	var d Damper
 	for i := range 10 * dampKinds {
 		d.See(fmt.Sprint(i), time.Now())
 		if len(d.kinds) > dampKinds {
-			t.Fatal(len(d.kinds))
+			t.Fatalf("the damper remembers %d kinds of message, want at most %d", len(d.kinds), dampKinds)
 		}
 	}
 }
@@ -105,7 +105,7 @@ type decodeError struct{ cause error }
 func (e decodeError) Error() string { return "decode: " + e.cause.Error() }
 func (e decodeError) Cause() error  { return e.cause }
 
-func TestNames(t *testing.T) {
+func TestNodeIDsInLogLinesBecomeNames(t *testing.T) {
 	const id, other = "vqt5ukj7aaaabbbb", "nfs3afucccccdddd"
 	var out bytes.Buffer
 	names := new(Names)
@@ -128,7 +128,7 @@ func TestNames(t *testing.T) {
 				want = tt.line
 			}
 			if n, err := io.WriteString(w, tt.line); err != nil || n != len(tt.line) || out.String() != want {
-				t.Errorf("known %v: %q, %d, %v; want %q", known, &out, n, err, want)
+				t.Errorf("names known %v: wrote %q and returned %d, %v; want %q", known, &out, n, err, want)
 			}
 		}
 	}
@@ -146,7 +146,7 @@ func TestQueueCountsWhatAStalledReaderMisses(t *testing.T) {
 		q := NewQueue(writerFunc(func(p []byte) (int, error) {
 			<-reading
 			if !bytes.HasSuffix(p, []byte("\n")) || len(p) > atomicWrite && bytes.Count(p, []byte("\n")) > 1 {
-				t.Errorf("a write of %d bytes may mix with those of another queue", len(p))
+				t.Errorf("a write has %d bytes, want whole lines that cannot mix with those of another queue", len(p))
 			}
 			return out.Write(p)
 		}), &drops)
@@ -161,12 +161,13 @@ func TestQueueCountsWhatAStalledReaderMisses(t *testing.T) {
 		written, last := uint64(0), ""
 		for line := range strings.Lines(out.String()) {
 			if line <= last {
-				t.Fatalf("line %.5s follows line %.5s", line, last)
+				t.Fatalf("line %.5s follows line %.5s, want ascending order", line, last)
 			}
 			written, last = written+1, line
 		}
 		if drops.Count() == 0 || written+drops.Count() != lines || reported != drops.Count() {
-			t.Errorf("%d written, %d dropped, %d reported", written, drops.Count(), reported)
+			t.Errorf("%d lines were written, %d dropped and %d reported, want %d in all and some drops, each reported",
+				written, drops.Count(), reported, lines)
 		}
 	})
 }
@@ -187,7 +188,7 @@ func TestQueueDoesNotLogAboutABrokenPipe(t *testing.T) {
 		}
 		q.Close(time.Second)
 		if writes != 3 || drops.Count() != 3 || notified != 3 {
-			t.Errorf("%d writes, %d dropped, %d notifications", writes, drops.Count(), notified)
+			t.Errorf("%d writes, %d drops and %d notifications, want 3 of each", writes, drops.Count(), notified)
 		}
 	})
 }
@@ -195,14 +196,14 @@ func TestQueueDoesNotLogAboutABrokenPipe(t *testing.T) {
 func TestRingKeepsTheLastLines(t *testing.T) {
 	var r Ring
 	if lines, before := r.Lines(); len(lines) != 0 || before != 0 {
-		t.Fatalf("an empty ring has %d lines and lost %d", len(lines), before)
+		t.Fatalf("an empty ring has %d lines and lost %d, want 0 and 0", len(lines), before)
 	}
 	for i := range RingLines + 7 {
 		fmt.Fprintf(&r, "line %d\n", i)
 	}
 	lines, before := r.Lines()
 	if len(lines) != RingLines || before != 7 {
-		t.Fatalf("%d lines and %d before them", len(lines), before)
+		t.Fatalf("the ring has %d lines and lost %d, want %d and 7", len(lines), before, RingLines)
 	}
 	for i, l := range lines {
 		if want := fmt.Sprintf("line %d", i+7); string(l) != want {
@@ -211,10 +212,10 @@ func TestRingKeepsTheLastLines(t *testing.T) {
 	}
 	fmt.Fprintln(&r, strings.Repeat("x", 3*ringLine))
 	if lines, _ := r.Lines(); len(lines[RingLines-1]) != ringLine {
-		t.Errorf("a long line is kept at %d bytes", len(lines[RingLines-1]))
+		t.Errorf("a long line is kept at %d bytes, want %d", len(lines[RingLines-1]), ringLine)
 	}
 	if string(lines[0]) != "line 7" {
-		t.Error("what Lines gave changed afterwards")
+		t.Errorf("an earlier result of Lines now begins with %q, want line 7", lines[0])
 	}
 }
 
@@ -233,7 +234,7 @@ func TestRingIsSafeForConcurrentUse(t *testing.T) {
 	}
 	all.Wait()
 	if lines, before := r.Lines(); len(lines) != RingLines || before != 3*RingLines {
-		t.Errorf("%d lines, %d before", len(lines), before)
+		t.Errorf("the ring has %d lines and lost %d, want %d and %d", len(lines), before, RingLines, 3*RingLines)
 	}
 }
 
@@ -249,10 +250,10 @@ func TestLinesGoToTheRingAsJSON(t *testing.T) {
 		lines, _ := r.Lines()
 		want := `{"level":"info","engine":"shiny","time":"1970-01-01T00:00:00.000Z","message":"hello"}`
 		if len(lines) != 1 || string(lines[0]) != want {
-			t.Errorf("%s: the ring has %q", format, lines)
+			t.Errorf("%s: the ring has %q, want only %s", format, lines, want)
 		}
 		if !strings.Contains(people.String(), "hello") || (format == Console) == strings.HasPrefix(people.String(), "{") {
-			t.Errorf("%s: people read %q", format, people.String())
+			t.Errorf("%s: the output is %q, want hello in that format", format, people.String())
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-func TestSend(t *testing.T) {
+func TestSendDeliversSecurelyOrExplainsTheFailure(t *testing.T) {
 	type replies = map[string]string
 	for name, c := range map[string]struct {
 		scheme, user, offers string
@@ -56,21 +56,23 @@ func TestSend(t *testing.T) {
 				s.Roots.AppendCertsFromPEM([]byte(ca))
 			}
 			err = s.Send(ctx, "ops@example.com", "subject", "start\n.\nend")
-			if (err == nil) != (c.failure == "") || !strings.Contains(fmt.Sprint(err), c.failure) || !strings.Contains(server.Transcript(), c.sent) {
-				t.Errorf("%s: %v\n%s", name, err, server.Transcript())
+			if (err == nil) != (c.failure == "") || !strings.Contains(fmt.Sprint(err), c.failure) ||
+				!strings.Contains(server.Transcript(), c.sent) {
+				t.Errorf("%s: Send = %v, want the error %q and %q in the transcript:\n%s",
+					name, err, c.failure, c.sent, server.Transcript())
 			}
 		})
 	}
 }
 
-func TestCheckSetting(t *testing.T) {
+func TestCheckSettingRejectsInvalidServersAndSenders(t *testing.T) {
 	for key, values := range map[string][]string{
 		"smtp.server": {"mail:25", "http://mail", "smtp://u:s3cret@mail", "smtp://mail:0", "smtp://mail:99999", "smtp://mail/x"},
 		"smtp.from":   {"usher", "a@example.com, b@example.com", "a@example.com\r\nBcc: b@example.com"},
 	} {
 		for _, value := range values {
 			if err := CheckSetting(key, value); err == nil || strings.Contains(err.Error(), "s3cret") {
-				t.Errorf("%s %q: %v", key, value, err)
+				t.Errorf("CheckSetting(%s, %q) = %v, want an error without the password", key, value, err)
 			}
 		}
 	}
@@ -85,11 +87,11 @@ func FuzzCompose(f *testing.F) {
 		a := &mail.Address{Address: "a@example.com"}
 		b := compose(a, a, text[:min(len(text), 400)], text)
 		if m, err := mail.ReadMessage(bytes.NewReader(b)); err != nil || len(m.Header) != 9 || m.Header.Get("Message-ID") == "" {
-			t.Fatalf("%v\n%s", err, b)
+			t.Fatalf("ReadMessage = %v, want a message with 9 headers and a Message-ID:\n%s", err, b)
 		}
 		for line := range bytes.Lines(b) {
 			if len(line) > 1000 {
-				t.Fatalf("a line has %d bytes", len(line))
+				t.Fatalf("a line has %d bytes, want at most 1000", len(line))
 			}
 		}
 	})

@@ -10,7 +10,7 @@ import (
 
 const recovery = "abcde-fghij-klmno-pqrst-uvwxy-z2345-67abc-defgh-ijklm-nopqr-stuvw-xyz23"
 
-func TestForms(t *testing.T) {
+func TestSecretsAreRecognizedByTheirForm(t *testing.T) {
 	for _, c := range []struct{ name, in, want string }{
 		{"nothing", "a line about door.listen and seven tokens\n", "a line about door.listen and seven tokens\n"},
 		{"api token", `token usht_abcdefgh_secretsecret!`, "token (secret)!"},
@@ -36,13 +36,13 @@ func TestForms(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := New().Text(c.in); got != c.want {
-				t.Errorf("%q, want %q", got, c.want)
+				t.Errorf("Text = %q, want %q", got, c.want)
 			}
 		})
 	}
 }
 
-func TestLiterals(t *testing.T) {
+func TestKnownSecretsAreRemovedInEveryEncoding(t *testing.T) {
 	secret := []byte("hunter2 is not a good secret\x00\xff")
 	s := New(append(secret, '\n'), []byte("ab"), []byte("-----BEGIN X-----\nline-of-a-key\n-----END X-----\n"))
 	for name, form := range map[string]string{
@@ -50,17 +50,17 @@ func TestLiterals(t *testing.T) {
 		"base64 with its line break": base64.StdEncoding.EncodeToString(append(secret, '\n')), "a line of a key": "line-of-a-key",
 	} {
 		if got := s.Text("<" + form + ">"); got != "<"+Mark+">" {
-			t.Errorf("%s: %q", name, got)
+			t.Errorf("%s: Text = %q, want only the mark", name, got)
 		}
 		if !s.Found([]byte("\x00\x01" + form)) {
-			t.Errorf("%s is not found", name)
+			t.Errorf("%s: Found = false, want true", name)
 		}
 	}
 	if got := s.Text("about"); got != "about" {
-		t.Errorf("a literal that is too short was taken out: %q", got)
+		t.Errorf("Text(about) = %q, want it unchanged, because the literal ab is too short", got)
 	}
 	if s.Found([]byte("nothing of it")) {
-		t.Error("found what is not there")
+		t.Error("Found in a harmless text = true, want false")
 	}
 }
 
@@ -72,10 +72,10 @@ func FuzzScrub(f *testing.F) {
 		s := New([]byte(secret))
 		once := s.Text(before + secret + after)
 		if strings.Contains(once, secret) {
-			t.Errorf("%q", once)
+			t.Errorf("Text = %q, want the secret removed", once)
 		}
 		if strings.Contains(s.Text(once), secret) {
-			t.Error("the second time brings it back")
+			t.Error("a second Text brought the secret back, want it removed")
 		}
 	})
 }
@@ -86,7 +86,9 @@ func FuzzHints(f *testing.F) {
 		f.Add(name + "=abc")
 		f.Add(`"` + name + `": "abc"`)
 	}
-	for _, text := range []string{"-----BEGIN PRIVATE KEY-----a", "usha_b", "usher-license-key-a", "BASIC abcdefg", "Bearer abcdefg", "a://b@c", "a://b?c"} {
+	for _, text := range []string{
+		"-----BEGIN PRIVATE KEY-----a", "usha_b", "usher-license-key-a", "BASIC abcdefg", "Bearer abcdefg", "a://b@c", "a://b?c",
+	} {
 		f.Add(text)
 	}
 	hinted, plain := New(), New()

@@ -20,7 +20,7 @@ func decoded(from io.Reader) string {
 	return out.String()
 }
 
-func TestCopyDecoded(t *testing.T) {
+func TestOutputInACodePageBecomesUTF8(t *testing.T) {
 	long := strings.Repeat("€", maxUndecided)
 	for in, want := range map[string]string{
 		"":                         "",
@@ -30,12 +30,12 @@ func TestCopyDecoded(t *testing.T) {
 	} {
 		for _, from := range []io.Reader{strings.NewReader(in), iotest.OneByteReader(strings.NewReader(in))} {
 			if got := decoded(from); got != want {
-				t.Errorf("%.40q became %.40q", in, got)
+				t.Errorf("copyDecoded(%.40q) = %.40q, want %.40q", in, got, want)
 			}
 		}
 	}
 	if n := decidable([]byte("50% ...")); n != 7 {
-		t.Errorf("only %d bytes of an unfinished ASCII line are shown", n)
+		t.Errorf("decidable of an unfinished ASCII line = %d, want all 7 bytes", n)
 	}
 }
 
@@ -43,7 +43,7 @@ func FuzzCopyDecoded(f *testing.F) {
 	f.Add("M\x81nchen\rZürich\n\xe2\x82")
 	f.Fuzz(func(t *testing.T, in string) {
 		if got := decoded(iotest.OneByteReader(strings.NewReader(in))); !utf8.ValidString(got) || utf8.ValidString(in) && got != in {
-			t.Errorf("%q became %q", in, got)
+			t.Errorf("copyDecoded(%q) = %q, want valid UTF-8, and valid input unchanged", in, got)
 		}
 	})
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// What was printed before the end is not lost, however late it is read.
-func TestAllIsPrinted(t *testing.T) {
+func TestOutputPrintedJustBeforeExitIsKept(t *testing.T) {
 	for range 200 {
 		var out bytes.Buffer
 		p, err := pipeOutput(new(exec.Cmd), &out)
@@ -22,7 +21,7 @@ func TestAllIsPrinted(t *testing.T) {
 		p.closeWriter()
 		p.drain()
 		if out.String() != "a last word" {
-			t.Fatalf("printed %q", &out)
+			t.Fatalf("the output is %q, want \"a last word\"", &out)
 		}
 	}
 }
@@ -54,6 +53,6 @@ func TestUnreadOutputIsKept(t *testing.T) {
 	close(out.release)
 	p.drain()
 	if got := out.text.String(); got != "first, last" {
-		t.Errorf("printed %q", got)
+		t.Errorf("the output is %q, want \"first, last\"", got)
 	}
 }

@@ -23,7 +23,7 @@ func (r *recorder) Skipf(format string, args ...any) {
 	r.end("skipped: " + fmt.Sprintf(format, args...))
 }
 
-func TestTiers(t *testing.T) {
+func TestEnvironmentVariableSelectsTheTestTiers(t *testing.T) {
 	const (
 		noSlow  = "skipped: runs with USHER_TESTS=slow: why"
 		noE2E   = "skipped: runs with USHER_TESTS=e2e: why"

@@ -48,7 +48,8 @@ func TestCostlyFilesAreRejectedCheaply(t *testing.T) {
 			var err error
 			cost := allocated(func() { _, err = decode(t, tt.file) })
 			if !strings.Contains(said(err), tt.want) || cost > limit {
-				t.Errorf("reading it allocated %d MiB and returned %.200q, want at most %d MiB and %q", cost>>20, said(err), limit>>20, tt.want)
+				t.Errorf("reading it allocated %d MiB and returned %.200q, want at most %d MiB and %q",
+					cost>>20, said(err), limit>>20, tt.want)
 			}
 		})
 	}
@@ -68,7 +69,9 @@ func TestExportOfManyTasksWithSharedDefaultsIsAccepted(t *testing.T) {
 }
 
 func TestSizeAcceptsUnitsAndStaysExact(t *testing.T) {
-	for text, want := range map[string]Size{"10GiB": 10 << 30, "1 MB": 1e6, "9007199254740993": 9007199254740993, "0x1B": 27, "1.000": -1, "big": -1} {
+	for text, want := range map[string]Size{
+		"10GiB": 10 << 30, "1 MB": 1e6, "9007199254740993": 9007199254740993, "0x1B": 27, "1.000": -1, "big": -1,
+	} {
 		var got Size
 		if err := got.UnmarshalText([]byte(text)); err != nil {
 			got = -1

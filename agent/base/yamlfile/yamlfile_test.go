@@ -43,11 +43,12 @@ func decode(t testing.TB, file string) (row, error) {
 	return out, Decode(n, &out, "row", berlin(t))
 }
 
-// TestTextIsWhatWasTyped checks that strings stay as typed, even if YAML would read them as another type.
-func TestTextIsWhatWasTyped(t *testing.T) {
+func TestStringsStayExactlyAsTyped(t *testing.T) {
 	for _, text := range []string{
-		"2022-11-28", "2022-11-28 06:00:00", "010", "0x1F", "0o17", "0b11", "1_000", "1e3", "1.10", "1.0", "+5", "-0", "007", "12345678901234567890",
-		".inf", "-.inf", ".nan", "12:30", "1:30:15", "yes", "no", "on", "off", "y", "N", "true", "False", "00:1A:2B", "Umsätze", "a b", "=", "<",
+		"2022-11-28", "2022-11-28 06:00:00", "010", "0x1F", "0o17", "0b11", "1_000", "1e3", "1.10",
+		"1.0", "+5", "-0", "007", "12345678901234567890",
+		".inf", "-.inf", ".nan", "12:30", "1:30:15", "yes", "no", "on", "off", "y", "N", "true",
+		"False", "00:1A:2B", "Umsätze", "a b", "=", "<",
 	} {
 		for _, file := range []string{
 			"text: %s\ntexts: [%[1]s]\ntable: {a: %[1]s}", "text: '%s'\ntexts: [\"%[1]s\"]\ntable: {a: '%[1]s'}",
@@ -56,16 +57,16 @@ func TestTextIsWhatWasTyped(t *testing.T) {
 			got, err := decode(t, fmt.Sprintf(file, text))
 			want := row{Text: text, Texts: []string{text}, Table: map[string]string{"a": text}}
 			if diff := cmp.Diff(want, got); diff != "" || err != nil {
-				t.Errorf("%s: %v (-want +got):\n%s", fmt.Sprintf(file, text), err, diff)
+				t.Errorf("decode(%q) returned the error %v and this row (-want +got):\n%s", fmt.Sprintf(file, text), err, diff)
 			}
 		}
 		if got, err := decode(t, "table: {"+text+": x}"); err != nil || got.Table[text] != "x" {
-			t.Errorf("key %s: %v, %v", text, got.Table, err)
+			t.Errorf("decode with the key %s = %v, %v, want that key unchanged", text, got.Table, err)
 		}
 	}
 }
 
-func TestNumbers(t *testing.T) {
+func TestAmbiguousAndFractionalNumbersAreRejected(t *testing.T) {
 	for text, want := range map[string]int{
 		"10": 10, "+10": 10, "-10": -10, "'10'": 10, "0": 0, "00": 0, "07": 7, "08": 8, "009": 9,
 		"0x1F": 31, "0o17": 15, "0b11": 3, "1_000": 1000, "1e3": 1000, "3.0": 3,
@@ -87,7 +88,7 @@ func TestNumbers(t *testing.T) {
 		"''":    `line 1: row.number: "" is not a whole number, or is too large; use a number such as 10`,
 	} {
 		if _, err := decode(t, "number: "+text); said(err) != want {
-			t.Errorf("%s: %s\nwant %s", text, said(err), want)
+			t.Errorf("decode(%s) = %s\nwant %s", text, said(err), want)
 		}
 	}
 }
@@ -101,7 +102,7 @@ func said(err error) string {
 	return fmt.Sprint(err)
 }
 
-func TestTimes(t *testing.T) {
+func TestTimesAreLocalUnlessAmbiguousOrGivenAnOffset(t *testing.T) {
 	for text, want := range map[string]string{
 		"2030-01-31T06:00:00Z":        "2030-01-31T06:00:00Z",
 		"'2030-01-31T06:00:00+01:00'": "2030-01-31T05:00:00Z",
@@ -134,13 +135,12 @@ func TestTimes(t *testing.T) {
 		"31.01.2030":       `line 1: row.start: "31.01.2030" is not a valid time; use the form 2030-01-31T06:00:00Z, or 2030-01-31 06:00 for a local time`,
 	} {
 		if _, err := decode(t, "start: "+text); said(err) != want {
-			t.Errorf("%s: %s\nwant %s", text, said(err), want)
+			t.Errorf("decode(%s) = %s\nwant %s", text, said(err), want)
 		}
 	}
 }
 
-// TestForms checks that a file has the same content however it is encoded or starts.
-func TestForms(t *testing.T) {
+func TestEncodingAndLayoutDoNotChangeTheContent(t *testing.T) {
 	const text = "text: Größe 𝄞\nnumber: 3\ninner: {text: x}\n"
 	want := row{Text: "Größe 𝄞", Number: 3, Inner: &row{Text: "x"}}
 	for name, file := range map[string]string{
@@ -163,15 +163,15 @@ func TestForms(t *testing.T) {
 	} {
 		got, err := decode(t, file)
 		if diff := cmp.Diff(want, got); diff != "" || err != nil {
-			t.Errorf("%s: %v (-want +got):\n%s", name, said(err), diff)
+			t.Errorf("%s: decode returned the error %v and this row (-want +got):\n%s", name, said(err), diff)
 		}
 	}
 	if got, err := decode(t, `{"text": "\\ud834\\udd1e"}`); err != nil || got.Text != `\ud834\udd1e` {
-		t.Errorf("backslashes that are meant: %q, %v", got.Text, err)
+		t.Errorf("decode of escaped backslashes = %q, %v, want them kept", got.Text, err)
 	}
 	for _, nothing := range []string{"", "# a\n", "---\n", "---\n~\n"} {
 		if n, err := Read([]byte(nothing)); n != nil || err != nil {
-			t.Errorf("%q: %v, %v", nothing, n, err)
+			t.Errorf("Read(%q) = %v, %v, want nil and no error", nothing, n, err)
 		}
 	}
 }
@@ -184,7 +184,7 @@ func wide(order binary.AppendByteOrder, s string) string {
 	return string(b)
 }
 
-func TestErrors(t *testing.T) {
+func TestErrorsNameTheLineAndTheFix(t *testing.T) {
 	const syntax = "; check the indentation, which must use spaces and no tabs; quote values that begin with one of *&!%@` or contain ': ' or ' #'"
 	for _, tt := range []struct{ name, file, want string }{
 		{"a second document", "text: a\n---\ntext: b", "line 2: a second document begins here; move its content into the first document or into a separate file"},
@@ -219,7 +219,7 @@ func TestErrors(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if _, err := decode(t, tt.file); said(err) != tt.want {
-				t.Errorf("%s\nwant %s", said(err), tt.want)
+				t.Errorf("decode = %s\nwant %s", said(err), tt.want)
 			}
 		})
 	}
@@ -227,7 +227,10 @@ func TestErrors(t *testing.T) {
 
 // FuzzRead checks that no input crashes the reader, and that strings survive a round trip.
 func FuzzRead(f *testing.F) {
-	for _, seed := range []string{"text: a\nnumber: 010\n---\n", "inner: &a {inner: *a}", "<<: [{a: b}]", "{\"text\": \"\\ud834\\udd1e\"}", "start: 2030-10-27 02:30", "\xff\xfea\x00"} {
+	for _, seed := range []string{
+		"text: a\nnumber: 010\n---\n", "inner: &a {inner: *a}", "<<: [{a: b}]",
+		"{\"text\": \"\\ud834\\udd1e\"}", "start: 2030-10-27 02:30", "\xff\xfea\x00",
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, file string) {
@@ -238,7 +241,7 @@ func FuzzRead(f *testing.F) {
 		again, err := yaml.Marshal(map[string]string{"text": got.Text})
 		testkit.OK(t, err)
 		if second, err := decode(t, string(again)); err != nil || second.Text != got.Text {
-			t.Errorf("%q became %q (%v) by way of %s", got.Text, second.Text, err, again)
+			t.Errorf("%q became %q (%v) after a round trip through %s, want it unchanged", got.Text, second.Text, err, again)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func ifaces(t *testing.T, specs ...string) []Interface {
 	return out
 }
 
-func TestAdvertise(t *testing.T) {
+func TestAdvertisedAddressComesFromFlagBindOrInterface(t *testing.T) {
 	one := []string{"lo 127.0.0.1/8 ::1/128", "eth0 10.0.0.5/24 fe80::1/64", "!eth1 10.0.1.5/24"}
 	two := []string{"lo 127.0.0.1/8", "eth0 10.0.0.5/24 fd00::5/64", "docker0 172.17.0.1/16"}
 	tests := []struct {
@@ -75,20 +75,20 @@ func TestAdvertise(t *testing.T) {
 			got, err := AdvertiseAddr(tt.spec, tt.bind, ifaces(t, tt.ifaces...), Previous{})
 			if tt.bad {
 				if !errors.Is(err, ErrAdvertise) {
-					t.Fatalf("got %q, %v", got, err)
+					t.Fatalf("AdvertiseAddr = %q, %v, want ErrAdvertise", got, err)
 				}
 				got = err.Error()
 			} else if err != nil {
 				t.Fatal(err)
 			}
 			if got != tt.want {
-				t.Errorf("got  %s\nwant %s", got, tt.want)
+				t.Errorf("AdvertiseAddr = %s\nwant %s", got, tt.want)
 			}
 		})
 	}
 }
 
-func TestAdvertiseAfterAChange(t *testing.T) {
+func TestAdvertisePrefersThePreviousAddressOrNetwork(t *testing.T) {
 	const wait, ask = "wait", "ask the operator"
 	for _, tt := range []struct {
 		name, spec    string
@@ -105,7 +105,7 @@ func TestAdvertiseAfterAChange(t *testing.T) {
 		{"only IPv6 yet", "eth0", []string{"eth0 fd00::5/64"}, wait, "[fd00::5]"},
 		{"two others", "10.0.0.0/24", []string{"eth0 10.0.0.6/24 10.0.0.7/24"}, wait, ""},
 		{"another lease", "", []string{"eth0 10.0.0.6/24"}, "10.0.0.6", ""},
-		{"another lease beside Docker", "", []string{"docker0 172.17.0.1/16", "eth0 10.0.0.6/24"}, "10.0.0.6", ""},
+		{"another lease with Docker installed", "", []string{"docker0 172.17.0.1/16", "eth0 10.0.0.6/24"}, "10.0.0.6", ""},
 		{"another lease in the network", "10.0.0.0/8", []string{"eth0 10.9.0.6/32"}, "10.9.0.6", ""},
 		{"another network was chosen", "10.1.0.0/24", []string{"eth0 10.0.0.5/24", "eth1 10.1.0.5/24"}, "10.1.0.5", ""},
 		{"another interface was chosen", "eth1", []string{"eth0 10.0.0.5/24", "eth1 10.1.0.5/24"}, "10.1.0.5", ""},
@@ -125,13 +125,13 @@ func TestAdvertiseAfterAChange(t *testing.T) {
 				got = wait
 			}
 			if got = strings.TrimSuffix(got, ":1"); got != want {
-				t.Errorf("%s, given up %v: %s (%v), want %s", tt.name, givenUp, got, err, want)
+				t.Errorf("%s, given up %v: Advertise = %s (%v), want %s", tt.name, givenUp, got, err, want)
 			}
 		}
 	}
 }
 
-func TestPermanentSparesWhatMayHeal(t *testing.T) {
+func TestTemporaryStartErrorsAreNotMarkedPermanent(t *testing.T) {
 	unresolved := &net.DNSError{Name: "n1", IsTemporary: true}
 	for cause, want := range map[error]bool{
 		syscall.EMFILE: false, syscall.ENOMEM: false, syscall.ESTALE: false, os.ErrPermission: true, errors.New("malformed"): true,
@@ -139,31 +139,32 @@ func TestPermanentSparesWhatMayHeal(t *testing.T) {
 		&net.OpError{Op: "listen", Err: unresolved}:            false,
 	} {
 		if err := Permanent(fmt.Errorf("open: %w", cause)); errors.Is(err, ErrPermanent) != want || !errors.Is(err, cause) {
-			t.Errorf("%v: permanent %v", err, !want)
+			t.Errorf("Permanent = %v, want it to wrap the cause and be permanent: %v", err, want)
 		}
 	}
 }
 
 // A contact that cannot be reached must not be blamed on --advertise or --bind.
-func TestAddressOfAContactIsNotMissing(t *testing.T) {
+func TestUnreachableContactIsNotAMissingLocalAddress(t *testing.T) {
 	for _, cause := range []error{&net.DNSError{Name: "n2"}, &net.OpError{Op: "dial", Err: syscall.EADDRNOTAVAIL}} {
 		if IsAddressMissing(fmt.Errorf("join: %w", cause)) {
-			t.Errorf("%v counts as a missing address of this machine", cause)
+			t.Errorf("IsAddressMissing(%v) = true, want false", cause)
 		}
 	}
 }
 
-func TestJoinAddresses(t *testing.T) {
+func TestJoinAddressNeedsBalancedIPv6Brackets(t *testing.T) {
 	for addr, want := range map[string]bool{
-		"fd00:9::1": true, "[fd00:9::1]": true, "[fd00:9::1]:7": true, "n1": true, "[fd00:9::1": false, "fd00:9::1]": false, "[]": false, "n1]": false,
+		"fd00:9::1": true, "[fd00:9::1]": true, "[fd00:9::1]:7": true, "n1": true, "[fd00:9::1": false,
+		"fd00:9::1]": false, "[]": false, "n1]": false,
 	} {
 		if got := validContact(addr); got != want {
-			t.Errorf("%s: valid %v", addr, got)
+			t.Errorf("validContact(%s) = %v, want %v", addr, got, want)
 		}
 	}
 }
 
-func TestInterfacesHasLoopback(t *testing.T) {
+func TestInterfacesIncludeLoopback(t *testing.T) {
 	all, err := Interfaces()
 	if err != nil {
 		t.Skip("this machine does not tell:", err)
@@ -173,7 +174,7 @@ func TestInterfacesHasLoopback(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("no loopback interface in %+v", all)
+	t.Errorf("Interfaces = %+v, want a loopback interface", all)
 }
 
 func FuzzAdvertise(f *testing.F) {
@@ -181,13 +182,15 @@ func FuzzAdvertise(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, spec string) {
-		got, err := Advertise(spec, "14747", []Interface{{Name: "eth0", Up: true, Addrs: []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24")}}}, Previous{})
+		got, err := Advertise(spec, "14747", []Interface{
+			{Name: "eth0", Up: true, Addrs: []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24")}},
+		}, Previous{})
 		if err != nil {
 			return
 		}
 		a, err := netip.ParseAddrPort(got)
 		if err != nil || a.Addr().IsUnspecified() || a.Addr().IsMulticast() || a.Port() == 0 {
-			t.Errorf("%q became %q", spec, got)
+			t.Errorf("Advertise(%q) = %q, want a unicast address with a port", spec, got)
 		}
 	})
 }

@@ -16,19 +16,6 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if testkit.Updating() {
-		testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
-	}
-	want, err := os.ReadFile(path)
-	testkit.OK(t, err)
-	if diff := cmp.Diff(string(want), got); diff != "" {
-		t.Errorf("%s (-want +got):\n%s", path, diff)
-	}
-}
-
 func rootFacts() Facts {
 	return Facts{Root: true, UserDir: "/root/.local/share", Hostname: "bi-1.example.com"}
 }
@@ -66,7 +53,7 @@ func TestEveryFieldCanBeSetByEverySource(t *testing.T) {
 				c, origins, err := Merge(l, Defaults(rootFacts()))
 				testkit.OK(t, err)
 				if got := f.texts(c); !slices.Equal(got, []string{value(f)}) {
-					t.Errorf("from %s: got %q", origin, got)
+					t.Errorf("from %s: the value is %q, want %q", origin, got, value(f))
 				}
 				if !strings.HasPrefix(string(origins[f.Key]), string(origin)) {
 					t.Errorf("origin %q, want %q", origins[f.Key], origin)
@@ -76,12 +63,12 @@ func TestEveryFieldCanBeSetByEverySource(t *testing.T) {
 	}
 }
 
-func TestNamesAreDistinct(t *testing.T) {
+func TestEveryFieldHasUniqueNamesAndHelp(t *testing.T) {
 	seen := map[string]string{}
 	for _, f := range Fields() {
 		for _, name := range []string{f.Key, "--" + f.Flag, f.Env} {
 			if other, twice := seen[name]; twice {
-				t.Errorf("%s names %s and %s", name, other, f.Key)
+				t.Errorf("%s names both %s and %s, want one field", name, other, f.Key)
 			}
 			seen[name] = f.Key
 		}
@@ -91,7 +78,7 @@ func TestNamesAreDistinct(t *testing.T) {
 	}
 }
 
-func TestMergePrecedence(t *testing.T) {
+func TestFlagsOverrideEnvironmentFileAndDefaults(t *testing.T) {
 	flags := Flags(map[string][]string{"bind": {":1"}})
 	env := Environment(func(k string) (string, bool) {
 		v, ok := map[string]string{"USHER_BIND": ":2", "USHER_DOOR": ":2", "USHER_JOIN": " a , b:1,", "USHER_NAME": ""}[k]
@@ -153,11 +140,11 @@ func TestSocketFollowsTheDataDirectory(t *testing.T) {
 	}
 }
 
-func TestOff(t *testing.T) {
+func TestOffDisablesTheAPIAndNoneTheEngines(t *testing.T) {
 	c, _, err := Merge(Flags(map[string][]string{"api": {"off"}, "engine": {"none"}}), Defaults(rootFacts()))
 	testkit.OK(t, err)
 	if c.API.Listen != "" || c.HasEngines() || c.Engines != nil {
-		t.Errorf("api %q, engines %q", c.API.Listen, c.Engines)
+		t.Errorf("the API listens on %q and the engines are %q, want neither", c.API.Listen, c.Engines)
 	}
 	if err := c.Validate(); err != nil {
 		t.Error(err)
@@ -176,7 +163,7 @@ func TestManyEnginesAreValid(t *testing.T) {
 	}
 }
 
-func TestNodeName(t *testing.T) {
+func TestNodeNameIsDerivedFromTheHostName(t *testing.T) {
 	for in, want := range map[string]string{
 		"bi-1.example.com": "bi-1", "BI_2": "bi-2", "": "", "---": "", "_x_": "x",
 		strings.Repeat("a", 80): strings.Repeat("a", 63), "säule": "s-ule",
@@ -187,21 +174,20 @@ func TestNodeName(t *testing.T) {
 	}
 }
 
-func TestPrint(t *testing.T) {
+func TestPrintShowsOriginsAndHidesPasswords(t *testing.T) {
 	file := load(t, "cluster:\n  join: [10.0.0.1, 10.0.0.2]\nengines:\n  - builtin\n  - shiny=http://ada:geheim@127.0.0.1:3838\nengine: {documents: /srv/docs}\nprograms: [\"a=/bin/a --b\", \"c=/bin/curl http://ada:geheim@x/\"]\n")
 	flags := Flags(map[string][]string{"name": {"n1"}, "api": {"off"}})
 	c, origins, err := Merge(flags, file, Defaults(rootFacts()))
 	testkit.OK(t, err)
 	var b bytes.Buffer
 	testkit.OK(t, c.Print(&b, origins))
-	golden(t, "print.yaml", b.String())
+	testkit.Golden(t, "testdata/print.yaml", b.String())
 	if strings.Contains(b.String(), "geheim") {
-		t.Error("the password is shown")
+		t.Error("Print shows the password, want it hidden")
 	}
 }
 
-// Load must read back what Print writes.
-func TestPrintLoadsBack(t *testing.T) {
+func TestPrintedConfigurationLoadsBackUnchanged(t *testing.T) {
 	flags := map[string][]string{}
 	for _, f := range Fields() {
 		if f.Multiple {
@@ -225,17 +211,17 @@ func TestPrintLoadsBack(t *testing.T) {
 	}
 }
 
-func TestValidateGolden(t *testing.T) {
+func TestInvalidFilesGiveTheirGoldenErrors(t *testing.T) {
 	entries, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(entries) == 0 {
-		t.Fatal("no cases", err)
+		t.Fatalf("Glob found no files in testdata/bad (%v), want some", err)
 	}
 	for _, path := range entries {
 		name := filepath.Base(path)
 		t.Run(strings.TrimSuffix(name, ".yaml"), func(t *testing.T) {
 			text, err := os.ReadFile(path)
 			testkit.OK(t, err)
-			golden(t, filepath.Join("bad", strings.TrimSuffix(name, ".yaml")+".txt"), errorOutput(name, text))
+			testkit.Golden(t, filepath.Join("testdata", "bad", strings.TrimSuffix(name, ".yaml")+".txt"), errorOutput(name, text))
 		})
 	}
 }
@@ -257,16 +243,16 @@ func errorOutput(name string, text []byte) string {
 	return "valid\n"
 }
 
-func TestReadFileNamesTheFile(t *testing.T) {
+func TestReadFileRejectsMissingAndHugeFiles(t *testing.T) {
 	_, err := ReadFile(filepath.Join(t.TempDir(), "absent.yaml"))
 	if !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), "absent.yaml") {
-		t.Error(err)
+		t.Errorf("ReadFile of a missing file = %v, want ErrNotExist with the file's name", err)
 	}
 	big := filepath.Join(t.TempDir(), "big.yaml")
 	testkit.OK(t, os.WriteFile(big, bytes.Repeat([]byte("# filler\n"), MaxFileBytes/8), 0o600))
 	var p Problems
 	if _, err := ReadFile(big); !errors.As(err, &p) {
-		t.Error("a huge file was read:", err)
+		t.Errorf("ReadFile of a huge file = %v, want Problems", err)
 	}
 }
 
@@ -293,11 +279,11 @@ func FuzzLoad(f *testing.F) {
 		testkit.OK(t, c.Print(&b, origins))
 		l2, err := Load("g", b.Bytes())
 		if err != nil {
-			t.Fatalf("%v\nprinted:\n%s", err, &b)
+			t.Fatalf("Load of the printed configuration: %v\nprinted:\n%s", err, &b)
 		}
 		// Masked passwords do not survive the round trip.
 		if back, _, err := Merge(l2, Defaults(Facts{})); err != nil || !strings.Contains(string(text), "://") && !cmp.Equal(c, back) {
-			t.Fatalf("%v\nprinted:\n%s\n%s", err, &b, cmp.Diff(c, back))
+			t.Fatalf("Merge of the printed configuration = %v, want the same configuration\nprinted:\n%s\n%s", err, &b, cmp.Diff(c, back))
 		}
 	})
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestQuotedPrograms(t *testing.T) {
+func TestProgramsNeedAbsolutePathsAndClosedQuotes(t *testing.T) {
 	root := filepath.VolumeName(t.TempDir()) + "/"
 	for entry, want := range map[string]bool{
 		`qv="` + root + `Program Files/Qv.exe" /r "a b"`: true,
@@ -15,7 +15,7 @@ func TestQuotedPrograms(t *testing.T) {
 	} {
 		var v validator
 		if v.programs([]string{entry}); (len(v.problems) == 0) != want {
-			t.Errorf("%s: %+v", entry, v)
+			t.Errorf("programs(%s) found the problems %+v, want valid: %t", entry, v.problems, want)
 		}
 	}
 }

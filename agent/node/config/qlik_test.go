@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestQlikValidation(t *testing.T) {
+func TestInvalidQlikSettingsAreReportedByKey(t *testing.T) {
 	for q, want := range map[Qlik]string{
 		{Hook: "127.0.0.1:14750"}: "",
 		{Hook: ":14750"}:          "qlik_hook",

@@ -19,7 +19,8 @@ func TestEveryChangeIsAppliedOrPending(t *testing.T) {
 			wanted = running
 		}
 		if !slices.Equal(slices.Concat(applied, pending), []string{f.Key}) || !reflect.DeepEqual(next, wanted) {
-			t.Errorf("%s: applied %v, pending %v, result %+v", f.Key, applied, pending, next)
+			t.Errorf("%s: Reloaded applied %v, left %v pending and returned %+v, want exactly this key applied or pending",
+				f.Key, applied, pending, next)
 		}
 	}
 }
@@ -28,14 +29,14 @@ func TestSwitchingTLSNeedsARestart(t *testing.T) {
 	with := Config{Door: Door{TLSCerts: []string{"a"}, TLSKeys: []string{"b"}}, API: API{TLSCert: "a", TLSKey: "b"}}
 	for _, c := range [][2]Config{{with, {}}, {{}, with}} {
 		if _, applied, pending := c[0].Reloaded(c[1]); len(applied) != 0 || len(pending) != 4 {
-			t.Errorf("applied %v, pending %v", applied, pending)
+			t.Errorf("Reloaded applied %v and left %v pending, want all 4 keys pending", applied, pending)
 		}
 	}
 }
 
-func TestEngineKeysThatNeedARestart(t *testing.T) {
+func TestEngineLogsAndQlikHookNeedARestart(t *testing.T) {
 	wanted := Config{Engine: Engine{Logs: []string{"a"}, Qlik: Qlik{Hook: "b"}}}
 	if _, applied, pending := (Config{}).Reloaded(wanted); len(applied) != 0 || len(pending) != 2 {
-		t.Errorf("applied %v, pending %v", applied, pending)
+		t.Errorf("Reloaded applied %v and left %v pending, want both keys pending", applied, pending)
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCertificateSources(t *testing.T) {
+func TestConflictingOrIncompleteTLSSettingsAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		mode, cert, key string
 		door, api       bool // whether the combination is valid
@@ -18,7 +18,8 @@ func TestCertificateSources(t *testing.T) {
 		door.doorTLS(Door{TLS: c.mode, TLSCerts: strings.Fields(c.cert), TLSKeys: strings.Fields(c.key)})
 		api.api(API{Listen: ":14748", TLS: c.mode, TLSCert: c.cert, TLSKey: c.key})
 		if (len(door.problems) == 0) != c.door || (len(api.problems) == 0) != c.api {
-			t.Errorf("%+v: door: %v, API: %v", c, door.problems, api.problems)
+			t.Errorf("%+v: the door has the problems %v and the API %v, want valid: %t and %t",
+				c, door.problems, api.problems, c.door, c.api)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestOf(t *testing.T) {
+func TestFileNamesMapToTheirDataDirectoryEntries(t *testing.T) {
 	for name, want := range map[string]string{
 		"raft": Raft, "raft.recovered": Recovered, "raft.rolled-back-20300102T030405": Raft + RolledBack + "*",
 		"state.cache": Cache, "state.cache.damaged": DamagedCache, ".state.cache-123": CacheTemp + "*",
@@ -22,7 +22,7 @@ func TestOf(t *testing.T) {
 	}
 }
 
-func TestRemoveUnfinished(t *testing.T) {
+func TestRemoveUnfinishedDeletesOnlyOwnTemporaryFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"node.key", "node.key.tmp", ".state.cache-123", "state.cache", "notes.tmp"} {
 		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
@@ -38,25 +38,18 @@ func TestRemoveUnfinished(t *testing.T) {
 		left = append(left, e.Name())
 	}
 	if got := strings.Join(left, " "); got != "node.key notes.tmp raft.tmp state.cache" {
-		t.Errorf("left: %s", got)
+		t.Errorf("RemoveUnfinished left %s, want node.key notes.tmp raft.tmp state.cache", got)
 	}
 }
 
-// TestManual checks that the table in the manual matches Entries.
-func TestManual(t *testing.T) {
+func TestManualListsEveryDataDirectoryEntry(t *testing.T) {
 	const page, begin, end = "../../../docs/install.md", "<!-- data directory: go test ./agent/node/datadir -update -->\n", "<!-- end -->"
 	b, err := os.ReadFile(page)
 	testkit.OK(t, err)
 	before, rest, ok := strings.Cut(string(b), begin)
-	table, after, ended := strings.Cut(rest, end)
+	_, after, ended := strings.Cut(rest, end)
 	if !ok || !ended {
 		t.Fatalf("%s has no place for the table, from %s to %s", page, begin, end)
 	}
-	switch {
-	case table == Table():
-	case testkit.Updating():
-		testkit.OK(t, os.WriteFile(page, []byte(before+begin+Table()+end+after), 0o644))
-	default:
-		t.Errorf("%s: the table is not that of the list: go test ./agent/node/datadir -update writes it", page)
-	}
+	testkit.Golden(t, page, before+begin+Table()+end+after)
 }

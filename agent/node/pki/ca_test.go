@@ -34,30 +34,31 @@ func describe(c *x509.Certificate) string {
 	fmt.Fprintf(&b, "key usage    %09b\next usage    %v\n", c.KeyUsage, c.ExtKeyUsage)
 	fmt.Fprintf(&b, "dns          %s\nuri          %s\n", c.DNSNames, c.URIs)
 	fmt.Fprintf(&b, "email, ip    %s %s\n", c.EmailAddresses, c.IPAddresses)
-	fmt.Fprintf(&b, "constraints  critical %v, dns %s, uri %s\n", c.PermittedDNSDomainsCritical, c.PermittedDNSDomains, c.PermittedURIDomains)
+	fmt.Fprintf(&b, "constraints  critical %v, dns %s, uri %s\n",
+		c.PermittedDNSDomainsCritical, c.PermittedDNSDomains, c.PermittedURIDomains)
 	return b.String()
 }
 
-func TestCertificatesGolden(t *testing.T) {
+func TestCertificateFieldsMatchTheGoldenFile(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	n := testNode(t, ca, testPending(t, testID), peer.ClassServer, testTime())
 	leaf, err := n.Leaf()
 	testkit.OK(t, err)
-	golden(t, "certificates.golden", []byte("CA\n"+describe(n.Roots[0])+"\nnode\n"+describe(leaf)))
+	testkit.Golden(t, "testdata/certificates.golden", []byte("CA\n"+describe(n.Roots[0])+"\nnode\n"+describe(leaf)))
 	if bits := leaf.SerialNumber.BitLen(); bits > 128 || bits < 64 {
-		t.Errorf("serial has %d bits", bits)
+		t.Errorf("the serial number has %d bits, want 64 to 128", bits)
 	}
 	if again := testNode(t, ca, testPending(t, testID), peer.ClassServer, testTime()); bytes.Equal(again.Chain[0], n.Chain[0]) {
-		t.Error("two certificates are equal")
+		t.Error("two issued certificates are equal, want them to differ")
 	}
 }
 
-func TestParseCA(t *testing.T) {
+func TestParseCAAcceptsOnlyAMatchingPair(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	back, err := ParseCA(ca.CertDER(), ca.KeyDER())
 	testkit.OK(t, err)
 	if back.Fingerprint() != ca.Fingerprint() || back.Cluster() != testCluster {
-		t.Errorf("got %x of %s", back.Fingerprint(), back.Cluster())
+		t.Errorf("ParseCA returned the CA %x of %s, want %x of %s", back.Fingerprint(), back.Cluster(), ca.Fingerprint(), testCluster)
 	}
 	n := testNode(t, ca, testPending(t, testID), peer.ClassServer, testTime())
 	other := testCA(t, testCluster, "paris", testTime())
@@ -70,21 +71,24 @@ func TestParseCA(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if _, err := ParseCA(c[0], c[1]); err == nil {
-				t.Error("accepted")
+				t.Error("ParseCA succeeded, want an error")
 			}
 		})
 	}
 }
 
-func TestNewCARefusesNames(t *testing.T) {
-	for _, c := range [][2]string{{"not-a-uuid", "paris"}, {strings.ToUpper(testCluster), "paris"}, {testCluster, ""}, {testCluster, "a b"}, {testCluster, strings.Repeat("a", 64)}} {
+func TestNewCARejectsInvalidClusterIDsAndNames(t *testing.T) {
+	for _, c := range [][2]string{
+		{"not-a-uuid", "paris"}, {strings.ToUpper(testCluster), "paris"}, {testCluster, ""},
+		{testCluster, "a b"}, {testCluster, strings.Repeat("a", 64)},
+	} {
 		if _, err := NewCA(c[0], c[1], testTime()); err == nil {
-			t.Errorf("NewCA(%q, %q) accepted", c[0], c[1])
+			t.Errorf("NewCA(%q, %q) succeeded, want an error", c[0], c[1])
 		}
 	}
 }
 
-func TestIssueTakesOnlyTheKey(t *testing.T) {
+func TestIssueTakesOnlyTheKeyFromTheRequest(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	p := testPending(t, testID)
 	evil, _ := url.Parse("usher://" + testCluster + "/server/zzzzzzzzzzzzzzzz")
@@ -101,16 +105,16 @@ func TestIssueTakesOnlyTheKey(t *testing.T) {
 	testkit.OK(t, err)
 	got, err := transport.IdentityOf(leaf)
 	if err != nil || got != id {
-		t.Errorf("identity %v, %v", got, err)
+		t.Errorf("IdentityOf = %v, %v, want %v", got, err, id)
 	}
 	if diff := cmp.Diff(id.DNSNames(), leaf.DNSNames); diff != "" || leaf.IsCA {
-		t.Errorf("CA %v, names:\n%s", leaf.IsCA, diff)
+		t.Errorf("IsCA = %v, want false; DNS names (-want +got):\n%s", leaf.IsCA, diff)
 	}
 }
 
 // Clients that trust the CA accept a door's certificate for its addresses and its names below the
 // cluster's, and no node accepts it as a node certificate.
-func TestIssueDoor(t *testing.T) {
+func TestDoorCertificateIsValidOnlyForItsDoor(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	testkit.OK(t, err)
@@ -130,24 +134,26 @@ func TestIssueDoor(t *testing.T) {
 	} {
 		_, err := leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: name, CurrentTime: testTime()})
 		if (err == nil) != good {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("Verify(%s) = %v, want valid: %t", name, err, good)
 		}
 	}
-	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: testTime(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err == nil {
-		t.Error("it is good for a client")
+	if _, err := leaf.Verify(x509.VerifyOptions{
+		Roots: roots, CurrentTime: testTime(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}); err == nil {
+		t.Error("Verify as a client certificate succeeded, want an error")
 	}
 	if id, err := transport.IdentityOf(leaf); !errors.Is(err, transport.ErrNoIdentity) {
-		t.Errorf("it says it is node %v, %v", id, err)
+		t.Errorf("IdentityOf = %v, %v, want ErrNoIdentity", id, err)
 	}
 	if _, err := ca.IssueDoor(&key.PublicKey, of, testTime().AddDate(caYears, 0, 0), time.Hour); err == nil {
-		t.Error("issued behind the CA's own end")
+		t.Error("IssueDoor after the CA expired succeeded, want an error")
 	}
 	if _, err := ca.IssueDoor(&key.PublicKey, of, testTime(), 0); err == nil {
-		t.Error("issued for no time")
+		t.Error("IssueDoor with no lifetime succeeded, want an error")
 	}
 }
 
-func TestIssueNeverOutlivesTheCA(t *testing.T) {
+func TestIssuedCertificateNeverOutlivesTheCA(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	csr, err := testPending(t, testID).CSR()
 	testkit.OK(t, err)
@@ -157,14 +163,14 @@ func TestIssueNeverOutlivesTheCA(t *testing.T) {
 	leaf, err := x509.ParseCertificate(der)
 	testkit.OK(t, err)
 	if want := testTime().AddDate(20, 0, 0); !leaf.NotAfter.Equal(want) {
-		t.Errorf("ends %s, the CA %s", leaf.NotAfter, want)
+		t.Errorf("the certificate expires at %s, want %s like the CA", leaf.NotAfter, want)
 	}
 	if _, err := ca.Issue(csr, id, testTime().AddDate(20, 0, 0), year); err == nil {
-		t.Error("an expired CA signed")
+		t.Error("Issue by an expired CA succeeded, want an error")
 	}
 }
 
-func TestIssueRefuses(t *testing.T) {
+func TestIssueRejectsInvalidRequestsAndIdentities(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	good, err := testPending(t, testID).CSR()
 	testkit.OK(t, err)
@@ -200,7 +206,7 @@ func TestIssueRefuses(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := ca.Issue(c.csr, c.id, testTime(), c.life)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("error %v, want %q", err, c.want)
+				t.Errorf("Issue = %v, want %q", err, c.want)
 			}
 		})
 	}
@@ -224,7 +230,7 @@ func TestCACannotCertifyOtherClusters(t *testing.T) {
 	ours := transport.Identity{Cluster: testCluster, Class: peer.ClassServer, ID: testID}
 	theirs := transport.Identity{Cluster: otherCluster, Class: peer.ClassServer, ID: testID}
 	if err := verifyLeaf(sign(ours, ours.DNSNames()...), ca.cert, testTime()); err != nil {
-		t.Errorf("our own: %v", err)
+		t.Errorf("verifyLeaf of the cluster's own certificate: %v", err)
 	}
 	for name, leaf := range map[string]*x509.Certificate{
 		"foreign URI": sign(theirs, ours.DNSNames()...),
@@ -232,19 +238,19 @@ func TestCACannotCertifyOtherClusters(t *testing.T) {
 		"no DNS":      sign(ours),
 	} {
 		if err := verifyLeaf(leaf, ca.cert, testTime()); err == nil {
-			t.Errorf("%s: verified", name)
+			t.Errorf("%s: verifyLeaf succeeded, want an error", name)
 		}
 	}
 }
 
-func TestNewUUID(t *testing.T) {
+func TestNewUUIDReturnsVersion4(t *testing.T) {
 	for seed := range byte(50) {
 		u, err := NewUUID(stream(seed))
 		if err != nil || !validUUID(u) || u[14] != '4' || !strings.ContainsRune("89ab", rune(u[19])) {
-			t.Errorf("%q, %v", u, err)
+			t.Errorf("NewUUID = %q, %v, want a UUID of version 4", u, err)
 		}
 	}
 	if _, err := NewUUID(strings.NewReader("short")); err == nil {
-		t.Error("a short source gave a UUID")
+		t.Error("NewUUID with too little randomness succeeded, want an error")
 	}
 }

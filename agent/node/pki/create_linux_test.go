@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestCreateAsOwner(t *testing.T) {
+func TestRootCreatesFilesAsTheDirectorysOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create files for others")
 	}
@@ -33,12 +33,12 @@ func TestCreateAsOwner(t *testing.T) {
 	info, err := os.Stat(filepath.Join(theirs, "raft"))
 	testkit.OK(t, err)
 	if of := info.Sys().(*syscall.Stat_t); of.Uid != user || of.Gid != user {
-		t.Errorf("a new directory is of user %d, group %d", of.Uid, of.Gid)
+		t.Errorf("a new directory belongs to user %d and group %d, want %d", of.Uid, of.Gid, user)
 	}
 	if _, err := os.ReadFile(secret); err != nil {
 		t.Errorf("root's own file can no longer be read: %v", err)
 	}
 	if err := CreateAsOwner(filepath.Join(own, "absent")); err != nil {
-		t.Errorf("no directory: %v", err)
+		t.Errorf("CreateAsOwner of a missing directory = %v, want no error", err)
 	}
 }

@@ -58,12 +58,12 @@ func sameNode(a, b Node) bool {
 		slices.EqualFunc(a.Roots, b.Roots, (*x509.Certificate).Equal)
 }
 
-func TestSaveAndLoad(t *testing.T) {
+func TestSavedIdentityIsPrivateAndLoadsBack(t *testing.T) {
 	d, _, n := newClusterDir(t)
 	back, err := d.Load()
 	testkit.OK(t, err)
 	if !sameNode(n, back) || back.ClusterName != "paris" {
-		t.Error("what was loaded is not what was saved")
+		t.Errorf("Load = %v, want the saved node %v of paris", back, n)
 	}
 	want := []string{datadir.Authorities, datadir.Certificate, datadir.NodeID, datadir.NodeKey, datadir.SealKey}
 	if diff := cmp.Diff(want, names(t, d)); diff != "" {
@@ -72,15 +72,15 @@ func TestSaveAndLoad(t *testing.T) {
 	for _, name := range want {
 		info, err := os.Stat(d.file(name))
 		if err != nil || othersHaveAccess(info.Mode()) {
-			t.Errorf("%s: mode %v, %v", name, info.Mode(), err)
+			t.Errorf("Stat(%s) = %v, %v, want access only for the owner", name, info.Mode(), err)
 		}
 	}
 	cert := back.TLSCertificate()
 	if _, err := tls.X509KeyPair(pemCerts(cert.Certificate), mustRead(t, d.file(datadir.NodeKey))); err != nil || cert.Leaf == nil {
-		t.Errorf("TLS certificate: %v", err)
+		t.Errorf("X509KeyPair = %v, want a usable certificate with its leaf", err)
 	}
 	if _, err := d.Prepare("abcdefgh", testTime()); !errors.Is(err, ErrHasIdentity) {
-		t.Errorf("preparing over an identity: %v", err)
+		t.Errorf("Prepare over an identity = %v, want ErrHasIdentity", err)
 	}
 }
 
@@ -98,15 +98,15 @@ func mustParse(t *testing.T, der []byte) *x509.Certificate {
 	return c
 }
 
-func TestPrepareRepeats(t *testing.T) {
+func TestPrepareKeepsItsKeysAcrossRestarts(t *testing.T) {
 	d := testDir(t)
 	if _, err := d.Load(); !errors.Is(err, ErrNoIdentity) {
-		t.Fatalf("empty directory: %v", err)
+		t.Fatalf("Load of an empty directory = %v, want ErrNoIdentity", err)
 	}
 	first, err := d.Prepare("abcdefgh", testTime())
 	testkit.OK(t, err)
 	if _, err := d.Load(); !errors.Is(err, ErrNoIdentity) {
-		t.Errorf("prepared only: %v", err)
+		t.Errorf("Load after Prepare = %v, want ErrNoIdentity", err)
 	}
 	// The process crashes and restarts.
 	d, err = OpenDir(d.Path())
@@ -116,21 +116,21 @@ func TestPrepareRepeats(t *testing.T) {
 	h1, _ := first.KeyHash()
 	h2, _ := again.KeyHash()
 	if first.ID != again.ID || h1 != h2 || !cmp.Equal(first.SealKey.Public(), again.SealKey.Public()) {
-		t.Error("a repeat asks for something else")
+		t.Error("a second Prepare returned another ID or other keys, want the same")
 	}
 	if !again.Since.Equal(testTime()) || again.TokenID != "abcdefgh" {
-		t.Errorf("since %s with %s", again.Since, again.TokenID)
+		t.Errorf("a second Prepare is pending since %s with token %s, want the first time and token", again.Since, again.TokenID)
 	}
 	other, err := d.Prepare("bbbbbbbb", testTime().Add(2*time.Hour))
 	testkit.OK(t, err)
 	if other.ID != first.ID || !other.Since.Equal(testTime().Add(2*time.Hour)) {
-		t.Errorf("another token: node %s since %s", other.ID, other.Since)
+		t.Errorf("Prepare with another token returned node %s since %s, want the same node and the new time", other.ID, other.Since)
 	}
 }
 
 // A failing write simulates a crash at that point: whichever file fails, the directory then
 // contains no identity or a complete one.
-func TestSaveCutShort(t *testing.T) {
+func TestInterruptedSaveLeavesNoPartialIdentity(t *testing.T) {
 	block := func(t *testing.T, d *Dir, name string) func() {
 		t.Helper()
 		dir := d.file(name + tempSuffix)
@@ -147,15 +147,15 @@ func TestSaveCutShort(t *testing.T) {
 			}
 			unblock := block(t, d, name)
 			if err := d.Save(n); err == nil {
-				t.Fatal("saved")
+				t.Fatal("Save with a blocked file succeeded, want an error")
 			}
 			if _, err := d.Load(); !errors.Is(err, ErrNoIdentity) {
-				t.Errorf("a half-finished save loads as: %v", err)
+				t.Errorf("Load after a half-finished Save = %v, want ErrNoIdentity", err)
 			}
 			unblock()
 			testkit.OK(t, d.Save(n))
 			if back, err := d.Load(); err != nil || !sameNode(n, back) {
-				t.Errorf("after the repeat: %v", err)
+				t.Errorf("Load after a second Save = %v, want the saved node", err)
 			}
 		})
 	}
@@ -164,15 +164,15 @@ func TestSaveCutShort(t *testing.T) {
 		n := testNode(t, ca, old.Pending(), peer.ClassServer, testTime().Add(year/2))
 		defer block(t, d, datadir.Certificate)()
 		if err := d.Save(n); err == nil {
-			t.Fatal("saved")
+			t.Fatal("Save with a blocked file succeeded, want an error")
 		}
 		if back, err := d.Load(); err != nil || !sameNode(old, back) {
-			t.Errorf("a renewal that failed lost the old certificate: %v", err)
+			t.Errorf("Load after a failed renewal = %v, want the old certificate", err)
 		}
 	})
 }
 
-func TestLoadDamaged(t *testing.T) {
+func TestLoadNamesTheDamagedFile(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	stranger := testNode(t, ca, testPending(t, "cccccccccccccccc"), peer.ClassServer, testTime())
 	strangerKey, err := pemPrivate(stranger.Key)
@@ -214,13 +214,13 @@ func TestLoadDamaged(t *testing.T) {
 				t.Fatalf("error %v, want a FileError that says %q", err, c.says)
 			}
 			if named := filepath.Base(damaged.Path); named != c.file && named != datadir.Certificate {
-				t.Errorf("%s is blamed", named)
+				t.Errorf("the error names %s, want %s or the certificate", named, c.file)
 			}
 		})
 	}
 }
 
-func TestSaveRefusesMixtures(t *testing.T) {
+func TestSaveRejectsMismatchedKeysAndCertificates(t *testing.T) {
 	d, _, n := newClusterDir(t)
 	other := testPending(t, testID)
 	foreign := testNode(t, testCA(t, otherCluster, "rome", testTime()), other, peer.ClassServer, testTime())
@@ -241,15 +241,15 @@ func TestSaveRefusesMixtures(t *testing.T) {
 		bad := n
 		change(&bad)
 		if err := d.Save(bad); err == nil {
-			t.Errorf("%s: saved", name)
+			t.Errorf("%s: Save succeeded, want an error", name)
 		}
 	}
 	if back, err := d.Load(); err != nil || !sameNode(n, back) {
-		t.Errorf("a refused save changed something: %v", err)
+		t.Errorf("Load after the rejected saves = %v, want the original node", err)
 	}
 }
 
-func TestPurge(t *testing.T) {
+func TestPurgeRemovesOnlyTheIdentityFiles(t *testing.T) {
 	d, _, _ := newClusterDir(t)
 	mine := d.file("raft.db")
 	testkit.OK(t, errors.Join(os.WriteFile(mine, nil, 0o600), os.WriteFile(d.file(datadir.NodeKey+tempSuffix), nil, 0o600)))
@@ -258,15 +258,15 @@ func TestPurge(t *testing.T) {
 		t.Errorf("left (-want +got):\n%s", diff)
 	}
 	if _, err := d.Load(); !errors.Is(err, ErrNoIdentity) {
-		t.Errorf("after a purge: %v", err)
+		t.Errorf("Load after Purge = %v, want ErrNoIdentity", err)
 	}
 	if err := d.Purge(); err != nil {
-		t.Errorf("twice: %v", err)
+		t.Errorf("second Purge = %v, want no error", err)
 	}
 }
 
 // systemd 254 and later show a service's credentials as 0440.
-func TestFilesThatSystemdHolds(t *testing.T) {
+func TestOnlySystemdCredentialsMayBeGroupReadable(t *testing.T) {
 	for _, c := range []struct {
 		path string
 		mode fs.FileMode
@@ -279,12 +279,12 @@ func TestFilesThatSystemdHolds(t *testing.T) {
 		{"/var/lib/usher/node.key", 0o440, false},
 	} {
 		if got := heldBySystemd(c.path, c.mode); got != c.want {
-			t.Errorf("%s with %o: %v", c.path, c.mode, got)
+			t.Errorf("heldBySystemd(%s, %o) = %v, want %v", c.path, c.mode, got, c.want)
 		}
 	}
 }
 
-func TestModes(t *testing.T) {
+func TestDirectoryAndKeysMustBePrivate(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("access is not a matter of mode bits")
 	}
@@ -302,7 +302,7 @@ func TestModes(t *testing.T) {
 		}
 		info, err := os.Stat(path)
 		if err != nil || info.Mode().Perm() != 0o700 {
-			t.Errorf("mode %v, %v", info.Mode(), err)
+			t.Errorf("the new directory has the mode %v (%v), want 0700", info.Mode(), err)
 		}
 	})
 	t.Run("empty is taken over", func(t *testing.T) {
@@ -312,7 +312,7 @@ func TestModes(t *testing.T) {
 			t.Fatal(err)
 		}
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o700 {
-			t.Errorf("mode %v, %v", info.Mode(), err)
+			t.Errorf("the directory has the mode %v (%v), want 0700", info.Mode(), err)
 		}
 	})
 	t.Run("full and open is refused", func(t *testing.T) {
@@ -334,7 +334,8 @@ func TestModes(t *testing.T) {
 	t.Run("a link to a file that a group may read", func(t *testing.T) {
 		d, _, _ := newClusterDir(t)
 		target := filepath.Join(t.TempDir(), datadir.NodeKey)
-		testkit.OK(t, errors.Join(os.Rename(d.file(datadir.NodeKey), target), os.Chmod(target, 0o440), os.Symlink(target, d.file(datadir.NodeKey))))
+		testkit.OK(t, errors.Join(os.Rename(d.file(datadir.NodeKey), target),
+			os.Chmod(target, 0o440), os.Symlink(target, d.file(datadir.NodeKey))))
 		_, err := OpenDir(d.Path())
 		wantMode(t, err, d.file(datadir.NodeKey), "0440")
 	})
@@ -343,55 +344,55 @@ func TestModes(t *testing.T) {
 		testkit.OK(t, errors.Join(os.Remove(d.file(datadir.SealKey)), os.Symlink("/none", d.file(datadir.SealKey))))
 		_, err := d.Load()
 		if _, damaged := errors.AsType[*FileError](err); err == nil || damaged || !strings.Contains(err.Error(), "link to /none") {
-			t.Errorf("%v", err)
+			t.Errorf("Load = %v, want an error that names the link's target and is not a FileError", err)
 		}
 	})
 	t.Run("a file", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "f")
 		testkit.OK(t, os.WriteFile(path, nil, 0o600))
 		if _, err := OpenDir(path); err == nil {
-			t.Error("a file passed for a directory")
+			t.Error("OpenDir of a file succeeded, want an error")
 		}
 	})
 }
 
-func TestLock(t *testing.T) {
+func TestDirectoryLockHasOneHolderAtATime(t *testing.T) {
 	d := testDir(t)
 	l, err := d.Lock()
 	testkit.OK(t, err)
 	_, err = d.Lock()
 	held, ok := errors.AsType[*LockedError](err)
 	if !ok || held.PID != os.Getpid() || held.Path != d.file(datadir.Lock) {
-		t.Fatalf("second lock: %v", err)
+		t.Fatalf("second Lock = %v, want a LockedError with this process and the lock file", err)
 	}
 	testkit.OK(t, l.Close())
 	l, err = d.Lock()
 	if err != nil {
-		t.Fatalf("after closing: %v", err)
+		t.Fatalf("Lock after Close: %v", err)
 	}
 	testkit.OK(t, l.Close())
 	// Files that a killed agent left behind do no harm.
 	testkit.OK(t, os.WriteFile(d.file(datadir.Lock), []byte("99999\n"), 0o600))
 	if l, err = d.Lock(); err != nil {
-		t.Fatalf("stale file: %v", err)
+		t.Fatalf("Lock with a stale lock file: %v", err)
 	}
 	testkit.OK(t, l.Close())
 }
 
-func TestWriteFileLeavesNoTrace(t *testing.T) {
+func TestWriteFileLeavesNoTemporaryFile(t *testing.T) {
 	dir := t.TempDir()
 	testkit.OK(t, os.WriteFile(filepath.Join(dir, "f"+tempSuffix), []byte("left over"), 0o644))
 	testkit.OK(t, writeFile(dir, "f", []byte("new")))
 	info, err := os.Stat(filepath.Join(dir, "f"))
 	if err != nil || othersHaveAccess(info.Mode()) || string(mustRead(t, filepath.Join(dir, "f"))) != "new" {
-		t.Errorf("%v, %v", info.Mode(), err)
+		t.Errorf("Stat = %v, %v, want a private file with the new content", info.Mode(), err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "f"+tempSuffix)); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("left: %v", err)
+		t.Errorf("Stat of the temporary file = %v, want ErrNotExist", err)
 	}
 }
 
-func TestParsePEM(t *testing.T) {
+func TestParsePEMRejectsTruncatedAndForeignBlocks(t *testing.T) {
 	block := string(pem.EncodeToMemory(&pem.Block{Type: pemCert, Bytes: []byte("body")}))
 	cases := []struct {
 		name, text string
@@ -408,7 +409,7 @@ func TestParsePEM(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := parsePEM([]byte(c.text), pemCert)
 			if len(got) != c.blocks || (err == nil) != (c.blocks > 0) {
-				t.Errorf("%d blocks, %v", len(got), err)
+				t.Errorf("parsePEM found %d blocks (%v), want %d", len(got), err, c.blocks)
 			}
 		})
 	}

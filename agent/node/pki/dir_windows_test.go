@@ -10,8 +10,10 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-func TestPublicDirectory(t *testing.T) {
-	for file, want := range map[string]struct{ opens, public bool }{"": {true, false}, "notes": {false, true}, datadir.NodeKey: {true, true}} {
+func TestPublicDirectoryIsProtectedOnlyIfEmpty(t *testing.T) {
+	for file, want := range map[string]struct{ opens, public bool }{
+		"": {true, false}, "notes": {false, true}, datadir.NodeKey: {true, true},
+	} {
 		dir := filepath.Join(t.TempDir(), "data")
 		err := acl.MkdirAll(dir)
 		if file != "" {
@@ -22,7 +24,7 @@ func TestPublicDirectory(t *testing.T) {
 		}
 		_, err = OpenDir(dir)
 		if l, _ := acl.Read(dir); (err == nil) != want.opens || (len(l.Public(acl.AnyAccess)) > 0) != want.public {
-			t.Errorf("with file %q: %v, %v", file, err, l)
+			t.Errorf("with the file %q: OpenDir = %v and the access list is %v, want %+v", file, err, l, want)
 		}
 	}
 }

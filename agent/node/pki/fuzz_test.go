@@ -35,7 +35,7 @@ func FuzzParseAPIToken(f *testing.F) {
 func checkTokenParse(t *testing.T, text, reveal, id string, err error) {
 	if err == nil {
 		if reveal != strings.TrimSpace(text) || !validTokenID(id) {
-			t.Errorf("%q reads back as %q", text, reveal)
+			t.Errorf("the token %q prints as %q, want it unchanged and with a valid ID", text, reveal)
 		}
 		return
 	}
@@ -44,7 +44,7 @@ func checkTokenParse(t *testing.T, text, reveal, id string, err error) {
 			return
 		}
 	}
-	t.Errorf("%q: unknown error %v", text, err)
+	t.Errorf("parsing %q returned %v, want one of the four token errors", text, err)
 }
 
 func FuzzParseRecoveryKey(f *testing.F) {
@@ -57,13 +57,13 @@ func FuzzParseRecoveryKey(f *testing.F) {
 		rk, err := ParseRecoveryKey(text)
 		if err != nil {
 			if !errors.Is(err, ErrRecoveryForm) && !errors.Is(err, ErrRecoveryCheckSum) {
-				t.Errorf("%q: unknown error %v", text, err)
+				t.Errorf("ParseRecoveryKey(%q) = %v, want ErrRecoveryForm or ErrRecoveryCheckSum", text, err)
 			}
 			return
 		}
 		again, err := ParseRecoveryKey(rk.Reveal())
 		if err != nil || !bytes.Equal(again.Public(), rk.Public()) {
-			t.Errorf("%q reads back as %q, %v", text, rk.Reveal(), err)
+			t.Errorf("the key %q prints as %q (%v), want a text that parses to the same key", text, rk.Reveal(), err)
 		}
 	})
 }
@@ -85,11 +85,11 @@ func FuzzJoinRequestFrame(f *testing.F) {
 		r := first.JoinRequest
 		var out bytes.Buffer
 		if err := writeFrame(&out, r); err != nil {
-			t.Fatalf("a checked request does not encode: %v", err)
+			t.Fatalf("writeFrame of a valid request: %v", err)
 		}
 		var again JoinRequest
 		if err := readFrame(&out, &again); err != nil || again.check() != nil {
-			t.Errorf("does not survive a round trip: %v", err)
+			t.Errorf("readFrame of a written request = %v, want a valid request", err)
 		}
 	})
 }
@@ -108,7 +108,7 @@ func FuzzJoinReplyFrame(f *testing.F) {
 			return
 		}
 		if _, err := verifyAnswer(p, JoinRequest{Class: "server"}, ca.cert, *r.Answer); err == nil {
-			t.Error("an answer without our key was accepted")
+			t.Error("verifyAnswer accepted a response without the node's key, want an error")
 		}
 	})
 }

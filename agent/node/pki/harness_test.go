@@ -10,15 +10,12 @@ import (
 	"encoding/hex"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -35,23 +32,6 @@ const (
 )
 
 func testTime() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) }
-
-// golden compares got with testdata/name.
-func golden(t *testing.T, name string, got []byte) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if testkit.Updating() {
-		testkit.OK(t, os.MkdirAll("testdata", 0o755))
-		testkit.OK(t, os.WriteFile(path, got, 0o644))
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatalf("%v (run with -update)", err)
-	}
-	if diff := cmp.Diff(string(want), string(got)); diff != "" {
-		t.Errorf("%s (-want +got):\n%s", name, diff)
-	}
-}
 
 // stream returns a deterministic "random" source: the SHA-256 of a counter.
 func stream(seed byte) io.Reader { return &streamReader{seed: seed} }
@@ -110,8 +90,8 @@ func port(chain [][]byte, n Node, proto string) *tls.Config {
 	}
 }
 
-// cluster is a fake one-node cluster that admits nodes and records their requests.
-type cluster struct {
+// fakeCluster is a one-node cluster that admits nodes and records their requests.
+type fakeCluster struct {
 	t     *testing.T
 	ca    *CA
 	node  Node
@@ -124,27 +104,27 @@ type cluster struct {
 	distort func(*JoinAnswer)
 }
 
-func newCluster(t *testing.T, uuid, name string) *cluster {
+func newFakeCluster(t *testing.T, uuid, name string) *fakeCluster {
 	t.Helper()
 	ca := testCA(t, uuid, name, time.Now())
 	token, err := NewJoinToken(stream(1), ca.Fingerprint())
 	testkit.OK(t, err)
-	return &cluster{
+	return &fakeCluster{
 		t: t, ca: ca, token: token, keys: make(map[[32]byte]int),
 		node: testNode(t, ca, testPending(t, "ssssssssssssssss"), peer.ClassServer, time.Now()),
 	}
 }
 
-func (c *cluster) joinHandler() JoinHandler { return JoinHandler{Admit: c.admit, Removed: nobody} }
+func (c *fakeCluster) joinHandler() JoinHandler { return JoinHandler{Admit: c.admit, Removed: nobody} }
 
 func nobody(peer.ID) bool { return false }
 
-func (c *cluster) admit(_ context.Context, r JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
+func (c *fakeCluster) admit(_ context.Context, r JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.seen = append(c.seen, r)
 	if !r.Time.Equal(time.Now()) {
-		c.t.Errorf("the request of %s arrives at %s", r.Time, time.Now())
+		c.t.Errorf("the request is stamped %s, want the current time %s", r.Time, time.Now())
 	}
 	if len(c.refuse) > 0 {
 		e := c.refuse[0]
@@ -175,7 +155,7 @@ func (c *cluster) admit(_ context.Context, r JoinRequest, _ net.Addr) (JoinAnswe
 }
 
 // serve handles joins on a host until the test ends.
-func (c *cluster) serve(ctx context.Context, h *memnet.Host, wg *sync.WaitGroup) {
+func (c *fakeCluster) serve(ctx context.Context, h *memnet.Host, wg *sync.WaitGroup) {
 	c.t.Helper()
 	raw, err := h.Listen(ctx, "tcp", ":"+transport.DefaultPort)
 	testkit.OK(c.t, err)
@@ -215,7 +195,7 @@ func testJoin(t *testing.T, test func(t *testing.T, l *joinTest)) {
 		l.stop()
 		l.wg.Wait()
 		if n := l.net.Conns(); n != 0 {
-			t.Errorf("%d connection ends are left open", n)
+			t.Errorf("%d connection ends are left open, want 0", n)
 		}
 		for _, secret := range l.secrets {
 			if containsSecret(l.sent.Bytes(), secret) {
@@ -275,7 +255,7 @@ func (l *joinTest) config(token JoinToken, addrs ...string) JoinConfig {
 }
 
 // impostor handles the first connection to the cluster port, and then lets the real cluster serve that port.
-func impostor(l *joinTest, handle func(net.Conn), then *cluster) {
+func impostor(l *joinTest, handle func(net.Conn), then *fakeCluster) {
 	ln, err := l.server.Listen(l.ctx, "tcp", ":"+transport.DefaultPort)
 	testkit.OK(l.t, err)
 	l.wg.Go(func() {

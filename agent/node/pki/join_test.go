@@ -54,7 +54,7 @@ func goldenError() *JoinError {
 	return &JoinError{Code: JoinExpired, Message: "the join token expired", Next: "make a new one"}
 }
 
-func TestFramesGolden(t *testing.T) {
+func TestJoinFramesMatchTheGoldenFiles(t *testing.T) {
 	for name, v := range map[string]any{
 		"join_request.golden.json": goldenRequest(t),
 		"join_answer.golden.json":  joinReply{Answer: goldenAnswer()},
@@ -65,7 +65,7 @@ func TestFramesGolden(t *testing.T) {
 			testkit.OK(t, writeFrame(&frame, v))
 			var pretty bytes.Buffer
 			testkit.OK(t, json.Indent(&pretty, frame.Bytes()[frameHeader:], "", "  "))
-			golden(t, name, append(pretty.Bytes(), '\n'))
+			testkit.Golden(t, filepath.Join("testdata", name), append(pretty.Bytes(), '\n'))
 		})
 	}
 	var r JoinRequest
@@ -74,11 +74,11 @@ func TestFramesGolden(t *testing.T) {
 	testkit.OK(t, readFrame(&frame, &r))
 	// cmp.Diff would print the values with Format, which hides differences.
 	if !cmp.Equal(goldenRequest(t), r) {
-		t.Error("the request does not survive a round trip")
+		t.Error("the request changed in a round trip, want it unchanged")
 	}
 }
 
-func TestReadFrame(t *testing.T) {
+func TestReadFrameRejectsOversizedAndMalformedFrames(t *testing.T) {
 	frame := func(n uint32, body string) string {
 		return string([]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}) + body
 	}
@@ -107,16 +107,16 @@ func TestReadFrame(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			var r JoinRequest
 			if err := readFrame(strings.NewReader(c.in), &r); !errors.Is(err, c.want) || (err == nil) != (c.want == nil) {
-				t.Errorf("error %v, want %v", err, c.want)
+				t.Errorf("readFrame = %v, want %v", err, c.want)
 			}
 		})
 	}
 	if err := writeFrame(io.Discard, strings.Repeat("a", maxFrameBytes)); err == nil {
-		t.Error("a frame over the limit was sent")
+		t.Error("writeFrame over the limit succeeded, want an error")
 	}
 }
 
-func TestRequestCheck(t *testing.T) {
+func TestMalformedJoinRequestsGetTheRightCode(t *testing.T) {
 	forged := bytes.Clone(goldenRequest(t).CSR)
 	forged[len(forged)-1] ^= 1
 	cases := []struct {
@@ -164,13 +164,13 @@ func TestRequestCheck(t *testing.T) {
 				got = bad.Code
 			}
 			if got != c.code {
-				t.Errorf("code %q, want %q", got, c.code)
+				t.Errorf("check returned the code %q, want %q", got, c.code)
 			}
 		})
 	}
 }
 
-func TestKeyHashes(t *testing.T) {
+func TestKeyHashIsTheSameInEveryForm(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	p := testPending(t, testID)
 	n := testNode(t, ca, p, peer.ClassServer, testTime())
@@ -185,7 +185,8 @@ func TestKeyHashes(t *testing.T) {
 	fromLeaf, err := keyHash(leaf.PublicKey)
 	testkit.OK(t, err)
 	if fromCSR != fromPending || fromNode != fromLeaf || fromCSR != fromLeaf {
-		t.Error("the same key has different hashes")
+		t.Errorf("the hashes of request, pending node, node and leaf are %x, %x, %x and %x, want them equal",
+			fromCSR, fromPending, fromNode, fromLeaf)
 	}
 	if other, _ := testPending(t, testID).KeyHash(); other == fromLeaf {
 		t.Error("different keys have the same hash")

@@ -21,35 +21,36 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-func TestJoin(t *testing.T) {
+func TestJoinReturnsAnIdentityThatCanBeSaved(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
-		c := newCluster(t, testCluster, "paris")
+		c := newFakeCluster(t, testCluster, "paris")
 		c.serve(l.ctx, l.server, &l.wg)
 		cfg := l.config(c.token, "alpha")
 		n, a, err := Join(l.ctx, cfg)
 		testkit.OK(t, err)
 		want := transport.Identity{Cluster: testCluster, Class: peer.ClassServer, ID: cfg.Pending.ID}
 		if n.Identity != want || n.ClusterName != "paris" || a.ClusterName != "renamed" {
-			t.Errorf("node %v in %q, now %q", n, n.ClusterName, a.ClusterName)
+			t.Errorf("Join returned node %v of %q and the cluster name %q, want %v of paris, and renamed",
+				n, n.ClusterName, a.ClusterName, want)
 		}
 		if diff := cmp.Diff([]string{"mind the gap"}, a.Warnings); diff != "" {
-			t.Error(diff)
+			t.Errorf("warnings (-want +got):\n%s", diff)
 		}
 		r := c.seen[0]
 		if r.Name != "node-b" || r.Boot != 1 || !bytes.Equal(r.SealKey, cfg.Pending.SealKey.Public()) || !r.Time.Equal(time.Now()) {
-			t.Errorf("request %v at %s", r, r.Time)
+			t.Errorf("the cluster got the request %v at %s, want node-b's boot count and seal key at the current time", r, r.Time)
 		}
 		testkit.OK(t, l.dir.Save(n))
 		if back, err := l.dir.Load(); err != nil || !sameNode(n, back) {
-			t.Errorf("load: %v", err)
+			t.Errorf("Load = %v, want the joined node", err)
 		}
 	})
 }
 
 // The response is lost, and the process crashes and restarts with the same key.
-func TestJoinLostAnswer(t *testing.T) {
+func TestJoinAfterALostResponseReusesItsKey(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
-		c := newCluster(t, testCluster, "paris")
+		c := newFakeCluster(t, testCluster, "paris")
 		c.serve(l.ctx, l.server, &l.wg)
 		cfg := l.config(c.token, "alpha")
 		whole := cfg.Dial
@@ -60,23 +61,24 @@ func TestJoinLostAnswer(t *testing.T) {
 		ctx, cancel := context.WithTimeout(l.ctx, 500*time.Millisecond) // before the second try
 		defer cancel()
 		if _, _, err := Join(ctx, cfg); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("first life: %v", err)
+			t.Fatalf("first Join = %v, want DeadlineExceeded", err)
 		}
 		if c.requests() != 1 {
-			t.Fatalf("%d requests arrived", c.requests())
+			t.Fatalf("%d requests arrived, want 1", c.requests())
 		}
 		n, _, err := Join(l.ctx, l.config(c.token, "alpha"))
 		testkit.OK(t, err)
 		if len(c.keys) != 1 || c.requests() != 2 {
-			t.Errorf("%d requests with %d keys: the token counts %d machines", c.requests(), len(c.keys), len(c.keys))
+			t.Errorf("%d requests arrived with %d keys, want 2 with one key, so that the token counts one machine",
+				c.requests(), len(c.keys))
 		}
 		if n.Identity.ID != cfg.Pending.ID {
-			t.Errorf("came back as %s, was %s", n.Identity.ID, cfg.Pending.ID)
+			t.Errorf("the node joined as %s, want its first ID %s", n.Identity.ID, cfg.Pending.ID)
 		}
 	})
 }
 
-func (c *cluster) requests() int {
+func (c *fakeCluster) requests() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.seen)
@@ -96,32 +98,35 @@ func (d *deafConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func TestJoinEndsAtOnce(t *testing.T) {
-	for _, code := range []JoinCode{JoinWrongCluster, JoinBadToken, JoinExpired, JoinUsedUp, JoinRevoked, JoinNameTaken, JoinClockSkew, JoinUpgrade, JoinBadRequest, JoinRemoved, "of_the_future"} {
+func TestJoinDoesNotRetryPermanentRefusals(t *testing.T) {
+	for _, code := range []JoinCode{
+		JoinWrongCluster, JoinBadToken, JoinExpired, JoinUsedUp, JoinRevoked, JoinNameTaken, JoinClockSkew,
+		JoinUpgrade, JoinBadRequest, JoinRemoved, "of_the_future",
+	} {
 		t.Run(string(code), func(t *testing.T) {
 			testJoin(t, func(t *testing.T, l *joinTest) {
-				c := newCluster(t, testCluster, "paris")
+				c := newFakeCluster(t, testCluster, "paris")
 				c.refuse = []*JoinError{{Code: code, Message: "no", Next: "do something"}}
 				c.serve(l.ctx, l.server, &l.wg)
 				_, _, err := Join(l.ctx, l.config(c.token, "alpha"))
 				refused, ok := errors.AsType[*JoinError](err)
 				if !ok || refused.Code != code || !strings.Contains(err.Error(), "no: do something") {
-					t.Errorf("error %v", err)
+					t.Errorf("Join = %v, want a JoinError %s with its message and advice", err, code)
 				}
 			})
 		})
 	}
 }
 
-func TestJoinRetries(t *testing.T) {
-	passing := map[string]func(l *joinTest, c *cluster){
-		"refused": func(l *joinTest, c *cluster) {
+func TestJoinRetriesTemporaryFailures(t *testing.T) {
+	passing := map[string]func(l *joinTest, c *fakeCluster){
+		"refused": func(l *joinTest, c *fakeCluster) {
 			l.wg.Go(func() {
 				time.Sleep(time.Minute)
 				c.serve(l.ctx, l.server, &l.wg)
 			})
 		},
-		"black hole": func(l *joinTest, c *cluster) {
+		"black hole": func(l *joinTest, c *fakeCluster) {
 			c.serve(l.ctx, l.server, &l.wg)
 			l.net.Cut(l.server, l.joiner)
 			l.wg.Go(func() {
@@ -129,26 +134,26 @@ func TestJoinRetries(t *testing.T) {
 				l.net.HealAll()
 			})
 		},
-		"no quorum, then an error inside": func(l *joinTest, c *cluster) {
+		"no quorum, then an error inside": func(l *joinTest, c *fakeCluster) {
 			c.refuse = []*JoinError{{Code: JoinNoQuorum, Message: "no leader"}, {Code: JoinInternal, Message: "disk"}}
 			c.serve(l.ctx, l.server, &l.wg)
 		},
-		"not TLS": func(l *joinTest, c *cluster) {
+		"not TLS": func(l *joinTest, c *fakeCluster) {
 			impostor(l, func(conn net.Conn) { _, _ = conn.Write([]byte("220 mail.example ESMTP\r\n")) }, c)
 		},
-		"TLS without our protocol": func(l *joinTest, c *cluster) {
+		"TLS without our protocol": func(l *joinTest, c *fakeCluster) {
 			impostor(l, func(conn net.Conn) {
 				_ = tls.Server(conn, port(c.node.Chain, c.node, "h2")).Handshake()
 			}, c)
 		},
-		"closes": func(l *joinTest, c *cluster) { impostor(l, func(net.Conn) {}, c) },
-		"closes after the request": func(l *joinTest, c *cluster) {
+		"closes": func(l *joinTest, c *fakeCluster) { impostor(l, func(net.Conn) {}, c) },
+		"closes after the request": func(l *joinTest, c *fakeCluster) {
 			impostor(l, func(conn net.Conn) {
 				var r JoinRequest
 				_ = readFrame(tls.Server(conn, port(c.node.Chain, c.node, string(transport.ProtoJoin))), &r)
 			}, c)
 		},
-		"never answers": func(l *joinTest, c *cluster) {
+		"never answers": func(l *joinTest, c *fakeCluster) {
 			impostor(l, func(conn net.Conn) {
 				_, _ = io.Copy(io.Discard, tls.Server(conn, port(c.node.Chain, c.node, string(transport.ProtoJoin))))
 			}, c)
@@ -157,19 +162,19 @@ func TestJoinRetries(t *testing.T) {
 	for name, arrange := range passing {
 		t.Run(name, func(t *testing.T) {
 			testJoin(t, func(t *testing.T, l *joinTest) {
-				c := newCluster(t, testCluster, "paris")
+				c := newFakeCluster(t, testCluster, "paris")
 				cfg := l.config(c.token, "alpha")
 				arrange(l, c)
 				if _, _, err := Join(l.ctx, cfg); err != nil {
 					t.Fatal(err)
 				}
 				if len(l.progress) == 0 || !strings.Contains(l.progress[0], "10.0.0.1:14747: ") {
-					t.Errorf("people were told %q", l.progress)
+					t.Errorf("the progress messages are %q, want the first to name the address", l.progress)
 				}
 				failures := slices.DeleteFunc(l.progress, func(s string) bool { return strings.HasPrefix(s, "not joined yet") })
 				slices.Sort(failures)
 				if once := slices.Compact(slices.Clone(failures)); len(once) != len(failures) {
-					t.Errorf("the same failure was told twice: %q", failures)
+					t.Errorf("the reported failures are %q, want each only once", failures)
 				}
 			})
 		})
@@ -177,9 +182,9 @@ func TestJoinRetries(t *testing.T) {
 }
 
 // One of two nodes is down, and the other changes its address during the join.
-func TestJoinManyAddresses(t *testing.T) {
+func TestJoinTriesEveryAddressAndResolvesAgain(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
-		c := newCluster(t, testCluster, "paris")
+		c := newFakeCluster(t, testCluster, "paris")
 		gamma := l.net.Host("gamma", "10.0.0.3")
 		cfg := l.config(c.token, "nowhere", "10.0.0.9", "gamma:14747")
 		l.wg.Go(func() {
@@ -193,7 +198,7 @@ func TestJoinManyAddresses(t *testing.T) {
 		all := strings.Join(l.progress, "\n")
 		for _, want := range []string{"nowhere:14747: look up nowhere", "10.0.0.9:14747: ", "10.0.0.3:14747: ", "trying again in"} {
 			if !strings.Contains(all, want) {
-				t.Errorf("people were not told %q:\n%s", want, all)
+				t.Errorf("the progress messages lack %q:\n%s", want, all)
 			}
 		}
 	})
@@ -201,21 +206,21 @@ func TestJoinManyAddresses(t *testing.T) {
 
 func TestJoinGivesUpWithItsContext(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
-		c := newCluster(t, testCluster, "paris")
+		c := newFakeCluster(t, testCluster, "paris")
 		ctx, cancel := context.WithTimeout(l.ctx, time.Minute)
 		defer cancel()
 		start := time.Now()
 		_, _, err := Join(ctx, l.config(c.token, "alpha", "beta"))
 		if took := time.Since(start); took != time.Minute {
-			t.Errorf("took %s", took)
+			t.Errorf("Join took %s, want 1m", took)
 		}
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(fmt.Sprint(err), "10.0.0.1:14747: ") {
-			t.Errorf("the error does not say what was last: %v", err)
+			t.Errorf("Join = %v, want DeadlineExceeded with the last failure", err)
 		}
 	})
 }
 
-func TestJoinRefusesItsConfig(t *testing.T) {
+func TestJoinRejectsAnIncompleteConfiguration(t *testing.T) {
 	j, _ := testTokens(t)
 	p := testPending(t, testID)
 	p.TokenID = j.ID()
@@ -232,15 +237,15 @@ func TestJoinRefusesItsConfig(t *testing.T) {
 		cfg := good
 		change(&cfg)
 		if _, _, err := Join(t.Context(), cfg); err == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("%s: Join succeeded, want an error", name)
 		}
 	}
 	if _, err := newJoiner(good); err != nil {
-		t.Errorf("the good one: %v", err)
+		t.Errorf("newJoiner with a valid configuration: %v", err)
 	}
 }
 
-func TestParseTarget(t *testing.T) {
+func TestJoinTargetIsValidatedAndGetsTheDefaultPort(t *testing.T) {
 	for addr, want := range map[string]string{
 		"alpha":               "alpha:14747",
 		"alpha:99":            "alpha:99",
@@ -261,12 +266,12 @@ func TestParseTarget(t *testing.T) {
 	} {
 		got, err := parseTarget(addr)
 		if want == "" && err == nil || want != "" && (err != nil || got.String() != want) {
-			t.Errorf("%q: %s, %v, want %q", addr, got, err, want)
+			t.Errorf("parseTarget(%q) = %s, %v, want %q", addr, got, err, want)
 		}
 	}
 }
 
-func TestJoinBackoff(t *testing.T) {
+func TestJoinBackoffDoublesUpToItsLimit(t *testing.T) {
 	for round, most := range []time.Duration{1, 2, 4, 8, 15, 15, 15} {
 		most *= time.Second
 		if low, high := joinBackoff(round, 0), joinBackoff(round, uint64(most/2)); low != most/2 || high != most {
@@ -274,7 +279,7 @@ func TestJoinBackoff(t *testing.T) {
 		}
 	}
 	if d := joinBackoff(1000, 1<<63); d < maxJoinBackoff/2 || d > maxJoinBackoff {
-		t.Errorf("round 1000: %s", d)
+		t.Errorf("joinBackoff(1000) = %s, want between half of %s and all of it", d, maxJoinBackoff)
 	}
 }
 
@@ -282,32 +287,32 @@ func TestJoinBackoff(t *testing.T) {
 func TestSecretIsNotSentToOtherClusters(t *testing.T) {
 	cases := []struct {
 		name string
-		with func(ours, theirs *cluster) (chain [][]byte, node Node)
+		with func(ours, theirs *fakeCluster) (chain [][]byte, node Node)
 	}{
-		{"another cluster", func(_, theirs *cluster) ([][]byte, Node) { return theirs.node.Chain, theirs.node }},
-		{"same UUID, another CA", func(ours, _ *cluster) ([][]byte, Node) {
-			forged := newCluster(ours.t, testCluster, "paris")
+		{"another cluster", func(_, theirs *fakeCluster) ([][]byte, Node) { return theirs.node.Chain, theirs.node }},
+		{"same UUID, another CA", func(ours, _ *fakeCluster) ([][]byte, Node) {
+			forged := newFakeCluster(ours.t, testCluster, "paris")
 			return forged.node.Chain, forged.node
 		}},
-		{"our CA behind a foreign leaf", func(ours, theirs *cluster) ([][]byte, Node) {
+		{"our CA behind a foreign leaf", func(ours, theirs *fakeCluster) ([][]byte, Node) {
 			return [][]byte{theirs.node.Chain[0], ours.ca.CertDER()}, theirs.node
 		}},
-		{"our CA alone", func(ours, _ *cluster) ([][]byte, Node) {
+		{"our CA alone", func(ours, _ *fakeCluster) ([][]byte, Node) {
 			return [][]byte{ours.ca.CertDER()}, Node{Key: ours.ca.key}
 		}},
-		{"no CA", func(ours, _ *cluster) ([][]byte, Node) { return ours.node.Chain[:1], ours.node }},
+		{"no CA", func(ours, _ *fakeCluster) ([][]byte, Node) { return ours.node.Chain[:1], ours.node }},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			testJoin(t, func(t *testing.T, l *joinTest) {
-				ours, theirs := newCluster(t, testCluster, "paris"), newCluster(t, otherCluster, "rome")
+				ours, theirs := newFakeCluster(t, testCluster, "paris"), newFakeCluster(t, otherCluster, "rome")
 				chain, node := c.with(ours, theirs)
 				got, err := joinAgainst(l, ours, port(chain, node, string(transport.ProtoJoin)))
 				if !errors.Is(err, ErrOtherCluster) || errors.Is(err, context.DeadlineExceeded) {
-					t.Errorf("error %v", err)
+					t.Errorf("Join = %v, want ErrOtherCluster before the deadline", err)
 				}
 				if got > 0 {
-					t.Errorf("%d bytes were sent", got)
+					t.Errorf("%d bytes were sent, want 0", got)
 				}
 			})
 		})
@@ -316,7 +321,7 @@ func TestSecretIsNotSentToOtherClusters(t *testing.T) {
 
 // joinAgainst tries to join with our token at a TLS server that uses cfg for one connection. It returns how many bytes of
 // application data the joiner sent.
-func joinAgainst(l *joinTest, ours *cluster, cfg *tls.Config) (sent int64, err error) {
+func joinAgainst(l *joinTest, ours *fakeCluster, cfg *tls.Config) (sent int64, err error) {
 	impostor(l, func(conn net.Conn) {
 		sent, _ = io.Copy(io.Discard, tls.Server(conn, cfg))
 	}, nil)
@@ -327,8 +332,7 @@ func joinAgainst(l *joinTest, ours *cluster, cfg *tls.Config) (sent int64, err e
 	return sent, err
 }
 
-// containsSecret does find the secret in a request.
-func TestSecretsShow(t *testing.T) {
+func TestContainsSecretFindsEveryEncoding(t *testing.T) {
 	r := goldenRequest(t)
 	var frame bytes.Buffer
 	for i := range r.Secret {
@@ -338,13 +342,14 @@ func TestSecretsShow(t *testing.T) {
 		frame.Reset()
 		testkit.OK(t, writeFrame(&frame, r))
 		text := base64.StdEncoding.EncodeToString(append([]byte(name), r.Secret...))
-		if !containsSecret(frame.Bytes(), r.Secret) || !containsSecret([]byte(text), r.Secret) || !containsSecret(fmt.Appendf(nil, "%X", r.Secret), r.Secret) {
-			t.Errorf("not found in %q or %q", frame.Bytes(), text)
+		if !containsSecret(frame.Bytes(), r.Secret) || !containsSecret([]byte(text), r.Secret) ||
+			!containsSecret(fmt.Appendf(nil, "%X", r.Secret), r.Secret) {
+			t.Errorf("containsSecret missed the secret in %q, in %q or in hex, want it found", frame.Bytes(), text)
 		}
 	}
 	r.Secret = make([]byte, joinSecretLen)
 	if containsSecret(frame.Bytes(), r.Secret) {
-		t.Error("found where it is not")
+		t.Error("containsSecret of another secret = true, want false")
 	}
 }
 
@@ -352,28 +357,28 @@ func TestSecretsShow(t *testing.T) {
 func TestSecretIsNotSentToUnverifiedServers(t *testing.T) {
 	t.Run("an edge", func(t *testing.T) {
 		testJoin(t, func(t *testing.T, l *joinTest) {
-			ours := newCluster(t, testCluster, "paris")
+			ours := newFakeCluster(t, testCluster, "paris")
 			edge := testNode(t, ours.ca, testPending(t, testID), peer.ClassEdge, time.Now())
 			got, err := joinAgainst(l, ours, port(edge.Chain, edge, string(transport.ProtoJoin)))
 			if err == nil || !strings.Contains(err.Error(), `only nodes of class "server"`) || got > 0 {
-				t.Errorf("%d bytes sent, %v", got, err)
+				t.Errorf("Join sent %d bytes and returned %v, want 0 and an error about the class", got, err)
 			}
 		})
 	})
 	t.Run("no ALPN", func(t *testing.T) {
 		testJoin(t, func(t *testing.T, l *joinTest) {
-			ours := newCluster(t, testCluster, "paris")
+			ours := newFakeCluster(t, testCluster, "paris")
 			cfg := port(ours.node.Chain, ours.node, "")
 			cfg.NextProtos = nil
 			got, err := joinAgainst(l, ours, cfg)
 			if !errors.Is(err, ErrNotClusterPort) || got > 0 {
-				t.Errorf("%d bytes sent, %v", got, err)
+				t.Errorf("Join sent %d bytes and returned %v, want 0 and ErrNotClusterPort", got, err)
 			}
 		})
 	})
 	t.Run("wrong clock", func(t *testing.T) {
 		testJoin(t, func(t *testing.T, l *joinTest) {
-			c := newCluster(t, testCluster, "paris")
+			c := newFakeCluster(t, testCluster, "paris")
 			c.serve(l.ctx, l.server, &l.wg)
 			cfg := l.config(c.token, "alpha")
 			start := time.Now()
@@ -387,65 +392,65 @@ func TestSecretIsNotSentToUnverifiedServers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(l.progress) == 0 || !strings.Contains(l.progress[0], "clock shows 1970-01-01T00:00:00Z") {
-				t.Errorf("people were told %q", l.progress)
+				t.Errorf("the progress messages are %q, want the first to mention the clock", l.progress)
 			}
 			if n := c.requests(); n != 1 {
-				t.Errorf("%d requests", n)
+				t.Errorf("%d requests arrived, want 1", n)
 			}
 		})
 	})
 }
 
-func TestJoinVerifiesTheAnswer(t *testing.T) {
-	type distortion func(t *testing.T, c *cluster, a *JoinAnswer)
+func TestJoinRejectsForgedOrIncompleteResponses(t *testing.T) {
+	type distortion func(t *testing.T, c *fakeCluster, a *JoinAnswer)
 	leafFor := func(t *testing.T, ca *CA, p Pending, class peer.Class) []byte {
 		return testNode(t, ca, p, class, time.Now()).Chain[0]
 	}
 	var self Pending
 	cases := map[string]distortion{
-		"another key": func(t *testing.T, c *cluster, a *JoinAnswer) {
+		"another key": func(t *testing.T, c *fakeCluster, a *JoinAnswer) {
 			a.Chain[0] = leafFor(t, c.ca, testPending(t, self.ID), peer.ClassServer)
 		},
-		"another id": func(t *testing.T, c *cluster, a *JoinAnswer) {
+		"another id": func(t *testing.T, c *fakeCluster, a *JoinAnswer) {
 			p := self
 			p.ID = "zzzzzzzzzzzzzzzz"
 			a.Chain[0] = leafFor(t, c.ca, p, peer.ClassServer)
 		},
-		"another class": func(t *testing.T, c *cluster, a *JoinAnswer) {
+		"another class": func(t *testing.T, c *fakeCluster, a *JoinAnswer) {
 			a.Chain[0] = leafFor(t, c.ca, self, peer.ClassEdge)
 		},
-		"another ca": func(t *testing.T, _ *cluster, a *JoinAnswer) {
+		"another ca": func(t *testing.T, _ *fakeCluster, a *JoinAnswer) {
 			ca := testCA(t, testCluster, "paris", time.Now())
 			a.Chain = [][]byte{leafFor(t, ca, self, peer.ClassServer), ca.CertDER()}
 			a.Roots = append(a.Roots, ca.CertDER())
 		},
-		"leaf by another ca": func(t *testing.T, _ *cluster, a *JoinAnswer) {
+		"leaf by another ca": func(t *testing.T, _ *fakeCluster, a *JoinAnswer) {
 			a.Chain[0] = leafFor(t, testCA(t, testCluster, "paris", time.Now()), self, peer.ClassServer)
 		},
-		"a foreign root": func(t *testing.T, _ *cluster, a *JoinAnswer) {
+		"a foreign root": func(t *testing.T, _ *fakeCluster, a *JoinAnswer) {
 			a.Roots = append(a.Roots, testCA(t, otherCluster, "rome", time.Now()).CertDER())
 		},
-		"no roots": func(_ *testing.T, _ *cluster, a *JoinAnswer) { a.Roots = nil },
-		"too many roots": func(_ *testing.T, _ *cluster, a *JoinAnswer) {
+		"no roots": func(_ *testing.T, _ *fakeCluster, a *JoinAnswer) { a.Roots = nil },
+		"too many roots": func(_ *testing.T, _ *fakeCluster, a *JoinAnswer) {
 			for range maxRoots {
 				a.Roots = append(a.Roots, a.Roots[0])
 			}
 		},
-		"no chain":           func(_ *testing.T, _ *cluster, a *JoinAnswer) { a.Chain = nil },
-		"garbage":            func(_ *testing.T, _ *cluster, a *JoinAnswer) { a.Chain[0] = []byte("leaf") },
-		"another cluster id": func(_ *testing.T, _ *cluster, a *JoinAnswer) { a.ClusterID = otherCluster },
-		"no name":            func(_ *testing.T, _ *cluster, a *JoinAnswer) { a.NodeName = "" },
+		"no chain":           func(_ *testing.T, _ *fakeCluster, a *JoinAnswer) { a.Chain = nil },
+		"garbage":            func(_ *testing.T, _ *fakeCluster, a *JoinAnswer) { a.Chain[0] = []byte("leaf") },
+		"another cluster id": func(_ *testing.T, _ *fakeCluster, a *JoinAnswer) { a.ClusterID = otherCluster },
+		"no name":            func(_ *testing.T, _ *fakeCluster, a *JoinAnswer) { a.NodeName = "" },
 	}
 	for name, distort := range cases {
 		t.Run(name, func(t *testing.T) {
 			testJoin(t, func(t *testing.T, l *joinTest) {
-				c := newCluster(t, testCluster, "paris")
+				c := newFakeCluster(t, testCluster, "paris")
 				c.distort = func(a *JoinAnswer) { distort(t, c, a) }
 				c.serve(l.ctx, l.server, &l.wg)
 				cfg := l.config(c.token, "alpha")
 				self = cfg.Pending
 				if n, _, err := Join(l.ctx, cfg); !errors.Is(err, ErrBadAnswer) || n.Key != nil {
-					t.Errorf("error %v", err)
+					t.Errorf("Join = %v, want ErrBadAnswer and no key", err)
 				}
 			})
 		})

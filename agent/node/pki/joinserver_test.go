@@ -27,7 +27,7 @@ func (l *joinTest) dialServer() *tls.Conn {
 	return tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{string(transport.ProtoJoin)}})
 }
 
-func TestServerSaysNothingToGarbage(t *testing.T) {
+func TestJoinServerDoesNotRespondToGarbage(t *testing.T) {
 	for name, garbage := range map[string]string{
 		"HTTP":          "GET / HTTP/1.1\r\n\r\n",
 		"huge":          "\xff\xff\xff\xff{}",
@@ -38,7 +38,7 @@ func TestServerSaysNothingToGarbage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testJoin(t, func(t *testing.T, l *joinTest) {
-				c := newCluster(t, testCluster, "paris")
+				c := newFakeCluster(t, testCluster, "paris")
 				c.serve(l.ctx, l.server, &l.wg)
 				conn := l.dialServer()
 				defer conn.Close()
@@ -48,19 +48,19 @@ func TestServerSaysNothingToGarbage(t *testing.T) {
 				}
 				got, _ := io.ReadAll(conn)
 				if len(got) > 0 || c.requests() > 0 {
-					t.Errorf("answered %q, admit was called %d times", got, c.requests())
+					t.Errorf("the server sent %q and called Admit %d times, want neither", got, c.requests())
 				}
 				if took := time.Since(start); took > joinReadTimeout {
-					t.Errorf("held on for %s", took)
+					t.Errorf("the connection stayed open for %s, want at most %s", took, joinReadTimeout)
 				}
 			})
 		})
 	}
 }
 
-func TestServerChecksTheFormFirst(t *testing.T) {
+func TestMalformedRequestNeverReachesAdmit(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
-		c := newCluster(t, testCluster, "paris")
+		c := newFakeCluster(t, testCluster, "paris")
 		c.serve(l.ctx, l.server, &l.wg)
 		conn := l.dialServer()
 		defer conn.Close()
@@ -69,17 +69,17 @@ func TestServerChecksTheFormFirst(t *testing.T) {
 		testkit.OK(t, writeFrame(conn, r))
 		var reply joinReply
 		if err := readFrame(conn, &reply); err != nil || reply.Error == nil || reply.Error.Code != JoinBadRequest {
-			t.Errorf("reply %v, %v", reply.Error, err)
+			t.Errorf("the reply has the error %v (%v), want JoinBadRequest", reply.Error, err)
 		}
 		if c.requests() > 0 {
-			t.Error("admit saw it")
+			t.Error("Admit was called for a malformed request, want no call")
 		}
 	})
 }
 
-func TestServerCutsContacts(t *testing.T) {
+func TestJoinResponseListsALimitedNumberOfContacts(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
-		c := newCluster(t, testCluster, "paris")
+		c := newFakeCluster(t, testCluster, "paris")
 		c.distort = func(a *JoinAnswer) {
 			for range 2000 {
 				a.Contacts = append(a.Contacts, "a-server-with-a-rather-long-name.example:14747")
@@ -87,7 +87,7 @@ func TestServerCutsContacts(t *testing.T) {
 		}
 		c.serve(l.ctx, l.server, &l.wg)
 		if _, a, err := Join(l.ctx, l.config(c.token, "alpha")); err != nil || len(a.Contacts) != maxContacts {
-			t.Errorf("%d contacts, %v", len(a.Contacts), err)
+			t.Errorf("Join returned %d contacts (%v), want %d", len(a.Contacts), err, maxContacts)
 		}
 	})
 }
@@ -95,17 +95,18 @@ func TestServerCutsContacts(t *testing.T) {
 // serveWith runs ServeJoins with the given Admit function.
 func (l *joinTest) serveWith(ctx context.Context, admit Admit) (net.Listener, <-chan error) {
 	l.t.Helper()
-	c := newCluster(l.t, testCluster, "paris")
+	c := newFakeCluster(l.t, testCluster, "paris")
 	raw, err := l.server.Listen(ctx, "tcp", ":"+transport.DefaultPort)
 	testkit.OK(l.t, err)
 	done := make(chan error, 1)
 	l.wg.Go(func() {
-		done <- ServeJoins(ctx, tls.NewListener(raw, port(c.node.Chain, c.node, string(transport.ProtoJoin))), JoinHandler{Admit: admit, Removed: nobody}, zerolog.Nop())
+		done <- ServeJoins(ctx, tls.NewListener(raw, port(c.node.Chain, c.node, string(transport.ProtoJoin))),
+			JoinHandler{Admit: admit, Removed: nobody}, zerolog.Nop())
 	})
 	return raw, done
 }
 
-func TestServerTakesSixteenAtOnce(t *testing.T) {
+func TestServerHandlesAtMostSixteenJoinsAtOnce(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		var now, most, total atomic.Int32
 		l.serveWith(l.ctx, func(ctx context.Context, _ JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
@@ -131,11 +132,11 @@ func TestServerTakesSixteenAtOnce(t *testing.T) {
 		}
 		time.Sleep(500 * time.Millisecond)
 		if now.Load() != 16 {
-			t.Errorf("%d at once", now.Load())
+			t.Errorf("%d joins are in progress, want 16", now.Load())
 		}
 		time.Sleep(10 * time.Second)
 		if most.Load() != 16 || total.Load() != 40 {
-			t.Errorf("at most %d at once, %d in all", most.Load(), total.Load())
+			t.Errorf("the server handled up to %d joins at once and %d in all, want 16 and 40", most.Load(), total.Load())
 		}
 		for _, conn := range conns {
 			_ = conn.Close()
@@ -143,7 +144,7 @@ func TestServerTakesSixteenAtOnce(t *testing.T) {
 	})
 }
 
-func TestServerBoundsAdmit(t *testing.T) {
+func TestSlowAdmissionTimesOut(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		l.serveWith(l.ctx, func(ctx context.Context, _ JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
 			<-ctx.Done()
@@ -155,16 +156,16 @@ func TestServerBoundsAdmit(t *testing.T) {
 		testkit.OK(t, writeFrame(conn, goldenRequest(t)))
 		var reply joinReply
 		if err := readFrame(conn, &reply); err != nil || reply.Error == nil || reply.Error.Code != JoinNoQuorum {
-			t.Errorf("reply %v, %v", reply.Error, err)
+			t.Errorf("the reply has the error %v (%v), want JoinNoQuorum", reply.Error, err)
 		}
 		if took := time.Since(start); took != joinAnswerTimeout {
-			t.Errorf("took %s", took)
+			t.Errorf("the reply took %s, want %s", took, joinAnswerTimeout)
 		}
 	})
 }
 
 // Stopping ends idle connections and running admissions at once, and leaves nothing behind.
-func TestServerStops(t *testing.T) {
+func TestJoinServerStopsAtOnce(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		ctx, stop := context.WithCancel(l.ctx)
 		_, done := l.serveWith(ctx, func(ctx context.Context, _ JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
@@ -179,16 +180,16 @@ func TestServerStops(t *testing.T) {
 		start := time.Now()
 		stop()
 		if err := <-done; err != nil {
-			t.Errorf("stopped with %v", err)
+			t.Errorf("ServeJoins = %v, want no error", err)
 		}
 		if took := time.Since(start); took > 0 {
-			t.Errorf("took %s", took)
+			t.Errorf("stopping took %s, want 0s", took)
 		}
 	})
 }
 
 // A failing listener ends open connections, too.
-func TestServerReportsItsListener(t *testing.T) {
+func TestJoinServerReturnsItsListenersError(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		ln, done := l.serveWith(l.ctx, nil)
 		idle := l.dialServer()
@@ -197,19 +198,19 @@ func TestServerReportsItsListener(t *testing.T) {
 		start := time.Now()
 		testkit.OK(t, ln.Close())
 		if err := <-done; !errors.Is(err, net.ErrClosed) {
-			t.Errorf("returned %v", err)
+			t.Errorf("ServeJoins = %v, want ErrClosed", err)
 		}
 		if took := time.Since(start); took > 0 {
-			t.Errorf("took %s", took)
+			t.Errorf("stopping took %s, want 0s", took)
 		}
 	})
 }
 
 // Unauthenticated input is logged at debug level only, and the secret never.
-func TestServerLogs(t *testing.T) {
+func TestJoinServerLogsNoSecrets(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		var out bytes.Buffer
-		c := newCluster(t, testCluster, "paris")
+		c := newFakeCluster(t, testCluster, "paris")
 		c.refuse = []*JoinError{{Code: JoinExpired, Message: "expired"}}
 		r := goldenRequest(t)
 		r.Time = time.Now()
@@ -225,7 +226,7 @@ func TestServerLogs(t *testing.T) {
 		ask(r)
 		r.Name = "\x1b[31mred"
 		ask(r)
-		golden(t, "server.golden.log", out.Bytes())
+		testkit.Golden(t, "testdata/server.golden.log", out.Bytes())
 	})
 }
 
@@ -237,7 +238,7 @@ func (c *slowCloser) Close() error {
 	return nil
 }
 
-func TestCloseOnDoneIsWaitedFor(t *testing.T) {
+func TestCloseOnDoneWaitsForARunningClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		late, never := &slowCloser{}, &slowCloser{}
@@ -246,14 +247,15 @@ func TestCloseOnDoneIsWaitedFor(t *testing.T) {
 		cancel()
 		release()
 		if late.closed.IsZero() || !never.closed.IsZero() {
-			t.Errorf("closed %v and %v", late.closed, never.closed)
+			t.Errorf("the closers ran at %v and %v, want only the first, which was released after the cancellation",
+				late.closed, never.closed)
 		}
 	})
 }
 
-func TestAskRemoved(t *testing.T) {
+func TestAskRemovedReportsWhetherANodeWasRemoved(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
-		c := newCluster(t, testCluster, "paris")
+		c := newFakeCluster(t, testCluster, "paris")
 		raw, err := l.server.Listen(l.ctx, "tcp", ":"+transport.DefaultPort)
 		testkit.OK(t, err)
 		gone := peer.ID("gggggggggggggggg")
@@ -267,20 +269,19 @@ func TestAskRemoved(t *testing.T) {
 		for id, want := range map[peer.ID]bool{gone: true, "aaaaaaaaaaaaaaaa": false} {
 			conn := l.dialServer()
 			if got, err := AskRemoved(l.ctx, conn, id); err != nil || got != want {
-				t.Errorf("node %s removed: %v, %v; want %v", id, got, err, want)
+				t.Errorf("AskRemoved(%s) = %v, %v; want %v", id, got, err, want)
 			}
 			conn.Close()
 		}
 		conn := l.dialServer()
 		defer conn.Close()
 		if _, err := AskRemoved(l.ctx, conn, "no ID at all"); err == nil {
-			t.Error("a malformed question was answered")
+			t.Error("AskRemoved with a malformed ID succeeded, want an error")
 		}
 	})
 }
 
-// AskRemoved must fail on any invalid response.
-func TestAskRemovedNeedsAnAnswer(t *testing.T) {
+func TestAskRemovedRejectsInvalidResponses(t *testing.T) {
 	for name, answer := range map[string]string{
 		"nothing":             "",
 		"garbage":             "\x00\x00\x00\x05hello",
@@ -299,7 +300,7 @@ func TestAskRemovedNeedsAnAnswer(t *testing.T) {
 				theirs.Close()
 			}()
 			if removed, err := AskRemoved(t.Context(), ours, "aaaaaaaaaaaaaaaa"); err == nil || removed {
-				t.Errorf("removed %v, %v", removed, err)
+				t.Errorf("AskRemoved = %v, %v, want false and an error", removed, err)
 			}
 		})
 	}

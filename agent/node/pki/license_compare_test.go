@@ -34,7 +34,10 @@ type licensee struct {
 func newLicensee(t *testing.T, uuid, name, key string) *licensee {
 	t.Helper()
 	ca := testCA(t, uuid, name, time.Now())
-	h := &licensee{ca: ca, node: testNode(t, ca, testPending(t, testID), peer.ClassServer, time.Now()), known: map[string][]byte{}, heard: make(chan Verdict, 100)}
+	h := &licensee{
+		ca: ca, node: testNode(t, ca, testPending(t, testID), peer.ClassServer, time.Now()),
+		known: map[string][]byte{}, heard: make(chan Verdict, 100),
+	}
 	if key != "" {
 		sum := sha256.Sum256([]byte(key))
 		h.key = sum[:]
@@ -78,7 +81,7 @@ func (l *joinTest) compareWith(h *licensee, port string) (ClusterClaim, Verdict,
 	}, "10.0.0.1:"+port, h.license())
 }
 
-func TestCompareLicenses(t *testing.T) {
+func TestClustersLearnWhetherTheyShareALicense(t *testing.T) {
 	for name, c := range map[string]struct {
 		ours, theirs string // licenses
 		prepare      func(t *testing.T, ours, theirs *licensee)
@@ -113,29 +116,28 @@ func TestCompareLicenses(t *testing.T) {
 				l.serveComparisons(theirs, "1")
 				claim, got, err := l.compareWith(ours, "1")
 				if err != nil || got != c.want || claim.Cluster != otherCluster || claim.Name != "rome" {
-					t.Errorf("the caller hears %v of %+v, %v; want %v", got, claim, err, c.want)
+					t.Errorf("the caller got the verdict %v about %+v (%v); want %v about rome", got, claim, err, c.want)
 				}
 				if v := <-theirs.heard; v != c.heard {
-					t.Errorf("the answerer hears %v, want %v", v, c.heard)
+					t.Errorf("the responder got the verdict %v, want %v", v, c.heard)
 				}
 			})
 		})
 	}
 }
 
-// TestCannotTell checks that a failed comparison yields an error rather than a verdict.
-func TestCannotTell(t *testing.T) {
+func TestFailedComparisonGivesAnErrorNotAVerdict(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		ours, theirs := newLicensee(t, testCluster, "paris", "a"), newLicensee(t, otherCluster, "rome", "a")
 		theirs.err = errors.New("no key")
 		l.serveComparisons(theirs, "1")
-		older := newCluster(t, otherCluster, "rome")
+		older := newFakeCluster(t, otherCluster, "rome")
 		older.serve(l.ctx, l.server, &l.wg) // does not support comparisons
 		own := newLicensee(t, testCluster, "paris", "a")
 		l.serveComparisons(own, "2")
 		for port, want := range map[string]error{"1": ErrNotCompared, transport.DefaultPort: ErrNotCompared, "2": ErrOwnCluster} {
 			if _, v, err := l.compareWith(ours, port); !errors.Is(err, want) || v != LicenseUnproved {
-				t.Errorf("port %s: %v, %v, want %v", port, v, err, want)
+				t.Errorf("comparing at port %s = %v, %v, want %v", port, v, err, want)
 			}
 		}
 	})
@@ -144,13 +146,13 @@ func TestCannotTell(t *testing.T) {
 	testkit.OK(t, writeFrame(&frame, joinReply{Error: JoinRequest{}.check()}))
 	var o licenseFrame
 	if err := readFrame(&frame, &o); err != nil || o.License != nil {
-		t.Errorf("a refused join reads as %+v, %v", o.License, err)
+		t.Errorf("a refused join reads as the license %+v (%v), want none", o.License, err)
 	}
 }
 
-// TestStrangersLearnNoLicense checks that a caller without a valid proof gets the same response with and without a license, and is
-// rate-limited.
-func TestStrangersLearnNoLicense(t *testing.T) {
+// TestStrangersLearnNothingAboutTheLicense checks that a caller without a valid proof gets the same response with and without a
+// license, and is rate-limited.
+func TestStrangersLearnNothingAboutTheLicense(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		stranger := newLicensee(t, testCluster, "paris", "guessed")
 		var seen []string
@@ -162,14 +164,14 @@ func TestStrangersLearnNoLicense(t *testing.T) {
 				seen = append(seen, l.overhear(stranger, port))
 			}
 			if _, _, err := l.compareWith(stranger, port); !errors.Is(err, ErrNotCompared) {
-				t.Errorf("after %d tries: %v", maxFailuresPerMinute, err)
+				t.Errorf("comparing after %d failures = %v, want ErrNotCompared", maxFailuresPerMinute, err)
 			}
 			time.Sleep(time.Minute)
 			seen = append(seen, l.overhear(stranger, port))
 		}
 		for _, s := range seen {
 			if s != `{}` {
-				t.Errorf("the answer to a wrong proof is %s", s)
+				t.Errorf("the response to a wrong proof is %s, want {}", s)
 			}
 		}
 	})
@@ -198,9 +200,9 @@ func (l *joinTest) overhear(h *licensee, port string) string {
 	return string(answer)
 }
 
-// TestRelayProvesNothing puts a relay between two clusters with the same license. It forwards every frame between two separate TLS
-// connections, which must invalidate the proofs.
-func TestRelayProvesNothing(t *testing.T) {
+// TestRelayedLicenseProofsAreInvalid puts a relay between two clusters with the same license. It forwards every frame between two
+// separate TLS connections, which must invalidate the proofs.
+func TestRelayedLicenseProofsAreInvalid(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		ours, theirs := newLicensee(t, testCluster, "paris", "a"), newLicensee(t, otherCluster, "rome", "a")
 		ours.knows(otherCluster, theirs.ca) // the relay must not cause LicenseGone either
@@ -229,19 +231,21 @@ func TestRelayProvesNothing(t *testing.T) {
 		})
 		claim, got, err := l.compareWith(ours, "2")
 		if err != nil || got != LicenseUnproved || claim.Cluster != otherCluster {
-			t.Errorf("through a relay: %v of %+v, %v", got, claim, err)
+			t.Errorf("through a relay the caller got the verdict %v about %+v (%v), want LicenseUnproved", got, claim, err)
 		}
 		if v := <-theirs.heard; v != LicenseUnproved {
-			t.Errorf("the answerer hears %v", v)
+			t.Errorf("the responder got the verdict %v, want LicenseUnproved", v)
 		}
 	})
 }
 
-// TestProofCoversAll checks that a proof is bound to its direction, its connection and both claims.
-func TestProofCoversAll(t *testing.T) {
+func TestProofIsBoundToDirectionConnectionAndClaims(t *testing.T) {
 	talk := func() *transcript {
 		hello := func(b byte) licenseHello {
-			return licenseHello{Nonce: bytes.Repeat([]byte{b}, licenseNonceLen), Claim: ClusterClaim{Cluster: testCluster, Name: "ab", Created: int64(b), Authority: []byte{b}}}
+			return licenseHello{
+				Nonce: bytes.Repeat([]byte{b}, licenseNonceLen),
+				Claim: ClusterClaim{Cluster: testCluster, Name: "ab", Created: int64(b), Authority: []byte{b}},
+			}
 		}
 		return &transcript{binding: []byte{1}, caller: hello(2), answerer: hello(3)}
 	}
@@ -249,7 +253,7 @@ func TestProofCoversAll(t *testing.T) {
 	proofs := map[string]string{string(talk().mac(key, callerProves)): "as it is"}
 	add := func(name string, proof []byte) {
 		if with, ok := proofs[string(proof)]; ok {
-			t.Errorf("the same proof: %s and %s", name, with)
+			t.Errorf("%q and %q give the same proof, want different ones", name, with)
 		}
 		proofs[string(proof)] = name
 	}
@@ -277,9 +281,9 @@ func TestProofCoversAll(t *testing.T) {
 	}
 }
 
-// TestLicenseGoneNeedsTheKey checks that presenting a cluster's public certificates without the private key does not cause
+// TestLicenseGoneVerdictNeedsThePrivateKey checks that presenting a cluster's public certificates without the private key does not cause
 // LicenseGone.
-func TestLicenseGoneNeedsTheKey(t *testing.T) {
+func TestLicenseGoneVerdictNeedsThePrivateKey(t *testing.T) {
 	paris, rome := newLicensee(t, testCluster, "paris", "b"), newLicensee(t, otherCluster, "rome", "a")
 	rome.knows(testCluster, paris.ca)
 	theirs, ours := paris.license(), rome.license()
@@ -306,30 +310,31 @@ func TestLicenseGoneNeedsTheKey(t *testing.T) {
 		"with certificates and junk": {ours, licenseProof{Chain: [][]byte{{1}, good.Chain[1]}, Signature: good.Signature}, LicenseUnproved},
 	} {
 		if got := talk.verifyCaller(&c.ours, c.proof); got != c.want {
-			t.Errorf("%s: %v, want %v", name, got, c.want)
+			t.Errorf("%s: verifyCaller = %v, want %v", name, got, c.want)
 		}
 	}
 }
 
-func TestFailureLimiter(t *testing.T) {
+func TestFailuresAreLimitedPerAddressAndMinute(t *testing.T) {
 	var tr failureLimiter
 	now := testTime()
 	for range maxFailuresPerMinute {
 		if tr.exceeded("10.0.0.1:1", now) {
-			t.Fatal("an address waits too early")
+			t.Fatal("exceeded = true before the limit, want false")
 		}
 		tr.record("10.0.0.1:2", now)
 		tr.record("[2001:db8::1]:1", now)
 	}
 	for from, want := range map[string]bool{
-		"10.0.0.1:3": true, "[::ffff:10.0.0.1]:3": true, "10.0.0.2:1": false, "[2001:db8::2]:1": true, "[2001:db8:0:1::1]:1": false, "a name": false,
+		"10.0.0.1:3": true, "[::ffff:10.0.0.1]:3": true, "10.0.0.2:1": false, "[2001:db8::2]:1": true,
+		"[2001:db8:0:1::1]:1": false, "a name": false,
 	} {
 		if got := tr.exceeded(from, now); got != want {
-			t.Errorf("%s waits: %v, want %v", from, got, want)
+			t.Errorf("exceeded(%s) = %v, want %v", from, got, want)
 		}
 	}
 	if tr.exceeded("10.0.0.1:3", now.Add(time.Minute)) {
-		t.Error("an address waits for more than a minute")
+		t.Error("exceeded = true after a minute, want false")
 	}
 }
 
@@ -345,7 +350,8 @@ func FuzzLicenseFrames(f *testing.F) {
 	hello, err := l.hello()
 	testkit.OK(f, err)
 	var first, second bytes.Buffer
-	testkit.OK(f, errors.Join(writeFrame(&first, licenseFrame{hello}), writeFrame(&second, licenseProof{Proof: []byte{1}, Chain: node.Chain, Signature: []byte{1}})))
+	testkit.OK(f, errors.Join(writeFrame(&first, licenseFrame{hello}),
+		writeFrame(&second, licenseProof{Proof: []byte{1}, Chain: node.Chain, Signature: []byte{1}})))
 	f.Add(first.Bytes(), second.Bytes())
 	f.Add([]byte("\x00\x00\x00\x0b{\"twin\":{}}"), []byte("\x00\x00\x00\x02{}"))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
@@ -355,8 +361,9 @@ func FuzzLicenseFrames(f *testing.F) {
 		}
 		var out bytes.Buffer
 		var again firstFrame
-		if err := errors.Join(writeFrame(&out, licenseFrame{o.License}), readFrame(&out, &again)); err != nil || !cmp.Equal(o.License, again.License) {
-			t.Errorf("does not survive a round trip: %v", err)
+		if err := errors.Join(writeFrame(&out, licenseFrame{o.License}), readFrame(&out, &again)); err != nil ||
+			!cmp.Equal(o.License, again.License) {
+			t.Errorf("the frame changed in a round trip (%v), want it unchanged", err)
 		}
 		var p licenseProof
 		if readFrame(bytes.NewReader(second), &p) != nil {
@@ -364,7 +371,7 @@ func FuzzLicenseFrames(f *testing.F) {
 		}
 		talk := transcript{binding: []byte{1}, caller: *o.License, answerer: *hello}
 		if v := talk.verifyCaller(&l, p); v != LicenseUnproved {
-			t.Errorf("a stranger is %v", v)
+			t.Errorf("verifyCaller of arbitrary input = %v, want LicenseUnproved", v)
 		}
 	})
 }

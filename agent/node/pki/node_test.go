@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-func TestRenewalDue(t *testing.T) {
+func TestRenewalIsDueFromHalfTheLifetime(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range []struct {
 		name       string
@@ -35,12 +35,12 @@ func TestRenewalDue(t *testing.T) {
 		made := testTime()
 		leaf := &x509.Certificate{NotBefore: made.Add(-time.Hour - c.madeBefore), NotAfter: made.Add(c.life)}
 		if got := RenewalDue(leaf, c.share, made.Add(c.age)); got != c.due {
-			t.Errorf("%s: due %v", c.name, got)
+			t.Errorf("%s: RenewalDue = %v, want %v", c.name, got, c.due)
 		}
 	}
 }
 
-func TestRenew(t *testing.T) {
+func TestRenewKeepsTheIdentityAndNeedsATrustedCA(t *testing.T) {
 	d, ca, n := newClusterDir(t)
 	later := testTime().Add(100 * 24 * time.Hour)
 	next := testCA(t, testCluster, "paris", later)
@@ -48,33 +48,34 @@ func TestRenew(t *testing.T) {
 	got, err := n.Renew(ca, both, later, later.Add(time.Minute))
 	testkit.OK(t, err)
 	if leaf, _ := got.Leaf(); leaf.NotAfter.Sub(later) != CertificateLife || later.Sub(leaf.NotBefore) != time.Hour {
-		t.Errorf("valid from %s to %s, at %s", leaf.NotBefore, leaf.NotAfter, later)
+		t.Errorf("the certificate is valid from %s to %s, want from an hour before %s for CertificateLife",
+			leaf.NotBefore, leaf.NotAfter, later)
 	}
 	behind, err := n.Renew(ca, both, later, later.Add(-3*time.Hour)) // this machine's clock is ahead
 	testkit.OK(t, err)
 	if leaf, _ := behind.Leaf(); later.Sub(leaf.NotBefore) != 4*time.Hour {
-		t.Errorf("valid from %s, when the others' clocks show %s", leaf.NotBefore, later.Add(-3*time.Hour))
+		t.Errorf("the certificate is valid from %s, want an hour before the cluster's time %s", leaf.NotBefore, later.Add(-3*time.Hour))
 	}
 	if got.Identity != n.Identity || !got.IssuedBy(ca.CertDER()) || got.IssuedBy(next.CertDER()) ||
 		!got.TrustsExactly([][]byte{both[1], both[0]}) || got.TrustsExactly(both[:1]) || n.TrustsExactly(both) {
-		t.Errorf("renewed: %v", got)
+		t.Errorf("Renew = %v, want the same identity, issued by the first CA and trusting exactly both", got)
 	}
 	testkit.OK(t, d.Save(got))
 	if back, err := d.Load(); err != nil || !sameNode(got, back) {
-		t.Errorf("what was saved does not load: %v", err)
+		t.Errorf("Load = %v, want the renewed node", err)
 	}
 	if _, err := n.Renew(next, both[:1], later, later); err == nil {
-		t.Error("a certificate by a CA that is not trusted")
+		t.Error("Renew by an untrusted CA succeeded, want an error")
 	}
 	other := testCA(t, "bbbbbbbb-bbbb-4bbb-8bbb-bbbbbbbbbbbb", "rome", later)
 	if _, err := n.Renew(other, [][]byte{other.CertDER()}, later, later); err == nil {
-		t.Error("a certificate by another cluster's CA")
+		t.Error("Renew by another cluster's CA succeeded, want an error")
 	}
 }
 
-// TestKeysElsewhere checks that key files may be symlinks into the read-only directory where a service manager puts decrypted
+// TestKeyFilesMayBeSymbolicLinks checks that key files may be symlinks into the read-only directory where a service manager puts decrypted
 // credentials.
-func TestKeysElsewhere(t *testing.T) {
+func TestKeyFilesMayBeSymbolicLinks(t *testing.T) {
 	d, ca, n := newClusterDir(t)
 	elsewhere := t.TempDir()
 	for _, name := range []string{datadir.NodeKey, datadir.SealKey} {
@@ -94,11 +95,11 @@ func TestKeysElsewhere(t *testing.T) {
 	testkit.OK(t, err)
 	testkit.OK(t, d.Save(renewed))
 	if back, err := d.Load(); err != nil || !sameNode(renewed, back) {
-		t.Errorf("loaded with keys elsewhere: %v", err)
+		t.Errorf("Load with linked keys = %v, want the renewed node", err)
 	}
 	for _, name := range []string{datadir.NodeKey, datadir.SealKey} {
 		if info, err := os.Lstat(d.file(name)); err != nil || info.Mode()&os.ModeSymlink == 0 {
-			t.Errorf("%s was written into the data directory: %v", name, err)
+			t.Errorf("%s is no longer a link (%v), want Save to leave it alone", name, err)
 		}
 	}
 }

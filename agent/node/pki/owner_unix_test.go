@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestChownToOwner(t *testing.T) {
+func TestChownToOwnerChangesFilesButNotLinkTargets(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")
 	}
@@ -30,16 +30,16 @@ func TestChownToOwner(t *testing.T) {
 	}
 	testkit.OK(t, os.Symlink(outside, link))
 	if err := ChownToOwner(dir); err != nil || owner(file) != 0 {
-		t.Errorf("root's own directory: %v, now of %d", err, owner(file))
+		t.Errorf("ChownToOwner of root's directory = %v and the file belongs to %d, want 0", err, owner(file))
 	}
 	testkit.OK(t, os.Chown(dir, 12345, 12345))
 	if err := ChownToOwner(dir); err != nil || owner(file) != 12345 || owner(filepath.Dir(file)) != 12345 || owner(link) != 12345 {
-		t.Errorf("%v: of %d", err, owner(file))
+		t.Errorf("ChownToOwner = %v and the file belongs to %d, want 12345 for the file, its directory and the link", err, owner(file))
 	}
 	if owner(outside) != 0 {
-		t.Error("what a link leads to was given away")
+		t.Errorf("the link's target belongs to %d, want 0", owner(outside))
 	}
 	if err := ChownToOwner(filepath.Join(dir, "absent")); err != nil {
-		t.Errorf("no directory: %v", err)
+		t.Errorf("ChownToOwner of a missing directory = %v, want no error", err)
 	}
 }

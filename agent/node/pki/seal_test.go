@@ -18,17 +18,17 @@ func testDataKey(t testing.TB, seed byte) DataKey {
 	return dk
 }
 
-func TestDataKeySeal(t *testing.T) {
+func TestSealedDataOpensOnlyWithItsKeyAndName(t *testing.T) {
 	dk, other := testDataKey(t, 1), testDataKey(t, 2)
 	sealed, err := dk.Seal(stream(9), "ca.key", []byte("plain"))
 	testkit.OK(t, err)
 	if len(sealed) != 12+5+16 || bytes.Contains(sealed, []byte("plain")) {
-		t.Errorf("sealed as %x", sealed)
+		t.Errorf("Seal = %x, want 33 bytes without the plaintext", sealed)
 	}
-	golden(t, "sealed.golden", fmt.Appendf(nil, "%x\n", sealed))
+	testkit.Golden(t, "testdata/sealed.golden", fmt.Appendf(nil, "%x\n", sealed))
 	plain, err := dk.Open("ca.key", sealed)
 	if err != nil || string(plain) != "plain" {
-		t.Fatalf("opened %q, %v", plain, err)
+		t.Fatalf("Open = %q, %v, want plain", plain, err)
 	}
 	cases := []struct {
 		name   string
@@ -51,31 +51,31 @@ func TestDataKeySeal(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			if got, err := c.key.Open(c.as, c.sealed); !errors.Is(err, ErrSealed) || got != nil {
-				t.Errorf("%q, %v", got, err)
+				t.Errorf("Open = %q, %v, want ErrSealed", got, err)
 			}
 		})
 	}
 }
 
-func TestDataKeyGuards(t *testing.T) {
+func TestDataKeyRefusesUnsafeUse(t *testing.T) {
 	if _, err := (DataKey{}).Seal(stream(1), "x", nil); err == nil {
-		t.Error("the zero key sealed")
+		t.Error("Seal with the zero key succeeded, want an error")
 	}
 	if _, err := (DataKey{}).Open("x", make([]byte, 64)); err == nil {
-		t.Error("the zero key opened")
+		t.Error("Open with the zero key succeeded, want an error")
 	}
 	if _, err := testDataKey(t, 1).Seal(strings.NewReader("short"), "x", nil); err == nil {
-		t.Error("sealed without a nonce")
+		t.Error("Seal with too little randomness succeeded, want an error")
 	}
 	if _, err := Wrap(make([]byte, 32), DataKey{}, "x"); err == nil {
-		t.Error("the zero key was wrapped")
+		t.Error("Wrap of the zero key succeeded, want an error")
 	}
 	if out, err := json.Marshal(map[string]any{"k": testDataKey(t, 1)}); err == nil {
-		t.Errorf("a data key became JSON: %s", out)
+		t.Errorf("Marshal of a data key = %s, want an error", out)
 	}
 }
 
-func TestWrap(t *testing.T) {
+func TestWrappedKeyUnwrapsOnlyForItsRecipient(t *testing.T) {
 	dk := testDataKey(t, 1)
 	mine, err := NewSealKey(stream(2))
 	testkit.OK(t, err)
@@ -84,7 +84,7 @@ func TestWrap(t *testing.T) {
 	wrapped, err := Wrap(mine.Public(), dk, "key 7")
 	testkit.OK(t, err)
 	if got, err := mine.Unwrap(wrapped, "key 7"); err != nil || got != dk {
-		t.Fatalf("unwrapped %v, %v", got == dk, err)
+		t.Fatalf("Unwrap returned the same key: %v (%v), want true", got == dk, err)
 	}
 	long, err := sealTo(mine.Public(), wrapDomain+"key 7", make([]byte, 33))
 	testkit.OK(t, err)
@@ -101,21 +101,21 @@ func TestWrap(t *testing.T) {
 		"recovery seal": func() (DataKey, error) { s, _ := SealTo(mine.Public(), "key 7", dk[:]); return mine.Unwrap(s, "key 7") },
 	} {
 		if got, err := try(); !errors.Is(err, ErrSealed) || got != (DataKey{}) {
-			t.Errorf("%s: %v, %v", name, got == dk, err)
+			t.Errorf("%s: Unwrap returned the key: %v (%v), want the zero key and ErrSealed", name, got == dk, err)
 		}
 	}
 	if _, err := Wrap([]byte("short"), dk, "x"); err == nil {
-		t.Error("wrapped to a malformed public key")
+		t.Error("Wrap to a malformed public key succeeded, want an error")
 	}
 	if (SealKey{}).Public() != nil {
-		t.Error("the zero key has a public half")
+		t.Error("Public of the zero key is set, want nil")
 	}
 }
 
-func TestRecoveryKey(t *testing.T) {
+func TestRecoveryKeyOpensOnlyWhatWasSealedToIt(t *testing.T) {
 	rk, err := NewRecoveryKey(stream(5))
 	testkit.OK(t, err)
-	golden(t, "recovery.golden", fmt.Appendf(nil, "%s\npublic %x\n", rk.Reveal(), rk.Public()))
+	testkit.Golden(t, "testdata/recovery.golden", fmt.Appendf(nil, "%s\npublic %x\n", rk.Reveal(), rk.Public()))
 	other, err := NewRecoveryKey(stream(6))
 	testkit.OK(t, err)
 	sealed, err := SealTo(rk.Public(), "snapshot", []byte("state"))
@@ -123,20 +123,20 @@ func TestRecoveryKey(t *testing.T) {
 	back, err := ParseRecoveryKey(rk.Reveal())
 	testkit.OK(t, err)
 	if plain, err := back.Open("snapshot", sealed); err != nil || string(plain) != "state" {
-		t.Errorf("%q, %v", plain, err)
+		t.Errorf("Open = %q, %v, want state", plain, err)
 	}
 	if _, err := other.Open("snapshot", sealed); !errors.Is(err, ErrSealed) {
-		t.Errorf("another key: %v", err)
+		t.Errorf("Open with another key = %v, want ErrSealed", err)
 	}
 	if _, err := back.Open("other", sealed); !errors.Is(err, ErrSealed) {
-		t.Errorf("another purpose: %v", err)
+		t.Errorf("Open for another purpose = %v, want ErrSealed", err)
 	}
 	if _, err := (RecoveryKey{}).Open("snapshot", sealed); !errors.Is(err, ErrSealed) || (RecoveryKey{}).Reveal() != "" {
-		t.Errorf("the zero key: %v", err)
+		t.Errorf("Open with the zero key = %v, want ErrSealed, and an empty Reveal", err)
 	}
 }
 
-func TestParseRecoveryKey(t *testing.T) {
+func TestParseRecoveryKeyToleratesLayoutButDetectsTypos(t *testing.T) {
 	rk, err := NewRecoveryKey(stream(5))
 	testkit.OK(t, err)
 	text := rk.Reveal()
@@ -169,13 +169,13 @@ func TestParseRecoveryKey(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := ParseRecoveryKey(c.text)
 			if !errors.Is(err, c.want) || (err == nil) != (c.want == nil) {
-				t.Fatalf("error %v, want %v", err, c.want)
+				t.Fatalf("ParseRecoveryKey = %v, want %v", err, c.want)
 			}
 			if err != nil && !strings.Contains(err.Error(), c.says) {
 				t.Errorf("error %q does not say %q", err, c.says)
 			}
 			if err == nil && got.Reveal() != text {
-				t.Errorf("reads back as %q", got.Reveal())
+				t.Errorf("the parsed key prints as %q, want %q", got.Reveal(), text)
 			}
 		})
 	}

@@ -21,13 +21,13 @@ func testTokens(t testing.TB) (JoinToken, APIToken) {
 	return j, a
 }
 
-func TestTokensGolden(t *testing.T) {
+func TestTokensMatchTheGoldenFile(t *testing.T) {
 	j, a := testTokens(t)
-	golden(t, "tokens.golden", fmt.Appendf(nil, "join %s\nid   %s\nhash %x\n\napi  %s\nid   %s\nhash %x\n",
+	testkit.Golden(t, "testdata/tokens.golden", fmt.Appendf(nil, "join %s\nid   %s\nhash %x\n\napi  %s\nid   %s\nhash %x\n",
 		j.Reveal(), j.ID(), j.Hash(), a.Reveal(), a.ID(), a.Hash()))
 }
 
-func TestParseTokens(t *testing.T) {
+func TestTokenParsersExplainWhatIsWrong(t *testing.T) {
 	j, a := testTokens(t)
 	flip := func(s string, i int) string {
 		c := byte('a')
@@ -80,11 +80,11 @@ func TestParseTokens(t *testing.T) {
 				got = tok.Reveal()
 			}
 			if !errors.Is(err, c.want) || (c.want == nil) != (err == nil) {
-				t.Fatalf("error %v, want %v", err, c.want)
+				t.Fatalf("parsing returned %v, want %v", err, c.want)
 			}
 			if err == nil {
 				if got != strings.TrimSpace(c.text) {
-					t.Errorf("reads back as %q", got)
+					t.Errorf("the parsed token prints as %q, want %q", got, strings.TrimSpace(c.text))
 				}
 				return
 			}
@@ -99,7 +99,7 @@ func TestParseTokens(t *testing.T) {
 }
 
 // Several values of the last character decode to the same bytes in base32. Only the canonical one is accepted.
-func TestOneTextPerToken(t *testing.T) {
+func TestTokenHasOnlyOneValidSpelling(t *testing.T) {
 	j, _ := testTokens(t)
 	text, accepted := j.Reveal(), 0
 	for _, c := range "abcdefghijklmnopqrstuvwxyz234567" {
@@ -108,31 +108,31 @@ func TestOneTextPerToken(t *testing.T) {
 		}
 	}
 	if accepted != 1 {
-		t.Errorf("%d spellings are accepted", accepted)
+		t.Errorf("%d spellings are accepted, want 1", accepted)
 	}
 }
 
-func TestTokenMatchHash(t *testing.T) {
+func TestTokenMatchesOnlyItsOwnHash(t *testing.T) {
 	j, a := testTokens(t)
 	jh, ah := j.Hash(), a.Hash()
 	if !j.MatchHash(jh[:]) || !a.MatchHash(ah[:]) {
-		t.Error("a token does not match its own hash")
+		t.Error("MatchHash of a token's own hash = false, want true")
 	}
 	if j.MatchHash(ah[:]) || j.MatchHash(jh[:31]) || j.MatchHash(nil) || a.MatchHash(nil) {
-		t.Error("a token matches what is not its hash")
+		t.Error("MatchHash of another, a short or no hash = true, want false")
 	}
 	zero := hashSecret(joinPrefix, nil)
 	if (JoinToken{}).MatchHash(zero[:]) || (JoinRequest{}).MatchHash(zero[:]) {
-		t.Error("no token matches the hash of no secret")
+		t.Error("an empty token matches the hash of an empty secret, want no match")
 	}
 	if !(JoinRequest{Secret: j.secret.bytes()}).MatchHash(jh[:]) {
-		t.Error("the request's secret does not match")
+		t.Error("a request with the token's secret does not match its hash, want a match")
 	}
 	if hashSecret(joinPrefix, []byte("x")) == hashSecret(apiPrefix, []byte("x")) {
-		t.Error("join and API tokens share a domain")
+		t.Error("join and API tokens hash a secret alike, want different hashes")
 	}
 	if (JoinToken{}).Reveal() != "" || (APIToken{}).Reveal() != "" {
-		t.Error("the zero token reveals something")
+		t.Error("Reveal of a zero token returns text, want none")
 	}
 }
 
@@ -187,11 +187,11 @@ func TestPrintingShowsNoSecret(t *testing.T) {
 		}
 	}
 	if text, err := dk.MarshalText(); err == nil {
-		t.Errorf("a data key encodes as %q", text)
+		t.Errorf("MarshalText of a data key = %q, want an error", text)
 	}
 }
 
-func TestReadSecret(t *testing.T) {
+func TestReadSecretTakesFileStdinOrEnvironment(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, content string) string {
 		path := filepath.Join(dir, name)
@@ -223,16 +223,16 @@ func TestReadSecret(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := ReadSecret(c.file, c.value, strings.NewReader(c.stdin))
 			if got != c.want || (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
-				t.Errorf("%.20q, %v", got, err)
+				t.Errorf("ReadSecret = %.20q, %v, want %.20q and the error %q", got, err, c.want, c.says)
 			}
 		})
 	}
 	endless := &endlessReader{}
 	if _, err := ReadSecret("-", "", endless); err == nil || endless.given > 1<<16 {
-		t.Errorf("took %d bytes of an endless file, %v", endless.given, err)
+		t.Errorf("ReadSecret read %d bytes of endless input and returned %v, want an error within 64 KiB", endless.given, err)
 	}
 	if _, err := ReadSecret("", "", nil); !errors.Is(err, ErrNoSecret) {
-		t.Errorf("%v is not ErrNoSecret", err)
+		t.Errorf("ReadSecret without a source = %v, want ErrNoSecret", err)
 	}
 }
 

@@ -18,10 +18,10 @@ var ten = time.Date(2030, 1, 2, 10, 0, 0, 0, time.UTC)
 // at returns the given number of minutes after 10:00.
 func at(minute int) time.Time { return ten.Add(time.Duration(minute) * time.Minute) }
 
-func TestDay(t *testing.T) {
+func TestDayAggregatesMinutesIntoStepsWithGaps(t *testing.T) {
 	var d Day
 	if size := unsafe.Sizeof(d); size > 72<<10 {
-		t.Errorf("a day takes %d bytes", size)
+		t.Errorf("a Day takes %d bytes, want at most 72 KiB", size)
 	}
 	for m := range 10 {
 		if m != 4 { // the agent was down in minute 4
@@ -44,14 +44,15 @@ func TestDay(t *testing.T) {
 		{"a day later", time.Time{}, at(24*60 + 9), 12 * time.Hour, at(9 - 2), []int{9, -1}, []int{30, -1}, []int{2, -1}},
 	} {
 		got := d.Figures(tt.since, tt.now, tt.step)
-		if !got.From.Equal(tt.from) || !slices.Equal(got.Sessions, tt.sessions) || !slices.Equal(got.Requests, tt.requests) || !slices.Equal(got.Nodes, tt.nodes) {
-			t.Errorf("%s: from %v, %v sessions, %v requests, %v nodes", tt.name, got.From, got.Sessions, got.Requests, got.Nodes)
+		if !got.From.Equal(tt.from) || !slices.Equal(got.Sessions, tt.sessions) ||
+			!slices.Equal(got.Requests, tt.requests) || !slices.Equal(got.Nodes, tt.nodes) {
+			t.Errorf("%s: Figures begin at %v with sessions %v, requests %v and nodes %v, want %v, %v, %v and %v",
+				tt.name, got.From, got.Sessions, got.Requests, got.Nodes, tt.from, tt.sessions, tt.requests, tt.nodes)
 		}
 	}
 }
 
-// Another node's statistics fill gaps but replace nothing.
-func TestFill(t *testing.T) {
+func TestOtherNodesStatisticsOnlyFillGaps(t *testing.T) {
 	var other, d Day
 	for m := range 6 {
 		if m != 1 {
@@ -62,7 +63,7 @@ func TestFill(t *testing.T) {
 	d.Put(at(2-24*60), Values{sessions: 9, nodesAlive: 1}) // yesterday's value occupies today's slot
 	d.Fill(other.Figures(at(0), at(6), 0))
 	if got := d.Figures(at(0), at(6), 0).Sessions; !slices.Equal(got, []int{5, -1, 5, 5, 7, 5}) {
-		t.Errorf("%v sessions", got)
+		t.Errorf("sessions after Fill = %v, want [5 -1 5 5 7 5]", got)
 	}
 	for _, f := range []api.Figures{
 		{Step: api.Duration(time.Minute), Nodes: []int{1}}, {Step: api.Duration(time.Hour), From: at(1), Nodes: []int{1}},
@@ -71,11 +72,11 @@ func TestFill(t *testing.T) {
 		d.Fill(f)
 	}
 	if got := d.Figures(at(0), at(6), 0).Nodes; !slices.Equal(got, []int{3, -1, 3, 3, 1, 3}) {
-		t.Errorf("%v nodes", got)
+		t.Errorf("nodes after Fill with unusable statistics = %v, want [3 -1 3 3 1 3]", got)
 	}
 }
 
-func TestNodeDays(t *testing.T) {
+func TestNodeDaysKeepPeakSessionsPerTenMinutes(t *testing.T) {
 	now := time.Date(2030, 1, 2, 10, 5, 0, 0, time.UTC)
 	say := func(sessions int, status peer.Status, ids ...peer.ID) (out []peer.Peer) {
 		for _, id := range ids {
@@ -95,12 +96,12 @@ func TestNodeDays(t *testing.T) {
 		t.Helper()
 		got := d.Of("a", now)
 		if len(got) != 144 || got[143] != 10 || got[142] != api.Unknown || got[141] != 5 || got[0] != api.Unknown {
-			t.Errorf("%v", got)
+			t.Errorf("Of(a) = %v, want 144 values that begin unknown and end with 5, unknown, 10", got)
 		}
 	}
 	check(&d)
 	if d.Of("b", now) != nil || d.Of("c", now) != nil {
-		t.Error("it knows of nodes that are gone")
+		t.Error("Of returns values for a removed or unknown node, want nil")
 	}
 	var new NodeDays
 	new.Fill(d.All(now), now)
@@ -108,7 +109,7 @@ func TestNodeDays(t *testing.T) {
 	new.Fill(map[peer.ID][]int{"a": {1, 2}}, now)
 	check(&new)
 	if got := d.Of("a", now.Add(24*time.Hour)); got != nil {
-		t.Errorf("a day later: %v", got)
+		t.Errorf("Of(a) a day later = %v, want nil", got)
 	}
 }
 
@@ -134,7 +135,7 @@ func members(ids ...peer.ID) (out []api.Ref) {
 	return out
 }
 
-func TestAbsences(t *testing.T) {
+func TestAbsencesRecordWhenNodesFailStopAndReturn(t *testing.T) {
 	var a Absences
 	stopped, removed := absence("c", 3, 0), absence("c", 3, 9)
 	stopped.Stopped, removed.Stopped = true, true
@@ -146,13 +147,13 @@ func TestAbsences(t *testing.T) {
 		gossip  []peer.Peer
 		want    []api.Absence
 	}{
-		{"who is suspect is not away", 1, members("b"), []peer.Peer{seenSince("b", peer.StatusSuspect, 1)}, nil},
+		{"a suspect node is not absent", 1, members("b"), []peer.Peer{seenSince("b", peer.StatusSuspect, 1)}, nil},
 		{"one fails", 2, members("b"), failed, []api.Absence{absence("b", 2, 0)}},
 		{"and one is stopped", 4, members("b", "c"), slices.Concat(failed, left), []api.Absence{absence("b", 2, 0), stopped}},
 		{"the first is back", 6, members("b", "c"), []peer.Peer{seenSince("b", peer.StatusAlive, 5)}, []api.Absence{absence("b", 2, 5), stopped}},
 		{"and fails again", 7, members("b", "c"), []peer.Peer{seenSince("b", peer.StatusFailed, 7)}, []api.Absence{absence("b", 2, 5), stopped, absence("b", 7, 0)}},
 		{"the other is removed, and one joins", 9, members("b", "d"), left, []api.Absence{absence("b", 2, 5), removed, absence("b", 7, 0)}},
-		{"whom gossip never meets", 10, members("b", "d"), left, []api.Absence{absence("b", 2, 5), removed, absence("b", 7, 0), absence("d", 9, 0)}},
+		{"gossip never discovers the new one", 10, members("b", "d"), left, []api.Absence{absence("b", 2, 5), removed, absence("b", 7, 0), absence("d", 9, 0)}},
 		{"a day later", 24*60 + 10, members("b", "d"), nil, []api.Absence{absence("b", 7, 0), absence("d", 9, 0)}},
 	} {
 		a.Note(c.members, c.gossip, minuteAt(c.now))
@@ -162,23 +163,26 @@ func TestAbsences(t *testing.T) {
 	}
 }
 
-func TestAbsencesAreTakenOver(t *testing.T) {
+func TestAbsencesAreAdoptedFromOtherNodes(t *testing.T) {
 	var a Absences
 	gossip := []peer.Peer{seenSince("self", peer.StatusAlive, 30), seenSince("c", peer.StatusFailed, 31)}
 	a.Note(members("self", "c"), gossip, minuteAt(31))
-	older, cutOff := api.Figures{}, api.Figures{Absences: []api.Absence{absence("d", 2, 5), absence("self", 2, 5), absence("c", 10, 0), absence("self", 20, 0)}}
-	a.Fill([]api.Figures{older, cutOff, {Absences: []api.Absence{absence("b", 2, 5), absence("c", 10, 0), absence("self", 20, 0)}}}, minuteAt(31))
+	older, cutOff := api.Figures{}, api.Figures{
+		Absences: []api.Absence{absence("d", 2, 5), absence("self", 2, 5), absence("c", 10, 0), absence("self", 20, 0)},
+	}
+	a.Fill([]api.Figures{older, cutOff, {Absences: []api.Absence{absence("b", 2, 5), absence("c", 10, 0), absence("self", 20, 0)}}},
+		minuteAt(31))
 	a.Note(members("self", "c"), gossip, minuteAt(32))
 	want := []api.Absence{absence("b", 2, 5), absence("c", 10, 0), absence("self", 20, 30)}
 	if diff := cmp.Diff(want, a.Since(time.Time{})); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("absences (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff(want[1:], a.Since(minuteAt(15))); diff != "" {
 		t.Errorf("since a time (-want +got):\n%s", diff)
 	}
 }
 
-func TestAMomentAloneLeavesOtherAbsences(t *testing.T) {
+func TestBriefIsolationDoesNotEvictLongerAbsences(t *testing.T) {
 	var a Absences
 	a.Fill([]api.Figures{{Absences: []api.Absence{absence("long", 1, 20), absence("down", 2, 0)}}}, minuteAt(30))
 	for i, status := range []peer.Status{peer.StatusFailed, peer.StatusAlive} {
@@ -190,6 +194,6 @@ func TestAMomentAloneLeavesOtherAbsences(t *testing.T) {
 		a.Note(all, gossip, minuteAt(40+i))
 	}
 	if got := a.Since(time.Time{}); len(got) != maxEnded+1 || got[0].Node.ID != "long" || got[1].Node.ID != "down" {
-		t.Errorf("%d are kept, the first %v", len(got), got[:2])
+		t.Errorf("%d absences are kept, beginning with %v, want %d, beginning with long and down", len(got), got[:2], maxEnded+1)
 	}
 }

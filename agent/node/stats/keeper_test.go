@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestKeeper(t *testing.T) {
+func TestKeeperRecordsEachMinuteAndFetchesEarlierOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now().Truncate(time.Minute)
 		var theirs Day
@@ -29,7 +29,7 @@ func TestKeeper(t *testing.T) {
 			},
 			Runs: func(on peer.ID, minute time.Time) Runs {
 				if minute.Second() != 0 {
-					t.Errorf("a minute begins at %v", minute)
+					t.Errorf("Runs was called for %v, want a whole minute", minute)
 				}
 				return Runs{Running: len(on)}
 			},
@@ -59,21 +59,21 @@ func TestKeeper(t *testing.T) {
 			"own runs":        {own.Running, []int{-1, 1, 1, 1, 1}},
 		} {
 			if !slices.Equal(tt.got, tt.want) {
-				t.Errorf("%s: %v, not %v", name, tt.got, tt.want)
+				t.Errorf("%s = %v, want %v", name, tt.got, tt.want)
 			}
 		}
 		if got := k.Absences.Since(time.Time{}); len(got) != 2 || got[0].Node.ID != "a" || got[1].Until.Sub(got[1].From) != 10*time.Second {
-			t.Errorf("away were %+v", got)
+			t.Errorf("absences = %+v, want a's earlier one and one of 10s", got)
 		}
 		if asked != 3 {
-			t.Errorf("others were asked %d times", asked)
+			t.Errorf("other nodes were queried %d times, want 3", asked)
 		}
 	})
 }
 
 const ms = time.Millisecond
 
-func TestMeter(t *testing.T) {
+func TestMeterReportsTheLastCompleteMinute(t *testing.T) {
 	var m Meter
 	var a Answers
 	var failures uint64
@@ -83,23 +83,23 @@ func TestMeter(t *testing.T) {
 	}
 	a.Count(10 * ms)
 	if got := minute(); got != (peer.Minute{}) {
-		t.Errorf("before the first minute is over: %+v", got)
+		t.Errorf("Minute before the first minute ended = %+v, want nothing", got)
 	}
 	a.Count(10 * ms)
 	failures = 1
 	at = at.Add(30 * time.Second)
 	first := minute()
 	if first.Requests != 2 || first.Failures != 1 || first.Users != 7 || first.Half < 8*ms || first.Most > 12*ms {
-		t.Errorf("the first minute: %+v", first)
+		t.Errorf("the first minute is %+v, want 2 requests of about 10ms, 1 failure and 7 users", first)
 	}
 	a.Count(time.Second)
 	at = at.Add(59 * time.Second)
 	if got := minute(); got != first {
-		t.Errorf("within the next one: %+v", got)
+		t.Errorf("Minute during the second minute = %+v, want the first, %+v", got, first)
 	}
 	at = at.Add(time.Second)
 	if got := minute(); got.Requests != 1 || got.Failures != 0 || got.Half < 800*ms {
-		t.Errorf("the second minute: %+v", got)
+		t.Errorf("the second minute is %+v, want 1 request of about 1s and no failure", got)
 	}
 }
 
@@ -111,61 +111,68 @@ func node(s peer.Status, sessions, cpu int, m peer.Minute) peer.Peer {
 	}}
 }
 
-func TestSum(t *testing.T) {
-	busy, quick := peer.Minute{Requests: 100, Failures: 2, Users: 9, Half: 20 * ms, Most: 80 * ms}, peer.Minute{Requests: 300, Users: 3, Half: 2 * ms, Most: 8 * ms}
+func TestSumCombinesTheLoadOfReachableNodes(t *testing.T) {
+	busy := peer.Minute{Requests: 100, Failures: 2, Users: 9, Half: 20 * ms, Most: 80 * ms}
+	quick := peer.Minute{Requests: 300, Users: 3, Half: 2 * ms, Most: 8 * ms}
 	for name, tt := range map[string]struct {
 		nodes []peer.Peer
 		want  Values
 	}{
-		"nobody":          {nil, Values{processor: unknown, memoryUsed: unknown, running: 2, failed: 1}},
-		"one node":        {[]peer.Peer{node(peer.StatusAlive, 9, 300, busy)}, Values{10, 9, 100, 2, 20, 80, 300, 250, 2, 1, 1}},
-		"lost ones":       {[]peer.Peer{node(peer.StatusAlive, 9, 300, busy), node(peer.StatusFailed, 5, 900, quick), node(peer.StatusLeft, 5, 900, quick)}, Values{10, 9, 100, 2, 20, 80, 300, 250, 2, 1, 1}},
-		"an older one":    {[]peer.Peer{node(peer.StatusAlive, 9, 300, busy), node(peer.StatusAlive, 1, 100, peer.Minute{})}, Values{12, 9, 100, 2, 20, 80, 200, 250, 2, 1, 2}},
+		"nobody":   {nil, Values{processor: unknown, memoryUsed: unknown, running: 2, failed: 1}},
+		"one node": {[]peer.Peer{node(peer.StatusAlive, 9, 300, busy)}, Values{10, 9, 100, 2, 20, 80, 300, 250, 2, 1, 1}},
+		"lost ones": {
+			[]peer.Peer{node(peer.StatusAlive, 9, 300, busy), node(peer.StatusFailed, 5, 900, quick), node(peer.StatusLeft, 5, 900, quick)},
+			Values{10, 9, 100, 2, 20, 80, 300, 250, 2, 1, 1},
+		},
+		"an older one": {
+			[]peer.Peer{node(peer.StatusAlive, 9, 300, busy), node(peer.StatusAlive, 1, 100, peer.Minute{})},
+			Values{12, 9, 100, 2, 20, 80, 200, 250, 2, 1, 2},
+		},
 		"one that is new": {[]peer.Peer{node(peer.StatusSuspect, 9, 300, busy), {Status: peer.StatusAlive}}, Values{10, 9, 100, 2, 20, 80, 300, 250, 2, 1, 2}},
 		"two":             {[]peer.Peer{node(peer.StatusAlive, 9, 300, busy), node(peer.StatusAlive, 9, 100, quick)}, Values{20, 12, 400, 2, 4, 51, 200, 250, 2, 1, 2}},
 	} {
 		if got := Sum(tt.nodes, Runs{Running: 2, Failed: 1}); got != tt.want {
-			t.Errorf("%s: %v, not %v", name, got, tt.want)
+			t.Errorf("%s: Sum = %v, want %v", name, got, tt.want)
 		}
 	}
 }
 
 // Each duration falls into the bucket that contains it, and that bucket's width is at most a quarter of the duration.
-func TestSteps(t *testing.T) {
+func TestDurationsFallIntoNarrowHistogramBuckets(t *testing.T) {
 	for d := time.Microsecond; d < time.Minute; d = d*21/20 + 1 {
 		s := stepOf(d)
 		if from, to := lowerBound(s), lowerBound(s+1); d < from || d >= to || s >= 4 && to-from > from/4 {
-			t.Fatalf("%v is in step %d, from %v to %v", d, s, from, to)
+			t.Fatalf("%v is in bucket %d, from %v to %v, want a narrow bucket that contains it", d, s, from, to)
 		}
 	}
 	for _, d := range []time.Duration{time.Hour, 1 << 62} {
 		if s := stepOf(d); s != steps-1 {
-			t.Errorf("%v is in step %d", d, s)
+			t.Errorf("stepOf(%v) = %d, want the last bucket", d, s)
 		}
 	}
 	if stepOf(-time.Second) != 0 {
-		t.Error("a clock that went back counts as more than nothing")
+		t.Errorf("stepOf(-1s) = %d, want 0", stepOf(-time.Second))
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestResponseTimePercentilesAreWithinTenPercent(t *testing.T) {
 	var a Answers
 	if d := a.Times().percentile(95); d != 0 {
-		t.Errorf("without a request %v", d)
+		t.Errorf("percentile(95) without requests = %v, want 0", d)
 	}
 	for i := range 100 {
 		a.Count(time.Duration(i+1) * time.Millisecond)
 	}
 	times := a.Times()
 	if times.Total() != 100 {
-		t.Errorf("%d requests", times.Total())
+		t.Errorf("Total = %d, want 100", times.Total())
 	}
 	for percent, want := range map[uint64]time.Duration{50: 50 * time.Millisecond, 95: 95 * time.Millisecond, 100: 100 * time.Millisecond} {
 		if got := times.percentile(percent); got < want*9/10 || got > want*11/10 {
-			t.Errorf("%d %% within %v", percent, got)
+			t.Errorf("percentile(%d) = %v, want about %v", percent, got, want)
 		}
 	}
 	if n := testing.AllocsPerRun(100, func() { a.Count(time.Millisecond) }); n != 0 {
-		t.Errorf("%v allocations for each request", n)
+		t.Errorf("Count made %v allocations, want 0", n)
 	}
 }

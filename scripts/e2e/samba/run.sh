@@ -13,7 +13,7 @@ Usage:
   samba/run.sh            as root on Debian
 
 Installs Samba into a temporary overlay of this machine's file system, creates a domain in a separate network namespace,
-and runs TestSamba in agent/auth/ldap against it. Takes a minute on two idle cores. Set USHER_DEBS to a directory to
+and runs TestSambaDomainControllerSignsUsersIn in agent/auth/ldap against it. Takes a minute on two idle cores. Set USHER_DEBS to a directory to
 cache the downloaded packages.
 
 Exit codes: 0 passed, 1 failed, 2 usage error.
@@ -104,7 +104,7 @@ PYTHON
     sleep 0.2
   done
   kinit ada@CORP.EXAMPLE <<<'Passw0rd!y' >/dev/null
-  USHER_TESTS=e2e USHER_TEST_CONTROLLER=$tls/cert.pem USHER_TEST_KEYTAB=/samba/keytab ./ldap.test -test.run TestSamba -test.v
+  USHER_TESTS=e2e USHER_TEST_CONTROLLER=$tls/cert.pem USHER_TEST_KEYTAB=/samba/keytab ./ldap.test -test.run TestSambaDomainControllerSignsUsersIn -test.v
 }
 
 case ${1:-} in

@@ -3,16 +3,10 @@ package ldaptest
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"io"
-	"math/big"
 	"net"
 	"slices"
 	"strings"
@@ -22,6 +16,8 @@ import (
 
 	ber "github.com/go-asn1-ber/asn1-ber"
 	wire "github.com/go-ldap/ldap/v3"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // The service account, which every Server has.
@@ -62,20 +58,9 @@ type Server struct {
 // New returns a Server with a certificate for dc1.corp.example and dc2.corp.example.
 func New(t *testing.T, entries ...*Entry) *Server {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	about := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "dc"}, DNSNames: []string{"dc1.corp.example", "dc2.corp.example"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
-	}
-	raw, err := x509.CreateCertificate(rand.Reader, about, about, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &Server{Entries: entries, Down: map[string]bool{}, Cert: tls.Certificate{Certificate: [][]byte{raw}, PrivateKey: key}}
-	s.CA = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: raw}))
+	cert, _ := testkit.Certificate(t, time.Now().Add(time.Hour), "dc1.corp.example", "dc2.corp.example")
+	s := &Server{Entries: entries, Down: map[string]bool{}, Cert: cert}
+	s.CA = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Leaf.Raw}))
 	s.Entries = append(s.Entries, &Entry{DN: ServiceName, Password: ServicePassword})
 	return s
 }

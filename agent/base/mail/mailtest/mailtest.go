@@ -3,10 +3,7 @@ package mailtest
 
 import (
 	"cmp"
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/pem"
 	"net"
 	"net/textproto"
@@ -14,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // Server accepts every command that Replies does not list. It closes the connection instead of responding to QUIT.
@@ -29,14 +28,9 @@ type Server struct {
 // Start serves ln until the test ends, and returns the server's certificate as PEM.
 func (s *Server) Start(t *testing.T, ln net.Listener) string {
 	t.Helper()
-	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	host, _, _ := net.SplitHostPort(ln.Addr().String())
-	cert := &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(host)}, NotAfter: time.Now().Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	config := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, MinVersion: tls.VersionTLS12}
+	cert, _ := testkit.Certificate(t, time.Now().Add(time.Hour), host)
+	config := &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
@@ -44,7 +38,7 @@ func (s *Server) Start(t *testing.T, ln net.Listener) string {
 		}
 	})
 	t.Cleanup(func() { ln.Close(); wg.Wait() })
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Leaf.Raw}))
 }
 
 // Transcript returns all lines that clients have sent.

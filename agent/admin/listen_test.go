@@ -4,10 +4,12 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -107,7 +109,11 @@ func TestUnauthenticatedConnectionsAreLimited(t *testing.T) {
 // TestUnauthenticatedConnsAreEvictedForNewClients holds rejected or idle connections open, and checks that they are closed to admit new
 // clients.
 func TestUnauthenticatedConnsAreEvictedForNewClients(t *testing.T) {
-	for name, says := range map[string]string{"in silence": "", "after a refusal": "GET /v1/whoami HTTP/1.1\r\nHost: localhost\r\n\r\n"} {
+	for name, says := range map[string]string{
+		"in silence":          "",
+		"after a refusal":     "GET /v1/whoami HTTP/1.1\r\nHost: localhost\r\n\r\n",
+		"after an open route": "GET /v1/health HTTP/1.1\r\nHost: localhost\r\n\r\n",
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newTestCluster(t)
@@ -126,6 +132,11 @@ func TestUnauthenticatedConnsAreEvictedForNewClients(t *testing.T) {
 						t.Errorf("a new client was served after %v, %v; want it within PendingGrace", time.Since(began), err)
 					}
 					open = append(open, late)
+				}
+				// Without eviction the deadline ends the read; with it, the end of the connection does.
+				open[0].SetReadDeadline(time.Now().Add(time.Second))
+				if _, err := io.Copy(io.Discard, open[0]); errors.Is(err, os.ErrDeadlineExceeded) {
+					t.Error("the oldest unauthenticated connection is still open, want it closed")
 				}
 				known.send("/v1/whoami")
 				if status, _ := known.readAnswer(); status != http.StatusOK {

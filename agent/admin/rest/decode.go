@@ -264,6 +264,9 @@ func jsonFields(t reflect.Type) map[string]reflect.Type {
 // utf8Body converts a JSON body to UTF-8 and rejects invalid text, which encoding/json would silently replace with U+FFFD. The body
 // may have a byte order mark or be UTF-16, like many files from Windows.
 func utf8Body(b []byte) ([]byte, error) {
+	if len(b) == 0 {
+		return nil, Malformed("the request body must be a JSON object", "see /v1/openapi.json for its fields")
+	}
 	// UTF-16 without a byte order mark can be valid UTF-8, but a JSON text then has a zero in its first two bytes.
 	if !utf8.Valid(b) || b[0] == 0 || bytes.HasPrefix(b, []byte("\uFEFF")) || len(b) > 1 && b[1] == 0 {
 		text, err := charset.Decode(b)

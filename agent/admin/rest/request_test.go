@@ -57,6 +57,7 @@ func TestBodyIsConvertedToUTF8OrRejected(t *testing.T) {
 		}
 	}
 	for in, want := range map[string]string{
+		"":                             "must be a JSON object",
 		"{\n\"user\": \"J\xf6rg\"}":    "line 2 of the body is not UTF-8",
 		`{"user": "\ud83d"}`:           `\ud83d, which is half of a surrogate pair`,
 		`{"user": "\ud83d\u0041"}`:     `\ud83d, which is half`,

@@ -188,7 +188,10 @@ func (s *Server) run(from Origin, rt *Route, w http.ResponseWriter, r *http.Requ
 		c.Fail(err)
 		return
 	}
-	c.markConnAuthenticated()
+	// Anyone may use an open route. A console page is open too, but its calls of the API mark the connection.
+	if !rt.Open {
+		c.markConnAuthenticated()
+	}
 	// Without a body the request has been read completely, so a long wait must not run into the read deadline.
 	if r.ContentLength == 0 {
 		c.ClearReadDeadline()

@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// ready returns a cluster at the newest feature level.
-func ready(t *testing.T) *replica {
+// newInitializedReplica returns a cluster at the newest feature level.
+func newInitializedReplica(t *testing.T) *replica {
 	r := newReplica(t)
 	n := node(1)
 	n.FeatureLevel = FeatureLevel
@@ -23,14 +23,14 @@ func ready(t *testing.T) *replica {
 	return r
 }
 
-func TestIssueAndReplaceToken(t *testing.T) {
-	r, hash := ready(t), make([]byte, 32)
+func TestReplacementTokenInheritsScopeAndEndsTheOldOne(t *testing.T) {
+	r, hash := newInitializedReplica(t), make([]byte, 32)
 	issue := func(id string) *IssueToken { return &IssueToken{ID: id, Name: "ci", Hash: hash, Role: RoleRunner} }
 	first := issue("first")
 	first.Documents, first.Tags = []string{"b*", "a", "a"}, []string{"night"}
 	r.must(first)
 	if got := r.f.View().Token("first"); !got.Scoped() || !slices.Equal(got.Documents, []string{"a", "b*"}) || got.Role != RoleRunner {
-		t.Errorf("token %+v", got)
+		t.Errorf("issued token = %+v, want a runner limited to the documents a and b*", got)
 	}
 	r.refused(CodeExists, issue("first"))
 	for name, wrong := range map[string]func(*IssueToken){
@@ -41,42 +41,42 @@ func TestIssueAndReplaceToken(t *testing.T) {
 		c := issue("wrong")
 		wrong(c)
 		if res := r.do(c); res.Code != CodeInvalid {
-			t.Errorf("%s: code %q, %s", name, res.Code, res.Message)
+			t.Errorf("IssueToken with a wrong %q: code %q (%s), want %q", name, res.Code, res.Message, CodeInvalid)
 		}
 	}
 
 	r.must(&IssueToken{ID: "second", Hash: hash, Replaces: "first", Overlap: time.Hour})
 	v := r.f.View()
 	if got := v.Token("second"); got.Name != "ci" || got.Role != RoleRunner || !slices.Equal(got.Documents, v.Token("first").Documents) || got.Expires != 0 {
-		t.Errorf("the new token: %+v", got)
+		t.Errorf("replacement token = %+v, want the old one's name, role and scope, and no expiry", got)
 	}
 	if got := v.Token("first"); got.Expires != StampOf(r.now.Add(time.Hour)) || got.Revoked != 0 {
-		t.Errorf("the old token: %+v", got)
+		t.Errorf("replaced token = %+v, want it to expire after the overlap of 1h", got)
 	}
 	r.must(&IssueToken{ID: "third", Hash: hash, Replaces: "second"})
 	if got := r.f.View().Token("second"); got.Revoked != StampOf(r.now) {
-		t.Errorf("without an overlap the old token goes on: %+v", got)
+		t.Errorf("token replaced without an overlap = %+v, want it revoked now", got)
 	}
 	r.refused(CodeState, &IssueToken{ID: "fourth", Hash: hash, Replaces: "second"})
 	r.refused(CodeNotFound, &IssueToken{ID: "fourth", Hash: hash, Replaces: "none"})
 }
 
-func TestNoteUses(t *testing.T) {
-	r := ready(t)
+func TestTokenUseKeepsOnlyTheLatestReport(t *testing.T) {
+	r := newInitializedReplica(t)
 	now := StampOf(r.now)
 	r.must(&NoteUses{Node: nodeID(1), Uses: []Use{{"admin", now - 5, "192.0.2.1"}, {"gone", now, ""}}})
 	r.must(&NoteUses{Node: nodeID(2), Uses: []Use{{"admin", now - 9, "192.0.2.2"}}}) // an older use, which another node reported late
 	v := r.f.View()
 	if got := v.TokenUse("admin"); got.At != now-5 || got.From != "192.0.2.1" || got.Via != nodeID(1) || v.TokenUse("gone") != nil {
-		t.Errorf("uses: %+v, %+v", got, v.TokenUse("gone"))
+		t.Errorf("TokenUse() = %+v and %+v, want the later use, and none for an unknown token", got, v.TokenUse("gone"))
 	}
 	if v.Token("admin").Modified != 1 {
-		t.Error("the token itself counts as changed")
+		t.Error("NoteUses changed the token's revision, want it unchanged")
 	}
 }
 
-func TestReplaceCA(t *testing.T) {
-	r := ready(t)
+func TestCAReplacementValidatesEachStep(t *testing.T) {
+	r := newInitializedReplica(t)
 	r.joined(2)
 	put := func(phase CAPhase, at Match, roots ...[]byte) *PutAuthority {
 		return &PutAuthority{Phase: phase, Roots: roots, If: at, Keys: []Secret{{Name: "ca-key", KeyID: 1, Sealed: []byte(phase)}}}
@@ -93,7 +93,7 @@ func TestReplaceCA(t *testing.T) {
 	r.must(put(CATrust, row(), []byte("ca"), []byte("new")))
 	v := r.f.View()
 	if len(v.Cluster().Roots) != 2 || string(v.Secret("ca-key").Sealed) != "trust" || v.Authority().Phase != CATrust {
-		t.Errorf("roots %q, phase %s", v.Cluster().Roots, v.Authority().Phase)
+		t.Errorf("after PutAuthority: roots %q, phase %s; want two roots, the phase trust and the new key", v.Cluster().Roots, v.Authority().Phase)
 	}
 	r.must(put(CADone, row(), []byte("new")))
 	r.must(&ReplaceCA{})
@@ -105,12 +105,12 @@ func TestReplaceCA(t *testing.T) {
 	r.must(&ReportCredential{ID: nodeID(2), Issuer: sum})
 	r.must(&RemoveNode{ID: nodeID(2)})
 	if v := r.f.View(); v.Credential(nodeID(1)) == nil || v.Credential(nodeID(2)) != nil {
-		t.Error("what a removed node presents is still there")
+		t.Error("after RemoveNode the credentials are wrong, want only that of the remaining node")
 	}
 }
 
-func TestReplaceDataKey(t *testing.T) {
-	r := ready(t)
+func TestDataKeyIsRemovableOnlyWhenUnused(t *testing.T) {
+	r := newInitializedReplica(t)
 	r.refused(CodeState, &RemoveDataKey{KeyID: 1})
 	r.must(&PutDataKey{KeyID: 2, Wraps: []Wrap{{Node: nodeID(1), Sealed: []byte("w2")}}})
 	r.refused(CodeState, &RemoveDataKey{KeyID: 1}) // it still encrypts the CA's key
@@ -118,27 +118,26 @@ func TestReplaceDataKey(t *testing.T) {
 	r.now = r.now.Add(time.Minute)
 	r.must(&PutSecret{Name: "ca-key", KeyID: 2, Sealed: []byte("again")})
 	if got := r.f.View().Secret("ca-key"); got.At != made || string(got.Sealed) != "again" {
-		t.Errorf("a value that is sealed anew: %+v, made at %d", got, made)
+		t.Errorf("re-encrypted secret = %+v, want the new value with the original time %d", got, made)
 	}
 	r.must(&RemoveDataKey{KeyID: 1})
 	r.refused(CodeNotFound, &RemoveDataKey{KeyID: 1})
 	if keys := r.f.View().DataKeys(); len(keys) != 1 || keys[0].ID != 2 {
-		t.Errorf("data keys %+v", keys)
+		t.Errorf("DataKeys() = %+v, want only key 2", keys)
 	}
 }
 
-// TestSchemaIsSorted checks that the binary search finds every setting.
-func TestSchemaIsSorted(t *testing.T) {
+func TestSchemaOfFindsEverySetting(t *testing.T) {
 	for _, s := range Schema() {
 		if _, ok := SchemaOf(s.Key); !ok {
-			t.Errorf("%s stands out of order", s.Key)
+			t.Errorf("SchemaOf(%s) finds nothing, want the schema sorted by key", s.Key)
 		}
 	}
 }
 
-func TestSealedSetting(t *testing.T) {
+func TestSecretSettingIsStoredOnlyEncrypted(t *testing.T) {
 	const key = "user.jwt_secret"
-	r := ready(t)
+	r := newInitializedReplica(t)
 	r.refused(CodeInvalid, &SetSetting{Key: key, Value: "hunter2"})
 	r.refused(CodeInvalid, &ImportSettings{Pairs: []Pair{{key, "hunter2"}}})
 	r.refused(CodeInvalid, &SealSetting{Key: "log.level", KeyID: 1, Sealed: []byte("s")})
@@ -147,24 +146,24 @@ func TestSealedSetting(t *testing.T) {
 	held := func() bool {
 		v := r.f.View()
 		if (v.Secret(SettingSecret(key)) != nil) != (TextKey(key).In(v) == SealedValue) {
-			t.Errorf("setting %q, secret %v", TextKey(key).In(v), v.Secret(SettingSecret(key)))
+			t.Errorf("the setting is %q and its secret is %v, want both set or both unset", TextKey(key).In(v), v.Secret(SettingSecret(key)))
 		}
 		return TextKey(key).In(v) == SealedValue
 	}
 	if seal(); !held() {
-		t.Error("it is not set")
+		t.Error("after SealSetting the setting is unset, want it set")
 	}
 	if r.must(&UnsetSetting{Key: key}); held() {
-		t.Error("it is set still")
+		t.Error("after UnsetSetting the setting is set, want it unset")
 	}
 	seal()
 	if r.must(&ImportSettings{Reset: true}); !held() {
-		t.Error("a reset forgets a secret that no file can name")
+		t.Error("ImportSettings with Reset removed the secret, want it kept because no file can contain it")
 	}
 }
 
-func TestAuditTellsChanges(t *testing.T) {
-	r := ready(t)
+func TestAuditRecordsOldAndNewValues(t *testing.T) {
+	r := newInitializedReplica(t)
 	last := func() *Audit {
 		for a := range r.f.View().AuditBefore(1 << 60) {
 			return a
@@ -175,33 +174,33 @@ func TestAuditTellsChanges(t *testing.T) {
 	it.Actor.From = "192.0.2.7"
 	r.apply(it)
 	if got := last(); got.From != "192.0.2.7" || !cmp.Equal(got.Changes, []Change{{"", "", "warn"}}) {
-		t.Errorf("a setting that is set: %+v", got)
+		t.Errorf("audit row of a new setting = %+v, want the client's address and the value warn", got)
 	}
 	r.must(&SetSetting{Key: "log.level", Value: "error"})
 	if got := last().Changes; !cmp.Equal(got, []Change{{"", "warn", "error"}}) {
-		t.Errorf("a setting that is changed: %+v", got)
+		t.Errorf("audit changes of a changed setting = %+v, want warn to error", got)
 	}
 	r.must(&UnsetSetting{Key: "log.level"})
 	if got := last().Changes; !cmp.Equal(got, []Change{{"", "error", ""}}) {
-		t.Errorf("a setting that is unset: %+v", got)
+		t.Errorf("audit changes of an unset setting = %+v, want error to nothing", got)
 	}
 	r.must(&UpdateNode{ID: nodeID(1), Weight: ptr(50), Tags: ptr([]string{"b", "a"})})
 	if got := last().Changes; !cmp.Equal(got, []Change{{"weight", "100", "50"}, {"tags", "", "a,b"}}) {
-		t.Errorf("a node: %+v", got)
+		t.Errorf("audit changes of UpdateNode = %+v, want the weight and the sorted tags", got)
 	}
 	r.must(&IssueToken{ID: "bot1", Name: "bot", Hash: bytes.Repeat([]byte("#"), 32), Role: RoleViewer})
 	if got := last().Changes; !cmp.Equal(got, []Change{{"name", "", "bot"}, {"role", "", "viewer"}}) {
-		t.Errorf("a token: %+v", got)
+		t.Errorf("audit changes of IssueToken = %+v, want only the name and the role", got)
 	}
 	r.refused(CodeNotFound, &RevokeToken{ID: "none"})
 	if got := last(); got.Changes != nil || got.Code != CodeNotFound {
-		t.Errorf("a refusal: %+v", got)
+		t.Errorf("audit row of a rejection = %+v, want its code and no changes", got)
 	}
-	same(t, r.f, restored(t, r.f))
+	checkSameState(t, r.f, restored(t, r.f))
 }
 
-func TestAuditTellsOfLicenses(t *testing.T) {
-	r := ready(t)
+func TestAuditRecordsChangedLicenseCounts(t *testing.T) {
+	r := newInitializedReplica(t)
 	for i := range maxLicenses + 2 { // the oldest are dropped
 		r.license(Term{Kind: SeatNamed, Count: i})
 	}
@@ -209,7 +208,7 @@ func TestAuditTellsOfLicenses(t *testing.T) {
 	want := [][]Change{{{"named", "51", "0"}}, {{"named", "50", "51"}}}
 	for a := range r.f.View().AuditBefore(1 << 60) {
 		if !cmp.Equal(a.Changes, want[0]) {
-			t.Errorf("%s: %+v, want %+v", a.Detail, a.Changes, want[0])
+			t.Errorf("audit changes of %q = %+v, want %+v", a.Detail, a.Changes, want[0])
 		}
 		if want = want[1:]; len(want) == 0 {
 			break
@@ -217,9 +216,8 @@ func TestAuditTellsOfLicenses(t *testing.T) {
 	}
 }
 
-// TestAuditTellsNoLapse checks that the audit log does not attribute expired seats to the command that happens to free them.
-func TestAuditTellsNoLapse(t *testing.T) {
-	r := ready(t)
+func TestAuditDoesNotAttributeExpiredSeatsToACommand(t *testing.T) {
+	r := newInitializedReplica(t)
 	r.license(Term{Kind: SeatNamed, Count: 1})
 	r.wantSeat(SeatNamed, 1, "ann", "")
 	r.leaves(1)
@@ -228,31 +226,30 @@ func TestAuditTellsNoLapse(t *testing.T) {
 	r.must(&AssignSeat{Kind: SeatNamed, User: "ben"})
 	for a := range r.f.View().AuditBefore(1 << 60) {
 		if want := []Change{{"user", "", "ben"}, {"by", "", "token:admin"}}; !cmp.Equal(a.Changes, want) {
-			t.Errorf("a seat for ben: %+v", a.Changes)
+			t.Errorf("audit changes of AssignSeat = %+v, want %+v", a.Changes, want)
 		}
 		break
 	}
 }
 
-// TestOldLevelsTellNoChanges checks that audit rows list no changes at old feature levels, so that older nodes store identical
-// rows.
-func TestOldLevelsTellNoChanges(t *testing.T) {
+// Older nodes must store identical rows.
+func TestAuditListsNoChangesAtOldLevels(t *testing.T) {
 	r := newReplica(t).init()
 	it := r.item(&SetSetting{Key: "log.level", Value: "warn"})
 	it.Actor.From = "192.0.2.7"
 	r.apply(it)
 	if a := r.f.View().TrimActor(it.Actor); a.From != "" || a.ID != it.Actor.ID {
-		t.Errorf("actor %+v", a)
+		t.Errorf("TrimActor() = %+v, want the ID without the address", a)
 	}
 	for a := range r.f.View().AuditBefore(1 << 60) {
 		if a.From != "" || a.Changes != nil {
-			t.Errorf("audit row %+v at feature level %d", a, r.f.View().Cluster().FeatureLevel)
+			t.Errorf("audit row = %+v at feature level %d, want no address and no changes", a, r.f.View().Cluster().FeatureLevel)
 		}
 	}
 }
 
-// TestJoinTokensMakeRoom checks that unusable join tokens do not count toward the limit, from feature level 6 on.
-func TestJoinTokensMakeRoom(t *testing.T) {
+// This applies from feature level 6 on.
+func TestUnusableJoinTokensDoNotCountTowardTheLimit(t *testing.T) {
 	r := newReplica(t).init()
 	create := func(id string, life time.Duration) *CreateJoinToken {
 		return &CreateJoinToken{ID: id, Hash: make([]byte, 32), Uses: 1, Expires: StampOf(r.now.Add(life))}
@@ -277,7 +274,7 @@ func TestJoinTokensMakeRoom(t *testing.T) {
 	r.refused(CodeLimit, create("more3", time.Hour))
 	v := r.f.View()
 	if v.JoinToken("t00003") != nil || v.JoinToken("t00007") != nil || v.JoinToken("t00008") == nil {
-		t.Error("others were forgotten than the one that was revoked and the one that had expired")
+		t.Error("CreateJoinToken dropped the wrong tokens, want only the revoked and the expired one gone")
 	}
 }
 
@@ -290,8 +287,7 @@ func (r *replica) upgrade(level uint32) {
 	r.must(&RaiseFeatureLevel{To: level})
 }
 
-// TestRoles checks Role.Includes against an explicit table.
-func TestRoles(t *testing.T) {
+func TestEachRoleIncludesOnlyTheExpectedRoles(t *testing.T) {
 	may := map[Role][]Role{
 		RoleViewer:    {RoleViewer},
 		RoleRunner:    {RoleViewer, RoleRunner},
@@ -309,7 +305,7 @@ func TestRoles(t *testing.T) {
 				want = want || n == need
 			}
 			if got := role.Includes(need); got != want {
-				t.Errorf("may %q do what needs %q: %v", role, need, got)
+				t.Errorf("Role(%q).Includes(%q) = %v, want %v", role, need, got, want)
 			}
 		}
 	}
@@ -330,7 +326,7 @@ func TestReplacingTheCARevokesJoinTokens(t *testing.T) {
 		expect := func(id string, revoked bool) {
 			t.Helper()
 			if got := r.f.View().JoinToken(id).Revoked != 0; got != (revoked && level == 10) {
-				t.Errorf("level %d: token %s is revoked: %v", level, id, got)
+				t.Errorf("level %d: join token %s is revoked: %v, want %v", level, id, got, !got)
 			}
 		}
 		create("before")
@@ -348,9 +344,9 @@ func TestReplacingTheCARevokesJoinTokens(t *testing.T) {
 	}
 }
 
-// TestRemovedUserLosesTokens checks that removing a user also revokes mixed-case tokens that predate user.ignore_case and now act
+// TestRemovingAUserRevokesTokensInAnyCase checks that removing a user also revokes mixed-case tokens that predate user.ignore_case and now act
 // as that user.
-func TestRemovedUserLosesTokens(t *testing.T) {
+func TestRemovingAUserRevokesTokensInAnyCase(t *testing.T) {
 	for ignoreCase, want := range map[string]bool{"true": true, "false": false} {
 		r := newReplica(t).init()
 		r.upgrade(levelSignIn)
@@ -359,14 +355,14 @@ func TestRemovedUserLosesTokens(t *testing.T) {
 		r.must(&PutUser{User: User{Name: "ada", Hash: "$argon2id$"}})
 		r.must(&RemoveUser{Name: "ada"})
 		if revoked := r.f.View().UserToken("aaaa").Revoked != 0; revoked != want {
-			t.Errorf("user.ignore_case is %s: revoked is %v", ignoreCase, revoked)
+			t.Errorf("RemoveUser with user.ignore_case %s revoked the token: %v, want %v", ignoreCase, revoked, want)
 		}
 	}
 }
 
-// TestFirstGrantCloses checks that an application's first grant restricts only that application, and that it never reopens
+// TestFirstGrantRestrictsOnlyItsOwnApplication checks that an application's first grant restricts only that application, and that it never reopens
 // automatically.
-func TestFirstGrantCloses(t *testing.T) {
+func TestFirstGrantRestrictsOnlyItsOwnApplication(t *testing.T) {
 	for _, former := range []string{"signed-in", "open"} {
 		r := newReplica(t).init()
 		r.upgrade(levelSignIn)
@@ -374,10 +370,10 @@ func TestFirstGrantCloses(t *testing.T) {
 			t.Helper()
 			v := r.f.View()
 			if got := v.Access(nil); got != standard {
-				t.Errorf("%s before, %s: the default application is %s, want %s", former, when, got, standard)
+				t.Errorf("starting from %s, %s: Access(default) = %s, want %s", former, when, got, standard)
 			}
 			if got := v.Access(v.Application("wiki")); got != wiki {
-				t.Errorf("%s before, %s: the other one is %s, want %s", former, when, got, wiki)
+				t.Errorf("starting from %s, %s: Access(wiki) = %s, want %s", former, when, got, wiki)
 			}
 		}
 		grant := func(name, application string) *PutGrant {

@@ -23,7 +23,7 @@ func (r *recorder) alerts() {
 		&RecordDelivery{Name: "r0", Created: r.f.View().Receiver("r0").Created, Failure: "down"}, &RemoveReceiver{Name: "r1"})
 }
 
-func TestAlertQueue(t *testing.T) {
+func TestAlertsStayQueuedUntilEveryReceiverHasThem(t *testing.T) {
 	r := newRecorder(t, t.TempDir())
 	r.dir, r.next = "testdata/level-9", 1<<36
 	r.restore("end.snapshot.gz")
@@ -32,7 +32,7 @@ func TestAlertQueue(t *testing.T) {
 	has := func(want int, after ...Command) {
 		t.Helper()
 		if r.ok(after...); len(r.f.View().Alerts()) != want {
-			t.Fatalf("%d alerts, want %d", len(r.f.View().Alerts()), want)
+			t.Fatalf("the queue has %d alerts, want %d", len(r.f.View().Alerts()), want)
 		}
 	}
 	delivery := func(name, failure string) Command {
@@ -46,9 +46,9 @@ func TestAlertQueue(t *testing.T) {
 	flood := &RecordAlerts{slices.Repeat(slices.Concat(begin.Changes, end.Changes), 500)}
 	has(maxAlerts, slices.Repeat([]Command{flood}, maxAlerts/500+1)...)
 	if b := r.f.View().Receiver("b"); b.Progress.Dropped != 500 || b.Modified != b.Created {
-		t.Errorf("after the flood: %+v", b)
+		t.Errorf("receiver after an overflow = %+v, want 500 dropped alerts and an unchanged revision", b)
 	}
 	if has(0, begin, &RemoveReceiver{Name: "a"}, &RemoveReceiver{Name: "b"}); r.f.View().Secret(ReceiverSecret("a")) != nil {
-		t.Error("the address remains")
+		t.Error("RemoveReceiver left the receiver's encrypted address, want it deleted")
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestOwnerOf(t *testing.T) {
+func TestEngineBelongsToTheMostSpecificApplication(t *testing.T) {
 	all := []*Application{
 		{Name: "a", Engines: []string{"grafana*", "any-?"}},
 		{Name: "b", Engines: []string{"grafana-dev*", "*"}},
@@ -36,13 +36,12 @@ func TestOwnerOf(t *testing.T) {
 			got = a.Name
 		}
 		if got != c.want {
-			t.Errorf("%s belongs to %q, want %q", c.engine, got, c.want)
+			t.Errorf("OwnerOf(%q) = %q, want %q", c.engine, got, c.want)
 		}
 	}
 }
 
-// TestSettingsOfAnApplication checks that an application inherits the settings that it does not override.
-func TestSettingsOfAnApplication(t *testing.T) {
+func TestApplicationInheritsSettingsThatItDoesNotOverride(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.idle_timeout", Value: "10m"})
 	r.must(&SetSetting{Key: "session.max_life", Value: "2h"})
@@ -58,13 +57,12 @@ func TestSettingsOfAnApplication(t *testing.T) {
 		{own, "door.head_timeout", 5 * time.Minute}, {own.For(nil), "session.max_life", 2 * time.Hour},
 	} {
 		if got := DurationKey(c.key).In(c.v); got != c.want {
-			t.Errorf("%s is %s, want %s", c.key, got, c.want)
+			t.Errorf("setting %s = %s, want %s", c.key, got, c.want)
 		}
 	}
 }
 
-// TestApplicationsAtPaths checks that applications can share a host, and that ambiguous paths are rejected.
-func TestApplicationsAtPaths(t *testing.T) {
+func TestApplicationsShareAHostAtValidPaths(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(levelSignIn)
 	put := func(name, host string) Command {
@@ -74,7 +72,7 @@ func TestApplicationsAtPaths(t *testing.T) {
 	r.must(put("b", "bi.example"))
 	r.must(put("c", "bi.example/a/b-1/"))
 	if a := r.f.View().Application("a"); !slices.Equal(a.Hosts, []string{"bi.example/Wiki/"}) || !slices.Equal(a.HostNames(), []string{"bi.example"}) {
-		t.Errorf("%v, %v", a.Hosts, a.HostNames())
+		t.Errorf("Hosts = %v and HostNames() = %v, want a lowercase host and the path as given", a.Hosts, a.HostNames())
 	}
 	r.refused(CodeExists, put("d", "bi.example/Wiki/"))
 	for _, path := range []string{"/", "/a", "//", "/a//b/", "/../", "/.a/", "/a%20b/", "/a b/", "/a?/", "/a;b/", "/ä/"} {
@@ -82,37 +80,36 @@ func TestApplicationsAtPaths(t *testing.T) {
 	}
 }
 
-func TestApplicationSettingsExist(t *testing.T) {
+func TestOverridableSettingsExistAndAreNotSecret(t *testing.T) {
 	for level, keys := range applicationSettings {
 		if !slices.IsSorted(keys) {
-			t.Errorf("level %d: they are not sorted", level)
+			t.Errorf("applicationSettings[%d] is not sorted", level)
 		}
 		for _, key := range keys {
 			if s, ok := settingsAt(level).find(key); !ok || s.Type == TypeSecret {
-				t.Errorf("level %d: %s: %+v", level, key, s)
+				t.Errorf("level %d: the overridable setting %s = %+v, want one that exists and is not a secret", level, key, s)
 			}
 		}
 	}
 }
 
-// TestLaterSettingOfAnApplication checks that a newly overridable setting is rejected until the cluster reaches its feature level.
-func TestLaterSettingOfAnApplication(t *testing.T) {
+func TestNewlyOverridableSettingNeedsItsFeatureLevel(t *testing.T) {
 	const key = "scheduler.parallel"
 	applicationSettings[FeatureLevel+1] = []string{key}
 	defer delete(applicationSettings, FeatureLevel+1)
 	c := &PutApplication{Application: Application{Name: "a", Hosts: []string{"a"}, Engines: []string{"a"}, Settings: []Pair{{key, "1"}}}}
 	if c.level() != FeatureLevel+1 {
-		t.Errorf("it needs level %d", c.level())
+		t.Errorf("level() = %d, want %d", c.level(), FeatureLevel+1)
 	}
 	if err := c.Application.normalize(FeatureLevel); err == nil || err.Code != CodeInvalid {
-		t.Errorf("a server of the next level says %v", err)
+		t.Errorf("normalize below the setting's level = %v, want it rejected as invalid", err)
 	}
 	if err := c.Application.normalize(FeatureLevel + 1); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestPatternsAndProbesFollowThePrefix(t *testing.T) {
+func TestPatternsAndProbesGetTheApplicationsPathPrefix(t *testing.T) {
 	v := New(Options{}).View()
 	for _, c := range []struct{ hosts, strip, patterns, probe, wantPatterns, wantProbe string }{
 		{"a", "false", "/d/{document}", "/api 200", "/d/{document}", "/api 200"},
@@ -125,14 +122,13 @@ func TestPatternsAndProbesFollowThePrefix(t *testing.T) {
 	} {
 		a := &Application{Hosts: strings.Split(c.hosts, ","), Settings: []Pair{{"door.document_patterns", c.patterns}, {"door.strip_prefix", c.strip}, {"engine.health_probe", c.probe}}}
 		if patterns, probe := strings.Join(v.DocumentPatterns(a), ","), v.HealthProbe(a); patterns != c.wantPatterns || probe != c.wantProbe {
-			t.Errorf("%+v: got %q and %q", c, patterns, probe)
+			t.Errorf("hosts %s: patterns %q and probe %q, want %q and %q", c.hosts, patterns, probe, c.wantPatterns, c.wantProbe)
 		}
 	}
 }
 
-// TestPicturesOfTheCatalogue checks the limit on the total size of images, which every node keeps in memory. A replaced image does
-// not count.
-func TestPicturesOfTheCatalogue(t *testing.T) {
+// Every node keeps the images in memory. A replaced image no longer counts toward the limit.
+func TestCatalogueLimitsTheTotalSizeOfImages(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(levelPortal)
 	picture := make([]byte, MaxPictureBytes)

@@ -26,7 +26,7 @@ func journalOf(revs ...uint64) (j journal) {
 	return j
 }
 
-func TestJournalReads(t *testing.T) {
+func TestJournalIteratesFromAndBeforeARevision(t *testing.T) {
 	j := journalOf(3, 5, 9)
 	for name, c := range map[string]struct {
 		got  iter.Seq[*Audit]
@@ -43,20 +43,19 @@ func TestJournalReads(t *testing.T) {
 		"before any of none":     {journal{}.before(7), nil},
 	} {
 		if got := revisions(c.got); !slices.Equal(got, c.want) {
-			t.Errorf("%s: %d, want %d", name, got, c.want)
+			t.Errorf("reading %q returned the revisions %d, want %d", name, got, c.want)
 		}
 	}
 }
 
-// TestJournalsKeepTheirRows checks that a view's journal is unaffected when later views add and drop rows.
-func TestJournalsKeepTheirRows(t *testing.T) {
+func TestOldViewsOfTheJournalKeepTheirRows(t *testing.T) {
 	j := journalOf(1, 2, 3)
 	kept := []journal{j}
 	for rev := uint64(4); rev < 200; rev++ {
 		j = j.add(&Audit{Revision: rev})
 		var gone *Audit
 		if j, gone = j.drop(); gone.Revision != rev-3 {
-			t.Fatalf("dropped %d, want %d", gone.Revision, rev-3)
+			t.Fatalf("drop() returned revision %d, want %d", gone.Revision, rev-3)
 		}
 		kept = append(kept, j)
 	}
@@ -68,7 +67,7 @@ func TestJournalsKeepTheirRows(t *testing.T) {
 	}
 }
 
-func TestSnapshotWithAuditRowsOutOfOrder(t *testing.T) {
+func TestRestoreRejectsAuditRowsOutOfOrder(t *testing.T) {
 	f := New(Options{})
 	f.rev, f.log = 3, journalOf(2, 1)
 	f.publish()
@@ -79,7 +78,7 @@ func TestSnapshotWithAuditRowsOutOfOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := New(Options{}).Restore(&b); err == nil {
-		t.Fatal("a snapshot whose audit rows are not in order was restored")
+		t.Fatal("Restore accepted audit rows out of order, want an error")
 	}
 }
 
@@ -93,7 +92,7 @@ func TestAuditDigestFindsADifference(t *testing.T) {
 	last := a.f.View().Revision()
 	honest := a.f.View().AuditDigest(0, last)
 	if diff := cmp.Diff(honest, b.View().AuditDigest(0, last)); diff != "" || honest.Rows != 4 || honest.Since != 0 {
-		t.Fatalf("two equal replicas (-want +got), %d rows:\n%s", honest.Rows, diff)
+		t.Fatalf("AuditDigest of equal replicas has %d rows, want 4 (-original +restored):\n%s", honest.Rows, diff)
 	}
 	forged := *b.log.rows[2]
 	forged.Actor = "token:somebody"
@@ -107,19 +106,19 @@ func TestAuditDigestFindsADifference(t *testing.T) {
 		"it alone": {forged.Revision, forged.Revision, false}, "none": {last + 1, last + 9, true},
 	} {
 		if got := a.f.View().AuditDigest(c.from, c.to) == b.View().AuditDigest(c.from, c.to); got != c.same {
-			t.Errorf("%s: equal %v, want %v", name, got, c.same)
+			t.Errorf("digests of the range %q are equal: %v, want %v", name, got, c.same)
 		}
 	}
 }
 
-// TestAuditDigestTellsFromWhereItIsWhole checks that evicted rows do not count as a difference.
-func TestAuditDigestTellsFromWhereItIsWhole(t *testing.T) {
+// The revision lets a comparison ignore the rows that a node has evicted.
+func TestAuditDigestReportsItsOldestRetainedRevision(t *testing.T) {
 	f := New(Options{})
 	for rev := uint64(1); rev <= MaxAudit; rev++ {
 		f.log = f.log.add(&Audit{Revision: 2 * rev})
 	}
 	f.publish()
 	if got := f.View().AuditDigest(5, 8); got.Since != 2 || got.First != 6 || got.Last != 8 || got.Rows != 2 {
-		t.Errorf("%+v", got)
+		t.Errorf("AuditDigest(5, 8) = %+v, want the rows 6 and 8, complete since 2", got)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestSetClock moves the state two hours ahead with a wrong clock, and then corrects it.
-func TestSetClock(t *testing.T) {
+// A wrong clock moves the state two hours ahead, and SetClock then corrects it.
+func TestSetClockBackKeepsExpiriesAndReopensTheSchedule(t *testing.T) {
 	r := newReplica(t).init()
 	ok := func(all ...Command) (last Result) {
 		for _, c := range all {
@@ -47,31 +47,30 @@ func TestSetClock(t *testing.T) {
 	ok(&SetClock{To: StampOf(right)})
 	v = r.f.View()
 	if !v.At().Equal(right) {
-		t.Errorf("the time is %v, want %v", v.At(), right)
+		t.Errorf("At() after SetClock = %v, want %v", v.At(), right)
 	}
 	for id, good := range map[string]bool{"thour": false, "tday": true} {
 		if tok := v.Token(id); tok.usable(v.now) != good {
-			t.Errorf("token %s, which ends at %v: good %v", id, tok.Expires.Time(), !good)
+			t.Errorf("token %s, which expires at %v, is usable: %v, want %v", id, tok.Expires.Time(), !good, good)
 		}
 	}
 	for id, good := range map[string]bool{"jhour": false, "jday": true} {
 		if err := v.CheckJoinToken(id, peer.ID("aaaaaaaaaaaaaaaz"), []byte("k"), v.now); (err == nil) != good {
-			t.Errorf("join token %s: %v", id, err)
+			t.Errorf("CheckJoinToken(%s) = %v, want valid: %v", id, err, good)
 		}
 	}
 	r.refused(CodeState, &LoseOccurrence{OccurrenceID: due, Fence: fence}) // it is still running
 	if v.Occurrence(ran) == nil || v.Occurrence(missed) != nil {
-		t.Error("what ran is to stay, and what did not is to be open again")
+		t.Error("SetClock kept the wrong runs, want the finished one kept and the missed one removed")
 	}
 	if at := v.Task("idle").Cursor; at > StampOf(right) {
-		t.Errorf("the schedule goes on at %v", at.Time())
+		t.Errorf("the schedule continues at %v, want no later than %v", at.Time(), right)
 	}
 	r.now = right.Add(LeaseLost + time.Second)
 	ok(&LoseOccurrence{OccurrenceID: due, Fence: fence})
 }
 
-// TestHistoryOutlastsALeap checks that a clock jump does not make the task history expire.
-func TestHistoryOutlastsALeap(t *testing.T) {
+func TestClockJumpDoesNotExpireTaskHistory(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "scheduler.history_age", Value: "24h"})
 	r.must(&PutTask{Task: Task{Name: "t", Document: "d", Every: time.Minute, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
@@ -92,13 +91,13 @@ func TestHistoryOutlastsALeap(t *testing.T) {
 		r.now = begin.Add(1000*time.Hour + c.after)
 		skip()
 		if there := r.f.View().Occurrence(first) != nil; there != c.there {
-			t.Errorf("%v after the leap: there %v", c.after, there)
+			t.Errorf("%v after the jump, the run is in the history: %v, want %v", c.after, there, c.there)
 		}
 	}
 }
 
-// TestSeatsAfterAWrongClock checks that seats taken while the clock was a year ahead become free on time after it is corrected.
-func TestSeatsAfterAWrongClock(t *testing.T) {
+// TestSeatsBecomeFreeOnTimeAfterAClockCorrection checks that seats taken while the clock was a year ahead become free on time after it is corrected.
+func TestSeatsBecomeFreeOnTimeAfterAClockCorrection(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 2})
 	right := r.now
@@ -120,9 +119,7 @@ func TestSeatsAfterAWrongClock(t *testing.T) {
 	r.wantSeat(SeatUsage, 7, "", "")
 }
 
-// TestNotesByAWrongClock checks that timestamps written while the clock was a year ahead do not stay in the future after it is
-// corrected.
-func TestNotesByAWrongClock(t *testing.T) {
+func TestClockCorrectionLeavesNoTimestampsInTheFuture(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("a", "external"))
 	r.put(task("b", "external"))
@@ -136,11 +133,11 @@ func TestNotesByAWrongClock(t *testing.T) {
 	r.now = right
 	r.after(2 * time.Hour)
 	if a := r.f.View().Acknowledged("w", StampOf(r.now)); a != nil {
-		t.Error("a warning of now was acknowledged before")
+		t.Error("a new warning counts as acknowledged, want the earlier acknowledgment not to apply")
 	}
 	r.must(&RequestRun{Task: "b"})
 	r.work("b", true)
 	if runs := r.records("c"); len(runs) > 0 {
-		t.Errorf("a and b were two hours apart, and c runs: %v", runs)
+		t.Errorf("c has the runs %v, want none, because a and b succeeded two hours apart", runs)
 	}
 }

@@ -160,10 +160,10 @@ func samples() []Command {
 	}
 }
 
-// TestCommandEncodingIsForEver compares the bytes of every kind with those that
+// TestReleasedCommandEncodingsDoNotChange compares the bytes of every kind with those that
 // older logs hold. A difference means that old logs can no longer be read: append
 // fields, never change, move or remove them.
-func TestCommandEncodingIsForEver(t *testing.T) {
+func TestReleasedCommandEncodingsDoNotChange(t *testing.T) {
 	var got strings.Builder
 	seen := map[Kind]bool{}
 	for _, c := range samples() {
@@ -174,12 +174,12 @@ func TestCommandEncodingIsForEver(t *testing.T) {
 		back, err := Decode(b)
 		testkit.OK(t, err)
 		if diff := cmp.Diff(c, back, cmp.Exporter(func(reflect.Type) bool { return true })); diff != "" {
-			t.Errorf("%s does not come back: %s", c.kind(), diff)
+			t.Errorf("Decode(Encode(%s)) (-want +got):\n%s", c.kind(), diff)
 		}
 	}
 	for k := range registry {
 		if !seen[k] {
-			t.Errorf("kind %d (%s) has none in samples", k, k)
+			t.Errorf("samples() has no command of kind %d (%s)", k, k)
 		}
 	}
 	lines := slices.Collect(strings.Lines(got.String()))
@@ -205,18 +205,18 @@ func TestCommandEncodingIsForEver(t *testing.T) {
 	}
 }
 
-// TestOldEncodingsStillRead drops trailing fields, as an older version wrote them.
-func TestOldEncodingsStillRead(t *testing.T) {
+// Older versions wrote commands without the fields that were appended later.
+func TestCommandsWithoutTrailingFieldsStillDecode(t *testing.T) {
 	b, err := pack(struct{ Key, Value string }{"k", "v"}) // SetSetting without If
 	testkit.OK(t, err)
 	c, err := Decode(append([]byte{codecVersion, 0, byte(KindSetSetting)}, b...))
 	testkit.OK(t, err)
 	if diff := cmp.Diff(&SetSetting{Key: "k", Value: "v"}, c); diff != "" {
-		t.Error(diff)
+		t.Errorf("Decode (-want +got):\n%s", diff)
 	}
 }
 
-func TestSnapshotEncodingIsForEver(t *testing.T) {
+func TestSnapshotEncodingDoesNotChange(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.scope", Value: "document"})
 	r.refused(CodeNotFound, &RemoveTask{Name: "x"})
@@ -230,27 +230,25 @@ func TestSnapshotEncodingIsForEver(t *testing.T) {
 	want, err := os.ReadFile(path)
 	testkit.OK(t, err)
 	if !bytes.Equal(want, b.Bytes()) {
-		t.Error("the form of snapshots changed: old ones can no longer be read")
+		t.Error("the snapshot differs from snapshot.golden, want the released format unchanged")
 	}
 }
 
-// TestOlderSnapshotsStillRead reads one as it was written before rows had the fields of feature
-// level 3.
-func TestOlderSnapshotsStillRead(t *testing.T) {
+func TestSnapshotOfLevel2StillRestores(t *testing.T) {
 	b, err := os.ReadFile(filepath.Join("testdata", "snapshot-level-2.golden"))
 	testkit.OK(t, err)
 	f := New(Options{})
 	testkit.OK(t, f.Restore(bytes.NewReader(b)))
 	v := f.View()
 	if v.Revision() != 3 || SessionScope.In(v) != "document" || v.Token("admin") == nil || v.Token("admin").Scoped() {
-		t.Errorf("revision %d, scope %s, tokens %+v", v.Revision(), SessionScope.In(v), v.Tokens())
+		t.Errorf("restored revision %d, scope %s and tokens %+v; want 3, document and an unscoped admin token", v.Revision(), SessionScope.In(v), v.Tokens())
 	}
 }
 
 func TestTooLargeCommandIsRefused(t *testing.T) {
 	_, err := Encode(&SetSetting{Key: "k", Value: strings.Repeat("x", MaxCommandBytes)})
 	if !IsCode(err, CodeLimit) {
-		t.Fatalf("error %v, want a limit", err)
+		t.Fatalf("Encode of an oversized command = %v, want CodeLimit", err)
 	}
 }
 
@@ -271,11 +269,11 @@ func FuzzDecode(f *testing.F) {
 		}
 		back, err := Decode(again)
 		if err != nil {
-			t.Fatalf("what was encoded does not decode: %v", err)
+			t.Fatalf("Decode(Encode(c)) = %v, want no error", err)
 		}
 		third, err := Encode(back)
 		if err != nil || !bytes.Equal(again, third) {
-			t.Fatal("the encoding is not stable")
+			t.Fatal("encoding a decoded command again changed its bytes, want them stable")
 		}
 		// Whatever was decoded must be applied or refused, never break the state.
 		r := newReplica(t).init()
@@ -283,10 +281,10 @@ func FuzzDecode(f *testing.F) {
 		res := r.apply(Item{ID: CommandID{0xff}, Known: 1, Command: again})
 		if res[0].Code != "" {
 			if v := r.f.View(); v.Revision() != 2 {
-				t.Fatalf("a refused command left revision %d", v.Revision())
+				t.Fatalf("revision after a rejected command = %d, want 2", v.Revision())
 			}
 		} else if r.f.View().Hash() == before {
-			t.Fatal("a command was carried out and left no trace")
+			t.Fatal("a successful command left the hash unchanged, want a new one")
 		}
 	})
 }
@@ -300,7 +298,7 @@ func FuzzDecodeEntry(f *testing.F) {
 			return
 		}
 		if len(e.Items) > MaxEntryItems {
-			t.Fatalf("%d items", len(e.Items))
+			t.Fatalf("DecodeEntry returned %d items, want at most %d", len(e.Items), MaxEntryItems)
 		}
 		again, err := EncodeEntry(e)
 		if err != nil {
@@ -309,7 +307,7 @@ func FuzzDecodeEntry(f *testing.F) {
 		back, err := DecodeEntry(again)
 		testkit.OK(t, err)
 		if diff := cmp.Diff(e, back); diff != "" {
-			t.Fatal(diff)
+			t.Fatalf("DecodeEntry(EncodeEntry(e)) (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -321,7 +319,7 @@ func FuzzRestore(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if err := New(Options{}).Restore(bytes.NewReader(b)); err == nil && !bytes.Equal(b, good) && !slices.Equal(b[:7], []byte(snapshotMagic)) {
-			t.Fatal("something that is no snapshot was restored")
+			t.Fatal("Restore accepted data without the snapshot's magic bytes, want an error")
 		}
 	})
 }

@@ -108,16 +108,15 @@ func TestReleasedFilesAreFrozen(t *testing.T) {
 	}
 }
 
-// TestOneLevelIsUnreleased checks that all unreleased work shares one feature level.
-func TestOneLevelIsUnreleased(t *testing.T) {
+func TestOnlyOneFeatureLevelIsUnreleased(t *testing.T) {
 	if want := released.Latest().Level + 1; FeatureLevel != want {
 		t.Errorf("FeatureLevel is %d, want %d: all changes since the last release share the level after it", FeatureLevel, want)
 	}
 }
 
-// TestReleasedRejectionsStay checks that the source still contains the code and text of every released rejection. The
+// TestReleasedRejectionTextsDoNotChange checks that the source still contains the code and text of every released rejection. The
 // golden logs cannot provoke all of them. To improve the wording of a rejection, add to plainPhrases.
-func TestReleasedRejectionsStay(t *testing.T) {
+func TestReleasedRejectionTextsDoNotChange(t *testing.T) {
 	got := rejections(t)
 	if testkit.Updating() {
 		writeGolden(t, filepath.Join(levelDir(FeatureLevel), "rejections.golden"), []byte(strings.Join(got, "")))
@@ -176,8 +175,8 @@ func sourceNodes[N ast.Node](t *testing.T, pattern string) (nodes []N) {
 	return nodes
 }
 
-// TestPlainPhrases checks that each replaced phrase occurs in a message, and that no other phrase interferes with it.
-func TestPlainPhrases(t *testing.T) {
+// TestEveryRewordedPhraseIsUsedAndUnambiguous checks that each replaced phrase occurs in a message, and that no other phrase interferes with it.
+func TestEveryRewordedPhraseIsUsedAndUnambiguous(t *testing.T) {
 	literals := func(pattern string) string {
 		var all strings.Builder
 		for _, literal := range sourceNodes[*ast.BasicLit](t, pattern) {
@@ -200,9 +199,9 @@ func TestPlainPhrases(t *testing.T) {
 
 // TestRewordingIsOnlyForDisplay checks that a result keeps the released text, while its error has the plain one.
 func TestRewordingIsOnlyForDisplay(t *testing.T) {
-	res := ready(t).do(&SweepFiles{})
+	res := newInitializedReplica(t).do(&SweepFiles{})
 	if res.Message != "there is nothing that nobody needs" || res.Err().Error() != "there is nothing to clean up" {
-		t.Errorf("stored %q, displayed %q", res.Message, res.Err())
+		t.Errorf("the result stores %q and displays %q, want the released and the plain text", res.Message, res.Err())
 	}
 }
 
@@ -288,10 +287,10 @@ func decisions(level uint32) string {
 	return s.String()
 }
 
-// TestDecisionsStay checks the rules of each feature level against its golden file. No line of a released level may
+// TestRulesOfEachLevelMatchTheGoldenFile checks the rules of each feature level against its golden file. No line of a released level may
 // change or disappear. A released level must not gain a setting, role or command either, because released nodes
 // would reject it. Tables, limits and examples are not listed by level, so new ones appear in all levels.
-func TestDecisionsStay(t *testing.T) {
+func TestRulesOfEachLevelMatchTheGoldenFile(t *testing.T) {
 	for level := uint32(5); level <= FeatureLevel; level++ {
 		path := filepath.Join(levelDir(level), "decisions.golden")
 		text, frozen := decisions(level), level <= released.Latest().Level

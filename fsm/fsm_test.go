@@ -55,7 +55,7 @@ func (r *replica) must(c Command) Result {
 	r.t.Helper()
 	res := r.do(c)
 	if err := res.Err(); err != nil {
-		r.t.Fatalf("%s: %v", c.kind(), err)
+		r.t.Fatalf("applying %s = %v, want success", c.kind(), err)
 	}
 	return res
 }
@@ -63,7 +63,7 @@ func (r *replica) must(c Command) Result {
 func (r *replica) refused(code Code, c Command) {
 	r.t.Helper()
 	if res := r.do(c); res.Code != code {
-		r.t.Fatalf("%s: code %q (%s), want %q", c.kind(), res.Code, res.Message, code)
+		r.t.Fatalf("applying %s: code %q (%s), want %q", c.kind(), res.Code, res.Message, code)
 	}
 }
 
@@ -88,7 +88,7 @@ func (r *replica) init() *replica {
 	return r
 }
 
-func TestCompareAndSetInOneEntry(t *testing.T) {
+func TestOnlyFirstCompareAndSetInAnEntryWins(t *testing.T) {
 	r := newReplica(t).init()
 	first := r.must(&SetSetting{Key: "door.show_node", Value: "true"})
 	row := r.f.View().SettingRow("door.show_node")
@@ -105,14 +105,14 @@ func TestCompareAndSetInOneEntry(t *testing.T) {
 		t.Fatalf("results %+v, want the second refused as a conflict", res)
 	}
 	if res[1].Revision != res[0].Revision+1 {
-		t.Fatalf("revisions %d and %d: every command takes one", res[0].Revision, res[1].Revision)
+		t.Fatalf("the commands got the revisions %d and %d, want consecutive ones", res[0].Revision, res[1].Revision)
 	}
 	r.refused(CodeConflict, &SetSetting{Key: "door.show_node", Value: "true", If: Absent})
 	r.must(&UnsetSetting{Key: "door.show_node"})
 	r.must(&SetSetting{Key: "door.show_node", Value: "true", If: Absent})
 }
 
-func TestRepeatedCommand(t *testing.T) {
+func TestRepeatedCommandReturnsItsFirstResult(t *testing.T) {
 	r := newReplica(t).init()
 	it := r.item(&SetSetting{Key: "session.scope", Value: "document"})
 	first := r.apply(it)[0]
@@ -122,16 +122,16 @@ func TestRepeatedCommand(t *testing.T) {
 		t.Fatalf("repeat: %+v, want the first result %+v", again, first)
 	}
 	if got := SessionScope.In(r.f.View()); got != "browser" {
-		t.Fatalf("the repeat was carried out again: scope is %q", got)
+		t.Fatalf("session.scope after a repeated command = %q, want browser", got)
 	}
 	twice := r.item(&SetSetting{Key: "session.scope", Value: "wrong"})
 	bad := r.apply(twice, twice)
 	if bad[0].Code != CodeInvalid || bad[1].Code != CodeInvalid || !bad[1].Repeated || bad[1].Message != bad[0].Message {
-		t.Fatalf("a refused command repeated in its own entry: %+v", bad)
+		t.Fatalf("results of a rejected command sent twice = %+v, want the same rejection, repeated", bad)
 	}
 }
 
-func TestMemoryForgets(t *testing.T) {
+func TestCommandOlderThanTheResultMemoryExpires(t *testing.T) {
 	r := newReplica(t).init()
 	old := r.item(&SetSetting{Key: "session.scope", Value: "document"})
 	fresh := r.item(&SetSetting{Key: "session.scope", Value: "browser"})
@@ -152,16 +152,16 @@ func TestMemoryForgets(t *testing.T) {
 	before := r.f.View().Revision()
 	for _, it := range []Item{old, fresh} {
 		if res := r.apply(it)[0]; res.Code != CodeExpired {
-			t.Fatalf("beyond the memory: %+v, want expired", res)
+			t.Fatalf("result of a forgotten command = %+v, want CodeExpired", res)
 		}
 	}
 	if now := r.f.View().Revision(); now != before {
-		t.Fatalf("an expired repeat took revision %d", now)
+		t.Fatalf("revision after an expired command = %d, want %d", now, before)
 	}
 	if n := len(r.f.mem.index); n != MemorySize {
 		t.Fatalf("%d results remembered, want %d", n, MemorySize)
 	}
-	same(t, r.f, restored(t, r.f))
+	checkSameState(t, r.f, restored(t, r.f))
 }
 
 func restored(t *testing.T, f *FSM) *FSM {
@@ -177,21 +177,21 @@ func restored(t *testing.T, f *FSM) *FSM {
 	return g
 }
 
-func same(t *testing.T, a, b *FSM) {
+func checkSameState(t *testing.T, a, b *FSM) {
 	t.Helper()
 	if x, y := a.View().Hash(), b.View().Hash(); x != y {
-		t.Fatalf("hashes differ: %s and %s", x, y)
+		t.Fatalf("the states have the hashes %s and %s, want them equal", x, y)
 	}
 	if len(a.mem.index) != len(b.mem.index) {
-		t.Fatalf("memories differ: %d and %d", len(a.mem.index), len(b.mem.index))
+		t.Fatalf("the states remember %d and %d results, want the same number", len(a.mem.index), len(b.mem.index))
 	}
 	for id, rev := range a.mem.index {
 		if b.mem.index[id] != rev {
-			t.Fatalf("command %x: revision %d and %d", id, rev, b.mem.index[id])
+			t.Fatalf("the states remember command %x at the revisions %d and %d, want the same", id, rev, b.mem.index[id])
 		}
 	}
 	if d := cmp.Diff(a.mem.refused, b.mem.refused); d != "" {
-		t.Fatalf("refusals differ: %s", d)
+		t.Fatalf("the remembered rejections differ:\n%s", d)
 	}
 }
 
@@ -202,15 +202,15 @@ func TestSnapshotRestoresEverything(t *testing.T) {
 	r.must(&PutTask{Task: Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
 	r.must(&RequestRun{Task: "t"})
 	g := restored(t, r.f)
-	same(t, r.f, g)
+	checkSameState(t, r.f, g)
 	if v := g.View(); v.Revision() != r.f.View().Revision() || v.Cluster().Name != "c" || len(v.OpenOccurrences()) != 1 {
-		t.Fatal("the restored state is not the same")
+		t.Fatal("the restored state has another revision, name or number of open runs, want the original's")
 	}
 	repeat := *r
 	repeat.f, repeat.next = g, r.next-1
 	again := repeat.item(&RequestRun{Task: "t"})
 	if res := repeat.apply(again)[0]; !res.Repeated {
-		t.Fatalf("the restored memory does not know the last command: %+v", res)
+		t.Fatalf("result of the last command after a restore = %+v, want it recognized as repeated", res)
 	}
 }
 
@@ -227,10 +227,10 @@ func TestDamagedSnapshotChangesNothing(t *testing.T) {
 		bad := bytes.Clone(good)
 		bad[i] ^= 0x41
 		if err := r.f.Restore(bytes.NewReader(bad)); err == nil {
-			t.Fatalf("byte %d of %d flipped, and nothing was noticed", i, len(good))
+			t.Fatalf("Restore succeeded with byte %d of %d flipped, want an error", i, len(good))
 		}
 		if err := r.f.Restore(bytes.NewReader(good[:i])); err == nil {
-			t.Fatalf("cut off at byte %d of %d, and nothing was noticed", i, len(good))
+			t.Fatalf("Restore succeeded with %d of %d bytes, want an error", i, len(good))
 		}
 	}
 	if r.f.View().Hash() != before {
@@ -247,27 +247,27 @@ func TestCacheHoldsWhatDoorsNeed(t *testing.T) {
 	testkit.OK(t, err)
 	if !v.Cached() || v.Revision() != r.f.View().Revision() || SessionScope.In(v) != "document" ||
 		v.Node(nodeID(1)) == nil || v.Secret("ca-key") == nil || v.Cluster() == nil {
-		t.Fatalf("the cache lacks something")
+		t.Fatal("ReadCache lacks the revision, settings, nodes, secrets or cluster, want all of them")
 	}
 	if len(v.JoinTokens()) != 0 {
-		t.Fatal("the cache holds join tokens")
+		t.Fatal("the cache holds join tokens, want none")
 	}
 }
 
-func TestUnknownKindStandsStill(t *testing.T) {
+func TestUnknownCommandKindHaltsTheStateMachine(t *testing.T) {
 	var told error
 	f := New(Options{OnHalt: func(err error) { told = err }})
 	b, _ := EncodeEntry(Entry{Now: 1, Items: []Item{{Command: []byte{codecVersion, 0xff, 0xff, 0x90}}}})
 	if _, err := f.Apply(b); err == nil || !strings.Contains(err.Error(), "upgrade") {
-		t.Fatalf("error %v, want one that says what to do", err)
+		t.Fatalf("Apply of an unknown kind = %v, want an error that says to upgrade", err)
 	}
 	r := &replica{t: t, f: f, now: time.Now()}
 	good, _ := EncodeEntry(Entry{Now: 1, Items: []Item{r.item(&RenameCluster{Name: "x"})}})
 	if _, err := f.Apply(good); err == nil {
-		t.Fatal("a halted state went on")
+		t.Fatal("Apply succeeded after a halt, want an error")
 	}
 	if _, err := f.Snapshot(); err == nil || told == nil {
-		t.Fatal("a halted state made a snapshot, or told nobody")
+		t.Fatalf("Snapshot after a halt = %v and OnHalt received %v, want errors in both", err, told)
 	}
 }
 
@@ -278,16 +278,16 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	r.now = r.now.Add(-time.Hour)
 	r.must(&SetSetting{Key: "session.scope", Value: "browser"})
 	if got := r.f.View().At(); !got.Equal(at) {
-		t.Fatalf("the clock went from %s to %s", at, got)
+		t.Fatalf("the state's time went from %s to %s, want it unchanged", at, got)
 	}
 }
 
-func TestAuditOnlyOfPeopleAndBounded(t *testing.T) {
+func TestAuditSkipsAgentsAndEvictsOldestRows(t *testing.T) {
 	var out []Evicted
 	var f *FSM
 	f = New(Options{OnEvict: func(e []Evicted) {
 		if out = append(out, e...); f.View().Revision() >= e[0].Revision {
-			t.Error("there is a view without a row that was not handed over")
+			t.Error("a view was published before OnEvict received its evicted rows, want OnEvict first")
 		}
 	}})
 	r := &replica{t: t, f: f, now: time.Now()}
@@ -299,7 +299,7 @@ func TestAuditOnlyOfPeopleAndBounded(t *testing.T) {
 	for a := range f.View().Audit(0) {
 		n++
 		if a.Detail == "name quiet" {
-			t.Fatal("an agent's own command left an audit row")
+			t.Fatal("an agent's own command left an audit row, want none")
 		}
 	}
 	if n != 1 {
@@ -314,19 +314,19 @@ func TestAuditOnlyOfPeopleAndBounded(t *testing.T) {
 	}
 }
 
-func TestStampsDoNotWrap(t *testing.T) {
+func TestExtremeTimesDoNotOverflowStamps(t *testing.T) {
 	far := time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 	if s := StampOf(far); s < StampOf(time.Now()) {
-		t.Fatalf("the year 9999 is stamped %d, before now", s)
+		t.Fatalf("StampOf(year 9999) = %d, want a time after now", s)
 	}
 	if s := StampOf(time.Date(1, 2, 3, 0, 0, 0, 0, time.UTC)); s > 0 {
-		t.Fatalf("the year 1 is stamped %d, after 1970", s)
+		t.Fatalf("StampOf(year 1) = %d, want a time before 1970", s)
 	}
 }
 
-// TestReplicasAgree applies the same entries to several replicas at different wall-clock times, and compares them after each entry.
+// TestReplicasReachTheSameHash applies the same entries to several replicas at different wall-clock times, and compares them after each entry.
 // Some commands have several errors, because the choice of which error to report is part of the state.
-func TestReplicasAgree(t *testing.T) {
+func TestReplicasReachTheSameHash(t *testing.T) {
 	lead := newReplica(t)
 	others := make([]*FSM, 16)
 	for i := range others {
@@ -343,7 +343,7 @@ func TestReplicasAgree(t *testing.T) {
 		}
 		for i, f := range others {
 			if a, b := lead.f.View().Hash(), f.View().Hash(); a != b {
-				t.Fatalf("revision %d: replica %d has %.8s, the first %.8s", lead.f.View().Revision(), i, b, a)
+				t.Fatalf("revision %d: replica %d has the hash %.8s, want %.8s", lead.f.View().Revision(), i, b, a)
 			}
 		}
 	}
@@ -377,12 +377,11 @@ func TestReplicasAgree(t *testing.T) {
 		apply(lead.item(&FinishOccurrence{OccurrenceID: due, Fence: fence, Node: nodeID(1), Succeeded: true}))
 	}
 	if n := len(lead.f.View().Occurrences("t")); n != 3 {
-		t.Errorf("%d occurrences are kept: this test sees less than it should", n)
+		t.Errorf("%d runs are kept, want 3, so that the test covers eviction", n)
 	}
 }
 
-// TestHourlyState checks that two replicas capture their hourly view at the same revision.
-func TestHourlyState(t *testing.T) {
+func TestReplicasTakeHourlyViewAtTheSameRevision(t *testing.T) {
 	a, b := newReplica(t), newReplica(t)
 	var taken []uint64
 	for i := range 50 {
@@ -393,35 +392,34 @@ func TestHourlyState(t *testing.T) {
 		v, ok := a.f.TakeHourly()
 		w, too := b.f.TakeHourly()
 		if ok != too || ok && (v.Revision() != w.Revision() || v.WholeSum() != w.WholeSum()) {
-			t.Fatalf("after %d commands one has %v at %d, the other %v at %d", i+1, ok, v.Revision(), too, w.Revision())
+			t.Fatalf("TakeHourly after %d commands = %v at revision %d and %v at %d, want the same on both replicas", i+1, ok, v.Revision(), too, w.Revision())
 		}
 		if ok {
 			taken = append(taken, v.Revision())
 		}
 	}
 	if len(taken) < 5 || len(taken) > 7 { // 350 minutes
-		t.Errorf("taken at %v", taken)
+		t.Errorf("hourly views were taken at the revisions %v, want 5 to 7 of them", taken)
 	}
 }
 
-func TestChainSum(t *testing.T) {
+func TestChainSumIsKnownOnlyForRecentRevisions(t *testing.T) {
 	r := newReplica(t)
 	r.do(&RenameCluster{Name: "x"})
 	first := r.f.View()
 	r.do(&RenameCluster{Name: "y"})
 	if got := r.f.ChainSum(1); got == 0 || got != first.ChainSum() || got == r.f.ChainSum(2) || r.f.ChainSum(3) != 0 {
-		t.Errorf("the sums are %x, %x and %x", r.f.ChainSum(1), r.f.ChainSum(2), r.f.ChainSum(3))
+		t.Errorf("ChainSum(1, 2, 3) = %x, %x, %x, want two different sums and 0", r.f.ChainSum(1), r.f.ChainSum(2), r.f.ChainSum(3))
 	}
 	for range len(r.f.sums) {
 		r.do(&RenameCluster{Name: "x"})
 	}
 	if got := r.f.ChainSum(1); got != 0 {
-		t.Errorf("a revision long ago has the sum %x", got)
+		t.Errorf("ChainSum of an old revision = %x, want 0", got)
 	}
 }
 
-// TestKeysOutlastTheMemory retries commands with an Idempotency-Key after the result memory has forgotten them.
-func TestKeysOutlastTheMemory(t *testing.T) {
+func TestIdempotencyKeysOutlastTheResultMemory(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(6)
 	keyed := func(c Command) Item {
@@ -444,43 +442,43 @@ func TestKeysOutlastTheMemory(t *testing.T) {
 	done.Known, refused.Known = r.f.View().Revision()|WithKey, r.f.View().Revision()|WithKey // as the API server sets it
 	for i, again := range r.apply(done, refused) {
 		if want := first[i]; !again.Repeated || again.Revision != want.Revision || again.Code != want.Code || again.Message != want.Message {
-			t.Errorf("repeated: %+v, want %+v", again, want)
+			t.Errorf("result of the retry = %+v, want a repeat of %+v", again, want)
 		}
 	}
 	if name := r.f.View().Cluster().Name; name != "second" {
-		t.Errorf("it was carried out again: the cluster is called %s", name)
+		t.Errorf("the cluster's name after the retry = %s, want second", name)
 	}
 }
 
-func TestTouched(t *testing.T) {
+func TestLastChangeTracksEachGroupOfTables(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&PutTask{Task: Task{Name: "t", Document: "d", Every: 1 << 40, Attempts: 1, Timeout: 1 << 36, CatchUp: 1 << 36}})
 	before := r.f.View()
 	set := r.must(&SetSetting{Key: "door.show_node", Value: "true"}).Revision
 	v := r.f.View()
 	if got := v.LastChange(InSettings); got != set {
-		t.Errorf("settings %d, want %d", got, set)
+		t.Errorf("LastChange(settings) = %d, want %d", got, set)
 	}
 	if got := v.LastChange(InTokens | InTasks); got != before.LastChange(InTokens|InTasks) || got == set {
-		t.Errorf("tokens and tasks %d: they have not changed", got)
+		t.Errorf("LastChange(tokens, tasks) = %d, want it unchanged by a setting", got)
 	}
 	if got := v.LastChange(InTasks | InSettings | InAudit); got != set {
-		t.Errorf("a set of them %d, want %d", got, set)
+		t.Errorf("LastChange(tasks, settings, audit) = %d, want %d", got, set)
 	}
 	if before.LastChange(InSettings) >= set {
-		t.Error("a view has changed")
+		t.Error("LastChange of an older view sees the later command, want the view unchanged")
 	}
 	unset := r.must(&UnsetSetting{Key: "door.show_node"}).Revision
 	if got := r.f.View().LastChange(InSettings); got != unset {
-		t.Errorf("a row that was removed: %d, want %d", got, unset)
+		t.Errorf("LastChange(settings) after UnsetSetting = %d, want %d", got, unset)
 	}
 	run := r.must(&RequestRun{Task: "t"}).Revision
 	if v := r.f.View(); v.LastChange(InOccurrences) != run || v.LastChange(InTasks) == run {
-		t.Errorf("a run at %d: occurrences %d, tasks %d", run, v.LastChange(InOccurrences), v.LastChange(InTasks))
+		t.Errorf("after a run at %d, LastChange is %d for runs and %d for tasks, want only runs changed", run, v.LastChange(InOccurrences), v.LastChange(InTasks))
 	}
 	r.refused(CodeNotFound, &SetSetting{Key: "door.show_node", Value: "true", If: 1 << 40})
 	if v := r.f.View(); v.LastChange(InSettings) != unset || v.LastChange(Everything) != v.Revision() || v.LastChange(InAudit) != v.Revision() {
-		t.Errorf("refused at %d: settings %d, everything %d", v.Revision(), v.LastChange(InSettings), v.LastChange(Everything))
+		t.Errorf("after a rejection at %d, LastChange is %d for settings and %d for everything, want only the audit log changed", v.Revision(), v.LastChange(InSettings), v.LastChange(Everything))
 	}
 	// What happened before a snapshot is forgotten, so everything may have changed.
 	s, err := r.f.Snapshot()
@@ -492,6 +490,6 @@ func TestTouched(t *testing.T) {
 	g := New(Options{})
 	testkit.OK(t, g.Restore(&buf))
 	if v := g.View(); v.LastChange(InTasks) != v.Revision() {
-		t.Errorf("restored: tasks %d, want %d", v.LastChange(InTasks), v.Revision())
+		t.Errorf("LastChange(tasks) after Restore = %d, want %d", v.LastChange(InTasks), v.Revision())
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel5 regenerates the log of feature level 5, to check that commands are still encoded the same way.
-func TestLevel5(t *testing.T) {
+// TestLevel5MatchesItsGoldenLog regenerates the log of feature level 5, to check that commands are still encoded the same way.
+func TestLevel5MatchesItsGoldenLog(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-5"))
 	r.beforeTheCluster()
 	r.levels()

@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel9 continues from the end of the log of level 8.
-func TestLevel9(t *testing.T) {
+// TestLevel9MatchesItsGoldenLog continues from the end of the log of level 8.
+func TestLevel9MatchesItsGoldenLog(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-9"))
 	r.next = 1 << 35 // beyond the commands of level 8
 	r.restore("../level-8/end.snapshot.gz")
@@ -118,7 +118,7 @@ func (r *recorder) userTokens() {
 	r.ok(&RemoveUser{Name: "night"}, &RemoveApplication{Name: "api"}, &RevokeUserToken{ID: "cccc"}, &RevokeUserToken{ID: "cccc"})
 	for _, k := range r.f.View().UserTokens() {
 		if revoked := k.Revoked != 0; revoked != (k.ID != "dddd") {
-			r.t.Errorf("token %s: revoked is %v", k.ID, revoked)
+			r.t.Errorf("user token %s is revoked: %v, want %v", k.ID, revoked, !revoked)
 		}
 	}
 }

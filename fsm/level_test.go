@@ -30,14 +30,14 @@ import (
 //	snapshot FILE                 the state now equals the contents of that file
 //
 // The files of released levels are frozen (see frozen_test.go). -update rewrites only those of the unreleased level. Add
-// new kinds of commands and changed decisions to TestLevel11.
+// new kinds of commands and changed decisions to TestLevel11MatchesItsGoldenLog.
 
 // recorder is a state that records its entries and results in the format of log.golden.
 type recorder struct {
 	*replica
 	dir   string
 	actor Actor
-	said  strings.Builder
+	log   strings.Builder
 	large bool // the state is large, so its rows are hashed only in the final snapshot
 	files map[string][]byte
 }
@@ -53,21 +53,21 @@ func (r *recorder) enter(entry []byte) []Result {
 	testkit.OK(r.t, err)
 	decoded, err := DecodeEntry(entry)
 	testkit.OK(r.t, err)
-	fmt.Fprintf(&r.said, "> %x\n", entry)
+	fmt.Fprintf(&r.log, "> %x\n", entry)
 	for i, res := range results {
 		kind := Kind(binary.BigEndian.Uint16(decoded.Items[i].Command[1:]))
 		line := fmt.Sprintf("< %d %s %s %s", res.Revision, kind, res.Code, res.Message)
 		if strings.Contains(line, "\n") {
-			r.t.Fatalf("a result of several lines: %q", line)
+			r.t.Fatalf("the result is %q, want a single line", line)
 		}
-		r.said.WriteString(strings.TrimRight(line, " ") + "\n")
+		r.log.WriteString(strings.TrimRight(line, " ") + "\n")
 	}
 	v := r.f.View()
-	fmt.Fprintf(&r.said, "= %x", v.chain)
+	fmt.Fprintf(&r.log, "= %x", v.chain)
 	if !r.large {
-		fmt.Fprintf(&r.said, " %s", v.Hash())
+		fmt.Fprintf(&r.log, " %s", v.Hash())
 	}
-	r.said.WriteString("\n")
+	r.log.WriteString("\n")
 	return results
 }
 
@@ -87,7 +87,7 @@ func (r *recorder) ok(commands ...Command) Result {
 	var last Result
 	for _, c := range commands {
 		if last = r.try(c); last.Code != "" {
-			r.t.Errorf("%s: refused: %s", c.kind(), last.Message)
+			r.t.Errorf("%s was rejected with %q, want success", c.kind(), last.Message)
 		}
 	}
 	return last
@@ -97,7 +97,7 @@ func (r *recorder) no(commands ...Command) {
 	r.t.Helper()
 	for _, c := range commands {
 		if res := r.try(c); res.Code == "" {
-			r.t.Errorf("%s: carried out: %+v", c.kind(), c)
+			r.t.Errorf("%s succeeded, want a rejection: %+v", c.kind(), c)
 		}
 	}
 }
@@ -111,10 +111,10 @@ func (r *recorder) restore(file string) {
 	}
 	r.f = New(Options{})
 	if err := r.f.Restore(bytes.NewReader(b)); err != nil {
-		r.t.Fatalf("%s: %v", file, err)
+		r.t.Fatalf("Restore(%s) = %v, want no error", file, err)
 	}
 	r.large = true
-	fmt.Fprintf(&r.said, "restore %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
+	fmt.Fprintf(&r.log, "restore %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
 }
 
 // snapshot saves the current state in r.files.
@@ -127,7 +127,7 @@ func (r *recorder) snapshot(file string) {
 		r.t.Fatal(err)
 	}
 	r.files[file] = b.Bytes()
-	fmt.Fprintf(&r.said, "snapshot %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
+	fmt.Fprintf(&r.log, "snapshot %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
 }
 
 // replay executes the steps of a log.
@@ -151,7 +151,7 @@ func (r *recorder) replay(log string) {
 func (r *recorder) compare() {
 	r.t.Helper()
 	golden, path := r.golden(), filepath.Join(r.dir, "log.golden")
-	want, got := bufio.NewScanner(strings.NewReader(golden)), bufio.NewScanner(strings.NewReader(r.said.String()))
+	want, got := bufio.NewScanner(strings.NewReader(golden)), bufio.NewScanner(strings.NewReader(r.log.String()))
 	want.Buffer(nil, 1<<20)
 	got.Buffer(nil, 1<<20)
 	last := "" // the latest result line
@@ -191,7 +191,7 @@ func (r *recorder) keep() {
 	if r.t.Failed() {
 		return
 	}
-	writeGolden(r.t, filepath.Join(r.dir, "log.golden"), []byte(r.said.String()))
+	writeGolden(r.t, filepath.Join(r.dir, "log.golden"), []byte(r.log.String()))
 	for file, b := range r.files {
 		var packed bytes.Buffer
 		w, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)
@@ -217,11 +217,11 @@ func unzipped(t *testing.T, path string) []byte {
 	return b
 }
 
-// TestReleasedLogs applies the logs of all levels and compares each result and each hash.
-func TestReleasedLogs(t *testing.T) {
+// TestReplayedGoldenLogsGiveTheSameResults applies the logs of all levels and compares each result and each hash.
+func TestReplayedGoldenLogsGiveTheSameResults(t *testing.T) {
 	dirs, err := filepath.Glob(filepath.Join("testdata", "level-*", "log.golden"))
 	if err != nil || len(dirs) == 0 {
-		t.Fatalf("no logs: %v", err)
+		t.Fatalf("found no golden logs (%v), want some", err)
 	}
 	for _, dir := range dirs {
 		r := newRecorder(t, filepath.Dir(dir))
@@ -230,8 +230,7 @@ func TestReleasedLogs(t *testing.T) {
 	}
 }
 
-// TestReleasedLogsHaveEveryKind checks that the logs contain a successful and a rejected command of every kind.
-func TestReleasedLogsHaveEveryKind(t *testing.T) {
+func TestGoldenLogsAcceptAndRejectEveryCommandKind(t *testing.T) {
 	seen := map[string]bool{}
 	for level := 5; level <= FeatureLevel; level++ { // the log of level 5 covers the earlier levels
 		r := &recorder{replica: &replica{t: t}, dir: filepath.Join("testdata", fmt.Sprint("level-", level))}
@@ -242,9 +241,9 @@ func TestReleasedLogsHaveEveryKind(t *testing.T) {
 		}
 	}
 	for k := range registry {
-		for refused, what := range map[bool]string{false: "carried out", true: "refused"} {
+		for refused, what := range map[bool]string{false: "successful", true: "rejected"} {
 			if !seen[fmt.Sprint(k.String(), refused)] {
-				t.Errorf("%s: the log of level %d has none that was %s", k, max(k.Level(), 5), what)
+				t.Errorf("%s: the log of level %d lacks a %s command of this kind", k, max(k.Level(), 5), what)
 			}
 		}
 	}

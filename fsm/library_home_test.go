@@ -35,7 +35,7 @@ func (r *recorder) homes() {
 		"eu/Sales.qvw": "", "cache/a.db": "", "all/.usher-directory": "",
 	} {
 		if got := r.f.View().DocumentOf(l, file); got != want {
-			r.t.Errorf("%s belongs to %q, want %q", file, got, want)
+			r.t.Errorf("DocumentOf(%s) = %q, want %q", file, got, want)
 		}
 	}
 
@@ -48,7 +48,7 @@ func (r *recorder) homes() {
 		r.ok(&PublishOpen{*staged(atA, "shop.db"), []string{"shop.db"}})
 	}
 	if all := r.f.View().File(l, "shop.db").Versions(); len(all) != 4 || !all[0].Open || all[3].Revision != closed {
-		r.t.Errorf("the last closed version is not kept: %+v", all)
+		r.t.Errorf("Versions() = %+v, want four, with the last closed version kept", all)
 	}
 
 	delayed := &ReleaseHome{atA}
@@ -57,7 +57,7 @@ func (r *recorder) homes() {
 	r.no(delayed, &ClaimHome{atB}, &ReleaseHome{atB}, &HandOverHome{atB, a}, &LoseHomes{b, l})
 	r.ok(&HandOverHome{atA, b}, &LoseHomes{b, l})
 	if h := r.f.View().Home(l, "shop"); !h.IsAt(a) || h.Next != "" {
-		r.t.Errorf("after the next home was lost: %+v", h)
+		r.t.Errorf("Home() after the next home was lost = %+v, want the old home and no next one", h)
 	}
 	r.ok(&HandOverHome{atA, b}, &ReleaseHome{atA})
 	r.ok(staged(atB, "shop.db"))
@@ -66,10 +66,10 @@ func (r *recorder) homes() {
 	r.no(late, &PublishOpen{*late, []string{"shop.db"}})
 	r.ok(&ClaimHome{atA})
 	if got := r.f.View().OneWriter(l).Takeovers; len(got) != 1 || got[0].From != r.f.View().Node(b).Name {
-		r.t.Errorf("takeovers: %+v", got)
+		r.t.Errorf("Takeovers = %+v, want one from the lost node", got)
 	}
 	if r.ok(&spec); len(r.f.View().Homes()) > 0 {
-		r.t.Error("a home outlives the patterns")
+		r.t.Error("Homes() is not empty after the one-writer patterns were removed, want no homes")
 	}
 	atA.Fence = 0
 	r.ok(&PutOneWriterLibrary{spec, []string{"*.db"}}, &ClaimHome{atA})

@@ -14,6 +14,6 @@ func (r *recorder) archivedLogs() {
 		r.ok(&StageFiles{Node: n, Publication: p.ID, Library: l, Changes: []FileChange{c}}, &PublishFound{Node: n, Library: l, Publication: p})
 	}
 	if v := r.f.View(); len(v.File(l, "a").Versions()) != 1 || v.File(l, "b") != nil || v.ArchivedLogs().Rows != 1 {
-		r.t.Errorf("the archive keeps past versions: %+v", v.ArchivedLogs())
+		r.t.Errorf("log archive = %+v, want one row and no past versions", v.ArchivedLogs())
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-func TestVersionsArePacked(t *testing.T) {
+func TestFileVersionsSurvivePacking(t *testing.T) {
 	all := []Version{
 		{Revision: 9, Executable: true, Content: Content{1, 2}, Size: 1 << 40, Changed: -5, At: 7, By: "token:abcd", Fence: 3, Disks: []uint64{4, 1 << 30}, Was: 6},
 		{Revision: 8, Deleted: true, At: 6, By: "local:root"},
@@ -26,34 +26,34 @@ func TestVersionsArePacked(t *testing.T) {
 	}
 	f := &File{Packed: packVersions(all)}
 	if diff := cmp.Diff(all, f.Versions()); diff != "" {
-		t.Error(diff)
+		t.Errorf("Versions() (-want +got):\n%s", diff)
 	}
 	if v, there := f.Present(); !there || v.Revision != 9 {
-		t.Errorf("%+v, %v", v, there)
+		t.Errorf("Present() = %+v, %v, want revision 9", v, there)
 	}
 }
 
-func TestKeptVersions(t *testing.T) {
+func TestRetentionKeepsNewestAndDailyVersions(t *testing.T) {
 	at := func(day, hour int) Version {
 		return Version{At: StampOf(time.Date(2026, 3, day, hour, 0, 0, 0, time.UTC))}
 	}
 	all := []Version{at(9, 5), at(9, 4), at(9, 3), at(9, 2), at(8, 9), at(8, 8), at(6, 1), at(5, 3), at(5, 2), at(4, 1)}
 	want := []Version{at(9, 5), at(9, 4), at(9, 3), at(8, 9), at(6, 1), at(5, 3)}
 	if diff := cmp.Diff(want, retainedVersions(all)); diff != "" {
-		t.Error(diff)
+		t.Errorf("retainedVersions (-want +got):\n%s", diff)
 	}
 }
 
-func TestFoldPath(t *testing.T) {
+func TestFoldPathIgnoresCaseButNotAccents(t *testing.T) {
 	for _, same := range [][]string{{"Sales/EU.qvw", "sales/eu.QVW"}, {"Straße", "STRAßE"}, {"ÄÖÜ", "äöü"}, {"Σας", "ΣΑΣ"}, {"K", "k", "\u212a"}} {
 		for _, s := range same {
 			if FoldPath(s) != FoldPath(same[0]) {
-				t.Errorf("%q and %q are two", s, same[0])
+				t.Errorf("FoldPath(%q) differs from FoldPath(%q), want them equal", s, same[0])
 			}
 		}
 	}
 	if FoldPath("a") == FoldPath("ä") {
-		t.Error("a is ä")
+		t.Error("FoldPath(a) equals FoldPath(ä), want them different")
 	}
 	for r := rune(0); r < 0x600; r++ { // a range that new Unicode versions no longer change
 		least := r
@@ -61,13 +61,12 @@ func TestFoldPath(t *testing.T) {
 			least = min(least, o)
 		}
 		if fold(r) != least {
-			t.Errorf("%U stands for %U, want %U", r, fold(r), least)
+			t.Errorf("fold(%U) = %U, want %U", r, fold(r), least)
 		}
 	}
 }
 
-// TestPublications compares the state with a map after many random publications.
-func TestPublications(t *testing.T) {
+func TestRandomPublicationsMatchAModel(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		r := newReplica(t).init()
@@ -99,7 +98,7 @@ func TestPublications(t *testing.T) {
 			r.must(&StageFiles{Node: nodeID(1), Publication: id, Library: l, Changes: changes})
 			res := r.do(&PublishFiles{Library: "l", Publication: Publication{ID: id, Files: len(changes), Disks: []uint64{disk}}})
 			if possible := fitsAnyDisk(next); possible != (res.Code == "") {
-				t.Fatalf("seed %d, %d: %v to %v: %q, and it is possible: %v", seed, i, model, next, res.Message, possible)
+				t.Fatalf("seed %d, step %d: publishing %v to %v returned %q, want success: %v", seed, i, model, next, res.Message, possible)
 			}
 			if res.Code == "" {
 				model = next
@@ -115,7 +114,7 @@ func TestPublications(t *testing.T) {
 			}
 			row := r.f.View().Library("l")
 			if !maps.Equal(got, model) || row.Files != len(model) || row.Bytes != bytes {
-				t.Fatalf("seed %d, %d: %v (%d files, %d bytes), want %v", seed, i, got, row.Files, row.Bytes, model)
+				t.Fatalf("seed %d, step %d: the library has %v (%d files, %d bytes), want %v", seed, i, got, row.Files, row.Bytes, model)
 			}
 		}
 	}
@@ -162,12 +161,11 @@ func manyFiles(t testing.TB, files int) *FSM {
 	return f
 }
 
-// TestManyFiles checks that FilesSince finds the latest changes in a large library.
-func TestManyFiles(t *testing.T) {
+func TestFilesSinceFindsLatestChangesInALargeLibrary(t *testing.T) {
 	files := testtier.Size(MaxFiles/100, MaxFiles)
 	latest := slices.Collect(manyFiles(t, files).View().FilesSince(5, uint64((files-3)*6+10)))
 	if len(latest) != 2 {
-		t.Errorf("%d files are newer, want 2", len(latest))
+		t.Errorf("FilesSince returned %d files, want 2", len(latest))
 	}
 }
 
@@ -205,7 +203,7 @@ func FuzzCarrierWarnings(f *testing.F) {
 		got := c.Warnings()
 		if len(c.Problem) > maxProblemBytes || !utf8.ValidString(c.Problem) || c.Stopped() != "" ||
 			len(got) != 3 || got[0].Code != "first" || got[2] != (CarrierWarning{"third", "short"}) {
-			t.Errorf("%q is read as %q", c.Problem, got)
+			t.Errorf("Warnings() of %q = %q, want the three packed warnings in valid, bounded text", c.Problem, got)
 		}
 	})
 }

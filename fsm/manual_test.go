@@ -11,9 +11,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestManual checks that the generated parts of the manual are current. -update rewrites them.
-func TestManual(t *testing.T) {
-	const begin, end = "<!-- generated: go test ./fsm -run TestManual -update -->\n", "<!-- end -->"
+// TestManualIsUpToDate checks that the generated parts of the manual are current. -update rewrites them.
+func TestManualIsUpToDate(t *testing.T) {
+	const begin, end = "<!-- generated: go test ./fsm -run TestManualIsUpToDate -update -->\n", "<!-- end -->"
 	for page, want := range map[string]string{"../docs/dev/state.md": tablesReference(), "../docs/settings.md": settingsReference(t)} {
 		b, err := os.ReadFile(page)
 		testkit.OK(t, err)
@@ -25,7 +25,7 @@ func TestManual(t *testing.T) {
 		if testkit.Updating() {
 			writeGolden(t, page, []byte(before+begin+want+end+after))
 		} else if got != want {
-			t.Errorf("%s is out of date; run: go test ./fsm -run TestManual -update", page)
+			t.Errorf("%s is out of date; run: go test ./fsm -run TestManualIsUpToDate -update", page)
 		}
 	}
 }

@@ -17,7 +17,7 @@ func (r *replica) joinToken(id string, change ...func(*CreateJoinToken)) {
 	r.must(c)
 }
 
-func TestJoinTokenLetsInAsOftenAsItSays(t *testing.T) {
+func TestJoinTokenAdmitsOnlyItsNumberOfNodes(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("once")
 	r.must(&AdmitNode{TokenID: "once", Node: node(2)})
@@ -34,7 +34,7 @@ func TestJoinTokenLetsInAsOftenAsItSays(t *testing.T) {
 	r.refused(CodeExhausted, &AdmitNode{TokenID: "once", Node: node(5)})
 }
 
-func TestJoinTokenThatIsOver(t *testing.T) {
+func TestUnknownRevokedOrExpiredJoinTokenIsRejected(t *testing.T) {
 	r := newReplica(t).init()
 	r.refused(CodeNotFound, &AdmitNode{TokenID: "unknown", Node: node(2)})
 	r.joinToken("revoked", func(c *CreateJoinToken) { c.Uses = 2 })
@@ -47,7 +47,7 @@ func TestJoinTokenThatIsOver(t *testing.T) {
 	r.refused(CodeExpired, &AdmitNode{TokenID: "expires", Node: node(3)})
 }
 
-func TestAdmissionRefuses(t *testing.T) {
+func TestAdmitNodeRejectsDuplicatesUnlessItReplaces(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("many", func(c *CreateJoinToken) { c.Uses = 9 })
 	as := func(i int, change func(*Node)) *AdmitNode {
@@ -68,11 +68,11 @@ func TestAdmissionRefuses(t *testing.T) {
 	r.must(heir)
 	v := r.f.View()
 	if v.Node(nodeID(1)) != nil || !v.Removed(nodeID(1)) || v.Node(nodeID(4)) == nil {
-		t.Error("the node was not replaced")
+		t.Error("AdmitNode with a replacing token kept the old node or lacks the new one, want it replaced")
 	}
 }
 
-func TestFeatureLevelWaitsForTheLastServer(t *testing.T) {
+func TestFeatureLevelWaitsForTheLastNode(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("many", func(c *CreateJoinToken) { c.Uses = 9 })
 	const next = FeatureLevel + 1
@@ -87,11 +87,11 @@ func TestFeatureLevelWaitsForTheLastServer(t *testing.T) {
 	r.must(&ReportNode{ID: nodeID(2), Addr: "10.0.0.2:1", FeatureLevel: next, Boot: 1, Nonce: []byte{1}})
 	r.must(&RaiseFeatureLevel{To: next})
 	if got := r.f.View().Cluster().FeatureLevel; got != next {
-		t.Errorf("feature level %d", got)
+		t.Errorf("FeatureLevel = %d, want %d", got, next)
 	}
 }
 
-func TestOlderStartIsRefused(t *testing.T) {
+func TestReportFromAnEarlierBootIsRejected(t *testing.T) {
 	r := newReplica(t).init()
 	report := func(boot uint64, nonce string) *ReportNode {
 		return &ReportNode{ID: nodeID(1), Addr: "10.0.0.1:1", FeatureLevel: 1, Boot: boot, Nonce: []byte(nonce)}
@@ -103,8 +103,7 @@ func TestOlderStartIsRefused(t *testing.T) {
 	r.must(report(6, "b"))
 }
 
-// TestRemovedMachineWithItsOldToken checks that a machine cannot reuse its join token and key to join under another ID.
-func TestRemovedMachineWithItsOldToken(t *testing.T) {
+func TestMachineCannotReuseItsTokenUnderAnotherID(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("once")
 	r.must(&AdmitNode{TokenID: "once", Node: node(2)})
@@ -124,9 +123,9 @@ func TestRemovedMachineWithItsOldToken(t *testing.T) {
 	r.refused(CodeExhausted, &AdmitNode{TokenID: "twice", Node: again})
 }
 
-// TestDrainEnds checks that a node enters the requested state when it reports the end of its drain, unless a newer drain has
+// TestEndedDrainSetsTheRequestedState checks that a node enters the requested state when it reports the end of its drain, unless a newer drain has
 // replaced it.
-func TestDrainEnds(t *testing.T) {
+func TestEndedDrainSetsTheRequestedState(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("many", func(c *CreateJoinToken) { c.Uses = 9 })
 	r.must(&AdmitNode{TokenID: "many", Node: node(2)})
@@ -135,7 +134,7 @@ func TestDrainEnds(t *testing.T) {
 	begun := r.must(drain).Revision
 	n, d := r.f.View().Node(id), r.f.View().Drain(id)
 	if n.State != peer.StateDraining || n.StateUntil == 0 || n.StateReason != "new disk" || d == nil || d.Created != begun || d.Then != peer.StateStandby {
-		t.Fatalf("node %+v, drain %+v", n, d)
+		t.Fatalf("after DrainNode: node %+v, drain %+v; want it draining with a deadline and a reason, then standby", n, d)
 	}
 	r.refused(CodeConflict, &EndDrain{ID: id, Drain: begun - 1})
 	r.refused(CodeNotFound, &EndDrain{ID: nodeID(9), Drain: begun})
@@ -144,13 +143,12 @@ func TestDrainEnds(t *testing.T) {
 	r.must(&EndDrain{ID: id, Drain: again})
 	n = r.f.View().Node(id)
 	if n.State != peer.StateStandby || n.StateUntil != 0 || n.StateReason != "new disk" || r.f.View().Drain(id) != nil {
-		t.Errorf("after it: %+v", n)
+		t.Errorf("node after EndDrain = %+v, want standby with its reason, and no drain", n)
 	}
 	r.refused(CodeConflict, &EndDrain{ID: id, Drain: again})
 }
 
-// TestDrainIsTakenBack checks that setting a node's state, or removing the node, deletes its Drain row.
-func TestDrainIsTakenBack(t *testing.T) {
+func TestStateChangeOrRemovalCancelsADrain(t *testing.T) {
 	for name, c := range map[string]Command{
 		"activate":        &SetNodeState{ID: nodeID(2), State: peer.StateActive},
 		"drain for good":  &SetNodeState{ID: nodeID(2), State: peer.StateDraining},
@@ -163,17 +161,16 @@ func TestDrainIsTakenBack(t *testing.T) {
 			begun := r.must(&DrainNode{ID: nodeID(2), Then: peer.StateStandby}).Revision
 			r.must(c)
 			if d := r.f.View().Drain(nodeID(2)); d != nil {
-				t.Errorf("left: %+v", d)
+				t.Errorf("Drain() = %+v, want none", d)
 			}
 			if res := r.do(&EndDrain{ID: nodeID(2), Drain: begun}); res.Code != CodeConflict && res.Code != CodeRemoved {
-				t.Errorf("the node's word is taken: %+v", res)
+				t.Errorf("EndDrain of a canceled drain = %+v, want a rejection", res)
 			}
 		})
 	}
 }
 
-// TestDrainRefused checks that a rejected drain changes nothing.
-func TestDrainRefused(t *testing.T) {
+func TestRejectedDrainChangesNothing(t *testing.T) {
 	r := newReplica(t).init()
 	for _, then := range []peer.State{"", peer.StateActive, peer.StateDraining, "gone"} {
 		r.refused(CodeInvalid, &DrainNode{ID: nodeID(1), Then: then})
@@ -182,39 +179,38 @@ func TestDrainRefused(t *testing.T) {
 	r.refused(CodeConflict, &DrainNode{ID: nodeID(1), If: 999, Then: peer.StateStandby})
 	r.refused(CodeInvalid, &DrainNode{ID: nodeID(1), Then: peer.StateStandby, Reason: string(bytes.Repeat([]byte("x"), 5*MaxNameBytes))})
 	if v := r.f.View(); v.Drain(nodeID(1)) != nil || v.Node(nodeID(1)).State != peer.StateActive {
-		t.Error("something is left")
+		t.Error("rejected drains changed the node, want it active and without a drain")
 	}
 }
 
-// TestDrainsAreGated checks that the drain commands require feature level 2, so that older versions never have to store Drain rows.
-func TestDrainsAreGated(t *testing.T) {
+// Older versions must never have to store Drain rows.
+func TestDrainCommandsRequireLevel2(t *testing.T) {
 	for _, c := range []Command{&DrainNode{}, &EndDrain{}} {
 		if got := c.kind().Level(); got != 2 {
-			t.Errorf("%s: level %d", c.kind(), got)
+			t.Errorf("%s needs level %d, want 2", c.kind(), got)
 		}
 	}
 	r := newReplica(t).init()
 	r.must(&SetNodeState{ID: nodeID(1), State: peer.StateDraining})
 	if n := r.f.View().Rows()[tableDrains]; n != 0 {
-		t.Errorf("a plain drain has %d rows", n)
+		t.Errorf("SetNodeState(draining) stored %d drain rows, want 0", n)
 	}
 }
 
-// TestEngineWishes checks that an engine's row exists only while it differs from the defaults, and is deleted with its node.
-func TestEngineWishes(t *testing.T) {
+func TestEngineStateIsStoredAndRemovedWithItsNode(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})
 	id := peer.MakeEngineID(nodeID(2), "builtin")
 	if w := r.f.View().EngineWish(id); w.State != peer.StateActive || w.Weight != 100 || w.Modified != 0 {
-		t.Errorf("at first %+v", w)
+		t.Errorf("initial EngineWish() = %+v, want active with weight 100 and no row", w)
 	}
 	r.must(&SetEngine{ID: id, State: peer.StateDraining, Reason: "upgrade"})
 	r.must(&SetEngine{ID: id, Weight: 7})
 	if w := r.f.View().EngineWish(id); w.State != peer.StateDraining || w.Weight != 7 || w.Reason != "upgrade" {
-		t.Errorf("drained %+v", w)
+		t.Errorf("EngineWish() = %+v, want draining with its reason and weight 7", w)
 	}
 	r.must(&RemoveNode{ID: nodeID(2)})
 	if n := len(r.f.View().EngineWishes()); n != 0 {
-		t.Errorf("%d rows outlive their node", n)
+		t.Errorf("%d engine rows remain after RemoveNode, want 0", n)
 	}
 }

@@ -11,9 +11,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestOccurrenceComparesAndSets sends stale commands from two nodes and a deposed leader. Only the current claim may change an
-// attempt.
-func TestOccurrenceComparesAndSets(t *testing.T) {
+// The test sends stale commands from two nodes and from a deposed leader.
+func TestOnlyTheCurrentClaimMayChangeARun(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})
 	r.must(&PutTask{Task: Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 2, Timeout: time.Minute, CatchUp: time.Minute}})
@@ -61,12 +60,12 @@ func TestOccurrenceComparesAndSets(t *testing.T) {
 	r.refused(CodeConflict, claim(1, 1))
 	r.refused(CodeConflict, &SkipOccurrence{OccurrenceID: due, State: OccurrenceMissed})
 	if o := r.f.View().Occurrence(due); o.State != OccurrenceSucceeded || o.Attempt != 2 || len(o.History) != 1 {
-		t.Errorf("%+v: want success at the second attempt", o)
+		t.Errorf("run = %+v, want success at the second attempt", o)
 	}
 }
 
-// TestLostBeforeTheStart checks that claims lost before they start do not count as attempts, up to a limit.
-func TestLostBeforeTheStart(t *testing.T) {
+// There is still a limit on such claims.
+func TestUnstartedClaimsDoNotCountAsAttempts(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("t", "external"))
 	r.must(&RequestRun{Task: "t"})
@@ -76,16 +75,16 @@ func TestLostBeforeTheStart(t *testing.T) {
 		r.must(&LoseOccurrence{OccurrenceID: id, Fence: fence, Reason: "it never started"})
 		if o := r.f.View().Occurrence(id); o.State != OccurrencePending {
 			if o.State != OccurrenceLost || n != 1+maxUnstarted {
-				t.Errorf("%s after %d claims", o.State, n)
+				t.Errorf("the run is %s after %d claims, want lost after %d", o.State, n, 1+maxUnstarted)
 			}
 			return
 		}
 	}
 }
 
-// TestCancel checks that a canceled run ends immediately if it has not started, and otherwise when its node stops it. Neither is
+// TestCanceledRunEndsAndIsNotRetried checks that a canceled run ends immediately if it has not started, and otherwise when its node stops it. Neither is
 // retried.
-func TestCancel(t *testing.T) {
+func TestCanceledRunEndsAndIsNotRetried(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&PutTask{Task: Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Overlap: OverlapAllow}})
 	r.now = r.now.Add(10 * time.Second)
@@ -104,7 +103,7 @@ func TestCancel(t *testing.T) {
 	is := func(id OccurrenceID, want OccurrenceState, why string) {
 		t.Helper()
 		if o := r.f.View().Occurrence(id); o.State != want || o.Cancel != why {
-			t.Errorf("%s, cancelled %q; want %s, %q", o.State, o.Cancel, want, why)
+			t.Errorf("the run is %s with the cancel reason %q, want %s and %q", o.State, o.Cancel, want, why)
 		}
 	}
 	r.refused(CodeConflict, &CancelOccurrence{OccurrenceID: done})
@@ -123,8 +122,8 @@ func TestCancel(t *testing.T) {
 	is(lost, OccurrenceCancelled, "enough")
 }
 
-// TestOverlapAllow checks that up to MaxOverlap occurrences run at a time.
-func TestOverlapAllow(t *testing.T) {
+// TestOverlappingRunsAreLimited checks that up to MaxOverlap occurrences run at a time.
+func TestOverlappingRunsAreLimited(t *testing.T) {
 	r := newReplica(t).init()
 	task := Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Overlap: OverlapAllow}
 	r.must(&PutTask{Task: task})
@@ -143,8 +142,7 @@ func TestOverlapAllow(t *testing.T) {
 	r.refused(CodeInvalid, &PutTask{Task: task})
 }
 
-// TestRunsFoundByIndexes checks index lookups against a scan of all occurrences.
-func TestRunsFoundByIndexes(t *testing.T) {
+func TestRunIndexesAgreeWithAFullScan(t *testing.T) {
 	f := New(Options{})
 	txn := f.db.Txn(true)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -168,43 +166,43 @@ func TestRunsFoundByIndexes(t *testing.T) {
 		back := slices.Collect(v.LatestOccurrences(name))
 		slices.Reverse(back)
 		if !slices.Equal(all, back) || v.LastOccurrence(name) != all[len(all)-1] {
-			t.Errorf("%s: %d occurrences forwards, %d backwards", name, len(all), len(back))
+			t.Errorf("task %s has %d runs forward and %d backward, want the same runs", name, len(all), len(back))
 		}
 		runs := slices.DeleteFunc(all, func(o *Occurrence) bool {
 			return !o.State.Terminal() || o.State == OccurrenceSkipped || o.State == OccurrenceCancelled
 		})
 		last := runs[len(runs)-1]
 		if v.LastRun(name) != last {
-			t.Errorf("%s: the last run is %+v, not %+v", name, v.LastRun(name), last)
+			t.Errorf("LastRun(%s) = %+v, want %+v", name, v.LastRun(name), last)
 		}
 		if last.State != OccurrenceSucceeded && name != "gone" {
 			failed = append(failed, last)
 		}
 	}
 	if got := v.FailedRuns(); !slices.Equal(got, failed) || len(got) == 0 {
-		t.Errorf("%d failed runs, not %d", len(got), len(failed))
+		t.Errorf("FailedRuns() returned %d runs, want the %d of the scan", len(got), len(failed))
 	}
 	n := 0
 	for o := range v.EndedSince(Stamp(30).Time()) {
 		if n++; o.Ended < 30 {
-			t.Errorf("one ended at %d", o.Ended)
+			t.Errorf("EndedSince(30) returned a run that ended at %d, want 30 or later", o.Ended)
 		}
 	}
 	if want := len(slices.DeleteFunc(all[*Occurrence](v.txn, tableOccurrences), func(o *Occurrence) bool { return o.Ended < 30 })); n != want {
-		t.Errorf("%d have ended since, not %d", n, want)
+		t.Errorf("EndedSince(30) returned %d runs, want %d", n, want)
 	}
 }
 
-// TestTasksAreThoseOfTheView checks that the cached task list equals the table, regardless of which views were read before and how
+// TestCachedTaskListEqualsTheTable checks that the cached task list equals the table, regardless of which views were read before and how
 // much has changed.
-func TestTasksAreThoseOfTheView(t *testing.T) {
+func TestCachedTaskListEqualsTheTable(t *testing.T) {
 	r, random := newReplica(t).init(), rand.New(rand.NewPCG(3, 4))
 	var views []View
 	check := func(v View) {
 		t.Helper()
 		got := v.Tasks()
 		if want := all[*Task](v.txn, tableTasks); !slices.Equal(got, want) {
-			t.Fatalf("revision %d: %d tasks that are not the %d of the tree", v.Revision(), len(got), len(want))
+			t.Fatalf("revision %d: Tasks() returned %d tasks, want the table's %d", v.Revision(), len(got), len(want))
 		}
 		clear(got) // the caller may modify the slice
 	}

@@ -37,21 +37,21 @@ func TestSeatsAgreeWithTheOracle(t *testing.T) {
 			continue
 		}
 		h = shrink(from, h)
-		t.Fatalf("seed %d: %s\nall that it takes:\n%s", seed, difference(from, h, nil), formatHistory(h))
+		t.Fatalf("seed %d: %s\nshortest history that fails:\n%s", seed, difference(from, h, nil), formatHistory(h))
 	}
 	for _, what := range []string{
 		"take named", "take document", "take session", "take usage", "take needs none", "take refused", "renew usage", "renew refused",
 		"assign done", "assign refused", "release done", "release refused", "delete done", "leave done", "unused done",
 	} {
 		if n > 100 && seen[what] < n/100 {
-			t.Errorf("%q was seen %d times in %d histories: they try too little", what, seen[what], n)
+			t.Errorf("the outcome %q occurred %d times in %d histories, want at least once per 100", what, seen[what], n)
 		}
 	}
 }
 
 // difference replays a history and describes the first difference from the oracle, or returns "". It counts the outcomes in seen.
 func difference(from *replica, h seatoracle.History, seen map[string]int) string {
-	on := from.stage()
+	on := from.newHistoryPlayer()
 	past := make(seatoracle.History, 0, len(h))
 	before := map[string]int{}
 	for i, e := range h {
@@ -81,25 +81,25 @@ func difference(from *replica, h seatoracle.History, seen map[string]int) string
 	return ""
 }
 
-// stage is a private copy of a replica's state on which a history is replayed. It uses a single transaction, like the commands of
+// historyPlayer is a private copy of a replica's state on which a history is replayed. It uses a single transaction, like the commands of
 // one entry. Encoding, committing and publishing each command would take twice as long, and other tests cover that.
-type stage struct {
+type historyPlayer struct {
 	f     *FSM
 	txn   *memdb.Txn
 	next  uint64
 	began time.Time
 }
 
-func (r *replica) stage() *stage {
+func (r *replica) newHistoryPlayer() *historyPlayer {
 	f := &FSM{db: r.f.db.Snapshot(), mem: r.f.mem.clone(), rev: r.f.rev, now: r.f.now}
 	f.mem.reindex(f.rev)
-	return &stage{f: f, txn: f.db.Txn(true), next: r.next, began: r.now}
+	return &historyPlayer{f: f, txn: f.db.Txn(true), next: r.next, began: r.now}
 }
 
-func (s *stage) view() View { return View{txn: s.txn, rev: s.f.rev, now: s.f.now} }
+func (s *historyPlayer) view() View { return View{txn: s.txn, rev: s.f.rev, now: s.f.now} }
 
 // applyAsAgent applies a command as an agent, so that it is not audited.
-func (s *stage) applyAsAgent(c Command) Result {
+func (s *historyPlayer) applyAsAgent(c Command) Result {
 	it := Item{Known: s.f.rev, Actor: Actor{Kind: ActorNode, ID: string(nodeID(1))}}
 	s.next++
 	binary.BigEndian.PutUint64(it.ID[:], s.next)
@@ -108,7 +108,7 @@ func (s *stage) applyAsAgent(c Command) Result {
 }
 
 // answer applies an event and returns its result in the oracle's terms.
-func (s *stage) answer(e seatoracle.Event) string {
+func (s *historyPlayer) answer(e seatoracle.Event) string {
 	var c Command
 	session := sessionID(e.Session)
 	switch e.Do {
@@ -141,7 +141,7 @@ func (s *stage) answer(e seatoracle.Event) string {
 	return seatoracle.Needless
 }
 
-func (s *stage) set(e seatoracle.Event) string {
+func (s *historyPlayer) set(e seatoracle.Event) string {
 	for _, c := range []*SetSetting{
 		{Key: "license.assign", Value: e.Bind},
 		{Key: "license.one_machine", Value: fmt.Sprint(e.OneMachine)},
@@ -154,7 +154,7 @@ func (s *stage) set(e seatoracle.Event) string {
 	return seatoracle.Done
 }
 
-func (s *stage) applied(e seatoracle.Event) string {
+func (s *historyPlayer) applied(e seatoracle.Event) string {
 	stamp := func(d time.Duration) Stamp {
 		if d == 0 {
 			return 0

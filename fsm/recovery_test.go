@@ -16,7 +16,7 @@ func (r *replica) joined(i int) {
 	r.must(&AdmitNode{TokenID: "join", Node: n, Wraps: []KeyWrap{{1, Wrap{Node: n.ID, Sealed: []byte("w")}}}})
 }
 
-func TestSurvive(t *testing.T) {
+func TestRecoverAloneKeepsStateAndRemovesOtherNodes(t *testing.T) {
 	r := newReplica(t).init()
 	r.joined(2)
 	r.joined(3)
@@ -26,41 +26,41 @@ func TestSurvive(t *testing.T) {
 
 	gone, err := r.f.RecoverAlone(nodeID(2), StampOf(r.now), Actor{Kind: ActorLocal, ID: "root"})
 	if err != nil || len(gone) != 2 {
-		t.Fatal(gone, err)
+		t.Fatalf("RecoverAlone() = %v, %v, want two removed nodes", gone, err)
 	}
 	v := r.f.View()
 	if v.Revision() != before+SkippedRevisions || v.Hash() == hash {
-		t.Errorf("revision %d after %d", v.Revision(), before)
+		t.Errorf("revision after RecoverAlone = %d, want %d plus SkippedRevisions, and a new hash", v.Revision(), before)
 	}
 	if len(v.Nodes()) != 1 || v.Node(nodeID(2)) == nil || !v.Removed(nodeID(1)) || !v.Removed(nodeID(3)) {
-		t.Errorf("members: %v", v.Nodes())
+		t.Errorf("Nodes() = %v, want only the survivor, with the others marked as removed", v.Nodes())
 	}
 	if d := cmp.Diff([]Wrap{{Node: nodeID(2), Sealed: []byte("w")}}, v.DataKeys()[0].Wraps); d != "" {
-		t.Error(d)
+		t.Errorf("wraps of the data key (-want +got):\n%s", d)
 	}
 	if !DoorShowNode.In(v) {
-		t.Error("a setting is lost")
+		t.Error("door.show_node is false after RecoverAlone, want it kept")
 	}
 	var last *Audit
 	for row := range v.Audit(0) {
 		last = row
 	}
 	if last == nil || last.Action != "cluster.recover" || last.Actor != "local:root" {
-		t.Errorf("audit: %+v", last)
+		t.Errorf("last audit row = %+v, want cluster.recover by local:root", last)
 	}
 	// A command that was in flight before the recovery must not be applied now.
 	if res := r.apply(old)[0]; res.Code != CodeExpired {
-		t.Errorf("a command from before: %+v", res)
+		t.Errorf("result of a command from before the recovery = %+v, want CodeExpired", res)
 	}
 	r.must(&SetSetting{Key: "session.scope", Value: "document"})
-	same(t, r.f, restored(t, r.f))
+	checkSameState(t, r.f, restored(t, r.f))
 	if _, err := r.f.RecoverAlone(nodeID(7), 0, Actor{}); err == nil {
-		t.Error("a stranger survived")
+		t.Error("RecoverAlone of a node that is not a member succeeded, want an error")
 	}
-	same(t, r.f, restored(t, r.f))
+	checkSameState(t, r.f, restored(t, r.f))
 }
 
-func TestRefound(t *testing.T) {
+func TestMoveToNewClusterKeepsConfigurationAndReplacesIdentity(t *testing.T) {
 	r := newReplica(t).init()
 	r.joined(2)
 	r.must(&RemoveNode{ID: nodeID(2)})
@@ -84,7 +84,7 @@ func TestRefound(t *testing.T) {
 	testkit.OK(t, r.f.MoveToNewCluster(first, StampOf(r.now), Actor{Kind: ActorLocal, ID: "root"}))
 	v := r.f.View()
 	if c := v.Cluster(); c.UUID != "other" || c.Name != "again" || string(c.Roots[0]) != "ca2" || len(c.Roots) != 1 {
-		t.Errorf("cluster: %+v", c)
+		t.Errorf("Cluster() = %+v, want the new ID and name, and only the new root", c)
 	}
 	got := map[string]int{}
 	for name, n := range v.Rows() {
@@ -97,16 +97,16 @@ func TestRefound(t *testing.T) {
 		tableLicense: 1, tableAssignments: 1, tableHeldSeats: 1, tableSeatCount: 1,
 	}
 	if d := cmp.Diff(want, got); d != "" {
-		t.Error(d)
+		t.Errorf("rows per table (-want +got):\n%s", d)
 	}
 	if v.Revision() != before+SkippedRevisions || v.Node(nodeID(5)).State != peer.StateActive {
-		t.Errorf("revision %d, node %+v", v.Revision(), v.Node(nodeID(5)))
+		t.Errorf("after the move: revision %d, node %+v; want skipped revisions and an active node", v.Revision(), v.Node(nodeID(5)))
 	}
-	same(t, r.f, restored(t, r.f))
+	checkSameState(t, r.f, restored(t, r.f))
 
 	hash := r.f.View().Hash()
 	first.Node.Name = "not a name"
 	if err := r.f.MoveToNewCluster(first, StampOf(r.now), Actor{}); err == nil || r.f.View().Hash() != hash {
-		t.Errorf("a founding that fails: %v, and the state is another: %v", err, r.f.View().Hash() != hash)
+		t.Errorf("MoveToNewCluster with an invalid node = %v, state changed: %v; want an error and no change", err, r.f.View().Hash() != hash)
 	}
 }

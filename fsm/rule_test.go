@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestRules(t *testing.T) {
+func TestRulesAreValidatedStoredAndRemoved(t *testing.T) {
 	r := newReplica(t).init()
 	put := func(change func(*Rule)) *PutRule {
 		c := &PutRule{Rule: Rule{Name: "finance", Resource: "Finance*", Condition: "true", Priority: 100}}
@@ -20,7 +20,7 @@ func TestRules(t *testing.T) {
 	first := r.must(put(same))
 	row := r.f.View().Rule("finance")
 	if row == nil || row.Modified != first.Revision || row.By == "" || row.At == 0 {
-		t.Fatalf("row %+v", row)
+		t.Fatalf("Rule() = %+v, want a row with the command's revision, author and time", row)
 	}
 	again := put(func(k *Rule) { k.Condition = "false" })
 	again.If = Absent
@@ -28,7 +28,7 @@ func TestRules(t *testing.T) {
 	again.If = Match(row.Modified)
 	r.must(again)
 	if got := r.f.View().Rule("finance"); got.Condition != "false" || got.Created != row.Created || row.Condition != "true" {
-		t.Errorf("after a change %+v, the row that was read before is %+v", got, row)
+		t.Errorf("after an update the rule is %+v and the earlier row is %+v, want only the new row changed", got, row)
 	}
 	for name, change := range map[string]func(*Rule){
 		"name":            func(k *Rule) { k.Name = "a/b" },
@@ -44,7 +44,7 @@ func TestRules(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if res := r.do(put(change)); res.Code != CodeInvalid {
-				t.Errorf("%q %s", res.Code, res.Message)
+				t.Errorf("PutRule: code %q (%s), want %q", res.Code, res.Message, CodeInvalid)
 			}
 		})
 	}
@@ -53,16 +53,15 @@ func TestRules(t *testing.T) {
 	before := r.f.View()
 	r.must(&RemoveRule{Name: "finance"})
 	if len(before.Rules()) != 1 || len(r.f.View().Rules()) != 0 {
-		t.Errorf("%d rules before, %d after", len(before.Rules()), len(r.f.View().Rules()))
+		t.Errorf("%d rules before RemoveRule and %d after, want 1 and 0", len(before.Rules()), len(r.f.View().Rules()))
 	}
 	if at := r.f.View().LastChange(InRules); at != r.f.View().Revision() {
-		t.Errorf("rules touched at %d, the revision is %d", at, r.f.View().Revision())
+		t.Errorf("LastChange(rules) = %d, want %d", at, r.f.View().Revision())
 	}
 }
 
-// TestRuleActions checks that a rule's action requires the right feature level and appears in the audit log. For the default
-// action, the audit text must match that of older nodes, or their states would diverge.
-func TestRuleActions(t *testing.T) {
+// For the default action, the audit text must match that of older nodes, or their states would diverge.
+func TestRuleActionSetsItsLevelAndAuditText(t *testing.T) {
 	for _, c := range []struct {
 		action RuleAction
 		level  uint32
@@ -74,21 +73,21 @@ func TestRuleActions(t *testing.T) {
 	} {
 		put := &PutRule{Rule: Rule{Name: "a", Resource: "a*", Condition: "true", Priority: 7, Action: c.action}}
 		if got := LevelOf(put); got != c.level {
-			t.Errorf("%q needs level %d, want %d", c.action, got, c.level)
+			t.Errorf("a rule with the action %q needs level %d, want %d", c.action, got, c.level)
 		}
 		if _, got := put.auditSummary(); got != c.detail {
-			t.Errorf("the audit says %q, want %q", got, c.detail)
+			t.Errorf("auditSummary() = %q, want %q", got, c.detail)
 		}
 	}
 	r := newReplica(t).init()
 	r.must(&PutRule{Rule: Rule{Name: "a", Resource: "*", Condition: "true"}})
 	r.must(&PutRule{Rule: Rule{Name: "a", Resource: "*", Condition: "true", Action: RuleRun}})
 	if got := r.f.View().Rule("a").Action; got != RuleRun {
-		t.Errorf("action %q", got)
+		t.Errorf("stored action = %q, want %q", got, RuleRun)
 	}
 }
 
-func TestRemoveSecret(t *testing.T) {
+func TestRemoveSecretChecksNameAndRevision(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&PutSecret{Name: "cookie-key/0001", KeyID: 1, Sealed: []byte("s")})
 	row := r.f.View().Secret("cookie-key/0001")
@@ -96,7 +95,7 @@ func TestRemoveSecret(t *testing.T) {
 	r.refused(CodeConflict, &RemoveSecret{Name: "cookie-key/0001", If: Match(row.Modified + 1)})
 	r.must(&RemoveSecret{Name: "cookie-key/0001", If: Match(row.Modified)})
 	if r.f.View().Secret("cookie-key/0001") != nil || r.f.View().Secret("ca-key") == nil {
-		t.Error("another secret was removed")
+		t.Error("RemoveSecret left the wrong secrets, want only the named one removed")
 	}
 }
 
@@ -116,7 +115,7 @@ func TestRulesAreCached(t *testing.T) {
 	}
 }
 
-func TestRulesAreBounded(t *testing.T) {
+func TestNumberOfRulesIsLimited(t *testing.T) {
 	r := newReplica(t).init()
 	rule := func(i int) *PutRule {
 		return &PutRule{Rule: Rule{Name: fmt.Sprintf("r%d", i), Resource: "*", Condition: "true"}}

@@ -10,20 +10,20 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// memberTest is a cluster with two named seats and some seat groups.
-type memberTest struct{ *replica }
+// seatGroupReplica is a cluster with two named seats and some seat groups.
+type seatGroupReplica struct{ *replica }
 
-func newMemberTest(t *testing.T, groups ...string) *memberTest {
+func newSeatGroupReplica(t *testing.T, groups ...string) *seatGroupReplica {
 	r := newReplica(t).init()
 	r.upgrade(levelPortal)
 	r.license(Term{Kind: SeatNamed, Count: 2})
 	for _, g := range groups {
 		r.must(&PutSeatGroup{Group: g, Seats: true})
 	}
-	return &memberTest{r}
+	return &seatGroupReplica{r}
 }
 
-func (m *memberTest) signIn(user string, groups ...string) {
+func (m *seatGroupReplica) signIn(user string, groups ...string) {
 	m.t.Helper()
 	in := func(g string) bool { return slices.Contains(groups, g) }
 	c := m.f.View().SeatChange(user, in)
@@ -33,23 +33,22 @@ func (m *memberTest) signIn(user string, groups ...string) {
 	c.Node = nodeID(1)
 	m.must(c)
 	if again := m.f.View().SeatChange(user, in); again != nil {
-		m.t.Errorf("%s: again %+v", user, again)
+		m.t.Errorf("second SeatChange(%s) = %+v, want nil", user, again)
 	}
 }
 
 // has checks who assigned a user's seat. An empty by expects no seat.
-func (m *memberTest) has(user, by string) {
+func (m *seatGroupReplica) has(user, by string) {
 	m.t.Helper()
 	a := m.f.View().Assignment(SeatNamed, user, "")
 	if got := a != nil && a.Released == 0; got != (by != "") || got && a.By != by {
-		m.t.Errorf("%s: %+v, want by %q", user, a, by)
+		m.t.Errorf("Assignment(%s) = %+v, want one by %q", user, a, by)
 	}
 }
 
-// TestSeatsOfGroups checks that a user gains and loses a seat with group membership, and that an operator's assignment is
-// unaffected.
-func TestSeatsOfGroups(t *testing.T) {
-	m := newMemberTest(t, "finance", "board")
+// A seat that an operator has assigned is not affected.
+func TestNamedSeatFollowsGroupMembership(t *testing.T) {
+	m := newSeatGroupReplica(t, "finance", "board")
 	m.signIn("ada", "sales", "finance")
 	m.has("ada", "group:finance")
 	m.signIn("ben", "sales")
@@ -76,54 +75,51 @@ func TestSeatsOfGroups(t *testing.T) {
 	m.counts()
 }
 
-// TestSeatOnOpening checks that a member gets a free seat and that existing seats are unchanged.
-func TestSeatOnOpening(t *testing.T) {
-	m := newMemberTest(t, "finance")
+func TestSeatOnOpeningOffersOnlyFreeSeatsToMembers(t *testing.T) {
+	m := newSeatGroupReplica(t, "finance")
 	asks := func(user string, member bool) bool {
 		return m.f.View().SeatOnOpening(user, func(string) bool { return member }, StampOf(m.now)) != nil
 	}
 	if !asks("ada", true) || asks("ada", false) {
-		t.Error("a member gets one, and nobody else")
+		t.Error("SeatOnOpening is wrong, want a seat for a member and none for another user")
 	}
 	m.signIn("ada", "finance")
 	if asks("ada", true) || asks("ada", false) {
-		t.Error("she has it")
+		t.Error("SeatOnOpening offers a seat to a user who has one, want none")
 	}
 	m.signIn("ben", "finance")
 	if asks("eve", true) {
-		t.Error("none is free")
+		t.Error("SeatOnOpening offers a seat although all are taken, want none")
 	}
 	m.must(&PutSeatGroup{Group: "finance"})
 	if asks("eve", true) {
-		t.Error("the group brings none")
+		t.Error("SeatOnOpening offers a seat after the group was removed, want none")
 	}
 }
 
-// TestSeatOfAMemberInUse checks that a user who leaves the group keeps the seat during a session, and that it is free a day later.
-func TestSeatOfAMemberInUse(t *testing.T) {
-	m := newMemberTest(t, "finance")
+// The seat becomes free a day after that.
+func TestFormerMemberKeepsSeatUntilTheSessionEnds(t *testing.T) {
+	m := newSeatGroupReplica(t, "finance")
 	m.must(&SetSetting{Key: "license.assign", Value: "none"})
 	m.signIn("ada", "finance")
 	take := &TakeSeat{Session: SessionID{1}, Node: nodeID(1), User: "ada"}
 	m.must(take)
 	m.signIn("ada")
 	if s := m.f.View().Seat(take.Session); s == nil || s.Kind != SeatNamed {
-		t.Errorf("the session has %+v", s)
+		t.Errorf("the session's seat = %+v, want it to keep its named seat", s)
 	}
 	m.must(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{take.Session}})
 	if a := m.f.View().Assignment(SeatNamed, "ada", ""); a == nil || !a.Free.Time().Equal(m.f.View().At().Add(24*time.Hour)) || a.By != "" {
-		t.Errorf("afterwards %+v", a)
+		t.Errorf("assignment after the session = %+v, want it released and free in 24h", a)
 	}
 	m.refused(CodeSeat, &TakeSeat{Session: SessionID{2}, Node: nodeID(1), User: "ada"})
 	if _, why := m.f.View().SeatFor(SeatRequest{Node: nodeID(1), User: "ada"}, StampOf(m.now)); why == nil || !strings.Contains(why.Text, "members of certain groups") {
-		t.Errorf("she is told %+v", why)
+		t.Errorf("SeatFor() gives the reason %+v, want one that mentions groups", why)
 	}
 	m.counts()
 }
 
-// TestMergeSeats checks that seats held under different spellings of a user and document are merged, and that their sessions
-// continue.
-func TestMergeSeats(t *testing.T) {
+func TestMergeSeatsCombinesSpellingsAndKeepsSessions(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatDocument, Count: 3}, Term{Kind: SeatSession, Count: 2})
 	r.wantSeat(SeatDocument, 1, "ada", `Sales\Opp.qvw`)
@@ -136,14 +132,14 @@ func TestMergeSeats(t *testing.T) {
 	documents := []Pair{{`Sales\Opp.qvw`, "sales/opp.qvw"}, {"Sales/Opp.qvw", "sales/opp.qvw"}}
 	r.must(&MergeSeats{Users: users, Documents: documents})
 	r.counts()
-	same(t, r.f, restored(t, r.f))
+	checkSameState(t, r.f, restored(t, r.f))
 	v := r.f.View()
 	if a := v.Assignment(SeatDocument, "ada", "sales/opp.qvw"); a == nil || a.Open != 2 || v.Rows()[tableAssignments] != 1 {
-		t.Fatalf("the seat is %+v, of %d", a, v.Rows()[tableAssignments])
+		t.Fatalf("merged assignment = %+v, one of %d; want a single one with two sessions", a, v.Rows()[tableAssignments])
 	}
 	for s := range v.Seats() {
 		if s.User != "ada" && s.User != "ben" || s.Document != "sales/opp.qvw" {
-			t.Errorf("a session's seat is of %q for %q", s.User, s.Document)
+			t.Errorf("a session's seat has user %q and document %q, want the merged spellings", s.User, s.Document)
 		}
 	}
 	r.wantSeat(SeatDocument, 6, "cat", "stock") // two seats are free again
@@ -152,7 +148,7 @@ func TestMergeSeats(t *testing.T) {
 	r.wantSeat("", 9, "eve", "")
 	r.leaves(1, 3)
 	if a := r.f.View().Assignment(SeatDocument, "ada", "sales/opp.qvw"); a == nil || a.Open != 0 {
-		t.Errorf("when all have left, the seat is %+v", a)
+		t.Errorf("assignment after all sessions = %+v, want none open", a)
 	}
 	r.must(&MergeSeats{Users: users, Documents: documents}) // a repeat finds nothing to do
 	r.counts()
@@ -160,8 +156,7 @@ func TestMergeSeats(t *testing.T) {
 	r.refused(CodeInvalid, &MergeSeats{Users: []Pair{{"ada", ""}}})
 }
 
-// TestSeatsThatChangeNames checks that one seat's new name can be another seat's old name.
-func TestSeatsThatChangeNames(t *testing.T) {
+func TestMergeSeatsCanSwapTwoNames(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 3})
 	r.wantSeat(SeatNamed, 1, "a", "")
@@ -169,12 +164,12 @@ func TestSeatsThatChangeNames(t *testing.T) {
 	r.must(&MergeSeats{Users: []Pair{{"a", "b"}, {"b", "a"}}})
 	r.counts()
 	if v := r.f.View(); v.Assignment(SeatNamed, "b", "").Open != 1 || v.Assignment(SeatNamed, "a", "").Open != 0 {
-		t.Error("the seats are mixed up")
+		t.Error("MergeSeats did not swap the seats, want the open session on b's seat")
 	}
 	r.leaves(1)
 }
 
-func TestOneSeatForTwo(t *testing.T) {
+func TestMergedAssignmentCombinesUseAndQuarantine(t *testing.T) {
 	day := Stamp(24 * time.Hour)
 	for name, c := range map[string]struct{ a, b, want Assignment }{
 		"both in use": {
@@ -200,7 +195,7 @@ func TestOneSeatForTwo(t *testing.T) {
 				want.Machine = got.Machine // either machine is acceptable
 			}
 			if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Assignment{}, "Meta")); diff != "" {
-				t.Errorf("%s (-want +got):\n%s", name, diff)
+				t.Errorf("mergedWith, %s (-want +got):\n%s", name, diff)
 			}
 		}
 	}
@@ -217,7 +212,7 @@ func TestNamedSeatRoamsFromLevel10(t *testing.T) {
 		r.must(altered(take(1, "ann", ""), func(c *TakeSeat) { c.Machine = "10.0.0.10" }))
 		v := r.f.View()
 		if seat, a := v.Seat(sessionID(1)), v.Assignment(SeatNamed, "ann", ""); seat.Machine != want || a.Machine != want || a.Open != 1 {
-			t.Errorf("level %d: %+v, %+v", level, seat, a)
+			t.Errorf("level %d: seat %+v and assignment %+v, want one session on machine %s", level, seat, a, want)
 		}
 	}
 }

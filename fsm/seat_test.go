@@ -34,9 +34,9 @@ func (r *replica) wantSeat(want SeatKind, session int, user, document string) {
 	res := r.do(take(session, user, document))
 	switch seat := r.f.View().Seat(sessionID(session)); {
 	case want == "" && res.Code != CodeSeat:
-		r.t.Fatalf("session %d: result %+v, want no seat", session, res)
+		r.t.Fatalf("TakeSeat for session %d = %+v, want no seat", session, res)
 	case want != "" && (res.Code != "" || seat == nil || seat.Kind != want):
-		r.t.Fatalf("session %d: result %+v, seat %+v, want a %s seat", session, res, seat, want)
+		r.t.Fatalf("TakeSeat for session %d = %+v with seat %+v, want a %s seat", session, res, seat, want)
 	}
 	r.counts()
 }
@@ -76,13 +76,13 @@ func (r *replica) counts() {
 	}
 	got.Meta, want.LeaseEnds = Meta{}, got.LeaseEnds
 	if d := cmp.Diff(want, got); d != "" {
-		r.t.Fatalf("seats are counted wrong (-there are +counted): %s", d)
+		r.t.Fatalf("SeatCount (-actual rows +counted):\n%s", d)
 	}
 }
 
 func (r *replica) after(d time.Duration) { r.now = r.now.Add(d) }
 
-func TestOrderOfSeats(t *testing.T) {
+func TestSeatOrderIsNamedDocumentSessionUsage(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatDocument, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 1})
 	r.wantSeat(SeatNamed, 1, "ann", "sales")
@@ -94,10 +94,10 @@ func TestOrderOfSeats(t *testing.T) {
 	r.wantSeat("", 7, "", "")
 	r.wantSeat("", 8, "cat", "sales")
 	r.wantSeat(SeatNamed, 9, "ann", "")
-	same(t, r.f, restored(t, r.f))
+	checkSameState(t, r.f, restored(t, r.f))
 }
 
-func TestNamedSeat(t *testing.T) {
+func TestNamedSeatIsBoundToItsUserUntilQuarantineEnds(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1})
 	r.wantSeat(SeatNamed, 1, "ann", "")
@@ -134,7 +134,7 @@ func TestNamedSeat(t *testing.T) {
 	r.wantSeat("", 5, "ann", "")
 }
 
-func TestDocumentSeat(t *testing.T) {
+func TestDocumentSeatIsFreedByQuarantineOrDeletion(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatDocument, Count: 2})
 	r.must(&AssignSeat{Kind: SeatDocument, User: "ann", Document: "sales"})
@@ -155,12 +155,12 @@ func TestDocumentSeat(t *testing.T) {
 	r.leaves(3, 4)
 	r.must(&FreeDocument{Document: "sales"})
 	if n := r.f.View().Rows()[tableAssignments]; n != 0 {
-		t.Errorf("%d seats for documents that are gone", n)
+		t.Errorf("%d assignments remain after FreeDocument, want 0", n)
 	}
 	r.refused(CodeNotFound, &FreeDocument{Document: "sales"})
 }
 
-func TestSessionSeat(t *testing.T) {
+func TestSessionSeatIsHeldForAtLeast15Minutes(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatSession, Count: 1})
 	r.wantSeat(SeatSession, 1, "ann", "")
@@ -182,9 +182,9 @@ func TestSessionSeat(t *testing.T) {
 	r.wantSeat(SeatSession, 5, "ben", "")
 }
 
-// TestSessionSeatsAtOneTime checks that two held seats stay distinct if they have the same session ID and become free at the same
+// TestHeldSeatsOfOneSessionStayDistinct checks that two held seats stay distinct if they have the same session ID and become free at the same
 // time.
-func TestSessionSeatsAtOneTime(t *testing.T) {
+func TestHeldSeatsOfOneSessionStayDistinct(t *testing.T) {
 	for _, c := range []struct{ name, first, second string }{
 		{"somebody signs in", "", "ann"},
 		{"another user", "ann", "ben"},
@@ -204,7 +204,7 @@ func TestSessionSeatsAtOneTime(t *testing.T) {
 	}
 }
 
-func TestUsagePass(t *testing.T) {
+func TestUsagePassLastsAnHourAndReturnsAfter28Days(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatUsage, Count: 2})
 	r.wantSeat(SeatUsage, 1, "ann", "sales")
@@ -228,8 +228,7 @@ func TestUsagePass(t *testing.T) {
 	r.wantSeat("", 3, "cat", "")
 }
 
-// TestPassOfALicenseThatIsGone checks that a session continues without a new usage pass once seats are no longer required.
-func TestPassOfALicenseThatIsGone(t *testing.T) {
+func TestSessionNeedsNoPassOnceSeatsAreUnlimited(t *testing.T) {
 	for name, next := range map[string]*ApplyLicense{
 		"removed": {}, "counts no seats": {Text: "synthetic", Terms: []Term{{Kind: CountNodes, Count: 1}}, KeyID: 1, Sealed: []byte("s")},
 	} {
@@ -245,7 +244,7 @@ func TestPassOfALicenseThatIsGone(t *testing.T) {
 	}
 }
 
-func TestTokens(t *testing.T) {
+func TestLicenseTokenBuysOneSeatOrTenPasses(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: CountTokens, Count: 2})
 	r.wantSeat(SeatNamed, 1, "ann", "")
@@ -263,8 +262,7 @@ func TestTokens(t *testing.T) {
 	r.wantSeat(SeatUsage, 30, "", "")
 }
 
-// TestPassesOfTokens checks Qlik Sense's rules for seats and passes paid with license tokens, from feature level 6 on.
-func TestPassesOfTokens(t *testing.T) {
+func TestLicenseTokensFollowQlikSenseRulesFromLevel6(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(6)
 	r.license(Term{Kind: CountTokens, Count: 1})
@@ -299,8 +297,8 @@ func TestPassesOfTokens(t *testing.T) {
 	taken(3) // session 3 still uses the pass
 }
 
-// TestUnusedSeat checks that a session that never reached an engine causes no quarantine.
-func TestUnusedSeat(t *testing.T) {
+// A seat is unused if its session never reached an engine.
+func TestUnusedSeatCausesNoQuarantine(t *testing.T) {
 	for _, c := range []struct {
 		kind     SeatKind
 		document string
@@ -316,8 +314,7 @@ func TestUnusedSeat(t *testing.T) {
 	}
 }
 
-// TestSmallerLicense checks that reducing the license does not revoke existing seats.
-func TestSmallerLicense(t *testing.T) {
+func TestSmallerLicenseRevokesNoSeats(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 2}, Term{Kind: SeatSession, Count: 3})
 	r.wantSeat(SeatNamed, 1, "ann", "")
@@ -334,7 +331,7 @@ func TestSmallerLicense(t *testing.T) {
 	r.wantSeat(SeatSession, 7, "", "")
 }
 
-func TestLicenseInTime(t *testing.T) {
+func TestLicenseTermAppliesOnlyDuringItsPeriod(t *testing.T) {
 	r := newReplica(t).init()
 	at := func(d time.Duration) Stamp { return StampOf(r.now.Add(d)) }
 	r.needsNone(1) // without a license, seats are unlimited
@@ -354,12 +351,12 @@ func TestLicenseInTime(t *testing.T) {
 	r.must(&SetSetting{Key: "license.required", Value: "false"})
 	r.needsNone(3)
 	if l := r.f.View().Licenses(); len(l) != 3 || r.f.View().License() != nil {
-		t.Errorf("history: %+v", l)
+		t.Errorf("Licenses() = %+v, want three entries and no current license", l)
 	}
 }
 
-// TestLicenseEnds checks that a term does not count as expiring if an equally large term follows it.
-func TestLicenseEnds(t *testing.T) {
+// TestLicenseEndIgnoresTermsThatAreRenewed checks that a term does not count as expiring if an equally large term follows it.
+func TestLicenseEndIgnoresTermsThatAreRenewed(t *testing.T) {
 	term := func(k SeatKind, n int, from, until Stamp) Term {
 		return Term{Kind: k, Count: n, From: from, Until: until}
 	}
@@ -381,16 +378,15 @@ func TestLicenseEnds(t *testing.T) {
 	} {
 		l := &License{Terms: tt.terms}
 		if got := l.Ends(tt.at); got != tt.want {
-			t.Errorf("%s: ends at %d, want %d", tt.name, got, tt.want)
+			t.Errorf("%s: Ends() = %d, want %d", tt.name, got, tt.want)
 		}
 	}
 }
 
-// TestLicenseForOneNode checks that every license allows at least one active node, so that the cluster can serve users.
-func TestLicenseForOneNode(t *testing.T) {
+func TestEveryLicenseAllowsOneActiveNode(t *testing.T) {
 	for _, terms := range [][]Term{nil, {{Kind: SeatNamed, Count: 5}}, {{Kind: CountNodes, Count: 0}}, {{Kind: CountNodes, Count: 1}}} {
 		if got := (&License{Terms: terms}).Nodes(1); got != 1 {
-			t.Errorf("%+v: %d nodes may be active", terms, got)
+			t.Errorf("Nodes() with the terms %+v = %d, want 1", terms, got)
 		}
 	}
 }
@@ -399,12 +395,12 @@ func TestLicenseForOneNode(t *testing.T) {
 func (r *replica) needsNone(session int) {
 	r.t.Helper()
 	if res := r.do(take(session, "ann", "")); res.Code != "" || r.f.View().Seat(sessionID(session)) != nil {
-		r.t.Fatalf("session %d: %+v", session, res)
+		r.t.Fatalf("TakeSeat for session %d = %+v, want success without a seat", session, res)
 	}
 }
 
-// TestRefusalKnowsOfReleasedSeats checks that a rejection considers quarantined seats that could later be assigned to the user.
-func TestRefusalKnowsOfReleasedSeats(t *testing.T) {
+// TestSeatRejectionSaysWhenAQuarantineEnds checks that a rejection considers quarantined seats that could later be assigned to the user.
+func TestSeatRejectionSaysWhenAQuarantineEnds(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatDocument, Count: 1})
 	r.wantSeat(SeatNamed, 1, "ann", "")
@@ -418,7 +414,7 @@ func TestRefusalKnowsOfReleasedSeats(t *testing.T) {
 		q.Node = nodeID(1)
 		_, why := r.f.View().SeatFor(q, StampOf(r.now))
 		if why == nil || want == 0 && why.Free != 0 || want != 0 && why.Free != StampOf(r.now.Add(want)) {
-			t.Errorf("%+v: %+v, want one in %v", q, why, want)
+			t.Errorf("SeatFor(%+v) gives the reason %+v, want a free seat in %v (0 for never)", q, why, want)
 		}
 	}
 	free(SeatRequest{User: "cat"}, 24*time.Hour)
@@ -428,7 +424,7 @@ func TestRefusalKnowsOfReleasedSeats(t *testing.T) {
 	free(SeatRequest{User: "cat", Document: "sales"}, 7*24*time.Hour)
 }
 
-func TestLeasedSeats(t *testing.T) {
+func TestLeasedSeatsAreReservedUntilTheLeaseExpires(t *testing.T) {
 	r := newReplica(t).init()
 	r.joined(2)
 	r.license(Term{Kind: SeatSession, Count: 3})
@@ -445,7 +441,7 @@ func TestLeasedSeats(t *testing.T) {
 	r.counts()
 }
 
-func TestRefusalSaysWhenASeatIsFree(t *testing.T) {
+func TestSeatRejectionSaysWhenASeatBecomesFree(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatSession, Count: 1})
 	r.wantSeat(SeatSession, 1, "ann", "")
@@ -454,19 +450,18 @@ func TestRefusalSaysWhenASeatIsFree(t *testing.T) {
 	res := r.do(take(2, "ben", ""))
 	_, why := r.f.View().SeatFor(SeatRequest{Node: nodeID(1), User: "ben"}, StampOf(r.now))
 	if why == nil || why.Text != res.Message || why.Free != StampOf(r.now.Add(12*time.Minute)) {
-		t.Errorf("the door's refusal %+v, the command's %+v", why, res)
+		t.Errorf("SeatFor() gives the reason %+v and TakeSeat %+v, want the same text and a seat in 12 minutes", why, res)
 	}
 	if !strings.Contains(res.Message, "1 session seat.") || !strings.Contains(res.Message, "in 12 minutes") {
-		t.Errorf("message %q", res.Message)
+		t.Errorf("the rejection says %q, want the number of seats and the wait of 12 minutes", res.Message)
 	}
 	r.after(12 * time.Minute)
 	if kind, why := r.f.View().SeatFor(SeatRequest{Node: nodeID(1), User: "ben"}, StampOf(r.now)); kind != SeatSession {
-		t.Errorf("when it is free: %q, %+v", kind, why)
+		t.Errorf("SeatFor() after the wait = %q, %+v, want a session seat", kind, why)
 	}
 }
 
-// TestRefusalWithoutSeats checks the rejection if the license is valid but its seat terms have expired.
-func TestRefusalWithoutSeats(t *testing.T) {
+func TestSeatRejectionExplainsSignInAndExpiredTerms(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: CountNodes, Count: 1}, Term{Kind: SeatNamed, Count: 5, Until: StampOf(r.now.Add(time.Hour))})
 	r.must(&SetSetting{Key: "license.assign", Value: "none"})
@@ -477,12 +472,12 @@ func TestRefusalWithoutSeats(t *testing.T) {
 	}{{0, "", "Sign in first"}, {0, "ann", "5 named seats"}, {time.Hour, "", "no seats now"}, {0, "ann", "no seats now"}} {
 		r.after(c.after)
 		if res := r.do(take(1, c.user, "")); res.Code != CodeSeat || !strings.Contains(res.Message, c.want) {
-			t.Errorf("user %q is told %q, want %q", c.user, res.Message, c.want)
+			t.Errorf("the rejection for user %q says %q, want %q", c.user, res.Message, c.want)
 		}
 	}
 }
 
-func TestNodeLimit(t *testing.T) {
+func TestNodesBeyondTheLicenseGoOnStandby(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&CreateJoinToken{ID: "more", Hash: make([]byte, 32), Uses: 9, Expires: StampOf(r.now.Add(time.Hour))})
 	join := func(i int) {
@@ -498,7 +493,7 @@ func TestNodeLimit(t *testing.T) {
 			got = append(got, n.State)
 		}
 		if d := cmp.Diff(want, got); d != "" {
-			t.Error(d)
+			t.Errorf("states of the nodes (-want +got):\n%s", d)
 		}
 	}
 	const active, standby = peer.StateActive, peer.StateStandby
@@ -516,9 +511,9 @@ func TestNodeLimit(t *testing.T) {
 	states(active, active, active)
 }
 
-// TestPromoteInstead checks that a replaced node keeps its sessions, and that a node drained by an operator is not reactivated
+// TestPromotionDrainsOrDemotesTheReplacedNode checks that a replaced node keeps its sessions, and that a node drained by an operator is not reactivated
 // automatically.
-func TestPromoteInstead(t *testing.T) {
+func TestPromotionDrainsOrDemotesTheReplacedNode(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&CreateJoinToken{ID: "more", Hash: make([]byte, 32), Uses: 9, Expires: StampOf(r.now.Add(time.Hour))})
 	r.must(&AdmitNode{TokenID: "more", Node: node(2)})
@@ -530,10 +525,11 @@ func TestPromoteInstead(t *testing.T) {
 			was = d.Then
 		}
 		if n.State != state || n.StateReason != reason || was != then || n.Waits() != waits {
-			t.Errorf("node %d is %s (%s), then %q, waits %t", i, n.State, n.StateReason, was, n.Waits())
+			t.Errorf("node %d is %s (%s), then %q, waits %t; want %s (%s), then %q, waits %t",
+				i, n.State, n.StateReason, was, n.Waits(), state, reason, then, waits)
 		}
 	}
-	// this reason would allow automatic reactivation
+	// This reason would allow automatic reactivation.
 	r.refused(CodeInvalid, &SetNodeState{ID: nodeID(2), State: peer.StateStandby, Reason: ReasonReplaced})
 	r.must(&SetNodeState{ID: nodeID(2), State: peer.StateStandby, Reason: "spare"})
 	is(2, peer.StateStandby, "spare", "", false)
@@ -553,7 +549,7 @@ func TestPromoteInstead(t *testing.T) {
 	r.refused(CodeConflict, &PromoteNode{ID: nodeID(1)})
 }
 
-func TestTwins(t *testing.T) {
+func TestDuplicateLicenseStopsTheYoungerClusterAfterGrace(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatSession, Count: 9})
 	older := &ReportTwin{Node: string(nodeID(1)), License: 1, Cluster: "a", Name: "old", Born: StampOf(r.now.Add(-time.Hour))}
@@ -578,17 +574,17 @@ func TestTwins(t *testing.T) {
 	r.must(&gone)
 	r.wantSeat(SeatSession, 4, "", "")
 	if twins := r.f.View().Twins(StampOf(r.now)); len(twins) != 1 || twins[0].Name != "new" {
-		t.Errorf("twins: %+v", twins)
+		t.Errorf("Twins() = %+v, want only the cluster named new", twins)
 	}
 	r.license(Term{Kind: SeatSession, Count: 9})
 	r.refused(CodeConflict, older)
 	if n := len(r.f.View().Twins(0)); n != 0 {
-		t.Errorf("%d twins of a license that was replaced", n)
+		t.Errorf("Twins() returned %d clusters after the license was replaced, want 0", n)
 	}
 }
 
-// TestTwinsEndNoSession checks that open sessions can renew their usage passes while another cluster has the same license.
-func TestTwinsEndNoSession(t *testing.T) {
+// TestDuplicateLicenseEndsNoOpenSession checks that open sessions can renew their usage passes while another cluster has the same license.
+func TestDuplicateLicenseEndsNoOpenSession(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatUsage, Count: 9})
 	r.must(&SetSetting{Key: "license.duplicate", Value: "enforce"})
@@ -598,13 +594,13 @@ func TestTwinsEndNoSession(t *testing.T) {
 	r.wantSeat("", 2, "", "")
 	r.must(&RenewPass{Node: nodeID(1), Session: sessionID(1)})
 	if n := r.f.View().Rows()[tablePasses]; n != 2 {
-		t.Errorf("%d passes for two hours", n)
+		t.Errorf("%d passes after a renewal, want 2", n)
 	}
 }
 
-// TestTwinsOfThePastAreForgotten checks that restoring a copy of the cluster every day, as in a backup test, does not fill the
+// TestOldDuplicateLicenseReportsAreForgotten checks that restoring a copy of the cluster every day, as in a backup test, does not fill the
 // table of duplicate licenses.
-func TestTwinsOfThePastAreForgotten(t *testing.T) {
+func TestOldDuplicateLicenseReportsAreForgotten(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatSession, Count: 9})
 	for i := range maxTwins + 1 {
@@ -612,6 +608,6 @@ func TestTwinsOfThePastAreForgotten(t *testing.T) {
 		r.after(twinMemory)
 	}
 	if n := r.f.View().Rows()[tableTwins]; n != 1 {
-		t.Errorf("%d other clusters are kept, and one was there in the last day", n)
+		t.Errorf("%d duplicate clusters are stored, want only the one of the last day", n)
 	}
 }

@@ -14,8 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestSettingKeys checks that the key constants match the schema, and that each has the right type.
-func TestSettingKeys(t *testing.T) {
+func TestSettingKeyConstantsMatchTheSchema(t *testing.T) {
 	keyTypes := map[Type]string{
 		TypeBool: "BoolKey", TypeInt: "IntKey", TypeSize: "IntKey", TypeDuration: "DurationKey", TypeList: "ListKey",
 		TypeNetworks: "NetworksKey", TypeEnum: "TextKey", TypeText: "TextKey", TypeSecret: "TextKey", TypePicture: "TextKey",
@@ -32,8 +31,7 @@ func TestSettingKeys(t *testing.T) {
 	}
 }
 
-// TestSettingsOfALevel checks that a level can add and change settings without affecting the lists of earlier levels.
-func TestSettingsOfALevel(t *testing.T) {
+func TestNewLevelDoesNotChangeEarlierSettings(t *testing.T) {
 	old := settingList{{Key: "b", Type: TypeInt, Default: "1", Max: 9}, {Key: "d", Type: TypeBool, Default: "false"}}
 	now := old.with([]Spec{{Key: "e", Type: TypeBool, Default: "true"}, {Key: "b", Type: TypeInt, Default: "2", Max: 99}, {Key: "a", Type: TypeBool, Default: "true"}})
 	var keys string
@@ -41,7 +39,7 @@ func TestSettingsOfALevel(t *testing.T) {
 		keys += s.Key
 	}
 	if keys != "abde" || len(old) != 2 || old[0].Max != 9 {
-		t.Errorf("%s, and before %v", keys, old)
+		t.Errorf("with() has the keys %s and left the old list as %v, want abde and the old list unchanged", keys, old)
 	}
 	for _, c := range []struct{ key, value, was, is string }{
 		{"b", "5", "5", "5"},
@@ -52,13 +50,12 @@ func TestSettingsOfALevel(t *testing.T) {
 		was, _ := old.canonical(c.key, c.value)
 		is, _ := now.canonical(c.key, c.value)
 		if was != c.was || is != c.is {
-			t.Errorf("%s %s: %q, then %q; want %q, then %q", c.key, c.value, was, is, c.was, c.is)
+			t.Errorf("canonical(%s, %s) = %q before and %q after the level, want %q and %q", c.key, c.value, was, is, c.was, c.is)
 		}
 	}
 }
 
-// TestNetworks checks that an IPv4 network and its IPv4-mapped IPv6 form are equivalent.
-func TestNetworks(t *testing.T) {
+func TestIPv4MappedNetworksMatchIPv4Addresses(t *testing.T) {
 	for _, c := range []struct {
 		typed, address string
 		want           bool
@@ -79,14 +76,14 @@ func TestNetworks(t *testing.T) {
 			got = got || p.Contains(netip.MustParseAddr(c.address))
 		}
 		if got != c.want {
-			t.Errorf("%s in %s: %v", c.address, c.typed, got)
+			t.Errorf("%s is in the networks %s: %v, want %v", c.address, c.typed, got, c.want)
 		}
 	}
 }
 
-// TestPictures checks that image settings are stored in canonical form, that the largest image fits in a command, and that the
+// TestImageSettingsAreValidatedAndNotAudited checks that image settings are stored in canonical form, that the largest image fits in a command, and that the
 // audit log omits the image data.
-func TestPictures(t *testing.T) {
+func TestImageSettingsAreValidatedAndNotAudited(t *testing.T) {
 	const key = "site.logo"
 	address := func(kind string, bytes int) string {
 		return "data:image/" + kind + ";base64," + base64.StdEncoding.EncodeToString([]byte(strings.Repeat("x", bytes)))
@@ -97,18 +94,18 @@ func TestPictures(t *testing.T) {
 		address("gif", 1): false, "data:text/html;base64,eA==": false, "data:image/png,x": false, "data:image/png;base64,?": false, "logo.png": false, "data:image/png;base64,eA==\" onerror=\"": false,
 	} {
 		if got, err := Canonical(key, value); (err == nil) != good || good && got != value {
-			t.Errorf("%.60q: %.60q, %v", value, got, err)
+			t.Errorf("Canonical(%.60q) = %.60q, %v, want accepted unchanged: %v", value, got, err, good)
 		}
 	}
 	if got, err := Canonical(key, "data:image/png;base64,eH\nh4"); err != nil || got != "data:image/png;base64,eHh4" {
-		t.Errorf("in lines: %q, %v", got, err)
+		t.Errorf("Canonical of Base64 with a line break = %q, %v, want the break removed", got, err)
 	}
 	r := newReplica(t).init()
 	r.upgrade(levelSignIn)
 	r.must(&SetSetting{Key: key, Value: largest})
 	r.must(&PutApplication{Application: Application{Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: []Pair{{key, largest}}}})
 	if got := TextKey(key).In(r.f.View()); got != largest {
-		t.Errorf("stored: %.60q", got)
+		t.Errorf("the stored logo is %.60q, want the largest image", got)
 	}
 	r.must(&SetSetting{Key: key, Value: address("png", 4)})
 	var changes []string

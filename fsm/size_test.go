@@ -112,7 +112,7 @@ func BenchmarkGoalRestore(b *testing.B) {
 	}
 }
 
-func TestRestoreOfManyRows(t *testing.T) {
+func TestLargeSnapshotRestoresTheSameState(t *testing.T) {
 	f, g := filled(t, testtier.Size(5_000, 100_000)), New(Options{})
 	testkit.OK(t, g.Restore(bytes.NewReader(snapshotOf(t, f))))
 	if g.View().Hash() != f.View().Hash() || g.log.size() != f.log.size() || len(g.mem.index) != MemorySize {
@@ -120,12 +120,11 @@ func TestRestoreOfManyRows(t *testing.T) {
 	}
 }
 
-// TestRestoredRowsAreTheirOwn checks that restored rows do not alias the reader's buffer, which later rows overwrite.
-func TestRestoredRowsAreTheirOwn(t *testing.T) {
+func TestRestoredRowsDoNotAliasTheReadBuffer(t *testing.T) {
 	f, g := filled(t, 1000), New(Options{})
 	testkit.OK(t, g.Restore(bytes.NewBuffer(snapshotOf(t, f))))
 	if diff := cmp.Diff(f.View().Tokens(), g.View().Tokens()); diff != "" {
-		t.Error(diff)
+		t.Errorf("restored tokens (-want +got):\n%s", diff)
 	}
 }
 
@@ -146,9 +145,9 @@ func (d *gatedWriter) Write(b []byte) (int, error) {
 	return d.Writer.Write(b)
 }
 
-// TestSnapshotBesideWrites pauses a snapshot halfway and applies more commands. The snapshot must contain the state from when it
+// TestSnapshotIgnoresConcurrentWrites pauses a snapshot halfway and applies more commands. The snapshot must contain the state from when it
 // started.
-func TestSnapshotBesideWrites(t *testing.T) {
+func TestSnapshotIgnoresConcurrentWrites(t *testing.T) {
 	r := newReplica(t)
 	r.f = filled(t, testtier.Size(2_000, 20_000))
 	r.next = 1 << 40
@@ -173,13 +172,13 @@ func TestSnapshotBesideWrites(t *testing.T) {
 	g := New(Options{})
 	testkit.OK(t, g.Restore(&buf))
 	if v := g.View(); v.Revision() != before.Revision() || v.Hash() != before.Hash() {
-		t.Errorf("revision %d, want the snapshot's %d, or the rows differ", v.Revision(), before.Revision())
+		t.Errorf("the restored state has revision %d, want %d and the hash from before the writes", v.Revision(), before.Revision())
 	}
 }
 
-// TestSnapshotTakesNoTime checks that a snapshot blocks writes only while it copies the result memory, regardless of the number of
+// TestStartingASnapshotDoesNotCopyRows checks that a snapshot blocks writes only while it copies the result memory, regardless of the number of
 // rows.
-func TestSnapshotTakesNoTime(t *testing.T) {
+func TestStartingASnapshotDoesNotCopyRows(t *testing.T) {
 	rows := testtier.Size(10_000, 100_000)
 	few, many := filled(t, 100), filled(t, rows)
 	allocated := func(f *FSM) uint64 {
@@ -193,7 +192,7 @@ func TestSnapshotTakesNoTime(t *testing.T) {
 		return after.TotalAlloc - before.TotalAlloc
 	}
 	if a, b := allocated(few), allocated(many); b > a+10*uint64(rows) {
-		t.Errorf("a snapshot of 100 rows allocates %d bytes, and one of %d rows allocates %d", a, rows, b)
+		t.Errorf("Snapshot allocates %d bytes for 100 rows, and for %d rows %d bytes; want about the same", a, rows, b)
 	}
 }
 
@@ -288,7 +287,7 @@ func readStateFile(b *testing.B) {
 	}
 	fmt.Printf("%d rows: restored in %.2f s (goal %v), at most %d MiB of memory (goal %d)\n", rows, took.Seconds(), restoreGoal, peak>>20, memoryGoal>>20)
 	if rows != *stateRows || took > restoreGoal || peak > memoryGoal {
-		b.Error("a goal is missed")
+		b.Errorf("restored %d of %d rows in %v with %d MiB, want all within the goals", rows, *stateRows, took, peak>>20)
 	}
 }
 

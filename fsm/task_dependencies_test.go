@@ -41,7 +41,7 @@ func (r *replica) work(name string, succeeded bool) {
 		r.must(&FinishOccurrence{OccurrenceID: o.ID(), Fence: fence, Node: place.Node, Succeeded: succeeded, Error: "e"})
 		return
 	}
-	r.t.Fatalf("nothing of task %s waits", name)
+	r.t.Fatalf("task %s has no pending run that is due, want one", name)
 }
 
 // records returns a short description of each of a task's occurrences.
@@ -63,11 +63,11 @@ func (r *replica) records(name string) []string {
 func (r *replica) want(name string, want ...string) {
 	r.t.Helper()
 	if d := cmp.Diff(append([]string{}, want...), r.records(name)); d != "" {
-		r.t.Errorf("task %s (-want +got):\n%s", name, d)
+		r.t.Errorf("runs of task %s (-want +got):\n%s", name, d)
 	}
 }
 
-func TestAfter(t *testing.T) {
+func TestAfterTriggerStartsTasksByTheOutcome(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("load", "external"))
 	r.put(task("good", "after load"))
@@ -85,7 +85,7 @@ func TestAfter(t *testing.T) {
 	r.want("late")
 	load := r.f.View().Occurrences("load")[0]
 	if o := r.f.View().Occurrences("good")[0]; o.By != load.ID().String() || !o.Manual {
-		t.Errorf("%+v: want it by %s", o, load.ID())
+		t.Errorf("dependent run = %+v, want it started by %s", o, load.ID())
 	}
 	run(false)
 	r.want("good", "pending after")
@@ -100,10 +100,10 @@ func TestAfter(t *testing.T) {
 	r.must(&SetSetting{Key: "scheduler.pause", Value: "month end"})
 	run(true)
 	r.want("good", "succeeded after", "skipped after: the task is paused", "skipped after: all tasks are paused: month end")
-	same(t, r.f, restored(t, r.f))
+	checkSameState(t, r.f, restored(t, r.f))
 }
 
-func TestAllOf(t *testing.T) {
+func TestAllOfTriggerNeedsEverySuccessWithinItsWindow(t *testing.T) {
 	r := newReplica(t).init()
 	for _, name := range []string{"a", "b"} {
 		r.put(task(name, "external"))
@@ -130,30 +130,30 @@ func TestAllOf(t *testing.T) {
 	r.want("sum", "succeeded all-of", "pending all-of")
 }
 
-func TestContinuous(t *testing.T) {
+func TestContinuousTaskAlwaysHasOnePendingRun(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("t", "continuous 10s"))
 	next := func() time.Duration {
 		t.Helper()
 		open := openOf(r.f.View().txn, "t")
 		if len(open) != 1 || open[0].Cause != CauseContinuous {
-			t.Fatalf("%d are open: %v", len(open), r.records("t"))
+			t.Fatalf("the task has %d open runs (%v), want one continuous run", len(open), r.records("t"))
 		}
 		return open[0].Due.Time().Sub(r.now)
 	}
 	if d := next(); d != 10*time.Second {
-		t.Errorf("due in %s", d)
+		t.Errorf("the first run is due in %s, want 10s", d)
 	}
 	r.refused(CodeState, &ClaimOccurrence{OccurrenceID: openOf(r.f.View().txn, "t")[0].ID(), Attempt: 1, Node: nodeID(1)})
 	r.now = r.now.Add(10 * time.Second)
 	r.work("t", false)
 	if d := next(); d != 10*time.Second {
-		t.Errorf("after the end, due in %s", d)
+		t.Errorf("after a run, the next is due in %s, want 10s", d)
 	}
 	r.put(task("t", "continuous 10s"))
 	r.put(task("t", "continuous 1m"))
 	if d := next(); d != time.Minute {
-		t.Errorf("after a change, due in %s", d)
+		t.Errorf("after a change, the next run is due in %s, want 1m", d)
 	}
 	r.want("t", "failed continuous", "skipped continuous: the task was changed", "pending continuous")
 	r.put(task("t", "continuous 1m off"))
@@ -161,11 +161,11 @@ func TestContinuous(t *testing.T) {
 	r.put(task("t", "continuous 1m"))
 	r.must(&RemoveTask{Name: "t"})
 	if open := r.f.View().OpenOccurrences(); len(open) != 0 {
-		t.Errorf("a removed task goes on: %+v", open[0])
+		t.Errorf("a removed task has the open run %+v, want none", open[0])
 	}
 }
 
-func TestChainsHaveEnds(t *testing.T) {
+func TestTaskDependenciesRejectCyclesAndMissingTasks(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("a", "every 1h"))
 	r.put(task("b", "after a"))
@@ -178,7 +178,7 @@ func TestChainsHaveEnds(t *testing.T) {
 	}
 	res := r.do(&PutTask{Task: task("a", "after c")})
 	if want := "the tasks would start each other for ever: a -> c -> a"; res.Message != want && res.Message != "the tasks would start each other for ever: a -> b -> c -> a" {
-		t.Errorf("%q, want %q", res.Message, want)
+		t.Errorf("PutTask with a cycle is rejected with %q, want %q", res.Message, want)
 	}
 	r.refused(CodeState, &RemoveTask{Name: "a"})
 	r.must(&RemoveTask{Name: "c"})
@@ -186,14 +186,14 @@ func TestChainsHaveEnds(t *testing.T) {
 	r.must(&RemoveTask{Name: "a"})
 }
 
-func TestExternal(t *testing.T) {
+func TestExternalRunNeedsAnEnabledTriggerAndValidValues(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("t", "external"))
 	r.put(task("u", "every 1h", "external off"))
 	values := []Pair{{"region", "north"}}
 	r.must(&RequestRun{Task: "t", External: true, Values: values})
 	if o := r.f.View().Occurrences("t")[0]; o.Cause != CauseExternal || o.By != "token:admin" || !cmp.Equal(o.Values, values) {
-		t.Errorf("%+v", o)
+		t.Errorf("external run = %+v, want its cause, caller and values", o)
 	}
 	r.refused(CodeState, &RequestRun{Task: "u", External: true})
 	r.must(&RequestRun{Task: "u"})
@@ -205,20 +205,19 @@ func TestExternal(t *testing.T) {
 	r.must(&RequestRun{Task: "t"})
 }
 
-// TestAskedFor checks that a requested run can be found by the command's revision, even after a restore.
-func TestAskedFor(t *testing.T) {
+func TestRequestedRunRecordsItsCommandsRevision(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("t", "external"))
 	rev := r.must(&RequestRun{Task: "t"}).Revision
 	for _, f := range []*FSM{r.f, restored(t, r.f)} {
 		if o := f.View().Occurrences("t")[0]; o.Asked != rev {
-			t.Errorf("%+v: want it by revision %d", o, rev)
+			t.Errorf("requested run = %+v, want Asked to be revision %d", o, rev)
 		}
 	}
 }
 
-// TestSpread checks that a spread task has one occurrence per place, and that dependent tasks wait for all of them.
-func TestSpread(t *testing.T) {
+// TestSpreadTaskRunsOncePerPlace checks that a spread task has one occurrence per place, and that dependent tasks wait for all of them.
+func TestSpreadTaskRunsOncePerPlace(t *testing.T) {
 	for _, spread := range []Spread{SpreadInTurn, SpreadAtOnce} {
 		r := newReplica(t).init()
 		r.must(&AdmitNode{TokenID: "join", Node: node(2)})
@@ -236,7 +235,7 @@ func TestSpread(t *testing.T) {
 		r.refused(CodeConflict, &SpreadOccurrence{OccurrenceID: id, Places: places})
 		parts := r.f.View().Occurrences("all")
 		if len(parts) != 2 || parts[0].ID() != id || parts[1].Of != id.Due || parts[1].Only != places[1] {
-			t.Fatalf("%+v", parts)
+			t.Fatalf("the spread run has the parts %+v, want one for each of the two places", parts)
 		}
 		r.refused(CodeState, &ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: nodeID(2), Engine: "builtin"})
 		r.now = r.now.Add(time.Second)
@@ -264,8 +263,7 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-// TestHistoryOfAll checks that the oldest occurrences across all tasks are evicted, each exactly once.
-func TestHistoryOfAll(t *testing.T) {
+func TestHistoryLimitEvictsOldestRunsOfAllTasks(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "scheduler.history_total", Value: "5"})
 	for i := range 4 {
@@ -284,11 +282,11 @@ func TestHistoryOfAll(t *testing.T) {
 	r.want("t0")
 	r.want("t1", "succeeded")
 	if r.f.ended != 3 || restored(t, r.f).ended != 3 {
-		t.Errorf("counted %d, and %d after a restore", r.f.ended, restored(t, r.f).ended)
+		t.Errorf("%d ended runs are counted, and %d after a restore; want 3", r.f.ended, restored(t, r.f).ended)
 	}
 }
 
-func TestTaskSecret(t *testing.T) {
+func TestTaskSecretCannotBeRemovedWhileInUse(t *testing.T) {
 	r := newReplica(t).init()
 	r.refused(CodeConflict, &SealTaskSecret{Name: "hook", KeyID: 99, Sealed: []byte("x")})
 	r.must(&SealTaskSecret{Name: "hook", KeyID: 1, Sealed: []byte("x")})
@@ -311,8 +309,7 @@ func (r *replica) spreadOver(name string) []*Occurrence {
 	return r.f.View().OpenOf(name)
 }
 
-// TestOnlyRunsCount checks that an occurrence triggers dependent tasks if and only if it started, regardless of its final state.
-func TestOnlyRunsCount(t *testing.T) {
+func TestOnlyStartedRunsTriggerDependentTasks(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})
 	all := task("all", "external")
@@ -333,8 +330,7 @@ func TestOnlyRunsCount(t *testing.T) {
 	r.want("next", "pending after")
 }
 
-// TestSpreadIsJudgedAsAWhole checks that the occurrences of a spread run are not evicted until the last one has ended.
-func TestSpreadIsJudgedAsAWhole(t *testing.T) {
+func TestSpreadRunIsNotEvictedBeforeItEnds(t *testing.T) {
 	for _, bound := range []SetSetting{{Key: "scheduler.history", Value: "1"}, {Key: "scheduler.history_total", Value: "1"}, {Key: "scheduler.history_age", Value: "1ms"}} {
 		r := newReplica(t).init()
 		r.must(&AdmitNode{TokenID: "join", Node: node(2)})
@@ -348,13 +344,12 @@ func TestSpreadIsJudgedAsAWhole(t *testing.T) {
 		r.work("all", false)
 		r.work("all", true)
 		if next, sorry := r.records("next"), r.records("sorry"); len(next) != 0 || len(sorry) != 1 {
-			t.Errorf("%s: a part failed; started: %v and %v", bound.Key, next, sorry)
+			t.Errorf("with %s, a failed part started %v after success and %v after failure, want only the latter", bound.Key, next, sorry)
 		}
 	}
 }
 
-// TestNothingBeforeTheStart checks that neither other tasks nor external requests trigger a task before its Start.
-func TestNothingBeforeTheStart(t *testing.T) {
+func TestTaskIsNotTriggeredBeforeItsStartTime(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("load", "external"))
 	later := task("later", "after load", "external")
@@ -372,8 +367,7 @@ func TestNothingBeforeTheStart(t *testing.T) {
 	r.want("later", "pending after")
 }
 
-// TestInTurn checks that the occurrences of an in-turn run are sequential even if the task allows overlapping runs.
-func TestInTurn(t *testing.T) {
+func TestInTurnRunIsSequentialDespiteAllowedOverlap(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})
 	all := task("all", "external")

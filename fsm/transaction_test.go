@@ -53,12 +53,12 @@ func TestRejectedTransactionChangesNothing(t *testing.T) {
 			r.must(stage)
 		}
 		if r.refused(code, commit); r.f.View().ConfigurationVersion() != before.ConfigurationVersion() {
-			t.Errorf("%s: the configuration has changed", code)
+			t.Errorf("a transaction rejected with %s changed the configuration, want it unchanged", code)
 		}
 	}
 }
 
-func TestTransactionKeepsConcurrentChange(t *testing.T) {
+func TestTransactionIsRejectedAfterAConcurrentChange(t *testing.T) {
 	r := newestReplica(t)
 	for _, change := range []Command{
 		&SetSetting{Key: "log.level", Value: "debug"}, &SetSetting{Key: "log.level", Value: "error"}, &UnsetSetting{Key: "log.level"},
@@ -71,7 +71,7 @@ func TestTransactionKeepsConcurrentChange(t *testing.T) {
 }
 
 // A large transaction has no effect until its commit, even if the node restarts after each part, and a retry does not repeat it.
-func TestInterruptedTransaction(t *testing.T) {
+func TestLargeTransactionSurvivesRestartsAndCommitsOnce(t *testing.T) {
 	r := newestReplica(t)
 	var commands []Command
 	for i := range 50 {
@@ -82,17 +82,17 @@ func TestInterruptedTransaction(t *testing.T) {
 		r.refused(CodeInvalid, commit)
 		r.must(stage)
 		if r.f = restored(t, r.f); len(r.f.View().Rules()) > 0 {
-			t.Fatal("rules exist before the commit")
+			t.Fatal("rules exist before the commit, want none")
 		}
 	}
 	before, item := r.f.View().Rows(), r.item(commit)
 	first := r.apply(item)[0]
 	r.f = restored(t, r.f)
 	if again := r.apply(item)[0]; first.Err() != nil || again.Revision != first.Revision {
-		t.Fatalf("got %v, and then %v", first, again)
+		t.Fatalf("the commit returned %v and its retry %v, want one success, repeated", first, again)
 	}
 	rows := r.f.View().Rows()
 	if before[tableTransactions] != 3 || rows[tableTransactions] != 0 || rows[tableRules] != 50 || rows[tableAudit] != before[tableAudit]+51 {
-		t.Errorf("rows before the commit: %v; after it: %v", before, rows)
+		t.Errorf("rows before the commit: %v, after it: %v; want 3 parts replaced by 50 rules and 51 audit rows", before, rows)
 	}
 }

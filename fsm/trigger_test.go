@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestParseTrigger(t *testing.T) {
+func TestParseTriggerNormalizesOrRejectsEachForm(t *testing.T) {
 	for text, want := range map[string]string{ // what is printed, or a part of the error
 		"cron 30 2 * * 1-5": "cron 30 2 * * 1-5",
 		"  cron  @daily  until 2030-01-31T00:00:00+01:00 ":              "cron @daily until 2030-01-30T23:00:00Z",
@@ -46,20 +46,20 @@ func TestParseTrigger(t *testing.T) {
 		g, err := ParseTrigger(text)
 		if err != nil {
 			if !strings.Contains(err.Error(), want) {
-				t.Errorf("%q: %v, want %q", text, err, want)
+				t.Errorf("ParseTrigger(%q) = %v, want %q", text, err, want)
 			}
 			continue
 		}
 		if got := g.String(); got != want {
-			t.Errorf("%q is %q, want %q", text, got, want)
+			t.Errorf("ParseTrigger(%q) = %q, want %q", text, got, want)
 		}
 		if err := g.check(); err != nil && !strings.Contains(text, "within within") {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("check() of the trigger %q = %v, want nil", text, err)
 		}
 	}
 }
 
-func TestParseWindow(t *testing.T) {
+func TestParseWindowRequiresAnExpressionAndADuration(t *testing.T) {
 	for text, want := range map[string]string{
 		"0 22 * * sat for 6h": "0 22 * * sat for 6h",
 		"@daily  for 90m":     "@daily for 1h30m",
@@ -69,11 +69,11 @@ func TestParseWindow(t *testing.T) {
 	} {
 		w, err := ParseWindow(text)
 		if err == nil && w.String() != want || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is %q, %v; want %q", text, w, err, want)
+			t.Errorf("ParseWindow(%q) = %q, %v, want %q", text, w, err, want)
 		}
 	}
 	if (Window{"@daily", 32 * 24 * time.Hour}).check() == nil {
-		t.Error("a window of 32 days is possible")
+		t.Error("check() accepts a window of 32 days, want an error")
 	}
 }
 
@@ -89,13 +89,13 @@ func FuzzParseTrigger(f *testing.F) {
 		}
 		again, err := ParseTrigger(g.String())
 		if err != nil || again.String() != g.String() {
-			t.Errorf("%q is %q, and that is %q, %v", text, g.String(), again.String(), err)
+			t.Errorf("ParseTrigger(%q) = %q, but parsing that gives %q, %v; want the same trigger", text, g.String(), again.String(), err)
 		}
 	})
 }
 
-// TestTriggerInRefusals checks that rejections do not quote task names in triggers, to match nodes at feature level 5.
-func TestTriggerInRefusals(t *testing.T) {
+// The text must match that of nodes at feature level 5.
+func TestRejectionsDoNotQuoteTaskNamesInTriggers(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(5)
 	got := r.do(&PutTask{Task: Task{
@@ -103,7 +103,7 @@ func TestTriggerInRefusals(t *testing.T) {
 		Triggers: []Trigger{{Kind: TriggerAfter, Tasks: []string{"Sales night"}, On: "lost"}},
 	}})
 	if want := "task t: trigger after Sales night lost: a run has succeeded or failed, not lost"; got.Message != want {
-		t.Errorf("refused with %q, want %q", got.Message, want)
+		t.Errorf("PutTask is rejected with %q, want %q", got.Message, want)
 	}
 	audit := r.f.View().log.rows
 	if got, want := audit[len(audit)-1].Detail, "document d, after Sales night lost"; got != want {

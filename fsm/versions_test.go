@@ -31,10 +31,10 @@ const (
 	stepBack = "back" // drop the copy and return to the state before the fork
 )
 
-// TestTwoVersionsAgree applies the same logs with each release and with this version, as nodes do during an upgrade.
+// TestEveryReleaseDecidesLikeThisVersion applies the same logs with each release and with this version, as nodes do during an upgrade.
 // The logs are the golden logs of the release's levels, mixed with randomly altered commands. All results and
 // all states must be equal.
-func TestTwoVersionsAgree(t *testing.T) {
+func TestEveryReleaseDecidesLikeThisVersion(t *testing.T) {
 	testtier.E2E(t, "it builds the releases from the Git history")
 	for _, release := range released.All() {
 		t.Run(release.Name(), func(t *testing.T) {

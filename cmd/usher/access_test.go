@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
-func TestLogin(t *testing.T) {
+func TestLoginIsUsedForItsAddressUntilLogout(t *testing.T) {
 	f, fake := newFixture(t), newFakeAPI(t)
 	token := ""
 	destination := func(body any) func(*http.Request) answer {
@@ -37,39 +37,40 @@ func TestLogin(t *testing.T) {
 	f.Stdin = strings.NewReader("sealed\n")
 	code, out, messages := f.Do("login", fake.URL+"/")
 	if code != 0 || !strings.Contains(out, "you are ada at "+fake.URL+", with the role admin; the login expires in 8h") {
-		t.Fatalf("%d %s%s", code, out, messages)
+		t.Fatalf("login: exit %d, %s%s; want exit 0 and the user, role and expiry", code, out, messages)
 	}
 	_, secret, _ := strings.Cut(strings.TrimPrefix(token, "Bearer "+api.LoginPrefix+"sealed"), ".")
 	sum := sha256.Sum256([]byte(secret))
-	if link := regexp.MustCompile(`/console/\?login=(\S{43})%2Cbi-1%2C2030-01-02T03%3A04%3A05Z\n`).FindStringSubmatch(messages); link == nil || link[1] != base64.RawURLEncoding.EncodeToString(sum[:]) || strings.Contains(messages, secret) {
-		t.Errorf("%s, with the secret %q", messages, secret)
+	link := regexp.MustCompile(`/console/\?login=(\S{43})%2Cbi-1%2C2030-01-02T03%3A04%3A05Z\n`).FindStringSubmatch(messages)
+	if link == nil || link[1] != base64.RawURLEncoding.EncodeToString(sum[:]) || strings.Contains(messages, secret) {
+		t.Errorf("login printed %q, want a link with only the hash of the secret %q", messages, secret)
 	}
 	info, err := os.Stat(f.LoginFile())
 	if err != nil || runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v", info, err)
+		t.Errorf("Stat(login file) = %v, %v, want mode 0600", info, err)
 	}
 
 	login := token
 	for _, args := range [][]string{{"whoami"}, {"whoami", "--address", fake.URL}} {
 		token = ""
 		if code, out, messages := f.Do(args...); code != 0 || token != login || !strings.Contains(out, "group:bi-admins=admin") {
-			t.Errorf("%v: %d %s%s with %q", args, code, out, messages, token)
+			t.Errorf("%v: exit %d, %s%s, token %q; want exit 0 with the login's token", args, code, out, messages, token)
 		}
 	}
 	other := newFakeAPI(t)
 	other.answers["GET /v1/whoami"] = destination(who)
 	if f.Do("whoami", "--address", other.URL); token != "" {
-		t.Errorf("another address gets %q", token)
+		t.Errorf("whoami at another address sent the token %q, want none", token)
 	}
 	if code, _, messages := f.Do("logout"); code != 0 || token != login {
-		t.Errorf("logout: %d %s with %q", code, messages, token)
+		t.Errorf("logout: exit %d, %s, token %q; want exit 0 with the login's token", code, messages, token)
 	}
 	if l, err := f.SavedLogin(); l != nil || err != nil {
-		t.Errorf("after logout: %+v, %v", l, err)
+		t.Errorf("SavedLogin() after logout = %+v, %v, want none", l, err)
 	}
 }
 
-func TestLoginRefused(t *testing.T) {
+func TestLoginRejectsBadAddressesAndDisabledSignIn(t *testing.T) {
 	f, fake := newFixture(t), newFakeAPI(t)
 	fake.on("GET /v1/sign-in", api.SignInOffer{})
 	for address, want := range map[string]string{
@@ -77,7 +78,7 @@ func TestLoginRefused(t *testing.T) {
 		"": "not a valid sign-in address", fake.URL: "sign-in with a company account is not enabled",
 	} {
 		if code, _, messages := f.Do("login", address); code == 0 || !strings.Contains(messages, want) {
-			t.Errorf("%q: %d %s", address, code, messages)
+			t.Errorf("login %q: exit %d, %s; want a failure with %q", address, code, messages, want)
 		}
 	}
 }
@@ -89,72 +90,70 @@ func (f *fixture) saveLogin(t *testing.T, text string) {
 	testkit.OK(t, os.WriteFile(f.LoginFile(), []byte(text), 0o600))
 }
 
-// TestThisMachineDespiteLogin checks that commands for the local node are not sent to the cluster of a saved login.
-func TestThisMachineDespiteLogin(t *testing.T) {
+func TestLocalCommandsIgnoreTheSavedLogin(t *testing.T) {
 	f, own, other := newFixture(t), newFakeAPI(t), newFakeAPI(t)
 	own.fill()
 	other.fill()
 	commandtest.SocketAt(t, filepath.Join(f.Facts.UserDir, "usher", datadir.Socket), own)
 	f.saveLogin(t, `{"address": "`+other.URL+`", "token": "ushl_x.y", "expires": "2031-01-01T00:00:00Z"}`)
 	if code, _, messages := f.Do("status"); code != 0 || own.requests() != "" || other.requests() == "" {
-		t.Errorf("status does not go where the user has logged in: %d %s", code, messages)
+		t.Errorf("status: exit %d, %s; want a request only to the login's cluster", code, messages)
 	}
 	if code, _, messages := f.Do("library", "confirm", "documents", "--yes"); code != 0 || own.requests() == "" {
-		t.Errorf("the folder of this machine is not confirmed: %d %s", code, messages)
+		t.Errorf("library confirm: exit %d, %s; want a request to the local agent", code, messages)
 	}
 	if code, _, messages := f.Do("node", "reload"); code != 0 || own.requests() == "" {
-		t.Errorf("this machine has not reloaded: %d %s", code, messages)
+		t.Errorf("node reload: exit %d, %s; want a request to the local agent", code, messages)
 	}
 	if code, _, messages := f.Do("leave", "--yes"); code != 0 || !strings.Contains(own.requests(), "DELETE /v1/nodes/") {
-		t.Errorf("this machine has not left: %d %s", code, messages)
+		t.Errorf("leave: exit %d, %s; want the local agent to remove its node", code, messages)
 	}
 	if received := other.requests(); received != "" {
-		t.Errorf("the other node was asked: %s", received)
+		t.Errorf("the login's cluster received %q, want no requests", received)
 	}
 }
 
-// TestBrokenLogin checks that a corrupt login file does not prevent the use of the socket or a token.
-func TestBrokenLogin(t *testing.T) {
+func TestCorruptLoginFileDoesNotBlockSocketOrToken(t *testing.T) {
 	f, own := newFixture(t), newFakeAPI(t)
 	own.fill()
 	socket := filepath.Join(f.Facts.UserDir, "usher", datadir.Socket)
 	commandtest.SocketAt(t, socket, own)
 	f.saveLogin(t, `{"address": `)
 	if code, _, messages := f.Do("status"); code == 0 || !strings.Contains(messages, f.LoginFile()) {
-		t.Errorf("nothing says where the command goes: %d %s", code, messages)
+		t.Errorf("status: exit %d, %s; want a failure that names the login file", code, messages)
 	}
 	if code, _, messages := f.Do("status", "--address", "unix:"+socket); code != 0 {
-		t.Errorf("by the socket: %d %s", code, messages)
+		t.Errorf("status through the socket: exit %d, %s; want exit 0", code, messages)
 	}
 	token, err := pki.NewAPIToken(rand.Reader)
 	testkit.OK(t, err)
 	f.Vars["USHER_TOKEN"] = token.Reveal()
 	if code, _, messages := f.Do("status"); code != 0 {
-		t.Errorf("with a token: %d %s", code, messages)
+		t.Errorf("status with a token: exit %d, %s; want exit 0", code, messages)
 	}
 }
 
-// TestEndedLogin: after a login has expired, commands fail instead of going to the local agent, which may belong to another cluster.
-func TestEndedLogin(t *testing.T) {
+// The local agent may belong to another cluster.
+func TestExpiredLoginDoesNotFallBackToLocalAgent(t *testing.T) {
 	f, own := newFixture(t), newFakeAPI(t)
 	own.fill()
 	commandtest.SocketAt(t, filepath.Join(f.Facts.UserDir, "usher", datadir.Socket), own)
 	f.saveLogin(t, `{"address": "https://bi1.example", "token": "ushl_x.y", "expires": "2029-01-01T00:00:00Z"}`)
 	if code, out, messages := f.Do("status"); code != command.ExitDenied || own.requests() != "" || out != "" || !strings.Contains(messages, "your login at https://bi1.example has expired") {
-		t.Errorf("%d %s\n%s", code, out, messages)
+		t.Errorf("status: exit %d, %s%s; want a denial for the expired login, and no request", code, out, messages)
 	}
 	if _, _, messages := f.Do("library", "confirm", "documents", "--yes"); messages != "" {
-		t.Errorf("what is about this machine goes there in any case: %s", messages)
+		t.Errorf("library confirm, a local command, printed %q, want no error", messages)
 	}
 	f.Do("logout")
 	if code, _, messages := f.Do("status"); code != 0 {
-		t.Errorf("after usher logout: %d %s", code, messages)
+		t.Errorf("status after logout: exit %d, %s; want exit 0", code, messages)
 	}
 }
 
-// TestCommandsAskBeforeWidening checks that commands always report when they widen access, ask for confirmation on a terminal, and
+// TestCommandsAskBeforeWideningAccess checks that commands always report when they widen access, ask for confirmation on a terminal, and
 // require --yes in scripts only for side effects.
-func TestCommandsAskBeforeWidening(t *testing.T) {
+func TestCommandsAskBeforeWideningAccess(t *testing.T) {
 	for _, c := range []struct {
 		line, request, typed string // typed is "" without a terminal
 		named, made          bool
@@ -187,19 +186,19 @@ func TestCommandsAskBeforeWidening(t *testing.T) {
 		code, _, stderr := f.Do(strings.Fields(c.line)...)
 		server.requests() // taking the server's lock makes it safe to read made
 		if made != c.made || (code == command.ExitDone) != c.made || !strings.Contains(stderr, "warning: hr opens") {
-			t.Errorf("%+v: made %v, exit %d, %s", c, made, code, stderr)
+			t.Errorf("%s, typing %q: changed: %v, exit %d, %s; want a warning and changed: %v", c.line, c.typed, made, code, stderr, c.made)
 		}
 	}
 }
 
-func TestGrantOfAWholeApplication(t *testing.T) {
+func TestGrantWithoutDocumentCoversTheWholeApplication(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	server.on("PUT /v1/grants/hr", api.Grant{})
 	if got := runCommand(t, f, server, "grant", "add", "--application", "hr", "--to", "user:ada", "--yes"); !strings.Contains(got, `PUT /v1/grants/hr If-None-Match: * {"application":"hr","document":"*"`) {
-		t.Error(got)
+		t.Errorf("grant add without --document:\n%s\nwant a request for the document *", got)
 	}
 	if got := runCommand(t, f, server, "grant", "add", "--application", "hr", "--document", "", "--to", "user:ada", "--yes"); !strings.Contains(got, "exit 2") {
-		t.Errorf("an empty pattern: %s", got)
+		t.Errorf("grant add with an empty pattern:\n%s\nwant exit 2", got)
 	}
 }
 
@@ -210,19 +209,19 @@ func TestPresetsWorkDuringAnUpgrade(t *testing.T) {
 		server.on("GET /v1/cluster", api.Cluster{FeatureLevel: level})
 		got := runCommand(t, newFixture(t), server, "application", "set", "grafana", "--preset", "shiny")
 		if !strings.Contains(got, "/usher-health") || strings.Contains(got, `"engine.cores":"1"`) != want {
-			t.Errorf("at level %d:\n%s", level, got)
+			t.Errorf("preset shiny at level %d:\n%s\nwant a health probe, and engine.cores: %v", level, got, want)
 		}
 		for _, product := range []string{"qliksense", "qlikview"} {
 			got := runCommand(t, newFixture(t), server, "application", "set", "grafana", "--preset", product)
 			if strings.Contains(got, `"engine.driver":"`+product) != want {
-				t.Errorf("%s at level %d:\n%s", product, level, got)
+				t.Errorf("preset %s at level %d:\n%s\nwant engine.driver: %v", product, level, got, want)
 			}
 		}
 	}
 }
 
 // An application's first grant asks for confirmation, and lists the documents that become inaccessible.
-func TestFirstGrantAsks(t *testing.T) {
+func TestFirstGrantAsksForConfirmation(t *testing.T) {
 	for _, c := range []struct {
 		in    string
 		flags []string
@@ -239,7 +238,7 @@ func TestFirstGrantAsks(t *testing.T) {
 		f.Terminal.In, f.Stdin, f.Vars["USHER_ADDRESS"] = true, strings.NewReader(c.in), server.URL
 		code, _, err := f.Do(append([]string{"grant", "add", "--document", "Finance*", "--to", "group:a"}, c.flags...)...)
 		if put := strings.Contains(server.requests(), http.MethodPut); code != c.code || put != (code == command.ExitDone) || !strings.Contains(err, c.asks) || (c.asks == "") != (err == "") {
-			t.Errorf("%+v: exit %d, written %v\n%s", c, code, put, err)
+			t.Errorf("grant add %v, typing %q: exit %d, stored: %v, %s; want exit %d and %q", c.flags, c.in, code, put, err, c.code, c.asks)
 		}
 	}
 }
@@ -263,7 +262,7 @@ func TestTokenThatCannotBeShownIsRevoked(t *testing.T) {
 		api.on(tt.revoke, map[string]string{"id": "abcdefgh"})
 		code, _, err := f.Do(strings.Fields(tt.command)...)
 		if received := api.requests(); code != command.ExitFailed || !strings.Contains(received, tt.revoke) || !strings.Contains(err, tt.says) {
-			t.Errorf("%s: exit %d: %s%s", tt.command, code, err, received)
+			t.Errorf("%s: exit %d, %s%s; want a failure with %q and %s", tt.command, code, err, received, tt.says, tt.revoke)
 		}
 	}
 }
@@ -281,7 +280,7 @@ func TestRemovalWarnsOfCatalogueEntries(t *testing.T) {
 		f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
 		code, _, stderr := f.Do("application", "remove", "grafana")
 		if code == command.ExitDone || strings.Contains(stderr, "such as "+c.document) != c.warns {
-			t.Errorf("%+v: exit %d, %s", c, code, stderr)
+			t.Errorf("application remove with %+v: exit %d, %s; want a failure, and a warning: %v", c, code, stderr, c.warns)
 		}
 	}
 }
@@ -297,7 +296,7 @@ func TestRemovalWarnsOfAnUnreadableCatalogue(t *testing.T) {
 		server.on("GET /v1/catalogue", refused(c.status, c.code, "no catalog", ""))
 		f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
 		if _, _, stderr := f.Do("application", "remove", "grafana"); strings.Contains(stderr, "cannot check") != c.warns {
-			t.Errorf("%+v: %s", c, stderr)
+			t.Errorf("application remove after status %d printed %q, want a warning: %v", c.status, stderr, c.warns)
 		}
 	}
 }

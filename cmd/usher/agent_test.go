@@ -19,7 +19,6 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 )
 
-// An agent that is still joining also stops when its demo ends.
 func TestEndOfDemoStopsAJoiningAgent(t *testing.T) {
 	f, dir, joining := newFixture(t), filepath.Join(t.TempDir(), demo.DirPrefix+"1"), make(chan struct{})
 	f.Vars["USHER_JOIN_TOKEN"] = "ushj_x"
@@ -37,11 +36,11 @@ func TestEndOfDemoStopsAJoiningAgent(t *testing.T) {
 	}()
 	code, _, stderr := f.Do("agent", "--demo", dir, "--join", "10.0.0.1")
 	if code != command.ExitFailed || !strings.Contains(stderr, "usher: the demo ended while this agent was starting\nnext: ") {
-		t.Errorf("exit %d: %s", code, stderr)
+		t.Errorf("agent: exit %d, %s; want a failure because the demo ended", code, stderr)
 	}
 }
 
-func TestAgentJoinsOnce(t *testing.T) {
+func TestAgentJoinsOnlyAtItsFirstStart(t *testing.T) {
 	f := newFixture(t)
 	f.Vars["USHER_JOIN_TOKEN"] = "ushj_x"
 	f.machine.runs = commandtest.NewAgent()
@@ -51,11 +50,11 @@ func TestAgentJoinsOnce(t *testing.T) {
 	}()
 	code, _, err := f.Do("agent", "--join", "10.0.0.1")
 	if code != 0 || len(f.machine.joined) != 1 || f.machine.joined[0].Token != "ushj_x" {
-		t.Errorf("exit %d, joined %d times: %s", code, len(f.machine.joined), err)
+		t.Errorf("agent --join: exit %d, joined %d times, %s; want exit 0 and one join with the token", code, len(f.machine.joined), err)
 	}
 	for line := range strings.Lines(err) {
 		if !strings.HasPrefix(line, "{") {
-			t.Errorf("a line that is no JSON among the logs: %q", line)
+			t.Errorf("the agent logged %q, want only JSON lines", line)
 		}
 	}
 	f.machine.has, f.machine.runs = true, commandtest.NewAgent()
@@ -64,7 +63,7 @@ func TestAgentJoinsOnce(t *testing.T) {
 		f.Signal <- os.Interrupt
 	}()
 	if code, _, err := f.Do("agent", "--join", "10.0.0.1"); code != 0 || len(f.machine.joined) != 1 {
-		t.Errorf("a node joined again: exit %d: %s", code, err)
+		t.Errorf("agent --join on a member: exit %d, %s; want exit 0 and no second join", code, err)
 	}
 }
 
@@ -90,14 +89,14 @@ func TestHangupStopsOnlyAnAgentWithATerminal(t *testing.T) {
 				time.Sleep(24 * time.Hour)
 			}
 			if got := f.machine.runs.Reloads.Load(); !terminal && got != 3 {
-				t.Errorf("%d reloads after 3 signals", got)
+				t.Errorf("the agent reloaded %d times after SIGHUP, want 3", got)
 			}
 			if stopped := len(code) > 0; stopped != terminal {
-				t.Fatalf("with terminal %v: stopped %v", terminal, stopped)
+				t.Fatalf("SIGHUP with a terminal: %v: stopped = %v, want %v", terminal, stopped, terminal)
 			}
 			f.Signal <- syscall.SIGTERM
 			if got := <-code; got != 0 {
-				t.Errorf("exit %d: %s", got, &f.Err)
+				t.Errorf("agent after SIGTERM: exit %d, %s; want exit 0", got, &f.Err)
 			}
 		})
 	}
@@ -113,31 +112,31 @@ func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 		f.Signal <- syscall.SIGTERM
 		time.Sleep(10 * time.Second)
 		if len(code) == 0 {
-			t.Error("the agent is blocked by its log")
+			t.Error("the agent still runs 10s after SIGTERM, want it to exit although its log is not read")
 		}
 	})
 }
 
-func TestEnginePortBusy(t *testing.T) {
+func TestEngineCommandExplainsABusyPort(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.OK(t, err)
 	defer ln.Close()
 	f := newFixture(t)
 	code, _, stderr := f.Do("engine", "--documents", t.TempDir(), "--listen", ln.Addr().String())
 	if code != command.ExitFailed || !strings.Contains(stderr, "next: stop the program that is using the port, or choose another address with --listen") {
-		t.Errorf("exit %d: %s", code, stderr)
+		t.Errorf("engine on a busy port: exit %d, %s; want a failure that suggests --listen", code, stderr)
 	}
 }
 
-func TestEngineCommandStops(t *testing.T) {
+func TestEngineCommandExitsCleanlyOnInterrupt(t *testing.T) {
 	f := newFixture(t)
 	f.Signal <- os.Interrupt
 	if code, _, err := f.Do("engine", "--documents", t.TempDir(), "--listen", "127.0.0.1:0"); code != 0 {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("interrupted engine: exit %d, %s; want exit 0", code, err)
 	}
 }
 
-func TestPrintConfig(t *testing.T) {
+func TestPrintConfigShowsEachValueWithItsSource(t *testing.T) {
 	f := newFixture(t)
 	f.Facts.UserDir = "/home/ada/.local/share"
 	path := filepath.Join(t.TempDir(), "usher.yaml")
@@ -148,16 +147,16 @@ func TestPrintConfig(t *testing.T) {
 	code, out, err := f.Do(args...)
 	commandtest.Golden(t, "print-config.txt", strings.ReplaceAll(transcript(args, code, out, err, ""), path, "usher.yaml"))
 	if f.machine.cfg.DataDir != "" {
-		t.Error("an agent was opened")
+		t.Error("--print-config opened an agent, want none")
 	}
 	code, out, err = f.Do(append(args, "--door", "nonsense")...)
 	if code != command.ExitPermanent || !strings.Contains(out, "listen: nonsense # from --door") || !strings.Contains(err, "is not a valid address") {
-		t.Errorf("a bad one: exit %d\n%s%s", code, out, err)
+		t.Errorf("--print-config with a bad --door: exit %d\n%s%s\nwant the configuration and a permanent error", code, out, err)
 	}
 }
 
 // A boolean flag may have a value, but does not need one.
-func TestSwitchFields(t *testing.T) {
+func TestBooleanKeysComeFromFileEnvironmentAndFlag(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usher.yaml")
 	testkit.OK(t, os.WriteFile(path, []byte("door: {proxy_protocol: true}\n"), 0o600))
 	for _, c := range []struct {
@@ -176,12 +175,12 @@ func TestSwitchFields(t *testing.T) {
 			args = append(args, c.flag)
 		}
 		if _, out, err := f.Do(args...); !strings.Contains(out+err, c.want) {
-			t.Errorf("%s:\n%s%s", c.name, out, err)
+			t.Errorf("--print-config (%s):\n%s%s\nwant %q", c.name, out, err, c.want)
 		}
 	}
 }
 
-func TestValidate(t *testing.T) {
+func TestValidateChecksEachKindOfFile(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) string {
 		path := filepath.Join(dir, name)
@@ -213,7 +212,7 @@ func TestValidate(t *testing.T) {
 			f := newFixture(t)
 			code, out, err := f.Do("validate", tt.path)
 			if code != tt.code || !strings.Contains(out+err, tt.want) {
-				t.Errorf("exit %d, want %q:\n%s%s", code, tt.want, out, err)
+				t.Errorf("validate: exit %d, want %d and %q:\n%s%s", code, tt.code, tt.want, out, err)
 			}
 		})
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
-func TestTheOwnSocketIsFound(t *testing.T) {
+func TestClientFindsTheLocalAgentsSocket(t *testing.T) {
 	for name, args := range map[string][]string{
 		"default directory": {"setting", "get", "door.show_node"},
 		"own directory":     {"leave", "--yes", "--data-dir"},
@@ -31,21 +31,21 @@ func TestTheOwnSocketIsFound(t *testing.T) {
 			commandtest.SocketAt(t, filepath.Join(dir, datadir.Socket), api)
 			code, _, err := f.Do(args...)
 			if code != command.ExitDone || api.requests() == "" {
-				t.Errorf("exit %d: %s", code, err)
+				t.Errorf("%v: exit %d, %s; want exit 0 and a request at the socket", args, code, err)
 			}
 		})
 	}
 }
 
-func TestUnreachable(t *testing.T) {
+func TestUnreachableAgentErrorNamesAddressAndNextStep(t *testing.T) {
 	f, addr := newFixture(t), refusingAddress(t)
 	code, out, stderr := f.Do("status", "--address", "http://"+addr)
 	if code != command.ExitUnreachable || out != "" || !strings.Contains(stderr, addr) || !strings.Contains(stderr, "\nnext: ") {
-		t.Errorf("exit %d, %q, %q", code, out, stderr)
+		t.Errorf("status: exit %d, %q, %q; want exit %d with the address and a next step", code, out, stderr, command.ExitUnreachable)
 	}
 }
 
-func TestToken(t *testing.T) {
+func TestTokenComesFromFileEnvironmentOrStandardInput(t *testing.T) {
 	good := sampleToken(t)
 	file := filepath.Join(t.TempDir(), "token")
 	testkit.OK(t, os.WriteFile(file, []byte(good+"\n"), 0o600))
@@ -90,10 +90,10 @@ func TestToken(t *testing.T) {
 			}
 			code, _, err := f.Do(append([]string{"status", "--output", "json", "--address", api.URL}, tt.args...)...)
 			if code != tt.code || got != tt.want {
-				t.Errorf("exit %d, token %q: %s", code, got, err)
+				t.Errorf("status: exit %d, token %q, %s; want exit %d and token %q", code, got, err, tt.code, tt.want)
 			}
 			if !strings.Contains(err, tt.says) || tt.code != 0 && !strings.Contains(err, "\nnext: ") {
-				t.Errorf("says %q", err)
+				t.Errorf("status printed %q, want %q, and a next step if it fails", err, tt.says)
 			}
 			if strings.Contains(err, "hunter2") {
 				t.Error("the error shows the secret")
@@ -109,7 +109,7 @@ func writeOwnToken(t *testing.T, f *fixture, token string) {
 	testkit.OK(t, os.WriteFile(filepath.Join(dir, datadir.AdminToken), []byte(token), 0o600))
 }
 
-func TestTheOwnTokenIsUsedForTheOwnAgent(t *testing.T) {
+func TestSavedAdminTokenIsSentToTheLocalAgent(t *testing.T) {
 	good := sampleToken(t)
 	f, api := newFixture(t), newFakeAPI(t)
 	got := ""
@@ -120,11 +120,11 @@ func TestTheOwnTokenIsUsedForTheOwnAgent(t *testing.T) {
 	writeOwnToken(t, f, good)
 	commandtest.SocketAt(t, filepath.Join(f.Facts.UserDir, "usher", datadir.Socket), api)
 	if code, _, err := f.Do("status", "--output", "json"); code != 0 || got != "Bearer "+good {
-		t.Errorf("exit %d, %q: %s", code, got, err)
+		t.Errorf("status: exit %d, Authorization %q, %s; want exit 0 with the saved token", code, got, err)
 	}
 }
 
-func TestTimeout(t *testing.T) {
+func TestTimeoutFlagEndsAHangingRequest(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	release := make(chan struct{})
 	api.answers["GET /v1/status"] = func(*http.Request) answer {
@@ -134,11 +134,11 @@ func TestTimeout(t *testing.T) {
 	t.Cleanup(func() { close(release) })
 	code, _, err := f.Do("status", "--address", api.URL, "--timeout", "20ms")
 	if code != command.ExitUnreachable {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("status --timeout 20ms: exit %d, %s; want exit %d", code, err, command.ExitUnreachable)
 	}
 }
 
-func TestInterruptEndsACall(t *testing.T) {
+func TestInterruptCancelsARequest(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	release := make(chan struct{})
 	api.answers["GET /v1/status"] = func(*http.Request) answer {
@@ -149,12 +149,11 @@ func TestInterruptEndsACall(t *testing.T) {
 	t.Cleanup(func() { close(release) })
 	code, _, err := f.Do("status", "--address", api.URL)
 	if code != command.ExitFailed || err != "usher: interrupted\n" {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("interrupted status: exit %d, %s; want a failure that only says so", code, err)
 	}
 }
 
-// The cluster's work continues when the command that waits for it is interrupted.
-func TestInterruptEndsOnlyTheWait(t *testing.T) {
+func TestInterruptedWaitSaysThatTheWorkContinues(t *testing.T) {
 	for _, tt := range []struct {
 		line           []string
 		at, says, next string
@@ -175,12 +174,12 @@ func TestInterruptEndsOnlyTheWait(t *testing.T) {
 		t.Cleanup(func() { close(release) })
 		code, _, err := f.Do(append(tt.line, "--address", api.URL)...)
 		if code != command.ExitFailed || !strings.Contains(err, tt.says) || !strings.Contains(err, tt.next) {
-			t.Errorf("%s: exit %d: %s", tt.line, code, err)
+			t.Errorf("interrupted %s: exit %d, %s; want a failure with %q and %q", tt.line, code, err, tt.says, tt.next)
 		}
 	}
 }
 
-func TestColourOnlyOnATerminal(t *testing.T) {
+func TestOutputHasColorOnlyOnATerminal(t *testing.T) {
 	tests := []struct {
 		name     string
 		terminal bool
@@ -202,20 +201,20 @@ func TestColourOnlyOnATerminal(t *testing.T) {
 			}
 			runCommand(t, f, api, "node", "list")
 			if got := strings.Contains(f.Out.String(), "\x1b["); got != tt.want {
-				t.Errorf("coloured %v, want %v", got, tt.want)
+				t.Errorf("node list has color: %v, want %v", got, tt.want)
 			}
 		})
 	}
 }
 
-func TestConfirm(t *testing.T) {
+func TestConfirmationPromptAcceptsOnlyYes(t *testing.T) {
 	for in, want := range map[string]int{"y\n": command.ExitDone, "yes\n": command.ExitDone, "n\n": command.ExitFailed, "\n": command.ExitFailed, "": command.ExitFailed} {
 		f, api := newFixture(t), newFakeAPI(t)
 		api.fill()
 		f.Terminal.In, f.Stdin, f.Vars["USHER_ADDRESS"] = true, strings.NewReader(in), api.URL
 		code, _, err := f.Do("node", "remove", "bi-1")
 		if removed := strings.Contains(api.requests(), http.MethodDelete); code != want || removed != (want == command.ExitDone) {
-			t.Errorf("answer %q: exit %d, removed %v\n%s", in, code, removed, err)
+			t.Errorf("node remove, typing %q: exit %d, removed: %v, %s; want exit %d", in, code, removed, err, want)
 		}
 	}
 }
@@ -244,7 +243,7 @@ func TestInterruptEndsTheWaitForStandardInput(t *testing.T) {
 				f.Signal <- os.Interrupt
 				code, _, err := f.Do(line...)
 				if code != command.ExitFailed || !strings.HasSuffix(err, "usher: interrupted\n") {
-					t.Errorf("exit %d: %s", code, err)
+					t.Errorf("%v: exit %d, %s; want a failure that says interrupted", line, code, err)
 				}
 			})
 		})

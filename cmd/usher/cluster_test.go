@@ -47,7 +47,7 @@ func watchSettings(t *testing.T, args ...string) (code int, out, err string) {
 }
 
 // An unset setting has no row, so its author must come from the history.
-func TestSettingWatchShowsWhoUnset(t *testing.T) {
+func TestSettingWatchShowsWhoUnsetASetting(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	unset := settings()
 	unset.Items[0].Value, unset.Items[0].Source = "false", api.SourceDefault
@@ -71,41 +71,41 @@ func TestSettingWatchShowsWhoUnset(t *testing.T) {
 	f.Vars["USHER_ADDRESS"] = client.URL
 	code, out, err := f.Do("setting", "watch")
 	if want := "03:04:04Z  door.show_node  true -> false by local:root (default)\n"; code != command.ExitDone || out != want {
-		t.Errorf("exit %d\ngot  %q\nwant %q\n%s", code, out, want, err)
+		t.Errorf("setting watch: exit %d\ngot  %q\nwant %q\n%s", code, out, want, err)
 	}
 }
 
-func TestSettingWatch(t *testing.T) {
+func TestSettingWatchPrintsEachChange(t *testing.T) {
 	code, out, err := watchSettings(t, "door.show_node")
 	if want := "03:04:05Z  door.show_node  true -> false by token:abc\n"; code != command.ExitDone || out != want || err != "" {
-		t.Errorf("exit %d\ngot  %q\nwant %q\n%s", code, out, want, err)
+		t.Errorf("setting watch: exit %d\ngot  %q\nwant %q\n%s", code, out, want, err)
 	}
 	code, out, err = watchSettings(t, "--output", "json")
 	var ch cluster.SettingChange
 	if jsonErr := json.Unmarshal([]byte(out), &ch); code != command.ExitDone || jsonErr != nil || strings.Count(out, "\n") != 1 || ch.Old != "true" {
-		t.Errorf("exit %d, %v: %s%s", code, jsonErr, out, err)
+		t.Errorf("setting watch as JSON: exit %d, %v, %s%s; want one line with the old value true", code, jsonErr, out, err)
 	}
 	if code, _, err := watchSettings(t, "no.such"); code != command.ExitFailed || !strings.Contains(err, "no.such") {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("setting watch no.such: exit %d, %s; want a failure that names the key", code, err)
 	}
 }
 
-func TestSettingListCanBeRead(t *testing.T) {
+func TestSettingListLinesFitTheReadableWidth(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	api.fill()
 	f.Vars["USHER_ADDRESS"] = api.URL
 	code, out, err := f.Do("setting", "list", "--long")
 	if code != 0 {
-		t.Fatalf("exit %d: %s", code, err)
+		t.Fatalf("setting list: exit %d, %s; want exit 0", code, err)
 	}
 	for line := range strings.Lines(out) {
 		if utf8.RuneCountInString(line) > output.ReadableWidth+1 {
-			t.Errorf("%d columns: %s", utf8.RuneCountInString(line), line)
+			t.Errorf("setting list printed %d columns, want at most %d: %s", utf8.RuneCountInString(line)-1, output.ReadableWidth, line)
 		}
 	}
 }
 
-func TestDayHasTheExtremesOfMinutes(t *testing.T) {
+func TestStatusDayShowsPerMinuteExtremes(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	f.Vars["USHER_ADDRESS"] = server.URL
 	server.answers["GET /v1/figures"] = func(r *http.Request) answer {
@@ -117,12 +117,12 @@ func TestDayHasTheExtremesOfMinutes(t *testing.T) {
 	_, out, err := f.Do("status", "--day")
 	for _, want := range []string{`nodes alive +\S +2 +3 +3\n`, `sessions +\S +1 +9 +4\n`, `requests +\S +60 +60 +60\n`} {
 		if !regexp.MustCompile(want).MatchString(out) {
-			t.Errorf("no row %q in:\n%s%s", want, out, err)
+			t.Errorf("status --day lacks a row that matches %q:\n%s%s", want, out, err)
 		}
 	}
 }
 
-func TestSettingListByPrefix(t *testing.T) {
+func TestSettingListFiltersByPrefix(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	f.Vars["USHER_ADDRESS"] = server.URL
 	server.on("GET /v1/settings", api.List[api.Setting]{Items: []api.Setting{
@@ -150,13 +150,13 @@ func TestSettingListByPrefix(t *testing.T) {
 			wrong = wrong || strings.Contains(out, text)
 		}
 		if wrong {
-			t.Errorf("%s: exit %d:\n%s%s", tt.args, code, out, err)
+			t.Errorf("setting list %s: exit %d:\n%s%s\nwant exit %d, with %q and without %q", tt.args, code, out, err, tt.code, tt.has, tt.not)
 		}
 	}
 }
 
 // The cluster may replace a drained node before the command has seen that it is empty.
-func TestDrainedAndReplaced(t *testing.T) {
+func TestDrainSucceedsIfNodeIsAlreadyOnStandby(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.fill()
 	replaced := node1()
@@ -164,7 +164,7 @@ func TestDrainedAndReplaced(t *testing.T) {
 	client.on("GET /v1/nodes/"+string(id1), drained(&api.Count{Sessions: 1, Revision: drainedAt}), replaced)
 	want := "bi-1 is drained after 0s: no session is left, and is on standby now\n"
 	if code, out, err := f.Do("--address", client.URL, "node", "drain", "bi-1"); code != 0 || out != want {
-		t.Errorf("exit %d, %q, %q, want %q", code, out, err, want)
+		t.Errorf("node drain: exit %d, %q, %q; want exit 0 and %q", code, out, err, want)
 	}
 }
 
@@ -223,7 +223,7 @@ func TestDrainMovesSessions(t *testing.T) {
 		code, _, err := f.Do(strings.Fields("--address " + client.URL + " node drain bi-1 --move " + tt.flag)...)
 		sent, drains := client.requests(), tt.moves > 0
 		if (code == 0) != drains || strings.Contains(sent, "/drain") != drains || strings.Count(sent, move) != tt.moves || !strings.Contains(err, tt.want) {
-			t.Errorf("want %q: exit %d\n%s%s", tt.want, code, err, sent)
+			t.Errorf("node drain --move %s: exit %d\n%s%s\nwant %q and %d moves", tt.flag, code, err, sent, tt.want, tt.moves)
 		}
 	}
 }
@@ -233,7 +233,7 @@ func TestSessionShowExplainsAnEmptyStart(t *testing.T) {
 		f, client := newFixture(t), newFakeAPI(t)
 		client.on("GET /v1/sessions/"+sid1, api.Session{ID: sid1, State: &api.SessionState{Save: api.StateNone, Restore: outcome}})
 		if _, out, err := f.Do("--address", client.URL, "session", "show", sid1); !strings.Contains(out, "started empty: "+want) {
-			t.Errorf("%s: %s%s", outcome, out, err)
+			t.Errorf("session show after the restore outcome %s:\n%s%s\nwant %q", outcome, out, err, want)
 		}
 	}
 }
@@ -264,10 +264,10 @@ func TestDrainWaitsForRuns(t *testing.T) {
 		f.Now = func() time.Time { now = now.Add(time.Minute); return now }
 		code, out, err := f.Do(append([]string{"--address", client.URL, "node", "drain", "bi-1"}, tt.flags...)...)
 		if code != 0 || !strings.Contains(err, "1 run left ("+run+")") || strings.Contains(out, "still running: "+run) != tt.overdue {
-			t.Errorf("%s: exit %d\n%s%s", tt.name, code, err, out)
+			t.Errorf("node drain (%s): exit %d\n%s%s\nwant a wait for the run, and overdue: %v", tt.name, code, err, out, tt.overdue)
 		}
 		if polls := strings.Count(client.requests(), "GET "+tt.poll); polls < max(2, len(tt.answers)) {
-			t.Errorf("%s: the command ended after %d polls", tt.name, polls)
+			t.Errorf("node drain (%s) ended after %d polls, want at least %d", tt.name, polls, max(2, len(tt.answers)))
 		}
 	}
 }
@@ -295,7 +295,7 @@ func lines(t *testing.T, revisions ...uint64) string {
 	return b.String()
 }
 
-func TestExportContinuesTheFile(t *testing.T) {
+func TestAuditExportResumesAfterTheLastCompleteEntry(t *testing.T) {
 	whole := lines(t, 3, 5)
 	for name, c := range map[string]struct {
 		before string // the file's initial content, or "-" if it does not exist
@@ -317,42 +317,42 @@ func TestExportContinuesTheFile(t *testing.T) {
 			}
 			got := runCommand(t, f, api, "audit", "export", "--to", path)
 			if received := fmt.Sprintf("after=%d\n", c.after); c.after >= 0 != strings.Contains(got, received) {
-				t.Errorf("want %s: %s", received, got)
+				t.Errorf("audit export:\n%s\nwant a request with %q: %v", got, received, c.after >= 0)
 			}
 			if b, err := os.ReadFile(path); err != nil || string(b) != c.want {
-				t.Errorf("%v: the file holds %.200q, want %.200q", err, b, c.want)
+				t.Errorf("after audit export, the file holds %.200q (%v), want %.200q", b, err, c.want)
 			}
 		})
 	}
 }
 
-// TestExportFollows checks that no entry is lost or repeated after a truncated response or a loss of quorum.
-func TestExportFollows(t *testing.T) {
+// The export meets a truncated response and a loss of quorum.
+func TestAuditExportFollowLosesAndRepeatsNoEntry(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.on("GET /v1/audit/export", rowsFrom(t, 3, 1, 2), rowsFrom(t, 0, 5), refused(503, api.CodeNoQuorum, "no quorum", ""), rowsFrom(t, 9, 6),
 		refused(403, api.CodeDenied, "the token was revoked", ""))
 	got := runCommand(t, f, client, "audit", "export", "--follow", "--since", "2h")
 	if f.Out.String() != lines(t, 1, 2, 5, 6) || !strings.Contains(got, "exit 5") {
-		t.Errorf("%s", got)
+		t.Errorf("audit export --follow:\n%s\nwant the entries 1, 2, 5 and 6, then exit 5", got)
 	}
 	for _, received := range []string{"after=0&since=2h\n", "after=3&index=3&wait=55s\n", "after=5&index=5&wait=55s\n", "after=9&index=9&wait=55s\n"} {
 		if !strings.Contains(got, received) {
-			t.Errorf("not asked for %s", received)
+			t.Errorf("audit export --follow sent no request with %q", received)
 		}
 	}
 }
 
-func TestInterruptedExportShowsTheRevision(t *testing.T) {
+func TestInterruptedAuditExportSaysWhereToResume(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	api.on("GET /v1/audit/export", rowsFrom(t, 3, 1))
 	f.Signal <- syscall.SIGTERM
 	got := runCommand(t, f, api, "audit", "export", "--follow")
 	if !strings.Contains(got, "exit 0") || !strings.Contains(got, "to continue: --after ") {
-		t.Errorf("%s", got)
+		t.Errorf("interrupted audit export:\n%s\nwant exit 0 and the value for --after", got)
 	}
 }
 
-func TestAuditFollow(t *testing.T) {
+func TestAuditListFollowMatchesGoldenFile(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.fill()
 	client.on("GET /v1/audit/export", rowsFrom(t, 900, 850), refused(403, api.CodeDenied, "the token was revoked", ""))

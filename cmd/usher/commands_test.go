@@ -25,8 +25,7 @@ func runCommand(t *testing.T, f *fixture, api *fakeAPI, args ...string) string {
 	return strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API")
 }
 
-// TestCommandsGolden checks the table and JSON output of every command that uses the API.
-func TestCommandsGolden(t *testing.T) {
+func TestEveryAPICommandMatchesItsGoldenFile(t *testing.T) {
 	imports := filepath.Join(t.TempDir(), "settings.yaml")
 	testkit.OK(t, os.WriteFile(imports, []byte("settings:\n  log.level: debug\n  engine.max_sessions: 12\n  door.show_node: yes\n"), 0o600))
 	tests := append(commandLines(imports), licenseLines()...)
@@ -47,7 +46,7 @@ func TestCommandsGolden(t *testing.T) {
 	}
 	// Every command must be tested.
 	f := newFixture(t)
-	// these have their own tests
+	// These commands have their own tests.
 	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "demo keep": true, "audit export": true,
 		"library prepare": true, "library backup": true, "library restore": true, "snapshot save": true, "snapshot inspect": true, "snapshot restore": true, "import qlikview": true, "import qliksense": true,
 		"license keygen": true, "license sign": true, "service install": true, "service uninstall": true}
@@ -268,12 +267,12 @@ func commandLines(imports string) []commandLine {
 }
 
 // Other programs read the output of cluster ca.
-func TestTheAuthorityIsPrintedAsPEM(t *testing.T) {
+func TestClusterCAPrintsOnlyAPEMBlock(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	api.fill()
 	runCommand(t, f, api, "cluster", "ca")
 	if block, rest := pem.Decode(f.Out.Bytes()); block == nil || len(rest) > 0 {
-		t.Errorf("it is not one PEM block:\n%s", f.Out.String())
+		t.Errorf("cluster ca printed:\n%s\nwant exactly one PEM block", f.Out.String())
 	}
 }
 
@@ -284,7 +283,7 @@ type errorCase struct {
 	fill func(*fakeAPI)
 }
 
-func TestErrorsGolden(t *testing.T) {
+func TestErrorMessagesMatchGoldenFiles(t *testing.T) {
 	for _, tt := range slices.Concat(apiErrors(), commandErrors(), licenseErrors(), fileErrors()) {
 		t.Run(tt.name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
@@ -495,8 +494,7 @@ func commandErrors() []errorCase {
 	}
 }
 
-// Without a quorum, the output begins with a warning.
-func TestStaleGolden(t *testing.T) {
+func TestOutputWithoutQuorumWarnsThatItIsStale(t *testing.T) {
 	for name, args := range map[string][]string{"status": {"status"}, "node-list": {"node", "list"}, "session-list": {"session", "list"}} {
 		t.Run(name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
@@ -505,7 +503,7 @@ func TestStaleGolden(t *testing.T) {
 			api.on("GET /v1/sessions", stale(sampleSessions()))
 			asText := runCommand(t, f, api, args...)
 			if !strings.Contains(asText, "no quorum: 1 of 3 voters reachable; state as of index 812, 42 s old\n") {
-				t.Error("the stale notice is missing")
+				t.Errorf("output without a quorum:\n%s\nwant the notice that it is stale", asText)
 			}
 			programs := runCommand(t, f, api, append(args, "--output", "json")...)
 			commandtest.Golden(t, filepath.Join("stale", name+".txt"), asText+"\n"+programs)
@@ -513,23 +511,23 @@ func TestStaleGolden(t *testing.T) {
 	}
 }
 
-func TestStatusWithoutTasks(t *testing.T) {
+func TestStatusWithoutQuorumShowsTasksAsUnknown(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	s := statusAlone()
 	s.Counts.Tasks, s.Counts.TasksPaused, s.Counts.Running, s.Counts.TasksUnknown = 0, 0, 0, true
 	api.on("GET /v1/status", s)
 	api.on("GET /v1/nodes", nodes())
 	if _, out, err := f.Do("status", "--address", api.URL); !strings.Contains(out, "tasks     not known until there is a quorum\n") {
-		t.Errorf("%s%s", out, err)
+		t.Errorf("status:\n%s%s\nwant the tasks to be shown as not known", out, err)
 	}
 }
 
-func TestRouteOfASessionThatMoved(t *testing.T) {
+func TestRouteExplainSaysWhyASessionMoved(t *testing.T) {
 	f, fake := newFixture(t), newFakeAPI(t)
 	fake.fill()
 	fake.on("GET /v1/route", api.Route{Door: ref(id1, "bi-1"), Session: sid1, Moved: moved(), Verdict: "the session stays"})
 	runCommand(t, f, fake, "route", "explain", "--session", sid1)
 	if out := f.Out.String(); !strings.Contains(out, "from shiny on bi-2: node-lost") {
-		t.Errorf("it does not say that the session moved:\n%s", out)
+		t.Errorf("route explain:\n%s\nwant the session's former engine and why it moved", out)
 	}
 }

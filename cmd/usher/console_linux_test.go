@@ -12,12 +12,12 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/browser"
 )
 
-// TestConsole drives the demo's console in a browser: it signs in with the link, visits all pages, drains a node, runs and follows
+// TestConsoleWorksInARealBrowser drives the demo's console in a browser: it signs in with the link, visits all pages, drains a node, runs and follows
 // a task, and loses and regains the quorum.
-func TestConsole(t *testing.T) {
+func TestConsoleWorksInARealBrowser(t *testing.T) {
 	testtier.E2E(t, "needs Chromium, and runs three agents as processes")
 	b := browser.Start(t)
-	k := startKillTest(t, "patient")
+	k := startDemoProcess(t, "patient")
 	ready := readReady(t, bufio.NewReader(k.out))
 	p := b.Open(ready.Console)
 	console := ready.Nodes[0].API + "/console/"
@@ -43,7 +43,7 @@ func TestConsole(t *testing.T) {
 		p.Eval("document.querySelector('form button').click()")
 		p.Until("document.querySelector('h1')?.textContent.startsWith('The cluster is serving users.')")
 		if q := b.Open(ready.Console); q.Eval("document.getElementById('token') !== null") != "true" {
-			t.Error("the link is good twice")
+			t.Error("the sign-in link worked twice, want the token form the second time")
 		}
 	})
 
@@ -56,7 +56,7 @@ func TestConsole(t *testing.T) {
 		} {
 			p.Visit(console + page)
 			if wrong := p.Faults(); wrong != "" {
-				t.Errorf("/console/%s: %s", page, wrong)
+				t.Errorf("/console/%s has faults, want none: %s", page, wrong)
 			}
 		}
 		p.Show(1280, 800, "light")
@@ -94,11 +94,11 @@ func TestConsole(t *testing.T) {
 		signal(syscall.SIGSTOP)
 		p.Until("document.querySelector('[data-part=no-majority]')")
 		if wrong := p.Faults(); wrong != "" {
-			t.Errorf("without a majority: %s", wrong)
+			t.Errorf("the page without a quorum has faults, want none: %s", wrong)
 		}
 		p.Visit(console + "nodes")
 		if got := p.Eval("document.querySelectorAll('main a[data-ask]').length"); got != "0" {
-			t.Errorf("%s changes are offered that cannot be made", got)
+			t.Errorf("without a quorum the page offers %s changes, want 0", got)
 		}
 		p.Visit(console)
 		signal(syscall.SIGCONT)

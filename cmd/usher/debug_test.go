@@ -32,7 +32,7 @@ func unpacked(t *testing.T, path string) map[string]string {
 	info, err := os.Stat(path)
 	testkit.OK(t, err)
 	if info.Mode().Perm() != 0o600 {
-		t.Errorf("the bundle has mode %v", info.Mode())
+		t.Errorf("the bundle has mode %v, want 0600", info.Mode())
 	}
 	f, err := os.Open(path)
 	testkit.OK(t, err)
@@ -50,7 +50,7 @@ func unpacked(t *testing.T, path string) map[string]string {
 			t.Fatal(err)
 		}
 		if h.Mode != 0o600 || filepath.Dir(h.Name) != "usher-debug-bi-1-20300102-030405" {
-			t.Errorf("%s has mode %o", h.Name, h.Mode)
+			t.Errorf("the bundle has %s with mode %o, want mode 600 in the bundle's directory", h.Name, h.Mode)
 		}
 		out[filepath.Base(h.Name)] = string(b)
 	}
@@ -95,14 +95,14 @@ func agentFixture(t *testing.T) (*fixture, rawAPI) {
 	return f, client
 }
 
-func TestDebugBundle(t *testing.T) { synctest.Test(t, testDebugBundle) }
+func TestDebugBundleContainsAndListsEveryPart(t *testing.T) { synctest.Test(t, testDebugBundleContainsAndListsEveryPart) }
 
-func testDebugBundle(t *testing.T) {
+func testDebugBundleContainsAndListsEveryPart(t *testing.T) {
 	f, _ := agentFixture(t)
 	path := filepath.Join(t.TempDir(), "b.tar.gz")
 	code, out, err := f.Do("debug", "--output-file", path, "--seconds", "1")
 	if code != 0 {
-		t.Fatalf("exit %d: %s", code, err)
+		t.Fatalf("debug: exit %d, %s; want exit 0", code, err)
 	}
 	got := unpacked(t, path)
 	for _, name := range []string{
@@ -110,30 +110,31 @@ func testDebugBundle(t *testing.T) {
 		"settings.json", "tasks.json", "occurrences.json", "audit.json", "metrics.txt", "logs.jsonl", "goroutines.txt", "heap.txt", "cpu.pprof",
 	} {
 		if got[name] == "" {
-			t.Errorf("there is no %s", name)
+			t.Errorf("the bundle lacks %s", name)
 		}
 		if name != "MANIFEST.txt" && (!strings.Contains(out, name) || !strings.Contains(got["MANIFEST.txt"], name)) {
-			t.Errorf("nobody is told of %s", name)
+			t.Errorf("%s is not listed, want it in both the output and the manifest", name)
 		}
 	}
 	if len(got) != 18 {
-		t.Errorf("%d parts", len(got))
+		t.Errorf("the bundle has %d parts, want 18", len(got))
 	}
 	if got["logs.jsonl"] != `{"message":"hello"}`+"\n" {
-		t.Errorf("the log holds users' requests: %s", got["logs.jsonl"])
+		t.Errorf("logs.jsonl = %q, want it without users' requests", got["logs.jsonl"])
 	}
 	if !strings.Contains(out, "left out:") || strings.Contains(out, "missing:") || !strings.Contains(err, "gathering metrics.txt\n") {
-		t.Errorf("%s%s", out, err)
+		t.Errorf("debug printed:\n%s%s\nwant its progress, what it left out, and no missing part", out, err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(filepath.Dir(path), ".usher*")); len(left) > 0 {
-		t.Errorf("it left %v", left)
+		t.Errorf("debug left the temporary files %v, want none", left)
 	}
 }
 
-// A part that fails is listed as missing, and the other parts are still collected.
-func TestDebugWithoutAPart(t *testing.T) { synctest.Test(t, testDebugWithoutAPart) }
+func TestDebugListsFailedPartsAndCollectsTheRest(t *testing.T) {
+	synctest.Test(t, testDebugListsFailedPartsAndCollectsTheRest)
+}
 
-func testDebugWithoutAPart(t *testing.T) {
+func testDebugListsFailedPartsAndCollectsTheRest(t *testing.T) {
 	f, client := agentFixture(t)
 	delete(client.pages, "/metrics")
 	client.pages["/v1/debug/cpu"] = "no profile"
@@ -142,70 +143,69 @@ func testDebugWithoutAPart(t *testing.T) {
 	code, out, err := f.Do("debug", "--output-file", path, "--seconds", "1", "--output", "json")
 	var a machine.DebugResult
 	if e := json.Unmarshal([]byte(out), &a); e != nil || code != 0 {
-		t.Fatalf("exit %d: %s%s", code, out, err)
+		t.Fatalf("debug: exit %d, %s%s; want exit 0 and JSON", code, out, err)
 	}
 	var missing []string
 	for _, m := range a.Missing {
 		missing = append(missing, m.Name)
 	}
 	if want := []string{"settings.json", "metrics.txt", "cpu.pprof"}; !slices.Equal(missing, want) {
-		t.Errorf("missing %v, want %v", missing, want)
+		t.Errorf("debug reports %v as missing, want %v", missing, want)
 	}
 	if got := unpacked(t, path); got["status.json"] == "" || !strings.Contains(got["MANIFEST.txt"], "no quorum") {
-		t.Errorf("%v", got["MANIFEST.txt"])
+		t.Errorf("the bundle's manifest is:\n%s\nwant status.json, and no quorum as a reason", got["MANIFEST.txt"])
 	}
 }
 
-func TestDebugReplacesNothing(t *testing.T) { synctest.Test(t, testDebugReplacesNothing) }
+func TestDebugReplacesAFileOnlyWithForce(t *testing.T) { synctest.Test(t, testDebugReplacesAFileOnlyWithForce) }
 
-func testDebugReplacesNothing(t *testing.T) {
+func testDebugReplacesAFileOnlyWithForce(t *testing.T) {
 	f, api := agentFixture(t)
 	path := filepath.Join(t.TempDir(), "b.tar.gz")
 	testkit.OK(t, os.WriteFile(path, []byte("dear"), 0o644))
 	if code, _, _ := f.Do("debug", "--output-file", path, "--seconds", "1"); code != command.ExitFailed || api.requests() != "" {
-		t.Errorf("exit %d", code)
+		t.Errorf("debug over an existing file: exit %d, want a failure before any request", code)
 	}
 	if b, _ := os.ReadFile(path); string(b) != "dear" {
-		t.Errorf("the file holds %q", b)
+		t.Errorf("the existing file holds %q, want it unchanged", b)
 	}
 	if code, _, err := f.Do("debug", "--output-file", path, "--seconds", "1", "--force"); code != 0 {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("debug --force: exit %d, %s; want exit 0", code, err)
 	}
 	unpacked(t, path) // also checks the file's mode
 }
 
-// A missing directory is reported before profiling starts.
-func TestDebugWantsADirectory(t *testing.T) { synctest.Test(t, testDebugWantsADirectory) }
+func TestDebugReportsMissingDirectoryBeforeProfiling(t *testing.T) {
+	synctest.Test(t, testDebugReportsMissingDirectoryBeforeProfiling)
+}
 
-func testDebugWantsADirectory(t *testing.T) {
+func testDebugReportsMissingDirectoryBeforeProfiling(t *testing.T) {
 	f, api := agentFixture(t)
 	code, _, err := f.Do("debug", "--output-file", filepath.Join(t.TempDir(), "no", "b.tar.gz"))
 	if code != command.ExitFailed || !strings.Contains(err, "next: create the directory") || api.requests() != "" {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("debug into a missing directory: exit %d, %s; want a failure before any request", code, err)
 	}
 }
 
-// Without permission there is no bundle, not even a part of one.
-func TestDebugIsRefused(t *testing.T) { synctest.Test(t, testDebugIsRefused) }
+func TestDebugWithoutPermissionLeavesNoFile(t *testing.T) { synctest.Test(t, testDebugWithoutPermissionLeavesNoFile) }
 
-func testDebugIsRefused(t *testing.T) {
+func testDebugWithoutPermissionLeavesNoFile(t *testing.T) {
 	f, client := agentFixture(t)
 	delete(client.pages, "/v1/debug/config")
 	client.on("GET /v1/debug/config", refused(403, api.CodeDenied, "this request needs the role admin", ""))
 	dir := t.TempDir()
 	code, _, err := f.Do("debug", "--output-file", filepath.Join(dir, "b.tar.gz"))
 	if code != command.ExitDenied {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("debug without permission: exit %d, %s; want exit %d", code, err, command.ExitDenied)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("it left %v", left)
+		t.Errorf("debug left %v, want no files", left)
 	}
 }
 
-// A signal ends the command, and no file is left.
-func TestDebugInterrupted(t *testing.T) { synctest.Test(t, testDebugInterrupted) }
+func TestInterruptedDebugLeavesNoFile(t *testing.T) { synctest.Test(t, testInterruptedDebugLeavesNoFile) }
 
-func testDebugInterrupted(t *testing.T) {
+func testInterruptedDebugLeavesNoFile(t *testing.T) {
 	f, api := agentFixture(t)
 	block := make(chan struct{})
 	api.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -219,10 +219,10 @@ func testDebugInterrupted(t *testing.T) {
 	dir := t.TempDir()
 	code, _, err := f.Do("debug", "--output-file", filepath.Join(dir, "b.tar.gz"), "--seconds", "1")
 	if code != command.ExitFailed || !strings.Contains(err, "interrupted") {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("interrupted debug: exit %d, %s; want a failure that says so", code, err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("it left %v", left)
+		t.Errorf("debug left %v, want no files", left)
 	}
 }
 
@@ -264,7 +264,7 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "b.tar.gz")
 		code, out, err := f.Do("debug", "--output-file", path, "--seconds", "1")
 		if code != 0 {
-			t.Fatalf("exit %d: %s", code, err)
+			t.Fatalf("debug: exit %d, %s; want exit 0", code, err)
 		}
 		parts := unpacked(t, path)
 		parts["standard output"], parts["standard error"] = out, err
@@ -276,12 +276,12 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 			found = found || strings.Contains(text, "(secret)")
 			for what, s := range planted {
 				if strings.Contains(text, s) {
-					t.Errorf("%s holds the %s", name, what)
+					t.Errorf("%s contains the %s, want it redacted", name, what)
 				}
 			}
 		}
 		if !found {
-			t.Error("nothing was taken out: was anything planted?")
+			t.Error("no part contains (secret), want the planted secrets to be redacted")
 		}
 	}
 	t.Run("by an agent", func(t *testing.T) {

@@ -25,18 +25,18 @@ import (
 
 // These tests run the real program and kill it at chosen moments. They need Linux, which lists every process with its environment.
 
-// killTest is a demo whose processes all have TMPDIR=temp.
-type killTest struct {
+// demoProcess is a demo whose processes all have TMPDIR=temp.
+type demoProcess struct {
 	temp   string
 	parent *exec.Cmd
 	out    io.Reader
 	errs   bytes.Buffer
 }
 
-// newKillTest makes the directory. When the test ends, it kills the processes that are left.
-func newKillTest(t *testing.T) *killTest {
+// newDemoProcess makes the directory. When the test ends, it kills the processes that are left.
+func newDemoProcess(t *testing.T) *demoProcess {
 	t.Helper()
-	k := &killTest{temp: commandtest.ShortTempDir(t)}
+	k := &demoProcess{temp: commandtest.ShortTempDir(t)}
 	t.Cleanup(func() {
 		for _, pid := range k.processes(t) {
 			_ = kill(pid)
@@ -45,9 +45,9 @@ func newKillTest(t *testing.T) *killTest {
 	return k
 }
 
-func startKillTest(t *testing.T, stub string, args ...string) *killTest {
+func startDemoProcess(t *testing.T, stub string, args ...string) *demoProcess {
 	t.Helper()
-	k := newKillTest(t)
+	k := newDemoProcess(t)
 	var err error
 	k.parent = k.command(t, stub, append([]string{"demo", "--output", "json"}, args...)...)
 	k.parent.Stderr = &k.errs
@@ -58,7 +58,7 @@ func startKillTest(t *testing.T, stub string, args ...string) *killTest {
 	return k
 }
 
-func (k *killTest) command(t *testing.T, stub string, args ...string) *exec.Cmd {
+func (k *demoProcess) command(t *testing.T, stub string, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
 	testkit.OK(t, err)
@@ -69,7 +69,7 @@ func (k *killTest) command(t *testing.T, stub string, args ...string) *exec.Cmd 
 }
 
 // processes returns the IDs of the demo's running processes. The parent is included until it has been waited for.
-func (k *killTest) processes(t *testing.T) []int {
+func (k *demoProcess) processes(t *testing.T) []int {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/environ")
 	testkit.OK(t, err)
@@ -86,7 +86,7 @@ func (k *killTest) processes(t *testing.T) []int {
 }
 
 // find returns the ID of the process whose command line contains all the words, or 0 if there is none.
-func (k *killTest) find(t *testing.T, words ...string) int {
+func (k *demoProcess) find(t *testing.T, words ...string) int {
 	t.Helper()
 next:
 	for _, pid := range k.processes(t) {
@@ -102,7 +102,7 @@ next:
 }
 
 // exists reports whether the demo has created a file with that name.
-func (k *killTest) exists(t *testing.T, name string) bool {
+func (k *demoProcess) exists(t *testing.T, name string) bool {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(k.temp, demo.DirPrefix+"*", name))
 	testkit.OK(t, err)
@@ -118,19 +118,19 @@ func await(t *testing.T, what string, holds func() bool) {
 		select {
 		case <-look.C:
 		case <-deadline:
-			t.Fatalf("not within %s: %s", hangDeadline, what)
+			t.Fatalf("timed out after %s waiting until %s", hangDeadline, what)
 		}
 	}
 }
 
 // nothingLeft waits until every process has ended, and checks that no file is left.
-func (k *killTest) nothingLeft(t *testing.T) {
+func (k *demoProcess) nothingLeft(t *testing.T) {
 	t.Helper()
 	await(t, "every process has ended", func() bool { return len(k.processes(t)) == 0 })
 	left, err := os.ReadDir(k.temp)
 	testkit.OK(t, err)
 	for _, e := range left {
-		t.Errorf("%s is left", e.Name())
+		t.Errorf("the demo left %s, want no files", e.Name())
 		_ = filepath.WalkDir(filepath.Join(k.temp, e.Name()), func(path string, _ os.DirEntry, _ error) error {
 			t.Log(path)
 			return nil
@@ -138,20 +138,19 @@ func (k *killTest) nothingLeft(t *testing.T) {
 	}
 }
 
-// After kill -9 at any moment, no process and no file is left.
-func TestDemoKilledEarly(t *testing.T) {
+func TestDemoKilledAtAnyMomentLeavesNothingBehind(t *testing.T) {
 	testtier.E2E(t, "runs ten clusters of agents as processes")
-	moments := map[string]func(*testing.T, *killTest) bool{
-		"its directory is there": func(t *testing.T, k *killTest) bool { return k.exists(t, "") },
-		"its supervisor runs":    func(t *testing.T, k *killTest) bool { return k.find(t, "keep") != 0 },
-		"its state is there":     func(t *testing.T, k *killTest) bool { return k.exists(t, "demo.json") },
-		"the cluster is made":    func(t *testing.T, k *killTest) bool { return k.exists(t, "node-1/node.crt") },
-		"the first agent runs":   func(t *testing.T, k *killTest) bool { return k.find(t, "agent", "node-1") != 0 },
-		"an agent has its log":   func(t *testing.T, k *killTest) bool { return k.exists(t, "node-1/raft") },
-		"an agent starts":        func(t *testing.T, k *killTest) bool { return k.find(t, "agent", "node-2") != 0 },
-		"an agent joins":         func(t *testing.T, k *killTest) bool { return k.exists(t, "node-2/node.key") },
-		"an agent has joined":    func(t *testing.T, k *killTest) bool { return k.exists(t, "node-3/node.crt") },
-		"it is ready": func(t *testing.T, k *killTest) bool {
+	moments := map[string]func(*testing.T, *demoProcess) bool{
+		"its directory is there": func(t *testing.T, k *demoProcess) bool { return k.exists(t, "") },
+		"its supervisor runs":    func(t *testing.T, k *demoProcess) bool { return k.find(t, "keep") != 0 },
+		"its state is there":     func(t *testing.T, k *demoProcess) bool { return k.exists(t, "demo.json") },
+		"the cluster is made":    func(t *testing.T, k *demoProcess) bool { return k.exists(t, "node-1/node.crt") },
+		"the first agent runs":   func(t *testing.T, k *demoProcess) bool { return k.find(t, "agent", "node-1") != 0 },
+		"an agent has its log":   func(t *testing.T, k *demoProcess) bool { return k.exists(t, "node-1/raft") },
+		"an agent starts":        func(t *testing.T, k *demoProcess) bool { return k.find(t, "agent", "node-2") != 0 },
+		"an agent joins":         func(t *testing.T, k *demoProcess) bool { return k.exists(t, "node-2/node.key") },
+		"an agent has joined":    func(t *testing.T, k *demoProcess) bool { return k.exists(t, "node-3/node.crt") },
+		"it is ready": func(t *testing.T, k *demoProcess) bool {
 			readReady(t, bufio.NewReader(k.out))
 			return true
 		},
@@ -159,7 +158,7 @@ func TestDemoKilledEarly(t *testing.T) {
 	for name, moment := range moments {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			k := startKillTest(t, "real")
+			k := startDemoProcess(t, "real")
 			await(t, name, func() bool { return moment(t, k) })
 			testkit.OK(t, k.parent.Process.Kill())
 			_ = k.parent.Wait() // fails, because the process was killed
@@ -169,13 +168,13 @@ func TestDemoKilledEarly(t *testing.T) {
 }
 
 // An agent whose join address never responds retries forever, so only the OrphanGuard can stop it.
-func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
+func TestKilledDemoStopsAnAgentThatCannotJoin(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
-	k := startKillTest(t, "real")
+	k := startDemoProcess(t, "real")
 	await(t, "an agent joins", func() bool { return k.exists(t, "node-2/node.key") })
 	for _, pid := range []int{k.find(t, "agent", "node-1"), k.parent.Process.Pid} {
 		if pid == 0 {
-			t.Fatal("the first agent does not run")
+			t.Fatal("found no process for the first agent, want it to run")
 		}
 		testkit.OK(t, kill(pid))
 	}
@@ -184,8 +183,8 @@ func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 }
 
 // A supervisor cleans up even if the demo ended before it could read the reply.
-func TestSupervisorWithBrokenOutput(t *testing.T) {
-	k := newKillTest(t)
+func TestSupervisorCleansUpIfItsOutputIsClosed(t *testing.T) {
+	k := newDemoProcess(t)
 	r, w, err := os.Pipe()
 	testkit.OK(t, err)
 	supervisor := k.command(t, "real", "demo", "keep") // its standard input is already at EOF
@@ -193,18 +192,18 @@ func TestSupervisorWithBrokenOutput(t *testing.T) {
 	testkit.OK(t, errors.Join(r.Close(), supervisor.Start(), w.Close()))
 	var exit *exec.ExitError
 	if err := supervisor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("the supervisor ended with %v, want exit 1", err)
 	}
 	k.nothingLeft(t)
 }
 
 // If the supervisor is killed, the demo reports that and ends. If both are killed, the
 // agents clean up.
-func TestDemoSupervisorKilled(t *testing.T) {
+func TestDemoCleansUpIfItsSupervisorIsKilled(t *testing.T) {
 	testtier.E2E(t, "runs the demo and its agents as processes")
 	for name, both := range map[string]bool{"alone": false, "with the demo": true} {
 		t.Run(name, func(t *testing.T) {
-			k := startKillTest(t, "agent")
+			k := startDemoProcess(t, "agent")
 			readReady(t, bufio.NewReader(k.out))
 			supervisor := k.find(t, "keep")
 			if both { // freeze the demo process, so that it cannot clean up
@@ -219,7 +218,7 @@ func TestDemoSupervisorKilled(t *testing.T) {
 			err := k.parent.Wait()
 			var exit *exec.ExitError
 			if !both && (!errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed || !strings.Contains(k.errs.String(), "usher demo keep) was killed\nnext: ")) {
-				t.Errorf("%v: %s", err, k.errs.String())
+				t.Errorf("the demo ended with %v, %s; want a failure that names the killed supervisor", err, k.errs.String())
 			}
 			k.nothingLeft(t)
 		})
@@ -235,10 +234,9 @@ func stopped(pid int) bool {
 	})
 }
 
-// Demos that start at the same moment do not disturb each other.
-func TestDemosStartedTogether(t *testing.T) {
+func TestConcurrentDemosDoNotDisturbEachOther(t *testing.T) {
 	testtier.E2E(t, "runs five demos as processes")
-	k := startKillTest(t, "agent")
+	k := startDemoProcess(t, "agent")
 	type one struct {
 		cmd  *exec.Cmd
 		out  io.Reader
@@ -251,7 +249,7 @@ func TestDemosStartedTogether(t *testing.T) {
 		out, err := o.cmd.StdoutPipe()
 		testkit.OK(t, err)
 		if o.out = out; o.cmd.Start() != nil {
-			t.Fatal("it does not start")
+			t.Fatal("starting another demo failed")
 		}
 		others = append(others, o)
 	}
@@ -272,7 +270,7 @@ func TestDemosStartedTogether(t *testing.T) {
 	for _, o := range others {
 		line, err := bufio.NewReader(o.out).ReadString('\n')
 		if err != nil {
-			t.Errorf("it did not become ready: %s", o.errs.String()+k.errs.String())
+			t.Errorf("a demo did not become ready: %s", o.errs.String()+k.errs.String())
 			continue
 		}
 		doors[line[strings.Index(line, `"door"`):strings.Index(line, `"api"`)]] = true
@@ -280,14 +278,14 @@ func TestDemosStartedTogether(t *testing.T) {
 	close(stop)
 	<-swept
 	if len(doors) != len(others) {
-		t.Errorf("%d have doors of their own, want %d", len(doors), len(others))
+		t.Errorf("the demos have %d different doors, want %d", len(doors), len(others))
 	}
 	for _, o := range others {
 		_ = o.cmd.Process.Signal(os.Interrupt)
 	}
 	for _, o := range others {
 		if err := o.cmd.Wait(); err != nil {
-			t.Errorf("it ended with %v: %s", err, o.errs.String())
+			t.Errorf("an interrupted demo ended with %v, %s; want exit 0", err, o.errs.String())
 		}
 	}
 	k.nothingLeft(t)

@@ -24,7 +24,7 @@ import (
 // goRunDemo is a demo started the way go run starts one: from an executable in a work directory, by a parent that does not forward
 // signals.
 type goRunDemo struct {
-	*killTest
+	*demoProcess
 	executable string
 	home       string
 	printed    []string // the indented lines of its output: commands and addresses
@@ -34,7 +34,7 @@ type goRunDemo struct {
 // path, and its home directory needs quoting.
 func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 	t.Helper()
-	d := &goRunDemo{killTest: newKillTest(t), home: filepath.Join(t.TempDir(), "Ada's $home")}
+	d := &goRunDemo{demoProcess: newDemoProcess(t), home: filepath.Join(t.TempDir(), "Ada's $home")}
 	d.executable = filepath.Join(t.TempDir(), "go-build1", "b001", "exe", "usher")
 	self, err := os.Executable()
 	testkit.OK(t, errors.Join(err, os.MkdirAll(filepath.Dir(d.executable), 0o700), demo.CopyProgram(self, d.executable), os.Chmod(d.temp, 0o777)))
@@ -56,7 +56,7 @@ func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 	return nil
 }
 
-// env returns the environment of a second terminal. OF_TMPDIR ends with the "TMPDIR=..." text by which killTest finds its
+// env returns the environment of a second terminal. OF_TMPDIR ends with the "TMPDIR=..." text by which demoProcess finds its
 // processes.
 func (d *goRunDemo) env(stub string, more ...string) []string {
 	return append([]string{stubEnv + "=" + stub, "STUB_NODES=3", "HOME=" + d.home, "OF_TMPDIR=" + d.temp}, more...)
@@ -74,9 +74,9 @@ func (d *goRunDemo) lines(t *testing.T, text string) []string {
 
 func (d *goRunDemo) nothingLeft(t *testing.T) {
 	t.Helper()
-	d.killTest.nothingLeft(t)
+	d.demoProcess.nothingLeft(t)
 	if left, err := os.ReadDir(filepath.Join(d.home, ".cache")); err != nil || len(left) > 0 {
-		t.Errorf("left in the cache directory: %v (%v)", left, err)
+		t.Errorf("the cache directory has %v (%v), want it empty", left, err)
 	}
 }
 
@@ -96,10 +96,11 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 		t.Helper()
 		out, err := terminal(lines...).CombinedOutput()
 		if err != nil {
-			t.Fatalf("%q: %v\n%s", lines, err, out)
+			t.Fatalf("running %q: %v, want success\n%s", lines, err, out)
 		}
 		return string(out)
 	}
+	// Run each printed command, except those that kill and restart nodes.
 	for _, line := range d.printed {
 		if !strings.HasPrefix(line, "http://") && !strings.HasPrefix(line, "kill ") && !strings.Contains(line, " agent ") {
 			run(line)
@@ -111,11 +112,13 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 		})
 	}
 
+	// The commands use the demo's program, even if another usher is on the PATH.
 	commandtest.PutFile(t, filepath.Join(path, "usher"), "#!/bin/sh\necho an older usher; exit 1\n", 0o700)
 	if out := run("usher version"); strings.Contains(out, "older") {
-		t.Errorf("usher version printed %q", out)
+		t.Errorf("usher version printed %q, want the demo's program instead of the one on PATH", out)
 	}
 
+	// Kill a node and restart it, with the printed commands.
 	killLine := d.lines(t, "kill ")[1]
 	run(killLine)
 	await(t, "the killed node has ended", func() bool {
@@ -140,16 +143,15 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 		return strings.Contains(newDemoBrowser(t).ask(http.MethodGet, d.lines(t, "/doc/cities")[1]).text, "Oslo")
 	})
 
-	if err := syscall.Kill(-d.parent.Process.Pid, syscall.SIGINT); err != nil { // Ctrl-C
-		t.Fatal(err)
-	}
+	// Ctrl-C ends the demo and the restarted node.
+	testkit.OK(t, syscall.Kill(-d.parent.Process.Pid, syscall.SIGINT))
 	if err := errors.Join(d.parent.Wait(), <-restarted); err != nil {
-		t.Errorf("after Ctrl-C: %v\n%s", err, d.errs.String())
+		t.Errorf("after Ctrl-C the demo ended with %v, want exit 0\n%s", err, d.errs.String())
 	}
 	d.nothingLeft(t)
 }
 
-func TestDemoEndsWithGoRun(t *testing.T) {
+func TestDemoEndsWhenGoRunEnds(t *testing.T) {
 	testtier.E2E(t, "runs the demo and its agents as processes")
 	if signal.Ignored(syscall.SIGHUP) { // Under nohup, the demo would ignore it too. Children do not inherit a handler.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)

@@ -62,35 +62,37 @@ func (b *demoBrowser) choose(p page, user string) page {
 	b.t.Helper()
 	m := regexp.MustCompile(`href="([^"]*)">` + user).FindStringSubmatch(p.text)
 	if m == nil {
-		b.t.Fatalf("%s does not ask whether it is %s: %s", p.address, user, p.text)
+		b.t.Fatalf("%s offers no link to sign in as %s: %s", p.address, user, p.text)
 	}
 	address, _, _ := strings.Cut(p.address, "?")
 	return b.ask(http.MethodGet, address+html.UnescapeString(m[1]))
 }
 
-// TestDemoSignIn follows the walkthrough in docs/sign-in.md.
-func TestDemoSignIn(t *testing.T) {
+// TestDemoSignInWorksAsTheManualDescribes follows the walkthrough in docs/sign-in.md.
+func TestDemoSignInWorksAsTheManualDescribes(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
-	k := startKillTest(t, "real", "--sign-in")
+	k := startDemoProcess(t, "real", "--sign-in")
 	ready := readReady(t, bufio.NewReader(k.out))
+	// Ada signs in once, and is known at every door.
 	b, sales := newDemoBrowser(t), ready.SignIn+"/doc/sales"
 	first := b.choose(b.ask(http.MethodGet, sales), "Ada")
 	if first.address != sales || first.row("user") != "ada" {
-		t.Fatalf("signed in: %s %s", first.address, first.text)
+		t.Fatalf("signing in led to %s, want the document as ada: %s", first.address, first.text)
 	}
 	finance := ready.SignIn + "/doc/finance"
 	if p := b.ask(http.MethodGet, finance); p.row("user") != "ada" {
-		t.Errorf("Ada opens %s: %s", p.address, p.text)
+		t.Errorf("Ada opened %s, want the document as ada: %s", p.address, p.text)
 	}
 	for _, n := range ready.Nodes {
 		if p := b.ask(http.MethodGet, n.Door+"/doc/sales"); p.row("user") != "ada" {
-			t.Errorf("at %s: %s %s", n.Door, p.address, p.text)
+			t.Errorf("the door %s led to %s, want the document as ada: %s", n.Door, p.address, p.text)
 		}
 	}
 	commandtest.PutFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, "documents", "cities.csv"), "city\nOslo\n", 0o600)
 	await(t, "Ada opens the document that the printed command saves", func() bool {
 		return strings.Contains(b.ask(http.MethodGet, ready.SignIn+"/doc/cities").text, "Oslo")
 	})
+	// Her session survives the loss of its door.
 	for _, n := range ready.Nodes {
 		if n.Name == first.row("door") {
 			testkit.OK(t, kill(n.PID))
@@ -105,36 +107,37 @@ func TestDemoSignIn(t *testing.T) {
 	}
 	next := b.ask(http.MethodGet, sales)
 	if next.row("user") != "ada" || next.row("session at the door") != first.row("session at the door") || next.row("door") == first.row("door") {
-		t.Errorf("after the death of its door: %s %s", next.address, next.text)
+		t.Errorf("after the door was killed, %s shows %s; want the same session at another door", next.address, next.text)
 	}
+	// She signs out. Ben signs in, and has no access to finance.
 	if p := b.ask(http.MethodPost, ready.SignIn+"/usher/sign-out"); !strings.Contains(p.text, "You are signed out") {
-		t.Errorf("signed out: %s %s", p.address, p.text)
+		t.Errorf("signing out led to %s, want a confirmation: %s", p.address, p.text)
 	}
 	if p := b.choose(b.ask(http.MethodGet, sales), "Ben"); p.row("user") != "ben" {
-		t.Errorf("then as Ben: %s %s", p.address, p.text)
+		t.Errorf("signing in as Ben led to %s, want the document as ben: %s", p.address, p.text)
 	}
 	if p := b.ask(http.MethodGet, finance); !strings.Contains(p.text, "do not have access to") {
-		t.Errorf("Ben opens %s: %s", p.address, p.text)
+		t.Errorf("Ben opened %s, want a denial: %s", p.address, p.text)
 	}
 	testkit.OK(t, k.parent.Process.Signal(os.Interrupt))
 	if err := k.parent.Wait(); err != nil {
-		t.Errorf("it ended with %v: %s", err, k.errs.String())
+		t.Errorf("the interrupted demo ended with %v, %s; want exit 0", err, k.errs.String())
 	}
 	k.nothingLeft(t)
 }
 
-// TestDemoApps starts no app, so it needs no interpreter.
-func TestDemoApps(t *testing.T) {
+// The test starts no app, so it needs no interpreter.
+func TestDemoListsAppsInEveryNodesPortal(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
 	dir := t.TempDir()
 	commandtest.PutFile(t, filepath.Join(dir, "app.R"), "library(shiny)\n", 0o600)
 	commandtest.PutFile(t, filepath.Join(dir, "usher-app.yaml"), "title: Sales by region\n", 0o600)
-	k := startKillTest(t, "real", "--sign-in", "--apps", dir)
+	k := startDemoProcess(t, "real", "--sign-in", "--apps", dir)
 	ready, b := readReady(t, bufio.NewReader(k.out)), newDemoBrowser(t)
 	b.choose(b.ask(http.MethodGet, ready.SignIn+"/usher/?all=1"), "Ada")
 	for _, n := range ready.Nodes {
 		if p := b.ask(http.MethodGet, n.Door+"/usher/?all=1"); !strings.Contains(p.text, "Sales by region") {
-			t.Errorf("the portal of %s: %s", n.Name, p.text)
+			t.Errorf("the portal of %s lacks the app's title: %s", n.Name, p.text)
 		}
 	}
 	testkit.OK(t, k.parent.Process.Kill())

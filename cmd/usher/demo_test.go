@@ -34,8 +34,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// demoTest is a demo with stub agents.
-type demoTest struct {
+// stubDemo is a demo with stub agents.
+type stubDemo struct {
 	*fixture
 	temp  string
 	out   *bufio.Reader
@@ -44,9 +44,9 @@ type demoTest struct {
 }
 
 // startDemo starts a demo and waits until it is ready.
-func startDemo(t *testing.T, nodes int, args ...string) (*demoTest, demo.Ready) {
+func startDemo(t *testing.T, nodes int, args ...string) (*stubDemo, demo.Ready) {
 	t.Helper()
-	d := newDemoTest(t, nodes)
+	d := newStubDemo(t, nodes)
 	outR, outW := io.Pipe()
 	errR, errW := io.Pipe()
 	d.Stdout, d.Stderr = outW, errW
@@ -65,9 +65,9 @@ func startDemo(t *testing.T, nodes int, args ...string) (*demoTest, demo.Ready) 
 	return d, ready
 }
 
-func newDemoTest(t *testing.T, nodes int) *demoTest {
+func newStubDemo(t *testing.T, nodes int) *stubDemo {
 	t.Helper()
-	d := &demoTest{fixture: newFixture(t), temp: commandtest.ShortTempDir(t), ended: make(chan int, 1)}
+	d := &stubDemo{fixture: newFixture(t), temp: commandtest.ShortTempDir(t), ended: make(chan int, 1)}
 	self, err := os.Executable()
 	testkit.OK(t, err)
 	t.Setenv("TMPDIR", d.temp)
@@ -82,7 +82,7 @@ func newDemoTest(t *testing.T, nodes int) *demoTest {
 const hangDeadline = 2 * time.Minute
 
 // untilReady discards the progress output, which would otherwise block the unbuffered pipe.
-func (d *demoTest) untilReady() {
+func (d *stubDemo) untilReady() {
 	for {
 		line, err := d.errs.ReadString('\n')
 		if err != nil || strings.Contains(line, "writing documents") {
@@ -96,7 +96,7 @@ func readReady(t *testing.T, r *bufio.Reader) demo.Ready {
 	line, err := r.ReadString('\n')
 	var ready demo.Ready
 	if err := errors.Join(err, json.Unmarshal([]byte(line), &ready)); err != nil {
-		t.Fatalf("%q: %v", line, err)
+		t.Fatalf("the demo printed %q (%v), want the JSON line that says it is ready", line, err)
 	}
 	return ready
 }
@@ -116,48 +116,48 @@ func openRequest(t *testing.T, api string) func() {
 		_, err := io.Copy(io.Discard, conn)
 		var timeout net.Error
 		if errors.As(err, &timeout) && timeout.Timeout() {
-			t.Errorf("the agent at %s still runs", api)
+			t.Errorf("the agent at %s still runs, want it to have ended", api)
 		}
 		_ = conn.Close()
 	}
 }
 
-func (d *demoTest) nothingLeft(t *testing.T) {
+func (d *stubDemo) nothingLeft(t *testing.T) {
 	t.Helper()
 	left, err := os.ReadDir(d.temp)
 	testkit.OK(t, err)
 	for _, e := range left {
-		t.Errorf("%s is left", e.Name())
+		t.Errorf("the demo left %s, want no files", e.Name())
 	}
 }
 
-func (d *demoTest) stop(t *testing.T, s os.Signal) {
+func (d *stubDemo) stop(t *testing.T, s os.Signal) {
 	t.Helper()
 	d.Signal <- s
 	go func() { _, _ = io.Copy(io.Discard, d.errs) }()
 	if code := <-d.ended; code != command.ExitDone {
-		t.Errorf("exit %d", code)
+		t.Errorf("stopped demo: exit %d, want 0", code)
 	}
 	d.nothingLeft(t)
 }
 
-func TestDemoReadyAndStopped(t *testing.T) {
+func TestDemoStartsItsNodesAndStopsThemOnInterrupt(t *testing.T) {
 	d, ready := startDemo(t, 3)
 	if ready.Cluster != "demo" || ready.Token != "usht_stub" || len(ready.Nodes) != 3 {
-		t.Fatalf("ready: %+v", ready)
+		t.Fatalf("the demo reported %+v, want the cluster demo with the stub's token and 3 nodes", ready)
 	}
 	var gone []func()
 	for i, n := range ready.Nodes {
 		if n.ID != stubID(i) || n.Name != fmt.Sprintf("node-%d", i+1) || n.PID == 0 || n.Engine != "http://127.0.0.1:1" {
-			t.Errorf("node %d: %+v", i, n)
+			t.Errorf("node %d = %+v, want the stub's ID, name and engine, and a process ID", i, n)
 		}
 		if !strings.HasPrefix(n.DataDir, d.temp) || n.Door == n.API || !strings.HasPrefix(n.Door, "http://127.0.0.1:") {
-			t.Errorf("node %d: %+v", i, n)
+			t.Errorf("node %d = %+v, want a temporary directory and its own door on loopback", i, n)
 		}
 		gone = append(gone, openRequest(t, n.API))
 	}
 	if docs := uploadedToStubs(t, d.temp); !slices.Equal(docs, []string{"flights.csv", "inventory.csv", "people.csv", "sales.csv"}) {
-		t.Errorf("documents: %v", docs)
+		t.Errorf("the demo uploaded %v, want its four sample documents", docs)
 	}
 	d.stop(t, os.Interrupt)
 	for _, g := range gone {
@@ -165,7 +165,7 @@ func TestDemoReadyAndStopped(t *testing.T) {
 	}
 }
 
-func TestDemoEnv(t *testing.T) {
+func TestDemoEnvPrintsVariablesOfTheRunningDemo(t *testing.T) {
 	d, ready := startDemo(t, 1)
 	other := newFixture(t)
 	other.Executable = d.Executable
@@ -174,27 +174,27 @@ func TestDemoEnv(t *testing.T) {
 	want := "export USHER_ADDRESS=" + ready.Nodes[0].API + "\nexport USHER_TOKEN=usht_stub\n" +
 		"export PATH=" + output.ShellQuote(filepath.Dir(ready.Program)) + ":\"$PATH\"\n"
 	if code != 0 || out != want {
-		t.Errorf("exit %d: %q, want %q\n%s", code, out, want, err)
+		t.Errorf("demo env: exit %d, %q; want %q\n%s", code, out, want, err)
 	}
 	if code, _, err := other.Do("demo", "env", "--port-base", "1"); code != command.ExitFailed || !strings.Contains(err, "port base 1") {
-		t.Errorf("another base: exit %d: %s", code, err)
+		t.Errorf("demo env --port-base 1: exit %d, %s; want a failure that names the base", code, err)
 	}
 	dirs, _ := filepath.Glob(filepath.Join(d.temp, demo.DirPrefix+"*"))
 	if len(dirs) != 1 {
-		t.Fatal(dirs)
+		t.Fatalf("found the demo directories %v, want one", dirs)
 	}
 	if info, err := os.Stat(dirs[0]); err != nil || runtime.GOOS != "windows" && info.Mode().Perm() != 0o700 {
-		t.Errorf("%v, %v", info.Mode(), err)
+		t.Errorf("the demo's directory has mode %v (%v), want 0700", info.Mode(), err)
 	}
 	d.stop(t, os.Interrupt)
 	if code, _, err := other.Do("demo", "env"); code != command.ExitFailed || !strings.Contains(err, "next: start one with usher demo") {
-		t.Errorf("after its end: exit %d: %s", code, err)
+		t.Errorf("demo env after the demo: exit %d, %s; want a failure that suggests usher demo", code, err)
 	}
 }
 
 // A killed node stays dead until the user runs the printed command, and the new process also ends
 // with the demo.
-func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
+func TestKilledDemoNodeRestartsWithThePrintedCommand(t *testing.T) {
 	d, ready := startDemo(t, 2)
 	victim := ready.Nodes[1]
 	gone := openRequest(t, victim.API)
@@ -207,7 +207,7 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 		message += line
 	}
 	if !strings.Contains(message, fmt.Sprintf("node-2 (process %d) ended", victim.PID)) || !strings.Contains(message, victim.Start) {
-		t.Errorf("told %q", message)
+		t.Errorf("the demo printed %q, want the killed process and its restart command", message)
 	}
 	args := []string{"agent", "--config", filepath.Join(victim.DataDir, "usher.yaml"), "--demo", filepath.Dir(victim.DataDir)}
 	want := output.ShellQuote(ready.Program)
@@ -222,45 +222,45 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	testkit.OK(t, err)
 	testkit.OK(t, again.Start())
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || line != "the stub runs\n" {
-		t.Errorf("started again: %q, %v", line, err)
+		t.Errorf("the restarted agent printed %q (%v), want the stub's greeting", line, err)
 	}
 	d.stop(t, os.Interrupt)
 	if _, err := io.Copy(io.Discard, out); err != nil {
 		t.Error(err)
 	}
 	if err := again.Wait(); err != nil {
-		t.Errorf("started again: %v", err)
+		t.Errorf("the restarted agent ended with %v, want exit 0", err)
 	}
 	if code, _, err := newFixture(t).Do(args...); code != command.ExitPermanent || !strings.Contains(err, "is no longer running") {
-		t.Errorf("started after the end: exit %d: %s", code, err)
+		t.Errorf("restart after the demo: exit %d, %s; want a permanent failure", code, err)
 	}
 }
 
-func TestDemoThatCannotStart(t *testing.T) {
-	d := newDemoTest(t, 3)
+func TestDemoReportsAnAgentThatFailsToStart(t *testing.T) {
+	d := newStubDemo(t, 3)
 	t.Setenv(stubEnv, "broken")
 	code, out, err := d.Do("demo", "--output", "json")
 	if code != command.ExitFailed || out != "" || !strings.Contains(err, "node-1 exited during startup (exit status 3)") || !strings.Contains(err, "broken on purpose") {
-		t.Errorf("exit %d: %s%s", code, out, err)
+		t.Errorf("demo: exit %d, %s%s; want a failure with the agent's exit status and log", code, out, err)
 	}
 	d.nothingLeft(t)
 }
 
-func TestDemoInterruptedWhileItStarts(t *testing.T) {
-	d := newDemoTest(t, 3)
+func TestDemoInterruptedDuringStartupLeavesNoFiles(t *testing.T) {
+	d := newStubDemo(t, 3)
 	t.Setenv("STUB_NODES", "0") // the cluster never becomes ready
 	d.Signal <- syscall.SIGTERM
 	if code, _, err := d.Do("demo"); code != command.ExitFailed || !strings.Contains(err, "interrupted") {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("interrupted demo: exit %d, %s; want a failure that says so", code, err)
 	}
 	d.nothingLeft(t)
 }
 
-func TestDemoWithoutDocuments(t *testing.T) {
-	d := newDemoTest(t, 1)
+func TestDemoRejectsADirectoryWithoutCSVFiles(t *testing.T) {
+	d := newStubDemo(t, 1)
 	code, _, err := d.Do("demo", "--documents", t.TempDir())
 	if code != command.ExitUsage || !strings.Contains(err, "there is no CSV file") {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("demo with an empty directory: exit %d, %s; want a usage error", code, err)
 	}
 	d.nothingLeft(t)
 }

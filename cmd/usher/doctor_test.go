@@ -65,7 +65,7 @@ func withAgent(t *testing.T, f *fixture, answer any) *fakeAPI {
 	return client
 }
 
-func TestDoctorGolden(t *testing.T) {
+func TestDoctorOutputMatchesGoldenFiles(t *testing.T) {
 	unit := &doctor.Unit{Load: "loaded", Active: "active", File: "enabled", Limit: 1024}
 	for _, tt := range []struct {
 		name   string
@@ -93,7 +93,7 @@ func TestDoctorGolden(t *testing.T) {
 				for _, args := range [][]string{{"doctor"}, {"doctor", "--output", "json"}} {
 					code, out, err := f.Do(args...)
 					if code != tt.code {
-						t.Errorf("exit %d, want %d", code, tt.code)
+						t.Errorf("%v: exit %d, want %d", args, code, tt.code)
 					}
 					b.WriteString(strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API") + "\n")
 				}
@@ -103,8 +103,7 @@ func TestDoctorGolden(t *testing.T) {
 	}
 }
 
-// Without an agent the command checks the configured directory itself.
-func TestDoctorWithoutAnAgent(t *testing.T) {
+func TestDoctorWithoutAnAgentChecksTheDataDirectory(t *testing.T) {
 	f := newFixture(t)
 	e := &fakeExaminer{
 		unit: &doctor.Unit{Load: "loaded", Active: "failed", Result: "exit-code", File: "enabled", Limit: 1024},
@@ -122,12 +121,12 @@ func TestDoctorWithoutAnAgent(t *testing.T) {
 	stable := strings.NewReplacer(file, "/etc/usher/usher.yaml", addr, "127.0.0.1:1")
 	commandtest.Golden(t, filepath.Join("doctor", "alone.txt"), stable.Replace(transcript([]string{"doctor"}, code, out, err, "")))
 	if e.lastRead.DataDir != "/var/lib/usher" || code != command.ExitFailed {
-		t.Errorf("looked at %s, exit %d", e.lastRead.DataDir, code)
+		t.Errorf("doctor checked %s and exited with %d, want /var/lib/usher and a failure", e.lastRead.DataDir, code)
 	}
 	code, out, _ = f.Do("doctor", "--output", "json")
 	var a machine.DoctorResult
 	if e := json.Unmarshal([]byte(out), &a); e != nil || code != command.ExitFailed || a.Node != nil || a.Failed != len(failedOf(a.Checks)) || a.Failed < 3 {
-		t.Errorf("exit %d, %+v (%v)", code, a, e)
+		t.Errorf("doctor as JSON: exit %d, %+v (%v); want no node, and at least 3 failed checks, all counted", code, a, e)
 	}
 }
 
@@ -141,23 +140,23 @@ func failedOf(all []api.Line) (out []api.Line) {
 }
 
 // Another machine can only be checked by its agent.
-func TestDoctorOfAnotherMachine(t *testing.T) { synctest.Test(t, testDoctorOfAnotherMachine) }
+func TestRemoteDoctorSkipsLocalChecks(t *testing.T) { synctest.Test(t, testRemoteDoctorSkipsLocalChecks) }
 
-func testDoctorOfAnotherMachine(t *testing.T) {
+func testRemoteDoctorSkipsLocalChecks(t *testing.T) {
 	f := newFixture(t)
 	f.host.Examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded", Active: "failed"}}
 	api := withAgent(t, f, examined(api.VerdictOK))
 	code, out, err := f.Do("doctor", "--address", api.URL)
 	if code != 0 || strings.Contains(out, "configuration") || strings.Contains(out, "service") {
-		t.Errorf("exit %d: %s%s", code, out, err)
+		t.Errorf("doctor --address: exit %d, %s%s; want exit 0 and no local checks", code, out, err)
 	}
 	if code, _, err := f.Do("doctor", "--address", "http://"+refusingAddress(t)); code != command.ExitUnreachable {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("doctor of an unreachable address: exit %d, %s; want exit %d", code, err, command.ExitUnreachable)
 	}
 }
 
 // A process that accepts connections but never responds is soon treated as if no agent were running.
-func TestDoctorOfAnAgentThatHangs(t *testing.T) {
+func TestDoctorReportsAnAgentThatHangs(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.OK(t, err)
 	defer ln.Close()
@@ -166,6 +165,6 @@ func TestDoctorOfAnAgentThatHangs(t *testing.T) {
 	f.Vars["USHER_API"] = ln.Addr().String()
 	code, out, _ := f.Do("doctor")
 	if code != command.ExitFailed || !strings.Contains(out, "process 77 has locked the data directory, but no agent responds at http://"+ln.Addr().String()) {
-		t.Errorf("exit %d: %s", code, out)
+		t.Errorf("doctor: exit %d, %s; want a failure that names process 77 and the address", code, out)
 	}
 }

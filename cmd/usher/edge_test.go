@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
-func TestEdgeRefusesBadInput(t *testing.T) {
+func TestEdgeRejectsBadFlagsAndSecrets(t *testing.T) {
 	good := strings.Repeat("canary", 6)
 	for _, tt := range []struct {
 		secret, flag, want string
@@ -31,7 +31,7 @@ func TestEdgeRefusesBadInput(t *testing.T) {
 			args = append(args, "--secret-file", file)
 		}
 		if code, _, stderr := newFixture(t).Do(args...); code != tt.code || !strings.Contains(stderr, tt.want) || strings.Contains(stderr, "canary") {
-			t.Errorf("%s: %d %s", tt.flag, code, stderr)
+			t.Errorf("edge %s: exit %d, %s; want exit %d and %q, without the secret", tt.flag, code, stderr, tt.code, tt.want)
 		}
 	}
 }

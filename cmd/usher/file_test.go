@@ -185,16 +185,16 @@ func readFiles(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-func TestPutNamesOpenFile(t *testing.T) {
+func TestPutReportsAFileThatIsOpenElsewhere(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, nil)
 	l.open = []api.OpenFile{{Node: ref(id1, "bi-1"), Path: "f.qvw"}}
 	code, out, err := l.run(f, "file", "put", writeFiles(t, t.TempDir(), map[string]string{"f.qvw": "new"}), "documents")
 	if code != 0 || !strings.Contains(out, "f.qvw is open in another program on bi-1") {
-		t.Errorf("exit %d\n%s%s", code, out, err)
+		t.Errorf("file put: exit %d\n%s%s\nwant exit 0 and the name of the open file", code, out, err)
 	}
 }
 
-func TestPutDirectory(t *testing.T) {
+func TestPutOfDirectoryUploadsOnlyChangedFiles(t *testing.T) {
 	local := map[string]string{"a.csv": "new", "same.csv": "same", "2030/jan.csv": "1,2", ".usher/library": "the folder is a library's itself", "x.tmp": "ignored"}
 	before := map[string]string{"A.csv": "old", "same.csv": "same", "gone.csv": "x", "keep.tmp": "ignored, too", "2030/FEB.csv": "3"}
 	tests := []struct {
@@ -215,20 +215,20 @@ func TestPutDirectory(t *testing.T) {
 			dir := writeFiles(t, t.TempDir(), local)
 			_, out, err := l.run(f, append([]string{"file", "put", dir}, tt.args...)...)
 			if diff := cmp.Diff(tt.want, l.texts()); diff != "" || l.uploads != tt.uploads || len(l.changes) > 1 {
-				t.Errorf("%d uploads, %d publications (-want +got):\n%s\n%s%s", l.uploads, len(l.changes), diff, out, err)
+				t.Errorf("file put: %d uploads, %d publications, want %d and at most 1 (-want +got):\n%s\n%s%s", l.uploads, len(l.changes), tt.uploads, diff, out, err)
 			}
 			if l.uploads == 0 {
 				return
 			}
 			l.uploads = 0
 			if code, out, err := l.run(f, "file", "put", dir, "documents"); code != 0 || l.uploads != 0 || len(l.changes) != 1 {
-				t.Errorf("again: exit %d, %d uploads: %s%s", code, l.uploads, out, err)
+				t.Errorf("second file put: exit %d, %d uploads, %s%s; want exit 0 and no change", code, l.uploads, out, err)
 			}
 		})
 	}
 }
 
-func TestPutLeavesNothingHalfDone(t *testing.T) {
+func TestFailedPutPublishesNothing(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "a", "b.csv": "b"})
 	tests := []struct {
 		name  string
@@ -251,14 +251,14 @@ func TestPutLeavesNothingHalfDone(t *testing.T) {
 			l.receiving = func(ctx context.Context, _ string) { once.Do(func() { tt.meets(ctx, f) }) }
 			code, out, err := l.run(f, "file", "put", tt.puts, "documents")
 			if code != command.ExitFailed || !strings.Contains(err, tt.says) || len(l.changes) != 0 {
-				t.Errorf("exit %d, %d publications: %s%s", code, len(l.changes), out, err)
+				t.Errorf("file put: exit %d, %d publications, %s%s; want none, and a failure with %q", code, len(l.changes), out, err, tt.says)
 			}
 		})
 	}
 }
 
 // A share can be migrated while it is in use: files that are being written are skipped, and uploaded by the next run.
-func TestPutLeavesBusyFilesForTheNextTime(t *testing.T) {
+func TestPutLeavesChangingFilesForTheNextRun(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "a new", "b.csv": "b", "CalData.PGO": "x"})
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "gone.csv": "x"})
 	l.spec.Ignore = []string{"*.pgo"}
@@ -270,19 +270,19 @@ func TestPutLeavesBusyFilesForTheNextTime(t *testing.T) {
 	put := []string{"file", "put", dir, "documents", "--delete", "--yes"}
 	code, out, err := l.run(f, put...)
 	if diff := cmp.Diff(map[string]string{"a.csv": "a", "b.csv": "b"}, l.texts()); code != command.ExitIncomplete || diff != "" {
-		t.Errorf("exit %d (-want +got):\n%s\n%s%s", code, diff, out, err)
+		t.Errorf("file put: exit %d, want it to be incomplete (-want +got):\n%s\n%s%s", code, diff, out, err)
 	}
 	for _, part := range []string{filepath.Join(dir, "a.csv") + ": changed while it was read", "ignores them: 1 file matching *.pgo", "1 file skipped"} {
 		if !strings.Contains(err, part) {
-			t.Errorf("it does not say %q: %s", part, err)
+			t.Errorf("the messages of file put lack %q: %s", part, err)
 		}
 	}
 	if part := "have 1 file, 1 B in common"; !strings.Contains(out, part) {
-		t.Errorf("it does not say %q: %s", part, out)
+		t.Errorf("the output of file put lacks %q: %s", part, out)
 	}
 	code, out, err = l.run(f, put...)
 	if want := "documents has the same 2 files, 8 B, as " + dir; code != 0 || !strings.Contains(out, want) {
-		t.Errorf("exit %d, and not %q: %s%s", code, want, out, err)
+		t.Errorf("second file put: exit %d, want 0 and %q: %s%s", code, want, out, err)
 	}
 }
 
@@ -321,12 +321,12 @@ func TestPutSkipsGeneratedDirectories(t *testing.T) {
 		l := newFakeLibrary(t, map[string]string{existing: "old"})
 		code, _, err := l.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes")
 		if diff := cmp.Diff(want, l.texts()); code != 0 || diff != "" || strings.Contains(err, ".venv, and 2 more") != (existing == "app.py") {
-			t.Errorf("over %s: exit %d (-want +got):\n%s\n%s", existing, code, diff, err)
+			t.Errorf("file put over %s: exit %d, want 0 (-want +got):\n%s\n%s", existing, code, diff, err)
 		}
 	}
 }
 
-func TestPutInParts(t *testing.T) {
+func TestPutOfTooManyChangesRequiresInParts(t *testing.T) {
 	have := map[string]string{}
 	for i := range fsm.MaxPublished {
 		have[fmt.Sprintf("%d.log", i)] = ""
@@ -335,25 +335,25 @@ func TestPutInParts(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, have)
 	put := []string{"file", "put", dir, "documents", "--delete", "--yes"}
 	if code, _, err := l.run(f, put...); code != command.ExitFailed || !strings.Contains(err, "--in-parts") || l.uploads > 0 {
-		t.Errorf("exit %d, %d uploads: %s", code, l.uploads, err)
+		t.Errorf("file put: exit %d, %d uploads, %s; want none, and a failure that suggests --in-parts", code, l.uploads, err)
 	}
 	code, out, err := l.run(f, append(put, "--in-parts")...)
 	if code != 0 || len(l.changes) != 2 || !strings.Contains(out, "the same 1 file") {
-		t.Errorf("exit %d, %d publications: %s%s", code, len(l.changes), out, err)
+		t.Errorf("file put --in-parts: exit %d, %d publications, %s%s; want exit 0 and 2", code, len(l.changes), out, err)
 	}
 }
 
 // An unmounted share looks as if everything were deleted.
-func TestPutOfNothingDeletesNothing(t *testing.T) {
+func TestPutOfAnEmptyDirectoryDeletesNothing(t *testing.T) {
 	have := map[string]string{"a.csv": "a"}
 	l := newFakeLibrary(t, have)
 	code, _, err := l.run(newFixture(t), "file", "put", t.TempDir(), "documents", "--delete", "--yes")
 	if code != command.ExitFailed || !strings.Contains(err, "is it mounted?") || !cmp.Equal(have, l.texts()) {
-		t.Errorf("exit %d, left %v: %s", code, l.texts(), err)
+		t.Errorf("file put of an empty directory: exit %d, files %v, %s; want a failure that deletes nothing", code, l.texts(), err)
 	}
 }
 
-func TestGetDirectory(t *testing.T) {
+func TestGetOverwritesChangedFilesOnlyWithForce(t *testing.T) {
 	have := map[string]string{"a.csv": "new", "same.csv": "same", "2030/jan.csv": "1,2"}
 	l := newFakeLibrary(t, have)
 	f := newFixture(t)
@@ -361,43 +361,41 @@ func TestGetDirectory(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "mine", "same.csv": "same", "other": "x"})
 	before := readFiles(t, dir)
 	if code, _, err := l.run(f, "file", "get", "documents", dir); code != command.ExitFailed || !strings.Contains(err, "add --force") || !cmp.Equal(before, readFiles(t, dir)) {
-		t.Errorf("exit %d: %s%v", code, err, readFiles(t, dir))
+		t.Errorf("file get: exit %d, %s, files %v; want no change, and a failure that suggests --force", code, err, readFiles(t, dir))
 	}
 	code, out, err := l.run(f, "file", "get", "documents", dir, "--force")
 	want := maps.Clone(have)
 	want["other"] = "x"
 	if diff := cmp.Diff(want, readFiles(t, dir)); code != 0 || diff != "" || !strings.Contains(out, "2 files") || !strings.Contains(out, "1 unchanged") {
-		t.Errorf("exit %d (-want +got):\n%s\n%s%s", code, diff, out, err)
+		t.Errorf("file get --force: exit %d, want 0 with 2 files written and 1 unchanged (-want +got):\n%s\n%s%s", code, diff, out, err)
 	}
 	info, statErr := os.Stat(filepath.Join(dir, "2030", "jan.csv"))
 	if statErr != nil || !info.ModTime().Equal(commandtest.Ago(time.Hour)) || os.PathSeparator == '/' && info.Mode() != 0o640 {
-		t.Errorf("%v, %v, %v", info.ModTime(), info.Mode(), statErr)
+		t.Errorf("the downloaded file has time %v and mode %v (%v), want the library's time and 0640", info.ModTime(), info.Mode(), statErr)
 	}
 }
 
-// TestDirectoryEntries checks that directory placeholders are not treated as files.
-func TestDirectoryEntries(t *testing.T) {
+func TestDirectoryPlaceholdersAreNotTreatedAsFiles(t *testing.T) {
 	have := map[string]string{"full/a": "one", "full/.usher-directory": "", "inbox/.usher-directory": ""}
 	f, l, dir := newFixture(t), newFakeLibrary(t, have), t.TempDir()
 	if _, out, err := l.run(f, "file", "list", "documents"); !strings.Contains(out, "full/a") || strings.Contains(out, ".usher") {
-		t.Errorf("list: %s%s", out, err)
+		t.Errorf("file list:\n%s%s\nwant full/a and no placeholder", out, err)
 	}
 	_, out, err := l.run(f, "file", "get", "documents", dir)
 	if got := readFiles(t, dir); !cmp.Equal(got, map[string]string{"full/a": "one"}) {
-		t.Errorf("get wrote %v: %s%s", got, out, err)
+		t.Errorf("file get wrote %v, want only full/a: %s%s", got, out, err)
 	}
 	if code, out, err := l.run(f, "file", "put", dir, "documents", "--delete"); code != 0 || !strings.Contains(out, "has the same 1 file") || len(l.changes) > 0 {
-		t.Errorf("put: exit %d: %s%s", code, out, err)
+		t.Errorf("file put of the same files: exit %d, %s%s; want exit 0 and no change", code, out, err)
 	}
 	testkit.OK(t, os.Remove(filepath.Join(dir, "inbox")))
 	delete(have, "inbox/.usher-directory")
 	if _, out, err := l.run(f, "file", "put", dir, "documents", "--delete", "--yes"); !cmp.Equal(l.texts(), have) {
-		t.Errorf("put left %v: %s%s", l.texts(), out, err)
+		t.Errorf("file put --delete left %v, want the placeholder of inbox removed: %s%s", l.texts(), out, err)
 	}
 }
 
-// A corrupt or incomplete download leaves no file behind.
-func TestGetLeavesNothingHalfDone(t *testing.T) {
+func TestCorruptDownloadLeavesNoFile(t *testing.T) {
 	for name, sends := range map[string]func(string) string{
 		"other bytes": func(string) string { return "1,3" },
 		"too few":     func(s string) string { return s[:1] },
@@ -407,7 +405,7 @@ func TestGetLeavesNothingHalfDone(t *testing.T) {
 			l.sends = sends
 			code, _, err := l.run(newFixture(t), "file", "get", "documents/jan.csv", dir)
 			if left := readFiles(t, dir); code != command.ExitFailed || len(left) > 0 || !strings.Contains(err, "jan.csv") {
-				t.Errorf("exit %d, left %v: %s", code, left, err)
+				t.Errorf("file get: exit %d, files %v, %s; want no files, and a failure that names jan.csv", code, left, err)
 			}
 		})
 	}
@@ -423,14 +421,14 @@ func TestGetPutsNoDatabaseNextToAJournal(t *testing.T) {
 	}
 }
 
-func TestGetToStandardOutput(t *testing.T) {
+func TestGetWritesToStandardOutput(t *testing.T) {
 	l := newFakeLibrary(t, map[string]string{"jan.csv": "1,2"})
 	if code, out, err := l.run(newFixture(t), "file", "get", "documents/jan.csv", "-"); code != 0 || out != "1,2" {
-		t.Errorf("exit %d: %q %s", code, out, err)
+		t.Errorf("file get to -: exit %d, %q, %s; want exit 0 and 1,2", code, out, err)
 	}
 }
 
-func TestNamesThatALibraryCannotHave(t *testing.T) {
+func TestPutRejectsNamesThatWindowsForbids(t *testing.T) {
 	if os.PathSeparator != '/' {
 		t.Skip("this system cannot have them either")
 	}
@@ -445,15 +443,15 @@ func TestNamesThatALibraryCannotHave(t *testing.T) {
 next: rename or move these files, then try again; nothing was changed
 `
 	if diff := cmp.Diff(want, strings.ReplaceAll(err, dir, "DIR")); code != command.ExitFailed || diff != "" || l.uploads > 0 {
-		t.Errorf("exit %d, %d uploads (-want +got):\n%s", code, l.uploads, diff)
+		t.Errorf("file put: exit %d, %d uploads, want a failure and none (-want +got):\n%s", code, l.uploads, diff)
 	}
 }
 
-func TestQuotaIsCheckedFirst(t *testing.T) {
+func TestPutChecksTheQuotaBeforeUploading(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, nil)
 	l.spec.Quota, l.spec.Bytes = 10, 8
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a": "xxx"})
 	if code, _, err := l.run(f, "file", "put", filepath.Join(dir, "a"), "documents/"); code != command.ExitFailed || !strings.Contains(err, "its quota is 10 B") || l.uploads > 0 {
-		t.Errorf("exit %d, %d uploads: %s", code, l.uploads, err)
+		t.Errorf("file put: exit %d, %d uploads, %s; want none, and a failure that names the quota", code, l.uploads, err)
 	}
 }

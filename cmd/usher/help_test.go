@@ -16,20 +16,13 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
-func TestManualIsFresh(t *testing.T) {
-	path := filepath.Join("..", "..", "docs", "cli.md")
+func TestCommandReferenceIsUpToDate(t *testing.T) {
 	_, got, _ := newFixture(t).Do("docs")
-	if testkit.Updating() {
-		testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
-	}
-	want, err := os.ReadFile(path)
-	if err != nil || string(want) != got {
-		t.Errorf("docs/cli.md is out of date: go test ./cmd/usher -run TestManualIsFresh -update (%v)", err)
-	}
+	testkit.Golden(t, filepath.Join("..", "..", "docs", "cli.md"), got)
 }
 
-// TestBashCompletes runs the completion script in a real bash.
-func TestBashCompletes(t *testing.T) {
+// TestBashCompletesCommandsAndFlags runs the completion script in a real bash.
+func TestBashCompletesCommandsAndFlags(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
 		t.Skip("no bash here")
@@ -50,24 +43,23 @@ func TestBashCompletes(t *testing.T) {
 		cmd := exec.Command(bash, "--norc", "-c", script+"\nCOMP_WORDS=("+line+")\nCOMP_CWORD="+strconv.Itoa(len(words)-1)+"\n_usher\necho \"${COMPREPLY[*]}\"\n")
 		out, err := cmd.Output()
 		if got := strings.TrimSpace(string(out)); err != nil || got != want {
-			t.Errorf("%s: %q, want %q (%v)", line, got, want, err)
+			t.Errorf("completing %q = %q, want %q (%v)", line, got, want, err)
 		}
 	}
 }
 
-// Every command and flag has a description, and the help lists the exit codes.
-func TestHelpIsComplete(t *testing.T) {
+func TestHelpDescribesEveryCommandFlagAndExitCode(t *testing.T) {
 	f := newFixture(t)
 	var walk func(path, all []*cli.Command)
 	walk = func(path, all []*cli.Command) {
 		for _, c := range all {
 			here := append(path[:len(path):len(path)], c)
 			if c.Usage == "" || strings.HasSuffix(c.Usage, ".") {
-				t.Errorf("%s: usage %q", command.FullName(here), c.Usage)
+				t.Errorf("%s has the description %q, want one without a final period", command.FullName(here), c.Usage)
 			}
 			for _, fl := range c.Flags {
 				if _, help := command.FlagHelp(fl); help == "" {
-					t.Errorf("%s --%s says nothing", command.FullName(here), fl.Names()[0])
+					t.Errorf("%s --%s has no description", command.FullName(here), fl.Names()[0])
 				}
 			}
 			walk(here, c.Subcommands)
@@ -77,12 +69,12 @@ func TestHelpIsComplete(t *testing.T) {
 	_, out, _ := f.Do("--help")
 	for _, c := range command.ExitCodes() {
 		if !strings.Contains(out, c[1]) {
-			t.Errorf("--help does not tell exit code %s", c[0])
+			t.Errorf("--help does not list exit code %s", c[0])
 		}
 	}
 }
 
-func TestUsageGolden(t *testing.T) {
+func TestHelpAndUsageErrorsMatchGoldenFile(t *testing.T) {
 	lines := []string{
 		"", "help", "--help", "help node drain", "node drain --help", "node --help", "setting set -h", "demo --help", "agent --help",
 		"stauts", "taks", "node lst", "node", "node frobnicate", "status extra", "node show", "task add", "setting set log.level", "join",
@@ -117,7 +109,7 @@ func TestUsageGolden(t *testing.T) {
 }
 
 // A command's flags may appear anywhere after it, and global flags anywhere at all.
-func TestParseLine(t *testing.T) {
+func TestParseLineAcceptsFlagsInAnyPosition(t *testing.T) {
 	f := newFixture(t)
 	tests := map[string]string{
 		"status --output json":                    "usher --output=json status",
@@ -136,11 +128,11 @@ func TestParseLine(t *testing.T) {
 	for in, want := range tests {
 		l, err := command.ParseLine(f.Globals(), f.Commands(), strings.Fields(in))
 		if err != nil {
-			t.Errorf("%s: %v", in, err)
+			t.Errorf("ParseLine(%q) = %v, want no error", in, err)
 			continue
 		}
 		if got := strings.Join(l.Argv(), " "); got != want {
-			t.Errorf("%s\n got  %s\n want %s", in, got, want)
+			t.Errorf("ParseLine(%q):\n got  %s\n want %s", in, got, want)
 		}
 	}
 }
@@ -154,13 +146,13 @@ func FuzzParseLine(f *testing.F) {
 		l, err := command.ParseLine(p.Globals(), p.Commands(), strings.Split(s, " "))
 		if err != nil {
 			if e := p.Explain(err); e.Code != command.ExitUsage || e.Next == "" {
-				t.Errorf("%q: exit %d, next %q", s, e.Code, e.Next)
+				t.Errorf("ParseLine(%q) fails with exit %d and the next step %q, want a usage error with a next step", s, e.Code, e.Next)
 			}
 			return
 		}
 		again, err := command.ParseLine(p.Globals(), p.Commands(), l.Argv()[1:])
 		if err != nil || strings.Join(again.Argv(), "\x00") != strings.Join(l.Argv(), "\x00") {
-			t.Errorf("%q: arranged twice it is another line: %q, %q, %v", s, l.Argv(), again.Argv(), err)
+			t.Errorf("ParseLine(%q) = %q, but parsing that gives %q, %v; want the same line", s, l.Argv(), again.Argv(), err)
 		}
 	})
 }
@@ -192,6 +184,6 @@ func TestSecretsAreNotArguments(t *testing.T) {
 	}
 	walk("", p.Commands())
 	if seen < 5 {
-		t.Errorf("only %d flags were looked at", seen)
+		t.Errorf("checked %d flags for secrets, want at least 5", seen)
 	}
 }

@@ -21,7 +21,7 @@ func importable(a *fakeAPI) {
 	a.on("PUT /v1/settings/placement.strategy", api.Setting{Key: "placement.strategy", Value: "random"})
 }
 
-func TestImportGolden(t *testing.T) {
+func TestQlikViewImportMatchesGoldenFiles(t *testing.T) {
 	none := func(*fakeAPI) {}
 	for _, tt := range []errorCase{
 		{"dry-run", []string{"--config", "testdata/qlikview.xml", "--dry-run"}, none},
@@ -71,7 +71,7 @@ func TestImportGolden(t *testing.T) {
 	}
 }
 
-func TestImportSenseGolden(t *testing.T) {
+func TestQlikSenseImportMatchesGoldenFiles(t *testing.T) {
 	none := func(*fakeAPI) {}
 	proxies, balancing := "testdata/qliksense-proxies.json", "testdata/qliksense-rules.json"
 	for _, tt := range []errorCase{
@@ -105,7 +105,7 @@ func TestImportSenseGolden(t *testing.T) {
 			if out := f.Out.String(); out != "" && !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
 			}
-			// the request must contain the secret, which the cluster encrypts
+			// The request must contain the secret, which the cluster encrypts.
 			shown := strings.ReplaceAll(asText+programs, `"secret":"canary"`, `"secret":"..."`)
 			if strings.Contains(shown, "canary") {
 				t.Error("a secret is shown")
@@ -115,7 +115,7 @@ func TestImportSenseGolden(t *testing.T) {
 	}
 }
 
-func TestImportTasksGolden(t *testing.T) {
+func TestQlikTaskImportMatchesGoldenFiles(t *testing.T) {
 	const chain, saved = "internal/migrate/testdata/chain.json", "internal/migrate/testdata/qlikview"
 	none := func(*fakeAPI) {}
 	for _, tt := range []errorCase{

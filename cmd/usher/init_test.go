@@ -32,10 +32,10 @@ func sampleToken(t *testing.T) string {
 	return token.Reveal()
 }
 
-func TestInitGolden(t *testing.T) {
+func TestInitPrintsItsResultAndSavesTheAdminToken(t *testing.T) {
 	dir := t.TempDir()
 	f := newFixture(t)
-	f.fixtureInit(dir)
+	f.fakeInitResult(dir)
 	args := []string{"init", "--data-dir", dir, "--cluster-name", "prod", "--advertise", "10.0.0.1"}
 	code, out, err := f.Do(args...)
 	text := transcript(args, code, out, err, "")
@@ -44,15 +44,15 @@ func TestInitGolden(t *testing.T) {
 	commandtest.Golden(t, "init.txt", strings.ReplaceAll(text, dir, "/data"))
 	saved, readErr := os.ReadFile(filepath.Join(dir, datadir.AdminToken))
 	if readErr != nil || string(saved) != "usht_admin\n" {
-		t.Errorf("saved %q, %v", saved, readErr)
+		t.Errorf("init saved the token %q (%v), want usht_admin", saved, readErr)
 	}
 	if info, err := os.Stat(filepath.Join(dir, datadir.AdminToken)); err == nil && !f.Facts.Windows && info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %v", info.Mode())
+		t.Errorf("the admin token's file has mode %v, want 0600", info.Mode())
 	}
 }
 
-// fixtureInit sets the fake result of init.
-func (f *fixture) fixtureInit(dir string) {
+// fakeInitResult sets the fake result of init.
+func (f *fixture) fakeInitResult(dir string) {
 	f.machine.initial = setup.InitResult{
 		ConsoleLink: "http://127.0.0.1:14748/console/link/abc",
 		ClusterID:   "7f3c0000-0000-4000-8000-000000000000", NodeID: id1, NodeName: "bi-1", Advertise: "10.0.0.1:14747", DataDir: dir,
@@ -72,11 +72,11 @@ func TestInitThatCannotPrintMakesNoCluster(t *testing.T) {
 	dir := t.TempDir()
 	code, _, err := f.Do("init", "--data-dir", dir)
 	if code != command.ExitFailed || !strings.Contains(err, "no cluster was created") || f.machine.purged != dir {
-		t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
+		t.Errorf("init: exit %d, purged %q, %s; want a failure that purges the data directory", code, f.machine.purged, err)
 	}
 }
 
-func TestLocalFailures(t *testing.T) {
+func TestStartupFailuresHaveExitCodeAndNextStep(t *testing.T) {
 	perm := func(text string) error { return fmt.Errorf("%w: %s", config.ErrPermanent, text) }
 	tests := []struct {
 		name string
@@ -121,14 +121,14 @@ func TestLocalFailures(t *testing.T) {
 			}
 			code, _, err := f.Do(tt.args...)
 			if code != tt.code || !strings.Contains(err, tt.want) {
-				t.Errorf("exit %d, want %d with %q:\n%s", code, tt.code, tt.want, err)
+				t.Errorf("%v: exit %d, want %d with %q:\n%s", tt.args, code, tt.code, tt.want, err)
 			}
 		})
 	}
 }
 
 // A node with a missing certificate is not mistaken for an empty directory, and does not join as a new node.
-func TestLostCertificate(t *testing.T) {
+func TestAgentWithMissingCertificateDoesNotJoinAgain(t *testing.T) {
 	tests := []struct {
 		name  string
 		files []string
@@ -151,28 +151,28 @@ func TestLostCertificate(t *testing.T) {
 			}
 			code, _, err := f.Do(append([]string{"agent", "--data-dir", dir}, tt.args...)...)
 			if code != command.ExitPermanent || !strings.Contains(err, tt.want) || len(f.machine.joined) > 0 {
-				t.Errorf("exit %d, joined %d times: %s", code, len(f.machine.joined), err)
+				t.Errorf("agent: exit %d, joined %d times, %s; want no join, and a permanent failure with %q", code, len(f.machine.joined), err, tt.want)
 			}
 		})
 	}
 }
 
-func TestJoin(t *testing.T) {
+func TestJoinSendsTheTokenToTheGivenAddresses(t *testing.T) {
 	f := newFixture(t)
 	f.Stdin = strings.NewReader("ushj_secret\n")
 	code, out, err := f.Do("join", "10.0.0.1", "10.0.0.2:9", "--join-token-file", "-", "--output", "json")
 	var a machine.JoinResult
 	if code != 0 || json.Unmarshal([]byte(out), &a) != nil || a.ClusterName != "prod" {
-		t.Fatalf("exit %d: %s%s", code, out, err)
+		t.Fatalf("join: exit %d, %s%s; want exit 0 and the cluster prod as JSON", code, out, err)
 	}
 	if len(f.machine.joined) != 1 || f.machine.joined[0].Token != "ushj_secret" {
-		t.Errorf("joined %+v", f.machine.joined)
+		t.Errorf("Join was called with %+v, want one call with the token", f.machine.joined)
 	}
 	if got := strings.Join(f.machine.cfg.Cluster.Join, " "); got != "10.0.0.1 10.0.0.2:9" {
-		t.Errorf("asked %s", got)
+		t.Errorf("join contacted %s, want both addresses", got)
 	}
 	if !strings.Contains(err, "asking 10.0.0.1") {
-		t.Errorf("no progress: %q", err)
+		t.Errorf("join printed %q, want its progress", err)
 	}
 }
 
@@ -220,13 +220,13 @@ func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
 				_, _, err := f.Do(append(append([]string{}, command...), named.args...)...)
 				if command[0] == "leave" {
 					if (f.machine.purged == dir) != (named.want == "installed") {
-						t.Errorf("purged %s, installed is %s: %s", f.machine.purged, dir, err)
+						t.Errorf("leave purged %s, want the installed %s only if no other node is named: %s", f.machine.purged, dir, err)
 					}
 				} else if got := f.machine.cfg.Node.Name; got != named.want {
 					t.Errorf("worked on the node %q, want %q: %s", got, named.want, err)
 				}
 				if messages := strings.Contains(err, f.DefaultConfig); messages != (named.want == "installed") {
-					t.Errorf("said which file: %v\n%s", messages, err)
+					t.Errorf("the messages name the installed file: %v, want the opposite\n%s", messages, err)
 				}
 			})
 		}
@@ -240,12 +240,12 @@ func TestClientFindsTheInstalledAgent(t *testing.T) {
 	client.fill()
 	f.installed(t, fmt.Sprintf("api: {socket: 'off', listen: '%s'}\n", strings.TrimPrefix(client.URL, "http://")))
 	if code, out, err := f.Do("status"); code != 0 {
-		t.Errorf("exit %d: %s%s", code, out, err)
+		t.Errorf("status: exit %d, %s%s; want exit 0", code, out, err)
 	}
 }
 
 // Under systemd, the suggested next step is to start the service, not to run an agent as root.
-func TestNextStepIsTheService(t *testing.T) {
+func TestInitSuggestsTheServiceIfItIsInstalled(t *testing.T) {
 	for _, tt := range []struct {
 		unit *doctor.Unit
 		want []string
@@ -255,18 +255,18 @@ func TestNextStepIsTheService(t *testing.T) {
 		{nil, []string{"  usher agent\n", "usher agent --join 10.0.0.1:14747"}},
 	} {
 		f := newFixture(t)
-		f.fixtureInit(f.installed(t, ""))
+		f.fakeInitResult(f.installed(t, ""))
 		f.host.Examiner = &fakeExaminer{unit: tt.unit}
 		code, out, err := f.Do("init")
 		for _, want := range tt.want {
 			if code != 0 || !strings.Contains(out, want) {
-				t.Errorf("exit %d, without %q:\n%s%s", code, want, out, err)
+				t.Errorf("init: exit %d, want 0 and %q:\n%s%s", code, want, out, err)
 			}
 		}
 	}
 }
 
-func TestJoinTokenOnAnInstalledMachine(t *testing.T) {
+func TestJoinTokenSuggestsTheServiceIfItIsInstalled(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	f.Vars["USHER_ADDRESS"] = server.URL
 	f.installed(t, "")
@@ -274,11 +274,11 @@ func TestJoinTokenOnAnInstalledMachine(t *testing.T) {
 	server.on("POST /v1/join-tokens", api.NewJoinToken{Token: "ushj_x", Contacts: []string{"10.0.0.1:14747", "[fd00::2]:14747"}})
 	const want = "USHER_JOIN_TOKEN=ushj_x usher join 10.0.0.1:14747 '[fd00::2]:14747' && systemctl enable --now usher\n"
 	if code, out, err := f.Do("join-token", "create"); code != 0 || !strings.Contains(out, want) {
-		t.Errorf("exit %d: %s%s", code, out, err)
+		t.Errorf("join-token create: exit %d, %s%s; want exit 0 and %q", code, out, err, want)
 	}
 }
 
-func TestLeave(t *testing.T) {
+func TestLeaveRemovesAndPurgesOnlyTheLocalNode(t *testing.T) {
 	api := newFakeAPI(t)
 	api.fill()
 	f := newFixture(t)
@@ -287,43 +287,43 @@ func TestLeave(t *testing.T) {
 		f.machine.id, f.machine.held = id1, 3 // the agent takes a while to end
 		code, out, err := f.Do("leave", "--purge", "--yes", "--data-dir", "/data")
 		if code != 0 || f.machine.purged != "/data" || !strings.Contains(api.requests(), "DELETE /v1/nodes/"+string(id1)) {
-			t.Errorf("exit %d, purged %q: %s%s", code, f.machine.purged, out, err)
+			t.Errorf("leave --purge: exit %d, purged %q, %s%s; want the node removed and /data purged", code, f.machine.purged, out, err)
 		}
 	})
 	t.Run("the agent that answers is another node", func(t *testing.T) {
 		f.machine.id, f.machine.purged = id2, ""
 		code, _, err := f.Do("leave", "--purge", "--yes")
 		if code != command.ExitFailed || f.machine.purged != "" || strings.Contains(api.requests(), "DELETE") {
-			t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
+			t.Errorf("leave --purge: exit %d, purged %q, %s; want a failure that changes nothing", code, f.machine.purged, err)
 		}
 	})
 	t.Run("without purge", func(t *testing.T) {
 		f.machine.purged = ""
 		code, _, err := f.Do("leave", "--yes")
 		if code != 0 || f.machine.purged != "" || !strings.Contains(api.requests(), "DELETE") {
-			t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
+			t.Errorf("leave: exit %d, purged %q, %s; want the node removed and nothing purged", code, f.machine.purged, err)
 		}
 	})
 	t.Run("no agent", func(t *testing.T) {
 		f.Vars["USHER_ADDRESS"] = "unix:/absent.sock"
 		if code, _, _ := f.Do("leave", "--yes"); code != command.ExitUnreachable {
-			t.Errorf("without purge: exit %d", code)
+			t.Errorf("leave: exit %d, want %d", code, command.ExitUnreachable)
 		}
 		if code, _, err := f.Do("leave", "--purge", "--yes"); code != command.ExitFailed || !strings.Contains(err, "there is no node in") {
-			t.Errorf("no node: exit %d: %s", code, err)
+			t.Errorf("leave --purge without a node: exit %d, %s; want a failure that says so", code, err)
 		}
 		f.machine.has = true
 		if code, _, err := f.Do("leave", "--purge"); code != command.ExitUsage || f.machine.purged != "" {
-			t.Errorf("not asked: exit %d: %s", code, err)
+			t.Errorf("leave --purge without --yes: exit %d, %s; want a usage error and nothing purged", code, err)
 		}
 		if code, _, err := f.Do("leave", "--purge", "--yes", "--data-dir", "/data"); code != 0 || f.machine.purged != "/data" {
-			t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
+			t.Errorf("leave --purge --yes: exit %d, purged %q, %s; want exit 0 and /data purged", code, f.machine.purged, err)
 		}
 	})
 	t.Run("the agent does not end", func(t *testing.T) {
 		f.machine.held = 1 << 20
 		if code, _, err := f.Do("leave", "--purge", "--yes"); code != command.ExitFailed || !strings.Contains(err, "next: stop the agent") {
-			t.Errorf("exit %d: %s", code, err)
+			t.Errorf("leave --purge: exit %d, %s; want a failure that says to stop the agent", code, err)
 		}
 	})
 }

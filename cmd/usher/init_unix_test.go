@@ -17,8 +17,8 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 )
 
-// TestInitIntoAClosedPipe runs the real main in a child process, because only a write to its own standard output raises SIGPIPE.
-func TestInitIntoAClosedPipe(t *testing.T) {
+// TestInitIntoAClosedPipeCreatesNoCluster runs the real main in a child process, because only a write to its own standard output raises SIGPIPE.
+func TestInitIntoAClosedPipeCreatesNoCluster(t *testing.T) {
 	const dirVariable = "TEST_INIT_INTO_PIPE"
 	if dir := os.Getenv(dirVariable); dir != "" {
 		os.Args = []string{"usher", "init", "--output", "json", "--data-dir", dir, "--name", "n1", "--bind", "127.0.0.1:14747", "--advertise", "127.0.0.1"}
@@ -33,7 +33,7 @@ func TestInitIntoAClosedPipe(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(demo.EnvWithoutUsher(os.Environ()), dirVariable+"="+dir), w, &stderr
 	if err := cmd.Run(); cmd.ProcessState.ExitCode() != command.ExitFailed || !strings.Contains(stderr.String(), "no cluster was created") {
-		t.Errorf("%v: %s", err, &stderr)
+		t.Errorf("init ended with %v, %s; want a failure that says no cluster was created", err, &stderr)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "node.crt")); err == nil {
 		t.Error("a cluster remains whose recovery key was never shown")
@@ -41,7 +41,7 @@ func TestInitIntoAClosedPipe(t *testing.T) {
 }
 
 // If the installed configuration is unreadable, commands must not fall back to another node.
-func TestInstalledConfigurationOfOthers(t *testing.T) {
+func TestUnreadableInstalledConfigurationFailsAndSuggestsSudo(t *testing.T) {
 	if os.Geteuid() == 0 { // root can read any file
 		runAsNobody(t)
 		return
@@ -51,7 +51,7 @@ func TestInstalledConfigurationOfOthers(t *testing.T) {
 	testkit.OK(t, os.Chmod(f.DefaultConfig, 0))
 	code, _, err := f.Do("init")
 	if code != command.ExitDenied || !strings.Contains(err, "next: run the command with sudo") || f.machine.cfg.DataDir != "" {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("init: exit %d, %s; want a denial that suggests sudo", code, err)
 	}
 }
 
@@ -67,6 +67,6 @@ func runAsNobody(t *testing.T) {
 	cmd.Env = append(os.Environ(), "TMPDIR=/tmp") // root's temporary directory may be inaccessible too
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	if messages, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(messages), "--- PASS: "+t.Name()) {
-		t.Errorf("as another user: %v\n%s", err, messages)
+		t.Errorf("the test as another user ended with %v, want it to pass\n%s", err, messages)
 	}
 }

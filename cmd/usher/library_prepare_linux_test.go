@@ -12,9 +12,9 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
-// TestLibraryPrepare checks that new files in the directory belong to the group regardless of the umask, and that an existing
+// TestLibraryPrepareGivesNewFilesToTheGroup checks that new files in the directory belong to the group regardless of the umask, and that an existing
 // directory is not changed.
-func TestLibraryPrepare(t *testing.T) {
+func TestLibraryPrepareGivesNewFilesToTheGroup(t *testing.T) {
 	group := os.Getgid()
 	if os.Getuid() == 0 {
 		group = 12345
@@ -25,7 +25,7 @@ func TestLibraryPrepare(t *testing.T) {
 		t.Skip("the file system here has no access control lists")
 	}
 	if code != 0 {
-		t.Fatalf("exit %d: %s", code, errs)
+		t.Fatalf("library prepare: exit %d, %s; want exit 0", code, errs)
 	}
 	defer syscall.Umask(syscall.Umask(0o077))
 	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "documents", "eu"), 0o777))
@@ -38,23 +38,23 @@ func TestLibraryPrepare(t *testing.T) {
 		info, err := os.Stat(filepath.Join(dir, name))
 		testkit.OK(t, err)
 		if st, ok := info.Sys().(*syscall.Stat_t); !ok || info.Mode() != want || int(st.Gid) != group {
-			t.Errorf("%q: %v of group %d, want %v of %d", name, info.Mode(), st.Gid, want, group)
+			t.Errorf("%q has mode %v of group %d, want %v of %d", name, info.Mode(), st.Gid, want, group)
 		}
 	}
 	testkit.OK(t, os.Chmod(dir, 0o711))
 	if code, _, errs := newFixture(t).Do("library", "prepare", dir, "--group", "0"); code != 0 || !strings.Contains(errs, "was not changed") {
-		t.Errorf("exit %d: %s", code, errs)
+		t.Errorf("library prepare of an existing directory: exit %d, %s; want exit 0 and no change", code, errs)
 	}
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o711 {
-		t.Errorf("an operator's mode became %v: %v", info.Mode(), err)
+		t.Errorf("the existing directory has mode %v (%v), want it to keep 0711", info.Mode(), err)
 	}
 	if left, _ := os.ReadDir(filepath.Dir(dir)); len(left) != 1 {
-		t.Errorf("left beside it: %v", left)
+		t.Errorf("the parent directory has %v, want only the prepared one", left)
 	}
 	if code, _, errs := newFixture(t).Do("library", "prepare", filepath.Join(dir+"2", "libraries"), "--group", strconv.Itoa(group)); code == 0 || !strings.Contains(errs, "or create "+dir+"2") {
-		t.Errorf("exit %d: %s", code, errs)
+		t.Errorf("library prepare without a parent: exit %d, %s; want a failure that says to create it", code, errs)
 	}
 	if code, _, errs := newFixture(t).Do("library", "prepare", dir+"2", "--group", "no such group"); code != command.ExitUsage || !strings.Contains(errs, "no such group") {
-		t.Errorf("exit %d: %s", code, errs)
+		t.Errorf("library prepare with an unknown group: exit %d, %s; want a usage error", code, errs)
 	}
 }

@@ -22,7 +22,7 @@ func savedFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := readFiles(t, dir)
 	if all["manifest.json"] == "" {
-		t.Error("there is no manifest")
+		t.Error("the backup has no manifest")
 	}
 	delete(all, "manifest.json")
 	return all
@@ -38,8 +38,7 @@ func (l *fakeLibrary) change(path, text string) {
 	l.put(api.FileChange{Path: path, Content: l.keep(text)})
 }
 
-// TestBackup makes several backups to the same directory, and checks that each copies only what has changed.
-func TestBackup(t *testing.T) {
+func TestBackupCopiesOnlyWhatHasChanged(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "2030/jan.csv": "1,2"})
 	dir := filepath.Join(t.TempDir(), "new", "backup")
 	steps := []struct {
@@ -80,19 +79,17 @@ func TestBackup(t *testing.T) {
 		l.reads = 0
 		code, out, err := l.run(f, append([]string{"library", "backup", "documents", dir}, tt.flags...)...)
 		if diff := cmp.Diff(tt.want, savedFiles(t, dir)); code != 0 || diff != "" || l.reads != tt.reads {
-			t.Fatalf("%s: exit %d, %d files read (-want +got):\n%s\n%s%s", tt.name, code, l.reads, diff, out, err)
+			t.Fatalf("backup (%s): exit %d, %d files read, want 0 and %d (-want +got):\n%s\n%s%s", tt.name, code, l.reads, tt.reads, diff, out, err)
 		}
 	}
 }
 
-// TestBackupLeavesNothingHalfDone checks that an interrupted backup leaves the previous one intact, and that the next one resumes
-// it.
-func TestBackupLeavesNothingHalfDone(t *testing.T) {
+func TestFailedBackupKeepsThePreviousOneAndResumes(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "b.csv": "b"})
 	dir := t.TempDir()
 	before := map[string]string{"files/a.csv": "a", "files/b.csv": "b"}
 	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 {
-		t.Fatal(err)
+		t.Fatalf("first backup: exit %d, %s; want exit 0", code, err)
 	}
 	l.change("a.csv", "aa")
 	l.change("b.csv", "bb")
@@ -102,21 +99,21 @@ func TestBackupLeavesNothingHalfDone(t *testing.T) {
 	got := savedFiles(t, dir)
 	maps.DeleteFunc(got, func(name, _ string) bool { return strings.HasPrefix(name, "incoming/") })
 	if diff := cmp.Diff(before, got); code != command.ExitFailed || diff != "" || !strings.Contains(err, "b.csv") {
-		t.Errorf("exit %d, %s(-want +got):\n%s", code, err, diff)
+		t.Errorf("backup of a truncated file: exit %d, %s; want a failure that names b.csv (-want +got):\n%s", code, err, diff)
 	}
-	// the interrupted backup may or may not have downloaded a.csv
+	// The failed backup may or may not have downloaded a.csv.
 	writeFiles(t, dir, map[string]string{"incoming/3/a.csv": "aa", "incoming/2/old": "x"})
 	l.sends, l.reads = func(text string) string { return text }, 0
 	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 || l.reads != 1 || !cmp.Equal(savedFiles(t, dir), map[string]string{"files/a.csv": "aa", "files/b.csv": "bb"}) {
-		t.Errorf("exit %d, %d files read: %s%v", code, l.reads, err, savedFiles(t, dir))
+		t.Errorf("resumed backup: exit %d, %d files read, %s, files %v; want 1 read and both new versions", code, l.reads, err, savedFiles(t, dir))
 	}
 }
 
-func TestBackupVerifies(t *testing.T) {
+func TestBackupVerifyRepairsACorruptCopy(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "b.csv": "b"})
 	dir := t.TempDir()
 	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 {
-		t.Fatal(err)
+		t.Fatalf("first backup: exit %d, %s; want exit 0", code, err)
 	}
 	writeFiles(t, dir, map[string]string{"files/a.csv": "x"})
 	testkit.OK(t, os.Chtimes(filepath.Join(dir, "files/a.csv"), commandtest.Ago(time.Hour), commandtest.Ago(time.Hour)))
@@ -125,13 +122,12 @@ func TestBackupVerifies(t *testing.T) {
 		want  string
 	}{{nil, "x"}, {[]string{"--verify"}, "a"}} {
 		if code, _, err := l.run(f, append([]string{"library", "backup", "documents", dir}, tt.flags...)...); code != 0 || savedFiles(t, dir)["files/a.csv"] != tt.want {
-			t.Errorf("%v: exit %d, %v: %s", tt.flags, code, savedFiles(t, dir), err)
+			t.Errorf("backup %v: exit %d, files %v, %s; want exit 0 and %q in a.csv", tt.flags, code, savedFiles(t, dir), err, tt.want)
 		}
 	}
 }
 
-// TestBackupKeepsWhatMayBeNeeded checks that a backup asks before it drops files that the library may have lost by accident.
-func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
+func TestBackupAsksBeforeDroppingPossiblyLostFiles(t *testing.T) {
 	const manyFiles = 20 // the smallest loss that needs confirmation
 	many := map[string]string{}
 	for i := range manyFiles {
@@ -150,16 +146,16 @@ func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
 		f, l := newFixture(t), newFakeLibrary(t, many)
 		dir := t.TempDir()
 		if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 {
-			t.Fatal(err)
+			t.Fatalf("first backup: exit %d, %s; want exit 0", code, err)
 		}
 		before := readFiles(t, dir)
 		accident(l)
 		if code, _, err := l.run(f, "library", "backup", "documents", dir); code != command.ExitUsage || !strings.Contains(err, says) || !cmp.Equal(readFiles(t, dir), before) {
-			t.Errorf("exit %d, want %q: %s", code, says, err)
+			t.Errorf("backup: exit %d, want no change and a usage error with %q: %s", code, says, err)
 		}
 		for _, flags := range [][]string{{"--yes"}, nil} { // the second backup needs no confirmation
 			if code, _, err := l.run(f, append([]string{"library", "backup", "documents", dir}, flags...)...); code != 0 {
-				t.Errorf("%v: exit %d: %s", flags, code, err)
+				t.Errorf("backup %v: exit %d, %s; want exit 0", flags, code, err)
 			}
 		}
 	}
@@ -168,7 +164,7 @@ func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
 func TestBackupSavesTheRestIfAFileIsLost(t *testing.T) {
 	f, l, dir := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "old"}), t.TempDir()
 	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 {
-		t.Fatal(err)
+		t.Fatalf("first backup: exit %d, %s; want exit 0", code, err)
 	}
 	l.change("a.csv", "lost")
 	l.change("b.csv", "new")
@@ -180,7 +176,7 @@ func TestBackupSavesTheRestIfAFileIsLost(t *testing.T) {
 	}
 }
 
-func TestBackupIntoOtherDirectories(t *testing.T) {
+func TestBackupRejectsADirectoryWithOtherContents(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a"})
 	for says, files := range map[string]map[string]string{
 		"is not a backup": {"letter.txt": "x"},
@@ -189,13 +185,13 @@ func TestBackupIntoOtherDirectories(t *testing.T) {
 	} {
 		dir := writeFiles(t, t.TempDir(), files)
 		if code, _, err := l.run(f, "library", "backup", "documents", dir); code != command.ExitFailed || !strings.Contains(err, says) || !cmp.Equal(readFiles(t, dir), files) {
-			t.Errorf("exit %d, want %q: %s", code, says, err)
+			t.Errorf("backup: exit %d, want no change and a failure with %q: %s", code, says, err)
 		}
 	}
 }
 
-// TestRestore checks that missing contents are restored and, with --all, files that exist only in the backup.
-func TestRestore(t *testing.T) {
+// TestLibraryRestoreUploadsMissingContents checks that missing contents are restored and, with --all, files that exist only in the backup.
+func TestLibraryRestoreUploadsMissingContents(t *testing.T) {
 	start := map[string]string{"a.csv": "a", "copy.csv": "a", "b.csv": "b", "deleted.csv": "x", "unknown.csv": "u"}
 	tests := []struct {
 		name    string
@@ -214,7 +210,7 @@ func TestRestore(t *testing.T) {
 			l.change("changed.csv", "before")
 			dir := t.TempDir()
 			if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 {
-				t.Fatal(err)
+				t.Fatalf("backup: exit %d, %s; want exit 0", code, err)
 			}
 			l.change("b.csv", "newer")
 			l.change("deleted.csv", "")
@@ -232,31 +228,31 @@ func TestRestore(t *testing.T) {
 			got := l.texts()
 			delete(got, "deleted.csv")
 			if diff := cmp.Diff(tt.want, got); code != 0 || diff != "" || l.uploads != tt.uploads || !strings.Contains(out, tt.says) {
-				t.Errorf("exit %d, %d uploads (-want +got):\n%s\n%s%s", code, l.uploads, diff, out, err)
+				t.Errorf("restore: exit %d, %d uploads, want 0, %d and %q (-want +got):\n%s\n%s%s", code, l.uploads, tt.uploads, tt.says, diff, out, err)
 			}
 			if !l.files["deleted.csv"].Deleted {
-				t.Error("a deleted file has returned")
+				t.Error("restore brought back deleted.csv, want it to stay deleted")
 			}
 		})
 	}
 }
 
-func TestRestoreFromADamagedBackup(t *testing.T) {
+func TestDamagedBackupRestoresOnlyIntactFiles(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "b.csv": "b", "c.csv": "c"})
 	dir := t.TempDir()
 	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 {
-		t.Fatal(err)
+		t.Fatalf("backup: exit %d, %s; want exit 0", code, err)
 	}
 	clear(l.bytes)
 	writeFiles(t, dir, map[string]string{"files/a.csv": "x"})
 	testkit.OK(t, os.Remove(filepath.Join(dir, "files/b.csv")))
 	code, out, err := l.run(f, "library", "restore", "documents", dir)
 	if got := l.texts(); code != command.ExitFailed || got["a.csv"]+got["b.csv"]+got["c.csv"] != "c" || !strings.Contains(err, "and 1 more") || !strings.Contains(out, "of 2 files") {
-		t.Errorf("exit %d, %v: %s%s", code, got, out, err)
+		t.Errorf("restore: exit %d, files %v, %s%s; want only c.csv restored, and a failure that counts the others", code, got, out, err)
 	}
 }
 
-func TestLibraryPresetGolden(t *testing.T) {
+func TestLibraryPresetsMatchGoldenFiles(t *testing.T) {
 	nodes := []api.Ref{ref(id1, "bi-1"), ref(id2, "bi-2")}
 	made := func(name, mode string, ignore []string, folders ...string) api.Library {
 		l := api.Library{Name: name, Mode: mode, Ignore: ignore, Copies: 2, Least: 1}
@@ -298,7 +294,7 @@ func TestLibraryPresetGolden(t *testing.T) {
 			got := runCommand(t, f, api, append([]string{"library", "add", "--preset", "qlikview"}, tt.args...)...)
 			commandtest.Golden(t, filepath.Join("preset", tt.name+".txt"), got)
 			if tt.name == "taken" && strings.Contains(got, "\nPUT ") {
-				t.Error("something was made")
+				t.Error("library add created a library, want none if a name is taken")
 			}
 		})
 	}

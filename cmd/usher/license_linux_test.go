@@ -90,13 +90,13 @@ func openSeats(ctx context.Context, t *testing.T) *cluster.Cluster {
 	return u
 }
 
-// TestSeatsWhileTheCentralNodeIsKilled has 200 users compete for 20 seats at three doors. Half of them arrive at once. When a given
+// TestSeatLimitHoldsWhenCentralNodeIsKilled has 200 users compete for 20 seats at three doors. Half of them arrive at once. When a given
 // number have been admitted, the central node is killed with SIGKILL, and the other half arrive.
 //
 // If all seats were taken before the kill, exactly 20 users are admitted and 180 are told why they were not. If the kill comes
 // earlier, a response may be lost, and its seat stays with an orphaned session for a few minutes. Then fewer users may be admitted,
 // but never more, and every admitted user has a seat.
-func TestSeatsWhileTheCentralNodeIsKilled(t *testing.T) {
+func TestSeatLimitHoldsWhenCentralNodeIsKilled(t *testing.T) {
 	testtier.E2E(t, "runs three agents as processes")
 	testtier.SkipUnderRace(t, "the agents are so slow that users give up waiting for their seats")
 	t.Setenv(stubEnv, "real")
@@ -132,7 +132,7 @@ func killAtSeat(t *testing.T, in int) {
 		select {
 		case <-entered:
 		case <-ctx.Done():
-			t.Fatal("too few users get in")
+			t.Fatalf("timed out waiting for %d users to be admitted", in)
 		}
 	}
 	arrive(seatsUsers/2, seatsUsers)
@@ -140,7 +140,7 @@ func killAtSeat(t *testing.T, in int) {
 	all.Wait()
 	got := returning(ctx, t, users, slices.Delete(slices.Clone(doors), central, central+1))
 	if len(got) > seatsOwned || len(got) < in {
-		t.Errorf("%d users are in, want %d to %d", len(got), in, seatsOwned)
+		t.Errorf("%d users were admitted, want %d to %d", len(got), in, seatsOwned)
 	}
 	checkSeats(ctx, t, u.Agents[(central+1)%3].Client, got)
 }
@@ -155,12 +155,12 @@ func returning(ctx context.Context, t *testing.T, users []*seatUser, live []stri
 		case a.status == http.StatusPaymentRequired && (strings.Contains(a.page, "seats") || strings.Contains(a.page, "No license seat can be assigned")):
 			continue
 		case a.status != http.StatusOK:
-			t.Errorf("%s: status %d: %s", a.name, a.status, a.page)
+			t.Errorf("%s got status %d, %s; want 200, or 402 for lack of seats", a.name, a.status, a.page)
 			continue
 		}
 		in = append(in, a.name)
 		if err := a.openSession(ctx, live); err != nil || a.status != http.StatusOK {
-			t.Errorf("%s was in and comes again: status %d, %v", a.name, a.status, err)
+			t.Errorf("the next request of the admitted %s got status %d, %v; want 200", a.name, a.status, err)
 		}
 	}
 	return in
@@ -172,21 +172,21 @@ func checkSeats(ctx context.Context, t *testing.T, client *api.Client, in []stri
 	taken, err := client.Seats(ctx, api.SeatFilter{})
 	testkit.OK(t, err)
 	if len(taken.Items) > seatsOwned {
-		t.Errorf("%d seats are taken, and there are %d", len(taken.Items), seatsOwned)
+		t.Errorf("%d seats are taken, want at most %d", len(taken.Items), seatsOwned)
 	}
 	for _, name := range in {
 		if !slices.ContainsFunc(taken.Items, func(s api.Seat) bool { return s.User == name }) {
-			t.Errorf("%s is in without a seat", name)
+			t.Errorf("%s was admitted but has no seat", name)
 		}
 	}
 }
 
-// TestLicenseOfProcesses runs three agent processes with a license for two, kills an active one with SIGKILL, and then reduces the
+// TestLicenseLimitsActiveNodesAmongRealProcesses runs three agent processes with a license for two, kills an active one with SIGKILL, and then reduces the
 // license to one node. It only logs the timings, because the machine may be busy; clustertest.TestStandbyTakesOver enforces them in
 // fake time.
-func TestLicenseOfProcesses(t *testing.T) {
+func TestLicenseLimitsActiveNodesAmongRealProcesses(t *testing.T) {
 	testtier.E2E(t, "runs three agents as processes")
-	k := startKillTest(t, "real")
+	k := startDemoProcess(t, "real")
 	ready := readReady(t, bufio.NewReader(k.out))
 	first, second := ready.Nodes[0], ready.Nodes[1]
 	client, err := api.NewClient(api.ClientConfig{Address: second.API, Token: ready.Token})
@@ -198,7 +198,7 @@ func TestLicenseOfProcesses(t *testing.T) {
 		cmd.Env = append(cmd.Env, "USHER_ADDRESS="+second.API, "USHER_TOKEN="+ready.Token)
 		cmd.Stdin = strings.NewReader(fmt.Sprintf("NUMBER_OF_CLUSTER_NODES;%d\n", nodes))
 		if messages, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, messages)
+			t.Fatalf("license apply: %v, %s; want exit 0", err, messages)
 		}
 	}
 	timed := func(what string, holds func() bool) {

@@ -20,8 +20,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestLicenseSignGolden covers a vendor's workflow: creating a key, signing a license, and the errors. The licenses are synthetic.
-func TestLicenseSignGolden(t *testing.T) {
+// TestLicenseKeygenAndSignMatchGoldenFile covers a vendor's workflow: creating a key, signing a license, and the errors. The licenses are synthetic.
+func TestLicenseKeygenAndSignMatchGoldenFile(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	for name, text := range map[string]string{
@@ -68,31 +68,29 @@ func TestLicenseSignGolden(t *testing.T) {
 	commandtest.Golden(t, "license.txt", strings.ReplaceAll(b.String(), dir, "/dir"))
 }
 
-// TestLicenseKeyFile checks that only its owner can read a key file, that it is not replaced
-// without --force, and that it signs.
-func TestLicenseKeyFile(t *testing.T) {
+func TestLicenseKeyFileIsPrivateAndNotOverwritten(t *testing.T) {
 	f := newFixture(t)
 	key := filepath.Join(t.TempDir(), "vendor.key")
 	if code, out, err := f.Do("license", "keygen", "--out", key); code != 0 || strings.Contains(out+err, "usher-license-key-") {
-		t.Fatalf("exit %d: %s%s", code, out, err)
+		t.Fatalf("keygen --out: exit %d, %s%s; want exit 0 without printing the key", code, out, err)
 	}
 	first, err := os.ReadFile(key)
 	info, statErr := os.Stat(key)
 	testkit.OK(t, errors.Join(err, statErr))
 	if !f.Facts.Windows && info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %v", info.Mode())
+		t.Errorf("the key file has mode %v, want 0600", info.Mode())
 	}
 	if code, _, _ := f.Do("license", "keygen", "--out", key); code != command.ExitFailed {
-		t.Errorf("exit %d", code)
+		t.Errorf("keygen over an existing key: exit %d, want a failure", code)
 	}
 	if now, err := os.ReadFile(key); err != nil || string(now) != string(first) {
-		t.Errorf("the key was replaced, %v", err)
+		t.Errorf("the key file changed (%v), want it kept", err)
 	}
 	f.Stdin = strings.NewReader("TOKENS;5\n")
 	code, out, errText := f.Do("license", "sign", "-", "--key", key)
 	public, err := license.PublicOf(string(first))
 	if l, perr := license.Parse([]byte(out)); code != 0 || err != nil || perr != nil || l.Signer != public || l.Text != "TOKENS;5\n" {
-		t.Errorf("exit %d, %v, %v: %s%s", code, err, perr, out, errText)
+		t.Errorf("license sign: exit %d, %v, %v, %s%s; want the text signed by the key", code, err, perr, out, errText)
 	}
 }
 
@@ -227,15 +225,14 @@ func (a *fakeAPI) fillLicense() {
 	a.on("DELETE /v1/seats/documents/sales", struct{}{})
 }
 
-// TestSeatsAsCSV checks that programs can read the CSV, and that no user's name becomes a formula.
-func TestSeatsAsCSV(t *testing.T) {
+func TestSeatsCSVIsValidAndEscapesFormulas(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	api.fill()
 	f.Vars["USHER_ADDRESS"] = api.URL
 	code, out, errText := f.Do("license", "seats", "--output", "csv")
 	rows, err := csv.NewReader(strings.NewReader(out)).ReadAll()
 	if code != 0 || errText != "" || err != nil {
-		t.Fatal(code, errText, err)
+		t.Fatalf("license seats as CSV: exit %d, %q, %v; want exit 0 and valid CSV", code, errText, err)
 	}
 	want := [][]string{
 		{"kind", "user", "document", "machine", "state", "sessions", "nodes", "by", "since", "free"},
@@ -245,12 +242,11 @@ func TestSeatsAsCSV(t *testing.T) {
 		{"usage", "", "sales", "", "returning", "0", "", "", "2030-01-02T02:04:05Z", "2030-01-29T03:04:05Z"},
 	}
 	if diff := cmp.Diff(want, rows); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("license seats as CSV (-want +got):\n%s", diff)
 	}
 }
 
-// TestLicenseForms checks that a UTF-16 file is converted, and a binary one is not sent.
-func TestLicenseForms(t *testing.T) {
+func TestLicenseCheckConvertsUTF16AndRejectsOtherEncodings(t *testing.T) {
 	for in, want := range map[string]string{
 		"\xff\xfeA\x00;\x001\x00\n\x00\n\x00B\x00;\x002\x00": `{"text":"A;1\n\nB;2"}`,
 		"A;1\n\nN;Gr\xf6\xdfe":                               "",
@@ -261,10 +257,10 @@ func TestLicenseForms(t *testing.T) {
 		f.Stdin = strings.NewReader(in)
 		code, _, errText := f.Do("license", "check", "-")
 		if received := api.requests(); !strings.HasSuffix(strings.TrimSpace(received), want) || (received == "") != (want == "") {
-			t.Errorf("%q: asked %q", in, received)
+			t.Errorf("license check of %q sent %q, want %q", in, received, want)
 		}
 		if want == "" && (code != command.ExitFailed || !strings.Contains(errText, "line 3: it is not UTF-8")) {
-			t.Errorf("%d %s", code, errText)
+			t.Errorf("license check: exit %d, %s; want a failure because line 3 is not UTF-8", code, errText)
 		}
 	}
 }

@@ -50,12 +50,12 @@ func TestReleased(t *testing.T) {
 			}
 			for line := range want {
 				if line != "" && !accepted[line] && !got[withOptional(line)] {
-					t.Errorf("released, and now gone or changed: %s", line)
+					t.Errorf("released, but now removed or changed: %s", line)
 				}
 			}
 			for line := range got {
 				if group, field, _ := strings.Cut(line, "\n"); !want[line] && want[group] && isNeeded(got, group, field) {
-					t.Errorf("released callers do not send what is needed now: %s", line)
+					t.Errorf("now required, but released callers do not send it: %s", line)
 				}
 			}
 			if *release && !t.Failed() {
@@ -293,7 +293,8 @@ func (d *document) field(name string, s schema, required bool, depth int) []stri
 	if len(s.AnyOf) > 0 {
 		return d.field(name, s.AnyOf[0], required, depth)
 	}
-	out := []string{strings.Join(slices.DeleteFunc([]string{name + s.Type, s.Format, strings.Join(s.Enum, "|"), need(required)}, func(w string) bool { return w == "" }), " ")}
+	words := []string{name + s.Type, s.Format, strings.Join(s.Enum, "|"), need(required)}
+	out := []string{strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), " ")}
 	if depth > 8 {
 		return out
 	}

@@ -22,7 +22,7 @@ func (m *fakeMachine) Discover(context.Context, config.Config, setup.JoinOptions
 	return "", m.err
 }
 
-func TestReloadReadsWhatAStartWould(t *testing.T) {
+func TestReloadRereadsTheFileAndKeepsFlags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, file, code := newFixture(t), filepath.Join(t.TempDir(), "usher.yaml"), make(chan int)
 		write := func(text string) {
@@ -34,11 +34,11 @@ func TestReloadReadsWhatAStartWould(t *testing.T) {
 		go func() { code <- f.Run([]string{"agent", "--config", file, "--engine-health", "/flag"}) }()
 		synctest.Wait()
 		if got := f.machine.runs.Reloads.Load(); got != 1 {
-			t.Errorf("%d reloads after a signal during the start", got)
+			t.Errorf("the agent reloaded %d times after a signal during startup, want 1", got)
 		}
 		write("\ufeffengines: [http://127.0.0.1:1]\r\nengine: {health: /file}\r\n")
 		if cfg, err := f.machine.options.ReadConfig(); err != nil || !cfg.HasEngines() || cfg.Engine.Health != "/flag" {
-			t.Errorf("%+v, %v", cfg, err)
+			t.Errorf("ReadConfig() = %+v, %v, want the file's engine and the flag's health probe", cfg, err)
 		}
 		for text, want := range map[string]string{
 			"": "is empty", "\n": "is empty", "\ufeff \r\n": "is empty", "# engines follow\n": "has no keys", "---\n{}\n": "has no keys",
@@ -46,7 +46,7 @@ func TestReloadReadsWhatAStartWould(t *testing.T) {
 		} {
 			write(text)
 			if _, err := f.machine.options.ReadConfig(); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("%q: %v, want %q", text, err, want)
+				t.Errorf("ReadConfig() of %q = %v, want %q", text, err, want)
 			}
 		}
 		f.Signal <- syscall.SIGTERM
@@ -69,12 +69,12 @@ func TestReloadAcceptsAFileThatNeverHadKeys(t *testing.T) {
 	})
 }
 
-func TestReloadNamesTheTypoThatHidesTheAgent(t *testing.T) {
+func TestReloadWithoutAgentReportsTheConfigurationError(t *testing.T) {
 	f, file := newFixture(t), filepath.Join(t.TempDir(), "usher.yaml")
 	testkit.OK(t, os.WriteFile(file, []byte("\nengiens: []\n"), 0o600))
 	f.Vars["USHER_CONFIG"], f.Vars["USHER_DATA_DIR"], f.Vars["USHER_API"] = file, t.TempDir(), refusingAddress(t)
 	if code, _, stderr := f.Do("node", "reload"); code == 0 || !strings.Contains(stderr, "usher.yaml:2") {
-		t.Errorf("exit %d: %s", code, stderr)
+		t.Errorf("node reload: exit %d, %s; want a failure that names usher.yaml:2", code, stderr)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestContainerArgumentsCreateACluster(t *testing.T) {
 			f.Signal <- os.Interrupt
 		}()
 		if code, out, log := f.Do(args...); code != 0 || out != "recovery key, shown only once: THE-KEY\n" || strings.Contains(log, "THE-") {
-			t.Errorf("%s: exit %d, output %q, log %s", file, code, out, log)
+			t.Errorf("agent with the flags of %s: exit %d, output %q, log %s; want the recovery key only in the output", file, code, out, log)
 		}
 
 		mute := newFixture(t)
@@ -104,10 +104,10 @@ func TestContainerArgumentsCreateACluster(t *testing.T) {
 	}
 }
 
-func TestManPages(t *testing.T) {
+func TestDocsCommandWritesManPages(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, stderr := newFixture(t).Do("docs", "--man", dir); code != 0 {
-		t.Fatal(stderr)
+		t.Fatalf("docs --man: exit %d, %s; want exit 0", code, stderr)
 	}
 	for page, want := range map[string]string{
 		"usher.1": `.BR usher\-node (1)`, "usher-agent.1": `.B \-\-bootstrap NAME`,

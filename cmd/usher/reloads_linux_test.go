@@ -28,13 +28,13 @@ const (
 	reloadedRows  = 400_000 // takes a second of CPU time, so that no reload ends before all have started
 )
 
-// reloadTest has three agents. Each one's engine is a separate process, so its reload counters survive when the agent is killed.
-type reloadTest struct {
+// reloadCluster has three agents. Each one's engine is a separate process, so its reload counters survive when the agent is killed.
+type reloadCluster struct {
 	*cluster.Cluster
 	engines []string // URLs
 }
 
-func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
+func startReloadCluster(ctx context.Context, t *testing.T) *reloadCluster {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "r") // a short name, because socket paths are limited to 107 bytes
 	testkit.OK(t, err)
@@ -42,7 +42,7 @@ func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
 	writeLarge(t, dir)
 	self, err := os.Executable()
 	testkit.OK(t, err)
-	r := &reloadTest{}
+	r := &reloadCluster{}
 	free, err := cluster.FreePorts(ctx, 3)
 	testkit.OK(t, err)
 	for i, addr := range free {
@@ -61,7 +61,7 @@ func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
 }
 
 // openEngine starts an engine and waits until it is listening.
-func (r *reloadTest) openEngine(t *testing.T, self, dir, name, addr string) {
+func (r *reloadCluster) openEngine(t *testing.T, self, dir, name, addr string) {
 	t.Helper()
 	p := &cluster.Process{Name: name, Args: []string{self, "engine", "--documents", dir, "--listen", addr}, Log: filepath.Join(dir, name+".log")}
 	testkit.OK(t, p.Start())
@@ -95,28 +95,29 @@ func writeLarge(t *testing.T, dir string) {
 	}
 }
 
-// TestReloadsWhileTheCentralNodeIsKilled runs ten tasks that are due at the same moment on three nodes. While all ten reloads are
+// TestEachReloadSucceedsOnceWhenCentralNodeIsKilled runs ten tasks that are due at the same moment on three nodes. While all ten reloads are
 // in progress, it kills the central node, which is running some of them, with SIGKILL.
 //
 // Each task must end with exactly one successful run, and the engines' counters must match the history: no attempt started twice,
 // and none went unrecorded.
-func TestReloadsWhileTheCentralNodeIsKilled(t *testing.T) {
+func TestEachReloadSucceedsOnceWhenCentralNodeIsKilled(t *testing.T) {
 	testtier.E2E(t, "runs three agents as processes, and waits 45 seconds for a lease to expire")
 	t.Setenv(stubEnv, "real")
 	for name, back := range map[string]bool{"it comes back": true, "it stays away": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			startReloadTest(t.Context(), t).killCentral(t, back)
+			startReloadCluster(t.Context(), t).killCentral(t, back)
 		})
 	}
 }
 
-func (r *reloadTest) killCentral(t *testing.T, back bool) {
+func (r *reloadCluster) killCentral(t *testing.T, back bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	central, err := r.Leader(ctx)
 	testkit.OK(t, err)
 	client := r.Agents[(central+1)%3].Client
+	// Kill the central node while all ten reloads run.
 	r.scheduleTasks(ctx, t, client)
 	await(t, "all reloads have begun", func() bool { return len(r.begun(ctx, t)) == reloadsAtOnce })
 	killed := time.Now()
@@ -124,6 +125,7 @@ func (r *reloadTest) killCentral(t *testing.T, back bool) {
 	if back {
 		testkit.OK(t, r.Agents[central].Start())
 	}
+	// Wait until every run has ended.
 	var all []api.Occurrence
 	if err := cluster.Until(ctx, 2*time.Minute, "every occurrence is over", func(ctx context.Context) error {
 		l, err := client.Occurrences(ctx, api.OccurrenceFilter{})
@@ -135,11 +137,12 @@ func (r *reloadTest) killCentral(t *testing.T, back bool) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+	// The history must match what the engines and the agents counted.
 	if !slices.ContainsFunc(all, func(o api.Occurrence) bool { return o.Attempt > 1 || o.Node.Name == r.Agents[central].Name }) {
 		t.Errorf("nothing ran on %s when it was killed", r.Agents[central].Name)
 	}
 	if diff := cmp.Diff(recorded(t, all, killed), r.begun(ctx, t)); diff != "" {
-		t.Errorf("how often the engines began each attempt (-by the records +by their counters):\n%s", diff)
+		t.Errorf("starts of each attempt (-history +engine counters):\n%s", diff)
 	}
 	for i, a := range r.Agents {
 		if i != central { // the killed node is either down or has reset its counters
@@ -167,12 +170,12 @@ func checkCalls(ctx context.Context, t *testing.T, a *cluster.Agent, all []api.O
 		}
 	}
 	if got := cluster.Metric(text, "usher_engine_reloads_total"); got != float64(want) {
-		t.Errorf("%s called its engine for %.0f reloads, and had %d attempts", a.Name, got, want)
+		t.Errorf("%s called its engine for %.0f reloads, want one for each of its %d attempts", a.Name, got, want)
 	}
 }
 
 // scheduleTasks creates ten tasks that are due in a moment, and lets any node run them.
-func (r *reloadTest) scheduleTasks(ctx context.Context, t *testing.T, client *api.Client) {
+func (r *reloadCluster) scheduleTasks(ctx context.Context, t *testing.T, client *api.Client) {
 	t.Helper()
 	if _, err := client.SetSetting(ctx, "scheduler.parallel", strconv.Itoa(reloadsAtOnce)); err != nil {
 		t.Fatal(err)
@@ -198,12 +201,12 @@ func attemptName(task string, due time.Time, attempt int, fence uint64) string {
 func recorded(t *testing.T, all []api.Occurrence, killed time.Time) begun {
 	t.Helper()
 	if len(all) != reloadsAtOnce {
-		t.Errorf("%d tasks that were due once have %d records", reloadsAtOnce, len(all))
+		t.Errorf("%d tasks that were due once have %d runs, want one each", reloadsAtOnce, len(all))
 	}
 	out := begun{}
 	for _, o := range all {
 		if o.State != "succeeded" {
-			t.Errorf("%s is %s: %s", o.ID, o.State, o.Error)
+			t.Errorf("run %s is %s (%s), want succeeded", o.ID, o.State, o.Error)
 		}
 		if !o.Ended.After(killed) {
 			t.Errorf("%s ended before the node was killed: make reloadedRows larger", o.ID)
@@ -218,7 +221,7 @@ func recorded(t *testing.T, all []api.Occurrence, killed time.Time) begun {
 }
 
 // begun fetches the counters from the engines.
-func (r *reloadTest) begun(ctx context.Context, t *testing.T) begun {
+func (r *reloadCluster) begun(ctx context.Context, t *testing.T) begun {
 	t.Helper()
 	out := begun{}
 	for _, c := range r.counters(ctx, t) {
@@ -232,7 +235,7 @@ func (r *reloadTest) begun(ctx context.Context, t *testing.T) begun {
 	return out
 }
 
-func (r *reloadTest) counters(ctx context.Context, t *testing.T) []builtin.Counters {
+func (r *reloadCluster) counters(ctx context.Context, t *testing.T) []builtin.Counters {
 	t.Helper()
 	var out []builtin.Counters
 	for _, url := range r.engines {

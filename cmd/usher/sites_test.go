@@ -40,7 +40,7 @@ func (n *taggedNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(api.Node{ID: "n", Tags: n.tags, Row: api.Row{Etag: fmt.Sprint(len(n.tags))}})
 }
 
-func TestEditTags(t *testing.T) {
+func TestAddAndRemoveTagKeepTheOtherTags(t *testing.T) {
 	const before = "gpu site.a"
 	for _, c := range []struct{ flags, rival, want, err string }{
 		{flags: "--add-tag x,y --add-tag gpu", want: "gpu site.a x y"},
@@ -63,7 +63,7 @@ func TestEditTags(t *testing.T) {
 		code, _, err := f.Do(strings.Fields("node set n " + c.flags)...)
 		server.Close()
 		if got := strings.Join(node.tags, " "); got != c.want || (code == 0) != (c.err == "") || !strings.Contains(err, c.err) {
-			t.Errorf("%s: tags %q, exit %d, %q; want %q, %q", c.flags, got, code, err, c.want, c.err)
+			t.Errorf("node set %s: tags %q, exit %d, %q; want %q, %q", c.flags, got, code, err, c.want, c.err)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 		entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(commandtest.Ago(time.Hour)), Items: []fsm.Item{{ID: fsm.CommandID{byte(i + 1)}, Known: uint64(i), Command: b}}})
 		testkit.OK(t, err)
 		if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
-			t.Fatal(err, res)
+			t.Fatalf("Apply: %v, %v; want success", err, res)
 		}
 	}
 	state, err := f.Snapshot()
@@ -71,8 +71,7 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	return b.Bytes(), key
 }
 
-// TestSnapshotGolden saves, inspects and restores a snapshot, in that order.
-func TestSnapshotGolden(t *testing.T) {
+func TestSnapshotSaveInspectAndRestoreMatchGoldenFile(t *testing.T) {
 	whole, key := saved(t)
 	other, err := pki.NewRecoveryKey(rand.Reader)
 	testkit.OK(t, err)
@@ -86,7 +85,7 @@ func TestSnapshotGolden(t *testing.T) {
 	}
 	client := newFakeAPI(t)
 	f := newFixture(t)
-	f.fixtureInit(data)
+	f.fakeInitResult(data)
 	f.machine.initial.Libraries = []setup.Library{{Name: "documents", Files: 3, Bytes: 5 << 30}}
 	client.fill()
 	client.on("GET /v1/snapshot", whole)
@@ -130,22 +129,22 @@ func TestSnapshotGolden(t *testing.T) {
 	}
 	commandtest.Golden(t, "snapshot.txt", strings.ReplaceAll(text.String(), dir, "/dir"))
 	if info, err := os.Stat(file); err != nil || !f.Facts.Windows && info.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v", info, err)
+		t.Errorf("Stat(snapshot) = %v, %v, want mode 0600", info, err)
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != 5 {
-		t.Errorf("something half-written is left: %v, %v", entries, err)
+		t.Errorf("the directory has %v (%v), want 5 entries and no temporary file", entries, err)
 	}
 	client.on("GET /v1/snapshot", whole[:len(whole)/2])
 	if code, _, stderr := f.Do("snapshot", "save", filepath.Join(dir, "cut")); code != command.ExitFailed || !strings.Contains(stderr, "incomplete") {
-		t.Errorf("cut off on its way: exit %d, %s", code, stderr)
+		t.Errorf("save of a truncated snapshot: exit %d, %s; want a failure that says incomplete", code, stderr)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "cut")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("what is not whole has a name: %v", err)
+		t.Errorf("Stat(truncated snapshot) = %v, want no such file", err)
 	}
 }
 
-func TestRecoverGolden(t *testing.T) {
+func TestRecoverOutputMatchesGoldenFile(t *testing.T) {
 	var text strings.Builder
 	found := setup.Recovery{
 		Cluster: "prod", Node: "bi-3", Revision: 812, AsOf: commandtest.Ago(time.Hour), LastIndex: 900, LastTerm: 7, Voters: 3, Backup: "/data/before-recovery-20300102T030405",
@@ -179,7 +178,7 @@ func TestRecoverGolden(t *testing.T) {
 		code, out, err := f.Do(tt.args...)
 		text.WriteString(transcript(tt.args, code, out, err, "") + "\n")
 		if i := f.machine.recovery.Ignored; strings.Contains(strings.Join(tt.args, " "), "--ignore") != (len(i) == 1) {
-			t.Errorf("%v: ignored %v", tt.args, i)
+			t.Errorf("%v ignored the nodes %v, want one only with --ignore", tt.args, i)
 		}
 	}
 	commandtest.Golden(t, "recover.txt", text.String())
@@ -189,7 +188,7 @@ func TestSnapshotListNamesFailures(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	server.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{Missing: []api.Ref{ref(id1, "bi-1")}, Failures: []string{"bi-1: permission denied"}})
 	if got := runCommand(t, f, server, "snapshot", "list"); !strings.Contains(got, "exit 6") || !strings.Contains(got, "bi-1: permission denied") || strings.Contains(got, "did not respond") {
-		t.Error(got)
+		t.Errorf("snapshot list:\n%s\nwant exit 6 with the node's own error", got)
 	}
 }
 
@@ -210,10 +209,10 @@ func testOnlyOrdinaryFilesAreReplaced(t *testing.T) {
 	} {
 		code, _, err := f.Do(line...)
 		if code != command.ExitFailed || !strings.Contains(err, "is not a regular file") {
-			t.Errorf("%s: exit %d: %s", line[0], code, err)
+			t.Errorf("%s over a socket: exit %d, %s; want a failure because it is not a regular file", line[0], code, err)
 		}
 		if info, err := os.Lstat(path); err != nil || info.Mode()&fs.ModeSocket == 0 {
-			t.Errorf("%s: it is gone: %v, %v", line[0], info, err)
+			t.Errorf("after %s, Lstat = %v, %v, want the socket kept", line[0], info, err)
 		}
 	}
 }

@@ -16,8 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// The due time that the history shows identifies a run.
-func TestRunsByTheTimesInTheHistory(t *testing.T) {
+func TestRunIsFoundByItsDueTime(t *testing.T) {
 	by := func(nano int) api.Occurrence {
 		due := time.Date(2030, 1, 2, 3, 4, 5, nano, time.UTC)
 		return api.Occurrence{ID: "nightly@" + due.Format(time.RFC3339Nano), Task: "nightly", Due: due, Asked: due, State: "pending", Manual: true}
@@ -47,16 +46,16 @@ func TestRunsByTheTimesInTheHistory(t *testing.T) {
 			client.on("GET /v1/occurrences/"+tt.ask+"/output", api.Output{Text: "hello", Done: true})
 			code, _, err := f.Do("task", command, tt.name)
 			if (code == 0) != (tt.err == "") || !strings.Contains(err, tt.err) {
-				t.Errorf("%s %s: exit %d, %s", command, tt.name, code, err)
+				t.Errorf("task %s %s: exit %d, %q; want the error %q", command, tt.name, code, err, tt.err)
 			}
 			if received := client.requests(); tt.ask != "" && !strings.Contains(received, "GET /v1/occurrences/"+tt.ask) {
-				t.Errorf("%s %s asked\n%s", command, tt.name, received)
+				t.Errorf("task %s %s sent:\n%s\nwant a request for %s", command, tt.name, received, tt.ask)
 			}
 		}
 	}
 }
 
-func TestTaskNameWithAnAt(t *testing.T) {
+func TestTaskNameMayContainAnAtSign(t *testing.T) {
 	due := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	for _, task := range []string{"mail@sales", "a@b@2030", "close@2030-01-31"} {
 		run := api.Occurrence{ID: task + "@2030-01-02T03:04:05Z", Task: task, Due: due, State: "pending"}
@@ -68,7 +67,7 @@ func TestTaskNameWithAnAt(t *testing.T) {
 				client.on("GET /v1/occurrences/"+run.ID+"/output", api.Output{Done: true})
 				client.on("POST /v1/occurrences/"+run.ID+"/cancel", run)
 				if code, _, err := f.Do("--address", client.URL, "task", command, name); code != 0 {
-					t.Errorf("%s %s: exit %d, %s", command, name, code, err)
+					t.Errorf("task %s %s: exit %d, %s; want exit 0", command, name, code, err)
 				}
 			}
 		}
@@ -82,13 +81,12 @@ func TestTaskAddWarnsOfAReloadWithoutAnEngine(t *testing.T) {
 		client.on("POST /v1/tasks/preview", api.TaskPreview{Nodes: nodes})
 		code, _, messages := f.Do("--address", client.URL, "task", "add", "nightly", "--document", "sales", "--every", "1h")
 		if code != 0 || strings.Contains(messages, "warning: no engine") != (nodes == nil) {
-			t.Errorf("with nodes %v: exit %d, %q", nodes, code, messages)
+			t.Errorf("task add with the eligible nodes %v: exit %d, %q; want exit 0, and a warning only without nodes", nodes, code, messages)
 		}
 	}
 }
 
-// TestAsManyTasksAsThereMayBe imports the maximum number of tasks, and checks that one more is rejected in advance.
-func TestAsManyTasksAsThereMayBe(t *testing.T) {
+func TestTaskImportChecksTheTaskLimitInAdvance(t *testing.T) {
 	testtier.SkipUnderRace(t, "it parses 10,000 tasks twice, on one goroutine")
 	all := taskspec.File{Tasks: map[string]api.TaskSpec{}}
 	for i := range fsm.MaxTasks {
@@ -100,7 +98,7 @@ func TestAsManyTasksAsThereMayBe(t *testing.T) {
 	}
 	text, err := all.YAML()
 	if err != nil || len(text) < 1<<20 || len(text) > command.MaxTaskFile {
-		t.Fatal(len(text), err)
+		t.Fatalf("YAML() = %d bytes, %v; want between 1 MiB and %d bytes", len(text), err, command.MaxTaskFile)
 	}
 	path := filepath.Join(t.TempDir(), "tasks.yaml")
 	testkit.OK(t, os.WriteFile(path, text, 0o600))
@@ -110,12 +108,12 @@ func TestAsManyTasksAsThereMayBe(t *testing.T) {
 		fake.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{{Name: existing, TaskSpec: all.Tasks["task-0"]}}})
 		code, out, errText := f.Do("task", "import", path, "--dry-run")
 		if code != want || (want != 0) != strings.Contains(out, "a cluster can have at most 10000 tasks, and an import adds tasks before it removes any") {
-			t.Errorf("%s: exit %d, %.300s\n%.300s", existing, code, errText, out)
+			t.Errorf("task import with the existing task %s: exit %d, want %d: %.300s\n%.300s", existing, code, want, errText, out)
 		}
 	}
 }
 
-func TestDocumentNames(t *testing.T) {
+func TestTaskAddRejectsInvalidDocumentNames(t *testing.T) {
 	for name, want := range map[string]bool{
 		"sales": true, "Jahresbericht 2030/Größe": true, strings.Repeat("d", 128): true,
 		strings.Repeat("d", 129): false, "a\x00b": false, "a\nb": false, "a\x7f": false, "a\u0085": false, "a\xff": false,
@@ -125,12 +123,12 @@ func TestDocumentNames(t *testing.T) {
 		f.Vars["USHER_ADDRESS"] = api.URL
 		code, _, err := f.Do("task", "add", "nightly", "--every", "1h", "--document", name)
 		if sent := api.requests() != ""; want != (code == 0) || want != sent || !want && code != command.ExitUsage {
-			t.Errorf("%q: exit %d, sent: %v: %s", name, code, sent, err)
+			t.Errorf("task add --document %q: exit %d, sent: %v, %s; want accepted: %v", name, code, sent, err, want)
 		}
 	}
 }
 
-func TestResumeAllResumesHeldTasksOnly(t *testing.T) {
+func TestResumeAllResumesOnlyTasksPausedByARestore(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.fill()
 	client.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{
@@ -139,6 +137,6 @@ func TestResumeAllResumesHeldTasksOnly(t *testing.T) {
 	client.on("POST /v1/tasks/bill/resume", api.Task{Name: "bill"})
 	code, _, err := f.Do("--address", client.URL, "task", "resume", "--all")
 	if received := client.requests(); code != 0 || !strings.Contains(received, "/bill/resume") || strings.Contains(received, "/old/resume") {
-		t.Errorf("exit %d, %s, after\n%s", code, err, received)
+		t.Errorf("task resume --all: exit %d, %s, requests:\n%s\nwant only bill resumed", code, err, received)
 	}
 }

@@ -43,7 +43,7 @@ const (
 // working. One agent is also downgraded again. After each step, the command lines of both versions write and read, and all nodes
 // must have the same state.
 func TestRollingUpgrade(t *testing.T) {
-	forEachRelease(t, func(ctx context.Context, u *upgrade) {
+	forEachRelease(t, func(ctx context.Context, u *upgradeCluster) {
 		users, level := u.users(ctx), u.release.Level
 		u.check(ctx, u.Agents[0], level)
 		for _, step := range []struct {
@@ -52,12 +52,12 @@ func TestRollingUpgrade(t *testing.T) {
 			level  uint32
 		}{{0, u.new, level}, {1, u.new, level}, {0, u.old, level}, {2, u.new, level}, {0, u.new, fsm.FeatureLevel}} {
 			a := u.Agents[step.agent]
-			before := users.places(ctx)
+			before := users.nodesByUser(ctx)
 			u.restart(ctx, step.binary, a)
 			u.check(ctx, a, step.level)
-			for user, node := range users.places(ctx) {
+			for user, node := range users.nodesByUser(ctx) {
 				if was := before[user]; node != was && was != a.Name {
-					u.t.Errorf("%s was replaced, and %s moved from %s to %s", a.Name, user, was, node)
+					u.t.Errorf("upgrading %s moved %s from %s to %s, want the session to stay", a.Name, user, was, node)
 				}
 			}
 			u.t.Logf("%s now runs %s", a.Name, filepath.Base(step.binary))
@@ -66,10 +66,10 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// TestReleasedDataOpens stops all agents of a released cluster and starts this version on their data directories, so
+// TestDataDirectoriesOfEveryReleaseOpen stops all agents of a released cluster and starts this version on their data directories, so
 // that no running release can supply what this version fails to read. It also reads the release's snapshots.
-func TestReleasedDataOpens(t *testing.T) {
-	forEachRelease(t, func(ctx context.Context, u *upgrade) {
+func TestDataDirectoriesOfEveryReleaseOpen(t *testing.T) {
+	forEachRelease(t, func(ctx context.Context, u *upgradeCluster) {
 		u.readsSnapshots(ctx)
 		u.restart(ctx, u.new, u.Agents...)
 		u.check(ctx, u.Agents[0], fsm.FeatureLevel)
@@ -78,7 +78,7 @@ func TestReleasedDataOpens(t *testing.T) {
 }
 
 // canGoBack has the release restore the snapshot that this version saved before it raised the level.
-func (u *upgrade) canGoBack(ctx context.Context) {
+func (u *upgradeCluster) canGoBack(ctx context.Context) {
 	var saved []string
 	for _, a := range u.Agents {
 		some, _ := filepath.Glob(filepath.Join(a.Data(), datadir.Snapshots, "before-upgrade-*.usher-snapshot"))
@@ -92,7 +92,7 @@ func (u *upgrade) canGoBack(ctx context.Context) {
 }
 
 // forEachRelease runs test in one subtest per release, with a cluster of three released agents that holds some data.
-func forEachRelease(t *testing.T, test func(context.Context, *upgrade)) {
+func forEachRelease(t *testing.T, test func(context.Context, *upgradeCluster)) {
 	testtier.E2E(t, "it builds the releases from the Git history and runs agents as processes")
 	t.Setenv(stubEnv, "real")
 	for _, release := range released.All() {
@@ -103,15 +103,15 @@ func forEachRelease(t *testing.T, test func(context.Context, *upgrade)) {
 				ctx, cancel = context.WithDeadline(ctx, end.Add(-30*time.Second))
 				defer cancel()
 			}
-			u := openUpgrade(ctx, t, release)
+			u := openUpgradeCluster(ctx, t, release)
 			u.fill(ctx)
 			test(ctx, u)
 		})
 	}
 }
 
-// upgrade is a cluster whose agents run a release or this version.
-type upgrade struct {
+// upgradeCluster is a cluster whose agents run a release or this version.
+type upgradeCluster struct {
 	*cluster.Cluster
 	t        *testing.T
 	release  released.Release
@@ -120,9 +120,9 @@ type upgrade struct {
 	writes   int
 }
 
-func openUpgrade(ctx context.Context, t *testing.T, release released.Release) *upgrade {
+func openUpgradeCluster(ctx context.Context, t *testing.T, release released.Release) *upgradeCluster {
 	t.Helper()
-	u := &upgrade{t: t, release: release, old: released.Build(ctx, t, release.Source(ctx, t), "./cmd/usher")}
+	u := &upgradeCluster{t: t, release: release, old: released.Build(ctx, t, release.Source(ctx, t), "./cmd/usher")}
 	var err error
 	if u.new, err = os.Executable(); err != nil {
 		t.Fatal(err)
@@ -147,17 +147,17 @@ func openUpgrade(ctx context.Context, t *testing.T, release released.Release) *u
 		}
 		for _, a := range u.Agents {
 			if t.Failed() {
-				t.Logf("the last words of %s:\n%s", a.Name, a.Words())
+				t.Logf("the last log lines of %s:\n%s", a.Name, a.Words())
 			}
 		}
 	})
 	testkit.OK(t, u.Join(ctx))
-	u.back(ctx)
+	u.awaitHealthy(ctx)
 	return u
 }
 
 // restart stops the agents, starts them with another binary, and waits until the cluster is healthy.
-func (u *upgrade) restart(ctx context.Context, binary string, agents ...*cluster.Agent) {
+func (u *upgradeCluster) restart(ctx context.Context, binary string, agents ...*cluster.Agent) {
 	u.t.Helper()
 	for _, a := range agents {
 		testkit.OK(u.t, a.Stop(ctx))
@@ -166,23 +166,23 @@ func (u *upgrade) restart(ctx context.Context, binary string, agents ...*cluster
 		a.Become(binary)
 		testkit.OK(u.t, a.Start())
 	}
-	u.back(ctx)
+	u.awaitHealthy(ctx)
 }
 
-func (u *upgrade) until(ctx context.Context, what string, is func(context.Context) error) {
+func (u *upgradeCluster) until(ctx context.Context, what string, is func(context.Context) error) {
 	u.t.Helper()
 	testkit.OK(u.t, cluster.Until(ctx, patience, what, is))
 }
 
-// back waits until all agents report that the cluster is healthy.
-func (u *upgrade) back(ctx context.Context) {
+// awaitHealthy waits until all agents report that the cluster is healthy.
+func (u *upgradeCluster) awaitHealthy(ctx context.Context) {
 	u.t.Helper()
 	testkit.OK(u.t, u.Whole(ctx, patience))
 }
 
 // usher runs a command with the given binary against an agent. It retries if there is no quorum, because a busy machine can stall
 // the leader for a moment.
-func (u *upgrade) usher(ctx context.Context, binary string, a *cluster.Agent, args ...string) string {
+func (u *upgradeCluster) usher(ctx context.Context, binary string, a *cluster.Agent, args ...string) string {
 	u.t.Helper()
 	var out, messages bytes.Buffer
 	u.until(ctx, "there is a quorum for usher "+strings.Join(args, " "), func(ctx context.Context) error {
@@ -193,7 +193,7 @@ func (u *upgrade) usher(ctx context.Context, binary string, a *cluster.Agent, ar
 		messages.Reset()
 		err := cmd.Run()
 		if err != nil && cmd.ProcessState.ExitCode() != command.ExitNoQuorum {
-			u.t.Fatalf("%s, asking %s: usher %s: %v: %s", filepath.Base(binary), a.Name, strings.Join(args, " "), err, messages.String())
+			u.t.Fatalf("%s against %s: usher %s: %v, %s; want exit 0", filepath.Base(binary), a.Name, strings.Join(args, " "), err, messages.String())
 		}
 		return err
 	})
@@ -242,12 +242,12 @@ func arguments(line string) []string {
 }
 
 // fill has the release store a license and every record that it supports.
-func (u *upgrade) fill(ctx context.Context) {
+func (u *upgradeCluster) fill(ctx context.Context) {
 	// These timeouts must not fire when the machine pauses, or sessions would move without a restart.
 	for _, key := range []string{"node.fail_after", "engine.health_timeout"} {
 		u.usher(ctx, u.old, u.Agents[0], "setting", "set", key, "1m")
 	}
-	u.back(ctx)
+	u.awaitHealthy(ctx)
 	testkit.OK(u.t, u.KnowUsers(ctx, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;100\n"))
 	for _, r := range records() {
 		if r.level <= u.release.Level {
@@ -258,7 +258,7 @@ func (u *upgrade) fill(ctx context.Context) {
 
 // check makes the given agent the leader, whichever version it runs. Then it writes to each agent with one version's binary, and
 // reads the value from the next agent with the other's.
-func (u *upgrade) check(ctx context.Context, leads *cluster.Agent, level uint32) {
+func (u *upgradeCluster) check(ctx context.Context, leads *cluster.Agent, level uint32) {
 	u.t.Helper()
 	u.until(ctx, leads.Name+" leads", func(ctx context.Context) error {
 		_, err := leads.Client.MoveCentral(ctx, leads.Name)
@@ -274,13 +274,13 @@ func (u *upgrade) check(ctx context.Context, leads *cluster.Agent, level uint32)
 		var got api.Setting
 		testkit.OK(u.t, json.Unmarshal([]byte(u.usher(ctx, reader, next, "setting", "get", "session.idle_timeout", "--output", "json")), &got))
 		if d, err := time.ParseDuration(got.Value); err != nil || d != time.Duration(100+u.writes)*time.Minute {
-			u.t.Errorf("%s was told %s, and %s says %s", a.Name, value, next.Name, got.Value)
+			u.t.Errorf("set %s through %s, and read %s through %s; want the same value", value, a.Name, got.Value, next.Name)
 		}
 	}
 	u.change(ctx, u.Agents[u.writes%3])
 	u.usher(ctx, u.old, leads, "task", "run", "load", "--wait")
 	u.usher(ctx, u.new, leads, "task", "run", "load", "--wait")
-	u.remembers(ctx, leads)
+	u.checkRecords(ctx, leads)
 	u.until(ctx, fmt.Sprintf("the feature level is %d", level), func(ctx context.Context) error {
 		c, err := leads.Client.Cluster(ctx)
 		if err == nil && c.FeatureLevel != level {
@@ -288,11 +288,11 @@ func (u *upgrade) check(ctx context.Context, leads *cluster.Agent, level uint32)
 		}
 		return err
 	})
-	u.agree(ctx)
+	u.checkSameState(ctx)
 }
 
 // change writes rules, tasks, the license, grants and files. The versions take turns.
-func (u *upgrade) change(ctx context.Context, a *cluster.Agent) {
+func (u *upgradeCluster) change(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
 	license := filepath.Join(u.dir, "license")
 	testkit.OK(u.t, os.WriteFile(license, fmt.Appendf(nil, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;%d\n", 100+u.writes), 0o600))
@@ -315,7 +315,7 @@ func (u *upgrade) change(ctx context.Context, a *cluster.Agent) {
 }
 
 // hasFile waits until a file with the given contents is in the agent's own folder of the library.
-func (u *upgrade) hasFile(ctx context.Context, a *cluster.Agent, name, want string) {
+func (u *upgradeCluster) hasFile(ctx context.Context, a *cluster.Agent, name, want string) {
 	u.t.Helper()
 	u.until(ctx, a.Name+" has the file "+name, func(context.Context) error {
 		got, err := os.ReadFile(filepath.Join(a.Libraries(), "files", name))
@@ -326,8 +326,8 @@ func (u *upgrade) hasFile(ctx context.Context, a *cluster.Agent, name, want stri
 	})
 }
 
-// remembers checks that the cluster still has everything that fill stored. The versions take turns in reading.
-func (u *upgrade) remembers(ctx context.Context, a *cluster.Agent) {
+// checkRecords checks that the cluster still has everything that fill stored. The versions take turns in reading.
+func (u *upgradeCluster) checkRecords(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
 	binary := []string{u.new, u.old}[(u.writes+1)%2]
 	for _, r := range append(records(), record{read: "license show", want: "3"}) {
@@ -335,20 +335,20 @@ func (u *upgrade) remembers(ctx context.Context, a *cluster.Agent) {
 			continue
 		}
 		if out := u.usher(ctx, binary, a, arguments(r.read)...); !strings.Contains(out, r.want) {
-			u.t.Errorf("%s, asking %s: the output of usher %s lacks %q:\n%s", filepath.Base(binary), a.Name, r.read, r.want, out)
+			u.t.Errorf("%s against %s: the output of usher %s lacks %q:\n%s", filepath.Base(binary), a.Name, r.read, r.want, out)
 		}
 	}
 }
 
-// agree waits until all nodes have saved their state at a common revision, and checks that the states are identical.
-func (u *upgrade) agree(ctx context.Context) {
+// checkSameState waits until all nodes have saved their state at a common revision, and checks that the states are identical.
+func (u *upgradeCluster) checkSameState(ctx context.Context) {
 	u.t.Helper()
 	at, err := u.Agents[0].Client.Status(ctx)
 	testkit.OK(u.t, err)
 	u.until(ctx, "all servers have the same audit", func(ctx context.Context) error {
 		check, err := u.Agents[0].Client.VerifyAudit(ctx)
 		if err == nil && check.Result == api.AuditDifferent {
-			u.t.Fatalf("the copies of the audit differ: %+v", check)
+			u.t.Fatalf("VerifyAudit() = %+v, want identical copies", check)
 		}
 		if err == nil && check.Result != api.AuditSame {
 			err = fmt.Errorf("%s: %+v", check.Result, check.Copies)
@@ -369,7 +369,7 @@ func (u *upgrade) agree(ctx context.Context) {
 		}
 		for revision, hashes := range seen {
 			if len(slices.Compact(slices.Sorted(maps.Values(hashes)))) > 1 {
-				u.t.Fatalf("at revision %d the states differ: %v", revision, hashes)
+				u.t.Fatalf("the states at revision %d have the hashes %v, want them equal", revision, hashes)
 			}
 			if len(hashes) == len(u.Agents) {
 				return nil
@@ -380,7 +380,7 @@ func (u *upgrade) agree(ctx context.Context) {
 }
 
 // cache returns the state that an agent saved last, which includes the hash chain of all applied commands.
-func (u *upgrade) cache(a *cluster.Agent) fsm.View {
+func (u *upgradeCluster) cache(a *cluster.Agent) fsm.View {
 	u.t.Helper()
 	b, err := os.ReadFile(filepath.Join(a.Data(), datadir.Cache))
 	testkit.OK(u.t, err)
@@ -388,33 +388,33 @@ func (u *upgrade) cache(a *cluster.Agent) fsm.View {
 	testkit.OK(u.t, err)
 	var again bytes.Buffer
 	if err := v.WriteCache(&again); err != nil || !bytes.Equal(b, again.Bytes()) {
-		u.t.Errorf("the cache of %s is written otherwise by this version: %v", a.Name, err)
+		u.t.Errorf("this version writes the cache of %s differently (%v), want the same bytes", a.Name, err)
 	}
 	return v
 }
 
 // readsSnapshots has the release save a backup and write a Raft snapshot from a copy of a data directory. This version
 // must read both, and must write the snapshot again byte for byte.
-func (u *upgrade) readsSnapshots(ctx context.Context) {
+func (u *upgradeCluster) readsSnapshots(ctx context.Context) {
 	u.t.Helper()
 	saved, key := filepath.Join(u.dir, "saved"), filepath.Join(u.dir, "key")
 	testkit.OK(u.t, os.WriteFile(key, []byte(u.RecoveryKey), 0o600))
 	u.usher(ctx, u.old, u.Agents[0], "snapshot", "save", saved)
 	inspect := []string{"snapshot", "inspect", saved, "--recovery-key-file", key, "--output", "json"}
 	if was, is := u.usher(ctx, u.old, u.Agents[0], inspect...), u.usher(ctx, u.new, u.Agents[0], inspect...); was != is {
-		u.t.Errorf("of one snapshot the release says %s, and this version %s", was, is)
+		u.t.Errorf("snapshot inspect prints %s in the release and %s in this version, want the same", was, is)
 	}
 
 	a, copied := u.Agents[2], filepath.Join(u.dir, "copy")
 	testkit.OK(u.t, a.Stop(ctx))
 	if messages, err := exec.CommandContext(ctx, "cp", "-a", a.Data(), copied).CombinedOutput(); err != nil { // -a preserves the file modes
-		u.t.Fatalf("%v: %s", err, messages)
+		u.t.Fatalf("copying the data directory: %v: %s", err, messages)
 	}
 	testkit.OK(u.t, a.Start())
 	u.usher(ctx, u.old, u.Agents[0], "recover", "--yes", "--data-dir", copied, "--ignore", "n1", "--ignore", "n2")
 	files, err := filepath.Glob(filepath.Join(copied, datadir.Raft, "snapshots", "*", "state.bin"))
 	if err != nil || len(files) == 0 {
-		u.t.Fatalf("the release made no snapshot: %v", err)
+		u.t.Fatalf("the release wrote no Raft snapshot (%v), want one", err)
 	}
 	for _, file := range files {
 		b, err := os.ReadFile(file)
@@ -425,14 +425,14 @@ func (u *upgrade) readsSnapshots(ctx context.Context) {
 		testkit.OK(u.t, err)
 		var again bytes.Buffer
 		if _, err := s.WriteTo(&again); err != nil || !bytes.Equal(b, again.Bytes()) {
-			u.t.Errorf("Raft's snapshot of revision %d is written otherwise by this version: %v", s.Revision(), err)
+			u.t.Errorf("this version writes Raft's snapshot of revision %d differently (%v), want the same bytes", s.Revision(), err)
 		}
 	}
-	u.back(ctx)
+	u.awaitHealthy(ctx)
 }
 
-// crowd is a group of users who keep sending requests.
-type crowd struct {
+// activeUsers is a group of users who keep sending requests.
+type activeUsers struct {
 	t        *testing.T
 	visitors []*visitor
 	all      sync.WaitGroup
@@ -440,10 +440,10 @@ type crowd struct {
 }
 
 // users opens a session for each user and keeps it busy until leave is called.
-func (u *upgrade) users(ctx context.Context) *crowd {
+func (u *upgradeCluster) users(ctx context.Context) *activeUsers {
 	u.t.Helper()
 	ctx, cancel := context.WithCancel(ctx)
-	c := &crowd{t: u.t}
+	c := &activeUsers{t: u.t}
 	c.leave = func() { cancel(); c.all.Wait() }
 	u.t.Cleanup(c.leave)
 	for i := range upgradeUsers {
@@ -468,9 +468,9 @@ func (u *upgrade) users(ctx context.Context) *crowd {
 	return c
 }
 
-// places returns the node that serves each user. It sends a new request for each, because the last one in the
+// nodesByUser returns the node that serves each user. It sends a new request for each, because the last one in the
 // background may be older than the last restart.
-func (c *crowd) places(ctx context.Context) map[string]string {
+func (c *activeUsers) nodesByUser(ctx context.Context) map[string]string {
 	c.t.Helper()
 	nodes := map[string]string{}
 	for _, v := range c.visitors {

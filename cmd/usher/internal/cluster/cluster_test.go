@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
-func TestSyslog(t *testing.T) {
+func TestSyslogExportSurvivesARestartOfSyslog(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("there are no datagram sockets in files")
 	}
@@ -40,7 +40,7 @@ func TestSyslog(t *testing.T) {
 		n, err := log.Read(b)
 		want := fmt.Sprintf("<84>1 2030-01-02T03:04:05.000000Z - usher %d audit - %s", os.Getpid(), bytes.TrimSpace(line))
 		if err != nil || string(b[:n]) != want {
-			t.Errorf("%v: %s\nwant %s", err, b[:n], want)
+			t.Errorf("syslog received %s (%v)\nwant %s", b[:n], err, want)
 		}
 		log.Close()
 		if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
@@ -50,11 +50,11 @@ func TestSyslog(t *testing.T) {
 	}
 	log.Close()
 	if _, err := dialSyslog([]string{path + ".none"}, ""); err == nil || !strings.Contains(err.Error(), path+".none") {
-		t.Errorf("without a log: %v", err)
+		t.Errorf("dialSyslog without a socket = %v, want an error that names the path", err)
 	}
 }
 
-func TestSettingChanges(t *testing.T) {
+func TestSettingChangesListsOnlyChangedWatchedKeys(t *testing.T) {
 	set := func(key, value, source string, modified uint64) api.Setting {
 		return api.Setting{Key: key, Value: value, Source: source, Row: api.Row{Modified: modified}}
 	}
@@ -65,27 +65,27 @@ func TestSettingChanges(t *testing.T) {
 		got = append(got, ch.Key+":"+ch.Old+">"+ch.Value)
 	}
 	if s := strings.Join(got, " "); s != "a:1>9 c:3>0" {
-		t.Errorf("got %s", s)
+		t.Errorf("settingChanges = %s, want a:1>9 c:3>0", s)
 	}
 	if got := settingChanges(before, now, []string{"b"}); len(got) != 0 {
-		t.Errorf("another key: %v", got)
+		t.Errorf("settingChanges for an unchanged key = %v, want none", got)
 	}
 	if got := settingChanges(nil, now, nil); len(got) != 0 {
-		t.Errorf("the first answer is no change: %v", got)
+		t.Errorf("settingChanges for the first response = %v, want none", got)
 	}
 }
 
 // Values are taken as written, not as YAML would interpret them.
-func TestSettingsAsTyped(t *testing.T) {
+func TestSettingImportKeepsValuesAsWritten(t *testing.T) {
 	s, err := parseSettings([]byte("settings: {a: 010, b: 2022-11-28, c: yes, d: '5', e: 1_000, f: 1.10, g: &x 0x1F, h: *x}"))
 	want := map[string]string{"a": "010", "b": "2022-11-28", "c": "yes", "d": "5", "e": "1_000", "f": "1.10", "g": "0x1F", "h": "0x1F"}
 	if diff := cmp.Diff(want, s.Settings); diff != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+		t.Errorf("parseSettings: %v (-want +got):\n%s", err, diff)
 	}
 }
 
 // Errors in a settings file are described in terms of the file, not of Go.
-func TestSettingsOfAnotherShape(t *testing.T) {
+func TestSettingImportExplainsMalformedFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		"a: 1":                         `line 1: "a" is not a key of an export`,
 		"settings: {a: b}\nsetings: 1": `line 2: "setings" is not a key of an export`,
@@ -100,7 +100,7 @@ func TestSettingsOfAnotherShape(t *testing.T) {
 	} {
 		_, err := parseSettings([]byte(text))
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "type")) {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("parseSettings(%q) = %v, want %q without Go's types", text, err, want)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestSettingImportAcceptsListsAndYes(t *testing.T) {
 	}
 }
 
-func TestSecretThatYAMLWouldShortenIsFound(t *testing.T) {
+func TestSecretThatYAMLWouldTruncateIsReported(t *testing.T) {
 	for value, shortened := range map[string]bool{
 		"!Winter 2031": true, "&Tr0ub4dor x": true, "! x": true, "!!Winter 2031": true, "Winter #2031": true, "!Winter '2031'": true,
 		"'!Winter 2031'": false, `"&a #b"`: false, "Win!ter&2031#": false, "x # rotated in May": false, "!!binary eA==": false, "|\n  !x": false,
@@ -120,7 +120,7 @@ func TestSecretThatYAMLWouldShortenIsFound(t *testing.T) {
 		file := []byte("\ufeffuser/a: b\r\nuser/j\u00fcrgen: " + value + "\n")
 		whole, err := yamlfile.Read(file)
 		if err != nil {
-			t.Fatalf("%s: %v", value, err)
+			t.Fatalf("Read of the value %s = %v, want no error", value, err)
 		}
 		if line := shortenedSecret(file, whole); (line == 2) != shortened {
 			t.Errorf("the value %s is reported in line %d, want it reported in line 2: %t", value, line, shortened)

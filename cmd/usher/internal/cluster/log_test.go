@@ -24,6 +24,6 @@ func TestFollowPrintsEachLineOnce(t *testing.T) {
 		}
 	}
 	if got != "abbcdd" {
-		t.Error(got)
+		t.Errorf("following the log printed %q, want abbcdd", got)
 	}
 }

@@ -15,12 +15,12 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-func TestWithoutASocketItIsTheDefaultPort(t *testing.T) {
+func TestLocalAddressWithoutASocketIsTheDefaultPort(t *testing.T) {
 	// The test does not connect, because a real agent may listen on that port.
 	p := &Program{Env: func(string) (string, bool) { return "", false }, Facts: config.Facts{UserDir: t.TempDir()}}
 	got := p.localAddress(cli.NewContext(cli.NewApp(), flag.NewFlagSet("status", flag.ContinueOnError), nil))
 	if want := "http://127.0.0.1:14748"; got != want {
-		t.Errorf("got %s, want %s", got, want)
+		t.Errorf("localAddress() = %s, want %s", got, want)
 	}
 }
 
@@ -30,9 +30,9 @@ func TestFullDiskErrorNamesTheFile(t *testing.T) {
 		return fmt.Errorf("write bundle: %w", &fs.PathError{Op: "write", Path: f.Name(), Err: syscall.ENOSPC})
 	})
 	if want := "write " + path + ": " + syscall.ENOSPC.Error(); err == nil || err.Error() != want || !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("%v, want %s", err, want)
+		t.Errorf("WriteAtomically() = %v, want %s", err, want)
 	}
 	if left, _ := os.ReadDir(filepath.Dir(path)); len(left) > 0 {
-		t.Errorf("it left %v", left)
+		t.Errorf("WriteAtomically left %v, want no files", left)
 	}
 }

@@ -13,10 +13,10 @@ func TestUntrustedHomeIsNotUsed(t *testing.T) {
 		p := &Program{DefaultConfig: t.TempDir()}
 		p.useHome(t.TempDir(), problem)
 		if p.InstalledConfig() != "" || p.Explain(p.CheckHome(nil)).Code != code {
-			t.Errorf("%v: reads %q, %v", problem, p.InstalledConfig(), p.CheckHome(nil))
+			t.Errorf("after useHome with %v: InstalledConfig() = %q, CheckHome() = %v; want no file and exit %d", problem, p.InstalledConfig(), p.CheckHome(nil), code)
 		}
 		if err := p.CheckHome(config.Origins{"data_dir": "--data-dir"}); err != nil {
-			t.Errorf("a node elsewhere: %v", err)
+			t.Errorf("CheckHome with --data-dir = %v, want nil", err)
 		}
 	}
 }

@@ -11,18 +11,18 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestAppFolders(t *testing.T) {
+func TestAppFoldersAcceptsAnAppOrItsParent(t *testing.T) {
 	dir := t.TempDir()
 	testkit.OK(t, os.CopyFS(dir, fstest.MapFS{"a/app.R": {}, "a/www/x": {}, ".git/HEAD": {}, "_old/app.R": {}, "README": {}}))
 	app := filepath.Join(dir, "a")
 	for _, given := range []string{dir, app} {
 		if got, err := appFolders(given, ""); !slices.Equal(got, []string{app}) {
-			t.Errorf("%s: %v, %v", given, got, err)
+			t.Errorf("appFolders(%s) = %v, %v, want %s", given, got, err, app)
 		}
 	}
 	for _, c := range [][3]string{{"a/www", "", "no app"}, {"absent", "", "absent"}, {"a", "csv", "combined"}} {
 		if _, err := appFolders(filepath.Join(dir, c[0]), c[1]); err == nil || !strings.Contains(err.Error(), c[2]) {
-			t.Errorf("%q: %v", c, err)
+			t.Errorf("appFolders(%q, %q) = %v, want an error with %q", c[0], c[1], err, c[2])
 		}
 	}
 }

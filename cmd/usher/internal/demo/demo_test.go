@@ -26,18 +26,18 @@ func envFixture(t *testing.T) *commandtest.Fixture {
 	return f
 }
 
-func TestDemoPorts(t *testing.T) {
+func TestDemoClaimsOnlyFreeBlocksOfPorts(t *testing.T) {
 	base, claim, err := claimPorts(3, 0)
 	testkit.OK(t, err)
 	defer claim.Close()
 	// The first block is reserved, although no agent listens on its ports yet.
 	next, other, err := claimPorts(3, 0)
 	if err != nil || next == base {
-		t.Fatalf("two have the block at %d: %v", next, err)
+		t.Fatalf("second claimPorts = %d, %v, want another block", next, err)
 	}
 	_ = other.Close()
 	if _, _, err := claimPorts(3, base); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", base+portClaim)) {
-		t.Errorf("a block that is taken: %v", err)
+		t.Errorf("claimPorts of a claimed block = %v, want a port in use", err)
 	}
 	// Any other demo on this machine may take the block that was just released. None uses the upper part of
 	// the block that this test still holds.
@@ -46,16 +46,16 @@ func TestDemoPorts(t *testing.T) {
 	testkit.OK(t, err)
 	defer ln.Close()
 	if _, _, err := claimPorts(3, next); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", next+portsPerNode+portCluster)) {
-		t.Errorf("a busy port: %v", err)
+		t.Errorf("claimPorts with a busy port = %v, want that port in use", err)
 	}
 	again, other, err := claimPorts(1, next)
 	if err != nil || again != next {
-		t.Fatalf("what was refused is still held: %v", err)
+		t.Fatalf("claimPorts after a failed claim = %v, want the block to be free again", err)
 	}
 	_ = other.Close()
 }
 
-func TestRemoveDeadDemos(t *testing.T) {
+func TestRemoveDeadDemosKeepsLiveAndUnrelatedDirectories(t *testing.T) {
 	temp := commandtest.ShortTempDir(t)
 	make := func(name, file string) string {
 		dir := filepath.Join(temp, name)
@@ -70,13 +70,13 @@ func TestRemoveDeadDemos(t *testing.T) {
 	RemoveDeadDemos(temp)
 	for dir, want := range map[string]bool{dead: false, alive: true, stranger: true, other: true} {
 		if _, err := os.Stat(dir); (err == nil) != want {
-			t.Errorf("%s is there: %v, want %v", filepath.Base(dir), err == nil, want)
+			t.Errorf("after RemoveDeadDemos, %s exists: %v, want %v", filepath.Base(dir), err == nil, want)
 		}
 	}
 }
 
 // The newest demo that is ready is used; one that is starting only if there is no other.
-func TestNewestDemo(t *testing.T) {
+func TestDemoEnvPrefersTheNewestReadyDemo(t *testing.T) {
 	temp := commandtest.ShortTempDir(t)
 	put := func(name string, base int, age time.Duration, ready, lives bool) {
 		t.Helper()
@@ -99,24 +99,24 @@ func TestNewestDemo(t *testing.T) {
 	put("dead", 4, time.Millisecond, true, false)
 	for base, want := range map[int]string{0: "new", 1: "old", 2: "new"} {
 		if s, found := newestDemo(demoDirs(temp), base); found == 0 || !s.ready() || s.Ready.Token != want {
-			t.Errorf("at %d: %+v, want %s", base, s, want)
+			t.Errorf("newestDemo(%d) = %+v, want %s", base, s, want)
 		}
 	}
 	if s, found := newestDemo(demoDirs(temp), 3); found == 0 || s.ready() {
-		t.Errorf("one that starts: %+v, %v", s, found)
+		t.Errorf("newestDemo(3) = %+v, %v, want the demo that is starting", s, found)
 	}
 	if s, found := newestDemo(demoDirs(temp), 4); found != 0 {
-		t.Errorf("one that is dead: %+v", s)
+		t.Errorf("newestDemo(4) = %+v, want none, because that demo is dead", s)
 	}
 	t.Setenv("TMPDIR", temp)
 	t.Setenv("TMP", temp)
 	code, _, err := envFixture(t).Do("demo", "env", "--port-base", "3")
 	if want := fmt.Sprintf("usher: the demo with port base 3 (process %d) is still starting\nnext: ", os.Getpid()); code != command.ExitFailed || !strings.HasPrefix(err, want) {
-		t.Errorf("exit %d: %s", code, err)
+		t.Errorf("demo env: exit %d, %q; want a failure with %q", code, err, want)
 	}
 }
 
-func TestDemoPrints(t *testing.T) {
+func TestDemoInstructionsMatchGoldenFiles(t *testing.T) {
 	for _, c := range []struct {
 		golden, dir, program string
 		signIn, windows      bool
@@ -145,16 +145,16 @@ func TestDemoPrints(t *testing.T) {
 }
 
 // The demo's identity provider signs in anyone, so it must listen only on loopback.
-func TestDemoProviderIsForThisMachineAlone(t *testing.T) {
+func TestDemoIdentityProviderListensOnlyOnLoopback(t *testing.T) {
 	for address, good := range map[string]bool{"127.0.0.1:80": true, "[::1]:80": true, "0.0.0.0:80": false, "[::]:80": false, "192.0.2.1:80": false} {
 		_, err := newDemoProvider(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(address)), "secret", "")
 		if (err == nil) != good {
-			t.Errorf("at %s: %v", address, err)
+			t.Errorf("newDemoProvider(%s) = %v, want success: %v", address, err, good)
 		}
 	}
 }
 
-func TestVotersOf(t *testing.T) {
+func TestDemoExpectsAtMostFiveVoters(t *testing.T) {
 	want := []int{1, 2, 3, 3, 5, 5, 5, 5, 5}
 	for n, w := range want {
 		if got := votersOf(n + 1); got != w {

@@ -21,7 +21,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
-func TestDemoKeepsItsProgram(t *testing.T) {
+func TestDemoKeepsItsOwnCopyOfTheExecutable(t *testing.T) {
 	const inTemp, inCache = "temp/usher-demo-1/bin/usher", "cache/usher-demo-1/usher"
 	for name, c := range map[string]struct {
 		tempMode os.FileMode
@@ -57,12 +57,12 @@ func TestDemoKeepsItsProgram(t *testing.T) {
 				t.Fatal(err)
 			}
 			if text, err := os.ReadFile(d.program); string(text) != "the program" {
-				t.Errorf("the program contains %q (%v)", text, err)
+				t.Errorf("the installed program contains %q (%v), want the original's contents", text, err)
 			}
 			testkit.OK(t, removeDemo(d.dir))
 			for _, dir := range []string{d.dir, filepath.Dir(d.program)} {
 				if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
-					t.Errorf("%s is left (%v)", dir, err)
+					t.Errorf("Lstat(%s) after removeDemo = %v, want no such file", dir, err)
 				}
 			}
 		})
@@ -75,7 +75,7 @@ func TestDemoCopiesItsProgramOnWindows(t *testing.T) {
 	testkit.OK(t, d.installExecutable())
 	commandtest.PutFile(t, d.p.Executable, "overwritten", 0o700)
 	if text, err := os.ReadFile(d.program); string(text) != "the program" || filepath.Base(d.program) != "usher.exe" {
-		t.Errorf("%s contains %q (%v)", d.program, text, err)
+		t.Errorf("%s contains %q (%v), want a usher.exe with the original contents", d.program, text, err)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestRemoveDemoFollowsOnlyItsOwnLink(t *testing.T) {
 	dir, other := t.TempDir(), commandtest.PutFile(t, filepath.Join(t.TempDir(), "thesis.txt"), "", 0o600)
 	testkit.OK(t, errors.Join(os.Symlink(filepath.Dir(other), filepath.Join(dir, demoBin)), removeDemo(dir)))
 	if _, err := os.Stat(other); err != nil {
-		t.Error(err)
+		t.Errorf("Stat(unrelated file) after removeDemo = %v, want it kept", err)
 	}
 }
 
@@ -136,13 +136,13 @@ func TestDemoEnvSetsPath(t *testing.T) {
 				t.Setenv("TMPDIR", c.temp)
 			}
 			if code, out, err := f.Do(strings.Fields("demo env " + c.flags)...); code != command.ExitDone || out != c.want {
-				t.Errorf("exit %d: %q, want %q\n%s", code, out, c.want, err)
+				t.Errorf("demo env: exit %d, %q; want %q\n%s", code, out, c.want, err)
 			}
 		})
 	}
 }
 
-func TestDemoCommandQuoting(t *testing.T) {
+func TestDemoCommandsAreQuotedForShAndPowerShell(t *testing.T) {
 	for word, powerShell := range map[string]string{
 		"reload-sales":          "reload-sales",
 		`C:\Temp\usher.exe`:     `'C:\Temp\usher.exe'`,
@@ -155,7 +155,7 @@ func TestDemoCommandQuoting(t *testing.T) {
 		d := &demo{p: commandtest.NewFixture(t).Program, program: "printf"}
 		line := d.command("%s|", word)
 		if out, err := exec.Command("sh", "-c", line).Output(); string(out) != word+"|" {
-			t.Errorf("%s printed %q (%v)", line, out, err)
+			t.Errorf("%s printed %q (%v), want %q", line, out, err, word+"|")
 		}
 		d.p.Facts.Windows = true
 		if got := d.command(word); got != "& printf "+powerShell {
@@ -176,12 +176,12 @@ func TestDemoRecognizesGoRun(t *testing.T) {
 		f := envFixture(t)
 		f.Executable = executable
 		if _, _, err := f.Do("demo", "env"); !strings.HasSuffix(err, "next: start one with "+want+"\n") {
-			t.Errorf("%s: %q, want the hint %q", executable, err, want)
+			t.Errorf("demo env run as %s printed %q, want the hint %q", executable, err, want)
 		}
 	}
 }
 
-func TestUntilOrphaned(t *testing.T) {
+func TestUntilOrphanedEndsWhenTheParentExits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var parent atomic.Int32
 		parent.Store(100)

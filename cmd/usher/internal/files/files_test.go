@@ -20,7 +20,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestBusyNow(t *testing.T) {
+func TestOnlyDirectoryUploadsSkipUnreadableFiles(t *testing.T) {
 	in := func(err error) error { return Unreadable(&fs.PathError{Op: "open", Path: "a.qvw", Err: err}) }
 	for _, tt := range []struct {
 		err  error
@@ -34,10 +34,10 @@ func TestBusyNow(t *testing.T) {
 		{fmt.Errorf("%w: %w", api.ErrUnreachable, fs.ErrNotExist), false}, // the missing file is the agent's socket
 	} {
 		if why := (uploadPlan{dir: "share"}).skipReason(tt.err); (why != "") != tt.busy {
-			t.Errorf("%v: %q", tt.err, why)
+			t.Errorf("skipReason(%v) in a directory = %q, want a reason: %v", tt.err, why, tt.busy)
 		}
 		if why := (uploadPlan{}).skipReason(tt.err); why != "" {
-			t.Errorf("a single file, %v: %q", tt.err, why)
+			t.Errorf("skipReason(%v) for a single file = %q, want none", tt.err, why)
 		}
 	}
 }
@@ -50,7 +50,7 @@ type sized struct {
 
 func (s sized) Size() int64 { return s.size }
 
-func TestPartsOf(t *testing.T) {
+func TestBatchesAreLimitedBySizeAndCount(t *testing.T) {
 	for _, tt := range []struct {
 		gib  []int64
 		want []int
@@ -70,12 +70,12 @@ func TestPartsOf(t *testing.T) {
 			got = append(got, len(part))
 		}
 		if diff := cmp.Diff(tt.want, got); diff != "" {
-			t.Errorf("%d files (-want +got):\n%s", len(files), diff)
+			t.Errorf("batchesOf(%d files) (-want +got):\n%s", len(files), diff)
 		}
 	}
 }
 
-func TestParsePlace(t *testing.T) {
+func TestParseLocationSplitsLibraryAndPath(t *testing.T) {
 	tests := map[string]location{
 		"documents":            {library: "documents"},
 		"documents/":           {library: "documents", into: true},
@@ -85,26 +85,26 @@ func TestParsePlace(t *testing.T) {
 	}
 	for text, want := range tests {
 		if got, err := parseLocation(text); err != nil || got != want {
-			t.Errorf("%s: %+v, %v", text, got, err)
+			t.Errorf("parseLocation(%q) = %+v, %v, want %+v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "/a", "documents//a", "documents/../a", "documents/.usher/x"} {
 		if got, err := parseLocation(text); err == nil {
-			t.Errorf("%q: %+v", text, got)
+			t.Errorf("parseLocation(%q) = %+v, want an error", text, got)
 		}
 	}
 }
 
-func TestParseSize(t *testing.T) {
+func TestParseSizeAcceptsDecimalAndBinaryUnits(t *testing.T) {
 	tests := map[string]int64{"0": 0, "512": 512, "20MB": 20_000_000, "20MiB": 20 << 20, "1.5g": 3 << 29, "3 TiB": 3 << 40, "7B": 7, "": -1, "x": -1, "-1": -1, "1XB": -1, "NaN": -1, "99999999TiB": -1}
 	for text, want := range tests {
 		if got, err := yamlfile.ParseSize(text); got != max(want, 0) || (err != nil) != (want < 0) {
-			t.Errorf("%q: %d, %v, want %d", text, got, err, want)
+			t.Errorf("ParseSize(%q) = %d, %v, want %d", text, got, err, want)
 		}
 	}
 }
 
-func TestMeter(t *testing.T) {
+func TestProgressMeterPrintsRateAndRemainingTime(t *testing.T) {
 	f, now := commandtest.NewFixture(t), commandtest.Now()
 	f.Now = func() time.Time { return now }
 	m := newMeter(f.Program, "sent", 3, 100<<20)
@@ -115,12 +115,12 @@ func TestMeter(t *testing.T) {
 	m.done()
 	want := "sent 20.0 MiB of 100.0 MiB, 0 of 3 files, 13.3 MiB/s, 6s left\nsent 40.0 MiB of 100.0 MiB, 0 of 3 files, 3.2 MiB/s, 18s left\n"
 	if got := f.Err.String(); got != want {
-		t.Errorf("got:\n%swant:\n%s", got, want)
+		t.Errorf("the meter printed:\n%swant:\n%s", got, want)
 	}
 }
 
-// TestSpelledThere checks that a file with a decomposed Unicode name, as macOS writes it, is replaced rather than duplicated.
-func TestSpelledThere(t *testing.T) {
+// A file with a decomposed name, as macOS writes it, must be replaced rather than duplicated.
+func TestPathOnDiskFindsDecomposedUnicodeNames(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "Ma\u0308rz", "u\u0308ber.qvw")
 	testkit.OK(t, os.MkdirAll(filepath.Dir(old), 0o700))
@@ -129,23 +129,23 @@ func TestSpelledThere(t *testing.T) {
 		"März/über.qvw": old, "März/neu.qvw": filepath.Join(dir, "Ma\u0308rz", "neu.qvw"), "März 2/ö": filepath.Join(dir, "März 2", "ö"),
 	} {
 		if got := pathOnDisk(dir, filepath.FromSlash(rel)); got != want {
-			t.Errorf("%s: %q, want %q", rel, got, want)
+			t.Errorf("pathOnDisk(%q) = %q, want %q", rel, got, want)
 		}
 	}
 }
 
-// TestNotInLibrary checks that a backup inside a library's folder is rejected, because it would be replicated to all nodes.
-func TestNotInLibrary(t *testing.T) {
+// Such a backup would be replicated to all nodes.
+func TestBackupInsideALibraryIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "documents", ".usher", "library"), 0o700))
 	for name, ok := range map[string]bool{"documents": false, "documents/a/b": false, "documents-backup": true, ".": true} {
 		if err := notInLibrary(filepath.Join(dir, name)); (err == nil) != ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("notInLibrary(%s) = %v, want success: %v", name, err, ok)
 		}
 	}
 }
 
-func TestPresetLibraries(t *testing.T) {
+func TestPresetsDefineLibrariesAndTheirModes(t *testing.T) {
 	for _, tt := range []struct {
 		preset, prefix string
 		want           map[string]string // mode by name
@@ -160,15 +160,15 @@ func TestPresetLibraries(t *testing.T) {
 			got[p.name] = p.spec.Mode
 		}
 		if diff := cmp.Diff(tt.want, got); diff != "" || err != nil {
-			t.Errorf("%s %s: %v (-want +got):\n%s", tt.preset, tt.prefix, err, diff)
+			t.Errorf("presetLibraries(%q, %q): %v (-want +got):\n%s", tt.preset, tt.prefix, err, diff)
 		}
 	}
 	if _, err := presetLibraries("sharepoint", ""); err == nil {
-		t.Error("there is a preset sharepoint")
+		t.Error("presetLibraries(sharepoint) succeeded, want an error")
 	}
 }
 
-func TestWhatPresetsCarry(t *testing.T) {
+func TestPresetsIgnoreTemporaryFilesButNotDocuments(t *testing.T) {
 	for _, tt := range []struct {
 		preset, path string
 		never        bool
@@ -190,15 +190,15 @@ func TestWhatPresetsCarry(t *testing.T) {
 		all, err := presetLibraries(tt.preset, "")
 		testkit.OK(t, err)
 		if got := rules.Ignores(all[0].spec.Ignore, tt.path); got != tt.never {
-			t.Errorf("%s: %s is never taken: %v, want %v", tt.preset, tt.path, got, tt.never)
+			t.Errorf("preset %s ignores %s: %v, want %v", tt.preset, tt.path, got, tt.never)
 		}
 		if got := rules.Ignores(all[0].spec.OneWriter, tt.path); got != strings.HasSuffix(tt.path, "Shared") {
-			t.Errorf("%s: %s has one writer: %v", tt.preset, tt.path, got)
+			t.Errorf("preset %s gives %s one writer: %v, want the opposite", tt.preset, tt.path, got)
 		}
 	}
 }
 
-func TestTemporaryFiles(t *testing.T) {
+func TestTemporaryFilePatternsKeepDependencyLockFiles(t *testing.T) {
 	for path, want := range map[string]bool{
 		"uv.lock": false, "app/renv.lock": false, "poetry.lock": false,
 		".git/index.lock": true, "app/.git/refs/heads/main.lock": true, "a/.~lock.b.ods#": true, "a/~$b.xlsx": true, "a.tmp": true,

@@ -13,7 +13,7 @@ import (
 )
 
 // When root runs init, the admin token, which is written last, also belongs to the agent's user.
-func TestAdminTokenIsTheOwners(t *testing.T) {
+func TestAdminTokenBelongsToTheDataDirectorysOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")
 	}
@@ -26,6 +26,6 @@ func TestAdminTokenIsTheOwners(t *testing.T) {
 	info, err := os.Stat(filepath.Join(dir, datadir.AdminToken))
 	testkit.OK(t, err)
 	if uid := info.Sys().(*syscall.Stat_t).Uid; uid != user || info.Mode().Perm() != 0o600 {
-		t.Errorf("it is of user %d with mode %v", uid, info.Mode())
+		t.Errorf("the token file has owner %d and mode %v, want %d and 0600", uid, info.Mode(), user)
 	}
 }

@@ -58,7 +58,7 @@ func closed() chan struct{} {
 	return c
 }
 
-func TestServeStops(t *testing.T) {
+func TestServeStopsOnSignalAndLimitsTheWait(t *testing.T) {
 	crash := errors.New("raft log failed")
 	tests := []struct {
 		name  string
@@ -91,14 +91,13 @@ func TestServeStops(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := serveIn(t, tt.run, tt.drive)
 			if tt.want == "" && err != nil || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
-				t.Errorf("got %v, want %q", err, tt.want)
+				t.Errorf("serve() = %v, want %q", err, tt.want)
 			}
 		})
 	}
 }
 
-// A function that ignores its context is abandoned after a moment.
-func TestRunInterruptibly(t *testing.T) {
+func TestRunInterruptiblyAbandonsAHangingFunction(t *testing.T) {
 	why, own := errors.New("over"), errors.New("its own error")
 	tests := []struct {
 		name string
@@ -124,7 +123,7 @@ func TestRunInterruptibly(t *testing.T) {
 				forever, began := make(chan struct{}), time.Now()
 				_, err := runInterruptibly(ctx, func() (int, error) { return 1, tt.f(ctx, forever) })
 				if took := time.Since(began); !errors.Is(err, tt.want) || took != tt.took {
-					t.Errorf("%v after %s, want %v after %s", err, took, tt.want, tt.took)
+					t.Errorf("runInterruptibly() = %v after %s, want %v after %s", err, took, tt.want, tt.took)
 				}
 				close(forever) // in production, the process would have exited by now
 			})
@@ -173,7 +172,7 @@ func (m *serviceManager) next(t *testing.T) string {
 	case s := <-m.messages:
 		return s
 	case <-time.After(time.Minute):
-		t.Fatal("the service manager was told nothing")
+		t.Fatal("the service manager received nothing, want a notification")
 		return ""
 	}
 }
@@ -188,11 +187,11 @@ func TestServiceManagerIsNotified(t *testing.T) {
 	<-run.Started
 	close(run.ReadyChan)
 	if got := m.next(t); !strings.HasPrefix(got, "READY=1\nSTATUS=door 10.0.0.1:8080") {
-		t.Errorf("told %q", got)
+		t.Errorf("the service manager received %q, want READY=1 with the door's address", got)
 	}
 	f.Signal <- syscall.SIGTERM
 	if got := m.next(t); got != "STOPPING=1" {
-		t.Errorf("told %q", got)
+		t.Errorf("the service manager received %q, want STOPPING=1", got)
 	}
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -200,7 +199,7 @@ func TestServiceManagerIsNotified(t *testing.T) {
 }
 
 // The watchdog needs a response from the agent's own API; a live process is not enough.
-func TestWatchdog(t *testing.T) {
+func TestWatchdogIsFedOnlyWhileTheAPIResponds(t *testing.T) {
 	m := newManager(t)
 	api := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { // alive, but without a quorum
 		w.Header().Set("Content-Type", "application/json")
@@ -216,15 +215,15 @@ func TestWatchdog(t *testing.T) {
 	stop := n.startWatchdog(context.Background(), agent.Addrs{Socket: socket})
 	for range 3 {
 		if got := m.next(t); got != "WATCHDOG=1" {
-			t.Errorf("told %q", got)
+			t.Errorf("the service manager received %q, want WATCHDOG=1", got)
 		}
 	}
 	stop()
 	if agentResponds(context.Background(), socket+".absent", time.Second) {
-		t.Error("an agent that does not answer counts as alive")
+		t.Error("agentResponds(missing socket) = true, want false")
 	}
 	if !agentResponds(context.Background(), "", time.Second) {
-		t.Error("an agent without a socket counts as dead")
+		t.Error("agentResponds without a configured socket = false, want true")
 	}
 }
 
@@ -250,13 +249,13 @@ func TestDemoNodeWaitsForItsKilledPredecessor(t *testing.T) {
 				return commandtest.NewAgent(), nil
 			})
 			if c.succeed && err != nil || !c.succeed && !errors.Is(err, c.err) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: openWhenUnlocked() = %v, want success: %v", name, err, c.succeed)
 			}
 		})
 	}
 }
 
-func TestServeEngineStops(t *testing.T) {
+func TestStoppedEngineClosesIdleConnections(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	listen := &firstLine{line: make(chan string, 1)}
 	done := make(chan error, 1)
@@ -280,7 +279,7 @@ func TestServeEngineStops(t *testing.T) {
 	}
 	// The test's own connection shows that the server has shut down. Another process may have its port by now.
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-		t.Errorf("an idle connection was not closed: %v", err)
+		t.Errorf("Read on an idle connection = %v, want EOF", err)
 	}
 }
 
@@ -305,7 +304,7 @@ func (l *firstLine) addr(t *testing.T) string {
 	return addr
 }
 
-func TestGCPercent(t *testing.T) {
+func TestGCPercentIsHigherForSmallHeaps(t *testing.T) {
 	for _, c := range []struct {
 		live uint64
 		want int
@@ -317,27 +316,27 @@ func TestGCPercent(t *testing.T) {
 		{0, 1600},
 	} {
 		if got := gcPercent(c.live); got != c.want {
-			t.Errorf("%d bytes: %d %%, want %d", c.live, got, c.want)
+			t.Errorf("gcPercent(%d) = %d, want %d", c.live, got, c.want)
 		}
 	}
 	runtime.GC()
 	if n := liveHeapBytes(); n == 0 || n == minHeapGrowth {
-		t.Errorf("%d bytes are in use", n)
+		t.Errorf("liveHeapBytes() = %d, want a measured value", n)
 	}
 }
 
-func TestTuneGC(t *testing.T) {
+func TestGCTunerReturnsToDefaultAsTheHeapGrows(t *testing.T) {
 	runtime.GC() // collect the garbage of other tests
 	set := make(chan int, 100)
 	p := tuneGC(func(percent int) { set <- percent })
 	defer p.stop()
 	if got := <-set; got <= 100 {
-		t.Errorf("a small heap is collected at %d %%", got)
+		t.Errorf("GOGC for a small heap = %d, want more than 100", got)
 	}
 	grown := make([]byte, 2*minHeapGrowth)                    // large enough that GOGC must drop to its default
 	for got, collections := 0, 0; got != 100; collections++ { // the tuner misses a collection that runs while it allocates its marker
 		if collections == 1000 {
-			t.Fatalf("a heap of %d MiB is collected at %d %%", len(grown)>>20, got)
+			t.Fatalf("GOGC for a heap of %d MiB = %d, want 100", len(grown)>>20, got)
 		}
 		runtime.GC()
 		select {
@@ -361,7 +360,7 @@ func TestDoctorStopsWaitingForTheAgent(t *testing.T) {
 		began := time.Now()
 		answers, err := probeAgent(t.Context(), client)
 		if took := time.Since(began); answers || err != nil || took > cluster.DoctorTimeout/2 {
-			t.Errorf("after %v: %t, %v", took, answers, err)
+			t.Errorf("probeAgent() = %t, %v after %v, want false within half of the doctor's timeout", answers, err, took)
 		}
 	})
 }
@@ -381,12 +380,12 @@ func TestPurgeLeavesOtherFiles(t *testing.T) {
 	lock, err := d.Lock()
 	testkit.OK(t, err)
 	if err := (systemNode{}).Purge(dir); !IsLocked(err) {
-		t.Errorf("purged under a running agent: %v", err)
+		t.Errorf("Purge while an agent runs = %v, want a LockedError", err)
 	}
 	testkit.OK(t, errors.Join(lock.Close(), systemNode{}.Purge(dir)))
 	for name, stays := range stay {
 		if _, err := os.Stat(filepath.Join(dir, name)); (err == nil) != stays {
-			t.Errorf("%s: %v, should it stay: %v", name, err, stays)
+			t.Errorf("Stat(%s) after Purge = %v, want it kept: %v", name, err, stays)
 		}
 	}
 	if err := (systemNode{}).Purge(filepath.Join(dir, "absent")); err != nil {
@@ -394,12 +393,12 @@ func TestPurgeLeavesOtherFiles(t *testing.T) {
 	}
 }
 
-func TestRestoreListsHeldTasks(t *testing.T) {
+func TestRestoreListsTheTasksThatItPaused(t *testing.T) {
 	var o output.Printer
 	printHeldTasks(&o, []scheduler.Repeat{{Task: "bill", Due: commandtest.Now()}, {Task: "mail", Open: []string{"mail@2030-01-02T02:30:00Z"}}})
 	for _, want := range []string{"bill  " + commandtest.Now().Format("2006-01-02T15:04"), "mail@2030-01-02T02:30:00Z", "usher task resume --all"} {
 		if !strings.Contains(o.String(), want) {
-			t.Errorf("%q is missing in:\n%s", want, o.String())
+			t.Errorf("printHeldTasks lacks %q:\n%s", want, o.String())
 		}
 	}
 }

@@ -27,7 +27,7 @@ func planChain(t *testing.T, existing []api.Task) ([]tasklist.Change, []tasklist
 }
 
 // The cluster tests of the qliksense driver run the tasks in this golden file.
-func TestChainGolden(t *testing.T) {
+func TestImportedTaskChainMatchesGoldenFile(t *testing.T) {
 	file := taskspec.File{Tasks: map[string]api.TaskSpec{}}
 	changes, _ := planChain(t, nil)
 	for _, ch := range changes {
@@ -38,7 +38,7 @@ func TestChainGolden(t *testing.T) {
 	commandtest.Golden(t, "chain.yaml", string(text))
 }
 
-func TestTasksArrivePausedAfterAnInterruption(t *testing.T) {
+func TestInterruptedImportStillCreatesTasksPaused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := clustertest.New(t, 1).Node(1).API()
 		stored := func() []api.Task {
@@ -58,7 +58,7 @@ func TestTasksArrivePausedAfterAnInterruption(t *testing.T) {
 		}
 		for _, ch := range want {
 			if got, err := client.Task(t.Context(), ch.Name); err != nil || !got.Paused || !slices.Equal(got.Triggers, ch.Triggers) {
-				t.Errorf("got %+v, %v; want a paused task with the triggers %q", got, err, ch.Triggers)
+				t.Errorf("Task() = %+v, %v; want a paused task with the triggers %q", got, err, ch.Triggers)
 			}
 		}
 		if again, left := planChain(t, stored()); len(again) != 0 || len(left) != 3 || len(stored()) != 3 {

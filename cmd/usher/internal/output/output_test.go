@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestPrintable(t *testing.T) {
+func TestPrintableReplacesControlCharactersOnly(t *testing.T) {
 	for in, want := range map[string]struct {
 		text    string
 		columns int
@@ -24,11 +24,11 @@ func TestPrintable(t *testing.T) {
 		"a\u2066b\u200fc\ufeffd\n": {"a\uFFFDb\uFFFDc\uFFFDd\uFFFD", 8},
 	} {
 		if got := Printable(in); got != want.text || columnsOf(got) != want.columns {
-			t.Errorf("%q: %q in %d columns, want %+v", in, got, columnsOf(got), want)
+			t.Errorf("Printable(%q) = %q in %d columns, want %+v", in, got, columnsOf(got), want)
 		}
 	}
 	if got := PrintableLines("a\tb\r\nc\x1b"); got != "a\tb\nc\uFFFD" {
-		t.Errorf("%q", got)
+		t.Errorf("PrintableLines() = %q, want the tab and line break kept, and the escape replaced", got)
 	}
 }
 
@@ -37,28 +37,28 @@ func TestTablesAreAligned(t *testing.T) {
 	o.Table([]string{"USER", "SEAT"}, [][]string{{"山田 太郎", "named"}, {"Mu\u0308ller", "named"}, {"👩\u200d💻", "named"}})
 	for line := range strings.Lines(o.String()) {
 		if at := strings.Index(line, "named"); at >= 0 && columnsOf(line[:at]) != 11 {
-			t.Errorf("%q", line)
+			t.Errorf("Table printed %q, want the second column to start at 11", line)
 		}
 	}
 }
 
-func TestWithoutFormulas(t *testing.T) {
+func TestCSVCellsCannotBecomeFormulas(t *testing.T) {
 	for in, want := range map[string]string{
 		"": "", "ada": "ada", "ada-b": "ada-b", "1+1": "1+1", "a;b, c": "a;b, c", "mail@example.com": "mail@example.com",
 		"=1+1": "'=1+1", "-1": "'-1", "@x": "'@x", "x;=1+1": "x;'=1+1", "x,=1": "x,'=1", "x;y;+1|-2": "x;y;'+1|'-2", "\n=1+1": "'\n'=1+1", "x\t=1": "x\t'=1",
 		` =1`: `' =1`, `x;"=1"`: `x;'"=1"`, "＝1": "'＝1",
 	} {
 		if got := withoutFormulas(in); got != want {
-			t.Errorf("%q: %q, want %q", in, got, want)
+			t.Errorf("withoutFormulas(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
 
-func TestByteOrderMarkForExcel(t *testing.T) {
+func TestOnlyNonASCIICSVGetsAByteOrderMark(t *testing.T) {
 	for user, mark := range map[string]bool{"ada": false, "Jörg": true} {
 		var b strings.Builder
 		if err := WriteSpreadsheet(&b, [][]string{{"user"}, {user}}); err != nil || strings.HasPrefix(b.String(), "\uFEFFuser\n") != mark {
-			t.Errorf("%q, %v", b.String(), err)
+			t.Errorf("WriteSpreadsheet wrote %q, %v; want a byte order mark: %v", b.String(), err, mark)
 		}
 	}
 }
@@ -95,12 +95,12 @@ log.level  https://bi.example.com/a/very/long/path  how much is logged
 			got = append(got, strings.TrimRight(line, " \n"))
 		}
 		if diff := cmp.Diff(strings.TrimSpace(tt.want), strings.Join(got, "\n")); diff != "" {
-			t.Errorf("width %d (-want +got):\n%s", tt.width, diff)
+			t.Errorf("Table of width %d (-want +got):\n%s", tt.width, diff)
 		}
 	}
 }
 
-func TestFoldText(t *testing.T) {
+func TestCellsWrapAtSpacesAndCommas(t *testing.T) {
 	for _, tt := range []struct {
 		text  string
 		width int
@@ -114,7 +114,7 @@ func TestFoldText(t *testing.T) {
 		{"https://bi.example.com/", 5, "https://bi.example.com/"},
 	} {
 		if got := strings.Join(wrapCell(tt.text, tt.width), "|"); got != tt.want {
-			t.Errorf("%q in %d columns: %q, want %q", tt.text, tt.width, got, tt.want)
+			t.Errorf("wrapCell(%q, %d) = %q, want %q", tt.text, tt.width, got, tt.want)
 		}
 	}
 }

@@ -21,17 +21,17 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
-// machine is a fake Windows that records what is done to it.
-type machine struct {
+// fakeWindows records what is done to it.
+type fakeWindows struct {
 	*commandtest.Fixture
 	root, path, calls     string
 	rules                 map[string]bool
 	startErr, firewallErr error
 }
 
-func newMachine(t *testing.T) *machine {
+func newFakeWindows(t *testing.T) *fakeWindows {
 	t.Helper()
-	m := &machine{Fixture: commandtest.NewFixture(t), root: commandtest.ShortTempDir(t), path: `%SystemRoot%`, rules: map[string]bool{}}
+	m := &fakeWindows{Fixture: commandtest.NewFixture(t), root: commandtest.ShortTempDir(t), path: `%SystemRoot%`, rules: map[string]bool{}}
 	m.Facts.Home = filepath.Join(m.root, "home")
 	m.DefaultConfig = filepath.Join(m.Facts.Home, "usher.yaml")
 	m.Executable = m.put(t, "download/usher.exe", "v1")
@@ -41,50 +41,50 @@ func newMachine(t *testing.T) *machine {
 	return m
 }
 
-func (m *machine) put(t *testing.T, name, text string) string {
+func (m *fakeWindows) put(t *testing.T, name, text string) string {
 	t.Helper()
 	return commandtest.PutFile(t, filepath.Join(m.root, name), text, 0o600)
 }
 
-func (m *machine) read(name string) string {
+func (m *fakeWindows) read(name string) string {
 	b, _ := os.ReadFile(filepath.Join(m.root, name))
 	return string(b)
 }
 
 // expect runs usher service and looks for texts in the calls and the output. Those that begin with ! must be absent.
-func (m *machine) expect(t *testing.T, line string, code int, texts ...string) {
+func (m *fakeWindows) expect(t *testing.T, line string, code int, texts ...string) {
 	t.Helper()
 	m.calls = ""
 	got, out, stderr := m.Do(strings.Fields("service " + line)...)
 	all := m.calls + "\n" + out + stderr
 	for _, text := range texts {
 		if text, absent := strings.CutPrefix(text, "!"); got != code || strings.Contains(all, text) == absent {
-			t.Fatalf("%s: exit %d, looking for %q:\n%s", line, got, text, all)
+			t.Fatalf("service %s: exit %d, want %d, and %q present: %v\n%s", line, got, code, text, !absent, all)
 		}
 	}
 }
 
-func (m *machine) call(words ...string) error {
+func (m *fakeWindows) call(words ...string) error {
 	m.calls += "<" + strings.TrimSpace(strings.Join(words, " ")) + ">"
 	return nil
 }
 
-func (m *machine) Close() error         { return nil }
-func (m *machine) programFiles() string { return filepath.Join(m.root, "Program Files") }
-func (m *machine) register(_, account, password string) error {
+func (m *fakeWindows) Close() error         { return nil }
+func (m *fakeWindows) programFiles() string { return filepath.Join(m.root, "Program Files") }
+func (m *fakeWindows) register(_, account, password string) error {
 	return m.call("register", account, password)
 }
-func (m *machine) unregister() error                       { return m.call("unregister") }
-func (m *machine) start(context.Context) error             { return cmp.Or(m.call("start"), m.startErr) }
-func (m *machine) stop(context.Context) error              { return m.call("stop") }
-func (m *machine) editPath(edit func(string) string) error { m.path = edit(m.path); return nil }
+func (m *fakeWindows) unregister() error                       { return m.call("unregister") }
+func (m *fakeWindows) start(context.Context) error             { return cmp.Or(m.call("start"), m.startErr) }
+func (m *fakeWindows) stop(context.Context) error              { return m.call("stop") }
+func (m *fakeWindows) editPath(edit func(string) string) error { m.path = edit(m.path); return nil }
 
-func (m *machine) protect(dir string, mask uint32) error {
+func (m *fakeWindows) protect(dir string, mask uint32) error {
 	right := map[uint32]string{acl.FullControl: "write", acl.ReadAndExecute: "read"}[mask]
 	return cmp.Or(m.call(right, filepath.Base(dir)), os.MkdirAll(dir, 0o700))
 }
 
-func (m *machine) firewall(_ context.Context, args ...string) error {
+func (m *fakeWindows) firewall(_ context.Context, args ...string) error {
 	if args[0] != "add" && !m.rules[args[2]] {
 		return fs.ErrNotExist
 	}
@@ -92,8 +92,8 @@ func (m *machine) firewall(_ context.Context, args ...string) error {
 	return cmp.Or(m.call(args...), m.firewallErr)
 }
 
-func TestInstallUpgradeRemove(t *testing.T) {
-	m := newMachine(t)
+func TestServiceCanBeInstalledUpgradedAndUninstalled(t *testing.T) {
+	m := newFakeWindows(t)
 	m.Vars["USHER_DOOR"] = ":1" // the service will not see this
 	m.expect(t, "install", 0, "<read home><write data><write logs><write libraries><register>", "--cluster-from", "!<start>",
 		"<add rule name=usher-door dir=in action=allow service=usher protocol=TCP localport=8080><stop>")
@@ -106,7 +106,7 @@ func TestInstallUpgradeRemove(t *testing.T) {
 	m.expect(t, "install", 0, "<set rule name=usher-door new protocol=TCP localport=81>", "localport=14747><stop><start>",
 		"!<add", "!warning", "!libraries>")
 	if got := m.read("Program Files/usher/usher.exe"); got != "v2" || strings.Count(m.path, ";") != 1 {
-		t.Errorf("program %q, PATH %q", got, m.path)
+		t.Errorf("after the upgrade the program is %q and PATH is %q, want v2 and one added entry", got, m.path)
 	}
 	m.Executable = filepath.Join(m.programFiles(), "usher", "usher.exe")
 	m.expect(t, "install --no-start --no-firewall", 0, "<register><stop>\n")
@@ -114,12 +114,12 @@ func TestInstallUpgradeRemove(t *testing.T) {
 	m.expect(t, "uninstall", 0, "<stop><unregister><delete rule name=usher-door><delete rule name=usher-cluster>")
 	m.expect(t, "uninstall", 0, "!warning")
 	if m.path != `%SystemRoot%` || !config.HasNode(m.Facts.ServiceData()) {
-		t.Errorf("the node is gone, or PATH is %q", m.path)
+		t.Errorf("after uninstall PATH is %q, want the original one, and the node kept", m.path)
 	}
 }
 
-func TestMistakesLeaveTheServiceRunning(t *testing.T) {
-	m := newMachine(t)
+func TestInvalidInstallLeavesTheServiceRunning(t *testing.T) {
+	m := newFakeWindows(t)
 	for line, want := range map[string]string{
 		"--cluster-from bi2": "not an IP address", `--account CORP\bi`: "needs a password", "--password-file -": "not needed",
 		`--account CORP\bi --password-file -`: "holds no password",
@@ -136,8 +136,8 @@ func TestMistakesLeaveTheServiceRunning(t *testing.T) {
 	m.expect(t, "install", command.ExitFailed, "!<")
 }
 
-func TestFailuresDuringInstall(t *testing.T) {
-	m := newMachine(t)
+func TestInstallReportsFailuresAndKeepsTheOldProgram(t *testing.T) {
+	m := newFakeWindows(t)
 	m.put(t, "home/data/"+datadir.Certificate, "node")
 	m.firewallErr = errors.New("the firewall is off")
 	m.expect(t, "install", 0, "open TCP port 8080", "is running")
@@ -146,12 +146,12 @@ func TestFailuresDuringInstall(t *testing.T) {
 	m.startErr, m.Executable = nil, m.Executable+".gone"
 	m.expect(t, "install", command.ExitFailed, "<stop><start>")
 	if m.read("Program Files/usher/usher.exe") != "v1" {
-		t.Error("the old program is lost")
+		t.Error("a failed upgrade removed the old program, want it kept")
 	}
 }
 
-func TestAccounts(t *testing.T) {
-	m := newMachine(t)
+func TestInstallRegistersTheAccountAndItsPassword(t *testing.T) {
+	m := newFakeWindows(t)
 	m.expect(t, `install --account CORP\bi$`, 0, `<register CORP\bi$>`)
 	for _, file := range []string{" ä", "\ufeff ä\n", "\xff\xfe \x00\xe4\x00\r\x00\n\x00"} {
 		m.Stdin = strings.NewReader(file)
@@ -159,25 +159,25 @@ func TestAccounts(t *testing.T) {
 	}
 }
 
-func TestOldNodeMoves(t *testing.T) {
-	m := newMachine(t)
+func TestInstallMovesAUsersNodeToTheService(t *testing.T) {
+	m := newFakeWindows(t)
 	m.Facts.UserDir, m.Facts.UserNode = m.root, true
 	m.put(t, "usher/login.json", "login")
 	m.put(t, "usher/"+datadir.NodeKey, "key")
 	dir, err := pki.OpenDir(filepath.Dir(m.put(t, "usher/"+datadir.Certificate, "node")))
-	must(t, err)
+	testkit.OK(t, err)
 	m.expect(t, "install", 0, "--yes moves it", "!<start>")
 	lock, err := dir.Lock()
-	must(t, err)
+	testkit.OK(t, err)
 	m.expect(t, "install --yes", 0, "was not moved", "!<start>")
-	must(t, lock.Close())
+	testkit.OK(t, lock.Close())
 	m.expect(t, "install --yes", 0, "<write data><stop><start>")
 	if config.HasNode(dir.Path()) || m.read("usher/login.json") != "login" {
-		t.Error("the node exists twice, or the login has moved")
+		t.Error("the old directory still has the node or lost the login, want only the node moved")
 	}
 }
 
-func TestIsProtected(t *testing.T) {
+func TestIsProtectedRejectsLooseACLsAndOtherOwners(t *testing.T) {
 	service, backup := acl.Entry{SID: acl.Service, Mask: acl.FullControl}, acl.Entry{SID: "S-1-5-21-1-2-3-1001", Mask: acl.Modify}
 	for i, l := range []acl.List{
 		{Owner: acl.Administrators, Entries: []acl.Entry{service, backup}},
@@ -186,7 +186,7 @@ func TestIsProtected(t *testing.T) {
 		{Owner: backup.SID, Entries: []acl.Entry{service}},
 	} {
 		if isProtected(l, acl.FullControl) != (i == 0) || isProtected(l, acl.ReadAndExecute) {
-			t.Errorf("wrong result for %v", l)
+			t.Errorf("isProtected(%v) is wrong, want %v for full control and false for reading", l, i == 0)
 		}
 	}
 }
@@ -196,12 +196,7 @@ func FuzzParsePeers(f *testing.F) {
 	f.Add("fe80::1%a=b")
 	f.Fuzz(func(t *testing.T, text string) {
 		if list, _ := parsePeers([]string{text}); strings.Trim(list, "0123456789abcdefABCDEF.:/,") != "" {
-			t.Errorf("netsh would get %q", list)
+			t.Errorf("parsePeers() = %q, want only addresses for netsh", list)
 		}
 	})
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	testkit.OK(t, err)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 )
 
-// TestSupervise plays the agent and Windows from a script. The trace has the changes of state, the events and the agent's signals.
-func TestSupervise(t *testing.T) {
+// A script plays the agent and Windows. The trace has the changes of state, the events and the agent's signals.
+func TestSuperviseReportsAgentStatesToWindows(t *testing.T) {
 	for name, c := range map[string]struct{ script, want string }{
 		"orderly stop":           {"READY=1 stop recv wait wait wait 0", "starting running event1 stopping terminated event2 exit0"},
 		"shutdown during a stop": {"stop stop recv recv 0", "starting stopping terminated event2 exit0"},
@@ -29,7 +29,7 @@ func TestSupervise(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			if got := play(t, c.script); got != c.want {
-				t.Errorf("%s:\ngot  %s\nwant %s", name, got, c.want)
+				t.Errorf("supervise (%s):\ngot  %s\nwant %s", name, got, c.want)
 			}
 		})
 	}
@@ -42,7 +42,7 @@ func play(t *testing.T, script string) string {
 	var at time.Time
 	m := manager{controls, func(s state, _ uint32) {
 		if (last == starting || last == stopping) && time.Since(at) > time.Second {
-			t.Errorf("no progress was reported for %s", time.Since(at))
+			t.Errorf("no progress was reported for %s, want a report every second", time.Since(at))
 		}
 		if s != last {
 			trace <- map[state]string{starting: "starting", running: "running", stopping: "stopping"}[s]

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/mgr"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
@@ -28,44 +29,44 @@ func TestMain(m *testing.M) {
 	})
 }
 
-func TestServiceManager(t *testing.T) {
+func TestWindowsServiceCanBeRegisteredStartedAndRemoved(t *testing.T) {
 	if windows.NewLazySystemDLL("ntdll.dll").NewProc("wine_get_version").Find() != nil {
 		t.Skip("registers a service, so it runs only under Wine")
 	}
 	m, err := mgr.Connect()
-	must(t, err)
+	testkit.OK(t, err)
 	w := windowsSystem{manager: m, name: "usher-test"}
 	defer w.Close()
 	self, err := os.Executable()
-	must(t, err)
-	must(t, w.stop(t.Context()))
-	must(t, w.register(`C:\old.exe`, `NT AUTHORITY\NetworkService`, ""))
-	must(t, w.register(self, "", ""))
+	testkit.OK(t, err)
+	testkit.OK(t, w.stop(t.Context()))
+	testkit.OK(t, w.register(`C:\old.exe`, `NT AUTHORITY\NetworkService`, ""))
+	testkit.OK(t, w.register(self, "", ""))
 	if w.register(self, `CORP\unknown`, "secret") == nil {
-		t.Error("accepted an unknown account")
+		t.Error("register with an unknown account succeeded, want an error")
 	}
 	key, err := registry.OpenKey(registry.LOCAL_MACHINE, `SYSTEM\CurrentControlSet\Services\usher-test`, registry.QUERY_VALUE)
-	must(t, err)
+	testkit.OK(t, err)
 	for name, want := range map[string]string{"ObjectName": `NT AUTHORITY\NetworkService`, "ImagePath": `"` + self + `" agent --service`} {
 		if got, _, err := key.GetStringValue(name); got != want {
-			t.Errorf("%s is %s, %v", name, got, err)
+			t.Errorf("the registry value %s = %s, %v, want %s", name, got, err, want)
 		}
 	}
-	must(t, key.Close())
+	testkit.OK(t, key.Close())
 
-	must(t, w.start(t.Context()))
-	must(t, w.with(func(s *mgr.Service) error {
+	testkit.OK(t, w.start(t.Context()))
+	testkit.OK(t, w.with(func(s *mgr.Service) error {
 		_, err := s.Control(svc.ParamChange)
-		must(t, err)
-		must(t, poll(t.Context(), s, func(s svc.State) (bool, error) { return s == svc.Stopped, nil }))
+		testkit.OK(t, err)
+		testkit.OK(t, poll(t.Context(), s, func(s svc.State) (bool, error) { return s == svc.Stopped, nil }))
 		status, err := s.Query()
 		if status.ServiceSpecificExitCode != command.ExitPermanent {
-			t.Errorf("after paramchange: %+v", status)
+			t.Errorf("status after ParamChange = %+v, want exit code 78", status)
 		}
 		return err
 	}))
-	must(t, w.start(t.Context()))
-	must(t, w.stop(t.Context()))
-	must(t, w.unregister())
-	must(t, w.unregister())
+	testkit.OK(t, w.start(t.Context()))
+	testkit.OK(t, w.stop(t.Context()))
+	testkit.OK(t, w.unregister())
+	testkit.OK(t, w.unregister())
 }

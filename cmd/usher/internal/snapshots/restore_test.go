@@ -11,8 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestRestoreKeepsWhatProtects checks the settings that restore --over leaves as they are.
-func TestRestoreKeepsWhatProtects(t *testing.T) {
+func TestRestoreOverKeepsProtectiveSettings(t *testing.T) {
 	then, err := fsm.New(fsm.Options{}).View().Preview(&fsm.InitCluster{
 		UUID: "1", Name: "prod", Node: fsm.Node{ID: "aaaaaaaaaaaaaaaa", Name: "bi-1", Class: "server", Weight: 100, FeatureLevel: fsm.FeatureLevel},
 		JoinToken: fsm.JoinToken{ID: "jjjjjjjj"}, Token: fsm.Token{ID: "tttttttt"}, DataKey: fsm.DataKey{ID: 1},
@@ -25,13 +24,13 @@ func TestRestoreKeepsWhatProtects(t *testing.T) {
 	}
 	out, values := restoredSettings(now, then, []omission{{"provider", "old", onlyInFile}})
 	if diff := cmp.Diff(map[string]string{"log.level": "debug", "sign_in.access": "granted", "engine.closed": "hr*", "sign_in.provider": "new"}, values); diff != "" {
-		t.Errorf("imported (-want +got):\n%s", diff)
+		t.Errorf("restoredSettings (-want +got):\n%s", diff)
 	}
 	var left []string
 	for _, l := range out.LeftOut {
 		left = append(left, l.Name)
 	}
 	if got := strings.Join(left, " "); got != "engine.closed scheduler.pause sign_in.access sign_in.provider user.jwt_secret" || len(out.Changes) != 2 {
-		t.Errorf("left out: %s; changes: %+v", got, out.Changes)
+		t.Errorf("restoredSettings left out %s and changes %+v, want five settings left out and two changes", got, out.Changes)
 	}
 }

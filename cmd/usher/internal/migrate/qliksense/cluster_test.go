@@ -15,21 +15,17 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestQlikSenseIsTakenOver checks that a real cluster accepts all planned changes, and that a second import then finds nothing to
-// change.
-func TestQlikSenseIsTakenOver(t *testing.T) { synctest.Test(t, testQlikSenseIsTakenOver) }
+func TestClusterAcceptsThePlanAndReimportChangesNothing(t *testing.T) {
+	synctest.Test(t, testClusterAcceptsThePlanAndReimportChangesNothing)
+}
 
-func testQlikSenseIsTakenOver(t *testing.T) {
+func testClusterAcceptsThePlanAndReimportChangesNothing(t *testing.T) {
 	ctx, c := t.Context(), clustertest.New(t, 1).Node(1).API()
 	var export qliksense.Export
 	for _, name := range []string{"proxies.json", "rules.json", "services.json", "nodes.json"} {
 		file, err := os.ReadFile(filepath.Join("testdata", name))
 		testkit.OK(t, err)
 		testkit.OK(t, export.Add(file))
-	}
-	must := func(err error) {
-		t.Helper()
-		testkit.OK(t, err)
 	}
 	plan := func() qliksense.Plan {
 		s := qliksense.State{
@@ -40,17 +36,17 @@ func testQlikSenseIsTakenOver(t *testing.T) {
 		applications, err := api.All(ctx, func(ctx context.Context, opts ...api.Option) (api.List[api.Application], error) {
 			return c.Applications(ctx, opts...)
 		})
-		must(err)
+		testkit.OK(t, err)
 		for _, a := range applications.Items {
 			s.Applications[a.Name] = a.ApplicationSpec
 		}
 		all, err := c.Rules(ctx)
-		must(err)
+		testkit.OK(t, err)
 		for _, one := range all.Items {
 			s.Rules[one.Name] = api.RuleSpec{Resource: one.Resource, Condition: one.Condition}
 		}
 		providers, err := c.Providers(ctx)
-		must(err)
+		testkit.OK(t, err)
 		for _, p := range providers.Items {
 			s.Providers[p.Name] = p.ProviderSpec
 		}
@@ -58,7 +54,7 @@ func testQlikSenseIsTakenOver(t *testing.T) {
 	}
 	first := plan()
 	if len(first.Changes) != 7 {
-		t.Errorf("%d changes", len(first.Changes))
+		t.Errorf("the plan has %d changes, want 7", len(first.Changes))
 	}
 	for _, ch := range first.Changes {
 		var err error
@@ -71,11 +67,11 @@ func testQlikSenseIsTakenOver(t *testing.T) {
 			_, err = c.PutRule(ctx, ch.Name, *ch.Rule)
 		}
 		if err != nil {
-			t.Errorf("%s %s: %v", ch.What, ch.Name, err)
+			t.Errorf("storing %s %s = %v, want no error", ch.What, ch.Name, err)
 		}
 	}
 	for _, ch := range plan().Changes {
-		t.Errorf("once more: %s %s: %s -> %s", ch.What, ch.Name, ch.Now, ch.Then)
+		t.Errorf("a second plan changes %s %s from %s to %s, want no changes", ch.What, ch.Name, ch.Now, ch.Then)
 	}
 }
 

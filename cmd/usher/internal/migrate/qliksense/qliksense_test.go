@@ -75,7 +75,7 @@ func carriedOut(s State, p Plan) State {
 }
 
 // The files in testdata are synthetic, and use the fields in the vendor's reference.
-func TestPlanGolden(t *testing.T) {
+func TestPlanMatchesGoldenFileAndIsIdempotent(t *testing.T) {
 	for name, files := range map[string][]string{"all": {"proxies.json", "rules.json", "services.json", "nodes.json"}, "rules": {"rules.json"}, "odd": {"odd.json"}} {
 		t.Run(name, func(t *testing.T) {
 			e := &Export{}
@@ -83,35 +83,28 @@ func TestPlanGolden(t *testing.T) {
 				testkit.OK(t, e.Add(read(t, f)))
 			}
 			plan := e.Plan(state())
-			got, path := words(plan), filepath.Join("testdata", name+".txt")
-			if testkit.Updating() {
-				testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
-			}
-			if diff := cmp.Diff(string(read(t, name+".txt")), got); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
-			}
+			got := words(plan)
+			testkit.Golden(t, filepath.Join("testdata", name+".txt"), got)
 			if strings.Contains(got, "canary") {
-				t.Error("a value is told that may be a secret")
+				t.Error("the plan shows a value that may be a secret")
 			}
 			if again := e.Plan(carriedOut(state(), plan)); len(again.Changes) > 0 {
-				t.Errorf("it asks for changes once more: %s", words(again))
+				t.Errorf("a second plan has changes, want none: %s", words(again))
 			}
 		})
 	}
 }
 
-// TestWhatOthersHaveSet checks that an existing application keeps its hosts, engines and other settings.
-func TestWhatOthersHaveSet(t *testing.T) {
+func TestImportKeepsOtherSettingsOfExistingApplications(t *testing.T) {
 	e, s := exportOf(t, []byte(`{"prefix": "hdr", "authenticationMethod": 0, "sessionCookieHeaderName": "x", "sessionInactivityTimeout": 10}`)), state()
 	s.Applications = map[string]api.ApplicationSpec{"hdr": {Hosts: []string{"other.example"}, Engines: []string{"e*"}, Settings: map[string]string{"session.idle_timeout": "1h", "placement.strategy": "user"}}}
 	got := e.Plan(s).Changes
 	if len(got) != 1 || got[0].Application.Hosts[0] != "other.example" || got[0].Application.Settings["placement.strategy"] != "user" || got[0].Application.Settings["session.idle_timeout"] != "10m" || !strings.Contains(got[0].Now, "1h") {
-		t.Errorf("%+v", got)
+		t.Errorf("Plan changes %+v, want only the idle timeout changed from 1h to 10m", got)
 	}
 }
 
-// TestHowPeopleSave checks that the plan is the same whichever tool saved the export.
-func TestHowPeopleSave(t *testing.T) {
+func TestExportIsReadWhicheverToolSavedIt(t *testing.T) {
 	plain := string(read(t, "proxies.json"))
 	want := words(exportOf(t, []byte(plain)).Plan(state()))
 	wide := func(order binary.AppendByteOrder) string {
@@ -128,7 +121,7 @@ func TestHowPeopleSave(t *testing.T) {
 		"entities one after the other": strings.ReplaceAll(strings.Trim(strings.TrimSpace(plain), "[]"), "\n  },\n", "\n  }\n"),
 	} {
 		if got := words(exportOf(t, []byte(file)).Plan(state())); got != want {
-			t.Errorf("%s (-want +got):\n%s", name, cmp.Diff(want, got))
+			t.Errorf("plan of a file saved as %q (-want +got):\n%s", name, cmp.Diff(want, got))
 		}
 	}
 	for file, want := range map[string]string{
@@ -136,20 +129,20 @@ func TestHowPeopleSave(t *testing.T) {
 		plain[:len(plain)/2]: "truncated", "\xff\xfe[": "is truncated",
 	} {
 		if err := new(Export).Add([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%.20q: %v, want %q", file, err, want)
+			t.Errorf("Add(%.20q) = %v, want %q", file, err, want)
 		}
 	}
 	cut := exportOf(t, []byte(`{"prefix": "", "authenticationMethod": 0, "loadBalancingServerNodes": ["@{id=1; name=Central; hostName=bi-1.corp.example}"]}`))
 	if got := words(cut.Plan(state())); !strings.Contains(got, "on Central") || cut.hosts["central"] != "bi-1.corp.example" {
-		t.Errorf("ConvertTo-Json without -Depth: %s", got)
+		t.Errorf("plan after ConvertTo-Json without -Depth = %s, want the node Central recognized", got)
 	}
 	cut = exportOf(t, []byte(`{"prefix": "", "authenticationMethod": 0, "loadBalancingServerNodes": "System.Object[]"}`))
 	if got := words(cut.Plan(state())); !strings.Contains(got, "-Depth 10") {
-		t.Errorf("cut off: %s", got)
+		t.Errorf("plan of a flattened list = %s, want the advice to use -Depth 10", got)
 	}
 }
 
-func TestConditions(t *testing.T) {
+func TestRuleConditionsAreTranslatedOrExplained(t *testing.T) {
 	for text, want := range map[string]string{
 		`((node.name="Central"))`:                           "node.name == 'n1'",
 		`node.IsCentral="true" or !node.iscentral = "true"`: "true",
@@ -179,10 +172,10 @@ func TestConditions(t *testing.T) {
 		}
 		if err != nil {
 			if !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v, want %q", text, err, want)
+				t.Errorf("translating %s fails with %v, want %q", text, err, want)
 			}
 		} else if got != want {
-			t.Errorf("%s: %s, want %s", text, got, want)
+			t.Errorf("translating %s = %s, want %s", text, got, want)
 		}
 	}
 }
@@ -229,7 +222,7 @@ func FuzzAdd(f *testing.F) {
 		}
 		plan := e.Plan(state())
 		if again := e.Plan(carriedOut(state(), plan)); len(again.Changes) > 0 {
-			t.Errorf("%q asks for changes once more: %s", file, words(again))
+			t.Errorf("a second plan of %q has changes, want none: %s", file, words(again))
 		}
 	})
 }

@@ -57,7 +57,7 @@ func convert(t *testing.T, entities string, existing ...api.Task) ([]tasklist.Ch
 	return changes, steps
 }
 
-func TestTriggers(t *testing.T) {
+func TestQlikSenseTriggersAreConvertedOrListed(t *testing.T) {
 	const none, paris = tasklist.NoTrigger, " Europe/Paris"
 	for _, tt := range []struct{ name, events, want, listed string }{
 		{"no trigger", "", none, ""},
@@ -120,10 +120,10 @@ func TestTriggers(t *testing.T) {
 			changes, steps := convert(t, reloadTask("a")+reloadTask("b")+reloadTask("c")+others+tt.events)
 			a := changes[slices.IndexFunc(changes, func(ch tasklist.Change) bool { return ch.Name == "a" })]
 			if got := strings.TrimSpace(strings.Join(slices.Concat(a.Triggers, a.NotWhile), "; ") + " " + a.Zone); got != tt.want {
-				t.Errorf("got %q, want %q", got, tt.want)
+				t.Errorf("converted triggers = %q, want %q", got, tt.want)
 			}
 			if !strings.Contains(steps, tt.listed) || tt.listed == "" && steps != "" {
-				t.Errorf("listed %q, want %q", steps, tt.listed)
+				t.Errorf("manual steps = %q, want %q", steps, tt.listed)
 			}
 		})
 	}
@@ -148,7 +148,7 @@ func TestChainWhoseFirstTaskHasNoTriggerStaysInQlik(t *testing.T) {
 	}
 }
 
-func TestTasks(t *testing.T) {
+func TestQlikSenseTasksAreConvertedWithValidNames(t *testing.T) {
 	const manual, plain = `"name": "Manually triggered reload of X"`, " app 1 24h0m0s [external off]\n"
 	for _, tt := range []struct{ name, entities, want, listed string }{
 		{"fields", reloadTask("a", `"maxRetries": 2`, `"taskSessionTimeout": 90`), "a app 3 1h30m0s [external off]\n", ""},
@@ -174,17 +174,17 @@ func TestTasks(t *testing.T) {
 				got += fmt.Sprintln(ch.Name, ch.Document, ch.Attempts, ch.Timeout.D(), ch.Triggers)
 			}
 			if got != tt.want {
-				t.Errorf("got %q, want %q", got, tt.want)
+				t.Errorf("converted tasks = %q, want %q", got, tt.want)
 			}
 			if !strings.Contains(steps, tt.listed) || tt.listed == "" && steps != "" || strings.Contains(steps, "canary") {
-				t.Errorf("listed %q, want %q", steps, tt.listed)
+				t.Errorf("manual steps = %q, want %q", steps, tt.listed)
 			}
 		})
 	}
 }
 
 // The clocks in Paris change on March 31 and October 27, 2030.
-func TestDailyTriggerAcrossClockChanges(t *testing.T) {
+func TestDailyTriggerFollowsItsDaylightSavingMode(t *testing.T) {
 	for mode, want := range []string{"05:30 04:30 04:30 05:30", "05:30 05:30 05:30 05:30", "04:30 04:30 04:30 04:30"} {
 		changes, _ := convert(t, reloadTask("a")+daily(fmt.Sprintf(`"daylightSavingTime": %d`, mode)))
 		row, err := taskspec.Row("a", changes[0].TaskSpec)
@@ -212,7 +212,7 @@ func FuzzTasks(f *testing.F) {
 		created := map[string]bool{}
 		for _, ch := range changes {
 			if created[ch.Name] || slices.ContainsFunc(taskspec.Upstream(ch.TaskSpec), func(name string) bool { return !created[name] }) {
-				t.Errorf("the cluster would reject %+v", ch)
+				t.Errorf("planned %+v, want a new name and only predecessors that are already planned", ch)
 			}
 			created[ch.Name] = true
 		}

@@ -37,7 +37,7 @@ func read(t testing.TB, name string) []byte {
 }
 
 // All files in testdata are synthetic. The vendor's format is known only from an example.
-func TestPlanGolden(t *testing.T) {
+func TestPlanMatchesGoldenFileAndIsIdempotent(t *testing.T) {
 	for _, tt := range []struct{ file, cluster string }{{"cluster", ""}, {"odd", ""}, {"two", "PROD"}, {"two", "test ü"}, {"header", ""}, {"ntlm", ""}} {
 		name := strings.TrimSuffix(tt.file+"-"+strings.ReplaceAll(tt.cluster, " ü", ""), "-")
 		t.Run(name, func(t *testing.T) {
@@ -46,18 +46,12 @@ func TestPlanGolden(t *testing.T) {
 			k, err := c.Pick(tt.cluster)
 			testkit.OK(t, err)
 			got := words(k.Plan(state()))
-			path := filepath.Join("testdata", strings.ToLower(name)+".txt")
-			if testkit.Updating() {
-				testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
-			}
-			if diff := cmp.Diff(string(read(t, filepath.Base(path))), got); diff != "" {
-				t.Errorf("%s (-want +got):\n%s", path, diff)
-			}
+			testkit.Golden(t, filepath.Join("testdata", strings.ToLower(name)+".txt"), got)
 			if strings.Contains(got, "canary") {
-				t.Error("a value is told that may be a secret")
+				t.Error("the plan shows a value that may be a secret")
 			}
 			if again := k.Plan(after(t, state(), k.Plan(state()))); len(again.Changes) > 0 {
-				t.Errorf("it asks for changes once more: %v", again.Changes)
+				t.Errorf("a second plan has the changes %v, want none", again.Changes)
 			}
 		})
 	}
@@ -84,7 +78,7 @@ func after(t testing.TB, s State, p Plan) State {
 		switch c.What {
 		case ChangeName:
 			if s.Cluster = c.Then; !s.ValidName(c.Then) {
-				t.Errorf("%q can be no cluster's name", c.Then)
+				t.Errorf("the plan renames the cluster to %q, want a valid name", c.Then)
 			}
 		case ChangeSetting:
 			map[string]func(){
@@ -94,7 +88,7 @@ func after(t testing.TB, s State, p Plan) State {
 		case ChangeWeight:
 			w, err := strconv.Atoi(c.Then)
 			if err != nil || w < 1 || w > 1000 {
-				t.Errorf("weight %q (%v)", c.Then, err)
+				t.Errorf("the plan sets the weight %q (%v), want 1 to 1000", c.Then, err)
 			}
 			for i := range s.Nodes {
 				if s.Nodes[i].Name == c.Name {
@@ -106,20 +100,19 @@ func after(t testing.TB, s State, p Plan) State {
 	return s
 }
 
-// An invalid cluster name is reported until the cluster has been given the suggested name.
-func TestAdvisedNameIsFollowed(t *testing.T) {
+func TestInvalidClusterNameIsReportedUntilRenamed(t *testing.T) {
 	s, k := state(), Cluster{Name: Value{"My_Cluster", 1}}
 	if p := k.Plan(s); len(p.Left) != 1 || !strings.HasSuffix(p.Left[0].Instead, "usher cluster rename my-cluster") {
-		t.Errorf("left: %+v", p.Left)
+		t.Errorf("manual steps = %+v, want one that renames the cluster to my-cluster", p.Left)
 	}
 	s.Cluster = "my-cluster"
 	if p := k.Plan(s); len(p.Left)+len(p.Changes) != 0 {
-		t.Errorf("afterwards: %+v", p)
+		t.Errorf("plan after the rename = %+v, want it empty", p)
 	}
 }
 
 // QlikView ignores case in document names. The import enables that as soon as all nodes support it.
-func TestDocumentsInAnyCase(t *testing.T) {
+func TestImportMakesDocumentNamesCaseInsensitive(t *testing.T) {
 	k, s := Cluster{Line: 3}, state()
 	for _, c := range []struct {
 		now           string
@@ -127,12 +120,12 @@ func TestDocumentsInAnyCase(t *testing.T) {
 	}{{"true", 0, 0}, {"false", 1, 0}, {"", 0, 1}} {
 		s.IgnoreCase = c.now
 		if p := k.Plan(s); len(p.Changes) != c.changes || len(p.Left) != c.left {
-			t.Errorf("with %q: %+v", c.now, p)
+			t.Errorf("plan with ignore_case %q = %+v, want %d changes and %d manual steps", c.now, p, c.changes, c.left)
 		}
 	}
 }
 
-func TestPick(t *testing.T) {
+func TestPickRequiresOneMatchingCluster(t *testing.T) {
 	c, err := Parse([]byte("<AddCluster><Name>a</Name></AddCluster>\n<AddCluster><Name>b</Name></AddCluster>\n<AddCluster><Name>B</Name></AddCluster>"))
 	testkit.OK(t, err)
 	for name, want := range map[string]string{
@@ -142,13 +135,13 @@ func TestPick(t *testing.T) {
 		"A": "<nil>",
 	} {
 		if _, err := c.Pick(name); fmt.Sprint(err) != want {
-			t.Errorf("%q: %v, want %s", name, err, want)
+			t.Errorf("Pick(%q) = %v, want %s", name, err, want)
 		}
 	}
 }
 
 // Windows writes both UTF-8 and UTF-16. A wrong encoding in the XML declaration is ignored.
-func TestEncodings(t *testing.T) {
+func TestParseAcceptsUTF8AndUTF16(t *testing.T) {
 	plain := strings.ReplaceAll(string(read(t, "two.xml")), "\n", "\r\n")
 	want, err := Parse([]byte(plain))
 	testkit.OK(t, err)
@@ -159,7 +152,7 @@ func TestEncodings(t *testing.T) {
 	} {
 		got, err := Parse(file)
 		if diff := cmp.Diff(want, got); diff != "" || err != nil {
-			t.Errorf("%s: %v (-want +got):\n%s", name, err, diff)
+			t.Errorf("Parse(%s): %v (-want +got):\n%s", name, err, diff)
 		}
 	}
 }
@@ -172,7 +165,7 @@ func wide(order binary.AppendByteOrder, s string) []byte {
 	return b
 }
 
-func TestBrokenFiles(t *testing.T) {
+func TestParseExplainsMalformedFiles(t *testing.T) {
 	in := func(s string) string { return "<AddCluster>\n<AddQvs>\n" + s + "\n</AddQvs>\n</AddCluster>" }
 	for _, tt := range []struct{ name, file, want string }{
 		{"empty", "", "there is no AddCluster in the file: is it the web server's config.xml?"},
@@ -194,7 +187,7 @@ func TestBrokenFiles(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if _, err := Parse([]byte(tt.file)); fmt.Sprint(err) != tt.want {
-				t.Errorf("got  %v\nwant %s", err, tt.want)
+				t.Errorf("Parse() = %v\nwant %s", err, tt.want)
 			}
 		})
 	}
@@ -214,11 +207,11 @@ func FuzzParse(f *testing.F) {
 		for _, k := range c.Clusters {
 			p := k.Plan(state())
 			if again := k.Plan(after(t, state(), p)); len(again.Changes) > 0 {
-				t.Errorf("it asks for changes once more: %v after %v", again.Changes, p.Changes)
+				t.Errorf("a second plan has the changes %v after %v, want none", again.Changes, p.Changes)
 			}
 			for _, l := range p.Left {
 				if l.Line < 1 || l.What == "" || l.Instead == "" {
-					t.Errorf("left without a line or advice: %+v", l)
+					t.Errorf("the plan has the manual step %+v, want a line, a subject and advice", l)
 				}
 			}
 			if _, err := json.Marshal(p); err != nil {
@@ -228,8 +221,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestMachinesInADomain checks that names match if only the file, or only the cluster, includes the domain.
-func TestMachinesInADomain(t *testing.T) {
+func TestMachineNamesMatchWithOrWithoutDomain(t *testing.T) {
 	nodes := []Node{{Name: "node-1"}, {Name: "node-2.corp.example"}, {Name: "10"}, {Name: "x", Addresses: []string{"node-3.corp.example:14747"}}, {Name: "node-3"}}
 	for machine, want := range map[string]string{
 		"NODE-1.corp.example": "node-1", "Node-1": "node-1", "NODE-2": "node-2.corp.example", "node-2.corp.example": "node-2.corp.example",

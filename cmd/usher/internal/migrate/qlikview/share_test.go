@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestSharesIn(t *testing.T) {
+func TestSharesInFindsUNCPaths(t *testing.T) {
 	for line, want := range map[string][]string{
 		`LOAD * FROM [\\nas\qlik\QVD\Sales 2030.qvd] (qvd);`:   {`\\nas\qlik\QVD\Sales 2030.qvd`},
 		`LOAD * FROM \\nas\qlik\QVD\*.qvd (qvd);`:              {`\\nas\qlik\QVD`},
@@ -24,12 +24,12 @@ func TestSharesIn(t *testing.T) {
 		"":                                                     nil,
 	} {
 		if diff := cmp.Diff(want, SharesIn(line)); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", line, diff)
+			t.Errorf("SharesIn(%s) (-want +got):\n%s", line, diff)
 		}
 	}
 }
 
-func TestInsteadOf(t *testing.T) {
+func TestSharePathsMapToLibraryFolders(t *testing.T) {
 	all := []Library{
 		{Name: "documents", Folder: "/srv/usher/documents", Same: true}, {Name: "qvd", Folder: `D:\usher\qvd`, Same: true},
 		{Name: "apps", Folder: "/srv/usher/apps"}, {Name: "new", Same: true},
@@ -43,15 +43,14 @@ func TestInsteadOf(t *testing.T) {
 		`\\documents\other\budget.csv`: "its path in the library that now holds these files: usher library status NAME",
 	} {
 		if got := InsteadOf(path, all); got != want {
-			t.Errorf("%s:\ngot  %s\nwant %s", path, got, want)
+			t.Errorf("InsteadOf(%s):\ngot  %s\nwant %s", path, got, want)
 		}
 	}
 }
 
-// Only share paths are extracted from the file, and never from an element that may hold a secret.
-func TestSharesOfTheConfiguration(t *testing.T) {
+func TestParseFindsSharesButSkipsSecretElements(t *testing.T) {
 	c, err := Parse([]byte("<Config>\n<Mounts><Folder>canary \\\\nas\\docs;canary</Folder></Mounts>\n<AddCluster>\n<AddQvs><Password>\\\\canary\\x</Password><Username>\\\\canary\\x</Username>\n<Log>\n \\\\nas\\logs</Log></AddQvs></AddCluster></Config>"))
 	if diff := cmp.Diff([]Value{{`\\nas\docs`, 2}, {`\\nas\logs`, 6}}, c.Shares); diff != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+		t.Errorf("Parse: %v, shares (-want +got):\n%s", err, diff)
 	}
 }

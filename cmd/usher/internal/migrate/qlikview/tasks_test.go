@@ -27,7 +27,7 @@ func taskXML(triggers string) []byte {
 		tag("Triggering", tag("ExecutionAttempts", "2"), tag("ExecutionTimeout", "45"), tag("Triggers", triggers)))))))
 }
 
-func TestTriggers(t *testing.T) {
+func TestQlikViewTriggersAreConvertedOrListed(t *testing.T) {
 	zone, err := tasklist.LoadZone("Europe/Paris")
 	testkit.OK(t, err)
 	recurring := func(kind, every string, more ...string) string {
@@ -80,10 +80,10 @@ func TestTriggers(t *testing.T) {
 			z := changes[2]
 			left = slices.DeleteFunc(left, func(l tasklist.Left) bool { return l.Of != task.Describe() })
 			if got := strings.Join(slices.Concat(z.Triggers, z.NotWhile), "; "); got != tt.want || !strings.Contains(fmt.Sprint(left), tt.listed) {
-				t.Errorf("got %q and %v, want %q and %q", got, left, tt.want, tt.listed)
+				t.Errorf("converted triggers = %q with the manual steps %v, want %q and %q", got, left, tt.want, tt.listed)
 			}
 			if z.Document != "id" || z.Attempts != 1 || z.Timeout.D() != 90*time.Minute {
-				t.Errorf("got %+v, want one attempt that covers both of QlikView's", z)
+				t.Errorf("converted task = %+v, want one attempt that covers both of QlikView's", z)
 			}
 		})
 	}
@@ -96,12 +96,12 @@ func TestTaskNeedsAnExternalTrigger(t *testing.T) {
 	} {
 		task, left, err := ParseTask(taskXML(triggers), time.UTC)
 		if err != nil || len(left) != want || task.Triggers != nil || strings.Contains(fmt.Sprint(task, left), "canary") {
-			t.Errorf("%s: got %+v, %v, %v; want %d manual steps", triggers, task, left, err, want)
+			t.Errorf("ParseTask(%s) = %+v, %v, %v; want %d manual steps", triggers, task, left, err, want)
 		}
 	}
 }
 
-func TestBrokenTaskFiles(t *testing.T) {
+func TestParseTaskExplainsMalformedFiles(t *testing.T) {
 	for file, want := range map[string]string{
 		tag("Envelope", tag("Body", tag("Fault"))):                    "not one response",
 		string(taskXML("")) + string(taskXML("")):                     "not one response",
@@ -109,7 +109,7 @@ func TestBrokenTaskFiles(t *testing.T) {
 		string(taskXML(tag("SectionAccessPassword", "x<canary>&y;"))): "invalid XML",
 	} {
 		if _, _, err := ParseTask([]byte(file), time.UTC); !strings.Contains(fmt.Sprint(err), want) || strings.Contains(err.Error(), "canary") {
-			t.Errorf("%s: got %v, want %q", file, err, want)
+			t.Errorf("ParseTask(%s) = %v, want %q", file, err, want)
 		}
 	}
 }

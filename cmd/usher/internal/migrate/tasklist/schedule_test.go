@@ -35,7 +35,7 @@ func TestConvertedSchedulesAreExact(t *testing.T) {
 		}
 	}
 	if converted < 150 {
-		t.Errorf("only %d schedules were converted", converted)
+		t.Errorf("%d schedules were converted, want at least 150", converted)
 	}
 }
 

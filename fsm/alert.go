@@ -27,7 +27,7 @@ const (
 // Alerts returns all alerts in the order in which they began.
 func (v View) Alerts() []*Alert { return all[*Alert](v.txn, tableAlerts) }
 
-// Awaits reports whether the receiver has yet to pass the end of an alert. Alerts that ended before it was added do not concern it.
+// Awaits reports whether the receiver has yet to process the end of an alert. It never awaits one that ended before it was added.
 func (r *Receiver) Awaits(a *Alert) bool {
 	return a.Ended == 0 || a.Ended > max(r.Progress.Done, r.Created*MaxAlertChanges)
 }
@@ -55,7 +55,7 @@ func (c *RecordAlerts) apply(t *tx) *Error {
 		position := t.rev*MaxAlertChanges + uint64(i)
 		if old := open[change.Key]; old != nil {
 			if change.Until == 0 && change.Since == old.Since && change.Severity == old.Severity {
-				continue
+				continue // The same alert is already open.
 			}
 			ended := *old
 			ended.Ended, ended.Until = position, change.Until

@@ -369,6 +369,7 @@ func validPrefix(path string) bool {
 		return false
 	}
 	for word := range strings.SplitSeq(strings.TrimSuffix(path, "/"), "/") {
+		// A leading dot also excludes the segments "." and "..". Trim leaves something only if the word has another character.
 		if word == "" || word[0] == '.' || strings.Trim(word, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~") != "" {
 			return false
 		}

@@ -264,7 +264,9 @@ func (t *tx) addChanges(before, after auditedRow) {
 		if i < len(is) {
 			c.Field, c.After = is[i].field, is[i].value
 		}
-		if c.Before == c.After || len(t.changes) == maxChanges || len(was) == 0 && isZeroText(c.After) || len(is) == 0 && isZeroText(c.Before) {
+		// A new or deleted row would otherwise list all of its unused fields.
+		unused := len(was) == 0 && isZeroText(c.After) || len(is) == 0 && isZeroText(c.Before)
+		if c.Before == c.After || len(t.changes) == maxChanges || unused {
 			continue
 		}
 		c.Before, c.After = clip(c.Before, maxChangeBytes), clip(c.After, maxChangeBytes)
@@ -302,6 +304,7 @@ func (*ReadLog) kind() Kind                       { return KindReadLog }
 func (c *ReadLog) auditSummary() (string, string) { return string(c.Node), "" }
 
 func (c *ReadLog) apply(t *tx) *Error {
+	// The log of a removed node can still be read from the archive.
 	if levelIn(t.txn) >= levelLogArchive && get[*Removed](t.txn, tableRemoved, string(c.Node)) != nil {
 		return nil
 	}

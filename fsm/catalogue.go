@@ -88,6 +88,7 @@ func (c *PutCatalogueEntry) apply(t *tx) *Error {
 	if err := match(c.If, m, "catalogue entry "+row.Document); err != nil {
 		return err
 	}
+	// Only a new entry or a new image can exceed a limit. A transaction checks the limits once, at its end.
 	if !t.deferred && (old == nil || !c.KeepPicture && len(row.Picture) > 0) {
 		if err := t.checkCatalogueLimits(&row, old == nil); err != nil {
 			return err

@@ -80,6 +80,7 @@ func (t *tx) reopenSchedules(to Stamp) {
 	for _, old := range all[*Occurrence](t.txn, tableOccurrences) {
 		switch {
 		case !old.State.Terminal() || old.Ended <= to:
+			// A due time that was recorded without running is in the future again. Deleting its row lets it run then.
 		case old.Due > to && !old.Manual && old.tries() == 0:
 			t.del(tableOccurrences, old)
 			*t.ended--

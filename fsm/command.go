@@ -23,7 +23,7 @@ type Command interface {
 // Kind identifies a command type on disk and on the wire. Numbers are never changed or reused.
 type Kind uint16
 
-// The kinds of commands.
+// The numbers are part of the Raft log's format, so new kinds are only appended.
 const (
 	KindInitCluster       Kind = 1
 	KindAdmitNode         Kind = 2
@@ -194,7 +194,7 @@ const (
 // Proposer specifies who may propose a kind of command.
 type Proposer uint8
 
-// The possible proposers.
+// The leader rejects a command from any proposer other than the one that its kind specifies.
 const (
 	ByOperator Proposer = iota // a person or program with the required role
 	ByAgent                    // any agent, about itself

@@ -11,6 +11,7 @@ const EdgeTag = "edge"
 
 // EdgesOf returns the addresses of the edges to which a node's door connects.
 func (v View) EdgesOf(id peer.ID) []string {
+	// A cluster on hold, such as a restored copy, must not take requests from the edges of the original.
 	if n := v.Node(id); n == nil || !slices.Contains(n.Tags, EdgeTag) || ClusterHold.In(v) {
 		return nil
 	}

@@ -18,7 +18,7 @@ const (
 	maxGrantBytes = 256
 )
 
-// signInAccess is the setting that says who may come to an application.
+// signInAccess is the key of the setting that decides who may use an application.
 const signInAccess = string(SignInAccess)
 
 // AccessGranted is the value of sign_in.access that admits only users named in grants.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 )
 
-// JoinToken lets machines join. The secret itself is never stored.
+// JoinToken lets a limited number of machines join the cluster. Only the hash of its secret is stored.
 type JoinToken struct {
 	Meta
 	ID      string

@@ -200,6 +200,7 @@ func libraryByID(txn *memdb.Txn, id uint64) *Library {
 // File returns a path's row, or nil. A deleted file has one while it has past versions.
 func (v View) File(library uint64, path string) *File {
 	f := get[*File](v.txn, tableFiles, fileKey(library, path))
+	// The table's key ignores case, but this lookup does not.
 	if f == nil || f.Path != path {
 		return nil
 	}
@@ -307,7 +308,7 @@ func (f *File) Present() (Version, bool) {
 // Versions returns the current version and the retained past versions, newest first.
 func (f *File) Versions() []Version { return unpackVersions(f.Packed) }
 
-// Retention of past versions; see the function below.
+// How many past versions of a file are kept; see retainedVersions.
 const (
 	newestPast = 2
 	pastDays   = 3
@@ -561,6 +562,7 @@ func CleanVersions(all []Version, before Stamp) []Version {
 			break
 		}
 	}
+	// Only the record of an old deletion is left, so the file needs no row.
 	if len(all) == 1 && all[0].Deleted && all[0].At < before {
 		return nil
 	}

@@ -92,6 +92,7 @@ func isPort(s string) bool {
 // case are the same file. It uses a fixed copy of Unicode 15's simple case folding, because nodes built with different versions of
 // Go must agree.
 func FoldPath(path string) string {
+	// ASCII folds to uppercase, so an ASCII path without lowercase letters is already folded.
 	if !strings.ContainsFunc(path, func(r rune) bool { return 'a' <= r && r <= 'z' || r >= utf8.RuneSelf }) {
 		return path
 	}

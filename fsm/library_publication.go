@@ -165,6 +165,8 @@ func (c *PublishFound) publish(t *tx, open []string) *Error {
 	}
 	for _, p := range stagedOf(t.txn, c.ID) {
 		for i := range p.Changes {
+			// A new file is valid only in a mode in which nodes publish what they find. Any other change must be a version that
+			// a restore has lost; see Library.Restored.
 			if was := p.Changes[i].Was; was == 0 && (l.Mode == ModeFolder || l.Mode == ModeLogs) {
 				continue
 			} else if was <= l.Until || was >= l.Restored {

@@ -40,6 +40,7 @@ func (v View) DocumentOf(library uint64, file string) string {
 	}
 	stem := strings.TrimSuffix(file, path.Ext(file))
 	top, _, nested := strings.Cut(file, "/")
+	// A document that has a home keeps its files, even if the library has no file with its name.
 	if stem == "" || nested && v.FileInAnyCase(library, stem) == nil && v.Home(library, stem) == nil {
 		return top
 	}

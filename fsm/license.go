@@ -219,7 +219,7 @@ func (l *License) Begins(at Stamp) Stamp {
 // Standing is the validity status of a license.
 type Standing string
 
-// The values of Standing.
+// The statuses that License.Standing returns.
 const (
 	LicenseNone    Standing = "none"
 	LicenseValid   Standing = "valid"
@@ -400,7 +400,7 @@ type LicenseTwin struct {
 	Authority []byte
 }
 
-// Before reports whether the other cluster is the older one, so that ours yields to it.
+// Before reports whether the other cluster is older than ours. If the license is enforced, the older cluster keeps it.
 func (w *LicenseTwin) Before(own *Cluster) bool {
 	return w.Born < own.Born || w.Born == own.Born && w.Cluster < own.UUID
 }

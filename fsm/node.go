@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Node is a member of the cluster, alive or not.
+// Node is a member of the cluster. The row exists whether or not the node is running.
 type Node struct {
 	Meta
 	ID           peer.ID
@@ -21,14 +21,14 @@ type Node struct {
 	StateUntil   Stamp // a drain's deadline; zero for none
 	StateReason  string
 	Weight       int // 1 to 1000, 100 by default
-	Priority     int // lower is promoted first
+	Priority     int // nodes on standby with lower values are promoted first
 	Tags         []string
 	PublicName   string // the name users may reach this door by
 	SealKey      []byte // HPKE public key
 	KeyHash      []byte // SHA-256 of the certificate's public key
 	FeatureLevel uint32
 	Version      string
-	Boot         uint64 // counts starts
+	Boot         uint64 // number of times that the agent has started
 	Nonce        []byte // random value from that start, used to detect a rolled-back data directory
 	Joined       Stamp
 	Engines      []string // names, sorted

@@ -79,7 +79,7 @@ type Place struct {
 // Cause is what triggered an occurrence.
 type Cause string
 
-// The values of Cause. CauseTime together with Occurrence.Manual means a manually requested run.
+// CauseTime together with Occurrence.Manual means a manually requested run.
 const (
 	CauseTime       Cause = ""
 	CauseContinuous Cause = "continuous"
@@ -179,9 +179,11 @@ func (t *Task) BlockedBy(row *Occurrence, open []*Occurrence) *Occurrence {
 	}
 	for _, o := range open {
 		together := o.Of != 0 && o.Of == row.Of
+		// Pending runs, the run itself, and the parts of its own spread that run in parallel do not block it.
 		if o.State == OccurrencePending || o.Due == row.Due || together && t.Spread == SpreadAtOnce {
 			continue
 		}
+		// A part of the same spread blocks regardless of Overlap, because these parts run in turn.
 		if running++; running >= most || together {
 			return o
 		}
@@ -389,6 +391,7 @@ func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, perm
 	}
 	task := get[*Task](t.txn, tableTasks, row.Task)
 	tries := row.tries()
+	// Claims that were lost before they started are not tries, so they have a separate limit.
 	if permanent || task == nil || tries >= task.Attempts || row.Attempt >= task.Attempts+maxUnstarted {
 		t.end(row, state, why)
 		return
@@ -432,6 +435,7 @@ func (t *tx) end(o *Occurrence, state OccurrenceState, why string) {
 }
 
 func (t *tx) moveCursor(task *Task, o *Occurrence) {
+	// The cursor marks how far the schedule has got, so runs outside the schedule do not move it.
 	if o.Manual || o.Due <= task.Cursor {
 		return
 	}
@@ -577,7 +581,7 @@ func (t *tx) trimHistory(task string) {
 	}
 	for i, o := range first(most, scan[*Occurrence](t.txn, tableOccurrences, indexEnded+"_prefix", []byte(nil))) {
 		if i >= over && o.Ended >= old {
-			break
+			break // The total is within the limit now, and all later runs are recent enough to stay.
 		}
 		t.evictOccurrence(o)
 	}

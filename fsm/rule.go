@@ -22,7 +22,7 @@ type Rule struct {
 // RuleAction is the kind of placement that a rule controls.
 type RuleAction string
 
-// The values of RuleAction.
+// A rule restricts either where sessions open or where tasks run.
 const (
 	RuleOpen RuleAction = ""    // which engines may take the new sessions of some documents
 	RuleRun  RuleAction = "run" // which nodes may run some tasks

@@ -12,8 +12,7 @@ import (
 // Rows are encoded as arrays in field order: fields are only ever appended.
 // A row that has been stored is never changed; commands store a changed copy.
 
-// Tables of the state. The order of tables() is the order in snapshots and in the
-// hash.
+// The names of the state's tables. Snapshots and the hash list the tables in the order of the function tables.
 const (
 	tableCluster          = "cluster"
 	tableSettings         = "settings"

@@ -555,12 +555,14 @@ func (t *tx) leave(s *Seat, unused bool) {
 		}
 	case SeatSession:
 		free := s.Since.Add(sessionMinimum)
+		// The seat is free at once if its minimum time is over, or if no session on it ever reached an engine.
 		if t.now >= free || unused && !s.Again {
 			t.addCount(SeatSession, -1)
 			return
 		}
 		t.put(tableHeldSeats, &HeldSeat{Meta: t.fresh(), Free: free, Since: s.Since, Client: s.client(), Session: s.Session})
 	case SeatUsage:
+		// An unused pass is refunded, unless another session relies on it.
 		if p := get[*Pass](t.txn, tablePasses, s.Pass); unused && p != nil && !t.passIsShared(p, s) {
 			t.del(tablePasses, p)
 			t.addCount(SeatUsage, -1)

@@ -67,6 +67,7 @@ func expiredSeats(txn *memdb.Txn, now, leases Stamp) iter.Seq[any] {
 				break
 			}
 		}
+		// leases is a time before which no lease expires, so the table usually need not be read.
 		if leases == 0 || leases > now {
 			return
 		}
@@ -191,6 +192,7 @@ func (s *seatAllocator) chooseAssigned(q SeatRequest) (choice, *SeatRefusal) {
 		old  *Assignment // a released seat that is still reserved for the user
 	}{{SeatNamed, named}, {SeatDocument, document}} {
 		switch {
+		// Skip a kind that is not assigned automatically, or whose seat belongs to a deleted document.
 		case !s.assigns(may.kind, q) || may.old != nil && may.old.Gone:
 		case may.old != nil:
 			return s.useAssignment(may.old, q)
@@ -221,6 +223,7 @@ func (s *seatAllocator) useAssignment(a *Assignment, q SeatRequest) (choice, *Se
 // assignment returns the user's seat, or nil if there is none or its quarantine has ended.
 func (s *seatAllocator) assignment(k SeatKind, user, document string) *Assignment {
 	a := get[*Assignment](s.txn, tableAssignments, assignmentKey(k, user, document))
+	// An expired row stays in the table until a command deletes it.
 	if a == nil || a.Free != 0 && a.Free <= s.now {
 		return nil
 	}
@@ -262,9 +265,12 @@ func (s *seatAllocator) passOf(user string, left time.Duration) *Pass {
 // allTaken returns the rejection for when no seat is free. It lists only the kinds of seats that the user is eligible for.
 func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 	var taken []string
-	forMembers := q.User != "" && s.owned.Named > 0 && !s.assigns(SeatNamed, q) && count(s.txn, tableSeatGroups) > 0 && s.owned.room(SeatNamed, &s.count) > 0
+	// Named seats are free, but only members of seat groups get them.
+	forMembers := q.User != "" && s.owned.Named > 0 && !s.assigns(SeatNamed, q) &&
+		count(s.txn, tableSeatGroups) > 0 && s.owned.room(SeatNamed, &s.count) > 0
 	for _, k := range SeatKinds() {
 		n, bound := s.owned.Of(k), k == SeatNamed || k == SeatDocument
+		// Anonymous users cannot get seats that are bound to a user. Named seats that are kept for members are not all taken.
 		if n > 0 && (!bound || q.User != "") && (k != SeatNamed || !forMembers) {
 			taken = append(taken, k.Counted(n))
 		}
@@ -355,6 +361,7 @@ func (v View) NewcomersRefused(now Stamp) string {
 	if why := s.closed(); why != nil {
 		return strings.TrimSuffix(why.Text, ".")
 	}
+	// Anyone can get a session seat or a usage pass, even an anonymous user.
 	if !s.needed() || s.owned.room(SeatSession, &s.count) > 0 || s.owned.room(SeatUsage, &s.count) > 0 {
 		return ""
 	}

@@ -187,6 +187,7 @@ func (v View) SeatChange(user string, in func(group string) bool) *SeatMember {
 			c.Group = g.Group
 		}
 	}
+	// There is no seat to release, or no license to assign one from.
 	if c.Group == "" && now == "" || c.Group != "" && v.License() == nil {
 		return nil
 	}
@@ -201,6 +202,7 @@ func (v View) SeatOnOpening(user string, in func(group string) bool, now Stamp) 
 		return nil
 	}
 	c := v.SeatChange(user, in)
+	// A released seat that is still reserved for the user can be assigned again, even if no other is free.
 	if c == nil || c.Group == "" || a == nil && v.SeatRoom(SeatNamed, now) <= 0 {
 		return nil
 	}
@@ -268,6 +270,7 @@ func (c *SeatMember) apply(t *tx) *Error {
 	}
 	s := t.expireSeats()
 	old := s.assignment(SeatNamed, c.User, "")
+	// The user is in no seat group. Only a seat that came through a group is released; other assignments stay.
 	if c.Group == "" || get[*SeatGroup](t.txn, tableSeatGroups, c.Group) == nil {
 		if old != nil && old.Released == 0 && old.Group() != "" {
 			t.release(old)
@@ -383,9 +386,11 @@ func (t *tx) mergeAssignments(r renames) {
 // at the later of the two times.
 func (a *Assignment) mergedWith(b Assignment) Assignment {
 	out, other := *a, b
+	// Start from the seat that is still assigned, if only one is.
 	if out.Released != 0 && other.Released == 0 {
 		out, other = other, out
 	}
+	// The machine is that of the open sessions, or else of the latest use.
 	if out.Open == 0 && (other.Open > 0 || other.Used > out.Used) {
 		out.Machine = other.Machine
 	}

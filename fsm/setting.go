@@ -13,7 +13,7 @@ import (
 // Type is the type of a setting's value.
 type Type string
 
-// Types of settings.
+// A setting's type determines which values it accepts and how they are stored.
 const (
 	TypeBool     Type = "bool"
 	TypeInt      Type = "int"

@@ -29,7 +29,7 @@ const (
 	LongestSignIn = 168 * time.Hour
 )
 
-// Kinds of providers.
+// The values of Provider.Kind. The zero value is OpenID Connect.
 const (
 	ProviderOIDC = ""     // OpenID Connect
 	ProviderLDAP = "ldap" // an LDAP directory, with the door's sign-in form
@@ -127,6 +127,7 @@ func (v View) SignInEnded(provider, user string, at uint64, passes ...uint64) bo
 	if row == nil || at < row.Since || SignInProvider.In(v) != provider {
 		return true
 	}
+	// Switching to another provider and back must not revive the earlier sign-ins.
 	if set := v.SettingRow(signInProvider); set != nil && at < set.Modified {
 		return true
 	}

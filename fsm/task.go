@@ -58,7 +58,7 @@ func (t *Task) Rank() int {
 // Action is what a task does.
 type Action string
 
-// Actions.
+// A task reloads a document, sends an HTTP request or runs a program.
 const (
 	ActionReload Action = ""     // an engine reloads Document
 	ActionHTTP   Action = "http" // Call is sent
@@ -77,7 +77,7 @@ type Call struct {
 // Spread specifies whether a task runs in one Place or in all eligible ones. A place is a node, or an engine if the task needs one.
 type Spread string
 
-// The values of Spread. Each place gets its own occurrence.
+// With SpreadInTurn and SpreadAtOnce, each place gets its own occurrence.
 const (
 	SpreadOne    Spread = ""        // only in the best place
 	SpreadInTurn Spread = "in-turn" // in every place, sequentially
@@ -87,7 +87,7 @@ const (
 // Overlap specifies what happens if a task falls due while an earlier run of it is unfinished.
 type Overlap string
 
-// Ways to deal with runs that overlap.
+// By default, a run that falls due during another is skipped.
 const (
 	OverlapSkip   Overlap = ""                // the new run is skipped
 	OverlapQueue  Overlap = "queue-one"       // the latest new run waits
@@ -102,7 +102,7 @@ const MaxOverlap = 10
 // always recorded as missed.
 type Missed string
 
-// Ways to deal with missed runs.
+// By default, only the latest of the missed runs is made up.
 const (
 	MissedLatest Missed = ""        // the latest one is run
 	MissedAll    Missed = "run-all" // the latest ten are run, the earliest first
@@ -355,6 +355,7 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 		if is.Start == 0 {
 			row.Start = old.Start
 		}
+		// An unchanged schedule keeps its cursor, so that an edit does not drop the runs that are overdue.
 		if sameSchedule(old, &row) && (levelIn(t.txn) < levelSchedules || slices.Equal(old.NotWhile, row.NotWhile)) {
 			row.Cursor = old.Cursor
 		}
@@ -509,6 +510,7 @@ func (c *RequestRun) request(t *tx, only Place) *Error {
 	}
 	waiting := 0
 	for _, o := range openOf(t.txn, c.Task) {
+		// Only runs that a caller has requested count toward the limit, and not those of triggers or the parts of a spread.
 		if o.Manual && o.State == OccurrencePending && (o.Cause == CauseTime || o.Cause == CauseExternal) && o.Of == 0 {
 			waiting++
 		}

@@ -26,6 +26,7 @@ func (t *tx) startDependents(o *Occurrence) {
 		t.scheduleContinuous(task)
 	}
 	state, over := t.outcome(o)
+	// Dependent tasks wait for all parts of a spread run, and ignore runs that were skipped or canceled before they started.
 	if !over || state != OccurrenceSucceeded && !state.Failed() {
 		return
 	}
@@ -182,6 +183,7 @@ func (t *tx) updateContinuous(old, row *Task) {
 	}
 	if is = row.continuousTrigger(); was != nil && (is == nil || is.String() != was.String()) {
 		for _, o := range openOf(t.txn, row.Name) {
+			// Only the next run is replaced. One that has been attempted, and waits for a retry, continues.
 			if o.Cause == CauseContinuous && o.State == OccurrencePending && o.Attempt == 0 {
 				t.end(o, OccurrenceSkipped, "the task was changed")
 			}

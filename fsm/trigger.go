@@ -30,7 +30,7 @@ type Trigger struct {
 // TriggerKind is what a trigger waits for.
 type TriggerKind string
 
-// Kinds of triggers.
+// The first three kinds fire at fixed times. The others wait for an event.
 const (
 	TriggerCron       TriggerKind = "cron"
 	TriggerEvery      TriggerKind = "every"

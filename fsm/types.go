@@ -28,7 +28,7 @@ func StampOf(t time.Time) Stamp {
 	return Stamp(t.UnixNano())
 }
 
-// Time converts back, in UTC; the zero stamp becomes the zero time.
+// Time converts s to a time in UTC. The zero Stamp becomes the zero time.
 func (s Stamp) Time() time.Time {
 	if s == 0 {
 		return time.Time{}
@@ -57,7 +57,7 @@ type CommandID [16]byte
 // ActorKind specifies how the requester of a command was authenticated.
 type ActorKind uint8
 
-// Kinds of actors.
+// Commands of tokens, local callers and users are audited; see Actor.Audited.
 const (
 	ActorNone  ActorKind = iota
 	ActorNode            // an agent, by its certificate
@@ -121,7 +121,7 @@ func (r Result) Err() error {
 // Code is a stable, machine-readable reason for a rejection. It appears in the API.
 type Code string
 
-// The rejection codes.
+// Programs rely on these codes, so their values never change.
 const (
 	CodeInvalid   Code = "invalid"   // the command is invalid; retrying will not help
 	CodeNotFound  Code = "not_found" // the row does not exist

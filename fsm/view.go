@@ -26,7 +26,7 @@ type View struct {
 	tasks       taskList
 }
 
-// Revision counts the commands that led to this state.
+// Revision returns the number of the last command that led to this state.
 func (v View) Revision() uint64 { return v.rev }
 
 // At returns the state's time, which is the leader's timestamp on the last command.

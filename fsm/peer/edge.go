@@ -2,7 +2,7 @@ package peer
 
 import "hash/crc32"
 
-// MaxEdges bounds Load.Edges.
+// MaxEdges is the maximum length of Load.Edges.
 const MaxEdges = 16
 
 // EdgeID identifies an edge in load reports, which have no space for host names.

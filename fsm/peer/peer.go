@@ -30,7 +30,7 @@ func NewID(r io.Reader) (ID, error) {
 	return ID(idEncoding.EncodeToString(b[:])), nil
 }
 
-// Valid reports whether id has the form that NewID makes.
+// Valid reports whether id has the form that NewID generates: 16 lowercase base32 characters.
 func (id ID) Valid() bool {
 	if len(id) != idLen {
 		return false
@@ -69,7 +69,7 @@ func (e EngineID) Name() string {
 	return name
 }
 
-// Valid reports whether both halves are well-formed.
+// Valid reports whether both the node ID and the engine name are well-formed.
 func (e EngineID) Valid() bool {
 	node, name, ok := strings.Cut(string(e), "/")
 	return ok && ID(node).Valid() && ValidName(name)
@@ -147,19 +147,19 @@ func (s State) Valid() bool {
 // Status is a node's liveness according to gossip. It is only a hint and is not authoritative.
 type Status string
 
-// The values of Status.
+// A node is alive, suspected of having failed, failed, gone after an orderly leave, or not yet seen.
 const (
 	StatusAlive   Status = "alive"
 	StatusSuspect Status = "suspect" // missed a probe; takes no new sessions, keeps its old ones
 	StatusFailed  Status = "failed"
 	StatusLeft    Status = "left"
-	StatusUnknown Status = "unknown" // in the node table, never seen by gossip since we started
+	StatusUnknown Status = "unknown" // a member that gossip has not seen since this agent started
 )
 
 // Health is an engine's health as determined by its local agent.
 type Health string
 
-// The values of Health.
+// Only a healthy engine gets new sessions.
 const (
 	Healthy   Health = "healthy"
 	Unhealthy Health = "unhealthy" // failing probes: no new sessions, old ones stay
@@ -206,7 +206,7 @@ type Load struct {
 // not change.
 const RefusesStopping = "the door is stopping"
 
-// MaxUnreachable bounds Load.Unreachable.
+// MaxUnreachable is the maximum length of Load.Unreachable.
 const MaxUnreachable = 16
 
 // Unreachable returns the nodes that live peers report in Load.Unreachable. Gossip's own status is not enough, because a node that

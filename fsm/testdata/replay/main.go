@@ -1,6 +1,6 @@
 // Command replay runs the script on its standard input, one step per line, and prints the result of each command. Its
-// optional argument is a snapshot to start from. TestTwoVersionsAgree builds it with a released package fsm, and defines
-// the steps.
+// optional argument is a snapshot to start from. TestEveryReleaseDecidesLikeThisVersion builds it with a released
+// package fsm, and defines the steps.
 package main
 
 import (

@@ -123,7 +123,7 @@ func finishLogin(c *command.Call, address, agent, token string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	// only this user can read it
+	// The file holds a token, so it is written with a mode that only this user can read.
 	if err := command.WriteAtomically(path, func(f *os.File) error { _, err := f.Write(b); return err }); err != nil {
 		return err
 	}

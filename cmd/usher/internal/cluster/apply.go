@@ -115,6 +115,7 @@ func shortenedSecret(file []byte, whole *yaml.Node) int {
 			continue
 		}
 		line := []rune(lines[v.Line-1])
+		// YAML drops an unknown tag from the value. The two standard tags are taken to be deliberate.
 		if v.Style != 0 && v.Tag != "!!str" && v.Tag != "!!binary" ||
 			dropped.MatchString(string(line[min(v.Column-1, len(line)):])) {
 			return v.Line

@@ -287,6 +287,7 @@ func accesses(c *command.Call, f api.AccessFilter, limit int) (api.List[api.Acce
 			}
 		}
 		out.Items = append(out.Items, l.Items...)
+		// A cursor that does not advance would repeat the same page forever.
 		if out.Next = l.Next; l.Next == "" || l.Next == cursor || limit > 0 && len(out.Items) >= limit {
 			return out, nil
 		}

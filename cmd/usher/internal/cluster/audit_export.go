@@ -78,6 +78,7 @@ func exportTo(c *command.Call, out sink, after uint64) (uint64, error) {
 		if err == nil {
 			after, f.Since, lastError = end, "", "" // future entries need no time filter
 		}
+		// With --follow, the export outlasts restarts and elections.
 		if !follow || err != nil && !isTemporary(err) {
 			return after, err
 		}
@@ -265,6 +266,7 @@ func syslogMessage(a api.Audit, host string, line []byte) []byte {
 	if a.Result == api.AuditRefused {
 		severity = syslogWarning
 	}
+	// RFC 5424 allows only printable ASCII without spaces in a host name, and "-" for an unknown one.
 	if host == "" || strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		host = "-"
 	}

@@ -129,6 +129,7 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	late := d.silent > maxSilentPolls
 	atDoor := doorText(n.Count)
 	switch {
+	// The node itself ends the drain, by entering the requested state after its last session.
 	case n.Modified > d.since && d.then != "" && n.State == d.then:
 		return true, "is drained", nil
 	case n.State == peer.StateStandby && n.StateReason == fsm.ReasonDrained: // The replacement does not wait for the door.

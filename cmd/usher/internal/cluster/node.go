@@ -181,6 +181,7 @@ func nodeRoles(n api.Node) string {
 }
 
 func nodeLoad(n api.Node) string {
+	// Without a current report, a number would be misleading.
 	if n.Load.ReportAge == 0 || n.Status == peer.StatusFailed || n.Status == peer.StatusLeft {
 		return ""
 	}

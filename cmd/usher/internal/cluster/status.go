@@ -228,6 +228,7 @@ func openBrowser(c *command.Call, link string) error {
 	_, x := c.Env("DISPLAY")
 	_, wayland := c.Env("WAYLAND_DISPLAY")
 	_, sudo := c.Env("SUDO_USER") // under sudo, the browser would run as the wrong user
+	// On Linux without a display, as in an SSH session, there is no browser to open.
 	if opener == nil || sudo || runtime.GOOS == "linux" && !x && !wayland {
 		return exec.ErrNotFound
 	}

@@ -55,6 +55,7 @@ func (p *Program) client(ctx context.Context, c *cli.Context, address string, lo
 	if err != nil {
 		return nil, err
 	}
+	// The saved login's token is sent only to the address that it was issued for.
 	if token == "" && !local && !IsSocket(address) {
 		if l, err := p.validLogin(); err != nil {
 			return nil, err

@@ -83,6 +83,7 @@ func (p *Program) ConfigFile(c *cli.Context) (path string, named bool) {
 	if path != "" {
 		return path, true
 	}
+	// The installed file describes the installed node, and not the one in another data directory.
 	if dir, _ := p.Env("USHER_DATA_DIR"); dir != "" || c.IsSet("data-dir") || p.Facts.StateDir != "" {
 		return "", false
 	}

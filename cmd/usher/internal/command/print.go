@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
-// The formats of --output.
+// The values that --output accepts.
 const (
 	FormatTable = "table"
 	FormatJSON  = "json"

@@ -193,6 +193,7 @@ func newestDemo(dirs []string, base int) (best demoState, running int) {
 		if held, _ := demoRuns(dir); !held { // an error is treated as not running
 			continue
 		}
+		// Prefer a demo that is ready, and among equals the one that began last.
 		if running++; running == 1 || s.ready() && !best.ready() || s.ready() == best.ready() && s.Began.After(best.Began) {
 			best = s
 		}

@@ -60,6 +60,7 @@ func (d *demo) installExecutable() error {
 // makeDemoBin creates the bin directory for the demo in dir, and returns its path.
 func makeDemoBin(dir, cache string) (string, error) {
 	bin := filepath.Join(dir, demoBin)
+	// In a shared temporary directory, another user could later create a bin directory that is still on the PATH.
 	if temp, err := os.Stat(filepath.Dir(dir)); err == nil && platform.WritableByOthers(temp) && filepath.IsAbs(cache) {
 		private := filepath.Join(cache, filepath.Base(dir))
 		// The link comes first, so that removeDemo finds the directory even if this process is killed here.

@@ -276,6 +276,8 @@ func planBackup(c *command.Call, to *archive.Archive, files []api.File) ([]downl
 	var get []download
 	for _, f := range files {
 		as := archived(f)
+		// Nothing is downloaded if the backup has an intact copy, or can link to one under another name. If any file is
+		// damaged, no link is made, because its source might be the damaged one.
 		if is := to.Has(as); is && !damaged[to.Name(as)] || !is && len(damaged) == 0 && to.Link(as) {
 			continue
 		}

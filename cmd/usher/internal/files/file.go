@@ -166,7 +166,7 @@ func fileHistory(c *command.Call) error {
 	})
 }
 
-// Kinds of file changes.
+// What a command does to a file, as its JSON output reports it.
 const (
 	changeAdd     = "add"
 	changeReplace = "replace"
@@ -382,6 +382,7 @@ func copyFiles(c *command.Call, move bool) error {
 			continue
 		}
 		does := changeAdd
+		// A match with the source's own path is a rename that changes only the case, unless a past version is being copied.
 		if is := old[fsm.FoldPath(target)]; is != nil && (from.revision || is.Path != f.Path) {
 			does, target = changeReplace, is.Path
 		}

@@ -275,7 +275,7 @@ func printReplicas(o *output.Printer, p *command.Program, l api.Library) {
 	}
 }
 
-// libraryStatusRun is what usher library status prints as JSON.
+// libraryStatus is what usher library status prints as JSON.
 type libraryStatus struct {
 	api.Library
 	Here    *api.LibraryFolder `json:"here,omitempty"`    // the responding node's folder, if it has one and the caller may see it

@@ -211,6 +211,7 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 	p := uploadPlan{existing: existing, library: l, files: w.files, dir: source, ignored: w.ignored}
 	if c.CLI.Bool("delete") {
 		for _, f := range existing.files {
+			// A file that was skipped or is ignored may still exist in the source, so it must not be deleted.
 			if folded := fsm.FoldPath(f.Path); w.seen[folded] == "" && !w.left[folded] && !ignores(l, f.Path) {
 				p.toDelete = append(p.toDelete, f)
 			}
@@ -342,6 +343,7 @@ func putFiles(c *command.Call, p uploadPlan) error {
 	}
 	var send []*localFile
 	for i := range p.files {
+		// A file with the same content is still published if its executable bit has changed.
 		if f := &p.files[i]; f.busy == "" && (!f.same || f.old.Executable != f.executable()) {
 			send = append(send, f)
 		}
@@ -394,6 +396,7 @@ func batchesOf(files []*localFile) [][]*localFile {
 	var part []*localFile
 	var bytes int64
 	for _, f := range files {
+		// A file that exceeds the limit by itself gets a batch of its own.
 		if len(part) == fsm.MaxPublished || len(part) > 0 && bytes+f.info.Size() > most {
 			out, part, bytes = append(out, part), nil, 0
 		}
@@ -413,6 +416,7 @@ func putResult(c *command.Call, p uploadPlan, out changeResult) error {
 		}
 	}
 	out.Unchanged = len(p.files) + len(p.toDelete) - len(out.Changes) - len(out.Busy)
+	// Only a directory is compared, and not after a dry run that found changes.
 	if p.dir != "" && (out.Published != nil || len(out.Changes) == 0) {
 		now, err := findCurrent(c, p.existing.location)
 		if err != nil {
@@ -487,6 +491,7 @@ func checkQuota(l api.Library, send []*localFile, toDelete []api.File) error {
 	for _, f := range toDelete {
 		after -= f.Size
 	}
+	// An upload that does not increase the usage is accepted even if the library is over its quota.
 	if l.Quota == 0 || after <= l.Quota || after <= l.Bytes {
 		return nil
 	}

@@ -156,6 +156,7 @@ func (r *restore) publishOthers(missing []api.File) (still []api.File, err error
 			as.etag = "*"
 		case !is.Deleted && lost[is.Path]:
 			as.Does, as.Path, as.etag = changeReplace, is.Path, is.Etag
+			// Keep a file that the library still has, and one that was deleted after the backup.
 		case !is.Deleted || is.Revision > f.Revision:
 			continue
 		}
@@ -225,7 +226,7 @@ func (r *restore) uploadFiles(all []restoredFile) ([]restoredFile, error) {
 	return all, nil
 }
 
-// printMissingFiles lists the file versions whose contents are not on any reachable node.
+// missingFiles lists the file versions whose contents are not on any reachable node.
 type missingFiles struct {
 	Files  int        `json:"files"`
 	Bytes  int64      `json:"bytes"`

@@ -108,6 +108,7 @@ func libraryAddPreset(c *command.Call, preset, prefix string) error {
 		if c.CLI.IsSet("ignore") {
 			p.spec.Ignore = slices.Concat(ignore, p.spec.Ignore)
 		}
+		// Without support for files with one writer, these files must not be replicated at all.
 		if len(p.spec.OneWriter) > 0 && !c.CLI.IsSet("one-writer") && !supportsOneWriter(c, p.spec) {
 			p.spec.Ignore, p.spec.OneWriter = slices.Concat(p.spec.Ignore, p.spec.OneWriter), nil
 		}

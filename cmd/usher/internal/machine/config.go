@@ -204,6 +204,7 @@ func checkCertificates(cfg config.Config) error {
 	for _, f := range append(certs.Pairs(cfg.Door.TLSCerts, cfg.Door.TLSKeys), certs.Files{Cert: cfg.API.TLSCert, Key: cfg.API.TLSKey}) {
 		cert, errCert := readLimited(f.Cert)
 		key, errKey := readLimited(f.Key)
+		// Skip files that cannot be read here. A certificate without a key file holds its own key.
 		if errCert != nil || errKey != nil && f.Key != "" {
 			continue
 		}
@@ -271,6 +272,7 @@ func fileKind(file []byte) string {
 		}
 	}
 	for line := range strings.Lines(text) {
+		// A license has lines of the form TAG;VALUE. A colon would indicate YAML.
 		if tag, _, ok := strings.Cut(line, ";"); ok && tag == strings.ToUpper(tag) && !strings.Contains(tag, ":") {
 			return "license"
 		}

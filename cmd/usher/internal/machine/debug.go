@@ -445,6 +445,7 @@ var errNoConfig = fmt.Errorf("the configuration is not valid: see doctor.txt")
 
 // journal adds the service's systemd journal, which goes back further than the log that the agent keeps in memory.
 func (s *debugCollector) journal(b *bundle) {
+	// The journal is this machine's, so it does not belong in the bundle of an agent that may be elsewhere.
 	if a := s.Address(s.cli); a != "" && !command.IsSocket(a) {
 		return
 	}

@@ -282,6 +282,7 @@ func scanShares(c *command.Call, names []string) ([]qlikview.Share, error) {
 				return files.Unreadable(err)
 			case c.Ctx.Err() != nil:
 				return c.Ctx.Err()
+				// A file that the user named is always scanned. Within a directory, only scripts are.
 			case file != name && (!d.Type().IsRegular() || !slices.Contains(scriptExtensions(), strings.ToLower(filepath.Ext(file)))):
 				return nil
 			case d.IsDir():

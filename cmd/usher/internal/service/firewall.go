@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
-// The rules, as netsh selects them.
+// The names of the firewall rules, in the form in which netsh selects them.
 const (
 	doorRule    = "name=usher-door"
 	clusterRule = "name=usher-cluster"
@@ -31,6 +31,7 @@ func parsePeers(values []string) (string, error) {
 func (in *installer) openPorts(ctx context.Context, rule, peers string, listeners ...string) error {
 	var ports []string
 	for _, l := range listeners {
+		// A listener on loopback needs no rule.
 		if host, port, err := net.SplitHostPort(l); err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback() {
 			ports = append(ports, port)
 		}

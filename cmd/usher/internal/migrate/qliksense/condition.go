@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Constant conditions.
+// The conditions that are always true and always false.
 const (
 	always = "true"
 	never  = "false"
@@ -234,6 +234,7 @@ func join(with, dominant, neutral string, parts []string) string {
 	var out []string
 	for _, part := range parts {
 		switch {
+		// "x or not x" is always true.
 		case part == dominant, part != never && part != always && slices.Contains(out, not(part)) && with == " or ":
 			return dominant
 		case part != neutral && !slices.Contains(out, part):

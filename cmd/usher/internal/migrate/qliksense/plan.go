@@ -28,7 +28,7 @@ type State struct {
 	CheckRule func(resource, condition string) error // returns an error if the cluster would reject a rule
 }
 
-// Kinds of changes.
+// The kinds of objects that an import changes, as in Change.What.
 const (
 	ChangeApplication = "application"
 	ChangeProvider    = "provider"

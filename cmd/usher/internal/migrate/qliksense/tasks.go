@@ -204,6 +204,7 @@ func applyFilter(s *tasklist.Schedule, filter string) error {
 		}
 		for item := range strings.SplitSeq(field.text, ",") {
 			values := rangeOf(item, field.min, field.max)
+			// Qlik Sense writes ¤ for the last day or the last such weekday of a month.
 			if item == "¤" && (field.to == &s.Nth || field.to == &s.Days) {
 				values = []int{tasklist.Last}
 			}

@@ -34,7 +34,7 @@ type Node struct {
 	Weight    int
 }
 
-// Kinds of changes.
+// The things that an import changes, as in Change.What.
 const (
 	ChangeName    = "cluster name"
 	ChangeSetting = "setting"

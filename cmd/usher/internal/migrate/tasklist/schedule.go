@@ -52,6 +52,7 @@ type timing struct {
 
 // convert returns triggers that are due at exactly the schedule's times, or an error that says why there are none.
 func (s Schedule) convert(now time.Time) (timing, error) {
+	// Once a week is the same as every day on one weekday, which cron can express.
 	if s.Every == Week && (s.Weekdays == nil || slices.Contains(s.Weekdays, int(s.Start.Weekday()))) {
 		s.Every, s.Weekdays = Day, []int{int(s.Start.Weekday())}
 	}

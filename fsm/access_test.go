@@ -16,9 +16,11 @@ func newInitializedReplica(t *testing.T) *replica {
 	n := node(1)
 	n.FeatureLevel = FeatureLevel
 	r.must(&InitCluster{
-		UUID: "u", Name: "c", Root: []byte("ca"), Node: n, JoinToken: JoinToken{ID: "join", Uses: 2, Hash: make([]byte, 32), Expires: StampOf(r.now.Add(time.Hour))},
-		Token:   Token{ID: "admin", Name: "admin", Role: RoleAdmin, Hash: make([]byte, 32)},
-		DataKey: DataKey{ID: 1, Wraps: []Wrap{{Node: nodeID(1), Sealed: []byte("w1")}}}, Secrets: []Secret{{Name: "ca-key", KeyID: 1, Sealed: []byte("s")}},
+		UUID: "u", Name: "c", Root: []byte("ca"), Node: n,
+		JoinToken: JoinToken{ID: "join", Uses: 2, Hash: make([]byte, 32), Expires: StampOf(r.now.Add(time.Hour))},
+		Token:     Token{ID: "admin", Name: "admin", Role: RoleAdmin, Hash: make([]byte, 32)},
+		DataKey:   DataKey{ID: 1, Wraps: []Wrap{{Node: nodeID(1), Sealed: []byte("w1")}}},
+		Secrets:   []Secret{{Name: "ca-key", KeyID: 1, Sealed: []byte("s")}},
 	})
 	return r
 }
@@ -34,9 +36,12 @@ func TestReplacementTokenInheritsScopeAndEndsTheOldOne(t *testing.T) {
 	}
 	r.refused(CodeExists, issue("first"))
 	for name, wrong := range map[string]func(*IssueToken){
-		"role": func(c *IssueToken) { c.Role = "root" }, "name": func(c *IssueToken) { c.Name = "a b" }, "hash": func(c *IssueToken) { c.Hash = nil },
-		"a limited admin": func(c *IssueToken) { c.Role, c.Tags = RoleAdmin, []string{"x"} }, "pattern": func(c *IssueToken) { c.Documents = []string{"a\nb"} },
-		"over already": func(c *IssueToken) { c.Expires = StampOf(r.now) }, "another role for a replacement": func(c *IssueToken) { c.Replaces = "first" },
+		"role": func(c *IssueToken) { c.Role = "root" }, "name": func(c *IssueToken) { c.Name = "a b" },
+		"hash":                           func(c *IssueToken) { c.Hash = nil },
+		"a limited admin":                func(c *IssueToken) { c.Role, c.Tags = RoleAdmin, []string{"x"} },
+		"pattern":                        func(c *IssueToken) { c.Documents = []string{"a\nb"} },
+		"over already":                   func(c *IssueToken) { c.Expires = StampOf(r.now) },
+		"another role for a replacement": func(c *IssueToken) { c.Replaces = "first" },
 	} {
 		c := issue("wrong")
 		wrong(c)
@@ -47,7 +52,8 @@ func TestReplacementTokenInheritsScopeAndEndsTheOldOne(t *testing.T) {
 
 	r.must(&IssueToken{ID: "second", Hash: hash, Replaces: "first", Overlap: time.Hour})
 	v := r.f.View()
-	if got := v.Token("second"); got.Name != "ci" || got.Role != RoleRunner || !slices.Equal(got.Documents, v.Token("first").Documents) || got.Expires != 0 {
+	if got := v.Token("second"); got.Name != "ci" || got.Role != RoleRunner ||
+		!slices.Equal(got.Documents, v.Token("first").Documents) || got.Expires != 0 {
 		t.Errorf("replacement token = %+v, want the old one's name, role and scope, and no expiry", got)
 	}
 	if got := v.Token("first"); got.Expires != StampOf(r.now.Add(time.Hour)) || got.Revoked != 0 {
@@ -93,7 +99,8 @@ func TestCAReplacementValidatesEachStep(t *testing.T) {
 	r.must(put(CATrust, row(), []byte("ca"), []byte("new")))
 	v := r.f.View()
 	if len(v.Cluster().Roots) != 2 || string(v.Secret("ca-key").Sealed) != "trust" || v.Authority().Phase != CATrust {
-		t.Errorf("after PutAuthority: roots %q, phase %s; want two roots, the phase trust and the new key", v.Cluster().Roots, v.Authority().Phase)
+		t.Errorf("after PutAuthority: roots %q, phase %s; want two roots, the phase trust and the new key",
+			v.Cluster().Roots, v.Authority().Phase)
 	}
 	r.must(put(CADone, row(), []byte("new")))
 	r.must(&ReplaceCA{})
@@ -146,7 +153,8 @@ func TestSecretSettingIsStoredOnlyEncrypted(t *testing.T) {
 	held := func() bool {
 		v := r.f.View()
 		if (v.Secret(SettingSecret(key)) != nil) != (TextKey(key).In(v) == SealedValue) {
-			t.Errorf("the setting is %q and its secret is %v, want both set or both unset", TextKey(key).In(v), v.Secret(SettingSecret(key)))
+			t.Errorf("the setting is %q and its secret is %v, want both set or both unset",
+				TextKey(key).In(v), v.Secret(SettingSecret(key)))
 		}
 		return TextKey(key).In(v) == SealedValue
 	}
@@ -350,7 +358,9 @@ func TestRemovingAUserRevokesTokensInAnyCase(t *testing.T) {
 	for ignoreCase, want := range map[string]bool{"true": true, "false": false} {
 		r := newReplica(t).init()
 		r.upgrade(levelSignIn)
-		r.must(&CreateUserToken{Token: UserToken{ID: "aaaa", Hash: make([]byte, 32), User: "Ada", Application: DefaultApplication, Expires: StampOf(r.now.Add(time.Hour))}})
+		r.must(&CreateUserToken{Token: UserToken{
+			ID: "aaaa", Hash: make([]byte, 32), User: "Ada", Application: DefaultApplication, Expires: StampOf(r.now.Add(time.Hour)),
+		}})
 		r.must(&SetSetting{Key: "user.ignore_case", Value: ignoreCase})
 		r.must(&PutUser{User: User{Name: "ada", Hash: "$argon2id$"}})
 		r.must(&RemoveUser{Name: "ada"})

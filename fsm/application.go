@@ -72,7 +72,8 @@ func (v View) Owners() []*Application {
 	all := v.Applications()
 	if closed := EngineClosed.In(v); len(closed) > 0 {
 		all = append(all, &Application{
-			Name: ClosedEngines, Engines: closed, Maintenance: "Closed", Settings: []Pair{{signInAccess, AccessGranted}, {"user.source", "none"}},
+			Name: ClosedEngines, Engines: closed, Maintenance: "Closed",
+			Settings: []Pair{{signInAccess, AccessGranted}, {"user.source", "none"}},
 		})
 	}
 	return all
@@ -300,7 +301,8 @@ func (a *Application) normalize(level uint32) *Error {
 	}
 	switch {
 	case a.Name == DefaultApplication:
-		return refuse(CodeInvalid, "%s is the application that has what no other one claims: use usher setting for it, or another name", DefaultApplication)
+		return refuse(CodeInvalid, "%s is the application that has what no other one claims: use usher setting for it, or another name",
+			DefaultApplication)
 	case len(a.Hosts) == 0 || len(a.Hosts) > maxApplicationHosts:
 		return refuse(CodeInvalid, "application %s: name 1 to %d hosts", a.Name, maxApplicationHosts)
 	case len(a.Engines) == 0 || len(a.Engines) > maxPatterns:
@@ -311,7 +313,9 @@ func (a *Application) normalize(level uint32) *Error {
 	for _, host := range a.Hosts {
 		name, path, below := strings.Cut(host, "/")
 		if below && (level < levelSignIn || !validPrefix(path)) {
-			return refuse(CodeInvalid, "%q: a path begins and ends with '/', and has words of letters, digits and -._~ between, such as /wiki/", clip("/"+path, 64))
+			return refuse(CodeInvalid,
+				"%q: a path begins and ends with '/', and has words of letters, digits and -._~ between, such as /wiki/",
+				clip("/"+path, 64))
 		}
 		if !ValidHost(name) {
 			return refuse(CodeInvalid, "%q is no host: write a name such as app.example.com or *.example.com, without a port, and in the form xn--... if it has other letters", clip(host, 64))
@@ -380,7 +384,8 @@ func validPrefix(path string) bool {
 // ValidHost reports whether s is a host name, optionally preceded by "*.". Uppercase letters are allowed.
 func ValidHost(s string) bool {
 	name := strings.TrimPrefix(s, "*.")
-	return name != "" && len(name) <= 253 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._") == "" &&
+	return name != "" && len(name) <= 253 &&
+		strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._") == "" &&
 		name[0] != '.' && name[len(name)-1] != '.' && !strings.Contains(name, "..")
 }
 
@@ -390,11 +395,13 @@ func checkHeaders(fields []Pair) *Error {
 	}
 	for i, f := range fields {
 		switch {
-		case f.Key == "" || len(f.Key) > MaxNameBytes || strings.Trim(f.Key, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") != "":
+		case f.Key == "" || len(f.Key) > MaxNameBytes ||
+			strings.Trim(f.Key, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") != "":
 			return refuse(CodeInvalid, "%q is no name of a header: use letters, digits and '-'", clip(f.Key, 64))
 		case len(f.Value) > maxHeaderBytes || !utf8.ValidString(f.Value) || f.Value != strings.TrimSpace(f.Value) ||
 			strings.ContainsFunc(f.Value, func(r rune) bool { return r < ' ' || r == 0x7f }):
-			return refuse(CodeInvalid, "header %s: the value is one line of at most %d bytes, without spaces around it", f.Key, maxHeaderBytes)
+			return refuse(CodeInvalid, "header %s: the value is one line of at most %d bytes, without spaces around it",
+				f.Key, maxHeaderBytes)
 		case slices.ContainsFunc(fields[:i], func(other Pair) bool { return strings.EqualFold(other.Key, f.Key) }):
 			return refuse(CodeInvalid, "header %s is named twice", f.Key)
 		}

@@ -45,7 +45,9 @@ func TestApplicationInheritsSettingsThatItDoesNotOverride(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.idle_timeout", Value: "10m"})
 	r.must(&SetSetting{Key: "session.max_life", Value: "2h"})
-	r.must(&PutApplication{Application: Application{Name: "a", Hosts: []string{"a"}, Engines: []string{"a"}, Settings: []Pair{{"session.max_life", "1h"}}}})
+	r.must(&PutApplication{
+		Application: Application{Name: "a", Hosts: []string{"a"}, Engines: []string{"a"}, Settings: []Pair{{"session.max_life", "1h"}}},
+	})
 	v := r.f.View()
 	own := v.For(v.Application("a"))
 	for _, c := range []struct {
@@ -71,7 +73,8 @@ func TestApplicationsShareAHostAtValidPaths(t *testing.T) {
 	r.must(put("a", "BI.example/Wiki/"))
 	r.must(put("b", "bi.example"))
 	r.must(put("c", "bi.example/a/b-1/"))
-	if a := r.f.View().Application("a"); !slices.Equal(a.Hosts, []string{"bi.example/Wiki/"}) || !slices.Equal(a.HostNames(), []string{"bi.example"}) {
+	a := r.f.View().Application("a")
+	if !slices.Equal(a.Hosts, []string{"bi.example/Wiki/"}) || !slices.Equal(a.HostNames(), []string{"bi.example"}) {
 		t.Errorf("Hosts = %v and HostNames() = %v, want a lowercase host and the path as given", a.Hosts, a.HostNames())
 	}
 	r.refused(CodeExists, put("d", "bi.example/Wiki/"))
@@ -120,8 +123,12 @@ func TestPatternsAndProbesGetTheApplicationsPathPrefix(t *testing.T) {
 		{"a/x/y/", "false", "/x/{document}", "/", "/x/y/x/{document}", "/x/y/"},
 		{"a,b/wiki/", "false", "/d/{document}", "/api", "/d/{document},/wiki/d/{document}", "/api"},
 	} {
-		a := &Application{Hosts: strings.Split(c.hosts, ","), Settings: []Pair{{"door.document_patterns", c.patterns}, {"door.strip_prefix", c.strip}, {"engine.health_probe", c.probe}}}
-		if patterns, probe := strings.Join(v.DocumentPatterns(a), ","), v.HealthProbe(a); patterns != c.wantPatterns || probe != c.wantProbe {
+		a := &Application{
+			Hosts:    strings.Split(c.hosts, ","),
+			Settings: []Pair{{"door.document_patterns", c.patterns}, {"door.strip_prefix", c.strip}, {"engine.health_probe", c.probe}},
+		}
+		if patterns, probe := strings.Join(v.DocumentPatterns(a), ","), v.HealthProbe(a); patterns != c.wantPatterns ||
+			probe != c.wantProbe {
 			t.Errorf("hosts %s: patterns %q and probe %q, want %q and %q", c.hosts, patterns, probe, c.wantPatterns, c.wantProbe)
 		}
 	}

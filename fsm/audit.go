@@ -168,7 +168,9 @@ func (n *Node) auditFields() []auditField {
 func (d *Drain) auditFields() []auditField { return []auditField{{"then", string(d.Then)}} }
 
 func (j *JoinToken) auditFields() []auditField {
-	return []auditField{{"uses", strconv.Itoa(j.Uses)}, {"expires", stampText(j.Expires)}, {"replace", j.Replace}, {"revoked", stampText(j.Revoked)}}
+	return []auditField{
+		{"uses", strconv.Itoa(j.Uses)}, {"expires", stampText(j.Expires)}, {"replace", j.Replace}, {"revoked", stampText(j.Revoked)},
+	}
 }
 
 func (t *Token) auditFields() []auditField {
@@ -197,7 +199,10 @@ func (t *Task) nonDefaultWork() string {
 }
 
 func (r *Rule) auditFields() []auditField {
-	return []auditField{{"resource", r.Resource}, {"condition", r.Condition}, {"priority", strconv.Itoa(r.Priority)}, {"comment", r.Comment}, {"action", string(r.Action)}}
+	return []auditField{
+		{"resource", r.Resource}, {"condition", r.Condition}, {"priority", strconv.Itoa(r.Priority)},
+		{"comment", r.Comment}, {"action", string(r.Action)},
+	}
 }
 
 func (a *Authority) auditFields() []auditField { return []auditField{{"phase", string(a.Phase)}} }
@@ -217,7 +222,9 @@ func (l *License) auditFields() []auditField {
 }
 
 func (a *Assignment) auditFields() []auditField {
-	return []auditField{{"user", a.User}, {"document", a.Document}, {"by", a.By}, {"released", stampText(a.Released)}, {"free", stampText(a.Free)}}
+	return []auditField{
+		{"user", a.User}, {"document", a.Document}, {"by", a.By}, {"released", stampText(a.Released)}, {"free", stampText(a.Free)},
+	}
 }
 
 // settingAuditText formats a setting's value for the audit log. An image is reduced to its type, a short hash and its size.

@@ -111,7 +111,8 @@ func (t *tx) checkCatalogueLimits(row *CatalogueEntry, isNew bool) *Error {
 	case isNew && rows >= MaxCatalogue:
 		return refuse(CodeLimit, "the catalogue has %d entries, the limit", MaxCatalogue)
 	case pictures > maxPictures:
-		return refuse(CodeLimit, "all pictures of the catalogue together may have %d MiB: make this one smaller, or remove others", maxPictures>>20)
+		return refuse(CodeLimit, "all pictures of the catalogue together may have %d MiB: make this one smaller, or remove others",
+			maxPictures>>20)
 	}
 	return nil
 }
@@ -130,7 +131,8 @@ func (e *CatalogueEntry) check() *Error {
 	}
 	switch {
 	case len(e.Picture) > MaxPictureBytes:
-		return refuse(CodeInvalid, "%s: the picture has %d bytes, and may have %d: make it smaller", clip(e.Document, 64), len(e.Picture), MaxPictureBytes)
+		return refuse(CodeInvalid, "%s: the picture has %d bytes, and may have %d: make it smaller",
+			clip(e.Document, 64), len(e.Picture), MaxPictureBytes)
 	case len(e.Picture) > 0 && PictureType(e.Picture) == "":
 		return refuse(CodeInvalid, "%s: the picture is neither PNG, JPEG, GIF nor WebP", clip(e.Document, 64))
 	}
@@ -147,7 +149,9 @@ func (e *CatalogueEntry) auditFields() []auditField {
 	if len(e.Picture) > 0 {
 		picture = fmt.Sprintf("%s, %d bytes", PictureType(e.Picture), len(e.Picture))
 	}
-	return []auditField{{"title", e.Title}, {"text", e.Text}, {"category", e.Category}, {"picture", picture}, {"hidden", strconv.FormatBool(e.Hidden)}}
+	return []auditField{
+		{"title", e.Title}, {"text", e.Text}, {"category", e.Category}, {"picture", picture}, {"hidden", strconv.FormatBool(e.Hidden)},
+	}
 }
 
 var _ auditedRow = (*CatalogueEntry)(nil)

@@ -21,7 +21,9 @@ func TestSetClockBackKeepsExpiriesAndReopensTheSchedule(t *testing.T) {
 	begin := r.now
 	in := func(d time.Duration) Stamp { return StampOf(begin.Add(d)) }
 	task := func(name string) *PutTask {
-		return &PutTask{Task: Task{Name: name, Document: "d", Every: time.Minute, Attempts: 2, Timeout: time.Minute, CatchUp: time.Minute, Start: in(0)}}
+		return &PutTask{Task: Task{
+			Name: name, Document: "d", Every: time.Minute, Attempts: 2, Timeout: time.Minute, CatchUp: time.Minute, Start: in(0),
+		}}
 	}
 	ok(
 		&CreateJoinToken{ID: "jhour", Hash: make([]byte, 32), Uses: 1, Expires: in(time.Hour)},
@@ -40,7 +42,8 @@ func TestSetClockBackKeepsExpiriesAndReopensTheSchedule(t *testing.T) {
 	ran, missed := OccurrenceID{"idle", in(90 * time.Minute)}, OccurrenceID{"idle", in(100 * time.Minute)}
 	f := ok(&ClaimOccurrence{OccurrenceID: ran, Attempt: 1, Node: node}).Revision
 	ok(
-		&StartOccurrence{OccurrenceID: ran, Fence: f, Node: node}, &FinishOccurrence{OccurrenceID: ran, Fence: f, Node: node, Succeeded: true},
+		&StartOccurrence{OccurrenceID: ran, Fence: f, Node: node},
+		&FinishOccurrence{OccurrenceID: ran, Fence: f, Node: node, Succeeded: true},
 		&SkipOccurrence{OccurrenceID: missed, State: OccurrenceMissed},
 	)
 	r.now = right

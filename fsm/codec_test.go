@@ -28,7 +28,8 @@ func samples() []Command {
 	n.Version, n.Boot, n.Nonce, n.Joined, n.Programs, n.Slots = "v1", 6, []byte{7}, 8, []string{"p"}, 9
 	task := Task{
 		Meta: Meta{1, 2}, Name: "t", Document: "d", Engine: "e", Tag: "g", Cron: "* * * * *", Every: time.Second, Zone: "UTC",
-		Start: 3, Attempts: 4, Timeout: time.Minute, CatchUp: time.Hour, Paused: true, Reason: "r", Cursor: 5, By: "b", Overlap: OverlapAllow, Missed: MissedAll,
+		Start: 3, Attempts: 4, Timeout: time.Minute, CatchUp: time.Hour, Paused: true, Reason: "r",
+		Cursor: 5, By: "b", Overlap: OverlapAllow, Missed: MissedAll,
 		Triggers: []Trigger{{TriggerAllOf, true, 1, 2, "c", time.Hour, []string{"a", "b"}, OccurrenceFailed, []Stamp{3, 0}}},
 		Action:   ActionHTTP, Call: Call{"GET", "u", []Pair{{"h", "v"}}, "b", []int{200}}, Program: "p",
 		Spread: SpreadAtOnce, Priority: 6, Labels: []string{"l"}, NotWhile: []Window{{"c", time.Hour}},
@@ -43,7 +44,10 @@ func samples() []Command {
 			Secrets:   []Secret{{Meta{1, 2}, "s", 3, []byte{4}, 5}},
 		},
 		&AdmitNode{TokenID: "t", Node: n, Wraps: []KeyWrap{{1, Wrap{"n", []byte{2}}}}},
-		&ReportNode{ID: "i", Addr: "a", Door: "d", Version: "v", FeatureLevel: 1, Boot: 2, Nonce: []byte{3}, Engines: []string{"e"}, PublicName: "p"},
+		&ReportNode{
+			ID: "i", Addr: "a", Door: "d", Version: "v", FeatureLevel: 1, Boot: 2,
+			Nonce: []byte{3}, Engines: []string{"e"}, PublicName: "p",
+		},
 		&UpdateNode{ID: "i", If: 1, Weight: ptr(2), Priority: ptr(3), Tags: ptr([]string{"a"}), PublicName: ptr("p")},
 		&SetNodeState{ID: "i", If: 1, State: peer.StateStandby, Until: 2, Reason: "r"},
 		&DrainNode{ID: "i", If: 1, Until: 2, Reason: "r", Then: peer.StateStandby},
@@ -78,7 +82,9 @@ func samples() []Command {
 		&NoteUses{Node: "n", Uses: []Use{{"i", 1, "f"}}},
 		&SignOut{ID: "i"},
 		&ReplaceCA{},
-		&PutAuthority{Phase: CATrust, Roots: [][]byte{{1}}, Keys: []Secret{{Meta{1, 2}, "s", 3, []byte{4}, 5}}, Remove: []string{"r"}, If: 1},
+		&PutAuthority{
+			Phase: CATrust, Roots: [][]byte{{1}}, Keys: []Secret{{Meta{1, 2}, "s", 3, []byte{4}, 5}}, Remove: []string{"r"}, If: 1,
+		},
 		&ReportCredential{ID: "i", Issuer: []byte{1}, Trusts: [][]byte{{2}}, From: 3, Until: 4},
 		&RemoveDataKey{KeyID: 1},
 		&SealSetting{Key: "k", KeyID: 1, Sealed: []byte{2}, If: 3},
@@ -104,7 +110,10 @@ func samples() []Command {
 		&PutLibrary{Name: "n", Copies: 3, Least: 2, Quota: 1, Nodes: []string{"t"}, Ignore: []string{"p"}, If: 4},
 		&RemoveLibrary{Name: "n", If: 1},
 		&ReportCarrier{Node: "n", Library: 1, Disk: []byte{2}, Folder: "f", Complete: 3, Missing: 4, Problem: "p"},
-		&StageFiles{Node: "n", Publication: PublicationID{1}, Library: 2, Part: 3, Changes: []FileChange{{"p", true, true, Content{4}, 5, 6, 7, 8}}},
+		&StageFiles{
+			Node: "n", Publication: PublicationID{1}, Library: 2, Part: 3,
+			Changes: []FileChange{{"p", true, true, Content{4}, 5, 6, 7, 8}},
+		},
 		&UnstageFiles{Node: "n", Publication: PublicationID{1}},
 		&PublishFiles{Library: "l", Publication: Publication{ID: PublicationID{1}, Files: 2, Disks: []uint64{3}}},
 		&PublishFound{Node: "n", Library: 4, Publication: Publication{ID: PublicationID{1}, Files: 2, Disks: []uint64{3}}},
@@ -125,7 +134,8 @@ func samples() []Command {
 		}, 2},
 		&RemoveApplication{Name: "n", If: 1},
 		&PutProvider{Provider{
-			Name: "n", Issuer: "i", ClientID: "c", Scopes: []string{"s"}, NameClaim: "n", GroupsClaim: "g", Allow: []string{"a"}, Since: 1, By: "b", At: 1,
+			Name: "n", Issuer: "i", ClientID: "c", Scopes: []string{"s"}, NameClaim: "n",
+			GroupsClaim: "g", Allow: []string{"a"}, Since: 1, By: "b", At: 1,
 			Kind: "k", Directory: Directory{URLs: []string{"u"}, BindName: "n", Base: "b", Filter: "f", CA: "c"},
 		}, 2, []byte{3}, 4, 5, []byte{6}, true},
 		&RemoveProvider{Name: "n", If: 1},
@@ -133,7 +143,12 @@ func samples() []Command {
 		&EndPass{Node: "n", User: "u", Pass: 1},
 		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2},
 		&RemoveUser{Name: "n", If: 1},
-		&CreateUserToken{UserToken{ID: "i", Hash: []byte{1}, User: "u", Groups: []string{"g"}, Application: "a", Note: "n", Expires: 2, Revoked: 3, By: "b", Born: 4}},
+		&CreateUserToken{
+			UserToken{
+				ID: "i", Hash: []byte{1}, User: "u", Groups: []string{"g"}, Application: "a",
+				Note: "n", Expires: 2, Revoked: 3, By: "b", Born: 4,
+			},
+		},
 		&RevokeUserToken{ID: "i"},
 		&LogOut{Node: "n", Of: 1},
 		&PutGrant{Grant{Name: "n", Application: "a", Document: "d", Path: "p", To: []string{"t"}, By: "b", At: 1}, 2},
@@ -150,10 +165,19 @@ func samples() []Command {
 		&RemoveReceiver{Name: "r", If: 1},
 		&RecordAlerts{Changes: []Alert{{Key: "k", Since: 1, Text: "t", Told: []string{"r"}}}},
 		&RecordDelivery{Name: "r", Created: 1, Through: 2, Sent: true, Failure: "f", Dropped: 3},
-		&PutCatalogueEntry{Entry: CatalogueEntry{Document: "d", Title: "t", Text: "x", Category: "c", Picture: []byte{1}, Hidden: true, By: "b", At: 1}, KeepPicture: true, If: 2},
+		&PutCatalogueEntry{
+			Entry: CatalogueEntry{
+				Document: "d", Title: "t", Text: "x", Category: "c", Picture: []byte{1}, Hidden: true, By: "b", At: 1,
+			},
+			KeepPicture: true, If: 2,
+		},
 		&RemoveCatalogueEntry{Document: "d", If: 1},
-		&PutCertificate{Name: "a", Leaf: Leaf{Hosts: []string{"a"}, Issuer: "i", Fingerprint: "f", From: 1, Until: 3}, KeyID: 1, Sealed: []byte("s")},
-		&RecordOrder{Host: "a", Order: Order{"http-01", "r", 1, "e", 2, 3}, Leaf: Leaf{Directory: "d", Renew: 2}, KeyID: 1, Sealed: []byte("s")},
+		&PutCertificate{
+			Name: "a", Leaf: Leaf{Hosts: []string{"a"}, Issuer: "i", Fingerprint: "f", From: 1, Until: 3}, KeyID: 1, Sealed: []byte("s"),
+		},
+		&RecordOrder{
+			Host: "a", Order: Order{"http-01", "r", 1, "e", 2, 3}, Leaf: Leaf{Directory: "d", Renew: 2}, KeyID: 1, Sealed: []byte("s"),
+		},
 		&RenewCertificate{Name: "a"}, &RemoveCertificate{Name: "a", If: 1},
 		&PutSeatGroup{Group: "g", Seats: true},
 		&SeatMember{Node: "n", User: "u", Group: "g"},
@@ -191,7 +215,8 @@ func TestReleasedCommandEncodingsDoNotChange(t *testing.T) {
 		for _, line := range goldenLines(t, filepath.Join("testdata", name)) {
 			frozen = append(frozen, line)
 			if !slices.Contains(lines, line) {
-				t.Errorf("%s: this released encoding has changed, or its sample was edited; for a new field, add another sample:\n%s", name, line)
+				t.Errorf("%s: this released encoding has changed, or its sample was edited; for a new field, add another sample:\n%s",
+					name, line)
 			}
 		}
 	}
@@ -241,7 +266,8 @@ func TestSnapshotOfLevel2StillRestores(t *testing.T) {
 	testkit.OK(t, f.Restore(bytes.NewReader(b)))
 	v := f.View()
 	if v.Revision() != 3 || SessionScope.In(v) != "document" || v.Token("admin") == nil || v.Token("admin").Scoped() {
-		t.Errorf("restored revision %d, scope %s and tokens %+v; want 3, document and an unscoped admin token", v.Revision(), SessionScope.In(v), v.Tokens())
+		t.Errorf("restored revision %d, scope %s and tokens %+v; want 3, document and an unscoped admin token",
+			v.Revision(), SessionScope.In(v), v.Tokens())
 	}
 }
 
@@ -290,7 +316,9 @@ func FuzzDecode(f *testing.F) {
 }
 
 func FuzzDecodeEntry(f *testing.F) {
-	b, _ := EncodeEntry(Entry{Now: 1, Items: []Item{{ID: CommandID{1}, Known: 2, Actor: Actor{ActorToken, "t", "n", "f"}, Command: []byte{1}}}})
+	b, _ := EncodeEntry(Entry{
+		Now: 1, Items: []Item{{ID: CommandID{1}, Known: 2, Actor: Actor{ActorToken, "t", "n", "f"}, Command: []byte{1}}},
+	})
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		e, err := DecodeEntry(b)
@@ -318,7 +346,8 @@ func FuzzRestore(f *testing.F) {
 		f.Add(good)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if err := New(Options{}).Restore(bytes.NewReader(b)); err == nil && !bytes.Equal(b, good) && !slices.Equal(b[:7], []byte(snapshotMagic)) {
+		err := New(Options{}).Restore(bytes.NewReader(b))
+		if err == nil && !bytes.Equal(b, good) && !slices.Equal(b[:7], []byte(snapshotMagic)) {
 			t.Fatal("Restore accepted data without the snapshot's magic bytes, want an error")
 		}
 	})

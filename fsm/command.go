@@ -194,7 +194,7 @@ const (
 // Proposer specifies who may propose a kind of command.
 type Proposer uint8
 
-// The leader rejects a command from any proposer other than the one that its kind specifies.
+// Each kind of command has exactly one of these proposers; see Kind.Proposer.
 const (
 	ByOperator Proposer = iota // a person or program with the required role
 	ByAgent                    // any agent, about itself

@@ -270,8 +270,10 @@ func decisions(level uint32) string {
 		say("license %s: %s, %s", k, k.Counted(1), k.Counted(2))
 	}
 	for _, text := range []string{
-		"", "cron 0 2 * * *", "every 90m", "every", "every x", "every -1s", "once 2030-01-31T06:00:00Z", "once tomorrow", "once 1969-01-01T00:00:00Z", "continuous", "continuous 5s off",
-		"after a", "after a failed", "after a any until 2030-01-01T00:00:00Z", "after a lost", "all-of a b within 2h from 2029-01-01T00:00:00+02:00", "all-of a b", "external", "external now", "moon",
+		"", "cron 0 2 * * *", "every 90m", "every", "every x", "every -1s", "once 2030-01-31T06:00:00Z",
+		"once tomorrow", "once 1969-01-01T00:00:00Z", "continuous", "continuous 5s off",
+		"after a", "after a failed", "after a any until 2030-01-01T00:00:00Z", "after a lost",
+		"all-of a b within 2h from 2029-01-01T00:00:00+02:00", "all-of a b", "external", "external now", "moon",
 	} {
 		g, err := parseTrigger(words(text)) // unlike ParseTrigger, it keeps the released wording
 		if err != nil {

@@ -111,7 +111,8 @@ func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command, deferred bool) (Resul
 	}
 	if f.mem.forgotten(it.Known, f.rev) {
 		return Result{Revision: f.rev, Code: CodeExpired, Message: fmt.Sprintf(
-			"this command was first tried at revision %d, too long ago to know whether it was carried out: read the state and decide anew", it.Known)}, nil
+			"this command was first tried at revision %d, too long ago to know whether it was carried out: read the state and decide anew",
+			it.Known)}, nil
 	}
 	f.rev++
 	t := &tx{txn: txn, rev: f.rev, now: f.now, actor: it.Actor, last: &f.last, ended: &f.ended, tasks: &f.tasks, deferred: deferred}
@@ -170,7 +171,9 @@ func (f *FSM) publish() {
 	old := f.newer
 	f.newer = make(chan struct{})
 	last := f.last
-	v := &View{txn: f.db.Txn(false), log: f.log, rev: f.rev, now: f.now, chain: f.mem.chain, newer: f.newer, lastChanges: &last, tasks: f.tasks}
+	v := &View{
+		txn: f.db.Txn(false), log: f.log, rev: f.rev, now: f.now, chain: f.mem.chain, newer: f.newer, lastChanges: &last, tasks: f.tasks,
+	}
 	f.sums.add(v.rev, v.ChainSum())
 	f.view.Store(v)
 	if old != nil {

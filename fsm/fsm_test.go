@@ -392,7 +392,8 @@ func TestReplicasTakeHourlyViewAtTheSameRevision(t *testing.T) {
 		v, ok := a.f.TakeHourly()
 		w, too := b.f.TakeHourly()
 		if ok != too || ok && (v.Revision() != w.Revision() || v.WholeSum() != w.WholeSum()) {
-			t.Fatalf("TakeHourly after %d commands = %v at revision %d and %v at %d, want the same on both replicas", i+1, ok, v.Revision(), too, w.Revision())
+			t.Fatalf("TakeHourly after %d commands = %v at revision %d and %v at %d, want the same on both replicas",
+				i+1, ok, v.Revision(), too, w.Revision())
 		}
 		if ok {
 			taken = append(taken, v.Revision())
@@ -441,7 +442,8 @@ func TestIdempotencyKeysOutlastTheResultMemory(t *testing.T) {
 	}
 	done.Known, refused.Known = r.f.View().Revision()|WithKey, r.f.View().Revision()|WithKey // as the API server sets it
 	for i, again := range r.apply(done, refused) {
-		if want := first[i]; !again.Repeated || again.Revision != want.Revision || again.Code != want.Code || again.Message != want.Message {
+		want := first[i]
+		if !again.Repeated || again.Revision != want.Revision || again.Code != want.Code || again.Message != want.Message {
 			t.Errorf("result of the retry = %+v, want a repeat of %+v", again, want)
 		}
 	}
@@ -474,11 +476,14 @@ func TestLastChangeTracksEachGroupOfTables(t *testing.T) {
 	}
 	run := r.must(&RequestRun{Task: "t"}).Revision
 	if v := r.f.View(); v.LastChange(InOccurrences) != run || v.LastChange(InTasks) == run {
-		t.Errorf("after a run at %d, LastChange is %d for runs and %d for tasks, want only runs changed", run, v.LastChange(InOccurrences), v.LastChange(InTasks))
+		t.Errorf("after a run at %d, LastChange is %d for runs and %d for tasks, want only runs changed",
+			run, v.LastChange(InOccurrences), v.LastChange(InTasks))
 	}
 	r.refused(CodeNotFound, &SetSetting{Key: "door.show_node", Value: "true", If: 1 << 40})
-	if v := r.f.View(); v.LastChange(InSettings) != unset || v.LastChange(Everything) != v.Revision() || v.LastChange(InAudit) != v.Revision() {
-		t.Errorf("after a rejection at %d, LastChange is %d for settings and %d for everything, want only the audit log changed", v.Revision(), v.LastChange(InSettings), v.LastChange(Everything))
+	if v := r.f.View(); v.LastChange(InSettings) != unset ||
+		v.LastChange(Everything) != v.Revision() || v.LastChange(InAudit) != v.Revision() {
+		t.Errorf("after a rejection at %d, LastChange is %d for settings and %d for everything, want only the audit log changed",
+			v.Revision(), v.LastChange(InSettings), v.LastChange(Everything))
 	}
 	// What happened before a snapshot is forgotten, so everything may have changed.
 	s, err := r.f.Snapshot()

@@ -74,7 +74,8 @@ type PutGrant struct {
 func (*PutGrant) kind() Kind { return KindPutGrant }
 func (c *PutGrant) auditSummary() (string, string) {
 	g := &c.Grant
-	return g.Name, clip(fmt.Sprintf("application %s, %s, to %s", cmp.Or(g.Application, DefaultApplication), g.what(), strings.Join(g.To, ",")), 256)
+	return g.Name, clip(fmt.Sprintf("application %s, %s, to %s",
+		cmp.Or(g.Application, DefaultApplication), g.what(), strings.Join(g.To, ",")), 256)
 }
 
 func (g *Grant) what() string {
@@ -120,7 +121,8 @@ func (g *Grant) check() *Error {
 		return err
 	}
 	line := func(s string) bool {
-		return s != "" && len(s) <= maxGrantBytes && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
+		return s != "" && len(s) <= maxGrantBytes && utf8.ValidString(s) &&
+			!strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
 	}
 	switch {
 	case (g.Document == "") == (g.Path == ""):
@@ -128,9 +130,11 @@ func (g *Grant) check() *Error {
 	case !line(g.Document + g.Path):
 		return refuse(CodeInvalid, "grant %s: a pattern is one line of 1 to %d bytes, such as Finance*", g.Name, maxGrantBytes)
 	case g.Path != "" && (g.Path[0] != '/' || strings.Contains(g.Path, "//") || strings.ContainsAny(g.Path, `;\`)):
-		return refuse(CodeInvalid, "grant %s: %q: a path begins with a slash, such as /reports/*, and has no //, ; or \\", g.Name, clip(g.Path, 64))
+		return refuse(CodeInvalid, "grant %s: %q: a path begins with a slash, such as /reports/*, and has no //, ; or \\",
+			g.Name, clip(g.Path, 64))
 	case encodedCharacter.MatchString(g.Document + g.Path): // the door rejects such names, so the grant would protect nothing
-		return refuse(CodeInvalid, "grant %s: %q: write names as they read, and not as browsers encode them: a space in place of %%20", g.Name, clip(g.Document+g.Path, 64))
+		return refuse(CodeInvalid, "grant %s: %q: write names as they read, and not as browsers encode them: a space in place of %%20",
+			g.Name, clip(g.Document+g.Path, 64))
 	case len(g.To) == 0 || len(g.To) > maxGranted:
 		return refuse(CodeInvalid, "grant %s: say to whom, by 1 to %d entries", g.Name, maxGranted)
 	}

@@ -68,16 +68,22 @@ func (r *recorder) keys() {
 // passes takes seats and usage passes that license tokens pay for.
 func (r *recorder) passes() {
 	r.ok(license(0, Term{Kind: CountTokens, Count: 1000}), &SetSetting{Key: "license.assign", Value: "named"}, take(101, "kim", ""))
-	r.ok(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(101)}}, &ReleaseSeat{Kind: SeatNamed, User: "kim"}, &SetSetting{Key: "license.assign", Value: "none"})
+	r.ok(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(101)}},
+		&ReleaseSeat{Kind: SeatNamed, User: "kim"}, &SetSetting{Key: "license.assign", Value: "none"})
 	r.ok(take(102, "lee", ""), take(103, "lee", ""), &LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(102)}, Unused: true})
 }
 
 // spellings merges seats whose user and document names now normalize to the same name.
 func (r *recorder) spellings() {
-	counts := []Term{{Kind: SeatNamed, Count: 9}, {Kind: SeatDocument, Count: 9}, {Kind: SeatSession, Count: 9}, {Kind: SeatUsage, Count: 9}}
-	r.ok(license(0, counts...), &SetSetting{Key: "license.assign", Value: "none"}, take(110, "Zoe", "Sales"), take(111, "zoe", "sales"), &LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(110)}})
-	r.ok(&SetSetting{Key: "license.assign", Value: "both"}, take(112, "Zoe", ""), take(113, "zoe", ""), &AssignSeat{Kind: SeatDocument, User: "zoe", Document: "Sales"}, &AssignSeat{Kind: SeatDocument, User: "zoe", Document: "sales"})
-	r.no(&MergeSeats{}, &MergeSeats{Users: make([]Pair, MaxSeatItems+1)}, &MergeSeats{Users: []Pair{{"a", ""}}}, &MergeSeats{Documents: []Pair{{"", "a"}}}, &MergeSeats{Users: []Pair{{"a", long}}}, &MergeSeats{Users: []Pair{{"a", "\x00"}}})
+	counts := []Term{
+		{Kind: SeatNamed, Count: 9}, {Kind: SeatDocument, Count: 9}, {Kind: SeatSession, Count: 9}, {Kind: SeatUsage, Count: 9},
+	}
+	r.ok(license(0, counts...), &SetSetting{Key: "license.assign", Value: "none"}, take(110, "Zoe", "Sales"),
+		take(111, "zoe", "sales"), &LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(110)}})
+	r.ok(&SetSetting{Key: "license.assign", Value: "both"}, take(112, "Zoe", ""), take(113, "zoe", ""),
+		&AssignSeat{Kind: SeatDocument, User: "zoe", Document: "Sales"}, &AssignSeat{Kind: SeatDocument, User: "zoe", Document: "sales"})
+	r.no(&MergeSeats{}, &MergeSeats{Users: make([]Pair, MaxSeatItems+1)}, &MergeSeats{Users: []Pair{{"a", ""}}},
+		&MergeSeats{Documents: []Pair{{"", "a"}}}, &MergeSeats{Users: []Pair{{"a", long}}}, &MergeSeats{Users: []Pair{{"a", "\x00"}}})
 	r.ok(&MergeSeats{Users: []Pair{{"Zoe", "zoe"}, {"none", "nobody"}}, Documents: []Pair{{"Sales", "sales"}}}, &ApplyLicense{})
 }
 
@@ -88,7 +94,10 @@ func (r *recorder) toLevel(level uint32) {
 	for _, n := range r.f.View().Nodes() {
 		if n.Class == peer.ClassServer {
 			r.actor = Actor{Kind: ActorNode, ID: string(n.ID), Via: n.ID}
-			r.ok(&ReportNode{ID: n.ID, Addr: n.Addr, Door: n.Door, Version: "v2", FeatureLevel: level, Boot: n.Boot + 1, Nonce: []byte("2"), Engines: n.Engines, PublicName: n.PublicName})
+			r.ok(&ReportNode{
+				ID: n.ID, Addr: n.Addr, Door: n.Door, Version: "v2", FeatureLevel: level,
+				Boot: n.Boot + 1, Nonce: []byte("2"), Engines: n.Engines, PublicName: n.PublicName,
+			})
 		}
 	}
 	r.actor = Actor{}

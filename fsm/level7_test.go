@@ -39,19 +39,25 @@ func (r *recorder) libraries() {
 	)
 	r.no(
 		&PutLibrary{Name: "documents", Copies: 1, Least: 1, If: Absent}, &PutLibrary{Name: "Documents", Copies: 1, Least: 1},
-		&PutLibrary{Name: "a", Copies: 0, Least: 1}, &PutLibrary{Name: "a", Copies: 17, Least: 1}, &PutLibrary{Name: "a", Copies: 1, Least: 2},
+		&PutLibrary{Name: "a", Copies: 0, Least: 1}, &PutLibrary{Name: "a", Copies: 17, Least: 1},
+		&PutLibrary{Name: "a", Copies: 1, Least: 2},
 		&PutLibrary{Name: "a", Copies: 1, Least: 1, Quota: -1}, &PutLibrary{Name: "a", Copies: 1, Least: 1, Nodes: []string{"Not a tag"}},
-		&PutLibrary{Name: "a", Copies: 1, Least: 1, Ignore: []string{""}}, &RemoveLibrary{Name: "none"}, &RemoveLibrary{Name: "static", If: 1},
+		&PutLibrary{Name: "a", Copies: 1, Least: 1, Ignore: []string{""}},
+		&RemoveLibrary{Name: "none"}, &RemoveLibrary{Name: "static", If: 1},
 	)
 	l := r.f.View().Library("documents").ID()
 	r.ok(
 		&ReportCarrier{Node: nodeID(1), Library: l, Disk: diskID('1'), Folder: "/srv/usher/documents"},
 		&ReportCarrier{Node: nodeID(2), Library: l, Disk: diskID('2'), Folder: "/srv/usher/documents"},
-		&ReportCarrier{Node: nodeID(2), Library: l, Disk: diskID('2'), Folder: "/srv/usher/documents", Complete: 7, Missing: 1, Problem: "full"},
+		&ReportCarrier{
+			Node: nodeID(2), Library: l, Disk: diskID('2'), Folder: "/srv/usher/documents", Complete: 7, Missing: 1, Problem: "full",
+		},
 	)
 	r.no(
-		&ReportCarrier{Node: nodeID(1), Library: l, Disk: diskID('2'), Folder: "/a"}, &ReportCarrier{Node: nodeID(99), Library: l, Disk: diskID('3'), Folder: "/a"},
-		&ReportCarrier{Node: nodeID(1), Library: 1, Disk: diskID('3'), Folder: "/a"}, &ReportCarrier{Node: nodeID(1), Library: l, Disk: []byte("3"), Folder: "/a"},
+		&ReportCarrier{Node: nodeID(1), Library: l, Disk: diskID('2'), Folder: "/a"},
+		&ReportCarrier{Node: nodeID(99), Library: l, Disk: diskID('3'), Folder: "/a"},
+		&ReportCarrier{Node: nodeID(1), Library: 1, Disk: diskID('3'), Folder: "/a"},
+		&ReportCarrier{Node: nodeID(1), Library: l, Disk: []byte("3"), Folder: "/a"},
 	)
 }
 
@@ -86,7 +92,10 @@ func (r *recorder) publications() {
 		r.no(r.publication(3, bad...))
 		r.ok(&UnstageFiles{Node: nodeID(1), Publication: PublicationID{3}})
 	}
-	for _, path := range []string{"", "/a", "a/", "a//b", "../a", ".usher/x", ".USHER/x", "a:b", "nul", "a/COM1.txt", "a.", "a ", "a\x01", "\xff", strings.Repeat("a/", 65) + "a", strings.Repeat("a", 256), strings.Repeat("a/", 600)} {
+	for _, path := range []string{
+		"", "/a", "a/", "a//b", "../a", ".usher/x", ".USHER/x", "a:b", "nul", "a/COM1.txt", "a.", "a ",
+		"a\x01", "\xff", strings.Repeat("a/", 65) + "a", strings.Repeat("a", 256), strings.Repeat("a/", 600),
+	} {
 		r.no(&StageFiles{Node: nodeID(1), Publication: PublicationID{4}, Library: l, Changes: []FileChange{put(path, 1)}})
 	}
 	good := r.publication(5, put("d.csv", 5))
@@ -94,9 +103,11 @@ func (r *recorder) publications() {
 		&StageFiles{Node: nodeID(2), Publication: PublicationID{5}, Library: l, Changes: []FileChange{put("e", 1)}},
 		&StageFiles{Node: nodeID(1), Publication: PublicationID{5}, Library: l, Part: 2, Changes: []FileChange{put("e", 1)}},
 		&StageFiles{Node: nodeID(3), Publication: PublicationID{6}, Library: l, Changes: []FileChange{put("e", 1)}},
-		&StageFiles{Node: nodeID(1), Publication: PublicationID{6}, Library: l}, &UnstageFiles{Node: nodeID(2), Publication: PublicationID{5}},
+		&StageFiles{Node: nodeID(1), Publication: PublicationID{6}, Library: l},
+		&UnstageFiles{Node: nodeID(2), Publication: PublicationID{5}},
 		&StageFiles{Node: nodeID(1), Publication: PublicationID{6}, Library: l, Changes: []FileChange{{Path: "e"}}},
-		with2(good, func(c *PublishFiles) { c.Disks = nil }), with2(good, func(c *PublishFiles) { c.Disks = []uint64{c.Disks[0], c.Disks[0]} }),
+		with2(good, func(c *PublishFiles) { c.Disks = nil }),
+		with2(good, func(c *PublishFiles) { c.Disks = []uint64{c.Disks[0], c.Disks[0]} }),
 		with2(good, func(c *PublishFiles) { c.Disks = []uint64{1} }), with2(good, func(c *PublishFiles) { c.Files = 2 }),
 		with2(good, func(c *PublishFiles) { c.Library = "static" }), with2(good, func(c *PublishFiles) { c.Library = "none" }),
 		&PublishFound{Node: nodeID(1), Library: l, Publication: good.Publication},
@@ -163,8 +174,10 @@ func (r *recorder) writingTasks() {
 	everywhere := writes("documents/a")
 	everywhere.Task.Spread = SpreadAtOnce
 	r.no(
-		writes("documents"), writes("documents/"), writes("/a"), writes("Documents/a"), writes("documents//a"), writes("documents/a\n"), writes("documents/\xff"), writes("none/a"),
-		writes(slices.Repeat([]string{"documents/a"}, maxWrites+1)...), everywhere, &PutWritingTask{Task: Task{Name: "x"}, Writes: []string{"documents/a"}},
+		writes("documents"), writes("documents/"), writes("/a"), writes("Documents/a"),
+		writes("documents//a"), writes("documents/a\n"), writes("documents/\xff"), writes("none/a"),
+		writes(slices.Repeat([]string{"documents/a"}, maxWrites+1)...), everywhere,
+		&PutWritingTask{Task: Task{Name: "x"}, Writes: []string{"documents/a"}},
 	)
 	r.ok(writes("documents/sales*", "documents/qvd/*"), &PutTask{Task: with(task, func(t *Task) {
 		t.Name, t.Every, t.Triggers = "report", 0, []Trigger{{Kind: TriggerAfter, Tasks: []string{"sales"}}}
@@ -179,8 +192,10 @@ func (r *recorder) writingTasks() {
 		return &out
 	}
 	r.no(
-		files(func(c *PublishRun) { c.Fence++ }), files(func(c *PublishRun) { c.Node = nodeID(2) }), files(func(c *PublishRun) { c.Task = "none" }),
-		files(func(c *PublishRun) { c.Files = nil }), files(func(c *PublishRun) { c.Files[0].Library = 1 }), files(func(c *PublishRun) { c.Files = append(c.Files, c.Files[0]) }),
+		files(func(c *PublishRun) { c.Fence++ }), files(func(c *PublishRun) { c.Node = nodeID(2) }),
+		files(func(c *PublishRun) { c.Task = "none" }),
+		files(func(c *PublishRun) { c.Files = nil }), files(func(c *PublishRun) { c.Files[0].Library = 1 }),
+		files(func(c *PublishRun) { c.Files = append(c.Files, c.Files[0]) }),
 		files(func(c *PublishRun) { c.Files[0].Disks = nil }), files(func(c *PublishRun) { c.Files[0].Publication.Files++ }),
 		files(func(c *PublishRun) { c.Files = make([]RunFiles, maxRunLibraries+1) }),
 	)
@@ -192,7 +207,8 @@ func (r *recorder) writingTasks() {
 	late.Files = []RunFiles{{Library: l, Publication: r.publication(51, put("sales.qvw", 8)).Publication}}
 	r.ok(&PutTask{Task: with(task, func(t *Task) { t.Spread = SpreadInTurn })})
 	r.no(&late)
-	r.ok(&PutTask{Task: task}, &FinishOccurrence{OccurrenceID: late.OccurrenceID, Fence: late.Fence, Node: late.Node, Error: "e", Permanent: true})
+	r.ok(&PutTask{Task: task},
+		&FinishOccurrence{OccurrenceID: late.OccurrenceID, Fence: late.Fence, Node: late.Node, Error: "e", Permanent: true})
 	r.no(&late)
 	r.ok(&RemoveTask{Name: "report"}, &RemoveTask{Name: "sales"})
 }

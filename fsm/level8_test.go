@@ -14,7 +14,8 @@ func TestLevel8MatchesItsGoldenLog(t *testing.T) {
 	r.try(&SetSetting{Key: "engine.health_probe", Value: "tcp"})
 	r.toLevel(8)
 	r.ok(&SetSetting{Key: "engine.health_probe", Value: "tcp"}, &UnsetSetting{Key: "engine.health_probe"})
-	r.ok(&SetSetting{Key: "engine.identity", Value: "SHINY"}, &SetSetting{Key: "engine.identity_name", Value: `{domain}\{name}`}, &SetSetting{Key: "engine.identity_domains", Value: "corp.example=CORP, b=B"})
+	r.ok(&SetSetting{Key: "engine.identity", Value: "SHINY"}, &SetSetting{Key: "engine.identity_name", Value: `{domain}\{name}`},
+		&SetSetting{Key: "engine.identity_domains", Value: "corp.example=CORP, b=B"})
 	r.no(&SetSetting{Key: "engine.identity", Value: "sso"}, &SetSetting{Key: "engine.identity_certificate", Value: "0"})
 	r.applications()
 	r.snapshot("end.snapshot.gz")
@@ -40,15 +41,19 @@ func (r *recorder) applications() {
 	r.no(
 		&PutApplication{Application: grafana, If: Absent}, &PutApplication{},
 		put(func(a *Application) { a.Name = DefaultApplication }), put(func(a *Application) { a.Name = "Grafana" }),
-		put(func(a *Application) { a.Hosts = nil }), put(func(a *Application) { a.Engines = nil }), put(func(a *Application) { a.Engines = []string{"A"} }),
+		put(func(a *Application) { a.Hosts = nil }), put(func(a *Application) { a.Engines = nil }),
+		put(func(a *Application) { a.Engines = []string{"A"} }),
 		put(func(a *Application) { a.Hosts = []string{"grafana.example:80"} }), put(func(a *Application) { a.Hosts = []string{"a..b"} }),
 		put(func(a *Application) { a.Hosts = []string{"*"} }), put(func(a *Application) { a.Hosts = []string{"b\u00fccher.example"} }),
 		put(func(a *Application) { a.Hosts = []string{"shiny.EXAMPLE"} }), put(func(a *Application) { a.Engines = []string{"shiny-?"} }),
 		put(func(a *Application) { a.Maintenance = "\xff" }), put(func(a *Application) { a.Request = []Pair{{"a b", "c"}} }),
-		put(func(a *Application) { a.Answer = []Pair{{"a", "b\r\nc: d"}} }), put(func(a *Application) { a.Answer = []Pair{{"a", "b"}, {"A", "c"}} }),
-		put(func(a *Application) { a.Settings = []Pair{{"log.level", "debug"}} }), put(func(a *Application) { a.Settings = []Pair{{"session.scope", "none"}} }),
+		put(func(a *Application) { a.Answer = []Pair{{"a", "b\r\nc: d"}} }),
+		put(func(a *Application) { a.Answer = []Pair{{"a", "b"}, {"A", "c"}} }),
+		put(func(a *Application) { a.Settings = []Pair{{"log.level", "debug"}} }),
+		put(func(a *Application) { a.Settings = []Pair{{"session.scope", "none"}} }),
 		put(func(a *Application) { a.Settings = []Pair{{"session.scope", "browser"}, {"session.scope", "browser"}} }),
-		put(func(a *Application) { a.Settings = []Pair{{"no.such", "1"}} }), &RemoveApplication{Name: "none"}, &RemoveApplication{Name: "shiny", If: 1},
+		put(func(a *Application) { a.Settings = []Pair{{"no.such", "1"}} }),
+		&RemoveApplication{Name: "none"}, &RemoveApplication{Name: "shiny", If: 1},
 	)
 	r.ok(&RemoveApplication{Name: "shiny"})
 }

@@ -30,7 +30,10 @@ func TestLevel9MatchesItsGoldenLog(t *testing.T) {
 }
 
 func (r *recorder) signIns() {
-	corp := Provider{Name: "corp", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"group:b", "group:a", "group:b"}}
+	corp := Provider{
+		Name: "corp", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub",
+		Allow: []string{"group:b", "group:a", "group:b"},
+	}
 	put := func(change func(*Provider)) *PutProvider { return &PutProvider{Provider: with(corp, change)} }
 	key := r.f.View().DataKeys()[0].ID
 	r.ok(
@@ -44,11 +47,15 @@ func (r *recorder) signIns() {
 		&PutProvider{Provider: corp, If: Absent}, &PutProvider{}, &PutProvider{Provider: corp, KeyID: 99, Sealed: []byte("sealed")},
 		&PutProvider{Provider: corp, KeyID: key, Sealed: make([]byte, MaxSecretBytes+65)},
 		put(func(p *Provider) { p.Issuer = "" }), put(func(p *Provider) { p.Issuer = "a\nb" }), put(func(p *Provider) { p.ClientID = "" }),
-		put(func(p *Provider) { p.NameClaim = "" }), put(func(p *Provider) { p.GroupsClaim = "\xff" }), put(func(p *Provider) { p.Allow = nil }),
+		put(func(p *Provider) { p.NameClaim = "" }),
+		put(func(p *Provider) { p.GroupsClaim = "\xff" }), put(func(p *Provider) { p.Allow = nil }),
 		put(func(p *Provider) { p.Allow = []string{""} }), put(func(p *Provider) { p.Scopes = []string{"a b"} }),
 		&RemoveProvider{Name: "none"}, &RemoveProvider{Name: "corp"}, &RemoveProvider{Name: "other", If: 1},
 	)
-	directory := Provider{Name: "directory", Kind: ProviderLDAP, Allow: []string{"everybody"}, Directory: Directory{URLs: []string{"ldaps://a", "ldaps://b"}, BindName: "n", CA: "c"}}
+	directory := Provider{
+		Name: "directory", Kind: ProviderLDAP, Allow: []string{"everybody"},
+		Directory: Directory{URLs: []string{"ldaps://a", "ldaps://b"}, BindName: "n", CA: "c"},
+	}
 	of := func(change func(*Provider)) *PutProvider { return &PutProvider{Provider: with(directory, change)} }
 	r.ok(
 		&PutProvider{Provider: directory, KeyID: key, Sealed: []byte("sealed")},
@@ -59,32 +66,45 @@ func (r *recorder) signIns() {
 		&PutProvider{Provider: directory, NoKeytab: true}, &PutProvider{Provider: directory, KeytabKeyID: key, Keytab: []byte("keytab")},
 	)
 	r.no(
-		&PutProvider{Provider: directory, KeytabKeyID: 99, Keytab: []byte("keytab")}, &PutProvider{Provider: directory, KeytabKeyID: key, Keytab: make([]byte, MaxSecretBytes+65)},
+		&PutProvider{Provider: directory, KeytabKeyID: 99, Keytab: []byte("keytab")},
+		&PutProvider{Provider: directory, KeytabKeyID: key, Keytab: make([]byte, MaxSecretBytes+65)},
 		&PutProvider{Provider: corp, KeytabKeyID: key, Keytab: []byte("keytab")},
-		of(func(p *Provider) { p.Kind = "other" }), of(func(p *Provider) { p.Directory.URLs = nil }), of(func(p *Provider) { p.Directory.URLs = []string{"a\nb"} }),
-		of(func(p *Provider) { p.Directory.Filter = strings.Repeat("a", maxIssuerBytes+1) }), of(func(p *Provider) { p.Directory.CA = strings.Repeat("a", maxCABytes+1) }),
-		of(func(p *Provider) { p.Issuer = "https://corp.example" }), of(func(p *Provider) { p.Allow = nil }), put(func(p *Provider) { p.Directory.Base = "dc=a" }),
+		of(func(p *Provider) { p.Kind = "other" }), of(func(p *Provider) { p.Directory.URLs = nil }),
+		of(func(p *Provider) { p.Directory.URLs = []string{"a\nb"} }),
+		of(func(p *Provider) { p.Directory.Filter = strings.Repeat("a", maxIssuerBytes+1) }),
+		of(func(p *Provider) { p.Directory.CA = strings.Repeat("a", maxCABytes+1) }),
+		of(func(p *Provider) { p.Issuer = "https://corp.example" }),
+		of(func(p *Provider) { p.Allow = nil }), put(func(p *Provider) { p.Directory.Base = "dc=a" }),
 	)
-	adfs := Provider{Name: "adfs", Kind: ProviderSAML, Allow: []string{"everybody"}, Metadata: Metadata{URL: "https://adfs.example/metadata"}}
+	adfs := Provider{
+		Name: "adfs", Kind: ProviderSAML, Allow: []string{"everybody"}, Metadata: Metadata{URL: "https://adfs.example/metadata"},
+	}
 	by := func(change func(*Provider)) *PutProvider { return &PutProvider{Provider: with(adfs, change)} }
 	r.ok(
 		&PutProvider{Provider: adfs, KeyID: key, Sealed: []byte("sealed")}, by(func(p *Provider) { p.GroupsClaim = "groups" }),
 		// existing sign-ins stay valid
-		by(func(p *Provider) { p.Issuer, p.Metadata = "https://adfs.example", Metadata{Text: "<a/>"} }), by(func(p *Provider) { p.Issuer, p.Metadata = "https://adfs.example", Metadata{Text: "<b/>"} }),
+		by(func(p *Provider) { p.Issuer, p.Metadata = "https://adfs.example", Metadata{Text: "<a/>"} }),
+		by(func(p *Provider) { p.Issuer, p.Metadata = "https://adfs.example", Metadata{Text: "<b/>"} }),
 	)
 	r.no(
-		by(func(p *Provider) { p.Metadata = Metadata{} }), by(func(p *Provider) { p.Metadata.Text = "<a/>" }), by(func(p *Provider) { p.Metadata = Metadata{Text: strings.Repeat("a", maxMetadata+1)} }),
-		by(func(p *Provider) { p.Issuer = "a\nb" }), by(func(p *Provider) { p.Scopes = []string{"email"} }), by(func(p *Provider) { p.Directory.Base = "dc=a" }), put(func(p *Provider) { p.Metadata.URL = "https://a" }),
+		by(func(p *Provider) { p.Metadata = Metadata{} }), by(func(p *Provider) { p.Metadata.Text = "<a/>" }),
+		by(func(p *Provider) { p.Metadata = Metadata{Text: strings.Repeat("a", maxMetadata+1)} }),
+		by(func(p *Provider) { p.Issuer = "a\nb" }), by(func(p *Provider) { p.Scopes = []string{"email"} }),
+		by(func(p *Provider) { p.Directory.Base = "dc=a" }), put(func(p *Provider) { p.Metadata.URL = "https://a" }),
 	)
 	r.ok(&RemoveProvider{Name: "adfs"})
-	r.ok(&RemoveProvider{Name: "directory"}, &PutProvider{Provider: Provider{Name: "own", Kind: ProviderLocal, Allow: []string{"everybody"}}}, &RemoveProvider{Name: "own"})
+	r.ok(&RemoveProvider{Name: "directory"},
+		&PutProvider{Provider: Provider{Name: "own", Kind: ProviderLocal, Allow: []string{"everybody"}}}, &RemoveProvider{Name: "own"})
 	r.no(&PutProvider{Provider: Provider{Name: "own", Kind: ProviderLocal, Issuer: "https://corp.example", Allow: []string{"everybody"}}})
 	night := User{Name: "night", Groups: []string{"b", "a", "b"}, Hash: "$argon2id$v=19$m=1,t=1,p=1$a$b"}
 	own := func(change func(*User)) *PutUser { return &PutUser{User: with(night, change)} }
-	r.ok(&PutUser{User: night, If: Absent}, own(func(u *User) { u.Hash = "" }), own(func(u *User) { u.Groups, u.Hash = nil, "" }), &PutUser{User: night})
+	r.ok(&PutUser{User: night, If: Absent}, own(func(u *User) { u.Hash = "" }),
+		own(func(u *User) { u.Groups, u.Hash = nil, "" }), &PutUser{User: night})
 	r.no(
-		&PutUser{User: night, If: Absent}, own(func(u *User) { u.Name = "" }), own(func(u *User) { u.Name = " a" }), own(func(u *User) { u.Name, u.Hash = "new", "" }),
-		own(func(u *User) { u.Hash = "secret" }), own(func(u *User) { u.Groups = []string{""} }), &RemoveUser{Name: "none"}, &RemoveUser{Name: "night", If: 1},
+		&PutUser{User: night, If: Absent}, own(func(u *User) { u.Name = "" }),
+		own(func(u *User) { u.Name = " a" }), own(func(u *User) { u.Name, u.Hash = "new", "" }),
+		own(func(u *User) { u.Hash = "secret" }), own(func(u *User) { u.Groups = []string{""} }),
+		&RemoveUser{Name: "none"}, &RemoveUser{Name: "night", If: 1},
 	)
 	r.ok(&RemoveUser{Name: "night"})
 	for n := range uint64(maxSignOuts + 2) {
@@ -94,25 +114,32 @@ func (r *recorder) signIns() {
 	r.ok(&LogOut{Of: 7}, &LogOut{Of: 7}, &LogOut{Of: 1 << 63})
 	r.no(&LogOut{}, &EndPass{User: "ada"}, &EndPass{Pass: 1}, &SignOutUser{}, &SignOutUser{User: strings.Repeat("a", maxUserBytes+1)})
 	r.ok(
-		&RemoveProvider{Name: "other"}, &UnsetSetting{Key: "user.source"}, &UnsetSetting{Key: "sign_in.provider"}, &RemoveProvider{Name: "corp"},
+		&RemoveProvider{Name: "other"}, &UnsetSetting{Key: "user.source"},
+		&UnsetSetting{Key: "sign_in.provider"}, &RemoveProvider{Name: "corp"},
 	)
 }
 
 func (r *recorder) userTokens() {
-	token := UserToken{Hash: make([]byte, 32), User: "night", Groups: []string{"b", "a", "b"}, Application: DefaultApplication, Expires: StampOf(r.now.Add(24 * time.Hour))}
+	token := UserToken{
+		Hash: make([]byte, 32), User: "night", Groups: []string{"b", "a", "b"},
+		Application: DefaultApplication, Expires: StampOf(r.now.Add(24 * time.Hour)),
+	}
 	create := func(id string, change func(*UserToken)) *CreateUserToken {
 		k := with(token, change)
 		k.ID = id
 		return &CreateUserToken{Token: k}
 	}
 	r.ok(
-		&PutApplication{Application: Application{Name: "api", Hosts: []string{"api.example"}, Engines: []string{"api"}}}, &PutUser{User: User{Name: "night", Hash: "$argon2id$"}},
+		&PutApplication{Application: Application{Name: "api", Hosts: []string{"api.example"}, Engines: []string{"api"}}},
+		&PutUser{User: User{Name: "night", Hash: "$argon2id$"}},
 		create("aaaa", func(*UserToken) {}), create("bbbb", func(k *UserToken) { k.User, k.Application = "ada", "api" }),
 		create("cccc", func(k *UserToken) { k.User, k.Note = "ada", "exports" }), create("dddd", func(k *UserToken) { k.User = "ada" }),
 	)
 	r.no(
-		create("aaaa", func(*UserToken) {}), create("e", func(*UserToken) {}), create("eeee", func(k *UserToken) { k.User = "" }), create("eeee", func(k *UserToken) { k.Note = "a\nb" }),
-		create("eeee", func(k *UserToken) { k.Expires = 0 }), create("eeee", func(k *UserToken) { k.Expires = k.Expires.Add(LongestUserToken) }),
+		create("aaaa", func(*UserToken) {}), create("e", func(*UserToken) {}),
+		create("eeee", func(k *UserToken) { k.User = "" }), create("eeee", func(k *UserToken) { k.Note = "a\nb" }),
+		create("eeee", func(k *UserToken) { k.Expires = 0 }),
+		create("eeee", func(k *UserToken) { k.Expires = k.Expires.Add(LongestUserToken) }),
 		create("eeee", func(k *UserToken) { k.Application = "none" }), &RevokeUserToken{ID: "none"},
 	)
 	r.ok(&RemoveUser{Name: "night"}, &RemoveApplication{Name: "api"}, &RevokeUserToken{ID: "cccc"}, &RevokeUserToken{ID: "cccc"})
@@ -137,8 +164,10 @@ func (r *recorder) grants() {
 		put("finance", "", "Finance*", "", "group:finance"),
 	)
 	r.no(
-		put("Finance", "", "a", "", "anyone"), put("a", "", "", "", "anyone"), put("a", "", "a", "/a", "anyone"), put("a", "", "a\n", "", "anyone"),
-		put("a", "", "", "a", "anyone"), put("a", "", "", "/a//b", "anyone"), put("a", "", "", "/a%20b", "anyone"), put("a", "", "a", ""), put("a", "", "a", "", "finance"), put("a", "", "a", "", "user: "),
+		put("Finance", "", "a", "", "anyone"), put("a", "", "", "", "anyone"),
+		put("a", "", "a", "/a", "anyone"), put("a", "", "a\n", "", "anyone"),
+		put("a", "", "", "a", "anyone"), put("a", "", "", "/a//b", "anyone"), put("a", "", "", "/a%20b", "anyone"),
+		put("a", "", "a", ""), put("a", "", "a", "", "finance"), put("a", "", "a", "", "user: "),
 		put("a", "none", "a", "", "anyone"), &PutGrant{Grant: Grant{Name: "all", Document: "*", To: []string{"anyone"}}, If: Absent},
 		&RemoveGrant{Name: "none"}, &RemoveGrant{Name: "all", If: 1},
 	)
@@ -148,12 +177,16 @@ func (r *recorder) grants() {
 func (r *recorder) silences() {
 	in := func(d time.Duration) Stamp { return StampOf(r.now.Add(d)) }
 	r.ok(
-		&SilenceWarning{Warning: "node_failed/n1"}, &SilenceWarning{Warning: "node_failed/n1", Until: in(24 * time.Hour), Reason: "it moves"},
-		&SilenceWarning{Warning: "license", Reason: "ordered"}, &SilenceWarning{Warning: "license", End: true}, &TestAlarm{Until: in(10 * time.Minute)}, &TestAlarm{},
+		&SilenceWarning{Warning: "node_failed/n1"},
+		&SilenceWarning{Warning: "node_failed/n1", Until: in(24 * time.Hour), Reason: "it moves"},
+		&SilenceWarning{Warning: "license", Reason: "ordered"},
+		&SilenceWarning{Warning: "license", End: true}, &TestAlarm{Until: in(10 * time.Minute)}, &TestAlarm{},
 	)
 	r.no(
-		&SilenceWarning{}, &SilenceWarning{Warning: "\xff"}, &SilenceWarning{Warning: "a", Until: in(-time.Hour)}, &SilenceWarning{Warning: "a", Until: in(MaxSilence + time.Hour)},
-		&SilenceWarning{Warning: "a", Reason: strings.Repeat("a", maxSilenceBytes+1)}, &SilenceWarning{Warning: "a", End: true}, &SilenceWarning{Warning: "node_failed/n1", End: true, If: 1},
+		&SilenceWarning{}, &SilenceWarning{Warning: "\xff"}, &SilenceWarning{Warning: "a", Until: in(-time.Hour)},
+		&SilenceWarning{Warning: "a", Until: in(MaxSilence + time.Hour)},
+		&SilenceWarning{Warning: "a", Reason: strings.Repeat("a", maxSilenceBytes+1)},
+		&SilenceWarning{Warning: "a", End: true}, &SilenceWarning{Warning: "node_failed/n1", End: true, If: 1},
 		&TestAlarm{Until: in(-time.Hour)}, &TestAlarm{Until: in(MaxAlarmTest + time.Hour)},
 	)
 }
@@ -164,26 +197,31 @@ func (r *recorder) engines() {
 	n := nodes[len(nodes)-1]
 	id := peer.MakeEngineID(n.ID, n.Engines[0])
 	r.ok(
-		&SetEngine{ID: id, State: peer.StateDraining, Reason: "upgrade"}, &SetEngine{ID: id, Weight: 50}, &SetEngine{ID: id, State: peer.StateActive},
+		&SetEngine{ID: id, State: peer.StateDraining, Reason: "upgrade"},
+		&SetEngine{ID: id, Weight: 50}, &SetEngine{ID: id, State: peer.StateActive},
 		&SetEngine{ID: id, Weight: peer.DefaultWeight}, &SetEngine{ID: id, Weight: peer.DefaultWeight}, // default values have no row
 		&SetEngine{ID: id, State: peer.StateDraining, Weight: 1000}, &ReadLog{Node: n.ID},
 	)
 	r.no(
-		&SetEngine{ID: id}, &SetEngine{ID: id, Weight: 1001}, &SetEngine{ID: id, Weight: -1}, &SetEngine{ID: id, State: peer.StateStandby}, &SetEngine{ID: id, Weight: 1, If: 1},
+		&SetEngine{ID: id}, &SetEngine{ID: id, Weight: 1001}, &SetEngine{ID: id, Weight: -1},
+		&SetEngine{ID: id, State: peer.StateStandby}, &SetEngine{ID: id, Weight: 1, If: 1},
 		&SetEngine{ID: id, State: peer.StateActive, Reason: strings.Repeat("a", 4*MaxNameBytes+1)},
 		&SetEngine{ID: peer.MakeEngineID(n.ID, "none"), Weight: 1}, &SetEngine{ID: "none/a", Weight: 1}, &ReadLog{Node: "none"},
 	)
 	r.ok(&MoveSession{"0123456789abcdef", "ada", "n1/a", "n2/b"}, &MoveSession{Session: "0123456789abcdef", From: "n1/a", To: "n1/b"})
-	r.no(&MoveSession{From: "n1/a", To: "n1/b"}, &MoveSession{Session: "a", From: "n1/a", To: "n1"}, &MoveSession{Session: "a", From: "", To: "n1/a"})
+	r.no(&MoveSession{From: "n1/a", To: "n1/b"}, &MoveSession{Session: "a", From: "n1/a", To: "n1"},
+		&MoveSession{Session: "a", From: "", To: "n1/a"})
 	task := Task{Name: "here", Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}
 	call := with(task, func(k *Task) { k.Name, k.Document, k.Action, k.Program = "program", "", ActionExec, "p" })
 	all := with(task, func(k *Task) { k.Name, k.Spread = "all", SpreadAtOnce })
 	r.ok(&PutTask{Task: task}, &PutTask{Task: call}, &PutTask{Task: all})
 	r.ok(
-		&RequestRunAt{Task: "here", Only: Place{n.ID, n.Engines[0]}, Values: []Pair{{"a", "b"}}}, &RequestRunAt{Task: "program", Only: Place{Node: n.ID}},
+		&RequestRunAt{Task: "here", Only: Place{n.ID, n.Engines[0]}, Values: []Pair{{"a", "b"}}},
+		&RequestRunAt{Task: "program", Only: Place{Node: n.ID}},
 	)
 	r.no(
-		&RequestRunAt{Task: "none", Only: Place{n.ID, "a"}}, &RequestRunAt{Task: "here", Only: Place{"none", "a"}}, &RequestRunAt{Task: "here", Only: Place{Node: n.ID}},
+		&RequestRunAt{Task: "none", Only: Place{n.ID, "a"}}, &RequestRunAt{Task: "here", Only: Place{"none", "a"}},
+		&RequestRunAt{Task: "here", Only: Place{Node: n.ID}},
 		&RequestRunAt{Task: "program", Only: Place{n.ID, "a"}}, &RequestRunAt{Task: "all", Only: Place{n.ID, "a"}},
 	)
 	r.ok(&RemoveTask{Name: "here"}, &RemoveTask{Name: "program"}, &RemoveTask{Name: "all"})
@@ -193,12 +231,17 @@ func (r *recorder) engines() {
 func (r *recorder) seatGroups() {
 	taken := r.f.View().SeatCount(StampOf(r.now)).Named
 	r.ok(
-		&ApplyLicense{Text: "two seats", Terms: []Term{{Kind: SeatNamed, Count: taken + 2}}, KeyID: r.f.View().DataKeys()[0].ID, Sealed: []byte("s")},
-		&PutSeatGroup{Group: "finance", Seats: true}, &PutSeatGroup{Group: "finance", Seats: true}, &PutSeatGroup{Group: "cn=board,dc=corp", Seats: true},
+		&ApplyLicense{
+			Text: "two seats", Terms: []Term{{Kind: SeatNamed, Count: taken + 2}}, KeyID: r.f.View().DataKeys()[0].ID, Sealed: []byte("s"),
+		},
+		&PutSeatGroup{Group: "finance", Seats: true}, &PutSeatGroup{Group: "finance", Seats: true},
+		&PutSeatGroup{Group: "cn=board,dc=corp", Seats: true},
 		&SeatMember{User: "rhea", Group: "finance"}, &SeatMember{User: "rhea", Group: "cn=board,dc=corp"}, &SeatMember{User: "rhea"},
-		&SeatMember{User: "rhea", Group: "finance"}, &SeatMember{User: "sven", Group: "finance"}, &AssignSeat{Kind: SeatNamed, User: "sven"},
+		&SeatMember{User: "rhea", Group: "finance"}, &SeatMember{User: "sven", Group: "finance"},
+		&AssignSeat{Kind: SeatNamed, User: "sven"},
 	)
-	r.no(&PutSeatGroup{}, &PutSeatGroup{Group: "a\nb", Seats: true}, &PutSeatGroup{Group: "none"}, &SeatMember{}, &SeatMember{User: "tom", Group: "finance"})
+	r.no(&PutSeatGroup{}, &PutSeatGroup{Group: "a\nb", Seats: true}, &PutSeatGroup{Group: "none"},
+		&SeatMember{}, &SeatMember{User: "tom", Group: "finance"})
 	r.ok(&PutSeatGroup{Group: "finance"}, &SeatMember{User: "sven"})
 }
 
@@ -209,13 +252,18 @@ func (r *recorder) catalogue() {
 	r.ok(
 		put(CatalogueEntry{Document: "sales", Title: "Sales", Text: "what was sold", Category: "Finance", Picture: png}),
 		&PutCatalogueEntry{Entry: CatalogueEntry{Document: "sales", Title: "Sales today", Hidden: true}, KeepPicture: true},
-		&PutCatalogueEntry{Entry: CatalogueEntry{Document: "people"}, KeepPicture: true, If: Absent}, put(CatalogueEntry{Document: "wiki:start", Picture: []byte("GIF89a")}),
-		&SetSetting{Key: "portal.enabled", Value: "true"}, &SetSetting{Key: "portal.libraries", Value: "documents/*.csv"}, &UnsetSetting{Key: "portal.enabled"},
+		&PutCatalogueEntry{Entry: CatalogueEntry{Document: "people"}, KeepPicture: true, If: Absent},
+		put(CatalogueEntry{Document: "wiki:start", Picture: []byte("GIF89a")}),
+		&SetSetting{Key: "portal.enabled", Value: "true"},
+		&SetSetting{Key: "portal.libraries", Value: "documents/*.csv"}, &UnsetSetting{Key: "portal.enabled"},
 	)
 	r.no(
-		put(CatalogueEntry{}), put(CatalogueEntry{Document: "a\nb"}), put(CatalogueEntry{Document: "a", Title: strings.Repeat("a", maxTitleBytes+1)}), put(CatalogueEntry{Document: "a", Text: "\xff"}),
-		put(CatalogueEntry{Document: "a", Category: "\u0085"}), put(CatalogueEntry{Document: "a", Picture: []byte("<svg>")}), put(CatalogueEntry{Document: "a", Picture: append(png, make([]byte, MaxPictureBytes)...)}),
-		&PutCatalogueEntry{Entry: CatalogueEntry{Document: "sales"}, If: Absent}, &RemoveCatalogueEntry{Document: "none"}, &RemoveCatalogueEntry{Document: "sales", If: 1},
+		put(CatalogueEntry{}), put(CatalogueEntry{Document: "a\nb"}),
+		put(CatalogueEntry{Document: "a", Title: strings.Repeat("a", maxTitleBytes+1)}), put(CatalogueEntry{Document: "a", Text: "\xff"}),
+		put(CatalogueEntry{Document: "a", Category: "\u0085"}), put(CatalogueEntry{Document: "a", Picture: []byte("<svg>")}),
+		put(CatalogueEntry{Document: "a", Picture: append(png, make([]byte, MaxPictureBytes)...)}),
+		&PutCatalogueEntry{Entry: CatalogueEntry{Document: "sales"}, If: Absent},
+		&RemoveCatalogueEntry{Document: "none"}, &RemoveCatalogueEntry{Document: "sales", If: 1},
 	)
 	r.ok(&RemoveCatalogueEntry{Document: "people"})
 }

@@ -384,7 +384,8 @@ func (c *PutLibrary) check() *Error {
 		}
 	}
 	for _, p := range c.Ignore {
-		if p == "" || len(p) > 2*MaxNameBytes || !utf8.ValidString(p) || strings.ContainsFunc(p, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+		if p == "" || len(p) > 2*MaxNameBytes || !utf8.ValidString(p) ||
+			strings.ContainsFunc(p, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 			return refuse(CodeInvalid, "%q is no pattern of paths: use 1 to %d printable bytes with * and ?", clip(p, 64), 2*MaxNameBytes)
 		}
 	}
@@ -395,7 +396,8 @@ func (c *PutLibrary) apply(t *tx) *Error { return c.put(t, nil) }
 
 func (c *PutLibrary) put(t *tx, oneWriter []string) *Error {
 	if l := get[*Library](t.txn, tableLibraries, c.Name); l != nil && l.Mode == ModeLogs {
-		return refuse(CodeInvalid, "library %s holds the archived logs: change the settings log.archive_keep and log.archive_size instead", c.Name)
+		return refuse(CodeInvalid, "library %s holds the archived logs: change the settings log.archive_keep and log.archive_size instead",
+			c.Name)
 	}
 	if err := c.check(); err != nil {
 		return err
@@ -477,12 +479,14 @@ func (c *ReportCarrier) apply(t *tx) *Error {
 		return refuse(CodeRemoved, "node %s is no member", clip(string(c.Node), 32))
 	case libraryByID(t.txn, c.Library) == nil:
 		return refuse(CodeNotFound, "the library was removed")
-	case len(c.Disk) != 16 || c.Folder == "" || len(c.Folder) > maxFolderBytes || !utf8.ValidString(c.Folder) || len(c.Problem) > maxProblemBytes || !utf8.ValidString(c.Problem) || c.Missing < 0:
+	case len(c.Disk) != 16 || c.Folder == "" || len(c.Folder) > maxFolderBytes || !utf8.ValidString(c.Folder) ||
+		len(c.Problem) > maxProblemBytes || !utf8.ValidString(c.Problem) || c.Missing < 0:
 		return refuse(CodeInvalid, "the report of a library's folder is malformed")
 	}
 	for other := range each[*Carrier](t.txn, tableCarriers) {
 		if string(other.Disk) == string(c.Disk) && (other.Library != c.Library || other.Node != c.Node) {
-			return refuse(CodeExists, "the folder %s is that of node %s already: machines cannot share one, nor have a copy of one", c.Folder, t.nodeName(other.Node))
+			return refuse(CodeExists, "the folder %s is that of node %s already: machines cannot share one, nor have a copy of one",
+				c.Folder, t.nodeName(other.Node))
 		}
 	}
 	row := &Carrier{

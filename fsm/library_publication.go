@@ -57,7 +57,10 @@ func (c *StageFiles) apply(t *tx) *Error {
 	if c.Part == len(parts) && count(t.txn, tableStaged) >= maxStagedParts {
 		return refuse(CodeLimit, "too many publications are on their way: try again later")
 	}
-	t.put(tableStaged, &Staged{Meta: t.fresh(), Publication: c.Publication, Part: c.Part, Library: c.Library, Node: c.Node, Until: t.now.Add(StagedFor), Changes: c.Changes})
+	t.put(tableStaged, &Staged{
+		Meta: t.fresh(), Publication: c.Publication, Part: c.Part, Library: c.Library,
+		Node: c.Node, Until: t.now.Add(StagedFor), Changes: c.Changes,
+	})
 	for _, p := range parts {
 		if p.Part != c.Part {
 			row := *p
@@ -319,7 +322,8 @@ func (t *tx) checkLibraryLimits(l *Library) *Error {
 		}
 	}
 	if rows > MaxFiles && l.Rows > old.Rows {
-		return refuse(CodeLimit, "libraries have at most %d files together, with deleted ones whose past versions are kept: usher library clean", MaxFiles)
+		return refuse(CodeLimit,
+			"libraries have at most %d files together, with deleted ones whose past versions are kept: usher library clean", MaxFiles)
 	}
 	if l.Quota > 0 && l.Bytes > l.Quota && l.Bytes > old.Bytes {
 		return refuse(CodeLimit, "library %s would have %d bytes, and its quota is %d", l.Name, l.Bytes, l.Quota)

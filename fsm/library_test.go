@@ -45,7 +45,9 @@ func TestRetentionKeepsNewestAndDailyVersions(t *testing.T) {
 }
 
 func TestFoldPathIgnoresCaseButNotAccents(t *testing.T) {
-	for _, same := range [][]string{{"Sales/EU.qvw", "sales/eu.QVW"}, {"Straße", "STRAßE"}, {"ÄÖÜ", "äöü"}, {"Σας", "ΣΑΣ"}, {"K", "k", "\u212a"}} {
+	for _, same := range [][]string{
+		{"Sales/EU.qvw", "sales/eu.QVW"}, {"Straße", "STRAßE"}, {"ÄÖÜ", "äöü"}, {"Σας", "ΣΑΣ"}, {"K", "k", "\u212a"},
+	} {
 		for _, s := range same {
 			if FoldPath(s) != FoldPath(same[0]) {
 				t.Errorf("FoldPath(%q) differs from FoldPath(%q), want them equal", s, same[0])
@@ -150,10 +152,14 @@ func manyFiles(t testing.TB, files int) *FSM {
 		for j := range all {
 			all[j] = Version{
 				Revision: uint64(i*6 + 10 - j), Content: Content{byte(i), byte(i >> 8), byte(i >> 16), byte(j)}, Size: int64(i) * 1000,
-				Changed: StampOf(time.Date(2026, 1, j+1, 0, 0, i, i, time.UTC)), At: StampOf(time.Date(2026, 1, j+1, 0, 1, i, i, time.UTC)), By: "token:abcdefgh", Disks: []uint64{100, 200, 300},
+				Changed: StampOf(time.Date(2026, 1, j+1, 0, 0, i, i, time.UTC)),
+				At:      StampOf(time.Date(2026, 1, j+1, 0, 1, i, i, time.UTC)), By: "token:abcdefgh", Disks: []uint64{100, 200, 300},
 			}
 		}
-		row := &File{Meta: Meta{uint64(i + 1), uint64(i*6 + 10)}, Library: 5, Path: fmt.Sprintf("region-%02d/sales/report-%06d.qvw", i%50, i), Packed: packVersions(all)}
+		row := &File{
+			Meta: Meta{uint64(i + 1), uint64(i*6 + 10)}, Library: 5,
+			Path: fmt.Sprintf("region-%02d/sales/report-%06d.qvw", i%50, i), Packed: packVersions(all),
+		}
 		testkit.OK(t, txn.Insert(tableFiles, row))
 	}
 	txn.Commit()

@@ -310,7 +310,10 @@ func (c *ApplyLicense) apply(t *tx) *Error {
 		return err
 	}
 	all := all[*License](t.txn, tableLicense)
-	row := &License{Meta: t.fresh(), Number: 1, Text: c.Text, Serial: c.Serial, Signer: c.Signer, Terms: c.Terms, Until: c.Until, By: t.actor.String(), At: t.now}
+	row := &License{
+		Meta: t.fresh(), Number: 1, Text: c.Text, Serial: c.Serial, Signer: c.Signer,
+		Terms: c.Terms, Until: c.Until, By: t.actor.String(), At: t.now,
+	}
 	var last Meta
 	if n := len(all); n > 0 {
 		row.Number, last = all[n-1].Number+1, all[n-1].Meta
@@ -362,7 +365,8 @@ func (c *ApplyLicense) check() *Error {
 		}
 		return nil
 	}
-	if len(c.Serial) > MaxNameBytes || len(c.Signer) > MaxNameBytes || len(c.Terms) > MaxLicenseTerms || len(c.Sealed) == 0 || len(c.Sealed) > MaxSecretBytes {
+	if len(c.Serial) > MaxNameBytes || len(c.Signer) > MaxNameBytes ||
+		len(c.Terms) > MaxLicenseTerms || len(c.Sealed) == 0 || len(c.Sealed) > MaxSecretBytes {
 		return refuse(CodeInvalid, "the license has too many terms, or its serial is longer than %d bytes", MaxNameBytes)
 	}
 	for _, term := range c.Terms {
@@ -437,7 +441,8 @@ func (c *ReportTwin) apply(t *tx) *Error {
 	if l == nil || l.Number != c.License {
 		return refuse(CodeConflict, "license %d is not in force any more", c.License)
 	}
-	if c.Cluster == "" || len(c.Cluster) > MaxNameBytes || len(c.Name) > MaxNameBytes || len(c.Authority) > sha256.Size || c.Cluster == t.cluster().UUID {
+	if c.Cluster == "" || len(c.Cluster) > MaxNameBytes || len(c.Name) > MaxNameBytes ||
+		len(c.Authority) > sha256.Size || c.Cluster == t.cluster().UUID {
 		return refuse(CodeInvalid, "%q is no other cluster", clip(c.Cluster, 64))
 	}
 	old := get[*LicenseTwin](t.txn, tableTwins, c.Cluster)

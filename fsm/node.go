@@ -127,7 +127,8 @@ func (c *AdmitNode) apply(t *tx) *Error {
 	holder := t.nodeByName(row.Name)
 	replaced := holder != nil && holder.ID != row.ID
 	if replaced && !strings.EqualFold(tok.Replace, holder.Name) {
-		return refuse(CodeExists, "the name %q is taken by node %s: choose another with --name, or make a join token with --replace %s", row.Name, holder.ID, row.Name)
+		return refuse(CodeExists, "the name %q is taken by node %s: choose another with --name, or make a join token with --replace %s",
+			row.Name, holder.ID, row.Name)
 	}
 	if known == nil && !replaced && count(t.txn, tableNodes) >= MaxNodes {
 		return refuse(CodeLimit, "the cluster has %d nodes, its limit", MaxNodes)
@@ -172,9 +173,11 @@ func usable(tok *JoinToken, id string, again bool, now Stamp) *Error {
 	case again:
 		return nil
 	case tok.Expires != 0 && now >= tok.Expires:
-		return refuse(CodeExpired, "join token %s expired at %s: make a new one with: usher join-token create", id, tok.Expires.Time().Format("2006-01-02 15:04:05Z07:00"))
+		return refuse(CodeExpired, "join token %s expired at %s: make a new one with: usher join-token create",
+			id, tok.Expires.Time().Format("2006-01-02 15:04:05Z07:00"))
 	case len(tok.UsedBy) >= tok.Uses:
-		return refuse(CodeExhausted, "join token %s is used up (%d of %d): make a new one with: usher join-token create", id, len(tok.UsedBy), tok.Uses)
+		return refuse(CodeExhausted, "join token %s is used up (%d of %d): make a new one with: usher join-token create",
+			id, len(tok.UsedBy), tok.Uses)
 	}
 	return nil
 }
@@ -213,7 +216,8 @@ func (c *ReportNode) apply(t *tx) *Error {
 		return t.noNode(string(c.ID))
 	}
 	if c.Boot < old.Boot || c.Boot == old.Boot && !bytes.Equal(c.Nonce, old.Nonce) {
-		return refuse(CodeConflict, "node %s reports start %d, but start %d is recorded: its data directory was rolled back", c.ID, c.Boot, old.Boot)
+		return refuse(CodeConflict, "node %s reports start %d, but start %d is recorded: its data directory was rolled back",
+			c.ID, c.Boot, old.Boot)
 	}
 	row := *old
 	row.Modified = t.rev

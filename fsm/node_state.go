@@ -167,7 +167,8 @@ func (t *tx) checkNodeLimit(n, leaves *Node) *Error {
 		}
 	}
 	if active >= limit {
-		return refuse(CodeLimit, "node %s cannot be active: the license allows %d, and %d are: put one of them on standby first", n.Name, limit, active)
+		return refuse(CodeLimit, "node %s cannot be active: the license allows %d, and %d are: put one of them on standby first",
+			n.Name, limit, active)
 	}
 	return nil
 }

@@ -133,7 +133,8 @@ func TestEndedDrainSetsTheRequestedState(t *testing.T) {
 	drain := &DrainNode{ID: id, Until: StampOf(r.now.Add(time.Hour)), Reason: "new disk", Then: peer.StateStandby}
 	begun := r.must(drain).Revision
 	n, d := r.f.View().Node(id), r.f.View().Drain(id)
-	if n.State != peer.StateDraining || n.StateUntil == 0 || n.StateReason != "new disk" || d == nil || d.Created != begun || d.Then != peer.StateStandby {
+	if n.State != peer.StateDraining || n.StateUntil == 0 || n.StateReason != "new disk" ||
+		d == nil || d.Created != begun || d.Then != peer.StateStandby {
 		t.Fatalf("after DrainNode: node %+v, drain %+v; want it draining with a deadline and a reason, then standby", n, d)
 	}
 	r.refused(CodeConflict, &EndDrain{ID: id, Drain: begun - 1})

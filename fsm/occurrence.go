@@ -219,7 +219,8 @@ func (t *tx) dueNow(task *Task, due Stamp) (*Occurrence, *Error) {
 	case task.Paused:
 		return nil, refuse(CodeState, "task %s is paused", task.Name)
 	case due <= task.Cursor:
-		return nil, refuse(CodeConflict, "task %s: due times up to %s have their records already", task.Name, task.Cursor.Time().Format(time.RFC3339Nano))
+		return nil, refuse(CodeConflict, "task %s: due times up to %s have their records already",
+			task.Name, task.Cursor.Time().Format(time.RFC3339Nano))
 	case due > t.now:
 		return nil, refuse(CodeState, "task %s is not due yet", task.Name)
 	}
@@ -353,7 +354,8 @@ func (c *SkipOccurrence) apply(t *tx) *Error {
 	row := &Occurrence{Meta: t.fresh(), Task: c.Task, Due: c.Due, Created: t.now}
 	switch {
 	case old == nil && c.Due <= task.Cursor:
-		return refuse(CodeConflict, "task %s: due times up to %s have their records already", c.Task, task.Cursor.Time().Format(time.RFC3339Nano))
+		return refuse(CodeConflict, "task %s: due times up to %s have their records already",
+			c.Task, task.Cursor.Time().Format(time.RFC3339Nano))
 	case old == nil && c.Due > t.now:
 		return refuse(CodeState, "task %s is not due yet", c.Task)
 	case old != nil && old.State != OccurrencePending:
@@ -375,7 +377,8 @@ func (t *tx) checkFence(id OccurrenceID, fence uint64, node peer.ID, state Occur
 		return nil, noOccurrence(id)
 	}
 	if old.State != state || old.Fence != fence || old.Node != node {
-		return nil, refuse(CodeConflict, "task %s: the occurrence is %s under fence %d, not %s under fence %d", id.Task, old.State, old.Fence, state, fence)
+		return nil, refuse(CodeConflict, "task %s: the occurrence is %s under fence %d, not %s under fence %d",
+			id.Task, old.State, old.Fence, state, fence)
 	}
 	row := *old
 	row.Modified = t.rev

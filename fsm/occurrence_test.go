@@ -86,7 +86,9 @@ func TestUnstartedClaimsDoNotCountAsAttempts(t *testing.T) {
 // retried.
 func TestCanceledRunEndsAndIsNotRetried(t *testing.T) {
 	r := newReplica(t).init()
-	r.must(&PutTask{Task: Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Overlap: OverlapAllow}})
+	r.must(&PutTask{Task: Task{
+		Name: "t", Document: "sales", Every: time.Second, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Overlap: OverlapAllow,
+	}})
 	r.now = r.now.Add(10 * time.Second)
 	at := func(ago int) OccurrenceID {
 		return OccurrenceID{Task: "t", Due: StampOf(r.now.Add(-time.Duration(ago) * time.Second))}
@@ -125,12 +127,17 @@ func TestCanceledRunEndsAndIsNotRetried(t *testing.T) {
 // TestOverlappingRunsAreLimited checks that up to MaxOverlap occurrences run at a time.
 func TestOverlappingRunsAreLimited(t *testing.T) {
 	r := newReplica(t).init()
-	task := Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Overlap: OverlapAllow}
+	task := Task{
+		Name: "t", Document: "sales", Every: time.Second, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Overlap: OverlapAllow,
+	}
 	r.must(&PutTask{Task: task})
 	start := r.now
 	r.now = r.now.Add(time.Minute)
 	claim := func(n int) *ClaimOccurrence {
-		return &ClaimOccurrence{OccurrenceID: OccurrenceID{Task: "t", Due: StampOf(start.Add(time.Duration(n) * time.Second))}, Attempt: 1, Node: nodeID(1), Engine: "builtin"}
+		return &ClaimOccurrence{
+			OccurrenceID: OccurrenceID{Task: "t", Due: StampOf(start.Add(time.Duration(n) * time.Second))},
+			Attempt:      1, Node: nodeID(1), Engine: "builtin",
+		}
 	}
 	for n := range MaxOverlap {
 		r.must(claim(n + 1))
@@ -146,7 +153,10 @@ func TestRunIndexesAgreeWithAFullScan(t *testing.T) {
 	f := New(Options{})
 	txn := f.db.Txn(true)
 	random := rand.New(rand.NewPCG(1, 2))
-	states := []OccurrenceState{OccurrencePending, OccurrenceStarted, OccurrenceSucceeded, OccurrenceFailed, OccurrenceLost, OccurrenceMissed, OccurrenceSkipped, OccurrenceCancelled}
+	states := []OccurrenceState{
+		OccurrencePending, OccurrenceStarted, OccurrenceSucceeded, OccurrenceFailed,
+		OccurrenceLost, OccurrenceMissed, OccurrenceSkipped, OccurrenceCancelled,
+	}
 	names := []string{"a", "ab", "b", "gone"}
 	for _, name := range names[:3] {
 		testkit.OK(t, txn.Insert(tableTasks, &Task{Name: name}))
@@ -188,7 +198,8 @@ func TestRunIndexesAgreeWithAFullScan(t *testing.T) {
 			t.Errorf("EndedSince(30) returned a run that ended at %d, want 30 or later", o.Ended)
 		}
 	}
-	if want := len(slices.DeleteFunc(all[*Occurrence](v.txn, tableOccurrences), func(o *Occurrence) bool { return o.Ended < 30 })); n != want {
+	want := len(slices.DeleteFunc(all[*Occurrence](v.txn, tableOccurrences), func(o *Occurrence) bool { return o.Ended < 30 }))
+	if n != want {
 		t.Errorf("EndedSince(30) returned %d runs, want %d", n, want)
 	}
 }

@@ -18,8 +18,9 @@ import (
 )
 
 var (
-	histories = flag.Int("seats.histories", testtier.Size(500, 10_000), "how many histories of seats TestSeatsAgreeWithTheOracle compares; a tenth under the race detector")
-	fromSeed  = flag.Uint64("seats.from", 1, "seed of the first")
+	histories = flag.Int("seats.histories", testtier.Size(500, 10_000),
+		"how many histories of seats TestSeatsAgreeWithTheOracle compares; a tenth under the race detector")
+	fromSeed = flag.Uint64("seats.from", 1, "seed of the first")
 )
 
 // TestSeatsAgreeWithTheOracle plays random histories to the replicated state and to the oracle, and
@@ -62,7 +63,8 @@ func difference(from *replica, h seatoracle.History, seen map[string]int) string
 		if seen != nil {
 			seen[want.Do+" "+want.Answer]++
 		}
-		if got := on.answer(e); got != want.Answer && (e.Do != seatoracle.Renew || got != seatoracle.Done || want.Answer == seatoracle.Refused) {
+		if got := on.answer(e); got != want.Answer &&
+			(e.Do != seatoracle.Renew || got != seatoracle.Done || want.Answer == seatoracle.Refused) {
 			return fmt.Sprintf("step %d, %s: the state says %q, the oracle %q", i+1, line(e), got, want.Answer)
 		}
 		count := on.view().SeatCount(at)
@@ -260,7 +262,10 @@ func (d *generator) license() seatoracle.Event {
 		return e
 	}
 	for range 1 + d.IntN(4) {
-		term := seatoracle.Term{Count: d.IntN(4), Kind: pick(d, seatoracle.Named, seatoracle.Document, seatoracle.Session, seatoracle.Usage, seatoracle.Token, seatoracle.Nodes)}
+		term := seatoracle.Term{
+			Count: d.IntN(4),
+			Kind:  pick(d, seatoracle.Named, seatoracle.Document, seatoracle.Session, seatoracle.Usage, seatoracle.Token, seatoracle.Nodes),
+		}
 		if d.IntN(6) == 0 {
 			term.From = d.edge()
 		}
@@ -295,7 +300,10 @@ func (d *generator) event() seatoracle.Event {
 	case n < 96:
 		return d.license()
 	default:
-		return seatoracle.Event{At: e.At, Do: seatoracle.Setting, Bind: pick(d, "both", "document", "named", "none"), OneMachine: d.IntN(2) == 0, Required: d.IntN(2) == 0}
+		return seatoracle.Event{
+			At: e.At, Do: seatoracle.Setting, Bind: pick(d, "both", "document", "named", "none"),
+			OneMachine: d.IntN(2) == 0, Required: d.IntN(2) == 0,
+		}
 	}
 	return e
 }

@@ -85,7 +85,8 @@ func (c *PutReceiver) apply(t *tx) *Error {
 	case old == nil && len(c.Sealed) == 0 || len(c.Sealed) > MaxSecretBytes+64:
 		return refuse(CodeInvalid, "receiver %s needs an address of at most %d bytes", row.Name, MaxSecretBytes)
 	case len(filters) > maxFilterBytes || len(row.CA) > maxReceiverCA:
-		return refuse(CodeInvalid, "receiver %s: filters are limited to %d bytes, and the CA to %d", row.Name, maxFilterBytes, maxReceiverCA)
+		return refuse(CodeInvalid, "receiver %s: filters are limited to %d bytes, and the CA to %d",
+			row.Name, maxFilterBytes, maxReceiverCA)
 	case old == nil && count(t.txn, tableReceivers) >= maxReceivers:
 		return refuse(CodeLimit, "the limit of %d receivers is reached: remove one first", maxReceivers)
 	case len(c.Sealed) > 0 && get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil:

@@ -93,7 +93,8 @@ func TestMoveToNewClusterKeepsConfigurationAndReplacesIdentity(t *testing.T) {
 		}
 	}
 	want := map[string]int{
-		tableCluster: 1, tableSettings: 1, tableNodes: 1, tableJoinTokens: 1, tableTokens: 2, tableDataKeys: 1, tableSecrets: 1, tableTasks: 1, tableRules: 1,
+		tableCluster: 1, tableSettings: 1, tableNodes: 1, tableJoinTokens: 1, tableTokens: 2,
+		tableDataKeys: 1, tableSecrets: 1, tableTasks: 1, tableRules: 1,
 		tableLicense: 1, tableAssignments: 1, tableHeldSeats: 1, tableSeatCount: 1,
 	}
 	if d := cmp.Diff(want, got); d != "" {
@@ -107,6 +108,7 @@ func TestMoveToNewClusterKeepsConfigurationAndReplacesIdentity(t *testing.T) {
 	hash := r.f.View().Hash()
 	first.Node.Name = "not a name"
 	if err := r.f.MoveToNewCluster(first, StampOf(r.now), Actor{}); err == nil || r.f.View().Hash() != hash {
-		t.Errorf("MoveToNewCluster with an invalid node = %v, state changed: %v; want an error and no change", err, r.f.View().Hash() != hash)
+		t.Errorf("MoveToNewCluster with an invalid node = %v, state changed: %v; want an error and no change",
+			err, r.f.View().Hash() != hash)
 	}
 }

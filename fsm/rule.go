@@ -55,7 +55,8 @@ func (c *PutRule) auditSummary() (string, string) {
 	if c.Rule.Action != RuleOpen { // older nodes know only RuleOpen, and must write the same audit text for it
 		action = fmt.Sprintf("action %s, ", c.Rule.Action)
 	}
-	return c.Rule.Name, clip(fmt.Sprintf("%sresource %s, priority %d, condition %s", action, c.Rule.Resource, c.Rule.Priority, c.Rule.Condition), 256)
+	return c.Rule.Name, clip(fmt.Sprintf("%sresource %s, priority %d, condition %s",
+		action, c.Rule.Resource, c.Rule.Priority, c.Rule.Condition), 256)
 }
 
 // level returns the feature level that the rule's action requires.

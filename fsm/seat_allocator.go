@@ -167,7 +167,9 @@ func (s *seatAllocator) invalid() *SeatRefusal {
 		return &SeatRefusal{Text: "The license of this cluster has ended."}
 	case LicenseEarly:
 		begins := s.license.Begins(s.now)
-		return &SeatRefusal{Text: "The license of this cluster is not valid yet. It begins " + relativeTime(begins, s.now) + ".", Free: begins}
+		return &SeatRefusal{
+			Text: "The license of this cluster is not valid yet. It begins " + relativeTime(begins, s.now) + ".", Free: begins,
+		}
 	}
 	return nil
 }
@@ -287,7 +289,9 @@ func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 	default: // none of the currently valid terms grants seats
 		return &SeatRefusal{Text: "The license of this cluster has no seats now."}
 	}
-	r := &SeatRefusal{Text: "All seats of the license that you could have are taken: " + strings.Join(taken, ", ") + ".", Free: s.nextFree(q)}
+	r := &SeatRefusal{
+		Text: "All seats of the license that you could have are taken: " + strings.Join(taken, ", ") + ".", Free: s.nextFree(q),
+	}
 	switch {
 	case r.Free != 0 && s.owned.Session > 0:
 		r.Text += " One is free when somebody leaves, or " + relativeTime(r.Free, s.now) + "."

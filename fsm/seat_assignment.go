@@ -58,7 +58,8 @@ func checkAssignment(k SeatKind, user, document string) *Error {
 	case user == "" || len(user) > maxUserBytes || strings.ContainsFunc(user, func(r rune) bool { return r < ' ' || r == 0x7f }):
 		return refuse(CodeInvalid, "a user has 1 to %d printable bytes", maxUserBytes)
 	case (k == SeatDocument) != (document != "") || len(document) > maxUserBytes || strings.Contains(document, "\x00"):
-		return refuse(CodeInvalid, "a document seat is for one document, named by at most %d bytes; a named seat is for all of them", maxUserBytes)
+		return refuse(CodeInvalid, "a document seat is for one document, named by at most %d bytes; a named seat is for all of them",
+			maxUserBytes)
 	}
 	return nil
 }
@@ -281,7 +282,8 @@ func (c *SeatMember) apply(t *tx) *Error {
 	case s.license == nil, old != nil && old.Released == 0 && old.By != "" && old.Group() == "": // leave an operator's assignment unchanged
 		return nil
 	case old == nil && s.owned.room(SeatNamed, &s.count) <= 0:
-		return refuse(CodeSeat, "no %s seat is free: the license has %d, and %d are taken", SeatNamed, s.owned.Of(SeatNamed), s.count.Of(SeatNamed))
+		return refuse(CodeSeat, "no %s seat is free: the license has %d, and %d are taken",
+			SeatNamed, s.owned.Of(SeatNamed), s.count.Of(SeatNamed))
 	}
 	a := Assignment{Meta: t.fresh(), Kind: SeatNamed, User: c.User, Since: t.now}
 	if old != nil {
@@ -315,7 +317,8 @@ func (c *MergeSeats) apply(t *tx) *Error {
 	}
 	for _, p := range slices.Concat(c.Users, c.Documents) {
 		if p.Key == "" || p.Value == "" || len(p.Value) > maxUserBytes || strings.Contains(p.Value, "\x00") {
-			return refuse(CodeInvalid, "%q cannot become %q: a user or document is known by 1 to %d bytes, none of them zero", clip(p.Key, 64), clip(p.Value, 64), maxUserBytes)
+			return refuse(CodeInvalid, "%q cannot become %q: a user or document is known by 1 to %d bytes, none of them zero",
+				clip(p.Key, 64), clip(p.Value, 64), maxUserBytes)
 		}
 	}
 	t.expireSeats()

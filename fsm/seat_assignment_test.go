@@ -113,7 +113,8 @@ func TestFormerMemberKeepsSeatUntilTheSessionEnds(t *testing.T) {
 		t.Errorf("assignment after the session = %+v, want it released and free in 24h", a)
 	}
 	m.refused(CodeSeat, &TakeSeat{Session: SessionID{2}, Node: nodeID(1), User: "ada"})
-	if _, why := m.f.View().SeatFor(SeatRequest{Node: nodeID(1), User: "ada"}, StampOf(m.now)); why == nil || !strings.Contains(why.Text, "members of certain groups") {
+	_, why := m.f.View().SeatFor(SeatRequest{Node: nodeID(1), User: "ada"}, StampOf(m.now))
+	if why == nil || !strings.Contains(why.Text, "members of certain groups") {
 		t.Errorf("SeatFor() gives the reason %+v, want one that mentions groups", why)
 	}
 	m.counts()
@@ -173,11 +174,13 @@ func TestMergedAssignmentCombinesUseAndQuarantine(t *testing.T) {
 	day := Stamp(24 * time.Hour)
 	for name, c := range map[string]struct{ a, b, want Assignment }{
 		"both in use": {
-			Assignment{Since: 5 * day, Open: 1, Machine: "m1", Used: day, By: "admin"}, Assignment{Since: day, Open: 2, Machine: "m2", Used: 2 * day},
+			Assignment{Since: 5 * day, Open: 1, Machine: "m1", Used: day, By: "admin"},
+			Assignment{Since: day, Open: 2, Machine: "m2", Used: 2 * day},
 			Assignment{Since: day, Open: 3, Machine: "m1", Used: 2 * day, By: "admin"},
 		},
 		"one was released": {
-			Assignment{Released: 3 * day, Free: 4 * day, Used: 3 * day, Machine: "m1", By: "admin"}, Assignment{Since: day, Used: day, Machine: "m2"},
+			Assignment{Released: 3 * day, Free: 4 * day, Used: 3 * day, Machine: "m1", By: "admin"},
+			Assignment{Since: day, Used: day, Machine: "m2"},
 			Assignment{Used: 3 * day, Machine: "m1"},
 		},
 		"both were": {

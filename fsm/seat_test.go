@@ -84,7 +84,8 @@ func (r *replica) after(d time.Duration) { r.now = r.now.Add(d) }
 
 func TestSeatOrderIsNamedDocumentSessionUsage(t *testing.T) {
 	r := newReplica(t).init()
-	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatDocument, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 1})
+	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatDocument, Count: 1},
+		Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 1})
 	r.wantSeat(SeatNamed, 1, "ann", "sales")
 	r.wantSeat(SeatNamed, 2, "ann", "stock")
 	r.wantSeat(SeatDocument, 3, "ben", "sales")

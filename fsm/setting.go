@@ -76,7 +76,8 @@ func (s Spec) Range() string {
 	case TypeEnum:
 		return "one of " + strings.Join(s.Values, ", ")
 	case TypeDuration:
-		return fmt.Sprintf("a duration from %s to %s, such as %s", shortDuration(time.Duration(s.Min)), shortDuration(time.Duration(s.Max)), s.Default)
+		return fmt.Sprintf("a duration from %s to %s, such as %s",
+			shortDuration(time.Duration(s.Min)), shortDuration(time.Duration(s.Max)), s.Default)
 	case TypeInt:
 		return fmt.Sprintf("a number from %d to %d", s.Min, s.Max)
 	case TypeSize:

@@ -33,7 +33,10 @@ func TestSettingKeyConstantsMatchTheSchema(t *testing.T) {
 
 func TestNewLevelDoesNotChangeEarlierSettings(t *testing.T) {
 	old := settingList{{Key: "b", Type: TypeInt, Default: "1", Max: 9}, {Key: "d", Type: TypeBool, Default: "false"}}
-	now := old.with([]Spec{{Key: "e", Type: TypeBool, Default: "true"}, {Key: "b", Type: TypeInt, Default: "2", Max: 99}, {Key: "a", Type: TypeBool, Default: "true"}})
+	now := old.with([]Spec{
+		{Key: "e", Type: TypeBool, Default: "true"}, {Key: "b", Type: TypeInt, Default: "2", Max: 99},
+		{Key: "a", Type: TypeBool, Default: "true"},
+	})
 	var keys string
 	for _, s := range now {
 		keys += s.Key
@@ -90,8 +93,10 @@ func TestImageSettingsAreValidatedAndNotAudited(t *testing.T) {
 	}
 	largest := address("svg+xml", 32<<10)
 	for value, good := range map[string]bool{
-		"": true, address("png", 1): true, address("jpeg", 2): true, largest: true, address("png", 32<<10+1): false, address("png", 1<<20): false, address("png", 0): false,
-		address("gif", 1): false, "data:text/html;base64,eA==": false, "data:image/png,x": false, "data:image/png;base64,?": false, "logo.png": false, "data:image/png;base64,eA==\" onerror=\"": false,
+		"": true, address("png", 1): true, address("jpeg", 2): true, largest: true,
+		address("png", 32<<10+1): false, address("png", 1<<20): false, address("png", 0): false,
+		address("gif", 1): false, "data:text/html;base64,eA==": false, "data:image/png,x": false,
+		"data:image/png;base64,?": false, "logo.png": false, "data:image/png;base64,eA==\" onerror=\"": false,
 	} {
 		if got, err := Canonical(key, value); (err == nil) != good || good && got != value {
 			t.Errorf("Canonical(%.60q) = %.60q, %v, want accepted unchanged: %v", value, got, err, good)
@@ -103,7 +108,9 @@ func TestImageSettingsAreValidatedAndNotAudited(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(levelSignIn)
 	r.must(&SetSetting{Key: key, Value: largest})
-	r.must(&PutApplication{Application: Application{Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: []Pair{{key, largest}}}})
+	r.must(&PutApplication{
+		Application: Application{Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: []Pair{{key, largest}}},
+	})
 	if got := TextKey(key).In(r.f.View()); got != largest {
 		t.Errorf("the stored logo is %.60q, want the largest image", got)
 	}

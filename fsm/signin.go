@@ -203,7 +203,8 @@ func (c *PutProvider) apply(t *tx) *Error {
 	if len(c.Keytab) > 0 && row.Kind != ProviderLDAP {
 		return refuse(CodeInvalid, "provider %s: only a directory has a keytab", row.Name)
 	}
-	if len(c.Sealed) > 0 && get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil || len(c.Keytab) > 0 && get[*DataKey](t.txn, tableDataKeys, c.KeytabKeyID) == nil {
+	if len(c.Sealed) > 0 && get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil ||
+		len(c.Keytab) > 0 && get[*DataKey](t.txn, tableDataKeys, c.KeytabKeyID) == nil {
 		return refuse(CodeConflict, "a data key was replaced meanwhile: try again")
 	}
 	old := get[*Provider](t.txn, tableProviders, row.Name)
@@ -235,7 +236,8 @@ func (c *PutProvider) apply(t *tx) *Error {
 
 // admitsSameUsers reports whether both providers admit the same users under the same names.
 func (p *Provider) admitsSameUsers(o *Provider) bool {
-	return p.Kind == o.Kind && p.Issuer == o.Issuer && p.ClientID == o.ClientID && p.NameClaim == o.NameClaim && p.GroupsClaim == o.GroupsClaim && slices.Equal(p.Allow, o.Allow) &&
+	return p.Kind == o.Kind && p.Issuer == o.Issuer && p.ClientID == o.ClientID &&
+		p.NameClaim == o.NameClaim && p.GroupsClaim == o.GroupsClaim && slices.Equal(p.Allow, o.Allow) &&
 		p.Directory.findsSameUsers(&o.Directory) && p.Metadata.URL == o.Metadata.URL
 }
 
@@ -251,7 +253,8 @@ func (p *Provider) check() *Error {
 		return err
 	}
 	line := func(s string, most int) bool {
-		return s != "" && len(s) <= most && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
+		return s != "" && len(s) <= most && utf8.ValidString(s) &&
+			!strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
 	}
 	d := &p.Directory
 	if p.Kind != ProviderSAML && p.Metadata != (Metadata{}) {
@@ -264,10 +267,13 @@ func (p *Provider) check() *Error {
 		}
 	case p.Kind == ProviderLDAP:
 		switch {
-		case len(d.URLs) == 0 || len(d.URLs) > maxLDAPServers || slices.ContainsFunc(d.URLs, func(s string) bool { return !line(s, maxIssuerBytes) }):
-			return refuse(CodeInvalid, "provider %s: a directory has 1 to %d addresses of at most %d bytes", p.Name, maxLDAPServers, maxIssuerBytes)
+		case len(d.URLs) == 0 || len(d.URLs) > maxLDAPServers ||
+			slices.ContainsFunc(d.URLs, func(s string) bool { return !line(s, maxIssuerBytes) }):
+			return refuse(CodeInvalid, "provider %s: a directory has 1 to %d addresses of at most %d bytes",
+				p.Name, maxLDAPServers, maxIssuerBytes)
 		case slices.ContainsFunc([]string{d.BindName, d.Base, d.Filter, p.NameClaim}, func(s string) bool { return s != "" && !line(s, maxIssuerBytes) }) || len(d.CA) > maxCABytes:
-			return refuse(CodeInvalid, "provider %s: names, base and filter have at most %d bytes, and its CA %d", p.Name, maxIssuerBytes, maxCABytes)
+			return refuse(CodeInvalid, "provider %s: names, base and filter have at most %d bytes, and its CA %d",
+				p.Name, maxIssuerBytes, maxCABytes)
 		case p.Issuer+p.ClientID+p.GroupsClaim != "" || len(p.Scopes) > 0:
 			return refuse(CodeInvalid, "provider %s: a directory has no issuer, client, scopes or claim of groups", p.Name)
 		}
@@ -282,14 +288,17 @@ func (p *Provider) check() *Error {
 	case !line(p.Issuer, maxIssuerBytes):
 		return refuse(CodeInvalid, "provider %s: its issuer is an address of at most %d bytes", p.Name, maxIssuerBytes)
 	case !line(p.ClientID, maxIssuerBytes):
-		return refuse(CodeInvalid, "provider %s: name the client ID by which it knows this cluster, in at most %d bytes", p.Name, maxIssuerBytes)
+		return refuse(CodeInvalid, "provider %s: name the client ID by which it knows this cluster, in at most %d bytes",
+			p.Name, maxIssuerBytes)
 	case !line(p.NameClaim, MaxNameBytes), p.GroupsClaim != "" && !line(p.GroupsClaim, MaxNameBytes):
 		return refuse(CodeInvalid, "provider %s: name the claims of users and groups in at most %d bytes", p.Name, MaxNameBytes)
 	}
 	switch {
-	case len(p.Allow) == 0 || len(p.Allow) > maxAllowed || slices.ContainsFunc(p.Allow, func(s string) bool { return !line(s, MaxNameBytes) }):
+	case len(p.Allow) == 0 || len(p.Allow) > maxAllowed ||
+		slices.ContainsFunc(p.Allow, func(s string) bool { return !line(s, MaxNameBytes) }):
 		return refuse(CodeInvalid, "provider %s: say who may come in, by 1 to %d entries", p.Name, maxAllowed)
-	case len(p.Scopes) > maxScopes || slices.ContainsFunc(p.Scopes, func(s string) bool { return !line(s, MaxNameBytes) || strings.Contains(s, " ") }):
+	case len(p.Scopes) > maxScopes ||
+		slices.ContainsFunc(p.Scopes, func(s string) bool { return !line(s, MaxNameBytes) || strings.Contains(s, " ") }):
 		return refuse(CodeInvalid, "provider %s: it has at most %d scopes, without spaces", p.Name, maxScopes)
 	}
 	p.Scopes, p.Allow = sortedUnique(p.Scopes), sortedUnique(p.Allow)
@@ -299,9 +308,12 @@ func (p *Provider) check() *Error {
 func (p *Provider) checkSAML(line func(s string, most int) bool) *Error {
 	m, d := &p.Metadata, &p.Directory
 	switch {
-	case (m.URL == "") == (m.Text == "") || m.URL != "" && !line(m.URL, maxIssuerBytes) || len(m.Text) > maxMetadata || !utf8.ValidString(m.Text):
+	case (m.URL == "") == (m.Text == "") || m.URL != "" && !line(m.URL, maxIssuerBytes) ||
+		len(m.Text) > maxMetadata || !utf8.ValidString(m.Text):
 		return refuse(CodeInvalid, "provider %s: it has an address of metadata, or metadata of at most %d bytes", p.Name, maxMetadata)
-	case slices.ContainsFunc([]string{p.Issuer, p.ClientID, p.NameClaim, p.GroupsClaim}, func(s string) bool { return s != "" && !line(s, maxIssuerBytes) }):
+	case slices.ContainsFunc([]string{p.Issuer, p.ClientID, p.NameClaim, p.GroupsClaim}, func(s string) bool {
+		return s != "" && !line(s, maxIssuerBytes)
+	}):
 		return refuse(CodeInvalid, "provider %s: names and attributes have at most %d bytes", p.Name, maxIssuerBytes)
 	case len(p.Scopes)+len(d.URLs) > 0 || d.BindName+d.Base+d.Filter+d.CA != "":
 		return refuse(CodeInvalid, "provider %s: one by SAML has no scopes, and no addresses of a directory", p.Name)

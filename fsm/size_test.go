@@ -31,22 +31,32 @@ func rowsFor(rows int, put func(table string, row any)) {
 	tokens, audit := min(MaxTokens, rows/10), min(MaxAudit, rows/10)
 	for i := range tokens {
 		sum := sha256.Sum256(bigEndian(uint64(i)))
-		put(tableTokens, &Token{Meta: Meta{1, 1}, ID: fmt.Sprintf("%016x", i), Name: fmt.Sprintf("token-%d", i), Hash: sum[:], Role: RoleViewer, By: "local:root", Born: now})
+		put(tableTokens, &Token{
+			Meta: Meta{1, 1}, ID: fmt.Sprintf("%016x", i), Name: fmt.Sprintf("token-%d", i),
+			Hash: sum[:], Role: RoleViewer, By: "local:root", Born: now,
+		})
 	}
 	for i := range audit {
-		put(tableAudit, &Audit{Revision: uint64(i + 1), At: now, Actor: "token:abcdefgh", Via: nodeID(1), Action: "setting.set", Target: "door.show_node", Detail: "true"})
+		put(tableAudit, &Audit{
+			Revision: uint64(i + 1), At: now, Actor: "token:abcdefgh", Via: nodeID(1),
+			Action: "setting.set", Target: "door.show_node", Detail: "true",
+		})
 	}
 	perTask := max(100, (rows-tokens-audit)/MaxTasks+1)
 	for i := range rows - tokens - audit {
 		at, task := uint64(i+1), fmt.Sprintf("task-%05d", i/perTask)
 		if i%perTask == 0 { // a task's own row, instead of an occurrence
-			put(tableTasks, &Task{Meta: Meta{1, 2}, Name: task, Document: task, Every: time.Minute, Start: now, Attempts: 3, Timeout: time.Hour, CatchUp: time.Hour, By: "local:root"})
+			put(tableTasks, &Task{
+				Meta: Meta{1, 2}, Name: task, Document: task, Every: time.Minute, Start: now,
+				Attempts: 3, Timeout: time.Hour, CatchUp: time.Hour, By: "local:root",
+			})
 			continue
 		}
 		due := now.Add(time.Duration(i%perTask) * time.Minute)
 		put(tableOccurrences, &Occurrence{
 			Meta: Meta{at, at}, Task: task, Due: due, State: OccurrenceSucceeded, Attempt: 1, Fence: at, Node: nodeID(1), Engine: "builtin",
-			Created: due, Claimed: due, Started: due, Renewed: due, Ended: due.Add(time.Second), Rows: 1234, Took: time.Second, Output: "1234 rows read",
+			Created: due, Claimed: due, Started: due, Renewed: due, Ended: due.Add(time.Second),
+			Rows: 1234, Took: time.Second, Output: "1234 rows read",
 		})
 	}
 }
@@ -116,7 +126,8 @@ func TestLargeSnapshotRestoresTheSameState(t *testing.T) {
 	f, g := filled(t, testtier.Size(5_000, 100_000)), New(Options{})
 	testkit.OK(t, g.Restore(bytes.NewReader(snapshotOf(t, f))))
 	if g.View().Hash() != f.View().Hash() || g.log.size() != f.log.size() || len(g.mem.index) != MemorySize {
-		t.Errorf("the restored state differs: %d audit rows and %d commands, want %d and %d", g.log.size(), len(g.mem.index), f.log.size(), MemorySize)
+		t.Errorf("the restored state differs: %d audit rows and %d commands, want %d and %d",
+			g.log.size(), len(g.mem.index), f.log.size(), MemorySize)
 	}
 }
 
@@ -285,7 +296,8 @@ func readStateFile(b *testing.B) {
 			rows++
 		}
 	}
-	fmt.Printf("%d rows: restored in %.2f s (goal %v), at most %d MiB of memory (goal %d)\n", rows, took.Seconds(), restoreGoal, peak>>20, memoryGoal>>20)
+	fmt.Printf("%d rows: restored in %.2f s (goal %v), at most %d MiB of memory (goal %d)\n",
+		rows, took.Seconds(), restoreGoal, peak>>20, memoryGoal>>20)
 	if rows != *stateRows || took > restoreGoal || peak > memoryGoal {
 		b.Errorf("restored %d of %d rows in %v with %d MiB, want all within the goals", rows, *stateRows, took, peak>>20)
 	}
@@ -384,7 +396,9 @@ func BenchmarkTakeSeat(b *testing.B) {
 			for b.Loop() {
 				for i := range cmds {
 					n++
-					cmds[i] = &TakeSeat{Session: sessionID(n), Node: nodeID(1), Engine: "builtin", User: fmt.Sprintf("user-%d", n), Machine: "10.0.0.9"}
+					cmds[i] = &TakeSeat{
+						Session: sessionID(n), Node: nodeID(1), Engine: "builtin", User: fmt.Sprintf("user-%d", n), Machine: "10.0.0.9",
+					}
 				}
 				a.apply(cmds...)
 			}

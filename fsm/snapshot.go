@@ -435,7 +435,8 @@ func (f *FSM) MoveToNewCluster(first *InitCluster, now Stamp, by Actor, hold ...
 	until := f.rev
 	return f.changeOffline(now, by, func(t *tx) error {
 		for _, name := range []string{
-			tableCluster, tableNodes, tableDrains, tableRemoved, tableJoinTokens, tableDataKeys, tableSecrets, tableUses, tableAuthority, tableCredentials,
+			tableCluster, tableNodes, tableDrains, tableRemoved, tableJoinTokens, tableDataKeys,
+			tableSecrets, tableUses, tableAuthority, tableCredentials,
 			tableTwins, tableSeatLeases, tableCarriers,
 		} {
 			for _, row := range all[any](t.txn, name) {
@@ -443,7 +444,8 @@ func (f *FSM) MoveToNewCluster(first *InitCluster, now Stamp, by Actor, hold ...
 			}
 		}
 		for _, s := range all[*Setting](t.txn, tableSettings) {
-			if s.Value == SealedValue && !slices.ContainsFunc(first.Secrets, func(k Secret) bool { return k.Name == SettingSecret(s.Key) }) {
+			if s.Value == SealedValue &&
+				!slices.ContainsFunc(first.Secrets, func(k Secret) bool { return k.Name == SettingSecret(s.Key) }) {
 				t.del(tableSettings, s)
 			}
 		}
@@ -468,7 +470,9 @@ func (f *FSM) HoldForDrill(now Stamp, by Actor) error {
 	defer f.mu.Unlock()
 	return f.changeOffline(now, by, func(t *tx) error {
 		// Both rows are written even if they exist, because a run that was requested during an earlier pause is exempt from it.
-		for _, p := range []Pair{{string(SchedulerPause), "this is a restore drill, and the original runs them"}, {string(ClusterHold), "true"}} {
+		for _, p := range []Pair{
+			{string(SchedulerPause), "this is a restore drill, and the original runs them"}, {string(ClusterHold), "true"},
+		} {
 			t.putSetting(get[*Setting](t.txn, tableSettings, p.Key), p.Key, p.Value)
 		}
 		return nil

@@ -173,7 +173,8 @@ func checkTask(k *Task) *Error {
 	switch k.Overlap {
 	case OverlapSkip, OverlapQueue, OverlapAllow, OverlapCancel:
 	default:
-		return refuse(CodeInvalid, "task %s: overlap %q: use skip, queue-one, allow or cancel-previous", k.Name, clip(string(k.Overlap), 32))
+		return refuse(CodeInvalid, "task %s: overlap %q: use skip, queue-one, allow or cancel-previous",
+			k.Name, clip(string(k.Overlap), 32))
 	}
 	switch k.Missed {
 	case MissedLatest, MissedAll, MissedSkip:
@@ -255,7 +256,8 @@ const maxLabels = 32
 // checkLists validates the task's triggers and windows, and the number of its labels.
 func checkLists(k *Task) *Error {
 	if len(k.Triggers) > maxTriggers || len(k.NotWhile) > maxWindows || len(k.Labels) > maxLabels {
-		return refuse(CodeInvalid, "task %s: it has at most %d triggers, %d windows and %d labels", k.Name, maxTriggers, maxWindows, maxLabels)
+		return refuse(CodeInvalid, "task %s: it has at most %d triggers, %d windows and %d labels",
+			k.Name, maxTriggers, maxWindows, maxLabels)
 	}
 	continuous := 0
 	for i := range k.Triggers {
@@ -298,7 +300,8 @@ func (c *PutTask) level() uint32 {
 	t := &c.Task
 	old := Task{ // the fields that exist below levelRuns
 		Meta: t.Meta, Name: t.Name, Document: t.Document, Engine: t.Engine, Tag: t.Tag, Cron: t.Cron, Every: t.Every, Zone: t.Zone,
-		Start: t.Start, Attempts: t.Attempts, Timeout: t.Timeout, CatchUp: t.CatchUp, Paused: t.Paused, Reason: t.Reason, Cursor: t.Cursor, By: t.By,
+		Start: t.Start, Attempts: t.Attempts, Timeout: t.Timeout, CatchUp: t.CatchUp,
+		Paused: t.Paused, Reason: t.Reason, Cursor: t.Cursor, By: t.By,
 	}
 	if !peer.ValidName(t.Name) {
 		return levelNames
@@ -415,7 +418,8 @@ func (c *RemoveTask) apply(t *tx) *Error {
 		return err
 	}
 	if after := t.downstream(c.Name); len(after) > 0 {
-		return refuse(CodeState, "task %s: others wait for it: %s; change or remove them first", c.Name, clip(strings.Join(after, ", "), 256))
+		return refuse(CodeState, "task %s: others wait for it: %s; change or remove them first",
+			c.Name, clip(strings.Join(after, ", "), 256))
 	}
 	t.del(tableTasks, old)
 	if files := t.taskFiles(c.Name); files != nil {

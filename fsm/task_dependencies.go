@@ -125,7 +125,8 @@ func (t *tx) startDependent(task *Task, cause Cause, by string) {
 		why = "all tasks are paused: " + paused
 	default:
 		for _, other := range openOf(t.txn, task.Name) {
-			if other.State == OccurrencePending && other.Attempt == 0 && (other.Cause == CauseAfter || other.Cause == CauseAllOf) && other.Of == 0 {
+			if other.State == OccurrencePending && other.Attempt == 0 &&
+				(other.Cause == CauseAfter || other.Cause == CauseAllOf) && other.Of == 0 {
 				why = fmt.Sprintf("the run that %s started has not begun", other.By)
 			}
 		}

@@ -171,13 +171,15 @@ func TestTaskDependenciesRejectCyclesAndMissingTasks(t *testing.T) {
 	r.put(task("b", "after a"))
 	r.put(task("c", "all-of a b within 1h"))
 	for _, bad := range []Task{
-		task("a", "after a"), task("a", "after c"), task("a", "every 1h", "after c off"), task("b", "after c any"), task("d", "after nobody"),
+		task("a", "after a"), task("a", "after c"), task("a", "every 1h", "after c off"),
+		task("b", "after c any"), task("d", "after nobody"),
 		task("d"), task("d", "continuous 1s", "continuous 2s"),
 	} {
 		r.refused(CodeInvalid, &PutTask{Task: bad})
 	}
 	res := r.do(&PutTask{Task: task("a", "after c")})
-	if want := "the tasks would start each other for ever: a -> c -> a"; res.Message != want && res.Message != "the tasks would start each other for ever: a -> b -> c -> a" {
+	want := "the tasks would start each other for ever: a -> c -> a"
+	if res.Message != want && res.Message != "the tasks would start each other for ever: a -> b -> c -> a" {
 		t.Errorf("PutTask with a cycle is rejected with %q, want %q", res.Message, want)
 	}
 	r.refused(CodeState, &RemoveTask{Name: "a"})
@@ -197,7 +199,9 @@ func TestExternalRunNeedsAnEnabledTriggerAndValidValues(t *testing.T) {
 	}
 	r.refused(CodeState, &RequestRun{Task: "u", External: true})
 	r.must(&RequestRun{Task: "u"})
-	for _, bad := range [][]Pair{{{"", ""}}, {{"a", "\x00"}}, {{"a", "\xff"}}, {{"A", ""}}, {{"a", ""}, {"a", ""}}, {{"a", strings.Repeat("a", maxValueBytes)}}} {
+	for _, bad := range [][]Pair{
+		{{"", ""}}, {{"a", "\x00"}}, {{"a", "\xff"}}, {{"A", ""}}, {{"a", ""}, {"a", ""}}, {{"a", strings.Repeat("a", maxValueBytes)}},
+	} {
 		r.refused(CodeInvalid, &RequestRun{Task: "t", Values: bad})
 	}
 	r.must(&PauseTask{Name: "t", Paused: true})
@@ -331,7 +335,9 @@ func TestOnlyStartedRunsTriggerDependentTasks(t *testing.T) {
 }
 
 func TestSpreadRunIsNotEvictedBeforeItEnds(t *testing.T) {
-	for _, bound := range []SetSetting{{Key: "scheduler.history", Value: "1"}, {Key: "scheduler.history_total", Value: "1"}, {Key: "scheduler.history_age", Value: "1ms"}} {
+	for _, bound := range []SetSetting{
+		{Key: "scheduler.history", Value: "1"}, {Key: "scheduler.history_total", Value: "1"}, {Key: "scheduler.history_age", Value: "1ms"},
+	} {
 		r := newReplica(t).init()
 		r.must(&AdmitNode{TokenID: "join", Node: node(2)})
 		all := task("all", "external")

@@ -65,8 +65,10 @@ func checkWrites(k *Task, writes []string) *Error {
 	libraries := map[string]bool{}
 	for _, w := range writes {
 		library, pattern, _ := strings.Cut(w, "/")
-		if !peer.ValidName(library) || pattern == "" || pattern[0] == '/' || len(w) > MaxPathBytes || !utf8.ValidString(w) || strings.ContainsFunc(w, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-			return refuse(CodeInvalid, "task %s: %q names no files: write LIBRARY/PATH, in which * and ? stand for any characters", k.Name, clip(w, 128))
+		if !peer.ValidName(library) || pattern == "" || pattern[0] == '/' || len(w) > MaxPathBytes ||
+			!utf8.ValidString(w) || strings.ContainsFunc(w, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+			return refuse(CodeInvalid, "task %s: %q names no files: write LIBRARY/PATH, in which * and ? stand for any characters",
+				k.Name, clip(w, 128))
 		}
 		libraries[library] = true
 	}

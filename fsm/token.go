@@ -238,7 +238,8 @@ func (t *tx) checkTokenScope(k *Token) *Error {
 	}
 	for _, p := range slices.Concat(k.Documents, k.Tasks) {
 		if p == "" || len(p) > 2*MaxNameBytes || strings.ContainsFunc(p, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-			return refuse(CodeInvalid, "%q is no pattern of documents or tasks: use 1 to %d printable bytes with * and ?", clip(p, 64), 2*MaxNameBytes)
+			return refuse(CodeInvalid, "%q is no pattern of documents or tasks: use 1 to %d printable bytes with * and ?",
+				clip(p, 64), 2*MaxNameBytes)
 		}
 	}
 	for _, tag := range k.Tags {

@@ -74,7 +74,8 @@ type Draft struct{ t tx }
 func (v View) Draft() *Draft {
 	f := New(Options{})
 	d := &Draft{tx{txn: f.db.Txn(true), rev: v.rev, now: v.now, last: &f.last, ended: &f.ended, tasks: &f.tasks, deferred: true}}
-	for _, table := range append(configurationTables(), tableCluster, tableNodes, tableDataKeys, tableSecrets, tableTaskFiles, tableSignOuts) {
+	for _, table := range append(configurationTables(), tableCluster, tableNodes, tableDataKeys,
+		tableSecrets, tableTaskFiles, tableSignOuts) {
 		for row := range each[any](v.txn, table) {
 			d.t.put(table, row)
 		}

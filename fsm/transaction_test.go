@@ -92,7 +92,8 @@ func TestLargeTransactionSurvivesRestartsAndCommitsOnce(t *testing.T) {
 		t.Fatalf("the commit returned %v and its retry %v, want one success, repeated", first, again)
 	}
 	rows := r.f.View().Rows()
-	if before[tableTransactions] != 3 || rows[tableTransactions] != 0 || rows[tableRules] != 50 || rows[tableAudit] != before[tableAudit]+51 {
+	if before[tableTransactions] != 3 || rows[tableTransactions] != 0 || rows[tableRules] != 50 ||
+		rows[tableAudit] != before[tableAudit]+51 {
 		t.Errorf("rows before the commit: %v, after it: %v; want 3 parts replaced by 50 rules and 51 audit rows", before, rows)
 	}
 }

@@ -306,7 +306,8 @@ func checkTaskName(s string) *Error {
 // isInvisible reports whether r is invisible or changes how other characters are displayed. The list must never be updated for newer
 // Unicode versions, because all nodes must agree.
 func isInvisible(r rune) bool {
-	return r < 0x20 || 0x7f <= r && r < 0xa0 || r == 0xad || r == 0x200b || r == 0x200e || r == 0x200f || 0x2028 <= r && r <= 0x202e || 0x2060 <= r && r <= 0x206f || r == 0xfeff
+	return r < 0x20 || 0x7f <= r && r < 0xa0 || r == 0xad || r == 0x200b || r == 0x200e ||
+		r == 0x200f || 0x2028 <= r && r <= 0x202e || 0x2060 <= r && r <= 0x206f || r == 0xfeff
 }
 
 // isSpace reports whether a character is white space. This list must not follow a newer Unicode either.

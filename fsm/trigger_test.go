@@ -79,7 +79,10 @@ func TestParseWindowRequiresAnExpressionAndADuration(t *testing.T) {
 
 // FuzzParseTrigger checks that a trigger survives a round trip through String.
 func FuzzParseTrigger(f *testing.F) {
-	for _, s := range []string{"cron * * * * * off", "all-of a b within 1h from 2030-01-01T00:00:00Z", "after a any", `after "a b" any`, `after "a" b"`, "continuous 5s until 2030-01-01T00:00:00Z", "once 2030-01-01T00:00:00Z"} {
+	for _, s := range []string{
+		"cron * * * * * off", "all-of a b within 1h from 2030-01-01T00:00:00Z", "after a any", `after "a b" any`,
+		`after "a" b"`, "continuous 5s until 2030-01-01T00:00:00Z", "once 2030-01-01T00:00:00Z",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -74,7 +74,8 @@ func (c *PutUser) apply(t *tx) *Error {
 
 func (u *User) check() *Error {
 	line := func(s string, most int) bool {
-		return s != "" && len(s) <= most && utf8.ValidString(s) && strings.TrimSpace(s) == s && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
+		return s != "" && len(s) <= most && utf8.ValidString(s) && strings.TrimSpace(s) == s &&
+			!strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
 	}
 	switch {
 	case !line(u.Name, maxUserBytes):

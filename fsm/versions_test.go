@@ -205,7 +205,8 @@ func (a *alterer) forked(t *testing.T, log [][]byte) []string {
 	t.Helper()
 	var script []string
 	for _, entry := range log {
-		script = append(script, slices.Concat([]string{stepFork}, a.variations(t, entry), []string{stepHash, stepBack, hex.EncodeToString(entry)})...)
+		script = append(script,
+			slices.Concat([]string{stepFork}, a.variations(t, entry), []string{stepHash, stepBack, hex.EncodeToString(entry)})...)
 	}
 	return append(script, stepHash)
 }

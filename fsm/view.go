@@ -170,7 +170,9 @@ func (v View) Preview(commands ...Command) (View, error) {
 	f := New(Options{})
 	txn := f.db.Txn(true)
 	defer txn.Abort()
-	for _, table := range []string{tableCluster, tableSettings, tableNodes, tableApplications, tableGrants, tableRules, tableProviders, tableUsers} {
+	for _, table := range []string{
+		tableCluster, tableSettings, tableNodes, tableApplications, tableGrants, tableRules, tableProviders, tableUsers,
+	} {
 		for row := range each[any](v.txn, table) {
 			if err := txn.Insert(table, row); err != nil {
 				return View{}, err

@@ -174,7 +174,8 @@ func (c *SilenceWarning) apply(t *tx) *Error {
 			return err
 		}
 	}
-	t.put(tableSilences, &Silence{Meta: t.changed(m), Warning: c.Warning, Until: c.Until, Reason: c.Reason, By: t.actor.String(), At: t.now})
+	t.put(tableSilences,
+		&Silence{Meta: t.changed(m), Warning: c.Warning, Until: c.Until, Reason: c.Reason, By: t.actor.String(), At: t.now})
 	return nil
 }
 

@@ -61,7 +61,9 @@ func TestSilenceKeepsItsDurationAfterAClockCorrection(t *testing.T) {
 	r.must(&TestAlarm{Until: StampOf(r.now.Add(time.Minute))})
 	r.must(&SetClock{To: StampOf(right)})
 	v := r.f.View()
-	if v.Silence("w", StampOf(right.Add(59*time.Minute))) == nil || v.Silence("w", StampOf(right.Add(time.Hour))) != nil || v.AlarmTest(StampOf(right)) != nil {
-		t.Errorf("after SetClock: silence %+v, alarm test %+v; want one hour of silence and no test", v.Silences()[0], v.AlarmTest(StampOf(right)))
+	if v.Silence("w", StampOf(right.Add(59*time.Minute))) == nil ||
+		v.Silence("w", StampOf(right.Add(time.Hour))) != nil || v.AlarmTest(StampOf(right)) != nil {
+		t.Errorf("after SetClock: silence %+v, alarm test %+v; want one hour of silence and no test",
+			v.Silences()[0], v.AlarmTest(StampOf(right)))
 	}
 }

@@ -31,7 +31,10 @@ func TestLoginIsUsedForItsAddressUntilLogout(t *testing.T) {
 			return answer{status: 200, body: body}
 		}
 	}
-	who := api.Whoami{Kind: "user", ID: "corp/ada", Name: "ada", Role: "admin", Rule: "group:bi-admins=admin", Expires: commandtest.Now().Add(8 * time.Hour), Node: ref(id1, "bi-1")}
+	who := api.Whoami{
+		Kind: "user", ID: "corp/ada", Name: "ada", Role: "admin", Rule: "group:bi-admins=admin",
+		Expires: commandtest.Now().Add(8 * time.Hour), Node: ref(id1, "bi-1"),
+	}
 	fake.on("GET /v1/sign-in", api.SignInOffer{Provider: "corp"})
 	fake.answers["GET /v1/whoami"], fake.answers["DELETE /v1/sign-in"] = destination(who), destination(struct{}{})
 	f.Stdin = strings.NewReader("sealed\n")
@@ -74,7 +77,8 @@ func TestLoginRejectsBadAddressesAndDisabledSignIn(t *testing.T) {
 	f, fake := newFixture(t), newFakeAPI(t)
 	fake.on("GET /v1/sign-in", api.SignInOffer{})
 	for address, want := range map[string]string{
-		"http://bi1.example:14748": "not a valid sign-in address", "unix:/run/usher.sock": "not a valid sign-in address", "https://bi1.example/x": "not a valid sign-in address",
+		"http://bi1.example:14748": "not a valid sign-in address",
+		"unix:/run/usher.sock":     "not a valid sign-in address", "https://bi1.example/x": "not a valid sign-in address",
 		"": "not a valid sign-in address", fake.URL: "sign-in with a company account is not enabled",
 	} {
 		if code, _, messages := f.Do("login", address); code == 0 || !strings.Contains(messages, want) {
@@ -139,7 +143,8 @@ func TestExpiredLoginDoesNotFallBackToLocalAgent(t *testing.T) {
 	own.fill()
 	commandtest.SocketAt(t, filepath.Join(f.Facts.UserDir, "usher", datadir.Socket), own)
 	f.saveLogin(t, `{"address": "https://bi1.example", "token": "ushl_x.y", "expires": "2029-01-01T00:00:00Z"}`)
-	if code, out, messages := f.Do("status"); code != command.ExitDenied || own.requests() != "" || out != "" || !strings.Contains(messages, "your login at https://bi1.example has expired") {
+	if code, out, messages := f.Do("status"); code != command.ExitDenied || own.requests() != "" ||
+		out != "" || !strings.Contains(messages, "your login at https://bi1.example has expired") {
 		t.Errorf("status: exit %d, %s%s; want a denial for the expired login, and no request", code, out, messages)
 	}
 	if _, _, messages := f.Do("library", "confirm", "documents", "--yes"); messages != "" {
@@ -177,7 +182,10 @@ func TestCommandsAskBeforeWideningAccess(t *testing.T) {
 		server.fill()
 		server.answers[c.request] = func(r *http.Request) answer {
 			if r.Header.Get(api.HeaderWiden) == api.WidenNever {
-				return answer{status: 409, body: &api.Problem{Code: api.CodeWidensAccess, Widens: &[]api.Widening{{Text: "hr opens", Named: c.named}}}}
+				return answer{
+					status: 409,
+					body:   &api.Problem{Code: api.CodeWidensAccess, Widens: &[]api.Widening{{Text: "hr opens", Named: c.named}}},
+				}
 			}
 			made = true
 			return answer{status: 200, body: struct{}{}}
@@ -237,7 +245,8 @@ func TestFirstGrantAsksForConfirmation(t *testing.T) {
 		server.on("GET /v1/grants", api.List[api.Grant]{})
 		f.Terminal.In, f.Stdin, f.Vars["USHER_ADDRESS"] = true, strings.NewReader(c.in), server.URL
 		code, _, err := f.Do(append([]string{"grant", "add", "--document", "Finance*", "--to", "group:a"}, c.flags...)...)
-		if put := strings.Contains(server.requests(), http.MethodPut); code != c.code || put != (code == command.ExitDone) || !strings.Contains(err, c.asks) || (c.asks == "") != (err == "") {
+		put := strings.Contains(server.requests(), http.MethodPut)
+		if code != c.code || put != (code == command.ExitDone) || !strings.Contains(err, c.asks) || (c.asks == "") != (err == "") {
 			t.Errorf("grant add %v, typing %q: exit %d, stored: %v, %s; want exit %d and %q", c.flags, c.in, code, put, err, c.code, c.asks)
 		}
 	}
@@ -261,7 +270,8 @@ func TestTokenThatCannotBeShownIsRevoked(t *testing.T) {
 		api.on(tt.create, map[string]string{"id": "abcdefgh"})
 		api.on(tt.revoke, map[string]string{"id": "abcdefgh"})
 		code, _, err := f.Do(strings.Fields(tt.command)...)
-		if received := api.requests(); code != command.ExitFailed || !strings.Contains(received, tt.revoke) || !strings.Contains(err, tt.says) {
+		received := api.requests()
+		if code != command.ExitFailed || !strings.Contains(received, tt.revoke) || !strings.Contains(err, tt.says) {
 			t.Errorf("%s: exit %d, %s%s; want a failure with %q and %s", tt.command, code, err, received, tt.says, tt.revoke)
 		}
 	}

@@ -123,7 +123,8 @@ func TestEngineCommandExplainsABusyPort(t *testing.T) {
 	defer ln.Close()
 	f := newFixture(t)
 	code, _, stderr := f.Do("engine", "--documents", t.TempDir(), "--listen", ln.Addr().String())
-	if code != command.ExitFailed || !strings.Contains(stderr, "next: stop the program that is using the port, or choose another address with --listen") {
+	if code != command.ExitFailed ||
+		!strings.Contains(stderr, "next: stop the program that is using the port, or choose another address with --listen") {
 		t.Errorf("engine on a busy port: exit %d, %s; want a failure that suggests --listen", code, stderr)
 	}
 }
@@ -143,14 +144,17 @@ func TestPrintConfigShowsEachValueWithItsSource(t *testing.T) {
 	testkit.OK(t, os.WriteFile(path, []byte("door: {listen: ':80'}\nlog: {level: debug}\n"), 0o600))
 	f.Vars["USHER_LOG_LEVEL"] = "warn"
 	f.Vars["USHER_ENGINE"] = "http://127.0.0.1:1" // the flag overrides this
-	args := []string{"agent", "--print-config", "--config", path, "--engine", "http://127.0.0.1:3838", "--engine", "py=http://127.0.0.1:8888"}
+	args := []string{
+		"agent", "--print-config", "--config", path, "--engine", "http://127.0.0.1:3838", "--engine", "py=http://127.0.0.1:8888",
+	}
 	code, out, err := f.Do(args...)
 	commandtest.Golden(t, "print-config.txt", strings.ReplaceAll(transcript(args, code, out, err, ""), path, "usher.yaml"))
 	if f.machine.cfg.DataDir != "" {
 		t.Error("--print-config opened an agent, want none")
 	}
 	code, out, err = f.Do(append(args, "--door", "nonsense")...)
-	if code != command.ExitPermanent || !strings.Contains(out, "listen: nonsense # from --door") || !strings.Contains(err, "is not a valid address") {
+	if code != command.ExitPermanent || !strings.Contains(out, "listen: nonsense # from --door") ||
+		!strings.Contains(err, "is not a valid address") {
 		t.Errorf("--print-config with a bad --door: exit %d\n%s%s\nwant the configuration and a permanent error", code, out, err)
 	}
 }

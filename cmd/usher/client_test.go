@@ -208,7 +208,9 @@ func TestOutputHasColorOnlyOnATerminal(t *testing.T) {
 }
 
 func TestConfirmationPromptAcceptsOnlyYes(t *testing.T) {
-	for in, want := range map[string]int{"y\n": command.ExitDone, "yes\n": command.ExitDone, "n\n": command.ExitFailed, "\n": command.ExitFailed, "": command.ExitFailed} {
+	for in, want := range map[string]int{
+		"y\n": command.ExitDone, "yes\n": command.ExitDone, "n\n": command.ExitFailed, "\n": command.ExitFailed, "": command.ExitFailed,
+	} {
 		f, api := newFixture(t), newFakeAPI(t)
 		api.fill()
 		f.Terminal.In, f.Stdin, f.Vars["USHER_ADDRESS"] = true, strings.NewReader(in), api.URL

@@ -82,7 +82,8 @@ func TestSettingWatchPrintsEachChange(t *testing.T) {
 	}
 	code, out, err = watchSettings(t, "--output", "json")
 	var ch cluster.SettingChange
-	if jsonErr := json.Unmarshal([]byte(out), &ch); code != command.ExitDone || jsonErr != nil || strings.Count(out, "\n") != 1 || ch.Old != "true" {
+	jsonErr := json.Unmarshal([]byte(out), &ch)
+	if code != command.ExitDone || jsonErr != nil || strings.Count(out, "\n") != 1 || ch.Old != "true" {
 		t.Errorf("setting watch as JSON: exit %d, %v, %s%s; want one line with the old value true", code, jsonErr, out, err)
 	}
 	if code, _, err := watchSettings(t, "no.such"); code != command.ExitFailed || !strings.Contains(err, "no.such") {
@@ -110,9 +111,17 @@ func TestStatusDayShowsPerMinuteExtremes(t *testing.T) {
 	f.Vars["USHER_ADDRESS"] = server.URL
 	server.answers["GET /v1/figures"] = func(r *http.Request) answer {
 		if r.URL.Query().Has("step") {
-			return answer{status: 200, body: api.Figures{Step: api.Duration(30 * time.Minute), Nodes: []int{2}, Sessions: []int{9}, Requests: []int{60}}}
+			return answer{
+				status: 200,
+				body:   api.Figures{Step: api.Duration(30 * time.Minute), Nodes: []int{2}, Sessions: []int{9}, Requests: []int{60}},
+			}
 		}
-		return answer{status: 200, body: api.Figures{Step: api.Duration(time.Minute), Nodes: []int{3, 2, 3}, Sessions: []int{1, 9, 4}, Requests: []int{10, 20, 30}}}
+		return answer{
+			status: 200,
+			body: api.Figures{
+				Step: api.Duration(time.Minute), Nodes: []int{3, 2, 3}, Sessions: []int{1, 9, 4}, Requests: []int{10, 20, 30},
+			},
+		}
 	}
 	_, out, err := f.Do("status", "--day")
 	for _, want := range []string{`nodes alive +\S +2 +3 +3\n`, `sessions +\S +1 +9 +4\n`, `requests +\S +60 +60 +60\n`} {
@@ -150,7 +159,8 @@ func TestSettingListFiltersByPrefix(t *testing.T) {
 			wrong = wrong || strings.Contains(out, text)
 		}
 		if wrong {
-			t.Errorf("setting list %s: exit %d:\n%s%s\nwant exit %d, with %q and without %q", tt.args, code, out, err, tt.code, tt.has, tt.not)
+			t.Errorf("setting list %s: exit %d:\n%s%s\nwant exit %d, with %q and without %q",
+				tt.args, code, out, err, tt.code, tt.has, tt.not)
 		}
 	}
 }
@@ -222,14 +232,17 @@ func TestDrainMovesSessions(t *testing.T) {
 		client.on(move, tt.response)
 		code, _, err := f.Do(strings.Fields("--address " + client.URL + " node drain bi-1 --move " + tt.flag)...)
 		sent, drains := client.requests(), tt.moves > 0
-		if (code == 0) != drains || strings.Contains(sent, "/drain") != drains || strings.Count(sent, move) != tt.moves || !strings.Contains(err, tt.want) {
+		if (code == 0) != drains || strings.Contains(sent, "/drain") != drains ||
+			strings.Count(sent, move) != tt.moves || !strings.Contains(err, tt.want) {
 			t.Errorf("node drain --move %s: exit %d\n%s%s\nwant %q and %d moves", tt.flag, code, err, sent, tt.want, tt.moves)
 		}
 	}
 }
 
 func TestSessionShowExplainsAnEmptyStart(t *testing.T) {
-	for outcome, want := range map[string]string{api.StateTooLarge: "the state was larger than 32 KiB", api.StateRefused: "the engine refused"} {
+	for outcome, want := range map[string]string{
+		api.StateTooLarge: "the state was larger than 32 KiB", api.StateRefused: "the engine refused",
+	} {
 		f, client := newFixture(t), newFakeAPI(t)
 		client.on("GET /v1/sessions/"+sid1, api.Session{ID: sid1, State: &api.SessionState{Save: api.StateNone, Restore: outcome}})
 		if _, out, err := f.Do("--address", client.URL, "session", "show", sid1); !strings.Contains(out, "started empty: "+want) {
@@ -329,13 +342,16 @@ func TestAuditExportResumesAfterTheLastCompleteEntry(t *testing.T) {
 // The export meets a truncated response and a loss of quorum.
 func TestAuditExportFollowLosesAndRepeatsNoEntry(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
-	client.on("GET /v1/audit/export", rowsFrom(t, 3, 1, 2), rowsFrom(t, 0, 5), refused(503, api.CodeNoQuorum, "no quorum", ""), rowsFrom(t, 9, 6),
+	client.on("GET /v1/audit/export", rowsFrom(t, 3, 1, 2), rowsFrom(t, 0, 5), refused(503,
+		api.CodeNoQuorum, "no quorum", ""), rowsFrom(t, 9, 6),
 		refused(403, api.CodeDenied, "the token was revoked", ""))
 	got := runCommand(t, f, client, "audit", "export", "--follow", "--since", "2h")
 	if f.Out.String() != lines(t, 1, 2, 5, 6) || !strings.Contains(got, "exit 5") {
 		t.Errorf("audit export --follow:\n%s\nwant the entries 1, 2, 5 and 6, then exit 5", got)
 	}
-	for _, received := range []string{"after=0&since=2h\n", "after=3&index=3&wait=55s\n", "after=5&index=5&wait=55s\n", "after=9&index=9&wait=55s\n"} {
+	for _, received := range []string{
+		"after=0&since=2h\n", "after=3&index=3&wait=55s\n", "after=5&index=5&wait=55s\n", "after=9&index=9&wait=55s\n",
+	} {
 		if !strings.Contains(got, received) {
 			t.Errorf("audit export --follow sent no request with %q", received)
 		}
@@ -356,5 +372,6 @@ func TestAuditListFollowMatchesGoldenFile(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.fill()
 	client.on("GET /v1/audit/export", rowsFrom(t, 900, 850), refused(403, api.CodeDenied, "the token was revoked", ""))
-	commandtest.Golden(t, filepath.Join("commands", "audit-follow.txt"), runCommand(t, f, client, "audit", "list", "--follow", "--limit", "3"))
+	commandtest.Golden(t, filepath.Join("commands", "audit-follow.txt"),
+		runCommand(t, f, client, "audit", "list", "--follow", "--limit", "3"))
 }

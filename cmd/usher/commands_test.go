@@ -41,14 +41,16 @@ func TestEveryAPICommandMatchesItsGoldenFile(t *testing.T) {
 			if out := f.Out.String(); !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
 			}
-			commandtest.Golden(t, filepath.Join("commands", tt.name+".txt"), strings.ReplaceAll(asText+"\n"+programs, imports, "settings.yaml"))
+			commandtest.Golden(t, filepath.Join("commands", tt.name+".txt"),
+				strings.ReplaceAll(asText+"\n"+programs, imports, "settings.yaml"))
 		})
 	}
 	// Every command must be tested.
 	f := newFixture(t)
 	// These commands have their own tests.
 	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "demo keep": true, "audit export": true,
-		"library prepare": true, "library backup": true, "library restore": true, "snapshot save": true, "snapshot inspect": true, "snapshot restore": true, "import qlikview": true, "import qliksense": true,
+		"library prepare": true, "library backup": true, "library restore": true, "snapshot save": true,
+		"snapshot inspect": true, "snapshot restore": true, "import qlikview": true, "import qliksense": true,
 		"license keygen": true, "license sign": true, "service install": true, "service uninstall": true}
 	for _, c := range f.Commands() {
 		for _, sub := range c.Subcommands {
@@ -155,8 +157,10 @@ func commandLines(imports string) []commandLine {
 		{"task-run-external", []string{"task", "run", "nightly", "--external", "--value", "region=north"}},
 		{"task-run-follow", []string{"task", "run", "--follow", "nightly"}},
 		{"task-add-call", []string{
-			"task", "add", "nightly", "--url", "https://example.com/hook", "--header", "Authorization: Bearer ${secret:hook}", "--body", "{}", "--status", "202",
-			"--trigger", "after load failed", "--trigger", "cron 0,30 * * * *", "--not-while", "0 22 * * sat for 6h", "--priority", "5", "--label", "night",
+			"task", "add", "nightly", "--url", "https://example.com/hook", "--header",
+			"Authorization: Bearer ${secret:hook}", "--body", "{}", "--status", "202",
+			"--trigger", "after load failed", "--trigger", "cron 0,30 * * * *", "--not-while",
+			"0 22 * * sat for 6h", "--priority", "5", "--label", "night",
 		}},
 		{"task-add-program", []string{"task", "add", "nightly", "--program", "backup", "--every", "1h", "--spread", "in-turn"}},
 		{"task-output", []string{"task", "output", "nightly@2030-01-02T02:30:00Z"}},
@@ -317,7 +321,9 @@ func fileErrors() []errorCase {
 		{"file-not-there", []string{"file", "get", "documents/seles.qvw"}, func(a *fakeAPI) { a.on("GET "+at+"/files", api.List[api.File]{}) }},
 		{"file-deleted", []string{"file", "get", "documents/sales.qvw"}, func(a *fakeAPI) {
 			a.on("GET "+at+"/files", api.List[api.File]{})
-			a.on("GET "+at+"/files/sales.qvw", api.FileVersions{Items: []api.File{{Path: "sales.qvw", Revision: 800, Deleted: true}, libraryFile("sales.qvw", 780, 5)}})
+			a.on("GET "+at+"/files/sales.qvw", api.FileVersions{
+				Items: []api.File{{Path: "sales.qvw", Revision: 800, Deleted: true}, libraryFile("sales.qvw", 780, 5)},
+			})
 		}},
 		{"file-folder-to-standard-output", []string{"file", "get", "documents", "-"}, nothing},
 		{"file-no-such-version", []string{"file", "restore", "documents/sales.qvw@3"}, nothing},
@@ -333,10 +339,13 @@ func fileErrors() []errorCase {
 		{"file-not-local", []string{"file", "put", "absent.txt", "documents/"}, nothing},
 		{"file-without-name", []string{"file", "put", "-", "documents/"}, nothing},
 		{"file-no-copy-here", []string{"file", "put", "-", "documents/a.csv"}, func(a *fakeAPI) {
-			a.on("POST "+at+"/uploads", refused(421, api.CodeNotCarrier, "this node has no replica of the library", "use a node that has a replica: bi-1, bi-2"))
+			a.on("POST "+at+"/uploads",
+				refused(421, api.CodeNotCarrier, "this node has no replica of the library", "use a node that has a replica: bi-1, bi-2"))
 		}},
 		{"file-disk-full", []string{"file", "put", "-", "documents/a.csv"}, func(a *fakeAPI) {
-			a.on("POST "+at+"/uploads", refused(507, api.CodeNoSpace, "/srv/usher/documents has 7 bytes available, but the file needs 9: free some space, or move the library to another folder", ""))
+			a.on("POST "+at+"/uploads", refused(507, api.CodeNoSpace,
+				"/srv/usher/documents has 7 bytes available, but the file needs 9: free some space, or move the library to another folder",
+				""))
 		}},
 		{"file-ignored", []string{"file", "put", "testdata/secret.txt", "documents/secret.tmp"}, nothing},
 		{"file-remove-folder", []string{"file", "remove", "documents/2030"}, nothing},
@@ -369,13 +378,16 @@ func apiErrors() []errorCase {
 			a.on("PUT /v1/tasks/nightly", refused(412, api.CodePrecondition, "it exists", ""))
 		}},
 		{"rule-mistake", []string{"rule", "add", "app", "--condition", "node.moon"}, func(a *fakeAPI) {
-			a.on("PUT /v1/rules/app", refused(422, api.CodeInvalid, "condition: line 1, column 6: unknown name", "correct the condition at the marked position:\nnode.moon\n     ^"))
+			a.on("PUT /v1/rules/app", refused(422, api.CodeInvalid, "condition: line 1, column 6: unknown name",
+				"correct the condition at the marked position:\nnode.moon\n     ^"))
 		}},
 		{"rule-exists", []string{"rule", "add", "app", "--condition", "true"}, func(a *fakeAPI) {
 			a.on("PUT /v1/rules/app", refused(412, api.CodePrecondition, "it exists", ""))
 		}},
 		{"rule-allows-none", []string{"rule", "test", "app"}, func(a *fakeAPI) {
-			a.on("POST /v1/rules/test", api.RuleTested{Fits: true, Engines: []api.RuleTestEngine{{Engine: peer.MakeEngineID(id1, "shiny"), Node: ref(id1, "bi-1")}}})
+			a.on("POST /v1/rules/test", api.RuleTested{
+				Fits: true, Engines: []api.RuleTestEngine{{Engine: peer.MakeEngineID(id1, "shiny"), Node: ref(id1, "bi-1")}},
+			})
 		}},
 		{"rule-allows-no-node", []string{"rule", "test", "--action", "run", "--task", "nightly"}, func(a *fakeAPI) {
 			a.on("POST /v1/rules/test", api.RuleTested{Action: api.RuleRuns, Fits: true, Engines: []api.RuleTestEngine{
@@ -389,16 +401,19 @@ func apiErrors() []errorCase {
 		}},
 		{"task-followed-to-a-lost-node", []string{"task", "run", "nightly", "--follow"}, func(a *fakeAPI) {
 			a.on("GET /v1/occurrences/nightly@2030-01-02T02:30:00Z", *occurrence("started"), *occurrence("started"), *occurrence("failed"))
-			a.on("GET /v1/occurrences/nightly@2030-01-02T02:30:00Z/output", refused(502, api.CodeUnreachable, "the output is on node bi-1, which does not respond", ""))
+			a.on("GET /v1/occurrences/nightly@2030-01-02T02:30:00Z/output",
+				refused(502, api.CodeUnreachable, "the output is on node bi-1, which does not respond", ""))
 		}},
 		{"refused-by-the-state", []string{"node", "remove", "bi-1", "--yes"}, func(a *fakeAPI) {
 			a.on("DELETE /v1/nodes/"+string(id1), refused(409, "state", "only 1 of 2 voters would be alive", ""))
 		}},
 		{"remove-without-quorum", []string{"node", "remove", "bi-1", "--yes"}, func(a *fakeAPI) {
-			a.on("DELETE /v1/nodes/"+string(id1), refused(503, api.CodeNoQuorum, "no quorum: 1 of 3 servers reachable", "bring a majority back"))
+			a.on("DELETE /v1/nodes/"+string(id1),
+				refused(503, api.CodeNoQuorum, "no quorum: 1 of 3 servers reachable", "bring a majority back"))
 		}},
 		{"remove-without-quorum-forced", []string{"node", "remove", "bi-1", "--yes", "--force"}, func(a *fakeAPI) {
-			a.on("DELETE /v1/nodes/"+string(id1), refused(503, api.CodeNoQuorum, "no quorum: 1 of 3 servers reachable", "bring a majority back"))
+			a.on("DELETE /v1/nodes/"+string(id1),
+				refused(503, api.CodeNoQuorum, "no quorum: 1 of 3 servers reachable", "bring a majority back"))
 		}},
 		{"remove-forced-not-asked", []string{"node", "remove", "bi-1", "--force"}, func(a *fakeAPI) {
 			dead := node1()
@@ -412,11 +427,14 @@ func apiErrors() []errorCase {
 		}},
 		{"audit-incomplete", []string{"audit", "verify"}, func(a *fakeAPI) {
 			v := auditCheck()
-			v.Result, v.Copies[1] = api.AuditIncomplete, api.AuditCopy{Node: ref(id2, "bi-2"), Result: api.AuditMissing, Error: "connection refused"}
+			v.Result, v.Copies[1] = api.AuditIncomplete, api.AuditCopy{
+				Node: ref(id2, "bi-2"), Result: api.AuditMissing, Error: "connection refused",
+			}
 			a.on("POST /v1/audit/verify", v)
 		}},
 		{"session-stays", []string{"session", "move", "e8de93a0", "--yes"}, func(a *fakeAPI) {
-			a.on("POST /v1/sessions/"+sid1+"/move", refused(409, api.CodeConflict, "no other engine accepts the session: 2 draining", "the session continues on its current engine"))
+			a.on("POST /v1/sessions/"+sid1+"/move", refused(409, api.CodeConflict,
+				"no other engine accepts the session: 2 draining", "the session continues on its current engine"))
 		}},
 		{"session-move-asks", []string{"session", "move", sid1}, func(*fakeAPI) {}},
 		{"node-unreachable", []string{"session", "close", sid1}, func(a *fakeAPI) {

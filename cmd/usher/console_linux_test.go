@@ -26,7 +26,7 @@ func TestConsoleWorksInARealBrowser(t *testing.T) {
 			b.T = t
 			f(t)
 			for _, wrong := range p.Violations() {
-				t.Error(wrong)
+				t.Errorf("the browser reported %v, want no violations", wrong)
 			}
 		})
 	}
@@ -50,8 +50,10 @@ func TestConsoleWorksInARealBrowser(t *testing.T) {
 	step("all pages", func(t *testing.T) {
 		task := strings.TrimPrefix(p.Eval("fetch('/console/tasks').then(a => a.text()).then(t => t.match(/\\/console\\/(tasks\\/[^\"\\/]+)\"/)[1])"), `"`)
 		for _, page := range []string{
-			"", "sessions", "documents", "documents/sales", "nodes", "nodes/node-2", "nodes/node-2/log", "nodes/node-2/drain", "tasks", strings.TrimSuffix(task, `"`), "new-task", "license", "people", "applications",
-			"new-application", "libraries", "rules", "new-rule", "route", "settings?open=log.level", "alarms", "audit", "access", "new-token", "safety", "figures", "find?search=sales",
+			"", "sessions", "documents", "documents/sales", "nodes", "nodes/node-2", "nodes/node-2/log",
+			"nodes/node-2/drain", "tasks", strings.TrimSuffix(task, `"`), "new-task", "license", "people", "applications",
+			"new-application", "libraries", "rules", "new-rule", "route", "settings?open=log.level",
+			"alarms", "audit", "access", "new-token", "safety", "figures", "find?search=sales",
 			"audit/access", "portal", "libraries/documents", "people/may",
 		} {
 			p.Visit(console + page)

@@ -85,7 +85,8 @@ func agentFixture(t *testing.T) (*fixture, rawAPI) {
 	f.host.Examiner = &fakeExaminer{}
 	client := rawAPI{withAgent(t, f, examined(api.VerdictOK, api.VerdictFailed)), map[string]string{
 		"/v1/debug/config": "data_dir: /var/lib/usher\n", "/v1/debug/machine": `{"os":"linux"}`,
-		"/v1/debug/logs": `{"message":"hello"}` + "\n" + `{"component":"access","user":"ada"}` + "\n", "/v1/debug/goroutines": "goroutine 1\n", "/v1/debug/heap": "heap\n",
+		"/v1/debug/logs":       `{"message":"hello"}` + "\n" + `{"component":"access","user":"ada"}` + "\n",
+		"/v1/debug/goroutines": "goroutine 1\n", "/v1/debug/heap": "heap\n",
 		"/v1/debug/cpu": profileOf("main.main"), "/metrics": "usher_up 1\n",
 	}}
 	client.on("GET /v1/cluster", api.Cluster{ID: "7f3c", Name: "prod"})
@@ -95,7 +96,9 @@ func agentFixture(t *testing.T) (*fixture, rawAPI) {
 	return f, client
 }
 
-func TestDebugBundleContainsAndListsEveryPart(t *testing.T) { synctest.Test(t, testDebugBundleContainsAndListsEveryPart) }
+func TestDebugBundleContainsAndListsEveryPart(t *testing.T) {
+	synctest.Test(t, testDebugBundleContainsAndListsEveryPart)
+}
 
 func testDebugBundleContainsAndListsEveryPart(t *testing.T) {
 	f, _ := agentFixture(t)
@@ -106,8 +109,10 @@ func testDebugBundleContainsAndListsEveryPart(t *testing.T) {
 	}
 	got := unpacked(t, path)
 	for _, name := range []string{
-		"MANIFEST.txt", "version.json", "doctor.txt", "doctor.json", "config.yaml", "machine.json", "status.json", "cluster.json", "nodes.json",
-		"settings.json", "tasks.json", "occurrences.json", "audit.json", "metrics.txt", "logs.jsonl", "goroutines.txt", "heap.txt", "cpu.pprof",
+		"MANIFEST.txt", "version.json", "doctor.txt", "doctor.json", "config.yaml", "machine.json",
+		"status.json", "cluster.json", "nodes.json",
+		"settings.json", "tasks.json", "occurrences.json", "audit.json", "metrics.txt",
+		"logs.jsonl", "goroutines.txt", "heap.txt", "cpu.pprof",
 	} {
 		if got[name] == "" {
 			t.Errorf("the bundle lacks %s", name)
@@ -157,7 +162,9 @@ func testDebugListsFailedPartsAndCollectsTheRest(t *testing.T) {
 	}
 }
 
-func TestDebugReplacesAFileOnlyWithForce(t *testing.T) { synctest.Test(t, testDebugReplacesAFileOnlyWithForce) }
+func TestDebugReplacesAFileOnlyWithForce(t *testing.T) {
+	synctest.Test(t, testDebugReplacesAFileOnlyWithForce)
+}
 
 func testDebugReplacesAFileOnlyWithForce(t *testing.T) {
 	f, api := agentFixture(t)
@@ -187,7 +194,9 @@ func testDebugReportsMissingDirectoryBeforeProfiling(t *testing.T) {
 	}
 }
 
-func TestDebugWithoutPermissionLeavesNoFile(t *testing.T) { synctest.Test(t, testDebugWithoutPermissionLeavesNoFile) }
+func TestDebugWithoutPermissionLeavesNoFile(t *testing.T) {
+	synctest.Test(t, testDebugWithoutPermissionLeavesNoFile)
+}
 
 func testDebugWithoutPermissionLeavesNoFile(t *testing.T) {
 	f, client := agentFixture(t)
@@ -203,7 +212,9 @@ func testDebugWithoutPermissionLeavesNoFile(t *testing.T) {
 	}
 }
 
-func TestInterruptedDebugLeavesNoFile(t *testing.T) { synctest.Test(t, testInterruptedDebugLeavesNoFile) }
+func TestInterruptedDebugLeavesNoFile(t *testing.T) {
+	synctest.Test(t, testInterruptedDebugLeavesNoFile)
+}
 
 func testInterruptedDebugLeavesNoFile(t *testing.T) {
 	f, api := agentFixture(t)
@@ -248,7 +259,8 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 	dir := t.TempDir()
 	secret, doorFile := filepath.Join(dir, "engine.secret"), filepath.Join(dir, "door.key")
 	for path, text := range map[string]string{
-		secret: planted["engine secret"] + "\n", doorFile: doorKey, filepath.Join(dir, "node.key"): key, filepath.Join(dir, "seal.key"): sealed, filepath.Join(dir, "admin.token"): token.Reveal(),
+		secret: planted["engine secret"] + "\n", doorFile: doorKey, filepath.Join(dir, "node.key"): key,
+		filepath.Join(dir, "seal.key"): sealed, filepath.Join(dir, "admin.token"): token.Reveal(),
 	} {
 		testkit.OK(t, os.WriteFile(path, []byte(text), 0o600))
 	}

@@ -217,7 +217,9 @@ func TestDemoCleansUpIfItsSupervisorIsKilled(t *testing.T) {
 			}
 			err := k.parent.Wait()
 			var exit *exec.ExitError
-			if !both && (!errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed || !strings.Contains(k.errs.String(), "usher demo keep) was killed\nnext: ")) {
+			if !both &&
+				(!errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed ||
+					!strings.Contains(k.errs.String(), "usher demo keep) was killed\nnext: ")) {
 				t.Errorf("the demo ended with %v, %s; want a failure that names the killed supervisor", err, k.errs.String())
 			}
 			k.nothingLeft(t)

@@ -37,7 +37,8 @@ func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 	d := &goRunDemo{demoProcess: newDemoProcess(t), home: filepath.Join(t.TempDir(), "Ada's $home")}
 	d.executable = filepath.Join(t.TempDir(), "go-build1", "b001", "exe", "usher")
 	self, err := os.Executable()
-	testkit.OK(t, errors.Join(err, os.MkdirAll(filepath.Dir(d.executable), 0o700), demo.CopyProgram(self, d.executable), os.Chmod(d.temp, 0o777)))
+	testkit.OK(t,
+		errors.Join(err, os.MkdirAll(filepath.Dir(d.executable), 0o700), demo.CopyProgram(self, d.executable), os.Chmod(d.temp, 0o777)))
 	d.parent = exec.Command("sh", "-c", `trap : INT; "$0" demo; exit`, d.executable)
 	d.parent.Env = d.env(stub, "TMPDIR=.")
 	d.parent.Dir, d.parent.Stderr = d.temp, &d.errs

@@ -106,7 +106,8 @@ func TestDemoSignInWorksAsTheManualDescribes(t *testing.T) {
 		}
 	}
 	next := b.ask(http.MethodGet, sales)
-	if next.row("user") != "ada" || next.row("session at the door") != first.row("session at the door") || next.row("door") == first.row("door") {
+	if next.row("user") != "ada" || next.row("session at the door") != first.row("session at the door") ||
+		next.row("door") == first.row("door") {
 		t.Errorf("after the door was killed, %s shows %s; want the same session at another door", next.address, next.text)
 	}
 	// She signs out. Ben signs in, and has no access to finance.

@@ -240,7 +240,8 @@ func TestDemoReportsAnAgentThatFailsToStart(t *testing.T) {
 	d := newStubDemo(t, 3)
 	t.Setenv(stubEnv, "broken")
 	code, out, err := d.Do("demo", "--output", "json")
-	if code != command.ExitFailed || out != "" || !strings.Contains(err, "node-1 exited during startup (exit status 3)") || !strings.Contains(err, "broken on purpose") {
+	if code != command.ExitFailed || out != "" || !strings.Contains(err, "node-1 exited during startup (exit status 3)") ||
+		!strings.Contains(err, "broken on purpose") {
 		t.Errorf("demo: exit %d, %s%s; want a failure with the agent's exit status and log", code, out, err)
 	}
 	d.nothingLeft(t)

@@ -108,7 +108,8 @@ func TestDoctorWithoutAnAgentChecksTheDataDirectory(t *testing.T) {
 	e := &fakeExaminer{
 		unit: &doctor.Unit{Load: "loaded", Active: "failed", Result: "exit-code", File: "enabled", Limit: 1024},
 		facts: doctor.Facts{
-			Now: commandtest.Now(), Offline: "the agent is not responding", Dir: &doctor.Dir{Path: "/var/lib/usher", Mode: os.ModeDir | 0o700, Holder: 4711},
+			Now: commandtest.Now(), Offline: "the agent is not responding",
+			Dir:      &doctor.Dir{Path: "/var/lib/usher", Mode: os.ModeDir | 0o700, Holder: 4711},
 			Identity: &doctor.Identity{ID: id1, Ends: commandtest.Now().Add(-time.Hour), CAEnds: commandtest.Now().Add(10_000 * time.Hour)},
 			Peers:    []doctor.Peer{{Name: "bi-2", Addrs: []string{"10.0.0.2:14747"}, Err: errors.New("connection refused")}},
 		},
@@ -125,7 +126,8 @@ func TestDoctorWithoutAnAgentChecksTheDataDirectory(t *testing.T) {
 	}
 	code, out, _ = f.Do("doctor", "--output", "json")
 	var a machine.DoctorResult
-	if e := json.Unmarshal([]byte(out), &a); e != nil || code != command.ExitFailed || a.Node != nil || a.Failed != len(failedOf(a.Checks)) || a.Failed < 3 {
+	if e := json.Unmarshal([]byte(out), &a); e != nil || code != command.ExitFailed ||
+		a.Node != nil || a.Failed != len(failedOf(a.Checks)) || a.Failed < 3 {
 		t.Errorf("doctor as JSON: exit %d, %+v (%v); want no node, and at least 3 failed checks, all counted", code, a, e)
 	}
 }
@@ -140,7 +142,9 @@ func failedOf(all []api.Line) (out []api.Line) {
 }
 
 // Another machine can only be checked by its agent.
-func TestRemoteDoctorSkipsLocalChecks(t *testing.T) { synctest.Test(t, testRemoteDoctorSkipsLocalChecks) }
+func TestRemoteDoctorSkipsLocalChecks(t *testing.T) {
+	synctest.Test(t, testRemoteDoctorSkipsLocalChecks)
+}
 
 func testRemoteDoctorSkipsLocalChecks(t *testing.T) {
 	f := newFixture(t)
@@ -161,10 +165,13 @@ func TestDoctorReportsAnAgentThatHangs(t *testing.T) {
 	testkit.OK(t, err)
 	defer ln.Close()
 	f := newFixture(t)
-	f.host.Examiner = &fakeExaminer{facts: doctor.Facts{Now: commandtest.Now(), Offline: "the agent is not responding", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}
+	f.host.Examiner = &fakeExaminer{facts: doctor.Facts{
+		Now: commandtest.Now(), Offline: "the agent is not responding", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77},
+	}}
 	f.Vars["USHER_API"] = ln.Addr().String()
 	code, out, _ := f.Do("doctor")
-	if code != command.ExitFailed || !strings.Contains(out, "process 77 has locked the data directory, but no agent responds at http://"+ln.Addr().String()) {
+	if code != command.ExitFailed ||
+		!strings.Contains(out, "process 77 has locked the data directory, but no agent responds at http://"+ln.Addr().String()) {
 		t.Errorf("doctor: exit %d, %s; want a failure that names process 77 and the address", code, out)
 	}
 }

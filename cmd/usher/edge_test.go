@@ -30,7 +30,8 @@ func TestEdgeRejectsBadFlagsAndSecrets(t *testing.T) {
 		if tt.flag != "--secret-file=" {
 			args = append(args, "--secret-file", file)
 		}
-		if code, _, stderr := newFixture(t).Do(args...); code != tt.code || !strings.Contains(stderr, tt.want) || strings.Contains(stderr, "canary") {
+		code, _, stderr := newFixture(t).Do(args...)
+		if code != tt.code || !strings.Contains(stderr, tt.want) || strings.Contains(stderr, "canary") {
 			t.Errorf("edge %s: exit %d, %s; want exit %d and %q, without the secret", tt.flag, code, stderr, tt.code, tt.want)
 		}
 	}

@@ -47,7 +47,10 @@ type fakeLibrary struct {
 
 func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 	t.Helper()
-	l := &fakeLibrary{spec: api.Library{Name: "documents"}, files: map[string]api.File{}, bytes: map[string]string{}, receiving: func(context.Context, string) {}, sends: func(s string) string { return s }}
+	l := &fakeLibrary{
+		spec: api.Library{Name: "documents"}, files: map[string]api.File{}, bytes: map[string]string{},
+		receiving: func(context.Context, string) {}, sends: func(s string) string { return s },
+	}
 	for _, path := range slices.Sorted(maps.Keys(files)) {
 		l.put(api.FileChange{Path: path, Content: l.keep(files[path])})
 	}
@@ -115,7 +118,9 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		for _, ch := range in.Changes {
 			l.put(ch)
 		}
-		answer(w, api.PublishLine{Published: &api.Published{Files: len(in.Changes), Nodes: []api.Ref{ref(id1, "bi-1")}, Copies: 1, Open: l.open}})
+		answer(w, api.PublishLine{
+			Published: &api.Published{Files: len(in.Changes), Nodes: []api.Ref{ref(id1, "bi-1")}, Copies: 1, Open: l.open},
+		})
 	})
 	l.Server = httptest.NewServer(mux)
 	t.Cleanup(func() { l.Close() })
@@ -142,7 +147,10 @@ func (l *fakeLibrary) put(ch api.FileChange) {
 		l.past = append(l.past, was)
 	}
 	if delete(l.files, ch.Path); !ch.Delete {
-		l.files[ch.Path] = api.File{Row: api.Row{Etag: fmt.Sprint(l.revision)}, Library: "documents", Path: ch.Path, Revision: l.revision, Content: ch.Content, Size: int64(len(l.bytes[ch.Content])), Executable: ch.Executable, Changed: commandtest.Ago(time.Hour)}
+		l.files[ch.Path] = api.File{
+			Row: api.Row{Etag: fmt.Sprint(l.revision)}, Library: "documents", Path: ch.Path, Revision: l.revision,
+			Content: ch.Content, Size: int64(len(l.bytes[ch.Content])), Executable: ch.Executable, Changed: commandtest.Ago(time.Hour),
+		}
 	}
 }
 
@@ -195,7 +203,10 @@ func TestPutReportsAFileThatIsOpenElsewhere(t *testing.T) {
 }
 
 func TestPutOfDirectoryUploadsOnlyChangedFiles(t *testing.T) {
-	local := map[string]string{"a.csv": "new", "same.csv": "same", "2030/jan.csv": "1,2", ".usher/library": "the folder is a library's itself", "x.tmp": "ignored"}
+	local := map[string]string{
+		"a.csv": "new", "same.csv": "same", "2030/jan.csv": "1,2",
+		".usher/library": "the folder is a library's itself", "x.tmp": "ignored",
+	}
 	before := map[string]string{"A.csv": "old", "same.csv": "same", "gone.csv": "x", "keep.tmp": "ignored, too", "2030/FEB.csv": "3"}
 	tests := []struct {
 		name    string
@@ -215,7 +226,8 @@ func TestPutOfDirectoryUploadsOnlyChangedFiles(t *testing.T) {
 			dir := writeFiles(t, t.TempDir(), local)
 			_, out, err := l.run(f, append([]string{"file", "put", dir}, tt.args...)...)
 			if diff := cmp.Diff(tt.want, l.texts()); diff != "" || l.uploads != tt.uploads || len(l.changes) > 1 {
-				t.Errorf("file put: %d uploads, %d publications, want %d and at most 1 (-want +got):\n%s\n%s%s", l.uploads, len(l.changes), tt.uploads, diff, out, err)
+				t.Errorf("file put: %d uploads, %d publications, want %d and at most 1 (-want +got):\n%s\n%s%s",
+					l.uploads, len(l.changes), tt.uploads, diff, out, err)
 			}
 			if l.uploads == 0 {
 				return
@@ -251,7 +263,8 @@ func TestFailedPutPublishesNothing(t *testing.T) {
 			l.receiving = func(ctx context.Context, _ string) { once.Do(func() { tt.meets(ctx, f) }) }
 			code, out, err := l.run(f, "file", "put", tt.puts, "documents")
 			if code != command.ExitFailed || !strings.Contains(err, tt.says) || len(l.changes) != 0 {
-				t.Errorf("file put: exit %d, %d publications, %s%s; want none, and a failure with %q", code, len(l.changes), out, err, tt.says)
+				t.Errorf("file put: exit %d, %d publications, %s%s; want none, and a failure with %q",
+					code, len(l.changes), out, err, tt.says)
 			}
 		})
 	}
@@ -272,7 +285,9 @@ func TestPutLeavesChangingFilesForTheNextRun(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"a.csv": "a", "b.csv": "b"}, l.texts()); code != command.ExitIncomplete || diff != "" {
 		t.Errorf("file put: exit %d, want it to be incomplete (-want +got):\n%s\n%s%s", code, diff, out, err)
 	}
-	for _, part := range []string{filepath.Join(dir, "a.csv") + ": changed while it was read", "ignores them: 1 file matching *.pgo", "1 file skipped"} {
+	for _, part := range []string{
+		filepath.Join(dir, "a.csv") + ": changed while it was read", "ignores them: 1 file matching *.pgo", "1 file skipped",
+	} {
 		if !strings.Contains(err, part) {
 			t.Errorf("the messages of file put lack %q: %s", part, err)
 		}
@@ -320,7 +335,8 @@ func TestPutSkipsGeneratedDirectories(t *testing.T) {
 	for existing, want := range map[string]map[string]string{"app.py": own, ".venv/bin/x": all} {
 		l := newFakeLibrary(t, map[string]string{existing: "old"})
 		code, _, err := l.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes")
-		if diff := cmp.Diff(want, l.texts()); code != 0 || diff != "" || strings.Contains(err, ".venv, and 2 more") != (existing == "app.py") {
+		diff := cmp.Diff(want, l.texts())
+		if code != 0 || diff != "" || strings.Contains(err, ".venv, and 2 more") != (existing == "app.py") {
 			t.Errorf("file put over %s: exit %d, want 0 (-want +got):\n%s\n%s", existing, code, diff, err)
 		}
 	}
@@ -360,13 +376,15 @@ func TestGetOverwritesChangedFilesOnlyWithForce(t *testing.T) {
 	f.Umask = 0o027
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "mine", "same.csv": "same", "other": "x"})
 	before := readFiles(t, dir)
-	if code, _, err := l.run(f, "file", "get", "documents", dir); code != command.ExitFailed || !strings.Contains(err, "add --force") || !cmp.Equal(before, readFiles(t, dir)) {
+	if code, _, err := l.run(f, "file", "get", "documents", dir); code != command.ExitFailed ||
+		!strings.Contains(err, "add --force") || !cmp.Equal(before, readFiles(t, dir)) {
 		t.Errorf("file get: exit %d, %s, files %v; want no change, and a failure that suggests --force", code, err, readFiles(t, dir))
 	}
 	code, out, err := l.run(f, "file", "get", "documents", dir, "--force")
 	want := maps.Clone(have)
 	want["other"] = "x"
-	if diff := cmp.Diff(want, readFiles(t, dir)); code != 0 || diff != "" || !strings.Contains(out, "2 files") || !strings.Contains(out, "1 unchanged") {
+	diff := cmp.Diff(want, readFiles(t, dir))
+	if code != 0 || diff != "" || !strings.Contains(out, "2 files") || !strings.Contains(out, "1 unchanged") {
 		t.Errorf("file get --force: exit %d, want 0 with 2 files written and 1 unchanged (-want +got):\n%s\n%s%s", code, diff, out, err)
 	}
 	info, statErr := os.Stat(filepath.Join(dir, "2030", "jan.csv"))
@@ -385,7 +403,8 @@ func TestDirectoryPlaceholdersAreNotTreatedAsFiles(t *testing.T) {
 	if got := readFiles(t, dir); !cmp.Equal(got, map[string]string{"full/a": "one"}) {
 		t.Errorf("file get wrote %v, want only full/a: %s%s", got, out, err)
 	}
-	if code, out, err := l.run(f, "file", "put", dir, "documents", "--delete"); code != 0 || !strings.Contains(out, "has the same 1 file") || len(l.changes) > 0 {
+	if code, out, err := l.run(f, "file", "put", dir, "documents", "--delete"); code != 0 ||
+		!strings.Contains(out, "has the same 1 file") || len(l.changes) > 0 {
 		t.Errorf("file put of the same files: exit %d, %s%s; want exit 0 and no change", code, out, err)
 	}
 	testkit.OK(t, os.Remove(filepath.Join(dir, "inbox")))
@@ -451,7 +470,8 @@ func TestPutChecksTheQuotaBeforeUploading(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, nil)
 	l.spec.Quota, l.spec.Bytes = 10, 8
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a": "xxx"})
-	if code, _, err := l.run(f, "file", "put", filepath.Join(dir, "a"), "documents/"); code != command.ExitFailed || !strings.Contains(err, "its quota is 10 B") || l.uploads > 0 {
+	code, _, err := l.run(f, "file", "put", filepath.Join(dir, "a"), "documents/")
+	if code != command.ExitFailed || !strings.Contains(err, "its quota is 10 B") || l.uploads > 0 {
 		t.Errorf("file put: exit %d, %d uploads, %s; want none, and a failure that names the quota", code, l.uploads, err)
 	}
 }

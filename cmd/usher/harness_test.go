@@ -249,7 +249,9 @@ func node1() api.Node {
 		ID: id1, Name: "bi-1", Class: peer.ClassServer, ClusterAddr: "10.0.0.1:14747", Door: "10.0.0.1:8080", Version: "v0.1.0",
 		Boot: 3, Joined: commandtest.Ago(50 * time.Hour), State: peer.StateActive, Weight: 100, Tags: []string{"big", "reload"},
 		Status: peer.StatusAlive, Since: commandtest.Ago(3 * time.Minute), Central: true, Voter: true, Self: true,
-		Load: api.NodeLoad{ReportAge: api.Duration(time.Second), CPUPermille: 123, MemFreeBytes: 3 << 30, MemTotalBytes: 8 << 30, Sessions: 7},
+		Load: api.NodeLoad{
+			ReportAge: api.Duration(time.Second), CPUPermille: 123, MemFreeBytes: 3 << 30, MemTotalBytes: 8 << 30, Sessions: 7,
+		},
 		Engines: []api.Engine{
 			{ID: peer.MakeEngineID(id1, "shiny"), Name: "shiny", Health: peer.Healthy, Sessions: 7, InFlight: 1, LoadPermille: &half, Documents: []string{"sales", "people"},
 				Usage: api.Usage{Permille: 500, Signal: peer.SignalReport}},
@@ -281,10 +283,12 @@ func nodes() api.List[api.Node] {
 
 func statusOK() api.Status {
 	return api.Status{
-		Cluster: api.ClusterRef{ID: "7f3c", Name: "prod"}, Node: ref(id1, "bi-1"), Version: "v0.1.0", Started: commandtest.Ago(26 * time.Hour),
+		Cluster: api.ClusterRef{ID: "7f3c", Name: "prod"}, Node: ref(id1, "bi-1"),
+		Version: "v0.1.0", Started: commandtest.Ago(26 * time.Hour),
 		Quorum: true, Central: &api.Ref{ID: id1, Name: "bi-1"}, Index: 812, Servers: api.Servers{Voters: 3, Reachable: 2},
 		Counts: api.Counts{Nodes: 3, NodesAlive: 2, Engines: 2, EnginesHealthy: 1, Sessions: 7, Tasks: 4, TasksPaused: 1, Running: 2},
-		Door:   "10.0.0.1:8080", API: "127.0.0.1:14748", NewUsers: &api.NewUsers{Admitted: true, Refused: []api.Refusal{}}, Warnings: []string{"clock of bi-2 is 3 s off"},
+		Door:   "10.0.0.1:8080", API: "127.0.0.1:14748", NewUsers: &api.NewUsers{Admitted: true, Refused: []api.Refusal{}},
+		Warnings: []string{"clock of bi-2 is 3 s off"},
 	}
 }
 
@@ -297,8 +301,10 @@ func statusAlone() api.Status {
 func sampleSessions() api.List[api.Session] {
 	return api.List[api.Session]{
 		Items: []api.Session{{
-			ID: sid1, Engine: peer.MakeEngineID(id1, "shiny"), Node: ref(id1, "bi-1"), User: "ada", Client: "192.0.2.7", Documents: []string{"sales"},
-			Created: commandtest.Ago(90 * time.Minute), LastSeen: commandtest.Ago(4 * time.Second), Requests: 17, InFlight: 1, WebSockets: 2,
+			ID: sid1, Engine: peer.MakeEngineID(id1, "shiny"), Node: ref(id1, "bi-1"), User: "ada",
+			Client: "192.0.2.7", Documents: []string{"sales"},
+			Created: commandtest.Ago(90 * time.Minute), LastSeen: commandtest.Ago(4 * time.Second),
+			Requests: 17, InFlight: 1, WebSockets: 2,
 			Moved: moved(),
 		}},
 		Missing: []api.Ref{ref(id2, "bi-2")},
@@ -306,7 +312,9 @@ func sampleSessions() api.List[api.Session] {
 }
 
 func moved() *api.Move {
-	return &api.Move{From: peer.MakeEngineID(id2, "shiny"), Node: ref(id2, "bi-2"), Reason: "node-lost", At: commandtest.Ago(30 * time.Minute)}
+	return &api.Move{
+		From: peer.MakeEngineID(id2, "shiny"), Node: ref(id2, "bi-2"), Reason: "node-lost", At: commandtest.Ago(30 * time.Minute),
+	}
 }
 
 func settings() api.List[api.Setting] {
@@ -318,9 +326,12 @@ func settings() api.List[api.Setting] {
 
 func task1() api.Task {
 	return api.Task{
-		Name:     "nightly",
-		TaskSpec: api.TaskSpec{Document: "sales", Cron: "30 2 * * *", Zone: "Europe/Berlin", Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour)},
-		By:       "token:abc", Next: []time.Time{commandtest.Now().Add(5 * time.Hour)}, Last: occurrence("succeeded"),
+		Name: "nightly",
+		TaskSpec: api.TaskSpec{
+			Document: "sales", Cron: "30 2 * * *", Zone: "Europe/Berlin", Attempts: 3,
+			Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour),
+		},
+		By: "token:abc", Next: []time.Time{commandtest.Now().Add(5 * time.Hour)}, Last: occurrence("succeeded"),
 	}
 }
 
@@ -342,7 +353,9 @@ func occurrence(state string) *api.Occurrence {
 func retried() api.Occurrence {
 	o := *occurrence("succeeded")
 	o.Asked, o.Claimed, o.Started, o.Renewed, o.Attempt, o.Fence = o.Due, commandtest.Ago(33*time.Minute), commandtest.Ago(33*time.Minute), commandtest.Ago(33*time.Minute), 2, 17
-	o.History = []api.Attempt{{Number: 1, Node: id2, Fence: 9, Started: o.Due, Ended: commandtest.Ago(33 * time.Minute), State: "lost", Error: "node did not renew its lease for 45s"}}
+	o.History = []api.Attempt{
+		{Number: 1, Node: id2, Fence: 9, Started: o.Due, Ended: commandtest.Ago(33 * time.Minute), State: "lost", Error: "node did not renew its lease for 45s"},
+	}
 	return o
 }
 
@@ -350,12 +363,19 @@ func retried() api.Occurrence {
 func rotating(phase string, waits ...api.Ref) api.Authority {
 	old, next := strings.Repeat("ab", 32), strings.Repeat("cd", 32)
 	a := api.Authority{
-		Phase: phase, Since: commandtest.Ago(time.Minute), Waits: waits, Roots: []api.Root{{Fingerprint: next, Signs: true, From: commandtest.Ago(time.Minute), Until: commandtest.Ago(-20 * 365 * 24 * time.Hour)}},
-		Members: []api.Certificate{{Node: ref(id1, "bi-1"), Issuer: next, From: commandtest.Ago(time.Minute), Until: commandtest.Ago(-30 * 24 * time.Hour)}},
+		Phase: phase, Since: commandtest.Ago(time.Minute), Waits: waits,
+		Roots: []api.Root{
+			{Fingerprint: next, Signs: true, From: commandtest.Ago(time.Minute), Until: commandtest.Ago(-20 * 365 * 24 * time.Hour)},
+		},
+		Members: []api.Certificate{
+			{Node: ref(id1, "bi-1"), Issuer: next, From: commandtest.Ago(time.Minute), Until: commandtest.Ago(-30 * 24 * time.Hour)},
+		},
 	}
 	if len(waits) > 0 {
 		a.Roots = append(a.Roots, api.Root{Fingerprint: old, From: commandtest.Ago(time.Hour), Until: commandtest.Ago(-time.Hour)})
-		a.Members = append(a.Members, api.Certificate{Node: waits[0], Issuer: old, From: commandtest.Ago(time.Hour), Until: commandtest.Ago(-24 * time.Hour)})
+		a.Members = append(a.Members, api.Certificate{
+			Node: waits[0], Issuer: old, From: commandtest.Ago(time.Hour), Until: commandtest.Ago(-24 * time.Hour),
+		})
 	}
 	return a
 }
@@ -388,19 +408,30 @@ func (a *fakeAPI) fill() {
 	a.on("GET /v1/central", api.Central{Node: &api.Ref{ID: id1, Name: "bi-1"}, Term: 5, Quorum: true})
 	a.on("POST /v1/central/move", api.Central{Node: &api.Ref{ID: id3, Name: "bi-3"}, Term: 6, Quorum: true})
 	a.on("POST /v1/cluster/rename", api.Cluster{ID: "7f3c", Name: "new"})
-	a.on("GET /v1/cluster", api.Cluster{ID: "7f3c", Name: "new", RecoveryKeyID: "5be1c0de5be1c0de", Fingerprints: []string{"ab12"}, Authorities: []string{"-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"}})
+	a.on("GET /v1/cluster", api.Cluster{
+		ID: "7f3c", Name: "new", RecoveryKeyID: "5be1c0de5be1c0de", Fingerprints: []string{"ab12"},
+		Authorities: []string{"-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"},
+	})
 	a.on("GET /v1/sessions", sampleSessions())
 	a.on("GET /v1/sessions/"+sid1, sampleSessions().Items[0])
-	a.on("POST /v1/sessions/"+sid1+"/move", api.MovedSession{ID: sid1, From: peer.MakeEngineID(id1, "shiny"), To: peer.MakeEngineID(id3, "shiny"), Node: ref(id3, "bi-3"), WebSockets: 2, Requests: 1})
+	a.on("POST /v1/sessions/"+sid1+"/move", api.MovedSession{
+		ID: sid1, From: peer.MakeEngineID(id1, "shiny"), To: peer.MakeEngineID(id3, "shiny"),
+		Node: ref(id3, "bi-3"), WebSockets: 2, Requests: 1,
+	})
 	a.on("DELETE /v1/sessions/"+sid1, struct{}{})
 	a.on("GET /v1/engines", api.List[api.Engine]{Items: node1().Engines})
-	a.on("GET /v1/documents", api.List[api.Document]{Items: []api.Document{{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}},
+	a.on("GET /v1/documents", api.List[api.Document]{Items: []api.Document{{
+		Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"},
+	},
 		{Key: "grafana:map", Title: "Map", Engines: []peer.EngineID{peer.MakeEngineID(id1, "apps")}, Tasks: []string{},
 			Processes: 2, Users: 11, Bytes: 1 << 28, Versions: []string{"3f9a"}, Error: "no module"}}})
 	a.on("GET /v1/documents/sales/log", api.List[api.DocumentLine]{Missing: []api.Ref{ref(id3, "bi-3")}, Items: []api.DocumentLine{
 		{Time: time.Unix(1.9e9, 0).UTC(), Node: ref(id1, "bi-1"), Text: "\tline 3: 100%s \x1b]0;title\a"},
 	}})
-	a.on("GET /v1/documents/sales", api.Document{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}, Sessions: sampleSessions().Items})
+	a.on("GET /v1/documents/sales", api.Document{
+		Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")},
+		Tasks: []string{"nightly"}, Sessions: sampleSessions().Items,
+	})
 	a.fillNode()
 	a.fillSettings()
 	a.fillAudit()
@@ -412,17 +443,24 @@ func (a *fakeAPI) fill() {
 // fillNode sets the responses to requests about another node.
 func (a *fakeAPI) fillNode() {
 	day := api.Figures{From: commandtest.Ago(4 * time.Hour), Step: api.Duration(30 * time.Minute), Sessions: []int{0, 7, -1, 412}, Users: []int{0, 6, -1, 398}, Requests: []int{0, 80, -1, 8123}, Failures: []int{0, 0, -1, 3},
-		AnswerP50: []int{0, 12, -1, 20}, AnswerP95: []int{0, 40, -1, 84}, CPU: []int{20, 100, -1, 380}, Memory: []int{300, 300, -1, 610}, Running: []int{0, 1, -1, 0}, Failed: []int{0, 0, -1, 1}, Nodes: []int{3, 3, -1, 2}}
-	day.Absences = []api.Absence{{Node: api.Ref{ID: "bbbbbbbbbbbbbbbb", Name: "bi-1"}, From: commandtest.Ago(3 * time.Hour), Until: commandtest.Ago(3*time.Hour - 40*time.Second)}}
+		AnswerP50: []int{0, 12, -1, 20}, AnswerP95: []int{0, 40, -1, 84}, CPU: []int{20, 100, -1, 380},
+		Memory: []int{300, 300, -1, 610}, Running: []int{0, 1, -1, 0}, Failed: []int{0, 0, -1, 1}, Nodes: []int{3, 3, -1, 2}}
+	day.Absences = []api.Absence{
+		{Node: api.Ref{ID: "bbbbbbbbbbbbbbbb", Name: "bi-1"}, From: commandtest.Ago(3 * time.Hour), Until: commandtest.Ago(3*time.Hour - 40*time.Second)},
+	}
 	a.on("GET /v1/figures", day)
 	a.on("POST /v1/reload", api.ConfigReload{Applied: []string{"engines", "programs"}, NeedsRestart: []string{"door.listen"},
 		Removed: []string{"engine wiki"}})
 	a.on("GET /v1/nodes/bi-1/log", api.NodeLog{Node: ref(id1, "bi-1"), Before: 7, Lines: []api.LogLine{
 		{At: commandtest.Ago(time.Hour), Level: "warn", Message: "engine refused a probe", Fields: map[string]string{"engine": "shiny", "error": "connection refused\x1b[2J"}},
 	}})
-	a.on("POST /v1/nodes/bi-1/doctor", api.Doctor{Node: ref(id1, "bi-1"), At: commandtest.Ago(0), Checks: []api.Line{{Check: "clock", Verdict: api.VerdictOK, Seen: "3ms off"}}})
+	a.on("POST /v1/nodes/bi-1/doctor", api.Doctor{
+		Node: ref(id1, "bi-1"), At: commandtest.Ago(0), Checks: []api.Line{{Check: "clock", Verdict: api.VerdictOK, Seen: "3ms off"}},
+	})
 	a.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{
-		Items:   []api.SavedSnapshot{{Node: ref(id1, "bi-1"), Name: "aaaaaaaa-20300102T030405Z.usher-snapshot", At: commandtest.Ago(time.Hour), Size: 123_456}},
+		Items: []api.SavedSnapshot{
+			{Node: ref(id1, "bi-1"), Name: "aaaaaaaa-20300102T030405Z.usher-snapshot", At: commandtest.Ago(time.Hour), Size: 123_456},
+		},
 		Missing: []api.Ref{ref(id2, "bi-2")},
 	})
 	a.on("GET /v1/audit/access", api.List[api.Access]{Items: []api.Access{
@@ -432,7 +470,9 @@ func (a *fakeAPI) fillNode() {
 	a.on("GET /v1/turned-away", api.List[api.TurnedAway]{Items: []api.TurnedAway{
 		{User: "ada", Document: "sales", Reason: "No license seat is available for this session.", Count: 3, First: commandtest.Ago(2 * time.Hour), Last: commandtest.Ago(time.Minute), Node: ref(id1, "bi-1")},
 	}})
-	a.on("GET /v1/seats/days", api.List[api.SeatDay]{Items: []api.SeatDay{{Day: "2030-01-02", Kind: "named", Taken: 2}, {Day: "2030-01-01", Kind: "document", Taken: 1}}})
+	a.on("GET /v1/seats/days", api.List[api.SeatDay]{
+		Items: []api.SeatDay{{Day: "2030-01-02", Kind: "named", Taken: 2}, {Day: "2030-01-01", Kind: "document", Taken: 1}},
+	})
 	engine := node1().Engines[0]
 	engine.Node = ref(id1, "bi-1")
 	engine.State, engine.Weight, engine.Modified, engine.Sessions = peer.StateDraining, 50, 9, 1
@@ -453,7 +493,9 @@ func (a *fakeAPI) fillSettings() {
 	logo := api.Setting{Key: "site.logo", Type: "picture", Value: "data:image/png;base64,iVBORw0KGgoAAAAN", Source: api.SourceCluster}
 	a.on("GET /v1/settings/site.logo", logo)
 	a.on("PUT /v1/settings/site.logo", logo)
-	a.on("PUT /v1/settings/sign_in.access", api.Setting{Key: "sign_in.access", Value: "granted", Source: api.SourceCluster, Warnings: []string{"no user can access application default"}})
+	a.on("PUT /v1/settings/sign_in.access", api.Setting{
+		Key: "sign_in.access", Value: "granted", Source: api.SourceCluster, Warnings: []string{"no user can access application default"},
+	})
 	a.on("PUT /v1/settings/scheduler.pause", api.Setting{Key: "scheduler.pause", Value: "month end"})
 	a.on("DELETE /v1/settings/scheduler.pause", api.Setting{Key: "scheduler.pause"})
 	a.on("DELETE /v1/settings/door.trusted_networks", settings().Items[1])
@@ -470,7 +512,9 @@ func (a *fakeAPI) fillSettings() {
 func auditRows() []api.Audit {
 	return []api.Audit{
 		{Revision: 9, At: commandtest.Ago(time.Hour), Actor: "token:abc", From: "192.0.2.7", Via: ref(id1, "bi-1"), Action: "node.set", Target: string(id2), Name: "bi-2", Result: api.AuditDone,
-			Changes: []api.AuditChange{{Field: "weight", Before: "100", After: "50"}, {Field: "tags", After: "a,b"}, {Field: "public_name", Before: "x"}}},
+			Changes: []api.AuditChange{
+				{Field: "weight", Before: "100", After: "50"}, {Field: "tags", After: "a,b"}, {Field: "public_name", Before: "x"},
+			}},
 		{Revision: 8, At: commandtest.Ago(2 * time.Hour), Actor: "token:abc", From: "192.0.2.7", Via: ref(id1, "bi-1"), Action: "setting.set", Target: "log.level", Detail: "error", Result: api.AuditDone,
 			Changes: []api.AuditChange{{Before: "warn", After: "error"}}},
 		{Revision: 7, At: commandtest.Ago(3 * time.Hour), Actor: "local:root", Via: ref(id3, ""), Action: "task.run", Target: "nightly", Detail: "by hand", Result: api.AuditRefused, Code: "state"},
@@ -491,7 +535,8 @@ func (a *fakeAPI) fillAudit() {
 
 func rule1() api.Rule {
 	return api.Rule{
-		Name: "app", Action: api.RuleOpens, Resource: "App_*", Condition: "node.is_central == false &&\n  'fast' in node.tags", Priority: 100, Comment: "reloads come first",
+		Name: "app", Action: api.RuleOpens, Resource: "App_*",
+		Condition: "node.is_central == false &&\n  'fast' in node.tags", Priority: 100, Comment: "reloads come first",
 		By: "token:abc", At: commandtest.Ago(time.Hour),
 	}
 }
@@ -502,8 +547,10 @@ func batchRule() api.Rule {
 
 func (a *fakeAPI) fillRules() {
 	failed := api.Warning{
-		ID: "task_failed/nightly", Code: api.WarnTaskFailed, Severity: api.SeverityWarning, Object: api.WarningObject{Kind: "task", Name: "nightly"},
-		Text: "the last run of task nightly failed", Next: "usher task history nightly", Since: commandtest.Ago(3 * time.Hour), Event: true,
+		ID: "task_failed/nightly", Code: api.WarnTaskFailed, Severity: api.SeverityWarning,
+		Object: api.WarningObject{Kind: "task", Name: "nightly"},
+		Text:   "the last run of task nightly failed", Next: "usher task history nightly",
+		Since: commandtest.Ago(3 * time.Hour), Event: true,
 	}
 	seen := failed
 	seen.Acknowledged = &api.Acknowledgement{By: "token:ada", At: commandtest.Ago(2 * time.Hour), Note: "known"}
@@ -514,17 +561,24 @@ func (a *fakeAPI) fillRules() {
 	}})
 	a.on("POST /v1/warnings/acknowledge", seen)
 	a.on("POST /v1/warnings/silence", silent)
-	a.on("POST /v1/warnings/test", api.AlarmTest{Receivers: &[]api.Delivery{{Receiver: "chat", Failure: "the webhook responded with 404 Not Found"}, {Receiver: "ops", Delivered: true}},
-		Node: ref(id1, "bi-1"), Until: commandtest.Ago(-10 * time.Minute), MetricsRead: &api.TokenUse{At: commandtest.Ago(time.Minute), From: "192.0.2.9"}})
+	a.on("POST /v1/warnings/test", api.AlarmTest{Receivers: &[]api.Delivery{
+		{Receiver: "chat", Failure: "the webhook responded with 404 Not Found"}, {Receiver: "ops", Delivered: true},
+	},
+		Node: ref(id1, "bi-1"), Until: commandtest.Ago(-10 * time.Minute),
+		MetricsRead: &api.TokenUse{At: commandtest.Ago(time.Minute), From: "192.0.2.9"}})
 	chat := api.Receiver{
-		Row: api.Row{Etag: "5"}, Name: "chat", Waiting: 2, Delivered: commandtest.Ago(time.Hour), Failure: "the webhook responded with 404 Not Found",
+		Row: api.Row{Etag: "5"}, Name: "chat", Waiting: 2, Delivered: commandtest.Ago(time.Hour),
+		Failure:      "the webhook responded with 404 Not Found",
 		ReceiverSpec: api.ReceiverSpec{Format: "slack", Codes: []string{"task_failed"}, Objects: []string{"<b>*"}},
 	}
 	a.on("GET /v1/receivers", api.List[api.Receiver]{Items: []api.Receiver{chat}})
 	a.on("GET /v1/receivers/chat", chat)
 	a.on("PUT /v1/receivers/chat", chat)
 	a.on("DELETE /v1/receivers/chat", struct{}{})
-	a.on("GET /v1/rules", api.List[api.Rule]{Items: []api.Rule{rule1(), {Name: "finance", Action: api.RuleOpens, Resource: "Finance*", Condition: "'finance' in node.tags", Priority: 10}, batchRule()}})
+	a.on("GET /v1/rules", api.List[api.Rule]{Items: []api.Rule{
+		rule1(), {Name: "finance", Action: api.RuleOpens, Resource: "Finance*", Condition: "'finance' in node.tags", Priority: 10},
+		batchRule(),
+	}})
 	a.on("GET /v1/rules/app", rule1())
 	a.on("PUT /v1/rules/app", rule1())
 	a.on("PUT /v1/rules/batch", batchRule())
@@ -534,7 +588,8 @@ func (a *fakeAPI) fillRules() {
 		{Engine: one, Node: ref(id1, "bi-1"), Allowed: true}, {Engine: two, Node: ref(id2, "bi-2"), Error: "index out of range"},
 	}})
 	a.on("GET /v1/route", api.Route{
-		Door: ref(id1, "bi-1"), Strategy: "least-loaded", RouteQuery: api.RouteQuery{Document: "App_1", User: "ada"}, Rules: []string{"app"},
+		Door: ref(id1, "bi-1"), Strategy: "least-loaded",
+		RouteQuery: api.RouteQuery{Document: "App_1", User: "ada"}, Rules: []string{"app"},
 		Verdict: "a new session goes to shiny on node bi-1, the only engine that may take it",
 		Engines: []api.RouteEngine{
 			{Engine: one, Node: ref(id1, "bi-1"), Verdict: api.RouteChosen, Sessions: 3, Weight: 100, Spare: 912, Score: 43, Usage: api.Usage{Permille: 88, Signal: peer.SignalRequests}},
@@ -550,9 +605,14 @@ func (a *fakeAPI) fillTasks() {
 	past := task1()
 	past.Usual = api.Duration(24 * time.Minute)
 	for i, state := range []string{"succeeded", "failed", "succeeded"} {
-		past.Runs = append(past.Runs, api.PastRun{ID: "nightly@" + commandtest.Ago(time.Duration(3-i)*24*time.Hour).Format(time.RFC3339), State: state, Ended: commandtest.Ago(time.Duration(3-i) * 24 * time.Hour), Took: api.Duration(time.Duration(20+i) * time.Minute)})
+		past.Runs = append(past.Runs, api.PastRun{
+			ID: "nightly@" + commandtest.Ago(time.Duration(3-i)*24*time.Hour).Format(time.RFC3339), State: state,
+			Ended: commandtest.Ago(time.Duration(3-i) * 24 * time.Hour), Took: api.Duration(time.Duration(20+i) * time.Minute),
+		})
 	}
-	a.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{past, {Name: "quick", TaskSpec: api.TaskSpec{Document: "people", Every: api.Duration(30 * time.Second)}},
+	a.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{past, {
+		Name: "quick", TaskSpec: api.TaskSpec{Document: "people", Every: api.Duration(30 * time.Second)},
+	},
 		{Name: "report", TaskSpec: api.TaskSpec{HTTP: &api.HTTPCall{Method: "GET", URL: "https://example.com/"}, Triggers: []string{"all-of nightly quick within 2h"}}, After: []string{"nightly", "quick"}},
 		{Name: "tell", TaskSpec: api.TaskSpec{Program: "tell", Triggers: []string{"after report any", "cron x"}}, After: []string{"report"}, Error: "cron \"x\": a field is missing"}}})
 	secret := api.Secret{Name: "hook", At: commandtest.Ago(time.Hour), Tasks: []string{"report"}}
@@ -573,7 +633,10 @@ func (a *fakeAPI) fillTasks() {
 		api.Output{Attempt: 1, Node: ref(id1, "bi-1"), Text: "20000 rows\n", From: 40, Next: 51, Done: true})
 	shown := task1()
 	shown.Runs, shown.Usual = past.Runs, past.Usual
-	shown.Chain = []api.Link{{Task: "load", Step: -1, State: "succeeded", At: commandtest.Ago(50 * time.Minute)}, {Task: "report", Step: 1, Paused: true}, {Task: "tell", Step: 2, HeldBy: []string{"report"}, State: "failed", At: commandtest.Ago(time.Hour), Error: "exit code 1"}}
+	shown.Chain = []api.Link{
+		{Task: "load", Step: -1, State: "succeeded", At: commandtest.Ago(50 * time.Minute)}, {Task: "report", Step: 1, Paused: true},
+		{Task: "tell", Step: 2, HeldBy: []string{"report"}, State: "failed", At: commandtest.Ago(time.Hour), Error: "exit code 1"},
+	}
 	a.on("GET /v1/tasks/nightly", shown)
 	a.on("PUT /v1/tasks/nightly", task1())
 	a.on("PUT /v1/tasks/weekly", task1())
@@ -586,12 +649,15 @@ func (a *fakeAPI) fillTasks() {
 	a.on("GET /v1/occurrences/nightly@2030-01-02T03:30:00Z", retried())
 	a.on("GET /v1/occurrences", api.List[api.Occurrence]{Items: []api.Occurrence{*occurrence("started")}})
 	a.on("POST /v1/occurrences/nightly@2030-01-02T02:30:00Z/cancel", *occurrence("started"), *occurrence("cancelled"))
-	a.on("GET /v1/tasks/nightly/occurrences", api.List[api.Occurrence]{Items: []api.Occurrence{*occurrence("started"), *occurrence("failed"), *occurrence("succeeded")}})
+	a.on("GET /v1/tasks/nightly/occurrences", api.List[api.Occurrence]{
+		Items: []api.Occurrence{*occurrence("started"), *occurrence("failed"), *occurrence("succeeded")},
+	})
 }
 
 func library1() api.Library {
 	return api.Library{
-		Row: api.Row{Etag: "7"}, Name: "documents", Copies: 2, Least: 1, Quota: 10 << 30, Tags: []string{"big"}, Ignore: []string{"*.tmp"}, Files: 2, Bytes: 3 << 30, Latest: 800, By: "local:root", At: commandtest.Ago(50 * time.Hour),
+		Row: api.Row{Etag: "7"}, Name: "documents", Copies: 2, Least: 1, Quota: 10 << 30, Tags: []string{"big"},
+		Ignore: []string{"*.tmp"}, Files: 2, Bytes: 3 << 30, Latest: 800, By: "local:root", At: commandtest.Ago(50 * time.Hour),
 		Carriers: []api.Carrier{
 			{Node: ref(id1, "bi-1"), Folder: "/srv/usher/documents", Complete: true, At: commandtest.Ago(30 * time.Second)},
 			{Node: ref(id2, "bi-2"), Folder: "/srv/usher/documents", Missing: 3, At: commandtest.Ago(time.Second)},
@@ -601,14 +667,16 @@ func library1() api.Library {
 
 func libraryFile(path string, revision uint64, size int64) api.File {
 	return api.File{
-		Row: api.Row{Etag: fmt.Sprint(revision)}, Library: "documents", Path: path, Revision: revision, Content: strings.Repeat("ab", 32), Size: size, Changed: commandtest.Ago(3 * time.Hour),
+		Row: api.Row{Etag: fmt.Sprint(revision)}, Library: "documents", Path: path, Revision: revision,
+		Content: strings.Repeat("ab", 32), Size: size, Changed: commandtest.Ago(3 * time.Hour),
 		At: commandtest.Ago(2 * time.Hour), By: "token:ada", Nodes: []api.Ref{ref(id1, "bi-1"), ref(id2, "bi-2")},
 	}
 }
 
 func (a *fakeAPI) fillApplications() {
 	grafana := api.Application{
-		Row: api.Row{Etag: "7"}, Name: "grafana", By: "local:root", At: commandtest.Ago(time.Hour), EngineIDs: []peer.EngineID{peer.MakeEngineID(id1, "grafana"), peer.MakeEngineID(id2, "grafana")},
+		Row: api.Row{Etag: "7"}, Name: "grafana", By: "local:root", At: commandtest.Ago(time.Hour),
+		EngineIDs: []peer.EngineID{peer.MakeEngineID(id1, "grafana"), peer.MakeEngineID(id2, "grafana")},
 		ApplicationSpec: api.ApplicationSpec{
 			Hosts: []string{"grafana.example"}, Engines: []string{"grafana*"}, AnswerHeaders: map[string]string{"Server": ""},
 			Settings: map[string]string{"session.scope": "browser", "engine.health_probe": "/api/health 200"},
@@ -618,7 +686,9 @@ func (a *fakeAPI) fillApplications() {
 	a.on("GET /v1/applications", api.List[api.Application]{Items: []api.Application{grafana}})
 	a.on("GET "+at, grafana)
 	a.on("DELETE "+at, struct{}{})
-	a.on("GET "+at+"/user", api.AssertedUser{Application: "grafana", User: "ada@corp.example", Name: `CORP\ada`, Headers: []string{"X-WEBAUTH-USER"}})
+	a.on("GET "+at+"/user", api.AssertedUser{
+		Application: "grafana", User: "ada@corp.example", Name: `CORP\ada`, Headers: []string{"X-WEBAUTH-USER"},
+	})
 	a.on("GET /v1/applications/default/user", api.AssertedUser{Application: "default", User: "ada", Problem: "engine.identity is none"})
 	grafana.Maintenance = "Back at noon.\nSorry."
 	a.on("PUT "+at, grafana)
@@ -626,9 +696,11 @@ func (a *fakeAPI) fillApplications() {
 
 func (a *fakeAPI) fillProviders() {
 	corp := api.Provider{
-		Row: api.Row{Etag: "7"}, Name: "corp", By: "local:root", At: commandtest.Ago(time.Hour), HasSecret: true, InUse: true, Callback: "https://bi.example/usher/sign-in/callback",
+		Row: api.Row{Etag: "7"}, Name: "corp", By: "local:root", At: commandtest.Ago(time.Hour),
+		HasSecret: true, InUse: true, Callback: "https://bi.example/usher/sign-in/callback",
 		ProviderSpec: api.ProviderSpec{
-			Issuer: "https://login.corp.example", ClientID: "usher", Allow: []string{"group:analysts"}, Scopes: []string{"email", "profile"},
+			Issuer: "https://login.corp.example", ClientID: "usher",
+			Allow: []string{"group:analysts"}, Scopes: []string{"email", "profile"},
 			NameClaim: "preferred_username", GroupsClaim: "groups",
 		},
 	}
@@ -637,14 +709,16 @@ func (a *fakeAPI) fillProviders() {
 	a.on("GET "+at, corp)
 	a.on("DELETE "+at, struct{}{})
 	a.on("POST "+at+"/test", api.ProviderTest{
-		OK: true, Callback: corp.Callback, HostProblems: []string{"browsers will refuse wiki.example: this node's door has no certificate for it (--door-cert)"},
+		OK: true, Callback: corp.Callback,
+		HostProblems: []string{"browsers will refuse wiki.example: this node's door has no certificate for it (--door-cert)"},
 	})
 	a.on("POST /v1/users/ada@corp.example/sign-out", struct{}{})
 	night := api.User{Row: api.Row{Etag: "9"}, Name: "night", Groups: []string{"guests"}, By: "local:root", At: commandtest.Ago(time.Hour)}
 	a.on("GET /v1/users", api.List[api.User]{Items: []api.User{night}})
 	a.on("GET /v1/users/night", night)
 	export := api.UserToken{
-		ID: "k7qm2xwa", User: "ada@corp.example", Groups: []string{"finance"}, Application: "default", Note: "nightly export", State: api.TokenValid,
+		ID: "k7qm2xwa", User: "ada@corp.example", Groups: []string{"finance"},
+		Application: "default", Note: "nightly export", State: api.TokenValid,
 		Expires: commandtest.Ago(-30 * 24 * time.Hour), By: "local:root", Born: commandtest.Ago(0),
 	}
 	a.on("GET /v1/user-tokens", api.List[api.UserToken]{Items: []api.UserToken{export}})
@@ -653,21 +727,33 @@ func (a *fakeAPI) fillProviders() {
 	a.on("PUT /v1/users/night", night)
 	a.on("DELETE /v1/users/night", struct{}{})
 	a.on("PUT /v1/providers/adfs", api.Provider{
-		Row: api.Row{Etag: "9"}, Name: "adfs", By: "local:root", At: commandtest.Ago(time.Hour), HasSecret: true, Callback: "https://bi.example.com/usher/sign-in/callback",
-		ProviderSpec: api.ProviderSpec{Kind: "saml", MetadataURL: "https://login.corp.example/metadata.xml", GroupsClaim: "groups", Allow: []string{"group:analysts"}},
+		Row: api.Row{Etag: "9"}, Name: "adfs", By: "local:root", At: commandtest.Ago(time.Hour),
+		HasSecret: true, Callback: "https://bi.example.com/usher/sign-in/callback",
+		ProviderSpec: api.ProviderSpec{
+			Kind: "saml", MetadataURL: "https://login.corp.example/metadata.xml", GroupsClaim: "groups", Allow: []string{"group:analysts"},
+		},
 	})
 	a.on("GET /v1/providers/adfs/metadata", api.ProviderMetadata{
-		XML: "<EntityDescriptor>\n</EntityDescriptor>\n", EntityID: "https://bi.example.com/usher/sign-in/metadata", Callback: "https://bi.example.com/usher/sign-in/callback",
-		Address: "https://bi.example.com/usher/sign-in/metadata",
+		XML: "<EntityDescriptor>\n</EntityDescriptor>\n", EntityID: "https://bi.example.com/usher/sign-in/metadata",
+		Callback: "https://bi.example.com/usher/sign-in/callback",
+		Address:  "https://bi.example.com/usher/sign-in/metadata",
 	})
-	a.on("PUT /v1/providers/own", api.Provider{Row: api.Row{Etag: "8"}, Name: "own", By: "local:root", At: commandtest.Ago(time.Hour), ProviderSpec: api.ProviderSpec{Kind: "local", Allow: []string{"everybody"}}})
+	a.on("PUT /v1/providers/own", api.Provider{
+		Row: api.Row{Etag: "8"}, Name: "own", By: "local:root", At: commandtest.Ago(time.Hour),
+		ProviderSpec: api.ProviderSpec{Kind: "local", Allow: []string{"everybody"}},
+	})
 	directory := api.Provider{
 		Row: api.Row{Etag: "8"}, Name: "directory", By: "local:root", At: commandtest.Ago(time.Hour), HasSecret: true,
-		ProviderSpec: api.ProviderSpec{Kind: "ldap", URLs: []string{"ldaps://dc1.corp.example", "ldaps://dc2.corp.example"}, BindName: "usher@corp.example", Allow: []string{"group:analysts"}},
+		ProviderSpec: api.ProviderSpec{
+			Kind: "ldap", URLs: []string{"ldaps://dc1.corp.example", "ldaps://dc2.corp.example"},
+			BindName: "usher@corp.example", Allow: []string{"group:analysts"},
+		},
 	}
 	a.on("PUT /v1/providers/directory", directory)
 	a.on("GET /v1/providers/directory", directory)
-	a.on("POST /v1/providers/directory/test", api.ProviderTest{OK: true, Steps: []string{"ldaps://dc1.corp.example answers, by TLS", "ada is CN=Ada,OU=People,DC=corp,DC=example"}})
+	a.on("POST /v1/providers/directory/test", api.ProviderTest{
+		OK: true, Steps: []string{"ldaps://dc1.corp.example answers, by TLS", "ada is CN=Ada,OU=People,DC=corp,DC=example"},
+	})
 	corp.InUse, corp.Callback = false, ""
 	a.on("PUT "+at, corp)
 }
@@ -677,7 +763,10 @@ func (a *fakeAPI) fillGrants() {
 		Row: api.Row{Etag: "7"}, Name: "finance", By: "local:root", At: commandtest.Ago(time.Hour),
 		GrantSpec: api.GrantSpec{Application: "default", Document: "Finance*", To: []string{"group:finance", "user:ada"}},
 	}
-	wiki := api.Grant{Row: api.Row{Etag: "8"}, Name: "hook", By: "local:root", At: commandtest.Ago(time.Hour), GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hook", To: []string{"anyone"}}}
+	wiki := api.Grant{
+		Row: api.Row{Etag: "8"}, Name: "hook", By: "local:root", At: commandtest.Ago(time.Hour),
+		GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hook", To: []string{"anyone"}},
+	}
 	a.on("GET /v1/grants", api.List[api.Grant]{Items: []api.Grant{finance, wiki}})
 	finance.Warnings = []string{"application default signs nobody in"}
 	a.on("GET /v1/grants/finance", finance)
@@ -688,7 +777,8 @@ func (a *fakeAPI) fillGrants() {
 func (a *fakeAPI) fillCatalogue() {
 	const at = "/v1/catalogue/sales"
 	sales := api.CatalogueEntry{
-		Row: api.Row{Etag: "7"}, Document: "sales", By: "local:root", At: commandtest.Ago(time.Hour), PictureType: "image/png", PictureBytes: 1234,
+		Row: api.Row{Etag: "7"}, Document: "sales", By: "local:root",
+		At: commandtest.Ago(time.Hour), PictureType: "image/png", PictureBytes: 1234,
 		CatalogueSpec: api.CatalogueSpec{Title: "Sales today", Text: "What was sold since midnight", Category: "Sales"},
 	}
 	a.on("GET /v1/catalogue", api.List[api.CatalogueEntry]{Items: []api.CatalogueEntry{sales}})
@@ -707,16 +797,22 @@ func (a *fakeAPI) fillLibraries() {
 	l.Carriers = []api.Carrier{l.Carriers[0], {Node: ref(id2, "bi-2")}}
 	a.on("PUT "+at, l)
 	a.on("GET "+at+"/folder", api.LibraryFolder{
-		Folder: "/srv/usher/documents", Missing: []string{"2030/rates.csv", "sales.qvw"}, Problem: "folder /srv/usher/documents: the folder contains files that do not belong to the library; to use the folder anyway, run usher library confirm documents",
-		Aside: []api.AsideFile{{Path: "rates.csv", Kept: ".usher/aside/1/rates.csv", At: commandtest.Ago(time.Hour), Size: 7}},
+		Folder: "/srv/usher/documents", Missing: []string{"2030/rates.csv", "sales.qvw"},
+		Problem: "folder /srv/usher/documents: the folder contains files that do not belong to the library; to use the folder anyway, run usher library confirm documents",
+		Aside:   []api.AsideFile{{Path: "rates.csv", Kept: ".usher/aside/1/rates.csv", At: commandtest.Ago(time.Hour), Size: 7}},
 	}, api.LibraryFolder{Folder: "/srv/usher/documents", Free: 5 << 30})
 	a.on("POST "+at+"/confirm", struct{}{})
 	a.on("POST "+at+"/clean", api.Cleaned{Versions: 12, Bytes: 3 << 30})
 	sales, rates := libraryFile("sales.qvw", 800, 3<<30), libraryFile("2030/rates.csv", 790, 70)
-	gone := api.File{Library: "documents", Path: "sales.qvw", Revision: 795, Deleted: true, At: commandtest.Ago(3 * time.Hour), By: "token:ada"}
+	gone := api.File{
+		Library: "documents", Path: "sales.qvw", Revision: 795, Deleted: true, At: commandtest.Ago(3 * time.Hour), By: "token:ada",
+	}
 	past := libraryFile("sales.qvw", 780, 2<<30)
 	a.on("GET "+at+"/files", api.List[api.File]{Items: []api.File{rates, sales}})
-	a.on("GET "+at+"/browse", api.List[api.Entry]{Items: []api.Entry{{Path: "2030/", Folder: true, Files: 2, Size: 3 << 20, At: commandtest.Ago(time.Hour), By: "token:ada", Revision: 790}, {Path: "sales.qvw", Files: 1, Size: sales.Size, At: sales.At, By: sales.By, Revision: sales.Revision}}})
+	a.on("GET "+at+"/browse", api.List[api.Entry]{Items: []api.Entry{
+		{Path: "2030/", Folder: true, Files: 2, Size: 3 << 20, At: commandtest.Ago(time.Hour), By: "token:ada", Revision: 790},
+		{Path: "sales.qvw", Files: 1, Size: sales.Size, At: sales.At, By: sales.By, Revision: sales.Revision},
+	}})
 	a.on("GET "+at+"/missing", api.List[api.File]{Items: []api.File{sales}, Missing: []api.Ref{ref(id2, "bi-2")}})
 	a.on("GET "+at+"/files/sales.qvw", api.FileVersions{Items: []api.File{sales, gone, past}})
 	a.on("POST "+at+"/uploads", api.Upload{Content: strings.Repeat("cd", 32), Size: 7})
@@ -726,19 +822,33 @@ func (a *fakeAPI) fillLibraries() {
 }
 
 func (a *fakeAPI) fillTokens() {
-	join := api.JoinToken{ID: "jjjjjjjj", State: api.TokenUsedUp, Uses: 2, Used: 2, Expires: commandtest.Now().Add(time.Hour), By: "init", Born: commandtest.Ago(time.Hour)}
+	join := api.JoinToken{
+		ID: "jjjjjjjj", State: api.TokenUsedUp, Uses: 2, Used: 2,
+		Expires: commandtest.Now().Add(time.Hour), By: "init", Born: commandtest.Ago(time.Hour),
+	}
 	a.on("GET /v1/join-tokens", api.List[api.JoinToken]{Items: []api.JoinToken{join}})
-	a.on("POST /v1/join-tokens", api.NewJoinToken{JoinToken: join, Token: "ushj_secret", Contacts: []string{"10.0.0.1:14747", "10.0.0.2:14747"}})
+	a.on("POST /v1/join-tokens", api.NewJoinToken{
+		JoinToken: join, Token: "ushj_secret", Contacts: []string{"10.0.0.1:14747", "10.0.0.2:14747"},
+	})
 	a.on("DELETE /v1/join-tokens/jjjjjjjj", join)
-	token := api.Token{ID: "tttttttt", Name: "ci", Role: "operator", State: api.TokenValid, By: "local:root", Born: commandtest.Ago(time.Hour)}
+	token := api.Token{
+		ID: "tttttttt", Name: "ci", Role: "operator", State: api.TokenValid, By: "local:root", Born: commandtest.Ago(time.Hour),
+	}
 	limited := api.Token{
-		ID: "uuuuuuuu", Name: "reloads", Role: "runner", Documents: []string{"sales*", "hr"}, Tags: []string{"night"}, State: api.TokenValid, By: "token:tttttttt",
-		Born: commandtest.Ago(80 * 24 * time.Hour), Expires: commandtest.Now().Add(10 * 24 * time.Hour), LastUse: &api.TokenUse{At: commandtest.Ago(4 * time.Minute), From: "192.0.2.7", Node: ref(id2, "bi-2")},
+		ID: "uuuuuuuu", Name: "reloads", Role: "runner", Documents: []string{"sales*", "hr"},
+		Tags: []string{"night"}, State: api.TokenValid, By: "token:tttttttt",
+		Born: commandtest.Ago(80 * 24 * time.Hour), Expires: commandtest.Now().Add(10 * 24 * time.Hour),
+		LastUse: &api.TokenUse{At: commandtest.Ago(4 * time.Minute), From: "192.0.2.7", Node: ref(id2, "bi-2")},
 	}
 	a.on("GET /v1/tokens", api.List[api.Token]{Items: []api.Token{token, limited}})
 	a.on("GET /v1/tokens/tttttttt", limited)
-	a.on("POST /v1/sign-in/links", api.SignInLink{URL: "http://127.0.0.1:14748/console/link/abc", Expires: commandtest.Now().Add(2 * time.Minute)})
-	a.on("GET /v1/whoami", api.Whoami{Kind: "token", ID: limited.ID, Name: limited.Name, Role: limited.Role, Documents: limited.Documents, Tags: limited.Tags, Tasks: []string{"load*"}, Expires: limited.Expires, Node: ref(id1, "bi-1")})
+	a.on("POST /v1/sign-in/links", api.SignInLink{
+		URL: "http://127.0.0.1:14748/console/link/abc", Expires: commandtest.Now().Add(2 * time.Minute),
+	})
+	a.on("GET /v1/whoami", api.Whoami{
+		Kind: "token", ID: limited.ID, Name: limited.Name, Role: limited.Role, Documents: limited.Documents,
+		Tags: limited.Tags, Tasks: []string{"load*"}, Expires: limited.Expires, Node: ref(id1, "bi-1"),
+	})
 	a.on("POST /v1/tokens/tttttttt/rotate", api.NewToken{Token: limited, Secret: "usht_secret"})
 	a.on("POST /v1/tokens/tttttttt/sign-out", token)
 	a.on("POST /v1/tokens", api.NewToken{Token: token, Secret: "usht_secret"})

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -40,7 +39,8 @@ func TestBashCompletesCommandsAndFlags(t *testing.T) {
 	}
 	for line, want := range tests {
 		words := strings.Fields(line)
-		cmd := exec.Command(bash, "--norc", "-c", script+"\nCOMP_WORDS=("+line+")\nCOMP_CWORD="+strconv.Itoa(len(words)-1)+"\n_usher\necho \"${COMPREPLY[*]}\"\n")
+		cmd := exec.Command(bash, "--norc", "-c",
+			script+"\nCOMP_WORDS=("+line+")\nCOMP_CWORD="+strconv.Itoa(len(words)-1)+"\n_usher\necho \"${COMPREPLY[*]}\"\n")
 		out, err := cmd.Output()
 		if got := strings.TrimSpace(string(out)); err != nil || got != want {
 			t.Errorf("completing %q = %q, want %q (%v)", line, got, want, err)
@@ -78,20 +78,26 @@ func TestHelpAndUsageErrorsMatchGoldenFile(t *testing.T) {
 	lines := []string{
 		"", "help", "--help", "help node drain", "node drain --help", "node --help", "setting set -h", "demo --help", "agent --help",
 		"stauts", "taks", "node lst", "node", "node frobnicate", "status extra", "node show", "task add", "setting set log.level", "join",
-		"status --adress x", "node drain n --dead-line 3s", "status --qqqqqqqqqq", "--name x init", "status --output xml", "status --output",
-		"status --timeout soon", "status --timeout 0s", "status --timeout 9ms", "node set bi-1", "node set bi-1 --weight heavy", "task add x --document d",
+		"status --adress x", "node drain n --dead-line 3s", "status --qqqqqqqqqq", "--name x init",
+		"status --output xml", "status --output",
+		"status --timeout soon", "status --timeout 0s", "status --timeout 9ms", "node set bi-1",
+		"node set bi-1 --weight heavy", "task add x --document d",
 		"task add x --every 1h", "task add x --document d --every 1h --cron '* * * * *'", "task add x --document d --every 1h --start soon",
 		"completion tcsh", "engine", "engine --documents /absent/dir", "demo --nodes 10", "demo extra", "demo --port-base 80",
-		"status --address ftp://x", "node drain n --deadline -3s", "node drain", "node drain n --self", "node activate", "node drain n --deadline 0s", "node drain n --deadline 9999h --detach",
-		"node set n --weight 0", "node set n --priority -1", "join-token create --uses 0", "join-token create --uses -1", "join-token create --uses 1001",
+		"status --address ftp://x", "node drain n --deadline -3s", "node drain", "node drain n --self",
+		"node activate", "node drain n --deadline 0s", "node drain n --deadline 9999h --detach",
+		"node set n --weight 0", "node set n --priority -1", "join-token create --uses 0",
+		"join-token create --uses -1", "join-token create --uses 1001",
 		"join-token create --ttl 9000h", "join-token create --ttl 0s", "token create a --ttl 99999h", "token create a --ttl -1s",
-		"audit list --since yesterday", "audit export --syslog --to x", "audit export --after -1", "setting history --limit 0", "setting history --limit -4", "task history t --limit 1001", "task add x --document d --every 0s",
+		"audit list --since yesterday", "audit export --syslog --to x", "audit export --after -1", "setting history --limit 0",
+		"setting history --limit -4", "task history t --limit 1001", "task add x --document d --every 0s",
 		"task add x --document d --every 1h --attempts 0", "task add x --document d --every 1h --attempt-timeout 200h",
 		"task add x --document d --every 1h --catch-up 1000h", "task add x --document d --every 1h --start 2201-01-01T00:00:00Z",
 		"task add x --document " + strings.Repeat("d", 129) + " --every 1h",
 		"session show k3x", "session close e8de93a", "session show e8de93a0c2168e61b0b1b2b3b4b5b6b7f",
 		"token create a --ttl 0", "token create a --ttl soon", "token create a --ttl 4000d", "token rotate a --overlap -1s",
-		"setting set log.level -1", "setting set log.level --timout 3s", "setting set -x", "session list --cursor x", "version --output json", "version", "--version",
+		"setting set log.level -1", "setting set log.level --timout 3s", "setting set -x",
+		"session list --cursor x", "version --output json", "version", "--version",
 	}
 	var b strings.Builder
 	unreachable := refusingAddress(t)

@@ -110,7 +110,8 @@ func TestQlikSenseImportMatchesGoldenFiles(t *testing.T) {
 			if strings.Contains(shown, "canary") {
 				t.Error("a secret is shown")
 			}
-			commandtest.Golden(t, filepath.Join("import", "sense-"+tt.name+".txt"), strings.ReplaceAll(asText+"\n"+programs, "canary", "..."))
+			commandtest.Golden(t, filepath.Join("import", "sense-"+tt.name+".txt"),
+				strings.ReplaceAll(asText+"\n"+programs, "canary", "..."))
 		})
 	}
 }

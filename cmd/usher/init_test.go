@@ -56,7 +56,8 @@ func (f *fixture) fakeInitResult(dir string) {
 	f.machine.initial = setup.InitResult{
 		ConsoleLink: "http://127.0.0.1:14748/console/link/abc",
 		ClusterID:   "7f3c0000-0000-4000-8000-000000000000", NodeID: id1, NodeName: "bi-1", Advertise: "10.0.0.1:14747", DataDir: dir,
-		AdminToken: "usht_admin", JoinToken: "ushj_join", JoinUses: 10, JoinExpires: commandtest.Now().Add(24 * time.Hour), RecoveryKey: "abcde-fghij",
+		AdminToken: "usht_admin", JoinToken: "ushj_join", JoinUses: 10,
+		JoinExpires: commandtest.Now().Add(24 * time.Hour), RecoveryKey: "abcde-fghij",
 	}
 }
 
@@ -151,7 +152,8 @@ func TestAgentWithMissingCertificateDoesNotJoinAgain(t *testing.T) {
 			}
 			code, _, err := f.Do(append([]string{"agent", "--data-dir", dir}, tt.args...)...)
 			if code != command.ExitPermanent || !strings.Contains(err, tt.want) || len(f.machine.joined) > 0 {
-				t.Errorf("agent: exit %d, joined %d times, %s; want no join, and a permanent failure with %q", code, len(f.machine.joined), err, tt.want)
+				t.Errorf("agent: exit %d, joined %d times, %s; want no join, and a permanent failure with %q",
+					code, len(f.machine.joined), err, tt.want)
 			}
 		})
 	}

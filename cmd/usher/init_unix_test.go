@@ -21,7 +21,10 @@ import (
 func TestInitIntoAClosedPipeCreatesNoCluster(t *testing.T) {
 	const dirVariable = "TEST_INIT_INTO_PIPE"
 	if dir := os.Getenv(dirVariable); dir != "" {
-		os.Args = []string{"usher", "init", "--output", "json", "--data-dir", dir, "--name", "n1", "--bind", "127.0.0.1:14747", "--advertise", "127.0.0.1"}
+		os.Args = []string{
+			"usher", "init", "--output", "json", "--data-dir", dir, "--name", "n1", "--bind",
+			"127.0.0.1:14747", "--advertise", "127.0.0.1",
+		}
 		main()
 	}
 	r, w, err := os.Pipe()

@@ -42,7 +42,8 @@ func TestLibraryPrepareGivesNewFilesToTheGroup(t *testing.T) {
 		}
 	}
 	testkit.OK(t, os.Chmod(dir, 0o711))
-	if code, _, errs := newFixture(t).Do("library", "prepare", dir, "--group", "0"); code != 0 || !strings.Contains(errs, "was not changed") {
+	if code, _, errs := newFixture(t).Do("library", "prepare", dir, "--group", "0"); code != 0 ||
+		!strings.Contains(errs, "was not changed") {
 		t.Errorf("library prepare of an existing directory: exit %d, %s; want exit 0 and no change", code, errs)
 	}
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o711 {
@@ -54,7 +55,8 @@ func TestLibraryPrepareGivesNewFilesToTheGroup(t *testing.T) {
 	if code, _, errs := newFixture(t).Do("library", "prepare", filepath.Join(dir+"2", "libraries"), "--group", strconv.Itoa(group)); code == 0 || !strings.Contains(errs, "or create "+dir+"2") {
 		t.Errorf("library prepare without a parent: exit %d, %s; want a failure that says to create it", code, errs)
 	}
-	if code, _, errs := newFixture(t).Do("library", "prepare", dir+"2", "--group", "no such group"); code != command.ExitUsage || !strings.Contains(errs, "no such group") {
+	if code, _, errs := newFixture(t).Do("library", "prepare", dir+"2", "--group", "no such group"); code != command.ExitUsage ||
+		!strings.Contains(errs, "no such group") {
 		t.Errorf("library prepare with an unknown group: exit %d, %s; want a usage error", code, errs)
 	}
 }

@@ -70,7 +70,8 @@ func TestBackupCopiesOnlyWhatHasChanged(t *testing.T) {
 			delete(l.bytes, l.past[3].Content) // the backup already has this content, from when it was the current version
 			l.past = append(l.past, api.File{Path: "x", Revision: 99, Content: strings.Repeat("ab", 32)})
 		}, []string{"--past"}, map[string]string{
-			"files/a.csv": "e", "files/2030/jan.csv": "1,3", "past/1/2030/jan.csv": "1,2", "past/2/a.csv": "a", "past/7/a.csv": "c", "past/8/a.csv": "d",
+			"files/a.csv": "e", "files/2030/jan.csv": "1,3", "past/1/2030/jan.csv": "1,2",
+			"past/2/a.csv": "a", "past/7/a.csv": "c", "past/8/a.csv": "d",
 		}, 1},
 		{"without past versions", func() {}, nil, map[string]string{"files/a.csv": "e", "files/2030/jan.csv": "1,3"}, 0},
 	}
@@ -79,7 +80,8 @@ func TestBackupCopiesOnlyWhatHasChanged(t *testing.T) {
 		l.reads = 0
 		code, out, err := l.run(f, append([]string{"library", "backup", "documents", dir}, tt.flags...)...)
 		if diff := cmp.Diff(tt.want, savedFiles(t, dir)); code != 0 || diff != "" || l.reads != tt.reads {
-			t.Fatalf("backup (%s): exit %d, %d files read, want 0 and %d (-want +got):\n%s\n%s%s", tt.name, code, l.reads, tt.reads, diff, out, err)
+			t.Fatalf("backup (%s): exit %d, %d files read, want 0 and %d (-want +got):\n%s\n%s%s",
+				tt.name, code, l.reads, tt.reads, diff, out, err)
 		}
 	}
 }
@@ -104,8 +106,10 @@ func TestFailedBackupKeepsThePreviousOneAndResumes(t *testing.T) {
 	// The failed backup may or may not have downloaded a.csv.
 	writeFiles(t, dir, map[string]string{"incoming/3/a.csv": "aa", "incoming/2/old": "x"})
 	l.sends, l.reads = func(text string) string { return text }, 0
-	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 || l.reads != 1 || !cmp.Equal(savedFiles(t, dir), map[string]string{"files/a.csv": "aa", "files/b.csv": "bb"}) {
-		t.Errorf("resumed backup: exit %d, %d files read, %s, files %v; want 1 read and both new versions", code, l.reads, err, savedFiles(t, dir))
+	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 || l.reads != 1 ||
+		!cmp.Equal(savedFiles(t, dir), map[string]string{"files/a.csv": "aa", "files/b.csv": "bb"}) {
+		t.Errorf("resumed backup: exit %d, %d files read, %s, files %v; want 1 read and both new versions",
+			code, l.reads, err, savedFiles(t, dir))
 	}
 }
 
@@ -121,7 +125,8 @@ func TestBackupVerifyRepairsACorruptCopy(t *testing.T) {
 		flags []string
 		want  string
 	}{{nil, "x"}, {[]string{"--verify"}, "a"}} {
-		if code, _, err := l.run(f, append([]string{"library", "backup", "documents", dir}, tt.flags...)...); code != 0 || savedFiles(t, dir)["files/a.csv"] != tt.want {
+		code, _, err := l.run(f, append([]string{"library", "backup", "documents", dir}, tt.flags...)...)
+		if code != 0 || savedFiles(t, dir)["files/a.csv"] != tt.want {
 			t.Errorf("backup %v: exit %d, files %v, %s; want exit 0 and %q in a.csv", tt.flags, code, savedFiles(t, dir), err, tt.want)
 		}
 	}
@@ -150,7 +155,8 @@ func TestBackupAsksBeforeDroppingPossiblyLostFiles(t *testing.T) {
 		}
 		before := readFiles(t, dir)
 		accident(l)
-		if code, _, err := l.run(f, "library", "backup", "documents", dir); code != command.ExitUsage || !strings.Contains(err, says) || !cmp.Equal(readFiles(t, dir), before) {
+		if code, _, err := l.run(f, "library", "backup", "documents", dir); code != command.ExitUsage ||
+			!strings.Contains(err, says) || !cmp.Equal(readFiles(t, dir), before) {
 			t.Errorf("backup: exit %d, want no change and a usage error with %q: %s", code, says, err)
 		}
 		for _, flags := range [][]string{{"--yes"}, nil} { // the second backup needs no confirmation
@@ -181,10 +187,13 @@ func TestBackupRejectsADirectoryWithOtherContents(t *testing.T) {
 	for says, files := range map[string]map[string]string{
 		"is not a backup": {"letter.txt": "x"},
 		"already contains a backup of library photos": {"manifest.json": `{"library": "photos"}`},
-		"is not a valid file path":                    {"manifest.json": `{"library": "documents", "files": [{"path": "../../x", "revision": 1}]}`},
+		"is not a valid file path": {
+			"manifest.json": `{"library": "documents", "files": [{"path": "../../x", "revision": 1}]}`,
+		},
 	} {
 		dir := writeFiles(t, t.TempDir(), files)
-		if code, _, err := l.run(f, "library", "backup", "documents", dir); code != command.ExitFailed || !strings.Contains(err, says) || !cmp.Equal(readFiles(t, dir), files) {
+		code, _, err := l.run(f, "library", "backup", "documents", dir)
+		if code != command.ExitFailed || !strings.Contains(err, says) || !cmp.Equal(readFiles(t, dir), files) {
 			t.Errorf("backup: exit %d, want no change and a failure with %q: %s", code, says, err)
 		}
 	}
@@ -228,7 +237,8 @@ func TestLibraryRestoreUploadsMissingContents(t *testing.T) {
 			got := l.texts()
 			delete(got, "deleted.csv")
 			if diff := cmp.Diff(tt.want, got); code != 0 || diff != "" || l.uploads != tt.uploads || !strings.Contains(out, tt.says) {
-				t.Errorf("restore: exit %d, %d uploads, want 0, %d and %q (-want +got):\n%s\n%s%s", code, l.uploads, tt.uploads, tt.says, diff, out, err)
+				t.Errorf("restore: exit %d, %d uploads, want 0, %d and %q (-want +got):\n%s\n%s%s",
+					code, l.uploads, tt.uploads, tt.says, diff, out, err)
 			}
 			if !l.files["deleted.csv"].Deleted {
 				t.Error("restore brought back deleted.csv, want it to stay deleted")
@@ -247,7 +257,9 @@ func TestDamagedBackupRestoresOnlyIntactFiles(t *testing.T) {
 	writeFiles(t, dir, map[string]string{"files/a.csv": "x"})
 	testkit.OK(t, os.Remove(filepath.Join(dir, "files/b.csv")))
 	code, out, err := l.run(f, "library", "restore", "documents", dir)
-	if got := l.texts(); code != command.ExitFailed || got["a.csv"]+got["b.csv"]+got["c.csv"] != "c" || !strings.Contains(err, "and 1 more") || !strings.Contains(out, "of 2 files") {
+	got := l.texts()
+	if code != command.ExitFailed || got["a.csv"]+got["b.csv"]+got["c.csv"] != "c" ||
+		!strings.Contains(err, "and 1 more") || !strings.Contains(out, "of 2 files") {
 		t.Errorf("restore: exit %d, files %v, %s%s; want only c.csv restored, and a failure that counts the others", code, got, out, err)
 	}
 }
@@ -273,7 +285,8 @@ func TestLibraryPresetsMatchGoldenFiles(t *testing.T) {
 		{"made", nil, func(*fakeAPI) {}},
 		{"again", nil, func(a *fakeAPI) {
 			a.on("GET /v1/libraries", api.List[api.Library]{Items: []api.Library{
-				made("documents", "folder", []string{"*.PGO", "*.shared", "*.tshared", "*.tmp", "*.lock", "~$*", "*/~$*", "*.bak"}, "/srv/usher/documents"),
+				made("documents", "folder", []string{"*.PGO", "*.shared", "*.tshared", "*.tmp", "*.lock", "~$*", "*/~$*", "*.bak"},
+					"/srv/usher/documents"),
 			}})
 		}},
 		{"taken", nil, func(a *fakeAPI) {

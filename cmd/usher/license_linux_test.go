@@ -152,7 +152,8 @@ func returning(ctx context.Context, t *testing.T, users []*seatUser, live []stri
 	var in []string
 	for _, a := range users {
 		switch {
-		case a.status == http.StatusPaymentRequired && (strings.Contains(a.page, "seats") || strings.Contains(a.page, "No license seat can be assigned")):
+		case a.status == http.StatusPaymentRequired &&
+			(strings.Contains(a.page, "seats") || strings.Contains(a.page, "No license seat can be assigned")):
 			continue
 		case a.status != http.StatusOK:
 			t.Errorf("%s got status %d, %s; want 200, or 402 for lack of seats", a.name, a.status, a.page)

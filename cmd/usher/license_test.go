@@ -126,7 +126,9 @@ func licenseErrors() []errorCase {
 			a.on("GET /v1/license", api.License{Standing: "none"})
 		}},
 		{"license-required", []string{"license", "show"}, func(a *fakeAPI) {
-			a.on("GET /v1/license", api.License{Standing: "none", Limited: true, Notes: []string{"there is no license, so no session can be opened"}})
+			a.on("GET /v1/license", api.License{
+				Standing: "none", Limited: true, Notes: []string{"there is no license, so no session can be opened"},
+			})
 		}},
 		{"license-again", []string{"license", "apply", file}, func(a *fakeAPI) { a.on("POST /v1/license/check", same) }},
 		{"license-check-again", []string{"license", "check", file}, func(a *fakeAPI) { a.on("POST /v1/license/check", same) }},
@@ -137,7 +139,9 @@ func licenseErrors() []errorCase {
 			a.on("POST /v1/license/check", first)
 		}},
 		{"license-malformed", []string{"license", "apply", file}, func(a *fakeAPI) {
-			a.on("POST /v1/license/check", refused(422, api.CodeInvalid, "the license cannot be read, and nothing was changed:\nline 2: it has 5 columns\nline 7: there is no attribute", "mend the file"))
+			a.on("POST /v1/license/check", refused(422, api.CodeInvalid,
+				"the license cannot be read, and nothing was changed:\nline 2: it has 5 columns\nline 7: there is no attribute",
+				"mend the file"))
 		}},
 		{"license-absent", []string{"license", "check", "testdata/absent.lef"}, func(*fakeAPI) {}},
 		{"license-overtaken", []string{"license", "apply", file, "--yes"}, func(a *fakeAPI) {
@@ -146,7 +150,8 @@ func licenseErrors() []errorCase {
 		{"license-control-twice", []string{"license", "check", file, "--control", "1", "--control-file", file}, func(*fakeAPI) {}},
 		{"license-remove-not-asked", []string{"license", "remove"}, func(*fakeAPI) {}},
 		{"seat-none-free", []string{"license", "assign", "bob"}, func(a *fakeAPI) {
-			a.on("POST /v1/seats", refused(409, "no_seat", "no named seat is free: the license has 25, and 25 are taken", "usher license seats shows who has them"))
+			a.on("POST /v1/seats", refused(409, "no_seat", "no named seat is free: the license has 25, and 25 are taken",
+				"usher license seats shows who has them"))
 		}},
 		{"seat-release-in-use", []string{"license", "release", "ada"}, func(a *fakeAPI) {
 			s := seats()[1]
@@ -175,19 +180,29 @@ func licenseErrors() []errorCase {
 func licenseNow() api.License {
 	day := func(m time.Month, d int) time.Time { return time.Date(2030, m, d, 0, 0, 0, 0, time.UTC) }
 	return api.License{
-		Row: api.Row{Etag: "700"}, Standing: "ending", Ends: day(1, 20), Until: day(6, 30), Serial: "1600 0123", By: "token:tttttttt", At: commandtest.Ago(time.Hour),
-		Terms:   []api.LicenseTerm{{Kind: "nodes", Count: 2, Valid: true}, {Kind: "named", Count: 25, Until: day(1, 20), Valid: true}, {Kind: "named", Count: 40, From: day(1, 20)}},
+		Row: api.Row{Etag: "700"}, Standing: "ending", Ends: day(1, 20), Until: day(6, 30),
+		Serial: "1600 0123", By: "token:tttttttt", At: commandtest.Ago(time.Hour),
+		Terms: []api.LicenseTerm{
+			{Kind: "nodes", Count: 2, Valid: true}, {Kind: "named", Count: 25, Until: day(1, 20), Valid: true},
+			{Kind: "named", Count: 40, From: day(1, 20)},
+		},
 		Unknown: []string{"PRODUCTLEVEL;10"},
-		Nodes:   api.LicenseNodes{Active: 2, Limit: 2, Standby: []api.StandbyNode{{Node: ref(id3, "bi-3"), Reason: "the license allows no more active nodes"}}},
-		Limited: true, Seats: []api.SeatUse{{Kind: "named", Owned: 25, Taken: 12, Returning: 1, Free: 13}, {Kind: "session", Owned: 5, Taken: 4, Leased: 1}},
+		Nodes: api.LicenseNodes{
+			Active: 2, Limit: 2, Standby: []api.StandbyNode{{Node: ref(id3, "bi-3"), Reason: "the license allows no more active nodes"}},
+		},
+		Limited: true,
+		Seats: []api.SeatUse{
+			{Kind: "named", Owned: 25, Taken: 12, Returning: 1, Free: 13}, {Kind: "session", Owned: 5, Taken: 4, Leased: 1},
+		},
 		Notes: []string{"a part of the license, 25 named seats, expires after 2030-01-19, in 17 days: apply a new license with usher license apply FILE"},
 	}
 }
 
 func licenseChange() api.LicenseChange {
 	return api.LicenseChange{
-		Row: api.Row{Etag: "700"}, Changes: []api.AuditChange{{Field: "nodes", Before: "3", After: "2"}, {Field: "serial", After: "1600 0123"}},
-		Losses: []string{"the license allows 2 active nodes, and there are 3: bi-3 goes on standby"}, License: licenseNow(),
+		Row:     api.Row{Etag: "700"},
+		Changes: []api.AuditChange{{Field: "nodes", Before: "3", After: "2"}, {Field: "serial", After: "1600 0123"}},
+		Losses:  []string{"the license allows 2 active nodes, and there are 3: bi-3 goes on standby"}, License: licenseNow(),
 	}
 }
 
@@ -210,11 +225,15 @@ func (a *fakeAPI) fillLicense() {
 		{Number: 2, Removed: true, By: "local:root", At: commandtest.Ago(time.Hour)},
 		{Number: 1, Serial: "1600 0123", Terms: licenseNow().Terms, Until: commandtest.Now().Add(time.Hour), By: "token:tttttttt", At: commandtest.Ago(2 * time.Hour)},
 	}})
-	a.on("GET /v1/license/file", api.LicenseFile{LicenseSpec: api.LicenseSpec{Text: "NAMED_CALS;25\n", Serial: "1600 0123"}, Withheld: true})
+	a.on("GET /v1/license/file", api.LicenseFile{
+		LicenseSpec: api.LicenseSpec{Text: "NAMED_CALS;25\n", Serial: "1600 0123"}, Withheld: true,
+	})
 	a.on("GET /v1/seats", api.List[api.Seat]{Items: seats()})
 	a.on("POST /v1/seats", seats()[1])
 	finance := api.SeatGroup{Group: "finance", Users: 12, InUse: 3, By: "token:tttttttt", At: commandtest.Ago(time.Hour)}
-	a.on("GET /v1/seats/groups", api.List[api.SeatGroup]{Items: []api.SeatGroup{{Group: "cn=board,dc=corp", By: "local:root", At: commandtest.Ago(2 * time.Hour)}, finance}})
+	a.on("GET /v1/seats/groups", api.List[api.SeatGroup]{
+		Items: []api.SeatGroup{{Group: "cn=board,dc=corp", By: "local:root", At: commandtest.Ago(2 * time.Hour)}, finance},
+	})
 	a.on("DELETE /v1/seats/groups/finance", finance)
 	finance.Warnings = []string{"users outside the group also get named seats while some are free, because license.assign is both"}
 	a.on("PUT /v1/seats/groups/finance", finance)

@@ -37,8 +37,9 @@ func TestEveryParserRejectsCostlyFiles(t *testing.T) {
 		return []byte(head + strings.Repeat(part, (size-200)/len(part)) + tail)
 	}
 	files := map[string][]byte{
-		"a YAML cycle":      fill("tasks: &a {k: *a}\n#", " ", ""),
-		"YAML aliases":      fill("a: &a [x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b]\nd: [", "*c,     ", "]"),
+		"a YAML cycle": fill("tasks: &a {k: *a}\n#", " ", ""),
+		"YAML aliases": fill("a: &a [x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b]\nd: [",
+			"*c,     ", "]"),
 		"open brackets":     fill("", "[", ""),
 		"open objects":      fill("", `{"a":`, ""),
 		"open parentheses":  fill("", "(", ""),

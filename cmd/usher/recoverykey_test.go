@@ -21,8 +21,10 @@ func TestTheClusterGetsNoRecoveryKeyThatWasNotPrinted(t *testing.T) {
 		mute, sends bool
 		says        string
 	}{
-		"confirmed":             {11, api.Cluster{}, []string{"--yes"}, false, true, "existing ones still need key old"},
-		"the response is lost":  {11, refused(504, api.CodeUnknownOutcome, "the leader was lost", ""), []string{"--yes"}, false, true, "keep both"},
+		"confirmed": {11, api.Cluster{}, []string{"--yes"}, false, true, "existing ones still need key old"},
+		"the response is lost": {
+			11, refused(504, api.CodeUnknownOutcome, "the leader was lost", ""), []string{"--yes"}, false, true, "keep both",
+		},
 		"the output is closed":  {11, api.Cluster{}, []string{"--yes"}, true, false, "the recovery key is unchanged"},
 		"without confirmation":  {11, api.Cluster{}, nil, false, false, "add --yes"},
 		"nodes are not updated": {10, api.Cluster{}, []string{"--yes"}, false, false, "upgrade all nodes"},
@@ -41,7 +43,8 @@ func TestTheClusterGetsNoRecoveryKeyThatWasNotPrinted(t *testing.T) {
 			}
 			code := f.Run(append([]string{"snapshot", "key", "rotate"}, c.args...))
 			requests := client.requests()
-			if (code == 0) != (name == "confirmed") || strings.Contains(requests, rotate) != c.sends || !strings.Contains(stderr.String(), c.says) {
+			if (code == 0) != (name == "confirmed") || strings.Contains(requests, rotate) != c.sends ||
+				!strings.Contains(stderr.String(), c.says) {
 				t.Fatalf("exit %d, %q, requests %q; want %q, and a rotation: %v", code, stderr.String(), requests, c.says, c.sends)
 			}
 			key, err := pki.ParseRecoveryKey(stdout.String())

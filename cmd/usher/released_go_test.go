@@ -66,7 +66,8 @@ func releasedComparable(t *testing.T) []string {
 	var out []string
 	for _, pkg := range offeredPackages {
 		for key, typ := range declared {
-			if name, ok := strings.CutPrefix(key, filepath.Base(pkg)+"."); ok && token.IsExported(name) && isComparable(declared, filepath.Base(pkg), typ) {
+			name, ok := strings.CutPrefix(key, filepath.Base(pkg)+".")
+			if ok && token.IsExported(name) && isComparable(declared, filepath.Base(pkg), typ) {
 				out = append(out, pkg+" "+name)
 			}
 		}

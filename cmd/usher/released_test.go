@@ -34,7 +34,8 @@ var release = flag.Bool("release", false, "add what is new to testdata/released:
 // the nearest unindented line above it.
 func TestReleased(t *testing.T) {
 	for name, now := range map[string]func(*testing.T) []string{
-		"commands": releasedCommands, "output": releasedOutput, "api": releasedAPI, "metrics": releasedMetrics, "config": releasedConfig, "codes": releasedCodes, "license": releasedLicense,
+		"commands": releasedCommands, "output": releasedOutput, "api": releasedAPI, "metrics": releasedMetrics,
+		"config": releasedConfig, "codes": releasedCodes, "license": releasedLicense,
 		"go": releasedGo, "comparable": releasedComparable,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -341,7 +342,8 @@ func releasedConfig(*testing.T) []string {
 	defaults := config.Defaults(config.Facts{})
 	var out []string
 	for _, f := range config.Fields() {
-		out = append(out, fmt.Sprintf("%s --%s %s, many %v, switch %v, default %q", f.Key, f.Flag, f.Env, f.Multiple, f.IsBool(), defaults[f.Key].Texts))
+		out = append(out,
+			fmt.Sprintf("%s --%s %s, many %v, switch %v, default %q", f.Key, f.Flag, f.Env, f.Multiple, f.IsBool(), defaults[f.Key].Texts))
 	}
 	return out
 }
@@ -350,15 +352,20 @@ func releasedConfig(*testing.T) []string {
 func releasedCodes(*testing.T) []string {
 	var out []string
 	for name, code := range map[string]int{
-		"done": command.ExitDone, "failed": command.ExitFailed, "usage": command.ExitUsage, "no quorum": command.ExitNoQuorum, "unreachable": command.ExitUnreachable, "denied": command.ExitDenied, "incomplete": command.ExitIncomplete, "permanent": command.ExitPermanent,
+		"done": command.ExitDone, "failed": command.ExitFailed, "usage": command.ExitUsage,
+		"no quorum": command.ExitNoQuorum, "unreachable": command.ExitUnreachable, "denied": command.ExitDenied,
+		"incomplete": command.ExitIncomplete, "permanent": command.ExitPermanent,
 	} {
 		out = append(out, fmt.Sprintf("exit %d %s", code, name))
 	}
 	for _, code := range []api.Code{
-		api.CodeInvalid, api.CodeUnauthenticated, api.CodeDenied, api.CodeCrossOrigin, api.CodeNotFound, api.CodeMethod, api.CodeConflict, api.CodeRemoved, api.CodePrecondition,
-		api.CodeTooLarge, api.CodeMediaType, api.CodeWrongHost, api.CodeTooMany, api.CodeInternal, api.CodeUnreachable, api.CodeNoQuorum, api.CodeBusy, api.CodeNotLeader, api.CodeBehind,
+		api.CodeInvalid, api.CodeUnauthenticated, api.CodeDenied, api.CodeCrossOrigin,
+		api.CodeNotFound, api.CodeMethod, api.CodeConflict, api.CodeRemoved, api.CodePrecondition,
+		api.CodeTooLarge, api.CodeMediaType, api.CodeWrongHost, api.CodeTooMany, api.CodeInternal,
+		api.CodeUnreachable, api.CodeNoQuorum, api.CodeBusy, api.CodeNotLeader, api.CodeBehind,
 		api.CodeClosing, api.CodeUnknownOutcome, api.CodeTimeout,
-		api.Code(fsm.CodeExists), api.Code(fsm.CodeExpired), api.Code(fsm.CodeExhausted), api.Code(fsm.CodeRevoked), api.Code(fsm.CodeState), api.Code(fsm.CodeLimit), api.Code(fsm.CodeFeature), api.Code(fsm.CodeSeat),
+		api.Code(fsm.CodeExists), api.Code(fsm.CodeExpired), api.Code(fsm.CodeExhausted), api.Code(fsm.CodeRevoked),
+		api.Code(fsm.CodeState), api.Code(fsm.CodeLimit), api.Code(fsm.CodeFeature), api.Code(fsm.CodeSeat),
 	} {
 		out = append(out, fmt.Sprintf("error %s exit %d", code, new(command.Program).Explain(&api.Problem{Code: code}).Code))
 	}

@@ -90,8 +90,10 @@ func TestContainerArgumentsCreateACluster(t *testing.T) {
 			<-f.machine.runs.Started
 			f.Signal <- os.Interrupt
 		}()
-		if code, out, log := f.Do(args...); code != 0 || out != "recovery key, shown only once: THE-KEY\n" || strings.Contains(log, "THE-") {
-			t.Errorf("agent with the flags of %s: exit %d, output %q, log %s; want the recovery key only in the output", file, code, out, log)
+		if code, out, log := f.Do(args...); code != 0 ||
+			out != "recovery key, shown only once: THE-KEY\n" || strings.Contains(log, "THE-") {
+			t.Errorf("agent with the flags of %s: exit %d, output %q, log %s; want the recovery key only in the output",
+				file, code, out, log)
 		}
 
 		mute := newFixture(t)

@@ -63,7 +63,9 @@ func startReloadCluster(ctx context.Context, t *testing.T) *reloadCluster {
 // openEngine starts an engine and waits until it is listening.
 func (r *reloadCluster) openEngine(t *testing.T, self, dir, name, addr string) {
 	t.Helper()
-	p := &cluster.Process{Name: name, Args: []string{self, "engine", "--documents", dir, "--listen", addr}, Log: filepath.Join(dir, name+".log")}
+	p := &cluster.Process{
+		Name: name, Args: []string{self, "engine", "--documents", dir, "--listen", addr}, Log: filepath.Join(dir, name+".log"),
+	}
 	testkit.OK(t, p.Start())
 	t.Cleanup(func() {
 		if err := p.Stop(context.Background()); err != nil {
@@ -213,7 +215,8 @@ func recorded(t *testing.T, all []api.Occurrence, killed time.Time) begun {
 		}
 		out[attemptName(o.Task, o.Due, o.Attempt, o.Fence)] = builtin.Reloads{Started: 1, Finished: 1}
 		for _, a := range o.History {
-			t.Logf("%s, attempt %d, %s %s after the kill: %s", o.ID, a.Number, a.State, a.Ended.Sub(killed).Round(time.Millisecond), a.Error)
+			t.Logf("%s, attempt %d, %s %s after the kill: %s",
+				o.ID, a.Number, a.State, a.Ended.Sub(killed).Round(time.Millisecond), a.Error)
 			out[attemptName(o.Task, o.Due, a.Number, a.Fence)] = builtin.Reloads{Started: 1, Failed: 1}
 		}
 	}

@@ -35,17 +35,25 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	for i, cmd := range []fsm.Command{
 		&fsm.InitCluster{
 			UUID: "7f3c", Name: "prod", Node: fsm.Node{ID: id1, Name: "bi-1", Class: peer.ClassServer, Weight: 100},
-			JoinToken: fsm.JoinToken{ID: "jjjjjjjj"}, Token: fsm.Token{ID: "tttttttt"}, DataKey: fsm.DataKey{ID: 1}, RecoveryPublic: key.Public(),
+			JoinToken: fsm.JoinToken{ID: "jjjjjjjj"}, Token: fsm.Token{ID: "tttttttt"},
+			DataKey: fsm.DataKey{ID: 1}, RecoveryPublic: key.Public(),
 		},
 		&fsm.SetSetting{Key: "log.level", Value: "debug"},
 		&fsm.SetSetting{Key: "session.scope", Value: "document"},
-		&fsm.PutTask{Task: fsm.Task{Name: "nightly", Document: "sales", Cron: "0 4 * * *", Attempts: 3, Timeout: time.Hour, CatchUp: time.Hour}},
-		&fsm.PutTask{Task: fsm.Task{Name: "weekly", Document: "sales", Every: 168 * time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Hour}},
+		&fsm.PutTask{
+			Task: fsm.Task{Name: "nightly", Document: "sales", Cron: "0 4 * * *", Attempts: 3, Timeout: time.Hour, CatchUp: time.Hour},
+		},
+		&fsm.PutTask{Task: fsm.Task{
+			Name: "weekly", Document: "sales", Every: 168 * time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Hour,
+		}},
 		&fsm.PauseTask{Name: "weekly", Paused: true, Reason: "year end"},
 	} {
 		b, err := fsm.Encode(cmd)
 		testkit.OK(t, err)
-		entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(commandtest.Ago(time.Hour)), Items: []fsm.Item{{ID: fsm.CommandID{byte(i + 1)}, Known: uint64(i), Command: b}}})
+		entry, err := fsm.EncodeEntry(fsm.Entry{
+			Now:   fsm.StampOf(commandtest.Ago(time.Hour)),
+			Items: []fsm.Item{{ID: fsm.CommandID{byte(i + 1)}, Known: uint64(i), Command: b}},
+		})
 		testkit.OK(t, err)
 		if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
 			t.Fatalf("Apply: %v, %v; want success", err, res)
@@ -54,7 +62,8 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	state, err := f.Snapshot()
 	testkit.OK(t, err)
 	h := backup.Header{
-		ClusterID: "7f3c", ClusterName: "prod", Revision: state.Revision(), AsOf: state.View().At(), Taken: commandtest.Ago(time.Minute), Node: "bi-1",
+		ClusterID: "7f3c", ClusterName: "prod", Revision: state.Revision(),
+		AsOf: state.View().At(), Taken: commandtest.Ago(time.Minute), Node: "bi-1",
 		Version: "v0.1.0", FeatureLevel: 1, Rows: state.View().Rows(),
 	}
 	var b bytes.Buffer
@@ -136,7 +145,8 @@ func TestSnapshotSaveInspectAndRestoreMatchGoldenFile(t *testing.T) {
 		t.Errorf("the directory has %v (%v), want 5 entries and no temporary file", entries, err)
 	}
 	client.on("GET /v1/snapshot", whole[:len(whole)/2])
-	if code, _, stderr := f.Do("snapshot", "save", filepath.Join(dir, "cut")); code != command.ExitFailed || !strings.Contains(stderr, "incomplete") {
+	code, _, stderr := f.Do("snapshot", "save", filepath.Join(dir, "cut"))
+	if code != command.ExitFailed || !strings.Contains(stderr, "incomplete") {
 		t.Errorf("save of a truncated snapshot: exit %d, %s; want a failure that says incomplete", code, stderr)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "cut")); !errors.Is(err, os.ErrNotExist) {
@@ -147,7 +157,8 @@ func TestSnapshotSaveInspectAndRestoreMatchGoldenFile(t *testing.T) {
 func TestRecoverOutputMatchesGoldenFile(t *testing.T) {
 	var text strings.Builder
 	found := setup.Recovery{
-		Cluster: "prod", Node: "bi-3", Revision: 812, AsOf: commandtest.Ago(time.Hour), LastIndex: 900, LastTerm: 7, Voters: 3, Backup: "/data/before-recovery-20300102T030405",
+		Cluster: "prod", Node: "bi-3", Revision: 812, AsOf: commandtest.Ago(time.Hour),
+		LastIndex: 900, LastTerm: 7, Voters: 3, Backup: "/data/before-recovery-20300102T030405",
 		Others: []setup.OtherServer{
 			{ID: id1, Name: "bi-1", Addr: "10.0.0.1:14747", Voter: true, Answers: true, Revision: 811, LastIndex: 899, LastTerm: 7},
 			{ID: id2, Name: "bi-2", Addr: "10.0.0.2:14747", Voter: true, Error: "connection refused"},
@@ -186,8 +197,11 @@ func TestRecoverOutputMatchesGoldenFile(t *testing.T) {
 
 func TestSnapshotListNamesFailures(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
-	server.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{Missing: []api.Ref{ref(id1, "bi-1")}, Failures: []string{"bi-1: permission denied"}})
-	if got := runCommand(t, f, server, "snapshot", "list"); !strings.Contains(got, "exit 6") || !strings.Contains(got, "bi-1: permission denied") || strings.Contains(got, "did not respond") {
+	server.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{
+		Missing: []api.Ref{ref(id1, "bi-1")}, Failures: []string{"bi-1: permission denied"},
+	})
+	got := runCommand(t, f, server, "snapshot", "list")
+	if !strings.Contains(got, "exit 6") || !strings.Contains(got, "bi-1: permission denied") || strings.Contains(got, "did not respond") {
 		t.Errorf("snapshot list:\n%s\nwant exit 6 with the node's own error", got)
 	}
 }

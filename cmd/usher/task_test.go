@@ -19,7 +19,9 @@ import (
 func TestRunIsFoundByItsDueTime(t *testing.T) {
 	by := func(nano int) api.Occurrence {
 		due := time.Date(2030, 1, 2, 3, 4, 5, nano, time.UTC)
-		return api.Occurrence{ID: "nightly@" + due.Format(time.RFC3339Nano), Task: "nightly", Due: due, Asked: due, State: "pending", Manual: true}
+		return api.Occurrence{
+			ID: "nightly@" + due.Format(time.RFC3339Nano), Task: "nightly", Due: due, Asked: due, State: "pending", Manual: true,
+		}
 	}
 	later := by(0)
 	later.Due = later.Due.Add(time.Minute)
@@ -81,7 +83,8 @@ func TestTaskAddWarnsOfAReloadWithoutAnEngine(t *testing.T) {
 		client.on("POST /v1/tasks/preview", api.TaskPreview{Nodes: nodes})
 		code, _, messages := f.Do("--address", client.URL, "task", "add", "nightly", "--document", "sales", "--every", "1h")
 		if code != 0 || strings.Contains(messages, "warning: no engine") != (nodes == nil) {
-			t.Errorf("task add with the eligible nodes %v: exit %d, %q; want exit 0, and a warning only without nodes", nodes, code, messages)
+			t.Errorf("task add with the eligible nodes %v: exit %d, %q; want exit 0, and a warning only without nodes",
+				nodes, code, messages)
 		}
 	}
 }
@@ -90,7 +93,9 @@ func TestTaskImportChecksTheTaskLimitInAdvance(t *testing.T) {
 	testtier.SkipUnderRace(t, "it parses 10,000 tasks twice, on one goroutine")
 	all := taskspec.File{Tasks: map[string]api.TaskSpec{}}
 	for i := range fsm.MaxTasks {
-		spec := api.TaskSpec{Document: fmt.Sprintf("document-%d", i), Every: api.Duration(time.Hour), Labels: []string{strings.Repeat("x", 60)}}
+		spec := api.TaskSpec{
+			Document: fmt.Sprintf("document-%d", i), Every: api.Duration(time.Hour), Labels: []string{strings.Repeat("x", 60)},
+		}
 		if i > 0 {
 			spec.Triggers = []string{fmt.Sprintf("after task-%d", i-1)}
 		}
@@ -107,7 +112,8 @@ func TestTaskImportChecksTheTaskLimitInAdvance(t *testing.T) {
 	for existing, want := range map[string]int{"task-0": 0, "another": command.ExitFailed} {
 		fake.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{{Name: existing, TaskSpec: all.Tasks["task-0"]}}})
 		code, out, errText := f.Do("task", "import", path, "--dry-run")
-		if code != want || (want != 0) != strings.Contains(out, "a cluster can have at most 10000 tasks, and an import adds tasks before it removes any") {
+		if code != want ||
+			(want != 0) != strings.Contains(out, "a cluster can have at most 10000 tasks, and an import adds tasks before it removes any") {
 			t.Errorf("task import with the existing task %s: exit %d, want %d: %.300s\n%.300s", existing, code, want, errText, out)
 		}
 	}
@@ -136,7 +142,8 @@ func TestResumeAllResumesOnlyTasksPausedByARestore(t *testing.T) {
 	}})
 	client.on("POST /v1/tasks/bill/resume", api.Task{Name: "bill"})
 	code, _, err := f.Do("--address", client.URL, "task", "resume", "--all")
-	if received := client.requests(); code != 0 || !strings.Contains(received, "/bill/resume") || strings.Contains(received, "/old/resume") {
+	received := client.requests()
+	if code != 0 || !strings.Contains(received, "/bill/resume") || strings.Contains(received, "/old/resume") {
 		t.Errorf("task resume --all: exit %d, %s, requests:\n%s\nwant only bill resumed", code, err, received)
 	}
 }

@@ -193,7 +193,8 @@ func (u *upgradeCluster) usher(ctx context.Context, binary string, a *cluster.Ag
 		messages.Reset()
 		err := cmd.Run()
 		if err != nil && cmd.ProcessState.ExitCode() != command.ExitNoQuorum {
-			u.t.Fatalf("%s against %s: usher %s: %v, %s; want exit 0", filepath.Base(binary), a.Name, strings.Join(args, " "), err, messages.String())
+			u.t.Fatalf("%s against %s: usher %s: %v, %s; want exit 0",
+				filepath.Base(binary), a.Name, strings.Join(args, " "), err, messages.String())
 		}
 		return err
 	})
@@ -272,7 +273,8 @@ func (u *upgradeCluster) check(ctx context.Context, leads *cluster.Agent, level 
 		}
 		u.usher(ctx, writer, a, "setting", "set", "session.idle_timeout", value)
 		var got api.Setting
-		testkit.OK(u.t, json.Unmarshal([]byte(u.usher(ctx, reader, next, "setting", "get", "session.idle_timeout", "--output", "json")), &got))
+		testkit.OK(u.t,
+			json.Unmarshal([]byte(u.usher(ctx, reader, next, "setting", "get", "session.idle_timeout", "--output", "json")), &got))
 		if d, err := time.ParseDuration(got.Value); err != nil || d != time.Duration(100+u.writes)*time.Minute {
 			u.t.Errorf("set %s through %s, and read %s through %s; want the same value", value, a.Name, got.Value, next.Name)
 		}
@@ -295,7 +297,8 @@ func (u *upgradeCluster) check(ctx context.Context, leads *cluster.Agent, level 
 func (u *upgradeCluster) change(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
 	license := filepath.Join(u.dir, "license")
-	testkit.OK(u.t, os.WriteFile(license, fmt.Appendf(nil, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;%d\n", 100+u.writes), 0o600))
+	testkit.OK(u.t, os.WriteFile(license,
+		fmt.Appendf(nil, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;%d\n", 100+u.writes), 0o600))
 	binary, step := []string{u.old, u.new}[u.writes/3%2], fmt.Sprint("step-", u.writes)
 	u.usher(ctx, binary, a, "rule", "add", step, "--resource", step, "--condition", "true")
 	u.usher(ctx, binary, a, "task", "add", step, "--document", "sales", "--cron", "0 2 * * *")

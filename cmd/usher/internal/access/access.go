@@ -98,7 +98,8 @@ func checkLoginAddress(address string) error {
 			return nil
 		}
 	}
-	return command.Usage("usher login https://HOST:14748; http is allowed only for this machine", "%q is not a valid sign-in address", address)
+	return command.Usage("usher login https://HOST:14748; http is allowed only for this machine",
+		"%q is not a valid sign-in address", address)
 }
 
 // finishLogin verifies the token and saves it.

@@ -102,7 +102,9 @@ func grantAdd(c *command.Call) error {
 		names = peer.NamesAfter(spec.Document+spec.Path, cmp.Or(spec.Application, fsm.DefaultApplication))
 	}
 	for _, name := range names {
-		g, err := command.Request(c, func(ctx context.Context) (api.Grant, error) { return c.API.PutGrant(ctx, name, spec, api.IfAbsent()) })
+		g, err := command.Request(c, func(ctx context.Context) (api.Grant, error) {
+			return c.API.PutGrant(ctx, name, spec, api.IfAbsent())
+		})
 		switch {
 		case err == nil:
 			return grantPrint(c, g)

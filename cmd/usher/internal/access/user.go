@@ -190,7 +190,8 @@ func userTokenCommand(p *command.Program) *cli.Command {
 		Name: "user-token", Usage: "manage the tokens that let programs access applications as a user",
 		Subcommands: []*cli.Command{
 			{
-				Name: "create", Usage: "create a token for a user's program, and show it once", ArgsUsage: "USER", Description: aboutUserTokens,
+				Name: "create", Usage: "create a token for a user's program, and show it once",
+				ArgsUsage: "USER", Description: aboutUserTokens,
 				Flags: []cli.Flag{
 					command.WithDefault(command.StringFlag("application", "NAME", "application for which the token is valid"), "default"),
 					command.RepeatedFlag("group", "NAME", "group that the token belongs to, for grants"),

@@ -48,7 +48,8 @@ func applyCommand(p *command.Program) *cli.Command {
 		Flags: []cli.Flag{
 			command.BoolFlag("dry-run", "only show the difference"),
 			command.BoolFlag("prune", "also remove what the file's sections do not list"),
-			command.StringFlag("secrets", "FILE", "YAML file with a line NAME: VALUE for each ${secret:NAME} to set; - reads standard input"),
+			command.StringFlag("secrets", "FILE",
+				"YAML file with a line NAME: VALUE for each ${secret:NAME} to set; - reads standard input"),
 			WidenFlag(), command.YesFlag(),
 		},
 		Action: p.Action(command.Exactly(1), clusterApply),

@@ -237,7 +237,8 @@ func auditAccess(c *command.Call) error {
 	format, limit := c.CLI.String("output"), c.CLI.Int("limit")
 	switch {
 	case c.CLI.IsSet("limit") && limit < 1:
-		return command.Usage("to get all events, omit --limit and use --output json or csv", "--limit %d is too small: the minimum is 1", limit)
+		return command.Usage("to get all events, omit --limit and use --output json or csv",
+			"--limit %d is too small: the minimum is 1", limit)
 	case limit == 0 && format == command.FormatTable:
 		limit = accessRows
 	}
@@ -299,7 +300,8 @@ func accessCSV(c *command.Call, all []api.Access) error {
 	rows := [][]string{{"at", "what", "user", "document", "application", "client", "node", "session", "reason"}}
 	for _, a := range all {
 		rows = append(rows, []string{
-			a.At.UTC().Format(time.RFC3339), a.Kind, a.User, a.Document, a.Application, a.Client, output.NodeName(a.Node), a.Session, a.Reason,
+			a.At.UTC().Format(time.RFC3339), a.Kind, a.User, a.Document, a.Application, a.Client,
+			output.NodeName(a.Node), a.Session, a.Reason,
 		})
 	}
 	return output.WriteSpreadsheet(c.Stdout, rows)

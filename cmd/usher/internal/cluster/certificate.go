@@ -45,7 +45,9 @@ func certificateCommand(p *command.Program) *cli.Command {
 func certificateList(c *command.Call) error {
 	head := []string{"CERTIFICATE", "STATE", "SOURCE", "EXPIRES", "NEXT ORDER", "HOSTS", "ERROR"}
 	return command.PrintList(c, c.API.Certificates, head, func(x api.DoorCertificate) []string {
-		return []string{x.Name, x.State, x.Source, c.RelativeTime(x.Expires), c.RelativeTime(x.NextOrder), strings.Join(x.Hosts, ","), x.Error}
+		return []string{
+			x.Name, x.State, x.Source, c.RelativeTime(x.Expires), c.RelativeTime(x.NextOrder), strings.Join(x.Hosts, ","), x.Error,
+		}
 	})
 }
 
@@ -118,7 +120,8 @@ func certificateRenew(c *command.Call) error {
 		return command.ExplainInterrupt(err, "the order continues", "usher cluster certificate list")
 	}
 	if x.Error != "" {
-		return command.Failed(`see "A door certificate cannot be obtained" in the runbook`, "the order failed: %s", output.Printable(x.Error))
+		return command.Failed(`see "A door certificate cannot be obtained" in the runbook`,
+			"the order failed: %s", output.Printable(x.Error))
 	}
 	return certificatePrint(c, x)
 }

@@ -161,7 +161,9 @@ func caPrint(c *command.Call, a api.Authority) error {
 			if r.Signs {
 				does = "signs"
 			}
-			rows = append(rows, []string{r.Fingerprint[:min(16, len(r.Fingerprint))], does, c.RelativeTime(r.From), c.RelativeTime(r.Until)})
+			rows = append(rows, []string{
+				r.Fingerprint[:min(16, len(r.Fingerprint))], does, c.RelativeTime(r.From), c.RelativeTime(r.Until),
+			})
 		}
 		o.Table([]string{"AUTHORITY", "DOES", "FROM", "UNTIL"}, rows)
 		o.Line("")

@@ -99,7 +99,8 @@ func TestSettingImportExplainsMalformedFiles(t *testing.T) {
 		"settings: {}\nreset: true":    "",
 	} {
 		_, err := parseSettings([]byte(text))
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "type")) {
+		if want == "" && err != nil ||
+			want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "type")) {
 			t.Errorf("parseSettings(%q) = %v, want %q without Go's types", text, err, want)
 		}
 	}
@@ -115,7 +116,8 @@ func TestSettingImportAcceptsListsAndYes(t *testing.T) {
 func TestSecretThatYAMLWouldTruncateIsReported(t *testing.T) {
 	for value, shortened := range map[string]bool{
 		"!Winter 2031": true, "&Tr0ub4dor x": true, "! x": true, "!!Winter 2031": true, "Winter #2031": true, "!Winter '2031'": true,
-		"'!Winter 2031'": false, `"&a #b"`: false, "Win!ter&2031#": false, "x # rotated in May": false, "!!binary eA==": false, "|\n  !x": false,
+		"'!Winter 2031'": false, `"&a #b"`: false, "Win!ter&2031#": false,
+		"x # rotated in May": false, "!!binary eA==": false, "|\n  !x": false,
 	} {
 		file := []byte("\ufeffuser/a: b\r\nuser/j\u00fcrgen: " + value + "\n")
 		whole, err := yamlfile.Read(file)

@@ -213,7 +213,8 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 			return false, err
 		}
 		if e.State != peer.StateDraining && e.Modified == 0 {
-			return false, command.Failed("see usher node show "+output.NodeName(e.Node), "%s is active: someone else has changed its state", what)
+			return false, command.Failed("see usher node show "+output.NodeName(e.Node),
+				"%s is active: someone else has changed its state", what)
 		}
 		g.Show("%s is draining: %s, %s", what, leftText(e.Sessions, e.Runs), output.Duration(c.Now().Sub(began)))
 		polls++

@@ -41,7 +41,8 @@ func newSessionMover(c *command.Call) (*sessionMover, error) {
 	switch unsaved := slices.DeleteFunc(l.Items, func(s api.Session) bool { return s.State.Saved() }); {
 	case err != nil:
 	case len(l.Missing) > 0:
-		err = command.Failed("check the agent on that machine, or omit --move", "node %s does not respond, so its sessions cannot be moved", node)
+		err = command.Failed("check the agent on that machine, or omit --move",
+			"node %s does not respond, so its sessions cannot be moved", node)
 	case len(unsaved) > 0:
 		err = c.Confirm("move all sessions, including %s without a saved state, whose unsaved work is lost (see session.save_every)",
 			output.Plural(len(unsaved), "session"))

@@ -93,7 +93,9 @@ func readLogs(c *command.Call, readers []*logReader) []nodeLine {
 		var reading sync.WaitGroup
 		for _, r := range some {
 			reading.Go(func() {
-				r.log, r.err = command.Request(c, func(ctx context.Context) (api.NodeLog, error) { return c.API.NodeLog(ctx, r.node, r.filter) })
+				r.log, r.err = command.Request(c, func(ctx context.Context) (api.NodeLog, error) {
+					return c.API.NodeLog(ctx, r.node, r.filter)
+				})
 			})
 		}
 		reading.Wait()

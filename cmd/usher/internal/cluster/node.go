@@ -49,7 +49,8 @@ func nodeCommand(p *command.Program) *cli.Command {
 					command.DurationInRange(command.DurationFlag("deadline",
 						"after this time, move the remaining sessions and stop waiting for task runs; at most 720h, and no "+
 							"limit by default"), maxDrain), reason, command.DetachFlag(), self,
-					engine, command.BoolFlag("then-standby", "put the node on standby when it is drained, whether this command waits or not"),
+					engine,
+					command.BoolFlag("then-standby", "put the node on standby when it is drained, whether this command waits or not"),
 					command.BoolFlag("move", "move the sessions to other engines now, with their state if session.save_every is set"),
 					command.YesFlag(),
 				},

@@ -41,7 +41,9 @@ func settingCommand(p *command.Program) *cli.Command {
 					"A secret must be read from a file, because process lists show arguments. The cluster stores it encrypted " +
 					"and never shows it:\n  usher setting set user.jwt_secret --file secret.txt\n" +
 					"An image is also read from a file:\n  usher setting set site.logo --file logo.png",
-				Flags:  []cli.Flag{command.StringFlag("file", "FILE", "read the value from this file; - is standard input"), command.YesFlag()},
+				Flags: []cli.Flag{
+					command.StringFlag("file", "FILE", "read the value from this file; - is standard input"), command.YesFlag(),
+				},
 				Action: p.Action(command.Between(1, 2), settingSet),
 			},
 			{

@@ -50,7 +50,7 @@ func (c *Call) PrintState(v any, m api.Meta, asText func(*output.Printer)) error
 	})
 }
 
-// StaleNotice returns a function that prints a warning line if the response with metadata m is stale. It fetches the status to say
+// staleNotice returns a function that prints a warning line if the response with metadata m is stale. It fetches the status to say
 // how many voters are reachable, and omits that if the request fails.
 func (c *Call) staleNotice(m api.Meta) func(*output.Printer) {
 	if !m.Stale {

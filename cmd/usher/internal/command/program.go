@@ -262,7 +262,9 @@ func (p *Program) versionCommand() *cli.Command {
 	return &cli.Command{
 		Name: "version", Usage: "print the version",
 		Action: func(c *cli.Context) error {
-			return p.Emit(c, p.Build, func(o *output.Printer) { o.Line("usher %s (%s, %s)", p.Build.Version, p.Build.Go, p.Build.Platform) })
+			return p.Emit(c, p.Build, func(o *output.Printer) {
+				o.Line("usher %s (%s, %s)", p.Build.Version, p.Build.Go, p.Build.Platform)
+			})
 		},
 	}
 }

@@ -175,7 +175,9 @@ func (d *demo) openPortal(ctx context.Context, c *api.Client) error {
 // demoPicture draws a bar chart whose bars depend on name.
 func demoPicture(name string) (api.Picture, error) {
 	const side, bars = 128, 5
-	m := image.NewPaletted(image.Rect(0, 0, side, side), color.Palette{color.RGBA{0xd6, 0xe8, 0xe5, 0xff}, color.RGBA{0x35, 0x85, 0x7d, 0xff}})
+	m := image.NewPaletted(image.Rect(0, 0, side, side), color.Palette{
+		color.RGBA{0xd6, 0xe8, 0xe5, 0xff}, color.RGBA{0x35, 0x85, 0x7d, 0xff},
+	})
 	for x := range side {
 		bar, within := x*bars/side, x%(side/bars)
 		height := 30 + int(name[bar%len(name)]*7+byte(bar*41))%80

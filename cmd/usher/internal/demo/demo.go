@@ -160,7 +160,8 @@ func demoEnvRun(p *command.Program, c *cli.Context) error {
 		return command.Failed("try again when it is ready", "the demo with port base %d (process %d) is still starting", s.PortBase, s.PID)
 	}
 	if running > 1 {
-		fmt.Fprintf(p.Stderr, "%d demos are running; using the newest, with port base %d; select another with --port-base\n", running, s.PortBase)
+		fmt.Fprintf(p.Stderr, "%d demos are running; using the newest, with port base %d; select another with --port-base\n",
+			running, s.PortBase)
 	}
 	address := liveAPI(c.Context, s.Ready.Nodes)
 	env := map[string]string{"USHER_ADDRESS": address, "USHER_TOKEN": s.Ready.Token}

@@ -45,7 +45,8 @@ func TestDemoClaimsOnlyFreeBlocksOfPorts(t *testing.T) {
 	ln, err := net.Listen("tcp", loopbackAddr(next+portsPerNode+portCluster))
 	testkit.OK(t, err)
 	defer ln.Close()
-	if _, _, err := claimPorts(3, next); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", next+portsPerNode+portCluster)) {
+	if _, _, err := claimPorts(3, next); err == nil ||
+		!strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", next+portsPerNode+portCluster)) {
 		t.Errorf("claimPorts with a busy port = %v, want that port in use", err)
 	}
 	again, other, err := claimPorts(1, next)
@@ -125,7 +126,10 @@ func TestDemoInstructionsMatchGoldenFiles(t *testing.T) {
 		{golden: "demo-sign-in.txt", dir: "/tmp/Ada's files/usher-demo-1", program: "/tmp/Ada's files/usher-demo-1/bin/usher", signIn: true},
 		{golden: "demo-windows.txt", dir: "C:/Ada's files/usher-demo-1", program: "C:/Ada's files/usher-demo-1/bin/usher.exe", windows: true},
 	} {
-		d := &demo{p: commandtest.NewFixture(t).Program, dir: c.dir, program: c.program, base: demoBase, task: "sales", began: commandtest.Ago(4200 * time.Millisecond)}
+		d := &demo{
+			p: commandtest.NewFixture(t).Program, dir: c.dir, program: c.program, base: demoBase,
+			task: "sales", began: commandtest.Ago(4200 * time.Millisecond),
+		}
 		d.p.Facts.Windows = c.windows
 		d.addNodes(2)
 		ready := &Ready{Cluster: "demo", Token: "t", Console: "http://127.0.0.1:18081/console/link/abc"}
@@ -146,7 +150,9 @@ func TestDemoInstructionsMatchGoldenFiles(t *testing.T) {
 
 // The demo's identity provider signs in anyone, so it must listen only on loopback.
 func TestDemoIdentityProviderListensOnlyOnLoopback(t *testing.T) {
-	for address, good := range map[string]bool{"127.0.0.1:80": true, "[::1]:80": true, "0.0.0.0:80": false, "[::]:80": false, "192.0.2.1:80": false} {
+	for address, good := range map[string]bool{
+		"127.0.0.1:80": true, "[::1]:80": true, "0.0.0.0:80": false, "[::]:80": false, "192.0.2.1:80": false,
+	} {
 		_, err := newDemoProvider(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(address)), "secret", "")
 		if (err == nil) != good {
 			t.Errorf("newDemoProvider(%s) = %v, want success: %v", address, err, good)

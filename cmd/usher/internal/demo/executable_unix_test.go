@@ -100,7 +100,8 @@ func TestDemoEnvSetsPath(t *testing.T) {
 		}
 		guard, guardErr := OpenOrphanGuard(d.dir)
 		// The address is not valid, so that demo env sends no request.
-		testkit.OK(t, errors.Join(err, guardErr, d.writeState(&Ready{Token: name, Program: d.program, Nodes: []ReadyNode{{API: "none://"}}})))
+		testkit.OK(t,
+			errors.Join(err, guardErr, d.writeState(&Ready{Token: name, Program: d.program, Nodes: []ReadyNode{{API: "none://"}}})))
 		t.Cleanup(func() { guard.Release(time.Second) })
 		return d
 	}
@@ -123,7 +124,10 @@ func TestDemoEnvSetsPath(t *testing.T) {
 		"another TMPDIR":             {executable: first.program, temp: elsewhere, want: variables("first") + path(first)},
 		"--port-base decides":        {executable: first.program, flags: "--port-base 3", want: variables("newest") + path(newest)},
 		"demo of a released version": {executable: installed, flags: "--port-base 1", want: variables("released")},
-		"JSON":                       {executable: installed, flags: "--output json", want: "{\n  \"USHER_ADDRESS\": \"none://\",\n  \"USHER_TOKEN\": \"newest\"\n}\n"},
+		"JSON": {
+			executable: installed, flags: "--output json",
+			want: "{\n  \"USHER_ADDRESS\": \"none://\",\n  \"USHER_TOKEN\": \"newest\"\n}\n",
+		},
 		"PowerShell": {executable: installed, windows: true, want: "$env:USHER_ADDRESS = 'none://'\n$env:USHER_TOKEN = 'newest'\n" +
 			"$env:PATH = " + powerShellQuote(filepath.Dir(newest.program)+";") + " + $env:PATH\n"},
 	} {

@@ -45,7 +45,8 @@ func fileCommand(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(1), fileHistory),
 			},
 			{
-				Name: "get", Usage: "copy a file or folder from a library to this machine", ArgsUsage: "LIBRARY[/PATH][@REVISION] [FILE|DIR|-]",
+				Name: "get", Usage: "copy a file or folder from a library to this machine",
+				ArgsUsage: "LIBRARY[/PATH][@REVISION] [FILE|DIR|-]",
 				Description: "For example:\n  usher file get documents/sales.qvw\n  usher file get documents/sales.qvw@812 old.qvw\n  " +
 					"usher file get documents/reports /srv/reports\n  usher file get documents/rates.csv - | head\n" +
 					aboutDestinations + " Files that are already identical are not downloaded.",
@@ -145,14 +146,18 @@ func fileHistory(c *command.Call) error {
 	if p.path == "" {
 		return command.Usage("write it like "+p.library+"/sales.qvw", "specify a file in library %s", p.library)
 	}
-	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) { return c.API.FileVersions(ctx, p.library, p.path) })
+	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
+		return c.API.FileVersions(ctx, p.library, p.path)
+	})
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher file list "+p.library+" shows the existing files")
 	}
 	return c.PrintState(all, all.Meta, func(o *output.Printer) {
 		var rows [][]string
 		for _, f := range all.Items {
-			rows = append(rows, []string{strconv.FormatUint(f.Revision, 10), sizeOf(f), output.Time(f.At), f.By, output.NodeNames(f.Nodes, ", ")})
+			rows = append(rows, []string{
+				strconv.FormatUint(f.Revision, 10), sizeOf(f), output.Time(f.At), f.By, output.NodeNames(f.Nodes, ", "),
+			})
 		}
 		o.Table([]string{"REVISION", "SIZE", "PUBLISHED", "BY", "ON"}, rows)
 		if len(all.Aside) > 0 {
@@ -327,7 +332,8 @@ func checkCount(c *command.Call, changes int) error {
 	if c.CLI.Command.Name == "put" {
 		next += ", or add --in-parts"
 	}
-	return command.Failed(next, "this needs %d changes, but at most %d can be applied at once; nothing was changed", changes, fsm.MaxPublished)
+	return command.Failed(next,
+		"this needs %d changes, but at most %d can be applied at once; nothing was changed", changes, fsm.MaxPublished)
 }
 
 func deletion(f api.File) fileChange {
@@ -441,7 +447,8 @@ func fileRemove(c *command.Call) error {
 		}
 		if f.folder {
 			if folders++; !c.CLI.Bool("recursive") {
-				return command.Usage("add --recursive to delete it with its "+output.Plural(len(f.files), "file"), "%s is a folder", f.location)
+				return command.Usage("add --recursive to delete it with its "+output.Plural(len(f.files), "file"),
+					"%s is a folder", f.location)
 			}
 		}
 		for _, file := range f.files {

@@ -96,7 +96,10 @@ func TestParseLocationSplitsLibraryAndPath(t *testing.T) {
 }
 
 func TestParseSizeAcceptsDecimalAndBinaryUnits(t *testing.T) {
-	tests := map[string]int64{"0": 0, "512": 512, "20MB": 20_000_000, "20MiB": 20 << 20, "1.5g": 3 << 29, "3 TiB": 3 << 40, "7B": 7, "": -1, "x": -1, "-1": -1, "1XB": -1, "NaN": -1, "99999999TiB": -1}
+	tests := map[string]int64{
+		"0": 0, "512": 512, "20MB": 20_000_000, "20MiB": 20 << 20, "1.5g": 3 << 29, "3 TiB": 3 << 40,
+		"7B": 7, "": -1, "x": -1, "-1": -1, "1XB": -1, "NaN": -1, "99999999TiB": -1,
+	}
 	for text, want := range tests {
 		if got, err := yamlfile.ParseSize(text); got != max(want, 0) || (err != nil) != (want < 0) {
 			t.Errorf("ParseSize(%q) = %d, %v, want %d", text, got, err, want)

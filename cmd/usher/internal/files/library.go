@@ -47,7 +47,8 @@ func libraryCommand(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(1), libraryStatusRun),
 			},
 			{
-				Name: "confirm", Usage: "let this node use a library folder that it has suspended, or confirm a mass deletion", ArgsUsage: "NAME",
+				Name: "confirm", Usage: "let this node use a library folder that it has suspended, or confirm a mass deletion",
+				ArgsUsage: "NAME",
 				Description: "A node does not use a new folder that already contains files, or a folder that is unexpectedly empty, " +
 					"because its disk may not be mounted. After you confirm, files that differ from the library's are set " +
 					"aside.\n" +

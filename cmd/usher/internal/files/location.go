@@ -123,7 +123,9 @@ func findVersion(c *command.Call, whole, text, revision string) (selection, erro
 			return f, err
 		}
 	}
-	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) { return c.API.FileVersions(ctx, p.library, p.path) })
+	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
+		return c.API.FileVersions(ctx, p.library, p.path)
+	})
 	if err != nil {
 		return selection{}, err
 	}
@@ -168,7 +170,9 @@ func notFoundError(c *command.Call, p location) error {
 	if p.path == "" {
 		return command.Failed("put files into it with usher file put FILE "+p.library+"/", "library %s is empty", p.library)
 	}
-	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) { return c.API.FileVersions(ctx, p.library, p.path) })
+	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
+		return c.API.FileVersions(ctx, p.library, p.path)
+	})
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher file list "+p.library+" shows the existing files")
 	}

@@ -513,7 +513,9 @@ func (f *localFile) change() fileChange {
 	if f.old != nil {
 		out.Does = changeReplace
 	}
-	out.changes = []api.FileChange{{Path: f.path, Content: f.sent.Content, Size: f.sent.Size, Executable: f.executable(), Changed: &changed}}
+	out.changes = []api.FileChange{
+		{Path: f.path, Content: f.sent.Content, Size: f.sent.Size, Executable: f.executable(), Changed: &changed},
+	}
 	return out
 }
 

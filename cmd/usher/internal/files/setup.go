@@ -53,7 +53,8 @@ func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 		ignore := append([]string{"*.pgo", "*.Shared", "*.TShared", oldFiles}, temporary...)
 		all = []presetLibrary{
 			{"documents", "Documents", "user documents with their .meta files", api.LibrarySpec{
-				Mode: fsm.ModeFolder, Ignore: append([]string{"*.pgo", oldFiles}, temporary...), OneWriter: []string{"*.Shared", "*.TShared"},
+				Mode: fsm.ModeFolder, Ignore: append([]string{"*.pgo", oldFiles}, temporary...),
+				OneWriter: []string{"*.Shared", "*.TShared"},
 			}},
 			{"sources", "SourceDocuments", "source documents and scripts", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: ignore}},
 			{"qvd", "QVD", "data that reloads store for each other", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: temporary}},

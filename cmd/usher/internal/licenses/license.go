@@ -80,7 +80,8 @@ func licenseSpec(c *command.Call) (api.LicenseSpec, error) {
 	s := api.LicenseSpec{Serial: c.CLI.String("serial"), Control: c.CLI.String("control")}
 	if file := c.CLI.String("control-file"); file != "" {
 		if s.Control != "" || file == "-" && c.Arg(0) == "-" {
-			return s, command.Usage("omit one of them", "--control-file cannot be combined with --control, or share standard input with FILE")
+			return s, command.Usage("omit one of them",
+				"--control-file cannot be combined with --control, or share standard input with FILE")
 		}
 		var err error
 		if s.Control, err = pki.ReadSecret(file, "", c.StdinReader(c.Ctx)); err != nil {

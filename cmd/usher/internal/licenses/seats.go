@@ -134,7 +134,8 @@ func seatCSV(c *command.Call, seats []api.Seat) error {
 // groupArg returns the value of --group, or "" if it is not set. It rejects --group together with a user or a document.
 func groupArg(c *command.Call) (string, error) {
 	group := c.CLI.String("group")
-	if c.CLI.IsSet("group") && (strings.TrimSpace(group) == "" || c.Arg(0) != "" || c.CLI.String("document") != "" || c.CLI.Bool("deleted")) {
+	if c.CLI.IsSet("group") &&
+		(strings.TrimSpace(group) == "" || c.Arg(0) != "" || c.CLI.String("document") != "" || c.CLI.Bool("deleted")) {
 		return "", command.Usage("--group applies to the named seats of all members of a group", "specify either a user or --group")
 	}
 	return group, nil
@@ -254,7 +255,9 @@ func turnedAway(c *command.Call) error {
 	return c.Print(l, func(o *output.Printer) {
 		var rows [][]string
 		for _, t := range l.Items {
-			rows = append(rows, []string{t.User, t.Document, output.NodeName(t.Node), fmt.Sprint(t.Count), c.RelativeTime(t.Last), t.Reason})
+			rows = append(rows, []string{
+				t.User, t.Document, output.NodeName(t.Node), fmt.Sprint(t.Count), c.RelativeTime(t.Last), t.Reason,
+			})
 		}
 		o.Table([]string{"USER", "DOCUMENT", "DOOR", "TIMES", "LAST", "REASON"}, rows)
 		o.Missing(l.Missing)

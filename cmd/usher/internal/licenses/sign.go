@@ -121,7 +121,8 @@ func licenseSign(p *command.Program, c *cli.Context) error {
 func licenseKey(p *command.Program, c *cli.Context) (string, error) {
 	file := c.String("key")
 	if file == "" {
-		return "", command.Usage("add --key FILE; usher license keygen --out FILE creates a key", "signing a license requires a private key")
+		return "", command.Usage("add --key FILE; usher license keygen --out FILE creates a key",
+			"signing a license requires a private key")
 	}
 	if file == "-" && c.Args().First() == "-" {
 		return "", command.Usage("use a file for one of them", "the key and the license cannot both be read from standard input")

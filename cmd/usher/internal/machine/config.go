@@ -209,7 +209,8 @@ func checkCertificates(cfg config.Config) error {
 			continue
 		}
 		if _, err := keypair.Parse(cert, key); err != nil {
-			return command.Permanent("correct the files, then check again", "certificate %s with key %s: %w", f.Cert, cmp.Or(f.Key, "(none)"), err)
+			return command.Permanent("correct the files, then check again",
+				"certificate %s with key %s: %w", f.Cert, cmp.Or(f.Key, "(none)"), err)
 		}
 	}
 	return nil

@@ -215,7 +215,8 @@ func Explain(err error) *command.Failure {
 	case errors.As(err, &problems):
 		return command.NewFailure(command.ExitPermanent, err, "") // each problem names its own next step
 	case isRemoved(err):
-		return command.NewFailure(command.ExitPermanent, err, "usher leave --purge clears the data directory, so that the machine can join again")
+		return command.NewFailure(command.ExitPermanent, err,
+			"usher leave --purge clears the data directory, so that the machine can join again")
 	case platform.DiskFull(err): // checked before IsPermanent, because space may be freed
 		return command.NewFailure(command.ExitFailed, err, "free up space on that file system; usher doctor shows how much is left")
 	case isDamaged(err):

@@ -124,7 +124,8 @@ type taskResult struct {
 
 func importQlikViewTasks(c *command.Call) error {
 	if slices.ContainsFunc([]string{"config", "cluster", "scan"}, c.CLI.IsSet) {
-		return command.Usage("import the configuration first, then the tasks", "--tasks cannot be combined with --config, --cluster or --scan")
+		return command.Usage("import the configuration first, then the tasks",
+			"--tasks cannot be combined with --config, --cluster or --scan")
 	}
 	zone, err := tasklist.LoadZone(c.CLI.String("zone"))
 	if err != nil {

@@ -45,7 +45,8 @@ func TestTablesAreAligned(t *testing.T) {
 func TestCSVCellsCannotBecomeFormulas(t *testing.T) {
 	for in, want := range map[string]string{
 		"": "", "ada": "ada", "ada-b": "ada-b", "1+1": "1+1", "a;b, c": "a;b, c", "mail@example.com": "mail@example.com",
-		"=1+1": "'=1+1", "-1": "'-1", "@x": "'@x", "x;=1+1": "x;'=1+1", "x,=1": "x,'=1", "x;y;+1|-2": "x;y;'+1|'-2", "\n=1+1": "'\n'=1+1", "x\t=1": "x\t'=1",
+		"=1+1": "'=1+1", "-1": "'-1", "@x": "'@x", "x;=1+1": "x;'=1+1", "x,=1": "x,'=1",
+		"x;y;+1|-2": "x;y;'+1|'-2", "\n=1+1": "'\n'=1+1", "x\t=1": "x\t'=1",
 		` =1`: `' =1`, `x;"=1"`: `x;'"=1"`, "＝1": "'＝1",
 	} {
 		if got := withoutFormulas(in); got != want {

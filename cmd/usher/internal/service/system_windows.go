@@ -73,7 +73,8 @@ func (w windowsSystem) register(program, account, password string) error {
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
 		s, err = w.manager.CreateService(w.name, program, mgr.Config{
 			DisplayName: w.name, Description: "Balances users, schedules tasks and replicates files for application servers.",
-			StartType: mgr.StartAutomatic, ErrorControl: mgr.ErrorNormal, ServiceStartName: cmp.Or(account, virtualAccount), Password: password,
+			StartType: mgr.StartAutomatic, ErrorControl: mgr.ErrorNormal,
+			ServiceStartName: cmp.Or(account, virtualAccount), Password: password,
 		})
 	}
 	if err == nil {

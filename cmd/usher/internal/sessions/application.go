@@ -70,7 +70,8 @@ func applicationFlags() []cli.Flag {
 			"set this header in requests to engines, replacing the client's; without VALUE, remove it"),
 		command.RepeatedFlag("answer-header", "'NAME: VALUE'",
 			"set this header in responses to users, replacing the engine's; without VALUE, remove it"),
-		command.StringFlag("maintenance", "TEXT", "show this maintenance message instead of the application; the first line is the heading"),
+		command.StringFlag("maintenance", "TEXT",
+			"show this maintenance message instead of the application; the first line is the heading"),
 		command.StringFlag("title", "TEXT", "name of the application on usher's own pages"),
 		command.StringFlag("logo", "FILE", "logo on usher's own pages: PNG, JPEG or SVG, at most 32 KiB"),
 		command.StringFlag("colour", "RRGGBB", "color of usher's own pages, such as 1a6b8c"),
@@ -108,7 +109,8 @@ func applicationSpec(c *command.Call, s *api.ApplicationSpec) error {
 		for _, text := range given(name) {
 			header, value, ok := strings.Cut(text, ":")
 			if !ok {
-				return command.Usage("write it like 'X-Tenant: sales', or 'X-Tenant:' to remove the header", "--%s %q has no colon", name, text)
+				return command.Usage("write it like 'X-Tenant: sales', or 'X-Tenant:' to remove the header",
+					"--%s %q has no colon", name, text)
 			}
 			(*to)[strings.TrimSpace(header)] = strings.TrimSpace(value)
 		}

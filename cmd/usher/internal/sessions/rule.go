@@ -33,7 +33,8 @@ func ruleCommand(p *command.Program) *cli.Command {
 						"open: which engines may take new sessions; run: which nodes may run tasks (default open)"),
 					command.WithDefault(command.StringFlag("resource", "PATTERN",
 						"documents that the rule applies to, or task names with --action run; * and ? are wildcards"), "*"),
-					command.StringFlag("condition", "EXPRESSION", "condition that an engine or node must meet, such as \"'fast' in node.tags\""),
+					command.StringFlag("condition", "EXPRESSION",
+						"condition that an engine or node must meet, such as \"'fast' in node.tags\""),
 					command.InRange(command.IntFlag("priority",
 						"if several rules apply, those with the lowest number decide (default 100)"), 0, maxPriority),
 					command.StringFlag("comment", "TEXT", "reason to record with the change"),
@@ -45,7 +46,8 @@ func ruleCommand(p *command.Program) *cli.Command {
 			{Name: "list", Usage: "list the rules in order of precedence", Action: p.Action(command.Exactly(0), ruleList)},
 			{Name: "show", Usage: "show one rule", ArgsUsage: "NAME", Action: p.Action(command.Exactly(1), ruleShow)},
 			{
-				Name: "test", Usage: "show which engines a rule allows, or which nodes may run a task; nothing is changed", ArgsUsage: "[NAME]",
+				Name: "test", Usage: "show which engines a rule allows, or which nodes may run a task; nothing is changed",
+				ArgsUsage: "[NAME]",
 				Description: "Give the NAME of a rule, or the --condition of a new one. With only --action run and a --task, all " +
 					"existing rules are tested. Exit code 1 if nothing is allowed.",
 				Flags: append([]cli.Flag{
@@ -148,7 +150,8 @@ func ruleTest(c *command.Call) error {
 	}
 	switch {
 	case t.Name != "" && t.Action+t.Resource+t.Condition != "":
-		return command.Usage("omit one of them", "NAME selects a stored rule, so it cannot be combined with --condition, --resource or --action")
+		return command.Usage("omit one of them",
+			"NAME selects a stored rule, so it cannot be combined with --condition, --resource or --action")
 	case t.InForce() && t.Action == api.RuleRuns && t.Task == "":
 		return command.Usage("specify the NAME of a rule, a --condition, or a --task to test against all rules", "there is nothing to test")
 	case t.InForce() && t.Action != api.RuleRuns:
@@ -251,7 +254,8 @@ func routeExplain(c *command.Call) error {
 		session = id
 	}
 	r, err := command.Request(c, func(ctx context.Context) (api.Route, error) {
-		return c.API.ExplainRoute(ctx, routeQuery(c), session, api.AtHost(c.CLI.String("host")), api.InGroups(c.CLI.StringSlice("group")...))
+		return c.API.ExplainRoute(ctx, routeQuery(c), session, api.AtHost(c.CLI.String("host")),
+			api.InGroups(c.CLI.StringSlice("group")...))
 	})
 	if err != nil {
 		return err

@@ -17,7 +17,9 @@ import (
 
 // Commands returns the commands for applications, sessions and their placement.
 func Commands(p *command.Program) []*cli.Command {
-	return []*cli.Command{applicationCommand(p), sessionCommand(p), documentCommand(p), catalogueCommand(p), ruleCommand(p), routeCommand(p)}
+	return []*cli.Command{
+		applicationCommand(p), sessionCommand(p), documentCommand(p), catalogueCommand(p), ruleCommand(p), routeCommand(p),
+	}
 }
 
 func sessionCommand(p *command.Program) *cli.Command {
@@ -170,7 +172,8 @@ func saveText(s *api.SessionState) string {
 		return ""
 	}
 	return cmp.Or(map[string]string{
-		api.StateSaved:       fmt.Sprintf("saved, %s, with a copy on %s", output.Plural(s.Bytes, "byte"), cmp.Or(s.Keeper, "no other node")),
+		api.StateSaved: fmt.Sprintf("saved, %s, with a copy on %s",
+			output.Plural(s.Bytes, "byte"), cmp.Or(s.Keeper, "no other node")),
 		api.StateIncomplete:  "saved without some values, which the app could not encode; its log names them",
 		api.StateNone:        "not saved: the engine has reported none",
 		api.StateTooLarge:    "not saved: it is larger than 32 KiB",
@@ -291,7 +294,8 @@ func sessionID(c *command.Call, word string) (string, error) {
 		return "", command.Failed("specify more digits", "several sessions begin with %s: %s%s", word, strings.Join(found, ", "), more)
 	case len(l.Missing) > 0:
 		return "", command.NewFailure(command.ExitUnreachable,
-			fmt.Errorf("no responding node has a session that begins with %s; no response from %s", word, output.NodeNames(l.Missing, ", ")),
+			fmt.Errorf("no responding node has a session that begins with %s; no response from %s",
+				word, output.NodeNames(l.Missing, ", ")),
 			"try again when these nodes are reachable")
 	}
 	return "", command.Failed("usher session list shows the session IDs", "there is no session that begins with %s", word)

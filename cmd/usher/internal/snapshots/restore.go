@@ -29,7 +29,8 @@ import (
 func snapshotRestoreCommand(h *machine.Host) *cli.Command {
 	flags := []cli.Flag{
 		recoveryKeyFlag(),
-		command.BoolFlag("foreign", "with --over: accept a snapshot of another cluster, such as the one that this cluster was restored from"),
+		command.BoolFlag("foreign",
+			"with --over: accept a snapshot of another cluster, such as the one that this cluster was restored from"),
 		command.BoolFlag("over", "restore settings and tasks in the running cluster, instead of creating a new cluster"),
 		command.BoolFlag("all", "with --over: restore everything that usher cluster export lists"),
 		command.RepeatedFlag("only", "KIND", "with --over: restore only this kind, such as grants, or one object, such as grants/sales"),
@@ -59,7 +60,8 @@ func snapshotRestore(h *machine.Host, c *cli.Context) error {
 	case chosen && !c.Bool("over"):
 		return command.Usage("add --over", "--all and --only restore into a running cluster")
 	case c.Bool("drill") && c.Bool("over"):
-		return command.Usage("omit --over, and use a spare machine", "--drill creates a separate cluster, but --over changes the running one")
+		return command.Usage("omit --over, and use a spare machine",
+			"--drill creates a separate cluster, but --over changes the running one")
 	case c.Bool("all") && c.IsSet("only"):
 		return command.Usage("omit one of them", "--all and --only contradict each other")
 	case !chosen && (c.Bool("dry-run") || c.Bool("widen")):
@@ -404,7 +406,8 @@ func omittedRows(c *command.Call, v fsm.View) ([]omission, error) {
 			return r.Name, r.Modified
 		}))
 	add(differingRows(c, "grant", c.API.Grants, v.Grants(),
-		func(r api.Grant) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Grant) (string, uint64) { return r.Name, r.Modified }))
+		func(r api.Grant) (string, uint64) { return r.Name, r.Modified },
+		func(r *fsm.Grant) (string, uint64) { return r.Name, r.Modified }))
 	add(differingRows(c, "rule", c.API.Rules, v.Rules(),
 		func(r api.Rule) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Rule) (string, uint64) { return r.Name, r.Modified }))
 	add(differingRows(c, "provider", c.API.Providers, v.Providers(),
@@ -414,7 +417,8 @@ func omittedRows(c *command.Call, v fsm.View) ([]omission, error) {
 	add(differingRows(c, "user", c.API.Users, v.Users(),
 		func(r api.User) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.User) (string, uint64) { return r.Name, r.Modified }))
 	add(differingRows(c, "library", c.API.Libraries, v.Libraries(),
-		func(r api.Library) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Library) (string, uint64) { return r.Name, r.Modified }))
+		func(r api.Library) (string, uint64) { return r.Name, r.Modified },
+		func(r *fsm.Library) (string, uint64) { return r.Name, r.Modified }))
 	add(differingRows(c, "catalogue entry", c.API.Catalogue, v.Catalogue(),
 		func(r api.CatalogueEntry) (string, uint64) { return r.Document, r.Modified }, func(r *fsm.CatalogueEntry) (string, uint64) {
 			return r.Document, r.Modified

@@ -38,8 +38,10 @@ func taskFlags() []cli.Flag {
 		command.RepeatedFlag("trigger", "TRIGGER", "another trigger, such as 'after nightly failed': see above"),
 		command.StringFlag("zone", "ZONE", "time zone of cron expressions, such as Europe/Berlin; by default UTC"),
 		command.StringFlag("start", "TIME", "do not run before this time, such as 2030-01-31T06:00:00Z (default: now)"),
-		command.RepeatedFlag("not-while", "WINDOW", "blackout window: a period in which the task must not run, such as '0 22 * * sat for 6h'"),
-		command.StringFlag("engine", "ENGINE", "name of the engine that runs the task (default: any engine that belongs to no application)"),
+		command.RepeatedFlag("not-while", "WINDOW",
+			"blackout window: a period in which the task must not run, such as '0 22 * * sat for 6h'"),
+		command.StringFlag("engine", "ENGINE",
+			"name of the engine that runs the task (default: any engine that belongs to no application)"),
 		command.StringFlag("tag", "TAG", "run only on nodes with this tag (default: any node)"),
 		command.StringFlag("spread", "WHERE", "one: run on one node or engine; in-turn or at-once: run on every engine that has the "+
 			"document, or on every node for URLs and programs (default one)"),

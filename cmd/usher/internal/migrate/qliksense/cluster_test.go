@@ -29,8 +29,12 @@ func testClusterAcceptsThePlanAndReimportChangesNothing(t *testing.T) {
 	}
 	plan := func() qliksense.Plan {
 		s := qliksense.State{
-			Domain: "bi.example.com", ValidName: peer.ValidName, CheckRule: rules.Check, Preset: map[string]string{"door.websocket_idle": "0s", "engine.health_probe": "tcp"},
-			Nodes:        []qliksense.Node{{Name: "alpha", Addresses: []string{"bi-1.corp.example:443"}}, {Name: "beta", Addresses: []string{"bi-2.corp.example:443"}}},
+			Domain: "bi.example.com", ValidName: peer.ValidName, CheckRule: rules.Check,
+			Preset: map[string]string{"door.websocket_idle": "0s", "engine.health_probe": "tcp"},
+			Nodes: []qliksense.Node{
+				{Name: "alpha", Addresses: []string{"bi-1.corp.example:443"}},
+				{Name: "beta", Addresses: []string{"bi-2.corp.example:443"}},
+			},
 			Applications: map[string]api.ApplicationSpec{}, Rules: map[string]api.RuleSpec{}, Providers: map[string]api.ProviderSpec{},
 		}
 		applications, err := api.All(ctx, func(ctx context.Context, opts ...api.Option) (api.List[api.Application], error) {

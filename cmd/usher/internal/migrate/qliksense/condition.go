@@ -43,7 +43,8 @@ func (t *translator) resolve(condition, central string) (string, error) {
 func (t *translator) tag(property, value string) (string, error) {
 	name, means := "qlik."+nameOf(property+"."+value), property+"="+value // The prefix avoids tags with a meaning, such as site.NAME.
 	if other, taken := t.tags[name]; taken && !strings.EqualFold(other, means) || !peer.ValidName(name) {
-		return "", fmt.Errorf("usher cannot derive a unique tag of up to 63 characters from %s; rename the property or its value", clip(means))
+		return "", fmt.Errorf("usher cannot derive a unique tag of up to 63 characters from %s; rename the property or its value",
+			clip(means))
 	}
 	t.tags[name] = means
 	return quote(name) + " in node.tags", nil

@@ -20,7 +20,10 @@ import (
 
 func state() State {
 	return State{
-		Nodes:  []Node{{Name: "n1", Addresses: []string{"10.0.0.1:14747", "bi-1.corp.example:443"}}, {Name: "bi-2", Addresses: []string{"10.0.0.2:14747", ""}}},
+		Nodes: []Node{
+			{Name: "n1", Addresses: []string{"10.0.0.1:14747", "bi-1.corp.example:443"}},
+			{Name: "bi-2", Addresses: []string{"10.0.0.2:14747", ""}},
+		},
 		Domain: "bi.example.com", Preset: map[string]string{"session.scope": "browser"}, ValidName: peer.ValidName,
 		CheckRule: func(string, string) error { return nil },
 	}
@@ -76,7 +79,9 @@ func carriedOut(s State, p Plan) State {
 
 // The files in testdata are synthetic, and use the fields in the vendor's reference.
 func TestPlanMatchesGoldenFileAndIsIdempotent(t *testing.T) {
-	for name, files := range map[string][]string{"all": {"proxies.json", "rules.json", "services.json", "nodes.json"}, "rules": {"rules.json"}, "odd": {"odd.json"}} {
+	for name, files := range map[string][]string{
+		"all": {"proxies.json", "rules.json", "services.json", "nodes.json"}, "rules": {"rules.json"}, "odd": {"odd.json"},
+	} {
 		t.Run(name, func(t *testing.T) {
 			e := &Export{}
 			for _, f := range files {
@@ -96,10 +101,15 @@ func TestPlanMatchesGoldenFileAndIsIdempotent(t *testing.T) {
 }
 
 func TestImportKeepsOtherSettingsOfExistingApplications(t *testing.T) {
-	e, s := exportOf(t, []byte(`{"prefix": "hdr", "authenticationMethod": 0, "sessionCookieHeaderName": "x", "sessionInactivityTimeout": 10}`)), state()
-	s.Applications = map[string]api.ApplicationSpec{"hdr": {Hosts: []string{"other.example"}, Engines: []string{"e*"}, Settings: map[string]string{"session.idle_timeout": "1h", "placement.strategy": "user"}}}
+	e, s := exportOf(t,
+		[]byte(`{"prefix": "hdr", "authenticationMethod": 0, "sessionCookieHeaderName": "x", "sessionInactivityTimeout": 10}`)), state()
+	s.Applications = map[string]api.ApplicationSpec{"hdr": {
+		Hosts: []string{"other.example"}, Engines: []string{"e*"},
+		Settings: map[string]string{"session.idle_timeout": "1h", "placement.strategy": "user"},
+	}}
 	got := e.Plan(s).Changes
-	if len(got) != 1 || got[0].Application.Hosts[0] != "other.example" || got[0].Application.Settings["placement.strategy"] != "user" || got[0].Application.Settings["session.idle_timeout"] != "10m" || !strings.Contains(got[0].Now, "1h") {
+	if len(got) != 1 || got[0].Application.Hosts[0] != "other.example" || got[0].Application.Settings["placement.strategy"] != "user" ||
+		got[0].Application.Settings["session.idle_timeout"] != "10m" || !strings.Contains(got[0].Now, "1h") {
 		t.Errorf("Plan changes %+v, want only the idle timeout changed from 1h to 10m", got)
 	}
 }
@@ -115,8 +125,10 @@ func TestExportIsReadWhicheverToolSavedIt(t *testing.T) {
 		return string(b)
 	}
 	for name, file := range map[string]string{
-		"PowerShell 5, >": wide(binary.LittleEndian), "big end": wide(binary.BigEndian), "a mark": "\uFEFF" + plain, "Windows line ends": strings.ReplaceAll(plain, "\n", "\r\n"),
-		"ConvertTo-Json of a list": `{"value": ` + plain + `, "Count": 4}`, "curl -i": "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n" + plain,
+		"PowerShell 5, >": wide(binary.LittleEndian), "big end": wide(binary.BigEndian),
+		"a mark": "\uFEFF" + plain, "Windows line ends": strings.ReplaceAll(plain, "\n", "\r\n"),
+		"ConvertTo-Json of a list":     `{"value": ` + plain + `, "Count": 4}`,
+		"curl -i":                      "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n" + plain,
 		"numbers with a point":         strings.ReplaceAll(plain, `Method": 1`, `Method": 1.0`),
 		"entities one after the other": strings.ReplaceAll(strings.Trim(strings.TrimSpace(plain), "[]"), "\n  },\n", "\n  }\n"),
 	} {
@@ -125,7 +137,8 @@ func TestExportIsReadWhicheverToolSavedIt(t *testing.T) {
 		}
 	}
 	for file, want := range map[string]string{
-		"": "empty", " \n": "empty", "<html>": "is a web page", "id;name\n": "not JSON", "[{": "truncated", "\n[\n{},\n}": "line 4", "[1]": "not a list", `{"a": 1}`: "no virtual proxies",
+		"": "empty", " \n": "empty", "<html>": "is a web page", "id;name\n": "not JSON", "[{": "truncated",
+		"\n[\n{},\n}": "line 4", "[1]": "not a list", `{"a": 1}`: "no virtual proxies",
 		plain[:len(plain)/2]: "truncated", "\xff\xfe[": "is truncated",
 	} {
 		if err := new(Export).Add([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
@@ -157,8 +170,10 @@ func TestRuleConditionsAreTranslatedOrExplained(t *testing.T) {
 		`resource.name="Sales"`:                             "an app only by its ID",
 		`resource.@a=node.@a`:                               "cannot compare",
 		`user.IsAnonymous()`:                                "no equivalent of user.IsAnonymous",
-		`node.name="a`:                                      "unterminated", `(node.iscentral`: "unclosed", ``: "no condition", `node.name =`: "incomplete", `node.iscentral node.iscentral`: "cannot parse",
-		strings.Repeat("(", 99): "too deeply", `"a"`: "not part of a comparison", `node.cpu > "1"`: "no equivalent of node.cpu", `resource.id matches "("`: "regular expression",
+		`node.name="a`:                                      "unterminated", `(node.iscentral`: "unclosed",
+		``: "no condition", `node.name =`: "incomplete", `node.iscentral node.iscentral`: "cannot parse",
+		strings.Repeat("(", 99): "too deeply", `"a"`: "not part of a comparison",
+		`node.cpu > "1"`: "no equivalent of node.cpu", `resource.id matches "("`: "regular expression",
 	} {
 		tr := &translator{tags: map[string]string{}, node: func(name string) (string, error) {
 			if name != "Central" {
@@ -183,7 +198,8 @@ func TestRuleConditionsAreTranslatedOrExplained(t *testing.T) {
 func TestCentralNodeMustBeKnownOnlyIfItMatters(t *testing.T) {
 	const rim, central = `{"resourceFilter": "App_*", "rule": "node.isCentral=\"false\""}`, `{"resourceFilter": "*", "rule": "node.iscentral=\"true\""}`
 	for file, want := range map[string]string{
-		rim: "/qrs/servernodeconfiguration/full", rim + central: "every app on every node", rim + string(read(t, "nodes.json")): "node.name != 'n1'",
+		rim: "/qrs/servernodeconfiguration/full", rim + central: "every app on every node",
+		rim + string(read(t, "nodes.json")): "node.name != 'n1'",
 	} {
 		if got := words(exportOf(t, []byte(file)).Plan(state())); !strings.Contains(got, want) || strings.Contains(got, "is_central") {
 			t.Errorf("%s: planned %s, want %q", file, got, want)

@@ -102,7 +102,9 @@ func triggerOf(event record, now time.Time) tasklist.Trigger {
 		return g
 	}
 	limit := event.child("timeconstraint")
-	for field, unit := range map[string]time.Duration{"days": tasklist.Day, "hours": time.Hour, "minutes": time.Minute, "seconds": time.Second} {
+	for field, unit := range map[string]time.Duration{
+		"days": tasklist.Day, "hours": time.Hour, "minutes": time.Minute, "seconds": time.Second,
+	} {
 		g.Within += tasklist.Span(limit.number(field), unit)
 	}
 	var rules []record

@@ -19,7 +19,8 @@ var importTime = time.Date(2030, 3, 1, 0, 0, 0, 0, time.UTC)
 // In the following entities, more holds JSON members that override the defaults.
 
 func reloadTask(id string, more ...string) string {
-	return fmt.Sprintf(`{"id": %[1]q, "name": %[1]q, "enabled": true, "taskSessionTimeout": 1440, "app": {"id": "app"}%[2]s}`, id, members(more))
+	return fmt.Sprintf(`{"id": %[1]q, "name": %[1]q, "enabled": true, "taskSessionTimeout": 1440, "app": {"id": "app"}%[2]s}`,
+		id, members(more))
 }
 
 // schemaEvent returns a trigger of task a that starts on a Wednesday.
@@ -168,7 +169,8 @@ func TestQlikSenseTasksAreConvertedWithValidNames(t *testing.T) {
 		{"changed after the import", reloadTask("old"), "", "it was kept"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			changes, steps := convert(t, tt.entities, api.Task{Name: "nightly", TaskSpec: api.TaskSpec{Cron: "@daily", Labels: []string{"qlik-old"}}})
+			changes, steps := convert(t, tt.entities,
+				api.Task{Name: "nightly", TaskSpec: api.TaskSpec{Cron: "@daily", Labels: []string{"qlik-old"}}})
 			var got string
 			for _, ch := range changes {
 				got += fmt.Sprintln(ch.Name, ch.Document, ch.Attempts, ch.Timeout.D(), ch.Triggers)

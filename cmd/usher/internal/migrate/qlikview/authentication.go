@@ -37,7 +37,8 @@ func (a *Authentication) read(e *element) []Left {
 		switch {
 		case name == "loginaddress" || name == "logoutaddress":
 			left = append(left, Left{
-				Line: child.line, What: child.name, Instead: "no action needed: doors have their own pages at /usher/sign-in and /usher/sign-out",
+				Line: child.line, What: child.name,
+				Instead: "no action needed: doors have their own pages at /usher/sign-in and /usher/sign-out",
 			})
 		case name == "safeforwardlist":
 			left = append(left, Left{
@@ -89,7 +90,8 @@ func (p *Plan) users(a Authentication, now State) {
 			header = Value{defaultHeader, a.Type.Line}
 		}
 		if now.UserSource != "none" && now.UserSource != "header" {
-			addManualStep(a.Type, "header "+header.Text, "no action needed: doors already identify users with "+UserSourceKey+" "+now.UserSource)
+			addManualStep(a.Type, "header "+header.Text,
+				"no action needed: doors already identify users with "+UserSourceKey+" "+now.UserSource)
 			break
 		}
 		if !strings.EqualFold(now.UserHeader, header.Text) {

@@ -127,7 +127,8 @@ func (p *Plan) documents(line int, now State) {
 		p.Changes = append(p.Changes, Change{line, ChangeSetting, IgnoreCaseKey, "false", "true"})
 	case "":
 		p.Left = append(p.Left, Left{
-			Line: line, What: "case-insensitive document names", Instead: "upgrade all nodes, then run this import again to set " + IgnoreCaseKey,
+			Line: line, What: "case-insensitive document names",
+			Instead: "upgrade all nodes, then run this import again to set " + IgnoreCaseKey,
 		})
 	}
 }

@@ -19,7 +19,8 @@ import (
 
 func state() State {
 	return State{
-		Cluster: "usher", Strategy: "least-loaded", IgnoreCase: "true", UserSource: "none", UserHeader: "X-Forwarded-User", Contact: "10.0.0.1:14747", ValidName: peer.ValidName,
+		Cluster: "usher", Strategy: "least-loaded", IgnoreCase: "true", UserSource: "none",
+		UserHeader: "X-Forwarded-User", Contact: "10.0.0.1:14747", ValidName: peer.ValidName,
 		Nodes: []Node{
 			{Name: "n1", Addresses: []string{"10.0.0.1:14747", "[::]:8080", ""}, Weight: 100},
 			{Name: "n2", Addresses: []string{"10.0.0.2:14747", "shared.example.com"}, Weight: 100},
@@ -38,7 +39,9 @@ func read(t testing.TB, name string) []byte {
 
 // All files in testdata are synthetic. The vendor's format is known only from an example.
 func TestPlanMatchesGoldenFileAndIsIdempotent(t *testing.T) {
-	for _, tt := range []struct{ file, cluster string }{{"cluster", ""}, {"odd", ""}, {"two", "PROD"}, {"two", "test ü"}, {"header", ""}, {"ntlm", ""}} {
+	for _, tt := range []struct{ file, cluster string }{
+		{"cluster", ""}, {"odd", ""}, {"two", "PROD"}, {"two", "test ü"}, {"header", ""}, {"ntlm", ""},
+	} {
 		name := strings.TrimSuffix(tt.file+"-"+strings.ReplaceAll(tt.cluster, " ü", ""), "-")
 		t.Run(name, func(t *testing.T) {
 			c, err := Parse(read(t, tt.file+".xml"))
@@ -147,7 +150,8 @@ func TestParseAcceptsUTF8AndUTF16(t *testing.T) {
 	testkit.OK(t, err)
 	declared := `<?xml version="1.0" encoding="utf-16"?>` + plain
 	for name, file := range map[string][]byte{
-		"utf-8 with a mark": []byte("\ufeff" + plain), "utf-16 little": wide(binary.LittleEndian, declared), "utf-16 big": wide(binary.BigEndian, declared),
+		"utf-8 with a mark": []byte("\ufeff" + plain), "utf-16 little": wide(binary.LittleEndian, declared),
+		"utf-16 big":               wide(binary.BigEndian, declared),
 		"utf-8 declared as utf-16": []byte(declared),
 	} {
 		got, err := Parse(file)
@@ -222,7 +226,10 @@ func FuzzParse(f *testing.F) {
 }
 
 func TestMachineNamesMatchWithOrWithoutDomain(t *testing.T) {
-	nodes := []Node{{Name: "node-1"}, {Name: "node-2.corp.example"}, {Name: "10"}, {Name: "x", Addresses: []string{"node-3.corp.example:14747"}}, {Name: "node-3"}}
+	nodes := []Node{
+		{Name: "node-1"}, {Name: "node-2.corp.example"}, {Name: "10"},
+		{Name: "x", Addresses: []string{"node-3.corp.example:14747"}}, {Name: "node-3"},
+	}
 	for machine, want := range map[string]string{
 		"NODE-1.corp.example": "node-1", "Node-1": "node-1", "NODE-2": "node-2.corp.example", "node-2.corp.example": "node-2.corp.example",
 		"node-3.corp.example": "x", "node-3": "node-3", "node-2.other.example": "", "10.0.0.1": "", "node-11.corp.example": "", "": "",

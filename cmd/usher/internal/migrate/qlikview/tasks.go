@@ -79,7 +79,8 @@ func triggerOf(e *element, zone *time.Location) tasklist.Trigger {
 		g.Within = tasklist.Span(f.number(e.at("TimeConstraint"), maxNumber), time.Minute)
 		for _, child := range e.at("SubTriggers").children {
 			part := triggerOf(child, zone)
-			f.require(len(part.Events) == 1 && part.Err == nil && !part.Disabled, "it combines a schedule, an external event or a disabled event")
+			f.require(len(part.Events) == 1 && part.Err == nil && !part.Disabled,
+				"it combines a schedule, an external event or a disabled event")
 			g.Events = append(g.Events, part.Events...)
 		}
 	default:

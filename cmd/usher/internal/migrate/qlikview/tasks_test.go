@@ -79,7 +79,8 @@ func TestQlikViewTriggersAreConvertedOrListed(t *testing.T) {
 			}, tasklist.Cluster{Now: now})
 			z := changes[2]
 			left = slices.DeleteFunc(left, func(l tasklist.Left) bool { return l.Of != task.Describe() })
-			if got := strings.Join(slices.Concat(z.Triggers, z.NotWhile), "; "); got != tt.want || !strings.Contains(fmt.Sprint(left), tt.listed) {
+			got := strings.Join(slices.Concat(z.Triggers, z.NotWhile), "; ")
+			if got != tt.want || !strings.Contains(fmt.Sprint(left), tt.listed) {
 				t.Errorf("converted triggers = %q with the manual steps %v, want %q and %q", got, left, tt.want, tt.listed)
 			}
 			if z.Document != "id" || z.Attempts != 1 || z.Timeout.D() != 90*time.Minute {
@@ -108,7 +109,8 @@ func TestParseTaskExplainsMalformedFiles(t *testing.T) {
 		string(taskXML("")[:200]):                                     "truncated",
 		string(taskXML(tag("SectionAccessPassword", "x<canary>&y;"))): "invalid XML",
 	} {
-		if _, _, err := ParseTask([]byte(file), time.UTC); !strings.Contains(fmt.Sprint(err), want) || strings.Contains(err.Error(), "canary") {
+		_, _, err := ParseTask([]byte(file), time.UTC)
+		if !strings.Contains(fmt.Sprint(err), want) || strings.Contains(err.Error(), "canary") {
 			t.Errorf("ParseTask(%s) = %v, want %q", file, err, want)
 		}
 	}
@@ -131,7 +133,8 @@ func TestChainThatAnotherSystemStartsStaysInQlikView(t *testing.T) {
 	testkit.OK(t, err)
 	now := time.Date(2030, 3, 1, 0, 0, 0, 0, time.UTC)
 	follower := tasklist.Task{
-		ID: "b", Name: "b", Document: "b", Attempts: 1, Timeout: time.Hour, Triggers: []tasklist.Trigger{{Events: []tasklist.Event{{TaskID: first.ID}}}},
+		ID: "b", Name: "b", Document: "b", Attempts: 1, Timeout: time.Hour,
+		Triggers: []tasklist.Trigger{{Events: []tasklist.Event{{TaskID: first.ID}}}},
 	}
 	daily := tasklist.Trigger{Schedule: &tasklist.Schedule{Zone: time.UTC, Start: now, Every: tasklist.Day}}
 	for _, first.Triggers = range [][]tasklist.Trigger{nil, {daily}} {

@@ -76,7 +76,8 @@ func (s Schedule) convert(now time.Time) (timing, error) {
 	case s.Every == 0:
 		g.Kind = fsm.TriggerOnce
 	case s.Every%Day == 0 && standard != daylight:
-		return timing{}, fmt.Errorf("it runs every %d days, and such an interval would shift by an hour when the clocks change", s.Every/Day)
+		return timing{}, fmt.Errorf("it runs every %d days, and such an interval would shift by an hour when the clocks change",
+			s.Every/Day)
 	default:
 		g.Kind, g.Every = fsm.TriggerEvery, s.Every
 	}

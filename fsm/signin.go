@@ -271,7 +271,8 @@ func (p *Provider) check() *Error {
 			slices.ContainsFunc(d.URLs, func(s string) bool { return !line(s, maxIssuerBytes) }):
 			return refuse(CodeInvalid, "provider %s: a directory has 1 to %d addresses of at most %d bytes",
 				p.Name, maxLDAPServers, maxIssuerBytes)
-		case slices.ContainsFunc([]string{d.BindName, d.Base, d.Filter, p.NameClaim}, func(s string) bool { return s != "" && !line(s, maxIssuerBytes) }) || len(d.CA) > maxCABytes:
+		case slices.ContainsFunc([]string{d.BindName, d.Base, d.Filter, p.NameClaim},
+			func(s string) bool { return s != "" && !line(s, maxIssuerBytes) }) || len(d.CA) > maxCABytes:
 			return refuse(CodeInvalid, "provider %s: names, base and filter have at most %d bytes, and its CA %d",
 				p.Name, maxIssuerBytes, maxCABytes)
 		case p.Issuer+p.ClientID+p.GroupsClaim != "" || len(p.Scopes) > 0:

@@ -202,10 +202,12 @@ func TestCommandsAskBeforeWideningAccess(t *testing.T) {
 func TestGrantWithoutDocumentCoversTheWholeApplication(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	server.on("PUT /v1/grants/hr", api.Grant{})
-	if got := runCommand(t, f, server, "grant", "add", "--application", "hr", "--to", "user:ada", "--yes"); !strings.Contains(got, `PUT /v1/grants/hr If-None-Match: * {"application":"hr","document":"*"`) {
+	got := runCommand(t, f, server, "grant", "add", "--application", "hr", "--to", "user:ada", "--yes")
+	if !strings.Contains(got, `PUT /v1/grants/hr If-None-Match: * {"application":"hr","document":"*"`) {
 		t.Errorf("grant add without --document:\n%s\nwant a request for the document *", got)
 	}
-	if got := runCommand(t, f, server, "grant", "add", "--application", "hr", "--document", "", "--to", "user:ada", "--yes"); !strings.Contains(got, "exit 2") {
+	got = runCommand(t, f, server, "grant", "add", "--application", "hr", "--document", "", "--to", "user:ada", "--yes")
+	if !strings.Contains(got, "exit 2") {
 		t.Errorf("grant add with an empty pattern:\n%s\nwant exit 2", got)
 	}
 }

@@ -52,7 +52,8 @@ func TestLibraryPrepareGivesNewFilesToTheGroup(t *testing.T) {
 	if left, _ := os.ReadDir(filepath.Dir(dir)); len(left) != 1 {
 		t.Errorf("the parent directory has %v, want only the prepared one", left)
 	}
-	if code, _, errs := newFixture(t).Do("library", "prepare", filepath.Join(dir+"2", "libraries"), "--group", strconv.Itoa(group)); code == 0 || !strings.Contains(errs, "or create "+dir+"2") {
+	code, _, errs = newFixture(t).Do("library", "prepare", filepath.Join(dir+"2", "libraries"), "--group", strconv.Itoa(group))
+	if code == 0 || !strings.Contains(errs, "or create "+dir+"2") {
 		t.Errorf("library prepare without a parent: exit %d, %s; want a failure that says to create it", code, errs)
 	}
 	if code, _, errs := newFixture(t).Do("library", "prepare", dir+"2", "--group", "no such group"); code != command.ExitUsage ||

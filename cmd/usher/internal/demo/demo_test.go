@@ -112,7 +112,8 @@ func TestDemoEnvPrefersTheNewestReadyDemo(t *testing.T) {
 	t.Setenv("TMPDIR", temp)
 	t.Setenv("TMP", temp)
 	code, _, err := envFixture(t).Do("demo", "env", "--port-base", "3")
-	if want := fmt.Sprintf("usher: the demo with port base 3 (process %d) is still starting\nnext: ", os.Getpid()); code != command.ExitFailed || !strings.HasPrefix(err, want) {
+	want := fmt.Sprintf("usher: the demo with port base 3 (process %d) is still starting\nnext: ", os.Getpid())
+	if code != command.ExitFailed || !strings.HasPrefix(err, want) {
 		t.Errorf("demo env: exit %d, %q; want a failure with %q", code, err, want)
 	}
 }

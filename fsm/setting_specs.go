@@ -102,7 +102,7 @@ var specs = []Spec{
 			"them can be applied."},
 	{"log.level", TypeEnum, "info", 0, 0, []string{"debug", "info", "warn", "error"}, "Minimum level of the messages that all agents log."},
 	{"node.fail_after", TypeDuration, "1200ms", 400 * ms, minute, nil,
-		"How long a node must be unreachable, from both the user's door and another node, before its sessions move."},
+		"How long a node must be silent before doors send new users elsewhere. Its sessions wait at least this long; see session.hold."},
 	{"placement.ask_timeout", TypeDuration, "50ms", ms, 5 * sec, nil,
 		"How long a door waits for the current load of the two candidate engines when it places a session."},
 	{"placement.memory_reserve", TypeInt, "10", 0, 100, nil, ""}, // redefined in laterSpecs
@@ -353,6 +353,9 @@ var laterSpecs = map[uint32][]Spec{
 		{"cluster.hold", TypeBool, "false", 0, 0, nil,
 			"Hold messages to receivers, ACME orders, connections to edges, license comparisons and automatic backups. usher snapshot " +
 				"restore --drill sets this, together with scheduler.pause."},
+		{"session.hold", TypeDuration, "10s", 0, 5 * minute, nil,
+			"How long sessions wait for a silent node before they move, and at least node.fail_after. Their requests are held and their " +
+				"WebSockets stay open. Lower it if the application keeps nothing in memory."},
 	},
 }
 
@@ -381,6 +384,7 @@ var applicationSettings = map[uint32][]string{
 	10: {
 		"edge.serves", "engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path", "session.save_every",
 	},
+	11: {"session.hold"},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

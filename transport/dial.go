@@ -25,7 +25,7 @@ import (
 // would ever succeed, and the overload would sustain itself.
 const (
 	dialLife     = 10 * time.Second // timeout of a dial, regardless of its callers
-	connectAgain = time.Second      // timeout of the first connection attempt; it doubles with each retry
+	connectAgain = time.Second      // timeout of the first connection attempt; later ones get twice that
 	keptFor      = 3 * time.Second  // how long an unclaimed connection is kept
 	probeEvery   = time.Second      // interval of TCP keep-alive probes during a handshake
 )
@@ -270,8 +270,10 @@ func setKeepAlive(c net.Conn, every time.Duration) {
 	}
 }
 
+// connect opens a TCP connection. It starts again instead of leaving the retries to the kernel, whose pauses keep doubling: a node that
+// has returned would still seem silent for seconds, and lose its sessions.
 func (p *Port) connect(ctx context.Context, addr string) (net.Conn, error) {
-	for wait := connectAgain; ; wait *= 2 {
+	for wait := connectAgain; ; wait = 2 * connectAgain {
 		try, cancel := context.WithTimeout(ctx, wait)
 		c, err := p.nw.DialContext(try, "tcp", addr)
 		again := err != nil && try.Err() != nil && ctx.Err() == nil

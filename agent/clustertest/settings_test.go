@@ -48,6 +48,7 @@ var elsewhere = map[string]func(*testing.T){
 	"log.archive":         TestLogsOutliveTheirNode,
 	"log.archive_keep":    TestArchivedLogsExpire,
 	"log.archive_size":    TestArchivedLogsExpire,
+	"session.hold":        TestSessionsOfALostOwnerMoveOnceAndOnTime,
 	"session.save_every":  TestKillLosesNoOldSelection,
 	"snapshot.libraries":  TestScheduledBackups,
 	"portal.libraries":    TestPortal,
@@ -560,7 +561,8 @@ func clusterChanges() []change {
 			time.Sleep(10 * time.Millisecond) // the line is logged after the response
 			return b.logs[n.Name].has(before, `"level":"debug"`, `"component":"door"`)
 		}},
-		{key: "node.fail_after", value: "10s", alone: true, own: true, felt: (*bench).waitsForNodes},
+		{key: "node.fail_after", value: "10s", with: map[string]string{"session.hold": "0s"}, alone: true, own: true,
+			felt: (*bench).waitsForNodes},
 		{key: "placement.ask_timeout", value: "2s", felt: (*bench).waitsForAnswers,
 			begin: func(b *bench) { b.Net.SetDelay(oneWay) }, end: func(b *bench) { b.Net.SetDelay(0) }},
 		{key: "placement.memory_reserve", value: "100", with: map[string]string{"placement.strategy": "loaded-document"},

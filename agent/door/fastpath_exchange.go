@@ -39,6 +39,7 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 	limit := x.r.set.Traffic.HeadTimeout
 	if x.row == nil {
 		limit += ownerGrace
+		w.Hold(x.r.set.hold(), isSafe(x.r.Method))
 	} else {
 		w.For(x.binding.Session.Tag())
 	}

@@ -48,6 +48,7 @@ type site struct {
 	ruledOut []string                                                                            // the rules that excluded all engines
 	admit    session.Admit
 	status   map[peer.ID]peer.Status // what gossip says; alive by default
+	since    map[peer.ID]time.Time   // when gossip changed the status
 	state    map[peer.ID]peer.State
 	reports  map[peer.EngineID]peer.EngineLoad
 	reported map[peer.ID]time.Time
@@ -112,7 +113,7 @@ func bubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(s *s
 func newSite(t *testing.T, n int, configure func(*node, *Config)) *site {
 	s := &site{
 		t: t, net: memnet.New(), settings: DefaultSettings(), keys: []Key{{ID: 7, Key: [32]byte{1, 2, 3}}},
-		status: map[peer.ID]peer.Status{}, state: map[peer.ID]peer.State{},
+		status: map[peer.ID]peer.Status{}, since: map[peer.ID]time.Time{}, state: map[peer.ID]peer.State{},
 		reports: map[peer.EngineID]peer.EngineLoad{}, reported: map[peer.ID]time.Time{}, tick: make(chan struct{}),
 		registry: prometheus.NewRegistry(), configure: configure, http2: strings.HasPrefix(t.Name(), "TestOverHTTP2/"),
 		trunks: strings.HasPrefix(t.Name(), "TestOverTrunks/"),
@@ -290,7 +291,7 @@ func (s *site) change(f func(*Settings)) {
 
 func (s *site) gossip(nd *node, st peer.Status) {
 	s.mu.Lock()
-	s.status[nd.id] = st
+	s.status[nd.id], s.since[nd.id] = st, time.Now()
 	s.mu.Unlock()
 }
 
@@ -341,7 +342,9 @@ func (s *site) directory(self *node) *peers.Directory {
 		if state == "" {
 			state = peer.StateActive
 		}
-		dir.Nodes[nd.id] = peers.NodeInfo{Name: nd.name, Status: status, State: state, Addr: nd.ip, Reported: s.reported[nd.id]}
+		dir.Nodes[nd.id] = peers.NodeInfo{
+			Name: nd.name, Status: status, Since: s.since[nd.id], State: state, Addr: nd.ip, Reported: s.reported[nd.id],
+		}
 		l := s.reports[nd.engine.id]
 		if l.Health == "" {
 			l.Health = peer.Healthy

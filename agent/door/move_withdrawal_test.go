@@ -190,7 +190,7 @@ func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
 // TestSessionsTellWhyTheyMoved checks that the new owner knows why a session moved, whichever door moved it.
 func TestSessionsTellWhyTheyMoved(t *testing.T) {
 	for why, happens := range map[placement.Reason]func(*site, *node){
-		placement.NodeLost: func(s *site, n *node) { s.gossip(n, peer.StatusFailed) },
+		placement.NodeLost: func(s *site, n *node) { s.gossip(n, peer.StatusLeft) },
 		placement.Dead:     func(_ *site, n *node) { n.engine.die(); time.Sleep(6 * time.Second) },
 	} {
 		for at := range 3 {

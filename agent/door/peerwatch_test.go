@@ -24,9 +24,13 @@ func within(t *testing.T, began time.Time, low, high time.Duration) {
 	}
 }
 
-// A request that waits on a pooled connection to a cut-off node moves without waiting for gossip.
+// hold sets session.hold. With 0, a session moves as soon as the door has detected the silence.
+func (s *site) hold(d time.Duration) { s.change(func(set *Settings) { set.Place.Hold = d }) }
+
+// Without a hold, a request that waits on a pooled connection to a cut-off node moves without waiting for gossip.
 func TestOwnerCutOffWhileAnswering(t *testing.T) {
 	bubble(t, 3, func(s *site) {
+		s.hold(0)
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		s.net.Isolate(owner.host)
@@ -129,6 +133,7 @@ func TestRequestsThatOutwaitSilence(t *testing.T) {
 // In a cluster of three, the only witness may be a node that gossip suspects.
 func TestSuspectIsAWitness(t *testing.T) {
 	bubble(t, 3, func(s *site) {
+		s.hold(0)
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		for _, nd := range s.others(owner) {
@@ -149,6 +154,7 @@ func TestSuspectIsAWitness(t *testing.T) {
 func TestShortPauseAtAWitness(t *testing.T) {
 	for _, failAfter := range []time.Duration{1200 * time.Millisecond, 10 * time.Second} {
 		bubble(t, 3, func(s *site) {
+			s.hold(0)
 			s.change(func(set *Settings) { set.Place.NodeFailAfter = failAfter })
 			first, second, owner := s.nodes[0], s.nodes[1], s.nodes[2]
 			b := s.severalAt(second, owner, 1)[0]
@@ -170,6 +176,7 @@ func TestShortPauseAtAWitness(t *testing.T) {
 // A witness whose probe fails starts its own check, so that its users need not wait for one.
 func TestWitnessLooksItself(t *testing.T) {
 	bubble(t, 5, func(s *site) {
+		s.hold(0)
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		s.net.Isolate(owner.host)
@@ -190,6 +197,7 @@ func TestWitnessLooksItself(t *testing.T) {
 // A POST that may have been processed is not retried, and the user gets the error just as quickly.
 func TestPostToOwnerCutOff(t *testing.T) {
 	bubble(t, 3, func(s *site) {
+		s.hold(0)
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		s.net.Isolate(owner.host)
@@ -295,7 +303,7 @@ func (nd *node) pause() (resume func()) {
 	return func() { nd.agents.Store(nil); close(over) }
 }
 
-// A pause shorter than node.fail_after moves no session. A longer one does, and the node is used again afterward.
+// Even without a hold, a pause shorter than node.fail_after moves no session. A longer one does, and the node is used again afterward.
 func TestOwnerPauses(t *testing.T) {
 	for _, c := range []struct {
 		failAfter, pause time.Duration
@@ -308,6 +316,7 @@ func TestOwnerPauses(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(c.failAfter, " ", c.pause), func(t *testing.T) {
 			bubble(t, 3, func(s *site) {
+				s.hold(0)
 				s.change(func(set *Settings) { set.Place.NodeFailAfter = c.failAfter })
 				b, owner := s.bound()
 				defer b.leaveConnections()
@@ -351,6 +360,7 @@ func TestSlowAnswerIsNotSilence(t *testing.T) {
 // A WebSocket is closed when its owner goes silent, so that the browser reconnects to another engine.
 func TestSocketOfSilentOwner(t *testing.T) {
 	bubble(t, 3, func(s *site) {
+		s.hold(0)
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		owner.engine.on(echo)
@@ -373,7 +383,8 @@ func TestSocketOfSilentOwner(t *testing.T) {
 	})
 }
 
-// If only this door cannot reach the owner, the browser reconnects to the same engine through a relay.
+// If only this door cannot reach the owner, a WebSocket gets 30 s to recover. Then the browser reconnects to the same engine
+// through a relay.
 func TestSocketOfOwnerUnheardHere(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -390,7 +401,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 		if code := <-first.code; code != session.CloseServiceRestart {
 			t.Errorf("close code %d", code)
 		}
-		within(t, began, time.Second, 1500*time.Millisecond)
+		within(t, began, 30*time.Second, 32*time.Second)
 		before := owner.engine.requests()
 		second, _, err := b.dial(s.nodes[0], "/socket")
 		if err != nil {
@@ -403,7 +414,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 		select { // the WebSocket stays open although this door's probes keep failing
 		case code := <-second.code:
 			t.Errorf("it ended with %d", code)
-		case <-time.After(10 * time.Second):
+		case <-time.After(time.Minute):
 		}
 		s.net.HealAll()
 	})
@@ -412,6 +423,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 // An agent that is late with a probe but sends other data keeps its WebSockets. One that never responds to probes is lost anyway.
 func TestLateButNotSilent(t *testing.T) {
 	bubble(t, 3, func(s *site) {
+		s.hold(0)
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		owner.engine.on(echo)
@@ -461,6 +473,7 @@ func TestLateButNotSilent(t *testing.T) {
 // data again must not be declared lost because of them.
 func TestQuestionStuckAfterACut(t *testing.T) {
 	bubble(t, 3, func(s *site) {
+		s.hold(0)
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		owner.engine.on(echo)
@@ -487,6 +500,7 @@ func TestQuestionStuckAfterACut(t *testing.T) {
 func TestSocketOfOwnerCutOffAmidChatter(t *testing.T) {
 	for phase := time.Duration(0); phase < 400*time.Millisecond; phase += 50 * time.Millisecond {
 		bubble(t, 3, func(s *site) {
+			s.hold(0)
 			b, owner := s.bound()
 			defer b.leaveConnections()
 			owner.engine.on(echo)

@@ -131,8 +131,12 @@ func (d *Door) relay(p *reply) *session.Failure {
 	if dir == nil || node == d.cfg.Self {
 		return session.Refuse(session.RefusedUnreachable)
 	}
-	if d.peers.IsLost(dir, node) {
+	set, document := d.settings().OfEngine(string(p.req.claim.engine)), string(p.req.claim.document)
+	switch {
+	case d.peers.Expired(dir, node, d.holdAt(node, set, document)):
 		return session.Refuse(session.RefusedGone)
+	case d.peers.IsLost(dir, node): // the entry door holds the request
+		return session.Refuse(session.RefusedUnreachable)
 	}
 	q, err := d.agentRequest(p)
 	if err != nil {
@@ -144,6 +148,7 @@ func (d *Door) relay(p *reply) *session.Failure {
 		}
 	}
 	extendTimeouts(q, ownerGrace)
+	q.Hold = d.sentHold(set, document)
 	ctx, done := p.body.context(p.r.Context())
 	defer done()
 	resp, err := d.peers.To(node).RoundTrip(ctx, q)
@@ -161,7 +166,7 @@ func (d *Door) relay(p *reply) *session.Failure {
 	}
 	engine := peer.MakeEngineID(node, string(p.req.claim.engine))
 	if resp.Status == http.StatusSwitchingProtocols {
-		d.recordBroken(p, engine, d.tunnel(p, resp, 0, node, &proxiedWebSocket{engine: engine}))
+		d.recordBroken(p, engine, d.tunnel(p, resp, 0, node, &proxiedWebSocket{engine: engine, document: document}))
 		return nil
 	}
 	d.recordBroken(p, engine, p.sendResponse(resp))

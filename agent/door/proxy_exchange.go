@@ -46,7 +46,7 @@ type exchange struct {
 	user     string        // "" for an anonymous user
 	engine   peer.EngineID // the engine that responded or was tried last
 	session  session.ID
-	movable  bool               // the current attempt opens a new session and can be repeated on another engine
+	isNew    bool               // the current attempt opens a new session on a remote engine
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
 	auth     *authResult        // nil without forward authentication
@@ -268,7 +268,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 			return
 		}
 		if fastFailure == nil { // a fast-path failure must first be handled for the engine on which it occurred
-			b = x.d.moves.Follow(b, x.lost)
+			b = x.d.moves.Follow(b, x.expired)
 		}
 		// The new session was opened for another user who had the same cookie.
 		if b.Open == session.OpenNew && b.User != cookie.UserOf(x.req.user) {
@@ -435,7 +435,7 @@ func (x *exchange) relocate(
 		w.CutOff = why == session.RefusedUnreachable
 		return x.d.balancer.Place(ctx, w)
 	}
-	return x.d.moves.Do(b, x.d.cfg.Now(), x.lost(b.Engine.Node()), func() (balancer.Binding, *page.Problem) {
+	return x.d.moves.Do(b, x.d.cfg.Now(), x.expired(b.Engine.Node()), func() (balancer.Binding, *page.Problem) {
 		w := x.placeRequest(b.Session, b.Issued, session.OpenMove, tried)
 		w.Left, w.Moves = session.Move{From: b.Engine, Why: why.Cause()}, b.Moves+1
 		to, pr := x.d.balancer.Place(context.WithoutCancel(ctx), w) // other requests wait for this result too

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -424,6 +425,7 @@ func TestMovesOfADoorThatWasCutOff(t *testing.T) {
 			b, owner := s.bound()
 			defer b.leaveConnections()
 			was := maps.Clone(b.cookies)
+			s.net.Isolate(owner.host)
 			s.gossip(owner, peer.StatusFailed)
 			moved := b.ok(s.nodes[0], "/")
 			if moved.seen.Engine == owner.name {
@@ -436,7 +438,9 @@ func TestMovesOfADoorThatWasCutOff(t *testing.T) {
 			if a := late.ok(s.nodes[0], "/"); a.seen.Engine != moved.seen.Engine {
 				t.Errorf("while the owner is lost it is at %s, and at %s", moved.seen.Engine, a.seen.Engine)
 			}
+			s.net.HealAll()
 			s.gossip(owner, peer.StatusAlive)
+			time.Sleep(2 * peers.MaxCheckDelay)
 			want := owner.name
 			if heard {
 				want = moved.seen.Engine
@@ -514,7 +518,7 @@ func TestOwnerAnswersTheSecondInquiry(t *testing.T) {
 	})
 }
 
-// Without a witness, a retryable request that waits for a cut-off node moves as soon as gossip declares the node lost.
+// Without a witness, a retryable request that waits for a cut-off node moves once gossip has confirmed the loss and the hold has ended.
 func TestOwnerLostWhileAnswering(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
@@ -526,7 +530,7 @@ func TestOwnerLostWhileAnswering(t *testing.T) {
 		}()
 		began := time.Now()
 		a := b.ok(s.nodes[0], "/")
-		if took := time.Since(began); took < 8*time.Second || took > 10*time.Second {
+		if took := time.Since(began); took < 10*time.Second || took > 12*time.Second {
 			t.Errorf("it took %s", took)
 		}
 		if a.seen.Engine == owner.name {

@@ -91,9 +91,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 		return x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
 	}
 	writeClaim(q.Header, c)
-	// Idempotence is not enough: an owner that recovers could apply an abandoned PUT after the client's later writes.
-	reads := q.Method == http.MethodGet || q.Method == http.MethodHead
-	x.movable = b.Open == session.OpenNew && reads && !x.body.streamed()
+	x.isNew = b.Open == session.OpenNew
 	return x.forwardToOwner(ctx, q.Header, node, fastFailure)
 }
 
@@ -120,9 +118,12 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 			f.Refusal = session.RefusedGone
 			return f
 		}
+		if x.replayable(f) && x.held(node) && ctx.Err() == nil && try <= maxOwnerTries {
+			continue
+		}
 		// The agent may have responded to the check because it was only slow, or because it has restarted.
 		answers := !x.d.peers.To(node).Heard().Before(failed)
-		if !x.replayable(f) || try == maxOwnerTries || try > 1 && !answers {
+		if !x.replayable(f) || try >= maxOwnerTries || try > 1 && !answers {
 			return f
 		}
 	}
@@ -130,6 +131,9 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 
 // tryOwner makes one attempt for forwardToOwner. over means that retrying is pointless.
 func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f *session.Failure, over bool) {
+	if f := x.awaitOwner(ctx, node); f != nil {
+		return f, true
+	}
 	if x.lost(node) {
 		return session.Refuse(session.RefusedGone), true
 	}
@@ -140,14 +144,6 @@ func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f
 	q := x.d.request(x.reply, h, x.body)
 	extendTimeouts(q, ownerGrace)
 	return x.forwardToAgent(ctx, q, node), false
-}
-
-// lost reports whether a node is lost. It reloads the directory, because the previous attempt may have taken a long time.
-func (x *exchange) lost(node peer.ID) bool {
-	if dir := x.d.cfg.Directory(); dir != nil {
-		x.dir = dir
-	}
-	return x.d.peers.IsLost(x.dir, node)
 }
 
 // forwardByRelay sends the request through the agent via, which can reach the owner although this door cannot.
@@ -162,8 +158,6 @@ func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via 
 	switch g := x.forwardToAgent(ctx, q, via); {
 	case g == nil:
 		return nil
-	case g.Refusal == session.RefusedUnreachable && g.Err == nil: // the relay cannot reach the owner either
-		return session.Refuse(session.RefusedGone)
 	case g.Refusal == session.RefusedUnreachable, g.Refusal == session.RefusedGone && g.Err != nil:
 		g.Refusal, g.RelayFailed = session.RefusedUnreachable, true
 		return g
@@ -247,7 +241,10 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 // forwardToAgent sends the request to another agent and forwards its response.
 func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *session.Failure {
 	pool := x.d.peers.To(node)
-	q.Pin, q.Movable = x.req.conn.pin(pool), x.movable
+	q.Pin, q.Safe = x.req.conn.pin(pool), isSafe(x.req.Method) && !x.body.streamed()
+	if q.Movable = x.isNew && q.Safe; !q.Movable {
+		q.Hold = x.d.sentHold(x.set, x.document)
+	}
 	resp, err := pool.RoundTrip(ctx, q)
 	if err != nil {
 		return session.Diagnose(ctx, err).ForOwner()
@@ -266,7 +263,7 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 		resp.Header[page.HeaderError] = code
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
-		err := x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine})
+		err := x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine, document: x.document})
 		x.d.recordBroken(x.reply, x.engine, err)
 		return nil
 	}

@@ -23,6 +23,7 @@ type proxiedWebSocket struct {
 	d         *Door
 	w         *tunnel.Tunnel
 	engine    peer.EngineID
+	document  string         // set if the engine is remote
 	lease     *session.Lease // nil unless the engine is local
 	user      bool           // the request is a user's, not another agent's
 	began     time.Time
@@ -54,11 +55,15 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	if g.lease != nil {
 		observer = &g.lease.Engine.Work
 	}
+	patience := t.HeadTimeout
+	if hold := p.req.set.hold(); hold > time.Minute/2 { // The kernel waits a minute or the patience, and must outlast the hold.
+		patience = max(patience, 2*hold)
+	}
 	g.enter()
 	d.tunnels.Start(tunnel.Config{
 		Client: cc, Server: resp.Conn, ClientBuffered: early, ServerBuffered: slices.Clone(resp.Buffered),
 		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave, Observer: observer,
-		Patience: t.HeadTimeout,
+		Patience: patience,
 	}, func(w *tunnel.Tunnel) { g.open(w, node) })
 	return nil
 }
@@ -78,7 +83,7 @@ func (ws *proxiedWebSocket) enter() {
 // open registers the WebSocket with whatever may have to close it.
 func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
 	ws.w = w
-	ws.d.sockets.add(w, node)
+	ws.d.sockets.add(w, socketTarget{node, ws.engine, ws.document})
 	if ws.admission != nil {
 		ws.admission.end = func() { w.Shutdown(session.CloseServiceRestart, session.CloseGrace) }
 		ws.d.admissions.add(ws.admission)
@@ -176,22 +181,29 @@ func appendSwitch(b []byte, h http.Header) []byte {
 	return append(b, "\r\n"...)
 }
 
-// sockets are the open WebSockets of a door, each with the node of its engine.
+// socketTarget says where a WebSocket leads.
+type socketTarget struct {
+	node     peer.ID // the engine's node, or a relay
+	engine   peer.EngineID
+	document string
+}
+
+// sockets are the open WebSockets of a door.
 type sockets struct {
 	mu      sync.Mutex
-	open    map[session.Socket]peer.ID
+	open    map[session.Socket]socketTarget
 	perNode map[peer.ID]int // number of open WebSockets per node
 	closing bool
 }
 
 // add registers a WebSocket. If the door is stopping, it shuts the WebSocket down immediately.
-func (s *sockets) add(w session.Socket, node peer.ID) {
+func (s *sockets) add(w session.Socket, to socketTarget) {
 	s.mu.Lock()
 	if s.open == nil {
-		s.open, s.perNode = map[session.Socket]peer.ID{}, map[peer.ID]int{}
+		s.open, s.perNode = map[session.Socket]socketTarget{}, map[peer.ID]int{}
 	}
-	s.open[w] = node
-	s.perNode[node]++
+	s.open[w] = to
+	s.perNode[to.node]++
 	closing := s.closing
 	s.mu.Unlock()
 	if closing {
@@ -202,13 +214,13 @@ func (s *sockets) add(w session.Socket, node peer.ID) {
 func (s *sockets) remove(w session.Socket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	node, is := s.open[w]
+	to, is := s.open[w]
 	if !is {
 		return
 	}
 	delete(s.open, w)
-	if s.perNode[node]--; s.perNode[node] == 0 {
-		delete(s.perNode, node)
+	if s.perNode[to.node]--; s.perNode[to.node] == 0 {
+		delete(s.perNode, to.node)
 	}
 }
 
@@ -225,13 +237,13 @@ func (s *sockets) count() int {
 	return len(s.open)
 }
 
-// of returns the WebSockets to engines on the nodes that pick selects.
-func (s *sockets) of(pick func(peer.ID) bool) []session.Socket {
+// of returns the WebSockets that pick selects.
+func (s *sockets) of(pick func(socketTarget) bool) []session.Socket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []session.Socket
-	for w, node := range s.open {
-		if pick(node) {
+	for w, to := range s.open {
+		if pick(to) {
 			out = append(out, w)
 		}
 	}
@@ -243,7 +255,7 @@ func (s *sockets) stop() {
 	s.mu.Lock()
 	s.closing = true
 	s.mu.Unlock()
-	session.CloseSockets(s.of(func(peer.ID) bool { return true }), session.CloseGoingAway)
+	session.CloseSockets(s.of(func(socketTarget) bool { return true }), session.CloseGoingAway)
 }
 
 // isClosing reports whether stop has been called.

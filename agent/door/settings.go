@@ -142,6 +142,7 @@ func DefaultSettings() *Settings {
 			Strategy: placement.LeastLoaded{}, AskTimeout: fsm.PlacementAskTimeout.Default(),
 			FailAfter:     fsm.EngineFailAfter.Default(),
 			NodeFailAfter: fsm.NodeFailAfter.Default(),
+			Hold:          fsm.SessionHold.Default(),
 			Circuit:       circuit.Settings{Failures: int(fsm.EngineCircuitFailures.Default()), Pause: fsm.EngineCircuitPause.Default()},
 		},
 		Traffic: TrafficSettings{

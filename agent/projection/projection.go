@@ -268,6 +268,12 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 		wishes[w.ID] = w
 	}
 	site, nodes := v.Node(self).Site(), v.Nodes()
+	replaced := map[uint64]peer.ID{} // by revision, because one command changes both a node and its replacement
+	for _, n := range nodes {
+		if n.State == peer.StateStandby && n.StateReason == fsm.ReasonReplaced {
+			replaced[n.Modified] = n.ID
+		}
+	}
 	for _, n := range nodes {
 		i, known := slices.BinarySearchFunc(members, n.ID, func(p peer.Peer, id peer.ID) int {
 			switch {
@@ -285,10 +291,14 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 		if n.ID == self {
 			p.Status = peer.StatusAlive
 		}
-		d.Nodes[n.ID] = peers.NodeInfo{
+		info := peers.NodeInfo{
 			Name: n.Name, Status: p.Status, State: n.State, Addr: p.Addr, Site: n.Site(), Reported: p.Load.Received,
-			DoorDown: p.Load.DoorDown || p.Load.Refuses == peer.RefusesStopping, AtEdge: len(p.Load.Edges) > 0,
+			DoorDown: p.Load.DoorDown || p.Load.Refuses == peer.RefusesStopping, AtEdge: len(p.Load.Edges) > 0, Since: p.Since,
 		}
+		if n.State == peer.StateActive {
+			info.Replaces = replaced[n.Modified]
+		}
+		d.Nodes[n.ID] = info
 		for _, e := range p.Load.Engines {
 			d.Engines = append(d.Engines, candidateOf(n, p, e, self, site))
 			if wish := wishes[peer.MakeEngineID(n.ID, e.Name)]; wish != nil {

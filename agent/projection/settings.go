@@ -106,6 +106,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			AskTimeout:           fsm.PlacementAskTimeout.In(v),
 			FailAfter:            fsm.EngineFailAfter.In(v),
 			NodeFailAfter:        fsm.NodeFailAfter.In(v),
+			Hold:                 fsm.SessionHold.In(v),
 			MaxSessionsPerEngine: int(fsm.EngineMaxSessions.In(v)),
 			SlowStart:            fsm.PlacementSlowStart.In(v),
 			MemoryReserve:        int(fsm.PlacementMemoryReserve.In(v)),

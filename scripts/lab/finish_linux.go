@@ -52,8 +52,8 @@ func (r *runner) finish(ctx context.Context, before []world.Resources) error {
 		Path: filepath.Join(r.dir, "history.jsonl"), Nodes: nodes, Occurrences: occurrences,
 		Schedules: r.load.Schedules(), Chains: r.load.Chains(),
 		Counts: r.load.Counts(), Leaders: leaders, Losses: r.losses,
-		// These limits only guard against a hang. The scenario "sessions" measures how long moves take.
-		Limits: history.Limits{Move: 8 * time.Second, MoveHung: 40 * time.Second},
+		// These limits only guard against a hang. The scenario "sessions" measures how long moves take. Detect covers session.hold.
+		Limits: history.Limits{Move: 8 * time.Second, MoveHung: 40 * time.Second, Detect: 15 * time.Second},
 	}
 	return r.judge(in)
 }

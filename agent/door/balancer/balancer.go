@@ -28,7 +28,8 @@ type Settings struct {
 	Strategy             placement.Strategy
 	AskTimeout           time.Duration // timeout of a placement query
 	FailAfter            time.Duration // sessions of a dead engine move after this long
-	NodeFailAfter        time.Duration // sessions of a node that no agent can reach move after this long
+	NodeFailAfter        time.Duration // a silent node gets no new sessions after this long
+	Hold                 time.Duration // its sessions move after this long, or after NodeFailAfter if that is longer
 	MaxSessionsPerEngine int           // 0 for no limit
 	SlowStart            time.Duration // time until a newly started engine gets its full share; 0 for immediately
 	MemoryReserve        int           // percent of a machine's memory that should stay free
@@ -64,6 +65,8 @@ type Application struct {
 type Peers interface {
 	Call(ctx context.Context, node peer.ID, path string, in, out any) error
 	Reach(peer.ID) (peers.Reachability, peer.ID)
+	Expired(dir *peers.Directory, node peer.ID, hold time.Duration) bool
+	Absence(peer.ID) (d time.Duration, known bool)
 }
 
 // Config configures a Balancer. Only Rules and Home may be nil. All functions must be safe for concurrent use.
@@ -182,6 +185,7 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 // engineOfKey asks the owner first.
 func (lb *Balancer) engineOfKey(ctx context.Context, w Request, cs []placement.Candidate) peer.EngineID {
 	placement.Rendezvous(w.Session[:], cs)
+	cs = replacementsLast(lb.cfg.Directory(), cs)
 	if i := slices.IndexFunc(cs, func(c placement.Candidate) bool { return c.Engine == w.Prefer }); i > 0 {
 		cs = slices.Concat(cs[i:i+1], cs[:i], cs[i+1:])
 	}

@@ -57,7 +57,7 @@ func (lb *Balancer) candidatesFor(w Request) (candidateSet, *page.Problem) {
 	var f candidateSet
 	if w.Open == session.OpenKey {
 		f.in[openEngines] = slices.DeleteFunc(all, func(c placement.Candidate) bool {
-			return peers.Gone(c.Status) || c.Health == peer.Dead || c.State == peer.StateStandby || slices.Contains(w.Exclude, c.Engine)
+			return !lb.mayHaveKeys(dir, w, c) || slices.Contains(w.Exclude, c.Engine)
 		})
 	} else {
 		f.partition(all, w.Exclude)
@@ -69,6 +69,32 @@ func (lb *Balancer) candidatesFor(w Request) (candidateSet, *page.Problem) {
 		return f, page.NoEngineAllowed(f.rule)
 	}
 	return f, nil
+}
+
+// mayHaveKeys reports whether an engine is a candidate for sessions with a client key. Nothing records where such a session is, so a
+// silent node stays a candidate until the hold ends. If it was replaced but returned in time, it stays one while it has sessions.
+func (lb *Balancer) mayHaveKeys(dir *peers.Directory, w Request, c placement.Candidate) bool {
+	node, hold := c.Engine.Node(), max(w.App.Place.Hold, w.App.Place.NodeFailAfter)
+	if c.State == peer.StateStandby {
+		if absence, known := lb.cfg.Peers.Absence(node); !known || absence >= hold || c.Load.Sessions == 0 {
+			return false
+		}
+	}
+	return c.Health != peer.Dead && !lb.cfg.Peers.Expired(dir, node, hold)
+}
+
+// replacementsLast moves an engine to the end if its node has replaced that of another candidate, so that it takes no keys from there.
+func replacementsLast(dir *peers.Directory, cs []placement.Candidate) []placement.Candidate {
+	var first, last []placement.Candidate
+	for _, c := range cs {
+		old := dir.Nodes[c.Engine.Node()].Replaces
+		if old != "" && slices.ContainsFunc(cs, func(o placement.Candidate) bool { return o.Engine.Node() == old }) {
+			last = append(last, c)
+		} else {
+			first = append(first, c)
+		}
+	}
+	return append(first, last...)
 }
 
 // narrow removes the engines that the rules exclude.

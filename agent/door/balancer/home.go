@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -33,8 +34,12 @@ func (lb *Balancer) engineAtHome(w Request, home *placement.Home) (peer.EngineID
 	all := lb.Engines(dir, w.App, w.Filter.Document)
 	placement.Rendezvous([]byte(home.Document), all)
 	for _, c := range all {
+		gone := peers.Gone(c.Status)
+		if gone && w.Open == session.OpenKey { // the session may be open there
+			gone = lb.cfg.Peers.Expired(dir, c.Engine.Node(), max(w.App.Place.Hold, w.App.Place.NodeFailAfter))
+		}
 		switch open, _ := placement.Eligible(c, placement.Request{}); {
-		case !w.App.Has(c.Engine) || peers.Gone(c.Status) || slices.Contains(w.Exclude, c.Engine):
+		case !w.App.Has(c.Engine) || gone || slices.Contains(w.Exclude, c.Engine):
 		case open:
 			f.in[openEngines] = append(f.in[openEngines], c)
 		default:

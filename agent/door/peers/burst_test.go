@@ -29,12 +29,13 @@ func newBurstSet(t *testing.T, dial func(context.Context) (net.Conn, error)) *Se
 			}
 			return healthyAgent(), nil
 		},
-		DialTrunk: func(context.Context, peer.ID) (net.Conn, error) { return nil, net.ErrClosed },
-		Directory: func() *Directory { return dir },
-		FailAfter: func() time.Duration { return time.Second },
-		OnChange:  func(r Reachability) { t.Errorf("the agent became %s", r) },
-		OnLost:    func(id peer.ID) { t.Errorf("the WebSockets to %s were closed", id) },
-		Go:        func(f func()) bool { go f(); return true },
+		DialTrunk:     func(context.Context, peer.ID) (net.Conn, error) { return nil, net.ErrClosed },
+		Directory:     func() *Directory { return dir },
+		FailAfter:     func() time.Duration { return time.Second },
+		HasWebSockets: func(peer.ID) bool { return false },
+		OnChange:      func(r Reachability) { t.Errorf("the agent became %s", r) },
+		OnOutage:      func(id peer.ID, o Outage) { t.Errorf("%s is considered %s", id, o.Reach) },
+		Go:            func(f func()) bool { go f(); return true },
 	})
 	t.Cleanup(func() { ps.CloseAll() })
 	return ps

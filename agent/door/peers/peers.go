@@ -58,6 +58,8 @@ const (
 type NodeInfo struct {
 	Name     string
 	Status   peer.Status // according to gossip
+	Since    time.Time   // when gossip last changed Status, by Config.Wall
+	Replaces peer.ID     // the node that went on standby when this one was activated, if neither has changed since
 	State    peer.State  // set by operators or by the cluster
 	Addr     string
 	Site     string    // see fsm.Node.Site
@@ -117,6 +119,17 @@ func (dir *Directory) NodesWithEngines() map[peer.ID]bool {
 // Gone reports whether gossip considers a node failed or departed.
 func Gone(s peer.Status) bool { return s == peer.StatusFailed || s == peer.StatusLeft }
 
+// failed reports whether gossip considers a node failed. dir may be nil.
+func (dir *Directory) failed(id peer.ID) bool {
+	return dir != nil && dir.Nodes[id].Status == peer.StatusFailed
+}
+
+// Departed reports whether a node was removed or has announced that it stops.
+func (dir *Directory) Departed(id peer.ID) bool {
+	n, known := dir.Nodes[id]
+	return !known || n.Status == peer.StatusLeft
+}
+
 // Config configures a Set. All functions are required and must be safe for concurrent use.
 type Config struct {
 	Self            peer.ID
@@ -129,12 +142,12 @@ type Config struct {
 	FailAfter     func() time.Duration // the current node.fail_after
 	HasWebSockets func(peer.ID) bool   // reports whether a WebSocket to the agent is open
 
-	OnChange func(Reachability) // called when an agent's reachability changes
-	OnLost   func(peer.ID)      // called after each check that finds an agent not directly reachable
+	OnChange func(Reachability)    // called when an agent's reachability changes
+	OnOutage func(peer.ID, Outage) // called after each check that finds an agent not directly reachable
 
-	Go  func(func()) bool // starts a goroutine that the door waits for, or returns false if the door is closing
-	Now func() time.Time
-	Log zerolog.Logger
+	Go        func(func()) bool // starts a goroutine that the door waits for, or returns false if the door is closing
+	Now, Wall func() time.Time  // monotonic, and the machine's clock
+	Log       zerolog.Logger
 }
 
 // Set holds a connection pool for each other agent and tracks whether the agent is reachable. It is safe for concurrent use.
@@ -145,12 +158,14 @@ type Set struct {
 	cfg     Config
 	ctx     context.Context
 	probes  peerProbes
+	stalls  stalls
 	warming sync.Map // IDs of the agents to which a connection is being warmed
 }
 
 // New returns a set without connections. Its background work ends when ctx is done. The caller must then call CloseAll.
 func New(ctx context.Context, cfg Config) *Set {
 	ps := &Set{cfg: cfg, ctx: ctx}
+	ps.absences = map[peer.ID]time.Duration{}
 	ps.Pools = upstream.NewPools(func(id peer.ID) upstream.Config {
 		return upstream.Config{
 			Dial:      func(ctx context.Context) (net.Conn, error) { return ps.dialPeer(ctx, id) },

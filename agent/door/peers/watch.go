@@ -22,12 +22,12 @@ import (
 //	A request waits, and nothing has been received for a quarter of node.fail_after:
 //	  probe the agent and, unless it responds promptly, ask a few other agents (witnesses) to probe it
 //	No response in the other three quarters, or in up to twice that time if other data arrives:
-//	  a witness reaches it        Relayed   requests are relayed through the witness
-//	  no witness reaches it       unreachable      its sessions move
-//	  no witness responded        reachable        gossip has to decide
+//	  a witness reaches it        Relayed       requests are relayed through the witness
+//	  no witness reaches it       Unreachable   new sessions go elsewhere, and its own are held; see Outage
+//	  no witness responded        Reachable     its sessions are held until gossip confirms the failure
 //
 // Data on other connections extends the wait because an overloaded agent may be late with one response, for example when all
-// WebSockets of another door reconnect at once. Closing this door's WebSockets would add to that load. The extension is limited
+// WebSockets of another door reconnect at once. The extension is limited
 // because even a starved agent sends an occasional byte. The probe is also repeated, because after a partition TCP may delay the
 // first one for seconds.
 //
@@ -69,19 +69,21 @@ func checkTimeouts(failAfter time.Duration) (quiet, limit, witness time.Duration
 	return failAfter / 4, failAfter * 3 / 4, failAfter / 2
 }
 
-// peerWatch tracks the agents that do not respond. The zero value is ready to use.
+// peerWatch tracks the agents that do not respond.
 type peerWatch struct {
 	mu    sync.Mutex
 	nodes map[peer.ID]*watchedPeer // agents that are being checked or are not reachable
 	any   atomic.Bool              // nodes is not empty
+
+	absences map[peer.ID]time.Duration // see Set.Absence
 }
 
 type watchedPeer struct {
-	reach    Reachability
-	via      peer.ID       // with Relayed: the agent that can reach it
+	outage
 	checking chan struct{} // closed when the running check ends; nil if none is running
 	misses   int           // consecutive failed checks
-	checked  time.Time     // when the last check ended
+	began    time.Time     // when the last check began
+	checked  time.Time     // when it ended
 	next     time.Time     // when the next check is due
 }
 
@@ -90,7 +92,7 @@ func (v *peerWatch) Reach(id peer.ID) (Reachability, peer.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if w := v.nodes[id]; w != nil {
-		return w.reach, w.via
+		return w.Reach, w.via
 	}
 	return Reachable, ""
 }
@@ -98,7 +100,8 @@ func (v *peerWatch) Reach(id peer.ID) (Reachability, peer.ID) {
 // Watching reports whether any agent is being checked or is not directly reachable.
 func (v *peerWatch) Watching() bool { return v.any.Load() }
 
-// IsLost reports whether a node was removed, was declared lost by gossip, or is unreachable for both this door and a witness.
+// IsLost reports whether a node was removed, was declared lost by gossip, or is unreachable for both this door and a witness. That is
+// enough to avoid the node, but not to give up its sessions; see Expired.
 func (ps *Set) IsLost(dir *Directory, node peer.ID) bool {
 	info, known := dir.Nodes[node]
 	if !known || Gone(info.Status) {
@@ -129,21 +132,34 @@ func (v *peerWatch) beginCheck(id peer.ID) (ended chan struct{}, do bool) {
 	return w.checking, true
 }
 
-// endCheck records the result of a check and reports whether the reachability changed.
-func (v *peerWatch) endCheck(id peer.ID, s Reachability, via peer.ID, now time.Time) bool {
+// endCheck records the state after a check that began at began, and reports whether the reachability changed.
+func (v *peerWatch) endCheck(id peer.ID, o outage, began, now time.Time) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	w := v.nodes[id]
-	changed := w.reach != s
+	changed := w.Reach != o.Reach
 	close(w.checking)
-	if s == Reachable {
+	if !o.exists() {
 		delete(v.nodes, id)
 		v.any.Store(len(v.nodes) > 0)
 		return changed
 	}
+	if d, known := v.absences[id]; known && o.Reach == Unreachable {
+		v.absences[id] = max(d, o.For)
+	}
 	misses := w.misses + 1
-	*w = watchedPeer{reach: s, via: via, misses: misses, checked: now, next: now.Add(checkDelay(misses, rand.Float64()))}
+	*w = watchedPeer{outage: o, misses: misses, began: began, checked: now, next: now.Add(checkDelay(misses, rand.Float64()))}
 	return changed
+}
+
+// state returns a copy of what is known about an agent.
+func (v *peerWatch) state(id peer.ID) watchedPeer {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if w := v.nodes[id]; w != nil {
+		return *w
+	}
+	return watchedPeer{}
 }
 
 // Heard records that an agent has called this door. If the agent was unreachable, it is checked again soon.
@@ -158,13 +174,14 @@ func (v *peerWatch) Heard(id peer.ID) {
 	}
 }
 
-// due returns the agents that are due for another check.
-func (v *peerWatch) due(now time.Time) []peer.ID {
+// due returns the agents that are due for another check. It leaves out those whose failure gossip has confirmed, because gossip also
+// reports their return.
+func (v *peerWatch) due(dir *Directory, now time.Time) []peer.ID {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var out []peer.ID
 	for id, w := range v.nodes {
-		if w.checking == nil && !now.Before(w.next) {
+		if w.checking == nil && !now.Before(w.next) && (w.Reach != Unreachable || !dir.failed(id)) {
 			out = append(out, id)
 		}
 	}
@@ -179,7 +196,9 @@ func (ps *Set) Watch() {
 		case <-ps.ctx.Done():
 			return
 		case <-look:
-			look = cadence.Next(ps.startDueChecks())
+			interval := ps.startDueChecks()
+			ps.stalls.tick(ps.cfg.Now(), interval)
+			look = cadence.Next(interval)
 		case <-check:
 			for _, pool := range ps.All() {
 				pool.CheckSilent()
@@ -192,14 +211,12 @@ func (ps *Set) Watch() {
 // startDueChecks starts the checks that are due and returns how long to wait before calling it again.
 func (ps *Set) startDueChecks() time.Duration {
 	quiet, _, _ := checkTimeouts(ps.cfg.FailAfter())
-	now := ps.cfg.Now()
-	ask, longest := ps.due(now), time.Duration(0)
+	now, dir := ps.cfg.Now(), ps.cfg.Directory()
+	ask, longest := ps.due(dir, now), time.Duration(0)
 	for id, pool := range ps.All() {
-		silent := pool.Silence()
-		if ps.cfg.HasWebSockets(id) { // an open WebSocket counts as a waiting request
-			silent = max(silent, now.Sub(pool.Heard()))
-		}
-		if silent >= quiet {
+		silent := ps.silence(id, pool, now)
+		// A response that has begun may pause for any time, so it is a reason for a check only if gossip raises doubts.
+		if silent >= quiet || dir.failed(id) && now.Sub(pool.Heard()) >= quiet && pool.Busy() {
 			ask = append(ask, id)
 		}
 		longest = max(longest, silent)
@@ -213,27 +230,76 @@ func (ps *Set) startDueChecks() time.Duration {
 	return restInterval
 }
 
+// silence returns how long users have been waiting for an agent without any sign of life.
+func (ps *Set) silence(id peer.ID, pool *upstream.Pool, now time.Time) time.Duration {
+	if ps.cfg.HasWebSockets(id) { // an open WebSocket counts as a waiting request
+		return max(pool.Silence(), now.Sub(pool.Heard()))
+	}
+	return pool.Silence()
+}
+
 // Check starts a reachability check of an agent unless one is running. The returned channel is closed when the check ends.
 func (ps *Set) Check(id peer.ID) <-chan struct{} {
 	ended, do := ps.beginCheck(id)
 	if do && !ps.cfg.Go(func() { ps.runCheck(id) }) {
-		ps.endCheck(id, Reachable, "", ps.cfg.Now())
+		ps.endCheck(id, outage{}, time.Time{}, time.Time{})
 	}
 	return ended
 }
 
-// runCheck performs a reachability check. If the agent is not directly reachable, it aborts the requests and WebSockets that wait
-// for it.
+// runCheck performs a reachability check, and aborts the requests and WebSockets that have waited long enough for the agent.
 func (ps *Set) runCheck(id peer.ID) {
+	last, pool := ps.state(id), ps.To(id)
+	if last.exists() { // Held requests want one check after another, and a probe can fail at once.
+		select {
+		case <-time.After(last.began.Add(firstCheckDelay).Sub(ps.cfg.Now())):
+		case <-ps.ctx.Done():
+		}
+	}
+	c := check{began: ps.cfg.Now(), failAfter: ps.cfg.FailAfter()}
+	c.waited = ps.silence(id, pool, c.began)
+	c.responded, c.reports, c.err = ps.examine(id, pool, c.began)
+	c.ended, c.heard = ps.cfg.Now(), pool.Heard()
+	c.stalled = ps.stalls.since(c.began, c.ended)
+	dir := ps.cfg.Directory()
+	if dir.failed(id) {
+		c.failed, c.failedSince = true, c.ended.Add(-ps.cfg.Wall().Sub(dir.Nodes[id].Since))
+	}
+	o := last.after(c)
+	if ps.ctx.Err() != nil || dir != nil && dir.Departed(id) {
+		o = outage{}
+	}
+	if changed := ps.endCheck(id, o, c.began, c.ended); changed {
+		ps.cfg.OnChange(o.Reach)
+		ps.cfg.Log.Info().Str(logs.Peer, dir.NodeName(id)).Str("standing", o.Reach.String()).
+			Msg("the reachability of another agent changed")
+	}
+	switch {
+	case c.responded || c.stalled:
+	case o.Reach == Reachable:
+		// If this door is cut off, it has no witnesses, and gossip can take minutes. A new user has no work to lose, so a request on
+		// an open connection gets only as long as a dial.
+		if pool.Silence() >= peerDial {
+			pool.CutMovable()
+		}
+	default:
+		// A stopping agent declines new calls while it finishes its requests. If it then hangs or dies, the next check aborts them.
+		if !isDeclined(c.err) {
+			pool.CutSilent(upstream.Outage{For: o.For, Begun: c.failed && o.Reach == Unreachable, Detour: o.Reach == Relayed})
+		}
+		ps.cfg.OnOutage(id, o.Outage)
+	}
+}
+
+// examine probes an agent and, unless it responds promptly, asks witnesses. err is the probe's error, or nil if it has not ended.
+func (ps *Set) examine(id peer.ID, pool *upstream.Pool, began time.Time) (responded bool, reports []probeResult, err error) {
 	_, limit, within := checkTimeouts(ps.cfg.FailAfter())
-	began, pool := ps.cfg.Now(), ps.To(id)
 	ctx, cancel := context.WithTimeout(ps.ctx, 2*limit)
 	defer cancel()
-	answered := make(chan bool, 2)
-	var declined atomic.Bool
+	answered, failure := make(chan bool, 2), make(chan error, 1)
 	go func() {
 		err := ps.probe(ctx, id)
-		declined.Store(isDeclined(err))
+		failure <- err
 		answered <- err == nil
 	}()
 	again := time.AfterFunc(limit, func() {
@@ -242,8 +308,6 @@ func (ps *Set) runCheck(id peer.ID) {
 		}
 	})
 	defer again.Stop()
-	var responded bool
-	var reports []probeResult
 	select {
 	case responded = <-answered:
 	case <-time.After(limit - within):
@@ -253,29 +317,12 @@ func (ps *Set) runCheck(id peer.ID) {
 	if !responded && reports == nil && ctx.Err() == nil { // the probe failed before any witness was asked
 		reports = ps.witnesses(ctx, id, within)
 	}
-	s, via := verdict(responded, reports)
-	if ps.ctx.Err() != nil {
-		s = Reachable
+	select {
+	case err = <-failure:
+		responded = responded || err == nil // the response may have arrived while the witnesses were being asked
+	default:
 	}
-	if changed := ps.endCheck(id, s, via, ps.cfg.Now()); changed {
-		ps.cfg.OnChange(s)
-		ps.cfg.Log.Info().Str(logs.Peer, ps.cfg.Directory().NodeName(id)).Str("standing", s.String()).
-			Msg("the reachability of another agent changed")
-	}
-	if s == Reachable {
-		// If this door is cut off, it has no witnesses, and gossip can take minutes. A new user has no work to lose, so a request on
-		// an open connection gets only as long as a dial.
-		if !responded && pool.Silence() >= peerDial {
-			pool.CutMovable()
-		}
-		return
-	}
-	// A stopping agent declines new calls while it finishes its requests. If it then hangs or dies, the next check aborts them.
-	if !declined.Load() {
-		pool.CutSilent()
-	}
-	// The WebSockets to this agent are dead. Clients that reconnect are relayed through the witness.
-	ps.cfg.OnLost(id)
+	return responded, reports, err
 }
 
 // awaitProbe waits until limit for the result of a probe. It waits up to twice as long while other data from the agent is more

@@ -98,7 +98,12 @@ func (ps *Set) ServeReach(q ReachRequest) (ReachResponse, error) {
 	if info, known := dir.Nodes[q.Node]; !known || Gone(info.Status) {
 		return ReachResponse{}, nil
 	}
-	return ReachResponse{Reaches: ps.probes.reaches(q.Node, within, ps)}, nil
+	began := ps.cfg.Now()
+	reaches := ps.probes.reaches(q.Node, within, ps)
+	if !reaches && ps.stalls.since(began.Add(-MaxCheckDelay), ps.cfg.Now()) { // the result may be that old
+		return ReachResponse{}, errors.New("this agent was too slow itself to judge another one")
+	}
+	return ReachResponse{Reaches: reaches}, nil
 }
 
 // peerProbes holds the probes that this door makes as a witness for other doors. When a machine dies, every door asks about it, so

@@ -34,7 +34,7 @@ const (
 	RefusedNotHome     Refusal = "not_home"         // the node is not the home of the document, or not yet
 	RefusedNoHome      Refusal = "cannot_be_home"   // the document has no home, and this node is draining or lacks its files
 	RefusedNoSeat      Refusal = "no_seat"          // only when a session opens
-	RefusedGone        Refusal = "owner_gone"       // the owner is stopping, or a relay cannot reach it
+	RefusedGone        Refusal = "owner_gone"       // the owner is stopping, or a relay has given it up
 	RefusedUnreachable Refusal = "owner_unreachable"
 )
 
@@ -74,7 +74,7 @@ type Failure struct {
 	Seat           *NoSeat       // with RefusedNoSeat: what to tell the user; may be nil
 	MovedTo        peer.EngineID // with RefusedMoved
 	Sent           bool          // an engine may have seen the request
-	RelayFailed    bool          // with RefusedUnreachable: the relay is unreachable, and the owner's state is unknown
+	RelayFailed    bool          // with RefusedUnreachable: the relay failed, and the owner's state is unknown
 	Final          *page.Problem // if set, do not retry but send this error page
 	ClientGone     bool          // the client has disconnected
 	Err            error         // for the log

@@ -247,7 +247,8 @@ func (a *Allocator) requestSeats(ctx context.Context, v fsm.View, open map[fsm.S
 	})
 }
 
-// reclaimAfter is how long the seats of a lost node are kept for sessions that move to other nodes.
+// reclaimAfter is how long the seats of a lost node are kept for sessions that are held or move to other nodes. No
+// session.hold is longer.
 const reclaimAfter = 5 * time.Minute
 
 // Reclaim runs on the central node: it releases the seats of lost nodes, until ctx ends. gone

@@ -50,10 +50,18 @@ func (p *Pool) Heard() time.Time {
 	return time.Time{}
 }
 
+// Outage tells CutSilent which exchanges to give up.
+type Outage struct {
+	For   time.Duration // how long the destination has been silent; exchanges with a longer Request.Hold continue
+	Begun bool          // responses that have begun are aborted too
+	// Detour means that another route works. An exchange with Request.Safe is then aborted regardless of its hold, if nothing has been
+	// received since it was sent. An older one may be a long poll, whose response would be lost.
+	Detour bool
+}
+
 // CutSilent gives up on a destination that hangs with its connections still open. It closes idle connections, aborts dials, and
-// aborts exchanges that have received no response bytes. Those fail with ErrCut, or with a NotSentError if nothing was sent.
-// Responses that have begun continue, and the pool stays usable.
-func (p *Pool) CutSilent() {
+// aborts the exchanges that o selects. Those fail with ErrCut, or with a NotSentError if nothing was sent. The pool stays usable.
+func (p *Pool) CutSilent(o Outage) {
 	p.mu.Lock()
 	idle := p.idle
 	p.idle = nil
@@ -63,10 +71,12 @@ func (p *Pool) CutSilent() {
 	if p.endDials(); !p.closed {
 		p.dials, p.endDials = context.WithCancel(context.Background())
 	}
-	silent := p.silentLocked()
+	busy := p.busyLocked()
 	p.mu.Unlock()
-	for _, c := range silent {
-		if c.endWait(cut) { // A response may have begun while the others were being closed.
+	for _, c := range busy {
+		overdue := time.Duration(c.hold.Load()) <= o.For
+		detour := o.Detour && c.heardBefore.Load() == p.silence.heard.Load()
+		if (overdue || detour) && c.endWait(cut) || overdue && o.Begun {
 			c.nc.Close()
 		}
 	}
@@ -76,23 +86,40 @@ func (p *Pool) CutSilent() {
 // CutMovable aborts the exchanges with Request.Movable that have received no response bytes. They fail as with CutSilent.
 func (p *Pool) CutMovable() {
 	p.mu.Lock()
-	silent := p.silentLocked()
+	busy := p.busyLocked()
 	p.mu.Unlock()
-	for _, c := range silent {
+	for _, c := range busy {
 		if c.response.CompareAndSwap(awaitedMovable, cut) {
 			c.nc.Close()
 		}
 	}
 }
 
-// silentLocked returns the connections that are waiting for the first byte of a response.
-func (p *Pool) silentLocked() (silent []*conn) {
+// Busy reports whether any exchange is in progress.
+func (p *Pool) Busy() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.silence.waiting.Load() > 0 || len(p.busyLocked()) > 0
+}
+
+// busyLocked returns the connections that have an exchange in progress.
+func (p *Pool) busyLocked() (busy []*conn) {
 	for c := range p.live {
-		if c.busy.Load() && !c.answered() {
-			silent = append(silent, c)
+		if c.busy.Load() {
+			busy = append(busy, c)
 		}
 	}
-	return silent
+	return busy
+}
+
+// setHold records Request.Hold and Request.Safe for the next exchange.
+func (c *conn) setHold(hold time.Duration, safe bool) {
+	heard := int64(-1)
+	if safe {
+		heard = c.pool.silence.heard.Load()
+	}
+	c.hold.Store(int64(hold))
+	c.heardBefore.Store(heard)
 }
 
 // CheckSilent enables TCP keep-alive probes, once a second, on connections that have been waiting for a response since the previous

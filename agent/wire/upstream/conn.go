@@ -31,6 +31,9 @@ type conn struct {
 	busy     atomic.Bool   // an exchange is in progress
 	response atomic.Int32  // state of the current response: awaited, awaitedMovable, begun or cut
 
+	hold        atomic.Int64 // Request.Hold
+	heardBefore atomic.Int64 // with Request.Safe, the pool's last sign of life before the exchange; otherwise -1
+
 	beforeRead func() error // Response.BeforeWait, while the body is read
 
 	// These fields are for Pool.End. All except ended are cleared under Pool.mu before the connection is reused.
@@ -54,8 +57,8 @@ type conn struct {
 	borrowed BorrowedConn // initialized by the first Pool.Borrow
 }
 
-// States of a response. Its first byte and Pool.CutSilent race to change the state once: a response that has begun is never cut,
-// and no part of a cut response is forwarded.
+// States of a response. Its first byte and Pool.CutSilent race to change the state once: a response that has begun never counts as
+// cut, and no part of a cut response is forwarded.
 const (
 	awaited        int32 = iota
 	awaitedMovable       // awaited by a request with Request.Movable

@@ -122,7 +122,7 @@ func TestTurnOfOneWhoLeft(t *testing.T) {
 func TestTurnsAreCut(t *testing.T) {
 	inTurns(t, func(l *lab, _ *openings) {
 		began := time.Now()
-		time.AfterFunc(100*time.Millisecond, l.pool.CutSilent)
+		time.AfterFunc(100*time.Millisecond, func() { l.pool.CutSilent(Outage{}) })
 		for _, err := range l.all(l.Context(), 10) {
 			isErr[*NotSentError](t, err)
 		}
@@ -170,7 +170,7 @@ func TestAnswerBeginsAmidACut(t *testing.T) {
 	}
 	inLab(t, cfg, serve, func(own *lab) {
 		l, answer, begun = own, make(chan struct{}), make(chan struct{})
-		time.AfterFunc(time.Second, l.pool.CutSilent)
+		time.AfterFunc(time.Second, func() { l.pool.CutSilent(Outage{}) })
 		ended := make(chan error, 2)
 		for range cap(ended) {
 			go func() {

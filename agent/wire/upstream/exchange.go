@@ -71,6 +71,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	}
 	x := &exchange{ctx: ctx, req: r, c: c}
 	x.stop = context.AfterFunc(ctx, func() { c.nc.Close() })
+	c.setHold(r.Hold, r.Safe)
 	c.prepare()
 	if r.Movable {
 		c.response.CompareAndSwap(awaited, awaitedMovable)

@@ -31,6 +31,9 @@ type Request struct {
 	Probe bool
 	// Movable means that another destination could serve the request just as well. See Pool.CutMovable.
 	Movable bool
+	// Hold is how long the exchange outlasts a silent destination, and Safe means that it changes nothing there. See Outage.
+	Hold time.Duration
+	Safe bool
 
 	// Body is read by another goroutine, at most ContentLength bytes of it, or to
 	// io.EOF when ContentLength is -1 (chunked). Nil, or a length of 0, is no body.

@@ -51,7 +51,7 @@ func (a *apiClient) exchange(n Node, node int, method, path, body string, fields
 	w := a.wires[node]
 	if w == nil {
 		var err error
-		if w, err = a.l.newWire(n.API); err != nil {
+		if w, err = a.l.newWire(n.API, a.l.pace.Patience); err != nil {
 			return answer{}, fmt.Errorf("%w: %w", errNotSent, err)
 		}
 		a.wires[node] = w

@@ -84,7 +84,8 @@ type Pace struct {
 	Publish  time.Duration // between two publications of one client: 200 ms
 	Folder   time.Duration // between two looks at a folder: 20 ms
 	Settle   time.Duration // for all nodes to show the same at the end: 30 s
-	Patience time.Duration // for one try: 5 s
+	Patience time.Duration // for one try at the admin API: 5 s
+	Wait     time.Duration // for one try at a door, which holds the sessions of a silent node: 40 s
 }
 
 func (p Pace) filled() Pace {
@@ -95,7 +96,7 @@ func (p Pace) filled() Pace {
 		{&p.Setting, 40 * time.Millisecond}, {&p.Session, 2 * time.Second}, {&p.Message, time.Second},
 		{&p.Run, 5 * time.Second}, {&p.Every, 2 * time.Second}, {&p.Count, 250 * time.Millisecond},
 		{&p.Publish, 200 * time.Millisecond}, {&p.Folder, 20 * time.Millisecond},
-		{&p.Settle, 30 * time.Second}, {&p.Patience, 5 * time.Second},
+		{&p.Settle, 30 * time.Second}, {&p.Patience, 5 * time.Second}, {&p.Wait, 40 * time.Second},
 	} {
 		if *f.d == 0 {
 			*f.d = f.to

@@ -21,7 +21,7 @@ import (
 var quick = Pace{
 	Setting: 5 * time.Millisecond, Session: 50 * time.Millisecond, Message: 50 * time.Millisecond, Run: 40 * time.Millisecond,
 	Every: time.Second, Count: 20 * time.Millisecond, Publish: 10 * time.Millisecond, Folder: 5 * time.Millisecond,
-	Settle: 50 * time.Millisecond, Patience: 5 * time.Second,
+	Settle: 50 * time.Millisecond, Patience: 5 * time.Second, Wait: 5 * time.Second,
 }
 
 // result is a run over a fake cluster.

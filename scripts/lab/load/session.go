@@ -144,7 +144,7 @@ func (s *session) exchange(door int) (answer, error) {
 	w := s.wires[door]
 	if w == nil {
 		var err error
-		if w, err = s.l.newWire(s.l.cfg.Nodes[door].Door); err != nil {
+		if w, err = s.l.newWire(s.l.cfg.Nodes[door].Door, s.l.pace.Wait); err != nil {
 			return answer{}, fmt.Errorf("%w: %w", errNotSent, err)
 		}
 		s.wires[door] = w

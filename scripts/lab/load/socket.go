@@ -77,7 +77,7 @@ func (s *session) connect() *socket {
 	k := &socket{door: s.route.next(s.l.cfg.Rec.Now())}
 	op := s.op(history.Message, k.door)
 	op.Detail = history.Opened
-	ctx, cancel := context.WithTimeout(s.l.cut, s.l.pace.Patience)
+	ctx, cancel := context.WithTimeout(s.l.cut, s.l.pace.Wait)
 	defer cancel()
 	client := &http.Client{Transport: s.l.sockets}
 	conn, resp, err := websocket.Dial(ctx, "ws://"+s.l.cfg.Nodes[k.door].Door+s.path("/ws"), &websocket.DialOptions{
@@ -111,7 +111,7 @@ func (s *session) connect() *socket {
 func (s *session) converse(k *socket) bool {
 	for first := true; ; first = false {
 		op := s.op(history.Message, k.door)
-		wrong, err := k.talk(s.l.cut, s.l.pace.Patience)
+		wrong, err := k.talk(s.l.cut, s.l.pace.Wait)
 		if !s.said(k, op, wrong, err) {
 			return s.l.cut.Err() == nil
 		}

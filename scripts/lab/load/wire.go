@@ -32,8 +32,8 @@ func newBuffers() *sync.Pool {
 }
 
 // newWire returns an unconnected wire to host:port, http://host:port or unix:/path.
-func (l *Load) newWire(address string) (*wire, error) {
-	w := &wire{network: "tcp", patience: l.pace.Patience, buffers: l.buffers, dial: l.cfg.Dial}
+func (l *Load) newWire(address string, patience time.Duration) (*wire, error) {
+	w := &wire{network: "tcp", patience: patience, buffers: l.buffers, dial: l.cfg.Dial}
 	if path, ok := strings.CutPrefix(address, "unix:"); ok {
 		w.network, w.address, w.host = "unix", path, "localhost"
 		return w, nil

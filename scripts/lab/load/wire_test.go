@@ -118,7 +118,7 @@ func testTimeoutAndUnsentRequest(t *testing.T) {
 		}
 	})
 	defer close(stop)
-	w, err := l.newWire(l.cfg.Nodes[0].API)
+	w, err := l.newWire(l.cfg.Nodes[0].API, quick.Patience)
 	testkit.OK(t, err)
 	began := time.Now()
 	_, err = w.do(t.Context(), http.MethodGet, w.request(http.MethodGet, "/", ""))
@@ -131,7 +131,7 @@ func testTimeoutAndUnsentRequest(t *testing.T) {
 	if _, err = w.do(over, http.MethodGet, nil); !errors.Is(err, errNotSent) {
 		t.Errorf("do with a canceled context = %v, want errNotSent", err)
 	}
-	if _, err := l.newWire("nonsense"); err == nil {
+	if _, err := l.newWire("nonsense", quick.Patience); err == nil {
 		t.Error("newWire without a port succeeded, want an error")
 	}
 }

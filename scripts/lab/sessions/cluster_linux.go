@@ -24,7 +24,8 @@ const (
 	socketShare = 5
 	startWithin = 3 * time.Minute
 	calm        = 5 * time.Second  // time between opening all sessions and the fault
-	after       = 15 * time.Second // observation time after the fault
+	after       = 25 * time.Second // observation time after the fault
+	userWait    = 15 * time.Second // until a user tries another door; longer than session.hold
 	stopWithin  = time.Minute
 	healWithin  = time.Minute
 )
@@ -77,7 +78,7 @@ func (c *clusterWithUsers) begin(ctx context.Context) (err error) {
 	}
 	cfg := load.Config{
 		Seed: c.m.Seed, Rec: c.rec, Sessions: c.m.sessions, SocketShare: socketShare, Document: world.Document,
-		Pace: load.Pace{Session: c.m.every, Message: c.m.every},
+		Pace: load.Pace{Session: c.m.every, Message: c.m.every, Wait: userWait},
 	}
 	for _, n := range c.w.Nodes {
 		cfg.Nodes = append(cfg.Nodes, load.Node{Name: n.Name, API: "unix:" + n.Socket, Door: n.Door})
@@ -170,7 +171,7 @@ func (c *clusterWithUsers) lose(ctx context.Context, what string) error {
 	if err != nil {
 		return err
 	}
-	r := moved{what, history.MovedBy(ops, c.loss, history.Limits{})}
+	r := moved{what, history.MovedBy(ops, c.loss, history.Limits{Detect: goalOfSilence})}
 	c.m.moved = append(c.m.moved, r)
 	c.m.Say("  %d of %d sessions of %s moved, the last after %s; failed on the wire to it %d, at its door %d, others %d; touched %d",
 		r.Moved.Moved, r.Owned, c.loss.Node, report.Percentile(r.Elsewhere, 1), r.OnWire, r.ByDoor, r.Failed, r.Touched)

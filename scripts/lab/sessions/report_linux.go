@@ -75,13 +75,16 @@ func (m *measurement) facts() []string {
 	return []string{
 		fmt.Sprintf("%d nodes, of which one that does not lead is lost; %d sessions, every %dth with a WebSocket; "+
 			"a request or message of each every %s, up to a quarter more or less", nodes, m.sessions, socketShare, m.every),
-		"served elsewhere after: from the loss, so with the time until a session asks again; a user at the lost node's own door gives a try up after 5 s and goes to another door",
-		"failed on the wire to it: within 100 ms of a kill, or 2 s of another loss; failed otherwise: all that nothing of this excuses",
+		"served elsewhere after: from the loss, so with the time until a session asks again; a user at the lost node's own door gives a try up after 15 s and goes to another door",
+		"failed on the wire to it: within 100 ms of a kill, or 12 s of another loss; failed otherwise: all that nothing of this excuses",
 	}
 }
 
-// goalOfMoves is the time limit for all sessions of a lost node to be served elsewhere.
-const goalOfMoves = 2 * time.Second
+// Time limits for all sessions of a lost node to be served elsewhere.
+const (
+	goalOfMoves   = 2 * time.Second
+	goalOfSilence = 10*time.Second + goalOfMoves // the default of session.hold comes first
+)
 
 func (m *measurement) goals() []report.Goal {
 	var out []report.Goal
@@ -110,9 +113,12 @@ func (k *kept) goals(pause time.Duration) []report.Goal {
 }
 
 func (r moved) goals() []report.Goal {
-	last := report.Percentile(r.Elsewhere, 1)
+	last, limit := report.Percentile(r.Elsewhere, 1), goalOfSilence
+	if r.what == killed {
+		limit = goalOfMoves
+	}
 	return []report.Goal{
-		{Name: r.what + ": last session served elsewhere", Unit: " s", Value: last.Seconds(), Limit: goalOfMoves.Seconds(),
+		{Name: r.what + ": last session served elsewhere", Unit: " s", Value: last.Seconds(), Limit: limit.Seconds(),
 			Note: fmt.Sprintf("of %d whose users were at other doors", len(r.Elsewhere))},
 		{Name: r.what + ": sessions that were not served again", Value: float64(r.Owned - r.Moved.Moved),
 			Note: fmt.Sprintf("of %d", r.Owned)},

@@ -1,0 +1,68 @@
+package peers
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func TestOutageAfterACheck(t *testing.T) {
+	at := func(s int) time.Time { return time.Unix(1000+int64(s), 0) }
+	no, yes := []probeResult{{"w", false}}, []probeResult{{"w", true}}
+	silent := outage{Outage: Outage{Unreachable, 5 * time.Second}, since: at(0)}
+	relayed := outage{Outage: Outage{Relayed, 5 * time.Second}, since: at(0)}
+	for name, c := range map[string]struct {
+		before outage
+		check  check // from second 9 to second 10
+		want   Outage
+	}{
+		"first check":                 {outage{}, check{reports: no}, Outage{Unreachable, time.Second}},
+		"still silent":                {silent, check{reports: no}, Outage{Unreachable, 10 * time.Second}},
+		"responds despite gossip":     {silent, check{responded: true, failed: true}, Outage{}},
+		"no witness":                  {silent, check{}, Outage{Reachable, 10 * time.Second}},
+		"gossip instead of a witness": {silent, check{failed: true, failedSince: at(5)}, Outage{Unreachable, 10 * time.Second}},
+		"failed earlier":              {outage{}, check{failed: true, failedSince: at(2)}, Outage{Unreachable, 8 * time.Second}},
+		"heard since it failed":       {outage{}, check{failed: true, failedSince: at(2), heard: at(7)}, Outage{Unreachable, 3 * time.Second}},
+		"this door stalled":           {silent, check{reports: no, stalled: true}, silent.Outage},
+		"a witness reached it so far": {relayed, check{reports: no}, Outage{Unreachable, time.Second}},
+		"still relayed":               {relayed, check{reports: yes}, Outage{Relayed, 10 * time.Second}},
+		"open connections work":       {relayed, check{reports: yes, heard: at(8)}, Outage{Relayed, 2 * time.Second}},
+		"says that it stops":          {outage{}, check{reports: no, err: ErrAgentStopping}, Outage{Unreachable, forever}},
+		"closes one connection":       {outage{}, check{reports: no, err: upstream.ErrNoAnswer}, Outage{Unreachable, time.Second}},
+		"node.fail_after is not over": {silent, check{reports: no, failAfter: 11 * time.Second}, Outage{Unreachable, 0}},
+		"node.fail_after has run out": {silent, check{reports: no, failAfter: 10 * time.Second}, Outage{Unreachable, 10 * time.Second}},
+	} {
+		c.check.began, c.check.ended = at(9), at(10)
+		if got := c.before.after(c.check).Outage; got != c.want {
+			t.Errorf("%s: %v for %v, want %v for %v", name, got.Reach, got.For, c.want.Reach, c.want.For)
+		}
+	}
+}
+
+// A pause of the process looks like a jump of its clock.
+func TestStalledDoorBlamesNoPeer(t *testing.T) {
+	for _, pause := range []time.Duration{0, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			var paused atomic.Int64
+			ps := newBurstSet(t, func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() })
+			ps.cfg.Now = func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
+			ps.cfg.OnChange, ps.cfg.OnOutage = func(Reachability) {}, func(peer.ID, Outage) {}
+			go ps.Watch()
+			time.Sleep(time.Second)
+			time.AfterFunc(100*time.Millisecond, func() { paused.Store(int64(pause)) })
+			<-ps.Check("owner")
+			if got, _ := ps.Reach("owner"); (got == Reachable) != (pause > 0) {
+				t.Errorf("after a pause of %v during the check, the agent is %v; want a verdict only without a pause", pause, got)
+			}
+			if a, err := ps.ServeReach(ReachRequest{"owner", 500}); (err != nil) != (pause > 0) {
+				t.Errorf("as a witness after a pause of %v: %+v, %v; want a report only without a pause", pause, a, err)
+			}
+		})
+	}
+}

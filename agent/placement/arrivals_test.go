@@ -107,8 +107,8 @@ func TestFailuresNeedSeveralUsersToBeConfirmed(t *testing.T) {
 	}
 }
 
-// shareBesidePoll returns the first engine's share of 150 new users, while it holds a long poll that is renewed at an interval.
-func shareBesidePoll(engines int, renew, gap time.Duration) float64 {
+// shareWithLongPoll returns the first engine's share of 150 new users, while it holds a long poll that is renewed at an interval.
+func shareWithLongPoll(engines int, renew, gap time.Duration) float64 {
 	const users, tick = 150, 10 * time.Millisecond
 	meters, cs, rng := make([]Meter, engines), make([]Candidate, engines), rand.New(rand.NewPCG(1, 1))
 	for i := range cs {
@@ -140,7 +140,7 @@ func TestLongPollDoesNotTakeAnEngineOutOfUse(t *testing.T) {
 	for _, engines := range []int{2, 3} {
 		for _, renew := range []time.Duration{5 * time.Second, 30 * time.Second, time.Hour} {
 			for _, gap := range []time.Duration{20 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second} {
-				if got := shareBesidePoll(engines, renew, gap) * float64(engines); got < 0.8 {
+				if got := shareWithLongPoll(engines, renew, gap) * float64(engines); got < 0.8 {
 					t.Errorf("%d engines, a poll of %v, a user every %v: %.2f of its share, want at least 0.8", engines, renew, gap, got)
 				}
 			}

@@ -58,7 +58,7 @@ type Request struct {
 // metrics and `route explain` show them.
 type Reason string
 
-// Reasons.
+// The reasons that Eligible returns. Callers add their own, such as NotHome.
 const (
 	Excluded     Reason = "excluded"      // listed in Request.Exclude
 	NodeDraining Reason = "node-draining" // keeps its sessions, gets no new ones
@@ -97,7 +97,7 @@ func ineligible(c Candidate, r Request) Reason {
 	default:
 		return NodeLost
 	}
-	busy := c.Health == peer.Unhealthy && c.Busy
+	busy := c.Health == peer.Unhealthy && c.Busy // it is reported last, because Busy implies that nothing else rules the engine out
 	switch {
 	case c.Health == peer.Healthy, busy:
 	case c.Health == peer.Dead:
@@ -149,13 +149,13 @@ func SlowStart(cs []Candidate, now time.Time, ramp time.Duration) {
 			}
 		}
 	}
-	if most == 0 {
+	if most == 0 { // no engine is eligible
 		return
 	}
 	for i := range cs {
 		share := min(most, startShare(&cs[i], now, ramp))
 		cs[i].Weight = int(max(1, weightOf(cs[i].Weight)*share/most))
-		cs[i].Starting = share < most && cs[i].Since.Sub(oldest) > ramp/10
+		cs[i].Starting = share < most && cs[i].Since.Sub(oldest) > ramp/10 // engines that started at about the same time compete normally
 	}
 }
 

@@ -31,8 +31,8 @@ type outcomes struct {
 	failing bool
 }
 
-// Served records the outcome of a new session. cause names what else than the engine may be to blame for a failure, such as a user who
-// asks for missing pages, or is "". All failures with the same cause count as one.
+// Served records the outcome of a new session. cause names something other than the engine that may explain a failure, such as a user
+// who requests missing pages, or is "". All failures with the same cause count as one.
 func (m *Meter) Served(now int64, failed bool, cause string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -45,6 +45,7 @@ func (m *Meter) Served(now int64, failed bool, cause string) {
 	o.recent = append(o.recent[max(0, len(o.recent)+1-keptOutcomes):], outcome{now, failed, cause})
 }
 
+// assess drops expired outcomes and returns the engine's failure level.
 func (o *outcomes) assess(now int64) peer.Failures {
 	o.recent = slices.DeleteFunc(o.recent, func(old outcome) bool { return time.Duration(now-old.at).Abs() > outcomeLife })
 	failures := 0

@@ -6,7 +6,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Home restricts the sessions of a document whose files have one writer.
+// Home restricts a document's sessions to one node, its home, because only one node may write the document's files.
 type Home struct {
 	Document   string  // the same for all names that share the home
 	Node       peer.ID // "" if the next session decides

@@ -72,10 +72,10 @@ func (m *Meter) End(began, now int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
-	if m.waiting--; now-began > 2*busyPeriod && m.lastBusy < now {
+	if m.waiting--; now-began > 2*busyPeriod && m.lastBusy < now { // too long to count as busy, so it may have been a long poll
 		m.polled = now
 	}
-	if r := &m.recent[began/busyPeriod&1]; r.period == began/busyPeriod && r.waiting > 0 {
+	if r := &m.recent[began/busyPeriod&1]; r.period == began/busyPeriod && r.waiting > 0 { // unless the slot now counts a later period
 		r.waiting--
 	}
 }
@@ -88,7 +88,7 @@ func (m *Meter) Waited(since, now int64) {
 	if since = max(since, now-int64(LongestWait)); since >= now {
 		return
 	}
-	alone := max(0, now-max(since, m.lastBusy))
+	alone := max(0, now-max(since, m.lastBusy)) // the part of the wait in which no other request kept the engine busy
 	m.busySum += alone
 	m.queueSum += now - since - alone
 	m.lastBusy = max(m.lastBusy, now)
@@ -109,7 +109,7 @@ func (m *Meter) Opened() {
 	m.opened++
 }
 
-// advance ignores times in the past, because concurrent callers read the clock before they take their lock.
+// advance brings the sums up to now. It ignores times in the past, because concurrent callers read the clock before they take the lock.
 func (m *Meter) advance(now int64) {
 	if now <= m.at {
 		return
@@ -202,6 +202,7 @@ func (g *Gauge) Assess(s Signals, now time.Time) peer.Usage {
 		if other.signal == "" {
 			continue
 		}
+		// Name the first signal that saturates the engine, or else the highest one.
 		if !u.Saturated && (other.saturating || other.load > u.Permille()) {
 			u.Signal, u.Saturated = other.signal, other.saturating
 		}

@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// world is a cluster in virtual time. Users arrive at random times at random doors. Each engine
+// simulatedCluster is a cluster in virtual time. Users arrive at random times at random doors. Each engine
 // reports once a second, at its own phase, and a report takes half a second to reach the doors, so
 // it is a second old on average. Doors add the sessions that they opened since the report.
-type world struct {
+type simulatedCluster struct {
 	rng     *rand.Rand
 	doors   []simDoor
 	engines []simEngine
@@ -42,8 +42,8 @@ type simEngine struct {
 // placed is a session that a door opened.
 type placed struct{ tick, door, engine int }
 
-func newWorld(doors, engines int, weights []int) *world {
-	w := &world{
+func newSimulatedCluster(doors, engines int, weights []int) *simulatedCluster {
+	w := &simulatedCluster{
 		rng: rand.New(rand.NewPCG(1, 2)), doors: make([]simDoor, doors), engines: make([]simEngine, engines), leaving: map[int][]int{},
 	}
 	cs := make([]Candidate, engines)
@@ -59,7 +59,7 @@ func newWorld(doors, engines int, weights []int) *world {
 }
 
 // run simulates perSecond users a second on average; place chooses the engine.
-func (w *world) run(ticks int, perSecond float64, place func(door int, cs []Candidate) int) {
+func (w *simulatedCluster) run(ticks int, perSecond float64, place func(door int, cs []Candidate) int) {
 	for range ticks {
 		w.tick()
 		for ; w.arrival <= float64(w.now); w.arrival += w.rng.ExpFloat64() * second / perSecond {
@@ -70,7 +70,7 @@ func (w *world) run(ticks int, perSecond float64, place func(door int, cs []Cand
 }
 
 // tick ends expired sessions, and sends and delivers reports.
-func (w *world) tick() {
+func (w *simulatedCluster) tick() {
 	w.now++
 	for _, e := range w.leaving[w.now] {
 		w.engines[e].sessions--
@@ -86,7 +86,7 @@ func (w *world) tick() {
 	}
 }
 
-func (w *world) open(door, engine int) {
+func (w *simulatedCluster) open(door, engine int) {
 	w.engines[engine].sessions++
 	w.doors[door].cs[engine].Unreported++
 	w.doors[door].newer[engine]++
@@ -97,14 +97,14 @@ func (w *world) open(door, engine int) {
 	}
 }
 
-func (w *world) report(engine int) {
+func (w *simulatedCluster) report(engine int) {
 	w.engines[engine].sent = w.engines[engine].sessions
 	for i := range w.doors {
 		w.doors[i].newer[engine] = 0
 	}
 }
 
-func (w *world) deliver(engine int) {
+func (w *simulatedCluster) deliver(engine int) {
 	for i := range w.doors {
 		d := &w.doors[i]
 		d.cs[engine].Load.Sessions, d.cs[engine].Unreported = w.engines[engine].sent, d.newer[engine]
@@ -112,7 +112,7 @@ func (w *world) deliver(engine int) {
 }
 
 // settled returns an engine's sessions, excluding those that other doors opened within the last late ticks.
-func (w *world) settled(engine, door, late int) int {
+func (w *simulatedCluster) settled(engine, door, late int) int {
 	n := w.engines[engine].sessions
 	for i := len(w.log) - 1; i >= 0 && w.log[i].tick > w.now-late; i-- {
 		if w.log[i].engine == engine && w.log[i].door != door {
@@ -124,11 +124,12 @@ func (w *world) settled(engine, door, late int) int {
 
 // askTwo simulates a full placement: choose two engines, query both, and pick the better one. Responses exclude the sessions that
 // other doors opened within the last late ticks.
-func (w *world) askTwo(s Strategy, late int) func(int, []Candidate) int {
+func (w *simulatedCluster) askTwo(s Strategy, late int) func(int, []Candidate) int {
 	return func(door int, cs []Candidate) int {
 		a, b := Choose(s, cs, w.rng, &w.doors[door].state)
 		answer := func(i int) Answer {
-			return Answer{Engine: cs[i].Engine, OK: true, Weight: cs[i].Weight, Load: Load{Sessions: w.settled(i, door, late), Permille: -1}}
+			load := Load{Sessions: w.settled(i, door, late), Permille: -1}
+			return Answer{Engine: cs[i].Engine, OK: true, Weight: cs[i].Weight, Load: load}
 		}
 		if Better(s, answer(a), answer(b)) {
 			return b
@@ -148,7 +149,7 @@ func naive(_ int, cs []Candidate) int {
 	return best
 }
 
-func (w *world) largestOverMean() float64 {
+func (w *simulatedCluster) largestOverMean() float64 {
 	total, largest := 0, 0
 	for i := range w.engines {
 		total += w.engines[i].sessions
@@ -157,27 +158,27 @@ func (w *world) largestOverMean() float64 {
 	return float64(largest) * float64(len(w.engines)) / float64(total)
 }
 
-func TestSpread(t *testing.T) {
+func TestStrategiesSpreadSessionsDespiteStaleReports(t *testing.T) {
 	const n = 50
 	cases := []struct {
 		name     string
-		place    func(w *world) func(int, []Candidate) int
+		place    func(w *simulatedCluster) func(int, []Candidate) int
 		min, max float64
 	}{
-		{"ask the best two of three", func(w *world) func(int, []Candidate) int { return w.askTwo(LeastLoaded{}, 0) }, 1, 1.10},
-		{"answers a tenth of a second old", func(w *world) func(int, []Candidate) int { return w.askTwo(LeastLoaded{}, tenth) }, 1, 1.10},
-		{"answers a second old", func(w *world) func(int, []Candidate) int { return w.askTwo(LeastLoaded{}, second) }, 1.11, 1.60},
-		{"ask two by sessions", func(w *world) func(int, []Candidate) int { return w.askTwo(Sessions{}, 0) }, 1, 1.10},
-		{"power of two", func(w *world) func(int, []Candidate) int {
+		{"ask the best two of three", func(w *simulatedCluster) func(int, []Candidate) int { return w.askTwo(LeastLoaded{}, 0) }, 1, 1.10},
+		{"answers a tenth of a second old", func(w *simulatedCluster) func(int, []Candidate) int { return w.askTwo(LeastLoaded{}, tenth) }, 1, 1.10},
+		{"answers a second old", func(w *simulatedCluster) func(int, []Candidate) int { return w.askTwo(LeastLoaded{}, second) }, 1.11, 1.60},
+		{"ask two by sessions", func(w *simulatedCluster) func(int, []Candidate) int { return w.askTwo(Sessions{}, 0) }, 1, 1.10},
+		{"power of two", func(w *simulatedCluster) func(int, []Candidate) int {
 			return func(_ int, cs []Candidate) int { return LeastLoaded{}.Guess(cs, w.rng) }
 		}, 1, 1.20},
-		{"random", func(w *world) func(int, []Candidate) int { return w.askTwo(Random{}, 0) }, 1.15, 1.60},
-		{"round-robin", func(w *world) func(int, []Candidate) int { return w.askTwo(RoundRobin{}, 0) }, 1, 1.60},
-		{"naive, a herd", func(*world) func(int, []Candidate) int { return naive }, 1.5, 10},
+		{"random", func(w *simulatedCluster) func(int, []Candidate) int { return w.askTwo(Random{}, 0) }, 1.15, 1.60},
+		{"round-robin", func(w *simulatedCluster) func(int, []Candidate) int { return w.askTwo(RoundRobin{}, 0) }, 1, 1.60},
+		{"naive, a herd", func(*simulatedCluster) func(int, []Candidate) int { return naive }, 1.5, 10},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(n, n, []int{DefaultWeight})
+			w := newSimulatedCluster(n, n, []int{DefaultWeight})
 			w.run(10*second, 5*n, c.place(w))
 			got := w.largestOverMean()
 			t.Logf("largest over mean: %.3f", got)
@@ -188,11 +189,11 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-func TestWeights(t *testing.T) {
+func TestSessionsAreSpreadInProportionToWeights(t *testing.T) {
 	weights := []int{50, 100, 100, 150, 200}
 	for _, s := range []Strategy{LeastLoaded{}, Sessions{}, Random{}, RoundRobin{}} {
 		t.Run(s.Name(), func(t *testing.T) {
-			w := newWorld(3, len(weights), weights)
+			w := newSimulatedCluster(3, len(weights), weights)
 			w.run(1500*second, 20, w.askTwo(s, 0))
 			for i := range w.engines {
 				got, want := w.engines[i].sessions, len(w.log)*weights[i]/600
@@ -204,10 +205,10 @@ func TestWeights(t *testing.T) {
 	}
 }
 
-// TestSteadySpread simulates 50 sessions per engine that last 30 s on average, and a few for minutes. Departures unbalance the
-// engines, and 1.7 arrivals per second and engine have to rebalance them. If every door always knew all counts, the busiest engine
-// would average 1.015 times the mean.
-func TestSteadySpread(t *testing.T) {
+// The test simulates 50 sessions per engine that last 30 s on average, and a few for minutes. Departures unbalance the engines, and 1.7
+// arrivals per second and engine have to rebalance them. If every door always knew all counts, the busiest engine would average 1.015
+// times the mean.
+func TestSpreadStaysEvenAsSessionsComeAndGo(t *testing.T) {
 	const sessions, stay, warmUp, measured = 50, 30, 120, 600 // seconds
 	cases := []struct {
 		doors, engines int
@@ -220,7 +221,7 @@ func TestSteadySpread(t *testing.T) {
 	for _, c := range cases {
 		t.Run(fmt.Sprintf("%d doors, %d engines", c.doors, c.engines), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(c.doors, c.engines, []int{DefaultWeight})
+			w := newSimulatedCluster(c.doors, c.engines, []int{DefaultWeight})
 			w.stay = func() int { return int(stay * second * math.Exp(w.rng.NormFloat64()-0.5)) } // log-normal
 			place, rate := w.askTwo(LeastLoaded{}, tenth), float64(sessions*c.engines)/stay
 			w.run(warmUp*second, rate, place)

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestTiersOfSites(t *testing.T) {
+func TestOwnSiteIsTriedFirstUnlessSaturated(t *testing.T) {
 	saturated := Load{Usage: peer.Usage{Saturated: true}}
 	cs := []Candidate{
 		{Engine: "F", OtherSite: true, Load: saturated}, {Engine: "N", Load: saturated}, {Engine: "f", OtherSite: true}, {Engine: "n"},
@@ -25,7 +25,7 @@ func TestTiersOfSites(t *testing.T) {
 			got += "|"
 		}
 		if got != want {
-			t.Errorf("%s: %s, want %s", s.Name(), got, want)
+			t.Errorf("%s: Tiers = %s, want %s", s.Name(), got, want)
 		}
 	}
 }
@@ -36,11 +36,11 @@ func TestNoDemotionWhileTheWitnessLags(t *testing.T) {
 		servers = append(servers, Server{ID: peer.ID(fmt.Sprint(i)), Site: string(site), Alive: true, Voter: i < 5, Leader: i == 0})
 	}
 	if change, ok := NextVoterChange(sortedIDs(servers[:5]), Voters(servers), func(peer.ID) bool { return false }); ok {
-		t.Errorf("got %+v, want no change", change)
+		t.Errorf("NextVoterChange = %+v, want no change", change)
 	}
 }
 
-func TestVotersOfSites(t *testing.T) {
+func TestVotersAreSpreadOverSites(t *testing.T) {
 	// Each word is a node. Its letter is the site, in upper case for a voter. It may lead (*), be silent (?) or be dead (-).
 	for _, c := range []struct{ name, nodes, want string }{
 		{"the witness joins last", "A A A* B B b c", "promote 6, demote 1"},
@@ -57,7 +57,7 @@ func TestVotersOfSites(t *testing.T) {
 		{"a restart keeps three voters", "A* a a B? C", ""},
 		{"a lost site returns", "a a a B* B b C", "promote 0, promote 1"},
 	} {
-		var v voterWorld
+		var v voterModel
 		for i, word := range strings.Fields(c.nodes) {
 			v.servers = append(v.servers, Server{
 				ID: peer.ID(fmt.Sprint(i)), Site: strings.ToLower(word[:1]), Voter: unicode.IsUpper(rune(word[0])),
@@ -65,16 +65,16 @@ func TestVotersOfSites(t *testing.T) {
 			})
 		}
 		if got := strings.TrimPrefix(v.settle(t), ", "); got != c.want {
-			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+			t.Errorf("%s: the changes are %q, want %q", c.name, got, c.want)
 		}
 	}
 }
 
 // From any start, the changes end, keep the quorum and the leader, and leave no site indispensable if there are three.
-func TestVotersOfRandomSites(t *testing.T) {
+func TestRandomLayoutsEndWithNoSiteHoldingQuorum(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	for range 2000 {
-		var v voterWorld
+		var v voterModel
 		sites := map[string]bool{}
 		for i := range 1 + rng.IntN(10) {
 			s := Server{ID: peer.ID(fmt.Sprint(i)), Site: fmt.Sprint(rng.IntN(4)), Leader: i == 0}
@@ -87,7 +87,7 @@ func TestVotersOfRandomSites(t *testing.T) {
 				v.servers[c.ID[0]-'0'].Voter = c.Promote
 			}
 			if !v.servers[0].Voter || majority(start) && !majority(v.servers) {
-				t.Fatalf("%+v became %+v", start, v.servers)
+				t.Fatalf("%+v became %+v, want the leader and the quorum kept", start, v.servers)
 			}
 		}
 		v.settle(t)
@@ -100,7 +100,7 @@ func TestVotersOfRandomSites(t *testing.T) {
 				v.servers[i].Alive = v.servers[i].Site != site
 			}
 			if len(sites) >= 3 && !majority(v.servers) {
-				t.Fatalf("site %s holds the quorum: %+v", site, v.servers)
+				t.Fatalf("losing site %s loses the quorum of %+v, want it kept", site, v.servers)
 			}
 		}
 	}

@@ -104,9 +104,11 @@ func Surplus(nodes []EngineNode, limit int) []EngineNode {
 // replaceLost finds a replacement for a lost or drained node. room means that the license allows one more active node:
 // a draining one no longer counts as active.
 func replaceLost(nodes []EngineNode, room bool) (StandbyChange, bool) {
+	// A node that an operator drained is not a replacement, although it is on standby.
 	next := slices.IndexFunc(nodes, func(n EngineNode) bool {
 		return n.Ready && (n.Waits || n.State == peer.StateStandby && n.Reason != fsm.ReasonDrained)
 	})
+	// Replacing an active node needs no room, because it gives up its own slot.
 	gone := slices.IndexFunc(nodes, func(n EngineNode) bool { return n.needsReplacement() && (room || n.active()) })
 	if next < 0 || gone < 0 {
 		return StandbyChange{}, false
@@ -138,7 +140,7 @@ func returnToPreferred(nodes []EngineNode) (StandbyChange, bool) {
 	for last >= 0 && !nodes[last].active() {
 		last--
 	}
-	if first < 0 || first > last {
+	if first < 0 || first > last { // nodes is sorted by rank
 		return StandbyChange{}, false
 	}
 	return StandbyChange{Activate: nodes[first].ID, Deactivate: nodes[last].ID, Drain: true}, true

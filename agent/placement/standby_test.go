@@ -59,7 +59,7 @@ func (s StandbyChange) String() string {
 	return out
 }
 
-func TestNextStandbyChange(t *testing.T) {
+func TestStandbyNodesFollowFailuresAndLicense(t *testing.T) {
 	const none = "-"
 	for _, c := range []struct {
 		name, nodes string
@@ -67,13 +67,13 @@ func TestNextStandbyChange(t *testing.T) {
 		autoReturn  bool
 		want        string
 	}{
-		{"all is well", "a, b, c", 0, false, none},
+		{"all nodes are healthy", "a, b, c", 0, false, none},
 		{"a spare", "a, b, c standby", 0, true, none},
 		{"lost without a spare", "a, b lost", 0, false, none},
 		{"lost", "a, b lost, c standby", 0, false, "+c for b"},
 		{"the central node cannot tell yet", "a, b sick, c standby", 0, false, none},
 		{"stopped for a moment", "a, b away, c standby", 0, false, none},
-		{"stopped for a moment, and nobody serves", "a lost, b away, c standby", 0, false, "+c for a"},
+		{"stopped for a moment, and no node serves", "a lost, b away, c standby", 0, false, "+c for a"},
 		{"the only one stopped for a moment", "b away, c standby", 0, false, "+c for b"},
 		{"the first by name", "a lost, d standby, c standby, b standby sick", 0, false, "+c for a"},
 		{"the first by priority", "a lost, b standby late, c standby", 0, false, "+c for a"},
@@ -81,16 +81,16 @@ func TestNextStandbyChange(t *testing.T) {
 		{"has drained", "a, b draining drained, c standby", 0, false, "+c for b"},
 		{"lost while it drained", "a, b draining lost, c standby", 0, false, "+c for b"},
 		{"has drained, and its successor drains", "a standby emptied, b, c draining drained", 0, false, none},
-		{"the one that was drained is not woken", "a standby emptied, b lost, c", 0, false, none},
+		{"a drained node is not activated", "a standby emptied, b lost, c", 0, false, none},
 		{"has come back", "a, b standby replaced, c", 0, false, none},
 		{"has come back and takes over", "a, b standby replaced, c lost", 0, false, "+b for c"},
 		{"one that the cluster drains takes over", "a lost, b draining license", 1, false, "+b for a"},
 
-		{"room enough", "a, b", 2, true, none},
+		{"within the license", "a, b", 2, true, none},
 		{"license of two, lost", "a, b lost, c standby license", 2, false, "+c for b"},
 		{"license of two, has drained", "a, b draining drained, c standby license", 2, false, "+c for b"},
 		{"license of two, drains", "a, b draining, c standby license", 2, false, none},
-		{"has drained, and its place was given away", "a, b draining drained, c, d standby license", 2, false, none},
+		{"has drained, and its slot is in use", "a, b draining drained, c, d standby license", 2, false, none},
 		{"license shrunk", "c, a, b", 2, false, "- for c, which drains"},
 		{"license shrunk, by priority", "c, a late, b", 2, false, "- for a, which drains"},
 		{"license shrunk, one is lost", "a lost, b, c", 2, false, "- for a"},
@@ -98,18 +98,18 @@ func TestNextStandbyChange(t *testing.T) {
 		{"license grown", "a, c standby license, b standby replaced", 2, false, "+b"},
 		{"license grown while one drains for it", "a, b draining license", 2, false, "+b"},
 		{"license grown, an operator's spare", "a, b standby", 2, false, none},
-		{"license taken back", "a, b standby license", 0, false, "+b"},
+		{"license removed", "a, b standby license", 0, false, "+b"},
 
 		{"returns", "a standby replaced, b, c", 2, true, "+a for c, which drains"},
 		{"returns, without a license", "a standby replaced, b, c", 0, true, "+a for c, which drains"},
-		{"returns in this moment", "a standby replaced fresh, b, c", 2, true, none},
-		{"returns behind the others", "a, b, c standby replaced", 2, true, none},
-		{"an operator keeps it back", "a standby, b, c", 2, true, none},
+		{"has only just returned", "a standby replaced fresh, b, c", 2, true, none},
+		{"returns with a lower rank", "a, b, c standby replaced", 2, true, none},
+		{"an operator keeps it on standby", "a standby, b, c", 2, true, none},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, ok := NextStandbyChange(parseNodes(t, c.nodes), c.limit, c.autoReturn)
 			if got.String() != c.want || ok != (c.want != none) {
-				t.Errorf("%s: %v, %t, want %s", c.nodes, got, ok, c.want)
+				t.Errorf("NextStandbyChange(%s) = %v, %t; want %s", c.nodes, got, ok, c.want)
 			}
 		})
 	}
@@ -186,13 +186,15 @@ func (s *standbyModel) randomEvent(rng *rand.Rand) string {
 // After any event the changes terminate, none exceeds the license's limit, a live node stays active
 // unless the license or autoReturn requires otherwise, and no place stays empty while a node is
 // ready.
-func TestStandbyInvariants(t *testing.T) {
+func TestStandbyChangesSettleWithinLicenseAfterRandomEvents(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(5, seed))
 		s, autoReturn := &standbyModel{}, seed%2 == 0
 		for i := range 1 + rng.IntN(6) {
 			name := fmt.Sprint("n", i)
-			s.nodes = append(s.nodes, EngineNode{ID: peer.ID(name), Name: name, Priority: rng.IntN(2), State: peer.StateActive, Ready: true, Stable: true})
+			s.nodes = append(s.nodes, EngineNode{
+				ID: peer.ID(name), Name: name, Priority: rng.IntN(2), State: peer.StateActive, Ready: true, Stable: true,
+			})
 		}
 		var story []string
 		fail := func(what string) { t.Fatalf("seed %d, %s:\n%s\n%+v", seed, what, strings.Join(story, "\n"), s.nodes) }
@@ -209,15 +211,15 @@ func TestStandbyInvariants(t *testing.T) {
 				above := s.limit > 0 && before > s.limit
 				switch after := s.active(); {
 				case n > 3*len(s.nodes):
-					fail("no end of steps")
+					fail("the changes never end, want them to settle")
 				case above && after >= before, !above && s.limit > 0 && after > s.limit:
-					fail("above the limit")
+					fail("too many nodes are active, want each change to approach or keep the license's limit")
 				case c.Drain && !above && !autoReturn:
-					fail("a living node loses its place")
+					fail("a live node is drained without need, want it to stay active")
 				}
 			}
 			if s.wasted() {
-				fail("a place stays empty")
+				fail("a license slot stays free, want the waiting node activated")
 			}
 		}
 	}

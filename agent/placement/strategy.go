@@ -214,7 +214,7 @@ func sample(cs []Candidate, n int, rng *rand.Rand) []int {
 		for at > 0 && best[at-1].key > d.key {
 			at--
 		}
-		if at == n {
+		if at == n { // its key is greater than those of all n so far
 			continue
 		}
 		copy(best[at+1:min(have+1, n)], best[at:have])

@@ -73,7 +73,7 @@ func (s RoundRobin) Compare(a, b *Candidate) int { return byScore(s, a, b) }
 // next is smooth weighted round-robin: every engine's credit grows by its weight, and the one with the most
 // credit is chosen and pays the sum of all weights. Heavier engines are chosen more often, but not in a row.
 func (st *State) next(cs []Candidate) (first, second int) {
-	if st.credit == nil || len(st.credit) > 4*len(cs)+64 {
+	if st.credit == nil || len(st.credit) > 4*len(cs)+64 { // start over, so that removed engines do not accumulate
 		st.credit = make(map[peer.EngineID]int64, len(cs))
 	}
 	var total int64
@@ -162,6 +162,7 @@ func (User) Compare(_, _ *Candidate) int { return 0 } // they are in order alrea
 func Rendezvous(key []byte, cs []Candidate) {
 	score := func(c Candidate) float64 {
 		sum := sha256.Sum256(append(key[:len(key):len(key)], c.Engine...))
+		// Uniform in (0, 1), so that the logarithm is finite and not 0.
 		u := (float64(binary.BigEndian.Uint64(sum[:])>>11) + 0.5) / (1 << 53)
 		return -float64(max(1, c.Weight)) / math.Log(u)
 	}

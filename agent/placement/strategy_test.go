@@ -5,14 +5,10 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 	"text/tabwriter"
 	"time"
-
-	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
@@ -30,7 +26,7 @@ func healthy(name string, change ...func(*Candidate)) Candidate {
 	return c
 }
 
-func TestStrategyForOneSession(t *testing.T) {
+func TestStrategyFallsBackWithoutUserOrDocument(t *testing.T) {
 	for _, c := range []struct {
 		s              Strategy
 		user, document string
@@ -45,8 +41,7 @@ func TestStrategyForOneSession(t *testing.T) {
 	}
 }
 
-// TestUserKeepsTheOrder checks that a user's first-ranked engine is chosen whenever it accepts the session, regardless of its load.
-func TestUserKeepsTheOrder(t *testing.T) {
+func TestUserStrategyKeepsFirstEngineRegardlessOfLoad(t *testing.T) {
 	cs := []Candidate{healthy("a"), healthy("b"), healthy("c")}
 	Rendezvous([]byte("ada"), cs)
 	cs[0].Load.Sessions = 1000
@@ -54,19 +49,19 @@ func TestUserKeepsTheOrder(t *testing.T) {
 	for range 100 {
 		first, second := Choose(User{}, cs, rng, nil)
 		if first != 0 || second != 1 || (User{}).Guess(cs, rng) != 0 {
-			t.Fatalf("chose %d and %d", first, second)
+			t.Fatalf("Choose = %d, %d; want 0, 1 and a guess of 0", first, second)
 		}
 	}
 	yes := Answer{OK: true, Load: Load{Sessions: 1000}}.WithCandidate(cs[0])
 	if Better((User{}), yes, Answer{OK: true}.WithCandidate(cs[1])) {
-		t.Error("the second was taken though the first had said yes")
+		t.Error("Better = true although the first engine accepted, want false")
 	}
 	if !Better((User{}), Answer{}.WithCandidate(cs[0]), Answer{OK: true}.WithCandidate(cs[1])) {
-		t.Error("the second was not taken though the first had refused")
+		t.Error("Better = false although the first engine refused, want true")
 	}
 }
 
-func TestLoaded(t *testing.T) {
+func TestDocumentCountsAsLoadedOnlyWithFreeMemory(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*Candidate)
@@ -84,14 +79,13 @@ func TestLoaded(t *testing.T) {
 	} {
 		cand := healthy("a", func(c *Candidate) { c.HoldsDocument = true }, c.change)
 		if got := Loaded(&cand, 10); got != c.want {
-			t.Errorf("%s: %v", c.name, got)
+			t.Errorf("%s: Loaded = %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-// TestLoadedDocument checks that the least loaded engine with the document is preferred, and otherwise the engine with the most
-// free memory. The engines' responses must not reverse this order.
-func TestLoadedDocument(t *testing.T) {
+// The engines' responses must not reverse the order either.
+func TestLoadedDocumentPrefersHoldersThenFreeMemory(t *testing.T) {
 	holds := func(c *Candidate) { c.HoldsDocument, c.Loaded = true, true }
 	sessions := func(n int) func(*Candidate) { return func(c *Candidate) { c.Load.Sessions = n } }
 	free := func(n uint64) func(*Candidate) { return func(c *Candidate) { c.Load.MemFreeBytes = n } }
@@ -104,9 +98,11 @@ func TestLoadedDocument(t *testing.T) {
 		{"none", nil, -1, -1},
 		{"one", []Candidate{healthy("a")}, 0, -1},
 		{"a holder is taken, however loaded", []Candidate{healthy("a", free(99)), healthy("b", holds, sessions(500)), healthy("c")}, 1, 0},
-		{"of two the less loaded", []Candidate{healthy("a", holds, sessions(9)), healthy("b", holds, sessions(3)), healthy("c", free(99))}, 1, 0},
-		{"without one the most memory", []Candidate{healthy("a", free(20)), healthy("b", free(80)), healthy("c", free(60))}, 1, 2},
-		{"what this door sent there counts", []Candidate{healthy("a", free(60)), healthy("b", free(80), sessions(1), func(c *Candidate) { c.Unreported = 4 })}, 0, 1},
+		{"the less loaded of two holders",
+			[]Candidate{healthy("a", holds, sessions(9)), healthy("b", holds, sessions(3)), healthy("c", free(99))}, 1, 0},
+		{"the most memory without a holder", []Candidate{healthy("a", free(20)), healthy("b", free(80)), healthy("c", free(60))}, 1, 2},
+		{"what this door sent there counts",
+			[]Candidate{healthy("a", free(60)), healthy("b", free(80), sessions(1), func(c *Candidate) { c.Unreported = 4 })}, 0, 1},
 	} {
 		for range 50 {
 			if first, second := Choose((LoadedDocument{}), c.cs, rng, nil); first != c.first || second != c.second {
@@ -115,22 +111,23 @@ func TestLoadedDocument(t *testing.T) {
 		}
 	}
 	holder, other := healthy("a", holds, sessions(9)), healthy("b", free(99))
-	if Better((LoadedDocument{}), Answer{OK: true, Load: holder.Load}.WithCandidate(holder), Answer{OK: true, Load: other.Load}.WithCandidate(other)) {
-		t.Error("an empty engine was taken in place of the one that holds the document")
+	loaded := func(c Candidate) Answer { return Answer{OK: true, Load: c.Load}.WithCandidate(c) }
+	if Better(LoadedDocument{}, loaded(holder), loaded(other)) {
+		t.Error("Better prefers an empty engine, want the one that holds the document")
 	}
 	less := healthy("c", holds, sessions(3))
-	if !Better((LoadedDocument{}), Answer{OK: true, Load: holder.Load}.WithCandidate(holder), Answer{OK: true, Load: less.Load}.WithCandidate(less)) {
-		t.Error("the more loaded holder was taken")
+	if !Better(LoadedDocument{}, loaded(holder), loaded(less)) {
+		t.Error("Better prefers the more loaded holder, want the less loaded one")
 	}
 	poor := healthy("d", free(20))
-	if Better((LoadedDocument{}), Answer{OK: true}.WithCandidate(other), Answer{OK: true}.WithCandidate(poor)) || !Better((LoadedDocument{}), Answer{OK: true}.WithCandidate(poor), Answer{OK: true}.WithCandidate(other)) {
-		t.Error("the engine with less memory was taken")
+	much, little := Answer{OK: true}.WithCandidate(other), Answer{OK: true}.WithCandidate(poor)
+	if Better(LoadedDocument{}, much, little) || !Better(LoadedDocument{}, little, much) {
+		t.Error("Better prefers the engine with less free memory, want the one with more")
 	}
 }
 
-// TestNoHerdToTheMostMemory checks that fifty doors with the same stale report do not all pick the engine with the most free
-// memory.
-func TestNoHerdToTheMostMemory(t *testing.T) {
+// All fifty doors have the same stale report.
+func TestDoorsDoNotAllPickTheMostFreeMemory(t *testing.T) {
 	const engines, doors = 20, 50
 	rng := rand.New(rand.NewPCG(3, 4))
 	got := map[int]int{}
@@ -147,11 +144,12 @@ func TestNoHerdToTheMostMemory(t *testing.T) {
 		most = max(most, n)
 	}
 	if most > doors/2 || len(got) < 5 {
-		t.Errorf("of %d doors %d went to one engine, %d engines were used: %v", doors, most, len(got), got)
+		t.Errorf("of %d doors %d went to one engine, %d engines were used: %v, want at most half on one engine and at least 5 engines",
+			doors, most, len(got), got)
 	}
 }
 
-func TestSlowStart(t *testing.T) {
+func TestSlowStartRampsUpWeightOfNewEngines(t *testing.T) {
 	now := time.Unix(1000, 0)
 	up := func(seconds int) func(*Candidate) {
 		return func(c *Candidate) { c.Since = now.Add(-time.Duration(seconds) * time.Second) }
@@ -169,8 +167,10 @@ func TestSlowStart(t *testing.T) {
 		{"all at once", []Candidate{healthy("a", up(3)), healthy("b", up(3)), healthy("c", up(3))}, 30 * time.Second, []int{100, 100, 100}},
 		{"one after the other", []Candidate{healthy("a", up(3)), healthy("b", up(2))}, 30 * time.Second, []int{100, 84}},
 		{"alone", []Candidate{healthy("a", up(0))}, 30 * time.Second, []int{100}},
-		{"the old one takes none", []Candidate{healthy("a", long, func(c *Candidate) { c.State = peer.StateDraining }), healthy("b", up(0))}, 30 * time.Second, []int{100, 100}},
-		{"small weights stay", []Candidate{healthy("a", long), healthy("b", up(0), func(c *Candidate) { c.Weight = 3 })}, 30 * time.Second, []int{100, 1}},
+		{"the oldest is draining", []Candidate{healthy("a", long, func(c *Candidate) { c.State = peer.StateDraining }), healthy("b", up(0))},
+			30 * time.Second, []int{100, 100}},
+		{"small weights stay", []Candidate{healthy("a", long), healthy("b", up(0), func(c *Candidate) { c.Weight = 3 })},
+			30 * time.Second, []int{100, 1}},
 		{"the clock was set back", []Candidate{healthy("a", long), healthy("b", up(-9))}, 30 * time.Second, []int{100, 10}},
 		{"off", []Candidate{healthy("a", long), healthy("b", up(0))}, 0, []int{100, 100}},
 	} {
@@ -185,23 +185,6 @@ func TestSlowStart(t *testing.T) {
 	}
 }
 
-func golden(t *testing.T, name string, got []byte) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if testkit.Updating() {
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(string(want), string(got)); diff != "" {
-		t.Errorf("%s (-want +got):\n%s", path, diff)
-	}
-}
-
 func seeded() *rand.Rand { return rand.New(rand.NewPCG(7, 7)) }
 
 func good(id string) Candidate {
@@ -211,7 +194,7 @@ func good(id string) Candidate {
 	}
 }
 
-func TestEligible(t *testing.T) {
+func TestEligibleNamesWhyAnEngineIsExcluded(t *testing.T) {
 	cases := []struct {
 		name   string
 		change func(*Candidate)
@@ -246,52 +229,60 @@ func TestEligible(t *testing.T) {
 	}
 }
 
-func TestChooseSmall(t *testing.T) {
+func TestChooseHandlesUpToTwoCandidates(t *testing.T) {
 	for _, s := range []Strategy{LeastLoaded{}, Random{}, RoundRobin{}, Sessions{}} {
 		var st State
 		if a, b := Choose(s, nil, seeded(), &st); a != -1 || b != -1 {
-			t.Errorf("%s of none = %d, %d", s, a, b)
+			t.Errorf("%s: Choose among no engines = %d, %d; want -1, -1", s, a, b)
 		}
 		if a, b := Choose(s, []Candidate{good("a/x")}, seeded(), &st); a != 0 || b != -1 {
-			t.Errorf("%s of one = %d, %d", s, a, b)
+			t.Errorf("%s: Choose among one engine = %d, %d; want 0, -1", s, a, b)
 		}
 		a, b := Choose(s, []Candidate{good("a/x"), good("b/x")}, seeded(), &st)
 		if a == b || a < 0 || b < 0 || a > 1 || b > 1 {
-			t.Errorf("%s of two = %d, %d", s, a, b)
+			t.Errorf("%s: Choose among two engines = %d, %d; want both", s, a, b)
 		}
 	}
 	if got := (LeastLoaded{}).Guess(nil, seeded()); got != -1 {
-		t.Errorf("power of two of none = %d", got)
+		t.Errorf("Guess among no engines = %d, want -1", got)
 	}
 }
 
-// TestRanking checks which of two engines ranks first, regardless of the order in which they are sampled.
-func TestRanking(t *testing.T) {
+func TestLessLoadedEngineRanksFirstInEitherOrder(t *testing.T) {
 	cases := []struct {
 		name     string
 		strategy Strategy
 		a, b     func(*Candidate) // a must be first
 	}{
 		{"fewer sessions", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 3 }, func(c *Candidate) { c.Load.Sessions = 4 }},
-		{"own count corrects the report", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 4 }, func(c *Candidate) { c.Load.Sessions, c.Unreported = 3, 2 }},
+		{"own count corrects the report", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 4 },
+			func(c *Candidate) { c.Load.Sessions, c.Unreported = 3, 2 }},
 		{"weight", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Weight = 15, 200 }, func(c *Candidate) { c.Load.Sessions = 9 }},
-		{"busy time", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 14 }, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy = 10, 600 }},
-		{"other signals", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 14 }, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 10, 600 }},
-		{"light load is noise", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 100, 90 }, func(c *Candidate) { c.Load.Sessions = 101 }},
-		{"the queue of engines that are always busy", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 4000} },
+		{"busy time", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 14 },
+			func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy = 10, 600 }},
+		{"other signals", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 14 },
+			func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 10, 600 }},
+		{"light load is noise", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 100, 90 },
+			func(c *Candidate) { c.Load.Sessions = 101 }},
+		{"the queue of engines that are always busy", LeastLoaded{},
+			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 4000} },
 			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 5000} }},
-		{"a larger engine may have a longer queue", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Work, c.Weight = peer.Work{Busy: 1000, Queue: 7000}, 200 },
+		{"a larger engine may have a longer queue", LeastLoaded{},
+			func(c *Candidate) { c.Load.Usage.Work, c.Weight = peer.Work{Busy: 1000, Queue: 7000}, 200 },
 			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 5000} }},
-		{"a reload on an engine that is always busy", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 5000} },
+		{"a reload on an engine that is always busy", LeastLoaded{},
+			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 5000} },
 			func(c *Candidate) { c.Load.Usage.Work, c.Load.Usage.Pressure = peer.Work{Busy: 1000, Queue: 4000}, 900 }},
 		{"a slow engine", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 600, SessionCost: 30} },
 			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 500, SessionCost: 120} }},
-		{"sessions that were just placed", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Busy = 500 }, func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 400, Fresh: 20_000} }},
+		{"sessions that were just placed", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Busy = 500 },
+			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 400, Fresh: 20_000} }},
 		{"sessions that this door just placed", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy = 1000, 500 },
 			func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy, c.Unreported = 980, 400, 20 }},
 		{"an older agent's engine does not look idle", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy = 10, 900 },
 			func(c *Candidate) { c.Load.Sessions, c.Load.Usage = 11, peer.Usage{} }},
-		{"sessions only", Sessions{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 3, 990 }, func(c *Candidate) { c.Load.Sessions = 4 }},
+		{"sessions only", Sessions{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 3, 990 },
+			func(c *Candidate) { c.Load.Sessions = 4 }},
 		{"equal: the holder of the document", LeastLoaded{}, func(c *Candidate) { c.HoldsDocument = true }, func(*Candidate) {}},
 	}
 	for _, c := range cases {
@@ -304,20 +295,20 @@ func TestRanking(t *testing.T) {
 			rng := seeded()
 			for range 20 {
 				if first, _ := Choose(c.strategy, []Candidate{a, b}, rng, nil); first != 0 {
-					t.Fatalf("%+v was preferred to %+v", b, a)
+					t.Fatalf("Choose prefers %+v, want %+v", b, a)
 				}
 				if first, _ := Choose(c.strategy, []Candidate{b, a}, rng, nil); first != 1 {
-					t.Fatalf("%+v was preferred to %+v", b, a)
+					t.Fatalf("Choose in reverse order prefers %+v, want %+v", b, a)
 				}
 				if got := c.strategy.Guess([]Candidate{b, a}, rng); got != 1 {
-					t.Fatalf("power of two preferred %+v to %+v", b, a)
+					t.Fatalf("Guess prefers %+v, want %+v", b, a)
 				}
 			}
 		})
 	}
 }
 
-func TestBetter(t *testing.T) {
+func TestSecondEngineWinsOnLowerLoadOrRefusal(t *testing.T) {
 	yes := func(sessions int) Answer {
 		return Answer{OK: true, Weight: 100, Load: Load{Sessions: sessions, Permille: -1}}
 	}
@@ -334,9 +325,9 @@ func TestBetter(t *testing.T) {
 		{"first refuses", LeastLoaded{}, no, yes(900), true},
 		{"second refuses", LeastLoaded{}, yes(900), no, false},
 		{"both refuse", LeastLoaded{}, no, no, false},
-		{"a turn is kept", RoundRobin{}, yes(4), yes(3), false},
-		{"a turn is lost by refusing", RoundRobin{}, no, yes(3), true},
-		{"chance is kept", Random{}, yes(4), yes(3), false},
+		{"round-robin ignores load", RoundRobin{}, yes(4), yes(3), false},
+		{"round-robin skips a refusal", RoundRobin{}, no, yes(3), true},
+		{"random ignores load", Random{}, yes(4), yes(3), false},
 		{"by sessions", Sessions{}, yes(4), yes(3), true},
 	}
 	for _, c := range cases {
@@ -348,7 +339,7 @@ func TestBetter(t *testing.T) {
 	}
 }
 
-func TestRoundRobinIsSmooth(t *testing.T) {
+func TestRoundRobinInterleavesHeavierEngines(t *testing.T) {
 	cs := []Candidate{good("a/x"), good("b/x"), good("c/x")}
 	cs[0].Weight = 300
 	var st State
@@ -362,7 +353,7 @@ func TestRoundRobinIsSmooth(t *testing.T) {
 	}
 }
 
-func TestSampleDrawsDistinct(t *testing.T) {
+func TestSampleDrawsDistinctEnginesUniformly(t *testing.T) {
 	cs := make([]Candidate, 9)
 	rng := seeded()
 	seen := map[int]int{}
@@ -374,17 +365,17 @@ func TestSampleDrawsDistinct(t *testing.T) {
 			seen[i]++
 		}
 		if len(mine) != maxSample {
-			t.Fatalf("drew %v", drawn)
+			t.Fatalf("sample = %v, want %d distinct indexes", drawn, maxSample)
 		}
 	}
 	for i := range cs {
 		if seen[i] < 1000 || seen[i] > 1222 { // 1111 expected
-			t.Errorf("index %d was drawn %d times of 2000 samples of 5 of 9", i, seen[i])
+			t.Errorf("index %d was drawn %d times of 2000 samples of 5 of 9, want 1000 to 1222", i, seen[i])
 		}
 	}
 }
 
-func TestExplain(t *testing.T) {
+func TestExplainListsEligibleEnginesFirstWithReasons(t *testing.T) {
 	cs := []Candidate{good("c/x"), good("b/x"), good("a/x"), good("d/x"), good("e/y"), good("f/x"), good("g/x")}
 	cs[0].Load.Sessions = 12
 	cs[1].Load.Sessions, cs[1].Unreported, cs[1].Load.Usage = 4, 1, peer.Usage{Pressure: 615, Signal: peer.SignalCPU}
@@ -394,10 +385,8 @@ func TestExplain(t *testing.T) {
 	cs[3].State, cs[3].Load.Usage, cs[3].Load.CPUPermille = peer.StateDraining, peer.Usage{}, 980 // an older agent
 	cs[4].Load.Sessions, cs[4].Weight = 12, 400
 	var b bytes.Buffer
-	if err := writeTable(&b, Explain(LeastLoaded{}, cs, ruledOut)); err != nil {
-		t.Fatal(err)
-	}
-	golden(t, "explain.txt", b.Bytes())
+	testkit.OK(t, writeTable(&b, Explain(LeastLoaded{}, cs, ruledOut)))
+	testkit.Golden(t, "testdata/explain.txt", b.Bytes())
 }
 
 // writeTable writes the explanations as a table.
@@ -415,21 +404,20 @@ func writeTable(w io.Writer, lines []Explanation) error {
 	return tw.Flush()
 }
 
-// TestStrategiesAreTheSettings checks that the strategies match the values of placement.strategy.
-func TestStrategiesAreTheSettings(t *testing.T) {
+func TestStrategiesMatchTheValuesOfTheSetting(t *testing.T) {
 	spec, _ := fsm.SchemaOf("placement.strategy")
 	if len(spec.Values) != len(strategies()) {
-		t.Errorf("the setting has %d values, and there are %d strategies", len(spec.Values), len(strategies()))
+		t.Errorf("the setting has %d values, and there are %d strategies, want as many of each", len(spec.Values), len(strategies()))
 	}
 	for _, name := range spec.Values {
 		if s, err := ParseStrategy(name); err != nil || s.Name() != name {
-			t.Errorf("%s: %v, %v", name, s, err)
+			t.Errorf("ParseStrategy(%q) = %v, %v; want the strategy of that name", name, s, err)
 		}
 	}
 	if s, err := ParseStrategy(""); err != nil || s.Name() != spec.Default {
-		t.Errorf("the default is %v, %v", s, err)
+		t.Errorf("the default strategy is %v, %v; want %s", s, err, spec.Default)
 	}
 	if _, err := ParseStrategy("lowest"); err == nil {
-		t.Error("an unknown strategy was accepted")
+		t.Error("ParseStrategy accepts an unknown name, want an error")
 	}
 }

@@ -65,7 +65,7 @@ func PickPlace(n TaskNeeds, workers []Worker) (Place, error) {
 		w := &workers[i]
 		engine, reason, d := matchEngine(n, w)
 		if reason != "" {
-			if d > depth {
+			if d > depth { // report the node that came closest to matching
 				why, depth = fmt.Sprintf("%s: %s", cmp.Or(w.Name, string(w.ID)), reason), d
 			}
 			continue
@@ -83,7 +83,8 @@ func PickPlace(n TaskNeeds, workers []Worker) (Place, error) {
 func comparePlaces(a *Worker, engineA string, b *Worker, engineB string) int {
 	loadA, saturatedA := loadAt(a, engineA)
 	loadB, saturatedB := loadAt(b, engineB)
-	return cmp.Or(compareBools(saturatedA, saturatedB), cmp.Compare(a.Running, b.Running), cmp.Compare(loadA, loadB), cmp.Compare(a.ID, b.ID))
+	return cmp.Or(compareBools(saturatedA, saturatedB), cmp.Compare(a.Running, b.Running),
+		cmp.Compare(loadA, loadB), cmp.Compare(a.ID, b.ID))
 }
 
 // loadAt returns the load that a task meets on an engine of w. A task without an engine competes with all engines of the machine
@@ -176,14 +177,15 @@ func matchingEngines(n TaskNeeds, w *Worker) (names []string, reason string, dep
 		case n.Engine != "" && e.Name != n.Engine:
 		case n.Engine == "" && n.Reserved[e.Name] != "":
 			if depth < 7 {
-				reason, depth = fmt.Sprintf("engine %q belongs to application %s, and the task does not name it", e.Name, n.Reserved[e.Name]), 6
+				reason = fmt.Sprintf("engine %q belongs to application %s, and the task does not name it", e.Name, n.Reserved[e.Name])
+				depth = 6
 			}
 		case e.NoReload:
 			if depth < 7 { // An engine that is only unhealthy is a closer match.
 				reason, depth = fmt.Sprintf("engine %q cannot reload without Qlik's credentials; run usher doctor on that node", e.Name), 6
 			}
 		case e.Health != peer.Healthy:
-			if depth < 8 {
+			if depth < 8 { // a healthy engine that a rule forbids is a closer match
 				reason, depth = fmt.Sprintf("engine %q is %s", e.Name, e.Health), 7
 			}
 		case allowed(e.Name):

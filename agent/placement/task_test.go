@@ -12,11 +12,13 @@ func worker(id string) Worker {
 	return Worker{
 		ID: peer.ID(id), Class: peer.ClassServer, State: peer.StateActive, Status: peer.StatusAlive,
 		Tags: []string{"all"},
-		Load: peer.Load{Engines: []peer.EngineLoad{{Name: "e1", Health: peer.Healthy}, {Name: "e2", Health: peer.Healthy, Documents: []string{"a", "sales"}}}},
+		Load: peer.Load{Engines: []peer.EngineLoad{
+			{Name: "e1", Health: peer.Healthy}, {Name: "e2", Health: peer.Healthy, Documents: []string{"a", "sales"}},
+		}},
 	}
 }
 
-func TestPickPlace(t *testing.T) {
+func TestTaskGoesToLeastBusyEligibleNode(t *testing.T) {
 	cases := []struct {
 		name   string
 		need   TaskNeeds
@@ -27,7 +29,8 @@ func TestPickPlace(t *testing.T) {
 		{"fewest running", TaskNeeds{}, func(ws []Worker) { ws[0].Running, ws[1].Running = 1, 1 }, "c/e1"},
 		{"then lowest load", TaskNeeds{}, func(ws []Worker) { ws[0].Load.CPUPermille, ws[2].Load.CPUPermille = 2, 1 }, "b/e1"},
 		{"running before load", TaskNeeds{}, func(ws []Worker) { ws[0].Load.CPUPermille, ws[1].Running, ws[2].Running = 999, 1, 1 }, "a/e1"},
-		{"the engine's load", TaskNeeds{Engine: "e1"}, func(ws []Worker) { ws[0].Load.Engines[0].Usage.Busy, ws[1].Load.CPUPermille = 700, 300 }, "c/e1"},
+		{"the engine's load", TaskNeeds{Engine: "e1"},
+			func(ws []Worker) { ws[0].Load.Engines[0].Usage.Busy, ws[1].Load.CPUPermille = 700, 300 }, "c/e1"},
 		{"the less loaded engine of a node", TaskNeeds{}, func(ws []Worker) { ws[0].Load.Engines[0].Usage.Pressure = 700 }, "a/e2"},
 		{"a busy engine before a saturated one", TaskNeeds{Only: "a"}, func(ws []Worker) {
 			ws[0].Load.Engines[0].Usage.Saturated, ws[0].Load.Engines[1].Usage.Busy = true, 1000
@@ -46,7 +49,8 @@ func TestPickPlace(t *testing.T) {
 		{"engine by name", TaskNeeds{Engine: "e2"}, func([]Worker) {}, "a/e2"},
 		{"not an application's engine", TaskNeeds{Document: "sales", Reserved: map[string]string{"e2": "bi"}}, func([]Worker) {}, "a/e1"},
 		{"unless it is named", TaskNeeds{Engine: "e2", Reserved: map[string]string{"e2": "bi"}}, func([]Worker) {}, "a/e2"},
-		{"none: all are applications'", TaskNeeds{Reserved: map[string]string{"e1": "bi", "e2": "bi"}}, func([]Worker) {}, `a: engine "e2" belongs to application bi, and the task does not name it`},
+		{"none: all are applications'", TaskNeeds{Reserved: map[string]string{"e1": "bi", "e2": "bi"}}, func([]Worker) {},
+			`a: engine "e2" belongs to application bi, and the task does not name it`},
 		{"engine that holds the document", TaskNeeds{Document: "sales"}, func([]Worker) {}, "a/e2"},
 		{"unhealthy engine passed over", TaskNeeds{}, func(ws []Worker) { ws[0].Load.Engines[0].Health = peer.Unhealthy }, "a/e2"},
 		{"node without that engine", TaskNeeds{Engine: "e1"}, func(ws []Worker) { ws[0].Load.Engines = ws[0].Load.Engines[1:] }, "b/e1"},
@@ -82,7 +86,7 @@ func TestPickPlace(t *testing.T) {
 		})
 	}
 	if _, err := PickPlace(TaskNeeds{}, nil); !errors.Is(err, ErrNoWorker) {
-		t.Errorf("no nodes: %v", err)
+		t.Errorf("PickPlace without nodes = %v, want ErrNoWorker", err)
 	}
 }
 

@@ -20,7 +20,7 @@ func meterAfter(second func(m *Meter, at func(ms int64) int64)) peer.Work {
 	return last
 }
 
-func TestMeter(t *testing.T) {
+func TestMeterAveragesBusyTimeQueueAndSessionCost(t *testing.T) {
 	type clock = func(int64) int64
 	for _, c := range []struct {
 		name   string
@@ -39,7 +39,7 @@ func TestMeter(t *testing.T) {
 			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
 		{"the same, reported afterwards", func(m *Meter, at clock) { m.Waited(at(0), at(400)); m.Waited(at(100), at(570)) },
 			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
-		{"a wait beside a request", func(m *Meter, at clock) { m.Begin(at(0)); m.Waited(at(100), at(400)); m.End(at(0), at(570)) },
+		{"a wait during a request", func(m *Meter, at clock) { m.Begin(at(0)); m.Waited(at(100), at(400)); m.End(at(0), at(570)) },
 			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
 		{"seven active sessions share the cost", func(m *Meter, at clock) {
 			for range 7 {
@@ -47,7 +47,8 @@ func TestMeter(t *testing.T) {
 			}
 			m.Waited(at(0), at(500))
 		}, peer.Work{Busy: 500, SessionCost: 50}},
-		{"a session that returns after an hour was not active meanwhile", func(m *Meter, at clock) { m.Resumed(time.Hour); m.Waited(at(0), at(330)) },
+		{"a session that returns after an hour was not active meanwhile",
+			func(m *Meter, at clock) { m.Resumed(time.Hour); m.Waited(at(0), at(330)) },
 			peer.Work{Busy: 330, SessionCost: 10}},
 		{"callers that read the clock out of order", func(m *Meter, at clock) {
 			m.Begin(at(100))
@@ -63,30 +64,30 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-func TestMeterForgets(t *testing.T) {
+func TestMeterAveragesDecayOverTime(t *testing.T) {
 	var m Meter
 	at := func(d time.Duration) int64 { return int64(time.Hour + d) }
 	m.Read(at(0))
 	m.Opened()
 	m.Waited(at(-4*time.Second), at(time.Millisecond))
 	if got := m.Read(at(time.Millisecond)); got.Fresh != 1000 || got.Busy != 1000 {
-		t.Errorf("after a long wait: %+v", got)
+		t.Errorf("Read after a long wait = %+v, want Fresh and Busy of 1000", got)
 	}
 	if got := m.Read(at(loadWindow)); got.Fresh != 368 || got.Busy != 368 { // 1/e
-		t.Errorf("one time constant later: %+v", got)
+		t.Errorf("Read one time constant later = %+v, want Fresh and Busy of 368", got)
 	}
 	m.Read(at(-time.Minute)) // the clock is set back
 	if got := m.Read(at(-time.Minute + 20*time.Second)); got.Fresh != 0 || got.Busy != 0 {
-		t.Errorf("after the clock was set back: %+v", got)
+		t.Errorf("Read after the clock was set back = %+v, want Fresh and Busy of 0", got)
 	}
 	m.Read(at(10 * time.Minute))
 	m.Waited(at(0), at(10*time.Minute+time.Second))
 	if got := m.Read(at(10*time.Minute + time.Second)); got.SessionCost > 1000/priorSessions {
-		t.Errorf("one long wait costs more than being busy all the time: %+v", got)
+		t.Errorf("Read after one long wait = %+v, want a SessionCost of at most %d", got, 1000/priorSessions)
 	}
 }
 
-func TestGauge(t *testing.T) {
+func TestGaugeReportsHighestOrSaturatingSignal(t *testing.T) {
 	memory := func(percent uint64) Signals {
 		return Signals{MemFreeBytes: percent, MemTotalBytes: 100, MemoryReserve: 10}
 	}
@@ -110,31 +111,33 @@ func TestGauge(t *testing.T) {
 		{"no reserve", Signals{MemTotalBytes: 100}, 0, peer.SignalRequests, false},
 		{"unknown memory", Signals{MemoryReserve: 10}, 0, peer.SignalRequests, false},
 	} {
-		if u := new(Gauge).Assess(c.signals, time.Unix(1, 0)); u.Permille() != c.permille || u.Signal != c.signal || u.Saturated != c.saturated {
-			t.Errorf("%s: %d by %s, saturated %v", c.name, u.Permille(), u.Signal, u.Saturated)
+		u := new(Gauge).Assess(c.signals, time.Unix(1, 0))
+		if u.Permille() != c.permille || u.Signal != c.signal || u.Saturated != c.saturated {
+			t.Errorf("%s: Assess = %d by %s, saturated %v; want %d by %s, %v",
+				c.name, u.Permille(), u.Signal, u.Saturated, c.permille, c.signal, c.saturated)
 		}
 	}
 }
 
-func TestSaturationLasts(t *testing.T) {
+func TestSaturationIsLastingAfterThirtySeconds(t *testing.T) {
 	var g Gauge
 	for _, step := range []struct {
 		second             int64
 		free               uint64 // permille
 		saturated, lasting bool
 	}{
-		{1, 105, false, false}, {2, 99, true, false}, {31, 105, true, false}, {32, 99, true, true}, {33, 110, false, false}, {34, 99, true, false},
+		{1, 105, false, false}, {2, 99, true, false}, {31, 105, true, false},
+		{32, 99, true, true}, {33, 110, false, false}, {34, 99, true, false},
 	} {
 		u := g.Assess(Signals{MemFreeBytes: step.free, MemTotalBytes: 1000, MemoryReserve: 10}, time.Unix(step.second, 0))
 		if u.Saturated != step.saturated || u.Lasting != step.lasting {
-			t.Errorf("at %d s: %+v", step.second, u)
+			t.Errorf("Assess at %d s = %+v, want saturated %v and lasting %v", step.second, u, step.saturated, step.lasting)
 		}
 	}
 }
 
-// TestShares places users at one door, without further reports, and checks what the first engine gets. Most cases went wrong in
-// other load balancers.
-func TestShares(t *testing.T) {
+// Users are placed at one door, without further reports. Most cases went wrong in other load balancers.
+func TestShareOfNewUsersFollowsLoadAndWeight(t *testing.T) {
 	busy := func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Work = 20, peer.Work{Busy: 600, SessionCost: 30} }
 	idle := func(*Candidate) {}
 	saturated := func(c *Candidate) { c.Load.Usage = peer.Usage{Signal: peer.SignalMemory, Saturated: true} }
@@ -185,12 +188,12 @@ func TestShares(t *testing.T) {
 	}
 }
 
-func TestSaturationInAnAnswerCounts(t *testing.T) {
+func TestSaturationInQueryResponseOverridesPreference(t *testing.T) {
 	saturated := Answer{OK: true, Loaded: true, Load: Load{Usage: peer.Usage{Signal: peer.SignalProbe, Saturated: true}}}
 	busy := Answer{OK: true, Load: Load{Sessions: 100, Usage: peer.Usage{Signal: peer.SignalRequests, Work: peer.Work{Busy: 900}}}}
 	for s, want := range map[Strategy]bool{LeastLoaded{}: true, LoadedDocument{}: true, Sessions{}: false, RoundRobin{}: false} {
 		if got := Better(s, saturated, busy); got != want {
-			t.Errorf("%s prefers the busy engine to the saturated one: %v", s.Name(), got)
+			t.Errorf("%s prefers the busy engine to the saturated one: %v, want %v", s.Name(), got, want)
 		}
 	}
 }

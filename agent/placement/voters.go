@@ -47,14 +47,16 @@ func Voters(servers []Server) []peer.ID {
 	count, perSite := voterCount(len(live)), MaxVoters
 	// Giving up voters gains nothing until each of the three sites has one.
 	mayShrink := len(voters)-deadVoters <= 3 || intact && leastPerSite(voters, 3) == 1
+	// With five voters, one site would hold the majority. With three, each of three sites has one.
 	if count == 5 && leastPerSite(live, 5) > 2 && leastPerSite(live, 3) == 1 && mayShrink {
 		count = 3
 	}
-	if intact {
+	if intact { // otherwise no limit applies, so that no live voter is replaced during a failure
 		perSite = leastPerSite(live, count)
 	}
 	want := pickVoters(live, count, perSite)
 	newcomers := slices.ContainsFunc(want, func(s Server) bool { return !s.Voter })
+	// Dropping the dead voters gains nothing.
 	if deadVoters > 0 && !newcomers && tolerance(len(voters), deadVoters) >= tolerance(len(want), 0) {
 		want = voters
 	} else if deadVoters > 0 && len(voters)-deadVoters > count { // demoting a live voter first could cost the quorum
@@ -107,6 +109,7 @@ func voterCount(n int) int {
 // tolerance returns how many more voters can fail without losing the quorum. It is negative if the quorum is already lost.
 func tolerance(voters, dead int) int { return (voters-1)/2 - dead }
 
+// comparePreference orders nodes by how much they are preferred as voters. taken counts the voters picked so far, by site.
 func comparePreference(a, b Server, taken map[string]int) int {
 	rank := func(s Server) int {
 		switch {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -26,13 +27,11 @@ import (
 //	lead ID        that one leads
 //	behind ID...   these do not catch up until they are named by "caught"
 //	caught ID...
-func TestVoterScript(t *testing.T) {
+func TestScriptedVoterChangesMatchGoldenFile(t *testing.T) {
 	script, err := os.ReadFile("testdata/voters.script")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var out bytes.Buffer
-	v := &voterWorld{behind: map[peer.ID]bool{}}
+	v := &voterModel{behind: map[peer.ID]bool{}}
 	lines := bufio.NewScanner(bytes.NewReader(script))
 	for lines.Scan() {
 		line := strings.TrimSpace(lines.Text())
@@ -43,18 +42,19 @@ func TestVoterScript(t *testing.T) {
 		v.do(t, strings.Fields(line))
 		fmt.Fprintf(&out, "%s\n    want %v%s\n", line, Voters(v.servers), v.settle(t))
 	}
-	golden(t, "voters.txt", out.Bytes())
+	testkit.Golden(t, "testdata/voters.txt", out.Bytes())
 }
 
-type voterWorld struct {
+// voterModel is a cluster to which voter changes are applied at once.
+type voterModel struct {
 	servers []Server
 	behind  map[peer.ID]bool
 	clock   time.Time
 }
 
-func (v *voterWorld) do(t *testing.T, f []string) {
+func (v *voterModel) do(t *testing.T, f []string) {
 	if f[0] == "new" {
-		*v = voterWorld{behind: map[peer.ID]bool{}}
+		*v = voterModel{behind: map[peer.ID]bool{}}
 		return
 	}
 	for _, id := range f[1:] {
@@ -81,7 +81,7 @@ func (v *voterWorld) do(t *testing.T, f []string) {
 	}
 }
 
-func (v *voterWorld) voters() []peer.ID {
+func (v *voterModel) voters() []peer.ID {
 	var ids []peer.ID
 	for _, s := range v.servers {
 		if s.Voter {
@@ -93,7 +93,7 @@ func (v *voterWorld) voters() []peer.ID {
 }
 
 // settle applies voter changes until none is left, recomputing the desired voters after each.
-func (v *voterWorld) settle(t *testing.T) string {
+func (v *voterModel) settle(t *testing.T) string {
 	var steps strings.Builder
 	for n := 0; ; n++ {
 		c, ok := NextVoterChange(v.voters(), Voters(v.servers), func(id peer.ID) bool { return !v.behind[id] })
@@ -101,7 +101,7 @@ func (v *voterWorld) settle(t *testing.T) string {
 			return steps.String()
 		}
 		if n > 20 {
-			t.Fatalf("no end of steps: %s", steps.String())
+			t.Fatalf("the changes go on after %s, want them to settle", steps.String())
 		}
 		i := slices.IndexFunc(v.servers, func(s Server) bool { return s.ID == c.ID })
 		v.servers[i].Voter = c.Promote
@@ -113,11 +113,11 @@ func (v *voterWorld) settle(t *testing.T) string {
 	}
 }
 
-// TestVoterInvariants checks that voter changes always terminate, never replace a live voter, and never lose an existing quorum.
-func TestVoterInvariants(t *testing.T) {
+// They also never replace a live voter.
+func TestVoterChangesSettleAndKeepTheQuorum(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 3000 {
-		v := &voterWorld{behind: map[peer.ID]bool{}}
+		v := &voterModel{behind: map[peer.ID]bool{}}
 		for i := range 1 + rng.IntN(8) {
 			v.servers = append(v.servers, Server{
 				ID: peer.ID(fmt.Sprint(i)), Alive: rng.IntN(3) > 0, Voter: rng.IntN(2) == 0,
@@ -131,7 +131,7 @@ func TestVoterInvariants(t *testing.T) {
 				newcomer := !slices.ContainsFunc(before, func(s Server) bool { return s.ID == id && s.Voter })
 				dropped := slices.ContainsFunc(before, func(s Server) bool { return s.Voter && s.Alive && !slices.Contains(want, s.ID) })
 				if newcomer && dropped {
-					t.Fatalf("a live voter gives way to %s: %+v wants %v", id, before, want)
+					t.Fatalf("Voters(%+v) = %v replaces a live voter with %s, want it kept", before, want, id)
 				}
 			}
 			c, ok := NextVoterChange(v.voters(), want, func(peer.ID) bool { return true })
@@ -139,12 +139,12 @@ func TestVoterInvariants(t *testing.T) {
 				break
 			}
 			if n > 20 {
-				t.Fatalf("no end of steps from %+v", before)
+				t.Fatalf("the changes from %+v never end, want them to settle", before)
 			}
 			i := slices.IndexFunc(v.servers, func(s Server) bool { return s.ID == c.ID })
 			v.servers[i].Voter = c.Promote
 			if majority(before) && !majority(v.servers) {
-				t.Fatalf("%+v takes the majority away from %+v", c, before)
+				t.Fatalf("%+v takes the majority away from %+v, want the quorum kept", c, before)
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// workload is a site in virtual time. Engines serve requests in the order of arrival. Users arrive at random, pause between
+// workload describes a cluster in virtual time. Engines serve requests in the order of arrival. Users arrive at random, pause between
 // requests, and leave without saying so.
 type workload struct {
 	speeds       []float64 // of the engines; 1 is normal
@@ -58,8 +58,8 @@ type event struct {
 	do func()
 }
 
-// site runs a workload. It implements heap.Interface for its events.
-type site struct {
+// workloadRun runs a workload. It implements heap.Interface for its events.
+type workloadRun struct {
 	workload
 	events  []event
 	now     int64
@@ -69,25 +69,25 @@ type site struct {
 	rng     *rand.Rand // for the balancer alone, so that all balancers get the same users
 }
 
-func (s *site) Len() int           { return len(s.events) }
-func (s *site) Less(i, j int) bool { return s.events[i].at < s.events[j].at }
-func (s *site) Swap(i, j int)      { s.events[i], s.events[j] = s.events[j], s.events[i] }
-func (s *site) Push(x any)         { s.events = append(s.events, x.(event)) }
-func (s *site) Pop() any {
+func (s *workloadRun) Len() int           { return len(s.events) }
+func (s *workloadRun) Less(i, j int) bool { return s.events[i].at < s.events[j].at }
+func (s *workloadRun) Swap(i, j int)      { s.events[i], s.events[j] = s.events[j], s.events[i] }
+func (s *workloadRun) Push(x any)         { s.events = append(s.events, x.(event)) }
+func (s *workloadRun) Pop() any {
 	last := s.events[len(s.events)-1]
 	s.events = s.events[:len(s.events)-1]
 	return last
 }
 
-func (s *site) after(d time.Duration, do func()) { heap.Push(s, event{s.now + int64(d), do}) }
+func (s *workloadRun) after(d time.Duration, do func()) { heap.Push(s, event{s.now + int64(d), do}) }
 
 func about(d time.Duration, rng *rand.Rand) time.Duration {
 	return time.Duration(float64(d) * (0.5 + rng.Float64()))
 }
 
 // waitsOf returns the waits of the given number of requests after a warm-up.
-func (w workload) waitsOf(seed uint64, requests int, choose func(*site) *modelEngine) []time.Duration {
-	s := &site{workload: w, rng: rand.New(rand.NewPCG(seed, 1))}
+func (w workload) waitsOf(seed uint64, requests int, choose func(*workloadRun) *modelEngine) []time.Duration {
+	s := &workloadRun{workload: w, rng: rand.New(rand.NewPCG(seed, 1))}
 	capacity := 0.0
 	for i, speed := range w.speeds {
 		if i == 0 {
@@ -120,7 +120,7 @@ func (w workload) waitsOf(seed uint64, requests int, choose func(*site) *modelEn
 	return s.waits
 }
 
-func (s *site) request(u *modelUser) {
+func (s *workloadRun) request(u *modelUser) {
 	e, began := u.engine, s.now
 	if began > u.leaves {
 		e.sockets--
@@ -145,7 +145,7 @@ func (s *site) request(u *modelUser) {
 	})
 }
 
-func (s *site) loadOf(e *modelEngine) Load {
+func (s *workloadRun) loadOf(e *modelEngine) Load {
 	signals := Signals{Work: e.meter.Read(s.now)}
 	if e == s.engines[0] && s.reload > 0 {
 		signals.DriverSignal, signals.Driver = peer.SignalReport, min(999, int(1000*s.reload+(1-s.reload)*float64(signals.Work.Busy)))
@@ -154,14 +154,14 @@ func (s *site) loadOf(e *modelEngine) Load {
 }
 
 // report delivers the reports of a second ago and makes new ones.
-func (s *site) report() {
+func (s *workloadRun) report() {
 	for _, e := range s.engines {
 		e.reported, e.onWire = e.onWire, s.loadOf(e)
 	}
 	s.after(time.Second, s.report)
 }
 
-func (s *site) leastLoaded() *modelEngine {
+func (s *workloadRun) leastLoaded() *modelEngine {
 	cs := make([]Candidate, len(s.engines))
 	for i, e := range s.engines {
 		cs[i] = Candidate{Load: e.reported}
@@ -176,7 +176,7 @@ func (s *site) leastLoaded() *modelEngine {
 }
 
 // leastConnections is the rule of common proxies, in a single proxy that sees all connections.
-func (s *site) leastConnections() *modelEngine {
+func (s *workloadRun) leastConnections() *modelEngine {
 	s.turn = (s.turn + 1) % len(s.engines)
 	return slices.MinFunc(slices.Concat(s.engines[s.turn:], s.engines[:s.turn]), func(a, b *modelEngine) int {
 		if s.websocket {
@@ -186,9 +186,9 @@ func (s *site) leastConnections() *modelEngine {
 	})
 }
 
-// TestWaitsBesideLeastConnections compares the 95th and 99th percentiles of waits over a range of costs, speeds and session
-// lengths. A limit of 1.1 marks workloads in which even a balancer that knows everything gains little.
-func TestWaitsBesideLeastConnections(t *testing.T) {
+// The test compares the 95th and 99th percentiles of waits over a range of costs, speeds and session lengths. A limit of 1.1 marks
+// workloads in which even a balancer that knows everything gains little.
+func TestWaitsAreCompetitiveWithLeastConnections(t *testing.T) {
 	equal := func(w *workload) { w.speeds = []float64{1, 1, 1, 1} }
 	socket := func(w *workload) { w.websocket = true }
 	eight := func(w *workload) { w.workers, w.utilization = 8, 0.85 }
@@ -221,7 +221,7 @@ func TestWaitsBesideLeastConnections(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			percentiles := func(choose func(*site) *modelEngine) (p95, p99 float64) {
+			percentiles := func(choose func(*workloadRun) *modelEngine) (p95, p99 float64) {
 				var waits []time.Duration
 				for seed := range uint64(testtier.Size(2, 10)) {
 					waits = append(waits, c.workload.waitsOf(seed, 40_000, choose)...)
@@ -229,8 +229,8 @@ func TestWaitsBesideLeastConnections(t *testing.T) {
 				slices.Sort(waits)
 				return float64(waits[len(waits)*95/100]), float64(waits[len(waits)*99/100])
 			}
-			our95, our99 := percentiles((*site).leastLoaded)
-			their95, their99 := percentiles((*site).leastConnections)
+			our95, our99 := percentiles((*workloadRun).leastLoaded)
+			their95, their99 := percentiles((*workloadRun).leastConnections)
 			ratios := fmt.Sprintf("p95 %.2f, p99 %.2f", our95/their95, our99/their99)
 			t.Log(ratios)
 			if math.Max(our95/their95, our99/their99) > c.limit {

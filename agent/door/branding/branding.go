@@ -137,7 +137,10 @@ var allowedElements = strings.Fields(`svg g defs symbol use title desc metadata 
 	feMorphology feOffset fePointLight feSpecularLighting feSpotLight feTile feTurbulence`)
 
 // inert lists the namespaces in which drawing programs store metadata. Browsers ignore them.
-var inert = []string{"inkscape.org", "sodipodi.sourceforge.net", "www.w3.org/1999/02/22-rdf-syntax-ns", "creativecommons.org", "web.resource.org/cc", "purl.org/dc", "ns.adobe.com", "www.bohemiancoding.com/sketch", "www.serif.com"}
+var inert = []string{
+	"inkscape.org", "sodipodi.sourceforge.net", "www.w3.org/1999/02/22-rdf-syntax-ns", "creativecommons.org", "web.resource.org/cc",
+	"purl.org/dc", "ns.adobe.com", "www.bohemiancoding.com/sketch", "www.serif.com",
+}
 
 var errNotImage = errors.New("the file is not a PNG, JPEG or SVG image")
 
@@ -176,6 +179,7 @@ func checkSVG(b []byte) error {
 	}
 }
 
+// checkElement returns an error if an element is not allowed, has an event handler, or links to another file.
 func checkElement(e xml.StartElement) error {
 	if e.Name.Space != svgSpace && !slices.ContainsFunc(inert, func(part string) bool { return strings.Contains(e.Name.Space, part) }) ||
 		e.Name.Space == svgSpace && !slices.Contains(allowedElements, e.Name.Local) {
@@ -196,5 +200,6 @@ func checkElement(e xml.StartElement) error {
 // isEmbedded reports whether a URL refers to an element of the same SVG image or to an embedded PNG or JPEG.
 func isEmbedded(address string) bool {
 	address = strings.TrimSpace(address)
-	return address == "" || address[0] == '#' || strings.HasPrefix(address, "data:image/png;") || strings.HasPrefix(address, "data:image/jpeg;")
+	return address == "" || address[0] == '#' ||
+		strings.HasPrefix(address, "data:image/png;") || strings.HasPrefix(address, "data:image/jpeg;")
 }

@@ -10,7 +10,7 @@ import (
 // State is the state of a circuit breaker.
 type State string
 
-// The states.
+// The states of a circuit breaker. Closed is the healthy one, in which all requests pass.
 const (
 	Closed   State = "closed"
 	Open     State = "open"
@@ -20,7 +20,7 @@ const (
 // Change is the state transition that a request caused.
 type Change uint8
 
-// The changes.
+// The transitions that Circuit.Done reports.
 const (
 	None Change = iota
 	Opened
@@ -83,7 +83,7 @@ func (c *Circuit) UnchangedByAnswer(t Permit) bool {
 
 // Done records how a request ended, and takes its permit back.
 func (c *Circuit) Done(t Permit, o Outcome, who Session, now time.Time, s Settings) Change {
-	if t.probe == 0 && o == Unclear {
+	if t.probe == 0 && o == Unclear { // it says nothing about the engine, and has no probe's turn to give back
 		return None
 	}
 	c.mu.Lock()
@@ -105,7 +105,7 @@ func (c *Circuit) Done(t Permit, o Outcome, who Session, now time.Time, s Settin
 
 // Reset closes the circuit. Call it when the engine's process is replaced.
 func (c *Circuit) Reset() {
-	if w := c.word.Load(); w&1 == 0 && !c.failing.Load() {
+	if w := c.word.Load(); w&1 == 0 && !c.failing.Load() { // nothing to reset, so skip the lock
 		return
 	}
 	c.mu.Lock()

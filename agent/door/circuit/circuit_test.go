@@ -39,7 +39,7 @@ func drive(t *testing.T, script string, s Settings) (m machine, refused string) 
 	return m, refused
 }
 
-func TestMachine(t *testing.T) {
+func TestBreakerOpensAfterFailuresAndClosesAfterResponse(t *testing.T) {
 	const open = "aLbLaL" // three failures of two sessions, at once
 	const held = "aTbTaT"
 	tests := map[string]struct {
@@ -47,81 +47,81 @@ func TestMachine(t *testing.T) {
 		shut    bool
 		refused string
 	}{
-		"nothing":                                          {"", false, ""},
-		"two failures are borne":                           {"aLbL", false, ""},
-		"three are not":                                    {"aLbLcL", true, ""},
-		"in a row":                                         {"aLbLc.aLbLc.", false, ""},
-		"of one session they are borne":                    {"aLaLaLaLaLaL", false, ""},
-		"until another meets the same":                     {"aLaLaLaLaLbT", true, ""},
-		"what is unclear is no evidence":                   {"aLbLa?b?c?", false, ""},
-		"nor does it clear the engine":                     {"aLbLc?cL", true, ""},
-		"no session opens":                                 {open + "C.", true, "C"},
-		"those that are there go on":                       {open + "cL", true, ""},
-		"and their answers close it":                       {open + "c.C.", false, ""},
-		"who would wait is held back":                      {held + "c.C.", true, "cC"},
-		"mostly late is late":                              {"aTbTaLc.", true, "c"},
-		"mostly lost is lost":                              {"aTbLaLcL", true, ""},
-		"half late is not":                                 {"aTbLbLbTaLaTc.", false, ""},
-		"before the pause is over":                         {held + "++++c.", true, "c"},
-		"after it one may try":                             {held + "+++++c.", false, ""},
-		"one that opens, too":                              {held + "+++++C.", false, ""},
-		"its failure opens it again":                       {held + "+++++cTa.", true, "a"},
-		"for twice as long":                                {held + "+++++cT+++++++++a.", true, "a"},
-		"but not longer":                                   {held + "+++++cT++++++++++a.", false, ""},
-		"a probe that is lost lets them go on":             {held + "+++++cLa.", false, ""},
-		"unclear probes give the place back":               {held + "+++++c?a.", false, ""},
-		"who is there is no probe, where it fails at once": {open + "+++++cLC.", false, ""},
-		"an answer forgets the longer pause":               {held + "+++++cT++++++++++a.aTbTaT+++++c.", false, ""},
+		"nothing":                                  {"", false, ""},
+		"two failures are tolerated":               {"aLbL", false, ""},
+		"three failures open it":                   {"aLbLcL", true, ""},
+		"only consecutive failures count":          {"aLbLc.aLbLc.", false, ""},
+		"failures of one session are tolerated":    {"aLaLaLaLaLaL", false, ""},
+		"a second session's failure opens it":      {"aLaLaLaLaLbT", true, ""},
+		"unclear outcomes are no failures":         {"aLbLa?b?c?", false, ""},
+		"unclear outcomes do not reset the count":  {"aLbLc?cL", true, ""},
+		"new sessions are refused":                 {open + "C.", true, "C"},
+		"open sessions continue":                   {open + "cL", true, ""},
+		"an open session's response closes it":     {open + "c.C.", false, ""},
+		"timeouts refuse open sessions too":        {held + "c.C.", true, "cC"},
+		"mostly timeouts refuse open sessions":     {"aTbTaLc.", true, "c"},
+		"mostly lost connections do not":           {"aTbLaLcL", true, ""},
+		"half timeouts do not":                     {"aTbLbLbTaLaTc.", false, ""},
+		"no probe during the pause":                {held + "++++c.", true, "c"},
+		"a probe after the pause":                  {held + "+++++c.", false, ""},
+		"a new session may be the probe":           {held + "+++++C.", false, ""},
+		"a failed probe reopens it":                {held + "+++++cTa.", true, "a"},
+		"the second pause is twice as long":        {held + "+++++cT+++++++++a.", true, "a"},
+		"the second pause ends":                    {held + "+++++cT++++++++++a.", false, ""},
+		"a lost probe lets open sessions continue": {held + "+++++cLa.", false, ""},
+		"an unclear probe allows another":          {held + "+++++c?a.", false, ""},
+		"a request that passes anyway is no probe": {open + "+++++cLC.", false, ""},
+		"a response resets the pause":              {held + "+++++cT++++++++++a.aTbTaT+++++c.", false, ""},
 	}
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			m, refused := drive(t, tc.script, settings)
 			if m.tripped != tc.shut || refused != tc.refused {
-				t.Errorf("after %q: shut %v, refused %q, want %v, %q", tc.script, m.tripped, refused, tc.shut, tc.refused)
+				t.Errorf("after %q: open %v, refused %q; want %v, %q", tc.script, m.tripped, refused, tc.shut, tc.refused)
 			}
 		})
 	}
 }
 
-func TestOff(t *testing.T) {
+func TestDisabledBreakerRefusesNothing(t *testing.T) {
 	if m, _ := drive(t, "aLbLaTbTaLbLaTbT", Settings{Pause: second}); m.tripped {
-		t.Error("it opens")
+		t.Error("a disabled breaker opened after eight failures, want it closed")
 	}
 	m, _ := drive(t, "aTbTaT", settings)
 	m, permit, wait := m.enter(true, time.Unix(1000, 0), Settings{Pause: second})
 	if m.tripped || wait > 0 || permit.probe != 0 {
-		t.Error("it stays open when it is switched off")
+		t.Errorf("enter after disabling: open %v, wait %v, probe %d; want an ordinary permit", m.tripped, wait, permit.probe)
 	}
 }
 
 // A slow probe blocks others for one pause. Then a new probe may start, and only its failure counts.
-func TestSlowProbe(t *testing.T) {
+func TestSlowProbeIsReplacedAfterOnePause(t *testing.T) {
 	m, _ := drive(t, "aTbTaT", settings)
 	now := time.Unix(1005, 0)
 	m, first, wait := m.enter(true, now, settings)
 	if wait > 0 || first.probe == 0 {
-		t.Fatalf("no probe after the pause: %v", wait)
+		t.Fatalf("enter after the pause = %+v, %v; want a probe and no wait", first, wait)
 	}
 	if _, _, wait = m.enter(true, now.Add(4*second), settings); wait != second {
-		t.Errorf("beside the probe: wait %v", wait)
+		t.Errorf("enter during the probe: wait %v, want 1s", wait)
 	}
 	m, next, wait := m.enter(false, now.Add(5*second), settings)
 	if wait > 0 || next.probe == first.probe {
-		t.Fatalf("no second probe: %v", wait)
+		t.Fatalf("enter one pause later = %+v, %v; want a new probe and no wait", next, wait)
 	}
 	if n := m.done(first, Late, Session{1}, now.Add(5*second), 0, settings); n != m {
-		t.Error("a probe that lost its place is judged")
+		t.Error("the failure of a replaced probe changed the state, want it ignored")
 	}
 	if n := m.done(first, Answered, Session{1}, now.Add(5*second), 0, settings); n.tripped {
-		t.Error("its answer is not believed")
+		t.Error("the response to a replaced probe left the circuit open, want it closed")
 	}
 	if n := m.done(next, Late, Session{1}, now.Add(5*second), 0, settings); n.epoch == m.epoch {
-		t.Error("the failure of the second is not believed")
+		t.Error("the failure of the second probe was ignored, want the circuit reopened")
 	}
 }
 
 // Requests that began before the circuit changed are ignored, because hundreds may hit the same timeout.
-func TestOldTurns(t *testing.T) {
+func TestOutcomesFromBeforeATransitionAreIgnored(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var m machine
 	m, old, _ := m.enter(true, now, settings)
@@ -130,14 +130,14 @@ func TestOldTurns(t *testing.T) {
 		m = m.done(old, Late, Session{2}, now, 0.5, settings)
 	}
 	if m.pause != 1 || !m.tripped {
-		t.Errorf("opened %d times by one failure", m.pause)
+		t.Errorf("after ten timeouts of one epoch: open %v, pause number %d; want true, 1", m.tripped, m.pause)
 	}
 	if n := m.done(old, Answered, Session{1}, now, 0.5, settings); n != m {
-		t.Error("an answer from before closes it")
+		t.Error("the response to an earlier request changed the state, want it ignored")
 	}
 }
 
-func TestPauses(t *testing.T) {
+func TestPauseDoublesUpToItsLimit(t *testing.T) {
 	for _, tc := range []struct {
 		pause time.Duration
 		n     int
@@ -196,17 +196,17 @@ func checkEnter(t *testing.T, m machine, permit Permit, wait time.Duration, boun
 	t.Helper()
 	switch {
 	case !m.tripped && wait > 0:
-		t.Fatal("a closed circuit refuses")
+		t.Fatal("a closed circuit refused a request, want a permit")
 	case m.tripped && !bound && wait == 0 && now.Before(m.until):
-		t.Fatal("a session opens during the pause")
+		t.Fatal("a new session got a permit during the pause, want a refusal")
 	case m.tripped && bound && !m.holds && wait > 0:
-		t.Fatal("a session is held back that would not wait")
+		t.Fatal("an open session was refused although the engine fails quickly, want a permit")
 	case m.tripped && m.holds && wait == 0 && permit.probe == 0:
-		t.Fatal("one who would wait is let through, and is no probe")
+		t.Fatal("a request got an ordinary permit although the engine times out, want a probe or a refusal")
 	case permit.probe != 0 && !m.probed.IsZero() && now.Before(m.probed.Add(settings.Pause)):
-		t.Fatal("two probes within a pause")
+		t.Fatal("a second probe started within one pause, want a refusal")
 	case wait > 2*maxPause:
-		t.Fatalf("wait %v", wait)
+		t.Fatalf("enter: wait %v, want at most %v", wait, 2*maxPause)
 	}
 }
 
@@ -214,24 +214,23 @@ func checkDone(t *testing.T, was, m machine, permit Permit, o Outcome, now time.
 	t.Helper()
 	switch {
 	case permit.epoch != was.epoch && m != was:
-		t.Fatal("an old permit changed it")
+		t.Fatal("a permit of an earlier epoch changed the state, want it ignored")
 	case m.epoch == was.epoch && m.tripped != was.tripped:
-		t.Fatal("it changed within an epoch")
+		t.Fatal("the circuit opened or closed within an epoch, want a new epoch")
 	case o == Unclear && m.tripped != was.tripped:
-		t.Fatal("what is unclear changed it")
+		t.Fatal("an unclear outcome opened or closed the circuit, want no transition")
 	case was.tripped && !m.tripped && o != Answered:
-		t.Fatal("it closed without an answer")
+		t.Fatalf("outcome %d closed the circuit, want only a response to close it", o)
 	case !was.tripped && m.tripped && (was.streak.n+1 < settings.Failures || o != Lost && o != Late):
-		t.Fatalf("it opened after %d failures", was.streak.n+1)
+		t.Fatalf("the circuit opened after %d requests, want %d failures first", was.streak.n+1, settings.Failures)
 	case m.epoch != was.epoch && m.tripped && !now.Before(m.until):
-		t.Fatal("it opened without a pause")
+		t.Fatalf("the circuit opened until %v, want a time after %v", m.until, now)
 	case m.epoch < was.epoch:
-		t.Fatal("back in time")
+		t.Fatalf("the epoch fell from %d to %d, want it to grow", was.epoch, m.epoch)
 	}
 }
 
-// The atomic word always matches the machine's state.
-func TestWord(t *testing.T) {
+func TestLockFreeChecksAgreeWithBreakerState(t *testing.T) {
 	var c Circuit
 	now := time.Unix(1000, 0)
 	closed := func(want bool) {
@@ -246,33 +245,33 @@ func TestWord(t *testing.T) {
 	}
 	permit, _ := c.Closed()
 	if !c.UnchangedByAnswer(permit) {
-		t.Error("an answer would change a circuit that has seen nothing")
+		t.Error("UnchangedByAnswer of a new circuit = false, want true")
 	}
 	fail(1)
 	if c.UnchangedByAnswer(permit) {
-		t.Error("an answer would change nothing after a failure")
+		t.Error("UnchangedByAnswer after a failure = true, want false")
 	}
 	closed(true)
 	fail(1)
 	if got := fail(2); got != Opened {
-		t.Errorf("change %v", got)
+		t.Errorf("Done after three failures = %v, want Opened", got)
 	}
 	closed(false)
 	if c.UnchangedByAnswer(permit) {
-		t.Error("an answer would change nothing while it is open")
+		t.Error("UnchangedByAnswer of an open circuit = true, want false")
 	}
 	st := c.Status(now, settings)
 	now = now.Add(st.Wait)
 	if got := c.Status(now, settings); st.State != Open || !st.Holds || got.State != HalfOpen || !c.Opens(now, settings) {
-		t.Errorf("%+v, then %+v", st, got)
+		t.Errorf("Status = %+v, and after the pause %+v; want open with Holds, then half-open", st, got)
 	}
 	if got := fail(1); got != Reopened {
-		t.Errorf("change %v", got)
+		t.Errorf("Done of a failed probe = %v, want Reopened", got)
 	}
 	c.Reset()
 	closed(true)
 	if got := c.Status(now, settings).Opens; got != 2 {
-		t.Errorf("opened %d times", got)
+		t.Errorf("Status.Opens = %d, want 2", got)
 	}
 	fail(1)
 	fail(1)
@@ -280,12 +279,12 @@ func TestWord(t *testing.T) {
 	now = now.Add(c.Status(now, settings).Wait)
 	probe, _ := c.Enter(false, now, settings)
 	if got := c.Done(probe, Answered, Session{9}, now, settings); got != Recovered {
-		t.Errorf("change %v", got)
+		t.Errorf("Done of a successful probe = %v, want Recovered", got)
 	}
 	closed(true)
 }
 
-func TestConcurrently(t *testing.T) {
+func TestConcurrentRequestsCauseNoDataRace(t *testing.T) {
 	var c Circuit
 	var wait sync.WaitGroup
 	now := time.Unix(1000, 0)
@@ -305,14 +304,14 @@ func TestConcurrently(t *testing.T) {
 	wait.Wait()
 }
 
-func TestAllocatesNothing(t *testing.T) {
+func TestClosedCircuitAllocatesNothing(t *testing.T) {
 	var c Circuit
 	if n := testing.AllocsPerRun(100, func() {
 		permit, ok := c.Closed()
 		if !ok || !c.UnchangedByAnswer(permit) {
-			t.Error("not closed")
+			t.Error("a new circuit needs its lock for a successful request, want it closed and unchanged")
 		}
 	}); n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("a request through a closed circuit allocates %v times, want 0", n)
 	}
 }

@@ -14,7 +14,7 @@ const maxPause = time.Minute
 // Outcome is what a request reveals about its engine.
 type Outcome uint8
 
-// The outcomes.
+// The ways in which a request can end. Lost and Late are failures of the engine.
 const (
 	Unclear  Outcome = iota // the client or this agent ended the request
 	Answered                // the response headers arrived, with any status
@@ -78,15 +78,16 @@ func (m machine) wait(now time.Time, s Settings) time.Duration {
 
 // enter asks for a permit; see Circuit.Enter.
 func (m machine) enter(bound bool, now time.Time, s Settings) (machine, Permit, time.Duration) {
-	if m.tripped && s.Failures <= 0 {
+	if m.tripped && s.Failures <= 0 { // the breaker was disabled while it was open
 		m = m.closed()
 	}
 	switch wait := m.wait(now, s); {
-	case !m.tripped, bound && !m.holds:
+	case !m.tripped, bound && !m.holds: // the engine fails quickly, so open sessions lose nothing by trying
 		return m, Permit{epoch: m.epoch}, 0
 	case wait > 0:
 		return m, Permit{}, wait
 	}
+	// The pause is over, so this request becomes the probe.
 	m.probes++
 	m.probed = now
 	return m, Permit{m.epoch, m.probes}, 0
@@ -95,9 +96,9 @@ func (m machine) enter(bound bool, now time.Time, s Settings) (machine, Permit, 
 // done records an outcome. r is a random number in [0, 1) for the jitter of the pause.
 func (m machine) done(t Permit, o Outcome, who Session, now time.Time, r float64, s Settings) machine {
 	failed := o == Lost || o == Late
-	current := t.probe != 0 && t.probe == m.probes && !m.probed.IsZero()
+	current := t.probe != 0 && t.probe == m.probes && !m.probed.IsZero() // this request is the running probe
 	switch {
-	case t.epoch != m.epoch:
+	case t.epoch != m.epoch: // it began before the last transition, and many such requests may hit the same timeout
 	case o == Answered && m.tripped:
 		return m.closed()
 	case o == Answered:
@@ -105,16 +106,17 @@ func (m machine) done(t Permit, o Outcome, who Session, now time.Time, r float64
 	case failed && !m.tripped:
 		m.streak = m.streak.add(o, who)
 		if s.Failures > 0 && m.streak.n >= s.Failures && m.streak.several {
-			return m.opened(2*m.streak.late > m.streak.n, now, r, s)
+			return m.opened(2*m.streak.late > m.streak.n, now, r, s) // refuse open sessions too if most failures were timeouts
 		}
 	case failed && current:
 		return m.opened(o == Late, now, r, s)
-	case current:
+	case current: // the probe showed nothing, so the next request may probe at once
 		m.probed = time.Time{}
 	}
 	return m
 }
 
+// opened returns the state after the circuit has opened or reopened. Each consecutive pause is twice as long as the last.
 func (m machine) opened(holds bool, now time.Time, r float64, s Settings) machine {
 	d := s.Pause
 	for range m.pause {

@@ -127,7 +127,7 @@ var cases = []struct {
 	{"no header", []byte{0}, "nothing"},
 }
 
-func TestResponses(t *testing.T) {
+func TestServerAnswersOnlyValidQueriesForItsZone(t *testing.T) {
 	s := serverOf(zoneOf("10.0.0.1"))
 	for _, c := range cases {
 		if got := describe(s.handle(c.query)); got != c.want {
@@ -135,7 +135,7 @@ func TestResponses(t *testing.T) {
 		}
 	}
 	if got := describe(serverOf(nil).handle(ask(apex, miekg.TypeA))); got != "SERVFAIL" {
-		t.Errorf("without state: %s", got)
+		t.Errorf("response before the node has state = %s, want SERVFAIL", got)
 	}
 }
 
@@ -143,18 +143,18 @@ func manyDoors() *Zone {
 	return zoneOf("10.0.0.1", "fd00::1", "fd00::2", "fd00::3", "fd00::4", "fd00::5", "fd00::6")
 }
 
-func TestDoorsTakeTurns(t *testing.T) {
+func TestResponsesListDoorsInRandomOrder(t *testing.T) {
 	r, first := rand.New(rand.NewPCG(1, 2)), map[string]int{}
 	for range 600 {
 		m, _ := manyDoors().respond(ask(apex, miekg.TypeAAAA), r.Perm)
 		if text := describe(must(m.Pack())); len(m.Answers) != 4 || strings.Count(text, "AAAA fd00::") != 4 {
-			t.Fatal(text)
+			t.Fatalf("response = %s, want four AAAA records", text)
 		}
 		first[m.Answers[0].Body.GoString()]++
 	}
 	for door, n := range first {
 		if len(first) != 6 || n > 130 {
-			t.Errorf("%s is one of %d that come first, %d times in 600", door, len(first), n)
+			t.Errorf("%s is one of %d that come first, %d times in 600, want 6 doors and at most 130 times", door, len(first), n)
 		}
 	}
 }
@@ -171,24 +171,24 @@ func FuzzQuery(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query []byte) {
 		out := s.handle(query)
 		if isQuery := len(query) >= 12 && query[2]&0x80 == 0; isQuery != (out != nil) {
-			t.Fatalf("the response is %x", out)
+			t.Fatalf("handle(%x) = %x, want a response only to a query", query, out)
 		}
 		if out == nil {
 			return
 		}
 		var m miekg.Msg
 		if err := m.Unpack(out); err != nil || len(out) >= 512 || m.Id != binary.BigEndian.Uint16(query) || s.handle(out) != nil {
-			t.Fatalf("the response is %x: %v", out, err)
+			t.Fatalf("handle(%x) = %x, %v; want a valid response under 512 bytes with the same ID", query, out, err)
 		}
 		for _, r := range m.Answer {
 			if name := r.Header().Name; !miekg.IsSubDomain(apex, name) && !miekg.IsSubDomain(longest+".", name) {
-				t.Fatalf("a record of another zone: %v", r)
+				t.Fatalf("the response has the record %v, want only the server's zones", r)
 			}
 		}
 	})
 }
 
-func TestCheckName(t *testing.T) {
+func TestCheckNameAcceptsOnlyPlainHostNames(t *testing.T) {
 	for _, name := range []string{"bi", "BI.Example.com.", "xn--bro-hoa.example", longest} {
 		if err := CheckName(name); err != nil {
 			t.Error(err)
@@ -199,7 +199,7 @@ func TestCheckName(t *testing.T) {
 		longest + "l", strings.Repeat("a", 64),
 	} {
 		if CheckName(name) == nil {
-			t.Errorf("%q is accepted", name)
+			t.Errorf("CheckName(%q) = nil, want an error", name)
 		}
 	}
 }
@@ -232,7 +232,7 @@ func TestChoosePrefersRankThenEnginesThenSite(t *testing.T) {
 	}
 }
 
-func TestUDP(t *testing.T) {
+func TestUDPServerSurvivesMalformedDatagrams(t *testing.T) {
 	socket := must(ListenUDP("127.0.0.1:0"))
 	var server sync.WaitGroup
 	t.Cleanup(server.Wait)
@@ -245,11 +245,11 @@ func TestUDP(t *testing.T) {
 	}
 	buf := make([]byte, 512)
 	if got := describe(buf[:must(c.Read(buf))]); got != found {
-		t.Errorf("after bad datagrams: %s", got)
+		t.Errorf("response after malformed datagrams = %s, want %s", got, found)
 	}
 }
 
-func TestTCP(t *testing.T) {
+func TestTCPServerLimitsMessagesConnectionsAndTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := memnet.New().Host("n1", "10.0.0.1")
 		ctx, stop := context.WithCancel(t.Context())
@@ -284,7 +284,7 @@ func TestTCP(t *testing.T) {
 		c := send(slices.Repeat(append([]byte{0, byte(len(q))}, q...), 2)...)
 		for range 2 {
 			if got := describe(must((&miekg.Conn{Conn: c}).ReadMsgHeader(nil))); got != found {
-				t.Errorf("two queries, byte by byte: %s", got)
+				t.Errorf("response to a query sent byte by byte = %s, want %s", got, found)
 			}
 		}
 		stop()

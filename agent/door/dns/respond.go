@@ -64,7 +64,7 @@ func (z *Zone) respond(message []byte, perm func(int) []int) (*dnsmessage.Messag
 	}
 	var code dnsmessage.RCode
 	switch {
-	case h.OpCode != 0:
+	case h.OpCode != 0: // not a standard query, but an update or the like
 		code = dnsmessage.RCodeNotImplemented
 	case err != nil:
 		code = dnsmessage.RCodeFormatError
@@ -87,11 +87,12 @@ func (z *Zone) respond(message []byte, perm func(int) []int) (*dnsmessage.Messag
 // answer adds the records for a valid question to m.
 func (z *Zone) answer(m *dnsmessage.Message, q dnsmessage.Question, perm func(int) []int) dnsmessage.RCode {
 	apex := z.apexOf(q.Name.String())
+	// This server neither recurses nor transfers zones.
 	if apex == "" || q.Class != dnsmessage.ClassINET || q.Type == dnsmessage.TypeAXFR || q.Type == typeIXFR {
 		return dnsmessage.RCodeRefused
 	}
 	m.Authoritative = true
-	for _, i := range perm(len(z.Doors)) {
+	for _, i := range perm(len(z.Doors)) { // in random order, because clients usually try the first address
 		if kind, body := addressOf(z.Doors[i]); q.Type == kind || q.Type == dnsmessage.TypeALL {
 			if m.Answers = append(m.Answers, record(q.Name, body)); len(m.Answers) == maxDoors {
 				break

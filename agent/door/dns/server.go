@@ -36,7 +36,8 @@ type Server struct {
 // NewServer returns a server that calls zone for each query. zone returns nil while the node has no state.
 func NewServer(zone func() *Zone, log zerolog.Logger, registry prometheus.Registerer) *Server {
 	queries := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "usher_dns_queries_total", Help: "DNS queries by result: ok, refused (such as a name outside dns.names), starting or invalid.",
+		Name: "usher_dns_queries_total",
+		Help: "DNS queries by result: ok, refused (such as a name outside dns.names), starting or invalid.",
 	}, []string{"result"})
 	registry.MustRegister(queries)
 	invalid := queries.WithLabelValues("invalid")

@@ -56,6 +56,7 @@ func (z *Zone) apexOf(name string) (apex string) {
 	for _, own := range z.Names {
 		own = strings.TrimSuffix(own, ".")
 		at := len(name) - len(own) - 1
+		// The suffix must begin at a label: bi.example.com does not include xbi.example.com.
 		if (at == 0 || at > 0 && name[at-1] == '.') && len(own) >= len(apex) && strings.EqualFold(name[at:len(name)-1], own) {
 			apex = name[at:]
 		}

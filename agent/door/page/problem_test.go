@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/branding"
 )
 
-func TestProblemForms(t *testing.T) {
+func TestErrorFormatFollowsAcceptHeader(t *testing.T) {
 	for accept, want := range map[string]string{
 		"": "text/plain; charset=utf-8", "text/html,*/*": "text/html; charset=utf-8",
 		"application/json": "application/problem+json", "application/problem+json": "application/problem+json",
@@ -18,13 +18,14 @@ func TestProblemForms(t *testing.T) {
 		r.Header.Set("Accept", accept)
 		w := httptest.NewRecorder()
 		NoEngine.Write(w, r, "id", Renderer{&branding.Look{}})
-		if got := w.Header().Get("Content-Type"); got != want || w.Code != 503 || w.Header().Get("Retry-After") != "5" || w.Body.Len() == 0 {
-			t.Errorf("Accept %q: %d %s, %v", accept, w.Code, got, w.Header())
+		if got := w.Header().Get("Content-Type"); got != want || w.Code != 503 ||
+			w.Header().Get("Retry-After") != "5" || w.Body.Len() == 0 {
+			t.Errorf("Accept %q: response %d %s, %v; want 503 %s with a body and Retry-After 5", accept, w.Code, got, w.Header(), want)
 		}
 	}
 }
 
-func TestProblemLanguage(t *testing.T) {
+func TestOnlyHTMLErrorPagesAreTranslated(t *testing.T) {
 	withValue := &Problem{
 		Status: 403, Heading: "Access denied", Title: "the application “<b>%d”", Links: []Link{{Text: "Sign in"}},
 		TitleIn: func(l locale.Locale) string { return l.T("the application “%s”", "<b>%d") },

@@ -135,7 +135,7 @@ func choose(l *List, v *Visit, m marks) choice {
 		if !d.matches(words) {
 			continue
 		}
-		switch counts[d.Category]++; {
+		switch counts[d.Category]++; { // count before filtering, so that the other categories stay selectable
 		case in != "" && d.Category != in:
 		case d.StartPage:
 			c.Tiles = append(c.Tiles, d)

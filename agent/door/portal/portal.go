@@ -63,7 +63,7 @@ type Visit struct {
 	Look  *branding.Look
 
 	Application string            // the one at whose address the portal was requested
-	OwnPath     string            // where the sign-out page is, if not beside the portal
+	OwnPath     string            // path prefix of the sign-out page, if that differs from the portal's
 	Bases       map[string]string // by application: the host and path prefix that precede Document.Address, if any
 
 	User       string // empty for an anonymous user
@@ -107,7 +107,8 @@ var files embed.FS
 
 // Policy is the Content-Security-Policy of all pages. It allows only the portal's script file, so a document's title cannot inject
 // a script.
-const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; form-action 'self'; " +
+	"base-uri 'none'; frame-ancestors 'none'"
 
 const (
 	htmlType  = "text/html; charset=utf-8"
@@ -145,7 +146,8 @@ func (p *Portal) Answer(l *List, v *Visit) (*Answer, error) {
 		css, version := p.styleFor(v.Look)
 		return &Answer{Status: http.StatusOK, Type: "text/css; charset=utf-8", Body: css, Keep: v.Query.Get("v") == version}, nil
 	case Script:
-		return &Answer{Status: http.StatusOK, Type: "text/javascript; charset=utf-8", Body: p.script, Keep: v.Query.Get("v") == p.versions[Script]}, nil
+		current := v.Query.Get("v") == p.versions[Script]
+		return &Answer{Status: http.StatusOK, Type: "text/javascript; charset=utf-8", Body: p.script, Keep: current}, nil
 	case Picture:
 		return picture(l, v), nil
 	case Open:
@@ -164,11 +166,11 @@ func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
 	c := choose(l, v, m)
 	unknown := v.User == "" && v.CanSignIn
 	switch {
-	case unknown && (v.Query.Has("sign-in") || v.MustSignIn && !c.Here):
+	case unknown && (v.Query.Has("sign-in") || v.MustSignIn && !c.Here): // the user asks to sign in, or can open nothing here without it
 		return &Answer{SignIn: true}, nil
 	case c.All == 0:
 		return p.render("nothing", &page{Visit: v, Title: v.T("Documents")})
-	case c.only() != nil && !unknown && len(v.Query) == 0:
+	case c.only() != nil && !unknown && len(v.Query) == 0: // an anonymous user may see more after signing in
 		return open(l, v.withPage(Open, c.only().Key)), nil
 	}
 	return p.render("documents", newPage(v, c, m))
@@ -197,7 +199,7 @@ func picture(l *List, v *Visit) *Answer {
 func open(l *List, v *Visit) *Answer {
 	d := l.find(v, v.Query.Get("document"))
 	switch {
-	case d == nil && v.User == "" && v.CanSignIn:
+	case d == nil && v.User == "" && v.CanSignIn: // the document may be visible after signing in
 		return &Answer{SignIn: true}
 	case d == nil:
 		return redirectTo("./") // the link is outdated, so show the current list
@@ -236,6 +238,7 @@ type openSession struct {
 	Title string
 }
 
+// sessions renders the user's open sessions. For the page End, it first ends one of them.
 func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 	if v.User == "" && v.CanSignIn && v.MustSignIn {
 		return &Answer{SignIn: true}, nil
@@ -243,7 +246,7 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 	open, pg := v.Sessions(), &page{Visit: v, Title: v.T("Open sessions")}
 	if v.Page == End {
 		i := slices.IndexFunc(open, func(s Session) bool { return s.ID == v.Form.Get("session") })
-		if i < 0 || v.EndSession(open[i]) {
+		if i < 0 || v.EndSession(open[i]) { // a session that is not listed has ended, or is another user's
 			return redirectTo(string(OpenSessions)), nil
 		}
 		pg.Trouble = v.T("The session could not be ended because its host is not responding. Please try again.")

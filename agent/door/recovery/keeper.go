@@ -27,7 +27,7 @@ const (
 // Records is the request of KeepPath and the response of FindPath.
 type Records struct {
 	Records []*Record `json:"records"`
-	Start   string    `json:"start,omitempty"` // the sender's; see KeepResponse
+	Start   string    `json:"start,omitempty"` // changes when the sender restarts
 }
 
 // KeepResponse is the response of KeepPath.
@@ -118,6 +118,7 @@ type link struct {
 
 // replicateSoon makes sure that a round of replication begins after the call. The caller holds s.mu.
 func (s *Service) replicateSoon() {
+	// With nothing left to send, one more round clears s.keeper. A round that is already queued will do.
 	if (len(s.sessions)+len(s.final) > 0 || s.keeper != "") && !s.queued.Swap(true) {
 		s.cfg.Go(func() { s.replicate(s.ctx) })
 	}
@@ -168,6 +169,7 @@ func (s *Service) replicate(ctx context.Context) {
 	s.links = links
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// The last records of departed sessions are dropped once a keeper has them, or if there is no other node to send them to.
 	if s.keeper = chosen[s.cfg.Self]; s.keeper != "" || len(s.keepersOf(s.cfg.Self)) == 0 {
 		s.final = slices.Delete(s.final, 0, final)
 	}
@@ -178,7 +180,7 @@ func (s *Service) sync(ctx context.Context, keeper peer.ID, l *link, records []*
 	var due []*Record
 	now, sent := s.cfg.Now(), make(map[*Record]time.Time, len(records))
 	for _, r := range records {
-		if at, ok := l.sent[r]; ok && now.Sub(at) < r.Life/renewals {
+		if at, ok := l.sent[r]; ok && now.Sub(at) < r.Life/renewals { // the keeper's copy is far from expiring
 			sent[r] = at
 		} else {
 			due = append(due, r)
@@ -193,7 +195,7 @@ func (s *Service) sync(ctx context.Context, keeper peer.ID, l *link, records []*
 			s.cfg.Log.Debug().Str(logs.Peer, string(keeper)).Err(err).Msg("cannot send session states to their keeper")
 			return false
 		}
-		if due = due[len(batch):]; start != l.start && len(sent) > 0 {
+		if due = due[len(batch):]; start != l.start && len(sent) > 0 { // the keeper has restarted and lost everything
 			clear(sent)
 			due = records
 		}
@@ -206,7 +208,7 @@ func (s *Service) sync(ctx context.Context, keeper peer.ID, l *link, records []*
 }
 
 // passOn makes sure that no kept record is the last copy, as it would be for an idle user after the owner has restarted. Each goes to
-// its owner or else to one of the owner's keepers, where find looks for it. An agent that has it already is only asked for its start.
+// its owner or else to one of the owner's keepers, where find looks for it. A record is not sent again unless that agent has restarted.
 func (s *Service) passOn(ctx context.Context) {
 	if !s.passing.acquire(ctx) {
 		return
@@ -228,8 +230,9 @@ func (s *Service) passOn(ctx context.Context) {
 	}
 }
 
+// passTo sends a node the records that it has not received since it started.
 func (s *Service) passTo(ctx context.Context, node peer.ID, records []stored) error {
-	start, err := s.send(ctx, node, nil)
+	start, err := s.send(ctx, node, nil) // an empty call shows whether the node has restarted
 	var due []*Record
 	for _, r := range records {
 		if err == nil && r.holder != start {

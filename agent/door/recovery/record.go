@@ -69,7 +69,7 @@ type store struct {
 type stored struct {
 	*Record
 	until  time.Time
-	holder string // the start of another agent that has the record too; "" if none is known
+	holder string // the Service.start of another agent that has the record too; "" if none is known
 }
 
 func (s *store) get(id session.ID) *Record {
@@ -82,7 +82,7 @@ func (s *store) get(id session.ID) *Record {
 // put adds or renews a record, unless the store has a newer one.
 func (s *store) put(r *Record, now time.Time) { s.putFrom("", r, now) }
 
-// putFrom is put for a record from the agent with the given start.
+// putFrom is put for a record from another agent. holder is that agent's Service.start.
 func (s *store) putFrom(holder string, r *Record, now time.Time) {
 	old, until := s.get(r.Session), now.Add(r.Life)
 	if old.newer(r) {
@@ -100,7 +100,7 @@ func (s *store) putFrom(holder string, r *Record, now time.Time) {
 	}
 }
 
-// noteHolder records that the agent with the given start has this version of a record.
+// noteHolder records that the agent whose Service.start is holder has this version of a record.
 func (s *store) noteHolder(holder string, r *Record) {
 	if e := s.byID[r.Session]; e != nil && !e.Value.(stored).newer(r) {
 		e.Value = stored{e.Value.(stored).Record, e.Value.(stored).until, holder}

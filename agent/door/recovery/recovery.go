@@ -133,7 +133,7 @@ func (s *Service) Describe(id session.ID, engine string) *api.SessionState {
 			out.Save = t.record.Problem
 		}
 	}
-	if src.problem != "" {
+	if src.problem != "" { // a problem of the whole engine takes precedence
 		out.Save = src.problem
 	}
 	return out

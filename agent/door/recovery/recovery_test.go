@@ -26,8 +26,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// world is a cluster of services with real session tables. Tests change it only while all goroutines are idle.
-type world struct {
+// fakeCluster is a cluster of services with real session tables. Tests change it only while all goroutines are idle.
+type fakeCluster struct {
 	*testing.T
 	nodes  map[peer.ID]*machine
 	limits session.Limits
@@ -37,7 +37,7 @@ type world struct {
 // machine is a node with one engine.
 type machine struct {
 	session.Engine // the methods that recovery does not use
-	w              *world
+	w              *fakeCluster
 	id             peer.ID
 	service        *Service
 	down, refuses  bool
@@ -121,7 +121,7 @@ func (m *machine) startAgent() {
 	})
 }
 
-func (w *world) directory() *peers.Directory {
+func (w *fakeCluster) directory() *peers.Directory {
 	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}}
 	for id := range w.nodes {
 		dir.Nodes[id] = peers.NodeInfo{Name: string(id[:1]), Status: peer.StatusAlive}
@@ -129,7 +129,7 @@ func (w *world) directory() *peers.Directory {
 	return dir
 }
 
-func (w *world) call(ctx context.Context, node peer.ID, _ string, in, out any) (err error) {
+func (w *fakeCluster) call(ctx context.Context, node peer.ID, _ string, in, out any) (err error) {
 	m := w.nodes[node]
 	select {
 	case <-time.After(m.delay):
@@ -142,7 +142,7 @@ func (w *world) call(ctx context.Context, node peer.ID, _ string, in, out any) (
 	}
 	var got Records
 	if b, err := json.Marshal(in); err != nil || len(b) > peers.MaxCallBytes || json.Unmarshal(b, &got) != nil {
-		w.Errorf("a call of %d bytes does not arrive: %v", len(b), err)
+		w.Errorf("a call has %d bytes, %v; want valid JSON of at most %d", len(b), err, peers.MaxCallBytes)
 	}
 	m.mu.Lock()
 	m.sent += len(got.Records)
@@ -151,9 +151,9 @@ func (w *world) call(ctx context.Context, node peer.ID, _ string, in, out any) (
 	return err
 }
 
-func (w *world) node(letter rune) *machine { return w.nodes[nodeID(letter)] }
+func (w *fakeCluster) node(letter rune) *machine { return w.nodes[nodeID(letter)] }
 
-func (w *world) run(d time.Duration) {
+func (w *fakeCluster) run(d time.Duration) {
 	for range d / time.Second {
 		for _, m := range w.nodes {
 			if !m.down {
@@ -223,22 +223,23 @@ func (m *machine) mustMove(to *machine) {
 	}
 }
 
-func (w *world) wantErased() {
+func (w *fakeCluster) wantErased() {
 	w.Helper()
 	for _, m := range w.nodes {
 		if r := m.service.kept.get(ada().Session); r != nil && r.State != nil {
-			w.Errorf("node %s still has the state", m.id)
+			w.Errorf("node %s still has the state, want it erased", m.id)
 		}
 	}
 }
 
 // scenarios runs each function on the nodes a to h. ada's state "1" is saved on a, whose keeper is b. f is none of a's keepers.
-func scenarios(t *testing.T, all map[string]func(w *world, a, b, f *machine)) {
+func scenarios(t *testing.T, all map[string]func(w *fakeCluster, a, b, f *machine)) {
 	t.Helper()
 	for name, scenario := range all {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &world{t, map[peer.ID]*machine{}, session.Limits{SaveEvery: time.Second, IdleTimeout: time.Minute}, &pass.SignOuts{}}
+				limits := session.Limits{SaveEvery: time.Second, IdleTimeout: time.Minute}
+				w := &fakeCluster{t, map[peer.ID]*machine{}, limits, &pass.SignOuts{}}
 				for _, letter := range "abcdefgh" {
 					m := &machine{w: w, id: nodeID(letter), health: peer.Healthy, states: map[string]string{}, start: "x-"}
 					m.startAgent()
@@ -255,22 +256,22 @@ func scenarios(t *testing.T, all map[string]func(w *world, a, b, f *machine)) {
 	}
 }
 
-func TestStateSurvives(t *testing.T) {
+func TestSessionStateSurvivesLossOfItsOwner(t *testing.T) {
 	// Each fault precedes the loss of the owner.
-	all := map[string]func(w *world, a, b, f *machine){}
-	for name, fault := range map[string]func(w *world, keeper *machine){
-		"the loss of the owner":              func(*world, *machine) {},
-		"a keeper's restart without changes": func(w *world, b *machine) { b.startAgent(); w.run(time.Second) },
-		"a lost keeper":                      func(w *world, b *machine) { b.down = true; w.run(time.Second) },
-		"a keeper that has just come back":   func(w *world, b *machine) { b.down = true; w.run(time.Second); b.startAgent(); b.down = false },
-		"a slow keeper":                      func(_ *world, b *machine) { b.delay = 3 * time.Second },
-		"a hanging keeper":                   func(w *world, b *machine) { b.startAgent(); b.delay = time.Hour; w.run(3 * time.Second) },
-		"a long time without changes":        func(w *world, _ *machine) { w.run(3 * time.Minute) },
-		"no idle timeout":                    func(w *world, _ *machine) { w.limits.IdleTimeout = 0; w.run(3 * time.Second) },
-		"an application claims the engine":   func(w *world, _ *machine) { w.limits.Application = "wiki"; w.run(time.Second) },
-		"the longest idle timeout":           func(w *world, _ *machine) { w.limits.IdleTimeout = 168 * time.Hour; w.run(3 * time.Second) },
+	all := map[string]func(w *fakeCluster, a, b, f *machine){}
+	for name, fault := range map[string]func(w *fakeCluster, keeper *machine){
+		"the loss of the owner":              func(*fakeCluster, *machine) {},
+		"a keeper's restart without changes": func(w *fakeCluster, b *machine) { b.startAgent(); w.run(time.Second) },
+		"a lost keeper":                      func(w *fakeCluster, b *machine) { b.down = true; w.run(time.Second) },
+		"a keeper that has just come back":   func(w *fakeCluster, b *machine) { b.down = true; w.run(time.Second); b.startAgent(); b.down = false },
+		"a slow keeper":                      func(_ *fakeCluster, b *machine) { b.delay = 3 * time.Second },
+		"a hanging keeper":                   func(w *fakeCluster, b *machine) { b.startAgent(); b.delay = time.Hour; w.run(3 * time.Second) },
+		"a long time without changes":        func(w *fakeCluster, _ *machine) { w.run(3 * time.Minute) },
+		"no idle timeout":                    func(w *fakeCluster, _ *machine) { w.limits.IdleTimeout = 0; w.run(3 * time.Second) },
+		"an application claims the engine":   func(w *fakeCluster, _ *machine) { w.limits.Application = "wiki"; w.run(time.Second) },
+		"the longest idle timeout":           func(w *fakeCluster, _ *machine) { w.limits.IdleTimeout = 168 * time.Hour; w.run(3 * time.Second) },
 	} {
-		all[name] = func(w *world, a, b, f *machine) {
+		all[name] = func(w *fakeCluster, a, b, f *machine) {
 			fault(w, b)
 			a.down = true
 			f.want(moved(a, 1), "1", api.StateRestored)
@@ -279,20 +280,20 @@ func TestStateSurvives(t *testing.T) {
 	scenarios(t, all)
 }
 
-func TestCursorRevealsRestart(t *testing.T) {
-	scenarios(t, map[string]func(w *world, a, b, f *machine){
-		"to a poll": func(w *world, a, _, _ *machine) {
+func TestEngineRestartIsDetectedByItsCursor(t *testing.T) {
+	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
+		"to a poll": func(w *fakeCluster, a, _, _ *machine) {
 			a.restartEngine()
 			w.run(time.Second)
 			a.want(ada(), "1", api.StateRestored)
 		},
-		"an engine that keeps its states gets no older one": func(w *world, a, _, _ *machine) {
+		"an engine that keeps its states gets no older one": func(w *fakeCluster, a, _, _ *machine) {
 			a.restartEngine()
 			a.write("2")
 			w.run(time.Second)
 			a.want(ada(), "2", "")
 		},
-		"cursors that never repeat cause no restore": func(w *world, a, _, f *machine) {
+		"cursors that never repeat cause no restore": func(w *fakeCluster, a, _, f *machine) {
 			for i := range 3 {
 				a.start += "y"
 				a.write(strconv.Itoa(i))
@@ -301,7 +302,7 @@ func TestCursorRevealsRestart(t *testing.T) {
 			a.want(ada(), "2", "")
 			f.want(moved(a, 1), "2", api.StateRestored)
 		},
-		"cursors that never repeat are not checked": func(w *world, a, _, _ *machine) {
+		"cursors that never repeat are not checked": func(w *fakeCluster, a, _, _ *machine) {
 			for range 3 {
 				a.start += "y"
 				w.run(time.Second)
@@ -314,19 +315,19 @@ func TestCursorRevealsRestart(t *testing.T) {
 				w.Errorf("there are %d checks after a cursor has repeated, want 1", a.checks)
 			}
 		},
-		"an engine that starts slowly behind an open port": func(w *world, a, _, _ *machine) {
+		"an engine that starts slowly behind an open port": func(w *fakeCluster, a, _, _ *machine) {
 			a.restartEngine()
 			a.silentUntil = time.Now().Add(21 * time.Second)
 			a.check()
 			a.want(ada(), "1", api.StateRestored)
 		},
-		"a check that hangs is waited for once": func(w *world, a, _, _ *machine) {
+		"a check that hangs is waited for once": func(w *fakeCluster, a, _, _ *machine) {
 			a.silentUntil = time.Now().Add(time.Hour)
 			if first, second := a.check(), a.check(); first != 30*time.Second || second != 2*time.Second {
 				w.Errorf("the checks take %v and %v, want 30s and 2s", first, second)
 			}
 		},
-		"an engine that serves others is not waited for": func(w *world, a, _, _ *machine) {
+		"an engine that serves others is not waited for": func(w *fakeCluster, a, _, _ *machine) {
 			a.silentUntil = time.Now().Add(time.Hour)
 			l, _ := a.service.cfg.Owner.BeginRequest(w.Context(), ada())
 			time.AfterFunc(time.Second, func() { l.Responded(false); l.End() })
@@ -334,7 +335,7 @@ func TestCursorRevealsRestart(t *testing.T) {
 				w.Errorf("the check takes %v, want 2s", got)
 			}
 		},
-		"waiting requests share a check": func(w *world, a, _, _ *machine) {
+		"waiting requests share a check": func(w *fakeCluster, a, _, _ *machine) {
 			a.restartEngine()
 			e := a.service.cfg.Owner.Engines()["app"]
 			a.service.sources[e].checking.acquire(w.Context())
@@ -368,30 +369,30 @@ func (m *machine) crash(down time.Duration) {
 	m.w.run(2 * time.Second)
 }
 
-func TestIdleStateSurvivesRestartsInTurn(t *testing.T) {
-	all := map[string]func(w *world, a, b, f *machine){
-		"the keeper stops at once": func(w *world, a, b, _ *machine) {
+func TestIdleStateSurvivesRollingRestart(t *testing.T) {
+	all := map[string]func(w *fakeCluster, a, b, f *machine){
+		"the keeper stops at once": func(w *fakeCluster, a, b, _ *machine) {
 			a.restartEngine()
 			a.startAgent()
 			b.service.Flush(w.Context())
 			b.startAgent()
 			a.want(ada(), "1", api.StateRestored)
 		},
-		"the owner stays away": func(w *world, a, b, f *machine) {
+		"the owner stays down": func(w *fakeCluster, a, b, f *machine) {
 			a.down = true
 			w.run(time.Second)
 			b.crash(0)
 			w.node('c').crash(0)
 			f.want(moved(a, 1), "1", api.StateRestored)
 		},
-		"copies do not keep each other alive": func(w *world, a, b, _ *machine) {
+		"copies do not keep each other alive": func(w *fakeCluster, a, b, _ *machine) {
 			for range 20 {
 				a.crash(0)
 				b.crash(0)
 			}
 			w.wantErased()
 		},
-		"a copy is sent once": func(w *world, a, b, _ *machine) {
+		"a copy is sent once": func(w *fakeCluster, a, b, _ *machine) {
 			a.crash(0)
 			if w.run(10 * time.Second); a.sent != 1 || b.sent != 1 {
 				w.Errorf("the owner received %d records and the keeper %d, want 1 each", a.sent, b.sent)
@@ -400,7 +401,7 @@ func TestIdleStateSurvivesRestartsInTurn(t *testing.T) {
 	}
 	for _, order := range []string{"abcdefgh", "hgfedcba", "abab", "acbd"} {
 		for _, down := range []time.Duration{0, 3 * time.Second} {
-			all[fmt.Sprint(order, " down for ", down)] = func(w *world, a, _, _ *machine) {
+			all[fmt.Sprint(order, " down for ", down)] = func(w *fakeCluster, a, _, _ *machine) {
 				for _, letter := range order {
 					w.node(letter).crash(down)
 				}
@@ -411,9 +412,9 @@ func TestIdleStateSurvivesRestartsInTurn(t *testing.T) {
 	scenarios(t, all)
 }
 
-func TestProblemOfAStateIsShown(t *testing.T) {
-	scenarios(t, map[string]func(w *world, a, b, f *machine){
-		"until it ends": func(w *world, a, _, f *machine) {
+func TestDescribeReportsIncompleteAndFailedSaves(t *testing.T) {
+	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
+		"until it ends": func(w *fakeCluster, a, _, f *machine) {
 			for _, tt := range [][2]string{{"incomplete", "incomplete"}, {"", "saved"}, {"private", "saved"}, {"failed", "failed"}} {
 				a.problem = tt[0]
 				a.write("1")
@@ -428,12 +429,12 @@ func TestProblemOfAStateIsShown(t *testing.T) {
 }
 
 func TestRestoreNamesDocumentAsEngineKnowsIt(t *testing.T) {
-	all := map[string]func(w *world, a, b, f *machine){}
+	all := map[string]func(w *fakeCluster, a, b, f *machine){}
 	for _, tt := range []struct{ application, first, requested, want string }{
 		{"apps", "", "apps:sales", "sales"}, {"apps", "apps:sales", "", "sales"}, {"apps", "apps:sales", "apps:apps:a b", "apps%3Aa+b"},
 		{"apps", "", "", ""}, {"", "", "apps:sales", "apps%3Asales"}, {"", "", ":sales", "%3Asales"},
 	} {
-		all[fmt.Sprint(tt)] = func(w *world, a, _, f *machine) {
+		all[fmt.Sprint(tt)] = func(w *fakeCluster, a, _, f *machine) {
 			c := ada()
 			w.limits.Application, c.Document = tt.application, tt.first
 			a.request(c)
@@ -441,7 +442,7 @@ func TestRestoreNamesDocumentAsEngineKnowsIt(t *testing.T) {
 			c = moved(a, 1)
 			c.Document = tt.requested
 			if f.want(c, "1", api.StateRestored); f.document != tt.want {
-				w.Errorf("the engine gets the document %q", f.document)
+				w.Errorf("the engine gets the document %q, want %q", f.document, tt.want)
 			}
 		}
 	}
@@ -449,15 +450,15 @@ func TestRestoreNamesDocumentAsEngineKnowsIt(t *testing.T) {
 }
 
 func TestNewestStateWins(t *testing.T) {
-	scenarios(t, map[string]func(w *world, a, b, f *machine){
-		"the keeper takes over and is lost too": func(w *world, a, b, f *machine) {
+	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
+		"the keeper takes over and is lost too": func(w *fakeCluster, a, b, f *machine) {
 			a.down = true
 			b.want(moved(a, 1), "1", api.StateRestored)
 			w.run(time.Second)
 			b.down = true
 			f.want(moved(b, 2), "1", api.StateRestored)
 		},
-		"a former owner keeps saving, and gets the session back": func(w *world, a, _, f *machine) {
+		"a former owner keeps saving, and gets the session back": func(w *fakeCluster, a, _, f *machine) {
 			f.want(moved(a, 1), "1", api.StateRestored)
 			f.write("2")
 			w.run(time.Second)
@@ -466,7 +467,7 @@ func TestNewestStateWins(t *testing.T) {
 			f.down = true
 			a.want(moved(f, 2), "2", api.StateRestored)
 		},
-		"the user never arrives on the new engine": func(w *world, a, _, f *machine) {
+		"the user never arrives on the new engine": func(w *fakeCluster, a, _, f *machine) {
 			h := w.node('h')
 			h.request(moved(a, 1))
 			w.run(20 * time.Second)
@@ -474,12 +475,12 @@ func TestNewestStateWins(t *testing.T) {
 			w.run(time.Second)
 			f.want(moved(a, 1), "2", api.StateRestored)
 		},
-		"the first new engine fails too": func(w *world, a, _, f *machine) {
+		"the first new engine fails too": func(w *fakeCluster, a, _, f *machine) {
 			c := moved(w.node('e'), 2)
 			a.down, c.CookieNode = true, a.id
 			f.want(c, "1", api.StateRestored)
 		},
-		"only the agent restarts": func(w *world, a, _, f *machine) {
+		"only the agent restarts": func(w *fakeCluster, a, _, f *machine) {
 			a.write("2")
 			a.startAgent()
 			a.want(ada(), "2", "")
@@ -487,56 +488,57 @@ func TestNewestStateWins(t *testing.T) {
 			a.down = true
 			f.want(moved(a, 1), "2", api.StateRestored)
 		},
-		"the machine restarts": func(_ *world, a, _, _ *machine) {
+		"the machine restarts": func(_ *fakeCluster, a, _, _ *machine) {
 			a.states, a.changes = map[string]string{}, nil
 			a.startAgent()
 			a.want(ada(), "1", api.StateRestored)
 		},
-		"only the engine restarts": func(w *world, a, _, _ *machine) {
+		"only the engine restarts": func(w *fakeCluster, a, _, _ *machine) {
 			a.states, a.changes, a.health = map[string]string{}, nil, peer.Dead
 			w.run(time.Second)
 			a.health = peer.Healthy
 			a.want(ada(), "1", api.StateRestored)
 		},
-		"the agent stops": func(w *world, a, _, f *machine) {
+		"the agent stops": func(w *fakeCluster, a, _, f *machine) {
 			a.write("2")
 			a.service.Flush(w.Context())
 			a.down = true
 			f.want(moved(a, 1), "2", api.StateRestored)
 		},
-		"concurrent requests wait for one restore": func(w *world, a, _, f *machine) {
+		"concurrent requests wait for one restore": func(w *fakeCluster, a, _, f *machine) {
 			var requests sync.WaitGroup
 			for range 6 {
 				requests.Go(func() { f.want(moved(a, 1), "1", api.StateRestored) })
 			}
 			synctest.Wait()
 			o := f.service.cfg.Owner
-			if r, _ := o.EnterKnown(ada().Session, o.Engines()["app"], 0, session.ClientAddr{}, []byte("ada"), nil, session.SignInRef{}); r != nil {
-				w.Error("the fast path overtakes the restore")
+			r, _ := o.EnterKnown(ada().Session, o.Engines()["app"], 0, session.ClientAddr{}, []byte("ada"), nil, session.SignInRef{})
+			if r != nil {
+				w.Error("EnterKnown admits a request during the restore, want nil")
 			}
 			requests.Wait()
 			f.write("2")
 			if f.want(moved(a, 1), "2", api.StateRestored); f.puts != 1 {
-				w.Errorf("%d restores", f.puts)
+				w.Errorf("the requests cause %d restores, want 1", f.puts)
 			}
 		},
 	})
 }
 
-func TestMoveWithState(t *testing.T) {
-	scenarios(t, map[string]func(w *world, a, b, f *machine){
-		"a request finishes, and a new one waits": func(w *world, a, _, f *machine) {
+func TestPlannedMoveCarriesTheLatestState(t *testing.T) {
+	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
+		"a request finishes, and a new one waits": func(w *fakeCluster, a, _, f *machine) {
 			l, _ := a.service.cfg.Owner.BeginRequest(w.Context(), ada())
 			late := make(chan string, 1)
 			time.AfterFunc(time.Second/2, func() { late <- a.request(ada()) })
 			time.AfterFunc(time.Second, func() { a.write("2"); l.End() })
 			if a.mustMove(f); <-late != string(session.RefusedMoved) {
-				w.Error("a request reached the old engine during the move")
+				w.Error("a request reached the old engine during the move, want it redirected")
 			}
 			a.down = true
 			f.want(moved(a, 1), "2", api.StateRestored)
 		},
-		"the user is idle while several nodes are maintained": func(w *world, a, b, f *machine) {
+		"the user is idle while several nodes are maintained": func(w *fakeCluster, a, b, f *machine) {
 			g, e := w.node('g'), w.node('e')
 			a.write("2")
 			a.mustMove(f)
@@ -553,9 +555,9 @@ func TestMoveWithState(t *testing.T) {
 			e.down = true
 			b.want(moved(e, 2), "2", api.StateRestored)
 		},
-		"the state cannot be saved": func(w *world, a, _, f *machine) {
+		"the state cannot be saved": func(w *fakeCluster, a, _, f *machine) {
 			if a.pollErr = errors.New("status 500"); a.move(f) == nil {
-				w.Error("the move loses work")
+				w.Error("the move succeeded although the state could not be saved, want an error")
 			}
 			a.want(ada(), "1", "")
 			a.health = peer.Unhealthy
@@ -565,32 +567,32 @@ func TestMoveWithState(t *testing.T) {
 	})
 }
 
-func TestStateIsOnlyForItsSession(t *testing.T) {
-	scenarios(t, map[string]func(w *world, a, b, f *machine){
-		"another session with the same short ID": func(_ *world, a, _, f *machine) {
+func TestStateIsNeverRestoredForAnotherUserOrSession(t *testing.T) {
+	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
+		"another session with the same short ID": func(_ *fakeCluster, a, _, f *machine) {
 			c := moved(a, 1)
 			c.Session[15]++
 			f.want(c, "", api.StateNotFound)
 		},
-		"another user": func(w *world, a, _, f *machine) {
+		"another user": func(w *fakeCluster, a, _, f *machine) {
 			c := moved(a, 1)
 			c.User = "bob"
 			f.want(c, ErrOtherUser.Error(), api.StatePending)
 			w.run(2 * time.Second)
 			f.want(moved(a, 1), "1", api.StateRestored)
 		},
-		"an anonymous request comes first": func(_ *world, a, _, f *machine) {
+		"an anonymous request comes first": func(_ *fakeCluster, a, _, f *machine) {
 			c := moved(a, 1)
 			c.User, c.SignIn = "", session.SignIn{}
 			f.want(c, ErrOtherUser.Error(), api.StatePending)
 			c.User = "ada"
 			f.want(c, "1", api.StateRestored)
 		},
-		"another application": func(w *world, a, _, f *machine) {
+		"another application": func(w *fakeCluster, a, _, f *machine) {
 			w.limits.Application = "wiki"
 			f.want(moved(a, 1), "", api.StateDenied)
 		},
-		"a new sign-in after a sign-out": func(w *world, a, _, f *machine) {
+		"a new sign-in after a sign-out": func(w *fakeCluster, a, _, f *machine) {
 			a.down, w.outs = true, &pass.SignOuts{Users: map[string]uint64{"ada": 5}}
 			c := moved(a, 1)
 			c.SignIn = session.SignIn{ID: 8, Revision: 6}
@@ -601,54 +603,54 @@ func TestStateIsOnlyForItsSession(t *testing.T) {
 	})
 }
 
-func TestSessionStartsEmpty(t *testing.T) {
-	scenarios(t, map[string]func(w *world, a, b, f *machine){
-		"too large": func(w *world, a, b, f *machine) {
+func TestUnusableStateIsNotRestored(t *testing.T) {
+	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
+		"too large": func(w *fakeCluster, a, b, f *machine) {
 			largest := strings.Repeat("<", maxState)
 			a.write(largest)
 			w.run(time.Second)
 			b.want(moved(a, 1), largest, api.StateRestored)
 			b.write(largest + "<")
 			if w.run(time.Second); b.service.Describe(ada().Session, "app").Save != api.StateTooLarge {
-				w.Error("the size is not reported before the move")
+				w.Error("Describe does not report an oversized state before the move, want too_large")
 			}
 			f.want(moved(b, 2), "", api.StateTooLarge)
 		},
-		"refused": func(_ *world, a, _, f *machine) { f.refuses = true; f.want(moved(a, 1), "", api.StateRefused) },
-		"owner and keeper are lost": func(_ *world, a, b, f *machine) {
+		"refused": func(_ *fakeCluster, a, _, f *machine) { f.refuses = true; f.want(moved(a, 1), "", api.StateRefused) },
+		"owner and keeper are lost": func(_ *fakeCluster, a, b, f *machine) {
 			a.down, b.down = true, true
 			f.want(moved(a, 1), "", api.StateNotFound)
 		},
-		"discarded": func(w *world, a, _, _ *machine) { a.write(""); w.run(time.Second); w.wantErased() },
-		"ended": func(w *world, a, _, _ *machine) {
+		"discarded": func(w *fakeCluster, a, _, _ *machine) { a.write(""); w.run(time.Second); w.wantErased() },
+		"ended": func(w *fakeCluster, a, _, _ *machine) {
 			a.service.cfg.Owner.End(ada().Session)
 			w.run(time.Second)
 			w.wantErased()
 		},
-		"timed out": func(w *world, a, _, _ *machine) { a.down = true; w.run(80 * time.Second); w.wantErased() },
+		"timed out": func(w *fakeCluster, a, _, _ *machine) { a.down = true; w.run(80 * time.Second); w.wantErased() },
 	})
 }
 
-func TestCalls(t *testing.T) {
-	scenarios(t, map[string]func(w *world, a, b, f *machine){
-		"an unchanged state is sent once": func(w *world, a, b, f *machine) {
+func TestRecoveryMakesNoUnnecessaryCalls(t *testing.T) {
+	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
+		"an unchanged state is sent once": func(w *fakeCluster, a, b, f *machine) {
 			w.limits.SaveEvery = 5 * time.Second
 			a.write("1")
 			if w.run(10 * time.Second); a.polls != 3 || b.sent != 1 || f.polls != 0 {
-				w.Errorf("%d polls, %d records, %d polls of an engine without sessions", a.polls, b.sent, f.polls)
+				w.Errorf("%d polls, %d records, %d polls of an engine without sessions, want 3, 1 and 0", a.polls, b.sent, f.polls)
 			}
 		},
-		"turned off": func(w *world, a, _, f *machine) {
+		"turned off": func(w *fakeCluster, a, _, f *machine) {
 			w.limits.SaveEvery = 0
 			w.run(5 * time.Second)
 			if w.wantErased(); a.polls != 1 || f.request(moved(a, 1)) != "" || a.service.Describe(ada().Session, "app") != nil {
-				w.Error("recovery is still active")
+				w.Error("recovery still polls, restores or describes after it was turned off, want it inactive")
 			}
 		},
 	})
 }
 
-func TestKeepers(t *testing.T) {
+func TestKeepersAreNextNodesWithOtherSitesFirst(t *testing.T) {
 	// The sites are those of the nodes a, b, c and so on. "-" is a lost node, and "?" a removed one.
 	for _, tt := range []struct{ sites, owner, want string }{
 		{"1", "a", "[]"}, {"11111", "d", "[e a b]"}, {"1-111", "a", "[c d e]"}, {"11112", "a", "[e b c]"}, {"?1112", "a", "[b e c]"},
@@ -660,7 +662,7 @@ func TestKeepers(t *testing.T) {
 			}
 		}
 		if got := keepersOf(peer.ID(tt.owner), nodes, func(id peer.ID) bool { return nodes[id].Site != "-" }); fmt.Sprint(got) != tt.want {
-			t.Errorf("%+v: got %v", tt, got)
+			t.Errorf("keepersOf(%s) with the sites %s = %v, want %s", tt.owner, tt.sites, got, tt.want)
 		}
 	}
 }
@@ -672,7 +674,7 @@ func TestStoreEvictsOldest(t *testing.T) {
 		s.put(&Record{Session: session.ID{i}, State: state}, time.Time{})
 	}
 	if s.bytes > maxStore || s.evicted != 11 || s.get(session.ID{10}) != nil || s.get(session.ID{11}) == nil {
-		t.Errorf("%d bytes, %d evicted", s.bytes, s.evicted)
+		t.Errorf("the store has %d bytes and evicted %d records, want at most %d and the 11 oldest", s.bytes, s.evicted, maxStore)
 	}
 }
 
@@ -689,7 +691,7 @@ func TestBatchFitsIntoACall(t *testing.T) {
 			})
 		}
 		if b, err := json.Marshal(Records{firstBatch(all), rand.Text()}); err != nil || len(b) > peers.MaxCallBytes {
-			t.Errorf("states of %d bytes: the call has %d bytes, %v", size, len(b), err)
+			t.Errorf("states of %d bytes: the call has %d bytes, %v; want at most %d", size, len(b), err, peers.MaxCallBytes)
 		}
 	}
 }

@@ -128,7 +128,7 @@ func (s *Service) restore(t *tracked, h http.Header) string {
 	r, current := cmp.Or(t.record, s.kept.get(id)), t.current
 	s.mu.Unlock()
 	switch st := s.cfg.Owner.StatusOf(t.row); {
-	case current, !st.Open, r == nil && st.Left.From == "":
+	case current, !st.Open, r == nil && st.Left.From == "": // nothing to restore, and a session that never moved has lost nothing
 		return ""
 	case r == nil:
 		return api.StateNotFound
@@ -143,7 +143,8 @@ func (s *Service) restore(t *tracked, h http.Header) string {
 	}
 	switch accepted, err := t.source.RestoreSession(s.ctx, id.Short(), r.State, h); {
 	case err != nil:
-		s.cfg.Log.Warn().Str(logs.Session, id.Short()).Str(logs.Engine, t.row.Engine.Name()).Err(err).Msg("cannot restore a session's state")
+		s.cfg.Log.Warn().Str(logs.Session, id.Short()).Str(logs.Engine, t.row.Engine.Name()).Err(err).
+			Msg("cannot restore a session's state")
 		return api.StateFailed
 	case !accepted:
 		return api.StateRefused

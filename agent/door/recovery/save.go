@@ -98,7 +98,7 @@ func (s *Service) Tick(interval time.Duration) {
 	s.kept.sweep(s.cfg.Now(), s.cfg.SignOuts())
 	engines := s.cfg.Owner.Engines()
 	for e := range s.sources {
-		if engines[e.Name()] != e || !e.Recovers() {
+		if engines[e.Name()] != e || !e.Recovers() { // the engine was removed or replaced, or recovery was turned off
 			delete(s.sources, e)
 		}
 	}
@@ -118,6 +118,7 @@ func (s *Service) Tick(interval time.Duration) {
 	}
 }
 
+// tickSource starts an engine's periodic poll if it is due. The caller holds s.mu.
 func (s *Service) tickSource(src *source, interval time.Duration) {
 	src.listed.sweep(s.cfg.Now(), nil)
 	all := s.trackAll(src)
@@ -154,7 +155,7 @@ func (s *Service) poll(ctx context.Context, src *source) error {
 	}
 	defer src.polling.release()
 	s.mu.Lock()
-	if src.died {
+	if src.died { // the cursor and the listed states belong to the dead process
 		src.died, src.cursor, src.listed = false, "", store{}
 	}
 	since, start := src.cursor, src.start
@@ -174,6 +175,7 @@ func (s *Service) poll(ctx context.Context, src *source) error {
 	} else if err == nil {
 		src.start, src.starts = startOf(next), src.starts+1
 		for _, t := range s.trackAll(src) {
+			// The engine has restarted, unless this is the first poll. A saved state that it no longer lists is lost.
 			if start != "" && t.record != nil && t.record.State != nil && !has[shortID(t.row.ID)] {
 				t.current, t.outcome = false, api.StatePending
 				s.cfg.Owner.SetAwaitsState(t.row, true)
@@ -186,11 +188,11 @@ func (s *Service) poll(ctx context.Context, src *source) error {
 	return err
 }
 
-// list is SessionStates into src.listed. has is the set of the listed short IDs.
+// list reads the states that changed since a cursor into src.listed. has is the set of the listed short IDs.
 func (s *Service) list(ctx context.Context, src *source, since string) (next string, has map[session.ID]bool, err error) {
 	life, has := lifeOf(s.cfg.Limits(src.local.Name())), map[session.ID]bool{}
 	next, err = src.SessionStates(ctx, since, func(short string, state []byte, problem string) {
-		id, err := session.ParseID(short + session.ID{}.Short())
+		id, err := session.ParseID(short + session.ID{}.Short()) // pad the short ID with zeros
 		if err != nil {
 			return
 		}
@@ -247,6 +249,7 @@ func (s *Service) cursorOf(src *source, since string) (string, error) {
 		next, err := src.SessionsCursor(ctx, since)
 		late := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
 		cancel()
+		// Give up if the previous check timed out too, or if the engine serves other requests and so is not starting.
 		if !late || src.mute || src.local.Served() != served || try == maxCheckTries {
 			src.mute = late
 			return next, err
@@ -296,6 +299,7 @@ func (s *Service) track(r *session.Session) *tracked {
 		t = &tracked{row: r, source: src}
 		s.sessions[r.ID] = t
 	}
+	// Another node has sent a newer record. Records made here must outrank it, and a session that awaits a state takes it over.
 	if kept := s.kept.get(r.ID); kept.newer(t.record) && (st.AwaitsState || t.record == nil) {
 		t.moves = max(t.moves, kept.Moves+1)
 		if st.AwaitsState && kept.belongsTo(s.applicationOf(r), st.User, s.cfg.SignOuts()) {
@@ -320,10 +324,11 @@ func (s *Service) update(t *tracked, st session.Status) {
 	if old != nil {
 		same := bytes.Equal(listed.State, old.State) && listed.TooLarge == old.TooLarge && listed.Problem == old.Problem &&
 			string(old.User) == st.User && old.SignIn == st.SignIn && old.Life == life && old.Application == application
+		// An unchanged state needs a new record only to confirm a move; see confirmAfter.
 		if same && (old.Moves >= t.moves || now.Sub(t.restored)-st.Idle < confirmAfter) {
 			return
 		}
-		sequence = max(sequence, old.Sequence+1)
+		sequence = max(sequence, old.Sequence+1) // even if the clock was set back
 	}
 	t.moves = max(t.moves, int(st.Moves))
 	t.record = &Record{

@@ -54,7 +54,7 @@ func (id ID) Guest() ID {
 	return ID(sum[:16]).OwnedBy(guestName)
 }
 
-// IsGuest reports whether Guest has returned the ID.
+// IsGuest reports whether the ID belongs to a guest session; see Guest.
 func (id ID) IsGuest() bool { return id == id.OwnedBy(guestName) }
 
 // guestName marks the IDs that Guest returns. No user has this name.
@@ -72,7 +72,7 @@ func NewID(random io.Reader) (ID, error) {
 // OpenMode says why a request opens a session. "" means that the session should already be open.
 type OpenMode string
 
-// The ways to open a session.
+// The reasons for which a door asks an owner to open a session.
 const (
 	OpenNew  OpenMode = "new"
 	OpenMove OpenMode = "move" // its engine or owner was lost
@@ -83,7 +83,7 @@ const (
 // clients keep no cookies and would otherwise leave a session behind with every request.
 type Need uint8
 
-// The kinds of sessions.
+// The values of Need, from the most to the least costly.
 const (
 	Persistent      Need = iota // a normal session
 	Transient                   // a session that ends with the response

@@ -152,6 +152,7 @@ func (o *Owner) EndSignIns(outs *pass.SignOuts) map[uint64]string {
 		case r.signIn == nil:
 		case r.signIn.SignedOut(outs, r.user):
 			out = append(out, r.ID)
+			// The provider has logged out this particular browser, but the cookie's ID is not revoked yet.
 			if m := r.signIn; outs.LoggedOut(pass.Origin{Session: m.Origin.Session}, m.Revision) && !outs.Ended(m.ID, r.user, m.Revision) {
 				browsers[m.ID] = r.user
 			}

@@ -211,7 +211,7 @@ func (e *LocalEngine) load(health peer.Health, now int64) peer.EngineLoad {
 // begins: the time that uploads, downloads and streams take depends on the user, not on the engine.
 type workMeter struct{ placement.Meter }
 
-// Replied implements tunnel.Observer. A late message from the engine is not taken for a reply, because some messages, such as
+// Replied implements tunnel.Observer. A late message from the engine does not count as a reply, because some messages, such as
 // heartbeats, get no reply at all.
 func (w *workMeter) Replied(previous, asked, now int64) {
 	w.Resumed(time.Duration(asked - previous))

@@ -19,7 +19,7 @@ const HeaderRefused = "X-Usher-Refused"
 // that no engine has seen the request.
 type Refusal string
 
-// The refusals.
+// Why an owner does not serve a request. The values are part of the protocol between agents.
 const (
 	RefusedNotHere     Refusal = "not_here"         // the agent has no such engine
 	RefusedDead        Refusal = "engine_dead"      // the engine refuses connections
@@ -99,13 +99,13 @@ func Diagnose(ctx context.Context, err error) *Failure {
 		body    *upstream.BodyError
 	)
 	switch {
-	case errors.Is(err, upstream.ErrCut) && !errors.As(err, &notSent):
+	case errors.Is(err, upstream.ErrCut) && !errors.As(err, &notSent): // the connection was aborted after the request was sent
 		return &Failure{Refusal: RefusedUnreachable, Sent: true, Err: err}
-	case errors.As(err, &body):
+	case errors.As(err, &body): // reading the client's request body failed
 		return &Failure{ClientGone: true, Sent: true, Err: err}
 	case errors.As(err, &notSent) && upstream.Refused(err):
 		return &Failure{Refusal: RefusedDead, Err: err}
-	case errors.As(err, &notSent):
+	case errors.As(err, &notSent): // the dial failed for another reason, such as a timeout
 		return &Failure{Refusal: RefusedBusy, Err: err}
 	case errors.As(err, &limit):
 		return &Failure{Final: page.EngineTimeout, Sent: true, Err: err}
@@ -137,6 +137,7 @@ func (f *Failure) Outcome() circuit.Outcome {
 	case f.ClientGone, errors.Is(f.Err, upstream.ErrEnded):
 	case f.Refusal == RefusedLost:
 		return circuit.Lost
+		// Only waits for the connection and for the response headers count. A slow upload may be the client's fault.
 	case f.Final == page.EngineTimeout && (!late || limit.Phase == upstream.PhaseHead),
 		f.Refusal == RefusedBusy && late && limit.Phase == upstream.PhaseDial:
 		return circuit.Late

@@ -155,7 +155,7 @@ func (c choice) export() Choice {
 
 // choose returns the choice to store for a session that opens on e.
 func (o *Owner) choose(e peer.EngineID, how OpenMode, document string) choice {
-	if how == "" {
+	if how == "" { // an adopted session was not placed by this agent
 		return choice{}
 	}
 	all, c := openings(), o.cfg.Alternatives(e, document)

@@ -179,7 +179,7 @@ type successors struct {
 	order []location // oldest first; at most maxEnded
 }
 
-// intended is the arrival of a session that must open on an engine regardless of earlier moves.
+// intended is the result of Claim.arrival for a session that must open on an engine regardless of earlier moves.
 const intended = math.MaxInt
 
 // arrival returns the session's move count when it was sent to this engine. It is used to detect outdated requests, even from a
@@ -316,6 +316,7 @@ func (t *table) Withdraw(id ID, by peer.ID, attempt MoveAttempt) {
 	if r == nil || r.Engine.ID.Node() == by { // no response is lost in a move between local engines, so this is the real session
 		return
 	}
+	// Remove the session only if the withdrawn attempt has opened it and nothing has used it since.
 	if r.unconfirmed() && r.left().From.Node() == by && r.requests == 0 {
 		s.remove(r)
 		s.moved.add(location{id, r.Engine}, successor{r.left().From, max(r.moves, 1) - 1})

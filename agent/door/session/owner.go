@@ -201,7 +201,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	if foreign {
 		return nil, Refuse(RefusedOtherUser)
 	}
-	if released, held := o.holds.Load(r); held {
+	if released, held := o.holds.Load(r); held { // the session is about to move; see Hold
 		o.table.Leave(r, now, false)
 		return o.beginAfter(ctx, released.(chan struct{}), c)
 	}
@@ -211,7 +211,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 			return nil, movedOn(to)
 		}
 	}
-	if opened && ended && c.Open == "" {
+	if opened && ended && c.Open == "" { // only a door's decision reopens an ended session, not its cookie
 		return nil, Refuse(RefusedEnded)
 	}
 	ask := o.enterCircuit
@@ -220,7 +220,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	}
 	permit, f := ask(e)
 	switch {
-	case f != nil && !opened:
+	case f != nil && !opened: // the breaker refused, so undo table.enter
 		o.table.Leave(r, now, false)
 	case f == nil && opened:
 		if r, f = o.open(ctx, e, c); f != nil { // return the permit, because the engine was not contacted
@@ -239,6 +239,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 
 // Admit asks Config.Admit whether the session may open. If checkOnly is true, it checks for a seat without taking one.
 func (o *Owner) Admit(ctx context.Context, e *LocalEngine, c Claim, checkOnly bool) *Failure {
+	// A request without content in its response needs no seat, and a guest shares its host's.
 	if o.cfg.Admit == nil || c.Transient() && c.Need == TransientNoSeat || o.hosted(e, c) {
 		return nil
 	}
@@ -274,8 +275,10 @@ func (o *Owner) dead(e *LocalEngine) *Failure {
 	return &Failure{Refusal: RefusedDead, DeadFor: o.cfg.Now().Sub(since)}
 }
 
+// open checks a session that is not in the table against the engine's state, its limit and the license. It then adds the session
+// and registers the request with it.
 func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *Failure) {
-	if c.Open != OpenNew && c.Open != OpenKey {
+	if c.Open != OpenNew && c.Open != OpenKey { // the session began elsewhere or earlier, so only the claim vouches for it
 		switch {
 		case o.cfg.Limits(c.Engine).SignIn && c.Session != c.Session.OwnedBy(c.User):
 			return nil, Refuse(RefusedOtherUser)
@@ -285,15 +288,15 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 	}
 	limit, hosted := 0, o.hosted(e, c)
 	if c.Open != "" && !hosted { // an adopted session is already on the engine, so no limit applies
-		// A door sends a session to a busy engine only where there is no other.
+		// A door sends a session to a busy engine only where there is no other, and a document's home has no alternative either.
 		if reason := o.closed(e); reason != "" && (reason != RefusedUnhealthy || !e.Busy()) && (reason != RefusedDraining || !c.AtHome) {
 			return nil, Refuse(reason)
 		}
-		if !c.Transient() || c.Need != TransientNoSeat {
+		if !c.Transient() || c.Need != TransientNoSeat { // a monitor that needs no seat passes even a full engine
 			limit = o.limit(e)
 		}
 	}
-	if !e.reserve(c.Session, limit, o.cfg.Now().UnixNano()) {
+	if !e.reserve(c.Session, limit, o.cfg.Now().UnixNano()) { // holds the session's place while Admit blocks
 		return nil, Refuse(RefusedFull)
 	}
 	defer e.release(c.Session)
@@ -313,7 +316,7 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		fresh.flags = flagGuest | flagHosted
 	case c.Open == OpenKey && c.Session.IsGuest():
 		fresh.flags = flagGuest
-	case c.Open == OpenMove, c.Open == "":
+	case c.Open == OpenMove, c.Open == "": // its engine may lack its latest state
 		fresh.expectState()
 	}
 	fresh.noteSignIn(c.SignIn)
@@ -411,7 +414,7 @@ func (o *Owner) Offer(id ID, name string, known placement.Load, by Querier) plac
 		}
 		settled, recent := e.settled(by.Door, by.Since, now)
 		a.Load.Sessions, a.Load.Usage.Work = settled, e.Work.Read(now)
-		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent)
+		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent) // in thousandths; the door counts recent sessions itself
 		if a.OK = e.reserve(id, o.limit(e), now); !a.OK {
 			a.Reason = placement.Full
 		}
@@ -451,7 +454,7 @@ func (o *Owner) circuitOpen(e *LocalEngine) bool {
 
 // RecordOutcome reports the outcome of a permitted request to the engine's circuit breaker.
 func (o *Owner) RecordOutcome(e *LocalEngine, t circuit.Permit, who ID, out circuit.Outcome) {
-	if out == circuit.Answered && e.Circuit.UnchangedByAnswer(t) {
+	if out == circuit.Answered && e.Circuit.UnchangedByAnswer(t) { // the usual case takes no lock
 		return
 	}
 	if i, ok := e.Engine.(Isolating); ok && out != circuit.Answered && i.Isolates() {

@@ -45,8 +45,7 @@ func newTestOwner(e *LocalEngine, now func() time.Time) *Owner {
 	return o
 }
 
-// TestOver checks that Over is called for sessions that end, but not for sessions that move.
-func TestOver(t *testing.T) {
+func TestOverReportsEndedButNotMovedSessions(t *testing.T) {
 	now := time.Now()
 	e := newTestEngine(&stubEngine{})
 	var got []string
@@ -69,12 +68,12 @@ func TestOver(t *testing.T) {
 	tb.sweep(now.Add(2*time.Hour).UnixNano(), limitsOf) // the session has a request in progress
 	tb.Leave(old, now.Add(2*time.Hour).UnixNano(), true)
 	if want := []string{"1 true", "3 false", "5 false", "6 false"}; !slices.Equal(got, want) {
-		t.Errorf("heard of %q, want %q", got, want)
+		t.Errorf("Over was called for %q, want %q", got, want)
 	}
 }
 
 // The owner decides whether a session opens, regardless of what the placing door assumed.
-func TestOwnerDecides(t *testing.T) {
+func TestOwnerAdmitsByCapacityStateAndHealth(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	state := peer.StateActive
 	stub := &stubEngine{health: peer.Healthy, since: now, max: 2}
@@ -82,7 +81,8 @@ func TestOwnerDecides(t *testing.T) {
 	o := newTestOwner(e, func() time.Time { return now })
 	o.cfg.State = func(peer.EngineID) peer.State { return state }
 	begin := func(id byte, open OpenMode) Refusal {
-		l, f := o.BeginRequest(context.Background(), Claim{Session: ID{id}, Engine: "app", Open: open, Client: netip.MustParseAddr("10.0.0.1")})
+		claim := Claim{Session: ID{id}, Engine: "app", Open: open, Client: netip.MustParseAddr("10.0.0.1")}
+		l, f := o.BeginRequest(context.Background(), claim)
 		if f != nil {
 			return f.Refusal
 		}
@@ -100,20 +100,20 @@ func TestOwnerDecides(t *testing.T) {
 		{"again", nil, 1, "", "served"},
 		{"opened twice is opened once", nil, 1, OpenNew, "served"},
 		{"second", nil, 2, OpenMove, "served"},
-		{"third is too many, asked or not", nil, 3, OpenNew, RefusedFull},
-		{"of a client's key", nil, 4, OpenKey, RefusedFull},
-		{"what was open before a restart is taken all the same", nil, 5, "", "served"},
-		{"draining: those who are in", func() { state = peer.StateDraining; stub.max = 0 }, 1, "", "served"},
+		{"third exceeds the limit", nil, 3, OpenNew, RefusedFull},
+		{"a keyed session exceeds the limit", nil, 4, OpenKey, RefusedFull},
+		{"a session from before a restart is adopted anyway", nil, 5, "", "served"},
+		{"draining: an open session", func() { state = peer.StateDraining; stub.max = 0 }, 1, "", "served"},
 		{"draining: a new one", nil, 6, OpenNew, RefusedDraining},
 		{"draining: one that moves", nil, 6, OpenMove, RefusedDraining},
-		{"draining: of a client's key that is in", nil, 2, OpenKey, "served"},
+		{"draining: an open keyed session", nil, 2, OpenKey, "served"},
 		{"standby", func() { state = peer.StateStandby }, 6, OpenNew, RefusedDraining},
-		{"unhealthy: those who are in", func() { state = peer.StateActive; stub.health = peer.Unhealthy }, 1, "", "served"},
+		{"unhealthy: an open session", func() { state = peer.StateActive; stub.health = peer.Unhealthy }, 1, "", "served"},
 		{"unhealthy: a new one", nil, 6, OpenNew, RefusedUnhealthy},
-		{"dead: those who are in", func() { stub.health = peer.Dead }, 1, "", RefusedDead},
-		{"back: those who are in", func() { stub.health = peer.Healthy }, 1, "", "served"},
+		{"dead: an open session", func() { stub.health = peer.Dead }, 1, "", RefusedDead},
+		{"recovered: an open session", func() { stub.health = peer.Healthy }, 1, "", "served"},
 		{"ended: its cookie", func() { o.table.end(ID{1}) }, 1, "", RefusedEnded},
-		{"ended: of a client's key", nil, 1, OpenKey, "served"},
+		{"ended: reopened by its key", nil, 1, OpenKey, "served"},
 	}
 	for _, s := range steps {
 		if s.before != nil {
@@ -124,18 +124,18 @@ func TestOwnerDecides(t *testing.T) {
 		}
 	}
 	if _, f := o.BeginRequest(context.Background(), Claim{Engine: "other"}); f == nil || f.Refusal != RefusedNotHere {
-		t.Errorf("another engine: %+v", f)
+		t.Errorf("BeginRequest for an unknown engine = %+v, want RefusedNotHere", f)
 	}
 	if len(e.reserved) != 0 || e.inFlight.Load() != 0 {
-		t.Errorf("left: %d places kept, %d in flight", len(e.reserved), e.inFlight.Load())
+		t.Errorf("%d reservations and %d requests remain, want none", len(e.reserved), e.inFlight.Load())
 	}
 	if n := e.sessions; n != 3 {
-		t.Errorf("%d sessions, want 1, 2 and 5", n)
+		t.Errorf("the engine has %d sessions, want 3 (those with the IDs 1, 2 and 5)", n)
 	}
 }
 
 // For an unknown session, the owner trusts the age in the claim.
-func TestTooOld(t *testing.T) {
+func TestUnknownSessionBeyondItsLifetimeIsRefused(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		open OpenMode
@@ -159,14 +159,13 @@ func TestTooOld(t *testing.T) {
 				got = f.Refusal
 			}
 			if got != c.want {
-				t.Errorf("%s, want %s", got, c.want)
+				t.Errorf("BeginRequest = %s, want %s", got, c.want)
 			}
 		})
 	}
 }
 
-// A session is discarded if the request that opened it never reached the engine.
-func TestCancelledOpening(t *testing.T) {
+func TestSessionIsDiscardedIfFirstRequestIsCanceled(t *testing.T) {
 	e := newTestEngine(&stubEngine{health: peer.Healthy})
 	o := newTestOwner(e, time.Now)
 	c := Claim{Session: ID{1}, Engine: "app", Open: OpenNew, Document: "sales"}
@@ -174,22 +173,21 @@ func TestCancelledOpening(t *testing.T) {
 	second, _ := o.BeginRequest(context.Background(), c)
 	first.cancel()
 	if l := e.load(peer.Healthy, 0); l.Sessions != 1 || l.InFlight != 1 || len(l.Documents) != 1 {
-		t.Errorf("another request uses it: %+v", l)
+		t.Errorf("load after one of two requests was canceled = %+v, want one session, request and document", l)
 	}
 	second.End()
 	if l := e.load(peer.Healthy, 0); l.Sessions != 1 || l.InFlight != 0 {
-		t.Errorf("after it: %+v", l)
+		t.Errorf("load after the other request ended = %+v, want one session and no request", l)
 	}
 	c.Session = ID{2}
 	third, _ := o.BeginRequest(context.Background(), c)
 	third.cancel()
 	if l := e.load(peer.Healthy, 0); l.Sessions != 1 || l.InFlight != 0 {
-		t.Errorf("after one that was cancelled: %+v", l)
+		t.Errorf("load after a second session's only request was canceled = %+v, want one session and no request", l)
 	}
 }
 
-// A session records a limited number of documents and releases them all when it ends.
-func TestDocumentsOfSessions(t *testing.T) {
+func TestSessionDocumentsAreLimitedAndReleased(t *testing.T) {
 	e := newTestEngine(&stubEngine{})
 	tb := newTable(nil)
 	for s := range byte(3) {
@@ -201,19 +199,19 @@ func TestDocumentsOfSessions(t *testing.T) {
 	}
 	l := e.load(peer.Healthy, 0)
 	if len(l.Documents) != peer.MaxDocuments || len(e.documents) != 3*(maxRowDocuments-1)+1 {
-		t.Errorf("%d documents reported, %d held", len(l.Documents), len(e.documents))
+		t.Errorf("%d documents are reported and %d held, want %d and %d",
+			len(l.Documents), len(e.documents), peer.MaxDocuments, 3*(maxRowDocuments-1)+1)
 	}
 	if e.documents["shared"] == nil || e.documents["shared"].sessions != 3 {
-		t.Errorf("shared: %+v", e.documents["shared"])
+		t.Errorf("the shared document is %+v, want 3 sessions", e.documents["shared"])
 	}
 	tb.Drop(e)
 	if len(e.documents) != 0 || e.sessions != 0 {
-		t.Errorf("left: %d documents, %d sessions", len(e.documents), e.sessions)
+		t.Errorf("after Drop, %d documents and %d sessions remain, want none", len(e.documents), e.sessions)
 	}
 }
 
-// An offer reports the average load, not the requests at that instant.
-func TestOfferTellsAverages(t *testing.T) {
+func TestOfferReportsAverageLoad(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	e := newTestEngine(&stubEngine{health: peer.Healthy})
 	o := newTestOwner(e, func() time.Time { return now })
@@ -222,16 +220,16 @@ func TestOfferTellsAverages(t *testing.T) {
 		e.Work.Begin(now.UnixNano())
 	}
 	if a := o.Offer(ID{1}, "app", placement.Load{CPUPermille: 7}, Querier{}); !a.OK || a.Load.Usage.Busy != 0 || a.Load.CPUPermille != 7 {
-		t.Errorf("at once: %+v", a)
+		t.Errorf("Offer as 40 requests begin = %+v, want OK, Busy 0 and CPUPermille 7", a)
 	}
 	now = now.Add(time.Minute)
 	if a := o.Offer(ID{1}, "app", placement.Load{}, Querier{}); (a.Load.Usage.Busy+a.Load.Usage.Queue+500)/1000 != 40 {
-		t.Errorf("after a minute: %+v", a)
+		t.Errorf("Offer a minute later = %+v, want 40 requests in Busy and Queue", a)
 	}
 }
 
-// TestFirstDocument checks that a session reports the document that it began with, which a per-document seat is for.
-func TestFirstDocument(t *testing.T) {
+// A per-document seat is taken for the first document.
+func TestSessionReportsItsFirstDocument(t *testing.T) {
 	e := newTestEngine(&stubEngine{})
 	o := newTestOwner(e, time.Now)
 	r, _ := o.table.open(&Session{ID: ID{1}, Engine: e}, new(Claim), 1)
@@ -239,12 +237,11 @@ func TestFirstDocument(t *testing.T) {
 		o.table.Note(r, document, netip.Addr{})
 	}
 	if s := o.List(nil); len(s) != 1 || s[0].First != "stock" || !o.Has(s[0].ID) || o.Has(ID{2}) {
-		t.Errorf("sessions %+v", s)
+		t.Errorf("List = %+v, want one open session whose first document is stock", s)
 	}
 }
 
-// TestOpenedMeanwhile checks that if two users' requests concurrently open the same session, the second does not join it.
-func TestOpenedMeanwhile(t *testing.T) {
+func TestConcurrentlyOpenedSessionRefusesAnotherUser(t *testing.T) {
 	e := newTestEngine(&stubEngine{health: peer.Healthy})
 	o := newTestOwner(e, time.Now)
 	begin := func(user string, pass uint64) Refusal {
@@ -264,25 +261,25 @@ func TestOpenedMeanwhile(t *testing.T) {
 		o.cfg.Admit = func(context.Context, Opening) error {
 			o.cfg.Admit = nil
 			if got := begin("ada", 1); got != "served" {
-				t.Errorf("ada: %s", got)
+				t.Errorf("ada's concurrent request = %s, want served", got)
 			}
 			return nil
 		}
 		if got := begin(c.user, c.pass); got != c.want {
-			t.Errorf("%q: %s, want %s", c.user, got, c.want)
+			t.Errorf("BeginRequest of %q = %s, want %s", c.user, got, c.want)
 		}
 	}
 	if n := e.inFlight.Load(); n != 0 {
-		t.Errorf("%d requests in flight", n)
+		t.Errorf("%d requests in flight, want 0", n)
 	}
 }
 
-// TestRefusedMoveBesideOneAgent checks that a session that has moved between two local engines survives a refused further move.
-func TestRefusedMoveBesideOneAgent(t *testing.T) {
+func TestRefusedMoveBetweenLocalEnginesKeepsSession(t *testing.T) {
 	o := newTestOwner(nil, time.Now)
 	for name, health := range map[string]peer.Health{"y": peer.Healthy, "z": peer.Dead} {
 		o.Engines()[name] = &LocalEngine{
-			ID: peer.MakeEngineID("a", name), Engine: &stubEngine{health: health}, reserved: map[ID]int64{}, documents: map[string]*openDocument{},
+			ID: peer.MakeEngineID("a", name), Engine: &stubEngine{health: health},
+			reserved: map[ID]int64{}, documents: map[string]*openDocument{},
 		}
 	}
 	move := func(from, to string, attempt MoveAttempt) *Failure {
@@ -290,9 +287,9 @@ func TestRefusedMoveBesideOneAgent(t *testing.T) {
 		return o.Take(context.Background(), Claim{Session: ID{1}, Engine: to, Open: OpenMove, Left: left, Attempt: attempt})
 	}
 	if f, refused := move("x", "y", 1), move("y", "z", 2); f != nil || refused == nil {
-		t.Fatalf("to an engine that is well: %v, to a dead one: %v", f, refused)
+		t.Fatalf("Take on a healthy engine = %v, and on a dead one %v; want nil and a failure", f, refused)
 	}
 	if !o.table.IsOn(ID{1}, o.Engines()["y"]) {
-		t.Error("the session is gone")
+		t.Error("the session is gone after the refused move, want it on engine y")
 	}
 }

@@ -42,7 +42,7 @@ func TestOnlySeveralUsersConfirmThatAnEngineFails(t *testing.T) {
 			l.End()
 		}
 		if got := e.Work.Read(now.UnixNano()).Failures; got != c.want {
-			t.Errorf("%s: level %d, want %d", c.name, got, c.want)
+			t.Errorf("%s: failure level %d, want %d", c.name, got, c.want)
 		}
 	}
 }

@@ -100,7 +100,7 @@ func (t *table) join(r *Session, user string, by SignIn, now int64) (in *Session
 	switch {
 	case r.closing:
 		return nil, true, false
-	case (by.ID != 0 || r.user != "") && r.user != user:
+	case (by.ID != 0 || r.user != "") && r.user != user: // another user's, or an anonymous one that sign-in must not claim; see enter
 		return nil, false, true
 	case user != "" && r.user == "":
 		r.user = strings.Clone(user)
@@ -122,6 +122,7 @@ func (t *table) EnterKnown(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r = s.rows[id]
+	// Each of these needs the slow path: an unknown or expired session, a restore, a hold, a rating, or an unconfirmed move.
 	if r == nil || r.Engine != e || r.closing || r.flags&(flagAwaitsState|flagHeld|flagUnrated) != 0 || r.unconfirmed() {
 		return nil, false
 	}
@@ -139,7 +140,7 @@ func (t *table) EnterKnown(
 	return r, addr.is(r.addr) && (len(document) == 0 || r.hasOpened(document))
 }
 
-// SignedOut reports whether the user comes with a new sign-in after the session's sign-in was revoked. Such a session must be left
+// signedOut reports whether the user comes with a new sign-in after the session's sign-in was revoked. Such a session must be left
 // for the sweep to close. If it adopted the new sign-in, connections opened with the old one would stay open.
 func (t *table) signedOut(r *Session, by SignIn) bool {
 	return r.signIn != nil && *r.signIn != by && t.signOuts != nil && r.signIn.SignedOut(t.signOuts(), r.user)
@@ -170,7 +171,7 @@ func (t *table) open(fresh *Session, c *Claim, now int64) (r *Session, to peer.E
 	s, at := t.shard(fresh.ID), location{fresh.ID, fresh.Engine}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.byOperator() && !s.attempts.isCurrent(c) {
+	if c.byOperator() && !s.attempts.isCurrent(c) { // the attempt was withdrawn or superseded, so the session stays where it was
 		return nil, c.Left.From
 	}
 	old := s.rows[fresh.ID]
@@ -190,7 +191,7 @@ func (t *table) open(fresh *Session, c *Claim, now int64) (r *Session, to peer.E
 	}
 	if old != nil {
 		s.remove(old)
-		if fresh.left() == (Move{old.Engine.ID, MovedOnRequest}) {
+		if fresh.left() == (Move{old.Engine.ID, MovedOnRequest}) { // an operator moves it between two local engines
 			s.moved.add(location{old.ID, old.Engine}, successor{fresh.Engine.ID, old.moves})
 		}
 	}
@@ -216,7 +217,7 @@ func (t *table) Leave(r *Session, now int64, answered bool) {
 		r.Engine.answered.Add(1)
 		r.requests++
 	}
-	if r.closing && r.inFlight == 0 && s.rows[r.ID] == r {
+	if r.closing && r.inFlight == 0 && s.rows[r.ID] == r { // its lifetime ended while this last request ran
 		s.remove(r)
 		t.ended(s, r)
 	}
@@ -252,7 +253,7 @@ func (t *table) dismiss(r *Session) {
 	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.inFlight > 0 || r.requests > 1 || s.rows[r.ID] != r {
+	if r.inFlight > 0 || r.requests > 1 || s.rows[r.ID] != r { // other requests have used it, so it is a real session
 		return
 	}
 	t.discard(s, r)
@@ -303,7 +304,7 @@ func (t *table) Note(r *Session, document string, addr netip.Addr) {
 	r.documents = append(r.documents, r.Engine.addDocument(document))
 }
 
-// Attach adds a WebSocket to a row; it returns false when the session is over.
+// Attach adds a WebSocket to a session. It returns false if the session is over.
 func (t *table) Attach(r *Session, w Socket) bool {
 	s := t.shard(r.ID)
 	s.mu.Lock()
@@ -334,7 +335,7 @@ func (t *table) end(id ID) (r *Session, open []Socket, requests int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r = s.rows[id]; r == nil {
-		s.remember(id, 0)
+		s.remember(id, 0) // so that its cookie cannot make this agent adopt it later
 		return nil, nil, 0
 	}
 	s.remove(r)
@@ -355,7 +356,7 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 				cached = limitsOf(r.Engine.Name()).cached()
 				byEngine[r.Engine] = cached
 			}
-			if cached.set.SaveEvery == 0 {
+			if cached.set.SaveEvery == 0 { // recovery was turned off, so no restore will clear the flag
 				r.flags &^= flagAwaitsState
 			}
 			l := cached.of(r.documents)
@@ -369,7 +370,7 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 				}
 				continue
 			case l.life > 0 && now-r.created > int64(l.life):
-				if r.inFlight > 0 {
+				if r.inFlight > 0 { // Leave removes it after its last request
 					if !r.closing {
 						over = append(over, r.sockets...)
 					}
@@ -406,7 +407,7 @@ func (s *shard) remember(id ID, from int64) {
 	}
 }
 
-// each calls f with every row, a shard at a time and under its lock.
+// each calls f with every session, a shard at a time and under its lock.
 func (t *table) each(f func(*Session)) {
 	for i := range t.shards {
 		s := &t.shards[i]

@@ -52,13 +52,12 @@ func (s *largeTable) fill(tb testing.TB, n int) {
 	for i := range n {
 		s.now = s.now.Add(time.Millisecond)
 		if f := s.request(i, OpenNew); f != nil {
-			tb.Fatalf("session %d: %+v", i, f)
+			tb.Fatalf("opening session %d = %+v, want no failure", i, f)
 		}
 	}
 }
 
-// TestLargeSessionTable checks that an owner counts many sessions exactly, and ends all idle ones in one sweep.
-func TestLargeSessionTable(t *testing.T) {
+func TestLargeTableCountsAndSweepsSessionsExactly(t *testing.T) {
 	sessions := testtier.Size(5_000, 200_000)
 	s := newLargeTable()
 	count := func(want int, when string) {
@@ -73,7 +72,7 @@ func TestLargeSessionTable(t *testing.T) {
 	count(sessions, "opened")
 	for i := 0; i < sessions; i += 7 {
 		if f := s.request(i, ""); f != nil {
-			t.Fatalf("session %d is gone: %+v", i, f)
+			t.Fatalf("request of session %d = %+v, want no failure", i, f)
 		}
 	}
 	count(sessions, "asked again")
@@ -119,23 +118,22 @@ func heapInUse() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// Only a limited number of ended sessions is remembered.
-func TestEndedIsBounded(t *testing.T) {
+func TestOnlyNewestEndedSessionsAreRemembered(t *testing.T) {
 	tb := newTable(nil)
 	for i := range 3 * maxEnded {
 		tb.end(ID{0, byte(i), byte(i >> 8)})
 	}
 	s := tb.shard(ID{})
 	if len(s.ended) != maxEnded || len(s.order) != maxEnded {
-		t.Errorf("%d ended sessions are kept, %d in order", len(s.ended), len(s.order))
+		t.Errorf("%d ended sessions are kept and %d ordered, want %d", len(s.ended), len(s.order), maxEnded)
 	}
 	last := 3*maxEnded - 1
 	if _, ended, _ := tb.enter(ID{0, byte(last), byte(last >> 8)}, nil, "", SignIn{}, 1); !ended {
-		t.Error("the newest is forgotten")
+		t.Error("the newest ended session is forgotten, want it remembered")
 	}
 }
 
-func TestDocumentsAreOpenedAnewAtLast(t *testing.T) {
+func TestSetOfOpenedDocumentsIsBounded(t *testing.T) {
 	r := &Session{ID: ID{1}, Engine: &LocalEngine{}}
 	all := newTable(nil)
 	opened := 0
@@ -145,16 +143,17 @@ func TestDocumentsAreOpenedAnewAtLast(t *testing.T) {
 		}
 	}
 	if opened != 3*maxMoreOpened || len(r.opened.more) > maxMoreOpened {
-		t.Errorf("%d opened, %d remembered", opened, len(r.opened.more))
+		t.Errorf("%d documents were new and %d are remembered, want %d and at most %d",
+			opened, len(r.opened.more), 3*maxMoreOpened, maxMoreOpened)
 	}
 	r.documents = slices.Repeat([]string{"x"}, maxRowDocuments)
 	if _, _, first := all.MarkOpened(r, "x"); !first {
-		t.Error("not noted")
+		t.Error("MarkOpened of a listed document reports a repetition, want the first time")
 	}
 }
 
 // An owner reports the sessions that were open a moment ago, without those that the querying door counts itself.
-func TestSettledSessions(t *testing.T) {
+func TestReportedCountLeavesOutRecentSessions(t *testing.T) {
 	e := newTestEngine(&stubEngine{})
 	tb := newTable(nil)
 	const sec = int64(time.Second)
@@ -182,13 +181,13 @@ func TestSettledSessions(t *testing.T) {
 		{"the door that decided, before", "a", 1999, 100*sec + lag/2, 2},
 		{"the door that decided, between", "a", 2000, 100*sec + lag/2, 3},
 		{"the door that decided, after", "a", 3000, 100*sec + lag/2, 4},
-		{"the door that decided, of a slow answer", "a", 1999, 100*sec + 2*lag, 4},
+		{"the door that decided, with a slow response", "a", 1999, 100*sec + 2*lag, 4},
 		{"stamps of other doors mean nothing", "b", 2500, 100*sec + lag/2, 2},
 		{"the clock of the owner was read before another one's", "c", 0, 100*sec + lag/4, 2},
 	}
 	for _, c := range cases {
 		if got, _ := e.settled(c.door, c.since, c.at); got != c.want {
-			t.Errorf("%s: %d, want %d", c.name, got, c.want)
+			t.Errorf("%s: settled = %d, want %d", c.name, got, c.want)
 		}
 	}
 	tb.end(ID{4})
@@ -196,7 +195,7 @@ func TestSettledSessions(t *testing.T) {
 		t.Errorf("after one of them ended: %d, want 2", got)
 	}
 	if got, _ := e.settled("a", 0, 100*sec+lag/2+int64(freshLife)); got != 5 || len(e.fresh) != 0 {
-		t.Errorf("long after: %d, want 5; %d are fresh for ever", got, len(e.fresh))
+		t.Errorf("much later: settled = %d with %d fresh sessions, want 5 and none", got, len(e.fresh))
 	}
 	open(7, "a", 4000, 500*sec)
 	if got, _ := e.settled("c", 0, 100*sec); got != 6 {
@@ -204,7 +203,7 @@ func TestSettledSessions(t *testing.T) {
 	}
 }
 
-func TestLimitsOfDocuments(t *testing.T) {
+func TestSessionGetsLongestTimeoutOfItsDocuments(t *testing.T) {
 	begins := func(prefix string) func(string) bool {
 		return func(s string) bool { return strings.HasPrefix(s, prefix) }
 	}
@@ -233,24 +232,22 @@ func TestLimitsOfDocuments(t *testing.T) {
 	}
 	never := &Limits{LifeByDocument: []DocumentLimit{{begins("a"), time.Hour}}}
 	if got := never.cached().of([]string{"a1", "b"}); got.life != 0 {
-		t.Errorf("without a limit for all documents: %v", got)
+		t.Errorf("limits if one document has no lifetime = %v, want no lifetime", got)
 	}
 	if got := never.cached().of([]string{"a1"}); got.life != time.Hour {
-		t.Errorf("of the document alone: %v", got)
+		t.Errorf("limits of the document alone = %v, want a lifetime of 1h", got)
 	}
 }
 
-// TestLimitsCountNothingWhereThereAreNone checks that without per-document limits, a sweep does no work per document.
-func TestLimitsCountNothingWhereThereAreNone(t *testing.T) {
+func TestDefaultTimeoutsCostNothingPerDocument(t *testing.T) {
 	l := (&Limits{IdleTimeout: time.Minute}).cached()
 	documents := []string{"a", "b"}
 	if n := testing.AllocsPerRun(100, func() { l.of(documents) }); n > 0 || len(l.known) > 0 {
-		t.Errorf("%v allocations, %d documents remembered", n, len(l.known))
+		t.Errorf("%v allocations, %d documents remembered, want none", n, len(l.known))
 	}
 }
 
-// TestLateRequestsFollow checks which requests may reopen a session on the engine from which an operator moved it.
-func TestLateRequestsFollow(t *testing.T) {
+func TestOutdatedRequestsFollowAMovedSession(t *testing.T) {
 	e := &LocalEngine{ID: "a/x"}
 	var s successors
 	s.add(location{ID{1}, e}, successor{"b/x", 2})
@@ -270,32 +267,34 @@ func TestLateRequestsFollow(t *testing.T) {
 		}
 	}
 	if got := s.of(location{ID{1}, &LocalEngine{ID: "a/y"}}, 0); got != "" {
-		t.Errorf("at another engine of the node: to %q", got)
+		t.Errorf("successor for another local engine = %q, want none", got)
 	}
 	for i := range maxEnded + 5 {
 		s.add(location{ID{2, byte(i), byte(i >> 8)}, e}, successor{"b/x", 0})
 		s.add(location{ID{3}, e}, successor{"b/x", 0}) // keep this entry the newest
 	}
 	if len(s.to) != maxEnded || len(s.order) != maxEnded || s.of(location{ID{1}, e}, 0) != "" || s.of(location{ID{3}, e}, 0) == "" {
-		t.Errorf("%d are kept, %d in order", len(s.to), len(s.order))
+		t.Errorf("%d moves are kept and %d ordered, want the newest %d", len(s.to), len(s.order), maxEnded)
 	}
 }
 
-func TestDepartureBetweenAgents(t *testing.T) {
+func TestParseMoveRoundTripsAndIgnoresInvalidText(t *testing.T) {
 	engine := peer.MakeEngineID("aaaaaaaaaaaaaaaa", "app")
 	for _, l := range []Move{{}, {engine, placement.NodeLost}, {engine, EngineGone}} {
 		if got := ParseMove(l.String()); got != l {
-			t.Errorf("%q came as %+v", l, got)
+			t.Errorf("ParseMove(%q) = %+v, want the same move", l, got)
 		}
 	}
-	for _, s := range []string{"app node-lost", string(engine), string(engine) + " ", string(engine) + " a b", string(engine) + " \x1b[1m"} {
+	for _, s := range []string{
+		"app node-lost", string(engine), string(engine) + " ", string(engine) + " a b", string(engine) + " \x1b[1m",
+	} {
 		if got := ParseMove(s); got != (Move{}) {
-			t.Errorf("%q was read as %+v", s, got)
+			t.Errorf("ParseMove(%q) = %+v, want the zero value", s, got)
 		}
 	}
 }
 
-func TestLateMoveLeavesTheSessionAtAnotherEngine(t *testing.T) {
+func TestOutdatedMoveLeavesSessionOnItsEngine(t *testing.T) {
 	here := newTestEngine(&stubEngine{})
 	here.ID = "a/app"
 	o := newTestOwner(here, time.Now)
@@ -306,11 +305,12 @@ func TestLateMoveLeavesTheSessionAtAnotherEngine(t *testing.T) {
 
 	late := Claim{Session: id, Open: OpenMove, Moves: 1, Left: lost, Attempt: 1}
 	o.table.beginAttempt(&late)
-	if r, to := o.table.open(&Session{ID: id, Engine: &LocalEngine{ID: peer.MakeEngineID(here.ID.Node(), "other")}, moves: 1}, &late, now); r != nil || to != here.ID {
-		t.Errorf("the late attempt was accepted, or sent to %q", to)
+	other := &LocalEngine{ID: peer.MakeEngineID(here.ID.Node(), "other")}
+	if r, to := o.table.open(&Session{ID: id, Engine: other, moves: 1}, &late, now); r != nil || to != here.ID {
+		t.Errorf("open of the outdated attempt = %v, %q; want nil, %q", r, to, here.ID)
 	}
 	if !o.table.IsOn(id, here) {
-		t.Error("the session has lost its engine")
+		t.Error("the session has left its engine, want it to stay")
 	}
 }
 

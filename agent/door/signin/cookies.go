@@ -114,6 +114,7 @@ func (x *flow) loginIn(name string) *pendingLogin {
 	return x.loginAs(name, false)
 }
 
+// loginAs is loginIn for either the ordinary cookie or its variant for frames.
 func (x *flow) loginAs(name string, frame bool) *pendingLogin {
 	for _, value := range x.Cookies(name, frame) {
 		plain, err := x.svc.cfg.Sealer.Open(pass.Begun, value)

@@ -100,7 +100,7 @@ func (x *flow) serveWindow() {
 		x.refuse(page.UnknownKey)
 		return
 	}
-	if k == nil || !x.Began.Before(k.Recheck) {
+	if k == nil || !x.Began.Before(k.Recheck) { // the user must sign in, or is due for a recheck
 		pr := x.signInAt(x.Return, 1, k != nil)
 		if pr == nil {
 			return
@@ -126,6 +126,7 @@ func (x *flow) finishFrameLogin(text string) *page.Problem {
 		return page.UnknownKey
 	}
 	s, l, now := x.Settings, x.loginAs(cookie.Asked, true), x.svc.cfg.Wall()
+	// The answer must be for this frame's secret and origin, and the sign-in in it must still be valid.
 	if err != nil || l == nil || !a.For(l.secret[:], x.Settings.Origin(x.Host), now) ||
 		!s.Accepts(a.Pass, s.CookieHost(x.Host), x.svc.cfg.SignOuts(), now) {
 		return problemFrameAnswer
@@ -169,11 +170,11 @@ func (x *flow) showFrame(to string) {
 		}},
 	}
 	switch {
-	case x.Frame.SiteUnknown:
+	case x.Frame.SiteUnknown: // frame.js loads the page again
 		p.Frame.Data["again"] = "yes"
 	case x.HTTP.Method != http.MethodGet:
 		p.Text = t.T("Your data was not submitted. Sign in, then submit it again.")
-	case x.User != "":
+	case x.User != "": // signed in, but due for a recheck
 		p.Heading, p.Text, p.Frame.Button = t.T("Confirm your sign-in"),
 			t.T("Your sign-in is checked periodically. A window will open briefly."), t.T("Continue")
 	}

@@ -38,6 +38,7 @@ func (x *flow) redirectToSignInHost(host, path string, tries byte, known bool) *
 		return x.recheckAccount(func() { x.redirect(s.address(host) + path) })
 	}
 	l := x.loginIn(cookie.Asked)
+	// A browser that keeps coming back for the same thing does not store the sign-in cookie. Stop the redirect loop.
 	if tries > maxTries || l != nil && (l.spent >= maxTries || known && l.spent > 0) {
 		return problemNoCookies
 	}
@@ -89,7 +90,7 @@ func (x *flow) finishAtSecondaryHost() {
 	former, _ := x.Current()
 	// The response is for another browser or has expired.
 	if l == nil || !a.For(l.secret[:], address, now) || !s.Accepts(a.Pass, host, x.svc.cfg.SignOuts(), now) {
-		if former != nil && x.Began.Before(former.Recheck) {
+		if former != nil && x.Began.Before(former.Recheck) { // the browser is signed in anyway, as by another tab
 			x.redirect(address + a.Ask.Path)
 		} else if pr := x.signInAt(a.Ask.Path, a.Ask.Tries+1, false); pr != nil {
 			x.refuse(pr)
@@ -136,7 +137,7 @@ func (x *flow) serveHostRequest(text string) {
 		x.refuse(page.UnknownKey)
 		return
 	}
-	if k == nil || !x.Began.Before(k.Recheck) {
+	if k == nil || !x.Began.Before(k.Recheck) { // the user must sign in, or is due for a recheck
 		question, err := ask.Encode()
 		pr := page.Internal
 		if err == nil {
@@ -180,7 +181,7 @@ func (x *flow) returnURL(a *pass.Ask) string {
 
 // redirectBack sends a browser that has signed in to the page that it requested, or resumes the sign-in for another host.
 func (x *flow) redirectBack(back string) {
-	if back[0] == '/' {
+	if back[0] == '/' { // a path on this host, rather than another host's encoded request
 		x.redirect(x.Settings.URL + back)
 		return
 	}

@@ -57,7 +57,7 @@ func (x *flow) completePass(p *pass.Pass, hostRequest *pass.Ask, by string, desc
 	if fresh {
 		p.ID = x.idOfAllTabs(p)
 	}
-	for p.ID == 0 {
+	for p.ID == 0 { // 0 means no sign-in
 		var id [8]byte
 		if _, err := io.ReadFull(x.svc.cfg.Rand, id[:]); err != nil {
 			x.svc.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")

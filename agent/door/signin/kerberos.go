@@ -105,7 +105,7 @@ func (x *flow) serveKerberos() {
 		return
 	}
 	method, text, _ := strings.Cut(x.HTTP.Header.Get("Authorization"), " ")
-	if !strings.EqualFold(method, "Negotiate") {
+	if !strings.EqualFold(method, "Negotiate") { // the challenge makes the browser repeat the request with a ticket
 		x.Header().Set("WWW-Authenticate", "Negotiate")
 		x.Send(http.StatusUnauthorized, "text/plain; charset=utf-8", nil)
 		return

@@ -75,7 +75,7 @@ func (c *guessCounter) try(a AccountHash, now time.Time) time.Duration {
 	defer c.mu.Unlock()
 	k, known := c.tries[a]
 	switch {
-	case !known && len(c.tries) >= maxGuessed:
+	case !known && len(c.tries) >= maxGuessed: // refuse, because an uncounted attempt could lock the account
 		return c.pause
 	case !now.Before(k.until):
 		k.n = 0
@@ -158,7 +158,7 @@ func (svc *Service) count(ctx context.Context, dir *peers.Directory, a AccountHa
 	q.Account = hex.EncodeToString(a[:])
 	counted := false
 	for i, who := range CountingOrder(dir, a) {
-		if q.Deputy = i >= countingDoors; q.Deputy && counted {
+		if q.Deputy = i >= countingDoors; q.Deputy && counted { // a deputy is needed only if no door has counted
 			break
 		}
 		wait, answered := svc.countAt(ctx, dir, who, a, q)
@@ -174,6 +174,7 @@ func (svc *Service) count(ctx context.Context, dir *peers.Directory, a AccountHa
 	return svc.counter(q).take(a, q.Right, svc.cfg.Now())
 }
 
+// countAt asks one door to count an attempt. answered is false if that door is unreachable.
 func (svc *Service) countAt(
 	ctx context.Context, dir *peers.Directory, who peer.ID, a AccountHash, q AttemptRequest,
 ) (wait time.Duration, answered bool) {
@@ -210,7 +211,7 @@ type loginLimits struct {
 
 // enter registers a call, or returns the error page if a limit is reached. After a nil result, the caller must call leave.
 func (l *loginLimits) enter(addr netip.Addr, now time.Time) *page.Problem {
-	if l.failures.Add(clientaddr.Key(addr), now, 0, failuresPerSecond, failuresAtOnce) > failuresAtOnce-1 {
+	if l.failures.Add(clientaddr.Key(addr), now, 0, failuresPerSecond, failuresAtOnce) > failuresAtOnce-1 { // adding 0 only reads the level
 		return problemFailedLogins
 	}
 	if l.inProgress.Add(1) > maxProviderCalls {

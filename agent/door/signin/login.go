@@ -98,11 +98,12 @@ func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 		if l != nil && l.spent > 0 && l.spent != failedLogin {
 			spent++
 		}
+		// Use a free slot, or else that of the oldest login.
 		if first := logins[slot]; first != nil && (l == nil || l.until.Before(first.until)) {
 			slot = i
 		}
 	}
-	if tries > maxTries || spent >= maxTries {
+	if tries > maxTries || spent >= maxTries { // the browser does not store cookies, so stop the redirect loop
 		return problemNoCookies
 	}
 	to, l, err := x.providerAddress(back, tries, known)
@@ -194,7 +195,7 @@ func (x *flow) finishLogin() {
 		return
 	}
 	if err != nil {
-		if errors.As(err, &e) && e.Kind == account.NotAllowed {
+		if errors.As(err, &e) && e.Kind == account.NotAllowed { // an earlier sign-in of this browser must end too
 			x.User = e.User
 			x.reportNoGroups(e.User)
 			x.revokePass()
@@ -236,6 +237,7 @@ func (x *flow) beginAgain(st *loginState) {
 		return
 	}
 	for _, l := range x.logins() {
+		// Reloading an error page is a new start; see failedLogin.
 		if l != nil && l.spent == failedLogin && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {
 			st.tries = 0
 		}
@@ -270,7 +272,7 @@ func (x *flow) refuseLogin(back string, pr *page.Problem) {
 	own := *pr
 	own.Links = slices.Clone(pr.Links)
 	for i := range own.Links {
-		if own.Links[i].To == "/" {
+		if own.Links[i].To == "/" { // the placeholder for the requested page
 			own.Links[i].To = to
 		}
 	}

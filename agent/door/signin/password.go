@@ -116,7 +116,7 @@ func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *pendi
 		return nil
 	})
 	x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil)
-	if tried != (AccountHash{}) && isRight(err) {
+	if tried != (AccountHash{}) && isRight(err) { // a correct password resets the count, as it does in the directory
 		x.svc.guess(ctx, x.Directory, tried, true)
 	}
 	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
@@ -197,14 +197,14 @@ func (x *flow) recheckAccount(next func()) *page.Problem {
 		return page.UnknownKey
 	}
 	now := svc.cfg.Now()
-	if slow := svc.slowAccounts.Load(); slow != nil && now.Sub(*slow) < recheckPause {
+	if slow := svc.slowAccounts.Load(); slow != nil && now.Sub(*slow) < recheckPause { // do not make every page wait for a slow directory
 		return page.NotReady
 	}
 	ctx, cancel := context.WithTimeout(x.HTTP.Context(), recheckTimeout)
 	defer cancel()
 	u, err := s.Accounts.Again(ctx, k.Pass.Subject)
 	var e *account.Error
-	if errors.As(err, &e) && e.Kind != account.Unreachable {
+	if errors.As(err, &e) && e.Kind != account.Unreachable { // the directory has responded, and rejects the user
 		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("user is no longer allowed to sign in")
 		x.revokePass()
 		x.User = k.Pass.Name

@@ -186,7 +186,7 @@ type FrameRequest struct {
 // Destination is what the client will do with the response.
 type Destination uint8
 
-// The destinations.
+// The values of Destination. Only a page can be redirected to sign in.
 const (
 	ForData       Destination = iota // used by a script or a non-browser client
 	ForPage                          // shown as a top-level page
@@ -244,6 +244,7 @@ type flow struct {
 	denial string // why the user is not allowed to sign in; see notAllowed
 }
 
+// refuse sends an error page. If the user is not allowed, it adds the cause for operators.
 func (x *flow) refuse(pr *page.Problem) {
 	if pr.Code == problemNotAllowed.Code {
 		own := *pr
@@ -290,7 +291,8 @@ var (
 			"provider test for details.",
 	}
 	problemRefused = &page.Problem{
-		Status: http.StatusForbidden, Code: "sign_in_refused", Heading: "You are not signed in", Title: "The identity provider did not sign you in.",
+		Status: http.StatusForbidden, Code: "sign_in_refused", Heading: "You are not signed in",
+		Title: "The identity provider did not sign you in.",
 		Links: []page.Link{{Text: "Try again", To: "/"}},
 	}
 	problemTicket = &page.Problem{

@@ -12,14 +12,13 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
-// TestLoginLimits checks that failed logins limit only their own network, and only temporarily.
-func TestLoginLimits(t *testing.T) {
+func TestFailedLoginsLimitOnlyTheirNetworkTemporarily(t *testing.T) {
 	var l loginLimits
 	now := time.Unix(1_800_000_000, 0)
 	for range failuresAtOnce {
 		from := netip.MustParseAddr("2001:db8::1")
 		if pr := l.enter(from, now); pr != nil {
-			t.Fatal(pr.Code)
+			t.Fatalf("enter within the burst = %s, want nil", pr.Code)
 		}
 		l.leave(from, now, true)
 	}
@@ -32,20 +31,20 @@ func TestLoginLimits(t *testing.T) {
 		{"2001:db8:0:1::1", 0, nil}, {"10.0.0.1", 0, nil}, {"2001:db8::1", 5 * time.Second, nil},
 	} {
 		if got := l.enter(netip.MustParseAddr(c.from), now.Add(c.later)); got != c.want {
-			t.Errorf("%s after %v: %v", c.from, c.later, got)
+			t.Errorf("enter(%s) after %v = %v, want %v", c.from, c.later, got, c.want)
 		}
 	}
 	for range maxProviderCalls - 3 {
 		l.enter(netip.Addr{}, now)
 	}
 	if got := l.enter(netip.Addr{}, now); got != page.TooManyRequests {
-		t.Errorf("one too many: %v", got)
+		t.Errorf("enter beyond maxProviderCalls = %v, want TooManyRequests", got)
 	}
 }
 
-// TestGuessesNeverAddUp: Active Directory resets its counter only when a whole observation window has passed since the last wrong
+// Active Directory resets its counter only when a whole observation window has passed since the last wrong
 // password. At no pace may the tries that a door allows reach its threshold.
-func TestGuessesNeverAddUp(t *testing.T) {
+func TestAllowedPasswordAttemptsNeverLockTheAccount(t *testing.T) {
 	const window = 30 * time.Minute
 	for _, pace := range []time.Duration{time.Second, time.Minute, 10 * time.Minute, window, 2 * window} {
 		rng, c := rand.New(rand.NewPCG(1, uint64(pace))), newGuessCounter(guessesAtOnce, guessPause)
@@ -60,32 +59,35 @@ func TestGuessesNeverAddUp(t *testing.T) {
 				count = 0
 			}
 			if count, last, allowed = count+1, arrives, allowed+1; count > guessesAtOnce {
-				t.Fatalf("pace %v: the directory has counted %d after %v", pace, count, now.Sub(time.Unix(0, 0)))
+				t.Fatalf("pace %v: the directory has counted %d after %v, want at most %d",
+					pace, count, now.Sub(time.Unix(0, 0)), guessesAtOnce)
 			}
 		}
 		if allowed <= guessesAtOnce {
-			t.Errorf("pace %v: the account is blocked permanently", pace)
+			t.Errorf("pace %v: the account is blocked permanently, want attempts to resume", pace)
 		}
 	}
 }
 
-// TestManyGroups checks that the groups that grants refer to are among those that fit into the sign-in cookie.
-func TestManyGroups(t *testing.T) {
+func TestGroupsUsedByGrantsComeFirst(t *testing.T) {
 	s := &Settings{Groups: map[string]bool{"finance": true, "board": true}}
 	got := s.groupsFirst([]string{"a", "B", "/Board", "c", "Finance"})
 	if strings.Join(got, " ") != "board finance a b c" {
-		t.Errorf("%q", got)
+		t.Errorf("groupsFirst = %q, want board finance a b c", got)
 	}
 }
 
-func TestPasswordProblems(t *testing.T) {
-	for kind, want := range map[account.Kind]bool{account.Wrong: false, account.Locked: false, account.Unreachable: false, account.Disabled: true, account.OldPassword: true, account.NotAllowed: true} {
+func TestRefusedUserWithCorrectPasswordIsNoWrongGuess(t *testing.T) {
+	for kind, want := range map[account.Kind]bool{
+		account.Wrong: false, account.Locked: false, account.Unreachable: false,
+		account.Disabled: true, account.OldPassword: true, account.NotAllowed: true,
+	} {
 		if isRight(account.Fail(kind, "")) != want {
-			t.Errorf("kind %d", kind)
+			t.Errorf("isRight(error of kind %d) = %v, want %v", kind, !want, want)
 		}
 	}
 	if isRight(errors.New("x")) || !isRight(nil) {
-		t.Error("other errors")
+		t.Error("isRight accepts an unknown error or rejects nil, want the opposite")
 	}
 }
 
@@ -93,7 +95,7 @@ func FuzzLoginCookie(f *testing.F) {
 	f.Add((&pendingLogin{until: time.Unix(1, 0), back: "/doc/sales"}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if l, ok := decodeLogin(b); ok && string(l.encode()) != string(b) {
-			t.Errorf("%x is written as %x", b, l.encode())
+			t.Errorf("%x is encoded again as %x, want the same bytes", b, l.encode())
 		}
 	})
 }

@@ -87,14 +87,14 @@ func (svc *Service) recordEnd(ctx context.Context, of uint64, user string, until
 		defer cancel()
 		return note(ctx)
 	}
-	if _, again := svc.signingOut.Load(of); again {
+	if _, again := svc.signingOut.Load(of); again { // it is already being retried
 		return false
 	}
 	err := record(context.WithoutCancel(ctx))
 	if err == nil {
 		return true
 	}
-	if _, again := svc.signingOut.LoadOrStore(of, true); again {
+	if _, again := svc.signingOut.LoadOrStore(of, true); again { // a concurrent call has started the retries
 		return false
 	}
 	svc.log.Warn().Err(err).Str(logUser, user).Msg("cannot record a sign-out yet; retrying")
@@ -116,7 +116,7 @@ func (svc *Service) recordEnd(ctx context.Context, of uint64, user string, until
 	return false
 }
 
-// SignedOut serves the page that confirms a sign-out. It does not redirect to the application, because the provider would silently
+// signedOut serves the page that confirms a sign-out. It does not redirect to the application, because the provider would silently
 // sign the user in again.
 func (x *flow) signedOut() {
 	provider := ""

@@ -6,7 +6,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-func TestKey(t *testing.T) {
+func TestKeyFoldsCaseAndSeparatorsOnlyIfConfigured(t *testing.T) {
 	for _, c := range []struct{ name, key string }{
 		{"Sales/Opp.qvw", "sales/opp.qvw"},
 		{`Sales\Opp.qvw`, "sales/opp.qvw"},
@@ -23,10 +23,10 @@ func TestKey(t *testing.T) {
 		{"\ufffdA", "\ufffda"},             // the replacement character
 	} {
 		if got := (Names{IgnoreCase: true}).Key(c.name); got != c.key {
-			t.Errorf("%q: key %q, want %q", c.name, got, c.key)
+			t.Errorf("Key(%q) = %q, want %q", c.name, got, c.key)
 		}
 		if got := (Names{}).Key(c.name); got != c.name {
-			t.Errorf("%q: key %q where case counts", c.name, got)
+			t.Errorf("case-sensitive Key(%q) = %q, want it unchanged", c.name, got)
 		}
 	}
 }
@@ -40,10 +40,10 @@ func FuzzFold(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name string) {
 		key := names.Key(name)
 		if again := names.Key(key); again != key {
-			t.Errorf("%q: key %q, and of that %q", name, key, again)
+			t.Errorf("Key(%q) = %q, whose key is %q; want the same", name, key, again)
 		}
 		if got := string(names.Fold([]byte("Ab/"+name), 3)); got != "Ab/"+key {
-			t.Errorf("%q: %q behind something else, want %q", name, got, "Ab/"+key)
+			t.Errorf("Fold of %q after a prefix = %q, want %q", name, got, "Ab/"+key)
 		}
 	})
 }
@@ -53,6 +53,6 @@ func TestFoldAllocatesNothing(t *testing.T) {
 	name := []byte(`Finanzen\Übersicht 2026.qvw`)
 	b := make([]byte, 0, 64)
 	if n := testing.AllocsPerRun(100, func() { b = Names{IgnoreCase: true}.Fold(append(b[:0], name...), 0) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("Fold allocates %v times, want 0", n)
 	}
 }

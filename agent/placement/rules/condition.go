@@ -75,7 +75,8 @@ func compile(condition string, key func(string) string) (*vm.Program, error) {
 	case strings.TrimSpace(condition) == "":
 		return nil, &SyntaxError{Condition: condition, Message: "it is empty; use an expression such as node.is_central == false"}
 	case len(condition) > MaxCondition:
-		return nil, &SyntaxError{Condition: condition, Message: fmt.Sprintf("%d bytes is too long; use at most %d", len(condition), MaxCondition)}
+		message := fmt.Sprintf("%d bytes is too long; use at most %d", len(condition), MaxCondition)
+		return nil, &SyntaxError{Condition: condition, Message: message}
 	}
 	options := []expr.Option{
 		expr.Env(Target{}), expr.AsBool(), expr.MaxNodes(maxNodes),
@@ -128,7 +129,7 @@ func (k keyed) Visit(n *ast.Node) {
 	b, ok := (*n).(*ast.BinaryNode)
 	switch {
 	case !ok || !isDocumentKey(b.Left) && !isDocumentKey(b.Right):
-	case b.Operator == "matches":
+	case b.Operator == "matches": // lowercasing would change the meaning of a regular expression, as in \D
 		if pattern, ok := b.Right.(*ast.StringNode); ok {
 			pattern.Value = "(?i)" + pattern.Value
 		}

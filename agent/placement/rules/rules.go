@@ -74,7 +74,7 @@ func (s *Set) For(name string) Ruling {
 	var r Ruling
 	for _, c := range s.rules {
 		switch {
-		case len(r.rules) > 0 && c.Priority != r.rules[0].Priority:
+		case len(r.rules) > 0 && c.Priority != r.rules[0].Priority: // the rules are sorted, and only the first matching priority applies
 			return r
 		case Matches(c.Resource, name):
 			r.rules = append(r.rules, c)
@@ -139,7 +139,7 @@ func Matches(pattern, s string) bool {
 		case i < len(p) && (p[i] == '?' || p[i] == r[j]):
 			i++
 			j++
-		case star >= 0:
+		case star >= 0: // a mismatch: let the last * take one more character, and try again
 			taken++
 			i, j = star+1, taken
 		default:

@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestMatches(t *testing.T) {
+func TestPatternsMatchWithStarAndQuestionMark(t *testing.T) {
 	for _, c := range []struct {
 		pattern, s string
 		want       bool
@@ -38,18 +38,18 @@ func TestMatches(t *testing.T) {
 	}
 }
 
-func TestIgnores(t *testing.T) {
+func TestIgnorePatternsAreCaseInsensitive(t *testing.T) {
 	patterns := []string{"*.Shared", "tmp/*"}
 	for path, want := range map[string]bool{
 		"sales.qvw.Shared": true, "eu/SALES.QVW.SHARED": true, "TMP/x": true, "sales.qvw": false, "eu/tmp/x": false, "": false,
 	} {
 		if got := Ignores(patterns, path); got != want {
-			t.Errorf("%q: %v, want %v", path, got, want)
+			t.Errorf("Ignores(%q) = %v, want %v", path, got, want)
 		}
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckRejectsInvalidRulesWithPosition(t *testing.T) {
 	for _, c := range []struct {
 		name, resource, condition string
 		line, column              int
@@ -67,7 +67,7 @@ func TestCheck(t *testing.T) {
 		{"typing mistake", "*", "node.is_centrl == false", 1, 6, "is_centrl"},
 		{"second line", "*", "true &&\n  nod.name == 'a'", 2, 3, "nod"},
 		{"unclosed", "*", "('a' in node.tags", 1, 17, ""},
-		{"no yes or no", "*", "node.name", 0, 0, "bool"},
+		{"not a boolean", "*", "node.name", 0, 0, "bool"},
 		{"wrong type", "*", "node.name > 3", 1, 11, "mismatch"},
 		{"the clock", "*", "now().Hour() > 18", 1, 1, "now"},
 		{"fails on a plain node", "*", "node.tags[0] == 'fast'", 1, 10, "without tags"},
@@ -78,7 +78,7 @@ func TestCheck(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			err := Check(c.resource, c.condition)
 			if (err == nil) != (c.want == "" && c.line == 0) {
-				t.Fatalf("err = %v", err)
+				t.Fatalf("Check = %v, want accepted = %v", err, c.want == "" && c.line == 0)
 			}
 			if err == nil {
 				return
@@ -94,18 +94,17 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestMarked(t *testing.T) {
+func TestSyntaxErrorMarksPositionWithCaret(t *testing.T) {
 	var at *SyntaxError
 	if err := Check("*", "true &&\n\tnod.name == 'a'"); !errors.As(err, &at) {
-		t.Fatal(err)
+		t.Fatalf("Check = %v, want a SyntaxError", err)
 	}
 	if got, want := at.Marked(), " nod.name == 'a'\n ^"; got != want {
 		t.Errorf("marked:\n%s\nwant:\n%s", got, want)
 	}
 }
 
-// TestPriority checks that the matching rules with the lowest number apply, and that they apply together.
-func TestPriority(t *testing.T) {
+func TestMatchingRulesWithLowestNumberApplyTogether(t *testing.T) {
 	s := New([]Rule{
 		{"not-central", "*", "!node.is_central", 100},
 		{"named", "*", "node.name != 'n3'", 100},
@@ -139,25 +138,23 @@ func TestPriority(t *testing.T) {
 	}
 }
 
-// TestBroken checks that a rule that cannot be compiled or evaluated allows nothing and reports its error.
-func TestBroken(t *testing.T) {
+func TestBrokenRuleAllowsNothingAndReportsError(t *testing.T) {
 	s := New([]Rule{{"newer", "a", "node.moon == 1", 1}, {"fails", "b", "node.tags[2] == 'x'", 1}, {"good", "c", "true", 1}})
 	if got := s.Broken(); len(got) != 1 || got["newer"] == nil {
-		t.Errorf("broken: %v", got)
+		t.Errorf("Broken = %v, want only the rule newer", got)
 	}
 	for document, want := range map[string]string{"a": "newer", "b": "fails", "c": "", "d": ""} {
 		by, err := s.For(document).Allows(Target{})
 		if by != want || (err != nil) != (want != "") {
-			t.Errorf("%s: by %q, %v", document, by, err)
+			t.Errorf("Allows for %s = %q, %v; want %q, and an error with any rule", document, by, err, want)
 		}
 	}
 	if by, err := new(Set).For("x").Allows(Target{}); by != "" || err != nil || new(Set).For("x").Any() {
-		t.Errorf("no rules: by %q, %v", by, err)
+		t.Errorf("Allows without rules = %q, %v; want everything allowed", by, err)
 	}
 }
 
-// TestTasks checks that a condition can refer to the task, and that the task is empty if there is none.
-func TestTasks(t *testing.T) {
+func TestConditionsCanReferToTheTask(t *testing.T) {
 	s := New([]Rule{{"heavy", "*", "'heavy' in task.labels && task.name startsWith 'n'", 1}})
 	for _, c := range []struct {
 		task Task
@@ -169,44 +166,48 @@ func TestTasks(t *testing.T) {
 		{Task{}, "heavy"},
 	} {
 		if by, err := s.For(c.task.Name).Allows(Target{Task: c.task}); by != c.by || err != nil {
-			t.Errorf("%+v: by %q, %v", c.task, by, err)
+			t.Errorf("Allows(%+v) = %q, %v; want %q", c.task, by, err, c.by)
 		}
 	}
 	if s.Empty() || !new(Set).Empty() || !New(nil).Empty() {
-		t.Error("a set with a rule is empty, or one without is not")
+		t.Error("Empty is wrong, want true only for sets without rules")
 	}
 }
 
-// TestNamesInConditions checks that literals compared with document.key are normalized like document names.
-func TestNamesInConditions(t *testing.T) {
+func TestDocumentNamesInConditionsAreNormalized(t *testing.T) {
 	key := func(name string) string { return strings.ReplaceAll(strings.ToLower(name), `\`, "/") }
 	target := Target{Node: Node{Name: "N1"}, Document: Document{Key: key(`Sales\Opp`)}}
 	for _, condition := range []string{
-		`document.key == 'Sales/Opp'`, `'SALES\\opp' == document.key`, `document.key in ['x', 'Sales/Opp']`, `document["key"] startsWith 'Sales'`,
+		`document.key == 'Sales/Opp'`, `'SALES\\opp' == document.key`, `document.key in ['x', 'Sales/Opp']`,
+		`document["key"] startsWith 'Sales'`,
 		`document.key matches '^Sales/O'`, `document.key contains 'S\\O' && node.name == 'N1'`, `not (document.key != "Sales/Opp")`,
 	} {
 		rule := []Rule{{"r", "*", condition, 1}}
 		if by, err := NewByKeys(rule, key).For("").Allows(target); by != "" || err != nil {
-			t.Errorf("%s: by %q, %v", condition, by, err)
+			t.Errorf("%s: Allows = %q, %v; want the target allowed", condition, by, err)
 		}
 		if by, _ := New(rule).For("").Allows(target); by == "" {
-			t.Errorf("%s holds also where case counts", condition)
+			t.Errorf("%s holds without normalization, want it false", condition)
 		}
 	}
 }
 
-func TestWithin(t *testing.T) {
+func TestWithinMatchesClientAddressAgainstNetworks(t *testing.T) {
 	s := New([]Rule{{"inside", "*", "within(client.address, '10.0.0.0/8') || within(client.address, 'fd00::/8')", 1}})
-	for address, want := range map[string]string{"10.1.2.3": "", "::ffff:10.1.2.3": "", "fd00::1": "", "11.0.0.1": "inside", "": "inside", "x": "inside"} {
+	for address, want := range map[string]string{
+		"10.1.2.3": "", "::ffff:10.1.2.3": "", "fd00::1": "", "11.0.0.1": "inside", "": "inside", "x": "inside",
+	} {
 		if by, err := s.For("").Allows(Target{Client: Client{address}}); by != want || err != nil {
-			t.Errorf("%q: by %q, %v", address, by, err)
+			t.Errorf("Allows(%q) = %q, %v; want %q", address, by, err, want)
 		}
 	}
 }
 
 // FuzzCheck checks that no input causes a panic, and that an accepted rule can be evaluated.
 func FuzzCheck(f *testing.F) {
-	for _, s := range []string{"node.is_central == false", "1..10", "{", "len(filter(node.tags, # == 'a')) > 0", "user.name matches '('", "let x = 1; x == 1"} {
+	for _, s := range []string{
+		"node.is_central == false", "1..10", "{", "len(filter(node.tags, # == 'a')) > 0", "user.name matches '('", "let x = 1; x == 1",
+	} {
 		f.Add("App_*", s)
 	}
 	f.Fuzz(func(t *testing.T, resource, condition string) {
@@ -215,10 +216,10 @@ func FuzzCheck(f *testing.F) {
 		}
 		s := New([]Rule{{"r", resource, condition, 1}})
 		if len(s.Broken()) > 0 {
-			t.Fatalf("stored, but broken: %v", s.Broken())
+			t.Fatalf("Broken after Check accepted the rule = %v, want none", s.Broken())
 		}
 		if _, err := s.For(resource).Allows(Target{}); err != nil {
-			t.Fatalf("stored, but fails: %v", err)
+			t.Fatalf("Allows after Check accepted the rule = %v, want nil", err)
 		}
 	})
 }
@@ -229,22 +230,24 @@ func BenchmarkAllows(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if by, _ := r.Allows(t); by != "" {
-			b.Fatal(by)
+			b.Fatalf("Allows is refused by %q, want the target allowed", by)
 		}
 	}
 }
 
-func TestNetworkInEitherForm(t *testing.T) {
-	for network, want := range map[string]bool{"10.0.0.0/8": true, "::ffff:10.0.0.0/104": true, "::ffff:11.0.0.0/104": false, "fd00::/8": false} {
+func TestWithinTreatsMappedIPv6AsIPv4(t *testing.T) {
+	for network, want := range map[string]bool{
+		"10.0.0.0/8": true, "::ffff:10.0.0.0/104": true, "::ffff:11.0.0.0/104": false, "fd00::/8": false,
+	} {
 		for _, address := range []string{"10.1.2.3", "::ffff:10.1.2.3"} {
 			if got, err := within(address, network); got != want || err != nil {
-				t.Errorf("%s in %s: %v, %v", address, network, got, err)
+				t.Errorf("within(%s, %s) = %v, %v; want %v", address, network, got, err, want)
 			}
 		}
 	}
 }
 
-func TestOverlap(t *testing.T) {
+func TestPatternsOverlapIfSomeStringMatchesBoth(t *testing.T) {
 	for _, test := range []struct {
 		a, b string
 		want bool
@@ -269,7 +272,7 @@ func TestOverlap(t *testing.T) {
 		{"**", "x?", true},
 	} {
 		if Overlap(test.a, test.b) != test.want || Overlap(test.b, test.a) != test.want {
-			t.Errorf("%q and %q: want %v", test.a, test.b, test.want)
+			t.Errorf("Overlap(%q, %q) = %v in some order, want %v", test.a, test.b, !test.want, test.want)
 		}
 	}
 }

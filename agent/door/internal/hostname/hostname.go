@@ -10,7 +10,7 @@ import (
 // StripPort removes the port from a Host value.
 func StripPort(host string) string {
 	if h, _, err := net.SplitHostPort(host); err == nil {
-		if strings.Contains(h, ":") {
+		if strings.Contains(h, ":") { // an IPv6 address, whose brackets SplitHostPort has removed
 			return "[" + h + "]"
 		}
 		return h

@@ -35,12 +35,13 @@ type Buckets struct {
 
 const maxBuckets = 1 << 16
 
-// Add adds n to the bucket of addr, caps the level at most, and returns it. The zero Addr is not counted.
+// Add adds n to the bucket of addr and returns its level, which never exceeds most. The zero Addr is not counted.
 func (l *Buckets) Add(addr netip.Addr, now time.Time, n, perSecond, most float64) float64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := l.byAddr[addr]
 	switch {
+	// A mere check (n == 0) creates no bucket. If the map is full, further addresses go unlimited rather than use more memory.
 	case !addr.IsValid(), k == nil && (n == 0 || len(l.byAddr) >= maxBuckets):
 		return 0
 	case k == nil:

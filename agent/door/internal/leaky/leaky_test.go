@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestLeak(t *testing.T) {
+func TestBucketDrainsAtItsRate(t *testing.T) {
 	var l Bucket
 	at := time.Unix(1, 0)
 	for i, c := range []struct {
@@ -20,7 +20,7 @@ func TestLeak(t *testing.T) {
 	} {
 		at = at.Add(c.after)
 		if got := l.Add(at, c.n, 2); got != c.want {
-			t.Errorf("step %d: %v, want %v", i, got, c.want)
+			t.Errorf("step %d: Add = %v, want %v", i, got, c.want)
 		}
 	}
 }

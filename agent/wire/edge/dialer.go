@@ -82,6 +82,7 @@ func (d *Dialer) Set(addresses []string, secret string) {
 	}
 }
 
+// open starts to keep spares at an edge.
 func (d *Dialer) open(address string) *link {
 	users, cut := context.WithCancel(context.Background())
 	spares, retire := context.WithCancel(users)
@@ -129,7 +130,7 @@ func (d *Dialer) record(l *link, err error) {
 		}
 	case time.Since(l.heard) < pingTimeout:
 		return
-	case l.err == nil || errors.Is(l.err, errNotConnected):
+	case l.err == nil || errors.Is(l.err, errNotConnected): // log only the start of an outage
 		d.Log.Warn().Str(logs.Addr, l.address).Err(err).Msg("cannot connect to an edge")
 	}
 	l.err = err
@@ -146,7 +147,7 @@ func (d *Dialer) keepSpare(ctx context.Context, l *link) {
 		failed := time.Now()
 		l.turn <- struct{}{}
 		d.mu.Lock()
-		recovered := l.heard.Sub(failed) >= redialEvery
+		recovered := l.heard.Sub(failed) >= redialEvery // another spare has reconnected while this one waited for its turn
 		d.mu.Unlock()
 		if !recovered {
 			sleep(ctx, redialEvery)

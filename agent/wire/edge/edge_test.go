@@ -48,7 +48,7 @@ func inDMZ(t *testing.T, f func(*dmz), change ...func(*Server)) {
 		t.Cleanup(func() {
 			n.HealAll()
 			if time.Sleep(time.Minute); n.Conns() > 0 {
-				t.Errorf("connections are left: %v", n.Left())
+				t.Errorf("connections are left: %v, want none", n.Left())
 			}
 		})
 		z := &dmz{T: t, net: n, host: n.Host("edge", "192.0.2.10"), user: n.Host("user", "203.0.113.7")}
@@ -138,12 +138,12 @@ func (z *dmz) say(c net.Conn) string {
 	fmt.Fprintln(c)
 	line, err := bufio.NewReader(c).ReadString('\n')
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		z.Error("the user's connection hangs")
+		z.Error("the user's connection hangs, want a line or a close")
 	}
 	return line
 }
 
-func TestBurstLargerThanTheSpares(t *testing.T) {
+func TestBurstBeyondSpareConnectionsIsServed(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret+"\r\n")
 		z.net.SetDelay(10 * time.Millisecond)
@@ -155,7 +155,7 @@ func TestBurstLargerThanTheSpares(t *testing.T) {
 	})
 }
 
-func TestSparesGrowInABurstAtADistantEdgeAndShrinkAfterIt(t *testing.T) {
+func TestSpareConnectionsGrowInBurstAndShrinkAfterward(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret)
 		z.door(2, secret)
@@ -218,35 +218,35 @@ func TestBalancerPassesUsersAddresses(t *testing.T) {
 	})
 }
 
-func TestResponseAfterHalfClose(t *testing.T) {
+func TestResponseArrivesAfterUserHalfCloses(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret)
 		c, sent := z.visit("n1"), strings.Repeat("?!PROXY ", 1<<17)
 		go pipe(c, strings.NewReader(sent))
 		if got, err := io.ReadAll(c); err != nil || string(got) != sent+"bye" {
-			z.Errorf("%d of %d bytes, %v", len(got), len(sent), err)
+			z.Errorf("read %d bytes, %v; want the %d that were sent, and the farewell", len(got), err, len(sent))
 		}
 	})
 }
 
-func TestIdleConnectionsAndSparesStay(t *testing.T) {
+func TestIdleConnectionsStayOpenEvenAfterStop(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		d := z.door(1, secret)
 		time.Sleep(2 * pingEvery) // A user who comes sooner counts as a burst.
 		c := z.visit("n1")
 		time.Sleep(time.Minute)
 		if d.Set([]string{insideAddr}, secret); d.dials.Load() != sparesPerEdge+1 || d.Err(insideAddr) != nil {
-			z.Errorf("%d dials, %v", d.dials.Load(), d.Err(insideAddr))
+			z.Errorf("after an idle minute: %d dials, %v; want %d and no error", d.dials.Load(), d.Err(insideAddr), sparesPerEdge+1)
 		}
 		d.Stop()
 		z.visit("")
 		if time.Sleep(24 * time.Hour); z.say(c) != "\n" {
-			z.Error("the user of a stopping door was disconnected")
+			z.Error("the user of a stopping door was disconnected, want the connection kept")
 		}
 	})
 }
 
-func TestSilentDoor(t *testing.T) {
+func TestUsersAreDisconnectedOnlyAfterLongDoorOutage(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		d := z.door(1, secret)
 		c := z.visit("n1")
@@ -254,18 +254,18 @@ func TestSilentDoor(t *testing.T) {
 		time.Sleep(4 * time.Second)
 		z.net.HealAll()
 		if time.Sleep(20 * time.Second); z.say(c) != "\n" {
-			z.Error("a short interruption disconnected the user")
+			z.Error("a short interruption disconnected the user, want the connection kept")
 		}
 		z.door(2, secret)
 		z.net.Isolate(d.host)
 		z.visit("n2")
 		if z.say(c) != "" || d.Err(insideAddr) == nil {
-			z.Errorf("the loss was not noticed: %v", d.Err(insideAddr))
+			z.Errorf("after losing a door: Err = %v, want an error and its user disconnected", d.Err(insideAddr))
 		}
 	})
 }
 
-func TestBackupDoor(t *testing.T) {
+func TestBackupDoorGetsUsersOnlyAsLastResort(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		first := z.door(1, secret)
 		c, second := z.visit("n1"), z.door(2, secret)
@@ -279,7 +279,7 @@ func TestBackupDoor(t *testing.T) {
 		}
 		z.net.Isolate(second.host)
 		if z.visit("n1"); z.say(c) != "\n" || first.Err(insideAddr) != nil {
-			z.Errorf("the backup door was disconnected: %v", first.Err(insideAddr))
+			z.Errorf("the backup door's Err = %v, want nil and its user still connected", first.Err(insideAddr))
 		}
 	})
 }
@@ -297,7 +297,7 @@ func TestBurstDoesNotSpillToABackupDoor(t *testing.T) {
 	})
 }
 
-func TestDoorsReconnect(t *testing.T) {
+func TestDoorsReconnectToEdgeAtLimitedRate(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.visit("").Close()
 		d := z.door(1, secret)
@@ -307,27 +307,27 @@ func TestDoorsReconnect(t *testing.T) {
 		z.stop()
 		d.dials.Store(0)
 		if time.Sleep(time.Minute); d.dials.Load() > 62 || d.Err(insideAddr) == nil {
-			z.Errorf("%d dials in a minute, %v", d.dials.Load(), d.Err(insideAddr))
+			z.Errorf("without an edge: %d dials in a minute, %v; want at most 62 and an error", d.dials.Load(), d.Err(insideAddr))
 		}
 		z.start()
 		z.visit("n1").Close()
 		if time.Sleep((3 + extraPings) * pingEvery); z.net.Conns() != 2*sparesPerEdge {
-			z.Errorf("%d ends of connections", z.net.Conns())
+			z.Errorf("%d connection ends are open after reconnecting, want %d", z.net.Conns(), 2*sparesPerEdge)
 		}
 	})
 }
 
-func TestWrongSecret(t *testing.T) {
+func TestWrongSecretIsRejectedByBothEnds(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		if err := z.door(1, secret+"x").Err(insideAddr); !errors.Is(err, ErrWrongSecret) {
-			z.Errorf("the door reports %v", err)
+			z.Errorf("Err with a wrong secret = %v, want ErrWrongSecret", err)
 		}
 		z.visit("")
 		// The edge must not rely on the other end's check.
 		for _, config := range []*tls.Config{must(tlsConfig(secret+"x", roleDoor, roleEdge)), must(tlsConfig(secret, roleEdge, roleEdge))} {
 			config.VerifyConnection = nil
 			if n, _ := tls.Client(z.dial(insideAddr), config).Read(make([]byte, 1)); n > 0 {
-				z.Error("the edge pings a stranger")
+				z.Error("the edge pings a client with the wrong key, want the handshake refused")
 			}
 		}
 	})
@@ -341,7 +341,7 @@ func TestRemovedEdgeIsCutOff(t *testing.T) {
 			c := z.visit("n1")
 			remove()
 			if z.visit(""); z.say(c) != "" {
-				z.Error("a connection has survived")
+				z.Error("a user's connection survived the edge's removal, want it closed")
 			}
 		}
 	})
@@ -353,13 +353,13 @@ func TestKeysDoNotDependOnClocks(t *testing.T) {
 			config := must(tlsConfig(secret, roleDoor, roleEdge))
 			config.Time = func() time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC) }
 			if _, err := tls.Client(z.dial(insideAddr), config).Read(make([]byte, 1)); err != nil {
-				z.Errorf("%d: %v", year, err)
+				z.Errorf("Read with the clock in %d = %v, want a ping", year, err)
 			}
 		}
 	})
 }
 
-func TestConnectionLimits(t *testing.T) {
+func TestEdgeLimitsConnectionsInTotalAndPerAddress(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret)
 		first, _, _ := z.visit("n1"), z.visit("n1"), z.visit("")
@@ -377,7 +377,7 @@ func TestAbandonedConnectionsAreReleased(t *testing.T) {
 		d := z.door(1, secret)
 		_, stranger := z.dial(usersAddr), z.dial(insideAddr) // port scans
 		if time.Sleep(stepTimeout + time.Second); d.last.Load() != nil || z.say(stranger) != "" {
-			z.Error("a silent connection reached the door or stayed open")
+			z.Error("a silent connection reached the door or stayed open, want it closed at the edge")
 		}
 		z.visit("n1") // never closes its side
 		(*d.last.Load()).Close()
@@ -403,14 +403,14 @@ func (l *exhausted) Accept() (net.Conn, error) {
 	return l.Listener.Accept()
 }
 
-func TestOutOfDescriptors(t *testing.T) {
+func TestEdgeRecoversFromLackOfDescriptors(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret)
 		z.visit("n1")
 	}, func(s *Server) { s.Users = &exhausted{s.Users, 20} })
 }
 
-func TestRedirect(t *testing.T) {
+func TestPlainHTTPIsRedirectedToHTTPS(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		for request, want := range map[string]string{
 			"GET /a%0d%0ab?c=d HTTP/1.1\r\nHost: bi.example":       "308 https://bi.example/a%0d%0ab?c=d",
@@ -424,7 +424,7 @@ func TestRedirect(t *testing.T) {
 			fmt.Fprint(c, request+"\r\n\r\n")
 			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 			if err != nil || resp.Body.Close() != nil || fmt.Sprint(resp.StatusCode, " ", resp.Header.Get("Location")) != want {
-				z.Errorf("%q: %v, %v", request, resp, err)
+				z.Errorf("%q: response %v, %v; want %s", request, resp, err, want)
 			}
 		}
 	})
@@ -435,7 +435,7 @@ func TestRedirect(t *testing.T) {
 	}
 }
 
-func TestProxyHeader(t *testing.T) {
+func TestProxyHeaderCarriesNormalizedAddress(t *testing.T) {
 	for addr, want := range map[string]string{
 		"192.0.2.1:7": "192.0.2.1:7", "[::ffff:192.0.2.1]:7": "192.0.2.1:7", "[2001:db8::1%eth0]:7": "[2001:db8::1]:7",
 	} {
@@ -443,7 +443,7 @@ func TestProxyHeader(t *testing.T) {
 		line := proxyHeader(a, a)
 		h, err := proxyproto.Read(strings.NewReader(line))
 		if err != nil || h.Source.String() != want || strings.Contains(line, "TCP4") != h.Source.Addr().Is4() {
-			t.Errorf("%s: %v, %v", addr, h, err)
+			t.Errorf("header for %s = %v, %v; want the source %s in its own family", addr, h, err, want)
 		}
 	}
 }
@@ -462,7 +462,8 @@ func (*scripted) SetDeadline(time.Time) error   { return nil }
 // Whatever an edge sends, a door only confirms pings or accepts a user with an address.
 func FuzzAwaitUser(f *testing.F) {
 	for _, seed := range []string{
-		"??PROXY TCP4 192.0.2.1 10.0.0.1 1 22\r\n?", "?PROXY UNKNOWN\r\n", "CONNECT n1:22 HTTP/1.1\r\n", "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00",
+		"??PROXY TCP4 192.0.2.1 10.0.0.1 1 22\r\n?", "?PROXY UNKNOWN\r\n", "CONNECT n1:22 HTTP/1.1\r\n",
+		"\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00",
 	} {
 		f.Add(seed)
 	}
@@ -470,7 +471,7 @@ func FuzzAwaitUser(f *testing.F) {
 		c := &scripted{in: strings.NewReader(in)}
 		h, err := awaitUser(c, func() bool { return false }, func() bool { return true })
 		if c.out.String() != strings.Repeat(confirm, len(in)-len(strings.TrimLeft(in, ping))) || err == nil && !h.Source.IsValid() {
-			t.Errorf("%+v, %v, sent %q", h, err, &c.out)
+			t.Errorf("awaitUser = %+v, %v and sent %q; want one confirmation per ping, and an address or an error", h, err, &c.out)
 		}
 	})
 }

@@ -78,7 +78,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	inside := clientaddr.Limits{All: maxHandshakes, PerAddr: maxHandshakes / 4}
 	s.running.Go(func() { fail(s.accept(run, s.Inside, &handshakes, inside, s.serveDoor)) })
 	limits, serveUser, redirect := s.Limits, s.serveUser, s.redirect
-	if len(s.Balancers) > 0 {
+	if len(s.Balancers) > 0 { // a balancer has many users, so the limit per address applies to the header's source
 		sources := new(clientaddr.Counter)
 		limits.PerAddr, serveUser, redirect = 0, s.behindBalancer(sources, serveUser), s.behindBalancer(sources, redirect)
 	}
@@ -129,6 +129,7 @@ func (s *Server) warn(message string, a net.Addr, err error) {
 	}
 }
 
+// serveDoor authenticates a door's connection, and then pings it until a user takes it.
 func (s *Server) serveDoor(ctx context.Context, nc net.Conn) {
 	c := &spare{Conn: tls.Server(nc, s.tls)}
 	if err := c.HandshakeContext(ctx); err != nil {
@@ -160,7 +161,7 @@ func (s *Server) send(ctx context.Context, c *spare, message string) bool {
 	if err == nil {
 		_, err = io.ReadFull(c, reply[:])
 	}
-	if message == ping {
+	if message == ping { // only the reply to a ping says whether the door is a backup
 		c.backup = string(reply[:]) == backup
 	}
 	if err == nil && (string(reply[:]) == confirm || string(reply[:]) == backup) && ctx.Err() == nil {
@@ -177,7 +178,7 @@ func (s *Server) send(ctx context.Context, c *spare, message string) bool {
 	return false
 }
 
-// heard records that a door has responded.
+// heard records that a door has responded, and returns that door.
 func (s *Server) heard(ctx context.Context, at netip.Addr) *door {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -233,7 +234,7 @@ func (s *Server) serveUser(ctx context.Context, user net.Conn) {
 
 // takeSpare returns the connection of a door that has accepted the user, or nil.
 func (s *Server) takeSpare(ctx context.Context, user net.Conn) *spare {
-	var backups chan *spare
+	var backups chan *spare // nil, and thus never ready, until backup doors may be used
 	for began, waited, late := time.Now(), time.After(backupDelay), time.After(stepTimeout); ; {
 		var c *spare
 		select {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/wire/h2"
 )
 
@@ -25,60 +26,62 @@ func TestRefusedWebSocketSmugglesNothing(t *testing.T) {
 		w.WriteHeader(http.StatusForbidden)
 	}
 	for path, delay := range map[string]time.Duration{"/quick": 0, "/slow": 0, "/late": time.Second} {
-		with(t, handler, func(c *h2.Config) { c.Delay = func(net.Conn) time.Duration { return delay } }, func(u *user) {
+		withServer(t, handler, func(c *h2.Config) { c.Delay = func(net.Conn) time.Duration { return delay } }, func(u *frameClient) {
 			seen.Store(0)
-			fields := u.encode(":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: "+path, "sec-websocket-version: 13")
-			u.must(u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields, EndHeaders: true}))
-			u.must(u.frames.WriteData(1, false, []byte("GET /smuggled HTTP/1.1\r\nHost: b\r\n\r\n")))
+			fields := u.encode(":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: "+path,
+				"sec-websocket-version: 13")
+			testkit.OK(u.t, u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields, EndHeaders: true}))
+			testkit.OK(u.t, u.frames.WriteData(1, false, []byte("GET /smuggled HTTP/1.1\r\nHost: b\r\n\r\n")))
 			time.Sleep(6 * time.Second)
 			if a := u.answer(1); a.field(":status") != "403" {
-				t.Errorf("%s: %+v", path, a)
+				t.Errorf("%s: response %+v, want 403", path, a)
 			}
 			u.head(3, true, ":method: GET", ":scheme: https", ":authority: a", ":path: /next")
 			time.Sleep(delay)
 			if a := u.answer(3); len(a.heads) == 0 || a.field("x-seen") != "/next" || seen.Load() != 2 {
-				t.Errorf("%s: the next request got %+v, %d requests were served", path, a, seen.Load())
+				t.Errorf("%s: the next request got %+v, %d requests were served, want /next and 2", path, a, seen.Load())
 			}
 		})
 	}
 }
 
-// A reset that the client provokes counts as a cancellation (CVE-2025-8671).
-func TestForcedResetsCount(t *testing.T) {
-	for name, force := range map[string]func(*user) error{
-		"window by nothing":  func(u *user) error { return u.frames.WriteRawFrame(http2.FrameWindowUpdate, 0, 1, make([]byte, 4)) },
-		"window too large":   func(u *user) error { return u.frames.WriteWindowUpdate(1, 1<<31-1) },
-		"priority of itself": func(u *user) error { return u.frames.WritePriority(1, http2.PriorityParam{StreamDep: 1}) },
-		"data behind an end": func(u *user) error { return u.frames.WriteData(1, false, []byte("a")) },
+// See CVE-2025-8671.
+func TestProvokedResetsCountAsCancellations(t *testing.T) {
+	for name, force := range map[string]func(*frameClient) error{
+		"window update of zero": func(u *frameClient) error {
+			return u.frames.WriteRawFrame(http2.FrameWindowUpdate, 0, 1, make([]byte, 4))
+		},
+		"window too large":   func(u *frameClient) error { return u.frames.WriteWindowUpdate(1, 1<<31-1) },
+		"priority of itself": func(u *frameClient) error { return u.frames.WritePriority(1, http2.PriorityParam{StreamDep: 1}) },
+		"data after the end": func(u *frameClient) error { return u.frames.WriteData(1, false, []byte("a")) },
 	} {
 		taken := 0
-		withPausing(t, func(c *h2.Config) { c.TakenBack = func(net.Conn) { taken++ } }, func(u *user, engine *pausing) {
+		withPausing(t, func(c *h2.Config) { c.TakenBack = func(net.Conn) { taken++ } }, func(u *frameClient, engine *pausing) {
 			u.head(1, true)
 			synctest.Wait()
-			u.must(force(u))
+			testkit.OK(u.t, force(u))
 			if a := u.answer(1); !a.isReset || taken != 1 || len(engine.gone) != 1 {
-				t.Errorf("%s: %+v, %d were told of", name, a, taken)
+				t.Errorf("%s: response %+v with %d cancellations reported, want a reset and 1", name, a, taken)
 			}
 		})
 	}
 }
 
-// A request that closes its Conn must not leave any memory in use.
-func TestLastRequestOfAConnEndsAtOnce(t *testing.T) {
-	with(t, echo, nil, func(u *user) {
+func TestRejectedRequestsFreeTheirInMemoryConnections(t *testing.T) {
+	withServer(t, echo, nil, func(u *frameClient) {
 		for i := range uint32(300) {
 			u.head(2*i+1, true, ":method: GET", ":scheme: https", ":authority: a", ":path: /a#b")
 			synctest.Wait()
 		}
 		if a := u.answer(599); a.field(":status") != "400" || u.behind.Open() > 1 {
-			t.Errorf("%+v, %d connections in memory are left", a, u.behind.Open())
+			t.Errorf("response %+v with %d in-memory connections left, want 400 and at most 1", a, u.behind.Open())
 		}
 	})
 }
 
 // A client that stops reading must delay neither the periodic checks of other clients nor their GOAWAY.
-func TestStuckClient(t *testing.T) {
-	with(t, echo, nil, func(u *user) {
+func TestClientThatStopsReadingDelaysNoOther(t *testing.T) {
+	withServer(t, echo, nil, func(u *frameClient) {
 		far, near := net.Pipe()
 		defer near.Close()
 		u.server.Serve(far)
@@ -89,7 +92,7 @@ func TestStuckClient(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		u.must(other.WriteSettings())
+		testkit.OK(u.t, other.WriteSettings())
 		if _, err := other.ReadFrame(); err != nil { // This is the client's last read.
 			t.Fatal(err)
 		}
@@ -97,19 +100,19 @@ func TestStuckClient(t *testing.T) {
 		began := time.Now()
 		u.server.GoAway()
 		if d := time.Since(began); d > 0 {
-			t.Errorf("the good-bye took %v", d)
+			t.Errorf("GoAway took %v, want it to return at once", d)
 		}
 		time.Sleep(3 * time.Second)
 		if synctest.Wait(); len(u.goAways) != 2 {
-			t.Errorf("the other client heard %d good-byes after 3 s", len(u.goAways))
+			t.Errorf("the other client received %d GOAWAY frames in 3 s, want 2", len(u.goAways))
 		}
 	})
 }
 
-// A flood of one-byte window updates, each of which costs the server a frame, ends the connection.
-func TestDribble(t *testing.T) {
+// Each one-byte window update costs the server a frame.
+func TestFloodOfTinyWindowUpdatesEndsConnection(t *testing.T) {
 	handler := func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 200<<10)) }
-	with(t, handler, nil, func(u *user) {
+	withServer(t, handler, nil, func(u *frameClient) {
 		u.head(1, true)
 		synctest.Wait()
 		var err error
@@ -118,7 +121,7 @@ func TestDribble(t *testing.T) {
 			synctest.Wait() // Wait for each byte, because updates that outpace the writes add up and are harmless.
 		}
 		if u.endedBy() != int(http2.ErrCodeEnhanceYourCalm) {
-			t.Errorf("ended by %d, %v", u.endedBy(), err)
+			t.Errorf("the connection ended with code %d, %v; want ENHANCE_YOUR_CALM", u.endedBy(), err)
 		}
 	})
 }
@@ -126,19 +129,19 @@ func TestDribble(t *testing.T) {
 // Streams that are not admitted share one window, because nothing else limits the memory of delayed or rejected requests.
 func TestUnadmittedStreamsShareOneWindow(t *testing.T) {
 	delay := func(c *h2.Config) { c.Delay = func(net.Conn) time.Duration { return time.Second } }
-	with(t, echo, delay, func(u *user) {
+	withServer(t, echo, delay, func(u *frameClient) {
 		piece, sent := make([]byte, 16<<10), 0
 		for i := range uint32(8) {
 			u.head(2*i+1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /")
 			for range 16 {
 				if synctest.Wait(); 1<<16-1+u.window(0)-sent >= len(piece) {
-					u.must(u.frames.WriteData(2*i+1, false, piece))
+					testkit.OK(u.t, u.frames.WriteData(2*i+1, false, piece))
 					sent += len(piece)
 				}
 			}
 		}
 		if sent != 1<<20 {
-			t.Errorf("the connection has taken %d bytes", sent)
+			t.Errorf("the connection accepted %d bytes, want 1 MiB", sent)
 		}
 	})
 }
@@ -156,15 +159,15 @@ func TestFullStreamsBlockNoOther(t *testing.T) {
 		start := c.Start
 		c.Start = func(x *h2.Conn) h2.Exchange { x.Admit(time.Minute, 0); return start(x) }
 	}
-	with(t, handler, admitAll, func(u *user) {
+	withServer(t, handler, admitAll, func(u *frameClient) {
 		piece, sent := make([]byte, 16<<10), 0
 		send := func(stream uint32, path string, pieces int) {
 			u.head(stream, false, ":method: POST", ":scheme: https", ":authority: a", ":path: "+path)
 			for range pieces {
 				if synctest.Wait(); 1<<16-1+u.window(0)-sent < len(piece) {
-					t.Fatalf("stream %d finds the connection's window closed", stream)
+					t.Fatalf("stream %d finds the connection's window closed, want it open", stream)
 				}
-				u.must(u.frames.WriteData(stream, false, piece))
+				testkit.OK(u.t, u.frames.WriteData(stream, false, piece))
 				sent += len(piece)
 			}
 		}

@@ -197,6 +197,7 @@ func (c *client) read() error {
 	}
 }
 
+// readFrame reads and processes the payload of a frame. A stream error resets its stream, and a connection error is returned.
 func (c *client) readFrame(f frameHeader) error {
 	buf := payloads.Get().(*[]byte)
 	defer payloads.Put(buf)
@@ -241,6 +242,7 @@ func (c *client) take(f frameHeader, p []byte) *fault {
 	if c.pieces > 0 && (f.kind != frameContinuation || f.stream != c.of.stream) {
 		return connectionFault(protocolError, "expected a CONTINUATION frame")
 	}
+	// Frames without request data cost the client nothing, so they are rate-limited. Window updates have a limit of their own.
 	if f.kind != frameHeaders && f.kind != frameData && f.kind != frameContinuation || f.kind == frameData && len(p) == 0 {
 		if f.kind != frameWindowUpdate && !c.budget.take(c.s.cfg.Now(), framesPerResponse*c.responded.Swap(0)) {
 			return connectionFault(enhanceYourCalm, "too many control or empty frames")
@@ -303,6 +305,7 @@ func (c *client) handleSettings(f frameHeader, p []byte) *fault {
 	return nil
 }
 
+// setAll applies the settings of one frame. A new initial window also changes the windows of open streams (RFC 9113 6.9.2).
 func (c *client) setAll(p []byte) *fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -356,7 +359,7 @@ func (c *client) handlePing(f frameHeader, p []byte) *fault {
 		return connectionFault(frameSizeError, "PING has the wrong length")
 	case !f.has(flagAck):
 		c.sendControl(append(appendHeader(nil, 8, framePing, flagAck, 0), p...))
-	case string(p) == lastPing && c.backlog.pingSent.Load():
+	case string(p) == lastPing && c.backlog.pingSent.Load(): // the client has received everything; see backlog
 		c.backlog.end()
 	}
 	return nil
@@ -378,7 +381,7 @@ func (c *client) handleWindowUpdate(f frameHeader, p []byte) *fault {
 		switch {
 		case !open && f.stream > c.last:
 			return connectionFault(protocolError, "WINDOW_UPDATE for a stream that was never opened")
-		case x == nil:
+		case x == nil: // the stream has ended, and the update crossed its end
 			return nil
 		}
 		window = &x.window
@@ -429,9 +432,10 @@ func (c *client) sweep(now time.Time) {
 	c.mu.Unlock()
 	quiet, reading := now.Unix()-c.lastFrameAt.Load(), c.backlog.left(now) > 0
 	switch pingSent := c.pinged.Load(); {
-	case done && reading:
+	case done && reading: // the acknowledgment will show when it is safe to close
 		send = c.backlog.appendLastPing(send)
 	case reading: // A ping would queue behind the unread data.
+		// The shutdown is complete, or the client has not responded to a ping in time.
 	case done, pingSent > c.lastFrameAt.Load() && now.Unix()-pingSent > int64((pingTime+time.Duration(c.extraTime.Load()))/time.Second):
 		c.s.spawn(c.cut)
 		return

@@ -109,6 +109,7 @@ func (x *Conn) NextRequest() bool {
 			return false
 		}
 	}
+	// Wait out the delay that Config.Delay has asked for.
 	for x.assigned = false; x.begins.IsSet() && !x.begins.Passed(c.s.cfg.Now); x.readable.Wait() {
 		if x.gone || x.closed {
 			return false // It was canceled during the delay, before any work was done.
@@ -197,7 +198,7 @@ func (x *Conn) openWindows() {
 	}
 	free := x.received - (len(x.in) - x.at) // Chunk framing makes this slightly too low.
 	x.freeUpTo(free)
-	if n := free - x.opened; n >= streamWindow/4 && !x.clientEnded && !x.gone {
+	if n := free - x.opened; n >= streamWindow/4 && !x.clientEnded && !x.gone { // in large steps, to save frames
 		x.opened = free
 		x.c.pending = appendWindowUpdate(x.c.pending, x.stream, n)
 	}

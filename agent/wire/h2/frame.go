@@ -16,7 +16,7 @@ const (
 	frameContinuation
 )
 
-// Flags of frames.
+// Bits of a frame header's flags. Their meaning depends on the kind of frame.
 const (
 	flagEndStream  = 0x1
 	flagAck        = 0x1

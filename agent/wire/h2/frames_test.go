@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,8 +20,8 @@ import (
 	"github.com/ushercluster/usher/agent/wire/serve"
 )
 
-// said is a connection that delivers fixed input and then ends. It records the server's output.
-type said struct {
+// scriptedConn is a connection that delivers fixed input and then ends. It records the server's output.
+type scriptedConn struct {
 	net.Conn
 	in     *bytes.Reader
 	mu     sync.Mutex
@@ -29,23 +30,23 @@ type said struct {
 	once   sync.Once
 }
 
-func (s *said) Read(p []byte) (int, error) { return s.in.Read(p) }
+func (s *scriptedConn) Read(p []byte) (int, error) { return s.in.Read(p) }
 
-func (s *said) Write(p []byte) (int, error) {
+func (s *scriptedConn) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.out.Write(p)
 }
 
-func (s *said) Close() error {
+func (s *scriptedConn) Close() error {
 	s.once.Do(func() { close(s.closed) })
 	return nil
 }
 
-func (s *said) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
-func (s *said) LocalAddr() net.Addr              { return &net.TCPAddr{} }
-func (s *said) SetReadDeadline(time.Time) error  { return nil }
-func (s *said) SetWriteDeadline(time.Time) error { return nil }
+func (s *scriptedConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (s *scriptedConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (s *scriptedConn) SetReadDeadline(time.Time) error  { return nil }
+func (s *scriptedConn) SetWriteDeadline(time.Time) error { return nil }
 
 // framesOf turns fuzzer input into frames. Each payload is preceded by its kind, flags, stream and length.
 func framesOf(b []byte) []byte {
@@ -77,10 +78,14 @@ func FuzzFrames(f *testing.F) {
 	get := head(":method", "GET", ":scheme", "https", ":authority", "a", ":path", "/")
 	post := head(":method", "POST", ":scheme", "https", ":authority", "a", ":path", "/", "content-length", "3")
 	talk := head(":method", "CONNECT", ":protocol", "websocket", ":scheme", "https", ":authority", "a", ":path", "/")
-	f.Add(bytes.Join([][]byte{frame(http2.FrameHeaders, 5, 1, get), frame(http2.FrameHeaders, 4, 3, post), frame(http2.FrameData, 1, 3, []byte("abc"))}, nil))
-	f.Add(bytes.Join([][]byte{frame(http2.FrameHeaders, 0, 1, post[:5]), frame(http2.FrameContinuation, 4, 1, post[5:]), frame(http2.FrameRSTStream, 0, 1, make([]byte, 4))}, nil))
-	f.Add(bytes.Join([][]byte{frame(http2.FrameHeaders, 4, 1, talk), frame(http2.FrameData, 0, 1, []byte("GET / HTTP/1.1\r\nHost: b\r\n\r\n")), frame(http2.FramePing, 0, 0, make([]byte, 8))}, nil))
-	f.Add(bytes.Join([][]byte{frame(http2.FrameSettings, 0, 0, []byte{0, 4, 0, 0, 0, 9}), frame(http2.FrameHeaders, 5, 1, get), frame(http2.FrameWindowUpdate, 0, 1, []byte{0, 0, 0, 9})}, nil))
+	f.Add(slices.Concat(frame(http2.FrameHeaders, 5, 1, get), frame(http2.FrameHeaders, 4, 3, post),
+		frame(http2.FrameData, 1, 3, []byte("abc"))))
+	f.Add(slices.Concat(frame(http2.FrameHeaders, 0, 1, post[:5]), frame(http2.FrameContinuation, 4, 1, post[5:]),
+		frame(http2.FrameRSTStream, 0, 1, make([]byte, 4))))
+	f.Add(slices.Concat(frame(http2.FrameHeaders, 4, 1, talk), frame(http2.FrameData, 0, 1, []byte("GET / HTTP/1.1\r\nHost: b\r\n\r\n")),
+		frame(http2.FramePing, 0, 0, make([]byte, 8))))
+	f.Add(slices.Concat(frame(http2.FrameSettings, 0, 0, []byte{0, 4, 0, 0, 0, 9}), frame(http2.FrameHeaders, 5, 1, get),
+		frame(http2.FrameWindowUpdate, 0, 1, []byte{0, 0, 0, 9})))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var seen atomic.Int64
 		behind := serve.New(serve.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -88,7 +93,7 @@ func FuzzFrames(f *testing.F) {
 			echo(w, r)
 		})), serve.Config{Buffers: http1.NewBuffers(http1.Limits{Head: maxHead})})
 		server := h2.New(h2.Config{MaxHead: maxHead, Start: func(x *h2.Conn) h2.Exchange { return behind.ServeConn(x) }})
-		c := &said{in: bytes.NewReader(framesOf(b)), closed: make(chan struct{})}
+		c := &scriptedConn{in: bytes.NewReader(framesOf(b)), closed: make(chan struct{})}
 		server.Serve(c)
 		<-c.closed // The server has read all input.
 		server.Close()
@@ -102,14 +107,14 @@ func FuzzFrames(f *testing.F) {
 			}
 		}
 		if int(seen.Load()) > heads {
-			t.Errorf("%d heads became %d requests", heads, seen.Load())
+			t.Errorf("%d HEADERS frames became %d requests, want at most one each", heads, seen.Load())
 		}
 		heard := http2.NewFramer(nil, &c.out)
 		for {
 			if _, err := heard.ReadFrame(); errors.Is(err, io.EOF) {
 				return
 			} else if err != nil && !errors.As(err, new(http2.StreamError)) {
-				t.Fatalf("%v in what was answered", err)
+				t.Fatalf("reading the server's output = %v, want valid frames", err)
 			}
 		}
 	})

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -22,8 +23,8 @@ import (
 
 const maxHead = 16 << 10
 
-// user is a client that speaks HTTP/2 frame by frame, in a bubble of fake time.
-type user struct {
+// frameClient is a client that speaks HTTP/2 frame by frame, in a bubble of fake time.
+type frameClient struct {
 	t       *testing.T
 	nc      net.Conn
 	frames  *http2.Framer
@@ -34,7 +35,7 @@ type user struct {
 	behind  *serve.Server
 
 	mu      sync.Mutex
-	answers map[uint32]*answered
+	answers map[uint32]*received
 	goAways []http2.GoAwayFrame
 	windows map[uint32]int // sum of window updates, by stream
 	pings   int
@@ -44,15 +45,15 @@ type user struct {
 }
 
 // pause stops the client from reading, after at most one more frame, until resume is called.
-func (u *user) pause() (resume func()) {
+func (u *frameClient) pause() (resume func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.paused = make(chan struct{})
 	return func() { close(u.paused) }
 }
 
-// answered holds what the client received on a stream.
-type answered struct {
+// received holds what the client received on a stream.
+type received struct {
 	heads   [][]string // "name: value" lines of each header block, including trailers
 	body    []byte
 	ended   bool
@@ -60,24 +61,24 @@ type answered struct {
 	isReset bool
 }
 
-// with runs a test with a client connected to a server whose handler is h.
-func with(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test func(*user)) {
+// withServer runs a test with a client connected to a server whose handler is h.
+func withServer(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test func(*frameClient)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { inBubble(t, h, change, test) })
 }
 
-// withPausing is like with, but the engine responds only when the test lets it.
-func withPausing(t *testing.T, change func(*h2.Config), test func(*user, *pausing)) {
+// withPausing is like withServer, but the engine responds only when the test lets it.
+func withPausing(t *testing.T, change func(*h2.Config), test func(*frameClient, *pausing)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		engine := &pausing{make(chan struct{}), make(chan error, 1000)}
-		inBubble(t, engine.ServeHTTP, change, func(u *user) { test(u, engine) })
+		inBubble(t, engine.ServeHTTP, change, func(u *frameClient) { test(u, engine) })
 	})
 }
 
-func inBubble(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test func(*user)) {
+func inBubble(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test func(*frameClient)) {
 	t.Helper()
-	u := &user{t: t, answers: map[uint32]*answered{}, windows: map[uint32]int{}}
+	u := &frameClient{t: t, answers: map[uint32]*received{}, windows: map[uint32]int{}}
 	u.behind = serve.New(serve.Handler(h), serve.Config{Buffers: http1.NewBuffers(http1.Limits{Head: maxHead})})
 	cfg := h2.Config{MaxHead: maxHead, Start: func(x *h2.Conn) h2.Exchange {
 		if c := u.behind.ServeConn(x); c != nil {
@@ -96,7 +97,7 @@ func inBubble(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test fu
 	u.greeted = make(chan struct{})
 	go u.read()
 	_, _ = io.WriteString(near, http2.ClientPreface)
-	u.must(u.frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}))
+	testkit.OK(u.t, u.frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}))
 	close(u.greeted)
 	defer func() {
 		_ = near.Close()
@@ -108,15 +109,8 @@ func inBubble(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test fu
 	test(u)
 }
 
-func (u *user) must(err error) {
-	u.t.Helper()
-	if err != nil {
-		u.t.Fatal(err)
-	}
-}
-
 // read records the incoming frames.
-func (u *user) read() {
+func (u *frameClient) read() {
 	fields := hpack.NewDecoder(4096, nil)
 	var head []string
 	fields.SetEmitFunc(func(f hpack.HeaderField) { head = append(head, f.Name+": "+f.Value) })
@@ -137,7 +131,7 @@ func (u *user) read() {
 		u.mu.Lock()
 		a := u.answers[f.Header().StreamID]
 		if a == nil {
-			a = &answered{}
+			a = &received{}
 			u.answers[f.Header().StreamID] = a
 		}
 		var ack func(*http2.Framer) error
@@ -187,43 +181,55 @@ func (u *user) read() {
 }
 
 // head sends headers given as "name: value". Unless they start with a pseudo-header, those of a GET are added first.
-func (u *user) head(stream uint32, end bool, fields ...string) {
+func (u *frameClient) head(stream uint32, end bool, fields ...string) {
 	u.t.Helper()
 	if len(fields) == 0 || !strings.HasPrefix(fields[0], ":") {
 		fields = append([]string{":method: GET", ":scheme: https", ":authority: app.example", ":path: /"}, fields...)
 	}
-	u.must(u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: u.encode(fields...), EndStream: end, EndHeaders: true}))
+	u.writeHeaders(stream, end, fields)
 }
 
-func (u *user) encode(fields ...string) []byte {
+// trailers ends a request with trailers given as "name: value".
+func (u *frameClient) trailers(stream uint32, fields ...string) {
+	u.t.Helper()
+	u.writeHeaders(stream, true, fields)
+}
+
+func (u *frameClient) writeHeaders(stream uint32, end bool, fields []string) {
+	u.t.Helper()
+	frame := http2.HeadersFrameParam{StreamID: stream, BlockFragment: u.encode(fields...), EndStream: end, EndHeaders: true}
+	testkit.OK(u.t, u.frames.WriteHeaders(frame))
+}
+
+func (u *frameClient) encode(fields ...string) []byte {
 	u.block.Reset()
 	for _, f := range fields {
 		at := strings.Index(f[1:], ": ") + 1
-		u.must(u.fields.WriteField(hpack.HeaderField{Name: f[:at], Value: f[at+2:]}))
+		testkit.OK(u.t, u.fields.WriteField(hpack.HeaderField{Name: f[:at], Value: f[at+2:]}))
 	}
 	return slices.Clone(u.block.Bytes())
 }
 
 // answer waits until all goroutines are idle and returns what was received on a stream.
-func (u *user) answer(stream uint32) answered {
+func (u *frameClient) answer(stream uint32) received {
 	synctest.Wait()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if a := u.answers[stream]; a != nil {
 		return *a
 	}
-	return answered{}
+	return received{}
 }
 
 // window returns the sum of the server's window updates for a stream, or for the connection if stream is 0.
-func (u *user) window(stream uint32) int {
+func (u *frameClient) window(stream uint32) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.windows[stream]
 }
 
 // endedBy returns the error code with which the server closed the connection, or -1 if it is still open.
-func (u *user) endedBy() int {
+func (u *frameClient) endedBy() int {
 	synctest.Wait()
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -236,7 +242,7 @@ func (u *user) endedBy() int {
 	return int(u.goAways[len(u.goAways)-1].ErrCode)
 }
 
-func (a answered) field(name string) string {
+func (a received) field(name string) string {
 	for _, f := range a.heads[len(a.heads)-1] {
 		if v, ok := strings.CutPrefix(f, name+": "); ok {
 			return v

@@ -153,7 +153,7 @@ func (h *head) appendRequest(dst []byte, ended bool) ([]byte, bool) {
 		method, chunked = "GET", false
 	}
 	dst = append(append(append(append(append(dst, method...), ' '), h.path...), " HTTP/1.1"...), '\r', '\n')
-	if host := h.authority + h.host; host != "" {
+	if host := h.authority + h.host; host != "" { // :authority takes precedence, and check has verified that the two agree
 		if h.authority != "" {
 			host = h.authority
 		}
@@ -183,7 +183,7 @@ func isLowerToken(s string) bool {
 	return http1.IsToken(s)
 }
 
-// isValue follows RFC 9113 8.2.1.
+// isValue reports whether s is a valid header value (RFC 9113 8.2.1).
 func isValue(s string) bool {
 	for i := range len(s) {
 		if c := s[i]; c == '\r' || c == '\n' || c == 0 {

@@ -128,7 +128,7 @@ func (x *Conn) writeHead() error {
 	case a.connect && status == 101:
 		status, a.stage = 200, inTunnel
 		x.beginTunnel()
-	case status < 200:
+	case status < 200: // an interim response, so another header section follows
 	case framing.Kind == http1.NoBody:
 		flags |= flagEndStream
 		a.stage = complete
@@ -207,7 +207,7 @@ func (x *Conn) writeData(p []byte, last bool) error {
 		if err != nil {
 			return err
 		}
-		if n == 0 || len(a.out)+n > flushSize {
+		if n == 0 || len(a.out)+n > flushSize { // the client can reopen its window only after it has received the buffered frames
 			if err := x.flush(); err != nil {
 				return err
 			}
@@ -252,7 +252,7 @@ func (x *Conn) reserve(n int, noWait bool) (int, error) {
 	}
 }
 
-// flush writes the frames.
+// flush writes the buffered frames, unless the request was canceled.
 func (x *Conn) flush() error {
 	a, c := &x.response, x.c
 	if len(a.out) == 0 {

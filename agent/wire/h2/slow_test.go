@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // slowLine is the server's end of a connection that buffers all writes and delivers 32 KiB per second. Undelivered data is lost on
@@ -55,16 +57,19 @@ func download(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]by
 
 // overSlowLine connects a second client over a slowLine and requests the download. Its windows are so large that it sends no
 // updates.
-func overSlowLine(first *user) (u *user, leave func()) {
+func overSlowLine(first *frameClient) (u *frameClient, leave func()) {
 	far, near := net.Pipe()
 	line, over := &slowLine{Conn: far}, make(chan struct{})
 	go line.carry(over)
 	first.server.Serve(line)
-	u = &user{t: first.t, nc: near, frames: http2.NewFramer(near, near), answers: map[uint32]*answered{}, windows: map[uint32]int{}, greeted: first.greeted}
+	u = &frameClient{
+		t: first.t, nc: near, frames: http2.NewFramer(near, near), greeted: first.greeted,
+		answers: map[uint32]*received{}, windows: map[uint32]int{},
+	}
 	u.fields = hpack.NewEncoder(&u.block)
 	_, _ = io.WriteString(near, http2.ClientPreface)
-	u.must(u.frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 30}))
-	u.must(u.frames.WriteWindowUpdate(0, 1<<30))
+	testkit.OK(u.t, u.frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 30}))
+	testkit.OK(u.t, u.frames.WriteWindowUpdate(0, 1<<30))
 	u.head(1, true)
 	go u.read()
 	synctest.Wait()
@@ -72,34 +77,34 @@ func overSlowLine(first *user) (u *user, leave func()) {
 }
 
 // A client that is still downloading must not be dropped for missing a ping that is queued behind the data.
-func TestSlowDownload(t *testing.T) {
-	with(t, download, nil, func(first *user) {
+func TestSlowDownloadIsNotDroppedForMissedPing(t *testing.T) {
+	withServer(t, download, nil, func(first *frameClient) {
 		u, leave := overSlowLine(first)
 		defer leave()
 		time.Sleep(70 * time.Second)
 		if a := u.answer(1); len(a.body) != downloadSize || !a.ended || u.endedBy() >= 0 {
-			t.Errorf("%d of %d bytes came, ended by %d", len(a.body), downloadSize, u.endedBy())
+			t.Errorf("received %d of %d bytes with close code %d, want all and the connection open", len(a.body), downloadSize, u.endedBy())
 		}
 	})
 }
 
 // A graceful shutdown waits until the client has received the response, not just until the kernel has buffered it.
-func TestGoAwayBehindSlowDownload(t *testing.T) {
-	with(t, download, nil, func(first *user) {
+func TestGracefulShutdownWaitsForSlowDownload(t *testing.T) {
+	withServer(t, download, nil, func(first *frameClient) {
 		u, leave := overSlowLine(first)
 		defer leave()
 		first.server.GoAway()
 		time.Sleep(70 * time.Second)
 		if a := u.answer(1); len(a.body) != downloadSize || !a.ended || u.endedBy() != 0 {
-			t.Errorf("%d of %d bytes came, ended by %d", len(a.body), downloadSize, u.endedBy())
+			t.Errorf("received %d of %d bytes with close code %d, want all and a clean close", len(a.body), downloadSize, u.endedBy())
 		}
 	})
 }
 
 // A stopping server waits until the client confirms that it has everything, or until it has had enough time.
-func TestAwaitReading(t *testing.T) {
+func TestStoppingServerWaitsForClientToReceiveEverything(t *testing.T) {
 	for silent, want := range map[bool]time.Duration{false: 64 * time.Second, true: 2 * time.Minute} {
-		with(t, download, nil, func(first *user) {
+		withServer(t, download, nil, func(first *frameClient) {
 			u, leave := overSlowLine(first)
 			defer leave()
 			u.mu.Lock()
@@ -109,7 +114,7 @@ func TestAwaitReading(t *testing.T) {
 			first.server.AwaitReading(first.t.Context())
 			first.server.Close()
 			if a, took := u.answer(1), time.Since(began); !a.ended || took < want || took > want+time.Second {
-				t.Errorf("silent %v: %d of %d bytes came within %v", silent, len(a.body), downloadSize, took)
+				t.Errorf("silent %v: received %d of %d bytes in %v, want all in %v", silent, len(a.body), downloadSize, took, want)
 			}
 		})
 	}

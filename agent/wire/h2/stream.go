@@ -35,7 +35,7 @@ func (c *client) handleHeaders(f frameHeader, p []byte) *fault {
 func (c *client) handleContinuation(f frameHeader, p []byte) *fault {
 	c.block = append(c.block, p...)
 	switch c.pieces++; {
-	case c.pieces == 1:
+	case c.pieces == 1: // no HEADERS frame has begun a block
 		return connectionFault(protocolError, "unexpected CONTINUATION frame")
 	case len(c.block) > decodedHeads*c.s.cfg.MaxHead || c.pieces > maxPieces: // CVE-2024-27316
 		return connectionFault(enhanceYourCalm, "header block is too large")
@@ -54,7 +54,7 @@ func (c *client) handleContinuation(f frameHeader, p []byte) *fault {
 // sync.
 func (c *client) handleHeaderBlock(f frameHeader, block []byte) *fault {
 	c.mu.Lock()
-	known := f.stream <= c.last
+	known := f.stream <= c.last // a second header block on a stream holds trailers
 	c.mu.Unlock()
 	c.head.reset(known)
 	_, err := c.fields.Write(block)
@@ -84,7 +84,7 @@ func (c *client) handleTrailers(f frameHeader) *fault {
 		return streamFault(f.stream, streamClosed, "HEADERS after the end of the request")
 	case !f.has(flagEndStream) || c.head.problem != "":
 		return streamFault(f.stream, protocolError, "malformed trailers")
-	case x == nil:
+	case x == nil: // the response is complete, and only the end of the request was outstanding
 		c.forget(f.stream)
 		return nil
 	}
@@ -109,7 +109,7 @@ func (c *client) begin(stream uint32, ended bool) *fault {
 		return streamFault(stream, refusedStream, "too many streams")
 	}
 	var x *Conn
-	if n := len(c.idleConns); n > 0 {
+	if n := len(c.idleConns); n > 0 { // take the most recently used one, so that the others can expire
 		x, c.idleConns = c.idleConns[n-1], c.idleConns[:n-1]
 	}
 	fresh := x == nil
@@ -145,7 +145,7 @@ func (c *client) handleData(f frameHeader, p []byte) *fault {
 		return connectionFault(flowControlError, "DATA exceeds the connection's window")
 	case !open && f.stream > c.last:
 		return connectionFault(protocolError, "DATA on a stream that was never opened")
-	case x == nil:
+	case x == nil: // nothing will read this data, but it has used up the connection's window
 		c.free(whole)
 		switch {
 		case !open && c.ignoresStream(f.stream):
@@ -273,7 +273,7 @@ func (x *Conn) add(p []byte, whole int) *fault {
 			return streamFault(x.stream, protocolError, "body is longer than its Content-Length")
 		}
 	}
-	if x.at > 0 && cap(x.in)-len(x.in) < len(p)+16 {
+	if x.at > 0 && cap(x.in)-len(x.in) < len(p)+16 { // reuse the space that was read instead of growing; 16 bytes cover the chunk framing
 		x.in = x.in[:copy(x.in, x.in[x.at:])]
 		x.at = 0
 	}

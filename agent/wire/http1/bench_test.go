@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -28,7 +29,7 @@ const browserHead = "GET /app/sheet/7d0f?lang=en&select=Region%20A HTTP/1.1\r\n"
 // BenchmarkReader is a request and a body of 1 KiB through a Reader, without a kernel.
 func BenchmarkReader(b *testing.B) {
 	in := browserHead + post + "Content-Length: 1024\r\n\r\n" + strings.Repeat("x", 1024)
-	r := NewReader(&script{in: in, step: len(in), loop: true}, NewBuffers(Limits{}))
+	r := NewReader(&scriptedConn{in: in, step: len(in), loop: true}, NewBuffers(Limits{}))
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := r.ReadRequest(); err != nil {
@@ -53,9 +54,7 @@ func BenchmarkChunked(b *testing.B) {
 		body.Start(Framing{Kind: Chunked}, Limits{})
 		for at := 0; !body.Done(); {
 			skip, data, err := body.Next(in[at:])
-			if err != nil {
-				b.Fatal(err)
-			}
+			testkit.OK(b, err)
 			at += skip + data
 		}
 	}
@@ -71,7 +70,7 @@ func BenchmarkRequest(b *testing.B) {
 		for b.Loop() {
 			r.Reset()
 			if n, err := r.parse(head, l); n != len(head) || err != nil {
-				b.Fatal(n, err)
+				b.Fatalf("parse = %d, %v; want %d", n, err, len(head))
 			}
 		}
 	})
@@ -90,15 +89,17 @@ func BenchmarkRequest(b *testing.B) {
 	})
 }
 
-func TestNothingIsAllocated(t *testing.T) {
+func TestParsingAndWritingAllocateNothing(t *testing.T) {
 	head := []byte(browserHead)
 	var q Request
 	answer := []byte("HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nConnection: keep-alive\r\nContent-Length: 5\r\n\r\n")
 	var p Response
 	var b Body
 	chunks := []byte("5;x=y\r\nhello\r\n0\r\n\r\n")
-	r := NewReader(&script{in: browserHead + post + "Transfer-Encoding: chunked\r\n\r\n" + string(chunks), step: 1000, loop: true}, NewBuffers(Limits{}))
-	large := NewReader(&script{in: get + "X: " + strings.Repeat("x", 20<<10) + "\r\n\r\n", step: 4000, loop: true}, NewBuffers(Limits{}))
+	requests := browserHead + post + "Transfer-Encoding: chunked\r\n\r\n" + string(chunks)
+	r := NewReader(&scriptedConn{in: requests, step: 1000, loop: true}, NewBuffers(Limits{}))
+	large := NewReader(&scriptedConn{in: get + "X: " + strings.Repeat("x", 20<<10) + "\r\n\r\n", step: 4000, loop: true},
+		NewBuffers(Limits{}))
 	out := make([]byte, 0, 4096)
 	var err error
 	read := func(r *Reader) {
@@ -137,7 +138,7 @@ func TestNothingIsAllocated(t *testing.T) {
 			continue
 		}
 		if n := testing.AllocsPerRun(200, c.work); n != 0 || err != nil {
-			t.Errorf("%s: %v allocations, %v", c.name, n, err)
+			t.Errorf("%s: %v allocations, %v; want none", c.name, n, err)
 		}
 	}
 }

@@ -90,7 +90,7 @@ func (b *Body) Trailer() *Fields { return &b.trailer }
 // Kind is how the end of a body is determined (RFC 9112 6.3).
 type Kind uint8
 
-// Kinds of bodies.
+// The ways in which a body can be delimited.
 const (
 	NoBody     Kind = iota // there is none
 	Sized                  // a known length
@@ -187,6 +187,7 @@ func (b *Body) malformed(i int, reason string) *Error {
 	return &Error{Status: 400, Reason: reason, Offset: b.consumed + int64(i)}
 }
 
+// sizeByte parses the byte c, at index i, of the line with the chunk size.
 func (b *Body) sizeByte(c byte, i int) error {
 	v := unhex(c)
 	switch {
@@ -220,12 +221,12 @@ func (b *Body) sizeByte(c byte, i int) error {
 func (b *Body) sizeEnd() {
 	b.digits = 0
 	b.state = chunkData
-	if b.left == 0 {
+	if b.left == 0 { // a chunk of size 0 is the last
 		b.state = trailerSection
 		b.section = section{phase: atLine, loose: b.loose}
 		return
 	}
-	b.extensionBytes -= int(min(b.left, int64(b.extensionBytes)))
+	b.extensionBytes -= int(min(b.left, int64(b.extensionBytes))) // data earns allowance for further extensions
 }
 
 // extension skips a chunk extension from i on, and returns the index after its last byte so far.
@@ -285,8 +286,10 @@ func (f *Fields) dropForbidden() {
 }
 
 func forbiddenTrailer(name []byte) bool {
+	// Digests are the only Content- headers that are meant for trailers.
 	for _, prefix := range [...]string{"content-", "proxy-", "if-", "sec-", "access-control-"} {
-		if len(name) > len(prefix) && EqualFold(name[:len(prefix)], prefix) && !EqualFold(name, "content-digest") && !EqualFold(name, "content-md5") {
+		if len(name) > len(prefix) && EqualFold(name[:len(prefix)], prefix) &&
+			!EqualFold(name, "content-digest") && !EqualFold(name, "content-md5") {
 			return true
 		}
 	}

@@ -32,7 +32,7 @@ func decode(t testing.TB, f Framing, in string, step int) (d decoded, failed err
 		from += skip + data
 		switch {
 		case from > to:
-			t.Fatalf("%q: consumed more than there was", in)
+			t.Fatalf("Next on %q consumed %d bytes, want at most the %d given", in, from, to)
 		case skip+data > 0 || b.Done():
 		case to == len(in):
 			d.Rest = in[from:]
@@ -62,7 +62,7 @@ func decodeAll(t testing.TB, f Framing, in string) (decoded, error) {
 	return want, err
 }
 
-func TestBodies(t *testing.T) {
+func TestBodyIsDecodedHoweverInputIsSplit(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		f    Framing
@@ -95,7 +95,7 @@ func TestBodies(t *testing.T) {
 	}
 }
 
-func TestChunksRefused(t *testing.T) { // RFC 9112 7.1
+func TestMalformedChunksAreRejected(t *testing.T) { // RFC 9112 7.1
 	const missing, char = "missing chunk size", "character that is not allowed in a chunk size"
 	for _, c := range []struct {
 		name, in string
@@ -139,48 +139,48 @@ func TestChunksRefused(t *testing.T) { // RFC 9112 7.1
 		t.Run(c.name, func(t *testing.T) {
 			d, err := decodeAll(t, Framing{Kind: Chunked}, c.in)
 			if e := asError(t, err); e == nil || e.Status != c.status || e.Reason != c.reason {
-				t.Errorf("%v %+v, want %s", e, d, c.reason)
+				t.Errorf("decode = %+v, %v; want %d %s", d, e, c.status, c.reason)
 			}
 		})
 	}
 }
 
 // The allowance for chunk extensions grows with the data, so signed chunks are accepted however long the body is.
-func TestSignedChunks(t *testing.T) {
+func TestLongBodyWithSignedChunksIsAccepted(t *testing.T) {
 	chunk := "2000;chunk-signature=" + strings.Repeat("f", 64) + "\r\n" + strings.Repeat("x", 0x2000) + "\r\n"
 	d, err := decode(t, Framing{Kind: Chunked}, strings.Repeat(chunk, 100)+"0;chunk-signature="+strings.Repeat("f", 64)+"\r\n\r\n", 4096)
 	if err != nil || !d.Done || len(d.Data) != 100*0x2000 {
-		t.Errorf("%d bytes, %v", len(d.Data), err)
+		t.Errorf("decode = %d bytes, %v; want the complete body", len(d.Data), err)
 	}
 }
 
-func TestAdvance(t *testing.T) {
+func TestBodyTracksBytesThatBypassTheDecoder(t *testing.T) {
 	var b Body
 	b.Start(Framing{Kind: Sized, Length: 10}, Limits{})
 	if _, data, _ := b.Next([]byte("abc")); data != 3 || b.Remaining() != 7 {
-		t.Fatalf("%d, %d left", data, b.Remaining())
+		t.Fatalf("Next = %d bytes with %d remaining, want 3 and 7", data, b.Remaining())
 	}
 	b.Advance(6)
 	if b.Done() || !errors.Is(b.End(), io.ErrUnexpectedEOF) {
-		t.Error("ended one byte early")
+		t.Error("the body ends after 9 bytes, want 10")
 	}
 	if b.Advance(1); !b.Done() || b.End() != nil {
-		t.Error("not ended")
+		t.Error("the body has not ended after 10 bytes, want it done")
 	}
 	b.Start(Framing{Kind: Chunked}, Limits{})
 	if _, _, err := b.Next([]byte("4000")); err != nil || b.Remaining() != 0 {
-		t.Errorf("%d bytes of data within a chunk's size, %v", b.Remaining(), err)
+		t.Errorf("within a chunk size: Remaining = %d, %v; want 0", b.Remaining(), err)
 	}
 	b.Start(Framing{Kind: Chunked}, Limits{})
 	if skip, data, err := b.Next([]byte("5\r\n")); skip != 3 || data != 0 || err != nil || b.Remaining() != 5 {
-		t.Fatal(skip, data, err, b.Remaining())
+		t.Fatalf("Next of a size line = %d, %d, %v with %d remaining; want 3, 0, nil and 5", skip, data, err, b.Remaining())
 	}
 	b.Advance(5)
 	if skip, data, err := b.Next([]byte("\r\n0\r\n\r\n")); skip != 7 || data != 0 || err != nil || !b.Done() {
-		t.Error(skip, data, err)
+		t.Errorf("Next of the last chunk = %d, %d, %v; want 7, 0, nil and the body done", skip, data, err)
 	}
 	b.Start(Framing{Kind: UntilClose}, Limits{})
 	if b.Done() || b.End() != nil || !b.Done() {
-		t.Error("a body until close does not end with the connection")
+		t.Error("an unframed body ends too early or with an error, want it to end with the connection")
 	}
 }

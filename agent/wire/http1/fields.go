@@ -67,7 +67,7 @@ func (f *Fields) Get(name string) ([]byte, bool) {
 // proxy authentication headers are left to the caller.
 func (f *Fields) HopByHop(i int) bool {
 	name := f.Name(i)
-	switch len(name) {
+	switch len(name) { // comparing lengths first rules out most names cheaply
 	case 2:
 		if EqualFold(name, "te") {
 			return true
@@ -130,12 +130,12 @@ type controlFields struct {
 	websocket     bool // from the lists in Upgrade
 }
 
-// collect finds the fields. It does not validate them.
+// collect finds and counts the control headers in f. It does not validate them.
 func (c *controlFields) collect(f *Fields) {
 	c.host, c.length, c.coding, c.expect, c.trailer = -1, -1, -1, -1, -1
 	for i := range f.spans {
 		s := &f.spans[i]
-		switch s.colon - s.name {
+		switch s.colon - s.name { // the length of the name
 		case 4:
 			f.count(i, "host", &c.host, &c.hosts)
 		case 6:
@@ -159,6 +159,7 @@ func (c *controlFields) collect(f *Fields) {
 	}
 }
 
+// count counts header i in n if it has the given name, and stores the index of the first such header in first.
 func (f *Fields) count(i int, name string, first, n *int) {
 	if EqualFold(f.Name(i), name) {
 		if *n++; *n == 1 {
@@ -167,6 +168,7 @@ func (f *Fields) count(i int, name string, first, n *int) {
 	}
 }
 
+// connection records the options in the value of a Connection header.
 func (c *controlFields) connection(f *Fields, list []byte) {
 	for len(list) > 0 {
 		var e []byte
@@ -203,7 +205,7 @@ func (c *controlFields) contentLength(f *Fields) (int64, error) {
 		if !isDigit(d) {
 			return 0, malformed(at+i, "Content-Length is not a number")
 		}
-		if large = large || n > (math.MaxInt64-int64(d-'0'))/10; !large {
+		if large = large || n > (math.MaxInt64-int64(d-'0'))/10; !large { // after an overflow, keep checking for digits
 			n = n*10 + int64(d-'0')
 		}
 	}

@@ -28,11 +28,15 @@ type requestView struct {
 // the next request. How the input is split must not matter.
 func FuzzRequest(f *testing.F) {
 	for _, s := range []string{
-		browserHead, get + "\r\n", post + "Content-Length: 3\r\n\r\nabcGET", post + "Transfer-Encoding: chunked\r\nTrailer: X\r\n\r\n3\r\nabc\r\n0\r\nX: y\r\n\r\nGET",
-		"GET http://a/b%20c?d HTTP/1.1\r\nHost: A\r\nConnection: close, x\r\n\r\n", "GET http://[::1]:80 HTTP/1.1\r\nHost: [::1]:80\r\n\r\n",
+		browserHead, get + "\r\n", post + "Content-Length: 3\r\n\r\nabcGET",
+		post + "Transfer-Encoding: chunked\r\nTrailer: X\r\n\r\n3\r\nabc\r\n0\r\nX: y\r\n\r\nGET",
+		"GET http://a/b%20c?d HTTP/1.1\r\nHost: A\r\nConnection: close, x\r\n\r\n",
+		"GET http://[::1]:80 HTTP/1.1\r\nHost: [::1]:80\r\n\r\n",
 		"0 http://A/\"00 HTTP/1.0\r\nHost:A\r\n\r\n",
-		"GET //a/%2f?%zz HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", "\r\n" + get + "X: \t y\t\r\nx:\r\n\r\n", "g!t /a;b=c?d=e|f HTTP/1.1\r\nHost: a_b\r\nPragma: no-cache\r\n\r\n",
-		post + "Content-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", get + "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n\x81\x00",
+		"GET //a/%2f?%zz HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", "\r\n" + get + "X: \t y\t\r\nx:\r\n\r\n",
+		"g!t /a;b=c?d=e|f HTTP/1.1\r\nHost: a_b\r\nPragma: no-cache\r\n\r\n",
+		post + "Content-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+		get + "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n\x81\x00",
 		post + "Expect: 100-continue\r\nContent-Length: 1\r\n\r\na", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
 	} {
 		f.Add([]byte(s))
@@ -48,7 +52,7 @@ func FuzzRequest(f *testing.F) {
 		ours, whole := ourView(t, in)
 		theirs, e := theirView(bytes.TrimPrefix(in, []byte("\r\n")), whole)
 		if e != nil {
-			t.Fatalf("net/http does not accept %q: %v", in, e)
+			t.Fatalf("net/http rejects %q with %v, want it to accept what http1 does", in, e)
 		}
 		if s.Scheme != "" { // In absolute-form, net/http takes the host from the target, whose case may differ.
 			theirs.Host = strings.ToLower(theirs.Host)
@@ -63,12 +67,15 @@ func FuzzRequest(f *testing.F) {
 // ourView reads through a Reader. It reports whether the body was complete; if not, neither body
 // nor rest are compared.
 func ourView(t *testing.T, in []byte) (v requestView, whole bool) {
-	r := NewReader(&script{in: string(in), step: 11}, NewBuffers(Limits{}))
+	r := NewReader(&scriptedConn{in: string(in), step: 11}, NewBuffers(Limits{}))
 	q, err := r.ReadRequest()
 	if err != nil {
-		t.Fatalf("the Reader does not accept %q: %v", in, err)
+		t.Fatalf("ReadRequest rejects %q with %v, want it to accept what Parse does", in, err)
 	}
-	v = requestView{Method: string(q.Method), URI: string(q.AppendTarget(nil)), Host: string(q.Host), Minor: int(q.Minor), Close: !q.KeepAlive, Header: http.Header{}}
+	v = requestView{
+		Method: string(q.Method), URI: string(q.AppendTarget(nil)), Host: string(q.Host), Minor: int(q.Minor), Close: !q.KeepAlive,
+		Header: http.Header{},
+	}
 	if v.Length = max(q.ContentLength, 0); q.Chunked {
 		v.Length = -1
 	}
@@ -91,7 +98,9 @@ func theirView(in []byte, whole bool) (v requestView, err error) {
 	if err != nil {
 		return v, err
 	}
-	v = requestView{Method: q.Method, URI: q.RequestURI, Host: q.Host, Minor: q.ProtoMinor, Length: q.ContentLength, Close: q.Close, Header: q.Header}
+	v = requestView{
+		Method: q.Method, URI: q.RequestURI, Host: q.Host, Minor: q.ProtoMinor, Length: q.ContentLength, Close: q.Close, Header: q.Header,
+	}
 	if q.URL.Scheme != "" {
 		if v.URI = q.URL.RawPath; v.URI == "" { // the path as it was sent, where that matters
 			v.URI = q.URL.EscapedPath()
@@ -140,8 +149,10 @@ func headerOf(in []byte, name string) (values []string) {
 // FuzzResponse checks that net/http parses every accepted response identically, except for differences that it does not expose.
 func FuzzResponse(f *testing.F) {
 	for _, s := range []string{
-		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc", "HTTP/1.1 200\r\n\r\nabc", "HTTP/1.0 304 Not Modified\r\nConnection: keep-alive\r\n\r\n",
-		"HTTP/1.1 200 \r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nabc",
+		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc", "HTTP/1.1 200\r\n\r\nabc",
+		"HTTP/1.0 304 Not Modified\r\nConnection: keep-alive\r\n\r\n",
+		"HTTP/1.1 200 \r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n",
+		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nabc",
 		"HTTP/1.0 100 \n0:\x7f\n\n", "HTTP/1.1 100 Continue\r\n\r\n", "HTTP/1.1 204 No Content\r\nContent-Length: 3\r\n\r\n",
 	} {
 		f.Add([]byte(s), false)
@@ -167,22 +178,22 @@ func FuzzResponse(f *testing.F) {
 		}
 		p, err := http.ReadResponse(bufio.NewReaderSize(bytes.NewReader(known), 8<<10), &http.Request{Method: method})
 		if err != nil {
-			t.Fatalf("net/http does not accept %q: %v", in, err)
+			t.Fatalf("net/http rejects %q with %v, want it to accept what http1 does", in, err)
 		}
-		r := NewReader(&script{in: string(in), step: 11}, NewBuffers(Limits{}))
+		r := NewReader(&scriptedConn{in: string(in), step: 11}, NewBuffers(Limits{}))
 		if _, err = r.ReadResponse([]byte(method)); err != nil {
-			t.Fatalf("the Reader does not accept %q: %v", in, err)
+			t.Fatalf("ReadResponse rejects %q with %v, want it to accept what Parse does", in, err)
 		}
 		body, err := readAll(r)
 		theirs, err2 := io.ReadAll(p.Body)
 		switch {
 		case p.StatusCode != a.Status || p.ProtoMinor != int(a.Minor):
-			t.Errorf("%q: %d %d", in, p.StatusCode, p.ProtoMinor)
+			t.Errorf("%q: net/http read status %d in HTTP/1.%d, want %d in HTTP/1.%d", in, p.StatusCode, p.ProtoMinor, a.Status, a.Minor)
 		case a.Framing.Kind == Chunked && a.Minor == 0: // net/http does not decode chunks in HTTP/1.0: see doc.go.
 		case err == nil && (err2 != nil || string(theirs) != body):
-			t.Errorf("%q: net/http read %q, %v, we %q", in, theirs, err2, body)
+			t.Errorf("%q: net/http read %q, %v; want %q as in http1", in, theirs, err2, body)
 		case a.KeepAlive && a.Framing.Kind != UntilClose && p.Close:
-			t.Errorf("%q: net/http would close", in)
+			t.Errorf("%q: net/http would close the connection, want it kept as in http1", in)
 		}
 	})
 }
@@ -190,7 +201,8 @@ func FuzzResponse(f *testing.F) {
 // FuzzChunked checks that net/http decodes every accepted body identically.
 func FuzzChunked(f *testing.F) {
 	for _, s := range []string{
-		"3\r\nabc\r\n0\r\n\r\n", "0\r\n\r\n", "1;a=b\r\na\r\n00A\r\n0123456789\r\n0;x\r\nX: y\r\nHost: b\r\n\r\nGET", "5\r\n0\r\n\r\n\r\n0\r\n\r\n",
+		"3\r\nabc\r\n0\r\n\r\n", "0\r\n\r\n", "1;a=b\r\na\r\n00A\r\n0123456789\r\n0;x\r\nX: y\r\nHost: b\r\n\r\nGET",
+		"5\r\n0\r\n\r\n\r\n0\r\n\r\n",
 		"1\na\n0\n\n", "fffffffffffffff\r\na", "1 ;a\r\na\r\n0\r\n\r\n",
 	} {
 		f.Add([]byte(s))
@@ -206,10 +218,10 @@ func FuzzChunked(f *testing.F) {
 		br := bufio.NewReaderSize(bytes.NewReader(in), 16<<10)
 		data, e := io.ReadAll(httputil.NewChunkedReader(br))
 		if e != nil || string(data) != d.Data {
-			t.Errorf("%q: net/http read %q, %v, we %q", in, data, e, d.Data)
+			t.Errorf("%q: net/http read %q, %v; want %q as in http1", in, data, e, d.Data)
 		}
 		if rest, _ := io.ReadAll(br); !strings.HasSuffix(string(rest), d.Rest) {
-			t.Errorf("%q: net/http left %q, we %q", in, rest, d.Rest)
+			t.Errorf("%q: net/http left %q, want it to end with %q as in http1", in, rest, d.Rest)
 		}
 	})
 }

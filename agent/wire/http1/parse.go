@@ -73,7 +73,7 @@ func (s *section) scan(f *Fields, b []byte, most int) (bool, error) {
 			case s.loose && b[i] == '\n':
 				s.addField(f, b, i)
 				s.phase = atLine
-			case !s.loose || b[i] == 0:
+			case !s.loose || b[i] == 0: // a response may have other control characters, which are skipped
 				return false, badText(b[i], i, "header value")
 			}
 			i++

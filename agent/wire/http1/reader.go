@@ -60,7 +60,7 @@ func NewReader(conn net.Conn, pool *Buffers) *Reader {
 // connection has ended, the connection's error, or ErrUnreadBody.
 func (r *Reader) Wait() error {
 	switch {
-	case r.start < r.end && !r.unread():
+	case r.start < r.end && !r.unread(): // the next message is already in the buffer
 		return nil
 	case r.unread():
 		return ErrUnreadBody
@@ -92,7 +92,7 @@ func (r *Reader) ReadRequest() (*Request, error) {
 		}
 		if n > 0 {
 			if f := q.Framing(); r.finishHead(n, f) {
-				q.bind(r.b.buf[r.base:r.head])
+				q.bind(r.b.buf[r.base:r.head]) // the head has moved, so its slices must follow
 			}
 			return q, nil
 		}
@@ -170,6 +170,7 @@ func (r *Reader) finishHead(n int, f Framing) (moved bool) {
 		r.compact()
 	}
 	tight := len(r.b.buf)-r.head < minPiece
+	// Grow if the body has too little room. A body of unknown length gets a large buffer for speed, if one is free.
 	if r.b.large == nil && (tight || f.Kind != Sized && r.pool.allowLarge(r.b)) {
 		r.pool.grow(r.b, 0, r.end)
 		moved = true
@@ -310,11 +311,12 @@ func (r *Reader) readMoreBody() error {
 	return nil
 }
 
+// makeBodyRoom makes sure that the buffer has space for another read, without overwriting the head.
 func (r *Reader) makeBodyRoom() {
 	switch {
-	case r.start == r.end:
+	case r.start == r.end: // everything has been returned, so start again after the head
 		r.start, r.end = r.head, r.head
-	case r.end < len(r.b.buf):
+	case r.end < len(r.b.buf): // there is still space
 	case r.start > r.head: // a trailer section must be contiguous
 		r.end = r.head + copy(r.b.buf[r.head:], r.b.buf[r.start:r.end])
 		r.start = r.head

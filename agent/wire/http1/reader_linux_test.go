@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
@@ -19,17 +20,13 @@ import (
 func unixPair(t *testing.T) (here, there net.Conn) {
 	t.Helper()
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var ends [2]net.Conn
 	for i, fd := range fds {
 		f := os.NewFile(uintptr(fd), "socket")
 		ends[i], err = net.FileConn(f)
 		f.Close()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		t.Cleanup(func() { ends[i].Close() })
 	}
 	return ends[0], ends[1]
@@ -57,16 +54,14 @@ func readThere(t *testing.T, r *Reader) (body string) {
 	t.Helper()
 	for {
 		p, err := r.TryBody()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if body += string(p); p == nil && !r.ReadAvailable() {
 			return body
 		}
 	}
 }
 
-func TestReadAvailableTakesWhatIsThere(t *testing.T) {
+func TestReadAvailableReadsReceivedBytesWithoutBlocking(t *testing.T) {
 	chunked := "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 	var want strings.Builder
 	for i := range 50 {
@@ -81,24 +76,24 @@ func TestReadAvailableTakesWhatIsThere(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := readThere(t, r); got != want.String() {
-		t.Fatalf("%d bytes of %d, or others", len(got), want.Len())
+		t.Fatalf("read %d bytes, want exactly the %d that were sent", len(got), want.Len())
 	}
 	send(t, there, "3\r\nend\r\n0\r\n\r\n")
 	if r.ReadAvailable() {
-		t.Error("the system was asked, though the last read had left nothing")
+		t.Error("ReadAvailable after a short read = true, want false without a system call")
 	}
 	if rest, err := readAll(r); rest != "end" || err != nil {
-		t.Errorf("%q, %v", rest, err)
+		t.Errorf("the rest of the body = %q, %v; want end", rest, err)
 	}
 	if send(t, there, "HTTP/1.1 200 OK\r\n\r\n"); r.ReadAvailable() {
-		t.Error("the next answer was taken for more of this one")
+		t.Error("ReadAvailable after the body = true, want false although the next response has arrived")
 	}
 }
 
 // After a response that fills the buffer, ReadAvailable reads again and finds how the connection
 // has ended. The system reports a reset only once: if that were lost, half a response would pass
 // for a complete one.
-func TestReadAvailableRemembersTheEnd(t *testing.T) {
+func TestReadAvailableKeepsCloseOrResetForNextRead(t *testing.T) {
 	for _, c := range []struct {
 		name, head string
 		reset      bool
@@ -120,20 +115,19 @@ func TestReadAvailableRemembersTheEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 		if body := readThere(t, r); len(body) != smallBuffer-len(c.head) || r.full {
-			t.Errorf("%s: %d bytes; the end was not looked for: %v", c.name, len(body), r.full)
+			t.Errorf("%s: read %d bytes with full = %v, want %d and false", c.name, len(body), r.full, smallBuffer-len(c.head))
 		}
 		if _, err := r.ReadBody(); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 		r.Release()
 		if err := r.Wait(); err != io.EOF { // A released Reader behaves like a new one.
-			t.Errorf("%s: afterwards: %v", c.name, err)
+			t.Errorf("%s: Wait after Release = %v, want io.EOF", c.name, err)
 		}
 	}
 }
 
-// As everywhere in a Reader, an expired deadline loses no bytes.
-func TestReadAvailableAfterADeadline(t *testing.T) {
+func TestReadAvailableLosesNothingAfterDeadline(t *testing.T) {
 	here, there := unixPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
 	send(t, there, answerOf(smallBuffer, untilClose))
@@ -143,16 +137,16 @@ func TestReadAvailableAfterADeadline(t *testing.T) {
 	_ = here.SetReadDeadline(time.Unix(1, 0))
 	readThere(t, r)
 	if _, err := r.ReadBody(); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Error(err)
+		t.Errorf("ReadBody = %v, want a timeout", err)
 	}
 	_ = here.SetReadDeadline(time.Time{})
 	send(t, there, "more")
 	if p, err := r.ReadBody(); string(p) != "more" || err != nil {
-		t.Errorf("%q, %v", p, err)
+		t.Errorf("ReadBody after the timeout = %q, %v; want more", p, err)
 	}
 }
 
-func TestReadAvailableOfNone(t *testing.T) {
+func TestReadAvailableReadsNothingAfterRelease(t *testing.T) {
 	here, there := unixPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
 	send(t, there, answerOf(smallBuffer, untilClose)+"more")
@@ -160,24 +154,23 @@ func TestReadAvailableOfNone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r.Release(); r.ReadAvailable() {
-		t.Error("there is more of an answer that was given up")
+		t.Error("ReadAvailable after Release = true, want false")
 	}
 }
 
-func TestReadAvailableOfNoSocket(t *testing.T) {
-	r := NewReader(&script{in: answerOf(3*smallBuffer, untilClose), step: 1 << 20}, NewBuffers(Limits{}))
+func TestReadAvailableLosesNothingWithoutSocket(t *testing.T) {
+	r := NewReader(&scriptedConn{in: answerOf(3*smallBuffer, untilClose), step: 1 << 20}, NewBuffers(Limits{}))
 	if _, err := r.ReadResponse([]byte("GET")); err != nil {
 		t.Fatal(err)
 	}
 	body := readThere(t, r)
 	rest, err := readAll(r)
 	if n := len(untilClose) + len(body) + len(rest); n != 3*smallBuffer || err != nil {
-		t.Errorf("%d bytes of %d, %v", n, 3*smallBuffer, err)
+		t.Errorf("read %d bytes, %v; want %d", n, err, 3*smallBuffer)
 	}
 }
 
-// A Reader learns from each wait whether yielding was useful.
-func TestWaitLearns(t *testing.T) {
+func TestWaitYieldsOnlyWhileThatHelps(t *testing.T) {
 	here, there := unixPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
 	next := func(late bool) rawio.YieldBackoff {
@@ -212,7 +205,7 @@ func TestWaitLearns(t *testing.T) {
 }
 
 // With one processor, a peer that is ready to write can do so before the first read.
-func TestWaitLetsOthersRun(t *testing.T) {
+func TestWaitYieldsToWriterBeforeFirstRead(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	here, there := unixPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
@@ -229,6 +222,6 @@ func TestWaitLetsOthersRun(t *testing.T) {
 		}
 	}
 	if inTime < rounds/4 { // the scheduler may choose otherwise now and then
-		t.Errorf("%d of %d messages were there at the first look", inTime, rounds)
+		t.Errorf("%d of %d messages had arrived at the first read, want at least a quarter", inTime, rounds)
 	}
 }

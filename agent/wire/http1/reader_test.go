@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// script is a connection that delivers the same bytes, at most step at a time.
-type script struct {
+// scriptedConn is a connection that delivers the same bytes, at most step at a time.
+type scriptedConn struct {
 	net.Conn
 	in   string
 	step int
@@ -23,7 +25,7 @@ type script struct {
 	at   int
 }
 
-func (s *script) Read(p []byte) (int, error) {
+func (s *scriptedConn) Read(p []byte) (int, error) {
 	if s.at == len(s.in) {
 		if !s.loop {
 			return 0, io.EOF
@@ -53,34 +55,34 @@ func readAll(r *Reader) (string, error) {
 	}
 }
 
-func TestPipelinedRequests(t *testing.T) {
+func TestPipelinedRequestsAreReadInOrder(t *testing.T) {
 	const in = post + "Content-Length: 3\r\n\r\nabc" + get + "\r\n" +
 		post + "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n4;x\r\ndefg\r\n0\r\nX: y\r\n\r\n" + get + "Z: 1\r\n\r\n"
 	want := []string{`POST "abc" []`, `GET "" []`, `POST "abcdefg" [[X y]]`, `GET "" []`}
 	for _, step := range []int{1, 2, 3, 5, 8, 13, 1 << 20} {
 		pool := NewBuffers(Limits{})
-		r := NewReader(&script{in: strings.Repeat(in, 100), step: step}, pool)
+		r := NewReader(&scriptedConn{in: strings.Repeat(in, 100), step: step}, pool)
 		for i := range 100 * len(want) {
 			q, err := r.ReadRequest()
 			if err != nil {
-				t.Fatalf("step %d, request %d: %v", step, i, err)
+				t.Fatalf("step %d: ReadRequest %d = %v, want nil", step, i, err)
 			}
 			body, err := readAll(r)
 			if err != nil {
-				t.Fatalf("step %d, body %d: %v", step, i, err)
+				t.Fatalf("step %d: reading body %d = %v, want nil", step, i, err)
 			}
 			if got := fmt.Sprintf("%s %q %v", q.Method, body, pairs(r.Trailer())); got != want[i%len(want)] {
-				t.Fatalf("step %d, request %d: %s", step, i, got)
+				t.Fatalf("step %d: request %d = %s, want %s", step, i, got, want[i%len(want)])
 			}
 		}
 		if _, err := r.ReadRequest(); err != io.EOF || r.b != nil {
-			t.Errorf("at the end: %v, buffer held %v", err, r.b != nil)
+			t.Errorf("ReadRequest at the end = %v, buffer held %v; want io.EOF and no buffer", err, r.b != nil)
 		}
 	}
 }
 
 // The head must stay valid while the body passes through the same buffer, whatever its size.
-func TestHeadHoldsWhileTheBodyIsRead(t *testing.T) {
+func TestRequestHeadersStayValidWhileBodyIsRead(t *testing.T) {
 	data := strings.Repeat("0123456789", 10<<10)
 	var chunked strings.Builder
 	for i := 0; i < len(data); i += 1000 {
@@ -88,52 +90,55 @@ func TestHeadHoldsWhileTheBodyIsRead(t *testing.T) {
 	}
 	trailer := "0\r\nX-Sum: " + strings.Repeat("z", 4000) + "\r\n\r\n"
 	for size := 100; size <= 32<<10; size += 509 {
-		for _, kind := range []string{"Content-Length: 102400\r\n\r\n" + data, "Transfer-Encoding: chunked\r\n\r\n" + chunked.String() + trailer} {
+		for _, kind := range []string{
+			"Content-Length: 102400\r\n\r\n" + data, "Transfer-Encoding: chunked\r\n\r\n" + chunked.String() + trailer,
+		} {
 			first := post + "X: " + strings.Repeat("x", max(0, size-len(post)-40)) + "\r\n" + kind
 			pool := NewBuffers(Limits{})
-			r := NewReader(&script{in: get + "\r\n" + first + get + "\r\n", step: 5000}, pool)
+			r := NewReader(&scriptedConn{in: get + "\r\n" + first + get + "\r\n", step: 5000}, pool)
 			if _, err := r.ReadRequest(); err != nil {
 				t.Fatal(err)
 			}
 			q, err := r.ReadRequest()
 			if err != nil {
-				t.Fatal(size, err)
+				t.Fatalf("head of %d: ReadRequest = %v, want nil", size, err)
 			}
 			before := parsedFrom(q, 1)
-			if v, _ := q.Get("x"); string(q.Method) != "POST" || string(q.Path) != "/" || string(q.Host) != "a" || strings.Trim(string(v), "x") != "" {
-				t.Fatalf("head of %d: %s %s %s", size, q.Method, q.Path, q.Host)
+			v, _ := q.Get("x")
+			if string(q.Method) != "POST" || string(q.Path) != "/" || string(q.Host) != "a" || strings.Trim(string(v), "x") != "" {
+				t.Fatalf("head of %d: %s %s %s, want POST / a with its header intact", size, q.Method, q.Path, q.Host)
 			}
 			body, err := readAll(r)
 			if err != nil || body != data {
-				t.Fatalf("head of %d: %d bytes, %v", size, len(body), err)
+				t.Fatalf("head of %d: the body has %d bytes, %v; want the %d that were sent", size, len(body), err, len(data))
 			}
 			if diff := cmp.Diff(before, parsedFrom(q, 1)); diff != "" {
 				t.Fatalf("head of %d changed while the body was read:\n%s", size, diff)
 			}
 			if v, _ := r.Trailer().Get("x-sum"); q.Chunked && len(v) != 4000 {
-				t.Fatalf("trailer of %d bytes", len(v))
+				t.Fatalf("the trailer has %d bytes, want 4000", len(v))
 			}
 			if _, err = r.ReadRequest(); err != nil {
-				t.Fatal(size, err)
+				t.Fatalf("head of %d: the next ReadRequest = %v, want nil", size, err)
 			}
 		}
 	}
 }
 
 // A large head must not leave its large buffer to Readers of small ones.
-func TestLargeBufferIsGivenBack(t *testing.T) {
+func TestReleaseReturnsLargeBufferSeparately(t *testing.T) {
 	pool := NewBuffers(Limits{})
-	r := NewReader(&script{in: get + "X: " + strings.Repeat("x", 20<<10) + "\r\n\r\n", step: 1000}, pool)
+	r := NewReader(&scriptedConn{in: get + "X: " + strings.Repeat("x", 20<<10) + "\r\n\r\n", step: 1000}, pool)
 	if _, err := r.ReadRequest(); err != nil || r.b.large == nil {
-		t.Fatal(err)
+		t.Fatalf("ReadRequest of a large head = %v, want nil and a large buffer", err)
 	}
 	b := r.b
 	if r.Release(); b.large != nil || len(b.buf) != smallBuffer {
-		t.Errorf("a block of %d bytes went back", len(b.buf))
+		t.Errorf("the released block has %d bytes, want %d", len(b.buf), smallBuffer)
 	}
 }
 
-func TestWhereTheConnectionEnds(t *testing.T) {
+func TestEOFWithinAMessageIsUnexpected(t *testing.T) {
 	for _, c := range []struct {
 		name, in string
 		head     error
@@ -147,99 +152,101 @@ func TestWhereTheConnectionEnds(t *testing.T) {
 		{"in a trailer", post + "Transfer-Encoding: chunked\r\n\r\n0\r\nX: y\r\n", nil, io.ErrUnexpectedEOF},
 		{"behind the body", post + "Content-Length: 1\r\n\r\na", nil, nil},
 	} {
-		r := NewReader(&script{in: c.in, step: 100}, NewBuffers(Limits{}))
+		r := NewReader(&scriptedConn{in: c.in, step: 100}, NewBuffers(Limits{}))
 		if _, err := r.ReadRequest(); !errors.Is(err, c.head) {
-			t.Errorf("%s: head: %v", c.name, err)
+			t.Errorf("%s: ReadRequest = %v, want %v", c.name, err, c.head)
 			continue
 		}
 		if _, err := readAll(r); !errors.Is(err, c.body) {
-			t.Errorf("%s: body: %v", c.name, err)
+			t.Errorf("%s: reading the body = %v, want %v", c.name, err, c.body)
 		}
 	}
 }
 
-func TestReadResponses(t *testing.T) {
+func TestConsecutiveResponsesAreFramedByStatusAndMethod(t *testing.T) {
 	const in = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n" + // to HEAD
 		"HTTP/1.1 204 No Content\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\nHTTP/1.1 200 OK\r\n\r\nrest"
-	r := NewReader(&script{in: in, step: 7}, NewBuffers(Limits{}))
+	r := NewReader(&scriptedConn{in: in, step: 7}, NewBuffers(Limits{}))
 	for i, want := range []string{"100 HEAD ", "200 HEAD ", "204 GET ", "200 GET a", "200 GET rest"} {
 		method := strings.Fields(want)[1]
 		p, err := r.ReadResponse([]byte(method))
 		if err != nil {
-			t.Fatal(i, err)
+			t.Fatalf("ReadResponse %d = %v, want nil", i, err)
 		}
 		body, err := readAll(r)
 		if got := fmt.Sprintf("%d %s %s", p.Status, method, body); err != nil || got != want {
-			t.Errorf("%d: %s, %v, want %s", i, got, err, want)
+			t.Errorf("response %d = %s, %v; want %s", i, got, err, want)
 		}
 	}
 	if _, err := r.ReadResponse([]byte("GET")); err != io.EOF {
-		t.Error(err)
+		t.Errorf("ReadResponse at the end = %v, want io.EOF", err)
 	}
 }
 
-func TestResponseHeadHoldsWhileTheBodyIsRead(t *testing.T) {
+func TestResponseHeadersStayValidWhileBodyIsRead(t *testing.T) {
 	value, data := strings.Repeat("x", 5000), strings.Repeat("0123456789", 5000)
-	r := NewReader(&script{in: "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 Fine\r\nX: " + value + "\r\nContent-Length: 50000\r\n\r\n" + data, step: 1 << 20}, NewBuffers(Limits{}))
+	in := "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 Fine\r\nX: " + value + "\r\nContent-Length: 50000\r\n\r\n" + data
+	r := NewReader(&scriptedConn{in: in, step: 1 << 20}, NewBuffers(Limits{}))
 	if _, err := r.ReadResponse([]byte("GET")); err != nil {
 		t.Fatal(err)
 	}
 	p, err := r.ReadResponse([]byte("GET"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	body, err := readAll(r)
 	if v, _ := p.Get("x"); err != nil || body != data || string(v) != value || string(p.Reason) != "Fine" {
-		t.Errorf("%v, body %v, value %v, reason %q", err, body == data, string(v) == value, p.Reason)
+		t.Errorf("reading the body = %v; body intact %v, header intact %v, reason %q; want all intact",
+			err, body == data, string(v) == value, p.Reason)
 	}
 }
 
-func TestUnreadBody(t *testing.T) {
-	r := NewReader(&script{in: post + "Content-Length: 2\r\n\r\nab" + get + "\r\n", step: 1000}, NewBuffers(Limits{}))
+func TestUnreadBodyBlocksTheNextRequest(t *testing.T) {
+	r := NewReader(&scriptedConn{in: post + "Content-Length: 2\r\n\r\nab" + get + "\r\n", step: 1000}, NewBuffers(Limits{}))
 	if _, err := r.ReadRequest(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := r.ReadRequest(); !errors.Is(err, ErrUnreadBody) {
-		t.Errorf("ReadRequest: %v", err)
+		t.Errorf("ReadRequest = %v, want ErrUnreadBody", err)
 	}
 	if err := r.Wait(); !errors.Is(err, ErrUnreadBody) {
-		t.Errorf("Wait: %v", err)
+		t.Errorf("Wait = %v, want ErrUnreadBody", err)
 	}
 	if s, err := readAll(r); s != "ab" || err != nil {
-		t.Errorf("%q, %v", s, err)
+		t.Errorf("the body is %q, %v; want ab", s, err)
 	}
 	if q, err := r.ReadRequest(); err != nil || string(q.Method) != "GET" {
-		t.Error(err)
+		t.Errorf("ReadRequest after the body = %v, want the GET", err)
 	}
 }
 
-func TestUpgradeLeavesTheRest(t *testing.T) {
+func TestBytesAfterUpgradeStayBuffered(t *testing.T) {
 	const frames = "\x81\x05hello"
-	r := NewReader(&script{in: get + "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n" + frames, step: 1000}, NewBuffers(Limits{}))
+	r := NewReader(&scriptedConn{in: get + "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n" + frames, step: 1000}, NewBuffers(Limits{}))
 	if q, err := r.ReadRequest(); err != nil || !q.WebSocket || string(r.Buffered()) != frames {
-		t.Errorf("%v, %q", err, r.Buffered())
+		t.Errorf("ReadRequest = %v with %q buffered, want a WebSocket request and %q", err, r.Buffered(), frames)
 	}
 	if r.Release(); r.Buffered() != nil || r.b != nil {
-		t.Error("the buffer is still held")
+		t.Error("the buffer is held after Release, want it returned")
 	}
 }
 
-func TestBodyTakenElsewhere(t *testing.T) {
-	s := &script{in: post + "Content-Length: 10\r\n\r\nabc" + "defghij" + get + "\r\n", step: len(post+"Content-Length: 10\r\n\r\n") + 2} // the first byte comes alone
+func TestBodyCanBeReadDirectlyFromConnection(t *testing.T) {
+	// The first byte comes alone, so the second read ends after "abc".
+	const head = post + "Content-Length: 10\r\n\r\n"
+	s := &scriptedConn{in: head + "abc" + "defghij" + get + "\r\n", step: len(head) + 2}
 	r := NewReader(s, NewBuffers(Limits{}))
 	if _, err := r.ReadRequest(); err != nil || r.Remaining() != 0 {
-		t.Fatalf("%v, %d left while there are bytes in the buffer", err, r.Remaining())
+		t.Fatalf("ReadRequest = %v with Remaining %d, want 0 while bytes are buffered", err, r.Remaining())
 	}
 	if p, err := r.ReadBody(); string(p) != "abc" || err != nil || r.Remaining() != 7 {
-		t.Fatalf("%q, %v, %d left", p, err, r.Remaining())
+		t.Fatalf("ReadBody = %q, %v with Remaining %d; want abc and 7", p, err, r.Remaining())
 	}
 	s.at += 7
 	r.Advance(7)
 	if _, err := r.ReadBody(); err != io.EOF {
-		t.Error(err)
+		t.Errorf("ReadBody after Advance = %v, want io.EOF", err)
 	}
 	if q, err := r.ReadRequest(); err != nil || string(q.Method) != "GET" {
-		t.Error(err)
+		t.Errorf("the next ReadRequest = %v, want the GET", err)
 	}
 }
 
@@ -267,17 +274,17 @@ func TestReadResumesAfterATimeout(t *testing.T) {
 					break
 				}
 				if timeouts++; !errors.Is(err, os.ErrDeadlineExceeded) {
-					t.Fatal(err)
+					t.Fatalf("read = %v, want a timeout", err)
 				}
 			}
 			if timeouts == 0 {
-				t.Error("no deadline passed")
+				t.Error("the read never timed out, want at least one timeout")
 			}
 		}
 		again(func() error {
 			err := r.Wait()
 			if (r.b == nil) != (err != nil) {
-				t.Errorf("buffer held %v while waiting: %v", r.b != nil, err)
+				t.Errorf("Wait = %[2]v with buffer held %[1]v, want a buffer only after success", r.b != nil, err)
 			}
 			return err
 		})
@@ -294,14 +301,14 @@ func TestReadResumesAfterATimeout(t *testing.T) {
 			}
 		})
 		if v, _ := r.Trailer().Get("x"); body != "abc" || string(v) != "y" {
-			t.Errorf("%q, %q", body, v)
+			t.Errorf("the body is %q and the trailer %q, want abc and y", body, v)
 		}
 	})
 }
 
 // Slow peers can tie up only a limited amount of memory: beyond maxSpareLarge concurrent bodies, those of unknown length use small
 // buffers too.
-func TestLargePiecesAreForFew(t *testing.T) {
+func TestNumberOfLargeBuffersIsLimited(t *testing.T) {
 	const (
 		sized      = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"
 		chunked    = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -310,12 +317,12 @@ func TestLargePiecesAreForFew(t *testing.T) {
 	pool := NewBuffers(Limits{})
 	begin := func(in string, large bool) *Reader {
 		t.Helper()
-		r := NewReader(&script{in: in + "0\r\n\r\n", step: 1000}, pool)
+		r := NewReader(&scriptedConn{in: in + "0\r\n\r\n", step: 1000}, pool)
 		if _, err := r.ReadResponse([]byte("GET")); err != nil {
 			t.Fatal(err)
 		}
 		if got := len(r.b.buf) > smallBuffer; got != large {
-			t.Errorf("%q has a large buffer: %v, with %d others", in, got, pool.spareLarge.Load())
+			t.Errorf("%q has a large buffer: %v, with %d in use; want %v", in, got, pool.spareLarge.Load(), large)
 		}
 		return r
 	}
@@ -330,10 +337,10 @@ func TestLargePiecesAreForFew(t *testing.T) {
 	}
 	all[0].Release()
 	if body, err := readAll(all[1]); err != nil || body != "0\r\n\r\n" {
-		t.Errorf("%q, %v", body, err)
+		t.Errorf("the body is %q, %v; want all bytes up to the close", body, err)
 	}
 	if err := all[1].Wait(); err == nil { // Wait also releases the buffer.
-		t.Error("no end")
+		t.Error("Wait after the connection's end = nil, want an error")
 	}
 	all = append(all[2:], begin(chunked, true), begin(chunked, true))
 	begin(chunked, false)
@@ -345,6 +352,6 @@ func TestLargePiecesAreForFew(t *testing.T) {
 		begin(sized, false).Release()
 	}
 	if n := pool.spareLarge.Load(); n != 0 {
-		t.Errorf("%d places are taken, by nobody", n)
+		t.Errorf("%d large buffers count as in use after all were released, want 0", n)
 	}
 }

@@ -10,14 +10,14 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func tcpPair(t *testing.T) (here, there net.Conn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	if there, err = net.Dial("tcp", ln.Addr().String()); err != nil {
 		t.Fatal(err)
@@ -34,39 +34,39 @@ func TestIdleSocketHoldsNoBuffer(t *testing.T) {
 	here, there := tcpPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
 	if r.direct.raw == nil {
-		t.Fatal("the socket is waited for by reading a byte")
+		t.Fatal("the Reader waits by reading a byte, want it to use the descriptor")
 	}
 	_ = r.direct.raw.Control(func(fd uintptr) {
 		n := testing.AllocsPerRun(100, func() {
 			if r.attempt(fd) || r.b != nil {
-				t.Error("a buffer is held")
+				t.Error("an attempt without data finished or kept a buffer, want neither")
 			}
 		})
 		if n != 0 {
-			t.Errorf("%v allocations: the buffer was not given back", n)
+			t.Errorf("an attempt without data allocates %v times, want 0", n)
 		}
 	})
 	_ = here.SetReadDeadline(time.Unix(1, 0))
 	if err := r.Wait(); !errors.Is(err, os.ErrDeadlineExceeded) || r.b != nil {
-		t.Errorf("%v, buffer held %v", err, r.b != nil)
+		t.Errorf("Wait = %v, buffer held %v; want a timeout and no buffer", err, r.b != nil)
 	}
 	_ = here.SetReadDeadline(time.Time{})
 	if _, err := io.WriteString(there, get+"\r\n"); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Wait(); err != nil || r.b == nil {
-		t.Fatal(err)
+		t.Fatalf("Wait after a request = %v, want nil and a buffer", err)
 	}
 	if q, err := r.ReadRequest(); err != nil || string(q.Host) != "a" {
-		t.Fatal(err)
+		t.Fatalf("ReadRequest = %v, want the request for host a", err)
 	}
 	there.Close()
 	if err := r.Wait(); err != io.EOF || r.b != nil {
-		t.Errorf("%v, buffer held %v", err, r.b != nil)
+		t.Errorf("Wait after the peer's close = %v, buffer held %v; want io.EOF and no buffer", err, r.b != nil)
 	}
 	here.Close()
 	if err := r.Wait(); !errors.Is(err, net.ErrClosed) {
-		t.Error(err)
+		t.Errorf("Wait after Close = %v, want net.ErrClosed", err)
 	}
 }
 
@@ -75,12 +75,12 @@ func TestWrappedSocketIsReadThroughItsWrapper(t *testing.T) {
 	here, _ := tcpPair(t)
 	type wrapped struct{ *net.TCPConn }
 	if r := NewReader(wrapped{here.(*net.TCPConn)}, NewBuffers(Limits{})); r.direct.raw != nil {
-		t.Error("the wrapper is passed by")
+		t.Error("the Reader uses the descriptor, want it to read through the wrapper")
 	}
 }
 
 // After a large response, the next one is read into a large buffer, but by at most maxSpareLarge Readers at a time.
-func TestLargeAnswersComeWithTheirHead(t *testing.T) {
+func TestLargeResponseMakesNextReadUseLargeBuffer(t *testing.T) {
 	here, there := tcpPair(t)
 	pool := NewBuffers(Limits{})
 	r := NewReader(here, pool)
@@ -114,10 +114,10 @@ func TestLargeAnswersComeWithTheirHead(t *testing.T) {
 	} {
 		pool.spareLarge.Store(c.others)
 		if first := answer(c.size); first > c.first || first < c.first-100 {
-			t.Errorf("answer %d: %d bytes of %d came with the head, want %d", i, first, c.size, c.first)
+			t.Errorf("response %d: %d bytes of %d came with the head, want %d", i, first, c.size, c.first)
 		}
 		if r.Release(); pool.spareLarge.Load() != c.others {
-			t.Errorf("answer %d: the buffer was not given back", i)
+			t.Errorf("response %d: %d large buffers are in use after Release, want %d", i, pool.spareLarge.Load(), c.others)
 		}
 	}
 }

@@ -112,7 +112,7 @@ func (r *Request) interpretFields() error {
 		return err
 	}
 	r.KeepAlive = c.persistent(r.Minor)
-	r.WebSocket = r.Minor > 0 && c.upgrade && c.websocket
+	r.WebSocket = r.Minor > 0 && c.upgrade && c.websocket // HTTP/1.0 has no upgrades (RFC 9110 7.8)
 	return r.checkExpect(&c)
 }
 
@@ -365,13 +365,13 @@ func validHost(h []byte) bool {
 	return i > 0 && validPort(h[i:])
 }
 
-// isHostByte is "unreserved" of RFC 3986 2.3.
+// isHostByte reports whether c is an unreserved character (RFC 3986 2.3).
 func isHostByte(c byte) bool {
 	return lower[c] >= 'a' && lower[c] <= 'z' || isDigit(c) || c == '-' || c == '.' || c == '_' || c == '~'
 }
 
 func validIPv6(h []byte) bool {
-	if bytes.IndexByte(h, '%') >= 0 {
+	if bytes.IndexByte(h, '%') >= 0 { // a zone, which ParseAddr would accept
 		return false
 	}
 	a, err := netip.ParseAddr(string(h)) // allocates, and is rare

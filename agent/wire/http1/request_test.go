@@ -30,17 +30,17 @@ func refuse(t *testing.T, cases []refusal) {
 			got, err := parseRequest(t, c.in, Limits{})
 			switch {
 			case err == nil:
-				t.Errorf("%q was taken: %+v", c.in, got)
+				t.Errorf("Parse(%q) = %+v, want %d %s", c.in, got, c.status, c.reason)
 			case err.Status != c.status || err.Reason != c.reason:
-				t.Errorf("%d %s, want %d %s", err.Status, err, c.status, c.reason)
+				t.Errorf("Parse = %d %s, want %d %s", err.Status, err, c.status, c.reason)
 			case err.Offset < 0 || err.Offset > int64(len(c.in)):
-				t.Errorf("at %d of %d bytes", err.Offset, len(c.in))
+				t.Errorf("the error is at offset %d, want one within the %d bytes", err.Offset, len(c.in))
 			}
 		})
 	}
 }
 
-func TestRequestLine(t *testing.T) { // RFC 9112 2.2, 2.3, 3
+func TestMalformedRequestLinesAreRejected(t *testing.T) { // RFC 9112 2.2, 2.3, 3
 	noVersion, fragment := "request line has no valid HTTP version", "fragment in a target"
 	refuse(t, []refusal{
 		{"HTTP/0.9", "GET /\r\n\r\n", 400, "request line without a version"},
@@ -92,7 +92,7 @@ func TestRequestLine(t *testing.T) { // RFC 9112 2.2, 2.3, 3
 	})
 }
 
-func TestHost(t *testing.T) { // RFC 9112 3.2, RFC 9110 4.2, 7.2
+func TestMissingOrAmbiguousHostIsRejected(t *testing.T) { // RFC 9112 3.2, RFC 9110 4.2, 7.2
 	form := "Host is not a host with an optional port"
 	with := func(h string) string { return "GET / HTTP/1.1\r\n" + h + "\r\n\r\n" }
 	refuse(t, []refusal{
@@ -133,7 +133,7 @@ func TestHost(t *testing.T) { // RFC 9112 3.2, RFC 9110 4.2, 7.2
 	})
 }
 
-func TestFieldLines(t *testing.T) { // RFC 9112 2.2, 5, RFC 9110 5.5, 5.6.2
+func TestMalformedHeaderLinesAreRejected(t *testing.T) { // RFC 9112 2.2, 5, RFC 9110 5.5, 5.6.2
 	space := "white space in or after a header name"
 	refuse(t, []refusal{
 		{"space before the colon", get + "X : y\r\n\r\n", 400, space},
@@ -163,8 +163,12 @@ func TestFieldLines(t *testing.T) { // RFC 9112 2.2, 5, RFC 9110 5.5, 5.6.2
 	})
 }
 
-func TestRequestFraming(t *testing.T) { // RFC 9112 6, RFC 9110 8.6, 10.1.1
-	number, exactly, both := "Content-Length is not a number", "Transfer-Encoding is not exactly chunked", "Transfer-Encoding with Content-Length"
+func TestAmbiguousRequestFramingIsRejected(t *testing.T) { // RFC 9112 6, RFC 9110 8.6, 10.1.1
+	const (
+		number  = "Content-Length is not a number"
+		exactly = "Transfer-Encoding is not exactly chunked"
+		both    = "Transfer-Encoding with Content-Length"
+	)
 	refuse(t, []refusal{
 		{"CL.TE", post + "Content-Length: 6\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nG", 400, both},
 		{"TE.CL", post + "Transfer-Encoding: chunked\r\nContent-Length: 4\r\n\r\n5c\r\nGPOST", 400, both},
@@ -209,7 +213,7 @@ func TestRequestFraming(t *testing.T) { // RFC 9112 6, RFC 9110 8.6, 10.1.1
 	})
 }
 
-func TestAccepted(t *testing.T) {
+func TestValidRequestsAreParsedExactly(t *testing.T) {
 	const host = "Host: a\r\n"
 	plain := parsedRequest{Method: "GET", Target: "/", Path: "/", Host: "a", Minor: 1, Length: -1, KeepAlive: true}
 	cases := []struct {
@@ -220,12 +224,14 @@ func TestAccepted(t *testing.T) {
 		{"empty line first", "\r\n" + get + "\r\n", func(*parsedRequest) {}},
 		{"HTTP/1.0 without Host", "GET / HTTP/1.0\r\n\r\n", func(s *parsedRequest) { s.Minor, s.Host, s.KeepAlive = 0, "", false }},
 		{"HTTP/1.0 that stays", "GET / HTTP/1.0\r\n" + host + "Connection: Keep-Alive\r\n\r\n", func(s *parsedRequest) { s.Minor = 0 }},
-		{"HTTP/1.0 that contradicts itself", "GET / HTTP/1.0\r\n" + host + "Connection: keep-alive, close\r\n\r\n", func(s *parsedRequest) { s.Minor, s.KeepAlive = 0, false }},
+		{"HTTP/1.0 that contradicts itself", "GET / HTTP/1.0\r\n" + host + "Connection: keep-alive, close\r\n\r\n",
+			func(s *parsedRequest) { s.Minor, s.KeepAlive = 0, false }},
 		{"close", get + "Connection: x,\tClose ,y\r\n\r\n", func(s *parsedRequest) { s.KeepAlive = false }},
 		{"close in a second line", get + "Connection: keep-alive\r\nConnection: close\r\n\r\n", func(s *parsedRequest) { s.KeepAlive = false }},
 		{"closer", get + "Connection: closer\r\n\r\n", func(*parsedRequest) {}},
 		{"method of a kind", "g!t / HTTP/1.1\r\n" + host + "\r\n", func(s *parsedRequest) { s.Method = "g!t" }},
-		{"longest method", strings.Repeat("M", 32) + " / HTTP/1.1\r\n" + host + "\r\n", func(s *parsedRequest) { s.Method = strings.Repeat("M", 32) }},
+		{"longest method", strings.Repeat("M", 32) + " / HTTP/1.1\r\n" + host + "\r\n",
+			func(s *parsedRequest) { s.Method = strings.Repeat("M", 32) }},
 		{"query", "GET /a%20b/..;/c?d=%&e|?f HTTP/1.1\r\n" + host + "\r\n", func(s *parsedRequest) {
 			s.Path, s.Query, s.Q0, s.Target = "/a%20b/..;/c", "d=%&e|?f", true, "/a%20b/..;/c?d=%&e|?f"
 		}},
@@ -246,15 +252,18 @@ func TestAccepted(t *testing.T) {
 		{"name with all that may be in one", "GET / HTTP/1.1\r\nHost: \t a_b-C.~9: \r\n\r\n", func(s *parsedRequest) { s.Host = "a_b-C.~9:" }},
 		{"length", post + "Content-Length: 0042\r\n\r\n", func(s *parsedRequest) { s.Method, s.Length = "POST", 42 }},
 		{"largest length", post + "Content-Length: 9223372036854775807\r\n\r\n", func(s *parsedRequest) { s.Method, s.Length = "POST", 1<<63-1 }},
-		{"length of zero with an expectation", post + "Content-Length: 0\r\nExpect: 100-continue\r\n\r\n", func(s *parsedRequest) { s.Method, s.Length = "POST", 0 }},
+		{"length of zero with an expectation", post + "Content-Length: 0\r\nExpect: 100-continue\r\n\r\n",
+			func(s *parsedRequest) { s.Method, s.Length = "POST", 0 }},
 		{"chunked", post + "tRANSFER-eNCODING:CHUNKED \r\n\r\n", func(s *parsedRequest) { s.Method, s.Chunked = "POST", true }},
-		{"expectation", post + "Content-Length: 1\r\nExpect: 100-Continue\r\n\r\n", func(s *parsedRequest) { s.Method, s.Length, s.Continue = "POST", 1, true }},
+		{"expectation", post + "Content-Length: 1\r\nExpect: 100-Continue\r\n\r\n",
+			func(s *parsedRequest) { s.Method, s.Length, s.Continue = "POST", 1, true }},
 		{"expectation in HTTP/1.0", "POST / HTTP/1.0\r\n" + host + "Content-Length: 1\r\nExpect: 100-continue\r\n\r\n", func(s *parsedRequest) {
 			s.Method, s.Length, s.Minor, s.KeepAlive = "POST", 1, 0, false
 		}},
 		{"websocket", get + "Connection: keep-alive, Upgrade\r\nUpgrade: h2c, WebSocket\r\n\r\n", func(s *parsedRequest) { s.WebSocket = true }},
 		{"websocket that Connection does not name", get + "Upgrade: websocket\r\n\r\n", func(*parsedRequest) {}},
-		{"websocket in HTTP/1.0", "GET / HTTP/1.0\r\n" + host + "Connection: upgrade, keep-alive\r\nUpgrade: websocket\r\n\r\n", func(s *parsedRequest) { s.Minor = 0 }},
+		{"websocket in HTTP/1.0", "GET / HTTP/1.0\r\n" + host + "Connection: upgrade, keep-alive\r\nUpgrade: websocket\r\n\r\n",
+			func(s *parsedRequest) { s.Minor = 0 }},
 		{"h2c", get + "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABk\r\n\r\n", func(*parsedRequest) {}},
 		{"as many fields as allowed", get + strings.Repeat("X: y\r\n", 99) + "\r\n", func(*parsedRequest) {}},
 		{"largest head", get + "X: " + strings.Repeat("y", 32<<10-len(get+"X: \r\n\r\n")) + "\r\n\r\n", func(*parsedRequest) {}},
@@ -275,34 +284,34 @@ func TestAccepted(t *testing.T) {
 	}
 }
 
-func TestFields(t *testing.T) {
+func TestHeadersAreTrimmedAndFoundIgnoringCase(t *testing.T) {
 	const in = "GET / HTTP/1.1\r\nHost:a\r\nX-Empty:\r\nX-Blank: \t \r\nCOOKIE: \t a=b; c=\"d \te\" \t\r\ncookie: \xffz\r\nX:::\r\n\r\n"
 	var r Request
 	if n, err := r.Parse([]byte(in), Limits{}); n != len(in) || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("Parse = %d, %v; want %d", n, err, len(in))
 	}
 	want := [][2]string{{"Host", "a"}, {"X-Empty", ""}, {"X-Blank", ""}, {"COOKIE", "a=b; c=\"d \te\""}, {"cookie", "\xffz"}, {"X", "::"}}
 	if diff := cmp.Diff(want, pairs(&r.Fields)); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 	if v, ok := r.Get("cookie"); !ok || string(v) != "a=b; c=\"d \te\"" {
-		t.Errorf("Get: %q, %v", v, ok)
+		t.Errorf("Get(cookie) = %q, %v; want the first value, trimmed", v, ok)
 	}
 	if i := r.Find("cookie", 4); i != 4 || r.Find("cookie", 5) != -1 {
-		t.Errorf("Find: %d", i)
+		t.Errorf("Find(cookie, 4) = %d, want 4 and no match after it", i)
 	}
 	if v, ok := r.Get("x-empty"); !ok || len(v) != 0 {
-		t.Errorf("an empty value: %q, %v", v, ok)
+		t.Errorf("Get(x-empty) = %q, %v; want an empty value", v, ok)
 	}
 	if _, ok := r.Get("cooki"); ok {
-		t.Error("a name that is not there was found")
+		t.Error("Get(cooki) found a header, want none")
 	}
 	if v := r.Value(0); cap(v) != len(v) || cap(r.Path) != len(r.Path) || cap(r.Name(0)) != 4 {
-		t.Error("to append to a slice would write into the buffer")
+		t.Error("a returned slice has spare capacity, want none, so that append cannot overwrite the buffer")
 	}
 }
 
-func TestHopByHop(t *testing.T) {
+func TestHopByHopIncludesHeadersNamedInConnection(t *testing.T) {
 	const in = get + "Connection: close, X-Named,,\r\nKeep-Alive: 3\r\nTE: trailers\r\nUpgrade: h2c\r\nProxy-Connection: x\r\n" +
 		"Transfer-Encoding: chunked\r\nx-named: y\r\nx-name: y\r\nX-Second: y\r\nTrailer: x\r\nconnection: x-second\r\n\r\n"
 	var r Request
@@ -320,7 +329,7 @@ func TestHopByHop(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestRequestLimitsApplyExactlyAtTheirValue(t *testing.T) {
 	head := "GET /12 HTTP/1.1\r\nHost: a\r\nX: y\r\n\r\n"
 	for _, c := range []struct {
 		name   string
@@ -337,11 +346,11 @@ func TestLimits(t *testing.T) {
 	} {
 		_, err := parseRequest(t, head, c.l)
 		if c.status == 0 && err != nil || c.status != 0 && (err == nil || err.Status != c.status) {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: Parse = %v, want status %d (0 for no error)", c.name, err, c.status)
 		}
 	}
 	if _, err := parseRequest(t, get+"X: "+strings.Repeat("y", 1<<17), Limits{Head: 1 << 30}); err == nil || err.Status != 431 {
-		t.Errorf("a head that no offset reaches: %v", err)
+		t.Errorf("Parse of a head beyond 64 KiB = %v, want status 431", err)
 	}
 }
 
@@ -391,7 +400,7 @@ func parseRequest(t testing.TB, in string, l Limits) (parsedRequest, *Error) {
 		if n, err2 = bytewise.Parse(b, l); n > 0 || err2 != nil {
 			got = parsedFrom(&bytewise, n)
 			if n > 0 && i != n {
-				t.Errorf("%q: complete after %d bytes, and its length is %d", in, i, n)
+				t.Errorf("%q: complete after %d bytes, want its length of %d", in, i, n)
 			}
 			break
 		}
@@ -406,7 +415,7 @@ func asError(t testing.TB, err error) *Error {
 	t.Helper()
 	var e *Error
 	if err != nil && !errors.As(err, &e) {
-		t.Fatalf("an error of type %T: %v", err, err)
+		t.Fatalf("an error of type %T: %v, want an *Error", err, err)
 	}
 	return e
 }
@@ -414,7 +423,7 @@ func asError(t testing.TB, err error) *Error {
 // The parser does not read bytes again: the test overwrites them, and the parser must not notice.
 // Only at the end of a part may it read all of that part, so there the test restores the bytes; and
 // a version is too short to be split.
-func TestParseResumes(t *testing.T) {
+func TestParseResumesWithoutRereadingBytes(t *testing.T) {
 	var r Request
 	head := []byte(browserHead)
 	for i := range len(head) + 1 {
@@ -423,39 +432,39 @@ func TestParseResumes(t *testing.T) {
 			clear(b[:max(0, r.pos-1)])
 		}
 		if n, err := r.Parse(b, Limits{}); err != nil || n > 0 != (i == len(head)) {
-			t.Fatalf("after %d bytes: %d, %v", i, n, err)
+			t.Fatalf("Parse of %d bytes = %d, %v; want no error, and a length only at the end", i, n, err)
 		}
 	}
 }
 
-func TestResetForgetsAll(t *testing.T) {
+func TestResetRequestParsesLikeANewOne(t *testing.T) {
 	var r, fresh Request
-	all := "POST http://a/b?c HTTP/1.1\r\nHost: a\r\nConnection: upgrade, x\r\nUpgrade: websocket\r\nX: y\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n"
+	all := "POST http://a/b?c HTTP/1.1\r\nHost: a\r\nConnection: upgrade, x\r\nUpgrade: websocket\r\nX: y\r\n" +
+		"Expect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n"
 	plain := []byte("GET / HTTP/1.0\r\n\r\n")
 	if n, err := r.Parse([]byte(all), Limits{}); n == 0 || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("Parse = %d, %v; want a complete head", n, err)
 	}
 	if !r.HopByHop(r.Find("x", 0)) {
-		t.Error("Connection does not name X")
+		t.Error("HopByHop(X) = false, want true, because Connection names it")
 	}
 	r.Reset()
 	n, err := r.Parse(plain, Limits{})
 	m, _ := fresh.Parse(plain, Limits{})
 	if diff := cmp.Diff(parsedFrom(&fresh, m), parsedFrom(&r, n)); diff != "" || err != nil || r.named {
-		t.Errorf("%v, named %v\n%s", err, r.named, diff)
+		t.Errorf("Parse after Reset = %v, named %v; want the result of a new Request (-want +got):\n%s", err, r.named, diff)
 	}
 }
 
-func TestBytesBehindTheHeadAreNotLookedAt(t *testing.T) {
+func TestParseIgnoresBytesAfterTheHeaders(t *testing.T) {
 	head := "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 	got, err := parseRequest(t, head+"\x00\r\rGET", Limits{})
 	if err != nil || got.N != len(head) {
-		t.Fatal(got.N, err)
+		t.Fatalf("Parse = %d, %v; want %d", got.N, err, len(head))
 	}
 }
 
-// The characters as RFC 9110 describes them.
-func TestCharacters(t *testing.T) {
+func TestCharacterClassesMatchRFC9110(t *testing.T) {
 	for c := range 256 {
 		b := byte(c)
 		alpha := b >= 'a' && b <= 'z' || b >= 'A' && b <= 'Z'
@@ -465,19 +474,19 @@ func TestCharacters(t *testing.T) {
 			want = bytes.ToLower([]byte{b})[0]
 		}
 		if lower[b] != want {
-			t.Errorf("lower[%q] = %q", b, lower[b])
+			t.Errorf("lower[%q] = %q, want %q", b, lower[b], want)
 		}
 		text := b == '\t' || b >= ' ' && b != 0x7f
 		for at := range 20 { // Cover both the eight-byte loop and the remainder.
 			s := bytes.Repeat([]byte{0xff}, 20)
 			s[at] = b
 			if got := skipValue(s, 0); (got == 20) != text || got < 20 && got != at {
-				t.Errorf("skipValue stops at %d for %q at %d", got, b, at)
+				t.Errorf("skipValue stops at %d for %q at %d, want it to stop only at a control character", got, b, at)
 			}
 			s = bytes.Repeat([]byte{'!'}, 20)
 			s[at] = b
 			if got := skipVisible(s, 0); (got == 20) != (b > ' ' && b < 0x7f) || got < 20 && got != at {
-				t.Errorf("skipVisible stops at %d for %q at %d", got, b, at)
+				t.Errorf("skipVisible stops at %d for %q at %d, want it to stop only at an invisible byte", got, b, at)
 			}
 		}
 	}

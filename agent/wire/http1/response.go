@@ -120,7 +120,7 @@ func (r *Response) statusLine(b []byte) (more bool, err error) {
 	}
 	if r.phase == inReason {
 		i := skipValue(b, r.pos)
-		for i < len(b) && b[i] != '\r' && b[i] != '\n' && b[i] != 0 {
+		for i < len(b) && b[i] != '\r' && b[i] != '\n' && b[i] != 0 { // skip control characters, which a reason phrase may contain
 			i = skipValue(b, i+1)
 		}
 		r.pos = i
@@ -157,6 +157,7 @@ func (r *Response) status(b []byte) (more bool, err error) {
 	s := b[versionLen:min(len(b), versionLen+after+1)]
 	for i, c := range s {
 		switch {
+		// Expect a space, three digits from 100, and then a space or the end of the line.
 		case i == 0 && c == ' ', i == 1 && '1' <= c && c <= '9', i > 1 && i < after && isDigit(c),
 			i == after && (c == ' ' || c == '\r' || c == '\n'):
 		default:

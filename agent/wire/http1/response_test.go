@@ -25,7 +25,8 @@ func parseResponse(t testing.TB, in, method string) (answer, int, *Error) {
 		if n == 0 {
 			return answer{}
 		}
-		return answer{r.Status, string(r.Reason), r.Minor, r.ContentLength, r.KeepAlive, r.WebSocket, r.Framing([]byte(method)), pairs(&r.Fields)}
+		framing := r.Framing([]byte(method))
+		return answer{r.Status, string(r.Reason), r.Minor, r.ContentLength, r.KeepAlive, r.WebSocket, framing, pairs(&r.Fields)}
 	}
 	var whole, bytewise Response
 	n, err := whole.Parse([]byte(in), Limits{})
@@ -50,7 +51,7 @@ func parseResponse(t testing.TB, in, method string) (answer, int, *Error) {
 	return want, n, asError(t, err)
 }
 
-func TestResponse(t *testing.T) { // RFC 9112 4, 6.3, 9.3
+func TestValidResponsesGetFramingAndKeepAlive(t *testing.T) { // RFC 9112 4, 6.3, 9.3
 	const cl, te, ws = "Content-Length: 5\r\n", "Transfer-Encoding: chunked\r\n", "Connection: Upgrade\r\nUpgrade: websocket\r\n"
 	sized, chunked, untilClose := Framing{Kind: Sized, Length: 5}, Framing{Kind: Chunked, Loose: true}, Framing{Kind: UntilClose}
 	cases := []struct {
@@ -72,7 +73,8 @@ func TestResponse(t *testing.T) { // RFC 9112 4, 6.3, 9.3
 		{"100", "POST", "HTTP/1.1 100 Continue\r\n\r\n", answer{100, "Continue", 1, -1, true, false, Framing{}, nil}},
 		{"103 with fields", "GET", "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n", answer{103, "Early Hints", 1, -1, true, false, Framing{}, nil}},
 		{"websocket", "GET", "HTTP/1.1 101 Switching Protocols\r\n" + ws + "\r\n", answer{101, "Switching Protocols", 1, -1, true, true, Framing{}, nil}},
-		{"101 to something else", "GET", "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n", answer{101, "Switching Protocols", 1, -1, true, false, Framing{}, nil}},
+		{"101 to something else", "GET", "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n",
+			answer{101, "Switching Protocols", 1, -1, true, false, Framing{}, nil}},
 		{"200 that names websocket", "GET", "HTTP/1.1 200 OK\r\n" + ws + cl + "\r\n", answer{200, "OK", 1, 5, true, false, sized, nil}},
 		{"close", "GET", "HTTP/1.1 200 OK\r\nConnection: close\r\n" + cl + "\r\n", answer{200, "OK", 1, 5, false, false, sized, nil}},
 		{"HTTP/1.0", "GET", "HTTP/1.0 200 OK\r\n" + cl + "\r\n", answer{200, "OK", 0, 5, false, false, sized, nil}},
@@ -81,11 +83,13 @@ func TestResponse(t *testing.T) { // RFC 9112 4, 6.3, 9.3
 		{"bare LFs", "GET", "HTTP/1.1 200 OK\nX: y\n" + cl + "\n", answer{200, "OK", 1, 5, true, false, sized, nil}},
 		{"bare LF without a reason", "GET", "HTTP/1.1 200\n" + cl + "\n", answer{200, "", 1, 5, true, false, sized, nil}},
 		{"bare LF and no field", "GET", "HTTP/1.1 200 OK\n\n", answer{200, "OK", 1, -1, true, false, untilClose, nil}},
-		{"control characters", "GET", "HTTP/1.1 200 O\x01K\x7f\r\nX: a\x1b[0m\x7f\r\n" + cl + "\r\n", answer{200, "O\x01K\x7f", 1, 5, true, false, sized, nil}},
+		{"control characters", "GET", "HTTP/1.1 200 O\x01K\x7f\r\nX: a\x1b[0m\x7f\r\n" + cl + "\r\n",
+			answer{200, "O\x01K\x7f", 1, 5, true, false, sized, nil}},
 		{"601", "GET", "HTTP/1.1 601 Odd\r\n" + cl + "\r\n", answer{601, "Odd", 1, 5, true, false, sized, nil}},
 		{"999", "GET", "HTTP/1.1 999 No\r\n" + cl + "\r\n", answer{999, "No", 1, 5, true, false, sized, nil}},
 		{"length and chunked", "GET", "HTTP/1.1 200 OK\r\n" + cl + te + "\r\n", answer{200, "OK", 1, -1, false, false, chunked, nil}},
-		{"differing lengths and chunked", "GET", "HTTP/1.1 200 OK\r\n" + cl + "Content-Length: 6\r\n" + te + "\r\n", answer{200, "OK", 1, -1, false, false, chunked, nil}},
+		{"differing lengths and chunked", "GET", "HTTP/1.1 200 OK\r\n" + cl + "Content-Length: 6\r\n" + te + "\r\n",
+			answer{200, "OK", 1, -1, false, false, chunked, nil}},
 		{"chunked in HTTP/1.0", "GET", "HTTP/1.0 200 OK\r\nConnection: keep-alive\r\n" + te + "\r\n", answer{200, "OK", 0, -1, false, false, chunked, nil}},
 		{"obs-text", "GET", "HTTP/1.1 200 OK\r\nX: \xe4\xff\r\n" + cl + "\r\n", answer{200, "OK", 1, 5, true, false, sized, nil}},
 	}
@@ -93,7 +97,7 @@ func TestResponse(t *testing.T) { // RFC 9112 4, 6.3, 9.3
 		t.Run(c.name, func(t *testing.T) {
 			got, n, err := parseResponse(t, c.in, c.method)
 			if err != nil || n != len(c.in) {
-				t.Fatal(n, err)
+				t.Fatalf("Parse = %d, %v; want %d", n, err, len(c.in))
 			}
 			got.Fields = nil
 			if diff := cmp.Diff(c.want, got); diff != "" {
@@ -103,7 +107,7 @@ func TestResponse(t *testing.T) { // RFC 9112 4, 6.3, 9.3
 	}
 }
 
-func TestResponseRefused(t *testing.T) {
+func TestMalformedResponsesAreRejectedWith502(t *testing.T) {
 	const ok, where = "HTTP/1.1 200 OK\r\n", "missing or invalid status code"
 	for _, c := range []struct{ name, in, reason string }{
 		{"HTTP/2.0", "HTTP/2.0 200 OK\r\n\r\n", "version is neither HTTP/1.0 nor HTTP/1.1"},
@@ -138,7 +142,7 @@ func TestResponseRefused(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			_, _, err := parseResponse(t, c.in, "GET")
 			if err == nil || err.Status != 502 || err.Reason != c.reason {
-				t.Errorf("%+v, want %s", err, c.reason)
+				t.Errorf("Parse = %+v, want 502 %s", err, c.reason)
 			}
 		})
 	}

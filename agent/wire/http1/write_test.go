@@ -7,9 +7,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestAppend(t *testing.T) {
+func TestAppendWritesStartLinesAndHeaders(t *testing.T) {
 	var r Request
 	if _, err := r.Parse([]byte("PATCH http://a/b?c HTTP/1.0\r\nHost: a\r\nX:   y \r\n\r\n"), Limits{}); err != nil {
 		t.Fatal(err)
@@ -19,29 +21,28 @@ func TestAppend(t *testing.T) {
 		b = r.AppendTo(b, i)
 	}
 	b, err := AppendField(b, "Empty", "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if b, err = AppendField(b, []byte("X-Text"), []byte("a\tb \xff")); err != nil {
 		t.Fatal(err)
 	}
 	b = AppendEnd(AppendLength(b, 1<<40))
-	if want := ".PATCH /b?c HTTP/1.1\r\nHost: a\r\nX: y\r\nEmpty: \r\nX-Text: a\tb \xff\r\nContent-Length: 1099511627776\r\n\r\n"; string(b) != want {
-		t.Errorf("%q", b)
+	want := ".PATCH /b?c HTTP/1.1\r\nHost: a\r\nX: y\r\nEmpty: \r\nX-Text: a\tb \xff\r\nContent-Length: 1099511627776\r\n\r\n"
+	if string(b) != want {
+		t.Errorf("the request is written as %q, want %q", b, want)
 	}
 	if b, err = AppendStatusLine(nil, 404, "Not Found"); string(b) != "HTTP/1.1 404 Not Found\r\n" || err != nil {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("AppendStatusLine = %q, %v; want HTTP/1.1 404 Not Found", b, err)
 	}
 	if b, err = AppendStatusLine(nil, 599, ""); string(b) != "HTTP/1.1 599 \r\n" || err != nil {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("AppendStatusLine without a reason = %q, %v; want HTTP/1.1 599 and a space", b, err)
 	}
 }
 
-func TestAppendRefuses(t *testing.T) {
+func TestAppendRejectsInvalidNamesValuesAndStatuses(t *testing.T) {
 	same := func(name string, b []byte, err error) {
 		t.Helper()
 		if !errors.Is(err, ErrValue) || string(b) != "." {
-			t.Errorf("%s: %q, %v", name, b, err)
+			t.Errorf("appending an invalid %s = %q, %v; want the buffer unchanged and ErrValue", name, b, err)
 		}
 	}
 	dst := []byte(".")
@@ -64,7 +65,7 @@ func TestAppendRefuses(t *testing.T) {
 }
 
 // Both this package and net/http can read what the Append functions write.
-func TestAppendChunks(t *testing.T) {
+func TestWrittenChunksAreReadableByNetHTTP(t *testing.T) {
 	var b []byte
 	want := ""
 	for _, n := range []int{1, 0, 15, 16, 255, 4096, 70000} {
@@ -77,14 +78,14 @@ func TestAppendChunks(t *testing.T) {
 	b = AppendEnd(AppendLastChunk(b))
 	d, err := decode(t, Framing{Kind: Chunked}, string(b), 1000)
 	if err != nil || !d.Done || d.Rest != "" || d.Data != want {
-		t.Errorf("%v, done %v, %d bytes", err, d.Done, len(d.Data))
+		t.Errorf("decode = %v, done %v, %d bytes; want all %d", err, d.Done, len(d.Data), len(want))
 	}
 	if got, err := io.ReadAll(httputil.NewChunkedReader(strings.NewReader(string(b)))); err != nil || string(got) != want {
-		t.Errorf("net/http: %v, %d bytes", err, len(got))
+		t.Errorf("net/http read %d bytes, %v; want all %d", len(got), err, len(want))
 	}
 }
 
-func TestDate(t *testing.T) {
+func TestCachedDateHeaderFollowsTheClock(t *testing.T) {
 	var d Date
 	at := time.Date(2026, 12, 31, 23, 59, 59, 1, time.FixedZone("", 3600))
 	for _, c := range []struct {
@@ -95,7 +96,7 @@ func TestDate(t *testing.T) {
 		{time.Second - 1, "Thu, 31 Dec 2026 23:00:00 GMT"}, {-time.Hour, "Thu, 31 Dec 2026 21:59:59 GMT"},
 	} {
 		if got := string(d.Append([]byte("-"), at.Add(c.later))); got != "-Date: "+c.want+"\r\n" {
-			t.Errorf("after %v: %q", c.later, got)
+			t.Errorf("Append after %v = %q, want the date %s", c.later, got, c.want)
 		}
 	}
 }

@@ -47,10 +47,12 @@ func vectors() []vector {
 	return []vector{
 		{"1 TCP4", "PROXY TCP4 192.0.2.7 198.51.100.1 51234 443\r\n", want4},
 		{"1 TCP4, the shortest", "PROXY TCP4 0.0.0.0 0.0.0.0 0 0\r\n", stated("0.0.0.0:0", "0.0.0.0:0")},
-		{"1 TCP4, the longest", "PROXY TCP4 255.255.255.255 255.255.255.255 65535 65535\r\n", stated("255.255.255.255:65535", "255.255.255.255:65535")},
+		{"1 TCP4, the longest", "PROXY TCP4 255.255.255.255 255.255.255.255 65535 65535\r\n",
+			stated("255.255.255.255:65535", "255.255.255.255:65535")},
 		{"1 TCP6", "PROXY TCP6 2001:db8::7 2001:DB8:0000::1 51234 443\r\n", want6},
 		{"1 TCP6, the shortest", "PROXY TCP6 :: :: 0 0\r\n", stated("[::]:0", "[::]:0")},
-		{"1 TCP6, the longest", "PROXY TCP6 " + longest6 + " " + longest6 + " 65535 65535\r\n", stated("["+longest6+"]:65535", "["+longest6+"]:65535")},
+		{"1 TCP6, the longest", "PROXY TCP6 " + longest6 + " " + longest6 + " 65535 65535\r\n",
+			stated("["+longest6+"]:65535", "["+longest6+"]:65535")},
 		{"1 TCP6, mapped", "PROXY TCP6 ::ffff:192.0.2.7 ::ffff:198.51.100.1 51234 443\r\n", want4},
 		{"1 UNKNOWN", "PROXY UNKNOWN\r\n", Header{}},
 		{"1 UNKNOWN, a blank more", "PROXY UNKNOWN \r\n", Header{}},
@@ -78,7 +80,7 @@ func vectors() []vector {
 }
 
 // A header is parsed correctly however the input is split, and the data after it stays unread.
-func TestRead(t *testing.T) {
+func TestReadConsumesExactlyTheHeader(t *testing.T) {
 	const behind = "\r\n\x16\x03\x01GET / HTTP/1.1\r\n"
 	for _, c := range vectors() {
 		for cut, by := range map[string]func(io.Reader) io.Reader{
@@ -92,21 +94,20 @@ func TestRead(t *testing.T) {
 			}
 			got, err := Read(by(r))
 			if err != nil {
-				t.Errorf("%s, %s: %v", c.name, cut, err)
+				t.Errorf("%s, %s: Read = %v, want nil", c.name, cut, err)
 				continue
 			}
 			if d := cmp.Diff(c.want, got, cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })); d != "" {
-				t.Errorf("%s, %s: %s", c.name, cut, d)
+				t.Errorf("%s, %s: Read (-want +got):\n%s", c.name, cut, d)
 			}
 			if rest, _ := io.ReadAll(r); cut != "data end" && string(rest) != behind {
-				t.Errorf("%s, %s: %q is left", c.name, cut, rest)
+				t.Errorf("%s, %s: %q is left, want %q", c.name, cut, rest, behind)
 			}
 		}
 	}
 }
 
-// Every truncated header is an error.
-func TestShort(t *testing.T) {
+func TestTruncatedHeaderIsAnError(t *testing.T) {
 	for _, c := range vectors() {
 		for i := range len(c.in) {
 			want := io.ErrUnexpectedEOF
@@ -114,14 +115,14 @@ func TestShort(t *testing.T) {
 				want = io.EOF
 			}
 			if _, err := Read(strings.NewReader(c.in[:i])); !errors.Is(err, want) {
-				t.Errorf("%s, %d bytes: %v", c.name, i, err)
+				t.Errorf("%s: Read of %d bytes = %v, want %v", c.name, i, err, want)
 				break
 			}
 		}
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestMalformedHeadersAreRejectedWithOffset(t *testing.T) {
 	four := "c0000207 c6336401 c822 01bb"
 	for _, c := range []struct {
 		name, in string
@@ -193,7 +194,7 @@ func TestRefused(t *testing.T) {
 		var bad *Error
 		switch {
 		case c.version == 0 && !errors.Is(err, ErrMissing):
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: Read = %v, want ErrMissing", c.name, err)
 		case c.version != 0 && (!errors.As(err, &bad) || bad.Version != c.version || bad.Offset != c.offset):
 			t.Errorf("%s: %v, want version %d at byte %d", c.name, err, c.version, c.offset)
 		}
@@ -201,30 +202,29 @@ func TestRefused(t *testing.T) {
 }
 
 // Other input is rejected at the first byte that rules out a header, because a client that is waiting for a response sends no more.
-func TestRefusedAtOnce(t *testing.T) {
+func TestOtherProtocolsAreRejectedAtFirstWrongByte(t *testing.T) {
 	for _, in := range []string{"G", "PRI", "\r\n\r\n\r", "PROXY\t"} {
 		r, w := io.Pipe()
 		go func() { _, _ = w.Write([]byte(in)) }()
 		if _, err := Read(r); !errors.Is(err, ErrMissing) {
-			t.Errorf("%q: %v", in, err)
+			t.Errorf("Read(%q) = %v, want ErrMissing", in, err)
 		}
 		_ = r.Close()
 	}
 }
 
-// A connection error is passed through.
-func TestOwnError(t *testing.T) {
+func TestConnectionErrorIsPassedThrough(t *testing.T) {
 	r := io.MultiReader(strings.NewReader("PROXY TCP4 1.2"), iotest.ErrReader(os.ErrDeadlineExceeded))
 	if _, err := Read(r); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Error(err)
+		t.Errorf("Read = %v, want the connection's timeout", err)
 	}
 }
 
-func TestAllocations(t *testing.T) {
+func TestReadAllocatesAtMostThreeTimes(t *testing.T) {
 	for _, c := range vectors()[:1] {
 		r := strings.NewReader(c.in)
 		if n := testing.AllocsPerRun(100, func() { r.Reset(c.in); _, _ = Read(r) }); n > 3 {
-			t.Errorf("%s: %v allocations", c.name, n)
+			t.Errorf("%s: %v allocations, want at most 3", c.name, n)
 		}
 	}
 }
@@ -246,23 +246,23 @@ func FuzzRead(f *testing.F) {
 		slow := strings.NewReader(string(in))
 		h2, err2 := Read(iotest.OneByteReader(slow))
 		if (err == nil) != (err2 == nil) || h != h2 {
-			t.Fatalf("%q: %+v %v, byte by byte %+v %v", in, h, err, h2, err2)
+			t.Fatalf("Read(%q) = %+v, %v, but byte by byte %+v, %v; want the same", in, h, err, h2, err2)
 		}
 		if err != nil {
 			return
 		}
 		n := len(in) - r.Len()
 		if n != len(in)-slow.Len() {
-			t.Fatalf("%q: takes %d bytes, byte by byte %d", in, n, len(in)-slow.Len())
+			t.Fatalf("%q: takes %d bytes, byte by byte %d, want the same", in, n, len(in)-slow.Len())
 		}
 		if n > max(MaxLine, fixed+MaxBlock) || in[0] == 'P' && (n > MaxLine || !strings.HasSuffix(string(in[:n]), "\r\n")) {
-			t.Fatalf("%q: takes %d bytes", in, n)
+			t.Fatalf("Read(%q) takes %d bytes, want a header within the limits", in, n)
 		}
 		if h.Source.IsValid() != h.Destination.IsValid() || h.Local && h.Source.IsValid() {
-			t.Fatalf("%q: %+v", in, h)
+			t.Fatalf("Read(%q) = %+v, want both addresses or neither, and none if local", in, h)
 		}
 		if _, err := Read(strings.NewReader(string(in[:n-1]))); err == nil {
-			t.Fatalf("%q: is one without its last byte", in[:n])
+			t.Fatalf("Read accepts %q without its last byte, want an error", in[:n])
 		}
 	})
 }

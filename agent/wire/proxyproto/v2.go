@@ -12,7 +12,7 @@ const signature = "\r\n\r\n\x00\r\nQUIT\n"
 // fixed is the length of what comes before addresses and TLVs.
 const fixed = 16
 
-// The thirteenth byte.
+// The thirteenth byte: version and command.
 const (
 	versionTwo   = 0x2 // in the upper four bits
 	commandLocal = 0x0
@@ -138,6 +138,7 @@ func readTLVs(b []byte, at int) (overTLS bool, err error) {
 		return overTLS, nil
 	}
 	table := crc32.MakeTable(crc32.Castagnoli)
+	// The checksum covers the header with its own four bytes set to zero.
 	got := crc32.Update(crc32.Update(crc32.Checksum(b[:sum], table), table, make([]byte, 4)), table, b[sum+4:])
 	if got != binary.BigEndian.Uint32(b[sum:]) {
 		return false, badBinary(sum, "checksum mismatch")

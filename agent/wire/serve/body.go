@@ -93,6 +93,7 @@ func (b *body) ReadPipe(p *rawio.Pipe) (n int, ok bool, err error) {
 	defer b.mu.Unlock()
 	src, isSocket := rawio.AsSocket(b.c.direct)
 	r := b.c.reader
+	// Splicing needs a socket, and unframed data that is not buffered.
 	if !isSocket || b.closed.Load() || b.err != nil || len(b.rest) > 0 || b.early != nil || r.Chunked() || r.Remaining() == 0 {
 		return 0, false, nil
 	}
@@ -141,6 +142,7 @@ func (b *body) complete() {
 	b.resetDeadline()
 	b.done.Store(true)
 	b.completing.Unlock()
+	// Change the stage from working to awaiting, unless the connection was aborted meanwhile.
 	for {
 		w := b.c.state.Load()
 		if stageOf(w) != working || b.c.state.CompareAndSwap(w, w&^(1<<stageBits-1)|int64(awaiting)) {

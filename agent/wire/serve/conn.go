@@ -155,7 +155,7 @@ func (c *Conn) run() {
 	for ok := c.enter(idle, c.idleTicks); ok && !c.s.isClosing(); {
 		ok = c.next()
 	}
-	if c.s.Farewell != "" && !c.busy && c.s.isClosing() {
+	if c.s.Farewell != "" && !c.busy && c.s.isClosing() { // only between requests; see Server.Farewell
 		_ = c.nc.SetWriteDeadline(c.s.cfg.Now().Add(lingerTime))
 		_, err := c.Write([]byte(c.s.Farewell))
 		c.linger, c.over = true, err != nil
@@ -183,7 +183,7 @@ func (c *Conn) end() {
 	if c.taken {
 		return
 	}
-	if (c.linger || len(c.reader.Buffered()) > 0) && !c.over {
+	if (c.linger || len(c.reader.Buffered()) > 0) && !c.over { // unread input would turn the close into a reset
 		c.drain()
 	}
 	_ = c.nc.Close() // There is no one to report an error to.
@@ -208,7 +208,7 @@ func (c *Conn) next() bool {
 	wantsKeepAlive := q.KeepAlive
 	c.keep, c.began = wantsKeepAlive, c.s.tick.Load()
 	begin := awaiting
-	if q.Chunked || q.ContentLength > 0 {
+	if q.Chunked || q.ContentLength > 0 { // the client can be watched for a disconnect only after its body has been read
 		begin = working
 	}
 	c.final = !wantsKeepAlive && begin == awaiting
@@ -232,10 +232,10 @@ func (c *Conn) malformed(err error) {
 	case errors.As(err, &bad):
 	case errors.Is(err, os.ErrDeadlineExceeded) && len(c.reader.Buffered()) > 0:
 		bad = &http1.Error{Status: 408, Reason: "the request headers did not arrive in time"}
-	default:
+	default: // the client has gone, or was merely idle
 		return
 	}
-	c.over = false
+	c.over = false // the timeout has aborted the connection, but the error page must still be sent
 	_ = c.nc.SetDeadline(c.s.cfg.Now().Add(lingerTime))
 	c.refuse(bad)
 }
@@ -253,7 +253,7 @@ func (c *Conn) drain() {
 		c.mu.Lock() // the sweep can end the connection meanwhile
 		late := c.late
 		c.mu.Unlock()
-		if late || c.s.isClosing() {
+		if late || c.s.isClosing() { // a timed-out client or a stopping server does not get the full time
 			total, pause = lingerTime, lingerTime
 		}
 		_ = c.nc.SetReadDeadline(now.Add(min(pause, total-now.Sub(began))))

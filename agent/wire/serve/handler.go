@@ -43,7 +43,7 @@ func (c *Conn) Handle(q *http1.Request, h http.Handler) {
 	if w.broken {
 		c.Cut()
 	}
-	if c.keep = c.keep && !c.over && b.drain(); !b.done.Load() {
+	if c.keep = c.keep && !c.over && b.drain(); !b.done.Load() { // the next request can be read only after the rest of this body
 		c.linger = true
 	}
 	b.resetDeadline()

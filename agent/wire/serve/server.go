@@ -160,7 +160,7 @@ func (s *Server) forget(l *net.Listener) {
 func (s *Server) ServeConn(nc net.Conn) *Conn {
 	c := newConn(s, nc)
 	s.mu.Lock()
-	if s.closed && (s.Farewell == "" || s.isStopped()) {
+	if s.closed && (s.Farewell == "" || s.isStopped()) { // with a Farewell, late connections are served so that they receive it
 		s.mu.Unlock()
 		_ = nc.Close()
 		return nil
@@ -246,7 +246,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 }
 
-// closeListeners is called with the lock held.
+// closeListeners closes all listeners. The caller holds s.mu.
 func (s *Server) closeListeners() {
 	for l := range s.listeners {
 		_ = (*l).Close()

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -30,13 +31,14 @@ func (l *failingListener) Accept() (net.Conn, error) {
 func (*failingListener) Close() error { return nil }
 
 // Only an error that says that the listener itself is unusable ends Serve.
-func TestAcceptErrorsPass(t *testing.T) {
+func TestServeSurvivesTemporaryAcceptErrors(t *testing.T) {
 	for _, last := range []error{syscall.EBADF, syscall.EINVAL, net.ErrClosed} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(nil, Config{Buffers: http1.NewBuffers(http1.Limits{})})
 			defer s.Close()
 			began := time.Now()
-			err := s.Serve(&failingListener{errs: []error{syscall.ENOBUFS, syscall.EPROTO, syscall.ENOMEM, syscall.EPERM, syscall.EMFILE, last}})
+			errs := []error{syscall.ENOBUFS, syscall.EPROTO, syscall.ENOMEM, syscall.EPERM, syscall.EMFILE, last}
+			err := s.Serve(&failingListener{errs: errs})
 			if !errors.Is(err, last) || time.Since(began) == 0 {
 				t.Errorf("Serve returned %v after %s, want %v after pauses", err, time.Since(began), last)
 			}
@@ -44,9 +46,8 @@ func TestAcceptErrorsPass(t *testing.T) {
 	}
 }
 
-// The rest of a refused upload is discarded for a limited time.
-func TestDiscardingEnds(t *testing.T) {
-	bubble(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }, func(w *world) {
+func TestRefusedUploadIsDiscardedForLimitedTime(t *testing.T) {
+	withHandler(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }, func(w *testServer) {
 		c := w.dial()
 		defer c.Close()
 		began := time.Now()
@@ -55,18 +56,18 @@ func TestDiscardingEnds(t *testing.T) {
 			_, err = io.WriteString(c, "x")
 		}
 		if took := time.Since(began); took < 30*time.Second || took > 34*time.Second {
-			t.Errorf("the connection ended after %s", took)
+			t.Errorf("the connection ended after %s, want 30s to 34s", took)
 		}
 	})
 }
 
 // Shutdown closes a connection that was accepted but not started yet, and Config.Begin never sees it.
-func TestShutdownOfAConnectionThatHasNotBegun(t *testing.T) {
+func TestShutdownClosesConnectionBeforeItsHandshake(t *testing.T) {
 	client, server := net.Pipe()
 	defer client.Close()
 	s := New(Handler(http.NotFoundHandler()), Config{
 		Buffers: http1.NewBuffers(http1.Limits{}),
-		Begin:   func(net.Conn) bool { t.Error("the hook was asked"); return true },
+		Begin:   func(net.Conn) bool { t.Error("Begin was called, want the connection closed first"); return true },
 	})
 	c := newConn(s, server)
 	s.conns[c] = struct{}{}
@@ -74,52 +75,50 @@ func TestShutdownOfAConnectionThatHasNotBegun(t *testing.T) {
 	go c.run()
 	_ = client.SetReadDeadline(time.Now().Add(2 * time.Minute))
 	if _, err := client.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("the client sees %v", err)
+		t.Errorf("the client's Read = %v, want io.EOF", err)
 	}
 	if err := s.Shutdown(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
 
-// unset calls before when the read deadline is about to be cleared.
-type unset struct {
+// deadlineHookConn calls before when the read deadline is about to be cleared.
+type deadlineHookConn struct {
 	net.Conn
 	before func()
 }
 
-func (u *unset) SetReadDeadline(at time.Time) error {
+func (u *deadlineHookConn) SetReadDeadline(at time.Time) error {
 	if at.IsZero() {
 		u.before()
 	}
 	return u.Conn.SetReadDeadline(at)
 }
 
-type unsetListener struct {
+type deadlineHookListener struct {
 	net.Listener
 	before func()
 }
 
-func (l unsetListener) Accept() (net.Conn, error) {
+func (l deadlineHookListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &unset{c, l.before}, nil
+	return &deadlineHookConn{c, l.before}, nil
 }
 
 // A watched request that finishes at the moment of Shutdown must not cancel the closing of its connection.
-func TestShutdownWhileAWatchEnds(t *testing.T) {
+func TestShutdownClosesConnectionWhoseRequestJustEnded(t *testing.T) {
 	slow := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * Tick) }
-	bubble(t, http.HandlerFunc(slow), func(w *world) {
+	withHandler(t, http.HandlerFunc(slow), func(w *testServer) {
 		l, err := w.server.Listen(t.Context(), "tcp", ":81")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		s := New(Handler(http.HandlerFunc(slow)), Config{Buffers: http1.NewBuffers(http1.Limits{})})
 		retired := 0
 		served := make(chan error, 1)
 		go func() {
-			served <- s.Serve(unsetListener{l, func() {
+			served <- s.Serve(deadlineHookListener{l, func() {
 				for _, c := range s.all() {
 					c.closeIfIdle()
 					retired++
@@ -127,15 +126,13 @@ func TestShutdownWhileAWatchEnds(t *testing.T) {
 			}})
 		}()
 		c, err := w.client.DialContext(context.Background(), "tcp", "10.0.0.1:81")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer c.Close()
 		_, _ = io.WriteString(c, get)
 		time.Sleep(10 * Tick)
 		synctest.Wait()
 		if n := s.Open(); n != 0 || retired != 1 {
-			t.Errorf("%d connections are open, %d were ended", n, retired)
+			t.Errorf("%d connections are open after %d calls of closeIfIdle, want 0 and 1", n, retired)
 		}
 		s.Close()
 		s.Wait()

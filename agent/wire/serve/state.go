@@ -110,6 +110,7 @@ func (c *Conn) expire(w int64, late bool) bool {
 	}
 	c.late = late
 	past := time.Unix(1, 0)
+	// Only reading is interrupted, so that a farewell or an error page can still be written.
 	if st := stageOf(w); st == idle || st == inHead {
 		_ = c.nc.SetReadDeadline(past)
 		return true

@@ -83,8 +83,9 @@ func (w *writer) WriteHeader(status int) {
 	*w.buf = appendFields(b, w.header, false)
 }
 
+// interim sends a 1xx response at once.
 func (w *writer) interim(status int) {
-	if w.r.ProtoMinor == 0 {
+	if w.r.ProtoMinor == 0 { // HTTP/1.0 has no interim responses
 		return
 	}
 	w.mu.Lock()
@@ -133,7 +134,7 @@ func appendFields(b []byte, h http.Header, interim bool) []byte {
 	for name, values := range h {
 		switch name {
 		case "Connection", "Content-Length", "Transfer-Encoding", "Keep-Alive", "Upgrade":
-			if name != "Upgrade" || interim {
+			if name != "Upgrade" || interim { // a final response may name a required protocol, as 426 does
 				continue
 			}
 		}
@@ -169,7 +170,7 @@ func (w *writer) head(whole bool) {
 	case w.r.ProtoMinor > 0:
 		w.form = chunked
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)
-	default:
+	default: // HTTP/1.0 has no chunks, so closing the connection ends the body
 		w.c.keep = false
 	}
 	if _, ok := w.header["Date"]; !ok {
@@ -185,6 +186,7 @@ func (w *writer) connection(b []byte) []byte {
 			w.c.keep = false
 		}
 	}
+	// The rest of the request's body may never come, or is too large to discard.
 	if w.forgoContinue() || w.body != nil && w.body.large(w.r.ContentLength) {
 		w.c.keep = false
 	}
@@ -220,7 +222,7 @@ func (w *writer) Write(p []byte) (int, error) {
 		return 0, http.ErrContentLength
 	}
 	w.sent += int64(len(p))
-	if !w.headed && w.length < 0 && w.sent <= holdBack/2 {
+	if !w.headed && w.length < 0 && w.sent <= holdBack/2 { // hold back a small body, so that it can get a Content-Length
 		w.held = append(w.held, p...)
 		return len(p), nil
 	}
@@ -312,6 +314,7 @@ func (w *writer) finish() {
 		*w.buf = http1.AppendEnd(w.trailer(http1.AppendLastChunk(*w.buf)))
 	}
 	w.flush()
+	// A body that falls short of its Content-Length would swallow the next response.
 	w.broken = w.err != nil || w.form == plain && w.length >= 0 && w.sent < w.length
 	w.release()
 }

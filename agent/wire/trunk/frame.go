@@ -22,7 +22,7 @@ const (
 	kindPong
 )
 
-// Sizes of the protocol.
+// Sizes and limits that both sides must agree on. They are part of the protocol.
 const (
 	headSize   = 8
 	maxData    = 16 << 10
@@ -95,21 +95,22 @@ func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 	t.peerResponded, t.checks, t.alone = true, 0, 0
 	switch h.kind {
 	case kindOpen:
+		// Only the dialing side opens streams, with increasing IDs.
 		if t.accept == nil || h.stream <= t.last || len(t.streams) >= maxStreams {
 			return nil, fmt.Errorf("it opened stream %d after stream %d, with %d streams already open", h.stream, t.last, len(t.streams))
 		}
 		opened = t.add(h.stream)
 	case kindData, kindCredit, kindClose:
-		if h.kind == kindData && h.n == maxData {
+		if h.kind == kindData && h.n == maxData { // a large body is in transit; see State
 			t.lastFullFrame = time.Now()
 		}
-		if s := t.streams[h.stream]; s != nil {
+		if s := t.streams[h.stream]; s != nil { // a frame for a closed stream has crossed the close
 			err = s.handle(h, data)
 		}
 	case kindRetire:
 		t.retireLocked()
 	case kindPing:
-		if len(t.out) == 0 {
+		if len(t.out) == 0 { // any queued frame serves as the reply
 			t.send(head{kind: kindPong}, nil)
 		}
 	case kindPong:

@@ -59,7 +59,7 @@ func (s *Stream) handle(h head, data []byte) error {
 		}
 	case len(data) > s.recvWindow:
 		return fmt.Errorf("stream %d received more data than its window allows", s.id)
-	case len(data) == 0:
+	case len(data) == 0: // an empty data frame is a half-close
 		s.readDone = true
 	default:
 		if s.in == nil {
@@ -92,6 +92,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 	}
 }
 
+// take moves received data into p, and returns credit for it in steps of creditStep.
 func (s *Stream) take(p []byte) int {
 	n := copy(p, s.in.Next(len(p)))
 	if s.in.Len() == 0 {
@@ -134,7 +135,7 @@ func (s *Stream) Write(p []byte) (written int, err error) {
 		s.t.send(head{kind: kindData, n: n, stream: s.id}, p[written:][:n])
 		s.credit -= n
 		written += n
-		if s.t.accept != nil {
+		if s.t.accept != nil { // for Server.Shutdown
 			s.t.lastWrite = time.Now()
 		}
 	}

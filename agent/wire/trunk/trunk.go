@@ -101,7 +101,7 @@ func (t *Trunk) endLocked(why error) {
 func (t *Trunk) Open() *Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.last == math.MaxUint32 {
+	if t.last == math.MaxUint32 { // IDs cannot be reused, so a new trunk must take over
 		t.retireLocked()
 	}
 	if t.retired || len(t.streams) >= maxStreams {
@@ -152,7 +152,7 @@ func (t *Trunk) State() State {
 	case !t.peerResponded, len(t.out)+t.writing > window, !t.lastFullFrame.IsZero() && time.Since(t.lastFullFrame) < busyAfterFullFrame:
 		return Busy
 	}
-	t.lastFullFrame = time.Time{}
+	t.lastFullFrame = time.Time{} // saves reading the clock next time
 	return Ready
 }
 
@@ -206,7 +206,7 @@ func (t *Trunk) send(h head, data []byte) {
 	if t.err != nil {
 		return
 	}
-	if len(t.out) == 0 {
+	if len(t.out) == 0 { // otherwise the writer has been signaled already
 		t.filled.Signal()
 	}
 	t.out = append(h.append(t.out), data...)

@@ -17,35 +17,36 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/net/nettest"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// ends are both sides of a trunk.
-type ends struct {
+// trunkPair is both sides of a trunk.
+type trunkPair struct {
 	*Trunk
 	server   *Server
 	accepted chan *Stream
 	ran      chan error
 }
 
-func join(dialed, accepted net.Conn) *ends {
-	e := &ends{New(dialed), NewServer(zerolog.Nop()), make(chan *Stream, maxStreams), make(chan error, 1)}
+func join(dialed, accepted net.Conn) *trunkPair {
+	e := &trunkPair{New(dialed), NewServer(zerolog.Nop()), make(chan *Stream, maxStreams), make(chan error, 1)}
 	e.server.Serve(accepted, func(s *Stream) { e.accepted <- s })
 	go func() { e.ran <- e.Run() }()
 	return e
 }
 
-func (e *ends) stop() {
+func (e *trunkPair) stop() {
 	e.Close()
 	e.server.Close()
 	<-e.ran
 }
 
 // open returns both ends of a new stream.
-func (e *ends) open() (here, there *Stream) { return e.Open(), <-e.accepted }
+func (e *trunkPair) open() (here, there *Stream) { return e.Open(), <-e.accepted }
 
-// wire is the network below a trunk, with a millisecond from end to end.
-type wire struct {
+// network is the network below a trunk, with a millisecond from end to end.
+type network struct {
 	*memnet.Net
 	a, b   *memnet.Host
 	writes atomic.Int64 // by the dialing side
@@ -61,29 +62,23 @@ func (c countedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func bubble(t *testing.T, f func(t *testing.T, e *ends, w *wire)) {
+func withTrunk(t *testing.T, f func(t *testing.T, e *trunkPair, w *network)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &wire{Net: memnet.New()}
+		w := &network{Net: memnet.New()}
 		w.a, w.b = w.Host("a", "10.0.0.1"), w.Host("b", "10.0.0.2")
 		w.SetDelay(time.Millisecond)
 		l, err := w.b.Listen(t.Context(), "tcp", ":1")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer l.Close()
 		dialed, err := w.a.DialContext(t.Context(), "tcp", "10.0.0.2:1")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		accepted, err := l.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		e := join(countedConn{dialed, &w.writes}, accepted)
 		defer e.stop()
 		if e.State() != Busy {
-			t.Error("it takes work before it is answered")
+			t.Errorf("State before the peer's first frame = %d, want Busy", e.State())
 		}
 		time.Sleep(time.Second)
 		f(t, e, w)
@@ -97,7 +92,7 @@ func write(t *testing.T, s *Stream, p []byte) {
 	}
 }
 
-func TestStreamIsAConn(t *testing.T) {
+func TestStreamBehavesLikeANetConn(t *testing.T) {
 	nettest.TestConn(t, func() (net.Conn, net.Conn, func(), error) {
 		e := join(net.Pipe())
 		here, there := e.open()
@@ -105,10 +100,9 @@ func TestStreamIsAConn(t *testing.T) {
 	})
 }
 
-// TestBytesStayWithTheirStream sends on all streams at once, in pieces of varying size, to an echo server that reads in different
-// sizes.
-func TestBytesStayWithTheirStream(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+// All streams send at once, in pieces of varying size, to an echo server that reads in different sizes.
+func TestConcurrentStreamsNeverMixBytes(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, _ *network) {
 		var all sync.WaitGroup
 		for i := range 40 {
 			source := rand.NewChaCha8([32]byte{byte(i)})
@@ -126,7 +120,7 @@ func TestBytesStayWithTheirStream(t *testing.T) {
 				defer here.Close()
 				got := make([]byte, len(sent))
 				if _, err := io.ReadFull(here, got); err != nil || !bytes.Equal(got, sent) {
-					t.Errorf("stream %d: other bytes came back, or %v", i, err)
+					t.Errorf("stream %d: the echo differs or failed with %v, want the bytes that were sent", i, err)
 				}
 			})
 		}
@@ -134,8 +128,8 @@ func TestBytesStayWithTheirStream(t *testing.T) {
 	})
 }
 
-func TestWhatWaitsTogetherIsWrittenTogether(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, w *wire) {
+func TestQueuedFramesShareOneWrite(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, w *network) {
 		stuck, _ := e.open()
 		var all []*Stream
 		for range 100 {
@@ -154,97 +148,96 @@ func TestWhatWaitsTogetherIsWrittenTogether(t *testing.T) {
 			synctest.Wait()
 		}
 		if e.State() != Busy {
-			t.Errorf("with a backlog it is in state %d", e.State())
+			t.Errorf("State with a backlog = %d, want Busy", e.State())
 		}
 		w.HealAll()
 		time.Sleep(time.Second)
 		if n := w.writes.Load() - before; n != 1 {
-			t.Errorf("%d writes for what had waited", n)
+			t.Errorf("the queued frames took %d writes, want 1", n)
 		}
 	})
 }
 
-func TestStreamThatIsNotReadHoldsUpNoOther(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+func TestUnreadStreamBlocksNoOther(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, _ *network) {
 		slow, source := e.open()
 		_ = source.SetWriteDeadline(time.Now().Add(time.Second))
 		if n, err := source.Write(make([]byte, 10*window)); n != window || !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%d bytes went to one that reads nothing: %v", n, err)
+			t.Errorf("Write to a stream that is not read = %d, %v; want one window and a timeout", n, err)
 		}
 		here, there := e.open()
 		write(t, there, []byte("ok"))
 		if n, err := here.Read(make([]byte, 9)); n != 2 || err != nil {
-			t.Errorf("the other one read %d bytes: %v", n, err)
+			t.Errorf("Read on another stream = %d, %v; want 2", n, err)
 		}
 		if _, err := io.ReadFull(slow, make([]byte, creditStep)); err != nil {
 			t.Fatal(err)
 		}
 		_ = source.SetWriteDeadline(time.Now().Add(time.Second))
 		if n, _ := source.Write(make([]byte, window)); n != creditStep {
-			t.Errorf("%d bytes went after %d were read", n, creditStep)
+			t.Errorf("Write after %[2]d bytes were read = %[1]d, want as many", n, creditStep)
 		}
 	})
 }
 
-// TestEnds checks that a closed stream can be distinguished from a broken one, because only a close may end a response that has no
-// length.
-func TestEnds(t *testing.T) {
+// Only a close may end a response that has no length.
+func TestClosedStreamIsDistinguishableFromBrokenOne(t *testing.T) {
 	for name, c := range map[string]struct {
-		end   func(*ends, *wire, *Stream)
+		end   func(*trunkPair, *network, *Stream)
 		whole bool
 	}{
-		"closed":             {func(_ *ends, _ *wire, s *Stream) { s.Close() }, true},
-		"the trunk is reset": {func(_ *ends, w *wire, _ *Stream) { w.Break(w.a, w.b) }, false},
-		"the server closes":  {func(e *ends, _ *wire, _ *Stream) { e.server.Close() }, false},
+		"closed":             {func(_ *trunkPair, _ *network, s *Stream) { s.Close() }, true},
+		"the trunk is reset": {func(_ *trunkPair, w *network, _ *Stream) { w.Break(w.a, w.b) }, false},
+		"the server closes":  {func(e *trunkPair, _ *network, _ *Stream) { e.server.Close() }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, e *ends, w *wire) {
+			withTrunk(t, func(t *testing.T, e *trunkPair, w *network) {
 				here, there := e.open()
 				if !here.Quiet() {
-					t.Error("a new stream is not quiet")
+					t.Error("Quiet of a new stream = false, want true")
 				}
 				write(t, there, []byte("last words"))
 				time.Sleep(time.Second)
 				if here.Quiet() {
-					t.Error("quiet with something to read")
+					t.Error("Quiet with unread data = true, want false")
 				}
 				c.end(e, w, there)
 				time.Sleep(time.Second)
 				if got, err := io.ReadAll(here); string(got) != "last words" || (err == nil) != c.whole {
-					t.Errorf("read %q: %v", got, err)
+					t.Errorf("ReadAll = %q, %v; want the last words, and no error: %v", got, err, c.whole)
 				}
 				if _, err := here.Write([]byte("x")); err == nil || here.Quiet() {
-					t.Error("it is still fit for use")
+					t.Error("the ended stream accepts writes or is quiet, want it unusable")
 				}
 			})
 		})
 	}
 }
 
-func TestFull(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+func TestFullTrunkOpensStreamsOnlyAfterOthersClose(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, _ *network) {
 		var here, there *Stream
 		for range maxStreams - 1 {
 			here, _ = e.open()
 		}
 		_, there = e.open()
 		if e.Open() != nil {
-			t.Fatal("one too many was opened")
+			t.Fatal("Open on a full trunk returned a stream, want nil")
 		}
 		here.Close()
 		there.Close()
 		time.Sleep(time.Second)
 		if first, second, third := e.Open(), e.Open(), e.Open(); first == nil || second == nil || third != nil {
-			t.Error("two places were freed, one by each side")
+			t.Errorf("after two streams were closed, three calls of Open = %p, %p, %p; want two streams and nil", first, second, third)
 		}
 		if time.Sleep(time.Second); e.State() != Ready {
-			t.Errorf("state %d", e.State())
+			t.Errorf("State = %d, want Ready", e.State())
 		}
 	})
 }
 
-func TestLaden(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+func TestTrunkIsBusyDuringLargeBody(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, _ *network) {
 		_, there := e.open()
 		for _, step := range []struct {
 			bytes int
@@ -259,36 +252,36 @@ func TestLaden(t *testing.T) {
 	})
 }
 
-func TestCheck(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, w *wire) {
+func TestSilentTrunkIsRetiredButKeepsItsStreams(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, w *network) {
 		here, there := e.open()
 		for range 3 * lostAfter {
 			e.Check(true)
 			if time.Sleep(time.Second); e.State() != Ready {
-				t.Fatal("a trunk that stands is given up")
+				t.Fatalf("State of a trunk that responds to pings = %d, want Ready", e.State())
 			}
 		}
 		w.Cut(w.a, w.b)
 		for i := range 3 * lostAfter { // The peer is silent on other connections too.
 			if e.Check(false); (e.State() == Retired) != (i >= 2) {
-				t.Errorf("check %d: state %d", i, e.State())
+				t.Errorf("check %d: state %d, want Retired from the third check on", i, e.State())
 			}
 		}
 		e.Check(true)
 		w.HealAll()
 		write(t, there, []byte("late"))
 		if _, err := here.Read(make([]byte, 9)); err != nil || e.Open() != nil {
-			t.Errorf("its streams go on, and there are no new ones: %v", err)
+			t.Errorf("Read on a retired trunk = %v, want nil and no new streams", err)
 		}
 	})
 }
 
-func TestShutdownWaitsForTheLastAnswer(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, w *wire) {
+func TestShutdownWaitsForLastResponse(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, w *network) {
 		here, there := e.open()
 		e.server.Retire()
 		if time.Sleep(time.Second); e.Open() != nil {
-			t.Error("a retired trunk opens a stream")
+			t.Error("a retired trunk opens a stream, want nil")
 		}
 		w.Cut(w.a, w.b)
 		write(t, there, make([]byte, window))
@@ -298,29 +291,29 @@ func TestShutdownWaitsForTheLastAnswer(t *testing.T) {
 		e.server.Shutdown(context.Background())
 		e.server.Close()
 		if took := time.Since(began); took < deliveryTimeout/2 || took > deliveryTimeout/2+time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("Shutdown took %v, want it to end when the network heals after %v", took, deliveryTimeout/2)
 		}
 		if got, err := io.ReadAll(here); len(got) != window || err != nil {
-			t.Errorf("%d bytes came: %v", len(got), err)
+			t.Errorf("ReadAll = %d bytes, %v; want %d", len(got), err, window)
 		}
 	})
 }
 
-func TestShutdownWaitsForNoIdleTrunk(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, w *wire) {
+func TestShutdownDoesNotWaitForIdleTrunk(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, w *network) {
 		_, there := e.open()
 		write(t, there, []byte("long ago"))
 		time.Sleep(deliveryTimeout)
 		w.Cut(w.a, w.b)
 		began := time.Now()
 		if e.server.Shutdown(context.Background()); time.Since(began) > 0 {
-			t.Errorf("it took %v", time.Since(began))
+			t.Errorf("Shutdown took %v, want it to return at once", time.Since(began))
 		}
 	})
 }
 
 func TestBacklogIsBounded(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, w *wire) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, w *network) {
 		w.Cut(w.a, w.b)
 		body := make([]byte, window)
 		for range 3 * maxOut / window {
@@ -331,12 +324,12 @@ func TestBacklogIsBounded(t *testing.T) {
 			_, _ = s.Write(body)
 			s.Close()
 		}
-		t.Error("it keeps all that closed streams have left")
+		t.Error("the trunk queued three times maxOut for closed streams, want it to end")
 	})
 }
 
-func TestHalfClose(t *testing.T) {
-	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+func TestHalfCloseEndsOnlyOneDirection(t *testing.T) {
+	withTrunk(t, func(t *testing.T, e *trunkPair, _ *network) {
 		here, there := e.open()
 		for _, way := range []struct{ from, to *Stream }{{here, there}, {there, here}} {
 			go func() {
@@ -350,7 +343,7 @@ func TestHalfClose(t *testing.T) {
 				t.Errorf("read %d bytes, want %d: %v", len(got), 3*window, err)
 			}
 			if _, err := way.from.Write([]byte("x")); err == nil || way.to.Quiet() {
-				t.Error("a half-closed stream can still be reused")
+				t.Error("a half-closed stream can still be reused, want it unusable for writing")
 			}
 		}
 	})

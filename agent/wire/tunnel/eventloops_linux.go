@@ -52,7 +52,7 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	_ = client.Close() // The loop uses the duplicates from now on.
 	_ = server.Close()
 	p := &polledTunnel{t: t, loop: lp, timeout: cfg.Patience}
-	if _, bare := rawio.AsSocket(cfg.Client); !bare {
+	if _, bare := rawio.AsSocket(cfg.Client); !bare { // the wrapper is closed when the tunnel ends; see Group.Start
 		p.wrapper = cfg.Client
 	}
 	if s, ok := cfg.Client.(interface{ Detach() io.Closer }); ok {

@@ -12,17 +12,19 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const canPoll = true
 
 // An end that stops reading applies backpressure to the other, and is disconnected if it makes no progress.
-func TestParkedStalled(t *testing.T) {
+func TestPolledTunnelDisconnectsStalledReader(t *testing.T) {
 	const timeout = 4 * minPatience // It differs from the default, to show that the setting applies.
 	for _, stalled := range []string{"client", "engine"} {
 		t.Run(stalled, func(t *testing.T) {
 			// Only polled tunnels use the fake clock for this. Socket deadlines use the real one.
-			onSorts(t, []string{"polled"}, Config{Patience: timeout}, func(f *field) {
+			onKinds(t, []string{"polled"}, Config{Patience: timeout}, func(f *socketTunnel) {
 				src, masked := f.engine, false
 				if stalled == "engine" {
 					src, masked = f.browser, true
@@ -35,13 +37,13 @@ func TestParkedStalled(t *testing.T) {
 					}
 				}
 				if passed := f.endedByTimeout(10*time.Second, check); passed <= timeout {
-					f.Errorf("cut after only %v: %v", passed, f.err)
+					f.Errorf("the tunnel ended after %v with %v, want more than %v", passed, f.err, timeout)
 				}
 				if <-written == nil {
-					f.Error("the whole frame was taken although nobody reads it")
+					f.Error("writing a frame that is never read succeeded, want an error")
 				}
 				if !strings.Contains(f.err.Error(), "write to "+stalled) || !errors.Is(f.err, os.ErrDeadlineExceeded) {
-					f.Errorf("ended with %v", f.err)
+					f.Errorf("the tunnel ended with %v, want a timeout of the write to the %s", f.err, stalled)
 				}
 			})
 		})
@@ -49,8 +51,8 @@ func TestParkedStalled(t *testing.T) {
 }
 
 // An end that has been reset while it was not being read does not keep the loop busy.
-func TestParkedResetWhileHeldUp(t *testing.T) {
-	onSockets(t, Config{}, func(f *field) {
+func TestResetDuringBackpressureIsReported(t *testing.T) {
+	onSockets(t, Config{}, func(f *socketTunnel) {
 		_ = f.engine.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
 		_, _ = f.engine.Write(frame(false, 0x82, make([]byte, 8<<20)))
 		_ = f.engine.(*net.TCPConn).SetLinger(0)
@@ -67,7 +69,7 @@ func TestParkedResetWhileHeldUp(t *testing.T) {
 func TestFailedWriteKeepsTheOppositeDirection(t *testing.T) {
 	for _, kind := range []string{"polled", "pumped"} {
 		t.Run(kind, func(t *testing.T) {
-			f := &field{T: t, group: Open(nil), done: make(chan struct{})}
+			f := &socketTunnel{T: t, group: Open(nil), done: make(chan struct{})}
 			defer f.group.Close()
 			cfg := Config{Patience: patience, End: func(_ Stats, err error) { f.err = err; close(f.done) }}
 			f.browser, cfg.Client = sockets(t)
@@ -97,7 +99,7 @@ func TestFailedWriteKeepsTheOppositeDirection(t *testing.T) {
 	}
 }
 
-func TestKernelIsAsPatientAsTheTunnel(t *testing.T) {
+func TestTCPUserTimeoutFollowsTunnelTimeout(t *testing.T) {
 	g := Open(nil)
 	defer g.Close()
 	_, client := sockets(t)
@@ -108,8 +110,7 @@ func TestKernelIsAsPatientAsTheTunnel(t *testing.T) {
 	}
 }
 
-// Each tunnel in a group gets its own data, even when slots are reused.
-func TestParkedPlacesAreUsedAgain(t *testing.T) {
+func TestReusedEventLoopSlotsNeverMixTunnels(t *testing.T) {
 	group := Open(nil)
 	defer group.Close()
 	for round := range 20 {
@@ -145,35 +146,35 @@ func TestParkedPlacesAreUsedAgain(t *testing.T) {
 	}
 	for _, lp := range group.loops.loops {
 		if n := len(lp.slots); n > 200 {
-			t.Errorf("%d places for 110 tunnels", n)
+			t.Errorf("the loop has %d slots for 110 tunnels, want at most 200", n)
 		}
 	}
 }
 
 // A TLS connection must not be mistaken for its underlying socket.
-func TestTLSIsNotParked(t *testing.T) {
+func TestTLSConnectionsAreNotPolled(t *testing.T) {
 	a, _ := sockets(t)
 	group := Open(nil)
 	defer group.Close()
 	for _, nc := range []net.Conn{tls.Client(a, new(tls.Config)), wrapped{a}} {
 		if group.loops.addTunnel(group, newTunnel(&Config{}, time.Now), &Config{Client: nc, Server: a}) {
-			t.Errorf("%T would be polled", nc)
+			t.Errorf("%T would be polled, want goroutines", nc)
 		}
 	}
 }
 
-// TestKeepAlive checks that the kernel watches each end that the tunnel does not ping, such as another door's connection.
-func TestKeepAlive(t *testing.T) {
+func TestEndsWithoutPingsGetTCPKeepAlive(t *testing.T) {
 	g := Open(nil)
 	defer g.Close()
 	for _, ping := range []time.Duration{0, time.Hour} {
 		_, client := sockets(t)
 		server, _ := sockets(t)
-		g.Start(Config{Client: shell{wrapped{client}, new(atomic.Int32)}, Server: wrapped{server}, Ping: ping}, nil)
+		g.Start(Config{Client: countingWrapper{wrapped{client}, new(atomic.Int32)}, Server: wrapped{server}, Ping: ping}, nil)
 		for nc, want := range map[net.Conn]bool{server: true, client: ping == 0} {
 			timeout, probes := option(t, nc, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT), option(t, nc, unix.IPPROTO_TCP, unix.TCP_KEEPCNT)
 			if got := timeout == 60_000 && probes == 3 && option(t, nc, unix.SOL_SOCKET, unix.SO_KEEPALIVE) != 0; got != want {
-				t.Errorf("ping %v, client %t: a timeout of %d ms and %d probes; want it watched: %t", ping, nc == client, timeout, probes, want)
+				t.Errorf("ping %v, client %t: a timeout of %d ms and %d probes; want it watched: %t",
+					ping, nc == client, timeout, probes, want)
 			}
 		}
 	}
@@ -182,14 +183,12 @@ func TestKeepAlive(t *testing.T) {
 func option(t *testing.T, nc net.Conn, level, name int) int {
 	t.Helper()
 	raw, err := nc.(*net.TCPConn).SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var got int
 	if cerr := raw.Control(func(fd uintptr) {
 		got, err = unix.GetsockoptInt(int(fd), level, name)
 	}); cerr != nil || err != nil {
-		t.Fatal(cerr, err)
+		t.Fatalf("getsockopt = %v, %v; want no error", cerr, err)
 	}
 	return got
 }

@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // frame makes a frame as a client (masked) or a server sends it.
@@ -56,7 +58,7 @@ func scanAll(b []byte, masked bool, piece int) (frames []uint64, boundary bool, 
 	return frames, s.atBoundary(), nil
 }
 
-func TestFrames(t *testing.T) {
+func TestScannerFindsFramesHoweverInputIsSplit(t *testing.T) {
 	big, huge := make([]byte, 126), make([]byte, 70_000)
 	for _, masked := range []bool{true, false} {
 		f := func(first byte, payload []byte) []byte { return frame(masked, first, payload) }
@@ -69,7 +71,8 @@ func TestFrames(t *testing.T) {
 			{"text", f(0x81, []byte("hello")), []uint64{1, 5}},
 			{"16 bit", f(0x82, big), []uint64{2, 126}},
 			{"64 bit", f(0x82, huge), []uint64{2, 70_000}},
-			{"fragments with a ping between", bytes.Join([][]byte{f(0x01, []byte("a")), f(0x89, []byte("p")), f(0x00, nil), f(0x80, []byte("b"))}, nil),
+			{"fragments with a ping between",
+				bytes.Join([][]byte{f(0x01, []byte("a")), f(0x89, []byte("p")), f(0x00, nil), f(0x80, []byte("b"))}, nil),
 				[]uint64{1, 1, 9, 1, 0, 0, 0, 1}},
 			{"compressed", f(0xc1, []byte("z")), []uint64{1, 1}},
 			{"close", f(0x88, []byte{3, 232}), []uint64{8, 2}},
@@ -77,14 +80,15 @@ func TestFrames(t *testing.T) {
 			for _, piece := range []int{1, 2, 3, 7, 1 << 20} {
 				got, boundary, err := scanAll(tc.in, masked, piece)
 				if d := cmp.Diff(tc.want, got); d != "" || err != nil || !boundary {
-					t.Errorf("%s, masked %v, pieces of %d: %v, boundary %v, %s", tc.name, masked, piece, err, boundary, d)
+					t.Errorf("%s, masked %v, pieces of %d: %v, boundary %v; want whole frames (-want +got):\n%s",
+						tc.name, masked, piece, err, boundary, d)
 				}
 			}
 		}
 	}
 }
 
-func TestBadFrames(t *testing.T) {
+func TestScannerRejectsInvalidFrames(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		masked bool
@@ -110,26 +114,26 @@ func TestBadFrames(t *testing.T) {
 				_, _, err := scanAll(tc.in, tc.masked, piece)
 				got, is := errors.AsType[*FrameError](err)
 				if !is || tc.name != "http" && got.Reason != tc.reason {
-					t.Errorf("%v, want %q", err, tc.reason)
+					t.Errorf("scan = %v, want %q", err, tc.reason)
 				}
 			}
 		})
 	}
 }
 
-func TestScannerIsSmall(t *testing.T) {
+func TestScannerFitsInSixteenBytes(t *testing.T) {
 	if n := unsafe.Sizeof(frameScanner{}); n > 16 {
 		t.Errorf("%d bytes, want at most 16", n)
 	}
 }
 
-func TestAppendFrame(t *testing.T) {
+func TestControlFramesAreEncodedAndMasked(t *testing.T) {
 	if d := cmp.Diff([]byte{0x89, 2, 'h', 'i'}, appendFrame(nil, opPing, []byte("hi"), nil)); d != "" {
-		t.Error(d)
+		t.Errorf("unmasked ping (-want +got):\n%s", d)
 	}
 	got := appendFrame(nil, opClose, []byte{3, 0xe9}, &[4]byte{1, 2, 3, 4})
 	if d := cmp.Diff([]byte{0x88, 0x82, 1, 2, 3, 4, 3 ^ 1, 0xe9 ^ 2}, got); d != "" {
-		t.Error(d)
+		t.Errorf("masked close (-want +got):\n%s", d)
 	}
 }
 
@@ -141,13 +145,13 @@ func FuzzFrames(f *testing.F) {
 		whole, boundary, err := scanAll(b, masked, 1<<20)
 		bytewise, boundary1, err1 := scanAll(b, masked, 1)
 		if (err == nil) != (err1 == nil) || boundary != boundary1 {
-			t.Fatalf("whole: %v %v; byte by byte: %v %v", boundary, err, boundary1, err1)
+			t.Fatalf("whole: %v %v; byte by byte: %v %v, want the same", boundary, err, boundary1, err1)
 		}
 		if d := cmp.Diff(whole, bytewise); d != "" {
-			t.Fatal(d)
+			t.Fatalf("frames (-whole +byte by byte):\n%s", d)
 		}
 		if want, ok := simpleFrames(b, masked); (err == nil) != ok || ok && cmp.Diff(want, whole) != "" {
-			t.Fatalf("scanner: %v, %v; simple reading: %v, %v", whole, err, want, ok)
+			t.Fatalf("scanner: %v, %v; simple reading: %v, %v, want the same", whole, err, want, ok)
 		}
 	})
 }
@@ -212,9 +216,7 @@ func BenchmarkFrames(b *testing.B) {
 		var s frameScanner
 		for p := in; len(p) > 0; {
 			n, _, err := s.scan(p, false)
-			if err != nil {
-				b.Fatal(err)
-			}
+			testkit.OK(b, err)
 			p = p[n:]
 		}
 	}

@@ -53,10 +53,10 @@ func (l *lane) name(client bool) string {
 	return "engine"
 }
 
-// forward forwards p and inserts any requested control frames between its frames.
+// forward passes p on to the destination, and inserts any requested control frames between its frames.
 func (l *lane) forward(p []byte) error {
 	now := l.t.now().UnixNano()
-	if l.fromClient {
+	if l.fromClient { // any byte shows that the client is alive
 		l.t.lastRead.Store(now)
 		l.t.unanswered.Store(0)
 	}
@@ -74,7 +74,7 @@ func (l *lane) forward(p []byte) error {
 			return fmt.Errorf("frame from %s: %w", l.name(l.fromClient), err)
 		}
 		at += n
-		if !l.scan.control() {
+		if !l.scan.control() { // pings and pongs are not activity of the user
 			l.t.noteData(l.fromClient, now)
 		}
 		if l.held != nil {
@@ -97,13 +97,13 @@ func (l *lane) forward(p []byte) error {
 // event handles the end of a frame header or frame at p[at]. It returns the new start of the bytes that still have to be written.
 func (l *lane) event(ev frameEvent, p []byte, from, at int) (int, error) {
 	if ev == headRead {
-		if l.held != nil && l.scan.left != pingPayload {
+		if l.held != nil && l.scan.left != pingPayload { // its length shows that it answers someone else's ping
 			return at, l.release()
 		}
 		return from, nil
 	}
 	if l.held != nil {
-		if ours := l.ourPong(); ours {
+		if ours := l.ourPong(); ours { // the engine never sent this ping, so it must not see the pong
 			l.held = nil
 			return at, l.serve()
 		}
@@ -113,7 +113,7 @@ func (l *lane) event(ev frameEvent, p []byte, from, at int) (int, error) {
 	}
 	l.countFrame()
 	closes := l.scan.opcode() == opClose
-	if !closes && !l.pending.Load() {
+	if !closes && !l.pending.Load() { // nothing to insert, so keep collecting frames for one write
 		return from, nil
 	}
 	if err := l.write(p[from:at], true); err != nil {
@@ -157,7 +157,7 @@ func (l *lane) ourPong() bool {
 
 // serve writes any requested control frames, if the destination is between two frames.
 func (l *lane) serve() error {
-	if !l.pending.Load() || l.shut || !l.scan.atBoundary() && l.held == nil {
+	if !l.pending.Load() || l.shut || !l.scan.atBoundary() && l.held == nil { // no byte of a held frame has been written yet
 		return nil
 	}
 	l.pending.Store(false)

@@ -51,7 +51,8 @@ type lifecycle struct {
 
 func newLifecycle(cfg *Config) lifecycle {
 	// The first ping is sent after one interval of silence.
-	f := lifecycle{ping: cfg.Ping, silence: max(2*cfg.Ping, max(minSilence, cfg.Patience)-cfg.Ping), patience: cfg.Patience, idle: cfg.IdleTimeout}
+	silence := max(2*cfg.Ping, max(minSilence, cfg.Patience)-cfg.Ping)
+	f := lifecycle{ping: cfg.Ping, silence: silence, patience: cfg.Patience, idle: cfg.IdleTimeout}
 	if cfg.Warn != nil && cfg.WarnBefore < cfg.IdleTimeout {
 		f.warn = cfg.WarnBefore
 	}
@@ -91,7 +92,7 @@ func (l *lifecycle) next(v activity, now time.Time) (action, time.Time) {
 	case v.clientClosed, v.serverClosed, v.halfClosed:
 		// What has been written may still wait in a buffer. If the connection were closed now, the receiver's next frame would reset
 		// it and discard that data, so the receiver is left to close first.
-		if l.drainBy == 0 || v.forwarded != l.drained {
+		if l.drainBy == 0 || v.forwarded != l.drained { // any progress restarts the wait
 			l.drainBy, l.drained = now.Add(l.patience).UnixNano(), v.forwarded
 		}
 		if now.UnixNano() >= l.drainBy {
@@ -105,6 +106,7 @@ func (l *lifecycle) next(v activity, now time.Time) (action, time.Time) {
 // nextOpen implements next for a tunnel that is not closing.
 func (l *lifecycle) nextOpen(v activity, now time.Time) (action, time.Time) {
 	var next time.Time
+	// due also collects the earliest future time in next.
 	due := func(at time.Time) bool {
 		if !now.Before(at) {
 			return true
@@ -122,7 +124,7 @@ func (l *lifecycle) nextOpen(v activity, now time.Time) (action, time.Time) {
 		l.close(closing{closeGoingAway, idleGrace}, ErrIdle, ErrIdle, now)
 		return closeIdle, now
 	}
-	if l.warn > 0 && l.warned != v.user.UnixNano() && due(v.user.Add(l.idle-l.warn)) {
+	if l.warn > 0 && l.warned != v.user.UnixNano() && due(v.user.Add(l.idle-l.warn)) { // once per idle period
 		l.warned = v.user.UnixNano()
 		return warnIdle, now
 	}

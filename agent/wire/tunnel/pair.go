@@ -146,6 +146,7 @@ func (x *pump) run() error {
 				return err
 			}
 		}
+		// Borrow a large buffer only while data flows, so that an idle tunnel holds none.
 		switch {
 		case n >= smallRead && big == nil:
 			big = x.chunk()

@@ -152,7 +152,7 @@ func (e *end) failed(err error) {
 
 // put implements sink for the lane whose destination is e.
 func (e *end) put(b []byte) error {
-	if len(e.out) > 0 {
+	if len(e.out) > 0 { // keep the order of the bytes
 		e.out = append(e.out, b...)
 		return nil
 	}
@@ -188,7 +188,7 @@ func (e *end) flush() {
 		return
 	}
 	e.out = nil
-	if from.last != nil {
+	if from.last != nil { // the source has ended, and its lane only waited for this output
 		e.p.laneEnded(from.from, from.from.sourceEnded(from.last))
 	}
 }
@@ -251,7 +251,7 @@ func (p *polledTunnel) interest() {
 	for i := range p.ends {
 		e := &p.ends[i]
 		var want uint32
-		if e.last == nil && len(e.other().out) == 0 {
+		if e.last == nil && len(e.other().out) == 0 { // stop reading while the destination is behind
 			want = unix.EPOLLIN
 		}
 		if len(e.out) > 0 {

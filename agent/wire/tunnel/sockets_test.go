@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -24,15 +25,15 @@ func (w wrapped) NetConn() net.Conn { return w.Conn }
 
 func (w wrapped) CloseWrite() error { return w.Conn.(*net.TCPConn).CloseWrite() }
 
-// shell is a transparent wrapper that counts calls of Close.
-type shell struct {
+// countingWrapper is a transparent wrapper that counts calls of Close.
+type countingWrapper struct {
 	net.Conn
 	closed *atomic.Int32
 }
 
-func (s shell) Direct() net.Conn { return s.Conn }
+func (s countingWrapper) Direct() net.Conn { return s.Conn }
 
-func (s shell) Close() error {
+func (s countingWrapper) Close() error {
 	s.closed.Add(1)
 	return s.Conn.Close()
 }
@@ -41,9 +42,7 @@ func (s shell) Close() error {
 func sockets(tb testing.TB) (dialed, accepted net.Conn) {
 	tb.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	defer ln.Close()
 	if dialed, err = net.Dial("tcp", ln.Addr().String()); err != nil {
 		tb.Fatal(err)
@@ -62,8 +61,8 @@ func (c *clock) now() time.Time { return time.Unix(0, c.unixNano.Load()) }
 
 func (c *clock) pass(d time.Duration) { c.unixNano.Add(int64(d)) }
 
-// field is a tunnel on real sockets.
-type field struct {
+// socketTunnel is a tunnel on real sockets.
+type socketTunnel struct {
 	*testing.T
 	*Tunnel
 	clock           clock
@@ -72,18 +71,18 @@ type field struct {
 	done            chan struct{}
 	stats           Stats
 	err             error
-	shells          atomic.Int32 // number of closed shells
+	wrappers        atomic.Int32 // number of closed wrappers
 }
 
 // onSockets runs fn once with a polled tunnel and once with a pumped one.
-func onSockets(t *testing.T, cfg Config, fn func(f *field)) {
-	onSorts(t, []string{"polled", "pumped"}, cfg, fn)
+func onSockets(t *testing.T, cfg Config, fn func(f *socketTunnel)) {
+	onKinds(t, []string{"polled", "pumped"}, cfg, fn)
 }
 
-func onSorts(t *testing.T, sorts []string, cfg Config, fn func(f *field)) {
-	for _, sort := range sorts {
-		t.Run(sort, func(t *testing.T) {
-			f := &field{T: t, done: make(chan struct{})}
+func onKinds(t *testing.T, kinds []string, cfg Config, fn func(f *socketTunnel)) {
+	for _, kind := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			f := &socketTunnel{T: t, done: make(chan struct{})}
 			f.clock.unixNano.Store(time.Now().Add(time.Hour).UnixNano()) // Socket deadlines derive from it and must not expire.
 			f.group = Open(f.clock.now)
 			cfg := cfg
@@ -94,8 +93,8 @@ func onSorts(t *testing.T, sorts []string, cfg Config, fn func(f *field)) {
 				_ = nc.(*net.TCPConn).SetReadBuffer(128 << 10)
 				_ = nc.(*net.TCPConn).SetWriteBuffer(128 << 10)
 			}
-			if sort == "polled" {
-				cfg.Client = shell{cfg.Client, &f.shells}
+			if kind == "polled" {
+				cfg.Client = countingWrapper{cfg.Client, &f.wrappers}
 			} else {
 				cfg.Client = wrapped{cfg.Client}
 			}
@@ -109,8 +108,8 @@ func onSorts(t *testing.T, sorts []string, cfg Config, fn func(f *field)) {
 			f.engine.Close()
 			f.group.Close()
 			<-f.done
-			if sort == "polled" && canPoll && f.shells.Load() != 1 {
-				t.Errorf("what the connection was wrapped in was closed %d times", f.shells.Load())
+			if kind == "polled" && canPoll && f.wrappers.Load() != 1 {
+				t.Errorf("the connection's wrapper was closed %d times, want once", f.wrappers.Load())
 			}
 		})
 	}
@@ -120,19 +119,19 @@ func onSorts(t *testing.T, sorts []string, cfg Config, fn func(f *field)) {
 const patience = 2 * time.Minute
 
 // ended waits for the end of the tunnel.
-func (f *field) ended() {
+func (f *socketTunnel) ended() {
 	f.Helper()
 	select {
 	case <-f.done:
 	case <-time.After(patience):
 		f.group.Close()
-		f.Fatal("the tunnel does not end")
+		f.Fatal("the tunnel is still running, want it ended")
 	}
 }
 
 // endedByTimeout advances the clock in steps until the tunnel has ended, and returns by how much it has advanced.
 // After each step it calls check, which makes the tunnel read the clock.
-func (f *field) endedByTimeout(step time.Duration, check func()) (passed time.Duration) {
+func (f *socketTunnel) endedByTimeout(step time.Duration, check func()) (passed time.Duration) {
 	f.Helper()
 	for hang := time.After(patience); ; passed += step {
 		select {
@@ -143,19 +142,19 @@ func (f *field) endedByTimeout(step time.Duration, check func()) (passed time.Du
 			check()
 		case <-hang:
 			f.group.Close()
-			f.Fatal("the tunnel does not end")
+			f.Fatal("the tunnel is still running, want it to time out")
 		}
 	}
 }
 
-func (f *field) send(c net.Conn, b []byte) {
+func (f *socketTunnel) send(c net.Conn, b []byte) {
 	f.Helper()
 	if _, err := c.Write(b); err != nil {
 		f.Fatal(err)
 	}
 }
 
-func (f *field) expect(c net.Conn, want []byte) {
+func (f *socketTunnel) expect(c net.Conn, want []byte) {
 	f.Helper()
 	got := make([]byte, len(want))
 	if n, err := io.ReadFull(c, got); err != nil || !bytes.Equal(got, want) {
@@ -164,17 +163,17 @@ func (f *field) expect(c net.Conn, want []byte) {
 }
 
 // closes reads a close frame and answers it.
-func (f *field) closes(c net.Conn, answer []byte) {
+func (f *socketTunnel) closes(c net.Conn, answer []byte) {
 	f.Helper()
 	head := make([]byte, 2)
 	if _, err := io.ReadFull(c, head); err != nil || head[0] != 0x88 {
-		f.Fatalf("% x, %v", head, err)
+		f.Fatalf("read % x, %v; want a close frame", head, err)
 	}
 	f.send(c, answer)
 }
 
 func TestSocketsPassFrames(t *testing.T) {
-	onSockets(t, Config{ClientBuffered: clientText[:5], ServerBuffered: serverText[:1]}, func(f *field) {
+	onSockets(t, Config{ClientBuffered: clientText[:5], ServerBuffered: serverText[:1]}, func(f *socketTunnel) {
 		f.send(f.browser, clientText[5:])
 		f.expect(f.engine, clientText)
 		f.send(f.engine, serverText[1:])
@@ -189,15 +188,14 @@ func TestSocketsPassFrames(t *testing.T) {
 		want := Stats{BytesToServer: int64(len(clientText) + len(clientClose)), FramesToServer: 2,
 			BytesToClient: int64(len(serverText) + len(serverClose)), FramesToClient: 2}
 		if d := cmp.Diff(want, f.stats); d != "" || f.err != nil {
-			f.Error(d, f.err)
+			f.Errorf("the tunnel ended with %v, want nil and these statistics (-want +got):\n%s", f.err, d)
 		}
 	})
 }
 
-// TestSocketsUnderLoad sends many frames in both directions to slow readers, in pieces of all sizes. Everything must arrive
-// unchanged.
-func TestSocketsUnderLoad(t *testing.T) {
-	onSockets(t, Config{}, func(f *field) {
+// Many frames go in both directions, in pieces of all sizes.
+func TestSlowReadersGetAllFramesUnchanged(t *testing.T) {
+	onSockets(t, Config{}, func(f *socketTunnel) {
 		var work sync.WaitGroup
 		way := func(from, to net.Conn, masked bool, seed uint64) {
 			r := rand.New(rand.NewPCG(seed, 1))
@@ -215,7 +213,7 @@ func TestSocketsUnderLoad(t *testing.T) {
 				n, err := from.Write(all)
 				close(full)
 				if err == nil {
-					f.Error("no end was ever held up")
+					f.Error("writing to an end that does not read succeeded, want backpressure")
 				}
 				_ = from.SetWriteDeadline(time.Now().Add(patience))
 				for b := all[n:]; len(b) > 0; {
@@ -240,7 +238,7 @@ func TestSocketsUnderLoad(t *testing.T) {
 					at += n
 				}
 				if !bytes.Equal(got, all) {
-					f.Error("bytes were changed")
+					f.Error("the received bytes differ, want those that were sent")
 				}
 			})
 		}
@@ -250,8 +248,8 @@ func TestSocketsUnderLoad(t *testing.T) {
 	})
 }
 
-func TestSocketsShutdown(t *testing.T) {
-	onSockets(t, Config{}, func(f *field) {
+func TestShutdownOnSocketsClosesBothEnds(t *testing.T) {
+	onSockets(t, Config{}, func(f *socketTunnel) {
 		f.Shutdown(1012, time.Minute)
 		f.Shutdown(1001, 0) // A second call has no effect.
 		f.closes(f.browser, clientClose)
@@ -263,28 +261,28 @@ func TestSocketsShutdown(t *testing.T) {
 	})
 }
 
-func TestSocketsShutdownWithoutAnAnswer(t *testing.T) {
-	onSockets(t, Config{}, func(f *field) {
+func TestUnacknowledgedShutdownEndsAfterGracePeriod(t *testing.T) {
+	onSockets(t, Config{}, func(f *socketTunnel) {
 		f.Shutdown(1012, 10*time.Second)
 		f.expect(f.browser, frame(false, 0x88, []byte{0x03, 0xf4}))
 		f.clock.pass(11 * time.Second)
 		f.nudge()
 		f.ended()
 		if !errors.Is(f.err, ErrGrace) {
-			f.Errorf("ended with %v", f.err)
+			f.Errorf("the tunnel ended with %v, want ErrGrace", f.err)
 		}
 	})
 }
 
-func TestSocketsPing(t *testing.T) {
-	onSockets(t, Config{Ping: 20 * time.Second}, func(f *field) {
+func TestUnansweredPingEndsTunnelOnSockets(t *testing.T) {
+	onSockets(t, Config{Ping: 20 * time.Second}, func(f *socketTunnel) {
 		f.send(f.engine, serverText)
 		f.expect(f.browser, serverText) // The tunnel is running.
 		f.clock.pass(21 * time.Second)
 		f.nudge()
 		head := make([]byte, 2+pingPayload)
 		if _, err := io.ReadFull(f.browser, head); err != nil || head[0] != 0x89 {
-			f.Fatalf("% x, %v", head, err)
+			f.Fatalf("read % x, %v; want a ping", head, err)
 		}
 		f.send(f.browser, append(frame(true, 0x8a, head[2:]), clientText...))
 		f.expect(f.engine, clientText) // The pong is not forwarded.
@@ -295,31 +293,31 @@ func TestSocketsPing(t *testing.T) {
 		f.nudge()
 		f.ended()
 		if !errors.Is(f.err, ErrSilent) {
-			f.Errorf("ended with %v", f.err)
+			f.Errorf("the tunnel ended with %v, want ErrSilent", f.err)
 		}
 	})
 }
 
-func TestSocketsEnds(t *testing.T) {
+func TestTunnelReportsWhyItsSocketsEnded(t *testing.T) {
 	for _, tc := range []struct {
 		name string
-		do   func(f *field)
+		do   func(f *socketTunnel)
 		want string // part of the error; "" for none
 	}{
-		{"the engine goes", func(f *field) { f.engine.Close(); f.expectEnd(f.browser, nil); f.browser.Close() }, ""},
-		{"the client goes", func(f *field) { f.browser.Close(); f.expectEnd(f.engine, nil); f.engine.Close() }, ""},
-		{"the client goes half-way", func(f *field) {
+		{"the engine goes", func(f *socketTunnel) { f.engine.Close(); f.expectEnd(f.browser, nil); f.browser.Close() }, ""},
+		{"the client goes", func(f *socketTunnel) { f.browser.Close(); f.expectEnd(f.engine, nil); f.engine.Close() }, ""},
+		{"the client goes half-way", func(f *socketTunnel) {
 			_ = f.browser.(*net.TCPConn).CloseWrite()
 			f.expectEnd(f.engine, nil)
 			f.send(f.engine, serverText)
 			f.engine.Close()
 			f.expectEnd(f.browser, serverText)
 		}, ""},
-		{"the client is reset", func(f *field) { _ = f.browser.(*net.TCPConn).SetLinger(0); f.browser.Close() }, "read from client"},
-		{"the engine is reset", func(f *field) { _ = f.engine.(*net.TCPConn).SetLinger(0); f.engine.Close() }, "read from engine"},
-		{"within a frame", func(f *field) { f.send(f.engine, serverText[:4]); f.engine.Close() }, "unexpected EOF"},
-		{"no frame", func(f *field) { f.send(f.engine, []byte("HTTP/1.1 200 OK\r\n\r\n")) }, "framing broken"},
-		{"gone before it is written to", func(f *field) {
+		{"the client is reset", func(f *socketTunnel) { _ = f.browser.(*net.TCPConn).SetLinger(0); f.browser.Close() }, "read from client"},
+		{"the engine is reset", func(f *socketTunnel) { _ = f.engine.(*net.TCPConn).SetLinger(0); f.engine.Close() }, "read from engine"},
+		{"within a frame", func(f *socketTunnel) { f.send(f.engine, serverText[:4]); f.engine.Close() }, "unexpected EOF"},
+		{"no frame", func(f *socketTunnel) { f.send(f.engine, []byte("HTTP/1.1 200 OK\r\n\r\n")) }, "framing broken"},
+		{"gone before it is written to", func(f *socketTunnel) {
 			f.browser.Close()
 			f.expectEnd(f.engine, nil)
 			for range 100 { // The first write may still succeed.
@@ -329,10 +327,10 @@ func TestSocketsEnds(t *testing.T) {
 			}
 			f.endedByTimeout(minPatience, f.nudge) // If all writes were taken, no error ends the tunnel.
 		}, ""},
-		{"the group", func(f *field) { f.group.Close() }, ErrClosed.Error()},
+		{"the group", func(f *socketTunnel) { f.group.Close() }, ErrClosed.Error()},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			onSockets(t, Config{}, func(f *field) {
+			onSockets(t, Config{}, func(f *socketTunnel) {
 				tc.do(f)
 				f.ended()
 				if tc.want == "" && f.err != nil || tc.want != "" && (f.err == nil || !strings.Contains(f.err.Error(), tc.want)) {
@@ -344,7 +342,7 @@ func TestSocketsEnds(t *testing.T) {
 }
 
 // expectEnd reads until the connection ends and expects exactly want.
-func (f *field) expectEnd(c net.Conn, want []byte) {
+func (f *socketTunnel) expectEnd(c net.Conn, want []byte) {
 	f.Helper()
 	if got, err := io.ReadAll(c); err != nil || !bytes.Equal(got, want) {
 		f.Fatalf("got % x (%v) up to the end, want % x", got, err, want)

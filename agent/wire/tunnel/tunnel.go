@@ -110,7 +110,7 @@ func (t *Tunnel) Stats() Stats {
 // gets a close frame after its current frame, and nothing after that. The connections are closed once both ends have responded or
 // grace has passed. Shutdown does not wait, and only its first call has an effect.
 func (t *Tunnel) Shutdown(code uint16, grace time.Duration) {
-	if code < 1000 || code >= 5000 || 1004 <= code && code <= 1006 || code == 1015 {
+	if code < 1000 || code >= 5000 || 1004 <= code && code <= 1006 || code == 1015 { // RFC 6455 7.4 reserves these codes
 		code = closeGoingAway
 	}
 	t.mu.Lock()

@@ -15,11 +15,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// rig is a running tunnel with both its ends.
-type rig struct {
+// memoryTunnel is a running tunnel with both its ends.
+type memoryTunnel struct {
 	*testing.T
 	*Tunnel
 	browser, engine net.Conn
@@ -31,12 +32,12 @@ type rig struct {
 	after           time.Duration // from start to end
 }
 
-func inRig(t *testing.T, cfg Config, fn func(r *rig)) {
+func inMemory(t *testing.T, cfg Config, fn func(r *memoryTunnel)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
 		h := n.Host("h", "10.0.0.1")
-		r := &rig{T: t, began: time.Now(), done: make(chan struct{})}
+		r := &memoryTunnel{T: t, began: time.Now(), done: make(chan struct{})}
 		r.browser, cfg.Client = tcpPair(t, h)
 		cfg.Server, r.engine = tcpPair(t, h)
 		cfg.End = func(s Stats, err error) {
@@ -51,7 +52,7 @@ func inRig(t *testing.T, cfg Config, fn func(r *rig)) {
 		<-r.done
 		r.group.Close()
 		if got := n.Conns(); got != 0 {
-			t.Errorf("%d ends of connections are left open", got)
+			t.Errorf("%d ends of connections are left open, want none", got)
 		}
 	})
 }
@@ -59,9 +60,7 @@ func inRig(t *testing.T, cfg Config, fn func(r *rig)) {
 func tcpPair(t *testing.T, h *memnet.Host) (dialed, accepted net.Conn) {
 	t.Helper()
 	ln, err := h.Listen(t.Context(), "tcp", ":0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	if dialed, err = h.DialContext(t.Context(), "tcp", ln.Addr().String()); err != nil {
 		t.Fatal(err)
@@ -72,7 +71,7 @@ func tcpPair(t *testing.T, h *memnet.Host) (dialed, accepted net.Conn) {
 	return dialed, accepted
 }
 
-func (r *rig) send(c net.Conn, b []byte) {
+func (r *memoryTunnel) send(c net.Conn, b []byte) {
 	r.Helper()
 	if _, err := c.Write(b); err != nil {
 		r.Fatal(err)
@@ -80,7 +79,7 @@ func (r *rig) send(c net.Conn, b []byte) {
 }
 
 // expect reads exactly want.
-func (r *rig) expect(c net.Conn, want []byte) {
+func (r *memoryTunnel) expect(c net.Conn, want []byte) {
 	r.Helper()
 	got := make([]byte, len(want))
 	n, err := io.ReadFull(c, got)
@@ -90,7 +89,7 @@ func (r *rig) expect(c net.Conn, want []byte) {
 }
 
 // expectEnd reads until the connection ends and expects exactly want.
-func (r *rig) expectEnd(c net.Conn, want []byte) {
+func (r *memoryTunnel) expectEnd(c net.Conn, want []byte) {
 	r.Helper()
 	got, err := io.ReadAll(c)
 	if !bytes.Equal(got, want) || err != nil {
@@ -99,14 +98,14 @@ func (r *rig) expectEnd(c net.Conn, want []byte) {
 }
 
 // next reads one control frame and returns its opcode and payload, unmasked.
-func (r *rig) next(c net.Conn, masked bool) (byte, []byte) {
+func (r *memoryTunnel) next(c net.Conn, masked bool) (byte, []byte) {
 	r.Helper()
 	head := make([]byte, 2)
 	if _, err := io.ReadFull(c, head); err != nil {
-		r.Fatalf("%v at %v", err, time.Since(r.began))
+		r.Fatalf("reading a frame after %[2]v = %[1]v, want a control frame", err, time.Since(r.began))
 	}
 	if masked != (head[1]&maskBit != 0) {
-		r.Fatalf("mask bit of % x is wrong", head)
+		r.Fatalf("the frame header is % x, want masked = %v", head, masked)
 	}
 	rest := make([]byte, int(head[1]&127))
 	key := make([]byte, 4)
@@ -122,7 +121,7 @@ func (r *rig) next(c net.Conn, masked bool) (byte, []byte) {
 	return head[0], rest
 }
 
-func (r *rig) ends(want error, after time.Duration) {
+func (r *memoryTunnel) ends(want error, after time.Duration) {
 	r.Helper()
 	<-r.done
 	if !errors.Is(r.err, want) {
@@ -142,7 +141,7 @@ var (
 )
 
 func TestTunnelPassesFrames(t *testing.T) {
-	inRig(t, Config{ClientBuffered: clientText[:3], ServerBuffered: serverText}, func(r *rig) {
+	inMemory(t, Config{ClientBuffered: clientText[:3], ServerBuffered: serverText}, func(r *memoryTunnel) {
 		r.send(r.browser, clientText[3:])
 		r.expect(r.engine, clientText)
 		r.expect(r.browser, serverText)
@@ -166,13 +165,13 @@ func TestTunnelPassesFrames(t *testing.T) {
 		want := Stats{BytesToServer: int64(2*len(clientText) + len(clientClose)), FramesToServer: 3,
 			BytesToClient: int64(len(serverText) + len(big) + len(serverClose)), FramesToClient: 3}
 		if d := cmp.Diff(want, r.stats); d != "" {
-			t.Error(d)
+			t.Errorf("statistics (-want +got):\n%s", d)
 		}
 	})
 }
 
-func TestTunnelDiscardsAfterClose(t *testing.T) {
-	inRig(t, Config{Ping: time.Second}, func(r *rig) {
+func TestNothingIsSentAfterCloseFrame(t *testing.T) {
+	inMemory(t, Config{Ping: time.Second}, func(r *memoryTunnel) {
 		r.send(r.engine, append(append([]byte(nil), serverClose...), serverText...))
 		r.expect(r.browser, serverClose)
 		time.Sleep(10 * time.Second)
@@ -181,19 +180,19 @@ func TestTunnelDiscardsAfterClose(t *testing.T) {
 	})
 }
 
-func TestTunnelDoesNotWaitForEverForTheAnswerToAClose(t *testing.T) {
-	inRig(t, Config{}, func(r *rig) {
+func TestUnansweredCloseFrameTimesOut(t *testing.T) {
+	inMemory(t, Config{}, func(r *memoryTunnel) {
 		r.send(r.browser, emptyClose)
 		r.ends(nil, minPatience)
 	})
 }
 
-func TestTunnelPings(t *testing.T) {
-	inRig(t, Config{Ping: 30 * time.Second, IdleTimeout: 5 * time.Minute}, func(r *rig) {
+func TestTunnelPingsAndSwallowsOnlyItsOwnPongs(t *testing.T) {
+	inMemory(t, Config{Ping: 30 * time.Second, IdleTimeout: 5 * time.Minute}, func(r *memoryTunnel) {
 		for range 3 {
 			op, payload := r.next(r.browser, false)
 			if op != 0x89 || len(payload) != pingPayload {
-				r.Fatalf("op %#x, payload % x", op, payload)
+				r.Fatalf("read opcode %#x with payload % x, want a ping", op, payload)
 			}
 			r.send(r.browser, frame(true, 0x8a, payload))
 		}
@@ -225,7 +224,7 @@ func TestTunnelPings(t *testing.T) {
 // between the fragments of a message.
 func TestTunnelPingsBetweenFrames(t *testing.T) {
 	one, two := frame(false, 0x01, []byte("first half")), frame(false, 0x80, []byte("second half"))
-	inRig(t, Config{Ping: 30 * time.Second}, func(r *rig) {
+	inMemory(t, Config{Ping: 30 * time.Second}, func(r *memoryTunnel) {
 		r.send(r.engine, one[:4])
 		r.expect(r.browser, one[:4])
 		time.Sleep(40 * time.Second)
@@ -238,16 +237,16 @@ func TestTunnelPingsBetweenFrames(t *testing.T) {
 	})
 }
 
-func TestTunnelSilentClient(t *testing.T) {
+func TestClientThatIgnoresPingsIsDisconnected(t *testing.T) {
 	for ping, want := range map[time.Duration]time.Duration{
 		time.Second: time.Minute, 20 * time.Second: time.Minute, 30 * time.Second: 90 * time.Second,
 	} {
-		inRig(t, Config{Ping: ping}, func(r *rig) { r.ends(ErrSilent, want) })
+		inMemory(t, Config{Ping: ping}, func(r *memoryTunnel) { r.ends(ErrSilent, want) })
 	}
 }
 
-func TestTunnelIdle(t *testing.T) {
-	inRig(t, Config{Ping: 30 * time.Second, IdleTimeout: 100 * time.Second}, func(r *rig) {
+func TestOnlyClientMessagesResetIdleTimeout(t *testing.T) {
+	inMemory(t, Config{Ping: 30 * time.Second, IdleTimeout: 100 * time.Second}, func(r *memoryTunnel) {
 		go func() { // a client that answers pings and our close
 			head := make([]byte, 2)
 			for {
@@ -275,21 +274,21 @@ func TestTunnelIdle(t *testing.T) {
 		r.expect(r.engine, frame(true, 0x8a, nil))
 		op, payload := r.next(r.engine, true)
 		if op != 0x88 || binary.BigEndian.Uint16(payload) != 1001 {
-			t.Errorf("the engine got %#x % x", op, payload)
+			t.Errorf("the engine got %#x % x, want a close frame with code 1001", op, payload)
 		}
 		r.send(r.engine, frame(false, 0x88, payload))
 		r.ends(ErrIdle, 150*time.Second)
 	})
 }
 
-func TestTunnelShutdown(t *testing.T) {
-	inRig(t, Config{}, func(r *rig) {
+func TestShutdownSendsCloseCodeToBothEnds(t *testing.T) {
+	inMemory(t, Config{}, func(r *memoryTunnel) {
 		r.Shutdown(1012, 10*time.Second)
 		r.Shutdown(1001, 0) // A second call has no effect.
 		_, toBrowser := r.next(r.browser, false)
 		_, toEngine := r.next(r.engine, true)
 		if binary.BigEndian.Uint16(toBrowser) != 1012 || binary.BigEndian.Uint16(toEngine) != 1012 {
-			t.Errorf("codes % x, % x", toBrowser, toEngine)
+			t.Errorf("the close codes are % x and % x, want 1012 for both", toBrowser, toEngine)
 		}
 		time.Sleep(time.Second)
 		r.send(r.engine, serverText) // nothing may follow a close
@@ -301,29 +300,29 @@ func TestTunnelShutdown(t *testing.T) {
 	})
 }
 
-func TestTunnelShutdownCodes(t *testing.T) {
+func TestShutdownReplacesReservedCloseCodes(t *testing.T) {
 	for code, want := range map[uint16]uint16{1000: 1000, 1012: 1012, 4999: 4999, 0: 1001, 1005: 1001, 1006: 1001, 1015: 1001, 5000: 1001} {
-		inRig(t, Config{}, func(r *rig) {
+		inMemory(t, Config{}, func(r *memoryTunnel) {
 			r.Shutdown(code, time.Second)
 			if _, payload := r.next(r.browser, false); binary.BigEndian.Uint16(payload) != want {
-				t.Errorf("%d was sent as % x", code, payload)
+				t.Errorf("code %d was sent as % x, want %d", code, payload, want)
 			}
 		})
 	}
 }
 
-func TestTunnelShutdownMidFrame(t *testing.T) {
+func TestShutdownWaitsForEndOfCurrentFrame(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		finishes bool
 	}{{"that ends in time", true}, {"that does not", false}} {
 		t.Run(tc.name, func(t *testing.T) {
-			inRig(t, Config{}, func(r *rig) {
+			inMemory(t, Config{}, func(r *memoryTunnel) {
 				r.send(r.engine, serverText[:5])
 				r.expect(r.browser, serverText[:5])
 				r.Shutdown(1001, 10*time.Second)
 				if op, _ := r.next(r.engine, true); op != 0x88 {
-					t.Errorf("the engine got %#x", op)
+					t.Errorf("the engine got %#x, want a close frame", op)
 				}
 				if !tc.finishes {
 					r.expectEnd(r.browser, nil) // not a byte within the frame
@@ -334,7 +333,7 @@ func TestTunnelShutdownMidFrame(t *testing.T) {
 				r.send(r.engine, append(append([]byte(nil), serverText[5:]...), serverText...))
 				r.expect(r.browser, serverText[5:])
 				if op, _ := r.next(r.browser, false); op != 0x88 {
-					t.Errorf("the browser got %#x", op)
+					t.Errorf("the browser got %#x, want a close frame", op)
 				}
 				r.send(r.engine, serverClose)
 				r.send(r.browser, clientClose)
@@ -345,15 +344,15 @@ func TestTunnelShutdownMidFrame(t *testing.T) {
 	}
 }
 
-func TestTunnelShutdownWhileAPongIsHeld(t *testing.T) {
-	inRig(t, Config{Ping: 10 * time.Second}, func(r *rig) {
+func TestPartialPongDoesNotDelayShutdown(t *testing.T) {
+	inMemory(t, Config{Ping: 10 * time.Second}, func(r *memoryTunnel) {
 		_, payload := r.next(r.browser, false)
 		pong := frame(true, 0x8a, payload)
 		r.send(r.browser, pong[:9])
 		time.Sleep(time.Second)
 		r.Shutdown(1001, 10*time.Second)
 		if op, _ := r.next(r.engine, true); op != 0x88 {
-			t.Errorf("the engine got %#x", op)
+			t.Errorf("the engine got %#x, want a close frame", op)
 		}
 		r.send(r.browser, append(pong[9:], clientClose...))
 		r.send(r.engine, serverClose)
@@ -362,33 +361,33 @@ func TestTunnelShutdownWhileAPongIsHeld(t *testing.T) {
 	})
 }
 
-func TestTunnelFramingBroken(t *testing.T) {
+func TestFramingErrorEndsTunnelAndNamesSender(t *testing.T) {
 	for _, tc := range []struct {
 		name string
-		send func(r *rig)
+		send func(r *memoryTunnel)
 	}{
-		{"client", func(r *rig) { r.send(r.browser, serverText) }},
-		{"engine", func(r *rig) { r.send(r.engine, []byte("HTTP/1.1 200 OK\r\n\r\n")) }},
+		{"client", func(r *memoryTunnel) { r.send(r.browser, serverText) }},
+		{"engine", func(r *memoryTunnel) { r.send(r.engine, []byte("HTTP/1.1 200 OK\r\n\r\n")) }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inRig(t, Config{}, func(r *rig) {
+			inMemory(t, Config{}, func(r *memoryTunnel) {
 				tc.send(r)
 				r.expectEnd(r.browser, nil)
 				r.expectEnd(r.engine, nil)
 				<-r.done
 				if _, is := errors.AsType[*FrameError](r.err); !is {
-					t.Errorf("ended with %v", r.err)
+					t.Errorf("the tunnel ended with %v, want a FrameError", r.err)
 				}
 				if !strings.Contains(r.err.Error(), tc.name) {
-					t.Errorf("%v does not say that it was the %s", r.err, tc.name)
+					t.Errorf("the error is %q, want it to name the %s", r.err, tc.name)
 				}
 			})
 		})
 	}
 }
 
-func TestTunnelCancel(t *testing.T) {
-	inRig(t, Config{}, func(r *rig) {
+func TestClosingGroupAbortsItsTunnels(t *testing.T) {
+	inMemory(t, Config{}, func(r *memoryTunnel) {
 		time.Sleep(time.Second)
 		r.group.Close()
 		r.expectEnd(r.browser, nil)
@@ -396,9 +395,8 @@ func TestTunnelCancel(t *testing.T) {
 	})
 }
 
-// After one end has half-closed, remaining data is still delivered.
-func TestTunnelLingers(t *testing.T) {
-	inRig(t, Config{}, func(r *rig) {
+func TestDataIsDeliveredAfterHalfClose(t *testing.T) {
+	inMemory(t, Config{}, func(r *memoryTunnel) {
 		r.send(r.browser, clientText)
 		if err := r.browser.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
 			r.Fatal(err)
@@ -414,7 +412,7 @@ func TestTunnelLingers(t *testing.T) {
 // One end sends much, closes, and half-closes. The other is slow, pauses once, and reports its progress meanwhile.
 func TestSlowReceiverGetsEverythingBeforeTheClose(t *testing.T) {
 	for _, fromClient := range []bool{true, false} {
-		inRig(t, Config{Ping: 20 * time.Second, Patience: 5 * time.Minute}, func(r *rig) {
+		inMemory(t, Config{Ping: 20 * time.Second, Patience: 5 * time.Minute}, func(r *memoryTunnel) {
 			src, dst := r.engine, r.browser
 			if fromClient {
 				src, dst = dst, src
@@ -442,7 +440,7 @@ func TestSlowReceiverGetsEverythingBeforeTheClose(t *testing.T) {
 }
 
 // expectData is like expect, but first skips the tunnel's pings.
-func (r *rig) expectData(c net.Conn, want []byte) {
+func (r *memoryTunnel) expectData(c net.Conn, want []byte) {
 	r.Helper()
 	first := make([]byte, 1)
 	for {
@@ -460,13 +458,13 @@ func (r *rig) expectData(c net.Conn, want []byte) {
 	}
 }
 
-func TestClientMayBeSilentForItsPatience(t *testing.T) {
-	inRig(t, Config{Ping: 20 * time.Second, Patience: 5 * time.Minute}, func(r *rig) { r.ends(ErrSilent, 5*time.Minute) })
+func TestConfiguredTimeoutExtendsAllowedSilence(t *testing.T) {
+	inMemory(t, Config{Ping: 20 * time.Second, Patience: 5 * time.Minute}, func(r *memoryTunnel) { r.ends(ErrSilent, 5*time.Minute) })
 }
 
-// A client that is far behind sees each ping late, and must not be taken for silent while it reads.
+// A client that is far behind sees each ping late, and must not count as silent while it reads.
 func TestClientThatReadsSlowlyIsNotSilent(t *testing.T) {
-	inRig(t, Config{Ping: 20 * time.Second}, func(r *rig) {
+	inMemory(t, Config{Ping: 20 * time.Second}, func(r *memoryTunnel) {
 		message := frame(false, 0x82, make([]byte, 20_000))
 		go r.engine.Write(bytes.Repeat(message, 1000))
 		for range 300 {
@@ -477,8 +475,8 @@ func TestClientThatReadsSlowlyIsNotSilent(t *testing.T) {
 }
 
 // A browser that disconnects without a close frame is not an error, even if the engine is still sending.
-func TestTunnelClientLeaves(t *testing.T) {
-	inRig(t, Config{}, func(r *rig) {
+func TestClientLeavingWithoutCloseFrameIsNoError(t *testing.T) {
+	inMemory(t, Config{}, func(r *memoryTunnel) {
 		r.browser.Close()
 		synctest.Wait()
 		time.Sleep(time.Second)
@@ -488,14 +486,14 @@ func TestTunnelClientLeaves(t *testing.T) {
 }
 
 func TestClientMayStopReadingFor30SecondsAtLeast(t *testing.T) {
-	inRig(t, Config{Patience: 5 * time.Second}, func(r *rig) {
+	inMemory(t, Config{Patience: 5 * time.Second}, func(r *memoryTunnel) {
 		go func() {
 			b := frame(false, 0x82, make([]byte, 4<<20))
 			_, _ = r.engine.Write(b)
 		}()
 		<-r.done
 		if !errors.Is(r.err, os.ErrDeadlineExceeded) || !strings.Contains(r.err.Error(), "write to client") {
-			t.Errorf("ended with %v", r.err)
+			t.Errorf("the tunnel ended with %v, want a timeout of the write to the client", r.err)
 		}
 		if r.after < 30*time.Second || r.after > 30*time.Second+slack {
 			t.Errorf("the tunnel ended after %v, want 30s", r.after)
@@ -507,7 +505,7 @@ func (v action) String() string {
 	return [...]string{"wait", "ping", "warn", "close idle", "over"}[v]
 }
 
-func TestFate(t *testing.T) {
+func TestLifecycleChoosesNextActionAndWakeTime(t *testing.T) {
 	t0 := time.Unix(1000, 0)
 	at := func(s int) time.Time { return t0.Add(time.Duration(s) * time.Second) }
 	fresh := activity{lastRead: t0, user: t0}
@@ -522,25 +520,30 @@ func TestFate(t *testing.T) {
 		{"ping later", lifecycle{ping: 30 * time.Second}, fresh, 10, "wait 30 <nil>"},
 		{"ping", lifecycle{ping: 30 * time.Second}, fresh, 30, "ping 30 <nil>"},
 		{"not again at once", lifecycle{ping: 30 * time.Second, pinged: at(30).UnixNano()}, fresh, 40, "wait 60 <nil>"},
-		{"heard since", lifecycle{ping: 30 * time.Second, pinged: at(30).UnixNano()}, activity{lastRead: at(35), user: t0}, 40, "wait 65 <nil>"},
+		{"data since the last ping", lifecycle{ping: 30 * time.Second, pinged: at(30).UnixNano()}, activity{lastRead: at(35), user: t0}, 40, "wait 65 <nil>"},
 		{"unanswered", lifecycle{silence: time.Minute}, activity{lastRead: t0, user: t0, unanswered: at(30)}, 89, "wait 90 <nil>"},
 		{"silent", lifecycle{silence: time.Minute}, activity{lastRead: t0, user: t0, unanswered: at(30)}, 90, "over 90 " + ErrSilent.Error()},
 		{"idle later", lifecycle{idle: time.Minute, ping: 30 * time.Second, pinged: at(59).UnixNano()}, fresh, 59, "wait 60 <nil>"},
 		{"idle", lifecycle{idle: time.Minute, ping: 30 * time.Second}, fresh, 60, "close idle 60 " + ErrIdle.Error()},
-		{"pings are no use", lifecycle{idle: time.Minute}, activity{lastRead: at(59), user: t0}, 60, "close idle 60 " + ErrIdle.Error()},
+		{"pongs do not reset the idle timeout", lifecycle{idle: time.Minute}, activity{lastRead: at(59), user: t0}, 60, "close idle 60 " + ErrIdle.Error()},
 		{"warned later", lifecycle{idle: time.Minute, warn: 10 * time.Second}, fresh, 49, "wait 50 <nil>"},
 		{"warned", lifecycle{idle: time.Minute, warn: 10 * time.Second}, fresh, 50, "warn 50 <nil>"},
 		{"warned once", lifecycle{idle: time.Minute, warn: 10 * time.Second, warned: t0.UnixNano()}, fresh, 51, "wait 60 <nil>"},
-		{"warned, and used since", lifecycle{idle: time.Minute, warn: 10 * time.Second, warned: t0.UnixNano()}, activity{lastRead: at(55), user: at(55)}, 105, "warn 105 <nil>"},
+		{"warned, and used since", lifecycle{idle: time.Minute, warn: 10 * time.Second, warned: t0.UnixNano()},
+			activity{lastRead: at(55), user: at(55)}, 105, "warn 105 <nil>"},
 		{"too late to warn", lifecycle{idle: time.Minute, warn: 10 * time.Second}, fresh, 60, "close idle 60 " + ErrIdle.Error()},
-		{"one has closed", lifecycle{ping: time.Second, idle: time.Second, patience: 30 * time.Second}, activity{lastRead: t0, user: t0, serverClosed: true}, 2, "wait 32 <nil>"},
+		{"one has closed", lifecycle{ping: time.Second, idle: time.Second, patience: 30 * time.Second},
+			activity{lastRead: t0, user: t0, serverClosed: true}, 2, "wait 32 <nil>"},
 		{"the other takes too long", lifecycle{drainBy: at(32).UnixNano()}, activity{lastRead: t0, user: t0, serverClosed: true}, 32, "over 32 <nil>"},
-		{"the other makes progress", lifecycle{drainBy: at(32).UnixNano(), patience: time.Minute}, activity{halfClosed: true, forwarded: 1}, 32, "wait 92 <nil>"},
+		{"the other makes progress", lifecycle{drainBy: at(32).UnixNano(), patience: time.Minute},
+			activity{halfClosed: true, forwarded: 1}, 32, "wait 92 <nil>"},
 		{"one has gone", lifecycle{patience: time.Minute}, activity{halfClosed: true, abandoned: true}, 3, "over 3 <nil>"},
-		{"both closed by themselves", lifecycle{drainBy: at(32).UnixNano()}, activity{serverClosed: true, clientClosed: true}, 3, "wait 32 <nil>"},
-		{"both answered us", lifecycle{closing: true, finishBy: at(9).UnixNano(), late: ErrGrace}, activity{serverClosed: true, clientClosed: true}, 3, "over 3 <nil>"},
+		{"both sent close frames unasked", lifecycle{drainBy: at(32).UnixNano()}, activity{serverClosed: true, clientClosed: true}, 3, "wait 32 <nil>"},
+		{"both answered us", lifecycle{closing: true, finishBy: at(9).UnixNano(), late: ErrGrace},
+			activity{serverClosed: true, clientClosed: true}, 3, "over 3 <nil>"},
 		{"one answered us", lifecycle{closing: true, finishBy: at(9).UnixNano(), late: ErrGrace}, activity{clientClosed: true}, 3, "wait 9 <nil>"},
-		{"grace is over", lifecycle{closing: true, finishBy: at(9).UnixNano(), late: ErrGrace}, activity{clientClosed: true}, 9, "over 9 " + ErrGrace.Error()},
+		{"grace is over", lifecycle{closing: true, finishBy: at(9).UnixNano(), late: ErrGrace},
+			activity{clientClosed: true}, 9, "over 9 " + ErrGrace.Error()},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			v, next := tc.f.next(tc.v, at(tc.now))
@@ -549,22 +552,22 @@ func TestFate(t *testing.T) {
 				when = fmt.Sprint(int(next.Sub(t0).Seconds()))
 			}
 			if d := cmp.Diff(tc.want, fmt.Sprintf("%v %s %v", v, when, tc.f.err)); d != "" {
-				t.Error(d)
+				t.Errorf("next (-want +got):\n%s", d)
 			}
 		})
 	}
 }
 
-func TestFateEndsOnlyEarlier(t *testing.T) {
+func TestCloseDeadlineOnlyMovesEarlier(t *testing.T) {
 	now := time.Unix(1000, 0)
 	f := lifecycle{}
 	f.close(closing{1001, time.Minute}, nil, ErrGrace, now)
 	f.close(closing{1001, time.Hour}, nil, nil, now)
 	if f.finishBy != now.Add(time.Minute).UnixNano() {
-		t.Errorf("a second shutdown moved the end to %v", time.Unix(0, f.finishBy))
+		t.Errorf("a second shutdown moved the end to %v, want it kept at one minute", time.Unix(0, f.finishBy))
 	}
 	f.next(activity{halfClosed: true}, now)
 	if f.finishBy != now.Add(linger).UnixNano() {
-		t.Errorf("an end of one side left it at %v", time.Unix(0, f.finishBy))
+		t.Errorf("after a half-close the deadline is %v, want %v", time.Unix(0, f.finishBy), now.Add(linger))
 	}
 }

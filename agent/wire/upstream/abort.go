@@ -68,7 +68,7 @@ func (p *Pool) CutSilent(o Outage) {
 	p.stopSweepLocked()
 	p.retireTrunk()
 	p.dialQueue.refuse(context.Canceled)
-	if p.endDials(); !p.closed {
+	if p.endDials(); !p.closed { // later dials need a context that is not canceled
 		p.dials, p.endDials = context.WithCancel(context.Background())
 	}
 	busy := p.busyLocked()
@@ -134,7 +134,7 @@ func (p *Pool) CheckSilent() {
 		if c.checked || !c.busy.Load() || c.answered() {
 			continue
 		}
-		if n := c.exchange.Load(); c.waited != n {
+		if n := c.exchange.Load(); c.waited != n { // this is the first call that finds this exchange waiting
 			c.waited = n
 			continue
 		}
@@ -206,7 +206,7 @@ func (c *conn) graceIsOver(now time.Time) bool {
 // markOpenEnded notes that the response which begins now may never end.
 func (c *conn) markOpenEnded() { c.downloadUntil.Store(c.pool.cfg.Now().UnixNano()) }
 
-// received counts bytes of a response's body.
+// received extends the time for which an open-ended response counts as a download, by what n bytes take at downloadRate.
 func (c *conn) received(n int) {
 	if c.downloadUntil.Load() != 0 {
 		c.downloadUntil.Add(int64(n) * int64(time.Second/downloadRate))

@@ -33,7 +33,7 @@ func (p *Pool) Borrow(repeatable bool) *BorrowedConn {
 	if c == nil {
 		return nil
 	}
-	if c.borrowed.c == nil {
+	if c.borrowed.c == nil { // the first use of this connection
 		c.borrowed = BorrowedConn{c: c, reader: http1.NewReader(c.nc, p.cfg.Buffers.responseBuffers()), writer: rawio.NewWriter(c.nc)}
 	}
 	c.beginExchange()
@@ -94,6 +94,7 @@ func (w *BorrowedConn) Answered() error {
 	return nil
 }
 
+// silent ends the wait that Borrow has recorded for Pool.Silence.
 func (w *BorrowedConn) silent(answered bool) {
 	if p := w.c.pool; p.cfg.AnyByte {
 		p.silence.done(p.cfg.Now, answered)
@@ -143,7 +144,7 @@ func (w *BorrowedConn) Failed(ctx context.Context, err error, sent bool) (reason
 		reason = &BadAnswerError{Reason: bad.Reason}
 	case isTimeout(err):
 		reason = &TimeoutError{Phase: PhaseHead}
-	case answered:
+	case answered: // part of a response has arrived, so the connection was not stale
 		reason = fmt.Errorf("read response headers: %w", err)
 	default:
 		reason, stale = fmt.Errorf("%w: %w", ErrNoAnswer, err), true

@@ -124,6 +124,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// armRead sets the deadline for the next read; see readClock.
 func (c *conn) armRead() error {
 	c.read.mu.Lock()
 	defer c.read.mu.Unlock()
@@ -190,6 +191,7 @@ func within(set, want time.Time) bool {
 	return !set.Before(want) && set.Sub(want) <= slack
 }
 
+// late adds slack to a deadline. The zero time stays zero.
 func late(want time.Time) time.Time {
 	if want.IsZero() {
 		return want

@@ -38,7 +38,7 @@ func (e *NotSentError) Unwrap() error { return e.Err }
 // Phase is a part of an exchange that has a time limit of its own.
 type Phase string
 
-// The phases.
+// The phases of an exchange, in their order.
 const (
 	PhaseDial Phase = "dial" // always inside a NotSentError
 	PhaseSend Phase = "send" // the engine stopped reading for HeadTimeout, or the body's source stalled for BodyIdle

@@ -81,7 +81,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	c.downloadUntil.Store(0)
 	if err := x.writeHead(); err != nil {
 		x.finish(false)
-		return nil, c.reused && !x.ours(err), err
+		return nil, c.reused && !x.ours(err), err // nothing was sent, so any request may be retried
 	}
 	if r.hasBody() {
 		x.send = startSender(c, r)
@@ -141,6 +141,7 @@ func after(d time.Duration, p *Pool) time.Time {
 	return p.cfg.Now().Add(d)
 }
 
+// pick returns the request's own timeout, or def if it has none.
 func pick(own, def time.Duration) time.Duration {
 	if own != 0 {
 		return own
@@ -170,6 +171,7 @@ func (x *exchange) readResponse() error {
 	return bad("too many interim (1xx) responses")
 }
 
+// informational handles an interim (1xx) response.
 func (x *exchange) informational(h responseHead) {
 	if h.status == http.StatusContinue {
 		x.send.proceed()
@@ -180,6 +182,7 @@ func (x *exchange) informational(h responseHead) {
 	}
 }
 
+// final fills in the Response from the final headers, and prepares to read its body.
 func (x *exchange) final(h responseHead) {
 	x.plan, x.left, x.keep = h.body, h.body.Length, h.keep
 	x.chunks.body.Start(h.body, responseLimits)
@@ -191,10 +194,10 @@ func (x *exchange) final(h responseHead) {
 		OpenEnded([]byte(x.req.Method), []byte(h.header.Get("Content-Type")), h.header["Content-Disposition"] != nil) {
 		x.c.markOpenEnded()
 	}
-	if authenticates(x.req.Header, h) && x.c.pin == nil {
+	if authenticates(x.req.Header, h) && x.c.pin == nil { // the connection now carries this client's identity; see Pin
 		newPin(x.c)
 	}
-	if !x.c.reused {
+	if !x.c.reused { // the first response is enough to learn the engine's idle timeout
 		x.c.keepAlive = keepAliveOf(h.header)
 	}
 	RemoveHopByHop(h.header)
@@ -221,7 +224,7 @@ func (x *exchange) upgraded(h responseHead) error {
 	case !h.websocket || len(h.header["Upgrade"]) != 1:
 		return bad("switch to a protocol other than websocket")
 	}
-	if !x.stop() {
+	if !x.stop() { // the context has ended, and has already closed the connection
 		return context.Cause(x.ctx)
 	}
 	x.finished, x.err = true, io.EOF
@@ -250,7 +253,7 @@ func (x *exchange) explain(err error, phase Phase) error {
 		return ErrCut
 	case errors.As(err, &response):
 		return response
-	case isTimeout(err) && phase == PhaseHead && !x.send.isSent():
+	case isTimeout(err) && phase == PhaseHead && !x.send.isSent(): // the same deadline also limits a stalled request body; see sender.read
 		return &TimeoutError{Phase: PhaseSend}
 	case isTimeout(err):
 		return &TimeoutError{Phase: phase}

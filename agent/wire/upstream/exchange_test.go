@@ -39,76 +39,77 @@ func (s *stalled) Read(p []byte) (int, error) {
 	return 0, os.ErrDeadlineExceeded
 }
 
-func TestEarlyAnswerEndsTheSending(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestEarlyErrorResponseStopsTheUpload(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()
 		l.say("HTTP/1.1 413 Too Large\r\nContent-Length: 2\r\n\r\nno")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		body := newStalled("begin")
 		began := time.Now()
 		l.mustDo(&Request{Method: "POST", Target: "/", Body: body, ContentLength: 1 << 20, StopBody: body.stop}, 413, "no")
 		if d := time.Since(began); d != 0 {
-			t.Errorf("took %v", d)
+			t.Errorf("the request took %v, want it to end at once", d)
 		}
 		if l.pool.Idle() != 0 {
-			t.Error("a connection with half a request on it was kept")
+			t.Error("the connection is in the pool after a partial upload, want it closed")
 		}
 	})
 }
 
 // A response at any point during sending, even just before the first Read, must leave no goroutine waiting for the body.
-func TestEarlyAnswersAtAnyMoment(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestEarlyResponseNeverLeavesSenderBlocked(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()
 		l.say("HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		began := time.Now()
 		for range 2000 {
 			body := newStalled("")
 			l.mustDo(&Request{Method: "POST", Target: "/", Body: body, ContentLength: 9, StopBody: body.stop}, 413, "")
 		}
 		if d := time.Since(began); d != 0 {
-			t.Errorf("took %v", d)
+			t.Errorf("the requests took %v, want them to end at once", d)
 		}
 	})
 }
 
 // Sending stops as soon as the response headers show that the engine does not want the body.
-func TestErrorHeadEndsTheSending(t *testing.T) {
+func TestUploadStopsAtHeadersOfErrorResponse(t *testing.T) {
 	for _, head := range []string{"413 Too Large\r\n", "200 OK\r\nConnection: close\r\n"} {
-		inLab(t, Config{}, func(l *link) {
+		withEngine(t, Config{}, func(l *engineConn) {
 			_, _ = io.ReadFull(l.request().Body, make([]byte, len("begin")))
 			l.say("HTTP/1.1 " + head + "Content-Length: 2\r\n\r\n")
 			time.Sleep(10 * time.Second)
 			l.say("no")
 			l.drain()
-		}, func(l *lab) {
+		}, func(l *poolWithEngine) {
 			body := newStalled("begin")
-			resp, err := l.pool.RoundTrip(l.Context(), &Request{Method: "POST", Target: "/", Body: body, ContentLength: 99, StopBody: body.stop})
+			r := &Request{Method: "POST", Target: "/", Body: body, ContentLength: 99, StopBody: body.stop}
+			resp, err := l.pool.RoundTrip(l.Context(), r)
 			if err != nil {
 				l.Fatal(err)
 			}
 			select {
 			case <-body.gone:
 			default:
-				t.Error("the body was not stopped")
+				t.Error("StopBody was not called, want it called before RoundTrip returns")
 			}
 			if b, err := io.ReadAll(resp.Body); string(b) != "no" || err != nil {
-				t.Errorf("%q, %v", b, err)
+				t.Errorf("the response body is %q, %v; want no", b, err)
 			}
 		})
 	}
 }
 
 // A response may stall for as long as the request is still being sent, and for AnswerIdle after that.
-func TestSendingMovesTheBodysDeadline(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestUploadProgressExtendsResponseTimeout(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()
 		l.say("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		pr, pw := io.Pipe()
 		done := make(chan struct{})
 		go func() {
@@ -121,28 +122,30 @@ func TestSendingMovesTheBodysDeadline(t *testing.T) {
 			}
 		}()
 		began := time.Now()
-		_, _, err := l.do(&Request{Method: "POST", Target: "/", Body: pr, ContentLength: -1, StopBody: func() { pr.Close() }, AnswerIdle: 30 * time.Second})
+		_, _, err := l.do(&Request{
+			Method: "POST", Target: "/", Body: pr, ContentLength: -1, StopBody: func() { pr.Close() }, AnswerIdle: 30 * time.Second,
+		})
 		if got := isErr[*TimeoutError](l.T, err); got.Phase != PhaseBody || time.Since(began) != 90*time.Second+slack {
-			t.Errorf("%v after %v", err, time.Since(began))
+			t.Errorf("the request failed with %v after %v, want a body timeout after %v", err, time.Since(began), 90*time.Second+slack)
 		}
 		<-done
 	})
 }
 
-func TestStoppedSenderSpoilsTheConnection(t *testing.T) {
+func TestStoppedUploadPreventsConnectionReuse(t *testing.T) {
 	s := &sender{quit: make(chan struct{}), done: make(chan struct{}), sent: true}
 	close(s.done)
 	if !s.settle() {
-		t.Error("a body that went out is not taken for sent")
+		t.Error("settle after a complete body = false, want true")
 	}
 	close(s.quit)
 	if s.settle() {
-		t.Error("the connection would be used again with a write deadline in the past")
+		t.Error("settle of a stopped sender = true, want false, because its write deadline has passed")
 	}
 }
 
-func TestStreamedAnswerGoesOnBesideTheRequest(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestResponseStreamsWhileRequestIsSent(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		r := l.request()
 		l.say("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
 		b := make([]byte, 1)
@@ -157,7 +160,7 @@ func TestStreamedAnswerGoesOnBesideTheRequest(t *testing.T) {
 		}
 		l.say("0\r\n\r\n")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		pr, pw := io.Pipe()
 		resp, err := l.pool.RoundTrip(l.Context(), &Request{Method: "POST", Target: "/", Body: pr, ContentLength: -1})
 		if err != nil {
@@ -173,15 +176,15 @@ func TestStreamedAnswerGoesOnBesideTheRequest(t *testing.T) {
 		}
 		pw.Close()
 		if _, err := resp.Body.Read(make([]byte, 1)); err != io.EOF {
-			l.Fatalf("end: %v", err)
+			l.Fatalf("Read at the end = %v, want io.EOF", err)
 		}
 		if l.pool.Idle() != 1 {
-			t.Error("the connection was not kept")
+			t.Errorf("Idle = %d, want the connection kept", l.pool.Idle())
 		}
 	})
 }
 
-func TestExpectContinue(t *testing.T) {
+func TestBodyWaitsFor100ContinueOrTimeout(t *testing.T) {
 	for _, tc := range []struct {
 		name, before, answer string
 		wait                 time.Duration
@@ -193,11 +196,11 @@ func TestExpectContinue(t *testing.T) {
 		{name: "engine refuses", before: "HTTP/1.1 417 No\r\nContent-Length: 2\r\n\r\nok", status: 417},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, func(l *link) {
+			withEngine(t, Config{}, func(l *engineConn) {
 				r := l.request()
 				synctest.Wait()
 				if l.br.Buffered() > 0 {
-					t.Error("the body was sent before 100")
+					t.Error("the body was sent before 100, want it held back")
 				}
 				l.say(tc.before)
 				if tc.answer != "" {
@@ -205,11 +208,12 @@ func TestExpectContinue(t *testing.T) {
 					l.say(tc.answer)
 				}
 				l.drain()
-			}, func(l *lab) {
+			}, func(l *poolWithEngine) {
 				body := strings.NewReader("body")
 				var seen []string
 				began := time.Now()
-				l.mustDo(&Request{Method: "POST", Target: "/", Header: http.Header{"Expect": {"100-Continue"}}, Body: body, ContentLength: 4,
+				l.mustDo(&Request{Method: "POST", Target: "/", Header: http.Header{"Expect": {"100-Continue"}},
+					Body: body, ContentLength: 4,
 					On1xx: func(status int, h http.Header) { seen = append(seen, fmt.Sprint(status, h.Get("A"))) }}, tc.status, "ok")
 				if d := time.Since(began); d != tc.wait {
 					t.Errorf("took %v, want %v", d, tc.wait)
@@ -221,61 +225,63 @@ func TestExpectContinue(t *testing.T) {
 					t.Errorf("connection kept: %v, want %v", kept, tc.kept)
 				}
 				if tc.name == "engine says 100" && len(seen) != 1 || tc.name != "engine says 100" && len(seen) != 0 {
-					t.Errorf("informational answers %v", seen)
+					t.Errorf("On1xx got %v, want only a 100 that the engine has sent", seen)
 				}
 			})
 		})
 	}
 }
 
-func TestInformational(t *testing.T) {
-	inLab(t, Config{}, answering("HTTP/1.1 103 Early Hints\r\nLink: a\r\nConnection: x\r\nX: 1\r\n\r\nHTTP/1.1 102 P\r\n\r\n"+ok2), func(l *lab) {
+func TestInterimResponsesReachTheCallback(t *testing.T) {
+	const interim = "HTTP/1.1 103 Early Hints\r\nLink: a\r\nConnection: x\r\nX: 1\r\n\r\nHTTP/1.1 102 P\r\n\r\n"
+	withEngine(t, Config{}, answering(interim+ok2), func(l *poolWithEngine) {
 		var got []any
 		r := get()
 		r.On1xx = func(status int, h http.Header) { got = append(got, status, h) }
 		l.mustDo(r, 200, "ok")
 		if d := cmp.Diff([]any{103, http.Header{"Link": {"a"}}, 102, http.Header{}}, got); d != "" {
-			t.Error(d)
+			t.Errorf("calls of On1xx (-want +got):\n%s", d)
 		}
 	})
 }
 
-func TestTimeLimits(t *testing.T) {
+func TestTimeoutsNameThePhaseThatStalled(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
-		serve func(*link)
+		serve func(*engineConn)
 		r     func() *Request
 		phase Phase
 		after time.Duration
 	}{
-		{"head", func(l *link) { l.drain() }, get, PhaseHead, 300 * time.Second},
-		{"half a head", func(l *link) { l.request(); l.say("HTTP/1.1 200 OK\r\n"); l.drain() }, get, PhaseHead, 300 * time.Second},
-		{"head of this request", func(l *link) { l.drain() }, func() *Request { r := get(); r.HeadTimeout = 5 * time.Second; return r },
+		{"head", func(l *engineConn) { l.drain() }, get, PhaseHead, 300 * time.Second},
+		{"half a head", func(l *engineConn) { l.request(); l.say("HTTP/1.1 200 OK\r\n"); l.drain() }, get, PhaseHead, 300 * time.Second},
+		{"head of this request", func(l *engineConn) { l.drain() }, func() *Request { r := get(); r.HeadTimeout = 5 * time.Second; return r },
 			PhaseHead, 5 * time.Second},
-		{"body", func(l *link) { l.request(); l.say("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc"); l.drain() },
+		{"body", func(l *engineConn) { l.request(); l.say("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc"); l.drain() },
 			func() *Request { r := get(); r.AnswerIdle = 40 * time.Second; return r }, PhaseBody, 40 * time.Second},
-		{"body of this request", func(l *link) { l.request(); l.say("HTTP/1.1 200 OK\r\n\r\nabc"); l.drain() },
+		{"body of this request", func(l *engineConn) { l.request(); l.say("HTTP/1.1 200 OK\r\n\r\nabc"); l.drain() },
 			func() *Request { r := get(); r.AnswerIdle = 3 * time.Second; return r }, PhaseBody, 3 * time.Second},
-		{"engine does not read", func(l *link) { time.Sleep(time.Hour) },
+		{"engine does not read", func(l *engineConn) { time.Sleep(time.Hour) },
 			func() *Request {
 				return &Request{Method: "POST", Target: "/", Body: zeros{}, ContentLength: 8 << 20}
 			}, PhaseSend, 300 * time.Second},
-		{"client does not send", func(l *link) { l.drain() }, func() *Request {
+		{"client does not send", func(l *engineConn) { l.drain() }, func() *Request {
 			s := newStalled("abc")
 			return &Request{Method: "POST", Target: "/", Body: s, StopBody: s.stop, ContentLength: 8}
 		}, PhaseSend, 30 * time.Second},
-		{"client sends nothing at all", func(l *link) { l.drain() }, func() *Request {
+		{"client sends nothing at all", func(l *engineConn) { l.drain() }, func() *Request {
 			s := newStalled("")
 			return &Request{Method: "POST", Target: "/", Body: s, StopBody: s.stop, ContentLength: 8}
 		}, PhaseSend, 30 * time.Second},
-		{"head after a body", func(l *link) { l.drain() }, func() *Request {
+		{"head after a body", func(l *engineConn) { l.drain() }, func() *Request {
 			return &Request{Method: "POST", Target: "/", Body: strings.NewReader("x"), ContentLength: 1}
 		}, PhaseHead, 300 * time.Second},
-		{"no limit but the second", func(l *link) { l.request(); time.Sleep(time.Hour); l.say("HTTP/1.1 200 OK\r\n\r\n"); l.drain() },
-			func() *Request { r := get(); r.HeadTimeout, r.AnswerIdle = -1, 30*time.Second; return r }, PhaseBody, time.Hour + 30*time.Second},
+		{"no header timeout, but a body timeout", func(l *engineConn) { l.request(); time.Sleep(time.Hour); l.say("HTTP/1.1 200 OK\r\n\r\n"); l.drain() },
+			func() *Request { r := get(); r.HeadTimeout, r.AnswerIdle = -1, 30*time.Second; return r },
+			PhaseBody, time.Hour + 30*time.Second},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, tc.serve, func(l *lab) {
+			withEngine(t, Config{}, tc.serve, func(l *poolWithEngine) {
 				began := time.Now()
 				_, _, err := l.do(tc.r())
 				if got := isErr[*TimeoutError](l.T, err); got.Phase != tc.phase {
@@ -292,18 +298,18 @@ func TestTimeLimits(t *testing.T) {
 
 // Engine and client have separate timeouts: here the engine may stall for an hour when reading or responding, while the body's
 // source gets 30 seconds.
-func TestEnginesMayPause(t *testing.T) {
-	inLab(t, Config{HeadTimeout: 2 * time.Hour}, func(l *link) {
+func TestBodyTimeoutDoesNotApplyToSlowEngine(t *testing.T) {
+	withEngine(t, Config{HeadTimeout: 2 * time.Hour}, func(l *engineConn) {
 		time.Sleep(time.Hour)
 		b, err := io.ReadAll(l.request().Body)
 		if len(b) != 8<<20 || err != nil {
-			t.Errorf("engine got %d bytes, %v", len(b), err)
+			t.Errorf("the engine read %d bytes, %v; want 8 MiB", len(b), err)
 		}
 		l.say("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n")
 		time.Sleep(time.Hour)
 		l.say("ok")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		l.mustDo(&Request{Method: "POST", Target: "/", Body: zeros{}, ContentLength: 8 << 20}, 200, "ok")
 	})
 }
@@ -312,12 +318,12 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-func TestSlowButSteadyBodies(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestSlowButSteadyBodiesDoNotTimeOut(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		r := l.request()
 		b, err := io.ReadAll(r.Body)
 		if len(b) != 20 || err != nil {
-			t.Errorf("engine got %d bytes, %v", len(b), err)
+			t.Errorf("the engine read %d bytes, %v; want 20", len(b), err)
 		}
 		l.say("HTTP/1.1 200 OK\r\nContent-Length: 20\r\n\r\n")
 		for range 20 {
@@ -325,7 +331,7 @@ func TestSlowButSteadyBodies(t *testing.T) {
 			l.say("x")
 		}
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		pr, pw := io.Pipe()
 		go func() {
 			for range 20 {
@@ -337,7 +343,7 @@ func TestSlowButSteadyBodies(t *testing.T) {
 	})
 }
 
-func TestCancel(t *testing.T) {
+func TestCancellationClosesEngineConnectionAtOnce(t *testing.T) {
 	errGone := errors.New("client is gone")
 	for _, tc := range []struct {
 		name, answer string
@@ -348,13 +354,13 @@ func TestCancel(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var closedAt time.Duration
-			inLab(t, Config{}, func(l *link) {
+			withEngine(t, Config{}, func(l *engineConn) {
 				began := time.Now()
 				l.request()
 				l.say(tc.answer)
 				l.drain()
 				closedAt = time.Since(began)
-			}, func(l *lab) {
+			}, func(l *poolWithEngine) {
 				ctx, cancel := context.WithCancelCause(l.Context())
 				time.AfterFunc(10*time.Second, func() { cancel(errGone) })
 				resp, err := l.pool.RoundTrip(ctx, get())
@@ -371,8 +377,8 @@ func TestCancel(t *testing.T) {
 	}
 }
 
-func TestCancelBeforeAnything(t *testing.T) {
-	inLab(t, Config{}, answering(ok2), func(l *lab) {
+func TestAlreadyCanceledRequestIsNotSent(t *testing.T) {
+	withEngine(t, Config{}, answering(ok2), func(l *poolWithEngine) {
 		ctx, cancel := context.WithCancel(l.Context())
 		cancel()
 		_, err := l.pool.RoundTrip(ctx, get())
@@ -381,7 +387,7 @@ func TestCancelBeforeAnything(t *testing.T) {
 	})
 }
 
-func TestDialFailures(t *testing.T) {
+func TestDialErrorsDistinguishRefusalFromTimeout(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		dial    func(context.Context) (net.Conn, error)
@@ -396,7 +402,7 @@ func TestDialFailures(t *testing.T) {
 		{name: "other", dial: func(context.Context) (net.Conn, error) { return nil, errors.New("no") }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{Dial: tc.dial}, answering(ok2), func(l *lab) {
+			withEngine(t, Config{Dial: tc.dial}, answering(ok2), func(l *poolWithEngine) {
 				_, _, err := l.do(&Request{Method: "POST", Target: "/", Body: zeros{}, ContentLength: 1})
 				isErr[*NotSentError](l.T, err)
 				if got := Refused(err); got != tc.refused {
@@ -412,7 +418,7 @@ func TestDialFailures(t *testing.T) {
 }
 
 // dyingOnReuse responds to the first request on a connection and closes it during the second.
-func dyingOnReuse(l *link) {
+func dyingOnReuse(l *engineConn) {
 	if l.request() != nil {
 		l.say(ok2)
 	}
@@ -425,7 +431,7 @@ func dyingOnReuse(l *link) {
 	l.drain()
 }
 
-func TestStaleConnection(t *testing.T) {
+func TestStaleConnectionRetriesOnlyRepeatableRequests(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		r     *Request
@@ -440,7 +446,7 @@ func TestStaleConnection(t *testing.T) {
 			Body: strings.NewReader("x"), ContentLength: 1}, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, dyingOnReuse, func(l *lab) {
+			withEngine(t, Config{}, dyingOnReuse, func(l *poolWithEngine) {
 				l.mustDo(get(), 200, "ok")
 				if tc.again {
 					l.mustDo(tc.r, 200, "ok")
@@ -460,7 +466,7 @@ func TestStaleConnection(t *testing.T) {
 }
 
 func TestFreshConnectionIsNotRetried(t *testing.T) {
-	inLab(t, Config{}, func(l *link) { l.request() }, func(l *lab) {
+	withEngine(t, Config{}, func(l *engineConn) { l.request() }, func(l *poolWithEngine) {
 		_, _, err := l.do(get())
 		wantIs(l.T, err, ErrNoAnswer)
 		if l.dials.Load() != 1 {
@@ -469,13 +475,13 @@ func TestFreshConnectionIsNotRetried(t *testing.T) {
 	})
 }
 
-func TestHalfAnAnswerIsNotRetried(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestPartialResponseIsNotRetried(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()
 		l.say(ok2)
 		l.request()
 		l.say("HTTP/1.1")
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		l.mustDo(get(), 200, "ok")
 		_, _, err := l.do(get())
 		wantIs(l.T, err, io.ErrUnexpectedEOF)
@@ -485,14 +491,14 @@ func TestHalfAnAnswerIsNotRetried(t *testing.T) {
 	})
 }
 
-func TestCutBody(t *testing.T) {
+func TestTruncatedBodyIsUnexpectedEOF(t *testing.T) {
 	for _, answer := range []string{
 		"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc",
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc",
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n",
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n",
 	} {
-		inLab(t, Config{}, speaking(answer), func(l *lab) {
+		withEngine(t, Config{}, speaking(answer), func(l *poolWithEngine) {
 			resp, err := l.pool.RoundTrip(l.Context(), get())
 			if err != nil {
 				l.Fatal(err)
@@ -503,13 +509,13 @@ func TestCutBody(t *testing.T) {
 				t.Errorf("body %q before the cut, want abc", b)
 			}
 			if _, again := resp.Body.Read(b); again == nil || again == io.EOF {
-				t.Errorf("second read after the cut: %v", again)
+				t.Errorf("the second Read of a truncated body = %v, want an error other than io.EOF", again)
 			}
 		})
 	}
 }
 
-func TestClientBodyFails(t *testing.T) {
+func TestFailingRequestBodyIsBlamedOnClient(t *testing.T) {
 	errClient := errors.New("client went away")
 	for _, tc := range []struct {
 		name   string
@@ -522,11 +528,11 @@ func TestClientBodyFails(t *testing.T) {
 		{"is short", strings.NewReader("abc"), 8, errBodyShort},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, func(l *link) {
+			withEngine(t, Config{}, func(l *engineConn) {
 				if _, err := io.ReadAll(l.request().Body); err == nil {
-					t.Error("the engine took the body for whole")
+					t.Error("the engine read the body without an error, want it truncated")
 				}
-			}, func(l *lab) {
+			}, func(l *poolWithEngine) {
 				_, _, err := l.do(&Request{Method: "PUT", Target: "/", Body: tc.body, ContentLength: tc.length})
 				isErr[*BodyError](l.T, err)
 				wantIs(l.T, err, tc.cause)
@@ -540,21 +546,21 @@ type failing struct{ err error }
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
 // If an engine responds and closes while the body is being sent, the write fails but the response is still returned.
-func TestAnswerBeforeBrokenWrite(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestResponseIsReturnedDespiteFailedUpload(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()
 		l.say("HTTP/1.1 413 Too Large\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno")
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		l.mustDo(&Request{Method: "POST", Target: "/", Body: zeros{}, ContentLength: 8 << 20}, 413, "no")
 	})
 }
 
-func TestCloseBeforeTheEnd(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestClosingUnreadBodyDropsTheConnection(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()
 		l.say("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		resp, err := l.pool.RoundTrip(l.Context(), get())
 		if err != nil {
 			l.Fatal(err)
@@ -562,15 +568,15 @@ func TestCloseBeforeTheEnd(t *testing.T) {
 		resp.Body.Close()
 		resp.Body.Close()
 		if _, err := resp.Body.Read(make([]byte, 1)); err == nil || err == io.EOF {
-			t.Errorf("read after close: %v", err)
+			t.Errorf("Read after Close = %v, want an error other than io.EOF", err)
 		}
 		if l.pool.Idle() != 0 {
-			t.Error("the connection was kept")
+			t.Error("the connection is in the pool, want it closed")
 		}
 	})
 }
 
-func TestUpgrade(t *testing.T) {
+func TestOnlyValidWebSocketUpgradeHandsOverConnection(t *testing.T) {
 	const head = "HTTP/1.1 101 Switching Protocols\r\n"
 	for _, tc := range []struct {
 		name, answer string
@@ -583,16 +589,16 @@ func TestUpgrade(t *testing.T) {
 		{"http 1.0", "HTTP/1.0 101 S\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n", true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, func(l *link) {
+			withEngine(t, Config{}, func(l *engineConn) {
 				r := l.request()
 				if r.Header.Get("Connection") != "Upgrade" || r.Header.Get("Upgrade") != "websocket" {
-					t.Errorf("asked with %v", r.Header)
+					t.Errorf("the request has the headers %v, want an upgrade to websocket", r.Header)
 				}
 				l.say(tc.answer)
 				time.Sleep(time.Hour)
 				l.say("late")
 				l.drain()
-			}, func(l *lab) {
+			}, func(l *poolWithEngine) {
 				ctx, cancel := context.WithCancel(l.Context())
 				r := get()
 				r.Upgrade = true
@@ -606,11 +612,12 @@ func TestUpgrade(t *testing.T) {
 					l.Fatal(err)
 				}
 				if resp.Status != 101 || string(resp.Buffered) != "early" || resp.Header.Get("Sec-Websocket-Accept") != "x" {
-					t.Errorf("%d %q %v", resp.Status, resp.Buffered, resp.Header)
+					t.Errorf("response %d with %q buffered and headers %v, want 101, early and Sec-WebSocket-Accept",
+						resp.Status, resp.Buffered, resp.Header)
 				}
 				b := make([]byte, 4)
 				if _, err := io.ReadFull(resp.Conn, b); err != nil || string(b) != "late" {
-					t.Errorf("%q, %v", b, err)
+					t.Errorf("Read an hour later = %q, %v; want late", b, err)
 				}
 				resp.Conn.Close()
 			})
@@ -618,12 +625,12 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-func TestUpgradeDeclined(t *testing.T) {
-	inLab(t, Config{}, answering("HTTP/1.1 403 No\r\nContent-Length: 2\r\n\r\nno"), func(l *lab) {
+func TestDeclinedUpgradeKeepsConnectionInPool(t *testing.T) {
+	withEngine(t, Config{}, answering("HTTP/1.1 403 No\r\nContent-Length: 2\r\n\r\nno"), func(l *poolWithEngine) {
 		r := get()
 		r.Upgrade = true
 		if resp := l.mustDo(r, 403, "no"); resp.Conn != nil || l.pool.Idle() != 1 {
-			t.Error("a declined upgrade is an answer as any other")
+			t.Errorf("after a declined upgrade: Conn = %v and Idle = %d, want nil and 1", resp.Conn, l.pool.Idle())
 		}
 	})
 }

@@ -68,7 +68,8 @@ func FuzzAnswer(f *testing.F) {
 	for _, s := range []string{ok2, "HTTP/1.0 404\r\nA: b\r\n\r\nxyz", "HTTP/1.1 304 N\r\nContent-Length: 5\r\n\r\nHTTP/1.1 200",
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: Sum\r\n\r\n2;a=b\r\nab\r\n0\r\nSum: 7\r\n\r\nrest",
 		"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok",
-		"HTTP/1.0 100 \r\nContent-Length:0\r\nContent-Length:00\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 02\r\n\r\nok",
+		"HTTP/1.0 100 \r\nContent-Length:0\r\nContent-Length:00\r\n\r\n",
+		"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 02\r\n\r\nok",
 		"HTTP/1.1 204 N\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"} {
 		f.Add([]byte(s), false)
 		f.Add([]byte(s), true)
@@ -82,16 +83,18 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-// TestAnswerMutations is like FuzzAnswer, but combines meaningful fragments in ways that a byte-level fuzzer would take long to
-// find.
-func TestAnswerMutations(t *testing.T) {
+// This is like FuzzAnswer, but combines meaningful fragments in ways that a byte-level fuzzer would take long to find.
+func TestMutatedResponsesParseAsInNetHTTP(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	pick := func(from []string) string { return from[rng.IntN(len(from))] }
-	fragments := []string{"\r\n", "\n", "\r", " ", "\t", ":", ";", ",", "0", "5", "\x00", "\x0b", "a", "+", "-", "0x", "chunked", "identity",
+	fragments := []string{"\r\n", "\n", "\r", " ", "\t", ":", ";", ",", "0", "5", "\x00", "\x0b", "a", "+", "-", "0x",
+		"chunked", "identity",
 		"Content-Length: 2\r\n", "Content-Length: 3\r\n", "Transfer-Encoding: chunked\r\n", "Connection: close\r\n", "Trailer: A\r\n",
-		"A: b\r\n", "HTTP/1.1 200 OK\r\n", "HTTP/1.0 200\r\n", "2\r\nab\r\n", "0\r\n\r\n", "A: b\r\n\r\n", "\x85", "\xa0", "\"", "204", "304"}
+		"A: b\r\n", "HTTP/1.1 200 OK\r\n", "HTTP/1.0 200\r\n", "2\r\nab\r\n", "0\r\n\r\n", "A: b\r\n\r\n",
+		"\x85", "\xa0", "\"", "204", "304"}
 	starts := []string{"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nab", "HTTP/1.0 200 OK\r\nA: b\r\n\r\nab",
-		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n5;x\r\nhello\r\n0\r\nA: b\r\n\r\n", "HTTP/1.1 304 N\r\nContent-Length: 2\r\n\r\n"}
+		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n5;x\r\nhello\r\n0\r\nA: b\r\n\r\n",
+		"HTTP/1.1 304 N\r\nContent-Length: 2\r\n\r\n"}
 	tries, accepted := testtier.Size(5_000, 50_000), 0
 	for range tries {
 		s := pick(starts)
@@ -105,7 +108,7 @@ func TestAnswerMutations(t *testing.T) {
 		}
 	}
 	if accepted < tries/10 {
-		t.Errorf("only %d answers were accepted: the comparison is of little worth", accepted)
+		t.Errorf("%d responses were accepted, want at least %d for a meaningful comparison", accepted, tries/10)
 	}
 }
 
@@ -116,7 +119,7 @@ func sameAsNetHTTP(t *testing.T, b []byte, method string) bool {
 	var answer *BadAnswerError
 	if err != nil {
 		if !errors.As(err, &answer) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
-			t.Fatalf("unexpected kind of error: %v", err)
+			t.Fatalf("parsing = %v, want a BadAnswerError or an EOF", err)
 		}
 		return false
 	}
@@ -144,14 +147,16 @@ func sameAsNetHTTP(t *testing.T, b []byte, method string) bool {
 		want.Trailer = nil
 	}
 	if d := cmp.Diff(want, got); d != "" {
-		t.Fatalf("%s\n%q", d, b)
+		t.Fatalf("%q is parsed differently (-net/http +upstream):\n%s", b, d)
 	}
 	return true
 }
 
 // FuzzChunks compares the decoding of chunked bodies with net/http, and checks that the size of the reads does not matter.
 func FuzzChunks(f *testing.F) {
-	for _, s := range []string{"0\r\n\r\n", "5\r\nhello\r\n0\r\nA: b\r\n\r\nrest", "A;x\r\n0123456789\r\n00\r\n\r\n", "1 ;x=\"y\"\r\na\r\n0\r\n\r\n"} {
+	for _, s := range []string{
+		"0\r\n\r\n", "5\r\nhello\r\n0\r\nA: b\r\n\r\nrest", "A;x\r\n0123456789\r\n00\r\n\r\n", "1 ;x=\"y\"\r\na\r\n0\r\n\r\n",
+	} {
 		f.Add([]byte(s), 1)
 		f.Add([]byte(s), 100)
 	}
@@ -181,7 +186,7 @@ func FuzzChunks(f *testing.F) {
 		}
 		rest, _ := io.ReadAll(br)
 		if body.String() != want.Body || string(rest) != want.Rest {
-			t.Fatalf("body %q, rest %q, trailer %v; net/http %+v", body.String(), rest, c.trailer, want)
+			t.Fatalf("body %q, rest %q, trailer %v; want %+v as in net/http", body.String(), rest, c.trailer, want)
 		}
 	})
 }
@@ -197,7 +202,7 @@ func FuzzRequestHead(f *testing.F) {
 		}
 		b := r.appendHead(nil)
 		if n := strings.Count(string(b), "\n"); n != strings.Count(string(b), crlf) || n > 5 {
-			t.Fatalf("%d lines: %q", n, b)
+			t.Fatalf("the request has %d lines: %q, want at most 5, each ending in CRLF", n, b)
 		}
 		br := bufio.NewReader(bytes.NewReader(b))
 		got, err := http.ReadRequest(br)
@@ -205,7 +210,8 @@ func FuzzRequestHead(f *testing.F) {
 			return // net/http validates URLs and hosts more strictly.
 		}
 		if br.Buffered() != 0 || got.Method != method || got.RequestURI != target {
-			t.Fatalf("net/http reads %s %q and %d more bytes from %q", got.Method, got.RequestURI, br.Buffered(), b)
+			t.Fatalf("net/http reads %s %q and %d more bytes from %q, want exactly the request",
+				got.Method, got.RequestURI, br.Buffered(), b)
 		}
 		if v := got.Header.Get(name); !framingField(name) && !strings.EqualFold(name, "Trailer") && v != strings.Trim(value, " \t") {
 			t.Fatalf("field %q is %q, want %q", name, v, value)

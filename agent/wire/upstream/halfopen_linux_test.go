@@ -8,15 +8,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestCheckSilentFindsTheDead sends a request to a peer that then loses the connection silently. A keep-alive probe must detect
-// that.
-func TestCheckSilentFindsTheDead(t *testing.T) {
+// The peer receives the request, and then loses the connection without sending a packet.
+func TestKeepAliveProbeDetectsHalfOpenConnection(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	var once sync.Once
 	forgotten := make(chan error, 1)
@@ -63,12 +62,12 @@ func TestCheckSilentFindsTheDead(t *testing.T) {
 		select {
 		case err := <-answered:
 			if err == nil {
-				t.Error("the request was answered by nobody")
+				t.Error("RoundTrip on a half-open connection succeeded, want an error")
 			}
 			return
 		case <-time.After(10 * time.Millisecond):
 		case <-hang:
-			t.Fatal("the request waits forever on a dead connection")
+			t.Fatal("RoundTrip still waits on a half-open connection, want an error")
 		}
 	}
 }

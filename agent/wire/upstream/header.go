@@ -49,7 +49,7 @@ func acceptsTrailers(te []string) bool {
 
 // framingField reports whether this package controls the named header, so that a caller's value must be ignored. It ignores case.
 func framingField(name string) bool {
-	switch len(name) {
+	switch len(name) { // comparing lengths first rules out most names cheaply
 	case 2:
 		return strings.EqualFold(name, "Te")
 	case 4:

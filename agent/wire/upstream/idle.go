@@ -18,7 +18,7 @@ type watch struct {
 // connection dies.
 func (c *conn) becomeIdle(spawn func(func()), gone func(*conn)) {
 	c.dropReader()
-	if c.peek != nil {
+	if c.peek != nil { // leaveIdle polls the socket, so no goroutine is needed
 		return
 	}
 	c.read.set = time.Time{}
@@ -48,6 +48,7 @@ func (c *conn) leaveIdle() bool {
 	return c.stopWatch()
 }
 
+// stopWatch ends the watch, and reports whether it found the connection healthy.
 func (c *conn) stopWatch() bool {
 	if c.watch == nil {
 		return false

@@ -10,7 +10,7 @@ import (
 
 const crlf = "\r\n"
 
-func TestAnswers(t *testing.T) {
+func TestValidResponsesAreParsedAndReuseIsDecided(t *testing.T) {
 	many := func(n int) string { return strings.Repeat("A: b\r\n", n) }
 	for _, tc := range []struct {
 		name, method, answer string
@@ -35,7 +35,8 @@ func TestAnswers(t *testing.T) {
 			reason: "OK", body: "ok", length: 2, header: http.Header{"Content-Length": {"2"}}},
 		{name: "chunked", answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: Chunked\r\n\r\n2\r\nab\r\n00A;x=\"y\"\r\n0123456789\r\n0\r\n\r\n",
 			status: 200, reason: "OK", body: "ab0123456789", length: -1, header: http.Header{}, reused: true},
-		{name: "trailers", answer: "HTTP/1.1 200 OK\r\nTrailer: Sum\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\nsum: 7\r\nSum:8 \r\n\r\n",
+		{name: "trailers",
+			answer: "HTTP/1.1 200 OK\r\nTrailer: Sum\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\nsum: 7\r\nSum:8 \r\n\r\n",
 			status: 200, reason: "OK", body: "a", length: -1, header: http.Header{"Trailer": {"Sum"}},
 			trailer: http.Header{"Sum": {"7", "8"}}, reused: true},
 		{name: "head", method: "HEAD", answer: "HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\n", status: 200, reason: "OK", length: 7,
@@ -55,15 +56,20 @@ func TestAnswers(t *testing.T) {
 			header: http.Header{"A": {"b"}, "Content-Length": {"2"}}, reused: true},
 		{name: "odd status", answer: "HTTP/1.1 999 Denied\r\nContent-Length: 2\r\n\r\nok", status: 999, reason: "Denied", body: "ok", length: 2,
 			header: http.Header{"Content-Length": {"2"}}, reused: true},
-		{name: "control characters", answer: "HTTP/1.1 200 OK\r\nA: \x01b\x7f\r\nContent-Length: 2\r\n\r\nok", status: 200, reason: "OK", body: "ok", length: 2,
+		{name: "control characters", answer: "HTTP/1.1 200 OK\r\nA: \x01b\x7f\r\nContent-Length: 2\r\n\r\nok", status: 200, reason: "OK",
+			body: "ok", length: 2,
 			header: http.Header{"A": {"\x01b\x7f"}, "Content-Length": {"2"}}, reused: true},
-		{name: "length with coding", answer: "HTTP/1.1 200 OK\r\nContent-Length: 7\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", status: 200,
+		{name: "length with coding",
+			answer: "HTTP/1.1 200 OK\r\nContent-Length: 7\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", status: 200,
 			reason: "OK", body: "ok", length: -1, header: http.Header{}},
-		{name: "coding in 1.0", answer: "HTTP/1.0 200 OK\r\nConnection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", status: 200,
+		{name: "coding in 1.0",
+			answer: "HTTP/1.0 200 OK\r\nConnection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", status: 200,
 			reason: "OK", body: "ok", length: -1, header: http.Header{}},
-		{name: "padded chunks with bare line feeds", answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1  \r\no\r\n1 \t\nk\n0 \r\n\r\n", status: 200,
+		{name: "padded chunks with bare line feeds",
+			answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1  \r\no\r\n1 \t\nk\n0 \r\n\r\n", status: 200,
 			reason: "OK", body: "ok", length: -1, header: http.Header{}, reused: true},
-		{name: "framing in the trailer", answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nContent-Length: 5\r\n\r\n", status: 200,
+		{name: "framing in the trailer",
+			answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nContent-Length: 5\r\n\r\n", status: 200,
 			reason: "OK", length: -1, header: http.Header{}, reused: true},
 		{name: "field values", answer: "HTTP/1.1 200 OK\r\nA:\t x\t y \r\na:\r\nB: \xe4\r\nContent-Length: 0\r\n\r\n", status: 200, reason: "OK",
 			header: http.Header{"A": {"x\t y", ""}, "B": {"\xe4"}, "Content-Length": {"0"}}, reused: true},
@@ -74,24 +80,24 @@ func TestAnswers(t *testing.T) {
 			header: http.Header{"A": strings.Split(strings.Repeat("b ", maxFields-2)+"b", " "), "Content-Length": {"0"}}, reused: true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, func(l *link) {
+			withEngine(t, Config{}, func(l *engineConn) {
 				if l.request() != nil {
 					l.say(tc.answer)
 				}
 				if tc.reused {
 					l.drain()
 				}
-			}, func(l *lab) {
+			}, func(l *poolWithEngine) {
 				r := get()
 				if tc.method != "" {
 					r.Method = tc.method
 				}
 				resp := l.mustDo(r, tc.status, tc.body)
 				if d := cmp.Diff(tc.header, resp.Header); d != "" {
-					t.Errorf("header: %s", d)
+					t.Errorf("Header (-want +got):\n%s", d)
 				}
 				if d := cmp.Diff(tc.trailer, resp.Trailer); d != "" {
-					t.Errorf("trailer: %s", d)
+					t.Errorf("Trailer (-want +got):\n%s", d)
 				}
 				if resp.ContentLength != tc.length || resp.Reason != tc.reason {
 					t.Errorf("length %d, reason %q; want %d, %q", resp.ContentLength, resp.Reason, tc.length, tc.reason)
@@ -104,7 +110,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-func TestBadAnswers(t *testing.T) {
+func TestInvalidResponseFailsAndClosesConnection(t *testing.T) {
 	head := "HTTP/1.1 200 OK" + crlf
 	chunks := head + "Transfer-Encoding: chunked" + crlf + crlf
 	for _, tc := range []struct{ name, answer, reason string }{
@@ -145,13 +151,13 @@ func TestBadAnswers(t *testing.T) {
 		{"trailer too long", chunks + "0\r\nA: " + strings.Repeat("x", maxTrailer) + "\r\n\r\n", "the trailer section is too large"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, func(l *link) { speaking(tc.answer)(l); l.drain() }, func(l *lab) {
+			withEngine(t, Config{}, func(l *engineConn) { speaking(tc.answer)(l); l.drain() }, func(l *poolWithEngine) {
 				_, _, err := l.do(get())
 				if got := isErr[*BadAnswerError](l.T, err); got.Reason != tc.reason {
 					t.Errorf("reason %q, want %q", got.Reason, tc.reason)
 				}
 				if l.pool.Idle() != 0 || len(l.pool.live) != 0 {
-					t.Error("the connection was kept")
+					t.Error("the pool still has the connection, want it closed")
 				}
 			})
 		})

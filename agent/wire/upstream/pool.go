@@ -202,7 +202,7 @@ func (p *Pool) takeIdle(repeatable bool) *conn {
 		}
 		c := p.idle[n-1]
 		idle := p.cfg.Now().Sub(c.idleSince)
-		if !repeatable && idle >= p.maxIdleTime(c, false) {
+		if !repeatable && idle >= p.maxIdleTime(c, false) { // it stays in the pool for a request that can be repeated
 			p.mu.Unlock()
 			return nil
 		}
@@ -234,7 +234,7 @@ func (p *Pool) dial(ctx context.Context) (*conn, error) {
 	p.cfg.Metrics.countDial(err)
 	if err != nil {
 		var ne net.Error
-		if ctx.Err() == nil && (errors.As(err, &ne) && ne.Timeout() || dialCtx.Err() != nil) {
+		if ctx.Err() == nil && (errors.As(err, &ne) && ne.Timeout() || dialCtx.Err() != nil) { // a cancellation by the caller is no timeout
 			err = fmt.Errorf("%w: %w", &TimeoutError{Phase: PhaseDial}, err)
 		}
 		return nil, fmt.Errorf("dial: %w", err)
@@ -279,7 +279,7 @@ func (p *Pool) release(c *conn) {
 		c.close()
 		return
 	}
-	if p.dialQueue.give(c) {
+	if p.dialQueue.give(c) { // a request is waiting to dial, and can use this connection instead
 		p.mu.Unlock()
 		return
 	}
@@ -313,6 +313,7 @@ func (p *Pool) dropIdle(c *conn) {
 	p.mu.Unlock()
 }
 
+// sweepIdle closes the idle connections that have expired, and schedules itself for the next one.
 func (p *Pool) sweepIdle() {
 	p.mu.Lock()
 	now := p.cfg.Now()

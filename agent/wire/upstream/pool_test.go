@@ -15,17 +15,19 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // numbered responds with the connection's number.
-func numbered(l *link) {
+func numbered(l *engineConn) {
 	for r := l.request(); r != nil; r = l.request() {
 		l.say("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n" + strconv.Itoa(l.n))
 	}
 }
 
 // hold opens n responses at once and then finishes them in order.
-func (l *lab) hold(n int) {
+func (l *poolWithEngine) hold(n int) {
 	l.Helper()
 	var open []*Response
 	for range n {
@@ -40,8 +42,8 @@ func (l *lab) hold(n int) {
 	}
 }
 
-func TestNewestFirstAndTheRestGrowsOld(t *testing.T) {
-	inLab(t, Config{IdleTimeout: 10 * time.Second}, numbered, func(l *lab) {
+func TestNewestConnectionIsReusedAndOthersExpire(t *testing.T) {
+	withEngine(t, Config{IdleTimeout: 10 * time.Second}, numbered, func(l *poolWithEngine) {
 		l.hold(3)
 		for range 4 {
 			time.Sleep(4 * time.Second)
@@ -58,8 +60,8 @@ func TestNewestFirstAndTheRestGrowsOld(t *testing.T) {
 	})
 }
 
-func TestMaxIdle(t *testing.T) {
-	inLab(t, Config{MaxIdle: 2}, numbered, func(l *lab) {
+func TestIdleConnectionsAreLimitedToMaxIdle(t *testing.T) {
+	withEngine(t, Config{MaxIdle: 2}, numbered, func(l *poolWithEngine) {
 		l.hold(5)
 		if got := l.pool.Idle(); got != 2 {
 			t.Errorf("%d idle, want 2", got)
@@ -67,7 +69,7 @@ func TestMaxIdle(t *testing.T) {
 	})
 }
 
-func TestIdleConnectionEnds(t *testing.T) {
+func TestDeadIdleConnectionLeavesThePool(t *testing.T) {
 	for _, tc := range []struct{ name, unasked string }{
 		{"closed", ""},
 		{"says something unasked", "HTTP/1.1 408 Request Timeout\r\nConnection: close\r\n\r\n"},
@@ -75,10 +77,8 @@ func TestIdleConnectionEnds(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			reg := prometheus.NewRegistry()
 			m, err := NewMetrics(reg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			inLab(t, Config{Metrics: m}, func(l *link) {
+			testkit.OK(t, err)
+			withEngine(t, Config{Metrics: m}, func(l *engineConn) {
 				l.request()
 				l.say(ok2)
 				if l.n == 0 {
@@ -87,11 +87,11 @@ func TestIdleConnectionEnds(t *testing.T) {
 					return
 				}
 				l.drain()
-			}, func(l *lab) {
+			}, func(l *poolWithEngine) {
 				l.mustDo(get(), 200, "ok")
 				time.Sleep(6 * time.Second)
 				if l.pool.Idle() != 0 {
-					t.Error("the dead connection is still there")
+					t.Error("the dead connection is still in the pool, want it removed")
 				}
 				l.mustDo(&Request{Method: "POST", Target: "/"}, 200, "ok")
 			})
@@ -107,38 +107,34 @@ func TestIdleConnectionEnds(t *testing.T) {
 func value(t *testing.T, reg *prometheus.Registry, name string) float64 {
 	t.Helper()
 	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, f := range families {
 		if f.GetName() == name {
 			m := f.GetMetric()[0]
 			return m.GetCounter().GetValue() + m.GetGauge().GetValue()
 		}
 	}
-	t.Fatalf("no metric %s", name)
+	t.Fatalf("the registry lacks %s, want it registered", name)
 	return 0
 }
 
-func TestMetricsLint(t *testing.T) {
+func TestMetricsPassLintAndRegisterOnlyOnce(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, err := NewMetrics(reg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	m.countDial(nil)
 	m.countExchange(t.Context(), nil)
 	problems, err := testutil.GatherAndLint(reg)
 	if err != nil || len(problems) != 0 {
-		t.Errorf("%v, %v", problems, err)
+		t.Errorf("GatherAndLint = %v, %v; want no problems", problems, err)
 	}
 	if _, err := NewMetrics(reg); err == nil {
-		t.Error("registered twice without an error")
+		t.Error("a second NewMetrics on one registry succeeded, want an error")
 	}
 }
 
-func TestCloseLetsExchangesEnd(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestCloseLetsRunningRequestsFinish(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		if l.request() == nil {
 			return
 		}
@@ -146,17 +142,17 @@ func TestCloseLetsExchangesEnd(t *testing.T) {
 		time.Sleep(time.Second)
 		l.say("ok")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		resp, err := l.pool.RoundTrip(l.Context(), get())
 		if err != nil {
 			l.Fatal(err)
 		}
 		l.pool.Close()
 		if b, err := io.ReadAll(resp.Body); string(b) != "ok" || err != nil {
-			t.Errorf("%q, %v", b, err)
+			t.Errorf("the body after Close is %q, %v; want ok", b, err)
 		}
 		if l.pool.Idle() != 0 {
-			t.Error("kept after Close")
+			t.Errorf("Idle after Close = %d, want 0", l.pool.Idle())
 		}
 		_, _, err = l.do(get())
 		wantIs(l.T, err, ErrPoolClosed)
@@ -164,12 +160,12 @@ func TestCloseLetsExchangesEnd(t *testing.T) {
 	})
 }
 
-func TestCloseTakesNoPinBack(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestClosedPoolClosesReturnedPinnedConnection(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()
 		l.say("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		r := get()
 		r.Header = http.Header{"Authorization": {"NTLM abc"}}
 		resp, err := l.pool.RoundTrip(l.Context(), r)
@@ -179,37 +175,38 @@ func TestCloseTakesNoPinBack(t *testing.T) {
 		l.pool.Close()
 		_, _ = io.Copy(io.Discard, resp.Body)
 		if len(l.pool.live) != 0 {
-			t.Error("the pinned connection is open")
+			t.Error("the pinned connection is open after Close, want it closed")
 		}
 		resp.Pinned.Close()
 	})
 }
 
-func TestCloseAllCutsExchanges(t *testing.T) {
-	inLab(t, Config{}, func(l *link) { l.drain() }, func(l *lab) {
+func TestCloseAllAbortsRunningRequests(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) { l.drain() }, func(l *poolWithEngine) {
 		time.AfterFunc(time.Second, func() { l.pool.CloseAll() })
 		began := time.Now()
 		if _, _, err := l.do(get()); err == nil || time.Since(began) != time.Second {
-			t.Errorf("%v after %v", err, time.Since(began))
+			t.Errorf("the request ended with %v after %v, want an error after 1s", err, time.Since(began))
 		}
 	})
 }
 
-func TestConcurrentUse(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestConcurrentRequestsGetTheirOwnResponses(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		for r := l.request(); r != nil; r = l.request() {
 			b, _ := io.ReadAll(r.Body)
 			l.say("HTTP/1.1 200 OK\r\nContent-Length: " + strconv.Itoa(len(b)) + "\r\n\r\n" + string(b))
 		}
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		var wg sync.WaitGroup
 		for i := range 20 {
 			wg.Go(func() {
 				for range 20 {
 					text := strings.Repeat(strconv.Itoa(i), 1000)
-					_, got, err := l.do(&Request{Method: "PUT", Target: "/", Body: strings.NewReader(text), ContentLength: int64(len(text))})
+					r := &Request{Method: "PUT", Target: "/", Body: strings.NewReader(text), ContentLength: int64(len(text))}
+					_, got, err := l.do(r)
 					if err != nil || got != text {
-						t.Errorf("%d: %v, or another's answer", i, err)
+						t.Errorf("client %d got %.20q, %v; want its own body echoed", i, got, err)
 					}
 				}
 			})
@@ -218,22 +215,22 @@ func TestConcurrentUse(t *testing.T) {
 	})
 }
 
-func TestPins(t *testing.T) {
+func TestAuthenticatedConnectionIsPinnedToItsClient(t *testing.T) {
 	negotiate := http.Header{"Authorization": {"negotiate abc"}}
-	inLab(t, Config{}, numbered, func(l *lab) {
+	withEngine(t, Config{}, numbered, func(l *poolWithEngine) {
 		l.mustDo(get(), 200, "0")
 		r := get()
 		r.Header = negotiate
 		pinned := l.mustDo(r, 200, "0").Pinned
 		if pinned == nil || l.pool.Idle() != 0 {
-			l.Fatal("a connection that carried Negotiate went back to the pool")
+			l.Fatal("a connection that carried Negotiate went back to the pool, want it pinned")
 		}
 		l.mustDo(get(), 200, "1") // another client
 		for range 2 {
 			r = get()
 			r.Pin = pinned
 			if resp := l.mustDo(r, 200, "0"); resp.Pinned != pinned {
-				t.Error("another pin")
+				t.Error("the response has another Pin, want the request's")
 			}
 		}
 		pinned.Close()
@@ -244,7 +241,7 @@ func TestPins(t *testing.T) {
 	})
 }
 
-func TestPinByOffer(t *testing.T) {
+func TestNTLMOrNegotiateChallengePinsConnection(t *testing.T) {
 	for _, tc := range []struct {
 		name, answer string
 		pinned       bool
@@ -256,7 +253,7 @@ func TestPinByOffer(t *testing.T) {
 		{"not on success", "200 OK\r\nWWW-Authenticate: Negotiate abc\r\n", false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, answering("HTTP/1.1 "+tc.answer+"Content-Length: 0\r\n\r\n"), func(l *lab) {
+			withEngine(t, Config{}, answering("HTTP/1.1 "+tc.answer+"Content-Length: 0\r\n\r\n"), func(l *poolWithEngine) {
 				resp, _, err := l.do(get())
 				if err != nil {
 					l.Fatal(err)
@@ -270,13 +267,13 @@ func TestPinByOffer(t *testing.T) {
 	}
 }
 
-func TestPinOutlivesItsConnection(t *testing.T) {
+func TestPinRedialsAfterEngineClosesConnection(t *testing.T) {
 	for _, tc := range []struct{ name, says string }{
 		{"closed while idle", ""},
 		{"closed after the answer", "Connection: close\r\n"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, func(l *link) {
+			withEngine(t, Config{}, func(l *engineConn) {
 				l.request()
 				if l.n == 0 {
 					l.say("HTTP/1.1 200 OK\r\n" + tc.says + "Content-Length: 1\r\n\r\n0")
@@ -284,7 +281,7 @@ func TestPinOutlivesItsConnection(t *testing.T) {
 				}
 				l.say("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n1")
 				l.drain()
-			}, func(l *lab) {
+			}, func(l *poolWithEngine) {
 				r := get()
 				r.Header = http.Header{"Authorization": {"NTLM abc"}}
 				pin := l.mustDo(r, 200, "0").Pinned
@@ -292,7 +289,7 @@ func TestPinOutlivesItsConnection(t *testing.T) {
 				r.Pin = pin
 				synctest.Wait()
 				if resp := l.mustDo(r, 200, "1"); resp.Pinned != pin || l.pool.Idle() != 0 {
-					t.Error("the new connection is not the pin's")
+					t.Error("the new connection does not belong to the Pin, want it pinned")
 				}
 				pin.Close()
 			})
@@ -300,12 +297,12 @@ func TestPinOutlivesItsConnection(t *testing.T) {
 	}
 }
 
-func TestPinIsForOneAtATime(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestPinnedConnectionServesOneRequestAtATime(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()
 		l.say("HTTP/1.1 200 OK\r\n\r\n")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		r := get()
 		r.Header = http.Header{"Authorization": {"NTLM abc"}}
 		resp, err := l.pool.RoundTrip(l.Context(), r)
@@ -317,18 +314,18 @@ func TestPinIsForOneAtATime(t *testing.T) {
 		wantIs(l.T, err, ErrPinBusy)
 		resp.Pinned.Close() // This aborts the response.
 		if _, err := io.ReadAll(resp.Body); err == nil {
-			t.Error("the answer went on after its pin was closed")
+			t.Error("reading the response after its Pin was closed succeeded, want an error")
 		}
 	})
 }
 
-func TestForeignPinIsIgnored(t *testing.T) {
-	inLab(t, Config{}, numbered, func(l *lab) {
+func TestPinOfAnotherPoolIsIgnored(t *testing.T) {
+	withEngine(t, Config{}, numbered, func(l *poolWithEngine) {
 		other := NewPool(Config{Dial: func(context.Context) (net.Conn, error) { panic("not asked") }})
 		r := get()
 		r.Pin = newPin(&conn{pool: other})
 		if resp := l.mustDo(r, 200, "0"); resp.Pinned != nil {
-			t.Error("took another pool's pin")
+			t.Error("the response has a Pin, want another pool's to be ignored")
 		}
 	})
 }
@@ -338,8 +335,8 @@ func post() *Request {
 }
 
 // closingAfter simulates an engine that closes idle connections after a timeout.
-func closingAfter(after time.Duration, fields string) func(*link) {
-	return func(l *link) {
+func closingAfter(after time.Duration, fields string) func(*engineConn) {
+	return func(l *engineConn) {
 		for {
 			_ = l.SetReadDeadline(time.Now().Add(after))
 			l.br = bufio.NewReader(l.Conn)
@@ -356,7 +353,7 @@ func closingAfter(after time.Duration, fields string) func(*link) {
 }
 
 // A request that cannot be repeated never uses a connection that the engine may be about to close.
-func TestRestedConnections(t *testing.T) {
+func TestPOSTAvoidsConnectionsNearEngineIdleTimeout(t *testing.T) {
 	type step struct {
 		rest time.Duration
 		r    func() *Request
@@ -364,17 +361,21 @@ func TestRestedConnections(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name   string
-		engine func(*link)
+		engine func(*engineConn)
 		steps  []step
 	}{
-		{"nothing is known", closingAfter(time.Hour, ""), []step{{0, get, "0"}, {900 * time.Millisecond, post, "0"}, {1500 * time.Millisecond, post, "1"}}},
-		{"the engine says so", closingAfter(time.Hour, "Keep-Alive: timeout=5, max=100\r\n"),
-			[]step{{0, get, "0"}, {3900 * time.Millisecond, post, "0"}, {4100 * time.Millisecond, post, "1"}, {4900 * time.Millisecond, get, "1"}, {5 * time.Second, get, "2"}}},
-		{"it says little", closingAfter(time.Hour, "Keep-Alive: timeout=1\r\n"), []step{{0, get, "0"}, {400 * time.Millisecond, post, "0"}, {600 * time.Millisecond, post, "1"}}},
-		{"learnt from others", closingAfter(time.Hour, ""), []step{{0, get, "0"}, {30 * time.Second, get, "0"}, {28 * time.Second, post, "0"}, {30 * time.Second, post, "1"}}},
+		{"nothing is known", closingAfter(time.Hour, ""),
+			[]step{{0, get, "0"}, {900 * time.Millisecond, post, "0"}, {1500 * time.Millisecond, post, "1"}}},
+		{"the engine announces its timeout", closingAfter(time.Hour, "Keep-Alive: timeout=5, max=100\r\n"),
+			[]step{{0, get, "0"}, {3900 * time.Millisecond, post, "0"}, {4100 * time.Millisecond, post, "1"},
+				{4900 * time.Millisecond, get, "1"}, {5 * time.Second, get, "2"}}},
+		{"the engine announces a short timeout", closingAfter(time.Hour, "Keep-Alive: timeout=1\r\n"),
+			[]step{{0, get, "0"}, {400 * time.Millisecond, post, "0"}, {600 * time.Millisecond, post, "1"}}},
+		{"learned from earlier connections", closingAfter(time.Hour, ""),
+			[]step{{0, get, "0"}, {30 * time.Second, get, "0"}, {28 * time.Second, post, "0"}, {30 * time.Second, post, "1"}}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, tc.engine, func(l *lab) {
+			withEngine(t, Config{}, tc.engine, func(l *poolWithEngine) {
 				for i, s := range tc.steps {
 					time.Sleep(s.rest)
 					if _, got, err := l.do(s.r()); got != s.conn || err != nil {
@@ -387,14 +388,17 @@ func TestRestedConnections(t *testing.T) {
 }
 
 // The learned idle timeout is reset if a connection dies sooner, because the engine may have been replaced.
-func TestRestIsLearntAnew(t *testing.T) {
+func TestLearnedIdleTimeoutResetsAfterEarlyClose(t *testing.T) {
 	p := NewPool(Config{})
 	defer p.Close()
 	for _, s := range []struct {
 		idle  time.Duration
 		alive bool
 		want  time.Duration
-	}{{10 * time.Second, true, 9 * time.Second}, {5 * time.Second, true, 9 * time.Second}, {20 * time.Second, false, 9 * time.Second}, {6 * time.Second, false, time.Second}} {
+	}{
+		{10 * time.Second, true, 9 * time.Second}, {5 * time.Second, true, 9 * time.Second},
+		{20 * time.Second, false, 9 * time.Second}, {6 * time.Second, false, time.Second},
+	} {
 		if p.learnIdleTimeout(s.idle, s.alive); p.maxIdleTime(&conn{}, false) != s.want {
 			t.Errorf("after %s, alive %v: %s, want %s", s.idle, s.alive, p.maxIdleTime(&conn{}, false), s.want)
 		}

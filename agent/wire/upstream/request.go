@@ -83,7 +83,7 @@ func (r *Request) hasBody() bool {
 
 func (r *Request) chunked() bool { return r.hasBody() && r.ContentLength < 0 }
 
-// idempotent follows RFC 9110 9.2.2.
+// idempotent reports whether the request may be sent twice (RFC 9110 9.2.2).
 func (r *Request) idempotent() bool {
 	switch r.Method {
 	case "GET", "HEAD", "OPTIONS", "PUT", "DELETE", "TRACE":

@@ -8,18 +8,20 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestToken(t *testing.T) {
+func TestTokenCharactersMatchRFC9110(t *testing.T) {
 	const want = "!#$%&'*+-.^_`|~0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 	for c := range 256 {
 		if got, want := isTokenByte(byte(c)), c < 128 && strings.ContainsRune(want, rune(c)); got != want {
-			t.Errorf("%#x: %v, want %v", c, got, want)
+			t.Errorf("isTokenByte(%#x) = %v, want %v", c, got, want)
 		}
 	}
 }
 
-func TestRemoveHopByHop(t *testing.T) {
+func TestRemoveHopByHopKeepsOnlyEndToEndHeaders(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		in, want http.Header
@@ -36,13 +38,13 @@ func TestRemoveHopByHop(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			RemoveHopByHop(tc.in)
 			if d := cmp.Diff(tc.want, tc.in); d != "" {
-				t.Error(d)
+				t.Errorf("RemoveHopByHop (-want +got):\n%s", d)
 			}
 		})
 	}
 }
 
-func TestRequestHead(t *testing.T) {
+func TestRequestIsWrittenWithItsOwnFramingHeaders(t *testing.T) {
 	body := strings.NewReader("x")
 	for _, tc := range []struct {
 		name string
@@ -66,9 +68,7 @@ func TestRequestHead(t *testing.T) {
 			"GET / HTTP/1.1|Host: ||"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			if err := tc.r.check(); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, tc.r.check())
 			if got := strings.ReplaceAll(string(tc.r.appendHead(nil)), crlf, "|"); got != tc.want {
 				t.Errorf("got  %s\nwant %s", got, tc.want)
 			}
@@ -76,7 +76,7 @@ func TestRequestHead(t *testing.T) {
 	}
 }
 
-func TestBadFields(t *testing.T) {
+func TestInvalidRequestIsRejectedBeforeDialing(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		r    Request
@@ -99,26 +99,26 @@ func TestBadFields(t *testing.T) {
 		{"upgrade with body", Request{Method: "GET", Target: "/", Upgrade: true, Body: strings.NewReader("x"), ContentLength: 1}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inLab(t, Config{}, answering(ok2), func(l *lab) {
+			withEngine(t, Config{}, answering(ok2), func(l *poolWithEngine) {
 				_, _, err := l.do(&tc.r)
 				wantIs(l.T, err, ErrBadField)
 				if l.dials.Load() != 0 {
-					t.Error("the engine was called")
+					t.Errorf("an invalid request caused %d dials, want none", l.dials.Load())
 				}
 			})
 		})
 	}
 }
 
-func TestBadRequestTrailer(t *testing.T) {
-	inLab(t, Config{}, answering(ok2), func(l *lab) {
+func TestLineBreakInRequestTrailerIsRejected(t *testing.T) {
+	withEngine(t, Config{}, answering(ok2), func(l *poolWithEngine) {
 		_, _, err := l.do(&Request{Method: "PUT", Target: "/", Body: strings.NewReader("x"), ContentLength: -1,
 			Trailer: func() http.Header { return http.Header{"A": {"b\r\nC: d"}} }})
 		wantIs(l.T, err, ErrBadField)
 	})
 }
 
-func TestRequestBodies(t *testing.T) {
+func TestSizedAndChunkedBodiesArriveIntact(t *testing.T) {
 	long := strings.Repeat("0123456789", 20_000)
 	for _, tc := range []struct {
 		name string
@@ -134,7 +134,7 @@ func TestRequestBodies(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var got string
-			inLab(t, Config{}, func(l *link) {
+			withEngine(t, Config{}, func(l *engineConn) {
 				for r := l.request(); r != nil; r = l.request() {
 					b, err := io.ReadAll(r.Body)
 					if err != nil {
@@ -145,7 +145,7 @@ func TestRequestBodies(t *testing.T) {
 					}
 					l.say(ok2)
 				}
-			}, func(l *lab) {
+			}, func(l *poolWithEngine) {
 				tc.r.Method, tc.r.Target = "POST", "/"
 				l.mustDo(&tc.r, 200, "ok")
 				l.mustDo(get(), 200, "ok") // The connection can be reused.
@@ -160,13 +160,13 @@ func TestRequestBodies(t *testing.T) {
 	}
 }
 
-func TestTrailersBothWays(t *testing.T) {
-	inLab(t, Config{}, func(l *link) {
+func TestTrailersPassInBothDirections(t *testing.T) {
+	withEngine(t, Config{}, func(l *engineConn) {
 		r := l.request()
 		_, _ = io.Copy(io.Discard, r.Body)
 		l.say("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nGot: " + r.Trailer.Get("Sum") + r.Trailer.Get("Host") + "\r\n\r\n")
 		l.drain()
-	}, func(l *lab) {
+	}, func(l *poolWithEngine) {
 		resp := l.mustDo(&Request{Method: "PUT", Target: "/", Body: strings.NewReader("x"), ContentLength: -1,
 			Header:  http.Header{"Trailer": {"Sum"}},
 			Trailer: func() http.Header { return http.Header{"Sum": {"7"}, "Host": {"evil"}} }}, 200, "")
@@ -176,7 +176,7 @@ func TestTrailersBothWays(t *testing.T) {
 	})
 }
 
-func TestValidHandshake(t *testing.T) {
+func TestInvalidWebSocketHandshakesAreRejected(t *testing.T) {
 	good := func() http.Header {
 		return http.Header{"Connection": {"keep-alive, Upgrade"}, "Upgrade": {"WebSocket"},
 			"Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"dGhlIHNhbXBsZSBub25jZQ=="}}
@@ -205,7 +205,7 @@ func TestValidHandshake(t *testing.T) {
 			h := good()
 			tc.change(h)
 			if err := ValidHandshake(tc.method, h); !errors.Is(err, tc.want) {
-				t.Errorf("%v, want %v", err, tc.want)
+				t.Errorf("ValidHandshake = %v, want %v", err, tc.want)
 			}
 		})
 	}

@@ -199,7 +199,7 @@ func (x *exchange) finish(whole bool) {
 	}
 	sent := x.send.settle()
 	alive := x.stop()
-	if whole && sent && alive && x.keep && x.c.br.Buffered() == 0 {
+	if whole && sent && alive && x.keep && x.c.br.Buffered() == 0 { // bytes left over would be read as the next user's response
 		x.c.pool.release(x.c)
 		return
 	}
@@ -237,7 +237,7 @@ func (c *chunkReader) read(br *bufio.Reader, p []byte) (int, error) {
 			return 0, io.EOF
 		}
 		_, _ = br.Discard(skip)
-		if c.ready, need = data, 1; skip+data == 0 {
+		if c.ready, need = data, 1; skip+data == 0 { // the decoder needs more than is buffered
 			need = len(b) + 1
 		}
 	}

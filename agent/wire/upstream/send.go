@@ -74,7 +74,7 @@ func (s *sender) conclude(err error) {
 	case err == nil:
 		s.sent = true
 		s.c.setHeadBy(headBy(s.r, s.c.pool))
-	case s.stopped():
+	case s.stopped(): // the exchange no longer wants the body, so this is no failure
 	case errors.As(err, &body), errors.Is(err, ErrBadField):
 		s.fail(err)
 	case isTimeout(err):

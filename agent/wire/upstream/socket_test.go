@@ -3,11 +3,7 @@ package upstream
 import (
 	"bufio"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"io"
 	"math/big"
 	"net"
@@ -17,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -24,9 +21,7 @@ import (
 func tcp(tb testing.TB) (dialed, accepted net.Conn) {
 	tb.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	defer ln.Close()
 	if dialed, err = net.Dial("tcp", ln.Addr().String()); err != nil {
 		tb.Fatal(err)
@@ -46,7 +41,7 @@ func (w wrapped) NetConn() net.Conn { return w.Conn }
 // hidden hides a socket completely.
 type hidden struct{ net.Conn }
 
-func TestHealthOfSockets(t *testing.T) {
+func TestIdleSocketIsReusableOnlyIfOpenAndQuiet(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		wrap func(net.Conn) net.Conn
@@ -92,22 +87,21 @@ func TestHealthOfSockets(t *testing.T) {
 	}
 }
 
-func TestSocketBelow(t *testing.T) {
+func TestTCPSocketIsFoundBelowWrappers(t *testing.T) {
 	ours, _ := tcp(t)
 	if tcpBelow(wrapped{wrapped{ours}}) != ours || tcpBelow(hidden{ours}) != nil {
-		t.Error("the socket below is not found")
+		t.Error("tcpBelow is wrong, want the socket below wrappers with NetConn and nil below others")
 	}
 }
 
-// TestTLSInABubble covers TLS over a connection that cannot be polled, as peers use in a synctest bubble.
-func TestTLSInABubble(t *testing.T) {
-	config := selfSigned(t)
+// Peers use such connections in a synctest bubble.
+func TestUnpollableTLSConnectionsAreReusedUntilClosed(t *testing.T) {
+	cert, _ := testkit.Certificate(t, time.Now().AddDate(100, 0, 0), "10.0.0.1")
+	config := &tls.Config{Certificates: []tls.Certificate{cert}}
 	synctest.Test(t, func(t *testing.T) {
 		h := memnet.New().Host("h", "10.0.0.1")
 		ln, err := h.Listen(t.Context(), "tcp", ":443")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		dials := 0
 		p := NewPool(Config{Dial: func(ctx context.Context) (net.Conn, error) {
 			dials++
@@ -124,7 +118,7 @@ func TestTLSInABubble(t *testing.T) {
 					return
 				}
 				go func() {
-					l := &link{T: t, Conn: tls.Server(c, config)}
+					l := &engineConn{T: t, Conn: tls.Server(c, config)}
 					defer l.Close()
 					l.br = bufio.NewReader(l.Conn)
 					for range 3 {
@@ -136,9 +130,9 @@ func TestTLSInABubble(t *testing.T) {
 				}()
 			}
 		}()
-		lab := &lab{T: t, pool: p}
+		client := &poolWithEngine{T: t, pool: p}
 		for range 5 {
-			lab.mustDo(get(), 200, "ok")
+			client.mustDo(get(), 200, "ok")
 			time.Sleep(20 * time.Second)
 		}
 		if dials != 2 {
@@ -149,26 +143,10 @@ func TestTLSInABubble(t *testing.T) {
 	})
 }
 
-func selfSigned(t *testing.T) *tls.Config {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().AddDate(100, 0, 0)}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
-}
-
 // engineOnLoopback starts a minimal engine that always sends the same response, and returns a pool for it.
 func engineOnLoopback(b *testing.B, answer string) *Pool {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	b.Cleanup(func() { ln.Close() })
 	go func() {
 		for {
@@ -214,9 +192,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				resp, err := p.RoundTrip(ctx, r)
-				if err != nil {
-					b.Fatal(err)
-				}
+				testkit.OK(b, err)
 				for err == nil {
 					_, err = resp.Body.Read(buf)
 				}

@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // waitReadable returns when a read would not block.
 func waitReadable(t *testing.T, nc net.Conn) {
 	t.Helper()
 	raw, err := nc.(*net.TCPConn).SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	fds := make([]unix.PollFd, 1)
 	if err := raw.Read(func(fd uintptr) bool {
 		fds[0] = unix.PollFd{Fd: int32(fd), Events: unix.POLLIN}
@@ -29,19 +29,19 @@ func waitReadable(t *testing.T, nc net.Conn) {
 }
 
 // Stray bytes after a response must never reach the next user, however soon the connection is reused.
-func TestBorrowAsksAboutHealth(t *testing.T) {
+func TestBorrowSkipsClosedOrDirtyConnections(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		fault func(theirs net.Conn) // nil for none
 		idle  time.Duration
 		taken bool
 	}{
-		{"well", nil, 0, true},
-		{"well, later", nil, time.Minute - 1, true},
+		{"healthy", nil, 0, true},
+		{"healthy, later", nil, time.Minute - 1, true},
 		{"idle for too long", nil, time.Minute, false},
 		{"closed", func(c net.Conn) { c.Close() }, 0, false},
 		{"closed, later", func(c net.Conn) { c.Close() }, time.Second, false},
-		{"bytes that nobody asked for", func(c net.Conn) { _, _ = c.Write([]byte("HTTP/1.1 200 OK\r\n")) }, 0, false},
+		{"unsolicited bytes", func(c net.Conn) { _, _ = c.Write([]byte("HTTP/1.1 200 OK\r\n")) }, 0, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			ours, theirs := tcp(t)
@@ -50,9 +50,7 @@ func TestBorrowAsksAboutHealth(t *testing.T) {
 				Dial: func(context.Context) (net.Conn, error) { return ours, nil }})
 			defer p.CloseAll()
 			c, err := p.dial(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if tc.fault != nil {
 				tc.fault(theirs)
 				waitReadable(t, ours)
@@ -61,13 +59,13 @@ func TestBorrowAsksAboutHealth(t *testing.T) {
 			now = now.Add(tc.idle)
 			w := p.Borrow(true)
 			if got := w != nil; got != tc.taken {
-				t.Errorf("taken: %v, want %v", got, tc.taken)
+				t.Errorf("Borrow returned a connection: %v, want %v", got, tc.taken)
 			}
 			if w != nil {
 				w.Drop()
 			}
 			if len(p.live) != 0 {
-				t.Error("a connection that was not taken is not closed")
+				t.Errorf("the pool still has %d connections, want the rejected one closed", len(p.live))
 			}
 		})
 	}

@@ -106,7 +106,7 @@ func (p *Pool) retireTrunk() {
 	for _, c := range s.idle {
 		p.closeStream(c)
 	}
-	if !s.trunk.Answered() {
+	if !s.trunk.Answered() { // it never worked, so treat it like a failed dial
 		s.again = p.cfg.Now().Add(trunkBackoff)
 	}
 	s.trunk.Retire()
@@ -120,7 +120,7 @@ func (p *Pool) checkTrunks() {
 		p.closeStream(s.idle[0])
 		s.idle[0], s.idle = nil, s.idle[1:]
 	}
-	if p.silence.waiting.Load() > 0 {
+	if p.silence.waiting.Load() > 0 { // silence means something only while a response is due
 		elsewhere := p.cfg.Now().Sub(p.Heard()) < heardLately
 		for _, t := range s.running {
 			t.Check(elsewhere)

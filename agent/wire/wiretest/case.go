@@ -24,7 +24,7 @@ type Case struct {
 // Run is a way to send a case.
 type Run uint8
 
-// Runs.
+// The connections on which a case can be sent.
 const (
 	Both  Run = iota // in Case.Only, no restriction
 	New              // on a connection without a session
@@ -37,7 +37,7 @@ func (r Run) String() string { return [...]string{"both", "new", "bound"}[r] }
 // End is the expected state of the connection after a case.
 type End uint8
 
-// Ends.
+// The states in which a case can leave its connection.
 const (
 	Stays  End = iota // another request can be made
 	Closes            // the door closes it
@@ -47,7 +47,7 @@ const (
 // Kind is what the door does with the next request.
 type Kind uint8
 
-// Kinds.
+// The ways in which a door can handle a request.
 const (
 	Pass   Kind = iota // forwards it to the engine, which responds with 200
 	Switch             // forwards it to the engine, which responds with 101

@@ -7,6 +7,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // exchange is a fake connection with fixed input and recorded output.
@@ -26,27 +28,26 @@ func serve(sent string) (seen []Seen, answers string) {
 	return e.Take(), x.String()
 }
 
-func TestEngineRecords(t *testing.T) {
+func TestEngineRecordsCompleteAndPartialRequests(t *testing.T) {
 	seen, answers := serve("GET /a HTTP/1.1\r\nHost: app\r\nX-A:  1 \r\n\r\n" +
 		"POST /b HTTP/1.1\r\nHost: app\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\nX-T: 1\r\n\r\n" +
 		"POST /c HTTP/1.1\r\nHost: app\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\ndef" +
 		"POST /d HTTP/1.1\r\nHost: app\r\nContent-Length: 3\r\n\r\ngh")
 	if len(seen) != 4 || !seen[0].Whole || string(seen[1].Body) != "abc" || len(seen[1].Trailer) != 1 || string(seen[2].Body) != "def" {
-		t.Fatalf("recorded %+v", seen)
+		t.Fatalf("recorded %+v, want four requests with their bodies and trailer", seen)
 	}
 	if v, _ := seen[0].Get("x-a"); v != "1" {
-		t.Errorf("value %q", v)
+		t.Errorf("Get(x-a) = %q, want 1", v)
 	}
 	if s := seen[3]; s.Whole || s.Wrong != "" || string(s.Body) != "gh" {
-		t.Errorf("half a request: %+v", s)
+		t.Errorf("the truncated request is recorded as %+v, want it incomplete but valid", s)
 	}
 	if n := strings.Count(answers, " 200 OK"); n != 3 || strings.Count(answers, " 100 Continue") != 1 {
-		t.Errorf("answers %q", answers)
+		t.Errorf("the engine responded %q, want three 200s and one 100", answers)
 	}
 }
 
-// The engine must flag every kind of request that a door may not send.
-func TestEngineIsStrict(t *testing.T) {
+func TestEngineFlagsEveryAmbiguousRequest(t *testing.T) {
 	const get, post = "GET /a HTTP/1.1\r\nHost: app\r\n", "POST /a HTTP/1.1\r\nHost: app\r\n"
 	for name, text := range map[string]string{
 		"bare LF":                "GET /a HTTP/1.1\nHost: app\r\n\r\n",
@@ -76,13 +77,12 @@ func TestEngineIsStrict(t *testing.T) {
 		m := message{r: bufio.NewReader(strings.NewReader(text)), proceed: func() error { return nil }}
 		var wrong wrongError
 		if err := m.read(); !errors.As(err, &wrong) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: read = %v, want a wrongError", name, err)
 		}
 	}
 }
 
-// Judge must report every kind of difference.
-func TestJudge(t *testing.T) {
+func TestJudgeReportsEveryKindOfDifference(t *testing.T) {
 	cases, err := Parse("x", `case a
 send POST /a HTTP/1.1\r\nHost: app\r\n\r\n
 pass POST /a "ab"
@@ -92,9 +92,7 @@ begin POST /b "cd"
 deny 400
 rule http1: why
 `)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	a := Answers{Statuses: []int{200, 400}, Ended: true}
 	ok := Seen{Method: "POST", Target: "/a", Body: []byte("ab"), Fields: []Field{{"x", "1"}}, Whole: true}
 	part := Seen{Method: "POST", Target: "/b", Body: []byte("c")}
@@ -105,7 +103,7 @@ rule http1: why
 		seen  []Seen
 		wrong string // expected in the only complaint; empty for none
 	}{
-		{"all is well", a, []Seen{ok, part}, ""},
+		{"as expected", a, []Seen{ok, part}, ""},
 		{"nothing begun", a, []Seen{ok}, ""},
 		{"another status", Answers{[]int{200, 431}, true}, []Seen{ok}, "answers [200 431]"},
 		{"one answer more", Answers{[]int{200, 400, 200}, true}, []Seen{ok}, "answers [200 400 200]"},
@@ -119,7 +117,8 @@ rule http1: why
 		{"a field too many", a, []Seen{with(func(s *Seen) { s.Fields = []Field{{"X", "1"}, {"x", "1"}} })}, "2 fields X"},
 		{"a forbidden field", a, []Seen{with(func(s *Seen) { s.Fields = append(s.Fields[:1:1], Field{"y", ""}) })}, "saw Y"},
 		{"a forbidden trailer", a, []Seen{with(func(s *Seen) { s.Trailer = []Field{{"y", ""}} })}, "saw Y"},
-		{"our cookie", a, []Seen{with(func(s *Seen) { s.Fields = append(s.Fields[:1:1], Field{"Cookie", "a=b; usher=x"}) })}, "the door's cookie"},
+		{"our cookie", a, []Seen{with(func(s *Seen) { s.Fields = append(s.Fields[:1:1], Field{"Cookie", "a=b; usher=x"}) })},
+			"the door's cookie"},
 		{"begun and ended", a, []Seen{ok, {Method: "POST", Target: "/b", Body: []byte("cd"), Whole: true}}, "one too many"},
 		{"begun with another body", a, []Seen{ok, {Method: "POST", Target: "/b", Body: []byte("x")}}, "beginning"},
 		{"begun twice", a, []Seen{ok, part, part}, "beginning"},
@@ -127,7 +126,7 @@ rule http1: why
 	} {
 		got := cases[0].Judge(c.a, c.seen)
 		if c.wrong == "" && len(got) > 0 || c.wrong != "" && (len(got) != 1 || !strings.Contains(got[0], c.wrong)) {
-			t.Errorf("%s: %q", c.name, got)
+			t.Errorf("%s: Judge = %q, want only %q", c.name, got, c.wrong)
 		}
 	}
 }

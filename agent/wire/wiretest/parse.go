@@ -233,7 +233,7 @@ func (c *Case) checkEnd(said bool) error {
 	return nil
 }
 
-// isSource is "RFC NNNN S.S", "http1" or "door".
+// isSource reports whether s is a section such as "RFC 9112 6.3", "http1" or "door".
 func isSource(s string) bool {
 	if s == "http1" || s == "door" {
 		return true

@@ -6,11 +6,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const good = "case a\nsend GET /a HTTP/1.1\\r\\n\nsend Host: app\\r\\n\\r\\n\npass GET /a\nrule RFC 9112 3: why\n"
 
-func TestParse(t *testing.T) {
+func TestParseReadsEveryKindOfLine(t *testing.T) {
 	text := `# about
 
 case first
@@ -32,9 +34,7 @@ then closes
 rule door: why
 `
 	got, err := Parse("some", text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	want := []Case{
 		{
 			Category: "some", Name: "first", Line: 3, Only: Bound, End: Closes, Rule: "RFC 9112 6.3, http1: for a reason: this one",
@@ -52,7 +52,7 @@ rule door: why
 		},
 	}
 	if d := cmp.Diff(want, got, cmp.AllowUnexported(Case{}), cmpopts.EquateEmpty()); d != "" {
-		t.Error(d)
+		t.Errorf("Parse (-want +got):\n%s", d)
 	}
 	for i, want := range []string{
 		"POST /a HTTP/1.1\r\nHost: app\r\nCookie: c=d\r\nX:\t\x00\x00\\ab ab \r\n\r\n",
@@ -63,12 +63,12 @@ rule door: why
 		}
 	}
 	if sent := string(got[1].Sent("")); sent != "\r\nGET /a HTTP/1.1\r\n\r\n" {
-		t.Errorf("sent without a session: %q", sent)
+		t.Errorf("Sent without a session = %q, want no Cookie header", sent)
 	}
 }
 
 // A typo in a case must be an error rather than a different expectation.
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsMalformedCases(t *testing.T) {
 	replaced := func(old, new string) string { return strings.Replace(good, old, new, 1) }
 	cases := []struct{ name, text, want string }{
 		{"a line outside", "send a\n", `x.txt:1: "send" outside of a case`},
@@ -132,17 +132,13 @@ func TestParseRefuses(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add(good)
 	all, err := files.ReadDir("testdata")
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	for _, e := range all {
 		if e.IsDir() {
 			continue
 		}
 		text, err := files.ReadFile("testdata/" + e.Name())
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		f.Add(string(text))
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -152,13 +148,13 @@ func FuzzParse(f *testing.F) {
 		}
 		for _, c := range cases {
 			if c.Name == "" || c.Rule == "" || len(c.Sent("")) == 0 || len(c.Sent("a=b")) < len(c.Sent("")) {
-				t.Fatalf("%+v", c)
+				t.Fatalf("Parse accepts %+v, want a name, a rule and bytes to send", c)
 			}
 		}
 	})
 }
 
-func TestStream(t *testing.T) {
+func TestCasesAreTranslatedToHTTP2IfExpressible(t *testing.T) {
 	pass, deny := []Outcome{{Kind: Pass, Body: []byte("ab")}}, []Outcome{{Kind: Deny, Status: 400}}
 	for _, c := range []struct {
 		send     string
@@ -167,7 +163,8 @@ func TestStream(t *testing.T) {
 		body     string
 	}{
 		{"GET /a HTTP/1.1\r\nHost: app\r\nX-A: \t b \r\n\r\n", pass, []Field{{":path", "/a"}, {":authority", "app"}, {"x-a", "b"}}, ""},
-		{"GET /a HTTP/1.1\r\nHost: a\r\nHost: b\r\nX: a\nb\r\n\r\n", deny, []Field{{":path", "/a"}, {"host", "a"}, {"host", "b"}, {"x", "a\nb"}}, ""},
+		{"GET /a HTTP/1.1\r\nHost: a\r\nHost: b\r\nX: a\nb\r\n\r\n", deny,
+			[]Field{{":path", "/a"}, {"host", "a"}, {"host", "b"}, {"x", "a\nb"}}, ""},
 		{"GET /a HTTP/1.1\r\nContent-Length: 2\r\n\r\nab", pass, []Field{{":path", "/a"}, {"content-length", "2"}}, "ab"},
 		{"GET /a HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n", pass, []Field{{":path", "/a"}}, "ab"},
 		{"GET /a HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\nX: y\r\n\r\n", pass, nil, ""},
@@ -178,9 +175,9 @@ func TestStream(t *testing.T) {
 	} {
 		got, ok := (&Case{Outcomes: c.outcomes, send: []byte(c.send)}).Stream("")
 		if ok != (c.want != nil) {
-			t.Errorf("%q: %v", c.send, ok)
+			t.Errorf("Stream of %q is possible: %v, want %v", c.send, ok, !ok)
 		} else if ok && (!cmp.Equal(got.Head[2:], c.want) || string(got.Body) != c.body) {
-			t.Errorf("%q: %+v", c.send, got)
+			t.Errorf("Stream of %q = %+v, want the headers %v and the body %q", c.send, got, c.want, c.body)
 		}
 	}
 }

@@ -12,11 +12,12 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// lab is a pool and the engine that it talks to, in one bubble.
-type lab struct {
+// poolWithEngine is a pool and the engine that it talks to, in fake time.
+type poolWithEngine struct {
 	*testing.T
 	pool   *Pool
 	net    *memnet.Net
@@ -26,25 +27,23 @@ type lab struct {
 	engine sync.WaitGroup
 }
 
-// link is the engine's end of a connection.
-type link struct {
+// engineConn is the engine's end of a connection.
+type engineConn struct {
 	*testing.T
 	net.Conn
 	br *bufio.Reader
 	n  int // counts from 0
 }
 
-// inLab runs fn with an engine that handles every connection by serve, and checks
+// withEngine runs fn with an engine that handles every connection by serve, and checks
 // that in the end no connection and no goroutine is left.
-func inLab(t *testing.T, cfg Config, serve func(l *link), fn func(l *lab)) {
+func withEngine(t *testing.T, cfg Config, serve func(l *engineConn), fn func(l *poolWithEngine)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
-		l := &lab{T: t, net: n, door: n.Host("door", "10.0.0.1")}
+		l := &poolWithEngine{T: t, net: n, door: n.Host("door", "10.0.0.1")}
 		ln, err := n.Host("engine", "10.0.0.2").Listen(t.Context(), "tcp", "10.0.0.2:80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		l.ln = ln
 		if cfg.Dial == nil {
 			cfg.Dial = func(ctx context.Context) (net.Conn, error) {
@@ -61,7 +60,7 @@ func inLab(t *testing.T, cfg Config, serve func(l *link), fn func(l *lab)) {
 				}
 				l.engine.Go(func() {
 					defer c.Close()
-					serve(&link{T: t, Conn: c, br: bufio.NewReader(c), n: i})
+					serve(&engineConn{T: t, Conn: c, br: bufio.NewReader(c), n: i})
 				})
 			}
 		})
@@ -70,16 +69,16 @@ func inLab(t *testing.T, cfg Config, serve func(l *link), fn func(l *lab)) {
 		ln.Close()
 		l.engine.Wait()
 		if got := n.Conns(); got != 0 {
-			t.Errorf("%d ends of connections are left open", got)
+			t.Errorf("%d ends of connections are left open, want none", got)
 		}
 		if len(l.pool.live) != 0 {
-			t.Errorf("the pool still knows %d connections", len(l.pool.live))
+			t.Errorf("the pool still knows %d connections, want none", len(l.pool.live))
 		}
 	})
 }
 
 // request reads a request's headers, or returns nil at the end of the connection.
-func (l *link) request() *http.Request {
+func (l *engineConn) request() *http.Request {
 	r, err := http.ReadRequest(l.br)
 	if err != nil {
 		return nil
@@ -87,16 +86,16 @@ func (l *link) request() *http.Request {
 	return r
 }
 
-func (l *link) say(s string) {
+func (l *engineConn) say(s string) {
 	_, _ = io.WriteString(l.Conn, s) // The test may have closed the other side on purpose.
 }
 
 // drain waits until the other side closes.
-func (l *link) drain() { _, _ = io.Copy(io.Discard, l.br) }
+func (l *engineConn) drain() { _, _ = io.Copy(io.Discard, l.br) }
 
 // answering serves every request on a connection with the same response.
-func answering(answer string) func(*link) {
-	return func(l *link) {
+func answering(answer string) func(*engineConn) {
+	return func(l *engineConn) {
 		for r := l.request(); r != nil; r = l.request() {
 			_, _ = io.Copy(io.Discard, r.Body)
 			l.say(answer)
@@ -105,8 +104,8 @@ func answering(answer string) func(*link) {
 }
 
 // speaking writes s after the first request and then closes.
-func speaking(s string) func(*link) {
-	return func(l *link) {
+func speaking(s string) func(*engineConn) {
+	return func(l *engineConn) {
 		if l.request() != nil {
 			l.say(s)
 		}
@@ -118,7 +117,7 @@ const ok2 = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 func get() *Request { return &Request{Method: "GET", Target: "/", Host: "h"} }
 
 // do runs one exchange to the end of its body.
-func (l *lab) do(r *Request) (*Response, string, error) {
+func (l *poolWithEngine) do(r *Request) (*Response, string, error) {
 	l.Helper()
 	resp, err := l.pool.RoundTrip(l.Context(), r)
 	if err != nil {
@@ -129,11 +128,11 @@ func (l *lab) do(r *Request) (*Response, string, error) {
 	return resp, string(b), err
 }
 
-func (l *lab) mustDo(r *Request, status int, body string) *Response {
+func (l *poolWithEngine) mustDo(r *Request, status int, body string) *Response {
 	l.Helper()
 	resp, got, err := l.do(r)
 	if err != nil {
-		l.Fatalf("RoundTrip: %v", err)
+		l.Fatalf("RoundTrip = %v, want status %d", err, status)
 	}
 	if resp.Status != status || got != body {
 		l.Fatalf("got %d %q, want %d %q", resp.Status, got, status, body)

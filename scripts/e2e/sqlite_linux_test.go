@@ -35,7 +35,7 @@ type sqliteCluster struct {
 // Users write through all doors throughout.
 func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 	testtier.E2E(t, "needs python3 and sqlite3, and runs agents as processes")
-	binary := buildForSQLite(t)
+	binary := buildUsher(t)
 	for _, mode := range []string{"delete", "wal"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
@@ -100,7 +100,7 @@ func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 	}
 }
 
-func buildForSQLite(t *testing.T) string {
+func buildUsher(t *testing.T) string {
 	binary := filepath.Join(t.TempDir(), "usher")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "../../cmd/usher").CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v: %s", err, out)

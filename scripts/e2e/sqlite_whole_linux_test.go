@@ -165,7 +165,7 @@ func startLibraries(t *testing.T) *sqliteCluster {
 	t.Cleanup(engine.Close)
 	var err error
 	s.Cluster, err = cluster.Open(t.Context(), cluster.Config{
-		Binary: buildForSQLite(t), Dir: t.TempDir(), Nodes: 3, Libraries: true, Engines: []string{engine.URL, engine.URL, engine.URL},
+		Binary: buildUsher(t), Dir: t.TempDir(), Nodes: 3, Libraries: true, Engines: []string{engine.URL, engine.URL, engine.URL},
 		Flags: []string{"--election-timeout", "2s"},
 	})
 	testkit.OK(s.T, err)

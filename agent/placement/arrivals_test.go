@@ -14,7 +14,7 @@ func place(s Strategy, cs []Candidate, rng *rand.Rand) int {
 	cs = Tiers(s, cs)[0]
 	first, second := Choose(s, cs, rng, new(State))
 	answer := func(i int) Answer { return Answer{OK: true, Load: cs[i].Load}.WithCandidate(cs[i]) }
-	if Better(s, answer(first), answer(second)) {
+	if second >= 0 && Better(s, answer(first), answer(second)) {
 		return second
 	}
 	return first
@@ -58,6 +58,32 @@ func TestEngineThatLooksIdleGetsOnlyItsShareOfArrivals(t *testing.T) {
 			}
 			if got < c.share-0.02 || got > c.share+0.02 {
 				t.Errorf("%s, %s: the engine gets %.3f of the users, want %.3f", c.name, s.Name(), got, c.share)
+			}
+		}
+	}
+}
+
+func TestFailingEngineIsNotPreferredToSaturatedOrDistantOnes(t *testing.T) {
+	const users, share = 3000, 1.0 / 6
+	for name, change := range map[string]func(*Candidate){
+		"saturated":       func(c *Candidate) { c.Load.Usage.Saturated = true },
+		"in another site": func(c *Candidate) { c.OtherSite = true },
+	} {
+		for _, s := range []Strategy{LeastLoaded{}, LoadedDocument{}} {
+			cs := []Candidate{good("a/x"), good("b/x"), good("c/x")}
+			cs[0].Load.Usage.Failures = peer.FailuresConfirmed
+			for i := 1; i < len(cs); i++ {
+				cs[i].Load.Sessions, cs[i].Load.Usage.Busy = 200, 700
+				change(&cs[i])
+			}
+			got, rng := 0.0, rand.New(rand.NewPCG(1, 1))
+			for range users {
+				if place(s, cs, rng) == 0 {
+					got += 1.0 / users
+				}
+			}
+			if got < share-0.02 || got > share+0.02 {
+				t.Errorf("%s, the others are %s: the failing engine gets %.3f of the users, want %.3f", s.Name(), name, got, share)
 			}
 		}
 	}

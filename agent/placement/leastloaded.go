@@ -4,6 +4,8 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // LeastLoaded is the default strategy. It chooses the engine with the lowest expected load once its newest sessions become active.
@@ -107,8 +109,9 @@ func BaselineOf(cs []Candidate) Baseline {
 // load, saturated engines come last. Apart from that, the door's own site comes first. No group is empty.
 func Tiers(s Strategy, cs []Candidate) [][]Candidate {
 	tiers := make([][]Candidate, 4)
+	first := firstWorkingTier(s, cs)
 	for i := range cs {
-		t := tierOf(s, &cs[i])
+		t := max(first, tierOf(s, &cs[i])) // Failing engines in a group of their own would get every user.
 		if tiers[t] == nil {
 			tiers[t] = make([]Candidate, 0, len(cs)-i)
 		}
@@ -123,6 +126,18 @@ func Tiers(s Strategy, cs []Candidate) [][]Candidate {
 		spreadUsers(tier)
 	}
 	return tiers
+}
+
+// firstWorkingTier returns the position of the first group with an engine that does not fail its users. It returns 0 if there is none,
+// or if s ignores load.
+func firstWorkingTier(s Strategy, cs []Candidate) int {
+	first := -1
+	for i := range cs {
+		if t := tierOf(s, &cs[i]); s.Needs().Usage && cs[i].Load.Usage.Failures != peer.FailuresConfirmed && (first < 0 || t < first) {
+			first = t
+		}
+	}
+	return max(first, 0)
 }
 
 // tierOf returns the position of c's group, from 0 to 3.

@@ -116,13 +116,13 @@ func Better(s Strategy, a, b Answer) bool {
 	if !a.OK || !b.OK {
 		return b.OK
 	}
+	if b.Load.Usage.Failures > a.Load.Usage.Failures { // it may be only the fallback; see contenders
+		return false
+	}
 	if avoids(s, a.Load) != avoids(s, b.Load) { // the saturation is newer than the last report
 		return avoids(s, a.Load)
 	}
-	if b.Starting || b.Load.Usage.Failures > a.Load.Usage.Failures { // it may be only the fallback; see contenders
-		return false
-	}
-	return s.Better(a, b)
+	return !b.Starting && s.Better(a, b) // A starting engine may be only the fallback too.
 }
 
 // Score is the number by which strategy s ranks c; lower is better. It includes unreported sessions.

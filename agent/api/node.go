@@ -67,7 +67,7 @@ type Count struct {
 
 // DoorCount describes the users who are connected through a node's door, to engines on any node. Stopping the node disconnects them.
 type DoorCount struct {
-	Streams int `json:"streams"` // open WebSockets and responses without a length, such as event streams
+	Streams int `json:"streams"` // open WebSockets, responses without a length, and uploads and downloads from 1 MiB
 	// Wait is how much longer an operator's drain waits at most, for the streams to end and for load balancers, edges and DNS to
 	// send users to other doors. It is zero if the drain is not waiting for the door.
 	Wait Duration `json:"wait,omitzero"`

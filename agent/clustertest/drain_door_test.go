@@ -101,9 +101,21 @@ func doorCount(t *testing.T, at *Node, name string) api.DoorCount {
 }
 
 // passingThrough returns a cluster whose first node has no engine. Through its door, a user has opened a WebSocket, an event stream
-// on the fast path and a streamed response to a POST on the slow path. Each of the functions closes one of them.
+// and a large download on the fast path, the same as responses to a POST on the slow path, and a large upload. Each of the functions
+// closes one of them.
 func passingThrough(t *testing.T) (*Cluster, []func() error) {
 	t.Helper()
+	const large = 1 << 20
+	trickle := func(ctx context.Context, w io.Writer, flush func()) {
+		for ctx.Err() == nil {
+			_, _ = w.Write(make([]byte, 2000))
+			flush()
+			select {
+			case <-ctx.Done():
+			case <-time.After(time.Second):
+			}
+		}
+	}
 	engine := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/ws":
@@ -113,6 +125,10 @@ func passingThrough(t *testing.T) (*Cluster, []func() error) {
 			w.Header().Set("Content-Type", "text/event-stream")
 			w.(http.Flusher).Flush()
 			<-r.Context().Done()
+		case "/download":
+			_, _ = io.Copy(io.Discard, r.Body)
+			w.Header().Set("Content-Length", fmt.Sprint(large))
+			trickle(r.Context(), w, w.(http.Flusher).Flush)
 		}
 	})
 	c := New(t, 2, func(n *Node) {
@@ -129,16 +145,28 @@ func passingThrough(t *testing.T) (*Cluster, []func() error) {
 	}
 	ws.CloseRead(t.Context()) // responds to pings
 	closers := []func() error{ws.CloseNow}
-	for method, body := range map[string]io.Reader{http.MethodGet: nil, http.MethodPost: io.MultiReader(strings.NewReader("chunked"))} {
-		get(t, browser, door+"/") // The fast path needs an idle connection to the owner.
-		r, _ := http.NewRequestWithContext(t.Context(), method, door+"/feed", body)
-		resp, err := browser.Do(r)
-		if err != nil {
-			t.Fatal(err)
+	for _, path := range []string{"/feed", "/download"} {
+		for method, body := range map[string]io.Reader{http.MethodGet: nil, http.MethodPost: io.MultiReader(strings.NewReader("chunked"))} {
+			get(t, browser, door+"/") // The fast path needs an idle connection to the owner.
+			r, _ := http.NewRequestWithContext(t.Context(), method, door+path, body)
+			resp, err := browser.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			closers = append(closers, resp.Body.Close)
 		}
-		closers = append(closers, resp.Body.Close)
 	}
-	return c, closers
+	uploading, cancel := context.WithCancel(t.Context())
+	body, sender := io.Pipe()
+	upload, _ := http.NewRequestWithContext(uploading, http.MethodPut, door+"/feed", body)
+	upload.ContentLength = large
+	go trickle(uploading, sender, func() {})
+	go func() {
+		if resp, err := browser.Do(upload); err == nil {
+			_ = resp.Body.Close()
+		}
+	}()
+	return c, append(closers, func() error { cancel(); return sender.Close() })
 }
 
 func TestDrainWaitsForStreamsThroughTheDoor(t *testing.T) {

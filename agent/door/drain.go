@@ -9,6 +9,10 @@ import (
 // which are two seconds apart.
 const probeLag = 10 * time.Second
 
+// longTransfer is the size from which a drain waits for an upload or a download. Smaller ones finish while the agent stops, and
+// counting them would keep a busy door from ever being drained.
+const longTransfer = 1 << 20
+
 // draining holds what a drain of the node needs to know about the door.
 type draining struct {
 	streams    atomic.Int64  // see Door.Streams
@@ -16,8 +20,8 @@ type draining struct {
 	generation atomic.Uint32 // counts the calls of RetireConnections
 }
 
-// Streams counts the WebSockets, and the responses without a length, that this door carries for its users. It includes the
-// WebSockets that it relays between other doors.
+// Streams counts the WebSockets, responses without a length and long transfers that this door carries for its users. It includes
+// the WebSockets that it relays between other doors.
 func (d *Door) Streams() int { return int(d.draining.streams.Load()) }
 
 // DivertLag returns how long load balancers and edges may keep sending new connections after Directory.Avoided is set.

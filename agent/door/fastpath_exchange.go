@@ -214,11 +214,12 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 	if authenticatesConnection(resp) {
 		x.r.conn.setPin(x.pool, w.Keep())
 	}
-	if framing.Kind != http1.Sized && framing.Kind != http1.NoBody {
-		if x.r.conn.agent == "" {
-			x.d.draining.streams.Add(1)
-			defer x.d.draining.streams.Add(-1)
-		}
+	unsized := framing.Kind != http1.Sized && framing.Kind != http1.NoBody
+	if x.r.conn.agent == "" && (unsized || framing.Length >= longTransfer) {
+		x.d.draining.streams.Add(1)
+		defer x.d.draining.streams.Add(-1)
+	}
+	if unsized {
 		kind, _ := resp.Get("content-type")
 		if upstream.OpenEnded(x.r.Method, kind, resp.Find("content-disposition", 0) >= 0) {
 			w.OpenEnded()

@@ -88,7 +88,13 @@ func (d *Door) serveUser(req *request, fastFailure *session.Failure) http.Handle
 			d: d, req: req, r: r, set: req.set, dir: d.cfg.Directory(), reply: d.newReply(w, r, req),
 			document: string(req.document), user: string(req.user),
 		}
-		x.cookies.x, x.reply.streams = x, &d.draining.streams
+		x.cookies.x = x
+		if r.ContentLength >= longTransfer {
+			d.draining.streams.Add(1)
+			defer d.draining.streams.Add(-1)
+		} else {
+			x.reply.streams = &d.draining.streams
+		}
 		x.reply.handOver = func(g *proxiedWebSocket) {
 			x.reply.handedOver = true
 			if g.user, g.began = true, req.began; req.logged(x.reply.status, false) {

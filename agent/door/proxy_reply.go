@@ -41,7 +41,7 @@ type reply struct {
 	buffers     *copyBuffers
 	hsts        string        // value of Strict-Transport-Security; "" for none
 	cookies     []string      // Set-Cookie values from the forward authentication service
-	streams     *atomic.Int64 // counts the responses without a length; nil for a request from another door
+	streams     *atomic.Int64 // see Door.Streams; nil for a request that is already counted or comes from another door
 	// handOver, if set, makes a WebSocket responsible for counting and logging the request.
 	handOver func(*proxiedWebSocket)
 	// edit applies the door's changes to the headers of the final response.
@@ -135,7 +135,7 @@ func (p *reply) sendResponse(resp *upstream.Response) error {
 		p.redirectToPortal(p.notFoundRedirect)
 		return nil
 	}
-	if p.streams != nil && resp.ContentLength < 0 {
+	if p.streams != nil && (resp.ContentLength < 0 || resp.ContentLength >= longTransfer) {
 		p.streams.Add(1)
 		defer p.streams.Add(-1)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/ipc"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/scrub"
@@ -204,10 +205,5 @@ func readSecret(path string) ([]byte, error) {
 	if err != nil || !info.Mode().IsRegular() { // "" and "-" are not files, and reading a pipe would block
 		return nil, os.ErrNotExist
 	}
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, maxSecret))
+	return durable.ReadStart(path, maxSecret)
 }

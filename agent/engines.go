@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -19,6 +18,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/acl"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -126,12 +126,7 @@ func engineRoots(file string) (*x509.CertPool, error) {
 	if file == "" {
 		return nil, nil //nolint:nilnil // see above
 	}
-	f, err := os.Open(file)
-	if err != nil {
-		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxCAFile))
+	b, err := durable.ReadStart(file, maxCAFile)
 	if err != nil {
 		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
 	}

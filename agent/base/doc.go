@@ -10,6 +10,7 @@
 //   - egress: guards outgoing connections against server-side request forgery
 //   - hint: holds the shell commands that messages suggest
 //   - ipc: connects local processes through a Unix socket or a named pipe
+//   - excerpt: shortens text for messages
 //   - keypair: parses a certificate and its key from PEM files
 //   - locale: translates the texts of web pages
 //   - logs: sets up structured logging
@@ -17,6 +18,7 @@
 //   - scrub: removes secrets from text
 //   - supervise: runs a program so that none of its children outlives it
 //   - testkit: holds the helpers that the tests of many packages need
+//   - testkit: has the helpers that many tests need
 //   - testtier: selects the optional tiers of tests
 //   - yamlfile: reads user-written YAML
 package base

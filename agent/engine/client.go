@@ -13,12 +13,12 @@ import (
 	"math"
 	"net"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/rawio"
 )
@@ -250,14 +250,9 @@ const maxSecret = 4 << 10
 // ReadSecret reads the engine API's shared secret from a file. The secret is one line of 16 to 4,096 printable ASCII characters
 // without spaces, a superset of RFC 6750's token syntax. A trailing line break is ignored. Errors never contain the secret.
 func ReadSecret(path string) (string, error) {
-	f, err := os.Open(path)
+	b, err := durable.ReadStart(path, 2*(maxSecret+3)) // UTF-16 uses two bytes per character
 	if err != nil {
 		return "", fmt.Errorf("open engine secret: %w", err)
-	}
-	defer func() { _ = f.Close() }()
-	b, err := io.ReadAll(io.LimitReader(f, 2*(maxSecret+3))) // UTF-16 uses two bytes per character
-	if err != nil {
-		return "", fmt.Errorf("read engine secret: %w", err)
 	}
 	text, err := charset.Decode(b)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -251,7 +252,7 @@ func (m *member) run(ctx context.Context, j Job) Outcome {
 // busyFor is work that takes d, unless its context ends before.
 func busyFor(d time.Duration) func(context.Context, Job) Outcome {
 	return func(ctx context.Context, _ Job) Outcome {
-		if !sleep(ctx, d) {
+		if cadence.Sleep(ctx, d) != nil {
 			return Outcome{Err: errors.New("the engine was interrupted")}
 		}
 		return Outcome{Rows: 7, Output: "done"}
@@ -270,11 +271,11 @@ func (m *member) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) 
 		f = m.c.fault(m.id, p.Command)
 	}
 	m.c.mu.Unlock()
-	if !sleep(ctx, time.Millisecond+f.delay) {
+	if cadence.Sleep(ctx, time.Millisecond+f.delay) != nil {
 		return fsm.Result{}, ctx.Err()
 	}
 	if cut || f.lost {
-		sleep(ctx, 10*time.Second)
+		_ = cadence.Sleep(ctx, 10*time.Second)
 		return fsm.Result{}, errNoQuorum
 	}
 	res, err := m.c.commit(p)
@@ -285,7 +286,7 @@ func (m *member) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) 
 	cut = m.cut
 	m.c.mu.Unlock()
 	if f.lostAck || cut {
-		sleep(ctx, 10*time.Second)
+		_ = cadence.Sleep(ctx, 10*time.Second)
 		return fsm.Result{}, errUnknown
 	}
 	return res, res.Err()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
@@ -74,7 +75,7 @@ func (l *leader) run(ctx context.Context) error {
 		view := l.currentView()
 		next := l.round(ctx, view)
 		gap := min(max(minRoundPause, 5*time.Since(began)), maxBusyPause)
-		if sleep(ctx, gap) {
+		if cadence.Sleep(ctx, gap) == nil {
 			l.waitForChange(ctx, view, min(next, maxRoundPause)-gap)
 		}
 	}

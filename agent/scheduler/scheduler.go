@@ -160,18 +160,6 @@ func refusal(err error) *fsm.Error {
 	return e
 }
 
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 type metrics struct {
 	ended    *prometheus.CounterVec   // by result
 	lateness *prometheus.HistogramVec // by step

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -483,7 +484,7 @@ func (l *process) run(ctx context.Context, j Job) Outcome {
 	l.w.c.mu.Unlock()
 	l.w.faultAt(l, whileWorking)
 	d := l.w.tasks[j.Task]
-	whole := sleep(ctx, d.takes(j.Due))
+	whole := cadence.Sleep(ctx, d.takes(j.Due)) == nil
 	l.awake()
 	l.w.c.mu.Lock()
 	is.end = time.Now()

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -61,7 +62,7 @@ func (s *soak) logProgress() (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for sleep(ctx, 10*time.Minute) && time.Now().Before(s.end) {
+		for cadence.Sleep(ctx, 10*time.Minute) == nil && time.Now().Before(s.end) {
 			s.w.c.mu.Lock()
 			n := len(s.over)
 			s.w.c.mu.Unlock()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -351,7 +352,7 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 	abort := time.AfterFunc(fsm.LeaseAbort-time.Since(sent), func() { cancel(errLeaseExpired) })
 	defer abort.Stop()
 	pause := fsm.LeaseRenew - time.Since(sent)
-	for sleep(ctx, pause) {
+	for cadence.Sleep(ctx, pause) == nil {
 		at := time.Now()
 		try, done := context.WithTimeout(ctx, fsm.LeaseRenew)
 		_, err := j.apply(try, fsm.Proposal{
@@ -453,7 +454,7 @@ func (j *job) proposeResult(ctx context.Context, c fsm.Command) (fsm.Result, err
 		if err == nil || refusal(err) != nil {
 			return res, err
 		}
-		if !sleep(ctx, pause) {
+		if cadence.Sleep(ctx, pause) != nil {
 			return res, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -272,7 +273,7 @@ func TestParallelSettingLimitsConcurrentRuns(t *testing.T) {
 			running++
 			most = max(most, running)
 			c.mu.Unlock()
-			sleep(ctx, 3*time.Second)
+			_ = cadence.Sleep(ctx, 3*time.Second)
 			c.mu.Lock()
 			running--
 			c.mu.Unlock()

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -460,7 +461,7 @@ func (u *upgradeCluster) users(ctx context.Context) *activeUsers {
 			u.t.Fatal(err)
 		}
 		c.all.Go(func() {
-			for cluster.Sleep(ctx, 300*time.Millisecond) == nil {
+			for cadence.Sleep(ctx, 300*time.Millisecond) == nil {
 				if _, err := v.visit(ctx); err != nil && ctx.Err() == nil {
 					u.t.Error(err)
 					return

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/world"
@@ -126,7 +127,7 @@ func (m *failing) lose(
 		}
 		w.Avoid(leader)
 		w.Pause(false)
-		if err := cluster.Sleep(ctx, settle); err != nil {
+		if err := cadence.Sleep(ctx, settle); err != nil {
 			return 0, err
 		}
 		if now, err := c.Leader(ctx); err != nil || now != leader {
@@ -150,7 +151,7 @@ func (m *failing) lose(
 		if err := c.Whole(ctx, whole); err != nil {
 			return 0, err
 		}
-		return span.Outage(), cluster.Sleep(ctx, time.Until(at.Add(span.Outage()).Add(damped)))
+		return span.Outage(), cadence.Sleep(ctx, time.Until(at.Add(span.Outage()).Add(damped)))
 	})
 }
 
@@ -161,7 +162,7 @@ func (m *failing) move(ctx context.Context, c *cluster.Cluster, times int) error
 		if err != nil {
 			return 0, err
 		}
-		if err := cluster.Sleep(ctx, settle); err != nil {
+		if err := cadence.Sleep(ctx, settle); err != nil {
 			return 0, err
 		}
 		began := time.Now()
@@ -172,7 +173,7 @@ func (m *failing) move(ctx context.Context, c *cluster.Cluster, times int) error
 		} else if err != nil {
 			return 0, fmt.Errorf("move: %w", err)
 		}
-		if err := cluster.Sleep(ctx, time.Second); err != nil {
+		if err := cadence.Sleep(ctx, time.Second); err != nil {
 			return 0, err
 		}
 		return w.Since(began).Gap(), nil
@@ -196,7 +197,7 @@ func (m *failing) series(
 		m.Say("%d nodes, %s, %d of %d: %.0f ms", s.nodes, what, i+1, times, report.Milliseconds(took))
 	}
 	w.Stop()
-	if err := cluster.Sleep(ctx, cluster.LateWrites); err != nil {
+	if err := cadence.Sleep(ctx, cluster.LateWrites); err != nil {
 		return err
 	}
 	final, _, err := c.Finals(ctx)

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
@@ -304,7 +305,7 @@ func (b *transferHosts) everywhere(ctx context.Context, all ...api.FileChange) e
 				if info, err := os.Stat(filepath.Join(dir, c.Path)); err == nil && info.Size() == c.Size {
 					break
 				}
-				if err := cluster.Sleep(ctx, 200*time.Microsecond); err != nil {
+				if err := cadence.Sleep(ctx, 200*time.Microsecond); err != nil {
 					return err
 				}
 			}

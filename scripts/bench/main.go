@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/bench/abuse"
 	"github.com/ushercluster/usher/scripts/bench/console"
 	"github.com/ushercluster/usher/scripts/bench/door"
@@ -158,7 +159,7 @@ type mark struct {
 }
 
 func markAfter(ctx context.Context, d time.Duration, pids []int) (m mark, err error) {
-	if err := cluster.Sleep(ctx, d); err != nil {
+	if err := cadence.Sleep(ctx, d); err != nil {
 		return m, err
 	}
 	if m.servers, err = cluster.CPUTime(ctx, pids...); err != nil {

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
@@ -98,7 +99,7 @@ func costRow(name string, costs []idleCost, seconds float64) []string {
 func (s *scaling) ofAgents(ctx context.Context, n int) (costs []idleCost, err error) {
 	cfg := cluster.Config{Binary: s.Binary, Nodes: n, Engines: slices.Repeat([]string{"builtin"}, n)}
 	err = onCluster(ctx, cfg, func(c *cluster.Cluster) error {
-		if err := cluster.Sleep(ctx, s.settle); err != nil {
+		if err := cadence.Sleep(ctx, s.settle); err != nil {
 			return err
 		}
 		central, err := c.Leader(ctx)
@@ -108,7 +109,7 @@ func (s *scaling) ofAgents(ctx context.Context, n int) (costs []idleCost, err er
 		end, seen := time.Now().Add(s.time), map[string]string{}
 		before, err := usedSoFar(ctx, c, seen)
 		for err == nil && time.Now().Before(end) { // polling also catches most connections that close before the end
-			if err = cluster.Sleep(ctx, min(2*time.Second, time.Until(end))); err == nil {
+			if err = cadence.Sleep(ctx, min(2*time.Second, time.Until(end))); err == nil {
 				costs, err = usedSoFar(ctx, c, seen)
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
@@ -187,7 +188,7 @@ func (p *planner) burst(ctx context.Context, tasks int) error {
 		return err
 	}
 	for ended, news := 0.0, time.Now(); ended < float64(tasks); {
-		if err := cluster.Sleep(ctx, 500*time.Millisecond); err != nil {
+		if err := cadence.Sleep(ctx, 500*time.Millisecond); err != nil {
 			return err
 		}
 		now := 0.0

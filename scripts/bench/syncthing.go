@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
@@ -146,7 +147,7 @@ func (s *syncthing) carry(ctx context.Context, source string) (transfer, error) 
 			} else if !errors.Is(err, os.ErrNotExist) {
 				return transfer{}, err
 			}
-			if err := cluster.Sleep(ctx, time.Millisecond); err != nil {
+			if err := cadence.Sleep(ctx, time.Millisecond); err != nil {
 				return transfer{}, err
 			}
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
@@ -138,7 +139,7 @@ func (s *sqliteCluster) startUsers() (stop func()) {
 	for i := range 6 {
 		users.Go(func() {
 			jar, _ := cookiejar.New(nil)
-			for door := i; cluster.Sleep(ctx, 100*time.Millisecond) == nil; door++ {
+			for door := i; cadence.Sleep(ctx, 100*time.Millisecond) == nil; door++ {
 				row := rand.Text()
 				url := "http://" + s.Agents[door%3].Door + "/doc/" + s.mode + "/" + row
 				req, _ := http.NewRequestWithContext(s.Context(), http.MethodPost, url, http.NoBody)

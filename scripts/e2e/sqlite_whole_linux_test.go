@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
@@ -138,7 +139,7 @@ func TestBusySQLiteIsPublished(t *testing.T) {
 		s.sql(at(n1, name), "PRAGMA journal_mode="+journal+`; CREATE TABLE t AS SELECT 'base' AS v;
 			CREATE TABLE ballast AS SELECT randomblob(1 << 20) FROM generate_series(1, 40)`)
 		writers.Go(func() {
-			for cluster.Sleep(ctx, 10*time.Millisecond) == nil {
+			for cadence.Sleep(ctx, 10*time.Millisecond) == nil {
 				if out, err := exec.Command("sqlite3", at(n1, name), "INSERT INTO t VALUES ('busy')").CombinedOutput(); err != nil {
 					t.Errorf("insert into %s: %v: %s", name, err, out)
 					return

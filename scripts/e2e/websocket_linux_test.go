@@ -23,6 +23,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
@@ -64,8 +65,8 @@ func TestWebSocketsDeliverWhatHAProxyDelivers(t *testing.T) {
 		"paused proxies": {messages: len(s.proxies) * int((proxyPause+time.Second)/gap), size: 10_000, gap: gap},
 	}, func() {
 		for _, p := range s.proxies {
-			err := errors.Join(p.Signal(syscall.SIGSTOP), cluster.Sleep(t.Context(), proxyPause),
-				p.Signal(syscall.SIGCONT), cluster.Sleep(t.Context(), time.Second))
+			err := errors.Join(p.Signal(syscall.SIGSTOP), cadence.Sleep(t.Context(), proxyPause),
+				p.Signal(syscall.SIGCONT), cadence.Sleep(t.Context(), time.Second))
 			if err != nil {
 				t.Error(err)
 			}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/lab/fault"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/load"
@@ -191,7 +192,7 @@ func (r *runner) inject(ctx context.Context, s plan.Step, faults []fault.Fault) 
 	until := began
 	for i, f := range faults {
 		u := s.Uses[i]
-		if err := wait(ctx, time.Until(began.Add(u.After))); err != nil {
+		if err := cadence.Sleep(ctx, time.Until(began.Add(u.After))); err != nil {
 			return err
 		}
 		at := time.Now()
@@ -207,16 +208,7 @@ func (r *runner) inject(ctx context.Context, s plan.Step, faults []fault.Fault) 
 			until = end
 		}
 	}
-	return wait(ctx, time.Until(until))
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return ctx.Err()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return cadence.Sleep(ctx, time.Until(until))
 }
 
 // heal removes the faults even if ctx is canceled, because each must clean up after itself.
@@ -246,7 +238,7 @@ func (r *runner) recover(ctx context.Context, s plan.Step, began time.Time) erro
 	r.result.Steps = append(r.result.Steps, stepResult{
 		What: words(s), Took: healed.Sub(began), Written: written, Whole: time.Since(healed),
 	})
-	return wait(ctx, s.Rest)
+	return cadence.Sleep(ctx, s.Rest)
 }
 
 func words(s plan.Step) string {

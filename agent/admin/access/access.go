@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
@@ -91,7 +92,7 @@ func showGrant(c *rest.Call, v fsm.View) (api.Grant, error) {
 func grantIn(v fsm.View, name string) (api.Grant, error) {
 	row := v.Grant(name)
 	if row == nil {
-		p := rest.NotFound("there is no grant %q", rest.Truncate(name, 64))
+		p := rest.NotFound("there is no grant %q", excerpt.Of(name, 64))
 		p.Next = "run usher grant list to see the names"
 		return api.Grant{}, p
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/kerberos"
 	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -57,7 +58,7 @@ func providerIn(v fsm.View, name string) (api.Provider, error) {
 	if row := v.Provider(name); row != nil {
 		return providerOf(v, row), nil
 	}
-	p := rest.NotFound("there is no provider %q", rest.Truncate(name, 64))
+	p := rest.NotFound("there is no provider %q", excerpt.Of(name, 64))
 	p.Next = "run usher provider list to see the names"
 	return api.Provider{}, p
 }

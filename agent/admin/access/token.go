@@ -9,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -103,7 +104,7 @@ func revokeJoinToken(c *rest.Call, _ api.Nothing) (api.JoinToken, error) {
 	}
 	row := c.View.JoinToken(id)
 	if row == nil { // The Idempotency-Key was used earlier for another token.
-		return api.JoinToken{}, rest.NotFound("there is no join token %s", rest.Truncate(id, 32))
+		return api.JoinToken{}, rest.NotFound("there is no join token %s", excerpt.Of(id, 32))
 	}
 	return joinTokenOf(row, c.Now()), nil
 }
@@ -164,7 +165,7 @@ func tokenIn(c *rest.Call, v fsm.View) (api.Token, error) {
 	id := c.Request.PathValue("id")
 	row := v.Token(id)
 	if row == nil {
-		return api.Token{}, rest.NotFound("there is no token %s", rest.Truncate(id, 32))
+		return api.Token{}, rest.NotFound("there is no token %s", excerpt.Of(id, 32))
 	}
 	return tokenOf(v, row, c.Now()), nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -38,7 +39,7 @@ func userIn(v fsm.View, name string) (api.User, error) {
 	if row := v.User(name); row != nil {
 		return userOf(row), nil
 	}
-	p := rest.NotFound("there is no local user %q", rest.Truncate(name, 64))
+	p := rest.NotFound("there is no local user %q", excerpt.Of(name, 64))
 	p.Next = "run usher user list to see the names"
 	return api.User{}, p
 }
@@ -134,7 +135,7 @@ func revokeUserToken(c *rest.Call, _ api.Nothing) (api.UserToken, error) {
 	}
 	row := c.View.UserToken(id)
 	if row == nil { // The Idempotency-Key was used earlier for another token.
-		return api.UserToken{}, rest.NotFound("there is no user token %s", rest.Truncate(id, 32))
+		return api.UserToken{}, rest.NotFound("there is no user token %s", excerpt.Of(id, 32))
 	}
 	return userTokenOf(row, c.Now()), nil
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
@@ -62,13 +63,6 @@ const tick = time.Second
 func every(ctx context.Context, pause time.Duration, f func()) {
 	for ctx.Err() == nil {
 		f()
-		sleep(ctx, pause)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
+		_ = cadence.Sleep(ctx, pause)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"unicode"
 
 	"github.com/ushercluster/usher/agent/admin/overview"
-	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 )
 
 // Slack accepts 50 blocks of 3,000 characters, and Teams 28 KB in all. Escaping can make a text six times as long.
@@ -25,7 +25,7 @@ func oneLine(text string, limit int) string {
 			return ' '
 		}
 		return r
-	}, rest.Truncate(strings.ToValidUTF8(text, "?"), limit))
+	}, excerpt.Of(strings.ToValidUTF8(text, "?"), limit))
 }
 
 func label(a api.Alert) string {
@@ -78,7 +78,7 @@ func paragraphs(n api.Notification, chat bool) []string {
 			text += "\nnext: " + oneLine(a.Warning.Next, maxText)
 		}
 		if chat {
-			text = rest.Truncate(text, chatParagraph)
+			text = excerpt.Of(text, chatParagraph)
 			if size += len(text); size > chatBytes || shown == chatParagraphs {
 				out = append(out, fmt.Sprintf("Not shown: %d more. See usher warning list.", len(n.Alerts)-shown))
 				break

@@ -12,6 +12,8 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -65,7 +67,7 @@ func (h *Service) commit(ctx context.Context, propose proposeFunc, cmd fsm.Comma
 			return
 		}
 		h.Log.Warn().Err(err).Msg("cannot record alerts; will retry")
-		sleep(ctx, firstRetry)
+		_ = cadence.Sleep(ctx, firstRetry)
 	}
 }
 
@@ -129,7 +131,7 @@ func alertOf(w api.Warning) fsm.Alert {
 	return fsm.Alert{
 		Key: w.ID, Since: fsm.StampOf(w.Since), Warning: w.ID, Code: w.Code, Severity: w.Severity,
 		Kind: w.Object.Kind, Object: w.Object.Name,
-		Text: rest.Truncate(w.Text, maxText), Next: rest.Truncate(w.Next, maxText),
+		Text: excerpt.Of(w.Text, maxText), Next: excerpt.Of(w.Next, maxText),
 	}
 }
 
@@ -145,7 +147,7 @@ func keyOf(w api.Warning, level uint32, open map[string]*fsm.Alert) string {
 	if w.Code != api.WarnNotice && w.Code != api.WarnLicense {
 		return w.ID
 	}
-	subject, _, _ := strings.Cut(rest.Truncate(w.Text, maxText), ": ")
+	subject, _, _ := strings.Cut(excerpt.Of(w.Text, maxText), ": ")
 	key := w.Code + "/" + quantities.ReplaceAllString(subject, "")
 	if !strings.HasPrefix(subject, "the clock of ") { // Several nodes see the same clock.
 		key += "/" + w.Object.Name

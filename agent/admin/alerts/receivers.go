@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/mail"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
@@ -43,7 +44,7 @@ func showReceiver(c *rest.Call, v fsm.View) (api.Receiver, error) {
 	if r := v.Receiver(name); r != nil {
 		return receiverOf(v, r), nil
 	}
-	p := rest.NotFound("there is no receiver %q", rest.Truncate(name, 64))
+	p := rest.NotFound("there is no receiver %q", excerpt.Of(name, 64))
 	p.Next = "run usher warning receiver list to see the names"
 	return api.Receiver{}, p
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/node/stats"
@@ -215,7 +216,7 @@ func checkRotation(s overview.State) error {
 		return nil
 	}
 	return rest.NewProblem(http.StatusConflict, api.Code(fsm.CodeState),
-		"the certificate authority cannot be replaced while nodes are down: "+rest.Truncate(strings.Join(down, ", "), 256),
+		"the certificate authority cannot be replaced while nodes are down: "+excerpt.Of(strings.Join(down, ", "), 256),
 		"start them, or remove those that are lost with usher node remove")
 }
 

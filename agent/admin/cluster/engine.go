@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -65,7 +66,7 @@ func (h *handlers) showEngine(c *rest.Call, v fsm.View) (api.Engine, error) {
 			return e, nil
 		}
 	}
-	return api.Engine{}, rest.NotFound("node %s has no engine %q", n.Name, rest.Truncate(c.Request.PathValue("engine"), 64))
+	return api.Engine{}, rest.NotFound("node %s has no engine %q", n.Name, excerpt.Of(c.Request.PathValue("engine"), 64))
 }
 
 func (h *handlers) drainEngine(c *rest.Call, in api.StateChange) (api.Engine, error) {

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -157,7 +158,7 @@ func libraryIn(v fsm.View, name string) (*fsm.Library, error) {
 	if row := v.Library(name); row != nil {
 		return row, nil
 	}
-	p := rest.NotFound("there is no library %q", rest.Truncate(name, 64))
+	p := rest.NotFound("there is no library %q", excerpt.Of(name, 64))
 	p.Next = "run usher library list to see the names"
 	return nil, p
 }

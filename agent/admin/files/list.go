@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -101,7 +102,7 @@ func fileIn(c *rest.Call, v fsm.View) (*fsm.Library, *fsm.File, error) {
 	path := norm.NFC.String(c.Request.PathValue("path"))
 	f := v.File(row.ID(), path)
 	if f == nil || !c.Caller.Scope.IncludesFile(row.Name, path) {
-		p := rest.NotFound("there is no file %q in library %s", rest.Truncate(path, 256), row.Name)
+		p := rest.NotFound("there is no file %q in library %s", excerpt.Of(path, 256), row.Name)
 		if as := v.FileInAnyCase(row.ID(), path); as != nil && c.Caller.Scope.IncludesFile(row.Name, as.Path) {
 			p.Next = "did you mean " + as.Path + "?"
 		}

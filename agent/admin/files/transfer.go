@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
@@ -76,7 +77,7 @@ func versionOf(f *fsm.File, revision string) (fsm.Version, error) {
 			return version, nil
 		}
 	}
-	return fsm.Version{}, rest.NotFound("%s has no version %s", f.Path, rest.Truncate(revision, 32))
+	return fsm.Version{}, rest.NotFound("%s has no version %s", f.Path, excerpt.Of(revision, 32))
 }
 
 // filesProblem converts an error of the local replica to a problem with advice.
@@ -155,7 +156,7 @@ func targetFile(c *rest.Call) (*fsm.Library, string, error) {
 		return nil, "", err
 	}
 	if !c.Caller.Scope.IncludesFile(row.Name, path) {
-		return nil, "", rest.OutOfScope(c.Caller.Scope, row.Name+"/"+rest.Truncate(path, 256))
+		return nil, "", rest.OutOfScope(c.Caller.Scope, row.Name+"/"+excerpt.Of(path, 256))
 	}
 	return row, path, nil
 }
@@ -212,7 +213,7 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 
 func ignored(row *fsm.Library, path string) error {
 	if rules.Ignores(row.Ignore, path) {
-		return rest.Invalid(fmt.Sprintf("library %s ignores the file %s", row.Name, rest.Truncate(path, 256)),
+		return rest.Invalid(fmt.Sprintf("library %s ignores the file %s", row.Name, excerpt.Of(path, 256)),
 			"usher library show lists its ignore patterns")
 	}
 	return nil
@@ -304,13 +305,13 @@ func changeOf(c *rest.Call, v fsm.View, row *fsm.Library, in api.FileChange) (fs
 		return out, err
 	}
 	if !c.Caller.Scope.IncludesFile(row.Name, out.Path) {
-		return out, rest.OutOfScope(c.Caller.Scope, row.Name+"/"+rest.Truncate(out.Path, 256))
+		return out, rest.OutOfScope(c.Caller.Scope, row.Name+"/"+excerpt.Of(out.Path, 256))
 	}
 	switch rev, err := strconv.ParseUint(in.Etag, 10, 64); {
 	case in.Etag == "*":
 		out.If = fsm.Absent
 	case in.Etag != "" && (err != nil || rev == 0):
-		return out, rest.Invalid(fmt.Sprintf("%s: %q is not an etag", out.Path, rest.Truncate(in.Etag, 64)), "use the file's etag, or *")
+		return out, rest.Invalid(fmt.Sprintf("%s: %q is not an etag", out.Path, excerpt.Of(in.Etag, 64)), "use the file's etag, or *")
 	default:
 		out.If = fsm.Match(rev)
 	}
@@ -351,7 +352,7 @@ func sourceOf(c *rest.Call, v fsm.View, row *fsm.Library, from string) (fsm.Vers
 		f = v.File(row.ID(), path)
 	}
 	if f == nil || !c.Caller.Scope.IncludesFile(row.Name, f.Path) {
-		return fsm.Version{}, rest.NotFound("there is no file %q in library %s", rest.Truncate(from, 256), row.Name)
+		return fsm.Version{}, rest.NotFound("there is no file %q in library %s", excerpt.Of(from, 256), row.Name)
 	}
 	return versionOf(f, revision)
 }

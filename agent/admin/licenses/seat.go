@@ -10,6 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -62,7 +63,7 @@ func takenSeats(v fsm.View, now fsm.Stamp) []seatRow {
 	var out []seatRow
 	add := func(s api.Seat, m fsm.Meta, sub string) {
 		s.Row, s.Nodes = rest.RowOf(m), rest.NonNil(s.Nodes)
-		key := fmt.Sprintf("%s\x00%s\x00%s\x00%020d%s", s.Kind, rest.Truncate(s.User, 256), rest.Truncate(s.Document, 256), m.Created, sub)
+		key := fmt.Sprintf("%s\x00%s\x00%s\x00%020d%s", s.Kind, excerpt.Of(s.User, 256), excerpt.Of(s.Document, 256), m.Created, sub)
 		out = append(out, seatRow{s, key})
 	}
 	used, passes := map[seatHolder][]api.Ref{}, map[uint64]*fsm.Seat{}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -44,7 +45,7 @@ func (h *Service) warningIn(c *rest.Call, v fsm.View, id string) (api.Warning, b
 }
 
 func noWarning(id string) error {
-	return rest.NewProblem(404, api.CodeNotFound, fmt.Sprintf("there is no warning %q", rest.Truncate(id, 128)),
+	return rest.NewProblem(404, api.CodeNotFound, fmt.Sprintf("there is no warning %q", excerpt.Of(id, 128)),
 		"run usher warning list to see the current warnings")
 }
 
@@ -416,7 +417,7 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 		return api.Warning{}, noWarning(in.ID)
 	case !ok && whyImpossible(v, in.ID) != "":
 		return api.Warning{}, rest.Invalid(
-			fmt.Sprintf("no warning can have the ID %q: %s", rest.Truncate(in.ID, 128), whyImpossible(v, in.ID)),
+			fmt.Sprintf("no warning can have the ID %q: %s", excerpt.Of(in.ID, 128), whyImpossible(v, in.ID)),
 			"write the code and the object, such as node_failed/n3; docs/monitoring.md lists the codes")
 	case in.For < 0:
 		return api.Warning{}, rest.Invalid("the duration of a silence must not be negative", "")

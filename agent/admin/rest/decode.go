@@ -21,6 +21,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 )
 
@@ -123,11 +124,11 @@ func decodeProblem(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &pe):
-		return Malformed(Truncate(strings.Trim(pe.Value, `"`), 64)+" is not a time", "write it like 2030-01-31T06:00:00Z")
+		return Malformed(excerpt.Of(strings.Trim(pe.Value, `"`), 64)+" is not a time", "write it like 2030-01-31T06:00:00Z")
 	case errors.As(err, &te):
 		return Malformed(fmt.Sprintf("the field %s is a %s and must be %s", te.Field, te.Value, typeText(te.Type)), "")
 	}
-	return Malformed(Truncate(err.Error(), 256), "")
+	return Malformed(excerpt.Of(err.Error(), 256), "")
 }
 
 func typeText(t reflect.Type) string {
@@ -163,7 +164,7 @@ type jsonChecker struct {
 func (k *jsonChecker) value(t reflect.Type, path string) error {
 	tok, err := k.dec.Token()
 	if err != nil {
-		return Malformed("the body is not JSON: "+Truncate(err.Error(), 128), "")
+		return Malformed("the body is not JSON: "+excerpt.Of(err.Error(), 128), "")
 	}
 	d, ok := tok.(json.Delim)
 	if !ok {
@@ -188,7 +189,7 @@ func (k *jsonChecker) value(t reflect.Type, path string) error {
 		return err
 	}
 	if _, err := k.dec.Token(); err != nil { // the closing bracket or brace
-		return Malformed("the body is not JSON: "+Truncate(err.Error(), 128), "")
+		return Malformed("the body is not JSON: "+excerpt.Of(err.Error(), 128), "")
 	}
 	return nil
 }
@@ -203,7 +204,7 @@ func (k *jsonChecker) object(t reflect.Type, path string) error {
 			return Malformed("the body is not JSON", "")
 		}
 		if seen[name] {
-			return Malformed("the field "+Truncate(path+name, 64)+" is given twice", "")
+			return Malformed("the field "+excerpt.Of(path+name, 64)+" is given twice", "")
 		}
 		seen[name] = true
 		var ft reflect.Type
@@ -211,7 +212,7 @@ func (k *jsonChecker) object(t reflect.Type, path string) error {
 		case fields != nil:
 			known := false
 			if ft, known = fields[name]; !known && (k.strict || differsOnlyInCase(name, fields)) {
-				return Malformed("there is no field "+Truncate(path+name, 64)+" here", suggest(name, slices.Sorted(maps.Keys(fields))))
+				return Malformed("there is no field "+excerpt.Of(path+name, 64)+" here", suggest(name, slices.Sorted(maps.Keys(fields))))
 			}
 		case t != nil && t.Kind() == reflect.Map:
 			ft = t.Elem()

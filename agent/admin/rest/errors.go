@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -37,7 +37,7 @@ func NotFound(format string, args ...any) *api.Problem {
 
 // InvalidParameter returns the problem for an invalid query parameter (400).
 func InvalidParameter(name, value, next string) *api.Problem {
-	return Malformed(fmt.Sprintf("the parameter %s=%s is not valid", name, Truncate(value, 64)), next)
+	return Malformed(fmt.Sprintf("the parameter %s=%s is not valid", name, excerpt.Of(value, 64)), next)
 }
 
 // ProblemOf converts any error to the problem document for the client. The order of the cases matters, because a consensus error
@@ -140,14 +140,6 @@ func NewProblem(status int, code api.Code, detail, next string) *api.Problem {
 	}
 }
 
-// Truncate shortens a text to n bytes, so that an error or a log line can quote a caller's input of any length.
-func Truncate(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	return strings.ToValidUTF8(s[:n], "") + "…"
-}
-
 // Limits for log lines about refused requests.
 const (
 	RefusalWindow   = time.Minute
@@ -243,7 +235,7 @@ func (c *Call) LogRefusal(p *api.Problem) {
 		return
 	}
 	e := c.s.log.WithLevel(refusalLevel(p.Status)).Str(logs.Addr, c.Request.RemoteAddr).Str("origin", string(c.Origin)).
-		Str(logs.Method, Truncate(c.Request.Method, 16)).Str(logs.Path, Truncate(c.Request.URL.Path, 128)).
+		Str(logs.Method, excerpt.Of(c.Request.Method, 16)).Str(logs.Path, excerpt.Of(c.Request.URL.Path, 128)).
 		Int(logs.Status, p.Status).Str("code", string(p.Code)).Str("reason", p.Detail)
 	if id := c.tokenID(); id != "" {
 		e = e.Str("token", id)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -141,7 +142,7 @@ func (s *Server) guardTCP(next http.Handler) http.Handler {
 		}
 		if !s.hosts[hostOf(r.Host)] {
 			s.refuseAddress(w, r, NewProblem(http.StatusMisdirectedRequest, api.CodeWrongHost,
-				"this admin API does not accept the host name "+Truncate(r.Host, 128),
+				"this admin API does not accept the host name "+excerpt.Of(r.Host, 128),
 				"use its address, or configure the name with --api-name"))
 			return
 		}

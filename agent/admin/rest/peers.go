@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
@@ -29,7 +30,7 @@ func FindNode(v fsm.View, s string) (*fsm.Node, error) {
 
 // UnknownNode returns the problem for a node that does not exist.
 func UnknownNode(s string) *api.Problem {
-	p := NotFound("there is no node %q", Truncate(s, 64))
+	p := NotFound("there is no node %q", excerpt.Of(s, 64))
 	p.Next = "run usher node list to see names and IDs"
 	return p
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 )
 
 // Query returns the parsed query and skips malformed parts. checkQuery is what rejects them.
@@ -53,7 +54,7 @@ func (c *Call) checkQuery() error {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		values := given[name]
 		if !slices.ContainsFunc(known, func(p parameter) bool { return p.name == name }) {
-			return Malformed("there is no parameter "+Truncate(name, 64)+" here", suggest(name, parameterNames(known)))
+			return Malformed("there is no parameter "+excerpt.Of(name, 64)+" here", suggest(name, parameterNames(known)))
 		}
 		if len(values) > 1 {
 			return Malformed("the parameter "+name+" is given more than once", "")

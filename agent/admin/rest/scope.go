@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
@@ -198,7 +199,7 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 	}
 	task := func(name string) *api.Problem { // The error does not reveal whether the task exists.
 		if t := v.Task(name); t != nil && !s.IncludesTask(v, t) {
-			return NotFound("there is no task %q", Truncate(name, 64))
+			return NotFound("there is no task %q", excerpt.Of(name, 64))
 		}
 		return nil
 	}
@@ -218,7 +219,7 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 		}
 		for _, name := range addedUpstream(v.Task(c.Task.Name), &c.Task) {
 			if !s.IncludesTask(v, v.Task(name)) {
-				return NotFound("there is no task %q that this one could wait for", Truncate(name, 64))
+				return NotFound("there is no task %q that this one could wait for", excerpt.Of(name, 64))
 			}
 		}
 		return nil
@@ -252,7 +253,7 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 	case *fsm.PublishFiles:
 		for _, change := range v.StagedChanges(c.ID) {
 			if !s.IncludesFile(c.Library, change.Path) {
-				return OutOfScope(s, c.Library+"/"+Truncate(change.Path, 256))
+				return OutOfScope(s, c.Library+"/"+excerpt.Of(change.Path, 256))
 			}
 		}
 		return nil
@@ -304,5 +305,5 @@ func addedUpstream(old, t *fsm.Task) []string {
 
 // UnknownOccurrence returns the problem for an occurrence that does not exist.
 func UnknownOccurrence(task string) *api.Problem {
-	return NotFound("task %s has no occurrence due at that time", Truncate(task, 64))
+	return NotFound("task %s has no occurrence due at that time", excerpt.Of(task, 64))
 }

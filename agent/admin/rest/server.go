@@ -39,6 +39,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
@@ -147,7 +148,7 @@ func (s *Server) mux(from Origin) http.Handler {
 			return
 		}
 		s.refuse(from, w, r,
-			NewProblem(http.StatusNotFound, api.CodeNotFound, "there is no resource at "+Truncate(r.URL.Path, 128), "see /v1/openapi.json"))
+			NewProblem(http.StatusNotFound, api.CodeNotFound, "there is no resource at "+excerpt.Of(r.URL.Path, 128), "see /v1/openapi.json"))
 	})
 	return mux
 }
@@ -242,7 +243,7 @@ func (c *Call) admit() error {
 		return lacksRole(needs, who.Role)
 	}
 	if special != "" && who.Scope != nil {
-		return OutOfScope(who.Scope, Truncate(c.Request.URL.Path, 128))
+		return OutOfScope(who.Scope, excerpt.Of(c.Request.URL.Path, 128))
 	}
 	if err := c.checkScope(); err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -50,7 +51,7 @@ func (c *Call) checkCondition() error {
 	rev, err := strconv.ParseUint(text, 10, 64)
 	// Zero and fsm.Absent have special meanings in a command's condition, so they cannot be etags.
 	if !ok || !closed || err != nil || rev == 0 || fsm.Match(rev) == fsm.Absent {
-		return Malformed(fmt.Sprintf("If-Match: %s is not a valid etag", Truncate(match[0], 64)),
+		return Malformed(fmt.Sprintf("If-Match: %s is not a valid etag", excerpt.Of(match[0], 64)),
 			`use the resource's etag in quotes, as in If-Match: "812"`)
 	}
 	c.Condition = Precondition{true, fsm.Match(rev)}

@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -134,7 +135,7 @@ func applicationIn(v fsm.View, name string) (api.Application, error) {
 	if row := v.Application(name); row != nil {
 		return applicationOf(v, row), nil
 	}
-	p := rest.NotFound("there is no application %q", rest.Truncate(name, 64))
+	p := rest.NotFound("there is no application %q", excerpt.Of(name, 64))
 	p.Next = "run usher application list to see the names"
 	if name == fsm.DefaultApplication {
 		p.Next = "the default application gets all hosts and engines that no other one claims, and uses the cluster's settings: " +

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -83,7 +84,7 @@ func (h *handlers) showDocument(c *rest.Call) (api.Document, error) {
 		out.Open = sessions.Totals.Rows
 	}
 	if !known && len(out.Sessions) == 0 && !sessions.Gathering {
-		p := rest.NotFound("no engine has document %q loaded, no session uses it, and no task reloads it", rest.Truncate(key, 64))
+		p := rest.NotFound("no engine has document %q loaded, no session uses it, and no task reloads it", excerpt.Of(key, 64))
 		p.Next = "engines only report documents that they have in memory; open the document once"
 		return api.Document{}, p
 	}
@@ -156,7 +157,7 @@ func showCatalogueEntry(c *rest.Call, v fsm.View) (api.CatalogueEntry, error) {
 func catalogueEntryIn(v fsm.View, document string) (api.CatalogueEntry, error) {
 	row := v.CatalogueEntry(document)
 	if row == nil {
-		p := rest.NotFound("the catalogue has no document %q", rest.Truncate(document, 64))
+		p := rest.NotFound("the catalogue has no document %q", excerpt.Of(document, 64))
 		p.Next = "add it with usher catalogue set"
 		return api.CatalogueEntry{}, p
 	}

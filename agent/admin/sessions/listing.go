@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/inventory"
@@ -119,7 +120,7 @@ func (h *handlers) documentLog(c *rest.Call) (out api.List[api.DocumentLine], _ 
 	}
 	key, lists := rest.DocumentKey(v, c.Request.PathValue("key")), h.Inventory.Current()
 	if _, ok := lists.Documents(v)[key]; !ok || !c.Caller.Scope.IncludesDocument(v, key) {
-		p := rest.NotFound("no running engine keeps a log for document %q", rest.Truncate(key, 64))
+		p := rest.NotFound("no running engine keeps a log for document %q", excerpt.Of(key, 64))
 		p.Next = "only apps have logs; usher document list shows their names, such as apps:sales"
 		return out, p
 	}

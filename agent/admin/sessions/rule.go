@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -53,7 +54,7 @@ func showRule(c *rest.Call, v fsm.View) (api.Rule, error) {
 func ruleIn(v fsm.View, name string) (api.Rule, error) {
 	row := v.Rule(name)
 	if row == nil {
-		return api.Rule{}, rest.NotFound("there is no rule %q", rest.Truncate(name, 64))
+		return api.Rule{}, rest.NotFound("there is no rule %q", excerpt.Of(name, 64))
 	}
 	return ruleOf(row), nil
 }
@@ -152,7 +153,7 @@ func checkTest(t api.RuleTest) error {
 	request.Document = ""
 	switch {
 	case t.Action != api.RuleOpens && t.Action != api.RuleRuns:
-		return rest.Invalid(fmt.Sprintf("action %q is unknown", rest.Truncate(t.Action, 32)), "use open or run")
+		return rest.Invalid(fmt.Sprintf("action %q is unknown", excerpt.Of(t.Action, 32)), "use open or run")
 	case t.Action == api.RuleOpens && t.Task != "":
 		return rest.Invalid("a rule with the action open applies to sessions, not to tasks",
 			"leave task out, or test a rule with the action run")

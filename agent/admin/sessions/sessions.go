@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
@@ -149,7 +150,7 @@ func (h *handlers) sessionIn(c *rest.Call, v fsm.View, id string) (api.Session, 
 
 func noSession(id string, missing []api.Ref) *api.Problem {
 	if len(missing) == 0 {
-		return rest.NotFound("there is no session %q", rest.Truncate(id, 64))
+		return rest.NotFound("there is no session %q", excerpt.Of(id, 64))
 	}
 	var names []string
 	for _, r := range missing {
@@ -192,7 +193,7 @@ func (h *handlers) closeSession(c *rest.Call, _ api.Nothing) (api.Nothing, error
 	}
 	h.sessions.Forget(hasID(id))
 	// Closing a session is not a Raft command and leaves no audit row, so log it.
-	c.Log().Info().Str("actor", c.Caller.Actor("").String()).Str(logs.Session, rest.Truncate(id, 64)).Msg("session closed by request")
+	c.Log().Info().Str("actor", c.Caller.Actor("").String()).Str(logs.Session, excerpt.Of(id, 64)).Msg("session closed by request")
 	return api.Nothing{}, nil
 }
 
@@ -283,7 +284,7 @@ func enginesNamed(v fsm.View, name string) ([]peer.EngineID, error) {
 	case len(n.Engines) == 0:
 		return nil, rest.Invalid("node "+n.Name+" has no engine", "choose another node")
 	case one && !slices.Contains(n.Engines, engine):
-		return nil, rest.Invalid(fmt.Sprintf("node %s has no engine %q", n.Name, rest.Truncate(engine, 64)), "its engines are: "+there)
+		return nil, rest.Invalid(fmt.Sprintf("node %s has no engine %q", n.Name, excerpt.Of(engine, 64)), "its engines are: "+there)
 	case one:
 		return []peer.EngineID{peer.MakeEngineID(n.ID, engine)}, nil
 	}

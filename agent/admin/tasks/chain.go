@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -117,7 +118,7 @@ func linkOf(c *rest.Call, v fsm.View, t *fsm.Task, step int, s failures) api.Lin
 	if last := v.LastOccurrence(t.Name); last != nil {
 		out.State, out.At = string(last.State), cmp.Or(last.Ended, last.Due).Time()
 		out.Error, _, _ = strings.Cut(last.DisplayError(), "\n")
-		out.Error = rest.Truncate(out.Error, 256)
+		out.Error = excerpt.Of(out.Error, 256)
 	}
 	return out
 }

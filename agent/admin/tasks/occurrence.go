@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
@@ -47,7 +48,7 @@ func occurrences(c *rest.Call, task string) (api.List[api.Occurrence], error) {
 	inside := func(o *fsm.Occurrence) bool { return c.Caller.Scope.IncludesTask(v, v.Task(o.Task)) }
 	// A removed task still has its history. A task outside the scope gets the same error as an unknown one.
 	if task != "" && (v.Task(task) == nil && len(v.Occurrences(task)) == 0 || !c.Caller.Scope.IncludesTask(v, v.Task(task))) {
-		return api.List[api.Occurrence]{}, rest.NotFound("there is no task %q", rest.Truncate(task, 64))
+		return api.List[api.Occurrence]{}, rest.NotFound("there is no task %q", excerpt.Of(task, 64))
 	}
 	rows := rest.InScope(c.Caller.Scope, occurrenceRows(v, task, wanted), inside)
 	return rest.ListOf(w, rows, occurrenceKey, func(o *fsm.Occurrence) api.Occurrence { return occurrenceOf(v, o) }), nil

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
@@ -141,7 +142,7 @@ func (h *handlers) taskIn(c *rest.Call, v fsm.View) (api.Task, error) {
 	name := taskName(c)
 	row := v.Task(name)
 	if row == nil || !c.Caller.Scope.IncludesTask(v, row) {
-		return api.Task{}, rest.NotFound("there is no task %q", rest.Truncate(name, 64))
+		return api.Task{}, rest.NotFound("there is no task %q", excerpt.Of(name, 64))
 	}
 	next, err := nextTimes(c, nextInShow)
 	if err != nil {
@@ -226,7 +227,7 @@ func requestedRun(c *rest.Call, cmd fsm.Command, task string) (api.Occurrence, e
 		}
 	}
 	return api.Occurrence{}, rest.NotFound("the run requested at revision %d is no longer in the history of task %s", res.Revision,
-		rest.Truncate(task, 64))
+		excerpt.Of(task, 64))
 }
 
 // nextDue returns the next n due times of a task, or none while it is paused.
@@ -311,7 +312,7 @@ func (h *handlers) runTaskOn(c *rest.Call, in api.Run) (api.Occurrence, error) {
 	}
 	t := v.Task(taskName(c))
 	if t == nil || !c.Caller.Scope.IncludesTask(v, t) {
-		return api.Occurrence{}, rest.NotFound("there is no task %q", rest.Truncate(taskName(c), 64))
+		return api.Occurrence{}, rest.NotFound("there is no task %q", excerpt.Of(taskName(c), 64))
 	}
 	cmd := &fsm.RequestRunAt{Task: t.Name, Values: fsm.PairsOf(in.Values), Only: fsm.Place{Node: n.ID}}
 	here := slices.DeleteFunc(h.TaskPlaces(v, t), func(p fsm.Place) bool { return p.Node != n.ID })
@@ -367,7 +368,7 @@ func (h *handlers) putSecret(c *rest.Call, in api.SecretValue) (api.Secret, erro
 	}
 	row := c.View.Secret(fsm.TaskSecret(name))
 	if row == nil {
-		return api.Secret{}, rest.NotFound("secret %s has been removed in the meantime", rest.Truncate(name, 64))
+		return api.Secret{}, rest.NotFound("secret %s has been removed in the meantime", excerpt.Of(name, 64))
 	}
 	return secretOf(row, nil), nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -111,10 +112,7 @@ func reasonText(why string) string {
 // firstLine returns the first line of an error, truncated to fit in a warning.
 func firstLine(why string) string {
 	why, _, _ = strings.Cut(strings.TrimSpace(why), "\n")
-	if len(why) > 160 {
-		why = strings.ToValidUTF8(why[:160], "") + "…"
-	}
-	return why
+	return excerpt.Of(why, 160)
 }
 
 // unmetRequirement describes a requirement of the task that no node meets. It returns "" if some node meets all of them, even if

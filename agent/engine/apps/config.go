@@ -5,7 +5,6 @@ import (
 	_ "embed" // for go:embed
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -19,6 +18,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
 )
@@ -218,12 +218,7 @@ func decode(text []byte, into any, at string) error {
 }
 
 func readFile(name string) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	b, err := durable.ReadStart(name, maxFileBytes+1)
 	if len(b) > maxFileBytes {
 		err = fmt.Errorf("%s is larger than %d MiB", filepath.Base(name), maxFileBytes>>20)
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
@@ -105,7 +106,7 @@ func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o su
 	o.Started(f.pid)
 	w.alive.Add(1)
 	defer w.alive.Add(-1)
-	switch pause(ctx, fakeStart); {
+	switch _ = cadence.Sleep(ctx, fakeStart); {
 	case f.code == "exits" || w.broken.Load():
 		io.WriteString(out, "Error in library(x) : \n  there is no package\nExecution halted")
 		return errors.New("exit status 1")
@@ -146,7 +147,7 @@ func (f *fakeApp) sendChosenList(w http.ResponseWriter) bool {
 }
 
 func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	pause(f.ctx, time.Until(time.Unix(f.busy.Load(), 0)))
+	_ = cadence.Sleep(f.ctx, time.Until(time.Unix(f.busy.Load(), 0)))
 	switch path, stateful := r.URL.Path, strings.HasPrefix(f.code, "stateful"); {
 	case f.code == "500":
 		w.WriteHeader(500)
@@ -193,7 +194,7 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case stateful && r.Method == http.MethodPut:
 		var s engine.SessionState
 		json.NewDecoder(r.Body).Decode(&s)
-		pause(f.ctx, time.Second)
+		_ = cadence.Sleep(f.ctx, time.Second)
 		f.states.Store(s.ID, string(s.State))
 	default:
 		w.Header().Set("Content-Type", "text/html")

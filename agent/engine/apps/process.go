@@ -20,6 +20,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/engine"
@@ -181,7 +182,7 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 // watch waits until a process is ready, and then probes it until it ends. Any response shows that it is not blocked.
 func (s *Server) watch(ctx context.Context, p *process) {
 	if err := s.awaitReady(ctx, p); err != nil {
-		if pause(ctx, 200*time.Millisecond) { // The app may log its error after it has responded.
+		if cadence.Sleep(ctx, 200*time.Millisecond) == nil { // The app may log its error after it has responded.
 			s.update(func() { p.app.end(p, err, time.Now()) })
 		}
 		return
@@ -191,7 +192,7 @@ func (s *Server) watch(ctx context.Context, p *process) {
 			p.app.started(p)
 		}
 	})
-	for pause(ctx, time.Second) {
+	for cadence.Sleep(ctx, time.Second) == nil {
 		s.locked(func() { p.probed = cmp.Or(p.probed, time.Now()) })
 		probe, cancel := context.WithTimeout(ctx, time.Minute)
 		if _, _, err := s.call(probe, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil); err == nil {
@@ -205,7 +206,7 @@ func (s *Server) awaitReady(ctx context.Context, p *process) error {
 	limit := time.Duration(p.version.StartTimeout)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	for pause(ctx, 100*time.Millisecond) {
+	for cadence.Sleep(ctx, 100*time.Millisecond) == nil {
 		resp, _, err := s.call(ctx, p, http.MethodGet, p.version.ReadyPath, nil, nil)
 		switch {
 		case err != nil || resp.status > http.StatusInternalServerError: // It may still be starting.
@@ -255,7 +256,7 @@ func (s *Server) processes() (all []*process) {
 
 // maintain measures, stops and starts processes every second.
 func (s *Server) maintain() {
-	for before := time.Now(); pause(s.ctx, time.Second); {
+	for before := time.Now(); cadence.Sleep(s.ctx, time.Second) == nil; {
 		var pids []int
 		s.locked(func() {
 			for _, p := range s.processes() {

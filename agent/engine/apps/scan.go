@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/placement/rules"
@@ -112,7 +113,7 @@ func (c *scanner) run() {
 		c.scan()
 		c.sweep()
 		c.update(func() { c.scanned = began })
-		if !pause(c.ctx, settleTime) {
+		if cadence.Sleep(c.ctx, settleTime) != nil {
 			return
 		}
 		select {

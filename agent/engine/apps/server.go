@@ -189,12 +189,3 @@ func (s *Server) await(ctx context.Context, done func() bool) (ok bool) {
 		}
 	}
 }
-
-// pause waits for d, and reports whether ctx is still alive.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}

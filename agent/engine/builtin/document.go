@@ -17,6 +17,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 )
@@ -413,8 +414,8 @@ func loadFile(ctx context.Context, f *os.File, before fs.FileInfo, limit int64, 
 		return nil, err
 	}
 	if t.cutOff != nil && now().Sub(before.ModTime()) < settleTime {
-		if err := wait(ctx, settleTime); err != nil {
-			return nil, err
+		if cadence.Sleep(ctx, settleTime) != nil {
+			return nil, context.Cause(ctx)
 		}
 	}
 	after, err := f.Stat()
@@ -432,16 +433,4 @@ func loadFile(ctx context.Context, f *os.File, before fs.FileInfo, limit int64, 
 // sameVersion reports whether two Stat results have the same size and modification time.
 func sameVersion(a, b fs.FileInfo) bool {
 	return a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
-}
-
-// wait sleeps for d. If ctx ends first, it returns the cause.
-func wait(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 )
@@ -216,8 +217,8 @@ func (s *Server) readForReload(ctx context.Context, key string, p *progress) (*T
 	}
 	p.startStream(ctx, file, info.Size())
 	if s.o.ReloadDelay != nil {
-		if err := wait(ctx, s.o.ReloadDelay(key)); err != nil {
-			return nil, err
+		if cadence.Sleep(ctx, s.o.ReloadDelay(key)) != nil {
+			return nil, context.Cause(ctx)
 		}
 	}
 	t, _, err := s.loader.read(ctx, key, p)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -88,7 +89,7 @@ func follow(ctx context.Context, t remoteTask, out output) error {
 	if err := t.start(grace); err != nil { // an interrupted call could leave a task running that is never stopped
 		return err
 	}
-	for known, warned := time.Now(), false; sleep(ctx, pollEvery); {
+	for known, warned := time.Now(), false; cadence.Sleep(ctx, pollEvery) == nil; {
 		switch ended, err := t.poll(ctx); {
 		case ended:
 			return err
@@ -107,13 +108,4 @@ func follow(ctx context.Context, t remoteTask, out output) error {
 		return err
 	}
 	return fmt.Errorf("%w; Qlik was asked to stop the task", context.Cause(ctx))
-}
-
-// sleep waits for d, and reports whether ctx is still live.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"net/url"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
 )
 
@@ -21,14 +21,9 @@ const MaxFileBytes = 1 << 20
 
 // ReadFile loads a configuration file. Errors about its content are Problems.
 func ReadFile(path string) (Layer, error) {
-	f, err := os.Open(path)
+	text, err := durable.ReadStart(path, MaxFileBytes+1)
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, MaxFileBytes+1))
-	if err != nil {
-		return nil, fmt.Errorf("read configuration %s: %w", path, err)
 	}
 	return Load(path, text)
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -337,9 +338,4 @@ func validContact(s string) bool {
 }
 
 // truncate keeps a long value from filling the screen.
-func truncate(s string) string {
-	if len(s) > 80 {
-		return s[:77] + "..."
-	}
-	return s
-}
+func truncate(s string) string { return excerpt.Of(s, 80) }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -62,7 +63,7 @@ func Join(ctx context.Context, cfg JoinConfig) (Node, JoinAnswer, error) {
 		}
 		wait := joinBackoff(round, rand.Uint64())
 		j.progress(fmt.Sprintf("not joined yet; trying again in %s", wait.Round(100*time.Millisecond)))
-		if sleepErr := sleep(ctx, wait); sleepErr != nil {
+		if sleepErr := cadence.Sleep(ctx, wait); sleepErr != nil {
 			return Node{}, JoinAnswer{}, fmt.Errorf("join: %w; the last try: %w", sleepErr, err)
 		}
 	}
@@ -173,17 +174,6 @@ func joinBackoff(round int, random uint64) time.Duration {
 	}
 	half := d / 2
 	return half + time.Duration(random%uint64(half+1))
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 // Errors of a join.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/wire/proxyproto"
 )
@@ -150,7 +151,7 @@ func (d *Dialer) keepSpare(ctx context.Context, l *link) {
 		recovered := l.heard.Sub(failed) >= redialEvery // another spare has reconnected while this one waited for its turn
 		d.mu.Unlock()
 		if !recovered {
-			sleep(ctx, redialEvery)
+			_ = cadence.Sleep(ctx, redialEvery)
 		}
 		<-l.turn
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/clientaddr"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -101,7 +102,7 @@ func (s *Server) accept(
 	for {
 		c, err := l.Accept()
 		if err != nil {
-			if errors.Is(err, net.ErrClosed) || !sleep(ctx, acceptPause) {
+			if errors.Is(err, net.ErrClosed) || cadence.Sleep(ctx, acceptPause) != nil {
 				return fmt.Errorf("accept connections: %w", err)
 			}
 			s.warn("cannot accept a connection", l.Addr(), err) // probably a lack of descriptors, which passes
@@ -197,7 +198,7 @@ func (s *Server) heard(ctx context.Context, at netip.Addr) *door {
 
 // loseIfSilent disconnects the users of a door whose machine has disappeared. TCP would keep them waiting for up to 15 minutes.
 func (s *Server) loseIfSilent(ctx context.Context, at netip.Addr) {
-	sleep(ctx, doorSilence)
+	_ = cadence.Sleep(ctx, doorSilence)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if d := s.doors[at]; d != nil && time.Since(d.heard) >= doorSilence {

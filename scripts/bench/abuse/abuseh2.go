@@ -14,7 +14,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/agent/base/cadence"
 )
 
 // abuserH2 is an abusive HTTP/2 connection. Its writer carries out the abuse, and its reader counts responses.
@@ -140,7 +140,7 @@ func (h *abuserH2) rapidReset(ctx context.Context) error {
 		if err := h.send(); err != nil {
 			return err
 		}
-		if err := cluster.Sleep(ctx, rapidWait); err != nil {
+		if err := cadence.Sleep(ctx, rapidWait); err != nil {
 			return err
 		}
 		for i := range uint32(rapid) {
@@ -183,7 +183,7 @@ func (h *abuserH2) hold(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-h.free:
-			if err := cluster.Sleep(ctx, 10*time.Millisecond); err != nil { // avoids a busy loop if streams are refused
+			if err := cadence.Sleep(ctx, 10*time.Millisecond); err != nil { // avoids a busy loop if streams are refused
 				return err
 			}
 		case <-tick.C:

@@ -22,6 +22,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
@@ -165,7 +166,7 @@ func (a *abusers) again(ctx context.Context) {
 			a.tally.refused(err)
 			a.did(1)
 		}
-		if cluster.Sleep(ctx, again) != nil {
+		if cadence.Sleep(ctx, again) != nil {
 			return
 		}
 	}
@@ -275,7 +276,7 @@ func (a *abusers) drip(ctx context.Context, c net.Conn, beginning string) error 
 			return err
 		default:
 		}
-		if err = cluster.Sleep(ctx, dribble); err == nil {
+		if err = cadence.Sleep(ctx, dribble); err == nil {
 			_, err = io.WriteString(c, "x")
 		}
 	}
@@ -312,7 +313,7 @@ func (a *abusers) readSlowly(ctx context.Context, c net.Conn) error {
 		if _, err := c.Read(b); err != nil {
 			return err
 		}
-		if err := cluster.Sleep(ctx, dribble); err != nil {
+		if err := cadence.Sleep(ctx, dribble); err != nil {
 			return err
 		}
 	}
@@ -387,7 +388,7 @@ func burn(text string, in io.Reader) error {
 		for ownTime() < until {
 		}
 		wait := requiredPause(time.Since(began), ownTime(), share)
-		_ = cluster.Sleep(ctx, max(wait, time.Millisecond)) // the loop condition checks ctx
+		_ = cadence.Sleep(ctx, max(wait, time.Millisecond)) // the loop condition checks ctx
 	}
 	return nil
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/shirou/gopsutil/v4/process"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
@@ -144,12 +145,12 @@ func (x *experiment) run(ctx context.Context) (result, error) {
 	if err := x.honest.ask(&latencies{}); err != nil { // waits until the sessions are open
 		return r, err
 	}
-	rest := func() error { return cluster.Sleep(ctx, x.time) }
+	rest := func() error { return cadence.Sleep(ctx, x.time) }
 	steps := []struct {
 		into *phase
 		do   func() error
 	}{
-		{new(phase), func() error { return cluster.Sleep(ctx, x.warmUp) }},
+		{new(phase), func() error { return cadence.Sleep(ctx, x.warmUp) }},
 		{&r.Alone, rest},
 		{&r.During, func() error { return x.abused(ctx, &r) }},
 		{&r.After, rest},
@@ -194,7 +195,7 @@ func (x *experiment) watch(ctx context.Context) (most uint64) {
 				most = max(most, m.RSS)
 			}
 		}
-		if cluster.Sleep(ctx, 100*time.Millisecond) != nil {
+		if cadence.Sleep(ctx, 100*time.Millisecond) != nil {
 			return most
 		}
 	}
@@ -213,7 +214,7 @@ func (x *experiment) abused(ctx context.Context, r *result) error {
 		err = x.honest.ask(&r.Coming)
 	}
 	if err == nil {
-		err = cluster.Sleep(ctx, x.time)
+		err = cadence.Sleep(ctx, x.time)
 	}
 	if err == nil && x.kind.Crowd {
 		err = x.honest.ask(&r.Staying)
@@ -230,7 +231,7 @@ func (x *experiment) runControl(ctx context.Context, share float64) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(cluster.Sleep(ctx, x.time), burner.end(nil))
+	return errors.Join(cadence.Sleep(ctx, x.time), burner.end(nil))
 }
 
 // childWithin is the time limit for a child to respond or exit.

@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
@@ -133,7 +134,7 @@ func (u *user) run(ctx context.Context, began time.Time, due func(n int) time.Du
 	for n := 0; ; n++ {
 		at := due(n)
 		u.at.Store(int64(at))
-		if wait := time.Until(began.Add(at)); wait > 0 && cluster.Sleep(ctx, wait) != nil {
+		if wait := time.Until(began.Add(at)); wait > 0 && cadence.Sleep(ctx, wait) != nil {
 			return
 		}
 		s := sample{due: at}

@@ -15,6 +15,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
 )
 
 // visitor simulates a browser: it fetches console pages and polls them for updates as the console's script does.
@@ -113,9 +115,9 @@ func (v *visitor) open(ctx context.Context, pages []string, got func(int, []byte
 // cost returns this process's CPU use, in percent of a core, while the pages are open.
 func (v *visitor) cost(ctx context.Context, d time.Duration, pages ...string) (percent float64, err error) {
 	err = v.open(ctx, pages, func(int, []byte) {}, func() error {
-		wait(ctx, time.Second) // excludes the cost of opening the pages
+		_ = cadence.Sleep(ctx, time.Second) // excludes the cost of opening the pages
 		from, began := processor(), time.Now()
-		wait(ctx, d)
+		_ = cadence.Sleep(ctx, d)
 		percent = 100 * (processor() - from).Seconds() / time.Since(began).Seconds()
 		return ctx.Err()
 	})
@@ -130,7 +132,7 @@ func (v *visitor) visible(ctx context.Context, pages []string, text string, chan
 			seen <- i
 		}
 	}, func() error {
-		wait(ctx, time.Second)
+		_ = cadence.Sleep(ctx, time.Second)
 		began, left := time.Now(), map[int]bool{}
 		for i := range pages {
 			left[i] = true
@@ -152,13 +154,6 @@ func (v *visitor) visible(ctx context.Context, pages []string, text string, chan
 		return nil
 	})
 	return took, err
-}
-
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 // processor returns the CPU time that this process has used.

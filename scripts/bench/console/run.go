@@ -26,6 +26,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/console"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/scrub"
 	"github.com/ushercluster/usher/agent/node/stats"
@@ -299,7 +300,7 @@ type visits struct{ busy, paint []float64 }
 
 func (v *visits) add(t browser.T, p *browser.Tab, address string) {
 	defer p.Close()
-	wait(t.Context(), time.Second) // until the browser is idle: it has just closed one tab and opened another
+	_ = cadence.Sleep(t.Context(), time.Second) // until the browser is idle: it has just closed one tab and opened another
 	p.Do("Performance.enable", map[string]any{"timeDomain": "threadTicks"}, nil)
 	before := taskTime(p)
 	p.Visit(address)

@@ -25,7 +25,7 @@ import (
 
 	"github.com/shirou/gopsutil/v4/cpu"
 
-	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
@@ -173,7 +173,7 @@ func (b *benchmark) watch(ctx context.Context, w window) (float64, error) {
 	var first processorTime // of the current phase
 	for i, end := range []time.Duration{w.from, w.to} {
 		for first = now; err == nil && time.Since(w.start) < end; {
-			if cluster.Sleep(ctx, min(15*time.Second, end-time.Since(w.start))) != nil {
+			if cadence.Sleep(ctx, min(15*time.Second, end-time.Since(w.start))) != nil {
 				return 0, context.Cause(ctx)
 			}
 			before := now

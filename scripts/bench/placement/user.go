@@ -16,7 +16,7 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/agent/base/cadence"
 )
 
 // responseTimeout only guards against a hang: an overloaded engine makes its users wait for many seconds.
@@ -39,7 +39,7 @@ func play(ctx context.Context, u user, sockets bool, door string, w window, wait
 		if due >= min(u.leaves, w.to) {
 			break
 		}
-		if err := cluster.Sleep(ctx, due-time.Since(w.start)); err != nil {
+		if err := cadence.Sleep(ctx, due-time.Since(w.start)); err != nil {
 			return err
 		}
 		late.add(time.Since(w.start) - due)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/devtools"
 )
@@ -237,7 +238,7 @@ func (a *appsTrial) kill(ctx context.Context, app string, resume func() error) (
 	a.lead((node + 1) % nodes)
 	agent, engine := a.cluster.Agents[node], a.engines[node]
 	// The manual promises only the work that is older than two intervals.
-	if err := errors.Join(cluster.Sleep(ctx, 2*saveEvery), agent.Kill(ctx), engine.Kill(ctx)); err != nil {
+	if err := errors.Join(cadence.Sleep(ctx, 2*saveEvery), agent.Kill(ctx), engine.Kill(ctx)); err != nil {
 		return "", err
 	}
 	killed := time.Now()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
@@ -150,7 +151,7 @@ func (p *placement) compute(ctx context.Context, engine string, d time.Duration)
 	if err := socket.Write(ctx, websocket.MessageText, []byte(`{"method": "update", "data": {"compute": true}}`)); err != nil {
 		return err
 	}
-	return cluster.Sleep(ctx, d)
+	return cadence.Sleep(ctx, d)
 }
 
 func (p *placement) preferHealthy(ctx context.Context) (string, error) {
@@ -193,7 +194,7 @@ func (p *placement) crowd(ctx context.Context) (map[string]int, error) {
 	var wg sync.WaitGroup
 	for i := range newUsers {
 		wg.Go(func() {
-			if errs[i] = cluster.Sleep(ctx, time.Duration(i)*100*time.Millisecond); errs[i] == nil {
+			if errs[i] = cadence.Sleep(ctx, time.Duration(i)*100*time.Millisecond); errs[i] == nil {
 				engines[i], errs[i] = p.visit(ctx, i%nodes)
 			}
 		})

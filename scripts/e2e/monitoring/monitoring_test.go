@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
@@ -101,7 +102,7 @@ func (s *monitoredCluster) await(text func() string, parts ...string) {
 		got := text()
 		for _, part := range parts {
 			if !strings.Contains(got, part) {
-				_ = cluster.Sleep(ctx, time.Second)
+				_ = cadence.Sleep(ctx, time.Second)
 				return fmt.Errorf("%q is not in:\n%s", part, got)
 			}
 		}

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/shirou/gopsutil/v4/process"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
 )
 
 const (
@@ -304,23 +306,11 @@ func Until(ctx context.Context, limit time.Duration, what string, try func(conte
 		if last == nil || bounded.Err() == nil {
 			last = err // prefer an error that the timeout itself did not cause
 		}
-		if Sleep(bounded, 20*time.Millisecond) != nil {
+		if cadence.Sleep(bounded, 20*time.Millisecond) != nil {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
 			return fmt.Errorf("timed out after %s waiting until %s: %w", limit, what, last)
 		}
-	}
-}
-
-// Sleep waits for d. If ctx ends first, it returns ctx.Err().
-func Sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err()
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
 )
 
 // Writers is a group of workers that write settings continuously and record every attempt. A worker whose attempt fails switches to
@@ -132,7 +134,7 @@ func (w *Writers) Recovered(ctx context.Context, after time.Time, within time.Du
 	}); err != nil {
 		return Span{}, err
 	}
-	if err := Sleep(ctx, time.Second); err != nil {
+	if err := cadence.Sleep(ctx, time.Second); err != nil {
 		return Span{}, err
 	}
 	return w.Since(after), nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/world"
@@ -176,13 +177,13 @@ func (f *flapping) Verify(ctx context.Context) error {
 	}
 	f.loop = begin(ctx, func(ctx context.Context) error {
 		for {
-			if !sleep(ctx, f.between(50*time.Millisecond, 900*time.Millisecond)) {
+			if cadence.Sleep(ctx, f.between(50*time.Millisecond, 900*time.Millisecond)) != nil {
 				return nil
 			}
 			if err := f.cut.Heal(context.WithoutCancel(ctx)); err != nil {
 				return err
 			}
-			if !sleep(ctx, f.between(50*time.Millisecond, 900*time.Millisecond)) {
+			if cadence.Sleep(ctx, f.between(50*time.Millisecond, 900*time.Millisecond)) != nil {
 				return nil
 			}
 			if err := f.apply(context.WithoutCancel(ctx)); err != nil {

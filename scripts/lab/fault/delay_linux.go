@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/world"
@@ -65,7 +66,7 @@ func (f *delay) breakOld(ctx context.Context) error {
 	c.Use.Pick++ // selects a separate nftables table
 	c.what = "meta l4proto tcp tcp flags & (rst | syn) == 0 reject with tcp reset"
 	err := c.apply(ctx)
-	sleep(ctx, 300*time.Millisecond)
+	_ = cadence.Sleep(ctx, 300*time.Millisecond)
 	return errors.Join(err, c.Heal(context.WithoutCancel(ctx)))
 }
 
@@ -86,7 +87,7 @@ func (f *delay) Heal(ctx context.Context) error {
 	}
 	f.on = false
 	f.relay.drop()
-	sleep(ctx, 200*time.Millisecond)
+	_ = cadence.Sleep(ctx, 200*time.Millisecond)
 	err := f.Victim.RemoveRules(ctx, "ip", f.table())
 	f.relay.close()
 	return err

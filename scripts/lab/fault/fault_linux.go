@@ -137,13 +137,3 @@ func (l *loop) end() error {
 	l.done <- nil // so that a second call does not block
 	return err
 }
-
-// sleep waits for d, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
@@ -144,7 +145,7 @@ func (f *rolledBack) Inject(ctx context.Context) error {
 	if err := f.World.Whole(ctx, time.Minute); err != nil {
 		return err
 	}
-	sleep(ctx, f.between(500*time.Millisecond, 3*time.Second)) // meanwhile the clients' writes make the copy stale
+	_ = cadence.Sleep(ctx, f.between(500*time.Millisecond, 3*time.Second)) // meanwhile the clients' writes make the copy stale
 	if err := f.Victim.Kill(ctx); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/world"
@@ -118,7 +119,7 @@ func (f *crashLoop) Inject(ctx context.Context) error {
 			if err := f.once(ctx); err != nil {
 				return err
 			}
-			if !sleep(ctx, f.between(50*time.Millisecond, 800*time.Millisecond)) {
+			if cadence.Sleep(ctx, f.between(50*time.Millisecond, 800*time.Millisecond)) != nil {
 				return nil
 			}
 		}

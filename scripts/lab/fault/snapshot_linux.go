@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/world"
@@ -43,7 +44,7 @@ func (f *snapshotTransfer) Inject(ctx context.Context) error {
 		return err
 	}
 	f.last, f.began = s.Raft.LastIndex, time.Now()
-	sleep(ctx, reconnectTime)
+	_ = cadence.Sleep(ctx, reconnectTime)
 	bounded, cancel := context.WithTimeout(ctx, bigWithin)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -188,7 +189,7 @@ func (f *snapshotCut) Inject(ctx context.Context) error {
 	bounded, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	for !f.arriving() {
-		if !sleep(bounded, 10*time.Millisecond) {
+		if cadence.Sleep(bounded, 10*time.Millisecond) != nil {
 			return errors.New("no snapshot was sent to the follower, or the transfer was too fast to observe")
 		}
 	}
@@ -232,7 +233,7 @@ func (f *snapshotCut) Verify(ctx context.Context) error {
 	if index > f.last {
 		return errors.New("the snapshot arrived before the link was cut")
 	}
-	sleep(ctx, f.Use.Length)
+	_ = cadence.Sleep(ctx, f.Use.Length)
 	return ctx.Err()
 }
 

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/world"
@@ -133,7 +134,7 @@ func (o *overload) on(ctx context.Context, binary string, nodes int) (err error)
 		{"all are killed, and start one by one", func() error {
 			err := each(o.Agents, kill)()
 			for _, a := range o.Agents {
-				err = errors.Join(err, a.Start(), cluster.Sleep(ctx, 200*time.Millisecond))
+				err = errors.Join(err, a.Start(), cadence.Sleep(ctx, 200*time.Millisecond))
 			}
 			return err
 		}, o.Agents},
@@ -237,7 +238,7 @@ func handshakes(ctx context.Context, agents []*cluster.Agent) (sum float64, err 
 
 // slowestAnswer polls the agents' sockets in turn until ctx ends, as usher status would, and returns the longest response time.
 func slowestAnswer(ctx context.Context, agents []*cluster.Agent) (slowest time.Duration) {
-	for i := 0; cluster.Sleep(ctx, 250*time.Millisecond) == nil; i++ {
+	for i := 0; cadence.Sleep(ctx, 250*time.Millisecond) == nil; i++ {
 		a := agents[i%len(agents)]
 		if _, err := os.Stat(a.Socket); err != nil {
 			continue

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
@@ -126,7 +127,7 @@ func Rolling(ctx context.Context, args []string, out, progress io.Writer) error 
 // restartEach restarts one agent after the other with the binary under test.
 func restartEach(ctx context.Context, r *report.Run, c *cluster.Cluster, u *crowd) error {
 	for _, a := range c.Agents {
-		if err := errors.Join(cluster.Sleep(ctx, 2*time.Second), a.Stop(ctx)); err != nil {
+		if err := errors.Join(cadence.Sleep(ctx, 2*time.Second), a.Stop(ctx)); err != nil {
 			return err
 		}
 		a.Become(r.Binary)
@@ -156,7 +157,7 @@ func outlastUpgrade(ctx context.Context, r *report.Run, c *cluster.Cluster) erro
 		}
 	}
 	r.Say("all agents are at feature level %d", fsm.FeatureLevel)
-	return errors.Join(cluster.Sleep(ctx, 20*time.Second), c.Whole(ctx, time.Minute))
+	return errors.Join(cadence.Sleep(ctx, 20*time.Second), c.Whole(ctx, time.Minute))
 }
 
 // balance starts HAProxy in front of the doors, and returns when it serves.
@@ -267,7 +268,7 @@ type visitor struct {
 
 // work sends about one request per second until ctx ends.
 func (u *visitor) work(ctx context.Context) {
-	for n := 1; cluster.Sleep(ctx, time.Second/2+rand.N(time.Second)) == nil; n++ {
+	for n := 1; cadence.Sleep(ctx, time.Second/2+rand.N(time.Second)) == nil; n++ {
 		began := time.Now()
 		err := u.visit(context.WithoutCancel(ctx), n)
 		took := time.Since(began)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/fault"
@@ -145,7 +146,7 @@ func (c *clusterWithUsers) lose(ctx context.Context, what string) error {
 	if err != nil {
 		return err
 	}
-	if err := cluster.Sleep(ctx, calm); err != nil {
+	if err := cadence.Sleep(ctx, calm); err != nil {
 		return err
 	}
 	if err := f.Healthy(ctx); err != nil {
@@ -164,7 +165,7 @@ func (c *clusterWithUsers) lose(ctx context.Context, what string) error {
 	if err := f.Verify(ctx); err != nil {
 		return fmt.Errorf("the fault had no effect: %w", err)
 	}
-	if err := cluster.Sleep(ctx, after); err != nil {
+	if err := cadence.Sleep(ctx, after); err != nil {
 		return err
 	}
 	ops, err := c.ops(ctx)
@@ -192,7 +193,7 @@ func (c *clusterWithUsers) withoutQuorum(ctx context.Context) error {
 		return err
 	}
 	left := c.w.Others(leader)[0]
-	if err := cluster.Sleep(ctx, calm); err != nil {
+	if err := cadence.Sleep(ctx, calm); err != nil {
 		return err
 	}
 	for _, n := range c.w.Others(left) {
@@ -207,7 +208,7 @@ func (c *clusterWithUsers) withoutQuorum(ctx context.Context) error {
 	if err := cluster.Until(ctx, 10*time.Second, "the node says that there is no quorum", noticed); err != nil {
 		return err
 	}
-	if err := cluster.Sleep(ctx, time.Until(began.Add(c.m.stretch))); err != nil {
+	if err := cadence.Sleep(ctx, time.Until(began.Add(c.m.stretch))); err != nil {
 		return err
 	}
 	if err := hasNone(ctx, left); err != nil {

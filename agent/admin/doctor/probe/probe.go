@@ -29,6 +29,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
@@ -274,12 +275,7 @@ func leafExpiry(path, keyPath string) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	f, err := os.Open(path)
-	if err != nil {
-		return time.Time{}, err
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxCertificate))
+	text, err := durable.ReadStart(path, maxCertificate)
 	if err != nil {
 		return time.Time{}, err
 	}

@@ -3,8 +3,6 @@ package cluster
 import (
 	"cmp"
 	"errors"
-	"io"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -138,12 +137,7 @@ func receiverRemove(c *command.Call) error {
 
 // readCA reads more than the agent accepts, so that a file that is too long is rejected rather than cut off.
 func readCA(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, 40<<10))
+	b, err := durable.ReadStart(path, 40<<10)
 	text, undecodable := charset.Decode(b)
 	if err == nil && undecodable == nil && text == "" { // An empty CA would mean the system's roots.
 		return "", errors.New(path + " is empty")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
@@ -232,12 +233,7 @@ func readLimited(path string) ([]byte, error) {
 // otherFile detects that usher validate was given a file meant for another command, and returns an error that names that command.
 // It returns nil if it does not recognize the file.
 func otherFile(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil
-	}
-	defer f.Close()
-	file, err := io.ReadAll(io.LimitReader(f, command.MaxTaskFile))
+	file, err := durable.ReadStart(path, command.MaxTaskFile)
 	if err != nil {
 		return nil
 	}

@@ -3,12 +3,11 @@ package migrate
 import (
 	"context"
 	"fmt"
-	"io"
-	"os"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -98,14 +97,9 @@ func importSense(c *command.Call) error {
 }
 
 func addSenseFile(export *qliksense.Export, path string) error {
-	f, err := os.Open(path)
+	text, err := durable.ReadStart(path, qliksense.MaxSize+1)
 	if err != nil {
 		return command.Failed("specify files that were exported from the Qlik Sense repository", "read export: %w", err)
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, qliksense.MaxSize+1))
-	if err != nil {
-		return fmt.Errorf("read export: %w", err)
 	}
 	if err := export.Add(text); err != nil {
 		return command.Failed("nothing was changed; docs/migration.md shows how to save the files", "%s: %w", path, err)

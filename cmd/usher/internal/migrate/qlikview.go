@@ -19,6 +19,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/files"
@@ -106,14 +107,9 @@ func readQlikView(c *command.Call, path string) (qlikview.Cluster, []qlikview.Va
 	if path == "" {
 		return qlikview.Cluster{}, nil, command.Usage(`it is usually in C:\ProgramData\QlikTech\WebServer`, "--config FILE is missing")
 	}
-	f, err := os.Open(path)
+	text, err := durable.ReadStart(path, qlikview.MaxSize+1)
 	if err != nil {
 		return qlikview.Cluster{}, nil, command.Failed("specify a copy of the web server's config.xml", "read configuration: %w", err)
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, qlikview.MaxSize+1))
-	if err != nil {
-		return qlikview.Cluster{}, nil, fmt.Errorf("read configuration: %w", err)
 	}
 	cfg, err := qlikview.Parse(text)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -275,10 +276,4 @@ func quote(s string) string {
 }
 
 // clip shortens s to 64 bytes for display.
-func clip(s string) string {
-	const most = 64
-	if len(s) <= most {
-		return s
-	}
-	return strings.ToValidUTF8(s[:most], "") + "…"
-}
+func clip(s string) string { return excerpt.Of(s, 64) }

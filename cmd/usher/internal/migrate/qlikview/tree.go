@@ -7,6 +7,8 @@ import (
 	"io"
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/agent/base/excerpt"
 )
 
 // element is an XML element. line is the line on which its start tag ends.
@@ -106,10 +108,4 @@ func (r *reader) fault(why string) error {
 }
 
 // clip shortens s to 64 bytes for display.
-func clip(s string) string {
-	const most = 64
-	if len(s) <= most {
-		return s
-	}
-	return strings.ToValidUTF8(s[:most], "") + "…"
-}
+func clip(s string) string { return excerpt.Of(s, 64) }

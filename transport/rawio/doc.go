@@ -5,7 +5,7 @@
 // request, and skipping this step saves a twentieth of the cost. The calls return immediately, with EAGAIN if necessary.
 //
 // NewListener accepts and closes connections in the same way, and defers the setup that package net does for every connection until
-// it is needed (docs/adr/0049-a-connection-is-polled-once-it-waits.md).
+// it is needed (docs/adr/0049-connections-are-polled-only-when-they-block.md).
 //
 // This applies only to Linux. On other systems the package falls back to net and syscall, as it does for reads and writes under the
 // race detector.

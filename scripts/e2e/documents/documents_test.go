@@ -23,7 +23,7 @@ const root = "../../.."
 // pages returns the manual's Markdown files, relative to root. It includes subfolders, except the decision records.
 func pages(t *testing.T) []string {
 	t.Helper()
-	files := []string{"README.md", "SECURITY.md", "CHANGELOG.md"}
+	files := []string{"README.md", "SECURITY.md", "CHANGELOG.md", "CONTRIBUTING.md"}
 	err := fs.WalkDir(os.DirFS(root), "docs", func(path string, _ fs.DirEntry, err error) error {
 		if path == "docs/adr" {
 			return fs.SkipDir
@@ -58,6 +58,20 @@ func TestReadmeLinksToEveryPage(t *testing.T) {
 		if file != "README.md" && !strings.Contains(index, "]("+file+")") {
 			t.Errorf("README.md does not link to %s", file)
 		}
+	}
+}
+
+func TestIndexListsEveryDecisionRecordWithItsTitle(t *testing.T) {
+	records, err := fs.Glob(os.DirFS(root), "docs/adr/0*.md")
+	testkit.OK(t, err)
+	var want string
+	for _, record := range records {
+		heading, _, _ := strings.Cut(read(t, record), "\n")
+		number, title, _ := strings.Cut(strings.TrimPrefix(heading, "# "), ": ")
+		want += "| [" + number + "](" + filepath.Base(record) + ") | " + title + " |\n"
+	}
+	if _, got, _ := strings.Cut(read(t, "docs/adr/README.md"), "|---|---|\n"); got != want {
+		t.Errorf("docs/adr/README.md lists\n%s\nwant\n%s", got, want)
 	}
 }
 

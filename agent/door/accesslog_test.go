@@ -13,6 +13,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -138,9 +139,7 @@ func TestCombinedAccessLogOfAWebSocket(t *testing.T) {
 		defer b.leaveConnections()
 		s.nodes[0].engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket?ticket=s3cret")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_ = ws.Close(websocket.StatusNormalClosure, "") // the other end may be quicker
 		<-ws.code
 		time.Sleep(time.Second)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -259,17 +260,13 @@ func TestApplicationsOverHTTP2(t *testing.T) {
 	for range 3 {
 		for host, name := range map[string]string{"app.example": cookieName, "grafana.example": grafanaCookie} {
 			r, err := http.NewRequest(http.MethodGet, "https://"+p.users[0].Addr().String()+"/", nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			r.Host = host
 			if c := cookies[host]; c != nil {
 				r.AddCookie(c)
 			}
 			resp, err := client.Do(r)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			_, _ = io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
 			if set := resp.Cookies(); cookies[host] == nil && len(set) == 2 && set[0].Name == hostPrefix+name {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/wire/wiretest"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -76,9 +77,7 @@ func collectOnSockets(all []wiretest.Case) collector {
 func loadCorpus(t *testing.T) []wiretest.Case {
 	t.Helper()
 	all, err := wiretest.Load()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if len(all) < 1000 {
 		t.Errorf("%d cases", len(all))
 	}
@@ -145,9 +144,7 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 	ways := []string{"by way of the owner", "at the owner"}
 	for at, way := range testtier.Size(ways[:1], ways) { // Most cases cost a TLS handshake.
 		_, head, err := dialStreams(t, p, at, config).ask(get("/"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		cookie := ""
 		for _, f := range head.RegularFields() {
 			if f.Name == "set-cookie" && cookie == "" {

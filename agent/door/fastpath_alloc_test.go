@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -76,9 +77,7 @@ func (e *bareEngine) HostHeader() string               { return "" }
 
 func listen(tb testing.TB) net.Listener {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	tb.Cleanup(func() { _ = l.Close() })
 	return l
 }
@@ -89,9 +88,7 @@ func listenForUsers(tb testing.TB) net.Listener {
 	if err == nil {
 		l, err = rawio.NewListener(l)
 	}
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	tb.Cleanup(func() { _ = l.Close() })
 	return l
 }
@@ -122,9 +119,7 @@ func inMemory() testNetwork {
 	host := memnet.New().Host("doors", "10.0.0.1")
 	listen := func(tb testing.TB) net.Listener {
 		l, err := host.Listen(tb.Context(), "tcp", "10.0.0.1:0")
-		if err != nil {
-			tb.Fatal(err)
-		}
+		testkit.OK(tb, err)
 		tb.Cleanup(func() { _ = l.Close() })
 		return l
 	}
@@ -182,9 +177,7 @@ func newPairOn(tb testing.TB, nw testNetwork, engine session.Engine, change func
 		}
 		change(&cfg)
 		d, err := Open(cfg)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		testkit.OK(tb, err)
 		p.doors[i] = d
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error, 1)
@@ -198,9 +191,7 @@ func newPairOn(tb testing.TB, nw testNetwork, engine session.Engine, change func
 func (p *pair) dial(tb testing.TB, at int) net.Conn {
 	tb.Helper()
 	c, err := p.net.dial(tb.Context(), "tcp", p.users[at].Addr().String())
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	_ = c.SetDeadline(time.Now().Add(hangLimit))
 	return c
 }
@@ -228,9 +219,7 @@ func (p *pair) visitorVia(tb testing.TB, at int, header string) *visitor {
 // visitorWith is visitorVia with additional request headers.
 func (p *pair) visitorWith(tb testing.TB, at int, header, fields string) *visitor {
 	c, err := net.Dial("tcp", p.users[at].Addr().String())
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	tb.Cleanup(func() { _ = c.Close() })
 	if _, err := c.Write([]byte(header)); err != nil {
 		tb.Fatal(err)
@@ -361,17 +350,13 @@ func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 		all[i].conn = &clientConn{remote: session.ClientAddr{Text: []byte(addr.String()), IP: addr}}
 		t := cookie.Token{Session: session.ID{byte(i), byte(i >> 8), 1}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now()}
 		value, err := d.sealer.Seal(cookieName, t)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		testkit.OK(tb, err)
 		own, fresh := "", session.Claim{Session: t.Session, Engine: "app", Open: session.OpenNew, Client: addr}
 		if signedIn {
 			p := &pass.Pass{ID: uint64(i) + 1, Host: "app.example", Provider: "corp", Subject: "1", Name: "ada", At: time.Now()}
 			p.NameGroups([]string{"finance"})
 			text, err := d.sealPass(p)
-			if err != nil {
-				tb.Fatal(err)
-			}
+			testkit.OK(tb, err)
 			own, fresh.User = hostPrefix+cookie.Pass+"="+text+"; ", "ada"
 			fresh.SignIn = session.SignIn{ID: p.ID, Revision: p.Revision, Until: p.Began().Add(settings.SignIn.Life).Unix(), Origin: p.Origin()}
 		}
@@ -392,13 +377,9 @@ func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 func newChurn(tb testing.TB) func() {
 	l := listen(tb)
 	here, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	there, err := l.Accept()
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	tb.Cleanup(func() { _ = here.Close(); _ = there.Close() })
 	b := make([]byte, 1024)
 	return func() {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -301,9 +302,7 @@ func (s *site) cross(at *node, sc *scripted, e *fakeEngine, cookie string, c cro
 	s.t.Helper()
 	e.set(func() { sc.answer, sc.closes, sc.saw = c.answer, c.closes, nil })
 	conn, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(3 * time.Second))
 	br := bufio.NewReader(conn)
@@ -380,9 +379,7 @@ func dechunk(raw string) (body, trailer string, ok bool) {
 func (s *site) fast() float64 {
 	s.t.Helper()
 	all, err := s.registry.Gather()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	for _, f := range all {
 		if f.GetName() == "usher_door_express_total" {
 			return f.GetMetric()[0].GetCounter().GetValue()
@@ -515,9 +512,7 @@ func TestAccessLogNamesTheOwnersProblem(t *testing.T) {
 // not change it for the default application.
 func TestBytesStay(t *testing.T) {
 	want, err := os.ReadFile("testdata/bytes.golden")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for name, prepare := range bytesClusters() {
 		bubble(t, 2, func(s *site) {
 			prepare(s)
@@ -550,18 +545,12 @@ func (s *site) conversation() string {
 	cookie := ""
 	for _, at := range []*node{s.nodes[0], s.nodes[0], s.nodes[1], s.nodes[1]} {
 		c, err := s.users.DialContext(s.t.Context(), "tcp", at.ip+":80")
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		testkit.OK(s.t, err)
 		_ = c.SetDeadline(time.Now().Add(time.Minute))
 		_, err = io.WriteString(c, "GET /doc/sales/x?y=1 HTTP/1.1\r\nHost: App.example:80\r\nX-Forwarded-User: eve\r\nX-Tenant: x\r\nCookie: a=b"+cookie+"\r\n\r\n")
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		testkit.OK(s.t, err)
 		head, err := readHead(c)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		testkit.OK(s.t, err)
 		_ = c.Close()
 		fmt.Fprintf(&directives, "user at %s gets\n%s\n", at.name, head)
 		if _, set, ok := strings.Cut(head, "Set-Cookie: usher="); ok {

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/placement"
@@ -204,9 +205,7 @@ func newPairAmong(tb testing.TB, nodes int) *pair {
 func BenchmarkGoalRequestCostAmongManyNodes(b *testing.B) {
 	engine := newBareEngine(b)
 	c, err := net.Dial("tcp", engine.Host())
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	defer c.Close()
 	alone := &visitor{tb: b, c: c, buf: make([]byte, 8<<10), request: []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\n\r\n")}
 	visitors := [3]*visitor{alone, newPairAmong(b, 3).visitor(b, 0), newPairAmong(b, 100).visitor(b, 0)}
@@ -235,9 +234,7 @@ func BenchmarkGoalRequestCostAmongManyNodes(b *testing.B) {
 // processorTime returns the user and system CPU time of this process.
 func processorTime(b *testing.B) time.Duration {
 	var u unix.Rusage
-	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, unix.Getrusage(unix.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 

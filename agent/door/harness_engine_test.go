@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -52,9 +53,7 @@ func newFakeEngine(s *site, nd *node) *fakeEngine {
 
 func (e *fakeEngine) start(t *testing.T) {
 	l, err := e.host.Listen(context.Background(), "tcp", "127.0.0.1:3838")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.server, e.listen = &http.Server{Handler: e}, l

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/wire/wiretest"
 )
@@ -44,9 +45,7 @@ func dialStreams(tb testing.TB, p *pair, at int, config *tls.Config) *streamConn
 	c.frames.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
 	c.fields = hpack.NewEncoder(&c.block)
 	_, _ = io.WriteString(conn, http2.ClientPreface)
-	if err := c.frames.WriteSettings(); err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, c.frames.WriteSettings())
 	return c
 }
 

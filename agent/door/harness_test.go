@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -153,9 +154,7 @@ func (s *site) add(i int) {
 func (s *site) start(nd *node) {
 	listen := func(addr string) net.Listener {
 		l, err := nd.host.Listen(context.Background(), "tcp", addr)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		testkit.OK(s.t, err)
 		return l
 	}
 	dial := func(port string) peerDialer {
@@ -214,9 +213,7 @@ func (s *site) start(nd *node) {
 	}
 	s.configure(nd, &cfg)
 	d, err := Open(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	d.servers.agents.Answer = func(c *serve.Conn, q *http1.Request) {
 		answer := nd.agents.Load()
 		if answer == nil && !s.whole.Load() {
@@ -474,9 +471,7 @@ func (b *browser) do(nd *node, method, path, body string, fields ...string) (ans
 // request returns a GET with the browser's cookies, for the caller to send.
 func (b *browser) request(nd *node, path string) *http.Request {
 	r, err := http.NewRequest(http.MethodGet, "http://"+nd.ip+path, nil)
-	if err != nil {
-		b.s.t.Fatal(err)
-	}
+	testkit.OK(b.s.t, err)
 	for name, value := range b.cookies {
 		r.AddCookie(&http.Cookie{Name: name, Value: value})
 	}

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -60,9 +61,7 @@ func TestMoveOnRequest(t *testing.T) {
 			defer b.leaveConnections()
 			owner.engine.on(echo)
 			ws, _, err := b.dial(s.nodes[at], "/ws")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			defer func() { _ = ws.CloseNow() }()
 			ws.say(t, "hello")
 			owner.engine.on(nil)
@@ -136,9 +135,7 @@ func TestMovesAreRefused(t *testing.T) {
 				defer b.leaveConnections()
 				owner.engine.on(echo)
 				ws, _, err := b.dial(s.nodes[0], "/ws")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				defer func() { _ = ws.CloseNow() }()
 				to := s.others(owner)[0]
 				c.happens(s, owner, to)
@@ -353,9 +350,7 @@ func TestTakenAndNotLetGo(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, c, err := owner.door.prepareMove(owner.door.Sessions(nil)[0].ID)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		c.Engine, c.Attempt = first.engine.id.Name(), 1
 		if f := first.door.owner.Take(context.Background(), c); f != nil {
 			t.Fatal(f)
@@ -400,9 +395,7 @@ func TestMoveBehindADoorThatWasCutOff(t *testing.T) {
 				s.gossip(nd, peer.StatusAlive)
 			}
 			to, err := s.moveOnRequest(owner, s.others(lonely)...)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			s.net.HealAll()
 			time.Sleep(10 * time.Second)
 			if heard {
@@ -452,9 +445,7 @@ func TestMoveWithinANode(t *testing.T) {
 		old := b.late()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/ws")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer func() { _ = ws.CloseNow() }()
 		ws.say(t, "hello")
 		owner.engine.on(nil)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -17,9 +18,7 @@ import (
 func (s *site) firstAttempt(from, to *node) (*session.LocalEngine, session.Claim) {
 	s.t.Helper()
 	r, c, err := from.door.prepareMove(from.door.Sessions(nil)[0].ID)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	c.Engine, c.Attempt = to.engine.id.Name(), 1
 	return r.Engine, c
 }
@@ -118,9 +117,7 @@ func TestLateAttemptChangesNothing(t *testing.T) {
 			to.engine.on(echo)
 			defer to.engine.on(nil)
 			ws, _, err := b.dial(s.nodes[0], "/ws")
-			if err != nil {
-				s.t.Fatal(err)
-			}
+			testkit.OK(s.t, err)
 			leave = func() { _ = ws.CloseNow() }
 			return to
 		},

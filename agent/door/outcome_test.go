@@ -17,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -40,9 +41,7 @@ func TestAccessLog(t *testing.T) {
 			t.Fatalf("log: %s", s.access.String())
 		}
 		var got map[string]any
-		if err := json.Unmarshal([]byte(lines[0]), &got); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.Unmarshal([]byte(lines[0]), &got))
 		want := map[string]any{
 			"level": "info", "message": "request", "method": "GET", "path": "/doc/sales/x", "status": 418.0, "bytes": 5.0,
 			"duration_ms": 1500.0, "client": "10.9.0.1", "engine": string(owner.engine.id), "document": "sales",
@@ -70,9 +69,7 @@ func TestMetrics(t *testing.T) {
 		b.ok(s.nodes[0], "/")
 		b.leaveConnections()
 		families, err := s.registry.Gather()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		got := map[string]float64{}
 		for _, f := range families {
 			if f.GetHelp() == "" {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/page"
 )
@@ -29,9 +30,7 @@ func pagesOf(s *signInSite, b *browser, look func(name string, a answer)) {
 
 func (s *signInSite) post(b *browser, fields []string) answer {
 	a, err := b.do(s.nodes[0], http.MethodPost, "/", "a=b", fields...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	return a
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/wire/trunk"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -122,9 +123,7 @@ func TestOwnerAcceptsWebSocketsOnATrunk(t *testing.T) {
 		b := s.boundTo(owner)
 		defer b.leaveConnections()
 		nc, err := entry.door.cfg.Peers.DialTrunk(s.t.Context(), owner.id)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		testkit.OK(s.t, err)
 		old := trunk.New(nc)
 		dialed.Store(old)
 		defer old.Close()
@@ -148,9 +147,7 @@ func TestOwnerAcceptsWebSocketsOnATrunk(t *testing.T) {
 		})
 		open := func(path string) *talker {
 			ws, _, err := b.dial(entry, path)
-			if err != nil {
-				s.t.Fatal(err)
-			}
+			testkit.OK(s.t, err)
 			ws.say(s.t, "hello")
 			return ws
 		}

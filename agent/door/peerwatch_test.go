@@ -11,6 +11,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -204,9 +205,7 @@ func TestPostToOwnerCutOff(t *testing.T) {
 		before := s.requests()
 		began := time.Now()
 		a, err := b.do(s.nodes[0], http.MethodPost, "/order", "one")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		within(t, began, time.Second, 1400*time.Millisecond)
 		if a.status != http.StatusBadGateway || a.code != "connection_lost" {
 			t.Errorf("%d %s", a.status, a.code)
@@ -365,9 +364,7 @@ func TestSocketOfSilentOwner(t *testing.T) {
 		defer b.leaveConnections()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer ws.CloseNow()
 		time.Sleep(5 * time.Second) // everything is healthy for a while
 		if n := s.nodes[0].door.sockets.count(); n != 1 {
@@ -391,9 +388,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 		defer b.leaveConnections()
 		owner.engine.on(echo)
 		first, _, err := b.dial(s.nodes[0], "/socket")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer first.CloseNow()
 		time.Sleep(5 * time.Second)
 		s.net.Cut(s.nodes[0].host, owner.host)
@@ -404,9 +399,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 		within(t, began, 30*time.Second, 32*time.Second)
 		before := owner.engine.requests()
 		second, _, err := b.dial(s.nodes[0], "/socket")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer second.CloseNow()
 		if n := owner.engine.requests() - before; n != 1 {
 			t.Errorf("its engine got %d requests, want the WebSocket's", n)
@@ -428,9 +421,7 @@ func TestLateButNotSilent(t *testing.T) {
 		defer b.leaveConnections()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer ws.CloseNow()
 		chatter := func(d time.Duration) {
 			for range d / (400 * time.Millisecond) { // the gaps are long enough to trigger a probe
@@ -478,9 +469,7 @@ func TestQuestionStuckAfterACut(t *testing.T) {
 		defer b.leaveConnections()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer ws.CloseNow()
 		ws.say(t, "hello")
 		defer owner.pause()()
@@ -505,9 +494,7 @@ func TestSocketOfOwnerCutOffAmidChatter(t *testing.T) {
 			defer b.leaveConnections()
 			owner.engine.on(echo)
 			ws, _, err := b.dial(s.nodes[0], "/socket")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			defer ws.CloseNow()
 			for range 10 { // the gaps are long enough to trigger a probe
 				ws.say(t, "hello")

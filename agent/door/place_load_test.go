@@ -13,6 +13,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -245,9 +246,7 @@ func TestWhatCountsAsWork(t *testing.T) {
 	}
 	dial := func(b *browser, at *node) *talker {
 		c, _, err := b.dial(at, "/ws")
-		if err != nil {
-			b.s.t.Fatal(err)
-		}
+		testkit.OK(b.s.t, err)
 		return c
 	}
 	for _, c := range []struct {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -79,9 +80,7 @@ func TestFullAndSilent(t *testing.T) {
 func (s *site) placements() map[string]int {
 	out := map[string]int{}
 	families, err := s.registry.Gather()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
 			if f.GetName() == "usher_door_placements_total" {
@@ -246,9 +245,7 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 			t.Helper()
 			var p statusPage
 			a := status("application/json")
-			if err := json.Unmarshal([]byte(a.body), &p); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, json.Unmarshal([]byte(a.body), &p))
 			if a.status != http.StatusOK || p.Status != "ok" || p.Open != open || p.Note != note {
 				t.Errorf("status %d %+v, want the note %q", a.status, p, note)
 			}

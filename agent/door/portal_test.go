@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -81,9 +82,7 @@ func TestPortalShowsWhatOpens(t *testing.T) {
 					to, _ := portal.ParseAddress(pattern)
 					address, _ := to.Of(name)
 					a, err := s.raw(s.nodes[0], "GET "+address+" HTTP/1.1\r\nHost: app.example.test\r\nX-Remote-User: "+user+"\r\n\r\n")
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					if on != (a.status == http.StatusOK) {
 						t.Errorf("%s, %q: on the page of %q %v, and its address %s answers %d %s", pattern, name, user, on, address, a.status, a.code)
 					}
@@ -154,9 +153,7 @@ func TestFormsOfThePortal(t *testing.T) {
 		} {
 			b := s.browser()
 			a, err := b.do(s.nodes[0], c.method, c.path, c.body, "Sec-Fetch-Site", c.site, "Content-Type", "application/x-www-form-urlencoded", "Accept", "text/html")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if marked := b.cookies[portal.MarksCookie] != ""; a.status != c.want || marked != (c.want == 303) {
 				t.Errorf("%s %s from %s: %d %s, marked %v", c.method, c.path, c.site, a.status, a.code, marked)
 			}
@@ -250,9 +247,7 @@ func largePortal(tb testing.TB) func() {
 	list, set := documentsNamed("/doc/{document}", names...), DefaultSettings()
 	set.Grants = grants(rows...)
 	p, err := portal.New()
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	v := &portal.Visit{User: "ada", Look: &set.Look, Reloads: func(*portal.Document) portal.Reload { return portal.Reload{} }}
 	v.Locale = locale.InLanguageOf(&http.Request{}, time.Unix(0, 0))
 	may := set.Grants.Holder("ada", func(string) bool { return true })

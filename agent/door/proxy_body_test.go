@@ -22,6 +22,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -64,9 +65,7 @@ func TestBodies(t *testing.T) {
 		r, _ := http.NewRequest("PUT", "http://"+at.ip+"/", pr)
 		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
 		resp, err := b.client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		got, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		if !strings.Contains(string(got), "part 0;part 1;part 2;part 3;part 4;") {
@@ -92,9 +91,7 @@ func TestBodyTooLarge(t *testing.T) {
 		r, _ := http.NewRequest("POST", "http://"+at.ip+"/", io.MultiReader(strings.NewReader(strings.Repeat("x", 200_000)))) // chunked
 		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
 		resp, err := b.client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusRequestEntityTooLarge {
 			t.Errorf("chunked: %d", resp.StatusCode)
@@ -141,9 +138,7 @@ func TestSlowAnswerToBody(t *testing.T) {
 // stalls sends headers and part of a body, and returns the door's response and how long it took.
 func (s *site) stalls(b *browser, at *node, head string) (string, time.Duration) {
 	c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	defer c.Close()
 	began := time.Now()
 	fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\n%s", b.cookies[cookieName], head)
@@ -176,16 +171,12 @@ func TestEarlyAnswer(t *testing.T) {
 			http.Error(w, "too much", http.StatusRequestEntityTooLarge)
 		})
 		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer c.Close()
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\nContent-Length: 1000000\r\n\r\nbegin", b.cookies[cookieName])
 		began := time.Now()
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if resp.StatusCode != http.StatusRequestEntityTooLarge || time.Since(began) > 5*time.Second {
 			t.Errorf("%d after %s", resp.StatusCode, time.Since(began))
 		}
@@ -209,9 +200,7 @@ func TestStreaming(t *testing.T) {
 		r, _ := http.NewRequest("GET", "http://"+at.ip+"/", nil)
 		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
 		resp, err := b.client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer resp.Body.Close()
 		lines := bufio.NewScanner(resp.Body)
 		began := time.Now()
@@ -277,9 +266,7 @@ func TestInformationalAndTrailers(t *testing.T) {
 		r, _ := http.NewRequestWithContext(httptrace.WithClientTrace(context.Background(), trace), "GET", "http://"+at.ip+"/", nil)
 		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
 		resp, err := b.client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		got, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		if string(got) != "body" || resp.Trailer.Get("X-Sum") != "42" || resp.Header.Get("Link") != "" {
@@ -307,9 +294,7 @@ func TestExpectContinue(t *testing.T) {
 		})
 		for path, want := range map[string]string{"/no": "403", "/yes": "100"} {
 			c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n", path, b.cookies[cookieName])
 			br := bufio.NewReader(c)
 			line, err := br.ReadString('\n')
@@ -406,9 +391,7 @@ func TestUserReadsNothing(t *testing.T) {
 		})
 		var c net.Conn
 		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer c.Close()
 		began := time.Now()
 		fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\n\r\n", b.cookies[cookieName])
@@ -517,9 +500,7 @@ func TestLargeBodies(t *testing.T) {
 	p := newPairBeside(t, httpEngine{engine}, func(*Config) {})
 	for at, where := range []string{"remote", "local"} {
 		jar, err := cookiejar.New(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		client := &http.Client{Jar: jar, Timeout: time.Minute, Transport: &http.Transport{}}
 		base := "http://" + p.users[at].Addr().String() + "/"
 		for _, n := range []int{0, 1, 8 << 10, largeBody - 1, largeBody, largeBody + 1, maxReplay, maxReplay + 1, splicedBody - 1, splicedBody, splicedBody + 8<<10, 5<<20 + 1} {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -60,9 +61,7 @@ func TestCompression(t *testing.T) {
 							t.Fatalf("on %v: %d %v", on, a.status, a.header)
 						} else if want {
 							z, err := gzip.NewReader(strings.NewReader(a.body))
-							if err != nil {
-								t.Fatal(err)
-							}
+							testkit.OK(t, err)
 							plain, err := io.ReadAll(z)
 							if body = string(plain); err != nil || len(a.body) > len(body)/10 {
 								t.Errorf("%d of %d bytes, %v", len(a.body), len(body), err)
@@ -107,13 +106,9 @@ func TestCompressedAnswersGoOn(t *testing.T) {
 			r.Header.Set("Accept-Encoding", "gzip")
 			began := time.Now()
 			resp, err := b.client.Do(r)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			z, err := gzip.NewReader(resp.Body)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			for i := range 3 {
 				var line [2]byte
 				if _, err := io.ReadFull(z, line[:]); err != nil || string(line[:]) != strconv.Itoa(i)+"\n" || time.Since(began) > time.Duration(i)*time.Second+time.Second/2 {

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/wiretest"
@@ -34,9 +35,7 @@ func TestRefusedUploadGetsItsResponse(t *testing.T) {
 			s.change(change)
 			owner.engine.on(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusRequestEntityTooLarge) })
 			c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			defer c.Close()
 			fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\nContent-Length: %d\r\n\r\n", b.cookies[cookieName], size)
 			piece := make([]byte, size/4)
@@ -47,9 +46,7 @@ func TestRefusedUploadGetsItsResponse(t *testing.T) {
 				time.Sleep(2 * time.Second)
 			}
 			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			defer resp.Body.Close()
 			if got := fmt.Sprint(resp.StatusCode, " ", resp.Header.Get(page.HeaderError)); got != want {
 				t.Errorf("got %s, want %s", got, want)
@@ -62,9 +59,7 @@ func TestRefusedUploadGetsItsResponse(t *testing.T) {
 func (s *site) dialHTTP2(nd *node) *streamConn {
 	s.speakHTTP2()
 	conn, err := s.users.DialContext(context.Background(), "tcp", nd.ip+http2Port)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	c := &streamConn{Conn: conn, frames: http2.NewFramer(conn, conn)}
 	c.frames.ReadMetaHeaders, c.fields = hpack.NewDecoder(4096, nil), hpack.NewEncoder(&c.block)
 	_, _ = io.WriteString(conn, http2.ClientPreface)
@@ -113,9 +108,7 @@ func TestPausedDownloadOverHTTP2(t *testing.T) {
 		conn := s.dialHTTP2(s.nodes[0])
 		defer conn.Close()
 		conn.last = 1
-		if err := conn.send(get("/")); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, conn.send(get("/")))
 		time.Sleep(290 * time.Second)
 		for n := 0; n < 2<<20; {
 			f, err := conn.frames.ReadFrame()
@@ -227,9 +220,7 @@ func TestOpenEndedResponsesEnd(t *testing.T) {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 				defer cancel()
 				resp, err := b.client.Do(b.request(at, "/log").WithContext(ctx))
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				defer resp.Body.Close()
 				began := time.Now()
 				end(s, at, owner)
@@ -287,9 +278,7 @@ func TestExportOutlastsStopAndSession(t *testing.T) {
 					}
 				})
 				resp, err := b.client.Do(b.request(at, "/export"))
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				defer resp.Body.Close()
 				end(s, at, owner)
 				if n, err := io.Copy(io.Discard, resp.Body); err != nil {

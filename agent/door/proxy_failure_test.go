@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -141,9 +142,7 @@ func TestLateRefusalOnTheFastPath(t *testing.T) {
 		b := s.boundTo(owner)
 		defer b.leaveConnections()
 		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer c.Close()
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: app.example.test\r\nCookie: %s=%s\r\nContent-Length: 2\r\n\r\n", cookieName, b.cookies[cookieName])
 		time.Sleep(10 * time.Millisecond) // the door waits for the request body
@@ -151,9 +150,7 @@ func TestLateRefusalOnTheFastPath(t *testing.T) {
 		next := b.ok(at, "/").seen.Header.Get(fieldSession)
 		fmt.Fprint(c, "hi")
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer resp.Body.Close()
 		if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), next) {
 			t.Errorf("the GET has opened session %s, the POST got %d %s, %v", next, resp.StatusCode, body, err)
@@ -257,9 +254,7 @@ func TestOwnerChecksPaths(t *testing.T) {
 			h := http.Header{}
 			writeClaim(h, session.Claim{Session: owner.door.Sessions(nil)[0].ID, Engine: "app"})
 			resp, err := s.nodes[0].door.peers.To(owner.id).RoundTrip(context.Background(), &upstream.Request{Method: "GET", Target: target, Host: "a", Header: h})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			_, _ = io.Copy(io.Discard, resp.Body)
 			if resp.Status != want {
 				t.Errorf("%s: %d, want %d", target, resp.Status, want)
@@ -405,9 +400,7 @@ func TestFarewellThroughARelay(t *testing.T) {
 					stopping = s.nodes[slices.IndexFunc(s.nodes, func(nd *node) bool { return nd.id == via })]
 				}
 				// The listener stays open, so the next request receives the farewell.
-				if err := stopping.door.servers.agents.Shutdown(s.t.Context()); err != nil {
-					s.t.Fatal(err)
-				}
+				testkit.OK(s.t, stopping.door.servers.agents.Shutdown(s.t.Context()))
 				synctest.Wait()
 				if a := b.ok(door, "/"); (a.seen.Engine != owner.name) != ownerStops {
 					t.Errorf("the session of %s was served by %s", owner.name, a.seen.Engine)
@@ -547,9 +540,7 @@ func TestPostIsNotSentTwice(t *testing.T) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
 		before := owner.engine.requests()
 		a, err := b.do(s.nodes[0], http.MethodPost, "/order", "one")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if a.status != http.StatusBadGateway || a.code != "connection_lost" || retryAfter(a) == 0 {
 			t.Errorf("%d %s", a.status, a.code)
 		}
@@ -575,9 +566,7 @@ func TestPostMovesWhenNotSent(t *testing.T) {
 		owner.engine.die()
 		time.Sleep(6 * time.Second)
 		a, err := b.do(s.nodes[0], http.MethodPost, "/order", "one")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if a.status != http.StatusOK || a.seen.Body != "one" || a.seen.Engine == owner.name {
 			t.Errorf("%d %s %+v", a.status, a.code, a.seen)
 		}

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -49,13 +50,9 @@ func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
 	server.Start()
 	t.Cleanup(server.Close)
 	cfg, err := engine.ParseFlag("app=h2c://" + server.Listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	by, err := engine.New(cfg, engine.Options{Dial: new(net.Dialer).DialContext})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	cert, pool := certificate(t)
 	drained = new(atomic.Bool)
 	p = newPairBeside(t, grpcEngine{httpEngine{server}, by}, func(c *Config) {
@@ -90,9 +87,7 @@ func call(t *testing.T, p *pair, at int, client *http.Client) *talk {
 	t.Helper()
 	out, in := io.Pipe()
 	r, err := http.NewRequest(http.MethodPost, "https://"+p.users[at].Addr().String()+"/chat.Chat/Talk", out)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	r.Header.Set("Content-Type", "application/grpc")
 	r.Header.Set("Te", "trailers")
 	go func() { _, _ = io.WriteString(in, "hello\n") }()
@@ -161,15 +156,11 @@ func TestCallsOfANodeThatDrains(t *testing.T) {
 		}
 		client.Jar = nil
 		r, err := http.NewRequest(http.MethodPost, "https://"+p.users[at].Addr().String()+"/chat.Chat/Talk", strings.NewReader("hello\n"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		r.Header.Set("Content-Type", "application/grpc")
 		r.Header.Set("Te", "trailers")
 		resp, err := client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_, _ = io.Copy(io.Discard, resp.Body)
 		_ = resp.Body.Close()
 		if resp.StatusCode != http.StatusServiceUnavailable { // gRPC clients map this to UNAVAILABLE

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -109,9 +110,7 @@ func TestWebSocket(t *testing.T) {
 					nd.engine.on(echo)
 				}
 				c, resp, err := b.dial(at, "/ws")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				if resp.Header.Get("Set-Cookie") != "" {
 					t.Error("a cookie was set again")
 				}
@@ -154,9 +153,7 @@ func TestWebSocketOpensSession(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		c, resp, err := b.dial(s.nodes[0], "/ws")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		c.say(t, "hello")
 		if !strings.HasPrefix(resp.Header.Get("Set-Cookie"), "usher=") {
 			t.Errorf("cookies: %q", resp.Header["Set-Cookie"])
@@ -209,9 +206,7 @@ func TestWebSocketCloses(t *testing.T) {
 				defer b.leaveConnections()
 				owner.engine.on(echo)
 				ws, _, err := b.dial(s.nodes[0], "/ws")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				ws.say(t, "hello")
 				c.do(s, owner)
 				select {
@@ -234,9 +229,7 @@ func TestShutdownWaitsForWebSockets(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.nodes[0].engine.on(echo)
 		c, err := s.users.DialContext(context.Background(), "tcp", s.nodes[0].ip+":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer c.Close()
 		_, _ = c.Write([]byte("GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"))
 		if n, err := c.Read(make([]byte, 4096)); err != nil || n == 0 {
@@ -260,9 +253,7 @@ func TestWebSocketIdle(t *testing.T) {
 		defer b.leaveConnections()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/ws")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		began := time.Now()
 		for range 4 {
 			time.Sleep(4 * time.Minute)
@@ -326,9 +317,7 @@ func TestEndlessAnswersEnd(t *testing.T) {
 						b.ok(at, "/") // so that there is an idle connection
 						s.whole.Store(whole)
 						resp, err := b.client.Do(b.request(at, path))
-						if err != nil {
-							t.Fatal(err)
-						}
+						testkit.OK(t, err)
 						defer resp.Body.Close()
 						time.Sleep(10 * time.Second)
 						began := time.Now()

@@ -24,6 +24,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -200,9 +201,7 @@ func (s *site) speakHTTP2() {
 	s.http2 = true
 	for _, nd := range s.nodes {
 		l, err := nd.host.Listen(context.Background(), "tcp", http2Port)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		testkit.OK(s.t, err)
 		go serveHTTP2(nd.door, l)
 	}
 }
@@ -437,9 +436,7 @@ func TestUserTakesNothingAfterPause(t *testing.T) {
 			}
 		})
 		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer c.Close()
 		began := time.Now()
 		fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\n\r\n", b.cookies[cookieName])
@@ -464,16 +461,12 @@ func TestSplicedBodyWithPauses(t *testing.T) {
 		c.Now = func() time.Time { return time.Now().Add(-5 * pieceTime) }
 	})
 	jar, err := cookiejar.New(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	client := &http.Client{Jar: jar, Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
 	for range 3 { // the first takes the slow path
 		resp, err := client.Get("http://" + p.users[1].Addr().String() + "/")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		b, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		if digest(b) != digest(pattern(n)) || err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -128,9 +129,7 @@ func TestAllowNetworksByProxyProtocol(t *testing.T) {
 					client := p.client(line(from), h2)
 					for path, want := range map[string]int{"/": want, "/usher/status": 200} {
 						resp, err := client.Get(scheme + "://app.example" + path)
-						if err != nil {
-							t.Fatal(err)
-						}
+						testkit.OK(t, err)
 						resp.Body.Close()
 						if resp.StatusCode != want || (resp.ProtoMajor == 2) != h2 {
 							t.Errorf("%s from %s: %s %s %s, want %d", path, from, resp.Proto, resp.Status, resp.Header.Get(page.HeaderError), want)
@@ -156,9 +155,7 @@ func TestAllowNetworksOverHTTP2(t *testing.T) {
 	for at := range p.users {
 		client := secureClient(p, at, pool, true)
 		resp, err := client.Get("https://" + p.users[at].Addr().String() + "/")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusForbidden || resp.ProtoMajor != 2 {
 			t.Errorf("door %d: %s %s", at, resp.Proto, resp.Status)
@@ -240,9 +237,7 @@ func TestAllowNetworksEndsWhatIsOpen(t *testing.T) {
 				}
 				defer b.leaveConnections()
 				w, _, err := b.dial(s.nodes[i%2], "/ws")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				w.say(t, "hello")
 				open[inside] = append(open[inside], w)
 				if i > 1 {
@@ -406,9 +401,7 @@ func TestGuardsOfApplications(t *testing.T) {
 			got := ""
 			if host == "grafana.example" {
 				a, err := b.do(s.nodes[0], http.MethodPost, "/", "")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				got = fmt.Sprint(a.status, " ")
 			}
 			for range 4 {

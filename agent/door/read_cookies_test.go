@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -156,9 +157,7 @@ func TestSessionBehindTLS(t *testing.T) {
 		}
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/ws") // without X-Forwarded-Proto
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		ws.say(t, "hello")
 		if info := owner.door.Sessions(nil); len(info) != 1 || info[0].WebSockets != 1 {
 			t.Errorf("the WebSocket is not in the session: %+v", info)
@@ -210,9 +209,7 @@ func TestRequestsFromOtherSites(t *testing.T) {
 				}
 			}
 			a, err := b.do(s.nodes[1], http.MethodPost, c.document+"/saml/acs", "SAMLResponse=x", "X-Forwarded-Proto", "https", "Sec-Fetch-Site", "cross-site")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if got := a.seen.Header.Get(fieldSession) == session; got != c.want {
 				t.Errorf("%+v: in the session %v; set %q", c, got, a.header["Set-Cookie"])
 			}
@@ -292,13 +289,9 @@ func TestCookiesOfKeptConnections(t *testing.T) {
 	for i, name := range []string{"ada", "ben"} {
 		id := uint64(i) + 1
 		value, err := d.sealPass(&pass.Pass{ID: id, Host: "app", Provider: "corp", Subject: name, Name: name, At: time.Now()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		session, err := d.sealer.Seal(cookieName, cookie.Token{Session: session.ID{byte(id)}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		pairs = append(pairs, passCookie+"="+value, cookieName+"="+session, hostPrefix+cookieName+"="+session, hostPrefix+cookieName+crossSuffix+"="+session)
 	}
 	random := rand.New(rand.NewPCG(1, 2))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/engine/builtin"
@@ -102,9 +103,7 @@ func TestSpellings(t *testing.T) {
 					}
 					before := asked()
 					a, err := s.raw(at, "GET "+c.target+" HTTP/1.1\r\nHost: app.example.test\r\n"+field+"\r\n")
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					if seen := asked() > before; a.status != c.want || seen != (c.want == 200) {
 						t.Errorf("%s, whole way %v, %s %q: %d %s, want %d; the engine has seen it: %v", way, whole, c.target, c.field, a.status, a.code, c.want, seen)
 					}
@@ -311,14 +310,10 @@ func TestGrantsAllocateNothing(t *testing.T) {
 func FuzzGrants(f *testing.F) {
 	dir := f.TempDir()
 	for name, column := range map[string]string{"Public": "open", "Café": "topsecret"} {
-		if err := os.WriteFile(filepath.Join(dir, name+".csv"), []byte(column+"\n1\n"), 0o600); err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, os.WriteFile(filepath.Join(dir, name+".csv"), []byte(column+"\n1\n"), 0o600))
 	}
 	engine, err := builtin.New(builtin.Options{Dir: dir})
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	f.Cleanup(func() { _ = engine.Close() })
 	w := httptest.NewRecorder()
 	if engine.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/doc/Cafe%CC%81", nil)); !strings.Contains(w.Body.String(), "topsecret") {

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/page"
 )
@@ -221,9 +222,7 @@ func TestForgedIdentity(t *testing.T) {
 					client := secureClient(p, at, pool, way.http2)
 					ask := func(cookie string, fields map[string]string) *http.Response {
 						r, err := http.NewRequest(http.MethodGet, "https://"+p.users[at].Addr().String()+"/doc/sales", nil)
-						if err != nil {
-							t.Fatal(err)
-						}
+						testkit.OK(t, err)
 						for name, value := range fields {
 							r.Header.Set(name, value)
 						}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
@@ -64,9 +65,7 @@ func TestInitiator(t *testing.T) {
 func TestWebSocketOrigins(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		own, err := ParseOrigins([]string{"https://Portal.example:8443", "*.partner.example"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		user, _ := s.secureBrowser()
 		defer user.leaveConnections()
 		for _, nd := range s.nodes {

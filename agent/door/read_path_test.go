@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/placement/document"
 )
 
@@ -49,9 +50,7 @@ func TestPatterns(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.pattern+" "+c.target, func(t *testing.T) {
 			p, err := ParsePattern(c.pattern)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if got := documentOf(t, c.target, c.header, p); got != c.want {
 				t.Errorf("document %q, want %q", got, c.want)
 			}
@@ -63,9 +62,7 @@ func TestPatterns(t *testing.T) {
 func TestDocumentInAnyCase(t *testing.T) {
 	read := func(pattern, target string, names document.Names) string {
 		p, err := ParsePattern(pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		r := newHeadReader("10.1.1.1")
 		r.settings.Session.Documents, r.settings.Session.Names = []Pattern{p.In(names)}, names
 		return string(r.read(t, "GET "+target+" HTTP/1.1\r\nHost: a\r\n\r\n").document)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -82,9 +83,7 @@ func fieldLines(h http.Header) string {
 func (r *request) sent(tb testing.TB) http.Header {
 	tb.Helper()
 	fast, err := textproto.NewReader(bufio.NewReader(strings.NewReader(string(r.appendFields(nil)) + "\r\n"))).ReadMIMEHeader()
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	all := http.Header{} // as package serve makes it
 	for i := range r.Len() {
 		if name := http.CanonicalHeaderKey(string(r.Name(i))); !slices.Contains([]string{"Host", "Transfer-Encoding", "Trailer"}, name) {
@@ -206,9 +205,7 @@ func TestClaimTravels(t *testing.T) {
 	h := http.Header{}
 	writeClaim(h, want)
 	got, err := readClaim(t, h)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
 		t.Errorf("claim (-want +got):\n%s", diff)
 	}
@@ -418,9 +415,7 @@ func TestAnswerFields(t *testing.T) {
 func (s *site) exchange(nd *node, request string) (statuses []int, closed bool) {
 	s.t.Helper()
 	c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(10 * time.Second))
 	if _, err := io.WriteString(c, request); err != nil {
@@ -492,9 +487,7 @@ func TestClientLeavesAmidAChunk(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })
 		c, err := s.users.DialContext(context.Background(), "tcp", s.nodes[0].ip+":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_, _ = io.WriteString(c, "POST /upload HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nabc")
 		synctest.Wait()
 		_ = c.Close()

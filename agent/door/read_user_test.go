@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
@@ -347,9 +348,7 @@ func TestTokensEnd(t *testing.T) {
 			b := s.browser()
 			defer b.leaveConnections()
 			w, _, err := b.dial(s.nodes[0], "/ws", "X-Usher-Token", exportToken)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			s.signOut(func(o *pass.SignOuts) { o.All, o.Users["export"] = 100, 100 })
 			time.Sleep(2 * time.Second)
 			w.say(t, "hello")
@@ -377,9 +376,7 @@ func TestProgramsEnterNoSessionOfABrowser(t *testing.T) {
 			defer b.leaveConnections()
 			s.signIn(b, user)
 			w, _, err := b.dial(s.nodes[0], "/ws")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			cookies := maps.Clone(b.cookies)
 			for i := range 6 {
 				b.ok(s.nodes[i%2], "/data", "X-Usher-Token", exportToken)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -41,9 +42,7 @@ func TestTooManyConnections(t *testing.T) {
 		nd := s.nodes[0]
 		open := func() net.Conn {
 			c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			synctest.Wait()
 			return c
 		}
@@ -53,9 +52,7 @@ func TestTooManyConnections(t *testing.T) {
 			_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
 			_ = c.SetReadDeadline(time.Now().Add(10 * time.Second))
 			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			_, _ = io.Copy(io.Discard, resp.Body)
 			return resp.StatusCode, resp.Header.Get("Retry-After") + resp.Header.Get(page.HeaderError)
 		}
@@ -209,9 +206,7 @@ func TestTooManyStreams(t *testing.T) {
 	d := p.doors[1]
 	other := netip.Addr{}
 	for range 6 {
-		if err := d.streams.Enter(other, d.streamLimits()); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, d.streams.Enter(other, d.streamLimits()))
 	}
 	if status, why := ask(); status != http.StatusServiceUnavailable || why != "5too_many_requests" {
 		t.Errorf("one more of all: %d %s", status, why)

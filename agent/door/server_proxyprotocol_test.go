@@ -20,6 +20,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/transport/memnet"
 	"github.com/ushercluster/usher/transport/rawio"
@@ -85,9 +86,7 @@ func proxiedBubble(t *testing.T, secure bool, f func(s *proxied)) {
 func (p *proxied) open(from *memnet.Host, port, first string) net.Conn {
 	p.t.Helper()
 	c, err := from.DialContext(context.Background(), "tcp", p.nodes[0].ip+port)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	testkit.OK(p.t, err)
 	_, _ = io.WriteString(c, first) // it may be closed already
 	synctest.Wait()
 	return c
@@ -114,9 +113,7 @@ func (p *proxied) get(c *http.Client, cookie *http.Cookie, fields ...string) (se
 		scheme = "https"
 	}
 	r, err := http.NewRequest(http.MethodGet, scheme+"://app.example/", nil)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	testkit.OK(p.t, err)
 	if cookie != nil {
 		r.AddCookie(&http.Cookie{Name: cookie.Name, Value: cookie.Value})
 	}
@@ -124,9 +121,7 @@ func (p *proxied) get(c *http.Client, cookie *http.Cookie, fields ...string) (se
 		r.Header.Set(fields[i], fields[i+1])
 	}
 	resp, err := c.Do(r)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	testkit.OK(p.t, err)
 	defer resp.Body.Close()
 	var s seen
 	if err := json.NewDecoder(resp.Body).Decode(&s); err != nil || resp.StatusCode != 200 {
@@ -148,9 +143,7 @@ func (p *proxied) here(addr string) int {
 func (p *proxied) refusals(reason string) int {
 	p.t.Helper()
 	all, err := p.registry.Gather()
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	testkit.OK(p.t, err)
 	for _, f := range all {
 		for _, m := range f.GetMetric() {
 			if f.GetName() == "usher_door_refused_total" && m.GetLabel()[0].GetValue() == reason {
@@ -415,21 +408,15 @@ func TestProxiedCensus(t *testing.T) {
 func TestProxiedSocket(t *testing.T) {
 	l := listenForUsers(t)
 	out, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer out.Close()
 	in, err := (listener{Listener: l}).Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer in.Close()
 	c := in.(*clientConn)
 	d := &Door{cfg: Config{ProxyProtocol: true, Settings: func() *Settings { return &Settings{TrustedNetworks: prefixes("127.0.0.0/8")} }}}
 	_, _ = io.WriteString(out, line("192.0.2.7")+"GET")
-	if err := d.readProxyHeader(c); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, d.readProxyHeader(c))
 	if _, ok := rawio.AsSocket(c.Direct()); !ok || c.RemoteAddr().String() != "192.0.2.7:51234" {
 		t.Errorf("%T of %s", c.Direct(), c.RemoteAddr())
 	}

@@ -35,21 +35,15 @@ import (
 func certificate(tb testing.TB) (tls.Certificate, *x509.CertPool) {
 	tb.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	c := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "app.example"}, DNSNames: []string{"app.example"},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, c, c, &key.PublicKey, key)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	pool := x509.NewCertPool()
 	pool.AddCert(leaf)
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, pool
@@ -91,9 +85,7 @@ func TestSecure(t *testing.T) {
 			var cookie *http.Cookie
 			for i := range 4 {
 				r, err := http.NewRequest(http.MethodGet, url, nil)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				if cookie != nil {
 					r.AddCookie(cookie)
 				}
@@ -116,9 +108,7 @@ func TestSecure(t *testing.T) {
 				}
 			}
 			resp, err := client.Get("https://" + p.users[at].Addr().String() + ownPath + "other")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			resp.Body.Close()
 			if resp.StatusCode != http.StatusNotFound {
 				t.Errorf("door %d, HTTP/2 %v: %s among the door's own pages", at, h2, resp.Status)
@@ -161,9 +151,7 @@ func TestManyStreams(t *testing.T) {
 func TestBadHandshakes(t *testing.T) {
 	p, _, _ := securePair(t)
 	c, err := net.Dial("tcp", p.users[0].Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer c.Close()
 	_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	_ = c.SetReadDeadline(time.Now().Add(hangLimit))
@@ -218,14 +206,10 @@ func TestRedirect(t *testing.T) {
 		{"GET / HTTP/1.1\r\nHost: a b\r\n\r\n", ""},
 	} {
 		conn, err := net.Dial("tcp", redirect.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_, _ = io.WriteString(conn, c.request)
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		resp.Body.Close()
 		_ = conn.Close()
 		want := http.StatusPermanentRedirect
@@ -253,9 +237,7 @@ func TestCleartextAtTLS(t *testing.T) {
 		{"SSH-2.0-x\r\n", 0, ""},
 	} {
 		conn, err := net.Dial("tcp", p.users[0].Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_, _ = io.WriteString(conn, c.request)
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		_ = conn.Close()
@@ -312,9 +294,7 @@ func TestWebSocketOverHTTP2(t *testing.T) {
 	config.NextProtos = []string{"h2"}
 	for at := range p.users {
 		conn, err := tls.Dial("tcp", p.users[at].Addr().String(), config)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer conn.Close()
 		_ = conn.SetDeadline(time.Now().Add(hangLimit))
 		frames := requestWebSocket(conn)
@@ -381,17 +361,13 @@ func TestKeepAlive(t *testing.T) {
 					}
 				})
 				conn, err := s.users.DialContext(context.Background(), "tcp", s.nodes[0].ip+":80")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				defer conn.Close()
 				br := bufio.NewReader(conn)
 				for range 2 {
 					_, _ = io.WriteString(conn, "GET "+ownPath+statusWord+" HTTP/1.1\r\nHost: a\r\n\r\n")
 					resp, err := http.ReadResponse(br, nil)
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					_, _ = io.Copy(io.Discard, resp.Body)
 				}
 				began := time.Now()

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -79,9 +80,7 @@ func TestClockOfTheOwnerIsSet(t *testing.T) {
 				defer b.leaveConnections()
 				owner.engine.on(echo)
 				ws, _, err := b.dial(s.nodes[0], "/socket")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				defer ws.CloseNow()
 				before := owner.door.Sessions(nil)
 				owner.ahead.Store(int64(step))

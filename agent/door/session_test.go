@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -25,9 +26,7 @@ import (
 func (s *site) ask(from, to *node, session string) placement.Answer {
 	s.t.Helper()
 	as, err := from.door.balancer.QueryNode(context.Background(), to.id, balancer.Query{Session: session, Engines: []string{"app", "none"}})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	if len(as) != 2 || as[1].OK || as[0].Engine != to.engine.id {
 		s.t.Fatalf("answers: %+v", as)
 	}
@@ -397,9 +396,7 @@ func TestLeave(t *testing.T) {
 		defer b.leaveConnections()
 		do := func(method string, fields ...string) answer {
 			a, err := b.do(s.nodes[0], method, ownPath+leaveWord, "", fields...)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return a
 		}
 		for _, site := range []string{"cross-site", "same-site"} {

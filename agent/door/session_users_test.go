@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -321,8 +322,6 @@ func (s *signInSite) passOf(user string) string {
 	value, err := s.nodes[0].door.sealPass(&pass.Pass{
 		ID: uint64(user[0]), Host: "app.example.test", Provider: "corp", Subject: "id of " + user, Name: user, At: time.Now().Truncate(time.Hour),
 	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	return value
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/signin"
@@ -32,9 +33,7 @@ const (
 func framesOf(t *testing.T, sites ...string) *signin.FrameSettings {
 	t.Helper()
 	f, err := signin.ParseFrames(sites)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return f
 }
 
@@ -76,9 +75,7 @@ func (f *frame) leave() { f.leaveConnections(); f.windows.leave() }
 func (f *frame) send(method, path, body string, fields ...string) answer {
 	f.s.t.Helper()
 	a, err := f.do(f.s.nodes[0], method, path, body, fields...)
-	if err != nil {
-		f.s.t.Fatal(err)
-	}
+	testkit.OK(f.s.t, err)
 	maps.DeleteFunc(f.cookies, func(name, _ string) bool { return !strings.HasSuffix(name, crossSuffix) })
 	return a
 }
@@ -473,13 +470,9 @@ func TestFramedFastPath(t *testing.T) {
 	})
 	ada := &pass.Pass{ID: 1, Host: "app", Provider: "corp", Subject: "1", Name: "ada", At: time.Now()}
 	plain, err := ada.EncodeFramed(ada.At)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	value, err := p.doors[0].passes.Seal(pass.Framed, plain)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	name := framePassCookie
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorWith(t, at, "", "Cookie: "+name+"="+value+"\r\nSec-Fetch-Site: same-origin\r\n")

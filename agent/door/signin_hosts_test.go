@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -58,9 +59,7 @@ func (s *signInSite) traveller() *traveller { return &traveller{s: s, hosts: map
 
 func (v *traveller) at(address string) *browser {
 	u, err := url.Parse(address)
-	if err != nil {
-		v.s.t.Fatal(err)
-	}
+	testkit.OK(v.s.t, err)
 	if v.hosts[u.Hostname()] == nil {
 		b := v.s.browser()
 		b.host = u.Host
@@ -210,9 +209,7 @@ func TestAnswerTakenTwice(t *testing.T) {
 			var id uint64
 			if plain, err := s.nodes[0].door.passes.Open(pass.SignedIn, v.at(wikiURL).cookies[passCookie]); err == nil {
 				p, err := pass.Decode(plain)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				id = p.ID
 			}
 			return to, id
@@ -249,9 +246,7 @@ func TestAnswersGoToThisSiteAlone(t *testing.T) {
 			signInURL: "", "https://localhost": "", "https://wiki.example.test.evil.example": "", "": "", "//evil.example": "",
 		} {
 			text, err := s.nodes[0].door.passes.SealAsk(&pass.Ask{Address: address, Path: "//evil.example/x"})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			a, to := v.step(signInURL + "/usher/sign-in?ask=" + text)
 			got, _, _ := strings.Cut(to, "?")
 			if got != want || want == "" && a.code != "sign_in_host" {
@@ -262,9 +257,7 @@ func TestAnswersGoToThisSiteAlone(t *testing.T) {
 			t.Errorf("a question that nobody sealed: %d %s", a.status, a.code)
 		}
 		text, err := s.nodes[0].door.passes.SealAsk(&pass.Ask{Address: wikiURL, Path: "/"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if a := v.at(signInURL).get(s.nodes[0], "/usher/sign-in?ask="+text, "Sec-Fetch-Dest", "iframe", "Accept", "text/html"); a.status != http.StatusUnauthorized {
 			t.Errorf("a frame finds out who its user is: %d %v", a.status, a.header)
 		}
@@ -291,9 +284,7 @@ func TestApplicationWithItsOwnSignIn(t *testing.T) {
 			c.AddApplications([]*Settings{&own}, func(string) string { return "wiki" })
 		})
 		text, err := s.nodes[0].door.passes.SealAsk(&pass.Ask{Address: wikiURL, Path: "/"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if a, to := v.step(signInURL + "/usher/sign-in?ask=" + text); to != "" || a.code != "sign_in_host" {
 			t.Errorf("it gets an answer from another host: %s", to)
 		}
@@ -319,9 +310,7 @@ func TestSignOutOfAllHosts(t *testing.T) {
 		v.lands(wikiURL + "/")
 		v.lands(signInURL + "/")
 		w, _, err := v.at(signInURL).dial(s.nodes[1], "/ws")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		w.say(t, "hello")
 		if a, err := v.at(wikiURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther || len(v.at(wikiURL).cookies) > 0 {
 			t.Errorf("%d %v %v", a.status, v.at(wikiURL).cookies, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
 
@@ -137,9 +138,7 @@ func (b *browser) send(at *node, form, user, password string, fields ...string) 
 	b.s.t.Helper()
 	fields = append([]string{"Content-Type", "application/x-www-form-urlencoded", "Accept", "text/html"}, fields...)
 	a, err := b.do(at, http.MethodPost, form, url.Values{"username": {user}, "password": {password}}.Encode(), fields...)
-	if err != nil {
-		b.s.t.Fatal(err)
-	}
+	testkit.OK(b.s.t, err)
 	return a
 }
 
@@ -322,13 +321,9 @@ func TestLookAgain(t *testing.T) {
 		}
 		now := func() *pass.Pass {
 			plain, err := s.nodes[0].door.passes.Open(pass.SignedIn, b.cookies[passCookie])
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			p, err := pass.Decode(plain)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return p
 		}
 		first := now()

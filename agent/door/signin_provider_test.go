@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/signin"
@@ -272,9 +273,7 @@ func (s *signInSite) logOut(token string) answer {
 	b := s.browser()
 	defer b.leaveConnections()
 	a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-in/logout", url.Values{"logout_token": {token}}.Encode())
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	return a
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/auth/saml"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
 
@@ -72,9 +73,7 @@ func (s *samlSite) post(b *browser, at *node, form url.Values) answer {
 	own := b.cookies
 	b.cookies = map[string]string{}
 	a, err := b.do(at, http.MethodPost, samlPath, form.Encode(), "Content-Type", "application/x-www-form-urlencoded", "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "document", "Accept", "text/html", "Origin", "null")
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	maps.Copy(own, b.cookies)
 	b.cookies = own
 	return a
@@ -107,9 +106,7 @@ func TestSignInBySAML(t *testing.T) {
 				t.Error("the engine sees how")
 			}
 			plain, err := s.nodes[0].door.passes.Open(pass.SignedIn, b.cookies[passCookie])
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			p, err := pass.Decode(plain)
 			if err != nil || !p.In("finance") || !p.In("sales") || p.In("admins") || p.Name != "ada" || first != nil && first.ID != p.ID {
 				t.Errorf("%+v after %+v, %v", p, first, err)

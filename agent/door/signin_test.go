@@ -22,6 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -229,9 +230,7 @@ func TestWhoIsAskedToSignIn(t *testing.T) {
 		} {
 			b := s.browser()
 			a, err := b.do(s.nodes[0], c.method, "/", "", c.fields...)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if a.status != c.status || !strings.Contains(a.body, c.body) || (len(b.cookies) > 0) != (c.status == 303) {
 				t.Errorf("%s: %d %v %s", c.name, a.status, b.cookies, a.body)
 			}
@@ -310,9 +309,7 @@ func TestMadeUpCodes(t *testing.T) {
 		defer b.leaveConnections()
 		defer ada.leaveConnections()
 		begun, err := url.Parse(b.get(s.nodes[0], "/", "Accept", "text/html").header.Get("Location"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		asked := 0
 		s.provider.Serve = func(_ http.ResponseWriter, r *http.Request) bool {
 			if r.URL.Path == "/token" {
@@ -391,13 +388,9 @@ func TestPlantedCookieOfAnEndedSession(t *testing.T) {
 func (s *signInSite) sealed(kind pass.Kind) string {
 	p := pass.Pass{ID: 1, Host: "app.example.test", Provider: "corp", Subject: "a", Name: "ada", At: time.Now()}
 	b, err := p.Encode()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	text, err := s.nodes[0].door.passes.Seal(kind, b)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	return text
 }
 
@@ -495,9 +488,7 @@ func TestPassOfAnotherHost(t *testing.T) {
 		}{{"wiki.example", "corp", 200}, {"app.example.test", "corp", 401}, {"wiki.example", "other", 401}} {
 			p.Host, p.Provider = c.host, c.provider
 			text, err := s.nodes[0].door.sealPass(&p)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			b := s.browser()
 			b.host, b.cookies[passCookie] = "wiki.example", text
 			if a := b.get(s.nodes[0], "/data"); a.status != c.want {
@@ -516,9 +507,7 @@ func TestBackToThisHost(t *testing.T) {
 			"/@evil.example": "/@evil.example", "/" + strings.Repeat("x", pass.MaxPath): "/",
 		} {
 			raw, err := s.raw(s.nodes[0], "GET "+path+" HTTP/1.1\r\nHost: app.example.test\r\nAccept: text/html\r\n\r\n")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if raw.status != http.StatusSeeOther {
 				t.Errorf("%.40s: %d", path, raw.status)
 				continue
@@ -678,9 +667,7 @@ func TestStrict(t *testing.T) {
 		s.signIn(idle, "ada")
 		s.signIn(busy, "ada")
 		w, _, err := idle.dial(s.nodes[0], "/ws")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		time.Sleep(10 * time.Minute)
 		w.say(t, "hello")
 		idle.ok(s.nodes[1], "/data")
@@ -852,17 +839,13 @@ func TestSignedOutAndInAgain(t *testing.T) {
 			s.signIn(b, "ada")
 			maps.Copy(thief.cookies, b.cookies)
 			w, _, err := thief.dial(nd, "/ws")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			w.say(t, "hello")
 			s.signOut(func(o *pass.SignOuts) { o.Users["ada"] = 10 })
 			b.cookies[passCookie], err = nd.door.sealPass(&pass.Pass{
 				ID: 99, Host: "app.example.test", Provider: "corp", Subject: "id of ada", Name: "ada", At: time.Now(), Revision: 10,
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			b.ok(nd, "/")
 			time.Sleep(2 * time.Second)
 			synctest.Wait()
@@ -891,9 +874,7 @@ func TestSignInAsSomebodyElse(t *testing.T) {
 		s.signIn(b, "ada")
 		copied.cookies[passCookie] = b.cookies[passCookie]
 		w, _, err := b.dial(s.nodes[0], "/ws")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		w.say(t, "hello")
 		s.provider.Lock()
 		s.provider.User = map[string]any{"sub": "id of bob", "preferred_username": "bob"}
@@ -959,9 +940,7 @@ func TestSignOut(t *testing.T) {
 			for _, who := range []*browser{b, thief} {
 				for _, nd := range s.nodes {
 					w, _, err := who.dial(nd, "/ws")
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					w.say(t, "hello")
 					open = append(open, w)
 					resp, err := who.client.Do(func() *http.Request { r := who.request(nd, "/events"); r.Host = "app.example.test"; return r }())
@@ -1018,9 +997,7 @@ func TestSignOutWithClientKeys(t *testing.T) {
 		s.signIn(one, "ada")
 		delete(one.cookies, "usher")
 		w, _, err := one.dial(s.nodes[0], "/ws?client=office")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		w.say(t, "hello")
 		s.signIn(two, "ada")
 		delete(two.cookies, "usher")
@@ -1105,9 +1082,7 @@ func TestSignedInFastPath(t *testing.T) {
 		dir.FeatureLevel, c.Directory = 11, func() *peers.Directory { return &dir } // session cookies name their users
 	})
 	value, err := p.doors[0].sealPass(&pass.Pass{ID: 1, Host: "app", Provider: "corp", Subject: "1", Name: "ada", At: time.Now()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorWith(t, at, "", "Cookie: "+passCookie+"="+value+"\r\n")
 		// Browsers send a single Cookie header.

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -213,9 +214,7 @@ func TestSessionsMoveWhileShutdownWaits(t *testing.T) {
 				synctest.Wait()
 
 				ws, _, err := b.dial(s.nodes[0], "/ws")
-				if err != nil {
-					s.t.Fatal(err)
-				}
+				testkit.OK(s.t, err)
 				defer ws.CloseNow()
 				select {
 				case code := <-ws.code:

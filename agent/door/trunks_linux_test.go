@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/wire/trunk"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -23,9 +24,7 @@ func TestAcceptedTrunkDetectsADeadDoor(t *testing.T) {
 		}
 	})
 	nc, err := p.doors[0].cfg.Peers.DialTrunk(t.Context(), p.doors[1].cfg.Self)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	dialed := trunk.New(nc)
 	defer dialed.Close()
 	go dialed.Run()
@@ -36,9 +35,7 @@ func TestAcceptedTrunkDetectsADeadDoor(t *testing.T) {
 		t.Fatal(err)
 	}
 	raw, err := (<-accepted).SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var timeout int
 	_ = raw.Control(func(fd uintptr) { timeout, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT) })
 	if timeout != 60_000 || err != nil {

@@ -160,6 +160,7 @@ const hidden = "REDACTED"
 // redacted returns a request target or URL as it may be logged. Sign-in parameters are always redacted, regardless of the settings.
 func (s *Settings) redacted(text string) string {
 	names := s.Redact
+	// The sign-in pages get credentials in the query. The URL is decoded first, because the door accepts their paths in any spelling.
 	if strings.Contains(strings.ToLower(unescapedPath([]byte(text))), s.OwnPath+signin.SignInPath) {
 		names = append([]string{"answer", "ask", "code", "relaystate", "samlresponse", "state"}, names...)
 	}

@@ -120,6 +120,7 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 		a := &o.Application
 		a.prefix = a.Name + ":"
 		a.cookie = documentCookie(a.prefix)
+		// A configured header must not replace or remove one in which the door names the user.
 		a.Request = slices.DeleteFunc(a.Request, func(c HeaderChange) bool { return o.assertsIn([]byte(c.name)) })
 		if a.Maintenance != "" {
 			a.closed = problemMaintenance(a.Maintenance)
@@ -135,6 +136,7 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 			}
 		}
 	}
+	// The most specific address must match first: the longer path, then a host without a wildcard, then the longer host.
 	slices.SortStableFunc(all.paths, func(a, b pathOfHost) int {
 		return cmp.Or(len(b.path)-len(a.path), strings.Count(a.host, "*")-strings.Count(b.host, "*"), len(b.host)-len(a.host))
 	})
@@ -211,6 +213,7 @@ func (r *request) chooseApplication() {
 func (a *applications) pathAt(host, path []byte) *pathOfHost {
 	for i := range a.paths {
 		p := &a.paths[i]
+		// The match must end at a segment boundary: /wiki/ matches /wiki and /wiki/x, but not /wikipedia.
 		if n := len(p.path) - 1; len(path) < n || string(path[:n]) != p.path[:n] || len(path) > n && path[n] != '/' {
 			continue
 		}

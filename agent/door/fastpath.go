@@ -106,20 +106,32 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	set, most := r.set, r.set.Traffic.MaxBodyBytes
 	switch {
-	case r.target != toEngine, r.refused != nil, !r.plain(), most > 0 && r.ContentLength > most:
+	case r.target != toEngine, r.refused != nil: // the door itself responds, or must first call the authentication service
 		return balancer.Binding{}, false
-	case d.mayNeedHome(r.document), set.Compress && (r.acceptsGzip() || r.hasMarkedTag()):
+	case !r.plain(): // forwarding the headers and a small body is not enough
 		return balancer.Binding{}, false
-	case set.AccessLog == AccessAll, r.sampled, set.Session.Scope != ScopeBrowser, d.moves.Any():
+	case most > 0 && r.ContentLength > most: // the slow path responds with 413
+		return balancer.Binding{}, false
+	case d.mayNeedHome(r.document): // only the slow path checks that this node may write the document's files
+		return balancer.Binding{}, false
+	case set.Compress && (r.acceptsGzip() || r.hasMarkedTag()): // only the slow path compresses responses and restores their ETags
+		return balancer.Binding{}, false
+	case set.AccessLog == AccessAll, r.sampled: // the request will be logged, which allocates anyway
+		return balancer.Binding{}, false
+	case set.Session.Scope != ScopeBrowser: // with a session for each document, the engine's cookies must be renamed
+		return balancer.Binding{}, false
+	case d.moves.Any(): // the cookie may name an engine that the session has just left
 		return balancer.Binding{}, false
 	case set.private() && slices.ContainsFunc(set.Application.Answer, func(c HeaderChange) bool { return isForCaches([]byte(c.name)) }):
+		// The fast path appends configured headers unchanged, so this one could let a shared cache store a private response.
 		return balancer.Binding{}, false
 	}
 	t, ok := d.sessionOf(r, set.sessionCookie())
+	// The fast path sets no cookies. One must be set if there is none, if it is another user's, or if it does not name the user yet.
 	if user := cookie.UserOf(r.user); !ok || t.Excludes(user) || d.sealer.Lacks(t, user) {
 		return balancer.Binding{}, false
 	}
-	return bindingOf(t), set.has(t.Engine)
+	return bindingOf(t), set.has(t.Engine) // the engine may have been assigned to another application since
 }
 
 func bindingOf(t cookie.Token) balancer.Binding {
@@ -161,14 +173,17 @@ func (x *fastPath) enter(id session.ID, e *session.LocalEngine, addr session.Cli
 		return false
 	}
 	if health, _ := e.Health(); health == peer.Dead {
+		// The slow path decides whether the session waits for a restart or moves.
 		return false
 	}
 	turn, closed := e.Circuit.Closed()
 	if !closed {
+		// The slow path refuses the request, or sends it as a probe of the circuit breaker.
 		return false
 	}
 	user, document := x.r.user, x.r.document
 	var by session.SignInRef
+	// Another door has already identified the user and the document, and names them in its claim.
 	if claim := &x.r.claim; x.r.conn.agent != "" {
 		user, document, by.Borrowed = claim.user, claim.document, true
 		if claim.pass.ID != 0 {
@@ -219,6 +234,7 @@ func (x *fastPath) logBroken() {
 // fallBack hands the request to the slow path. f is the failure, or nil if no engine can have seen the request. It always returns
 // false, for the caller to return.
 func (x *fastPath) fallBack(f *session.Failure) bool {
+	// The body has already been read from the connection, so the slow path needs a copy.
 	if x.r.ContentLength > 0 {
 		x.c.GiveBody(bytes.Clone(x.out[x.head:]))
 	}
@@ -229,11 +245,12 @@ func (x *fastPath) fallBack(f *session.Failure) bool {
 // fallBackFrom is fallBack for an error of the exchange. stale says that the connection may have
 // died while it was idle.
 func (x *fastPath) fallBackFrom(err error, stale bool) bool {
+	// A stale connection is no fault of the engine. Start over if sending the request again is harmless.
 	if stale && (idempotent(x.r.Method) || isNotSent(err)) {
 		return x.fallBack(nil)
 	}
 	f := session.Diagnose(context.Background(), err)
-	if x.row == nil {
+	if x.row == nil { // the failed connection led to the owner, not to the engine
 		f = f.ForOwner()
 	}
 	return x.fallBack(f)

@@ -18,6 +18,7 @@ import (
 func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 	r, limit := w.Reader(), serve.Ticks(x.r.set.Traffic.BodyIdle)
 	for {
+		// The reader's small buffer would split a large body into many system calls.
 		if form != bodyChunked && r.Remaining() >= largeBody {
 			w.Received(int(min(r.Remaining(), 1<<30)))
 			if err := x.large(w); err != nil {
@@ -25,7 +26,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 			}
 		}
 		p, err := r.TryBody()
-		if p == nil && err == nil && r.ReadAvailable() {
+		if p == nil && err == nil && r.ReadAvailable() { // more has arrived, so keep gathering
 			continue
 		}
 		if p == nil && err == nil { // the engine has paused: send what is buffered
@@ -48,7 +49,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 			return fmt.Errorf("read body: %w", err)
 		case form == bodyChunked:
 			x.out = http1.AppendChunk(x.out, p)
-		case len(p) >= largeBody:
+		case len(p) >= largeBody: // write it directly instead of copying it into x.out
 			if !x.c.Await(limit) {
 				return errCutShort
 			}
@@ -61,6 +62,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 		}
 		x.result.bytes += int64(len(p))
 		w.Received(len(p))
+		// Send a full buffer, unless the caller or large is about to send it together with what follows.
 		if len(x.out) >= gatherSize && !r.BodyDone() && (form == bodyChunked || r.Remaining() < largeBody) {
 			if err := x.flush(limit); err != nil {
 				return err
@@ -75,7 +77,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 // awaitEngine starts the idle timer for the next part of the engine's response.
 func (x *fastPath) awaitEngine() bool {
 	idle := x.r.set.Traffic.AnswerIdle
-	if idle > 0 && x.row == nil {
+	if idle > 0 && x.row == nil { // the engine is remote, and its owner must time out first
 		idle += ownerGrace
 	}
 	x.pausing = x.c.Await(serve.Ticks(idle))

@@ -33,11 +33,11 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 		return true
 	}
 	w := x.pool.Borrow(idempotent(x.r.Method))
-	if w == nil {
+	if w == nil { // no idle connection is available, and only the slow path dials
 		return x.fallBack(nil)
 	}
 	limit := x.r.set.Traffic.HeadTimeout
-	if x.row == nil {
+	if x.row == nil { // the engine is remote, and its owner must time out first
 		limit += ownerGrace
 		w.Hold(x.r.set.hold(), isSafe(x.r.Method))
 	} else {
@@ -50,7 +50,7 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 	}
 	if n, err := w.Write(x.out); err != nil {
 		x.c.Detach(0)
-		return x.failed(w, err, n >= x.head)
+		return x.failed(w, err, n >= x.head) // an engine cannot act on an incomplete header section
 	}
 	x.c.Await(serve.Ticks(limit))
 	resp, err := x.awaitHead(w)
@@ -69,14 +69,14 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 		return done
 	}
 	x.recordOutcome(circuit.Answered)
-	if x.row == nil && refuses(resp) {
+	if x.row == nil && refuses(resp) { // only an owner can refuse; an engine must not imitate that
 		return x.refused(w, resp)
 	}
 	x.sendResponse(w, resp)
 	return true
 }
 
-// RecordOutcome reports the outcome to the circuit breaker if the engine is local.
+// recordOutcome reports the outcome to the circuit breaker if the engine is local.
 func (x *fastPath) recordOutcome(out circuit.Outcome) {
 	if x.row != nil {
 		x.replied = out == circuit.Answered
@@ -104,7 +104,7 @@ func (x *fastPath) takeBody() bool {
 		}
 		x.c.Work(0)
 		x.cause = &clientError{err}
-		if x.c.Revive() {
+		if x.c.Revive() { // the wait timed out, so the client is still there to receive a 408
 			x.cause = nil
 			x.c.Fail(&http1.Error{Status: http.StatusRequestTimeout, Reason: page.BodyStalledReason})
 			x.result.status = http.StatusRequestTimeout
@@ -140,7 +140,7 @@ func (x *fastPath) readHead(w *upstream.BorrowedConn) (*http1.Response, error) {
 			return resp, nil
 		case resp.Status == http.StatusSwitchingProtocols:
 			return nil, &http1.Error{Status: http.StatusBadGateway, Reason: "switched protocols without an upgrade request"}
-		case x.r.Minor == 0:
+		case x.r.Minor == 0: // HTTP/1.0 has no 1xx responses
 			continue
 		}
 		b := x.appendResponseHead(x.out[len(x.out):], resp) // keep the request in x.out for a retry
@@ -211,6 +211,7 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 	if code, ok := resp.Get("x-usher-error"); ok && x.row == nil { // set by the owner, which strips it from engine responses
 		x.result.code = string(code)
 	}
+	// NTLM and Negotiate authenticate the connection to the engine, so it must not be lent to another client afterward.
 	if authenticatesConnection(resp) {
 		x.r.conn.setPin(x.pool, w.Keep())
 	}
@@ -219,6 +220,7 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 		x.d.draining.streams.Add(1)
 		defer x.d.draining.streams.Add(-1)
 	}
+	// A response without a length may last indefinitely, so shutdowns and changes of access must be able to end it.
 	if unsized {
 		kind, _ := resp.Get("content-type")
 		if upstream.OpenEnded(x.r.Method, kind, resp.Find("content-disposition", 0) >= 0) {
@@ -301,12 +303,13 @@ func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 			continue
 		}
 		name := f.Name(i)
-		switch len(name) {
+		switch len(name) { // comparing lengths first spares most headers the comparison of names
 		case 7:
 			if http1.EqualFold(name, "trailer") {
 				continue
 			}
 		case 10:
+			// An engine must not set the cookies of sign-in or the console.
 			if http1.EqualFold(name, "set-cookie") && setsReserved(f.Value(i)) {
 				continue
 			}
@@ -320,11 +323,13 @@ func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 				continue
 			}
 		case 14:
-			if http1.EqualFold(name, "content-length") {
+			if http1.EqualFold(name, "content-length") { // appendFraming writes it
 				continue
 			}
 		}
-		if proxyAuth(name) || foldedPrefix(name, "x-usher-") || len(edits) > 0 && changes(edits, name) || private && isForCaches(name) {
+		// Drop the headers that are not meant for users, and those that appendFraming supersedes.
+		if proxyAuth(name) || foldedPrefix(name, "x-usher-") ||
+			len(edits) > 0 && changes(edits, name) || private && isForCaches(name) {
 			continue
 		}
 		if rewrites && (namesAddress(name) || x.r.prefix != nil && isLink(name)) {
@@ -346,7 +351,7 @@ func (x *fastPath) appendFraming(dst []byte, resp *http1.Response, form bodyForm
 	switch {
 	case form == bodyChunked:
 		dst = append(dst, "Transfer-Encoding: chunked\r\n"...)
-	case form == bodyAsIs && resp.ContentLength >= 0 && resp.Status != http.StatusNoContent:
+	case form == bodyAsIs && resp.ContentLength >= 0 && resp.Status != http.StatusNoContent: // a 204 has no length (RFC 9110 8.6)
 		dst = http1.AppendLength(dst, resp.ContentLength)
 	}
 	dst = appendChanges(dst, x.r.set.Application.Answer)
@@ -369,7 +374,7 @@ func (x *fastPath) appendFraming(dst []byte, resp *http1.Response, form bodyForm
 	switch {
 	case x.c.LastAnswer():
 		dst = append(dst, "Connection: close\r\n"...)
-	case x.r.Minor == 0:
+	case x.r.Minor == 0: // an HTTP/1.0 client would otherwise assume that the connection closes
 		dst = append(dst, "Connection: keep-alive\r\n"...)
 	}
 	return http1.AppendEnd(dst)

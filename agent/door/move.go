@@ -56,6 +56,7 @@ func (d *Door) ChooseMove(ctx context.Context, id session.ID, among []peer.Engin
 	if err != nil {
 		return "", notMoved("%s", err)
 	}
+	// Check for a seat without taking one, so that the operator learns of a refusal before anything is closed.
 	if d.cfg.Admit != nil {
 		if err := d.cfg.Admit(ctx, session.Opening{
 			Session: id, Engine: to, Document: c.Document, Client: w.Filter.Client, User: c.User, Known: true, AskOnly: true,
@@ -87,6 +88,7 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 			return Interrupted{}, notMoved("%s", err)
 		}
 	}
+	// Depart may close the session's WebSockets, so count them first.
 	before, _ := d.owner.Lookup(id)
 	release, err := d.recovery.Depart(ctx, r, to.Node())
 	defer release()
@@ -182,6 +184,7 @@ func (d *Door) withdraw(here *session.LocalEngine, there peer.EngineID, c sessio
 			d.log.Debug().Str(logs.Peer, string(there.Node())).Err(err).Msg("cannot withdraw a session move")
 			return false
 		}
+		// Do nothing if the session has left meanwhile, or if a newer attempt is moving it.
 		if now, moving := d.moving.Load(c.Session); (!moving || now == c.Attempt) && d.owner.IsOn(c.Session, here) {
 			// Reclaim the seat, which may have moved to the other node. If that fails, the session continues without one.
 			_ = d.owner.Admit(ctx, here, c, false)

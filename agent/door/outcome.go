@@ -178,6 +178,7 @@ func notHTTP(err error) string {
 // a minute per engine.
 func (d *Door) reportEngine(engine peer.EngineID, err error) {
 	reason, setting := notHTTP(err), exceededTimeout(err)
+	// An idle client is not the engine's fault.
 	if reason == "" && (setting == "" || setting == settingBodyIdle) {
 		return
 	}

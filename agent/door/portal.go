@@ -50,7 +50,7 @@ const (
 func (r *request) portalTarget(p []byte) target {
 	own := r.set.OwnPath[:len(r.set.OwnPath)-1]
 	switch {
-	case string(r.Method) != http.MethodGet || r.WebSocket:
+	case string(r.Method) != http.MethodGet || r.WebSocket: // only a plain GET is redirected to the portal
 	case len(p) == len(own) && foldedPrefix(p, own), r.set.Portal.AtRoot && len(p) == 1 && len(r.Query) == 0:
 		return toPortalPath
 	case isFormerPortal(p) && r.destination() == signin.ForPage:
@@ -143,6 +143,7 @@ func (x *exchange) portalVisit() *portal.Visit {
 		v.Marks = marks.Value
 	}
 	v.Query, _ = url.ParseQuery(string(x.req.Query)) // malformed pairs are skipped
+	// Pages that change something accept only POST, and only from this origin. All other pages accept only GET and HEAD.
 	switch from, _ := x.req.initiator(); {
 	case x.r.Method != http.MethodPost && x.r.Method != http.MethodGet && x.r.Method != http.MethodHead,
 		(x.r.Method == http.MethodPost) != v.Page.Changes():
@@ -202,6 +203,7 @@ func (x *exchange) userSessions() []portal.Session {
 	var out []portal.Session
 	for _, s := range x.d.findSessions(x.r.Context(), x.dir, asks) {
 		of := x.set.OfEngine(s.Engine.Name())
+		// The same name may mean another person in an application that identifies users differently.
 		if s.User == x.user && (x.user != "" || here[s.ID]) && x.sameUserAt(of) && x.req.reaches(of) {
 			out = append(out, portal.Session{
 				ID: string(s.Engine) + " " + s.ID.String(), Documents: s.Documents, Opened: s.Created, Used: s.LastSeen, Here: here[s.ID],

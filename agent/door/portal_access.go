@@ -40,7 +40,8 @@ func (x *exchange) portalAccess() (may func(*portal.Document) bool, bases map[st
 	}
 	return func(d *portal.Document) bool {
 		a, ok := open[d.Application]
-		return ok && (!d.OwnPortalOnly || d.Application == x.set.Application.Name) && (a.grants == nil || x.req.mayOpen(a.grants, a.prefix, d))
+		return ok && (!d.OwnPortalOnly || d.Application == x.set.Application.Name) &&
+			(a.grants == nil || x.req.mayOpen(a.grants, a.prefix, d))
 	}, bases
 }
 
@@ -52,6 +53,7 @@ func (x *exchange) sameUserAt(to *Settings) bool {
 
 // grantsAt reports whether an application would admit the user, subject to the returned grants if it has any.
 func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) {
+	// known means that the application would identify the user as this request does.
 	known := to == x.set || x.user != "" && x.sameUserAt(to)
 	switch {
 	case to.Portal == nil, !x.req.reaches(to), len(to.AllowNetworks) > 0 && !inNetworks(x.req.client.addr.IP, to.AllowNetworks):
@@ -64,7 +66,7 @@ func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) 
 		return nil, false
 	case known:
 		return nil, true
-	case to.Grants != nil:
+	case to.Grants != nil: // the user is unknown there, so show only what anonymous users may open
 		return to.Grants.Nobody(), true
 	case to.SignIn != nil:
 		return nil, to.SignIn.Open

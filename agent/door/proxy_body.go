@@ -171,7 +171,7 @@ func (b *body) checkRead(n int, err error) (int, error) {
 			if b.idleFor() >= b.idle-renewEvery {
 				b.err = errBodyStalled
 			}
-		case b.length < 0 && !connectionError(err):
+		case b.length < 0 && !connectionError(err): // a chunked body
 			b.err = fmt.Errorf("%w: %w", errBodyForm, err)
 		}
 	}

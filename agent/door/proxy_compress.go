@@ -58,7 +58,7 @@ func (r *request) acceptsGzip() bool {
 			coding, weight, _ := bytes.Cut(e, []byte(";"))
 			if http1.EqualFold(trimBlank(coding), "gzip") {
 				_, q, _ := bytes.Cut(weight, []byte("="))
-				return len(q) == 0 || len(bytes.Trim(q, " \t0.")) > 0
+				return len(q) == 0 || len(bytes.Trim(q, " \t0.")) > 0 // q=0 means that gzip is not acceptable
 			}
 		}
 	}
@@ -72,6 +72,7 @@ func isCompressible(method string, status int, length int64, h http.Header) bool
 		status == http.StatusPartialContent, status == http.StatusNotModified, length >= 0 && length < minCompressed:
 		return false
 	}
+	// The body is already encoded, or a range or checksum refers to its exact bytes.
 	for _, name := range [...]string{"Content-Encoding", "Content-Range", "Content-Md5", "Digest", "Content-Digest", "Repr-Digest"} {
 		if h[name] != nil {
 			return false
@@ -82,7 +83,7 @@ func isCompressible(method string, status int, length int64, h http.Header) bool
 	}
 	kind, _, _ := strings.Cut(strings.ToLower(h.Get("Content-Type")), ";")
 	switch kind = strings.TrimSpace(kind); kind {
-	case "text/event-stream":
+	case "text/event-stream": // each event must reach the browser at once
 		return false
 	case "application/javascript", "application/json", "application/wasm", "application/x-javascript", "application/x-ndjson",
 		"application/xml", "font/otf", "font/ttf":

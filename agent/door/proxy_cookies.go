@@ -90,7 +90,7 @@ func (sc *sessionCookies) current() (cookie.Token, bool) {
 	}
 	if !ok {
 		t, ok = sc.former()
-		ok = ok && !sc.x.set.sharesHost(t.Engine)
+		ok = ok && !sc.x.set.sharesHost(t.Engine) // on a shared host, that cookie may belong to a current session of another application
 	}
 	if !ok && slices.ContainsFunc(sc.x.req.cookies, func(c sessionCookie) bool { return string(c.name) == name }) {
 		sc.x.d.metrics.refuse("bad_cookie")
@@ -118,7 +118,7 @@ func (sc *sessionCookies) former() (cookie.Token, bool) {
 
 // bind sets the cookies for b in a response, unless the browser already has them.
 func (sc *sessionCookies) bind(h http.Header, b balancer.Binding) {
-	if b.Open == session.OpenKey {
+	if b.Open == session.OpenKey { // the key identifies the session, so no cookie is needed
 		return
 	}
 	t := cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves, User: cookie.UserOf(sc.x.req.user)}
@@ -131,7 +131,8 @@ func (sc *sessionCookies) bind(h http.Header, b balancer.Binding) {
 		return
 	}
 	for _, other := range sc.names() { // no cookie of a session may stay anonymous once it has a user
-		if old, ok := sc.find(other); ok && other != name && other != last && old.Session == t.Session && sc.x.d.sealer.Lacks(old, t.User) {
+		if old, ok := sc.find(other); ok && other != name && other != last &&
+			old.Session == t.Session && sc.x.d.sealer.Lacks(old, t.User) {
 			sc.update(h, other, t)
 		}
 	}
@@ -319,6 +320,7 @@ func (e *engineCookies) rename(h http.Header, now time.Time) {
 		name, rest, ok := strings.Cut(f, "=")
 		name = strings.Trim(name, " \t")
 		c := readAttributes(rest)
+		// A cookie without a name cannot be tagged.
 		if !ok || name == "" || strings.Contains(name, ";") || !e.renames(name, c) {
 			out = append(out, f)
 			continue
@@ -454,7 +456,8 @@ func (x *exchange) endSessions() {
 	h := x.reply.w.Header()
 	x.cookies.clearAll(h)
 	if x.set.Session.Scope == ScopeDocument {
-		readCookies(x.req.otherCookies(), "").clearStale(h, func(string) bool { return false }, "", x.req.takesHostCookies(), maxHeadFields)
+		noneLives := func(string) bool { return false }
+		readCookies(x.req.otherCookies(), "").clearStale(h, noneLives, "", x.req.takesHostCookies(), maxHeadFields)
 	}
 }
 

@@ -56,7 +56,7 @@ type exchange struct {
 func (d *Door) handleUser(c *serve.Conn, q *http1.Request) {
 	d.active.enter()
 	defer d.active.leave()
-	if c.Net().(*clientConn).parent != nil {
+	if c.Net().(*clientConn).parent != nil { // an HTTP/2 request
 		d.handleStream(c, q)
 		return
 	}
@@ -160,6 +160,7 @@ func (x *exchange) run(fastFailure *session.Failure) {
 		if x.signIn() {
 			return
 		}
+		// The recheck was skipped, so the denial that was waiting for it applies.
 		if x.req.denied != nil {
 			x.refuse(x.req.denied)
 			return
@@ -290,10 +291,12 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 		if fastFailure = nil; f == nil {
 			return
 		}
+		// If the client failed to send its body, that is the cause, whatever error the attempt reported.
 		if pr := x.body.clientProblem(); pr != nil {
 			f = &session.Failure{Final: pr, Sent: true, Err: f.Err}
 		}
 		x.d.recordFailure(x, f)
+		// The engine never got the new session, so it must not count toward its load.
 		if !f.Sent && b.Decided != 0 {
 			x.d.balancer.Undo(b)
 		}
@@ -332,6 +335,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 
 // replayable reports whether the request can be sent once more (RFC 9110 9.2.2).
 func (x *exchange) replayable(f *session.Failure) bool {
+	// Part of the response has been sent, or part of a streamed body has been consumed.
 	if x.reply.status != 0 || !x.body.replayable() {
 		return false
 	}
@@ -408,6 +412,7 @@ func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (balancer.Bi
 // If another system identifies users, it may leave some of a user's own requests anonymous, such as those for public paths. They must
 // not replace the user's cookie, so they share a session without one, on the same engine if possible.
 func (x *exchange) openBeside(ctx context.Context, other balancer.Binding, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+	// Only an anonymous request at a site where another system identifies users shares a session. All others get their own.
 	if x.user != "" || x.set.SignIn != nil || x.set.User.none() && x.set.User.service == nil {
 		return x.open(ctx, tried)
 	}
@@ -436,6 +441,7 @@ func (x *exchange) placeRequest(id session.ID, issued time.Time, open session.Op
 func (x *exchange) relocate(
 	ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID,
 ) (balancer.Binding, *page.Problem) {
+	// A new session has no cookie yet, and a client key leads all requests to the same engine, so no other request needs to follow.
 	if b.Open == session.OpenNew || b.Open == session.OpenKey {
 		w := x.placeRequest(b.Session, b.Issued, b.Open, tried)
 		w.CutOff = why == session.RefusedUnreachable

@@ -49,6 +49,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 	}
 	x.req.noteSessionNeed(&c)
 	x.noteSiblings(&c)
+	// stay says whether the response sets the session cookie. A transient session ends with its request, so it needs none.
 	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromEmbeddingPage()
 	var cookies *engineCookies // nil if engine cookies are not tagged
 	if x.set.Session.Scope == ScopeDocument {
@@ -118,6 +119,7 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 			f.Refusal = session.RefusedGone
 			return f
 		}
+		// The request is sent again when the hold ends, to the same owner if that has returned.
 		if x.replayable(f) && x.held(node) && ctx.Err() == nil && try <= maxOwnerTries {
 			continue
 		}
@@ -158,6 +160,7 @@ func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via 
 	switch g := x.forwardToAgent(ctx, q, via); {
 	case g == nil:
 		return nil
+		// The relay cannot reach the owner, or is gone itself. Neither shows that the owner is lost.
 	case g.Refusal == session.RefusedUnreachable, g.Refusal == session.RefusedGone && g.Err != nil:
 		g.Refusal, g.RelayFailed = session.RefusedUnreachable, true
 		return g
@@ -174,7 +177,7 @@ func (d *Door) request(p *reply, h http.Header, b *body) *upstream.Request {
 		ContentLength: b.length, HeadTimeout: t.HeadTimeout, BodyIdle: b.idle, AnswerIdle: t.AnswerIdle,
 	}
 	q.Body, q.StopBody = b.reader()
-	if p.req.Minor > 0 {
+	if p.req.Minor > 0 { // HTTP/1.0 has no 1xx responses
 		q.On1xx = p.informational
 	}
 	return q
@@ -242,6 +245,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *session.Failure {
 	pool := x.d.peers.To(node)
 	q.Pin, q.Safe = x.req.conn.pin(pool), isSafe(x.req.Method) && !x.body.streamed()
+	// A new session has no work to lose, so a request that only reads may be abandoned and sent elsewhere instead of being held.
 	if q.Movable = x.isNew && q.Safe; !q.Movable {
 		q.Hold = x.d.sentHold(x.set, x.document)
 	}
@@ -280,6 +284,7 @@ func refusalOf(resp *upstream.Response) *session.Failure {
 	f := session.Refuse(session.Refusal(code))
 	f.DeadFor, f.CircuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))
 	f.Seat = readSeat(resp.Header.Get)
+	// The session has left this owner, and without a valid target there is nothing to follow.
 	if f.MovedTo = peer.EngineID(resp.Header.Get(fieldMovedTo)); f.Refusal == session.RefusedMoved && !f.MovedTo.Valid() {
 		f.Refusal = session.RefusedEnded
 	}
@@ -305,6 +310,7 @@ func roundTrip(
 		defer func() { e.Work.End(began, now().UnixNano()) }()
 		return e.Pool.RoundTrip(ctx, q)
 	}
+	// The client is still sending, and that time is not the engine's work. Count only the wait after the body's last byte.
 	resp, err := e.Pool.RoundTrip(ctx, q)
 	if sent := b.endedAt.Load(); sent != 0 {
 		e.Work.Waited(sent, now().UnixNano())
@@ -364,12 +370,13 @@ func (a attempt) nextAction() (action, *page.Problem) {
 		return moveSession, page.HomeUnavailable
 	case session.RefusedNoSeat:
 		return giveUp, problemNoSeat(a.Seat)
-	case session.RefusedLost:
+	case session.RefusedLost: // the connection broke, which need not mean that the engine is dead, so retry once
 		if a.repeated {
 			return giveUp, page.ConnectionLost
 		}
 		return retryEngine, page.ConnectionLost
 	}
+	// A session that is not open yet has no work to lose, so any other refusal sends it to another engine.
 	if a.opening {
 		return moveSession, page.NoEngine
 	}

@@ -55,8 +55,8 @@ func UserService(s *forwardauth.Service, hosts []string) UserSettings {
 	return UserSettings{service: &authService{Service: s, hosts: hosts, fields: IdentityHeaders(s.Fields()...).names}}
 }
 
-// controlsHeader reports whether an engine might mistake a header for one of the service's, or use it to serve a different path than the
-// service authorized.
+// controlsHeader reports whether an engine might mistake a header for one of the service's, or use it to serve a different path
+// than the service authorized.
 func (s *authService) controlsHeader(name []byte) bool {
 	return renamesPath(name) || slices.ContainsFunc(s.fields, func(folded string) bool { return sameName(name, folded) })
 }
@@ -66,7 +66,7 @@ func (s *authService) controlsHeader(name []byte) bool {
 // service allows everyone.
 func (r *request) hostForService() (string, bool) {
 	name, port := string(r.client.host), ""
-	if at := strings.LastIndexByte(name, ':'); at > strings.LastIndexByte(name, ']') {
+	if at := strings.LastIndexByte(name, ':'); at > strings.LastIndexByte(name, ']') { // a colon inside an IPv6 address starts no port
 		name, port = name[:at], name[at:]
 		if _, err := strconv.ParseUint(port[1:], 10, 16); err != nil {
 			return "", false

@@ -124,7 +124,7 @@ func (p *reply) informational(status int, h http.Header) {
 		out[name] = values
 	}
 	p.w.WriteHeader(status)
-	clear(out)
+	clear(out) // these headers must not appear in the final response
 }
 
 // sendResponse forwards a final response. If the response is truncated, it returns the cause and sets p.broken, unless it has reported

@@ -137,7 +137,7 @@ func (o *ownAddress) rewrite(dst, name, value []byte) ([]byte, bool) {
 	switch {
 	case !namesAddress(name):
 		return dst, false
-	case len(name) == len("set-cookie"):
+	case len(name) == len("set-cookie"): // the four names that namesAddress accepts differ in length
 		out, n := cutAttributes(dst, value, func(attribute, v []byte) bool { return http1.EqualFold(attribute, "domain") && o.isDomain(v) })
 		return out, n > 0
 	case len(name) != len("refresh"):
@@ -316,6 +316,7 @@ func (r *request) addPrefix(dst, name, value []byte, setsCookie bool) ([]byte, b
 		}
 	}
 	origin, path, ok := r.splitOwnAddress(value[at:])
+	// Leave a path alone if it already has the prefix, unless following it would only lead back to the same redirect.
 	if !ok || r.hasPrefix(path) && !(http1.EqualFold(name, "location") && r.wouldLoop(path, setsCookie)) {
 		return dst, false
 	}

@@ -72,7 +72,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 func (ws *proxiedWebSocket) enter() {
 	ws.d.active.enter()
 	ws.d.metrics.websockets.Inc()
-	if ws.user || ws.lease == nil {
+	if ws.user || ws.lease == nil { // this door is the entry door or a relay
 		ws.d.draining.streams.Add(1)
 	}
 	if ws.user {
@@ -313,7 +313,7 @@ func (a *admission) stillAllowed(set *Settings) bool {
 		return !a.unsigned || !now.needsSignIn()
 	case g == nil: // The application got its first grant, and what the stream accesses was not recorded. An authorized client reconnects.
 		return false
-	case g.holder.Of() == now.Grants:
+	case g.holder.Of() == now.Grants: // the grants have not changed since the last check
 		return true
 	}
 	g.holder = g.holder.Under(now.Grants)

@@ -127,6 +127,7 @@ func (c *agentClaim) decoded(r *request, v []byte) []byte {
 // bound returns the session ID and reports whether the other agent expects the session to be already open on this node.
 func (c *agentClaim) bound() (session.ID, bool) {
 	var id session.ID
+	// Opening, moving and relaying a session all need the slow path.
 	if c.err != nil || len(c.session) != 2*len(id) || len(c.open)+len(c.movedFrom)+len(c.via) > 0 {
 		return id, false
 	}

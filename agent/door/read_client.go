@@ -54,6 +54,7 @@ func (r *request) applyProxyFields(by *proxyFields) {
 	if len(by.host) > 0 {
 		c.host = by.host
 	}
+	// With several IDs, it is unclear which one the proxy set.
 	if by.ids == 1 && validRequestID(by.id) {
 		r.id = by.id
 	}
@@ -74,7 +75,7 @@ func (r *request) forwardedAddr() netip.Addr {
 				line, e = line[:at], line[at+1:]
 			}
 			a := hostAddr(string(bytes.TrimSpace(e)))
-			if !a.IsValid() {
+			if !a.IsValid() { // what precedes a malformed entry cannot be trusted
 				return found
 			}
 			if found = a; !inNetworks(a, r.set.TrustedNetworks) {

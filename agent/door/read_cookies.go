@@ -28,6 +28,7 @@ const maxDocumentCookies = 16
 func documentCookie(document string) string {
 	sum := sha256.Sum256([]byte(document))
 	name := cookieName + "-" + hex.EncodeToString(sum[:documentHash/2])
+	// Names with this prefix belong to sign-in and the console, so use the next bytes of the hash.
 	if strings.HasPrefix(name, cookie.Reserved) {
 		return cookieName + "-" + hex.EncodeToString(sum[documentHash/2:documentHash])
 	}
@@ -104,7 +105,7 @@ func trimBlank(b []byte) []byte {
 // readCookies collects the door's cookies and the configured user cookie from a Cookie header.
 func (r *request) readCookies(field int) fieldAction {
 	if r.cookieFields++; r.cookieFields > 1 {
-		r.cookieLine = nil
+		r.cookieLine = nil // the cache describes only requests with a single Cookie header
 	} else if r.recallCookies(field) {
 		return stripOurCookies
 	}
@@ -174,6 +175,7 @@ func (r *request) otherCookies() []string {
 // sessionOf returns the content of the first valid session cookie with that name. A browser may send several, set for different
 // paths. The session's engine may now belong to another application; see Settings.has.
 func (d *Door) sessionOf(r *request, name string) (cookie.Token, bool) {
+	// A WebSocket bypasses the cache, because trustsCookie must check its origin.
 	if k := r.cookieLine; k != nil && k.name == name && k.secure == r.client.secure && !r.WebSocket {
 		return k.session, true
 	}
@@ -258,9 +260,11 @@ type cookieSpan struct {
 // recallCookies fills r.cookies from the connection's cache. It returns false if the header is not cached.
 func (r *request) recallCookies(field int) bool {
 	k, line := r.conn.cookies, r.Value(field)
+	// The cache does not record where a cookie that identifies the user is.
 	if k == nil || r.set.User.cookie != "" {
 		return false
 	}
+	// A cached sign-in is valid only until it expires or the settings change.
 	if k.pass != nil && (k.pass.set != r.set || !r.began.Before(k.pass.until)) || k.text != string(line) {
 		return false
 	}
@@ -279,10 +283,12 @@ func (r *request) recallCookies(field int) bool {
 // requests run concurrently.
 func (r *request) rememberCookies(session cookie.Token) {
 	c, name := r.conn, r.set.sessionCookie()
+	// The cache already describes this request.
 	if k := r.cookieLine; k != nil && (k.pass == r.signedIn || k.pass == r.passByCookie()) && k.name == name &&
 		k.secure == r.client.secure {
 		return
 	}
+	// Skip connections that cannot use the cache, headers that it cannot describe, and clients whose cookies keep changing.
 	if c.parent != nil || !r.KeepAlive || r.cookieFields != 1 || len(r.cookies) > maxSpans || r.set.User.cookie != "" ||
 		c.cookieLines == maxCookieLines {
 		return

@@ -41,8 +41,8 @@ func (d *Door) authorize(r *request) {
 		r.document = r.documentKey(a.Document) // report the document that was denied
 	}
 	switch {
-	case a.By != "":
-	case !known && r.set.SignIn != nil:
+	case a.By != "": // a grant allows the request
+	case !known && r.set.SignIn != nil: // the user may get access by signing in
 		r.refused = page.SignInRequired
 	case r.refused != nil: // recheck with the provider first, which may return new groups
 		r.denied = r.notGranted(a)
@@ -135,7 +135,7 @@ func renamesPath(name []byte) bool {
 // Authorization by grants parses a request more strictly than routing does. It considers everything that might name a document, and
 // it refuses requests that different engines could interpret differently.
 
-// readAccess stores the requested path and documents in r.asked. It returns false if the request is ambiguous.
+// readAccess stores the requested path and documents in r.access. It returns false if the request is ambiguous.
 func (r *request) readAccess() bool {
 	plain, path := r.plainPath, r.Path
 	if !plain {
@@ -336,6 +336,7 @@ func (r *request) addQueryDocuments(name string) bool {
 			if !isParameter(key, name) {
 				continue
 			}
+			// Engines disagree on whether a semicolon ends the value, and on what a malformed escape means.
 			if !whole || !wellEscaped(value) {
 				return false
 			}

@@ -149,6 +149,7 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 	case framingField, proxyAuthField, realIPField:
 		return dropField
 	case forwardedField, forwardedOtherField:
+		// Only a trusted proxy may set these. If the door strips a prefix, it writes X-Forwarded-Prefix itself.
 		if !trusted || r.prefix != nil && http1.EqualFold(name, "x-forwarded-prefix") {
 			return dropField
 		}
@@ -172,6 +173,7 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 	if r.HopByHop(i) || !trusted && bytes.IndexByte(name, '_') >= 0 && !r.isMetadata(i) {
 		return dropField
 	}
+	// The door names the user in this header itself.
 	if r.set.assertsIn(name) {
 		return dropField
 	}
@@ -181,6 +183,8 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 		}
 		return dropField
 	}
+	// The application replaces or removes the header. Or the header could make an engine serve another path than the door has
+	// checked: one without a grant, or the calls that save and restore sessions.
 	if len(r.set.Application.Request) > 0 && changes(r.set.Application.Request, name) ||
 		(r.set.Grants != nil || r.set.Session.SaveEvery > 0) && renamesPath(name) {
 		return dropField

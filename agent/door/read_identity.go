@@ -87,8 +87,8 @@ func (s *Settings) claimsIdentity(name []byte, trusted bool) bool {
 	return isIdentityName(name)
 }
 
-// logDroppedIdentity logs that an identity header from a trusted network was dropped, once per change of the settings. That explains why
-// an application does not recognize its users.
+// logDroppedIdentity logs that an identity header from a trusted network was dropped, once per change of the settings. That
+// explains why an application does not recognize its users.
 func (d *Door) logDroppedIdentity(r *request) {
 	if r.withheld == 0 || r.set.User.service != nil || d.withheld.Load() == d.settings() {
 		return
@@ -206,7 +206,9 @@ type AssertionSettings struct {
 // Assert returns settings that make the door set the named headers for every identified user. value returns the header value, or
 // nothing to omit the headers. It is called for each request (but see Lasting), must be safe for concurrent use, and must not
 // allocate for a user it has seen before. publicKeys returns the keys, if any, that the door serves under its own path.
-func Assert(names []string, value func(user []byte, groups string) []byte, publicKeys func() (kind string, text []byte)) AssertionSettings {
+func Assert(
+	names []string, value func(user []byte, groups string) []byte, publicKeys func() (kind string, text []byte),
+) AssertionSettings {
 	s := AssertionSettings{value: value, publicKeys: publicKeys}
 	for _, name := range names {
 		s.names = append(s.names, http.CanonicalHeaderKey(name))

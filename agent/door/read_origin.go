@@ -44,15 +44,16 @@ func (r *request) initiator() (from initiator, host string) {
 		return sameOriginInitiator, host
 	case http1.EqualFold(site, "cross-site"):
 		return crossSiteInitiator, host
-	case len(site) > 0:
+	case len(site) > 0: // "same-site", or an unknown value
 		return sameSiteInitiator, host
 	case !told:
 		return unnamedInitiator, ""
-	case host == "":
+	case host == "": // for example "Origin: null"
 		return crossSiteInitiator, ""
 	case strings.EqualFold(u.Host, string(r.client.host)):
 		return sameOriginInitiator, host
-	case strings.EqualFold(host, hostname.StripPort(string(r.client.host))), strings.EqualFold(host, hostname.StripPort(string(r.Host))):
+	case strings.EqualFold(host, hostname.StripPort(string(r.client.host))),
+		strings.EqualFold(host, hostname.StripPort(string(r.Host))):
 		return sameSiteInitiator, host
 	}
 	return crossSiteInitiator, host
@@ -115,11 +116,12 @@ func (d *Door) checkOrigin(r *request) bool {
 	if r.set.WebSocketOrigins.any || r.knownOrigin() {
 		return true
 	}
+	// With SameSite=None the cookie proves nothing, and pages of other applications are never trusted.
 	if _, host := r.initiator(); r.set.Session.SameSite == http.SameSiteNoneMode || !r.ofApplication(host) {
 		return false
 	}
 	return slices.ContainsFunc(r.cookies, func(c sessionCookie) bool {
-		if c.kind == crossCookie || !r.trustsCookie(c.kind) {
+		if c.kind == crossCookie || !r.trustsCookie(c.kind) { // browsers send the cross-site cookie from any site
 			return false
 		}
 		_, err := r.conn.token(d.sealer, string(c.name), c.value)
@@ -213,9 +215,9 @@ func (r *request) acceptsFramePass() bool {
 	return r.loadsFrame() && r.frames().Allows(page)
 }
 
-// acceptsOrdinaryPass reports whether the ordinary sign-in cookie is valid for a request to an embeddable application. Browsers send that
-// cookie with requests from every host in the same domain, such as intranet.example.com for bi.example.com. Those hosts are treated
-// like any other site: they can link to the application, and embed it if they are allowed to.
+// acceptsOrdinaryPass reports whether the ordinary sign-in cookie is valid for a request to an embeddable application. Browsers
+// send that cookie with requests from every host in the same domain, such as intranet.example.com for bi.example.com. Those hosts
+// are treated like any other site: they can link to the application, and embed it if they are allowed to.
 func (r *request) acceptsOrdinaryPass() bool {
 	if r.fromOwnPage() || r.destination() == signin.ForPage {
 		return true
@@ -273,7 +275,7 @@ func (d *Door) unsealPass(c *sessionCookie) (plain []byte, handed time.Time, err
 	return plain, time.Time{}, err
 }
 
-// ForFrame marks k as the sign-in of a frame that received its cookie age ago.
+// forFrame marks k as the sign-in of a frame that received its cookie age ago.
 func (k *knownPass) forFrame(now time.Time, age time.Duration) {
 	k.framed = true
 	if rest := now.Add(min(frameGrace, k.signIn.Recheck) - age); rest.After(k.recheck) {

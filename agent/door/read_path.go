@@ -48,7 +48,7 @@ const (
 // targetOf routes a user's request by its path. The door's own paths match in any case and percent-encoding, so engines that
 // normalize paths cannot serve them.
 func (d *Door) targetOf(r *request) target {
-	if r.Path[0] == '*' || r.lastHop {
+	if r.Path[0] == '*' || r.lastHop { // "OPTIONS *", or OPTIONS with Max-Forwards: 0
 		return toServer
 	}
 	if r.asksForKeysAtPrefix() {
@@ -141,7 +141,8 @@ func isPrivate(raw []byte, private []string) bool {
 func namesSessionCalls(p []byte) bool {
 	const calls = peers.PathPrefix + "/sessions"
 	for range 4 { // each proxy behind the door may decode once
-		if text := string(p); strings.Contains(foldPath(text), calls) || strings.Contains(foldPath(strings.ReplaceAll(text, "..", ".")), calls) {
+		if text := string(p); strings.Contains(foldPath(text), calls) ||
+			strings.Contains(foldPath(strings.ReplaceAll(text, "..", ".")), calls) {
 			return true
 		}
 		if bytes.IndexByte(p, '%') < 0 {
@@ -169,8 +170,8 @@ func beginsWith(p []byte, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return foldedPrefix(p, prefix) })
 }
 
-// readsOneWay reports whether no engine can interpret p as being under peers.PathPrefix. Such a path has no dot segments, double slashes,
-// backslashes or path parameters, and escapes only characters that do not occur in the door's paths.
+// readsOneWay reports whether no engine can interpret p as being under peers.PathPrefix. Such a path has no dot segments, double
+// slashes, backslashes or path parameters, and escapes only characters that do not occur in the door's paths.
 func readsOneWay(p []byte) bool {
 	for i := 1; i < len(p); i++ {
 		switch c := p[i]; {
@@ -192,6 +193,8 @@ func below(p, prefix string) bool {
 	return ok && (rest == "" || rest[0] == '/')
 }
 
+// foldPath normalizes a path as the most lenient engine would: it ignores case and ;parameters, treats backslashes as slashes, and
+// resolves dot segments.
 func foldPath(p string) string {
 	p = strings.ReplaceAll(p, `\`, "/")
 	if strings.Contains(p, ";") {

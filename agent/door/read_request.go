@@ -119,11 +119,11 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 	}
 	d.nameRequest(r)
 	switch r.target = d.targetOf(r); {
-	case !r.reaches(r.set) && !r.neededByPublished():
+	case !r.reaches(r.set) && !r.neededByPublished(): // the user came through an edge, and the application is not published
 		r.target, r.set = toNotFound, r.set.named("") // The page must not show the application's branding.
 	case r.networkDenied():
 		r.refused = problemNetwork
-	case r.target != toEngine && r.target != toPortal:
+	case r.target != toEngine && r.target != toPortal: // the door's other pages need none of the checks below
 	case c.parent != nil && !r.set.HTTP2: // browsers use one connection for several hosts (RFC 9113 9.1.2)
 		r.refused = page.Misdirected
 	case r.set.Application.closed != nil:
@@ -133,6 +133,7 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 	case r.target == toPortal:
 		r.refused = d.identifyUser(r)
 	default:
+		// A user who is only due for a recheck may still continue, so the document is needed then too.
 		if r.refused = d.identifyUser(r); r.refused == nil || len(r.user) > 0 {
 			r.readDocument()
 		}

@@ -80,12 +80,13 @@ func (d *Door) identifyUser(r *request) *page.Problem {
 	if identify == nil {
 		identify = d.cfg.Identify
 	}
+	// Anyone could forge a proxy's header, so it is ignored unless it comes from a trusted network.
 	if u.none() || identify == nil || u.proxied && !r.client.trusted {
 		return nil
 	}
 	value, times := r.userValue()
 	switch {
-	case times > 1:
+	case times > 1: // the door and the engine might read different values
 		return page.BadRequest
 	case len(value) == 0:
 		return nil
@@ -229,6 +230,7 @@ func (c *clientConn) pass(d *Door, r *request, in *sessionCookie) (*knownPass, e
 	if k == nil {
 		return nil, err
 	}
+	// A full cache starts over with this entry.
 	if k.keys = keys; known < maxKnownPasses {
 		k.next = c.passes
 	}
@@ -292,7 +294,7 @@ func (d *Door) identifyByPass(r *request) *page.Problem {
 		}
 	}
 	switch {
-	case k == nil && err != nil:
+	case k == nil && err != nil: // the cookie may be valid, but this door does not have its key yet
 		return page.UnknownKey
 	case k != nil:
 		if r.user, r.signedIn = k.name, k; r.set.Grants != nil {
@@ -302,7 +304,7 @@ func (d *Door) identifyByPass(r *request) *page.Problem {
 			return page.SignInRequired
 		}
 		return nil
-	case r.embedderUnknown():
+	case r.embedderUnknown(): // the frame must be reloaded, even if anonymous users are allowed
 	case r.signIn.Open, r.set.Grants != nil: // grants may allow anonymous users
 		return nil
 	}
@@ -324,12 +326,13 @@ func (r *request) destination() signin.Destination {
 	dest, told := r.Get("sec-fetch-dest")
 	switch string(dest) {
 	case "document":
-		told = false
+		told = false // a top-level page; the method decides below
 	case "iframe", "frame", "embed", "object", "fencedframe":
 		return signin.ForFrame
 	}
 	accept, _ := r.Get("accept")
 	switch {
+	// Without Sec-Fetch-Dest, only the Accept header shows that a browser is loading a page.
 	case told, r.WebSocket, len(dest) == 0 && !bytes.Contains(accept, []byte("text/html")):
 		return signin.ForData
 	case get:
@@ -417,6 +420,7 @@ func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *page.Prob
 			Status: http.StatusUnauthorized, Code: page.BadToken.Code, Title: "This token is not valid: " + err.Error() + ".",
 		}
 	}
+	// The token may be meant for the engine, so the request continues as anonymous.
 	d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.Text).Msg("the token in Authorization is not a valid program token")
 	return nil, nil
 }

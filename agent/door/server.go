@@ -47,7 +47,9 @@ func (d *Door) makeServers() {
 	if d.cfg.Redirect != nil {
 		d.servers.redirect = d.redirector()
 	}
-	server := func(begin func(net.Conn) bool, answer func(*serve.Conn, *http1.Request), idle time.Duration, l http1.Limits) *serve.Server {
+	server := func(
+		begin func(net.Conn) bool, answer func(*serve.Conn, *http1.Request), idle time.Duration, l http1.Limits,
+	) *serve.Server {
 		return serve.New(answer, serve.Config{
 			Begin: begin, Page: d.malformed, Buffers: http1.NewBuffers(l),
 			Head: headTimeout, Idle: idle, Now: d.wall, Log: d.log,

@@ -132,7 +132,7 @@ func (d *Door) streamLimits() clientaddr.Limits {
 // request ends.
 func (d *Door) admitStream(c *clientConn) (leave func(), pr *page.Problem) {
 	s := &c.streams
-	if s.work.Add(1) == 1 {
+	if s.work.Add(1) == 1 { // the connection limits already cover the first request
 		return func() { s.work.Add(-1) }, nil
 	}
 	if err := d.streams.Enter(s.addr, d.streamLimits()); err != nil {

@@ -158,6 +158,7 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 	if b.Left = w.Left; w.Left.From != "" {
 		b.MovedFrom = lb.cfg.Directory().NodeName(w.Left.From.Node())
 	}
+	// A document that has a home node leaves no choice between nodes.
 	if home := lb.restrictToHome(&w); home != nil && home.Node != "" {
 		var pr *page.Problem
 		b.Engine, pr = lb.engineAtHome(w, home)
@@ -168,6 +169,7 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 		lb.cfg.OnPlace("none")
 		return b, pr
 	}
+	// No cookie records where the session of a client key is, so every door must compute the same engine, whatever the load.
 	if w.Open == session.OpenKey {
 		b.Engine = lb.engineOfKey(ctx, w, f.in[openEngines])
 		return b, nil
@@ -202,7 +204,8 @@ func (lb *Balancer) tryGroups(ctx context.Context, w Request, f *candidateSet, g
 	for group, cs := range f.in[:groups] {
 		w.busy = group >= busyEngines
 		for _, tier := range placement.Tiers(w.strategy(), cs) {
-			if e, at, ok := lb.tryPairs(ctx, w, f, tier, group == fullEngines || group == suspectEngines); ok {
+			noGuess := group == fullEngines || group == suspectEngines // such an engine gets the session only if its owner agrees
+			if e, at, ok := lb.tryPairs(ctx, w, f, tier, noGuess); ok {
 				return e, at, true
 			}
 		}
@@ -217,6 +220,7 @@ func (lb *Balancer) tryPairs(
 	ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, noGuess bool,
 ) (peer.EngineID, session.Stamp, bool) {
 	strategy := w.strategy()
+	// The order depends on the user, so every door tries the same engines first for that user.
 	if strategy.Needs().User {
 		cs = slices.Clone(cs)
 		placement.Rendezvous([]byte("user\x00"+w.Filter.User), cs)
@@ -232,6 +236,7 @@ func (lb *Balancer) tryPairs(
 		if best, at := lb.placer.settle(strategy, queried, answers, lb.cfg.Now()); best >= 0 {
 			lb.cfg.OnPlace("asked")
 			lb.releaseOthers(w.Session, queried[best].Engine, answers)
+			// The next session for this document may be placed before a load report shows where it is.
 			if strategy.Needs().Document {
 				lb.placer.rememberSent(w.Filter.Document, queried[best].Engine, lb.cfg.Now())
 			}
@@ -269,6 +274,7 @@ func (lb *Balancer) queryTwo(
 		}
 	}
 	answers, late := lb.QueryEngines(ctx, w, queried)
+	// If no owner responded, the caller guesses among all engines instead of estimating these two.
 	if len(answers) > 0 {
 		answers = append(answers, lb.presumed(queried, late)...)
 	}

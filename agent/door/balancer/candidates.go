@@ -55,6 +55,7 @@ func (lb *Balancer) candidatesFor(w Request) (candidateSet, *page.Problem) {
 		placement.SlowStart(all, lb.cfg.Now(), w.App.Place.SlowStart)
 	}
 	var f candidateSet
+	// An engine that accepts no new sessions may already have the session of a client key, so it stays a candidate.
 	if w.Open == session.OpenKey {
 		f.in[openEngines] = slices.DeleteFunc(all, func(c placement.Candidate) bool {
 			return !lb.mayHaveKeys(dir, w, c) || slices.Contains(w.Exclude, c.Engine)
@@ -125,6 +126,7 @@ func (f *candidateSet) partition(all []placement.Candidate, exclude []peer.Engin
 		case placement.Busy:
 			add(busyEngines, c)
 		case placement.NodeSuspect:
+			// Find out whether the suspicion is the only obstacle.
 			c.Status = peer.StatusAlive
 			if ok, why := placement.Eligible(c, placement.Request{Exclude: exclude}); ok || why == placement.Busy {
 				add(suspectEngines, c)
@@ -141,6 +143,7 @@ func (lb *Balancer) Engines(dir *peers.Directory, set Application, document stri
 	for i := range cs {
 		c := &cs[i]
 		place := set.OfEngine(c.Engine.Name())
+		// The lower of the application's and the engine's limit applies. For both, 0 means no limit.
 		if most := place.MaxSessionsPerEngine; most > 0 && (c.MaxSessions == 0 || most < c.MaxSessions) {
 			c.MaxSessions = most
 		}
@@ -150,6 +153,7 @@ func (lb *Balancer) Engines(dir *peers.Directory, set Application, document stri
 		}
 		lb.placer.correct(c, dir.Nodes[c.Engine.Node()].Reported, now)
 		c.Loaded = placement.Loaded(c, place.MemoryReserve)
+		// This door's own checks may have found a fault that gossip does not report yet.
 		switch s, _ := lb.cfg.Peers.Reach(c.Engine.Node()); {
 		case s == peers.Unreachable:
 			c.Status = peer.StatusFailed

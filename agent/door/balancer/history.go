@@ -114,6 +114,7 @@ func (c *placer) remember(e peer.EngineID, now time.Time) session.Stamp {
 	if ahead := time.Duration(int64(c.last) - now.UnixNano()); ahead > session.CountLag {
 		c.decided, c.last = map[peer.EngineID][]session.Stamp{}, 0 // the clock was set back
 	}
+	// Stamps are strictly increasing, so that undo can identify a placement by its stamp.
 	c.last = max(c.last+1, session.Stamp(now.UnixNano()))
 	old, _ := slices.BinarySearch(c.decided[e], session.StampAt(now.Add(-historyLife)))
 	c.decided[e] = append(c.decided[e][old:], c.last)
@@ -145,6 +146,7 @@ func (c *placer) settle(s placement.Strategy, queried []placement.Candidate, ans
 	for i, h := range answers {
 		full[i] = h.Answer
 		full[i].Unreported = c.decidedAfter(h.Engine, h.Since) + (c.pending[h.Engine]+1)/2
+		// Keep only real responses, and never let an older one replace a newer one.
 		if h.OK && !h.presumed && h.Since >= c.reports[h.Engine].since {
 			c.reports[h.Engine] = ownerReport{load: h.Load, since: h.Since, heard: now}
 		}

@@ -52,6 +52,7 @@ func (lb *Balancer) engineAtHome(w Request, home *placement.Home) (peer.EngineID
 	if f.narrow(lb.cfg.Rules, w.Filter); f.empty() {
 		return "", page.NoEngineAllowed(f.rule)
 	}
+	// Prefer an open engine that has loaded the document, then any open engine, and then the others.
 	holder := slices.IndexFunc(f.in[openEngines], func(c placement.Candidate) bool { return c.HoldsDocument })
 	return slices.Concat(f.in[:]...)[max(holder, 0)].Engine, nil
 }

@@ -116,6 +116,7 @@ func (ms *Moves) Do(b Binding, now time.Time, nodeLost bool, place func() (Bindi
 		<-m.done
 		return m.to, m.problem
 	}
+	// If place panics, the waiting requests get page.Internal.
 	m := &move{done: make(chan struct{}), problem: page.Internal, at: now, nodeLost: nodeLost}
 	ms.m[key] = m
 	ms.size.Store(int64(len(ms.m)))

@@ -201,6 +201,7 @@ func (lb *Balancer) serveQuery(from peer.ID, q Query) (queryResponse, error) {
 		return out, nil
 	}
 	if name := q.Engines[0]; q.Key {
+		// An engine that already has the session serves it even if it accepts no new ones.
 		out.Refuses = !lb.cfg.Owner.IsOn(id, lb.cfg.Owner.Engines()[name]) &&
 			!lb.cfg.Owner.Offer(id, name, placement.Load{}, session.Querier{Door: from, Since: q.Since, Busy: q.Busy}).OK
 		return out, nil

@@ -211,7 +211,8 @@ func (ps *Set) dialPeer(ctx context.Context, to peer.ID) (net.Conn, error) {
 func (ps *Set) dialTrunk(ctx context.Context, to peer.ID) (net.Conn, error) {
 	conn, err := ps.cfg.DialTrunk(ctx, to)
 	if err != nil {
-		ps.cfg.Log.Debug().Str(logs.Peer, string(to)).Err(err).Msg("cannot open a trunk to an agent: each request uses its own connection")
+		ps.cfg.Log.Debug().Str(logs.Peer, string(to)).Err(err).
+			Msg("cannot open a trunk to an agent: each request uses its own connection")
 	}
 	return conn, err
 }

@@ -51,9 +51,9 @@ func (ps *Set) witnesses(ctx context.Context, id peer.ID, within time.Duration) 
 	return reports
 }
 
-// chooseWitnesses chooses the witnesses for the agent id. A door always chooses the same ones, to reuse connections, and different doors
-// choose different ones, to spread the load. If no agent is alive according to gossip, it uses suspected ones, because one late
-// response is enough to be suspected.
+// chooseWitnesses chooses the witnesses for the agent id. A door always chooses the same ones, to reuse connections, and different
+// doors choose different ones, to spread the load. If no agent is alive according to gossip, it uses suspected ones, because one
+// late response is enough to be suspected.
 func (ps *Set) chooseWitnesses(id peer.ID) []peer.ID {
 	dir := ps.cfg.Directory()
 	if dir == nil {
@@ -160,6 +160,7 @@ func (p *peerProbes) current(id peer.ID, now time.Time) (probe *peerProbe, finis
 			return probe, nil
 		}
 	}
+	// Forget the results for agents that no door has asked about lately.
 	for other, old := range p.nodes {
 		if !old.until.IsZero() && now.Sub(old.until) > MaxCheckDelay {
 			delete(p.nodes, other)

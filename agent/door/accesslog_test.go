@@ -20,8 +20,7 @@ import (
 // combinedForm strictly matches a line in the combined format: no field may contain its own delimiter.
 var combinedForm = regexp.MustCompile(`^(\S+) - ([!-~]+) \[(\d\d/[A-Z][a-z][a-z]/\d{4}:\d\d:\d\d:\d\d [+-]\d{4})\] "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" (\d{1,3}) (\d+) "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" ([!-~]+)\n$`)
 
-// TestSignInsAreNotLogged checks that sign-in parameters are redacted regardless of the settings.
-func TestSignInsAreNotLogged(t *testing.T) {
+func TestSignInParametersAreAlwaysRedacted(t *testing.T) {
 	s := &Settings{OwnPath: "/usher/"}
 	for in, want := range map[string]string{
 		"/usher/sign-in?ask=s":                               "/usher/sign-in?ask=REDACTED",
@@ -31,12 +30,12 @@ func TestSignInsAreNotLogged(t *testing.T) {
 		"/doc/survey?answer=42":                              "/doc/survey?answer=42",
 	} {
 		if got := s.redacted(in); got != want {
-			t.Errorf("%q: %q, want %q", in, got, want)
+			t.Errorf("redacted(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
 
-func TestRedacted(t *testing.T) {
+func TestRedactionHidesNamedParametersInAnySpelling(t *testing.T) {
 	names := []string{"token", "password"}
 	for in, want := range map[string]string{
 		"/a":                           "/a",
@@ -57,21 +56,21 @@ func TestRedacted(t *testing.T) {
 		"/token=s?x":                   "/token=s?x",
 	} {
 		if got := redacted(in, names); got != want {
-			t.Errorf("%q: %q, want %q", in, got, want)
+			t.Errorf("redacted(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
 
-func TestCombinedLine(t *testing.T) {
+func TestCombinedLogLineEscapesUntrustedText(t *testing.T) {
 	began := time.Date(2026, 3, 1, 13, 5, 9, 0, time.FixedZone("", 3600))
 	a := accessLine{method: "GET", request: "id-1", user: `a b"c`, client: netip.MustParseAddr("2001:db8::1")}
 	c := combinedLine{target: `/x?q="\`, proto: "HTTP/1.1", agent: "Mozilla/5.0 (é)\n", referer: ""}
 	want := `2001:db8::1 - a\x20b\"c [01/Mar/2026:13:05:09 +0100] "GET /x?q=\"\\ HTTP/1.1" 200 12 "-" "Mozilla/5.0 (\xc3\xa9)\x0a" id-1` + "\n"
 	if got := string(c.format(&a, began, 200, 12)); got != want {
-		t.Errorf("got  %swant %s", got, want)
+		t.Errorf("format returned\n%swant\n%s", got, want)
 	}
 	if got := string(new(combinedLine).format(&accessLine{}, began, 0, 0)); !combinedForm.MatchString(got) {
-		t.Errorf("an empty line: %s", got)
+		t.Errorf("format of an empty entry = %s, want a valid combined line", got)
 	}
 }
 
@@ -89,16 +88,15 @@ func FuzzCombinedLine(f *testing.F) {
 		c := combinedLine{target: redacted(target+"?token="+secret, names), proto: "HTTP/1.1", referer: redacted(referer+"?ToKeN="+secret+"&b", names), agent: agent}
 		line := c.format(&a, time.Unix(0, 0), 200, 1)
 		if !combinedForm.Match(line) {
-			t.Fatalf("not a line: %q", line)
+			t.Fatalf("format = %q, want a valid combined line", line)
 		}
 		if !strings.Contains(method+user+agent+id+target+referer, secret) && !strings.ContainsAny(target+referer, "?") && bytes.Contains(line, []byte(secret)) {
-			t.Fatalf("the secret is told: %q", line)
+			t.Fatalf("format = %q, want the token redacted", line)
 		}
 	})
 }
 
-// TestCombinedAccessLog checks that both paths write redacted lines in the combined format to Config.AccessOut.
-func TestCombinedAccessLog(t *testing.T) {
+func TestBothPathsWriteRedactedCombinedLogLines(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -117,20 +115,20 @@ func TestCombinedAccessLog(t *testing.T) {
 			line := s.out.String()
 			m := combinedForm.FindStringSubmatch(line)
 			if m == nil {
-				t.Fatalf("short %v: %q", short, line)
+				t.Fatalf("fast path %v: the access log has %q, want one combined line", short, line)
 			}
 			if m[4] != "GET /doc/sales?Ticket=REDACTED&x=%20 HTTP/1.1" || m[5] != "418" || m[6] != "5" || m[7] != "http://a/?ticket=REDACTED" || m[8] != `a \"b\" http://a/?ticket=REDACTED` ||
 				m[1] != "10.9.0.1" || m[2] != "-" || strings.Contains(line, "s3cret") || strings.Contains(line, b.cookies[cookieName]) {
-				t.Errorf("short %v: %s", short, line)
+				t.Errorf("fast path %v: logged %s, want the request's fields with the ticket redacted and no credentials", short, line)
 			}
 		}
 		if s.access.Len() > 0 {
-			t.Errorf("in the log: %s", s.access.String())
+			t.Errorf("the JSON access log has %s, want nothing", s.access.String())
 		}
 	})
 }
 
-func TestCombinedAccessLogOfAWebSocket(t *testing.T) {
+func TestWebSocketIsLoggedInCombinedFormat(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(c *Settings) {
 			c.AccessLog, c.AccessFormat, c.Redact = AccessAll, AccessCombined, []string{"ticket"}
@@ -145,12 +143,12 @@ func TestCombinedAccessLogOfAWebSocket(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait() // the line is written by then
 		if m := combinedForm.FindStringSubmatch(s.out.String()); m == nil || m[5] != "101" || m[4] != "GET /socket?ticket=REDACTED HTTP/1.1" {
-			t.Errorf("%q", s.out.String())
+			t.Errorf("the access log has %q, want a line with status 101 and the ticket redacted", s.out.String())
 		}
 	})
 }
 
-func TestRequestIDs(t *testing.T) {
+func TestRequestIDIsAcceptedOnlyFromTrustedProxies(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -158,28 +156,28 @@ func TestRequestIDs(t *testing.T) {
 		for range 4 { // first the slow path, then the fast path
 			id := b.ok(s.nodes[0], "/", page.HeaderRequestID, "mine").seen.Header.Get(page.HeaderRequestID)
 			if !validRequestID([]byte(id)) || id == "mine" || seen[id] {
-				t.Errorf("the engine got the ID %q", id)
+				t.Errorf("the engine got the ID %q, want a new one from the door", id)
 			}
 			seen[id] = true
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		if id := b.ok(s.nodes[0], "/", page.HeaderRequestID, "a-proxy's").seen.Header.Get(page.HeaderRequestID); id == "a-proxy's" {
-			t.Errorf("one that is no ID was kept: %q", id)
+			t.Errorf("the engine got the invalid ID %q, want a new one", id)
 		}
 		if id := b.ok(s.nodes[0], "/", page.HeaderRequestID, "of-a-proxy/1").seen.Header.Get(page.HeaderRequestID); id != "of-a-proxy/1" {
-			t.Errorf("a trusted proxy's ID became %q", id)
+			t.Errorf("a trusted proxy's ID became %q, want it unchanged", id)
 		}
 		// An error page shows the same ID as the log, even if the owner generates it.
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
 		a := b.get(s.nodes[0], "/", "Accept", "text/html", page.HeaderRequestID, "of-a-proxy/2")
 		if a.header.Get(page.HeaderRequestID) != "of-a-proxy/2" || !strings.Contains(a.body, "of-a-proxy/2") || !strings.Contains(s.access.String(), "of-a-proxy/2") {
-			t.Errorf("%d %v\n%s\n%s", a.status, a.header, a.body, &s.access)
+			t.Errorf("failed request = %d %v, want the proxy's ID in the header, the page and the log\n%s\n%s", a.status, a.header, a.body, &s.access)
 		}
 	})
 }
 
-func TestPages(t *testing.T) {
+func TestErrorPageFormatFollowsAcceptHeader(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		for accept, want := range map[string][2]string{
 			"text/html,application/json;q=0.9": {"text/html; charset=utf-8", "<h1>"},
@@ -190,22 +188,22 @@ func TestPages(t *testing.T) {
 			a := s.browser().get(s.nodes[0], "/.well-known/usher/load", "Accept", accept)
 			id := a.header.Get(page.HeaderRequestID)
 			if a.status != 404 || a.header.Get("Content-Type") != want[0] || !strings.Contains(a.body, want[1]) || !strings.Contains(a.body, id) || id == "" {
-				t.Errorf("%q: %d %v\n%s", accept, a.status, a.header, a.body)
+				t.Errorf("GET with Accept %q = %d %v, want 404 in that format with the request ID\n%s", accept, a.status, a.header, a.body)
 			}
 			if strings.Contains(a.body, s.nodes[0].ip) || strings.Contains(a.body, s.nodes[0].name+" ") {
-				t.Errorf("%q: the page tells too much:\n%s", accept, a.body)
+				t.Errorf("Accept %q: the page reveals the node's name or address:\n%s", accept, a.body)
 			}
 		}
 	})
 }
 
-func TestValidRequestID(t *testing.T) {
+func TestRequestIDMustBeShortAndSafeToLog(t *testing.T) {
 	for id, want := range map[string]bool{
 		"": false, "a": true, strings.Repeat("a", maxRequestID): true, strings.Repeat("a", maxRequestID+1): false,
 		"a b": false, "<b>": false, "a\"": false, "a\x7f": false, "é": false, "A-1/2:3=+.": true, "a&b": false, `a\b`: false,
 	} {
 		if validRequestID([]byte(id)) != want {
-			t.Errorf("%q: %v", id, !want)
+			t.Errorf("validRequestID(%q) = %v, want %v", id, !want, want)
 		}
 	}
 }

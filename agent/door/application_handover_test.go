@@ -60,9 +60,7 @@ func (b *browser) parts(at *node) (engines, sessions map[string]bool, cookies ma
 	return engines, sessions, cookies
 }
 
-// TestHandoverAfterMove checks that a request with an old cookie does not follow a move to an engine that now belongs to another
-// application.
-func TestHandoverAfterMove(t *testing.T) {
+func TestOldCookieDoesNotFollowMoveIntoAnotherApplication(t *testing.T) {
 	handoverSite(t, 4, func(s *site) {
 		s.change(func(set *Settings) { set.Place.FailAfter = 0 })
 		s.giveGrafana(nil, "n3")
@@ -74,14 +72,14 @@ func TestHandoverAfterMove(t *testing.T) {
 		second := b.ok(s.nodes[0], "/").seen.Engine
 		s.giveGrafana(nil, "n3", second)
 		if a := late.ok(s.nodes[0], "/"); slices.Contains([]string{first, second, "n3"}, a.seen.Engine) {
-			t.Errorf("from %s by way of %s to %s", first, second, a.seen.Engine)
+			t.Errorf("the session moved from %s to %s, and the old cookie reached %s; want the remaining engine of the default application", first, second, a.seen.Engine)
 		}
 	})
 }
 
-// TestHandoverKeepsOneSession checks that when engines or hosts are reassigned, all requests of an open page get the same new
+// TestReassignmentGivesAnOpenPageOneSession checks that when engines or hosts are reassigned, all requests of an open page get the same new
 // session. If the engine is reassigned with its host, the session continues.
-func TestHandoverKeepsOneSession(t *testing.T) {
+func TestReassignmentGivesAnOpenPageOneSession(t *testing.T) {
 	all := []string{"n0", "n1", "n2", "n3", "n4"}
 	others := func(engine string) []string {
 		return slices.DeleteFunc(slices.Clone(all), func(e string) bool { return e == engine })
@@ -107,18 +105,18 @@ func TestHandoverKeepsOneSession(t *testing.T) {
 			s.giveGrafana(nil, c.after(first.Engine)...)
 			engines, sessions, cookies := b.parts(s.nodes[0])
 			if len(sessions) != 1 || sessions[first.Header.Get(fieldSession)] != c.goesOn || engines[first.Engine] != c.goesOn {
-				t.Errorf("%s: from %s to %v, in %d sessions", c.name, first.Engine, engines, len(sessions))
+				t.Errorf("%s: after %s, the page reached %v in %d sessions; want one session (the same: %t)",
+					c.name, first.Engine, engines, len(sessions), c.goesOn)
 			}
 			b.cookies = cookies
 			if a := b.ok(s.nodes[1], "/"); !sessions[a.seen.Header.Get(fieldSession)] {
-				t.Errorf("%s: another session by the next door", c.name)
+				t.Errorf("%s: the next door opened another session, want the same one", c.name)
 			}
 		})
 	}
 }
 
-// TestHandoverByDocument checks that a document's session continues if its host and engine are assigned to an application.
-func TestHandoverByDocument(t *testing.T) {
+func TestDocumentSessionSurvivesAssignmentToAnApplication(t *testing.T) {
 	handoverSite(t, 3, func(s *site) {
 		s.change(func(set *Settings) { set.Session.Scope = ScopeDocument })
 		b := s.browser()
@@ -128,14 +126,13 @@ func TestHandoverByDocument(t *testing.T) {
 		s.giveGrafana(nil, "n0", "n1", "n2")
 		for _, path := range []string{"/doc/sales", "/part"} {
 			if a := b.ok(s.nodes[0], path); a.seen.Header.Get(fieldSession) != first.Header.Get(fieldSession) {
-				t.Errorf("%s: a new session, on %s after %s", path, a.seen.Engine, first.Engine)
+				t.Errorf("GET %s opened a new session on %s, want the old one on %s", path, a.seen.Engine, first.Engine)
 			}
 		}
 	})
 }
 
-// TestTimeLimitByRelay checks that a relay uses the same application timeout as the owner.
-func TestTimeLimitByRelay(t *testing.T) {
+func TestRelayUsesTheApplicationsTimeout(t *testing.T) {
 	handoverSite(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Traffic.HeadTimeout = 2 * time.Second })
 		s.giveGrafana(func(own *Settings) { own.Traffic.HeadTimeout = time.Minute }, "n2")
@@ -154,7 +151,7 @@ func TestTimeLimitByRelay(t *testing.T) {
 		defer s.net.HealAll()
 		s.dropIdle(s.nodes[0])
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK {
-			t.Errorf("%d %s", a.status, a.code)
+			t.Errorf("slow request through a relay = %d %s, want 200", a.status, a.code)
 		}
 	})
 }

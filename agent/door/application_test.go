@@ -55,7 +55,7 @@ func bytesClusters() map[string]func(*site) {
 	}
 }
 
-func TestApplicationAtHost(t *testing.T) {
+func TestHostSelectsMostSpecificApplication(t *testing.T) {
 	set := *DefaultSettings()
 	others := []*Settings{}
 	for name, hosts := range map[string][]string{"one": {"one.example", "10.0.0.1"}, "sub": {"*.example"}, "deep": {"*.deep.example", "deep.example"}} {
@@ -69,7 +69,7 @@ func TestApplicationAtHost(t *testing.T) {
 	}
 	for host, want := range hosts {
 		if got := set.applications.at([]byte(host)).Application.Name; got != want {
-			t.Errorf("%.40q is %q, want %q", host, got, want)
+			t.Errorf("the application at %.40q is %q, want %q", host, got, want)
 		}
 	}
 	if testtier.Race {
@@ -78,7 +78,7 @@ func TestApplicationAtHost(t *testing.T) {
 	for host := range hosts {
 		b := []byte(host)
 		if n := testing.AllocsPerRun(100, func() { set.applications.at(b) }); n > 0 {
-			t.Errorf("%.40q: %v allocations", host, n)
+			t.Errorf("looking up %.40q makes %v allocations, want none", host, n)
 		}
 	}
 }
@@ -113,9 +113,9 @@ type namedEngine struct {
 
 func (e namedEngine) Name() string { return e.name }
 
-// TestTwoApplications checks that each host reaches only its application's engines and has its own cookies, documents and headers,
+// TestApplicationsHaveSeparateEnginesCookiesAndHeaders checks that each host reaches only its application's engines and has its own cookies, documents and headers,
 // through any door, on both paths and with WebSockets.
-func TestTwoApplications(t *testing.T) {
+func TestApplicationsHaveSeparateEnginesCookiesAndHeaders(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
 			own.Application.Request = []HeaderChange{ChangeHeader("x-tenant", "bi"), ChangeHeader("X-Debug", "")}
@@ -135,7 +135,7 @@ func TestTwoApplications(t *testing.T) {
 							first = a.seen.Engine
 						}
 						if a.seen.Engine != first || (a.seen.Engine >= "n2") != grafana {
-							t.Errorf("%s at %s: engine of %s, first of %s", host, at.name, a.seen.Engine, first)
+							t.Errorf("GET of %s at %s reached %s, want the first engine, %s, of the host's application", host, at.name, a.seen.Engine, first)
 						}
 						tenant, debug, from := a.seen.Header["X-Tenant"], a.seen.Header["X-Debug"], a.header["X-From"]
 						want := [][]string{{"other"}, {"1"}, nil}
@@ -143,11 +143,11 @@ func TestTwoApplications(t *testing.T) {
 							want = [][]string{{"bi"}, nil, {"grafana"}}
 						}
 						if !slices.EqualFunc([][]string{tenant, debug, from}, want, slices.Equal) || (a.header.Get("Content-Type") == "") != grafana {
-							t.Errorf("%s at %s: tenant %q, debug %q, from %q, %v", host, at.name, tenant, debug, from, a.header)
+							t.Errorf("GET of %s at %s: tenant %q, debug %q, from %q, want %q; headers: %v", host, at.name, tenant, debug, from, want, a.header)
 						}
 					}
 					if names := slices.Collect(maps.Keys(b.cookies)); !slices.Equal(names, []string{cookie}) {
-						t.Errorf("%s: cookies %q", host, names)
+						t.Errorf("%s: cookies %q, want only the application's", host, names)
 					}
 					if seen[cookie] == nil {
 						seen[cookie] = map[string]bool{}
@@ -158,7 +158,7 @@ func TestTwoApplications(t *testing.T) {
 			}
 			for cookie, engines := range seen {
 				if len(engines) != 2 {
-					t.Errorf("%s: engines %v", cookie, engines)
+					t.Errorf("sessions with the cookie %s are on %v, want two engines", cookie, engines)
 				}
 			}
 			for _, nd := range s.nodes {
@@ -168,7 +168,7 @@ func TestTwoApplications(t *testing.T) {
 				}
 				for _, x := range nd.door.Sessions(nil) {
 					if !slices.Equal(x.Documents, want) {
-						t.Errorf("%s: documents %q", nd.name, x.Documents)
+						t.Errorf("a session on %s has the documents %q, want %q", nd.name, x.Documents, want)
 					}
 				}
 			}
@@ -186,17 +186,17 @@ func TestTwoApplications(t *testing.T) {
 				b.host = host
 				c, resp, err := b.dial(s.nodes[0], "/ws")
 				if err != nil {
-					t.Fatalf("%s: %v", host, err)
+					t.Fatalf("open a WebSocket to %s: %v", host, err)
 				}
 				c.say(t, "hello")
 				if set := resp.Cookies(); len(set) != 1 || set[0].Name != cookie {
-					t.Errorf("%s: cookies %v", host, set)
+					t.Errorf("%s: cookies %v, want only the application's", host, set)
 				}
 				synctest.Wait()
 				for _, nd := range s.nodes {
 					for _, x := range nd.door.Sessions(nil) {
 						if x.WebSockets > 0 && (nd.name >= "n2") != (cookie == grafanaCookie) {
-							t.Errorf("%s: a WebSocket to the engine of %s", host, nd.name)
+							t.Errorf("%s: the WebSocket reached %s, an engine of the other application", host, nd.name)
 						}
 					}
 				}
@@ -207,8 +207,7 @@ func TestTwoApplications(t *testing.T) {
 	}
 }
 
-// TestCookieOfAnotherApplication checks that a cookie for another application's engine opens a new session.
-func TestCookieOfAnotherApplication(t *testing.T) {
+func TestCookieOfAnotherApplicationOpensNewSession(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -225,19 +224,18 @@ func TestCookieOfAnotherApplication(t *testing.T) {
 			})
 		})
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine < "n2" || a.seen.Hits != 1 {
-			t.Errorf("the old cookie led to %+v", a.seen)
+			t.Errorf("the old cookie led to %+v, want a new session on n2 or n3", a.seen)
 		}
 		s.mu.Lock()
 		s.settings = was
 		s.mu.Unlock()
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine >= "n2" {
-			t.Errorf("the new cookie led to %+v", a.seen)
+			t.Errorf("the new cookie led to %+v, want n0 or n1", a.seen)
 		}
 	})
 }
 
-// TestApplicationsOverHTTP2: one connection carries requests for several hosts.
-func TestApplicationsOverHTTP2(t *testing.T) {
+func TestOneHTTP2ConnectionServesSeveralApplications(t *testing.T) {
 	cert, pool := certificate(t)
 	engine := newBareEngine(t)
 	p := newPairBeside(t, engine, func(c *Config) {
@@ -272,7 +270,7 @@ func TestApplicationsOverHTTP2(t *testing.T) {
 			if set := resp.Cookies(); cookies[host] == nil && len(set) == 2 && set[0].Name == hostPrefix+name {
 				cookies[host] = &http.Cookie{Name: set[0].Name, Value: set[0].Value}
 			} else if len(set) > 0 || resp.StatusCode != http.StatusOK || resp.ProtoMajor != 2 {
-				t.Errorf("%s: %s %s, cookies %v", host, resp.Proto, resp.Status, set)
+				t.Errorf("GET of %s = %s %s with cookies %v, want 200 over HTTP/2 and cookies only the first time", host, resp.Proto, resp.Status, set)
 			}
 		}
 	}
@@ -282,12 +280,11 @@ func TestApplicationsOverHTTP2(t *testing.T) {
 	}
 	slices.Sort(got)
 	if !slices.Equal(got, []string{"app", "grafana-1"}) {
-		t.Errorf("sessions on %q", got)
+		t.Errorf("sessions on %q, want app and grafana-1", got)
 	}
 }
 
-// TestDocumentScopeOfAnApplication: each document has its cookie, and the application's own is not evicted for them.
-func TestDocumentScopeOfAnApplication(t *testing.T) {
+func TestDocumentCookiesDoNotEvictTheApplicationsCookie(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Session.Scope = ScopeDocument }, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -297,13 +294,12 @@ func TestDocumentScopeOfAnApplication(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if _, last := b.cookies[documentCookie("grafana:t")]; !last || b.cookies[grafanaCookie] == "" || len(b.cookies) != maxDocumentCookies+1 {
-			t.Errorf("%d cookies: %q", len(b.cookies), slices.Sorted(maps.Keys(b.cookies)))
+			t.Errorf("%d cookies: %q, want the latest document cookies and the application's own", len(b.cookies), slices.Sorted(maps.Keys(b.cookies)))
 		}
 	})
 }
 
-// TestClientKeyAtTwoApplications checks that the same client key gets a separate session in each application.
-func TestClientKeyAtTwoApplications(t *testing.T) {
+func TestClientKeyGetsOneSessionPerApplication(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *site) {
 		s.change(func(c *Settings) {
 			c.Session.ClientKeyHeader = "X-Key"
@@ -319,13 +315,12 @@ func TestClientKeyAtTwoApplications(t *testing.T) {
 			}
 		}
 		if len(ids) != 2 {
-			t.Errorf("sessions %v", ids)
+			t.Errorf("one key opened the sessions %v, want two", ids)
 		}
 	})
 }
 
-// TestTimeLimitOfAnApplication checks that the owner, which times out before the entry door, uses the application's timeout.
-func TestTimeLimitOfAnApplication(t *testing.T) {
+func TestOwnerUsesTheApplicationsTimeout(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Traffic.HeadTimeout = time.Second }, func(s *site) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
@@ -335,13 +330,13 @@ func TestTimeLimitOfAnApplication(t *testing.T) {
 		b.host = "grafana.example"
 		began := time.Now()
 		if a := b.get(s.nodes[0], "/"); a.code != "engine_timeout" || time.Since(began) > 3*time.Second {
-			t.Errorf("%d %s after %s", a.status, a.code, time.Since(began))
+			t.Errorf("GET of a hanging engine = %d %s after %s, want engine_timeout within 3s", a.status, a.code, time.Since(began))
 		}
 	})
 }
 
-// TestMaintenance checks that users get the maintenance text, no engine is contacted, and the other application is unaffected.
-func TestMaintenance(t *testing.T) {
+// TestMaintenancePageReplacesOnlyItsApplication checks that users get the maintenance text, no engine is contacted, and the other application is unaffected.
+func TestMaintenancePageReplacesOnlyItsApplication(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Application.Maintenance = "Wartung\nAb 14 Uhr <wieder> da." }, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -350,24 +345,23 @@ func TestMaintenance(t *testing.T) {
 		a := b.get(s.nodes[0], "/", "Accept", "text/html")
 		if a.status != http.StatusServiceUnavailable || a.code != "maintenance" || retryAfter(a) != 60 ||
 			!strings.Contains(a.body, "<h1>Wartung</h1>\n<p>Ab 14 Uhr &lt;wieder&gt; da.</p>") || strings.Contains(a.body, "Unavailable") {
-			t.Errorf("%d %s %v\n%s", a.status, a.code, a.header, a.body)
+			t.Errorf("GET during maintenance = %d %s %v, want 503 with the escaped text and Retry-After 60\n%s", a.status, a.code, a.header, a.body)
 		}
 		if _, resp, err := b.dial(s.nodes[0], "/ws"); err == nil || resp == nil || resp.StatusCode != http.StatusServiceUnavailable {
-			t.Errorf("a WebSocket: %v, %v", resp, err)
+			t.Errorf("a WebSocket: %v, %v, want 503", resp, err)
 		}
 		if a := b.get(s.nodes[0], "/usher/status"); a.status != http.StatusOK {
-			t.Errorf("status page: %d", a.status)
+			t.Errorf("status page: %d, want 200", a.status)
 		}
 		for _, nd := range s.nodes[2:] {
 			if n := nd.engine.requests(); n > 0 {
-				t.Errorf("%s was asked %d times", nd.name, n)
+				t.Errorf("the engine of %s got %d requests, want none", nd.name, n)
 			}
 		}
 	})
 }
 
-// TestHostBehindProxy checks that the application is chosen by the host that a trusted proxy forwards.
-func TestHostBehindProxy(t *testing.T) {
+func TestTrustedProxysForwardedHostSelectsApplication(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *site) {
 		for _, trusted := range []bool{false, true} {
 			if trusted {
@@ -378,20 +372,19 @@ func TestHostBehindProxy(t *testing.T) {
 			}
 			b := s.browser()
 			if a := b.ok(s.nodes[0], "/", "X-Forwarded-Host", "other.example, grafana.example"); (a.seen.Engine >= "n2") != trusted {
-				t.Errorf("trusted %v: engine of %s", trusted, a.seen.Engine)
+				t.Errorf("trusted %v: the request reached %s, want a grafana engine only if the proxy is trusted", trusted, a.seen.Engine)
 			}
 			b.leaveConnections()
 		}
 	})
 }
 
-// TestLimitsOfApplications checks that sessions use the timeouts of their engine's application.
-func TestLimitsOfApplications(t *testing.T) {
+func TestSessionsUseTheirApplicationsIdleTimeout(t *testing.T) {
 	set := *DefaultSettings()
 	addGrafana(&set, func(own *Settings) { own.Session.IdleTimeout = 7 })
 	for name, want := range map[string]int64{"app": int64(DefaultSettings().Session.IdleTimeout), "grafana-1": 7} {
 		if got := set.limitsOf(name).IdleTimeout; int64(got) != want {
-			t.Errorf("%s: idle for %d, want %d", name, got, want)
+			t.Errorf("limitsOf(%s).IdleTimeout = %d, want %d", name, got, want)
 		}
 	}
 }
@@ -403,20 +396,20 @@ func TestExplainNamesTheApplication(t *testing.T) {
 		} {
 			e, ok := s.nodes[0].door.Explain(c.host, balancer.FilterRequest{Document: c.document})
 			if !ok || e.Application != c.application {
-				t.Errorf("%+v: %v, %q", c, ok, e.Application)
+				t.Errorf("Explain(%+v) = %v, application %q; want true and the case's application", c, ok, e.Application)
 			}
 			for _, l := range e.Engines {
 				if own := ownerByName(l.Engine.Name()) == c.application; l.Eligible != own || (l.Reason == OtherApplication) == own {
-					t.Errorf("%+v: %+v", c, l)
+					t.Errorf("Explain(%+v) lists %+v, want only the application's own engines eligible", c, l)
 				}
 			}
 		}
 	})
 }
 
-// TestClosedApplication checks that each engine has its application's session limit, and that operators see which application is
+// TestStatusNamesTheApplicationThatIsFull checks that each engine has its application's session limit, and that operators see which application is
 // full.
-func TestClosedApplication(t *testing.T) {
+func TestStatusNamesTheApplicationThatIsFull(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		all, grafana int // maximum sessions per engine
@@ -447,15 +440,15 @@ func TestClosedApplication(t *testing.T) {
 			s.report()
 			page, status := s.nodes[0].door.readStatus()
 			if got := s.nodes[0].door.Refuses(); got != c.want || page.Note != c.want || status != http.StatusOK {
-				t.Errorf("%s: refuses because %q; status %d, %+v", c.name, got, status, page)
+				t.Errorf("%s: Refuses() = %q, status %d %+v; want 200 and the note %q", c.name, got, status, page, c.want)
 			}
 		})
 	}
 }
 
-// TestWebSocketsFromAnotherApplication covers applications in one domain, where browsers send cookies with requests from each
+// TestPagesOfOtherApplicationsCannotOpenWebSockets covers applications in one domain, where browsers send cookies with requests from each
 // other's pages.
-func TestWebSocketsFromAnotherApplication(t *testing.T) {
+func TestPagesOfOtherApplicationsCannotOpenWebSockets(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *site) {
 		allow := func(pages ...string) {
 			s.change(func(set *Settings) {
@@ -490,7 +483,7 @@ func TestWebSocketsFromAnotherApplication(t *testing.T) {
 					fields = []string{"Sec-Fetch-Site", site}
 				}
 				if _, err := b.opens(s.nodes[0], "https://"+c.page, c.host, fields...); (err == nil) != c.want {
-					t.Errorf("a page of %s at %s, %q: %v", c.page, c.host, site, err)
+					t.Errorf("WebSocket from a page of %s to %s, Sec-Fetch-Site %q: %v, want success: %t", c.page, c.host, site, err, c.want)
 				}
 				b.leaveConnections()
 			}
@@ -499,7 +492,7 @@ func TestWebSocketsFromAnotherApplication(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if _, err := b.opens(s.nodes[0], "https://app.example.com", "grafana.example.com", "Sec-Fetch-Site", "same-site"); err != nil {
-			t.Errorf("a page that the settings name: %v", err)
+			t.Errorf("WebSocket from an allowed origin: %v, want success", err)
 		}
 	})
 }

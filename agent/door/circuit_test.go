@@ -99,7 +99,7 @@ func (nd *node) circuit() circuit.Status { return nd.door.Circuit("app") }
 
 // If an engine hangs, five requests time out and later ones fail immediately. No session opens on it or moves, and its first
 // response closes the circuit.
-func TestCircuitOfAHangingEngine(t *testing.T) {
+func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		s.warm(at, owner, bs[0], 8)
@@ -107,44 +107,44 @@ func TestCircuitOfAHangingEngine(t *testing.T) {
 		seen := owner.engine.requests()
 		for i := range 5 {
 			if a, err := bs[i%2].do(at, http.MethodPost, "/work", "x"); err != nil || a.status != http.StatusGatewayTimeout {
-				t.Fatalf("request %d: %d %s, %v", i, a.status, a.code, err)
+				t.Fatalf("request %d: %d %s, %v, want 504", i, a.status, a.code, err)
 			}
 		}
 		if got := owner.engine.requests() - seen; got != 5 {
-			t.Errorf("the engine saw %d requests of 5", got)
+			t.Errorf("the engine got %d requests, want 5", got)
 		}
 		began := time.Now()
 		for _, b := range bs {
 			a := b.get(at, "/")
 			if a.status != http.StatusServiceUnavailable || a.code != "engine_circuit_open" || retryAfter(a) < 1 || retryAfter(a) > 6 {
-				t.Errorf("%d %s, retry after %q", a.status, a.code, a.header.Get("Retry-After"))
+				t.Errorf("GET with an open circuit = %d %s, Retry-After %q; want 503 engine_circuit_open and 1 to 6 s", a.status, a.code, a.header.Get("Retry-After"))
 			}
 		}
 		if took := time.Since(began); took > 0 {
-			t.Errorf("it took %v to say so", took)
+			t.Errorf("the refusals took %v, want no delay", took)
 		}
 		synctest.Wait()
 		newcomers(s, at, owner)
 		if got := owner.engine.requests() - seen; got != 5 {
-			t.Errorf("while it is open the engine saw %d more requests", got-5)
+			t.Errorf("the engine got %d more requests while its circuit was open, want none", got-5)
 		}
 		if h := owner.door.Loads()[0].Health; h != peer.Unhealthy {
-			t.Errorf("it is reported as %s", h)
+			t.Errorf("the engine is reported as %s, want unhealthy", h)
 		}
 		owner.engine.on(nil)
 		time.Sleep(owner.circuit().Wait)
 		for _, b := range bs {
 			if a := b.ok(at, "/"); a.seen.Engine != owner.name || a.seen.Header.Get(fieldMovedFrom) != "" {
-				t.Errorf("the session moved to %s", a.seen.Engine)
+				t.Errorf("the session moved to %s, want it to stay", a.seen.Engine)
 			}
 			b.leaveConnections()
 		}
 		synctest.Wait() // a request is unregistered after its last byte
 		if n := owner.door.Loads()[0].InFlight; n != 0 {
-			t.Errorf("%d requests are still counted", n)
+			t.Errorf("%d requests are still counted, want none", n)
 		}
 		if st := owner.circuit(); st.State != circuit.Closed || owner.door.Loads()[0].Health != peer.Healthy {
-			t.Errorf("after an answer: %+v", st)
+			t.Errorf("the circuit after a response = %+v, want it closed and the engine healthy", st)
 		}
 	})
 }
@@ -155,34 +155,34 @@ func newcomers(s *site, at, not *node) {
 	for range 6 {
 		b := s.browser()
 		if a := b.ok(at, "/"); a.seen.Engine == not.name {
-			s.t.Error("a session opens on the engine")
+			s.t.Error("a new session opened on the engine whose circuit is open")
 		}
 		b.leaveConnections()
 	}
 }
 
 // If an engine fails quickly, existing sessions still reach it. Only new sessions go elsewhere.
-func TestCircuitOfAnEngineThatHangsUp(t *testing.T) {
+func TestDroppedConnectionsDivertOnlyNewSessions(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(drop)
 		seen := owner.engine.requests()
 		for i := range 7 {
 			if a, err := bs[i%2].do(at, http.MethodPost, "/work", "x"); err != nil || a.status != http.StatusBadGateway || a.code != "connection_lost" {
-				t.Fatalf("request %d: %d %s, %v", i, a.status, a.code, err)
+				t.Fatalf("request %d: %d %s, %v, want 502 connection_lost", i, a.status, a.code, err)
 			}
 		}
 		if got := owner.engine.requests() - seen; got != 7 {
-			t.Errorf("the engine saw %d requests of 7", got)
+			t.Errorf("the engine got %d requests, want 7", got)
 		}
 		if st := owner.circuit(); st.State != circuit.Open || st.Holds {
-			t.Fatalf("%+v", st)
+			t.Fatalf("the circuit = %+v, want it open without blocking existing sessions", st)
 		}
 		owner.engine.on(nil)
 		newcomers(s, at, owner)
 		bs[0].ok(at, "/")
 		if st := owner.circuit(); st.State != circuit.Closed {
-			t.Errorf("after an answer: %+v", st)
+			t.Errorf("the circuit after a response = %+v, want it closed", st)
 		}
 		for _, b := range bs {
 			b.leaveConnections()
@@ -190,8 +190,7 @@ func TestCircuitOfAnEngineThatHangsUp(t *testing.T) {
 	})
 }
 
-// Only consecutive failures count, so an engine that serves some requests stays in use.
-func TestCircuitCountsInARow(t *testing.T) {
+func TestCircuitCountsOnlyConsecutiveFailures(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		s.warm(at, owner, bs[0], 16)
@@ -199,14 +198,14 @@ func TestCircuitCountsInARow(t *testing.T) {
 			owner.engine.on(drop)
 			for i := range 4 {
 				if a, err := bs[i%2].do(at, http.MethodPost, "/work", "x"); err != nil || a.status != http.StatusBadGateway {
-					t.Fatalf("%d %s, %v", a.status, a.code, err)
+					t.Fatalf("POST to a failing engine = %d %s, %v; want 502", a.status, a.code, err)
 				}
 			}
 			owner.engine.on(nil)
 			bs[0].ok(at, "/")
 		}
 		if st := owner.circuit(); st.Opens > 0 {
-			t.Errorf("%+v", st)
+			t.Errorf("the circuit = %+v, want it never to have opened", st)
 		}
 		for _, b := range bs {
 			b.leaveConnections()
@@ -215,7 +214,7 @@ func TestCircuitCountsInARow(t *testing.T) {
 }
 
 // While the circuit is open, the owner refuses placement queries, and its own door reports the reason.
-func TestCircuitRefusesPlaces(t *testing.T) {
+func TestOpenCircuitRefusesNewSessions(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(set *Settings) { set.Traffic.HeadTimeout = 2 * time.Second })
 		nd := s.nodes[0]
@@ -226,26 +225,26 @@ func TestCircuitRefusesPlaces(t *testing.T) {
 			bs[i%2].leaveConnections()
 		}
 		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); a.OK || a.Reason != placement.CircuitOpen {
-			t.Errorf("offer %+v", a)
+			t.Errorf("Offer = %+v, want a refusal for an open circuit", a)
 		}
 		c := nd.door.balancer.Engines(s.directory(nd), s.current().forBalancer(), "")[0]
 		if ok, why := placement.Eligible(c, placement.Request{}); ok || why != placement.CircuitOpen {
-			t.Errorf("eligible %v, %s", ok, why)
+			t.Errorf("Eligible = %v, %s; want false for an open circuit", ok, why)
 		}
 		b := s.browser()
 		if a := b.get(nd, "/"); a.code != "no_engine" || !strings.Contains(a.body, "1 unhealthy") {
-			t.Errorf("%d %s %s", a.status, a.code, a.body)
+			t.Errorf("a new user gets %d %s %s, want no_engine with 1 unhealthy", a.status, a.code, a.body)
 		}
 		b.leaveConnections()
 		time.Sleep(nd.circuit().Wait)
 		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); !a.OK {
-			t.Errorf("half-open: %+v", a)
+			t.Errorf("Offer with a half-open circuit = %+v, want it accepted", a)
 		}
 	})
 }
 
 // A half-open circuit lets one request try; its failure makes the pause longer.
-func TestCircuitHalfOpen(t *testing.T) {
+func TestHalfOpenCircuitAllowsOneProbe(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
@@ -254,23 +253,23 @@ func TestCircuitHalfOpen(t *testing.T) {
 		}
 		time.Sleep(owner.circuit().Wait)
 		if st := owner.circuit(); st.State != circuit.HalfOpen {
-			t.Fatalf("%+v", st)
+			t.Fatalf("the circuit after its pause = %+v, want half-open", st)
 		}
 		seen := owner.engine.requests()
 		answers := make(chan answer)
 		go func() { answers <- bs[0].get(at, "/") }()
 		synctest.Wait()
 		if a := bs[1].get(at, "/"); a.code != "engine_circuit_open" {
-			t.Errorf("beside the probe: %d %s", a.status, a.code)
+			t.Errorf("GET during the probe = %d %s, want engine_circuit_open", a.status, a.code)
 		}
 		if a := <-answers; a.code != "engine_timeout" {
-			t.Errorf("the probe: %d %s", a.status, a.code)
+			t.Errorf("the probe: %d %s, want engine_timeout", a.status, a.code)
 		}
 		if got := owner.engine.requests() - seen; got != 1 {
-			t.Errorf("the engine saw %d requests while half-open", got)
+			t.Errorf("the engine saw %d requests while half-open, want 1", got)
 		}
 		if st := owner.circuit(); st.State != circuit.Open || st.Wait < 7*time.Second || st.Opens != 2 {
-			t.Errorf("after the probe: %+v", st)
+			t.Errorf("the circuit after the failed probe = %+v, want it open again with a longer pause", st)
 		}
 		for _, b := range bs {
 			b.leaveConnections()
@@ -278,8 +277,7 @@ func TestCircuitHalfOpen(t *testing.T) {
 	})
 }
 
-// The circuit stays closed for error responses and for failures that are not the engine's fault.
-func TestCircuitStaysClosed(t *testing.T) {
+func TestCircuitIgnoresErrorResponsesAndClientFaults(t *testing.T) {
 	fail := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	cases := map[string]struct {
 		handle http.HandlerFunc
@@ -312,7 +310,7 @@ func TestCircuitStaysClosed(t *testing.T) {
 					c.send(s, at, bs, i)
 				}
 				if st := owner.circuit(); st.State != circuit.Closed || st.Opens > 0 {
-					t.Errorf("%+v", st)
+					t.Errorf("the circuit = %+v, want it never to have opened", st)
 				}
 				for _, b := range bs {
 					b.leaveConnections()
@@ -324,7 +322,7 @@ func TestCircuitStaysClosed(t *testing.T) {
 
 // The circuit is reset when an engine dies, because its replacement is a new process. Its sessions are handled like those of any
 // dead engine.
-func TestCircuitOfTheDead(t *testing.T) {
+func TestCircuitIsResetWhenEngineDies(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
@@ -333,13 +331,13 @@ func TestCircuitOfTheDead(t *testing.T) {
 		}
 		owner.engine.die()
 		if a := bs[0].get(at, "/"); a.code != "engine_dead" {
-			t.Errorf("dead: %d %s", a.status, a.code)
+			t.Errorf("GET of a dead engine = %d %s, want engine_dead", a.status, a.code)
 		}
 		owner.engine.on(nil)
 		owner.engine.start(t)
 		owner.engine.setHealth(peer.Healthy)
 		if a := bs[1].ok(at, "/"); a.seen.Engine != owner.name {
-			t.Errorf("it went to %s", a.seen.Engine)
+			t.Errorf("after the restart the request reached %s, want the same engine", a.seen.Engine)
 		}
 		for _, b := range bs {
 			b.leaveConnections()
@@ -347,8 +345,7 @@ func TestCircuitOfTheDead(t *testing.T) {
 	})
 }
 
-// If a client key maps to an engine whose circuit is open, its session opens elsewhere.
-func TestCircuitAndClientKeys(t *testing.T) {
+func TestClientKeyAvoidsEngineWithOpenCircuit(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
@@ -359,7 +356,7 @@ func TestCircuitAndClientKeys(t *testing.T) {
 		for i := range 8 {
 			b := s.browser()
 			if a := b.ok(at, "/", "X-Key", strings.Repeat("k", i+1)); a.seen.Engine == owner.name {
-				t.Error("it opens there")
+				t.Error("a client key's session opened on the engine whose circuit is open")
 			}
 			b.leaveConnections()
 		}
@@ -370,25 +367,24 @@ func TestCircuitAndClientKeys(t *testing.T) {
 }
 
 // An open circuit is sent as "busy", so that doors without circuit breakers respond with 503.
-func TestShutTravels(t *testing.T) {
+func TestOpenCircuitIsSentToDoorsAsBusy(t *testing.T) {
 	w := httptest.NewRecorder()
 	p := &reply{w: w, r: httptest.NewRequest(http.MethodGet, "/", nil), now: time.Now}
 	p.refuse(&session.Failure{Refusal: session.RefusedBusy, CircuitOpenFor: 1500 * time.Millisecond})
 	if got := w.Header().Get(session.HeaderRefused); got != "engine_busy" {
-		t.Errorf("refused as %q", got)
+		t.Errorf("refused as %q, want engine_busy", got)
 	}
 	f := refusalOf(&upstream.Response{Status: w.Code, Header: w.Header()})
 	act, page := decide(attempt{Failure: *f, replayable: true})
 	if act != giveUp || page.Code != "engine_circuit_open" || page.RetryAfter != 1500*time.Millisecond || f.Sent {
-		t.Errorf("%v with %+v", act, page)
+		t.Errorf("decide = %v, %+v; want to give up with engine_circuit_open and a retry after 1.5s", act, page)
 	}
 	if act, _ = decide(attempt{Failure: *f, replayable: true, opening: true}); act != moveSession {
-		t.Errorf("a session that opens: %v", act)
+		t.Errorf("decide for an opening session = %v, want moveSession", act)
 	}
 }
 
-// TestOutcome checks which failures count against an engine.
-func TestOutcome(t *testing.T) {
+func TestOnlyTimeoutsAndLostConnectionsCountAgainstEngine(t *testing.T) {
 	live, gone := context.Background(), context.Background()
 	gone, leave := context.WithCancel(gone)
 	leave()
@@ -417,7 +413,7 @@ func TestOutcome(t *testing.T) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			if got := session.Diagnose(c.ctx, c.err).Outcome(); got != c.want {
-				t.Errorf("%v, want %v", got, c.want)
+				t.Errorf("Outcome() = %v, want %v", got, c.want)
 			}
 		})
 	}

@@ -65,7 +65,7 @@ func collectInBubble(r *recorder) []wiretest.Seen {
 
 // collectOnSockets returns a collector for real time. The engine records a complete request before it responds, but an
 // incomplete one only when its connection ends, which can be any number of cases later. The collector therefore drops
-// the incomplete requests that some case permits. TestCorpus checks that each belongs to the right case.
+// the incomplete requests that some case permits. TestRequestCorpusReachesEngineAsSpecified checks that each belongs to the right case.
 func collectOnSockets(all []wiretest.Case) collector {
 	return func(r *recorder) []wiretest.Seen {
 		return slices.DeleteFunc(r.Take(), func(s wiretest.Seen) bool {
@@ -79,26 +79,26 @@ func loadCorpus(t *testing.T) []wiretest.Case {
 	all, err := wiretest.Load()
 	testkit.OK(t, err)
 	if len(all) < 1000 {
-		t.Errorf("%d cases", len(all))
+		t.Errorf("the corpus has %d cases, want at least 1000", len(all))
 	}
 	return all
 }
 
-// TestCorpus sends all cases to a door, on the slow path and, with a session's cookie, on the fast path, both at the
+// TestRequestCorpusReachesEngineAsSpecified sends all cases to a door, on the slow path and, with a session's cookie, on the fast path, both at the
 // owner and through another door. For each case, the engine must see what the corpus says and nothing else.
-func TestCorpus(t *testing.T) {
+func TestRequestCorpusReachesEngineAsSpecified(t *testing.T) {
 	all := loadCorpus(t)
 	synctest.Test(t, func(t *testing.T) { sendCorpus(t, all, inMemory(), collectInBubble) })
 }
 
-// TestCorpusOverHTTP2 sends the cases that HTTP/2 can express. The decisions must be the same as in TestCorpus.
-func TestCorpusOverHTTP2(t *testing.T) {
+// TestRequestCorpusHasSameResultsOverHTTP2 sends the cases that HTTP/2 can express. The decisions must be the same as in TestRequestCorpusReachesEngineAsSpecified.
+func TestRequestCorpusHasSameResultsOverHTTP2(t *testing.T) {
 	all := loadCorpus(t)
 	synctest.Test(t, func(t *testing.T) { sendCorpusOverHTTP2(t, all, inMemory(), collectInBubble) })
 }
 
-// TestCorpusOnSockets repeats both tests on real sockets, which the door reads and writes with system calls of its own.
-func TestCorpusOnSockets(t *testing.T) {
+// TestRequestCorpusHasSameResultsOnRealSockets repeats both tests on real sockets, which the door reads and writes with system calls of its own.
+func TestRequestCorpusHasSameResultsOnRealSockets(t *testing.T) {
 	testtier.Slow(t, "it opens thousands of TCP connections")
 	all := loadCorpus(t)
 	t.Run("HTTP1", func(t *testing.T) { sendCorpus(t, all, loopback(t), collectOnSockets(all)) })
@@ -127,7 +127,7 @@ func sendCorpus(t *testing.T, all []wiretest.Case, nw testNetwork, collect colle
 				}
 				answers := c.Try(conn, with)
 				for _, wrong := range c.Judge(answers, collect(engine)) {
-					t.Errorf("%s.txt:%d: %s, %s, %s: %s (%s)", c.Category, c.Line, c.Name, way, run, wrong, c.Rule)
+					t.Errorf("%s.txt:%d: sending %s (%s, %s): %s (rule: %s)", c.Category, c.Line, c.Name, way, run, wrong, c.Rule)
 				}
 			}
 		}
@@ -170,7 +170,7 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 				}
 				answers := conn.try(c, s)
 				for _, wrong := range c.Judge(answers, collect(engine)) {
-					t.Errorf("%s.txt:%d: %s, %s, %s: %s (%s)", c.Category, c.Line, c.Name, way, run, wrong, c.Rule)
+					t.Errorf("%s.txt:%d: sending %s (%s, %s): %s (rule: %s)", c.Category, c.Line, c.Name, way, run, wrong, c.Rule)
 				}
 				if c.End != wiretest.Stays {
 					_ = conn.Close()
@@ -179,7 +179,7 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 			}
 		}
 		if fast := testutil.ToFloat64(p.doors[at].metrics.fastPath) - before; directives < 900 || fast < 150 {
-			t.Errorf("%s: %d requests, %v of them by the fast path", way, directives, fast)
+			t.Errorf("%s: %d requests, %v of them by the fast path, want at least 900 and 150", way, directives, fast)
 		}
 	}
 }

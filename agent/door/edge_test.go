@@ -86,7 +86,7 @@ func throughEdge(t *testing.T, f func(s *site, outside, inside *browser)) {
 				f(s, s.tlsBrowser(edgeAddr, way == "HTTP2"), s.tlsBrowser(insideAddr, way == "HTTP2"))
 				synctest.Wait()
 				if n := testutil.ToFloat64(s.nodes[0].door.metrics.fastPath); (n == 0) != (way == "slow") {
-					s.t.Errorf("%v requests took the fast path", n)
+					s.t.Errorf("%v requests took the fast path, want none only if it is disabled", n)
 				}
 			})
 		})
@@ -112,14 +112,14 @@ func TestEdgeIsNeverTrusted(t *testing.T) {
 			for range 3 {
 				h := http.Header(outside.ok(s.nodes[0], "/", forged...).seen.Header)
 				if strings.Contains(fmt.Sprint(h), "boss") || h.Get("X-Forwarded-For") != "10.9.0.1" || h.Get("X-Forwarded-Proto") != "https" {
-					s.t.Errorf("the engine of %s sees %v", host, h)
+					s.t.Errorf("the engine of %s sees %v, want no forged headers, the real address and https", host, h)
 				}
 			}
 			if all := s.nodes[i].door.Sessions(nil); len(all) != 1 || all[0].User != "" {
-				s.t.Errorf("sessions: %+v", all)
+				s.t.Errorf("sessions: %+v, want one anonymous session", all)
 			}
 			if h := inside.ok(s.nodes[0], "/", forged...).seen.Header; !strings.Contains(fmt.Sprint(h), "boss") {
-				s.t.Errorf("the same address is not trusted inside: %v", h)
+				s.t.Errorf("from inside, the engine sees %v, want the trusted user header", h)
 			}
 			s.nodes[i].engine.on(func(w http.ResponseWriter, r *http.Request) {
 				w.Header()["Seen"] = r.Header["X-Remote-User"]
@@ -127,7 +127,7 @@ func TestEdgeIsNeverTrusted(t *testing.T) {
 			})
 			w, resp, err := outside.dial(s.nodes[0], "/ws", forged...)
 			if err != nil || resp.Header.Get("Seen") != "" {
-				s.t.Fatalf("WebSocket: %v, %v", resp, err)
+				s.t.Fatalf("WebSocket: %v, %v, want success without the forged user", resp, err)
 			}
 			w.say(s.t, "hello")
 			_ = w.CloseNow()
@@ -162,7 +162,7 @@ func TestEdgeHidesInternalAddress(t *testing.T) {
 		c := tls.Client(nc, &tls.Config{InsecureSkipVerify: true})
 		fmt.Fprint(c, "GET / HTTP/1.0\r\n\r\n")
 		if got, _ := io.ReadAll(c); !bytes.Contains(got, []byte(edgeAddr)) || bytes.Contains(got, []byte("10.0.0.1")) {
-			s.t.Errorf("a request without a host gets %q", got)
+			s.t.Errorf("a request without a host gets %q, want the edge's address and not the door's", got)
 		}
 	})
 }
@@ -181,20 +181,20 @@ func TestEdgePrefersActiveDoors(t *testing.T) {
 			for range 20 { // more than one door's spares
 				a := s.tlsBrowser(edgeAddr, false).ok(s.nodes[0], "/usher/status", "Accept", "application/json")
 				if !strings.Contains(a.body, `"node":"`+want) {
-					s.t.Errorf("%v: %s", states, a.body)
+					s.t.Errorf("with the states %v the status page is %s, want that of %q", states, a.body, want)
 				}
 			}
 		}
 		s.change(func(c *Settings) { *c = *ClosedSettings() })
 		s.operator(s.nodes[0], peer.StateActive)
 		if !s.nodes[0].door.isBackup() {
-			s.t.Error("a door with unusable settings asks for users")
+			s.t.Error("isBackup = false with unusable settings, want true")
 		}
 	})
 }
 
 // The browser has a session in the unpublished application, and uses the connection of a published one.
-func TestEdgeServesOnlyPublished(t *testing.T) {
+func TestEdgeServesOnlyPublishedApplications(t *testing.T) {
 	throughEdge(t, func(s *site, outside, inside *browser) {
 		hosts, at := []string{"app.example.test", "grafana.example"}, s.nodes[0]
 		s.byHeader()
@@ -211,11 +211,11 @@ func TestEdgeServesOnlyPublished(t *testing.T) {
 			outside.host = strings.ToUpper(host) + ".:443"
 			for _, path := range []string{"/", "/doc/a", "/usher/", "/usher/status", "/usher/leave", "/usher/left", "/usher/keys", statusAlias} {
 				if a := outside.get(at, path, "Accept", "text/html"); a.status != http.StatusNotFound || strings.Contains(a.body, "Grafana") {
-					s.t.Errorf("%s%s: %d %s", host, path, a.status, a.body)
+					s.t.Errorf("GET %s%s through the edge = %d %s, want 404 without the application's branding", host, path, a.status, a.body)
 				}
 			}
 			if _, resp, _ := outside.dial(at, "/ws"); resp == nil || resp.StatusCode != http.StatusNotFound {
-				s.t.Errorf("WebSocket: %v", resp)
+				s.t.Errorf("WebSocket to an unpublished application = %v, want 404", resp)
 			}
 			outside.host = hosts[1-hidden]
 			if outside.ok(at, "/"); s.nodes[hidden].engine.requests() != before {
@@ -226,7 +226,7 @@ func TestEdgeServesOnlyPublished(t *testing.T) {
 		for b, want := range map[*browser]bool{inside: true, outside: false} {
 			b.host = hosts[0]
 			if a := b.ok(at, "/usher/status", "Accept", "application/json"); strings.Contains(a.body, "grafana") != want {
-				s.t.Errorf("status: %s", a.body)
+				s.t.Errorf("the status page is %s, want grafana named: %t", a.body, want)
 			}
 		}
 	})
@@ -242,7 +242,7 @@ func TestUnpublishingEndsStreams(t *testing.T) {
 			for _, published := range []bool{true, false} {
 				s.publish(published, true)
 				if time.Sleep(3 * sweepEvery); over() != [2]bool{ends && !published, ends && !published} {
-					s.t.Errorf("through the edge %v, published %v: ended %v", ends, published, over())
+					s.t.Errorf("through the edge %v, published %v: ended %v, want an end only for unpublished streams through the edge", ends, published, over())
 				}
 			}
 			leave()
@@ -251,7 +251,7 @@ func TestUnpublishingEndsStreams(t *testing.T) {
 	})
 }
 
-func TestPortalHidesUnpublished(t *testing.T) {
+func TestPortalHidesUnpublishedApplicationsFromEdgeUsers(t *testing.T) {
 	list := portal.NewList([]*portal.Document{
 		{Key: "a", Title: "A", Address: "/doc/a"}, {Key: "b", Title: "B", Address: "/doc/b"},
 		{Key: "grafana:c", Title: "Hidden", Category: "Hidden", Address: "/Hidden", Picture: []byte("Hidden"), Application: "grafana"},
@@ -283,14 +283,14 @@ func TestPortalHidesUnpublished(t *testing.T) {
 				a := tt.b.get(s.nodes[0], "/usher/"+page)
 				text := a.header.Get("Location") + a.body
 				if shown := strings.Contains(text, "Hidden") || strings.Contains(text, "grafana"); shown != (tt.b == inside || tt.published) {
-					s.t.Errorf("inside %v, published %v, page %q: %s", tt.b == inside, tt.published, page, text)
+					s.t.Errorf("inside %v, published %v, page %q: %s, want grafana shown only inside or if it is published", tt.b == inside, tt.published, page, text)
 				}
 			}
 		}
 	})
 }
 
-func TestSignInThroughEdge(t *testing.T) {
+func TestSignInWorksThroughEdgeOnlyIfPublished(t *testing.T) {
 	for _, host := range []string{"wiki.example.test", "further.example.test/wiki/"} {
 		signInBubbleWith(t, 2, forEdges(t, "wiki"), func(s *signInSite) {
 			defer s.startEdge()()
@@ -310,7 +310,7 @@ func TestSignInThroughEdge(t *testing.T) {
 			hidden := func(addresses ...string) {
 				for _, address := range addresses {
 					if a, _ := v.step(address); a.status != http.StatusNotFound {
-						s.t.Errorf("%s: %d", address, a.status)
+						s.t.Errorf("GET %s through the edge = %d, want 404", address, a.status)
 					}
 				}
 			}
@@ -320,7 +320,7 @@ func TestSignInThroughEdge(t *testing.T) {
 			v.lands("https://" + strings.TrimSuffix(host, "/") + "/doc/sales")
 			hidden(signInURL+"/", signInURL+"/usher/status", further+"/")
 			if got := fmt.Sprint(s.users()); got != "[ada]" {
-				s.t.Errorf("users: %s", got)
+				s.t.Errorf("users: %s, want [ada]", got)
 			}
 		})
 	}
@@ -342,7 +342,7 @@ func (c *tapped) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func TestEdgeCannotReadOrAlter(t *testing.T) {
+func TestEdgeCannotReadOrAlterTraffic(t *testing.T) {
 	var own []byte
 	configure := forEdges(t, "grafana")
 	bubbleWith(t, 1, func(nd *node, c *Config) {
@@ -367,13 +367,13 @@ func TestEdgeCannotReadOrAlter(t *testing.T) {
 			fmt.Fprint(nc, "GET / HTTP/1.0\r\nHost: app\r\nX-Word: canary\r\n\r\n")
 			got, _ := io.ReadAll(nc)
 			if _ = nc.Close(); bytes.Contains(got, []byte("canary")) != (way == "unchanged") || strings.Contains(tap.seen.String(), "canary") {
-				s.t.Errorf("%s: %q", way, got)
+				s.t.Errorf("%s request through the edge = %q, want it served only if unchanged, and never readable", way, got)
 			}
 		}
 	})
 }
 
-func TestShutdownLeavesEdgesFirst(t *testing.T) {
+func TestShutdownStopsNewEdgeConnectionsFirst(t *testing.T) {
 	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
 		defer s.startEdge()()
 		s.change(func(c *Settings) { c.Published, c.ShutdownDelay = true, 20*time.Second })

@@ -247,7 +247,7 @@ func (v *visitor) visit() []byte {
 	for at := 0; ; {
 		n, err := v.c.Read(v.buf[at:])
 		if at += n; err != nil {
-			v.tb.Fatalf("%v behind %q", err, v.buf[:at])
+			v.tb.Fatalf("read the response: %v after %q", err, v.buf[:at])
 		}
 		if bytes.HasSuffix(v.buf[:at], []byte("\r\n\r\nok")) {
 			return v.buf[:at]
@@ -306,7 +306,7 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 				v.request = bytes.Replace(v.request, []byte("/sales/"), []byte("/Sales%C3%84/"), 1)
 				v.visit()
 				if n := v.allocations(); n > 0 {
-					t.Errorf("%s: %v allocations for a request", where, n)
+					t.Errorf("%s: %v allocations for a request, want none", where, n)
 				}
 			}
 		})

@@ -403,7 +403,7 @@ func (s *site) boundTo(nd *node) *browser {
 }
 
 // A valid cookie qualifies for the fast path even on a new connection. A forged one does not.
-func TestFirstRequestOfAConnection(t *testing.T) {
+func TestFirstRequestWithValidCookieTakesFastPath(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.boundTo(s.nodes[0])
 		for _, c := range []struct {
@@ -425,8 +425,7 @@ func TestFirstRequestOfAConnection(t *testing.T) {
 	})
 }
 
-// TestBothWaysDoTheSame checks that engines and users see the same on the fast and the slow path.
-func TestBothWaysDoTheSame(t *testing.T) {
+func TestFastAndSlowPathsForwardTheSame(t *testing.T) {
 	places := []string{"local", "remote behind a proxy", "remote", "local behind a proxy"}
 	for _, where := range testtier.Size(places[:2], places) {
 		t.Run(where, func(t *testing.T) {
@@ -450,16 +449,16 @@ func TestBothWaysDoTheSame(t *testing.T) {
 					s.whole.Store(false)
 					engine, user, closed := s.cross(s.nodes[0], sc, owner.engine, cookie, c)
 					if d := cmp.Diff(wantEngine, engine); d != "" {
-						t.Errorf("%s: the engine saw (-whole +fast)\n%s", c.name, d)
+						t.Errorf("%s: the engine saw (-slow path +fast path)\n%s", c.name, d)
 					}
 					if d := cmp.Diff(wantUser, user); d != "" || closed != wantClosed {
-						t.Errorf("%s: the user got (-whole +fast), closed %v, %v\n%s", c.name, wantClosed, closed, d)
+						t.Errorf("%s: the user got (-slow path +fast path), closed %v and %v\n%s", c.name, wantClosed, closed, d)
 					}
 					if n := s.fast() - sc.before; (n == 1) != (c.fast || c.bad && where == "remote") {
-						t.Errorf("%s: %v took the fast path", c.name, n)
+						t.Errorf("%s: %v requests took the fast path, want the fast path: %t", c.name, n, c.fast || c.bad && where == "remote")
 					}
 					if c.toEngine != (len(engine) == 1) {
-						t.Errorf("%s: the engine saw %d requests", c.name, len(engine))
+						t.Errorf("%s: the engine saw %d requests, want one: %t", c.name, len(engine), c.toEngine)
 					}
 				}
 			})
@@ -467,8 +466,7 @@ func TestBothWaysDoTheSame(t *testing.T) {
 	}
 }
 
-// On both paths, a session records the user's address rather than the proxy's.
-func TestSessionTellsItsUsersAddress(t *testing.T) {
+func TestSessionRecordsUsersAddressNotProxys(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		for _, owner := range s.nodes {
@@ -477,7 +475,7 @@ func TestSessionTellsItsUsersAddress(t *testing.T) {
 				a := b.ok(s.nodes[0], "/", "X-Forwarded-For", "192.0.2.9")
 				mine := owner.door.Sessions(func(i session.Info) bool { return i.ID.Short() == a.seen.Header.Get(fieldSession) })
 				if len(mine) != 1 || mine[0].Client != "192.0.2.9" {
-					t.Errorf("the owner %s knows %+v", owner.name, mine)
+					t.Errorf("the owner %s lists %+v, want one session from 192.0.2.9", owner.name, mine)
 				}
 			}
 			b.leaveConnections()
@@ -485,8 +483,7 @@ func TestSessionTellsItsUsersAddress(t *testing.T) {
 	})
 }
 
-// On both paths, the access log has the error code that the owner returned.
-func TestAccessLogNamesTheOwnersProblem(t *testing.T) {
+func TestAccessLogHasTheOwnersErrorCode(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.AccessLog = AccessErrors })
 		owner := s.nodes[1]
@@ -498,26 +495,26 @@ func TestAccessLogNamesTheOwnersProblem(t *testing.T) {
 			s.access.Reset()
 			b.ok(s.nodes[0], "/warm")
 			if a := b.get(s.nodes[0], "/"); a.code != "bad_answer" {
-				t.Errorf("%d %s", a.status, a.code)
+				t.Errorf("GET with an invalid response = %d %s, want bad_answer", a.status, a.code)
 			}
 			synctest.Wait()
 			if log := s.access.String(); !strings.Contains(log, `"code":"bad_answer"`) {
-				t.Errorf("slow path %v: %s", whole, log)
+				t.Errorf("slow path %v: the access log has %s, want the code bad_answer", whole, log)
 			}
 		}
 	})
 }
 
-// TestBytesStay compares what the door sends to engines and users with a golden file, byte for byte. Adding named applications must
+// TestForwardedBytesMatchGoldenFile compares what the door sends to engines and users with a golden file, byte for byte. Adding named applications must
 // not change it for the default application.
-func TestBytesStay(t *testing.T) {
+func TestForwardedBytesMatchGoldenFile(t *testing.T) {
 	want, err := os.ReadFile("testdata/bytes.golden")
 	testkit.OK(t, err)
 	for name, prepare := range bytesClusters() {
 		bubble(t, 2, func(s *site) {
 			prepare(s)
 			if got := s.conversation(); got != string(want) {
-				t.Errorf("%s: it says\n%s\nand said\n%s", name, got, want)
+				t.Errorf("%s: the door sent\n%s\nwant\n%s", name, got, want)
 			}
 		})
 	}

@@ -108,7 +108,7 @@ func rawWebSocket(tb testing.TB, to string) (fd int) {
 		n += m
 	}
 	if err != nil || !strings.Contains(string(b[:n]), " 101 ") {
-		tb.Fatalf("%v: %q", err, b[:n])
+		tb.Fatalf("WebSocket handshake = %v, %q; want 101", err, b[:n])
 	}
 	return fd
 }
@@ -126,7 +126,7 @@ func TestIdleWebSocketsNeedNoGoroutines(t *testing.T) {
 			return
 		}
 		if time.Now().After(end) {
-			t.Fatalf("%d of %d WebSockets are open, with %d more goroutines", count, warmWebSockets+n, more)
+			t.Fatalf("%d of %d WebSockets are open, with %d more goroutines, want all open and at most one goroutine for ten", count, warmWebSockets+n, more)
 		}
 	}
 }

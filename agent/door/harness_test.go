@@ -56,7 +56,7 @@ type site struct {
 	noView   bool                 // the doors have no directory yet
 	access   bytes.Buffer         // the access log of the first node
 	out      bytes.Buffer         // the same in the combined form
-	whole    atomic.Bool          // nothing takes the fast path
+	whole    atomic.Bool          // all requests take the slow path
 	registry *prometheus.Registry // of the first node
 	tick     chan struct{}
 	wait     sync.WaitGroup
@@ -106,7 +106,7 @@ func bubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(s *s
 		f(s)
 		s.close()
 		if left := s.net.Conns(); left > 0 {
-			t.Errorf("%d connections are left", left)
+			t.Errorf("%d connections are open after the cluster has stopped, want none", left)
 		}
 	})
 }
@@ -370,7 +370,7 @@ func (nd *node) stop(t *testing.T) {
 	}
 	nd.cancel()
 	if err := <-nd.done; err != nil {
-		t.Errorf("run of %s: %v", nd.name, err)
+		t.Errorf("Run of %s = %v, want nil", nd.name, err)
 	}
 	nd.cancel = nil
 }
@@ -493,7 +493,7 @@ func (b *browser) ok(nd *node, path string, fields ...string) answer {
 	b.s.t.Helper()
 	a := b.get(nd, path, fields...)
 	if a.status != http.StatusOK {
-		b.s.t.Fatalf("GET %s at %s: %d %s %s", path, nd.name, a.status, a.code, a.body)
+		b.s.t.Fatalf("GET %s at %s = %d %s %s, want 200", path, nd.name, a.status, a.code, a.body)
 	}
 	return a
 }

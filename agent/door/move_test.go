@@ -53,8 +53,8 @@ func (s *site) owners(id session.ID) []string {
 	return out
 }
 
-// TestMoveOnRequest checks that the user keeps the session and reaches the new engine through every door, even with the old cookie.
-func TestMoveOnRequest(t *testing.T) {
+// TestMovedSessionIsReachedThroughEveryDoor checks that the user keeps the session and reaches the new engine through every door, even with the old cookie.
+func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 	for at := range 3 {
 		bubble(t, 4, func(s *site) {
 			b, owner := s.bound()
@@ -69,38 +69,37 @@ func TestMoveOnRequest(t *testing.T) {
 
 			to, err := s.moveOnRequest(owner)
 			if err != nil || to == owner.engine.id {
-				t.Fatalf("moved to %q: %v", to, err)
+				t.Fatalf("moved to %q: %v, want another engine", to, err)
 			}
 			if code := <-ws.code; code != session.CloseServiceRestart {
-				t.Errorf("the WebSocket was closed with %d", code)
+				t.Errorf("the WebSocket was closed with %d, want 1012", code)
 			}
 			first := b.ok(s.nodes[at], "/")
 			if first.seen.Engine == owner.name || first.seen.Header.Get(fieldMovedFrom) != owner.name || !strings.HasPrefix(before.ID.String(), first.seen.Header.Get(fieldSession)) {
-				t.Errorf("from %s: %+v", owner.name, first.seen)
+				t.Errorf("after the move from %s the engine saw %+v, want the same session on another engine, with Moved-From", owner.name, first.seen)
 			}
 			for _, door := range s.nodes {
 				for name, browser := range map[string]*browser{"new": b, "old": old.late()} {
 					if a := browser.ok(door, "/"); a.seen.Engine != first.seen.Engine {
-						t.Errorf("with the %s cookie by %s to %s, the session is on %s", name, door.name, a.seen.Engine, first.seen.Engine)
+						t.Errorf("the %s cookie at %s reached %s, want %s", name, door.name, a.seen.Engine, first.seen.Engine)
 					}
 				}
 				if door.door.moves.Any() {
-					t.Errorf("%s looks for moves at each request", door.name)
+					t.Errorf("%s has recorded a move, which disables its fast path", door.name)
 				}
 			}
 			if got := s.owners(before.ID); !slices.Equal(got, []string{first.seen.Engine}) {
-				t.Errorf("the session is on %v", got)
+				t.Errorf("the session is on %v, want only the new engine", got)
 			}
 			now := s.named(first.seen.Engine).door.Sessions(nil)[0]
 			if !now.Created.Equal(before.Created) || now.Moved == nil || now.Moved.From != owner.engine.id || now.Moved.Why != session.MovedOnRequest || now.Door != before.Door {
-				t.Errorf("before %+v, now %+v", before, now)
+				t.Errorf("the session was %+v and is %+v, want the same start and door, and the operator's move recorded", before, now)
 			}
 		})
 	}
 }
 
-// TestMovesAreRefused checks that an impossible move fails with an explanation before anything is closed.
-func TestMovesAreRefused(t *testing.T) {
+func TestImpossibleMoveIsExplainedAndClosesNothing(t *testing.T) {
 	for name, c := range map[string]struct {
 		happens func(s *site, owner, to *node)
 		any     string // the message if no target is given and all other engines are in the same state
@@ -144,7 +143,7 @@ func TestMovesAreRefused(t *testing.T) {
 					_, err := s.moveOnRequest(owner, among...)
 					var why *NotMovedError
 					if !errors.As(err, &why) || !strings.HasSuffix(why.Text, want) || why.Gone {
-						t.Errorf("%v, want %q", err, want)
+						t.Errorf("move = %v, want %q", err, want)
 					}
 				}
 				if name == "itself" {
@@ -155,7 +154,7 @@ func TestMovesAreRefused(t *testing.T) {
 				}
 				ws.say(t, "still here")
 				if len(s.ruledOut) > 0 {
-					t.Error("a rule was blamed for turning a user away")
+					t.Error("a refused move was reported as a rule's refusal of a user")
 				}
 			})
 		})
@@ -167,8 +166,7 @@ func (s *site) fill(nd *node) {
 	s.boundTo(nd).leaveConnections()
 }
 
-// TestMovesAtOnce checks that only one of several concurrent moves succeeds, and that the session ends up on one engine.
-func TestMovesAtOnce(t *testing.T) {
+func TestOnlyOneConcurrentMoveSucceeds(t *testing.T) {
 	bubble(t, 4, func(s *site) {
 		for range 10 {
 			b, owner := s.bound()
@@ -188,7 +186,7 @@ func TestMovesAtOnce(t *testing.T) {
 			wait.Wait()
 			synctest.Wait()
 			if got := s.owners(id); len(moved) != 1 || !slices.Equal(got, moved) {
-				t.Errorf("moved to %v, and is on %v", moved, got)
+				t.Errorf("moves to %v succeeded and the session is on %v, want one and the same node", moved, got)
 			}
 			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != moved[0] {
 				t.Errorf("the user comes to %s, want %s", a.seen.Engine, moved[0])
@@ -199,8 +197,8 @@ func TestMovesAtOnce(t *testing.T) {
 	})
 }
 
-// TestMovedWhileAway checks that a session can be moved many times, even back, before its user returns.
-func TestMovedWhileAway(t *testing.T) {
+// TestOldCookieFindsSessionAfterManyMoves checks that a session can be moved many times, even back, before its user returns.
+func TestOldCookieFindsSessionAfterManyMoves(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, at := s.bound()
 		defer b.leaveConnections()
@@ -216,7 +214,7 @@ func TestMovedWhileAway(t *testing.T) {
 		}
 		for _, door := range s.nodes {
 			if a := old.late().ok(door, "/"); a.seen.Engine != at.name {
-				t.Errorf("by %s to %s, the session is on %s", door.name, a.seen.Engine, at.name)
+				t.Errorf("the old cookie at %s reached %s, want %s", door.name, a.seen.Engine, at.name)
 			}
 		}
 		if got := s.owners(id); !slices.Equal(got, []string{at.name}) {
@@ -224,14 +222,14 @@ func TestMovedWhileAway(t *testing.T) {
 		}
 		at.door.CloseSession(id)
 		if a := old.ok(s.nodes[0], "/"); strings.HasPrefix(id.String(), a.seen.Header.Get(fieldSession)) || len(s.owners(id)) > 0 {
-			t.Errorf("after its end: %+v", a.seen)
+			t.Errorf("after the session ended the engine saw %+v, want a new session", a.seen)
 		}
 	})
 }
 
-// TestMoveUnderLoss checks that a session stays on its engine, and only there, if the target is unreachable or its response is
+// TestSessionStaysIfMoveTargetIsUnreachable checks that a session stays on its engine, and only there, if the target is unreachable or its response is
 // lost.
-func TestMoveUnderLoss(t *testing.T) {
+func TestSessionStaysIfMoveTargetIsUnreachable(t *testing.T) {
 	for name, happens := range map[string]func(s *site, from, to *node){
 		"cut off":            func(s *site, from, to *node) { s.net.Cut(from.host, to.host) },
 		"the answer is lost": func(s *site, from, to *node) { s.net.CutOneWay(to.host, from.host) },
@@ -248,10 +246,10 @@ func TestMoveUnderLoss(t *testing.T) {
 				id := owner.door.Sessions(nil)[0].ID
 				happens(s, owner, to)
 				if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id); err == nil {
-					t.Fatal("it moved")
+					t.Fatal("MoveSession succeeded, want an error")
 				}
 				if a := b.ok(s.others(to)[0], "/"); a.seen.Engine != owner.name {
-					t.Errorf("the user came to %s", a.seen.Engine)
+					t.Errorf("the user reached %s, want the old engine", a.seen.Engine)
 				}
 				s.net.HealAll()
 				time.Sleep(time.Minute)
@@ -259,16 +257,16 @@ func TestMoveUnderLoss(t *testing.T) {
 					t.Errorf("the session is on %v, want %s", got, owner.name)
 				}
 				if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id); err != nil {
-					t.Errorf("once more: %v", err)
+					t.Errorf("MoveSession after the network recovered = %v, want nil", err)
 				}
 			})
 		})
 	}
 }
 
-// TestMovesAmidTrouble moves sessions while connections between agents fail and users send requests to all doors. Every served
+// TestRequestsFollowMovesDuringNetworkFaults moves sessions while connections between agents fail and users send requests to all doors. Every served
 // request must reach the target of the last successful move, whichever cookie it has.
-func TestMovesAmidTrouble(t *testing.T) {
+func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
 	for _, seed := range testtier.Size([]uint64{29, 84}, []uint64{0, 1, 29, 84, 98, 138}) {
 		bubble(t, 4, func(s *site) {
 			s.net.SetDelay(time.Millisecond)
@@ -320,13 +318,13 @@ func TestMovesAmidTrouble(t *testing.T) {
 					u.cookies = append(u.cookies, maps.Clone(who.cookies))
 					u.browser.cookies = who.cookies
 					if got.seen.Engine != u.at.name {
-						t.Errorf("seed %d: by %s to %s, the session is on %s", seed, b.name, got.seen.Engine, u.at.name)
+						t.Errorf("seed %d: a request at %s reached %s, want %s", seed, b.name, got.seen.Engine, u.at.name)
 					}
 				}
 				time.Sleep(time.Duration(rng.IntN(300)) * time.Millisecond)
 			}
 			if served < 100 || moved < 20 {
-				t.Errorf("seed %d: %d requests served, %d moves", seed, served, moved)
+				t.Errorf("seed %d: %d requests served, %d moves, want at least 100 and 20", seed, served, moved)
 			}
 			s.net.HealAll()
 			time.Sleep(time.Minute)
@@ -339,9 +337,9 @@ func TestMovesAmidTrouble(t *testing.T) {
 	}
 }
 
-// TestTakenAndNotLetGo covers a move whose response and withdrawal are both lost. The target must not serve the session, even for a
+// TestTargetOfUnconfirmedMoveDoesNotServeSession covers a move whose response and withdrawal are both lost. The target must not serve the session, even for a
 // cookie from an earlier stay, until the owner redirects a request to it.
-func TestTakenAndNotLetGo(t *testing.T) {
+func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, first := s.bound()
 		defer b.leaveConnections()
@@ -360,7 +358,7 @@ func TestTakenAndNotLetGo(t *testing.T) {
 			for _, door := range s.nodes {
 				for range 2 { // the second may take the fast path
 					if a := old.ok(door, "/"); a.seen.Engine != want.name {
-						t.Errorf("by %s to %s, the session is on %s", door.name, a.seen.Engine, want.name)
+						t.Errorf("a request at %s reached %s, want %s", door.name, a.seen.Engine, want.name)
 					}
 				}
 				old = b.late()
@@ -374,9 +372,9 @@ func TestTakenAndNotLetGo(t *testing.T) {
 	})
 }
 
-// TestMoveBehindADoorThatWasCutOff checks that a door that missed a move and considered the old engine lost does not send the user
+// TestIsolatedDoorDoesNotUndoAMove checks that a door that missed a move and considered the old engine lost does not send the user
 // back to it.
-func TestMoveBehindADoorThatWasCutOff(t *testing.T) {
+func TestIsolatedDoorDoesNotUndoAMove(t *testing.T) {
 	for _, heard := range []bool{false, true} { // whether the browser receives that door's response
 		bubble(t, 4, func(s *site) {
 			b, owner := s.bound()
@@ -389,7 +387,7 @@ func TestMoveBehindADoorThatWasCutOff(t *testing.T) {
 			old := b.late()
 			elsewhere := old.ok(lonely, "/").seen.Engine
 			if elsewhere != lonely.name {
-				t.Fatalf("cut off, it served %s", elsewhere)
+				t.Fatalf("the isolated door served the request on %s, want its own engine", elsewhere)
 			}
 			for _, nd := range s.nodes {
 				s.gossip(nd, peer.StatusAlive)
@@ -404,11 +402,11 @@ func TestMoveBehindADoorThatWasCutOff(t *testing.T) {
 			for _, door := range s.nodes {
 				a := b.ok(door, "/")
 				if want := map[bool]string{true: lonely.name, false: s.nodeOf(to).name}[heard]; a.seen.Engine != want {
-					t.Errorf("heard %v: by %s to %s, want %s", heard, door.name, a.seen.Engine, want)
+					t.Errorf("new cookie received %v: a request at %s reached %s, want %s", heard, door.name, a.seen.Engine, want)
 				}
 			}
 			if got := b.ok(lonely, "/").seen.Engine; got == owner.name {
-				t.Errorf("back on %s", got)
+				t.Errorf("the request reached %s, which the session has left", got)
 			}
 		})
 	}
@@ -418,8 +416,7 @@ func (s *site) nodeOf(e peer.EngineID) *node {
 	return s.nodes[slices.IndexFunc(s.nodes, func(nd *node) bool { return nd.id == e.Node() })]
 }
 
-// TestMoveWithinANode moves a session between two engines that share an agent's table.
-func TestMoveWithinANode(t *testing.T) {
+func TestSessionMovesBetweenEnginesOfOneNode(t *testing.T) {
 	twins := []string{"one", "two"}
 	bubbleWith(t, 2, func(nd *node, c *Config) {
 		c.Local = nil
@@ -453,17 +450,17 @@ func TestMoveWithinANode(t *testing.T) {
 		other := peer.MakeEngineID(owner.id, map[string]string{"one": "two", "two": "one"}[was.Engine.Name()])
 		open, err := owner.door.MoveSession(context.Background(), was.ID, other)
 		if err != nil || open.WebSockets != 1 {
-			t.Fatalf("%+v, %v", open, err)
+			t.Fatalf("MoveSession = %+v, %v; want one interrupted WebSocket", open, err)
 		}
 		if code := <-ws.code; code != session.CloseServiceRestart {
-			t.Errorf("the WebSocket was closed with %d", code)
+			t.Errorf("the WebSocket was closed with %d, want 1012", code)
 		}
 		for _, who := range []*browser{old, b, old.late()} {
 			if a, err := who.do(s.nodes[0], http.MethodGet, "/", ""); err != nil || a.status != http.StatusOK {
-				t.Fatalf("%d, %v", a.status, err)
+				t.Fatalf("GET after the move = %d, %v; want 200", a.status, err)
 			}
 			if l := owner.door.Sessions(nil); len(l) != 1 || l[0].Engine != other || l[0].Door != was.Door {
-				t.Errorf("it is at %+v, want %s by the door of %s", l, other, was.Door)
+				t.Errorf("the sessions are %+v, want one on %s with the entry door %s", l, other, was.Door)
 			}
 		}
 	})

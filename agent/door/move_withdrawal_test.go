@@ -23,9 +23,9 @@ func (s *site) firstAttempt(from, to *node) (*session.LocalEngine, session.Claim
 	return r.Engine, c
 }
 
-// TestWithdrawalOutlastsACut covers a move request that arrives after a partition heals, long after the owner or the operator has
+// TestMoveIsWithdrawnAfterPartitionHeals covers a move request that arrives after a partition heals, long after the owner or the operator has
 // given up.
-func TestWithdrawalOutlastsACut(t *testing.T) {
+func TestMoveIsWithdrawnAfterPartitionHeals(t *testing.T) {
 	for _, patience := range []time.Duration{time.Minute, 200 * time.Millisecond} {
 		bubble(t, 3, func(s *site) {
 			s.net.SetDelay(time.Millisecond)
@@ -49,20 +49,20 @@ func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) 
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if from.door.peers.Call(ctx, to.id, peers.QueryPath, struct{}{}, new(struct{})) != nil { // opens the connection
-		s.t.Fatal("no answer")
+		s.t.Fatal("the call that opens the connection failed")
 	}
 	cut()
 	defer time.AfterFunc(patience, cancel).Stop()
 	id := from.door.Sessions(nil)[0].ID
 	if _, err := from.door.MoveSession(ctx, id, to.engine.id); err == nil {
-		s.t.Fatal("it moved")
+		s.t.Fatal("MoveSession succeeded during the partition, want an error")
 	}
 	return id
 }
 
-// TestLateAttemptAfterAFailover covers an owner that is lost during a move, after which the session fails over to the move's
+// TestLateMoveAttemptDoesNotDisturbFailover covers an owner that is lost during a move, after which the session fails over to the move's
 // target. The late attempt must not disturb it.
-func TestLateAttemptAfterAFailover(t *testing.T) {
+func TestLateMoveAttemptDoesNotDisturbFailover(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.net.SetDelay(time.Millisecond)
 		b, owner := s.bound()
@@ -72,19 +72,19 @@ func TestLateAttemptAfterAFailover(t *testing.T) {
 		s.moveIntoACut(owner, to, time.Minute, func() { s.net.Isolate(owner.host) })
 		time.Sleep(2 * time.Second)
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != to.name {
-			t.Fatalf("it has failed over to %s", a.seen.Engine)
+			t.Fatalf("the session failed over to %s, want the move's target", a.seen.Engine)
 		}
 		s.net.HealAll()
 		time.Sleep(20 * time.Second)
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != to.name {
-			t.Errorf("its user has worked on %s, and is led to %s", to.name, a.seen.Engine)
+			t.Errorf("the user worked on %s but is now sent to %s", to.name, a.seen.Engine)
 		}
 	})
 }
 
-// TestWithdrawalsInAnyOrder delivers attempts (1, 2) and their withdrawals (-1, -2) in different orders. The target has the session
+// TestMoveAttemptsAndWithdrawalsArriveInAnyOrder delivers attempts (1, 2) and their withdrawals (-1, -2) in different orders. The target has the session
 // only if the latest attempt is not withdrawn.
-func TestWithdrawalsInAnyOrder(t *testing.T) {
+func TestMoveAttemptsAndWithdrawalsArriveInAnyOrder(t *testing.T) {
 	for order, taken := range map[string]bool{
 		"1 -1": false, "-1 1": false,
 		"1 -1 2": true, "-1 1 2": true, "1 2 -1": true, "-1 2 1": true, "2 1 -1": true, "2 -1 1": true,
@@ -103,14 +103,14 @@ func TestWithdrawalsInAnyOrder(t *testing.T) {
 				}
 			}
 			if got := to.door.HasSession(c.Session); got != taken {
-				t.Errorf("%s: taken is %v, want %v", order, got, taken)
+				t.Errorf("order %s: the target has the session: %v, want %v", order, got, taken)
 			}
 		})
 	}
 }
 
-// TestLateAttemptChangesNothing delivers an abandoned attempt and its withdrawal after a later attempt has moved the session.
-func TestLateAttemptChangesNothing(t *testing.T) {
+// TestLateMoveAttemptDoesNotUndoLaterMove delivers an abandoned attempt and its withdrawal after a later attempt has moved the session.
+func TestLateMoveAttemptDoesNotUndoLaterMove(t *testing.T) {
 	var leave func() // closes the user's connections
 	for name, meanwhile := range map[string]func(*site, *browser, *node, *node) (now *node){
 		"its user has a WebSocket there": func(s *site, b *browser, _, to *node) *node {
@@ -149,9 +149,9 @@ func TestLateAttemptChangesNothing(t *testing.T) {
 	}
 }
 
-// TestWithdrawalWhileAnAttemptWaitsForItsSeat checks that only an attempt's own withdrawal cancels it, and that the seat ends up
+// TestMoveAwaitingSeatIsCanceledOnlyByItsWithdrawal checks that only an attempt's own withdrawal cancels it, and that the seat ends up
 // with the session.
-func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
+func TestMoveAwaitingSeatIsCanceledOnlyByItsWithdrawal(t *testing.T) {
 	for withdrawn, moves := range map[session.MoveAttempt]bool{1: true, 2: false} {
 		bubble(t, 2, func(s *site) {
 			b, owner := s.bound()
@@ -175,17 +175,16 @@ func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
 			c.Attempt = 2
 			f := owner.door.takeAt(context.Background(), to.id, c)
 			if has := to.door.HasSession(c.Session); has != moves || (f == nil) != moves {
-				t.Errorf("%d withdrawn: taken is %v, the answer %v", withdrawn, has, f)
+				t.Errorf("attempt %d withdrawn: the target has the session: %v (%v), want %v", withdrawn, has, f, moves)
 			}
 			if <-seated; !moves && (len(seated) == 0 || <-seated != owner.engine.id) {
-				t.Errorf("%d withdrawn: the seat was not taken back", withdrawn)
+				t.Errorf("attempt %d withdrawn: the old owner did not reclaim the seat", withdrawn)
 			}
 		})
 	}
 }
 
-// TestSessionsTellWhyTheyMoved checks that the new owner knows why a session moved, whichever door moved it.
-func TestSessionsTellWhyTheyMoved(t *testing.T) {
+func TestNewOwnerKnowsWhySessionMoved(t *testing.T) {
 	for why, happens := range map[placement.Reason]func(*site, *node){
 		placement.NodeLost: func(s *site, n *node) { s.gossip(n, peer.StatusLeft) },
 		placement.Dead:     func(_ *site, n *node) { n.engine.die(); time.Sleep(6 * time.Second) },
@@ -195,7 +194,7 @@ func TestSessionsTellWhyTheyMoved(t *testing.T) {
 				b, owner := s.bound()
 				defer b.leaveConnections()
 				if l := owner.door.Sessions(nil); len(l) != 1 || l[0].Moved != nil {
-					t.Errorf("before: %+v", l)
+					t.Errorf("sessions before the move: %+v, want one that has not moved", l)
 				}
 				happens(s, owner)
 				if s.nodes[at] == owner && why == placement.NodeLost {
@@ -211,7 +210,7 @@ func TestSessionsTellWhyTheyMoved(t *testing.T) {
 					}
 					l := n.door.Sessions(nil)
 					if len(l) != 1 || l[0].Moved == nil || l[0].Moved.From != owner.engine.id || l[0].Moved.Why != why || l[0].Moved.At.Sub(moved).Abs() > time.Second {
-						t.Errorf("%s, by door %d: %+v", why, at, l)
+						t.Errorf("%s, through door %d: sessions %+v, want one with the move's origin, reason and time", why, at, l)
 					}
 				}
 			})

@@ -21,12 +21,12 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
-func TestAccessLog(t *testing.T) {
+func TestAccessLogHasRequestFieldsWithoutQuery(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		if s.access.Len() != 0 {
-			t.Errorf("logged without being asked to: %s", s.access.String())
+			t.Errorf("the access log is off but has %s", s.access.String())
 		}
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -38,7 +38,7 @@ func TestAccessLog(t *testing.T) {
 		b.get(s.nodes[0], "/.well-known/usher/load")
 		lines := strings.Split(strings.TrimSpace(s.access.String()), "\n")
 		if len(lines) != 2 || strings.Contains(s.access.String(), "secret") {
-			t.Fatalf("log: %s", s.access.String())
+			t.Fatalf("the access log has %s, want two lines without the query", s.access.String())
 		}
 		var got map[string]any
 		testkit.OK(t, json.Unmarshal([]byte(lines[0]), &got))
@@ -51,12 +51,12 @@ func TestAccessLog(t *testing.T) {
 			t.Errorf("line (-want +got):\n%s", diff)
 		}
 		if !strings.Contains(lines[1], `"code":"not_found"`) {
-			t.Errorf("refusal: %s", lines[1])
+			t.Errorf("the refusal is logged as %s, want the code not_found", lines[1])
 		}
 	})
 }
 
-func TestMetrics(t *testing.T) {
+func TestMetricsCountRequestsPlacementsAndRefusals(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for range 8 {
 			b := s.browser()
@@ -104,9 +104,7 @@ func TestMetrics(t *testing.T) {
 	})
 }
 
-// TestRequestsOfSessions checks that exactly the requests that the engine serves are counted, once for the session and once for the
-// engine, on every path.
-func TestRequestsOfSessions(t *testing.T) {
+func TestOnlyServedRequestsAreCountedForSessionAndEngine(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		b := s.severalAt(at, owner, 1)[0]
 		defer b.leaveConnections()
@@ -137,7 +135,7 @@ func TestRequestsOfSessions(t *testing.T) {
 		} {
 			a, err := b.do(at, c.method, c.path, "")
 			if err != nil || a.status != c.status {
-				t.Fatalf("%s %s: %d, %v", c.method, c.path, a.status, err)
+				t.Fatalf("%s %s = %d, %v; want %d", c.method, c.path, a.status, err, c.status)
 			}
 			session, engine = session+c.counts, engine+c.counts
 			if gotSession, gotEngine := read(); gotSession != session || gotEngine != engine {
@@ -148,8 +146,7 @@ func TestRequestsOfSessions(t *testing.T) {
 	})
 }
 
-// TestAccessLogKinds checks that the fast and the slow path log the same requests.
-func TestAccessLogKinds(t *testing.T) {
+func TestBothPathsLogTheSameRequests(t *testing.T) {
 	for kind, want := range map[Access]map[bool]int{ // by whether the fast path is used
 		AccessOff: {false: 0, true: 0}, AccessErrors: {false: 3, true: 3}, AccessSampled: {false: 3 + 3, true: 3 + 3}, AccessAll: {false: 12, true: 12},
 	} {
@@ -177,7 +174,7 @@ func TestAccessLogKinds(t *testing.T) {
 					t.Errorf("%s, the fast path %v: %d lines, want %d\n%s", kind, short, n, lines, log)
 				}
 				if n := s.fast(); (n > 5) != (short && kind != AccessAll) {
-					t.Errorf("%s: %v took the fast path", kind, n)
+					t.Errorf("%s: %v took the fast path, want most of them, unless it is disabled or all are logged", kind, n)
 				}
 			})
 		}
@@ -213,8 +210,7 @@ func (l *lockedBuffer) lines(words ...string) (out []string) {
 	return out
 }
 
-// The owner logs why an engine's responses are not forwarded, once a minute.
-func TestEngineFaultsAreTold(t *testing.T) {
+func TestEngineFaultsAreLoggedOnceAMinute(t *testing.T) {
 	for _, c := range []struct {
 		name, answer, want string
 		setting            func(*Settings)
@@ -246,12 +242,12 @@ func TestEngineFaultsAreTold(t *testing.T) {
 				}
 				ask(2)
 				if got := log.lines(`"level":"warn"`, string(owner.engine.id), c.want); len(got) != 1 {
-					t.Errorf("%d lines: %q", len(got), got)
+					t.Errorf("the log has %d warnings about the fault, want one: %q", len(got), got)
 				}
 				time.Sleep(time.Minute)
 				ask(1)
 				if got := log.lines(c.want, `"repeated":3`); len(got) != 1 {
-					t.Errorf("a minute later: %q", got)
+					t.Errorf("a minute later the log has %q, want one line with 3 repetitions", got)
 				}
 			})
 		})
@@ -287,8 +283,7 @@ func (l *records) are(t *testing.T, want ...string) {
 	l.rows = nil
 }
 
-// TestOpeningsAreRecorded checks that the owner records each document once per session, on the fast and slow paths.
-func TestOpeningsAreRecorded(t *testing.T) {
+func TestEachDocumentIsAuditedOncePerSession(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		var told records
 		bubbleWith(t, 2, told.at, func(s *site) {
@@ -340,7 +335,7 @@ func TestOpeningsAreRecorded(t *testing.T) {
 	}
 }
 
-func TestSignInsAndRefusalsAreRecorded(t *testing.T) {
+func TestSignInsAndRefusalsAreAudited(t *testing.T) {
 	var told records
 	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
 		b := s.browser()
@@ -377,13 +372,13 @@ func TestSignInsAndRefusalsAreRecorded(t *testing.T) {
 		if got := s.nodes[0].door.TurnedAway(); !slices.ContainsFunc(got, func(a TurnedAway) bool {
 			return a.User == "eve" && strings.Contains(a.Reason, "the provider allows")
 		}) {
-			t.Errorf("operators see %+v", got)
+			t.Errorf("TurnedAway() = %+v, want eve's refusal with its reason", got)
 		}
 	})
 }
 
-// TestWrongPasswordsAreRecorded checks that failed attempts are recorded, but without unknown user names, which may be passwords.
-func TestWrongPasswordsAreRecorded(t *testing.T) {
+// TestFailedSignInsAreAuditedWithoutUnknownNames checks that failed attempts are recorded, but without unknown user names, which may be passwords.
+func TestFailedSignInsAreAuditedWithoutUnknownNames(t *testing.T) {
 	var told records
 	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -401,7 +396,7 @@ func TestWrongPasswordsAreRecorded(t *testing.T) {
 	})
 }
 
-func TestTurnedAway(t *testing.T) {
+func TestRefusalListIsGroupedBoundedAndExpires(t *testing.T) {
 	var all turnedAway
 	now := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	all.add("wiki", "ada", "sales", "no seat", now)
@@ -410,15 +405,15 @@ func TestTurnedAway(t *testing.T) {
 	all.add("wiki", "bob", strings.Repeat("ü", maxTurnedText), "no seat", now.Add(time.Hour))
 	got := all.list(now.Add(time.Hour))
 	if len(got) != 3 || got[0].User != "bob" || len(got[0].Document) > maxTurnedText || got[1].Count != 2 || !got[1].First.Equal(now) {
-		t.Errorf("%+v", got)
+		t.Errorf("list = %+v, want three rows, bob's first and shortened, and the repeated refusal counted twice", got)
 	}
 	if got := all.list(now.Add(turnedAwayFor + 30*time.Minute)); len(got) != 1 {
-		t.Errorf("a day later %+v", got)
+		t.Errorf("list a day later = %+v, want one row", got)
 	}
 	for i := range maxTurnedAway + 5 {
 		all.add("wiki", fmt.Sprint("user-", i), "", "no seat", now.Add(2*time.Hour+time.Duration(i)*time.Second))
 	}
 	if got := all.list(now.Add(3 * time.Hour)); len(got) != maxTurnedAway || got[len(got)-1].User != "user-5" {
-		t.Errorf("%d rows, the oldest %+v", len(got), got[len(got)-1])
+		t.Errorf("%d rows, the oldest %+v, want maxTurnedAway rows from user-5 on", len(got), got[len(got)-1])
 	}
 }

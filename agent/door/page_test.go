@@ -36,8 +36,8 @@ func (s *signInSite) post(b *browser, fields []string) answer {
 
 const logo = "data:image/png;base64,iVBORw0KGgo="
 
-// TestPagesLookLikeTheSite checks that all pages show the site's title, logo, color and notice, and escape them.
-func TestPagesLookLikeTheSite(t *testing.T) {
+// TestDoorPagesShowEscapedBranding checks that all pages show the site's title, logo, color and notice, and escape them.
+func TestDoorPagesShowEscapedBranding(t *testing.T) {
 	for name, c := range map[string]struct {
 		look  branding.Look
 		parts []string
@@ -57,7 +57,7 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 				defer b.leaveConnections()
 				pagesOf(s, b, func(word string, a answer) {
 					if !strings.Contains(a.body, word) || a.header.Get("Content-Type") != page.ContentType {
-						t.Errorf("%s: %d %v\n%s", word, a.status, a.header, a.body)
+						t.Errorf("the page %q = %d %v, want HTML with that text\n%s", word, a.status, a.header, a.body)
 					}
 					for _, part := range c.parts {
 						if !strings.Contains(a.body, part) {
@@ -65,10 +65,10 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 						}
 					}
 					if shows := strings.Contains(a.body, "<img") || strings.Contains(a.header.Get(page.HeaderCSP), "img-src"); shows != (c.look.Logo != "") || strings.Contains(a.body, "<script") || strings.Contains(a.body, "<header") != (c.look.Title != "") {
-						t.Errorf("%s has what it should not have: %v\n%s", word, a.header, a.body)
+						t.Errorf("%s has a script, or a logo or header that does not match the settings: %v\n%s", word, a.header, a.body)
 					}
 					if policy := a.header.Get(page.HeaderCSP); !strings.HasPrefix(policy, "default-src 'none'") {
-						t.Errorf("%s: policy %q", word, policy)
+						t.Errorf("%s: policy %q, want default-src 'none' first", word, policy)
 					}
 				})
 			})
@@ -76,8 +76,7 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 	}
 }
 
-// TestPagesOfAnApplication checks that pages use the application's branding, also during maintenance.
-func TestPagesOfAnApplication(t *testing.T) {
+func TestDoorPagesUseTheApplicationsBranding(t *testing.T) {
 	twoApplications(t, func(own *Settings) {
 		own.Look = branding.Look{Title: "Grafana", Notice: "Call 4711"}
 		own.Application.Maintenance = "Wartung"
@@ -97,7 +96,7 @@ func TestPagesOfAnApplication(t *testing.T) {
 				}
 			}
 			if got := s.current().LookAt(host + ":443").Title; got != want[0] {
-				t.Errorf("LookAt %s is %q", host, got)
+				t.Errorf("LookAt(%s).Title = %q, want %q", host, got, want[0])
 			}
 		}
 	})

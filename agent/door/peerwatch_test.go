@@ -29,7 +29,7 @@ func within(t *testing.T, began time.Time, low, high time.Duration) {
 func (s *site) hold(d time.Duration) { s.change(func(set *Settings) { set.Place.Hold = d }) }
 
 // Without a hold, a request that waits on a pooled connection to a cut-off node moves without waiting for gossip.
-func TestOwnerCutOffWhileAnswering(t *testing.T) {
+func TestRequestToIsolatedOwnerMovesBeforeGossip(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.hold(0)
 		b, owner := s.bound()
@@ -39,14 +39,14 @@ func TestOwnerCutOffWhileAnswering(t *testing.T) {
 		a := b.ok(s.nodes[0], "/")
 		within(t, began, time.Second, 1400*time.Millisecond)
 		if a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
-			t.Errorf("%+v", a.seen)
+			t.Errorf("the engine saw %+v, want the session on another engine, with Moved-From", a.seen)
 		}
 		// Other sessions do not wait again for a node that is known to be lost.
 		began = time.Now()
 		for range 20 {
 			c := s.browser()
 			if a := c.ok(s.nodes[0], "/"); a.seen.Engine == owner.name {
-				t.Error("a new session came to a node that is gone")
+				t.Error("a new session was placed on the unreachable node")
 			}
 			c.leaveConnections()
 		}
@@ -54,14 +54,14 @@ func TestOwnerCutOffWhileAnswering(t *testing.T) {
 		s.net.HealAll()
 		time.Sleep(2 * time.Second)
 		if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
-			t.Errorf("after the healing the node is %v", st)
+			t.Errorf("after the partition healed the node is %v, want reachable", st)
 		}
 	})
 }
 
 // A door that is cut off has no witnesses, so it considers all nodes reachable until gossip decides. A new user must not wait for
 // one remote engine after another.
-func TestNewUsersAtAnIsolatedDoor(t *testing.T) {
+func TestIsolatedDoorPlacesNewUsersLocally(t *testing.T) {
 	// Without idle connections, the dial times out. With them, the request is sent and no error ever follows.
 	for _, idle := range []int{0, 8} {
 		bubble(t, 12, func(s *site) {
@@ -90,7 +90,7 @@ func TestNewUsersAtAnIsolatedDoor(t *testing.T) {
 }
 
 // Without a witness, a door abandons only a new user's GET or HEAD to a silent agent. Every other request keeps waiting.
-func TestRequestsThatOutwaitSilence(t *testing.T) {
+func TestWithoutWitnessRequestsWaitForSilentOwner(t *testing.T) {
 	const silence = 20 * time.Second
 	for _, c := range []struct {
 		name, method, body string
@@ -132,7 +132,7 @@ func TestRequestsThatOutwaitSilence(t *testing.T) {
 }
 
 // In a cluster of three, the only witness may be a node that gossip suspects.
-func TestSuspectIsAWitness(t *testing.T) {
+func TestSuspectedNodeCanBeAWitness(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.hold(0)
 		b, owner := s.bound()
@@ -145,14 +145,14 @@ func TestSuspectIsAWitness(t *testing.T) {
 		s.net.Isolate(owner.host)
 		began := time.Now()
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine == owner.name {
-			t.Errorf("%+v", a.seen)
+			t.Errorf("the engine saw %+v, want the session moved to another engine", a.seen)
 		}
 		within(t, began, time.Second, 1400*time.Millisecond)
 	})
 }
 
 // A pause shorter than node.fail_after moves no session, even if another door has just asked this one to be a witness.
-func TestShortPauseAtAWitness(t *testing.T) {
+func TestShortPauseMovesNoSessionAtAWitness(t *testing.T) {
 	for _, failAfter := range []time.Duration{1200 * time.Millisecond, 10 * time.Second} {
 		bubble(t, 3, func(s *site) {
 			s.hold(0)
@@ -175,7 +175,7 @@ func TestShortPauseAtAWitness(t *testing.T) {
 }
 
 // A witness whose probe fails starts its own check, so that its users need not wait for one.
-func TestWitnessLooksItself(t *testing.T) {
+func TestWitnessStartsItsOwnReachabilityCheck(t *testing.T) {
 	bubble(t, 5, func(s *site) {
 		s.hold(0)
 		b, owner := s.bound()
@@ -190,13 +190,13 @@ func TestWitnessLooksItself(t *testing.T) {
 			}
 		}
 		if know < 4 {
-			t.Errorf("%d doors know", know)
+			t.Errorf("%d doors consider the owner unreachable, want 4", know)
 		}
 	})
 }
 
 // A POST that may have been processed is not retried, and the user gets the error just as quickly.
-func TestPostToOwnerCutOff(t *testing.T) {
+func TestPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.hold(0)
 		b, owner := s.bound()
@@ -208,17 +208,17 @@ func TestPostToOwnerCutOff(t *testing.T) {
 		testkit.OK(t, err)
 		within(t, began, time.Second, 1400*time.Millisecond)
 		if a.status != http.StatusBadGateway || a.code != "connection_lost" {
-			t.Errorf("%d %s", a.status, a.code)
+			t.Errorf("POST to an isolated owner = %d %s, want 502 connection_lost", a.status, a.code)
 		}
 		if n := s.requests() - before; n != 0 {
-			t.Errorf("%d engines got the order that was on its way to another", n)
+			t.Errorf("engines got the POST %d times, want it not to be sent again", n)
 		}
 		s.net.HealAll()
 	})
 }
 
 // The same holds for a relayed POST, where only the relay reports that the owner is lost.
-func TestRelayedPostToOwnerCutOff(t *testing.T) {
+func TestRelayedPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 	for method, want := range map[string]struct{ status, seen int }{http.MethodPost: {http.StatusBadGateway, 1}, http.MethodGet: {http.StatusOK, 2}} {
 		bubble(t, 3, func(s *site) {
 			s.net.SetDelay(time.Millisecond)
@@ -227,13 +227,13 @@ func TestRelayedPostToOwnerCutOff(t *testing.T) {
 			s.net.Cut(s.nodes[0].host, owner.host)
 			defer s.net.HealAll()
 			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
-				t.Fatalf("it has moved to %s", a.seen.Engine)
+				t.Fatalf("the session moved to %s, want it relayed", a.seen.Engine)
 			}
 			owner.engine.on(func(http.ResponseWriter, *http.Request) { s.net.Isolate(owner.host) })
 			before := s.requests()
 			a, err := b.do(s.nodes[0], method, "/order", "")
 			if n := s.requests() - before; err != nil || a.status != want.status || n != want.seen {
-				t.Errorf("%s: %d %s, %v; engines got it %d times", method, a.status, a.code, err, n)
+				t.Errorf("%s = %d %s, %v after %d requests to engines, want %d after %d", method, a.status, a.code, err, n, want.status, want.seen)
 			}
 		})
 	}
@@ -248,8 +248,7 @@ func (s *site) requests() int {
 	return n
 }
 
-// If another agent can reach the owner, the session stays on its engine.
-func TestOwnerUnheardHere(t *testing.T) {
+func TestSessionIsRelayedIfWitnessReachesOwner(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -258,26 +257,26 @@ func TestOwnerUnheardHere(t *testing.T) {
 		a := b.ok(s.nodes[0], "/")
 		within(t, began, time.Second, 1400*time.Millisecond)
 		if a.seen.Engine != owner.name {
-			t.Errorf("the session moved to %s", a.seen.Engine)
+			t.Errorf("the session moved to %s, want it relayed", a.seen.Engine)
 		}
 		began = time.Now()
 		if a = b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
-			t.Errorf("then the session moved to %s", a.seen.Engine)
+			t.Errorf("then the session moved to %s, want it relayed", a.seen.Engine)
 		}
 		within(t, began, 0, 50*time.Millisecond)
 		s.net.HealAll()
 		time.Sleep(2 * time.Second)
 		if a = b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
-			t.Errorf("after the healing: %+v", a.seen)
+			t.Errorf("after the partition healed the engine saw %+v, want the same engine", a.seen)
 		}
 		if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
-			t.Errorf("after the healing the node is %v", st)
+			t.Errorf("after the partition healed the node is %v, want reachable", st)
 		}
 	})
 }
 
 // With two nodes there is no witness, so a request waits until gossip decides or the node is back.
-func TestOwnerSilentOfTwo(t *testing.T) {
+func TestTwoNodeClusterWaitsForSilentOwner(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -285,7 +284,7 @@ func TestOwnerSilentOfTwo(t *testing.T) {
 		defer back.Stop()
 		began := time.Now()
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
-			t.Errorf("%+v", a.seen)
+			t.Errorf("the engine saw %+v, want the session to stay", a.seen)
 		}
 		within(t, began, 10*time.Second, 10*time.Second)
 	})
@@ -303,7 +302,7 @@ func (nd *node) pause() (resume func()) {
 }
 
 // Even without a hold, a pause shorter than node.fail_after moves no session. A longer one does, and the node is used again afterward.
-func TestOwnerPauses(t *testing.T) {
+func TestSessionMovesOnlyIfPauseExceedsFailAfter(t *testing.T) {
 	for _, c := range []struct {
 		failAfter, pause time.Duration
 		moves            bool
@@ -323,7 +322,7 @@ func TestOwnerPauses(t *testing.T) {
 				began := time.Now()
 				a := b.ok(s.nodes[0], "/")
 				if moved := a.seen.Engine != owner.name; moved != c.moves {
-					t.Errorf("moved: %v", moved)
+					t.Errorf("the session moved: %v, want %v", moved, c.moves)
 				}
 				if c.moves {
 					within(t, began, c.failAfter*8/10, c.failAfter*12/10)
@@ -332,7 +331,7 @@ func TestOwnerPauses(t *testing.T) {
 				}
 				time.Sleep(c.pause + 2*time.Second)
 				if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
-					t.Errorf("after the pause the node is %v", st)
+					t.Errorf("after the pause the node is %v, want reachable", st)
 				}
 			})
 		})
@@ -340,7 +339,7 @@ func TestOwnerPauses(t *testing.T) {
 }
 
 // A slow engine keeps its sessions as long as its agent responds.
-func TestSlowAnswerIsNotSilence(t *testing.T) {
+func TestSlowEngineKeepsItsSessions(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -350,14 +349,14 @@ func TestSlowAnswerIsNotSilence(t *testing.T) {
 		})
 		began := time.Now()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusTeapot {
-			t.Errorf("%d %s", a.status, a.code)
+			t.Errorf("GET of a slow engine = %d %s, want its 418", a.status, a.code)
 		}
 		within(t, began, 40*time.Second, 40*time.Second)
 	})
 }
 
 // A WebSocket is closed when its owner goes silent, so that the browser reconnects to another engine.
-func TestSocketOfSilentOwner(t *testing.T) {
+func TestWebSocketClosesWhenOwnerGoesSilent(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.hold(0)
 		b, owner := s.bound()
@@ -368,12 +367,12 @@ func TestSocketOfSilentOwner(t *testing.T) {
 		defer ws.CloseNow()
 		time.Sleep(5 * time.Second) // everything is healthy for a while
 		if n := s.nodes[0].door.sockets.count(); n != 1 {
-			t.Fatalf("%d WebSockets while all is well", n)
+			t.Fatalf("%d WebSockets are open before the fault, want 1", n)
 		}
 		s.net.Isolate(owner.host)
 		began := time.Now()
 		if code := <-ws.code; code != session.CloseServiceRestart {
-			t.Errorf("close code %d", code)
+			t.Errorf("close code %d, want 1012", code)
 		}
 		within(t, began, time.Second, 1500*time.Millisecond)
 		s.net.HealAll()
@@ -382,7 +381,7 @@ func TestSocketOfSilentOwner(t *testing.T) {
 
 // If only this door cannot reach the owner, a WebSocket gets 30 s to recover. Then the browser reconnects to the same engine
 // through a relay.
-func TestSocketOfOwnerUnheardHere(t *testing.T) {
+func TestWebSocketReconnectsThroughRelayAfterGrace(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -394,7 +393,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 		s.net.Cut(s.nodes[0].host, owner.host)
 		began := time.Now()
 		if code := <-first.code; code != session.CloseServiceRestart {
-			t.Errorf("close code %d", code)
+			t.Errorf("close code %d, want 1012", code)
 		}
 		within(t, began, 30*time.Second, 32*time.Second)
 		before := owner.engine.requests()
@@ -406,7 +405,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 		}
 		select { // the WebSocket stays open although this door's probes keep failing
 		case code := <-second.code:
-			t.Errorf("it ended with %d", code)
+			t.Errorf("the relayed WebSocket was closed with %d, want it open", code)
 		case <-time.After(time.Minute):
 		}
 		s.net.HealAll()
@@ -414,7 +413,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 }
 
 // An agent that is late with a probe but sends other data keeps its WebSockets. One that never responds to probes is lost anyway.
-func TestLateButNotSilent(t *testing.T) {
+func TestLateProbeResponseDoesNotCloseActiveWebSocket(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.hold(0)
 		b, owner := s.bound()
@@ -437,11 +436,11 @@ func TestLateButNotSilent(t *testing.T) {
 		}
 		select {
 		case code := <-ws.code:
-			t.Fatalf("it ended with %d", code)
+			t.Fatalf("the WebSocket was closed with %d, want it open", code)
 		default:
 		}
 		if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
-			t.Errorf("the node is %v", st)
+			t.Errorf("the node is %v, want reachable", st)
 		}
 		defer owner.pause()()
 		began := time.Now()
@@ -449,7 +448,7 @@ func TestLateButNotSilent(t *testing.T) {
 			select {
 			case code := <-ws.code:
 				if code != session.CloseServiceRestart {
-					t.Errorf("close code %d", code)
+					t.Errorf("close code %d, want 1012", code)
 				}
 				within(t, began, 1500*time.Millisecond, 2500*time.Millisecond)
 				return
@@ -462,7 +461,7 @@ func TestLateButNotSilent(t *testing.T) {
 
 // After a partition heals, the first probe may be stuck in TCP's backoff, and the witness's report is outdated. An agent that sends
 // data again must not be declared lost because of them.
-func TestQuestionStuckAfterACut(t *testing.T) {
+func TestStuckProbeDoesNotCondemnRecoveredAgent(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.hold(0)
 		b, owner := s.bound()
@@ -480,13 +479,13 @@ func TestQuestionStuckAfterACut(t *testing.T) {
 			time.Sleep(400 * time.Millisecond)
 		}
 		if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
-			t.Errorf("the node is %v", st)
+			t.Errorf("the node is %v, want reachable", st)
 		}
 	})
 }
 
 // Data received before a node is cut off does not extend the timeout, which counts from the last byte.
-func TestSocketOfOwnerCutOffAmidChatter(t *testing.T) {
+func TestSilenceIsTimedFromOwnersLastByte(t *testing.T) {
 	for phase := time.Duration(0); phase < 400*time.Millisecond; phase += 50 * time.Millisecond {
 		bubble(t, 3, func(s *site) {
 			s.hold(0)
@@ -505,7 +504,7 @@ func TestSocketOfOwnerCutOffAmidChatter(t *testing.T) {
 			s.net.Isolate(owner.host)
 			began := time.Now()
 			if code := <-ws.code; code != session.CloseServiceRestart {
-				t.Errorf("close code %d", code)
+				t.Errorf("close code %d, want 1012", code)
 			}
 			within(t, began, 700*time.Millisecond, 1500*time.Millisecond)
 			s.net.HealAll()

@@ -31,7 +31,7 @@ func (s *site) burst(users int, door func(i int) *node) map[string]int {
 			b := s.browser()
 			defer b.leaveConnections()
 			if a, err := b.do(door(i), "GET", "/", ""); err != nil || a.status != http.StatusOK {
-				s.t.Errorf("user %d: %d %s %v", i, a.status, a.code, err)
+				s.t.Errorf("user %d: %d %s %v, want 200", i, a.status, a.code, err)
 			}
 		})
 	}
@@ -52,7 +52,7 @@ func checkThirds(t *testing.T, what string, got map[string]int, users int) {
 	}
 }
 
-func TestBurst(t *testing.T) {
+func TestBurstOfNewUsersIsSpreadEvenly(t *testing.T) {
 	cases := []struct {
 		name        string
 		delay, work time.Duration
@@ -82,7 +82,7 @@ func TestBurst(t *testing.T) {
 }
 
 // A load report that arrives during a burst makes one engine look fuller than the others. That must not skew placement.
-func TestReportAmidABurst(t *testing.T) {
+func TestLoadReportDuringBurstDoesNotSkewPlacement(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(http.ResponseWriter, *http.Request) { time.Sleep(50 * time.Millisecond) })
@@ -101,7 +101,7 @@ func TestReportAmidABurst(t *testing.T) {
 }
 
 // Under steady load through one door, the local engine gets a third of the sessions, like the other two.
-func TestOwnEngineIsNoExceptionUnderLoad(t *testing.T) {
+func TestLocalEngineGetsEqualShareUnderLoad(t *testing.T) {
 	intervals := []time.Duration{50 * time.Millisecond, 10 * time.Millisecond, 300 * time.Millisecond}
 	for _, every := range testtier.Size(intervals[:1], intervals) {
 		t.Run(fmt.Sprint(every), func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestOwnEngineIsNoExceptionUnderLoad(t *testing.T) {
 }
 
 // An engine that has been busy for a while gets fewer new users, but a short spike makes no difference.
-func TestBusyEnginesGetFewer(t *testing.T) {
+func TestBusyEnginesGetFewerNewSessions(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Traffic.HeadTimeout = time.Hour })
 		busy, free := s.nodes[2], make(chan struct{})
@@ -169,13 +169,13 @@ func TestBusyEnginesGetFewer(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		if n := arrive(); n > 3 {
-			t.Errorf("a busy engine got %d of 30 sessions", n)
+			t.Errorf("a busy engine got %d of 30 sessions, want at most 3", n)
 		}
 		close(free)
 		wait.Wait()
 		time.Sleep(5 * time.Minute)
 		if n := arrive(); n < 12 {
-			t.Errorf("an engine that is idle again and has fewer sessions got %d of 30", n)
+			t.Errorf("an engine that is idle again and has fewer sessions got %d of 30, want at least 12", n)
 		}
 	})
 }
@@ -236,8 +236,8 @@ func pacedEngine(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// TestWhatCountsAsWork checks the busy time that each kind of traffic causes, on every path to the engine.
-func TestWhatCountsAsWork(t *testing.T) {
+// TestBusyTimeCountsOnlyWaitingForEngine checks the busy time that each kind of traffic causes, on every path to the engine.
+func TestBusyTimeCountsOnlyWaitingForEngine(t *testing.T) {
 	eachSecond := func(f func()) {
 		for range 60 {
 			time.Sleep(600 * time.Millisecond)
@@ -355,10 +355,10 @@ func TestSaturatedEnginesAreTheLastResort(t *testing.T) {
 		}
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 30 })
 		if got := s.arrivals(30, 0); got[healthy.name] != 30 {
-			t.Errorf("while one engine is not saturated: %v", got)
+			t.Errorf("while one engine is not saturated: %v, want all 30 users there", got)
 		}
 		if got := s.arrivals(40, 50*time.Millisecond); len(got) != 4 || got[healthy.name] != 0 {
-			t.Errorf("when that engine is full: %v", got)
+			t.Errorf("when that engine is full: %v, want the users spread over the other four", got)
 		}
 	})
 }
@@ -373,7 +373,7 @@ func TestOlderAgentsGetTheirShare(t *testing.T) {
 		s.signal(s.nodes[1], placement.Signals{CPU: 700})
 		s.signal(s.nodes[2], placement.Signals{CPU: 700})
 		if got := s.arrivals(30, time.Second); got[s.nodes[0].name] != 10 {
-			t.Errorf("users by engine: %v", got)
+			t.Errorf("users by engine: %v, want 10 on the older agent's", got)
 		}
 	})
 }

@@ -40,7 +40,7 @@ func (s *site) controlCalls(nd *node) (calls, most func() int) {
 	return get(&n), get(&top)
 }
 
-func TestQuestionsTravelTogether(t *testing.T) {
+func TestConcurrentPlacementQueriesShareFewCalls(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		calls, most := s.controlCalls(s.nodes[1])
 		time.Sleep(1500 * time.Millisecond)
@@ -52,23 +52,22 @@ func TestQuestionsTravelTogether(t *testing.T) {
 				id := fmt.Sprintf("%032x", i+1)
 				as, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: id, Engines: []string{"app"}})
 				if err != nil || len(as) != 1 || !as[0].OK || as[0].Engine != s.nodes[1].engine.id {
-					t.Errorf("question %d: %+v, %v", i, as, err)
+					t.Errorf("query %d = %+v, %v; want an acceptance", i, as, err)
 				}
 			})
 		}
 		wait.Wait()
 		if n := calls() - before; n > 5 || most() > maxCalls {
-			t.Errorf("100 questions took %d calls, %d at once", n, most())
+			t.Errorf("100 queries took %d calls, %d at once; want at most 5, and 2 at once", n, most())
 		}
 		e := s.nodes[1].door.owner.Engines()["app"]
 		if e.Reservations() != 100 {
-			t.Errorf("%d places are kept for 100 sessions", e.Reservations())
+			t.Errorf("the engine has %d reservations, want 100", e.Reservations())
 		}
 	})
 }
 
-// Each query in a batch gets its own response.
-func TestAnswersFindTheirQuestions(t *testing.T) {
+func TestEachBatchedQueryGetsItsOwnResponse(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 3 })
 		time.Sleep(1500 * time.Millisecond)
@@ -81,7 +80,7 @@ func TestAnswersFindTheirQuestions(t *testing.T) {
 				r := balancer.Query{Session: fmt.Sprintf("%032x", i+1), Engines: []string{"app", "app"}[:1+i%2]}
 				as, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, r)
 				if err != nil || len(as) != 1+i%2 {
-					t.Errorf("question %d: %+v, %v", i, as, err)
+					t.Errorf("query %d = %+v, %v; want one response for each engine", i, as, err)
 					return
 				}
 				if as[0].OK {
@@ -89,37 +88,37 @@ func TestAnswersFindTheirQuestions(t *testing.T) {
 					ok++
 					mu.Unlock()
 				} else if as[0].Reason != placement.Full {
-					t.Errorf("question %d: %+v", i, as[0])
+					t.Errorf("query %d = %+v, want an acceptance or the reason full", i, as[0])
 				}
 			})
 		}
 		wait.Wait()
 		if ok != 3 {
-			t.Errorf("%d places of 3 were given", ok)
+			t.Errorf("%d queries were accepted, want 3", ok)
 		}
 		// An invalid query fails the whole call immediately.
 		began := time.Now()
 		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: "?", Engines: []string{"app"}}); !errors.Is(err, balancer.ErrNoResponse) || time.Since(began) > time.Second {
-			t.Errorf("a bad question: %v after %s", err, time.Since(began))
+			t.Errorf("an invalid query = %v after %s, want ErrNoResponse at once", err, time.Since(began))
 		}
 		many := balancer.Query{Session: strings.Repeat("01", 16), Engines: slices.Repeat([]string{"app"}, maxQueryEngines+1)}
 		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, many); !errors.Is(err, balancer.ErrNoResponse) {
-			t.Errorf("too many engines: %v", err)
+			t.Errorf("too many engines: %v, want ErrNoResponse", err)
 		}
 		if _, err := s.nodes[1].door.balancer.ServeQueries("", balancer.QueryBatch{Questions: make([]balancer.Query, maxBatch+1)}); err == nil {
-			t.Error("a call of any size is served")
+			t.Error("ServeQueries accepted an oversized batch, want an error")
 		}
 		// The call returns as soon as its context is done.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 		defer cancel()
 		if _, err := s.nodes[0].door.balancer.QueryNode(ctx, s.nodes[1].id, balancer.Query{Session: strings.Repeat("02", 16), Engines: []string{"app"}}); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("after its time: %v", err)
+			t.Errorf("QueryNode past its deadline = %v, want DeadlineExceeded", err)
 		}
 	})
 }
 
 // A call with no response or an invalid one ends and frees its slot.
-func TestCallsThatComeToNothing(t *testing.T) {
+func TestFailedPlacementCallFreesItsSlot(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		d, to := s.nodes[0].door, s.nodes[1]
 		ask := func() ([]placement.Answer, error) {
@@ -134,7 +133,7 @@ func TestCallsThatComeToNothing(t *testing.T) {
 		for _, body := range []string{`{}`, `{"answers":[]}`, `{"answers":[{"engines":[{"name":"app","ok":true}]},7]}`, `x`} {
 			answer(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(body)) })
 			if as, err := ask(); !errors.Is(err, balancer.ErrNoResponse) || as != nil {
-				t.Errorf("%s: %+v, %v", body, as, err)
+				t.Errorf("QueryNode with the response %s = %+v, %v; want ErrNoResponse", body, as, err)
 			}
 		}
 		answer(func(_ http.ResponseWriter, r *http.Request) {
@@ -143,17 +142,17 @@ func TestCallsThatComeToNothing(t *testing.T) {
 		})
 		began := time.Now()
 		if _, err := ask(); !errors.Is(err, balancer.ErrNoResponse) || time.Since(began) != session.CallTimeout {
-			t.Errorf("a silent agent: %v after %s", err, time.Since(began))
+			t.Errorf("a silent agent: %v after %s, want ErrNoResponse after CallTimeout", err, time.Since(began))
 		}
 		to.agents.Store(nil)
 		if as, err := ask(); err != nil || len(as) != 1 {
-			t.Errorf("afterwards: %+v, %v", as, err)
+			t.Errorf("QueryNode after the failures = %+v, %v; want one response", as, err)
 		}
 	})
 }
 
 // A door keeps a connection to every live agent, so that no query waits for a handshake.
-func TestWarm(t *testing.T) {
+func TestDoorKeepsConnectionToEveryLiveAgent(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		idle := func(from, to *node) int { return from.door.peers.To(to.id).Idle() }
 		time.Sleep(2 * sweepEvery)
@@ -170,25 +169,25 @@ func TestWarm(t *testing.T) {
 		calls, _ := s.controlCalls(s.nodes[1])
 		time.Sleep(10 * time.Second)
 		if n := calls(); n != 0 {
-			t.Errorf("%d calls to keep what is there", n)
+			t.Errorf("%d calls were made although the connections are warm, want none", n)
 		}
 		s.gossip(s.nodes[1], peer.StatusSuspect)
 		_ = s.nodes[0].door.peers.To(s.nodes[1].id).CloseAll()
 		time.Sleep(3 * sweepEvery)
 		if idle(s.nodes[0], s.nodes[1]) != 0 {
-			t.Error("a connection to a node that may be gone")
+			t.Error("the door warmed a connection to a suspected node")
 		}
 		s.gossip(s.nodes[1], peer.StatusAlive)
 		s.nodes[0].door.peers.Drop(func(id peer.ID) bool { return id == s.nodes[1].id })
 		time.Sleep(2 * sweepEvery)
 		if idle(s.nodes[0], s.nodes[1]) != 1 {
-			t.Error("no connection to a node that is back")
+			t.Error("the door warmed no connection to a node that has returned")
 		}
 	})
 }
 
-// TestWarmConnections checks that a door keeps one connection to each agent with engines and does not keep redialing.
-func TestWarmConnections(t *testing.T) {
+// TestWarmingDialsOnlyAgentsWithEnginesOnce checks that a door keeps one connection to each agent with engines and does not keep redialing.
+func TestWarmingDialsOnlyAgentsWithEnginesOnce(t *testing.T) {
 	var mu sync.Mutex
 	dials := map[peer.ID]int{}
 	var cold peer.ID
@@ -211,7 +210,7 @@ func TestWarmConnections(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if a, b := dials[s.nodes[0].id], dials[s.nodes[1].id]; a != 2 || b != 2 || dials[cold] != 0 {
-			t.Errorf("two agents with engines were dialled %d and %d times by two others each, one without %d times", a, b, dials[cold])
+			t.Errorf("the agents with engines were dialed %d and %d times, and the one without %d times; want 2, 2 and 0", a, b, dials[cold])
 		}
 	})
 }

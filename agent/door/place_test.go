@@ -20,7 +20,7 @@ import (
 )
 
 // An engine reported as full is still queried, because the report is a second old.
-func TestFullByTheReportIsAsked(t *testing.T) {
+func TestEngineReportedFullIsStillQueried(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
 		s.freezeReports()
@@ -31,29 +31,28 @@ func TestFullByTheReportIsAsked(t *testing.T) {
 		}
 		for i := range 3 {
 			if a := open(s.nodes[i]); a.status != http.StatusOK {
-				t.Errorf("user %d: %d %s", i, a.status, a.code)
+				t.Errorf("user %d: %d %s, want 200", i, a.status, a.code)
 			}
 			time.Sleep(reservationLife) // let unused reservations expire
 		}
 		s.report() // all three engines report full
 		if a := open(s.nodes[0]); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "3 full") || retryAfter(a) == 0 {
-			t.Errorf("nothing ended: %d %q", a.status, a.body)
+			t.Errorf("a new user of full engines gets %d %q, want 503 with 3 full and Retry-After", a.status, a.body)
 		}
 		for i, nd := range s.nodes {
 			nd.door.CloseSession(nd.door.Sessions(nil)[0].ID)
 			if a := open(s.nodes[(i+1)%3]); a.status != http.StatusOK || len(nd.door.Sessions(nil)) != 1 {
-				t.Errorf("a session of %s ended, and a newcomer gets %d %s", nd.name, a.status, a.code)
+				t.Errorf("a session of %s ended, and a newcomer gets %d %s, want the free slot", nd.name, a.status, a.code)
 			}
 			time.Sleep(reservationLife)
 			if a := open(s.nodes[(i+1)%3]); a.status != http.StatusServiceUnavailable {
-				t.Errorf("full again: %d", a.status)
+				t.Errorf("full again: %d, want 503", a.status)
 			}
 		}
 	})
 }
 
-// A full engine is not used if its owner does not respond.
-func TestFullAndSilent(t *testing.T) {
+func TestFullEngineWithSilentOwnerIsNotUsed(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
 		for i := range 2 {
@@ -67,11 +66,11 @@ func TestFullAndSilent(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
-			t.Errorf("%d", a.status)
+			t.Errorf("a new user gets %d, want 503", a.status)
 		}
 		before["refused"]++
 		if diff := cmp.Diff(before, s.placements()); diff != "" {
-			t.Errorf("searches (-want +got):\n%s", diff)
+			t.Errorf("placements (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -91,8 +90,7 @@ func (s *site) placements() map[string]int {
 	return out
 }
 
-// If neither owner responds, the door guesses from the load reports.
-func TestSilenceOfBothIsGuessed(t *testing.T) {
+func TestDoorGuessesEngineIfNoOwnerResponds(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.operator(s.nodes[0], peer.StateDraining)
 		time.Sleep(1500 * time.Millisecond)
@@ -103,7 +101,7 @@ func TestSilenceOfBothIsGuessed(t *testing.T) {
 		b.ok(s.nodes[0], "/")
 		before["guessed"]++
 		if diff := cmp.Diff(before, s.placements()); diff != "" {
-			t.Errorf("searches (-want +got):\n%s", diff)
+			t.Errorf("placements (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -152,25 +150,24 @@ func TestRetryAfterARefusalStaysBalanced(t *testing.T) {
 	})
 }
 
-// A placement whose session did not open is forgotten.
-func TestFailedDecisionsAreTakenBack(t *testing.T) {
+func TestPlacementIsForgottenIfSessionDoesNotOpen(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.operator(s.nodes[0], peer.StateDraining)
 		s.nodes[1].engine.stop() // the health check has not noticed yet
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
-			t.Fatalf("%d", a.status)
+			t.Fatalf("GET with a stopped engine = %d, want 503", a.status)
 		}
 		left, made := s.nodes[0].door.balancer.Placements(s.nodes[1].engine.id), s.placements()["asked"]
 		if len(left) != 0 || made == 0 {
-			t.Errorf("%d of %d decisions are left", len(left), made)
+			t.Errorf("%d of %d placements are remembered, want none of at least one", len(left), made)
 		}
 	})
 }
 
 // Local and remote owners count a door's placements only up to the stamp in its query.
-func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
+func TestOwnerOmitsPlacementsThatTheDoorCounts(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.freezeReports()
 		const opens = 20 * time.Millisecond // time from the placement until the session is open
@@ -188,12 +185,12 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 			b.leaveConnections()
 			decided := door.balancer.Placements(owner.engine.id)
 			if len(decided) != 1 {
-				t.Fatalf("decisions: %v", decided)
+				t.Fatalf("Placements = %v, want one", decided)
 			}
 			ask := func(from *node) int {
 				answers, _ := from.door.balancer.QueryEngines(context.Background(), balancer.Request{Session: session.ID{9}, App: s.current().forBalancer()}, []placement.Candidate{{Engine: owner.engine.id}})
 				if len(answers) != 1 || !answers[0].OK || answers[0].Since != session.StampAt(time.Now().Add(-session.CountLag)) {
-					t.Fatalf("answers: %+v", answers)
+					t.Fatalf("QueryEngines = %+v, want one acceptance with the stamp of CountLag ago", answers)
 				}
 				return answers[0].Load.Sessions
 			}
@@ -208,7 +205,7 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 			for _, x := range steps {
 				time.Sleep(x.after - time.Since(time.Unix(0, int64(decided[0]))))
 				if got := ask(x.from); got != x.want {
-					t.Errorf("at %s, asked by %s %s after: %d, want %d", owner.name, x.from.name, x.after, got, x.want)
+					t.Errorf("%s, queried by %s %s after the placement, reports %d sessions, want %d", owner.name, x.from.name, x.after, got, x.want)
 				}
 			}
 			// However slow the response is, the door counts this session, so the owner must not.
@@ -216,23 +213,23 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 				return owner.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{Door: by, Since: decided[0] - 1}).Load.Sessions
 			}
 			if got := settled(s.nodes[0].id); got != 0 {
-				t.Errorf("at %s, for the door that decided: %d", owner.name, got)
+				t.Errorf("%s reports %d sessions to the door that placed the session, want 0", owner.name, got)
 			}
 			if got := settled(s.nodes[2].id); got != 1 {
-				t.Errorf("at %s, for another door: %d", owner.name, got)
+				t.Errorf("%s reports %d sessions to another door, want 1", owner.name, got)
 			}
 			slow := balancer.Query{Session: strings.Repeat("07", 16), Engines: []string{"app"}, Since: decided[0] - 1}
 			if owner != s.nodes[0] {
 				as, err := door.balancer.QueryNode(context.Background(), owner.id, slow)
 				if err != nil || as[0].Load.Sessions != 0 {
-					t.Errorf("a slow answer of %s: %+v, %v", owner.name, as, err)
+					t.Errorf("a slow response of %s = %+v, %v; want 0 sessions", owner.name, as, err)
 				}
 			}
 		}
 	})
 }
 
-func TestNobodyTakesNewcomers(t *testing.T) {
+func TestStatusExplainsWhyNoEngineAcceptsSessions(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -250,19 +247,19 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 				t.Errorf("status %d %+v, want the note %q", a.status, p, note)
 			}
 			if a = status("text/html"); note != "" != strings.Contains(a.body, "no engine accepts new sessions") || !strings.Contains(a.body, note) {
-				t.Errorf("page %q", a.body)
+				t.Errorf("the status page is %q, want the note %q", a.body, note)
 			}
 			c := s.browser()
 			defer c.leaveConnections()
 			a = c.get(s.nodes[0], "/")
 			if note == "" {
 				if a.status != http.StatusOK {
-					t.Errorf("newcomer: %d", a.status)
+					t.Errorf("a new user gets %d, want 200", a.status)
 				}
 				return
 			}
 			if a.status != http.StatusServiceUnavailable || a.code != "no_engine" || !strings.Contains(strings.ToLower(a.body), note) || retryAfter(a) == 0 {
-				t.Errorf("newcomer: %d %s %q, want %q", a.status, a.code, a.body, note)
+				t.Errorf("a new user gets %d %s %q, want 503 with %q", a.status, a.code, a.body, note)
 			}
 			b.ok(s.nodes[0], "/") // existing sessions continue
 		}
@@ -284,8 +281,7 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 	})
 }
 
-// The reservation on the engine that was not chosen is released immediately.
-func TestPlacesAreGivenBack(t *testing.T) {
+func TestUnusedReservationIsReleasedImmediately(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		kept := func() (n int) {
 			for _, nd := range s.nodes {
@@ -301,7 +297,7 @@ func TestPlacesAreGivenBack(t *testing.T) {
 			b.leaveConnections()
 			synctest.Wait()
 			if n := kept(); n != 0 {
-				t.Fatalf("%d places are kept after user %d", n, i)
+				t.Fatalf("%d reservations are left after user %d, want none", n, i)
 			}
 		}
 	})
@@ -316,21 +312,20 @@ func TestLateAgentsGetTheirShare(t *testing.T) {
 	})
 }
 
-// TestSuspectIsAsked checks that as a last resort, an engine on a suspected node gets new sessions if its owner responds.
-func TestSuspectIsAsked(t *testing.T) {
+func TestSuspectedNodeGetsSessionsOnlyIfItResponds(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.gossip(s.nodes[1], peer.StatusSuspect)
 		s.operator(s.nodes[0], peer.StateDraining)
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || len(s.nodes[1].door.Sessions(nil)) != 1 {
-			t.Errorf("%d %s, not on the other node", a.status, a.code)
+			t.Errorf("a new user gets %d %s, want a session on the suspected node", a.status, a.code)
 		}
 		s.net.SetDelay(60 * time.Millisecond) // longer than the query timeout of 50 ms
 		c := s.browser()
 		defer c.leaveConnections()
 		if a := c.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
-			t.Errorf("a silent one gets a newcomer: %d", a.status)
+			t.Errorf("with a suspected and silent node a new user gets %d, want 503", a.status)
 		}
 	})
 }
@@ -350,12 +345,12 @@ func (s *site) makeBusy(until time.Duration, nodes ...*node) {
 }
 
 // If every engine is busy, new users wait as they would without a door, and all doors still report healthy.
-func TestNewcomersWaitForBusyEngines(t *testing.T) {
+func TestNewUsersWaitIfAllEnginesAreBusy(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.makeBusy(time.Minute, s.nodes...)
 		for _, at := range s.nodes {
 			if a := s.browser().get(at, ownPath+statusWord); a.status != http.StatusOK {
-				t.Errorf("the status page of %s: %d %s", at.name, a.status, a.body)
+				t.Errorf("the status page of %s: %d %s, want 200", at.name, a.status, a.body)
 			}
 		}
 		began := time.Now()
@@ -363,7 +358,7 @@ func TestNewcomersWaitForBusyEngines(t *testing.T) {
 		defer b.leaveConnections()
 		a := b.ok(s.nodes[0], "/")
 		if took := time.Since(began); took < time.Minute-time.Second || took > time.Minute+time.Second {
-			t.Errorf("it was answered after %s", took)
+			t.Errorf("the request took %s, want about a minute", took)
 		}
 		if again := b.ok(s.nodes[1], "/"); again.body != a.body {
 			t.Errorf("the session was at %s and is at %s", a.body, again.body)
@@ -378,7 +373,7 @@ func TestBusyEnginesAreTheLastChoice(t *testing.T) {
 		for range 10 {
 			b := s.browser()
 			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != s.nodes[2].name {
-				t.Errorf("a newcomer got %q", a.body)
+				t.Errorf("a new user got %q, want the idle engine", a.body)
 			}
 			b.leaveConnections()
 		}
@@ -390,10 +385,10 @@ func TestBusyEnginesAreTheLastChoice(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/"); a.code != page.NoEngine.Code {
-			t.Errorf("with engines that answer wrongly: %d %s", a.status, a.code)
+			t.Errorf("with unhealthy engines a new user gets %d %s, want no_engine", a.status, a.code)
 		}
 		if a := b.get(s.nodes[0], ownPath+statusWord); a.status != http.StatusServiceUnavailable {
-			t.Errorf("status page: %d", a.status)
+			t.Errorf("status page: %d, want 503", a.status)
 		}
 	})
 }

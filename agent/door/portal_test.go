@@ -59,8 +59,8 @@ func withPortal(t *testing.T, list *portal.List, f func(s *site)) {
 	})
 }
 
-// TestPortalShowsWhatOpens: a document is on the page of a user if and only if the door lets its address through to an engine.
-func TestPortalShowsWhatOpens(t *testing.T) {
+// TestPortalListsExactlyTheDocumentsThatOpen: a document is on the page of a user if and only if the door lets its address through to an engine.
+func TestPortalListsExactlyTheDocumentsThatOpen(t *testing.T) {
 	names := []string{
 		"Public", "Finance", "finance", "Public plan 2027", "Öffentlich", "Public/a", `Public\a`, "Public;a", "Public%20a", "Public+a&b=c?d#e", "..", ".", "Public/../Finance", "Public//a", "Public\x01", "Hook",
 	}
@@ -77,14 +77,14 @@ func TestPortalShowsWhatOpens(t *testing.T) {
 					on := strings.Contains(page, `name="document" value="`+name+`"`)
 					opened := b.get(s.nodes[0], "/usher/open?document="+url.QueryEscape(name), "X-Remote-User", user)
 					if leads := !strings.HasPrefix(opened.header.Get("Location"), "./"); leads != on {
-						t.Errorf("%s, %q: on the page of %q %v, its link leads to %s", pattern, name, user, on, opened.header.Get("Location"))
+						t.Errorf("%s, %q: listed for %q: %v, but its link leads to %s; want a link only if listed", pattern, name, user, on, opened.header.Get("Location"))
 					}
 					to, _ := portal.ParseAddress(pattern)
 					address, _ := to.Of(name)
 					a, err := s.raw(s.nodes[0], "GET "+address+" HTTP/1.1\r\nHost: app.example.test\r\nX-Remote-User: "+user+"\r\n\r\n")
 					testkit.OK(t, err)
 					if on != (a.status == http.StatusOK) {
-						t.Errorf("%s, %q: on the page of %q %v, and its address %s answers %d %s", pattern, name, user, on, address, a.status, a.code)
+						t.Errorf("%s, %q: listed for %q: %v, but GET %s = %d %s; want 200 only if listed", pattern, name, user, on, address, a.status, a.code)
 					}
 					if on {
 						shown++
@@ -98,9 +98,9 @@ func TestPortalShowsWhatOpens(t *testing.T) {
 	}
 }
 
-// TestWhereThePortalIs checks that the portal is at the door's own path, optionally at /, and at other products' portal paths
+// TestPortalIsServedAtItsConfiguredPaths checks that the portal is at the door's own path, optionally at /, and at other products' portal paths
 // unless an engine serves those.
-func TestWhereThePortalIs(t *testing.T) {
+func TestPortalIsServedAtItsConfiguredPaths(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *site) {
 		at := s.nodes[0]
 		for _, nd := range s.nodes {
@@ -119,7 +119,7 @@ func TestWhereThePortalIs(t *testing.T) {
 					t.Errorf("%s, %s: %s, want %s", when, path, got, want)
 				}
 				if a.status == http.StatusSeeOther && len(b.cookies) > 0 {
-					t.Errorf("%s, %s: the engine had nothing, and the browser has a session with it", when, path)
+					t.Errorf("%s, %s: the redirect to the portal set a session cookie, want none", when, path)
 				}
 			}
 		}
@@ -128,7 +128,7 @@ func TestWhereThePortalIs(t *testing.T) {
 			"/": "200", "/hub": "303 /usher/", "/QvAJAXZfc/AccessPoint.aspx": "303 /usher/", "/qlikview/": "200", "/none": "404",
 		})
 		if a := s.browser().get(at, "/hub"); a.status != http.StatusNotFound { // a request from a script
-			t.Errorf("a program asks for /hub: %d", a.status)
+			t.Errorf("GET /hub from a script = %d, want 404", a.status)
 		}
 		s.change(func(c *Settings) { c.Portal = &PortalSettings{AtRoot: true} })
 		expect("at /", map[string]string{"/": "303 /usher/", "/?document=a": "200", "/x": "200"})
@@ -140,8 +140,7 @@ func TestWhereThePortalIs(t *testing.T) {
 	})
 }
 
-// TestFormsOfThePortal checks that only same-origin pages can submit the portal's forms.
-func TestFormsOfThePortal(t *testing.T) {
+func TestPortalFormsAcceptOnlySameOriginPosts(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *site) {
 		for _, c := range []struct {
 			method, path, site, body string
@@ -155,17 +154,16 @@ func TestFormsOfThePortal(t *testing.T) {
 			a, err := b.do(s.nodes[0], c.method, c.path, c.body, "Sec-Fetch-Site", c.site, "Content-Type", "application/x-www-form-urlencoded", "Accept", "text/html")
 			testkit.OK(t, err)
 			if marked := b.cookies[portal.MarksCookie] != ""; a.status != c.want || marked != (c.want == 303) {
-				t.Errorf("%s %s from %s: %d %s, marked %v", c.method, c.path, c.site, a.status, a.code, marked)
+				t.Errorf("%s %s from %s = %d %s, marked %v; want %d, marked only with 303", c.method, c.path, c.site, a.status, a.code, marked, c.want)
 			}
 			if set := a.header.Get("Set-Cookie"); c.want == 303 && !strings.Contains(set, "Path=/usher/; Max-Age=31536000; HttpOnly; SameSite=Lax") {
-				t.Errorf("the cookie: %s", set)
+				t.Errorf("the cookie: %s, want an HttpOnly cookie for /usher/ that lasts a year", set)
 			}
 		}
 	})
 }
 
-// TestUsersEndTheirSessions: users see and end their own sessions on all nodes, and nobody else's.
-func TestUsersEndTheirSessions(t *testing.T) {
+func TestUsersSeeAndEndOnlyTheirOwnSessions(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *site) {
 		open := func(user, path string) *browser {
 			b := s.browser()
@@ -186,47 +184,46 @@ func TestUsersEndTheirSessions(t *testing.T) {
 				ids = append(ids, id)
 			}
 			if want := strings.Count(page, "In this browser"); want != 1 {
-				t.Errorf("%q: %d sessions are in this browser", user, want)
+				t.Errorf("%q: %d sessions are in this browser, want 1", user, want)
 			}
 			return ids
 		}
 		end := func(b *browser, user, id string) {
 			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/end", "session="+url.QueryEscape(id), "X-Remote-User", user); err != nil || a.status != http.StatusSeeOther {
-				t.Errorf("%q ends a session: %d %s, %v", user, a.status, a.code, err)
+				t.Errorf("%q ends a session: %d %s, %v, want 303", user, a.status, a.code, err)
 			}
 		}
 		of := sessions(ada, "ada")
 		if len(of) != 5 || len(sessions(eve, "eve")) != 1 || len(sessions(nobody, "")) != 1 {
-			t.Fatalf("sessions of ada: %v, of eve: %v, of nobody known: %v", of, sessions(eve, "eve"), sessions(nobody, ""))
+			t.Fatalf("sessions of ada: %v, of eve: %v, of an anonymous user: %v; want 5, 1 and 1", of, sessions(eve, "eve"), sessions(nobody, ""))
 		}
 		end(eve, "eve", of[0])
 		end(nobody, "", of[0])
 		if left := sessions(ada, "ada"); len(left) != 5 {
-			t.Errorf("others have ended a session of ada: %v", left)
+			t.Errorf("after other users tried to end one, ada has the sessions %v, want all 5", left)
 		}
 		for _, id := range of[1:4] {
 			end(ada, "ada", id)
 		}
 		if left := s.sessions(); left != 8-3 {
-			t.Errorf("%d sessions are left", left)
+			t.Errorf("%d sessions are left, want 5", left)
 		}
 	})
 }
 
-// TestSignedOutOfThePortal: the page is in the portal's language, and leads back there.
-func TestSignedOutOfThePortal(t *testing.T) {
+func TestSignedOutPageIsTranslatedAndLinksToPortal(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		s.change(func(c *Settings) { c.Portal = &PortalSettings{} })
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/usher/signed-out", "Accept-Language", "de"); !strings.Contains(a.body, `<a href="/usher/">Wieder anmelden`) {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("the signed-out page = %d %s, want a German link to the portal", a.status, a.body)
 		}
 	})
 }
 
-// TestLargePortal checks that the page lists all documents for a user with hundreds of groups and grants.
-func TestLargePortal(t *testing.T) { largePortal(t)() }
+// TestPortalListsThousandsOfDocuments checks that the page lists all documents for a user with hundreds of groups and grants.
+func TestPortalListsThousandsOfDocuments(t *testing.T) { largePortal(t)() }
 
 func BenchmarkPortal(b *testing.B) {
 	page := largePortal(b)
@@ -255,7 +252,7 @@ func largePortal(tb testing.TB) func() {
 		r := &request{set: set, grants: may.ForMany()}
 		v.May = func(d *portal.Document) bool { return r.mayOpen(r.grants, "", d) }
 		if a, err := p.Answer(list, v); err != nil || !strings.Contains(string(a.Body), "(5,000)") {
-			tb.Fatalf("%s, %v", a.Body, err)
+			tb.Fatalf("the portal page = %s, %v; want 5,000 documents", a.Body, err)
 		}
 	}
 }

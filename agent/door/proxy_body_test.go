@@ -45,13 +45,13 @@ func both(t *testing.T, f func(t *testing.T, s *site, b *browser, at, owner *nod
 	}
 }
 
-func TestBodies(t *testing.T) {
+func TestRequestBodiesReachTheEngineIntact(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, _ *node) {
 		for _, n := range []int{1, maxReplay, maxReplay + 1, 3 << 20} {
 			want := strings.Repeat("0123456789abcde\n", n/16+1)[:n]
 			a, err := b.do(at, "POST", "/", want)
 			if err != nil || a.seen.Body != want {
-				t.Errorf("%d bytes: %v, %d, %d came", n, err, a.status, len(a.seen.Body))
+				t.Errorf("POST of %d bytes = %v, %d; the engine got %d bytes, want the same body", n, err, a.status, len(a.seen.Body))
 			}
 		}
 		pr, pw := io.Pipe() // chunked
@@ -69,24 +69,24 @@ func TestBodies(t *testing.T) {
 		got, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		if !strings.Contains(string(got), "part 0;part 1;part 2;part 3;part 4;") {
-			t.Errorf("chunked: %d %q", resp.StatusCode, got)
+			t.Errorf("slow chunked PUT = %d %q, want all five parts", resp.StatusCode, got)
 		}
 	})
 }
 
-func TestBodyTooLarge(t *testing.T) {
+func TestOversizedBodyIsRefusedWith413(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		s.change(func(c *Settings) { c.Traffic.MaxBodyBytes = 100_000 })
 		before := owner.engine.requests()
 		a, err := b.do(at, "POST", "/", strings.Repeat("x", 100_001))
 		if err != nil || a.status != http.StatusRequestEntityTooLarge || a.code != "body_too_large" {
-			t.Errorf("%v, %d %s", err, a.status, a.code)
+			t.Errorf("POST of an oversized body = %v, %d %s; want 413 body_too_large", err, a.status, a.code)
 		}
 		if owner.engine.requests() != before {
-			t.Error("it went to the engine all the same")
+			t.Error("the oversized request reached the engine")
 		}
 		if a, err = b.do(at, "POST", "/", strings.Repeat("x", 100_000)); err != nil || a.status != 200 {
-			t.Errorf("as large as allowed: %v, %d %s", err, a.status, a.code)
+			t.Errorf("POST of the largest allowed body = %v, %d %s; want 200", err, a.status, a.code)
 		}
 		r, _ := http.NewRequest("POST", "http://"+at.ip+"/", io.MultiReader(strings.NewReader(strings.Repeat("x", 200_000)))) // chunked
 		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
@@ -94,13 +94,12 @@ func TestBodyTooLarge(t *testing.T) {
 		testkit.OK(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusRequestEntityTooLarge {
-			t.Errorf("chunked: %d", resp.StatusCode)
+			t.Errorf("POST of an oversized chunked body = %d, want 413", resp.StatusCode)
 		}
 	})
 }
 
-// The loss of an engine during an upload is not reported as the client's fault.
-func TestEngineLostDuringUpload(t *testing.T) {
+func TestEngineLostDuringUploadIsNotClientsFault(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.ReadFull(r.Body, make([]byte, 3))
@@ -112,14 +111,13 @@ func TestEngineLostDuringUpload(t *testing.T) {
 		for _, head := range []string{"Content-Length: 200000\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n"} {
 			code, took := s.stalls(b, at, head)
 			if code != "connection_lost" || took > 20*time.Second {
-				t.Errorf("%q: %q after %s", head, code, took)
+				t.Errorf("upload %q = %q after %s, want connection_lost within 20s", head, code, took)
 			}
 		}
 	})
 }
 
-// An engine may take longer to respond than the idle timeout of the request body.
-func TestSlowAnswerToBody(t *testing.T) {
+func TestResponseMayTakeLongerThanBodyIdleTimeout(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			n, _ := io.Copy(io.Discard, r.Body)
@@ -129,7 +127,7 @@ func TestSlowAnswerToBody(t *testing.T) {
 		for _, n := range []int{10, 2 * maxReplay} {
 			a, err := b.do(at, "POST", "/", strings.Repeat("x", n))
 			if err != nil || a.body != fmt.Sprint(n) {
-				t.Errorf("%d bytes: %v, %d %s %q", n, err, a.status, a.code, a.body)
+				t.Errorf("POST of %d bytes = %v, %d %s %q; want the engine's count", n, err, a.status, a.code, a.body)
 			}
 		}
 	})
@@ -149,23 +147,22 @@ func (s *site) stalls(b *browser, at *node, head string) (string, time.Duration)
 	return resp.Header.Get(page.HeaderError), time.Since(began)
 }
 
-func TestBodyStalls(t *testing.T) {
+func TestStalledUploadTimesOut(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		for _, head := range []string{"Content-Length: 10\r\n\r\nabc", "Content-Length: 200000\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n5\r\nabc"} {
 			code, took := s.stalls(b, at, head)
 			if code != "body_stalled" || took < 30*time.Second || took > 34*time.Second {
-				t.Errorf("%q: %q after %s", head, code, took)
+				t.Errorf("stalled upload %q = %q after %s, want body_stalled after about 30s", head, code, took)
 			}
 		}
 		synctest.Wait()
 		if l := owner.door.Loads()[0]; l.InFlight != 0 {
-			t.Errorf("%d requests are under way still", l.InFlight)
+			t.Errorf("%d requests are still in flight, want none", l.InFlight)
 		}
 	})
 }
 
-// An engine may respond before it has read the body.
-func TestEarlyAnswer(t *testing.T) {
+func TestEngineMayRespondBeforeReadingTheBody(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, "too much", http.StatusRequestEntityTooLarge)
@@ -178,16 +175,15 @@ func TestEarlyAnswer(t *testing.T) {
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 		testkit.OK(t, err)
 		if resp.StatusCode != http.StatusRequestEntityTooLarge || time.Since(began) > 5*time.Second {
-			t.Errorf("%d after %s", resp.StatusCode, time.Since(began))
+			t.Errorf("unfinished upload = %d after %s, want the engine's 413 within 5s", resp.StatusCode, time.Since(began))
 		}
 		if !resp.Close {
-			t.Error("the connection, with the rest of the body on it, is said to be good for more")
+			t.Error("the response keeps the connection open despite the unread body, want Connection: close")
 		}
 	})
 }
 
-// Data that an engine flushes reaches the user immediately.
-func TestStreaming(t *testing.T) {
+func TestFlushedDataReachesTheUserImmediately(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")
@@ -209,7 +205,7 @@ func TestStreaming(t *testing.T) {
 				continue
 			}
 			if want := time.Duration(i) * 20 * time.Second; time.Since(began).Round(time.Second) != want {
-				t.Errorf("%q came after %s", lines.Text(), time.Since(began))
+				t.Errorf("%q arrived after %s, want %s", lines.Text(), time.Since(began), want)
 			}
 			i++
 		}
@@ -219,33 +215,32 @@ func TestStreaming(t *testing.T) {
 	})
 }
 
-// A truncated response must not look complete.
-func TestAnswerCutShort(t *testing.T) {
+func TestTruncatedResponseDoesNotLookComplete(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, strings.Repeat("x", 100_000))
 			panic(http.ErrAbortHandler)
 		})
 		if a, err := b.do(at, "GET", "/", ""); err == nil {
-			t.Errorf("%d with %d bytes looks whole", a.status, len(a.body))
+			t.Errorf("GET of a truncated response = %d with %d bytes, want an error", a.status, len(a.body))
 		}
 	})
 }
 
 // The error page for an unparsed request is written without knowing its method.
-func TestTargetTooLong(t *testing.T) {
+func TestOverlongTargetIsRefusedWith414(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
 		for _, method := range []string{http.MethodGet, http.MethodHead} {
 			if a, err := b.do(s.nodes[0], method, "/"+strings.Repeat("x", 33<<10), ""); err != nil || a.status != http.StatusRequestURITooLong {
-				t.Errorf("%s: status %d, an error: %t", method, a.status, err != nil)
+				t.Errorf("%s: status %d, an error: %t, want 414", method, a.status, err != nil)
 			}
 		}
 	})
 }
 
-func TestInformationalAndTrailers(t *testing.T) {
+func TestEarlyHintsAndTrailersAreForwarded(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Link", "</style.css>; rel=preload")
@@ -270,10 +265,10 @@ func TestInformationalAndTrailers(t *testing.T) {
 		got, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		if string(got) != "body" || resp.Trailer.Get("X-Sum") != "42" || resp.Header.Get("Link") != "" {
-			t.Errorf("%q, trailer %v, header %v", got, resp.Trailer, resp.Header)
+			t.Errorf("body %q, trailer %v, header %v; want body, the trailer X-Sum and no Link", got, resp.Trailer, resp.Header)
 		}
 		if len(resp.Trailer[session.HeaderRefused]) != 0 {
-			t.Errorf("trailer %v", resp.Trailer)
+			t.Errorf("trailer %v, want no X-Usher-Refused", resp.Trailer)
 		}
 		if want := "103 [</style.css>; rel=preload] []"; len(hints) != 1 || hints[0] != want {
 			t.Errorf("hints %q, want %q", hints, want)
@@ -281,8 +276,7 @@ func TestInformationalAndTrailers(t *testing.T) {
 	})
 }
 
-// A client that waits for 100 gets it when the engine reads, and not before.
-func TestExpectContinue(t *testing.T) {
+func TestContinueIsSentOnlyWhenEngineReads(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/no" {
@@ -299,7 +293,7 @@ func TestExpectContinue(t *testing.T) {
 			br := bufio.NewReader(c)
 			line, err := br.ReadString('\n')
 			if err != nil || !strings.Contains(line, want) {
-				t.Errorf("%s: %q, %v", path, line, err)
+				t.Errorf("POST %s with Expect = %q, %v; want status %s", path, line, err, want)
 			}
 			c.Close()
 		}
@@ -307,7 +301,7 @@ func TestExpectContinue(t *testing.T) {
 }
 
 // If an engine begins its response without 100 Continue, the door must not send one later when it reads the body.
-func TestNoContinueInsideAnAnswer(t *testing.T) {
+func TestContinueIsNotSentInsideAResponse(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		half := strings.Repeat("x", 50)
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -322,13 +316,12 @@ func TestNoContinueInsideAnAnswer(t *testing.T) {
 			_, _ = io.WriteString(c, half)
 		})
 		if a, err := b.do(at, http.MethodPost, "/", "hello", "Expect", "100-continue"); err != nil || a.body != half+half {
-			t.Errorf("%d %q, %v", a.status, a.body, err)
+			t.Errorf("POST with Expect = %d %q, %v; want exactly the engine's body", a.status, a.body, err)
 		}
 	})
 }
 
-// A connection that carries one user's authentication is not shared (NTLM).
-func TestPinnedConnection(t *testing.T) {
+func TestNTLMConnectionIsPinnedToItsUser(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Authorization") == "" {
@@ -347,7 +340,7 @@ func TestPinnedConnection(t *testing.T) {
 		foreign := other.ok(at, "/", "Authorization", "Basic x")
 		mine := b.ok(at, "/", "Authorization", "NTLM x")
 		if mine.body != first.body || foreign.body == first.body {
-			t.Errorf("engine connections: mine %s then %s, another user's %s", first.body, mine.body, foreign.body)
+			t.Errorf("engine connections: mine %s then %s, another user's %s, want one of its own for the first user", first.body, mine.body, foreign.body)
 		}
 		// Three connections must close. With a local engine: the user's connection to each door, and the engine's. With a remote
 		// engine: the user's, the one between the doors, and the engine's.
@@ -359,26 +352,25 @@ func TestPinnedConnection(t *testing.T) {
 		b.leaveConnections()
 		synctest.Wait()
 		if n := before - s.net.Conns(); n != ends {
-			t.Errorf("%d ends of connections went with the user, want %d", n, ends)
+			t.Errorf("%d connection ends closed with the user's, want %d", n, ends)
 		}
 	})
 }
 
-func TestHostHeader(t *testing.T) {
+func TestHostIsForwardedUnlessEngineOverridesIt(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		if a := b.ok(at, "/a%2fb?x=%20"); a.seen.Host != "app.example.test" || a.seen.Path != "/a%2fb?x=%20" {
-			t.Errorf("host %q, path %q", a.seen.Host, a.seen.Path)
+			t.Errorf("the engine saw host %q and path %q, want both unchanged", a.seen.Host, a.seen.Path)
 		}
 		owner.engine.set(func() { owner.engine.inner = "inner:1" })
 		a := b.ok(at, "/")
 		if a.seen.Host != "inner:1" || a.seen.Header.Get("X-Forwarded-Host") != "app.example.test" {
-			t.Errorf("host %q, forwarded host %q", a.seen.Host, a.seen.Header.Get("X-Forwarded-Host"))
+			t.Errorf("the engine saw host %q and forwarded host %q, want inner:1 and the user's host", a.seen.Host, a.seen.Header.Get("X-Forwarded-Host"))
 		}
 	})
 }
 
-// A client that reads nothing does not hold an engine connection forever.
-func TestUserReadsNothing(t *testing.T) {
+func TestClientThatReadsNothingIsDisconnected(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		ended := make(chan struct{})
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -397,13 +389,12 @@ func TestUserReadsNothing(t *testing.T) {
 		fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\n\r\n", b.cookies[cookieName])
 		<-ended
 		if took := time.Since(began); took > 2*time.Minute {
-			t.Errorf("it took %s", took)
+			t.Errorf("the engine's request ended after %s, want at most 2m", took)
 		}
 	})
 }
 
-// A body's buffer grows with the bytes received, not with Content-Length.
-func TestAnnouncedBodies(t *testing.T) {
+func TestBodyBufferGrowsOnlyAsDataArrives(t *testing.T) {
 	const bodies, length = 200, maxReplay
 	before := allocated()
 	var writers []*io.PipeWriter
@@ -418,7 +409,7 @@ func TestAnnouncedBodies(t *testing.T) {
 			begun <- struct{}{}
 			_, err := newBody(r, http.NewResponseController(httptest.NewRecorder()), TrafficSettings{}, time.Now, true)
 			if !errors.Is(err, io.ErrUnexpectedEOF) {
-				t.Errorf("half a body: %v", err)
+				t.Errorf("newBody of a truncated body = %v, want ErrUnexpectedEOF", err)
 			}
 		})
 	}
@@ -429,7 +420,7 @@ func TestAnnouncedBodies(t *testing.T) {
 		_, _ = io.WriteString(w, "x") // the reader has now allocated its buffer
 	}
 	if grew := allocated() - before; grew > bodies*length/4 {
-		t.Errorf("%d bodies of one byte each take %d bytes", bodies, grew)
+		t.Errorf("%d bodies of one byte each take %d bytes, want at most a quarter of the announced length", bodies, grew)
 	}
 	for _, w := range writers {
 		_ = w.Close()
@@ -443,15 +434,14 @@ func allocated() uint64 {
 	return m.TotalAlloc
 }
 
-// Bodies of any length are buffered intact, however they are fragmented.
-func TestKeptBodies(t *testing.T) {
+func TestSmallBodiesAreBufferedIntact(t *testing.T) {
 	for _, n := range []int{1, initialBodyBuffer - 1, initialBodyBuffer, initialBodyBuffer + 1, 2*initialBodyBuffer + 1, maxReplay - 1, maxReplay} {
 		want := strings.Repeat("0123456789abcde\n", n/16+1)[:n]
 		r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(want+"more"))
 		r.ContentLength = int64(n)
 		b, err := newBody(r, http.NewResponseController(httptest.NewRecorder()), TrafficSettings{}, time.Now, true)
 		if err != nil || string(b.small) != want || b.unread() {
-			t.Errorf("%d bytes: %v, %d came", n, err, len(b.small))
+			t.Errorf("newBody of %d bytes = %v with %d bytes buffered, want the whole body", n, err, len(b.small))
 		}
 	}
 }
@@ -480,8 +470,7 @@ func pattern(n int) []byte {
 
 func digest(b []byte) string { return fmt.Sprintf("%d %x", len(b), sha256.Sum256(b)) }
 
-// Bodies of all sizes, with and without Content-Length, arrive intact in both directions.
-func TestLargeBodies(t *testing.T) {
+func TestBodiesOfAllSizesArriveIntactBothWays(t *testing.T) {
 	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
 			b, err := io.ReadAll(r.Body)
@@ -513,7 +502,7 @@ func TestLargeBodies(t *testing.T) {
 					b, err := io.ReadAll(resp.Body)
 					resp.Body.Close()
 					if digest(b) != digest(pattern(n)) || err != nil {
-						t.Errorf("%s: GET of %d bytes, chunked %q: got %d, %v", where, n, chunked, len(b), err)
+						t.Errorf("%s: GET of %d bytes, chunked %q: got %d, %v, want the exact body", where, n, chunked, len(b), err)
 					}
 				}
 				var body io.Reader = bytes.NewReader(pattern(n))
@@ -527,7 +516,7 @@ func TestLargeBodies(t *testing.T) {
 				b, err := io.ReadAll(resp.Body)
 				resp.Body.Close()
 				if string(b) != digest(pattern(n))+" <nil>" || err != nil {
-					t.Errorf("%s: POST of %d bytes, chunked %q: %s, %v", where, n, chunked, b, err)
+					t.Errorf("%s: POST of %d bytes, chunked %q: %s, %v, want the body's digest", where, n, chunked, b, err)
 				}
 			}
 		}

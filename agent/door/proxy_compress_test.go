@@ -16,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestCompression checks that compressible responses are gzipped exactly once through any door, and that others are unchanged.
-func TestCompression(t *testing.T) {
+// TestOnlyCompressibleResponsesAreGzippedOnce checks that compressible responses are gzipped exactly once through any door, and that others are unchanged.
+func TestOnlyCompressibleResponsesAreGzippedOnce(t *testing.T) {
 	text := strings.Repeat("a page of text. ", 1000)
 	type fields map[string]string
 	for name, c := range map[string]struct {
@@ -58,35 +58,34 @@ func TestCompression(t *testing.T) {
 						a := b.get(s.nodes[i%2], "/", "Accept-Encoding", c.accept)
 						body := a.body
 						if want := c.want && on; (a.header.Get("Content-Encoding") == "gzip") != want {
-							t.Fatalf("on %v: %d %v", on, a.status, a.header)
+							t.Fatalf("compression %v: GET = %d %v, want gzip: %t", on, a.status, a.header, want)
 						} else if want {
 							z, err := gzip.NewReader(strings.NewReader(a.body))
 							testkit.OK(t, err)
 							plain, err := io.ReadAll(z)
 							if body = string(plain); err != nil || len(a.body) > len(body)/10 {
-								t.Errorf("%d of %d bytes, %v", len(a.body), len(body), err)
+								t.Errorf("compressed to %d of %d bytes, %v; want at most a tenth", len(a.body), len(body), err)
 							}
 							if tag := a.header.Get("Etag"); tag != "" && tag != `W/"1-usher-gzip"` || a.header.Get("Accept-Ranges") != "" || !strings.Contains(strings.Join(a.header["Vary"], ","), "Accept-Encoding") {
-								t.Errorf("%v", a.header)
+								t.Errorf("the compressed response has the headers %v, want a marked ETag, no Accept-Ranges and Vary: Accept-Encoding", a.header)
 							}
 						} else if tag := c.fields["Etag"]; a.header.Get("Etag") != tag {
-							t.Errorf("%v", a.header)
+							t.Errorf("the uncompressed response has the headers %v, want the engine's ETag", a.header)
 						}
 						if body != c.text || a.status != c.status {
-							t.Errorf("on %v: %d with %d bytes", on, a.status, len(body))
+							t.Errorf("compression %v: GET = %d with %d bytes, want the engine's status and body", on, a.status, len(body))
 						}
 					}
 				}
 				if n := s.nodes[0].door.compressors.lent.Load(); n != 0 {
-					t.Errorf("%d compressors are still lent", n)
+					t.Errorf("%d compressors are still in use, want none", n)
 				}
 			})
 		})
 	}
 }
 
-// TestCompressedAnswersGoOn checks that compression does not delay data that the engine has flushed.
-func TestCompressedAnswersGoOn(t *testing.T) {
+func TestCompressionDoesNotDelayFlushedData(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(set *Settings) { set.Compress = true })
 		for _, nd := range s.nodes {
@@ -112,7 +111,7 @@ func TestCompressedAnswersGoOn(t *testing.T) {
 			for i := range 3 {
 				var line [2]byte
 				if _, err := io.ReadFull(z, line[:]); err != nil || string(line[:]) != strconv.Itoa(i)+"\n" || time.Since(began) > time.Duration(i)*time.Second+time.Second/2 {
-					t.Errorf("line %d: %q after %v, %v", i, line, time.Since(began), err)
+					t.Errorf("line %d: %q after %v, %v, want it as soon as the engine flushes it", i, line, time.Since(began), err)
 				}
 			}
 			_, _ = io.Copy(io.Discard, z)
@@ -125,15 +124,15 @@ func TestCompressorsAreBounded(t *testing.T) {
 	var c compressors
 	for range maxCompressors {
 		if c.take() == nil {
-			t.Fatal("too few")
+			t.Fatal("take = nil below the limit, want a compressor")
 		}
 	}
 	if c.take() != nil || c.lent.Load() != maxCompressors {
-		t.Error("too many")
+		t.Error("take exceeded the limit of compressors")
 	}
 }
 
-func TestKeepFromSharedCaches(t *testing.T) {
+func TestResponseIsRewrittenForPrivateCachesOnly(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		from, want http.Header
@@ -154,8 +153,7 @@ func TestKeepFromSharedCaches(t *testing.T) {
 	}
 }
 
-// TestCachesGetNoSession checks that a response that sets a session cookie is private, and that a publicly cacheable one sets none.
-func TestCachesGetNoSession(t *testing.T) {
+func TestResponseWithSessionCookieIsPrivate(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Cache-Control", "public, max-age=3600") })
@@ -165,14 +163,13 @@ func TestCachesGetNoSession(t *testing.T) {
 		for i, want := range []string{"private, max-age=3600", "public, max-age=3600", "public, max-age=3600"} {
 			a := b.get(s.nodes[i%2], "/logo.png")
 			if got := a.header.Get("Cache-Control"); got != want || (a.header["Set-Cookie"] != nil) != (i == 0) {
-				t.Errorf("request %d: Cache-Control %q with cookies %q", i, got, a.header["Set-Cookie"])
+				t.Errorf("request %d: Cache-Control %q with cookies %q, want %q and a cookie only at first", i, got, a.header["Set-Cookie"], want)
 			}
 		}
 	})
 }
 
-// TestPrivateAnswersAllocateNothing checks that making an engine's Cache-Control header private does not allocate.
-func TestPrivateAnswersAllocateNothing(t *testing.T) {
+func TestMakingResponsePrivateAllocatesNothing(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	settings.Grants = grants("all * anyone")
@@ -184,10 +181,10 @@ func TestPrivateAnswersAllocateNothing(t *testing.T) {
 		for at, where := range []string{"remote", "local"} {
 			v := p.visitor(t, at)
 			if n := v.allocations(); n > 0 {
-				t.Errorf("%s, %q: %v allocations for a request", where, says, n)
+				t.Errorf("%s, %q: %v allocations for a request, want none", where, says, n)
 			}
 			if got := v.visit(); !bytes.Contains(got, []byte(want)) || bytes.Contains(got, []byte("Accel")) {
-				t.Errorf("%s: %q", where, got)
+				t.Errorf("%s: the response is %q, want %q and no X-Accel-Expires", where, got, want)
 			}
 		}
 	}

@@ -17,7 +17,7 @@ const (
 	tagB = "~ffeeddccbbaa9988"
 )
 
-func TestEngineSeesItsSessionsCookies(t *testing.T) {
+func TestEngineGetsOnlyCookiesTaggedForItsSession(t *testing.T) {
 	long := strings.Repeat("v", 5000)
 	cases := []struct {
 		name     string
@@ -45,10 +45,10 @@ func TestEngineSeesItsSessionsCookies(t *testing.T) {
 			h := http.Header{"Cookie": c.in}
 			readCookies(c.in, tagA).restore(h)
 			if diff := cmp.Diff(c.want, h["Cookie"]); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("Cookie headers (-want +got):\n%s", diff)
 			}
 			if _, there := h["Cookie"]; there && c.want == nil {
-				t.Error("an empty field is left")
+				t.Error("an empty Cookie header is left, want none")
 			}
 			if diff := cmp.Diff(before, c.in); diff != "" {
 				t.Errorf("the request was changed:\n%s", diff)
@@ -57,7 +57,7 @@ func TestEngineSeesItsSessionsCookies(t *testing.T) {
 	}
 }
 
-func TestEngineSetsItsSessionsCookies(t *testing.T) {
+func TestEngineCookiesAreTaggedWithTheSession(t *testing.T) {
 	now := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	fits := strings.Repeat("v", maxCookieBytes-len("sid")-tagLen)
 	cases := []struct {
@@ -97,7 +97,7 @@ func TestEngineSetsItsSessionsCookies(t *testing.T) {
 			h := http.Header{"Set-Cookie": {"a=b", c.set}}
 			readCookies([]string{c.request}, tagA).rename(h, now)
 			if diff := cmp.Diff(append([]string{"a=b"}, c.want...), h["Set-Cookie"]); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("Set-Cookie headers (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -116,7 +116,7 @@ func FuzzEngineCookies(f *testing.F) {
 				name, _, _ := strings.Cut(pair, "=")
 				base, tag, ok := cutTag(strings.Trim(name, " \t"))
 				if ok && !strings.Contains(line, base+tag+tagA) {
-					t.Errorf("%q: the engine saw %q", line, pair)
+					t.Errorf("%q: the engine saw %q, want no cookie of another session", line, pair)
 				}
 			}
 		}
@@ -131,7 +131,7 @@ func FuzzEngineCookies(f *testing.F) {
 			name, rest, _ := strings.Cut(set, "=")
 			value, _, _ := strings.Cut(rest, ";")
 			if want := []string{strings.Trim(name, " \t") + "=" + value}; !slices.Equal(back.lines, want) {
-				t.Errorf("%q was set as %q and came back as %q", set, got, back.lines)
+				t.Errorf("%q was set as %q and came back as %q, want the original name and value", set, got, back.lines)
 			}
 		}
 	})
@@ -176,7 +176,7 @@ func (s *site) twoTabs(b *browser) (one, other string) {
 	return "", ""
 }
 
-func TestTabsKeepTheirEnginesSessions(t *testing.T) {
+func TestDocumentTabsKeepSeparateEngineCookies(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		for _, nd := range s.nodes {
@@ -192,11 +192,11 @@ func TestTabsKeepTheirEnginesSessions(t *testing.T) {
 				a := b.ok(s.nodes[(i+j)%2], path)
 				got, rest, _ := strings.Cut(a.body, " ")
 				if was := value[doc]; was != "" && got != was {
-					t.Fatalf("%s: the engine forgot %s for %s", path, was, got)
+					t.Fatalf("GET %s: the engine's session %s was replaced by %s", path, was, got)
 				}
 				value[doc] = got
 				if !strings.HasSuffix(rest, " sid="+got) {
-					t.Errorf("%s: the engine saw %q", path, rest)
+					t.Errorf("%s: the engine saw %q, want only its own sid", path, rest)
 				}
 			}
 		}
@@ -217,8 +217,7 @@ func TestTabsKeepTheirEnginesSessions(t *testing.T) {
 	})
 }
 
-// An engine cookie of one document's session does not reach the engine of another document.
-func TestCookiesOfOtherSessionsAreHeldBack(t *testing.T) {
+func TestEngineCookieDoesNotReachAnotherDocument(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		b := s.browser()
@@ -233,13 +232,12 @@ func TestCookiesOfOtherSessionsAreHeldBack(t *testing.T) {
 		}
 		saw := b.ok(s.nodes[0], other).seen.Header["Cookie"]
 		if len(saw) != 1 || strings.Count(saw[0], "sid") != 1 || strings.ContainsRune(saw[0], tagMark) {
-			t.Errorf("engine saw %q", saw)
+			t.Errorf("engine saw %q, want one untagged sid", saw)
 		}
 	})
 }
 
-// In browser scope, engine cookies are forwarded unchanged.
-func TestBrowserScopeTouchesNoEngineCookie(t *testing.T) {
+func TestBrowserScopeForwardsEngineCookiesUnchanged(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		const set = "sid" + tagA + "=1;Path=/ ;HttpOnly"
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -250,13 +248,12 @@ func TestBrowserScopeTouchesNoEngineCookie(t *testing.T) {
 		defer b.leaveConnections()
 		a := b.ok(s.nodes[0], "/doc/x/", "Cookie", "sid"+tagB+"=2;  odd", "Cookie", "sid"+tagA+"=1")
 		if a.body != "sid"+tagB+"=2;  odd|sid"+tagA+"=1" || a.header["Set-Cookie"][0] != set {
-			t.Errorf("engine saw %q and set %q", a.body, a.header["Set-Cookie"])
+			t.Errorf("engine saw %q and set %q, want both unchanged", a.body, a.header["Set-Cookie"])
 		}
 	})
 }
 
-// The engine cookies of ended sessions are deleted, and the others stay.
-func TestCookiesOfDeadSessionsAreCleared(t *testing.T) {
+func TestEngineCookiesOfEndedSessionsAreDeleted(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Session.Scope, c.Session.IdleTimeout = ScopeDocument, 10*time.Minute })
 		for _, nd := range s.nodes {
@@ -275,7 +272,7 @@ func TestCookiesOfDeadSessionsAreCleared(t *testing.T) {
 		b.ok(s.nodes[0], "/doc/a/")
 		b.ok(s.nodes[1], "/doc/b/")
 		if tagged() != 2 {
-			t.Fatalf("cookies %v", b.cookies)
+			t.Fatalf("cookies %v, want two tagged ones", b.cookies)
 		}
 		for range 3 { // a stays active, and b expires
 			time.Sleep(5 * time.Minute)
@@ -283,31 +280,30 @@ func TestCookiesOfDeadSessionsAreCleared(t *testing.T) {
 		}
 		a := b.ok(s.nodes[1], "/doc/b/")
 		if tagged() != 2 {
-			t.Errorf("cookies %v after %q", b.cookies, a.header["Set-Cookie"])
+			t.Errorf("cookies %v after %q, want two tagged ones", b.cookies, a.header["Set-Cookie"])
 		}
 		if _, hits, _ := strings.Cut(b.ok(s.nodes[0], "/doc/a/").body, " "); !strings.HasPrefix(hits, "5 ") {
-			t.Errorf("a living session's cookie was cleared: %q", hits)
+			t.Errorf("the active session's engine responded %q, want its fifth request", hits)
 		}
 		b.cookies["left"+tagB] = "1"
 		if set := b.ok(s.nodes[0], "/doc/a/").header["Set-Cookie"]; len(set) != 0 {
-			t.Errorf("nothing of ours is set, and %q is cleared each time", set)
+			t.Errorf("a response without a new session cookie set %q, want nothing", set)
 		}
 		for range 17 { // too many documents: the oldest is evicted with its engine cookie
 			time.Sleep(2 * time.Second)
 			b.ok(s.nodes[0], fmt.Sprintf("/doc/%d/", time.Now().Unix()))
 		}
 		if n := tagged(); n > maxDocumentCookies {
-			t.Errorf("%d cookies of engines, for at most %d sessions", n, maxDocumentCookies)
+			t.Errorf("%d engine cookies, want at most %d", n, maxDocumentCookies)
 		}
 		a, err := b.do(s.nodes[0], http.MethodPost, ownPath+leaveWord, "")
 		if err != nil || tagged() != 0 {
-			t.Errorf("after leaving: %v, %d %v", err, a.status, b.cookies)
+			t.Errorf("after leaving: %v, %d %v, want no tagged cookies", err, a.status, b.cookies)
 		}
 	})
 }
 
-// A WebSocket's request and its 101 carry cookies like any other.
-func TestWebSocketCookies(t *testing.T) {
+func TestWebSocketHandshakeTagsEngineCookies(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		for _, nd := range s.nodes {
@@ -339,14 +335,14 @@ func TestWebSocketCookies(t *testing.T) {
 		a, err := s.raw(s.nodes[0], "GET "+one+"ws HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"+
 			"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nCookie: "+strings.Join(cookies, "; ")+"\r\n\r\n")
 		if a.status != http.StatusSwitchingProtocols {
-			t.Fatalf("%d %s, %v", a.status, a.code, err)
+			t.Fatalf("WebSocket handshake = %d %s, %v; want 101", a.status, a.code, err)
 		}
 		if got := <-saw; got != "sid="+want {
 			t.Errorf("engine saw %q, want sid=%s", got, want)
 		}
 		set := a.header["Set-Cookie"]
 		if !slices.ContainsFunc(set, func(c string) bool { return strings.HasPrefix(c, "ws~") && strings.HasSuffix(c, "=1; HttpOnly") }) {
-			t.Errorf("set %q", set)
+			t.Errorf("the 101 response set %q, want a tagged ws cookie", set)
 		}
 	})
 }

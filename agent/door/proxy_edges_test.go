@@ -41,7 +41,7 @@ func TestRefusedUploadGetsItsResponse(t *testing.T) {
 			piece := make([]byte, size/4)
 			for range 4 {
 				if _, err := c.Write(piece); err != nil {
-					t.Fatalf("%s: %v", want, err)
+					t.Fatalf("sending an upload that gets %s: %v", want, err)
 				}
 				time.Sleep(2 * time.Second)
 			}
@@ -68,7 +68,7 @@ func (s *site) dialHTTP2(nd *node) *streamConn {
 	return c
 }
 
-func TestKeepAliveOverHTTP2(t *testing.T) {
+func TestIdleHTTP2ConnectionClosesAfterKeepAlive(t *testing.T) {
 	for _, c := range []struct {
 		trusted   bool
 		set, want time.Duration
@@ -94,14 +94,14 @@ func TestKeepAliveOverHTTP2(t *testing.T) {
 				}
 			}
 			if took := time.Since(began); took < c.want || took > c.want+2*time.Second {
-				t.Errorf("%+v: closed after %s", c, took)
+				t.Errorf("%+v: the connection closed after %s, want %s", c, took, c.want)
 			}
 		})
 	}
 }
 
 // A client that pauses a download has door.body_idle_timeout to continue, although it reads no ping meanwhile.
-func TestPausedDownloadOverHTTP2(t *testing.T) {
+func TestHTTP2DownloadSurvivesPauseWithinIdleTimeout(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(set *Settings) { set.Traffic.BodyIdle = 5 * time.Minute })
 		s.nodes[0].engine.on(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2<<20)) })
@@ -123,7 +123,7 @@ func TestPausedDownloadOverHTTP2(t *testing.T) {
 }
 
 // HTTP/2 refuses these requests with the same status as HTTP/1.1, and the connection stays usable.
-func TestBadHeadsOverHTTP2(t *testing.T) {
+func TestInvalidHTTP2RequestLeavesConnectionUsable(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		conn := s.dialHTTP2(s.nodes[0])
 		defer conn.Close()
@@ -146,7 +146,7 @@ func TestBadHeadsOverHTTP2(t *testing.T) {
 }
 
 // Metadata keys may have underscores, but such a name must not stand in for a header that the door or a proxy controls.
-func TestGRPCMetadataWithUnderscores(t *testing.T) {
+func TestGRPCMetadataWithUnderscoresCannotSpoofHeaders(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.speakHTTP2()
 		s.change(func(c *Settings) {
@@ -163,7 +163,7 @@ func TestGRPCMetadataWithUnderscores(t *testing.T) {
 			for kind, want := range map[string]string{"application/grpc+proto": "7", "application/grpc-web": "", "text/plain": ""} {
 				a, err := b.do(at, http.MethodPost, "/", "x", append(header, kindField, kind, "Te", "trailers")...)
 				if got := a.seen.Header; err != nil || got == nil || got.Get("Tenant_id") != want || strings.Contains(a.body, "spoofed") {
-					t.Errorf("%s: the engine got %v, %v", kind, got, err)
+					t.Errorf("%s: the engine got %v, %v, want Tenant_id only for gRPC and no spoofed header", kind, got, err)
 				}
 			}
 		}
@@ -171,7 +171,7 @@ func TestGRPCMetadataWithUnderscores(t *testing.T) {
 }
 
 // gRPC clients derive only a few codes from an HTTP status, and none of them is RESOURCE_EXHAUSTED.
-func TestGRPCRefusals(t *testing.T) {
+func TestGRPCRefusalIsSentAsResourceExhausted(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.speakHTTP2()
 		s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "100 % belegt, später"} }
@@ -181,13 +181,13 @@ func TestGRPCRefusals(t *testing.T) {
 		for body, want := range map[string]string{"x": "100 %25 belegt%2C sp%C3%A4ter", "xx": page.BodyTooLarge.Title} {
 			a, err := b.do(s.nodes[0], http.MethodPost, "/", body, kindField, "application/grpc", "Te", "trailers")
 			if h := a.header; err != nil || a.status != 200 || a.body != "" || h.Get("Grpc-Status") != "8" || h.Get("Grpc-Message") != want {
-				t.Errorf("%d %v %q, %v", a.status, h, a.body, err)
+				t.Errorf("refused call = %d %v %q, %v; want 200 with Grpc-Status 8 and the message %q", a.status, h, a.body, err, want)
 			}
 		}
 	})
 }
 
-func TestIdleCallIsLogged(t *testing.T) {
+func TestIdleStreamTimeoutIsLoggedWithItsSetting(t *testing.T) {
 	var log lockedBuffer
 	bubbleWith(t, 1, func(_ *node, c *Config) { c.Log = zerolog.New(&log).Level(zerolog.InfoLevel) }, func(s *site) {
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -205,7 +205,7 @@ func TestIdleCallIsLogged(t *testing.T) {
 }
 
 // A response without a length may never end. It delays neither a stop nor the end of its session for long, and a drain waits for it.
-func TestOpenEndedResponsesEnd(t *testing.T) {
+func TestOpenEndedResponseEndsWithSessionOrShutdown(t *testing.T) {
 	for name, end := range map[string]func(s *site, at, owner *node){
 		"session closed":    func(_ *site, _, owner *node) { owner.door.CloseSession(owner.door.Sessions(nil)[0].ID) },
 		"session too old":   func(s *site, _, _ *node) { s.change(func(c *Settings) { c.Session.MaxLife = time.Second }) },
@@ -225,11 +225,11 @@ func TestOpenEndedResponsesEnd(t *testing.T) {
 				began := time.Now()
 				end(s, at, owner)
 				if n := owner.door.Loads()[0].Sessions; n != 1 {
-					t.Errorf("%s: %d sessions are reported while the response continues", name, n)
+					t.Errorf("%s: %d sessions are reported while the response continues, want 1", name, n)
 				}
 				_, err = io.Copy(io.Discard, resp.Body)
 				if took := time.Since(began); err == nil || took < closeTimeout || took > closeTimeout+3*sweepEvery {
-					t.Errorf("%s, slow path %v: ended after %s, %v", name, slow, took, err)
+					t.Errorf("%s, slow path %v: ended after %s, %v, want an error soon after closeTimeout", name, slow, took, err)
 				}
 				if synctest.Wait(); strings.HasPrefix(name, "session") && owner.door.Loads()[0].Sessions != 0 {
 					t.Errorf("%s: the session is still reported", name)
@@ -240,7 +240,7 @@ func TestOpenEndedResponsesEnd(t *testing.T) {
 }
 
 // Finite responses may use the whole shutdown period.
-func TestStopWaitsForDownloads(t *testing.T) {
+func TestShutdownWaitsForFiniteDownloads(t *testing.T) {
 	for _, x := range []timedExchange{
 		{header: []string{lengthField, "1"}}, {header: []string{"Content-Disposition", "attachment"}}, {method: "POST"},
 	} {
@@ -253,14 +253,14 @@ func TestStopWaitsForDownloads(t *testing.T) {
 				e.send("a")
 			})
 			if got := (timedExchange{method: x.method}).play(b, at); got != "0 200, 6 a, 6 end" {
-				t.Errorf("%s %v: %s", x.method, x.header, got)
+				t.Errorf("%s with %v during a shutdown: %s, want the complete response", x.method, x.header, got)
 			}
 		})
 	}
 }
 
 // An export has neither a length nor a file name, but it flows faster than a feed.
-func TestExportOutlastsStopAndSession(t *testing.T) {
+func TestFastExportSurvivesShutdownAndSessionEnd(t *testing.T) {
 	for name, end := range map[string]func(s *site, at, owner *node){
 		"session too old":   func(s *site, _, _ *node) { s.change(func(c *Settings) { c.Session.MaxLife = time.Second }) },
 		"user's door stops": func(_ *site, at, _ *node) { go func() { _ = at.door.Shutdown(context.Background()) }() },
@@ -291,7 +291,7 @@ func TestExportOutlastsStopAndSession(t *testing.T) {
 }
 
 // A client can use the ETag of a compressed response in conditional requests, and an engine's own weak tag stays as it is.
-func TestConditionsAfterCompression(t *testing.T) {
+func TestCompressedETagWorksInConditionalRequests(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		s.change(func(c *Settings) { c.Compress = true })
 		for _, own := range []string{`"v1"`, `W/"v1"`} {
@@ -311,20 +311,20 @@ func TestConditionsAfterCompression(t *testing.T) {
 			h := b.ok(at, "/", "Accept-Encoding", "gzip").header
 			tag := h.Get("Etag")
 			if h.Get("Content-Encoding") != "gzip" || !strings.HasPrefix(tag, "W/") || strings.Join(h["Vary"], ",") != "Origin,Accept-Encoding" {
-				t.Errorf("%s: %v", own, h)
+				t.Errorf("the engine's ETag %s gives the headers %v, want gzip, a weak ETag and both Vary values", own, h)
 			}
 			if a := b.get(at, "/", "Accept-Encoding", "gzip", "If-None-Match", tag); a.status != 304 || a.header.Get("Etag") != tag {
-				t.Errorf("If-None-Match: %s: %d %v", tag, a.status, a.header)
+				t.Errorf("If-None-Match: %s: %d %v, want 304 with the same ETag", tag, a.status, a.header)
 			}
 			if a, err := b.do(at, http.MethodPut, "/", "x", "If-Match", `"v0", `+tag); a.status != 200 {
-				t.Errorf("If-Match: %s: %d, %v", tag, a.status, err)
+				t.Errorf("If-Match: %s: %d, %v, want 200", tag, a.status, err)
 			}
 		}
 	})
 }
 
 // The engine's own paths may begin like the prefix that the door strips.
-func TestAddressesBelowAPrefix(t *testing.T) {
+func TestRedirectGetsPrefixWhenEnginePathResemblesIt(t *testing.T) {
 	for _, withheld := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
 			own.Application.Hosts, own.Application.StripPrefix = []string{"app.example/lab/"}, true
@@ -356,7 +356,7 @@ func TestAddressesBelowAPrefix(t *testing.T) {
 					method, path, _ := strings.Cut(c.request, " ")
 					a, err := b.do(s.nodes[2], method, path, "", "Name", c.name, "Value", c.value, "Sets", c.sets)
 					if got := a.header.Get(c.name); got != want || told.Load() == withheld {
-						t.Errorf("%+v, withheld %v, slow path %v: %q, told %v, %v", c, withheld, slow, got, told.Load(), err)
+						t.Errorf("%+v, prefix withheld %v, slow path %v: got %q, prefix sent %v, %v; want %q", c, withheld, slow, got, told.Load(), err, want)
 					}
 				}
 			}
@@ -423,7 +423,7 @@ func TestSmallResponseIsOneWrite(t *testing.T) {
 					s.whole.Store(slow)
 					writes.Store(0)
 					if b.ok(at, path); writes.Load() != 1 {
-						t.Errorf("%s at %s, slow path %v: %d writes", path, at.name, slow, writes.Load())
+						t.Errorf("%s at %s, slow path %v: %d writes, want 1", path, at.name, slow, writes.Load())
 					}
 				}
 			}

@@ -25,7 +25,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestDecide(t *testing.T) {
+func TestFailedAttemptIsRetriedMovedOrGivenUp(t *testing.T) {
 	const after = 5 * time.Second
 	cases := []struct {
 		name string
@@ -57,16 +57,16 @@ func TestDecide(t *testing.T) {
 			c.a.failAfter, c.a.replayable = after, true
 			got, page := decide(c.a)
 			if got != c.want || got == giveUp && page.Code != c.code {
-				t.Errorf("%v with %+v, want %v %s", got, page, c.want, c.code)
+				t.Errorf("decide = %v, %+v; want %v %s", got, page, c.want, c.code)
 			}
 			c.a.replayable = false
 			if got, page = decide(c.a); got != giveUp || page == nil {
-				t.Errorf("a request that cannot be sent again: %v with %v", got, page)
+				t.Errorf("decide for a request that cannot be sent again = %v, %v; want giveUp with a page", got, page)
 			}
 		})
 	}
 	if p := page.EngineDead(200 * time.Millisecond); p.RetryAfter != time.Second {
-		t.Errorf("retry after %s", p.RetryAfter)
+		t.Errorf("EngineDead(200ms).RetryAfter = %s, want 1s", p.RetryAfter)
 	}
 }
 
@@ -82,11 +82,11 @@ func (s *site) bound() (*browser, *node) {
 		}
 		b.leaveConnections()
 	}
-	s.t.Fatal("no session came to another node")
+	s.t.Fatal("no session was placed on another node")
 	return nil, nil
 }
 
-func TestOwnerKilled(t *testing.T) {
+func TestSessionMovesWhenOwnerIsKilled(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -94,23 +94,23 @@ func TestOwnerKilled(t *testing.T) {
 		s.kill(owner)
 		a := b.ok(s.nodes[0], "/next")
 		if a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
-			t.Errorf("served by %s, moved from %q", a.seen.Engine, a.seen.Header.Get(fieldMovedFrom))
+			t.Errorf("served by %s, moved from %q, want another engine, with the killed node's name", a.seen.Engine, a.seen.Header.Get(fieldMovedFrom))
 		}
 		if b.cookies[cookieName] == was {
 			t.Error("no new cookie was set")
 		}
 		again := b.ok(s.nodes[0], "/next")
 		if again.seen.Engine != a.seen.Engine || again.seen.Hits != 2 || again.seen.Header.Get(fieldMovedFrom) != "" {
-			t.Errorf("next request: %+v", again.seen)
+			t.Errorf("the next request: %+v, want the second on the same engine, without Moved-From", again.seen)
 		}
 		if got := s.nodes[0].door.Counters().Moves; got != 1 {
-			t.Errorf("%d moves counted", got)
+			t.Errorf("%d moves counted, want 1", got)
 		}
 	})
 }
 
 // A browser sends many concurrent requests with the old cookie. They must all move to the same engine.
-func TestRequestsMoveTogether(t *testing.T) {
+func TestConcurrentRequestsMoveToTheSameEngine(t *testing.T) {
 	bubble(t, 5, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -129,14 +129,14 @@ func TestRequestsMoveTogether(t *testing.T) {
 		}
 		wait.Wait()
 		if len(engines) != 1 {
-			t.Errorf("one session went to %v", engines)
+			t.Errorf("one session went to %v, want one engine", engines)
 		}
 	})
 }
 
 // If a fast-path request learns that its session has ended after another request has opened a replacement, it uses that
 // replacement.
-func TestLateRefusalOnTheFastPath(t *testing.T) {
+func TestLateFastPathRefusalJoinsReplacementSession(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		at, owner := s.nodes[0], s.nodes[1]
 		b := s.boundTo(owner)
@@ -153,13 +153,13 @@ func TestLateRefusalOnTheFastPath(t *testing.T) {
 		testkit.OK(t, err)
 		defer resp.Body.Close()
 		if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), next) {
-			t.Errorf("the GET has opened session %s, the POST got %d %s, %v", next, resp.StatusCode, body, err)
+			t.Errorf("the GET has opened session %s, the POST got %d %s, %v, want the same session", next, resp.StatusCode, body, err)
 		}
 	})
 }
 
 // If two doors move a session back and forth, neither follows its own outdated record of the move.
-func TestTwoDoorsMoveInTurns(t *testing.T) {
+func TestDoorsDoNotFollowOutdatedMoveRecords(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -168,27 +168,27 @@ func TestTwoDoorsMoveInTurns(t *testing.T) {
 		flip := func(dead, alive *node) {
 			dead.engine.die()
 			if a := b.ok(alive, "/"); a.seen.Engine != alive.name {
-				t.Fatalf("while %s is dead: %+v", dead.name, a.seen)
+				t.Fatalf("while %s is dead: %+v, want the other engine", dead.name, a.seen)
 			}
 			dead.engine.start(t)
 			dead.engine.setHealth(peer.Healthy)
 		}
 		if owner != two {
-			t.Fatal("the session is not where it should be")
+			t.Fatal("the session is not on the second node")
 		}
 		flip(two, one) // door one remembers: two -> one
 		flip(one, two) // door two remembers: one -> two
 		for range 4 {
 			for _, at := range s.nodes {
 				if a := b.ok(at, "/"); a.seen.Engine != two.name {
-					t.Errorf("door %s sends it to %s", at.name, a.seen.Engine)
+					t.Errorf("the door of %s sent the request to %s, want the second node", at.name, a.seen.Engine)
 				}
 			}
 		}
 	})
 }
 
-func TestEngineDeadAgentAlive(t *testing.T) {
+func TestSessionLeavesDeadEngineAfterFailAfter(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -196,56 +196,55 @@ func TestEngineDeadAgentAlive(t *testing.T) {
 		owner.engine.die()
 		a := b.get(s.nodes[0], "/")
 		if a.status != http.StatusServiceUnavailable || a.code != "engine_dead" || retryAfter(a) != 5 {
-			t.Errorf("at once: %d %s, retry after %d", a.status, a.code, retryAfter(a))
+			t.Errorf("at once: %d %s, retry after %d, want 503 engine_dead and 5", a.status, a.code, retryAfter(a))
 		}
 		time.Sleep(3 * time.Second)
 		if a = b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable || retryAfter(a) != 2 {
-			t.Errorf("after 3 s: %d %s, retry after %d", a.status, a.code, retryAfter(a))
+			t.Errorf("after 3 s: %d %s, retry after %d, want 503 and 2", a.status, a.code, retryAfter(a))
 		}
 		time.Sleep(2500 * time.Millisecond)
 		if a = b.ok(s.nodes[0], "/"); a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
-			t.Errorf("after fail_after: %+v", a.seen)
+			t.Errorf("after fail_after: %+v, want another engine, with Moved-From", a.seen)
 		}
 		// A late request with the old cookie follows the move, although the old engine is back.
 		owner.engine.start(t)
 		owner.engine.setHealth(peer.Healthy)
 		late := &browser{s: s, cookies: was, client: b.client}
 		if l := late.ok(s.nodes[0], "/"); l.seen.Engine != a.seen.Engine {
-			t.Errorf("the session is at %s and %s", a.seen.Engine, l.seen.Engine)
+			t.Errorf("the session moved to %s, but the old cookie reached %s", a.seen.Engine, l.seen.Engine)
 		}
 		owner.engine.die()
 		time.Sleep(6 * time.Second) // wait for the sweep
 		if n := len(owner.door.Sessions(nil)); n != 0 {
-			t.Errorf("the dead engine still has %d sessions", n)
+			t.Errorf("the dead engine still has %d sessions, want none", n)
 		}
 	})
 }
 
-// The door detects a dead engine from a refused connection, before any health check does.
-func TestEngineRefuses(t *testing.T) {
+func TestRefusedConnectionMarksEngineDead(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		owner.engine.stop()
 		if a := b.get(at, "/"); a.code != "engine_dead" || retryAfter(a) != 5 {
-			t.Errorf("a session of it: %d %s, retry after %d", a.status, a.code, retryAfter(a))
+			t.Errorf("GET in its session = %d %s, Retry-After %d; want engine_dead and 5", a.status, a.code, retryAfter(a))
 		}
 		// A new session has no work to lose, so it goes elsewhere immediately.
 		owner.engine.setHealth(peer.Healthy)
 		for range 6 {
 			c := s.browser()
 			if a := c.ok(at, "/"); a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != "" {
-				t.Errorf("a new session: %+v", a.seen)
+				t.Errorf("a new session: %+v, want another engine, without Moved-From", a.seen)
 			}
 			c.leaveConnections()
 			owner.engine.setHealth(peer.Healthy)
 		}
 		if n := len(owner.door.Sessions(nil)); n != 1 {
-			t.Errorf("%d sessions at the engine that refuses", n)
+			t.Errorf("the refusing engine has %d sessions, want 1", n)
 		}
 	})
 }
 
 // The owner checks paths again, because it knows the private paths of its own engines.
-func TestOwnerChecksPaths(t *testing.T) {
+func TestOwnerRefusesPrivatePathsAgain(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -261,30 +260,29 @@ func TestOwnerChecksPaths(t *testing.T) {
 			}
 		}
 		if n := owner.engine.requests() - before; n != 1 {
-			t.Errorf("%d requests came to the engine", n)
+			t.Errorf("%d requests came to the engine, want 1", n)
 		}
 	})
 }
 
-func TestEngineComesBackInTime(t *testing.T) {
+func TestSessionStaysIfEngineRestartsInTime(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		owner.engine.die()
 		if a := b.get(s.nodes[0], "/"); a.code != "engine_dead" {
-			t.Fatalf("%d %s", a.status, a.code)
+			t.Fatalf("GET of a dead engine = %d %s, want engine_dead", a.status, a.code)
 		}
 		time.Sleep(2 * time.Second)
 		owner.engine.start(t)
 		owner.engine.setHealth(peer.Healthy)
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
-			t.Errorf("the session moved to %s", a.seen.Engine)
+			t.Errorf("the session moved to %s, want it to stay", a.seen.Engine)
 		}
 	})
 }
 
-// A busy engine is not dead: its sessions stay, new ones go elsewhere.
-func TestEngineBusy(t *testing.T) {
+func TestBusyEngineKeepsSessionsButGetsNoNewOnes(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -311,15 +309,15 @@ func TestSlowEngineTimesOut(t *testing.T) {
 		began := time.Now()
 		a := b.get(s.nodes[0], "/")
 		if a.status != http.StatusGatewayTimeout || a.code != "engine_timeout" {
-			t.Errorf("%d %s", a.status, a.code)
+			t.Errorf("GET of a hanging engine = %d %s, want 504 engine_timeout", a.status, a.code)
 		}
 		if took := time.Since(began); took < 5*time.Minute || took > 5*time.Minute+3*time.Second {
-			t.Errorf("the door waited %s", took)
+			t.Errorf("the door waited %s, want about 5m", took)
 		}
 	})
 }
 
-func TestEngineGarbage(t *testing.T) {
+func TestInvalidEngineResponseBecomes502(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.nodes[0].engine.stop()
 		s.nodes[0].engine.raw = func(c net.Conn) {
@@ -331,14 +329,13 @@ func TestEngineGarbage(t *testing.T) {
 		defer b.leaveConnections()
 		a := b.get(s.nodes[0], "/")
 		if a.status != http.StatusBadGateway || a.code != "bad_answer" || strings.Contains(a.body, "127.0.0.1") {
-			t.Errorf("%d %s %q", a.status, a.code, a.body)
+			t.Errorf("GET with an invalid response = %d %s %q, want 502 bad_answer without the engine's address", a.status, a.code, a.body)
 		}
 		s.kill(s.nodes[0]) // which ends the engine's own accept loop too
 	})
 }
 
-// If the door cannot reach the owner but another agent can, the session does not move.
-func TestRelay(t *testing.T) {
+func TestUnreachableOwnerIsReachedThroughRelay(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -346,15 +343,15 @@ func TestRelay(t *testing.T) {
 		s.dropIdle(s.nodes[0])
 		a := b.ok(s.nodes[0], "/through")
 		if a.seen.Engine != owner.name || a.seen.Hits != 3 {
-			t.Errorf("served by %s as its %d. request", a.seen.Engine, a.seen.Hits)
+			t.Errorf("%s served it as request %d of the session, want the owner and 3", a.seen.Engine, a.seen.Hits)
 		}
 		if got := a.seen.Header.Get(fieldDoor); got != s.nodes[0].name {
-			t.Errorf("the engine saw the door %q", got)
+			t.Errorf("the engine saw the door %q, want the entry door", got)
 		}
 		for name := range a.seen.Header {
 			switch name {
 			case fieldVia, fieldClient, fieldEngine, fieldAge, fieldOpen:
-				t.Errorf("the engine saw %s", name)
+				t.Errorf("the engine saw the internal header %s", name)
 			}
 		}
 		s.net.HealAll()
@@ -363,7 +360,7 @@ func TestRelay(t *testing.T) {
 
 // While a door has a relay, it checks the owner less and less often. When the relay fails, the owner may have been reachable again
 // for a while.
-func TestRelayIsLost(t *testing.T) {
+func TestDoorReturnsToOwnerWhenRelayDies(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -377,13 +374,12 @@ func TestRelayIsLost(t *testing.T) {
 		s.net.HealAll()
 		s.kill(relay)
 		if a := b.ok(door, "/"); a.seen.Engine != owner.name {
-			t.Errorf("served by %s", a.seen.Engine)
+			t.Errorf("served by %s, want the owner", a.seen.Engine)
 		}
 	})
 }
 
-// A relayed session moves if its owner stops, but not if its relay does.
-func TestFarewellThroughARelay(t *testing.T) {
+func TestRelayedSessionMovesOnlyIfOwnerStops(t *testing.T) {
 	for name, ownerStops := range map[string]bool{"the relay stops": false, "the owner stops": true} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 4, func(s *site) {
@@ -403,7 +399,7 @@ func TestFarewellThroughARelay(t *testing.T) {
 				testkit.OK(s.t, stopping.door.servers.agents.Shutdown(s.t.Context()))
 				synctest.Wait()
 				if a := b.ok(door, "/"); (a.seen.Engine != owner.name) != ownerStops {
-					t.Errorf("the session of %s was served by %s", owner.name, a.seen.Engine)
+					t.Errorf("the session of %s was served by %s, want a move only if the owner stops", owner.name, a.seen.Engine)
 				}
 			})
 		})
@@ -412,7 +408,7 @@ func TestFarewellThroughARelay(t *testing.T) {
 
 // A door that was cut off has moved a session. If the user never got the new cookie, the session returns to its old engine when
 // that is reachable again. Otherwise it stays on the new one.
-func TestMovesOfADoorThatWasCutOff(t *testing.T) {
+func TestIsolatedDoorsMoveLastsOnlyIfCookieArrived(t *testing.T) {
 	for _, heard := range []bool{false, true} {
 		bubble(t, 3, func(s *site) {
 			b, owner := s.bound()
@@ -429,7 +425,7 @@ func TestMovesOfADoorThatWasCutOff(t *testing.T) {
 			}
 			late := &browser{s: s, cookies: maps.Clone(was), client: b.client}
 			if a := late.ok(s.nodes[0], "/"); a.seen.Engine != moved.seen.Engine {
-				t.Errorf("while the owner is lost it is at %s, and at %s", moved.seen.Engine, a.seen.Engine)
+				t.Errorf("while the owner is lost the session moved to %s, but the old cookie reached %s", moved.seen.Engine, a.seen.Engine)
 			}
 			s.net.HealAll()
 			s.gossip(owner, peer.StatusAlive)
@@ -440,7 +436,7 @@ func TestMovesOfADoorThatWasCutOff(t *testing.T) {
 			}
 			late = &browser{s: s, cookies: maps.Clone(was), client: b.client}
 			if a := late.ok(s.nodes[0], "/"); a.seen.Engine != want {
-				t.Errorf("heard %v: the session is at %s, not at %s", heard, a.seen.Engine, want)
+				t.Errorf("new cookie received %v: the session is on %s, want %s", heard, a.seen.Engine, want)
 			}
 		})
 	}
@@ -453,7 +449,7 @@ func (s *site) dropIdle(nd *node) {
 }
 
 // If two agents cannot reach the owner, it is lost, even though gossip still considers it alive.
-func TestRelayCannotReachEither(t *testing.T) {
+func TestSessionMovesIfWitnessCannotReachOwner(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -463,14 +459,14 @@ func TestRelayCannotReachEither(t *testing.T) {
 		}
 		a := b.ok(s.nodes[0], "/")
 		if a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
-			t.Errorf("%+v", a.seen)
+			t.Errorf("the engine saw %+v, want the session on another engine, with Moved-From", a.seen)
 		}
 		s.net.HealAll()
 	})
 }
 
 // With two nodes there is no witness, so the session stays until gossip decides.
-func TestOwnerCutOffOfTwo(t *testing.T) {
+func TestTwoNodeClusterMovesSessionOnlyAfterGossip(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -478,18 +474,18 @@ func TestOwnerCutOffOfTwo(t *testing.T) {
 		s.dropIdle(s.nodes[0])
 		a := b.get(s.nodes[0], "/")
 		if a.status != http.StatusServiceUnavailable || a.code != "owner_unreachable" || retryAfter(a) == 0 {
-			t.Errorf("%d %s, retry after %d", a.status, a.code, retryAfter(a))
+			t.Errorf("GET of an isolated owner = %d %s, Retry-After %d; want 503 owner_unreachable with Retry-After", a.status, a.code, retryAfter(a))
 		}
 		s.gossip(owner, peer.StatusFailed)
 		if a = b.ok(s.nodes[0], "/"); a.seen.Engine != s.nodes[0].name {
-			t.Errorf("%+v", a.seen)
+			t.Errorf("after gossip the engine saw %+v, want the entry door's engine", a.seen)
 		}
 		s.net.HealAll()
 	})
 }
 
 // A starting agent accepts connections before it serves doors. A request is retried once that agent responds.
-func TestOwnerAnswersTheSecondInquiry(t *testing.T) {
+func TestRequestIsRetriedWhileOwnerStarts(t *testing.T) {
 	var refusals atomic.Int32
 	starting := func(_ *node, cfg *Config) {
 		dial := cfg.Peers.Dial
@@ -506,13 +502,14 @@ func TestOwnerAnswersTheSecondInquiry(t *testing.T) {
 		s.dropIdle(s.nodes[0])
 		refusals.Store(3) // the request, a reachability check, and the retry
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || a.seen.Engine != owner.name || refusals.Load() >= 0 {
-			t.Errorf("%d %s by %q, %d refusals are left", a.status, a.code, a.seen.Engine, refusals.Load())
+			t.Errorf("GET = %d %s from %q with %d refusals left, want 200 from the owner after all refusals", a.status, a.code, a.seen.Engine, refusals.Load())
 		}
 	})
 }
 
-// Without a witness, a retryable request that waits for a cut-off node moves once gossip has confirmed the loss and the hold has ended.
-func TestOwnerLostWhileAnswering(t *testing.T) {
+// Without a witness, a retryable request that waits for a cut-off node moves once gossip has confirmed the loss and the hold
+// has ended.
+func TestWaitingRequestMovesAfterGossipAndHold(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -524,7 +521,7 @@ func TestOwnerLostWhileAnswering(t *testing.T) {
 		began := time.Now()
 		a := b.ok(s.nodes[0], "/")
 		if took := time.Since(began); took < 10*time.Second || took > 12*time.Second {
-			t.Errorf("it took %s", took)
+			t.Errorf("the request took %s, want 10 to 12s", took)
 		}
 		if a.seen.Engine == owner.name {
 			t.Error("served by the lost node")
@@ -542,24 +539,23 @@ func TestPostIsNotSentTwice(t *testing.T) {
 		a, err := b.do(s.nodes[0], http.MethodPost, "/order", "one")
 		testkit.OK(t, err)
 		if a.status != http.StatusBadGateway || a.code != "connection_lost" || retryAfter(a) == 0 {
-			t.Errorf("%d %s", a.status, a.code)
+			t.Errorf("POST on a dropped connection = %d %s, want 502 connection_lost with Retry-After", a.status, a.code)
 		}
 		if n := owner.engine.requests() - before; n != 1 {
-			t.Errorf("the engine got the order %d times", n)
+			t.Errorf("the engine got the POST %d times, want once", n)
 		}
 		// An idempotent request is retried once.
 		before = owner.engine.requests()
 		if a = b.get(s.nodes[0], "/list"); a.code != "connection_lost" {
-			t.Errorf("%d %s", a.status, a.code)
+			t.Errorf("GET on a dropped connection = %d %s, want connection_lost", a.status, a.code)
 		}
 		if n := owner.engine.requests() - before; n < 2 || n > 4 {
-			t.Errorf("a GET was tried %d times", n)
+			t.Errorf("a GET was tried %d times, want 2 to 4", n)
 		}
 	})
 }
 
-// A POST that reached no engine goes to the new one with its body.
-func TestPostMovesWhenNotSent(t *testing.T) {
+func TestUnsentPostMovesWithItsBody(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -568,12 +564,12 @@ func TestPostMovesWhenNotSent(t *testing.T) {
 		a, err := b.do(s.nodes[0], http.MethodPost, "/order", "one")
 		testkit.OK(t, err)
 		if a.status != http.StatusOK || a.seen.Body != "one" || a.seen.Engine == owner.name {
-			t.Errorf("%d %s %+v", a.status, a.code, a.seen)
+			t.Errorf("POST = %d %s %+v, want 200 from another engine with the body", a.status, a.code, a.seen)
 		}
 	})
 }
 
-func TestClientGone(t *testing.T) {
+func TestClientDisconnectCancelsEngineRequest(t *testing.T) {
 	for _, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
 			bubble(t, 3, func(s *site) {
@@ -589,20 +585,20 @@ func TestClientGone(t *testing.T) {
 				})
 				b.client.Timeout = 10 * time.Second
 				if _, err := b.do(at, http.MethodGet, "/long", ""); err == nil {
-					t.Error("there was an answer")
+					t.Error("the request got a response, want a timeout")
 				}
 				left := time.Now()
 				select {
 				case at := <-ended:
 					if took := at.Sub(left); took > time.Second {
-						t.Errorf("the engine heard of it after %s", took)
+						t.Errorf("the engine's request was canceled after %s, want within 1s", took)
 					}
 				case <-time.After(5 * time.Second):
-					t.Error("the engine's request goes on")
+					t.Error("the engine's request was not canceled")
 				}
 				synctest.Wait()
 				if l := owner.door.Loads()[0]; l.InFlight != 0 || l.Sessions == 0 {
-					t.Errorf("load after: %+v", l)
+					t.Errorf("the load afterward = %+v, want the session kept and nothing in flight", l)
 				}
 				b.leaveConnections()
 			})

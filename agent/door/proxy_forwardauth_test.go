@@ -89,9 +89,9 @@ func (s *site) engineRequests() (n int) {
 	return n
 }
 
-// TestServiceDecides checks that the service is called exactly once per request, even in an open session, and that the user gets
+// TestForwardAuthIsCalledForEveryRequest checks that the service is called exactly once per request, even in an open session, and that the user gets
 // its refusal.
-func TestServiceDecides(t *testing.T) {
+func TestForwardAuthIsCalledForEveryRequest(t *testing.T) {
 	var rows records
 	bubbleWith(t, 2, rows.at, func(s *site) {
 		f, b := s.byService(), s.knownAs("ada")
@@ -99,10 +99,10 @@ func TestServiceDecides(t *testing.T) {
 			delete(b.cookies, "renewed")
 			a, err := b.do(at, http.MethodPost, "/a?b=c", "text")
 			if err != nil || a.seen.Body != "text" || b.cookies["renewed"] != "1" || b.cookies[cookie.Pass] != "" || a.header.Get("Cache-Control") != "private" {
-				t.Errorf("at %s: %v, %d %v", at.name, err, a.status, a.header)
+				t.Errorf("POST at %s = %v, %d %v; want a private response with the service's cookie and no sign-in cookie", at.name, err, a.status, a.header)
 			}
 			if q := f.questions(); len(q) != 1 || q[0].Get("X-Forwarded-Method") != "POST" || q[0].Get("X-Original-Url") != "http://app.example.test/a?b=c" {
-				t.Errorf("at %s the service was asked %v", at.name, q)
+				t.Errorf("at %s the service got %v, want one request with the original method and URL", at.name, q)
 			}
 		}
 		before := s.engineRequests()
@@ -110,20 +110,20 @@ func TestServiceDecides(t *testing.T) {
 			delete(b.cookies, "who")
 			delete(b.cookies, "renewed")
 			if a := b.get(at, "/a"); a.status != http.StatusFound || a.header.Get("Location") != "https://auth.example.test/?rd=http://app.example.test/a" || b.cookies["renewed"] == "" {
-				t.Errorf("signed out: %d %v", a.status, a.header)
+				t.Errorf("signed out: %d %v, want the service's redirect and cookie", a.status, a.header)
 			}
 		}
 		b.cookies["who"] = "banned"
 		a := b.get(s.nodes[0], "/doc/Finance")
 		if a.status != http.StatusForbidden || a.body != "<p>Not you" || a.code != codeForwardAuth || a.header.Get("Content-Type") != "text/html" ||
 			a.header[page.HeaderCSP] != nil || a.header.Get("Cache-Control") != "no-store" {
-			t.Errorf("refused: %d %v %q", a.status, a.header, a.body)
+			t.Errorf("refused: %d %v %q, want the service's own 403 page", a.status, a.header, a.body)
 		}
 		if s.engineRequests() != before || s.sessions() != 1 {
-			t.Errorf("engines have got %d requests that were refused, and have %d sessions", s.engineRequests()-before, s.sessions())
+			t.Errorf("engines got %d refused requests and have %d sessions, want 0 and 1", s.engineRequests()-before, s.sessions())
 		}
 		if len(rows.rows) != 1 || !strings.Contains(rows.rows[0], codeForwardAuth) || !strings.Contains(rows.rows[0], "Finance") {
-			t.Errorf("recorded: %q", rows.rows)
+			t.Errorf("the audit log has %q, want one refusal of Finance", rows.rows)
 		}
 		f.questions()
 		if b.get(s.nodes[0], "/usher/status"); len(f.questions()) > 0 {
@@ -132,8 +132,8 @@ func TestServiceDecides(t *testing.T) {
 	})
 }
 
-// TestServiceAway checks that all requests are refused while the service is down, even in open sessions and for public paths.
-func TestServiceAway(t *testing.T) {
+// TestForwardAuthOutageRefusesAllRequests checks that all requests are refused while the service is down, even in open sessions and for public paths.
+func TestForwardAuthOutageRefusesAllRequests(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		f, b, at := s.byService(), s.knownAs("ada"), s.nodes[0]
 		s.change(func(c *Settings) { c.Grants = grants("all /* anyone") })
@@ -149,15 +149,15 @@ func TestServiceAway(t *testing.T) {
 			a := b.get(at, "/public/", "Accept", "text/html")
 			if a.status != http.StatusServiceUnavailable || a.code != "forward_auth_away" || retryAfter(a) == 0 || time.Since(began) != takes ||
 				!strings.Contains(a.body, "Sign-in is temporarily unavailable") || strings.Contains(a.body, "10.1.2.3") || s.engineRequests() != 1 {
-				t.Errorf("after %v: %d %s", time.Since(began), a.status, a.body)
+				t.Errorf("after %v: %d %s, want 503 forward_auth_away without details", time.Since(began), a.status, a.body)
 			}
 		}
 	})
 }
 
-// TestServiceAloneNamesUsers checks that identity headers from clients reach neither the service nor engines, even through a
+// TestOnlyForwardAuthServiceCanNameUsers checks that identity headers from clients reach neither the service nor engines, even through a
 // trusted proxy.
-func TestServiceAloneNamesUsers(t *testing.T) {
+func TestOnlyForwardAuthServiceCanNameUsers(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		f, b := s.byService(), s.knownAs("ada")
 		s.change(func(c *Settings) {
@@ -183,15 +183,15 @@ func TestServiceAloneNamesUsers(t *testing.T) {
 					for _, h := range []http.Header{engine, service} {
 						for name, values := range h {
 							if all := strings.Join(values, ","); strings.Contains(all, "forged") && !strings.Contains(engine.Get(name), portal.MarksCookie) {
-								t.Errorf("trusted %v, %s: %s: %s", trusted, path, name, all)
+								t.Errorf("trusted %v, GET %s: the header %s has the forged value %s", trusted, path, name, all)
 							}
 						}
 					}
 					if strings.Contains(service.Get("Cookie"), "usher") || service.Get("X-Forwarded-For") != map[bool]string{false: "10.9.0.1", true: "192.0.2.7"}[trusted] {
-						t.Errorf("trusted %v, the service has got %v", trusted, service)
+						t.Errorf("trusted %v: the service got %v, want the real address and none of the door's cookies", trusted, service)
 					}
 					if engine.Get("X-Engine-User") != user || strings.TrimSuffix(engine.Get("Who-Mail"), "@example.test") != user || engine["Who"] != nil {
-						t.Errorf("trusted %v, %s: the engine has got %v", trusted, path, engine)
+						t.Errorf("trusted %v, GET %s: the engine got %v, want only the user that the service named", trusted, path, engine)
 					}
 				}
 			}
@@ -199,8 +199,8 @@ func TestServiceAloneNamesUsers(t *testing.T) {
 	})
 }
 
-// TestServiceJudgesWhatEnginesGet checks that foreign hosts and ambiguous paths are refused without calling the service.
-func TestServiceJudgesWhatEnginesGet(t *testing.T) {
+// TestForwardAuthRefusesForeignHostsAndAmbiguousPaths checks that foreign hosts and ambiguous paths are refused without calling the service.
+func TestForwardAuthRefusesForeignHostsAndAmbiguousPaths(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		f := s.byService()
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
@@ -210,20 +210,20 @@ func TestServiceJudgesWhatEnginesGet(t *testing.T) {
 		} {
 			a, q := s.knownAs("ada").get(s.nodes[0], "/", "X-Forwarded-Host", host), f.questions()
 			if want == "" && (a.code != "forward_auth_host" || len(q) > 0) || want != "" && (len(q) != 1 || q[0].Get("X-Forwarded-Host") != want) {
-				t.Errorf("%s: %d %s, and the service was asked %v", host, a.status, a.code, q)
+				t.Errorf("host %s: %d %s, and the service got %v; want the host %q, or a refusal if that is empty", host, a.status, a.code, q, want)
 			}
 		}
 		for _, path := range []string{"/public/../admin", "/public/%2e%2e/admin", "/public/..;/admin", `/admin\a`, "/public/..%2fadmin", "//admin"} {
 			if a, err := s.raw(s.nodes[0], "GET "+path+" HTTP/1.1\r\nHost: app.example.test\r\n\r\n"); err != nil || a.code != "two_ways" || len(f.questions()) > 0 {
-				t.Errorf("%s: %v, %d %s", path, err, a.status, a.code)
+				t.Errorf("GET %s = %v, %d %s; want two_ways without a call to the service", path, err, a.status, a.code)
 			}
 		}
 	})
 }
 
-// TestGroupsOfAService checks that grants, the portal, sessions and limits use the user and groups that the service currently
+// TestForwardAuthGroupsDecideGrantsAndPortal checks that grants, the portal, sessions and limits use the user and groups that the service currently
 // returns.
-func TestGroupsOfAService(t *testing.T) {
+func TestForwardAuthGroupsDecideGrantsAndPortal(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "Finance", "Plans"), func(s *site) {
 		s.byService()
 		s.change(func(c *Settings) {
@@ -238,31 +238,31 @@ func TestGroupsOfAService(t *testing.T) {
 			}
 			delete(b.cookies, "renewed")
 			if a := b.get(at, "/doc/"+c.mayNot); a.code != codeNotGranted || !strings.Contains(a.body, "as "+c.who[:3]) || b.cookies["renewed"] == "" {
-				t.Errorf("%s at %s: %d %s", c.who, c.mayNot, a.status, a.body)
+				t.Errorf("%s opens %s: %d %s, want not_granted with the user's name", c.who, c.mayNot, a.status, a.body)
 			}
 			if page := b.ok(at, "/usher/?all=1").body; !strings.Contains(page, c.may) || strings.Contains(page, c.mayNot) {
-				t.Errorf("the portal of %s: %s", c.who, page)
+				t.Errorf("the portal of %s: %s, want only the granted document", c.who, page)
 			}
 		}
 		if len(sessions) != 2 {
-			t.Errorf("two users have had the sessions %v", sessions)
+			t.Errorf("two users have had the sessions %v, want two", sessions)
 		}
 		nobody := s.browser()
 		nobody.ok(at, "/public/hook")
 		if a, page := nobody.get(at, "/public/other"), nobody.get(at, "/usher/"); a.code != codeNotGranted || page.status != http.StatusFound {
-			t.Errorf("nobody: %s, and at the portal %d", a.code, page.status)
+			t.Errorf("an anonymous user gets %s, and %d at the portal; want not_granted and 302", a.code, page.status)
 		}
 		s.change(func(c *Settings) { c.Grants, c.Guard = nil, NewGuard(nil, 1, 1) })
 		b.ok(at, "/")
 		s.knownAs("ben").ok(at, "/")
 		if a := b.get(at, "/"); a.code != codeRate {
-			t.Errorf("one request too many: %d %s", a.status, a.code)
+			t.Errorf("one request too many: %d %s, want rate_limited", a.status, a.code)
 		}
 	})
 }
 
-// TestServiceTellsGroups checks that Config.Member is called when groups change or a session opens, not for every request.
-func TestServiceTellsGroups(t *testing.T) {
+// TestForwardAuthGroupsAreReportedOnlyWhenNeeded checks that Config.Member is called when groups change or a session opens, not for every request.
+func TestForwardAuthGroupsAreReportedOnlyWhenNeeded(t *testing.T) {
 	var told members
 	bubbleWith(t, 1, told.at, func(s *site) {
 		s.byService()
@@ -282,9 +282,9 @@ func TestServiceTellsGroups(t *testing.T) {
 	})
 }
 
-// TestServiceAndWebSockets checks that the service authorizes the handshake, and that a grant to one of its groups keeps the
+// TestForwardAuthAuthorizesWebSocketHandshakes checks that the service authorizes the handshake, and that a grant to one of its groups keeps the
 // WebSocket open.
-func TestServiceAndWebSockets(t *testing.T) {
+func TestForwardAuthAuthorizesWebSocketHandshakes(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		f := s.byService()
 		for _, at := range s.nodes {
@@ -294,11 +294,11 @@ func TestServiceAndWebSockets(t *testing.T) {
 			s.change(func(c *Settings) { c.Grants = grants("all /* group:board") })
 			time.Sleep(5 * time.Second) // the first grant ends all open streams
 			if _, resp, err := s.knownAs("banned").dial(at, "/ws"); err == nil || resp.StatusCode != http.StatusForbidden {
-				t.Fatalf("refused: %v, %v", resp, err)
+				t.Fatalf("WebSocket of a banned user = %v, %v; want 403", resp, err)
 			}
 			w, resp, err := s.knownAs("ada.board").dial(at, "/ws")
 			if err != nil || !slices.Contains(resp.Header["Set-Cookie"], "renewed=1; HttpOnly") || len(f.questions()) != 2 {
-				t.Fatalf("%v, %v", resp, err)
+				t.Fatalf("WebSocket of an allowed user = %v, %v; want success with the service's cookie", resp, err)
 			}
 			s.change(func(c *Settings) { c.Grants = grants("other /* group:board") })
 			time.Sleep(5 * time.Second)

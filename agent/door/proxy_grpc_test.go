@@ -36,7 +36,7 @@ func (e grpcEngine) Dial(ctx context.Context) (net.Conn, error) { return e.by.Di
 func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Te") != "trailers" {
-			t.Errorf("TE is %q", r.Header.Get("Te"))
+			t.Errorf("TE is %q, want trailers", r.Header.Get("Te"))
 		}
 		w.Header().Set("Content-Type", "application/grpc")
 		for lines := bufio.NewScanner(r.Body); lines.Scan(); {
@@ -93,7 +93,7 @@ func call(t *testing.T, p *pair, at int, client *http.Client) *talk {
 	go func() { _, _ = io.WriteString(in, "hello\n") }()
 	resp, err := client.Do(r)
 	if err != nil {
-		t.Fatalf("door %d: %v", at, err)
+		t.Fatalf("call at door %d: %v", at, err)
 	}
 	t.Cleanup(func() { _ = resp.Body.Close() })
 	c := &talk{in, resp, bufio.NewReader(resp.Body)}
@@ -104,7 +104,7 @@ func call(t *testing.T, p *pair, at int, client *http.Client) *talk {
 func (c *talk) hears(t *testing.T, word string) {
 	t.Helper()
 	if got, err := c.lines.ReadString('\n'); got != "echo "+word+"\n" {
-		t.Fatalf("%q, %v", got, err)
+		t.Fatalf("read from the call = %q, %v; want the echo of %s", got, err, word)
 	}
 }
 
@@ -112,13 +112,13 @@ func (c *talk) hears(t *testing.T, word string) {
 func (c *talk) ends(t *testing.T) string {
 	t.Helper()
 	if rest, err := io.ReadAll(c.lines); len(rest) > 0 || err != nil {
-		t.Errorf("in the end: %q, %v", rest, err)
+		t.Errorf("the rest of the call = %q, %v; want a clean end", rest, err)
 	}
 	return c.resp.Trailer.Get("Grpc-Status")
 }
 
 // A gRPC call streams in both directions at once and ends with trailers, with a local and a remote engine.
-func TestCallsStreamBothWays(t *testing.T) {
+func TestGRPCCallStreamsInBothDirections(t *testing.T) {
 	p, pool, _ := chats(t)
 	for at := range p.users {
 		client := secureClient(p, at, pool, true)
@@ -130,13 +130,13 @@ func TestCallsStreamBothWays(t *testing.T) {
 		}
 		_ = c.in.Close()
 		if status := c.ends(t); status != "0" {
-			t.Errorf("door %d: status %q", at, status)
+			t.Errorf("door %d: status %q, want 0", at, status)
 		}
 	}
 }
 
 // While the service's node drains, calls continue and existing sessions may make new calls. New clients are refused.
-func TestCallsOfANodeThatDrains(t *testing.T) {
+func TestDrainKeepsGRPCCallsAndRefusesNewClients(t *testing.T) {
 	p, pool, drained := chats(t)
 	for at := range p.users {
 		drained.Store(false)
@@ -151,7 +151,7 @@ func TestCallsOfANodeThatDrains(t *testing.T) {
 			c.hears(t, "two")
 			_ = c.in.Close()
 			if status := c.ends(t); status != "0" {
-				t.Errorf("door %d: status %q", at, status)
+				t.Errorf("door %d: status %q, want 0", at, status)
 			}
 		}
 		client.Jar = nil
@@ -164,13 +164,13 @@ func TestCallsOfANodeThatDrains(t *testing.T) {
 		_, _ = io.Copy(io.Discard, resp.Body)
 		_ = resp.Body.Close()
 		if resp.StatusCode != http.StatusServiceUnavailable { // gRPC clients map this to UNAVAILABLE
-			t.Errorf("door %d: somebody new gets %d", at, resp.StatusCode)
+			t.Errorf("door %d: a new client gets %d, want 503", at, resp.StatusCode)
 		}
 	}
 }
 
 // While the service's agent stops, calls may finish. Those that do not are ended with a status that makes clients retry.
-func TestCallsOfAnAgentThatStops(t *testing.T) {
+func TestShutdownLetsGRPCCallsFinishOrRetry(t *testing.T) {
 	p, pool, _ := chats(t)
 	client := secureClient(p, 0, pool, true)
 	defer client.CloseIdleConnections()
@@ -184,20 +184,20 @@ func TestCallsOfAnAgentThatStops(t *testing.T) {
 	}
 	_ = finished.in.Close()
 	if status := finished.ends(t); status != "0" {
-		t.Errorf("the one that came to its end: status %q", status)
+		t.Errorf("the finished call has the status %q, want 0", status)
 	}
 	cancel() // end the grace period
 	if err := <-stopped; err == nil {
 		t.Error("the agent did not wait for the other call")
 	}
 	if status := cut.ends(t); status != "14" {
-		t.Errorf("the one that was cut: status %q", status)
+		t.Errorf("the interrupted call has the status %q, want 14", status)
 	}
 }
 
 // A streamed body cannot be sent twice. If a client key maps to a draining node, the door must find out whether the session is
 // there before it sends the body.
-func TestKeyedUploadsBesideANodeThatDrains(t *testing.T) {
+func TestClientKeyUploadFindsSessionDuringDrain(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(set *Settings) { set.Session.ClientKeyHeader = "X-Client" })
 		b := s.browser()
@@ -206,7 +206,7 @@ func TestKeyedUploadsBesideANodeThatDrains(t *testing.T) {
 			t.Helper()
 			a, err := b.do(at, http.MethodPost, "/", strings.Repeat("x", maxReplay+1), "X-Client", fmt.Sprint(key))
 			if err != nil || a.status != http.StatusOK {
-				t.Fatalf("key %d at %s: %d %s, %v", key, at.name, a.status, a.code, err)
+				t.Fatalf("key %d at %s: %d %s, %v, want 200", key, at.name, a.status, a.code, err)
 			}
 			return a.seen.Engine
 		}
@@ -216,11 +216,11 @@ func TestKeyedUploadsBesideANodeThatDrains(t *testing.T) {
 		for key := range 16 {
 			first := upload(drains, key)
 			if (first == drains.name) != (key == 0) {
-				t.Errorf("key %d is at %s while %s drains", key, first, drains.name)
+				t.Errorf("key %d is at %s while %s drains, want only the existing session there", key, first, drains.name)
 			}
 			for _, at := range s.others(drains) {
 				if again := upload(at, key); again != first {
-					t.Errorf("key %d went to %s and %s", key, first, again)
+					t.Errorf("key %d went to %s and %s, want one engine", key, first, again)
 				}
 			}
 		}

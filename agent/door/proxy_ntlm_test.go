@@ -65,11 +65,11 @@ type caller struct {
 func (v *caller) ask(path string, fields ...string) answer {
 	a, err := v.do(v.door, http.MethodGet, path, "", fields...)
 	if err != nil {
-		v.t.Errorf("%s: %v", v.name, err)
+		v.t.Errorf("request of %s: %v", v.name, err)
 		return a
 	}
 	if a.status == http.StatusOK && a.body != v.name && a.body != "" {
-		v.t.Errorf("%s got an answer in the name of %q", v.name, a.body)
+		v.t.Errorf("%s was served as %q", v.name, a.body)
 	}
 	return a
 }
@@ -107,7 +107,7 @@ func (v *caller) visit() {
 	for range 1 + v.rng.IntN(2) {
 		for v.rng.IntN(4) == 0 {
 			if a := v.ask("/open"); a.status != http.StatusOK || a.body != "" {
-				v.t.Errorf("%s is somebody before the login: %d %q", v.name, a.status, a.body)
+				v.t.Errorf("%s is authenticated before the login: %d %q", v.name, a.status, a.body)
 			}
 			v.pause()
 		}
@@ -128,9 +128,9 @@ func (v *caller) visit() {
 	}
 }
 
-// TestNobodyGetsAnothersLogin has many users authenticate their connections concurrently at both doors, so that half of the
+// TestNTLMLoginIsNeverSharedBetweenUsers has many users authenticate their connections concurrently at both doors, so that half of the
 // requests cross between agents. No request may be served as another user, and a login must last as long as its connection.
-func TestNobodyGetsAnothersLogin(t *testing.T) {
+func TestNTLMLoginIsNeverSharedBetweenUsers(t *testing.T) {
 	users := testtier.Size(100, 1000)
 	bubble(t, 2, func(s *site) {
 		engines := map[string]*logins{}
@@ -147,7 +147,7 @@ func TestNobodyGetsAnothersLogin(t *testing.T) {
 		for name, e := range engines {
 			e.mu.Lock()
 			if e.count < users/4 {
-				t.Errorf("%d logins at %s", e.count, name)
+				t.Errorf("%d logins at %s, want at least a quarter of the users", e.count, name)
 			}
 			e.mu.Unlock()
 		}

@@ -44,7 +44,7 @@ func (e savingEngine) RestoreSession(_ context.Context, id string, state []byte,
 	return true, nil
 }
 
-func TestRestoreComesBeforeEveryRequest(t *testing.T) {
+func TestStateIsRestoredBeforeAnyRequestIsServed(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		restores, from, to := make(chan http.Header, 10), s.nodes[1], s.nodes[0]
 		for _, nd := range s.nodes {
@@ -60,7 +60,7 @@ func TestRestoreComesBeforeEveryRequest(t *testing.T) {
 		visit := func(b *browser, at *node) {
 			a := b.ok(at, "/doc/a%20b", "X-Who", "ada", "X-Original-URL", "/.well-known/usher/sessions")
 			if a.seen.Header.Get("X-Original-URL") != "" {
-				s.t.Error("the user can replace the path")
+				s.t.Error("the engine got X-Original-URL, want it dropped")
 			}
 		}
 		visit(b, from)
@@ -86,10 +86,10 @@ func TestRestoreComesBeforeEveryRequest(t *testing.T) {
 		to.engine.mu.Lock()
 		defer to.engine.mu.Unlock()
 		if n := to.engine.hits[id]; n != 6 || len(restores) != 1 {
-			s.t.Fatalf("the engine counts %d of 6 requests after %d restores", n, len(restores))
+			s.t.Fatalf("the engine counts %d requests after %d restores, want 6 after 1", n, len(restores))
 		}
 		if got := fmt.Sprint(<-restores); got != "map[X-Engine-User:[told ada] X-Usher-Document:[a+b]]" {
-			s.t.Errorf("the restore had the headers %s", got)
+			s.t.Errorf("the restore had the headers %s, want only the user and the document", got)
 		}
 	})
 }

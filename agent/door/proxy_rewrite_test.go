@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// TestOwnAddresses checks that only URLs that point at the engine, or downgrade https to http, are rewritten.
-func TestOwnAddresses(t *testing.T) {
+// TestOnlyEnginesOwnAddressIsRewritten checks that only URLs that point at the engine, or downgrade https to http, are rewritten.
+func TestOnlyEnginesOwnAddressIsRewritten(t *testing.T) {
 	plain := ownAddress{engine: "127.0.0.1:3838", public: []byte("bi.example:8080")}
 	tls := ownAddress{engine: "10.0.0.5:80", hostHeader: "Inner.example", public: []byte("bi.example"), secure: true}
 	cleartext := ownAddress{engine: "10.0.0.5:443", hostHeader: "bi.example", public: []byte("bi.example")}
@@ -57,12 +57,12 @@ func TestOwnAddresses(t *testing.T) {
 	} {
 		got, changed := c.o.rewrite([]byte("x"), []byte(c.name), []byte(c.value))
 		if want := c.want; changed != (want != "") || changed && string(got) != "x"+want {
-			t.Errorf("%s: %s: %q, want %q", c.name, c.value, got, want)
+			t.Errorf("rewrite(%s: %s) = %q, want %q", c.name, c.value, got, want)
 		}
 	}
 }
 
-func TestCookieForms(t *testing.T) {
+func TestEngineCookiesGetConfiguredSameSite(t *testing.T) {
 	const field = "a=b;Path=/; secure; SameSite=lax;Partitioned; HttpOnly"
 	for _, c := range []struct {
 		form   CookieForm
@@ -84,9 +84,9 @@ func TestCookieForms(t *testing.T) {
 	}
 }
 
-// TestRedirectsToTheEngine checks that redirects keep users on the door and that engine cookies work, through every door and on
+// TestRedirectsAndCookiesLoseTheEnginesAddress checks that redirects keep users on the door and that engine cookies work, through every door and on
 // both paths.
-func TestRedirectsToTheEngine(t *testing.T) {
+func TestRedirectsAndCookiesLoseTheEnginesAddress(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -112,11 +112,12 @@ func TestRedirectsToTheEngine(t *testing.T) {
 					a := b.get(s.nodes[i%2], "/here", "X-Forwarded-Proto", "https")
 					cookies := slices.DeleteFunc(slices.Clone(a.header["Set-Cookie"]), func(f string) bool { return strings.Contains(f, cookieName) })
 					if a.status != http.StatusFound || a.header.Get("Location") != c.location || !slices.Equal(cookies, []string{c.cookie}) {
-						t.Errorf("%+v, whole way %v: %d, to %s with %q", c.rewrite, whole, a.status, a.header.Get("Location"), cookies)
+						t.Errorf("%+v, slow path %v: %d to %s with %q, want 302 to %s with %q",
+							c.rewrite, whole, a.status, a.header.Get("Location"), cookies, c.location, c.cookie)
 					}
 				}
 				if (s.fast() > before) == whole {
-					t.Errorf("%v took the fast path, whole way %v", s.fast()-before, whole)
+					t.Errorf("%v requests took the fast path, want none only if it is disabled (%v)", s.fast()-before, whole)
 				}
 				b.leaveConnections()
 			}
@@ -124,9 +125,9 @@ func TestRedirectsToTheEngine(t *testing.T) {
 	})
 }
 
-// TestPrefix checks that a path reaches only its application's engines, through every door and on the fast and the slow path.
+// TestPathPrefixRoutesToItsApplication checks that a path reaches only its application's engines, through every door and on the fast and the slow path.
 // Engines get the prefix unless it is stripped, and users always see it.
-func TestPrefix(t *testing.T) {
+func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 	for _, strip := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
 			own.Application.Hosts, own.Application.StripPrefix = []string{"app.example/wiki/", "*.example/a/b/"}, strip
@@ -146,7 +147,7 @@ func TestPrefix(t *testing.T) {
 					for path, wiki := range map[string]bool{"/": false, "/wikipedia": false, "/Wiki/": false, "/%77iki/": false, "/a/b/x": true, "/wiki/": true, "/wiki/a/../b?c=d": true} {
 						a := b.get(s.nodes[i%4], path, "X-Forwarded-Prefix", "/other")
 						if a.status != http.StatusOK || (a.seen.Engine == "") != wiki {
-							t.Fatalf("%s, whole way %v: %d %s by %q", path, whole, a.status, a.code, a.seen.Engine)
+							t.Fatalf("GET %s, slow path %v = %d %s from %q, want 200 (from the wiki: %t)", path, whole, a.status, a.code, a.seen.Engine, wiki)
 						}
 						if !wiki {
 							continue
@@ -160,21 +161,22 @@ func TestPrefix(t *testing.T) {
 						}
 						cookies := a.header["Set-Cookie"]
 						if a.header.Get("X-Got") != got || a.header.Get("Location") != location || !slices.Contains(cookies, cookie) || !slices.Contains(cookies, "b=2") || !slices.Contains(cookies, "__Host-c=3; Path=/; Secure") {
-							t.Errorf("%s, strip %v, whole way %v: the engine got %q, and the user %v", path, strip, whole, a.header.Get("X-Got"), a.header)
+							t.Errorf("%s, strip %v, slow path %v: the engine got %q and the user %v, want %q, Location %s and the cookie %s",
+								path, strip, whole, a.header.Get("X-Got"), a.header, got, location, cookie)
 						}
 					}
 				}
 				if (s.fast() > before) == whole {
-					t.Errorf("%v took the fast path, whole way %v", s.fast()-before, whole)
+					t.Errorf("%v requests took the fast path, want none only if it is disabled (%v)", s.fast()-before, whole)
 				}
 				if a := b.get(s.nodes[0], "/wiki?x"); strip && (a.status != http.StatusPermanentRedirect || a.header.Get("Location") != "/wiki/?x") || !strip && a.header.Get("X-Got") != "/wiki?x|" {
-					t.Errorf("without its slash: %d %v", a.status, a.header)
+					t.Errorf("GET /wiki?x = %d %v, want a redirect that adds the slash only if the prefix is stripped", a.status, a.header)
 				}
 				if a := b.get(s.nodes[0], "/wiki/x/%2ewell-known/usher/sessions"); a.status != http.StatusNotFound {
-					s.t.Errorf("a user's request for the states of all sessions got status %d", a.status)
+					s.t.Errorf("a user's request for the states of all sessions got status %d, want 404", a.status)
 				}
 				if a := b.get(s.nodes[0], "/wiki/.well-known/usher/load"); strip && a.status != http.StatusNotFound {
-					t.Errorf("what is between agents and engines: %d", a.status)
+					t.Errorf("GET of a private path under the prefix = %d, want 404", a.status)
 				}
 				b.leaveConnections()
 			}
@@ -182,7 +184,7 @@ func TestPrefix(t *testing.T) {
 	}
 }
 
-func TestAddPrefix(t *testing.T) {
+func TestPrefixIsAddedOnlyToOwnAbsolutePaths(t *testing.T) {
 	r := &request{Request: &http1.Request{}, set: &Settings{}, prefix: []byte("/wiki"), client: client{host: []byte("bi.example"), secure: true}}
 	for _, c := range []struct{ name, value, want string }{
 		{"Location", "/", "/wiki/"},
@@ -208,14 +210,14 @@ func TestAddPrefix(t *testing.T) {
 	} {
 		got, changed := r.addPrefix([]byte("x"), []byte(c.name), []byte(c.value), false)
 		if changed != (c.want != "") || changed && string(got) != "x"+c.want || !changed && string(got) != "x" {
-			t.Errorf("%s: %s: %q, want %q", c.name, c.value, got, c.want)
+			t.Errorf("addPrefix(%s: %s) = %q, want %q", c.name, c.value, got, c.want)
 		}
 	}
 }
 
-// TestSignInAtAPath checks that users return to the requested path after signing in, although the sign-in pages are outside the
+// TestSignInReturnsToApplicationUnderAPath checks that users return to the requested path after signing in, although the sign-in pages are outside the
 // application's path.
-func TestSignInAtAPath(t *testing.T) {
+func TestSignInReturnsToApplicationUnderAPath(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			own := *c
@@ -227,13 +229,13 @@ func TestSignInAtAPath(t *testing.T) {
 		b.host = hostname.OfOrigin(signInURL)
 		a, at := s.open(b, "/wiki/page?x", s.nodes[0], s.nodes[1])
 		if a.status != http.StatusOK || a.seen.Path != "/page?x" || !strings.HasSuffix(at, "/wiki/page?x") {
-			t.Errorf("%d %s: %q at %s", a.status, a.code, a.seen.Path, at)
+			t.Errorf("after signing in: %d %s, engine path %q at %s; want /page?x at /wiki/page?x", a.status, a.code, a.seen.Path, at)
 		}
 	})
 }
 
-// TestSignInAtAPathOfAnotherHost covers a host on which only an application under a path uses sign-in.
-func TestSignInAtAPathOfAnotherHost(t *testing.T) {
+// TestSignInWorksUnderPathOfSecondaryHost covers a host on which only an application under a path uses sign-in.
+func TestSignInWorksUnderPathOfSecondaryHost(t *testing.T) {
 	signInAtAPath(t, func(*Settings) {})
 	signInAtAPath(t, func(rest *Settings) { rest.SignIn = nil })
 }
@@ -257,14 +259,14 @@ func signInAtAPath(t *testing.T, change func(rest *Settings)) {
 		}
 		b.cookies[passCookie] = kept
 		if a := b.get(s.nodes[1], "/wiki/data"); a.status != http.StatusUnauthorized {
-			t.Errorf("signed out: %d", a.status)
+			t.Errorf("signed out: %d, want 401", a.status)
 		}
 	})
 }
 
-// TestDocumentsAtAPath checks that document cookies do not evict the session cookie of another application on the host, and that
+// TestDocumentCookiesSpareOtherApplicationOnHost checks that document cookies do not evict the session cookie of another application on the host, and that
 // engine cookies are deleted with the right path.
-func TestDocumentsAtAPath(t *testing.T) {
+func TestDocumentCookiesSpareOtherApplicationOnHost(t *testing.T) {
 	twoApplications(t, func(own *Settings) {
 		own.Application.Hosts, own.Application.StripPrefix, own.Session.Scope = []string{"app.example/wiki/"}, true, ScopeDocument
 	}, func(s *site) {
@@ -275,14 +277,14 @@ func TestDocumentsAtAPath(t *testing.T) {
 		b.cookies["sid~0123456789abcdef"] = "of a session that is over"
 		fields := b.ok(s.nodes[0], "/wiki/doc/first").header["Set-Cookie"]
 		if !slices.ContainsFunc(fields, func(f string) bool { return strings.HasPrefix(f, "sid~0123456789abcdef=; Path=/wiki/;") }) {
-			t.Errorf("cookies: %q", fields)
+			t.Errorf("cookies: %q, want the stale cookie deleted with Path=/wiki/", fields)
 		}
 		for i := range maxDocumentCookies + 2 {
 			time.Sleep(time.Second)
 			b.ok(s.nodes[0], "/wiki/doc/"+strconv.Itoa(i))
 		}
 		if got := b.ok(s.nodes[0], "/").seen.Header.Get(fieldSession); got != first {
-			t.Error("the session beside the path is lost")
+			t.Error("the other application's session on this host was lost")
 		}
 	})
 }
@@ -300,7 +302,7 @@ func FuzzAddPrefix(f *testing.F) {
 		for _, name := range []string{"Link", "Location", "Refresh"} {
 			got, changed := r.addPrefix(nil, []byte(name), []byte(value), false)
 			if changed && without(string(got)) != without(value) || !changed && len(got) > 0 {
-				t.Errorf("%s: %q becomes %q", name, value, got)
+				t.Errorf("%s: %q becomes %q, want only the prefix added", name, value, got)
 			}
 		}
 	})

@@ -88,14 +88,14 @@ func (w *talker) say(t *testing.T, text string) {
 	select {
 	case got := <-w.heard:
 		if got != "echo "+text {
-			t.Errorf("answer to %.20q: %.20q", text, got)
+			t.Errorf("the response to %.20q is %.20q, want its echo", text, got)
 		}
 	case <-ctx.Done():
-		t.Errorf("no answer to %.20q", text)
+		t.Errorf("no response to %.20q", text)
 	}
 }
 
-func TestWebSocket(t *testing.T) {
+func TestWebSocketIsProxiedAndKeepsSessionAlive(t *testing.T) {
 	for _, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
 			bubble(t, 3, func(s *site) {
@@ -119,7 +119,7 @@ func TestWebSocket(t *testing.T) {
 				synctest.Wait()
 				info := owner.door.Sessions(nil)
 				if len(info) != 1 || info[0].WebSockets != 1 || info[0].InFlight != 0 {
-					t.Errorf("at the owner: %+v", info)
+					t.Errorf("the owner's sessions are %+v, want one with a WebSocket and no request in flight", info)
 				}
 				if l := owner.door.Loads()[0]; l.InFlight != 0 {
 					t.Errorf("an idle WebSocket counts as work: %+v", l)
@@ -127,17 +127,17 @@ func TestWebSocket(t *testing.T) {
 				time.Sleep(10 * time.Minute) // pings keep the WebSocket open, so the session is not idle
 				c.say(t, "still here")
 				if n := len(owner.door.Sessions(nil)); n != 1 {
-					t.Errorf("%d sessions", n)
+					t.Errorf("%d sessions, want 1", n)
 				}
 				if err := c.Close(websocket.StatusNormalClosure, ""); err != nil {
 					t.Errorf("close: %v", err)
 				}
 				synctest.Wait()
 				if info = owner.door.Sessions(nil); len(info) != 1 || info[0].WebSockets != 0 {
-					t.Errorf("after the end: %+v", info)
+					t.Errorf("after closing, the sessions are %+v, want one without WebSockets", info)
 				}
 				if n := at.door.Counters().WebSockets; n != 0 {
-					t.Errorf("%d WebSockets counted", n)
+					t.Errorf("%d WebSockets counted, want none", n)
 				}
 			})
 		})
@@ -156,13 +156,13 @@ func TestWebSocketOpensSession(t *testing.T) {
 		testkit.OK(t, err)
 		c.say(t, "hello")
 		if !strings.HasPrefix(resp.Header.Get("Set-Cookie"), "usher=") {
-			t.Errorf("cookies: %q", resp.Header["Set-Cookie"])
+			t.Errorf("cookies: %q, want a session cookie", resp.Header["Set-Cookie"])
 		}
 		_ = c.Close(websocket.StatusNormalClosure, "")
 	})
 }
 
-func TestWebSocketRefusedByEngine(t *testing.T) {
+func TestEnginesWebSocketRefusalReachesTheUser(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no", http.StatusForbidden) })
@@ -172,13 +172,13 @@ func TestWebSocketRefusedByEngine(t *testing.T) {
 		for _, nd := range s.nodes {
 			_, resp, err := b.dial(nd, "/ws")
 			if err == nil || resp == nil || resp.StatusCode != http.StatusForbidden {
-				t.Errorf("%v, %v", resp, err)
+				t.Errorf("WebSocket handshake = %v, %v; want the engine's 403", resp, err)
 			}
 		}
 	})
 }
 
-func TestWebSocketCloses(t *testing.T) {
+func TestWebSocketCloseCodeTellsWhyItEnded(t *testing.T) {
 	cases := []struct {
 		name string
 		do   func(s *site, owner *node)
@@ -215,7 +215,7 @@ func TestWebSocketCloses(t *testing.T) {
 						t.Errorf("closed with %d, want %d", got, c.want)
 					}
 				case <-time.After(time.Minute):
-					t.Error("the WebSocket is open still")
+					t.Error("the WebSocket is still open after a minute")
 				}
 				_ = ws.CloseNow()
 				s.net.HealAll()
@@ -241,12 +241,12 @@ func TestShutdownWaitsForWebSockets(t *testing.T) {
 			t.Error(err)
 		}
 		if took := time.Since(began); took < time.Second || took > session.CloseGrace+time.Second {
-			t.Errorf("the shutdown took %s; the user never answered the close", took)
+			t.Errorf("the shutdown took %s, want between 1s and the grace period for an unanswered close", took)
 		}
 	})
 }
 
-func TestWebSocketIdle(t *testing.T) {
+func TestIdleWebSocketClosesAfterTimeout(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Traffic.WebSocketIdle = 5 * time.Minute })
 		b, owner := s.bound()
@@ -260,10 +260,10 @@ func TestWebSocketIdle(t *testing.T) {
 			ws.say(t, "x")
 		}
 		if code := <-ws.code; code != session.CloseGoingAway {
-			t.Errorf("closed with %d", code)
+			t.Errorf("closed with %d, want 1001", code)
 		}
 		if took := time.Since(began); took < 21*time.Minute || took > 22*time.Minute {
-			t.Errorf("closed after %s", took)
+			t.Errorf("closed after %s, want 5m after the last message, at 21m", took)
 		}
 		_ = ws.CloseNow()
 	})
@@ -289,8 +289,7 @@ func endless(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Like WebSockets, endless responses end when their session ends or the door stops.
-func TestEndlessAnswersEnd(t *testing.T) {
+func TestEndlessResponsesEndWithSessionOrShutdown(t *testing.T) {
 	for _, how := range []struct {
 		name string
 		end  func(s *site, at, owner *node)
@@ -324,7 +323,7 @@ func TestEndlessAnswersEnd(t *testing.T) {
 						how.end(s, at, owner)
 						n, err := io.Copy(io.Discard, resp.Body)
 						if took := time.Since(began); err == nil || n < 5 || took > most {
-							t.Errorf("%s, whole way %v: ended after %s with %d bytes, %v", path, whole, took, n, err)
+							t.Errorf("%s, slow path %v: ended after %s with %d bytes, %v; want an error within %s", path, whole, took, n, err, most)
 						}
 						synctest.Wait()
 					})
@@ -335,7 +334,7 @@ func TestEndlessAnswersEnd(t *testing.T) {
 }
 
 // A response in progress may finish after its session is closed, and other sessions are unaffected.
-func TestClosedSessionFinishesAnswers(t *testing.T) {
+func TestResponseFinishesAfterItsSessionCloses(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		id := owner.door.Sessions(nil)[0].ID
 		var other *browser
@@ -362,7 +361,7 @@ func TestClosedSessionFinishesAnswers(t *testing.T) {
 			go func() {
 				a, err := who.do(at, http.MethodGet, path, "")
 				if err != nil {
-					t.Errorf("%s: %v", path, err)
+					t.Errorf("GET %s: %v", path, err)
 				}
 				answers <- a.body
 			}()
@@ -371,26 +370,26 @@ func TestClosedSessionFinishesAnswers(t *testing.T) {
 		owner.door.CloseSession(id)
 		for range 2 {
 			if a := <-answers; a != "begin, end" {
-				t.Errorf("answer %q", a)
+				t.Errorf("the response is %q, want it complete", a)
 			}
 		}
 	})
 }
 
 // An EventSource gives up permanently after a 503, but reconnects if the connection closes without a response.
-func TestEventSourceComesAgain(t *testing.T) {
+func TestEventSourceIsDisconnectedInsteadOfGetting503(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.die()
 		if a := b.get(at, "/"); a.status != http.StatusServiceUnavailable {
-			t.Errorf("a page: %d", a.status)
+			t.Errorf("a page: %d, want 503", a.status)
 		}
 		if a, err := b.do(at, http.MethodGet, "/", "", "Accept", "text/event-stream"); err == nil {
-			t.Errorf("an EventSource got %d %s", a.status, a.code)
+			t.Errorf("an EventSource got %d %s, want a closed connection", a.status, a.code)
 		}
 		owner.engine.start(t)
 		owner.engine.setHealth(peer.Healthy)
 		if a, err := b.do(at, http.MethodGet, "/", "", "Accept", "text/event-stream"); err != nil || a.status != http.StatusOK {
-			t.Errorf("once the engine is back: %d, %v", a.status, err)
+			t.Errorf("once the engine is back: %d, %v, want 200", a.status, err)
 		}
 	})
 }
@@ -415,7 +414,7 @@ func (s *site) keepOpen(b *browser, at, owner *node, delay time.Duration) (over 
 		defer close(begun)
 		resp, err := b.client.Do(r)
 		if err != nil || resp.StatusCode != http.StatusOK {
-			s.t.Errorf("%v, %v", resp, err)
+			s.t.Errorf("open the event stream = %v, %v; want 200", resp, err)
 			return
 		}
 		defer resp.Body.Close()
@@ -426,7 +425,7 @@ func (s *site) keepOpen(b *browser, at, owner *node, delay time.Duration) (over 
 	w, _, err := b.dial(at, "/doc/Sales/ws")
 	stream := <-begun
 	if err != nil || stream == nil {
-		s.t.Fatalf("not both are open: %v", err)
+		s.t.Fatalf("open the WebSocket and the event stream: %v", err)
 	}
 	return func() [2]bool {
 			synctest.Wait()
@@ -436,8 +435,8 @@ func (s *site) keepOpen(b *browser, at, owner *node, delay time.Duration) (over 
 		}
 }
 
-// TestOpenOnesEndWithTheirGrant checks that streams end within two seconds of losing their grant, unless another grant allows them.
-func TestOpenOnesEndWithTheirGrant(t *testing.T) {
+// TestStreamsEndWhenTheirGrantIsRemoved checks that streams end within two seconds of losing their grant, unless another grant allows them.
+func TestStreamsEndWhenTheirGrantIsRemoved(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		before, now *grant.Set
@@ -461,7 +460,7 @@ func TestOpenOnesEndWithTheirGrant(t *testing.T) {
 					defer leave()
 					time.Sleep(max(5*time.Second-c.delay, 0) + 2*time.Second)
 					if got := over(); got != [2]bool{!c.stays, !c.stays} {
-						t.Errorf("whole way %v: WebSocket and event stream have ended: %v", whole, got)
+						t.Errorf("slow path %v: WebSocket and event stream have ended: %v, want %t for both", whole, got, !c.stays)
 					}
 				})
 			}
@@ -469,8 +468,8 @@ func TestOpenOnesEndWithTheirGrant(t *testing.T) {
 	}
 }
 
-// TestFirstGrantAtALateDoor covers a door that learns of the first grant later than the owner and admits everyone until then.
-func TestFirstGrantAtALateDoor(t *testing.T) {
+// TestLateDoorEndsStreamsAfterFirstGrant covers a door that learns of the first grant later than the owner and admits everyone until then.
+func TestLateDoorEndsStreamsAfterFirstGrant(t *testing.T) {
 	var old atomic.Pointer[Settings]
 	bubbleWith(t, 2, func(nd *node, c *Config) {
 		if now := c.Settings; nd.name == "n0" {
@@ -487,14 +486,14 @@ func TestFirstGrantAtALateDoor(t *testing.T) {
 		old.Store(nil)
 		time.Sleep(2 * time.Second)
 		if got := over(); got != [2]bool{true, true} {
-			t.Errorf("WebSocket and event stream have ended: %v", got)
+			t.Errorf("WebSocket and event stream have ended: %v, want both", got)
 		}
 	})
 }
 
-// TestFirstGrantAfterEnginesChangedHands checks that after a host and its engines move to another application, that application's
+// TestStreamsObeyGrantsOfEnginesNewApplication checks that after a host and its engines move to another application, that application's
 // first grant applies.
-func TestFirstGrantAfterEnginesChangedHands(t *testing.T) {
+func TestStreamsObeyGrantsOfEnginesNewApplication(t *testing.T) {
 	for _, ofNew := range []bool{true, false} {
 		both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 			over, leave := s.keepOpen(b, at, owner, 0)
@@ -507,14 +506,13 @@ func TestFirstGrantAfterEnginesChangedHands(t *testing.T) {
 			})
 			time.Sleep(3 * time.Second)
 			if got := over(); got != [2]bool{ofNew, ofNew} {
-				t.Errorf("a grant of the new one %v: WebSocket and event stream have ended: %v", ofNew, got)
+				t.Errorf("grant in the new application %v: WebSocket and event stream have ended: %v, want both only in that case", ofNew, got)
 			}
 		})
 	}
 }
 
-// TestOpenOnesEndWhenSignInIsNeeded checks that the streams of anonymous users end when sign-in becomes required.
-func TestOpenOnesEndWhenSignInIsNeeded(t *testing.T) {
+func TestAnonymousStreamsEndWhenSignInBecomesRequired(t *testing.T) {
 	for _, c := range []struct{ offered, signedIn bool }{{false, false}, {true, false}, {true, true}} {
 		signInBubble(t, 1, func(s *signInSite) {
 			b := s.browser()
@@ -532,12 +530,12 @@ func TestOpenOnesEndWhenSignInIsNeeded(t *testing.T) {
 			defer leave()
 			time.Sleep(2 * time.Second)
 			if got := over(); got != [2]bool{} {
-				t.Errorf("%+v: before the change they have ended: %v", c, got)
+				t.Errorf("%+v: before the change they have ended: %v, want neither", c, got)
 			}
 			s.change(func(set *Settings) { set.SignIn = needed })
 			time.Sleep(2 * time.Second)
 			if got := over(); got != [2]bool{!c.signedIn, !c.signedIn} {
-				t.Errorf("%+v: WebSocket and event stream have ended: %v", c, got)
+				t.Errorf("%+v: WebSocket and event stream have ended: %v, want both only for an anonymous user", c, got)
 			}
 		})
 	}
@@ -545,7 +543,7 @@ func TestOpenOnesEndWhenSignInIsNeeded(t *testing.T) {
 
 // A stopping engine refuses connections, so its sessions are dropped, but it may keep serving open streams. Those must not outlive
 // a sign-out.
-func TestNothingOfAStoppingEngineOutlivesASignOut(t *testing.T) {
+func TestSignOutEndsStreamsOfAStoppingEngine(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b, nd := s.browser(), s.nodes[0]
 		defer b.leaveConnections()
@@ -558,13 +556,13 @@ func TestNothingOfAStoppingEngineOutlivesASignOut(t *testing.T) {
 		s.signOut(func(o *pass.SignOuts) { o.Users["ada"] = 1 })
 		time.Sleep(2 * time.Second)
 		if got := over(); got != [2]bool{true, true} {
-			t.Errorf("WebSocket and event stream have ended: %v", got)
+			t.Errorf("WebSocket and event stream have ended: %v, want both", got)
 		}
 	})
 }
 
-// TestStreamThatBeginsAfterASignOut: the request was admitted before the sign-out, and the engine responds after it.
-func TestStreamThatBeginsAfterASignOut(t *testing.T) {
+// TestStreamThatBeginsAfterSignOutIsEnded: the request was admitted before the sign-out, and the engine responds after it.
+func TestStreamThatBeginsAfterSignOutIsEnded(t *testing.T) {
 	for _, slowPath := range []bool{false, true} {
 		for door := range 2 {
 			signInBubble(t, 2, func(s *signInSite) {
@@ -583,12 +581,12 @@ func TestStreamThatBeginsAfterASignOut(t *testing.T) {
 				r.Host = "app.example.test"
 				resp, err := b.client.Do(r)
 				if err != nil || resp.StatusCode != http.StatusOK {
-					t.Fatalf("%v, %v", resp, err)
+					t.Fatalf("open the event stream = %v, %v; want 200", resp, err)
 				}
 				defer resp.Body.Close()
 				began := time.Now()
 				if _, _ = io.Copy(io.Discard, resp.Body); time.Since(began) > 2*time.Second {
-					t.Errorf("slow path %v, door %d: the stream lasted %v", slowPath, door, time.Since(began))
+					t.Errorf("slow path %v, door %d: the stream lasted %v, want at most 2s", slowPath, door, time.Since(began))
 				}
 			})
 		}

@@ -174,8 +174,7 @@ func timedUploads() []timedExchange {
 	}
 }
 
-// Every path through the doors delivers the same things at the same times.
-func TestEveryPathKeepsTheTiming(t *testing.T) {
+func TestEveryPathDeliversTheSameAtTheSameTime(t *testing.T) {
 	exchanges := slices.Concat(timedResponses(), timedUploads())
 	for _, protocol := range []string{"HTTP1", "HTTP2"} {
 		for at, door := range []string{"second door", "owner"} {
@@ -240,7 +239,7 @@ func playAll(s *site, at *node, path string, exchanges []timedExchange) {
 			s.t.Errorf("%s: the door has finished %d requests, want 1", x.name, n)
 		}
 		if at == s.nodes[0] && x.upload == nil && x.name != settingHeadTimeout && (s.fast() > fast) != (path == "fast") {
-			s.t.Errorf("%s took the wrong path", x.name)
+			s.t.Errorf("%s: the fast path was used when it should not be, or the reverse", x.name)
 		}
 	}
 }
@@ -357,7 +356,7 @@ func (l *transcript) read(resp *http.Response) {
 }
 
 // An engine may pause during any kind of response while the client stays connected.
-func TestEngineThinks(t *testing.T) {
+func TestEngineMayPauseDuringAnyResponse(t *testing.T) {
 	pause := testtier.Size(6*time.Minute, 20*time.Minute) // Both exceed the default timeout for the header section.
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		part := strings.Repeat("x", 40_000)
@@ -378,7 +377,7 @@ func TestEngineThinks(t *testing.T) {
 			for _, path := range []string{"/sized", "/chunked", "/events"} {
 				began := time.Now()
 				if a, err := b.do(at, "GET", path, ""); err != nil || a.body != part+part || time.Since(began) < pause {
-					t.Errorf("%s, whole way %v: %d bytes after %s, %v", path, whole, len(a.body), time.Since(began), err)
+					t.Errorf("%s, slow path %v: %d bytes after %s, %v; want the whole body after the pause", path, whole, len(a.body), time.Since(began), err)
 				}
 			}
 		}
@@ -386,7 +385,7 @@ func TestEngineThinks(t *testing.T) {
 }
 
 // door.answer_idle_timeout ends a response that pauses for too long, without blaming the client.
-func TestAnswerIdle(t *testing.T) {
+func TestStalledResponseEndsAfterIdleTimeout(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		s.change(func(c *Settings) { c.Traffic.AnswerIdle = 2 * time.Minute })
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -399,14 +398,14 @@ func TestAnswerIdle(t *testing.T) {
 			began := time.Now()
 			a, err := b.do(at, "GET", "/", "")
 			if took := time.Since(began); err == nil || a.body != "begin" || took < 2*time.Minute || took > 2*time.Minute+3*time.Second {
-				t.Errorf("whole way %v: %q after %s, %v", whole, a.body, took, err)
+				t.Errorf("slow path %v: %q after %s, %v; want the first part and an error after 2m", whole, a.body, took, err)
 			}
 		}
 	})
 }
 
 // An engine may delay reading a body for as long as it may delay its response.
-func TestEngineReadsLate(t *testing.T) {
+func TestEngineMayDelayReadingTheBody(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			time.Sleep(4 * time.Minute)
@@ -416,13 +415,12 @@ func TestEngineReadsLate(t *testing.T) {
 		const n = 20 << 20
 		a, err := b.do(at, "POST", "/", strings.Repeat("x", n))
 		if want := fmt.Sprint(n, " ", nil); err != nil || a.body != want {
-			t.Errorf("%v, %d %s %q, want %q", err, a.status, a.code, a.body, want)
+			t.Errorf("POST = %v, %d %s %q; want %q", err, a.status, a.code, a.body, want)
 		}
 	})
 }
 
-// A client that stops reading is disconnected, even after the engine has paused.
-func TestUserTakesNothingAfterPause(t *testing.T) {
+func TestClientThatStopsReadingAfterPauseIsDisconnected(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		ended := make(chan time.Time, 1)
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -444,13 +442,13 @@ func TestUserTakesNothingAfterPause(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := (<-ended).Sub(began) - time.Hour; took < 30*time.Second || took > 2*time.Minute {
-			t.Errorf("it was ended after %s", took)
+			t.Errorf("the engine's write failed after %s, want 30s to 2m", took)
 		}
 	})
 }
 
 // A spliced body survives pauses of the engine. In this test, each piece's deadline has passed before the piece begins.
-func TestSplicedBodyWithPauses(t *testing.T) {
+func TestSplicedBodySurvivesEnginePauses(t *testing.T) {
 	const n = 3 << 20
 	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", strconv.Itoa(n))
@@ -470,13 +468,12 @@ func TestSplicedBodyWithPauses(t *testing.T) {
 		b, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		if digest(b) != digest(pattern(n)) || err != nil {
-			t.Errorf("%d bytes, %v", len(b), err)
+			t.Errorf("GET = %d bytes, %v; want the exact body", len(b), err)
 		}
 	}
 }
 
-// Over HTTP/2 engines may pause and read late, too.
-func TestEngineThinksOverHTTP2(t *testing.T) {
+func TestEngineMayPauseAndReadLateOverHTTP2(t *testing.T) {
 	var roots *x509.CertPool
 	var cert tls.Certificate
 	bubbleWith(t, 1, func(_ *node, c *Config) {
@@ -512,16 +509,16 @@ func TestEngineThinksOverHTTP2(t *testing.T) {
 			defer resp.Body.Close()
 			b, err := io.ReadAll(resp.Body)
 			if err != nil || resp.ProtoMajor != 2 {
-				t.Errorf("%s: %d bytes, %v", resp.Proto, len(b), err)
+				t.Errorf("read a response over %s: %d bytes, %v; want HTTP/2 and no error", resp.Proto, len(b), err)
 			}
 			return string(b)
 		}
 		if got := read(client.Get(to)); got != part+part+part {
-			t.Errorf("an answer with pauses: %d bytes", len(got))
+			t.Errorf("a response with pauses has %d bytes, want 120000", len(got))
 		}
 		const n = 20 << 20
 		if got := read(client.Post(to, "text/plain", strings.NewReader(strings.Repeat("x", n)))); got != fmt.Sprint(n, " ", nil) {
-			t.Errorf("an upload that is read late: %q", got)
+			t.Errorf("an upload that is read late: %q, want the full length", got)
 		}
 	})
 }

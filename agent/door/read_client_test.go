@@ -25,9 +25,9 @@ func (s *site) browserAt(h *memnet.Host) *browser {
 	return b
 }
 
-// TestAllowNetworks checks that other networks reach no engine and no page, on any path and even with a valid session. The status
+// TestDisallowedNetworkReachesOnlyStatusPage checks that other networks reach no engine and no page, on any path and even with a valid session. The status
 // page stays available.
-func TestAllowNetworks(t *testing.T) {
+func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 	var log bytes.Buffer
 	bubbleWith(t, 2, func(nd *node, c *Config) {
 		if nd.name == "n0" {
@@ -49,26 +49,26 @@ func TestAllowNetworks(t *testing.T) {
 			for _, nd := range s.nodes {
 				for _, path := range []string{"/", "/doc/sales", "/usher/leave", "/usher/left", "/usher/other", "/usher/../", "/.well-known/usher/load"} {
 					if a := out.get(nd, path); a.status != http.StatusForbidden || a.code != "network_not_allowed" || len(a.header["Set-Cookie"]) > 0 {
-						t.Errorf("%s, whole way %v: %d %s %v", path, whole, a.status, a.code, a.header)
+						t.Errorf("GET %s, slow path %v = %d %s %v, want 403 network_not_allowed without cookies", path, whole, a.status, a.code, a.header)
 					}
 				}
 				if _, resp, err := out.dial(nd, "/ws"); err == nil || resp == nil || resp.StatusCode != http.StatusForbidden {
-					t.Errorf("a WebSocket, whole way %v: %v, %v", whole, resp, err)
+					t.Errorf("WebSocket, slow path %v = %v, %v; want 403", whole, resp, err)
 				}
 				if a, err := out.do(nd, http.MethodPost, "/", "a=b"); err != nil || a.status != http.StatusForbidden {
-					t.Errorf("a form, whole way %v: %d, %v", whole, a.status, err)
+					t.Errorf("POST, slow path %v = %d, %v; want 403", whole, a.status, err)
 				}
 				for path, want := range map[string]int{"/usher/status": 200, statusAlias: 200, "/usher/keys": out.get(nd, "/usher/keys").status} {
 					if a := out.get(nd, path); a.status != want || a.code == "network_not_allowed" {
-						t.Errorf("%s, whole way %v: %d %s", path, whole, a.status, a.code)
+						t.Errorf("GET %s, slow path %v = %d %s, want it allowed from any network", path, whole, a.status, a.code)
 					}
 				}
 				if a, err := out.do(nd, http.MethodOptions, "/", "", "Max-Forwards", "0"); err != nil || a.status != http.StatusOK {
-					t.Errorf("a balancer's OPTIONS: %d, %v", a.status, err)
+					t.Errorf("a balancer's OPTIONS: %d, %v, want 200", a.status, err)
 				}
 			}
 			if n := s.nodes[0].engine.requests() + s.nodes[1].engine.requests() - before; n != 0 {
-				t.Errorf("whole way %v: engines have seen %d requests", whole, n)
+				t.Errorf("slow path %v: engines got %d requests, want none", whole, n)
 			}
 		}
 		if s.fast() == 0 {
@@ -81,13 +81,12 @@ func TestAllowNetworks(t *testing.T) {
 			}
 		}
 		if n := strings.Count(log.String(), "not in door.allow_networks"); n != 1 || !strings.Contains(log.String(), `"client":"203.0.113.7"`) {
-			t.Errorf("%d lines in the log within a minute:\n%s", n, &log)
+			t.Errorf("%d lines in the log within a minute, want one with the client's address\n%s", n, &log)
 		}
 	})
 }
 
-// TestAllowNetworksBehindProxies checks that the user's real address is used, not the proxy's or a forged one.
-func TestAllowNetworksBehindProxies(t *testing.T) {
+func TestNetworkCheckUsesRealAddressBehindProxies(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(c *Settings) {
 			c.TrustedNetworks, c.AllowNetworks = prefixes("10.9.0.0/16"), prefixes("192.0.2.0/24", "2001:db8::/32", "10.9.0.0/16")
@@ -110,13 +109,13 @@ func TestAllowNetworksBehindProxies(t *testing.T) {
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks, c.AllowNetworks = nil, prefixes("192.0.2.0/24") })
 		if a := b.get(s.nodes[0], "/", "X-Forwarded-For", "192.0.2.7", "X-Real-IP", "192.0.2.7", "Forwarded", "for=192.0.2.7"); a.status != http.StatusForbidden {
-			t.Errorf("a user says to be elsewhere: %d", a.status)
+			t.Errorf("GET with a forged address = %d, want 403", a.status)
 		}
 	})
 }
 
-// TestAllowNetworksByProxyProtocol checks that the address from the PROXY protocol is used, also over TLS and HTTP/2.
-func TestAllowNetworksByProxyProtocol(t *testing.T) {
+// TestNetworkCheckUsesProxyProtocolAddress checks that the address from the PROXY protocol is used, also over TLS and HTTP/2.
+func TestNetworkCheckUsesProxyProtocolAddress(t *testing.T) {
 	for name, h2 := range map[string]bool{"cleartext": false, "TLS": false, "HTTP/2": true} {
 		t.Run(name, func(t *testing.T) {
 			proxiedBubble(t, name != "cleartext", func(p *proxied) {
@@ -143,8 +142,8 @@ func TestAllowNetworksByProxyProtocol(t *testing.T) {
 	}
 }
 
-// TestAllowNetworksOverHTTP2 checks the restriction on real sockets, at both doors.
-func TestAllowNetworksOverHTTP2(t *testing.T) {
+// TestDisallowedNetworkIsRefusedOverHTTP2 checks the restriction on real sockets, at both doors.
+func TestDisallowedNetworkIsRefusedOverHTTP2(t *testing.T) {
 	cert, pool := certificate(t)
 	p := newPairWith(t, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
@@ -158,14 +157,14 @@ func TestAllowNetworksOverHTTP2(t *testing.T) {
 		testkit.OK(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusForbidden || resp.ProtoMajor != 2 {
-			t.Errorf("door %d: %s %s", at, resp.Proto, resp.Status)
+			t.Errorf("door %d: %s %s, want 403 over HTTP/2", at, resp.Proto, resp.Status)
 		}
 		client.CloseIdleConnections()
 	}
 }
 
-// TestAllowNetworksOfAnApplication checks that an application's list overrides the cluster's, even if it is empty.
-func TestAllowNetworksOfAnApplication(t *testing.T) {
+// TestApplicationsNetworkListOverridesClusters checks that an application's list overrides the cluster's, even if it is empty.
+func TestApplicationsNetworkListOverridesClusters(t *testing.T) {
 	elsewhere := prefixes("192.0.2.0/24")
 	for _, closed := range []string{"app.example", "grafana.example"} {
 		t.Run(closed, func(t *testing.T) {
@@ -195,8 +194,7 @@ func TestAllowNetworksOfAnApplication(t *testing.T) {
 	}
 }
 
-// TestAllowNetworksBeforeSigningIn checks that users from other networks cannot start a sign-in.
-func TestAllowNetworksBeforeSigningIn(t *testing.T) {
+func TestDisallowedNetworkCannotSignIn(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -204,15 +202,15 @@ func TestAllowNetworksBeforeSigningIn(t *testing.T) {
 		s.change(func(c *Settings) { c.AllowNetworks = prefixes("192.0.2.0/24") })
 		for _, path := range []string{"/", "/usher/sign-in", "/usher/sign-in/callback?code=1&state=2", "/usher/sign-in/finish?answer=1", "/usher/sign-out", "/usher/signed-out"} {
 			if a := b.get(s.nodes[0], path, "Accept", "text/html"); a.code != "network_not_allowed" || len(a.header["Set-Cookie"]) > 0 {
-				t.Errorf("%s: %d %s %v", path, a.status, a.code, a.header)
+				t.Errorf("GET %s = %d %s %v, want network_not_allowed without cookies", path, a.status, a.code, a.header)
 			}
 		}
 	})
 }
 
-// TestAllowNetworksEndsWhatIsOpen checks that streams from a network that is no longer allowed end within two seconds at every
+// TestStreamsEndWhenTheirNetworkIsDisallowed checks that streams from a network that is no longer allowed end within two seconds at every
 // door, and that others stay open.
-func TestAllowNetworksEndsWhatIsOpen(t *testing.T) {
+func TestStreamsEndWhenTheirNetworkIsDisallowed(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -257,7 +255,7 @@ func TestAllowNetworksEndsWhatIsOpen(t *testing.T) {
 			select {
 			case <-w.code:
 			default:
-				t.Error("a WebSocket from elsewhere goes on")
+				t.Error("a WebSocket from a disallowed network is still open")
 			}
 		}
 		for _, w := range open[true] {
@@ -265,13 +263,13 @@ func TestAllowNetworksEndsWhatIsOpen(t *testing.T) {
 			_ = w.CloseNow()
 		}
 		if len(ended) != 2 || <-ended != "false" || <-ended != "false" {
-			t.Error("the event streams from elsewhere go on, or others have ended")
+			t.Error("want exactly the two event streams from the disallowed network to end")
 		}
 	})
 }
 
-// TestMethods checks that only the allowed methods reach engines, on every door and path, and that the refusal lists them.
-func TestMethods(t *testing.T) {
+// TestOnlyAllowedMethodsReachEngines checks that only the allowed methods reach engines, on every door and path, and that the refusal lists them.
+func TestOnlyAllowedMethodsReachEngines(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -287,15 +285,15 @@ func TestMethods(t *testing.T) {
 						}
 						a, err := b.do(s.nodes[i%2], method, "/", "")
 						if err != nil || a.status != want || want == 405 && (a.header.Get("Allow") != "GET, REPORT, HEAD" || a.code != "method") {
-							t.Errorf("%s of %v, whole way %v: %d %v, %v", method, methods, whole, a.status, a.header, err)
+							t.Errorf("%s with %v allowed, slow path %v = %d %v, %v; want %d", method, methods, whole, a.status, a.header, err, want)
 						}
 					}
 					if n := s.nodes[0].engine.requests() + s.nodes[1].engine.requests() - before; methods != nil && n != 3 {
-						t.Errorf("whole way %v: engines have seen %d requests", whole, n)
+						t.Errorf("slow path %v: engines got %d requests, want 3", whole, n)
 					}
 				}
 				if a := b.get(s.nodes[0], "/usher/status"); a.status != http.StatusOK {
-					t.Errorf("status: %d", a.status)
+					t.Errorf("status: %d, want 200", a.status)
 				}
 			}
 		}
@@ -305,8 +303,8 @@ func TestMethods(t *testing.T) {
 	})
 }
 
-// TestRateLimit checks that the limit applies per user and door, and does not affect other users with the same address.
-func TestRateLimit(t *testing.T) {
+// TestRateLimitAppliesPerUserAndDoor checks that the limit applies per user and door, and does not affect other users with the same address.
+func TestRateLimitAppliesPerUserAndDoor(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		ada, eve, nobody := s.browser(), s.browser(), s.browser()
 		for _, b := range []*browser{ada, eve, nobody} {
@@ -323,10 +321,10 @@ func TestRateLimit(t *testing.T) {
 					n++
 				case http.StatusTooManyRequests:
 					if a.code != "rate_limited" || a.header.Get("Retry-After") != "1" {
-						t.Errorf("%s: %v", a.code, a.header)
+						t.Errorf("the 429 has the code %s and %v, want rate_limited and Retry-After 1", a.code, a.header)
 					}
 				default:
-					t.Errorf("%d %s", a.status, a.code)
+					t.Errorf("GET = %d %s, want 200 or 429", a.status, a.code)
 				}
 			}
 			return n
@@ -336,7 +334,7 @@ func TestRateLimit(t *testing.T) {
 			for at, nd := range s.nodes {
 				for name, b := range map[string]*browser{"ada": ada, "eve": eve} {
 					if n := many(b, nd, "X-Forwarded-User", name, "X-Forwarded-For", "192.0.2.7"); n != 5 {
-						t.Errorf("%s at door %d, whole way %v: %d requests go on at once", name, at, whole, n)
+						t.Errorf("%s at door %d, slow path %v: %d requests of a burst were served, want 5", name, at, whole, n)
 					}
 				}
 				for _, c := range []struct {
@@ -344,33 +342,33 @@ func TestRateLimit(t *testing.T) {
 					want int
 				}{{"192.0.2.7", 5}, {"192.0.2.7", 0}, {"192.0.2.8", 5}, {"2001:db8::1", 5}, {"2001:db8::2", 0}} {
 					if n := many(nobody, nd, "X-Forwarded-For", c.from); n != c.want {
-						t.Errorf("%s at door %d, whole way %v: %d requests go on at once, want %d", c.from, at, whole, n, c.want)
+						t.Errorf("%s at door %d, slow path %v: %d requests of a burst were served, want %d", c.from, at, whole, n, c.want)
 					}
 				}
 				if n := many(nobody, nd); n != 12 {
-					t.Errorf("a proxy's own: %d", n)
+					t.Errorf("%d of a proxy's own requests were served, want all 12", n)
 				}
 				time.Sleep(2*time.Second + time.Millisecond)
 				if n := many(ada, nd, "X-Forwarded-User", "ada", "X-Forwarded-For", "192.0.2.7"); n != 2 {
-					t.Errorf("two seconds later, whole way %v: %d", whole, n)
+					t.Errorf("two seconds later, slow path %v: %d requests were served, want 2", whole, n)
 				}
 			}
 			time.Sleep(time.Minute)
 		}
 		if turned := s.nodes[0].door.TurnedAway(); len(turned) != 3 {
-			t.Errorf("turned away: %+v", turned)
+			t.Errorf("TurnedAway() = %+v, want three rows", turned)
 		}
 		l := &s.nodes[0].door.rates
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if len(l.free) != 0 {
-			t.Errorf("%d are remembered", len(l.free))
+			t.Errorf("the rate table has %d idle clients, want none", len(l.free))
 		}
 	})
 }
 
-// TestRatesAreBounded checks that with a full table, new clients are not limited and known ones still are.
-func TestRatesAreBounded(t *testing.T) {
+// TestFullRateTableDoesNotLimitNewClients checks that with a full table, new clients are not limited and known ones still are.
+func TestFullRateTableDoesNotLimitNewClients(t *testing.T) {
 	var l rates
 	now := time.Unix(1, 0)
 	by := func(i int) rated {
@@ -378,20 +376,19 @@ func TestRatesAreBounded(t *testing.T) {
 	}
 	for i := range maxRated + 10 {
 		if l.take(by(i), now, time.Second, 0) != 0 {
-			t.Fatal("a newcomer is refused")
+			t.Fatal("take refused a new client's first request")
 		}
 	}
 	if len(l.free) != maxRated || l.take(by(0), now, time.Second, 0) != time.Second || l.take(by(maxRated), now, time.Second, 0) != 0 {
-		t.Error("it has no bound, or forgets")
+		t.Error("want a table of maxRated entries that limits known clients and not new ones")
 	}
 	l.sweep(now.Add(time.Second))
 	if len(l.free) != 0 {
-		t.Errorf("%d are left", len(l.free))
+		t.Errorf("sweep left %d entries, want none", len(l.free))
 	}
 }
 
-// TestGuardsOfApplications checks that each application has its own allowed methods and rate limit.
-func TestGuardsOfApplications(t *testing.T) {
+func TestApplicationsHaveOwnMethodAndRateLimits(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Guard = NewGuard([]string{"GET"}, 60, 3) }, func(s *site) {
 		s.changeDefault(func(c *Settings) { c.Guard = NewGuard(nil, 60, 2) })
 		b := s.browser()
@@ -414,8 +411,8 @@ func TestGuardsOfApplications(t *testing.T) {
 	})
 }
 
-// TestHSTSSubdomains checks includeSubDomains on both paths and on the door's own pages.
-func TestHSTSSubdomains(t *testing.T) {
+// TestHSTSIncludesSubdomainsOnEveryResponse checks includeSubDomains on both paths and on the door's own pages.
+func TestHSTSIncludesSubdomainsOnEveryResponse(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -431,7 +428,7 @@ func TestHSTSSubdomains(t *testing.T) {
 				s.whole.Store(whole)
 				for i, path := range []string{"/", "/", "/", "/", "/usher/other"} {
 					if got := b.get(s.nodes[i%2], path, "X-Forwarded-Proto", "https").header["Strict-Transport-Security"]; len(got) != 1 || got[0] != want {
-						t.Errorf("%s, whole way %v: %q, want %q", path, whole, got, want)
+						t.Errorf("%s, slow path %v: HSTS is %q, want %q", path, whole, got, want)
 					}
 				}
 			}
@@ -439,8 +436,8 @@ func TestHSTSSubdomains(t *testing.T) {
 	})
 }
 
-// TestRateLimitWhileTheProviderIsAway checks that the limit also applies to users who continue after a failed recheck.
-func TestRateLimitWhileTheProviderIsAway(t *testing.T) {
+// TestRateLimitAppliesDuringProviderOutage checks that the limit also applies to users who continue after a failed recheck.
+func TestRateLimitAppliesDuringProviderOutage(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -450,20 +447,20 @@ func TestRateLimitWhileTheProviderIsAway(t *testing.T) {
 		s.down.Store(true)
 		b.ok(s.nodes[0], "/", "Accept", "text/html")
 		if a := b.get(s.nodes[0], "/", "Accept", "text/html"); a.code != codeRate {
-			t.Errorf("%d %s", a.status, a.code)
+			t.Errorf("the second request = %d %s, want rate_limited", a.status, a.code)
 		}
 	})
 }
 
-// TestHSTSWhileSigningIn checks that the sign-in responses, which are the first that a new user gets, have HSTS.
-func TestHSTSWhileSigningIn(t *testing.T) {
+// TestSignInResponsesHaveHSTS checks that the sign-in responses, which are the first that a new user gets, have HSTS.
+func TestSignInResponsesHaveHSTS(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, _ *fakeAccounts) {
 		s.change(func(c *Settings) { c.HSTS, c.TrustedNetworks = time.Hour, prefixes("10.9.0.0/16") })
 		b := s.browser()
 		defer b.leaveConnections()
 		for _, path := range []string{"/", s.formAt(b, s.nodes[0], "/"), "/usher/signed-out"} {
 			if a := b.get(s.nodes[0], path, "Accept", "text/html", "X-Forwarded-Proto", "https"); len(a.header[fieldHSTS]) != 1 {
-				t.Errorf("%.30s: %d %v", path, a.status, a.header)
+				t.Errorf("GET %.30s = %d %v, want one HSTS header", path, a.status, a.header)
 			}
 		}
 	})

@@ -27,7 +27,7 @@ func splitCookies(tb testing.TB, lines ...string) (mine []sessionCookie, rest []
 	return r.cookies, r.otherCookies()
 }
 
-func TestSplitCookies(t *testing.T) {
+func TestDoorCookiesAreSeparatedFromOthers(t *testing.T) {
 	cases := []struct {
 		name  string
 		lines []string
@@ -67,7 +67,7 @@ func TestSplitCookies(t *testing.T) {
 	}
 }
 
-func TestCookieFields(t *testing.T) {
+func TestSessionCookieAttributesFollowKindAndSameSite(t *testing.T) {
 	cases := []struct {
 		name     string
 		kind     cookieKind
@@ -86,12 +86,12 @@ func TestCookieFields(t *testing.T) {
 		}
 	}
 	if got := setCookieField(hostCookie, http.SameSiteLaxMode, cookieName, "", -1); !strings.Contains(got, "__Host-usher=; ") || !strings.Contains(got, "Max-Age=0") {
-		t.Errorf("clear: %q", got)
+		t.Errorf("the deleting cookie is %q, want an empty value and Max-Age=0", got)
 	}
 }
 
 // An invalid cookie opens a new session and never reaches the engine.
-func TestCookiesAtTheDoor(t *testing.T) {
+func TestInvalidCookieOpensNewSession(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, _ := s.bound()
 		defer b.leaveConnections()
@@ -109,7 +109,7 @@ func TestCookiesAtTheDoor(t *testing.T) {
 				t.Errorf("%s: no new session", name)
 			}
 			if got := a.seen.Header["Cookie"]; !slices.Equal(got, []string{"theirs=kept"}) {
-				t.Errorf("%s: the engine saw %q", name, got)
+				t.Errorf("%s: the engine saw %q, want only theirs=kept", name, got)
 			}
 		}
 		// If a trusted proxy reports TLS, the cleartext cookie is ignored.
@@ -118,10 +118,10 @@ func TestCookiesAtTheDoor(t *testing.T) {
 		a := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https")
 		set := a.header.Get("Set-Cookie")
 		if !strings.HasPrefix(set, "__Host-usher=") || !strings.Contains(set, "; Secure") {
-			t.Errorf("set over TLS: %q", set)
+			t.Errorf("set over TLS: %q, want a Secure __Host-usher cookie", set)
 		}
 		if a.seen.Header["Cookie"] != nil {
-			t.Errorf("the engine saw %q", a.seen.Header["Cookie"])
+			t.Errorf("the engine saw %q, want no cookies", a.seen.Header["Cookie"])
 		}
 	})
 }
@@ -137,13 +137,13 @@ func (s *site) secureBrowser() (*browser, *node) {
 		}
 		b.leaveConnections()
 	}
-	s.t.Fatal("no session came to another node")
+	s.t.Fatal("no session was placed on another node")
 	return nil, nil
 }
 
-// TestSessionBehindTLS checks that the session does not depend on what a TLS proxy reports, and that a cookie planted in cleartext
+// TestSessionSurvivesAnyForwardedProtoValue checks that the session does not depend on what a TLS proxy reports, and that a cookie planted in cleartext
 // is never used.
-func TestSessionBehindTLS(t *testing.T) {
+func TestSessionSurvivesAnyForwardedProtoValue(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.secureBrowser()
 		defer b.leaveConnections()
@@ -152,7 +152,7 @@ func TestSessionBehindTLS(t *testing.T) {
 		for _, directives := range []string{"wss", "on", "443", `"https"`, "https, http", "http", "gopher", ""} {
 			a := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", directives)
 			if got := a.seen.Header.Get(fieldSession); got != session || a.header["Set-Cookie"] != nil {
-				t.Errorf("X-Forwarded-Proto %q: session %s, not %s; set %q", directives, got, session, a.header["Set-Cookie"])
+				t.Errorf("X-Forwarded-Proto %q: session %s, want %s; set %q, want nothing", directives, got, session, a.header["Set-Cookie"])
 			}
 		}
 		owner.engine.on(echo)
@@ -170,25 +170,25 @@ func TestSessionBehindTLS(t *testing.T) {
 		moved := b.ok(s.nodes[0], "/")
 		for _, c := range moved.header["Set-Cookie"] {
 			if !strings.HasPrefix(c, hostPrefix) {
-				t.Errorf("set for a browser that has come over TLS: %q", c)
+				t.Errorf("a TLS browser got the cookie %q, want the prefix __Host-", c)
 			}
 		}
 		if a := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https"); a.seen.Engine != moved.seen.Engine {
-			t.Errorf("after the move on %s and %s", moved.seen.Engine, a.seen.Engine)
+			t.Errorf("after the move, requests reached %s and %s, want one engine", moved.seen.Engine, a.seen.Engine)
 		}
 
 		planted := s.browser()
 		defer planted.leaveConnections()
 		planted.cookies[cookieName] = b.cookies[hostPrefix+cookieName]
 		if got := planted.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https").seen.Header.Get(fieldSession); got == moved.seen.Header.Get(fieldSession) {
-			t.Error("a cookie of cleartext counts over TLS")
+			t.Error("a cleartext cookie was accepted over TLS")
 		}
 	})
 }
 
-// TestRequestsFromOtherSites checks that cross-site POSTs and frames find the session through the cross-site cookie, because
+// TestCrossSiteCookieKeepsTheSession checks that cross-site POSTs and frames find the session through the cross-site cookie, because
 // browsers omit the main one.
-func TestRequestsFromOtherSites(t *testing.T) {
+func TestCrossSiteCookieKeepsTheSession(t *testing.T) {
 	for _, c := range []struct {
 		sameSite http.SameSite
 		document string
@@ -211,10 +211,10 @@ func TestRequestsFromOtherSites(t *testing.T) {
 			a, err := b.do(s.nodes[1], http.MethodPost, c.document+"/saml/acs", "SAMLResponse=x", "X-Forwarded-Proto", "https", "Sec-Fetch-Site", "cross-site")
 			testkit.OK(t, err)
 			if got := a.seen.Header.Get(fieldSession) == session; got != c.want {
-				t.Errorf("%+v: in the session %v; set %q", c, got, a.header["Set-Cookie"])
+				t.Errorf("%+v: the POST is in the session: %v, want %v; set %q", c, got, c.want, a.header["Set-Cookie"])
 			}
 			if got := a.seen.Header["Cookie"]; got != nil {
-				t.Errorf("the engine saw %q", got)
+				t.Errorf("the engine saw %q, want no cookies", got)
 			}
 		})
 	}
@@ -230,7 +230,7 @@ func FuzzSplitCookies(f *testing.F) {
 		}
 		mine, rest := splitCookies(t, line)
 		if len(rest) > 1 {
-			t.Fatalf("%d lines of one", len(rest))
+			t.Fatalf("one Cookie header became %d", len(rest))
 		}
 		if len(mine) == 0 && (len(rest) != 1 || rest[0] != line) {
 			t.Fatalf("%q became %q though nothing was taken", line, rest)
@@ -254,14 +254,14 @@ func FuzzSplitCookies(f *testing.F) {
 			t.Fatalf("%q became %q, want %q", line, got, joined)
 		}
 		if again, _ := splitCookies(t, rest...); len(again) != 0 {
-			t.Fatalf("of %q ours are left: %q", line, rest)
+			t.Fatalf("after splitting %q, the door's cookies are left in %q", line, rest)
 		}
 	})
 }
 
-// TestCookiesOfKeptConnections checks that the connection's cookie cache never changes a result, for any cookies and any change of
+// TestCookieCacheNeverChangesAResult checks that the connection's cookie cache never changes a result, for any cookies and any change of
 // settings, grants or sign-outs.
-func TestCookiesOfKeptConnections(t *testing.T) {
+func TestCookieCacheNeverChangesAResult(t *testing.T) {
 	sets := []*Settings{DefaultSettings(), DefaultSettings(), DefaultSettings(), DefaultSettings()}
 	for i, to := range []string{"user:ada", "user:ben"} {
 		sets[i].SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Hosts: []string{"other"}}
@@ -357,6 +357,6 @@ func TestCookiesOfKeptConnections(t *testing.T) {
 		}
 	}
 	if recalled < 50 {
-		t.Errorf("cookies of somebody who is signed in were recalled %d times", recalled)
+		t.Errorf("the cache served a signed-in user %d times, want at least 50", recalled)
 	}
 }

@@ -80,8 +80,7 @@ func fenced(c *Settings) {
 	}
 }
 
-// TestSpellings checks that no spelling bypasses the grants, on any path and with or without a session.
-func TestSpellings(t *testing.T) {
+func TestNoURLSpellingBypassesGrants(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, _ *node) {
 		s.change(fenced)
 		b.ok(at, "/")
@@ -105,7 +104,7 @@ func TestSpellings(t *testing.T) {
 					a, err := s.raw(at, "GET "+c.target+" HTTP/1.1\r\nHost: app.example.test\r\n"+field+"\r\n")
 					testkit.OK(t, err)
 					if seen := asked() > before; a.status != c.want || seen != (c.want == 200) {
-						t.Errorf("%s, whole way %v, %s %q: %d %s, want %d; the engine has seen it: %v", way, whole, c.target, c.field, a.status, a.code, c.want, seen)
+						t.Errorf("%s, slow path %v, %s %q: %d %s, want %d; the engine has seen it: %v", way, whole, c.target, c.field, a.status, a.code, c.want, seen)
 					}
 				}
 			}
@@ -113,8 +112,8 @@ func TestSpellings(t *testing.T) {
 	})
 }
 
-// TestSpellingsOverHTTP2 repeats TestSpellings over HTTP/2, with a local and a remote engine.
-func TestSpellingsOverHTTP2(t *testing.T) {
+// TestNoURLSpellingBypassesGrantsOverHTTP2 repeats TestNoURLSpellingBypassesGrants over HTTP/2, with a local and a remote engine.
+func TestNoURLSpellingBypassesGrantsOverHTTP2(t *testing.T) {
 	cert, pool := certificate(t)
 	p := newPairWith(t, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
@@ -150,8 +149,8 @@ func TestSpellingsOverHTTP2(t *testing.T) {
 	}
 }
 
-// TestGroupsOfAPass checks that group grants apply at every door, and that a denial names the user and what to do.
-func TestGroupsOfAPass(t *testing.T) {
+// TestGroupGrantsApplyAtEveryDoor checks that group grants apply at every door, and that a denial names the user and what to do.
+func TestGroupGrantsApplyAtEveryDoor(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -161,7 +160,7 @@ func TestGroupsOfAPass(t *testing.T) {
 			b.ok(s.nodes[i%2], "/doc/Finance")
 			a := b.get(s.nodes[i%2], "/doc/Wiki", "Accept", "text/html")
 			if a.status != http.StatusForbidden || a.code != codeNotGranted {
-				t.Fatalf("%d %s", a.status, a.code)
+				t.Fatalf("GET of a document without a grant = %d %s, want 403 not_granted", a.status, a.code)
 			}
 			for _, part := range []string{"signed in as ada", "the document “Wiki”", "Contact your administrator", `href="/usher/sign-out"`} {
 				if !strings.Contains(a.body, part) {
@@ -172,25 +171,25 @@ func TestGroupsOfAPass(t *testing.T) {
 		eve := s.browser()
 		defer eve.leaveConnections()
 		if a := eve.get(s.nodes[0], "/doc/Wiki"); a.status != http.StatusUnauthorized {
-			t.Errorf("nobody gets %d", a.status)
+			t.Errorf("an anonymous request gets %d, want 401", a.status)
 		}
 		if a := eve.get(s.nodes[0], "/doc/Wiki", "Accept", "text/html"); a.status != http.StatusSeeOther {
-			t.Errorf("nobody's page: %d", a.status)
+			t.Errorf("an anonymous page load gets %d, want 303", a.status)
 		}
 		time.Sleep(time.Hour) // sign_in.recheck
 		s.down.Store(true)
 		if a := b.get(s.nodes[0], "/doc/Wiki", "Accept", "text/html"); a.status != http.StatusForbidden {
-			t.Errorf("while the provider is away: %d", a.status)
+			t.Errorf("a denied document during a provider outage: %d, want 403", a.status)
 		}
 		if a := b.get(s.nodes[0], "/doc/Finance", "Accept", "text/html"); a.status != http.StatusOK {
-			t.Errorf("while the provider is away, what was granted: %d", a.status)
+			t.Errorf("a granted document during a provider outage: %d, want 200", a.status)
 		}
 	})
 }
 
-// TestGroupsAtOtherHosts checks that a secondary host's cookie has the user's groups, and that leaving a group takes effect with
+// TestGroupChangesReachSecondaryHosts checks that a secondary host's cookie has the user's groups, and that leaving a group takes effect with
 // the first page after sign_in.recheck.
-func TestGroupsAtOtherHosts(t *testing.T) {
+func TestGroupChangesReachSecondaryHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			c.Grants = grants("finance Finance* group:/Finance", "wiki Wiki signed-in")
@@ -211,19 +210,19 @@ func TestGroupsAtOtherHosts(t *testing.T) {
 		time.Sleep(time.Hour)
 		for _, host := range []string{wikiURL, signInURL, "https://further.example.test"} {
 			if a, at := v.open(host + "/doc/Finance"); a.code != codeNotGranted || at != host+"/doc/Finance" {
-				t.Errorf("without the group: %d %s at %s", a.status, a.code, at)
+				t.Errorf("without the group: %d %s at %s, want not_granted at the document", a.status, a.code, at)
 			}
 			if a := v.at(host).get(s.nodes[0], "/doc/Finance"); a.code != codeNotGranted {
-				t.Errorf("data at %s: %d %s", host, a.status, a.code)
+				t.Errorf("data at %s: %d %s, want not_granted", host, a.status, a.code)
 			}
 			v.lands(host + "/doc/Wiki")
 		}
 	})
 }
 
-// TestGrantsOfOneApplication checks that an application without grants stays open and gives no access to the engines of one with
+// TestGrantsAffectOnlyTheirOwnApplication checks that an application without grants stays open and gives no access to the engines of one with
 // grants.
-func TestGrantsOfOneApplication(t *testing.T) {
+func TestGrantsAffectOnlyTheirOwnApplication(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		twoApplications(t, func(*Settings) {}, func(s *site) {
 			s.whole.Store(whole)
@@ -239,7 +238,7 @@ func TestGrantsOfOneApplication(t *testing.T) {
 					b.ok(at, "/doc/Public")
 					a := b.get(at, "/doc/Finance")
 					if open := host == "grafana.example"; (a.status == http.StatusOK) != open || open && a.seen.Engine < "n2" {
-						t.Errorf("%s at %s: %d %s from %s", host, at.name, a.status, a.code, a.seen.Engine)
+						t.Errorf("%s at %s: %d %s from %s, want 200 only from grafana's engines", host, at.name, a.status, a.code, a.seen.Engine)
 					}
 				}
 			}
@@ -247,7 +246,7 @@ func TestGrantsOfOneApplication(t *testing.T) {
 	}
 }
 
-func TestDeniedIconTurnsNoOneAway(t *testing.T) {
+func TestDeniedFaviconIsNotRecordedAsRefusal(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		p, err := ParsePattern("/{document}")
 		if err != nil {
@@ -262,14 +261,13 @@ func TestDeniedIconTurnsNoOneAway(t *testing.T) {
 		}{{"/favicon.ico", 0}, {"/apple-touch-icon.png", 0}, {"/finance/favicon.ico", 1}, {"/favicon.ico?document=finance", 2}} {
 			a := b.get(s.nodes[0], c.path)
 			if turned := s.nodes[0].door.TurnedAway(); a.status != http.StatusForbidden || len(turned) != c.rows {
-				t.Errorf("%+v: status %d, recorded denials %v", c, a.status, turned)
+				t.Errorf("GET %s = %d with the recorded denials %v, want 403 and %d denials", c.path, a.status, turned, c.rows)
 			}
 		}
 	})
 }
 
-// TestUsersOfAHeader checks that users identified by a header have no groups.
-func TestUsersOfAHeader(t *testing.T) {
+func TestUsersNamedByHeaderHaveNoGroups(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) {
 			c.TrustedNetworks, c.User = prefixes("10.9.0.0/16"), UserHeader("X-Who", true)
@@ -283,7 +281,7 @@ func TestUsersOfAHeader(t *testing.T) {
 				want           int
 			}{{"ada", "Own", 200}, {"eve", "Own", 403}, {"eve", "All", 200}, {"", "All", 403}, {"ada", "Group", 403}} {
 				if a := b.get(s.nodes[i%2], "/doc/"+c.document, "X-Who", c.user); a.status != c.want {
-					t.Errorf("%+v: %d %s", c, a.status, a.code)
+					t.Errorf("GET of %s as %q = %d %s, want %d", c.document, c.user, a.status, a.code, c.want)
 				}
 			}
 		}
@@ -301,7 +299,7 @@ func TestGrantsAllocateNothing(t *testing.T) {
 		v.request = bytes.Replace(v.request, []byte("/doc/sales/x"), []byte("/doc/Sales%20%C3%84/x?a=b&document=Sales"), 1)
 		v.visit()
 		if n := v.allocations(); n > 0 {
-			t.Errorf("%s: %v allocations for a request", where, n)
+			t.Errorf("%s: %v allocations for a request, want none", where, n)
 		}
 	}
 }
@@ -357,15 +355,15 @@ func FuzzPlainPaths(f *testing.F) {
 		r := &request{set: &Settings{}}
 		r.set.Session.Names = document.Names{IgnoreCase: true}
 		if !readsOneWay(path) || hasEncodedSlash(path) || !r.isUnambiguous(path) || !norm.NFC.IsNormal(path) || !bytes.Equal(appendUnescaped(nil, path, false), path) || bytes.IndexByte(path, '\\') >= 0 {
-			t.Errorf("%q is not plain", path)
+			t.Errorf("isPlain(%q) = true, but the full checks read the path differently", path)
 		}
 	})
 }
 
-func TestPlainPaths(t *testing.T) {
+func TestPlainPathHasNoEscapesOrDotSegments(t *testing.T) {
 	for path, want := range map[string]bool{"/QvAJAXZfc/QvsViewClient.aspx": true, "/": true, "/app/lib-1.2_min.js": true, "/a/../b": false, "/a%20b": false, "/ä": false} {
 		if got := isPlain([]byte(path)); got != want {
-			t.Errorf("%s: %v", path, got)
+			t.Errorf("isPlain(%s) = %v, want %v", path, got, want)
 		}
 	}
 }

@@ -22,8 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
-// TestIdentityFields checks that only the authenticating proxy can send identity headers to an engine.
-func TestIdentityFields(t *testing.T) {
+func TestOnlyTrustedProxyMaySendIdentityHeaders(t *testing.T) {
 	known := []string{
 		"X-Forwarded-User", "X-Forwarded-Email", "X-WEBAUTH-USER", "X-WebAuth-Role", "Remote-User", "Remote-Groups", "X-Remote-User",
 		"Shiny-Server-Credentials", "RStudio-Connect-Credentials", "X-Auth-Request-User", "X-authentik-username", "X-Pomerium-Claim-Email",
@@ -68,7 +67,7 @@ func TestIdentityFields(t *testing.T) {
 			for _, name := range c.sent {
 				got := h.read(t, "GET / HTTP/1.1\r\nHost: a\r\n"+name+": root\r\n\r\n").sent(t)
 				if _, there := got[http.CanonicalHeaderKey(name)]; there != c.want {
-					t.Errorf("%s: the engine sees it %v", name, there)
+					t.Errorf("the engine sees %s: %v, want %v", name, there, c.want)
 				}
 			}
 		})
@@ -80,14 +79,14 @@ func TestIdentityFields(t *testing.T) {
 		for _, mark := range []string{".", "_", "~", "+", "!", "|"} {
 			form := strings.ReplaceAll(name, "-", mark)
 			if got := h.read(t, "GET / HTTP/1.1\r\nHost: a\r\n"+form+": root\r\n\r\n").sent(t); len(got[http.CanonicalHeaderKey(form)]) > 0 {
-				t.Errorf("%s: the engine sees it", form)
+				t.Errorf("the engine sees %s, want it dropped", form)
 			}
 		}
 	}
 }
 
-// TestWithheldIsTold checks that a dropped identity header is logged once per change of the settings.
-func TestWithheldIsTold(t *testing.T) {
+// TestDroppedIdentityHeaderIsLoggedOnce checks that a dropped identity header is logged once per change of the settings.
+func TestDroppedIdentityHeaderIsLoggedOnce(t *testing.T) {
 	var log bytes.Buffer
 	h := newHeadReader("10.1.1.1")
 	h.door.log = zerolog.New(&log)
@@ -106,14 +105,13 @@ func TestWithheldIsTold(t *testing.T) {
 			h.read(t, "GET / HTTP/1.1\r\nHost: a\r\n"+c.head+"\r\n").free()
 		}
 		if got := strings.Count(log.String(), `"header":"Remote-User"`); got != c.want || strings.Count(log.String(), "\n") != c.want {
-			t.Errorf("case %d: %s", i, log.String())
+			t.Errorf("case %d: the log has %s, want %d lines about Remote-User", i, log.String(), c.want)
 		}
 		log.Reset()
 	}
 }
 
-// TestIdentityInTrailers checks that identity headers are also removed from trailers.
-func TestIdentityInTrailers(t *testing.T) {
+func TestIdentityHeadersAreRemovedFromTrailers(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -124,14 +122,14 @@ func TestIdentityInTrailers(t *testing.T) {
 					}
 				}
 				if len(r.Trailer) > 0 {
-					t.Errorf("the engine sees %v behind the body", r.Trailer)
+					t.Errorf("the engine sees the trailers %v, want none", r.Trailer)
 				}
 			})
 		}
 		for range 4 {
 			a, err := s.raw(s.nodes[0], "POST / HTTP/1.1\r\nHost: a\r\nTrailer: Remote-User\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\nRemote-User: root\r\n\r\n")
 			if err != nil || a.status != http.StatusOK {
-				t.Fatalf("%d, %v", a.status, err)
+				t.Fatalf("POST with trailers = %d, %v; want 200", a.status, err)
 			}
 		}
 	})
@@ -188,8 +186,8 @@ func forgedForms(name string) []string {
 	return forms
 }
 
-// TestForgedIdentity checks that only the door can set the identity headers, for every user, sender and path.
-func TestForgedIdentity(t *testing.T) {
+// TestClientsCannotForgeTheDoorsIdentityHeaders checks that only the door can set the identity headers, for every user, sender and path.
+func TestClientsCannotForgeTheDoorsIdentityHeaders(t *testing.T) {
 	names := []string{"X-WEBAUTH-USER", "Shiny-Server-Credentials", "Authorization", "X-Acme-Login-Name"}
 	cert, pool := certificate(t)
 	for _, trusted := range []bool{false, true} {
@@ -239,7 +237,7 @@ func TestForgedIdentity(t *testing.T) {
 						}
 						resp, err := client.Do(r)
 						if err != nil {
-							t.Fatalf("%s: %v", name, err)
+							t.Fatalf("request (%s): %v", name, err)
 						}
 						_, _ = io.Copy(io.Discard, resp.Body)
 						_ = resp.Body.Close()
@@ -255,11 +253,11 @@ func TestForgedIdentity(t *testing.T) {
 						runtime.Gosched()
 					}
 					if fast := testutil.ToFloat64(p.doors[at].metrics.fastPath) > before; fast != way.fast {
-						t.Errorf("%s: on the fast path %v", name, fast)
+						t.Errorf("%s: took the fast path: %v, want %v", name, fast, way.fast)
 					}
 					head := *engine.last.Load()
 					if strings.Contains(head, "root") {
-						t.Errorf("%s: the engine gets\n%s", name, head)
+						t.Errorf("%s: the engine got a forged value:\n%s", name, head)
 					}
 					for _, field := range names {
 						want := 0
@@ -267,7 +265,7 @@ func TestForgedIdentity(t *testing.T) {
 							want = 1
 						}
 						if n := strings.Count(head, "\n"+http.CanonicalHeaderKey(field)+": told ada\n"); n != want {
-							t.Errorf("%s: %s tells %d times: %s", name, field, n, head)
+							t.Errorf("%s: the engine got %s %d times, want %d: %s", name, field, n, want, head)
 						}
 					}
 					client.CloseIdleConnections()
@@ -277,8 +275,7 @@ func TestForgedIdentity(t *testing.T) {
 	}
 }
 
-// TestProxysUserIsCalledOtherwise checks that the engine gets only the door's identity header, not the proxy's original one.
-func TestProxysUserIsCalledOtherwise(t *testing.T) {
+func TestDoorsIdentityHeaderReplacesTheProxys(t *testing.T) {
 	h := newHeadReader("10.1.1.1")
 	h.settings.TrustedNetworks, h.settings.User, h.settings.Assertion = prefixes("10.0.0.0/8"), UserHeader("X-Remote-User", true), assertTold("X-WEBAUTH-USER")
 	h.settings.User.Identify = identifyByWord
@@ -288,43 +285,43 @@ func TestProxysUserIsCalledOtherwise(t *testing.T) {
 	}
 	got := r.sent(t)
 	if got["X-Remote-User"] != nil || !slices.Equal(got["X-Webauth-User"], []string{"told ada"}) {
-		t.Errorf("the engine gets %v", got)
+		t.Errorf("the engine gets %v, want only the door's X-Webauth-User", got)
 	}
 }
 
-// TestHeaderOfAnApplicationTellsNoUser checks that an application's header change is ignored if that header later becomes an
+// TestConfiguredHeaderCannotOverrideIdentityHeader checks that an application's header change is ignored if that header later becomes an
 // identity header.
-func TestHeaderOfAnApplicationTellsNoUser(t *testing.T) {
+func TestConfiguredHeaderCannotOverrideIdentityHeader(t *testing.T) {
 	set := DefaultSettings()
 	own := *set
 	own.Assertion = assertTold("X-WEBAUTH-USER")
 	own.Application = ApplicationSettings{Name: "own", Request: []HeaderChange{ChangeHeader("x-webauth-user", "admin"), ChangeHeader("X-Tenant", "bi")}}
 	set.AddApplications([]*Settings{&own}, func(string) string { return "own" })
 	if left := own.Application.Request; len(left) != 1 || left[0].name != "X-Tenant" {
-		t.Errorf("%+v", left)
+		t.Errorf("the application's header changes are %+v, want only X-Tenant", left)
 	}
 }
 
-func TestPublicKeys(t *testing.T) {
+func TestPublicKeysAreServedOnlyIfConfigured(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], ownPath+"keys"); a.status != http.StatusNotFound {
-			t.Errorf("without keys: %d", a.status)
+			t.Errorf("without keys: %d, want 404", a.status)
 		}
 		s.change(func(c *Settings) {
 			c.Assertion = Assert([]string{"X-Id"}, func([]byte, string) []byte { return nil }, func() (string, []byte) { return "text/plain", []byte("keys") })
 		})
 		if a := b.get(s.nodes[0], ownPath+"Keys"); a.status != http.StatusOK || a.header.Get("Content-Type") != "text/plain" {
-			t.Errorf("%d %v", a.status, a.header)
+			t.Errorf("GET of the keys = %d %v, want 200 text/plain", a.status, a.header)
 		}
 		if a, err := b.do(s.nodes[0], http.MethodPost, ownPath+"keys", ""); err != nil || a.status != http.StatusMethodNotAllowed {
-			t.Errorf("POST: %d, %v", a.status, err)
+			t.Errorf("POST: %d, %v, want 405", a.status, err)
 		}
 	})
 }
 
-func TestKnownUsersAllocateNothing(t *testing.T) {
+func TestIdentifyingAKnownUserAllocatesNothing(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	settings.User, settings.Assertion = UserHeader("X-Token", false), assertTold("X-WEBAUTH-USER")
@@ -334,7 +331,7 @@ func TestKnownUsersAllocateNothing(t *testing.T) {
 		v.request = bytes.Replace(v.request, []byte("Accept:"), []byte("X-Token: ada\r\nX-Webauth-User: root\r\nAccept:"), 1)
 		v.visit()
 		if n := v.allocations(); n > 0 {
-			t.Errorf("%s: %v allocations for a request", where, n)
+			t.Errorf("%s: %v allocations for a request, want none", where, n)
 		}
 	}
 }

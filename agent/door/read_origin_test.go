@@ -34,8 +34,8 @@ func (b *browser) opens(nd *node, origin, host string, fields ...string) (*http.
 	return resp, err
 }
 
-// TestInitiator classifies the headers that browsers send over TLS and in cleartext, and requests from programs.
-func TestInitiator(t *testing.T) {
+// TestInitiatorIsClassifiedFromBrowserHeaders classifies the headers that browsers send over TLS and in cleartext, and requests from programs.
+func TestInitiatorIsClassifiedFromBrowserHeaders(t *testing.T) {
 	const handshake = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
 	for _, c := range []struct {
 		name, fields string
@@ -61,8 +61,8 @@ func TestInitiator(t *testing.T) {
 	}
 }
 
-// TestWebSocketOrigins checks that cross-site pages cannot open a WebSocket as the user, while all legitimate clients can.
-func TestWebSocketOrigins(t *testing.T) {
+// TestCrossSitePagesCannotOpenWebSockets checks that cross-site pages cannot open a WebSocket as the user, while all legitimate clients can.
+func TestCrossSitePagesCannotOpenWebSockets(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		own, err := ParseOrigins([]string{"https://Portal.example:8443", "*.partner.example"})
 		testkit.OK(t, err)
@@ -73,7 +73,7 @@ func TestWebSocketOrigins(t *testing.T) {
 		}
 		lax, cross := user.cookies[hostPrefix+cookieName], user.cookies[hostPrefix+cookieName+crossSuffix]
 		if lax == "" || cross == "" {
-			t.Fatalf("cookies %v", user.cookies)
+			t.Fatalf("cookies %v, want the main and the cross-site cookie", user.cookies)
 		}
 		for _, c := range []struct {
 			name         string
@@ -105,21 +105,21 @@ func TestWebSocketOrigins(t *testing.T) {
 			}
 			resp, err := b.opens(s.nodes[0], c.origin, c.host, c.fields...)
 			if got := err == nil; got != c.want || !got && resp.Header.Get(page.HeaderError) != "cross_site" {
-				t.Errorf("%s: opened %v, %v", c.name, got, err)
+				t.Errorf("%s: opened %v (%v), want %v, or else cross_site", c.name, got, err, c.want)
 			}
 			b.leaveConnections()
 		}
 	})
 	for _, bad := range []string{"https://", "a b", "app.*.example", "/path"} {
 		if s, err := ParseOrigins([]string{bad}); err == nil || !strings.Contains(err.Error(), bad) {
-			t.Errorf("%q: %+v, %v", bad, s, err)
+			t.Errorf("ParseOrigins(%q) = %+v, %v; want an error that names it", bad, s, err)
 		}
 	}
 }
 
-// TestSessionOfAForeignPage checks that if any origin may open WebSockets, a cross-site page gets its own session instead of using
+// TestCrossSiteWebSocketGetsItsOwnSession checks that if any origin may open WebSockets, a cross-site page gets its own session instead of using
 // the cross-site cookie.
-func TestSessionOfAForeignPage(t *testing.T) {
+func TestCrossSiteWebSocketGetsItsOwnSession(t *testing.T) {
 	for _, c := range []struct {
 		origin string
 		want   int
@@ -203,7 +203,7 @@ func TestSameSitePagesAreNotSignedIn(t *testing.T) {
 			h.Set("Origin", origin)
 			_, resp, _ := websocket.Dial(s.t.Context(), "ws://"+s.nodes[0].ip+"/ws", &websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h, Host: "app.example.test"}) //nolint:bodyclose // it need not be
 			if resp == nil || resp.StatusCode != want {
-				t.Errorf("a WebSocket of %q: %v", origin, resp)
+				t.Errorf("WebSocket from %q = %v, want status %d", origin, resp, want)
 			}
 		}
 	})
@@ -223,26 +223,25 @@ func TestSameSiteFrameIsRechecked(t *testing.T) {
 			s.signIn(b, "ada")
 			time.Sleep(61 * time.Second)
 			if a := s.loadBySibling(b); a.status != http.StatusUnauthorized || strings.Contains(a.body, "Confirm your sign-in") != named {
-				t.Errorf("named %v, after sign_in.recheck: %d %s", named, a.status, a.body)
+				t.Errorf("allowed site %v, after sign_in.recheck: %d %s; want 401, with a confirmation only for an allowed site", named, a.status, a.body)
 			}
 			if a := b.get(s.nodes[0], "/", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "same-origin"); (a.status == http.StatusOK) == named {
-				t.Errorf("named %v, a frame that the application loads itself: %d", named, a.status)
+				t.Errorf("allowed site %v: a frame that the application loads itself gets %d, want 200 only without allowed sites", named, a.status)
 			}
 			s.open(b, "/", s.nodes...)
 			if a := s.loadBySibling(b); a.status != http.StatusOK || s.provider.Logins != 2 {
-				t.Errorf("named %v, after %d sign-ins: %d", named, s.provider.Logins, a.status)
+				t.Errorf("allowed site %v, after %d sign-ins: %d, want 200 after 2", named, s.provider.Logins, a.status)
 			}
 			time.Sleep(2 * time.Minute)
 			s.down.Store(true)
 			if a := s.loadBySibling(b); a.status != http.StatusOK {
-				t.Errorf("named %v, while the provider is unreachable: %d", named, a.status)
+				t.Errorf("allowed site %v, while the provider is unreachable: %d, want 200", named, a.status)
 			}
 		})
 	}
 }
 
-// TestSameSiteFrameWithADirectory: the door asks a directory itself, so the recheck of a frame needs no click.
-func TestSameSiteFrameWithADirectory(t *testing.T) {
+func TestDirectoryRechecksFrameWithoutAClick(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		s.changeSignIn(func(c *signin.Settings) { c.Recheck, c.Frames = time.Minute, framesOf(t, sibling) })
 		b := s.browser()
@@ -250,12 +249,12 @@ func TestSameSiteFrameWithADirectory(t *testing.T) {
 		b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "ada's secret")
 		time.Sleep(61 * time.Second)
 		if first, second := s.loadBySibling(b), s.loadBySibling(b); first.status != http.StatusSeeOther || second.status != http.StatusOK {
-			t.Errorf("%d, then %d", first.status, second.status)
+			t.Errorf("loading the frame = %d, then %d; want 303, then 200", first.status, second.status)
 		}
 		people.change("ada", func(p *person) { p.closed = true })
 		time.Sleep(61 * time.Second)
 		if a := s.loadBySibling(b); a.status != http.StatusForbidden {
-			t.Errorf("a disabled account: %d", a.status)
+			t.Errorf("a disabled account: %d, want 403", a.status)
 		}
 	})
 }

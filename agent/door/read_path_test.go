@@ -17,7 +17,7 @@ func documentOf(tb testing.TB, target string, h http.Header, ps ...Pattern) stri
 	return string(r.read(tb, "GET "+target+" HTTP/1.1\r\nHost: a\r\n"+fieldLines(h)+"\r\n").document)
 }
 
-func TestPatterns(t *testing.T) {
+func TestPatternsFindTheDocumentInARequest(t *testing.T) {
 	cases := []struct {
 		pattern string
 		target  string
@@ -58,8 +58,7 @@ func TestPatterns(t *testing.T) {
 	}
 }
 
-// TestDocumentInAnyCase checks that with case-insensitive names, all spellings yield the same document.
-func TestDocumentInAnyCase(t *testing.T) {
+func TestCaseInsensitiveNamesYieldOneDocument(t *testing.T) {
 	read := func(pattern, target string, names document.Names) string {
 		p, err := ParsePattern(pattern)
 		testkit.OK(t, err)
@@ -75,48 +74,48 @@ func TestDocumentInAnyCase(t *testing.T) {
 		{"/doc/{document}", "/doc/" + strings.Repeat("%C3%89", 50), strings.Repeat("é", 50), strings.Repeat("É", 50)},
 	} {
 		if got := read(c.pattern, c.target, document.Names{IgnoreCase: true}); got != c.ignored {
-			t.Errorf("%s where case does not count: %q, want %q", c.target, got, c.ignored)
+			t.Errorf("the document in %s, ignoring case = %q, want %q", c.target, got, c.ignored)
 		}
 		if got := read(c.pattern, c.target, document.Names{}); got != c.counts {
-			t.Errorf("%s where case counts: %q, want %q", c.target, got, c.counts)
+			t.Errorf("the document in %s, respecting case = %q, want %q", c.target, got, c.counts)
 		}
 	}
 	a, b := strings.Repeat("x", 200), strings.Repeat("X", 200)
 	a, b = read("/doc/{document}", "/doc/"+a, document.Names{IgnoreCase: true}), read("/doc/{document}", "/doc/"+b, document.Names{IgnoreCase: true})
 	if a != b || !strings.HasPrefix(a, "sha256-") {
-		t.Errorf("names that are too long to keep: %q and %q", a, b)
+		t.Errorf("long names gave the keys %q and %q, want the same hash", a, b)
 	}
 }
 
-func TestPatternOrderAndLength(t *testing.T) {
+func TestFirstPatternWinsAndLongNamesAreHashed(t *testing.T) {
 	a, _ := ParsePattern("?app={document}")
 	b, _ := ParsePattern("/doc/{document}")
 	if got := documentOf(t, "/doc/one?app=two", nil, a, b); got != "two" {
-		t.Errorf("the first pattern gave %q", got)
+		t.Errorf("the first pattern gave %q, want two", got)
 	}
 	if got := documentOf(t, "/doc/"+strings.Repeat("x", 4000), nil, b); len(got) > maxDocumentKey || !strings.HasPrefix(got, "sha256-") {
-		t.Errorf("a long key became %q", got)
+		t.Errorf("a long key became %q, want a hash", got)
 	}
 }
 
-func TestBadPatterns(t *testing.T) {
+func TestInvalidPatternsAreRejected(t *testing.T) {
 	for _, s := range []string{
 		"", "doc", "/doc", "/doc/{document}/{document}", "/doc//{document}", "/doc/x{document}", "/doc/{id}/{document}",
 		"/do*c/{document}", "?{document}", "?=x{document}", "?a&b={document}", "X Doc: {document}", ": {document}", "{document}", "X-Doc: a {document}",
 	} {
 		if p, err := ParsePattern(s); err == nil {
-			t.Errorf("%q was read as %q", s, p)
+			t.Errorf("ParsePattern(%q) = %q, want an error", s, p)
 		}
 	}
 }
 
-func TestDefaultPattern(t *testing.T) {
+func TestDefaultPatternFindsDocumentUnderDoc(t *testing.T) {
 	p := DefaultSettings().Session.Documents
 	if len(p) != 1 || p[0].String() != "/doc/{document}" {
-		t.Fatalf("default patterns: %v", p)
+		t.Fatalf("default patterns: %v, want /doc/{document}", p)
 	}
 	if got := documentOf(t, "/doc/sales/x", nil, p...); got != "sales" {
-		t.Errorf("document %q", got)
+		t.Errorf("document %q, want sales", got)
 	}
 }
 
@@ -135,7 +134,7 @@ func FuzzPattern(f *testing.F) {
 		}
 		if parse("GET "+target+" HTTP/1.1\r\nHost: a\r\n\r\n") != nil {
 			if key := documentOf(t, target, nil, p); len(key) > maxDocumentKey {
-				t.Fatalf("key of %d bytes", len(key))
+				t.Fatalf("key of %d bytes, want at most maxDocumentKey", len(key))
 			}
 		}
 	})

@@ -63,7 +63,7 @@ func (h *headReader) read(tb testing.TB, head string) *request {
 	tb.Helper()
 	q := parse(head)
 	if q == nil {
-		tb.Fatalf("no head: %q", head)
+		tb.Fatalf("not a valid header section: %q", head)
 	}
 	return h.door.readUser(h.conn, q)
 }
@@ -93,13 +93,12 @@ func (r *request) sent(tb testing.TB) http.Header {
 	whole := r.header(all)
 	delete(whole, "Te") // upstream writes it
 	if diff := cmp.Diff(http.Header(fast), whole); diff != "" {
-		tb.Errorf("the two ways differ (-fast +whole):\n%s", diff)
+		tb.Errorf("the two paths forward different headers (-fast +slow):\n%s", diff)
 	}
 	return http.Header(fast)
 }
 
-// TestForwardedFields checks which of a client's headers reach the engine.
-func TestForwardedFields(t *testing.T) {
+func TestForwardedHeadersAreAcceptedOnlyFromProxies(t *testing.T) {
 	send := http.Header{
 		"X-Forwarded-For": {"1.2.3.4"}, "X-Forwarded-Proto": {"https"}, "X-Forwarded-Host": {"evil.example"},
 		"X-Forwarded-User": {"admin"}, "Forwarded": {"for=1.2.3.4"}, "X-Real-Ip": {"1.2.3.4"}, "X-Request-Id": {"mine"},
@@ -113,7 +112,7 @@ func TestForwardedFields(t *testing.T) {
 		h.settings.TrustedNetworks = prefixes(trusted...)
 		got := h.read(t, "GET / HTTP/1.1\r\nHost: app.example\r\n"+fieldLines(send)+"\r\n").sent(t)
 		if id := got.Get(page.HeaderRequestID); (id == "mine") != (len(trusted) > 0) {
-			t.Errorf("request ID %q", id)
+			t.Errorf("request ID %q, want the client's only from a trusted proxy", id)
 		}
 		delete(got, page.HeaderRequestID)
 		return got
@@ -136,21 +135,21 @@ func TestForwardedFields(t *testing.T) {
 	}
 	delete(send, "Connection")
 	if got := engine("10.1.1.1", "10.1.0.0/16").Get("X-Forwarded-For"); got != "1.2.3.4, 10.1.1.1" {
-		t.Errorf("trusted chain: %q", got)
+		t.Errorf("X-Forwarded-For from a trusted proxy = %q, want 1.2.3.4, 10.1.1.1", got)
 	}
 }
 
 // Expect is dropped from HTTP/1.0 requests, because such clients do not wait for 100 Continue.
-func TestExpectInHTTP10(t *testing.T) {
+func TestExpectIsDroppedFromHTTP10Requests(t *testing.T) {
 	for version, want := range map[string][]string{"1.0": nil, "1.1": {"100-continue"}} {
 		r := newHeadReader("10.1.1.1").read(t, "GET / HTTP/"+version+"\r\nHost: a\r\nExpect: 100-continue\r\n\r\n")
 		if got := r.sent(t)["Expect"]; !slices.Equal(got, want) {
-			t.Errorf("HTTP/%s: the engine sees %q", version, got)
+			t.Errorf("HTTP/%s: the engine sees Expect %q, want %q", version, got, want)
 		}
 	}
 }
 
-func TestClientOfARequest(t *testing.T) {
+func TestClientAddressIsLastUntrustedHop(t *testing.T) {
 	cases := []struct {
 		name   string
 		remote string
@@ -182,8 +181,8 @@ func TestClientOfARequest(t *testing.T) {
 	}
 }
 
-// TestForwardedScheme covers the values that real proxies send in X-Forwarded-Proto, some of which are not schemes.
-func TestForwardedScheme(t *testing.T) {
+// TestForwardedProtoAcceptsCommonProxySpellings covers the values that real proxies send in X-Forwarded-Proto, some of which are not schemes.
+func TestForwardedProtoAcceptsCommonProxySpellings(t *testing.T) {
 	for list, want := range map[string]scheme{
 		"https": schemeTLS, "HTTPS": schemeTLS, `"https"`: schemeTLS, "wss": schemeTLS, "on": schemeTLS, "443": schemeTLS, "8443": schemeTLS,
 		"https, http": schemeTLS, "https,https": schemeTLS, " , wss": schemeTLS, "gopher, https": schemeTLS,
@@ -191,12 +190,12 @@ func TestForwardedScheme(t *testing.T) {
 		"": schemeUnknown, `""`: schemeUnknown, "gopher": schemeUnknown, "-": schemeUnknown, "httpss": schemeUnknown,
 	} {
 		if got := readScheme([]byte(list)); got != want {
-			t.Errorf("%q: %d, want %d", list, got, want)
+			t.Errorf("readScheme(%q) = %d, want %d", list, got, want)
 		}
 	}
 }
 
-func TestClaimTravels(t *testing.T) {
+func TestSessionClaimSurvivesEncodingInHeaders(t *testing.T) {
 	want := session.Claim{
 		Session: session.ID{1, 2, 3}, Engine: "app", Open: session.OpenMove, Age: 1234 * time.Second, User: "zoë", SignIn: session.SignIn{ID: 1 << 63, Revision: 812, Until: 1_800_000_000, Origin: pass.Origin{Subject: 5, Session: 6}},
 		Document: "a/b ü\r\nX: y", Client: netip.MustParseAddr("2001:db8::1"), Door: "n1", MovedFrom: "n2", Decided: 1_800_000_000_000_000_001,
@@ -215,7 +214,7 @@ func TestClaimTravels(t *testing.T) {
 		bad := h.Clone()
 		bad.Set(name, value)
 		if _, err := readClaim(t, bad); err == nil {
-			t.Errorf("%s: %s was taken", name, value)
+			t.Errorf("a claim with %s: %s was accepted, want an error", name, value)
 		}
 	}
 }
@@ -268,11 +267,11 @@ func FuzzRequest(f *testing.F) {
 			r := h.door.readUser(h.conn, q)
 			for name, values := range r.sent(t) {
 				if isUsherField(name) || r.client.trusted == false && name == "X-Remote-User" {
-					t.Errorf("%s: %q went on", name, values)
+					t.Errorf("%s: %q was forwarded, want it dropped", name, values)
 				}
 				for pair := range strings.SplitSeq(strings.Join(values, ";"), ";") {
 					if _, ok := readSessionCookie([]byte(pair)); ok && name == "Cookie" {
-						t.Errorf("our cookie went on: %q", pair)
+						t.Errorf("the door's cookie %q was forwarded", pair)
 					}
 				}
 			}
@@ -281,8 +280,7 @@ func FuzzRequest(f *testing.F) {
 	})
 }
 
-// TestHeads sends raw requests that the door must refuse.
-func TestHeads(t *testing.T) {
+func TestInvalidRequestsAreRefusedWithErrorCode(t *testing.T) {
 	long := strings.Repeat("a", maxTargetLen)
 	cases := []struct {
 		name    string
@@ -321,7 +319,7 @@ func TestHeads(t *testing.T) {
 		for _, c := range cases {
 			a, err := s.raw(s.nodes[0], c.request)
 			if err != nil {
-				t.Errorf("%s: %v", c.name, err)
+				t.Errorf("send %s: %v", c.name, err)
 				continue
 			}
 			if a.status != c.status || a.code != c.code {
@@ -336,7 +334,7 @@ func TestHeads(t *testing.T) {
 	})
 }
 
-func TestPrivatePaths(t *testing.T) {
+func TestPrivatePathsAreRecognizedInAnySpelling(t *testing.T) {
 	private := []string{"/engine-api", "/secret", "/kept"}
 	for p, want := range map[string]bool{
 		"/.well-known/usher":            true,
@@ -374,13 +372,13 @@ func TestPrivatePaths(t *testing.T) {
 		"/a/.well-known/sessions%252":               false,
 	} {
 		if got := isPrivate([]byte(p), private); got != want {
-			t.Errorf("isPrivate(%q) = %v", p, got)
+			t.Errorf("isPrivate(%q) = %v, want %v", p, got, want)
 		}
 	}
 }
 
 // An engine cannot set the agents' headers, and users never see them.
-func TestAnswerFields(t *testing.T) {
+func TestInternalHeadersAreStrippedFromEngineResponses(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.ShowNode = true })
 		b, owner := s.bound()
@@ -397,7 +395,7 @@ func TestAnswerFields(t *testing.T) {
 		for _, at := range []*node{s.nodes[0], owner} {
 			a := b.get(at, "/")
 			if a.status != http.StatusServiceUnavailable || a.code != "" || a.header.Get(fieldNode) != owner.name || a.header.Get("Set-Cookie") != "theirs=1" {
-				t.Errorf("at %s: %d %v", at.name, a.status, a.header)
+				t.Errorf("GET at %s = %d %v, want the engine's 503 and cookie, and the real node's name", at.name, a.status, a.header)
 			}
 			for name := range a.header {
 				if strings.HasPrefix(name, usherPrefix) && name != fieldNode {
@@ -406,7 +404,7 @@ func TestAnswerFields(t *testing.T) {
 			}
 		}
 		if _, there := b.cookies[cookieName]; !there {
-			t.Error("the session was taken for ended")
+			t.Error("the engine's forged refusal ended the session")
 		}
 	})
 }
@@ -439,7 +437,7 @@ func (s *site) exchange(nd *node, request string) (statuses []int, closed bool) 
 }
 
 // The bytes after a request are parsed as the next request only if the framing was unambiguous.
-func TestEndsOfRequests(t *testing.T) {
+func TestAmbiguousFramingClosesTheConnection(t *testing.T) {
 	const next = "GET /next HTTP/1.1\r\nHost: a\r\n\r\n"
 	cases := []struct {
 		name, request string
@@ -482,8 +480,7 @@ func TestEndsOfRequests(t *testing.T) {
 	}
 }
 
-// A client that disconnects in the middle of a chunk is not treated as having sent a malformed request.
-func TestClientLeavesAmidAChunk(t *testing.T) {
+func TestDisconnectInsideAChunkIsNotABadRequest(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })
 		c, err := s.users.DialContext(context.Background(), "tcp", s.nodes[0].ip+":80")
@@ -494,25 +491,25 @@ func TestClientLeavesAmidAChunk(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if log := s.access.String(); !strings.Contains(log, "/upload") || strings.Contains(log, `"status":400`) {
-			t.Errorf("log: %s", log)
+			t.Errorf("the access log has %s, want the upload without status 400", log)
 		}
 	})
 }
 
-func TestConnectionErrors(t *testing.T) {
+func TestConnectionErrorsAreToldApartFromBadFraming(t *testing.T) {
 	for _, err := range []error{io.ErrUnexpectedEOF, net.ErrClosed, &net.OpError{Op: "read", Err: errors.New("reset")}, http.ErrBodyReadAfterClose} {
 		if !connectionError(err) {
-			t.Errorf("%v is taken for bad framing", err)
+			t.Errorf("connectionError(%v) = false, want true", err)
 		}
 	}
 	if connectionError(errors.New("invalid byte in chunk length")) {
-		t.Error("bad framing is taken for a client that has gone")
+		t.Error("connectionError(a framing error) = true, want false")
 	}
 }
 
 // The door itself responds to OPTIONS * and to Max-Forwards: 0, without opening a session. For other OPTIONS requests it decrements
 // Max-Forwards.
-func TestOptions(t *testing.T) {
+func TestOptionsHonorsAsteriskAndMaxForwards(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		cookie := "Cookie: usher=" + b.cookies[cookieName] + "\r\n"
 		for _, who := range []string{"", cookie} {
@@ -520,7 +517,7 @@ func TestOptions(t *testing.T) {
 				before := owner.engine.requests()
 				a, err := s.raw(at, request+who+"Connection: close\r\n\r\n")
 				if err != nil || a.status != 200 || !strings.Contains(a.header.Get("Allow"), "PATCH") || a.header.Get("Set-Cookie") != "" || owner.engine.requests() != before {
-					t.Errorf("%q: %v, %d %v", request, err, a.status, a.header)
+					t.Errorf("%q = %v, %d %v; want the door's own 200 with Allow and no cookie", request, err, a.status, a.header)
 				}
 			}
 		}
@@ -531,7 +528,7 @@ func TestOptions(t *testing.T) {
 			}
 		}
 		if a, err := s.raw(at, "GET * HTTP/1.1\r\nHost: a\r\n\r\n"); err != nil || a.status != 400 {
-			t.Errorf("GET *: %v, %d", err, a.status)
+			t.Errorf("GET *: %v, %d, want 400", err, a.status)
 		}
 	})
 }

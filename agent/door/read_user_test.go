@@ -36,9 +36,9 @@ func (s *site) byHeader() {
 	})
 }
 
-// TestUserOfAProxy checks that the owner learns the user from a trusted proxy through any door, and that the header is ignored and
+// TestUserHeaderIsAcceptedOnlyFromTrustedProxy checks that the owner learns the user from a trusted proxy through any door, and that the header is ignored and
 // stripped for other senders.
-func TestUserOfAProxy(t *testing.T) {
+func TestUserHeaderIsAcceptedOnlyFromTrustedProxy(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.byHeader()
 		b := s.browser()
@@ -48,28 +48,28 @@ func TestUserOfAProxy(t *testing.T) {
 		for i := range 6 {
 			a := b.ok(s.nodes[i%2], "/page", "X-Remote-User", zoe)
 			if a.seen.Engine != first.seen.Engine || a.seen.Header.Get("X-Remote-User") != zoe || a.seen.Header.Get(fieldUser) != "" {
-				t.Errorf("request %d: on %s, %v", i, a.seen.Engine, a.seen.Header)
+				t.Errorf("request %d: on %s, %v, want the same engine, the proxy's header and no X-Usher-User", i, a.seen.Engine, a.seen.Header)
 			}
 		}
 		if got := s.named(first.seen.Engine).door.Sessions(nil)[0].User; got != zoe {
-			t.Errorf("the owner knows %q", got)
+			t.Errorf("the session's user is %q, want %q", got, zoe)
 		}
 		if a := b.get(s.nodes[0], "/", "X-Remote-User", "bad"); a.status != http.StatusUnauthorized || a.code != "bad_token" || a.header.Get("WWW-Authenticate") == "" {
-			t.Errorf("not to be believed: %d %s %v", a.status, a.code, a.header)
+			t.Errorf("an invalid user value = %d %s %v, want 401 bad_token with a challenge", a.status, a.code, a.header)
 		}
 		if a, err := s.raw(s.nodes[0], "GET / HTTP/1.1\r\nHost: a\r\nX-Remote-User: a\r\nX-Remote-User: b\r\n\r\n"); err != nil || a.status != http.StatusBadRequest {
-			t.Errorf("named twice: %d, %v", a.status, err)
+			t.Errorf("a repeated user header = %d, %v; want 400", a.status, err)
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks = nil })
 		stranger := s.browser()
 		defer stranger.leaveConnections()
 		if got := stranger.ok(s.nodes[0], "/", "X-Remote-User", "root").seen.Header["X-Remote-User"]; got != nil {
-			t.Errorf("from somewhere, in a new session: the engine sees %q", got)
+			t.Errorf("from an untrusted address, in a new session, the engine sees %q, want no user header", got)
 		}
 		for i := range 4 { // repeat to cover the fast path
 			a := b.ok(s.nodes[i%2], "/", "X-Remote-User", "root")
 			if got := a.seen.Header["X-Remote-User"]; got != nil || a.seen.Engine != first.seen.Engine {
-				t.Errorf("from somewhere: on %s, the engine sees %q", a.seen.Engine, got)
+				t.Errorf("from an untrusted address, on %s, the engine sees %q, want the same engine and no user header", a.seen.Engine, got)
 			}
 		}
 	})
@@ -123,16 +123,16 @@ func TestAnotherUserGetsAnotherSession(t *testing.T) {
 					}
 				}
 				if slices.Sort(users); !slices.Equal(users, []string{"ada", "bob", "eve"}) {
-					t.Errorf("sessions of %q", users)
+					t.Errorf("sessions of %q, want ada, bob and eve", users)
 				}
 			})
 		})
 	}
 }
 
-// TestNobodyBecomesSomebody checks that a user who becomes identified keeps their anonymous session, which no other user can then
+// TestIdentifiedUserKeepsTheirAnonymousSession checks that a user who becomes identified keeps their anonymous session, which no other user can then
 // join.
-func TestNobodyBecomesSomebody(t *testing.T) {
+func TestIdentifiedUserKeepsTheirAnonymousSession(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.byHeader()
 		b := s.browser()
@@ -140,20 +140,20 @@ func TestNobodyBecomesSomebody(t *testing.T) {
 		first := b.ok(s.nodes[0], "/").seen.Header.Get(fieldSession)
 		for i := range 3 {
 			if got := b.ok(s.nodes[i%2], "/").seen.Header.Get(fieldSession); got != first {
-				t.Fatal("nobody lost the session")
+				t.Fatal("the anonymous user lost the session")
 			}
 		}
 		if got := b.ok(s.nodes[1], "/", "X-Remote-User", "ada").seen.Header.Get(fieldSession); got != first {
 			t.Error("ada lost the session that she began")
 		}
 		if got := b.ok(s.nodes[0], "/", "X-Remote-User", "bob").seen.Header.Get(fieldSession); got == first {
-			t.Error("bob got it")
+			t.Error("bob got ada's session")
 		}
 	})
 }
 
-// TestTokensAreCheckedOnce checks that a token is verified once per connection, until it expires or the settings change.
-func TestTokensAreCheckedOnce(t *testing.T) {
+// TestTokenIsVerifiedOncePerConnection checks that a token is verified once per connection, until it expires or the settings change.
+func TestTokenIsVerifiedOncePerConnection(t *testing.T) {
 	for _, field := range []UserSettings{UserHeader("Authorization", false), UserCookie("id")} {
 		bubble(t, 1, func(s *site) {
 			s.change(func(c *Settings) { c.User = field })
@@ -174,7 +174,7 @@ func TestTokensAreCheckedOnce(t *testing.T) {
 			want := func(n int, when string) {
 				t.Helper()
 				if asked != n {
-					t.Errorf("%+v: asked %d times %s, want %d", field, asked, when, n)
+					t.Errorf("%+v: Identify was called %d times %s, want %d", field, asked, when, n)
 				}
 			}
 			for range 5 {
@@ -183,7 +183,7 @@ func TestTokensAreCheckedOnce(t *testing.T) {
 			want(1, "for one token")
 			synctest.Wait() // a request is counted after its last byte
 			if before := s.nodes[0].door.metrics.total.requests(); before != 5 {
-				t.Errorf("%d requests", before)
+				t.Errorf("%d requests, want 5", before)
 			}
 			show("Bearer bob")
 			want(2, "for another")
@@ -200,14 +200,13 @@ func TestTokensAreCheckedOnce(t *testing.T) {
 				want(5, "after it was over")
 			}
 			if a := show("bad"); a.status != http.StatusUnauthorized {
-				t.Errorf("not to be believed: %d", a.status)
+				t.Errorf("an invalid token = %d, want 401", a.status)
 			}
 		})
 	}
 }
 
-// TestRulesSeeTheUser checks that placement rules and Admit receive the user name.
-func TestRulesSeeTheUser(t *testing.T) {
+func TestPlacementRulesReceiveTheUserName(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.byHeader()
 		var seen []string
@@ -225,7 +224,7 @@ func TestRulesSeeTheUser(t *testing.T) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if len(seen) == 0 || seen[0] != "ada" {
-			t.Errorf("rules saw %q", seen)
+			t.Errorf("rules saw %q, want ada", seen)
 		}
 	})
 }
@@ -252,8 +251,8 @@ func (s *signInSite) letProgramsIn() {
 	})
 }
 
-// TestTokensOfPrograms checks which user a token identifies and which Authorization header the engine gets.
-func TestTokensOfPrograms(t *testing.T) {
+// TestProgramTokenIdentifiesUserAndIsStripped checks which user a token identifies and which Authorization header the engine gets.
+func TestProgramTokenIdentifiesUserAndIsStripped(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.letProgramsIn()
 		for _, c := range []struct {
@@ -283,9 +282,9 @@ func TestTokensOfPrograms(t *testing.T) {
 				switch a := b.get(s.nodes[i%2], "/data", c.fields...); {
 				case c.who == "" && a.status == http.StatusUnauthorized:
 				case c.who == "" || a.status != http.StatusOK:
-					t.Errorf("%s: %d %s", c.name, a.status, a.body)
+					t.Errorf("%s: %d %s, want 200 for the user %q, or 401 if that is empty", c.name, a.status, a.body, c.who)
 				case a.seen.Header.Get("X-Who") != c.who || a.seen.Header.Get("Authorization") != c.left || strings.Contains(fmt.Sprint(a.seen.Header), userTokenPrefix):
-					t.Errorf("%s: the engine gets %v", c.name, a.seen.Header)
+					t.Errorf("%s: the engine gets %v, want the user %q and Authorization %q", c.name, a.seen.Header, c.who, c.left)
 				}
 			}
 			b.leaveConnections()
@@ -301,15 +300,15 @@ func TestTokensReachNoEngine(t *testing.T) {
 		defer b.leaveConnections()
 		for i := range 4 { // repeat to cover the fast path
 			if got := b.ok(s.nodes[i%2], "/", "Authorization", "Bearer "+exportToken).seen.Header.Get("Authorization"); got != "" {
-				t.Errorf("the engine gets %q", got)
+				t.Errorf("the engine gets %q, want no token", got)
 			}
 		}
 	})
 }
 
-// TestProgramsKeepNoCookies checks that a token has one session, and that a session cookie does not authenticate the next request
+// TestProgramTokenHasOneSessionWithoutCookies checks that a token has one session, and that a session cookie does not authenticate the next request
 // on the connection.
-func TestProgramsKeepNoCookies(t *testing.T) {
+func TestProgramTokenHasOneSessionWithoutCookies(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.letProgramsIn()
 		b := s.browser()
@@ -319,7 +318,7 @@ func TestProgramsKeepNoCookies(t *testing.T) {
 			b.ok(s.nodes[i%2], "/data", "X-Usher-Token", exportToken)
 		}
 		if got := s.users(); !slices.Equal(got, []string{"export"}) {
-			t.Errorf("sessions of %q", got)
+			t.Errorf("sessions of %q, want one of export", got)
 		}
 		s.signIn(b, "export")
 		delete(b.cookies, passCookie)
@@ -328,14 +327,14 @@ func TestProgramsKeepNoCookies(t *testing.T) {
 				b.ok(nd, "/data", "X-Usher-Token", exportToken)
 			}
 			if a := b.get(nd, "/data"); a.status != http.StatusUnauthorized {
-				t.Errorf("without the token: %d", a.status)
+				t.Errorf("without the token: %d, want 401", a.status)
 			}
 		}
 	})
 }
 
-// TestTokensEnd checks that a token and its WebSockets end when it is revoked or expires, but not when its user signs out.
-func TestTokensEnd(t *testing.T) {
+// TestTokenEndsWhenRevokedOrExpired checks that a token and its WebSockets end when it is revoked or expires, but not when its user signs out.
+func TestTokenEndsWhenRevokedOrExpired(t *testing.T) {
 	for name, end := range map[string]func(*signInSite){
 		"revoked": func(s *signInSite) { s.signOut(func(o *pass.SignOuts) { o.Passes[7] = true }) },
 		"expired": func(*signInSite) { time.Sleep(time.Hour) },
@@ -357,15 +356,15 @@ func TestTokensEnd(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			synctest.Wait()
 			if a := b.get(s.nodes[1], "/data", "X-Usher-Token", exportToken); a.status != http.StatusUnauthorized || len(w.code) == 0 {
-				t.Errorf("%s: %d, and %d WebSockets have ended", name, a.status, len(w.code))
+				t.Errorf("%s: %d, and %d WebSockets have ended, want 401 and 1", name, a.status, len(w.code))
 			}
 		})
 	}
 }
 
-// TestProgramsEnterNoSessionOfABrowser checks that a token sent with a browser's cookies does not take over that session. Otherwise
+// TestProgramTokenDoesNotJoinBrowserSession checks that a token sent with a browser's cookies does not take over that session. Otherwise
 // signing out would not end the session, and the browser could lose it to another user's token.
-func TestProgramsEnterNoSessionOfABrowser(t *testing.T) {
+func TestProgramTokenDoesNotJoinBrowserSession(t *testing.T) {
 	for _, user := range []string{"export", "ada"} {
 		signInBubble(t, 2, func(s *signInSite) {
 			s.letProgramsIn()
@@ -382,7 +381,7 @@ func TestProgramsEnterNoSessionOfABrowser(t *testing.T) {
 				b.ok(s.nodes[i%2], "/data", "X-Usher-Token", exportToken)
 			}
 			if s.sessions() != 2 || !maps.Equal(b.cookies, cookies) {
-				t.Errorf("%s: sessions of %q, and the cookies %v have become %v", user, s.users(), cookies, b.cookies)
+				t.Errorf("%s: sessions of %q, and the cookies %v have become %v, want two sessions and unchanged cookies", user, s.users(), cookies, b.cookies)
 			}
 			s.signOut(func(o *pass.SignOuts) { o.Users[user] = 100 })
 			time.Sleep(2 * time.Second)

@@ -23,7 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
-func TestConnectionLimits(t *testing.T) {
+func TestConnectionLimitFollowsDescriptorsAndSetting(t *testing.T) {
 	for _, c := range []struct{ descriptors, set, want int }{
 		{0, 0, 0}, {0, 7, 7}, {1256, 0, 500}, {1256, 100, 100}, {1256, 900, 500}, {100, 0, 1},
 	} {
@@ -37,7 +37,7 @@ func TestConnectionLimits(t *testing.T) {
 }
 
 // A connection over the limit gets an error response, and closing one frees a slot.
-func TestTooManyConnections(t *testing.T) {
+func TestConnectionOverTheLimitIsRefused(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		nd := s.nodes[0]
 		open := func() net.Conn {
@@ -59,33 +59,33 @@ func TestTooManyConnections(t *testing.T) {
 		s.change(func(c *Settings) { c.Traffic.MaxConnections = 2 })
 		first, second := open(), open()
 		if status, why := told(); status != 503 || why != "5too_many_connections" {
-			t.Errorf("the third: %d %s", status, why)
+			t.Errorf("the third connection = %d %s, want 503 too_many_connections", status, why)
 		}
 		s.change(func(c *Settings) { c.Traffic.MaxConnections, c.Traffic.MaxConnectionsPerAddress = 0, 2 })
 		if status, why := told(); status != 429 || why != "5too_many_connections_of_address" {
-			t.Errorf("the third of an address: %d %s", status, why)
+			t.Errorf("the third connection of an address = %d %s, want 429 too_many_connections_of_address", status, why)
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		if status, _ := told(); status != 200 {
-			t.Errorf("the third of a proxy: %d", status)
+			t.Errorf("the third connection of a proxy = %d, want 200", status)
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks = nil })
 		_ = first.Close()
 		synctest.Wait()
 		time.Sleep(time.Second)
 		if status, _ := told(); status != 200 {
-			t.Errorf("when one has gone: %d", status)
+			t.Errorf("a connection after another has closed = %d, want 200", status)
 		}
 		_ = second.Close()
 		time.Sleep(2 * time.Second)
 		if n := nd.door.conns.Count(); n != 0 {
-			t.Errorf("%d connections are counted in the end", n)
+			t.Errorf("%d connections are counted in the end, want none", n)
 		}
 	})
 }
 
 // A client that resets many requests is delayed, even on a new connection. Other addresses are unaffected.
-func TestDelayAfterResets(t *testing.T) {
+func TestManyHTTP2ResetsDelayTheClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &Door{cfg: Config{Now: time.Now}}
 		c := &clientConn{}
@@ -93,13 +93,13 @@ func TestDelayAfterResets(t *testing.T) {
 			c.streams.resets.Add(d.cfg.Now(), 1, resetsPerSecond)
 		}
 		if w := d.delayAfterResets(c); w != 0 {
-			t.Errorf("a browser waits %v", w)
+			t.Errorf("a browser waits %v, want no delay", w)
 		}
 		for range 100 {
 			c.streams.resets.Add(d.cfg.Now(), 1, resetsPerSecond)
 		}
 		if w := d.delayAfterResets(c); w != 100*waitPerReset {
-			t.Errorf("after 100 too many it waits %v", w)
+			t.Errorf("after 100 too many it waits %v, want 1s", w)
 		}
 		of := func(addr netip.Addr) *clientConn { return &clientConn{streams: streams{addr: addr}} }
 		abuser, user := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
@@ -110,26 +110,26 @@ func TestDelayAfterResets(t *testing.T) {
 		}
 		take(abuser, resetsFreeOfAddr)
 		if got := d.delayAfterResets(of(abuser)); got != 0 {
-			t.Errorf("after what is free it waits %v", got)
+			t.Errorf("after resetsFreeOfAddr resets the delay is %v, want none", got)
 		}
 		take(abuser, 20)
 		if got := d.delayAfterResets(of(abuser)); got != 20*waitPerReset {
-			t.Errorf("after 20 more it waits %v", got)
+			t.Errorf("after 20 more it waits %v, want 200ms", got)
 		}
 		take(abuser, 100_000)
 		take(netip.Addr{}, 100_000)
 		if a, u, p := d.delayAfterResets(of(abuser)), d.delayAfterResets(of(user)), d.delayAfterResets(of(netip.Addr{})); a != longestWait || u != 0 || p != 0 {
-			t.Errorf("it waits %v, another address %v, a trusted proxy %v", a, u, p)
+			t.Errorf("it waits %v, another address %v, a trusted proxy %v, want longestWait, 0 and 0", a, u, p)
 		}
 		time.Sleep(3 * time.Second)
 		kept := d.resets.Sweep(time.Now(), resetsPerSecondAddr)
 		if got := d.delayAfterResets(of(abuser)); got != 0 || kept != 0 {
-			t.Errorf("five seconds later it waits %v, %d addresses are kept", got, kept)
+			t.Errorf("three seconds later the delay is %v and %d addresses are kept, want 0 and 0", got, kept)
 		}
 	})
 }
 
-func TestStreamLimits(t *testing.T) {
+func TestStreamLimitsFollowTheDescriptorLimit(t *testing.T) {
 	for _, c := range []struct {
 		descriptors int
 		want        clientaddr.Limits
@@ -178,7 +178,7 @@ func (e *waiting) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // The first request of a connection is always accepted. Further ones are limited, and finishing one frees a slot.
-func TestTooManyStreams(t *testing.T) {
+func TestHTTP2RequestOverTheLimitIsRefused(t *testing.T) {
 	engine := newWaiting()
 	// 8 extra streams, 2 per address
 	p, client := secureBeside(t, engine.ServeHTTP, func(c *Config) { c.Descriptors = otherDescriptors + 4*8 })
@@ -195,13 +195,13 @@ func TestTooManyStreams(t *testing.T) {
 	for range 3 {
 		wait.Go(func() {
 			if status, why := ask(); status != http.StatusOK {
-				t.Errorf("one that has a place: %d %s", status, why)
+				t.Errorf("a request within the limits = %d %s, want 200", status, why)
 			}
 		})
 		<-engine.come
 	}
 	if status, why := ask(); status != http.StatusTooManyRequests || why != "5too_many_requests_of_address" {
-		t.Errorf("one more of an address: %d %s", status, why)
+		t.Errorf("a request over the address's limit = %d %s, want 429 too_many_requests_of_address", status, why)
 	}
 	d := p.doors[1]
 	other := netip.Addr{}
@@ -209,7 +209,7 @@ func TestTooManyStreams(t *testing.T) {
 		testkit.OK(t, d.streams.Enter(other, d.streamLimits()))
 	}
 	if status, why := ask(); status != http.StatusServiceUnavailable || why != "5too_many_requests" {
-		t.Errorf("one more of all: %d %s", status, why)
+		t.Errorf("a request over the total limit = %d %s, want 503 too_many_requests", status, why)
 	}
 	for range 6 {
 		d.streams.Leave(other)
@@ -217,16 +217,16 @@ func TestTooManyStreams(t *testing.T) {
 	close(engine.let)
 	wait.Wait()
 	if status, why := ask(); status != http.StatusOK {
-		t.Errorf("when all have gone: %d %s", status, why)
+		t.Errorf("a request after the others have ended = %d %s, want 200", status, why)
 	}
 	d.Close() // waits until all requests are unregistered
 	if n := d.streams.Count(); n != 0 {
-		t.Errorf("%d are counted in the end", n)
+		t.Errorf("%d streams are counted in the end, want none", n)
 	}
 }
 
 // A connection that keeps resetting requests is closed, but not that of a browser whose user navigates away.
-func TestTooManyResets(t *testing.T) { synctest.Test(t, tooManyResets) }
+func TestEndlessHTTP2ResetsCloseTheConnection(t *testing.T) { synctest.Test(t, tooManyResets) }
 
 // tooManyResets needs fake time, because the door limits the rate of resets.
 func tooManyResets(t *testing.T) {
@@ -268,11 +268,11 @@ func tooManyResets(t *testing.T) {
 	const atOnce = 50 // the door refuses more than 100 concurrent streams
 	for range resetsAtOnce / atOnce {
 		if err := takeBack(atOnce); err != nil {
-			t.Fatalf("a browser's connection: %v", err)
+			t.Fatalf("resets within the limit: %v, want the connection open", err)
 		}
 	}
 	if err := takeBack(0); err != nil {
-		t.Fatalf("a browser's connection: %v", err)
+		t.Fatalf("a ping after resets within the limit: %v, want the connection open", err)
 	}
 	var err error
 	for range resetsAtOnce / atOnce {
@@ -281,6 +281,6 @@ func tooManyResets(t *testing.T) {
 		}
 	}
 	if err == nil || isTimeoutError(err) {
-		t.Errorf("the connection is still there: %v", err)
+		t.Errorf("resets over the limit: %v, want the connection closed", err)
 	}
 }

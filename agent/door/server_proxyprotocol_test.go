@@ -125,7 +125,7 @@ func (p *proxied) get(c *http.Client, cookie *http.Cookie, fields ...string) (se
 	defer resp.Body.Close()
 	var s seen
 	if err := json.NewDecoder(resp.Body).Decode(&s); err != nil || resp.StatusCode != 200 {
-		p.t.Fatalf("%s %v", resp.Status, err)
+		p.t.Fatalf("GET = %s, %v; want 200 from the engine", resp.Status, err)
 	}
 	for _, set := range resp.Cookies() {
 		cookie = set
@@ -168,7 +168,7 @@ func ended(t *testing.T, c net.Conn) (string, time.Duration) {
 }
 
 // The address in the PROXY header is used for engines, the access log and connection limits, with every protocol and on both paths.
-func TestProxiedUsers(t *testing.T) {
+func TestProxyProtocolAddressIdentifiesTheClient(t *testing.T) {
 	for name, h2 := range map[string]bool{"cleartext": false, "TLS": false, "HTTP/2": true} {
 		t.Run(name, func(t *testing.T) {
 			proxiedBubble(t, name != "cleartext", func(p *proxied) {
@@ -182,31 +182,31 @@ func TestProxiedUsers(t *testing.T) {
 							s, cookie = p.get(client, cookie, "X-Forwarded-For", "1.2.3.4", "X-Forwarded-Proto", "gopher")
 							synctest.Wait() // wait until the engine connection is back in the pool
 							if got := s.Header["X-Forwarded-For"]; len(got) != 1 || got[0] != from || s.Header.Get("X-Real-Ip") != from {
-								t.Errorf("version %d, request %d: the engine sees %v", v, i, s.Header)
+								t.Errorf("version %d, request %d: the engine sees %v, want the address from the PROXY header", v, i, s.Header)
 							}
 							if got := s.Header.Get("X-Forwarded-Proto"); (got == "https") != (p.pool != nil) {
-								t.Errorf("version %d, request %d: by %s", v, i, got)
+								t.Errorf("version %d, request %d: X-Forwarded-Proto is %s, want https only over TLS", v, i, got)
 							}
 						}
 						if n := p.here(from); n != 1 || p.here("10.9.0.1") != 0 {
-							t.Errorf("version %d: %d connections of %s are counted, %d of the proxy", v, n, from, p.here("10.9.0.1"))
+							t.Errorf("version %d: %d connections of %s are counted, %d of the proxy, want 1 and 0", v, n, from, p.here("10.9.0.1"))
 						}
 						if n := p.fast() - before; n != 3 { // of four: the first opens the session
-							t.Errorf("version %d: %v requests took the fast path", v, n)
+							t.Errorf("version %d: %v requests took the fast path, want 3", v, n)
 						}
 						p.change(func(c *Settings) { c.AccessLog = AccessAll })
 						p.get(client, cookie)
 						p.change(func(c *Settings) { c.AccessLog = AccessOff })
 						synctest.Wait()
 						if !strings.Contains(p.access.String(), `"client":"`+from+`"`) {
-							t.Errorf("access log: %s", p.access.String())
+							t.Errorf("access log: %s, want the address from the PROXY header", p.access.String())
 						}
 						p.access.Reset()
 						client.CloseIdleConnections()
 						synctest.Wait()
 						time.Sleep(time.Second)
 						if n := p.here(from); n != 0 {
-							t.Errorf("version %d: %d connections are counted in the end", v, n)
+							t.Errorf("version %d: %d connections are counted in the end, want none", v, n)
 						}
 					}
 				}
@@ -219,19 +219,19 @@ func TestProxiedUsers(t *testing.T) {
 }
 
 // Client data in the same TCP segment as the PROXY header is not lost.
-func TestProxiedAtOnce(t *testing.T) {
+func TestDataAfterProxyHeaderIsNotLost(t *testing.T) {
 	proxiedBubble(t, false, func(p *proxied) {
 		for _, header := range []string{line("192.0.2.7"), block("192.0.2.7")} {
 			c := p.open(p.users, ":80", header+"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
 			if b, _ := ended(t, c); !strings.HasPrefix(b, "HTTP/1.1 200 ") {
-				t.Errorf("%q", b)
+				t.Errorf("a request sent together with its PROXY header = %q, want 200", b)
 			}
 		}
 	})
 }
 
 // X-Forwarded-* is accepted if the stated source is trusted or the connection is the proxy's own, but not if the source is unknown.
-func TestProxiedTrust(t *testing.T) {
+func TestProxyHeaderSourceDecidesTrust(t *testing.T) {
 	for _, c := range []struct{ name, header, peer, user string }{
 		{"a user", line("192.0.2.7"), "192.0.2.7", "192.0.2.7"},
 		{"a user, version 2", block("192.0.2.7"), "192.0.2.7", "192.0.2.7"},
@@ -251,7 +251,7 @@ func TestProxiedTrust(t *testing.T) {
 				for i := range 3 { // the last one on the fast path
 					s, cookie = p.get(client, cookie, "X-Forwarded-For", "203.0.113.5")
 					if got := s.Header.Get("X-Forwarded-For"); got != c.peer || s.Header.Get("X-Real-Ip") != c.user {
-						t.Errorf("%s, %s, request %d: the engine sees %q, %q", c.name, way, i, got, s.Header.Get("X-Real-Ip"))
+						t.Errorf("%s, %s, request %d: the engine sees %q, %q; want %q, %q", c.name, way, i, got, s.Header.Get("X-Real-Ip"), c.peer, c.user)
 					}
 				}
 				client.CloseIdleConnections()
@@ -261,7 +261,7 @@ func TestProxiedTrust(t *testing.T) {
 }
 
 // A connection without a PROXY header from a trusted network gets no response.
-func TestProxiedRefused(t *testing.T) {
+func TestMissingOrUntrustedProxyHeaderClosesConnection(t *testing.T) {
 	const get = "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 	for _, secure := range []bool{false, true} {
 		proxiedBubble(t, secure, func(p *proxied) {
@@ -288,24 +288,24 @@ func TestProxiedRefused(t *testing.T) {
 					before := p.refusals(c.reason)
 					b, took := ended(t, p.open(c.from, port, c.first))
 					if b != "" || took > 0 {
-						t.Errorf("%s at %s: %q after %s", c.name, port, b, took)
+						t.Errorf("%s at %s: %q after %s, want the connection closed at once without a response", c.name, port, b, took)
 					}
 					if n := p.refusals(c.reason) - before; n != 1 {
-						t.Errorf("%s at %s: %d counted as %s", c.name, port, n, c.reason)
+						t.Errorf("%s at %s: %d counted as %s, want 1", c.name, port, n, c.reason)
 					}
 				}
 			}
 			if n := p.nodes[0].door.conns.Count(); n != 0 {
-				t.Errorf("%d connections are counted", n)
+				t.Errorf("%d connections are counted, want none", n)
 			}
 			if n := strings.Count(p.log.String(), "\n"); n != 3 {
-				t.Errorf("%d lines for three reasons:\n%s", n, p.log.String())
+				t.Errorf("%d lines for three reasons, want 3\n%s", n, p.log.String())
 			}
 			p.log.Reset()
 			time.Sleep(time.Minute)
 			ended(t, p.open(strange, ":80", ""))
 			if got := p.log.String(); !strings.Contains(got, `"client":"10.8.0.1","code":"proxy_protocol_untrusted"`) || !strings.Contains(got, `"repeated":`) || !strings.Contains(got, "door.trusted_networks") {
-				t.Errorf("a minute later: %s", got)
+				t.Errorf("a minute later: %s, want a line with the client, the repetitions and the setting", got)
 			}
 		})
 	}
@@ -313,11 +313,11 @@ func TestProxiedRefused(t *testing.T) {
 
 // A PROXY header that is incomplete after headTimeout closes the connection, even if bytes keep arriving. A port check is not
 // counted as an error.
-func TestProxiedSlow(t *testing.T) {
+func TestSlowProxyHeaderTimesOut(t *testing.T) {
 	proxiedBubble(t, true, func(p *proxied) {
 		nothing := p.open(p.users, ":80", "")
 		if b, took := ended(t, nothing); b != "" || took < headTimeout || took > headTimeout+time.Second+500*time.Millisecond {
-			t.Errorf("nothing: %q after %s", b, took)
+			t.Errorf("a silent connection got %q after %s, want it closed after headTimeout", b, took)
 		}
 		drop := p.open(p.users, ":81", "PROXY TCP4 1")
 		began := time.Now()
@@ -331,48 +331,48 @@ func TestProxiedSlow(t *testing.T) {
 			}
 		}
 		if took := time.Since(began); took < headTimeout || took > headTimeout+2*time.Second {
-			t.Errorf("byte by byte: ended after %s", took)
+			t.Errorf("byte by byte: ended after %s, want headTimeout", took)
 		}
 		_ = drop.Close()
 		synctest.Wait() // the door counts after it has closed
 		if n := p.refusals("proxy_protocol_late"); n != 2 {
-			t.Errorf("%d counted as late", n)
+			t.Errorf("%d counted as late, want 2", n)
 		}
 		p.log.Reset()
 		_ = p.open(p.users, ":80", "").Close()
 		time.Sleep(10 * time.Second)
 		if p.log.Len() > 0 {
-			t.Errorf("a look: %s", p.log.String())
+			t.Errorf("a port check was logged: %s", p.log.String())
 		}
 	})
 }
 
 // A proxy that terminates TLS reports that in a version 2 header, because it cannot add HTTP headers.
-func TestProxiedOverTLS(t *testing.T) {
+func TestProxyHeaderCanReportTLS(t *testing.T) {
 	proxiedBubble(t, false, func(p *proxied) {
 		header := blockStart + "\x21\x11\x00\x14\xc0\x00\x02\x07\xc6\x33\x64\x01\xc8\x22\x01\xbb" + "\x20\x00\x05\x01\x00\x00\x00\x00"
 		client := p.client(header, false)
 		defer client.CloseIdleConnections()
 		s, cookie := p.get(client, nil)
 		if got := s.Header.Get("X-Forwarded-Proto"); got != "https" || cookie == nil || !strings.HasPrefix(cookie.Name, hostPrefix) {
-			t.Errorf("by %s, cookie %v", got, cookie)
+			t.Errorf("X-Forwarded-Proto is %s and the cookie %v, want https and a __Host- cookie", got, cookie)
 		}
 	})
 }
 
-func TestProxiedRedirect(t *testing.T) {
+func TestRedirectListenerAcceptsProxyHeader(t *testing.T) {
 	proxiedBubble(t, true, func(p *proxied) {
 		c := p.open(p.users, ":81", block("192.0.2.7")+"GET /x HTTP/1.1\r\nHost: app.example\r\nConnection: close\r\n\r\n")
 		defer c.Close()
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 		if err != nil || resp.StatusCode != http.StatusPermanentRedirect || resp.Header.Get("Location") != "https://app.example/x" {
-			t.Errorf("%+v %v", resp, err)
+			t.Errorf("GET on the redirect port = %+v, %v; want 308 to https://app.example/x", resp, err)
 		}
 	})
 }
 
 // The per-address limit applies to the users behind a proxy, not to the proxy.
-func TestProxiedCensus(t *testing.T) {
+func TestAddressLimitCountsUsersBehindProxyProtocol(t *testing.T) {
 	proxiedBubble(t, false, func(p *proxied) {
 		p.change(func(c *Settings) { c.Traffic.MaxConnectionsPerAddress = 2 })
 		const get = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -399,13 +399,13 @@ func TestProxiedCensus(t *testing.T) {
 			_ = c.Close()
 		}
 		if fmt.Sprint(got) != "[200 200 429 200 200 200 200 200 200 200 200 200 429]" {
-			t.Error(got)
+			t.Errorf("statuses = %v, want 429 only for the third connection of a user and of an unknown source", got)
 		}
 	})
 }
 
 // The socket is not wrapped after the PROXY header, so socket optimizations still apply and requests do not allocate.
-func TestProxiedSocket(t *testing.T) {
+func TestProxyProtocolLeavesSocketUnwrapped(t *testing.T) {
 	l := listenForUsers(t)
 	out, err := net.Dial("tcp", l.Addr().String())
 	testkit.OK(t, err)
@@ -418,15 +418,15 @@ func TestProxiedSocket(t *testing.T) {
 	_, _ = io.WriteString(out, line("192.0.2.7")+"GET")
 	testkit.OK(t, d.readProxyHeader(c))
 	if _, ok := rawio.AsSocket(c.Direct()); !ok || c.RemoteAddr().String() != "192.0.2.7:51234" {
-		t.Errorf("%T of %s", c.Direct(), c.RemoteAddr())
+		t.Errorf("the connection is a %T from %s, want a plain socket from 192.0.2.7:51234", c.Direct(), c.RemoteAddr())
 	}
 	var b [8]byte
 	if n, err := c.Direct().Read(b[:]); string(b[:n]) != "GET" {
-		t.Errorf("%q %v", b[:n], err)
+		t.Errorf("Read after the header = %q, %v; want GET", b[:n], err)
 	}
 }
 
-func TestProxiedAllocatesNothing(t *testing.T) {
+func TestProxyProtocolRequestsAllocateNothing(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	p := newPairWith(t, func(c *Config) {
 		set := *c.Settings()
@@ -436,7 +436,7 @@ func TestProxiedAllocatesNothing(t *testing.T) {
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorVia(t, at, block("192.0.2.7"))
 		if n := v.allocations(); n > 0 {
-			t.Errorf("%s: %v allocations for a request", where, n)
+			t.Errorf("%s: %v allocations for a request, want none", where, n)
 		}
 	}
 }

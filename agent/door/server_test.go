@@ -34,19 +34,7 @@ import (
 // certificate returns a certificate for app.example and a pool that trusts it.
 func certificate(tb testing.TB) (tls.Certificate, *x509.CertPool) {
 	tb.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	testkit.OK(tb, err)
-	c := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "app.example"}, DNSNames: []string{"app.example"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, c, c, &key.PublicKey, key)
-	testkit.OK(tb, err)
-	leaf, err := x509.ParseCertificate(der)
-	testkit.OK(tb, err)
-	pool := x509.NewCertPool()
-	pool.AddCert(leaf)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, pool
+	return testkit.Certificate(tb, time.Now().Add(time.Hour), "app.example")
 }
 
 // securePair is two doors that speak TLS to users.
@@ -76,7 +64,7 @@ func secureClient(p *pair, at int, pool *x509.CertPool, h2 bool) *http.Client {
 }
 
 // HTTP/1.1 and HTTP/2 over TLS both reach the session's engine, whether it is local or remote.
-func TestSecure(t *testing.T) {
+func TestTLSServesSessionsOverBothProtocols(t *testing.T) {
 	p, pool, _ := securePair(t)
 	for _, h2 := range []bool{false, true} {
 		for at := range p.users {
@@ -91,42 +79,42 @@ func TestSecure(t *testing.T) {
 				}
 				resp, err := client.Do(r)
 				if err != nil {
-					t.Fatalf("door %d, HTTP/2 %v: %v", at, h2, err)
+					t.Fatalf("GET at door %d, HTTP/2 %v: %v", at, h2, err)
 				}
 				b, _ := io.ReadAll(resp.Body)
 				resp.Body.Close()
 				if resp.StatusCode != 200 || string(b) != "ok" || (resp.ProtoMajor == 2) != h2 || resp.Header.Get(fieldHSTS) != "max-age=86400" {
-					t.Errorf("door %d, HTTP/2 %v: %s %q %s %v", at, h2, resp.Status, b, resp.Proto, resp.Header)
+					t.Errorf("door %d, HTTP/2 %v: %s %q %s %v, want 200 ok with HSTS over that protocol", at, h2, resp.Status, b, resp.Proto, resp.Header)
 				}
 				switch set := resp.Cookies(); {
 				case i == 0 && (len(set) != 2 || set[0].Name != "__Host-usher" || !set[0].Secure || !set[1].Partitioned):
-					t.Fatalf("door %d, HTTP/2 %v: cookies %v", at, h2, set)
+					t.Fatalf("door %d, HTTP/2 %v: cookies %v, want __Host-usher and a partitioned one", at, h2, set)
 				case i == 0:
 					cookie = &http.Cookie{Name: set[0].Name, Value: set[0].Value}
 				case len(set) != 0:
-					t.Errorf("door %d, HTTP/2 %v: a known session got %v", at, h2, set)
+					t.Errorf("door %d, HTTP/2 %v: a known session got %v, want no cookies", at, h2, set)
 				}
 			}
 			resp, err := client.Get("https://" + p.users[at].Addr().String() + ownPath + "other")
 			testkit.OK(t, err)
 			resp.Body.Close()
 			if resp.StatusCode != http.StatusNotFound {
-				t.Errorf("door %d, HTTP/2 %v: %s among the door's own pages", at, h2, resp.Status)
+				t.Errorf("door %d, HTTP/2 %v: %s among the door's own pages, want 404", at, h2, resp.Status)
 			}
 			client.CloseIdleConnections()
 		}
 	}
 	if n := len(p.doors[1].Sessions(nil)); n != 4 {
-		t.Errorf("%d sessions, four browsers came", n)
+		t.Errorf("%d sessions, want 4", n)
 	}
 	p.doors[0].Close() // waits for requests to be counted
 	if n := p.doors[0].metrics.total.requests(); n != 10 {
-		t.Errorf("%d requests counted at the first door", n)
+		t.Errorf("%d requests counted at the first door, want 10", n)
 	}
 }
 
 // The requests of one connection run concurrently.
-func TestManyStreams(t *testing.T) {
+func TestConcurrentHTTP2RequestsShareAConnection(t *testing.T) {
 	p, pool, _ := securePair(t)
 	client := secureClient(p, 0, pool, true)
 	defer client.CloseIdleConnections()
@@ -140,7 +128,7 @@ func TestManyStreams(t *testing.T) {
 			}
 			defer resp.Body.Close()
 			if b, err := io.ReadAll(resp.Body); string(b) != "ok" || err != nil {
-				t.Errorf("%s %q %v", resp.Status, b, err)
+				t.Errorf("POST = %s %q, %v; want ok", resp.Status, b, err)
 			}
 		})
 	}
@@ -148,7 +136,7 @@ func TestManyStreams(t *testing.T) {
 }
 
 // An incomplete handshake times out like incomplete headers, and an invalid one is refused.
-func TestBadHandshakes(t *testing.T) {
+func TestTLSPortRefusesCleartextAndOldVersions(t *testing.T) {
 	p, _, _ := securePair(t)
 	c, err := net.Dial("tcp", p.users[0].Addr().String())
 	testkit.OK(t, err)
@@ -156,15 +144,14 @@ func TestBadHandshakes(t *testing.T) {
 	_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	_ = c.SetReadDeadline(time.Now().Add(hangLimit))
 	if b, err := io.ReadAll(c); strings.Contains(string(b), "200") || isTimeoutError(err) {
-		t.Errorf("cleartext at a door that speaks TLS: %q, %v", b, err)
+		t.Errorf("cleartext on the TLS port = %q, %v; want the connection closed without a 200", b, err)
 	}
 	if _, err := tls.Dial("tcp", p.users[0].Addr().String(), &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS11, MinVersion: tls.VersionTLS10}); err == nil {
-		t.Error("TLS 1.1 is spoken")
+		t.Error("a TLS 1.1 handshake succeeded, want an error")
 	}
 }
 
-// An extra ALPN protocol in the configuration allows a handshake and nothing else.
-func TestNamedProtocol(t *testing.T) {
+func TestExtraALPNProtocolGetsOnlyAHandshake(t *testing.T) {
 	cert, pool := certificate(t)
 	p := newPairWith(t, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12, NextProtos: []string{"acme-tls/1"}}
@@ -174,16 +161,16 @@ func TestNamedProtocol(t *testing.T) {
 			RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12, NextProtos: strings.Fields(offered),
 		})
 		if err != nil {
-			t.Fatalf("%s: %v", offered, err)
+			t.Fatalf("handshake with %s: %v", offered, err)
 		}
 		if got := c.ConnectionState().NegotiatedProtocol; got != want {
-			t.Errorf("of %s the door chose %q", offered, got)
+			t.Errorf("offered %s, the door chose %q, want %q", offered, got, want)
 		}
 		if want == "acme-tls/1" {
 			_ = c.SetDeadline(time.Now().Add(hangLimit))
 			_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 			if b, err := io.ReadAll(c); len(b) > 0 || isTimeoutError(err) {
-				t.Errorf("after the handshake: %q, %v", b, err)
+				t.Errorf("after the handshake: %q, %v, want a closed connection", b, err)
 			}
 		}
 		_ = c.Close()
@@ -195,7 +182,7 @@ func isTimeoutError(err error) bool {
 	return ok && ne.Timeout()
 }
 
-func TestRedirect(t *testing.T) {
+func TestCleartextPortRedirectsToHTTPS(t *testing.T) {
 	p, _, redirect := securePair(t)
 	_, port, _ := net.SplitHostPort(p.users[0].Addr().String())
 	for _, c := range []struct{ request, location string }{
@@ -217,13 +204,13 @@ func TestRedirect(t *testing.T) {
 			want = http.StatusBadRequest
 		}
 		if resp.StatusCode != want || resp.Header.Get("Location") != c.location {
-			t.Errorf("%q: %s to %q", c.request, resp.Status, resp.Header.Get("Location"))
+			t.Errorf("%q = %s to %q, want %d to %q", c.request, resp.Status, resp.Header.Get("Location"), want, c.location)
 		}
 	}
 }
 
 // An engine that is unaware of TLS redirects users to the TLS port with an http URL.
-func TestCleartextAtTLS(t *testing.T) {
+func TestCleartextOnTLSPortIsRedirected(t *testing.T) {
 	p, _, _ := securePair(t)
 	for _, c := range []struct {
 		request  string
@@ -244,16 +231,16 @@ func TestCleartextAtTLS(t *testing.T) {
 		switch {
 		case c.status == 0:
 			if err == nil {
-				t.Errorf("%q: %s", c.request, resp.Status)
+				t.Errorf("%q = %s, want no response", c.request, resp.Status)
 			}
 		case err != nil || resp.StatusCode != c.status || resp.Header.Get("Location") != c.location:
-			t.Errorf("%q: %v, %+v", c.request, err, resp)
+			t.Errorf("%q = %v, %+v; want %d to %q", c.request, err, resp, c.status, c.location)
 		}
 	}
 }
 
 // The public ports may differ from those that the door listens on.
-func TestSecurePort(t *testing.T) {
+func TestRedirectInfersThePublicTLSPort(t *testing.T) {
 	for _, c := range []struct{ host, own, door, want string }{
 		{"app.example", "80", "443", "443"},
 		{"app.example", "80", "8443", "8443"},
@@ -264,7 +251,7 @@ func TestSecurePort(t *testing.T) {
 		{"[2001:db8::1]", "8080", "8443", "443"},
 	} {
 		if got := securePort(c.host, c.own, c.door); got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("securePort(%q, %q, %q) = %s, want %s", c.host, c.own, c.door, got, c.want)
 		}
 	}
 }
@@ -288,7 +275,7 @@ func requestWebSocket(conn io.ReadWriter) *http2.Framer {
 }
 
 // A browser with an HTTP/2 connection opens WebSockets over it. That works with a local and a remote engine.
-func TestWebSocketOverHTTP2(t *testing.T) {
+func TestWebSocketWorksOverHTTP2(t *testing.T) {
 	p, client := secureBeside(t, echo, func(*Config) {})
 	config := client.Transport.(*http.Transport).TLSClientConfig.Clone()
 	config.NextProtos = []string{"h2"}
@@ -302,12 +289,12 @@ func TestWebSocketOverHTTP2(t *testing.T) {
 		for len(heard) < 9 {
 			f, err := frames.ReadFrame()
 			if err != nil {
-				t.Fatalf("door %d: %v after %q", at, err, heard)
+				t.Fatalf("door %d: read a frame: %v after %q", at, err, heard)
 			}
 			switch f := f.(type) {
 			case *http2.MetaHeadersFrame:
 				if status := f.PseudoValue("status"); status != "200" {
-					t.Fatalf("door %d: %s", at, status)
+					t.Fatalf("door %d: the handshake's status is %s, want 200", at, status)
 				}
 				_ = frames.WriteData(1, false, []byte("\x81\x82\x00\x00\x00\x00hi")) // a masked text frame
 			case *http2.DataFrame:
@@ -317,7 +304,7 @@ func TestWebSocketOverHTTP2(t *testing.T) {
 			}
 		}
 		if string(heard) != "\x81\x07echo hi" {
-			t.Errorf("door %d: %q", at, heard)
+			t.Errorf("door %d: the WebSocket sent %q, want the frame echo hi", at, heard)
 		}
 	}
 }
@@ -343,7 +330,7 @@ func TestWebSocketOverHTTP2SurvivesAPausedClient(t *testing.T) {
 }
 
 // The door leaves it to a trusted proxy to close idle connections. Those of users are closed after the configured timeout.
-func TestKeepAlive(t *testing.T) {
+func TestIdleConnectionClosesAfterKeepAlive(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		trusted bool
@@ -380,8 +367,8 @@ func TestKeepAlive(t *testing.T) {
 	}
 }
 
-// TestOptionsWithCurl checks each option, enabled and disabled, with a non-Go client over TLS and HTTP/2.
-func TestOptionsWithCurl(t *testing.T) {
+// TestDoorSettingsTakeEffectForCurl checks each option, enabled and disabled, with a non-Go client over TLS and HTTP/2.
+func TestDoorSettingsTakeEffectForCurl(t *testing.T) {
 	testtier.E2E(t, "it runs curl")
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("NOT TESTED: there is no curl on PATH; Debian has it in the package curl")
@@ -451,7 +438,7 @@ func TestOptionsWithCurl(t *testing.T) {
 			out, err := exec.CommandContext(t.Context(), "curl", append(args, c.args...)...).CombinedOutput()
 			kept, errKept := os.ReadFile(hsts)
 			if err = cmp.Or(err, errKept); err != nil || strings.Contains(string(out)+string(kept), c.want) != on {
-				t.Errorf("%s, on %v: %v, %.400s %s", c.name, on, err, out, kept)
+				t.Errorf("%s, enabled %v: curl = %v, %.400s %s; want %.80q only if enabled", c.name, on, err, out, kept, c.want)
 			}
 		}
 	}

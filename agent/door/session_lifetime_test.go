@@ -16,19 +16,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestStickyAcrossDoors(t *testing.T) {
+func TestSessionIsStickyAcrossDoors(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
 		first := b.ok(s.nodes[0], "/")
 		if first.seen.Hits != 1 || b.cookies[cookieName] == "" {
-			t.Fatalf("first answer: %+v, cookies %v", first.seen, b.cookies)
+			t.Fatalf("the first response: %+v with the cookies %v, want a new session and its cookie", first.seen, b.cookies)
 		}
 		was := b.cookies[cookieName]
 		for i := range 9 {
 			a := b.ok(s.nodes[i%3], "/page")
 			if a.seen.Engine != first.seen.Engine || a.seen.Hits != i+2 {
-				t.Fatalf("request %d went to %s as its %d., the session is at %s", i, a.seen.Engine, a.seen.Hits, first.seen.Engine)
+				t.Fatalf("request %d went to %s as its request %d, want the session's engine %s", i, a.seen.Engine, a.seen.Hits, first.seen.Engine)
 			}
 			if got := a.seen.Header.Get(fieldDoor); got != s.nodes[i%3].name {
 				t.Errorf("engine saw the door %q, want %q", got, s.nodes[i%3].name)
@@ -47,12 +47,12 @@ func TestStickyAcrossDoors(t *testing.T) {
 		synctest.Wait() // a request is unregistered after its last byte
 		info := owner.door.Sessions(nil)[0]
 		if info.Client != "10.9.0.1" || info.InFlight != 0 || !strings.HasPrefix(info.ID.String(), first.seen.Header.Get(fieldSession)) {
-			t.Errorf("session at the owner: %+v; engine saw %q", info, first.seen.Header.Get(fieldSession))
+			t.Errorf("session at the owner: %+v; engine saw %q, want the user's address, nothing in flight and the same ID", info, first.seen.Header.Get(fieldSession))
 		}
 	})
 }
 
-func TestSpread(t *testing.T) {
+func TestNewSessionsAreSpreadEvenly(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		const users = 100
 		for i := range users {
@@ -72,7 +72,7 @@ func TestSpread(t *testing.T) {
 }
 
 // Sessions survive a change of the owner's clock, and an owner with a wrong clock still adopts them.
-func TestClockOfTheOwnerIsSet(t *testing.T) {
+func TestSessionsSurviveOwnersClockChange(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": 26 * time.Hour, "back": -26 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, func(s *site) {
@@ -89,7 +89,7 @@ func TestClockOfTheOwnerIsSet(t *testing.T) {
 					ws.say(t, "still here")
 				}
 				if after := owner.door.Sessions(nil); len(after) != len(before) || after[0].Created.Sub(before[0].Created).Round(time.Second) != step {
-					t.Errorf("sessions %+v, before %+v", after, before)
+					t.Errorf("sessions %+v, before %+v, want the same sessions, with start times shifted by the step", after, before)
 				}
 				owner.engine.on(nil)
 				// Simulate a restart of the owner while its clock is wrong.
@@ -106,7 +106,7 @@ func TestClockOfTheOwnerIsSet(t *testing.T) {
 }
 
 // A door with a wrong clock neither ends sessions nor opens sessions that other doors reject.
-func TestClockOfTheDoorIsSet(t *testing.T) {
+func TestSessionsSurviveDoorsClockChange(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": 26 * time.Hour, "back": -26 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, func(s *site) {
@@ -139,8 +139,7 @@ func TestClockOfTheDoorIsSet(t *testing.T) {
 	}
 }
 
-// A session expires by elapsed time, regardless of the owner's wall clock.
-func TestLifeByTheSteadyClock(t *testing.T) {
+func TestSessionExpiresByElapsedTimeNotWallClock(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(set *Settings) { set.Session.IdleTimeout = time.Minute })
 		b, owner := s.bound()
@@ -148,7 +147,7 @@ func TestLifeByTheSteadyClock(t *testing.T) {
 		owner.ahead.Store(int64(-26 * time.Hour))
 		time.Sleep(2 * time.Minute)
 		if n := len(owner.door.Sessions(nil)); n != 0 {
-			t.Errorf("%d sessions are left", n)
+			t.Errorf("%d sessions are left, want none", n)
 		}
 	})
 }
@@ -177,9 +176,9 @@ func TestSessionWhoseCookieNeverReturnsEndsSoon(t *testing.T) {
 	})
 }
 
-// TestWhoOnlyLooks checks that preflights and monitors, unlike users, keep no session or seat and get no cookie, with a local or
+// TestPreflightsAndMonitorsKeepNoSession checks that preflights and monitors, unlike users, keep no session or seat and get no cookie, with a local or
 // remote engine.
-func TestWhoOnlyLooks(t *testing.T) {
+func TestPreflightsAndMonitorsKeepNoSession(t *testing.T) {
 	for _, c := range []struct {
 		name, method string
 		fields       []string
@@ -214,10 +213,10 @@ func TestWhoOnlyLooks(t *testing.T) {
 					b := s.browser()
 					a, err := b.do(s.nodes[0], c.method, "/", "", c.fields...)
 					if err != nil || a.status != http.StatusOK {
-						t.Fatalf("%d, %v", a.status, err)
+						t.Fatalf("request = %d, %v; want 200", a.status, err)
 					}
 					if got := a.header["Set-Cookie"] != nil; got != (c.sessions > 0) {
-						t.Errorf("cookies %q", a.header["Set-Cookie"])
+						t.Errorf("cookies %q, want one only if a session stays", a.header["Set-Cookie"])
 					}
 					b.leaveConnections()
 				}
@@ -230,8 +229,8 @@ func TestWhoOnlyLooks(t *testing.T) {
 	}
 }
 
-// TestPreflightWithoutASeat checks that a preflight needs no seat, because the request that follows it may already have a session.
-func TestPreflightWithoutASeat(t *testing.T) {
+// TestPreflightNeedsNoSeat checks that a preflight needs no seat, because the request that follows it may already have a session.
+func TestPreflightNeedsNoSeat(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, _ := s.bound()
 		defer b.leaveConnections()
@@ -241,16 +240,16 @@ func TestPreflightWithoutASeat(t *testing.T) {
 		preflight := s.browser() // without cookies
 		defer preflight.leaveConnections()
 		if a, err := preflight.do(s.nodes[0], http.MethodOptions, "/", ""); err != nil || a.status != http.StatusOK {
-			t.Errorf("preflight: %d, %v", a.status, err)
+			t.Errorf("preflight: %d, %v, want 200", a.status, err)
 		}
 		if a, err := b.do(s.nodes[0], http.MethodHead, "/", ""); err != nil || a.status != http.StatusOK || s.sessions() != 1 {
-			t.Errorf("a user's own HEAD: %d, %v, %d sessions", a.status, err, s.sessions())
+			t.Errorf("a user's own HEAD: %d, %v, %d sessions, want 200 and 1", a.status, err, s.sessions())
 		}
 	})
 }
 
-// TestNothingThere checks that a 404 keeps no session or seat, and that the user's next request still goes to the same engine.
-func TestNothingThere(t *testing.T) {
+// TestNotFoundResponseKeepsNoSession checks that a 404 keeps no session or seat, and that the user's next request still goes to the same engine.
+func TestNotFoundResponseKeepsNoSession(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		for _, nd := range s.nodes {
 			nd.engine.on(http.NotFound)
@@ -258,18 +257,18 @@ func TestNothingThere(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/doc/no-such.qvw"); a.status != http.StatusNotFound {
-			t.Fatalf("%d", a.status)
+			t.Fatalf("GET of a missing document = %d, want 404", a.status)
 		}
 		synctest.Wait()
 		if n := s.sessions(); n != 0 {
-			t.Errorf("%d sessions", n)
+			t.Errorf("%d sessions, want none", n)
 		}
 		for _, nd := range s.nodes {
 			nd.engine.on(nil)
 		}
 		first := b.ok(s.nodes[0], "/doc/there.qvw")
 		if a := b.ok(s.nodes[1], "/doc/there.qvw"); a.seen.Engine != first.seen.Engine || s.sessions() != 1 {
-			t.Errorf("on %s, then %s; %d sessions", first.seen.Engine, a.seen.Engine, s.sessions())
+			t.Errorf("on %s, then %s; %d sessions, want one session on one engine", first.seen.Engine, a.seen.Engine, s.sessions())
 		}
 		for _, nd := range s.nodes {
 			nd.engine.on(http.NotFound)
@@ -282,9 +281,9 @@ func TestNothingThere(t *testing.T) {
 	})
 }
 
-// TestSeatOfADocument checks that a document seat, which is permanent, is taken only after the engine has found the document. A
+// TestDocumentSeatIsTakenOnlyIfDocumentExists checks that a document seat, which is permanent, is taken only after the engine has found the document. A
 // user who gets no seat does not see the response.
-func TestSeatOfADocument(t *testing.T) {
+func TestDocumentSeatIsTakenOnlyIfDocumentExists(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		path       string
@@ -325,15 +324,15 @@ func TestSeatOfADocument(t *testing.T) {
 					b := s.browser()
 					a := b.get(s.nodes[0], c.path)
 					if a.status != c.status || int(taken.Load()) != c.taken || int(requests.Load()) != c.engine {
-						t.Errorf("%d; %d seats, %d requests", a.status, taken.Load(), requests.Load())
+						t.Errorf("GET = %d with %d seats and %d requests, want %d, %d and %d", a.status, taken.Load(), requests.Load(), c.status, c.taken, c.engine)
 					}
 					if a.status == http.StatusPaymentRequired && (strings.Contains(a.body, "figures") || len(b.cookies) > 0) {
-						t.Errorf("who has no seat gets %q and %v", a.body, b.cookies)
+						t.Errorf("a user without a seat gets %q and %v, want neither the document nor a cookie", a.body, b.cookies)
 					}
 					b.leaveConnections()
 					synctest.Wait()
 					if got, want := s.sessions(), 0; c.status != http.StatusOK && got != want {
-						t.Errorf("%d sessions are left", got)
+						t.Errorf("%d sessions are left, want none", got)
 					}
 				}
 			})

@@ -28,31 +28,31 @@ func (s *site) ask(from, to *node, session string) placement.Answer {
 	as, err := from.door.balancer.QueryNode(context.Background(), to.id, balancer.Query{Session: session, Engines: []string{"app", "none"}})
 	testkit.OK(s.t, err)
 	if len(as) != 2 || as[1].OK || as[0].Engine != to.engine.id {
-		s.t.Fatalf("answers: %+v", as)
+		s.t.Fatalf("QueryNode = %+v, want a response for the engine and a refusal for the unknown one", as)
 	}
 	return as[0]
 }
 
-func TestReservations(t *testing.T) {
+func TestReservationsCountTowardLimitAndExpire(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 2 })
 		one, two, three := strings.Repeat("01", 16), strings.Repeat("02", 16), strings.Repeat("03", 16)
 		for _, id := range []string{one, two, one} { // a repeated query makes only one reservation
 			if a := s.ask(s.nodes[0], s.nodes[1], id); !a.OK {
-				t.Fatalf("%s: %+v", id, a)
+				t.Fatalf("query for %s = %+v, want it accepted", id, a)
 			}
 		}
 		if a := s.ask(s.nodes[0], s.nodes[1], three); a.OK || a.Reason != placement.Full || a.Load.Sessions != 0 {
-			t.Errorf("third: %+v", a)
+			t.Errorf("the third query = %+v, want full with no open session", a)
 		}
 		time.Sleep(2 * time.Second)
 		if a := s.ask(s.nodes[0], s.nodes[1], three); !a.OK {
-			t.Errorf("after the others lapsed: %+v", a)
+			t.Errorf("the query after the reservations expired = %+v, want it accepted", a)
 		}
 	})
 }
 
-func TestEngineFull(t *testing.T) {
+func TestFullEnginesRefuseOnlyNewSessions(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 3 })
 		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 2 }) // the lower limit applies
@@ -70,7 +70,7 @@ func TestEngineFull(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable || a.code != "no_engine" || retryAfter(a) == 0 {
-			t.Errorf("sixth: %d %s", a.status, a.code)
+			t.Errorf("the sixth user gets %d %s, want 503 no_engine with Retry-After", a.status, a.code)
 		}
 		first.ok(s.nodes[1], "/") // existing sessions continue
 		got := []int{len(s.nodes[0].door.Sessions(nil)), len(s.nodes[1].door.Sessions(nil))}
@@ -80,7 +80,7 @@ func TestEngineFull(t *testing.T) {
 	})
 }
 
-func TestNobodyAnswersInTime(t *testing.T) {
+func TestSessionsAreSpreadEvenIfQueriesTimeOut(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.net.SetDelay(100 * time.Millisecond) // longer than the query timeout of 50 ms
 		counts := map[string]int{}
@@ -90,12 +90,12 @@ func TestNobodyAnswersInTime(t *testing.T) {
 			b.leaveConnections()
 		}
 		if len(counts) != 3 {
-			t.Errorf("sessions went to %v", counts)
+			t.Errorf("sessions went to %v, want all three engines", counts)
 		}
 	})
 }
 
-func TestDraining(t *testing.T) {
+func TestDrainingNodeKeepsSessionsButGetsNoNewOnes(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -114,7 +114,7 @@ func TestDraining(t *testing.T) {
 	})
 }
 
-func TestAdmission(t *testing.T) {
+func TestSeatIsRequestedWhenSessionOpensOrMoves(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -133,15 +133,15 @@ func TestAdmission(t *testing.T) {
 		defer c.leaveConnections()
 		a := c.get(s.nodes[0], "/doc/sales/")
 		if a.status != http.StatusPaymentRequired || a.code != "no_seat" || strings.Contains(a.body, "3 of 3") || len(c.cookies) != 0 {
-			t.Errorf("%d %s %q, cookies %v", a.status, a.code, a.body, c.cookies)
+			t.Errorf("a new user gets %d %s %q with the cookies %v, want 402 no_seat without details or cookies", a.status, a.code, a.body, c.cookies)
 		}
 		if len(asked) != 1 || asked[0].Document != "sales" || asked[0].Known || asked[0].Client != "10.9.0.1" {
-			t.Errorf("asked: %+v", asked)
+			t.Errorf("Admit got %+v, want one new session for sales from 10.9.0.1", asked)
 		}
 		for _, nd := range s.nodes {
 			for _, e := range nd.door.owner.Engines() {
 				if e.Reservations() > 0 && e.ID == asked[0].Engine {
-					t.Error("the refused session's place is still kept")
+					t.Error("the refused session's reservation is still held")
 				}
 			}
 		}
@@ -154,13 +154,12 @@ func TestAdmission(t *testing.T) {
 		s.kill(owner)
 		b.ok(s.nodes[0], "/")
 		if len(asked) != 1 || !asked[0].Known {
-			t.Errorf("asked at the move: %+v", asked)
+			t.Errorf("at the move Admit got %+v, want one known session", asked)
 		}
 	})
 }
 
-// TestNoSeatForWeeks checks that Retry-After is capped even if the next seat is weeks away.
-func TestNoSeatForWeeks(t *testing.T) {
+func TestRetryAfterForASeatIsCapped(t *testing.T) {
 	for free, want := range map[time.Duration]time.Duration{0: time.Minute, time.Second: time.Second, 28 * 24 * time.Hour: 15 * time.Minute} {
 		if got := problemNoSeat(&session.NoSeat{Free: free}).RetryAfter; got != want {
 			t.Errorf("a seat is free in %v: try again in %v, want %v", free, got, want)
@@ -168,8 +167,8 @@ func TestNoSeatForWeeks(t *testing.T) {
 	}
 }
 
-// TestNoSeatSaysWhy checks that the license's message reaches the user through every door, and that internal errors do not.
-func TestNoSeatSaysWhy(t *testing.T) {
+// TestSeatRefusalShowsTheLicensesMessage checks that the license's message reaches the user through every door, and that internal errors do not.
+func TestSeatRefusalShowsTheLicensesMessage(t *testing.T) {
 	for status, heading := range map[int]string{http.StatusPaymentRequired: "No license seat", http.StatusServiceUnavailable: "Service Unavailable"} {
 		t.Run(heading, func(t *testing.T) {
 			why := &session.NoSeat{Text: "All 20 seats are taken <b>&.", Free: 90 * time.Second, Away: status == http.StatusServiceUnavailable}
@@ -190,7 +189,7 @@ func TestUnreachableClusterIsNoLicenseProblem(t *testing.T) {
 		s.start(owner)
 		for i := range 3 { // the first request leaves a pooled connection, so the others take the fast path
 			if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "No quorum.") {
-				s.t.Errorf("request %d: %d %s", i, a.status, a.body)
+				s.t.Errorf("request %d: %d %s, want 503 with the cluster's message", i, a.status, a.body)
 			}
 		}
 	})
@@ -206,17 +205,17 @@ func noSeatFor(t *testing.T, s *site, why *session.NoSeat, status int, heading s
 			a := b.get(nd, "/", "Accept", "text/html")
 			if a.status != status || !strings.Contains(a.body, "<h1>"+heading+"</h1>") ||
 				!strings.Contains(a.body, "All 20 seats are taken &lt;b&gt;&amp;.") || strings.Contains(a.body, "inside") {
-				t.Errorf("%d: %s", a.status, a.body)
+				t.Errorf("GET without a seat = %d %s, want %d with the escaped message and no internal details", a.status, a.body, status)
 			}
 			if got := a.header.Get("Retry-After"); got != "90" || len(b.cookies) != 0 {
-				t.Errorf("Retry-After %q, cookies %v", got, b.cookies)
+				t.Errorf("Retry-After %q, cookies %v, want 90 and none", got, b.cookies)
 			}
 		}
 		b.leaveConnections()
 	}
 }
 
-func TestRuleLeavesNone(t *testing.T) {
+func TestRuleThatExcludesAllEnginesIsNamed(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.mu.Lock()
 		s.narrow = func(r balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
@@ -230,7 +229,7 @@ func TestRuleLeavesNone(t *testing.T) {
 		defer b.leaveConnections()
 		a := b.get(s.nodes[0], "/doc/secret")
 		if a.status != http.StatusServiceUnavailable || a.code != "no_engine_allowed" || !strings.Contains(a.body, "nowhere") {
-			t.Errorf("%d %s: %s", a.status, a.code, a.body)
+			t.Errorf("GET of an excluded document = %d %s: %s, want 503 no_engine_allowed with the rule's name", a.status, a.code, a.body)
 		}
 		b.ok(s.nodes[0], "/doc/open")
 		other := s.browser()
@@ -241,19 +240,19 @@ func TestRuleLeavesNone(t *testing.T) {
 		third := s.browser()
 		defer third.leaveConnections()
 		if a := third.get(s.nodes[0], "/doc/secret"); a.code != "no_engine_allowed" {
-			t.Errorf("where all are full: %d %s", a.status, a.code)
+			t.Errorf("with full engines: %d %s, want no_engine_allowed", a.status, a.code)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if !slices.Equal(s.ruledOut, []string{"nowhere", "nowhere"}) {
-			t.Errorf("told of %q", s.ruledOut)
+			t.Errorf("the refusing rules were %q, want nowhere twice", s.ruledOut)
 		}
 	})
 }
 
-// TestRuleBindsNewSessions: an engine that a rule forbids keeps its sessions, and gets no
+// TestRuleAffectsOnlyNewSessions: an engine that a rule forbids keeps its sessions, and gets no
 // new ones.
-func TestRuleBindsNewSessions(t *testing.T) {
+func TestRuleAffectsOnlyNewSessions(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -276,7 +275,7 @@ func TestRuleBindsNewSessions(t *testing.T) {
 	})
 }
 
-func TestNotReady(t *testing.T) {
+func TestDoorIsNotReadyWithoutKeysOrDirectory(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -285,13 +284,13 @@ func TestNotReady(t *testing.T) {
 		s.keys = nil
 		s.mu.Unlock()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable || a.code != "not_ready" || retryAfter(a) == 0 {
-			t.Errorf("without keys: %d %s", a.status, a.code)
+			t.Errorf("without keys: %d %s, want 503 not_ready with Retry-After", a.status, a.code)
 		}
 		s.mu.Lock()
 		s.keys, s.noView = keys, true
 		s.mu.Unlock()
 		if a := b.get(s.nodes[0], "/"); a.code != "not_ready" {
-			t.Errorf("without a directory: %d %s", a.status, a.code)
+			t.Errorf("without a directory: %d %s, want not_ready", a.status, a.code)
 		}
 		s.mu.Lock()
 		s.noView = false
@@ -300,7 +299,7 @@ func TestNotReady(t *testing.T) {
 	})
 }
 
-func TestIdleAndLife(t *testing.T) {
+func TestSessionEndsAtIdleTimeoutAndMaxLife(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout, c.Session.MaxLife = 10*time.Minute, time.Hour })
 		b, owner := s.bound()
@@ -310,7 +309,7 @@ func TestIdleAndLife(t *testing.T) {
 		for range 11 { // busy for 55 minutes
 			time.Sleep(5 * time.Minute)
 			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
-				t.Fatalf("after %s at %s", time.Since(began), a.seen.Engine)
+				t.Fatalf("after %s the session is on %s, want its first engine", time.Since(began), a.seen.Engine)
 			}
 		}
 		if b.cookies[cookieName] != first {
@@ -323,7 +322,7 @@ func TestIdleAndLife(t *testing.T) {
 		second := b.cookies[cookieName]
 		time.Sleep(11 * time.Minute)
 		if n := s.sessions(); n != 0 {
-			t.Errorf("%d sessions after the idle time", n)
+			t.Errorf("%d sessions after the idle time, want none", n)
 		}
 		if b.ok(s.nodes[0], "/"); b.cookies[cookieName] == second {
 			t.Error("a session that was idle for too long was revived by its cookie")
@@ -331,8 +330,7 @@ func TestIdleAndLife(t *testing.T) {
 	})
 }
 
-// A request in progress keeps its session from being idle.
-func TestBusyIsNotIdle(t *testing.T) {
+func TestRunningRequestKeepsSessionFromIdling(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout, c.Traffic.HeadTimeout = time.Minute, time.Hour })
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -347,12 +345,12 @@ func TestBusyIsNotIdle(t *testing.T) {
 		b.ok(s.nodes[0], "/long")
 		b.ok(s.nodes[0], "/")
 		if b.cookies[cookieName] != was {
-			t.Error("the session ended under a request")
+			t.Error("the session ended while a request was in progress")
 		}
 	})
 }
 
-func TestOwnerRestartAdopts(t *testing.T) {
+func TestRestartedOwnerAdoptsSessionFromCookie(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -363,34 +361,34 @@ func TestOwnerRestartAdopts(t *testing.T) {
 		s.start(owner)
 		a := b.ok(s.nodes[0], "/")
 		if a.seen.Engine != owner.name || a.seen.Hits != 3 {
-			t.Errorf("%+v", a.seen)
+			t.Errorf("after the restart the engine saw %+v, want the session's third request", a.seen)
 		}
 		got := owner.door.Sessions(nil)
 		if len(got) != 1 || got[0].Created.Sub(created).Abs() > time.Second {
-			t.Errorf("adopted as %+v, it began at %s", got, created)
+			t.Errorf("the adopted sessions are %+v, want one that began at %s", got, created)
 		}
 	})
 }
 
-func TestCloseSession(t *testing.T) {
+func TestClosedSessionIsNotRevivedByItsCookie(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		id := owner.door.Sessions(nil)[0].ID
 		if !owner.door.CloseSession(id) || owner.door.CloseSession(id) {
-			t.Error("CloseSession does not say what it did")
+			t.Error("CloseSession twice did not return true and then false")
 		}
 		was := b.cookies[cookieName]
 		if b.ok(s.nodes[0], "/"); b.cookies[cookieName] == was {
 			t.Error("the closed session was revived by its cookie")
 		}
 		if n := s.sessions(); n != 1 {
-			t.Errorf("%d sessions", n)
+			t.Errorf("%d sessions, want 1", n)
 		}
 	})
 }
 
-func TestLeave(t *testing.T) {
+func TestOnlySameOriginRequestCanEndTheSession(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -401,14 +399,14 @@ func TestLeave(t *testing.T) {
 		}
 		for _, site := range []string{"cross-site", "same-site"} {
 			if a := do("POST", "Sec-Fetch-Site", site); a.status != http.StatusForbidden || a.code != "cross_site" {
-				t.Errorf("%s: %d %s", site, a.status, a.code)
+				t.Errorf("POST from a %s page = %d %s, want 403 cross_site", site, a.status, a.code)
 			}
 		}
 		if a := do("POST", "Origin", "http://evil.example"); a.status != http.StatusForbidden {
-			t.Errorf("other origin: %d", a.status)
+			t.Errorf("other origin: %d, want 403", a.status)
 		}
 		if a := do("GET"); a.status != http.StatusOK || !strings.Contains(a.body, "<form") {
-			t.Errorf("a link from nowhere: %d %q", a.status, a.body)
+			t.Errorf("GET without an origin = %d %q, want a confirmation form", a.status, a.body)
 		}
 		if len(owner.door.Sessions(nil)) != 1 {
 			t.Fatal("another site ended the session")
@@ -416,22 +414,22 @@ func TestLeave(t *testing.T) {
 		b.cookies[cookie.Console] = "ushp_of-the-console" // on another port of the same host
 		a := do("GET", "Sec-Fetch-Site", "none")
 		if b.cookies[cookie.Console] == "" {
-			t.Error("who left the application is signed out of the console")
+			t.Error("leaving the application deleted the console's cookie")
 		}
 		delete(b.cookies, cookie.Console)
 		if a.status != http.StatusSeeOther || len(b.cookies) != 0 {
-			t.Errorf("leave: %d, cookies %v", a.status, b.cookies)
+			t.Errorf("leave: %d, cookies %v, want 303 and none", a.status, b.cookies)
 		}
 		if a = b.get(s.nodes[0], a.header.Get("Location")); a.status != http.StatusOK || !strings.Contains(a.body, `href="/"`) || len(b.cookies) != 0 {
-			t.Errorf("where the browser is sent: %d, %q, cookies %v", a.status, a.body, b.cookies)
+			t.Errorf("the page after leaving = %d, %q, cookies %v; want 200 with a link to / and no cookies", a.status, a.body, b.cookies)
 		}
 		if n := s.sessions(); n != 0 {
-			t.Errorf("%d sessions are left", n)
+			t.Errorf("%d sessions are left, want none", n)
 		}
 	})
 }
 
-func TestDocumentScope(t *testing.T) {
+func TestEachDocumentHasItsOwnStickySession(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		b := s.browser()
@@ -450,16 +448,16 @@ func TestDocumentScope(t *testing.T) {
 		}
 		for range 3 {
 			if got := b.ok(s.nodes[1], "/doc/sales/page").seen.Engine; got != sales {
-				t.Errorf("sales went to %s", got)
+				t.Errorf("sales went to %s, want its first engine", got)
 			}
 			if got := b.ok(s.nodes[1], "/style.css").seen.Engine; got != sales {
-				t.Errorf("what follows sales went to %s", got)
+				t.Errorf("a request without a document after sales went to %s, want the engine of sales", got)
 			}
 			if got := b.ok(s.nodes[2], "/doc/"+name+"/page").seen.Engine; got != other {
-				t.Errorf("%s went to %s", name, got)
+				t.Errorf("%s went to %s, want its first engine", name, got)
 			}
 			if got := b.ok(s.nodes[2], "/style.css").seen.Engine; got != other {
-				t.Errorf("what follows %s went to %s", name, got)
+				t.Errorf("a request without a document after %s went to %s, want that document's engine", name, got)
 			}
 		}
 	})
@@ -474,7 +472,7 @@ func TestDocumentCookiesAreBounded(t *testing.T) {
 		for i := range 20 {
 			time.Sleep(2 * time.Second)
 			if a := b.ok(s.nodes[0], "/doc/d"+string(rune('a'+i))+"/"); a.seen.Header["Cookie"] != nil {
-				t.Fatalf("the engine sees %q", a.seen.Header["Cookie"])
+				t.Fatalf("the engine sees %q, want no cookies", a.seen.Header["Cookie"])
 			}
 			want := min(i+1, maxDocumentCookies) + 2
 			if len(b.cookies) != want {
@@ -482,7 +480,7 @@ func TestDocumentCookiesAreBounded(t *testing.T) {
 			}
 		}
 		if b.cookies[cookie.Console] == "" {
-			t.Error("the console's cookie was taken for the oldest")
+			t.Error("the console's cookie was evicted as the oldest")
 		}
 		if _, there := b.cookies[documentCookie("da")]; there {
 			t.Error("the oldest cookie was kept")
@@ -493,7 +491,7 @@ func TestDocumentCookiesAreBounded(t *testing.T) {
 	})
 }
 
-func TestClientKey(t *testing.T) {
+func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		set  func(*SessionSettings)
@@ -525,7 +523,7 @@ func TestClientKey(t *testing.T) {
 							t.Errorf("a cookie was set: %v", b.cookies)
 						}
 						if at != "" && a.seen.Engine != at {
-							t.Errorf("%d went to %s and %s", i, at, a.seen.Engine)
+							t.Errorf("client %d went to %s and %s, want one engine", i, at, a.seen.Engine)
 						}
 						at = a.seen.Engine
 						b.leaveConnections()
@@ -534,17 +532,17 @@ func TestClientKey(t *testing.T) {
 				}
 				for i := range 2 { // cover both paths
 					if a := own.ok(s.nodes[0], c.path(i), c.by(i)...); a.seen.Engine != first.Engine || a.seen.Hits != first.Hits+1+i {
-						t.Errorf("who has a cookie went to %s: %d requests there", a.seen.Engine, a.seen.Hits)
+						t.Errorf("a browser with a cookie went to %s as request %d, want its own session", a.seen.Engine, a.seen.Hits)
 					}
 				}
 				if n := s.sessions(); n != 31 || len(engines) != 3 {
-					t.Errorf("%d sessions on %v", n, engines)
+					t.Errorf("%d sessions on %v, want 31 on three engines", n, engines)
 				}
 				s.change(func(set *Settings) { set.Session.ClientKeyHeader = "X-Terminal" })
 				other := s.browser() // its key equals another client's address
 				other.ok(s.nodes[0], "/", "X-Terminal", "203.0.113.1")
 				if n := s.sessions(); n != 32 {
-					t.Errorf("%d sessions with another key", n)
+					t.Errorf("%d sessions with another key, want 32", n)
 				}
 				own.leaveConnections()
 				other.leaveConnections()
@@ -555,8 +553,7 @@ func TestClientKey(t *testing.T) {
 
 func root(int) string { return "/" }
 
-// The owner's counts match its table under concurrent use.
-func TestCountsAreExact(t *testing.T) {
+func TestReportedLoadMatchesTableUnderConcurrency(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout = 5 * time.Minute })
 		for _, nd := range s.nodes {
@@ -597,7 +594,7 @@ func TestCountsAreExact(t *testing.T) {
 		}
 		time.Sleep(11 * time.Minute)
 		if n := s.sessions(); n != 0 {
-			t.Errorf("%d sessions are left", n)
+			t.Errorf("%d sessions are left, want none", n)
 		}
 		for _, nd := range s.nodes {
 			checkCounts(t, nd, true)

@@ -192,7 +192,7 @@ func (s sharedSite) checkOneUser(event func(sharedSite, *node, *node), kind, fir
 }
 
 // A cookie of version 2 or of an anonymous session gains its user with the next request, so it is safe without recovery too.
-func TestCookieGainsItsUser(t *testing.T) {
+func TestAnonymousCookieIsReissuedWithItsUser(t *testing.T) {
 	for _, source := range identitySources()[:4] {
 		for level, began := range map[uint32]string{10: "ada", 11: ""} {
 			sharedBubble(t, source, func(s sharedSite) {

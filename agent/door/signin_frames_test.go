@@ -129,10 +129,10 @@ func (f *frame) signIn() answer {
 	return a
 }
 
-func TestParseFrames(t *testing.T) {
+func TestFrameSitesMustBeSpecificSecureOrigins(t *testing.T) {
 	f := framesOf(t, "HTTPS://Intranet.example/", "https://*.corp.example:8443", "http://localhost:3000")
 	if want := namedAncestors + " https://*.corp.example:8443 http://localhost:3000"; f.Policy != want {
-		t.Errorf("%s, want %s", f.Policy, want)
+		t.Errorf("the policy is %s, want %s", f.Policy, want)
 	}
 	for page, want := range map[string]bool{
 		intranet + "/a?b": true, "https://a.b.corp.example:8443/": true, "http://localhost:3000": true,
@@ -140,7 +140,7 @@ func TestParseFrames(t *testing.T) {
 		"https://corp.example:8443/": false, "https://evilcorp.example:8443/": false, "null": false, "": false,
 	} {
 		if f.Allows([]byte(page)) != want {
-			t.Errorf("%q: want %v", page, want)
+			t.Errorf("Allows(%q) = %v, want %v", page, !want, want)
 		}
 	}
 	for _, text := range []string{
@@ -148,44 +148,44 @@ func TestParseFrames(t *testing.T) {
 		intranet + "?a", intranet + ":0", intranet + ":99999", "https://a@b.example", "https://a..example", "https://a.*.example", intranet + ";script-src", intranet + " *",
 	} {
 		if _, err := signin.ParseFrames([]string{text}); err == nil {
-			t.Errorf("%q is taken", text)
+			t.Errorf("ParseFrames(%q) succeeded, want an error", text)
 		}
 	}
 	if framesOf(t) != nil {
-		t.Error("an empty list names sites")
+		t.Error("ParseFrames of an empty list is not nil")
 	}
 }
 
-// TestFrameSignsIn checks that a frame signs in through a window and keeps its session regardless of session.same_site, and that
+// TestFrameSignsInThroughAPopupWindow checks that a frame signs in through a window and keeps its session regardless of session.same_site, and that
 // the engine sees none of the sign-in.
-func TestFrameSignsIn(t *testing.T) {
+func TestFrameSignsInThroughAPopupWindow(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		s.change(func(c *Settings) { c.Session.SameSite = http.SameSiteStrictMode })
 		a := f.load("/doc/sales")
 		if a.status != http.StatusUnauthorized || scriptData(a)["call"] != frameCallPath || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || len(a.header["Set-Cookie"]) > 0 {
-			t.Fatalf("%d %v %s", a.status, a.header, a.body)
+			t.Fatalf("an anonymous frame gets %d %v %s, want a 401 sign-in page that the intranet may embed, without cookies", a.status, a.header, a.body)
 		}
 		if a := f.load("/", "Accept-Language", "de"); !strings.Contains(a.body, `lang="de"`) || !strings.Contains(a.body, "<button>Anmelden") {
-			t.Errorf("in German: %s", a.body)
+			t.Errorf("in German: %s, want a German page and button", a.body)
 		}
 		set := f.signIn().header["Set-Cookie"]
 		if last := set[len(set)-1]; !strings.HasPrefix(last, framePassCookie) || !strings.HasSuffix(last, "; Path=/; Max-Age=43200; HttpOnly; Secure; SameSite=None; Partitioned") {
-			t.Errorf("the frame keeps %q", set)
+			t.Errorf("the frame keeps %q, want a partitioned sign-in cookie that lasts 12 hours", set)
 		}
 		f.load("/doc/sales")
 		f.follow("/doc/sales/2")
 		if a := f.fetch("POST", "/upload", "rows"); a.seen.Hits != 3 || a.seen.Body != "rows" || a.seen.Header["Cookie"] != nil {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("POST from the frame = %d %s, want the session's third request with its body and no cookies", a.status, a.body)
 		}
 		if got := s.users(); !slices.Equal(got, []string{"ada"}) {
-			t.Errorf("sessions of %q", got)
+			t.Errorf("sessions of %q, want only ada's", got)
 		}
 	})
 }
 
-// TestWhatAFramesPassCountsFor checks for which requests a frame's cookie is valid. Browsers send it with every request from the
+// TestFrameCookieIsValidOnlyForFramesOwnRequests checks for which requests a frame's cookie is valid. Browsers send it with every request from the
 // embedding site.
-func TestWhatAFramesPassCountsFor(t *testing.T) {
+func TestFrameCookieIsValidOnlyForFramesOwnRequests(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		f.signIn()
 		for _, c := range []struct {
@@ -220,49 +220,49 @@ func TestWhatAFramesPassCountsFor(t *testing.T) {
 			h.Set("Origin", origin)
 			_, resp, _ := websocket.Dial(s.t.Context(), "ws://"+s.nodes[0].ip+"/ws", &websocket.DialOptions{HTTPClient: f.client, HTTPHeader: h, Host: f.host}) //nolint:bodyclose // it need not be
 			if resp == nil || resp.StatusCode != want {
-				t.Errorf("a WebSocket of %q: %v", origin, resp)
+				t.Errorf("WebSocket from %q = %v, want status %d", origin, resp, want)
 			}
 		}
 		s.changeSignIn(func(c *signin.Settings) { c.Frames = nil })
 		if a := f.follow("/"); a.status != http.StatusUnauthorized || !strings.Contains(a.body, `target="_top"`) {
-			t.Errorf("when no site is named any more: %d %s", a.status, a.body)
+			t.Errorf("without allowed sites: %d %s, want 401 with a link for the top window", a.status, a.body)
 		}
 		if a := f.fetch("POST", frameCallPath, ""); a.status != http.StatusNotFound {
-			t.Errorf("and its call: %d", a.status)
+			t.Errorf("the frame's call without allowed sites = %d, want 404", a.status)
 		}
 	})
 }
 
-// TestFrameOfASiteThatHides checks that without a Referer, the embedding site is verified before the request reaches the engine. In
+// TestFrameWithoutRefererIsReloadedBeforeServing checks that without a Referer, the embedding site is verified before the request reaches the engine. In
 // an open application, the user would otherwise become anonymous.
-func TestFrameOfASiteThatHides(t *testing.T) {
+func TestFrameWithoutRefererIsReloadedBeforeServing(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		s.changeSignIn(func(c *signin.Settings) { c.Open = true })
 		if a := f.follow("/usher/sign-in"); scriptData(a)["to"] != "/" {
-			t.Errorf("the link to sign in: %d %s", a.status, a.body)
+			t.Errorf("the link to sign in: %d %s, want a page that returns to /", a.status, a.body)
 		}
 		f.signIn()
 		a := f.send("GET", "/", "", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "cross-site")
 		if scriptData(a)["again"] == "" || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || len(s.users()) > 0 {
-			t.Errorf("%d %v %s", a.status, a.header, a.body)
+			t.Errorf("a frame without Referer gets %d %v %s, want a reloading page and no session", a.status, a.header, a.body)
 		}
 		if a := f.send("POST", "/", "", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "cross-site"); scriptData(a)["again"] != "" {
-			t.Error("a form is asked again")
+			t.Error("a POST got the reloading page")
 		}
 		if f.follow("/"); !slices.Contains(s.users(), "ada") {
-			t.Errorf("sessions of %q", s.users())
+			t.Errorf("sessions of %q, want ada's", s.users())
 		}
 	})
 }
 
-// TestWhoGetsAFramesAnswer checks that only the script of the requesting frame can redeem the window's result, once and within a
+// TestPopupResultIsRedeemedOnceByItsFrame checks that only the script of the requesting frame can redeem the window's result, once and within a
 // minute.
-func TestWhoGetsAFramesAnswer(t *testing.T) {
+func TestPopupResultIsRedeemedOnceByItsFrame(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		refused := func(what string, a answer) {
 			t.Helper()
 			if a.status < 400 || len(a.header["Set-Cookie"]) > 0 || scriptData(a)["answer"] != "" {
-				t.Errorf("%s: %d %v", what, a.status, a.header)
+				t.Errorf("%s: %d %v, want a refusal without cookies", what, a.status, a.header)
 			}
 		}
 		other := s.frame(signInURL)
@@ -281,7 +281,7 @@ func TestWhoGetsAFramesAnswer(t *testing.T) {
 		}
 		refused("a window without a question", signedIn.get(s.nodes[0], "/usher/"+windowWord+"?ask=abcd", "Accept", "text/html"))
 		if a := f.take(text); a.status != http.StatusOK {
-			t.Fatalf("the frame itself: %d", a.status)
+			t.Fatalf("the frame itself: %d, want 200", a.status)
 		}
 		refused("a second time", f.take(text))
 		text = f.ask()
@@ -293,9 +293,9 @@ func TestWhoGetsAFramesAnswer(t *testing.T) {
 	})
 }
 
-// TestFrameAtAnotherHost checks that the window of a frame on a secondary host signs in through the sign-in host. The frame's
+// TestFrameCookieOfSecondaryHostIsValidOnlyThere checks that the window of a frame on a secondary host signs in through the sign-in host. The frame's
 // cookie is not valid in a window or on other hosts.
-func TestFrameAtAnotherHost(t *testing.T) {
+func TestFrameCookieOfSecondaryHostIsValidOnlyThere(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			all := s.settings(signInURL, oidc.Everybody)
@@ -308,7 +308,7 @@ func TestFrameAtAnotherHost(t *testing.T) {
 		text := f.ask()
 		thief.cookies[askedCookie] = f.cookies[askedCookie+crossSuffix]
 		if a := thief.get(s.nodes[0], "/usher/"+pass.AnswerPath+text, "Accept", "text/html"); a.code != "sign_in_answer" {
-			t.Errorf("the answer in a window: %d %v", a.status, a.header)
+			t.Errorf("the frame's result in a window = %d %v, want sign_in_answer", a.status, a.header)
 		}
 		if f.take(text); f.load("/").status != http.StatusOK {
 			t.Fatal("the frame is not signed in")
@@ -316,44 +316,43 @@ func TestFrameAtAnotherHost(t *testing.T) {
 		thief.cookies = maps.Clone(f.cookies)
 		thief.fetch("GET", "/", "")
 		if a := thief.send("GET", thief.fetch("POST", frameCallPath, "").body, "", "Accept", "text/html", "Sec-Fetch-Site", "same-origin"); a.status != http.StatusSeeOther {
-			t.Errorf("the frame's pass brings another: %d", a.status)
+			t.Errorf("opening the pop-up with a frame's cookie = %d, want 303 to sign in", a.status)
 		}
 		thief.cookies = map[string]string{passCookie: f.cookies[framePassCookie]}
 		if a := thief.fetch("GET", "/", ""); a.status != http.StatusUnauthorized {
-			t.Errorf("as the pass of a window: %d", a.status)
+			t.Errorf("a frame's cookie as an ordinary one = %d, want 401", a.status)
 		}
 		if f.host = "further.example.test"; f.follow("/").status != http.StatusUnauthorized {
-			t.Error("it counts at another host")
+			t.Error("the frame's cookie is valid on another host")
 		}
 	})
 }
 
-// TestSignOutInAFrame: frame and window are signed out together, and the frame can show that.
-func TestSignOutInAFrame(t *testing.T) {
+// TestFrameAndWindowAreSignedOutTogether: frame and window are signed out together, and the frame can show that.
+func TestFrameAndWindowAreSignedOutTogether(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		f.signIn()
 		f.load("/")
 		if a := f.load("/usher/sign-out"); !strings.Contains(a.body, "Sign out?") || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) {
-			t.Errorf("the named site signs out: %v %s", a.header, a.body)
+			t.Errorf("sign-out requested by the embedding site: %v %s, want a confirmation that it may embed", a.header, a.body)
 		}
 		a := f.follow(f.follow("/usher/sign-out").header.Get("Location"))
 		if !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || !strings.Contains(a.body, `target="_blank">Also sign out of corp`) || !strings.Contains(a.body, `"/">Sign in again`) {
-			t.Errorf("%v %s", a.header, a.body)
+			t.Errorf("the signed-out page is %v %s, want it embeddable, with links to the provider and to sign in", a.header, a.body)
 		}
 		window := f.windows.at(signInURL)
 		if a := window.get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized || len(f.cookies) > 0 || len(s.users()) > 0 {
-			t.Errorf("the window gets %d, the frame keeps %v, sessions of %q", a.status, f.cookies, s.users())
+			t.Errorf("the window gets %d, the frame keeps %v, sessions of %q, want 401 and neither cookies nor sessions", a.status, f.cookies, s.users())
 		}
 		f.signIn()
 		window.get(s.nodes[0], "/usher/sign-out", "Sec-Fetch-Site", "same-origin")
 		if a := f.fetch("GET", "/data", ""); a.status != http.StatusUnauthorized {
-			t.Errorf("after a sign-out in the window the frame gets %d", a.status)
+			t.Errorf("after a sign-out in the window the frame gets %d, want 401", a.status)
 		}
 	})
 }
 
-// TestSomebodyElseInAFrame checks that signing in as another user signs out the previous one.
-func TestSomebodyElseInAFrame(t *testing.T) {
+func TestNewUserInFrameSignsOutThePreviousOne(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		f.signIn()
 		f.load("/")
@@ -361,21 +360,21 @@ func TestSomebodyElseInAFrame(t *testing.T) {
 		s.provider.User = map[string]any{"sub": "b", "preferred_username": "ben", "groups": []string{"x"}}
 		f.signIn()
 		if f.load("/"); len(s.outs.Load().Passes) != 1 || !slices.Equal(s.users(), []string{"ben"}) {
-			t.Errorf("%v, sessions of %q", s.outs.Load(), s.users())
+			t.Errorf("sign-outs %v, sessions of %q; want one sign-out and only ben's session", s.outs.Load(), s.users())
 		}
 	})
 }
 
-// TestRecheckInAFrame checks that a due recheck makes the frame's next page ask for a click. Script requests continue, and so does
+// TestFrameAsksForAClickWhenRecheckIsDue checks that a due recheck makes the frame's next page ask for a click. Script requests continue, and so does
 // the frame while the provider is unreachable.
-func TestRecheckInAFrame(t *testing.T) {
+func TestFrameAsksForAClickWhenRecheckIsDue(t *testing.T) {
 	testtier.Slow(t, "it simulates 13 hours")
 	framesBubble(t, func(s *signInSite, f *frame) {
 		f.signIn()
 		asks := func(when string, want bool) {
 			t.Helper()
 			if a := f.load("/"); strings.Contains(a.body, "Confirm your sign-in") != want || !want && a.status != http.StatusOK {
-				t.Errorf("%s: %d %s", when, a.status, a.body)
+				t.Errorf("%s: %d %s, want a confirmation: %t", when, a.status, a.body, want)
 			}
 		}
 		time.Sleep(59 * time.Minute)
@@ -384,11 +383,11 @@ func TestRecheckInAFrame(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		asks("after it", true)
 		if a := f.fetch("POST", "/data", ""); a.status != http.StatusOK {
-			t.Errorf("a script gets %d", a.status)
+			t.Errorf("a script gets %d, want 200", a.status)
 		}
 		f.signIn()
 		if a := f.load("/"); a.seen.Header.Get(fieldSession) != session || s.provider.Logins != 2 {
-			t.Errorf("after %d logins: %d %s", s.provider.Logins, a.status, a.body)
+			t.Errorf("after %d logins: %d %s, want the same session after 2", s.provider.Logins, a.status, a.body)
 		}
 		time.Sleep(2 * time.Hour)
 		s.down.Store(true)
@@ -398,14 +397,14 @@ func TestRecheckInAFrame(t *testing.T) {
 		asks("a while later", true)
 		time.Sleep(10 * time.Hour)
 		if a := f.fetch("GET", "/data", ""); a.status != http.StatusUnauthorized {
-			t.Errorf("after sign_in.life: %d", a.status)
+			t.Errorf("after sign_in.life: %d, want 401", a.status)
 		}
 	})
 }
 
-// TestAncestorsOfEngines checks that on every path a response gets frame-ancestors exactly once, in addition to the engine's own
+// TestEngineResponsesGetFrameAncestorsOnce checks that on every path a response gets frame-ancestors exactly once, in addition to the engine's own
 // policy.
-func TestAncestorsOfEngines(t *testing.T) {
+func TestEngineResponsesGetFrameAncestorsOnce(t *testing.T) {
 	framesBubble(t, func(s *signInSite, _ *frame) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -423,23 +422,23 @@ func TestAncestorsOfEngines(t *testing.T) {
 			s.change(func(c *Settings) { c.AccessLog = log })
 			for _, nd := range s.nodes {
 				if got := b.ok(nd, "/").header[page.HeaderCSP]; !slices.Equal(got, []string{"img-src 'self'", namedAncestors}) {
-					t.Errorf("at %s: %q", nd.name, got)
+					t.Errorf("the policies at %s are %q, want the engine's and frame-ancestors", nd.name, got)
 				}
 				if got := b.get(nd, "/same").header[page.HeaderCSP]; got != nil {
-					t.Errorf("304 at %s: %q", nd.name, got)
+					t.Errorf("304 at %s: %q, want no policy", nd.name, got)
 				}
 			}
 		}
 		s.changeSignIn(func(c *signin.Settings) { c.Frames = nil })
 		if got := b.ok(s.nodes[0], "/").header[page.HeaderCSP]; len(got) != 1 {
-			t.Errorf("without named sites: %q", got)
+			t.Errorf("without named sites: %q, want only the engine's policy", got)
 		}
 	})
 }
 
-// TestFrameOfAnApplicationAtAPath checks that such a frame can sign in through its host's pages, and that its cookie is not valid
+// TestFrameCookieIsLimitedToItsApplicationsPath checks that such a frame can sign in through its host's pages, and that its cookie is not valid
 // for the rest of the host.
-func TestFrameOfAnApplicationAtAPath(t *testing.T) {
+func TestFrameCookieIsLimitedToItsApplicationsPath(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			wiki, own := *c, *c.SignIn
@@ -451,16 +450,15 @@ func TestFrameOfAnApplicationAtAPath(t *testing.T) {
 		defer f.leave()
 		f.signIn()
 		if wiki, rest := f.load("/wiki/"), f.follow("/"); wiki.status != http.StatusOK || rest.status != http.StatusUnauthorized {
-			t.Errorf("the wiki: %d; the rest: %d", wiki.status, rest.status)
+			t.Errorf("the wiki: %d; the rest: %d, want 200 and 401", wiki.status, rest.status)
 		}
 		if f.follow("/usher/sign-out"); len(s.outs.Load().Passes) != 1 {
-			t.Error("nobody is signed out")
+			t.Error("the frame's sign-out was not recorded")
 		}
 	})
 }
 
-// TestFramedFastPath checks that a frame's requests do not allocate.
-func TestFramedFastPath(t *testing.T) {
+func TestFrameRequestsAllocateNothing(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	settings.SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Frames: framesOf(t, intranet)}
@@ -478,7 +476,7 @@ func TestFramedFastPath(t *testing.T) {
 		v := p.visitorWith(t, at, "", "Cookie: "+name+"="+value+"\r\nSec-Fetch-Site: same-origin\r\n")
 		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+name), []byte("; "+name), 1) // browsers send a single Cookie header
 		if n := v.allocations(); n > 0 {
-			t.Errorf("%s: %v allocations for a request", where, n)
+			t.Errorf("%s: %v allocations for a request, want none", where, n)
 		}
 	}
 }

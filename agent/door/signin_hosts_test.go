@@ -101,7 +101,7 @@ func (v *traveller) open(address string) (answer, string) {
 		}
 		address = to
 	}
-	v.s.t.Fatalf("it leads nowhere, in the end to %s", address)
+	v.s.t.Fatalf("the redirects do not end; the last one is to %s", address)
 	return answer{}, ""
 }
 
@@ -110,14 +110,14 @@ func (v *traveller) lands(address string) answer {
 	v.s.t.Helper()
 	a, at := v.open(address)
 	if a.status != http.StatusOK || at != address {
-		v.s.t.Fatalf("%s leads to %s: %d %s", address, at, a.status, a.body)
+		v.s.t.Fatalf("%s leads to %s: %d %s, want 200 at the same address", address, at, a.status, a.body)
 	}
 	return a
 }
 
-// TestSignInAtOtherHosts checks that one sign-in covers all hosts, that users reach the page they requested, and that engines see
+// TestOneSignInCoversAllHosts checks that one sign-in covers all hosts, that users reach the page they requested, and that engines see
 // none of the sign-in.
-func TestSignInAtOtherHosts(t *testing.T) {
+func TestOneSignInCoversAllHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -128,24 +128,24 @@ func TestSignInAtOtherHosts(t *testing.T) {
 			v.lands(address)
 		}
 		if s.provider.Logins != 1 {
-			t.Errorf("%d logins", s.provider.Logins)
+			t.Errorf("%d logins, want 1", s.provider.Logins)
 		}
 		for i := range 6 { // repeat to cover the fast path
 			a := v.at(wikiURL).ok(s.nodes[i%2], "/data")
 			if got := strings.Join(a.seen.Header["Cookie"], "; "); strings.Contains(got, "usher") {
-				t.Errorf("the engine sees %q", got)
+				t.Errorf("the engine sees %q, want none of the door's cookies", got)
 			}
 		}
 		for _, user := range s.users() {
 			if user != "ada" {
-				t.Errorf("a session of %q", user)
+				t.Errorf("a session of %q, want only ada's", user)
 			}
 		}
 	})
 }
 
-// TestPassAtOneHost checks that a sign-in cookie is not valid on another host, even one of the same application.
-func TestPassAtOneHost(t *testing.T) {
+// TestSignInCookieIsValidOnlyOnItsHost checks that a sign-in cookie is not valid on another host, even one of the same application.
+func TestSignInCookieIsValidOnlyOnItsHost(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -159,16 +159,16 @@ func TestPassAtOneHost(t *testing.T) {
 			for _, to := range hosts {
 				b.host, b.cookies = strings.TrimPrefix(to, "https://"), maps.Clone(v.at(from).cookies)
 				if a := b.get(s.nodes[0], "/data"); (a.status == http.StatusOK) != (from == to) {
-					t.Errorf("the pass of %s at %s: %d", from, to, a.status)
+					t.Errorf("the sign-in cookie of %s at %s: %d, want 200 only on its own host", from, to, a.status)
 				}
 			}
 		}
 	})
 }
 
-// TestAnswerOfAnotherBrowser checks that the sign-in host's response is valid only in the browser that requested it. Otherwise an
+// TestSignInResponseIsBoundToItsBrowser checks that the sign-in host's response is valid only in the browser that requested it. Otherwise an
 // attacker could sign a victim in as the attacker, or steal the victim's sign-in.
-func TestAnswerOfAnotherBrowser(t *testing.T) {
+func TestSignInResponseIsBoundToItsBrowser(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		ada, mallory := s.traveller(), s.traveller()
 		defer ada.leave()
@@ -177,25 +177,25 @@ func TestAnswerOfAnotherBrowser(t *testing.T) {
 		_, question := mallory.step(wikiURL + "/trap")
 		_, answered := ada.step(question) // she follows a link
 		if !strings.HasPrefix(answered, wikiURL+"/usher/sign-in/finish?answer=") {
-			t.Fatal(answered)
+			t.Fatalf("the sign-in host redirects to %s, want the wiki's finish page", answered)
 		}
 		if a, to := ada.step(answered); a.status != http.StatusSeeOther || ada.at(wikiURL).cookies[passCookie] != "" || to == wikiURL+"/trap" {
-			t.Errorf("the answer to mallory's question signs ada in: %d, to %s", a.status, to)
+			t.Errorf("the response to mallory's request signs ada in: %d, to %s", a.status, to)
 		}
 		s.provider.User = map[string]any{"sub": "m", "preferred_username": "mallory"}
 		mallory.lands(signInURL + "/")
 		_, answered = mallory.step(question)
 		if a, at := ada.open(answered); a.status != http.StatusOK || at != wikiURL+"/trap" {
-			t.Errorf("%d at %s", a.status, at)
+			t.Errorf("ada follows mallory's response: %d at %s, want 200 at /trap", a.status, at)
 		}
 		if got := s.users(); !slices.Equal(got, []string{"ada", "ada", "mallory"}) {
-			t.Errorf("sessions of %q", got)
+			t.Errorf("sessions of %q, want ada, ada and mallory", got)
 		}
 	})
 }
 
-// TestAnswerTakenTwice checks that a reused response yields the same sign-in for a minute, and none after a sign-out.
-func TestAnswerTakenTwice(t *testing.T) {
+// TestReusedSignInResponseYieldsSameSignIn checks that a reused response yields the same sign-in for a minute, and none after a sign-out.
+func TestReusedSignInResponseYieldsSameSignIn(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -216,25 +216,24 @@ func TestAnswerTakenTwice(t *testing.T) {
 		}
 		to, first := take()
 		if to != wikiURL+"/doc/sales" || first == 0 {
-			t.Fatalf("to %s with pass %d", to, first)
+			t.Fatalf("the first use redirects to %s with sign-in %d, want the document and a sign-in", to, first)
 		}
 		if to, again := take(); to != wikiURL+"/doc/sales" || again != first {
-			t.Errorf("the second time: to %s with pass %d, not %d", to, again, first)
+			t.Errorf("the second use redirects to %s with sign-in %d, want %d", to, again, first)
 		}
 		s.signOut(func(o *pass.SignOuts) { o.Passes[first] = true })
 		if to, again := take(); again != 0 {
-			t.Errorf("after a sign-out: to %s with pass %d", to, again)
+			t.Errorf("after a sign-out it redirects to %s with sign-in %d, want none", to, again)
 		}
 		s.signOut(func(o *pass.SignOuts) { delete(o.Passes, first) })
 		time.Sleep(time.Minute + time.Second)
 		if to, again := take(); again != 0 || !strings.HasPrefix(to, signInURL+"/usher/sign-in?ask=") {
-			t.Errorf("a minute later: to %s with pass %d", to, again)
+			t.Errorf("a minute later it redirects to %s with sign-in %d, want a new request to the sign-in host", to, again)
 		}
 	})
 }
 
-// TestAnswersGoToThisSiteAlone checks that the sign-in host responds only to configured secondary hosts and consoles.
-func TestAnswersGoToThisSiteAlone(t *testing.T) {
+func TestSignInHostRedirectsOnlyToConfiguredHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -250,29 +249,28 @@ func TestAnswersGoToThisSiteAlone(t *testing.T) {
 			a, to := v.step(signInURL + "/usher/sign-in?ask=" + text)
 			got, _, _ := strings.Cut(to, "?")
 			if got != want || want == "" && a.code != "sign_in_host" {
-				t.Errorf("the answer for %q goes to %q: %d %s", address, to, a.status, a.code)
+				t.Errorf("the response for %q goes to %q (%d %s), want %q", address, to, a.status, a.code, want)
 			}
 		}
 		if a, to := v.step(signInURL + "/usher/sign-in?ask=made-up"); to != "" || a.code != "sign_in_answer" {
-			t.Errorf("a question that nobody sealed: %d %s", a.status, a.code)
+			t.Errorf("a forged request = %d %s, want sign_in_answer", a.status, a.code)
 		}
 		text, err := s.nodes[0].door.passes.SealAsk(&pass.Ask{Address: wikiURL, Path: "/"})
 		testkit.OK(t, err)
 		if a := v.at(signInURL).get(s.nodes[0], "/usher/sign-in?ask="+text, "Sec-Fetch-Dest", "iframe", "Accept", "text/html"); a.status != http.StatusUnauthorized {
-			t.Errorf("a frame finds out who its user is: %d %v", a.status, a.header)
+			t.Errorf("a request from a frame = %d %v, want 401", a.status, a.header)
 		}
 		_, to := v.step("https://evil.example/doc/sales") // a name that resolves to the doors but is not configured
 		if strings.Contains(to, "evil.example") || v.at("https://evil.example").cookies[askedCookie] != "" {
-			t.Errorf("a name of somebody else is signed in: %s", to)
+			t.Errorf("an unconfigured host takes part in the sign-in: %s", to)
 		}
 		if a, _ := v.open("https://localhost/"); a.code != "sign_in_host" { // a host of the application wiki
-			t.Errorf("localhost: %d %s", a.status, a.code)
+			t.Errorf("localhost: %d %s, want sign_in_host", a.status, a.code)
 		}
 	})
 }
 
-// TestApplicationWithItsOwnSignIn checks that another host's cookie does not bypass an application's own sign-in.
-func TestApplicationWithItsOwnSignIn(t *testing.T) {
+func TestSignInHostDoesNotBypassApplicationsOwnSignIn(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -286,17 +284,17 @@ func TestApplicationWithItsOwnSignIn(t *testing.T) {
 		text, err := s.nodes[0].door.passes.SealAsk(&pass.Ask{Address: wikiURL, Path: "/"})
 		testkit.OK(t, err)
 		if a, to := v.step(signInURL + "/usher/sign-in?ask=" + text); to != "" || a.code != "sign_in_host" {
-			t.Errorf("it gets an answer from another host: %s", to)
+			t.Errorf("the sign-in host redirects to %s, want sign_in_host", to)
 		}
 		delete(v.at(wikiURL).cookies, passCookie)
 		if a, at := v.open(wikiURL + "/"); a.code != "sign_in_not_allowed" || !strings.HasPrefix(at, wikiURL) {
-			t.Errorf("%d %s at %s", a.status, a.code, at)
+			t.Errorf("opening the wiki = %d %s at %s, want sign_in_not_allowed on the wiki", a.status, a.code, at)
 		}
 	})
 }
 
-// TestSignOutOfAllHosts: signing out at one host ends what is open at the others.
-func TestSignOutOfAllHosts(t *testing.T) {
+// TestSignOutOnOneHostAppliesToAll: signing out at one host ends what is open at the others.
+func TestSignOutOnOneHostAppliesToAll(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -313,7 +311,7 @@ func TestSignOutOfAllHosts(t *testing.T) {
 		testkit.OK(t, err)
 		w.say(t, "hello")
 		if a, err := v.at(wikiURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther || len(v.at(wikiURL).cookies) > 0 {
-			t.Errorf("%d %v %v", a.status, v.at(wikiURL).cookies, err)
+			t.Errorf("sign-out = %d with the cookies %v, %v; want 303 and no cookies", a.status, v.at(wikiURL).cookies, err)
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
@@ -323,18 +321,18 @@ func TestSignOutOfAllHosts(t *testing.T) {
 			t.Error("the WebSocket at the other host goes on")
 		}
 		if n := s.sessions(); n != 0 {
-			t.Errorf("%d sessions are left", n)
+			t.Errorf("%d sessions are left, want none", n)
 		}
 		for _, nd := range s.nodes {
 			if a := v.at(signInURL).get(nd, "/"); a.status != http.StatusUnauthorized {
-				t.Errorf("%s: %d", nd.name, a.status)
+				t.Errorf("GET at %s after the sign-out = %d, want 401", nd.name, a.status)
 			}
 		}
 	})
 }
 
-// TestSignOutAfterTwoTabs covers a browser that restores its tabs and signs in twice at once, so that hosts get different cookies.
-func TestSignOutAfterTwoTabs(t *testing.T) {
+// TestSignOutCoversConcurrentSignInsOfABrowser covers a browser that restores its tabs and signs in twice at once, so that hosts get different cookies.
+func TestSignOutCoversConcurrentSignInsOfABrowser(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -358,18 +356,18 @@ func TestSignOutAfterTwoTabs(t *testing.T) {
 		for _, callback := range []string{first, second} {
 			main.cookies = maps.Clone(sent)
 			if a, at := v.open(callback); a.status != http.StatusOK {
-				t.Fatalf("%d at %s", a.status, at)
+				t.Fatalf("the callback leads to %d at %s, want 200", a.status, at)
 			}
 		}
 		signOut(signInURL)
 		if a := v.at(wikiURL).get(s.nodes[0], "/"); a.status != http.StatusUnauthorized {
-			t.Errorf("the other host answers %d", a.status)
+			t.Errorf("the other host responds with %d, want 401", a.status)
 		}
 	})
 }
 
-// TestSignOutAtADoorWithoutKeys checks that a door that cannot decrypt the cookie yet keeps it, so that the user can retry.
-func TestSignOutAtADoorWithoutKeys(t *testing.T) {
+// TestSignOutCanBeRetriedIfDoorLacksKeys checks that a door that cannot decrypt the cookie yet keeps it, so that the user can retry.
+func TestSignOutCanBeRetriedIfDoorLacksKeys(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -378,7 +376,7 @@ func TestSignOutAtADoorWithoutKeys(t *testing.T) {
 		signOut := func(want int) {
 			t.Helper()
 			if a, err := v.at(signInURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != want {
-				t.Errorf("%d, %v; want %d", a.status, err, want)
+				t.Errorf("sign-out = %d, %v; want %d", a.status, err, want)
 			}
 		}
 		keys := s.keys.Swap(&[]Key{})
@@ -386,14 +384,14 @@ func TestSignOutAtADoorWithoutKeys(t *testing.T) {
 		s.keys.Store(keys)
 		signOut(http.StatusSeeOther)
 		if a := v.at(wikiURL).get(s.nodes[0], "/"); a.status != http.StatusUnauthorized {
-			t.Errorf("the other host answers %d", a.status)
+			t.Errorf("the other host responds with %d, want 401", a.status)
 		}
 	})
 }
 
-// TestRecheckAtOtherHosts checks that the first page after an hour is rechecked with the provider, and that users continue while it
+// TestSecondaryHostRechecksWithTheProvider checks that the first page after an hour is rechecked with the provider, and that users continue while it
 // is unreachable.
-func TestRecheckAtOtherHosts(t *testing.T) {
+func TestSecondaryHostRechecksWithTheProvider(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -414,12 +412,12 @@ func TestRecheckAtOtherHosts(t *testing.T) {
 		wait()
 		v.at(signInURL).cookies = map[string]string{} // browsers delete the cookies of hosts that they are only redirected through
 		if a := v.lands(wikiURL + "/"); a.seen.Header.Get(fieldSession) != session || s.provider.Logins != 2 || idOf() != first {
-			t.Errorf("%d logins, pass %d and not %d", s.provider.Logins, idOf(), first)
+			t.Errorf("%d logins and sign-in %d, want 2 logins and the same session and sign-in %d", s.provider.Logins, idOf(), first)
 		}
 		wait()
 		s.down.Store(true)
 		if a, to := v.step(wikiURL + "/"); to != "" || a.status != http.StatusOK {
-			t.Errorf("without the provider: %d, to %s", a.status, to)
+			t.Errorf("without the provider: %d, to %s, want 200 and no redirect", a.status, to)
 		}
 		s.down.Store(false)
 		time.Sleep(10 * time.Second)
@@ -427,16 +425,16 @@ func TestRecheckAtOtherHosts(t *testing.T) {
 		s.down.Store(true) // the provider fails in the middle of the recheck
 		time.Sleep(2 * time.Minute)
 		if a, at := v.open(question); a.status != http.StatusOK || at != wikiURL+"/" {
-			t.Errorf("the provider went away: %d at %s", a.status, at)
+			t.Errorf("the provider fails during the recheck: %d at %s, want 200 on the wiki", a.status, at)
 		}
 		if s.provider.Logins != 2 {
-			t.Errorf("%d logins", s.provider.Logins)
+			t.Errorf("%d logins, want 2", s.provider.Logins)
 		}
 	})
 }
 
-// TestOtherHostsWithoutCookies checks that a browser that loses cookies ends up on a page that explains the problem.
-func TestOtherHostsWithoutCookies(t *testing.T) {
+// TestLostCookiesEndTheRedirectLoop checks that a browser that loses cookies ends up on a page that explains the problem.
+func TestLostCookiesEndTheRedirectLoop(t *testing.T) {
 	for name, forget := range map[string]func(*traveller){
 		"none at the host": func(v *traveller) { v.at(wikiURL).cookies = map[string]string{} },
 		"no pass":          func(v *traveller) { delete(v.at(wikiURL).cookies, passCookie) },
@@ -454,19 +452,18 @@ func TestOtherHostsWithoutCookies(t *testing.T) {
 				a, to := v.step(at)
 				if forget(v); to == "" {
 					if a.code != "sign_in_cookies" || s.provider.Logins > maxTries {
-						t.Errorf("%s: %d %s after %d logins", name, a.status, a.code, s.provider.Logins)
+						t.Errorf("%s: %d %s after %d logins, want sign_in_cookies within maxTries", name, a.status, a.code, s.provider.Logins)
 					}
 					return
 				}
 				at = to
 			}
-			t.Errorf("%s: it goes on for ever", name)
+			t.Errorf("%s: the redirects do not end", name)
 		})
 	}
 }
 
-// TestNoHostIsAsked checks that a site without a sign-in host shows an error page.
-func TestNoHostIsAsked(t *testing.T) {
+func TestMissingSignInHostShowsErrorPage(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			none := s.settings("", oidc.Everybody)
@@ -477,7 +474,7 @@ func TestNoHostIsAsked(t *testing.T) {
 		defer v.leave()
 		for _, host := range []string{wikiURL, signInURL} {
 			if a, to := v.step(host + "/"); to != "" || a.code != "sign_in_unset" {
-				t.Errorf("%s: %d %s, to %s", host, a.status, a.code, to)
+				t.Errorf("%s: %d %s, to %s, want sign_in_unset and no redirect", host, a.status, a.code, to)
 			}
 		}
 	})
@@ -492,9 +489,9 @@ func (nd *node) signInIDs() (all []uint64) {
 	return all
 }
 
-// TestForwardedHostIsAHost checks that the forwarded host is validated. The sign-in is sent to that host, and some proxies forward
+// TestForwardedHostCannotRedirectTheSignIn checks that the forwarded host is validated. The sign-in is sent to that host, and some proxies forward
 // any client input.
-func TestForwardedHostIsAHost(t *testing.T) {
+func TestForwardedHostCannotRedirectTheSignIn(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			c.TrustedNetworks = prefixes("10.9.0.0/16")
@@ -520,14 +517,14 @@ func TestForwardedHostIsAHost(t *testing.T) {
 				to = ""
 			}
 			if got, _, _ := strings.Cut(to, "usher/"); got != c.to {
-				t.Errorf("%s: the answer goes to %q", c.host, to)
+				t.Errorf("with the host %s the response goes to %q, want %q", c.host, to, c.to)
 			}
 		}
 	})
 }
 
-// TestTabsOfANewBrowser checks that when a browser without cookies restores its tabs, one sign-in brings them all to their pages.
-func TestTabsOfANewBrowser(t *testing.T) {
+// TestRestoredTabsShareOneSignIn checks that when a browser without cookies restores its tabs, one sign-in brings them all to their pages.
+func TestRestoredTabsShareOneSignIn(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
@@ -553,7 +550,7 @@ func TestTabsOfANewBrowser(t *testing.T) {
 		}
 		for i, address := range at {
 			if a, end := v.open(address); a.status != http.StatusOK || end != pages[i] {
-				t.Errorf("%s leads to %s: %d %s", pages[i], end, a.status, a.code)
+				t.Errorf("%s leads to %s: %d %s, want 200 at the same address", pages[i], end, a.status, a.code)
 			}
 		}
 		ids := map[uint64]bool{}
@@ -563,14 +560,14 @@ func TestTabsOfANewBrowser(t *testing.T) {
 			}
 		}
 		if len(ids) != 1 {
-			t.Errorf("%d passes: to sign out would not end all", len(ids))
+			t.Errorf("the tabs have %d sign-ins, want one, so that a sign-out ends all", len(ids))
 		}
 	})
 }
 
-// TestRefusedAtOtherHosts checks that a user who is no longer allowed is signed out of the secondary host, even without a cookie
+// TestDisallowedUserIsSignedOutOfSecondaryHost checks that a user who is no longer allowed is signed out of the secondary host, even without a cookie
 // for the sign-in host. The retry link leads to the requested page.
-func TestRefusedAtOtherHosts(t *testing.T) {
+func TestDisallowedUserIsSignedOutOfSecondaryHost(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) { s.addWiki(c, s.settings(signInURL, "group:finance")) })
 		s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": []string{"finance"}}
@@ -581,21 +578,21 @@ func TestRefusedAtOtherHosts(t *testing.T) {
 		v.at(signInURL).cookies = map[string]string{} // browsers delete the cookies of hosts that they are only redirected through
 		s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": []string{"former"}}
 		if a, at := v.open(wikiURL + "/"); a.code != "sign_in_not_allowed" {
-			t.Errorf("%d %s at %s", a.status, a.code, at)
+			t.Errorf("the recheck = %d %s at %s, want sign_in_not_allowed", a.status, a.code, at)
 		}
 		if a := v.at(wikiURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
-			t.Errorf("she goes on at the host that asked: %d", a.status)
+			t.Errorf("the secondary host responds with %d, want 401", a.status)
 		}
 		s.provider.User = nil // the user cancels at the provider
 		if a, at := v.open(wikiURL + "/doc/sales?x=1&y"); a.code != "sign_in_refused" || !strings.Contains(a.body, `href="`+wikiURL+`/doc/sales?x=1&amp;y"`) {
-			t.Errorf("%d %s at %s: %s", a.status, a.code, at, a.body)
+			t.Errorf("a canceled sign-in = %d %s at %s: %s; want sign_in_refused with a link to the page", a.status, a.code, at, a.body)
 		}
 	})
 }
 
-// TestStrictHostWithoutTheProvider checks that users of a strict host get an explanation while the provider is down, and that other
+// TestProviderOutageBlocksOnlyStrictHosts checks that users of a strict host get an explanation while the provider is down, and that other
 // hosts keep working.
-func TestStrictHostWithoutTheProvider(t *testing.T) {
+func TestProviderOutageBlocksOnlyStrictHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			both := s.settings(signInURL, "everybody")
@@ -609,7 +606,7 @@ func TestStrictHostWithoutTheProvider(t *testing.T) {
 		s.down.Store(true)
 		time.Sleep(12 * time.Minute)
 		if a, at := v.open(wikiURL + "/"); a.code != "sign_in_provider" {
-			t.Errorf("%d %s at %s", a.status, a.code, at)
+			t.Errorf("opening the strict host = %d %s at %s, want sign_in_provider", a.status, a.code, at)
 		}
 		v.lands(signInURL + "/")
 	})

@@ -56,8 +56,8 @@ func (b *browser) sendTicket(at *node, form, ticket string, fields ...string) an
 	return b.get(at, to, append(fields, "Authorization", "Negotiate "+base64.StdEncoding.EncodeToString([]byte(ticket)))...)
 }
 
-// TestTickets checks that a user with a ticket is signed in without a prompt at any door and reaches the requested page.
-func TestTickets(t *testing.T) {
+// TestKerberosTicketSignsInWithoutPrompt checks that a user with a ticket is signed in without a prompt at any door and reaches the requested page.
+func TestKerberosTicketSignsInWithoutPrompt(t *testing.T) {
 	ticketBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -67,13 +67,13 @@ func TestTickets(t *testing.T) {
 		script, _, _ = strings.Cut(script, "</script>")
 		sum := sha256.Sum256([]byte(script))
 		if policy := a.header.Get(page.HeaderCSP); a.status != http.StatusOK || script == "" || !strings.Contains(policy, "script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'") {
-			t.Fatalf("%d %s %s", a.status, policy, a.body)
+			t.Fatalf("the form = %d %s %s, want 200 with a script that the policy allows", a.status, policy, a.body)
 		}
 		if a := b.sendTicket(s.nodes[2], form, "ada 1"); a.status != http.StatusOK || b.cookies[passCookie] == "" {
-			t.Fatalf("%d %s", a.status, a.body)
+			t.Fatalf("sending the ticket = %d %s, want 200 and a sign-in cookie", a.status, a.body)
 		}
 		if a := b.get(s.nodes[1], form); a.status != http.StatusSeeOther || a.header.Get("Location") != signInURL+"/doc/sales?x=1" {
-			t.Errorf("%d %v", a.status, a.header)
+			t.Errorf("the form after signing in = %d %v, want 303 to the requested page", a.status, a.header)
 		}
 		for _, nd := range s.nodes {
 			b.ok(nd, "/doc/sales")
@@ -82,24 +82,24 @@ func TestTickets(t *testing.T) {
 		// After sign_in.recheck the directory is asked again, without a ticket.
 		time.Sleep(time.Hour + time.Second)
 		if a := b.get(s.nodes[0], "/doc/a", "Accept", "text/html"); a.header.Get("Location") != signInURL+"/doc/a" || people.looked != 1 {
-			t.Errorf("%d %v, looked %d times", a.status, a.header, people.looked)
+			t.Errorf("the recheck = %d %v with %d directory lookups, want a redirect to the page and 1", a.status, a.header, people.looked)
 		}
 
 		// After signing out, the user can choose another account.
 		if a := b.get(s.nodes[0], "/usher/signed-out"); !strings.Contains(a.body, `href="`+signInURL+`/usher/sign-in?password"`) {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("the signed-out page = %d %s, want a link to the password form", a.status, a.body)
 		}
 		c := s.browserWith(b)
 		form = strings.TrimPrefix(c.get(s.nodes[0], "/usher/sign-in?password", "Accept", "text/html").header.Get("Location"), signInURL)
 		if a := c.get(s.nodes[1], form); a.status != http.StatusOK || strings.Contains(a.body, "<script>") {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("the password form = %d %s, want 200 without the ticket script", a.status, a.body)
 		}
 	})
 }
 
-// TestWrongTickets checks that an invalid ticket gets no second challenge, which would make the browser prompt for a password, and
+// TestInvalidKerberosTicketFallsBackToForm checks that an invalid ticket gets no second challenge, which would make the browser prompt for a password, and
 // that the form still works.
-func TestWrongTickets(t *testing.T) {
+func TestInvalidKerberosTicketFallsBackToForm(t *testing.T) {
 	ticketBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b, other := s.browser(), s.browser()
 		defer b.leaveConnections()
@@ -121,25 +121,25 @@ func TestWrongTickets(t *testing.T) {
 		} {
 			for _, nd := range s.nodes {
 				if a := b.sendTicket(nd, c.form, c.ticket, "Sec-Fetch-Site", c.site); a.status != c.status || a.header.Get("WWW-Authenticate") != "" || b.cookies[passCookie] != "" {
-					t.Errorf("%s: %d %v", c.name, a.status, a.header)
+					t.Errorf("%s: %d %v, want %d without a challenge or a cookie", c.name, a.status, a.header, c.status)
 				}
 			}
 		}
 		to := strings.Replace(form, "/password?", "/kerberos?", 1)
 		if a := b.get(s.nodes[0], to, "Authorization", "Negotiate ?"); a.status != http.StatusBadRequest {
-			t.Errorf("no base64: %d", a.status)
+			t.Errorf("no base64: %d, want 400", a.status)
 		}
 		for range failuresAtOnce { // invalid tickets do not count as failed logins of the address
 			b.sendTicket(s.nodes[0], form, "NTLMSSP")
 		}
 		if a := b.send(s.nodes[1], form, "ada", "ada's secret"); a.status != http.StatusOK {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("the password after invalid tickets = %d %s, want 200", a.status, a.body)
 		}
 	})
 }
 
-// TestCopiedTicketWhileAway checks that another door detects replayed tickets if the responsible one is down.
-func TestCopiedTicketWhileAway(t *testing.T) {
+// TestReplayedTicketIsDetectedWhileADoorIsDown checks that another door detects replayed tickets if the responsible one is down.
+func TestReplayedTicketIsDetectedWhileADoorIsDown(t *testing.T) {
 	ticketBubble(t, func(s *signInSite, _ *fakeAccounts) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -160,14 +160,14 @@ func TestCopiedTicketWhileAway(t *testing.T) {
 			}
 		}
 		if got != 1 {
-			t.Errorf("one ticket has signed in %d browsers", got)
+			t.Errorf("one ticket has signed in %d browsers, want 1", got)
 		}
 	})
 }
 
-// TestRefusedWithATicket checks that a refusal is recorded as with a password, and that a user who is no longer allowed loses group
+// TestRefusedKerberosUserIsAudited checks that a refusal is recorded as with a password, and that a user who is no longer allowed loses group
 // seats.
-func TestRefusedWithATicket(t *testing.T) {
+func TestRefusedKerberosUserIsAudited(t *testing.T) {
 	var told members
 	var rows records
 	signInBubbleWith(t, 1, func(nd *node, c *Config) { told.at(nd, c); rows.at(nd, c) }, func(s *signInSite) {

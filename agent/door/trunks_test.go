@@ -18,18 +18,18 @@ import (
 )
 
 // TestOverTrunks reruns the tests of failures between doors, with doors that use a trunk even for a single request. The harness
-// detects this from the test's name. TestMovesAmidTrouble is omitted, because its seeds depend on the timing without trunks.
+// detects this from the test's name. TestRequestsFollowMovesDuringNetworkFaults is omitted, because its seeds depend on the timing without trunks.
 func TestOverTrunks(t *testing.T) {
 	// These tests simulate hours or send much data. The default tier runs them without trunks only.
-	long := []func(*testing.T){TestBothWaysDoTheSame, TestEngineThinks, TestLargeBodies}
+	long := []func(*testing.T){TestFastAndSlowPathsForwardTheSame, TestEngineMayPauseDuringAnyResponse, TestBodiesOfAllSizesArriveIntactBothWays}
 	runAgain(t, testtier.Size(nil, long)...)
 	runAgain(t,
-		TestAnswerCutShort, TestAnswerIdle, TestBodies, TestClientGone, TestEndlessAnswersEnd, TestEngineDeadAgentAlive,
-		TestEventSourceComesAgain, TestInformationalAndTrailers, TestMoveOnRequest, TestNobodyGetsAnothersLogin,
-		TestOwnerCutOffWhileAnswering, TestOwnerKilled, TestOwnerLostWhileAnswering, TestOwnerPauses, TestOwnerRestartAdopts, TestOwnerUnheardHere,
-		TestPinnedConnection, TestPostIsNotSentTwice, TestPostMovesWhenNotSent, TestPostToOwnerCutOff, TestShutdown, TestSlowAnswerIsNotSilence,
-		TestSlowEngineTimesOut, TestStreaming, TestUserReadsNothing,
-		TestLateButNotSilent, TestSessionsMoveWhileShutdownWaits, TestShortPauseAtAWitness,
+		TestTruncatedResponseDoesNotLookComplete, TestStalledResponseEndsAfterIdleTimeout, TestRequestBodiesReachTheEngineIntact, TestClientDisconnectCancelsEngineRequest, TestEndlessResponsesEndWithSessionOrShutdown, TestSessionLeavesDeadEngineAfterFailAfter,
+		TestEventSourceIsDisconnectedInsteadOfGetting503, TestEarlyHintsAndTrailersAreForwarded, TestMovedSessionIsReachedThroughEveryDoor, TestNTLMLoginIsNeverSharedBetweenUsers,
+		TestRequestToIsolatedOwnerMovesBeforeGossip, TestSessionMovesWhenOwnerIsKilled, TestWaitingRequestMovesAfterGossipAndHold, TestSessionMovesOnlyIfPauseExceedsFailAfter, TestRestartedOwnerAdoptsSessionFromCookie, TestSessionIsRelayedIfWitnessReachesOwner,
+		TestNTLMConnectionIsPinnedToItsUser, TestPostIsNotSentTwice, TestUnsentPostMovesWithItsBody, TestPostToIsolatedOwnerIsNotRetried, TestShutdown, TestSlowEngineKeepsItsSessions,
+		TestSlowEngineTimesOut, TestFlushedDataReachesTheUserImmediately, TestClientThatReadsNothingIsDisconnected,
+		TestLateProbeResponseDoesNotCloseActiveWebSocket, TestSessionsMoveWhileShutdownWaits, TestShortPauseMovesNoSessionAtAWitness,
 	)
 }
 

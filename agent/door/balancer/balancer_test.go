@@ -17,51 +17,50 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Queries for one agent are batched, with at most two calls at a time.
-func TestAskerBoardsAndLoads(t *testing.T) {
+func TestQueriesAreBatchedIntoTwoConcurrentCalls(t *testing.T) {
 	var a batcher
 	const node = peer.ID("aaaaaaaaaaaaaaaa")
 	q := func() *pendingQuery { return &pendingQuery{answered: make(chan []placement.Answer, 1)} }
 	first := q()
 	if !a.enqueue(node, first) || !a.enqueue(node, q()) {
-		t.Fatal("no call for the first two")
+		t.Fatal("enqueue = false for one of the first two queries, want a call for each")
 	}
 	var all []*pendingQuery
 	for range maxBatch + 3 {
 		if a.enqueue(node, q()) {
-			t.Fatal("a third call")
+			t.Fatal("enqueue started a third call, want at most two")
 		}
 	}
 	if !a.enqueue("bbbbbbbbbbbbbbbb", q()) {
-		t.Error("no call to another agent")
+		t.Error("enqueue for another agent = false, want a call")
 	}
 	all = slices.Clone(a.queues[node].waiting)
 	if all[0] != first {
-		t.Error("the first is not the first")
+		t.Error("the first query is not at the head of the queue")
 	}
 	if got := a.nextBatch(node); len(got) != maxBatch || !slices.Equal(got, all[:maxBatch]) {
-		t.Errorf("the first call takes %d", len(got))
+		t.Errorf("the first batch has %d queries, want the first maxBatch", len(got))
 	}
 	if got := a.nextBatch(node); !slices.Equal(got, all[maxBatch:]) {
-		t.Errorf("the second call takes %d", len(got))
+		t.Errorf("the second batch has %d queries, want the remaining five", len(got))
 	}
 	if got := a.nextBatch(node); len(got) != 0 || a.queues[node].calls != 1 {
-		t.Errorf("a call with nothing to ask: %d, %d calls are left", len(got), a.queues[node].calls)
+		t.Errorf("nextBatch of an empty queue = %d queries with %d calls left, want 0 and 1", len(got), a.queues[node].calls)
 	}
 	if !a.enqueue(node, q()) {
-		t.Error("one call, and nobody makes the second")
+		t.Error("enqueue = false with one call running, want a second call")
 	}
 	if got := a.nextBatch(node); len(got) != 1 {
-		t.Errorf("%d", len(got))
+		t.Errorf("nextBatch = %d queries, want 1", len(got))
 	}
 	a.nextBatch(node)
 	a.nextBatch(node)
 	if a.queues[node] != nil {
-		t.Error("an empty lane is kept")
+		t.Error("the queue is kept after its last call, want it removed")
 	}
 }
 
-func TestShutSpeaks(t *testing.T) {
+func TestClosedEnginesAreSummarizedByReason(t *testing.T) {
 	s := closedEngines{}
 	for i, r := range []placement.Reason{
 		placement.Full, placement.NodeLost, placement.NodeDraining, placement.Dead, placement.Full, placement.NodeSuspect,
@@ -70,22 +69,22 @@ func TestShutSpeaks(t *testing.T) {
 		s[peer.EngineID(fmt.Sprint(i))] = r
 	}
 	if got, want := s.String(), "1 draining, 1 standby, 2 full, 1 unhealthy, 1 dead, 3 unreachable"; got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("String() = %q, want %q", got, want)
 	}
 	if p := problemNoPlace(nil); p.Title != page.NoEngine.Title || p.Code != "no_engine" {
-		t.Errorf("of nothing: %+v", p)
+		t.Errorf("problemNoPlace(nil) = %+v, want the plain no_engine page", p)
 	}
 	cs := candidatesOf("a/x", "b/x", "c/x")
 	left := s.without(cs, []Response{{Answer: placement.Answer{Engine: "a/x", Reason: placement.Full}}, yes("c/x", 0, 0)})
 	if len(left) != 1 || left[0].Engine != "b/x" || len(cs) != 3 || cs[0].Engine != "a/x" || s["a/x"] != placement.Full {
-		t.Errorf("left %v of %v", left, cs)
+		t.Errorf("without = %v from %v, want only b/x, the input unchanged and a/x recorded as full", left, cs)
 	}
 	if _, there := s["c/x"]; there {
-		t.Error("who said yes is shut")
+		t.Error("an engine that accepted is recorded as closed")
 	}
 }
 
-func TestRendezvous(t *testing.T) {
+func TestRendezvousFollowsWeightsAndMovesFewKeys(t *testing.T) {
 	var cs []placement.Candidate
 	for i := range 5 {
 		cs = append(cs, placement.Candidate{Engine: peer.EngineID(string(rune('a'+i)) + "/x"), Weight: 100})
@@ -103,12 +102,12 @@ func TestRendezvous(t *testing.T) {
 		if fewer[0].Engine != all[0].Engine {
 			moved++
 			if all[0].Engine != cs[4].Engine {
-				t.Fatal("a key moved whose engine stayed")
+				t.Fatal("removing an engine moved a key of another engine")
 			}
 		}
 	}
 	if moved != first["e/x"] {
-		t.Errorf("%d keys moved, %d had to", moved, first["e/x"])
+		t.Errorf("%d keys moved, want %d", moved, first["e/x"])
 	}
 	for e, n := range first {
 		want := keys / 7
@@ -121,8 +120,7 @@ func TestRendezvous(t *testing.T) {
 	}
 }
 
-// A session may move back and forth between two engines without making requests loop.
-func TestMovesForthAndBack(t *testing.T) {
+func TestSessionMovedBackAndForthDoesNotLoop(t *testing.T) {
 	ms, now := NewMoves(), time.Unix(1_800_000_000, 0)
 	a := Binding{Session: session.ID{1}, Engine: "a/x"}
 	b := Binding{Session: session.ID{1}, Engine: "b/x", Moves: 1, Open: session.OpenMove}
@@ -133,31 +131,31 @@ func TestMovesForthAndBack(t *testing.T) {
 	}
 	ms.Do(a, now, false, to(b))
 	if got := ms.Follow(a, alive); got != b {
-		t.Errorf("a went to %+v", got)
+		t.Errorf("Follow(a) = %+v, want b", got)
 	}
 	ms.Do(b, now, false, to(back))
 	for _, old := range []Binding{a, b} {
 		if got := ms.Follow(old, alive); got != back {
-			t.Errorf("%+v went to %+v", old, got)
+			t.Errorf("Follow(%+v) = %+v, want the latest binding", old, got)
 		}
 	}
 	if got := ms.Follow(back, alive); got != back {
-		t.Errorf("where it is now, it is sent on to %+v", got)
+		t.Errorf("Follow(the latest binding) = %+v, want it unchanged", got)
 	}
 	if _, pr := ms.Do(back, now, false, func() (Binding, *page.Problem) { return a, page.NoEngine }); pr != page.NoEngine {
-		t.Errorf("problem %v", pr)
+		t.Errorf("Do with a failing placement = %v, want NoEngine", pr)
 	}
 	if got := ms.Follow(back, alive); got != back {
-		t.Error("a failure is remembered")
+		t.Error("Follow applies a move that failed")
 	}
 	ms.Sweep(now.Add(moveMemory + 1))
 	if len(ms.m)+len(ms.ends) != 0 {
-		t.Error("moves are kept for ever")
+		t.Error("Sweep kept moves older than moveMemory")
 	}
 }
 
 // Older doors compare the average number of requests in progress.
-func TestOfferForOlderDoors(t *testing.T) {
+func TestOfferReportsRequestsInFlightForOlderDoors(t *testing.T) {
 	var a placement.Answer
 	a.Load.Usage.Busy, a.Load.Usage.Queue = 1000, 38_600
 	if got := offerOf("app", a).InFlight; got != 40 {
@@ -166,7 +164,7 @@ func TestOfferForOlderDoors(t *testing.T) {
 }
 
 // Responses are estimated only for late nodes with fresh reports, not for nodes whose call failed.
-func TestPresumed(t *testing.T) {
+func TestOnlyLateNodesWithFreshReportsAreEstimated(t *testing.T) {
 	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{"a": {Reported: testTime}, "b": {Reported: testTime}}}
 	late := []peer.EngineID{"b/x"}
 	for _, c := range []struct {
@@ -181,7 +179,7 @@ func TestPresumed(t *testing.T) {
 		var got []peer.EngineID
 		for _, h := range lb.presumed(candidatesOf("a/x", "b/x"), []peer.ID{"b", "c"}) {
 			if !h.OK || !h.presumed {
-				t.Errorf("%+v", h)
+				t.Errorf("presumed returned %+v, want a positive, presumed response", h)
 			}
 			got = append(got, h.Engine)
 		}

@@ -59,11 +59,11 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 			}
 			best, at := ch.settle(placement.LeastLoaded{}, cs, c.answers, testTime)
 			if best != c.want {
-				t.Fatalf("settled for %d, want %d", best, c.want)
+				t.Fatalf("settle = %d, want %d", best, c.want)
 			}
 			if best < 0 {
 				if at != 0 || ch.last != 0 && len(c.ago) == 0 {
-					t.Error("a decision was noted")
+					t.Error("settle recorded a placement although no engine accepted")
 				}
 				return
 			}
@@ -75,24 +75,24 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 }
 
 // A burst of queries that all get the same responses is divided equally.
-func TestSettleDividesABurst(t *testing.T) {
+func TestSettleEvensOutLoadDuringABurst(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	ch, cs, got := testChooser(), candidatesOf(a, b), map[int]int{}
 	since := session.StampAt(testTime) - 1
 	for range 30 {
 		best, at := ch.settle(placement.LeastLoaded{}, cs, []Response{yes(a, 4, since), yes(b, 0, since)}, testTime)
 		if at <= since {
-			t.Fatal("two decisions share a stamp, or one is not later")
+			t.Fatal("settle returned a stamp that is not later than the query's")
 		}
 		got[best]++
 	}
 	if got[0] != 13 || got[1] != 17 {
-		t.Errorf("%v, want 13 and 17", got)
+		t.Errorf("the engines got %v sessions, want 13 and 17", got)
 	}
 }
 
 // Queries in progress count as load, so that those that settle late can still even it out.
-func TestSettleLeavesRoomForTheOthers(t *testing.T) {
+func TestSettleCountsPendingQueriesAsLoad(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	ch, since := testChooser(), session.StampAt(testTime)-1
 	ch.pending[a], ch.pending[b] = 9, 1
@@ -106,12 +106,12 @@ func TestSettleLeavesRoomForTheOthers(t *testing.T) {
 	}
 	// Four of the eight other queries for a are expected to choose it, so b gets the first four of six sessions.
 	if got[0] != 3 || got[1] != 3 || got[10] != 1 || got[11] != 5 {
-		t.Errorf("%v", got)
+		t.Errorf("sessions by engine = %v, want 3 and 3 without pending queries, and 1 and 5 with them", got)
 	}
 }
 
 // In a burst, all engines are chosen before any query is settled. The queries are still spread evenly, and leave no state behind.
-func TestChooseSpreadsQuestions(t *testing.T) {
+func TestChooseSpreadsQueriesEvenlyInABurst(t *testing.T) {
 	ch, cs := testChooser(), candidatesOf("a/x", "b/x", "c/x")
 	queried, pairs := map[peer.EngineID]int{}, [][]placement.Candidate{}
 	for range 60 {
@@ -122,21 +122,21 @@ func TestChooseSpreadsQuestions(t *testing.T) {
 	}
 	for e, n := range queried {
 		if n < 38 || n > 42 {
-			t.Errorf("%s is asked %d times, want 40", e, n)
+			t.Errorf("%s is queried %d times, want about 40", e, n)
 		}
 	}
 	if diff := cmp.Diff(queried, ch.pending); diff != "" {
-		t.Errorf("questions under way (-want +got):\n%s", diff)
+		t.Errorf("pending queries (-want +got):\n%s", diff)
 	}
 	for _, p := range pairs {
 		ch.settle(placement.LeastLoaded{}, p, nil, testTime)
 	}
 	if len(ch.pending) != 0 {
-		t.Errorf("left: %v", ch.pending)
+		t.Errorf("pending after all queries were settled: %v, want none", ch.pending)
 	}
 }
 
-func TestNewestWord(t *testing.T) {
+func TestLoadComesFromNewestReportPlusOwnPlacements(t *testing.T) {
 	const e = peer.EngineID("a/x")
 	ago := func(d time.Duration) time.Time { return testTime.Add(-d) }
 	cases := []struct {
@@ -167,7 +167,7 @@ func TestNewestWord(t *testing.T) {
 			cand := placement.Candidate{Engine: e, Load: placement.Load{Sessions: 10}}
 			p := ch.presume(cand, c.reported, testTime)
 			if !p.OK || !p.presumed || p.Load.Sessions != c.sessions {
-				t.Errorf("presumed %+v", p)
+				t.Errorf("presume = %+v, want a presumed acceptance with %d sessions", p, c.sessions)
 			}
 			ch.correct(&cand, c.reported, testTime)
 			if cand.Load.Sessions != c.sessions || cand.Unreported != c.own {
@@ -175,7 +175,7 @@ func TestNewestWord(t *testing.T) {
 			}
 			// An estimated response is corrected by the same placements.
 			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{p, yes("b/x", c.sessions+c.own, session.StampAt(testTime))}, testTime); best != 0 {
-				t.Error("presumed to have more")
+				t.Error("settle chose the other engine at equal load, want the estimated one")
 			}
 			ch = testChooser()
 			for _, d := range c.decisions {
@@ -183,14 +183,14 @@ func TestNewestWord(t *testing.T) {
 			}
 			if c.own > 0 {
 				if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{p, yes("b/x", c.sessions+c.own-1, session.StampAt(testTime))}, testTime); best != 1 {
-					t.Error("presumed to have fewer")
+					t.Error("settle chose the estimated engine, want the other one with fewer sessions")
 				}
 			}
 		})
 	}
 }
 
-func TestWordsAreKeptInOrder(t *testing.T) {
+func TestOnlyNewestRealResponseIsRemembered(t *testing.T) {
 	const e = peer.EngineID("a/x")
 	ch := testChooser()
 	settle := func(h Response) { ch.settle(placement.LeastLoaded{}, candidatesOf(e), []Response{h}, testTime) }
@@ -202,19 +202,19 @@ func TestWordsAreKeptInOrder(t *testing.T) {
 	p.presumed = true
 	settle(p)
 	if w := ch.reports[e]; w.load.Sessions != 5 || w.since != 100 || w.heard != testTime {
-		t.Errorf("%+v", w)
+		t.Errorf("remembered response = %+v, want the one with 5 sessions since 100", w)
 	}
 	ch.sweep(testTime.Add(historyLife - 1))
 	if len(ch.reports) != 1 || len(ch.decided) != 1 {
-		t.Error("forgotten too early")
+		t.Error("sweep forgot entries younger than historyLife")
 	}
 	ch.sweep(testTime.Add(2 * historyLife))
 	if len(ch.reports)+len(ch.decided) != 0 {
-		t.Errorf("kept for ever: %v, %v", ch.reports, ch.decided)
+		t.Errorf("sweep kept %v and %v, want nothing", ch.reports, ch.decided)
 	}
 }
 
-func TestDecisions(t *testing.T) {
+func TestPlacementHistorySupportsUndoAndExpiry(t *testing.T) {
 	const e = peer.EngineID("a/x")
 	ch := testChooser()
 	var all []session.Stamp
@@ -222,26 +222,26 @@ func TestDecisions(t *testing.T) {
 		all = append(all, ch.remember(e, testTime))
 	}
 	if !slices.IsSorted(all) || all[0] == all[1] || all[1] == all[2] {
-		t.Errorf("stamps %v", all)
+		t.Errorf("remember returned the stamps %v, want them strictly increasing", all)
 	}
 	ch.undo(e, all[1])
 	ch.undo(e, all[1])
 	ch.undo("b/x", all[0])
 	if got := ch.decidedAfter(e, 0); got != 2 {
-		t.Errorf("%d decisions after one was taken back, want 2", got)
+		t.Errorf("%d placements after one was undone, want 2", got)
 	}
 	ch.remember(e, testTime.Add(historyLife+time.Second))
 	if got := ch.decidedAfter(e, 0); got != 1 {
-		t.Errorf("%d decisions, old ones are kept for ever", got)
+		t.Errorf("%d placements after the old ones expired, want 1", got)
 	}
 	s := ch.remember(e, testTime) // the clock was set back
 	if got := ch.decidedAfter(e, 0); got != 1 || s != session.StampAt(testTime) {
-		t.Errorf("%d decisions after the clock was set back, the last at %d", got, s)
+		t.Errorf("%d placements after the clock was set back, the last at %d; want one at the new time", got, s)
 	}
 	if i, at := ch.guess(placement.LeastLoaded{}, candidatesOf(e), testTime); i != 0 || ch.decided[e][1] != at {
-		t.Errorf("guess %d at %d is not noted", i, at)
+		t.Errorf("guess = %d at %d, want engine 0 and a recorded placement", i, at)
 	}
 	if i, at := ch.guess(placement.LeastLoaded{}, nil, testTime); i != -1 || at != 0 {
-		t.Errorf("guess of none: %d at %d", i, at)
+		t.Errorf("guess without candidates = %d at %d, want -1 at 0", i, at)
 	}
 }

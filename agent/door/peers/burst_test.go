@@ -117,8 +117,8 @@ func TestConcurrentDialsDependOnClusterSize(t *testing.T) {
 	}
 }
 
-// TestBurstSharesARefusal checks that requests for a killed agent fail together, so that their sessions can move at once.
-func TestBurstSharesARefusal(t *testing.T) {
+// TestRequestsToKilledAgentFailTogether checks that requests for a killed agent fail together, so that their sessions can move at once.
+func TestRequestsToKilledAgentFailTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := memnet.New().Host("owner", "10.0.0.1")
 		ps := newBurstSet(t, func(ctx context.Context) (net.Conn, error) { return host.DialContext(ctx, "tcp", "10.0.0.1:14747") })

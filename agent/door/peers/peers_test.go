@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestVerdict(t *testing.T) {
+func TestVerdictCombinesProbeAndWitnessReports(t *testing.T) {
 	for name, c := range map[string]struct {
 		here  bool
 		words []probeResult
@@ -27,13 +27,13 @@ func TestVerdict(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if s, via := verdict(c.here, c.words); s != c.want || via != c.via {
-				t.Errorf("%v via %q, want %v via %q", s, via, c.want, c.via)
+				t.Errorf("verdict = %v via %q, want %v via %q", s, via, c.want, c.via)
 			}
 		})
 	}
 }
 
-func TestAskPause(t *testing.T) {
+func TestCheckDelayDoublesUpToALimit(t *testing.T) {
 	for _, tc := range []struct {
 		misses int
 		chance float64
@@ -54,15 +54,15 @@ func TestPeerProbesAreShared(t *testing.T) {
 	clock := func() time.Time { return now }
 	f, finish := probes.current("a", now)
 	if finish == nil {
-		t.Fatal("the first has to find out")
+		t.Fatal("current did not ask the first caller to probe")
 	}
 	for range 3 {
 		if g, finish := probes.current("a", now); g != f || finish != nil {
-			t.Fatal("the same agent is asked twice at a time")
+			t.Fatal("current started a second probe while one is running")
 		}
 	}
 	if _, finish := probes.current("b", now); finish == nil {
-		t.Error("another agent is not asked")
+		t.Error("current started no probe for another agent")
 	}
 	finish(false, clock)
 	asked := 1
@@ -75,24 +75,24 @@ func TestPeerProbesAreShared(t *testing.T) {
 		}
 		<-g.done
 		if g.reaches {
-			t.Fatal("a silent agent is reached")
+			t.Fatal("a failed probe reports the agent as reachable")
 		}
 	}
 	if asked < 15 || asked > 32 {
-		t.Errorf("a silent agent was asked %d times in a minute, want once in two to four seconds", asked)
+		t.Errorf("a silent agent was probed %d times in a minute, want once in two to four seconds", asked)
 	}
 	now = now.Add(MaxCheckDelay)
 	_, finish = probes.current("a", now)
 	finish(true, clock)
 	if g, finish := probes.current("a", now.Add(firstCheckDelay/2)); finish != nil || !g.reaches {
-		t.Error("its answer is not shared")
+		t.Error("a recent successful probe was not reused")
 	}
 	if _, finish := probes.current("a", now.Add(firstCheckDelay)); finish == nil {
-		t.Error("an answer counts for too long")
+		t.Error("a probe's result was reused after firstCheckDelay")
 	}
 }
 
-func TestWitnessesDiffer(t *testing.T) {
+func TestDoorsChooseStableWarmAndDifferentWitnesses(t *testing.T) {
 	var all []peer.ID
 	warm := map[peer.ID]bool{}
 	for i := range 26 {
@@ -104,7 +104,7 @@ func TestWitnessesDiffer(t *testing.T) {
 	for _, self := range all {
 		got := firstWitnesses(self, slices.Clone(all), warm)
 		if again := firstWitnesses(self, slices.Clone(all), warm); !slices.Equal(got, again) {
-			t.Errorf("%s asks %v, then %v", self, got, again)
+			t.Errorf("%s asks %v, then %v, want the same witnesses", self, got, again)
 		}
 		for _, id := range got {
 			asked[id]++
@@ -115,15 +115,15 @@ func TestWitnessesDiffer(t *testing.T) {
 	}
 	for id, n := range asked {
 		if n > 16 {
-			t.Errorf("%d of %d doors ask %s", n, len(all), id)
+			t.Errorf("%d of %d doors ask %s, want at most 16", n, len(all), id)
 		}
 	}
 	if got := firstWitnesses("x", []peer.ID{"nb", "na"}, warm); !slices.Equal(got, []peer.ID{"na", "nb"}) {
-		t.Errorf("of two, one without engines: %v", got)
+		t.Errorf("firstWitnesses of a cold and a warm agent = %v, want the warm one, na, first", got)
 	}
 }
 
-func TestWarmNodes(t *testing.T) {
+func TestDoorKeepsNextSixteenLiveNodesWarm(t *testing.T) {
 	id := func(i int) peer.ID { return peer.ID(fmt.Sprintf("n%02d", i)) }
 	dir := &Directory{Nodes: map[peer.ID]NodeInfo{}}
 	for i := range 40 {
@@ -136,18 +136,18 @@ func TestWarmNodes(t *testing.T) {
 		got := warmNodes(id(self), dir)
 		for i := range 40 {
 			if after := (i - self + 40) % 40; got[id(i)] != (after >= 1 && after <= 16) {
-				t.Errorf("%s keeps %s warm: %v", id(self), id(i), got[id(i)])
+				t.Errorf("%s keeps %s warm: %v, want only the next 16 nodes warm", id(self), id(i), got[id(i)])
 			}
 		}
 	}
 	dir.Nodes[id(1)], dir.Nodes[id(2)] = NodeInfo{Status: peer.StatusFailed}, NodeInfo{Status: peer.StatusSuspect}
 	if got := warmNodes(id(0), dir); len(got) != 16 || got[id(1)] || !got[id(2)] || !got[id(17)] {
-		t.Errorf("with a failed and a suspect node: %v", got)
+		t.Errorf("with a failed and a suspect node: %v, want 16 nodes without the failed one and with the suspect", got)
 	}
 	for _, i := range []int{0, 30, 39} {
 		dir.Nodes[id(i)] = NodeInfo{Status: peer.StatusAlive, Site: "north"}
 	}
 	if got := warmNodes(id(0), dir); len(got) != 16 || !got[id(30)] || !got[id(39)] || !got[id(15)] {
-		t.Errorf("with two other nodes in its site: %v", got)
+		t.Errorf("with two other nodes in its site: %v, want 16 nodes that include both", got)
 	}
 }

@@ -80,7 +80,7 @@ func drop(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 func eachWay(t *testing.T, f func(s *site, at, owner *node)) {
 	for _, whole := range []bool{false, true} {
 		for _, far := range []bool{false, true} {
-			t.Run(fmt.Sprintf("whole %v, far %v", whole, far), func(t *testing.T) {
+			t.Run(fmt.Sprintf("slow path %v, remote %v", whole, far), func(t *testing.T) {
 				bubble(t, 3, func(s *site) {
 					s.whole.Store(whole)
 					s.change(func(set *Settings) { set.Traffic.HeadTimeout = 2 * time.Second })

@@ -83,7 +83,7 @@ func isCompressible(method string, status int, length int64, h http.Header) bool
 	}
 	kind, _, _ := strings.Cut(strings.ToLower(h.Get("Content-Type")), ";")
 	switch kind = strings.TrimSpace(kind); kind {
-	case "text/event-stream": // each event must reach the browser at once
+	case "text/event-stream":
 		return false
 	case "application/javascript", "application/json", "application/wasm", "application/x-javascript", "application/x-ndjson",
 		"application/xml", "font/otf", "font/ttf":

@@ -209,9 +209,9 @@ func TestClientsCannotForgeTheDoorsIdentityHeaders(t *testing.T) {
 			fields map[string]string
 		}{
 			{"fast path", false, true, nil},
-			{"whole way", false, false, map[string]string{"Te": "trailers"}},
+			{"slow path", false, false, map[string]string{"Te": "trailers"}},
 			{"HTTP/2", true, true, nil},
-			{"HTTP/2, whole way", true, false, map[string]string{"Te": "trailers"}},
+			{"HTTP/2, slow path", true, false, map[string]string{"Te": "trailers"}},
 			{"WebSocket", false, false, map[string]string{"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="}},
 		} {
 			for at := range p.users {

@@ -387,7 +387,7 @@ func TestProgramTokenDoesNotJoinBrowserSession(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			synctest.Wait()
 			if len(w.code) == 0 {
-				t.Errorf("%s is signed out, and the WebSocket goes on", user)
+				t.Errorf("%s is signed out, and the WebSocket is still open", user)
 			}
 		})
 	}

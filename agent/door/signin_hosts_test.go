@@ -318,7 +318,7 @@ func TestSignOutOnOneHostAppliesToAll(t *testing.T) {
 		select {
 		case <-w.code:
 		default:
-			t.Error("the WebSocket at the other host goes on")
+			t.Error("the WebSocket at the other host is still open")
 		}
 		if n := s.sessions(); n != 0 {
 			t.Errorf("%d sessions are left, want none", n)

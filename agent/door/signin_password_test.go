@@ -115,11 +115,11 @@ func passwordBubble(t *testing.T, f func(*signInSite, *fakeAccounts)) {
 		})
 		f(s, people)
 		if told := s.access.String() + s.out.String(); strings.Contains(told, wrongPassword) || strings.Contains(told, "secret") {
-			t.Errorf("the access log tells a password: %s", told)
+			t.Errorf("the access log reveals a password: %s", told)
 		}
 	})
 	if told := strings.Join(log.lines(), ""); strings.Contains(told, wrongPassword) || strings.Contains(told, "secret") {
-		t.Errorf("the log tells a password: %s", told)
+		t.Errorf("the log reveals a password: %s", told)
 	}
 }
 
@@ -129,7 +129,7 @@ func (s *signInSite) formAt(b *browser, at *node, path string) string {
 	a := b.get(at, path, "Accept", "text/html")
 	form := strings.TrimPrefix(a.header.Get("Location"), signInURL)
 	if a.status != http.StatusSeeOther || !strings.HasPrefix(form, "/usher/sign-in/password?state=") {
-		s.t.Fatalf("%d %v %s", a.status, a.header, a.body)
+		s.t.Fatalf("anonymous page load = %d %v %s, want 303 to the password form", a.status, a.header, a.body)
 	}
 	return form
 }
@@ -142,40 +142,40 @@ func (b *browser) send(at *node, form, user, password string, fields ...string) 
 	return a
 }
 
-// TestPasswordForm checks that a login works across three doors and ends on the requested page, and that a wrong password shows the
+// TestPasswordFormSignsInAcrossDoors checks that a login works across three doors and ends on the requested page, and that a wrong password shows the
 // form again.
-func TestPasswordForm(t *testing.T) {
+func TestPasswordFormSignsInAcrossDoors(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
 		defer b.leaveConnections()
 		form := s.formAt(b, s.nodes[0], "/doc/sales?x=1")
 		if a := b.get(s.nodes[1], form); a.status != http.StatusOK || !strings.Contains(a.body, `autocomplete="current-password"`) || strings.Contains(a.body, "alert") {
-			t.Fatalf("%d %s", a.status, a.body)
+			t.Fatalf("GET of the form = %d %s, want 200 with a password field and no alert", a.status, a.body)
 		}
 		if a := b.send(s.nodes[2], form, "<ada>", wrongPassword); a.status != http.StatusForbidden || !strings.Contains(a.body, "Incorrect user name or password") || !strings.Contains(a.body, `value="&lt;ada&gt;"`) || b.cookies[passCookie] != "" {
-			t.Fatalf("%d %s", a.status, a.body)
+			t.Fatalf("a wrong password = %d %s, want 403 with the message, the escaped name and no cookie", a.status, a.body)
 		}
 		if a := b.send(s.nodes[2], form, "ada", ""); a.status != http.StatusForbidden || people.tried != 1 {
-			t.Errorf("without a password: %d after %d tries", a.status, people.tried)
+			t.Errorf("without a password: %d after %d tries, want 403 after 1", a.status, people.tried)
 		}
 		a := b.send(s.nodes[2], form, "ada", "ada's secret", "Sec-Fetch-Site", "same-origin")
 		if a.status != http.StatusOK || a.header.Get("Refresh") != "0; url="+signInURL+"/doc/sales?x=1" {
-			t.Fatalf("%d %v %s", a.status, a.header, a.body)
+			t.Fatalf("the right password = %d %v %s, want 200 with a refresh to the requested page", a.status, a.header, a.body)
 		}
 		for _, nd := range s.nodes {
 			b.ok(nd, "/doc/sales")
 		}
 		if got := s.users(); !slices.Equal(got, []string{"ada"}) {
-			t.Errorf("sessions of %q", got)
+			t.Errorf("sessions of %q, want only ada's", got)
 		}
 		if a := b.get(s.nodes[0], form); a.header.Get("Location") != signInURL+"/doc/sales?x=1" {
-			t.Errorf("back at the form: %d %v", a.status, a.header)
+			t.Errorf("back at the form: %d %v, want a redirect to the requested page", a.status, a.header)
 		}
 	})
 }
 
-// TestForgedForm checks that only the browser that started a login can finish it, and only from the door's own page.
-func TestForgedForm(t *testing.T) {
+// TestPasswordFormRejectsForgedSubmissions checks that only the browser that started a login can finish it, and only from the door's own page.
+func TestPasswordFormRejectsForgedSubmissions(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		mallory, ada := s.browser(), s.browser()
 		defer mallory.leaveConnections()
@@ -191,22 +191,22 @@ func TestForgedForm(t *testing.T) {
 			{"no login", "/usher/sign-in/password", "same-origin", http.StatusBadRequest},
 		} {
 			if a := ada.send(s.nodes[1], c.form, "ben", "ben's secret", "Sec-Fetch-Site", c.site); a.status != c.status || ada.cookies[passCookie] != "" {
-				t.Errorf("%s: %d %s", c.name, a.status, a.body)
+				t.Errorf("%s: %d %s, want %d without a sign-in cookie", c.name, a.status, a.body, c.status)
 			}
 		}
 		if people.tried != 0 {
-			t.Errorf("%d passwords were tried", people.tried)
+			t.Errorf("%d passwords were tried, want none", people.tried)
 		}
 		a, err := ada.do(s.nodes[0], http.MethodPost, own, strings.Repeat("a", maxForm+1), "Sec-Fetch-Site", "same-origin")
 		if err != nil || a.status != http.StatusBadRequest {
-			t.Errorf("a large form: %d %v", a.status, err)
+			t.Errorf("a large form: %d %v, want 400", a.status, err)
 		}
 	})
 }
 
-// TestGuesses checks that the directory receives at most five wrong passwords, across all doors and spellings of the name. So it
+// TestPasswordGuessesCannotLockTheAccount checks that the directory receives at most five wrong passwords, across all doors and spellings of the name. So it
 // does not lock the account, and the right password works again later.
-func TestGuesses(t *testing.T) {
+func TestPasswordGuessesCannotLockTheAccount(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -221,26 +221,26 @@ func TestGuesses(t *testing.T) {
 		}
 		all.Wait()
 		if people.tried != guessesAtOnce {
-			t.Errorf("the directory had %d wrong passwords", people.tried)
+			t.Errorf("the directory had %d wrong passwords, want 5", people.tried)
 		}
 		a := b.send(s.nodes[0], form, "ada", "ada's secret")
 		if a.status != http.StatusTooManyRequests || !strings.Contains(a.body, "Wait 31 minutes") || a.header.Get("Retry-After") == "" {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("the right password during the pause = %d %s, want 429 with the time to wait", a.status, a.body)
 		}
 		if a := b.send(s.nodes[1], form, "ben", "ben's secret"); a.status != http.StatusOK { // other accounts are unaffected
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("another account's sign-in = %d %s, want 200", a.status, a.body)
 		}
 		time.Sleep(guessPause)
 		c := s.browserWith(b)
 		form = s.formAt(c, s.nodes[2], "/")
 		if a := c.send(s.nodes[2], form, "ada", "ada's secret"); a.status != http.StatusOK {
-			t.Errorf("after a while: %d %s", a.status, a.body)
+			t.Errorf("the right password after the pause = %d %s, want 200", a.status, a.body)
 		}
 		c = s.browserWith(b)
 		form = s.formAt(c, s.nodes[1], "/")
 		for range guessesAtOnce { // the right password has reset the count
 			if a := c.send(s.nodes[1], form, "ada", wrongPassword); a.status != http.StatusForbidden {
-				t.Errorf("%d %s", a.status, a.body)
+				t.Errorf("a wrong password after a sign-in = %d %s, want 403", a.status, a.body)
 			}
 		}
 	})
@@ -251,9 +251,9 @@ func (s *signInSite) browserWith(b *browser) *browser {
 	return &browser{s: s.site, cookies: map[string]string{}, client: b.client}
 }
 
-// TestGuessesWhileAway: the count survives the loss of one door that keeps it. If both are lost, the directory receives one more
+// TestGuessCountSurvivesLossOfADoor: the count survives the loss of one door that keeps it. If both are lost, the directory receives one more
 // password, not one from each door.
-func TestGuessesWhileAway(t *testing.T) {
+func TestGuessCountSurvivesLossOfADoor(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -282,14 +282,13 @@ func TestGuessesWhileAway(t *testing.T) {
 		for _, nd := range others {
 			c := s.browserWith(b)
 			if a := c.send(nd, s.formAt(c, nd, "/"), "ada", "ada's secret"); a.status != http.StatusOK {
-				t.Errorf("%d %s", a.status, a.body)
+				t.Errorf("the right password after the pause = %d %s, want 200", a.status, a.body)
 			}
 		}
 	})
 }
 
-// TestPasswordsOfAnAddress checks that one address cannot try a password against many accounts.
-func TestPasswordsOfAnAddress(t *testing.T) {
+func TestPasswordSprayingFromOneAddressIsLimited(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -299,14 +298,14 @@ func TestPasswordsOfAnAddress(t *testing.T) {
 			last = b.send(s.nodes[0], form, strings.Repeat("a", i+1), wrongPassword)
 		}
 		if people.tried != failuresAtOnce || last.status != http.StatusTooManyRequests {
-			t.Errorf("%d were tried, and the last answer is %d", people.tried, last.status)
+			t.Errorf("%d passwords were tried and the last response is %d, want failuresAtOnce and 429", people.tried, last.status)
 		}
 	})
 }
 
-// TestLookAgain checks that after sign_in.recheck the user is looked up without a password. That does not extend the sign-in, and
+// TestRecheckLooksUpUserWithoutPassword checks that after sign_in.recheck the user is looked up without a password. That does not extend the sign-in, and
 // users continue while the directory hangs.
-func TestLookAgain(t *testing.T) {
+func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		const recheck = 2 * time.Minute // short, because simulating time for three doors is slow
 		s.change(func(c *Settings) {
@@ -331,11 +330,11 @@ func TestLookAgain(t *testing.T) {
 		time.Sleep(recheck + time.Second)
 		b.ok(s.nodes[1], "/data") // script requests are not rechecked
 		if a := b.get(s.nodes[1], "/doc/a", "Accept", "text/html"); a.status != http.StatusSeeOther || a.header.Get("Location") != signInURL+"/doc/a" {
-			t.Fatalf("%d %v", a.status, a.header)
+			t.Fatalf("a page load that is due for a recheck = %d %v, want 303 to the same page", a.status, a.header)
 		}
 		b.ok(s.nodes[2], "/doc/a", "Accept", "text/html")
 		if p := now(); p.ID != first.ID || !p.In("sales") || p.In("finance") || !p.Began().Equal(first.At) || !p.At.After(first.At) || p.Revision != first.Revision {
-			t.Errorf("%+v after %+v", p, first)
+			t.Errorf("the sign-in is %+v after %+v, want the same one with the new groups and a later check", p, first)
 		}
 		people.mu.Lock()
 		people.down, people.looked = true, 0
@@ -345,7 +344,7 @@ func TestLookAgain(t *testing.T) {
 			b.ok(s.nodes[0], "/doc/a", "Accept", "text/html")
 		}
 		if people.looked != 1 {
-			t.Errorf("a directory that hangs was asked %d times", people.looked)
+			t.Errorf("a directory that hangs was asked %d times, want once", people.looked)
 		}
 		people.mu.Lock()
 		people.down = false
@@ -359,7 +358,7 @@ func TestLookAgain(t *testing.T) {
 		}
 		time.Sleep(recheck)
 		if a := b.get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
-			t.Errorf("after sign_in.life: %d", a.status)
+			t.Errorf("after sign_in.life: %d, want 401", a.status)
 		}
 		if a := b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "ada's secret"); a.status != http.StatusOK {
 			t.Fatal(a.body)
@@ -367,14 +366,14 @@ func TestLookAgain(t *testing.T) {
 		people.change("ada", func(p *person) { p.closed = true })
 		time.Sleep(recheck + time.Second)
 		if a := b.get(s.nodes[0], "/doc/a", "Accept", "text/html"); a.status != http.StatusForbidden || b.cookies[passCookie] != "" {
-			t.Errorf("a closed account: %d %s", a.status, a.body)
+			t.Errorf("a closed account: %d %s, want 403 and no sign-in cookie", a.status, a.body)
 		}
 	})
 }
 
-// TestFormOfAnotherHost checks that users of a secondary host enter their password on the sign-in host, and are rechecked without
+// TestSecondaryHostUsesSignInHostsPasswordForm checks that users of a secondary host enter their password on the sign-in host, and are rechecked without
 // going there.
-func TestFormOfAnotherHost(t *testing.T) {
+func TestSecondaryHostUsesSignInHostsPasswordForm(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		s.change(func(c *Settings) {
 			own := *c.SignIn
@@ -388,7 +387,7 @@ func TestFormOfAnotherHost(t *testing.T) {
 		path := func(to, host string) string {
 			rest, ok := strings.CutPrefix(to, "https://"+host)
 			if !ok {
-				t.Fatalf("sent to %q", to)
+				t.Fatalf("redirected to %q, want the host %s", to, host)
 			}
 			return rest
 		}
@@ -396,28 +395,27 @@ func TestFormOfAnotherHost(t *testing.T) {
 		a := b.send(s.nodes[2], s.formAt(b, s.nodes[1], ask), "ada", "ada's secret")
 		answer := b.get(s.nodes[0], path(strings.TrimPrefix(a.header.Get("Refresh"), "0; url="), "app.example.test"), "Accept", "text/html").header.Get("Location")
 		if to := further.get(s.nodes[1], path(answer, "further.example.test")).header.Get("Location"); to != "https://further.example.test/doc/a" {
-			t.Fatalf("sent to %q", to)
+			t.Fatalf("sent to %q, want the requested page", to)
 		}
 		further.ok(s.nodes[2], "/doc/a", "Accept", "text/html")
 		time.Sleep(time.Hour + time.Second)
 		if to := further.get(s.nodes[0], "/doc/a", "Accept", "text/html").header.Get("Location"); to != "https://further.example.test/doc/a" || people.looked != 1 {
-			t.Errorf("sent to %q after %d looks", to, people.looked)
+			t.Errorf("the recheck redirects to %q after %d lookups, want the same page after 1", to, people.looked)
 		}
 		further.ok(s.nodes[2], "/doc/a", "Accept", "text/html")
 	})
 }
 
-// TestWorkers checks that service workers are removed from the host of the password form.
-func TestWorkers(t *testing.T) {
+func TestServiceWorkersAreRemovedFromPasswordHost(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/sw.js", "Service-Worker", "script"); a.status != http.StatusOK || !strings.Contains(a.body, "unregister") {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("GET of a service worker = %d %s, want a script that unregisters itself", a.status, a.body)
 		}
 		b.host = "other.example.test"
 		if a := b.get(s.nodes[0], "/sw.js", "Service-Worker", "script"); strings.Contains(a.body, "unregister") {
-			t.Error("a worker of another host is taken away")
+			t.Error("the service worker of another host was replaced")
 		}
 	})
 }

@@ -58,20 +58,20 @@ func TestProviderFaultIsNamed(t *testing.T) {
 			}
 			// A userinfo error may affect only one user.
 			if why := s.nodes[0].door.Refuses(); strings.Contains(why, want) != (want != "userinfo") {
-				t.Errorf("%s: the status says %q", want, why)
+				t.Errorf("%s: the status says %q, want the fault named unless it concerns only one user", want, why)
 			}
 			if _, status := s.nodes[0].door.readStatus(); status != http.StatusOK {
-				t.Errorf("%s: load balancers get %d", want, status)
+				t.Errorf("%s: load balancers get %d, want 200", want, status)
 			}
 			if a.code != "sign_in_provider" || !strings.Contains(a.body, want) || strings.Contains(a.body, "cookies") || strings.Contains(a.body, "other.example") {
-				t.Errorf("%s: %d %s %s", want, a.status, a.code, a.body[strings.LastIndex(a.body, "<h1"):])
+				t.Errorf("%s: %d %s %s, want sign_in_provider with that fault and nothing about cookies or other hosts", want, a.status, a.code, a.body[strings.LastIndex(a.body, "<h1"):])
 			}
 		})
 	}
 }
 
-// TestLogoutWithoutSessionInIDToken checks that a logout ends the user's sign-ins whose session is unknown, and no others.
-func TestLogoutWithoutSessionInIDToken(t *testing.T) {
+// TestLogoutEndsSignInsWithUnknownProviderSession checks that a logout ends the user's sign-ins whose session is unknown, and no others.
+func TestLogoutEndsSignInsWithUnknownProviderSession(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		unknown, desk, ben := s.signInBy(""), s.signInBy("desk"), s.browser()
 		defer unknown.leaveConnections()
@@ -83,7 +83,7 @@ func TestLogoutWithoutSessionInIDToken(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if a := unknown.get(s.nodes[1], "/data"); a.status != http.StatusUnauthorized || s.sessions() != 2 {
-			t.Errorf("got %d, and there are %d sessions", a.status, s.sessions())
+			t.Errorf("after the logout: %d with %d sessions, want 401 and 2", a.status, s.sessions())
 		}
 		desk.ok(s.nodes[1], "/data")
 		ben.ok(s.nodes[1], "/data")
@@ -107,7 +107,7 @@ func samlBubbleAt(t *testing.T, level uint32, f func(*samlSite)) {
 	})
 }
 
-func TestRelayStateIsShort(t *testing.T) {
+func TestSAMLRelayStateIsShortFromLevel10(t *testing.T) {
 	for level, short := range map[uint32]bool{9: false, 10: true} {
 		samlBubbleAt(t, level, func(s *samlSite) {
 			b := s.browser()
@@ -116,7 +116,7 @@ func TestRelayStateIsShort(t *testing.T) {
 			for _, path := range []string{"/doc/sales?year=2026", "/" + strings.Repeat("x", pass.MaxPath-1)} {
 				tabs[path] = s.begin(b, s.nodes[0], path)
 				if n := len(tabs[path].Get("RelayState")); n <= 80 != short {
-					t.Errorf("level %d: RelayState has %d bytes", level, n)
+					t.Errorf("level %d: RelayState has %d bytes, want at most 80 only from level 10", level, n)
 				}
 			}
 			for _, letter := range "abc" {
@@ -128,25 +128,25 @@ func TestRelayStateIsShort(t *testing.T) {
 				size += len(value)
 			}
 			if size > 3<<10 {
-				t.Errorf("level %d: five tabs have %d bytes of cookies", level, size)
+				t.Errorf("level %d: five tabs have %d bytes of cookies, want at most 3 KiB", level, size)
 			}
 			for path, form := range tabs {
 				if to := s.follow(b, s.nodes[0], s.post(b, s.nodes[1], form)).header.Get("Location"); to != signInURL+path {
-					t.Errorf("level %d: %.20s leads to %.60s", level, path, to)
+					t.Errorf("level %d: %.20s leads to %.60s, want the same path", level, path, to)
 				}
 			}
 		})
 	}
 }
 
-func TestSessionNotOnOrAfter(t *testing.T) {
+func TestSAMLSessionEndLimitsTheSignIn(t *testing.T) {
 	for level, after := range map[uint32]int{9: http.StatusOK, 10: http.StatusUnauthorized} {
 		samlBubbleAt(t, level, func(s *samlSite) {
 			b, n := s.browser(), s.nodes[0]
 			defer b.leaveConnections()
 			s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued }
 			if a := s.post(b, n, s.begin(b, n, "/")); a.code != "sign_in_provider" {
-				t.Errorf("level %d, a session that has ended: %d %s", level, a.status, a.code)
+				t.Errorf("level %d, a session that has ended: %d %s, want sign_in_provider", level, a.status, a.code)
 			}
 			s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued.Add(time.Minute) }
 			s.follow(b, n, s.post(b, n, s.begin(b, n, "/")))
@@ -154,18 +154,18 @@ func TestSessionNotOnOrAfter(t *testing.T) {
 			b.ok(s.nodes[1], "/data")
 			time.Sleep(2 * time.Second)
 			if a := b.get(s.nodes[1], "/data"); a.status != after {
-				t.Errorf("level %d, after the session's end: %d", level, a.status)
+				t.Errorf("level %d, after the session's end: %d, want %d", level, a.status, after)
 			}
 		})
 	}
 }
 
-func TestSignInAtAHostWithoutEngines(t *testing.T) {
+func TestHostWithoutEnginesConfirmsTheSignIn(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a, at := s.open(b, "/usher/sign-in", s.nodes...); a.status != http.StatusOK || at != "/" {
-			t.Errorf("with an engine: %d at %s", a.status, at)
+			t.Errorf("with an engine: %d at %s, want 200 at /", a.status, at)
 		}
 		s.change(func(c *Settings) {
 			own := *c
@@ -175,13 +175,13 @@ func TestSignInAtAHostWithoutEngines(t *testing.T) {
 		for _, path := range []string{"/usher/sign-in", "/usher/sign-in?done"} {
 			b.cookies = map[string]string{}
 			if a, at := s.open(b, path, s.nodes...); a.status != http.StatusOK || !strings.Contains(a.body, "You are signed in as ada.") {
-				t.Errorf("%s without an engine: %d %s at %s", path, a.status, a.code, at)
+				t.Errorf("%s without an engine: %d %s at %s, want a page that confirms the sign-in", path, a.status, a.code, at)
 			}
 		}
 	})
 }
 
-func TestPublicKeysAtAPrefix(t *testing.T) {
+func TestPublicKeysAreServedUnderApplicationsPath(t *testing.T) {
 	for _, strip := range []bool{false, true} {
 		signInBubble(t, 1, func(s *signInSite) {
 			s.change(func(c *Settings) {
@@ -199,24 +199,24 @@ func TestPublicKeysAtAPrefix(t *testing.T) {
 			b.host = "apps.example"
 			for path, want := range map[string]string{"/grafana/usher/keys": "grafana", "/sense/usher/keys": "sense", "/usher/keys": "grafana"} {
 				if a := b.get(s.nodes[0], path); a.status != http.StatusOK || a.body != "keys of "+want {
-					t.Errorf("%s, strip %v: %d %q", path, strip, a.status, a.body)
+					t.Errorf("GET %s, strip %v = %d %q, want the keys of %s", path, strip, a.status, a.body, want)
 				}
 			}
 			for _, path := range []string{"/grafana/api/usher/keys", "/grafana/usher/keys/x", "/grafana/keys"} {
 				if a := b.get(s.nodes[0], path); a.status != http.StatusUnauthorized {
-					t.Errorf("%s, strip %v: %d", path, strip, a.status)
+					t.Errorf("%s, strip %v: %d, want 401", path, strip, a.status)
 				}
 			}
 			b.host = "other.example"
 			if a := b.get(s.nodes[0], "/usher/keys"); a.status != http.StatusNotFound {
-				t.Errorf("another host: %d", a.status)
+				t.Errorf("another host: %d, want 404", a.status)
 			}
 		})
 	}
 }
 
-// TestRefusesWithoutProviderOrSettings checks that only a door that serves nobody asks load balancers to avoid it.
-func TestRefusesWithoutProviderOrSettings(t *testing.T) {
+// TestStatusFailsForBadSettingsButNotMissingProvider checks that only a door that serves nobody asks load balancers to avoid it.
+func TestStatusFailsForBadSettingsButNotMissingProvider(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		check := func(want string, wantStatus int) {
 			t.Helper()
@@ -232,8 +232,8 @@ func TestRefusesWithoutProviderOrSettings(t *testing.T) {
 	})
 }
 
-// TestWithdrawnKey checks that an open connection stops accepting a token a minute after its key has left the key set.
-func TestWithdrawnKey(t *testing.T) {
+// TestCachedTokenExpiresAfterKeyIsWithdrawn checks that an open connection stops accepting a token a minute after its key has left the key set.
+func TestCachedTokenExpiresAfterKeyIsWithdrawn(t *testing.T) {
 	for _, source := range []string{"jwt", "sign-in"} {
 		signInBubble(t, 1, func(s *signInSite) {
 			var withdrawn atomic.Bool
@@ -286,25 +286,24 @@ func (s *signInSite) signInBy(session string) *browser {
 	return b
 }
 
-// TestLogoutOfOneBrowser checks that a logout on the phone does not end the user's sign-in on the desktop.
-func TestLogoutOfOneBrowser(t *testing.T) {
+func TestProviderLogoutEndsOnlyThatBrowser(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		phone, desk := s.signInBy("phone"), s.signInBy("desk")
 		defer phone.leaveConnections()
 		defer desk.leaveConnections()
 		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "phone"})); a.status != http.StatusOK || a.header.Get("Cache-Control") != "no-store" {
-			t.Fatalf("%d %v", a.status, a.header)
+			t.Fatalf("logout = %d %v, want 200 with no-store", a.status, a.header)
 		}
 		time.Sleep(2 * time.Second)
 		if a := phone.get(s.nodes[1], "/data"); a.status != http.StatusUnauthorized || s.sessions() != 1 {
-			t.Errorf("the phone gets %d, and there are %d sessions", a.status, s.sessions())
+			t.Errorf("the phone gets %d, and there are %d sessions, want 401 and 1", a.status, s.sessions())
 		}
 		desk.ok(s.nodes[1], "/data")
 	})
 }
 
-// TestLogoutsThatDoNotCount checks that only a fresh logout token from the provider for this site signs a user out.
-func TestLogoutsThatDoNotCount(t *testing.T) {
+// TestInvalidLogoutTokensAreRejected checks that only a fresh logout token from the provider for this site signs a user out.
+func TestInvalidLogoutTokensAreRejected(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.signInBy("desk")
 		defer b.leaveConnections()
@@ -321,7 +320,7 @@ func TestLogoutsThatDoNotCount(t *testing.T) {
 		tokens["not signed"] = with("sid", nil)
 		for name, token := range tokens {
 			if a := s.logOut(token); a.status != http.StatusBadRequest {
-				t.Errorf("%s: %d", name, a.status)
+				t.Errorf("logout token %q = %d, want 400", name, a.status)
 			}
 		}
 		b.ok(s.nodes[0], "/data")
@@ -329,27 +328,27 @@ func TestLogoutsThatDoNotCount(t *testing.T) {
 			s.logOut("a.b.c")
 		}
 		if a := s.logOut("a.b.c"); a.status != http.StatusTooManyRequests {
-			t.Errorf("garbage without end: %d", a.status)
+			t.Errorf("after many invalid tokens: %d, want 429", a.status)
 		}
 	})
 }
 
-// TestLogoutIsNotLost checks that a logout works from a network that is not allowed and without a quorum, because providers send it
+// TestLogoutIsRetriedUntilClusterRecordsIt checks that a logout works from a network that is not allowed and without a quorum, because providers send it
 // only once.
-func TestLogoutIsNotLost(t *testing.T) {
+func TestLogoutIsRetriedUntilClusterRecordsIt(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.signInBy("desk")
 		defer b.leaveConnections()
 		s.deaf.Store(true)
 		s.change(func(c *Settings) { c.AllowNetworks = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")} })
 		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sid": "desk"})); a.status != http.StatusServiceUnavailable {
-			t.Errorf("without a majority: %d", a.status)
+			t.Errorf("logout without a quorum = %d, want 503", a.status)
 		}
 		s.change(func(c *Settings) { c.AllowNetworks = nil })
 		s.deaf.Store(false)
 		time.Sleep(signOutRetry + time.Second)
 		if a := b.get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
-			t.Errorf("%d", a.status)
+			t.Errorf("GET after the retried logout = %d, want 401", a.status)
 		}
 	})
 }
@@ -369,13 +368,13 @@ func TestLogoutEndsAllHosts(t *testing.T) {
 		s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "noon"}))
 		time.Sleep(4 * time.Second)
 		if a := v.at(wikiURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized || s.sessions() != 0 {
-			t.Errorf("the other host answers %d, and there are %d sessions", a.status, s.sessions())
+			t.Errorf("the other host responds with %d and there are %d sessions, want 401 and 0", a.status, s.sessions())
 		}
 	})
 }
 
-// TestSignOutAtAStrictHost checks that a cookie that has expired on a strict host can still be used to sign out of the other hosts.
-func TestSignOutAtAStrictHost(t *testing.T) {
+// TestExpiredStrictCookieCanStillSignOut checks that a cookie that has expired on a strict host can still be used to sign out of the other hosts.
+func TestExpiredStrictCookieCanStillSignOut(t *testing.T) {
 	testtier.Slow(t, "it simulates an hour for each of three cases")
 	for name, leave := range map[string]func(*signInSite, *traveller){
 		"she signs out":               func(*signInSite, *traveller) {},
@@ -396,14 +395,14 @@ func TestSignOutAtAStrictHost(t *testing.T) {
 			time.Sleep(time.Hour + strictGrace)
 			v.at(wikiURL).ok(s.nodes[0], "/data")
 			if a := v.at(signInURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
-				t.Errorf("%s: the strict host answers %d", name, a.status)
+				t.Errorf("%s: the strict host responds with %d, want 401", name, a.status)
 			}
 			leave(s, v)
 			if _, err := v.at(signInURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil {
 				t.Fatal(err)
 			}
 			if a := v.at(wikiURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
-				t.Errorf("%s: the other host answers %d", name, a.status)
+				t.Errorf("%s: the other host responds with %d, want 401", name, a.status)
 			}
 		})
 	}
@@ -443,9 +442,9 @@ func (l *members) are(t *testing.T, want ...string) {
 	l.rows = nil
 }
 
-// TestProviderTellsGroups checks that a user's groups are reported at each sign-in and when a session opens, and that a user who is
+// TestProviderGroupsAreReportedAtSignIn checks that a user's groups are reported at each sign-in and when a session opens, and that a user who is
 // no longer allowed is reported without groups.
-func TestProviderTellsGroups(t *testing.T) {
+func TestProviderGroupsAreReportedAtSignIn(t *testing.T) {
 	var told members
 	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
 		allow := "group:finance"
@@ -468,14 +467,14 @@ func TestProviderTellsGroups(t *testing.T) {
 		groups("other")
 		time.Sleep(time.Hour)
 		if a, _ := s.open(b, "/doc/a", s.nodes[0]); a.code != "sign_in_not_allowed" {
-			t.Errorf("%d %s", a.status, a.code)
+			t.Errorf("a user without an allowed group gets %d %s, want sign_in_not_allowed", a.status, a.code)
 		}
 		told.are(t, "ada")
 	})
 }
 
-// TestDirectoryTellsGroups is TestProviderTellsGroups for password sign-ins and their rechecks.
-func TestDirectoryTellsGroups(t *testing.T) {
+// TestDirectoryGroupsAreReportedAtRecheck is TestProviderGroupsAreReportedAtSignIn for password sign-ins and their rechecks.
+func TestDirectoryGroupsAreReportedAtRecheck(t *testing.T) {
 	var told members
 	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
 		people := &fakeAccounts{people: map[string]*person{"ada": {password: "p", groups: []string{"finance", "CN=Board, DC=corp"}}}}
@@ -498,7 +497,7 @@ func TestDirectoryTellsGroups(t *testing.T) {
 		people.change("ada", func(p *person) { p.closed = true })
 		time.Sleep(time.Hour)
 		if a := b.get(s.nodes[0], "/doc/a", "Accept", "text/html"); a.status != http.StatusForbidden {
-			t.Errorf("%d", a.status)
+			t.Errorf("a disabled account gets %d, want 403", a.status)
 		}
 		told.are(t, "ada")
 	})
@@ -520,7 +519,7 @@ func TestSignInHeaderFitsAProxyBuffer(t *testing.T) {
 		a := b.get(s.nodes[0], s.callbackOf(b, "/doc/Sales?"+strings.Repeat("x", 900)), "Accept", "text/html")
 		var header strings.Builder
 		if err := a.header.Write(&header); err != nil || a.status != http.StatusSeeOther || header.Len() > 4000 {
-			t.Errorf("status %d with a header section of %d bytes: %v", a.status, header.Len(), err)
+			t.Errorf("status %d with a header section of %d bytes: %v, want 303 and at most 4000 bytes", a.status, header.Len(), err)
 		}
 		b.ok(s.nodes[0], "/doc/Sales")
 	})

@@ -58,7 +58,7 @@ func (s *samlSite) begin(b *browser, at *node, path string) url.Values {
 	s.t.Helper()
 	a := b.get(at, path, "Accept", "text/html")
 	if a.status != http.StatusSeeOther || !strings.HasPrefix(a.header.Get("Location"), s.saml.Address) {
-		s.t.Fatalf("%s: %d %v", path, a.status, a.header)
+		s.t.Fatalf("GET %s = %d %v, want 303 to the provider", path, a.status, a.header)
 	}
 	to, form, err := s.saml.Form(a.header.Get("Location"))
 	if err != nil || to != signInURL+samlPath {
@@ -84,14 +84,14 @@ func (s *samlSite) follow(b *browser, at *node, a answer) answer {
 	s.t.Helper()
 	path, ok := strings.CutPrefix(a.header.Get("Location"), signInURL)
 	if a.status != http.StatusSeeOther || !ok {
-		s.t.Fatalf("%d %s %v", a.status, a.body, a.header)
+		s.t.Fatalf("the response is %d %s %v, want 303 within the site", a.status, a.body, a.header)
 	}
 	return b.get(at, path, "Accept", "text/html", "Sec-Fetch-Site", "cross-site")
 }
 
-// TestSignInBySAML sends each step to a different door. The groups come from the SAML response, and a recheck an hour later keeps
+// TestSAMLSignInWorksAcrossDoors sends each step to a different door. The groups come from the SAML response, and a recheck an hour later keeps
 // the sign-in's ID.
-func TestSignInBySAML(t *testing.T) {
+func TestSAMLSignInWorksAcrossDoors(t *testing.T) {
 	samlBubble(t, 3, func(s *samlSite) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -100,16 +100,16 @@ func TestSignInBySAML(t *testing.T) {
 			form := s.begin(b, s.nodes[0], "/doc/sales?x=%2F1")
 			back := s.follow(b, s.nodes[2], s.post(b, s.nodes[1], form))
 			if to := back.header.Get("Location"); to != signInURL+"/doc/sales?x=%2F1" {
-				t.Fatalf("back to %s: %d %s", to, back.status, back.body)
+				t.Fatalf("the sign-in returns to %s (%d %s), want the requested page", to, back.status, back.body)
 			}
 			if a := b.ok(s.nodes[1], "/doc/sales"); strings.Contains(strings.Join(a.seen.Header["Cookie"], ";"), "usher") {
-				t.Error("the engine sees how")
+				t.Error("the engine sees the door's cookies")
 			}
 			plain, err := s.nodes[0].door.passes.Open(pass.SignedIn, b.cookies[passCookie])
 			testkit.OK(t, err)
 			p, err := pass.Decode(plain)
 			if err != nil || !p.In("finance") || !p.In("sales") || p.In("admins") || p.Name != "ada" || first != nil && first.ID != p.ID {
-				t.Errorf("%+v after %+v, %v", p, first, err)
+				t.Errorf("the sign-in is %+v after %+v, %v; want ada in finance and sales, with the same ID", p, first, err)
 			}
 			first = p
 			for range 3 { // keep the session from expiring
@@ -118,13 +118,13 @@ func TestSignInBySAML(t *testing.T) {
 			}
 		}
 		if got := s.users(); !slices.Equal(got, []string{"ada"}) || s.saml.Logins != 2 {
-			t.Errorf("sessions of %q after %d logins", got, s.saml.Logins)
+			t.Errorf("sessions of %q after %d logins, want only ada's after 2", got, s.saml.Logins)
 		}
 	})
 }
 
-// TestAnswersBySAML checks that a response is valid only once, for a short time, and in the browser that started the login.
-func TestAnswersBySAML(t *testing.T) {
+// TestSAMLResponseIsValidOnceInItsBrowser checks that a response is valid only once, for a short time, and in the browser that started the login.
+func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 	samlBubble(t, 1, func(s *samlSite) {
 		ada, mallory, n := s.browser(), s.browser(), s.nodes[0]
 		defer ada.leaveConnections()
@@ -132,7 +132,7 @@ func TestAnswersBySAML(t *testing.T) {
 		again := func(what string, a answer) {
 			t.Helper()
 			if a.status != http.StatusSeeOther || !strings.HasPrefix(a.header.Get("Location"), s.saml.Address) || ada.cookies[passCookie] != "" {
-				t.Errorf("%s: %d %s %v", what, a.status, a.code, a.header)
+				t.Errorf("%s: %d %s %v, want a new redirect to the provider and no sign-in cookie", what, a.status, a.code, a.header)
 			}
 		}
 		planted := s.post(mallory, n, s.begin(mallory, n, "/trap"))
@@ -150,11 +150,11 @@ func TestAnswersBySAML(t *testing.T) {
 		sent := s.post(ada, n, form)
 		kept := maps.Clone(ada.cookies)
 		if a := s.follow(ada, n, sent); a.header.Get("Location") != signInURL+"/doc/sales" || ada.cookies[passCookie] == "" {
-			t.Fatalf("%d %s %v", a.status, a.body, a.header)
+			t.Fatalf("a valid response = %d %s %v, want a sign-in cookie and a redirect to the page", a.status, a.body, a.header)
 		}
 		first := ada.cookies[passCookie]
 		if a := s.follow(ada, n, sent); a.header.Get("Location") != signInURL+"/doc/sales" || ada.cookies[passCookie] != first {
-			t.Errorf("taken twice: %d %v", a.status, a.header)
+			t.Errorf("the same response again = %d %v, want the same cookie and redirect", a.status, a.header)
 		}
 		delete(ada.cookies, passCookie)
 		again("from the browser's history", s.follow(ada, n, sent))
@@ -165,20 +165,20 @@ func TestAnswersBySAML(t *testing.T) {
 			"unsolicited": {"SAMLResponse": form["SAMLResponse"]}, "with a state of the provider's": {"SAMLResponse": form["SAMLResponse"], "RelayState": {"/start"}}, "nothing": {"RelayState": form["RelayState"]},
 		} {
 			if a := s.post(ada, n, form); a.status != http.StatusBadRequest || a.code != "sign_in_answer" {
-				t.Errorf("%s: %d %s", name, a.status, a.code)
+				t.Errorf("%s: %d %s, want 400 sign_in_answer", name, a.status, a.code)
 			}
 		}
 		if a := ada.get(n, samlPath+"?answer="+s.sealed(pass.SignedIn)); a.code != "sign_in_answer" {
-			t.Errorf("a pass in place of an answer: %d %s", a.status, a.code)
+			t.Errorf("a sign-in cookie instead of a response = %d %s, want sign_in_answer", a.status, a.code)
 		}
 		if a := s.post(ada, n, url.Values{"SAMLResponse": {strings.Repeat("A", maxPosted)}, "RelayState": form["RelayState"]}); a.status != http.StatusBadRequest {
-			t.Errorf("a huge one: %d %s", a.status, a.code)
+			t.Errorf("an oversized response = %d %s, want 400", a.status, a.code)
 		}
 	})
 }
 
-// TestRefusedBySAML checks that a user who is no longer allowed is signed out, and that an invalid response signs no one in.
-func TestRefusedBySAML(t *testing.T) {
+// TestSAMLRefusesDisallowedUsersAndInvalidResponses checks that a user who is no longer allowed is signed out, and that an invalid response signs no one in.
+func TestSAMLRefusesDisallowedUsersAndInvalidResponses(t *testing.T) {
 	samlBubble(t, 1, func(s *samlSite) {
 		b, n := s.browser(), s.nodes[0]
 		defer b.leaveConnections()
@@ -188,11 +188,11 @@ func TestRefusedBySAML(t *testing.T) {
 		s.saml.Answer = func(a *samltest.Answer) { a.NameID = "eve" }
 		a := s.follow(b, n, s.post(b, n, s.begin(b, n, "/usher/sign-in")))
 		if a.code != "sign_in_not_allowed" || b.cookies[passCookie] != "" || len(s.outs.Load().Passes) != 1 {
-			t.Errorf("%d %s, %v", a.status, a.code, b.cookies)
+			t.Errorf("a disallowed user gets %d %s with the cookies %v, want sign_in_not_allowed and a sign-out", a.status, a.code, b.cookies)
 		}
 		s.saml.Answer = func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }
 		if a := s.post(b, n, s.begin(b, n, "/")); a.status != http.StatusServiceUnavailable || a.code != "sign_in_provider" {
-			t.Errorf("for another application: %d %s", a.status, a.code)
+			t.Errorf("for another application: %d %s, want 503 sign_in_provider", a.status, a.code)
 		}
 		s.saml.Answer = func(a *samltest.Answer) { a.Until = a.Issued.Add(-time.Hour) }
 		form := s.begin(b, n, "/")
@@ -200,7 +200,7 @@ func TestRefusedBySAML(t *testing.T) {
 			a := s.post(b, n, form)
 			if a.status != http.StatusSeeOther {
 				if a.code != "sign_in_provider" || tries != maxTries {
-					t.Errorf("%d %s after %d tries", a.status, a.code, tries)
+					t.Errorf("an expired response = %d %s after %d tries, want sign_in_provider after maxTries", a.status, a.code, tries)
 				}
 				break
 			}
@@ -212,8 +212,8 @@ func TestRefusedBySAML(t *testing.T) {
 	})
 }
 
-// TestManyGroupsBySAML checks that a user with more groups than fit into a URL can sign in and keeps the groups that matter.
-func TestManyGroupsBySAML(t *testing.T) {
+// TestSAMLSignInWorksWithThousandsOfGroups checks that a user with more groups than fit into a URL can sign in and keeps the groups that matter.
+func TestSAMLSignInWorksWithThousandsOfGroups(t *testing.T) {
 	samlBubble(t, 1, func(s *samlSite) {
 		b, n := s.browser(), s.nodes[0]
 		defer b.leaveConnections()
@@ -225,26 +225,25 @@ func TestManyGroupsBySAML(t *testing.T) {
 		}
 		sent := s.post(b, n, s.begin(b, n, "/"+strings.Repeat("x", pass.MaxPath-1)))
 		if to := sent.header.Get("Location"); len(to) > 7<<10 {
-			t.Errorf("an address of %d bytes", len(to))
+			t.Errorf("the redirect's URL has %d bytes, want at most 7 KiB", len(to))
 		}
 		if a := s.follow(b, n, sent); a.status != http.StatusSeeOther || b.cookies[passCookie] == "" {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("finishing the sign-in = %d %s, want 303 and a sign-in cookie", a.status, a.body)
 		}
 	})
 }
 
-// TestMetadataAtTheDoor checks that the door serves its SAML metadata.
-func TestMetadataAtTheDoor(t *testing.T) {
+func TestDoorServesItsSAMLMetadata(t *testing.T) {
 	samlBubble(t, 1, func(s *samlSite) {
 		b := s.browser()
 		defer b.leaveConnections()
 		a := b.ok(s.nodes[0], "/usher/sign-in/metadata")
 		if !strings.Contains(a.body, `entityID="`+signInURL+`/usher/sign-in/metadata"`) || a.header.Get("Content-Type") != "application/samlmetadata+xml" {
-			t.Errorf("%v %s", a.header, a.body)
+			t.Errorf("the metadata is %v %s, want SAML metadata with the door's entity ID", a.header, a.body)
 		}
 		s.change(func(c *Settings) { c.SignIn = s.settings(signInURL) })
 		if a := b.get(s.nodes[0], "/usher/sign-in/metadata"); a.status != http.StatusNotFound {
-			t.Errorf("by OpenID Connect: %d", a.status)
+			t.Errorf("the metadata with OpenID Connect = %d, want 404", a.status)
 		}
 	})
 }

@@ -133,11 +133,11 @@ func (s *signInSite) open(b *browser, path string, steps ...*node) (answer, stri
 		}
 		rest, ok := strings.CutPrefix(to, signInURL)
 		if !ok || !strings.HasPrefix(rest, "/") {
-			s.t.Fatalf("sent to %q", to)
+			s.t.Fatalf("sent to %q, want a path on the sign-in host", to)
 		}
 		at = rest
 	}
-	s.t.Fatalf("%s leads nowhere, in the end to %s", path, at)
+	s.t.Fatalf("the redirects from %s do not end; the last one is to %s", path, at)
 	return answer{}, ""
 }
 
@@ -147,7 +147,7 @@ func (s *signInSite) visitProvider(to string) string {
 	w := httptest.NewRecorder()
 	s.provider.ServeHTTP(w, httptest.NewRequest(http.MethodGet, to, nil))
 	if w.Code != http.StatusFound {
-		s.t.Fatalf("the provider says %d %s", w.Code, w.Body)
+		s.t.Fatalf("the provider says %d %s, want 302", w.Code, w.Body)
 	}
 	return w.Header().Get("Location")
 }
@@ -177,20 +177,20 @@ func (s *signInSite) users() []string {
 	return out
 }
 
-// TestSignInAtTheDoor checks that one door can finish a login that another started. The user reaches the requested page, the owner
+// TestSignInCanFinishAtAnotherDoor checks that one door can finish a login that another started. The user reaches the requested page, the owner
 // knows the user, and the engine sees none of the sign-in.
-func TestSignInAtTheDoor(t *testing.T) {
+func TestSignInCanFinishAtAnotherDoor(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
 		a, at := s.open(b, "/doc/sales?x=%2F1&y", s.nodes[0], s.nodes[1])
 		if a.status != http.StatusOK || at != "/doc/sales?x=%2F1&y" {
-			t.Fatalf("%d at %s: %s", a.status, at, a.body)
+			t.Fatalf("the sign-in ends with %d at %s: %s, want 200 at the requested page", a.status, at, a.body)
 		}
 		for i := range 6 { // repeat to cover the fast path
 			a = b.ok(s.nodes[i%2], "/data")
 			if got := strings.Join(a.seen.Header["Cookie"], "; "); strings.Contains(got, "usher") {
-				t.Errorf("the engine sees %q", got)
+				t.Errorf("the engine sees %q, want none of the door's cookies", got)
 			}
 			for name := range a.seen.Header {
 				if isUsherField(name) && name != fieldSession && name != fieldDoor {
@@ -199,17 +199,17 @@ func TestSignInAtTheDoor(t *testing.T) {
 			}
 		}
 		if got := s.users(); !slices.Equal(got, []string{"ada"}) {
-			t.Errorf("sessions of %q", got)
+			t.Errorf("sessions of %q, want only ada's", got)
 		}
 		if s.provider.Logins != 1 {
-			t.Errorf("%d logins", s.provider.Logins)
+			t.Errorf("%d logins, want 1", s.provider.Logins)
 		}
 	})
 }
 
-// TestWhoIsAskedToSignIn checks that only top-level pages are redirected to the provider. Other requests get no login cookie,
+// TestOnlyTopLevelPagesRedirectToProvider checks that only top-level pages are redirected to the provider. Other requests get no login cookie,
 // because those would pile up.
-func TestWhoIsAskedToSignIn(t *testing.T) {
+func TestOnlyTopLevelPagesRedirectToProvider(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		for _, c := range []struct {
 			name, method string
@@ -232,17 +232,17 @@ func TestWhoIsAskedToSignIn(t *testing.T) {
 			a, err := b.do(s.nodes[0], c.method, "/", "", c.fields...)
 			testkit.OK(t, err)
 			if a.status != c.status || !strings.Contains(a.body, c.body) || (len(b.cookies) > 0) != (c.status == 303) {
-				t.Errorf("%s: %d %v %s", c.name, a.status, b.cookies, a.body)
+				t.Errorf("%s: %d %v %s, want %d with %q, and cookies only with 303", c.name, a.status, b.cookies, a.body, c.status, c.body)
 			}
 			b.leaveConnections()
 		}
 		b := s.browser()
 		if _, resp, err := b.dial(s.nodes[0], "/ws"); err == nil || resp == nil || resp.StatusCode != http.StatusUnauthorized {
-			t.Errorf("a WebSocket: %v, %v", resp, err)
+			t.Errorf("a WebSocket: %v, %v, want 401", resp, err)
 		}
 		b.leaveConnections()
 		if n := s.nodes[0].engine.requests(); n != 0 {
-			t.Errorf("the engine had %d requests of nobody", n)
+			t.Errorf("the engine got %d anonymous requests, want none", n)
 		}
 	})
 }
@@ -254,8 +254,8 @@ func (s *signInSite) callbackOf(b *browser, path string) string {
 	return strings.TrimPrefix(s.visitProvider(a.header.Get("Location")), signInURL)
 }
 
-// TestPlantedLogin checks that opening another browser's callback URL does not sign the victim in as the attacker.
-func TestPlantedLogin(t *testing.T) {
+// TestAnotherBrowsersCallbackDoesNotSignIn checks that opening another browser's callback URL does not sign the victim in as the attacker.
+func TestAnotherBrowsersCallbackDoesNotSignIn(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		mallory, ada := s.browser(), s.browser()
 		defer mallory.leaveConnections()
@@ -265,45 +265,44 @@ func TestPlantedLogin(t *testing.T) {
 		ada.get(s.nodes[0], "/", "Accept", "text/html") // she has a pending login in another tab
 		s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": []string{"x"}}
 		if a, _ := s.open(ada, planted, s.nodes[1]); a.status != http.StatusOK {
-			t.Fatalf("%d %s", a.status, a.body)
+			t.Fatalf("opening the planted callback = %d %s, want 200 after ada's own sign-in", a.status, a.body)
 		}
 		if got := s.users(); !slices.Equal(got, []string{"ada"}) {
-			t.Errorf("sessions of %q", got)
+			t.Errorf("sessions of %q, want only ada's", got)
 		}
 		before := ada.cookies[passCookie]
 		planted = s.callbackOf(mallory, "/doc/trap") // the same while she is signed in
 		if a, at := s.open(ada, planted, s.nodes[0]); a.status != http.StatusOK || at != "/doc/trap" || ada.cookies[passCookie] != before {
-			t.Errorf("%d at %s", a.status, at)
+			t.Errorf("opening the planted callback while signed in = %d at %s, want 200 at /doc/trap with the same cookie", a.status, at)
 		}
 	})
 }
 
-// TestResultUsedTwice checks that a provider's response is valid only once.
-func TestResultUsedTwice(t *testing.T) {
+func TestProviderResponseIsValidOnlyOnce(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
 		callback := s.callbackOf(b, "/doc/sales")
 		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther || b.cookies[passCookie] == "" {
-			t.Fatalf("%d %s", a.status, a.body)
+			t.Fatalf("the callback = %d %s, want 303 and a sign-in cookie", a.status, a.body)
 		}
 		asked := 0
 		s.provider.Serve = func(_ http.ResponseWriter, r *http.Request) bool { asked++; return false }
 		first := b.cookies[passCookie]
 		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther || a.header.Get("Location") != signInURL+"/doc/sales" || b.cookies[passCookie] != first || asked > 0 {
-			t.Errorf("the second time, the provider was asked %d times: %d %v", asked, a.status, a.header)
+			t.Errorf("the second time, the provider was asked %d times: %d %v, want no call, the same cookie and a redirect to the page", asked, a.status, a.header)
 		}
 		s.provider.Serve = nil
 		delete(b.cookies, passCookie) // somebody finds the address in the browser's history
 		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther || !strings.HasPrefix(a.header.Get("Location"), s.provider.Issuer) || b.cookies[passCookie] != "" {
-			t.Errorf("without a pass: %d %v", a.status, a.header)
+			t.Errorf("the used callback without a sign-in cookie = %d %v, want a new redirect to the provider", a.status, a.header)
 		}
 	})
 }
 
-// TestMadeUpCodes checks that invalid codes cause only a limited number of calls to the provider, and that other users can still
+// TestInvalidCodesCauseFewProviderCalls checks that invalid codes cause only a limited number of calls to the provider, and that other users can still
 // sign in.
-func TestMadeUpCodes(t *testing.T) {
+func TestInvalidCodesCauseFewProviderCalls(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b, ada := s.browser(), s.browser()
 		defer b.leaveConnections()
@@ -319,29 +318,29 @@ func TestMadeUpCodes(t *testing.T) {
 		}
 		answer := "/usher/sign-in/callback?state=" + begun.Query().Get("state")
 		if a := b.get(s.nodes[0], answer); a.code != "sign_in_answer" || asked > 0 {
-			t.Errorf("without a code: %s after %d questions", a.code, asked)
+			t.Errorf("without a code: %s after %d calls to the provider, want sign_in_answer after none", a.code, asked)
 		}
 		kept := maps.Clone(b.cookies)
 		if b.get(s.nodes[0], answer+"&code=bad"); asked != 1 {
-			t.Errorf("the provider was asked %d times", asked)
+			t.Errorf("the provider was asked %d times, want once", asked)
 		}
 		if b.get(s.nodes[0], answer+"&code=bad"); asked != 1 {
-			t.Error("the browser's cookie counts twice")
+			t.Error("the login cookie was accepted twice")
 		}
 		for range 100 {
 			b.cookies = maps.Clone(kept)
 			b.get(s.nodes[0], answer+"&code=bad")
 		}
 		if a := b.get(s.nodes[0], answer+"&code=bad"); a.status != http.StatusTooManyRequests || asked != failuresAtOnce {
-			t.Errorf("the provider was asked %d times, and the last answer is %d", asked, a.status)
+			t.Errorf("the provider was called %d times and the last response is %d, want failuresAtOnce and 429", asked, a.status)
 		}
 		time.Sleep(time.Minute)
 		s.signIn(ada, "ada")
 	})
 }
 
-// TestPlantedPass checks that cookies that another host or a network attacker could plant are ignored.
-func TestPlantedPass(t *testing.T) {
+// TestPlantedSignInCookiesAreIgnored checks that cookies that another host or a network attacker could plant are ignored.
+func TestPlantedSignInCookiesAreIgnored(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -356,15 +355,15 @@ func TestPlantedPass(t *testing.T) {
 		for name, value := range map[string]string{"changed": value[:len(value)-12] + "AAAAAAAAAAAA", "another kind": s.sealed(pass.Begun), "empty": ""} {
 			b.cookies = map[string]string{passCookie: value}
 			if a := b.get(s.nodes[0], "/data"); a.status != 401 {
-				t.Errorf("%s: %d", name, a.status)
+				t.Errorf("the sign-in cookie %q gets %d, want 401", name, a.status)
 			}
 		}
 	})
 }
 
-// TestPlantedCookieOfAnEndedSession checks that the replacement of an ended session is not shared with another user who has the
+// TestReplacementSessionIsNotSharedBetweenUsers checks that the replacement of an ended session is not shared with another user who has the
 // same cookie.
-func TestPlantedCookieOfAnEndedSession(t *testing.T) {
+func TestReplacementSessionIsNotSharedBetweenUsers(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		nd, ada, mallory := s.nodes[0], s.browser(), s.browser()
 		defer ada.leaveConnections()
@@ -379,7 +378,7 @@ func TestPlantedCookieOfAnEndedSession(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if mallory.ok(nd, "/").seen.Header.Get(fieldSession) == hers {
-			t.Error("the engine takes mallory's request for one of ada's session")
+			t.Error("mallory's request reached the engine in ada's session")
 		}
 	})
 }
@@ -394,8 +393,7 @@ func (s *signInSite) sealed(kind pass.Kind) string {
 	return text
 }
 
-// TestEnginesSetNoPass checks that engines can set any cookie except the sign-in cookies.
-func TestEnginesSetNoPass(t *testing.T) {
+func TestEnginesCannotSetSignInCookies(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -410,14 +408,14 @@ func TestEnginesSetNoPass(t *testing.T) {
 		for i := range 6 { // repeat to cover the fast path
 			got := b.ok(s.nodes[i%2], "/").header["Set-Cookie"]
 			if want := []string{"own=planted; Path=/; Secure", "usher-own=planted; Path=/; Secure"}; !slices.Equal(got, want) {
-				t.Errorf("request %d sets %q", i, got)
+				t.Errorf("request %d sets %q, want only the engine's own cookies", i, got)
 			}
 		}
 	})
 }
 
-// TestEnginesLearnOfSignIns checks that engines get the user in the configured header, whatever the client sends in it.
-func TestEnginesLearnOfSignIns(t *testing.T) {
+// TestEnginesGetSignedInUserInHeader checks that engines get the user in the configured header, whatever the client sends in it.
+func TestEnginesGetSignedInUserInHeader(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			c.Assertion = Assert([]string{"X-Who"}, func(user []byte, _ string) []byte { return user }, nil)
@@ -433,13 +431,13 @@ func TestEnginesLearnOfSignIns(t *testing.T) {
 			b.get(s.nodes[i%2], "/", "X-Who", "root")
 		}
 		if want := slices.Repeat([]string{"ada"}, 7); !slices.Equal(got, want) {
-			t.Errorf("engines hear of %q", got)
+			t.Errorf("the engines got the users %q, want ada seven times", got)
 		}
 	})
 }
 
-// TestSharedCachesKeepNothing checks that responses are private if sign-in is required, and unchanged if the site is open.
-func TestSharedCachesKeepNothing(t *testing.T) {
+// TestSignedInResponsesArePrivate checks that responses are private if sign-in is required, and unchanged if the site is open.
+func TestSignedInResponsesArePrivate(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -457,7 +455,7 @@ func TestSharedCachesKeepNothing(t *testing.T) {
 			for i := range 4 { // repeat to cover the fast path
 				h := b.ok(s.nodes[i%2], path).header
 				if got := strings.Join(h["Cache-Control"], ", "); got != want || h.Get("CDN-Cache-Control") != cdn {
-					t.Errorf("%s, request %d: %q, and for some caches %q", path, i, got, h.Get("CDN-Cache-Control"))
+					t.Errorf("%s, request %d: Cache-Control %q and CDN-Cache-Control %q, want %q and %q", path, i, got, h.Get("CDN-Cache-Control"), want, cdn)
 				}
 			}
 		}
@@ -472,8 +470,7 @@ func TestSharedCachesKeepNothing(t *testing.T) {
 	})
 }
 
-// TestPassOfAnotherHost checks that a sign-in cookie is valid only for its host and provider.
-func TestPassOfAnotherHost(t *testing.T) {
+func TestSignInCookieIsBoundToHostAndProvider(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			own := *c
@@ -492,15 +489,14 @@ func TestPassOfAnotherHost(t *testing.T) {
 			b := s.browser()
 			b.host, b.cookies[passCookie] = "wiki.example", text
 			if a := b.get(s.nodes[0], "/data"); a.status != c.want {
-				t.Errorf("%+v: %d %s", c, a.status, a.body)
+				t.Errorf("a cookie for %s by %s gets %d %s, want %d", c.host, c.provider, a.status, a.body, c.want)
 			}
 			b.leaveConnections()
 		}
 	})
 }
 
-// TestBackToThisHost checks that no path can make a login redirect to another host.
-func TestBackToThisHost(t *testing.T) {
+func TestSignInNeverRedirectsToAnotherHost(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		for path, want := range map[string]string{
 			"//evil.example/x": "//evil.example/x", "/\\evil.example": "/\\evil.example", "/%2F/evil.example": "/%2F/evil.example",
@@ -509,7 +505,7 @@ func TestBackToThisHost(t *testing.T) {
 			raw, err := s.raw(s.nodes[0], "GET "+path+" HTTP/1.1\r\nHost: app.example.test\r\nAccept: text/html\r\n\r\n")
 			testkit.OK(t, err)
 			if raw.status != http.StatusSeeOther {
-				t.Errorf("%.40s: %d", path, raw.status)
+				t.Errorf("GET %.40s = %d, want 303", path, raw.status)
 				continue
 			}
 			b := s.browser()
@@ -518,35 +514,34 @@ func TestBackToThisHost(t *testing.T) {
 			}
 			callback := strings.TrimPrefix(s.visitProvider(raw.header.Get("Location")), signInURL)
 			if got := b.get(s.nodes[0], callback).header.Get("Location"); got != signInURL+want {
-				t.Errorf("%.40s leads to %.80s", path, got)
+				t.Errorf("%.40s leads to %.80s, want %.80s", path, got, signInURL+want)
 			}
 			if u, err := url.Parse(signInURL + want); err == nil && u.Host != "app.example.test" {
-				t.Errorf("%s is at %s", want, u.Host)
+				t.Errorf("the path %s names the host %s, want app.example.test", want, u.Host)
 			}
 			b.leaveConnections()
 		}
 	})
 }
 
-// TestAccountsThatNobodyAllowed checks that an account at the provider is not enough without being allowed.
-func TestAccountsThatNobodyAllowed(t *testing.T) {
+func TestProviderAccountMustAlsoBeAllowed(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
 		s.change(func(c *Settings) { c.SignIn = s.settings(signInURL, "group:admins") })
 		a, _ := s.open(b, "/", s.nodes[0])
 		if a.status != http.StatusForbidden || a.code != "sign_in_not_allowed" || b.cookies[passCookie] != "" {
-			t.Errorf("%d %s %v", a.status, a.code, b.cookies)
+			t.Errorf("a user outside the allowed group gets %d %s %v, want 403 sign_in_not_allowed without a sign-in cookie", a.status, a.code, b.cookies)
 		}
 		s.provider.User = nil
 		if a, _ := s.open(b, "/", s.nodes[0]); a.code != "sign_in_refused" {
-			t.Errorf("who cancels gets %d %s", a.status, a.code)
+			t.Errorf("a user who cancels gets %d %s, want sign_in_refused", a.status, a.code)
 		}
 	})
 }
 
-// TestThreeTries checks that lost cookies and repeatedly invalid responses end on an error page instead of a redirect loop.
-func TestThreeTries(t *testing.T) {
+// TestFailingSignInStopsAfterThreeTries checks that lost cookies and repeatedly invalid responses end on an error page instead of a redirect loop.
+func TestFailingSignInStopsAfterThreeTries(t *testing.T) {
 	for name, forget := range map[string]func(*browser){
 		"no cookies":  func(b *browser) { b.cookies = map[string]string{} },
 		"no pass":     func(b *browser) { delete(b.cookies, passCookie) },
@@ -567,7 +562,7 @@ func TestThreeTries(t *testing.T) {
 						want = "sign_in_provider"
 					}
 					if a.code != want || s.provider.Logins != maxTries {
-						t.Errorf("%s: %d %s after %d logins", name, a.status, a.code, s.provider.Logins)
+						t.Errorf("%s: %d %s after %d logins, want %s after %d", name, a.status, a.code, s.provider.Logins, want, maxTries)
 					}
 					return
 				}
@@ -576,14 +571,14 @@ func TestThreeTries(t *testing.T) {
 				}
 				at = strings.TrimPrefix(at, signInURL)
 			}
-			t.Errorf("%s: it goes on for ever", name)
+			t.Errorf("%s: the redirects do not end", name)
 		})
 	}
 }
 
-// TestKeysOfPasses checks that keys known to a removed node become invalid, and that a key that has not reached a door yet does not
+// TestRetiredCookieKeyFailsAndFutureKeyWaits checks that keys known to a removed node become invalid, and that a key that has not reached a door yet does not
 // force a new sign-in.
-func TestKeysOfPasses(t *testing.T) {
+func TestRetiredCookieKeyFailsAndFutureKeyWaits(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -594,19 +589,19 @@ func TestKeysOfPasses(t *testing.T) {
 		maps.Copy(fresh.cookies, b.cookies)
 		for who, b := range map[string]*browser{"the same connection": b, "another one": fresh} {
 			if a := b.get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
-				t.Errorf("%s: a pass of a removed server's key: %d", who, a.status)
+				t.Errorf("%s: a cookie with a retired key gets %d, want 401", who, a.status)
 			}
 		}
 		s.keys.Store(&[]Key{{ID: 2, Key: [32]byte{2}}})
 		if a := b.get(s.nodes[0], "/", "Accept", "text/html"); a.status != http.StatusServiceUnavailable || retryAfter(a) != 1 {
-			t.Errorf("a pass of a key that is on its way: %d %v", a.status, a.header)
+			t.Errorf("a cookie with a key that has not arrived gets %d %v, want 503 and Retry-After 1", a.status, a.header)
 		}
 	})
 }
 
-// TestRecheck checks that after an hour, only page loads are rechecked with the provider. While it is unreachable, the user
+// TestOnlyPageLoadsAreRecheckedWithProvider checks that after an hour, only page loads are rechecked with the provider. While it is unreachable, the user
 // continues until the cookie expires.
-func TestRecheck(t *testing.T) {
+func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			short := *c.SignIn
@@ -626,13 +621,13 @@ func TestRecheck(t *testing.T) {
 		s.down.Store(true)
 		b.ok(s.nodes[0], "/doc/sales", "Accept", "text/html")
 		if b.cookies[passCookie] != first {
-			t.Error("another pass without the provider")
+			t.Error("the sign-in cookie changed while the provider was down")
 		}
 		s.down.Store(false)
 		time.Sleep(10 * time.Second)
 		a, _ := s.open(b, "/doc/sales", s.nodes[1], s.nodes[0])
 		if a.status != http.StatusOK || b.cookies[passCookie] == first || s.provider.Logins != 2 {
-			t.Fatalf("%d after %d logins", a.status, s.provider.Logins)
+			t.Fatalf("the recheck = %d after %d logins, want 200 and a new cookie after 2", a.status, s.provider.Logins)
 		}
 		if got := a.seen.Header.Get(fieldSession); got != session {
 			t.Error("the session was lost")
@@ -641,17 +636,17 @@ func TestRecheck(t *testing.T) {
 			time.Sleep(25 * time.Minute)
 			if a := b.get(s.nodes[0], "/data"); a.status != http.StatusOK {
 				if a.status != http.StatusUnauthorized {
-					t.Errorf("%d", a.status)
+					t.Errorf("GET after the sign-in's life = %d, want 401", a.status)
 				}
 				return
 			}
 		}
-		t.Error("a pass has no end")
+		t.Error("the sign-in cookie never expired")
 	})
 }
 
-// TestStrict checks that a sign-in ends ten minutes after a missed recheck.
-func TestStrict(t *testing.T) {
+// TestStrictSignInEndsAfterMissedRecheck checks that a sign-in ends ten minutes after a missed recheck.
+func TestStrictSignInEndsAfterMissedRecheck(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			strict := *c.SignIn
@@ -675,10 +670,10 @@ func TestStrict(t *testing.T) {
 		time.Sleep(time.Minute + 2*time.Second)
 		synctest.Wait()
 		if len(w.code) == 0 {
-			t.Error("the WebSocket goes on")
+			t.Error("the WebSocket is still open")
 		}
 		if a := idle.get(s.nodes[1], "/data"); a.status != http.StatusUnauthorized {
-			t.Errorf("a script: %d", a.status)
+			t.Errorf("a script: %d, want 401", a.status)
 		}
 		busy.ok(s.nodes[1], "/data")
 	})
@@ -693,8 +688,7 @@ func echoAt(path string) http.HandlerFunc {
 	}
 }
 
-// TestEnginesLearnOfGroups checks that engines receive only the configured groups.
-func TestEnginesLearnOfGroups(t *testing.T) {
+func TestEnginesGetOnlyConfiguredGroups(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			c.Assertion = Assert([]string{"X-Groups"}, func(_ []byte, groups string) []byte {
@@ -707,15 +701,15 @@ func TestEnginesLearnOfGroups(t *testing.T) {
 		s.open(b, "/", s.nodes...)
 		for i := range 4 { // repeat to cover the fast path
 			if got := b.ok(s.nodes[i%2], "/").seen.Header.Get("X-Groups"); got != "finance;sales;" {
-				t.Errorf("request %d: %q", i, got)
+				t.Errorf("request %d: X-Groups is %q, want finance;sales;", i, got)
 			}
 		}
 	})
 }
 
-// TestLastingAssertions checks that a lasting value is computed once per connection and cookie, and again after the settings
+// TestLastingIdentityHeaderIsComputedOnce checks that a lasting value is computed once per connection and cookie, and again after the settings
 // change.
-func TestLastingAssertions(t *testing.T) {
+func TestLastingIdentityHeaderIsComputedOnce(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -730,18 +724,18 @@ func TestLastingAssertions(t *testing.T) {
 			})
 			for i := range 4 {
 				if got := b.ok(s.nodes[0], "/").seen.Header.Get("X-Who"); got != "ada"+domain {
-					t.Errorf("request %d: %q", i, got)
+					t.Errorf("request %d: X-Who is %q, want ada%s", i, got, domain)
 				}
 			}
 			if n := made.Load(); n != 1 {
-				t.Errorf("%s was made %d times", domain, n)
+				t.Errorf("the value for %s was computed %d times, want once", domain, n)
 			}
 		}
 	})
 }
 
-// TestNoLongerAllowed checks that a failed recheck also signs out scripts with the same cookie, which are never rechecked.
-func TestNoLongerAllowed(t *testing.T) {
+// TestFailedRecheckAlsoSignsOutScripts checks that a failed recheck also signs out scripts with the same cookie, which are never rechecked.
+func TestFailedRecheckAlsoSignsOutScripts(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b, script := s.browser(), s.browser()
 		defer b.leaveConnections()
@@ -754,17 +748,17 @@ func TestNoLongerAllowed(t *testing.T) {
 		s.provider.User["groups"] = []string{"sales"}
 		s.provider.Unlock()
 		if a, _ := s.open(b, "/", s.nodes[0]); a.code != "sign_in_not_allowed" || b.cookies[passCookie] != "" {
-			t.Errorf("%d %s %v", a.status, a.code, b.cookies)
+			t.Errorf("the recheck = %d %s %v, want sign_in_not_allowed without a sign-in cookie", a.status, a.code, b.cookies)
 		}
 		if a := script.get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
-			t.Errorf("a script goes on: %d", a.status)
+			t.Errorf("a script with the same cookie gets %d, want 401", a.status)
 		}
 	})
 }
 
-// TestSessionsOfSignIns checks that signing in starts a new session, because the old one may be planted, and that anonymous users
+// TestSigningInStartsANewSession checks that signing in starts a new session, because the old one may be planted, and that anonymous users
 // cannot join a signed-in session.
-func TestSessionsOfSignIns(t *testing.T) {
+func TestSigningInStartsANewSession(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			open := *c.SignIn
@@ -777,7 +771,7 @@ func TestSessionsOfSignIns(t *testing.T) {
 		planted := nobody.ok(s.nodes[0], "/").seen.Header.Get(fieldSession)
 		b.cookies["usher"] = nobody.cookies["usher"]
 		if a, _ := s.open(b, "/usher/sign-in", s.nodes[0]); a.status != http.StatusOK {
-			t.Fatalf("%d %s", a.status, a.body)
+			t.Fatalf("the sign-in = %d %s, want 200", a.status, a.body)
 		}
 		own := b.ok(s.nodes[0], "/").seen.Header.Get(fieldSession)
 		if own == planted {
@@ -786,15 +780,15 @@ func TestSessionsOfSignIns(t *testing.T) {
 		nobody.cookies["usher"] = b.cookies["usher"]
 		for i := range 4 {
 			if got := nobody.ok(s.nodes[i%2], "/").seen.Header.Get(fieldSession); got == own {
-				t.Errorf("request %d: nobody is in ada's session", i)
+				t.Errorf("request %d: an anonymous user is in ada's session", i)
 			}
 			nobody.cookies["usher"] = b.cookies["usher"]
 		}
 	})
 }
 
-// TestRestartKeepsUsersApart checks that a restarted owner adopts a session only for its own user.
-func TestRestartKeepsUsersApart(t *testing.T) {
+// TestRestartedOwnerKeepsUsersSessionsApart checks that a restarted owner adopts a session only for its own user.
+func TestRestartedOwnerKeepsUsersSessionsApart(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -822,8 +816,8 @@ func TestRestartKeepsUsersApart(t *testing.T) {
 	})
 }
 
-// TestSignedOutAndInAgain checks that signing in again before the next sweep does not keep the signed-out sessions open.
-func TestSignedOutAndInAgain(t *testing.T) {
+// TestNewSignInDoesNotReviveSignedOutSessions checks that signing in again before the next sweep does not keep the signed-out sessions open.
+func TestNewSignInDoesNotReviveSignedOutSessions(t *testing.T) {
 	for door := range 2 { // the session is local to one of the doors
 		signInBubble(t, 2, func(s *signInSite) {
 			for _, nd := range s.nodes {
@@ -852,7 +846,7 @@ func TestSignedOutAndInAgain(t *testing.T) {
 			select {
 			case <-w.code:
 			default:
-				t.Errorf("at %s the thief's WebSocket goes on", nd.name)
+				t.Errorf("at %s the thief's WebSocket is still open", nd.name)
 			}
 			s.signOut(func(o *pass.SignOuts) { o.All = 100 })
 			time.Sleep(2 * time.Second)
@@ -860,8 +854,8 @@ func TestSignedOutAndInAgain(t *testing.T) {
 	}
 }
 
-// TestSignInAsSomebodyElse checks that the previous user is signed out and loses all open streams.
-func TestSignInAsSomebodyElse(t *testing.T) {
+// TestSigningInAsAnotherUserSignsOutTheFirst checks that the previous user is signed out and loses all open streams.
+func TestSigningInAsAnotherUserSignsOutTheFirst(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/ws" {
@@ -880,36 +874,36 @@ func TestSignInAsSomebodyElse(t *testing.T) {
 		s.provider.User = map[string]any{"sub": "id of bob", "preferred_username": "bob"}
 		s.provider.Unlock()
 		if a, _ := s.open(b, "/usher/sign-in", s.nodes[0]); a.status != http.StatusOK {
-			t.Fatalf("%d %s", a.status, a.body)
+			t.Fatalf("bob's sign-in = %d %s, want 200", a.status, a.body)
 		}
 		synctest.Wait()
 		select {
 		case <-w.code:
 		default:
-			t.Error("ada's WebSocket goes on")
+			t.Error("ada's WebSocket is still open")
 		}
 		if a := copied.get(s.nodes[0], "/"); a.status != http.StatusUnauthorized {
-			t.Errorf("ada's pass still counts: %d", a.status)
+			t.Errorf("ada's sign-in cookie gets %d, want 401", a.status)
 		}
 		if got := s.users(); !slices.Equal(got, []string{"bob"}) {
-			t.Errorf("sessions of %q", got)
+			t.Errorf("sessions of %q, want only bob's", got)
 		}
 		s.signOut(func(o *pass.SignOuts) { o.All = 100 })
 		time.Sleep(2 * time.Second)
 	})
 }
 
-// TestSignOut checks that signing out revokes all copies of the cookie and ends the sessions, WebSockets and streams at every door.
-func TestSignOut(t *testing.T) {
+// TestSignOutEndsAllCookiesSessionsAndStreams checks that signing out revokes all copies of the cookie and ends the sessions, WebSockets and streams at every door.
+func TestSignOutEndsAllCookiesSessionsAndStreams(t *testing.T) {
 	for name, signOut := range map[string]func(*signInSite, *browser){
 		"by the user": func(s *signInSite, b *browser) {
 			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther || b.cookies[passCookie] != "" {
-				s.t.Errorf("%d %v %v", a.status, a.header, err)
+				s.t.Errorf("sign-out = %d %v, %v; want 303 and the cookie deleted", a.status, a.header, err)
 			}
 		},
 		"by the provider": func(s *signInSite, _ *browser) {
 			if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "id of ada"})); a.status != http.StatusOK {
-				s.t.Errorf("%d %s", a.status, a.body)
+				s.t.Errorf("logout = %d %s, want 200", a.status, a.body)
 			}
 		},
 		"by an operator": func(s *signInSite, _ *browser) { s.signOut(func(o *pass.SignOuts) { o.Users["ada"] = 1 }) },
@@ -945,7 +939,7 @@ func TestSignOut(t *testing.T) {
 					open = append(open, w)
 					resp, err := who.client.Do(func() *http.Request { r := who.request(nd, "/events"); r.Host = "app.example.test"; return r }())
 					if err != nil || resp.StatusCode != http.StatusOK {
-						t.Fatalf("%v, %v", resp, err)
+						t.Fatalf("open the event stream = %v, %v; want 200", resp, err)
 					}
 					go func() {
 						_, err := io.Copy(io.Discard, resp.Body)
@@ -961,29 +955,29 @@ func TestSignOut(t *testing.T) {
 				select {
 				case code := <-w.code:
 					if code != websocket.StatusServiceRestart {
-						t.Errorf("%s: WebSocket %d ends with %d", name, i, code)
+						t.Errorf("%s: WebSocket %d ends with %d, want 1012", name, i, code)
 					}
 				default:
-					t.Errorf("%s: WebSocket %d goes on", name, i)
+					t.Errorf("%s: WebSocket %d is still open", name, i)
 				}
 			}
 			if len(ended) != 4 {
 				t.Errorf("%s: %d of 4 streams have ended", name, len(ended))
 			}
 			if n := s.sessions(); n != 0 {
-				t.Errorf("%s: %d sessions are left", name, n)
+				t.Errorf("%s: %d sessions are left, want none", name, n)
 			}
 			for _, nd := range s.nodes {
 				if a := thief.get(nd, "/"); a.status != http.StatusUnauthorized {
-					t.Errorf("%s: the copy of the pass counts at %s: %d", name, nd.name, a.status)
+					t.Errorf("%s: the copied cookie at %s gets %d, want 401", name, nd.name, a.status)
 				}
 			}
 		})
 	}
 }
 
-// TestSignOutWithClientKeys: two browsers of one user that share a client's key do not share a session, so that each can end its own.
-func TestSignOutWithClientKeys(t *testing.T) {
+// TestSignInsWithSameClientKeyHaveSeparateSessions: two browsers of one user that share a client's key do not share a session, so that each can end its own.
+func TestSignInsWithSameClientKeyHaveSeparateSessions(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		s.change(func(c *Settings) { c.Session.ClientKeyQuery = "client" })
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -1010,7 +1004,7 @@ func TestSignOutWithClientKeys(t *testing.T) {
 		select {
 		case <-w.code:
 		default:
-			t.Error("the WebSocket goes on")
+			t.Error("the WebSocket is still open")
 		}
 		two.ok(s.nodes[0], "/?client=office")
 		s.signOut(func(o *pass.SignOuts) { o.All = 100 })
@@ -1018,17 +1012,17 @@ func TestSignOutWithClientKeys(t *testing.T) {
 	})
 }
 
-// TestSignOutPages checks that another site cannot sign a user out, and that the final page does not redirect.
-func TestSignOutPages(t *testing.T) {
+// TestSignOutNeedsSameOriginAndIsRetried checks that another site cannot sign a user out, and that the final page does not redirect.
+func TestSignOutNeedsSameOriginAndIsRetried(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
 		s.signIn(b, "ada")
 		if a := b.get(s.nodes[0], "/usher/sign-out", "Sec-Fetch-Site", "cross-site"); a.status != http.StatusOK || !strings.Contains(a.body, `<form method="post">`) {
-			t.Errorf("by a link: %d %s", a.status, a.body)
+			t.Errorf("by a link: %d %s, want a confirmation form", a.status, a.body)
 		}
 		if a, _ := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", "", "Sec-Fetch-Site", "cross-site"); a.status != http.StatusForbidden {
-			t.Errorf("by another site: %d", a.status)
+			t.Errorf("by another site: %d, want 403", a.status)
 		}
 		b.ok(s.nodes[0], "/")
 		copied := b.cookies[passCookie]
@@ -1036,19 +1030,19 @@ func TestSignOutPages(t *testing.T) {
 		a, _ := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", "")
 		page := b.get(s.nodes[0], a.header.Get("Location"))
 		if page.status != http.StatusOK || !strings.Contains(page.body, "as soon as possible") || !strings.Contains(page.body, `href="https://corp.example/end?client_id=usher"`) {
-			t.Errorf("%d %s", page.status, page.body)
+			t.Errorf("the signed-out page without a quorum = %d %s, want a notice of the delay and a link to the provider", page.status, page.body)
 		}
 		b.cookies[passCookie] = copied // repeat the sign-out with the same cookie
 		for range 3 {
 			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || !strings.HasSuffix(a.header.Get("Location"), "?later") {
-				t.Errorf("%d %v %v", a.status, a.header, err)
+				t.Errorf("repeated sign-out = %d %v, %v; want a redirect to ?later", a.status, a.header, err)
 			}
 			b.cookies[passCookie] = copied
 		}
 		s.asked.Store(0)
 		time.Sleep(2*signOutRetry + time.Second)
 		if n := s.asked.Load(); n != 2 {
-			t.Errorf("the cluster is asked %d times in two turns", n)
+			t.Errorf("the cluster was asked %d times in two retry intervals, want 2", n)
 		}
 		s.deaf.Store(false)
 		time.Sleep(2 * signOutRetry)
@@ -1058,20 +1052,18 @@ func TestSignOutPages(t *testing.T) {
 	})
 }
 
-// TestProviderDown checks that new users get an error page that names the provider.
-func TestProviderDown(t *testing.T) {
+func TestProviderOutageShowsPageThatNamesIt(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
 		s.down.Store(true)
 		if a := b.get(s.nodes[0], "/", "Accept", "text/html"); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "provider corp") {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("GET during the outage = %d %s, want 503 with the provider's name", a.status, a.body)
 		}
 	})
 }
 
-// TestSignedInFastPath checks that identifying a signed-in user does not allocate.
-func TestSignedInFastPath(t *testing.T) {
+func TestSignedInRequestsAllocateNothing(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	settings.SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour}
@@ -1088,11 +1080,11 @@ func TestSignedInFastPath(t *testing.T) {
 		// Browsers send a single Cookie header.
 		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+passCookie), []byte("; "+passCookie), 1)
 		if n := v.allocations(); n > 0 {
-			t.Errorf("%s: %v allocations for a request", where, n)
+			t.Errorf("%s: %v allocations for a request, want none", where, n)
 		}
 	}
 	if got := p.doors[1].Sessions(nil); len(got) != 2 || got[0].User != "ada" {
-		t.Errorf("%+v", got)
+		t.Errorf("the sessions are %+v, want two of ada", got)
 	}
 }
 

@@ -210,6 +210,7 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 		Documents: set.documentsIn(r.Path),
 	}
 	all := d.balancer.Engines(dir, set.forBalancer(), r.Document)
+	// As in a real placement, slow start must not change where a user is mapped.
 	if out.Strategy.Needs().User {
 		placement.Rendezvous([]byte("user\x00"+r.User), all)
 	} else {
@@ -277,6 +278,7 @@ func (d *Door) alternatives(e peer.EngineID, document string) session.Choice {
 	_, byDocument := set.Place.Strategy.(placement.LoadedDocument)
 	for i := range dir.Engines {
 		o := &dir.Engines[i]
+		// e itself always counts, because the session is opening there.
 		if takes, _ := placement.Eligible(*o, placement.Request{}); o.Engine != e && (!takes || !set.has(o.Engine)) {
 			continue
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestStatus(t *testing.T) {
+func TestStatusPageReportsEngineHealth(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
@@ -26,40 +26,40 @@ func TestStatus(t *testing.T) {
 			a := b.get(s.nodes[0], path, "Accept", "application/json")
 			var p statusPage
 			if err := json.Unmarshal([]byte(a.body), &p); err != nil {
-				t.Fatalf("%q: %v", a.body, err)
+				t.Fatalf("decode the status page %q: %v", a.body, err)
 			}
 			return a.status, p
 		}
 		for _, path := range []string{ownPath + statusWord, statusAlias, strings.ToLower(statusAlias)} {
 			if code, p := read(path); code != http.StatusOK || p != (statusPage{Status: "ok", Node: "n0", Engines: 2, Healthy: 2, Open: 2}) {
-				t.Errorf("%s: %d %+v", path, code, p)
+				t.Errorf("GET %s = %d %+v, want 200 with two healthy engines", path, code, p)
 			}
 		}
 		a := b.get(s.nodes[0], ownPath+statusWord, "Accept", "text/html")
 		if !strings.Contains(a.body, "2 of 2 engines are healthy") || strings.Contains(a.body, string(s.nodes[0].id)) || strings.Contains(a.body, "10.0.0") {
-			t.Errorf("page: %q", a.body)
+			t.Errorf("page: %q, want the healthy count and no IDs or addresses", a.body)
 		}
 		s.nodes[0].engine.setHealth(peer.Dead)
 		if code, p := read(ownPath + statusWord); code != http.StatusOK || p.Healthy != 1 {
-			t.Errorf("own engine dead: %d %+v", code, p)
+			t.Errorf("own engine dead: %d %+v, want 200 and one healthy engine", code, p)
 		}
 		s.gossip(s.nodes[1], peer.StatusFailed)
 		if code, p := read(ownPath + statusWord); code != http.StatusServiceUnavailable || p.Status != "no_engine" {
-			t.Errorf("no engine: %d %+v", code, p)
+			t.Errorf("no engine: %d %+v, want 503 no_engine", code, p)
 		}
 		s.nodes[0].engine.setHealth(peer.Healthy)
 		s.nodes[0].door.SetServing(false)
 		if code, p := read(ownPath + statusWord); code != http.StatusServiceUnavailable || p.Status != "stopping" {
-			t.Errorf("stopping: %d %+v", code, p)
+			t.Errorf("stopping: %d %+v, want 503 stopping", code, p)
 		}
 		b.ok(s.nodes[0], "/") // users are still served
 		if a, _ := b.do(s.nodes[0], "POST", ownPath+statusWord, ""); a.status != http.StatusMethodNotAllowed {
-			t.Errorf("POST: %d", a.status)
+			t.Errorf("POST: %d, want 405", a.status)
 		}
 	})
 }
 
-func TestShutdown(t *testing.T) {
+func TestShutdownWaitsForLoadBalancersAndRequests(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.ShutdownDelay = 10 * time.Second })
 		b, owner := s.bound()
@@ -85,7 +85,7 @@ func TestShutdown(t *testing.T) {
 		go func() { stopped <- owner.door.Shutdown(context.Background()) }()
 		synctest.Wait()
 		if a := b.get(owner, ownPath+statusWord); a.status != http.StatusServiceUnavailable {
-			t.Errorf("status page at once: %d", a.status)
+			t.Errorf("status page at once: %d, want 503", a.status)
 		}
 		time.Sleep(9 * time.Second)
 		if a := b.ok(owner, "/"); !a.last { // the door keeps serving until load balancers have noticed
@@ -93,18 +93,18 @@ func TestShutdown(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if _, err := b.do(owner, "GET", "/", ""); !upstream.Refused(err) {
-			t.Errorf("after the delay: %v", err)
+			t.Errorf("after the delay: %v, want a refused connection", err)
 		}
 		for range 2 {
 			if a := <-slow; a.body != "done" {
-				t.Errorf("a request under way ended with %d %q", a.status, a.body)
+				t.Errorf("a request in progress ended with %d %q, want its full response", a.status, a.body)
 			}
 		}
 		if err := <-stopped; err != nil {
 			t.Error(err)
 		}
 		if took := time.Since(began); took < 30*time.Second || took > 33*time.Second {
-			t.Errorf("the shutdown took %s", took)
+			t.Errorf("the shutdown took %s, want about 30s", took)
 		}
 		b.leaveConnections()
 	})
@@ -146,7 +146,7 @@ func TestShutdownLetsSessionsEnd(t *testing.T) {
 					for _, nd := range doors {
 						newcomer := s.browser()
 						if a := newcomer.ok(nd, "/"); a.seen.Engine == owner.name {
-							t.Errorf("a newcomer at %s got the node that stops", nd.name)
+							t.Errorf("a new user at %s got the stopping node", nd.name)
 						}
 						newcomer.leaveConnections()
 					}
@@ -155,14 +155,14 @@ func TestShutdownLetsSessionsEnd(t *testing.T) {
 					time.Sleep(c.want - time.Second)
 					for _, nd := range s.nodes {
 						if a := b.ok(nd, "/"); a.seen.Engine != owner.name {
-							t.Errorf("a session that may end there is at %s", a.seen.Engine)
+							t.Errorf("during the grace period the session is on %s, want the stopping node", a.seen.Engine)
 						}
 					}
 				}
 				if c.leaves {
 					time.Sleep(time.Second)
 					if a, err := b.do(owner, http.MethodPost, ownPath+leaveWord, ""); err != nil || a.status != http.StatusSeeOther {
-						t.Errorf("leave: %d, %v", a.status, err)
+						t.Errorf("leave: %d, %v, want 303", a.status, err)
 					}
 				}
 				if took := <-stopped; took < c.want || took > c.want+time.Second {
@@ -254,15 +254,15 @@ func testEventStreamMoves(t *testing.T, accept string) {
 		running.Go(func() { _ = owner.door.Shutdown(context.Background()) })
 		synctest.Wait()
 		if a := b.get(s.nodes[0], "/"); a.body != "old owner" {
-			t.Errorf("an ordinary request got %d %q", a.status, a.body)
+			t.Errorf("an ordinary request got %d %q, want the old owner's response", a.status, a.body)
 		}
 		if a := b.get(s.nodes[0], "/events", "Accept", accept); a.seen.Engine != s.nodes[0].name {
-			t.Errorf("the event stream got %d %q", a.status, a.body)
+			t.Errorf("the event stream got %d %q, want it served by the other engine", a.status, a.body)
 		}
 	})
 }
 
-func TestShutdownIsBounded(t *testing.T) {
+func TestShutdownAbortsRequestsAtItsDeadline(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		hung := make(chan struct{})
 		s.nodes[0].engine.on(func(_ http.ResponseWriter, r *http.Request) {
@@ -278,10 +278,10 @@ func TestShutdownIsBounded(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		if err := s.nodes[0].door.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("error %v", err)
+			t.Errorf("Shutdown = %v, want DeadlineExceeded", err)
 		}
 		if took := time.Since(began); took > 21*time.Second {
-			t.Errorf("it took %s", took)
+			t.Errorf("Shutdown took %s, want at most 21s", took)
 		}
 		if err := <-failed; err == nil {
 			t.Error("the hung request was answered")
@@ -290,29 +290,29 @@ func TestShutdownIsBounded(t *testing.T) {
 	})
 }
 
-func TestOpenChecks(t *testing.T) {
+func TestOpenRejectsEmptyConfiguration(t *testing.T) {
 	if _, err := Open(Config{}); err == nil {
-		t.Error("an empty configuration was taken")
+		t.Error("Open(Config{}) succeeded, want an error")
 	}
 }
 
-// TestOwnPath checks that the door's pages move to the configured path, and that the old path then goes to engines.
-func TestOwnPath(t *testing.T) {
+// TestDoorPagesMoveToConfiguredPath checks that the door's pages move to the configured path, and that the old path then goes to engines.
+func TestDoorPagesMoveToConfiguredPath(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
 		for range 2 { // cover both paths
 			if a := b.get(s.nodes[0], "/gate/status"); a.seen.Engine == "" {
-				t.Errorf("by default: %d %s", a.status, a.body)
+				t.Errorf("GET /gate/status by default = %d %s, want an engine's response", a.status, a.body)
 			}
 		}
 		s.change(func(c *Settings) { c.OwnPath = "/gate/" })
 		for range 2 {
 			if a := b.get(s.nodes[0], "/gate/status", "Accept", "application/json"); a.status != http.StatusOK || a.seen.Engine != "" {
-				t.Errorf("the status page: %d %s", a.status, a.body)
+				t.Errorf("the status page: %d %s, want the door's own 200", a.status, a.body)
 			}
 			if a := b.get(s.nodes[0], "/usher/status"); a.seen.Engine == "" {
-				t.Errorf("where it was: %d %s", a.status, a.body)
+				t.Errorf("GET of the old path = %d %s, want an engine's response", a.status, a.body)
 			}
 		}
 		// Other paths under it return 404, with or without a session.
@@ -321,7 +321,7 @@ func TestOwnPath(t *testing.T) {
 			for _, nd := range s.nodes {
 				for _, who := range []*browser{b, stranger} {
 					if a := who.get(nd, path); a.status != http.StatusNotFound || a.code != page.NotFound.Code {
-						t.Errorf("%s at %s: %d %s", path, nd.name, a.status, a.body)
+						t.Errorf("%s at %s: %d %s, want 404", path, nd.name, a.status, a.body)
 					}
 				}
 			}
@@ -331,13 +331,13 @@ func TestOwnPath(t *testing.T) {
 			}
 		}
 		if a := b.get(s.nodes[0], "/gate"); a.seen.Engine == "" {
-			t.Errorf("beside it: %d %s", a.status, a.body)
+			t.Errorf("GET /gate = %d %s, want an engine's response", a.status, a.body)
 		}
 		if a, err := b.do(s.nodes[0], http.MethodPost, "/gate/leave", ""); err != nil || a.status >= 400 || s.sessions() != 0 {
-			t.Errorf("leave: %d, %v, %d sessions", a.status, err, s.sessions())
+			t.Errorf("leave: %d, %v, %d sessions, want success and no session", a.status, err, s.sessions())
 		}
 		if a := b.get(s.nodes[0], statusAlias); a.status != http.StatusOK || a.seen.Engine != "" {
-			t.Errorf("the alias: %d", a.status)
+			t.Errorf("the alias: %d, want the door's own 200", a.status)
 		}
 	})
 }

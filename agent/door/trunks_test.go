@@ -27,7 +27,7 @@ func TestOverTrunks(t *testing.T) {
 		TestTruncatedResponseDoesNotLookComplete, TestStalledResponseEndsAfterIdleTimeout, TestRequestBodiesReachTheEngineIntact, TestClientDisconnectCancelsEngineRequest, TestEndlessResponsesEndWithSessionOrShutdown, TestSessionLeavesDeadEngineAfterFailAfter,
 		TestEventSourceIsDisconnectedInsteadOfGetting503, TestEarlyHintsAndTrailersAreForwarded, TestMovedSessionIsReachedThroughEveryDoor, TestNTLMLoginIsNeverSharedBetweenUsers,
 		TestRequestToIsolatedOwnerMovesBeforeGossip, TestSessionMovesWhenOwnerIsKilled, TestWaitingRequestMovesAfterGossipAndHold, TestSessionMovesOnlyIfPauseExceedsFailAfter, TestRestartedOwnerAdoptsSessionFromCookie, TestSessionIsRelayedIfWitnessReachesOwner,
-		TestNTLMConnectionIsPinnedToItsUser, TestPostIsNotSentTwice, TestUnsentPostMovesWithItsBody, TestPostToIsolatedOwnerIsNotRetried, TestShutdown, TestSlowEngineKeepsItsSessions,
+		TestNTLMConnectionIsPinnedToItsUser, TestPostIsNotSentTwice, TestUnsentPostMovesWithItsBody, TestPostToIsolatedOwnerIsNotRetried, TestShutdownWaitsForLoadBalancersAndRequests, TestSlowEngineKeepsItsSessions,
 		TestSlowEngineTimesOut, TestFlushedDataReachesTheUserImmediately, TestClientThatReadsNothingIsDisconnected,
 		TestLateProbeResponseDoesNotCloseActiveWebSocket, TestSessionsMoveWhileShutdownWaits, TestShortPauseMovesNoSessionAtAWitness,
 	)
@@ -122,7 +122,7 @@ func (c *crowd) ask(method string, requests int) time.Duration {
 				path, began := fmt.Sprintf("/%d/%d", i, j), time.Now()
 				a, err := b.do(c.nodes[0], method, path, "")
 				if err != nil || a.body != path && a.seen.Path != path {
-					c.t.Errorf("%s %s: %d %s %.80q, %v", method, path, a.status, a.code, a.body, err)
+					c.t.Errorf("%s %s = %d %s %.80q, %v; want the path echoed", method, path, a.status, a.code, a.body, err)
 					return
 				}
 				mu.Lock()
@@ -142,30 +142,30 @@ func (c *crowd) byTrunk(requests int) bool {
 	return c.line.read.Load()-before > 100
 }
 
-func TestFewRequestsTakeNoTrunk(t *testing.T) {
+func TestFewConcurrentRequestsUseNoTrunk(t *testing.T) {
 	inCrowd(t, 4, func(c *crowd) {
 		if c.byTrunk(20) || c.line.dials.Load() > 0 {
-			t.Errorf("%d trunks were dialled", c.line.dials.Load())
+			t.Errorf("%d trunks were dialed, want none", c.line.dials.Load())
 		}
 	})
 }
 
-func TestCrowdSharesATrunk(t *testing.T) {
+func TestManyConcurrentRequestsShareOneTrunk(t *testing.T) {
 	inCrowd(t, 30, func(c *crowd) {
 		c.ask(http.MethodGet, 3)
 		time.Sleep(10 * time.Minute) // let the trunk's streams and the other connections expire
 		before := c.net.Conns()
 		if !c.byTrunk(20) || c.line.dials.Load() != 1 {
-			t.Errorf("%d bytes came by %d trunks", c.line.read.Load(), c.line.dials.Load())
+			t.Errorf("%d bytes came by %d trunks, want responses on one trunk", c.line.read.Load(), c.line.dials.Load())
 		}
 		// Each user has a connection to the door and one to the engine.
 		if between := (c.net.Conns()-before)/2 - 2*len(c.users); between > len(c.users)/2 {
-			t.Errorf("%d connections were opened between the doors", between)
+			t.Errorf("%d connections were opened between the doors, want at most one for every two users", between)
 		}
 	})
 }
 
-func TestAgentTakesNoTrunk(t *testing.T) {
+func TestRefusedTrunkFallsBackAndIsRetried(t *testing.T) {
 	for name, how := range map[string]func(*trunkLine) *atomic.Bool{
 		"an older version":    func(l *trunkLine) *atomic.Bool { return &l.refused },
 		"after the handshake": func(l *trunkLine) *atomic.Bool { return &l.rejected },
@@ -174,18 +174,18 @@ func TestAgentTakesNoTrunk(t *testing.T) {
 			inCrowd(t, 30, func(c *crowd) {
 				how(c.line).Store(true)
 				if c.ask(http.MethodPost, testtier.Size(10, 100)); c.line.dials.Load() != 1 {
-					t.Errorf("it was dialled %d times", c.line.dials.Load())
+					t.Errorf("a trunk was dialed %d times, want once", c.line.dials.Load())
 				}
 				how(c.line).Store(false)
 				if time.Sleep(5 * time.Second); !c.byTrunk(5) {
-					t.Error("it is never asked again")
+					t.Error("no trunk was used after the agent accepted them again")
 				}
 			})
 		})
 	}
 }
 
-func TestTrunkIsLostAlone(t *testing.T) {
+func TestLostTrunkDelaysOnlyItsOwnRequests(t *testing.T) {
 	inCrowd(t, 30, func(c *crowd) {
 		c.ask(http.MethodGet, 3)
 		c.line.lost.Store(1)
@@ -193,19 +193,19 @@ func TestTrunkIsLostAlone(t *testing.T) {
 		go func() { stuck <- c.ask(http.MethodGet, 1) }()
 		time.Sleep(4 * time.Second)
 		if took := c.ask(http.MethodGet, 1); took > time.Second {
-			t.Errorf("who came later waited for %v", took)
+			t.Errorf("later requests waited for %v, want at most 1s", took)
 		}
 		if took := <-stuck; took < 4*time.Second || took > 15*time.Second {
-			t.Errorf("who was on it waited for %v", took)
+			t.Errorf("requests on the lost trunk waited for %v, want 4 to 15s", took)
 		}
 		if !c.byTrunk(5) {
-			t.Error("there is no new one")
+			t.Error("no new trunk was opened")
 		}
 	})
 }
 
 // A POST that may have arrived is never retried, so none may be in flight when the owner closes its streams.
-func TestOwnerStopsUnderACrowd(t *testing.T) {
+func TestOwnerShutdownLosesNoPostOnTrunk(t *testing.T) {
 	inCrowd(t, 30, func(c *crowd) {
 		c.change(func(set *Settings) { set.ShutdownDelay = time.Second })
 		c.ask(http.MethodGet, 3)
@@ -217,12 +217,12 @@ func TestOwnerStopsUnderACrowd(t *testing.T) {
 		}
 		began := time.Now()
 		if err := <-stopped; err != nil || time.Since(began) > time.Second {
-			t.Errorf("stopped after %v: %v", time.Since(began), err)
+			t.Errorf("Shutdown returned after %v with %v, want nil within 1s", time.Since(began), err)
 		}
 	})
 }
 
-func TestLargeAnswersHaveTheTrunkToThemselves(t *testing.T) {
+func TestLargeResponsesMoveRequestsOffTheTrunk(t *testing.T) {
 	inCrowd(t, 30, func(c *crowd) {
 		c.ask(http.MethodGet, 3)
 		c.owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -236,7 +236,7 @@ func TestLargeAnswersHaveTheTrunkToThemselves(t *testing.T) {
 				time.Sleep(time.Duration(i) * time.Microsecond)
 				for range 4 {
 					if a, err := b.do(c.nodes[0], http.MethodGet, "/", ""); err != nil || len(a.body) != 64<<10 {
-						t.Errorf("%d bytes: %v", len(a.body), err)
+						t.Errorf("GET = %d bytes, %v; want 64 KiB", len(a.body), err)
 					}
 				}
 			})
@@ -244,7 +244,7 @@ func TestLargeAnswersHaveTheTrunkToThemselves(t *testing.T) {
 		all.Wait()
 		synctest.Wait()
 		if answers := (c.line.read.Load() - before) >> 16; answers == 0 || answers > int64(len(c.users)) {
-			t.Errorf("%d answers came by the trunk; only those that were asked before the first one came should", answers)
+			t.Errorf("%d large responses came over the trunk, want only those requested before the first one arrived", answers)
 		}
 	})
 }
@@ -267,7 +267,7 @@ func TestTrunkAllocatesNothing(t *testing.T) {
 		}
 	}
 	if n := v.allocations(); n > 0 {
-		t.Errorf("%v allocations for a request", n)
+		t.Errorf("%v allocations for a request, want none", n)
 	}
 }
 

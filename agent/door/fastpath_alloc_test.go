@@ -365,7 +365,7 @@ func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 			"Cookie: " + own + cookieName + "=" + value + "\r\n\r\n"
 		l, f := d.owner.BeginRequest(tb.Context(), fresh)
 		if f != nil {
-			tb.Fatal(f)
+			tb.Fatalf("BeginRequest = %+v, want a session", f)
 		}
 		l.Responded(false)
 		l.End()
@@ -407,7 +407,7 @@ func BenchmarkRegulars(b *testing.B) {
 					in = append(in[:0], all[i].head...)
 					q.Reset()
 					if n, err := q.Parse(in, http1.Limits{}); n != len(in) {
-						b.Fatal(n, err)
+						b.Fatalf("Parse = %d, %v; want the whole header section", n, err)
 					}
 					r := d.readUser(all[i].conn, &q)
 					x := d.newFastPath(nil, r)

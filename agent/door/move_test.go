@@ -351,7 +351,7 @@ func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 		testkit.OK(t, err)
 		c.Engine, c.Attempt = first.engine.id.Name(), 1
 		if f := first.door.owner.Take(context.Background(), c); f != nil {
-			t.Fatal(f)
+			t.Fatalf("open the session on the target = %+v, want success", f)
 		}
 		everywhere := func(want *node) {
 			t.Helper()

@@ -159,7 +159,7 @@ func TestMoveAwaitingSeatIsCanceledOnlyByItsWithdrawal(t *testing.T) {
 			to := s.others(owner)[0]
 			here, c := s.firstAttempt(owner, to)
 			if f := owner.door.takeAt(context.Background(), to.id, c); f != nil {
-				t.Fatal(f)
+				t.Fatalf("open the session on the target = %+v, want success", f)
 			}
 			seated := make(chan peer.EngineID, 2)
 			s.mu.Lock()

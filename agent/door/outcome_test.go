@@ -278,7 +278,7 @@ func (l *records) are(t *testing.T, want ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if diff := cmp.Diff(want, l.rows); diff != "" {
-		t.Error(diff)
+		t.Errorf("audit records (-want +got):\n%s", diff)
 	}
 	l.rows = nil
 }

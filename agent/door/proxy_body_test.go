@@ -332,7 +332,7 @@ func TestNTLMConnectionIsPinnedToItsUser(t *testing.T) {
 		})
 		first, err := b.do(at, "GET", "/", "")
 		if err != nil || first.status != http.StatusUnauthorized {
-			t.Fatal(first.status, err)
+			t.Fatalf("the first GET = %d, %v; want 401", first.status, err)
 		}
 		other := s.browser()
 		defer other.leaveConnections()

@@ -233,7 +233,7 @@ func TestShutdownWaitsForWebSockets(t *testing.T) {
 		defer c.Close()
 		_, _ = c.Write([]byte("GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"))
 		if n, err := c.Read(make([]byte, 4096)); err != nil || n == 0 {
-			t.Fatal(n, err)
+			t.Fatalf("read the handshake = %d bytes, %v; want a response", n, err)
 		}
 		synctest.Wait()
 		began := time.Now()

@@ -137,7 +137,7 @@ func TestNoURLSpellingBypassesGrantsOverHTTP2(t *testing.T) {
 				if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") { // this client cannot send such targets
 					continue
 				}
-				t.Fatalf("%s: %v", c.target, err)
+				t.Fatalf("GET %s: %v", c.target, err)
 			}
 			_, _ = io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()

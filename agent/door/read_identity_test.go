@@ -281,7 +281,7 @@ func TestDoorsIdentityHeaderReplacesTheProxys(t *testing.T) {
 	h.settings.User.Identify = identifyByWord
 	r := h.read(t, "GET / HTTP/1.1\r\nHost: a\r\nX-Remote-User: ada\r\nX-Webauth-User: eve\r\n\r\n")
 	if r.user = []byte("ada"); r.refused != nil && r.refused != page.NotReady {
-		t.Fatal(r.refused)
+		t.Fatalf("the request is refused with %+v, want it accepted", r.refused)
 	}
 	got := r.sent(t)
 	if got["X-Remote-User"] != nil || !slices.Equal(got["X-Webauth-User"], []string{"told ada"}) {

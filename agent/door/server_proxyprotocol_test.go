@@ -211,7 +211,7 @@ func TestProxyProtocolAddressIdentifiesTheClient(t *testing.T) {
 					}
 				}
 				if p.log.Len() > 0 {
-					t.Error(p.log.String())
+					t.Errorf("the log has %s, want no warnings", p.log.String())
 				}
 			})
 		})

@@ -339,7 +339,7 @@ func TestSignOutCoversConcurrentSignInsOfABrowser(t *testing.T) {
 		signOut := func(at string) {
 			t.Helper()
 			if a, err := v.at(at).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther {
-				t.Fatal(a.status, err)
+				t.Fatalf("sign-out = %d, %v; want 303", a.status, err)
 			}
 		}
 		v.step(signInURL + "/") // this tab stays on the provider's page during a whole visit

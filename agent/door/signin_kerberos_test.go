@@ -106,7 +106,7 @@ func TestInvalidKerberosTicketFallsBackToForm(t *testing.T) {
 		defer other.leaveConnections()
 		form, ofOther := s.formAt(b, s.nodes[0], "/"), s.formAt(other, s.nodes[0], "/")
 		if a := other.sendTicket(s.nodes[0], ofOther, "ada 1"); a.status != http.StatusOK {
-			t.Fatal(a.status, a.body)
+			t.Fatalf("sending a valid ticket = %d %s, want 200", a.status, a.body)
 		}
 		for _, c := range []struct {
 			name, form, ticket, site string

@@ -316,7 +316,7 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "ada's secret"); a.status != http.StatusOK {
-			t.Fatal(a.body)
+			t.Fatalf("the right password = %d %s, want 200", a.status, a.body)
 		}
 		now := func() *pass.Pass {
 			plain, err := s.nodes[0].door.passes.Open(pass.SignedIn, b.cookies[passCookie])
@@ -361,7 +361,7 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 			t.Errorf("after sign_in.life: %d, want 401", a.status)
 		}
 		if a := b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "ada's secret"); a.status != http.StatusOK {
-			t.Fatal(a.body)
+			t.Fatalf("the right password = %d %s, want 200", a.status, a.body)
 		}
 		people.change("ada", func(p *person) { p.closed = true })
 		time.Sleep(recheck + time.Second)

@@ -79,7 +79,7 @@ func TestLogoutEndsSignInsWithUnknownProviderSession(t *testing.T) {
 		defer ben.leaveConnections()
 		s.signIn(ben, "ben")
 		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "phone"})); a.status != http.StatusOK {
-			t.Fatal(a.status)
+			t.Fatalf("logout = %d, want 200", a.status)
 		}
 		time.Sleep(2 * time.Second)
 		if a := unknown.get(s.nodes[1], "/data"); a.status != http.StatusUnauthorized || s.sessions() != 2 {
@@ -437,7 +437,7 @@ func (l *members) are(t *testing.T, want ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if diff := cmp.Diff(want, l.rows); diff != "" {
-		t.Error(diff)
+		t.Errorf("reported groups (-want +got):\n%s", diff)
 	}
 	l.rows = nil
 }
@@ -485,7 +485,7 @@ func TestDirectoryGroupsAreReportedAtRecheck(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "p"); a.status != http.StatusOK {
-			t.Fatal(a.body)
+			t.Fatalf("the right password = %d %s, want 200", a.status, a.body)
 		}
 		told.are(t, "ada finance cn=board,dc=corp")
 		b.ok(s.nodes[0], "/data")

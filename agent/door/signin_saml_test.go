@@ -62,7 +62,7 @@ func (s *samlSite) begin(b *browser, at *node, path string) url.Values {
 	}
 	to, form, err := s.saml.Form(a.header.Get("Location"))
 	if err != nil || to != signInURL+samlPath {
-		s.t.Fatal(to, err)
+		s.t.Fatalf("the provider's form posts to %s, %v; want the door's callback", to, err)
 	}
 	return form
 }

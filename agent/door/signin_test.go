@@ -997,7 +997,7 @@ func TestSignInsWithSameClientKeyHaveSeparateSessions(t *testing.T) {
 		delete(two.cookies, "usher")
 		two.ok(s.nodes[0], "/?client=office")
 		if a, err := one.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther {
-			t.Fatal(a, err)
+			t.Fatalf("sign-out = %d, %v; want 303", a.status, err)
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()

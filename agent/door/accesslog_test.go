@@ -97,9 +97,9 @@ func FuzzCombinedLine(f *testing.F) {
 }
 
 func TestBothPathsWriteRedactedCombinedLogLines(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.change(func(c *Settings) {
 			c.AccessLog, c.AccessFormat, c.Redact = AccessErrors, AccessCombined, []string{"ticket"}
 		})
@@ -108,7 +108,7 @@ func TestBothPathsWriteRedactedCombinedLogLines(t *testing.T) {
 			fmt.Fprint(w, "short")
 		})
 		for _, short := range []bool{true, false} {
-			s.whole.Store(!short)
+			s.slowPathOnly.Store(!short)
 			s.out.Reset()
 			b.get(s.nodes[0], "/doc/sales?Ticket=s3cret&x=%20", "Referer", "http://a/?ticket=s3cret", "User-Agent", `a "b" http://a/?ticket=s3cret`, "Authorization", "Bearer s3cret")
 			synctest.Wait()
@@ -129,12 +129,12 @@ func TestBothPathsWriteRedactedCombinedLogLines(t *testing.T) {
 }
 
 func TestWebSocketIsLoggedInCombinedFormat(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.change(func(c *Settings) {
 			c.AccessLog, c.AccessFormat, c.Redact = AccessAll, AccessCombined, []string{"ticket"}
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.nodes[0].engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket?ticket=s3cret")
 		testkit.OK(t, err)
@@ -149,9 +149,9 @@ func TestWebSocketIsLoggedInCombinedFormat(t *testing.T) {
 }
 
 func TestRequestIDIsAcceptedOnlyFromTrustedProxies(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		seen := map[string]bool{}
 		for range 4 { // first the slow path, then the fast path
 			id := b.ok(s.nodes[0], "/", page.HeaderRequestID, "mine").seen.Header.Get(page.HeaderRequestID)
@@ -178,7 +178,7 @@ func TestRequestIDIsAcceptedOnlyFromTrustedProxies(t *testing.T) {
 }
 
 func TestErrorPageFormatFollowsAcceptHeader(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		for accept, want := range map[string][2]string{
 			"text/html,application/json;q=0.9": {"text/html; charset=utf-8", "<h1>"},
 			"application/json":                 {"application/problem+json", `"request_id":"`},

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// handoverSite runs f with a site whose engines are named after their nodes, so that each can be reassigned separately.
-func handoverSite(t *testing.T, n int, f func(*site)) {
+// withNamedEngines runs f with a cluster whose engines are named after their nodes, so that each can be reassigned separately.
+func withNamedEngines(t *testing.T, n int, f func(*testCluster)) {
 	t.Helper()
 	bubbleWith(t, n, func(nd *node, c *Config) {
 		nd.engine.id, c.Local = peer.MakeEngineID(nd.id, nd.name), []session.Engine{namedEngine{nd.engine, nd.name}}
@@ -22,7 +22,7 @@ func handoverSite(t *testing.T, n int, f func(*site)) {
 
 // giveGrafana assigns the engines and grafana.example to the application grafana, and all others to the default one. With no
 // engines, it removes grafana.
-func (s *site) giveGrafana(change func(*Settings), engines ...string) {
+func (s *testCluster) giveGrafana(change func(*Settings), engines ...string) {
 	s.change(func(c *Settings) {
 		if c.applications = nil; len(engines) == 0 {
 			return
@@ -61,11 +61,11 @@ func (b *browser) parts(at *node) (engines, sessions map[string]bool, cookies ma
 }
 
 func TestOldCookieDoesNotFollowMoveIntoAnotherApplication(t *testing.T) {
-	handoverSite(t, 4, func(s *site) {
+	withNamedEngines(t, 4, func(s *testCluster) {
 		s.change(func(set *Settings) { set.Place.FailAfter = 0 })
 		s.giveGrafana(nil, "n3")
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		first := b.ok(s.nodes[0], "/").seen.Engine
 		late := &browser{s: s, cookies: maps.Clone(b.cookies), client: b.client}
 		s.named(first).engine.die()
@@ -96,11 +96,11 @@ func TestReassignmentGivesAnOpenPageOneSession(t *testing.T) {
 		{"the application is removed", "grafana.example", func(string) []string { return all[1:] }, func(string) []string { return nil }, true},
 		{"its engine is given back", "grafana.example", func(string) []string { return all[1:] }, others, false},
 	} {
-		handoverSite(t, len(all), func(s *site) {
+		withNamedEngines(t, len(all), func(s *testCluster) {
 			s.giveGrafana(nil, c.before("")...)
 			b := s.browser()
 			b.host = c.host
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			first := b.ok(s.nodes[0], "/").seen
 			s.giveGrafana(nil, c.after(first.Engine)...)
 			engines, sessions, cookies := b.parts(s.nodes[0])
@@ -117,11 +117,11 @@ func TestReassignmentGivesAnOpenPageOneSession(t *testing.T) {
 }
 
 func TestDocumentSessionSurvivesAssignmentToAnApplication(t *testing.T) {
-	handoverSite(t, 3, func(s *site) {
+	withNamedEngines(t, 3, func(s *testCluster) {
 		s.change(func(set *Settings) { set.Session.Scope = ScopeDocument })
 		b := s.browser()
 		b.host = "grafana.example"
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		first := b.ok(s.nodes[0], "/doc/sales").seen
 		s.giveGrafana(nil, "n0", "n1", "n2")
 		for _, path := range []string{"/doc/sales", "/part"} {
@@ -133,12 +133,12 @@ func TestDocumentSessionSurvivesAssignmentToAnApplication(t *testing.T) {
 }
 
 func TestRelayUsesTheApplicationsTimeout(t *testing.T) {
-	handoverSite(t, 3, func(s *site) {
+	withNamedEngines(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Traffic.HeadTimeout = 2 * time.Second })
 		s.giveGrafana(func(own *Settings) { own.Traffic.HeadTimeout = time.Minute }, "n2")
 		b := s.browser()
 		b.host = "grafana.example"
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.ok(s.nodes[0], "/")
 		s.nodes[2].engine.on(func(w http.ResponseWriter, r *http.Request) {
 			select {

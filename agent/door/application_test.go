@@ -42,10 +42,10 @@ func addGrafana(c *Settings, change func(*Settings)) {
 	c.AddApplications([]*Settings{&own}, ownerByName)
 }
 
-func bytesClusters() map[string]func(*site) {
-	return map[string]func(*site){
-		"no applications": func(*site) {},
-		"the default application": func(s *site) {
+func bytesClusters() map[string]func(*testCluster) {
+	return map[string]func(*testCluster){
+		"no applications": func(*testCluster) {},
+		"the default application": func(s *testCluster) {
 			s.change(func(c *Settings) {
 				addGrafana(c, func(own *Settings) {
 					own.Application.Request, own.Application.Answer = []HeaderChange{ChangeHeader("X-Tenant", "")}, []HeaderChange{ChangeHeader("Server", "")}
@@ -83,22 +83,22 @@ func TestHostSelectsMostSpecificApplication(t *testing.T) {
 	}
 }
 
-// twoApplications runs f with a site whose last two engines belong to the application grafana.
-func twoApplications(t *testing.T, change func(*Settings), f func(*site)) {
+// twoApplications runs f with a cluster whose last two engines belong to the application grafana.
+func twoApplications(t *testing.T, change func(*Settings), f func(*testCluster)) {
 	t.Helper()
 	bubbleWith(t, 4, func(nd *node, c *Config) {
 		if nd.name >= "n2" {
 			name := "grafana-" + nd.name
 			nd.engine.id, c.Local = peer.MakeEngineID(nd.id, name), []session.Engine{namedEngine{nd.engine, name}}
 		}
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		s.change(func(c *Settings) { addGrafana(c, change) })
 		f(s)
 	})
 }
 
 // changeDefault changes the settings of the default application and keeps the others.
-func (s *site) changeDefault(f func(*Settings)) {
+func (s *testCluster) changeDefault(f func(*Settings)) {
 	s.change(func(c *Settings) {
 		f(c)
 		all := *c.applications
@@ -116,12 +116,12 @@ func (e namedEngine) Name() string { return e.name }
 // TestApplicationsHaveSeparateEnginesCookiesAndHeaders checks that each host reaches only its application's engines and has its own cookies, documents and headers,
 // through any door, on both paths and with WebSockets.
 func TestApplicationsHaveSeparateEnginesCookiesAndHeaders(t *testing.T) {
-	for _, whole := range []bool{false, true} {
+	for _, slow := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
 			own.Application.Request = []HeaderChange{ChangeHeader("x-tenant", "bi"), ChangeHeader("X-Debug", "")}
 			own.Application.Answer = []HeaderChange{ChangeHeader("Content-Type", ""), ChangeHeader("x-from", "grafana")}
-		}, func(s *site) {
-			s.whole.Store(whole)
+		}, func(s *testCluster) {
+			s.slowPathOnly.Store(slow)
 			seen := map[string]map[string]bool{}
 			for range 12 {
 				for host, cookie := range map[string]string{"app.example": cookieName, "grafana.example:80": grafanaCookie, "x.grafana.example": grafanaCookie} {
@@ -153,7 +153,7 @@ func TestApplicationsHaveSeparateEnginesCookiesAndHeaders(t *testing.T) {
 						seen[cookie] = map[string]bool{}
 					}
 					seen[cookie][first] = true
-					b.leaveConnections()
+					b.closeConnections()
 				}
 			}
 			for cookie, engines := range seen {
@@ -172,7 +172,7 @@ func TestApplicationsHaveSeparateEnginesCookiesAndHeaders(t *testing.T) {
 					}
 				}
 			}
-			if whole {
+			if slow {
 				return
 			}
 			if s.fast() == 0 {
@@ -201,16 +201,16 @@ func TestApplicationsHaveSeparateEnginesCookiesAndHeaders(t *testing.T) {
 					}
 				}
 				_ = c.Close(websocket.StatusNormalClosure, "")
-				b.leaveConnections()
+				b.closeConnections()
 			}
 		})
 	}
 }
 
 func TestCookieOfAnotherApplicationOpensNewSession(t *testing.T) {
-	twoApplications(t, func(*Settings) {}, func(s *site) {
+	twoApplications(t, func(*Settings) {}, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.ok(s.nodes[0], "/")
 		was := s.current()
 		s.change(func(c *Settings) { // all engines and the browser's host now belong to grafana
@@ -238,7 +238,7 @@ func TestCookieOfAnotherApplicationOpensNewSession(t *testing.T) {
 func TestOneHTTP2ConnectionServesSeveralApplications(t *testing.T) {
 	cert, pool := certificate(t)
 	engine := newBareEngine(t)
-	p := newPairBeside(t, engine, func(c *Config) {
+	p := newPairWithEngine(t, engine, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
 		set := *c.Settings()
 		addGrafana(&set, func(*Settings) {})
@@ -285,9 +285,9 @@ func TestOneHTTP2ConnectionServesSeveralApplications(t *testing.T) {
 }
 
 func TestDocumentCookiesDoNotEvictTheApplicationsCookie(t *testing.T) {
-	twoApplications(t, func(own *Settings) { own.Session.Scope = ScopeDocument }, func(s *site) {
+	twoApplications(t, func(own *Settings) { own.Session.Scope = ScopeDocument }, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.host = "grafana.example"
 		for i := range maxDocumentCookies + 4 {
 			b.ok(s.nodes[0], "/doc/"+string(rune('a'+i)))
@@ -300,7 +300,7 @@ func TestDocumentCookiesDoNotEvictTheApplicationsCookie(t *testing.T) {
 }
 
 func TestClientKeyGetsOneSessionPerApplication(t *testing.T) {
-	twoApplications(t, func(*Settings) {}, func(s *site) {
+	twoApplications(t, func(*Settings) {}, func(s *testCluster) {
 		s.change(func(c *Settings) {
 			c.Session.ClientKeyHeader = "X-Key"
 			addGrafana(c, func(*Settings) {})
@@ -311,7 +311,7 @@ func TestClientKeyGetsOneSessionPerApplication(t *testing.T) {
 				b := s.browser()
 				b.host = host
 				ids[b.ok(s.nodes[0], "/", "X-Key", "k").seen.Header.Get(fieldSession)] = true
-				b.leaveConnections()
+				b.closeConnections()
 			}
 		}
 		if len(ids) != 2 {
@@ -321,12 +321,12 @@ func TestClientKeyGetsOneSessionPerApplication(t *testing.T) {
 }
 
 func TestOwnerUsesTheApplicationsTimeout(t *testing.T) {
-	twoApplications(t, func(own *Settings) { own.Traffic.HeadTimeout = time.Second }, func(s *site) {
+	twoApplications(t, func(own *Settings) { own.Traffic.HeadTimeout = time.Second }, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.host = "grafana.example"
 		began := time.Now()
 		if a := b.get(s.nodes[0], "/"); a.code != "engine_timeout" || time.Since(began) > 3*time.Second {
@@ -337,9 +337,9 @@ func TestOwnerUsesTheApplicationsTimeout(t *testing.T) {
 
 // TestMaintenancePageReplacesOnlyItsApplication checks that users get the maintenance text, no engine is contacted, and the other application is unaffected.
 func TestMaintenancePageReplacesOnlyItsApplication(t *testing.T) {
-	twoApplications(t, func(own *Settings) { own.Application.Maintenance = "Wartung\nAb 14 Uhr <wieder> da." }, func(s *site) {
+	twoApplications(t, func(own *Settings) { own.Application.Maintenance = "Wartung\nAb 14 Uhr <wieder> da." }, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.ok(s.nodes[0], "/")
 		b.host = "grafana.example"
 		a := b.get(s.nodes[0], "/", "Accept", "text/html")
@@ -362,7 +362,7 @@ func TestMaintenancePageReplacesOnlyItsApplication(t *testing.T) {
 }
 
 func TestTrustedProxysForwardedHostSelectsApplication(t *testing.T) {
-	twoApplications(t, func(*Settings) {}, func(s *site) {
+	twoApplications(t, func(*Settings) {}, func(s *testCluster) {
 		for _, trusted := range []bool{false, true} {
 			if trusted {
 				s.change(func(c *Settings) {
@@ -374,7 +374,7 @@ func TestTrustedProxysForwardedHostSelectsApplication(t *testing.T) {
 			if a := b.ok(s.nodes[0], "/", "X-Forwarded-Host", "other.example, grafana.example"); (a.seen.Engine >= "n2") != trusted {
 				t.Errorf("trusted %v: the request reached %s, want a grafana engine only if the proxy is trusted", trusted, a.seen.Engine)
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
@@ -390,7 +390,7 @@ func TestSessionsUseTheirApplicationsIdleTimeout(t *testing.T) {
 }
 
 func TestExplainNamesTheApplication(t *testing.T) {
-	twoApplications(t, func(*Settings) {}, func(s *site) {
+	twoApplications(t, func(*Settings) {}, func(s *testCluster) {
 		for _, c := range []struct{ host, document, application string }{
 			{"", "", ""}, {"grafana.example", "", "grafana"}, {"", "grafana:sales", "grafana"}, {"", "other:sales", ""}, {"app.example", "sales", ""},
 		} {
@@ -422,13 +422,13 @@ func TestStatusNamesTheApplicationThatIsFull(t *testing.T) {
 		{"both are full", 1, 1, "", "no engine of the default application accepts new sessions: 2 full; no engine of application grafana accepts new sessions: 2 full"},
 		{"grafana is full, and closed anyway", 0, 1, "Closed", ""},
 	} {
-		twoApplications(t, func(*Settings) {}, func(s *site) {
+		twoApplications(t, func(*Settings) {}, func(s *testCluster) {
 			for range 2 {
 				for _, host := range []string{"app.example", "grafana.example"} {
 					b := s.browser()
 					b.host = host
 					b.ok(s.nodes[0], "/")
-					b.leaveConnections()
+					b.closeConnections()
 				}
 			}
 			s.change(func(set *Settings) {
@@ -449,7 +449,7 @@ func TestStatusNamesTheApplicationThatIsFull(t *testing.T) {
 // TestPagesOfOtherApplicationsCannotOpenWebSockets covers applications in one domain, where browsers send cookies with requests from each
 // other's pages.
 func TestPagesOfOtherApplicationsCannotOpenWebSockets(t *testing.T) {
-	twoApplications(t, func(*Settings) {}, func(s *site) {
+	twoApplications(t, func(*Settings) {}, func(s *testCluster) {
 		allow := func(pages ...string) {
 			s.change(func(set *Settings) {
 				set.WebSocketOrigins = OriginSettings{}
@@ -485,12 +485,12 @@ func TestPagesOfOtherApplicationsCannotOpenWebSockets(t *testing.T) {
 				if _, err := b.opens(s.nodes[0], "https://"+c.page, c.host, fields...); (err == nil) != c.want {
 					t.Errorf("WebSocket from a page of %s to %s, Sec-Fetch-Site %q: %v, want success: %t", c.page, c.host, site, err, c.want)
 				}
-				b.leaveConnections()
+				b.closeConnections()
 			}
 		}
 		allow("app.example.com")
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if _, err := b.opens(s.nodes[0], "https://app.example.com", "grafana.example.com", "Sec-Fetch-Site", "same-site"); err != nil {
 			t.Errorf("WebSocket from an allowed origin: %v, want success", err)
 		}

@@ -23,7 +23,7 @@ import (
 )
 
 // only restricts new sessions to one node's engine. nil removes the restriction.
-func (s *site) only(nd *node) {
+func (s *testCluster) only(nd *node) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.narrow = nil
@@ -40,7 +40,7 @@ func (s *site) only(nd *node) {
 }
 
 // severalAt opens n sessions on a node's engine through a door.
-func (s *site) severalAt(at, nd *node, n int) []*browser {
+func (s *testCluster) severalAt(at, nd *node, n int) []*browser {
 	s.t.Helper()
 	s.only(nd)
 	defer s.only(nil)
@@ -55,7 +55,7 @@ func (s *site) severalAt(at, nd *node, n int) []*browser {
 }
 
 // warm leaves n idle connections to the owner's engine, so that the fast path has some.
-func (s *site) warm(at, owner *node, b *browser, n int) {
+func (s *testCluster) warm(at, owner *node, b *browser, n int) {
 	owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(time.Second)
 		w.WriteHeader(http.StatusNoContent)
@@ -76,13 +76,13 @@ func hang(_ http.ResponseWriter, r *http.Request) {
 
 func drop(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
-// eachWay runs f for each combination of fast or slow path and local or remote engine.
-func eachWay(t *testing.T, f func(s *site, at, owner *node)) {
-	for _, whole := range []bool{false, true} {
+// onEveryPath runs f for each combination of fast or slow path and local or remote engine.
+func onEveryPath(t *testing.T, f func(s *testCluster, at, owner *node)) {
+	for _, slow := range []bool{false, true} {
 		for _, far := range []bool{false, true} {
-			t.Run(fmt.Sprintf("slow path %v, remote %v", whole, far), func(t *testing.T) {
-				bubble(t, 3, func(s *site) {
-					s.whole.Store(whole)
+			t.Run(fmt.Sprintf("slow path %v, remote %v", slow, far), func(t *testing.T) {
+				bubble(t, 3, func(s *testCluster) {
+					s.slowPathOnly.Store(slow)
 					s.change(func(set *Settings) { set.Traffic.HeadTimeout = 2 * time.Second })
 					at, owner := s.nodes[0], s.nodes[0]
 					if far {
@@ -100,7 +100,7 @@ func (nd *node) circuit() circuit.Status { return nd.door.Circuit("app") }
 // If an engine hangs, five requests time out and later ones fail immediately. No session opens on it or moves, and its first
 // response closes the circuit.
 func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
-	eachWay(t, func(s *site, at, owner *node) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		s.warm(at, owner, bs[0], 8)
 		owner.engine.on(hang)
@@ -137,7 +137,7 @@ func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 			if a := b.ok(at, "/"); a.seen.Engine != owner.name || a.seen.Header.Get(fieldMovedFrom) != "" {
 				t.Errorf("the session moved to %s, want it to stay", a.seen.Engine)
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 		synctest.Wait() // a request is unregistered after its last byte
 		if n := owner.door.Loads()[0].InFlight; n != 0 {
@@ -150,20 +150,20 @@ func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 }
 
 // newcomers opens sessions and expects none on the node's engine.
-func newcomers(s *site, at, not *node) {
+func newcomers(s *testCluster, at, not *node) {
 	s.t.Helper()
 	for range 6 {
 		b := s.browser()
 		if a := b.ok(at, "/"); a.seen.Engine == not.name {
 			s.t.Error("a new session opened on the engine whose circuit is open")
 		}
-		b.leaveConnections()
+		b.closeConnections()
 	}
 }
 
 // If an engine fails quickly, existing sessions still reach it. Only new sessions go elsewhere.
 func TestDroppedConnectionsDivertOnlyNewSessions(t *testing.T) {
-	eachWay(t, func(s *site, at, owner *node) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(drop)
 		seen := owner.engine.requests()
@@ -185,13 +185,13 @@ func TestDroppedConnectionsDivertOnlyNewSessions(t *testing.T) {
 			t.Errorf("the circuit after a response = %+v, want it closed", st)
 		}
 		for _, b := range bs {
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
 
 func TestCircuitCountsOnlyConsecutiveFailures(t *testing.T) {
-	eachWay(t, func(s *site, at, owner *node) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		s.warm(at, owner, bs[0], 16)
 		for range 3 {
@@ -208,21 +208,21 @@ func TestCircuitCountsOnlyConsecutiveFailures(t *testing.T) {
 			t.Errorf("the circuit = %+v, want it never to have opened", st)
 		}
 		for _, b := range bs {
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
 
 // While the circuit is open, the owner refuses placement queries, and its own door reports the reason.
 func TestOpenCircuitRefusesNewSessions(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.change(func(set *Settings) { set.Traffic.HeadTimeout = 2 * time.Second })
 		nd := s.nodes[0]
 		bs := s.severalAt(nd, nd, 2)
 		nd.engine.on(hang)
 		for i := range 5 {
 			bs[i%2].get(nd, "/")
-			bs[i%2].leaveConnections()
+			bs[i%2].closeConnections()
 		}
 		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); a.OK || a.Reason != placement.CircuitOpen {
 			t.Errorf("Offer = %+v, want a refusal for an open circuit", a)
@@ -235,7 +235,7 @@ func TestOpenCircuitRefusesNewSessions(t *testing.T) {
 		if a := b.get(nd, "/"); a.code != "no_engine" || !strings.Contains(a.body, "1 unhealthy") {
 			t.Errorf("a new user gets %d %s %s, want no_engine with 1 unhealthy", a.status, a.code, a.body)
 		}
-		b.leaveConnections()
+		b.closeConnections()
 		time.Sleep(nd.circuit().Wait)
 		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); !a.OK {
 			t.Errorf("Offer with a half-open circuit = %+v, want it accepted", a)
@@ -245,7 +245,7 @@ func TestOpenCircuitRefusesNewSessions(t *testing.T) {
 
 // A half-open circuit lets one request try; its failure makes the pause longer.
 func TestHalfOpenCircuitAllowsOneProbe(t *testing.T) {
-	eachWay(t, func(s *site, at, owner *node) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
 		for i := range 5 {
@@ -272,7 +272,7 @@ func TestHalfOpenCircuitAllowsOneProbe(t *testing.T) {
 			t.Errorf("the circuit after the failed probe = %+v, want it open again with a longer pause", st)
 		}
 		for _, b := range bs {
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
@@ -281,28 +281,28 @@ func TestCircuitIgnoresErrorResponsesAndClientFaults(t *testing.T) {
 	fail := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	cases := map[string]struct {
 		handle http.HandlerFunc
-		send   func(s *site, at *node, bs []*browser, i int)
+		send   func(s *testCluster, at *node, bs []*browser, i int)
 	}{
-		"one session alone": {drop, func(_ *site, at *node, bs []*browser, _ int) { _, _ = bs[0].do(at, http.MethodPost, "/", "x") }},
-		"answers of 503":    {fail, func(_ *site, at *node, bs []*browser, i int) { bs[i%2].get(at, "/") }},
-		"clients that leave": {hang, func(_ *site, at *node, bs []*browser, i int) {
+		"one session alone": {drop, func(_ *testCluster, at *node, bs []*browser, _ int) { _, _ = bs[0].do(at, http.MethodPost, "/", "x") }},
+		"answers of 503":    {fail, func(_ *testCluster, at *node, bs []*browser, i int) { bs[i%2].get(at, "/") }},
+		"clients that leave": {hang, func(_ *testCluster, at *node, bs []*browser, i int) {
 			ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 			defer cancel()
 			b := bs[i%2]
 			_, _ = b.client.Do(b.request(at, "/").WithContext(ctx))
 			time.Sleep(1500 * time.Millisecond)
 		}},
-		"bodies that stall": {hang, func(s *site, at *node, bs []*browser, i int) {
+		"bodies that stall": {hang, func(s *testCluster, at *node, bs []*browser, i int) {
 			_, _ = s.raw(at, "POST / HTTP/1.1\r\nHost: app\r\nContent-Length: 9\r\nCookie: "+cookieName+"="+bs[i%2].cookies[cookieName]+"\r\n\r\nx")
 		}},
-		"switched off": {drop, func(s *site, at *node, bs []*browser, i int) {
+		"switched off": {drop, func(s *testCluster, at *node, bs []*browser, i int) {
 			s.change(func(set *Settings) { set.Place.Circuit.Failures = 0 })
 			_, _ = bs[i%2].do(at, http.MethodPost, "/", "x")
 		}},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			eachWay(t, func(s *site, at, owner *node) {
+			onEveryPath(t, func(s *testCluster, at, owner *node) {
 				s.change(func(set *Settings) { set.Traffic.BodyIdle = time.Second })
 				bs := s.severalAt(at, owner, 2)
 				owner.engine.on(c.handle)
@@ -313,7 +313,7 @@ func TestCircuitIgnoresErrorResponsesAndClientFaults(t *testing.T) {
 					t.Errorf("the circuit = %+v, want it never to have opened", st)
 				}
 				for _, b := range bs {
-					b.leaveConnections()
+					b.closeConnections()
 				}
 			})
 		})
@@ -323,7 +323,7 @@ func TestCircuitIgnoresErrorResponsesAndClientFaults(t *testing.T) {
 // The circuit is reset when an engine dies, because its replacement is a new process. Its sessions are handled like those of any
 // dead engine.
 func TestCircuitIsResetWhenEngineDies(t *testing.T) {
-	eachWay(t, func(s *site, at, owner *node) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
 		for i := range 5 {
@@ -340,13 +340,13 @@ func TestCircuitIsResetWhenEngineDies(t *testing.T) {
 			t.Errorf("after the restart the request reached %s, want the same engine", a.seen.Engine)
 		}
 		for _, b := range bs {
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
 
 func TestClientKeyAvoidsEngineWithOpenCircuit(t *testing.T) {
-	eachWay(t, func(s *site, at, owner *node) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
 		for i := range 5 {
@@ -358,10 +358,10 @@ func TestClientKeyAvoidsEngineWithOpenCircuit(t *testing.T) {
 			if a := b.ok(at, "/", "X-Key", strings.Repeat("k", i+1)); a.seen.Engine == owner.name {
 				t.Error("a client key's session opened on the engine whose circuit is open")
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 		for _, b := range bs {
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }

@@ -40,7 +40,7 @@ func forEdges(t *testing.T, application string) func(*node, *Config) {
 }
 
 // startEdge starts an edge to which only the first door connects.
-func (s *site) startEdge() (stop func()) {
+func (s *testCluster) startEdge() (stop func()) {
 	host, e := s.net.Host("edge", "192.0.2.10"), &edge.Server{Secret: strings.Repeat("s", 32)}
 	ctx, cancel := context.WithCancel(s.t.Context())
 	e.Users, _ = host.Listen(ctx, "tcp", edgeAddr)
@@ -52,7 +52,7 @@ func (s *site) startEdge() (stop func()) {
 }
 
 // tlsBrowser returns a browser that sends all requests to addr over TLS, whatever their host. WebSockets always use HTTP/1.1.
-func (s *site) tlsBrowser(addr string, h2 bool) *browser {
+func (s *testCluster) tlsBrowser(addr string, h2 bool) *browser {
 	dial := func(protocol string) func(context.Context, string, string) (net.Conn, error) {
 		return func(ctx context.Context, network, _ string) (net.Conn, error) {
 			c, err := s.users.DialContext(ctx, network, addr)
@@ -76,13 +76,13 @@ func (s *site) tlsBrowser(addr string, h2 bool) *browser {
 }
 
 // throughEdge runs f for each protocol and path. The application grafana is behind a second door, and the default one is not.
-func throughEdge(t *testing.T, f func(s *site, outside, inside *browser)) {
+func throughEdge(t *testing.T, f func(s *testCluster, outside, inside *browser)) {
 	t.Helper()
 	for _, way := range []string{"fast", "slow", "HTTP2"} {
 		t.Run(way, func(t *testing.T) {
-			bubbleWith(t, 2, forEdges(t, "grafana"), func(s *site) {
+			bubbleWith(t, 2, forEdges(t, "grafana"), func(s *testCluster) {
 				defer s.startEdge()()
-				s.whole.Store(way == "slow")
+				s.slowPathOnly.Store(way == "slow")
 				f(s, s.tlsBrowser(edgeAddr, way == "HTTP2"), s.tlsBrowser(insideAddr, way == "HTTP2"))
 				synctest.Wait()
 				if n := testutil.ToFloat64(s.nodes[0].door.metrics.fastPath); (n == 0) != (way == "slow") {
@@ -93,7 +93,7 @@ func throughEdge(t *testing.T, f func(s *site, outside, inside *browser)) {
 	}
 }
 
-func (s *site) publish(fallback, grafana bool) {
+func (s *testCluster) publish(fallback, grafana bool) {
 	s.change(func(c *Settings) {
 		c.Published = fallback
 		addGrafana(c, func(own *Settings) { own.Published, own.Look.Title = grafana, "Grafana's title" })
@@ -102,7 +102,7 @@ func (s *site) publish(fallback, grafana bool) {
 
 // The user's address is in a trusted network, so the edge claims a trusted address.
 func TestEdgeIsNeverTrusted(t *testing.T) {
-	throughEdge(t, func(s *site, outside, inside *browser) {
+	throughEdge(t, func(s *testCluster, outside, inside *browser) {
 		s.byHeader()
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("0.0.0.0/0") })
 		s.publish(true, true)
@@ -137,7 +137,7 @@ func TestEdgeIsNeverTrusted(t *testing.T) {
 
 // All browsers have the same address.
 func TestEdgeCannotEnterSessionByAddress(t *testing.T) {
-	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
+	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *testCluster) {
 		defer s.startEdge()()
 		s.change(func(c *Settings) { c.Published, c.Session.ClientKeyAddress = true, true })
 		for _, h2 := range []bool{false, true} {
@@ -151,7 +151,7 @@ func TestEdgeCannotEnterSessionByAddress(t *testing.T) {
 }
 
 func TestEdgeHidesInternalAddress(t *testing.T) {
-	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
+	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *testCluster) {
 		defer s.startEdge()()
 		s.publish(true, false)
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -168,7 +168,7 @@ func TestEdgeHidesInternalAddress(t *testing.T) {
 }
 
 func TestEdgePrefersActiveDoors(t *testing.T) {
-	bubbleWith(t, 2, forEdges(t, "grafana"), func(s *site) {
+	bubbleWith(t, 2, forEdges(t, "grafana"), func(s *testCluster) {
 		defer s.startEdge()()
 		s.publish(true, false)
 		s.nodes[1].door.Edges().Set([]string{"192.0.2.10:14749"}, strings.Repeat("s", 32))
@@ -195,7 +195,7 @@ func TestEdgePrefersActiveDoors(t *testing.T) {
 
 // The browser has a session in the unpublished application, and uses the connection of a published one.
 func TestEdgeServesOnlyPublishedApplications(t *testing.T) {
-	throughEdge(t, func(s *site, outside, inside *browser) {
+	throughEdge(t, func(s *testCluster, outside, inside *browser) {
 		hosts, at := []string{"app.example.test", "grafana.example"}, s.nodes[0]
 		s.byHeader()
 		for hidden, host := range hosts {
@@ -233,7 +233,7 @@ func TestEdgeServesOnlyPublishedApplications(t *testing.T) {
 }
 
 func TestUnpublishingEndsStreams(t *testing.T) {
-	throughEdge(t, func(s *site, outside, inside *browser) {
+	throughEdge(t, func(s *testCluster, outside, inside *browser) {
 		s.publish(true, true)
 		for b, ends := range map[*browser]bool{inside: false, outside: true} {
 			s.nodes[0].engine.on(nil)
@@ -266,7 +266,7 @@ func TestPortalHidesUnpublishedApplicationsFromEdgeUsers(t *testing.T) {
 				return owner.door.Sessions(nil), nil
 			},
 		}
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		defer s.startEdge()()
 		s.change(func(c *Settings) { c.Portal = &PortalSettings{} })
 		outside, inside := s.tlsBrowser(edgeAddr, true), s.tlsBrowser(insideAddr, true)
@@ -292,7 +292,7 @@ func TestPortalHidesUnpublishedApplicationsFromEdgeUsers(t *testing.T) {
 
 func TestSignInWorksThroughEdgeOnlyIfPublished(t *testing.T) {
 	for _, host := range []string{"wiki.example.test", "further.example.test/wiki/"} {
-		signInBubbleWith(t, 2, forEdges(t, "wiki"), func(s *signInSite) {
+		signInBubbleWith(t, 2, forEdges(t, "wiki"), func(s *signInCluster) {
 			defer s.startEdge()()
 			publish := func(on bool) {
 				s.change(func(c *Settings) {
@@ -303,7 +303,7 @@ func TestSignInWorksThroughEdgeOnlyIfPublished(t *testing.T) {
 					c.AddApplications([]*Settings{wiki}, ownerByName)
 				})
 			}
-			v, further := s.traveller(), "https://further.example.test"
+			v, further := s.multiHostBrowser(), "https://further.example.test"
 			for _, address := range []string{signInURL, wikiURL, further} {
 				v.at(address).client = s.tlsBrowser(edgeAddr, true).client
 			}
@@ -348,7 +348,7 @@ func TestEdgeCannotReadOrAlterTraffic(t *testing.T) {
 	bubbleWith(t, 1, func(nd *node, c *Config) {
 		configure(nd, c)
 		own, c.ProxyProtocol = c.TLS.Certificates[0].Certificate[0], true // A load balancer inside must not affect edges.
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		defer s.startEdge()()
 		s.publish(true, false)
 		for _, way := range []string{"unchanged", "altered", "cleartext"} {
@@ -374,7 +374,7 @@ func TestEdgeCannotReadOrAlterTraffic(t *testing.T) {
 }
 
 func TestShutdownStopsNewEdgeConnectionsFirst(t *testing.T) {
-	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
+	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *testCluster) {
 		defer s.startEdge()()
 		s.change(func(c *Settings) { c.Published, c.ShutdownDelay = true, 20*time.Second })
 		at, b := s.nodes[0], s.tlsBrowser(edgeAddr, false)

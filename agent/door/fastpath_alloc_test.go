@@ -126,29 +126,29 @@ func inMemory() testNetwork {
 	return testNetwork{listen: listen, listenForUsers: listen, dial: host.DialContext, now: time.Now}
 }
 
-// pair is two doors, the second of which owns the engine. Unless it is made by newPairOn, it uses real sockets.
-type pair struct {
+// doorPair is two doors, the second of which owns the engine. Unless it is made by newPairOn, it uses real sockets.
+type doorPair struct {
 	doors [2]*Door
 	users [2]net.Listener
 	net   testNetwork
 }
 
-func newPair(tb testing.TB) *pair { return newPairWith(tb, func(*Config) {}) }
+func newPair(tb testing.TB) *doorPair { return newPairWith(tb, func(*Config) {}) }
 
 // newPairWith lets change modify the configuration of each door.
-func newPairWith(tb testing.TB, change func(*Config)) *pair {
-	return newPairBeside(tb, newBareEngine(tb), change)
+func newPairWith(tb testing.TB, change func(*Config)) *doorPair {
+	return newPairWithEngine(tb, newBareEngine(tb), change)
 }
 
-// newPairBeside returns a pair whose second door owns engine.
-func newPairBeside(tb testing.TB, engine session.Engine, change func(*Config)) *pair {
+// newPairWithEngine returns a pair whose second door owns engine.
+func newPairWithEngine(tb testing.TB, engine session.Engine, change func(*Config)) *doorPair {
 	return newPairOn(tb, loopback(tb), engine, change)
 }
 
-// newPairOn is newPairBeside on the given network.
-func newPairOn(tb testing.TB, nw testNetwork, engine session.Engine, change func(*Config)) *pair {
+// newPairOn is newPairWithEngine on the given network.
+func newPairOn(tb testing.TB, nw testNetwork, engine session.Engine, change func(*Config)) *doorPair {
 	ids := [2]peer.ID{peer.ID(strings.Repeat("a", 16)), peer.ID(strings.Repeat("b", 16))}
-	p := &pair{users: [2]net.Listener{nw.listenForUsers(tb), nw.listenForUsers(tb)}, net: nw}
+	p := &doorPair{users: [2]net.Listener{nw.listenForUsers(tb), nw.listenForUsers(tb)}, net: nw}
 	others, trunks := [2]net.Listener{nw.listen(tb), nw.listen(tb)}, [2]net.Listener{nw.listen(tb), nw.listen(tb)}
 	dial := func(l net.Listener) peerDialer {
 		return func(ctx context.Context, _ peer.ID) (net.Conn, error) {
@@ -188,7 +188,7 @@ func newPairOn(tb testing.TB, nw testNetwork, engine session.Engine, change func
 }
 
 // dial opens a user's connection to a door. Its deadline only guards against a hang.
-func (p *pair) dial(tb testing.TB, at int) net.Conn {
+func (p *doorPair) dial(tb testing.TB, at int) net.Conn {
 	tb.Helper()
 	c, err := p.net.dial(tb.Context(), "tcp", p.users[at].Addr().String())
 	testkit.OK(tb, err)
@@ -201,30 +201,30 @@ const hangLimit = 2 * time.Minute
 
 var keyRing = []Key{{ID: 7, Key: [32]byte{1, 2, 3}}}
 
-// visitor sends requests of one session to a door, and allocates nothing for it.
-type visitor struct {
+// repeatClient sends requests of one session to a door, and allocates nothing for it.
+type repeatClient struct {
 	tb      testing.TB
 	c       net.Conn
 	request []byte
 	buf     []byte
 }
 
-func (p *pair) visitor(tb testing.TB, at int) *visitor { return p.visitorVia(tb, at, "") }
+func (p *doorPair) visitor(tb testing.TB, at int) *repeatClient { return p.visitorVia(tb, at, "") }
 
 // visitorVia returns a visitor whose connection begins with a PROXY protocol header.
-func (p *pair) visitorVia(tb testing.TB, at int, header string) *visitor {
+func (p *doorPair) visitorVia(tb testing.TB, at int, header string) *repeatClient {
 	return p.visitorWith(tb, at, header, "")
 }
 
 // visitorWith is visitorVia with additional request headers.
-func (p *pair) visitorWith(tb testing.TB, at int, header, fields string) *visitor {
+func (p *doorPair) visitorWith(tb testing.TB, at int, header, fields string) *repeatClient {
 	c, err := net.Dial("tcp", p.users[at].Addr().String())
 	testkit.OK(tb, err)
 	tb.Cleanup(func() { _ = c.Close() })
 	if _, err := c.Write([]byte(header)); err != nil {
 		tb.Fatal(err)
 	}
-	v := &visitor{tb: tb, c: c, buf: make([]byte, 8<<10)}
+	v := &repeatClient{tb: tb, c: c, buf: make([]byte, 8<<10)}
 	v.request = []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\n" + fields + "\r\n")
 	first := string(v.visit())
 	_, cookie, ok := strings.Cut(first, "Set-Cookie: ")
@@ -240,7 +240,7 @@ func (p *pair) visitorWith(tb testing.TB, at int, header, fields string) *visito
 }
 
 // visit sends a request and returns the response, which is valid until the next call.
-func (v *visitor) visit() []byte {
+func (v *repeatClient) visit() []byte {
 	if _, err := v.c.Write(v.request); err != nil {
 		v.tb.Fatal(err)
 	}
@@ -260,7 +260,7 @@ func (v *visitor) visit() []byte {
 // Go counts the allocations of the whole process, including those of the doors' periodic jobs, which grow with elapsed
 // time. Those jobs can only add to the count, whereas a request that allocates does so in every batch. The result is
 // therefore that of the batch with the fewest allocations.
-func (v *visitor) allocations() float64 {
+func (v *repeatClient) allocations() float64 {
 	least := math.Inf(1)
 	for range testtier.Size(15, 100) {
 		least = min(least, testing.AllocsPerRun(20, func() { v.visit() }))
@@ -326,14 +326,14 @@ func BenchmarkFastPath(b *testing.B) {
 	}
 }
 
-// regular is a keep-alive connection that sends the same request repeatedly.
-type regular struct {
+// keepAliveUser is a keep-alive connection that sends the same request repeatedly.
+type keepAliveUser struct {
 	conn *clientConn
 	head string
 }
 
-// regulars returns a door with a local engine and n users. With signedIn, identity headers and grants are enabled.
-func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
+// keepAliveUsers returns a door with a local engine and n users. With signedIn, identity headers and grants are enabled.
+func keepAliveUsers(tb testing.TB, n int, signedIn bool) (*Door, []keepAliveUser) {
 	settings, outs := DefaultSettings(), &pass.SignOuts{}
 	if signedIn {
 		settings.SignIn = &signin.Settings{Name: "corp", URL: "https://app.example", Life: time.Hour, Recheck: time.Hour}
@@ -344,7 +344,7 @@ func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 	d := newPairWith(tb, func(c *Config) {
 		c.Settings, c.PassKeys, c.SignOuts = func() *Settings { return settings }, func() []Key { return keyRing }, func() *pass.SignOuts { return outs }
 	}).doors[1]
-	all := make([]regular, n)
+	all := make([]keepAliveUser, n)
 	for i := range all {
 		addr := hostAddr("192.0.2.1")
 		all[i].conn = &clientConn{remote: session.ClientAddr{Text: []byte(addr.String()), IP: addr}}
@@ -396,7 +396,7 @@ func newChurn(tb testing.TB) func() {
 func BenchmarkRegulars(b *testing.B) {
 	for _, signedIn := range []bool{false, true} {
 		b.Run(fmt.Sprintf("signed-in=%v", signedIn), func(b *testing.B) {
-			d, all := regulars(b, 1000, signedIn)
+			d, all := keepAliveUsers(b, 1000, signedIn)
 			churn, least := newChurn(b), make([]time.Duration, len(all))
 			var q http1.Request
 			var in, out []byte

@@ -26,8 +26,8 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// crossing is a raw request and its raw response.
-type crossing struct {
+// rawExchange is a raw request and its raw response.
+type rawExchange struct {
 	name     string
 	request  string // COOKIE stands for the value of the session cookie
 	answer   string
@@ -42,11 +42,11 @@ const (
 	cleanAnswer  = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 2\r\n\r\nok"
 )
 
-// crossings returns the cases that the fast and the slow path must handle identically.
-func crossings() []crossing {
-	var all []crossing
+// rawExchanges returns the cases that the fast and the slow path must handle identically.
+func rawExchanges() []rawExchange {
+	var all []rawExchange
 	request := func(fast bool, name, text string) {
-		all = append(all, crossing{name: "request: " + name, request: text, answer: cleanAnswer, fast: fast, toEngine: true})
+		all = append(all, rawExchange{name: "request: " + name, request: text, answer: cleanAnswer, fast: fast, toEngine: true})
 	}
 	fields := func(fast bool, name, lines string) {
 		request(fast, name, "GET /case HTTP/1.1\r\nHost: app\r\nCookie: usher=COOKIE\r\n"+lines+"\r\n")
@@ -115,7 +115,7 @@ func crossings() []crossing {
 	post(false, "that waits", "Content-Length: 5\r\nExpect: 100-continue\r\n", "hello")
 
 	answer := func(fast bool, name, text string) {
-		all = append(all, crossing{name: "answer: " + name, request: cleanRequest, answer: text, fast: fast, toEngine: true})
+		all = append(all, rawExchange{name: "answer: " + name, request: cleanRequest, answer: text, fast: fast, toEngine: true})
 	}
 	head := func(lines string) string { return "HTTP/1.1 200 OK\r\n" + lines + "\r\n" }
 	for _, s := range []string{"201 Created", "204 No Content", "205 Reset Content", "304 Not Modified", "404 Not Found", "500 Oops", "503 Busy", "299 ", "401 No", "407 No"} {
@@ -179,11 +179,11 @@ func crossings() []crossing {
 			if m == "HEAD" {
 				a = a[:strings.Index(a, "\r\n\r\n")+4]
 			}
-			all = append(all, crossing{name: fmt.Sprintf("%s, %q", m, a), request: strings.Replace(cleanRequest, "GET", m, 1), answer: a, fast: true, toEngine: true})
+			all = append(all, rawExchange{name: fmt.Sprintf("%s, %q", m, a), request: strings.Replace(cleanRequest, "GET", m, 1), answer: a, fast: true, toEngine: true})
 		}
 	}
 	for _, a := range []string{head("Transfer-Encoding: chunked\r\n") + "2\r\nok\r\n0\r\n\r\n", "HTTP/1.1 103 Early\r\n\r\n" + cleanAnswer} {
-		all = append(all, crossing{name: fmt.Sprintf("HTTP/1.0, %q", a), request: strings.Replace(cleanRequest, "1.1", "1.0", 1), answer: a, fast: true, toEngine: true})
+		all = append(all, rawExchange{name: fmt.Sprintf("HTTP/1.0, %q", a), request: strings.Replace(cleanRequest, "1.1", "1.0", 1), answer: a, fast: true, toEngine: true})
 	}
 	return all
 }
@@ -296,9 +296,9 @@ func (c *chunkConn) Read(p []byte) (int, error) {
 	return 1, err
 }
 
-// cross sends a crossing on a warmed-up connection and returns what the engine and the user see, normalized so that both paths can
+// cross sends a rawExchange on a warmed-up connection and returns what the engine and the user see, normalized so that both paths can
 // be compared.
-func (s *site) cross(at *node, sc *scripted, e *fakeEngine, cookie string, c crossing) (engine []string, user string, closed bool) {
+func (s *testCluster) cross(at *node, sc *scripted, e *fakeEngine, cookie string, c rawExchange) (engine []string, user string, closed bool) {
 	s.t.Helper()
 	e.set(func() { sc.answer, sc.closes, sc.saw = c.answer, c.closes, nil })
 	conn, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
@@ -376,7 +376,7 @@ func dechunk(raw string) (body, trailer string, ok bool) {
 }
 
 // fast returns how many user requests took the fast path on the first node.
-func (s *site) fast() float64 {
+func (s *testCluster) fast() float64 {
 	s.t.Helper()
 	all, err := s.registry.Gather()
 	testkit.OK(s.t, err)
@@ -390,13 +390,13 @@ func (s *site) fast() float64 {
 }
 
 // boundTo returns a browser with a session on the node's engine.
-func (s *site) boundTo(nd *node) *browser {
+func (s *testCluster) boundTo(nd *node) *browser {
 	for range 50 {
 		b := s.browser()
 		if b.ok(s.nodes[0], "/").seen.Engine == nd.name {
 			return b
 		}
-		b.leaveConnections()
+		b.closeConnections()
 	}
 	s.t.Fatalf("no session goes to %s", nd.name)
 	return nil
@@ -404,19 +404,19 @@ func (s *site) boundTo(nd *node) *browser {
 
 // A valid cookie qualifies for the fast path even on a new connection. A forged one does not.
 func TestFirstRequestWithValidCookieTakesFastPath(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b := s.boundTo(s.nodes[0])
 		for _, c := range []struct {
 			cookie string
 			want   float64
 		}{{b.cookies[cookieName], 1}, {b.cookies[cookieName][:40] + "AAAA", 0}, {"", 0}} {
-			b.leaveConnections()
+			b.closeConnections()
 			synctest.Wait()
 			before := s.fast()
 			other := s.browser()
 			other.cookies[cookieName] = c.cookie
 			other.ok(s.nodes[0], "/")
-			other.leaveConnections()
+			other.closeConnections()
 			synctest.Wait()
 			if n := s.fast() - before; n != c.want {
 				t.Errorf("cookie %q: %v took the fast path, want %v", c.cookie, n, c.want)
@@ -429,7 +429,7 @@ func TestFastAndSlowPathsForwardTheSame(t *testing.T) {
 	places := []string{"local", "remote behind a proxy", "remote", "local behind a proxy"}
 	for _, where := range testtier.Size(places[:2], places) {
 		t.Run(where, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				where, behind := strings.CutSuffix(where, " behind a proxy")
 				if behind {
 					s.change(func(c *Settings) { c.TrustedNetworks, c.HSTS = prefixes("10.9.0.0/16"), time.Hour })
@@ -439,14 +439,14 @@ func TestFastAndSlowPathsForwardTheSame(t *testing.T) {
 					owner = s.nodes[1]
 				}
 				b := s.boundTo(owner)
-				b.leaveConnections()
+				b.closeConnections()
 				sc := &scripted{}
 				owner.engine.script(t, sc)
 				cookie := b.cookies[cookieName]
-				for _, c := range crossings() {
-					s.whole.Store(true)
+				for _, c := range rawExchanges() {
+					s.slowPathOnly.Store(true)
 					wantEngine, wantUser, wantClosed := s.cross(s.nodes[0], sc, owner.engine, cookie, c)
-					s.whole.Store(false)
+					s.slowPathOnly.Store(false)
 					engine, user, closed := s.cross(s.nodes[0], sc, owner.engine, cookie, c)
 					if d := cmp.Diff(wantEngine, engine); d != "" {
 						t.Errorf("%s: the engine saw (-slow path +fast path)\n%s", c.name, d)
@@ -467,7 +467,7 @@ func TestFastAndSlowPathsForwardTheSame(t *testing.T) {
 }
 
 func TestSessionRecordsUsersAddressNotProxys(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		for _, owner := range s.nodes {
 			b := s.boundTo(owner)
@@ -478,20 +478,20 @@ func TestSessionRecordsUsersAddressNotProxys(t *testing.T) {
 					t.Errorf("the owner %s lists %+v, want one session from 192.0.2.9", owner.name, mine)
 				}
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
 
 func TestAccessLogHasTheOwnersErrorCode(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.AccessLog = AccessErrors })
 		owner := s.nodes[1]
 		b := s.boundTo(owner)
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.script(t, &scripted{answer: "SSH-2.0-x\r\n\r\n", closes: true})
-		for _, whole := range []bool{true, false} {
-			s.whole.Store(whole)
+		for _, slow := range []bool{true, false} {
+			s.slowPathOnly.Store(slow)
 			s.access.Reset()
 			b.ok(s.nodes[0], "/warm")
 			if a := b.get(s.nodes[0], "/"); a.code != "bad_answer" {
@@ -499,7 +499,7 @@ func TestAccessLogHasTheOwnersErrorCode(t *testing.T) {
 			}
 			synctest.Wait()
 			if log := s.access.String(); !strings.Contains(log, `"code":"bad_answer"`) {
-				t.Errorf("slow path %v: the access log has %s, want the code bad_answer", whole, log)
+				t.Errorf("slow path %v: the access log has %s, want the code bad_answer", slow, log)
 			}
 		}
 	})
@@ -511,7 +511,7 @@ func TestForwardedBytesMatchGoldenFile(t *testing.T) {
 	want, err := os.ReadFile("testdata/bytes.golden")
 	testkit.OK(t, err)
 	for name, prepare := range bytesClusters() {
-		bubble(t, 2, func(s *site) {
+		bubble(t, 2, func(s *testCluster) {
 			prepare(s)
 			if got := s.conversation(); got != string(want) {
 				t.Errorf("%s: the door sent\n%s\nwant\n%s", name, got, want)
@@ -521,7 +521,7 @@ func TestForwardedBytesMatchGoldenFile(t *testing.T) {
 }
 
 // conversation returns a transcript of what engines and users receive when a user opens a session and returns, at each door.
-func (s *site) conversation() string {
+func (s *testCluster) conversation() string {
 	var directives strings.Builder
 	for _, nd := range s.nodes {
 		nd.engine.stop()

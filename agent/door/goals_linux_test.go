@@ -150,12 +150,12 @@ const warmWebSockets = 100
 
 // idleWebSockets returns a pair of doors and a function that opens WebSockets at the second door. It skips the test if
 // the process lacks the file descriptors for that many.
-func idleWebSockets(tb testing.TB, most int) (p *pair, open func(n int)) {
+func idleWebSockets(tb testing.TB, most int) (p *doorPair, open func(n int)) {
 	var files unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil || files.Cur < uint64(5*(warmWebSockets+most)) {
 		tb.Skipf("the limit of %d file descriptors is too low (%v)", files.Cur, err)
 	}
-	p = newPairBeside(tb, newSockEngine(tb), func(*Config) {})
+	p = newPairWithEngine(tb, newSockEngine(tb), func(*Config) {})
 	var fds []int
 	tb.Cleanup(func() {
 		for _, fd := range fds {
@@ -181,7 +181,7 @@ func liveHeap() int64 {
 }
 
 // newPairAmong returns a pair in a cluster of the given size. Every node has an engine, but only the pair's accepts sessions.
-func newPairAmong(tb testing.TB, nodes int) *pair {
+func newPairAmong(tb testing.TB, nodes int) *doorPair {
 	return newPairWith(tb, func(c *Config) {
 		dir := *c.Directory()
 		dir.Engines, dir.Nodes = slices.Clone(dir.Engines), map[peer.ID]peers.NodeInfo{}
@@ -207,8 +207,8 @@ func BenchmarkGoalRequestCostAmongManyNodes(b *testing.B) {
 	c, err := net.Dial("tcp", engine.Host())
 	testkit.OK(b, err)
 	defer c.Close()
-	alone := &visitor{tb: b, c: c, buf: make([]byte, 8<<10), request: []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\n\r\n")}
-	visitors := [3]*visitor{alone, newPairAmong(b, 3).visitor(b, 0), newPairAmong(b, 100).visitor(b, 0)}
+	alone := &repeatClient{tb: b, c: c, buf: make([]byte, 8<<10), request: []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\n\r\n")}
+	visitors := [3]*repeatClient{alone, newPairAmong(b, 3).visitor(b, 0), newPairAmong(b, 100).visitor(b, 0)}
 	const rounds, requests = 51, 200
 	ratios := make([]float64, rounds)
 	for round := range ratios {

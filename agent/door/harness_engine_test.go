@@ -42,7 +42,7 @@ type fakeEngine struct {
 	raw    func(net.Conn)   // instead of HTTP
 }
 
-func newFakeEngine(s *site, nd *node) *fakeEngine {
+func newFakeEngine(s *testCluster, nd *node) *fakeEngine {
 	e := &fakeEngine{
 		id: peer.MakeEngineID(nd.id, "app"), name: nd.name, host: nd.host,
 		health: peer.Healthy, since: time.Now(), hits: map[string]int{},
@@ -180,10 +180,10 @@ func (e *fakeEngine) requests() int {
 	return e.total
 }
 
-// siteRules implements Rules with the site's current narrow function.
-type siteRules struct{ *site }
+// clusterRules implements Rules with the cluster's current narrow function.
+type clusterRules struct{ *testCluster }
 
-func (r siteRules) Narrow(q balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+func (r clusterRules) Narrow(q balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 	r.mu.Lock()
 	narrow := r.narrow
 	r.mu.Unlock()
@@ -193,9 +193,9 @@ func (r siteRules) Narrow(q balancer.FilterRequest, cs []placement.Candidate) ([
 	return narrow(q, cs)
 }
 
-func (r siteRules) Names(string) []string { return nil }
+func (r clusterRules) Names(string) []string { return nil }
 
-func (r siteRules) Refused(by string, _ balancer.FilterRequest) {
+func (r clusterRules) Refused(by string, _ balancer.FilterRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ruledOut = append(r.ruledOut, by)

@@ -35,7 +35,7 @@ type streamConn struct {
 // errRefused means that the door reset the stream or closed the connection because the request was malformed.
 var errRefused = errors.New("refused without an answer")
 
-func dialStreams(tb testing.TB, p *pair, at int, config *tls.Config) *streamConn {
+func dialStreams(tb testing.TB, p *doorPair, at int, config *tls.Config) *streamConn {
 	tb.Helper()
 	config = config.Clone()
 	config.NextProtos = []string{"h2"}
@@ -118,7 +118,7 @@ func get(target string, fields ...wiretest.Field) wiretest.Stream {
 	}, fields...)}
 }
 
-// http2Port is where the doors of a site serve HTTP/2. It omits TLS, which would only slow down the tests.
+// http2Port is where the doors of a cluster serve HTTP/2. It omits TLS, which would only slow down the tests.
 const http2Port = ":81"
 
 // serveHTTP2 serves HTTP/2 on l until the door closes.
@@ -143,7 +143,7 @@ func serveHTTP2(d *Door, l net.Listener) {
 // bothProtocols is a transport that uses HTTP/1.1 for WebSockets and HTTP/2 otherwise.
 type bothProtocols struct{ one, two *http.Transport }
 
-func (s *site) bothProtocols() bothProtocols {
+func (s *testCluster) bothProtocols() bothProtocols {
 	b := bothProtocols{&http.Transport{DialContext: s.users.DialContext}, &http.Transport{DisableCompression: true, Protocols: new(http.Protocols)}}
 	b.two.Protocols.SetUnencryptedHTTP2(true)
 	b.two.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {

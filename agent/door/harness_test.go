@@ -35,34 +35,34 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// site is an in-memory cluster of doors, each with one engine. It runs in a synctest bubble, so time is fake.
-type site struct {
+// testCluster is an in-memory cluster of doors, each with one engine. It runs in a synctest bubble, so time is fake.
+type testCluster struct {
 	t     *testing.T
 	net   *memnet.Net
 	users *memnet.Host
 	nodes []*node
 	keys  []Key
 
-	mu       sync.Mutex
-	settings *Settings
-	narrow   func(balancer.FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none
-	ruledOut []string                                                                            // the rules that excluded all engines
-	admit    session.Admit
-	status   map[peer.ID]peer.Status // what gossip says; alive by default
-	since    map[peer.ID]time.Time   // when gossip changed the status
-	state    map[peer.ID]peer.State
-	reports  map[peer.EngineID]peer.EngineLoad
-	reported map[peer.ID]time.Time
-	noView   bool                 // the doors have no directory yet
-	access   bytes.Buffer         // the access log of the first node
-	out      bytes.Buffer         // the same in the combined form
-	whole    atomic.Bool          // all requests take the slow path
-	registry *prometheus.Registry // of the first node
-	tick     chan struct{}
-	wait     sync.WaitGroup
-	http2    bool          // browsers use HTTP/2; see TestOverHTTP2
-	trunks   bool          // doors use trunks whenever possible; see TestOverTrunks
-	level    atomic.Uint32 // the cluster's feature level
+	mu           sync.Mutex
+	settings     *Settings
+	narrow       func(balancer.FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none
+	ruledOut     []string                                                                            // the rules that excluded all engines
+	admit        session.Admit
+	status       map[peer.ID]peer.Status // what gossip says; alive by default
+	since        map[peer.ID]time.Time   // when gossip changed the status
+	state        map[peer.ID]peer.State
+	reports      map[peer.EngineID]peer.EngineLoad
+	reported     map[peer.ID]time.Time
+	noView       bool                 // the doors have no directory yet
+	access       bytes.Buffer         // the access log of the first node
+	out          bytes.Buffer         // the same in the combined form
+	slowPathOnly atomic.Bool          // all requests take the slow path
+	registry     *prometheus.Registry // of the first node
+	tick         chan struct{}
+	wait         sync.WaitGroup
+	http2        bool          // browsers use HTTP/2; see TestOverHTTP2
+	trunks       bool          // doors use trunks whenever possible; see TestOverTrunks
+	level        atomic.Uint32 // the cluster's feature level
 
 	configure func(*node, *Config)
 }
@@ -86,23 +86,23 @@ type node struct {
 	agents atomic.Pointer[agentsFunc] // nil to use the door's own handler
 	ahead  atomic.Int64               // offset of the wall clock, in nanoseconds
 
-	// These are guarded by the site's lock.
+	// These are guarded by the cluster's lock.
 	signals    placement.Signals // load signals other than the door's own measurements
 	gauge      placement.Gauge
 	unmeasured bool // it reports like an older agent
 }
 
-// bubble runs f with a site of n nodes in fake time and takes it down again.
-func bubble(t *testing.T, n int, f func(s *site)) {
+// bubble runs f with a cluster of n nodes in fake time and takes it down again.
+func bubble(t *testing.T, n int, f func(s *testCluster)) {
 	t.Helper()
 	bubbleWith(t, n, func(*node, *Config) {}, f)
 }
 
 // bubbleWith is like bubble but lets configure modify each door's configuration.
-func bubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(s *site)) {
+func bubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(s *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := newSite(t, n, configure)
+		s := newTestCluster(t, n, configure)
 		f(s)
 		s.close()
 		if left := s.net.Conns(); left > 0 {
@@ -111,8 +111,8 @@ func bubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(s *s
 	})
 }
 
-func newSite(t *testing.T, n int, configure func(*node, *Config)) *site {
-	s := &site{
+func newTestCluster(t *testing.T, n int, configure func(*node, *Config)) *testCluster {
+	s := &testCluster{
 		t: t, net: memnet.New(), settings: DefaultSettings(), keys: []Key{{ID: 7, Key: [32]byte{1, 2, 3}}},
 		status: map[peer.ID]peer.Status{}, since: map[peer.ID]time.Time{}, state: map[peer.ID]peer.State{},
 		reports: map[peer.EngineID]peer.EngineLoad{}, reported: map[peer.ID]time.Time{}, tick: make(chan struct{}),
@@ -140,7 +140,7 @@ func newSite(t *testing.T, n int, configure func(*node, *Config)) *site {
 	return s
 }
 
-func (s *site) add(i int) {
+func (s *testCluster) add(i int) {
 	nd := &node{
 		id: peer.ID(strings.Repeat(string(rune('a'+i)), 16)), name: fmt.Sprintf("n%d", i), ip: fmt.Sprintf("10.0.0.%d", i+1),
 	}
@@ -151,7 +151,7 @@ func (s *site) add(i int) {
 }
 
 // start opens the node's door and serves.
-func (s *site) start(nd *node) {
+func (s *testCluster) start(nd *node) {
 	listen := func(addr string) net.Listener {
 		l, err := nd.host.Listen(context.Background(), "tcp", addr)
 		testkit.OK(s.t, err)
@@ -195,7 +195,7 @@ func (s *site) start(nd *node) {
 			}
 			return admit(ctx, o)
 		},
-		Rules:    siteRules{s},
+		Rules:    clusterRules{s},
 		Identify: identifyByWord,
 		Private:  []string{"/engine-api/"},
 		Now:      func() time.Time { return time.Now().Add(time.Duration(nd.ahead.Load())) },
@@ -216,7 +216,7 @@ func (s *site) start(nd *node) {
 	testkit.OK(s.t, err)
 	d.servers.agents.Answer = func(c *serve.Conn, q *http1.Request) {
 		answer := nd.agents.Load()
-		if answer == nil && !s.whole.Load() {
+		if answer == nil && !s.slowPathOnly.Load() {
 			d.handleAgent(c, q)
 			return
 		}
@@ -232,7 +232,7 @@ func (s *site) start(nd *node) {
 		c.Handle(q, h)
 	}
 	d.servers.users.Answer = func(c *serve.Conn, q *http1.Request) {
-		if !s.whole.Load() {
+		if !s.slowPathOnly.Load() {
 			d.handleUser(c, q)
 			return
 		}
@@ -271,14 +271,14 @@ func (r *seqReader) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (s *site) current() *Settings {
+func (s *testCluster) current() *Settings {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.settings
 }
 
 // change changes a copy of the settings.
-func (s *site) change(f func(*Settings)) {
+func (s *testCluster) change(f func(*Settings)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := *s.settings
@@ -286,20 +286,20 @@ func (s *site) change(f func(*Settings)) {
 	s.settings = &c
 }
 
-func (s *site) gossip(nd *node, st peer.Status) {
+func (s *testCluster) gossip(nd *node, st peer.Status) {
 	s.mu.Lock()
 	s.status[nd.id], s.since[nd.id] = st, time.Now()
 	s.mu.Unlock()
 }
 
-func (s *site) operator(nd *node, st peer.State) {
+func (s *testCluster) operator(nd *node, st peer.State) {
 	s.mu.Lock()
 	s.state[nd.id] = st
 	s.mu.Unlock()
 }
 
 // report delivers the load reports of all nodes.
-func (s *site) report() {
+func (s *testCluster) report() {
 	s.mu.Lock()
 	nodes := slices.Clone(s.nodes)
 	s.mu.Unlock()
@@ -309,7 +309,7 @@ func (s *site) report() {
 }
 
 // reportOne delivers the load report of one node.
-func (s *site) reportOne(nd *node) {
+func (s *testCluster) reportOne(nd *node) {
 	s.mu.Lock()
 	d := nd.door
 	s.mu.Unlock()
@@ -324,7 +324,7 @@ func (s *site) reportOne(nd *node) {
 	s.reports[nd.engine.id], s.reported[nd.id] = l, time.Now()
 }
 
-func (s *site) directory(self *node) *peers.Directory {
+func (s *testCluster) directory(self *node) *peers.Directory {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.noView {
@@ -356,7 +356,7 @@ func (s *site) directory(self *node) *peers.Directory {
 }
 
 // kill stops a node's agent and engine as a power failure would. It ignores Run's error about the lost listener.
-func (s *site) kill(nd *node) {
+func (s *testCluster) kill(nd *node) {
 	s.net.Reset(nd.host)
 	nd.cancel()
 	<-nd.done
@@ -376,7 +376,7 @@ func (nd *node) stop(t *testing.T) {
 }
 
 // freezeReports stops the periodic load reports, so that the test controls them.
-func (s *site) freezeReports() {
+func (s *testCluster) freezeReports() {
 	if s.tick != nil {
 		close(s.tick)
 		s.wait.Wait()
@@ -384,7 +384,7 @@ func (s *site) freezeReports() {
 	}
 }
 
-func (s *site) close() {
+func (s *testCluster) close() {
 	s.freezeReports()
 	for _, nd := range s.nodes {
 		nd.stop(s.t)
@@ -394,7 +394,7 @@ func (s *site) close() {
 }
 
 // sessions counts the sessions of all owners.
-func (s *site) sessions() int {
+func (s *testCluster) sessions() int {
 	n := 0
 	for _, nd := range s.nodes {
 		n += len(nd.door.Sessions(nil))
@@ -404,13 +404,13 @@ func (s *site) sessions() int {
 
 // browser is a user with cookies.
 type browser struct {
-	s       *site
+	s       *testCluster
 	cookies map[string]string
 	client  *http.Client
 	host    string // the Host header; "" means the door's address, or app.example.test in do
 }
 
-func (s *site) browser() *browser {
+func (s *testCluster) browser() *browser {
 	var tr http.RoundTripper = &http.Transport{DialContext: s.users.DialContext, DisableCompression: true}
 	if s.http2 {
 		tr = s.bothProtocols()
@@ -421,7 +421,7 @@ func (s *site) browser() *browser {
 	}}
 }
 
-func (b *browser) leaveConnections() { b.client.CloseIdleConnections() }
+func (b *browser) closeConnections() { b.client.CloseIdleConnections() }
 
 // answer is a response read to its end.
 type answer struct {
@@ -499,7 +499,7 @@ func (b *browser) ok(nd *node, path string, fields ...string) answer {
 }
 
 // raw writes bytes to a door and reads one response.
-func (s *site) raw(nd *node, request string) (answer, error) {
+func (s *testCluster) raw(nd *node, request string) (answer, error) {
 	c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
 	if err != nil {
 		return answer{}, err
@@ -521,7 +521,7 @@ func (s *site) raw(nd *node, request string) (answer, error) {
 }
 
 // named returns the node with the given name.
-func (s *site) named(name string) *node {
+func (s *testCluster) named(name string) *node {
 	for _, nd := range s.nodes {
 		if nd.name == name {
 			return nd
@@ -532,7 +532,7 @@ func (s *site) named(name string) *node {
 }
 
 // others returns all nodes except nd.
-func (s *site) others(nd *node) []*node {
+func (s *testCluster) others(nd *node) []*node {
 	var out []*node
 	for _, o := range s.nodes {
 		if o != nd {

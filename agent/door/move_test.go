@@ -23,7 +23,7 @@ import (
 )
 
 // moveOnRequest moves a node's only session as an operator would, to one of among or else to any node.
-func (s *site) moveOnRequest(from *node, among ...*node) (peer.EngineID, error) {
+func (s *testCluster) moveOnRequest(from *node, among ...*node) (peer.EngineID, error) {
 	s.t.Helper()
 	var engines []peer.EngineID
 	for _, nd := range among {
@@ -43,7 +43,7 @@ func (b *browser) late() *browser {
 }
 
 // owners returns the names of the nodes that have the session.
-func (s *site) owners(id session.ID) []string {
+func (s *testCluster) owners(id session.ID) []string {
 	var out []string
 	for _, nd := range s.nodes {
 		if nd.door.HasSession(id) {
@@ -56,9 +56,9 @@ func (s *site) owners(id session.ID) []string {
 // TestMovedSessionIsReachedThroughEveryDoor checks that the user keeps the session and reaches the new engine through every door, even with the old cookie.
 func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 	for at := range 3 {
-		bubble(t, 4, func(s *site) {
+		bubble(t, 4, func(s *testCluster) {
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			owner.engine.on(echo)
 			ws, _, err := b.dial(s.nodes[at], "/ws")
 			testkit.OK(t, err)
@@ -101,37 +101,37 @@ func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 
 func TestImpossibleMoveIsExplainedAndClosesNothing(t *testing.T) {
 	for name, c := range map[string]struct {
-		happens func(s *site, owner, to *node)
+		happens func(s *testCluster, owner, to *node)
 		any     string // the message if no target is given and all other engines are in the same state
 		that    string
 	}{
-		"full": {func(s *site, _, to *node) { to.engine.set(func() { to.engine.max = 1 }); s.fill(to) },
+		"full": {func(s *testCluster, _, to *node) { to.engine.set(func() { to.engine.max = 1 }); s.fill(to) },
 			"no other engine accepts the session: 1 full", "is full"},
-		"draining": {func(s *site, owner, to *node) {
+		"draining": {func(s *testCluster, owner, to *node) {
 			s.operator(owner, peer.StateDraining)
 			s.operator(to, peer.StateDraining)
 		}, "no other engine accepts the session: 1 draining", "is draining"},
-		"standby": {func(s *site, _, to *node) { s.operator(to, peer.StateStandby) }, "no other engine accepts the session: 1 standby", "is on standby"},
-		"dead":    {func(_ *site, _, to *node) { to.engine.setHealth(peer.Dead) }, "no other engine accepts the session: 1 dead", "is not running"},
-		"lost":    {func(s *site, _, to *node) { s.gossip(to, peer.StatusFailed) }, "no other engine accepts the session: 1 unreachable", "is unreachable"},
-		"rule": {func(s *site, _, to *node) {
+		"standby": {func(s *testCluster, _, to *node) { s.operator(to, peer.StateStandby) }, "no other engine accepts the session: 1 standby", "is on standby"},
+		"dead":    {func(_ *testCluster, _, to *node) { to.engine.setHealth(peer.Dead) }, "no other engine accepts the session: 1 dead", "is not running"},
+		"lost":    {func(s *testCluster, _, to *node) { s.gossip(to, peer.StatusFailed) }, "no other engine accepts the session: 1 unreachable", "is unreachable"},
+		"rule": {func(s *testCluster, _, to *node) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.narrow = func(_ balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 				return slices.DeleteFunc(slices.Clone(cs), func(c placement.Candidate) bool { return c.Engine == to.engine.id }), "finance"
 			}
 		}, "the rule finance excludes all other engines for the session", "is excluded by the rule finance"},
-		"seat": {func(s *site, _, _ *node) {
+		"seat": {func(s *testCluster, _, _ *node) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "All 3 seats are taken."} }
 		}, "the session has no license seat and cannot get one: All 3 seats are taken.", "the session has no license seat and cannot get one: All 3 seats are taken."},
-		"itself": {func(*site, *node, *node) {}, "", ""},
+		"itself": {func(*testCluster, *node, *node) {}, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				owner.engine.on(echo)
 				ws, _, err := b.dial(s.nodes[0], "/ws")
 				testkit.OK(t, err)
@@ -162,12 +162,12 @@ func TestImpossibleMoveIsExplainedAndClosesNothing(t *testing.T) {
 }
 
 // fill opens sessions until the node has one.
-func (s *site) fill(nd *node) {
-	s.boundTo(nd).leaveConnections()
+func (s *testCluster) fill(nd *node) {
+	s.boundTo(nd).closeConnections()
 }
 
 func TestOnlyOneConcurrentMoveSucceeds(t *testing.T) {
-	bubble(t, 4, func(s *site) {
+	bubble(t, 4, func(s *testCluster) {
 		for range 10 {
 			b, owner := s.bound()
 			id := owner.door.Sessions(nil)[0].ID
@@ -192,16 +192,16 @@ func TestOnlyOneConcurrentMoveSucceeds(t *testing.T) {
 				t.Errorf("the user comes to %s, want %s", a.seen.Engine, moved[0])
 			}
 			s.named(moved[0]).door.CloseSession(id)
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
 
 // TestOldCookieFindsSessionAfterManyMoves checks that a session can be moved many times, even back, before its user returns.
 func TestOldCookieFindsSessionAfterManyMoves(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, at := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		old, id := b.late(), at.door.Sessions(nil)[0].ID
 		for i := range 12 {
 			to := s.others(at)[i%2]
@@ -230,18 +230,18 @@ func TestOldCookieFindsSessionAfterManyMoves(t *testing.T) {
 // TestSessionStaysIfMoveTargetIsUnreachable checks that a session stays on its engine, and only there, if the target is unreachable or its response is
 // lost.
 func TestSessionStaysIfMoveTargetIsUnreachable(t *testing.T) {
-	for name, happens := range map[string]func(s *site, from, to *node){
-		"cut off":            func(s *site, from, to *node) { s.net.Cut(from.host, to.host) },
-		"the answer is lost": func(s *site, from, to *node) { s.net.CutOneWay(to.host, from.host) },
-		"a connection breaks": func(s *site, from, to *node) {
+	for name, happens := range map[string]func(s *testCluster, from, to *node){
+		"cut off":            func(s *testCluster, from, to *node) { s.net.Cut(from.host, to.host) },
+		"the answer is lost": func(s *testCluster, from, to *node) { s.net.CutOneWay(to.host, from.host) },
+		"a connection breaks": func(s *testCluster, from, to *node) {
 			time.AfterFunc(25*time.Millisecond, func() { s.net.Break(from.host, to.host) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				s.net.SetDelay(10 * time.Millisecond)
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				to := s.others(owner)[1]
 				id := owner.door.Sessions(nil)[0].ID
 				happens(s, owner, to)
@@ -268,7 +268,7 @@ func TestSessionStaysIfMoveTargetIsUnreachable(t *testing.T) {
 // request must reach the target of the last successful move, whichever cookie it has.
 func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
 	for _, seed := range testtier.Size([]uint64{29, 84}, []uint64{0, 1, 29, 84, 98, 138}) {
-		bubble(t, 4, func(s *site) {
+		bubble(t, 4, func(s *testCluster) {
 			s.net.SetDelay(time.Millisecond)
 			rng := rand.New(rand.NewPCG(seed, 1))
 			one := func() *node { return s.nodes[rng.IntN(len(s.nodes))] }
@@ -281,7 +281,7 @@ func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
 			var users []*user
 			for range 5 {
 				b := s.browser()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				at := s.named(b.ok(one(), "/").seen.Engine)
 				u := &user{browser: b, at: at, cookies: []map[string]string{maps.Clone(b.cookies)}}
 				for _, l := range at.door.Sessions(nil) {
@@ -340,9 +340,9 @@ func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
 // TestTargetOfUnconfirmedMoveDoesNotServeSession covers a move whose response and withdrawal are both lost. The target must not serve the session, even for a
 // cookie from an earlier stay, until the owner redirects a request to it.
 func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, first := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		old, owner := b.late(), s.others(first)[0]
 		if _, err := s.moveOnRequest(first, owner); err != nil {
 			t.Fatal(err)
@@ -376,9 +376,9 @@ func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 // back to it.
 func TestIsolatedDoorDoesNotUndoAMove(t *testing.T) {
 	for _, heard := range []bool{false, true} { // whether the browser receives that door's response
-		bubble(t, 4, func(s *site) {
+		bubble(t, 4, func(s *testCluster) {
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			lonely := s.nodes[0]
 			for _, nd := range s.others(lonely) {
 				s.net.Cut(lonely.host, nd.host)
@@ -412,7 +412,7 @@ func TestIsolatedDoorDoesNotUndoAMove(t *testing.T) {
 	}
 }
 
-func (s *site) nodeOf(e peer.EngineID) *node {
+func (s *testCluster) nodeOf(e peer.EngineID) *node {
 	return s.nodes[slices.IndexFunc(s.nodes, func(nd *node) bool { return nd.id == e.Node() })]
 }
 
@@ -436,9 +436,9 @@ func TestSessionMovesBetweenEnginesOfOneNode(t *testing.T) {
 			}
 			return dir
 		}
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		old := b.late()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/ws")

@@ -15,7 +15,7 @@ import (
 )
 
 // firstAttempt returns the engine of a node's only session and the claim that would move the session to another node.
-func (s *site) firstAttempt(from, to *node) (*session.LocalEngine, session.Claim) {
+func (s *testCluster) firstAttempt(from, to *node) (*session.LocalEngine, session.Claim) {
 	s.t.Helper()
 	r, c, err := from.door.prepareMove(from.door.Sessions(nil)[0].ID)
 	testkit.OK(s.t, err)
@@ -27,10 +27,10 @@ func (s *site) firstAttempt(from, to *node) (*session.LocalEngine, session.Claim
 // given up.
 func TestMoveIsWithdrawnAfterPartitionHeals(t *testing.T) {
 	for _, patience := range []time.Duration{time.Minute, 200 * time.Millisecond} {
-		bubble(t, 3, func(s *site) {
+		bubble(t, 3, func(s *testCluster) {
 			s.net.SetDelay(time.Millisecond)
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			to := s.others(owner)[0]
 			id := s.moveIntoACut(owner, to, patience, func() { s.net.Cut(owner.host, to.host) })
 			time.Sleep(10 * time.Second)
@@ -44,7 +44,7 @@ func TestMoveIsWithdrawnAfterPartitionHeals(t *testing.T) {
 }
 
 // moveIntoACut tries to move a node's only session. The request is stuck until the partition heals.
-func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) session.ID {
+func (s *testCluster) moveIntoACut(from, to *node, patience time.Duration, cut func()) session.ID {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -63,10 +63,10 @@ func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) 
 // TestLateMoveAttemptDoesNotDisturbFailover covers an owner that is lost during a move, after which the session fails over to the move's
 // target. The late attempt must not disturb it.
 func TestLateMoveAttemptDoesNotDisturbFailover(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.net.SetDelay(time.Millisecond)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		to := s.others(owner)[0]
 		s.operator(s.others(owner)[1], peer.StateDraining)
 		s.moveIntoACut(owner, to, time.Minute, func() { s.net.Isolate(owner.host) })
@@ -90,9 +90,9 @@ func TestMoveAttemptsAndWithdrawalsArriveInAnyOrder(t *testing.T) {
 		"1 -1 2": true, "-1 1 2": true, "1 2 -1": true, "-1 2 1": true, "2 1 -1": true, "2 -1 1": true,
 		"1 2 -1 -2": false, "2 1 -2 -1": false, "2 -2 1 -1": false, "1 -2 2 -1": false, "-1 2 1 -2": false,
 	} {
-		bubble(t, 2, func(s *site) {
+		bubble(t, 2, func(s *testCluster) {
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			to := s.others(owner)[0]
 			here, c := s.firstAttempt(owner, to)
 			for step := range strings.FieldsSeq(order) {
@@ -112,8 +112,8 @@ func TestMoveAttemptsAndWithdrawalsArriveInAnyOrder(t *testing.T) {
 // TestLateMoveAttemptDoesNotUndoLaterMove delivers an abandoned attempt and its withdrawal after a later attempt has moved the session.
 func TestLateMoveAttemptDoesNotUndoLaterMove(t *testing.T) {
 	var leave func() // closes the user's connections
-	for name, meanwhile := range map[string]func(*site, *browser, *node, *node) (now *node){
-		"its user has a WebSocket there": func(s *site, b *browser, _, to *node) *node {
+	for name, meanwhile := range map[string]func(*testCluster, *browser, *node, *node) (now *node){
+		"its user has a WebSocket there": func(s *testCluster, b *browser, _, to *node) *node {
 			to.engine.on(echo)
 			defer to.engine.on(nil)
 			ws, _, err := b.dial(s.nodes[0], "/ws")
@@ -121,7 +121,7 @@ func TestLateMoveAttemptDoesNotUndoLaterMove(t *testing.T) {
 			leave = func() { _ = ws.CloseNow() }
 			return to
 		},
-		"it has moved on": func(s *site, _ *browser, from, to *node) *node {
+		"it has moved on": func(s *testCluster, _ *browser, from, to *node) *node {
 			next := s.others(from)[1]
 			if _, err := s.moveOnRequest(to, next); err != nil {
 				s.t.Fatal(err)
@@ -129,9 +129,9 @@ func TestLateMoveAttemptDoesNotUndoLaterMove(t *testing.T) {
 			return next
 		},
 	} {
-		bubble(t, 3, func(s *site) {
+		bubble(t, 3, func(s *testCluster) {
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			to := s.others(owner)[0]
 			here, late := s.firstAttempt(owner, to)
 			if _, err := s.moveOnRequest(owner, to); err != nil {
@@ -153,9 +153,9 @@ func TestLateMoveAttemptDoesNotUndoLaterMove(t *testing.T) {
 // with the session.
 func TestMoveAwaitingSeatIsCanceledOnlyByItsWithdrawal(t *testing.T) {
 	for withdrawn, moves := range map[session.MoveAttempt]bool{1: true, 2: false} {
-		bubble(t, 2, func(s *site) {
+		bubble(t, 2, func(s *testCluster) {
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			to := s.others(owner)[0]
 			here, c := s.firstAttempt(owner, to)
 			if f := owner.door.takeAt(context.Background(), to.id, c); f != nil {
@@ -185,14 +185,14 @@ func TestMoveAwaitingSeatIsCanceledOnlyByItsWithdrawal(t *testing.T) {
 }
 
 func TestNewOwnerKnowsWhySessionMoved(t *testing.T) {
-	for why, happens := range map[placement.Reason]func(*site, *node){
-		placement.NodeLost: func(s *site, n *node) { s.gossip(n, peer.StatusLeft) },
-		placement.Dead:     func(_ *site, n *node) { n.engine.die(); time.Sleep(6 * time.Second) },
+	for why, happens := range map[placement.Reason]func(*testCluster, *node){
+		placement.NodeLost: func(s *testCluster, n *node) { s.gossip(n, peer.StatusLeft) },
+		placement.Dead:     func(_ *testCluster, n *node) { n.engine.die(); time.Sleep(6 * time.Second) },
 	} {
 		for at := range 3 {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				if l := owner.door.Sessions(nil); len(l) != 1 || l[0].Moved != nil {
 					t.Errorf("sessions before the move: %+v, want one that has not moved", l)
 				}

@@ -22,9 +22,9 @@ import (
 )
 
 func TestAccessLogHasRequestFieldsWithoutQuery(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if s.access.Len() != 0 {
 			t.Errorf("the access log is off but has %s", s.access.String())
 		}
@@ -57,17 +57,17 @@ func TestAccessLogHasRequestFieldsWithoutQuery(t *testing.T) {
 }
 
 func TestMetricsCountRequestsPlacementsAndRefusals(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		for range 8 {
 			b := s.browser()
 			b.ok(s.nodes[0], "/")
-			b.leaveConnections()
+			b.closeConnections()
 		}
 		b := s.browser()
 		b.cookies[cookieName] = "rubbish"
 		b.get(s.nodes[0], "/.well-known/usher/load")
 		b.ok(s.nodes[0], "/")
-		b.leaveConnections()
+		b.closeConnections()
 		families, err := s.registry.Gather()
 		testkit.OK(t, err)
 		got := map[string]float64{}
@@ -105,9 +105,9 @@ func TestMetricsCountRequestsPlacementsAndRefusals(t *testing.T) {
 }
 
 func TestOnlyServedRequestsAreCountedForSessionAndEngine(t *testing.T) {
-	eachWay(t, func(s *site, at, owner *node) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		b := s.severalAt(at, owner, 1)[0]
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		read := func() (ofSession, ofEngine uint64) {
 			synctest.Wait()
 			return owner.door.Sessions(nil)[0].Requests, owner.door.owner.Engines()["app"].Served()
@@ -151,10 +151,10 @@ func TestBothPathsLogTheSameRequests(t *testing.T) {
 		AccessOff: {false: 0, true: 0}, AccessErrors: {false: 3, true: 3}, AccessSampled: {false: 3 + 3, true: 3 + 3}, AccessAll: {false: 12, true: 12},
 	} {
 		for short, lines := range want {
-			bubble(t, 2, func(s *site) {
-				s.whole.Store(!short)
+			bubble(t, 2, func(s *testCluster) {
+				s.slowPathOnly.Store(!short)
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 					switch r.URL.Path {
 					case "/bad":
@@ -225,12 +225,12 @@ func TestEngineFaultsAreLoggedOnceAMinute(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var log lockedBuffer
-			bubbleWith(t, 2, func(_ *node, cfg *Config) { cfg.Log = zerolog.New(zerolog.SyncWriter(&log)).Level(zerolog.InfoLevel) }, func(s *site) {
+			bubbleWith(t, 2, func(_ *node, cfg *Config) { cfg.Log = zerolog.New(zerolog.SyncWriter(&log)).Level(zerolog.InfoLevel) }, func(s *testCluster) {
 				if c.setting != nil {
 					s.change(c.setting)
 				}
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				owner.engine.script(t, &scripted{answer: c.answer})
 				ask := func(times int) {
 					for range times {
@@ -284,14 +284,14 @@ func (l *records) are(t *testing.T, want ...string) {
 }
 
 func TestEachDocumentIsAuditedOncePerSession(t *testing.T) {
-	for _, whole := range []bool{false, true} {
+	for _, slow := range []bool{false, true} {
 		var told records
-		bubbleWith(t, 2, told.at, func(s *site) {
+		bubbleWith(t, 2, told.at, func(s *testCluster) {
 			s.byHeader()
-			s.whole.Store(whole)
+			s.slowPathOnly.Store(slow)
 			get := func(b *browser, door int, path string) { b.get(s.nodes[door], path, "X-Remote-User", "ada") }
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			get(b, 0, "/")
 			told.are(t)
 			at := s.nodes[0].name
@@ -328,7 +328,7 @@ func TestEachDocumentIsAuditedOncePerSession(t *testing.T) {
 			told.are(t, at+" opened ada people")
 
 			monitor := s.browser()
-			defer monitor.leaveConnections()
+			defer monitor.closeConnections()
 			monitor.get(s.nodes[0], "/doc/sales", "User-Agent", "kube-probe/1.30")
 			told.are(t)
 		})
@@ -337,9 +337,9 @@ func TestEachDocumentIsAuditedOncePerSession(t *testing.T) {
 
 func TestSignInsAndRefusalsAreAudited(t *testing.T) {
 	var told records
-	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
+	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		time.Sleep(61 * time.Minute)
 		s.open(b, "/", s.nodes[0]) // triggers a recheck
@@ -363,7 +363,7 @@ func TestSignInsAndRefusalsAreAudited(t *testing.T) {
 
 		s.change(func(c *Settings) { c.Grants, c.SignIn = nil, s.settings(signInURL, "group:admins") })
 		eve := s.browser()
-		defer eve.leaveConnections()
+		defer eve.closeConnections()
 		s.provider.Lock()
 		s.provider.User = map[string]any{"sub": "7", "preferred_username": "eve"}
 		s.provider.Unlock()
@@ -380,13 +380,13 @@ func TestSignInsAndRefusalsAreAudited(t *testing.T) {
 // TestFailedSignInsAreAuditedWithoutUnknownNames checks that failed attempts are recorded, but without unknown user names, which may be passwords.
 func TestFailedSignInsAreAuditedWithoutUnknownNames(t *testing.T) {
 	var told records
-	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
+	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			c.SignIn.Provider, c.SignIn.Accounts = nil, &fakeAccounts{people: map[string]*person{"ada": {password: "right"}}}
 			c.Gate = c.SignIn
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		form := s.formAt(b, s.nodes[0], "/")
 		b.send(s.nodes[0], form, "ada", "wrong")
 		b.send(s.nodes[0], form, "a password", "wrong")

@@ -11,7 +11,7 @@ import (
 )
 
 // pagesOf requests every kind of page that the door shows and passes each to look.
-func pagesOf(s *signInSite, b *browser, look func(name string, a answer)) {
+func pagesOf(s *signInCluster, b *browser, look func(name string, a answer)) {
 	at := s.nodes[0]
 	html := []string{"Accept", "text/html", "Sec-Fetch-Site", "cross-site"}
 	look("This page does not exist", b.get(at, "/usher/other", html...))
@@ -28,7 +28,7 @@ func pagesOf(s *signInSite, b *browser, look func(name string, a answer)) {
 	look("You are signed out", b.get(at, "/usher/signed-out", html...))
 }
 
-func (s *signInSite) post(b *browser, fields []string) answer {
+func (s *signInCluster) post(b *browser, fields []string) answer {
 	a, err := b.do(s.nodes[0], http.MethodPost, "/", "a=b", fields...)
 	testkit.OK(s.t, err)
 	return a
@@ -51,10 +51,10 @@ func TestDoorPagesShowEscapedBranding(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			signInBubble(t, 1, func(s *signInSite) {
+			signInBubble(t, 1, func(s *signInCluster) {
 				s.change(func(set *Settings) { set.Look = c.look })
 				b := s.browser()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				pagesOf(s, b, func(word string, a answer) {
 					if !strings.Contains(a.body, word) || a.header.Get("Content-Type") != page.ContentType {
 						t.Errorf("the page %q = %d %v, want HTML with that text\n%s", word, a.status, a.header, a.body)
@@ -80,10 +80,10 @@ func TestDoorPagesUseTheApplicationsBranding(t *testing.T) {
 	twoApplications(t, func(own *Settings) {
 		own.Look = branding.Look{Title: "Grafana", Notice: "Call 4711"}
 		own.Application.Maintenance = "Wartung"
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		s.changeDefault(func(c *Settings) { c.Look.Title = "Cluster" })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for host, want := range map[string][]string{"app.example": {"Cluster"}, "grafana.example": {"Grafana", "Call 4711", "<h1>Wartung</h1>"}} {
 			path := "/"
 			if b.host = host; host == "app.example" {

@@ -24,9 +24,9 @@ const burstSize = 240
 
 // duringBurstOfWebSockets calls f while burstSize WebSockets wait for new connections between the doors, as happens after a node is
 // lost. It then checks that all of them work. No trunk is open when f is called.
-func duringBurstOfWebSockets(t *testing.T, f func(c *crowd)) {
+func duringBurstOfWebSockets(t *testing.T, f func(c *trunkCluster)) {
 	t.Helper()
-	inCrowd(t, 1, func(c *crowd) {
+	withTrunkUsers(t, 1, func(c *trunkCluster) {
 		c.owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/ws" {
 				echo(w, r)
@@ -57,7 +57,7 @@ func duringBurstOfWebSockets(t *testing.T, f func(c *crowd)) {
 
 func TestWebSocketsOfABurstGetTheirOwnConnections(t *testing.T) {
 	var line *trunkLine
-	duringBurstOfWebSockets(t, func(c *crowd) {
+	duringBurstOfWebSockets(t, func(c *trunkCluster) {
 		c.users[0].ok(c.nodes[0], "/") // opens the trunk
 		line = c.line
 		line.read.Store(0)
@@ -79,11 +79,11 @@ func TestOnlySmallRequestsOvertakeABurstOfWebSockets(t *testing.T) {
 		"an upload":    {http.MethodPost, maxReplay + 1, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			duringBurstOfWebSockets(t, func(c *crowd) {
+			duringBurstOfWebSockets(t, func(c *trunkCluster) {
 				b, began := c.users[0], time.Now()
 				if test.newUser {
 					b = c.browser()
-					defer b.leaveConnections()
+					defer b.closeConnections()
 				}
 				a, err := b.do(c.nodes[0], test.method, "/", strings.Repeat("x", test.size))
 				if took := time.Since(began); err != nil || a.status != http.StatusOK || (took < slowDial) != test.overtakes {
@@ -95,7 +95,7 @@ func TestOnlySmallRequestsOvertakeABurstOfWebSockets(t *testing.T) {
 }
 
 func TestProbeAvoidsTheQueueAndADeadTrunk(t *testing.T) {
-	duringBurstOfWebSockets(t, func(c *crowd) {
+	duringBurstOfWebSockets(t, func(c *trunkCluster) {
 		c.users[0].ok(c.nodes[0], "/") // opens the trunk
 		c.line.lost.Store(1)
 		got, err := c.nodes[0].door.peers.ServeReach(peers.ReachRequest{Node: c.owner.id, Within: 1000})
@@ -118,10 +118,10 @@ func TestOwnerAcceptsWebSocketsOnATrunk(t *testing.T) {
 			}
 			return dial(ctx, to)
 		}
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		entry, owner := s.nodes[0], s.nodes[1]
 		b := s.boundTo(owner)
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		nc, err := entry.door.cfg.Peers.DialTrunk(s.t.Context(), owner.id)
 		testkit.OK(s.t, err)
 		old := trunk.New(nc)
@@ -145,7 +145,7 @@ func TestOwnerAcceptsWebSocketsOnATrunk(t *testing.T) {
 				last <- string(got)
 			}
 		})
-		open := func(path string) *talker {
+		open := func(path string) *webSocketClient {
 			ws, _, err := b.dial(entry, path)
 			testkit.OK(s.t, err)
 			ws.say(s.t, "hello")

@@ -26,14 +26,14 @@ func within(t *testing.T, began time.Time, low, high time.Duration) {
 }
 
 // hold sets session.hold. With 0, a session moves as soon as the door has detected the silence.
-func (s *site) hold(d time.Duration) { s.change(func(set *Settings) { set.Place.Hold = d }) }
+func (s *testCluster) hold(d time.Duration) { s.change(func(set *Settings) { set.Place.Hold = d }) }
 
 // Without a hold, a request that waits on a pooled connection to a cut-off node moves without waiting for gossip.
 func TestRequestToIsolatedOwnerMovesBeforeGossip(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Isolate(owner.host)
 		began := time.Now()
 		a := b.ok(s.nodes[0], "/")
@@ -48,7 +48,7 @@ func TestRequestToIsolatedOwnerMovesBeforeGossip(t *testing.T) {
 			if a := c.ok(s.nodes[0], "/"); a.seen.Engine == owner.name {
 				t.Error("a new session was placed on the unreachable node")
 			}
-			c.leaveConnections()
+			c.closeConnections()
 		}
 		within(t, began, 0, 100*time.Millisecond)
 		s.net.HealAll()
@@ -64,12 +64,12 @@ func TestRequestToIsolatedOwnerMovesBeforeGossip(t *testing.T) {
 func TestIsolatedDoorPlacesNewUsersLocally(t *testing.T) {
 	// Without idle connections, the dial times out. With them, the request is sent and no error ever follows.
 	for _, idle := range []int{0, 8} {
-		bubble(t, 12, func(s *site) {
+		bubble(t, 12, func(s *testCluster) {
 			door := s.nodes[0]
 			for _, nd := range s.others(door) {
 				b := s.severalAt(door, nd, 1)[0]
 				s.warm(door, nd, b, idle)
-				b.leaveConnections()
+				b.closeConnections()
 			}
 			for _, nd := range s.others(door) {
 				s.net.Cut(door.host, nd.host)
@@ -83,7 +83,7 @@ func TestIsolatedDoorPlacesNewUsersLocally(t *testing.T) {
 				if n := s.placements()["guessed"] - before; n > 1 {
 					t.Errorf("the door guessed %d engines, want at most one", n)
 				}
-				b.leaveConnections()
+				b.closeConnections()
 			}
 		})
 	}
@@ -103,12 +103,12 @@ func TestWithoutWitnessRequestsWaitForSilentOwner(t *testing.T) {
 		{"slow engine of a responsive agent", http.MethodGet, "", false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				door, owner := s.nodes[0], s.nodes[1]
-				s.whole.Store(true) // only the slow path marks requests as movable
+				s.slowPathOnly.Store(true) // only the slow path marks requests as movable
 				s.only(owner)
 				b := s.browser()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				if c.hasCookie {
 					b.ok(door, "/")
 				}
@@ -133,10 +133,10 @@ func TestWithoutWitnessRequestsWaitForSilentOwner(t *testing.T) {
 
 // In a cluster of three, the only witness may be a node that gossip suspects.
 func TestSuspectedNodeCanBeAWitness(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, nd := range s.others(owner) {
 			if nd != s.nodes[0] {
 				s.gossip(nd, peer.StatusSuspect)
@@ -154,12 +154,12 @@ func TestSuspectedNodeCanBeAWitness(t *testing.T) {
 // A pause shorter than node.fail_after moves no session, even if another door has just asked this one to be a witness.
 func TestShortPauseMovesNoSessionAtAWitness(t *testing.T) {
 	for _, failAfter := range []time.Duration{1200 * time.Millisecond, 10 * time.Second} {
-		bubble(t, 3, func(s *site) {
+		bubble(t, 3, func(s *testCluster) {
 			s.hold(0)
 			s.change(func(set *Settings) { set.Place.NodeFailAfter = failAfter })
 			first, second, owner := s.nodes[0], s.nodes[1], s.nodes[2]
 			b := s.severalAt(second, owner, 1)[0]
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			s.net.Cut(first.host, owner.host)
 			defer s.net.HealAll()
 			first.door.peers.Check(owner.id)
@@ -176,10 +176,10 @@ func TestShortPauseMovesNoSessionAtAWitness(t *testing.T) {
 
 // A witness whose probe fails starts its own check, so that its users need not wait for one.
 func TestWitnessStartsItsOwnReachabilityCheck(t *testing.T) {
-	bubble(t, 5, func(s *site) {
+	bubble(t, 5, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Isolate(owner.host)
 		b.ok(s.nodes[0], "/")
 		time.Sleep(650 * time.Millisecond)
@@ -197,10 +197,10 @@ func TestWitnessStartsItsOwnReachabilityCheck(t *testing.T) {
 
 // A POST that may have been processed is not retried, and the user gets the error just as quickly.
 func TestPostToIsolatedOwnerIsNotRetried(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Isolate(owner.host)
 		before := s.requests()
 		began := time.Now()
@@ -220,10 +220,10 @@ func TestPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 // The same holds for a relayed POST, where only the relay reports that the owner is lost.
 func TestRelayedPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 	for method, want := range map[string]struct{ status, seen int }{http.MethodPost: {http.StatusBadGateway, 1}, http.MethodGet: {http.StatusOK, 2}} {
-		bubble(t, 3, func(s *site) {
+		bubble(t, 3, func(s *testCluster) {
 			s.net.SetDelay(time.Millisecond)
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			s.net.Cut(s.nodes[0].host, owner.host)
 			defer s.net.HealAll()
 			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
@@ -240,7 +240,7 @@ func TestRelayedPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 }
 
 // requests returns the number of requests that all engines have received.
-func (s *site) requests() int {
+func (s *testCluster) requests() int {
 	n := 0
 	for _, nd := range s.nodes {
 		n += nd.engine.requests()
@@ -249,9 +249,9 @@ func (s *site) requests() int {
 }
 
 func TestSessionIsRelayedIfWitnessReachesOwner(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Cut(s.nodes[0].host, owner.host)
 		began := time.Now()
 		a := b.ok(s.nodes[0], "/")
@@ -277,9 +277,9 @@ func TestSessionIsRelayedIfWitnessReachesOwner(t *testing.T) {
 
 // With two nodes there is no witness, so a request waits until gossip decides or the node is back.
 func TestTwoNodeClusterWaitsForSilentOwner(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		back := time.AfterFunc(10*time.Second, owner.pause())
 		defer back.Stop()
 		began := time.Now()
@@ -313,11 +313,11 @@ func TestSessionMovesOnlyIfPauseExceedsFailAfter(t *testing.T) {
 		{10 * time.Second, 15 * time.Second, true},
 	} {
 		t.Run(fmt.Sprint(c.failAfter, " ", c.pause), func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				s.hold(0)
 				s.change(func(set *Settings) { set.Place.NodeFailAfter = c.failAfter })
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				time.AfterFunc(c.pause, owner.pause())
 				began := time.Now()
 				a := b.ok(s.nodes[0], "/")
@@ -340,9 +340,9 @@ func TestSessionMovesOnlyIfPauseExceedsFailAfter(t *testing.T) {
 
 // A slow engine keeps its sessions as long as its agent responds.
 func TestSlowEngineKeepsItsSessions(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			time.Sleep(40 * time.Second)
 			w.WriteHeader(http.StatusTeapot)
@@ -357,10 +357,10 @@ func TestSlowEngineKeepsItsSessions(t *testing.T) {
 
 // A WebSocket is closed when its owner goes silent, so that the browser reconnects to another engine.
 func TestWebSocketClosesWhenOwnerGoesSilent(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket")
 		testkit.OK(t, err)
@@ -382,9 +382,9 @@ func TestWebSocketClosesWhenOwnerGoesSilent(t *testing.T) {
 // If only this door cannot reach the owner, a WebSocket gets 30 s to recover. Then the browser reconnects to the same engine
 // through a relay.
 func TestWebSocketReconnectsThroughRelayAfterGrace(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(echo)
 		first, _, err := b.dial(s.nodes[0], "/socket")
 		testkit.OK(t, err)
@@ -414,10 +414,10 @@ func TestWebSocketReconnectsThroughRelayAfterGrace(t *testing.T) {
 
 // An agent that is late with a probe but sends other data keeps its WebSockets. One that never responds to probes is lost anyway.
 func TestLateProbeResponseDoesNotCloseActiveWebSocket(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket")
 		testkit.OK(t, err)
@@ -462,10 +462,10 @@ func TestLateProbeResponseDoesNotCloseActiveWebSocket(t *testing.T) {
 // After a partition heals, the first probe may be stuck in TCP's backoff, and the witness's report is outdated. An agent that sends
 // data again must not be declared lost because of them.
 func TestStuckProbeDoesNotCondemnRecoveredAgent(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket")
 		testkit.OK(t, err)
@@ -487,10 +487,10 @@ func TestStuckProbeDoesNotCondemnRecoveredAgent(t *testing.T) {
 // Data received before a node is cut off does not extend the timeout, which counts from the last byte.
 func TestSilenceIsTimedFromOwnersLastByte(t *testing.T) {
 	for phase := time.Duration(0); phase < 400*time.Millisecond; phase += 50 * time.Millisecond {
-		bubble(t, 3, func(s *site) {
+		bubble(t, 3, func(s *testCluster) {
 			s.hold(0)
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			owner.engine.on(echo)
 			ws, _, err := b.dial(s.nodes[0], "/socket")
 			testkit.OK(t, err)

@@ -20,7 +20,7 @@ import (
 )
 
 // burst lets users arrive at the same instant and counts where they land.
-func (s *site) burst(users int, door func(i int) *node) map[string]int {
+func (s *testCluster) burst(users int, door func(i int) *node) map[string]int {
 	before := map[string]int{}
 	for _, nd := range s.nodes {
 		before[nd.name] = len(nd.door.Sessions(nil))
@@ -29,7 +29,7 @@ func (s *site) burst(users int, door func(i int) *node) map[string]int {
 	for i := range users {
 		wait.Go(func() {
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			if a, err := b.do(door(i), "GET", "/", ""); err != nil || a.status != http.StatusOK {
 				s.t.Errorf("user %d: %d %s %v, want 200", i, a.status, a.code, err)
 			}
@@ -69,7 +69,7 @@ func TestBurstOfNewUsersIsSpreadEvenly(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				for _, nd := range s.nodes {
 					nd.engine.on(func(http.ResponseWriter, *http.Request) { time.Sleep(c.work) })
 				}
@@ -83,7 +83,7 @@ func TestBurstOfNewUsersIsSpreadEvenly(t *testing.T) {
 
 // A load report that arrives during a burst makes one engine look fuller than the others. That must not skew placement.
 func TestLoadReportDuringBurstDoesNotSkewPlacement(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(http.ResponseWriter, *http.Request) { time.Sleep(50 * time.Millisecond) })
 		}
@@ -105,7 +105,7 @@ func TestLocalEngineGetsEqualShareUnderLoad(t *testing.T) {
 	intervals := []time.Duration{50 * time.Millisecond, 10 * time.Millisecond, 300 * time.Millisecond}
 	for _, every := range testtier.Size(intervals[:1], intervals) {
 		t.Run(fmt.Sprint(every), func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				for _, nd := range s.nodes {
 					nd.engine.on(func(http.ResponseWriter, *http.Request) { time.Sleep(200 * time.Millisecond) })
 				}
@@ -116,7 +116,7 @@ func TestLocalEngineGetsEqualShareUnderLoad(t *testing.T) {
 					time.Sleep(every)
 					wait.Go(func() {
 						b := s.browser()
-						defer b.leaveConnections()
+						defer b.closeConnections()
 						for range 10 {
 							b.ok(s.nodes[0], "/")
 						}
@@ -135,7 +135,7 @@ func TestLocalEngineGetsEqualShareUnderLoad(t *testing.T) {
 
 // An engine that has been busy for a while gets fewer new users, but a short spike makes no difference.
 func TestBusyEnginesGetFewerNewSessions(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Traffic.HeadTimeout = time.Hour })
 		busy, free := s.nodes[2], make(chan struct{})
 		for _, nd := range s.nodes {
@@ -148,7 +148,7 @@ func TestBusyEnginesGetFewerNewSessions(t *testing.T) {
 		s.operator(s.nodes[0], peer.StateDraining)
 		s.operator(s.nodes[1], peer.StateDraining)
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.ok(busy, "/")
 		s.operator(s.nodes[0], peer.StateActive)
 		s.operator(s.nodes[1], peer.StateActive)
@@ -163,7 +163,7 @@ func TestBusyEnginesGetFewerNewSessions(t *testing.T) {
 				c := s.browser()
 				c.ok(s.nodes[i%3], "/")
 				c.ok(s.nodes[i%3], "/style.css") // a session stays once its cookie has come back
-				c.leaveConnections()
+				c.closeConnections()
 			}
 			return len(busy.door.Sessions(nil)) - before
 		}
@@ -244,7 +244,7 @@ func TestBusyTimeCountsOnlyWaitingForEngine(t *testing.T) {
 			f()
 		}
 	}
-	dial := func(b *browser, at *node) *talker {
+	dial := func(b *browser, at *node) *webSocketClient {
 		c, _, err := b.dial(at, "/ws")
 		testkit.OK(b.s.t, err)
 		return c
@@ -292,12 +292,12 @@ func TestBusyTimeCountsOnlyWaitingForEngine(t *testing.T) {
 	} {
 		for _, path := range []string{"local fast", "local slow", "forwarded fast", "forwarded slow"} {
 			t.Run(c.name+"/"+path, func(t *testing.T) {
-				bubble(t, 2, func(s *site) {
+				bubble(t, 2, func(s *testCluster) {
 					s.change(func(c *Settings) { c.Traffic.HeadTimeout = 5 * time.Second })
 					b, owner := s.bound()
-					defer b.leaveConnections()
+					defer b.closeConnections()
 					owner.engine.on(pacedEngine)
-					s.whole.Store(strings.HasSuffix(path, "slow"))
+					s.slowPathOnly.Store(strings.HasSuffix(path, "slow"))
 					at := s.nodes[0]
 					if strings.HasPrefix(path, "local") {
 						at = owner
@@ -328,19 +328,19 @@ func TestBusyTimeCountsOnlyWaitingForEngine(t *testing.T) {
 }
 
 // arrivals lets users come to all doors in turn, and counts them by engine.
-func (s *site) arrivals(users int, pause time.Duration) map[string]int {
+func (s *testCluster) arrivals(users int, pause time.Duration) map[string]int {
 	got := map[string]int{}
 	for i := range users {
 		b, at := s.browser(), s.nodes[i%len(s.nodes)]
 		got[b.ok(at, "/").seen.Engine]++
 		b.ok(at, "/style.css") // a session stays once its cookie has come back
-		b.leaveConnections()
+		b.closeConnections()
 		time.Sleep(pause)
 	}
 	return got
 }
 
-func (s *site) signal(nd *node, signals placement.Signals) {
+func (s *testCluster) signal(nd *node, signals placement.Signals) {
 	s.mu.Lock()
 	nd.signals = signals
 	s.mu.Unlock()
@@ -348,7 +348,7 @@ func (s *site) signal(nd *node, signals placement.Signals) {
 }
 
 func TestSaturatedEnginesAreTheLastResort(t *testing.T) {
-	bubble(t, 5, func(s *site) { // more than a door samples, so that a sample may hold only saturated engines
+	bubble(t, 5, func(s *testCluster) { // more than a door samples, so that a sample may hold only saturated engines
 		healthy := s.nodes[4]
 		for _, nd := range s.nodes[:4] {
 			s.signal(nd, placement.Signals{Driver: 1000, DriverSignal: peer.SignalReport})
@@ -366,7 +366,7 @@ func TestSaturatedEnginesAreTheLastResort(t *testing.T) {
 // During a rolling upgrade, an engine whose agent measures nothing must not look idle compared with engines that are known to be
 // busy.
 func TestOlderAgentsGetTheirShare(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.mu.Lock()
 		s.nodes[0].unmeasured = true
 		s.mu.Unlock()
@@ -379,10 +379,10 @@ func TestOlderAgentsGetTheirShare(t *testing.T) {
 }
 
 func TestResponseNamesANodeThatWasRemovedMeanwhile(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.ShowNode = true })
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(func(http.ResponseWriter, *http.Request) {
 			s.mu.Lock()
 			defer s.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 )
 
 // controlCalls counts the control calls to a node, in total and at their peak concurrency.
-func (s *site) controlCalls(nd *node) (calls, most func() int) {
+func (s *testCluster) controlCalls(nd *node) (calls, most func() int) {
 	var mu sync.Mutex
 	n, now, top := 0, 0, 0
 	count := agentsFunc(func(inner http.Handler, w http.ResponseWriter, r *http.Request) {
@@ -41,7 +41,7 @@ func (s *site) controlCalls(nd *node) (calls, most func() int) {
 }
 
 func TestConcurrentPlacementQueriesShareFewCalls(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		calls, most := s.controlCalls(s.nodes[1])
 		time.Sleep(1500 * time.Millisecond)
 		s.net.SetDelay(5 * time.Millisecond)
@@ -68,7 +68,7 @@ func TestConcurrentPlacementQueriesShareFewCalls(t *testing.T) {
 }
 
 func TestEachBatchedQueryGetsItsOwnResponse(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 3 })
 		time.Sleep(1500 * time.Millisecond)
 		s.net.SetDelay(5 * time.Millisecond)
@@ -119,7 +119,7 @@ func TestEachBatchedQueryGetsItsOwnResponse(t *testing.T) {
 
 // A call with no response or an invalid one ends and frees its slot.
 func TestFailedPlacementCallFreesItsSlot(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		d, to := s.nodes[0].door, s.nodes[1]
 		ask := func() ([]placement.Answer, error) {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -153,7 +153,7 @@ func TestFailedPlacementCallFreesItsSlot(t *testing.T) {
 
 // A door keeps a connection to every live agent, so that no query waits for a handshake.
 func TestDoorKeepsConnectionToEveryLiveAgent(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		idle := func(from, to *node) int { return from.door.peers.To(to.id).Idle() }
 		time.Sleep(2 * sweepEvery)
 		for _, from := range s.nodes {
@@ -205,7 +205,7 @@ func TestWarmingDialsOnlyAgentsWithEnginesOnce(t *testing.T) {
 			dials[to]++
 			return dial(ctx, to)
 		}
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		time.Sleep(10 * time.Minute)
 		mu.Lock()
 		defer mu.Unlock()
@@ -217,15 +217,15 @@ func TestWarmingDialsOnlyAgentsWithEnginesOnce(t *testing.T) {
 
 // TestWarmingStartsNoReachabilityCheck has an agent hang while no user waits for it.
 func TestWarmingStartsNoReachabilityCheck(t *testing.T) {
-	for name, hang := range map[string]func(*site, *node) (heal func()){
-		"its answer is late": func(_ *site, nd *node) func() { return nd.pause() },
-		"its dial hangs": func(s *site, nd *node) func() {
+	for name, hang := range map[string]func(*testCluster, *node) (heal func()){
+		"its answer is late": func(_ *testCluster, nd *node) func() { return nd.pause() },
+		"its dial hangs": func(s *testCluster, nd *node) func() {
 			s.net.Isolate(nd.host)
 			return s.net.HealAll
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				from, slow := s.nodes[0], s.nodes[1]
 				heal := hang(s, slow)
 				checked := false

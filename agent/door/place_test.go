@@ -21,12 +21,12 @@ import (
 
 // An engine reported as full is still queried, because the report is a second old.
 func TestEngineReportedFullIsStillQueried(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
 		s.freezeReports()
 		open := func(at *node) answer {
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			return b.get(at, "/")
 		}
 		for i := range 3 {
@@ -53,18 +53,18 @@ func TestEngineReportedFullIsStillQueried(t *testing.T) {
 }
 
 func TestFullEngineWithSilentOwnerIsNotUsed(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
 		for i := range 2 {
 			b := s.browser()
 			b.ok(s.nodes[i], "/")
-			b.leaveConnections()
+			b.closeConnections()
 		}
 		time.Sleep(3 * time.Second)
 		s.net.SetDelay(60 * time.Millisecond) // longer than the query timeout of 50 ms
 		before := s.placements()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
 			t.Errorf("a new user gets %d, want 503", a.status)
 		}
@@ -76,7 +76,7 @@ func TestFullEngineWithSilentOwnerIsNotUsed(t *testing.T) {
 }
 
 // placements returns the first door's placement counts by result.
-func (s *site) placements() map[string]int {
+func (s *testCluster) placements() map[string]int {
 	out := map[string]int{}
 	families, err := s.registry.Gather()
 	testkit.OK(s.t, err)
@@ -91,13 +91,13 @@ func (s *site) placements() map[string]int {
 }
 
 func TestDoorGuessesEngineIfNoOwnerResponds(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.operator(s.nodes[0], peer.StateDraining)
 		time.Sleep(1500 * time.Millisecond)
 		s.net.SetDelay(60 * time.Millisecond)
 		before := s.placements()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.ok(s.nodes[0], "/")
 		before["guessed"]++
 		if diff := cmp.Diff(before, s.placements()); diff != "" {
@@ -107,7 +107,7 @@ func TestDoorGuessesEngineIfNoOwnerResponds(t *testing.T) {
 }
 
 // loadFirstAndDelay gives the first node's engine by far the most sessions, and makes all remote owners respond late.
-func (s *site) loadFirstAndDelay() {
+func (s *testCluster) loadFirstAndDelay() {
 	s.only(s.nodes[0])
 	s.arrivals(60, 0)
 	s.only(nil)
@@ -117,7 +117,7 @@ func (s *site) loadFirstAndDelay() {
 
 // A load report replaces a late response, unless the door may have been cut off since the report arrived.
 func TestCutOffDoorDistrustsLoadReports(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.loadFirstAndDelay()
 		for i, c := range []struct {
 			cutOff bool
@@ -135,7 +135,7 @@ func TestCutOffDoorDistrustsLoadReports(t *testing.T) {
 
 // An owner's refusal shows that the door is not cut off, so the retry has no reason to prefer a local engine.
 func TestRetryAfterARefusalStaysBalanced(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.loadFirstAndDelay()
 		s.nodes[1].engine.stop() // the health check has not noticed yet
 		const users = 30
@@ -151,11 +151,11 @@ func TestRetryAfterARefusalStaysBalanced(t *testing.T) {
 }
 
 func TestPlacementIsForgottenIfSessionDoesNotOpen(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.operator(s.nodes[0], peer.StateDraining)
 		s.nodes[1].engine.stop() // the health check has not noticed yet
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
 			t.Fatalf("GET with a stopped engine = %d, want 503", a.status)
 		}
@@ -168,7 +168,7 @@ func TestPlacementIsForgottenIfSessionDoesNotOpen(t *testing.T) {
 
 // Local and remote owners count a door's placements only up to the stamp in its query.
 func TestOwnerOmitsPlacementsThatTheDoorCounts(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.freezeReports()
 		const opens = 20 * time.Millisecond // time from the placement until the session is open
 		s.mu.Lock()
@@ -182,7 +182,7 @@ func TestOwnerOmitsPlacementsThatTheDoorCounts(t *testing.T) {
 			door := s.nodes[0].door
 			b := s.browser()
 			b.ok(s.nodes[0], "/")
-			b.leaveConnections()
+			b.closeConnections()
 			decided := door.balancer.Placements(owner.engine.id)
 			if len(decided) != 1 {
 				t.Fatalf("Placements = %v, want one", decided)
@@ -230,12 +230,12 @@ func TestOwnerOmitsPlacementsThatTheDoorCounts(t *testing.T) {
 }
 
 func TestStatusExplainsWhyNoEngineAcceptsSessions(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		status := func(accept string) answer {
 			c := s.browser()
-			defer c.leaveConnections()
+			defer c.closeConnections()
 			return c.get(s.nodes[0], ownPath+statusWord, "Accept", accept)
 		}
 		check := func(note string, open int) {
@@ -250,7 +250,7 @@ func TestStatusExplainsWhyNoEngineAcceptsSessions(t *testing.T) {
 				t.Errorf("the status page is %q, want the note %q", a.body, note)
 			}
 			c := s.browser()
-			defer c.leaveConnections()
+			defer c.closeConnections()
 			a = c.get(s.nodes[0], "/")
 			if note == "" {
 				if a.status != http.StatusOK {
@@ -282,7 +282,7 @@ func TestStatusExplainsWhyNoEngineAcceptsSessions(t *testing.T) {
 }
 
 func TestUnusedReservationIsReleasedImmediately(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		kept := func() (n int) {
 			for _, nd := range s.nodes {
 				for _, e := range nd.door.owner.Engines() {
@@ -294,7 +294,7 @@ func TestUnusedReservationIsReleasedImmediately(t *testing.T) {
 		for i := range 9 {
 			b := s.browser()
 			b.ok(s.nodes[i%3], "/")
-			b.leaveConnections()
+			b.closeConnections()
 			synctest.Wait()
 			if n := kept(); n != 0 {
 				t.Fatalf("%d reservations are left after user %d, want none", n, i)
@@ -305,7 +305,7 @@ func TestUnusedReservationIsReleasedImmediately(t *testing.T) {
 
 // A local engine always responds in time, but it must not get a whole burst that makes the others late.
 func TestLateAgentsGetTheirShare(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		time.Sleep(1500 * time.Millisecond)
 		s.net.SetDelay(40 * time.Millisecond) // a round trip of 80 ms exceeds the timeout of 50 ms
 		checkThirds(t, "all are late", s.burst(90, func(int) *node { return s.nodes[0] }), 90)
@@ -313,17 +313,17 @@ func TestLateAgentsGetTheirShare(t *testing.T) {
 }
 
 func TestSuspectedNodeGetsSessionsOnlyIfItResponds(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.gossip(s.nodes[1], peer.StatusSuspect)
 		s.operator(s.nodes[0], peer.StateDraining)
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || len(s.nodes[1].door.Sessions(nil)) != 1 {
 			t.Errorf("a new user gets %d %s, want a session on the suspected node", a.status, a.code)
 		}
 		s.net.SetDelay(60 * time.Millisecond) // longer than the query timeout of 50 ms
 		c := s.browser()
-		defer c.leaveConnections()
+		defer c.closeConnections()
 		if a := c.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
 			t.Errorf("with a suspected and silent node a new user gets %d, want 503", a.status)
 		}
@@ -331,7 +331,7 @@ func TestSuspectedNodeGetsSessionsOnlyIfItResponds(t *testing.T) {
 }
 
 // makeBusy marks the nodes' engines as busy and delays their responses for the given time.
-func (s *site) makeBusy(until time.Duration, nodes ...*node) {
+func (s *testCluster) makeBusy(until time.Duration, nodes ...*node) {
 	free := time.Now().Add(until)
 	for _, nd := range nodes {
 		nd.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -346,7 +346,7 @@ func (s *site) makeBusy(until time.Duration, nodes ...*node) {
 
 // If every engine is busy, new users wait as they would without a door, and all doors still report healthy.
 func TestNewUsersWaitIfAllEnginesAreBusy(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.makeBusy(time.Minute, s.nodes...)
 		for _, at := range s.nodes {
 			if a := s.browser().get(at, ownPath+statusWord); a.status != http.StatusOK {
@@ -355,7 +355,7 @@ func TestNewUsersWaitIfAllEnginesAreBusy(t *testing.T) {
 		}
 		began := time.Now()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		a := b.ok(s.nodes[0], "/")
 		if took := time.Since(began); took < time.Minute-time.Second || took > time.Minute+time.Second {
 			t.Errorf("the request took %s, want about a minute", took)
@@ -368,14 +368,14 @@ func TestNewUsersWaitIfAllEnginesAreBusy(t *testing.T) {
 
 // An idle engine is preferred to a busy one, and an engine that fails its health check with errors does not count as busy.
 func TestBusyEnginesAreTheLastChoice(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.makeBusy(time.Hour, s.nodes[:2]...)
 		for range 10 {
 			b := s.browser()
 			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != s.nodes[2].name {
 				t.Errorf("a new user got %q, want the idle engine", a.body)
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 		for _, nd := range s.nodes {
 			nd.engine.setHealth(peer.Unhealthy)
@@ -383,7 +383,7 @@ func TestBusyEnginesAreTheLastChoice(t *testing.T) {
 		}
 		s.report()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], "/"); a.code != page.NoEngine.Code {
 			t.Errorf("with unhealthy engines a new user gets %d %s, want no_engine", a.status, a.code)
 		}

@@ -37,7 +37,7 @@ func documentsNamed(pattern string, names ...string) *portal.List {
 }
 
 // withPortal runs f with two doors that list these documents and identify users by a proxy's header.
-func withPortal(t *testing.T, list *portal.List, f func(s *site)) {
+func withPortal(t *testing.T, list *portal.List, f func(s *testCluster)) {
 	t.Helper()
 	var nodes []*node
 	source := func(nd *node, c *Config) {
@@ -52,7 +52,7 @@ func withPortal(t *testing.T, list *portal.List, f func(s *site)) {
 			},
 		}
 	}
-	bubbleWith(t, 2, source, func(s *site) {
+	bubbleWith(t, 2, source, func(s *testCluster) {
 		s.byHeader()
 		s.change(func(c *Settings) { c.Portal = &PortalSettings{} })
 		f(s)
@@ -65,7 +65,7 @@ func TestPortalListsExactlyTheDocumentsThatOpen(t *testing.T) {
 		"Public", "Finance", "finance", "Public plan 2027", "Öffentlich", "Public/a", `Public\a`, "Public;a", "Public%20a", "Public+a&b=c?d#e", "..", ".", "Public/../Finance", "Public//a", "Public\x01", "Hook",
 	}
 	for _, pattern := range []string{"/doc/{document}", "/open.htm?a=b&document={document}"} {
-		withPortal(t, documentsNamed(pattern, names...), func(s *site) {
+		withPortal(t, documentsNamed(pattern, names...), func(s *testCluster) {
 			s.change(fenced)
 			s.change(func(c *Settings) {
 				c.Grants = grants("public Public* anyone", "all * user:ada", "umlaut Ö* user:ben", "hook /doc/Hook user:ben", "open /open.htm user:ben user:ada", "finance Finance user:cleo")
@@ -101,7 +101,7 @@ func TestPortalListsExactlyTheDocumentsThatOpen(t *testing.T) {
 // TestPortalIsServedAtItsConfiguredPaths checks that the portal is at the door's own path, optionally at /, and at other products' portal paths
 // unless an engine serves those.
 func TestPortalIsServedAtItsConfiguredPaths(t *testing.T) {
-	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *site) {
+	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *testCluster) {
 		at := s.nodes[0]
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -141,7 +141,7 @@ func TestPortalIsServedAtItsConfiguredPaths(t *testing.T) {
 }
 
 func TestPortalFormsAcceptOnlySameOriginPosts(t *testing.T) {
-	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *site) {
+	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *testCluster) {
 		for _, c := range []struct {
 			method, path, site, body string
 			want                     int
@@ -164,7 +164,7 @@ func TestPortalFormsAcceptOnlySameOriginPosts(t *testing.T) {
 }
 
 func TestUsersSeeAndEndOnlyTheirOwnSessions(t *testing.T) {
-	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *site) {
+	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *testCluster) {
 		open := func(user, path string) *browser {
 			b := s.browser()
 			b.ok(s.nodes[0], path, "X-Remote-User", user)
@@ -212,10 +212,10 @@ func TestUsersSeeAndEndOnlyTheirOwnSessions(t *testing.T) {
 }
 
 func TestSignedOutPageIsTranslatedAndLinksToPortal(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		s.change(func(c *Settings) { c.Portal = &PortalSettings{} })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], "/usher/signed-out", "Accept-Language", "de"); !strings.Contains(a.body, `<a href="/usher/">Wieder anmelden`) {
 			t.Errorf("the signed-out page = %d %s, want a German link to the portal", a.status, a.body)
 		}

@@ -28,25 +28,25 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// both runs f twice: with a local engine and with a remote one.
-func both(t *testing.T, f func(t *testing.T, s *site, b *browser, at, owner *node)) {
+// localAndRemote runs f twice: with a local engine and with a remote one.
+func localAndRemote(t *testing.T, f func(t *testing.T, s *testCluster, b *browser, at, owner *node)) {
 	for _, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				b, owner := s.bound()
 				at := s.nodes[0]
 				if where == "local" {
 					at = owner
 				}
 				f(t, s, b, at, owner)
-				b.leaveConnections()
+				b.closeConnections()
 			})
 		})
 	}
 }
 
 func TestRequestBodiesReachTheEngineIntact(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, _ *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, _ *node) {
 		for _, n := range []int{1, maxReplay, maxReplay + 1, 3 << 20} {
 			want := strings.Repeat("0123456789abcde\n", n/16+1)[:n]
 			a, err := b.do(at, "POST", "/", want)
@@ -75,7 +75,7 @@ func TestRequestBodiesReachTheEngineIntact(t *testing.T) {
 }
 
 func TestOversizedBodyIsRefusedWith413(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		s.change(func(c *Settings) { c.Traffic.MaxBodyBytes = 100_000 })
 		before := owner.engine.requests()
 		a, err := b.do(at, "POST", "/", strings.Repeat("x", 100_001))
@@ -100,7 +100,7 @@ func TestOversizedBodyIsRefusedWith413(t *testing.T) {
 }
 
 func TestEngineLostDuringUploadIsNotClientsFault(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.ReadFull(r.Body, make([]byte, 3))
 			time.Sleep(10 * time.Second)
@@ -118,7 +118,7 @@ func TestEngineLostDuringUploadIsNotClientsFault(t *testing.T) {
 }
 
 func TestResponseMayTakeLongerThanBodyIdleTimeout(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			n, _ := io.Copy(io.Discard, r.Body)
 			time.Sleep(3 * time.Minute)
@@ -134,7 +134,7 @@ func TestResponseMayTakeLongerThanBodyIdleTimeout(t *testing.T) {
 }
 
 // stalls sends headers and part of a body, and returns the door's response and how long it took.
-func (s *site) stalls(b *browser, at *node, head string) (string, time.Duration) {
+func (s *testCluster) stalls(b *browser, at *node, head string) (string, time.Duration) {
 	c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
 	testkit.OK(s.t, err)
 	defer c.Close()
@@ -148,7 +148,7 @@ func (s *site) stalls(b *browser, at *node, head string) (string, time.Duration)
 }
 
 func TestStalledUploadTimesOut(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		for _, head := range []string{"Content-Length: 10\r\n\r\nabc", "Content-Length: 200000\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n5\r\nabc"} {
 			code, took := s.stalls(b, at, head)
 			if code != "body_stalled" || took < 30*time.Second || took > 34*time.Second {
@@ -163,7 +163,7 @@ func TestStalledUploadTimesOut(t *testing.T) {
 }
 
 func TestEngineMayRespondBeforeReadingTheBody(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, "too much", http.StatusRequestEntityTooLarge)
 		})
@@ -184,7 +184,7 @@ func TestEngineMayRespondBeforeReadingTheBody(t *testing.T) {
 }
 
 func TestFlushedDataReachesTheUserImmediately(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")
 			for i := range 4 {
@@ -216,7 +216,7 @@ func TestFlushedDataReachesTheUserImmediately(t *testing.T) {
 }
 
 func TestTruncatedResponseDoesNotLookComplete(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, strings.Repeat("x", 100_000))
 			panic(http.ErrAbortHandler)
@@ -229,9 +229,9 @@ func TestTruncatedResponseDoesNotLookComplete(t *testing.T) {
 
 // The error page for an unparsed request is written without knowing its method.
 func TestOverlongTargetIsRefusedWith414(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, method := range []string{http.MethodGet, http.MethodHead} {
 			if a, err := b.do(s.nodes[0], method, "/"+strings.Repeat("x", 33<<10), ""); err != nil || a.status != http.StatusRequestURITooLong {
 				t.Errorf("%s: status %d, an error: %t, want 414", method, a.status, err != nil)
@@ -241,7 +241,7 @@ func TestOverlongTargetIsRefusedWith414(t *testing.T) {
 }
 
 func TestEarlyHintsAndTrailersAreForwarded(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Link", "</style.css>; rel=preload")
 			w.Header().Set(session.HeaderRefused, "ended")
@@ -277,7 +277,7 @@ func TestEarlyHintsAndTrailersAreForwarded(t *testing.T) {
 }
 
 func TestContinueIsSentOnlyWhenEngineReads(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/no" {
 				http.Error(w, "no", http.StatusForbidden)
@@ -302,7 +302,7 @@ func TestContinueIsSentOnlyWhenEngineReads(t *testing.T) {
 
 // If an engine begins its response without 100 Continue, the door must not send one later when it reads the body.
 func TestContinueIsNotSentInsideAResponse(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 		half := strings.Repeat("x", 50)
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			c, _, err := http.NewResponseController(w).Hijack()
@@ -322,7 +322,7 @@ func TestContinueIsNotSentInsideAResponse(t *testing.T) {
 }
 
 func TestNTLMConnectionIsPinnedToItsUser(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Authorization") == "" {
 				w.Header().Set("Www-Authenticate", "NTLM")
@@ -335,7 +335,7 @@ func TestNTLMConnectionIsPinnedToItsUser(t *testing.T) {
 			t.Fatalf("the first GET = %d, %v; want 401", first.status, err)
 		}
 		other := s.browser()
-		defer other.leaveConnections()
+		defer other.closeConnections()
 		other.cookies[cookieName] = b.cookies[cookieName]
 		foreign := other.ok(at, "/", "Authorization", "Basic x")
 		mine := b.ok(at, "/", "Authorization", "NTLM x")
@@ -349,7 +349,7 @@ func TestNTLMConnectionIsPinnedToItsUser(t *testing.T) {
 			ends -= 2 // a stream is not counted
 		}
 		before := s.net.Conns()
-		b.leaveConnections()
+		b.closeConnections()
 		synctest.Wait()
 		if n := before - s.net.Conns(); n != ends {
 			t.Errorf("%d connection ends closed with the user's, want %d", n, ends)
@@ -358,7 +358,7 @@ func TestNTLMConnectionIsPinnedToItsUser(t *testing.T) {
 }
 
 func TestHostIsForwardedUnlessEngineOverridesIt(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 		if a := b.ok(at, "/a%2fb?x=%20"); a.seen.Host != "app.example.test" || a.seen.Path != "/a%2fb?x=%20" {
 			t.Errorf("the engine saw host %q and path %q, want both unchanged", a.seen.Host, a.seen.Path)
 		}
@@ -371,7 +371,7 @@ func TestHostIsForwardedUnlessEngineOverridesIt(t *testing.T) {
 }
 
 func TestClientThatReadsNothingIsDisconnected(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		ended := make(chan struct{})
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			defer close(ended)
@@ -486,7 +486,7 @@ func TestBodiesOfAllSizesArriveIntactBothWays(t *testing.T) {
 		_, _ = w.Write(pattern(n))
 	}))
 	t.Cleanup(engine.Close)
-	p := newPairBeside(t, httpEngine{engine}, func(*Config) {})
+	p := newPairWithEngine(t, httpEngine{engine}, func(*Config) {})
 	for at, where := range []string{"remote", "local"} {
 		jar, err := cookiejar.New(nil)
 		testkit.OK(t, err)

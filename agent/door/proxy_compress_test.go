@@ -40,7 +40,7 @@ func TestOnlyCompressibleResponsesAreGzippedOnce(t *testing.T) {
 		"little":             {"gzip", 200, fields{"Content-Type": "text/html", "Content-Length": "16"}, text[:16], false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				for _, nd := range s.nodes {
 					nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 						for k, v := range c.fields {
@@ -51,7 +51,7 @@ func TestOnlyCompressibleResponsesAreGzippedOnce(t *testing.T) {
 					})
 				}
 				b := s.browser()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				for _, on := range []bool{false, true} {
 					s.change(func(set *Settings) { set.Compress = on })
 					for i := range 6 {
@@ -86,7 +86,7 @@ func TestOnlyCompressibleResponsesAreGzippedOnce(t *testing.T) {
 }
 
 func TestCompressionDoesNotDelayFlushedData(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(set *Settings) { set.Compress = true })
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -99,7 +99,7 @@ func TestCompressionDoesNotDelayFlushedData(t *testing.T) {
 			})
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, nd := range s.nodes {
 			r := b.request(nd, "/")
 			r.Header.Set("Accept-Encoding", "gzip")
@@ -154,12 +154,12 @@ func TestResponseIsRewrittenForPrivateCachesOnly(t *testing.T) {
 }
 
 func TestResponseWithSessionCookieIsPrivate(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Cache-Control", "public, max-age=3600") })
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for i, want := range []string{"private, max-age=3600", "public, max-age=3600", "public, max-age=3600"} {
 			a := b.get(s.nodes[i%2], "/logo.png")
 			if got := a.header.Get("Cache-Control"); got != want || (a.header["Set-Cookie"] != nil) != (i == 0) {
@@ -177,7 +177,7 @@ func TestMakingResponsePrivateAllocatesNothing(t *testing.T) {
 		"Cache-Control: public, max-age=60, s-maxage=3600\r\nX-Accel-Expires: 60\r\n": "\r\nCache-Control: private, max-age=60\r\n",
 		"cache-control: no-cache, no-store\r\n":                                       "\r\nCache-Control: no-cache, no-store\r\n",
 	} {
-		p := newPairBeside(t, newBareEngineWith(t, says), func(c *Config) { c.Settings = func() *Settings { return settings } })
+		p := newPairWithEngine(t, newBareEngineWith(t, says), func(c *Config) { c.Settings = func() *Settings { return settings } })
 		for at, where := range []string{"remote", "local"} {
 			v := p.visitor(t, at)
 			if n := v.allocations(); n > 0 {

@@ -158,7 +158,7 @@ func counter(nd *node) http.HandlerFunc {
 }
 
 // twoTabs opens documents until two of them are on different engines.
-func (s *site) twoTabs(b *browser) (one, other string) {
+func (s *testCluster) twoTabs(b *browser) (one, other string) {
 	s.t.Helper()
 	engines := map[string]string{}
 	for i := range 20 {
@@ -177,13 +177,13 @@ func (s *site) twoTabs(b *browser) (one, other string) {
 }
 
 func TestDocumentTabsKeepSeparateEngineCookies(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		for _, nd := range s.nodes {
 			nd.engine.on(counter(nd))
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		one, other := s.twoTabs(b)
 		value := map[string]string{}
 		for i := range 6 {
@@ -218,10 +218,10 @@ func TestDocumentTabsKeepSeparateEngineCookies(t *testing.T) {
 }
 
 func TestEngineCookieDoesNotReachAnotherDocument(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, nd := range s.nodes {
 			nd.engine.on(counter(nd))
 		}
@@ -238,14 +238,14 @@ func TestEngineCookieDoesNotReachAnotherDocument(t *testing.T) {
 }
 
 func TestBrowserScopeForwardsEngineCookiesUnchanged(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		const set = "sid" + tagA + "=1;Path=/ ;HttpOnly"
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
 			w.Header()["Set-Cookie"] = []string{set}
 			_, _ = io.WriteString(w, strings.Join(r.Header["Cookie"], "|"))
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		a := b.ok(s.nodes[0], "/doc/x/", "Cookie", "sid"+tagB+"=2;  odd", "Cookie", "sid"+tagA+"=1")
 		if a.body != "sid"+tagB+"=2;  odd|sid"+tagA+"=1" || a.header["Set-Cookie"][0] != set {
 			t.Errorf("engine saw %q and set %q, want both unchanged", a.body, a.header["Set-Cookie"])
@@ -254,13 +254,13 @@ func TestBrowserScopeForwardsEngineCookiesUnchanged(t *testing.T) {
 }
 
 func TestEngineCookiesOfEndedSessionsAreDeleted(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.Scope, c.Session.IdleTimeout = ScopeDocument, 10*time.Minute })
 		for _, nd := range s.nodes {
 			nd.engine.on(counter(nd))
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		tagged := func() (n int) {
 			for name := range b.cookies {
 				if _, _, ok := cutTag(name); ok {
@@ -304,13 +304,13 @@ func TestEngineCookiesOfEndedSessionsAreDeleted(t *testing.T) {
 }
 
 func TestWebSocketHandshakeTagsEngineCookies(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		for _, nd := range s.nodes {
 			nd.engine.on(counter(nd))
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		one, other := s.twoTabs(b)
 		want, _, _ := strings.Cut(b.ok(s.nodes[0], one).body, " ")
 		b.ok(s.nodes[0], other)

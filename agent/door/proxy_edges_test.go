@@ -31,7 +31,7 @@ func TestRefusedUploadGetsItsResponse(t *testing.T) {
 		"405 method":         func(c *Settings) { c.Guard = NewGuard([]string{"GET"}, 0, 0) },
 		"413 ":               func(*Settings) {},
 	} {
-		both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 			s.change(change)
 			owner.engine.on(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusRequestEntityTooLarge) })
 			c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
@@ -56,7 +56,7 @@ func TestRefusedUploadGetsItsResponse(t *testing.T) {
 }
 
 // dialHTTP2 opens a connection that the test drives frame by frame.
-func (s *site) dialHTTP2(nd *node) *streamConn {
+func (s *testCluster) dialHTTP2(nd *node) *streamConn {
 	s.speakHTTP2()
 	conn, err := s.users.DialContext(context.Background(), "tcp", nd.ip+http2Port)
 	testkit.OK(s.t, err)
@@ -73,7 +73,7 @@ func TestIdleHTTP2ConnectionClosesAfterKeepAlive(t *testing.T) {
 		trusted   bool
 		set, want time.Duration
 	}{{false, 10 * time.Second, 10 * time.Second}, {false, 5 * time.Minute, 5 * time.Minute}, {true, 10 * time.Second, proxyKeepAlive}} {
-		bubble(t, 1, func(s *site) {
+		bubble(t, 1, func(s *testCluster) {
 			s.change(func(set *Settings) {
 				if set.Traffic.KeepAlive = c.set; c.trusted {
 					set.TrustedNetworks = prefixes("10.9.0.0/24")
@@ -102,7 +102,7 @@ func TestIdleHTTP2ConnectionClosesAfterKeepAlive(t *testing.T) {
 
 // A client that pauses a download has door.body_idle_timeout to continue, although it reads no ping meanwhile.
 func TestHTTP2DownloadSurvivesPauseWithinIdleTimeout(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.change(func(set *Settings) { set.Traffic.BodyIdle = 5 * time.Minute })
 		s.nodes[0].engine.on(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2<<20)) })
 		conn := s.dialHTTP2(s.nodes[0])
@@ -124,7 +124,7 @@ func TestHTTP2DownloadSurvivesPauseWithinIdleTimeout(t *testing.T) {
 
 // HTTP/2 refuses these requests with the same status as HTTP/1.1, and the connection stays usable.
 func TestInvalidHTTP2RequestLeavesConnectionUsable(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		conn := s.dialHTTP2(s.nodes[0])
 		defer conn.Close()
 		large := strings.Repeat("~", 40<<10)
@@ -147,13 +147,13 @@ func TestInvalidHTTP2RequestLeavesConnectionUsable(t *testing.T) {
 
 // Metadata keys may have underscores, but such a name must not stand in for a header that the door or a proxy controls.
 func TestGRPCMetadataWithUnderscoresCannotSpoofHeaders(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.speakHTTP2()
 		s.change(func(c *Settings) {
 			c.User, c.Application.Request = UserHeader("X-Token", false), []HeaderChange{ChangeHeader("X-Plan", "")}
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		header := []string{"Tenant_id", "7", "X-Set-By-Proxy", "1"}
 		for _, name := range strings.Fields(`X_Forwarded_For X_Forwarded_Prefix X_Real_IP Remote_User X_Usher_Session X_Token X_Plan
 			Content_Length Transfer_Encoding Proxy_Authorization X_Set_By_Proxy X_Set.By-Proxy`) {
@@ -172,12 +172,12 @@ func TestGRPCMetadataWithUnderscoresCannotSpoofHeaders(t *testing.T) {
 
 // gRPC clients derive only a few codes from an HTTP status, and none of them is RESOURCE_EXHAUSTED.
 func TestGRPCRefusalIsSentAsResourceExhausted(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.speakHTTP2()
 		s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "100 % belegt, später"} }
 		s.change(func(c *Settings) { c.Traffic.MaxBodyBytes = 1 })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for body, want := range map[string]string{"x": "100 %25 belegt%2C sp%C3%A4ter", "xx": page.BodyTooLarge.Title} {
 			a, err := b.do(s.nodes[0], http.MethodPost, "/", body, kindField, "application/grpc", "Te", "trailers")
 			if h := a.header; err != nil || a.status != 200 || a.body != "" || h.Get("Grpc-Status") != "8" || h.Get("Grpc-Message") != want {
@@ -189,14 +189,14 @@ func TestGRPCRefusalIsSentAsResourceExhausted(t *testing.T) {
 
 func TestIdleStreamTimeoutIsLoggedWithItsSetting(t *testing.T) {
 	var log lockedBuffer
-	bubbleWith(t, 1, func(_ *node, c *Config) { c.Log = zerolog.New(&log).Level(zerolog.InfoLevel) }, func(s *site) {
+	bubbleWith(t, 1, func(_ *node, c *Config) { c.Log = zerolog.New(&log).Level(zerolog.InfoLevel) }, func(s *testCluster) {
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
 			_ = http.NewResponseController(w).EnableFullDuplex()
 			script{w, r}.head(200)
 			script{w, r}.read(2)
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		timedExchange{method: "POST", upload: []string{"a"}, open: true}.play(b, s.nodes[0])
 		if synctest.Wait(); len(log.lines(settingBodyIdle)) != 1 {
 			t.Error("the log does not name the setting")
@@ -206,17 +206,17 @@ func TestIdleStreamTimeoutIsLoggedWithItsSetting(t *testing.T) {
 
 // A response without a length may never end. It delays neither a stop nor the end of its session for long, and a drain waits for it.
 func TestOpenEndedResponseEndsWithSessionOrShutdown(t *testing.T) {
-	for name, end := range map[string]func(s *site, at, owner *node){
-		"session closed":    func(_ *site, _, owner *node) { owner.door.CloseSession(owner.door.Sessions(nil)[0].ID) },
-		"session too old":   func(s *site, _, _ *node) { s.change(func(c *Settings) { c.Session.MaxLife = time.Second }) },
-		"user's door stops": func(_ *site, at, _ *node) { go func() { _ = at.door.Shutdown(context.Background()) }() },
-		"owner stops":       func(_ *site, _, owner *node) { go func() { _ = owner.door.Shutdown(context.Background()) }() },
+	for name, end := range map[string]func(s *testCluster, at, owner *node){
+		"session closed":    func(_ *testCluster, _, owner *node) { owner.door.CloseSession(owner.door.Sessions(nil)[0].ID) },
+		"session too old":   func(s *testCluster, _, _ *node) { s.change(func(c *Settings) { c.Session.MaxLife = time.Second }) },
+		"user's door stops": func(_ *testCluster, at, _ *node) { go func() { _ = at.door.Shutdown(context.Background()) }() },
+		"owner stops":       func(_ *testCluster, _, owner *node) { go func() { _ = owner.door.Shutdown(context.Background()) }() },
 	} {
 		for _, slow := range []bool{false, true} {
-			both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+			localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 				owner.engine.on(endless)
 				b.ok(at, "/")
-				s.whole.Store(slow)
+				s.slowPathOnly.Store(slow)
 				ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 				defer cancel()
 				resp, err := b.client.Do(b.request(at, "/log").WithContext(ctx))
@@ -244,7 +244,7 @@ func TestShutdownWaitsForFiniteDownloads(t *testing.T) {
 	for _, x := range []timedExchange{
 		{header: []string{lengthField, "1"}}, {header: []string{"Content-Disposition", "attachment"}}, {method: "POST"},
 	} {
-		both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+		localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 			owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 				e := script{w, r}
 				e.head(200, x.header...)
@@ -261,15 +261,15 @@ func TestShutdownWaitsForFiniteDownloads(t *testing.T) {
 
 // An export has neither a length nor a file name, but it flows faster than a feed.
 func TestFastExportSurvivesShutdownAndSessionEnd(t *testing.T) {
-	for name, end := range map[string]func(s *site, at, owner *node){
-		"session too old":   func(s *site, _, _ *node) { s.change(func(c *Settings) { c.Session.MaxLife = time.Second }) },
-		"user's door stops": func(_ *site, at, _ *node) { go func() { _ = at.door.Shutdown(context.Background()) }() },
-		"owner stops":       func(_ *site, _, owner *node) { go func() { _ = owner.door.Shutdown(context.Background()) }() },
+	for name, end := range map[string]func(s *testCluster, at, owner *node){
+		"session too old":   func(s *testCluster, _, _ *node) { s.change(func(c *Settings) { c.Session.MaxLife = time.Second }) },
+		"user's door stops": func(_ *testCluster, at, _ *node) { go func() { _ = at.door.Shutdown(context.Background()) }() },
+		"owner stops":       func(_ *testCluster, _, owner *node) { go func() { _ = owner.door.Shutdown(context.Background()) }() },
 	} {
 		for _, slow := range []bool{false, true} {
-			both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+			localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 				b.ok(at, "/")
-				s.whole.Store(slow)
+				s.slowPathOnly.Store(slow)
 				owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 					for range 20 {
 						_, _ = w.Write(make([]byte, 16<<10))
@@ -292,7 +292,7 @@ func TestFastExportSurvivesShutdownAndSessionEnd(t *testing.T) {
 
 // A client can use the ETag of a compressed response in conditional requests, and an engine's own weak tag stays as it is.
 func TestCompressedETagWorksInConditionalRequests(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		s.change(func(c *Settings) { c.Compress = true })
 		for _, own := range []string{`"v1"`, `W/"v1"`} {
 			owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -331,7 +331,7 @@ func TestRedirectGetsPrefixWhenEnginePathResemblesIt(t *testing.T) {
 			if withheld {
 				own.Application.Request = []HeaderChange{ChangeHeader(fieldPrefix, "")}
 			}
-		}, func(s *site) {
+		}, func(s *testCluster) {
 			var told atomic.Bool
 			for _, nd := range s.nodes[2:] {
 				nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -344,7 +344,7 @@ func TestRedirectGetsPrefixWhenEnginePathResemblesIt(t *testing.T) {
 				})
 			}
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			b.host = "app.example"
 			for _, c := range prefixCases() {
 				want := c.want
@@ -352,7 +352,7 @@ func TestRedirectGetsPrefixWhenEnginePathResemblesIt(t *testing.T) {
 					want = "/lab" + want
 				}
 				for _, slow := range []bool{false, true} {
-					s.whole.Store(slow)
+					s.slowPathOnly.Store(slow)
 					method, path, _ := strings.Cut(c.request, " ")
 					a, err := b.do(s.nodes[2], method, path, "", "Name", c.name, "Value", c.value, "Sets", c.sets)
 					if got := a.header.Get(c.name); got != want || told.Load() == withheld {
@@ -408,9 +408,9 @@ func (c countedConn) Write(p []byte) (int, error) { c.n.Add(1); return c.Conn.Wr
 
 func TestSmallResponseIsOneWrite(t *testing.T) {
 	var writes atomic.Int32
-	bubbleWith(t, 2, func(_ *node, c *Config) { c.Users = countedWrites{c.Users, &writes} }, func(s *site) {
+	bubbleWith(t, 2, func(_ *node, c *Config) { c.Users = countedWrites{c.Users, &writes} }, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/chunked" {
 				w.Header().Set("Transfer-Encoding", "chunked")
@@ -420,7 +420,7 @@ func TestSmallResponseIsOneWrite(t *testing.T) {
 		for _, at := range s.nodes {
 			for _, slow := range []bool{false, true} {
 				for _, path := range []string{"/sized", "/chunked"} {
-					s.whole.Store(slow)
+					s.slowPathOnly.Store(slow)
 					writes.Store(0)
 					if b.ok(at, path); writes.Load() != 1 {
 						t.Errorf("%s at %s, slow path %v: %d writes, want 1", path, at.name, slow, writes.Load())

@@ -71,7 +71,7 @@ func TestFailedAttemptIsRetriedMovedOrGivenUp(t *testing.T) {
 }
 
 // bound opens a session on an engine that is remote for nodes[0].
-func (s *site) bound() (*browser, *node) {
+func (s *testCluster) bound() (*browser, *node) {
 	s.t.Helper()
 	for range 50 {
 		b := s.browser()
@@ -80,16 +80,16 @@ func (s *site) bound() (*browser, *node) {
 			b.ok(s.nodes[0], "/") // later requests take the fast path
 			return b, nd
 		}
-		b.leaveConnections()
+		b.closeConnections()
 	}
 	s.t.Fatal("no session was placed on another node")
 	return nil, nil
 }
 
 func TestSessionMovesWhenOwnerIsKilled(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		was := b.cookies[cookieName]
 		s.kill(owner)
 		a := b.ok(s.nodes[0], "/next")
@@ -111,9 +111,9 @@ func TestSessionMovesWhenOwnerIsKilled(t *testing.T) {
 
 // A browser sends many concurrent requests with the old cookie. They must all move to the same engine.
 func TestConcurrentRequestsMoveToTheSameEngine(t *testing.T) {
-	bubble(t, 5, func(s *site) {
+	bubble(t, 5, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.kill(owner)
 		var mu sync.Mutex
 		engines := map[string]int{}
@@ -137,10 +137,10 @@ func TestConcurrentRequestsMoveToTheSameEngine(t *testing.T) {
 // If a fast-path request learns that its session has ended after another request has opened a replacement, it uses that
 // replacement.
 func TestLateFastPathRefusalJoinsReplacementSession(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		at, owner := s.nodes[0], s.nodes[1]
 		b := s.boundTo(owner)
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
 		testkit.OK(t, err)
 		defer c.Close()
@@ -160,9 +160,9 @@ func TestLateFastPathRefusalJoinsReplacementSession(t *testing.T) {
 
 // If two doors move a session back and forth, neither follows its own outdated record of the move.
 func TestDoorsDoNotFollowOutdatedMoveRecords(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		one, two := s.nodes[0], s.nodes[1]
 		s.change(func(set *Settings) { set.Place.FailAfter = 0 })
 		flip := func(dead, alive *node) {
@@ -189,9 +189,9 @@ func TestDoorsDoNotFollowOutdatedMoveRecords(t *testing.T) {
 }
 
 func TestSessionLeavesDeadEngineAfterFailAfter(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		was := maps.Clone(b.cookies)
 		owner.engine.die()
 		a := b.get(s.nodes[0], "/")
@@ -222,7 +222,7 @@ func TestSessionLeavesDeadEngineAfterFailAfter(t *testing.T) {
 }
 
 func TestRefusedConnectionMarksEngineDead(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		owner.engine.stop()
 		if a := b.get(at, "/"); a.code != "engine_dead" || retryAfter(a) != 5 {
 			t.Errorf("GET in its session = %d %s, Retry-After %d; want engine_dead and 5", a.status, a.code, retryAfter(a))
@@ -234,7 +234,7 @@ func TestRefusedConnectionMarksEngineDead(t *testing.T) {
 			if a := c.ok(at, "/"); a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != "" {
 				t.Errorf("a new session: %+v, want another engine, without Moved-From", a.seen)
 			}
-			c.leaveConnections()
+			c.closeConnections()
 			owner.engine.setHealth(peer.Healthy)
 		}
 		if n := len(owner.door.Sessions(nil)); n != 1 {
@@ -245,9 +245,9 @@ func TestRefusedConnectionMarksEngineDead(t *testing.T) {
 
 // The owner checks paths again, because it knows the private paths of its own engines.
 func TestOwnerRefusesPrivatePathsAgain(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		before := owner.engine.requests()
 		for target, want := range map[string]int{"/engine-api/reload": 404, "/.well-known/usher/reload": 404, "/page": 200} {
 			h := http.Header{}
@@ -266,9 +266,9 @@ func TestOwnerRefusesPrivatePathsAgain(t *testing.T) {
 }
 
 func TestSessionStaysIfEngineRestartsInTime(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.die()
 		if a := b.get(s.nodes[0], "/"); a.code != "engine_dead" {
 			t.Fatalf("GET of a dead engine = %d %s, want engine_dead", a.status, a.code)
@@ -283,9 +283,9 @@ func TestSessionStaysIfEngineRestartsInTime(t *testing.T) {
 }
 
 func TestBusyEngineKeepsSessionsButGetsNoNewOnes(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.setHealth(peer.Unhealthy)
 		time.Sleep(time.Minute)
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
@@ -296,15 +296,15 @@ func TestBusyEngineKeepsSessionsButGetsNoNewOnes(t *testing.T) {
 			if a := c.ok(owner, "/"); a.seen.Engine == owner.name {
 				t.Error("a busy engine got a new session")
 			}
-			c.leaveConnections()
+			c.closeConnections()
 		}
 	})
 }
 
 func TestSlowEngineTimesOut(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		began := time.Now()
 		a := b.get(s.nodes[0], "/")
@@ -318,7 +318,7 @@ func TestSlowEngineTimesOut(t *testing.T) {
 }
 
 func TestInvalidEngineResponseBecomes502(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.nodes[0].engine.stop()
 		s.nodes[0].engine.raw = func(c net.Conn) {
 			_, _ = c.Read(make([]byte, 4096))
@@ -326,7 +326,7 @@ func TestInvalidEngineResponseBecomes502(t *testing.T) {
 		}
 		s.nodes[0].engine.start(t)
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		a := b.get(s.nodes[0], "/")
 		if a.status != http.StatusBadGateway || a.code != "bad_answer" || strings.Contains(a.body, "127.0.0.1") {
 			t.Errorf("GET with an invalid response = %d %s %q, want 502 bad_answer without the engine's address", a.status, a.code, a.body)
@@ -336,9 +336,9 @@ func TestInvalidEngineResponseBecomes502(t *testing.T) {
 }
 
 func TestUnreachableOwnerIsReachedThroughRelay(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Cut(s.nodes[0].host, owner.host)
 		s.dropIdle(s.nodes[0])
 		a := b.ok(s.nodes[0], "/through")
@@ -361,9 +361,9 @@ func TestUnreachableOwnerIsReachedThroughRelay(t *testing.T) {
 // While a door has a relay, it checks the owner less and less often. When the relay fails, the owner may have been reachable again
 // for a while.
 func TestDoorReturnsToOwnerWhenRelayDies(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		door := s.nodes[0]
 		relay := slices.DeleteFunc(s.others(owner), func(nd *node) bool { return nd == door })[0]
 		s.net.Cut(door.host, owner.host)
@@ -382,9 +382,9 @@ func TestDoorReturnsToOwnerWhenRelayDies(t *testing.T) {
 func TestRelayedSessionMovesOnlyIfOwnerStops(t *testing.T) {
 	for name, ownerStops := range map[string]bool{"the relay stops": false, "the owner stops": true} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 4, func(s *site) {
+			bubble(t, 4, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				defer s.net.HealAll()
 				door := s.nodes[0]
 				s.net.Cut(door.host, owner.host)
@@ -410,9 +410,9 @@ func TestRelayedSessionMovesOnlyIfOwnerStops(t *testing.T) {
 // that is reachable again. Otherwise it stays on the new one.
 func TestIsolatedDoorsMoveLastsOnlyIfCookieArrived(t *testing.T) {
 	for _, heard := range []bool{false, true} {
-		bubble(t, 3, func(s *site) {
+		bubble(t, 3, func(s *testCluster) {
 			b, owner := s.bound()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			was := maps.Clone(b.cookies)
 			s.net.Isolate(owner.host)
 			s.gossip(owner, peer.StatusFailed)
@@ -443,16 +443,16 @@ func TestIsolatedDoorsMoveLastsOnlyIfCookieArrived(t *testing.T) {
 }
 
 // dropIdle closes a door's idle connections to other doors.
-func (s *site) dropIdle(nd *node) {
+func (s *testCluster) dropIdle(nd *node) {
 	nd.door.peers.Drop(func(peer.ID) bool { return true })
 	synctest.Wait()
 }
 
 // If two agents cannot reach the owner, it is lost, even though gossip still considers it alive.
 func TestSessionMovesIfWitnessCannotReachOwner(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Isolate(owner.host)
 		for _, nd := range s.others(owner) {
 			s.dropIdle(nd)
@@ -467,9 +467,9 @@ func TestSessionMovesIfWitnessCannotReachOwner(t *testing.T) {
 
 // With two nodes there is no witness, so the session stays until gossip decides.
 func TestTwoNodeClusterMovesSessionOnlyAfterGossip(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Isolate(owner.host)
 		s.dropIdle(s.nodes[0])
 		a := b.get(s.nodes[0], "/")
@@ -496,9 +496,9 @@ func TestRequestIsRetriedWhileOwnerStarts(t *testing.T) {
 			return dial(ctx, to)
 		}
 	}
-	bubbleWith(t, 2, starting, func(s *site) {
+	bubbleWith(t, 2, starting, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.dropIdle(s.nodes[0])
 		refusals.Store(3) // the request, a reachability check, and the retry
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || a.seen.Engine != owner.name || refusals.Load() >= 0 {
@@ -510,9 +510,9 @@ func TestRequestIsRetriedWhileOwnerStarts(t *testing.T) {
 // Without a witness, a retryable request that waits for a cut-off node moves once gossip has confirmed the loss and the hold
 // has ended.
 func TestWaitingRequestMovesAfterGossipAndHold(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Isolate(owner.host)
 		go func() {
 			time.Sleep(8 * time.Second)
@@ -531,9 +531,9 @@ func TestWaitingRequestMovesAfterGossipAndHold(t *testing.T) {
 }
 
 func TestPostIsNotSentTwice(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
 		before := owner.engine.requests()
 		a, err := b.do(s.nodes[0], http.MethodPost, "/order", "one")
@@ -556,9 +556,9 @@ func TestPostIsNotSentTwice(t *testing.T) {
 }
 
 func TestUnsentPostMovesWithItsBody(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.die()
 		time.Sleep(6 * time.Second)
 		a, err := b.do(s.nodes[0], http.MethodPost, "/order", "one")
@@ -572,7 +572,7 @@ func TestUnsentPostMovesWithItsBody(t *testing.T) {
 func TestClientDisconnectCancelsEngineRequest(t *testing.T) {
 	for _, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				b, owner := s.bound()
 				at := s.nodes[0]
 				if where == "local" {
@@ -600,7 +600,7 @@ func TestClientDisconnectCancelsEngineRequest(t *testing.T) {
 				if l := owner.door.Loads()[0]; l.InFlight != 0 || l.Sessions == 0 {
 					t.Errorf("the load afterward = %+v, want the session kept and nothing in flight", l)
 				}
-				b.leaveConnections()
+				b.closeConnections()
 			})
 		})
 	}

@@ -69,20 +69,20 @@ func (f *fakeService) settings() UserSettings {
 	}, f), []string{"app.example.test", "*.below.test"})
 }
 
-func (s *site) byService() *fakeService {
+func (s *testCluster) byService() *fakeService {
 	f := &fakeService{}
 	s.change(func(c *Settings) { c.User = f.settings() })
 	return f
 }
 
 // knownAs is a browser that has signed in at the service.
-func (s *site) knownAs(who string) *browser {
+func (s *testCluster) knownAs(who string) *browser {
 	b := s.browser()
 	b.host, b.cookies["who"] = "app.example.test", who
 	return b
 }
 
-func (s *site) engineRequests() (n int) {
+func (s *testCluster) engineRequests() (n int) {
 	for _, nd := range s.nodes {
 		n += nd.engine.requests()
 	}
@@ -93,7 +93,7 @@ func (s *site) engineRequests() (n int) {
 // its refusal.
 func TestForwardAuthIsCalledForEveryRequest(t *testing.T) {
 	var rows records
-	bubbleWith(t, 2, rows.at, func(s *site) {
+	bubbleWith(t, 2, rows.at, func(s *testCluster) {
 		f, b := s.byService(), s.knownAs("ada")
 		for _, at := range slices.Concat(s.nodes, s.nodes) {
 			delete(b.cookies, "renewed")
@@ -134,7 +134,7 @@ func TestForwardAuthIsCalledForEveryRequest(t *testing.T) {
 
 // TestForwardAuthOutageRefusesAllRequests checks that all requests are refused while the service is down, even in open sessions and for public paths.
 func TestForwardAuthOutageRefusesAllRequests(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		f, b, at := s.byService(), s.knownAs("ada"), s.nodes[0]
 		s.change(func(c *Settings) { c.Grants = grants("all /* anyone") })
 		b.ok(at, "/")
@@ -158,7 +158,7 @@ func TestForwardAuthOutageRefusesAllRequests(t *testing.T) {
 // TestOnlyForwardAuthServiceCanNameUsers checks that identity headers from clients reach neither the service nor engines, even through a
 // trusted proxy.
 func TestOnlyForwardAuthServiceCanNameUsers(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		f, b := s.byService(), s.knownAs("ada")
 		s.change(func(c *Settings) {
 			c.Assertion = Assert([]string{"X-Engine-User"}, func(user []byte, _ string) []byte { return user }, nil)
@@ -201,7 +201,7 @@ func TestOnlyForwardAuthServiceCanNameUsers(t *testing.T) {
 
 // TestForwardAuthRefusesForeignHostsAndAmbiguousPaths checks that foreign hosts and ambiguous paths are refused without calling the service.
 func TestForwardAuthRefusesForeignHostsAndAmbiguousPaths(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		f := s.byService()
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		for host, want := range map[string]string{
@@ -224,7 +224,7 @@ func TestForwardAuthRefusesForeignHostsAndAmbiguousPaths(t *testing.T) {
 // TestForwardAuthGroupsDecideGrantsAndPortal checks that grants, the portal, sessions and limits use the user and groups that the service currently
 // returns.
 func TestForwardAuthGroupsDecideGrantsAndPortal(t *testing.T) {
-	withPortal(t, documentsNamed("/doc/{document}", "Finance", "Plans"), func(s *site) {
+	withPortal(t, documentsNamed("/doc/{document}", "Finance", "Plans"), func(s *testCluster) {
 		s.byService()
 		s.change(func(c *Settings) {
 			c.Grants = grants("finance Finance group:board", "plans Plans user:ben", "hook /public/hook anyone")
@@ -264,7 +264,7 @@ func TestForwardAuthGroupsDecideGrantsAndPortal(t *testing.T) {
 // TestForwardAuthGroupsAreReportedOnlyWhenNeeded checks that Config.Member is called when groups change or a session opens, not for every request.
 func TestForwardAuthGroupsAreReportedOnlyWhenNeeded(t *testing.T) {
 	var told members
-	bubbleWith(t, 1, told.at, func(s *site) {
+	bubbleWith(t, 1, told.at, func(s *testCluster) {
 		s.byService()
 		at, b := s.nodes[0], s.knownAs("ada.Finance.sales")
 		b.ok(at, "/")
@@ -285,7 +285,7 @@ func TestForwardAuthGroupsAreReportedOnlyWhenNeeded(t *testing.T) {
 // TestForwardAuthAuthorizesWebSocketHandshakes checks that the service authorizes the handshake, and that a grant to one of its groups keeps the
 // WebSocket open.
 func TestForwardAuthAuthorizesWebSocketHandshakes(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		f := s.byService()
 		for _, at := range s.nodes {
 			at.engine.on(echo)

@@ -32,8 +32,8 @@ type grpcEngine struct {
 
 func (e grpcEngine) Dial(ctx context.Context) (net.Conn, error) { return e.by.Dial(ctx) }
 
-// chats returns two doors, the second of which owns a gRPC service that replies to each line. Setting drained drains that node.
-func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
+// newGRPCPair returns two doors, the second of which owns a gRPC service that replies to each line. Setting drained drains that node.
+func newGRPCPair(t *testing.T) (p *doorPair, pool *x509.CertPool, drained *atomic.Bool) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Te") != "trailers" {
 			t.Errorf("TE is %q, want trailers", r.Header.Get("Te"))
@@ -55,7 +55,7 @@ func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
 	testkit.OK(t, err)
 	cert, pool := certificate(t)
 	drained = new(atomic.Bool)
-	p = newPairBeside(t, grpcEngine{httpEngine{server}, by}, func(c *Config) {
+	p = newPairWithEngine(t, grpcEngine{httpEngine{server}, by}, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
 		before := c.Directory()
 		after := &peers.Directory{Nodes: maps.Clone(before.Nodes), Engines: slices.Clone(before.Engines)}
@@ -76,14 +76,14 @@ func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
 	return p, pool, drained
 }
 
-// talk is an open gRPC call.
-type talk struct {
+// grpcCall is an open gRPC call.
+type grpcCall struct {
 	in    *io.PipeWriter
 	resp  *http.Response
 	lines *bufio.Reader
 }
 
-func call(t *testing.T, p *pair, at int, client *http.Client) *talk {
+func call(t *testing.T, p *doorPair, at int, client *http.Client) *grpcCall {
 	t.Helper()
 	out, in := io.Pipe()
 	r, err := http.NewRequest(http.MethodPost, "https://"+p.users[at].Addr().String()+"/chat.Chat/Talk", out)
@@ -96,12 +96,12 @@ func call(t *testing.T, p *pair, at int, client *http.Client) *talk {
 		t.Fatalf("call at door %d: %v", at, err)
 	}
 	t.Cleanup(func() { _ = resp.Body.Close() })
-	c := &talk{in, resp, bufio.NewReader(resp.Body)}
+	c := &grpcCall{in, resp, bufio.NewReader(resp.Body)}
 	c.hears(t, "hello")
 	return c
 }
 
-func (c *talk) hears(t *testing.T, word string) {
+func (c *grpcCall) hears(t *testing.T, word string) {
 	t.Helper()
 	if got, err := c.lines.ReadString('\n'); got != "echo "+word+"\n" {
 		t.Fatalf("read from the call = %q, %v; want the echo of %s", got, err, word)
@@ -109,7 +109,7 @@ func (c *talk) hears(t *testing.T, word string) {
 }
 
 // ends waits for the call to end and returns its status.
-func (c *talk) ends(t *testing.T) string {
+func (c *grpcCall) ends(t *testing.T) string {
 	t.Helper()
 	if rest, err := io.ReadAll(c.lines); len(rest) > 0 || err != nil {
 		t.Errorf("the rest of the call = %q, %v; want a clean end", rest, err)
@@ -119,7 +119,7 @@ func (c *talk) ends(t *testing.T) string {
 
 // A gRPC call streams in both directions at once and ends with trailers, with a local and a remote engine.
 func TestGRPCCallStreamsInBothDirections(t *testing.T) {
-	p, pool, _ := chats(t)
+	p, pool, _ := newGRPCPair(t)
 	for at := range p.users {
 		client := secureClient(p, at, pool, true)
 		defer client.CloseIdleConnections()
@@ -137,7 +137,7 @@ func TestGRPCCallStreamsInBothDirections(t *testing.T) {
 
 // While the service's node drains, calls continue and existing sessions may make new calls. New clients are refused.
 func TestDrainKeepsGRPCCallsAndRefusesNewClients(t *testing.T) {
-	p, pool, drained := chats(t)
+	p, pool, drained := newGRPCPair(t)
 	for at := range p.users {
 		drained.Store(false)
 		client := secureClient(p, at, pool, true)
@@ -146,7 +146,7 @@ func TestDrainKeepsGRPCCallsAndRefusesNewClients(t *testing.T) {
 		c := call(t, p, at, client)
 		drained.Store(true)
 		again := call(t, p, at, client)
-		for _, c := range []*talk{c, again} {
+		for _, c := range []*grpcCall{c, again} {
 			_, _ = io.WriteString(c.in, "two\n")
 			c.hears(t, "two")
 			_ = c.in.Close()
@@ -171,7 +171,7 @@ func TestDrainKeepsGRPCCallsAndRefusesNewClients(t *testing.T) {
 
 // While the service's agent stops, calls may finish. Those that do not are ended with a status that makes clients retry.
 func TestShutdownLetsGRPCCallsFinishOrRetry(t *testing.T) {
-	p, pool, _ := chats(t)
+	p, pool, _ := newGRPCPair(t)
 	client := secureClient(p, 0, pool, true)
 	defer client.CloseIdleConnections()
 	finished, cut := call(t, p, 0, client), call(t, p, 0, client)
@@ -198,10 +198,10 @@ func TestShutdownLetsGRPCCallsFinishOrRetry(t *testing.T) {
 // A streamed body cannot be sent twice. If a client key maps to a draining node, the door must find out whether the session is
 // there before it sends the body.
 func TestClientKeyUploadFindsSessionDuringDrain(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.change(func(set *Settings) { set.Session.ClientKeyHeader = "X-Client" })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		upload := func(at *node, key int) string {
 			t.Helper()
 			a, err := b.do(at, http.MethodPost, "/", strings.Repeat("x", maxReplay+1), "X-Client", fmt.Sprint(key))

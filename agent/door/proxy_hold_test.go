@@ -16,7 +16,7 @@ import (
 )
 
 // silence isolates a node for the given time, during which gossip declares it failed. Gossip never notices the return.
-func (s *site) silence(nd *node, d time.Duration) {
+func (s *testCluster) silence(nd *node, d time.Duration) {
 	s.net.Isolate(nd.host)
 	time.AfterFunc(2*time.Second, func() { s.gossip(nd, peer.StatusFailed) })
 	time.AfterFunc(d, s.net.HealAll)
@@ -35,9 +35,9 @@ func TestRequestsAreHeldForASilentOwner(t *testing.T) {
 		"without a witness":   {http.MethodPost, "order", 2, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, c.nodes, func(s *site) {
+			bubble(t, c.nodes, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				began, before := time.Now(), s.requests()
 				s.silence(owner, 9*time.Second)
 				time.Sleep(c.sent)
@@ -52,16 +52,16 @@ func TestRequestsAreHeldForASilentOwner(t *testing.T) {
 }
 
 func TestNewUsersDoNotWaitForASilentNode(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.net.Isolate(owner.host)
 		defer s.net.HealAll()
 		began := time.Now()
 		for range 20 {
 			c := s.browser()
 			c.ok(s.nodes[0], "/")
-			c.leaveConnections()
+			c.closeConnections()
 			time.Sleep(50 * time.Millisecond)
 		}
 		within(t, began, time.Second, 4*time.Second)
@@ -70,9 +70,9 @@ func TestNewUsersDoNotWaitForASilentNode(t *testing.T) {
 
 // The hold of a node that failed long ago does not begin again at every door.
 func TestHoldCountsFromTheFailure(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.silence(owner, time.Hour)
 		defer s.net.HealAll()
 		time.Sleep(20 * time.Second)
@@ -85,10 +85,10 @@ func TestHoldCountsFromTheFailure(t *testing.T) {
 }
 
 func TestRefusalEndsTheHold(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.hold(5 * time.Minute)
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.silence(owner, 6*time.Second)
 		time.Sleep(3 * time.Second)
 		s.kill(owner)
@@ -99,9 +99,9 @@ func TestRefusalEndsTheHold(t *testing.T) {
 }
 
 func TestEventStreamEndsWithTheHold(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")
 			_ = http.NewResponseController(w).Flush()
@@ -120,9 +120,9 @@ func TestEventStreamEndsWithTheHold(t *testing.T) {
 
 // Repeating a long poll through a relay would lose the message in its response.
 func TestLongPollOutlastsABrokenLink(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			time.Sleep(2 * time.Second)
 			s.net.Cut(s.nodes[0].host, owner.host)
@@ -137,9 +137,9 @@ func TestLongPollOutlastsABrokenLink(t *testing.T) {
 }
 
 func TestHeldRequestsHaveBoundedMemory(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		const others = maxHeldBytes - 3*heldOverhead - heldOverhead/2 // leaves room for three requests
 		d := s.nodes[0].door
 		d.heldBytes.Store(others)
@@ -180,13 +180,13 @@ func (*oneHome) Enter(context.Context, string, bool) (func(), error) { return fu
 
 func TestHeldSessionFollowsItsHome(t *testing.T) {
 	homes := new(oneHome)
-	bubbleWith(t, 3, func(_ *node, cfg *Config) { cfg.Homes = homes }, func(s *site) {
+	bubbleWith(t, 3, func(_ *node, cfg *Config) { cfg.Homes = homes }, func(s *testCluster) {
 		s.hold(5 * time.Minute)
 		door, owner, next := s.nodes[0], s.nodes[1], s.nodes[2]
 		homes.node.Store(owner.id)
 		owner.engine.on(echo)
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		ws, _, err := b.dial(door, "/doc/sales/socket")
 		testkit.OK(t, err)
 		defer ws.CloseNow()

@@ -13,9 +13,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// logins is an engine that authenticates connections in three steps, like NTLM (MS-NTHT 2.1): negotiation, challenge and response.
+// ntlmEngine is an engine that authenticates connections in three steps, like NTLM (MS-NTHT 2.1): negotiation, challenge and response.
 // All later requests on the connection belong to that user, without any header.
-type logins struct {
+type ntlmEngine struct {
 	mu    sync.Mutex
 	conns map[string]login // by the address at the other end
 	count int              // of logins
@@ -24,7 +24,7 @@ type logins struct {
 type login struct{ challenge, user string }
 
 // ServeHTTP responds with the name of the connection's user.
-func (l *logins) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (l *ntlmEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	is := l.conns[r.RemoteAddr]
@@ -52,8 +52,8 @@ func (l *logins) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// caller is a user with one connection to a door.
-type caller struct {
+// ntlmUser is a user with one connection to a door.
+type ntlmUser struct {
 	*browser
 	t    *testing.T
 	door *node
@@ -62,7 +62,7 @@ type caller struct {
 }
 
 // ask sends a request and checks that it was served as the caller or anonymously.
-func (v *caller) ask(path string, fields ...string) answer {
+func (v *ntlmUser) ask(path string, fields ...string) answer {
 	a, err := v.do(v.door, http.MethodGet, path, "", fields...)
 	if err != nil {
 		v.t.Errorf("request of %s: %v", v.name, err)
@@ -74,17 +74,17 @@ func (v *caller) ask(path string, fields ...string) answer {
 	return a
 }
 
-func (v *caller) pause() { time.Sleep(time.Duration(v.rng.IntN(2000)) * time.Millisecond) }
+func (v *ntlmUser) pause() { time.Sleep(time.Duration(v.rng.IntN(2000)) * time.Millisecond) }
 
 // logIn performs the three steps. It returns false if the caller abandons the login.
-func (v *caller) logIn() bool {
+func (v *ntlmUser) logIn() bool {
 	if a := v.ask("/"); a.status != http.StatusUnauthorized {
 		v.t.Errorf("%s was let in without a login: %d %q", v.name, a.status, a.body)
 	}
 	v.pause()
 	offered := v.ask("/", "Authorization", "NTLM offer:")
 	if v.rng.IntN(10) == 0 {
-		v.leaveConnections()
+		v.closeConnections()
 		return false
 	}
 	v.pause()
@@ -101,8 +101,8 @@ func (v *caller) logIn() bool {
 }
 
 // visit simulates one user. Some stay anonymous, some leave during the login, and some return.
-func (v *caller) visit() {
-	defer v.leaveConnections()
+func (v *ntlmUser) visit() {
+	defer v.closeConnections()
 	v.pause()
 	for range 1 + v.rng.IntN(2) {
 		for v.rng.IntN(4) == 0 {
@@ -120,7 +120,7 @@ func (v *caller) visit() {
 				v.t.Errorf("the login of %s is gone: %d %q", v.name, a.status, a.body)
 			}
 		}
-		v.leaveConnections() // the login ends with the connection
+		v.closeConnections() // the login ends with the connection
 		v.pause()
 		if a := v.ask("/"); a.status != http.StatusUnauthorized {
 			v.t.Errorf("%s came over a new connection and was let in: %d %q", v.name, a.status, a.body)
@@ -132,15 +132,15 @@ func (v *caller) visit() {
 // requests cross between agents. No request may be served as another user, and a login must last as long as its connection.
 func TestNTLMLoginIsNeverSharedBetweenUsers(t *testing.T) {
 	users := testtier.Size(100, 1000)
-	bubble(t, 2, func(s *site) {
-		engines := map[string]*logins{}
+	bubble(t, 2, func(s *testCluster) {
+		engines := map[string]*ntlmEngine{}
 		for _, n := range s.nodes {
-			engines[n.name] = &logins{conns: map[string]login{}}
+			engines[n.name] = &ntlmEngine{conns: map[string]login{}}
 			n.engine.on(engines[n.name].ServeHTTP)
 		}
 		var callers sync.WaitGroup
 		for i := range users {
-			v := &caller{browser: s.browser(), t: t, door: s.nodes[i%2], name: fmt.Sprintf("user-%d", i), rng: rand.New(rand.NewPCG(7, uint64(i)))}
+			v := &ntlmUser{browser: s.browser(), t: t, door: s.nodes[i%2], name: fmt.Sprintf("user-%d", i), rng: rand.New(rand.NewPCG(7, uint64(i)))}
 			callers.Go(v.visit)
 		}
 		callers.Wait()

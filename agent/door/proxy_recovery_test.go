@@ -45,7 +45,7 @@ func (e savingEngine) RestoreSession(_ context.Context, id string, state []byte,
 }
 
 func TestStateIsRestoredBeforeAnyRequestIsServed(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		restores, from, to := make(chan http.Header, 10), s.nodes[1], s.nodes[0]
 		for _, nd := range s.nodes {
 			nd.door.SetEngines([]session.Engine{savingEngine{nd.engine, restores}})
@@ -56,7 +56,7 @@ func TestStateIsRestoredBeforeAnyRequestIsServed(t *testing.T) {
 		})
 		s.only(from)
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		visit := func(b *browser, at *node) {
 			a := b.ok(at, "/doc/a%20b", "X-Who", "ada", "X-Original-URL", "/.well-known/usher/sessions")
 			if a.seen.Header.Get("X-Original-URL") != "" {
@@ -96,34 +96,34 @@ func TestStateIsRestoredBeforeAnyRequestIsServed(t *testing.T) {
 
 // The engine is never seen as dead, and the next request comes before the next poll.
 func TestStateSurvivesUnnoticedRestart(t *testing.T) {
-	for name, next := range map[string]func(s sharedSite, b *browser) seen{
-		"a request":       func(s sharedSite, b *browser) seen { return b.ok(s.nodes[0], "/").seen },
-		"at another door": func(s sharedSite, b *browser) seen { return b.ok(s.nodes[1], "/").seen },
-		"a WebSocket":     func(s sharedSite, b *browser) seen { return b.ok(s.nodes[0], "/", handshakeFields()...).seen },
-		"a POST": func(s sharedSite, b *browser) seen {
+	for name, next := range map[string]func(s identityCluster, b *browser) seen{
+		"a request":       func(s identityCluster, b *browser) seen { return b.ok(s.nodes[0], "/").seen },
+		"at another door": func(s identityCluster, b *browser) seen { return b.ok(s.nodes[1], "/").seen },
+		"a WebSocket":     func(s identityCluster, b *browser) seen { return b.ok(s.nodes[0], "/", handshakeFields()...).seen },
+		"a POST": func(s identityCluster, b *browser) seen {
 			a, _ := b.do(s.nodes[0], http.MethodPost, "/", "click") // a failure shows as 0 requests
 			return a.seen
 		},
-		"on a new user's connection": func(s sharedSite, b *browser) seen {
+		"on a new user's connection": func(s identityCluster, b *browser) seen {
 			other := s.browser()
-			defer other.leaveConnections()
+			defer other.closeConnections()
 			other.ok(s.nodes[0], "/")
 			return b.ok(s.nodes[0], "/").seen
 		},
 		"a WebSocket through a proxy": nil,
 	} {
-		sharedBubble(t, identitySources()[0], func(s sharedSite) {
+		sharedBubble(t, identitySources()[0], func(s identityCluster) {
 			s.change(func(c *Settings) { c.Session.SaveEvery = 5 * time.Second })
 			s.only(s.nodes[0])
 			b, e := s.browser(), s.nodes[0].engine
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			for range 3 {
 				b.ok(s.nodes[0], "/")
 			}
 			time.Sleep(2 * time.Second)
 			if next == nil { // its connections stay open
 				e.set(func() { clear(e.hits); e.starts++ })
-				next = func(s sharedSite, b *browser) seen { return b.ok(s.nodes[0], "/", handshakeFields()...).seen }
+				next = func(s identityCluster, b *browser) seen { return b.ok(s.nodes[0], "/", handshakeFields()...).seen }
 			} else {
 				e.stop()
 				e.start(t)

@@ -87,7 +87,7 @@ func TestEngineCookiesGetConfiguredSameSite(t *testing.T) {
 // TestRedirectsAndCookiesLoseTheEnginesAddress checks that redirects keep users on the door and that engine cookies work, through every door and on
 // both paths.
 func TestRedirectsAndCookiesLoseTheEnginesAddress(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set("Location", "http://127.0.0.1:3838/there?a=b")
@@ -105,21 +105,21 @@ func TestRedirectsAndCookiesLoseTheEnginesAddress(t *testing.T) {
 			{&RewriteSettings{Cookies: CookiesStrict}, "http://127.0.0.1:3838/there?a=b", "theirs=1; Domain=localhost; Path=/; Secure; SameSite=Strict"},
 		} {
 			s.change(func(set *Settings) { set.Rewrite, set.TrustedNetworks = c.rewrite, prefixes("10.9.0.0/16") })
-			for _, whole := range []bool{false, true} {
-				s.whole.Store(whole)
+			for _, slow := range []bool{false, true} {
+				s.slowPathOnly.Store(slow)
 				b, before := s.browser(), s.fast()
 				for i := range 8 {
 					a := b.get(s.nodes[i%2], "/here", "X-Forwarded-Proto", "https")
 					cookies := slices.DeleteFunc(slices.Clone(a.header["Set-Cookie"]), func(f string) bool { return strings.Contains(f, cookieName) })
 					if a.status != http.StatusFound || a.header.Get("Location") != c.location || !slices.Equal(cookies, []string{c.cookie}) {
 						t.Errorf("%+v, slow path %v: %d to %s with %q, want 302 to %s with %q",
-							c.rewrite, whole, a.status, a.header.Get("Location"), cookies, c.location, c.cookie)
+							c.rewrite, slow, a.status, a.header.Get("Location"), cookies, c.location, c.cookie)
 					}
 				}
-				if (s.fast() > before) == whole {
-					t.Errorf("%v requests took the fast path, want none only if it is disabled (%v)", s.fast()-before, whole)
+				if (s.fast() > before) == slow {
+					t.Errorf("%v requests took the fast path, want none only if it is disabled (%v)", s.fast()-before, slow)
 				}
-				b.leaveConnections()
+				b.closeConnections()
 			}
 		}
 	})
@@ -131,7 +131,7 @@ func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 	for _, strip := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
 			own.Application.Hosts, own.Application.StripPrefix = []string{"app.example/wiki/", "*.example/a/b/"}, strip
-		}, func(s *site) {
+		}, func(s *testCluster) {
 			for _, nd := range s.nodes[2:] {
 				nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 					w.Header().Set("Location", "/login?to=/")
@@ -139,15 +139,15 @@ func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 					w.Header().Set("X-Got", r.RequestURI+"|"+r.Header.Get("X-Forwarded-Prefix"))
 				})
 			}
-			for _, whole := range []bool{false, true} {
-				s.whole.Store(whole)
+			for _, slow := range []bool{false, true} {
+				s.slowPathOnly.Store(slow)
 				b, before := s.browser(), s.fast()
 				for i := range 8 {
 					b.host = "app.example:80"
 					for path, wiki := range map[string]bool{"/": false, "/wikipedia": false, "/Wiki/": false, "/%77iki/": false, "/a/b/x": true, "/wiki/": true, "/wiki/a/../b?c=d": true} {
 						a := b.get(s.nodes[i%4], path, "X-Forwarded-Prefix", "/other")
 						if a.status != http.StatusOK || (a.seen.Engine == "") != wiki {
-							t.Fatalf("GET %s, slow path %v = %d %s from %q, want 200 (from the wiki: %t)", path, whole, a.status, a.code, a.seen.Engine, wiki)
+							t.Fatalf("GET %s, slow path %v = %d %s from %q, want 200 (from the wiki: %t)", path, slow, a.status, a.code, a.seen.Engine, wiki)
 						}
 						if !wiki {
 							continue
@@ -162,12 +162,12 @@ func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 						cookies := a.header["Set-Cookie"]
 						if a.header.Get("X-Got") != got || a.header.Get("Location") != location || !slices.Contains(cookies, cookie) || !slices.Contains(cookies, "b=2") || !slices.Contains(cookies, "__Host-c=3; Path=/; Secure") {
 							t.Errorf("%s, strip %v, slow path %v: the engine got %q and the user %v, want %q, Location %s and the cookie %s",
-								path, strip, whole, a.header.Get("X-Got"), a.header, got, location, cookie)
+								path, strip, slow, a.header.Get("X-Got"), a.header, got, location, cookie)
 						}
 					}
 				}
-				if (s.fast() > before) == whole {
-					t.Errorf("%v requests took the fast path, want none only if it is disabled (%v)", s.fast()-before, whole)
+				if (s.fast() > before) == slow {
+					t.Errorf("%v requests took the fast path, want none only if it is disabled (%v)", s.fast()-before, slow)
 				}
 				if a := b.get(s.nodes[0], "/wiki?x"); strip && (a.status != http.StatusPermanentRedirect || a.header.Get("Location") != "/wiki/?x") || !strip && a.header.Get("X-Got") != "/wiki?x|" {
 					t.Errorf("GET /wiki?x = %d %v, want a redirect that adds the slash only if the prefix is stripped", a.status, a.header)
@@ -178,7 +178,7 @@ func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 				if a := b.get(s.nodes[0], "/wiki/.well-known/usher/load"); strip && a.status != http.StatusNotFound {
 					t.Errorf("GET of a private path under the prefix = %d, want 404", a.status)
 				}
-				b.leaveConnections()
+				b.closeConnections()
 			}
 		})
 	}
@@ -218,14 +218,14 @@ func TestPrefixIsAddedOnlyToOwnAbsolutePaths(t *testing.T) {
 // TestSignInReturnsToApplicationUnderAPath checks that users return to the requested path after signing in, although the sign-in pages are outside the
 // application's path.
 func TestSignInReturnsToApplicationUnderAPath(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			own := *c
 			own.Application = ApplicationSettings{Name: "wiki", Hosts: []string{c.SignIn.Host() + "/wiki/"}, StripPrefix: true}
 			c.AddApplications([]*Settings{&own}, func(string) string { return "wiki" })
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.host = hostname.OfOrigin(signInURL)
 		a, at := s.open(b, "/wiki/page?x", s.nodes[0], s.nodes[1])
 		if a.status != http.StatusOK || a.seen.Path != "/page?x" || !strings.HasSuffix(at, "/wiki/page?x") {
@@ -242,14 +242,14 @@ func TestSignInWorksUnderPathOfSecondaryHost(t *testing.T) {
 
 func signInAtAPath(t *testing.T, change func(rest *Settings)) {
 	t.Helper()
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			change(c)
 			own := *c.applications.named["wiki"]
 			own.Application = ApplicationSettings{Name: "wiki", Hosts: []string{"wiki.example.test/wiki/"}}
 			c.AddApplications([]*Settings{&own}, ownerByName)
 		})
-		v := s.traveller()
+		v := s.multiHostBrowser()
 		defer v.leave()
 		v.lands(wikiURL + "/wiki/page?x")
 		b := v.at(wikiURL)
@@ -269,9 +269,9 @@ func signInAtAPath(t *testing.T, change func(rest *Settings)) {
 func TestDocumentCookiesSpareOtherApplicationOnHost(t *testing.T) {
 	twoApplications(t, func(own *Settings) {
 		own.Application.Hosts, own.Application.StripPrefix, own.Session.Scope = []string{"app.example/wiki/"}, true, ScopeDocument
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.host = "app.example"
 		first := b.ok(s.nodes[0], "/").seen.Header.Get(fieldSession)
 		b.cookies["sid~0123456789abcdef"] = "of a session that is over"

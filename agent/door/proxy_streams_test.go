@@ -42,15 +42,15 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// talker is a user's WebSocket. Like a browser, it reads continuously, which is needed to respond to pings.
-type talker struct {
+// webSocketClient is a user's WebSocket. Like a browser, it reads continuously, which is needed to respond to pings.
+type webSocketClient struct {
 	*websocket.Conn
 	heard chan string
 	code  chan websocket.StatusCode // how it was closed
 }
 
 // dial opens a WebSocket with the browser's cookies.
-func (b *browser) dial(nd *node, path string, fields ...string) (*talker, *http.Response, error) {
+func (b *browser) dial(nd *node, path string, fields ...string) (*webSocketClient, *http.Response, error) {
 	h := http.Header{}
 	for i := 0; i < len(fields); i += 2 {
 		h.Set(fields[i], fields[i+1])
@@ -62,7 +62,7 @@ func (b *browser) dial(nd *node, path string, fields ...string) (*talker, *http.
 	if err != nil {
 		return nil, resp, err
 	}
-	w := &talker{c, make(chan string, 16), make(chan websocket.StatusCode, 1)}
+	w := &webSocketClient{c, make(chan string, 16), make(chan websocket.StatusCode, 1)}
 	c.SetReadLimit(1 << 20)
 	go func() {
 		for {
@@ -77,7 +77,7 @@ func (b *browser) dial(nd *node, path string, fields ...string) (*talker, *http.
 	return w, resp, nil
 }
 
-func (w *talker) say(t *testing.T, text string) {
+func (w *webSocketClient) say(t *testing.T, text string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -98,10 +98,10 @@ func (w *talker) say(t *testing.T, text string) {
 func TestWebSocketIsProxiedAndKeepsSessionAlive(t *testing.T) {
 	for _, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				s.change(func(c *Settings) { c.Session.IdleTimeout = time.Minute })
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				at := s.nodes[0]
 				if where == "local" {
 					at = owner
@@ -146,12 +146,12 @@ func TestWebSocketIsProxiedAndKeepsSessionAlive(t *testing.T) {
 
 // A WebSocket can open a session. The cookie is set in the 101 response.
 func TestWebSocketOpensSession(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(echo)
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		c, resp, err := b.dial(s.nodes[0], "/ws")
 		testkit.OK(t, err)
 		c.say(t, "hello")
@@ -163,12 +163,12 @@ func TestWebSocketOpensSession(t *testing.T) {
 }
 
 func TestEnginesWebSocketRefusalReachesTheUser(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no", http.StatusForbidden) })
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, nd := range s.nodes {
 			_, resp, err := b.dial(nd, "/ws")
 			if err == nil || resp == nil || resp.StatusCode != http.StatusForbidden {
@@ -181,19 +181,19 @@ func TestEnginesWebSocketRefusalReachesTheUser(t *testing.T) {
 func TestWebSocketCloseCodeTellsWhyItEnded(t *testing.T) {
 	cases := []struct {
 		name string
-		do   func(s *site, owner *node)
+		do   func(s *testCluster, owner *node)
 		want websocket.StatusCode
 	}{
-		{"the door stops", func(s *site, _ *node) { go s.nodes[0].door.Shutdown(context.Background()) }, 1001},
-		{"the owner stops", func(_ *site, owner *node) { go owner.door.Shutdown(context.Background()) }, 1001},
-		{"the session is closed", func(_ *site, owner *node) {
+		{"the door stops", func(s *testCluster, _ *node) { go s.nodes[0].door.Shutdown(context.Background()) }, 1001},
+		{"the owner stops", func(_ *testCluster, owner *node) { go owner.door.Shutdown(context.Background()) }, 1001},
+		{"the session is closed", func(_ *testCluster, owner *node) {
 			owner.door.CloseSession(owner.door.Sessions(nil)[0].ID)
 		}, 1012},
-		{"the session's life is over", func(s *site, _ *node) {
+		{"the session's life is over", func(s *testCluster, _ *node) {
 			s.change(func(c *Settings) { c.Session.MaxLife = 10 * time.Minute })
 			time.Sleep(11 * time.Minute)
 		}, 1012},
-		{"gossip gives the owner up", func(s *site, owner *node) {
+		{"gossip gives the owner up", func(s *testCluster, owner *node) {
 			s.net.Isolate(owner.host)
 			s.gossip(owner, peer.StatusFailed)
 			time.Sleep(2 * time.Second)
@@ -201,9 +201,9 @@ func TestWebSocketCloseCodeTellsWhyItEnded(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				owner.engine.on(echo)
 				ws, _, err := b.dial(s.nodes[0], "/ws")
 				testkit.OK(t, err)
@@ -226,7 +226,7 @@ func TestWebSocketCloseCodeTellsWhyItEnded(t *testing.T) {
 
 // During a shutdown, a busy WebSocket gets the grace period to finish, and no longer.
 func TestShutdownWaitsForWebSockets(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.nodes[0].engine.on(echo)
 		c, err := s.users.DialContext(context.Background(), "tcp", s.nodes[0].ip+":80")
 		testkit.OK(t, err)
@@ -247,10 +247,10 @@ func TestShutdownWaitsForWebSockets(t *testing.T) {
 }
 
 func TestIdleWebSocketClosesAfterTimeout(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Traffic.WebSocketIdle = 5 * time.Minute })
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/ws")
 		testkit.OK(t, err)
@@ -292,29 +292,29 @@ func endless(w http.ResponseWriter, r *http.Request) {
 func TestEndlessResponsesEndWithSessionOrShutdown(t *testing.T) {
 	for _, how := range []struct {
 		name string
-		end  func(s *site, at, owner *node)
+		end  func(s *testCluster, at, owner *node)
 		most map[string]time.Duration // deadline for the response to end
 	}{
-		{"session closed", func(_ *site, _, owner *node) {
+		{"session closed", func(_ *testCluster, _, owner *node) {
 			for _, i := range owner.door.Sessions(nil) {
 				owner.door.CloseSession(i.ID)
 			}
 		}, map[string]time.Duration{"/events": 0, "/picture": 0, "/log": closeTimeout + sweepEvery}},
-		{"session too old", func(s *site, _, _ *node) {
+		{"session too old", func(s *testCluster, _, _ *node) {
 			s.change(func(c *Settings) { c.Session.MaxLife = time.Second })
 		}, map[string]time.Duration{"/events": 2 * sweepEvery}},
-		{"user's door stops", func(_ *site, at, _ *node) { go func() { _ = at.door.Shutdown(context.Background()) }() },
+		{"user's door stops", func(_ *testCluster, at, _ *node) { go func() { _ = at.door.Shutdown(context.Background()) }() },
 			map[string]time.Duration{"/events": 0, "/picture": 0}},
-		{"owner stops", func(_ *site, _, owner *node) { go func() { _ = owner.door.Shutdown(context.Background()) }() },
+		{"owner stops", func(_ *testCluster, _, owner *node) { go func() { _ = owner.door.Shutdown(context.Background()) }() },
 			map[string]time.Duration{"/events": 0}},
 	} {
 		t.Run(how.name, func(t *testing.T) {
 			for path, most := range how.most {
-				for _, whole := range []bool{false, true} {
-					both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+				for _, slow := range []bool{false, true} {
+					localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 						owner.engine.on(endless)
 						b.ok(at, "/") // so that there is an idle connection
-						s.whole.Store(whole)
+						s.slowPathOnly.Store(slow)
 						resp, err := b.client.Do(b.request(at, path))
 						testkit.OK(t, err)
 						defer resp.Body.Close()
@@ -323,7 +323,7 @@ func TestEndlessResponsesEndWithSessionOrShutdown(t *testing.T) {
 						how.end(s, at, owner)
 						n, err := io.Copy(io.Discard, resp.Body)
 						if took := time.Since(began); err == nil || n < 5 || took > most {
-							t.Errorf("%s, slow path %v: ended after %s with %d bytes, %v; want an error within %s", path, whole, took, n, err, most)
+							t.Errorf("%s, slow path %v: ended after %s with %d bytes, %v; want an error within %s", path, slow, took, n, err, most)
 						}
 						synctest.Wait()
 					})
@@ -335,17 +335,17 @@ func TestEndlessResponsesEndWithSessionOrShutdown(t *testing.T) {
 
 // A response in progress may finish after its session is closed, and other sessions are unaffected.
 func TestResponseFinishesAfterItsSessionCloses(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		id := owner.door.Sessions(nil)[0].ID
 		var other *browser
 		for other == nil {
 			if c := s.browser(); c.ok(s.nodes[0], "/").seen.Engine == owner.name {
 				other = c
 			} else {
-				c.leaveConnections()
+				c.closeConnections()
 			}
 		}
-		defer other.leaveConnections()
+		defer other.closeConnections()
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.WriteString(w, "begin, ")
 			w.(http.Flusher).Flush()
@@ -378,7 +378,7 @@ func TestResponseFinishesAfterItsSessionCloses(t *testing.T) {
 
 // An EventSource gives up permanently after a 503, but reconnects if the connection closes without a response.
 func TestEventSourceIsDisconnectedInsteadOfGetting503(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 		owner.engine.die()
 		if a := b.get(at, "/"); a.status != http.StatusServiceUnavailable {
 			t.Errorf("a page: %d, want 503", a.status)
@@ -396,7 +396,7 @@ func TestEventSourceIsDisconnectedInsteadOfGetting503(t *testing.T) {
 
 // keepOpen opens a WebSocket and an event stream for the document Sales. The engine starts responding after delay. over reports
 // which of the two have ended.
-func (s *site) keepOpen(b *browser, at, owner *node, delay time.Duration) (over func() [2]bool, leave func()) {
+func (s *testCluster) keepOpen(b *browser, at, owner *node, delay time.Duration) (over func() [2]bool, leave func()) {
 	s.t.Helper()
 	owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 		if time.Sleep(delay); r.Header.Get("Upgrade") != "" {
@@ -450,17 +450,17 @@ func TestStreamsEndWhenTheirGrantIsRemoved(t *testing.T) {
 		{"the first grant, before they are open", nil, grants("b Other anyone"), 8 * time.Second, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for _, whole := range []bool{false, true} {
-				both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+			for _, slow := range []bool{false, true} {
+				localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 					s.change(func(set *Settings) { set.Grants = c.before })
 					b.ok(at, "/doc/Sales")
-					s.whole.Store(whole)
+					s.slowPathOnly.Store(slow)
 					time.AfterFunc(5*time.Second, func() { s.change(func(set *Settings) { set.Grants = c.now }) })
 					over, leave := s.keepOpen(b, at, owner, c.delay)
 					defer leave()
 					time.Sleep(max(5*time.Second-c.delay, 0) + 2*time.Second)
 					if got := over(); got != [2]bool{!c.stays, !c.stays} {
-						t.Errorf("slow path %v: WebSocket and event stream have ended: %v, want %t for both", whole, got, !c.stays)
+						t.Errorf("slow path %v: WebSocket and event stream have ended: %v, want %t for both", slow, got, !c.stays)
 					}
 				})
 			}
@@ -475,9 +475,9 @@ func TestLateDoorEndsStreamsAfterFirstGrant(t *testing.T) {
 		if now := c.Settings; nd.name == "n0" {
 			c.Settings = func() *Settings { return cmp.Or(old.Load(), now()) }
 		}
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		b := s.boundTo(s.nodes[1])
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		old.Store(s.current())
 		s.change(func(c *Settings) { c.Grants = grants("b Other anyone") })
 		time.Sleep(3 * time.Second)
@@ -495,7 +495,7 @@ func TestLateDoorEndsStreamsAfterFirstGrant(t *testing.T) {
 // first grant applies.
 func TestStreamsObeyGrantsOfEnginesNewApplication(t *testing.T) {
 	for _, ofNew := range []bool{true, false} {
-		both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 			over, leave := s.keepOpen(b, at, owner, 0)
 			defer leave()
 			s.change(func(former *Settings) {
@@ -514,9 +514,9 @@ func TestStreamsObeyGrantsOfEnginesNewApplication(t *testing.T) {
 
 func TestAnonymousStreamsEndWhenSignInBecomesRequired(t *testing.T) {
 	for _, c := range []struct{ offered, signedIn bool }{{false, false}, {true, false}, {true, true}} {
-		signInBubble(t, 1, func(s *signInSite) {
+		signInBubble(t, 1, func(s *signInCluster) {
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			if c.signedIn {
 				s.signIn(b, "ada")
 			}
@@ -544,9 +544,9 @@ func TestAnonymousStreamsEndWhenSignInBecomesRequired(t *testing.T) {
 // A stopping engine refuses connections, so its sessions are dropped, but it may keep serving open streams. Those must not outlive
 // a sign-out.
 func TestSignOutEndsStreamsOfAStoppingEngine(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b, nd := s.browser(), s.nodes[0]
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		over, leave := s.keepOpen(b, nd, nd, 0)
 		defer leave()
@@ -565,11 +565,11 @@ func TestSignOutEndsStreamsOfAStoppingEngine(t *testing.T) {
 func TestStreamThatBeginsAfterSignOutIsEnded(t *testing.T) {
 	for _, slowPath := range []bool{false, true} {
 		for door := range 2 {
-			signInBubble(t, 2, func(s *signInSite) {
+			signInBubble(t, 2, func(s *signInCluster) {
 				b := s.browser()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				s.signIn(b, "ada")
-				s.whole.Store(slowPath)
+				s.slowPathOnly.Store(slowPath)
 				for _, nd := range s.nodes {
 					nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 						time.Sleep(3 * time.Second)

@@ -180,7 +180,7 @@ func TestEveryPathDeliversTheSameAtTheSameTime(t *testing.T) {
 		for at, door := range []string{"second door", "owner"} {
 			for _, path := range []string{"fast", "slow", "no cookie", "gzip", "gzip and no cookie"} {
 				t.Run(protocol+","+door+","+path, func(t *testing.T) {
-					bubble(t, 2, func(s *site) {
+					bubble(t, 2, func(s *testCluster) {
 						if protocol == "HTTP2" {
 							s.speakHTTP2()
 						}
@@ -193,7 +193,7 @@ func TestEveryPathDeliversTheSameAtTheSameTime(t *testing.T) {
 }
 
 // speakHTTP2 makes new browsers use HTTP/2.
-func (s *site) speakHTTP2() {
+func (s *testCluster) speakHTTP2() {
 	if s.http2 {
 		return
 	}
@@ -205,16 +205,16 @@ func (s *site) speakHTTP2() {
 	}
 }
 
-func playAll(s *site, at *node, path string, exchanges []timedExchange) {
+func playAll(s *testCluster, at *node, path string, exchanges []timedExchange) {
 	s.operator(s.nodes[0], peer.StateDraining) // All sessions open on the other node.
 	s.freezeReports()
-	s.whole.Store(path == "slow")
+	s.slowPathOnly.Store(path == "slow")
 	s.change(func(c *Settings) {
 		c.Compress, c.Place.Circuit.Failures = strings.HasPrefix(path, "gzip"), 0
 		c.Traffic.BodyIdle, c.Traffic.HeadTimeout, c.Traffic.AnswerIdle, c.Traffic.MaxBodyBytes = 5*beat, 6*beat, 7*beat, 4000
 	})
 	engine, b := s.nodes[1].engine, s.browser()
-	defer b.leaveConnections()
+	defer b.closeConnections()
 	for _, x := range exchanges {
 		engine.on(nil)
 		b.ok(at, "/") // The fast path needs a session and an idle connection.
@@ -358,7 +358,7 @@ func (l *transcript) read(resp *http.Response) {
 // An engine may pause during any kind of response while the client stays connected.
 func TestEngineMayPauseDuringAnyResponse(t *testing.T) {
 	pause := testtier.Size(6*time.Minute, 20*time.Minute) // Both exceed the default timeout for the header section.
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		part := strings.Repeat("x", 40_000)
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			switch r.URL.Path {
@@ -372,12 +372,12 @@ func TestEngineMayPauseDuringAnyResponse(t *testing.T) {
 			time.Sleep(pause)
 			_, _ = io.WriteString(w, part)
 		})
-		for _, whole := range []bool{false, true} {
-			s.whole.Store(whole)
+		for _, slow := range []bool{false, true} {
+			s.slowPathOnly.Store(slow)
 			for _, path := range []string{"/sized", "/chunked", "/events"} {
 				began := time.Now()
 				if a, err := b.do(at, "GET", path, ""); err != nil || a.body != part+part || time.Since(began) < pause {
-					t.Errorf("%s, slow path %v: %d bytes after %s, %v; want the whole body after the pause", path, whole, len(a.body), time.Since(began), err)
+					t.Errorf("%s, slow path %v: %d bytes after %s, %v; want the whole body after the pause", path, slow, len(a.body), time.Since(began), err)
 				}
 			}
 		}
@@ -386,19 +386,19 @@ func TestEngineMayPauseDuringAnyResponse(t *testing.T) {
 
 // door.answer_idle_timeout ends a response that pauses for too long, without blaming the client.
 func TestStalledResponseEndsAfterIdleTimeout(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		s.change(func(c *Settings) { c.Traffic.AnswerIdle = 2 * time.Minute })
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.WriteString(w, "begin")
 			w.(http.Flusher).Flush()
 			<-r.Context().Done()
 		})
-		for _, whole := range []bool{false, true} {
-			s.whole.Store(whole)
+		for _, slow := range []bool{false, true} {
+			s.slowPathOnly.Store(slow)
 			began := time.Now()
 			a, err := b.do(at, "GET", "/", "")
 			if took := time.Since(began); err == nil || a.body != "begin" || took < 2*time.Minute || took > 2*time.Minute+3*time.Second {
-				t.Errorf("slow path %v: %q after %s, %v; want the first part and an error after 2m", whole, a.body, took, err)
+				t.Errorf("slow path %v: %q after %s, %v; want the first part and an error after 2m", slow, a.body, took, err)
 			}
 		}
 	})
@@ -406,7 +406,7 @@ func TestStalledResponseEndsAfterIdleTimeout(t *testing.T) {
 
 // An engine may delay reading a body for as long as it may delay its response.
 func TestEngineMayDelayReadingTheBody(t *testing.T) {
-	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			time.Sleep(4 * time.Minute)
 			n, err := io.Copy(io.Discard, r.Body)
@@ -421,7 +421,7 @@ func TestEngineMayDelayReadingTheBody(t *testing.T) {
 }
 
 func TestClientThatStopsReadingAfterPauseIsDisconnected(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		ended := make(chan time.Time, 1)
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			w.(http.Flusher).Flush()
@@ -455,7 +455,7 @@ func TestSplicedBodySurvivesEnginePauses(t *testing.T) {
 		_, _ = w.Write(pattern(n))
 	}))
 	t.Cleanup(engine.Close)
-	p := newPairBeside(t, httpEngine{engine}, func(c *Config) {
+	p := newPairWithEngine(t, httpEngine{engine}, func(c *Config) {
 		c.Now = func() time.Time { return time.Now().Add(-5 * pieceTime) }
 	})
 	jar, err := cookiejar.New(nil)
@@ -479,7 +479,7 @@ func TestEngineMayPauseAndReadLateOverHTTP2(t *testing.T) {
 	bubbleWith(t, 1, func(_ *node, c *Config) {
 		cert, roots = certificate(t)
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}}
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		part := strings.Repeat("x", 40_000)
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPost {

@@ -19,7 +19,7 @@ import (
 )
 
 // browserAt returns a browser on another host than the default, 10.9.0.1.
-func (s *site) browserAt(h *memnet.Host) *browser {
+func (s *testCluster) browserAt(h *memnet.Host) *browser {
 	b := s.browser()
 	b.client.Transport.(*http.Transport).DialContext = h.DialContext
 	return b
@@ -33,14 +33,14 @@ func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 		if nd.name == "n0" {
 			c.Log = zerolog.New(zerolog.SyncWriter(&log))
 		}
-	}, func(s *site) {
+	}, func(s *testCluster) {
 		home := s.net.Host("home", "203.0.113.7")
 		s.change(func(c *Settings) { c.AllowNetworks = prefixes("192.0.2.0/24", "10.9.0.0/16") })
 		in, out := s.browser(), s.browserAt(home)
-		defer in.leaveConnections()
-		defer out.leaveConnections()
-		for _, whole := range []bool{false, true} {
-			s.whole.Store(whole)
+		defer in.closeConnections()
+		defer out.closeConnections()
+		for _, slow := range []bool{false, true} {
+			s.slowPathOnly.Store(slow)
 			for i := range 4 {
 				in.ok(s.nodes[i%2], "/doc/sales")
 			}
@@ -49,18 +49,18 @@ func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 			for _, nd := range s.nodes {
 				for _, path := range []string{"/", "/doc/sales", "/usher/leave", "/usher/left", "/usher/other", "/usher/../", "/.well-known/usher/load"} {
 					if a := out.get(nd, path); a.status != http.StatusForbidden || a.code != "network_not_allowed" || len(a.header["Set-Cookie"]) > 0 {
-						t.Errorf("GET %s, slow path %v = %d %s %v, want 403 network_not_allowed without cookies", path, whole, a.status, a.code, a.header)
+						t.Errorf("GET %s, slow path %v = %d %s %v, want 403 network_not_allowed without cookies", path, slow, a.status, a.code, a.header)
 					}
 				}
 				if _, resp, err := out.dial(nd, "/ws"); err == nil || resp == nil || resp.StatusCode != http.StatusForbidden {
-					t.Errorf("WebSocket, slow path %v = %v, %v; want 403", whole, resp, err)
+					t.Errorf("WebSocket, slow path %v = %v, %v; want 403", slow, resp, err)
 				}
 				if a, err := out.do(nd, http.MethodPost, "/", "a=b"); err != nil || a.status != http.StatusForbidden {
-					t.Errorf("POST, slow path %v = %d, %v; want 403", whole, a.status, err)
+					t.Errorf("POST, slow path %v = %d, %v; want 403", slow, a.status, err)
 				}
 				for path, want := range map[string]int{"/usher/status": 200, statusAlias: 200, "/usher/keys": out.get(nd, "/usher/keys").status} {
 					if a := out.get(nd, path); a.status != want || a.code == "network_not_allowed" {
-						t.Errorf("GET %s, slow path %v = %d %s, want it allowed from any network", path, whole, a.status, a.code)
+						t.Errorf("GET %s, slow path %v = %d %s, want it allowed from any network", path, slow, a.status, a.code)
 					}
 				}
 				if a, err := out.do(nd, http.MethodOptions, "/", "", "Max-Forwards", "0"); err != nil || a.status != http.StatusOK {
@@ -68,7 +68,7 @@ func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 				}
 			}
 			if n := s.nodes[0].engine.requests() + s.nodes[1].engine.requests() - before; n != 0 {
-				t.Errorf("slow path %v: engines got %d requests, want none", whole, n)
+				t.Errorf("slow path %v: engines got %d requests, want none", slow, n)
 			}
 		}
 		if s.fast() == 0 {
@@ -87,12 +87,12 @@ func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 }
 
 func TestNetworkCheckUsesRealAddressBehindProxies(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.change(func(c *Settings) {
 			c.TrustedNetworks, c.AllowNetworks = prefixes("10.9.0.0/16"), prefixes("192.0.2.0/24", "2001:db8::/32", "10.9.0.0/16")
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for range 2 { // without a session, and with one
 			for from, want := range map[string]int{
 				"192.0.2.7": 200, "::ffff:192.0.2.7": 200, "2001:db8::7": 200, "192.0.2.7:1234": 200, "": 200,
@@ -118,7 +118,7 @@ func TestNetworkCheckUsesRealAddressBehindProxies(t *testing.T) {
 func TestNetworkCheckUsesProxyProtocolAddress(t *testing.T) {
 	for name, h2 := range map[string]bool{"cleartext": false, "TLS": false, "HTTP/2": true} {
 		t.Run(name, func(t *testing.T) {
-			proxiedBubble(t, name != "cleartext", func(p *proxied) {
+			proxiedBubble(t, name != "cleartext", func(p *proxyProtocolCluster) {
 				p.change(func(c *Settings) { c.AllowNetworks = prefixes("192.0.2.0/24", "10.9.0.0/16") })
 				scheme := "http"
 				if name != "cleartext" {
@@ -172,12 +172,12 @@ func TestApplicationsNetworkListOverridesClusters(t *testing.T) {
 				if own.AllowNetworks = nil; closed == "grafana.example" {
 					own.AllowNetworks = elsewhere
 				}
-			}, func(s *site) {
+			}, func(s *testCluster) {
 				if closed == "app.example" {
 					s.changeDefault(func(c *Settings) { c.AllowNetworks = elsewhere })
 				}
 				b := s.browser()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				for _, host := range []string{"app.example", "grafana.example"} {
 					want := http.StatusOK
 					if host == closed {
@@ -195,9 +195,9 @@ func TestApplicationsNetworkListOverridesClusters(t *testing.T) {
 }
 
 func TestDisallowedNetworkCannotSignIn(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		s.change(func(c *Settings) { c.AllowNetworks = prefixes("192.0.2.0/24") })
 		for _, path := range []string{"/", "/usher/sign-in", "/usher/sign-in/callback?code=1&state=2", "/usher/sign-in/finish?answer=1", "/usher/sign-out", "/usher/signed-out"} {
@@ -211,7 +211,7 @@ func TestDisallowedNetworkCannotSignIn(t *testing.T) {
 // TestStreamsEndWhenTheirNetworkIsDisallowed checks that streams from a network that is no longer allowed end within two seconds at every
 // door, and that others stay open.
 func TestStreamsEndWhenTheirNetworkIsDisallowed(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/ws" {
@@ -225,7 +225,7 @@ func TestStreamsEndWhenTheirNetworkIsDisallowed(t *testing.T) {
 			})
 		}
 		home := s.net.Host("home", "203.0.113.7")
-		open := map[bool][]*talker{}
+		open := map[bool][]*webSocketClient{}
 		ended := make(chan string, 8)
 		for i := range 4 {
 			for _, inside := range []bool{true, false} {
@@ -233,7 +233,7 @@ func TestStreamsEndWhenTheirNetworkIsDisallowed(t *testing.T) {
 				if !inside {
 					b = s.browserAt(home)
 				}
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				w, _, err := b.dial(s.nodes[i%2], "/ws")
 				testkit.OK(t, err)
 				w.say(t, "hello")
@@ -270,11 +270,11 @@ func TestStreamsEndWhenTheirNetworkIsDisallowed(t *testing.T) {
 
 // TestOnlyAllowedMethodsReachEngines checks that only the allowed methods reach engines, on every door and path, and that the refusal lists them.
 func TestOnlyAllowedMethodsReachEngines(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
-		for _, whole := range []bool{false, true} {
-			s.whole.Store(whole)
+		defer b.closeConnections()
+		for _, slow := range []bool{false, true} {
+			s.slowPathOnly.Store(slow)
 			for _, methods := range [][]string{nil, {"GET", "REPORT"}} {
 				s.change(func(c *Settings) { c.Guard = NewGuard(methods, 0, 0) })
 				for i := range 4 {
@@ -285,11 +285,11 @@ func TestOnlyAllowedMethodsReachEngines(t *testing.T) {
 						}
 						a, err := b.do(s.nodes[i%2], method, "/", "")
 						if err != nil || a.status != want || want == 405 && (a.header.Get("Allow") != "GET, REPORT, HEAD" || a.code != "method") {
-							t.Errorf("%s with %v allowed, slow path %v = %d %v, %v; want %d", method, methods, whole, a.status, a.header, err, want)
+							t.Errorf("%s with %v allowed, slow path %v = %d %v, %v; want %d", method, methods, slow, a.status, a.header, err, want)
 						}
 					}
 					if n := s.nodes[0].engine.requests() + s.nodes[1].engine.requests() - before; methods != nil && n != 3 {
-						t.Errorf("slow path %v: engines got %d requests, want 3", whole, n)
+						t.Errorf("slow path %v: engines got %d requests, want 3", slow, n)
 					}
 				}
 				if a := b.get(s.nodes[0], "/usher/status"); a.status != http.StatusOK {
@@ -305,10 +305,10 @@ func TestOnlyAllowedMethodsReachEngines(t *testing.T) {
 
 // TestRateLimitAppliesPerUserAndDoor checks that the limit applies per user and door, and does not affect other users with the same address.
 func TestRateLimitAppliesPerUserAndDoor(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		ada, eve, nobody := s.browser(), s.browser(), s.browser()
 		for _, b := range []*browser{ada, eve, nobody} {
-			defer b.leaveConnections()
+			defer b.closeConnections()
 		}
 		s.change(func(c *Settings) {
 			c.User, c.TrustedNetworks, c.Guard = UserHeader("X-Forwarded-User", true), prefixes("10.9.0.0/16"), NewGuard(nil, 60, 5)
@@ -329,12 +329,12 @@ func TestRateLimitAppliesPerUserAndDoor(t *testing.T) {
 			}
 			return n
 		}
-		for _, whole := range []bool{false, true} {
-			s.whole.Store(whole)
+		for _, slow := range []bool{false, true} {
+			s.slowPathOnly.Store(slow)
 			for at, nd := range s.nodes {
 				for name, b := range map[string]*browser{"ada": ada, "eve": eve} {
 					if n := many(b, nd, "X-Forwarded-User", name, "X-Forwarded-For", "192.0.2.7"); n != 5 {
-						t.Errorf("%s at door %d, slow path %v: %d requests of a burst were served, want 5", name, at, whole, n)
+						t.Errorf("%s at door %d, slow path %v: %d requests of a burst were served, want 5", name, at, slow, n)
 					}
 				}
 				for _, c := range []struct {
@@ -342,7 +342,7 @@ func TestRateLimitAppliesPerUserAndDoor(t *testing.T) {
 					want int
 				}{{"192.0.2.7", 5}, {"192.0.2.7", 0}, {"192.0.2.8", 5}, {"2001:db8::1", 5}, {"2001:db8::2", 0}} {
 					if n := many(nobody, nd, "X-Forwarded-For", c.from); n != c.want {
-						t.Errorf("%s at door %d, slow path %v: %d requests of a burst were served, want %d", c.from, at, whole, n, c.want)
+						t.Errorf("%s at door %d, slow path %v: %d requests of a burst were served, want %d", c.from, at, slow, n, c.want)
 					}
 				}
 				if n := many(nobody, nd); n != 12 {
@@ -350,7 +350,7 @@ func TestRateLimitAppliesPerUserAndDoor(t *testing.T) {
 				}
 				time.Sleep(2*time.Second + time.Millisecond)
 				if n := many(ada, nd, "X-Forwarded-User", "ada", "X-Forwarded-For", "192.0.2.7"); n != 2 {
-					t.Errorf("two seconds later, slow path %v: %d requests were served, want 2", whole, n)
+					t.Errorf("two seconds later, slow path %v: %d requests were served, want 2", slow, n)
 				}
 			}
 			time.Sleep(time.Minute)
@@ -389,10 +389,10 @@ func TestFullRateTableDoesNotLimitNewClients(t *testing.T) {
 }
 
 func TestApplicationsHaveOwnMethodAndRateLimits(t *testing.T) {
-	twoApplications(t, func(own *Settings) { own.Guard = NewGuard([]string{"GET"}, 60, 3) }, func(s *site) {
+	twoApplications(t, func(own *Settings) { own.Guard = NewGuard([]string{"GET"}, 60, 3) }, func(s *testCluster) {
 		s.changeDefault(func(c *Settings) { c.Guard = NewGuard(nil, 60, 2) })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for host, want := range map[string]string{"app.example": "200 200 429 429 ", "grafana.example": "405 200 200 200 429 "} {
 			b.host = host
 			got := ""
@@ -413,9 +413,9 @@ func TestApplicationsHaveOwnMethodAndRateLimits(t *testing.T) {
 
 // TestHSTSIncludesSubdomainsOnEveryResponse checks includeSubDomains on both paths and on the door's own pages.
 func TestHSTSIncludesSubdomainsOnEveryResponse(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, below := range []bool{false, true} {
 			want := "max-age=3600"
 			if below {
@@ -424,11 +424,11 @@ func TestHSTSIncludesSubdomainsOnEveryResponse(t *testing.T) {
 			s.change(func(c *Settings) {
 				c.HSTS, c.HSTSSubdomains, c.TrustedNetworks = time.Hour, below, prefixes("10.9.0.0/16")
 			})
-			for _, whole := range []bool{false, true} {
-				s.whole.Store(whole)
+			for _, slow := range []bool{false, true} {
+				s.slowPathOnly.Store(slow)
 				for i, path := range []string{"/", "/", "/", "/", "/usher/other"} {
 					if got := b.get(s.nodes[i%2], path, "X-Forwarded-Proto", "https").header["Strict-Transport-Security"]; len(got) != 1 || got[0] != want {
-						t.Errorf("%s, slow path %v: HSTS is %q, want %q", path, whole, got, want)
+						t.Errorf("%s, slow path %v: HSTS is %q, want %q", path, slow, got, want)
 					}
 				}
 			}
@@ -438,9 +438,9 @@ func TestHSTSIncludesSubdomainsOnEveryResponse(t *testing.T) {
 
 // TestRateLimitAppliesDuringProviderOutage checks that the limit also applies to users who continue after a failed recheck.
 func TestRateLimitAppliesDuringProviderOutage(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		s.change(func(c *Settings) { c.Guard = NewGuard(nil, 1, 1) })
 		time.Sleep(time.Hour + time.Minute)
@@ -454,10 +454,10 @@ func TestRateLimitAppliesDuringProviderOutage(t *testing.T) {
 
 // TestSignInResponsesHaveHSTS checks that the sign-in responses, which are the first that a new user gets, have HSTS.
 func TestSignInResponsesHaveHSTS(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, _ *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, _ *fakeAccounts) {
 		s.change(func(c *Settings) { c.HSTS, c.TrustedNetworks = time.Hour, prefixes("10.9.0.0/16") })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, path := range []string{"/", s.formAt(b, s.nodes[0], "/"), "/usher/signed-out"} {
 			if a := b.get(s.nodes[0], path, "Accept", "text/html", "X-Forwarded-Proto", "https"); len(a.header[fieldHSTS]) != 1 {
 				t.Errorf("GET %.30s = %d %v, want one HSTS header", path, a.status, a.header)

@@ -92,9 +92,9 @@ func TestSessionCookieAttributesFollowKindAndSameSite(t *testing.T) {
 
 // An invalid cookie opens a new session and never reaches the engine.
 func TestInvalidCookieOpensNewSession(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, _ := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		good := b.cookies[cookieName]
 		for name, value := range map[string]string{
 			"tampered":  good[:30] + "A" + good[31:],
@@ -127,7 +127,7 @@ func TestInvalidCookieOpensNewSession(t *testing.T) {
 }
 
 // secureBrowser returns a browser behind a trusted TLS proxy, with a session on a node other than the first.
-func (s *site) secureBrowser() (*browser, *node) {
+func (s *testCluster) secureBrowser() (*browser, *node) {
 	s.t.Helper()
 	s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 	for range 50 {
@@ -135,7 +135,7 @@ func (s *site) secureBrowser() (*browser, *node) {
 		if nd := s.named(b.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https").seen.Engine); nd != s.nodes[0] {
 			return b, nd
 		}
-		b.leaveConnections()
+		b.closeConnections()
 	}
 	s.t.Fatal("no session was placed on another node")
 	return nil, nil
@@ -144,9 +144,9 @@ func (s *site) secureBrowser() (*browser, *node) {
 // TestSessionSurvivesAnyForwardedProtoValue checks that the session does not depend on what a TLS proxy reports, and that a cookie planted in cleartext
 // is never used.
 func TestSessionSurvivesAnyForwardedProtoValue(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.secureBrowser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(nil)
 		session := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https").seen.Header.Get(fieldSession)
 		for _, directives := range []string{"wss", "on", "443", `"https"`, "https, http", "http", "gopher", ""} {
@@ -178,7 +178,7 @@ func TestSessionSurvivesAnyForwardedProtoValue(t *testing.T) {
 		}
 
 		planted := s.browser()
-		defer planted.leaveConnections()
+		defer planted.closeConnections()
 		planted.cookies[cookieName] = b.cookies[hostPrefix+cookieName]
 		if got := planted.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https").seen.Header.Get(fieldSession); got == moved.seen.Header.Get(fieldSession) {
 			t.Error("a cleartext cookie was accepted over TLS")
@@ -194,14 +194,14 @@ func TestCrossSiteCookieKeepsTheSession(t *testing.T) {
 		document string
 		want     bool
 	}{{http.SameSiteLaxMode, "", true}, {http.SameSiteNoneMode, "", true}, {http.SameSiteStrictMode, "", false}, {http.SameSiteLaxMode, "/doc/sales", true}} {
-		bubble(t, 3, func(s *site) {
+		bubble(t, 3, func(s *testCluster) {
 			s.change(func(set *Settings) {
 				if set.Session.SameSite = c.sameSite; c.document != "" {
 					set.Session.Scope = ScopeDocument
 				}
 			})
 			b, _ := s.secureBrowser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			session := b.ok(s.nodes[0], c.document+"/", "X-Forwarded-Proto", "https").seen.Header.Get(fieldSession)
 			for name := range b.cookies { // browsers do not send Lax or Strict cookies
 				if !strings.HasSuffix(name, crossSuffix) {

@@ -81,7 +81,7 @@ func fenced(c *Settings) {
 }
 
 func TestNoURLSpellingBypassesGrants(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, _ *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, _ *node) {
 		s.change(fenced)
 		b.ok(at, "/")
 		asked := func() int { return s.nodes[0].engine.requests() + s.nodes[1].engine.requests() }
@@ -93,8 +93,8 @@ func TestNoURLSpellingBypassesGrants(t *testing.T) {
 			"a newcomer": "", "a session": bound,
 			"a WebSocket": bound + "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n",
 		} {
-			for _, whole := range []bool{false, true} {
-				s.whole.Store(whole)
+			for _, slow := range []bool{false, true} {
+				s.slowPathOnly.Store(slow)
 				for _, c := range spellings() {
 					field := fields
 					if c.field != "" {
@@ -104,7 +104,7 @@ func TestNoURLSpellingBypassesGrants(t *testing.T) {
 					a, err := s.raw(at, "GET "+c.target+" HTTP/1.1\r\nHost: app.example.test\r\n"+field+"\r\n")
 					testkit.OK(t, err)
 					if seen := asked() > before; a.status != c.want || seen != (c.want == 200) {
-						t.Errorf("%s, slow path %v, %s %q: %d %s, want %d; the engine has seen it: %v", way, whole, c.target, c.field, a.status, a.code, c.want, seen)
+						t.Errorf("%s, slow path %v, %s %q: %d %s, want %d; the engine has seen it: %v", way, slow, c.target, c.field, a.status, a.code, c.want, seen)
 					}
 				}
 			}
@@ -151,9 +151,9 @@ func TestNoURLSpellingBypassesGrantsOverHTTP2(t *testing.T) {
 
 // TestGroupGrantsApplyAtEveryDoor checks that group grants apply at every door, and that a denial names the user and what to do.
 func TestGroupGrantsApplyAtEveryDoor(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.change(func(c *Settings) { c.Grants = grants("finance Finance* group:/Finance", "wiki Wiki user:Eve") })
 		s.signIn(b, "ada")
 		for i := range 6 {
@@ -169,7 +169,7 @@ func TestGroupGrantsApplyAtEveryDoor(t *testing.T) {
 			}
 		}
 		eve := s.browser()
-		defer eve.leaveConnections()
+		defer eve.closeConnections()
 		if a := eve.get(s.nodes[0], "/doc/Wiki"); a.status != http.StatusUnauthorized {
 			t.Errorf("an anonymous request gets %d, want 401", a.status)
 		}
@@ -190,7 +190,7 @@ func TestGroupGrantsApplyAtEveryDoor(t *testing.T) {
 // TestGroupChangesReachSecondaryHosts checks that a secondary host's cookie has the user's groups, and that leaving a group takes effect with
 // the first page after sign_in.recheck.
 func TestGroupChangesReachSecondaryHosts(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			c.Grants = grants("finance Finance* group:/Finance", "wiki Wiki signed-in")
 			s.addWiki(c, s.settings(signInURL, oidc.Everybody))
@@ -201,7 +201,7 @@ func TestGroupChangesReachSecondaryHosts(t *testing.T) {
 			s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": names}
 		}
 		groups("Finance")
-		v := s.traveller()
+		v := s.multiHostBrowser()
 		defer v.leave()
 		for _, host := range []string{wikiURL, signInURL, "https://further.example.test"} {
 			v.lands(host + "/doc/Finance")
@@ -223,15 +223,15 @@ func TestGroupChangesReachSecondaryHosts(t *testing.T) {
 // TestGrantsAffectOnlyTheirOwnApplication checks that an application without grants stays open and gives no access to the engines of one with
 // grants.
 func TestGrantsAffectOnlyTheirOwnApplication(t *testing.T) {
-	for _, whole := range []bool{false, true} {
-		twoApplications(t, func(*Settings) {}, func(s *site) {
-			s.whole.Store(whole)
+	for _, slow := range []bool{false, true} {
+		twoApplications(t, func(*Settings) {}, func(s *testCluster) {
+			s.slowPathOnly.Store(slow)
 			s.change(func(c *Settings) {
 				addGrafana(c, func(*Settings) {})
 				c.Grants = grants("public Public anyone")
 			})
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			for _, host := range []string{"app.example", "grafana.example", "app.example", "grafana.example"} { // with the cookies of both
 				b.host = host
 				for _, at := range s.nodes {
@@ -247,14 +247,14 @@ func TestGrantsAffectOnlyTheirOwnApplication(t *testing.T) {
 }
 
 func TestDeniedFaviconIsNotRecordedAsRefusal(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		p, err := ParsePattern("/{document}")
 		if err != nil {
 			panic(err)
 		}
 		s.change(func(c *Settings) { c.Grants, c.Session.Documents = grants("sales sales anyone"), []Pattern{p} })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, c := range []struct {
 			path string
 			rows int
@@ -268,13 +268,13 @@ func TestDeniedFaviconIsNotRecordedAsRefusal(t *testing.T) {
 }
 
 func TestUsersNamedByHeaderHaveNoGroups(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) {
 			c.TrustedNetworks, c.User = prefixes("10.9.0.0/16"), UserHeader("X-Who", true)
 			c.Grants = grants("own Own user:ada", "all All signed-in", "group Group group:ada")
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for i := range 4 {
 			for _, c := range []struct {
 				user, document string

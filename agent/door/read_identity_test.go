@@ -112,7 +112,7 @@ func TestDroppedIdentityHeaderIsLoggedOnce(t *testing.T) {
 }
 
 func TestIdentityHeadersAreRemovedFromTrailers(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 				buf := make([]byte, 64)
@@ -192,7 +192,7 @@ func TestClientsCannotForgeTheDoorsIdentityHeaders(t *testing.T) {
 	cert, pool := certificate(t)
 	for _, trusted := range []bool{false, true} {
 		engine := newHeadEngine(t)
-		p := newPairBeside(t, engine, func(c *Config) {
+		p := newPairWithEngine(t, engine, func(c *Config) {
 			set := *c.Settings()
 			set.User, set.Assertion = UserHeader("X-Token", false), assertTold(names...)
 			if trusted { // as in a cluster that accepts all identity headers from its proxies
@@ -303,9 +303,9 @@ func TestConfiguredHeaderCannotOverrideIdentityHeader(t *testing.T) {
 }
 
 func TestPublicKeysAreServedOnlyIfConfigured(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], ownPath+"keys"); a.status != http.StatusNotFound {
 			t.Errorf("without keys: %d, want 404", a.status)
 		}

@@ -63,11 +63,11 @@ func TestInitiatorIsClassifiedFromBrowserHeaders(t *testing.T) {
 
 // TestCrossSitePagesCannotOpenWebSockets checks that cross-site pages cannot open a WebSocket as the user, while all legitimate clients can.
 func TestCrossSitePagesCannotOpenWebSockets(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		own, err := ParseOrigins([]string{"https://Portal.example:8443", "*.partner.example"})
 		testkit.OK(t, err)
 		user, _ := s.secureBrowser()
-		defer user.leaveConnections()
+		defer user.closeConnections()
 		for _, nd := range s.nodes {
 			nd.engine.on(echo)
 		}
@@ -107,7 +107,7 @@ func TestCrossSitePagesCannotOpenWebSockets(t *testing.T) {
 			if got := err == nil; got != c.want || !got && resp.Header.Get(page.HeaderError) != "cross_site" {
 				t.Errorf("%s: opened %v (%v), want %v, or else cross_site", c.name, got, err, c.want)
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 	for _, bad := range []string{"https://", "a b", "app.*.example", "/path"} {
@@ -124,10 +124,10 @@ func TestCrossSiteWebSocketGetsItsOwnSession(t *testing.T) {
 		origin string
 		want   int
 	}{{"http://app.example.test", 1}, {"https://evil.example", 2}, {"https://portal.example", 1}} {
-		bubble(t, 2, func(s *site) {
+		bubble(t, 2, func(s *testCluster) {
 			s.change(func(set *Settings) { set.WebSocketOrigins.hosts = []string{"portal.example"} })
 			b, _ := s.secureBrowser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			before := s.sessions()
 			for _, nd := range s.nodes {
 				nd.engine.on(echo)
@@ -147,17 +147,17 @@ func TestCrossSiteWebSocketGetsItsOwnSession(t *testing.T) {
 const sibling = "https://intranet.example.test"
 
 // loadBySibling is the request by which a page of sibling loads a frame.
-func (s *signInSite) loadBySibling(b *browser) answer {
+func (s *signInCluster) loadBySibling(b *browser) answer {
 	s.t.Helper()
 	return b.get(s.nodes[0], "/", "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "same-site", "Referer", sibling+"/")
 }
 
 // TestSameSitePagesAreNotSignedIn: the frame rules go by origin, so they also apply where the browser sends the ordinary cookie.
 func TestSameSitePagesAreNotSignedIn(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.changeSignIn(func(c *signin.Settings) { c.Frames = framesOf(t, sibling) })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		for _, c := range []struct {
 			name, method, dest, site, referer string
@@ -212,14 +212,14 @@ func TestSameSitePagesAreNotSignedIn(t *testing.T) {
 // TestSameSiteFrameIsRechecked: a frame that uses the ordinary cookie is rechecked like a page, unless the provider is unreachable.
 func TestSameSiteFrameIsRechecked(t *testing.T) {
 	for _, named := range []bool{true, false} {
-		signInBubble(t, 1, func(s *signInSite) {
+		signInBubble(t, 1, func(s *signInCluster) {
 			s.changeSignIn(func(c *signin.Settings) {
 				if c.Recheck = time.Minute; named {
 					c.Frames = framesOf(t, sibling)
 				}
 			})
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			s.signIn(b, "ada")
 			time.Sleep(61 * time.Second)
 			if a := s.loadBySibling(b); a.status != http.StatusUnauthorized || strings.Contains(a.body, "Confirm your sign-in") != named {
@@ -242,10 +242,10 @@ func TestSameSiteFrameIsRechecked(t *testing.T) {
 }
 
 func TestDirectoryRechecksFrameWithoutAClick(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		s.changeSignIn(func(c *signin.Settings) { c.Recheck, c.Frames = time.Minute, framesOf(t, sibling) })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "ada's secret")
 		time.Sleep(61 * time.Second)
 		if first, second := s.loadBySibling(b), s.loadBySibling(b); first.status != http.StatusSeeOther || second.status != http.StatusOK {
@@ -262,9 +262,9 @@ func TestDirectoryRechecksFrameWithoutAClick(t *testing.T) {
 // TestSameSiteImageKeepsTheSession: in an open application, the anonymous requests of the page around a frame do not replace the
 // session of the frame's user.
 func TestSameSiteImageKeepsTheSession(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		session := s.signIn(b, "ada").seen.Header.Get(fieldSession)
 		s.changeSignIn(func(c *signin.Settings) { c.Open, c.Frames = true, framesOf(t, sibling) })
 		for _, nd := range s.nodes {

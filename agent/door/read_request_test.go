@@ -90,9 +90,9 @@ func (r *request) sent(tb testing.TB) http.Header {
 			all[name] = append(all[name], string(r.Value(i)))
 		}
 	}
-	whole := r.header(all)
-	delete(whole, "Te") // upstream writes it
-	if diff := cmp.Diff(http.Header(fast), whole); diff != "" {
+	slow := r.header(all)
+	delete(slow, "Te") // upstream writes it
+	if diff := cmp.Diff(http.Header(fast), slow); diff != "" {
 		tb.Errorf("the two paths forward different headers (-fast +slow):\n%s", diff)
 	}
 	return http.Header(fast)
@@ -250,7 +250,7 @@ func FuzzClaim(f *testing.F) {
 
 // FuzzRequest checks that both paths forward the same headers for any request, and never forged door headers or the door's cookies.
 func FuzzRequest(f *testing.F) {
-	for _, c := range crossings() {
+	for _, c := range rawExchanges() {
 		if head, _, ok := strings.Cut(c.request, "\r\n\r\n"); ok {
 			f.Add(head + "\r\n\r\n")
 		}
@@ -315,7 +315,7 @@ func TestInvalidRequestsAreRefusedWithErrorCode(t *testing.T) {
 		{"websocket without a key", "GET /ws HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\r\n", 400, "bad_handshake"},
 		{"h2c is not taken up", "GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n\r\n", 200, ""},
 	}
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		for _, c := range cases {
 			a, err := s.raw(s.nodes[0], c.request)
 			if err != nil {
@@ -379,10 +379,10 @@ func TestPrivatePathsAreRecognizedInAnySpelling(t *testing.T) {
 
 // An engine cannot set the agents' headers, and users never see them.
 func TestInternalHeadersAreStrippedFromEngineResponses(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.ShowNode = true })
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			h := w.Header()
 			h.Set(session.HeaderRefused, "ended")
@@ -410,7 +410,7 @@ func TestInternalHeadersAreStrippedFromEngineResponses(t *testing.T) {
 }
 
 // exchange writes raw bytes to a door and reads responses until the connection closes or goes quiet.
-func (s *site) exchange(nd *node, request string) (statuses []int, closed bool) {
+func (s *testCluster) exchange(nd *node, request string) (statuses []int, closed bool) {
 	s.t.Helper()
 	c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
 	testkit.OK(s.t, err)
@@ -461,9 +461,9 @@ func TestAmbiguousFramingClosesTheConnection(t *testing.T) {
 	}
 	for _, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				at := owner
 				if where == "remote" {
 					at = s.others(owner)[0]
@@ -481,7 +481,7 @@ func TestAmbiguousFramingClosesTheConnection(t *testing.T) {
 }
 
 func TestDisconnectInsideAChunkIsNotABadRequest(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })
 		c, err := s.users.DialContext(context.Background(), "tcp", s.nodes[0].ip+":80")
 		testkit.OK(t, err)
@@ -510,7 +510,7 @@ func TestConnectionErrorsAreToldApartFromBadFraming(t *testing.T) {
 // The door itself responds to OPTIONS * and to Max-Forwards: 0, without opening a session. For other OPTIONS requests it decrements
 // Max-Forwards.
 func TestOptionsHonorsAsteriskAndMaxForwards(t *testing.T) {
-	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		cookie := "Cookie: usher=" + b.cookies[cookieName] + "\r\n"
 		for _, who := range []string{"", cookie} {
 			for _, request := range []string{"OPTIONS * HTTP/1.1\r\nHost: a\r\n", "OPTIONS /a HTTP/1.1\r\nHost: a\r\nMax-Forwards: 0\r\n", "OPTIONS * HTTP/1.0\r\n"} {

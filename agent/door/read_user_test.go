@@ -30,7 +30,7 @@ func identifyByWord(value string) (string, time.Time, error) {
 	return strings.TrimPrefix(value, "Bearer "), time.Time{}, nil
 }
 
-func (s *site) byHeader() {
+func (s *testCluster) byHeader() {
 	s.change(func(c *Settings) {
 		c.User, c.TrustedNetworks = UserHeader("X-Remote-User", true), prefixes("10.9.0.0/16")
 	})
@@ -39,10 +39,10 @@ func (s *site) byHeader() {
 // TestUserHeaderIsAcceptedOnlyFromTrustedProxy checks that the owner learns the user from a trusted proxy through any door, and that the header is ignored and
 // stripped for other senders.
 func TestUserHeaderIsAcceptedOnlyFromTrustedProxy(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.byHeader()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		const zoe = "Zoë Müller+1%"
 		first := b.ok(s.nodes[0], "/", "X-Remote-User", zoe)
 		for i := range 6 {
@@ -62,7 +62,7 @@ func TestUserHeaderIsAcceptedOnlyFromTrustedProxy(t *testing.T) {
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks = nil })
 		stranger := s.browser()
-		defer stranger.leaveConnections()
+		defer stranger.closeConnections()
 		if got := stranger.ok(s.nodes[0], "/", "X-Remote-User", "root").seen.Header["X-Remote-User"]; got != nil {
 			t.Errorf("from an untrusted address, in a new session, the engine sees %q, want no user header", got)
 		}
@@ -83,10 +83,10 @@ func TestAnotherUserGetsAnotherSession(t *testing.T) {
 		door int // the second user's door
 	}{{"at the owner's door", 0}, {"at the other door", 1}} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				s.byHeader()
 				ada := s.browser()
-				defer ada.leaveConnections()
+				defer ada.closeConnections()
 				first := ada.ok(s.nodes[0], "/", "X-Remote-User", "ada")
 				owner := s.named(first.seen.Engine)
 				door := owner
@@ -101,7 +101,7 @@ func TestAnotherUserGetsAnotherSession(t *testing.T) {
 				session := ada.ok(door, "/", "X-Remote-User", "ada").seen.Header.Get(fieldSession)
 
 				bob := s.browser()
-				defer bob.leaveConnections()
+				defer bob.closeConnections()
 				bob.cookies[cookieName] = ada.cookies[cookieName]
 				a := bob.ok(door, "/", "X-Remote-User", "bob")
 				if got := a.seen.Header.Get(fieldSession); got == session {
@@ -133,10 +133,10 @@ func TestAnotherUserGetsAnotherSession(t *testing.T) {
 // TestIdentifiedUserKeepsTheirAnonymousSession checks that a user who becomes identified keeps their anonymous session, which no other user can then
 // join.
 func TestIdentifiedUserKeepsTheirAnonymousSession(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.byHeader()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		first := b.ok(s.nodes[0], "/").seen.Header.Get(fieldSession)
 		for i := range 3 {
 			if got := b.ok(s.nodes[i%2], "/").seen.Header.Get(fieldSession); got != first {
@@ -155,7 +155,7 @@ func TestIdentifiedUserKeepsTheirAnonymousSession(t *testing.T) {
 // TestTokenIsVerifiedOncePerConnection checks that a token is verified once per connection, until it expires or the settings change.
 func TestTokenIsVerifiedOncePerConnection(t *testing.T) {
 	for _, field := range []UserSettings{UserHeader("Authorization", false), UserCookie("id")} {
-		bubble(t, 1, func(s *site) {
+		bubble(t, 1, func(s *testCluster) {
 			s.change(func(c *Settings) { c.User = field })
 			asked := 0
 			s.nodes[0].door.cfg.Identify = func(value string) (string, time.Time, error) {
@@ -163,7 +163,7 @@ func TestTokenIsVerifiedOncePerConnection(t *testing.T) {
 				return identifyByWord(value)
 			}
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			show := func(value string) answer {
 				if field.cookie != "" {
 					b.cookies["id"] = strings.ReplaceAll(value, " ", "_")
@@ -207,7 +207,7 @@ func TestTokenIsVerifiedOncePerConnection(t *testing.T) {
 }
 
 func TestPlacementRulesReceiveTheUserName(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.byHeader()
 		var seen []string
 		s.mu.Lock()
@@ -219,7 +219,7 @@ func TestPlacementRulesReceiveTheUserName(t *testing.T) {
 		}
 		s.mu.Unlock()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.ok(s.nodes[0], "/", "X-Remote-User", "ada")
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -235,7 +235,7 @@ const (
 )
 
 // letProgramsIn accepts two tokens for an hour, unless they are revoked.
-func (s *signInSite) letProgramsIn() {
+func (s *signInCluster) letProgramsIn() {
 	until := time.Now().Add(time.Hour)
 	s.change(func(c *Settings) {
 		with := *c.SignIn
@@ -253,7 +253,7 @@ func (s *signInSite) letProgramsIn() {
 
 // TestProgramTokenIdentifiesUserAndIsStripped checks which user a token identifies and which Authorization header the engine gets.
 func TestProgramTokenIdentifiesUserAndIsStripped(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.letProgramsIn()
 		for _, c := range []struct {
 			name     string
@@ -287,7 +287,7 @@ func TestProgramTokenIdentifiesUserAndIsStripped(t *testing.T) {
 					t.Errorf("%s: the engine gets %v, want the user %q and Authorization %q", c.name, a.seen.Header, c.who, c.left)
 				}
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
@@ -295,9 +295,9 @@ func TestProgramTokenIdentifiesUserAndIsStripped(t *testing.T) {
 // TestTokensReachNoEngine checks that a token is also stripped for an application without sign-in, whose engine could use it at
 // another application.
 func TestTokensReachNoEngine(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for i := range 4 { // repeat to cover the fast path
 			if got := b.ok(s.nodes[i%2], "/", "Authorization", "Bearer "+exportToken).seen.Header.Get("Authorization"); got != "" {
 				t.Errorf("the engine gets %q, want no token", got)
@@ -309,10 +309,10 @@ func TestTokensReachNoEngine(t *testing.T) {
 // TestProgramTokenHasOneSessionWithoutCookies checks that a token has one session, and that a session cookie does not authenticate the next request
 // on the connection.
 func TestProgramTokenHasOneSessionWithoutCookies(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.letProgramsIn()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for i := range 6 {
 			clear(b.cookies)
 			b.ok(s.nodes[i%2], "/data", "X-Usher-Token", exportToken)
@@ -335,17 +335,17 @@ func TestProgramTokenHasOneSessionWithoutCookies(t *testing.T) {
 
 // TestTokenEndsWhenRevokedOrExpired checks that a token and its WebSockets end when it is revoked or expires, but not when its user signs out.
 func TestTokenEndsWhenRevokedOrExpired(t *testing.T) {
-	for name, end := range map[string]func(*signInSite){
-		"revoked": func(s *signInSite) { s.signOut(func(o *pass.SignOuts) { o.Passes[7] = true }) },
-		"expired": func(*signInSite) { time.Sleep(time.Hour) },
+	for name, end := range map[string]func(*signInCluster){
+		"revoked": func(s *signInCluster) { s.signOut(func(o *pass.SignOuts) { o.Passes[7] = true }) },
+		"expired": func(*signInCluster) { time.Sleep(time.Hour) },
 	} {
-		signInBubble(t, 2, func(s *signInSite) {
+		signInBubble(t, 2, func(s *signInCluster) {
 			s.letProgramsIn()
 			for _, nd := range s.nodes {
 				nd.engine.on(echoAt("/ws"))
 			}
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			w, _, err := b.dial(s.nodes[0], "/ws", "X-Usher-Token", exportToken)
 			testkit.OK(t, err)
 			s.signOut(func(o *pass.SignOuts) { o.All, o.Users["export"] = 100, 100 })
@@ -366,13 +366,13 @@ func TestTokenEndsWhenRevokedOrExpired(t *testing.T) {
 // signing out would not end the session, and the browser could lose it to another user's token.
 func TestProgramTokenDoesNotJoinBrowserSession(t *testing.T) {
 	for _, user := range []string{"export", "ada"} {
-		signInBubble(t, 2, func(s *signInSite) {
+		signInBubble(t, 2, func(s *signInCluster) {
 			s.letProgramsIn()
 			for _, nd := range s.nodes {
 				nd.engine.on(echoAt("/ws"))
 			}
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			s.signIn(b, user)
 			w, _, err := b.dial(s.nodes[0], "/ws")
 			testkit.OK(t, err)

@@ -38,7 +38,7 @@ func TestConnectionLimitFollowsDescriptorsAndSetting(t *testing.T) {
 
 // A connection over the limit gets an error response, and closing one frees a slot.
 func TestConnectionOverTheLimitIsRefused(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		nd := s.nodes[0]
 		open := func() net.Conn {
 			c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
@@ -144,12 +144,12 @@ func TestStreamLimitsFollowTheDescriptorLimit(t *testing.T) {
 	}
 }
 
-// secureBeside returns two TLS doors, the second of which owns an engine with the handler h.
-func secureBeside(t *testing.T, h http.HandlerFunc, change func(*Config)) (*pair, *http.Client) {
+// securePairWithHandler returns two TLS doors, the second of which owns an engine with the handler h.
+func securePairWithHandler(t *testing.T, h http.HandlerFunc, change func(*Config)) (*doorPair, *http.Client) {
 	cert, pool := certificate(t)
 	engine := httptest.NewServer(h)
 	t.Cleanup(engine.Close)
-	p := newPairBeside(t, httpEngine{engine}, func(c *Config) {
+	p := newPairWithEngine(t, httpEngine{engine}, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
 		change(c)
 	})
@@ -158,17 +158,17 @@ func secureBeside(t *testing.T, h http.HandlerFunc, change func(*Config)) (*pair
 	return p, client
 }
 
-// waiting is an engine that signals each request and blocks until it is released or the client disconnects.
-type waiting struct {
+// blockingEngine is an engine that signals each request and blocks until it is released or the client disconnects.
+type blockingEngine struct {
 	come chan struct{}
 	let  chan struct{}
 }
 
-func newWaiting() *waiting {
-	return &waiting{come: make(chan struct{}, 1000), let: make(chan struct{})}
+func newBlockingEngine() *blockingEngine {
+	return &blockingEngine{come: make(chan struct{}, 1000), let: make(chan struct{})}
 }
 
-func (e *waiting) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (e *blockingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e.come <- struct{}{}
 	select {
 	case <-e.let:
@@ -179,9 +179,9 @@ func (e *waiting) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // The first request of a connection is always accepted. Further ones are limited, and finishing one frees a slot.
 func TestHTTP2RequestOverTheLimitIsRefused(t *testing.T) {
-	engine := newWaiting()
+	engine := newBlockingEngine()
 	// 8 extra streams, 2 per address
-	p, client := secureBeside(t, engine.ServeHTTP, func(c *Config) { c.Descriptors = otherDescriptors + 4*8 })
+	p, client := securePairWithHandler(t, engine.ServeHTTP, func(c *Config) { c.Descriptors = otherDescriptors + 4*8 })
 	ask := func() (int, string) {
 		resp, err := client.Get("https://" + p.users[1].Addr().String() + "/")
 		if err != nil {

@@ -49,16 +49,16 @@ func block(from string) string {
 	return string(b) + "\xc8\x22\x01\xbb" + "\x04\x00\x02ab"
 }
 
-// proxied is a site of doors behind proxies in 10.9.0.0/16, over TLS on port 443 where secure.
-type proxied struct {
-	*site
+// proxyProtocolCluster is a cluster of doors behind proxies in 10.9.0.0/16, over TLS on port 443 where secure.
+type proxyProtocolCluster struct {
+	*testCluster
 	pool *x509.CertPool
 	log  bytes.Buffer
 }
 
-func proxiedBubble(t *testing.T, secure bool, f func(s *proxied)) {
+func proxiedBubble(t *testing.T, secure bool, f func(s *proxyProtocolCluster)) {
 	t.Helper()
-	p := &proxied{}
+	p := &proxyProtocolCluster{}
 	var cert tls.Certificate
 	bubbleWith(t, 2, func(nd *node, c *Config) {
 		c.ProxyProtocol = true
@@ -75,15 +75,15 @@ func proxiedBubble(t *testing.T, secure bool, f func(s *proxied)) {
 		if nd.name == "n0" {
 			c.Log = zerolog.New(zerolog.SyncWriter(&p.log)).Level(zerolog.WarnLevel)
 		}
-	}, func(s *site) {
-		p.site = s
+	}, func(s *testCluster) {
+		p.testCluster = s
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		f(p)
 	})
 }
 
 // open connects to the first node and writes.
-func (p *proxied) open(from *memnet.Host, port, first string) net.Conn {
+func (p *proxyProtocolCluster) open(from *memnet.Host, port, first string) net.Conn {
 	p.t.Helper()
 	c, err := from.DialContext(context.Background(), "tcp", p.nodes[0].ip+port)
 	testkit.OK(p.t, err)
@@ -93,7 +93,7 @@ func (p *proxied) open(from *memnet.Host, port, first string) net.Conn {
 }
 
 // client keeps one connection to the first node, which begins with that header.
-func (p *proxied) client(header string, h2 bool) *http.Client {
+func (p *proxyProtocolCluster) client(header string, h2 bool) *http.Client {
 	tr := &http.Transport{MaxConnsPerHost: 1, Protocols: new(http.Protocols), DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return p.open(p.users, ":80", header), nil
 	}}
@@ -106,7 +106,7 @@ func (p *proxied) client(header string, h2 bool) *http.Client {
 }
 
 // get sends a request with an optional cookie. It returns what the engine saw and the cookie in the response.
-func (p *proxied) get(c *http.Client, cookie *http.Cookie, fields ...string) (seen, *http.Cookie) {
+func (p *proxyProtocolCluster) get(c *http.Client, cookie *http.Cookie, fields ...string) (seen, *http.Cookie) {
 	p.t.Helper()
 	scheme := "http"
 	if p.pool != nil {
@@ -134,13 +134,13 @@ func (p *proxied) get(c *http.Client, cookie *http.Cookie, fields ...string) (se
 }
 
 // here returns the number of connections counted for an address.
-func (p *proxied) here(addr string) int {
+func (p *proxyProtocolCluster) here(addr string) int {
 	c := &p.nodes[0].door.conns
 	return c.CountOf(netip.MustParseAddr(addr))
 }
 
 // refusals returns how often the first node has refused for the reason.
-func (p *proxied) refusals(reason string) int {
+func (p *proxyProtocolCluster) refusals(reason string) int {
 	p.t.Helper()
 	all, err := p.registry.Gather()
 	testkit.OK(p.t, err)
@@ -171,7 +171,7 @@ func ended(t *testing.T, c net.Conn) (string, time.Duration) {
 func TestProxyProtocolAddressIdentifiesTheClient(t *testing.T) {
 	for name, h2 := range map[string]bool{"cleartext": false, "TLS": false, "HTTP/2": true} {
 		t.Run(name, func(t *testing.T) {
-			proxiedBubble(t, name != "cleartext", func(p *proxied) {
+			proxiedBubble(t, name != "cleartext", func(p *proxyProtocolCluster) {
 				for _, from := range []string{"192.0.2.7", "2001:db8::7"} {
 					for v, header := range map[int]string{1: line(from), 2: block(from)} {
 						client := p.client(header, h2)
@@ -220,7 +220,7 @@ func TestProxyProtocolAddressIdentifiesTheClient(t *testing.T) {
 
 // Client data in the same TCP segment as the PROXY header is not lost.
 func TestDataAfterProxyHeaderIsNotLost(t *testing.T) {
-	proxiedBubble(t, false, func(p *proxied) {
+	proxiedBubble(t, false, func(p *proxyProtocolCluster) {
 		for _, header := range []string{line("192.0.2.7"), block("192.0.2.7")} {
 			c := p.open(p.users, ":80", header+"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
 			if b, _ := ended(t, c); !strings.HasPrefix(b, "HTTP/1.1 200 ") {
@@ -244,7 +244,7 @@ func TestProxyHeaderSourceDecidesTrust(t *testing.T) {
 		{"a Unix socket", blockStart + "\x21\x31\x00\xd8" + strings.Repeat("x", 216), "10.9.0.1", "10.9.0.1"},
 	} {
 		for _, way := range []string{"cleartext", "TLS", "HTTP/2"} {
-			proxiedBubble(t, way != "cleartext", func(p *proxied) {
+			proxiedBubble(t, way != "cleartext", func(p *proxyProtocolCluster) {
 				client := p.client(c.header, way == "HTTP/2")
 				var s seen
 				var cookie *http.Cookie
@@ -264,7 +264,7 @@ func TestProxyHeaderSourceDecidesTrust(t *testing.T) {
 func TestMissingOrUntrustedProxyHeaderClosesConnection(t *testing.T) {
 	const get = "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 	for _, secure := range []bool{false, true} {
-		proxiedBubble(t, secure, func(p *proxied) {
+		proxiedBubble(t, secure, func(p *proxyProtocolCluster) {
 			strange := p.net.Host("strange", "10.8.0.1")
 			for _, c := range []struct {
 				name, first, reason string
@@ -314,7 +314,7 @@ func TestMissingOrUntrustedProxyHeaderClosesConnection(t *testing.T) {
 // A PROXY header that is incomplete after headTimeout closes the connection, even if bytes keep arriving. A port check is not
 // counted as an error.
 func TestSlowProxyHeaderTimesOut(t *testing.T) {
-	proxiedBubble(t, true, func(p *proxied) {
+	proxiedBubble(t, true, func(p *proxyProtocolCluster) {
 		nothing := p.open(p.users, ":80", "")
 		if b, took := ended(t, nothing); b != "" || took < headTimeout || took > headTimeout+time.Second+500*time.Millisecond {
 			t.Errorf("a silent connection got %q after %s, want it closed after headTimeout", b, took)
@@ -349,7 +349,7 @@ func TestSlowProxyHeaderTimesOut(t *testing.T) {
 
 // A proxy that terminates TLS reports that in a version 2 header, because it cannot add HTTP headers.
 func TestProxyHeaderCanReportTLS(t *testing.T) {
-	proxiedBubble(t, false, func(p *proxied) {
+	proxiedBubble(t, false, func(p *proxyProtocolCluster) {
 		header := blockStart + "\x21\x11\x00\x14\xc0\x00\x02\x07\xc6\x33\x64\x01\xc8\x22\x01\xbb" + "\x20\x00\x05\x01\x00\x00\x00\x00"
 		client := p.client(header, false)
 		defer client.CloseIdleConnections()
@@ -361,7 +361,7 @@ func TestProxyHeaderCanReportTLS(t *testing.T) {
 }
 
 func TestRedirectListenerAcceptsProxyHeader(t *testing.T) {
-	proxiedBubble(t, true, func(p *proxied) {
+	proxiedBubble(t, true, func(p *proxyProtocolCluster) {
 		c := p.open(p.users, ":81", block("192.0.2.7")+"GET /x HTTP/1.1\r\nHost: app.example\r\nConnection: close\r\n\r\n")
 		defer c.Close()
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -373,7 +373,7 @@ func TestRedirectListenerAcceptsProxyHeader(t *testing.T) {
 
 // The per-address limit applies to the users behind a proxy, not to the proxy.
 func TestAddressLimitCountsUsersBehindProxyProtocol(t *testing.T) {
-	proxiedBubble(t, false, func(p *proxied) {
+	proxiedBubble(t, false, func(p *proxyProtocolCluster) {
 		p.change(func(c *Settings) { c.Traffic.MaxConnectionsPerAddress = 2 })
 		const get = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 		var open []net.Conn

@@ -33,7 +33,7 @@ func certificate(tb testing.TB) (tls.Certificate, *x509.CertPool) {
 }
 
 // securePair is two doors that speak TLS to users.
-func securePair(tb testing.TB) (*pair, *x509.CertPool, net.Listener) {
+func securePair(tb testing.TB) (*doorPair, *x509.CertPool, net.Listener) {
 	cert, pool := certificate(tb)
 	redirect := listenForUsers(tb)
 	first := true
@@ -49,7 +49,7 @@ func securePair(tb testing.TB) (*pair, *x509.CertPool, net.Listener) {
 	return p, pool, redirect
 }
 
-func secureClient(p *pair, at int, pool *x509.CertPool, h2 bool) *http.Client {
+func secureClient(p *doorPair, at int, pool *x509.CertPool, h2 bool) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(h2)
 	protocols.SetHTTP1(!h2)
@@ -271,7 +271,7 @@ func requestWebSocket(conn io.ReadWriter) *http2.Framer {
 
 // A browser with an HTTP/2 connection opens WebSockets over it. That works with a local and a remote engine.
 func TestWebSocketWorksOverHTTP2(t *testing.T) {
-	p, client := secureBeside(t, echo, func(*Config) {})
+	p, client := securePairWithHandler(t, echo, func(*Config) {})
 	config := client.Transport.(*http.Transport).TLSClientConfig.Clone()
 	config.NextProtos = []string{"h2"}
 	for at := range p.users {
@@ -306,7 +306,7 @@ func TestWebSocketWorksOverHTTP2(t *testing.T) {
 
 // A paused browser responds neither to the WebSocket's pings nor to those of HTTP/2.
 func TestWebSocketOverHTTP2SurvivesAPausedClient(t *testing.T) {
-	bubbleWith(t, 1, func(*node, *Config) {}, func(s *site) {
+	bubbleWith(t, 1, func(*node, *Config) {}, func(s *testCluster) {
 		nd := s.nodes[0]
 		s.change(func(set *Settings) { set.Traffic.HeadTimeout = 5 * time.Minute })
 		nd.engine.on(echo)
@@ -336,7 +336,7 @@ func TestIdleConnectionClosesAfterKeepAlive(t *testing.T) {
 		{"a proxy", true, 75 * time.Second, proxyKeepAlive}, {"a proxy, longer", true, 20 * time.Minute, 20 * time.Minute},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, 1, func(s *site) {
+			bubble(t, 1, func(s *testCluster) {
 				s.change(func(set *Settings) {
 					if set.Traffic.KeepAlive = c.set; c.trusted {
 						set.TrustedNetworks = prefixes("10.9.0.0/24")
@@ -387,7 +387,7 @@ func TestDoorSettingsTakeEffectForCurl(t *testing.T) {
 	settings.Store(DefaultSettings())
 	cert, _ := certificate(t)
 	var redirect net.Listener
-	p := newPairBeside(t, engine, func(c *Config) {
+	p := newPairWithEngine(t, engine, func(c *Config) {
 		redirect = listenForUsers(t)
 		c.TLS, c.Settings, c.Redirect = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}, settings.Load, redirect
 	})

@@ -17,9 +17,9 @@ import (
 )
 
 func TestSessionIsStickyAcrossDoors(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		first := b.ok(s.nodes[0], "/")
 		if first.seen.Hits != 1 || b.cookies[cookieName] == "" {
 			t.Fatalf("the first response: %+v with the cookies %v, want a new session and its cookie", first.seen, b.cookies)
@@ -53,12 +53,12 @@ func TestSessionIsStickyAcrossDoors(t *testing.T) {
 }
 
 func TestNewSessionsAreSpreadEvenly(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		const users = 100
 		for i := range users {
 			b := s.browser()
 			b.ok(s.nodes[i%3], "/")
-			b.leaveConnections()
+			b.closeConnections()
 		}
 		if n := s.sessions(); n != users {
 			t.Errorf("%d sessions, want %d", n, users)
@@ -75,9 +75,9 @@ func TestNewSessionsAreSpreadEvenly(t *testing.T) {
 func TestSessionsSurviveOwnersClockChange(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": 26 * time.Hour, "back": -26 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				owner.engine.on(echo)
 				ws, _, err := b.dial(s.nodes[0], "/socket")
 				testkit.OK(t, err)
@@ -109,9 +109,9 @@ func TestSessionsSurviveOwnersClockChange(t *testing.T) {
 func TestSessionsSurviveDoorsClockChange(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": 26 * time.Hour, "back": -26 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				for _, n := range s.nodes {
 					if n != owner {
 						n.ahead.Store(int64(step))
@@ -123,7 +123,7 @@ func TestSessionsSurviveDoorsClockChange(t *testing.T) {
 					}
 				}
 				fresh := s.browser()
-				defer fresh.leaveConnections()
+				defer fresh.closeConnections()
 				wrong := s.nodes[0]
 				if wrong == owner {
 					wrong = s.nodes[1]
@@ -140,10 +140,10 @@ func TestSessionsSurviveDoorsClockChange(t *testing.T) {
 }
 
 func TestSessionExpiresByElapsedTimeNotWallClock(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.change(func(set *Settings) { set.Session.IdleTimeout = time.Minute })
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		owner.ahead.Store(int64(-26 * time.Hour))
 		time.Sleep(2 * time.Minute)
 		if n := len(owner.door.Sessions(nil)); n != 0 {
@@ -153,7 +153,7 @@ func TestSessionExpiresByElapsedTimeNotWallClock(t *testing.T) {
 }
 
 func TestSessionWhoseCookieNeverReturnsEndsSoon(t *testing.T) {
-	bubbleWith(t, 2, func(*node, *Config) {}, func(s *site) {
+	bubbleWith(t, 2, func(*node, *Config) {}, func(s *testCluster) {
 		sessions := func() int { return len(s.nodes[0].door.Sessions(nil)) + len(s.nodes[1].door.Sessions(nil)) }
 		user, reader := s.browser(), s.browser()
 		user.ok(s.nodes[0], "/")
@@ -199,7 +199,7 @@ func TestPreflightsAndMonitorsKeepNoSession(t *testing.T) {
 						t.Error("a session that was not to stay counts as used")
 					}
 				}
-			}, func(s *site) {
+			}, func(s *testCluster) {
 				admitted := 0
 				s.mu.Lock()
 				s.admit = func(context.Context, session.Opening) error {
@@ -218,7 +218,7 @@ func TestPreflightsAndMonitorsKeepNoSession(t *testing.T) {
 					if got := a.header["Set-Cookie"] != nil; got != (c.sessions > 0) {
 						t.Errorf("cookies %q, want one only if a session stays", a.header["Set-Cookie"])
 					}
-					b.leaveConnections()
+					b.closeConnections()
 				}
 				synctest.Wait()
 				if got := s.sessions(); got != c.sessions || admitted != c.admitted {
@@ -231,14 +231,14 @@ func TestPreflightsAndMonitorsKeepNoSession(t *testing.T) {
 
 // TestPreflightNeedsNoSeat checks that a preflight needs no seat, because the request that follows it may already have a session.
 func TestPreflightNeedsNoSeat(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, _ := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.mu.Lock()
 		s.admit = func(context.Context, session.Opening) error { return errors.New("none is free") }
 		s.mu.Unlock()
 		preflight := s.browser() // without cookies
-		defer preflight.leaveConnections()
+		defer preflight.closeConnections()
 		if a, err := preflight.do(s.nodes[0], http.MethodOptions, "/", ""); err != nil || a.status != http.StatusOK {
 			t.Errorf("preflight: %d, %v, want 200", a.status, err)
 		}
@@ -250,12 +250,12 @@ func TestPreflightNeedsNoSeat(t *testing.T) {
 
 // TestNotFoundResponseKeepsNoSession checks that a 404 keeps no session or seat, and that the user's next request still goes to the same engine.
 func TestNotFoundResponseKeepsNoSession(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(http.NotFound)
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], "/doc/no-such.qvw"); a.status != http.StatusNotFound {
 			t.Fatalf("GET of a missing document = %d, want 404", a.status)
 		}
@@ -300,7 +300,7 @@ func TestDocumentSeatIsTakenOnlyIfDocumentExists(t *testing.T) {
 		{"no document", "/", nil, nil, true, http.StatusOK, 1, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				for range 4 { // cover both a local and a remote engine
 					var taken, requests atomic.Int32
 					s.mu.Lock()
@@ -329,7 +329,7 @@ func TestDocumentSeatIsTakenOnlyIfDocumentExists(t *testing.T) {
 					if a.status == http.StatusPaymentRequired && (strings.Contains(a.body, "figures") || len(b.cookies) > 0) {
 						t.Errorf("a user without a seat gets %q and %v, want neither the document nor a cookie", a.body, b.cookies)
 					}
-					b.leaveConnections()
+					b.closeConnections()
 					synctest.Wait()
 					if got, want := s.sessions(), 0; c.status != http.StatusOK && got != want {
 						t.Errorf("%d sessions are left, want none", got)

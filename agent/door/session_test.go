@@ -23,7 +23,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func (s *site) ask(from, to *node, session string) placement.Answer {
+func (s *testCluster) ask(from, to *node, session string) placement.Answer {
 	s.t.Helper()
 	as, err := from.door.balancer.QueryNode(context.Background(), to.id, balancer.Query{Session: session, Engines: []string{"app", "none"}})
 	testkit.OK(s.t, err)
@@ -34,7 +34,7 @@ func (s *site) ask(from, to *node, session string) placement.Answer {
 }
 
 func TestReservationsCountTowardLimitAndExpire(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 2 })
 		one, two, three := strings.Repeat("01", 16), strings.Repeat("02", 16), strings.Repeat("03", 16)
 		for _, id := range []string{one, two, one} { // a repeated query makes only one reservation
@@ -53,14 +53,14 @@ func TestReservationsCountTowardLimitAndExpire(t *testing.T) {
 }
 
 func TestFullEnginesRefuseOnlyNewSessions(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 3 })
 		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 2 }) // the lower limit applies
 		var first *browser
 		for i := range 5 {
 			time.Sleep(3 * time.Second)
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			b.ok(s.nodes[i%2], "/")
 			if first == nil {
 				first = b
@@ -68,7 +68,7 @@ func TestFullEnginesRefuseOnlyNewSessions(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable || a.code != "no_engine" || retryAfter(a) == 0 {
 			t.Errorf("the sixth user gets %d %s, want 503 no_engine with Retry-After", a.status, a.code)
 		}
@@ -81,13 +81,13 @@ func TestFullEnginesRefuseOnlyNewSessions(t *testing.T) {
 }
 
 func TestSessionsAreSpreadEvenIfQueriesTimeOut(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.net.SetDelay(100 * time.Millisecond) // longer than the query timeout of 50 ms
 		counts := map[string]int{}
 		for range 30 {
 			b := s.browser()
 			counts[b.ok(s.nodes[0], "/").seen.Engine]++
-			b.leaveConnections()
+			b.closeConnections()
 		}
 		if len(counts) != 3 {
 			t.Errorf("sessions went to %v, want all three engines", counts)
@@ -96,9 +96,9 @@ func TestSessionsAreSpreadEvenIfQueriesTimeOut(t *testing.T) {
 }
 
 func TestDrainingNodeKeepsSessionsButGetsNoNewOnes(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.operator(owner, peer.StateDraining)
 		time.Sleep(time.Minute)
 		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
@@ -109,15 +109,15 @@ func TestDrainingNodeKeepsSessionsButGetsNoNewOnes(t *testing.T) {
 			if a := c.ok(owner, "/"); a.seen.Engine == owner.name {
 				t.Error("a draining node got a new session")
 			}
-			c.leaveConnections()
+			c.closeConnections()
 		}
 	})
 }
 
 func TestSeatIsRequestedWhenSessionOpensOrMoves(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		var mu sync.Mutex
 		var asked []session.Opening
 		s.mu.Lock()
@@ -130,7 +130,7 @@ func TestSeatIsRequestedWhenSessionOpensOrMoves(t *testing.T) {
 		s.mu.Unlock()
 		b.ok(s.nodes[0], "/") // an open session is not admitted again
 		c := s.browser()
-		defer c.leaveConnections()
+		defer c.closeConnections()
 		a := c.get(s.nodes[0], "/doc/sales/")
 		if a.status != http.StatusPaymentRequired || a.code != "no_seat" || strings.Contains(a.body, "3 of 3") || len(c.cookies) != 0 {
 			t.Errorf("a new user gets %d %s %q with the cookies %v, want 402 no_seat without details or cookies", a.status, a.code, a.body, c.cookies)
@@ -172,16 +172,16 @@ func TestSeatRefusalShowsTheLicensesMessage(t *testing.T) {
 	for status, heading := range map[int]string{http.StatusPaymentRequired: "No license seat", http.StatusServiceUnavailable: "Service Unavailable"} {
 		t.Run(heading, func(t *testing.T) {
 			why := &session.NoSeat{Text: "All 20 seats are taken <b>&.", Free: 90 * time.Second, Away: status == http.StatusServiceUnavailable}
-			bubble(t, 3, func(s *site) { noSeatFor(t, s, why, status, heading) })
+			bubble(t, 3, func(s *testCluster) { noSeatFor(t, s, why, status, heading) })
 		})
 	}
 }
 
 // TestUnreachableClusterIsNoLicenseProblem checks the status for a session that a restarted owner cannot get a seat for.
 func TestUnreachableClusterIsNoLicenseProblem(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.kill(owner)
 		s.mu.Lock()
 		s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "No quorum.", Away: true} }
@@ -195,7 +195,7 @@ func TestUnreachableClusterIsNoLicenseProblem(t *testing.T) {
 	})
 }
 
-func noSeatFor(t *testing.T, s *site, why *session.NoSeat, status int, heading string) {
+func noSeatFor(t *testing.T, s *testCluster, why *session.NoSeat, status int, heading string) {
 	s.mu.Lock()
 	s.admit = func(context.Context, session.Opening) error { return fmt.Errorf("inside: %w", why) }
 	s.mu.Unlock()
@@ -211,12 +211,12 @@ func noSeatFor(t *testing.T, s *site, why *session.NoSeat, status int, heading s
 				t.Errorf("Retry-After %q, cookies %v, want 90 and none", got, b.cookies)
 			}
 		}
-		b.leaveConnections()
+		b.closeConnections()
 	}
 }
 
 func TestRuleThatExcludesAllEnginesIsNamed(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.mu.Lock()
 		s.narrow = func(r balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 			if r.Document != "secret" {
@@ -226,19 +226,19 @@ func TestRuleThatExcludesAllEnginesIsNamed(t *testing.T) {
 		}
 		s.mu.Unlock()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		a := b.get(s.nodes[0], "/doc/secret")
 		if a.status != http.StatusServiceUnavailable || a.code != "no_engine_allowed" || !strings.Contains(a.body, "nowhere") {
 			t.Errorf("GET of an excluded document = %d %s: %s, want 503 no_engine_allowed with the rule's name", a.status, a.code, a.body)
 		}
 		b.ok(s.nodes[0], "/doc/open")
 		other := s.browser()
-		defer other.leaveConnections()
+		defer other.closeConnections()
 		other.ok(s.nodes[0], "/doc/open")
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
 		s.report()
 		third := s.browser()
-		defer third.leaveConnections()
+		defer third.closeConnections()
 		if a := third.get(s.nodes[0], "/doc/secret"); a.code != "no_engine_allowed" {
 			t.Errorf("with full engines: %d %s, want no_engine_allowed", a.status, a.code)
 		}
@@ -253,9 +253,9 @@ func TestRuleThatExcludesAllEnginesIsNamed(t *testing.T) {
 // TestRuleAffectsOnlyNewSessions: an engine that a rule forbids keeps its sessions, and gets no
 // new ones.
 func TestRuleAffectsOnlyNewSessions(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		first := b.ok(s.nodes[0], "/doc/a").seen.Engine
 		s.mu.Lock()
 		s.narrow = func(_ balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
@@ -270,15 +270,15 @@ func TestRuleAffectsOnlyNewSessions(t *testing.T) {
 			if got := other.ok(s.nodes[i%2], "/doc/a").seen.Engine; got == first {
 				t.Errorf("%d: a new session is on %s, which the rule forbids", i, got)
 			}
-			other.leaveConnections()
+			other.closeConnections()
 		}
 	})
 }
 
 func TestDoorIsNotReadyWithoutKeysOrDirectory(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.mu.Lock()
 		keys := s.keys
 		s.keys = nil
@@ -300,10 +300,10 @@ func TestDoorIsNotReadyWithoutKeysOrDirectory(t *testing.T) {
 }
 
 func TestSessionEndsAtIdleTimeoutAndMaxLife(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout, c.Session.MaxLife = 10*time.Minute, time.Hour })
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		first := b.cookies[cookieName]
 		began := time.Now()
 		for range 11 { // busy for 55 minutes
@@ -331,7 +331,7 @@ func TestSessionEndsAtIdleTimeoutAndMaxLife(t *testing.T) {
 }
 
 func TestRunningRequestKeepsSessionFromIdling(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout, c.Traffic.HeadTimeout = time.Minute, time.Hour })
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/long" {
@@ -339,7 +339,7 @@ func TestRunningRequestKeepsSessionFromIdling(t *testing.T) {
 			}
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.ok(s.nodes[0], "/")
 		was := b.cookies[cookieName]
 		b.ok(s.nodes[0], "/long")
@@ -351,9 +351,9 @@ func TestRunningRequestKeepsSessionFromIdling(t *testing.T) {
 }
 
 func TestRestartedOwnerAdoptsSessionFromCookie(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		created := owner.door.Sessions(nil)[0].Created
 		owner.stop(t)
 		synctest.Wait()
@@ -371,9 +371,9 @@ func TestRestartedOwnerAdoptsSessionFromCookie(t *testing.T) {
 }
 
 func TestClosedSessionIsNotRevivedByItsCookie(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		id := owner.door.Sessions(nil)[0].ID
 		if !owner.door.CloseSession(id) || owner.door.CloseSession(id) {
 			t.Error("CloseSession twice did not return true and then false")
@@ -389,9 +389,9 @@ func TestClosedSessionIsNotRevivedByItsCookie(t *testing.T) {
 }
 
 func TestOnlySameOriginRequestCanEndTheSession(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		do := func(method string, fields ...string) answer {
 			a, err := b.do(s.nodes[0], method, ownPath+leaveWord, "", fields...)
 			testkit.OK(t, err)
@@ -430,10 +430,10 @@ func TestOnlySameOriginRequestCanEndTheSession(t *testing.T) {
 }
 
 func TestEachDocumentHasItsOwnStickySession(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		// Two tabs whose documents are on different engines.
 		sales := b.ok(s.nodes[0], "/doc/sales/").seen.Engine
 		other, name := "", ""
@@ -464,10 +464,10 @@ func TestEachDocumentHasItsOwnStickySession(t *testing.T) {
 }
 
 func TestDocumentCookiesAreBounded(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		b.cookies[cookie.Console] = "ushp_of-the-console" // does not count toward the limit
 		for i := range 20 {
 			time.Sleep(2 * time.Second)
@@ -509,7 +509,7 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				own := s.browser()
 				first := own.ok(s.nodes[0], "/").seen
 				s.change(func(set *Settings) { c.set(&set.Session); set.TrustedNetworks = prefixes("10.9.0.0/16") })
@@ -526,7 +526,7 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 							t.Errorf("client %d went to %s and %s, want one engine", i, at, a.seen.Engine)
 						}
 						at = a.seen.Engine
-						b.leaveConnections()
+						b.closeConnections()
 					}
 					engines[at]++
 				}
@@ -544,8 +544,8 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 				if n := s.sessions(); n != 32 {
 					t.Errorf("%d sessions with another key, want 32", n)
 				}
-				own.leaveConnections()
-				other.leaveConnections()
+				own.closeConnections()
+				other.closeConnections()
 			})
 		})
 	}
@@ -554,7 +554,7 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 func root(int) string { return "/" }
 
 func TestReportedLoadMatchesTableUnderConcurrency(t *testing.T) {
-	bubble(t, 3, func(s *site) {
+	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout = 5 * time.Minute })
 		for _, nd := range s.nodes {
 			nd.engine.on(func(_ http.ResponseWriter, r *http.Request) { time.Sleep(time.Duration(len(r.URL.Path)) * time.Second) })
@@ -563,7 +563,7 @@ func TestReportedLoadMatchesTableUnderConcurrency(t *testing.T) {
 		for i := range testtier.Size(15, 60) {
 			wait.Go(func() {
 				b := s.browser()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				for j := range 12 {
 					_, _ = b.do(s.nodes[(i+j)%3], "GET", "/doc/"+strings.Repeat("x", (i*j)%9+1), "")
 					switch (i * j) % 7 {

@@ -20,37 +20,39 @@ import (
 // identitySource is one way to identify users.
 type identitySource struct {
 	name  string
-	setUp func(*signInSite)
+	setUp func(*signInCluster)
 	// as makes the browser's next requests those of a user, or anonymous ones for "". It returns their path and headers.
-	as func(s *signInSite, b *browser, user string) (path string, fields []string)
+	as func(s *signInCluster, b *browser, user string) (path string, fields []string)
 }
 
 func identitySources() []identitySource {
-	reads := func(u UserSettings) func(*signInSite) {
-		return func(s *signInSite) {
+	reads := func(u UserSettings) func(*signInCluster) {
+		return func(s *signInCluster) {
 			s.change(func(c *Settings) { c.SignIn, c.User, c.TrustedNetworks = nil, u, prefixes("10.9.0.0/16") })
 		}
 	}
-	header := func(name string) func(*signInSite, *browser, string) (string, []string) {
-		return func(_ *signInSite, _ *browser, user string) (string, []string) { return "/doc/a", []string{name, user} }
+	header := func(name string) func(*signInCluster, *browser, string) (string, []string) {
+		return func(_ *signInCluster, _ *browser, user string) (string, []string) {
+			return "/doc/a", []string{name, user}
+		}
 	}
 	return []identitySource{
 		{"header", reads(UserHeader("X-Who", true)), header("X-Who")},
 		{"token in a header", reads(UserHeader("Authorization", false)), header("Authorization")},
-		{"token in a cookie", reads(UserCookie("id")), func(_ *signInSite, b *browser, user string) (string, []string) {
+		{"token in a cookie", reads(UserCookie("id")), func(_ *signInCluster, b *browser, user string) (string, []string) {
 			b.cookies["id"] = user
 			return "/doc/a", nil
 		}},
-		{"forward-auth", reads(new(fakeService).settings()), func(_ *signInSite, b *browser, user string) (string, []string) {
+		{"forward-auth", reads(new(fakeService).settings()), func(_ *signInCluster, b *browser, user string) (string, []string) {
 			b.cookies["who"] = user // the service admits an empty name as anonymous
 			return "/doc/a", nil
 		}},
-		{"sign-in", func(s *signInSite) {
+		{"sign-in", func(s *signInCluster) {
 			s.change(func(c *Settings) {
 				open := *c.SignIn
 				open.Open, c.SignIn = true, &open
 			})
-		}, func(s *signInSite, b *browser, user string) (string, []string) {
+		}, func(s *signInCluster, b *browser, user string) (string, []string) {
 			if delete(b.cookies, passCookie); user != "" {
 				b.cookies[passCookie] = s.passOf(user)
 			}
@@ -59,32 +61,32 @@ func identitySources() []identitySource {
 	}
 }
 
-// sharedSite has three nodes whose engines hand over their request counts as states.
-type sharedSite struct {
-	*signInSite
+// identityCluster has three nodes whose engines hand over their request counts as states.
+type identityCluster struct {
+	*signInCluster
 	identitySource
 }
 
-func sharedBubble(t *testing.T, source identitySource, f func(sharedSite)) {
+func sharedBubble(t *testing.T, source identitySource, f func(identityCluster)) {
 	t.Helper()
 	signInBubbleWith(t, 3, func(nd *node, c *Config) {
 		c.Rand = rand.Reader // the usual source repeats its session IDs after a restart
 		c.Local = []session.Engine{savingEngine{nd.engine, make(chan http.Header, 100)}}
-	}, func(s *signInSite) {
+	}, func(s *signInCluster) {
 		s.level.Store(11)
 		source.setUp(s)
-		f(sharedSite{s, source})
+		f(identityCluster{s, source})
 	})
 }
 
-func (s sharedSite) visit(b *browser, user string, at *node, more ...string) (id string, got seen) {
+func (s identityCluster) visit(b *browser, user string, at *node, more ...string) (id string, got seen) {
 	s.t.Helper()
-	path, fields := s.as(s.signInSite, b, user)
+	path, fields := s.as(s.signInCluster, b, user)
 	got = b.ok(at, path, append(fields, more...)...).seen
 	return got.Header.Get(fieldSession), got
 }
 
-func (s sharedSite) restart(nodes ...*node) {
+func (s identityCluster) restart(nodes ...*node) {
 	for _, nd := range nodes {
 		nd.stop(s.t)
 		s.start(nd)
@@ -99,23 +101,23 @@ func handshakeFields() []string {
 }
 
 // sessionEvents are what may happen between two requests. owner has the session, and keeper its state.
-func sessionEvents() map[string]func(s sharedSite, owner, keeper *node) {
-	lose := func(s sharedSite, nd *node) { s.kill(nd); s.gossip(nd, peer.StatusFailed) }
-	restartEngine := func(s sharedSite, nd *node) {
+func sessionEvents() map[string]func(s identityCluster, owner, keeper *node) {
+	lose := func(s identityCluster, nd *node) { s.kill(nd); s.gossip(nd, peer.StatusFailed) }
+	restartEngine := func(s identityCluster, nd *node) {
 		nd.engine.die()
 		time.Sleep(2 * time.Second)
 		nd.engine.start(s.t)
 		nd.engine.setHealth(peer.Healthy)
 	}
-	return map[string]func(s sharedSite, owner, keeper *node){
-		"nothing":                     func(sharedSite, *node, *node) {},
-		"the agent restarts":          func(s sharedSite, owner, _ *node) { s.restart(owner) },
-		"the engine restarts":         func(s sharedSite, owner, _ *node) { restartEngine(s, owner) },
-		"the engine restarts at once": func(s sharedSite, owner, _ *node) { owner.engine.stop(); owner.engine.start(s.t) },
-		"both restart":                func(s sharedSite, owner, _ *node) { restartEngine(s, owner); s.restart(owner) },
-		"the keeper restarts":         func(s sharedSite, owner, keeper *node) { s.restart(keeper); s.restart(owner) },
-		"the node is lost":            func(s sharedSite, owner, _ *node) { lose(s, owner) },
-		"a move": func(s sharedSite, owner, _ *node) {
+	return map[string]func(s identityCluster, owner, keeper *node){
+		"nothing":                     func(identityCluster, *node, *node) {},
+		"the agent restarts":          func(s identityCluster, owner, _ *node) { s.restart(owner) },
+		"the engine restarts":         func(s identityCluster, owner, _ *node) { restartEngine(s, owner) },
+		"the engine restarts at once": func(s identityCluster, owner, _ *node) { owner.engine.stop(); owner.engine.start(s.t) },
+		"both restart":                func(s identityCluster, owner, _ *node) { restartEngine(s, owner); s.restart(owner) },
+		"the keeper restarts":         func(s identityCluster, owner, keeper *node) { s.restart(keeper); s.restart(owner) },
+		"the node is lost":            func(s identityCluster, owner, _ *node) { lose(s, owner) },
+		"a move": func(s identityCluster, owner, _ *node) {
 			if _, err := s.moveOnRequest(owner); err != nil {
 				s.t.Fatal(err)
 			}
@@ -134,7 +136,7 @@ func TestSessionBelongsToOneUser(t *testing.T) {
 						continue
 					}
 					t.Run(source.name+"/"+event+"/"+kind+"/"+first, func(t *testing.T) {
-						sharedBubble(t, source, func(s sharedSite) { s.checkOneUser(events[event], kind, first, n/5) })
+						sharedBubble(t, source, func(s identityCluster) { s.checkOneUser(events[event], kind, first, n/5) })
 					})
 				}
 			}
@@ -143,7 +145,7 @@ func TestSessionBelongsToOneUser(t *testing.T) {
 }
 
 // checkOneUser runs one case. turn decides which door and which kind of request the first other user begins with.
-func (s sharedSite) checkOneUser(event func(sharedSite, *node, *node), kind, first string, turn int) {
+func (s identityCluster) checkOneUser(event func(identityCluster, *node, *node), kind, first string, turn int) {
 	s.change(func(c *Settings) {
 		if c.Session.ClientKeyAddress = kind == "client key"; kind != "no recovery" {
 			c.Session.SaveEvery = time.Second
@@ -156,7 +158,7 @@ func (s sharedSite) checkOneUser(event func(sharedSite, *node, *node), kind, fir
 		s.level.Store(10)
 	}
 	ada := s.browser()
-	defer ada.leaveConnections()
+	defer ada.closeConnections()
 	var copied *browser
 	if kind == "anonymous" {
 		s.visit(ada, "", s.nodes[0])
@@ -195,9 +197,9 @@ func (s sharedSite) checkOneUser(event func(sharedSite, *node, *node), kind, fir
 func TestAnonymousCookieIsReissuedWithItsUser(t *testing.T) {
 	for _, source := range identitySources()[:4] {
 		for level, began := range map[uint32]string{10: "ada", 11: ""} {
-			sharedBubble(t, source, func(s sharedSite) {
+			sharedBubble(t, source, func(s identityCluster) {
 				b := s.browser()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				s.level.Store(level)
 				s.visit(b, began, s.nodes[0])
 				want, _ := s.visit(b, began, s.nodes[0])
@@ -214,10 +216,10 @@ func TestAnonymousCookieIsReissuedWithItsUser(t *testing.T) {
 }
 
 func TestEveryCookieOfASessionGainsItsUser(t *testing.T) {
-	sharedBubble(t, identitySources()[0], func(s sharedSite) {
+	sharedBubble(t, identitySources()[0], func(s identityCluster) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		own, _ := s.visit(b, "", s.nodes[0])
 		b.ok(s.nodes[0], "/no-document", "X-Who", "ada")
 		s.restart(s.nodes...)
@@ -228,10 +230,10 @@ func TestEveryCookieOfASessionGainsItsUser(t *testing.T) {
 }
 
 func TestAnonymousStateFollowsIdentifiedUser(t *testing.T) {
-	sharedBubble(t, identitySources()[0], func(s sharedSite) {
+	sharedBubble(t, identitySources()[0], func(s identityCluster) {
 		s.change(func(c *Settings) { c.Session.SaveEvery = time.Second })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		want, first := s.visit(b, "", s.nodes[0])
 		time.Sleep(3 * time.Second)
 		sessionEvents()["a move"](s, s.named(first.Engine), nil)
@@ -244,9 +246,9 @@ func TestAnonymousStateFollowsIdentifiedUser(t *testing.T) {
 // Services for forward authentication name no user on public paths, and browsers send no token with a WebSocket.
 func TestAnonymousRequestsLeaveTheUsersCookie(t *testing.T) {
 	for _, source := range identitySources()[:4] {
-		sharedBubble(t, source, func(s sharedSite) {
+		sharedBubble(t, source, func(s identityCluster) {
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			own, first := s.visit(b, "ada", s.nodes[0])
 			for i := range 6 {
 				if _, got := s.visit(b, "", s.nodes[i%3]); got.Engine != first.Engine || got.Hits != i+1 {
@@ -271,7 +273,7 @@ func TestAnonymousRequestsLeaveTheUsersCookie(t *testing.T) {
 }
 
 func TestAnonymousRequestsShareTheUsersAdmission(t *testing.T) {
-	sharedBubble(t, identitySources()[0], func(s sharedSite) {
+	sharedBubble(t, identitySources()[0], func(s identityCluster) {
 		s.mu.Lock()
 		s.admit = func(_ context.Context, o session.Opening) error {
 			if o.User == "" {
@@ -281,7 +283,7 @@ func TestAnonymousRequestsShareTheUsersAdmission(t *testing.T) {
 		}
 		s.mu.Unlock()
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		_, first := s.visit(b, "ada", s.nodes[0])
 		owner := s.named(first.Engine)
 		s.operator(owner, peer.StateDraining)
@@ -302,13 +304,13 @@ func TestAnonymousRequestsShareTheUsersAdmission(t *testing.T) {
 }
 
 func TestDocumentNameCannotForgeAClientKey(t *testing.T) {
-	sharedBubble(t, identitySources()[0], func(s sharedSite) {
+	sharedBubble(t, identitySources()[0], func(s identityCluster) {
 		pattern, _ := ParsePattern("?doc={document}") // it is valid
 		s.change(func(c *Settings) {
 			c.Session.Scope, c.Session.ClientKeyAddress, c.Session.Documents = ScopeDocument, true, []Pattern{pattern}
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		own := b.ok(s.nodes[0], "/?doc=a", "X-Who", "ada").seen.Header.Get(fieldSession)
 		s.restart(s.nodes...)
 		if got := b.get(s.nodes[0], "/?doc=a%00user%00ada").seen.Header.Get(fieldSession); got == own {
@@ -318,7 +320,7 @@ func TestDocumentNameCannotForgeAClientKey(t *testing.T) {
 }
 
 // passOf returns a sign-in cookie for a user.
-func (s *signInSite) passOf(user string) string {
+func (s *signInCluster) passOf(user string) string {
 	value, err := s.nodes[0].door.sealPass(&pass.Pass{
 		ID: uint64(user[0]), Host: "app.example.test", Provider: "corp", Subject: "id of " + user, Name: user, At: time.Now().Truncate(time.Hour),
 	})

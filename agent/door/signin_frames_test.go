@@ -38,9 +38,9 @@ func framesOf(t *testing.T, sites ...string) *signin.FrameSettings {
 }
 
 // framesBubble is signInBubble for an application that the intranet may frame.
-func framesBubble(t *testing.T, f func(*signInSite, *frame)) {
+func framesBubble(t *testing.T, f func(*signInCluster, *frame)) {
 	t.Helper()
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.changeSignIn(func(c *signin.Settings) { c.Frames = framesOf(t, intranet) })
 		fr := s.frame(signInURL)
 		defer fr.leave()
@@ -48,7 +48,7 @@ func framesBubble(t *testing.T, f func(*signInSite, *frame)) {
 	})
 }
 
-func (s *signInSite) changeSignIn(change func(*signin.Settings)) {
+func (s *signInCluster) changeSignIn(change func(*signin.Settings)) {
 	s.change(func(c *Settings) {
 		own := *c.SignIn
 		change(&own)
@@ -59,18 +59,18 @@ func (s *signInSite) changeSignIn(change func(*signin.Settings)) {
 // frame simulates a browser with a frame, which sends only frame cookies, and with windows, which send the other cookies.
 type frame struct {
 	*browser
-	s       *signInSite
+	s       *signInCluster
 	address string
-	windows *traveller
+	windows *multiHostBrowser
 }
 
-func (s *signInSite) frame(address string) *frame {
-	f := &frame{browser: s.browser(), s: s, address: address, windows: s.traveller()}
+func (s *signInCluster) frame(address string) *frame {
+	f := &frame{browser: s.browser(), s: s, address: address, windows: s.multiHostBrowser()}
 	f.host = strings.TrimPrefix(address, "https://")
 	return f
 }
 
-func (f *frame) leave() { f.leaveConnections(); f.windows.leave() }
+func (f *frame) leave() { f.closeConnections(); f.windows.leave() }
 
 func (f *frame) send(method, path, body string, fields ...string) answer {
 	f.s.t.Helper()
@@ -159,7 +159,7 @@ func TestFrameSitesMustBeSpecificSecureOrigins(t *testing.T) {
 // TestFrameSignsInThroughAPopupWindow checks that a frame signs in through a window and keeps its session regardless of session.same_site, and that
 // the engine sees none of the sign-in.
 func TestFrameSignsInThroughAPopupWindow(t *testing.T) {
-	framesBubble(t, func(s *signInSite, f *frame) {
+	framesBubble(t, func(s *signInCluster, f *frame) {
 		s.change(func(c *Settings) { c.Session.SameSite = http.SameSiteStrictMode })
 		a := f.load("/doc/sales")
 		if a.status != http.StatusUnauthorized || scriptData(a)["call"] != frameCallPath || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || len(a.header["Set-Cookie"]) > 0 {
@@ -186,7 +186,7 @@ func TestFrameSignsInThroughAPopupWindow(t *testing.T) {
 // TestFrameCookieIsValidOnlyForFramesOwnRequests checks for which requests a frame's cookie is valid. Browsers send it with every request from the
 // embedding site.
 func TestFrameCookieIsValidOnlyForFramesOwnRequests(t *testing.T) {
-	framesBubble(t, func(s *signInSite, f *frame) {
+	framesBubble(t, func(s *signInCluster, f *frame) {
 		f.signIn()
 		for _, c := range []struct {
 			name, method, dest, site, referer string
@@ -236,7 +236,7 @@ func TestFrameCookieIsValidOnlyForFramesOwnRequests(t *testing.T) {
 // TestFrameWithoutRefererIsReloadedBeforeServing checks that without a Referer, the embedding site is verified before the request reaches the engine. In
 // an open application, the user would otherwise become anonymous.
 func TestFrameWithoutRefererIsReloadedBeforeServing(t *testing.T) {
-	framesBubble(t, func(s *signInSite, f *frame) {
+	framesBubble(t, func(s *signInCluster, f *frame) {
 		s.changeSignIn(func(c *signin.Settings) { c.Open = true })
 		if a := f.follow("/usher/sign-in"); scriptData(a)["to"] != "/" {
 			t.Errorf("the link to sign in: %d %s, want a page that returns to /", a.status, a.body)
@@ -258,7 +258,7 @@ func TestFrameWithoutRefererIsReloadedBeforeServing(t *testing.T) {
 // TestPopupResultIsRedeemedOnceByItsFrame checks that only the script of the requesting frame can redeem the window's result, once and within a
 // minute.
 func TestPopupResultIsRedeemedOnceByItsFrame(t *testing.T) {
-	framesBubble(t, func(s *signInSite, f *frame) {
+	framesBubble(t, func(s *signInCluster, f *frame) {
 		refused := func(what string, a answer) {
 			t.Helper()
 			if a.status < 400 || len(a.header["Set-Cookie"]) > 0 || scriptData(a)["answer"] != "" {
@@ -296,7 +296,7 @@ func TestPopupResultIsRedeemedOnceByItsFrame(t *testing.T) {
 // TestFrameCookieOfSecondaryHostIsValidOnlyThere checks that the window of a frame on a secondary host signs in through the sign-in host. The frame's
 // cookie is not valid in a window or on other hosts.
 func TestFrameCookieOfSecondaryHostIsValidOnlyThere(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			all := s.settings(signInURL, oidc.Everybody)
 			all.Frames = framesOf(t, intranet)
@@ -330,7 +330,7 @@ func TestFrameCookieOfSecondaryHostIsValidOnlyThere(t *testing.T) {
 
 // TestFrameAndWindowAreSignedOutTogether: frame and window are signed out together, and the frame can show that.
 func TestFrameAndWindowAreSignedOutTogether(t *testing.T) {
-	framesBubble(t, func(s *signInSite, f *frame) {
+	framesBubble(t, func(s *signInCluster, f *frame) {
 		f.signIn()
 		f.load("/")
 		if a := f.load("/usher/sign-out"); !strings.Contains(a.body, "Sign out?") || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) {
@@ -353,7 +353,7 @@ func TestFrameAndWindowAreSignedOutTogether(t *testing.T) {
 }
 
 func TestNewUserInFrameSignsOutThePreviousOne(t *testing.T) {
-	framesBubble(t, func(s *signInSite, f *frame) {
+	framesBubble(t, func(s *signInCluster, f *frame) {
 		f.signIn()
 		f.load("/")
 		clear(f.windows.at(signInURL).cookies)
@@ -369,7 +369,7 @@ func TestNewUserInFrameSignsOutThePreviousOne(t *testing.T) {
 // the frame while the provider is unreachable.
 func TestFrameAsksForAClickWhenRecheckIsDue(t *testing.T) {
 	testtier.Slow(t, "it simulates 13 hours")
-	framesBubble(t, func(s *signInSite, f *frame) {
+	framesBubble(t, func(s *signInCluster, f *frame) {
 		f.signIn()
 		asks := func(when string, want bool) {
 			t.Helper()
@@ -405,7 +405,7 @@ func TestFrameAsksForAClickWhenRecheckIsDue(t *testing.T) {
 // TestEngineResponsesGetFrameAncestorsOnce checks that on every path a response gets frame-ancestors exactly once, in addition to the engine's own
 // policy.
 func TestEngineResponsesGetFrameAncestorsOnce(t *testing.T) {
-	framesBubble(t, func(s *signInSite, _ *frame) {
+	framesBubble(t, func(s *signInCluster, _ *frame) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/same" {
@@ -416,7 +416,7 @@ func TestEngineResponsesGetFrameAncestorsOnce(t *testing.T) {
 			})
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		for _, log := range []Access{AccessOff, AccessAll} { // AccessAll forces the slow path
 			s.change(func(c *Settings) { c.AccessLog = log })
@@ -439,7 +439,7 @@ func TestEngineResponsesGetFrameAncestorsOnce(t *testing.T) {
 // TestFrameCookieIsLimitedToItsApplicationsPath checks that such a frame can sign in through its host's pages, and that its cookie is not valid
 // for the rest of the host.
 func TestFrameCookieIsLimitedToItsApplicationsPath(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			wiki, own := *c, *c.SignIn
 			own.Frames = framesOf(t, intranet)

@@ -26,19 +26,19 @@ const (
 
 // hostsBubble is signInBubble with a second application, which owns the second door's engine. Its hosts and further.example.test
 // are secondary hosts.
-func hostsBubble(t *testing.T, f func(*signInSite)) {
+func hostsBubble(t *testing.T, f func(*signInCluster)) {
 	t.Helper()
 	signInBubbleWith(t, 2, func(nd *node, c *Config) {
 		if nd.name == "n1" {
 			nd.engine.id, c.Local = peer.MakeEngineID(nd.id, "wiki"), []session.Engine{namedEngine{nd.engine, "wiki"}}
 		}
-	}, func(s *signInSite) {
+	}, func(s *signInCluster) {
 		s.change(func(c *Settings) { s.addWiki(c, s.settings(signInURL, oidc.Everybody)) })
 		f(s)
 	})
 }
 
-func (s *signInSite) addWiki(c *Settings, signIn *signin.Settings) {
+func (s *signInCluster) addWiki(c *Settings, signIn *signin.Settings) {
 	wiki := *signIn
 	signIn.Hosts, signIn.Consoles = []string{"further.example.test"}, []string{"https://n1.example.test:14748"}
 	wiki.Hosts = []string{"wiki.example.test", "*.wiki.example.test", "localhost"}
@@ -48,16 +48,18 @@ func (s *signInSite) addWiki(c *Settings, signIn *signin.Settings) {
 	c.AddApplications([]*Settings{&own}, ownerByName)
 }
 
-// traveller is a browser that keeps separate cookies for each host.
-type traveller struct {
-	s     *signInSite
+// multiHostBrowser is a browser that keeps separate cookies for each host.
+type multiHostBrowser struct {
+	s     *signInCluster
 	hosts map[string]*browser
 	steps int // number of requests so far, used to alternate between doors
 }
 
-func (s *signInSite) traveller() *traveller { return &traveller{s: s, hosts: map[string]*browser{}} }
+func (s *signInCluster) multiHostBrowser() *multiHostBrowser {
+	return &multiHostBrowser{s: s, hosts: map[string]*browser{}}
+}
 
-func (v *traveller) at(address string) *browser {
+func (v *multiHostBrowser) at(address string) *browser {
 	u, err := url.Parse(address)
 	testkit.OK(v.s.t, err)
 	if v.hosts[u.Hostname()] == nil {
@@ -68,14 +70,14 @@ func (v *traveller) at(address string) *browser {
 	return v.hosts[u.Hostname()]
 }
 
-func (v *traveller) leave() {
+func (v *multiHostBrowser) leave() {
 	for _, b := range v.hosts {
-		b.leaveConnections()
+		b.closeConnections()
 	}
 }
 
 // step sends one request and returns the response and its redirect target, or "".
-func (v *traveller) step(address string) (a answer, to string) {
+func (v *multiHostBrowser) step(address string) (a answer, to string) {
 	v.s.t.Helper()
 	b := v.at(address)
 	path := strings.TrimPrefix(address, "https://"+b.host)
@@ -92,7 +94,7 @@ func (v *traveller) step(address string) (a answer, to string) {
 }
 
 // open requests a URL and follows all redirects.
-func (v *traveller) open(address string) (answer, string) {
+func (v *multiHostBrowser) open(address string) (answer, string) {
 	v.s.t.Helper()
 	for range 20 {
 		a, to := v.step(address)
@@ -106,7 +108,7 @@ func (v *traveller) open(address string) (answer, string) {
 }
 
 // lands opens a URL and checks that the redirects end there.
-func (v *traveller) lands(address string) answer {
+func (v *multiHostBrowser) lands(address string) answer {
 	v.s.t.Helper()
 	a, at := v.open(address)
 	if a.status != http.StatusOK || at != address {
@@ -118,8 +120,8 @@ func (v *traveller) lands(address string) answer {
 // TestOneSignInCoversAllHosts checks that one sign-in covers all hosts, that users reach the page they requested, and that engines see
 // none of the sign-in.
 func TestOneSignInCoversAllHosts(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		for _, address := range []string{
 			wikiURL + "/doc/sales?x=%2F1&y", wikiURL + "//evil.example/x", "https://a.wiki.example.test/", "https://further.example.test/doc/sales",
@@ -146,15 +148,15 @@ func TestOneSignInCoversAllHosts(t *testing.T) {
 
 // TestSignInCookieIsValidOnlyOnItsHost checks that a sign-in cookie is not valid on another host, even one of the same application.
 func TestSignInCookieIsValidOnlyOnItsHost(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		hosts := []string{wikiURL, "https://a.wiki.example.test", "https://further.example.test", signInURL}
 		for _, host := range hosts {
 			v.lands(host + "/")
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for _, from := range hosts {
 			for _, to := range hosts {
 				b.host, b.cookies = strings.TrimPrefix(to, "https://"), maps.Clone(v.at(from).cookies)
@@ -169,8 +171,8 @@ func TestSignInCookieIsValidOnlyOnItsHost(t *testing.T) {
 // TestSignInResponseIsBoundToItsBrowser checks that the sign-in host's response is valid only in the browser that requested it. Otherwise an
 // attacker could sign a victim in as the attacker, or steal the victim's sign-in.
 func TestSignInResponseIsBoundToItsBrowser(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		ada, mallory := s.traveller(), s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		ada, mallory := s.multiHostBrowser(), s.multiHostBrowser()
 		defer ada.leave()
 		defer mallory.leave()
 		ada.lands(signInURL + "/")
@@ -196,8 +198,8 @@ func TestSignInResponseIsBoundToItsBrowser(t *testing.T) {
 
 // TestReusedSignInResponseYieldsSameSignIn checks that a reused response yields the same sign-in for a minute, and none after a sign-out.
 func TestReusedSignInResponseYieldsSameSignIn(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		v.lands(signInURL + "/")
 		_, question := v.step(wikiURL + "/doc/sales")
@@ -234,8 +236,8 @@ func TestReusedSignInResponseYieldsSameSignIn(t *testing.T) {
 }
 
 func TestSignInHostRedirectsOnlyToConfiguredHosts(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		v.lands(signInURL + "/")
 		for address, want := range map[string]string{
@@ -271,8 +273,8 @@ func TestSignInHostRedirectsOnlyToConfiguredHosts(t *testing.T) {
 }
 
 func TestSignInHostDoesNotBypassApplicationsOwnSignIn(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		v.lands(wikiURL + "/")
 		s.provider.Redirect = append(s.provider.Redirect, wikiURL+"/usher/sign-in/callback")
@@ -295,7 +297,7 @@ func TestSignInHostDoesNotBypassApplicationsOwnSignIn(t *testing.T) {
 
 // TestSignOutOnOneHostAppliesToAll: signing out at one host ends what is open at the others.
 func TestSignOutOnOneHostAppliesToAll(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/ws" {
@@ -303,7 +305,7 @@ func TestSignOutOnOneHostAppliesToAll(t *testing.T) {
 				}
 			})
 		}
-		v := s.traveller()
+		v := s.multiHostBrowser()
 		defer v.leave()
 		v.lands(wikiURL + "/")
 		v.lands(signInURL + "/")
@@ -333,8 +335,8 @@ func TestSignOutOnOneHostAppliesToAll(t *testing.T) {
 
 // TestSignOutCoversConcurrentSignInsOfABrowser covers a browser that restores its tabs and signs in twice at once, so that hosts get different cookies.
 func TestSignOutCoversConcurrentSignInsOfABrowser(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		signOut := func(at string) {
 			t.Helper()
@@ -368,8 +370,8 @@ func TestSignOutCoversConcurrentSignInsOfABrowser(t *testing.T) {
 
 // TestSignOutCanBeRetriedIfDoorLacksKeys checks that a door that cannot decrypt the cookie yet keeps it, so that the user can retry.
 func TestSignOutCanBeRetriedIfDoorLacksKeys(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		v.lands(wikiURL + "/")
 		v.lands(signInURL + "/")
@@ -392,8 +394,8 @@ func TestSignOutCanBeRetriedIfDoorLacksKeys(t *testing.T) {
 // TestSecondaryHostRechecksWithTheProvider checks that the first page after an hour is rechecked with the provider, and that users continue while it
 // is unreachable.
 func TestSecondaryHostRechecksWithTheProvider(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		session := v.lands(wikiURL + "/").seen.Header.Get(fieldSession)
 		idOf := func() (id uint64) {
@@ -435,17 +437,17 @@ func TestSecondaryHostRechecksWithTheProvider(t *testing.T) {
 
 // TestLostCookiesEndTheRedirectLoop checks that a browser that loses cookies ends up on a page that explains the problem.
 func TestLostCookiesEndTheRedirectLoop(t *testing.T) {
-	for name, forget := range map[string]func(*traveller){
-		"none at the host": func(v *traveller) { v.at(wikiURL).cookies = map[string]string{} },
-		"no pass":          func(v *traveller) { delete(v.at(wikiURL).cookies, passCookie) },
-		"none at all": func(v *traveller) {
+	for name, forget := range map[string]func(*multiHostBrowser){
+		"none at the host": func(v *multiHostBrowser) { v.at(wikiURL).cookies = map[string]string{} },
+		"no pass":          func(v *multiHostBrowser) { delete(v.at(wikiURL).cookies, passCookie) },
+		"none at all": func(v *multiHostBrowser) {
 			for _, b := range v.hosts {
 				b.cookies = map[string]string{}
 			}
 		},
 	} {
-		hostsBubble(t, func(s *signInSite) {
-			v := s.traveller()
+		hostsBubble(t, func(s *signInCluster) {
+			v := s.multiHostBrowser()
 			defer v.leave()
 			at := wikiURL + "/"
 			for range 30 {
@@ -464,13 +466,13 @@ func TestLostCookiesEndTheRedirectLoop(t *testing.T) {
 }
 
 func TestMissingSignInHostShowsErrorPage(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			none := s.settings("", oidc.Everybody)
 			s.addWiki(c, none)
 			c.Gate = nil
 		})
-		v := s.traveller()
+		v := s.multiHostBrowser()
 		defer v.leave()
 		for _, host := range []string{wikiURL, signInURL} {
 			if a, to := v.step(host + "/"); to != "" || a.code != "sign_in_unset" {
@@ -492,14 +494,14 @@ func (nd *node) signInIDs() (all []uint64) {
 // TestForwardedHostCannotRedirectTheSignIn checks that the forwarded host is validated. The sign-in is sent to that host, and some proxies forward
 // any client input.
 func TestForwardedHostCannotRedirectTheSignIn(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			c.TrustedNetworks = prefixes("10.9.0.0/16")
 			s.addWiki(c, s.settings(signInURL, oidc.Everybody))
 		})
-		ada, b := s.traveller(), s.browser()
+		ada, b := s.multiHostBrowser(), s.browser()
 		defer ada.leave()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		ada.lands(signInURL + "/")
 		for _, c := range []struct{ host, to string }{
 			{"a.wiki.example.test", "https://a.wiki.example.test/"},
@@ -525,8 +527,8 @@ func TestForwardedHostCannotRedirectTheSignIn(t *testing.T) {
 
 // TestRestoredTabsShareOneSignIn checks that when a browser without cookies restores its tabs, one sign-in brings them all to their pages.
 func TestRestoredTabsShareOneSignIn(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		pages := []string{wikiURL + "/doc/a", wikiURL + "/doc/b", "https://further.example.test/doc/c", signInURL + "/doc/d"}
 		at := slices.Clone(pages)
@@ -568,10 +570,10 @@ func TestRestoredTabsShareOneSignIn(t *testing.T) {
 // TestDisallowedUserIsSignedOutOfSecondaryHost checks that a user who is no longer allowed is signed out of the secondary host, even without a cookie
 // for the sign-in host. The retry link leads to the requested page.
 func TestDisallowedUserIsSignedOutOfSecondaryHost(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) { s.addWiki(c, s.settings(signInURL, "group:finance")) })
 		s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": []string{"finance"}}
-		v := s.traveller()
+		v := s.multiHostBrowser()
 		defer v.leave()
 		v.lands(wikiURL + "/")
 		time.Sleep(time.Hour + time.Minute)
@@ -593,14 +595,14 @@ func TestDisallowedUserIsSignedOutOfSecondaryHost(t *testing.T) {
 // TestProviderOutageBlocksOnlyStrictHosts checks that users of a strict host get an explanation while the provider is down, and that other
 // hosts keep working.
 func TestProviderOutageBlocksOnlyStrictHosts(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
+	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			both := s.settings(signInURL, "everybody")
 			both.Strict, both.Recheck = true, time.Minute
 			s.addWiki(c, both)
 			both.Strict = false // the wiki has its own copy of the settings
 		})
-		v := s.traveller()
+		v := s.multiHostBrowser()
 		defer v.leave()
 		v.lands(wikiURL + "/")
 		s.down.Store(true)

@@ -34,9 +34,9 @@ func (f fakeTickets) ByTicket(_ context.Context, ticket []byte, once func(string
 	return f.people.user(name, p)
 }
 
-func ticketBubble(t *testing.T, f func(*signInSite, *fakeAccounts)) {
+func ticketBubble(t *testing.T, f func(*signInCluster, *fakeAccounts)) {
 	t.Helper()
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		s.change(func(c *Settings) {
 			own := *c.SignIn
 			own.Tickets = fakeTickets{people}
@@ -58,9 +58,9 @@ func (b *browser) sendTicket(at *node, form, ticket string, fields ...string) an
 
 // TestKerberosTicketSignsInWithoutPrompt checks that a user with a ticket is signed in without a prompt at any door and reaches the requested page.
 func TestKerberosTicketSignsInWithoutPrompt(t *testing.T) {
-	ticketBubble(t, func(s *signInSite, people *fakeAccounts) {
+	ticketBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		form := s.formAt(b, s.nodes[0], "/doc/sales?x=1")
 		a := b.get(s.nodes[1], form)
 		_, script, _ := strings.Cut(a.body, "<script>")
@@ -100,10 +100,10 @@ func TestKerberosTicketSignsInWithoutPrompt(t *testing.T) {
 // TestInvalidKerberosTicketFallsBackToForm checks that an invalid ticket gets no second challenge, which would make the browser prompt for a password, and
 // that the form still works.
 func TestInvalidKerberosTicketFallsBackToForm(t *testing.T) {
-	ticketBubble(t, func(s *signInSite, people *fakeAccounts) {
+	ticketBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b, other := s.browser(), s.browser()
-		defer b.leaveConnections()
-		defer other.leaveConnections()
+		defer b.closeConnections()
+		defer other.closeConnections()
 		form, ofOther := s.formAt(b, s.nodes[0], "/"), s.formAt(other, s.nodes[0], "/")
 		if a := other.sendTicket(s.nodes[0], ofOther, "ada 1"); a.status != http.StatusOK {
 			t.Fatalf("sending a valid ticket = %d %s, want 200", a.status, a.body)
@@ -140,9 +140,9 @@ func TestInvalidKerberosTicketFallsBackToForm(t *testing.T) {
 
 // TestReplayedTicketIsDetectedWhileADoorIsDown checks that another door detects replayed tickets if the responsible one is down.
 func TestReplayedTicketIsDetectedWhileADoorIsDown(t *testing.T) {
-	ticketBubble(t, func(s *signInSite, _ *fakeAccounts) {
+	ticketBubble(t, func(s *signInCluster, _ *fakeAccounts) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		who := signin.CountingOrder(s.directory(s.nodes[0]), signin.HashAccount("corp", "ticket ada 1"))[0]
 		var gone *node
 		for _, nd := range s.nodes {
@@ -170,14 +170,14 @@ func TestReplayedTicketIsDetectedWhileADoorIsDown(t *testing.T) {
 func TestRefusedKerberosUserIsAudited(t *testing.T) {
 	var told members
 	var rows records
-	signInBubbleWith(t, 1, func(nd *node, c *Config) { told.at(nd, c); rows.at(nd, c) }, func(s *signInSite) {
+	signInBubbleWith(t, 1, func(nd *node, c *Config) { told.at(nd, c); rows.at(nd, c) }, func(s *signInCluster) {
 		people := &fakeAccounts{people: map[string]*person{"off": {closed: true}}}
 		s.change(func(c *Settings) {
 			c.SignIn.Provider, c.SignIn.Accounts, c.SignIn.Tickets = nil, people, fakeTickets{people}
 			c.Gate = c.SignIn
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		form := s.formAt(b, s.nodes[0], "/")
 		// Computers outside the domain get the form and are not recorded as refused.
 		for _, ticket := range []string{"NTLMSSP", "zoe 1", "off 1"} {

@@ -103,10 +103,10 @@ func (f *fakeAccounts) Again(ctx context.Context, subject string) (*account.User
 }
 
 // passwordBubble runs f with three doors that use the password form.
-func passwordBubble(t *testing.T, f func(*signInSite, *fakeAccounts)) {
+func passwordBubble(t *testing.T, f func(*signInCluster, *fakeAccounts)) {
 	t.Helper()
 	var log lockedBuffer
-	signInBubbleWith(t, 3, func(_ *node, c *Config) { c.Log = zerolog.New(zerolog.SyncWriter(&log)) }, func(s *signInSite) {
+	signInBubbleWith(t, 3, func(_ *node, c *Config) { c.Log = zerolog.New(zerolog.SyncWriter(&log)) }, func(s *signInCluster) {
 		people := &fakeAccounts{people: map[string]*person{"ada": {password: "ada's secret", groups: []string{"finance"}}, "ben": {password: "ben's secret"}}}
 		s.change(func(c *Settings) {
 			c.AccessLog = AccessAll
@@ -124,7 +124,7 @@ func passwordBubble(t *testing.T, f func(*signInSite, *fakeAccounts)) {
 }
 
 // formAt requests a page and follows the redirect to the password form.
-func (s *signInSite) formAt(b *browser, at *node, path string) string {
+func (s *signInCluster) formAt(b *browser, at *node, path string) string {
 	s.t.Helper()
 	a := b.get(at, path, "Accept", "text/html")
 	form := strings.TrimPrefix(a.header.Get("Location"), signInURL)
@@ -145,9 +145,9 @@ func (b *browser) send(at *node, form, user, password string, fields ...string) 
 // TestPasswordFormSignsInAcrossDoors checks that a login works across three doors and ends on the requested page, and that a wrong password shows the
 // form again.
 func TestPasswordFormSignsInAcrossDoors(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		form := s.formAt(b, s.nodes[0], "/doc/sales?x=1")
 		if a := b.get(s.nodes[1], form); a.status != http.StatusOK || !strings.Contains(a.body, `autocomplete="current-password"`) || strings.Contains(a.body, "alert") {
 			t.Fatalf("GET of the form = %d %s, want 200 with a password field and no alert", a.status, a.body)
@@ -176,10 +176,10 @@ func TestPasswordFormSignsInAcrossDoors(t *testing.T) {
 
 // TestPasswordFormRejectsForgedSubmissions checks that only the browser that started a login can finish it, and only from the door's own page.
 func TestPasswordFormRejectsForgedSubmissions(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		mallory, ada := s.browser(), s.browser()
-		defer mallory.leaveConnections()
-		defer ada.leaveConnections()
+		defer mallory.closeConnections()
+		defer ada.closeConnections()
 		planted, own := s.formAt(mallory, s.nodes[0], "/doc/trap"), s.formAt(ada, s.nodes[0], "/")
 		for _, c := range []struct {
 			name, form, site string
@@ -207,9 +207,9 @@ func TestPasswordFormRejectsForgedSubmissions(t *testing.T) {
 // TestPasswordGuessesCannotLockTheAccount checks that the directory receives at most five wrong passwords, across all doors and spellings of the name. So it
 // does not lock the account, and the right password works again later.
 func TestPasswordGuessesCannotLockTheAccount(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		form := s.formAt(b, s.nodes[0], "/")
 		var all sync.WaitGroup
 		for i := range 10 {
@@ -247,16 +247,16 @@ func TestPasswordGuessesCannotLockTheAccount(t *testing.T) {
 }
 
 // browserWith returns a browser without cookies that shares b's connections.
-func (s *signInSite) browserWith(b *browser) *browser {
-	return &browser{s: s.site, cookies: map[string]string{}, client: b.client}
+func (s *signInCluster) browserWith(b *browser) *browser {
+	return &browser{s: s.testCluster, cookies: map[string]string{}, client: b.client}
 }
 
 // TestGuessCountSurvivesLossOfADoor: the count survives the loss of one door that keeps it. If both are lost, the directory receives one more
 // password, not one from each door.
 func TestGuessCountSurvivesLossOfADoor(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		guess := func(at []*node, want int) {
 			t.Helper()
 			for range 4 {
@@ -289,9 +289,9 @@ func TestGuessCountSurvivesLossOfADoor(t *testing.T) {
 }
 
 func TestPasswordSprayingFromOneAddressIsLimited(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		form := s.formAt(b, s.nodes[0], "/")
 		last := answer{}
 		for i := range 2 * failuresAtOnce {
@@ -306,7 +306,7 @@ func TestPasswordSprayingFromOneAddressIsLimited(t *testing.T) {
 // TestRecheckLooksUpUserWithoutPassword checks that after sign_in.recheck the user is looked up without a password. That does not extend the sign-in, and
 // users continue while the directory hangs.
 func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		const recheck = 2 * time.Minute // short, because simulating time for three doors is slow
 		s.change(func(c *Settings) {
 			own := *c.SignIn
@@ -314,7 +314,7 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 			c.SignIn, c.Gate = &own, &own
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "ada's secret"); a.status != http.StatusOK {
 			t.Fatalf("the right password = %d %s, want 200", a.status, a.body)
 		}
@@ -374,14 +374,14 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 // TestSecondaryHostUsesSignInHostsPasswordForm checks that users of a secondary host enter their password on the sign-in host, and are rechecked without
 // going there.
 func TestSecondaryHostUsesSignInHostsPasswordForm(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		s.change(func(c *Settings) {
 			own := *c.SignIn
 			own.Hosts = []string{"further.example.test"}
 			c.SignIn, c.Gate = &own, &own
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		further := s.browserWith(b)
 		further.host = "further.example.test"
 		path := func(to, host string) string {
@@ -407,9 +407,9 @@ func TestSecondaryHostUsesSignInHostsPasswordForm(t *testing.T) {
 }
 
 func TestServiceWorkersAreRemovedFromPasswordHost(t *testing.T) {
-	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
+	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.get(s.nodes[0], "/sw.js", "Service-Worker", "script"); a.status != http.StatusOK || !strings.Contains(a.body, "unregister") {
 			t.Errorf("GET of a service worker = %d %s, want a script that unregisters itself", a.status, a.body)
 		}

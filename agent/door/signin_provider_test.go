@@ -46,10 +46,10 @@ func TestProviderFaultIsNamed(t *testing.T) {
 			}
 		},
 	} {
-		signInBubble(t, 1, func(s *signInSite) {
+		signInBubble(t, 1, func(s *signInCluster) {
 			change(s.provider)
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			a, at := s.open(b, "/", s.nodes...)
 			for range maxTries + 1 { // the user reloads the error page
 				if a.code == "sign_in_provider" {
@@ -72,11 +72,11 @@ func TestProviderFaultIsNamed(t *testing.T) {
 
 // TestLogoutEndsSignInsWithUnknownProviderSession checks that a logout ends the user's sign-ins whose session is unknown, and no others.
 func TestLogoutEndsSignInsWithUnknownProviderSession(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		unknown, desk, ben := s.signInBy(""), s.signInBy("desk"), s.browser()
-		defer unknown.leaveConnections()
-		defer desk.leaveConnections()
-		defer ben.leaveConnections()
+		defer unknown.closeConnections()
+		defer desk.closeConnections()
+		defer ben.closeConnections()
 		s.signIn(ben, "ben")
 		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "phone"})); a.status != http.StatusOK {
 			t.Fatalf("logout = %d, want 200", a.status)
@@ -91,7 +91,7 @@ func TestLogoutEndsSignInsWithUnknownProviderSession(t *testing.T) {
 }
 
 // samlBubbleAt is samlBubble with two doors in a cluster at the given feature level.
-func samlBubbleAt(t *testing.T, level uint32, f func(*samlSite)) {
+func samlBubbleAt(t *testing.T, level uint32, f func(*samlCluster)) {
 	t.Helper()
 	signInBubbleWith(t, 2, func(_ *node, c *Config) {
 		directory := c.Directory
@@ -100,8 +100,8 @@ func samlBubbleAt(t *testing.T, level uint32, f func(*samlSite)) {
 			dir.FeatureLevel = level
 			return &dir
 		}
-	}, func(inner *signInSite) {
-		s := &samlSite{inner, &samltest.Provider{Address: samlKeys.Address, Key: samlKeys.Key, Certificate: samlKeys.Certificate}}
+	}, func(inner *signInCluster) {
+		s := &samlCluster{inner, &samltest.Provider{Address: samlKeys.Address, Key: samlKeys.Key, Certificate: samlKeys.Certificate}}
 		s.change(func(c *Settings) { c.SignIn = s.samlSettings(account.Everybody) })
 		f(s)
 	})
@@ -109,9 +109,9 @@ func samlBubbleAt(t *testing.T, level uint32, f func(*samlSite)) {
 
 func TestSAMLRelayStateIsShortFromLevel10(t *testing.T) {
 	for level, short := range map[uint32]bool{9: false, 10: true} {
-		samlBubbleAt(t, level, func(s *samlSite) {
+		samlBubbleAt(t, level, func(s *samlCluster) {
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			tabs := map[string]url.Values{}
 			for _, path := range []string{"/doc/sales?year=2026", "/" + strings.Repeat("x", pass.MaxPath-1)} {
 				tabs[path] = s.begin(b, s.nodes[0], path)
@@ -141,9 +141,9 @@ func TestSAMLRelayStateIsShortFromLevel10(t *testing.T) {
 
 func TestSAMLSessionEndLimitsTheSignIn(t *testing.T) {
 	for level, after := range map[uint32]int{9: http.StatusOK, 10: http.StatusUnauthorized} {
-		samlBubbleAt(t, level, func(s *samlSite) {
+		samlBubbleAt(t, level, func(s *samlCluster) {
 			b, n := s.browser(), s.nodes[0]
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued }
 			if a := s.post(b, n, s.begin(b, n, "/")); a.code != "sign_in_provider" {
 				t.Errorf("level %d, a session that has ended: %d %s, want sign_in_provider", level, a.status, a.code)
@@ -161,9 +161,9 @@ func TestSAMLSessionEndLimitsTheSignIn(t *testing.T) {
 }
 
 func TestHostWithoutEnginesConfirmsTheSignIn(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a, at := s.open(b, "/usher/sign-in", s.nodes...); a.status != http.StatusOK || at != "/" {
 			t.Errorf("with an engine: %d at %s, want 200 at /", a.status, at)
 		}
@@ -183,7 +183,7 @@ func TestHostWithoutEnginesConfirmsTheSignIn(t *testing.T) {
 
 func TestPublicKeysAreServedUnderApplicationsPath(t *testing.T) {
 	for _, strip := range []bool{false, true} {
-		signInBubble(t, 1, func(s *signInSite) {
+		signInBubble(t, 1, func(s *signInCluster) {
 			s.change(func(c *Settings) {
 				var all []*Settings
 				for _, name := range []string{"grafana", "sense"} {
@@ -195,7 +195,7 @@ func TestPublicKeysAreServedUnderApplicationsPath(t *testing.T) {
 				c.AddApplications(all, ownerByName)
 			})
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			b.host = "apps.example"
 			for path, want := range map[string]string{"/grafana/usher/keys": "grafana", "/sense/usher/keys": "sense", "/usher/keys": "grafana"} {
 				if a := b.get(s.nodes[0], path); a.status != http.StatusOK || a.body != "keys of "+want {
@@ -217,7 +217,7 @@ func TestPublicKeysAreServedUnderApplicationsPath(t *testing.T) {
 
 // TestStatusFailsForBadSettingsButNotMissingProvider checks that only a door that serves nobody asks load balancers to avoid it.
 func TestStatusFailsForBadSettingsButNotMissingProvider(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		check := func(want string, wantStatus int) {
 			t.Helper()
 			d := s.nodes[0].door
@@ -235,7 +235,7 @@ func TestStatusFailsForBadSettingsButNotMissingProvider(t *testing.T) {
 // TestCachedTokenExpiresAfterKeyIsWithdrawn checks that an open connection stops accepting a token a minute after its key has left the key set.
 func TestCachedTokenExpiresAfterKeyIsWithdrawn(t *testing.T) {
 	for _, source := range []string{"jwt", "sign-in"} {
-		signInBubble(t, 1, func(s *signInSite) {
+		signInBubble(t, 1, func(s *signInCluster) {
 			var withdrawn atomic.Bool
 			verify := func(string) (string, time.Time, error) {
 				if withdrawn.Load() {
@@ -255,7 +255,7 @@ func TestCachedTokenExpiresAfterKeyIsWithdrawn(t *testing.T) {
 				}
 			})
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			for _, want := range []int{http.StatusOK, http.StatusOK, http.StatusUnauthorized} {
 				if a := b.get(s.nodes[0], "/data", "Authorization", "Bearer a.b.c"); a.status != want {
 					t.Errorf("%s: got %d, want %d", source, a.status, want)
@@ -268,17 +268,17 @@ func TestCachedTokenExpiresAfterKeyIsWithdrawn(t *testing.T) {
 }
 
 // logOut sends a logout token to a door, as the provider would.
-func (s *signInSite) logOut(token string) answer {
+func (s *signInCluster) logOut(token string) answer {
 	s.t.Helper()
 	b := s.browser()
-	defer b.leaveConnections()
+	defer b.closeConnections()
 	a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-in/logout", url.Values{"logout_token": {token}}.Encode())
 	testkit.OK(s.t, err)
 	return a
 }
 
 // signInBy signs Ada in with a new browser and the given provider session.
-func (s *signInSite) signInBy(session string) *browser {
+func (s *signInCluster) signInBy(session string) *browser {
 	b := s.browser()
 	s.provider.User = map[string]any{"sub": "a", "sid": session, "preferred_username": "ada", "groups": []string{"finance"}}
 	s.open(b, "/", s.nodes...)
@@ -287,10 +287,10 @@ func (s *signInSite) signInBy(session string) *browser {
 }
 
 func TestProviderLogoutEndsOnlyThatBrowser(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		phone, desk := s.signInBy("phone"), s.signInBy("desk")
-		defer phone.leaveConnections()
-		defer desk.leaveConnections()
+		defer phone.closeConnections()
+		defer desk.closeConnections()
 		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "phone"})); a.status != http.StatusOK || a.header.Get("Cache-Control") != "no-store" {
 			t.Fatalf("logout = %d %v, want 200 with no-store", a.status, a.header)
 		}
@@ -304,9 +304,9 @@ func TestProviderLogoutEndsOnlyThatBrowser(t *testing.T) {
 
 // TestInvalidLogoutTokensAreRejected checks that only a fresh logout token from the provider for this site signs a user out.
 func TestInvalidLogoutTokensAreRejected(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.signInBy("desk")
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		with := func(name string, value any) string {
 			return s.provider.LogoutToken(map[string]any{"sub": "a", name: value})
 		}
@@ -336,9 +336,9 @@ func TestInvalidLogoutTokensAreRejected(t *testing.T) {
 // TestLogoutIsRetriedUntilClusterRecordsIt checks that a logout works from a network that is not allowed and without a quorum, because providers send it
 // only once.
 func TestLogoutIsRetriedUntilClusterRecordsIt(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.signInBy("desk")
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.deaf.Store(true)
 		s.change(func(c *Settings) { c.AllowNetworks = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")} })
 		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sid": "desk"})); a.status != http.StatusServiceUnavailable {
@@ -356,8 +356,8 @@ func TestLogoutIsRetriedUntilClusterRecordsIt(t *testing.T) {
 // TestLogoutEndsAllHosts checks that a logout signs the browser out of all hosts, even those whose cookie comes from an earlier
 // provider session.
 func TestLogoutEndsAllHosts(t *testing.T) {
-	hostsBubble(t, func(s *signInSite) {
-		v := s.traveller()
+	hostsBubble(t, func(s *signInCluster) {
+		v := s.multiHostBrowser()
 		defer v.leave()
 		s.provider.User = map[string]any{"sub": "a", "sid": "morning", "preferred_username": "ada", "groups": []string{"finance"}}
 		v.lands(wikiURL + "/")
@@ -376,20 +376,20 @@ func TestLogoutEndsAllHosts(t *testing.T) {
 // TestExpiredStrictCookieCanStillSignOut checks that a cookie that has expired on a strict host can still be used to sign out of the other hosts.
 func TestExpiredStrictCookieCanStillSignOut(t *testing.T) {
 	testtier.Slow(t, "it simulates an hour for each of three cases")
-	for name, leave := range map[string]func(*signInSite, *traveller){
-		"she signs out":               func(*signInSite, *traveller) {},
-		"she signs in again, and out": func(_ *signInSite, v *traveller) { v.lands(signInURL + "/") },
-		"somebody else signs in, and out": func(s *signInSite, v *traveller) {
+	for name, leave := range map[string]func(*signInCluster, *multiHostBrowser){
+		"she signs out":               func(*signInCluster, *multiHostBrowser) {},
+		"she signs in again, and out": func(_ *signInCluster, v *multiHostBrowser) { v.lands(signInURL + "/") },
+		"somebody else signs in, and out": func(s *signInCluster, v *multiHostBrowser) {
 			s.provider.User = map[string]any{"sub": "b", "preferred_username": "ben", "groups": []string{"finance"}}
 			v.lands(signInURL + "/")
 		},
 	} {
-		hostsBubble(t, func(s *signInSite) {
+		hostsBubble(t, func(s *signInCluster) {
 			s.change(func(c *Settings) {
 				s.addWiki(c, s.settings(signInURL, oidc.Everybody))
 				c.SignIn.Strict = true // the wiki has its own copy of the settings
 			})
-			v := s.traveller()
+			v := s.multiHostBrowser()
 			defer v.leave()
 			v.lands(wikiURL + "/")
 			time.Sleep(time.Hour + strictGrace)
@@ -446,7 +446,7 @@ func (l *members) are(t *testing.T, want ...string) {
 // no longer allowed is reported without groups.
 func TestProviderGroupsAreReportedAtSignIn(t *testing.T) {
 	var told members
-	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
+	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
 		allow := "group:finance"
 		s.change(func(c *Settings) { c.SignIn = s.settings(signInURL, allow, "group:sales") })
 		groups := func(names ...string) {
@@ -455,7 +455,7 @@ func TestProviderGroupsAreReportedAtSignIn(t *testing.T) {
 			s.provider.Unlock()
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		told.are(t, "ada finance", "ada finance opens")
 		b.ok(s.nodes[0], "/doc/a")
@@ -476,14 +476,14 @@ func TestProviderGroupsAreReportedAtSignIn(t *testing.T) {
 // TestDirectoryGroupsAreReportedAtRecheck is TestProviderGroupsAreReportedAtSignIn for password sign-ins and their rechecks.
 func TestDirectoryGroupsAreReportedAtRecheck(t *testing.T) {
 	var told members
-	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
+	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
 		people := &fakeAccounts{people: map[string]*person{"ada": {password: "p", groups: []string{"finance", "CN=Board, DC=corp"}}}}
 		s.change(func(c *Settings) {
 			c.SignIn.Provider, c.SignIn.Accounts = nil, people
 			c.Gate = c.SignIn
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		if a := b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "p"); a.status != http.StatusOK {
 			t.Fatalf("the right password = %d %s, want 200", a.status, a.body)
 		}
@@ -506,7 +506,7 @@ func TestDirectoryGroupsAreReportedAtRecheck(t *testing.T) {
 // TestSignInHeaderFitsAProxyBuffer: nginx answers 502 if a response's header section exceeds 4 KiB. A user's groups must not cause
 // that, and a group that a grant names must survive.
 func TestSignInHeaderFitsAProxyBuffer(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		var groups []string
 		for i := range 1000 {
 			groups = append(groups, fmt.Sprint("g", i))
@@ -515,7 +515,7 @@ func TestSignInHeaderFitsAProxyBuffer(t *testing.T) {
 		s.changeSignIn(func(c *signin.Settings) { c.Groups = map[string]bool{"g999": true} })
 		s.change(func(c *Settings) { c.Grants = grants("sales Sales group:g999") })
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		a := b.get(s.nodes[0], s.callbackOf(b, "/doc/Sales?"+strings.Repeat("x", 900)), "Accept", "text/html")
 		var header strings.Builder
 		if err := a.header.Write(&header); err != nil || a.status != http.StatusSeeOther || header.Len() > 4000 {

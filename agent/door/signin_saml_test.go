@@ -20,9 +20,9 @@ import (
 
 const samlPath = "/usher/sign-in/callback"
 
-// samlSite is a site with a SAML provider.
-type samlSite struct {
-	*signInSite
+// samlCluster is a cluster with a SAML provider.
+type samlCluster struct {
+	*signInCluster
 	saml *samltest.Provider
 }
 
@@ -38,23 +38,23 @@ func (s samlWire) RoundTrip(r *http.Request) (*http.Response, error) {
 // samlKeys holds keys that all tests share, because generating them is slow.
 var samlKeys = samltest.New("https://login.example.com")
 
-func samlBubble(t *testing.T, n int, f func(*samlSite)) {
+func samlBubble(t *testing.T, n int, f func(*samlCluster)) {
 	t.Helper()
-	signInBubble(t, n, func(inner *signInSite) {
-		s := &samlSite{inner, &samltest.Provider{Address: samlKeys.Address, Key: samlKeys.Key, Certificate: samlKeys.Certificate}}
+	signInBubble(t, n, func(inner *signInCluster) {
+		s := &samlCluster{inner, &samltest.Provider{Address: samlKeys.Address, Key: samlKeys.Key, Certificate: samlKeys.Certificate}}
 		s.change(func(c *Settings) { c.SignIn = s.samlSettings(account.Everybody) })
 		f(s)
 	})
 }
 
-func (s *samlSite) samlSettings(allow ...string) *signin.Settings {
+func (s *samlCluster) samlSettings(allow ...string) *signin.Settings {
 	set := s.settings(signInURL)
 	set.Provider = saml.New(saml.Config{MetadataURL: s.saml.Address + "/metadata", GroupsClaim: "groups", Allow: allow, Client: &http.Client{Transport: samlWire{s.saml}}, Now: time.Now})
 	return set
 }
 
 // begin sends a browser to the provider for a page. It returns what the provider's page would post.
-func (s *samlSite) begin(b *browser, at *node, path string) url.Values {
+func (s *samlCluster) begin(b *browser, at *node, path string) url.Values {
 	s.t.Helper()
 	a := b.get(at, path, "Accept", "text/html")
 	if a.status != http.StatusSeeOther || !strings.HasPrefix(a.header.Get("Location"), s.saml.Address) {
@@ -68,7 +68,7 @@ func (s *samlSite) begin(b *browser, at *node, path string) url.Values {
 }
 
 // post submits a cross-site form as a browser does: it sends no cookies but stores new ones.
-func (s *samlSite) post(b *browser, at *node, form url.Values) answer {
+func (s *samlCluster) post(b *browser, at *node, form url.Values) answer {
 	s.t.Helper()
 	own := b.cookies
 	b.cookies = map[string]string{}
@@ -80,7 +80,7 @@ func (s *samlSite) post(b *browser, at *node, form url.Values) answer {
 }
 
 // follow follows a redirect within this site.
-func (s *samlSite) follow(b *browser, at *node, a answer) answer {
+func (s *samlCluster) follow(b *browser, at *node, a answer) answer {
 	s.t.Helper()
 	path, ok := strings.CutPrefix(a.header.Get("Location"), signInURL)
 	if a.status != http.StatusSeeOther || !ok {
@@ -92,9 +92,9 @@ func (s *samlSite) follow(b *browser, at *node, a answer) answer {
 // TestSAMLSignInWorksAcrossDoors sends each step to a different door. The groups come from the SAML response, and a recheck an hour later keeps
 // the sign-in's ID.
 func TestSAMLSignInWorksAcrossDoors(t *testing.T) {
-	samlBubble(t, 3, func(s *samlSite) {
+	samlBubble(t, 3, func(s *samlCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		var first *pass.Pass
 		for range 2 {
 			form := s.begin(b, s.nodes[0], "/doc/sales?x=%2F1")
@@ -125,10 +125,10 @@ func TestSAMLSignInWorksAcrossDoors(t *testing.T) {
 
 // TestSAMLResponseIsValidOnceInItsBrowser checks that a response is valid only once, for a short time, and in the browser that started the login.
 func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
-	samlBubble(t, 1, func(s *samlSite) {
+	samlBubble(t, 1, func(s *samlCluster) {
 		ada, mallory, n := s.browser(), s.browser(), s.nodes[0]
-		defer ada.leaveConnections()
-		defer mallory.leaveConnections()
+		defer ada.closeConnections()
+		defer mallory.closeConnections()
 		again := func(what string, a answer) {
 			t.Helper()
 			if a.status != http.StatusSeeOther || !strings.HasPrefix(a.header.Get("Location"), s.saml.Address) || ada.cookies[passCookie] != "" {
@@ -179,9 +179,9 @@ func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 
 // TestSAMLRefusesDisallowedUsersAndInvalidResponses checks that a user who is no longer allowed is signed out, and that an invalid response signs no one in.
 func TestSAMLRefusesDisallowedUsersAndInvalidResponses(t *testing.T) {
-	samlBubble(t, 1, func(s *samlSite) {
+	samlBubble(t, 1, func(s *samlCluster) {
 		b, n := s.browser(), s.nodes[0]
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.follow(b, n, s.post(b, n, s.begin(b, n, "/")))
 		b.ok(n, "/data")
 		s.change(func(c *Settings) { c.SignIn = s.samlSettings("group:admins") })
@@ -214,9 +214,9 @@ func TestSAMLRefusesDisallowedUsersAndInvalidResponses(t *testing.T) {
 
 // TestSAMLSignInWorksWithThousandsOfGroups checks that a user with more groups than fit into a URL can sign in and keeps the groups that matter.
 func TestSAMLSignInWorksWithThousandsOfGroups(t *testing.T) {
-	samlBubble(t, 1, func(s *samlSite) {
+	samlBubble(t, 1, func(s *samlCluster) {
 		b, n := s.browser(), s.nodes[0]
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.saml.Answer = func(a *samltest.Answer) {
 			a.Attributes = [][2]string{{"mail", strings.Repeat("a", 200) + "@corp.example"}, {"displayname", strings.Repeat("a", 250)}}
 			for i := range 2000 {
@@ -234,9 +234,9 @@ func TestSAMLSignInWorksWithThousandsOfGroups(t *testing.T) {
 }
 
 func TestDoorServesItsSAMLMetadata(t *testing.T) {
-	samlBubble(t, 1, func(s *samlSite) {
+	samlBubble(t, 1, func(s *samlCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		a := b.ok(s.nodes[0], "/usher/sign-in/metadata")
 		if !strings.Contains(a.body, `entityID="`+signInURL+`/usher/sign-in/metadata"`) || a.header.Get("Content-Type") != "application/samlmetadata+xml" {
 			t.Errorf("the metadata is %v %s, want SAML metadata with the door's entity ID", a.header, a.body)

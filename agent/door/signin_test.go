@@ -34,9 +34,9 @@ const (
 	passCookie = hostPrefix + cookie.Pass
 )
 
-// signInSite is a site whose users sign in.
-type signInSite struct {
-	*site
+// signInCluster is a cluster whose users sign in.
+type signInCluster struct {
+	*testCluster
 	provider *oidctest.Provider
 	outs     atomic.Pointer[pass.SignOuts]
 	keys     atomic.Pointer[[]Key]
@@ -46,7 +46,7 @@ type signInSite struct {
 }
 
 // RoundTrip passes a door's request to the fake provider.
-func (s *signInSite) RoundTrip(r *http.Request) (*http.Response, error) {
+func (s *signInCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	if s.down.Load() {
 		return nil, errors.New("connection refused")
 	}
@@ -59,7 +59,7 @@ func (s *signInSite) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // signOut notes a sign-out, as the cluster does.
-func (s *signInSite) signOut(change func(*pass.SignOuts)) {
+func (s *signInCluster) signOut(change func(*pass.SignOuts)) {
 	old := s.outs.Load()
 	now := &pass.SignOuts{All: old.All, Passes: map[uint64]bool{}, Users: map[string]uint64{}, Logouts: map[uint64]uint64{}}
 	maps.Copy(now.Passes, old.Passes)
@@ -69,14 +69,14 @@ func (s *signInSite) signOut(change func(*pass.SignOuts)) {
 	s.outs.Store(now)
 }
 
-func signInBubble(t *testing.T, n int, f func(*signInSite)) {
+func signInBubble(t *testing.T, n int, f func(*signInCluster)) {
 	t.Helper()
 	signInBubbleWith(t, n, func(*node, *Config) {}, f)
 }
 
-func signInBubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(*signInSite)) {
+func signInBubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(*signInCluster)) {
 	t.Helper()
-	s := &signInSite{provider: oidctest.New("https://corp.example", "usher", "secret", signInURL+"/usher/sign-in/callback")}
+	s := &signInCluster{provider: oidctest.New("https://corp.example", "usher", "secret", signInURL+"/usher/sign-in/callback")}
 	s.outs.Store(&pass.SignOuts{})
 	s.keys.Store(&[]Key{{ID: 3, Key: [32]byte{3}}})
 	bubbleWith(t, n, func(nd *node, c *Config) {
@@ -97,8 +97,8 @@ func signInBubbleWith(t *testing.T, n int, configure func(*node, *Config), f fun
 			s.signOut(func(o *pass.SignOuts) { o.Logouts[of] = 1 })
 			return nil
 		}
-	}, func(inner *site) {
-		s.site = inner
+	}, func(inner *testCluster) {
+		s.testCluster = inner
 		s.provider.Now = time.Now
 		s.change(func(c *Settings) {
 			c.User, c.SignIn = UserSettings{}, s.settings(signInURL, oidc.Everybody)
@@ -107,7 +107,7 @@ func signInBubbleWith(t *testing.T, n int, configure func(*node, *Config), f fun
 	})
 }
 
-func (s *signInSite) settings(at string, allow ...string) *signin.Settings {
+func (s *signInCluster) settings(at string, allow ...string) *signin.Settings {
 	return &signin.Settings{
 		Provider: oidc.New(oidc.Config{
 			Issuer: s.provider.Issuer, ClientID: "usher", Secret: "secret", NameClaim: "preferred_username", GroupsClaim: "groups", Allow: allow,
@@ -119,7 +119,7 @@ func (s *signInSite) settings(at string, allow ...string) *signin.Settings {
 
 // open requests a page and follows all redirects. Each request goes to the next door in steps, and the last door serves the rest.
 // It returns the final response and its path.
-func (s *signInSite) open(b *browser, path string, steps ...*node) (answer, string) {
+func (s *signInCluster) open(b *browser, path string, steps ...*node) (answer, string) {
 	s.t.Helper()
 	at := path
 	for range 20 {
@@ -142,7 +142,7 @@ func (s *signInSite) open(b *browser, path string, steps ...*node) (answer, stri
 }
 
 // visitProvider returns the URL to which the provider redirects the browser.
-func (s *signInSite) visitProvider(to string) string {
+func (s *signInCluster) visitProvider(to string) string {
 	s.t.Helper()
 	w := httptest.NewRecorder()
 	s.provider.ServeHTTP(w, httptest.NewRequest(http.MethodGet, to, nil))
@@ -153,7 +153,7 @@ func (s *signInSite) visitProvider(to string) string {
 }
 
 // signIn signs a browser in as user.
-func (s *signInSite) signIn(b *browser, user string) answer {
+func (s *signInCluster) signIn(b *browser, user string) answer {
 	s.t.Helper()
 	s.provider.Lock()
 	s.provider.User = map[string]any{"sub": "id of " + user, "preferred_username": user, "groups": []string{"finance"}}
@@ -166,7 +166,7 @@ func (s *signInSite) signIn(b *browser, user string) answer {
 }
 
 // users returns the users of all sessions.
-func (s *signInSite) users() []string {
+func (s *signInCluster) users() []string {
 	var out []string
 	for _, nd := range s.nodes {
 		for _, info := range nd.door.Sessions(nil) {
@@ -180,9 +180,9 @@ func (s *signInSite) users() []string {
 // TestSignInCanFinishAtAnotherDoor checks that one door can finish a login that another started. The user reaches the requested page, the owner
 // knows the user, and the engine sees none of the sign-in.
 func TestSignInCanFinishAtAnotherDoor(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		a, at := s.open(b, "/doc/sales?x=%2F1&y", s.nodes[0], s.nodes[1])
 		if a.status != http.StatusOK || at != "/doc/sales?x=%2F1&y" {
 			t.Fatalf("the sign-in ends with %d at %s: %s, want 200 at the requested page", a.status, at, a.body)
@@ -210,7 +210,7 @@ func TestSignInCanFinishAtAnotherDoor(t *testing.T) {
 // TestOnlyTopLevelPagesRedirectToProvider checks that only top-level pages are redirected to the provider. Other requests get no login cookie,
 // because those would pile up.
 func TestOnlyTopLevelPagesRedirectToProvider(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		for _, c := range []struct {
 			name, method string
 			fields       []string
@@ -234,13 +234,13 @@ func TestOnlyTopLevelPagesRedirectToProvider(t *testing.T) {
 			if a.status != c.status || !strings.Contains(a.body, c.body) || (len(b.cookies) > 0) != (c.status == 303) {
 				t.Errorf("%s: %d %v %s, want %d with %q, and cookies only with 303", c.name, a.status, b.cookies, a.body, c.status, c.body)
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 		b := s.browser()
 		if _, resp, err := b.dial(s.nodes[0], "/ws"); err == nil || resp == nil || resp.StatusCode != http.StatusUnauthorized {
 			t.Errorf("a WebSocket: %v, %v, want 401", resp, err)
 		}
-		b.leaveConnections()
+		b.closeConnections()
 		if n := s.nodes[0].engine.requests(); n != 0 {
 			t.Errorf("the engine got %d anonymous requests, want none", n)
 		}
@@ -248,7 +248,7 @@ func TestOnlyTopLevelPagesRedirectToProvider(t *testing.T) {
 }
 
 // callbackOf begins a login in a browser, and returns where the provider sends it.
-func (s *signInSite) callbackOf(b *browser, path string) string {
+func (s *signInCluster) callbackOf(b *browser, path string) string {
 	s.t.Helper()
 	a := b.get(s.nodes[0], path, "Accept", "text/html")
 	return strings.TrimPrefix(s.visitProvider(a.header.Get("Location")), signInURL)
@@ -256,10 +256,10 @@ func (s *signInSite) callbackOf(b *browser, path string) string {
 
 // TestAnotherBrowsersCallbackDoesNotSignIn checks that opening another browser's callback URL does not sign the victim in as the attacker.
 func TestAnotherBrowsersCallbackDoesNotSignIn(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		mallory, ada := s.browser(), s.browser()
-		defer mallory.leaveConnections()
-		defer ada.leaveConnections()
+		defer mallory.closeConnections()
+		defer ada.closeConnections()
 		s.provider.User = map[string]any{"sub": "m", "preferred_username": "mallory", "groups": []string{"x"}}
 		planted := s.callbackOf(mallory, "/doc/trap")
 		ada.get(s.nodes[0], "/", "Accept", "text/html") // she has a pending login in another tab
@@ -279,9 +279,9 @@ func TestAnotherBrowsersCallbackDoesNotSignIn(t *testing.T) {
 }
 
 func TestProviderResponseIsValidOnlyOnce(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		callback := s.callbackOf(b, "/doc/sales")
 		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther || b.cookies[passCookie] == "" {
 			t.Fatalf("the callback = %d %s, want 303 and a sign-in cookie", a.status, a.body)
@@ -303,10 +303,10 @@ func TestProviderResponseIsValidOnlyOnce(t *testing.T) {
 // TestInvalidCodesCauseFewProviderCalls checks that invalid codes cause only a limited number of calls to the provider, and that other users can still
 // sign in.
 func TestInvalidCodesCauseFewProviderCalls(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b, ada := s.browser(), s.browser()
-		defer b.leaveConnections()
-		defer ada.leaveConnections()
+		defer b.closeConnections()
+		defer ada.closeConnections()
 		begun, err := url.Parse(b.get(s.nodes[0], "/", "Accept", "text/html").header.Get("Location"))
 		testkit.OK(t, err)
 		asked := 0
@@ -341,9 +341,9 @@ func TestInvalidCodesCauseFewProviderCalls(t *testing.T) {
 
 // TestPlantedSignInCookiesAreIgnored checks that cookies that another host or a network attacker could plant are ignored.
 func TestPlantedSignInCookiesAreIgnored(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "mallory")
 		value := b.cookies[passCookie]
 		for name, want := range map[string]int{cookie.Pass: 401, passCookie + crossSuffix: 401, "usher": 401, hostPrefix + cookie.Login(0): 401, hostPrefix + cookie.Console: 401, passCookie: 200} {
@@ -364,10 +364,10 @@ func TestPlantedSignInCookiesAreIgnored(t *testing.T) {
 // TestReplacementSessionIsNotSharedBetweenUsers checks that the replacement of an ended session is not shared with another user who has the
 // same cookie.
 func TestReplacementSessionIsNotSharedBetweenUsers(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		nd, ada, mallory := s.nodes[0], s.browser(), s.browser()
-		defer ada.leaveConnections()
-		defer mallory.leaveConnections()
+		defer ada.closeConnections()
+		defer mallory.closeConnections()
 		s.signIn(mallory, "mallory")
 		nd.door.CloseSession(nd.door.Sessions(nil)[0].ID)
 		s.signIn(ada, "ada")
@@ -384,7 +384,7 @@ func TestReplacementSessionIsNotSharedBetweenUsers(t *testing.T) {
 }
 
 // sealed returns valid sign-in data that is sealed as the given kind.
-func (s *signInSite) sealed(kind pass.Kind) string {
+func (s *signInCluster) sealed(kind pass.Kind) string {
 	p := pass.Pass{ID: 1, Host: "app.example.test", Provider: "corp", Subject: "a", Name: "ada", At: time.Now()}
 	b, err := p.Encode()
 	testkit.OK(s.t, err)
@@ -394,7 +394,7 @@ func (s *signInSite) sealed(kind pass.Kind) string {
 }
 
 func TestEnginesCannotSetSignInCookies(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 				for _, name := range []string{passCookie, cookie.Pass, " =" + cookie.Pass, hostPrefix + cookie.Login(0), "own", "usher-own"} {
@@ -403,7 +403,7 @@ func TestEnginesCannotSetSignInCookies(t *testing.T) {
 			})
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		for i := range 6 { // repeat to cover the fast path
 			got := b.ok(s.nodes[i%2], "/").header["Set-Cookie"]
@@ -416,7 +416,7 @@ func TestEnginesCannotSetSignInCookies(t *testing.T) {
 
 // TestEnginesGetSignedInUserInHeader checks that engines get the user in the configured header, whatever the client sends in it.
 func TestEnginesGetSignedInUserInHeader(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			c.Assertion = Assert([]string{"X-Who"}, func(user []byte, _ string) []byte { return user }, nil)
 		})
@@ -425,7 +425,7 @@ func TestEnginesGetSignedInUserInHeader(t *testing.T) {
 			nd.engine.on(func(_ http.ResponseWriter, r *http.Request) { got = append(got, strings.Join(r.Header["X-Who"], "|")) })
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		for i := range 6 {
 			b.get(s.nodes[i%2], "/", "X-Who", "root")
@@ -438,7 +438,7 @@ func TestEnginesGetSignedInUserInHeader(t *testing.T) {
 
 // TestSignedInResponsesArePrivate checks that responses are private if sign-in is required, and unchanged if the site is open.
 func TestSignedInResponsesArePrivate(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/logo.png" {
@@ -448,7 +448,7 @@ func TestSignedInResponsesArePrivate(t *testing.T) {
 			})
 		}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		check := func(path, want, cdn string) {
 			t.Helper()
@@ -471,7 +471,7 @@ func TestSignedInResponsesArePrivate(t *testing.T) {
 }
 
 func TestSignInCookieIsBoundToHostAndProvider(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			own := *c
 			own.Application = ApplicationSettings{Name: "wiki", Hosts: []string{"wiki.example"}}
@@ -491,13 +491,13 @@ func TestSignInCookieIsBoundToHostAndProvider(t *testing.T) {
 			if a := b.get(s.nodes[0], "/data"); a.status != c.want {
 				t.Errorf("a cookie for %s by %s gets %d %s, want %d", c.host, c.provider, a.status, a.body, c.want)
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
 
 func TestSignInNeverRedirectsToAnotherHost(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		for path, want := range map[string]string{
 			"//evil.example/x": "//evil.example/x", "/\\evil.example": "/\\evil.example", "/%2F/evil.example": "/%2F/evil.example",
 			"/@evil.example": "/@evil.example", "/" + strings.Repeat("x", pass.MaxPath): "/",
@@ -519,15 +519,15 @@ func TestSignInNeverRedirectsToAnotherHost(t *testing.T) {
 			if u, err := url.Parse(signInURL + want); err == nil && u.Host != "app.example.test" {
 				t.Errorf("the path %s names the host %s, want app.example.test", want, u.Host)
 			}
-			b.leaveConnections()
+			b.closeConnections()
 		}
 	})
 }
 
 func TestProviderAccountMustAlsoBeAllowed(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.change(func(c *Settings) { c.SignIn = s.settings(signInURL, "group:admins") })
 		a, _ := s.open(b, "/", s.nodes[0])
 		if a.status != http.StatusForbidden || a.code != "sign_in_not_allowed" || b.cookies[passCookie] != "" {
@@ -547,12 +547,12 @@ func TestFailingSignInStopsAfterThreeTries(t *testing.T) {
 		"no pass":     func(b *browser) { delete(b.cookies, passCookie) },
 		"wrong nonce": func(*browser) {},
 	} {
-		signInBubble(t, 1, func(s *signInSite) {
+		signInBubble(t, 1, func(s *signInCluster) {
 			if name == "wrong nonce" {
 				s.provider.Change = func(_, claims map[string]any) { claims["nonce"] = "other" }
 			}
 			b := s.browser()
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			at := "/"
 			for range 20 {
 				a := b.get(s.nodes[0], at, "Accept", "text/html")
@@ -579,13 +579,13 @@ func TestFailingSignInStopsAfterThreeTries(t *testing.T) {
 // TestRetiredCookieKeyFailsAndFutureKeyWaits checks that keys known to a removed node become invalid, and that a key that has not reached a door yet does not
 // force a new sign-in.
 func TestRetiredCookieKeyFailsAndFutureKeyWaits(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		s.keys.Store(&[]Key{{ID: 4, Key: [32]byte{4}}})
 		fresh := s.browser() // a new connection has an empty cache
-		defer fresh.leaveConnections()
+		defer fresh.closeConnections()
 		maps.Copy(fresh.cookies, b.cookies)
 		for who, b := range map[string]*browser{"the same connection": b, "another one": fresh} {
 			if a := b.get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
@@ -602,14 +602,14 @@ func TestRetiredCookieKeyFailsAndFutureKeyWaits(t *testing.T) {
 // TestOnlyPageLoadsAreRecheckedWithProvider checks that after an hour, only page loads are rechecked with the provider. While it is unreachable, the user
 // continues until the cookie expires.
 func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			short := *c.SignIn
 			short.Life = 3 * time.Hour // short, because simulating the doors' sweeps is slow
 			c.SignIn = &short
 		})
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		session := s.signIn(b, "ada").seen.Header.Get(fieldSession)
 		first := b.cookies[passCookie]
 		time.Sleep(25 * time.Minute)
@@ -647,7 +647,7 @@ func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
 
 // TestStrictSignInEndsAfterMissedRecheck checks that a sign-in ends ten minutes after a missed recheck.
 func TestStrictSignInEndsAfterMissedRecheck(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			strict := *c.SignIn
 			strict.Strict, strict.Recheck = true, time.Minute
@@ -657,8 +657,8 @@ func TestStrictSignInEndsAfterMissedRecheck(t *testing.T) {
 			nd.engine.on(echoAt("/ws"))
 		}
 		idle, busy := s.browser(), s.browser()
-		defer idle.leaveConnections()
-		defer busy.leaveConnections()
+		defer idle.closeConnections()
+		defer busy.closeConnections()
 		s.signIn(idle, "ada")
 		s.signIn(busy, "ada")
 		w, _, err := idle.dial(s.nodes[0], "/ws")
@@ -689,7 +689,7 @@ func echoAt(path string) http.HandlerFunc {
 }
 
 func TestEnginesGetOnlyConfiguredGroups(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			c.Assertion = Assert([]string{"X-Groups"}, func(_ []byte, groups string) []byte {
 				return []byte(strings.ReplaceAll(groups, "\n", ";"))
@@ -697,7 +697,7 @@ func TestEnginesGetOnlyConfiguredGroups(t *testing.T) {
 		})
 		s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": []string{"Sales", "union", "/finance"}}
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.open(b, "/", s.nodes...)
 		for i := range 4 { // repeat to cover the fast path
 			if got := b.ok(s.nodes[i%2], "/").seen.Header.Get("X-Groups"); got != "finance;sales;" {
@@ -710,9 +710,9 @@ func TestEnginesGetOnlyConfiguredGroups(t *testing.T) {
 // TestLastingIdentityHeaderIsComputedOnce checks that a lasting value is computed once per connection and cookie, and again after the settings
 // change.
 func TestLastingIdentityHeaderIsComputedOnce(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		for _, domain := range []string{"@before", "@after"} {
 			var made atomic.Int32
@@ -736,10 +736,10 @@ func TestLastingIdentityHeaderIsComputedOnce(t *testing.T) {
 
 // TestFailedRecheckAlsoSignsOutScripts checks that a failed recheck also signs out scripts with the same cookie, which are never rechecked.
 func TestFailedRecheckAlsoSignsOutScripts(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b, script := s.browser(), s.browser()
-		defer b.leaveConnections()
-		defer script.leaveConnections()
+		defer b.closeConnections()
+		defer script.closeConnections()
 		s.change(func(c *Settings) { c.SignIn = s.settings(signInURL, "group:finance") })
 		s.signIn(b, "ada")
 		maps.Copy(script.cookies, b.cookies)
@@ -759,15 +759,15 @@ func TestFailedRecheckAlsoSignsOutScripts(t *testing.T) {
 // TestSigningInStartsANewSession checks that signing in starts a new session, because the old one may be planted, and that anonymous users
 // cannot join a signed-in session.
 func TestSigningInStartsANewSession(t *testing.T) {
-	signInBubble(t, 2, func(s *signInSite) {
+	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			open := *c.SignIn
 			open.Open = true
 			c.SignIn = &open
 		})
 		b, nobody := s.browser(), s.browser()
-		defer b.leaveConnections()
-		defer nobody.leaveConnections()
+		defer b.closeConnections()
+		defer nobody.closeConnections()
 		planted := nobody.ok(s.nodes[0], "/").seen.Header.Get(fieldSession)
 		b.cookies["usher"] = nobody.cookies["usher"]
 		if a, _ := s.open(b, "/usher/sign-in", s.nodes[0]); a.status != http.StatusOK {
@@ -789,9 +789,9 @@ func TestSigningInStartsANewSession(t *testing.T) {
 
 // TestRestartedOwnerKeepsUsersSessionsApart checks that a restarted owner adopts a session only for its own user.
 func TestRestartedOwnerKeepsUsersSessionsApart(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		restart := func() {
 			s.nodes[0].stop(t)
 			s.start(s.nodes[0])
@@ -819,7 +819,7 @@ func TestRestartedOwnerKeepsUsersSessionsApart(t *testing.T) {
 // TestNewSignInDoesNotReviveSignedOutSessions checks that signing in again before the next sweep does not keep the signed-out sessions open.
 func TestNewSignInDoesNotReviveSignedOutSessions(t *testing.T) {
 	for door := range 2 { // the session is local to one of the doors
-		signInBubble(t, 2, func(s *signInSite) {
+		signInBubble(t, 2, func(s *signInCluster) {
 			for _, nd := range s.nodes {
 				nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 					if r.URL.Path == "/ws" {
@@ -828,8 +828,8 @@ func TestNewSignInDoesNotReviveSignedOutSessions(t *testing.T) {
 				})
 			}
 			b, thief, nd := s.browser(), s.browser(), s.nodes[door]
-			defer b.leaveConnections()
-			defer thief.leaveConnections()
+			defer b.closeConnections()
+			defer thief.closeConnections()
 			s.signIn(b, "ada")
 			maps.Copy(thief.cookies, b.cookies)
 			w, _, err := thief.dial(nd, "/ws")
@@ -856,15 +856,15 @@ func TestNewSignInDoesNotReviveSignedOutSessions(t *testing.T) {
 
 // TestSigningInAsAnotherUserSignsOutTheFirst checks that the previous user is signed out and loses all open streams.
 func TestSigningInAsAnotherUserSignsOutTheFirst(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/ws" {
 				echo(w, r)
 			}
 		})
 		b, copied := s.browser(), s.browser()
-		defer b.leaveConnections()
-		defer copied.leaveConnections()
+		defer b.closeConnections()
+		defer copied.closeConnections()
 		s.signIn(b, "ada")
 		copied.cookies[passCookie] = b.cookies[passCookie]
 		w, _, err := b.dial(s.nodes[0], "/ws")
@@ -895,21 +895,21 @@ func TestSigningInAsAnotherUserSignsOutTheFirst(t *testing.T) {
 
 // TestSignOutEndsAllCookiesSessionsAndStreams checks that signing out revokes all copies of the cookie and ends the sessions, WebSockets and streams at every door.
 func TestSignOutEndsAllCookiesSessionsAndStreams(t *testing.T) {
-	for name, signOut := range map[string]func(*signInSite, *browser){
-		"by the user": func(s *signInSite, b *browser) {
+	for name, signOut := range map[string]func(*signInCluster, *browser){
+		"by the user": func(s *signInCluster, b *browser) {
 			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther || b.cookies[passCookie] != "" {
 				s.t.Errorf("sign-out = %d %v, %v; want 303 and the cookie deleted", a.status, a.header, err)
 			}
 		},
-		"by the provider": func(s *signInSite, _ *browser) {
+		"by the provider": func(s *signInCluster, _ *browser) {
 			if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "id of ada"})); a.status != http.StatusOK {
 				s.t.Errorf("logout = %d %s, want 200", a.status, a.body)
 			}
 		},
-		"by an operator": func(s *signInSite, _ *browser) { s.signOut(func(o *pass.SignOuts) { o.Users["ada"] = 1 }) },
-		"everybody":      func(s *signInSite, _ *browser) { s.signOut(func(o *pass.SignOuts) { o.All = 1 }) },
+		"by an operator": func(s *signInCluster, _ *browser) { s.signOut(func(o *pass.SignOuts) { o.Users["ada"] = 1 }) },
+		"everybody":      func(s *signInCluster, _ *browser) { s.signOut(func(o *pass.SignOuts) { o.All = 1 }) },
 	} {
-		signInBubble(t, 2, func(s *signInSite) {
+		signInBubble(t, 2, func(s *signInCluster) {
 			for _, nd := range s.nodes {
 				nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
 					switch r.URL.Path {
@@ -924,12 +924,12 @@ func TestSignOutEndsAllCookiesSessionsAndStreams(t *testing.T) {
 				})
 			}
 			b, thief := s.browser(), s.browser() // the thief has a copy of the sign-in cookie and a separate session
-			defer b.leaveConnections()
-			defer thief.leaveConnections()
+			defer b.closeConnections()
+			defer thief.closeConnections()
 			s.signIn(b, "ada")
 			thief.cookies[passCookie] = b.cookies[passCookie]
 			thief.ok(s.nodes[1], "/")
-			var open []*talker
+			var open []*webSocketClient
 			ended := make(chan error, 4)
 			for _, who := range []*browser{b, thief} {
 				for _, nd := range s.nodes {
@@ -978,7 +978,7 @@ func TestSignOutEndsAllCookiesSessionsAndStreams(t *testing.T) {
 
 // TestSignInsWithSameClientKeyHaveSeparateSessions: two browsers of one user that share a client's key do not share a session, so that each can end its own.
 func TestSignInsWithSameClientKeyHaveSeparateSessions(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		s.change(func(c *Settings) { c.Session.ClientKeyQuery = "client" })
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/ws" {
@@ -986,8 +986,8 @@ func TestSignInsWithSameClientKeyHaveSeparateSessions(t *testing.T) {
 			}
 		})
 		one, two := s.browser(), s.browser()
-		defer one.leaveConnections()
-		defer two.leaveConnections()
+		defer one.closeConnections()
+		defer two.closeConnections()
 		s.signIn(one, "ada")
 		delete(one.cookies, "usher")
 		w, _, err := one.dial(s.nodes[0], "/ws?client=office")
@@ -1014,9 +1014,9 @@ func TestSignInsWithSameClientKeyHaveSeparateSessions(t *testing.T) {
 
 // TestSignOutNeedsSameOriginAndIsRetried checks that another site cannot sign a user out, and that the final page does not redirect.
 func TestSignOutNeedsSameOriginAndIsRetried(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.signIn(b, "ada")
 		if a := b.get(s.nodes[0], "/usher/sign-out", "Sec-Fetch-Site", "cross-site"); a.status != http.StatusOK || !strings.Contains(a.body, `<form method="post">`) {
 			t.Errorf("by a link: %d %s, want a confirmation form", a.status, a.body)
@@ -1053,9 +1053,9 @@ func TestSignOutNeedsSameOriginAndIsRetried(t *testing.T) {
 }
 
 func TestProviderOutageShowsPageThatNamesIt(t *testing.T) {
-	signInBubble(t, 1, func(s *signInSite) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		s.down.Store(true)
 		if a := b.get(s.nodes[0], "/", "Accept", "text/html"); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "provider corp") {
 			t.Errorf("GET during the outage = %d %s, want 503 with the provider's name", a.status, a.body)

@@ -19,9 +19,9 @@ import (
 )
 
 func TestStatusPageReportsEngineHealth(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		read := func(path string) (int, statusPage) {
 			a := b.get(s.nodes[0], path, "Accept", "application/json")
 			var p statusPage
@@ -60,7 +60,7 @@ func TestStatusPageReportsEngineHealth(t *testing.T) {
 }
 
 func TestShutdownWaitsForLoadBalancersAndRequests(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.ShutdownDelay = 10 * time.Second })
 		b, owner := s.bound()
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -106,7 +106,7 @@ func TestShutdownWaitsForLoadBalancersAndRequests(t *testing.T) {
 		if took := time.Since(began); took < 30*time.Second || took > 33*time.Second {
 			t.Errorf("the shutdown took %s, want about 30s", took)
 		}
-		b.leaveConnections()
+		b.closeConnections()
 	})
 }
 
@@ -124,7 +124,7 @@ func TestShutdownLetsSessionsEnd(t *testing.T) {
 		{"requests need their time", time.Hour, time.Minute, false, time.Minute - closeTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, 2, func(s *site) {
+			bubble(t, 2, func(s *testCluster) {
 				s.change(func(set *Settings) { set.ShutdownGrace = c.grace })
 				b, owner := s.bound()
 				ctx, cancel := context.WithTimeout(context.Background(), c.limit)
@@ -148,7 +148,7 @@ func TestShutdownLetsSessionsEnd(t *testing.T) {
 						if a := newcomer.ok(nd, "/"); a.seen.Engine == owner.name {
 							t.Errorf("a new user at %s got the stopping node", nd.name)
 						}
-						newcomer.leaveConnections()
+						newcomer.closeConnections()
 					}
 				}
 				if c.want > 0 {
@@ -168,7 +168,7 @@ func TestShutdownLetsSessionsEnd(t *testing.T) {
 				if took := <-stopped; took < c.want || took > c.want+time.Second {
 					t.Errorf("the stop took %s, want %s", took, c.want)
 				}
-				b.leaveConnections()
+				b.closeConnections()
 			})
 		})
 	}
@@ -179,9 +179,9 @@ func TestShutdownLetsSessionsEnd(t *testing.T) {
 func TestSessionsMoveWhileShutdownWaits(t *testing.T) {
 	for name, slowAtOwner := range map[string]bool{"slow request at its own door": true, "slow request at another door": false} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, func(s *site) {
+			bubble(t, 3, func(s *testCluster) {
 				b, owner := s.bound()
-				defer b.leaveConnections()
+				defer b.closeConnections()
 				finish := make(chan struct{})
 				for _, nd := range s.nodes {
 					nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -236,9 +236,9 @@ func TestEventStreamMovesWhileShutdownWaits(t *testing.T) {
 
 func testEventStreamMoves(t *testing.T, accept string) {
 	t.Helper()
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		finish := make(chan struct{})
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/slow" {
@@ -263,7 +263,7 @@ func testEventStreamMoves(t *testing.T, accept string) {
 }
 
 func TestShutdownAbortsRequestsAtItsDeadline(t *testing.T) {
-	bubble(t, 1, func(s *site) {
+	bubble(t, 1, func(s *testCluster) {
 		hung := make(chan struct{})
 		s.nodes[0].engine.on(func(_ http.ResponseWriter, r *http.Request) {
 			_, _ = io.ReadAll(r.Body) // or net/http would not watch the connection
@@ -298,9 +298,9 @@ func TestOpenRejectsEmptyConfiguration(t *testing.T) {
 
 // TestDoorPagesMoveToConfiguredPath checks that the door's pages move to the configured path, and that the old path then goes to engines.
 func TestDoorPagesMoveToConfiguredPath(t *testing.T) {
-	bubble(t, 2, func(s *site) {
+	bubble(t, 2, func(s *testCluster) {
 		b := s.browser()
-		defer b.leaveConnections()
+		defer b.closeConnections()
 		for range 2 { // cover both paths
 			if a := b.get(s.nodes[0], "/gate/status"); a.seen.Engine == "" {
 				t.Errorf("GET /gate/status by default = %d %s, want an engine's response", a.status, a.body)
@@ -325,7 +325,7 @@ func TestDoorPagesMoveToConfiguredPath(t *testing.T) {
 					}
 				}
 			}
-			stranger.leaveConnections()
+			stranger.closeConnections()
 			if len(stranger.cookies) != 0 || s.sessions() != 1 {
 				t.Errorf("%s opened a session: %v, %d in all", path, stranger.cookies, s.sessions())
 			}

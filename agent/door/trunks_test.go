@@ -67,15 +67,15 @@ func (c onTrunkLine) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// crowd is a group of users of the first door with sessions on the second. The engine echoes each request after a short delay.
-type crowd struct {
-	*site
+// trunkCluster is a group of users of the first door with sessions on the second. The engine echoes each request after a short delay.
+type trunkCluster struct {
+	*testCluster
 	line  *trunkLine
 	owner *node
 	users []*browser
 }
 
-func inCrowd(t *testing.T, users int, f func(c *crowd)) {
+func withTrunkUsers(t *testing.T, users int, f func(c *trunkCluster)) {
 	t.Helper()
 	line := new(trunkLine)
 	bubbleWith(t, 2, func(_ *node, cfg *Config) {
@@ -94,12 +94,12 @@ func inCrowd(t *testing.T, users int, f func(c *crowd)) {
 			nc, err := dial(ctx, to)
 			return onTrunkLine{nc, line, number}, err
 		}
-	}, func(s *site) {
-		c := &crowd{site: s, line: line, owner: s.nodes[1]}
+	}, func(s *testCluster) {
+		c := &trunkCluster{testCluster: s, line: line, owner: s.nodes[1]}
 		s.net.SetDelay(time.Millisecond)
 		for range users {
 			b := s.boundTo(c.owner)
-			defer b.leaveConnections()
+			defer b.closeConnections()
 			c.users = append(c.users, b)
 		}
 		c.owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -111,7 +111,7 @@ func inCrowd(t *testing.T, users int, f func(c *crowd)) {
 }
 
 // ask has each user send the given number of sequential requests, and returns the longest latency.
-func (c *crowd) ask(method string, requests int) time.Duration {
+func (c *trunkCluster) ask(method string, requests int) time.Duration {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	var slowest time.Duration
@@ -136,14 +136,14 @@ func (c *crowd) ask(method string, requests int) time.Duration {
 }
 
 // byTrunk sends requests and reports whether responses came over a trunk.
-func (c *crowd) byTrunk(requests int) bool {
+func (c *trunkCluster) byTrunk(requests int) bool {
 	before := c.line.read.Load()
 	c.ask(http.MethodGet, requests)
 	return c.line.read.Load()-before > 100
 }
 
 func TestFewConcurrentRequestsUseNoTrunk(t *testing.T) {
-	inCrowd(t, 4, func(c *crowd) {
+	withTrunkUsers(t, 4, func(c *trunkCluster) {
 		if c.byTrunk(20) || c.line.dials.Load() > 0 {
 			t.Errorf("%d trunks were dialed, want none", c.line.dials.Load())
 		}
@@ -151,7 +151,7 @@ func TestFewConcurrentRequestsUseNoTrunk(t *testing.T) {
 }
 
 func TestManyConcurrentRequestsShareOneTrunk(t *testing.T) {
-	inCrowd(t, 30, func(c *crowd) {
+	withTrunkUsers(t, 30, func(c *trunkCluster) {
 		c.ask(http.MethodGet, 3)
 		time.Sleep(10 * time.Minute) // let the trunk's streams and the other connections expire
 		before := c.net.Conns()
@@ -171,7 +171,7 @@ func TestRefusedTrunkFallsBackAndIsRetried(t *testing.T) {
 		"after the handshake": func(l *trunkLine) *atomic.Bool { return &l.rejected },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCrowd(t, 30, func(c *crowd) {
+			withTrunkUsers(t, 30, func(c *trunkCluster) {
 				how(c.line).Store(true)
 				if c.ask(http.MethodPost, testtier.Size(10, 100)); c.line.dials.Load() != 1 {
 					t.Errorf("a trunk was dialed %d times, want once", c.line.dials.Load())
@@ -186,7 +186,7 @@ func TestRefusedTrunkFallsBackAndIsRetried(t *testing.T) {
 }
 
 func TestLostTrunkDelaysOnlyItsOwnRequests(t *testing.T) {
-	inCrowd(t, 30, func(c *crowd) {
+	withTrunkUsers(t, 30, func(c *trunkCluster) {
 		c.ask(http.MethodGet, 3)
 		c.line.lost.Store(1)
 		stuck := make(chan time.Duration)
@@ -206,7 +206,7 @@ func TestLostTrunkDelaysOnlyItsOwnRequests(t *testing.T) {
 
 // A POST that may have arrived is never retried, so none may be in flight when the owner closes its streams.
 func TestOwnerShutdownLosesNoPostOnTrunk(t *testing.T) {
-	inCrowd(t, 30, func(c *crowd) {
+	withTrunkUsers(t, 30, func(c *trunkCluster) {
 		c.change(func(set *Settings) { set.ShutdownDelay = time.Second })
 		c.ask(http.MethodGet, 3)
 		stopped := make(chan error)
@@ -223,7 +223,7 @@ func TestOwnerShutdownLosesNoPostOnTrunk(t *testing.T) {
 }
 
 func TestLargeResponsesMoveRequestsOffTheTrunk(t *testing.T) {
-	inCrowd(t, 30, func(c *crowd) {
+	withTrunkUsers(t, 30, func(c *trunkCluster) {
 		c.ask(http.MethodGet, 3)
 		c.owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			time.Sleep(10 * time.Millisecond)
@@ -272,7 +272,7 @@ func TestTrunkAllocatesNothing(t *testing.T) {
 }
 
 // dialTrunks opens a trunk from each door to every other.
-func (s *site) dialTrunks() {
+func (s *testCluster) dialTrunks() {
 	for _, nd := range s.nodes {
 		for _, other := range s.others(nd) {
 			if w := nd.door.peers.To(other.id).Borrow(true); w != nil {

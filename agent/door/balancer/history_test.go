@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func testChooser() *placer {
+func newTestPlacer() *placer {
 	return newPlacer(rand.New(rand.NewPCG(3, 3)))
 }
 
@@ -53,7 +53,7 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			ch := testChooser()
+			ch := newTestPlacer()
 			for _, ago := range c.ago {
 				ch.remember(a, testTime.Add(-ago))
 			}
@@ -77,7 +77,7 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 // A burst of queries that all get the same responses is divided equally.
 func TestSettleEvensOutLoadDuringABurst(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
-	ch, cs, got := testChooser(), candidatesOf(a, b), map[int]int{}
+	ch, cs, got := newTestPlacer(), candidatesOf(a, b), map[int]int{}
 	since := session.StampAt(testTime) - 1
 	for range 30 {
 		best, at := ch.settle(placement.LeastLoaded{}, cs, []Response{yes(a, 4, since), yes(b, 0, since)}, testTime)
@@ -94,7 +94,7 @@ func TestSettleEvensOutLoadDuringABurst(t *testing.T) {
 // Queries in progress count as load, so that those that settle late can still even it out.
 func TestSettleCountsPendingQueriesAsLoad(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
-	ch, since := testChooser(), session.StampAt(testTime)-1
+	ch, since := newTestPlacer(), session.StampAt(testTime)-1
 	ch.pending[a], ch.pending[b] = 9, 1
 	got := map[int]int{}
 	for range 6 {
@@ -112,7 +112,7 @@ func TestSettleCountsPendingQueriesAsLoad(t *testing.T) {
 
 // In a burst, all engines are chosen before any query is settled. The queries are still spread evenly, and leave no state behind.
 func TestChooseSpreadsQueriesEvenlyInABurst(t *testing.T) {
-	ch, cs := testChooser(), candidatesOf("a/x", "b/x", "c/x")
+	ch, cs := newTestPlacer(), candidatesOf("a/x", "b/x", "c/x")
 	queried, pairs := map[peer.EngineID]int{}, [][]placement.Candidate{}
 	for range 60 {
 		i, j := ch.choose(placement.LeastLoaded{}, cs)
@@ -156,7 +156,7 @@ func TestLoadComesFromNewestReportPlusOwnPlacements(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			ch := testChooser()
+			ch := newTestPlacer()
 			for _, d := range c.decisions {
 				ch.remember(e, ago(d))
 			}
@@ -177,7 +177,7 @@ func TestLoadComesFromNewestReportPlusOwnPlacements(t *testing.T) {
 			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{p, yes("b/x", c.sessions+c.own, session.StampAt(testTime))}, testTime); best != 0 {
 				t.Error("settle chose the other engine at equal load, want the estimated one")
 			}
-			ch = testChooser()
+			ch = newTestPlacer()
 			for _, d := range c.decisions {
 				ch.remember(e, ago(d))
 			}
@@ -192,7 +192,7 @@ func TestLoadComesFromNewestReportPlusOwnPlacements(t *testing.T) {
 
 func TestOnlyNewestRealResponseIsRemembered(t *testing.T) {
 	const e = peer.EngineID("a/x")
-	ch := testChooser()
+	ch := newTestPlacer()
 	settle := func(h Response) { ch.settle(placement.LeastLoaded{}, candidatesOf(e), []Response{h}, testTime) }
 	ch.remember(e, testTime) // added to the load, but not stored in the owner's response
 	settle(yes(e, 5, 100))
@@ -216,7 +216,7 @@ func TestOnlyNewestRealResponseIsRemembered(t *testing.T) {
 
 func TestPlacementHistorySupportsUndoAndExpiry(t *testing.T) {
 	const e = peer.EngineID("a/x")
-	ch := testChooser()
+	ch := newTestPlacer()
 	var all []session.Stamp
 	for range 3 {
 		all = append(all, ch.remember(e, testTime))

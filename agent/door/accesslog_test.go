@@ -85,12 +85,16 @@ func FuzzCombinedLine(f *testing.F) {
 		}
 		names := []string{"token"}
 		a := accessLine{method: method, user: user, request: id}
-		c := combinedLine{target: redacted(target+"?token="+secret, names), proto: "HTTP/1.1", referer: redacted(referer+"?ToKeN="+secret+"&b", names), agent: agent}
+		c := combinedLine{
+			target: redacted(target+"?token="+secret, names), proto: "HTTP/1.1",
+			referer: redacted(referer+"?ToKeN="+secret+"&b", names), agent: agent,
+		}
 		line := c.format(&a, time.Unix(0, 0), 200, 1)
 		if !combinedForm.Match(line) {
 			t.Fatalf("format = %q, want a valid combined line", line)
 		}
-		if !strings.Contains(method+user+agent+id+target+referer, secret) && !strings.ContainsAny(target+referer, "?") && bytes.Contains(line, []byte(secret)) {
+		if !strings.Contains(method+user+agent+id+target+referer, secret) && !strings.ContainsAny(target+referer, "?") &&
+			bytes.Contains(line, []byte(secret)) {
 			t.Fatalf("format = %q, want the token redacted", line)
 		}
 	})
@@ -110,14 +114,16 @@ func TestBothPathsWriteRedactedCombinedLogLines(t *testing.T) {
 		for _, short := range []bool{true, false} {
 			s.slowPathOnly.Store(!short)
 			s.out.Reset()
-			b.get(s.nodes[0], "/doc/sales?Ticket=s3cret&x=%20", "Referer", "http://a/?ticket=s3cret", "User-Agent", `a "b" http://a/?ticket=s3cret`, "Authorization", "Bearer s3cret")
+			b.get(s.nodes[0], "/doc/sales?Ticket=s3cret&x=%20", "Referer", "http://a/?ticket=s3cret",
+				"User-Agent", `a "b" http://a/?ticket=s3cret`, "Authorization", "Bearer s3cret")
 			synctest.Wait()
 			line := s.out.String()
 			m := combinedForm.FindStringSubmatch(line)
 			if m == nil {
 				t.Fatalf("fast path %v: the access log has %q, want one combined line", short, line)
 			}
-			if m[4] != "GET /doc/sales?Ticket=REDACTED&x=%20 HTTP/1.1" || m[5] != "418" || m[6] != "5" || m[7] != "http://a/?ticket=REDACTED" || m[8] != `a \"b\" http://a/?ticket=REDACTED` ||
+			if m[4] != "GET /doc/sales?Ticket=REDACTED&x=%20 HTTP/1.1" || m[5] != "418" || m[6] != "5" ||
+				m[7] != "http://a/?ticket=REDACTED" || m[8] != `a \"b\" http://a/?ticket=REDACTED` ||
 				m[1] != "10.9.0.1" || m[2] != "-" || strings.Contains(line, "s3cret") || strings.Contains(line, b.cookies[cookieName]) {
 				t.Errorf("fast path %v: logged %s, want the request's fields with the ticket redacted and no credentials", short, line)
 			}
@@ -142,7 +148,8 @@ func TestWebSocketIsLoggedInCombinedFormat(t *testing.T) {
 		<-ws.code
 		time.Sleep(time.Second)
 		synctest.Wait() // the line is written by then
-		if m := combinedForm.FindStringSubmatch(s.out.String()); m == nil || m[5] != "101" || m[4] != "GET /socket?ticket=REDACTED HTTP/1.1" {
+		if m := combinedForm.FindStringSubmatch(s.out.String()); m == nil || m[5] != "101" ||
+			m[4] != "GET /socket?ticket=REDACTED HTTP/1.1" {
 			t.Errorf("the access log has %q, want a line with status 101 and the ticket redacted", s.out.String())
 		}
 	})
@@ -171,8 +178,10 @@ func TestRequestIDIsAcceptedOnlyFromTrustedProxies(t *testing.T) {
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
 		a := b.get(s.nodes[0], "/", "Accept", "text/html", page.HeaderRequestID, "of-a-proxy/2")
-		if a.header.Get(page.HeaderRequestID) != "of-a-proxy/2" || !strings.Contains(a.body, "of-a-proxy/2") || !strings.Contains(s.access.String(), "of-a-proxy/2") {
-			t.Errorf("failed request = %d %v, want the proxy's ID in the header, the page and the log\n%s\n%s", a.status, a.header, a.body, &s.access)
+		if a.header.Get(page.HeaderRequestID) != "of-a-proxy/2" || !strings.Contains(a.body, "of-a-proxy/2") ||
+			!strings.Contains(s.access.String(), "of-a-proxy/2") {
+			t.Errorf("failed request = %d %v, want the proxy's ID in the header, the page and the log\n%s\n%s",
+				a.status, a.header, a.body, &s.access)
 		}
 	})
 }
@@ -187,7 +196,8 @@ func TestErrorPageFormatFollowsAcceptHeader(t *testing.T) {
 		} {
 			a := s.browser().get(s.nodes[0], "/.well-known/usher/load", "Accept", accept)
 			id := a.header.Get(page.HeaderRequestID)
-			if a.status != 404 || a.header.Get("Content-Type") != want[0] || !strings.Contains(a.body, want[1]) || !strings.Contains(a.body, id) || id == "" {
+			if a.status != 404 || a.header.Get("Content-Type") != want[0] || !strings.Contains(a.body, want[1]) ||
+				!strings.Contains(a.body, id) || id == "" {
 				t.Errorf("GET with Accept %q = %d %v, want 404 in that format with the request ID\n%s", accept, a.status, a.header, a.body)
 			}
 			if strings.Contains(a.body, s.nodes[0].ip) || strings.Contains(a.body, s.nodes[0].name+" ") {

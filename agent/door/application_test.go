@@ -48,7 +48,8 @@ func bytesClusters() map[string]func(*testCluster) {
 		"the default application": func(s *testCluster) {
 			s.change(func(c *Settings) {
 				addGrafana(c, func(own *Settings) {
-					own.Application.Request, own.Application.Answer = []HeaderChange{ChangeHeader("X-Tenant", "")}, []HeaderChange{ChangeHeader("Server", "")}
+					own.Application.Request, own.Application.Answer = []HeaderChange{ChangeHeader("X-Tenant", "")},
+						[]HeaderChange{ChangeHeader("Server", "")}
 				})
 			})
 		},
@@ -58,14 +59,17 @@ func bytesClusters() map[string]func(*testCluster) {
 func TestHostSelectsMostSpecificApplication(t *testing.T) {
 	set := *DefaultSettings()
 	others := []*Settings{}
-	for name, hosts := range map[string][]string{"one": {"one.example", "10.0.0.1"}, "sub": {"*.example"}, "deep": {"*.deep.example", "deep.example"}} {
+	for name, hosts := range map[string][]string{
+		"one": {"one.example", "10.0.0.1"}, "sub": {"*.example"}, "deep": {"*.deep.example", "deep.example"},
+	} {
 		others = append(others, &Settings{Application: ApplicationSettings{Name: name, Hosts: hosts}})
 	}
 	set.AddApplications(others, ownerByName)
 	hosts := map[string]string{
 		"one.example": "one", "one.example:8080": "one", "One.Example.": "one", "ONE.example.:443": "one", "10.0.0.1:80": "one",
 		"two.example": "sub", "a.b.example": "sub", "a.deep.example": "deep", "deep.example": "deep", "deepdeep.example": "sub",
-		"example": "", ".example": "", "": "", "one.example.org": "", "[::1]:80": "", "[::1]": "", strings.Repeat("a", 300) + ".example": "", ":": "",
+		"example": "", ".example": "", "": "", "one.example.org": "", "[::1]:80": "", "[::1]": "",
+		strings.Repeat("a", 300) + ".example": "", ":": "",
 	}
 	for host, want := range hosts {
 		if got := set.applications.at([]byte(host)).Application.Name; got != want {
@@ -124,7 +128,9 @@ func TestApplicationsHaveSeparateEnginesCookiesAndHeaders(t *testing.T) {
 			s.slowPathOnly.Store(slow)
 			seen := map[string]map[string]bool{}
 			for range 12 {
-				for host, cookie := range map[string]string{"app.example": cookieName, "grafana.example:80": grafanaCookie, "x.grafana.example": grafanaCookie} {
+				for host, cookie := range map[string]string{
+					"app.example": cookieName, "grafana.example:80": grafanaCookie, "x.grafana.example": grafanaCookie,
+				} {
 					b := s.browser()
 					b.host = host
 					grafana := cookie == grafanaCookie
@@ -135,15 +141,18 @@ func TestApplicationsHaveSeparateEnginesCookiesAndHeaders(t *testing.T) {
 							first = a.seen.Engine
 						}
 						if a.seen.Engine != first || (a.seen.Engine >= "n2") != grafana {
-							t.Errorf("GET of %s at %s reached %s, want the first engine, %s, of the host's application", host, at.name, a.seen.Engine, first)
+							t.Errorf("GET of %s at %s reached %s, want the first engine, %s, of the host's application",
+								host, at.name, a.seen.Engine, first)
 						}
 						tenant, debug, from := a.seen.Header["X-Tenant"], a.seen.Header["X-Debug"], a.header["X-From"]
 						want := [][]string{{"other"}, {"1"}, nil}
 						if grafana {
 							want = [][]string{{"bi"}, nil, {"grafana"}}
 						}
-						if !slices.EqualFunc([][]string{tenant, debug, from}, want, slices.Equal) || (a.header.Get("Content-Type") == "") != grafana {
-							t.Errorf("GET of %s at %s: tenant %q, debug %q, from %q, want %q; headers: %v", host, at.name, tenant, debug, from, want, a.header)
+						if !slices.EqualFunc([][]string{tenant, debug, from}, want, slices.Equal) ||
+							(a.header.Get("Content-Type") == "") != grafana {
+							t.Errorf("GET of %s at %s: tenant %q, debug %q, from %q, want %q; headers: %v",
+								host, at.name, tenant, debug, from, want, a.header)
 						}
 					}
 					if names := slices.Collect(maps.Keys(b.cookies)); !slices.Equal(names, []string{cookie}) {
@@ -270,7 +279,8 @@ func TestOneHTTP2ConnectionServesSeveralApplications(t *testing.T) {
 			if set := resp.Cookies(); cookies[host] == nil && len(set) == 2 && set[0].Name == hostPrefix+name {
 				cookies[host] = &http.Cookie{Name: set[0].Name, Value: set[0].Value}
 			} else if len(set) > 0 || resp.StatusCode != http.StatusOK || resp.ProtoMajor != 2 {
-				t.Errorf("GET of %s = %s %s with cookies %v, want 200 over HTTP/2 and cookies only the first time", host, resp.Proto, resp.Status, set)
+				t.Errorf("GET of %s = %s %s with cookies %v, want 200 over HTTP/2 and cookies only the first time",
+					host, resp.Proto, resp.Status, set)
 			}
 		}
 	}
@@ -293,8 +303,10 @@ func TestDocumentCookiesDoNotEvictTheApplicationsCookie(t *testing.T) {
 			b.ok(s.nodes[0], "/doc/"+string(rune('a'+i)))
 			time.Sleep(time.Second)
 		}
-		if _, last := b.cookies[documentCookie("grafana:t")]; !last || b.cookies[grafanaCookie] == "" || len(b.cookies) != maxDocumentCookies+1 {
-			t.Errorf("%d cookies: %q, want the latest document cookies and the application's own", len(b.cookies), slices.Sorted(maps.Keys(b.cookies)))
+		if _, last := b.cookies[documentCookie("grafana:t")]; !last || b.cookies[grafanaCookie] == "" ||
+			len(b.cookies) != maxDocumentCookies+1 {
+			t.Errorf("%d cookies: %q, want the latest document cookies and the application's own",
+				len(b.cookies), slices.Sorted(maps.Keys(b.cookies)))
 		}
 	})
 }
@@ -345,7 +357,8 @@ func TestMaintenancePageReplacesOnlyItsApplication(t *testing.T) {
 		a := b.get(s.nodes[0], "/", "Accept", "text/html")
 		if a.status != http.StatusServiceUnavailable || a.code != "maintenance" || retryAfter(a) != 60 ||
 			!strings.Contains(a.body, "<h1>Wartung</h1>\n<p>Ab 14 Uhr &lt;wieder&gt; da.</p>") || strings.Contains(a.body, "Unavailable") {
-			t.Errorf("GET during maintenance = %d %s %v, want 503 with the escaped text and Retry-After 60\n%s", a.status, a.code, a.header, a.body)
+			t.Errorf("GET during maintenance = %d %s %v, want 503 with the escaped text and Retry-After 60\n%s",
+				a.status, a.code, a.header, a.body)
 		}
 		if _, resp, err := b.dial(s.nodes[0], "/ws"); err == nil || resp == nil || resp.StatusCode != http.StatusServiceUnavailable {
 			t.Errorf("a WebSocket: %v, %v, want 503", resp, err)
@@ -392,7 +405,8 @@ func TestSessionsUseTheirApplicationsIdleTimeout(t *testing.T) {
 func TestExplainNamesTheApplication(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *testCluster) {
 		for _, c := range []struct{ host, document, application string }{
-			{"", "", ""}, {"grafana.example", "", "grafana"}, {"", "grafana:sales", "grafana"}, {"", "other:sales", ""}, {"app.example", "sales", ""},
+			{"", "", ""}, {"grafana.example", "", "grafana"}, {"", "grafana:sales", "grafana"}, {"", "other:sales", ""},
+			{"app.example", "sales", ""},
 		} {
 			e, ok := s.nodes[0].door.Explain(c.host, balancer.FilterRequest{Document: c.document})
 			if !ok || e.Application != c.application {
@@ -483,7 +497,8 @@ func TestPagesOfOtherApplicationsCannotOpenWebSockets(t *testing.T) {
 					fields = []string{"Sec-Fetch-Site", site}
 				}
 				if _, err := b.opens(s.nodes[0], "https://"+c.page, c.host, fields...); (err == nil) != c.want {
-					t.Errorf("WebSocket from a page of %s to %s, Sec-Fetch-Site %q: %v, want success: %t", c.page, c.host, site, err, c.want)
+					t.Errorf("WebSocket from a page of %s to %s, Sec-Fetch-Site %q: %v, want success: %t",
+						c.page, c.host, site, err, c.want)
 				}
 				b.closeConnections()
 			}

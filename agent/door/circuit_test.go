@@ -103,6 +103,7 @@ func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		s.warm(at, owner, bs[0], 8)
+		// Five timeouts open the circuit.
 		owner.engine.on(hang)
 		seen := owner.engine.requests()
 		for i := range 5 {
@@ -113,11 +114,13 @@ func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 		if got := owner.engine.requests() - seen; got != 5 {
 			t.Errorf("the engine got %d requests, want 5", got)
 		}
+		// Requests now fail at once, and new sessions go elsewhere.
 		began := time.Now()
 		for _, b := range bs {
 			a := b.get(at, "/")
 			if a.status != http.StatusServiceUnavailable || a.code != "engine_circuit_open" || retryAfter(a) < 1 || retryAfter(a) > 6 {
-				t.Errorf("GET with an open circuit = %d %s, Retry-After %q; want 503 engine_circuit_open and 1 to 6 s", a.status, a.code, a.header.Get("Retry-After"))
+				t.Errorf("GET with an open circuit = %d %s, Retry-After %q; want 503 engine_circuit_open and 1 to 6 s",
+					a.status, a.code, a.header.Get("Retry-After"))
 			}
 		}
 		if took := time.Since(began); took > 0 {
@@ -131,6 +134,7 @@ func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 		if h := owner.door.Loads()[0].Health; h != peer.Unhealthy {
 			t.Errorf("the engine is reported as %s, want unhealthy", h)
 		}
+		// The engine recovers, and its sessions continue there.
 		owner.engine.on(nil)
 		time.Sleep(owner.circuit().Wait)
 		for _, b := range bs {
@@ -168,7 +172,8 @@ func TestDroppedConnectionsDivertOnlyNewSessions(t *testing.T) {
 		owner.engine.on(drop)
 		seen := owner.engine.requests()
 		for i := range 7 {
-			if a, err := bs[i%2].do(at, http.MethodPost, "/work", "x"); err != nil || a.status != http.StatusBadGateway || a.code != "connection_lost" {
+			if a, err := bs[i%2].do(at, http.MethodPost, "/work", "x"); err != nil || a.status != http.StatusBadGateway ||
+				a.code != "connection_lost" {
 				t.Fatalf("request %d: %d %s, %v, want 502 connection_lost", i, a.status, a.code, err)
 			}
 		}
@@ -293,7 +298,8 @@ func TestCircuitIgnoresErrorResponsesAndClientFaults(t *testing.T) {
 			time.Sleep(1500 * time.Millisecond)
 		}},
 		"bodies that stall": {hang, func(s *testCluster, at *node, bs []*browser, i int) {
-			_, _ = s.raw(at, "POST / HTTP/1.1\r\nHost: app\r\nContent-Length: 9\r\nCookie: "+cookieName+"="+bs[i%2].cookies[cookieName]+"\r\n\r\nx")
+			_, _ = s.raw(at, "POST / HTTP/1.1\r\nHost: app\r\nContent-Length: 9\r\nCookie: "+cookieName+"="+
+				bs[i%2].cookies[cookieName]+"\r\n\r\nx")
 		}},
 		"switched off": {drop, func(s *testCluster, at *node, bs []*browser, i int) {
 			s.change(func(set *Settings) { set.Place.Circuit.Failures = 0 })

@@ -111,7 +111,8 @@ func TestEdgeIsNeverTrusted(t *testing.T) {
 			outside.host, inside.host = host, host
 			for range 3 {
 				h := http.Header(outside.ok(s.nodes[0], "/", forged...).seen.Header)
-				if strings.Contains(fmt.Sprint(h), "boss") || h.Get("X-Forwarded-For") != "10.9.0.1" || h.Get("X-Forwarded-Proto") != "https" {
+				if strings.Contains(fmt.Sprint(h), "boss") || h.Get("X-Forwarded-For") != "10.9.0.1" ||
+					h.Get("X-Forwarded-Proto") != "https" {
 					s.t.Errorf("the engine of %s sees %v, want no forged headers, the real address and https", host, h)
 				}
 			}
@@ -173,7 +174,8 @@ func TestEdgePrefersActiveDoors(t *testing.T) {
 		s.publish(true, false)
 		s.nodes[1].door.Edges().Set([]string{"192.0.2.10:14749"}, strings.Repeat("s", 32))
 		for want, states := range map[string][2]peer.State{
-			"n0": {peer.StateActive, peer.StateDraining}, "n1": {peer.StateStandby, peer.StateActive}, "": {peer.StateDraining, peer.StateDraining},
+			"n0": {peer.StateActive, peer.StateDraining}, "n1": {peer.StateStandby, peer.StateActive},
+			"": {peer.StateDraining, peer.StateDraining},
 		} {
 			s.operator(s.nodes[0], states[0])
 			s.operator(s.nodes[1], states[1])
@@ -209,9 +211,13 @@ func TestEdgeServesOnlyPublishedApplications(t *testing.T) {
 			}
 			outside.cookies = inside.cookies
 			outside.host = strings.ToUpper(host) + ".:443"
-			for _, path := range []string{"/", "/doc/a", "/usher/", "/usher/status", "/usher/leave", "/usher/left", "/usher/keys", statusAlias} {
-				if a := outside.get(at, path, "Accept", "text/html"); a.status != http.StatusNotFound || strings.Contains(a.body, "Grafana") {
-					s.t.Errorf("GET %s%s through the edge = %d %s, want 404 without the application's branding", host, path, a.status, a.body)
+			for _, path := range []string{
+				"/", "/doc/a", "/usher/", "/usher/status", "/usher/leave", "/usher/left", "/usher/keys", statusAlias,
+			} {
+				if a := outside.get(at, path, "Accept", "text/html"); a.status != http.StatusNotFound ||
+					strings.Contains(a.body, "Grafana") {
+					s.t.Errorf("GET %s%s through the edge = %d %s, want 404 without the application's branding",
+						host, path, a.status, a.body)
 				}
 			}
 			if _, resp, _ := outside.dial(at, "/ws"); resp == nil || resp.StatusCode != http.StatusNotFound {
@@ -242,7 +248,8 @@ func TestUnpublishingEndsStreams(t *testing.T) {
 			for _, published := range []bool{true, false} {
 				s.publish(published, true)
 				if time.Sleep(3 * sweepEvery); over() != [2]bool{ends && !published, ends && !published} {
-					s.t.Errorf("through the edge %v, published %v: ended %v, want an end only for unpublished streams through the edge", ends, published, over())
+					s.t.Errorf("through the edge %v, published %v: ended %v, want an end only for unpublished streams through the edge",
+						ends, published, over())
 				}
 			}
 			leave()
@@ -282,8 +289,10 @@ func TestPortalHidesUnpublishedApplicationsFromEdgeUsers(t *testing.T) {
 			for _, page := range []string{"", "?all=1", "open?document=grafana:c", "picture?document=grafana:c", "sessions"} {
 				a := tt.b.get(s.nodes[0], "/usher/"+page)
 				text := a.header.Get("Location") + a.body
-				if shown := strings.Contains(text, "Hidden") || strings.Contains(text, "grafana"); shown != (tt.b == inside || tt.published) {
-					s.t.Errorf("inside %v, published %v, page %q: %s, want grafana shown only inside or if it is published", tt.b == inside, tt.published, page, text)
+				if shown := strings.Contains(text, "Hidden") ||
+					strings.Contains(text, "grafana"); shown != (tt.b == inside || tt.published) {
+					s.t.Errorf("inside %v, published %v, page %q: %s, want grafana shown only inside or if it is published",
+						tt.b == inside, tt.published, page, text)
 				}
 			}
 		}
@@ -356,7 +365,8 @@ func TestEdgeCannotReadOrAlterTraffic(t *testing.T) {
 			tap := &tapped{Conn: nc}
 			if way != "cleartext" {
 				tc := tls.Client(tap, &tls.Config{InsecureSkipVerify: true})
-				if err := tc.HandshakeContext(s.t.Context()); err != nil || !bytes.Equal(tc.ConnectionState().PeerCertificates[0].Raw, own) {
+				if err := tc.HandshakeContext(s.t.Context()); err != nil ||
+					!bytes.Equal(tc.ConnectionState().PeerCertificates[0].Raw, own) {
 					s.t.Fatalf("TLS does not end at the door: %v", err)
 				}
 				nc = tc
@@ -366,7 +376,8 @@ func TestEdgeCannotReadOrAlterTraffic(t *testing.T) {
 			}
 			fmt.Fprint(nc, "GET / HTTP/1.0\r\nHost: app\r\nX-Word: canary\r\n\r\n")
 			got, _ := io.ReadAll(nc)
-			if _ = nc.Close(); bytes.Contains(got, []byte("canary")) != (way == "unchanged") || strings.Contains(tap.seen.String(), "canary") {
+			if _ = nc.Close(); bytes.Contains(got, []byte("canary")) != (way == "unchanged") ||
+				strings.Contains(tap.seen.String(), "canary") {
 				s.t.Errorf("%s request through the edge = %q, want it served only if unchanged, and never readable", way, got)
 			}
 		}

@@ -232,7 +232,8 @@ func (p *doorPair) visitorWith(tb testing.TB, at int, header, fields string) *re
 		tb.Fatalf("no cookie in %q", first)
 	}
 	cookie, _, _ = strings.Cut(cookie, ";")
-	v.request = []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\nUser-Agent: bench\r\nAccept: */*\r\nCookie: a=b; " + cookie + "\r\n" + fields + "\r\n")
+	v.request = []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\nUser-Agent: bench\r\nAccept: */*\r\nCookie: a=b; " + cookie +
+		"\r\n" + fields + "\r\n")
 	for range 3 {
 		v.visit()
 	}
@@ -280,7 +281,9 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 			own := *settings
 			own.Application = ApplicationSettings{
 				Name: "own", Hosts: []string{"*.example", "app"},
-				Request: []HeaderChange{ChangeHeader("X-Tenant", "bi"), ChangeHeader("User-Agent", "")}, Answer: []HeaderChange{ChangeHeader("Server", "")},
+				Request: []HeaderChange{
+					ChangeHeader("X-Tenant", "bi"), ChangeHeader("User-Agent", ""),
+				}, Answer: []HeaderChange{ChangeHeader("Server", "")},
 			}
 			settings.AddApplications([]*Settings{&own}, func(string) string { return "own" })
 		}
@@ -342,7 +345,9 @@ func keepAliveUsers(tb testing.TB, n int, signedIn bool) (*Door, []keepAliveUser
 		settings.Assertion = Assert([]string{"X-Forwarded-User"}, func([]byte, string) []byte { return value }, nil).Lasting()
 	}
 	d := newPairWith(tb, func(c *Config) {
-		c.Settings, c.PassKeys, c.SignOuts = func() *Settings { return settings }, func() []Key { return keyRing }, func() *pass.SignOuts { return outs }
+		c.Settings = func() *Settings { return settings }
+		c.PassKeys = func() []Key { return keyRing }
+		c.SignOuts = func() *pass.SignOuts { return outs }
 	}).doors[1]
 	all := make([]keepAliveUser, n)
 	for i := range all {
@@ -358,7 +363,9 @@ func keepAliveUsers(tb testing.TB, n int, signedIn bool) (*Door, []keepAliveUser
 			text, err := d.sealPass(p)
 			testkit.OK(tb, err)
 			own, fresh.User = hostPrefix+cookie.Pass+"="+text+"; ", "ada"
-			fresh.SignIn = session.SignIn{ID: p.ID, Revision: p.Revision, Until: p.Began().Add(settings.SignIn.Life).Unix(), Origin: p.Origin()}
+			fresh.SignIn = session.SignIn{
+				ID: p.ID, Revision: p.Revision, Until: p.Began().Add(settings.SignIn.Life).Unix(), Origin: p.Origin(),
+			}
 		}
 		all[i].head = "GET /doc/sales/bytes/1024 HTTP/1.1\r\nHost: app.example\r\nUser-Agent: Mozilla/5.0 (X11; Linux x86_64; rv:128.0)\r\n" +
 			"Accept: text/html,application/xhtml+xml,*/*;q=0.8\r\nAccept-Language: en-US,en;q=0.5\r\nAccept-Encoding: gzip, deflate, br\r\n" +

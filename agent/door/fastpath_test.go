@@ -68,14 +68,16 @@ func rawExchanges() []rawExchange {
 	request(true, "HTTP/1.0", strings.Replace(cleanRequest, "1.1", "1.0", 1))
 	request(true, "HTTP/1.0 that stays", "GET /case HTTP/1.0\r\nHost: app\r\nConnection: keep-alive\r\nCookie: usher=COOKIE\r\n\r\n")
 	request(true, "HTTP/1.0 without Host", "GET /case HTTP/1.0\r\nCookie: usher=COOKIE\r\n\r\n")
-	request(true, "HTTP/1.0 that asks for WebSocket", "GET /case HTTP/1.0\r\nHost: app\r\nCookie: usher=COOKIE\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n")
+	request(true, "HTTP/1.0 that asks for WebSocket",
+		"GET /case HTTP/1.0\r\nHost: app\r\nCookie: usher=COOKIE\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n")
 	fields(true, "close", "Connection: close\r\n")
 	fields(true, "usual ones", "Accept: */*\r\nAccept-Encoding: gzip\r\nUser-Agent: x\r\nReferer: http://app/\r\nX-A: 1\r\nX-A: 2\r\nx-b:\r\nX-C: \t spaces\t \r\n")
 	fields(true, "of the hop", "Connection: X-Named, keep-alive\r\nX-Named: a\r\nKeep-Alive: 5\r\nProxy-Connection: x\r\nUpgrade: h2c\r\nProxy-Authorization: a\r\nProxy-Authenticate: b\r\n")
 	fields(true, "Connection names ours", "Connection: Cookie, Host, X-Forwarded-For, X-Usher-Session\r\n")
 	fields(true, "of proxies", "X-Forwarded-For: 1.2.3.4\r\nX-Forwarded-Proto: http\r\nX-Forwarded-Foo: a\r\nForwarded: for=1\r\nX-Real-IP: 1.2.3.4\r\nX_Real_IP: 1\r\nA_b: c\r\n")
 	fields(true, "of several proxies", "X-Forwarded-For: 1.2.3.4, 10.9.0.7\r\nX-Forwarded-For: 5.6.7.8:99\r\nX-Forwarded-For: 10.9.0.8, 10.9.0.9\r\nX-Forwarded-Host: a, app.example\r\nX-Forwarded-Proto: http, https\r\nX-Request-ID: of-a-proxy\r\n")
-	fields(true, "of a proxy that knows nothing", "X-Forwarded-For: unknown\r\nX-Forwarded-Proto: gopher\r\nX-Forwarded-Host: \r\nX-Request-ID: a\r\nX-Request-ID: b\r\n")
+	fields(true, "of a proxy that knows nothing",
+		"X-Forwarded-For: unknown\r\nX-Forwarded-Proto: gopher\r\nX-Forwarded-Host: \r\nX-Request-ID: a\r\nX-Request-ID: b\r\n")
 	fields(true, "of a proxy, named in Connection", "Connection: X-Forwarded-For\r\nX-Forwarded-For: 1.2.3.4\r\n")
 	fields(true, "of agents", "X-Usher-Session: 1\r\nX-Usher-Engine: a\r\nX-Usher-Door: x\r\nX-usher-moved-from: y\r\nX-Usher-Via: z\r\nX-Usher-Open: new\r\n")
 	fields(true, "of agents' length", "X-Usher-Client: 1\r\nX-Usher-Engine: a\r\nX-Usher-X: a\r\n")
@@ -100,10 +102,15 @@ func rawExchanges() []rawExchange {
 	cookie(true, "secure one too", "Cookie: __Host-usher=zzz; usher=COOKIE\r\n")
 	cookie(true, "a bad one first", "Cookie: usher=zzz; usher=COOKIE\r\n")
 	cookie(true, "many of ours", "Cookie: "+strings.Repeat("usher-12345678=a; ", maxDocumentCookies+1)+"usher=COOKIE\r\n")
-	for _, t := range []string{"/", "/case?a=b&c=%zz", "/a/b/c.html", "/a%20b", "/caf%C3%A9", "/doc/sales/x", "/doc/sales%20north/x", "/doc/", "/doc", "/usherette", "/a//../", "/x?/../y", "/|{}", "/a/./b", "/a/../b", "/a;x/b", "/a\\b", "/%61", "/a%2fb", "/.hidden", "/doc/%6eorth"} {
+	for _, t := range []string{
+		"/", "/case?a=b&c=%zz", "/a/b/c.html", "/a%20b", "/caf%C3%A9", "/doc/sales/x", "/doc/sales%20north/x", "/doc/", "/doc",
+		"/usherette", "/a//../", "/x?/../y", "/|{}", "/a/./b", "/a/../b", "/a;x/b", "/a\\b", "/%61", "/a%2fb", "/.hidden", "/doc/%6eorth",
+	} {
 		target(true, t)
 	}
-	for _, t := range []string{"/usher/status", "/qvajaxzfc/qvsstatus.aspx", "/.well-known/usher/load", "/a/../.well-known/usher", "/usher/leave"} {
+	for _, t := range []string{
+		"/usher/status", "/qvajaxzfc/qvsstatus.aspx", "/.well-known/usher/load", "/a/../.well-known/usher", "/usher/leave",
+	} {
 		target(false, t)
 		all[len(all)-1].toEngine = false
 	}
@@ -118,7 +125,10 @@ func rawExchanges() []rawExchange {
 		all = append(all, rawExchange{name: "answer: " + name, request: cleanRequest, answer: text, fast: fast, toEngine: true})
 	}
 	head := func(lines string) string { return "HTTP/1.1 200 OK\r\n" + lines + "\r\n" }
-	for _, s := range []string{"201 Created", "204 No Content", "205 Reset Content", "304 Not Modified", "404 Not Found", "500 Oops", "503 Busy", "299 ", "401 No", "407 No"} {
+	for _, s := range []string{
+		"201 Created", "204 No Content", "205 Reset Content", "304 Not Modified", "404 Not Found", "500 Oops", "503 Busy",
+		"299 ", "401 No", "407 No",
+	} {
 		length := "Content-Length: 0\r\n"
 		if s[:3] == "204" || s[:3] == "304" {
 			length = ""
@@ -152,7 +162,8 @@ func rawExchanges() []rawExchange {
 	answer(true, "two equal lengths", head("Content-Length: 2\r\nContent-Length: 2\r\n")+"ok")
 	answer(true, "interim ones", "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\nConnection: x\r\nX-Usher-Node: y\r\n\r\nHTTP/1.1 102 Processing\r\n\r\n"+cleanAnswer)
 	answer(true, "large", head("Content-Length: 100000\r\n")+strings.Repeat("0123456789", 10000))
-	answer(true, "large, chunked", head("Transfer-Encoding: chunked\r\n")+strings.Repeat("2710\r\n"+strings.Repeat("0123456789", 1000)+"\r\n", 10)+"0\r\n\r\n")
+	answer(true, "large, chunked", head("Transfer-Encoding: chunked\r\n")+
+		strings.Repeat("2710\r\n"+strings.Repeat("0123456789", 1000)+"\r\n", 10)+"0\r\n\r\n")
 	for name, lines := range map[string]string{
 		"differing lengths":     "Content-Length: 2\r\nContent-Length: 3\r\n",
 		"other coding":          "Transfer-Encoding: gzip, chunked\r\n",
@@ -175,15 +186,25 @@ func rawExchanges() []rawExchange {
 	answer(true, "chunks cut short", head("Transfer-Encoding: chunked\r\n")+"5\r\nok")
 	all[len(all)-1].closes = true
 	for _, m := range []string{"HEAD", "POST"} {
-		for _, a := range []string{cleanAnswer, head("Transfer-Encoding: chunked\r\n") + "2\r\nok\r\n0\r\n\r\n", head("Content-Length: 0\r\n")} {
+		for _, a := range []string{
+			cleanAnswer, head("Transfer-Encoding: chunked\r\n") + "2\r\nok\r\n0\r\n\r\n", head("Content-Length: 0\r\n"),
+		} {
 			if m == "HEAD" {
 				a = a[:strings.Index(a, "\r\n\r\n")+4]
 			}
-			all = append(all, rawExchange{name: fmt.Sprintf("%s, %q", m, a), request: strings.Replace(cleanRequest, "GET", m, 1), answer: a, fast: true, toEngine: true})
+			all = append(all, rawExchange{
+				name: fmt.Sprintf("%s, %q", m, a), request: strings.Replace(cleanRequest, "GET", m, 1), answer: a,
+				fast: true, toEngine: true,
+			})
 		}
 	}
-	for _, a := range []string{head("Transfer-Encoding: chunked\r\n") + "2\r\nok\r\n0\r\n\r\n", "HTTP/1.1 103 Early\r\n\r\n" + cleanAnswer} {
-		all = append(all, rawExchange{name: fmt.Sprintf("HTTP/1.0, %q", a), request: strings.Replace(cleanRequest, "1.1", "1.0", 1), answer: a, fast: true, toEngine: true})
+	for _, a := range []string{
+		head("Transfer-Encoding: chunked\r\n") + "2\r\nok\r\n0\r\n\r\n", "HTTP/1.1 103 Early\r\n\r\n" + cleanAnswer,
+	} {
+		all = append(all, rawExchange{
+			name: fmt.Sprintf("HTTP/1.0, %q", a), request: strings.Replace(cleanRequest, "1.1", "1.0", 1), answer: a,
+			fast: true, toEngine: true,
+		})
 	}
 	return all
 }
@@ -263,7 +284,9 @@ func canonical(line string) string {
 
 // http1Chunks decodes a chunked body, up to its end.
 func http1Chunks(br *bufio.Reader) io.Reader {
-	r := http1.NewReader(&chunkConn{br: br, head: "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"}, http1.NewBuffers(http1.Limits{}))
+	r := http1.NewReader(&chunkConn{
+		br: br, head: "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n",
+	}, http1.NewBuffers(http1.Limits{}))
 	_, err := r.ReadRequest()
 	pr, pw := io.Pipe()
 	go func() {
@@ -455,7 +478,8 @@ func TestFastAndSlowPathsForwardTheSame(t *testing.T) {
 						t.Errorf("%s: the user got (-slow path +fast path), closed %v and %v\n%s", c.name, wantClosed, closed, d)
 					}
 					if n := s.fast() - sc.before; (n == 1) != (c.fast || c.bad && where == "remote") {
-						t.Errorf("%s: %v requests took the fast path, want the fast path: %t", c.name, n, c.fast || c.bad && where == "remote")
+						t.Errorf("%s: %v requests took the fast path, want the fast path: %t",
+							c.name, n, c.fast || c.bad && where == "remote")
 					}
 					if c.toEngine != (len(engine) == 1) {
 						t.Errorf("%s: the engine saw %d requests, want one: %t", c.name, len(engine), c.toEngine)
@@ -532,7 +556,8 @@ func (s *testCluster) conversation() string {
 					return
 				}
 				fmt.Fprintf(&directives, "engine of %s gets\n%s", nd.name, head)
-				if _, err := io.WriteString(c, "HTTP/1.1 200 OK\r\nServer: theirs\r\nSet-Cookie: sid=1; HttpOnly\r\nContent-Length: 2\r\n\r\nok"); err != nil {
+				if _, err := io.WriteString(c,
+					"HTTP/1.1 200 OK\r\nServer: theirs\r\nSet-Cookie: sid=1; HttpOnly\r\nContent-Length: 2\r\n\r\nok"); err != nil {
 					return
 				}
 			}

@@ -126,7 +126,8 @@ func TestIdleWebSocketsNeedNoGoroutines(t *testing.T) {
 			return
 		}
 		if time.Now().After(end) {
-			t.Fatalf("%d of %d WebSockets are open, with %d more goroutines, want all open and at most one goroutine for ten", count, warmWebSockets+n, more)
+			t.Fatalf("%d of %d WebSockets are open, with %d more goroutines, want all open and at most one goroutine for ten",
+				count, warmWebSockets+n, more)
 		}
 	}
 }

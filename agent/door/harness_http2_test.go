@@ -99,7 +99,9 @@ func (c *streamConn) send(s wiretest.Stream) error {
 	}
 	b := c.block.Bytes()
 	n := min(len(b), 16<<10)
-	err := c.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: c.last, BlockFragment: b[:n], EndHeaders: n == len(b), EndStream: len(s.Body) == 0})
+	err := c.frames.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: c.last, BlockFragment: b[:n], EndHeaders: n == len(b), EndStream: len(s.Body) == 0,
+	})
 	for b = b[n:]; len(b) > 0 && err == nil; b = b[n:] {
 		n = min(len(b), 16<<10)
 		err = c.frames.WriteContinuation(c.last, n == len(b), b[:n])
@@ -114,7 +116,8 @@ func (c *streamConn) send(s wiretest.Stream) error {
 // get is a request without a body.
 func get(target string, fields ...wiretest.Field) wiretest.Stream {
 	return wiretest.Stream{Head: append([]wiretest.Field{
-		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":authority", Value: "app"}, {Name: ":path", Value: target},
+		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":authority", Value: "app"},
+		{Name: ":path", Value: target},
 	}, fields...)}
 }
 
@@ -144,7 +147,9 @@ func serveHTTP2(d *Door, l net.Listener) {
 type bothProtocols struct{ one, two *http.Transport }
 
 func (s *testCluster) bothProtocols() bothProtocols {
-	b := bothProtocols{&http.Transport{DialContext: s.users.DialContext}, &http.Transport{DisableCompression: true, Protocols: new(http.Protocols)}}
+	b := bothProtocols{
+		&http.Transport{DialContext: s.users.DialContext}, &http.Transport{DisableCompression: true, Protocols: new(http.Protocols)},
+	}
 	b.two.Protocols.SetUnencryptedHTTP2(true)
 	b.two.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return s.users.DialContext(ctx, network, strings.TrimSuffix(address, ":80")+http2Port)
@@ -171,33 +176,47 @@ func (b bothProtocols) CloseIdleConnections() {
 func TestOverHTTP2(t *testing.T) {
 	// These tests simulate hours or send many requests. The default tier runs them over HTTP/1.1 only.
 	long := []func(*testing.T){
-		TestSecondaryHostUsesSignInHostsPasswordForm, TestGroupChangesReachSecondaryHosts, TestGroupGrantsApplyAtEveryDoor, TestSessionEndsAtIdleTimeoutAndMaxLife, TestRecheckLooksUpUserWithoutPassword, TestOnlyPageLoadsAreRecheckedWithProvider,
-		TestSecondaryHostRechecksWithTheProvider, TestDisallowedUserIsSignedOutOfSecondaryHost, TestSignedInRequestsAllocateNothing, TestApplicationsHaveSeparateEnginesCookiesAndHeaders,
+		TestApplicationsHaveSeparateEnginesCookiesAndHeaders, TestDisallowedUserIsSignedOutOfSecondaryHost,
+		TestGroupChangesReachSecondaryHosts, TestGroupGrantsApplyAtEveryDoor, TestOnlyPageLoadsAreRecheckedWithProvider,
+		TestRecheckLooksUpUserWithoutPassword, TestSecondaryHostRechecksWithTheProvider, TestSecondaryHostUsesSignInHostsPasswordForm,
+		TestSessionEndsAtIdleTimeoutAndMaxLife, TestSignedInRequestsAllocateNothing,
 	}
 	runAgain(t, testtier.Size(nil, long)...)
 	runAgain(t,
-		TestProviderAccountMustAlsoBeAllowed, TestSeatIsRequestedWhenSessionOpensOrMoves, TestAnotherUserGetsAnotherSession, TestSignInResponseIsBoundToItsBrowser,
-		TestReusedSignInResponseYieldsSameSignIn, TestSignInHostRedirectsOnlyToConfiguredHosts, TestSignInHostDoesNotBypassApplicationsOwnSignIn, TestSignInNeverRedirectsToAnotherHost, TestRunningRequestKeepsSessionFromIdling,
-		TestClientKeyKeepsSessionWithoutCookies, TestClientKeyGetsOneSessionPerApplication, TestClosedSessionIsNotRevivedByItsCookie, TestStatusNamesTheApplicationThatIsFull, TestOnlyCompressibleResponsesAreGzippedOnce, TestCookieOfAnotherApplicationOpensNewSession,
-		TestInvalidCookieOpensNewSession, TestEngineCookiesOfEndedSessionsAreDeleted, TestEngineCookieDoesNotReachAnotherDocument,
-		TestDocumentCookiesAreBounded, TestEachDocumentHasItsOwnStickySession, TestDocumentCookiesDoNotEvictTheApplicationsCookie, TestDrainingNodeKeepsSessionsButGetsNoNewOnes, TestFullEnginesRefuseOnlyNewSessions,
-		TestEnginesGetSignedInUserInHeader, TestEnginesCannotSetSignInCookies, TestExplainNamesTheApplication, TestPortalFormsAcceptOnlySameOriginPosts,
-		TestForwardedHostCannotRedirectTheSignIn, TestGrantsAffectOnlyTheirOwnApplication, TestApplicationsHaveOwnMethodAndRateLimits, TestHSTSIncludesSubdomainsOnEveryResponse, TestTrustedProxysForwardedHostSelectsApplication,
-		TestIdentityHeadersAreRemovedFromTrailers, TestRetiredCookieKeyFailsAndFutureKeyWaits, TestOnlySameOriginRequestCanEndTheSession, TestInvalidCodesCauseFewProviderCalls, TestMaintenancePageReplacesOnlyItsApplication, TestOnlyAllowedMethodsReachEngines, TestMissingSignInHostShowsErrorPage,
-		TestFailedRecheckAlsoSignsOutScripts, TestSeatRefusalShowsTheLicensesMessage, TestSessionsAreSpreadEvenIfQueriesTimeOut, TestIdentifiedUserKeepsTheirAnonymousSession, TestDoorIsNotReadyWithoutKeysOrDirectory,
-		TestStreamsEndWhenTheirGrantIsRemoved, TestLostCookiesEndTheRedirectLoop, TestRestartedOwnerAdoptsSessionFromCookie, TestSignInCookieIsValidOnlyOnItsHost,
-		TestSignInCookieIsBoundToHostAndProvider, TestAnotherBrowsersCallbackDoesNotSignIn, TestPlantedSignInCookiesAreIgnored, TestPortalListsExactlyTheDocumentsThatOpen, TestPathPrefixRoutesToItsApplication, TestProviderOutageShowsPageThatNamesIt, TestPublicKeysAreServedOnlyIfConfigured,
-		TestRateLimitAppliesPerUserAndDoor, TestRedirectsAndCookiesLoseTheEnginesAddress, TestCrossSiteCookieKeepsTheSession, TestReservationsCountTowardLimitAndExpire,
-		TestRestartedOwnerKeepsUsersSessionsApart, TestProviderResponseIsValidOnlyOnce, TestRuleAffectsOnlyNewSessions, TestRuleThatExcludesAllEnginesIsNamed, TestPlacementRulesReceiveTheUserName,
-		TestOnlyForwardAuthServiceCanNameUsers, TestForwardAuthOutageRefusesAllRequests, TestForwardAuthIsCalledForEveryRequest, TestForwardAuthGroupsDecideGrantsAndPortal,
-		TestSessionSurvivesAnyForwardedProtoValue, TestSigningInStartsANewSession, TestSignedInResponsesArePrivate, TestSigningInAsAnotherUserSignsOutTheFirst, TestOneSignInCoversAllHosts,
-		TestSignInCanFinishAtAnotherDoor, TestSignOutEndsAllCookiesSessionsAndStreams, TestSignOutOnOneHostAppliesToAll, TestSignOutNeedsSameOriginAndIsRetried, TestSignInsWithSameClientKeyHaveSeparateSessions,
-		TestNewSignInDoesNotReviveSignedOutSessions, TestNoURLSpellingBypassesGrants, TestNewSessionsAreSpreadEvenly, TestSessionIsStickyAcrossDoors, TestDocumentTabsKeepSeparateEngineCookies,
-		TestRestoredTabsShareOneSignIn, TestFailingSignInStopsAfterThreeTries, TestOwnerUsesTheApplicationsTimeout, TestTokenIsVerifiedOncePerConnection, TestUserHeaderIsAcceptedOnlyFromTrustedProxy,
-		TestUsersSeeAndEndOnlyTheirOwnSessions, TestUsersNamedByHeaderHaveNoGroups, TestWebSocketHandshakeTagsEngineCookies, TestPagesOfOtherApplicationsCannotOpenWebSockets,
-		TestPortalIsServedAtItsConfiguredPaths, TestOnlyTopLevelPagesRedirectToProvider,
-		TestPasswordFormSignsInAcrossDoors, TestPasswordFormRejectsForgedSubmissions, TestPasswordGuessesCannotLockTheAccount,
-		TestTruncatedResponseDoesNotLookComplete, TestContinueIsNotSentInsideAResponse, TestOverlongTargetIsRefusedWith414,
+		TestAnotherBrowsersCallbackDoesNotSignIn, TestAnotherUserGetsAnotherSession, TestApplicationsHaveOwnMethodAndRateLimits,
+		TestClientKeyGetsOneSessionPerApplication, TestClientKeyKeepsSessionWithoutCookies, TestClosedSessionIsNotRevivedByItsCookie,
+		TestContinueIsNotSentInsideAResponse, TestCookieOfAnotherApplicationOpensNewSession, TestCrossSiteCookieKeepsTheSession,
+		TestDocumentCookiesAreBounded, TestDocumentCookiesDoNotEvictTheApplicationsCookie, TestDocumentTabsKeepSeparateEngineCookies,
+		TestDoorIsNotReadyWithoutKeysOrDirectory, TestDrainingNodeKeepsSessionsButGetsNoNewOnes, TestEachDocumentHasItsOwnStickySession,
+		TestEngineCookieDoesNotReachAnotherDocument, TestEngineCookiesOfEndedSessionsAreDeleted, TestEnginesCannotSetSignInCookies,
+		TestEnginesGetSignedInUserInHeader, TestExplainNamesTheApplication, TestFailedRecheckAlsoSignsOutScripts,
+		TestFailingSignInStopsAfterThreeTries, TestForwardAuthGroupsDecideGrantsAndPortal, TestForwardAuthIsCalledForEveryRequest,
+		TestForwardAuthOutageRefusesAllRequests, TestForwardedHostCannotRedirectTheSignIn, TestFullEnginesRefuseOnlyNewSessions,
+		TestGrantsAffectOnlyTheirOwnApplication, TestHSTSIncludesSubdomainsOnEveryResponse, TestIdentifiedUserKeepsTheirAnonymousSession,
+		TestIdentityHeadersAreRemovedFromTrailers, TestInvalidCodesCauseFewProviderCalls, TestInvalidCookieOpensNewSession,
+		TestLostCookiesEndTheRedirectLoop, TestMaintenancePageReplacesOnlyItsApplication, TestMissingSignInHostShowsErrorPage,
+		TestNewSessionsAreSpreadEvenly, TestNewSignInDoesNotReviveSignedOutSessions, TestNoURLSpellingBypassesGrants,
+		TestOneSignInCoversAllHosts, TestOnlyAllowedMethodsReachEngines, TestOnlyCompressibleResponsesAreGzippedOnce,
+		TestOnlyForwardAuthServiceCanNameUsers, TestOnlySameOriginRequestCanEndTheSession, TestOnlyTopLevelPagesRedirectToProvider,
+		TestOverlongTargetIsRefusedWith414, TestOwnerUsesTheApplicationsTimeout, TestPagesOfOtherApplicationsCannotOpenWebSockets,
+		TestPasswordFormRejectsForgedSubmissions, TestPasswordFormSignsInAcrossDoors, TestPasswordGuessesCannotLockTheAccount,
+		TestPathPrefixRoutesToItsApplication, TestPlacementRulesReceiveTheUserName, TestPlantedSignInCookiesAreIgnored,
+		TestPortalFormsAcceptOnlySameOriginPosts, TestPortalIsServedAtItsConfiguredPaths, TestPortalListsExactlyTheDocumentsThatOpen,
+		TestProviderAccountMustAlsoBeAllowed, TestProviderOutageShowsPageThatNamesIt, TestProviderResponseIsValidOnlyOnce,
+		TestPublicKeysAreServedOnlyIfConfigured, TestRateLimitAppliesPerUserAndDoor, TestRedirectsAndCookiesLoseTheEnginesAddress,
+		TestReservationsCountTowardLimitAndExpire, TestRestartedOwnerAdoptsSessionFromCookie, TestRestartedOwnerKeepsUsersSessionsApart,
+		TestRestoredTabsShareOneSignIn, TestRetiredCookieKeyFailsAndFutureKeyWaits, TestReusedSignInResponseYieldsSameSignIn,
+		TestRuleAffectsOnlyNewSessions, TestRuleThatExcludesAllEnginesIsNamed, TestRunningRequestKeepsSessionFromIdling,
+		TestSeatIsRequestedWhenSessionOpensOrMoves, TestSeatRefusalShowsTheLicensesMessage, TestSessionIsStickyAcrossDoors,
+		TestSessionSurvivesAnyForwardedProtoValue, TestSessionsAreSpreadEvenIfQueriesTimeOut, TestSignInCanFinishAtAnotherDoor,
+		TestSignInCookieIsBoundToHostAndProvider, TestSignInCookieIsValidOnlyOnItsHost, TestSignInHostDoesNotBypassApplicationsOwnSignIn,
+		TestSignInHostRedirectsOnlyToConfiguredHosts, TestSignInNeverRedirectsToAnotherHost, TestSignInResponseIsBoundToItsBrowser,
+		TestSignInsWithSameClientKeyHaveSeparateSessions, TestSignOutEndsAllCookiesSessionsAndStreams,
+		TestSignOutNeedsSameOriginAndIsRetried, TestSignOutOnOneHostAppliesToAll, TestSignedInResponsesArePrivate,
+		TestSigningInAsAnotherUserSignsOutTheFirst, TestSigningInStartsANewSession, TestStatusNamesTheApplicationThatIsFull,
+		TestStreamsEndWhenTheirGrantIsRemoved, TestTokenIsVerifiedOncePerConnection, TestTruncatedResponseDoesNotLookComplete,
+		TestTrustedProxysForwardedHostSelectsApplication, TestUserHeaderIsAcceptedOnlyFromTrustedProxy,
+		TestUsersNamedByHeaderHaveNoGroups, TestUsersSeeAndEndOnlyTheirOwnSessions, TestWebSocketHandshakeTagsEngineCookies,
 	)
 }
 

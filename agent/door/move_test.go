@@ -67,6 +67,7 @@ func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 			owner.engine.on(nil)
 			before, old := owner.door.Sessions(nil)[0], b.late()
 
+			// The move closes the WebSocket, so that the browser reconnects.
 			to, err := s.moveOnRequest(owner)
 			if err != nil || to == owner.engine.id {
 				t.Fatalf("moved to %q: %v, want another engine", to, err)
@@ -74,9 +75,12 @@ func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 			if code := <-ws.code; code != session.CloseServiceRestart {
 				t.Errorf("the WebSocket was closed with %d, want 1012", code)
 			}
+			// Both cookies lead to the new engine through every door.
 			first := b.ok(s.nodes[at], "/")
-			if first.seen.Engine == owner.name || first.seen.Header.Get(fieldMovedFrom) != owner.name || !strings.HasPrefix(before.ID.String(), first.seen.Header.Get(fieldSession)) {
-				t.Errorf("after the move from %s the engine saw %+v, want the same session on another engine, with Moved-From", owner.name, first.seen)
+			if first.seen.Engine == owner.name || first.seen.Header.Get(fieldMovedFrom) != owner.name ||
+				!strings.HasPrefix(before.ID.String(), first.seen.Header.Get(fieldSession)) {
+				t.Errorf("after the move from %s the engine saw %+v, want the same session on another engine, with Moved-From",
+					owner.name, first.seen)
 			}
 			for _, door := range s.nodes {
 				for name, browser := range map[string]*browser{"new": b, "old": old.late()} {
@@ -88,11 +92,13 @@ func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 					t.Errorf("%s has recorded a move, which disables its fast path", door.name)
 				}
 			}
+			// Only the new owner has the session, with its history.
 			if got := s.owners(before.ID); !slices.Equal(got, []string{first.seen.Engine}) {
 				t.Errorf("the session is on %v, want only the new engine", got)
 			}
 			now := s.named(first.seen.Engine).door.Sessions(nil)[0]
-			if !now.Created.Equal(before.Created) || now.Moved == nil || now.Moved.From != owner.engine.id || now.Moved.Why != session.MovedOnRequest || now.Door != before.Door {
+			if !now.Created.Equal(before.Created) || now.Moved == nil || now.Moved.From != owner.engine.id ||
+				now.Moved.Why != session.MovedOnRequest || now.Door != before.Door {
 				t.Errorf("the session was %+v and is %+v, want the same start and door, and the operator's move recorded", before, now)
 			}
 		})
@@ -125,7 +131,8 @@ func TestImpossibleMoveIsExplainedAndClosesNothing(t *testing.T) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "All 3 seats are taken."} }
-		}, "the session has no license seat and cannot get one: All 3 seats are taken.", "the session has no license seat and cannot get one: All 3 seats are taken."},
+		}, "the session has no license seat and cannot get one: All 3 seats are taken.",
+			"the session has no license seat and cannot get one: All 3 seats are taken."},
 		"itself": {func(*testCluster, *node, *node) {}, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

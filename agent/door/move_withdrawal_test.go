@@ -209,7 +209,8 @@ func TestNewOwnerKnowsWhySessionMoved(t *testing.T) {
 						continue
 					}
 					l := n.door.Sessions(nil)
-					if len(l) != 1 || l[0].Moved == nil || l[0].Moved.From != owner.engine.id || l[0].Moved.Why != why || l[0].Moved.At.Sub(moved).Abs() > time.Second {
+					if len(l) != 1 || l[0].Moved == nil || l[0].Moved.From != owner.engine.id || l[0].Moved.Why != why ||
+						l[0].Moved.At.Sub(moved).Abs() > time.Second {
 						t.Errorf("%s, through door %d: sessions %+v, want one with the move's origin, reason and time", why, at, l)
 					}
 				}

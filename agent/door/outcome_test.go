@@ -139,7 +139,8 @@ func TestOnlyServedRequestsAreCountedForSessionAndEngine(t *testing.T) {
 			}
 			session, engine = session+c.counts, engine+c.counts
 			if gotSession, gotEngine := read(); gotSession != session || gotEngine != engine {
-				t.Errorf("after %s %s the session has %d requests and the engine %d, want %d and %d", c.method, c.path, gotSession, gotEngine, session, engine)
+				t.Errorf("after %s %s the session has %d requests and the engine %d, want %d and %d",
+					c.method, c.path, gotSession, gotEngine, session, engine)
 				session, engine = gotSession, gotEngine
 			}
 		}
@@ -148,7 +149,8 @@ func TestOnlyServedRequestsAreCountedForSessionAndEngine(t *testing.T) {
 
 func TestBothPathsLogTheSameRequests(t *testing.T) {
 	for kind, want := range map[Access]map[bool]int{ // by whether the fast path is used
-		AccessOff: {false: 0, true: 0}, AccessErrors: {false: 3, true: 3}, AccessSampled: {false: 3 + 3, true: 3 + 3}, AccessAll: {false: 12, true: 12},
+		AccessOff: {false: 0, true: 0}, AccessErrors: {false: 3, true: 3}, AccessSampled: {false: 3 + 3, true: 3 + 3},
+		AccessAll: {false: 12, true: 12},
 	} {
 		for short, lines := range want {
 			bubble(t, 2, func(s *testCluster) {
@@ -220,36 +222,38 @@ func TestEngineFaultsAreLoggedOnceAMinute(t *testing.T) {
 		{name: "a chunk", answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", want: `"reason":"missing chunk size"`},
 		{name: "late", want: `"setting":"door.head_timeout"`, wait: 10 * time.Second,
 			setting: func(s *Settings) { s.Traffic.HeadTimeout, s.Place.Circuit.Failures = 5*time.Second, 0 }},
-		{name: "a pause", answer: "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab", want: `"setting":"door.answer_idle_timeout"`, wait: 10 * time.Second,
+		{name: "a pause", answer: "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab", want: `"setting":"door.answer_idle_timeout"`,
+			wait:    10 * time.Second,
 			setting: func(s *Settings) { s.Traffic.AnswerIdle = 5 * time.Second }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var log lockedBuffer
-			bubbleWith(t, 2, func(_ *node, cfg *Config) { cfg.Log = zerolog.New(zerolog.SyncWriter(&log)).Level(zerolog.InfoLevel) }, func(s *testCluster) {
-				if c.setting != nil {
-					s.change(c.setting)
-				}
-				b, owner := s.bound()
-				defer b.closeConnections()
-				owner.engine.script(t, &scripted{answer: c.answer})
-				ask := func(times int) {
-					for range times {
-						for _, at := range s.nodes {
-							b.ok(at, "/warm")
-							_, _ = b.do(at, "GET", "/case", "")
+			bubbleWith(t, 2, func(_ *node, cfg *Config) { cfg.Log = zerolog.New(zerolog.SyncWriter(&log)).Level(zerolog.InfoLevel) },
+				func(s *testCluster) {
+					if c.setting != nil {
+						s.change(c.setting)
+					}
+					b, owner := s.bound()
+					defer b.closeConnections()
+					owner.engine.script(t, &scripted{answer: c.answer})
+					ask := func(times int) {
+						for range times {
+							for _, at := range s.nodes {
+								b.ok(at, "/warm")
+								_, _ = b.do(at, "GET", "/case", "")
+							}
 						}
 					}
-				}
-				ask(2)
-				if got := log.lines(`"level":"warn"`, string(owner.engine.id), c.want); len(got) != 1 {
-					t.Errorf("the log has %d warnings about the fault, want one: %q", len(got), got)
-				}
-				time.Sleep(time.Minute)
-				ask(1)
-				if got := log.lines(c.want, `"repeated":3`); len(got) != 1 {
-					t.Errorf("a minute later the log has %q, want one line with 3 repetitions", got)
-				}
-			})
+					ask(2)
+					if got := log.lines(`"level":"warn"`, string(owner.engine.id), c.want); len(got) != 1 {
+						t.Errorf("the log has %d warnings about the fault, want one: %q", len(got), got)
+					}
+					time.Sleep(time.Minute)
+					ask(1)
+					if got := log.lines(c.want, `"repeated":3`); len(got) != 1 {
+						t.Errorf("a minute later the log has %q, want one line with 3 repetitions", got)
+					}
+				})
 		})
 	}
 }
@@ -268,7 +272,8 @@ func (l *records) at(nd *node, c *Config) {
 		if r.Client != "10.9.0.1" || (r.Session == "") != (r.Kind != audit.Opened) {
 			l.rows = append(l.rows, fmt.Sprintf("%+v", r))
 		}
-		l.rows = append(l.rows, strings.Join(strings.Fields(fmt.Sprint(nd.name, " ", r.Kind, " ", r.User, " ", r.Document, " ", r.Reason)), " "))
+		l.rows = append(l.rows, strings.Join(strings.Fields(fmt.Sprint(nd.name, " ", r.Kind, " ", r.User, " ", r.Document, " ", r.Reason)),
+			" "))
 	}
 }
 

@@ -44,9 +44,11 @@ func TestDoorPagesShowEscapedBranding(t *testing.T) {
 	}{
 		"none": {branding.Look{}, nil},
 		"all": {branding.Look{Title: "Beispiel AG", Logo: logo, Colour: "#1a6b8c", Notice: "Hilfe: 4711"}, []string{
-			`<img src="` + logo + `" alt="">`, `<span lang="">Beispiel AG</span>`, " · Beispiel AG</title>", "border-top: .5em solid #1a6b8c", `<p lang="">Hilfe: 4711</p>`,
+			`<img src="` + logo + `" alt="">`, `<span lang="">Beispiel AG</span>`, " · Beispiel AG</title>",
+			"border-top: .5em solid #1a6b8c", `<p lang="">Hilfe: 4711</p>`,
 		}},
-		"hostile": {branding.Look{Title: "</title><script>alert(1)</script>", Notice: "<img src=x onerror=alert(1)>{{.}}", Colour: "red}</style><script>"}, []string{
+		"hostile": {branding.Look{Title: "</title><script>alert(1)</script>", Notice: "<img src=x onerror=alert(1)>{{.}}",
+			Colour: "red}</style><script>"}, []string{
 			"&lt;script&gt;alert(1)&lt;/script&gt;", "&lt;img src=x onerror=alert(1)&gt;{{.}}",
 		}},
 	} {
@@ -64,7 +66,9 @@ func TestDoorPagesShowEscapedBranding(t *testing.T) {
 							t.Errorf("%s lacks %q:\n%s", word, part, a.body)
 						}
 					}
-					if shows := strings.Contains(a.body, "<img") || strings.Contains(a.header.Get(page.HeaderCSP), "img-src"); shows != (c.look.Logo != "") || strings.Contains(a.body, "<script") || strings.Contains(a.body, "<header") != (c.look.Title != "") {
+					if shows := strings.Contains(a.body, "<img") ||
+						strings.Contains(a.header.Get(page.HeaderCSP), "img-src"); shows != (c.look.Logo != "") ||
+						strings.Contains(a.body, "<script") || strings.Contains(a.body, "<header") != (c.look.Title != "") {
 						t.Errorf("%s has a script, or a logo or header that does not match the settings: %v\n%s", word, a.header, a.body)
 					}
 					if policy := a.header.Get(page.HeaderCSP); !strings.HasPrefix(policy, "default-src 'none'") {
@@ -84,7 +88,9 @@ func TestDoorPagesUseTheApplicationsBranding(t *testing.T) {
 		s.changeDefault(func(c *Settings) { c.Look.Title = "Cluster" })
 		b := s.browser()
 		defer b.closeConnections()
-		for host, want := range map[string][]string{"app.example": {"Cluster"}, "grafana.example": {"Grafana", "Call 4711", "<h1>Wartung</h1>"}} {
+		for host, want := range map[string][]string{
+			"app.example": {"Cluster"}, "grafana.example": {"Grafana", "Call 4711", "<h1>Wartung</h1>"},
+		} {
 			path := "/"
 			if b.host = host; host == "app.example" {
 				path = "/usher/other"

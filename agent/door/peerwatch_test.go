@@ -219,7 +219,9 @@ func TestPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 
 // The same holds for a relayed POST, where only the relay reports that the owner is lost.
 func TestRelayedPostToIsolatedOwnerIsNotRetried(t *testing.T) {
-	for method, want := range map[string]struct{ status, seen int }{http.MethodPost: {http.StatusBadGateway, 1}, http.MethodGet: {http.StatusOK, 2}} {
+	for method, want := range map[string]struct{ status, seen int }{
+		http.MethodPost: {http.StatusBadGateway, 1}, http.MethodGet: {http.StatusOK, 2},
+	} {
 		bubble(t, 3, func(s *testCluster) {
 			s.net.SetDelay(time.Millisecond)
 			b, owner := s.bound()
@@ -233,7 +235,8 @@ func TestRelayedPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 			before := s.requests()
 			a, err := b.do(s.nodes[0], method, "/order", "")
 			if n := s.requests() - before; err != nil || a.status != want.status || n != want.seen {
-				t.Errorf("%s = %d %s, %v after %d requests to engines, want %d after %d", method, a.status, a.code, err, n, want.status, want.seen)
+				t.Errorf("%s = %d %s, %v after %d requests to engines, want %d after %d",
+					method, a.status, a.code, err, n, want.status, want.seen)
 			}
 		})
 	}

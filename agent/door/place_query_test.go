@@ -50,7 +50,8 @@ func TestConcurrentPlacementQueriesShareFewCalls(t *testing.T) {
 		for i := range 100 {
 			wait.Go(func() {
 				id := fmt.Sprintf("%032x", i+1)
-				as, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: id, Engines: []string{"app"}})
+				as, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id,
+					balancer.Query{Session: id, Engines: []string{"app"}})
 				if err != nil || len(as) != 1 || !as[0].OK || as[0].Engine != s.nodes[1].engine.id {
 					t.Errorf("query %d = %+v, %v; want an acceptance", i, as, err)
 				}
@@ -98,20 +99,26 @@ func TestEachBatchedQueryGetsItsOwnResponse(t *testing.T) {
 		}
 		// An invalid query fails the whole call immediately.
 		began := time.Now()
-		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: "?", Engines: []string{"app"}}); !errors.Is(err, balancer.ErrNoResponse) || time.Since(began) > time.Second {
+		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id,
+			balancer.Query{Session: "?", Engines: []string{"app"}}); !errors.Is(err, balancer.ErrNoResponse) ||
+			time.Since(began) > time.Second {
 			t.Errorf("an invalid query = %v after %s, want ErrNoResponse at once", err, time.Since(began))
 		}
 		many := balancer.Query{Session: strings.Repeat("01", 16), Engines: slices.Repeat([]string{"app"}, maxQueryEngines+1)}
-		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, many); !errors.Is(err, balancer.ErrNoResponse) {
+		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, many); !errors.Is(err,
+			balancer.ErrNoResponse) {
 			t.Errorf("too many engines: %v, want ErrNoResponse", err)
 		}
-		if _, err := s.nodes[1].door.balancer.ServeQueries("", balancer.QueryBatch{Questions: make([]balancer.Query, maxBatch+1)}); err == nil {
+		if _, err := s.nodes[1].door.balancer.ServeQueries("",
+			balancer.QueryBatch{Questions: make([]balancer.Query, maxBatch+1)}); err == nil {
 			t.Error("ServeQueries accepted an oversized batch, want an error")
 		}
 		// The call returns as soon as its context is done.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 		defer cancel()
-		if _, err := s.nodes[0].door.balancer.QueryNode(ctx, s.nodes[1].id, balancer.Query{Session: strings.Repeat("02", 16), Engines: []string{"app"}}); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := s.nodes[0].door.balancer.QueryNode(ctx, s.nodes[1].id, balancer.Query{
+			Session: strings.Repeat("02", 16), Engines: []string{"app"},
+		}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("QueryNode past its deadline = %v, want DeadlineExceeded", err)
 		}
 	})
@@ -210,7 +217,8 @@ func TestWarmingDialsOnlyAgentsWithEnginesOnce(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if a, b := dials[s.nodes[0].id], dials[s.nodes[1].id]; a != 2 || b != 2 || dials[cold] != 0 {
-			t.Errorf("the agents with engines were dialed %d and %d times, and the one without %d times; want 2, 2 and 0", a, b, dials[cold])
+			t.Errorf("the agents with engines were dialed %d and %d times, and the one without %d times; want 2, 2 and 0",
+				a, b, dials[cold])
 		}
 	})
 }

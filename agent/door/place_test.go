@@ -188,7 +188,9 @@ func TestOwnerOmitsPlacementsThatTheDoorCounts(t *testing.T) {
 				t.Fatalf("Placements = %v, want one", decided)
 			}
 			ask := func(from *node) int {
-				answers, _ := from.door.balancer.QueryEngines(context.Background(), balancer.Request{Session: session.ID{9}, App: s.current().forBalancer()}, []placement.Candidate{{Engine: owner.engine.id}})
+				answers, _ := from.door.balancer.QueryEngines(context.Background(),
+					balancer.Request{Session: session.ID{9}, App: s.current().forBalancer()},
+					[]placement.Candidate{{Engine: owner.engine.id}})
 				if len(answers) != 1 || !answers[0].OK || answers[0].Since != session.StampAt(time.Now().Add(-session.CountLag)) {
 					t.Fatalf("QueryEngines = %+v, want one acceptance with the stamp of CountLag ago", answers)
 				}
@@ -205,12 +207,14 @@ func TestOwnerOmitsPlacementsThatTheDoorCounts(t *testing.T) {
 			for _, x := range steps {
 				time.Sleep(x.after - time.Since(time.Unix(0, int64(decided[0]))))
 				if got := ask(x.from); got != x.want {
-					t.Errorf("%s, queried by %s %s after the placement, reports %d sessions, want %d", owner.name, x.from.name, x.after, got, x.want)
+					t.Errorf("%s, queried by %s %s after the placement, reports %d sessions, want %d",
+						owner.name, x.from.name, x.after, got, x.want)
 				}
 			}
 			// However slow the response is, the door counts this session, so the owner must not.
 			settled := func(by peer.ID) int {
-				return owner.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{Door: by, Since: decided[0] - 1}).Load.Sessions
+				return owner.door.owner.Offer(session.ID{9}, "app", placement.Load{},
+					session.Querier{Door: by, Since: decided[0] - 1}).Load.Sessions
 			}
 			if got := settled(s.nodes[0].id); got != 0 {
 				t.Errorf("%s reports %d sessions to the door that placed the session, want 0", owner.name, got)
@@ -246,7 +250,8 @@ func TestStatusExplainsWhyNoEngineAcceptsSessions(t *testing.T) {
 			if a.status != http.StatusOK || p.Status != "ok" || p.Open != open || p.Note != note {
 				t.Errorf("status %d %+v, want the note %q", a.status, p, note)
 			}
-			if a = status("text/html"); note != "" != strings.Contains(a.body, "no engine accepts new sessions") || !strings.Contains(a.body, note) {
+			if a = status("text/html"); note != "" != strings.Contains(a.body, "no engine accepts new sessions") ||
+				!strings.Contains(a.body, note) {
 				t.Errorf("the status page is %q, want the note %q", a.body, note)
 			}
 			c := s.browser()
@@ -258,7 +263,8 @@ func TestStatusExplainsWhyNoEngineAcceptsSessions(t *testing.T) {
 				}
 				return
 			}
-			if a.status != http.StatusServiceUnavailable || a.code != "no_engine" || !strings.Contains(strings.ToLower(a.body), note) || retryAfter(a) == 0 {
+			if a.status != http.StatusServiceUnavailable || a.code != "no_engine" ||
+				!strings.Contains(strings.ToLower(a.body), note) || retryAfter(a) == 0 {
 				t.Errorf("a new user gets %d %s %q, want 503 with %q", a.status, a.code, a.body, note)
 			}
 			b.ok(s.nodes[0], "/") // existing sessions continue

@@ -30,7 +30,8 @@ func documentsNamed(pattern string, names ...string) *portal.List {
 	for _, name := range names {
 		address, path := to.Of(name)
 		all = append(all, &portal.Document{
-			Key: name, Name: name, Title: "<" + name + ">", Address: address, GrantDocument: []byte(grant.Key(spelling, name)), GrantPath: []byte(grant.Key(spelling, path)),
+			Key: name, Name: name, Title: "<" + name + ">", Address: address, GrantDocument: []byte(grant.Key(spelling, name)),
+			GrantPath: []byte(grant.Key(spelling, path)),
 		})
 	}
 	return portal.NewList(all)
@@ -62,13 +63,15 @@ func withPortal(t *testing.T, list *portal.List, f func(s *testCluster)) {
 // TestPortalListsExactlyTheDocumentsThatOpen: a document is on the page of a user if and only if the door lets its address through to an engine.
 func TestPortalListsExactlyTheDocumentsThatOpen(t *testing.T) {
 	names := []string{
-		"Public", "Finance", "finance", "Public plan 2027", "Öffentlich", "Public/a", `Public\a`, "Public;a", "Public%20a", "Public+a&b=c?d#e", "..", ".", "Public/../Finance", "Public//a", "Public\x01", "Hook",
+		"Public", "Finance", "finance", "Public plan 2027", "Öffentlich", "Public/a", `Public\a`, "Public;a", "Public%20a",
+		"Public+a&b=c?d#e", "..", ".", "Public/../Finance", "Public//a", "Public\x01", "Hook",
 	}
 	for _, pattern := range []string{"/doc/{document}", "/open.htm?a=b&document={document}"} {
 		withPortal(t, documentsNamed(pattern, names...), func(s *testCluster) {
 			s.change(fenced)
 			s.change(func(c *Settings) {
-				c.Grants = grants("public Public* anyone", "all * user:ada", "umlaut Ö* user:ben", "hook /doc/Hook user:ben", "open /open.htm user:ben user:ada", "finance Finance user:cleo")
+				c.Grants = grants("public Public* anyone", "all * user:ada", "umlaut Ö* user:ben", "hook /doc/Hook user:ben",
+					"open /open.htm user:ben user:ada", "finance Finance user:cleo")
 			})
 			for _, user := range []string{"", "ada", "ben", "cleo"} {
 				b, shown := s.browser(), 0
@@ -77,14 +80,16 @@ func TestPortalListsExactlyTheDocumentsThatOpen(t *testing.T) {
 					on := strings.Contains(page, `name="document" value="`+name+`"`)
 					opened := b.get(s.nodes[0], "/usher/open?document="+url.QueryEscape(name), "X-Remote-User", user)
 					if leads := !strings.HasPrefix(opened.header.Get("Location"), "./"); leads != on {
-						t.Errorf("%s, %q: listed for %q: %v, but its link leads to %s; want a link only if listed", pattern, name, user, on, opened.header.Get("Location"))
+						t.Errorf("%s, %q: listed for %q: %v, but its link leads to %s; want a link only if listed",
+							pattern, name, user, on, opened.header.Get("Location"))
 					}
 					to, _ := portal.ParseAddress(pattern)
 					address, _ := to.Of(name)
 					a, err := s.raw(s.nodes[0], "GET "+address+" HTTP/1.1\r\nHost: app.example.test\r\nX-Remote-User: "+user+"\r\n\r\n")
 					testkit.OK(t, err)
 					if on != (a.status == http.StatusOK) {
-						t.Errorf("%s, %q: listed for %q: %v, but GET %s = %d %s; want 200 only if listed", pattern, name, user, on, address, a.status, a.code)
+						t.Errorf("%s, %q: listed for %q: %v, but GET %s = %d %s; want 200 only if listed",
+							pattern, name, user, on, address, a.status, a.code)
 					}
 					if on {
 						shown++
@@ -124,8 +129,10 @@ func TestPortalIsServedAtItsConfiguredPaths(t *testing.T) {
 			}
 		}
 		expect("on", map[string]string{
-			"/usher/": "200", "/Usher/": "200", "/usher": "303 /usher/", "/usher/portal.css": "200", "/usher/nothing": "404", "/usher/status": "200",
-			"/": "200", "/hub": "303 /usher/", "/QvAJAXZfc/AccessPoint.aspx": "303 /usher/", "/qlikview/": "200", "/none": "404",
+			"/usher/": "200", "/Usher/": "200", "/usher": "303 /usher/", "/usher/portal.css": "200", "/usher/nothing": "404",
+			"/usher/status": "200",
+			"/":             "200", "/hub": "303 /usher/", "/QvAJAXZfc/AccessPoint.aspx": "303 /usher/",
+			"/qlikview/": "200", "/none": "404",
 		})
 		if a := s.browser().get(at, "/hub"); a.status != http.StatusNotFound { // a request from a script
 			t.Errorf("GET /hub from a script = %d, want 404", a.status)
@@ -146,17 +153,22 @@ func TestPortalFormsAcceptOnlySameOriginPosts(t *testing.T) {
 			method, path, site, body string
 			want                     int
 		}{
-			{"POST", "/usher/mark", "same-origin", "document=a", 303}, {"POST", "/usher/mark", "cross-site", "document=a", 403}, {"POST", "/usher/end", "same-site", "session=x", 403},
-			{"GET", "/usher/mark", "same-origin", "", 405}, {"POST", "/usher/", "same-origin", "", 405}, {"PUT", "/usher/mark", "same-origin", "document=a", 405},
+			{"POST", "/usher/mark", "same-origin", "document=a", 303}, {"POST", "/usher/mark", "cross-site", "document=a", 403},
+			{"POST", "/usher/end", "same-site", "session=x", 403},
+			{"GET", "/usher/mark", "same-origin", "", 405}, {"POST", "/usher/", "same-origin", "", 405},
+			{"PUT", "/usher/mark", "same-origin", "document=a", 405},
 			{"POST", "/usher/mark", "same-origin", strings.Repeat("x", 1<<17), 413},
 		} {
 			b := s.browser()
-			a, err := b.do(s.nodes[0], c.method, c.path, c.body, "Sec-Fetch-Site", c.site, "Content-Type", "application/x-www-form-urlencoded", "Accept", "text/html")
+			a, err := b.do(s.nodes[0], c.method, c.path, c.body, "Sec-Fetch-Site", c.site,
+				"Content-Type", "application/x-www-form-urlencoded", "Accept", "text/html")
 			testkit.OK(t, err)
 			if marked := b.cookies[portal.MarksCookie] != ""; a.status != c.want || marked != (c.want == 303) {
-				t.Errorf("%s %s from %s = %d %s, marked %v; want %d, marked only with 303", c.method, c.path, c.site, a.status, a.code, marked, c.want)
+				t.Errorf("%s %s from %s = %d %s, marked %v; want %d, marked only with 303",
+					c.method, c.path, c.site, a.status, a.code, marked, c.want)
 			}
-			if set := a.header.Get("Set-Cookie"); c.want == 303 && !strings.Contains(set, "Path=/usher/; Max-Age=31536000; HttpOnly; SameSite=Lax") {
+			if set := a.header.Get("Set-Cookie"); c.want == 303 &&
+				!strings.Contains(set, "Path=/usher/; Max-Age=31536000; HttpOnly; SameSite=Lax") {
 				t.Errorf("the cookie: %s, want an HttpOnly cookie for /usher/ that lasts a year", set)
 			}
 		}
@@ -189,13 +201,15 @@ func TestUsersSeeAndEndOnlyTheirOwnSessions(t *testing.T) {
 			return ids
 		}
 		end := func(b *browser, user, id string) {
-			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/end", "session="+url.QueryEscape(id), "X-Remote-User", user); err != nil || a.status != http.StatusSeeOther {
+			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/end", "session="+url.QueryEscape(id),
+				"X-Remote-User", user); err != nil || a.status != http.StatusSeeOther {
 				t.Errorf("%q ends a session: %d %s, %v, want 303", user, a.status, a.code, err)
 			}
 		}
 		of := sessions(ada, "ada")
 		if len(of) != 5 || len(sessions(eve, "eve")) != 1 || len(sessions(nobody, "")) != 1 {
-			t.Fatalf("sessions of ada: %v, of eve: %v, of an anonymous user: %v; want 5, 1 and 1", of, sessions(eve, "eve"), sessions(nobody, ""))
+			t.Fatalf("sessions of ada: %v, of eve: %v, of an anonymous user: %v; want 5, 1 and 1",
+				of, sessions(eve, "eve"), sessions(nobody, ""))
 		}
 		end(eve, "eve", of[0])
 		end(nobody, "", of[0])
@@ -216,7 +230,8 @@ func TestSignedOutPageIsTranslatedAndLinksToPortal(t *testing.T) {
 		s.change(func(c *Settings) { c.Portal = &PortalSettings{} })
 		b := s.browser()
 		defer b.closeConnections()
-		if a := b.get(s.nodes[0], "/usher/signed-out", "Accept-Language", "de"); !strings.Contains(a.body, `<a href="/usher/">Wieder anmelden`) {
+		if a := b.get(s.nodes[0], "/usher/signed-out", "Accept-Language", "de"); !strings.Contains(a.body,
+			`<a href="/usher/">Wieder anmelden`) {
 			t.Errorf("the signed-out page = %d %s, want a German link to the portal", a.status, a.body)
 		}
 	})
@@ -239,7 +254,8 @@ func largePortal(tb testing.TB) func() {
 		names = append(names, fmt.Sprintf("Department-%d-Report-%d", i%450, i))
 	}
 	for i := range 450 {
-		rows = append(rows, fmt.Sprintf("d%d Department-%d-* group:g%d", i, i, i%300), fmt.Sprintf("p%d /doc/Department-%d-* group:g%d", i, i, i%300))
+		rows = append(rows, fmt.Sprintf("d%d Department-%d-* group:g%d", i, i, i%300),
+			fmt.Sprintf("p%d /doc/Department-%d-* group:g%d", i, i, i%300))
 	}
 	list, set := documentsNamed("/doc/{document}", names...), DefaultSettings()
 	set.Grants = grants(rows...)

@@ -149,7 +149,9 @@ func (s *testCluster) stalls(b *browser, at *node, head string) (string, time.Du
 
 func TestStalledUploadTimesOut(t *testing.T) {
 	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
-		for _, head := range []string{"Content-Length: 10\r\n\r\nabc", "Content-Length: 200000\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n5\r\nabc"} {
+		for _, head := range []string{
+			"Content-Length: 10\r\n\r\nabc", "Content-Length: 200000\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n5\r\nabc",
+		} {
 			code, took := s.stalls(b, at, head)
 			if code != "body_stalled" || took < 30*time.Second || took > 34*time.Second {
 				t.Errorf("stalled upload %q = %q after %s, want body_stalled after about 30s", head, code, took)
@@ -233,7 +235,8 @@ func TestOverlongTargetIsRefusedWith414(t *testing.T) {
 		b := s.browser()
 		defer b.closeConnections()
 		for _, method := range []string{http.MethodGet, http.MethodHead} {
-			if a, err := b.do(s.nodes[0], method, "/"+strings.Repeat("x", 33<<10), ""); err != nil || a.status != http.StatusRequestURITooLong {
+			if a, err := b.do(s.nodes[0], method, "/"+strings.Repeat("x", 33<<10), ""); err != nil ||
+				a.status != http.StatusRequestURITooLong {
 				t.Errorf("%s: status %d, an error: %t, want 414", method, a.status, err != nil)
 			}
 		}
@@ -289,7 +292,8 @@ func TestContinueIsSentOnlyWhenEngineReads(t *testing.T) {
 		for path, want := range map[string]string{"/no": "403", "/yes": "100"} {
 			c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
 			testkit.OK(t, err)
-			fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n", path, b.cookies[cookieName])
+			fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n", path,
+				b.cookies[cookieName])
 			br := bufio.NewReader(c)
 			line, err := br.ReadString('\n')
 			if err != nil || !strings.Contains(line, want) {
@@ -340,7 +344,8 @@ func TestNTLMConnectionIsPinnedToItsUser(t *testing.T) {
 		foreign := other.ok(at, "/", "Authorization", "Basic x")
 		mine := b.ok(at, "/", "Authorization", "NTLM x")
 		if mine.body != first.body || foreign.body == first.body {
-			t.Errorf("engine connections: mine %s then %s, another user's %s, want one of its own for the first user", first.body, mine.body, foreign.body)
+			t.Errorf("engine connections: mine %s then %s, another user's %s, want one of its own for the first user",
+				first.body, mine.body, foreign.body)
 		}
 		// Three connections must close. With a local engine: the user's connection to each door, and the engine's. With a remote
 		// engine: the user's, the one between the doors, and the engine's.
@@ -365,7 +370,8 @@ func TestHostIsForwardedUnlessEngineOverridesIt(t *testing.T) {
 		owner.engine.set(func() { owner.engine.inner = "inner:1" })
 		a := b.ok(at, "/")
 		if a.seen.Host != "inner:1" || a.seen.Header.Get("X-Forwarded-Host") != "app.example.test" {
-			t.Errorf("the engine saw host %q and forwarded host %q, want inner:1 and the user's host", a.seen.Host, a.seen.Header.Get("X-Forwarded-Host"))
+			t.Errorf("the engine saw host %q and forwarded host %q, want inner:1 and the user's host",
+				a.seen.Host, a.seen.Header.Get("X-Forwarded-Host"))
 		}
 	})
 }
@@ -435,7 +441,9 @@ func allocated() uint64 {
 }
 
 func TestSmallBodiesAreBufferedIntact(t *testing.T) {
-	for _, n := range []int{1, initialBodyBuffer - 1, initialBodyBuffer, initialBodyBuffer + 1, 2*initialBodyBuffer + 1, maxReplay - 1, maxReplay} {
+	for _, n := range []int{
+		1, initialBodyBuffer - 1, initialBodyBuffer, initialBodyBuffer + 1, 2*initialBodyBuffer + 1, maxReplay - 1, maxReplay,
+	} {
 		want := strings.Repeat("0123456789abcde\n", n/16+1)[:n]
 		r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(want+"more"))
 		r.ContentLength = int64(n)
@@ -492,7 +500,10 @@ func TestBodiesOfAllSizesArriveIntactBothWays(t *testing.T) {
 		testkit.OK(t, err)
 		client := &http.Client{Jar: jar, Timeout: time.Minute, Transport: &http.Transport{}}
 		base := "http://" + p.users[at].Addr().String() + "/"
-		for _, n := range []int{0, 1, 8 << 10, largeBody - 1, largeBody, largeBody + 1, maxReplay, maxReplay + 1, splicedBody - 1, splicedBody, splicedBody + 8<<10, 5<<20 + 1} {
+		for _, n := range []int{
+			0, 1, 8 << 10, largeBody - 1, largeBody, largeBody + 1, maxReplay, maxReplay + 1, splicedBody - 1, splicedBody,
+			splicedBody + 8<<10, 5<<20 + 1,
+		} {
 			for _, chunked := range []string{"", "1"} {
 				for range 2 {
 					resp, err := client.Get(base + "?n=" + strconv.Itoa(n) + "&chunked=" + chunked)

@@ -66,7 +66,9 @@ func TestOnlyCompressibleResponsesAreGzippedOnce(t *testing.T) {
 							if body = string(plain); err != nil || len(a.body) > len(body)/10 {
 								t.Errorf("compressed to %d of %d bytes, %v; want at most a tenth", len(a.body), len(body), err)
 							}
-							if tag := a.header.Get("Etag"); tag != "" && tag != `W/"1-usher-gzip"` || a.header.Get("Accept-Ranges") != "" || !strings.Contains(strings.Join(a.header["Vary"], ","), "Accept-Encoding") {
+							if tag := a.header.Get("Etag"); tag != "" && tag != `W/"1-usher-gzip"` ||
+								a.header.Get("Accept-Ranges") != "" ||
+								!strings.Contains(strings.Join(a.header["Vary"], ","), "Accept-Encoding") {
 								t.Errorf("the compressed response has the headers %v, want a marked ETag, no Accept-Ranges and Vary: Accept-Encoding", a.header)
 							}
 						} else if tag := c.fields["Etag"]; a.header.Get("Etag") != tag {
@@ -110,7 +112,8 @@ func TestCompressionDoesNotDelayFlushedData(t *testing.T) {
 			testkit.OK(t, err)
 			for i := range 3 {
 				var line [2]byte
-				if _, err := io.ReadFull(z, line[:]); err != nil || string(line[:]) != strconv.Itoa(i)+"\n" || time.Since(began) > time.Duration(i)*time.Second+time.Second/2 {
+				if _, err := io.ReadFull(z, line[:]); err != nil || string(line[:]) != strconv.Itoa(i)+"\n" ||
+					time.Since(began) > time.Duration(i)*time.Second+time.Second/2 {
 					t.Errorf("line %d: %q after %v, %v, want it as soon as the engine flushes it", i, line, time.Since(began), err)
 				}
 			}
@@ -163,7 +166,8 @@ func TestResponseWithSessionCookieIsPrivate(t *testing.T) {
 		for i, want := range []string{"private, max-age=3600", "public, max-age=3600", "public, max-age=3600"} {
 			a := b.get(s.nodes[i%2], "/logo.png")
 			if got := a.header.Get("Cache-Control"); got != want || (a.header["Set-Cookie"] != nil) != (i == 0) {
-				t.Errorf("request %d: Cache-Control %q with cookies %q, want %q and a cookie only at first", i, got, a.header["Set-Cookie"], want)
+				t.Errorf("request %d: Cache-Control %q with cookies %q, want %q and a cookie only at first",
+					i, got, a.header["Set-Cookie"], want)
 			}
 		}
 	})

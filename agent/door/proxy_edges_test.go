@@ -180,7 +180,8 @@ func TestGRPCRefusalIsSentAsResourceExhausted(t *testing.T) {
 		defer b.closeConnections()
 		for body, want := range map[string]string{"x": "100 %25 belegt%2C sp%C3%A4ter", "xx": page.BodyTooLarge.Title} {
 			a, err := b.do(s.nodes[0], http.MethodPost, "/", body, kindField, "application/grpc", "Te", "trailers")
-			if h := a.header; err != nil || a.status != 200 || a.body != "" || h.Get("Grpc-Status") != "8" || h.Get("Grpc-Message") != want {
+			if h := a.header; err != nil || a.status != 200 || a.body != "" || h.Get("Grpc-Status") != "8" ||
+				h.Get("Grpc-Message") != want {
 				t.Errorf("refused call = %d %v %q, %v; want 200 with Grpc-Status 8 and the message %q", a.status, h, a.body, err, want)
 			}
 		}
@@ -310,7 +311,8 @@ func TestCompressedETagWorksInConditionalRequests(t *testing.T) {
 			})
 			h := b.ok(at, "/", "Accept-Encoding", "gzip").header
 			tag := h.Get("Etag")
-			if h.Get("Content-Encoding") != "gzip" || !strings.HasPrefix(tag, "W/") || strings.Join(h["Vary"], ",") != "Origin,Accept-Encoding" {
+			if h.Get("Content-Encoding") != "gzip" || !strings.HasPrefix(tag, "W/") ||
+				strings.Join(h["Vary"], ",") != "Origin,Accept-Encoding" {
 				t.Errorf("the engine's ETag %s gives the headers %v, want gzip, a weak ETag and both Vary values", own, h)
 			}
 			if a := b.get(at, "/", "Accept-Encoding", "gzip", "If-None-Match", tag); a.status != 304 || a.header.Get("Etag") != tag {
@@ -356,7 +358,8 @@ func TestRedirectGetsPrefixWhenEnginePathResemblesIt(t *testing.T) {
 					method, path, _ := strings.Cut(c.request, " ")
 					a, err := b.do(s.nodes[2], method, path, "", "Name", c.name, "Value", c.value, "Sets", c.sets)
 					if got := a.header.Get(c.name); got != want || told.Load() == withheld {
-						t.Errorf("%+v, prefix withheld %v, slow path %v: got %q, prefix sent %v, %v; want %q", c, withheld, slow, got, told.Load(), err, want)
+						t.Errorf("%+v, prefix withheld %v, slow path %v: got %q, prefix sent %v, %v; want %q",
+							c, withheld, slow, got, told.Load(), err, want)
 					}
 				}
 			}

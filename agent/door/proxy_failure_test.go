@@ -94,7 +94,8 @@ func TestSessionMovesWhenOwnerIsKilled(t *testing.T) {
 		s.kill(owner)
 		a := b.ok(s.nodes[0], "/next")
 		if a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
-			t.Errorf("served by %s, moved from %q, want another engine, with the killed node's name", a.seen.Engine, a.seen.Header.Get(fieldMovedFrom))
+			t.Errorf("served by %s, moved from %q, want another engine, with the killed node's name",
+				a.seen.Engine, a.seen.Header.Get(fieldMovedFrom))
 		}
 		if b.cookies[cookieName] == was {
 			t.Error("no new cookie was set")
@@ -144,7 +145,8 @@ func TestLateFastPathRefusalJoinsReplacementSession(t *testing.T) {
 		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
 		testkit.OK(t, err)
 		defer c.Close()
-		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: app.example.test\r\nCookie: %s=%s\r\nContent-Length: 2\r\n\r\n", cookieName, b.cookies[cookieName])
+		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: app.example.test\r\nCookie: %s=%s\r\nContent-Length: 2\r\n\r\n", cookieName,
+			b.cookies[cookieName])
 		time.Sleep(10 * time.Millisecond) // the door waits for the request body
 		owner.door.CloseSession(owner.door.Sessions(nil)[0].ID)
 		next := b.ok(at, "/").seen.Header.Get(fieldSession)
@@ -252,7 +254,8 @@ func TestOwnerRefusesPrivatePathsAgain(t *testing.T) {
 		for target, want := range map[string]int{"/engine-api/reload": 404, "/.well-known/usher/reload": 404, "/page": 200} {
 			h := http.Header{}
 			writeClaim(h, session.Claim{Session: owner.door.Sessions(nil)[0].ID, Engine: "app"})
-			resp, err := s.nodes[0].door.peers.To(owner.id).RoundTrip(context.Background(), &upstream.Request{Method: "GET", Target: target, Host: "a", Header: h})
+			resp, err := s.nodes[0].door.peers.To(owner.id).RoundTrip(context.Background(),
+				&upstream.Request{Method: "GET", Target: target, Host: "a", Header: h})
 			testkit.OK(t, err)
 			_, _ = io.Copy(io.Discard, resp.Body)
 			if resp.Status != want {
@@ -474,7 +477,8 @@ func TestTwoNodeClusterMovesSessionOnlyAfterGossip(t *testing.T) {
 		s.dropIdle(s.nodes[0])
 		a := b.get(s.nodes[0], "/")
 		if a.status != http.StatusServiceUnavailable || a.code != "owner_unreachable" || retryAfter(a) == 0 {
-			t.Errorf("GET of an isolated owner = %d %s, Retry-After %d; want 503 owner_unreachable with Retry-After", a.status, a.code, retryAfter(a))
+			t.Errorf("GET of an isolated owner = %d %s, Retry-After %d; want 503 owner_unreachable with Retry-After",
+				a.status, a.code, retryAfter(a))
 		}
 		s.gossip(owner, peer.StatusFailed)
 		if a = b.ok(s.nodes[0], "/"); a.seen.Engine != s.nodes[0].name {
@@ -502,7 +506,8 @@ func TestRequestIsRetriedWhileOwnerStarts(t *testing.T) {
 		s.dropIdle(s.nodes[0])
 		refusals.Store(3) // the request, a reachability check, and the retry
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || a.seen.Engine != owner.name || refusals.Load() >= 0 {
-			t.Errorf("GET = %d %s from %q with %d refusals left, want 200 from the owner after all refusals", a.status, a.code, a.seen.Engine, refusals.Load())
+			t.Errorf("GET = %d %s from %q with %d refusals left, want 200 from the owner after all refusals",
+				a.status, a.code, a.seen.Engine, refusals.Load())
 		}
 	})
 }

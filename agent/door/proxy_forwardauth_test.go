@@ -64,7 +64,8 @@ func (f *fakeService) questions() []http.Header {
 
 func (f *fakeService) settings() UserSettings {
 	return UserService(forwardauth.New(forwardauth.Config{
-		URL: "https://auth.example.test/verify", User: "Who", Groups: "Who-Groups", Separator: ".", Copy: []string{"Who-Mail", "Who-Phone"}, Timeout: 5 * time.Second,
+		URL: "https://auth.example.test/verify", User: "Who", Groups: "Who-Groups", Separator: ".",
+		Copy: []string{"Who-Mail", "Who-Phone"}, Timeout: 5 * time.Second,
 		Name: func(value string) (string, error) { return value, nil },
 	}, f), []string{"app.example.test", "*.below.test"})
 }
@@ -98,10 +99,13 @@ func TestForwardAuthIsCalledForEveryRequest(t *testing.T) {
 		for _, at := range slices.Concat(s.nodes, s.nodes) {
 			delete(b.cookies, "renewed")
 			a, err := b.do(at, http.MethodPost, "/a?b=c", "text")
-			if err != nil || a.seen.Body != "text" || b.cookies["renewed"] != "1" || b.cookies[cookie.Pass] != "" || a.header.Get("Cache-Control") != "private" {
-				t.Errorf("POST at %s = %v, %d %v; want a private response with the service's cookie and no sign-in cookie", at.name, err, a.status, a.header)
+			if err != nil || a.seen.Body != "text" || b.cookies["renewed"] != "1" || b.cookies[cookie.Pass] != "" ||
+				a.header.Get("Cache-Control") != "private" {
+				t.Errorf("POST at %s = %v, %d %v; want a private response with the service's cookie and no sign-in cookie",
+					at.name, err, a.status, a.header)
 			}
-			if q := f.questions(); len(q) != 1 || q[0].Get("X-Forwarded-Method") != "POST" || q[0].Get("X-Original-Url") != "http://app.example.test/a?b=c" {
+			if q := f.questions(); len(q) != 1 || q[0].Get("X-Forwarded-Method") != "POST" ||
+				q[0].Get("X-Original-Url") != "http://app.example.test/a?b=c" {
 				t.Errorf("at %s the service got %v, want one request with the original method and URL", at.name, q)
 			}
 		}
@@ -109,13 +113,15 @@ func TestForwardAuthIsCalledForEveryRequest(t *testing.T) {
 		for _, at := range s.nodes {
 			delete(b.cookies, "who")
 			delete(b.cookies, "renewed")
-			if a := b.get(at, "/a"); a.status != http.StatusFound || a.header.Get("Location") != "https://auth.example.test/?rd=http://app.example.test/a" || b.cookies["renewed"] == "" {
+			if a := b.get(at, "/a"); a.status != http.StatusFound ||
+				a.header.Get("Location") != "https://auth.example.test/?rd=http://app.example.test/a" || b.cookies["renewed"] == "" {
 				t.Errorf("signed out: %d %v, want the service's redirect and cookie", a.status, a.header)
 			}
 		}
 		b.cookies["who"] = "banned"
 		a := b.get(s.nodes[0], "/doc/Finance")
-		if a.status != http.StatusForbidden || a.body != "<p>Not you" || a.code != codeForwardAuth || a.header.Get("Content-Type") != "text/html" ||
+		if a.status != http.StatusForbidden || a.body != "<p>Not you" || a.code != codeForwardAuth ||
+			a.header.Get("Content-Type") != "text/html" ||
 			a.header[page.HeaderCSP] != nil || a.header.Get("Cache-Control") != "no-store" {
 			t.Errorf("refused: %d %v %q, want the service's own 403 page", a.status, a.header, a.body)
 		}
@@ -147,8 +153,10 @@ func TestForwardAuthOutageRefusesAllRequests(t *testing.T) {
 			f.mu.Unlock()
 			began := time.Now()
 			a := b.get(at, "/public/", "Accept", "text/html")
-			if a.status != http.StatusServiceUnavailable || a.code != "forward_auth_away" || retryAfter(a) == 0 || time.Since(began) != takes ||
-				!strings.Contains(a.body, "Sign-in is temporarily unavailable") || strings.Contains(a.body, "10.1.2.3") || s.engineRequests() != 1 {
+			if a.status != http.StatusServiceUnavailable || a.code != "forward_auth_away" || retryAfter(a) == 0 ||
+				time.Since(began) != takes ||
+				!strings.Contains(a.body, "Sign-in is temporarily unavailable") || strings.Contains(a.body, "10.1.2.3") ||
+				s.engineRequests() != 1 {
 				t.Errorf("after %v: %d %s, want 503 forward_auth_away without details", time.Since(began), a.status, a.body)
 			}
 		}
@@ -166,11 +174,15 @@ func TestOnlyForwardAuthServiceCanNameUsers(t *testing.T) {
 		b.ok(s.nodes[0], "/")
 		b.cookies[portal.MarksCookie], b.cookies[cookie.Pass] = "forged", "forged"
 		var forged []string
-		for _, name := range []string{"Who", "Who-Groups", "Who-Mail", "Who-Phone", "Who_Phone", "who.phone", "Remote-User", "X-Forwarded-User", "X-Engine-User", "X-Original-Url"} {
+		for _, name := range []string{
+			"Who", "Who-Groups", "Who-Mail", "Who-Phone", "Who_Phone", "who.phone", "Remote-User", "X-Forwarded-User",
+			"X-Engine-User", "X-Original-Url",
+		} {
 			forged = append(forged, name, "forged")
 		}
 		for _, trusted := range []bool{false, true} {
-			fields := append(slices.Clone(forged), "X-Forwarded-Uri", "/public/forged", "X-Forwarded-Method", "forged", "X-Forwarded-Host", "forged", "X-Forwarded-For", "forged")
+			fields := append(slices.Clone(forged), "X-Forwarded-Uri", "/public/forged", "X-Forwarded-Method", "forged",
+				"X-Forwarded-Host", "forged", "X-Forwarded-For", "forged")
 			if trusted {
 				s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 				fields = append(slices.Clone(forged), "X-Forwarded-For", "198.51.100.1, 192.0.2.7")
@@ -182,15 +194,18 @@ func TestOnlyForwardAuthServiceCanNameUsers(t *testing.T) {
 					service := f.questions()[0]
 					for _, h := range []http.Header{engine, service} {
 						for name, values := range h {
-							if all := strings.Join(values, ","); strings.Contains(all, "forged") && !strings.Contains(engine.Get(name), portal.MarksCookie) {
+							if all := strings.Join(values, ","); strings.Contains(all, "forged") &&
+								!strings.Contains(engine.Get(name), portal.MarksCookie) {
 								t.Errorf("trusted %v, GET %s: the header %s has the forged value %s", trusted, path, name, all)
 							}
 						}
 					}
-					if strings.Contains(service.Get("Cookie"), "usher") || service.Get("X-Forwarded-For") != map[bool]string{false: "10.9.0.1", true: "192.0.2.7"}[trusted] {
+					if strings.Contains(service.Get("Cookie"), "usher") ||
+						service.Get("X-Forwarded-For") != map[bool]string{false: "10.9.0.1", true: "192.0.2.7"}[trusted] {
 						t.Errorf("trusted %v: the service got %v, want the real address and none of the door's cookies", trusted, service)
 					}
-					if engine.Get("X-Engine-User") != user || strings.TrimSuffix(engine.Get("Who-Mail"), "@example.test") != user || engine["Who"] != nil {
+					if engine.Get("X-Engine-User") != user || strings.TrimSuffix(engine.Get("Who-Mail"), "@example.test") != user ||
+						engine["Who"] != nil {
 						t.Errorf("trusted %v, GET %s: the engine got %v, want only the user that the service named", trusted, path, engine)
 					}
 				}
@@ -206,15 +221,21 @@ func TestForwardAuthRefusesForeignHostsAndAmbiguousPaths(t *testing.T) {
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		for host, want := range map[string]string{
 			"APP.example.test.:8443": "app.example.test:8443", "a.below.test": "a.below.test",
-			"open.example.test": "", "open.example.test/.below.test": "", "app.example.test:1@open.example.test": "", "open.example.test:1#.below.test": "", "[::1]": "",
+			"open.example.test": "", "open.example.test/.below.test": "", "app.example.test:1@open.example.test": "",
+			"open.example.test:1#.below.test": "", "[::1]": "",
 		} {
 			a, q := s.knownAs("ada").get(s.nodes[0], "/", "X-Forwarded-Host", host), f.questions()
-			if want == "" && (a.code != "forward_auth_host" || len(q) > 0) || want != "" && (len(q) != 1 || q[0].Get("X-Forwarded-Host") != want) {
-				t.Errorf("host %s: %d %s, and the service got %v; want the host %q, or a refusal if that is empty", host, a.status, a.code, q, want)
+			if want == "" && (a.code != "forward_auth_host" || len(q) > 0) ||
+				want != "" && (len(q) != 1 || q[0].Get("X-Forwarded-Host") != want) {
+				t.Errorf("host %s: %d %s, and the service got %v; want the host %q, or a refusal if that is empty",
+					host, a.status, a.code, q, want)
 			}
 		}
-		for _, path := range []string{"/public/../admin", "/public/%2e%2e/admin", "/public/..;/admin", `/admin\a`, "/public/..%2fadmin", "//admin"} {
-			if a, err := s.raw(s.nodes[0], "GET "+path+" HTTP/1.1\r\nHost: app.example.test\r\n\r\n"); err != nil || a.code != "two_ways" || len(f.questions()) > 0 {
+		for _, path := range []string{
+			"/public/../admin", "/public/%2e%2e/admin", "/public/..;/admin", `/admin\a`, "/public/..%2fadmin", "//admin",
+		} {
+			if a, err := s.raw(s.nodes[0], "GET "+path+" HTTP/1.1\r\nHost: app.example.test\r\n\r\n"); err != nil ||
+				a.code != "two_ways" || len(f.questions()) > 0 {
 				t.Errorf("GET %s = %v, %d %s; want two_ways without a call to the service", path, err, a.status, a.code)
 			}
 		}
@@ -231,13 +252,16 @@ func TestForwardAuthGroupsDecideGrantsAndPortal(t *testing.T) {
 		})
 		at, b := s.nodes[0], s.knownAs("")
 		sessions := map[string]bool{}
-		for _, c := range []struct{ who, may, mayNot string }{{"ada.x.Board", "Finance", "Plans"}, {"ben.sales", "Plans", "Finance"}, {"ada", "", "Finance"}} {
+		for _, c := range []struct{ who, may, mayNot string }{
+			{"ada.x.Board", "Finance", "Plans"}, {"ben.sales", "Plans", "Finance"}, {"ada", "", "Finance"},
+		} {
 			b.cookies["who"] = c.who
 			if c.may != "" {
 				sessions[b.ok(at, "/doc/"+c.may).seen.Header.Get(fieldSession)] = true
 			}
 			delete(b.cookies, "renewed")
-			if a := b.get(at, "/doc/"+c.mayNot); a.code != codeNotGranted || !strings.Contains(a.body, "as "+c.who[:3]) || b.cookies["renewed"] == "" {
+			if a := b.get(at, "/doc/"+c.mayNot); a.code != codeNotGranted || !strings.Contains(a.body, "as "+c.who[:3]) ||
+				b.cookies["renewed"] == "" {
 				t.Errorf("%s opens %s: %d %s, want not_granted with the user's name", c.who, c.mayNot, a.status, a.body)
 			}
 			if page := b.ok(at, "/usher/?all=1").body; !strings.Contains(page, c.may) || strings.Contains(page, c.mayNot) {
@@ -249,7 +273,8 @@ func TestForwardAuthGroupsDecideGrantsAndPortal(t *testing.T) {
 		}
 		nobody := s.browser()
 		nobody.ok(at, "/public/hook")
-		if a, page := nobody.get(at, "/public/other"), nobody.get(at, "/usher/"); a.code != codeNotGranted || page.status != http.StatusFound {
+		if a, page := nobody.get(at, "/public/other"), nobody.get(at, "/usher/"); a.code != codeNotGranted ||
+			page.status != http.StatusFound {
 			t.Errorf("an anonymous user gets %s, and %d at the portal; want not_granted and 302", a.code, page.status)
 		}
 		s.change(func(c *Settings) { c.Grants, c.Guard = nil, NewGuard(nil, 1, 1) })

@@ -43,7 +43,8 @@ func TestRequestsAreHeldForASilentOwner(t *testing.T) {
 				time.Sleep(c.sent)
 				a, err := b.do(s.nodes[0], c.method, "/", c.body)
 				if n := s.requests() - before; err != nil || a.seen.Engine != owner.name || n != 1 {
-					t.Errorf("got %d %s from %q, %v, after %d requests to engines, want one to %s", a.status, a.code, a.seen.Engine, err, n, owner.name)
+					t.Errorf("got %d %s from %q, %v, after %d requests to engines, want one to %s",
+						a.status, a.code, a.seen.Engine, err, n, owner.name)
 				}
 				within(t, began, 9*time.Second, 10*time.Second)
 			})

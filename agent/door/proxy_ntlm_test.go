@@ -140,7 +140,9 @@ func TestNTLMLoginIsNeverSharedBetweenUsers(t *testing.T) {
 		}
 		var callers sync.WaitGroup
 		for i := range users {
-			v := &ntlmUser{browser: s.browser(), t: t, door: s.nodes[i%2], name: fmt.Sprintf("user-%d", i), rng: rand.New(rand.NewPCG(7, uint64(i)))}
+			v := &ntlmUser{
+				browser: s.browser(), t: t, door: s.nodes[i%2], name: fmt.Sprintf("user-%d", i), rng: rand.New(rand.NewPCG(7, uint64(i))),
+			}
 			callers.Go(v.visit)
 		}
 		callers.Wait()

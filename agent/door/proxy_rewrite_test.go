@@ -110,8 +110,10 @@ func TestRedirectsAndCookiesLoseTheEnginesAddress(t *testing.T) {
 				b, before := s.browser(), s.fast()
 				for i := range 8 {
 					a := b.get(s.nodes[i%2], "/here", "X-Forwarded-Proto", "https")
-					cookies := slices.DeleteFunc(slices.Clone(a.header["Set-Cookie"]), func(f string) bool { return strings.Contains(f, cookieName) })
-					if a.status != http.StatusFound || a.header.Get("Location") != c.location || !slices.Equal(cookies, []string{c.cookie}) {
+					cookies := slices.DeleteFunc(slices.Clone(a.header["Set-Cookie"]),
+						func(f string) bool { return strings.Contains(f, cookieName) })
+					if a.status != http.StatusFound || a.header.Get("Location") != c.location ||
+						!slices.Equal(cookies, []string{c.cookie}) {
 						t.Errorf("%+v, slow path %v: %d to %s with %q, want 302 to %s with %q",
 							c.rewrite, slow, a.status, a.header.Get("Location"), cookies, c.location, c.cookie)
 					}
@@ -144,10 +146,14 @@ func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 				b, before := s.browser(), s.fast()
 				for i := range 8 {
 					b.host = "app.example:80"
-					for path, wiki := range map[string]bool{"/": false, "/wikipedia": false, "/Wiki/": false, "/%77iki/": false, "/a/b/x": true, "/wiki/": true, "/wiki/a/../b?c=d": true} {
+					for path, wiki := range map[string]bool{
+						"/": false, "/wikipedia": false, "/Wiki/": false, "/%77iki/": false, "/a/b/x": true, "/wiki/": true,
+						"/wiki/a/../b?c=d": true,
+					} {
 						a := b.get(s.nodes[i%4], path, "X-Forwarded-Prefix", "/other")
 						if a.status != http.StatusOK || (a.seen.Engine == "") != wiki {
-							t.Fatalf("GET %s, slow path %v = %d %s from %q, want 200 (from the wiki: %t)", path, slow, a.status, a.code, a.seen.Engine, wiki)
+							t.Fatalf("GET %s, slow path %v = %d %s from %q, want 200 (from the wiki: %t)",
+								path, slow, a.status, a.code, a.seen.Engine, wiki)
 						}
 						if !wiki {
 							continue
@@ -157,10 +163,12 @@ func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 							if prefix = "/wiki"; strings.HasPrefix(path, "/a/b") {
 								prefix = "/a/b"
 							}
-							got, location, cookie = strings.TrimPrefix(path, prefix)+"|"+prefix, prefix+location, "a=1; HttpOnly; Path="+prefix+"/"
+							got, location, cookie = strings.TrimPrefix(path, prefix)+"|"+prefix, prefix+location,
+								"a=1; HttpOnly; Path="+prefix+"/"
 						}
 						cookies := a.header["Set-Cookie"]
-						if a.header.Get("X-Got") != got || a.header.Get("Location") != location || !slices.Contains(cookies, cookie) || !slices.Contains(cookies, "b=2") || !slices.Contains(cookies, "__Host-c=3; Path=/; Secure") {
+						if a.header.Get("X-Got") != got || a.header.Get("Location") != location || !slices.Contains(cookies, cookie) ||
+							!slices.Contains(cookies, "b=2") || !slices.Contains(cookies, "__Host-c=3; Path=/; Secure") {
 							t.Errorf("%s, strip %v, slow path %v: the engine got %q and the user %v, want %q, Location %s and the cookie %s",
 								path, strip, slow, a.header.Get("X-Got"), a.header, got, location, cookie)
 						}
@@ -169,7 +177,9 @@ func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 				if (s.fast() > before) == slow {
 					t.Errorf("%v requests took the fast path, want none only if it is disabled (%v)", s.fast()-before, slow)
 				}
-				if a := b.get(s.nodes[0], "/wiki?x"); strip && (a.status != http.StatusPermanentRedirect || a.header.Get("Location") != "/wiki/?x") || !strip && a.header.Get("X-Got") != "/wiki?x|" {
+				if a := b.get(s.nodes[0], "/wiki?x"); strip &&
+					(a.status != http.StatusPermanentRedirect || a.header.Get("Location") != "/wiki/?x") ||
+					!strip && a.header.Get("X-Got") != "/wiki?x|" {
 					t.Errorf("GET /wiki?x = %d %v, want a redirect that adds the slash only if the prefix is stripped", a.status, a.header)
 				}
 				if a := b.get(s.nodes[0], "/wiki/x/%2ewell-known/usher/sessions"); a.status != http.StatusNotFound {
@@ -185,7 +195,9 @@ func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 }
 
 func TestPrefixIsAddedOnlyToOwnAbsolutePaths(t *testing.T) {
-	r := &request{Request: &http1.Request{}, set: &Settings{}, prefix: []byte("/wiki"), client: client{host: []byte("bi.example"), secure: true}}
+	r := &request{
+		Request: &http1.Request{}, set: &Settings{}, prefix: []byte("/wiki"), client: client{host: []byte("bi.example"), secure: true},
+	}
 	for _, c := range []struct{ name, value, want string }{
 		{"Location", "/", "/wiki/"},
 		{"Location", "/wiki", ""},

@@ -58,7 +58,8 @@ func (b *browser) dial(nd *node, path string, fields ...string) (*webSocketClien
 	for name, value := range b.cookies {
 		h.Add("Cookie", name+"="+value)
 	}
-	c, resp, err := websocket.Dial(context.Background(), "ws://"+nd.ip+path, &websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h, Host: b.host})
+	c, resp, err := websocket.Dial(context.Background(), "ws://"+nd.ip+path,
+		&websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h, Host: b.host})
 	if err != nil {
 		return nil, resp, err
 	}
@@ -323,7 +324,8 @@ func TestEndlessResponsesEndWithSessionOrShutdown(t *testing.T) {
 						how.end(s, at, owner)
 						n, err := io.Copy(io.Discard, resp.Body)
 						if took := time.Since(began); err == nil || n < 5 || took > most {
-							t.Errorf("%s, slow path %v: ended after %s with %d bytes, %v; want an error within %s", path, slow, took, n, err, most)
+							t.Errorf("%s, slow path %v: ended after %s with %d bytes, %v; want an error within %s",
+								path, slow, took, n, err, most)
 						}
 						synctest.Wait()
 					})
@@ -506,7 +508,8 @@ func TestStreamsObeyGrantsOfEnginesNewApplication(t *testing.T) {
 			})
 			time.Sleep(3 * time.Second)
 			if got := over(); got != [2]bool{ofNew, ofNew} {
-				t.Errorf("grant in the new application %v: WebSocket and event stream have ended: %v, want both only in that case", ofNew, got)
+				t.Errorf("grant in the new application %v: WebSocket and event stream have ended: %v, want both only in that case",
+					ofNew, got)
 			}
 		})
 	}

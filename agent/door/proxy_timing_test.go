@@ -377,7 +377,8 @@ func TestEngineMayPauseDuringAnyResponse(t *testing.T) {
 			for _, path := range []string{"/sized", "/chunked", "/events"} {
 				began := time.Now()
 				if a, err := b.do(at, "GET", path, ""); err != nil || a.body != part+part || time.Since(began) < pause {
-					t.Errorf("%s, slow path %v: %d bytes after %s, %v; want the whole body after the pause", path, slow, len(a.body), time.Since(began), err)
+					t.Errorf("%s, slow path %v: %d bytes after %s, %v; want the whole body after the pause",
+						path, slow, len(a.body), time.Since(began), err)
 				}
 			}
 		}

@@ -47,9 +47,13 @@ func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 			out.cookies = in.cookies
 			before := s.nodes[0].engine.requests() + s.nodes[1].engine.requests()
 			for _, nd := range s.nodes {
-				for _, path := range []string{"/", "/doc/sales", "/usher/leave", "/usher/left", "/usher/other", "/usher/../", "/.well-known/usher/load"} {
-					if a := out.get(nd, path); a.status != http.StatusForbidden || a.code != "network_not_allowed" || len(a.header["Set-Cookie"]) > 0 {
-						t.Errorf("GET %s, slow path %v = %d %s %v, want 403 network_not_allowed without cookies", path, slow, a.status, a.code, a.header)
+				for _, path := range []string{
+					"/", "/doc/sales", "/usher/leave", "/usher/left", "/usher/other", "/usher/../", "/.well-known/usher/load",
+				} {
+					if a := out.get(nd, path); a.status != http.StatusForbidden || a.code != "network_not_allowed" ||
+						len(a.header["Set-Cookie"]) > 0 {
+						t.Errorf("GET %s, slow path %v = %d %s %v, want 403 network_not_allowed without cookies",
+							path, slow, a.status, a.code, a.header)
 					}
 				}
 				if _, resp, err := out.dial(nd, "/ws"); err == nil || resp == nil || resp.StatusCode != http.StatusForbidden {
@@ -58,7 +62,9 @@ func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 				if a, err := out.do(nd, http.MethodPost, "/", "a=b"); err != nil || a.status != http.StatusForbidden {
 					t.Errorf("POST, slow path %v = %d, %v; want 403", slow, a.status, err)
 				}
-				for path, want := range map[string]int{"/usher/status": 200, statusAlias: 200, "/usher/keys": out.get(nd, "/usher/keys").status} {
+				for path, want := range map[string]int{
+					"/usher/status": 200, statusAlias: 200, "/usher/keys": out.get(nd, "/usher/keys").status,
+				} {
 					if a := out.get(nd, path); a.status != want || a.code == "network_not_allowed" {
 						t.Errorf("GET %s, slow path %v = %d %s, want it allowed from any network", path, slow, a.status, a.code)
 					}
@@ -80,7 +86,8 @@ func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 				t.Errorf("the page lacks %q:\n%s", part, a.body)
 			}
 		}
-		if n := strings.Count(log.String(), "not in door.allow_networks"); n != 1 || !strings.Contains(log.String(), `"client":"203.0.113.7"`) {
+		if n := strings.Count(log.String(), "not in door.allow_networks"); n != 1 ||
+			!strings.Contains(log.String(), `"client":"203.0.113.7"`) {
 			t.Errorf("%d lines in the log within a minute, want one with the client's address\n%s", n, &log)
 		}
 	})
@@ -96,7 +103,8 @@ func TestNetworkCheckUsesRealAddressBehindProxies(t *testing.T) {
 		for range 2 { // without a session, and with one
 			for from, want := range map[string]int{
 				"192.0.2.7": 200, "::ffff:192.0.2.7": 200, "2001:db8::7": 200, "192.0.2.7:1234": 200, "": 200,
-				"203.0.113.7": 403, "2001:db9::7": 403, "192.0.2.7, 203.0.113.7": 403, "10.9.0.1, 203.0.113.7, 10.9.0.8": 403, "203.0.113.7, 192.0.2.7": 200,
+				"203.0.113.7": 403, "2001:db9::7": 403, "192.0.2.7, 203.0.113.7": 403, "10.9.0.1, 203.0.113.7, 10.9.0.8": 403,
+				"203.0.113.7, 192.0.2.7": 200,
 			} {
 				fields := []string{"X-Forwarded-For", from}
 				if from == "" {
@@ -108,7 +116,8 @@ func TestNetworkCheckUsesRealAddressBehindProxies(t *testing.T) {
 			}
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks, c.AllowNetworks = nil, prefixes("192.0.2.0/24") })
-		if a := b.get(s.nodes[0], "/", "X-Forwarded-For", "192.0.2.7", "X-Real-IP", "192.0.2.7", "Forwarded", "for=192.0.2.7"); a.status != http.StatusForbidden {
+		if a := b.get(s.nodes[0], "/", "X-Forwarded-For", "192.0.2.7", "X-Real-IP", "192.0.2.7",
+			"Forwarded", "for=192.0.2.7"); a.status != http.StatusForbidden {
 			t.Errorf("GET with a forged address = %d, want 403", a.status)
 		}
 	})
@@ -131,7 +140,8 @@ func TestNetworkCheckUsesProxyProtocolAddress(t *testing.T) {
 						testkit.OK(t, err)
 						resp.Body.Close()
 						if resp.StatusCode != want || (resp.ProtoMajor == 2) != h2 {
-							t.Errorf("%s from %s: %s %s %s, want %d", path, from, resp.Proto, resp.Status, resp.Header.Get(page.HeaderError), want)
+							t.Errorf("%s from %s: %s %s %s, want %d",
+								path, from, resp.Proto, resp.Status, resp.Header.Get(page.HeaderError), want)
 						}
 					}
 					client.CloseIdleConnections()
@@ -200,7 +210,10 @@ func TestDisallowedNetworkCannotSignIn(t *testing.T) {
 		defer b.closeConnections()
 		s.signIn(b, "ada")
 		s.change(func(c *Settings) { c.AllowNetworks = prefixes("192.0.2.0/24") })
-		for _, path := range []string{"/", "/usher/sign-in", "/usher/sign-in/callback?code=1&state=2", "/usher/sign-in/finish?answer=1", "/usher/sign-out", "/usher/signed-out"} {
+		for _, path := range []string{
+			"/", "/usher/sign-in", "/usher/sign-in/callback?code=1&state=2", "/usher/sign-in/finish?answer=1",
+			"/usher/sign-out", "/usher/signed-out",
+		} {
 			if a := b.get(s.nodes[0], path, "Accept", "text/html"); a.code != "network_not_allowed" || len(a.header["Set-Cookie"]) > 0 {
 				t.Errorf("GET %s = %d %s %v, want network_not_allowed without cookies", path, a.status, a.code, a.header)
 			}
@@ -284,8 +297,10 @@ func TestOnlyAllowedMethodsReachEngines(t *testing.T) {
 							want = http.StatusOK
 						}
 						a, err := b.do(s.nodes[i%2], method, "/", "")
-						if err != nil || a.status != want || want == 405 && (a.header.Get("Allow") != "GET, REPORT, HEAD" || a.code != "method") {
-							t.Errorf("%s with %v allowed, slow path %v = %d %v, %v; want %d", method, methods, slow, a.status, a.header, err, want)
+						if err != nil || a.status != want ||
+							want == 405 && (a.header.Get("Allow") != "GET, REPORT, HEAD" || a.code != "method") {
+							t.Errorf("%s with %v allowed, slow path %v = %d %v, %v; want %d",
+								method, methods, slow, a.status, a.header, err, want)
 						}
 					}
 					if n := s.nodes[0].engine.requests() + s.nodes[1].engine.requests() - before; methods != nil && n != 3 {
@@ -427,7 +442,8 @@ func TestHSTSIncludesSubdomainsOnEveryResponse(t *testing.T) {
 			for _, slow := range []bool{false, true} {
 				s.slowPathOnly.Store(slow)
 				for i, path := range []string{"/", "/", "/", "/", "/usher/other"} {
-					if got := b.get(s.nodes[i%2], path, "X-Forwarded-Proto", "https").header["Strict-Transport-Security"]; len(got) != 1 || got[0] != want {
+					if got := b.get(s.nodes[i%2], path, "X-Forwarded-Proto", "https").header["Strict-Transport-Security"]; len(got) != 1 ||
+						got[0] != want {
 						t.Errorf("%s, slow path %v: HSTS is %q, want %q", path, slow, got, want)
 					}
 				}

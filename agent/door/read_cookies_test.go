@@ -85,7 +85,8 @@ func TestSessionCookieAttributesFollowKindAndSameSite(t *testing.T) {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
-	if got := setCookieField(hostCookie, http.SameSiteLaxMode, cookieName, "", -1); !strings.Contains(got, "__Host-usher=; ") || !strings.Contains(got, "Max-Age=0") {
+	if got := setCookieField(hostCookie, http.SameSiteLaxMode, cookieName, "", -1); !strings.Contains(got, "__Host-usher=; ") ||
+		!strings.Contains(got, "Max-Age=0") {
 		t.Errorf("the deleting cookie is %q, want an empty value and Max-Age=0", got)
 	}
 }
@@ -152,7 +153,8 @@ func TestSessionSurvivesAnyForwardedProtoValue(t *testing.T) {
 		for _, directives := range []string{"wss", "on", "443", `"https"`, "https, http", "http", "gopher", ""} {
 			a := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", directives)
 			if got := a.seen.Header.Get(fieldSession); got != session || a.header["Set-Cookie"] != nil {
-				t.Errorf("X-Forwarded-Proto %q: session %s, want %s; set %q, want nothing", directives, got, session, a.header["Set-Cookie"])
+				t.Errorf("X-Forwarded-Proto %q: session %s, want %s; set %q, want nothing",
+					directives, got, session, a.header["Set-Cookie"])
 			}
 		}
 		owner.engine.on(echo)
@@ -180,7 +182,8 @@ func TestSessionSurvivesAnyForwardedProtoValue(t *testing.T) {
 		planted := s.browser()
 		defer planted.closeConnections()
 		planted.cookies[cookieName] = b.cookies[hostPrefix+cookieName]
-		if got := planted.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https").seen.Header.Get(fieldSession); got == moved.seen.Header.Get(fieldSession) {
+		if got := planted.ok(s.nodes[0], "/",
+			"X-Forwarded-Proto", "https").seen.Header.Get(fieldSession); got == moved.seen.Header.Get(fieldSession) {
 			t.Error("a cleartext cookie was accepted over TLS")
 		}
 	})
@@ -193,7 +196,10 @@ func TestCrossSiteCookieKeepsTheSession(t *testing.T) {
 		sameSite http.SameSite
 		document string
 		want     bool
-	}{{http.SameSiteLaxMode, "", true}, {http.SameSiteNoneMode, "", true}, {http.SameSiteStrictMode, "", false}, {http.SameSiteLaxMode, "/doc/sales", true}} {
+	}{
+		{http.SameSiteLaxMode, "", true}, {http.SameSiteNoneMode, "", true}, {http.SameSiteStrictMode, "", false},
+		{http.SameSiteLaxMode, "/doc/sales", true},
+	} {
 		bubble(t, 3, func(s *testCluster) {
 			s.change(func(set *Settings) {
 				if set.Session.SameSite = c.sameSite; c.document != "" {
@@ -208,7 +214,8 @@ func TestCrossSiteCookieKeepsTheSession(t *testing.T) {
 					delete(b.cookies, name)
 				}
 			}
-			a, err := b.do(s.nodes[1], http.MethodPost, c.document+"/saml/acs", "SAMLResponse=x", "X-Forwarded-Proto", "https", "Sec-Fetch-Site", "cross-site")
+			a, err := b.do(s.nodes[1], http.MethodPost, c.document+"/saml/acs", "SAMLResponse=x", "X-Forwarded-Proto", "https",
+				"Sec-Fetch-Site", "cross-site")
 			testkit.OK(t, err)
 			if got := a.seen.Header.Get(fieldSession) == session; got != c.want {
 				t.Errorf("%+v: the POST is in the session: %v, want %v; set %q", c, got, c.want, a.header["Set-Cookie"])
@@ -290,9 +297,12 @@ func TestCookieCacheNeverChangesAResult(t *testing.T) {
 		id := uint64(i) + 1
 		value, err := d.sealPass(&pass.Pass{ID: id, Host: "app", Provider: "corp", Subject: name, Name: name, At: time.Now()})
 		testkit.OK(t, err)
-		session, err := d.sealer.Seal(cookieName, cookie.Token{Session: session.ID{byte(id)}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now()})
+		session, err := d.sealer.Seal(cookieName, cookie.Token{
+			Session: session.ID{byte(id)}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now(),
+		})
 		testkit.OK(t, err)
-		pairs = append(pairs, passCookie+"="+value, cookieName+"="+session, hostPrefix+cookieName+"="+session, hostPrefix+cookieName+crossSuffix+"="+session)
+		pairs = append(pairs, passCookie+"="+value, cookieName+"="+session, hostPrefix+cookieName+"="+session,
+			hostPrefix+cookieName+crossSuffix+"="+session)
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	one := func(of ...string) string { return of[random.IntN(len(of))] }
@@ -308,8 +318,10 @@ func TestCookieCacheNeverChangesAResult(t *testing.T) {
 		lines[i] = strings.Join(line, one(";", "; "))
 	}
 	newHead := func(line string) string {
-		return "GET /doc/" + one("sales", "sales", "other") + " HTTP/1.1\r\nHost: " + one("app", "app", "app", "other") + "\r\n" + one("", "X-Forwarded-Proto: https\r\n") +
-			"Cookie: " + line + "\r\n" + one("", "", "", "Cookie: "+one(pairs[7:]...)+"\r\n", "Origin: http://evil\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n") + "\r\n"
+		return "GET /doc/" + one("sales", "sales", "other") + " HTTP/1.1\r\nHost: " + one("app", "app", "app", "other") + "\r\n" + one("",
+			"X-Forwarded-Proto: https\r\n") +
+			"Cookie: " + line + "\r\n" + one("", "", "", "Cookie: "+one(pairs[7:]...)+"\r\n",
+			"Origin: http://evil\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n") + "\r\n"
 	}
 	addr := hostAddr("192.0.2.1")
 	connect := func() *clientConn {
@@ -353,7 +365,8 @@ func TestCookieCacheNeverChangesAResult(t *testing.T) {
 			head = newHead(line)
 		}
 		if want, got := read(connect(), head), read(kept, head); got != want {
-			t.Fatalf("request %d, settings %d: %q\nis %s\non a kept connection, and %s\non a new one", i, slices.Index(sets, set.Load()), head, got, want)
+			t.Fatalf("request %d, settings %d: %q\nis %s\non a kept connection, and %s\non a new one",
+				i, slices.Index(sets, set.Load()), head, got, want)
 		}
 	}
 	if recalled < 50 {

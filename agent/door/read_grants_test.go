@@ -49,23 +49,39 @@ type spelling struct {
 
 func spellings() []spelling {
 	return []spelling{
-		{"/doc/Public", "", 200}, {"/doc/Public/x?y=1", "", 200}, {"/style.css", "", 200}, {"/doc/", "", 200}, {"/", "", 200}, {"/a%20b;", "", 400},
-		{"/doc/Finance", "", 403}, {"/doc/Finance/", "", 403}, {"/doc/Finance/x", "", 403}, {"/DOC/Finance", "", 403}, {"/doc/F%69nance", "", 403}, {"/d%6Fc/Finance", "", 403},
-		{`/doc\Finance`, "", 403}, {`/doc/Finance\x`, "", 403}, {`\doc\Finance`, "", 400}, {`/\doc/Finance`, "", 400}, {`/doc/Public\..\Finance`, "", 400},
-		{"//doc/Finance", "", 400}, {"/doc//Finance", "", 400}, {"/doc/./Finance", "", 400}, {"/doc/Public/../Finance", "", 400}, {"/doc/..", "", 400},
-		{"/doc/Public/%2e%2E/Finance", "", 400}, {"/%2e/doc/Finance", "", 400}, {"/doc%2FFinance", "", 400}, {"/doc%5cFinance", "", 400}, {"/doc/Public%2f..%2fFinance", "", 400},
-		{"/doc;x/Finance", "", 400}, {"/doc/Finance;x", "", 400}, {"/doc/Public%3bx", "", 400}, {"/doc/F%2569nance", "", 400}, {"/%2564oc/Finance", "", 400},
-		{"/doc/Public%00", "", 400}, {"/doc/Public%0A", "", 400}, {"/doc/Public%7f", "", 400}, {"/doc/Public%C2%85", "", 400}, {"/doc/Public%ff", "", 400}, {"/doc/Public%C0%AE", "", 400},
-		{"/doc/Public?document=Finance", "", 403}, {"/doc/Finance?document=Public", "", 403}, {"/?document=Finance", "", 403}, {"/?document=Public", "", 200},
-		{"/?document=Public&document=Finance", "", 403}, {"/?document=Finance&document=Public", "", 403}, {"/?a=b&Document=Finance", "", 403}, {"/?document=&document=Finance", "", 403},
-		{"/?d%6Fcument=Finance", "", 403}, {"/?d%256Fcument=Finance", "", 403}, {"/?document[]=Finance", "", 403}, {"/?document%5B0%5D=Finance", "", 403}, {"/?+document=Finance", "", 403},
-		{"/?document=F%69nance", "", 403}, {"/?document=F%2569nance", "", 400}, {"/?document=Public%2F..%2FFinance", "", 400}, {"/?document=Public/x", "", 200}, {"/?document=Public%5Cx", "", 200},
-		{"/?document=Public%2F%2Fx", "", 400}, {"/?a=b;document=Finance", "", 400}, {"/?document=Public;a", "", 400}, {"/?a=b;c", "", 200}, {"/?document=Public%00", "", 400}, {"/?document=%ff", "", 400},
-		{"/", "X-Doc: Finance", 403}, {"/", "x-doc: Public", 200}, {"/", "X-Doc: Public\r\nX-Doc: Finance", 403}, {"/", "X-Doc: F%69nance", 400}, {"/doc/Public", "X-Doc: Finance", 403},
-		{"/reports/1", "", 403}, {"/reports", "", 403}, {"/reports/", "", 403}, {"/Reports/1", "", 403}, {"/r%65ports/1", "", 403}, {`/reports\1`, "", 403}, {"/reports/1?document=Public", "", 403},
+		{"/doc/Public", "", 200}, {"/doc/Public/x?y=1", "", 200}, {"/style.css", "", 200}, {"/doc/", "", 200},
+		{"/", "", 200}, {"/a%20b;", "", 400},
+		{"/doc/Finance", "", 403}, {"/doc/Finance/", "", 403}, {"/doc/Finance/x", "", 403}, {"/DOC/Finance", "", 403},
+		{"/doc/F%69nance", "", 403}, {"/d%6Fc/Finance", "", 403},
+		{`/doc\Finance`, "", 403}, {`/doc/Finance\x`, "", 403}, {`\doc\Finance`, "", 400}, {`/\doc/Finance`, "", 400},
+		{`/doc/Public\..\Finance`, "", 400},
+		{"//doc/Finance", "", 400}, {"/doc//Finance", "", 400}, {"/doc/./Finance", "", 400},
+		{"/doc/Public/../Finance", "", 400}, {"/doc/..", "", 400},
+		{"/doc/Public/%2e%2E/Finance", "", 400}, {"/%2e/doc/Finance", "", 400}, {"/doc%2FFinance", "", 400}, {"/doc%5cFinance", "", 400},
+		{"/doc/Public%2f..%2fFinance", "", 400},
+		{"/doc;x/Finance", "", 400}, {"/doc/Finance;x", "", 400}, {"/doc/Public%3bx", "", 400}, {"/doc/F%2569nance", "", 400},
+		{"/%2564oc/Finance", "", 400},
+		{"/doc/Public%00", "", 400}, {"/doc/Public%0A", "", 400}, {"/doc/Public%7f", "", 400}, {"/doc/Public%C2%85", "", 400},
+		{"/doc/Public%ff", "", 400}, {"/doc/Public%C0%AE", "", 400},
+		{"/doc/Public?document=Finance", "", 403}, {"/doc/Finance?document=Public", "", 403}, {"/?document=Finance", "", 403},
+		{"/?document=Public", "", 200},
+		{"/?document=Public&document=Finance", "", 403}, {"/?document=Finance&document=Public", "", 403},
+		{"/?a=b&Document=Finance", "", 403}, {"/?document=&document=Finance", "", 403},
+		{"/?d%6Fcument=Finance", "", 403}, {"/?d%256Fcument=Finance", "", 403}, {"/?document[]=Finance", "", 403},
+		{"/?document%5B0%5D=Finance", "", 403}, {"/?+document=Finance", "", 403},
+		{"/?document=F%69nance", "", 403}, {"/?document=F%2569nance", "", 400}, {"/?document=Public%2F..%2FFinance", "", 400},
+		{"/?document=Public/x", "", 200}, {"/?document=Public%5Cx", "", 200},
+		{"/?document=Public%2F%2Fx", "", 400}, {"/?a=b;document=Finance", "", 400}, {"/?document=Public;a", "", 400}, {"/?a=b;c", "", 200},
+		{"/?document=Public%00", "", 400}, {"/?document=%ff", "", 400},
+		{"/", "X-Doc: Finance", 403}, {"/", "x-doc: Public", 200}, {"/", "X-Doc: Public\r\nX-Doc: Finance", 403},
+		{"/", "X-Doc: F%69nance", 400}, {"/doc/Public", "X-Doc: Finance", 403},
+		{"/reports/1", "", 403}, {"/reports", "", 403}, {"/reports/", "", 403}, {"/Reports/1", "", 403}, {"/r%65ports/1", "", 403},
+		{`/reports\1`, "", 403}, {"/reports/1?document=Public", "", 403},
 		{"/reports/1", "X-Original-URL: /", 403}, {"/x/reports", "", 200},
-		{"/?d%u006fcument=Finance", "", 400}, {"/?d%25u006Fcument=Finance", "", 400}, {"/?document=%25u0046inance", "", 400}, {"/doc/Public%25u0046", "", 400}, {"/doc/Public%25used", "", 200}, {"/?100%=a", "", 200},
-		{"/?document=Public/", "", 200}, {"/?document=/Finance", "", 403}, {"/?doc_id=Finance", "", 403}, {"/?doc.id=Finance", "", 403}, {"/?doc+id=Finance", "", 403}, {"/?doc%5Bid=Finance", "", 403},
+		{"/?d%u006fcument=Finance", "", 400}, {"/?d%25u006Fcument=Finance", "", 400}, {"/?document=%25u0046inance", "", 400},
+		{"/doc/Public%25u0046", "", 400}, {"/doc/Public%25used", "", 200}, {"/?100%=a", "", 200},
+		{"/?document=Public/", "", 200}, {"/?document=/Finance", "", 403}, {"/?doc_id=Finance", "", 403}, {"/?doc.id=Finance", "", 403},
+		{"/?doc+id=Finance", "", 403}, {"/?doc%5Bid=Finance", "", 403},
 	}
 }
 
@@ -104,7 +120,8 @@ func TestNoURLSpellingBypassesGrants(t *testing.T) {
 					a, err := s.raw(at, "GET "+c.target+" HTTP/1.1\r\nHost: app.example.test\r\n"+field+"\r\n")
 					testkit.OK(t, err)
 					if seen := asked() > before; a.status != c.want || seen != (c.want == 200) {
-						t.Errorf("%s, slow path %v, %s %q: %d %s, want %d; the engine has seen it: %v", way, slow, c.target, c.field, a.status, a.code, c.want, seen)
+						t.Errorf("%s, slow path %v, %s %q: %d %s, want %d; the engine has seen it: %v",
+							way, slow, c.target, c.field, a.status, a.code, c.want, seen)
 					}
 				}
 			}
@@ -126,7 +143,9 @@ func TestNoURLSpellingBypassesGrantsOverHTTP2(t *testing.T) {
 		for _, c := range spellings() {
 			host := p.users[at].Addr().String()
 			path, query, _ := strings.Cut(c.target, "?")
-			r := &http.Request{Method: http.MethodGet, URL: &url.URL{Scheme: "https", Host: host, Opaque: path, RawQuery: query}, Header: http.Header{}}
+			r := &http.Request{
+				Method: http.MethodGet, URL: &url.URL{Scheme: "https", Host: host, Opaque: path, RawQuery: query}, Header: http.Header{},
+			}
 			for line := range strings.SplitSeq(c.field, "\r\n") {
 				if name, value, ok := strings.Cut(line, ": "); ok {
 					r.Header.Add(name, value)
@@ -142,7 +161,8 @@ func TestNoURLSpellingBypassesGrantsOverHTTP2(t *testing.T) {
 			_, _ = io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
 			if resp.StatusCode != c.want || resp.ProtoMajor != 2 {
-				t.Errorf("door %d, %s %q: %s %s %s, want %d", at, c.target, c.field, resp.Proto, resp.Status, resp.Header.Get(page.HeaderError), c.want)
+				t.Errorf("door %d, %s %q: %s %s %s, want %d",
+					at, c.target, c.field, resp.Proto, resp.Status, resp.Header.Get(page.HeaderError), c.want)
 			}
 		}
 		client.CloseIdleConnections()
@@ -162,7 +182,9 @@ func TestGroupGrantsApplyAtEveryDoor(t *testing.T) {
 			if a.status != http.StatusForbidden || a.code != codeNotGranted {
 				t.Fatalf("GET of a document without a grant = %d %s, want 403 not_granted", a.status, a.code)
 			}
-			for _, part := range []string{"signed in as ada", "the document “Wiki”", "Contact your administrator", `href="/usher/sign-out"`} {
+			for _, part := range []string{
+				"signed in as ada", "the document “Wiki”", "Contact your administrator", `href="/usher/sign-out"`,
+			} {
 				if !strings.Contains(a.body, part) {
 					t.Errorf("the page lacks %q:\n%s", part, a.body)
 				}
@@ -238,7 +260,8 @@ func TestGrantsAffectOnlyTheirOwnApplication(t *testing.T) {
 					b.ok(at, "/doc/Public")
 					a := b.get(at, "/doc/Finance")
 					if open := host == "grafana.example"; (a.status == http.StatusOK) != open || open && a.seen.Engine < "n2" {
-						t.Errorf("%s at %s: %d %s from %s, want 200 only from grafana's engines", host, at.name, a.status, a.code, a.seen.Engine)
+						t.Errorf("%s at %s: %d %s from %s, want 200 only from grafana's engines",
+							host, at.name, a.status, a.code, a.seen.Engine)
 					}
 				}
 			}
@@ -345,7 +368,9 @@ func FuzzGrants(f *testing.F) {
 
 // FuzzPlainPaths checks that a path that satisfies isPlain would also pass the full checks, with the same meaning.
 func FuzzPlainPaths(f *testing.F) {
-	for _, s := range []string{"/doc/sales", "/a//b", "/a/../b", "/a./b", "/a.", "/.a", "/a%2fb", "/ä", "/a;b", `/a\b`, "/a b", "/..", "a", ""} {
+	for _, s := range []string{
+		"/doc/sales", "/a//b", "/a/../b", "/a./b", "/a.", "/.a", "/a%2fb", "/ä", "/a;b", `/a\b`, "/a b", "/..", "a", "",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, path []byte) {
@@ -354,14 +379,17 @@ func FuzzPlainPaths(f *testing.F) {
 		}
 		r := &request{set: &Settings{}}
 		r.set.Session.Names = document.Names{IgnoreCase: true}
-		if !readsOneWay(path) || hasEncodedSlash(path) || !r.isUnambiguous(path) || !norm.NFC.IsNormal(path) || !bytes.Equal(appendUnescaped(nil, path, false), path) || bytes.IndexByte(path, '\\') >= 0 {
+		if !readsOneWay(path) || hasEncodedSlash(path) || !r.isUnambiguous(path) || !norm.NFC.IsNormal(path) ||
+			!bytes.Equal(appendUnescaped(nil, path, false), path) || bytes.IndexByte(path, '\\') >= 0 {
 			t.Errorf("isPlain(%q) = true, but the full checks read the path differently", path)
 		}
 	})
 }
 
 func TestPlainPathHasNoEscapesOrDotSegments(t *testing.T) {
-	for path, want := range map[string]bool{"/QvAJAXZfc/QvsViewClient.aspx": true, "/": true, "/app/lib-1.2_min.js": true, "/a/../b": false, "/a%20b": false, "/ä": false} {
+	for path, want := range map[string]bool{
+		"/QvAJAXZfc/QvsViewClient.aspx": true, "/": true, "/app/lib-1.2_min.js": true, "/a/../b": false, "/a%20b": false, "/ä": false,
+	} {
 		if got := isPlain([]byte(path)); got != want {
 			t.Errorf("isPlain(%s) = %v, want %v", path, got, want)
 		}

@@ -27,10 +27,12 @@ func TestOnlyTrustedProxyMaySendIdentityHeaders(t *testing.T) {
 		"X-Forwarded-User", "X-Forwarded-Email", "X-WEBAUTH-USER", "X-WebAuth-Role", "Remote-User", "Remote-Groups", "X-Remote-User",
 		"Shiny-Server-Credentials", "RStudio-Connect-Credentials", "X-Auth-Request-User", "X-authentik-username", "X-Pomerium-Claim-Email",
 		"Cf-Access-Authenticated-User-Email", "X-Amzn-Oidc-Identity", "X-Goog-Authenticated-User-Email", "X-MS-CLIENT-PRINCIPAL-NAME",
-		"MS-ASPNETCORE-WINAUTHTOKEN", "Tailscale-User-Login", "X-Streamlit-User", "X-Qlik-User", "SM-User", "OIDC-Claim-Sub", "X-SSL-Client-S-DN",
+		"MS-ASPNETCORE-WINAUTHTOKEN", "Tailscale-User-Login", "X-Streamlit-User", "X-Qlik-User", "SM-User",
+		"OIDC-Claim-Sub", "X-SSL-Client-S-DN",
 	}
 	harmless := []string{
-		"Accept", "User-Agent", "Referer", "Cache-Control", "Sec-Fetch-Site", "X-Requested-With", "X-CSRF-Token", "X-Auth-Token", "X-User-Id",
+		"Accept", "User-Agent", "Referer", "Cache-Control", "Sec-Fetch-Site", "X-Requested-With", "X-CSRF-Token",
+		"X-Auth-Token", "X-User-Id",
 		"X-Qlik-Xrfkey", "X-XSRFToken", "Cf-Access-Jwt-Assertion", "X-Scope-Orgid", "If-None-Match", "Remote", "X", "X-", "Re",
 	}
 	fromProxies := []string{"X-Forwarded-Port", "X-Forwarded-Prefix", "X-Forwarded-Server"}
@@ -75,7 +77,9 @@ func TestOnlyTrustedProxyMaySendIdentityHeaders(t *testing.T) {
 	// Alternative spellings that PHP, CGI and WSGI treat as the same names.
 	h := newHeadReader("10.1.1.1")
 	h.settings.Identity = IdentityHeaders()
-	for _, name := range slices.Concat(known, fromProxies[:0], []string{"X-Forwarded-For", "X-Real-IP", "X-Usher-Session", "X-Request-Id"}) {
+	for _, name := range slices.Concat(known, fromProxies[:0], []string{
+		"X-Forwarded-For", "X-Real-IP", "X-Usher-Session", "X-Request-Id",
+	}) {
 		for _, mark := range []string{".", "_", "~", "+", "!", "|"} {
 			form := strings.ReplaceAll(name, "-", mark)
 			if got := h.read(t, "GET / HTTP/1.1\r\nHost: a\r\n"+form+": root\r\n\r\n").sent(t); len(got[http.CanonicalHeaderKey(form)]) > 0 {
@@ -95,7 +99,8 @@ func TestDroppedIdentityHeaderIsLoggedOnce(t *testing.T) {
 		head    string
 		want    int // lines
 	}{
-		{false, "Remote-User: root\r\n", 0}, {true, "Accept: */*\r\nX.Remote.User: root\r\n", 0}, {true, "Accept: */*\r\nRemote-User: ada\r\n", 1}, {true, "", 0},
+		{false, "Remote-User: root\r\n", 0}, {true, "Accept: */*\r\nX.Remote.User: root\r\n", 0},
+		{true, "Accept: */*\r\nRemote-User: ada\r\n", 1}, {true, "", 0},
 	} {
 		h.settings = DefaultSettings()
 		if h.settings.Identity = IdentityHeaders(); c.trusted {
@@ -277,7 +282,8 @@ func TestClientsCannotForgeTheDoorsIdentityHeaders(t *testing.T) {
 
 func TestDoorsIdentityHeaderReplacesTheProxys(t *testing.T) {
 	h := newHeadReader("10.1.1.1")
-	h.settings.TrustedNetworks, h.settings.User, h.settings.Assertion = prefixes("10.0.0.0/8"), UserHeader("X-Remote-User", true), assertTold("X-WEBAUTH-USER")
+	h.settings.TrustedNetworks, h.settings.User, h.settings.Assertion = prefixes("10.0.0.0/8"), UserHeader("X-Remote-User", true),
+		assertTold("X-WEBAUTH-USER")
 	h.settings.User.Identify = identifyByWord
 	r := h.read(t, "GET / HTTP/1.1\r\nHost: a\r\nX-Remote-User: ada\r\nX-Webauth-User: eve\r\n\r\n")
 	if r.user = []byte("ada"); r.refused != nil && r.refused != page.NotReady {
@@ -295,7 +301,9 @@ func TestConfiguredHeaderCannotOverrideIdentityHeader(t *testing.T) {
 	set := DefaultSettings()
 	own := *set
 	own.Assertion = assertTold("X-WEBAUTH-USER")
-	own.Application = ApplicationSettings{Name: "own", Request: []HeaderChange{ChangeHeader("x-webauth-user", "admin"), ChangeHeader("X-Tenant", "bi")}}
+	own.Application = ApplicationSettings{
+		Name: "own", Request: []HeaderChange{ChangeHeader("x-webauth-user", "admin"), ChangeHeader("X-Tenant", "bi")},
+	}
 	set.AddApplications([]*Settings{&own}, func(string) string { return "own" })
 	if left := own.Application.Request; len(left) != 1 || left[0].name != "X-Tenant" {
 		t.Errorf("the application's header changes are %+v, want only X-Tenant", left)
@@ -310,7 +318,8 @@ func TestPublicKeysAreServedOnlyIfConfigured(t *testing.T) {
 			t.Errorf("without keys: %d, want 404", a.status)
 		}
 		s.change(func(c *Settings) {
-			c.Assertion = Assert([]string{"X-Id"}, func([]byte, string) []byte { return nil }, func() (string, []byte) { return "text/plain", []byte("keys") })
+			c.Assertion = Assert([]string{"X-Id"}, func([]byte, string) []byte { return nil },
+				func() (string, []byte) { return "text/plain", []byte("keys") })
 		})
 		if a := b.get(s.nodes[0], ownPath+"Keys"); a.status != http.StatusOK || a.header.Get("Content-Type") != "text/plain" {
 			t.Errorf("GET of the keys = %d %v, want 200 text/plain", a.status, a.header)

@@ -27,7 +27,8 @@ func (b *browser) opens(nd *node, origin, host string, fields ...string) (*http.
 	for name, value := range b.cookies {
 		h.Add("Cookie", name+"="+value)
 	}
-	c, resp, err := websocket.Dial(context.Background(), "ws://"+nd.ip+"/ws", &websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h, Host: host})
+	c, resp, err := websocket.Dial(context.Background(), "ws://"+nd.ip+"/ws",
+		&websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h, Host: host})
 	if err == nil {
 		_ = c.CloseNow()
 	}
@@ -198,10 +199,14 @@ func TestSameSitePagesAreNotSignedIn(t *testing.T) {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
 		}
 		s.change(func(c *Settings) { c.WebSocketOrigins, _ = ParseOrigins([]string{"*", "allowed.example.test"}) })
-		for origin, want := range map[string]int{signInURL: http.StatusTeapot, sibling: 401, signInURL + ":444": 401, "https://allowed.example.test": http.StatusTeapot} {
+		for origin, want := range map[string]int{
+			signInURL: http.StatusTeapot, sibling: 401, signInURL + ":444": 401, "https://allowed.example.test": http.StatusTeapot,
+		} {
 			h := b.request(s.nodes[0], "/").Header
 			h.Set("Origin", origin)
-			_, resp, _ := websocket.Dial(s.t.Context(), "ws://"+s.nodes[0].ip+"/ws", &websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h, Host: "app.example.test"}) //nolint:bodyclose // it need not be
+			_, resp, _ := websocket.Dial(s.t.Context(), "ws://"+s.nodes[0].ip+"/ws", &websocket.DialOptions{
+				HTTPClient: b.client, HTTPHeader: h, Host: "app.example.test",
+			}) //nolint:bodyclose // it need not be
 			if resp == nil || resp.StatusCode != want {
 				t.Errorf("WebSocket from %q = %v, want status %d", origin, resp, want)
 			}
@@ -223,10 +228,13 @@ func TestSameSiteFrameIsRechecked(t *testing.T) {
 			s.signIn(b, "ada")
 			time.Sleep(61 * time.Second)
 			if a := s.loadBySibling(b); a.status != http.StatusUnauthorized || strings.Contains(a.body, "Confirm your sign-in") != named {
-				t.Errorf("allowed site %v, after sign_in.recheck: %d %s; want 401, with a confirmation only for an allowed site", named, a.status, a.body)
+				t.Errorf("allowed site %v, after sign_in.recheck: %d %s; want 401, with a confirmation only for an allowed site",
+					named, a.status, a.body)
 			}
-			if a := b.get(s.nodes[0], "/", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "same-origin"); (a.status == http.StatusOK) == named {
-				t.Errorf("allowed site %v: a frame that the application loads itself gets %d, want 200 only without allowed sites", named, a.status)
+			if a := b.get(s.nodes[0], "/", "Sec-Fetch-Dest", "iframe",
+				"Sec-Fetch-Site", "same-origin"); (a.status == http.StatusOK) == named {
+				t.Errorf("allowed site %v: a frame that the application loads itself gets %d, want 200 only without allowed sites",
+					named, a.status)
 			}
 			s.open(b, "/", s.nodes...)
 			if a := s.loadBySibling(b); a.status != http.StatusOK || s.provider.Logins != 2 {
@@ -268,7 +276,8 @@ func TestSameSiteImageKeepsTheSession(t *testing.T) {
 		session := s.signIn(b, "ada").seen.Header.Get(fieldSession)
 		s.changeSignIn(func(c *signin.Settings) { c.Open, c.Frames = true, framesOf(t, sibling) })
 		for _, nd := range s.nodes {
-			if a := b.ok(nd, "/logo.png", "Sec-Fetch-Dest", "image", "Sec-Fetch-Site", "same-site"); a.seen.Header.Get(fieldSession) == session {
+			if a := b.ok(nd, "/logo.png", "Sec-Fetch-Dest", "image",
+				"Sec-Fetch-Site", "same-site"); a.seen.Header.Get(fieldSession) == session {
 				t.Error("the image was requested in the user's session")
 			}
 		}

@@ -81,7 +81,8 @@ func TestCaseInsensitiveNamesYieldOneDocument(t *testing.T) {
 		}
 	}
 	a, b := strings.Repeat("x", 200), strings.Repeat("X", 200)
-	a, b = read("/doc/{document}", "/doc/"+a, document.Names{IgnoreCase: true}), read("/doc/{document}", "/doc/"+b, document.Names{IgnoreCase: true})
+	a, b = read("/doc/{document}", "/doc/"+a, document.Names{IgnoreCase: true}),
+		read("/doc/{document}", "/doc/"+b, document.Names{IgnoreCase: true})
 	if a != b || !strings.HasPrefix(a, "sha256-") {
 		t.Errorf("long names gave the keys %q and %q, want the same hash", a, b)
 	}
@@ -101,7 +102,8 @@ func TestFirstPatternWinsAndLongNamesAreHashed(t *testing.T) {
 func TestInvalidPatternsAreRejected(t *testing.T) {
 	for _, s := range []string{
 		"", "doc", "/doc", "/doc/{document}/{document}", "/doc//{document}", "/doc/x{document}", "/doc/{id}/{document}",
-		"/do*c/{document}", "?{document}", "?=x{document}", "?a&b={document}", "X Doc: {document}", ": {document}", "{document}", "X-Doc: a {document}",
+		"/do*c/{document}", "?{document}", "?=x{document}", "?a&b={document}", "X Doc: {document}", ": {document}", "{document}",
+		"X-Doc: a {document}",
 	} {
 		if p, err := ParsePattern(s); err == nil {
 			t.Errorf("ParsePattern(%q) = %q, want an error", s, p)

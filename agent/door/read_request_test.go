@@ -40,7 +40,10 @@ func newHeadReader(remote string) *headReader {
 	h := &headReader{settings: DefaultSettings(), conn: &clientConn{remote: session.ClientAddr{Text: []byte(a.String()), IP: a}}}
 	keys := func() []Key { return keyRing }
 	h.door = &Door{
-		cfg:    Config{Now: time.Now, Settings: func() *Settings { return h.settings }, Directory: func() *peers.Directory { return &peers.Directory{} }},
+		cfg: Config{
+			Now: time.Now, Settings: func() *Settings { return h.settings },
+			Directory: func() *peers.Directory { return &peers.Directory{} },
+		},
 		sealer: cookie.New(keys, func() uint32 { return 0 }, &seqReader{n: 1}),
 	}
 	if err := h.door.ids.drawPrefix(&seqReader{n: 1}); err != nil {
@@ -184,7 +187,8 @@ func TestClientAddressIsLastUntrustedHop(t *testing.T) {
 // TestForwardedProtoAcceptsCommonProxySpellings covers the values that real proxies send in X-Forwarded-Proto, some of which are not schemes.
 func TestForwardedProtoAcceptsCommonProxySpellings(t *testing.T) {
 	for list, want := range map[string]scheme{
-		"https": schemeTLS, "HTTPS": schemeTLS, `"https"`: schemeTLS, "wss": schemeTLS, "on": schemeTLS, "443": schemeTLS, "8443": schemeTLS,
+		"https": schemeTLS, "HTTPS": schemeTLS, `"https"`: schemeTLS, "wss": schemeTLS, "on": schemeTLS,
+		"443": schemeTLS, "8443": schemeTLS,
 		"https, http": schemeTLS, "https,https": schemeTLS, " , wss": schemeTLS, "gopher, https": schemeTLS,
 		"http": schemeCleartext, "ws": schemeCleartext, "off": schemeCleartext, "80": schemeCleartext, "http, https": schemeCleartext,
 		"": schemeUnknown, `""`: schemeUnknown, "gopher": schemeUnknown, "-": schemeUnknown, "httpss": schemeUnknown,
@@ -197,9 +201,14 @@ func TestForwardedProtoAcceptsCommonProxySpellings(t *testing.T) {
 
 func TestSessionClaimSurvivesEncodingInHeaders(t *testing.T) {
 	want := session.Claim{
-		Session: session.ID{1, 2, 3}, Engine: "app", Open: session.OpenMove, Age: 1234 * time.Second, User: "zoë", SignIn: session.SignIn{ID: 1 << 63, Revision: 812, Until: 1_800_000_000, Origin: pass.Origin{Subject: 5, Session: 6}},
-		Document: "a/b ü\r\nX: y", Client: netip.MustParseAddr("2001:db8::1"), Door: "n1", MovedFrom: "n2", Decided: 1_800_000_000_000_000_001,
-		From: peer.ID(strings.Repeat("a", 16)), Left: session.Move{From: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "app"), Why: session.EngineGone},
+		Session: session.ID{1, 2, 3}, Engine: "app", Open: session.OpenMove, Age: 1234 * time.Second, User: "zoë", SignIn: session.SignIn{
+			ID: 1 << 63, Revision: 812, Until: 1_800_000_000, Origin: pass.Origin{Subject: 5, Session: 6},
+		},
+		Document: "a/b ü\r\nX: y", Client: netip.MustParseAddr("2001:db8::1"), Door: "n1", MovedFrom: "n2",
+		Decided: 1_800_000_000_000_000_001,
+		From:    peer.ID(strings.Repeat("a", 16)), Left: session.Move{
+			From: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "app"), Why: session.EngineGone,
+		},
 	}
 	h := http.Header{}
 	writeClaim(h, want)
@@ -209,7 +218,8 @@ func TestSessionClaimSurvivesEncodingInHeaders(t *testing.T) {
 		t.Errorf("claim (-want +got):\n%s", diff)
 	}
 	for name, value := range map[string]string{
-		fieldSession: "12", fieldEngine: "../x", fieldOpen: "please", fieldAge: "soon", fieldDocument: "%zz", fieldClient: "nobody", fieldDecided: "just now", fieldPass: "12",
+		fieldSession: "12", fieldEngine: "../x", fieldOpen: "please", fieldAge: "soon", fieldDocument: "%zz", fieldClient: "nobody",
+		fieldDecided: "just now", fieldPass: "12",
 	} {
 		bad := h.Clone()
 		bad.Set(name, value)
@@ -234,7 +244,10 @@ func readClaim(tb testing.TB, h http.Header) (session.Claim, error) {
 func FuzzClaim(f *testing.F) {
 	f.Add("00112233445566778899aabbccddeeff", "app", "new", "1800", "a%2Fb", "10.0.0.1")
 	f.Fuzz(func(t *testing.T, session, engine, open, age, document, client string) {
-		h := http.Header{fieldSession: {session}, fieldEngine: {engine}, fieldOpen: {open}, fieldAge: {age}, fieldDocument: {document}, fieldClient: {client}}
+		h := http.Header{
+			fieldSession: {session}, fieldEngine: {engine}, fieldOpen: {open}, fieldAge: {age}, fieldDocument: {document},
+			fieldClient: {client},
+		}
 		c, err := readClaim(t, h)
 		if err != nil {
 			return
@@ -394,7 +407,8 @@ func TestInternalHeadersAreStrippedFromEngineResponses(t *testing.T) {
 		})
 		for _, at := range []*node{s.nodes[0], owner} {
 			a := b.get(at, "/")
-			if a.status != http.StatusServiceUnavailable || a.code != "" || a.header.Get(fieldNode) != owner.name || a.header.Get("Set-Cookie") != "theirs=1" {
+			if a.status != http.StatusServiceUnavailable || a.code != "" || a.header.Get(fieldNode) != owner.name ||
+				a.header.Get("Set-Cookie") != "theirs=1" {
 				t.Errorf("GET at %s = %d %v, want the engine's 503 and cookie, and the real node's name", at.name, a.status, a.header)
 			}
 			for name := range a.header {
@@ -497,7 +511,9 @@ func TestDisconnectInsideAChunkIsNotABadRequest(t *testing.T) {
 }
 
 func TestConnectionErrorsAreToldApartFromBadFraming(t *testing.T) {
-	for _, err := range []error{io.ErrUnexpectedEOF, net.ErrClosed, &net.OpError{Op: "read", Err: errors.New("reset")}, http.ErrBodyReadAfterClose} {
+	for _, err := range []error{
+		io.ErrUnexpectedEOF, net.ErrClosed, &net.OpError{Op: "read", Err: errors.New("reset")}, http.ErrBodyReadAfterClose,
+	} {
 		if !connectionError(err) {
 			t.Errorf("connectionError(%v) = false, want true", err)
 		}
@@ -513,10 +529,13 @@ func TestOptionsHonorsAsteriskAndMaxForwards(t *testing.T) {
 	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		cookie := "Cookie: usher=" + b.cookies[cookieName] + "\r\n"
 		for _, who := range []string{"", cookie} {
-			for _, request := range []string{"OPTIONS * HTTP/1.1\r\nHost: a\r\n", "OPTIONS /a HTTP/1.1\r\nHost: a\r\nMax-Forwards: 0\r\n", "OPTIONS * HTTP/1.0\r\n"} {
+			for _, request := range []string{
+				"OPTIONS * HTTP/1.1\r\nHost: a\r\n", "OPTIONS /a HTTP/1.1\r\nHost: a\r\nMax-Forwards: 0\r\n", "OPTIONS * HTTP/1.0\r\n",
+			} {
 				before := owner.engine.requests()
 				a, err := s.raw(at, request+who+"Connection: close\r\n\r\n")
-				if err != nil || a.status != 200 || !strings.Contains(a.header.Get("Allow"), "PATCH") || a.header.Get("Set-Cookie") != "" || owner.engine.requests() != before {
+				if err != nil || a.status != 200 || !strings.Contains(a.header.Get("Allow"), "PATCH") ||
+					a.header.Get("Set-Cookie") != "" || owner.engine.requests() != before {
 					t.Errorf("%q = %v, %d %v; want the door's own 200 with Allow and no cookie", request, err, a.status, a.header)
 				}
 			}

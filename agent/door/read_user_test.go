@@ -48,16 +48,19 @@ func TestUserHeaderIsAcceptedOnlyFromTrustedProxy(t *testing.T) {
 		for i := range 6 {
 			a := b.ok(s.nodes[i%2], "/page", "X-Remote-User", zoe)
 			if a.seen.Engine != first.seen.Engine || a.seen.Header.Get("X-Remote-User") != zoe || a.seen.Header.Get(fieldUser) != "" {
-				t.Errorf("request %d: on %s, %v, want the same engine, the proxy's header and no X-Usher-User", i, a.seen.Engine, a.seen.Header)
+				t.Errorf("request %d: on %s, %v, want the same engine, the proxy's header and no X-Usher-User",
+					i, a.seen.Engine, a.seen.Header)
 			}
 		}
 		if got := s.named(first.seen.Engine).door.Sessions(nil)[0].User; got != zoe {
 			t.Errorf("the session's user is %q, want %q", got, zoe)
 		}
-		if a := b.get(s.nodes[0], "/", "X-Remote-User", "bad"); a.status != http.StatusUnauthorized || a.code != "bad_token" || a.header.Get("WWW-Authenticate") == "" {
+		if a := b.get(s.nodes[0], "/", "X-Remote-User", "bad"); a.status != http.StatusUnauthorized || a.code != "bad_token" ||
+			a.header.Get("WWW-Authenticate") == "" {
 			t.Errorf("an invalid user value = %d %s %v, want 401 bad_token with a challenge", a.status, a.code, a.header)
 		}
-		if a, err := s.raw(s.nodes[0], "GET / HTTP/1.1\r\nHost: a\r\nX-Remote-User: a\r\nX-Remote-User: b\r\n\r\n"); err != nil || a.status != http.StatusBadRequest {
+		if a, err := s.raw(s.nodes[0], "GET / HTTP/1.1\r\nHost: a\r\nX-Remote-User: a\r\nX-Remote-User: b\r\n\r\n"); err != nil ||
+			a.status != http.StatusBadRequest {
 			t.Errorf("a repeated user header = %d, %v; want 400", a.status, err)
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks = nil })
@@ -69,7 +72,8 @@ func TestUserHeaderIsAcceptedOnlyFromTrustedProxy(t *testing.T) {
 		for i := range 4 { // repeat to cover the fast path
 			a := b.ok(s.nodes[i%2], "/", "X-Remote-User", "root")
 			if got := a.seen.Header["X-Remote-User"]; got != nil || a.seen.Engine != first.seen.Engine {
-				t.Errorf("from an untrusted address, on %s, the engine sees %q, want the same engine and no user header", a.seen.Engine, got)
+				t.Errorf("from an untrusted address, on %s, the engine sees %q, want the same engine and no user header",
+					a.seen.Engine, got)
 			}
 		}
 	})
@@ -240,7 +244,9 @@ func (s *signInCluster) letProgramsIn() {
 	s.change(func(c *Settings) {
 		with := *c.SignIn
 		with.Programs = func(token string) (*signin.Program, error) {
-			p := map[string]*signin.Program{exportToken: {ID: 7, User: "export", Until: until}, signedToken: {ID: 9, User: "signed", Until: until}}[token]
+			p := map[string]*signin.Program{
+				exportToken: {ID: 7, User: "export", Until: until}, signedToken: {ID: 9, User: "signed", Until: until},
+			}[token]
 			if p == nil || s.outs.Load().Passes[p.ID] || !time.Now().Before(until) {
 				return nil, errors.New("nobody knows it")
 			}
@@ -283,7 +289,8 @@ func TestProgramTokenIdentifiesUserAndIsStripped(t *testing.T) {
 				case c.who == "" && a.status == http.StatusUnauthorized:
 				case c.who == "" || a.status != http.StatusOK:
 					t.Errorf("%s: %d %s, want 200 for the user %q, or 401 if that is empty", c.name, a.status, a.body, c.who)
-				case a.seen.Header.Get("X-Who") != c.who || a.seen.Header.Get("Authorization") != c.left || strings.Contains(fmt.Sprint(a.seen.Header), userTokenPrefix):
+				case a.seen.Header.Get("X-Who") != c.who || a.seen.Header.Get("Authorization") != c.left ||
+					strings.Contains(fmt.Sprint(a.seen.Header), userTokenPrefix):
 					t.Errorf("%s: the engine gets %v, want the user %q and Authorization %q", c.name, a.seen.Header, c.who, c.left)
 				}
 			}
@@ -381,7 +388,8 @@ func TestProgramTokenDoesNotJoinBrowserSession(t *testing.T) {
 				b.ok(s.nodes[i%2], "/data", "X-Usher-Token", exportToken)
 			}
 			if s.sessions() != 2 || !maps.Equal(b.cookies, cookies) {
-				t.Errorf("%s: sessions of %q, and the cookies %v have become %v, want two sessions and unchanged cookies", user, s.users(), cookies, b.cookies)
+				t.Errorf("%s: sessions of %q, and the cookies %v have become %v, want two sessions and unchanged cookies",
+					user, s.users(), cookies, b.cookies)
 			}
 			s.signOut(func(o *pass.SignOuts) { o.Users[user] = 100 })
 			time.Sleep(2 * time.Second)

@@ -118,7 +118,8 @@ func TestManyHTTP2ResetsDelayTheClient(t *testing.T) {
 		}
 		take(abuser, 100_000)
 		take(netip.Addr{}, 100_000)
-		if a, u, p := d.delayAfterResets(of(abuser)), d.delayAfterResets(of(user)), d.delayAfterResets(of(netip.Addr{})); a != longestWait || u != 0 || p != 0 {
+		if a, u, p := d.delayAfterResets(of(abuser)), d.delayAfterResets(of(user)),
+			d.delayAfterResets(of(netip.Addr{})); a != longestWait || u != 0 || p != 0 {
 			t.Errorf("it waits %v, another address %v, a trusted proxy %v, want longestWait, 0 and 0", a, u, p)
 		}
 		time.Sleep(3 * time.Second)
@@ -236,7 +237,9 @@ func tooManyResets(t *testing.T) {
 	p := newPairOn(t, nw, engine, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
 	})
-	conn := tls.Client(p.dial(t, 1), &tls.Config{RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}})
+	conn := tls.Client(p.dial(t, 1), &tls.Config{
+		RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"},
+	})
 	defer conn.Close()
 	_, _ = io.WriteString(conn, http2.ClientPreface)
 	frames := http2.NewFramer(conn, conn)
@@ -249,7 +252,9 @@ func tooManyResets(t *testing.T) {
 	stream := uint32(1)
 	takeBack := func(n int) error {
 		for range n {
-			_ = frames.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: head.Bytes(), EndStream: true, EndHeaders: true})
+			_ = frames.WriteHeaders(http2.HeadersFrameParam{
+				StreamID: stream, BlockFragment: head.Bytes(), EndStream: true, EndHeaders: true,
+			})
 			_ = frames.WriteRSTStream(stream, http2.ErrCodeCancel)
 			stream += 2
 		}

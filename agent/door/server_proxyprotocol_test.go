@@ -94,9 +94,10 @@ func (p *proxyProtocolCluster) open(from *memnet.Host, port, first string) net.C
 
 // client keeps one connection to the first node, which begins with that header.
 func (p *proxyProtocolCluster) client(header string, h2 bool) *http.Client {
-	tr := &http.Transport{MaxConnsPerHost: 1, Protocols: new(http.Protocols), DialContext: func(context.Context, string, string) (net.Conn, error) {
-		return p.open(p.users, ":80", header), nil
-	}}
+	tr := &http.Transport{MaxConnsPerHost: 1, Protocols: new(http.Protocols),
+		DialContext: func(context.Context, string, string) (net.Conn, error) {
+			return p.open(p.users, ":80", header), nil
+		}}
 	tr.Protocols.SetHTTP1(!h2)
 	tr.Protocols.SetHTTP2(h2)
 	if p.pool != nil {
@@ -182,14 +183,16 @@ func TestProxyProtocolAddressIdentifiesTheClient(t *testing.T) {
 							s, cookie = p.get(client, cookie, "X-Forwarded-For", "1.2.3.4", "X-Forwarded-Proto", "gopher")
 							synctest.Wait() // wait until the engine connection is back in the pool
 							if got := s.Header["X-Forwarded-For"]; len(got) != 1 || got[0] != from || s.Header.Get("X-Real-Ip") != from {
-								t.Errorf("version %d, request %d: the engine sees %v, want the address from the PROXY header", v, i, s.Header)
+								t.Errorf("version %d, request %d: the engine sees %v, want the address from the PROXY header",
+									v, i, s.Header)
 							}
 							if got := s.Header.Get("X-Forwarded-Proto"); (got == "https") != (p.pool != nil) {
 								t.Errorf("version %d, request %d: X-Forwarded-Proto is %s, want https only over TLS", v, i, got)
 							}
 						}
 						if n := p.here(from); n != 1 || p.here("10.9.0.1") != 0 {
-							t.Errorf("version %d: %d connections of %s are counted, %d of the proxy, want 1 and 0", v, n, from, p.here("10.9.0.1"))
+							t.Errorf("version %d: %d connections of %s are counted, %d of the proxy, want 1 and 0",
+								v, n, from, p.here("10.9.0.1"))
 						}
 						if n := p.fast() - before; n != 3 { // of four: the first opens the session
 							t.Errorf("version %d: %v requests took the fast path, want 3", v, n)
@@ -251,7 +254,8 @@ func TestProxyHeaderSourceDecidesTrust(t *testing.T) {
 				for i := range 3 { // the last one on the fast path
 					s, cookie = p.get(client, cookie, "X-Forwarded-For", "203.0.113.5")
 					if got := s.Header.Get("X-Forwarded-For"); got != c.peer || s.Header.Get("X-Real-Ip") != c.user {
-						t.Errorf("%s, %s, request %d: the engine sees %q, %q; want %q, %q", c.name, way, i, got, s.Header.Get("X-Real-Ip"), c.peer, c.user)
+						t.Errorf("%s, %s, request %d: the engine sees %q, %q; want %q, %q",
+							c.name, way, i, got, s.Header.Get("X-Real-Ip"), c.peer, c.user)
 					}
 				}
 				client.CloseIdleConnections()
@@ -304,7 +308,8 @@ func TestMissingOrUntrustedProxyHeaderClosesConnection(t *testing.T) {
 			p.log.Reset()
 			time.Sleep(time.Minute)
 			ended(t, p.open(strange, ":80", ""))
-			if got := p.log.String(); !strings.Contains(got, `"client":"10.8.0.1","code":"proxy_protocol_untrusted"`) || !strings.Contains(got, `"repeated":`) || !strings.Contains(got, "door.trusted_networks") {
+			if got := p.log.String(); !strings.Contains(got, `"client":"10.8.0.1","code":"proxy_protocol_untrusted"`) ||
+				!strings.Contains(got, `"repeated":`) || !strings.Contains(got, "door.trusted_networks") {
 				t.Errorf("a minute later: %s, want a line with the client, the repetitions and the setting", got)
 			}
 		})

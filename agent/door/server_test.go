@@ -78,8 +78,10 @@ func TestTLSServesSessionsOverBothProtocols(t *testing.T) {
 				}
 				b, _ := io.ReadAll(resp.Body)
 				resp.Body.Close()
-				if resp.StatusCode != 200 || string(b) != "ok" || (resp.ProtoMajor == 2) != h2 || resp.Header.Get(fieldHSTS) != "max-age=86400" {
-					t.Errorf("door %d, HTTP/2 %v: %s %q %s %v, want 200 ok with HSTS over that protocol", at, h2, resp.Status, b, resp.Proto, resp.Header)
+				if resp.StatusCode != 200 || string(b) != "ok" || (resp.ProtoMajor == 2) != h2 ||
+					resp.Header.Get(fieldHSTS) != "max-age=86400" {
+					t.Errorf("door %d, HTTP/2 %v: %s %q %s %v, want 200 ok with HSTS over that protocol",
+						at, h2, resp.Status, b, resp.Proto, resp.Header)
 				}
 				switch set := resp.Cookies(); {
 				case i == 0 && (len(set) != 2 || set[0].Name != "__Host-usher" || !set[0].Secure || !set[1].Partitioned):
@@ -116,7 +118,8 @@ func TestConcurrentHTTP2RequestsShareAConnection(t *testing.T) {
 	var wait sync.WaitGroup
 	for range 60 {
 		wait.Go(func() {
-			resp, err := client.Post("https://"+p.users[0].Addr().String()+"/doc/sales", "text/plain", strings.NewReader(strings.Repeat("x", 3000)))
+			resp, err := client.Post("https://"+p.users[0].Addr().String()+"/doc/sales", "text/plain",
+				strings.NewReader(strings.Repeat("x", 3000)))
 			if err != nil {
 				t.Error(err)
 				return
@@ -141,7 +144,9 @@ func TestTLSPortRefusesCleartextAndOldVersions(t *testing.T) {
 	if b, err := io.ReadAll(c); strings.Contains(string(b), "200") || isTimeoutError(err) {
 		t.Errorf("cleartext on the TLS port = %q, %v; want the connection closed without a 200", b, err)
 	}
-	if _, err := tls.Dial("tcp", p.users[0].Addr().String(), &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS11, MinVersion: tls.VersionTLS10}); err == nil {
+	if _, err := tls.Dial("tcp", p.users[0].Addr().String(), &tls.Config{
+		InsecureSkipVerify: true, MaxVersion: tls.VersionTLS11, MinVersion: tls.VersionTLS10,
+	}); err == nil {
 		t.Error("a TLS 1.1 handshake succeeded, want an error")
 	}
 }
@@ -151,7 +156,9 @@ func TestExtraALPNProtocolGetsOnlyAHandshake(t *testing.T) {
 	p := newPairWith(t, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12, NextProtos: []string{"acme-tls/1"}}
 	})
-	for offered, want := range map[string]string{"acme-tls/1": "acme-tls/1", "acme-tls/1 http/1.1": "http/1.1", "acme-tls/1 http/1.1 h2": "h2"} {
+	for offered, want := range map[string]string{
+		"acme-tls/1": "acme-tls/1", "acme-tls/1 http/1.1": "http/1.1", "acme-tls/1 http/1.1 h2": "h2",
+	} {
 		c, err := tls.Dial("tcp", p.users[0].Addr().String(), &tls.Config{
 			RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12, NextProtos: strings.Fields(offered),
 		})
@@ -389,7 +396,9 @@ func TestDoorSettingsTakeEffectForCurl(t *testing.T) {
 	var redirect net.Listener
 	p := newPairWithEngine(t, engine, func(c *Config) {
 		redirect = listenForUsers(t)
-		c.TLS, c.Settings, c.Redirect = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}, settings.Load, redirect
+		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
+		c.Settings = settings.Load
+		c.Redirect = redirect
 	})
 	at := func(l net.Listener) string { return strings.Replace(l.Addr().String(), "127.0.0.1", "app.example", 1) }
 	// The other door has the engine and the redirect listener.
@@ -429,7 +438,9 @@ func TestDoorSettingsTakeEffectForCurl(t *testing.T) {
 			}
 			settings.Store(set)
 			hsts := filepath.Join(t.TempDir(), "hsts")
-			args := []string{"-q", "-ksS", "--noproxy", "*", "--max-time", "60", "--connect-to", "app.example::127.0.0.1:", "-b", "", "--hsts", hsts}
+			args := []string{
+				"-q", "-ksS", "--noproxy", "*", "--max-time", "60", "--connect-to", "app.example::127.0.0.1:", "-b", "", "--hsts", hsts,
+			}
 			out, err := exec.CommandContext(t.Context(), "curl", append(args, c.args...)...).CombinedOutput()
 			kept, errKept := os.ReadFile(hsts)
 			if err = cmp.Or(err, errKept); err != nil || strings.Contains(string(out)+string(kept), c.want) != on {

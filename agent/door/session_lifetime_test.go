@@ -28,7 +28,8 @@ func TestSessionIsStickyAcrossDoors(t *testing.T) {
 		for i := range 9 {
 			a := b.ok(s.nodes[i%3], "/page")
 			if a.seen.Engine != first.seen.Engine || a.seen.Hits != i+2 {
-				t.Fatalf("request %d went to %s as its request %d, want the session's engine %s", i, a.seen.Engine, a.seen.Hits, first.seen.Engine)
+				t.Fatalf("request %d went to %s as its request %d, want the session's engine %s",
+					i, a.seen.Engine, a.seen.Hits, first.seen.Engine)
 			}
 			if got := a.seen.Header.Get(fieldDoor); got != s.nodes[i%3].name {
 				t.Errorf("engine saw the door %q, want %q", got, s.nodes[i%3].name)
@@ -47,7 +48,8 @@ func TestSessionIsStickyAcrossDoors(t *testing.T) {
 		synctest.Wait() // a request is unregistered after its last byte
 		info := owner.door.Sessions(nil)[0]
 		if info.Client != "10.9.0.1" || info.InFlight != 0 || !strings.HasPrefix(info.ID.String(), first.seen.Header.Get(fieldSession)) {
-			t.Errorf("session at the owner: %+v; engine saw %q, want the user's address, nothing in flight and the same ID", info, first.seen.Header.Get(fieldSession))
+			t.Errorf("session at the owner: %+v; engine saw %q, want the user's address, nothing in flight and the same ID",
+				info, first.seen.Header.Get(fieldSession))
 		}
 	})
 }
@@ -88,7 +90,8 @@ func TestSessionsSurviveOwnersClockChange(t *testing.T) {
 					time.Sleep(time.Second)
 					ws.say(t, "still here")
 				}
-				if after := owner.door.Sessions(nil); len(after) != len(before) || after[0].Created.Sub(before[0].Created).Round(time.Second) != step {
+				if after := owner.door.Sessions(nil); len(after) != len(before) ||
+					after[0].Created.Sub(before[0].Created).Round(time.Second) != step {
 					t.Errorf("sessions %+v, before %+v, want the same sessions, with start times shifted by the step", after, before)
 				}
 				owner.engine.on(nil)
@@ -166,7 +169,8 @@ func TestSessionWhoseCookieNeverReturnsEndsSoon(t *testing.T) {
 		if got := sessions(); got != 1 {
 			t.Errorf("%d sessions remain, want the one whose cookie came back", got)
 		}
-		if late := reader.ok(s.nodes[1], "/"); late.seen.Engine != first.seen.Engine || late.seen.Header.Get(fieldSession) != first.seen.Header.Get(fieldSession) {
+		if late := reader.ok(s.nodes[1], "/"); late.seen.Engine != first.seen.Engine ||
+			late.seen.Header.Get(fieldSession) != first.seen.Header.Get(fieldSession) {
 			t.Error("a cookie that comes back late has lost its session")
 		}
 		time.Sleep(3 * time.Minute)
@@ -324,7 +328,8 @@ func TestDocumentSeatIsTakenOnlyIfDocumentExists(t *testing.T) {
 					b := s.browser()
 					a := b.get(s.nodes[0], c.path)
 					if a.status != c.status || int(taken.Load()) != c.taken || int(requests.Load()) != c.engine {
-						t.Errorf("GET = %d with %d seats and %d requests, want %d, %d and %d", a.status, taken.Load(), requests.Load(), c.status, c.taken, c.engine)
+						t.Errorf("GET = %d with %d seats and %d requests, want %d, %d and %d",
+							a.status, taken.Load(), requests.Load(), c.status, c.taken, c.engine)
 					}
 					if a.status == http.StatusPaymentRequired && (strings.Contains(a.body, "figures") || len(b.cookies) > 0) {
 						t.Errorf("a user without a seat gets %q and %v, want neither the document nor a cookie", a.body, b.cookies)

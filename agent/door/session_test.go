@@ -133,7 +133,8 @@ func TestSeatIsRequestedWhenSessionOpensOrMoves(t *testing.T) {
 		defer c.closeConnections()
 		a := c.get(s.nodes[0], "/doc/sales/")
 		if a.status != http.StatusPaymentRequired || a.code != "no_seat" || strings.Contains(a.body, "3 of 3") || len(c.cookies) != 0 {
-			t.Errorf("a new user gets %d %s %q with the cookies %v, want 402 no_seat without details or cookies", a.status, a.code, a.body, c.cookies)
+			t.Errorf("a new user gets %d %s %q with the cookies %v, want 402 no_seat without details or cookies",
+				a.status, a.code, a.body, c.cookies)
 		}
 		if len(asked) != 1 || asked[0].Document != "sales" || asked[0].Known || asked[0].Client != "10.9.0.1" {
 			t.Errorf("Admit got %+v, want one new session for sales from 10.9.0.1", asked)
@@ -160,7 +161,9 @@ func TestSeatIsRequestedWhenSessionOpensOrMoves(t *testing.T) {
 }
 
 func TestRetryAfterForASeatIsCapped(t *testing.T) {
-	for free, want := range map[time.Duration]time.Duration{0: time.Minute, time.Second: time.Second, 28 * 24 * time.Hour: 15 * time.Minute} {
+	for free, want := range map[time.Duration]time.Duration{
+		0: time.Minute, time.Second: time.Second, 28 * 24 * time.Hour: 15 * time.Minute,
+	} {
 		if got := problemNoSeat(&session.NoSeat{Free: free}).RetryAfter; got != want {
 			t.Errorf("a seat is free in %v: try again in %v, want %v", free, got, want)
 		}
@@ -169,9 +172,13 @@ func TestRetryAfterForASeatIsCapped(t *testing.T) {
 
 // TestSeatRefusalShowsTheLicensesMessage checks that the license's message reaches the user through every door, and that internal errors do not.
 func TestSeatRefusalShowsTheLicensesMessage(t *testing.T) {
-	for status, heading := range map[int]string{http.StatusPaymentRequired: "No license seat", http.StatusServiceUnavailable: "Service Unavailable"} {
+	for status, heading := range map[int]string{
+		http.StatusPaymentRequired: "No license seat", http.StatusServiceUnavailable: "Service Unavailable",
+	} {
 		t.Run(heading, func(t *testing.T) {
-			why := &session.NoSeat{Text: "All 20 seats are taken <b>&.", Free: 90 * time.Second, Away: status == http.StatusServiceUnavailable}
+			why := &session.NoSeat{
+				Text: "All 20 seats are taken <b>&.", Free: 90 * time.Second, Away: status == http.StatusServiceUnavailable,
+			}
 			bubble(t, 3, func(s *testCluster) { noSeatFor(t, s, why, status, heading) })
 		})
 	}
@@ -420,7 +427,8 @@ func TestOnlySameOriginRequestCanEndTheSession(t *testing.T) {
 		if a.status != http.StatusSeeOther || len(b.cookies) != 0 {
 			t.Errorf("leave: %d, cookies %v, want 303 and none", a.status, b.cookies)
 		}
-		if a = b.get(s.nodes[0], a.header.Get("Location")); a.status != http.StatusOK || !strings.Contains(a.body, `href="/"`) || len(b.cookies) != 0 {
+		if a = b.get(s.nodes[0], a.header.Get("Location")); a.status != http.StatusOK ||
+			!strings.Contains(a.body, `href="/"`) || len(b.cookies) != 0 {
 			t.Errorf("the page after leaving = %d, %q, cookies %v; want 200 with a link to / and no cookies", a.status, a.body, b.cookies)
 		}
 		if n := s.sessions(); n != 0 {
@@ -614,7 +622,8 @@ func checkCounts(t *testing.T, nd *node, idle bool) {
 	}
 	l := nd.door.Loads()[0]
 	if l.Sessions != len(infos) || len(l.Documents) != len(documents) {
-		t.Errorf("%s reports %d sessions with %d documents, its table has %d with %d", nd.name, l.Sessions, len(l.Documents), len(infos), len(documents))
+		t.Errorf("%s reports %d sessions with %d documents, its table has %d with %d",
+			nd.name, l.Sessions, len(l.Documents), len(infos), len(documents))
 	}
 	// A request may still be in progress after its session has left the table.
 	if l.InFlight < flying || idle && (l.InFlight != 0 || flying != 0) {

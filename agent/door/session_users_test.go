@@ -132,7 +132,8 @@ func TestSessionBelongsToOneUser(t *testing.T) {
 		for _, event := range slices.Sorted(maps.Keys(events)) {
 			for _, kind := range []string{"version 3", "no recovery", "version 2", "level 10", "anonymous", "per document", "client key"} {
 				for _, first := range []string{"ben", ""} {
-					if n++; n%testtier.Size(5, 1) != 0 || kind == "client key" && event == "a move" || kind == "anonymous" && source.name == "sign-in" {
+					if n++; n%testtier.Size(5, 1) != 0 || kind == "client key" && event == "a move" ||
+						kind == "anonymous" && source.name == "sign-in" {
 						continue
 					}
 					t.Run(source.name+"/"+event+"/"+kind+"/"+first, func(t *testing.T) {
@@ -182,7 +183,8 @@ func (s identityCluster) checkOneUser(event func(identityCluster, *node, *node),
 	handshake := handshakeFields()
 	for _, user := range []string{first, "eve", ""} {
 		for i := turn; i < turn+4; i++ {
-			if id, got := s.visit(copied.late(), user, doors[i/2%len(doors)], handshake[:i%2*len(handshake)]...); id == own || got.Hits > 8 {
+			if id, got := s.visit(copied.late(), user, doors[i/2%len(doors)], handshake[:i%2*len(handshake)]...); id == own ||
+				got.Hits > 8 {
 				s.t.Fatalf("%q with ada's cookies gets session %s with %d requests, want another one than %s", user, id, got.Hits, own)
 			}
 		}
@@ -208,7 +210,8 @@ func TestAnonymousCookieIsReissuedWithItsUser(t *testing.T) {
 				s.restart(s.nodes...)
 				other, _ := s.visit(b.late(), "ben", s.nodes[0])
 				if again, _ := s.visit(b, "ada", s.nodes[0]); kept != want || again != want || other == want {
-					t.Errorf("%s, level %d: ada gets %s and then %s, ben %s; want %s only for ada", source.name, level, kept, again, other, want)
+					t.Errorf("%s, level %d: ada gets %s and then %s, ben %s; want %s only for ada",
+						source.name, level, kept, again, other, want)
 				}
 			})
 		}
@@ -252,7 +255,8 @@ func TestAnonymousRequestsLeaveTheUsersCookie(t *testing.T) {
 			own, first := s.visit(b, "ada", s.nodes[0])
 			for i := range 6 {
 				if _, got := s.visit(b, "", s.nodes[i%3]); got.Engine != first.Engine || got.Hits != i+1 {
-					t.Errorf("%s: anonymous request %d is number %d on %s, want one session on %s", source.name, i+1, got.Hits, got.Engine, first.Engine)
+					t.Errorf("%s: anonymous request %d is number %d on %s, want one session on %s",
+						source.name, i+1, got.Hits, got.Engine, first.Engine)
 				}
 				if id, _ := s.visit(b, "ada", s.nodes[i%3]); id != own {
 					t.Errorf("%s: ada gets session %s, want %s", source.name, id, own)
@@ -322,7 +326,8 @@ func TestDocumentNameCannotForgeAClientKey(t *testing.T) {
 // passOf returns a sign-in cookie for a user.
 func (s *signInCluster) passOf(user string) string {
 	value, err := s.nodes[0].door.sealPass(&pass.Pass{
-		ID: uint64(user[0]), Host: "app.example.test", Provider: "corp", Subject: "id of " + user, Name: user, At: time.Now().Truncate(time.Hour),
+		ID: uint64(user[0]), Host: "app.example.test", Provider: "corp", Subject: "id of " + user, Name: user,
+		At: time.Now().Truncate(time.Hour),
 	})
 	testkit.OK(s.t, err)
 	return value

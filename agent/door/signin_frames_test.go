@@ -83,7 +83,8 @@ func (f *frame) send(method, path, body string, fields ...string) answer {
 // load sends the request with which the intranet page loads the frame.
 func (f *frame) load(path string, fields ...string) answer {
 	f.s.t.Helper()
-	return f.send("GET", path, "", append(fields, "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "cross-site", "Referer", intranet+"/")...)
+	return f.send("GET", path, "", append(fields, "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "cross-site",
+		"Referer", intranet+"/")...)
 }
 
 // follow follows a link inside the frame.
@@ -136,7 +137,8 @@ func TestFrameSitesMustBeSpecificSecureOrigins(t *testing.T) {
 	}
 	for page, want := range map[string]bool{
 		intranet + "/a?b": true, "https://a.b.corp.example:8443/": true, "http://localhost:3000": true,
-		"http://intranet.example/": false, intranet + ":444/": false, intranet + ".evil.example/": false, intranet + "@evil.example/": false,
+		"http://intranet.example/": false, intranet + ":444/": false, intranet + ".evil.example/": false,
+		intranet + "@evil.example/":  false,
 		"https://corp.example:8443/": false, "https://evilcorp.example:8443/": false, "null": false, "": false,
 	} {
 		if f.Allows([]byte(page)) != want {
@@ -144,8 +146,10 @@ func TestFrameSitesMustBeSpecificSecureOrigins(t *testing.T) {
 		}
 	}
 	for _, text := range []string{
-		"", "*", "https:", "https://*", "https://*.com", "intranet.example", "'self'", "http://intranet.example", "ftp://localhost", intranet + "/path",
-		intranet + "?a", intranet + ":0", intranet + ":99999", "https://a@b.example", "https://a..example", "https://a.*.example", intranet + ";script-src", intranet + " *",
+		"", "*", "https:", "https://*", "https://*.com", "intranet.example", "'self'", "http://intranet.example",
+		"ftp://localhost", intranet + "/path",
+		intranet + "?a", intranet + ":0", intranet + ":99999", "https://a@b.example", "https://a..example", "https://a.*.example",
+		intranet + ";script-src", intranet + " *",
 	} {
 		if _, err := signin.ParseFrames([]string{text}); err == nil {
 			t.Errorf("ParseFrames(%q) succeeded, want an error", text)
@@ -162,14 +166,18 @@ func TestFrameSignsInThroughAPopupWindow(t *testing.T) {
 	framesBubble(t, func(s *signInCluster, f *frame) {
 		s.change(func(c *Settings) { c.Session.SameSite = http.SameSiteStrictMode })
 		a := f.load("/doc/sales")
-		if a.status != http.StatusUnauthorized || scriptData(a)["call"] != frameCallPath || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || len(a.header["Set-Cookie"]) > 0 {
-			t.Fatalf("an anonymous frame gets %d %v %s, want a 401 sign-in page that the intranet may embed, without cookies", a.status, a.header, a.body)
+		if a.status != http.StatusUnauthorized || scriptData(a)["call"] != frameCallPath ||
+			!strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || len(a.header["Set-Cookie"]) > 0 {
+			t.Fatalf("an anonymous frame gets %d %v %s, want a 401 sign-in page that the intranet may embed, without cookies",
+				a.status, a.header, a.body)
 		}
-		if a := f.load("/", "Accept-Language", "de"); !strings.Contains(a.body, `lang="de"`) || !strings.Contains(a.body, "<button>Anmelden") {
+		if a := f.load("/", "Accept-Language", "de"); !strings.Contains(a.body, `lang="de"`) ||
+			!strings.Contains(a.body, "<button>Anmelden") {
 			t.Errorf("in German: %s, want a German page and button", a.body)
 		}
 		set := f.signIn().header["Set-Cookie"]
-		if last := set[len(set)-1]; !strings.HasPrefix(last, framePassCookie) || !strings.HasSuffix(last, "; Path=/; Max-Age=43200; HttpOnly; Secure; SameSite=None; Partitioned") {
+		if last := set[len(set)-1]; !strings.HasPrefix(last, framePassCookie) ||
+			!strings.HasSuffix(last, "; Path=/; Max-Age=43200; HttpOnly; Secure; SameSite=None; Partitioned") {
 			t.Errorf("the frame keeps %q, want a partitioned sign-in cookie that lasts 12 hours", set)
 		}
 		f.load("/doc/sales")
@@ -208,17 +216,21 @@ func TestFrameCookieIsValidOnlyForFramesOwnRequests(t *testing.T) {
 			for range 3 { // the connection remembers these cookies
 				f.fetch("GET", "/data", "")
 			}
-			if a := f.send(c.method, "/data", "", "Sec-Fetch-Dest", c.dest, "Sec-Fetch-Site", c.site, "Referer", c.referer); a.status != c.want {
+			if a := f.send(c.method, "/data", "", "Sec-Fetch-Dest", c.dest, "Sec-Fetch-Site", c.site,
+				"Referer", c.referer); a.status != c.want {
 				t.Errorf("%s: %d, want %d", c.name, a.status, c.want)
 			}
 		}
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
 		}
-		for origin, want := range map[string]int{signInURL: http.StatusTeapot, intranet: 401, "http://app.example.test": 401, signInURL + ":444": 401, "": 401} {
+		for origin, want := range map[string]int{
+			signInURL: http.StatusTeapot, intranet: 401, "http://app.example.test": 401, signInURL + ":444": 401, "": 401,
+		} {
 			h := f.request(s.nodes[0], "/").Header
 			h.Set("Origin", origin)
-			_, resp, _ := websocket.Dial(s.t.Context(), "ws://"+s.nodes[0].ip+"/ws", &websocket.DialOptions{HTTPClient: f.client, HTTPHeader: h, Host: f.host}) //nolint:bodyclose // it need not be
+			_, resp, _ := websocket.Dial(s.t.Context(), "ws://"+s.nodes[0].ip+"/ws",
+				&websocket.DialOptions{HTTPClient: f.client, HTTPHeader: h, Host: f.host}) //nolint:bodyclose // it need not be
 			if resp == nil || resp.StatusCode != want {
 				t.Errorf("WebSocket from %q = %v, want status %d", origin, resp, want)
 			}
@@ -277,7 +289,8 @@ func TestPopupResultIsRedeemedOnceByItsFrame(t *testing.T) {
 		refused("nonsense", f.take("nonsense"))
 		signedIn := f.windows.at(signInURL)
 		for _, dest := range []string{"empty", "iframe"} {
-			refused("the window's address for "+dest, signedIn.get(s.nodes[0], window, "Sec-Fetch-Dest", dest, "Sec-Fetch-Site", "same-origin"))
+			refused("the window's address for "+dest,
+				signedIn.get(s.nodes[0], window, "Sec-Fetch-Dest", dest, "Sec-Fetch-Site", "same-origin"))
 		}
 		refused("a window without a question", signedIn.get(s.nodes[0], "/usher/"+windowWord+"?ask=abcd", "Accept", "text/html"))
 		if a := f.take(text); a.status != http.StatusOK {
@@ -315,7 +328,8 @@ func TestFrameCookieOfSecondaryHostIsValidOnlyThere(t *testing.T) {
 		}
 		thief.cookies = maps.Clone(f.cookies)
 		thief.fetch("GET", "/", "")
-		if a := thief.send("GET", thief.fetch("POST", frameCallPath, "").body, "", "Accept", "text/html", "Sec-Fetch-Site", "same-origin"); a.status != http.StatusSeeOther {
+		if a := thief.send("GET", thief.fetch("POST", frameCallPath, "").body, "", "Accept", "text/html",
+			"Sec-Fetch-Site", "same-origin"); a.status != http.StatusSeeOther {
 			t.Errorf("opening the pop-up with a frame's cookie = %d, want 303 to sign in", a.status)
 		}
 		thief.cookies = map[string]string{passCookie: f.cookies[framePassCookie]}
@@ -333,16 +347,19 @@ func TestFrameAndWindowAreSignedOutTogether(t *testing.T) {
 	framesBubble(t, func(s *signInCluster, f *frame) {
 		f.signIn()
 		f.load("/")
-		if a := f.load("/usher/sign-out"); !strings.Contains(a.body, "Sign out?") || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) {
+		if a := f.load("/usher/sign-out"); !strings.Contains(a.body, "Sign out?") ||
+			!strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) {
 			t.Errorf("sign-out requested by the embedding site: %v %s, want a confirmation that it may embed", a.header, a.body)
 		}
 		a := f.follow(f.follow("/usher/sign-out").header.Get("Location"))
-		if !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || !strings.Contains(a.body, `target="_blank">Also sign out of corp`) || !strings.Contains(a.body, `"/">Sign in again`) {
+		if !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) ||
+			!strings.Contains(a.body, `target="_blank">Also sign out of corp`) || !strings.Contains(a.body, `"/">Sign in again`) {
 			t.Errorf("the signed-out page is %v %s, want it embeddable, with links to the provider and to sign in", a.header, a.body)
 		}
 		window := f.windows.at(signInURL)
 		if a := window.get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized || len(f.cookies) > 0 || len(s.users()) > 0 {
-			t.Errorf("the window gets %d, the frame keeps %v, sessions of %q, want 401 and neither cookies nor sessions", a.status, f.cookies, s.users())
+			t.Errorf("the window gets %d, the frame keeps %v, sessions of %q, want 401 and neither cookies nor sessions",
+				a.status, f.cookies, s.users())
 		}
 		f.signIn()
 		window.get(s.nodes[0], "/usher/sign-out", "Sec-Fetch-Site", "same-origin")
@@ -464,7 +481,9 @@ func TestFrameRequestsAllocateNothing(t *testing.T) {
 	settings.SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Frames: framesOf(t, intranet)}
 	outs := &pass.SignOuts{}
 	p := newPairWith(t, func(c *Config) {
-		c.Settings, c.PassKeys, c.SignOuts = func() *Settings { return settings }, func() []Key { return keyRing }, func() *pass.SignOuts { return outs }
+		c.Settings = func() *Settings { return settings }
+		c.PassKeys = func() []Key { return keyRing }
+		c.SignOuts = func() *pass.SignOuts { return outs }
 	})
 	ada := &pass.Pass{ID: 1, Host: "app", Provider: "corp", Subject: "1", Name: "ada", At: time.Now()}
 	plain, err := ada.EncodeFramed(ada.At)

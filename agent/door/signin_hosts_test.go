@@ -124,7 +124,8 @@ func TestOneSignInCoversAllHosts(t *testing.T) {
 		v := s.multiHostBrowser()
 		defer v.leave()
 		for _, address := range []string{
-			wikiURL + "/doc/sales?x=%2F1&y", wikiURL + "//evil.example/x", "https://a.wiki.example.test/", "https://further.example.test/doc/sales",
+			wikiURL + "/doc/sales?x=%2F1&y", wikiURL + "//evil.example/x", "https://a.wiki.example.test/",
+			"https://further.example.test/doc/sales",
 			wikiURL + "/" + strings.Repeat("x", pass.MaxPath-1), signInURL + "/doc/sales",
 		} {
 			v.lands(address)
@@ -181,7 +182,8 @@ func TestSignInResponseIsBoundToItsBrowser(t *testing.T) {
 		if !strings.HasPrefix(answered, wikiURL+"/usher/sign-in/finish?answer=") {
 			t.Fatalf("the sign-in host redirects to %s, want the wiki's finish page", answered)
 		}
-		if a, to := ada.step(answered); a.status != http.StatusSeeOther || ada.at(wikiURL).cookies[passCookie] != "" || to == wikiURL+"/trap" {
+		if a, to := ada.step(answered); a.status != http.StatusSeeOther || ada.at(wikiURL).cookies[passCookie] != "" ||
+			to == wikiURL+"/trap" {
 			t.Errorf("the response to mallory's request signs ada in: %d, to %s", a.status, to)
 		}
 		s.provider.User = map[string]any{"sub": "m", "preferred_username": "mallory"}
@@ -243,8 +245,9 @@ func TestSignInHostRedirectsOnlyToConfiguredHosts(t *testing.T) {
 		for address, want := range map[string]string{
 			wikiURL: wikiURL + "/usher/sign-in/finish", "https://further.example.test": "https://further.example.test/usher/sign-in/finish",
 			"https://n1.example.test:14748": "https://n1.example.test:14748/console/sign-in/finish",
-			"https://n2.example.test:14748": "", "http://wiki.example.test": "", "https://wiki.example.test:8443": "", "https://evil.example": "",
-			signInURL: "", "https://localhost": "", "https://wiki.example.test.evil.example": "", "": "", "//evil.example": "",
+			"https://n2.example.test:14748": "", "http://wiki.example.test": "", "https://wiki.example.test:8443": "",
+			"https://evil.example": "",
+			signInURL:              "", "https://localhost": "", "https://wiki.example.test.evil.example": "", "": "", "//evil.example": "",
 		} {
 			text, err := s.nodes[0].door.passes.SealAsk(&pass.Ask{Address: address, Path: "//evil.example/x"})
 			testkit.OK(t, err)
@@ -259,7 +262,8 @@ func TestSignInHostRedirectsOnlyToConfiguredHosts(t *testing.T) {
 		}
 		text, err := s.nodes[0].door.passes.SealAsk(&pass.Ask{Address: wikiURL, Path: "/"})
 		testkit.OK(t, err)
-		if a := v.at(signInURL).get(s.nodes[0], "/usher/sign-in?ask="+text, "Sec-Fetch-Dest", "iframe", "Accept", "text/html"); a.status != http.StatusUnauthorized {
+		if a := v.at(signInURL).get(s.nodes[0], "/usher/sign-in?ask="+text, "Sec-Fetch-Dest", "iframe",
+			"Accept", "text/html"); a.status != http.StatusUnauthorized {
 			t.Errorf("a request from a frame = %d %v, want 401", a.status, a.header)
 		}
 		_, to := v.step("https://evil.example/doc/sales") // a name that resolves to the doors but is not configured
@@ -280,7 +284,8 @@ func TestSignInHostDoesNotBypassApplicationsOwnSignIn(t *testing.T) {
 		s.provider.Redirect = append(s.provider.Redirect, wikiURL+"/usher/sign-in/callback")
 		s.change(func(c *Settings) {
 			own := *c
-			own.SignIn, own.Application = s.settings(wikiURL, "group:admins"), ApplicationSettings{Name: "wiki", Hosts: []string{"wiki.example.test"}}
+			own.SignIn, own.Application = s.settings(wikiURL, "group:admins"),
+				ApplicationSettings{Name: "wiki", Hosts: []string{"wiki.example.test"}}
 			c.AddApplications([]*Settings{&own}, func(string) string { return "wiki" })
 		})
 		text, err := s.nodes[0].door.passes.SealAsk(&pass.Ask{Address: wikiURL, Path: "/"})
@@ -312,7 +317,8 @@ func TestSignOutOnOneHostAppliesToAll(t *testing.T) {
 		w, _, err := v.at(signInURL).dial(s.nodes[1], "/ws")
 		testkit.OK(t, err)
 		w.say(t, "hello")
-		if a, err := v.at(wikiURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther || len(v.at(wikiURL).cookies) > 0 {
+		if a, err := v.at(wikiURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther ||
+			len(v.at(wikiURL).cookies) > 0 {
 			t.Errorf("sign-out = %d with the cookies %v, %v; want 303 and no cookies", a.status, v.at(wikiURL).cookies, err)
 		}
 		time.Sleep(2 * time.Second)
@@ -454,7 +460,8 @@ func TestLostCookiesEndTheRedirectLoop(t *testing.T) {
 				a, to := v.step(at)
 				if forget(v); to == "" {
 					if a.code != "sign_in_cookies" || s.provider.Logins > maxTries {
-						t.Errorf("%s: %d %s after %d logins, want sign_in_cookies within maxTries", name, a.status, a.code, s.provider.Logins)
+						t.Errorf("%s: %d %s after %d logins, want sign_in_cookies within maxTries",
+							name, a.status, a.code, s.provider.Logins)
 					}
 					return
 				}
@@ -586,7 +593,8 @@ func TestDisallowedUserIsSignedOutOfSecondaryHost(t *testing.T) {
 			t.Errorf("the secondary host responds with %d, want 401", a.status)
 		}
 		s.provider.User = nil // the user cancels at the provider
-		if a, at := v.open(wikiURL + "/doc/sales?x=1&y"); a.code != "sign_in_refused" || !strings.Contains(a.body, `href="`+wikiURL+`/doc/sales?x=1&amp;y"`) {
+		if a, at := v.open(wikiURL + "/doc/sales?x=1&y"); a.code != "sign_in_refused" ||
+			!strings.Contains(a.body, `href="`+wikiURL+`/doc/sales?x=1&amp;y"`) {
 			t.Errorf("a canceled sign-in = %d %s at %s: %s; want sign_in_refused with a link to the page", a.status, a.code, at, a.body)
 		}
 	})

@@ -66,7 +66,8 @@ func TestKerberosTicketSignsInWithoutPrompt(t *testing.T) {
 		_, script, _ := strings.Cut(a.body, "<script>")
 		script, _, _ = strings.Cut(script, "</script>")
 		sum := sha256.Sum256([]byte(script))
-		if policy := a.header.Get(page.HeaderCSP); a.status != http.StatusOK || script == "" || !strings.Contains(policy, "script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'") {
+		if policy := a.header.Get(page.HeaderCSP); a.status != http.StatusOK || script == "" ||
+			!strings.Contains(policy, "script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'") {
 			t.Fatalf("the form = %d %s %s, want 200 with a script that the policy allows", a.status, policy, a.body)
 		}
 		if a := b.sendTicket(s.nodes[2], form, "ada 1"); a.status != http.StatusOK || b.cookies[passCookie] == "" {
@@ -120,7 +121,8 @@ func TestInvalidKerberosTicketFallsBackToForm(t *testing.T) {
 			{"no login", "/usher/sign-in/password?", "ada 4", "same-origin", http.StatusBadRequest},
 		} {
 			for _, nd := range s.nodes {
-				if a := b.sendTicket(nd, c.form, c.ticket, "Sec-Fetch-Site", c.site); a.status != c.status || a.header.Get("WWW-Authenticate") != "" || b.cookies[passCookie] != "" {
+				if a := b.sendTicket(nd, c.form, c.ticket, "Sec-Fetch-Site", c.site); a.status != c.status ||
+					a.header.Get("WWW-Authenticate") != "" || b.cookies[passCookie] != "" {
 					t.Errorf("%s: %d %v, want %d without a challenge or a cookie", c.name, a.status, a.header, c.status)
 				}
 			}

@@ -107,7 +107,9 @@ func passwordBubble(t *testing.T, f func(*signInCluster, *fakeAccounts)) {
 	t.Helper()
 	var log lockedBuffer
 	signInBubbleWith(t, 3, func(_ *node, c *Config) { c.Log = zerolog.New(zerolog.SyncWriter(&log)) }, func(s *signInCluster) {
-		people := &fakeAccounts{people: map[string]*person{"ada": {password: "ada's secret", groups: []string{"finance"}}, "ben": {password: "ben's secret"}}}
+		people := &fakeAccounts{people: map[string]*person{
+			"ada": {password: "ada's secret", groups: []string{"finance"}}, "ben": {password: "ben's secret"},
+		}}
 		s.change(func(c *Settings) {
 			c.AccessLog = AccessAll
 			c.SignIn.Provider, c.SignIn.Accounts = nil, people
@@ -149,10 +151,13 @@ func TestPasswordFormSignsInAcrossDoors(t *testing.T) {
 		b := s.browser()
 		defer b.closeConnections()
 		form := s.formAt(b, s.nodes[0], "/doc/sales?x=1")
-		if a := b.get(s.nodes[1], form); a.status != http.StatusOK || !strings.Contains(a.body, `autocomplete="current-password"`) || strings.Contains(a.body, "alert") {
+		if a := b.get(s.nodes[1], form); a.status != http.StatusOK || !strings.Contains(a.body, `autocomplete="current-password"`) ||
+			strings.Contains(a.body, "alert") {
 			t.Fatalf("GET of the form = %d %s, want 200 with a password field and no alert", a.status, a.body)
 		}
-		if a := b.send(s.nodes[2], form, "<ada>", wrongPassword); a.status != http.StatusForbidden || !strings.Contains(a.body, "Incorrect user name or password") || !strings.Contains(a.body, `value="&lt;ada&gt;"`) || b.cookies[passCookie] != "" {
+		if a := b.send(s.nodes[2], form, "<ada>", wrongPassword); a.status != http.StatusForbidden ||
+			!strings.Contains(a.body, "Incorrect user name or password") || !strings.Contains(a.body, `value="&lt;ada&gt;"`) ||
+			b.cookies[passCookie] != "" {
 			t.Fatalf("a wrong password = %d %s, want 403 with the message, the escaped name and no cookie", a.status, a.body)
 		}
 		if a := b.send(s.nodes[2], form, "ada", ""); a.status != http.StatusForbidden || people.tried != 1 {
@@ -190,7 +195,8 @@ func TestPasswordFormRejectsForgedSubmissions(t *testing.T) {
 			{"another host's page", own, "same-site", http.StatusForbidden},
 			{"no login", "/usher/sign-in/password", "same-origin", http.StatusBadRequest},
 		} {
-			if a := ada.send(s.nodes[1], c.form, "ben", "ben's secret", "Sec-Fetch-Site", c.site); a.status != c.status || ada.cookies[passCookie] != "" {
+			if a := ada.send(s.nodes[1], c.form, "ben", "ben's secret", "Sec-Fetch-Site", c.site); a.status != c.status ||
+				ada.cookies[passCookie] != "" {
 				t.Errorf("%s: %d %s, want %d without a sign-in cookie", c.name, a.status, a.body, c.status)
 			}
 		}
@@ -325,17 +331,21 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 			testkit.OK(t, err)
 			return p
 		}
+		// A recheck picks up changed groups.
 		first := now()
 		people.change("ada", func(p *person) { p.groups = []string{"sales"} })
 		time.Sleep(recheck + time.Second)
 		b.ok(s.nodes[1], "/data") // script requests are not rechecked
-		if a := b.get(s.nodes[1], "/doc/a", "Accept", "text/html"); a.status != http.StatusSeeOther || a.header.Get("Location") != signInURL+"/doc/a" {
+		if a := b.get(s.nodes[1], "/doc/a", "Accept", "text/html"); a.status != http.StatusSeeOther ||
+			a.header.Get("Location") != signInURL+"/doc/a" {
 			t.Fatalf("a page load that is due for a recheck = %d %v, want 303 to the same page", a.status, a.header)
 		}
 		b.ok(s.nodes[2], "/doc/a", "Accept", "text/html")
-		if p := now(); p.ID != first.ID || !p.In("sales") || p.In("finance") || !p.Began().Equal(first.At) || !p.At.After(first.At) || p.Revision != first.Revision {
+		if p := now(); p.ID != first.ID || !p.In("sales") || p.In("finance") || !p.Began().Equal(first.At) || !p.At.After(first.At) ||
+			p.Revision != first.Revision {
 			t.Errorf("the sign-in is %+v after %+v, want the same one with the new groups and a later check", p, first)
 		}
+		// While the directory hangs, the user continues.
 		people.mu.Lock()
 		people.down, people.looked = true, 0
 		people.mu.Unlock()
@@ -349,6 +359,7 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 		people.mu.Lock()
 		people.down = false
 		people.mu.Unlock()
+		// Rechecks do not extend sign_in.life.
 		for range 7 {
 			time.Sleep(recheck + time.Second)
 			s.open(b, "/doc/a", s.nodes...)
@@ -363,6 +374,7 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 		if a := b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "ada's secret"); a.status != http.StatusOK {
 			t.Fatalf("the right password = %d %s, want 200", a.status, a.body)
 		}
+		// A disabled account is signed out at its next recheck.
 		people.change("ada", func(p *person) { p.closed = true })
 		time.Sleep(recheck + time.Second)
 		if a := b.get(s.nodes[0], "/doc/a", "Accept", "text/html"); a.status != http.StatusForbidden || b.cookies[passCookie] != "" {
@@ -393,13 +405,15 @@ func TestSecondaryHostUsesSignInHostsPasswordForm(t *testing.T) {
 		}
 		ask := path(further.get(s.nodes[0], "/doc/a", "Accept", "text/html").header.Get("Location"), "app.example.test")
 		a := b.send(s.nodes[2], s.formAt(b, s.nodes[1], ask), "ada", "ada's secret")
-		answer := b.get(s.nodes[0], path(strings.TrimPrefix(a.header.Get("Refresh"), "0; url="), "app.example.test"), "Accept", "text/html").header.Get("Location")
+		answer := b.get(s.nodes[0], path(strings.TrimPrefix(a.header.Get("Refresh"), "0; url="), "app.example.test"),
+			"Accept", "text/html").header.Get("Location")
 		if to := further.get(s.nodes[1], path(answer, "further.example.test")).header.Get("Location"); to != "https://further.example.test/doc/a" {
 			t.Fatalf("sent to %q, want the requested page", to)
 		}
 		further.ok(s.nodes[2], "/doc/a", "Accept", "text/html")
 		time.Sleep(time.Hour + time.Second)
-		if to := further.get(s.nodes[0], "/doc/a", "Accept", "text/html").header.Get("Location"); to != "https://further.example.test/doc/a" || people.looked != 1 {
+		if to := further.get(s.nodes[0], "/doc/a",
+			"Accept", "text/html").header.Get("Location"); to != "https://further.example.test/doc/a" || people.looked != 1 {
 			t.Errorf("the recheck redirects to %q after %d lookups, want the same page after 1", to, people.looked)
 		}
 		further.ok(s.nodes[2], "/doc/a", "Accept", "text/html")
@@ -410,7 +424,8 @@ func TestServiceWorkersAreRemovedFromPasswordHost(t *testing.T) {
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
 		defer b.closeConnections()
-		if a := b.get(s.nodes[0], "/sw.js", "Service-Worker", "script"); a.status != http.StatusOK || !strings.Contains(a.body, "unregister") {
+		if a := b.get(s.nodes[0], "/sw.js", "Service-Worker", "script"); a.status != http.StatusOK ||
+			!strings.Contains(a.body, "unregister") {
 			t.Errorf("GET of a service worker = %d %s, want a script that unregisters itself", a.status, a.body)
 		}
 		b.host = "other.example.test"

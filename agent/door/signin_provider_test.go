@@ -63,8 +63,10 @@ func TestProviderFaultIsNamed(t *testing.T) {
 			if _, status := s.nodes[0].door.readStatus(); status != http.StatusOK {
 				t.Errorf("%s: load balancers get %d, want 200", want, status)
 			}
-			if a.code != "sign_in_provider" || !strings.Contains(a.body, want) || strings.Contains(a.body, "cookies") || strings.Contains(a.body, "other.example") {
-				t.Errorf("%s: %d %s %s, want sign_in_provider with that fault and nothing about cookies or other hosts", want, a.status, a.code, a.body[strings.LastIndex(a.body, "<h1"):])
+			if a.code != "sign_in_provider" || !strings.Contains(a.body, want) || strings.Contains(a.body, "cookies") ||
+				strings.Contains(a.body, "other.example") {
+				t.Errorf("%s: %d %s %s, want sign_in_provider with that fault and nothing about cookies or other hosts",
+					want, a.status, a.code, a.body[strings.LastIndex(a.body, "<h1"):])
 			}
 		})
 	}
@@ -189,7 +191,8 @@ func TestPublicKeysAreServedUnderApplicationsPath(t *testing.T) {
 				for _, name := range []string{"grafana", "sense"} {
 					own := *c
 					own.Application = ApplicationSettings{Name: name, Hosts: []string{"apps.example/" + name + "/"}, StripPrefix: strip}
-					own.Assertion = Assert([]string{"X-Id"}, func([]byte, string) []byte { return nil }, func() (string, []byte) { return "text/plain", []byte("keys of " + name) })
+					own.Assertion = Assert([]string{"X-Id"}, func([]byte, string) []byte { return nil },
+						func() (string, []byte) { return "text/plain", []byte("keys of " + name) })
 					all = append(all, &own)
 				}
 				c.AddApplications(all, ownerByName)
@@ -197,7 +200,9 @@ func TestPublicKeysAreServedUnderApplicationsPath(t *testing.T) {
 			b := s.browser()
 			defer b.closeConnections()
 			b.host = "apps.example"
-			for path, want := range map[string]string{"/grafana/usher/keys": "grafana", "/sense/usher/keys": "sense", "/usher/keys": "grafana"} {
+			for path, want := range map[string]string{
+				"/grafana/usher/keys": "grafana", "/sense/usher/keys": "sense", "/usher/keys": "grafana",
+			} {
 				if a := b.get(s.nodes[0], path); a.status != http.StatusOK || a.body != "keys of "+want {
 					t.Errorf("GET %s, strip %v = %d %q, want the keys of %s", path, strip, a.status, a.body, want)
 				}
@@ -221,7 +226,8 @@ func TestStatusFailsForBadSettingsButNotMissingProvider(t *testing.T) {
 		check := func(want string, wantStatus int) {
 			t.Helper()
 			d := s.nodes[0].door
-			if a := s.browser().get(s.nodes[0], "/usher/status", "Connection", "close"); !strings.Contains(d.Refuses(), want) || a.status != wantStatus {
+			if a := s.browser().get(s.nodes[0], "/usher/status", "Connection", "close"); !strings.Contains(d.Refuses(), want) ||
+				a.status != wantStatus {
 				t.Errorf("got %q and %d, want %q and %d", d.Refuses(), a.status, want, wantStatus)
 			}
 		}
@@ -291,7 +297,8 @@ func TestProviderLogoutEndsOnlyThatBrowser(t *testing.T) {
 		phone, desk := s.signInBy("phone"), s.signInBy("desk")
 		defer phone.closeConnections()
 		defer desk.closeConnections()
-		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "phone"})); a.status != http.StatusOK || a.header.Get("Cache-Control") != "no-store" {
+		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "phone"})); a.status != http.StatusOK ||
+			a.header.Get("Cache-Control") != "no-store" {
 			t.Fatalf("logout = %d %v, want 200 with no-store", a.status, a.header)
 		}
 		time.Sleep(2 * time.Second)
@@ -311,8 +318,9 @@ func TestInvalidLogoutTokensAreRejected(t *testing.T) {
 			return s.provider.LogoutToken(map[string]any{"sub": "a", name: value})
 		}
 		tokens := map[string]string{
-			"none": "", "garbage": "a.b.c", "for another client": with("aud", "other"), "of another issuer": with("iss", "https://other.example"),
-			"an ID token": with("events", nil), "with a nonce": with("nonce", "n"), "of nobody": with("sub", nil),
+			"none": "", "garbage": "a.b.c", "for another client": with("aud", "other"),
+			"of another issuer": with("iss", "https://other.example"),
+			"an ID token":       with("events", nil), "with a nonce": with("nonce", "n"), "of nobody": with("sub", nil),
 			"expired": with("exp", time.Now().Add(-time.Minute).Unix()), "old": with("iat", time.Now().Add(-time.Hour).Unix()),
 			"by another key": oidctest.New(s.provider.Issuer, "usher", "secret").LogoutToken(map[string]any{"sub": "a"}),
 		}

@@ -49,7 +49,10 @@ func samlBubble(t *testing.T, n int, f func(*samlCluster)) {
 
 func (s *samlCluster) samlSettings(allow ...string) *signin.Settings {
 	set := s.settings(signInURL)
-	set.Provider = saml.New(saml.Config{MetadataURL: s.saml.Address + "/metadata", GroupsClaim: "groups", Allow: allow, Client: &http.Client{Transport: samlWire{s.saml}}, Now: time.Now})
+	set.Provider = saml.New(saml.Config{
+		MetadataURL: s.saml.Address + "/metadata", GroupsClaim: "groups", Allow: allow,
+		Client: &http.Client{Transport: samlWire{s.saml}}, Now: time.Now,
+	})
 	return set
 }
 
@@ -72,7 +75,8 @@ func (s *samlCluster) post(b *browser, at *node, form url.Values) answer {
 	s.t.Helper()
 	own := b.cookies
 	b.cookies = map[string]string{}
-	a, err := b.do(at, http.MethodPost, samlPath, form.Encode(), "Content-Type", "application/x-www-form-urlencoded", "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "document", "Accept", "text/html", "Origin", "null")
+	a, err := b.do(at, http.MethodPost, samlPath, form.Encode(), "Content-Type", "application/x-www-form-urlencoded",
+		"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "document", "Accept", "text/html", "Origin", "null")
 	testkit.OK(s.t, err)
 	maps.Copy(own, b.cookies)
 	b.cookies = own
@@ -131,7 +135,8 @@ func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 		defer mallory.closeConnections()
 		again := func(what string, a answer) {
 			t.Helper()
-			if a.status != http.StatusSeeOther || !strings.HasPrefix(a.header.Get("Location"), s.saml.Address) || ada.cookies[passCookie] != "" {
+			if a.status != http.StatusSeeOther || !strings.HasPrefix(a.header.Get("Location"), s.saml.Address) ||
+				ada.cookies[passCookie] != "" {
 				t.Errorf("%s: %d %s %v, want a new redirect to the provider and no sign-in cookie", what, a.status, a.code, a.header)
 			}
 		}
@@ -140,7 +145,9 @@ func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 		again("an answer to another browser", s.follow(ada, n, planted))
 
 		hers, his := s.begin(ada, n, "/"), s.begin(mallory, n, "/trap")
-		again("another's answer with her state", s.post(ada, n, url.Values{"RelayState": hers["RelayState"], "SAMLResponse": his["SAMLResponse"]}))
+		again("another's answer with her state", s.post(ada, n, url.Values{
+			"RelayState": hers["RelayState"], "SAMLResponse": his["SAMLResponse"],
+		}))
 
 		late := s.post(ada, n, s.begin(ada, n, "/"))
 		time.Sleep(postedLife + time.Second)
@@ -162,7 +169,9 @@ func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 		again("the form was sent again", s.post(ada, n, form))
 
 		for name, form := range map[string]url.Values{
-			"unsolicited": {"SAMLResponse": form["SAMLResponse"]}, "with a state of the provider's": {"SAMLResponse": form["SAMLResponse"], "RelayState": {"/start"}}, "nothing": {"RelayState": form["RelayState"]},
+			"unsolicited":                    {"SAMLResponse": form["SAMLResponse"]},
+			"with a state of the provider's": {"SAMLResponse": form["SAMLResponse"], "RelayState": {"/start"}},
+			"nothing":                        {"RelayState": form["RelayState"]},
 		} {
 			if a := s.post(ada, n, form); a.status != http.StatusBadRequest || a.code != "sign_in_answer" {
 				t.Errorf("%s: %d %s, want 400 sign_in_answer", name, a.status, a.code)
@@ -171,7 +180,9 @@ func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 		if a := ada.get(n, samlPath+"?answer="+s.sealed(pass.SignedIn)); a.code != "sign_in_answer" {
 			t.Errorf("a sign-in cookie instead of a response = %d %s, want sign_in_answer", a.status, a.code)
 		}
-		if a := s.post(ada, n, url.Values{"SAMLResponse": {strings.Repeat("A", maxPosted)}, "RelayState": form["RelayState"]}); a.status != http.StatusBadRequest {
+		if a := s.post(ada, n, url.Values{
+			"SAMLResponse": {strings.Repeat("A", maxPosted)}, "RelayState": form["RelayState"],
+		}); a.status != http.StatusBadRequest {
 			t.Errorf("an oversized response = %d %s, want 400", a.status, a.code)
 		}
 	})
@@ -188,7 +199,8 @@ func TestSAMLRefusesDisallowedUsersAndInvalidResponses(t *testing.T) {
 		s.saml.Answer = func(a *samltest.Answer) { a.NameID = "eve" }
 		a := s.follow(b, n, s.post(b, n, s.begin(b, n, "/usher/sign-in")))
 		if a.code != "sign_in_not_allowed" || b.cookies[passCookie] != "" || len(s.outs.Load().Passes) != 1 {
-			t.Errorf("a disallowed user gets %d %s with the cookies %v, want sign_in_not_allowed and a sign-out", a.status, a.code, b.cookies)
+			t.Errorf("a disallowed user gets %d %s with the cookies %v, want sign_in_not_allowed and a sign-out",
+				a.status, a.code, b.cookies)
 		}
 		s.saml.Answer = func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }
 		if a := s.post(b, n, s.begin(b, n, "/")); a.status != http.StatusServiceUnavailable || a.code != "sign_in_provider" {
@@ -220,7 +232,9 @@ func TestSAMLSignInWorksWithThousandsOfGroups(t *testing.T) {
 		s.saml.Answer = func(a *samltest.Answer) {
 			a.Attributes = [][2]string{{"mail", strings.Repeat("a", 200) + "@corp.example"}, {"displayname", strings.Repeat("a", 250)}}
 			for i := range 2000 {
-				a.Attributes = append(a.Attributes, [2]string{"groups", strings.Repeat("g", 30) + string(rune('a'+i%26)) + string(rune('a'+i/26))})
+				a.Attributes = append(a.Attributes, [2]string{
+					"groups", strings.Repeat("g", 30) + string(rune('a'+i%26)) + string(rune('a'+i/26)),
+				})
 			}
 		}
 		sent := s.post(b, n, s.begin(b, n, "/"+strings.Repeat("x", pass.MaxPath-1)))
@@ -238,7 +252,8 @@ func TestDoorServesItsSAMLMetadata(t *testing.T) {
 		b := s.browser()
 		defer b.closeConnections()
 		a := b.ok(s.nodes[0], "/usher/sign-in/metadata")
-		if !strings.Contains(a.body, `entityID="`+signInURL+`/usher/sign-in/metadata"`) || a.header.Get("Content-Type") != "application/samlmetadata+xml" {
+		if !strings.Contains(a.body, `entityID="`+signInURL+`/usher/sign-in/metadata"`) ||
+			a.header.Get("Content-Type") != "application/samlmetadata+xml" {
 			t.Errorf("the metadata is %v %s, want SAML metadata with the door's entity ID", a.header, a.body)
 		}
 		s.change(func(c *Settings) { c.SignIn = s.settings(signInURL) })

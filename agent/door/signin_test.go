@@ -110,7 +110,8 @@ func signInBubbleWith(t *testing.T, n int, configure func(*node, *Config), f fun
 func (s *signInCluster) settings(at string, allow ...string) *signin.Settings {
 	return &signin.Settings{
 		Provider: oidc.New(oidc.Config{
-			Issuer: s.provider.Issuer, ClientID: "usher", Secret: "secret", NameClaim: "preferred_username", GroupsClaim: "groups", Allow: allow,
+			Issuer: s.provider.Issuer, ClientID: "usher", Secret: "secret", NameClaim: "preferred_username",
+			GroupsClaim: "groups", Allow: allow,
 			Client: &http.Client{Transport: s}, Now: time.Now,
 		}),
 		Name: "corp", URL: at, Life: 12 * time.Hour, Recheck: time.Hour, Named: func(name string) (string, error) { return name, nil },
@@ -289,12 +290,15 @@ func TestProviderResponseIsValidOnlyOnce(t *testing.T) {
 		asked := 0
 		s.provider.Serve = func(_ http.ResponseWriter, r *http.Request) bool { asked++; return false }
 		first := b.cookies[passCookie]
-		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther || a.header.Get("Location") != signInURL+"/doc/sales" || b.cookies[passCookie] != first || asked > 0 {
-			t.Errorf("the second time, the provider was asked %d times: %d %v, want no call, the same cookie and a redirect to the page", asked, a.status, a.header)
+		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther || a.header.Get("Location") != signInURL+"/doc/sales" ||
+			b.cookies[passCookie] != first || asked > 0 {
+			t.Errorf("the second time, the provider was asked %d times: %d %v, want no call, the same cookie and a redirect to the page",
+				asked, a.status, a.header)
 		}
 		s.provider.Serve = nil
 		delete(b.cookies, passCookie) // somebody finds the address in the browser's history
-		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther || !strings.HasPrefix(a.header.Get("Location"), s.provider.Issuer) || b.cookies[passCookie] != "" {
+		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther ||
+			!strings.HasPrefix(a.header.Get("Location"), s.provider.Issuer) || b.cookies[passCookie] != "" {
 			t.Errorf("the used callback without a sign-in cookie = %d %v, want a new redirect to the provider", a.status, a.header)
 		}
 	})
@@ -346,13 +350,18 @@ func TestPlantedSignInCookiesAreIgnored(t *testing.T) {
 		defer b.closeConnections()
 		s.signIn(b, "mallory")
 		value := b.cookies[passCookie]
-		for name, want := range map[string]int{cookie.Pass: 401, passCookie + crossSuffix: 401, "usher": 401, hostPrefix + cookie.Login(0): 401, hostPrefix + cookie.Console: 401, passCookie: 200} {
+		for name, want := range map[string]int{
+			cookie.Pass: 401, passCookie + crossSuffix: 401, "usher": 401, hostPrefix + cookie.Login(0): 401,
+			hostPrefix + cookie.Console: 401, passCookie: 200,
+		} {
 			b.cookies = map[string]string{name: value}
 			if a := b.get(s.nodes[0], "/data"); a.status != want {
 				t.Errorf("%s: %d, want %d", name, a.status, want)
 			}
 		}
-		for name, value := range map[string]string{"changed": value[:len(value)-12] + "AAAAAAAAAAAA", "another kind": s.sealed(pass.Begun), "empty": ""} {
+		for name, value := range map[string]string{
+			"changed": value[:len(value)-12] + "AAAAAAAAAAAA", "another kind": s.sealed(pass.Begun), "empty": "",
+		} {
 			b.cookies = map[string]string{passCookie: value}
 			if a := b.get(s.nodes[0], "/data"); a.status != 401 {
 				t.Errorf("the sign-in cookie %q gets %d, want 401", name, a.status)
@@ -397,7 +406,9 @@ func TestEnginesCannotSetSignInCookies(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) {
-				for _, name := range []string{passCookie, cookie.Pass, " =" + cookie.Pass, hostPrefix + cookie.Login(0), "own", "usher-own"} {
+				for _, name := range []string{
+					passCookie, cookie.Pass, " =" + cookie.Pass, hostPrefix + cookie.Login(0), "own", "usher-own",
+				} {
 					w.Header().Add("Set-Cookie", name+"=planted; Path=/; Secure")
 				}
 			})
@@ -455,7 +466,8 @@ func TestSignedInResponsesArePrivate(t *testing.T) {
 			for i := range 4 { // repeat to cover the fast path
 				h := b.ok(s.nodes[i%2], path).header
 				if got := strings.Join(h["Cache-Control"], ", "); got != want || h.Get("CDN-Cache-Control") != cdn {
-					t.Errorf("%s, request %d: Cache-Control %q and CDN-Cache-Control %q, want %q and %q", path, i, got, h.Get("CDN-Cache-Control"), want, cdn)
+					t.Errorf("%s, request %d: Cache-Control %q and CDN-Cache-Control %q, want %q and %q",
+						path, i, got, h.Get("CDN-Cache-Control"), want, cdn)
 				}
 			}
 		}
@@ -531,7 +543,8 @@ func TestProviderAccountMustAlsoBeAllowed(t *testing.T) {
 		s.change(func(c *Settings) { c.SignIn = s.settings(signInURL, "group:admins") })
 		a, _ := s.open(b, "/", s.nodes[0])
 		if a.status != http.StatusForbidden || a.code != "sign_in_not_allowed" || b.cookies[passCookie] != "" {
-			t.Errorf("a user outside the allowed group gets %d %s %v, want 403 sign_in_not_allowed without a sign-in cookie", a.status, a.code, b.cookies)
+			t.Errorf("a user outside the allowed group gets %d %s %v, want 403 sign_in_not_allowed without a sign-in cookie",
+				a.status, a.code, b.cookies)
 		}
 		s.provider.User = nil
 		if a, _ := s.open(b, "/", s.nodes[0]); a.code != "sign_in_refused" {
@@ -616,6 +629,7 @@ func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
 		b.ok(s.nodes[0], "/")
 		time.Sleep(25 * time.Minute)
 		b.ok(s.nodes[0], "/")
+		// A recheck is due, but scripts continue, and so do pages while the provider is down.
 		time.Sleep(11 * time.Minute)
 		b.ok(s.nodes[0], "/data", "Sec-Fetch-Dest", "empty")
 		s.down.Store(true)
@@ -623,6 +637,7 @@ func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
 		if b.cookies[passCookie] != first {
 			t.Error("the sign-in cookie changed while the provider was down")
 		}
+		// Once the provider is back, the next page renews the cookie and keeps the session.
 		s.down.Store(false)
 		time.Sleep(10 * time.Second)
 		a, _ := s.open(b, "/doc/sales", s.nodes[1], s.nodes[0])
@@ -632,6 +647,7 @@ func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
 		if got := a.seen.Header.Get(fieldSession); got != session {
 			t.Error("the session was lost")
 		}
+		// Without further page loads, the sign-in expires.
 		for range 8 {
 			time.Sleep(25 * time.Minute)
 			if a := b.get(s.nodes[0], "/data"); a.status != http.StatusOK {
@@ -897,7 +913,8 @@ func TestSigningInAsAnotherUserSignsOutTheFirst(t *testing.T) {
 func TestSignOutEndsAllCookiesSessionsAndStreams(t *testing.T) {
 	for name, signOut := range map[string]func(*signInCluster, *browser){
 		"by the user": func(s *signInCluster, b *browser) {
-			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther || b.cookies[passCookie] != "" {
+			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther ||
+				b.cookies[passCookie] != "" {
 				s.t.Errorf("sign-out = %d %v, %v; want 303 and the cookie deleted", a.status, a.header, err)
 			}
 		},
@@ -1018,10 +1035,12 @@ func TestSignOutNeedsSameOriginAndIsRetried(t *testing.T) {
 		b := s.browser()
 		defer b.closeConnections()
 		s.signIn(b, "ada")
-		if a := b.get(s.nodes[0], "/usher/sign-out", "Sec-Fetch-Site", "cross-site"); a.status != http.StatusOK || !strings.Contains(a.body, `<form method="post">`) {
+		if a := b.get(s.nodes[0], "/usher/sign-out", "Sec-Fetch-Site", "cross-site"); a.status != http.StatusOK ||
+			!strings.Contains(a.body, `<form method="post">`) {
 			t.Errorf("by a link: %d %s, want a confirmation form", a.status, a.body)
 		}
-		if a, _ := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", "", "Sec-Fetch-Site", "cross-site"); a.status != http.StatusForbidden {
+		if a, _ := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", "",
+			"Sec-Fetch-Site", "cross-site"); a.status != http.StatusForbidden {
 			t.Errorf("by another site: %d, want 403", a.status)
 		}
 		b.ok(s.nodes[0], "/")
@@ -1029,12 +1048,15 @@ func TestSignOutNeedsSameOriginAndIsRetried(t *testing.T) {
 		s.deaf.Store(true) // the cluster has no quorum
 		a, _ := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", "")
 		page := b.get(s.nodes[0], a.header.Get("Location"))
-		if page.status != http.StatusOK || !strings.Contains(page.body, "as soon as possible") || !strings.Contains(page.body, `href="https://corp.example/end?client_id=usher"`) {
-			t.Errorf("the signed-out page without a quorum = %d %s, want a notice of the delay and a link to the provider", page.status, page.body)
+		if page.status != http.StatusOK || !strings.Contains(page.body, "as soon as possible") ||
+			!strings.Contains(page.body, `href="https://corp.example/end?client_id=usher"`) {
+			t.Errorf("the signed-out page without a quorum = %d %s, want a notice of the delay and a link to the provider",
+				page.status, page.body)
 		}
 		b.cookies[passCookie] = copied // repeat the sign-out with the same cookie
 		for range 3 {
-			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || !strings.HasSuffix(a.header.Get("Location"), "?later") {
+			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil ||
+				!strings.HasSuffix(a.header.Get("Location"), "?later") {
 				t.Errorf("repeated sign-out = %d %v, %v; want a redirect to ?later", a.status, a.header, err)
 			}
 			b.cookies[passCookie] = copied
@@ -1057,7 +1079,8 @@ func TestProviderOutageShowsPageThatNamesIt(t *testing.T) {
 		b := s.browser()
 		defer b.closeConnections()
 		s.down.Store(true)
-		if a := b.get(s.nodes[0], "/", "Accept", "text/html"); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "provider corp") {
+		if a := b.get(s.nodes[0], "/", "Accept", "text/html"); a.status != http.StatusServiceUnavailable ||
+			!strings.Contains(a.body, "provider corp") {
 			t.Errorf("GET during the outage = %d %s, want 503 with the provider's name", a.status, a.body)
 		}
 	})
@@ -1069,7 +1092,9 @@ func TestSignedInRequestsAllocateNothing(t *testing.T) {
 	settings.SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour}
 	outs := &pass.SignOuts{}
 	p := newPairWith(t, func(c *Config) {
-		c.Settings, c.PassKeys, c.SignOuts = func() *Settings { return settings }, func() []Key { return keyRing }, func() *pass.SignOuts { return outs }
+		c.Settings = func() *Settings { return settings }
+		c.PassKeys = func() []Key { return keyRing }
+		c.SignOuts = func() *pass.SignOuts { return outs }
 		dir := *c.Directory()
 		dir.FeatureLevel, c.Directory = 11, func() *peers.Directory { return &dir } // session cookies name their users
 	})

@@ -31,12 +31,15 @@ func TestStatusPageReportsEngineHealth(t *testing.T) {
 			return a.status, p
 		}
 		for _, path := range []string{ownPath + statusWord, statusAlias, strings.ToLower(statusAlias)} {
-			if code, p := read(path); code != http.StatusOK || p != (statusPage{Status: "ok", Node: "n0", Engines: 2, Healthy: 2, Open: 2}) {
+			if code, p := read(path); code != http.StatusOK || p != (statusPage{
+				Status: "ok", Node: "n0", Engines: 2, Healthy: 2, Open: 2,
+			}) {
 				t.Errorf("GET %s = %d %+v, want 200 with two healthy engines", path, code, p)
 			}
 		}
 		a := b.get(s.nodes[0], ownPath+statusWord, "Accept", "text/html")
-		if !strings.Contains(a.body, "2 of 2 engines are healthy") || strings.Contains(a.body, string(s.nodes[0].id)) || strings.Contains(a.body, "10.0.0") {
+		if !strings.Contains(a.body, "2 of 2 engines are healthy") || strings.Contains(a.body, string(s.nodes[0].id)) ||
+			strings.Contains(a.body, "10.0.0") {
 			t.Errorf("page: %q, want the healthy count and no IDs or addresses", a.body)
 		}
 		s.nodes[0].engine.setHealth(peer.Dead)
@@ -69,6 +72,7 @@ func TestShutdownWaitsForLoadBalancersAndRequests(t *testing.T) {
 			}
 			_, _ = io.WriteString(w, "done")
 		})
+		// Start a slow request at each door, and then the shutdown.
 		slow := make(chan answer, 2)
 		for _, at := range []*node{s.nodes[0], owner} {
 			go func() {
@@ -92,6 +96,7 @@ func TestShutdownWaitsForLoadBalancersAndRequests(t *testing.T) {
 			t.Error("a door that stops keeps its connections")
 		}
 		time.Sleep(2 * time.Second)
+		// After the delay the listener is closed, but the slow requests finish.
 		if _, err := b.do(owner, "GET", "/", ""); !upstream.Refused(err) {
 			t.Errorf("after the delay: %v, want a refused connection", err)
 		}

@@ -21,15 +21,21 @@ import (
 // detects this from the test's name. TestRequestsFollowMovesDuringNetworkFaults is omitted, because its seeds depend on the timing without trunks.
 func TestOverTrunks(t *testing.T) {
 	// These tests simulate hours or send much data. The default tier runs them without trunks only.
-	long := []func(*testing.T){TestFastAndSlowPathsForwardTheSame, TestEngineMayPauseDuringAnyResponse, TestBodiesOfAllSizesArriveIntactBothWays}
+	long := []func(*testing.T){
+		TestBodiesOfAllSizesArriveIntactBothWays, TestEngineMayPauseDuringAnyResponse, TestFastAndSlowPathsForwardTheSame,
+	}
 	runAgain(t, testtier.Size(nil, long)...)
 	runAgain(t,
-		TestTruncatedResponseDoesNotLookComplete, TestStalledResponseEndsAfterIdleTimeout, TestRequestBodiesReachTheEngineIntact, TestClientDisconnectCancelsEngineRequest, TestEndlessResponsesEndWithSessionOrShutdown, TestSessionLeavesDeadEngineAfterFailAfter,
-		TestEventSourceIsDisconnectedInsteadOfGetting503, TestEarlyHintsAndTrailersAreForwarded, TestMovedSessionIsReachedThroughEveryDoor, TestNTLMLoginIsNeverSharedBetweenUsers,
-		TestRequestToIsolatedOwnerMovesBeforeGossip, TestSessionMovesWhenOwnerIsKilled, TestWaitingRequestMovesAfterGossipAndHold, TestSessionMovesOnlyIfPauseExceedsFailAfter, TestRestartedOwnerAdoptsSessionFromCookie, TestSessionIsRelayedIfWitnessReachesOwner,
-		TestNTLMConnectionIsPinnedToItsUser, TestPostIsNotSentTwice, TestUnsentPostMovesWithItsBody, TestPostToIsolatedOwnerIsNotRetried, TestShutdownWaitsForLoadBalancersAndRequests, TestSlowEngineKeepsItsSessions,
-		TestSlowEngineTimesOut, TestFlushedDataReachesTheUserImmediately, TestClientThatReadsNothingIsDisconnected,
-		TestLateProbeResponseDoesNotCloseActiveWebSocket, TestSessionsMoveWhileShutdownWaits, TestShortPauseMovesNoSessionAtAWitness,
+		TestClientDisconnectCancelsEngineRequest, TestClientThatReadsNothingIsDisconnected, TestEarlyHintsAndTrailersAreForwarded,
+		TestEndlessResponsesEndWithSessionOrShutdown, TestEventSourceIsDisconnectedInsteadOfGetting503,
+		TestFlushedDataReachesTheUserImmediately, TestLateProbeResponseDoesNotCloseActiveWebSocket,
+		TestMovedSessionIsReachedThroughEveryDoor, TestNTLMConnectionIsPinnedToItsUser, TestNTLMLoginIsNeverSharedBetweenUsers,
+		TestPostIsNotSentTwice, TestPostToIsolatedOwnerIsNotRetried, TestRequestBodiesReachTheEngineIntact,
+		TestRequestToIsolatedOwnerMovesBeforeGossip, TestRestartedOwnerAdoptsSessionFromCookie, TestSessionIsRelayedIfWitnessReachesOwner,
+		TestSessionLeavesDeadEngineAfterFailAfter, TestSessionMovesOnlyIfPauseExceedsFailAfter, TestSessionMovesWhenOwnerIsKilled,
+		TestSessionsMoveWhileShutdownWaits, TestShortPauseMovesNoSessionAtAWitness, TestShutdownWaitsForLoadBalancersAndRequests,
+		TestSlowEngineKeepsItsSessions, TestSlowEngineTimesOut, TestStalledResponseEndsAfterIdleTimeout,
+		TestTruncatedResponseDoesNotLookComplete, TestUnsentPostMovesWithItsBody, TestWaitingRequestMovesAfterGossipAndHold,
 	)
 }
 

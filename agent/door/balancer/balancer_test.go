@@ -175,7 +175,9 @@ func TestOnlyLateNodesWithFreshReportsAreEstimated(t *testing.T) {
 		for len(dir.Nodes) < c.nodes {
 			dir.Nodes[peer.ID(fmt.Sprint(len(dir.Nodes)))] = peers.NodeInfo{}
 		}
-		lb := New(t.Context(), Config{Directory: func() *peers.Directory { return dir }, Now: func() time.Time { return testTime.Add(c.age) }})
+		lb := New(t.Context(), Config{
+			Directory: func() *peers.Directory { return dir }, Now: func() time.Time { return testTime.Add(c.age) },
+		})
 		var got []peer.EngineID
 		for _, h := range lb.presumed(candidatesOf("a/x", "b/x"), []peer.ID{"b", "c"}) {
 			if !h.OK || !h.presumed {

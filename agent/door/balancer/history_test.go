@@ -98,7 +98,8 @@ func TestSettleCountsPendingQueriesAsLoad(t *testing.T) {
 	ch.pending[a], ch.pending[b] = 9, 1
 	got := map[int]int{}
 	for range 6 {
-		best, _ := ch.settle(placement.LeastLoaded{}, candidatesOf("c/x", "d/x"), []Response{yes("c/x", 0, since), yes("d/x", 0, since)}, testTime)
+		best, _ := ch.settle(placement.LeastLoaded{}, candidatesOf("c/x", "d/x"),
+			[]Response{yes("c/x", 0, since), yes("d/x", 0, since)}, testTime)
 		got[best]++
 		ch.pending[a], ch.pending[b] = 9, 1
 		best, _ = ch.settle(placement.LeastLoaded{}, candidatesOf(a, b), []Response{yes(a, 0, since), yes(b, 0, since)}, testTime)
@@ -174,7 +175,9 @@ func TestLoadComesFromNewestReportPlusOwnPlacements(t *testing.T) {
 				t.Errorf("%d sessions and %d own, want %d and %d", cand.Load.Sessions, cand.Unreported, c.sessions, c.own)
 			}
 			// An estimated response is corrected by the same placements.
-			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{p, yes("b/x", c.sessions+c.own, session.StampAt(testTime))}, testTime); best != 0 {
+			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{
+				p, yes("b/x", c.sessions+c.own, session.StampAt(testTime)),
+			}, testTime); best != 0 {
 				t.Error("settle chose the other engine at equal load, want the estimated one")
 			}
 			ch = newTestPlacer()
@@ -182,7 +185,9 @@ func TestLoadComesFromNewestReportPlusOwnPlacements(t *testing.T) {
 				ch.remember(e, ago(d))
 			}
 			if c.own > 0 {
-				if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{p, yes("b/x", c.sessions+c.own-1, session.StampAt(testTime))}, testTime); best != 1 {
+				if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{
+					p, yes("b/x", c.sessions+c.own-1, session.StampAt(testTime)),
+				}, testTime); best != 1 {
 					t.Error("settle chose the estimated engine, want the other one with fewer sessions")
 				}
 			}

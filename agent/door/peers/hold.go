@@ -71,10 +71,13 @@ func (o outage) after(c check) outage {
 	if reach == Reachable && c.failed && !c.responded { // Gossip stands in for the witnesses.
 		reach = Unreachable
 	}
+	// Without a verdict from witnesses, any data from the agent during the check shows that it is alive.
 	if c.responded || reach == Reachable && c.heard.After(c.began) {
 		return outage{}
 	}
+	// An agent that refuses connections or says that it stops is not merely silent, so there is nothing to wait for.
 	gone := o.For == forever || upstream.Refused(c.err) || transport.IsAlert(c.err) || errors.Is(c.err, ErrAgentStopping)
+	// The time starts again when no witness reaches the agent any more, because its sessions were served until then.
 	if !o.exists() || o.Reach == Relayed && reach != Relayed {
 		quiet, _, _ := checkTimeouts(c.failAfter)
 		o = outage{since: c.began, silentFor: min(c.waited, quiet)}

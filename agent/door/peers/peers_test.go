@@ -39,7 +39,8 @@ func TestCheckDelayDoublesUpToALimit(t *testing.T) {
 		chance float64
 		want   time.Duration
 	}{
-		{0, 1, firstCheckDelay}, {1, 1, firstCheckDelay}, {2, 0, 2 * firstCheckDelay}, {2, 1, firstCheckDelay}, {3, 0, 4 * firstCheckDelay}, {4, 0, MaxCheckDelay}, {1_000_000, 0, MaxCheckDelay},
+		{0, 1, firstCheckDelay}, {1, 1, firstCheckDelay}, {2, 0, 2 * firstCheckDelay}, {2, 1, firstCheckDelay},
+		{3, 0, 4 * firstCheckDelay}, {4, 0, MaxCheckDelay}, {1_000_000, 0, MaxCheckDelay},
 	} {
 		if got := checkDelay(tc.misses, tc.chance); got != tc.want {
 			t.Errorf("after %d misses, chance %v: %v, want %v", tc.misses, tc.chance, got, tc.want)

@@ -23,6 +23,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -54,9 +55,7 @@ func newPebble(t *testing.T, nodes int, challenge string, life uint64) *pebble {
 	p := &pebble{Cluster: c.build(nodes), store: db.NewMemoryStore(), held: make(chan struct{}, 1)}
 
 	quiet, mac := log.New(io.Discard, "", 0), bytes.Repeat([]byte{0xfb}, 32)
-	if err := p.store.AddExternalAccountKeyByID("ops", base64.RawURLEncoding.EncodeToString(mac)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, p.store.AddExternalAccountKeyByID("ops", base64.RawURLEncoding.EncodeToString(mac)))
 	authority := ca.New(quiet, p.store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: life}})
 	validator := va.New(quiet, p.balance("http-01", challenge), p.balance("tls-alpn-01", challenge), true, p.serveDNS(), p.store)
 	front := wfe.New(quiet, p.store, validator, authority, []string{"ca"}, true, true, 0, 0)
@@ -93,9 +92,7 @@ func (p *pebble) preventReuse(path string) {
 
 func (p *pebble) listen() net.Listener {
 	ln, err := new(net.ListenConfig).Listen(p.T.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		p.T.Fatal(err)
-	}
+	testkit.OK(p.T, err)
 	p.T.Cleanup(func() { _ = ln.Close() })
 	return ln
 }
@@ -164,7 +161,7 @@ func (p *pebble) killDuringChallenge(start func()) *Node {
 	select {
 	case <-p.held:
 	case <-time.After(time.Minute):
-		p.T.Fatal("no challenge")
+		p.T.Fatal("the CA sent no challenge within a minute")
 	}
 	n := p.WaitCentral()
 	n.Crash()
@@ -195,7 +192,7 @@ func eachChallenge(t *testing.T, test func(t *testing.T, challenge string)) {
 	all.Wait()
 }
 
-func TestACME(t *testing.T) {
+func TestACMEIssuesAndRenewsCertificates(t *testing.T) {
 	eachChallenge(t, func(t *testing.T, challenge string) {
 		p := newPebble(t, 1, challenge, 3600)
 		client := p.Node(1).API()
@@ -213,12 +210,13 @@ func TestACME(t *testing.T) {
 		first := p.awaitLeaf("bi.example", p.root, nil)
 		p.awaitWarningText("certificate_failed/absent.example", "; http-01:")
 		all, err := client.Certificates(t.Context())
-		if err != nil || len(all.Items) != 3 || all.Items[2].State != api.CertificateValid || !all.Items[2].NextOrder.Before(first.NotAfter) {
-			t.Errorf("%+v, %v", all, err)
+		if err != nil || len(all.Items) != 3 || all.Items[2].State != api.CertificateValid ||
+			!all.Items[2].NextOrder.Before(first.NotAfter) {
+			t.Errorf("Certificates() = %+v, %v; want three, the last one valid and due for renewal before it expires", all, err)
 		}
 		res, err := p.Browser().Get("http://" + p.Node(1).Config.Door.Redirect + "/.well-known/acme-challenge/unknown")
 		if err != nil || res.Body.Close() != nil || res.StatusCode != http.StatusPermanentRedirect {
-			t.Errorf("another client's challenge: %v, %v", res, err)
+			t.Errorf("GET of another client's challenge: %v, %v; want 308", res, err)
 		}
 
 		p.setACME("eab_key", "used", "email", "new@example.com") // The binding is needed only once.
@@ -226,16 +224,16 @@ func TestACME(t *testing.T) {
 			t.Fatal(err)
 		}
 		if second := p.awaitLeaf("bi.example", p.root, first); bytes.Equal(first.RawSubjectPublicKeyInfo, second.RawSubjectPublicKeyInfo) {
-			t.Error("the renewal kept the key")
+			t.Error("the renewed certificate has the same key, want a new one")
 		}
 		if n := p.blocked.Load(); n > 3 {
-			t.Errorf("%d connections to the closed port: the renewal did not begin with the challenge that works", n)
+			t.Errorf("%d connections to the closed port, want at most 3: the renewal must begin with the challenge that works", n)
 		}
 		p.checkAccount("new@example.com")
 	})
 }
 
-func TestACMEWithFailovers(t *testing.T) {
+func TestACMEOrdersSurviveLeaderCrashes(t *testing.T) {
 	testtier.Slow(t, "it waits for renewals in real time")
 	eachChallenge(t, func(t *testing.T, challenge string) {
 		p := newPebble(t, 3, challenge, 15)

@@ -1,151 +1,87 @@
 package clustertest
 
 import (
-	"io"
 	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// administrator is a browser at the consoles and doors of a cluster, all of them at localhost.
-type administrator struct {
-	c        *Cluster
-	provider *oidctest.Provider
-	cookies  map[string]string
-}
-
-func (a *administrator) do(at *Node, method, address, body string) *http.Response {
-	a.c.T.Helper()
-	u, err := url.Parse(address)
-	if err != nil {
-		a.c.T.Fatal(err)
-	}
-	to := at.Config.API.Listen
-	if u.Port() == "8080" {
-		to = at.Config.Door.Listen
-	}
-	r, err := http.NewRequestWithContext(a.c.T.Context(), method, "http://"+to+u.RequestURI(), strings.NewReader(body))
-	if err != nil {
-		a.c.T.Fatal(err)
-	}
-	r.Host = u.Host
-	r.Header.Set("Accept", "text/html")
-	if method != http.MethodGet {
-		r.Header.Set("Content-Type", "application/json")
-	}
-	for name, value := range a.cookies {
-		r.AddCookie(&http.Cookie{Name: name, Value: value})
-	}
-	resp, err := a.c.Browser().Do(r)
-	if err != nil {
-		a.c.T.Fatal(err)
-	}
-	for _, k := range resp.Cookies() {
-		if a.cookies[k.Name] = k.Value; k.MaxAge < 0 {
-			delete(a.cookies, k.Name)
-		}
-	}
-	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		a.c.T.Fatal(err)
-	}
-	_ = resp.Body.Close()
-	resp.Body = io.NopCloser(strings.NewReader(string(b)))
-	return resp
-}
-
-// signIn follows the links from a node's console through any door and the provider back to it. It returns the last response.
-func (a *administrator) signIn(at, door *Node) *http.Response {
-	a.c.T.Helper()
-	address := console + "/console/sign-in"
+// signInAtConsole follows the redirects from a node's console, through a door and the provider, back to the console. It returns
+// the last response.
+func (b browser) signInAtConsole(provider *oidctest.Provider, at, door *Node) response {
+	b.t.Helper()
+	address := consoleURL + "/console/sign-in"
 	for range 10 {
-		if strings.HasPrefix(address, a.provider.Issuer) {
-			w := httptest.NewRecorder()
-			a.provider.ServeHTTP(w, httptest.NewRequest(http.MethodGet, address, nil))
-			address = w.Header().Get("Location")
+		if strings.HasPrefix(address, provider.Issuer) {
+			address = visitProvider(provider, address).Header().Get("Location")
 			continue
 		}
-		by := at
-		if !strings.HasPrefix(address, console) {
-			by = door
+		var r response
+		if path, ok := strings.CutPrefix(address, consoleURL); ok {
+			r = b.atConsole(at).Navigate(path)
+		} else {
+			r = b.At(door).OnHost("localhost:8080").Navigate(strings.TrimPrefix(address, signInURL))
 		}
-		resp := a.do(by, http.MethodGet, address, "")
-		to := resp.Header.Get("Location")
-		if to == "" {
-			to = strings.TrimPrefix(resp.Header.Get("Refresh"), "0; url=")
+		if address = r.redirect(); address == "" || address == consoleURL+"/console/" {
+			return r
 		}
-		if to == "" || to == console+"/console/" {
-			return resp
-		}
-		address = to
 	}
-	a.c.T.Fatalf("it goes in circles at %s", address)
-	return nil
+	b.t.Fatalf("the sign-in at the console is still redirecting after 10 steps, to %s", address)
+	return response{}
 }
 
-const console = "http://localhost:14748"
+// atConsole returns the same browser at a node's admin API, which it reaches as consoleURL.
+func (b browser) atConsole(n *Node) browser {
+	b = b.At(n).OnHost("localhost:14748")
+	b.console = true
+	return b
+}
 
-// TestAdministratorsSignIn: one signs in at a follower's console, changes a setting there, and has no rights any more once the
-// provider says that she is out of the group.
-func TestAdministratorsSignIn(t *testing.T) {
+func TestConsoleRolesFollowTheProvidersGroups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" })
-		const door = "http://localhost:8080"
-		provider := oidctest.New("http://127.0.0.1:5556", "usher", "secret", door+"/usher/sign-in/callback")
-		for _, n := range c.Up() { // each simulated machine has its own loopback
-			ln, err := n.Host.Listen(t.Context(), "tcp", "127.0.0.1:5556")
-			if err != nil {
-				t.Fatal(err)
-			}
-			s := &http.Server{Handler: provider}
-			go func() { _ = s.Serve(ln) }() // ends with Close
-			t.Cleanup(func() { _ = s.Close() })
-		}
-		client := c.Node(1).API()
-		spec := api.ProviderChange{ProviderSpec: api.ProviderSpec{Issuer: provider.Issuer, ClientID: "usher", Allow: []string{oidc.Everybody}}, Secret: "secret"}
-		if _, err := client.PutProvider(t.Context(), "corp", spec); err != nil {
-			t.Fatal(err)
-		}
+		provider, client := c.startProvider(), c.Node(1).API()
+		c.succeeds(client.PutProvider(t.Context(), "corp", providerSpec()))
 		for key, value := range map[string]string{
-			"sign_in.url": door, "sign_in.provider": "corp", "sign_in.consoles": console, "sign_in.roles": "group:finance=admin", "sign_in.recheck": "1m",
+			"sign_in.url": signInURL, "sign_in.provider": "corp", "sign_in.consoles": consoleURL,
+			"sign_in.roles": "group:finance=admin", "sign_in.recheck": "1m",
 		} {
 			set(t, c.Node(1), key, value)
 		}
 		c.Settle()
 
+		// Ada signs in at a follower's console, and may then change settings on every node.
 		central := c.WaitCentral()
 		follower, other := c.Node(1), c.Node(2)
 		if follower == central {
 			follower, other = c.Node(2), c.Node(3)
 		}
-		ada := &administrator{c, provider, map[string]string{}}
-		if resp := ada.signIn(follower, other); resp.Header.Get("Location") != console+"/console/" {
-			b, _ := io.ReadAll(resp.Body) // reading from memory cannot fail
-			t.Fatalf("signing in: %s %s", resp.Status, b)
+		ada := c.NewBrowser(nil)
+		if r := ada.signInAtConsole(provider, follower, other); r.location() != consoleURL+"/console/" {
+			t.Fatalf("sign in: %v, want a redirect to the console: %s", r, r.text)
 		}
-		change := func(at *Node, want int, why string) {
+		change := func(at *Node, want int, when string) {
 			t.Helper()
-			if resp := ada.do(at, http.MethodPut, console+"/v1/settings/log.level", `{"value": "warn"}`); resp.StatusCode != want {
-				b, _ := io.ReadAll(resp.Body) // reading from memory cannot fail
-				t.Errorf("%s, %s: %s %s", why, at.Name, resp.Status, b)
+			r := ada.atConsole(at).With("Accept", "text/html", "Content-Type", "application/json").
+				Do(http.MethodPut, "/v1/settings/log.level", `{"value": "warn"}`)
+			if r.status != want {
+				t.Errorf("%s: PUT of a setting at %s: %v, want %d: %s", when, at.Name, r, want, r.text)
 			}
 		}
 		for _, n := range c.Up() {
 			change(n, http.StatusOK, "signed in")
 		}
 		if s, err := client.Setting(t.Context(), "log.level"); err != nil || s.By != "user:corp/ada" {
-			t.Errorf("the setting is by %q, %v", s.By, err)
+			t.Errorf("the setting was changed by %q (%v), want user:corp/ada", s.By, err)
 		}
 
+		// She leaves the group, and has no rights after the next check.
 		provider.Lock()
 		provider.User["groups"] = []string{"hr"}
 		provider.Unlock()
@@ -153,19 +89,18 @@ func TestAdministratorsSignIn(t *testing.T) {
 		for _, n := range c.Up() {
 			change(n, http.StatusUnauthorized, "sign_in.recheck")
 		}
-		if resp := ada.signIn(follower, other); resp.StatusCode != http.StatusForbidden {
-			t.Errorf("out of the group: %s", resp.Status)
+		if r := ada.signInAtConsole(provider, follower, other); r.status != http.StatusForbidden {
+			t.Errorf("sign in after leaving the group: %v, want 403", r)
 		}
 		change(follower, http.StatusUnauthorized, "out of the group")
 
+		// Her new group gets the role, until an operator signs her out.
 		set(t, central, "sign_in.roles", "group:hr=admin")
-		if resp := ada.signIn(follower, other); resp.Header.Get("Location") != console+"/console/" {
-			t.Errorf("with another group: %s", resp.Status)
+		if r := ada.signInAtConsole(provider, follower, other); r.location() != consoleURL+"/console/" {
+			t.Errorf("sign in with another group: %v, want a redirect to the console", r)
 		}
 		change(follower, http.StatusOK, "with another group")
-		if err := client.SignOutUser(t.Context(), "ada"); err != nil {
-			t.Fatal(err)
-		}
-		change(follower, http.StatusUnauthorized, "signed out, says the central node at the latest")
+		testkit.OK(t, client.SignOutUser(t.Context(), "ada"))
+		change(follower, http.StatusUnauthorized, "signed out")
 	})
 }

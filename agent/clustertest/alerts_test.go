@@ -17,11 +17,12 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/mail/mailtest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-// pager is a receiver's webhook in the simulated network.
-type pager struct {
+// webhook is an alert receiver in the simulated network.
+type webhook struct {
 	c           *Cluster
 	down, hangs atomic.Bool
 	refuses     atomic.Pointer[string] // gets 403 if the body contains it
@@ -29,10 +30,10 @@ type pager struct {
 	got         []api.Alert
 }
 
-func newPager(c *Cluster, name, ip string) *pager {
-	p := &pager{c: c}
+func newWebhook(c *Cluster, name, ip string) *webhook {
+	p := &webhook{c: c}
 	ln, err := c.Net.Host(name, ip).Listen(c.T.Context(), "tcp", ip+":80")
-	c.succeeds(nil, err)
+	testkit.OK(c.T, err)
 	s := &http.Server{Handler: p}
 	go s.Serve(ln)
 	c.T.Cleanup(func() { s.Close() })
@@ -41,14 +42,13 @@ func newPager(c *Cluster, name, ip string) *pager {
 	return p
 }
 
+// succeeds ends the test if a call that returns a value and an error has failed.
 func (c *Cluster) succeeds(_ any, err error) {
 	c.T.Helper()
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 }
 
-func (p *pager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *webhook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var n api.Notification
 	body, _ := io.ReadAll(r.Body)
 	switch err, word := json.Unmarshal(body, &n), p.refuses.Load(); {
@@ -65,8 +65,8 @@ func (p *pager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// has checks the states received for the warnings whose IDs start with prefix.
-func (p *pager) has(prefix string, want ...string) {
+// wantStates checks the states received for the warnings whose IDs start with prefix.
+func (p *webhook) wantStates(prefix string, want ...string) {
 	p.c.T.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -87,7 +87,7 @@ func failTask(c *Cluster, name string) {
 	c.succeeds(client.RunTask(ctx, name))
 }
 
-func TestAlertsSurviveTheCentralNode(t *testing.T) {
+func TestAlertsAreDeliveredOnceDespiteLeaderCrash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cert, key := filepath.Join(t.TempDir(), "door.crt"), filepath.Join(t.TempDir(), "door.key")
@@ -96,75 +96,87 @@ func TestAlertsSurviveTheCentralNode(t *testing.T) {
 			n.Config.Door.TLSCerts, n.Config.Door.TLSKeys = []string{cert}, []string{key}
 			n.Config.API.Listen, n.Config.API.TLSCert, n.Config.API.TLSKey = n.Host.IP()+":14748", cert, key // causes a notice
 		})
-		slow, down, up := newPager(c, "a-slow", "10.8.0.1"), newPager(c, "down", "10.8.0.2"), newPager(c, "up", "10.8.0.3")
+		slow, down, up := newWebhook(c, "a-slow", "10.8.0.1"), newWebhook(c, "down", "10.8.0.2"), newWebhook(c, "up", "10.8.0.3")
+
+		// A task fails while two of three receivers are unavailable.
 		slow.hangs.Store(true)
 		down.down.Store(true)
 		failTask(c, "nightly")
 		time.Sleep(5 * time.Second)
-		up.has("task_failed/nightly", "began")
+		up.wantStates("task_failed/nightly", "began")
+
+		// The warning ends, and the leader crashes with undelivered alerts.
 		central := c.WaitCentral()
-		c.succeeds(nil, central.API().RemoveTask(t.Context(), "nightly"))
+		testkit.OK(t, central.API().RemoveTask(t.Context(), "nightly"))
 		time.Sleep(40 * time.Second)
 		central.Crash()
 		time.Sleep(90 * time.Second)
+
+		// The receivers return, and each gets every alert once.
 		slow.hangs.Store(false)
 		down.down.Store(false)
 		time.Sleep(90 * time.Second)
-		for _, p := range []*pager{up, down, slow} {
-			p.has("task_failed/nightly", "began", "ended")
-			p.has("node_failed/"+central.Name, "began")
-			p.has("certificate_ends/", "began", "began", "began")
-			p.has("notice/", "began", "began", "began")
-			p.has("no_quorum")
+		for _, p := range []*webhook{up, down, slow} {
+			p.wantStates("task_failed/nightly", "began", "ended")
+			p.wantStates("node_failed/"+central.Name, "began")
+			p.wantStates("certificate_ends/", "began", "began", "began")
+			p.wantStates("notice/", "began", "began", "began")
+			p.wantStates("no_quorum")
 		}
 	})
 }
 
-func TestAlertsWithoutAQuorum(t *testing.T) {
+func TestQuorumLossIsAlertedOnceAsOneEpisode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 5)
-		up, late, down := newPager(c, "up", "10.8.0.1"), newPager(c, "late", "10.8.0.2"), newPager(c, "down", "10.8.0.3")
+		up, late, down := newWebhook(c, "up", "10.8.0.1"), newWebhook(c, "late", "10.8.0.2"), newWebhook(c, "down", "10.8.0.3")
 		late.down.Store(true)
 		down.down.Store(true)
+
+		// Three of five nodes crash. The survivor with the lowest ID sends the alert.
 		nodes := slices.SortedFunc(slices.Values(c.Up()), func(a, b *Node) int { return cmp.Compare(a.ID(), b.ID()) })
 		for _, n := range nodes[2:] {
 			n.Crash()
 		}
 		time.Sleep(45 * time.Second)
-		up.has("", "began")
+		up.wantStates("", "began")
 		nodes[0].Crash() // the sender
 		late.down.Store(false)
 		time.Sleep(10 * time.Second)
-		late.has("no_quorum", "began")
+		late.wantStates("no_quorum", "began")
+
+		// All nodes restart, and the end of the outage is delivered too.
 		nodes[1].Crash() // Now only disks know of the outage.
 		for _, n := range nodes {
 			n.Start()
 		}
 		down.down.Store(false)
 		time.Sleep(2 * time.Minute)
-		for _, p := range []*pager{up, late, down} {
-			p.has("no_quorum", "began", "ended")
+		for _, p := range []*webhook{up, late, down} {
+			p.wantStates("no_quorum", "began", "ended")
 			if len(p.got) != 2 || p.got[0].Episode != p.got[1].Episode {
 				t.Errorf("received %+v, want one episode", p.got)
 			}
 		}
 		if _, err := os.Stat(filepath.Join(nodes[1].Config.DataDir, datadir.Outage)); err == nil {
-			t.Error("the record of the outage remains")
+			t.Error("the record of the outage still exists, want it deleted")
 		}
 	})
 }
 
-func TestAlertsIgnoreElectionsAndIsolatedNodes(t *testing.T) {
+func TestElectionsAndIsolatedNodesRaiseNoQuorumAlert(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		p, first := newPager(c, "up", "10.8.0.1"), c.WaitCentral()
+		p, first := newWebhook(c, "up", "10.8.0.1"), c.WaitCentral()
 		first.Crash()
 		c.WaitCentral(first)
 		first.Start()
 		time.Sleep(40 * time.Second)
-		p.has("")
+		p.wantStates("")
+
+		// An isolated node is reported as failed, but its own loss of the quorum is not.
 		isolated := c.WaitCentral()
 		c.Net.Isolate(isolated.Host)
 		time.Sleep(45 * time.Second)
@@ -173,8 +185,8 @@ func TestAlertsIgnoreElectionsAndIsolatedNodes(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		p.down.Store(false)
 		time.Sleep(2 * time.Minute)
-		p.has("node_failed/"+isolated.Name, "began", "ended")
-		p.has("no_quorum")
+		p.wantStates("node_failed/"+isolated.Name, "began", "ended")
+		p.wantStates("no_quorum")
 	})
 }
 
@@ -182,32 +194,32 @@ func TestAlertsRespectSilences(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
-		p, n := newPager(c, "up", "10.8.0.1"), c.Node(1)
+		p, n := newWebhook(c, "up", "10.8.0.1"), c.Node(1)
 		silence := func() {
 			c.succeeds(n.API().SilenceWarning(t.Context(), api.SilenceWarning{ID: "schedule_paused", For: api.Duration(2 * time.Minute)}))
 			time.Sleep(110 * time.Second)
 		}
 		set(t, n, "scheduler.pause", "maintenance")
 		silence()
-		p.has("")
+		p.wantStates("")
 		time.Sleep(15 * time.Second)
 		silence()
-		p.has("schedule_paused", "began")
-		added := newPager(c, "added", "10.8.0.2")
+		p.wantStates("schedule_paused", "began")
+		added := newWebhook(c, "added", "10.8.0.2")
 		time.Sleep(5 * time.Second)
-		added.has("schedule_paused", "began")
+		added.wantStates("schedule_paused", "began")
 	})
 }
 
-func TestAlertTestReportsDeliveries(t *testing.T) {
+func TestAlertTestReportsEachDelivery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		n, ctx := c.Node(1), t.Context()
-		down, guarded, up := newPager(c, "down", "10.8.0.1"), newPager(c, "guarded", "169.254.10.1"), newPager(c, "up", "10.8.0.2")
+		down, guarded, up := newWebhook(c, "down", "10.8.0.1"), newWebhook(c, "guarded", "169.254.10.1"), newWebhook(c, "up", "10.8.0.2")
 		down.down.Store(true)
 		ln, err := c.Net.Host("mail", "10.8.0.3").Listen(ctx, "tcp", "10.8.0.3:587")
-		c.succeeds(nil, err)
+		testkit.OK(t, err)
 		server := &mailtest.Server{Extensions: []string{"STARTTLS", "AUTH PLAIN"}}
 		ca := server.Start(t, ln)
 		for key, value := range map[string]string{"server": "smtp://10.8.0.3", "from": "usher@example.com", "user": "u", "password": "p"} {
@@ -224,19 +236,23 @@ func TestAlertTestReportsDeliveries(t *testing.T) {
 				t.Errorf("deliveries: %+v, %v; want the failures %q", got.Deliveries(), err, failures)
 			}
 		}
+
+		// The test reports a failing receiver and a forbidden address, and mail goes out.
 		test("502", "(address) is link-local", "", "")
-		guarded.has("")
+		guarded.wantStates("")
 		for _, want := range []string{"AUTH PLAIN AHUAcA==", "FROM:<usher@example.com>", "TO:<ops@example.com>", "WARNING test"} {
 			if !strings.Contains(server.Transcript(), want) {
-				t.Errorf("%q is not in:\n%s", want, server.Transcript())
+				t.Errorf("%q is missing from the SMTP transcript:\n%s", want, server.Transcript())
 			}
 		}
+
+		// After both faults are fixed, all deliveries succeed.
 		set(t, n, "egress.allow_networks", "169.254.10.1")
 		time.Sleep(6 * time.Minute)
-		up.has("receiver_failing/", "began")
+		up.wantStates("receiver_failing/", "began")
 		down.down.Store(false)
 		test("", "", "", "")
-		down.has("receiver_failing/")
+		down.wantStates("receiver_failing/")
 	})
 }
 
@@ -244,7 +260,7 @@ func TestRefusedAlertBlocksNoOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
-		picky, closed := newPager(c, "picky", "10.8.0.1"), newPager(c, "closed", "10.8.0.2")
+		picky, closed := newWebhook(c, "picky", "10.8.0.1"), newWebhook(c, "closed", "10.8.0.2")
 		picky.refuses.Store(new("payroll"))
 		closed.refuses.Store(new(""))
 		names := []string{"a", "b", "payroll", "c", "d", "e", "f", "g", "h"}
@@ -253,13 +269,14 @@ func TestRefusedAlertBlocksNoOthers(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		time.Sleep(2 * time.Minute)
-		picky.has("task_failed/", slices.Repeat([]string{"began"}, len(names)-1)...)
-		c.succeeds(nil, c.Node(1).API().RemoveTask(t.Context(), "payroll"))
+		picky.wantStates("task_failed/", slices.Repeat([]string{"began"}, len(names)-1)...)
+		testkit.OK(t, c.Node(1).API().RemoveTask(t.Context(), "payroll"))
 		closed.refuses.Store(nil)
 		time.Sleep(3 * time.Minute)
-		picky.has("receiver_failing/picky/", "began", "ended")
-		closed.has("task_failed/", append(slices.Repeat([]string{"began"}, len(names)), "ended")...) // It refused all, so none is skipped.
-		closed.has("receiver_failing/")
+		picky.wantStates("receiver_failing/picky/", "began", "ended")
+		// This receiver refused all alerts, so none is skipped.
+		closed.wantStates("task_failed/", append(slices.Repeat([]string{"began"}, len(names)), "ended")...)
+		closed.wantStates("receiver_failing/")
 	})
 }
 
@@ -269,7 +286,7 @@ func TestRefusedMailPasswordIsRarelyRepeated(t *testing.T) {
 		c := New(t, 1)
 		n, ctx := c.Node(1), t.Context()
 		ln, err := c.Net.Host("mail", "10.8.0.3").Listen(ctx, "tcp", "10.8.0.3:587")
-		c.succeeds(nil, err)
+		testkit.OK(t, err)
 		server := &mailtest.Server{Extensions: []string{"STARTTLS", "AUTH PLAIN"}, Replies: map[string]string{"AUTH": "535 no"}}
 		spec := api.ReceiverSpec{CA: server.Start(t, ln)}
 		for key, value := range map[string]string{"server": "smtp://10.8.0.3", "from": "usher@example.com", "user": "u", "password": "p"} {

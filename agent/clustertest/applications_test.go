@@ -8,27 +8,18 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// ask opens a session of a new browser at a host.
+// ask opens a session in a new browser. host may be empty.
 func ask(t *testing.T, c *Cluster, at *Node, host, path string) (status int, node, code string) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, at.Door()+path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	req.Host = host
-	resp, err := c.Browser().Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = resp.Body.Close()
-	return resp.StatusCode, resp.Header.Get("X-Usher-Node"), resp.Header.Get("X-Usher-Error")
+	r := c.NewBrowser(at).OnHost(host).Get(path)
+	testkit.OK(t, r.err)
+	return r.status, r.servedBy(), r.errorCode()
 }
 
-// TestApplications: an application that is added on one node is served by every door, on its own engines, without seats of
-// the license and with documents of its own, and can be closed.
-func TestApplications(t *testing.T) {
+func TestApplicationHasItsOwnEnginesAndDocuments(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) {
@@ -40,30 +31,32 @@ func TestApplications(t *testing.T) {
 		set(t, c.Node(1), "door.show_node", "true")
 		spec := api.ApplicationSpec{Hosts: []string{"wiki.example"}, Engines: []string{"wiki*"}}
 		a, err := client.PutApplication(ctx, "wiki", spec, api.IfAbsent())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if len(a.EngineIDs) != 1 || a.EngineIDs[0].Node() != c.Node(3).ID() {
-			t.Errorf("its engines are %v", a.EngineIDs)
+			t.Errorf("the application has the engines %v, want only that of n3", a.EngineIDs)
 		}
+
+		// Every door serves it on its own engine. It takes no seats, unlike the default application.
 		if _, err := client.ApplyLicense(ctx, api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;9\nSESSION_CALS;1"}); err != nil {
 			t.Fatal(err)
 		}
 		c.Settle()
 		for i := range 6 {
 			if status, node, code := ask(t, c, c.Node(1+i%3), "wiki.example", "/doc/sales"); status != http.StatusOK || node != "n3" {
-				t.Errorf("the application: %d %s on %q", status, code, node)
+				t.Errorf("GET at the application: %d %s from %q, want 200 from n3", status, code, node)
 			}
 		}
 		for i, want := range []int{http.StatusOK, http.StatusPaymentRequired} {
 			if status, node, code := ask(t, c, c.Node(3), "any.example", "/doc/sales"); status != want || node == "n3" {
-				t.Errorf("user %d of the default application: %d %s on %q", i+1, status, code, node)
+				t.Errorf("user %d of the default application: %d %s from %q, want %d and not n3", i+1, status, code, node, want)
 			}
 		}
+
+		// Its sessions and documents are listed under its name.
 		c.Settle()
 		sessions, err := c.Node(2).API().Sessions(ctx, api.SessionFilter{Document: "wiki:sales"})
 		if err != nil || len(sessions.Items) != 6 || sessions.Items[0].Application != "wiki" {
-			t.Errorf("sessions: %+v, %v", sessions.Items, err)
+			t.Errorf("the sessions of wiki:sales: %+v, %v; want six in the application wiki", sessions.Items, err)
 		}
 		c.Eventually(10*time.Second, "list with the documents of both", func() bool { // engines report their documents periodically
 			documents, err := c.Node(2).API().Documents(ctx)
@@ -73,48 +66,49 @@ func TestApplications(t *testing.T) {
 			}
 			return err == nil && slices.Equal(keys, []string{"sales", "wiki:sales"})
 		})
+
+		// In maintenance, it refuses users.
 		spec.Maintenance = "Later."
 		if _, err := client.PutApplication(ctx, "wiki", spec); err != nil {
 			t.Fatal(err)
 		}
 		c.Settle()
-		if status, _, code := ask(t, c, c.Node(2), "wiki.example", "/doc/sales"); status != http.StatusServiceUnavailable || code != "maintenance" {
-			t.Errorf("in maintenance: %d %s", status, code)
+		status, _, code := ask(t, c, c.Node(2), "wiki.example", "/doc/sales")
+		if status != http.StatusServiceUnavailable || code != "maintenance" {
+			t.Errorf("GET during maintenance: %d %s, want 503 maintenance", status, code)
 		}
 	})
 }
 
-// TestApplicationAtAPath: a path of a host leads to its application from every door, with the path or without.
-func TestApplicationAtAPath(t *testing.T) {
+func TestApplicationIsServedBelowItsPathPrefix(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 2)
-		spec := api.ApplicationSpec{Engines: []string{"lab*"}, Settings: map[string]string{"door.strip_prefix": "true"}}
-		for _, n := range b.nodes {
+		c := newClusterWithEngines(t, 2)
+		spec := api.ApplicationSpec{Engines: []string{"fake*"}, Settings: map[string]string{"door.strip_prefix": "true"}}
+		for _, n := range c.nodes {
 			spec.Hosts = append(spec.Hosts, n.Host.IP()+"/Wiki/")
 		}
-		_, client := b.random()
+		_, client := c.randomAPI()
 		a, err := client.PutApplication(t.Context(), "wiki", spec)
-		if err != nil {
-			t.Fatal(err)
-		}
-		look := func(prefix string) {
+		testkit.OK(t, err)
+		check := func(prefix string) {
 			t.Helper()
-			b.Settle()
-			for _, n := range b.nodes {
-				if s := b.user(n).get("/Wiki/x"); s.status != http.StatusOK || s.echo.Header.Get("X-Forwarded-Prefix") != prefix {
-					t.Errorf("at %s: %d %v", n.Name, s.status, s.echo.Header)
+			c.Settle()
+			for _, n := range c.nodes {
+				if s := c.NewBrowser(n).Get("/Wiki/x"); s.status != http.StatusOK || s.echo.Header.Get("X-Forwarded-Prefix") != prefix {
+					t.Errorf("GET /Wiki/x at %s: status %d, and the engine got %v; want 200 and the prefix %q",
+						n.Name, s.status, s.echo.Header, prefix)
 				}
-				if s := b.user(n).get("/x"); s.status != http.StatusServiceUnavailable { // the rest has no engine
-					t.Errorf("beside it at %s: %d", n.Name, s.status)
+				if s := c.NewBrowser(n).Get("/x"); s.status != http.StatusServiceUnavailable { // the rest has no engine
+					t.Errorf("GET /x at %s: status %d, want 503", n.Name, s.status)
 				}
 			}
 		}
-		look("/Wiki")
+		check("/Wiki")
 		a.Settings = nil
 		if _, err := client.PutApplication(t.Context(), "wiki", a.ApplicationSpec); err != nil {
 			t.Fatal(err)
 		}
-		look("")
+		check("")
 	})
 }

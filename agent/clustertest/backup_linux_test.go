@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestLowerKeepFreesAFullDisk checks that old backups are pruned even if no new snapshot fits.
@@ -24,7 +26,7 @@ func TestLowerKeepFreesAFullDisk(t *testing.T) {
 				id := n.ID().Short()
 				for year, size := range map[string]int{"1998": 1 << 20, "1999": 0} {
 					path := filepath.Join(dir, strings.Replace(pattern, "*", id+"-"+year+"0101T000000Z", 1))
-					c.succeeds(nil, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, make([]byte, size), 0o600)))
+					testkit.OK(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, make([]byte, size), 0o600)))
 				}
 				c.withLibrary("documents")
 				set(t, n, "snapshot.interval", "1m")
@@ -51,12 +53,12 @@ func TestUnfinishedBackupIsRemovedFromAFullDisk(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Config.SnapshotDir = dir })
 		n := c.Node(1)
 		part := filepath.Join(dir, "libraries", "documents", n.ID().Short()+"-19990101T000000Z.part")
-		c.succeeds(nil, errors.Join(os.MkdirAll(part, 0o700), os.WriteFile(filepath.Join(part, "large"), make([]byte, 1<<20), 0o600)))
+		testkit.OK(t, errors.Join(os.MkdirAll(part, 0o700), os.WriteFile(filepath.Join(part, "large"), make([]byte, 1<<20), 0o600)))
 		c.withLibrary("documents")
 		set(t, n, "snapshot.interval", "1m")
 		time.Sleep(200 * time.Second) // fake time
 		if got, err := filepath.Glob(filepath.Join(dir, "*.usher-snapshot")); err != nil || len(got) == 0 {
-			t.Errorf("no snapshot was saved (%v)", err)
+			t.Errorf("no snapshot was saved (%v), want at least one", err)
 		}
 	})
 }
@@ -79,11 +81,11 @@ func TestNothingIsSavedBelowAnUnmountedDisk(t *testing.T) {
 		}
 		expect("mounted", true)
 		n.Crash()
-		c.succeeds(nil, unix.Unmount(disk, unix.MNT_DETACH))
+		testkit.OK(t, unix.Unmount(disk, unix.MNT_DETACH))
 		n.Start()
 		n.WaitReady()
 		expect("after a start without the disk", false)
-		c.succeeds(nil, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=1m"))
+		testkit.OK(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=1m"))
 		expect("with another disk", true)
 	})
 }

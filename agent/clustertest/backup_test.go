@@ -12,10 +12,11 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/archive"
 )
 
-func TestScheduledBackups(t *testing.T) {
+func TestScheduledBackupsAreIncrementalAndPruned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
@@ -33,7 +34,7 @@ func TestScheduledBackups(t *testing.T) {
 		root, id := filepath.Join(dir, "libraries", "documents"), n.ID().Short()
 		foreign, crashed := filepath.Join(root, "another-19990101T000000Z"), filepath.Join(root, id+"-19990101T000000Z.part")
 		upgrade := filepath.Join(dir, "before-upgrade-"+id+"-19990101T000000Z.usher-snapshot")
-		c.succeeds(nil, errors.Join(os.MkdirAll(foreign, 0o700), os.MkdirAll(crashed+"/incoming", 0o700), os.WriteFile(upgrade, nil, 0o600)))
+		testkit.OK(t, errors.Join(os.MkdirAll(foreign, 0o700), os.MkdirAll(crashed+"/incoming", 0o700), os.WriteFile(upgrade, nil, 0o600)))
 		stat := func(name string) os.FileInfo { info, _ := os.Stat(name); return info }
 		expect := func(name string, want ...string) []string {
 			t.Helper()
@@ -52,29 +53,32 @@ func TestScheduledBackups(t *testing.T) {
 			t.Helper()
 			w, err1 := n.API().Warnings(ctx)
 			l, err2 := n.API().SavedSnapshots(ctx)
-			c.succeeds(nil, errors.Join(err1, err2))
+			testkit.OK(t, errors.Join(err1, err2))
 			warns := slices.ContainsFunc(w.Items, func(w api.Warning) bool { return w.Code == api.WarnBackupOverdue })
 			if warns != overdue || len(l.Items) != 3 || l.Items[0].Libraries != strings.Join(libraries, ",") {
-				t.Errorf("warnings %+v, snapshots %+v", w.Items, l.Items)
+				t.Errorf("warnings %+v, snapshots %+v; want overdue %v, and three snapshots whose first has the libraries %q",
+					w.Items, l.Items, overdue, libraries)
 			}
 		}
+
+		// The second backup links the unchanged file, and copies the changed one and the one that has rotted in the first backup.
 		time.Sleep(90 * time.Second)
 		rots := expect("rots", "rots")[0]
 		at := stat(rots).ModTime()
-		c.succeeds(nil, errors.Join(os.WriteFile(rots, []byte("ROTS"), 0o600), os.Chtimes(rots, at, at)))
+		testkit.OK(t, errors.Join(os.WriteFile(rots, []byte("ROTS"), 0o600), os.Chtimes(rots, at, at)))
 		c.succeeds(n.putFile(ctx, "documents", "changes", "changed"))
 		time.Sleep(time.Minute)
 		expect("rots", "ROTS", "rots")
 		expect("changes", "changes", "changed")
 		if same := expect("same", "same", "same"); !os.SameFile(stat(same[0]), stat(same[1])) {
-			t.Error("an unchanged file takes space twice")
+			t.Error("an unchanged file was copied, want a hard link to the previous backup")
 		}
 		status(false, "documents", "empty")
 
 		// A library that cannot be saved keeps its backups, and stops neither snapshots nor other libraries.
 		c.succeeds(n.putFile(ctx, "documents", "new", "new"))
 		folder := n.documents()
-		c.succeeds(nil, os.Rename(folder, folder+".unmounted"))
+		testkit.OK(t, os.Rename(folder, folder+".unmounted"))
 		time.Sleep(11 * time.Minute)
 		expect("changes", "changes", "changed")
 		status(true, "empty")
@@ -82,17 +86,17 @@ func TestScheduledBackups(t *testing.T) {
 		time.Sleep(time.Minute)
 		expect("changes", "changed")
 		set(t, n, "snapshot.keep", "2")
-		c.succeeds(nil, errors.Join(os.RemoveAll(folder), os.Rename(folder+".unmounted", folder)))
+		testkit.OK(t, errors.Join(os.RemoveAll(folder), os.Rename(folder+".unmounted", folder)))
 		time.Sleep(time.Minute)
 		expect("changes", "changed", "changed")
 		status(false, "documents", "empty")
 		if stat(foreign) == nil || stat(crashed) != nil {
-			t.Error("another node's backup was deleted, or an unfinished one was kept")
+			t.Error("another node's backup was deleted, or an unfinished one was kept; want the opposite")
 		}
 	})
 }
 
-func TestALostFileDoesNotStopTheBackupOfTheOthers(t *testing.T) {
+func TestLostFileDoesNotStopTheBackupOfOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
@@ -107,7 +111,7 @@ func TestALostFileDoesNotStopTheBackupOfTheOthers(t *testing.T) {
 			time.Sleep(after)
 			dirs, _ := filepath.Glob(filepath.Join(dir, "libraries", "documents", "*Z"))
 			a, err := archive.Open(dirs[len(dirs)-1])
-			c.succeeds(nil, err)
+			testkit.OK(t, err)
 			var got []string
 			for _, f := range a.Files {
 				b, _ := os.ReadFile(a.Name(f))
@@ -125,7 +129,7 @@ func TestALostFileDoesNotStopTheBackupOfTheOthers(t *testing.T) {
 		for _, name := range []string{"changed", "lost", "other"} {
 			c.succeeds(n.putFile(ctx, "documents", name, name))
 		}
-		c.succeeds(nil, errors.Join(os.Remove(filepath.Join(n.documents(), "changed")), os.Remove(filepath.Join(n.documents(), "lost"))))
+		testkit.OK(t, errors.Join(os.Remove(filepath.Join(n.documents(), "changed")), os.Remove(filepath.Join(n.documents(), "lost"))))
 		expect(5*time.Minute, true, "[changed=old other=other] [changed lost]") // Two backups later, the old version is still there.
 
 		set(t, n, "snapshot.interval", "24h")

@@ -10,20 +10,21 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// land sends users to three doors simultaneously, and counts their sessions by node.
-func (b *bench) land(users int, path string) map[string]int {
-	b.T.Helper()
+// openSessions sends users to three doors simultaneously, and counts their sessions by node.
+func (c *clusterWithEngines) openSessions(users int, path string) map[string]int {
+	c.T.Helper()
 	var mu sync.Mutex
 	var arrivals sync.WaitGroup
 	on := map[string]int{}
 	for i := range users {
 		arrivals.Go(func() {
-			s := b.user(b.nodes[i%len(b.nodes)]).get(path)
+			s := c.NewBrowser(c.nodes[i%len(c.nodes)]).Get(path)
 			if s.status != http.StatusOK {
-				b.T.Errorf("user %d: status %d, %v", i, s.status, s.err)
+				c.T.Errorf("user %d: status %d, %v; want 200", i, s.status, s.err)
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -34,9 +35,9 @@ func (b *bench) land(users int, path string) map[string]int {
 	return on
 }
 
-// TestBurstLandsEvenly checks that no engine gets much more than its share, although doors that decide simultaneously cannot know
+// TestBurstOfUsersSpreadsEvenly checks that no engine gets much more than its share, although doors that decide simultaneously cannot know
 // each other's choices. The bursts start at different times relative to the load reports.
-func TestBurstLandsEvenly(t *testing.T) {
+func TestBurstOfUsersSpreadsEvenly(t *testing.T) {
 	t.Parallel()
 	users := testtier.Size(120, 5000)
 	least, most := users/3*85/100, users/3*115/100
@@ -53,42 +54,41 @@ func TestBurstLandsEvenly(t *testing.T) {
 		{"slow engines, just before a report", "/slow?ms=900", time.Millisecond, 2990 * time.Millisecond},
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 3)
+		c := newClusterWithEngines(t, 3)
 		for _, x := range bursts {
-			for len(b.sessions(b.nodes[0], api.SessionFilter{})) > 0 { // a page at a time
-				b.closeSessions()
+			for len(c.sessions(c.nodes[0], api.SessionFilter{})) > 0 { // a page at a time
+				c.closeSessions()
 			}
-			b.Net.SetDelay(x.delay)
+			c.Net.SetDelay(x.delay)
 			time.Sleep(x.wait)
-			on := b.land(users, x.path)
+			on := c.openSessions(users, x.path)
 			t.Logf("%s: %v", x.name, on)
-			for _, n := range b.nodes {
+			for _, n := range c.nodes {
 				if got := on[n.Name]; got < least || got > most {
 					t.Errorf("%s: %s got %d of %d users, want %d to %d: %v", x.name, n.Name, got, users, least, most, on)
 				}
 			}
 		}
-		b.Net.SetDelay(0)
+		c.Net.SetDelay(0)
 	})
 }
 
-// TestOneDoorFillsAllEngines checks that a door under steady load neither avoids nor favors its local engine.
-func TestOneDoorFillsAllEngines(t *testing.T) {
+func TestOneDoorSpreadsUsersOverAllEngines(t *testing.T) {
 	t.Parallel()
 	const users = 300
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 3)
-		b.Net.SetDelay(time.Millisecond)
+		c := newClusterWithEngines(t, 3)
+		c.Net.SetDelay(time.Millisecond)
 		var mu sync.Mutex
 		var load sync.WaitGroup
 		on := map[string]int{}
 		for range users {
 			time.Sleep(10 * time.Millisecond)
 			load.Go(func() {
-				u := b.user(b.nodes[0])
-				s := u.get("/slow?ms=200")
+				u := c.NewBrowser(c.nodes[0])
+				s := u.Get("/slow?ms=200")
 				for range 5 {
-					u.get("/slow?ms=200")
+					u.Get("/slow?ms=200")
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -97,18 +97,18 @@ func TestOneDoorFillsAllEngines(t *testing.T) {
 		}
 		load.Wait()
 		t.Log(on)
-		for _, n := range b.nodes {
+		for _, n := range c.nodes {
 			if got := on[n.Name]; got*300 < users*85 || got*300 > users*115 {
 				t.Errorf("%s got %d of %d users, want a third within 15 %%: %v", n.Name, got, users, on)
 			}
 		}
-		b.Net.SetDelay(0)
+		c.Net.SetDelay(0)
 	})
 }
 
-// TestStatusSaysWhoGetsNoSession checks that every node reports each condition that blocks new sessions, with its reason, and only
+// TestStatusReportsWhyNewUsersAreRefused checks that every node reports each condition that blocks new sessions, with its reason, and only
 // while it lasts.
-func TestStatusSaysWhoGetsNoSession(t *testing.T) {
+func TestStatusReportsWhyNewUsersAreRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
@@ -127,22 +127,22 @@ func TestStatusSaysWhoGetsNoSession(t *testing.T) {
 			c.Settle()
 			for _, n := range c.Up() {
 				s, err := n.API().Status(t.Context())
-				if err != nil {
-					t.Fatal(err)
-				}
-				told := strings.Contains(strings.Join(s.Warnings, "\n"), "new users are refused: ")
-				if refused := reason != ""; s.NewUsers.Admitted == refused || told != refused || refused && !strings.Contains(s.NewUsers.Refused[0].Reason, reason) {
-					t.Errorf("%s, %s says %+v and warns %q", when, n.Name, s.NewUsers, s.Warnings)
+				testkit.OK(t, err)
+				warned := strings.Contains(strings.Join(s.Warnings, "\n"), "new users are refused: ")
+				refused := reason != ""
+				if s.NewUsers.Admitted == refused || warned != refused ||
+					refused && !strings.Contains(s.NewUsers.Refused[0].Reason, reason) {
+					t.Errorf("%s: the status of %s has %+v and the warnings %q, want the reason %q",
+						when, n.Name, s.NewUsers, s.Warnings, reason)
 				}
 				h, err := n.API().Health(t.Context())
-				if err != nil {
-					t.Fatal(err)
-				}
-				if h.Status != api.HealthOK || (h.NewUsers == api.NewUsersRefused) != (reason != "") || !strings.Contains(h.Reason, reason) {
-					t.Errorf("%s, the health of %s is %+v", when, n.Name, h)
+				testkit.OK(t, err)
+				if h.Status != api.HealthOK || (h.NewUsers == api.NewUsersRefused) != (reason != "") ||
+					!strings.Contains(h.Reason, reason) {
+					t.Errorf("%s: the health of %s is %+v, want ok and the reason %q", when, n.Name, h, reason)
 				}
 				if got := c.metric(n, "usher_agent_new_users_refused"); (got == 1) != (reason != "") {
-					t.Errorf("%s, the metric of %s is %v", when, n.Name, got)
+					t.Errorf("%s: usher_agent_new_users_refused of %s is %v, want 1 only with a reason (%q)", when, n.Name, got, reason)
 				}
 			}
 		}

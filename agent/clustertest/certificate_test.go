@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/http/cookiejar"
 	"os"
 	"strings"
 	"sync"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -26,20 +26,18 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// later is a clock that can be put forward, for all machines of a cluster.
-type later struct{ ahead atomic.Int64 }
+// offsetClock is a clock that can be set forward. Several machines may share one.
+type offsetClock struct{ ahead atomic.Int64 }
 
-func (l *later) use(n *Node) {
+func (l *offsetClock) use(n *Node) {
 	n.Now = func() time.Time { return time.Now().Add(time.Duration(l.ahead.Load())) }
 }
-func (l *later) pass(d time.Duration) { l.ahead.Add(int64(d)) }
+func (l *offsetClock) advance(d time.Duration) { l.ahead.Add(int64(d)) }
 
 func authority(t *testing.T, n *Node) api.Authority {
 	t.Helper()
 	a, err := n.API().Authority(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return a
 }
 
@@ -52,9 +50,7 @@ func (c *Cluster) load(users int, pause time.Duration, doors ...*Node) (stop fun
 	var failed []string
 	fails := func(text string) { mu.Lock(); failed = append(failed, text); mu.Unlock() }
 	for i := range users {
-		jar, _ := cookiejar.New(nil) // never fails
-		client := c.Browser()
-		client.Jar = oneName{jar}
+		client := c.NewBrowser(nil).httpClient()
 		wg.Go(func() {
 			time.Sleep(pause * time.Duration(i) / time.Duration(users))
 			for n := i; ctx.Err() == nil; n++ {
@@ -83,42 +79,39 @@ func (c *Cluster) load(users int, pause time.Duration, doors ...*Node) (stop fun
 	return func() []string { cancel(); wg.Wait(); return failed }
 }
 
-// TestCertificatesRenewThemselves checks that all nodes renew their certificates by four fifths of their lifetime, without a failed
-// request.
-func TestCertificatesRenewThemselves(t *testing.T) {
+func TestNodeCertificatesRenewWithoutFailedRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var clock later
+		var clock offsetClock
 		c := New(t, 3, clock.use)
-		c.Eventually(10*time.Second, "all certificates told", func() bool { return len(authority(t, c.Node(1)).Members) == 3 })
+		c.Eventually(10*time.Second, "all certificates reported", func() bool { return len(authority(t, c.Node(1)).Members) == 3 })
 		before := authority(t, c.Node(1))
 		stop := c.load(5, 200*time.Millisecond, c.nodes...)
 		for range 12 { // two months
-			clock.pass(5 * 24 * time.Hour)
+			clock.advance(5 * 24 * time.Hour)
 			time.Sleep(time.Second) // the writes make the nodes check often
 			for _, m := range authority(t, c.Node(1)).Members {
 				if left := m.Until.Sub(clock.now()); left < 5*24*time.Hour {
-					t.Errorf("the certificate of %s ends in %s", m.Node.Name, left)
+					t.Errorf("the certificate of %s expires in %s, want at least five days", m.Node.Name, left)
 				}
 			}
 		}
 		if failed := stop(); len(failed) > 0 {
-			t.Errorf("%d requests failed: %.200s", len(failed), strings.Join(failed, "; "))
+			t.Errorf("%d requests failed, want none: %.200s", len(failed), strings.Join(failed, "; "))
 		}
 		if after := authority(t, c.Node(1)); after.Roots[0] != before.Roots[0] || after.Phase != string(fsm.CADone) {
-			t.Errorf("the authority is another: %+v", after.Roots)
+			t.Errorf("after the renewals, the roots are %+v, want the original CA", after.Roots)
 		}
 	})
 }
 
-func (l *later) now() time.Time { return time.Now().Add(time.Duration(l.ahead.Load())) }
+func (l *offsetClock) now() time.Time { return time.Now().Add(time.Duration(l.ahead.Load())) }
 
-// TestAClusterThatWasOffForMonths checks that such a cluster starts unaided: each node renews its certificate from the sealed CA
-// key before it connects to others.
-func TestAClusterThatWasOffForMonths(t *testing.T) {
+// Each node renews its certificate from the sealed CA key before it connects to others.
+func TestClusterStartsAfterMonthsOffline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var clock later
+		var clock offsetClock
 		c := New(t, 3, clock.use)
 		set(t, c.Node(1), "session.scope", "document")
 		c.WaitSame()
@@ -126,7 +119,7 @@ func TestAClusterThatWasOffForMonths(t *testing.T) {
 		for _, n := range c.nodes {
 			n.Stop()
 		}
-		clock.pass(100 * 24 * time.Hour)
+		clock.advance(100 * 24 * time.Hour)
 		for _, n := range c.nodes {
 			n.Start()
 		}
@@ -138,13 +131,13 @@ func TestAClusterThatWasOffForMonths(t *testing.T) {
 	})
 }
 
-// TestCertificateByAWrongClock checks that a certificate renewed by a node whose clock is 25 days ahead is accepted, even after the
-// clock is corrected.
-func TestCertificateByAWrongClock(t *testing.T) {
+// TestCertificateRenewedByWrongClockStaysValid checks that a certificate renewed by a node whose clock is 25 days ahead is accepted,
+// even after the clock is corrected.
+func TestCertificateRenewedByWrongClockStaysValid(t *testing.T) {
 	testtier.Slow(t, "it simulates four minutes of three nodes")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var clock later
+		var clock offsetClock
 		c := New(t, 3, func(n *Node) {
 			if n.Name == "n3" {
 				clock.use(n)
@@ -154,7 +147,7 @@ func TestCertificateByAWrongClock(t *testing.T) {
 		until := func() time.Time {
 			t.Helper()
 			var at time.Time
-			c.Eventually(10*time.Second, "the certificate told", func() bool {
+			c.Eventually(10*time.Second, "the certificate reported", func() bool {
 				v := c.Node(1).Agent.View()
 				if cr := v.Credential(wrong.Agent.ID()); cr != nil {
 					at = cr.Until.Time()
@@ -168,7 +161,7 @@ func TestCertificateByAWrongClock(t *testing.T) {
 			clock.ahead.Store(int64(ahead))
 			time.Sleep(2 * time.Minute)
 			if got := until().Sub(first).Round(time.Hour); got != ahead {
-				t.Errorf("look %d: the certificate ends %s later than the first, want %s", i, got, ahead)
+				t.Errorf("round %d: the certificate ends %s later than the first, want %s", i, got, ahead)
 			}
 			wrong.Stop()
 			wrong.Start() // its connections are new
@@ -177,93 +170,97 @@ func TestCertificateByAWrongClock(t *testing.T) {
 	})
 }
 
-// TestKeysChangeUnderLoad rotates every key under a load of 500 users and a writer. It replaces the CA in its three phases, removes
-// a node to replace the data and cookie keys, and advances a week to renew keys and certificates. No request may fail, and the old
-// CA must no longer be trusted.
-func TestKeysChangeUnderLoad(t *testing.T) {
+func TestKeyRotationUnderLoadFailsNoRequest(t *testing.T) {
 	testtier.Slow(t, "it sends ten thousand requests")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var clock later
+		var clock offsetClock
 		c := New(t, 4, clock.use, func(n *Node) {
 			if n.Name == "n4" {
 				n.Config.Engines = []string{config.NoEngine}
 			}
 		})
-		told := func(n int) { // waits until n nodes have reported their certificates
-			c.Eventually(10*time.Second, "all certificates told", func() bool { return len(authority(t, c.Node(1)).Members) == n })
+		awaitReports := func(n int) { // waits until n nodes have reported their certificates
+			c.Eventually(10*time.Second, "all certificates reported", func() bool { return len(authority(t, c.Node(1)).Members) == n })
 		}
-		told(4)
+		awaitReports(4)
 		old, seen := authority(t, c.Node(1)).Roots[0], c.Node(1).Agent.View()
 		stop := c.load(500, 4*time.Second, c.nodes[:3]...)
 		time.Sleep(4 * time.Second) // until all users have arrived
+
+		// Replace the CA.
 		if _, err := c.Node(2).API().RotateCA(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := c.Node(3).API().RotateCA(t.Context()); !isCode(err, fsm.CodeState) {
-			t.Errorf("a second one at the same time: %v", err)
+			t.Errorf("a second RotateCA during the first: %v, want the code state", err)
 		}
 		c.Eventually(time.Minute, "end of the replacement", func() bool { return authority(t, c.Node(1)).Phase == string(fsm.CADone) })
-		if err := c.Node(1).API().RemoveNode(t.Context(), "n4", false); err != nil {
-			t.Fatal(err)
-		}
+
+		// Remove a node, which replaces the data key.
+		testkit.OK(t, c.Node(1).API().RemoveNode(t.Context(), "n4", false))
 		if err := c.Node(4).Ended(); !errors.Is(err, agent.ErrRemoved) {
-			t.Errorf("the removed node ended with %v", err)
+			t.Errorf("the removed node exited with %v, want ErrRemoved", err)
 		}
 		c.Eventually(30*time.Second, "another data key", func() bool {
 			keys := c.Node(1).Agent.View().DataKeys()
 			return len(keys) == 1 && keys[0].ID != seen.DataKeys()[0].ID
 		})
+
+		// Eight days pass, which renews the cookie keys.
 		for range 8 {
-			clock.pass(24 * time.Hour)
+			clock.advance(24 * time.Hour)
 			time.Sleep(time.Second)
 		}
+
+		// No request has failed, and only the new CA is trusted.
 		if failed := stop(); len(failed) > 0 {
-			t.Errorf("%d requests failed: %.200s", len(failed), strings.Join(failed, "; "))
+			t.Errorf("%d requests failed, want none: %.200s", len(failed), strings.Join(failed, "; "))
 		}
 		if n := len(c.Node(1).Agent.View().Secrets("cookie-key/")); n < 2 {
-			t.Errorf("%d keys of cookies: none was added", n)
+			t.Errorf("there are %d cookie keys, want at least 2", n)
 		}
 		got := authority(t, c.Node(1))
 		if len(got.Roots) != 1 || got.Roots[0].Fingerprint == old.Fingerprint || len(got.Waits) > 0 {
-			t.Errorf("trusted now: %+v, waiting for %v", got.Roots, got.Waits)
+			t.Errorf("the roots are %+v, waiting for %v; want only the new CA", got.Roots, got.Waits)
 		}
 		for _, m := range got.Members {
 			if m.Issuer != got.Roots[0].Fingerprint {
-				t.Errorf("%s has a certificate by %s", m.Node.Name, m.Issuer)
+				t.Errorf("the certificate of %s was issued by %s, want the new CA", m.Node.Name, m.Issuer)
 			}
 		}
+
+		// All nodes can restart, and a new one can join.
 		for _, n := range c.Up() { // each node must be able to start from its files
 			n.Stop()
 			n.Start()
 			n.WaitReady()
 		}
 		tok, err := c.Node(1).API().CreateJoinToken(t.Context(), api.JoinTokenSpec{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		n := c.Add()
 		n.Config.Cluster.Join = []string{c.Node(1).Config.Cluster.Bind}
 		if _, err := setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: tok.Token, Network: n.Host, Now: clock.now}); err != nil {
-			t.Errorf("nobody can join by the new CA: %v", err)
+			t.Errorf("join after the rotation: %v, want success", err)
 		}
 	})
 }
 
-// TestTheCAWaitsForWhoIsAway checks that an offline node delays a CA rotation, and completes it when it returns.
-func TestTheCAWaitsForWhoIsAway(t *testing.T) {
+func TestCARotationWaitsForOfflineNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		c.Eventually(10*time.Second, "all certificates told", func() bool { return len(authority(t, c.Node(1)).Members) == 3 })
+		c.Eventually(10*time.Second, "all certificates reported", func() bool { return len(authority(t, c.Node(1)).Members) == 3 })
 		away := c.Node(3)
 		away.Crash() // the others do not know it yet
 		if _, err := c.Node(1).API().RotateCA(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if a := authority(t, c.Node(1)); a.Phase != string(fsm.CATrust) || len(a.Waits) != 1 || a.Waits[0].Name != away.Name || len(a.Roots) != 2 {
-			t.Fatalf("phase %s, waiting for %v", a.Phase, a.Waits)
+		a := authority(t, c.Node(1))
+		if a.Phase != string(fsm.CATrust) || len(a.Waits) != 1 || a.Waits[0].Name != away.Name || len(a.Roots) != 2 {
+			t.Fatalf("while a node is offline, the phase is %s, waiting for %v; want the phase trust with two roots, waiting for n3",
+				a.Phase, a.Waits)
 		}
 		away.Start()
 		away.WaitReady()
@@ -271,19 +268,16 @@ func TestTheCAWaitsForWhoIsAway(t *testing.T) {
 	})
 }
 
-// TestARemovedServerLearnsNothingMore checks that a removed node's connections close within two seconds, and that its keys cannot
-// decrypt later secrets.
-func TestARemovedServerLearnsNothingMore(t *testing.T) {
+// The removed node knows the old keys, so they must not decrypt later secrets.
+func TestRemovingNodeReplacesTheDataKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		gone := c.Node(3)
 		seen := c.Node(1).Agent.View()
-		if err := c.Node(1).API().RemoveNode(t.Context(), gone.Name, false); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.Node(1).API().RemoveNode(t.Context(), gone.Name, false))
 		if err := gone.Ended(); !errors.Is(err, agent.ErrRemoved) {
-			t.Errorf("the removed node ended with %v", err)
+			t.Errorf("the removed node exited with %v, want ErrRemoved", err)
 		}
 		c.Eventually(30*time.Second, "new keys", func() bool {
 			v := c.Node(1).Agent.View()
@@ -293,9 +287,11 @@ func TestARemovedServerLearnsNothingMore(t *testing.T) {
 		v := c.Node(2).Agent.View()
 		for _, s := range v.Secrets("") {
 			if s.KeyID != v.DataKeys()[0].ID {
-				t.Errorf("secret %s is sealed under key %d", s.Name, s.KeyID)
+				t.Errorf("secret %s is sealed under key %d, want the new key", s.Name, s.KeyID)
 			}
 		}
+
+		// The new key survives a restart.
 		for _, n := range c.Up() {
 			n.Stop()
 		}
@@ -307,29 +303,22 @@ func TestARemovedServerLearnsNothingMore(t *testing.T) {
 	})
 }
 
-// TestARemovedNodeIsCutOff: connections that somebody holds open with a member's certificate end on
-// every node within two seconds of its removal, and there are no new ones.
-func TestARemovedNodeIsCutOff(t *testing.T) {
+// The test holds the connections open itself, with the removed node's certificate.
+func TestRemovedNodesConnectionsCloseWithinTwoSeconds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		gone := c.Node(3)
 		dir, err := pki.OpenDir(gone.Config.DataDir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		node, err := dir.Load()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		creds := transport.NewCredentials(nil, nil)
-		if err := creds.Set(node.TLSCertificate(), node.Roots); err != nil {
-			t.Fatal(err)
-		}
-		port, err := transport.Open(t.Context(), transport.Config{Network: c.User, Addr: "10.9.9.9:14747", Credentials: creds, Log: zerolog.Nop()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, creds.Set(node.TLSCertificate(), node.Roots))
+		port, err := transport.Open(t.Context(), transport.Config{
+			Network: c.User, Addr: "10.9.9.9:14747", Credentials: creds, Log: zerolog.Nop(),
+		})
+		testkit.OK(t, err)
 		defer port.Close()
 		dial := func(n *Node, proto transport.Proto) (net.Conn, error) {
 			return port.Dial(t.Context(), transport.Target{ID: n.Agent.ID(), Addr: n.Config.Cluster.Bind}, proto)
@@ -342,34 +331,32 @@ func TestARemovedNodeIsCutOff(t *testing.T) {
 		for _, n := range []*Node{c.Node(1), c.Node(2)} {
 			for _, proto := range []transport.Proto{transport.ProtoAPI, transport.ProtoRaft, transport.ProtoSession} {
 				conn, err := dial(n, proto)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				defer conn.Close()
 				open = append(open, held{n, conn})
 			}
 		}
-		if err := c.Node(1).API().RemoveNode(t.Context(), gone.Name, false); err != nil {
-			t.Fatal(err)
-		}
+
+		// After the removal, the open connections close, and new ones are refused.
+		testkit.OK(t, c.Node(1).API().RemoveNode(t.Context(), gone.Name, false))
 		end := time.Now().Add(2 * time.Second)
 		for _, h := range open {
 			_ = h.conn.SetReadDeadline(end)
 			if _, err := io.Copy(io.Discard, h.conn); errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Errorf("a connection with %s is open after two seconds", h.node.Name)
+				t.Errorf("a connection to %s is still open two seconds after the removal, want it closed", h.node.Name)
 			}
 		}
 		for _, h := range open {
 			if conn, err := dial(h.node, transport.ProtoAPI); err == nil {
 				_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 				if _, err := conn.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
-					t.Errorf("%s lets a removed node in", h.node.Name)
+					t.Errorf("%s accepted a new connection from the removed node, want it refused", h.node.Name)
 				}
 				conn.Close()
 			}
 		}
 		if err := gone.Ended(); !errors.Is(err, agent.ErrRemoved) {
-			t.Errorf("the removed node ended with %v", err)
+			t.Errorf("the removed node exited with %v, want ErrRemoved", err)
 		}
 	})
 }
@@ -379,28 +366,24 @@ func isCode(err error, code fsm.Code) bool {
 	return errors.As(err, &p) && p.Code == api.Code(code)
 }
 
-// TestRevokedEverywhere checks that all nodes reject a revoked token at once, without waiting for the leader's next message.
-func TestRevokedEverywhere(t *testing.T) {
+// The nodes must not wait for the leader's next heartbeat.
+func TestRevokedTokenIsRejectedEverywhereAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" })
 		client := func(n *Node, token string) *api.Client {
 			client, err := api.NewClient(api.ClientConfig{Address: "http://" + n.Config.API.Listen, Dial: c.User.DialContext, Token: token})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			t.Cleanup(client.Close)
 			return client
 		}
 		for _, at := range c.nodes {
 			tok, err := at.API().CreateToken(t.Context(), api.TokenSpec{Name: "bot", Role: "viewer"})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			c.WaitSame()
 			for _, n := range c.nodes {
 				if _, err := client(n, tok.Secret).Whoami(t.Context()); err != nil {
-					t.Fatalf("%s refuses a good token: %v", n.Name, err)
+					t.Fatalf("Whoami at %s with a valid token: %v, want success", n.Name, err)
 				}
 			}
 			if _, err := at.API().RevokeToken(t.Context(), tok.ID); err != nil {
@@ -409,7 +392,7 @@ func TestRevokedEverywhere(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 			for _, n := range c.nodes {
 				if _, err := client(n, tok.Secret).Whoami(t.Context()); err == nil {
-					t.Errorf("revoked at %s, and good at %s", at.Name, n.Name)
+					t.Errorf("a token that was revoked at %s is accepted at %s, want it rejected", at.Name, n.Name)
 				}
 			}
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // makeWritable puts the library documents into the mode "folder".
-func (w *writers) makeWritable(quota int64) {
+func (w *reloadCluster) makeWritable(quota int64) {
 	w.T.Helper()
 	if _, err := w.Node(1).API().PutLibrary(w.T.Context(), "documents", api.LibrarySpec{Mode: "folder", Quota: quota}); err != nil {
 		w.T.Fatal(err)
@@ -22,12 +22,12 @@ func (w *writers) makeWritable(quota int64) {
 	w.Settle()
 }
 
-func TestChainReadsUndeclaredFiles(t *testing.T) {
+func TestTaskChainReadsFilesOfEarlierTasks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var round atomic.Int64
 		read := make(chan string, 99)
-		w := newWriters(t, 3, func(n *Node, q engine.ReloadRequest) error {
+		w := newReloadCluster(t, 3, func(n *Node, q engine.ReloadRequest) error {
 			if q.Task == "report" {
 				read <- n.file("documents/orders") + n.file("documents/people") + n.file("documents/model")
 				return nil
@@ -57,11 +57,11 @@ func TestChainReadsUndeclaredFiles(t *testing.T) {
 	})
 }
 
-func TestChainStopsAtAFileThatIsRefused(t *testing.T) {
+func TestTaskChainStopsAtUnpublishedFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var reports atomic.Int64
-		w := newWriters(t, 2, func(n *Node, q engine.ReloadRequest) error {
+		w := newReloadCluster(t, 2, func(n *Node, q engine.ReloadRequest) error {
 			switch q.Task {
 			case "report":
 				reports.Add(1)
@@ -76,7 +76,8 @@ func TestChainStopsAtAFileThatIsRefused(t *testing.T) {
 			w.task(name, api.TaskSpec{Document: name, Attempts: 1})
 		}
 		w.task("report", api.TaskSpec{Document: "report", Triggers: []string{"after load", "after unrelated"}})
-		if o := w.run("load"); o.State != "failed" || !strings.Contains(o.Error, `"load.qvd" is not published`) || !strings.Contains(o.Error, "quota") {
+		o := w.run("load")
+		if o.State != "failed" || !strings.Contains(o.Error, `"load.qvd" is not published`) || !strings.Contains(o.Error, "quota") {
 			t.Errorf("a run whose file exceeds the quota: %s, %q; want a failure that names the file and the quota", o.State, o.Error)
 		}
 		if o := w.run("alone"); o.State != "succeeded" || reports.Load() != 0 {
@@ -92,7 +93,7 @@ func TestChainStopsAtAFileThatIsRefused(t *testing.T) {
 func TestReloadsAvoidEnginesWithoutCredentials(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenseSite(t)
+		s := newSenseCluster(t)
 		for i, dir := range []string{"", t.TempDir()} { // no certificates, and unreadable ones
 			n := s.Node(i + 1)
 			n.Stop()
@@ -101,7 +102,7 @@ func TestReloadsAvoidEnginesWithoutCredentials(t *testing.T) {
 			s.Settle()
 		}
 		time.Sleep(10 * time.Second)
-		w := &writers{Cluster: s.Cluster}
+		w := &reloadCluster{Cluster: s.Cluster}
 		w.task("all", api.TaskSpec{Document: "app", Engine: "sense", Attempts: 1, Spread: "at-once"})
 		w.run("all")
 		time.Sleep(time.Minute)

@@ -13,22 +13,25 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestTasksFollowTheStatesClock: the central node's clock is twenty seconds off, which is too little for it to give the
-// role up. Tasks run by the time that the state goes by, the median of the clocks.
-func TestTasksFollowTheStatesClock(t *testing.T) {
+// The central node's clock is 20 s off, which is too little for it to give up its role. Tasks run by the cluster's time, which is
+// the median of the clocks.
+func TestTasksRunByClusterTimeNotLeaderClock(t *testing.T) {
 	t.Parallel()
 	for _, off := range []time.Duration{20 * time.Second, -20 * time.Second} {
 		t.Run(off.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				clocks := map[*Node]*later{}
+				clocks := map[*Node]*offsetClock{}
 				c := New(t, 3, func(n *Node) {
-					clocks[n] = &later{}
+					clocks[n] = &offsetClock{}
 					clocks[n].use(n)
 				})
 				central := c.WaitCentral()
-				clocks[central].pass(off)
+				clocks[central].advance(off)
 				const every = 30 * time.Second
-				spec := api.TaskSpec{Document: "sales", Every: api.Duration(every), Attempts: 1, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(time.Minute)}
+				spec := api.TaskSpec{
+					Document: "sales", Every: api.Duration(every), Attempts: 1, Timeout: api.Duration(time.Minute),
+					CatchUp: api.Duration(time.Minute),
+				}
 				if _, err := central.API().PutTask(t.Context(), "t", spec); err != nil {
 					t.Fatal(err)
 				}
@@ -36,11 +39,12 @@ func TestTasksFollowTheStatesClock(t *testing.T) {
 				time.Sleep(time.Duration(turns)*every + every/2)
 				all := central.Agent.View().Occurrences("t")
 				if len(all) != turns || c.Central() != central {
-					t.Errorf("%d due times in %d turns", len(all), turns)
+					t.Errorf("%d occurrences in %d intervals, want one in each and the same central node", len(all), turns)
 				}
 				for _, o := range all {
 					if late := o.Claimed.Time().Sub(o.Due.Time()); late > time.Second || o.State != fsm.OccurrenceSucceeded {
-						t.Errorf("due %s: %s, claimed %s later", o.Due.Time(), o.State, late)
+						t.Errorf("the occurrence due %s is %s and was claimed %s late, want a success within 1s",
+							o.Due.Time(), o.State, late)
 					}
 				}
 			})
@@ -48,7 +52,7 @@ func TestTasksFollowTheStatesClock(t *testing.T) {
 	}
 }
 
-// wrongClock is a machine's clock that can leap and stand still.
+// wrongClock is a machine's clock that can jump and freeze.
 type wrongClock struct {
 	ahead atomic.Int64
 	still atomic.Int64 // the frozen time in Unix nanoseconds; 0 if the clock is running
@@ -63,10 +67,10 @@ func (w *wrongClock) now() time.Time {
 
 func (w *wrongClock) set(ahead time.Duration) { w.ahead.Store(int64(ahead)) }
 
-// TestWrongClocks makes the clocks of one to three nodes jump and freeze while a 30-second task runs every minute. That may only
-// cause delays: after a few minutes the schedule and the cluster's time are correct, and no run was lost or duplicated. Clock a is
+// TestWrongClocksOnlyDelayTasks makes the clocks of one to three nodes jump and freeze while a 30-second task runs every minute. That
+// may only cause delays: after a few minutes the schedule and the cluster's time are correct, and no run was lost or duplicated. Clock a is
 // the central node's.
-func TestWrongClocks(t *testing.T) {
+func TestWrongClocksOnlyDelayTasks(t *testing.T) {
 	testtier.Slow(t, "it simulates hours of cluster time")
 	t.Parallel()
 	type all []*wrongClock
@@ -143,28 +147,32 @@ func TestWrongClocks(t *testing.T) {
 						m.Now, m.Delay = w.now, func(string) time.Duration { return 30 * time.Second }
 					})
 					if c.WaitCentral() != c.Node(1) {
-						t.Fatal("another node is central")
+						t.Fatal("another node is central, want n1")
 					}
-					spec := api.TaskSpec{Document: "sales", Every: api.Duration(time.Minute), Attempts: 3, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(time.Minute)}
+					spec := api.TaskSpec{
+						Document: "sales", Every: api.Duration(time.Minute), Attempts: 3, Timeout: api.Duration(time.Minute),
+						CatchUp: api.Duration(time.Minute),
+					}
 					if _, err := c.Node(1).API().PutTask(t.Context(), "t", spec); err != nil {
 						t.Fatal(err)
 					}
 					time.Sleep(2*time.Minute + 15*time.Second) // between two renewals of the lease
 					tt.happen(c, clocks)
 					time.Sleep(3 * time.Minute)
-					before := runsOf(c)
+					before := countSucceededRuns(c)
 					time.Sleep(5 * time.Minute)
-					after := runsOf(c)
+					after := countSucceededRuns(c)
 					if got := after - before; got < 4 || got > 6 {
-						t.Errorf("%d runs in five minutes when all is right again", got)
+						t.Errorf("%d runs in five minutes after the clocks were corrected, want 4 to 6", got)
 					}
 					for _, o := range c.WaitCentral().Agent.View().Occurrences("t") {
 						if o.Attempt > 1 || o.State == fsm.OccurrenceLost {
-							t.Errorf("due %s: %s in %d attempts: %s", o.Due.Time(), o.State, o.Attempt, o.Error)
+							t.Errorf("the occurrence due %s is %s after %d attempts (%s), want one attempt that is not lost",
+								o.Due.Time(), o.State, o.Attempt, o.Error)
 						}
 					}
 					if off := c.WaitCentral().Agent.View().At().Sub(time.Now().Add(tt.right)); off.Abs() > time.Minute {
-						t.Errorf("the cluster's time is %v ahead", off)
+						t.Errorf("the cluster's time is %v ahead, want at most a minute", off)
 					}
 					c.WaitSame()
 				})
@@ -173,8 +181,7 @@ func TestWrongClocks(t *testing.T) {
 	}
 }
 
-// TestWrongClocksAreNamed: every node's status, and usher doctor there, name the clock that is wrong, and no other.
-func TestWrongClocksAreNamed(t *testing.T) {
+func TestStatusNamesOnlyTheWrongClock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var clocks []*wrongClock
@@ -189,20 +196,22 @@ func TestWrongClocksAreNamed(t *testing.T) {
 		for _, n := range c.Up() {
 			st, err := n.API().Status(t.Context(), api.Stale())
 			const want = "the clock of n2 is 2h0m0s ahead of the cluster's time"
-			if all := strings.Join(st.Warnings, "\n"); err != nil || strings.Count(all, "the clock of") != 1 || !strings.Contains(all, want) {
-				t.Errorf("%s: %v, %q", n.Name, err, st.Warnings)
+			all := strings.Join(st.Warnings, "\n")
+			if err != nil || strings.Count(all, "the clock of") != 1 || !strings.Contains(all, want) {
+				t.Errorf("the status of %s: %v, warnings %q; want only %q", n.Name, err, st.Warnings, want)
 			}
 		}
 		clocks[1].set(0)
 		time.Sleep(3 * time.Second)
-		if st, err := c.Node(1).API().Status(t.Context(), api.Stale()); err != nil || strings.Contains(strings.Join(st.Warnings, ""), "clock") {
-			t.Errorf("when it is right again: %v, %q", err, st.Warnings)
+		st, err := c.Node(1).API().Status(t.Context(), api.Stale())
+		if err != nil || strings.Contains(strings.Join(st.Warnings, ""), "clock") {
+			t.Errorf("the status after the clock was corrected: %v, warnings %q; want none about clocks", err, st.Warnings)
 		}
 	})
 }
 
-// runsOf counts the runs of the task that succeeded.
-func runsOf(c *Cluster) (n int) {
+// countSucceededRuns counts the runs of the task that succeeded.
+func countSucceededRuns(c *Cluster) (n int) {
 	for _, o := range c.WaitCentral().Agent.View().Occurrences("t") {
 		if o.State == fsm.OccurrenceSucceeded {
 			n++

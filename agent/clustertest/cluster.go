@@ -11,8 +11,8 @@
 //	})
 //
 // Scheduling inside a bubble is not deterministic, so tests assert invariants, and
-// New's clean-up asserts the general ones: every node stops without an error, and
-// nodes that stand at the same revision have the same state.
+// New's cleanup asserts the general ones: every node stops without an error, its data
+// directory holds only known files, and no connection is left open.
 package clustertest
 
 import (
@@ -103,8 +103,8 @@ func New(t *testing.T, n int, prepare ...func(*Node)) *Cluster {
 	return c.build(n)
 }
 
-// Beside creates an independent cluster of n nodes on the same network. The first such cluster's addresses start at 10.0.1.1.
-func (c *Cluster) Beside(n int, prepare ...func(*Node)) *Cluster {
+// NewNeighbor creates an independent cluster of n nodes on the same network. The first such cluster's addresses start at 10.0.1.1.
+func (c *Cluster) NewNeighbor(n int, prepare ...func(*Node)) *Cluster {
 	c.T.Helper()
 	return (&Cluster{T: c.T, Net: c.Net, User: c.User, log: c.log, prepare: prepare, index: c.index + 1}).build(n)
 }
@@ -117,7 +117,7 @@ func (c *Cluster) build(n int) *Cluster {
 	c.T.Helper()
 	c.T.Cleanup(c.close)
 	c.init(c.Add())
-	if n > 10 { // more than the first join token lets in
+	if n > 10 { // the first join token has too few uses
 		token, err := c.Node(1).API().CreateJoinToken(c.T.Context(), api.JoinTokenSpec{Uses: n})
 		if err != nil {
 			c.T.Fatal(err)
@@ -133,7 +133,7 @@ func (c *Cluster) build(n int) *Cluster {
 	for _, node := range c.nodes {
 		node.WaitReady()
 	}
-	c.WaitVoters(min(n-(n+1)%2*btoi(n > 2), 5))
+	c.WaitVoters(min(n-(n+1)%2*btoi(n > 2), 5)) // an odd number up to five, except in a cluster of two
 	c.Settle()
 	return c
 }
@@ -216,7 +216,7 @@ func (c *Cluster) startJoined(n *Node) {
 	n.Start()
 }
 
-// Node is the i-th machine, from 1.
+// Node returns the i-th machine, counting from 1.
 func (c *Cluster) Node(i int) *Node { return c.nodes[i-1] }
 
 // Up returns the nodes whose agents are running.
@@ -289,7 +289,7 @@ func (n *Node) WaitReady() {
 	select {
 	case <-n.Agent.Ready():
 	case err := <-n.done:
-		n.c.T.Fatalf("%s ended: %v", n.Name, err)
+		n.c.T.Fatalf("%s exited before it was ready: %v", n.Name, err)
 	case <-time.After(time.Minute):
 		n.c.T.Fatalf("%s is not ready after a minute", n.Name)
 	}
@@ -319,7 +319,7 @@ func (n *Node) Crash() {
 	n.c.Net.HealHost(n.Host)
 }
 
-// Ended waits for an agent that ends by itself and returns why.
+// Ended waits for the agent to exit on its own, and returns its error.
 func (n *Node) Ended() error {
 	n.c.T.Helper()
 	select {
@@ -327,12 +327,12 @@ func (n *Node) Ended() error {
 		n.Agent = nil
 		return err
 	case <-time.After(time.Minute):
-		n.c.T.Fatalf("%s has not ended by itself", n.Name)
+		n.c.T.Fatalf("%s is still running after a minute, want it to exit", n.Name)
 		return nil
 	}
 }
 
-// API is a client of the node's socket.
+// API returns a client of the node's Unix socket.
 func (n *Node) API() *api.Client {
 	n.c.T.Helper()
 	client, err := api.NewClient(api.ClientConfig{Address: "unix:" + n.Config.API.Socket, Dial: n.Host.DialContext})
@@ -343,7 +343,7 @@ func (n *Node) API() *api.Client {
 	return client
 }
 
-// Browser is a browser without cookies; give it a jar to keep its session.
+// Browser returns a client on the users' host that has no cookie jar and follows no redirects.
 func (c *Cluster) Browser() *http.Client {
 	tr := &http.Transport{DialContext: c.User.DialContext, DisableKeepAlives: true}
 	return &http.Client{Transport: tr, Timeout: 30 * time.Second, CheckRedirect: func(*http.Request, []*http.Request) error {
@@ -351,10 +351,10 @@ func (c *Cluster) Browser() *http.Client {
 	}}
 }
 
-// Door is the URL of the node's door.
+// Door returns the URL of the node's door.
 func (n *Node) Door() string { return "http://" + n.Config.Door.Listen }
 
-// Central is the node that leads now, or nil.
+// Central returns the current leader, or nil.
 func (c *Cluster) Central() *Node {
 	for _, n := range c.Up() {
 		if st := n.Agent.Status(); st.IsLeader {
@@ -412,7 +412,7 @@ func (c *Cluster) Eventually(limit time.Duration, what string, cond func() bool)
 			return
 		}
 		if time.Now().After(end) {
-			c.T.Fatalf("no %s within %v", what, limit)
+			c.T.Fatalf("timed out after %v waiting for: %s", limit, what)
 		}
 	}
 }
@@ -422,7 +422,7 @@ func (n *Node) ID() peer.ID { return n.Agent.ID() }
 
 func (c *Cluster) close() {
 	c.Net.HealAll()
-	if len(c.nodes) > oneByOne {
+	if len(c.nodes) > oneByOne { // stop all at once
 		for _, n := range c.Up() {
 			n.cancel()
 		}
@@ -434,11 +434,11 @@ func (c *Cluster) close() {
 	for _, n := range c.nodes {
 		files, err := os.ReadDir(n.Config.DataDir)
 		if err != nil {
-			c.T.Errorf("%s: %v", n.Name, err)
+			c.T.Errorf("list the data directory of %s: %v", n.Name, err)
 		}
 		for _, f := range files {
 			if _, known := datadir.Of(f.Name()); !known {
-				c.T.Errorf("%s keeps %s, which package datadir does not know", n.Name, f.Name())
+				c.T.Errorf("the data directory of %s has the entry %s, which package datadir does not list", n.Name, f.Name())
 			}
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
@@ -34,12 +35,14 @@ func set(t *testing.T, n *Node, key, value string) {
 	}
 }
 
-func text(n *Node, key string) string { return fsm.TextKey(key).In(n.Agent.View()) }
+func textSetting(n *Node, key string) string { return fsm.TextKey(key).In(n.Agent.View()) }
 
-func TestThreeNodesElectWriteIsolateHeal(t *testing.T) {
+func TestIsolatedLeaderIsReplacedAndRefusesWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
+
+		// Every node accepts writes.
 		c := New(t, 3)
 		t.Logf("three voters after %v", time.Since(began))
 		c.WaitSame()
@@ -48,6 +51,8 @@ func TestThreeNodesElectWriteIsolateHeal(t *testing.T) {
 			set(t, n, "session.idle_timeout", []string{"10m", "11m", "12m"}[i])
 		}
 		c.WaitSame()
+
+		// The leader is isolated. The others elect a new one, and only that accepts writes.
 		c.Net.Isolate(old.Host)
 		cut := time.Now()
 		central := c.WaitCentral(old)
@@ -58,29 +63,31 @@ func TestThreeNodesElectWriteIsolateHeal(t *testing.T) {
 		if _, err := old.API().SetSetting(ctx, "session.idle_timeout", "30m"); problemCode(err) != "no_quorum" {
 			t.Fatalf("a write on the isolated node: %v, want no quorum", err)
 		}
+
+		// After the network heals, all nodes have the majority's value.
 		time.Sleep(time.Minute)
 		c.Net.HealAll()
 		healed := time.Now()
 		c.WaitSame()
 		t.Logf("equal states %v after healing", time.Since(healed))
 		for _, n := range c.Up() {
-			if got := text(n, "session.idle_timeout"); got != "20m" {
-				t.Fatalf("%s has %s", n.Name, got)
+			if got := textSetting(n, "session.idle_timeout"); got != "20m" {
+				t.Fatalf("after healing, session.idle_timeout on %s is %s, want 20m", n.Name, got)
 			}
 		}
 	})
 }
 
-// TestWriteWhileTheCentralNodeVanishes: the machine has lost its power, and the others take a moment to know.
-func TestWriteWhileTheCentralNodeVanishes(t *testing.T) {
+// The machine has lost power, which the others notice only after a moment.
+func TestWriteToSilentLeaderIsRetriedAtItsSuccessor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, central, other := voting(t, 3)
+		c, central, other := newVotingCluster(t, 3)
 		c.Net.Isolate(central.Host)
 		began := time.Now()
 		set(t, other, "session.scope", "document")
 		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("a write that went to it took %v", took)
+			t.Errorf("a write that was forwarded to the silent leader took %v, want at most 3s", took)
 		}
 	})
 }
@@ -89,16 +96,12 @@ func TestWriteWhileTheCentralNodeVanishes(t *testing.T) {
 func get(t *testing.T, client *http.Client, url string, cookies ...*http.Cookie) (status int, node string, set []*http.Cookie) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, c := range cookies {
 		req.AddCookie(c)
 	}
 	resp, err := client.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer resp.Body.Close()
 	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 		t.Fatal(err)
@@ -111,12 +114,12 @@ func session(t *testing.T, c *Cluster, at *Node) (node string, cookies []*http.C
 	t.Helper()
 	status, node, cookies := get(t, c.Browser(), at.Door()+"/doc/sales")
 	if status != http.StatusOK || node == "" {
-		t.Fatalf("a new session at %s: status %d from %q", at.Name, status, node)
+		t.Fatalf("a new session at %s: status %d from %q, want 200 and a node's name", at.Name, status, node)
 	}
 	return node, cookies
 }
 
-func TestSessionsStayAcrossDoors(t *testing.T) {
+func TestSessionsKeepTheirNodeAtEveryDoor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -128,19 +131,19 @@ func TestSessionsStayAcrossDoors(t *testing.T) {
 			counts[node]++
 			for _, door := range c.Up() {
 				if status, got, _ := get(t, c.Browser(), door.Door()+"/doc/sales", cookies...); status != 200 || got != node {
-					t.Fatalf("session of %s at the door of %s: status %d from %s", node, door.Name, status, got)
+					t.Fatalf("session of %s at the door of %s: status %d from %s, want 200 from its node", node, door.Name, status, got)
 				}
 			}
 		}
 		for node, n := range counts {
 			if n < 8 || n > 12 {
-				t.Errorf("%s has %d of 30 sessions", node, n)
+				t.Errorf("%s has %d of 30 sessions, want 8 to 12", node, n)
 			}
 		}
 	})
 }
 
-func TestOwnerCrashMovesItsSessionsAlone(t *testing.T) {
+func TestOwnerCrashMovesOnlyItsSessions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -155,6 +158,8 @@ func TestOwnerCrashMovesItsSessionsAlone(t *testing.T) {
 			node, cookies := session(t, c, c.Node(1+i%3))
 			users = append(users, user{node, cookies})
 		}
+
+		// One node crashes. All users are served within 2 s, and only its own have moved.
 		victim := c.Node(2)
 		victim.Crash()
 		for i, u := range users {
@@ -163,11 +168,11 @@ func TestOwnerCrashMovesItsSessionsAlone(t *testing.T) {
 			took := time.Since(began)
 			switch {
 			case status != 200 || took > 2*time.Second:
-				t.Errorf("user %d of %s: status %d after %v", i, u.node, status, took)
+				t.Errorf("user %d of %s: status %d after %v, want 200 within 2s", i, u.node, status, took)
 			case u.node != victim.Name && node != u.node:
-				t.Errorf("user %d was moved from the living %s to %s", i, u.node, node)
+				t.Errorf("user %d moved from the running node %s to %s, want no move", i, u.node, node)
 			case u.node == victim.Name && node == victim.Name:
-				t.Errorf("user %d was answered by the dead", i)
+				t.Errorf("user %d was served by the crashed node, want another one", i)
 			}
 		}
 		victim.Start()
@@ -176,7 +181,7 @@ func TestOwnerCrashMovesItsSessionsAlone(t *testing.T) {
 	})
 }
 
-func TestWithoutQuorumTheDoorGoesOn(t *testing.T) {
+func TestDoorKeepsServingWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -187,27 +192,33 @@ func TestWithoutQuorumTheDoorGoesOn(t *testing.T) {
 		for node := ""; node != last.Name; {
 			node, cookies = session(t, c, last)
 		}
+
+		// Two of three nodes crash. The last one keeps serving its session and its status page.
 		c.Node(1).Crash()
 		c.Node(2).Crash()
 		time.Sleep(5 * time.Second)
 		for range testtier.Size(2, 10) {
 			if status, node, _ := get(t, c.Browser(), last.Door()+"/doc/sales", cookies...); status != 200 || node != last.Name {
-				t.Fatalf("an existing session without quorum: status %d from %s", status, node)
+				t.Fatalf("an existing session without a quorum: status %d from %s, want 200 from %s", status, node, last.Name)
 			}
 			time.Sleep(time.Minute)
 		}
 		if status, _, _ := get(t, c.Browser(), last.Door()+"/usher/status"); status != 200 {
-			t.Fatalf("status page without quorum: %d", status)
+			t.Fatalf("status page without quorum: %d, want 200", status)
 		}
+
+		// Writes fail quickly, and the status reports the outage.
 		began := time.Now()
 		_, err := last.API().SetSetting(t.Context(), "session.scope", "document")
 		if problemCode(err) != "no_quorum" || time.Since(began) > 5*time.Second {
-			t.Fatalf("a write without quorum: %v after %v", err, time.Since(began))
+			t.Fatalf("a write without quorum: %v after %v, want no_quorum within 5s", err, time.Since(began))
 		}
 		st, err := last.API().Status(t.Context())
 		if err != nil || !st.Stale || st.Quorum || st.Servers.Reachable != 1 || st.Servers.Voters != 3 {
-			t.Fatalf("status without quorum: %+v, %v", st, err)
+			t.Fatalf("status without quorum: %+v, %v; want a stale status with 1 of 3 voters reachable", st, err)
 		}
+
+		// Writes succeed once the others are back.
 		c.Node(1).Start()
 		c.Node(2).Start()
 		c.Node(1).WaitReady()
@@ -225,6 +236,8 @@ func TestDoorsServeFromTheCacheBeforeThereIsALeader(t *testing.T) {
 		c.WaitSame()
 		time.Sleep(15 * time.Second)
 		node, cookies := session(t, c, c.Node(1))
+
+		// All nodes stop, and only the session's owner starts again.
 		for _, n := range c.Up() {
 			n.Stop()
 		}
@@ -237,11 +250,13 @@ func TestDoorsServeFromTheCacheBeforeThereIsALeader(t *testing.T) {
 		owner.Start()
 		time.Sleep(3 * time.Second)
 		if owner.Agent.Status().Leader != "" || !owner.Agent.View().Cached() {
-			t.Fatal("one of three leads, or has live state")
+			t.Fatal("the only running node has a leader or live state, want only its cached state")
 		}
 		if status, got, _ := get(t, c.Browser(), owner.Door()+"/doc/sales", cookies...); status != 200 || got != node {
 			t.Fatalf("before there is a leader: status %d from %q, want %s (the setting from the cache)", status, got, node)
 		}
+
+		// The others start, and the cluster converges.
 		for i := 1; i <= 3; i++ {
 			if n := c.Node(i); n != owner {
 				n.Start()
@@ -254,7 +269,7 @@ func TestDoorsServeFromTheCacheBeforeThereIsALeader(t *testing.T) {
 	})
 }
 
-func TestJoinAndLeaveOfAFourthAndFifthNode(t *testing.T) {
+func TestFiveVotersOnlyWhileThereAreFiveNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -266,11 +281,11 @@ func TestJoinAndLeaveOfAFourthAndFifthNode(t *testing.T) {
 		c.WaitVoters(5)
 		c.WaitSame()
 		set(t, five, "session.scope", "document")
-		if err := c.Node(1).API().RemoveNode(t.Context(), five.Name, false); err != nil {
-			t.Fatal(err)
-		}
+
+		// Removing the fifth node stops it, and leaves three voters.
+		testkit.OK(t, c.Node(1).API().RemoveNode(t.Context(), five.Name, false))
 		if err := five.Ended(); !errors.Is(err, agent.ErrRemoved) || !errors.Is(err, config.ErrPermanent) {
-			t.Fatalf("the removed node ended with %v", err)
+			t.Fatalf("the removed node exited with %v, want ErrRemoved and ErrPermanent", err)
 		}
 		c.WaitVoters(3)
 		c.WaitSame()
@@ -278,8 +293,7 @@ func TestJoinAndLeaveOfAFourthAndFifthNode(t *testing.T) {
 	})
 }
 
-// A node that was offline or cut off when it was removed still learns of its removal.
-func TestRemovedWhileAway(t *testing.T) {
+func TestUnreachableNodeLearnsOfItsRemovalOnReturn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -290,15 +304,13 @@ func TestRemovedWhileAway(t *testing.T) {
 		off.Stop()
 		c.Net.Isolate(cut.Host)
 		for _, n := range []*Node{off, cut} {
-			if err := c.Node(1).API().RemoveNode(t.Context(), n.Name, true); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, c.Node(1).API().RemoveNode(t.Context(), n.Name, true))
 		}
 		c.Net.HealHost(cut.Host)
 		off.Start()
 		for _, n := range []*Node{off, cut} {
 			if err := n.Ended(); !errors.Is(err, agent.ErrRemoved) || !errors.Is(err, config.ErrPermanent) {
-				t.Errorf("%s ended with %v", n.Name, err)
+				t.Errorf("%s exited with %v, want ErrRemoved and ErrPermanent", n.Name, err)
 			}
 		}
 	})
@@ -329,9 +341,13 @@ func TestAddressesMayChangeAndBeSwapped(t *testing.T) {
 			}
 			c.WaitSame()
 		}
+
+		// The nodes swap their addresses.
 		move("10.0.0.2", "10.0.0.3", "10.0.0.1")
 		up()
 		set(t, c.Node(1), "session.scope", "document")
+
+		// All nodes get new addresses, and need one join address to find each other.
 		time.Sleep(12 * time.Second)
 		move("10.0.1.1", "10.0.1.2", "10.0.1.3")
 		for i := 1; i <= 3; i++ {
@@ -342,7 +358,7 @@ func TestAddressesMayChangeAndBeSwapped(t *testing.T) {
 	})
 }
 
-func TestCentralCutOffWhileATaskRuns(t *testing.T) {
+func TestTaskHistorySurvivesLeaderIsolation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -356,6 +372,8 @@ func TestCentralCutOffWhileATaskRuns(t *testing.T) {
 		for _, n := range c.Up() {
 			n.WaitReady()
 		}
+
+		// A task runs every five seconds.
 		central := c.WaitCentral()
 		spec := api.TaskSpec{
 			Document: "sales", Every: api.Duration(5 * time.Second), Attempts: 3,
@@ -372,6 +390,8 @@ func TestCentralCutOffWhileATaskRuns(t *testing.T) {
 			}
 			return false
 		}
+
+		// The leader is isolated during a run.
 		c.Eventually(time.Minute, "a running task", running)
 		c.Net.Isolate(central.Host)
 		next := c.WaitCentral(central)
@@ -379,32 +399,33 @@ func TestCentralCutOffWhileATaskRuns(t *testing.T) {
 		// 45 s. The cut lasts long enough for most occurrences to succeed anyway.
 		time.Sleep(2 * time.Minute)
 		c.Net.HealAll()
+
+		// Every due time has exactly one finished record.
 		if _, err := next.API().PauseTask(t.Context(), "t", "the test ends"); err != nil {
 			t.Fatal(err)
 		}
 		c.Eventually(2*time.Minute, "an end of every occurrence", next.EndHeldRuns)
 		if succeeded, all := checkHistory(t, next, "t", 5*time.Second); succeeded < all/2 {
-			t.Errorf("only %d of %d occurrences succeeded", succeeded, all)
+			t.Errorf("only %d of %d occurrences succeeded, want at least half", succeeded, all)
 		}
 		c.WaitSame()
 	})
 }
 
-// checkHistory checks that every due time from the first to the last has exactly
-// one record, that each is terminal, and that no two attempts overlapped. It returns
-// how many occurrences succeeded, and how many there are.
+// checkHistory checks that every due time from the first to the last has exactly one record, and that each record is terminal.
+// It returns how many occurrences succeeded, and how many there are.
 func checkHistory(t *testing.T, n *Node, task string, every time.Duration) (succeeded, total int) {
 	t.Helper()
 	all := n.Agent.View().Occurrences(task)
 	if len(all) < 10 {
-		t.Fatalf("only %d occurrences", len(all))
+		t.Fatalf("the task has %d occurrences, want at least 10", len(all))
 	}
 	for i, o := range all {
 		if !o.State.Terminal() {
-			t.Errorf("the occurrence due %s is %s", o.Due.Time(), o.State)
+			t.Errorf("the occurrence due %s is %s, want a terminal state", o.Due.Time(), o.State)
 		}
 		if i > 0 && o.Due.Time().Sub(all[i-1].Due.Time()) != every {
-			t.Errorf("%s follows %s", o.Due.Time(), all[i-1].Due.Time())
+			t.Errorf("the occurrence due %s follows the one due %s, want a gap of %v", o.Due.Time(), all[i-1].Due.Time(), every)
 		}
 		if o.State == fsm.OccurrenceSucceeded {
 			succeeded++
@@ -413,7 +434,7 @@ func checkHistory(t *testing.T, n *Node, task string, every time.Duration) (succ
 	return succeeded, len(all)
 }
 
-func TestPlannedMoveOfTheCentralRole(t *testing.T) {
+func TestCentralRoleMovesOnRequestAtAnyNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -435,34 +456,32 @@ func TestPlannedMoveOfTheCentralRole(t *testing.T) {
 					t.Fatal(err)
 				}
 				if got, err := asked.API().MoveCentral(t.Context(), ""); err != nil || got.Node == nil || got.Node.Name == leads.Name {
-					t.Fatalf("away from %s, asked at %s: %+v, %v", leads.Name, asked.Name, got, err)
+					t.Fatalf("MoveCentral away from %s, requested at %s: %+v, %v; want another node", leads.Name, asked.Name, got, err)
 				}
 			}
 		}
 	})
 }
 
-func TestRolledBackDataDirectoryFollowsAnew(t *testing.T) {
+func TestNodeWithRolledBackDataDirectoryCatchesUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		n := c.Node(3)
 		time.Sleep(12 * time.Second)
+
+		// Copy the data directory, and then make a change that the copy lacks.
 		n.Stop()
 		saved := t.TempDir()
-		if err := os.CopyFS(saved, os.DirFS(n.Config.DataDir)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.CopyFS(saved, os.DirFS(n.Config.DataDir)))
 		n.Start()
 		n.WaitReady()
 		set(t, n, "session.scope", "document")
+
+		// Put the copy back. CopyFS widens the permissions, so they are restored too.
 		n.Stop()
-		if err := os.RemoveAll(n.Config.DataDir); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.CopyFS(n.Config.DataDir, os.DirFS(saved)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.RemoveAll(n.Config.DataDir))
+		testkit.OK(t, os.CopyFS(n.Config.DataDir, os.DirFS(saved)))
 		err := filepath.WalkDir(n.Config.DataDir, func(path string, d fs.DirEntry, err error) error {
 			if err != nil {
 				return err
@@ -472,33 +491,32 @@ func TestRolledBackDataDirectoryFollowsAnew(t *testing.T) {
 			}
 			return os.Chmod(path, 0o600)
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
+
+		// The node sets its outdated log aside, and gets the change from the others.
 		n.Start()
 		n.WaitReady()
 		aside, err := filepath.Glob(filepath.Join(n.Config.DataDir, "raft.rolled-back-*"))
 		if err != nil || len(aside) != 1 {
-			t.Fatalf("set aside: %v, %v", aside, err)
+			t.Fatalf("Raft directories that were set aside: %v, %v; want one", aside, err)
 		}
 		c.WaitVoters(3)
 		c.WaitSame()
-		if got := text(n, "session.scope"); got != "document" {
-			t.Fatalf("the node has %q after following anew", got)
+		if got := textSetting(n, "session.scope"); got != "document" {
+			t.Fatalf("after catching up, session.scope is %q, want document", got)
 		}
 	})
 }
 
-// TestVotersStayWhenNodesBlink crashes and immediately restarts nodes, so that gossip is always out of date. That must not demote a
-// voter.
-func TestVotersStayWhenNodesBlink(t *testing.T) {
+// Nodes crash and restart immediately, so that gossip is always out of date.
+func TestQuickRestartsDemoteNoVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		check := func(what string) {
 			for _, n := range c.Up() {
 				if st := n.Agent.Status(); st.IsLeader && len(st.Voters) != 3 {
-					t.Fatalf("%s: %s leads %d voters", what, n.Name, len(st.Voters))
+					t.Fatalf("%s: %s leads %d voters, want 3", what, n.Name, len(st.Voters))
 				}
 			}
 		}
@@ -511,7 +529,7 @@ func TestVotersStayWhenNodesBlink(t *testing.T) {
 			n.Start()
 			for range 15 {
 				time.Sleep(200 * time.Millisecond)
-				check(n.Name + " blinked")
+				check(n.Name + " restarted")
 			}
 		}
 		for range testtier.Size(50, 100) {
@@ -543,16 +561,16 @@ func TestDrainKeepsSessionsUntilItsDeadline(t *testing.T) {
 		c.Settle()
 		for range 10 { // new sessions go elsewhere, the old one stays
 			if node, _ := session(t, c, c.Node(1)); node == n.Name {
-				t.Fatal("a draining node took a new session")
+				t.Fatal("a new session opened on the draining node, want another one")
 			}
 		}
 		if _, node, _ := get(t, c.Browser(), c.Node(3).Door()+"/doc/sales", cookies...); node != n.Name {
-			t.Fatalf("before the deadline the session was moved to %s", node)
+			t.Fatalf("before the deadline, the session moved to %s, want it on the draining node", node)
 		}
 		time.Sleep(32 * time.Second)
 		status, node, _ := get(t, c.Browser(), c.Node(3).Door()+"/doc/sales", cookies...)
 		if status != 200 || node == n.Name {
-			t.Fatalf("after the deadline: status %d from %s", status, node)
+			t.Fatalf("after the deadline: status %d from %s, want 200 from another node", status, node)
 		}
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/kerberos/kerberostest"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
@@ -30,29 +31,29 @@ import (
 
 const cheapHash = "$argon2id$v=19$m=8,t=1,p=1$AAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAA"
 
-func (s *guardedSite) export() string {
+func (s *accessCluster) export() string {
 	s.T.Helper()
 	f, err := s.api.ExportCluster(s.T.Context())
-	s.must(nil, err)
+	testkit.OK(s.T, err)
 	return f.YAML
 }
 
-// applyFile applies a file, checks that its dry run was true and that repeating it changes nothing, and lists the changes.
-func (s *guardedSite) applyFile(in api.ClusterApply) string {
+// applyFile applies a file, checks that its dry run predicted the changes and that repeating it changes nothing, and lists the changes.
+func (s *accessCluster) applyFile(in api.ClusterApply) string {
 	s.T.Helper()
 	var plans [3]api.ClusterPlan
 	for i := range plans {
 		var err error
 		in.DryRun = i == 0
 		plans[i], err = s.api.ApplyCluster(s.T.Context(), in, api.Widen(api.WidenAllow))
-		s.must(nil, err)
+		testkit.OK(s.T, err)
 	}
 	if diff := cmp.Diff(plans[0].Changes, plans[1].Changes); diff != "" || len(plans[2].Changes) > 0 {
-		s.T.Errorf("difference from the dry run: %s; changes of a second run: %v", diff, plans[2].Changes)
+		s.T.Errorf("difference from the dry run: %s; changes of a second run: %v; want neither", diff, plans[2].Changes)
 	}
 	for name, secret := range in.Secrets {
 		if strings.Contains(fmt.Sprint(plans)+s.export(), secret) {
-			s.T.Errorf("the secret %s is shown", name)
+			s.T.Errorf("the plan or the export contains the secret %s, want it hidden", name)
 		}
 	}
 	var out []string
@@ -67,16 +68,17 @@ func keytabSecret(t *testing.T, version uint8) string {
 }
 
 // applyEverything applies testdata/cluster.yaml and returns its secrets.
-func (s *guardedSite) applyEverything() map[string]string {
+func (s *accessCluster) applyEverything() map[string]string {
 	s.T.Helper()
 	text, err := os.ReadFile("testdata/cluster.yaml")
-	s.must(nil, err)
+	testkit.OK(s.T, err)
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Node(1).Agent.View().Cluster().Roots[0]})
 	fill := strings.NewReplacer("METADATA", strconv.Quote(samltest.New("https://id.example").Metadata()),
 		"CERTIFICATE", strconv.Quote(string(ca)))
 	secrets := map[string]string{
-		"setting/user.jwt_secret": tokenSecret, "provider/corp": "for corp", "provider/directory": "for searches", "task/hook": "for the hook",
-		"keytab/directory": keytabSecret(s.T, 1), "user/ada": cheapHash, "receiver/chat": "https://chat.example/key",
+		"setting/user.jwt_secret": tokenSecret, "provider/corp": "for corp", "provider/directory": "for searches",
+		"task/hook": "for the hook", "keytab/directory": keytabSecret(s.T, 1), "user/ada": cheapHash,
+		"receiver/chat": "https://chat.example/key",
 	}
 	s.applyFile(api.ClusterApply{File: []byte(fill.Replace(string(text))), Secrets: secrets})
 	return secrets
@@ -113,14 +115,16 @@ func storedFields(v fsm.View) map[string][]string {
 	return out
 }
 
-// TestClusterFileRoundTrip also fails if a stored row gets a field that the file does not carry.
-func TestClusterFileRoundTrip(t *testing.T) {
+// TestExportedClusterFileRecreatesTheConfiguration also fails if a stored row gets a field that the file does not carry.
+func TestExportedClusterFileRecreatesTheConfiguration(t *testing.T) {
 	t.Parallel()
 	var file string
 	var secrets map[string]string
 	var fields map[string][]string
+
+	// Configure everything in one cluster, and export it.
 	synctest.Test(t, func(t *testing.T) {
-		s := newGuardedSite(t)
+		s := newAccessCluster(t)
 		time.Sleep(time.Second) // The clusters must not agree on a task's start by chance.
 		secrets = s.applyEverything()
 		file, fields = s.export(), storedFields(s.Node(1).Agent.View())
@@ -135,18 +139,20 @@ func TestClusterFileRoundTrip(t *testing.T) {
 			t.Errorf("the export lacks %s:\n%s", want, file)
 		}
 	}
+
+	// The export gives a new cluster the same configuration, in any encoding.
 	synctest.Test(t, func(t *testing.T) {
-		s := newGuardedSite(t)
+		s := newAccessCluster(t)
 		s.applyFile(api.ClusterApply{File: []byte(file), Secrets: secrets})
 		if diff := cmp.Diff(file, s.export()) + cmp.Diff(fields, storedFields(s.Node(1).Agent.View())); diff != "" {
-			t.Errorf("the new cluster differs:\n%s", diff)
+			t.Errorf("the new cluster differs (-old +new):\n%s", diff)
 		}
 		crlf := strings.ReplaceAll(file, "\n", "\r\n")
 		little, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(crlf)
 		big, _ := unicode.UTF16(unicode.BigEndian, unicode.UseBOM).NewEncoder().String(file)
 		for name, saved := range map[string]string{"CRLF": crlf, "byte order mark": "\uFEFF" + file, "UTF-16LE": little, "UTF-16BE": big} {
 			if got := s.applyFile(api.ClusterApply{File: []byte(saved), Prune: true}); got != "" {
-				t.Errorf("%s: %s", name, got)
+				t.Errorf("applying the same file as %s changed %q, want nothing", name, got)
 			}
 		}
 		s.WaitSame()
@@ -156,7 +162,7 @@ func TestClusterFileRoundTrip(t *testing.T) {
 func TestInvalidClusterFileChangesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newGuardedSite(t)
+		s := newAccessCluster(t)
 		s.applyEverything()
 		before := s.export()
 		for _, c := range []struct {
@@ -193,37 +199,40 @@ func TestInvalidClusterFileChangesNothing(t *testing.T) {
 			{"secrets: {}", 2, "cannot prune secrets.hook"},
 			{"nodes:\n n1: {tags: Not A Tag}", 3, "nodes.n1"},
 		} {
-			in := api.ClusterApply{File: []byte("catalogue: {valid: {}}\n" + c.file), Prune: true, Secrets: map[string]string{"cut": cheapHash[:30]}}
+			in := api.ClusterApply{
+				File: []byte("catalogue: {valid: {}}\n" + c.file), Prune: true, Secrets: map[string]string{"cut": cheapHash[:30]},
+			}
 			_, err := s.api.ApplyCluster(t.Context(), in, api.Widen(api.WidenAllow))
 			got := fmt.Sprint(err)
-			if !strings.HasPrefix(got, fmt.Sprintf("line %d: ", c.line)) || !strings.Contains(got, c.want) || strings.Contains(got, "hunter2") {
+			if !strings.HasPrefix(got, fmt.Sprintf("line %d: ", c.line)) || !strings.Contains(got, c.want) ||
+				strings.Contains(got, "hunter2") {
 				t.Errorf("%q: got %s, want line %d and %s", c.file, got, c.line, c.want)
 			}
 		}
 		if _, err := s.api.ApplyCluster(t.Context(), api.ClusterApply{File: []byte("# nothing\n"), Prune: true}); err == nil {
-			t.Error("an empty file is accepted")
+			t.Error("ApplyCluster of an empty file succeeded, want an error")
 		}
 		if diff := cmp.Diff(before, s.export()); diff != "" {
-			t.Error(diff)
+			t.Errorf("invalid files changed the configuration (-before +after):\n%s", diff)
 		}
 	})
 }
 
-func TestClusterFileChanges(t *testing.T) {
+func TestClusterFileChangesOnlyWhatDiffers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
+		s, ctx := newAccessCluster(t), t.Context()
 		secrets := s.applyEverything()
 		provider := s.Node(1).Agent.View().SettingRow("sign_in.provider")
 		secrets["user/ada"], secrets["task/hook"], secrets["keytab/directory"] = "a new password", "rotated", keytabSecret(t, 2)
 		got := s.applyFile(api.ClusterApply{File: []byte(s.export()), Secrets: secrets})
 		if got != "update providers/directory, update users/ada, update secrets/hook" {
-			t.Errorf("new secrets: %s", got)
+			t.Errorf("applying new secrets changed %q, want only the directory, ada and the hook", got)
 		}
 		if s.Node(1).Agent.View().SettingRow("sign_in.provider") != provider {
 			t.Error("the unchanged provider setting was written, which signs all users out")
 		}
-		s.must(s.api.PauseTask(ctx, "tidy", "incident"))
+		s.succeeds(s.api.PauseTask(ctx, "tidy", "incident"))
 		for _, c := range []struct {
 			name, file, want string
 			prune            bool
@@ -247,20 +256,20 @@ func TestClusterFileChanges(t *testing.T) {
 	})
 }
 
-func TestProviderGetsNoSecretOfAnother(t *testing.T) {
+func TestProviderDoesNotInheritAnotherKindsSecret(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newGuardedSite(t)
+		s := newAccessCluster(t)
 		s.applyEverything()
 		s.applyFile(api.ClusterApply{File: []byte("providers: {pasted: {kind: local}}")})
 		if strings.Contains(s.export(), "provider/pasted") {
-			t.Error("the export of a local provider needs its former SAML key")
+			t.Error("the export of a local provider refers to its former SAML key, want no secret")
 		}
 		spec := api.ProviderSpec{Issuer: "https://id.example", ClientID: "a", Allow: []string{"everybody"}}
 		for _, name := range []string{"linked", "pasted", "directory"} {
 			_, err := s.api.PutProvider(t.Context(), name, api.ProviderChange{ProviderSpec: spec})
 			if !strings.Contains(fmt.Sprint(err), "cannot keep its secret") {
-				t.Errorf("%s: got %v", name, err)
+				t.Errorf("PutProvider(%s) of another kind without a secret: %v, want \"cannot keep its secret\"", name, err)
 			}
 		}
 		for _, c := range []struct {
@@ -272,46 +281,47 @@ func TestProviderGetsNoSecretOfAnother(t *testing.T) {
 			before, saved := revision(), map[string]string{"a": "from a snapshot"}
 			s.applyFile(api.ClusterApply{File: fmt.Appendf(nil, file, c.name, c.issuer), Secrets: saved, KeepSecrets: true})
 			if kept := revision() == before; kept != c.kept {
-				t.Errorf("restore of %+v: kept is %t", c, kept)
+				t.Errorf("restore %+v: the secret was kept: %t, want the opposite", c, kept)
 			}
 		}
 	})
 }
 
-func TestClusterFileKeepsFilesAndLogs(t *testing.T) {
+func TestPruningKeepsLibrariesWithFilesOrLogs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newGuardedSite(t)
+		s := newAccessCluster(t)
 		s.applyFile(api.ClusterApply{File: []byte("settings: {log.archive: true}\nlibraries: {empty: {}, full: {}}")})
 		s.Eventually(10*time.Minute, "the libraries", func() bool {
 			l, err := s.api.Library(t.Context(), "full")
 			return err == nil && l.Whole == 2 && s.Node(1).Agent.View().ArchivedLogs() != nil
 		})
 		up, err := s.api.Upload(t.Context(), "full", strings.NewReader("a"), 1)
-		s.must(nil, err)
-		s.must(s.api.ChangeFiles(t.Context(), "full", []api.FileChange{{Path: "a", Content: up.Content, Size: up.Size}}, nil))
+		testkit.OK(t, err)
+		s.succeeds(s.api.ChangeFiles(t.Context(), "full", []api.FileChange{{Path: "a", Content: up.Content, Size: up.Size}}, nil))
 		got := s.applyFile(api.ClusterApply{File: []byte("libraries: {}"), Prune: true})
 		if got != "remove libraries/empty" || strings.Contains(s.export(), fsm.LogLibrary) {
-			t.Errorf("got %s, and the export\n%s", got, s.export())
+			t.Errorf("pruning changed %q, want only the empty library removed, and no log library in the export:\n%s", got, s.export())
 		}
 	})
 }
 
-func TestClusterFileKeepsLaterChange(t *testing.T) {
+func TestClusterFileConflictsWithLaterEdit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
-		s.must(s.api.PutTask(ctx, "often", api.TaskSpec{Document: "sales", Every: api.Duration(time.Second)}))
+		s, ctx := newAccessCluster(t), t.Context()
+		s.succeeds(s.api.PutTask(ctx, "often", api.TaskSpec{Document: "sales", Every: api.Duration(time.Second)}))
 		for _, edited := range []bool{true, false} {
 			file := []byte("settings: {site.title: From the file}")
 			plan, err := s.api.ApplyCluster(ctx, api.ClusterApply{File: file, DryRun: true})
-			s.must(nil, err)
+			testkit.OK(t, err)
 			if time.Sleep(5 * time.Second); edited { // The task's runs alone are no conflict.
-				s.must(s.Node(2).API().SetSetting(ctx, "site.title", "By hand"))
+				s.succeeds(s.Node(2).API().SetSetting(ctx, "site.title", "By hand"))
 			}
 			_, err = s.api.ApplyCluster(ctx, api.ClusterApply{File: file, Version: plan.Version})
 			if (err != nil) != edited || strings.Contains(s.export(), "By hand") != edited {
-				t.Errorf("edited %t: got %v and\n%s", edited, err, s.export())
+				t.Errorf("apply (edited since the plan: %t): %v, want an error and the edit kept only if edited; the export:\n%s",
+					edited, err, s.export())
 			}
 		}
 	})
@@ -321,23 +331,24 @@ func TestClusterFileKeepsLaterChange(t *testing.T) {
 func TestNoClusterFileWidensAccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx, allow := newGuardedSite(t), t.Context(), api.Widen(api.WidenAllow)
+		s, ctx, allow := newAccessCluster(t), t.Context(), api.Widen(api.WidenAllow)
 		for cases := range slices.Chunk(accessCases(), testtier.Size(4, 1)) {
 			c := cases[0]
 			prepare := func() {
 				s.reset()
 				for _, edit := range c.prepare {
-					s.must(nil, edit(ctx, s.api, allow))
+					testkit.OK(t, edit(ctx, s.api, allow))
 				}
 			}
 			prepare()
-			s.must(nil, c.change(ctx, s.api, allow))
+			testkit.OK(t, c.change(ctx, s.api, allow))
 			file := s.export()
 			prepare()
 			before := s.admitted()
 			_, err := s.api.ApplyCluster(ctx, api.ClusterApply{File: []byte(file), Prune: true})
 			if more := gained(before, s.admitted()); len(more) > 0 || err != nil && (!widens(err) || c.want == staysClosed) {
-				t.Errorf("%s: got %v, and admitted %v", c.name, err, more)
+				t.Errorf("%s: ApplyCluster returned %v and newly admitted %v, want no new access and no needless refusal",
+					c.name, err, more)
 			}
 		}
 	})
@@ -347,7 +358,7 @@ func TestNoClusterFileWidensAccess(t *testing.T) {
 func TestLargeClusterFileIsAtomic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, size := newGuardedSite(t), testtier.Size(300, fsm.MaxCatalogue)
+		s, size := newAccessCluster(t), testtier.Size(300, fsm.MaxCatalogue)
 		file := bytes.NewBufferString("catalogue:\n")
 		for i := range size {
 			fmt.Fprintf(file, "  d%d: {text: %s}\n", i, strings.Repeat("x", 1000))
@@ -360,44 +371,49 @@ func TestLargeClusterFileIsAtomic(t *testing.T) {
 			}
 			seen <- len(v.Catalogue())
 		}()
-		s.must(s.Node(2).API().ApplyCluster(t.Context(), api.ClusterApply{File: file.Bytes()}))
+		s.succeeds(s.Node(2).API().ApplyCluster(t.Context(), api.ClusterApply{File: file.Bytes()}))
 		if n := <-seen; n != size {
-			t.Errorf("a state has %d of %d entries", n, size)
+			t.Errorf("the follower showed %d of %d entries, want all or none", n, size)
 		}
 		s.WaitSame()
 	})
 }
 
-func TestRestoreEveryKind(t *testing.T) {
+func TestSnapshotRestoresEveryKindOfConfiguration(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
+		s, ctx := newAccessCluster(t), t.Context()
 		s.applyEverything()
 		var saved bytes.Buffer
-		s.must(nil, s.api.Snapshot(ctx, &saved))
+		testkit.OK(t, s.api.Snapshot(ctx, &saved))
 		then, err := snapshot.Open(&saved, s.Recovery)
-		s.must(nil, err)
+		testkit.OK(t, err)
 		restore := func(only ...string) string {
 			file, err := clusterfile.Export(then.State.View(), only...)
-			s.must(nil, err)
+			testkit.OK(t, err)
 			secrets, err := clusterfile.Secrets(then.State.View(), file, then.OpenSecret)
-			s.must(nil, err)
+			testkit.OK(t, err)
 			return s.applyFile(api.ClusterApply{File: file, Secrets: secrets, KeepSecrets: true, Prune: true})
 		}
+
+		// Restoring some sections adds what is missing, and keeps a newer secret.
 		before := s.export()
-		s.must(nil, s.api.RemoveGrant(ctx, "sales"))
+		testkit.OK(t, s.api.RemoveGrant(ctx, "sales"))
 		s.applyFile(api.ClusterApply{File: []byte(s.export()), Secrets: map[string]string{"task/hook": "after a leak"}})
 		if got := restore("grants", "secrets"); got != "add grants/sales" {
-			t.Errorf("got %s", got)
+			t.Errorf("restoring grants and secrets changed %q, want only add grants/sales", got)
 		}
+
+		// After everything is pruned, a full restore brings it all back.
 		s.applyFile(api.ClusterApply{File: []byte(strings.Join(clusterfile.Sections(), ": {}\n") + ": {}"), Prune: true})
 		if left := s.export(); strings.Count(left, "\n") != len(clusterfile.Sections())+5 {
-			t.Errorf("more than the nodes is left:\n%s", left)
+			t.Errorf("after pruning everything, want only the nodes in the export:\n%s", left)
 		}
 		restore()
-		s.must(s.api.UnsetSetting(ctx, fsm.SettingClosed)) // Pruning the application has set it.
-		if diff := cmp.Diff(before, s.export()) + cmp.Diff(storedFields(then.State.View()), storedFields(s.Node(1).Agent.View())); diff != "" {
-			t.Error(diff)
+		s.succeeds(s.api.UnsetSetting(ctx, fsm.SettingClosed)) // Pruning the application has set it.
+		fields := storedFields(then.State.View())
+		if diff := cmp.Diff(before, s.export()) + cmp.Diff(fields, storedFields(s.Node(1).Agent.View())); diff != "" {
+			t.Errorf("the restored configuration differs (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -406,34 +422,34 @@ func TestRestoreEveryKind(t *testing.T) {
 func TestRestoreDropsNextCAKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := &guardedSite{Cluster: New(t, 3)}, t.Context()
+		s, ctx := &accessCluster{Cluster: New(t, 3)}, t.Context()
 		s.api = s.Node(1).API()
 		s.WaitVoters(3)
 		s.Node(3).Crash() // The rotation waits for it.
-		s.must(s.api.RotateCA(ctx))
+		s.succeeds(s.api.RotateCA(ctx))
 		s.Eventually(time.Minute, "the next CA", func() bool { return s.Node(1).Agent.View().Secret(vault.NextCAKey) != nil })
 		var saved bytes.Buffer
-		s.must(nil, s.api.Snapshot(ctx, &saved))
+		testkit.OK(t, s.api.Snapshot(ctx, &saved))
 		n := s.Add()
-		s.must(setup.Restore(ctx, n.Config, setup.RestoreOptions{From: &saved, Key: s.Recovery, By: "root", Now: time.Now}))
+		s.succeeds(setup.Restore(ctx, n.Config, setup.RestoreOptions{From: &saved, Key: s.Recovery, By: "root", Now: time.Now}))
 		n.Start()
 		if n.WaitReady(); n.Agent.View().Secret(vault.NextCAKey) != nil {
-			t.Error("the restored cluster has the key")
+			t.Error("the restored cluster has the next CA's key, want it dropped")
 		}
 	})
 }
 
-func TestClusterFileOfTheManual(t *testing.T) {
+func TestClusterFileExampleInTheManualApplies(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newGuardedSite(t)
+		s := newAccessCluster(t)
 		page, err := os.ReadFile("../../docs/cluster-file.md")
-		s.must(nil, err)
+		testkit.OK(t, err)
 		_, example, _ := bytes.Cut(page, []byte("```yaml"))
 		example, _, _ = bytes.Cut(example, []byte("```"))
 		got := s.applyFile(api.ClusterApply{File: example, Secrets: map[string]string{"user/ada": cheapHash}})
 		if !strings.Contains(got, "grants/") {
-			t.Errorf("got %s", got)
+			t.Errorf("the example changed %q, want grants among the changes", got)
 		}
 	})
 }
@@ -441,7 +457,7 @@ func TestClusterFileOfTheManual(t *testing.T) {
 func TestClusterFileAcceptsListsUnitsAndYes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newGuardedSite(t)
+		s := newAccessCluster(t)
 		s.applyFile(api.ClusterApply{File: []byte(`
 settings: {door.allow_networks: [10.0.0.0/8, 192.0.2.0/24], log.archive: no}
 libraries: {documents: {quota: 10GiB}}

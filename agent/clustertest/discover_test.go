@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm"
@@ -21,9 +22,7 @@ const clusterSecret = "0123456789abcdef0123456789abcdef"
 
 func (n *Node) useSecret(text string) {
 	n.Config.Cluster.SecretFile = filepath.Join(n.Config.DataDir, "..", "secret")
-	if err := os.WriteFile(n.Config.Cluster.SecretFile, []byte(text), 0o600); err != nil {
-		n.c.T.Fatal(err)
-	}
+	testkit.OK(n.c.T, os.WriteFile(n.Config.Cluster.SecretFile, []byte(text), 0o600))
 }
 
 // discover returns a join token, "create", or the progress and error of an attempt that got neither.
@@ -51,9 +50,7 @@ func TestOnlyTheFirstInstanceCreatesACluster(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.useSecret(clusterSecret) })
 		first, second, down, used := c.Add(), c.Add(), c.Add(), c.Add()
 		for _, dir := range []string{down.Config.DataDir, filepath.Join(used.Config.DataDir, datadir.Snapshots)} {
-			if err := os.MkdirAll(dir, 0o700); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.MkdirAll(dir, 0o700))
 		}
 		for name, s := range map[string]struct {
 			bootstrap, creates *Node
@@ -69,7 +66,7 @@ func TestOnlyTheFirstInstanceCreatesACluster(t *testing.T) {
 			for _, n := range []*Node{first, second, used} {
 				all.Go(func() {
 					if got := n.discover(s.bootstrap, s.peers...); (got == "create") != (n == s.creates) {
-						t.Errorf("%s: %s: %s", name, n.Name, got)
+						t.Errorf("%s: discovery on %s returned %q, want create: %t", name, n.Name, got, n == s.creates)
 					}
 				})
 			}
@@ -108,7 +105,7 @@ func TestJoinWithTheClusterSecret(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2, func(n *Node) { n.useSecret(clusterSecret) })
-		n, without := c.Add(), c.Beside(1).Node(1)
+		n, without := c.Add(), c.NewNeighbor(1).Node(1)
 		for _, s := range []struct {
 			secret, name, want string
 			at                 *Node
@@ -136,7 +133,7 @@ func TestJoinWithTheClusterSecret(t *testing.T) {
 func TestRotatingTheCARevokesTheClusterSecret(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		log := &lines{}
+		log := &logLines{}
 		c := New(t, 1, func(n *Node) { n.useSecret(clusterSecret); n.Log = log })
 		n, stranger, ctx := c.Node(1), c.Add(), t.Context()
 		stranger.useSecret(clusterSecret)

@@ -1,9 +1,6 @@
 package clustertest
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -23,6 +20,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/keypair"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport"
 )
 
@@ -33,15 +31,10 @@ func sharedCertificates(n *Node) {
 // selfSignedPFX returns a PFX file and its content.
 func (c *Cluster) selfSignedPFX(password string, life time.Duration, hosts ...string) ([]byte, tls.Certificate) {
 	c.T.Helper()
-	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	leaf := &x509.Certificate{DNSNames: hosts, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(life)}
-	der, _ := x509.CreateCertificate(rand.Reader, leaf, leaf, key.Public(), key)
-	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		c.T.Fatal(err)
-	}
-	file, _ := pkcs12.Modern.Encode(key, leaf, nil, password)
-	return file, tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
+	pair, _ := testkit.Certificate(c.T, time.Now().Add(life), hosts...)
+	file, err := pkcs12.Modern.Encode(pair.PrivateKey, pair.Leaf, nil, password)
+	testkit.OK(c.T, err)
+	return file, pair
 }
 
 // verifiedLeaf returns the certificate at addr if root vouches for it as host, and otherwise nil.
@@ -97,9 +90,7 @@ func (c *Cluster) setACME(keysAndValues ...string) {
 // serveDirectory serves h as https://ca on the cluster's network, and returns the value for acme.root.
 func (c *Cluster) serveDirectory(h http.HandlerFunc) string {
 	ln, err := c.Net.Host("ca", "10.8.8.8").Listen(c.T.Context(), "tcp", "10.8.8.8:443")
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	_, pair := c.selfSignedPFX("", 24*time.Hour, "ca")
 	s := &http.Server{Handler: h, ErrorLog: log.New(io.Discard, "", 0), ReadHeaderTimeout: time.Minute}
 	go func() { _ = s.Serve(tls.NewListener(ln, &tls.Config{Certificates: []tls.Certificate{pair}})) }()
@@ -107,7 +98,7 @@ func (c *Cluster) serveDirectory(h http.HandlerFunc) string {
 	return keypair.FormatRoots([]*x509.Certificate{pair.Leaf})
 }
 
-func TestOwnCertificateAtAllDoors(t *testing.T) {
+func TestUploadedCertificateIsServedByAllDoors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, sharedCertificates)
@@ -117,10 +108,12 @@ func TestOwnCertificateAtAllDoors(t *testing.T) {
 			file, pair := c.selfSignedPFX("secret", life, hosts...)
 			_, err := client.AddCertificate(t.Context(), api.CertificateFiles{Certificate: file, Key: []byte("secret"), Force: force})
 			if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
-				t.Fatalf("%v: %v, want %q", hosts, err, want)
+				t.Fatalf("AddCertificate for %v: %v, want the error %q", hosts, err, want)
 			}
 			return pair.Leaf
 		}
+
+		// A valid certificate is served and watched for its expiry. Unusable ones are refused.
 		first := add("", false, 10*time.Second, "wiki.test", "*.example")
 		add("valid only from", true, -time.Minute, "*.example")
 		add("no subject alternative name", false, time.Hour)
@@ -133,16 +126,16 @@ func TestOwnCertificateAtAllDoors(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		c.awaitWarningText("certificate_ends/_.example", "critical:")
 
+		// Certificates can be added, replaced and removed.
 		c.awaitLeaf("other.test", add("", false, time.Hour, "other.test"), nil)
 		second := add("", true, time.Hour, "*.example")
-		if err := client.RemoveCertificate(t.Context(), "Other.test"); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, client.RemoveCertificate(t.Context(), "Other.test"))
 		c.awaitLeaf("bi.example", second, nil)
 		if left := c.Node(2).Agent.View().Secrets("certificate/"); len(left) != 1 {
 			t.Errorf("%d keys are left, want 1", len(left))
 		}
 
+		// A node that restarts without a quorum still serves the certificate.
 		c.WaitSame()
 		for _, n := range c.Up() {
 			n.Crash()
@@ -150,13 +143,13 @@ func TestOwnCertificateAtAllDoors(t *testing.T) {
 		c.Node(3).Start()
 		c.awaitLeaf("bi.example", second, nil)
 		if all, err := c.Node(3).API().Certificates(t.Context()); err != nil || len(all.Items) != 1 {
-			t.Errorf("the list without a quorum: %+v, %v", all, err)
+			t.Errorf("Certificates() without a quorum = %+v, %v; want one", all, err)
 		}
 	})
 }
 
 // A rate limit outlasts the central node, and only an operator's request ends it early.
-func TestACMEBackoff(t *testing.T) {
+func TestACMERateLimitSurvivesLeaderCrash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, sharedCertificates)
@@ -177,22 +170,25 @@ func TestACMEBackoff(t *testing.T) {
 		c.setACME("root", root)
 		c.awaitWarningText(warning, "too many (rateLimited)")
 
+		// The next central node keeps waiting, until an operator asks for a renewal.
 		old := c.WaitCentral()
 		old.Crash()
 		client := c.WaitCentral(old).API()
 		time.Sleep(10 * time.Second)
 		all, err := client.Certificates(t.Context())
 		if err != nil || requests.Load() != 1 || time.Until(all.Items[0].NextOrder).Round(time.Hour) != 2*time.Hour {
-			t.Fatalf("%d requests: %+v, %v", requests.Load(), all, err)
+			t.Fatalf("after %d requests, Certificates() = %+v, %v; want one request and the next order in 2h", requests.Load(), all, err)
 		}
 		if _, err := client.RenewCertificate(t.Context(), "BI.example"); err != nil {
 			t.Fatal(err)
 		}
 		c.awaitWarningText(warning, "too large")
-		if all, err = client.Certificates(t.Context()); err != nil || time.Until(all.Items[0].NextOrder).Round(time.Minute) != 8*time.Minute {
-			t.Fatalf("after the second failure: %+v, %v", all, err)
+		all, err = client.Certificates(t.Context())
+		if err != nil || time.Until(all.Items[0].NextOrder).Round(time.Minute) != 8*time.Minute {
+			t.Fatalf("after the second failure: %+v, %v; want the next order in 8m", all, err)
 		}
 
+		// A directory at a forbidden address is reported.
 		c.Net.Host("link-local", "169.254.7.7") // exists only in this test's network
 		c.setACME("directory", "https://link-local/dir")
 		c.awaitWarningText(warning, "egress.allow_networks")
@@ -201,21 +197,19 @@ func TestACMEBackoff(t *testing.T) {
 	})
 }
 
-func TestCertificateSourcesOfListeners(t *testing.T) {
+func TestListenersServeInternalOrPFXCertificates(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, sharedCertificates, func(n *Node) { n.Config.API.Listen, n.Config.API.TLS = ":14748", "internal" })
 		n := c.Node(1)
 		row, _ := n.API().Cluster(t.Context())
 		roots, err := keypair.ParseRoots([]byte(row.Authorities[0]))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		check := func(host string, root *x509.Certificate) {
 			t.Helper()
 			for _, addr := range []string{n.Config.Door.Listen, n.Host.IP() + ":14748"} {
 				if c.verifiedLeaf(addr, host, root) == nil {
-					t.Errorf("%s has no certificate for %s", addr, host)
+					t.Errorf("%s serves no valid certificate for %s, want one", addr, host)
 				}
 			}
 		}
@@ -225,9 +219,7 @@ func TestCertificateSourcesOfListeners(t *testing.T) {
 		n.Stop()
 		path := filepath.Join(t.TempDir(), "bi.pfx")
 		file, pair := c.selfSignedPFX("", time.Hour, "bi.example")
-		if err := os.WriteFile(path, file, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, file, 0o600))
 		n.Config.Door.TLS, n.Config.Door.TLSCerts, n.Config.API.TLS, n.Config.API.TLSCert = "", []string{path}, "", path
 		n.Start()
 		n.WaitReady()

@@ -7,16 +7,14 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/cookiejar"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/coder/websocket"
-
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -95,15 +93,15 @@ func doorCount(t *testing.T, at *Node, name string) api.DoorCount {
 	t.Helper()
 	n, err := at.API().Node(t.Context(), name, api.Counted())
 	if err != nil || n.Count == nil || n.Count.Door == nil {
-		t.Fatalf("count the streams of %s: %+v, %v", name, n.Count, err)
+		t.Fatalf("count the streams of %s: %+v, %v; want a count for its door", name, n.Count, err)
 	}
 	return *n.Count.Door
 }
 
-// passingThrough returns a cluster whose first node has no engine. Through its door, a user has opened a WebSocket, an event stream
+// newClusterWithStreams returns a cluster whose first node has no engine. Through its door, a user has opened a WebSocket, an event stream
 // and a large download on the fast path, the same as responses to a POST on the slow path, and a large upload. Each of the functions
 // closes one of them.
-func passingThrough(t *testing.T) (*Cluster, []func() error) {
+func newClusterWithStreams(t *testing.T) (*Cluster, []func() error) {
 	t.Helper()
 	const large = 1 << 20
 	trickle := func(ctx context.Context, w io.Writer, flush func()) {
@@ -119,7 +117,7 @@ func passingThrough(t *testing.T) (*Cluster, []func() error) {
 	engine := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/ws":
-			new(lab).websocket(w, r)
+			new(fakeEngine).websocket(w, r)
 		case "/feed":
 			_, _ = io.Copy(io.Discard, r.Body)
 			w.Header().Set("Content-Type", "text/event-stream")
@@ -135,34 +133,29 @@ func passingThrough(t *testing.T) (*Cluster, []func() error) {
 		n.Config.Engines = []string{"http://127.0.0.1:3838"}
 		listen(t, n, "127.0.0.1:3838", engine)
 	}, withoutEngine("n1"))
-	browser, door := c.Browser(), c.Node(1).Door()
-	browser.Timeout = 0
-	browser.Jar, _ = cookiejar.New(nil)
-	get(t, browser, door+"/")
-	ws, _, err := websocket.Dial(t.Context(), door+"/ws", &websocket.DialOptions{HTTPClient: browser})
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := c.NewBrowser(c.Node(1))
+	b.client.Timeout = 0
+	b.Get("/")
+	ws, _, err := b.Dial("/ws")
+	testkit.OK(t, err)
 	ws.CloseRead(t.Context()) // responds to pings
 	closers := []func() error{ws.CloseNow}
 	for _, path := range []string{"/feed", "/download"} {
 		for method, body := range map[string]io.Reader{http.MethodGet: nil, http.MethodPost: io.MultiReader(strings.NewReader("chunked"))} {
-			get(t, browser, door+"/") // The fast path needs an idle connection to the owner.
-			r, _ := http.NewRequestWithContext(t.Context(), method, door+path, body)
-			resp, err := browser.Do(r)
-			if err != nil {
-				t.Fatal(err)
-			}
+			b.Get("/") // The fast path needs an idle connection to the owner.
+			r, _ := http.NewRequestWithContext(t.Context(), method, b.door.Door()+path, body)
+			resp, err := b.httpClient().Do(r)
+			testkit.OK(t, err)
 			closers = append(closers, resp.Body.Close)
 		}
 	}
 	uploading, cancel := context.WithCancel(t.Context())
 	body, sender := io.Pipe()
-	upload, _ := http.NewRequestWithContext(uploading, http.MethodPut, door+"/feed", body)
+	upload, _ := http.NewRequestWithContext(uploading, http.MethodPut, b.door.Door()+"/feed", body)
 	upload.ContentLength = large
 	go trickle(uploading, sender, func() {})
 	go func() {
-		if resp, err := browser.Do(upload); err == nil {
+		if resp, err := b.httpClient().Do(upload); err == nil {
 			_ = resp.Body.Close()
 		}
 	}()
@@ -183,7 +176,7 @@ func TestDrainWaitsForStreamsThroughTheDoor(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, closers := passingThrough(t)
+				c, closers := newClusterWithStreams(t)
 				at, left := c.Node(2), len(closers)
 				if got := doorCount(t, c.Node(1), "n2"); got != (api.DoorCount{}) {
 					t.Errorf("the owner's door counts %+v, want nothing", got)
@@ -245,7 +238,7 @@ func TestDrainWaitsUntilNewConnectionsGoElsewhere(t *testing.T) {
 	})
 }
 
-func TestDrainRetiresKeptConnectionsTwice(t *testing.T) {
+func TestDrainClosesKeepAliveConnectionsTwice(t *testing.T) {
 	t.Parallel()
 	for _, http2 := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -288,7 +281,7 @@ func (c *Cluster) wantEdgeUses(when, want string) {
 	}
 }
 
-func TestEdgeAndDNSPreferDoorsThatStayAndServe(t *testing.T) {
+func TestEdgeAndDNSAvoidDrainingAndIsolatedDoors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const active, draining, standby = peer.StateActive, peer.StateDraining, peer.StateStandby

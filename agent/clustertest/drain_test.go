@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// drainedLater returns a cluster whose second node has a session and is draining for thirty seconds, followed by standby. No client
+// newDrainingCluster returns a cluster whose second node has a session and is draining for thirty seconds, followed by standby. No client
 // waits for the drain.
-func drainedLater(t *testing.T) (*Cluster, *Node, []*http.Cookie) {
+func newDrainingCluster(t *testing.T) (*Cluster, *Node, []*http.Cookie) {
 	t.Helper()
 	c := New(t, 3)
 	set(t, c.Node(1), "door.show_node", "true")
@@ -25,7 +26,7 @@ func drainedLater(t *testing.T) (*Cluster, *Node, []*http.Cookie) {
 	change := api.StateChange{Deadline: api.Duration(30 * time.Second), Reason: "test", Then: peer.StateStandby}
 	got, err := c.Node(1).API().Drain(t.Context(), n.Name, change)
 	if err != nil || got.State != peer.StateDraining || got.StateThen != peer.StateStandby {
-		t.Fatalf("%s, then %q, %v", got.State, got.StateThen, err)
+		t.Fatalf("Drain returned the state %s, then %q, %v; want draining, then standby", got.State, got.StateThen, err)
 	}
 	return c, n, cookies
 }
@@ -33,32 +34,30 @@ func drainedLater(t *testing.T) (*Cluster, *Node, []*http.Cookie) {
 func stateOf(t *testing.T, at *Node, name string) (state, then peer.State) {
 	t.Helper()
 	n, err := at.API().Node(t.Context(), name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return n.State, n.StateThen
 }
 
 // The cluster completes a drain as requested even if no client waits for it, but not before the last session has ended.
-func TestDrainThenStandby(t *testing.T) {
+func TestDrainEndsInStandbyAfterLastSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, n, cookies := drainedLater(t)
+		c, n, cookies := newDrainingCluster(t)
 		time.Sleep(5 * time.Second)
 		if _, node, _ := get(t, c.Browser(), c.Node(3).Door()+"/doc/sales", cookies...); node != n.Name {
-			t.Fatalf("the session was moved to %s", node)
+			t.Fatalf("before the deadline, the session moved to %s, want it on the draining node", node)
 		}
 		if state, then := stateOf(t, c.Node(1), n.Name); state != peer.StateDraining || then != peer.StateStandby {
-			t.Fatalf("with a session: %s, then %q", state, then)
+			t.Fatalf("while it has a session, the node is %s, then %q; want draining, then standby", state, then)
 		}
 		time.Sleep(30 * time.Second)
 		for _, at := range c.Up() {
 			if state, then := stateOf(t, at, n.Name); state != peer.StateStandby || then != "" {
-				t.Errorf("after the last session %s says %s, then %q", at.Name, state, then)
+				t.Errorf("after the last session, %s reports %s, then %q; want standby", at.Name, state, then)
 			}
 		}
 		if status, node, _ := get(t, c.Browser(), c.Node(3).Door()+"/doc/sales", cookies...); status != 200 || node == n.Name {
-			t.Errorf("its user: %d from %s", status, node)
+			t.Errorf("after the drain, its user gets status %d from %s, want 200 from another node", status, node)
 		}
 		c.WaitSame()
 	})
@@ -80,11 +79,10 @@ func TestDrainWaitsForTheLastResponse(t *testing.T) {
 		n := c.Node(1)
 		c.Settle()
 		resp, err := c.Browser().Get(n.Door() + "/feed")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer resp.Body.Close()
-		if _, err := n.API().Drain(t.Context(), n.Name, api.StateChange{Deadline: api.Duration(time.Second), Then: peer.StateStandby}); err != nil {
+		_, err = n.API().Drain(t.Context(), n.Name, api.StateChange{Deadline: api.Duration(time.Second), Then: peer.StateStandby})
+		if err != nil {
 			t.Fatal(err)
 		}
 		for _, want := range []peer.State{peer.StateDraining, peer.StateStandby} {
@@ -97,38 +95,37 @@ func TestDrainWaitsForTheLastResponse(t *testing.T) {
 }
 
 // A node that restarts during a drain completes it afterwards, because none of its sessions returns.
-func TestDrainThenStandbyOverARestart(t *testing.T) {
+func TestDrainEndsInStandbyDespiteRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, n, _ := drainedLater(t)
+		c, n, _ := newDrainingCluster(t)
 		time.Sleep(2 * time.Second)
 		n.Stop()
 		time.Sleep(10 * time.Second)
 		if state, _ := stateOf(t, c.Node(1), n.Name); state != peer.StateDraining {
-			t.Errorf("while it is down: %s", state)
+			t.Errorf("while it is down, the node is %s, want draining", state)
 		}
 		n.Start()
 		n.WaitReady()
 		time.Sleep(5 * time.Second)
 		if state, then := stateOf(t, c.Node(1), n.Name); state != peer.StateStandby || then != "" {
-			t.Errorf("after the restart: %s, then %q", state, then)
+			t.Errorf("after the restart, the node is %s, then %q; want standby", state, then)
 		}
 		c.WaitSame()
 	})
 }
 
-// Activating the node during the drain cancels the standby.
-func TestDrainThenStandbyIsTakenBack(t *testing.T) {
+func TestActivatingDrainingNodeCancelsItsStandby(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, n, _ := drainedLater(t)
+		c, n, _ := newDrainingCluster(t)
 		time.Sleep(2 * time.Second)
 		if _, err := c.Node(3).API().Activate(t.Context(), n.Name, api.StateChange{}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(40 * time.Second)
 		if state, then := stateOf(t, c.Node(1), n.Name); state != peer.StateActive || then != "" {
-			t.Errorf("%s, then %q", state, then)
+			t.Errorf("after Activate, the node is %s, then %q; want active", state, then)
 		}
 		c.WaitSame()
 	})

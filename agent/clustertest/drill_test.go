@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 )
 
@@ -30,7 +31,7 @@ func TestDrillContactsNothingUntilItsHoldIsLifted(t *testing.T) {
 		services := map[string]string{"task": ":81", "receiver": ":82", "ACME": ":83", "license peer": ":84", "edge": ":85"}
 		for name, port := range services {
 			ln, err := outside.Listen(ctx, "tcp", outside.IP()+port)
-			c.succeeds(nil, err)
+			testkit.OK(t, err)
 			s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) })}
 			s.ConnState = func(conn net.Conn, _ http.ConnState) {
 				mu.Lock()
@@ -40,7 +41,11 @@ func TestDrillContactsNothingUntilItsHoldIsLifted(t *testing.T) {
 			go s.Serve(ln)
 			t.Cleanup(func() { s.Close() })
 		}
-		c.succeeds(n.API().PutTask(ctx, "call", api.TaskSpec{HTTP: &api.HTTPCall{URL: "http://192.0.2.10:81/"}, Every: api.Duration(time.Minute)}))
+
+		// The original cluster uses every service, and is then restored on the spare machine as a drill.
+		c.succeeds(n.API().PutTask(ctx, "call", api.TaskSpec{
+			HTTP: &api.HTTPCall{URL: "http://192.0.2.10:81/"}, Every: api.Duration(time.Minute),
+		}))
 		c.succeeds(n.API().PutReceiver(ctx, "ops", api.ReceiverChange{Address: "http://192.0.2.10:82/"}))
 		c.license(aLicense)
 		for key, value := range map[string]string{
@@ -50,7 +55,7 @@ func TestDrillContactsNothingUntilItsHoldIsLifted(t *testing.T) {
 			set(t, n, key, value)
 		}
 		var file bytes.Buffer
-		c.succeeds(nil, n.API().Snapshot(ctx, &file))
+		testkit.OK(t, n.API().Snapshot(ctx, &file))
 		n.Crash()
 		c.succeeds(setup.Restore(ctx, spare.Config, setup.RestoreOptions{From: &file, Key: c.Recovery, Drill: true, Now: time.Now}))
 		spare.Start()
@@ -64,7 +69,7 @@ func TestDrillContactsNothingUntilItsHoldIsLifted(t *testing.T) {
 			if slices.ContainsFunc(w.Items, func(w api.Warning) bool { return w.Code == api.WarnClusterHeld }) == acts {
 				t.Errorf("warnings %+v (%v), want cluster_held: %v", w.Items, err, !acts)
 			}
-			if files := spare.saved(t); len(files) > 0 != acts {
+			if files := spare.savedSnapshots(t); len(files) > 0 != acts {
 				t.Errorf("the drill has saved %q, want a snapshot: %v", files, acts)
 			}
 			mu.Lock()
@@ -75,8 +80,10 @@ func TestDrillContactsNothingUntilItsHoldIsLifted(t *testing.T) {
 				}
 			}
 		}
+
+		// The drill contacts nothing and saves nothing until an operator lifts the hold.
 		exported, err := spare.API().ExportSettings(ctx, false)
-		c.succeeds(nil, err)
+		testkit.OK(t, err)
 		c.succeeds(spare.API().ImportSettings(ctx, api.Settings{Settings: exported.Settings, Reset: true})) // This must not lift the hold.
 		expect(false)
 		c.succeeds(spare.API().UnsetSetting(ctx, "cluster.hold"))

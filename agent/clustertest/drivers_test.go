@@ -26,18 +26,18 @@ func (name busyUnit) Sample(_ context.Context, _ time.Time, _ netip.AddrPort, co
 	return 1 / float64(cmp.Or(cores, 4)), nil
 }
 
-func TestEngineDrivers(t *testing.T) {
+func TestEngineDriversReportLoadOrSayWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 1, func(n *Node) { n.Processes = func(name string) process.Meter { return busyUnit(name) } })
-		n := b.Node(1)
+		c := newClusterWithEngines(t, 1, func(n *Node) { n.Processes = func(name string) process.Meter { return busyUnit(name) } })
+		n := c.Node(1)
 		expect := func(want string) {
 			t.Helper()
 			time.Sleep(80 * time.Second)
-			lines, _ := examined(t, n)
+			lines, _ := runDoctor(t, n)
 			got := ""
 			for _, l := range lines {
-				if l.Check == "engine lab, load" {
+				if l.Check == "engine fake, load" {
 					got = l.Seen + "; " + l.Next
 				}
 			}
@@ -45,18 +45,21 @@ func TestEngineDrivers(t *testing.T) {
 				t.Errorf("the doctor says %q, want %q", got, want)
 			}
 		}
+
+		// The driver process needs the engine's unit.
 		expect("name the engine's systemd unit")
 		n.Stop()
-		n.Config.Engine.Processes = []string{"lab=lab.service"}
+		n.Config.Engine.Processes = []string{"fake=fake.service"}
 		n.Start()
 		n.WaitReady()
 		expect("25 %, from the driver process")
 		set(t, n, "engine.cores", "1")
 		expect("saturated, according to the driver process")
 
+		// The driver metrics needs valid expressions and the right path.
 		for _, key := range []string{"engine.load_metric", "engine.documents_metric", "engine.metrics_path"} {
 			if _, err := n.API().SetSetting(t.Context(), key, "busy"); err == nil || !strings.Contains(err.Error(), "such as") {
-				t.Errorf("an invalid %s: %v", key, err)
+				t.Errorf("set %s to an invalid value: %v, want an error with an example", key, err)
 			}
 		}
 		set(t, n, "engine.driver", "metrics")
@@ -69,68 +72,72 @@ func TestEngineDrivers(t *testing.T) {
 	})
 }
 
-func TestSaturation(t *testing.T) {
+func TestSaturatedEnginesGetUsersOnlyAsLastResort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 3)
-		b.set("engine.health_failures", "100") // a blocked engine stays healthy
-		blocked, short, healthy := b.Node(1), b.Node(2), b.Node(3)
-		b.labs[blocked.Name].probeTime.Store(int64(time.Minute))
+		c := newClusterWithEngines(t, 3)
+		c.set("engine.health_failures", "100") // a blocked engine stays healthy
+		blocked, short, healthy := c.Node(1), c.Node(2), c.Node(3)
+		c.engines[blocked.Name].probeTime.Store(int64(time.Minute))
 		short.Machine.Store(&agent.Machine{Cores: 6, MemFreeBytes: 1 << 30, MemTotalBytes: 100 << 30})
 		time.Sleep(8 * time.Second)
 
-		if on := b.land(30, "/"); on[healthy.Name] != 30 {
-			t.Errorf("users by node: %v", on)
+		// New users avoid the saturated engines at once, but the warning comes later.
+		if on := c.openSessions(30, "/"); on[healthy.Name] != 30 {
+			t.Errorf("new users by node: %v, want all 30 on the healthy one", on)
 		}
-		if b.warns(healthy, "saturated") {
-			t.Error("a warning after a few seconds")
+		if c.warns(healthy, "saturated") {
+			t.Error("the status warns of saturation after 8s, want no warning yet")
 		}
 		time.Sleep(30 * time.Second)
 		want := map[peer.EngineID]api.Usage{
-			b.ids[blocked.Name]: {Permille: 1000, Signal: peer.SignalProbe, Saturated: true},
-			b.ids[short.Name]:   {Permille: 1000, Signal: peer.SignalMemory, Saturated: true},
-			b.ids[healthy.Name]: {Permille: 100, Signal: peer.SignalCPU},
+			c.ids[blocked.Name]: {Permille: 1000, Signal: peer.SignalProbe, Saturated: true},
+			c.ids[short.Name]:   {Permille: 1000, Signal: peer.SignalMemory, Saturated: true},
+			c.ids[healthy.Name]: {Permille: 100, Signal: peer.SignalCPU},
 		}
-		for _, n := range b.Up() {
-			if !b.warns(n, blocked.Name+" is saturated", "health probes") || !b.warns(n, short.Name+" is saturated", "placement.memory_reserve") {
-				t.Errorf("%s does not warn about both engines", n.Name)
+		for _, n := range c.Up() {
+			if !c.warns(n, blocked.Name+" is saturated", "health probes") ||
+				!c.warns(n, short.Name+" is saturated", "placement.memory_reserve") {
+				t.Errorf("%s does not warn about both saturated engines, want two warnings", n.Name)
 			}
-			if got := b.engine(n).Usage; got != want[b.ids[n.Name]] {
-				t.Errorf("the engine of %s: %+v", n.Name, got)
+			if got := c.engine(n).Usage; got != want[c.ids[n.Name]] {
+				t.Errorf("the usage of the engine of %s is %+v, want %+v", n.Name, got, want[c.ids[n.Name]])
 			}
-			if got := b.metric(n, `usher_engine_saturated{engine="lab"}`); (got == 1) != (n != healthy) {
-				t.Errorf("usher_engine_saturated of %s: %v", n.Name, got)
+			if got := c.metric(n, `usher_engine_saturated{engine="fake"}`); (got == 1) != (n != healthy) {
+				t.Errorf("usher_engine_saturated of %s is %v, want 1 only for a saturated engine", n.Name, got)
 			}
-			for i, e := range b.explained(n, "") {
-				if e.Usage != want[e.Engine] || (i == 0) != (e.Engine == b.ids[healthy.Name]) || e.Verdict == api.RouteOut {
-					t.Errorf("%s explains in place %d: %+v", n.Name, i+1, e)
+			for i, e := range c.explainRoute(n, "") {
+				if e.Usage != want[e.Engine] || (i == 0) != (e.Engine == c.ids[healthy.Name]) || e.Verdict == api.RouteOut {
+					t.Errorf("the route at %s has in place %d: %+v; want the healthy engine first, and none excluded", n.Name, i+1, e)
 				}
 			}
 		}
 
-		b.drain(healthy, true)
-		if on := b.land(10, "/"); on[blocked.Name]+on[short.Name] != 10 {
-			t.Errorf("users by node while only saturated engines are left: %v", on)
+		// If only saturated engines are left, they get the users.
+		c.drain(healthy, true)
+		if on := c.openSessions(10, "/"); on[blocked.Name]+on[short.Name] != 10 {
+			t.Errorf("users by node while only saturated engines are left: %v, want all 10 on them", on)
 		}
 
-		b.labs[blocked.Name].probeTime.Store(0)
+		// The warnings end with the saturation.
+		c.engines[blocked.Name].probeTime.Store(0)
 		short.Machine.Store(nil)
 		time.Sleep(8 * time.Second)
-		if b.warns(healthy, "saturated") {
-			t.Error("a warning after the recovery")
+		if c.warns(healthy, "saturated") {
+			t.Error("the status warns of saturation after the recovery, want no warning")
 		}
 	})
 }
 
 func TestDeadEngineShowsNoLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 1)
-		n := b.Node(1)
-		b.within(time.Minute, "the engine has a load", func() bool { return b.engine(n).Usage.Signal != "" })
-		b.labs[n.Name].down()
-		b.within(time.Minute, "the engine is dead", func() bool { return b.engine(n).Health == peer.Dead })
-		if got := b.engine(n).Usage; got != (api.Usage{}) {
-			t.Errorf("a dead engine shows %+v", got)
+		c := newClusterWithEngines(t, 1)
+		n := c.Node(1)
+		c.within(time.Minute, "the engine has a load", func() bool { return c.engine(n).Usage.Signal != "" })
+		c.engines[n.Name].down()
+		c.within(time.Minute, "the engine is dead", func() bool { return c.engine(n).Health == peer.Dead })
+		if got := c.engine(n).Usage; got != (api.Usage{}) {
+			t.Errorf("a dead engine has the usage %+v, want none", got)
 		}
 	})
 }

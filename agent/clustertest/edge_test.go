@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/wire/edge"
 	"github.com/ushercluster/usher/transport"
 )
@@ -49,7 +50,10 @@ func (c *Cluster) connectEdge() {
 	c.startEdge()
 	set(c.T, c.Node(1), "edge.secret", edgeSecret)
 	c.Node(1).tagForEdge("edge")
-	c.Eventually(time.Minute, "a door at the edge", func() bool { status, _ := c.fetchAt(edgeUsers, "https://any.example/"); return status > 0 })
+	c.Eventually(time.Minute, "a door at the edge", func() bool {
+		status, _ := c.fetchAt(edgeUsers, "https://any.example/")
+		return status > 0
+	})
 }
 
 // fetchAt requests a URL at addr. The status is 0 if there is no response.
@@ -70,8 +74,8 @@ func (c *Cluster) fetchAt(addr, url string) (status int, body string) {
 	return resp.StatusCode, resp.Header.Get("Location") + string(b)
 }
 
-// TestEdgeSetup makes each mistake of a setup, and checks what the operator and a user see.
-func TestEdgeSetup(t *testing.T) {
+// TestEdgeSetupMistakesAreReported makes each mistake of a setup, and checks what the operator and a user see.
+func TestEdgeSetupMistakesAreReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) {
@@ -103,11 +107,14 @@ func TestEdgeSetup(t *testing.T) {
 				return w.ID == "edge_unreachable/"+edgeInside && w.Severity == api.SeverityCritical
 			})
 			if err != nil || fmt.Sprint(s.Edges[0].Connected, s.Edges[0].Disconnected) != step.doors || warned != (step.status == 0) {
-				t.Errorf("%s: %v, %q, %v", step.doctor, s.Edges, s.Warnings, err)
+				t.Errorf("step %q: edges %v, warnings %q, %v; want the connected and disconnected doors %s",
+					step.doctor, s.Edges, s.Warnings, err, step.doors)
 			}
 			report, err := client.DoctorOf(t.Context(), step.node)
-			if !slices.ContainsFunc(report.Checks, func(l api.Line) bool { return l.Check == "edge "+edgeInside && strings.Contains(l.Seen, step.doctor) }) {
-				t.Errorf("%s: %+v, %v", step.doctor, report, err)
+			if !slices.ContainsFunc(report.Checks, func(l api.Line) bool {
+				return l.Check == "edge "+edgeInside && strings.Contains(l.Seen, step.doctor)
+			}) {
+				t.Errorf("the doctor has no line about the edge with %q: %+v, %v", step.doctor, report, err)
 			}
 			if got, _ := c.fetchAt(edgeUsers, "https://bi.example/doc/sales"); got != step.status {
 				t.Errorf("%s: status %d, want %d", step.doctor, got, step.status)
@@ -116,26 +123,25 @@ func TestEdgeSetup(t *testing.T) {
 	})
 }
 
-func TestNothingIsPublishedByAccident(t *testing.T) {
+func TestEdgePublishesNoApplicationByDefault(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, sharedCertificates)
 		c.connectEdge()
 		ctx, client := t.Context(), c.Node(1).API()
 		set(t, c.Node(1), "edge.serves", "true")
-		if _, err := client.PutApplication(ctx, "hr", api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"builtin"}}); err != nil {
+		_, err := client.PutApplication(ctx, "hr", api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"builtin"}})
+		if err != nil {
 			t.Fatal(err)
 		}
 		c.Settle()
 		if got, _ := c.fetchAt(edgeUsers, "https://hr.example/doc/sales"); got != http.StatusNotFound {
-			t.Errorf("a new application responds with %d", got)
+			t.Errorf("GET at a new application through the edge: status %d, want 404", got)
 		}
-		if err := client.RemoveApplication(ctx, "hr"); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, client.RemoveApplication(ctx, "hr"))
 		time.Sleep(time.Second)
 		if got, _ := c.fetchAt(edgeUsers, "https://hr.example/doc/sales"); got != http.StatusServiceUnavailable {
-			t.Errorf("the engines of a removed application respond with %d", got)
+			t.Errorf("GET at a removed application through the edge: status %d, want 503", got)
 		}
 	})
 }
@@ -151,7 +157,7 @@ func TestStatusAndDoctorReportAnonymousEdgeUsers(t *testing.T) {
 			c.Settle()
 			s, err := n.API().Status(t.Context())
 			warned := slices.ContainsFunc(s.Alarms, func(w api.Warning) bool { return w.ID == "notice/n1/anonymous+at+edges" })
-			lines, _ := examined(t, n)
+			lines, _ := runDoctor(t, n)
 			listed := slices.ContainsFunc(lines, func(l api.Line) bool { return l.Check == "anonymous at edges" })
 			if err != nil || warned != want || listed != want {
 				t.Errorf("%s: status warns %v (%v) and doctor %v, want %v", when, warned, err, listed, want)
@@ -176,20 +182,22 @@ func TestEdgeReachesOnlyTheDoor(t *testing.T) {
 		c.connectEdge()
 		for _, path := range []string{"/v1/health", "/console/", "/.well-known/usher/load"} {
 			if got, body := c.fetchAt(edgeUsers, "https://10.0.0.1:14748"+path); got != http.StatusNotFound {
-				t.Errorf("%s: %d %s", path, got, body)
+				t.Errorf("GET %s through the edge: %d %s, want 404", path, got, body)
 			}
 		}
 		for _, protocol := range []transport.Proto{transport.ProtoJoin, transport.ProtoRaft, transport.ProtoSession} {
 			nc, _ := c.User.DialContext(t.Context(), "tcp", edgeUsers)
-			err := tls.Client(nc, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{string(protocol)}}).HandshakeContext(t.Context())
+			err := tls.Client(nc, &tls.Config{
+				InsecureSkipVerify: true, NextProtos: []string{string(protocol)},
+			}).HandshakeContext(t.Context())
 			if _ = nc.Close(); !strings.Contains(fmt.Sprint(err), "no application protocol") {
-				t.Errorf("%s: %v", protocol, err)
+				t.Errorf("handshake for %s through the edge: %v, want \"no application protocol\"", protocol, err)
 			}
 		}
 	})
 }
 
-func TestACMEThroughEdge(t *testing.T) {
+func TestACMEValidatesThroughTheEdge(t *testing.T) {
 	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
 	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
 	p := newPebble(t, 1, "tls-alpn-01", 3600)
@@ -197,6 +205,6 @@ func TestACMEThroughEdge(t *testing.T) {
 	p.connectEdge()
 	p.setACME("hosts", "bi.example")
 	if leaf := p.awaitLeaf("bi.example", p.root, nil); !leaf.Equal(p.verifiedLeaf(edgeUsers, "bi.example", p.root)) {
-		t.Error("users at the edge get another certificate")
+		t.Error("the edge serves another certificate than the door, want the same")
 	}
 }

@@ -13,79 +13,79 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/egress"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 const metadataIP = "169.254.169.254"
 
 // warns reports whether a warning of the node's status holds all the parts.
-func (b *bench) warns(n *Node, parts ...string) bool {
-	st, err := b.apis[n.Name].Status(b.T.Context())
+func (c *clusterWithEngines) warns(n *Node, parts ...string) bool {
+	st, err := c.apis[n.Name].Status(c.T.Context())
 	if err != nil {
-		b.T.Errorf("status of %s: %v", n.Name, err)
+		c.T.Errorf("status of %s: %v", n.Name, err)
 	}
 	return slices.ContainsFunc(st.Warnings, func(w string) bool {
 		return !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(w, p) })
 	})
 }
 
-// egressChange puts the JWT keys at an address that may be dialed only if the setting allows it. That address refuses connections.
-func egressChange() change {
-	return change{
-		key: egress.Setting, value: "169.254.0.0/16", with: map[string]string{"user.source": "jwt", "user.jwt_keys": "https://" + metadataIP + "/keys"},
-		begin: func(b *bench) { b.Net.Host("metadata", metadataIP) },
-		felt: func(b *bench, n *Node) bool {
-			tried, forbidden := b.warns(n, "users' tokens may be rejected", "connection refused"), b.warns(n, "users' tokens may be rejected", egress.Setting)
+// egressCase puts the JWT keys at an address that may be dialed only if the setting allows it. That address refuses connections.
+func egressCase() settingCase {
+	return settingCase{
+		key: egress.Setting, value: "169.254.0.0/16",
+		requires: map[string]string{"user.source": "jwt", "user.jwt_keys": "https://" + metadataIP + "/keys"},
+		begin:    func(c *clusterWithEngines) { c.Net.Host("metadata", metadataIP) },
+		inEffect: func(c *clusterWithEngines, n *Node) bool {
+			const warning = "users' tokens may be rejected"
+			tried, forbidden := c.warns(n, warning, "connection refused"), c.warns(n, warning, egress.Setting)
 			if tried == forbidden {
-				b.T.Errorf("%s: tried %t, forbidden %t", n.Name, tried, forbidden)
+				c.T.Errorf("%s warns of a refused connection: %t, and of a forbidden address: %t; want exactly one",
+					n.Name, tried, forbidden)
 			}
 			return tried
 		},
 	}
 }
 
-// TestEngineAtAForbiddenAddress checks that the agent starts and warns, but does not contact the engine until the cluster allows
-// its address.
-func TestEngineAtAForbiddenAddress(t *testing.T) {
+func TestEngineAtForbiddenAddressIsNotContacted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
-		b := &bench{apis: map[string]*api.Client{}}
-		b.Cluster = New(t, 1, func(n *Node) { n.Config.Engines, n.Unhealthy = []string{"odd=http://" + metadataIP}, []string{"odd"} })
-		ln, err := b.Net.Host("metadata", metadataIP).Listen(t.Context(), "tcp", metadataIP+":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		c := &clusterWithEngines{apis: map[string]*api.Client{}}
+		c.Cluster = New(t, 1, func(n *Node) { n.Config.Engines, n.Unhealthy = []string{"odd=http://" + metadataIP}, []string{"odd"} })
+		ln, err := c.Net.Host("metadata", metadataIP).Listen(t.Context(), "tcp", metadataIP+":80")
+		testkit.OK(t, err)
 		s := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) })}
 		go func() { _ = s.Serve(ln) }() // ends with Close
 		t.Cleanup(func() { _ = s.Close() })
-		n := b.Up()[0]
-		b.apis[n.Name] = n.API()
+		n := c.Up()[0]
+		c.apis[n.Name] = n.API()
 		odd := func() api.Engine {
-			e, err := b.apis[n.Name].Engine(t.Context(), peer.MakeEngineID(n.ID(), "odd"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			e, err := c.apis[n.Name].Engine(t.Context(), peer.MakeEngineID(n.ID(), "odd"))
+			testkit.OK(t, err)
 			return e
 		}
 		time.Sleep(10 * time.Second)
 		if e := odd(); e.Health != peer.Unhealthy || !strings.Contains(e.Error, egress.Setting) || asked.Load() != 0 {
-			t.Errorf("at first: %s, %q, asked %d times", e.Health, e.Error, asked.Load())
+			t.Errorf("while its address is forbidden, the engine is %s (%q) after %d requests, want unhealthy and none",
+				e.Health, e.Error, asked.Load())
 		}
-		if !b.warns(n, "engine odd cannot be used", "link-local", egress.Setting) {
-			t.Error("the status does not warn")
+		if !c.warns(n, "engine odd cannot be used", "link-local", egress.Setting) {
+			t.Error("the status has no warning about the engine's address, want one")
 		}
-		if _, err := b.apis[n.Name].SetSetting(t.Context(), egress.Setting, metadataIP); err != nil {
+		if _, err := c.apis[n.Name].SetSetting(t.Context(), egress.Setting, metadataIP); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if e := odd(); e.Health != peer.Healthy || asked.Load() == 0 || b.warns(n, "engine odd") {
-			t.Errorf("allowed: %s, %q, asked %d times", e.Health, e.Error, asked.Load())
+		if e := odd(); e.Health != peer.Healthy || asked.Load() == 0 || c.warns(n, "engine odd") {
+			t.Errorf("once its address is allowed, the engine is %s (%q) after %d requests, want healthy and no warning",
+				e.Health, e.Error, asked.Load())
 		}
 	})
 }
 
-// TestOutgoingCallsUseTheProxy runs a proxy on the node's loopback address in the simulated network. It answers every request
+// TestOutgoingCallsUseTheProxy runs a proxy on the node's loopback address in the simulated network. It responds to every request
 // itself.
 func TestOutgoingCallsUseTheProxy(t *testing.T) {
 	t.Parallel()
@@ -93,9 +93,7 @@ func TestOutgoingCallsUseTheProxy(t *testing.T) {
 		c := New(t, 1)
 		n, ctx := c.Node(1), t.Context()
 		ln, err := n.Host.Listen(ctx, "tcp", "127.0.0.1:3128")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var mu sync.Mutex
 		var seen []string
 		proxy := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -120,7 +118,10 @@ func TestOutgoingCallsUseTheProxy(t *testing.T) {
 			seen = nil
 		}
 		client := n.API()
-		if _, err := client.PutTask(ctx, "hook", api.TaskSpec{HTTP: &api.HTTPCall{URL: "http://hooks.example/a"}, Triggers: []string{"external"}, Attempts: 1}); err != nil {
+		_, err = client.PutTask(ctx, "hook", api.TaskSpec{
+			HTTP: &api.HTTPCall{URL: "http://hooks.example/a"}, Triggers: []string{"external"}, Attempts: 1,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		run := func() {
@@ -133,8 +134,9 @@ func TestOutgoingCallsUseTheProxy(t *testing.T) {
 		run()
 		expect("without the setting")
 
-		if _, err := client.SetSetting(ctx, "egress.proxy", "http://ada:secret@127.0.0.1:3128"); err == nil || strings.Contains(err.Error(), ":secret") {
-			t.Errorf("a password in the address: %v", err)
+		_, err = client.SetSetting(ctx, "egress.proxy", "http://ada:secret@127.0.0.1:3128")
+		if err == nil || strings.Contains(err.Error(), ":secret") {
+			t.Errorf("set egress.proxy with a password: %v, want an error that does not repeat it", err)
 		}
 		set(t, n, "egress.proxy", "http://ada@127.0.0.1:3128")
 		set(t, n, "egress.proxy_password", "p@ss/word")

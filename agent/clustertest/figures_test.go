@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestEveryNodeKnowsTheDay checks that each node, even a newly started one, has the whole cluster's statistics and reports its own.
-func TestEveryNodeKnowsTheDay(t *testing.T) {
+// TestEveryNodeHasClusterWideStatistics checks that each node, even a newly started one, has the whole cluster's statistics and reports
+// its own.
+func TestEveryNodeHasClusterWideStatistics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -26,23 +28,23 @@ func TestEveryNodeKnowsTheDay(t *testing.T) {
 			t.Helper()
 			f.Since = minute.Format(time.RFC3339)
 			got, err := n.API().Figures(t.Context(), f)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return got
 		}
 		expect := func(when string) {
 			t.Helper()
 			for _, n := range c.Up() {
 				got := figures(n, api.FiguresFilter{})
-				if !got.From.Equal(minute) || got.Requests[0] != 7 || got.Sessions[0] != 7 || got.Nodes[0] != 3 || got.Memory[0] != 500 || got.AnswerP95[0] < 0 {
-					t.Errorf("%s, %s says %+v", when, n.Name, got)
+				if !got.From.Equal(minute) || got.Requests[0] != 7 || got.Sessions[0] != 7 || got.Nodes[0] != 3 || got.Memory[0] != 500 ||
+					got.AnswerP95[0] < 0 {
+					t.Errorf("%s, %s has %+v; want 7 requests, 7 sessions, 3 nodes and a memory of 500", when, n.Name, got)
 				}
 			}
 		}
 		expect("after the minute")
-		if got := figures(c.Node(1), api.FiguresFilter{Node: "n3"}); got.Node == nil || got.Node.Name != "n3" || !slices.Equal(got.Requests, []int{4}) || got.Nodes[0] != 1 {
-			t.Errorf("n3's own are %+v", got)
+		got := figures(c.Node(1), api.FiguresFilter{Node: "n3"})
+		if got.Node == nil || got.Node.Name != "n3" || !slices.Equal(got.Requests, []int{4}) || got.Nodes[0] != 1 {
+			t.Errorf("the statistics of n3 are %+v, want 4 requests on one node", got)
 		}
 		c.Node(2).Stop()
 		c.Node(2).Start()

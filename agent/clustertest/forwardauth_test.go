@@ -11,18 +11,17 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/egress"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// authService starts a forward authentication service on each machine's loopback. It takes a second, and trusts "Authorization:
+// startAuthService starts a forward authentication service on each machine's loopback. It takes a second, and trusts "Authorization:
 // NAME GROUPS". It returns a counter of connections.
-func authService(t *testing.T, c *Cluster) *atomic.Int64 {
+func startAuthService(t *testing.T, c *Cluster) *atomic.Int64 {
 	t.Helper()
 	var connections atomic.Int64
 	for _, n := range c.Up() {
 		ln, err := n.Host.Listen(t.Context(), "tcp", "127.0.0.1:9091")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			time.Sleep(time.Second)
 			name, groups, ok := strings.Cut(r.Header.Get("Authorization"), " ")
@@ -43,110 +42,117 @@ func authService(t *testing.T, c *Cluster) *atomic.Int64 {
 	return &connections
 }
 
-// TestForwardAuth checks that each of its settings applies at every door, and that grants, seats and engines use the service's
-// response.
-func TestForwardAuth(t *testing.T) {
+// TestForwardAuthIdentifiesUsersAtEveryDoor checks that each of its settings applies at every door, and that grants, seats and engines
+// use the service's response.
+func TestForwardAuthIdentifiesUsersAtEveryDoor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 2)
-		ctx, client, connections := t.Context(), b.apis[b.nodes[0].Name], authService(t, b.Cluster)
+		c := newClusterWithEngines(t, 2)
+		ctx, client, connections := t.Context(), c.apis[c.nodes[0].Name], startAuthService(t, c.Cluster)
 		change := func(pairs ...string) {
 			t.Helper()
 			for i := 0; i < len(pairs); i += 2 {
-				b.set(pairs[i], pairs[i+1])
+				c.set(pairs[i], pairs[i+1])
 			}
-			b.Settle()
+			c.Settle()
 		}
-		look := func(when, who string, want int) (engine http.Header) {
+		request := func(when, who string, want int) (engine http.Header) {
 			t.Helper()
-			for _, n := range b.nodes {
-				s := b.user(n).get("/doc/sales", "Authorization", who, "X-Teams", "forged")
+			for _, n := range c.nodes {
+				s := c.NewBrowser(n).Get("/doc/sales", "Authorization", who, "X-Teams", "forged")
 				if engine = s.echo.Header; s.status != want {
 					t.Errorf("%s, %q at %s: %d, want %d", when, who, n.Name, s.status, want)
 				}
 			}
 			return engine
 		}
+
+		// Users are refused until the service is fully configured.
 		change("user.source", "forward-auth")
-		if look("without hosts", "ada x", http.StatusNotFound); !b.warns(b.nodes[1], "user.forward_url is not set") {
-			t.Error("the status does not miss the address")
+		if request("without hosts", "ada x", http.StatusNotFound); !c.warns(c.nodes[1], "user.forward_url is not set") {
+			t.Error("the status has no warning about user.forward_url, want one")
 		}
-		hosts := []string{b.nodes[0].Host.IP(), b.nodes[1].Host.IP()}
+		hosts := []string{c.nodes[0].Host.IP(), c.nodes[1].Host.IP()}
 		change("user.forward_hosts", strings.Join(hosts, ","))
-		look("without an address", "ada x", http.StatusServiceUnavailable)
-		change("user.forward_url", "http://127.0.0.1:9091/verify", "user.forward_user_header", "X-Who", "user.forward_groups_header", "X-Teams",
-			"user.forward_groups_separator", "|", "user.ignore_case", "true", "engine.identity", "grafana")
-		look("not signed in", "", http.StatusUnauthorized)
-		if h := look("signed in", "Ada x", http.StatusOK); h.Get("X-Webauth-User") != "ada" || h["X-Teams"] != nil || connections.Load() != 2 {
-			t.Errorf("the engine has got %v, the service %d connections", h, connections.Load())
+		request("without an address", "ada x", http.StatusServiceUnavailable)
+		change("user.forward_url", "http://127.0.0.1:9091/verify", "user.forward_user_header", "X-Who",
+			"user.forward_groups_header", "X-Teams", "user.forward_groups_separator", "|",
+			"user.ignore_case", "true", "engine.identity", "grafana")
+		request("not signed in", "", http.StatusUnauthorized)
+		h := request("signed in", "Ada x", http.StatusOK)
+		if h.Get("X-Webauth-User") != "ada" || h["X-Teams"] != nil || connections.Load() != 2 {
+			t.Errorf("the engine got %v, and the service %d connections; want the user ada without X-Teams, and 2", h, connections.Load())
 		}
 
+		// Grants and seats follow the groups in the service's response.
 		if _, err := client.PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"group:finance"}}); err != nil {
 			t.Fatal(err)
 		}
-		b.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1")
+		c.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1")
 		change("user.forward_headers", "X-Teams", "license.assign", "none")
-		look("of another group", "ben sales,finance", http.StatusForbidden)
-		look("without a seat", "ben sales|finance", http.StatusPaymentRequired)
+		request("of another group", "ben sales,finance", http.StatusForbidden)
+		request("without a seat", "ben sales|finance", http.StatusPaymentRequired)
 		if g, err := client.PutSeatGroup(ctx, "finance"); err != nil || len(g.Warnings) > 0 {
-			t.Fatalf("%+v, %v", g, err)
+			t.Fatalf("PutSeatGroup = %+v, %v; want no warnings", g, err)
 		}
-		b.WaitSame()
-		if h := look("a member", "ben sales|finance", http.StatusOK); h.Get("X-Teams") != "sales|finance" {
-			t.Errorf("the engine has got %v", h)
+		c.WaitSame()
+		if h := request("a member", "ben sales|finance", http.StatusOK); h.Get("X-Teams") != "sales|finance" {
+			t.Errorf("the engine got %v, want the service's X-Teams", h)
 		}
-		look("who has left the group", "ben sales", http.StatusForbidden)
+		request("after leaving the group", "ben sales", http.StatusForbidden)
 		if l, err := client.SeatGroups(ctx); err != nil || l.Items[0].Users != 0 {
-			t.Errorf("the seat is not taken back: %+v, %v", l.Items, err)
+			t.Errorf("after the member left, SeatGroups() = %+v, %v; want no users", l.Items, err)
 		}
 
+		// An application may have its own timeout.
 		change("user.forward_timeout", "500ms")
-		look("a slow service", "ben finance", http.StatusServiceUnavailable)
+		request("a slow service", "ben finance", http.StatusServiceUnavailable)
 		own := map[string]string{"user.forward_timeout": "2s"}
-		if _, err := client.PutApplication(ctx, "lab", api.ApplicationSpec{Hosts: hosts, Engines: []string{"lab*"}, Settings: own}); err != nil {
+		_, err := client.PutApplication(ctx, "fake", api.ApplicationSpec{Hosts: hosts, Engines: []string{"fake*"}, Settings: own})
+		if err != nil {
 			t.Fatal(err)
 		}
 		change("user.forward_hosts", "other.example")
-		look("an application that waits longer", "", http.StatusUnauthorized)
+		request("an application that waits longer", "", http.StatusUnauthorized)
 
+		// Unsafe values are rejected.
 		for key, value := range map[string]string{
-			"user.forward_url": "http://auth.example/", "user.forward_headers": "Remote-User,Cookie", "user.forward_user_header": "X-Usher-User", "user.forward_hosts": "https://a",
+			"user.forward_url": "http://auth.example/", "user.forward_headers": "Remote-User,Cookie",
+			"user.forward_user_header": "X-Usher-User", "user.forward_hosts": "https://a",
 		} {
 			if _, err := client.SetSetting(ctx, key, value); err == nil {
-				t.Errorf("%s may be %s", key, value)
+				t.Errorf("set %s = %s succeeded, want an error", key, value)
 			}
 		}
 	})
 }
 
-// TestForwardAuthAtAForbiddenAddress checks that egress restrictions also apply to the authentication service.
-func TestForwardAuthAtAForbiddenAddress(t *testing.T) {
+func TestForwardAuthObeysEgressRestrictions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const linkLocal = "169.254.7.7" // in the network of this test, which is in memory
-		b := newBench(t, 1)
-		ln, err := b.Net.Host("service", linkLocal).Listen(t.Context(), "tcp", linkLocal+":443")
-		if err != nil {
-			t.Fatal(err)
-		}
+		c := newClusterWithEngines(t, 1)
+		ln, err := c.Net.Host("service", linkLocal).Listen(t.Context(), "tcp", linkLocal+":443")
+		testkit.OK(t, err)
 		defer ln.Close()
-		var dialled atomic.Bool
+		var dialed atomic.Bool
 		go func() {
 			if c, err := ln.Accept(); err == nil {
-				dialled.Store(true)
+				dialed.Store(true)
 				_ = c.Close()
 			}
 		}()
-		b.set("user.forward_hosts", b.nodes[0].Host.IP())
-		b.set("user.forward_url", "https://"+linkLocal)
-		b.set("user.source", "forward-auth")
+		c.set("user.forward_hosts", c.nodes[0].Host.IP())
+		c.set("user.forward_url", "https://"+linkLocal)
+		c.set("user.source", "forward-auth")
 		for _, allowed := range []bool{false, true} {
 			if allowed {
-				b.set(egress.Setting, linkLocal)
+				c.set(egress.Setting, linkLocal)
 			}
-			b.Settle()
-			if s := b.user(b.nodes[0]).get("/"); s.status != http.StatusServiceUnavailable || dialled.Load() != allowed {
-				t.Errorf("allowed %v: %d, dialled %v", allowed, s.status, dialled.Load())
+			c.Settle()
+			if s := c.NewBrowser(c.nodes[0]).Get("/"); s.status != http.StatusServiceUnavailable || dialed.Load() != allowed {
+				t.Errorf("address allowed: %v; got status %d and dialed: %v, want 503 and a dial only if allowed",
+					allowed, s.status, dialed.Load())
 			}
 		}
 	})

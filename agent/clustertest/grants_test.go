@@ -9,35 +9,25 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestGrants checks that a grant added on one node applies at every door, to the provider's groups, until it is removed.
-func TestGrants(t *testing.T) {
+func TestGrantAppliesAtEveryDoorUntilRemoved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		provider := signInProvider(t, c)
+		provider := c.EnableSignIn()
 		ctx, client := t.Context(), c.Node(2).API()
-		_, err := client.PutProvider(ctx, "corp", api.ProviderChange{
-			ProviderSpec: api.ProviderSpec{Issuer: signInIssuer, ClientID: "usher", Allow: []string{oidc.Everybody}}, Secret: "secret",
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, s := range [][2]string{{"sign_in.url", signInURL}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}} {
-			set(t, c.Node(1), s[0], s[1])
-		}
-		c.Settle()
-		v := &signInBrowser{c, map[string]string{}}
-		v.signIn(provider, "/doc/sales")
+		ada := c.NewBrowser(nil)
+		ada.SignIn(provider, "/doc/sales")
 		expect := func(when string, want int) {
 			t.Helper()
 			for _, n := range c.Up() {
 				for range 2 { // the first may open a session
-					if status, code := v.ask(n); status != want {
-						t.Errorf("%s, %s: %d %s, want %d", when, n.Name, status, code, want)
+					if r := ada.At(n).IgnoringNewCookies().Get("/doc/sales"); r.status != want {
+						t.Errorf("%s: GET at %s: %v, want %d", when, n.Name, r, want)
 					}
 				}
 			}
@@ -49,41 +39,44 @@ func TestGrants(t *testing.T) {
 			}
 			c.Settle()
 		}
+
+		// The first grant closes all other documents.
 		expect("without grants", http.StatusOK)
 		grant("other", "Other", "signed-in")
 		expect("after the first grant", http.StatusForbidden)
 		grant("sales", "s*", "group:/Finance")
 		expect("granted to a group", http.StatusOK)
+
+		// ExplainRoute agrees with the doors.
 		r, err := client.ExplainRoute(ctx, api.RouteQuery{Document: "sales", User: "ada"}, "", api.InGroups("x", "finance"))
 		if err != nil || r.Grant != "sales" || r.Refused != "" {
-			t.Errorf("explained: %q %q, %v", r.Grant, r.Refused, err)
+			t.Errorf("ExplainRoute for a member: grant %q, refused %q, %v; want the grant sales", r.Grant, r.Refused, err)
 		}
-		if r, err = client.ExplainRoute(ctx, api.RouteQuery{Document: "sales", User: "eve"}, ""); err != nil || r.Grant != "" || r.Refused == "" {
-			t.Errorf("explained for somebody else: %q %q, %v", r.Grant, r.Refused, err)
+		r, err = client.ExplainRoute(ctx, api.RouteQuery{Document: "sales", User: "eve"}, "")
+		if err != nil || r.Grant != "" || r.Refused == "" {
+			t.Errorf("ExplainRoute for another user: grant %q, refused %q, %v; want a refusal", r.Grant, r.Refused, err)
 		}
-		if r, err = client.ExplainRoute(ctx, api.RouteQuery{Path: "/doc/sales", User: "eve"}, ""); err != nil || r.Grant != "" || r.Refused == "" {
-			t.Errorf("explained by a path: %q %q, %v", r.Grant, r.Refused, err)
+		r, err = client.ExplainRoute(ctx, api.RouteQuery{Path: "/doc/sales", User: "eve"}, "")
+		if err != nil || r.Grant != "" || r.Refused == "" {
+			t.Errorf("ExplainRoute of a path for another user: grant %q, refused %q, %v; want a refusal", r.Grant, r.Refused, err)
 		}
-		if err := client.RemoveGrant(ctx, "sales"); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, client.RemoveGrant(ctx, "sales"))
 		c.Settle()
 		expect("the grant is removed", http.StatusForbidden)
 	})
 }
 
-// TestWhoOpenedWhat checks that any node returns the access records of all doors, even after a restart, and names the nodes that it
-// could not query.
-func TestWhoOpenedWhat(t *testing.T) {
+// The list also names the nodes that could not be queried.
+func TestAnyNodeListsAccessRecordsOfAllDoors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := knownUsers(t)
+		c := newClusterWithNamedUsers(t)
 		client := c.Node(1).API()
 		list := func(f api.AccessFilter, missing int) []api.Access {
 			t.Helper()
 			l, err := client.Accesses(t.Context(), f)
 			if err != nil || len(l.Missing) != missing {
-				t.Fatalf("%+v, %v", l, err)
+				t.Fatalf("Accesses() = %+v, %v; want %d missing nodes", l, err, missing)
 			}
 			return l.Items
 		}
@@ -94,38 +87,37 @@ func TestWhoOpenedWhat(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		all := list(api.AccessFilter{}, 0)
 		if len(all) != 6 {
-			t.Fatalf("%+v", all)
+			t.Fatalf("the access records are %+v, want six", all)
 		}
 		for i, a := range all {
 			if a.Kind != api.AccessOpened || a.Client == "" || a.Node.Name == "" || i > 0 && a.At.After(all[i-1].At) {
-				t.Errorf("%d: %+v", i, a)
+				t.Errorf("access record %d is %+v, want an opening with a client and a node, newest first", i, a)
 			}
 		}
 		if got := list(api.AccessFilter{Document: "peo*", Since: "1h"}, 0); len(got) != 3 || got[0].Document != "people" {
-			t.Errorf("%+v", got)
+			t.Errorf("the records of peo* are %+v, want three of people", got)
 		}
 		// Paging returns the same records.
 		var again []api.Access
 		for cursor := ""; ; {
 			l, err := client.Accesses(t.Context(), api.AccessFilter{}, api.Page(1, cursor))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			again = append(again, l.Items...)
 			if cursor = l.Next; cursor == "" {
 				break
 			}
 		}
 		if len(again) != 6 || again[0] != all[0] || again[5] != all[5] {
-			t.Errorf("%+v", again)
+			t.Errorf("paging returned %+v, want %+v", again, all)
 		}
 
+		// Nothing is recorded if audit.access_keep is 0.
 		set(t, c.Node(1), "audit.access_keep", "0s")
 		c.Settle()
 		get(t, c.Browser(), c.Node(1).Door()+"/doc/sales")
 		time.Sleep(3 * time.Second)
 		if got := list(api.AccessFilter{Since: "4s"}, 0); len(got) != 0 {
-			t.Errorf("%+v", got)
+			t.Errorf("with audit.access_keep = 0, the new records are %+v, want none", got)
 		}
 		c.Node(3).Crash()
 		time.Sleep(20 * time.Second)
@@ -133,35 +125,39 @@ func TestWhoOpenedWhat(t *testing.T) {
 	})
 }
 
-// TestRestoreKeepsWhoGetsIn checks that a new cluster made from a snapshot has every provider of one kind, the secret
+// TestRestoreKeepsProvidersGrantsAndSecrets checks that a new cluster made from a snapshot has every provider of one kind, the secret
 // settings, the grants and the closed engines.
-func TestRestoreKeepsWhoGetsIn(t *testing.T) {
+func TestRestoreKeepsProvidersGrantsAndSecrets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
+		s, ctx := newAccessCluster(t), t.Context()
 		s.reset()
 		for _, name := range []string{"corp", "partner"} {
 			spec := api.ProviderSpec{Issuer: "https://" + name + ".example", ClientID: "usher", Allow: []string{oidc.Everybody}}
-			s.must(s.api.PutProvider(ctx, name, api.ProviderChange{ProviderSpec: spec, Secret: name}))
+			s.succeeds(s.api.PutProvider(ctx, name, api.ProviderChange{ProviderSpec: spec, Secret: name}))
 		}
-		s.must(s.api.SetSetting(ctx, "user.jwt_secret", tokenSecret))
-		s.must(s.api.SetSetting(ctx, "egress.proxy_password", "for the proxy"))
-		s.must(s.api.SetSetting(ctx, fsm.SettingClosed, "old*"))
+		s.succeeds(s.api.SetSetting(ctx, "user.jwt_secret", tokenSecret))
+		s.succeeds(s.api.SetSetting(ctx, "egress.proxy_password", "for the proxy"))
+		s.succeeds(s.api.SetSetting(ctx, fsm.SettingClosed, "old*"))
 		var file bytes.Buffer
-		s.must(nil, s.api.Snapshot(ctx, &file))
+		testkit.OK(t, s.api.Snapshot(ctx, &file))
 		for _, n := range s.Up() {
 			n.Stop()
 		}
 		n := s.Add()
 		n.Config.Engines = []string{"hr=builtin"}
-		s.must(setup.Restore(ctx, n.Config, setup.RestoreOptions{From: &file, Key: s.Recovery, By: "root", Now: time.Now}))
+		s.succeeds(setup.Restore(ctx, n.Config, setup.RestoreOptions{From: &file, Key: s.Recovery, By: "root", Now: time.Now}))
 		n.Start()
 		n.WaitReady()
 		v := n.Agent.View()
-		if len(v.Providers()) != 2 || v.Secret(fsm.ProviderSecret("partner")) == nil || len(v.Grants()) != 2 || v.Access(v.Application("hr")) != fsm.AccessGranted {
-			t.Errorf("%d providers and %d grants", len(v.Providers()), len(v.Grants()))
+		if len(v.Providers()) != 2 || v.Secret(fsm.ProviderSecret("partner")) == nil || len(v.Grants()) != 2 ||
+			v.Access(v.Application("hr")) != fsm.AccessGranted {
+			t.Errorf("the restored cluster has %d providers and %d grants, want two of each, with their secrets and access mode",
+				len(v.Providers()), len(v.Grants()))
 		}
-		for key, want := range map[string]string{"user.jwt_secret": fsm.SealedValue, "egress.proxy_password": fsm.SealedValue, fsm.SettingClosed: "old*"} {
+		for key, want := range map[string]string{
+			"user.jwt_secret": fsm.SealedValue, "egress.proxy_password": fsm.SealedValue, fsm.SettingClosed: "old*",
+		} {
 			if got := fsm.TextKey(key).In(v); got != want {
 				t.Errorf("%s is %q, want %q", key, got, want)
 			}

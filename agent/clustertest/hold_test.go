@@ -15,37 +15,37 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// resident is a user with a session and an open WebSocket.
-type resident struct {
-	user
+// connectedUser is a user with a session and an open WebSocket.
+type connectedUser struct {
+	browser
 	owner *Node
 	ws    *websocket.Conn
 }
 
-func (r resident) String() string {
+func (r connectedUser) String() string {
 	return fmt.Sprintf("the session on %s at the door of %s", r.owner.Name, r.door.Name)
 }
 
-// residents returns a user for every pair of a door and an owner.
-func (b *bench) residents() []resident {
-	var all []resident
-	for _, door := range b.nodes {
-		b.openOwn()
-		for _, owner := range b.nodes {
-			r := resident{user: b.own[owner.Name].through(door), owner: owner}
-			if r.ws, _ = r.dial(); r.ws == nil {
-				b.T.FailNow()
+// connectUsers returns a user for every pair of a door and an owner.
+func (c *clusterWithEngines) connectUsers() []connectedUser {
+	var all []connectedUser
+	for _, door := range c.nodes {
+		c.openOwnSessions()
+		for _, owner := range c.nodes {
+			r := connectedUser{browser: c.own[owner.Name].At(door), owner: owner}
+			if r.ws, _ = r.dialEcho(); r.ws == nil {
+				c.T.FailNow()
 			}
 			r.client.Timeout = time.Minute
-			b.T.Cleanup(func() { _ = r.ws.CloseNow() })
+			c.T.Cleanup(func() { _ = r.ws.CloseNow() })
 			all = append(all, r)
 		}
 	}
 	return all
 }
 
-// work sends messages and requests until the given time, and checks that the session's engine answers every one.
-func (r resident) work(wg *sync.WaitGroup, fault string, until time.Time) {
+// work sends messages and requests until the given time, and checks that the session's engine responds to every one.
+func (r connectedUser) work(wg *sync.WaitGroup, fault string, until time.Time) {
 	const interval = 700 * time.Millisecond
 	messages := int(time.Until(until) / interval)
 	wg.Go(func() {
@@ -64,9 +64,8 @@ func (r resident) work(wg *sync.WaitGroup, fault string, until time.Time) {
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		wg.Go(func() {
 			for ; time.Now().Before(until); time.Sleep(interval) {
-				if s := r.ask(method, "/", ""); s.Node != r.owner.Name || s.session() != r.session {
-					r.t.Errorf("%s: %s of %v got %d %s from %q, %v, want its engine's response", fault, method, r, s.status,
-						s.header.Get("X-Usher-Error"), s.Node, s.err)
+				if s := r.Do(method, "/", ""); s.Node != r.owner.Name || s.session() != r.session {
+					r.t.Errorf("%s: %s of %v: %v from %q, want its engine's response", fault, method, r, s, s.Node)
 					return
 				}
 			}
@@ -75,30 +74,30 @@ func (r resident) work(wg *sync.WaitGroup, fault string, until time.Time) {
 }
 
 // To the other nodes, a paused node looks like an isolated one. Package peers tests what the paused door itself concludes.
-func TestHiccupsCostNothing(t *testing.T) {
+func TestShortNetworkFaultsInterruptNoSession(t *testing.T) {
 	t.Parallel()
 	for _, length := range []time.Duration{time.Second, 3 * time.Second, 9 * time.Second} {
 		t.Run(length.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t, 3)
-				all := b.residents()
+				c := newClusterWithEngines(t, 3)
+				all := c.connectUsers()
 				for i := range testtier.Size(1, 3) {
-					n := b.Central()
+					n := c.Central()
 					for range i {
-						n = b.next(n)
+						n = c.next(n)
 					}
-					next, last := b.next(n).Host, b.next(b.next(n)).Host
+					next, last := c.next(n).Host, c.next(c.next(n)).Host
 					for _, f := range []struct {
 						name  string
 						begin func()
 					}{
-						{"is isolated", func() { b.Net.Isolate(n.Host) }},
-						{"cannot send", func() { b.Net.CutOneWay(n.Host, next); b.Net.CutOneWay(n.Host, last) }},
-						{"cannot receive", func() { b.Net.CutOneWay(next, n.Host); b.Net.CutOneWay(last, n.Host) }},
-						{"loses a link", func() { b.Net.Cut(n.Host, next) }},
-						{"cannot send on a link", func() { b.Net.CutOneWay(n.Host, next) }},
-						{"cannot receive on a link", func() { b.Net.CutOneWay(next, n.Host) }},
+						{"is isolated", func() { c.Net.Isolate(n.Host) }},
+						{"cannot send", func() { c.Net.CutOneWay(n.Host, next); c.Net.CutOneWay(n.Host, last) }},
+						{"cannot receive", func() { c.Net.CutOneWay(next, n.Host); c.Net.CutOneWay(last, n.Host) }},
+						{"loses a link", func() { c.Net.Cut(n.Host, next) }},
+						{"cannot send on a link", func() { c.Net.CutOneWay(n.Host, next) }},
+						{"cannot receive on a link", func() { c.Net.CutOneWay(next, n.Host) }},
 					} {
 						var wg sync.WaitGroup
 						for _, r := range all {
@@ -107,11 +106,11 @@ func TestHiccupsCostNothing(t *testing.T) {
 						time.Sleep(time.Second)
 						f.begin()
 						time.Sleep(length)
-						b.Net.HealAll()
+						c.Net.HealAll()
 						if wg.Wait(); t.Failed() {
 							return
 						}
-						b.Settle()
+						c.Settle()
 					}
 				}
 			})
@@ -119,9 +118,9 @@ func TestHiccupsCostNothing(t *testing.T) {
 	}
 }
 
-func TestSessionsOfALostOwnerMoveOnceAndOnTime(t *testing.T) {
+func TestSessionsOfLostOwnerMoveOnceAndOnTime(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
+	for _, tt := range []struct {
 		name, key, value string
 		crash            bool
 		earliest, latest time.Duration
@@ -132,23 +131,25 @@ func TestSessionsOfALostOwnerMoveOnceAndOnTime(t *testing.T) {
 		{name: "long hold", key: "session.hold", value: "40s", earliest: 40 * time.Second, latest: 42 * time.Second},
 		{name: "long node.fail_after", key: "node.fail_after", value: "30s", earliest: 29 * time.Second, latest: 50 * time.Second},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t, 3)
-				if c.key != "" {
-					b.set(c.key, c.value)
+				c := newClusterWithEngines(t, 3)
+				if tt.key != "" {
+					c.set(tt.key, tt.value)
 				}
-				all, victim, began := b.residents(), b.Node(2), time.Now()
-				if c.crash {
-					b.labs[victim.Name].down()
+
+				// A node is lost. Its sessions move within the time limits, and all others are undisturbed.
+				all, victim, began := c.connectUsers(), c.Node(2), time.Now()
+				if tt.crash {
+					c.engines[victim.Name].down()
 					victim.Crash()
 				} else {
-					b.Net.Isolate(victim.Host)
+					c.Net.Isolate(victim.Host)
 				}
-				onTime := func(r resident, what string) {
-					if took := time.Since(began); took < c.earliest || took > c.latest {
-						t.Errorf("%v: %s after %v, want %v to %v", r, what, took, c.earliest, c.latest)
+				onTime := func(r connectedUser, what string) {
+					if took := time.Since(began); took < tt.earliest || took > tt.latest {
+						t.Errorf("%v: %s after %v, want %v to %v", r, what, took, tt.earliest, tt.latest)
 					}
 				}
 				var wg sync.WaitGroup
@@ -157,14 +158,14 @@ func TestSessionsOfALostOwnerMoveOnceAndOnTime(t *testing.T) {
 					switch {
 					case r.door == victim:
 					case r.owner != victim:
-						r.work(&wg, c.name, began.Add(c.latest))
+						r.work(&wg, tt.name, began.Add(tt.latest))
 					default:
 						wg.Go(func() {
 							_, _, _ = r.ws.Read(t.Context())
 							onTime(r, "the WebSocket closed")
 						})
 						wg.Go(func() {
-							s := r.get("/")
+							s := r.Get("/")
 							onTime(r, "the request ended")
 							if targets[i] = s.Node; s.status != http.StatusOK || s.Node == victim.Name {
 								t.Errorf("%v: status %d from %q, want 200 from another node", r, s.status, s.Node)
@@ -173,19 +174,21 @@ func TestSessionsOfALostOwnerMoveOnceAndOnTime(t *testing.T) {
 					}
 				}
 				wg.Wait()
-				if b.Net.HealAll(); c.crash {
-					b.labs[victim.Name].up()
+
+				// The moved sessions stay where they are when the node returns.
+				if c.Net.HealAll(); tt.crash {
+					c.engines[victim.Name].up()
 					victim.Start()
 					victim.WaitReady()
 				}
-				b.Settle()
+				c.Settle()
 				for i, r := range all {
-					for _, door := range b.nodes {
+					for _, door := range c.nodes {
 						if targets[i] == "" {
 							break
 						}
-						if s := r.through(door).get("/"); s.Node != targets[i] {
-							t.Errorf("%v moved to %s, and then to %q at the door of %s", r, targets[i], s.Node, door.Name)
+						if s := r.At(door).Get("/"); s.Node != targets[i] {
+							t.Errorf("%v moved to %s, and then to %q at the door of %s; want it to stay", r, targets[i], s.Node, door.Name)
 						}
 					}
 				}
@@ -195,47 +198,52 @@ func TestSessionsOfALostOwnerMoveOnceAndOnTime(t *testing.T) {
 }
 
 // Nothing records where a session with a client key is, so its node must stay the first choice although it is now on standby.
-func TestHeldSessionsOutlastAReplacement(t *testing.T) {
+func TestHeldSessionsSurviveReplacementByStandby(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
+	for name, tt := range map[string]struct {
 		outage time.Duration
 		stay   bool
 	}{"back in time": {15 * time.Second, true}, "back too late": {35 * time.Second, false}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t, 3)
-				b.set("session.hold", "20s")
-				b.set("door.client_key_header", "X-Key")
-				b.license("NUMBER_OF_CLUSTER_NODES;2")
-				door, victim := b.Node(1), b.Node(2)
-				become(b.Cluster, door, 10*time.Second, "n1 active, n2 active, n3 standby (license)")
-				b.Settle()
+				c := newClusterWithEngines(t, 3)
+				c.set("session.hold", "20s")
+				c.set("door.client_key_header", "X-Key")
+				c.license("NUMBER_OF_CLUSTER_NODES;2")
+				door, victim := c.Node(1), c.Node(2)
+				awaitStates(c.Cluster, door, 10*time.Second, "n1 active, n2 active, n3 standby (license)")
+				c.Settle()
 				owners := func() []string {
 					var wg sync.WaitGroup
 					nodes := make([]string, 24)
 					for i := range nodes {
-						wg.Go(func() { nodes[i] = b.user(door).get("/", "X-Key", strconv.Itoa(i)).Node })
+						wg.Go(func() { nodes[i] = c.NewBrowser(door).Get("/", "X-Key", strconv.Itoa(i)).Node })
 					}
 					wg.Wait()
 					return nodes
 				}
 				before := owners()
-				b.Settle()
-				b.Net.Isolate(victim.Host)
-				back := time.Now().Add(c.outage)
-				time.AfterFunc(c.outage, b.Net.HealAll)
-				become(b.Cluster, door, 12*time.Second, "n1 active, n2 standby (replaced), n3 active")
+
+				// The node falls silent, and the standby replaces it. Its keys stay only if it returns within the hold.
+				c.Settle()
+				c.Net.Isolate(victim.Host)
+				back := time.Now().Add(tt.outage)
+				time.AfterFunc(tt.outage, c.Net.HealAll)
+				awaitStates(c.Cluster, door, 12*time.Second, "n1 active, n2 standby (replaced), n3 active")
 				time.Sleep(time.Second)
 				during := owners()
-				if slices.Contains(during, "") || slices.Contains(during, victim.Name) != c.stay || c.stay && !slices.Equal(during, before) {
-					t.Errorf("the keys were on %q, and on %q after the replacement; want them to stay: %t", before, during, c.stay)
+				if slices.Contains(during, "") || slices.Contains(during, victim.Name) != tt.stay ||
+					tt.stay && !slices.Equal(during, before) {
+					t.Errorf("the keys were on %q, and on %q after the replacement; want them to stay: %t", before, during, tt.stay)
 				}
+
+				// Its return moves no key.
 				time.Sleep(time.Until(back) + 5*time.Second)
-				b.Settle()
+				c.Settle()
 				after := owners()
 				for i, node := range before {
-					if (c.stay || node == victim.Name) && after[i] != during[i] {
+					if (tt.stay || node == victim.Name) && after[i] != during[i] {
 						t.Errorf("after %s returned, key %d went from %s to %q, want it to stay", victim.Name, i, during[i], after[i])
 					}
 				}

@@ -3,7 +3,6 @@ package clustertest
 import (
 	"errors"
 	"net/http"
-	"net/http/cookiejar"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,29 +13,30 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
-// homeSite is a cluster whose document sales has the database sales.db. The test writes it in place of the engine.
-type homeSite struct {
+// homeCluster is a cluster whose document sales has the database sales.db. The test writes it in place of the engine.
+type homeCluster struct {
 	*Cluster
-	users       []*http.Client
+	users       []browser
 	home, other *Node
 }
 
 // withHome runs a test after six users have opened the document at the same moment, through all doors.
-func withHome(t *testing.T, test func(*homeSite)) {
+func withHome(t *testing.T, test func(*homeCluster)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &homeSite{Cluster: New(t, 3)}
+		s := &homeCluster{Cluster: New(t, 3)}
 		s.other = s.Node(1)
 		s.withLibrary("documents")
-		s.ok(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}}))
-		s.ok(s.other.API().SetSetting(t.Context(), "session.scope", "document"))
-		s.ok(s.other.putFile(t.Context(), "documents", "sales.db", "first"))
-		s.everywhere("first")
+		s.succeeds(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}}))
+		s.succeeds(s.other.API().SetSetting(t.Context(), "session.scope", "document"))
+		s.succeeds(s.other.putFile(t.Context(), "documents", "sales.db", "first"))
+		s.awaitDatabase("first")
 		s.Settle()
 		for range 6 {
 			s.addUser()
@@ -46,38 +46,24 @@ func withHome(t *testing.T, test func(*homeSite)) {
 	})
 }
 
-func (s *homeSite) ok(_ any, err error) {
-	s.T.Helper()
-	if err != nil {
-		s.T.Fatal(err)
-	}
-}
-
-func (s *homeSite) addUser() *http.Client {
-	b := s.Browser()
-	b.Jar, _ = cookiejar.New(nil)
-	b.Timeout, s.users = time.Minute, append(s.users, b)
+func (s *homeCluster) addUser() browser {
+	b := s.NewBrowser(nil)
+	b.client.Timeout, s.users = time.Minute, append(s.users, b)
 	return b
 }
 
 // visit opens a document, and expects the door's error code.
-func (s *homeSite) visit(user *http.Client, door *Node, document, want string) http.Header {
+func (s *homeCluster) visit(user browser, door *Node, document, want string) response {
 	s.T.Helper()
-	req, _ := http.NewRequestWithContext(s.T.Context(), http.MethodGet, door.Door()+"/doc/"+document, http.NoBody)
-	resp, err := user.Do(req)
-	if err != nil {
-		s.T.Error(err)
-		return nil
+	r := user.At(door).Get("/doc/" + document)
+	if r.errorCode() != want || want == "" && r.status != http.StatusOK {
+		s.T.Errorf("GET %s at %s: %v, want the error code %q", document, door.Name, r, want)
 	}
-	defer resp.Body.Close()
-	if got := resp.Header.Get("X-Usher-Error"); got != want || want == "" && resp.StatusCode != http.StatusOK {
-		s.T.Errorf("%s through %s: %s %q, want %q", document, door.Name, resp.Status, got, want)
-	}
-	return resp.Header
+	return r
 }
 
 // visitAll sends a request for each user, and checks that all sessions are at the home.
-func (s *homeSite) visitAll() {
+func (s *homeCluster) visitAll() {
 	s.T.Helper()
 	var all sync.WaitGroup
 	for i, user := range s.users {
@@ -86,7 +72,7 @@ func (s *homeSite) visitAll() {
 	all.Wait()
 	homes := s.homes()
 	if len(homes) != 1 {
-		s.T.Fatalf("homes: %+v", homes)
+		s.T.Fatalf("the homes are %+v, want one", homes)
 	}
 	for _, n := range s.Up() {
 		if n.Name == homes[0].Node.Name {
@@ -101,46 +87,46 @@ func (s *homeSite) visitAll() {
 	})
 }
 
-func (s *homeSite) homes() []api.Home {
+func (s *homeCluster) homes() []api.Home {
 	l, err := s.other.API().Library(s.T.Context(), "documents")
-	s.ok(l, err)
+	testkit.OK(s.T, err)
 	return l.Homes
 }
 
-func (s *homeSite) sessions() []api.Session {
+func (s *homeCluster) sessions() []api.Session {
 	l, err := s.other.API().Sessions(s.T.Context(), api.SessionFilter{Document: "sales"})
-	s.ok(l, err)
+	testkit.OK(s.T, err)
 	return l.Items
 }
 
-func (s *homeSite) warning(code string) *api.Warning {
+func (s *homeCluster) warning(code string) *api.Warning {
 	l, err := s.other.API().Warnings(s.T.Context())
-	s.ok(l, err)
+	testkit.OK(s.T, err)
 	if i := slices.IndexFunc(l.Items, func(w api.Warning) bool { return w.Code == code }); i >= 0 {
 		return &l.Items[i]
 	}
 	return nil
 }
 
-func (s *homeSite) write(n *Node, name, text string) {
-	s.ok(nil, os.WriteFile(filepath.Join(n.documents(), name), []byte(text), 0o600))
+func (s *homeCluster) write(n *Node, name, text string) {
+	testkit.OK(s.T, os.WriteFile(filepath.Join(n.documents(), name), []byte(text), 0o600))
 }
 
-func (s *homeSite) open(n *Node) *os.File {
+func (s *homeCluster) open(n *Node) *os.File {
 	f, err := os.OpenFile(filepath.Join(n.documents(), "sales.db"), os.O_RDWR, 0)
-	s.ok(f, err)
+	testkit.OK(s.T, err)
 	s.T.Cleanup(func() { f.Close() })
 	return f
 }
 
-func (s *homeSite) everywhere(text string) {
+func (s *homeCluster) awaitDatabase(text string) {
 	s.T.Helper()
 	s.Eventually(time.Minute, text+" on all nodes", func() bool {
 		return !slices.ContainsFunc(s.Up(), func(n *Node) bool { return n.file("documents/sales.db") != text })
 	})
 }
 
-func (s *homeSite) wantAside(n *Node, want string) {
+func (s *homeCluster) wantAside(n *Node, want string) {
 	s.T.Helper()
 	s.Eventually(time.Minute, want+" set aside", func() bool {
 		names, _ := filepath.Glob(filepath.Join(n.documents(), ".usher/aside/*/sales.db"))
@@ -153,15 +139,16 @@ func (s *homeSite) wantAside(n *Node, want string) {
 	})
 }
 
-func (s *homeSite) awaitLost() {
+func (s *homeCluster) awaitLost() {
 	s.Eventually(2*time.Minute, "a lost home", func() bool {
 		l, err := s.other.API().Library(s.T.Context(), "documents")
 		return err == nil && l.Homes[0].Lost
 	})
 }
 
-func TestHomePublishes(t *testing.T) {
-	withHome(t, func(s *homeSite) {
+func TestOnlyTheHomePublishesCompleteTransactions(t *testing.T) {
+	withHome(t, func(s *homeCluster) {
+		// Nothing is published during a transaction, and a replica's change is set aside.
 		s.open(s.home)
 		s.write(s.home, "sales.db-journal", "old pages")
 		s.write(s.home, "sales.db", "half")
@@ -169,69 +156,82 @@ func TestHomePublishes(t *testing.T) {
 		s.wantAside(s.other, "stray")
 		time.Sleep(10 * time.Second)
 		if got := s.other.file("documents/sales.db"); got != "first" {
-			s.T.Errorf("during a transaction, another node has %q", got)
+			s.T.Errorf("during a transaction, another node has %q, want first", got)
 		}
+
+		// The committed file is published.
 		s.write(s.home, "sales.db", "whole")
 		s.write(s.home, "sales.db-journal", "")
-		s.everywhere("whole")
+		s.awaitDatabase("whole")
 		if all, err := s.other.API().FileVersions(s.T.Context(), "documents", "sales.db"); err != nil || !all.Items[0].Open {
-			s.T.Errorf("versions: %+v, %v", all, err)
+			s.T.Errorf("FileVersions() = %+v, %v; want the latest marked as open", all, err)
 		}
-		if _, err := s.other.putFile(s.T.Context(), "documents", "sales.db", "upload"); err == nil || !strings.Contains(err.Error(), "in use") {
-			s.T.Errorf("an upload over the open file: %v", err)
+
+		// Neither the file nor a single session can be taken from the home.
+		_, err := s.other.putFile(s.T.Context(), "documents", "sales.db", "upload")
+		if err == nil || !strings.Contains(err.Error(), "in use") {
+			s.T.Errorf("an upload over the open file: %v, want \"in use\"", err)
 		}
 		if _, err := s.other.API().MoveSession(s.T.Context(), s.sessions()[0].ID, api.SessionMove{}); err == nil {
-			s.T.Error("one session has left the home")
+			s.T.Error("MoveSession of one session away from the home succeeded, want an error")
 		}
+
+		// Only documents in the library get a home, and new files are published without a session.
 		if s.visit(s.users[0], s.other, "people", ""); len(s.homes()) != 1 {
-			s.T.Error("a document outside the library has a home")
+			s.T.Error("a document outside the library has a home, want none")
 		}
 		long := strings.Repeat("x", 129)
-		s.ok(s.other.putFile(s.T.Context(), "documents", long+".db", "first"))
+		s.succeeds(s.other.putFile(s.T.Context(), "documents", long+".db", "first"))
 		s.visit(s.users[0], s.other, long, "name_too_long")
 		s.write(s.other, "new.db", "without a session")
 		s.Eventually(time.Minute, "the new file", func() bool { return s.home.file("documents/new.db") != "" })
 	})
 }
 
-func TestHomeDrain(t *testing.T) {
+func TestDrainMovesHomeAfterItsFileCloses(t *testing.T) {
 	for _, how := range []string{"leave", "deadline", "move"} {
 		t.Run(how, func(t *testing.T) {
 			if how != "move" {
 				testtier.Slow(t, "needs a cluster for each kind of drain")
 			}
-			withHome(t, func(s *homeSite) {
+			withHome(t, func(s *homeCluster) {
 				ctx, old, f, drain := s.T.Context(), s.home, s.open(s.home), api.StateChange{Then: "standby"}
 				if how == "deadline" {
 					drain.Deadline = api.Duration(10 * time.Second)
 				}
-				s.ok(old.API().Drain(ctx, old.Name, drain))
+
+				// While the file is open, the home stays on the draining node.
+				s.succeeds(old.API().Drain(ctx, old.Name, drain))
 				s.Settle()
 				s.addUser()
 				s.visitAll()
 				before := s.sessions()
 				for i, x := range before {
 					if how == "leave" {
-						s.ok(nil, old.API().CloseSession(ctx, x.ID))
+						testkit.OK(s.T, old.API().CloseSession(ctx, x.ID))
 					} else if how == "move" && i < 3 { // The command is interrupted.
-						s.ok(old.API().MoveSession(ctx, x.ID, api.SessionMove{}))
+						s.succeeds(old.API().MoveSession(ctx, x.ID, api.SessionMove{}))
 					}
 				}
 				time.Sleep(15 * time.Second)
 				if n, err := old.API().Node(ctx, old.Name); err != nil || n.Homes != 1 || n.State != "draining" {
-					s.T.Fatalf("while the file is open: %+v, %v", n, err)
+					s.T.Fatalf("while the file is open, the node is %+v, %v; want it draining with one home", n, err)
 				}
+
+				// Once it is closed, the next home has the last change.
 				s.write(old, "sales.db", "last words")
 				if f.Close(); how == "leave" {
 					s.Eventually(time.Minute, "no home", func() bool { return len(s.homes()) == 0 })
 				}
 				s.visitAll()
-				if got := s.home.file("documents/sales.db"); s.home == old || got != "last words" || s.warning(api.WarnLibraryHomeLost) != nil {
-					s.T.Errorf("the home went from %s to %s with %q", old.Name, s.home.Name, got)
+				got := s.home.file("documents/sales.db")
+				if s.home == old || got != "last words" || s.warning(api.WarnLibraryHomeLost) != nil {
+					s.T.Errorf("the home went from %s to %s with %q, want another node with \"last words\" and no warning",
+						old.Name, s.home.Name, got)
 				}
 				for _, x := range s.sessions() {
 					if kept := slices.ContainsFunc(before, func(y api.Session) bool { return x.ID == y.ID }); kept != (how == "move") {
-						s.T.Errorf("a session was kept: %t", kept)
+						s.T.Errorf("a session was kept: %t, want that only after a move", kept)
 					}
 				}
 			})
@@ -239,61 +239,67 @@ func TestHomeDrain(t *testing.T) {
 	}
 }
 
-func TestHomeDrainIsCanceled(t *testing.T) {
+func TestCanceledDrainKeepsTheHome(t *testing.T) {
 	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
-	withHome(t, func(s *homeSite) {
+	withHome(t, func(s *homeCluster) {
 		ctx, old := s.T.Context(), s.home
 		s.open(old)
-		s.ok(old.API().Drain(ctx, old.Name, api.StateChange{}))
-		s.ok(old.API().MoveSession(ctx, s.sessions()[0].ID, api.SessionMove{}))
+		s.succeeds(old.API().Drain(ctx, old.Name, api.StateChange{}))
+		s.succeeds(old.API().MoveSession(ctx, s.sessions()[0].ID, api.SessionMove{}))
 		s.visit(s.addUser(), s.other, "sales", "home_unavailable")
-		s.ok(old.API().Activate(ctx, old.Name, api.StateChange{}))
+		s.succeeds(old.API().Activate(ctx, old.Name, api.StateChange{}))
 		if s.visitAll(); s.home != old {
-			s.T.Error("the home has left its open file")
+			s.T.Error("the home moved although its file is open, want it to stay")
 		}
 	})
 }
 
-// TestHomeCrash leaves a log that must not meet a later version, and a replica that is behind and must not become the home.
-func TestHomeCrash(t *testing.T) {
+// TestHomeCrashElectsUpToDateReplica leaves a log that must not meet a later version, and a replica that is behind and must not become
+// the home.
+func TestHomeCrashElectsUpToDateReplica(t *testing.T) {
 	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
-	withHome(t, func(s *homeSite) {
+	withHome(t, func(s *homeCluster) {
+		// One replica falls behind, and the home has unpublished changes in its log.
 		old, behind, f := s.home, s.other, s.open(s.other)
 		s.write(old, "sales.db", "second")
 		time.Sleep(15 * time.Second)
 		s.write(old, "sales.db-wal", " and frames")
 		time.Sleep(130 * time.Second)
 		if w := s.warning(api.WarnLibraryUnpublished); w == nil || !strings.Contains(w.Text, "its journal has changes") {
-			s.T.Errorf("warning about the log: %+v", w)
+			s.T.Errorf("the warning is %+v, want one about the journal", w)
 		}
+
+		// The home crashes. The up-to-date replica takes over, with a warning.
 		old.Crash()
 		s.visit(s.addUser(), s.other, "sales", "home_unavailable")
 		s.awaitLost()
 		s.Settle()
 		if s.visitAll(); s.home == behind {
-			s.T.Fatal("an outdated replica is the home")
+			s.T.Fatal("the outdated replica is the home, want the current one")
 		}
 		f.Close()
 		w := s.warning(api.WarnLibraryHomeLost)
 		if w == nil || !strings.Contains(w.Text, "lost its home "+old.Name) {
-			s.T.Fatalf("warning: %+v", w)
+			s.T.Fatalf("the warning is %+v, want one about the lost home", w)
 		}
-		s.ok(s.other.API().AcknowledgeWarning(s.T.Context(), api.AcknowledgeWarning{ID: w.ID}))
+		s.succeeds(s.other.API().AcknowledgeWarning(s.T.Context(), api.AcknowledgeWarning{ID: w.ID}))
 		if w = s.warning(w.Code); w != nil && w.Acknowledged == nil {
-			s.T.Error("the warning is not acknowledged")
+			s.T.Error("after AcknowledgeWarning, the warning is not acknowledged")
 		}
+
+		// The old home returns, and sets its database and log aside.
 		s.write(s.home, "sales.db", "third")
-		s.everywhere("third")
+		s.awaitDatabase("third")
 		old.Start()
 		old.WaitReady()
-		s.everywhere("third")
+		s.awaitDatabase("third")
 		s.wantAside(old, "second and frames")
 	})
 }
 
-func TestHomePartition(t *testing.T) {
+func TestIsolatedHomeIsReplacedAndItsChangesSetAside(t *testing.T) {
 	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
-	withHome(t, func(s *homeSite) {
+	withHome(t, func(s *homeCluster) {
 		old := s.home
 		s.Net.Isolate(old.Host)
 		s.write(old, "sales.db", "cut off")
@@ -301,18 +307,18 @@ func TestHomePartition(t *testing.T) {
 		s.visit(s.addUser(), s.other, "sales", "")
 		s.Net.HealAll()
 		s.wantAside(old, "cut off")
-		s.everywhere("first")
+		s.awaitDatabase("first")
 		s.Settle()
 		if s.visitAll(); s.home == old {
-			s.T.Error("the former home serves again")
+			s.T.Error("the former home serves again, want its successor")
 		}
 	})
 }
 
-// TestHomeWithoutQuorum also restarts the home, which then cannot know whether it still is one.
-func TestHomeWithoutQuorum(t *testing.T) {
+// TestHomeServesWithoutQuorumUntilItRestarts also restarts the home, which then cannot know whether it still is one.
+func TestHomeServesWithoutQuorumUntilItRestarts(t *testing.T) {
 	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
-	withHome(t, func(s *homeSite) {
+	withHome(t, func(s *homeCluster) {
 		old := s.home
 		for _, n := range s.Up() {
 			if n != old {
@@ -329,28 +335,29 @@ func TestHomeWithoutQuorum(t *testing.T) {
 		s.visit(s.users[0], old, "people", "")
 		s.other.Start()
 		s.other.WaitReady()
-		s.everywhere("alone")
+		s.awaitDatabase("alone")
 		s.Settle()
 		if s.visitAll(); s.home != old || s.warning(api.WarnLibraryHomeLost) != nil {
-			s.T.Error("the restart has moved the home")
+			s.T.Error("after the restart, the home has moved or is reported lost; want it unchanged")
 		}
 	})
 }
 
-// TestHomeInBrowserScope has users whose sessions begin away from the home, so that their requests qualify for the fast path.
-func TestHomeInBrowserScope(t *testing.T) {
-	withHome(t, func(s *homeSite) {
+// TestRequestsReachTheHomeInBrowserScope has users whose sessions begin away from the home, so that their requests qualify for the fast
+// path.
+func TestRequestsReachTheHomeInBrowserScope(t *testing.T) {
+	withHome(t, func(s *homeCluster) {
 		if w := s.warning(api.WarnLibraryScope); w != nil {
-			s.T.Errorf("in document scope: %+v", w)
+			s.T.Errorf("in document scope, the warning is %+v, want none", w)
 		}
-		s.ok(s.other.API().PutApplication(s.T.Context(), "unrelated", api.ApplicationSpec{
+		s.succeeds(s.other.API().PutApplication(s.T.Context(), "unrelated", api.ApplicationSpec{
 			Hosts: []string{"unrelated.example"}, Engines: []string{"unrelated"}, Settings: map[string]string{"session.scope": "document"},
 		}))
 		set(s.T, s.other, "session.scope", "browser")
 		set(s.T, s.other, "door.show_node", "true")
 		s.Settle()
-		served := func(user *http.Client, door *Node, document string) string {
-			return s.visit(user, door, document, "").Get("X-Usher-Node")
+		served := func(user browser, door *Node, document string) string {
+			return s.visit(user, door, document, "").servedBy()
 		}
 		s.open(s.home)
 		s.write(s.other, "people.db", "first")
@@ -358,7 +365,8 @@ func TestHomeInBrowserScope(t *testing.T) {
 		for _, door := range s.Up() {
 			user := s.addUser()
 			for range 3 {
-				if people, sales := served(user, door, "people"), served(user, door, "sales"); people != s.other.Name || sales != s.home.Name {
+				people, sales := served(user, door, "people"), served(user, door, "sales")
+				if people != s.other.Name || sales != s.home.Name {
 					s.T.Errorf("through %s: served by %s and %s, want %s and %s", door.Name, people, sales, s.other.Name, s.home.Name)
 				}
 			}
@@ -367,99 +375,106 @@ func TestHomeInBrowserScope(t *testing.T) {
 	})
 }
 
-// TestHomeOfQlikViewDocument uses the settings of docs/engines/qlikview.md. All spellings of a link must lead to one home.
-func TestHomeOfQlikViewDocument(t *testing.T) {
+// TestAllSpellingsOfQlikViewLinkShareOneHome uses the settings of docs/engines/qlikview.md. All spellings of a link must lead to one home.
+func TestAllSpellingsOfQlikViewLinkShareOneHome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &homeSite{Cluster: New(t, 1)}
+		s := &homeCluster{Cluster: New(t, 1)}
 		s.other = s.Node(1)
 		s.withLibrary("documents")
-		s.ok(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.Shared"}}))
-		s.ok(s.other.API().PutApplication(t.Context(), "qlikview", api.ApplicationSpec{
+		s.succeeds(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.Shared"}}))
+		s.succeeds(s.other.API().PutApplication(t.Context(), "qlikview", api.ApplicationSpec{
 			Hosts: []string{strings.Split(s.other.Config.Door.Listen, ":")[0]}, Engines: []string{"*"},
 			Settings: map[string]string{"session.scope": "document", "door.document_patterns": "?document={document}"},
 		}))
 		set(t, s.other, "document.ignore_case", "true")
-		s.ok(s.other.putFile(t.Context(), "documents", "Finance/Sales.qvw", "document"))
+		s.succeeds(s.other.putFile(t.Context(), "documents", "Finance/Sales.qvw", "document"))
 		s.Settle()
 		for _, name := range []string{"Finance%2FSales.qvw", "finance%5Csales.QVW", "Finance/Sales", "finance/sales.qvw"} {
 			s.visit(s.addUser(), s.other, "sales?document="+name, "")
 			if all := s.homes(); len(all) != 1 || all[0].Document != "Finance/Sales.qvw" {
-				t.Fatalf("%s: %+v", name, all)
+				t.Fatalf("after opening %s, the homes are %+v, want only Finance/Sales.qvw", name, all)
 			}
 		}
 	})
 }
 
-func TestHomeWithSessionState(t *testing.T) {
+func TestSessionStateFollowsTheHome(t *testing.T) {
 	testtier.Slow(t, "waits until a home is lost")
-	withHome(t, func(s *homeSite) {
+	withHome(t, func(s *homeCluster) {
 		set(s.T, s.other, "session.save_every", saveEvery.String())
 		s.Settle()
-		a, old, f := newAnalyst(s.Cluster, "ada", s.home), s.home, s.open(s.home)
-		a.say("north")
-		s.ok(old.API().Drain(s.T.Context(), old.Name, api.StateChange{Deadline: api.Duration(time.Second)}))
+		a, old, f := newWebSocketUser(s.Cluster, "ada", s.home), s.home, s.open(s.home)
+		a.choose("north")
+
+		// A drain moves the selection and the file.
+		s.succeeds(old.API().Drain(s.T.Context(), old.Name, api.StateChange{Deadline: api.Duration(time.Second)}))
 		time.Sleep(15 * time.Second)
 		s.write(old, "sales.db", "last words")
 		f.Close()
-		got := a.say("")
+		got := a.choose("")
 		if s.visitAll(); got != "north" || s.home == old || s.home.file("documents/sales.db") != "last words" {
-			s.T.Fatalf("after the drain, %s has the selection %q and the file %q", s.home.Name, got, s.home.file("documents/sales.db"))
+			s.T.Fatalf("after the drain, %s has the selection %q and the file %q, want north and \"last words\" on another node",
+				s.home.Name, got, s.home.file("documents/sales.db"))
 		}
-		a.say("south")
+
+		// After a crash, the selection is restored only once the old home is fenced.
+		a.choose("south")
 		time.Sleep(2 * saveEvery)
 		a.hangUp()
 		s.home.Crash()
-		if _, err := a.try(""); err == nil {
-			s.T.Error("a node has served the document before its home was fenced")
+		if _, err := a.tryChoose(""); err == nil {
+			s.T.Error("a node served the document before its home was fenced, want an error")
 		}
 		s.awaitLost()
-		if got := a.say(""); got != "south" {
-			s.T.Errorf("after the crash, the selection is %q", got)
+		if got := a.choose(""); got != "south" {
+			s.T.Errorf("after the crash, the selection is %q, want south", got)
 		}
 	})
 }
 
-func TestHomeAndTasks(t *testing.T) {
+func TestTasksCannotClaimSingleWriterFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWriters(t, 1, func(n *Node, _ engine.ReloadRequest) error {
+		w := newReloadCluster(t, 1, func(n *Node, _ engine.ReloadRequest) error {
 			return errors.Join(n.write("sales.db", "a user's row"), n.write("sales.qvd", "half"), errors.New("the source is down"))
 		})
-		if _, err := w.Node(1).API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}}); err != nil {
+		_, err := w.Node(1).API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}})
+		if err != nil {
 			t.Fatal(err)
 		}
 		w.Settle()
 		for pattern, want := range map[string]string{"*": "status 500", "*.db": "has one writer", "Sales.db": "has one writer"} {
 			w.task("load", api.TaskSpec{Document: "sales", Attempts: 1, Writes: []string{"documents/" + pattern}})
 			if o := w.run("load"); o.State != "failed" || !strings.Contains(o.Error, want) {
-				t.Errorf("%s: %+v", pattern, o)
+				t.Errorf("a run that writes %s: %+v, want a failure with %q", pattern, o, want)
 			}
 		}
-		w.everywhere("sales.qvd", "")
-		w.everywhere("sales.db", "a user's row")
+		w.awaitFile("sales.qvd", "")
+		w.awaitFile("sales.db", "a user's row")
 	})
 }
 
-// TestHomeFileChanges changes the database in ways that file replicators tend to miss. Each step must leave its name on all nodes.
-func TestHomeFileChanges(t *testing.T) {
+// TestHomePublishesEveryKindOfFileChange changes the database in ways that file replicators tend to miss. Each step must leave its name
+// on all nodes.
+func TestHomePublishesEveryKindOfFileChange(t *testing.T) {
 	testtier.Slow(t, "waits for many scans")
-	withHome(t, func(s *homeSite) {
+	withHome(t, func(s *homeCluster) {
 		path := filepath.Join(s.home.documents(), "sales.db")
 		for _, step := range []struct {
 			name   string
 			change func(text string)
 		}{
-			{"first", func(string) { s.ok(nil, os.Remove(filepath.Join(s.other.documents(), "sales.db"))) }},
+			{"first", func(string) { testkit.OK(s.T, os.Remove(filepath.Join(s.other.documents(), "sales.db"))) }},
 			{"equal", func(text string) { // in size and time
 				was, err := os.Stat(path)
-				s.ok(was, err)
+				testkit.OK(s.T, err)
 				s.write(s.home, "sales.db", text)
-				s.ok(nil, os.Chtimes(path, was.ModTime(), was.ModTime()))
+				testkit.OK(s.T, os.Chtimes(path, was.ModTime(), was.ModTime()))
 			}},
 			{"replaced by a compacted copy", func(text string) {
 				s.write(s.home, "sales.db.tmp", text)
-				s.ok(nil, os.Rename(path+".tmp", path))
+				testkit.OK(s.T, os.Rename(path+".tmp", path))
 			}},
 			{"shrunk", func(text string) { s.write(s.home, "sales.db", text) }},
 			{"with empty side files left behind", func(text string) {
@@ -468,17 +483,17 @@ func TestHomeFileChanges(t *testing.T) {
 				s.write(s.home, "sales.db", text)
 			}},
 			{"created again, where a replica has an orphaned log", func(text string) {
-				s.ok(nil, os.Remove(path))
-				s.everywhere("")
+				testkit.OK(s.T, os.Remove(path))
+				s.awaitDatabase("")
 				s.write(s.other, "sales.db-wal", "frames")
 				s.write(s.home, "sales.db", text)
 			}},
 		} {
 			step.change(step.name)
-			s.everywhere(step.name)
+			s.awaitDatabase(step.name)
 		}
 		if s.other.file("documents/sales.db-wal")+s.other.file("documents/sales.db-shm") != "" {
-			s.T.Error("the replica has side files that do not belong to its database")
+			s.T.Error("the replica has side files that do not belong to its database, want none")
 		}
 	})
 }

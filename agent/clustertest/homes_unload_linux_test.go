@@ -16,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/agent/engine"
 )
 
-// clingingEngine runs the document sales on demand, and keeps its database open until it is unloaded. It then takes 5 seconds to exit.
-type clingingEngine struct {
+// lingeringEngine runs the document sales on demand, and keeps its database open until it is unloaded. It then takes 5 seconds to exit.
+type lingeringEngine struct {
 	node *Node
 
 	mu       sync.Mutex
@@ -26,13 +26,13 @@ type clingingEngine struct {
 	exitAt   time.Time
 }
 
-func (e *clingingEngine) start() {
+func (e *lingeringEngine) start() {
 	if e.database == nil && e.exitAt.IsZero() {
 		e.database, _ = os.OpenFile(filepath.Join(e.node.documents(), "sales.db"), os.O_RDWR, 0)
 	}
 }
 
-func (e *clingingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (e *lingeringEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	report := engine.Report{Version: 1, ListTag: "1"}
@@ -61,21 +61,21 @@ func (e *clingingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(map[string]any{"load": report, "documents": list}[call])
 }
 
-func clingingSite(t *testing.T) (*homeSite, []*clingingEngine) {
+func newLingeringCluster(t *testing.T) (*homeCluster, []*lingeringEngine) {
 	t.Helper()
-	var engines []*clingingEngine
-	s := &homeSite{Cluster: New(t, 3, func(n *Node) {
-		e := &clingingEngine{node: n}
+	var engines []*lingeringEngine
+	s := &homeCluster{Cluster: New(t, 3, func(n *Node) {
+		e := &lingeringEngine{node: n}
 		engines, n.Config.Engines = append(engines, e), []string{"http://" + n.Host.IP() + ":9000"}
 		listen(t, n, n.Host.IP()+":9000", e)
 	})}
 	s.other = s.Node(1)
 	s.withLibrary("documents")
-	s.ok(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*"}}))
-	s.ok(s.other.API().SetSetting(t.Context(), "session.scope", "document"))
-	s.ok(s.other.API().SetSetting(t.Context(), "door.document_patterns", "/doc/{document}"))
-	s.ok(s.other.putFile(t.Context(), "documents", "sales.db", "first"))
-	s.everywhere("first")
+	s.succeeds(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*"}}))
+	s.succeeds(s.other.API().SetSetting(t.Context(), "session.scope", "document"))
+	s.succeeds(s.other.API().SetSetting(t.Context(), "door.document_patterns", "/doc/{document}"))
+	s.succeeds(s.other.putFile(t.Context(), "documents", "sales.db", "first"))
+	s.awaitDatabase("first")
 	s.Settle()
 	return s, engines
 }
@@ -83,7 +83,7 @@ func clingingSite(t *testing.T) (*homeSite, []*clingingEngine) {
 func TestDrainStopsAnAppThatKeepsItsDatabaseOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, engines := clingingSite(t)
+		s, engines := newLingeringCluster(t)
 		for _, e := range engines { // as with keep: 1
 			e.mu.Lock()
 			e.start()
@@ -93,11 +93,12 @@ func TestDrainStopsAnAppThatKeepsItsDatabaseOpen(t *testing.T) {
 		s.visitAll()
 
 		old := s.home
-		s.ok(old.API().Drain(t.Context(), old.Name, api.StateChange{}))
-		s.ok(old.API().MoveSession(t.Context(), s.sessions()[0].ID, api.SessionMove{}))
+		s.succeeds(old.API().Drain(t.Context(), old.Name, api.StateChange{}))
+		s.succeeds(old.API().MoveSession(t.Context(), s.sessions()[0].ID, api.SessionMove{}))
 		s.visitAll()
 		if got := s.home.file("documents/sales.db"); s.home == old || got != "saved at the exit" {
-			t.Errorf("after the drain of %s, the home %s has %q; want another node with what the app saved at its exit", old.Name, s.home.Name, got)
+			t.Errorf("after the drain of %s, the home %s has %q; want another node with what the app saved at its exit",
+				old.Name, s.home.Name, got)
 		}
 	})
 }
@@ -105,11 +106,11 @@ func TestDrainStopsAnAppThatKeepsItsDatabaseOpen(t *testing.T) {
 func TestHomeStaysUntilItsIdleAppHasExited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, engines := clingingSite(t)
-		s.ok(s.other.API().SetSetting(t.Context(), "session.idle_timeout", "5s"))
+		s, engines := newLingeringCluster(t)
+		s.succeeds(s.other.API().SetSetting(t.Context(), "session.idle_timeout", "5s"))
 		s.addUser()
 		s.visitAll()
-		e := engines[slices.IndexFunc(engines, func(e *clingingEngine) bool { return e.node == s.home })]
+		e := engines[slices.IndexFunc(engines, func(e *lingeringEngine) bool { return e.node == s.home })]
 		e.mu.Lock()
 		e.database.Close() // It still runs, with its data in memory.
 		e.mu.Unlock()

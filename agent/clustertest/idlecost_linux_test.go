@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -59,15 +60,13 @@ func TestIdleCost(t *testing.T) {
 	})
 	for _, c := range costs {
 		if c.Messages == 0 || c.Bytes <= c.Messages || c.Connections == 0 || c.Central && c.Connections < len(costs)-1 {
-			t.Errorf("traffic was not counted: %+v", c)
+			t.Errorf("the cost is %+v, want traffic and connections to be counted", c)
 		}
 	}
 	if *idleOut != "" {
 		save := func(name string, data []byte) error { return os.WriteFile(filepath.Join(*idleOut, name), data, 0o600) }
 		text, err := json.Marshal(costs)
-		if err := errors.Join(err, save("costs.json", text), save("cpu.prof", profile.Bytes())); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(err, save("costs.json", text), save("cpu.prof", profile.Bytes())))
 	}
 }
 

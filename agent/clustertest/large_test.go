@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/fsm"
@@ -38,21 +39,22 @@ func (c *Cluster) checkIdleAndRevocation(most int64) {
 		t.Errorf("the idle central node sends %d messages per second, want fewer than %d", rate, most)
 	}
 	token, err := central.API().CreateToken(t.Context(), api.TokenSpec{Name: "lost", Role: "runner"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	time.Sleep(pollEvery) // an ordinary write would now wait for almost half a second
 	began := time.Now()
 	if _, err := central.API().RevokeToken(t.Context(), token.ID); err != nil {
 		t.Fatal(err)
 	}
 	c.Eventually(200*time.Millisecond-pollEvery-time.Since(began), "revocation on every node", func() bool {
-		return !slices.ContainsFunc(c.nodes, func(n *Node) bool { row := n.Agent.View().Token(token.ID); return row == nil || row.Revoked == 0 })
+		return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
+			row := n.Agent.View().Token(token.ID)
+			return row == nil || row.Revoked == 0
+		})
 	})
 	t.Logf("%d messages per second; revoked everywhere within %v", rate, time.Since(began))
 }
 
-func TestHundredNodes(t *testing.T) {
+func TestHundredIdleNodesSendLittleAndRevokeQuickly(t *testing.T) {
 	testtier.Slow(t, "it runs 100 agents")
 	testtier.SkipUnderRace(t, "100 agents need too much memory")
 	synctest.Test(t, func(t *testing.T) {
@@ -62,7 +64,7 @@ func TestHundredNodes(t *testing.T) {
 	})
 }
 
-func TestTwelveNodes(t *testing.T) {
+func TestTwelveNodesStayHealthyAtTheSlowPace(t *testing.T) {
 	testtier.Slow(t, "it runs twelve agents")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -70,30 +72,32 @@ func TestTwelveNodes(t *testing.T) {
 		central := c.WaitCentral()
 		term := central.Agent.Status().Term
 		c.checkIdleAndRevocation(60)
+
+		// Non-voters see a healthy cluster, although they get few heartbeats.
 		for range 6 {
 			time.Sleep(900 * time.Millisecond)
 			if w, err := c.followers(false)[0].API().Warnings(t.Context()); err != nil || w.Stale || len(w.Items) > 0 {
-				t.Fatalf("warnings on a non-voter: %+v, %v", w, err)
+				t.Fatalf("warnings on a non-voter: %+v, %v; want a fresh, empty list", w, err)
 			}
 		}
-		if lines, _ := examined(t, c.followers(false)[0]); verdicts(lines)["quorum"] != api.VerdictOK {
-			t.Errorf("the doctor of a non-voter says %+v", lines)
+		if lines, _ := runDoctor(t, c.followers(false)[0]); verdicts(lines)["quorum"] != api.VerdictOK {
+			t.Errorf("the doctor of a non-voter says %+v, want a quorum", lines)
 		}
+
+		// A lost voter is replaced without an election.
 		lost := c.followers(true)[0]
 		lost.Crash()
-		if err := central.API().RemoveNode(t.Context(), lost.Name, false); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, central.API().RemoveNode(t.Context(), lost.Name, false))
 		c.WaitVoters(5)
 		c.Settle()
 		if st := central.Agent.Status(); st.Term != term || !st.IsLeader || len(c.followers(true)) != 4 {
-			t.Errorf("replacing a voter in term %d led to %+v", term, st)
+			t.Errorf("replacing a voter in term %d led to %+v, want the same term and five voters", term, st)
 		}
 	})
 }
 
-// A partitioned non-voter believes in its leader for 15 s. That must not let it hand out a seat or confirm a read.
-func TestPartitionAtTheSlowPace(t *testing.T) {
+// A partitioned non-voter trusts its leader for 15 s. That must not let it hand out a seat or confirm a read.
+func TestPartitionedNonVoterGrantsNoSeatAndConfirmsNoRead(t *testing.T) {
 	testtier.Slow(t, "it runs twelve agents for two minutes")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -112,6 +116,8 @@ func TestPartitionAtTheSlowPace(t *testing.T) {
 			}
 			time.Sleep(lasts)
 		}
+
+		// One run finishes on the non-voter, and a second one is in progress when it is cut off.
 		c.followers(true)[0].Crash() // it is replaced after a minute
 		run(45 * time.Second)
 		run(2 * time.Second)
@@ -120,21 +126,24 @@ func TestPartitionAtTheSlowPace(t *testing.T) {
 				c.Net.Cut(n.Host, cut.Host)
 			}
 		}
+
+		// Only the majority confirms reads and grants the seat.
 		if s, err := cut.API().Setting(ctx, "session.scope"); err == nil && !s.Stale {
-			t.Error("the partitioned node confirmed a read")
+			t.Error("the partitioned node confirmed a read, want an error or a stale result")
 		}
-		if status, err := (&visitor{c: c}).comes(cut); err != nil || status == http.StatusOK {
-			t.Errorf("a new user at the partitioned node: %d, %v", status, err)
+		if r := c.NewBrowser(cut).Get("/doc/sales"); r.err != nil || r.status == http.StatusOK {
+			t.Errorf("a new user at the partitioned node: %v, want a refusal", r)
 		}
-		(&visitor{c: c}).must(http.StatusOK, central)
+		c.NewBrowser(nil).mustGet(http.StatusOK, central)
 		time.Sleep(50 * time.Second)
 		for i, r := range runs {
 			if o, err := client.Occurrence(ctx, r.ID); err != nil || (o.State == string(fsm.OccurrenceSucceeded)) != (i == 0) {
-				t.Errorf("run %d: %+v, %v", i, o, err)
+				t.Errorf("run %d: %+v, %v; want only the first to succeed", i, o, err)
 			}
 		}
 		if st := central.Agent.Status(); st.Term != term || len(c.followers(true)) != 4 || cut.Agent.Status().Quorum() {
-			t.Errorf("the central node of term %d has %+v, and the partitioned one %+v", term, st, cut.Agent.Status())
+			t.Errorf("the central node of term %d has %+v, want the same term and five voters; the partitioned one has %+v, want no quorum",
+				term, st, cut.Agent.Status())
 		}
 	})
 }

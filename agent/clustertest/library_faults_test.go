@@ -20,19 +20,20 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 var (
-	librarySeeds  = flag.Int("library.seeds", testtier.Size(1, 3), "how many runs TestLibraryFaults makes")
+	librarySeeds  = flag.Int("library.seeds", testtier.Size(1, 3), "number of runs with random library faults")
 	libraryFirst  = flag.Uint64("library.seed", 1, "the seed of the first")
 	libraryFaults = flag.Int("library.faults", testtier.Size(2, 4), "how many faults each has")
 )
 
-// TestLibraryFaults changes files through all nodes while nodes crash, stop or are cut off, and one loses its disk or index or
-// reverts to an old folder. In the end every acknowledged change exists, folders match the state, and every version is readable. No
-// reader may see unwritten data, or an older version after a newer one.
-func TestLibraryFaults(t *testing.T) {
+// TestLibraryKeepsAcknowledgedChangesThroughRandomFaults changes files through all nodes while nodes crash, stop or are cut off, and
+// one loses its disk or index or reverts to an old folder. In the end every acknowledged change exists, folders match the state, and
+// every version is readable. No reader may see unwritten data, or an older version after a newer one.
+func TestLibraryKeepsAcknowledgedChangesThroughRandomFaults(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(*librarySeeds)
 	if testtier.Race {
@@ -54,30 +55,33 @@ const (
 // libraryRun is one run of a seed.
 type libraryRun struct {
 	*Cluster
-	rng     *rand.Rand
-	clients []*api.Client // one per node, valid across restarts
-	unlucky *Node         // loses what is on its disk; the others keep theirs
+	rng       *rand.Rand
+	clients   []*api.Client // one per node, valid across restarts
+	diskLoser *Node         // loses what is on its disk; the others keep theirs
 
 	mu      sync.Mutex
-	written map[string]bool // texts that somebody has sent
+	written map[string]bool // texts that clients have sent
 	acked   []ackedChange
-	refused map[string]int      // publications, by why; some may have taken effect
+	refused map[string]int      // publications, by error; some may have taken effect
 	seen    map[string][]string // texts that a node's folder showed one after the other, by node and path; "" for no file
 }
 
-// ackedChange is one that was acknowledged.
+// ackedChange is a change that the cluster has acknowledged.
 type ackedChange struct {
 	path, text string // "" is a deletion
 	revision   uint64
 }
 
 func newLibraryRun(t *testing.T, seed uint64) *libraryRun {
-	r := &libraryRun{Cluster: New(t, libraryNodes), rng: rand.New(rand.NewPCG(seed, 3)), written: map[string]bool{}, refused: map[string]int{}, seen: map[string][]string{}}
+	r := &libraryRun{
+		Cluster: New(t, libraryNodes), rng: rand.New(rand.NewPCG(seed, 3)), written: map[string]bool{}, refused: map[string]int{},
+		seen: map[string][]string{},
+	}
 	r.withLibrary("documents")
 	for _, n := range r.nodes {
 		r.clients = append(r.clients, n.API())
 	}
-	r.unlucky = r.nodes[r.rng.IntN(libraryNodes)]
+	r.diskLoser = r.nodes[r.rng.IntN(libraryNodes)]
 	return r
 }
 
@@ -108,20 +112,15 @@ func (n *Node) documents() string { return filepath.Join(n.Config.Library.Dir, "
 
 // fault injects a random fault and heals it.
 func (r *libraryRun) fault() {
-	n, dir := r.nodes[r.rng.IntN(libraryNodes)], r.unlucky.documents()
+	n, dir := r.nodes[r.rng.IntN(libraryNodes)], r.diskLoser.documents()
 	what := r.rng.IntN(9)
-	r.T.Logf("%s: fault %d at %s, unlucky is %s", time.Now().Format(time.TimeOnly), what, n.Name, r.unlucky.Name)
+	r.T.Logf("%s: fault %d at %s, disk faults at %s", time.Now().Format(time.TimeOnly), what, n.Name, r.diskLoser.Name)
 	restart := func(n *Node, end func(), meanwhile func()) {
 		end()
 		r.wait(20)
 		meanwhile()
 		n.Start()
 		n.WaitReady()
-	}
-	must := func(err error) {
-		if err != nil {
-			r.T.Fatal(err)
-		}
 	}
 	switch what {
 	case 0, 1:
@@ -138,50 +137,48 @@ func (r *libraryRun) fault() {
 		r.wait(20)
 		r.Net.Heal(n.Host, other.Host)
 	case 5: // replace the disk while the agent runs
-		must(os.Rename(dir, fmt.Sprint(dir, ".lost", time.Now().Unix())))
-		r.confirm()
+		testkit.OK(r.T, os.Rename(dir, fmt.Sprint(dir, ".lost", time.Now().Unix())))
+		r.confirmNewDisk()
 	case 6: // replace the disk while the agent is down
-		restart(r.unlucky, r.unlucky.Crash, func() { must(os.Rename(dir, fmt.Sprint(dir, ".lost", time.Now().Unix()))) })
-		r.confirm()
+		restart(r.diskLoser, r.diskLoser.Crash, func() { testkit.OK(r.T, os.Rename(dir, fmt.Sprint(dir, ".lost", time.Now().Unix()))) })
+		r.confirmNewDisk()
 	case 7:
-		restart(r.unlucky, r.unlucky.Crash, func() { must(os.Remove(filepath.Join(dir, ".usher/index.db"))) })
+		restart(r.diskLoser, r.diskLoser.Crash, func() { testkit.OK(r.T, os.Remove(filepath.Join(dir, ".usher/index.db"))) })
 	case 8: // an old copy of the folder comes back
 		old := fmt.Sprint(dir, ".copy", time.Now().Unix())
-		restart(r.unlucky, r.unlucky.Stop, func() { must(os.CopyFS(old, os.DirFS(dir))) })
+		restart(r.diskLoser, r.diskLoser.Stop, func() { testkit.OK(r.T, os.CopyFS(old, os.DirFS(dir))) })
 		r.wait(20)
-		restart(r.unlucky, r.unlucky.Crash, func() {
-			must(os.RemoveAll(dir))
-			must(os.Rename(old, dir))
+		restart(r.diskLoser, r.diskLoser.Crash, func() {
+			testkit.OK(r.T, os.RemoveAll(dir))
+			testkit.OK(r.T, os.Rename(old, dir))
 		})
 	}
 	if what > 4 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		for key := range r.seen { // this folder may legitimately go back to older versions
-			if strings.HasPrefix(key, r.unlucky.Name+" ") {
+			if strings.HasPrefix(key, r.diskLoser.Name+" ") {
 				delete(r.seen, key)
 			}
 		}
 	}
 }
 
-// confirm gives the unlucky node its new disk.
-func (r *libraryRun) confirm() {
-	client := r.clients[slices.Index(r.nodes, r.unlucky)]
+// confirmNewDisk waits for the warning about the replaced disk, and confirms the new one.
+func (r *libraryRun) confirmNewDisk() {
+	client := r.clients[slices.Index(r.nodes, r.diskLoser)]
 	r.Eventually(time.Minute, "warning that the disk is not mounted", func() bool {
 		l, err := client.FileFolder(r.T.Context(), "documents")
 		return err == nil && strings.Contains(l.Problem, "mounted")
 	})
-	if err := client.ConfirmFolder(r.T.Context(), "documents", api.ConfirmSpec{}); err != nil {
-		r.T.Fatal(err)
-	}
+	testkit.OK(r.T, client.ConfirmFolder(r.T.Context(), "documents", api.ConfirmSpec{}))
 	r.Eventually(time.Minute, "new disk in use", func() bool {
-		_, err := os.Stat(filepath.Join(r.unlucky.documents(), ".usher/index.db"))
+		_, err := os.Stat(filepath.Join(r.diskLoser.documents(), ".usher/index.db"))
 		return err == nil
 	})
 }
 
-// change changes files at any node until ctx ends. What has begun is finished.
+// change changes files through random nodes until ctx ends. It finishes a change that it has begun.
 func (r *libraryRun) change(ctx context.Context, i int, rng *rand.Rand) {
 	paths := []string{"a", "b", "b.csv", "d/x", "d/y/z", "d", "A", "e"}
 	for k := 0; ctx.Err() == nil; k++ {
@@ -190,7 +187,7 @@ func (r *libraryRun) change(ctx context.Context, i int, rng *rand.Rand) {
 		var changes []api.FileChange
 		var texts []string
 		for _, p := range picked {
-			change, text, err := r.draw(at, rng, paths[p], fmt.Sprintf("%d of client %d\n", k, i))
+			change, text, err := r.randomChange(at, rng, paths[p], fmt.Sprintf("%d of client %d\n", k, i))
 			if err == nil {
 				changes, texts = append(changes, change), append(texts, text)
 			}
@@ -202,8 +199,8 @@ func (r *libraryRun) change(ctx context.Context, i int, rng *rand.Rand) {
 	}
 }
 
-// draw returns a random change to path, and the resulting content.
-func (r *libraryRun) draw(at *api.Client, rng *rand.Rand, path, name string) (api.FileChange, string, error) {
+// randomChange returns a random change to path, and the resulting content.
+func (r *libraryRun) randomChange(at *api.Client, rng *rand.Rand, path, name string) (api.FileChange, string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	switch what := rng.IntN(10); {
@@ -260,7 +257,8 @@ func (r *libraryRun) read(ctx context.Context) {
 			for _, path := range []string{"a", "b", "b.csv", "d/x", "d/y/z", "d", "A", "e"} {
 				name := filepath.Join(n.documents(), path)
 				info, err := os.Stat(name)
-				if was := infos[name]; err == nil && was != nil && os.SameFile(was, info) && was.ModTime().Equal(info.ModTime()) || err == nil && info.IsDir() {
+				was := infos[name]
+				if err == nil && was != nil && os.SameFile(was, info) && was.ModTime().Equal(info.ModTime()) || err == nil && info.IsDir() {
 					continue
 				}
 				text := ""
@@ -284,7 +282,7 @@ func (r *libraryRun) note(n *Node, path, text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if text != "" && !r.written[text] {
-		r.T.Errorf("a reader of %s on %s sees %d bytes that nobody wrote: %.40q", path, n.Name, len(text), text)
+		r.T.Errorf("a reader of %s on %s sees %d bytes that no client wrote: %.40q", path, n.Name, len(text), text)
 	}
 	key := n.Name + " " + path
 	if all := r.seen[key]; len(all) == 0 || all[len(all)-1] != text {
@@ -297,7 +295,7 @@ func (r *libraryRun) settled() bool {
 	var first map[string]string
 	for i, n := range r.nodes {
 		if n.Agent == nil {
-			r.T.Fatalf("%s is down", n.Name)
+			r.T.Fatalf("%s is down, want all nodes running", n.Name)
 		}
 		all, err := r.clients[i].Files(r.T.Context(), "documents")
 		if err != nil {
@@ -320,7 +318,7 @@ func (r *libraryRun) settled() bool {
 	return true
 }
 
-// folder are the texts in a node's folder, by path.
+// folder returns the texts in a node's folder, by path.
 func (n *Node) folder() map[string]string {
 	out := map[string]string{}
 	//nolint:errcheck // what cannot be read is missing
@@ -347,12 +345,10 @@ func (r *libraryRun) check() {
 		t.Logf("%5d %.300s", r.refused[why], why)
 	}
 	if len(r.acked) < 5**libraryFaults {
-		t.Errorf("only %d changes were acknowledged", len(r.acked))
+		t.Errorf("only %d changes were acknowledged, want at least %d", len(r.acked), 5**libraryFaults)
 	}
 	rows, err := client.Files(ctx, "documents", api.WithDeleted())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	latest := map[string]ackedChange{} // by lowercase path, because paths that differ only in case share a row
 	for _, a := range r.acked {
 		if key := strings.ToLower(a.path); latest[key].revision < a.revision || latest[key].revision == a.revision && a.text != "" {
@@ -362,21 +358,19 @@ func (r *libraryRun) check() {
 	versions, revisions := map[string][]api.File{}, map[string]map[string][]uint64{} // of a path: of each text
 	for _, row := range rows.Items {
 		all, err := client.FileVersions(ctx, "documents", row.Path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		versions[strings.ToLower(row.Path)] = all.Items
 		for _, v := range all.Items {
 			if v.Deleted {
 				continue
 			}
 			text, err := r.readVersion(row.Path, v.Revision)
-			safe := slices.ContainsFunc(v.Nodes, func(n api.Ref) bool { return n.Name != r.unlucky.Name })
+			safe := slices.ContainsFunc(v.Nodes, func(n api.Ref) bool { return n.Name != r.diskLoser.Name })
 			switch {
 			case err != nil && safe:
 				t.Errorf("version %d of %s cannot be read, and is on %v: %v", v.Revision, row.Path, v.Nodes, err)
 			case err == nil && !r.written[text]:
-				t.Errorf("version %d of %s has %d bytes that nobody wrote", v.Revision, row.Path, len(text))
+				t.Errorf("version %d of %s has %d bytes that no client wrote", v.Revision, row.Path, len(text))
 			}
 			if revisions[row.Path] == nil {
 				revisions[row.Path] = map[string][]uint64{}
@@ -387,12 +381,12 @@ func (r *libraryRun) check() {
 	for path, a := range latest {
 		all := versions[path]
 		if len(all) == 0 {
-			t.Errorf("%s was published at revision %d, and there is no trace of it", path, a.revision)
+			t.Errorf("%s was published at revision %d, but has no versions", path, a.revision)
 			continue
 		}
 		i := slices.IndexFunc(all, func(v api.File) bool { return v.Revision <= a.revision })
 		if i < 0 && len(all) < 3 || i >= 0 && (all[i].Revision != a.revision || all[i].Deleted != (a.text == "")) {
-			t.Errorf("%s was changed at revision %d, and its versions are %+v", path, a.revision, all)
+			t.Errorf("%s was changed at revision %d, and its versions are %+v; want that change among them", path, a.revision, all)
 		}
 	}
 	r.checkOrder()
@@ -419,7 +413,7 @@ func (r *libraryRun) checkOrder() {
 		at := map[string]int{}
 		for i, text := range texts {
 			if before, ok := at[text]; ok && text != "" && !strings.HasPrefix(path, "b") && i > before {
-				r.T.Errorf("%s returned: %.40q after %.40q", key, text, texts[i-1])
+				r.T.Errorf("%s went back to %.40q after %.40q, want only newer versions", key, text, texts[i-1])
 			}
 			at[text] = i
 		}

@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 )
 
-// TestLibraryAfterRestore restores a backup on new machines that get the old ones' folders, one after the other. What was
-// published after the backup is published again, the newest copy wins, and what people have done since stays.
-func TestLibraryAfterRestore(t *testing.T) {
+// The backup is restored on new machines, which get the old machines' folders one after the other. Files that were published after
+// the backup are published again, the newest copy wins, and changes made since the restore stay.
+func TestRestoredLibraryRepublishesNewerFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -30,21 +31,21 @@ func TestLibraryAfterRestore(t *testing.T) {
 				_, err = n.putFile(t.Context(), "documents", path, text)
 			}
 			if err != nil {
-				t.Fatalf("%s: %v", path, err)
+				t.Fatalf("change %s: %v", path, err)
 			}
 		}
 		has := func(n *Node, want map[string]string) {
 			t.Helper()
 			c.Eventually(time.Minute, "right folder on "+n.Name, func() bool { return maps.Equal(n.folder(), want) })
 		}
+
+		// Files change after the backup. n3 misses the last change, and then all machines are lost.
 		first := c.Node(1)
 		for _, path := range []string{"same", "changed", "deleted", "people"} {
 			change(first, path, "1")
 		}
 		var backup bytes.Buffer
-		if err := first.API().Snapshot(t.Context(), &backup); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, first.API().Snapshot(t.Context(), &backup))
 		change(first, "changed", "2")
 		change(first, "deleted", "")
 		change(first, "new", "2")
@@ -58,6 +59,7 @@ func TestLibraryAfterRestore(t *testing.T) {
 			n.Crash()
 		}
 
+		// The restored node has the folder of n3, and publishes its files again.
 		with := func(old *Node) *Node {
 			n := c.Add()
 			n.Config.Library.Dir = old.Config.Library.Dir
@@ -65,9 +67,7 @@ func TestLibraryAfterRestore(t *testing.T) {
 		}
 		m := with(c.Node(3))
 		r, err := setup.Restore(t.Context(), m.Config, setup.RestoreOptions{From: &backup, Key: c.Recovery, By: "root", Now: time.Now})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		m.Start()
 		m.WaitReady()
 		has(m, map[string]string{"same": "1", "changed": "2", "new": "2", "people": "2", "cleaned": "2"})
@@ -75,6 +75,8 @@ func TestLibraryAfterRestore(t *testing.T) {
 			all, err := m.API().Files(t.Context(), "documents")
 			return err == nil && len(all.Items) == 5
 		})
+
+		// Users change and delete files in the new cluster.
 		change(m, "people", "4")
 		change(m, "cleaned", "")
 		time.Sleep(2 * time.Minute)
@@ -82,6 +84,7 @@ func TestLibraryAfterRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 
+		// A node with the newest folder joins. Its newer file wins, but its copies of the files that users changed are set aside.
 		join := func(n *Node) {
 			t.Helper()
 			n.Config.Cluster.Join = []string{m.Host.IP() + ":14747"}
@@ -97,26 +100,22 @@ func TestLibraryAfterRestore(t *testing.T) {
 		has(late, want)
 		has(m, want)
 		folder, err := late.API().FileFolder(t.Context(), "documents")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		aside := map[string]string{}
 		for _, a := range folder.Aside {
 			b, err := os.ReadFile(late.documents() + "/" + a.Kept)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			aside[a.Path] = string(b)
 		}
 		if !maps.Equal(aside, map[string]string{"people": "2", "cleaned": "2"}) {
-			t.Errorf("set aside: %v", aside)
+			t.Errorf("the files set aside are %v, want version 2 of people and cleaned", aside)
 		}
 	})
 }
 
-// TestLibraryWithoutItsDisks restores only the state. The library must report the missing contents, and uploading them must repair
-// it.
-func TestLibraryWithoutItsDisks(t *testing.T) {
+// TestUploadRepairsLibraryRestoredWithoutFiles restores only the state. The library must report the missing contents, and uploading
+// them must repair it.
+func TestUploadRepairsLibraryRestoredWithoutFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
@@ -127,14 +126,12 @@ func TestLibraryWithoutItsDisks(t *testing.T) {
 			}
 		}
 		var backup bytes.Buffer
-		if err := c.Node(1).API().Snapshot(t.Context(), &backup); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.Node(1).API().Snapshot(t.Context(), &backup))
 		c.Node(1).Crash()
 		m := c.Add()
 		r, err := setup.Restore(t.Context(), m.Config, setup.RestoreOptions{From: &backup, Key: c.Recovery, By: "root", Now: time.Now})
 		if err != nil || len(r.Libraries) != 1 || r.Libraries[0] != (setup.Library{Name: "documents", Files: 2, Bytes: 11}) {
-			t.Fatalf("%+v, %v", r.Libraries, err)
+			t.Fatalf("Restore found the libraries %+v, %v; want documents with 2 files and 11 bytes", r.Libraries, err)
 		}
 		m.Start()
 		m.WaitReady()
@@ -153,13 +150,15 @@ func TestLibraryWithoutItsDisks(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Eventually(time.Second, "one file missing", missing("a"))
-		c.Eventually(2*time.Minute, "the other in its place", func() bool { return maps.Equal(m.folder(), map[string]string{"b": "second"}) })
+		c.Eventually(2*time.Minute, "the other in its place", func() bool {
+			return maps.Equal(m.folder(), map[string]string{"b": "second"})
+		})
 	})
 }
 
-// TestLibraryAfterRecover recovers from a survivor whose state lacks the latest publications. A lost node that rejoins with its
-// folder supplies them.
-func TestLibraryAfterRecover(t *testing.T) {
+// TestRejoiningFolderSuppliesFilesAfterRecovery recovers from a survivor whose state lacks the latest publications. A lost node that
+// rejoins with its folder supplies them.
+func TestRejoiningFolderSuppliesFilesAfterRecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -167,22 +166,27 @@ func TestLibraryAfterRecover(t *testing.T) {
 		put := func(n *Node, path, text string) {
 			t.Helper()
 			if _, err := n.putFile(t.Context(), "documents", path, text); err != nil {
-				t.Fatalf("%s: %v", path, err)
+				t.Fatalf("put %s: %v", path, err)
 			}
 		}
 		survivor := c.Node(3)
 		put(survivor, "changed", "1")
 		c.Eventually(time.Minute, "file on each node", func() bool { return c.Node(1).file("documents/changed") == "1" })
+
+		// The survivor misses two publications.
 		c.Net.Isolate(survivor.Host)
 		c.WaitCentral(survivor)
 		time.Sleep(10 * time.Second)
 		put(c.Node(1), "changed", "2")
 		put(c.Node(1), "new", "2")
+
+		// The others are lost, and the survivor is recovered.
 		c.Node(1).Crash()
 		c.Node(2).Crash()
 		survivor.Crash()
 		yes := func(setup.Recovery) error { return nil }
-		if _, err := setup.Recover(t.Context(), survivor.Config, setup.RecoverOptions{Network: survivor.Host, By: "root", Confirm: yes}); err != nil {
+		_, err := setup.Recover(t.Context(), survivor.Config, setup.RecoverOptions{Network: survivor.Host, By: "root", Confirm: yes})
+		if err != nil {
 			t.Fatal(err)
 		}
 		survivor.Start()
@@ -192,10 +196,9 @@ func TestLibraryAfterRecover(t *testing.T) {
 			return err == nil
 		})
 
+		// A new node joins with a lost node's folder.
 		token, err := survivor.API().CreateJoinToken(t.Context(), api.JoinTokenSpec{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		n := c.Add()
 		n.Config.Library.Dir = c.Node(1).Config.Library.Dir
 		n.Config.Cluster.Join = []string{survivor.Host.IP() + ":14747"}

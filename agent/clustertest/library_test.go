@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // withLibrary creates a library and waits until every node has a replica.
@@ -26,11 +27,12 @@ func (c *Cluster) withLibrary(name string) {
 	}
 	c.Eventually(time.Minute, "a copy of the library on each node", func() bool {
 		l, err := c.Node(1).API().Library(c.T.Context(), name)
-		return err == nil && len(l.Carriers) == len(c.Up()) && !slices.ContainsFunc(l.Carriers, func(c api.Carrier) bool { return !c.Complete })
+		return err == nil && len(l.Carriers) == len(c.Up()) &&
+			!slices.ContainsFunc(l.Carriers, func(c api.Carrier) bool { return !c.Complete })
 	})
 }
 
-// file is a file's text in a node's folder; "" for none.
+// file returns a file's text in a node's folder, or "" if there is none.
 func (n *Node) file(path string) string {
 	b, _ := os.ReadFile(filepath.Join(n.Config.Library.Dir, path))
 	return string(b)
@@ -44,8 +46,7 @@ func (n *Node) putFile(ctx context.Context, library, path, text string) (api.Pub
 	return n.API().ChangeFiles(ctx, library, []api.FileChange{{Path: path, Content: up.Content, Size: up.Size}}, nil)
 }
 
-// TestLibrary puts, replaces, restores and deletes a file, and finds the same in each node's folder.
-func TestLibrary(t *testing.T) {
+func TestLibraryChangesReachEveryNodesFolder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -61,48 +62,50 @@ func TestLibrary(t *testing.T) {
 				return true
 			})
 		}
+
+		// A new file is on a majority when it is acknowledged, and soon on all nodes.
 		first, err := c.Node(2).putFile(t.Context(), "documents", "sales/eu.csv", "one")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if len(first.Nodes) < 2 {
-			t.Errorf("it is on %v", first.Nodes)
+			t.Errorf("the file was acknowledged on %v, want at least two nodes", first.Nodes)
 		}
 		if got := c.Node(2).file("documents/sales/eu.csv"); got != "one" {
-			t.Errorf("the node that took it shows %q", got)
+			t.Errorf("the node that received the file has %q, want one", got)
 		}
 		everywhere("sales/eu.csv", "one")
+
+		// A replaced file keeps its previous version.
 		if _, err := c.Node(3).putFile(t.Context(), "documents", "sales/eu.csv", strings.Repeat("two ", 1<<20)); err != nil {
 			t.Fatal(err)
 		}
 		everywhere("sales/eu.csv", strings.Repeat("two ", 1<<20))
 		versions, err := c.Node(1).API().FileVersions(t.Context(), "documents", "sales/eu.csv")
 		if err != nil || len(versions.Items) != 2 {
-			t.Fatalf("%+v, %v", versions, err)
+			t.Fatalf("FileVersions() = %+v, %v; want two", versions, err)
 		}
 		body, size, err := c.Node(1).API().OpenFile(t.Context(), "documents", "sales/eu.csv", versions.Items[1].Revision)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		b, err := io.ReadAll(body)
 		body.Close()
 		if err != nil || string(b) != "one" || size != 3 {
-			t.Errorf("the past version is %q of %d bytes: %v", b, size, err)
+			t.Errorf("the previous version is %q with %d bytes (%v), want one with 3", b, size, err)
 		}
-		if _, err := c.Node(1).API().ChangeFiles(t.Context(), "documents", []api.FileChange{{Path: "copy.csv", From: "sales/eu.csv@" + versions.Items[1].Etag}, {Path: "sales/eu.csv", Delete: true}}, nil); err == nil {
-			t.Error("a version without a revision was found")
+
+		// One change copies that version and deletes the file.
+		changes := []api.FileChange{
+			{Path: "copy.csv", From: "sales/eu.csv@" + versions.Items[1].Etag}, {Path: "sales/eu.csv", Delete: true},
 		}
-		from := "sales/eu.csv@" + strconv.FormatUint(versions.Items[1].Revision, 10)
-		if _, err := c.Node(1).API().ChangeFiles(t.Context(), "documents", []api.FileChange{{Path: "copy.csv", From: from}, {Path: "sales/eu.csv", Delete: true}}, nil); err != nil {
-			t.Fatal(err)
+		if _, err := c.Node(1).API().ChangeFiles(t.Context(), "documents", changes, nil); err == nil {
+			t.Error("copying a version that is named by its ETag succeeded, want an error")
 		}
+		changes[0].From = "sales/eu.csv@" + strconv.FormatUint(versions.Items[1].Revision, 10)
+		c.succeeds(c.Node(1).API().ChangeFiles(t.Context(), "documents", changes, nil))
 		everywhere("copy.csv", "one")
 		everywhere("sales/eu.csv", "")
 	})
 }
 
-// TestLibraryOfANodeThatWasAway: it gets what it missed, and what was deleted meanwhile does not come back.
-func TestLibraryOfANodeThatWasAway(t *testing.T) {
+func TestReturningNodeCatchesUpWithoutRevivingDeletedFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -116,8 +119,11 @@ func TestLibraryOfANodeThatWasAway(t *testing.T) {
 		put("stays", "a")
 		put("goes", "b")
 		c.Eventually(time.Minute, "both on n3", func() bool { return c.Node(3).file("documents/goes") == "b" })
+
+		// While n3 is down, files change, and the record of a deletion is cleaned up.
 		c.Node(3).Crash()
-		if _, err := c.Node(1).API().ChangeFiles(t.Context(), "documents", []api.FileChange{{Path: "goes", Delete: true}}, nil); err != nil {
+		_, err := c.Node(1).API().ChangeFiles(t.Context(), "documents", []api.FileChange{{Path: "goes", Delete: true}}, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
 		put("new", "c")
@@ -133,13 +139,12 @@ func TestLibraryOfANodeThatWasAway(t *testing.T) {
 			return n.file("documents/stays") == "d" && n.file("documents/new") == "c" && n.file("documents/goes") == ""
 		})
 		if n := c.Node(1); n.file("documents/goes") != "" {
-			t.Error("a deleted file has returned")
+			t.Error("the deleted file is back on n1, want it gone")
 		}
 	})
 }
 
-// TestLibraryDiskIsNotMounted: an empty folder is not taken for a deletion, nor filled.
-func TestLibraryDiskIsNotMounted(t *testing.T) {
+func TestUnmountedLibraryFolderIsNeitherFilledNorPublished(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -151,9 +156,7 @@ func TestLibraryDiskIsNotMounted(t *testing.T) {
 		c.Eventually(time.Minute, "the file on n2", func() bool { return n.file("documents/a") == "a" })
 		dir := filepath.Join(n.Config.Library.Dir, "documents")
 		n.Stop()
-		if err := os.Rename(dir, dir+".unmounted"); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Rename(dir, dir+".unmounted"))
 		n.Start()
 		n.WaitReady()
 		c.Eventually(time.Minute, "a warning", func() bool {
@@ -161,7 +164,7 @@ func TestLibraryDiskIsNotMounted(t *testing.T) {
 			return err == nil && strings.Contains(l.Problem, "mounted")
 		})
 		if n.file("documents/a") != "" || c.Node(1).file("documents/a") != "a" {
-			t.Error("somebody decided something by an empty folder")
+			t.Error("the empty folder was filled, or its files were deleted on n1; want neither")
 		}
 		c.Eventually(time.Minute, "the disk in its place", func() bool { // the agent makes an empty folder there meanwhile
 			return os.RemoveAll(dir) == nil && os.Rename(dir+".unmounted", dir) == nil
@@ -173,8 +176,7 @@ func TestLibraryDiskIsNotMounted(t *testing.T) {
 	})
 }
 
-// TestLibraryInTheEngine checks that the built-in engines see file changes immediately, at every door.
-func TestLibraryInTheEngine(t *testing.T) {
+func TestBuiltInEngineSeesLibraryChangesAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.Engine.Documents = "library:documents" })
@@ -182,17 +184,13 @@ func TestLibraryInTheEngine(t *testing.T) {
 		asks := func(n *Node) string {
 			t.Helper()
 			resp, err := c.Browser().Get(n.Door() + "/doc/people/api/query")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			defer resp.Body.Close()
 			b, err := io.ReadAll(resp.Body)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			var is struct{ Rows int }
 			if err := json.Unmarshal(b, &is); err != nil {
-				t.Fatalf("%s: %v", b, err)
+				t.Fatalf("parse the response %s: %v", b, err)
 			}
 			return fmt.Sprint(resp.StatusCode, " ", is.Rows)
 		}
@@ -217,9 +215,7 @@ func TestLibraryInTheEngine(t *testing.T) {
 		}
 		shows("no document", "404 0")
 		first, err := c.Node(1).putFile(t.Context(), "documents", "people.csv", "name\nAda\n")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		shows("a new document", "200 1")
 		if _, err := c.Node(2).putFile(t.Context(), "documents", "people.csv", "name\nAda\nBob"); err != nil {
 			t.Fatal(err)
@@ -234,8 +230,8 @@ func TestLibraryInTheEngine(t *testing.T) {
 	})
 }
 
-// TestEnginesLearnOfFiles checks that an engine is notified of changes in its local folder, whichever node received them.
-func TestEnginesLearnOfFiles(t *testing.T) {
+// TestEnginesAreNotifiedOfChangedFiles checks that an engine is notified of changes in its local folder, whichever node received them.
+func TestEnginesAreNotifiedOfChangedFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		calls := make(chan string, 10)
@@ -243,9 +239,7 @@ func TestEnginesLearnOfFiles(t *testing.T) {
 			n.Config.Engines, n.Unhealthy = []string{"builtin", "app=http://127.0.0.1:3838"}, []string{"app"}
 		})
 		ln, err := c.Node(2).Host.Listen(t.Context(), "tcp", "127.0.0.1:3838")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		app := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if b, _ := io.ReadAll(r.Body); r.URL.Path == "/.well-known/usher/changed" {
 				calls <- string(b)
@@ -257,21 +251,22 @@ func TestEnginesLearnOfFiles(t *testing.T) {
 		if _, err := c.Node(1).putFile(t.Context(), "documents", "eu/a.csv", "x"); err != nil {
 			t.Fatal(err)
 		}
-		want := fmt.Sprintf(`{"library":"documents","folder":%q,"paths":["eu/a.csv"]}`, filepath.Join(c.Node(2).Config.Library.Dir, "documents"))
+		want := fmt.Sprintf(`{"library":"documents","folder":%q,"paths":["eu/a.csv"]}`,
+			filepath.Join(c.Node(2).Config.Library.Dir, "documents"))
 		select {
 		case got := <-calls:
 			if got != want {
-				t.Errorf("got %s, want %s", got, want)
+				t.Errorf("the engine was notified of %s, want %s", got, want)
 			}
 		case <-time.After(time.Minute):
-			t.Error("nobody told the engine")
+			t.Error("the engine was not notified within a minute")
 		}
 	})
 }
 
-// TestLibraryThatANodeCarriesNoMore checks that the cluster notices when a node stops replicating a library, even if it was
+// TestNodeThatStopsReplicatingKeepsItsFiles checks that the cluster notices when a node stops replicating a library, even if it was
 // offline, and that the files are kept.
-func TestLibraryThatANodeCarriesNoMore(t *testing.T) {
+func TestNodeThatStopsReplicatingKeepsItsFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -279,7 +274,9 @@ func TestLibraryThatANodeCarriesNoMore(t *testing.T) {
 		if _, err := c.Node(1).putFile(t.Context(), "documents", "a", "a"); err != nil {
 			t.Fatal(err)
 		}
-		c.Eventually(time.Minute, "the file on each node", func() bool { return c.Node(2).file("documents/a") == "a" && c.Node(3).file("documents/a") == "a" })
+		c.Eventually(time.Minute, "the file on each node", func() bool {
+			return c.Node(2).file("documents/a") == "a" && c.Node(3).file("documents/a") == "a"
+		})
 		c.Node(3).Stop()
 		if _, err := c.Node(1).API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Tags: []string{"none"}}); err != nil {
 			t.Fatal(err)
@@ -292,7 +289,7 @@ func TestLibraryThatANodeCarriesNoMore(t *testing.T) {
 		})
 		for _, n := range c.Up() {
 			if n.file("documents/a") != "a" {
-				t.Errorf("the file has gone from %s", n.Name)
+				t.Errorf("the file is gone from %s, want it kept", n.Name)
 			}
 		}
 	})

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"html"
-	"io"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -17,22 +16,23 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/presets"
 )
 
-// listingSite has engines with 200 apps on n1 and n2. The first 40 apps are running. Tests use the door and API of n3, which has no engine.
-type listingSite struct {
-	guardedSite
+// appsCluster has engines with 200 apps on n1 and n2. The first 40 apps are running. Tests use the door and API of n3, which has no engine.
+type appsCluster struct {
+	accessCluster
 	broken  atomic.Bool // the new version of app-7 fails on n2
 	reloads atomic.Int64
 }
 
-func withListingSite(t *testing.T, test func(*testing.T, *listingSite)) {
+func withAppsCluster(t *testing.T, test func(*testing.T, *appsCluster)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := new(listingSite)
+		s := new(appsCluster)
 		s.Cluster = New(t, 3, func(n *Node) {
 			n.Config.API.Listen = n.Host.IP() + ":14748"
 			if n.Config.Engines = []string{"none"}; n.Name != "n3" {
@@ -41,8 +41,10 @@ func withListingSite(t *testing.T, test func(*testing.T, *listingSite)) {
 			}
 		})
 		s.api = s.Node(3).API()
-		s.must(s.api.ImportSettings(t.Context(), api.Settings{Settings: siteSettings("session.idle_timeout", "1h", "portal.enabled", "true")}))
-		s.must(s.api.PutApplication(t.Context(), "apps", api.ApplicationSpec{
+		s.succeeds(s.api.ImportSettings(t.Context(), api.Settings{
+			Settings: accessSettings("session.idle_timeout", "1h", "portal.enabled", "true"),
+		}))
+		s.succeeds(s.api.PutApplication(t.Context(), "apps", api.ApplicationSpec{
 			Hosts: []string{"apps.example", "bi.example/apps/"}, Engines: []string{"apps"}, Settings: presets.All()["apps"],
 		}))
 		s.Settle()
@@ -54,11 +56,13 @@ func withListingSite(t *testing.T, test func(*testing.T, *listingSite)) {
 	})
 }
 
-func (s *listingSite) engine(node string) http.HandlerFunc {
+func (s *appsCluster) engine(node string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		report, list, log := engine.Report{Version: 1, LoadPermille: new(int)}, engine.DocumentList{}, engine.DocumentLog{}
 		for i := range 200 {
-			list.Documents = append(list.Documents, engine.ListedDocument{Key: fmt.Sprint("app-", i), Title: fmt.Sprint("<App> ", i), Version: "v1"})
+			list.Documents = append(list.Documents, engine.ListedDocument{
+				Key: fmt.Sprint("app-", i), Title: fmt.Sprint("<App> ", i), Version: "v1",
+			})
 		}
 		for _, d := range list.Documents[:40] {
 			report.Documents = append(report.Documents, engine.DocumentReport{Key: d.Key, Bytes: 100, Processes: 1, Users: 3})
@@ -92,21 +96,15 @@ func (s *listingSite) engine(node string) http.HandlerFunc {
 }
 
 // visit requests a page in a new browser.
-func (s *listingSite) visit(address, user string) (status int, header http.Header, body string) {
+func (s *appsCluster) visit(address, user string) (status int, header http.Header, body string) {
 	host, path, _ := strings.Cut(address, "/")
-	req, err := http.NewRequestWithContext(s.T.Context(), http.MethodGet, s.Node(3).Door()+"/"+path, nil)
-	s.must(nil, err)
-	req.Host, req.Header = host, http.Header{"X-Forwarded-User": {user}, "Accept": {"text/html"}}
-	resp, err := s.Browser().Do(req)
-	s.must(nil, err)
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	s.must(nil, err)
-	return resp.StatusCode, resp.Header, string(b)
+	r := s.namedUser(user).At(s.Node(3)).OnHost(host).Navigate("/" + path)
+	testkit.OK(s.T, r.err)
+	return r.status, r.header, r.text
 }
 
 // entries returns the titles in a portal and where they lead.
-func (s *listingSite) entries(portal, user string) string {
+func (s *appsCluster) entries(portal, user string) string {
 	var out []string
 	_, _, page := s.visit(portal+"?all=1", user)
 	for _, m := range regexp.MustCompile(`<h3><a href="([^"]+)"[^>]*>([^<]*)`).FindAllStringSubmatch(page, -1) {
@@ -116,29 +114,31 @@ func (s *listingSite) entries(portal, user string) string {
 	return strings.Join(out, ", ")
 }
 
-func TestOnePortalForAllApplications(t *testing.T) {
-	withListingSite(t, func(t *testing.T, s *listingSite) {
+func TestPortalListsEveryApplicationOpenToTheUser(t *testing.T) {
+	withAppsCluster(t, func(t *testing.T, s *appsCluster) {
 		ctx := t.Context()
 		for name, a := range map[string][]string{
 			"shiny": {"shiny.example", "door.document_patterns", ""}, "wiki": {"bi.example/wiki/", "site.title", "Wiki"},
 			"wildcard": {"*.dev.example"}, "hidden": {"a.example"}, "off": {"b.example", "portal.enabled", "false"},
 			"inside": {"c.example", "door.allow_networks", "192.0.2.0/24"}, "others": {"d.example", "user.header", "X-Partner"},
 		} {
-			s.must(nil, editApplication(name, a[0], name, a[1:]...)(ctx, s.api))
+			testkit.OK(t, editApplication(name, a[0], name, a[1:]...)(ctx, s.api))
 		}
 		for key, e := range map[string]api.CatalogueSpec{
 			"shiny:main": {Title: "Forecast"}, "hidden:": {Hidden: true}, "wiki:help": {}, "wiki:pay": {}, "apps:app-199": {Category: "A"},
 		} {
-			s.must(s.api.PutCatalogueEntry(ctx, key, api.CatalogueChange{CatalogueSpec: e}))
+			s.succeeds(s.api.PutCatalogueEntry(ctx, key, api.CatalogueChange{CatalogueSpec: e}))
 		}
 		ada := []string{"user:ada"}
 		for i, g := range []api.GrantSpec{
 			{Application: "apps", Document: "app-199", To: ada}, {Application: "others", Document: "*", To: ada},
 			{Application: "wiki", Document: "*", To: ada}, {Application: "wiki", Path: "/wiki/doc/pay", To: []string{"user:eve"}},
 		} {
-			s.must(s.api.PutGrant(ctx, fmt.Sprint("g", i), g))
+			s.succeeds(s.api.PutGrant(ctx, fmt.Sprint("g", i), g))
 		}
 		s.Settle()
+
+		// Each portal lists what its user may open, with links that work from its host.
 		const atBI = "Forecast //shiny.example/, Wiki /wiki/, <App> 199 /apps/app-199/, help /wiki/doc/help"
 		for _, c := range [][3]string{
 			{"apps.example:8443/usher/", "ada",
@@ -152,52 +152,62 @@ func TestOnePortalForAllApplications(t *testing.T) {
 			}
 		}
 		for from, to := range map[string]string{
-			"apps.example/": "/usher/", "bi.example/apps/": "/apps/usher/", "bi.example/wiki/": "", "apps.example/usher/": "//shiny.example/",
-			"apps.example/usher/open?document=" + url.QueryEscape("apps:app-199"): "./",
+			"apps.example/": "/usher/", "bi.example/apps/": "/apps/usher/", "bi.example/wiki/": "",
+			"apps.example/usher/": "//shiny.example/", "apps.example/usher/open?document=" + url.QueryEscape("apps:app-199"): "./",
 		} {
 			if _, header, _ := s.visit(from, "ben"); header.Get("Location") != to {
 				t.Errorf("%s leads to %q, want %q", from, header.Get("Location"), to)
 			}
 		}
+
+		// Sessions and refusals name their application.
 		s.visit("apps.example/app-199/", "ada")
-		if _, _, page := s.visit("shiny.example/usher/sessions", "ada"); !strings.Contains(page, "; 199") || strings.Contains(page, "license") {
-			t.Errorf("sessions in other applications:\n%s", page)
+		_, _, page := s.visit("shiny.example/usher/sessions", "ada")
+		if !strings.Contains(page, "; 199") || strings.Contains(page, "license") {
+			t.Errorf("the list of sessions at another application: want app 199 and no license in\n%s", page)
 		}
 		for name, want := range map[string]int{"apps": 1, "wiki": 0} {
 			if l, err := s.api.Sessions(ctx, api.SessionFilter{Application: name}); err != nil || len(l.Items) != want || l.Missing != nil {
-				t.Errorf("sessions of %s: %+v, %v", name, l, err)
+				t.Errorf("sessions of %s: %+v, %v; want %d", name, l, err, want)
 			}
 		}
-		if _, _, page := s.visit("bi.example/apps/app-1/", "ada"); !strings.Contains(page, "“apps”") || !strings.Contains(page, "/apps/usher/") {
-			t.Errorf("the denial:\n%s", page)
+		if _, _, page := s.visit("bi.example/apps/app-1/", "ada"); !strings.Contains(page, "“apps”") ||
+			!strings.Contains(page, "/apps/usher/") {
+			t.Errorf("the denial: want the application's name and a link to its portal in\n%s", page)
 		}
 		if l, err := s.api.TurnedAway(ctx); err != nil || !slices.ContainsFunc(l.Items, func(a api.TurnedAway) bool {
 			return a.Application == "apps" && strings.HasPrefix(a.Reason, "No grant")
 		}) {
-			t.Errorf("denied: %+v, %v", l, err)
+			t.Errorf("TurnedAway() = %+v, %v; want a user of apps without a grant", l, err)
 		}
-		want := api.ApplicationStatus{Name: "apps", URL: "http://apps.example:8080/", Access: "granted", Engines: 2, Healthy: 2, Sessions: 1}
+		want := api.ApplicationStatus{
+			Name: "apps", URL: "http://apps.example:8080/", Access: "granted", Engines: 2, Healthy: 2, Sessions: 1,
+		}
 		s.Eventually(time.Minute, "the status", func() bool { l, _ := s.api.ApplicationStatus(ctx); return slices.Contains(l.Items, want) })
 	})
 }
 
-func TestListedDocuments(t *testing.T) {
-	withListingSite(t, func(t *testing.T, s *listingSite) {
+func TestEngineListedDocumentsHaveStatusReloadsAndLogs(t *testing.T) {
+	withAppsCluster(t, func(t *testing.T, s *appsCluster) {
 		ctx := t.Context()
+
+		// The engines' lists are merged.
 		l, err := api.All(ctx, s.api.Documents)
 		if err != nil || len(l.Items) != 200 {
-			t.Fatalf("%d documents, %v", len(l.Items), err)
+			t.Fatalf("Documents() returned %d, %v; want 200", len(l.Items), err)
 		}
 		for key, want := range map[string]string{"apps:app-8": "2 2 6 200 [v1]", "apps:app-199": "0 0 0 0 [v1]"} {
 			if d, err := s.api.Document(ctx, key); fmt.Sprint(len(d.Engines), d.Processes, d.Users, d.Bytes, d.Versions) != want {
-				t.Errorf("%+v, %v; want %s", d, err, want)
+				t.Errorf("Document() = %+v, %v; want %s", d, err, want)
 			}
 		}
 		set(t, s.Node(1), "user.source", "none")
 		s.Settle()
 		if l, err := s.api.Warnings(ctx); err != nil || len(l.Items) > 0 {
-			t.Errorf("the preset without sign-in: %+v, %v", l.Items, err)
+			t.Errorf("the warnings of the preset without sign-in: %+v, %v; want none", l.Items, err)
 		}
+
+		// A document that fails on one node raises a warning while it lasts.
 		for _, broken := range []bool{true, false} {
 			s.broken.Store(broken)
 			s.Eventually(10*time.Second, "the warning follows", func() bool {
@@ -207,10 +217,15 @@ func TestListedDocuments(t *testing.T) {
 				})
 			})
 		}
-		s.must(s.api.PutTask(ctx, "fresh", api.TaskSpec{Document: "app-9", Engine: "apps", Spread: "in-turn", Every: api.Duration(time.Minute)}))
+
+		// A task reloads a document on both engines.
+		s.succeeds(s.api.PutTask(ctx, "fresh", api.TaskSpec{
+			Document: "app-9", Engine: "apps", Spread: "in-turn", Every: api.Duration(time.Minute),
+		}))
 		s.Eventually(2*time.Minute, "a reload", func() bool { return s.reloads.Load() > 0 })
 		s.Eventually(10*time.Second, "a reload on the other engine", func() bool { return s.reloads.Load() == 2 })
 
+		// The engines' logs are merged, and an unreachable node is named.
 		log := func(key, want string) {
 			t.Helper()
 			l, err := s.api.DocumentLog(ctx, key, api.Page(3, ""))
@@ -235,25 +250,27 @@ func TestListedDocuments(t *testing.T) {
 }
 
 // checkScope checks that a token for one idle app sees only that app.
-func (s *listingSite) checkScope(t *testing.T) {
+func (s *appsCluster) checkScope(t *testing.T) {
 	t.Helper()
 	token, err := s.api.CreateToken(t.Context(), api.TokenSpec{Name: "author", Role: "operator", Documents: []string{"apps:app-199"}})
-	s.must(nil, err)
+	testkit.OK(t, err)
 	s.Settle()
-	author, err := api.NewClient(api.ClientConfig{Address: "http://" + s.Node(3).Config.API.Listen, Dial: s.User.DialContext, Token: token.Secret})
-	s.must(nil, err)
+	author, err := api.NewClient(api.ClientConfig{
+		Address: "http://" + s.Node(3).Config.API.Listen, Dial: s.User.DialContext, Token: token.Secret,
+	})
+	testkit.OK(t, err)
 	defer author.Close()
 	if l, err := author.Documents(t.Context()); len(l.Items) != 1 {
-		t.Errorf("a scoped token sees %d documents, %v", len(l.Items), err)
+		t.Errorf("a scoped token sees %d documents (%v), want 1", len(l.Items), err)
 	}
-	s.must(author.DocumentLog(t.Context(), "apps:app-199"))
+	s.succeeds(author.DocumentLog(t.Context(), "apps:app-199"))
 	if l, err := author.DocumentLog(t.Context(), "apps:app-7"); err == nil {
-		t.Errorf("a scoped token reads %v", l.Items)
+		t.Errorf("a scoped token read the log %v of another app, want an error", l.Items)
 	}
 }
 
 func TestBrokenAppAffectsOnlyItsUsers(t *testing.T) {
-	withListingSite(t, func(t *testing.T, s *listingSite) {
+	withAppsCluster(t, func(t *testing.T, s *appsCluster) {
 		set(t, s.Node(1), "door.head_timeout", "20s")
 		s.Settle()
 		s.visit("apps.example/app-1/", "ada")
@@ -268,22 +285,22 @@ func TestBrokenAppAffectsOnlyItsUsers(t *testing.T) {
 			}
 			users.Wait()
 			if status, _, page := s.visit("apps.example/app-1/", "ben"); status != http.StatusOK {
-				t.Errorf("another app after %s: %s", fault, page)
+				t.Errorf("GET of another app after %s: %s, want 200", fault, page)
 			}
 		}
 		if l, err := s.api.Sessions(t.Context(), api.SessionFilter{User: "ada"}); len(l.Items) != 1 || l.Items[0].Moved != nil {
-			t.Errorf("the session in another app: %+v, %v", l.Items, err)
+			t.Errorf("the session in another app: %+v, %v; want one that has not moved", l.Items, err)
 		}
 	})
 }
 
-func TestUsersOfAnAppSpread(t *testing.T) {
-	withListingSite(t, func(t *testing.T, s *listingSite) {
+func TestAppUsersShareOneEngineThenSpread(t *testing.T) {
+	withAppsCluster(t, func(t *testing.T, s *appsCluster) {
 		users := map[string]int{}
 		for i := 1; i <= 30; i++ {
 			_, header, _ := s.visit("apps.example/app-199/", fmt.Sprint("user", i))
 			if users[header.Get("X-Usher-Node")]++; i == 5 && len(users) != 1 || i == 30 && min(users["n1"], users["n2"]) < 10 {
-				t.Errorf("%d users: %v", i, users)
+				t.Errorf("%d users by node: %v, want the first 5 on one node, and of 30 at least 10 on each", i, users)
 			}
 		}
 	})

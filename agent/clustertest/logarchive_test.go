@@ -13,20 +13,21 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// runPrinting runs a task on a node that prints text.
+// runPrinting runs a task on the node whose output is text.
 func (n *Node) runPrinting(text string) api.Occurrence {
 	c, ctx := n.c, n.c.T.Context()
 	ln, err := c.User.Listen(ctx, "tcp", "10.9.9.9:80")
-	c.succeeds(nil, err)
+	testkit.OK(c.T, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) })}
 	go server.Serve(ln)
 	defer server.Close()
 	c.succeeds(n.API().PutTask(ctx, "print", api.TaskSpec{HTTP: &api.HTTPCall{URL: "http://10.9.9.9/"}, Triggers: []string{"external"}}))
 	run, err := n.API().RunTaskOn(ctx, "print", n.Name, nil)
-	c.succeeds(nil, err)
+	testkit.OK(c.T, err)
 	c.Eventually(time.Minute, "successful run", func() bool {
 		o, _ := n.API().Occurrence(ctx, run.ID)
 		return o.State == "succeeded"
@@ -47,8 +48,10 @@ func TestLogsOutliveTheirNode(t *testing.T) {
 		})
 		ctx, lost, client := t.Context(), c.Node(3), c.Node(2).API()
 		set(t, lost, "log.archive", "true")
-		c.succeeds(nil, os.WriteFile(engineLog, []byte("out of memory password=hunter22\n"), 0o600))
+		testkit.OK(t, os.WriteFile(engineLog, []byte("out of memory password=hunter22\n"), 0o600))
 		c.Eventually(time.Minute, "replicas", func() bool { l, _ := client.Library(ctx, fsm.LogLibrary); return l.Whole == 3 })
+
+		// n3 restarts, runs a task and serves two documents.
 		lost.Stop()
 		lost.Ring = new(logs.Ring)
 		time.Sleep(time.Second)
@@ -63,29 +66,32 @@ func TestLogsOutliveTheirNode(t *testing.T) {
 			t.Helper()
 			l, err := client.NodeLog(ctx, "n3", api.LogFilter{Search: `"agent started"`})
 			if err != nil || len(l.Lines) != 2 || l.Archived.IsZero() != (when == "up") {
-				t.Errorf("%s: log: %+v, %v", when, l, err)
+				t.Errorf("%s: log: %+v, %v; want two starts, from the archive unless the node is up", when, l, err)
 			}
 			l, err = client.NodeLog(ctx, "n3", api.LogFilter{Engines: true})
 			if err != nil || len(l.Lines) != 1 || l.Lines[0].Message != "out of memory password=(secret)" {
-				t.Errorf("%s: engine log: %+v, %v", when, l, err)
+				t.Errorf("%s: engine log: %+v, %v; want one line with the password redacted", when, l, err)
 			}
-			if out, err := client.Output(ctx, run.ID, 0, 0); err != nil || !strings.Contains(out.Text, "42 rows") || !out.Done || out.Partial {
-				t.Errorf("%s: output: %+v, %v", when, out, err)
+			out, err := client.Output(ctx, run.ID, 0, 0)
+			if err != nil || !strings.Contains(out.Text, "42 rows") || !out.Done || out.Partial {
+				t.Errorf("%s: output: %+v, %v; want the complete text \"42 rows\"", when, out, err)
 			}
 			var page api.List[api.Access]
 			for _, want := range []string{"people", "sales"} {
 				page, err = client.Accesses(ctx, api.AccessFilter{}, api.Page(1, page.Next))
 				if err != nil || len(page.Items) != 1 || page.Items[0].Document != want || len(page.Missing) != btoi(when == "down") {
-					t.Errorf("%s: access records: %+v, %v", when, page, err)
+					t.Errorf("%s: access records: %+v, %v; want one of %s", when, page, err, want)
 				}
 			}
 		}
+
+		// Its records are readable while it runs, after its disk is lost, and after its removal.
 		check("up")
 		lost.Crash()
-		c.succeeds(nil, errors.Join(os.Remove(engineLog), os.RemoveAll(lost.Config.DataDir), os.Mkdir(lost.Config.DataDir, 0o700)))
+		testkit.OK(t, errors.Join(os.Remove(engineLog), os.RemoveAll(lost.Config.DataDir), os.Mkdir(lost.Config.DataDir, 0o700)))
 		c.Eventually(time.Minute, "failed node", func() bool { n, _ := client.Node(ctx, "n3"); return n.Status == "failed" })
 		check("down")
-		c.succeeds(nil, client.RemoveNode(ctx, "n3", false))
+		testkit.OK(t, client.RemoveNode(ctx, "n3", false))
 		check("removed")
 	})
 }
@@ -98,7 +104,7 @@ func TestOnlyOperatorsReadArchivedLogs(t *testing.T) {
 		set(t, n, "log.archive", "true")
 		c.Eventually(time.Minute, "a file", func() bool { _, err := n.putFile(ctx, fsm.LogLibrary, "a", "text"); return err == nil })
 		if n.API().RemoveLibrary(ctx, fsm.LogLibrary) == nil || n.file(fsm.LogLibrary+"/a") != "" {
-			t.Error("the archive can be removed while it is in use, or is where engines read")
+			t.Error("the archive could be removed while in use, or is in the engines' folder; want neither")
 		}
 		set(t, n, "log.archive", "false") // This must not open it.
 		for _, name := range []string{"viewer", "runner", "author", "operator", "scoped-author", "scoped-operator"} {
@@ -108,7 +114,7 @@ func TestOnlyOperatorsReadArchivedLogs(t *testing.T) {
 				spec.Documents = []string{fsm.LogLibrary + "/*"}
 			}
 			token, err := n.API().CreateToken(ctx, spec)
-			c.succeeds(nil, err)
+			testkit.OK(t, err)
 			client := tokenClient(c, n, token.Secret)
 			body, _, download := client.OpenFile(ctx, fsm.LogLibrary, "a", 0)
 			if download == nil {
@@ -122,11 +128,11 @@ func TestOnlyOperatorsReadArchivedLogs(t *testing.T) {
 			for i, err := range []error{change, download, list, browse, versions, missing} {
 				p, _ := errors.AsType[*api.Problem](err)
 				if allowed := name == "operator" && i > 0; allowed && err != nil || !allowed && (p == nil || p.Code != api.CodeDenied) {
-					t.Errorf("%s, request %d: %v", name, i, err)
+					t.Errorf("%s, request %d: %v, want success only for an operator's reads, and otherwise denied", name, i, err)
 				}
 			}
 		}
-		c.succeeds(nil, n.API().RemoveLibrary(ctx, fsm.LogLibrary))
+		testkit.OK(t, n.API().RemoveLibrary(ctx, fsm.LogLibrary))
 		c.Eventually(time.Minute, "deleted replica", func() bool {
 			left, _ := filepath.Glob(filepath.Join(n.Config.DataDir, "logs", "archive-*"))
 			return len(left) == 0
@@ -149,12 +155,12 @@ func TestArchivedLogsExpire(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		left, _ := filepath.Glob(filepath.Join(n.Config.DataDir, "logs", "archive-*", "gone", "agent", "*"))
 		if len(left) != 1 || !strings.HasSuffix(left[0], "new") {
-			t.Errorf("over the size limit: %v", left)
+			t.Errorf("over the size limit, the files are %v, want only the new one", left)
 		}
 		time.Sleep(9 * time.Minute)
 		left, _ = filepath.Glob(filepath.Join(n.Config.DataDir, "logs", "archive-*", "*", "*", "*"))
 		if l := n.Agent.View().ArchivedLogs(); l.Rows != 0 || len(left) != 0 {
-			t.Errorf("after the time limit: %d rows, and on disk %v", l.Rows, left)
+			t.Errorf("after the time limit: %d rows, and on disk %v; want none", l.Rows, left)
 		}
 	})
 }

@@ -2,7 +2,6 @@ package clustertest
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"net"
@@ -10,7 +9,6 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,23 +16,11 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// logged collects what agents log.
-type logged struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *logged) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
 // A duplicate key in a log line is ambiguous: programs would read one value and people the other.
-func TestLogLinesHaveNoKeyTwice(t *testing.T) {
+func TestLogLinesHaveNoDuplicateKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		log := new(logged)
+		log := new(syncBuffer)
 		c := New(t, 3, func(n *Node) { n.Log = log })
 		l := c.WaitCentral()
 		if _, err := l.API().SetSetting(t.Context(), "log.level", "debug"); err != nil {
@@ -49,29 +35,29 @@ func TestLogLinesHaveNoKeyTwice(t *testing.T) {
 		for _, n := range c.Up() {
 			n.Stop()
 		}
-		log.mu.Lock() // what an agent has left behind may still write
+		log.mu.Lock() // goroutines of the crashed agent may still write
 		defer log.mu.Unlock()
 		seen := map[string]bool{}
-		for line := range strings.Lines(log.text.String()) {
-			for _, key := range twice(t, line) {
+		for line := range strings.Lines(log.b.String()) {
+			for _, key := range duplicateKeys(t, line) {
 				if !seen[key] {
-					t.Errorf("%s stands twice in %s", key, line)
+					t.Errorf("the key %s occurs twice in %s, want it once", key, line)
 				}
 				seen[key] = true
 			}
 		}
-		if log.text.Len() == 0 {
-			t.Error("nothing was logged")
+		if log.b.Len() == 0 {
+			t.Error("the log is empty, want lines to check")
 		}
 	})
 }
 
-// twice lists the keys that a JSON object has more than once.
-func twice(t *testing.T, object string) []string {
+// duplicateKeys lists the keys that a JSON object has more than once.
+func duplicateKeys(t *testing.T, object string) []string {
 	t.Helper()
 	d := json.NewDecoder(strings.NewReader(object))
 	if _, err := d.Token(); err != nil {
-		t.Fatalf("%v: %s", err, object)
+		t.Fatalf("parse the log line %s: %v", object, err)
 	}
 	var out []string
 	seen := map[string]bool{}
@@ -82,7 +68,7 @@ func twice(t *testing.T, object string) []string {
 			err = d.Decode(&value)
 		}
 		if err != nil {
-			t.Fatalf("%v: %s", err, object)
+			t.Fatalf("parse the log line %s: %v", object, err)
 		}
 		if name, _ := key.(string); seen[name] {
 			out = append(out, name)
@@ -93,11 +79,12 @@ func twice(t *testing.T, object string) []string {
 	return out
 }
 
-// metric is a gauge of the node without labels; -1 when it has no such gauge.
+// metric returns the value of one of the node's series, or -1 if there is none.
 func (c *Cluster) metric(n *Node, name string) float64 {
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return n.Host.DialContext(ctx, "unix", n.Config.API.Socket)
-	}}}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return n.Host.DialContext(ctx, "unix", n.Config.API.Socket)
+		}}}
 	resp, err := client.Get("http://localhost/metrics")
 	if err != nil {
 		c.T.Errorf("metrics of %s: %v", n.Name, err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
@@ -26,22 +27,21 @@ func (c *Cluster) expectHealthy(names string) {
 	time.Sleep(15 * time.Second) // a heartbeat to an old address has timed out by now
 	for _, n := range c.Up() {
 		nodes, err := n.API().Nodes(c.T.Context())
-		if err != nil {
-			c.T.Fatal(err)
-		}
+		testkit.OK(c.T, err)
 		var got []string
 		for _, row := range nodes.Items {
 			got = append(got, row.Name)
 		}
 		if s := statusAt(c.T, n); strings.Join(got, " ") != names || s.Counts.NodesAlive != len(got) || len(s.Warnings) > 0 {
-			c.T.Errorf("%s sees %q, %d of them alive, and warns %q", n.Name, got, s.Counts.NodesAlive, s.Warnings)
+			c.T.Errorf("%s sees %q, %d of them alive, and warns %q; want %s, all alive, and no warning",
+				n.Name, got, s.Counts.NodesAlive, s.Warnings, names)
 		}
 		set(c.T, n, "session.scope", "browser")
 	}
 }
 
-// TestReplacementWithAnotherHostName replaces a dead node by a machine that has its address, but another name.
-func TestReplacementWithAnotherHostName(t *testing.T) {
+// TestReplacementNodeTakesTheOldName replaces a dead node by a machine that has its address, but another name.
+func TestReplacementNodeTakesTheOldName(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -50,27 +50,25 @@ func TestReplacementWithAnotherHostName(t *testing.T) {
 		old.Crash()
 		c.WaitCentral()
 		token, err := c.Node(1).API().CreateJoinToken(t.Context(), api.JoinTokenSpec{Replace: "N3"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		var log lines
+		testkit.OK(t, err)
+		var log logLines
 		next := c.Add()
 		next.Log = &log
 		next.moveTo(old.Host.IP())
 		next.Config.Cluster.Join = []string{"10.0.0.2"}
 		answer, err := setup.Join(t.Context(), next.Config, setup.JoinOptions{Token: token.Token, Network: next.Host})
 		if err != nil || answer.NodeName != "n3" || len(answer.Warnings) != 1 || !strings.Contains(answer.Warnings[0], "n4") {
-			t.Fatalf("joined as %q with warnings %q, %v", answer.NodeName, answer.Warnings, err)
+			t.Fatalf("joined as %q with warnings %q, %v; want n3 and a warning about n4", answer.NodeName, answer.Warnings, err)
 		}
 		next.Start()
 		next.WaitReady()
 		c.WaitVoters(3)
 		c.expectHealthy("n1 n2 n3")
 		if !c.Node(1).Agent.View().Removed(oldID) {
-			t.Error("the old node is still a member")
+			t.Error("the old node is still a member, want it removed")
 		}
 		if !log.has(0, "configured name is ignored", "n4") {
-			t.Error("the agent does not say that it ignores its configured name")
+			t.Error("the log does not say that the configured name is ignored, want a line about it")
 		}
 	})
 }
@@ -87,16 +85,16 @@ func TestRotationRevokesJoinTokens(t *testing.T) {
 		}
 		_, err := setup.Join(t.Context(), intruder.Config, setup.JoinOptions{Token: c.join, Network: intruder.Host})
 		if refused, ok := errors.AsType[*pki.JoinError](err); !ok || refused.Code != pki.JoinRevoked {
-			t.Errorf("a join with the old token: %v", err)
+			t.Errorf("a join with the old token: %v, want it rejected as revoked", err)
 		}
 		tokens, err := client.JoinTokens(t.Context())
 		if err != nil || len(tokens.Items) != 1 || tokens.Items[0].State != api.TokenRevoked {
-			t.Errorf("tokens %+v, %v", tokens.Items, err)
+			t.Errorf("JoinTokens() = %+v, %v; want one that is revoked", tokens.Items, err)
 		}
 	})
 }
 
-func TestRotationNeedsAllNodes(t *testing.T) {
+func TestCARotationIsRefusedWhileNodeIsDead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -104,19 +102,17 @@ func TestRotationNeedsAllNodes(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		client := c.Node(1).API()
 		if _, err := client.RotateCA(t.Context()); !isCode(err, fsm.CodeState) || !strings.Contains(err.Error(), "n3") {
-			t.Fatalf("with a dead node: %v", err)
+			t.Fatalf("RotateCA with a dead node: %v, want the code state and its name", err)
 		}
-		if err := client.RemoveNode(t.Context(), "n3", false); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, client.RemoveNode(t.Context(), "n3", false))
 		if _, err := client.RotateCA(t.Context()); err != nil {
-			t.Errorf("after its removal: %v", err)
+			t.Errorf("RotateCA after its removal: %v, want success", err)
 		}
 	})
 }
 
-// TestRestartsWithOtherNamesAndAddresses repeats changes that have left other Raft clusters without a leader.
-func TestRestartsWithOtherNamesAndAddresses(t *testing.T) {
+// TestClusterSurvivesRenamedAndReaddressedNodes repeats changes that have left other Raft clusters without a leader.
+func TestClusterSurvivesRenamedAndReaddressedNodes(t *testing.T) {
 	t.Parallel()
 	restart := func(change func(*Node), nodes ...*Node) {
 		for _, n := range nodes {
@@ -143,7 +139,7 @@ func TestRestartsWithOtherNamesAndAddresses(t *testing.T) {
 			restart(func(n *Node) { n.moveTo("10.0.5.1"); n.Config.Cluster.Bind = "10.0.5.1:15000" }, c.Node(1))
 			c.expectHealthy("n1")
 			if row, err := c.Node(1).API().Node(t.Context(), "n1"); err != nil || row.ClusterAddr != "10.0.5.1:15000" {
-				t.Errorf("the address is %s, %v", row.ClusterAddr, err)
+				t.Errorf("the node's address is %s (%v), want 10.0.5.1:15000", row.ClusterAddr, err)
 			}
 		})
 	})

@@ -22,8 +22,7 @@ var (
 	orderOnly  = flag.String("orders.only", "", "run this order alone, as a failure names it")
 )
 
-// An order is what operators and accidents do to the nodes of a cluster, one step after the other. Node a is the
-// central one at the beginning.
+// An order is a sequence of steps that operators and accidents apply to a cluster's nodes. Node a is central at the beginning.
 //
 //	2: kill b, remove b, leave a
 type order struct {
@@ -57,11 +56,11 @@ func (o order) String() string {
 	return fmt.Sprintf("%d: %s", o.nodes, strings.Join(steps, ", "))
 }
 
-// nodeIs is a node's state after some steps.
-type nodeIs struct{ gone, killed, drains, waits, touched bool }
+// nodeModel is a node's state after some steps.
+type nodeModel struct{ gone, killed, drains, waits, touched bool }
 
-// next is the state after a step, and whether the step makes sense.
-func (s step) next(nodes []nodeIs) ([]nodeIs, bool) {
+// next returns the state after a step, and whether the step is possible.
+func (s step) next(nodes []nodeModel) ([]nodeModel, bool) {
 	out := slices.Clone(nodes)
 	n := &out[s.node]
 	if n.gone || s.node > 1 && !out[s.node-1].touched { // untouched nodes are interchangeable
@@ -114,8 +113,8 @@ func (s step) next(nodes []nodeIs) ([]nodeIs, bool) {
 // ordersOf returns all valid sequences with the given number of steps.
 func ordersOf(nodes, steps int, actions ...action) []order {
 	var out []order
-	var extend func(done []step, now []nodeIs)
-	extend = func(done []step, now []nodeIs) {
+	var extend func(done []step, now []nodeModel)
+	extend = func(done []step, now []nodeModel) {
 		if len(done) == steps {
 			if steps == 0 || done[steps-1].do != actReturn { // all nodes return at the end anyway
 				out = append(out, order{nodes, slices.Clone(done)})
@@ -131,14 +130,14 @@ func ordersOf(nodes, steps int, actions ...action) []order {
 			}
 		}
 	}
-	extend(nil, make([]nodeIs, nodes))
+	extend(nil, make([]nodeModel, nodes))
 	return out
 }
 
-// TestOrdersOfChanges checks that every sequence of membership changes and kills leaves a small cluster writable: immediately after
-// an accepted removal, and after kills once the nodes return or usher recover has run. Shorter sequences run first, so a failure is
-// minimal.
-func TestOrdersOfChanges(t *testing.T) {
+// TestEveryOrderOfMembershipChangesLeavesClusterWritable checks that every sequence of membership changes and kills leaves a small
+// cluster writable: immediately after an accepted removal, and after kills once the nodes return or usher recover has run. Shorter
+// sequences run first, so a failure is minimal.
+func TestEveryOrderOfMembershipChangesLeavesClusterWritable(t *testing.T) {
 	testtier.Slow(t, "it starts hundreds of clusters")
 	t.Parallel()
 	all := []action{actRemove, actLeave, actDrain, actStandby, actKill, actReturn}
@@ -171,11 +170,11 @@ func TestOrdersOfChanges(t *testing.T) {
 	}
 }
 
-// orderRun is one way to carry an order out.
+// orderRun is one way to run an order.
 type orderRun struct {
 	order
 	pause time.Duration // between the steps
-	lost  bool          // whoever is killed at the end never comes back
+	lost  bool          // the nodes that are down at the end never return
 }
 
 func (r orderRun) String() string {
@@ -184,7 +183,7 @@ func (r orderRun) String() string {
 		out += ", with pauses"
 	}
 	if r.lost {
-		out += ", lost for good"
+		out += ", lost permanently"
 	}
 	return out
 }
@@ -194,7 +193,7 @@ func (o order) runs() []orderRun {
 	if len(o.steps) > 1 && (o.nodes < 3 || *orderSteps > 0) {
 		out = append(out, orderRun{order: o, pause: orderPause})
 	}
-	now := make([]nodeIs, o.nodes)
+	now := make([]nodeModel, o.nodes)
 	for _, s := range o.steps {
 		now, _ = s.next(now)
 	}
@@ -217,8 +216,8 @@ func (o order) runs() []orderRun {
 // orderPause is long enough for gossip to declare a node failed.
 const orderPause = 15 * time.Second
 
-// changed is the cluster to which an order is applied.
-type changed struct {
+// orderCluster is the cluster to which an order is applied.
+type orderCluster struct {
 	*Cluster
 	all    []*Node
 	gone   map[*Node]bool
@@ -226,22 +225,22 @@ type changed struct {
 }
 
 func (r orderRun) check(t *testing.T) {
-	c, central, _ := voting(t, r.nodes)
+	c, central, _ := newVotingCluster(t, r.nodes)
 	all := append([]*Node{central}, slices.DeleteFunc(slices.Clone(c.nodes), func(n *Node) bool { return n == central })...)
-	x := &changed{c, all, map[*Node]bool{}, map[*Node]func(){}}
+	x := &orderCluster{c, all, map[*Node]bool{}, map[*Node]func(){}}
 	defer x.end()
-	now := make([]nodeIs, r.nodes)
+	now := make([]nodeModel, r.nodes)
 	for i, s := range r.steps {
 		if i > 0 {
 			time.Sleep(r.pause)
 		}
 		now, _ = s.next(now)
 		if err := x.do(s); x.gone[all[s.node]] != now[s.node].gone {
-			t.Fatalf("%s: %v", s, err)
+			t.Fatalf("%s returned %v, want the node removed: %t", s, err, now[s.node].gone)
 		}
 	}
-	if living := x.living(); len(living) > (len(living)+x.away())/2 {
-		x.write("with a majority that lives", living[0])
+	if living := x.living(); len(living) > (len(living)+x.countKilled())/2 {
+		x.checkWritable("with a majority that lives", living[0])
 	}
 	if r.lost {
 		x.recover()
@@ -254,13 +253,13 @@ func (r orderRun) check(t *testing.T) {
 	}
 	for _, n := range x.living() {
 		n.WaitReady()
-		x.write("with all nodes back", n)
+		x.checkWritable("with all nodes back", n)
 	}
 	c.WaitVoters(len(x.living()))
 }
 
-// end ends whoever was killed, and waits for those that were removed.
-func (x *changed) end() {
+// end stops the killed nodes, and waits for the removed ones to exit.
+func (x *orderCluster) end() {
 	for n, end := range x.killed {
 		end()
 		delete(x.killed, n)
@@ -270,41 +269,46 @@ func (x *changed) end() {
 			continue
 		}
 		if err := n.Ended(); !errors.Is(err, agent.ErrRemoved) {
-			x.T.Errorf("%s was removed and ended with %v", n.Name, err)
+			x.T.Errorf("the removed node %s exited with %v, want ErrRemoved", n.Name, err)
 		}
 	}
 }
 
-// recover does what the runbook says when those that were killed are lost.
-func (x *changed) recover() {
+// recover follows the runbook for the loss of the killed nodes.
+func (x *orderCluster) recover() {
 	x.T.Helper()
 	var best *Node
 	var end setup.Recovery
 	for _, n := range x.living() {
 		n.Stop()
-		look := errors.New("only a look")
-		r, err := setup.Recover(x.T.Context(), n.Config, setup.RecoverOptions{Network: n.Host, Confirm: func(setup.Recovery) error { return look }})
-		if !errors.Is(err, look) {
+		dryRun := errors.New("dry run")
+		r, err := setup.Recover(x.T.Context(), n.Config, setup.RecoverOptions{
+			Network: n.Host, Confirm: func(setup.Recovery) error { return dryRun },
+		})
+		if !errors.Is(err, dryRun) {
 			x.T.Fatalf("recover on %s: %v", n.Name, err)
 		}
 		if best == nil || r.LastTerm > end.LastTerm || r.LastTerm == end.LastTerm && r.LastIndex > end.LastIndex {
 			best, end = n, r
 		}
 	}
-	if _, err := setup.Recover(x.T.Context(), best.Config, setup.RecoverOptions{Network: best.Host, Confirm: func(setup.Recovery) error { return nil }}); err != nil {
+	_, err := setup.Recover(x.T.Context(), best.Config, setup.RecoverOptions{
+		Network: best.Host, Confirm: func(setup.Recovery) error { return nil },
+	})
+	if err != nil {
 		x.T.Fatal(err)
 	}
 	best.Start()
 	best.WaitReady()
-	x.write("after usher recover", best)
+	x.checkWritable("after usher recover", best)
 }
 
-func (x *changed) living() []*Node {
+func (x *orderCluster) living() []*Node {
 	return slices.DeleteFunc(slices.Clone(x.all), func(n *Node) bool { return x.gone[n] || x.killed[n] != nil })
 }
 
-// away counts the members that were killed.
-func (x *changed) away() (n int) {
+// countKilled counts the members that were killed.
+func (x *orderCluster) countKilled() (n int) {
 	for m := range x.killed {
 		if !x.gone[m] {
 			n++
@@ -313,15 +317,15 @@ func (x *changed) away() (n int) {
 	return n
 }
 
-func (x *changed) write(when string, n *Node) {
+func (x *orderCluster) checkWritable(when string, n *Node) {
 	x.T.Helper()
 	if _, err := n.API().SetSetting(x.T.Context(), "session.scope", "document"); err != nil {
-		x.T.Fatalf("%s nothing can be changed at %s: %v", when, n.Name, err)
+		x.T.Fatalf("%s, a write at %s: %v, want success", when, n.Name, err)
 	}
 }
 
 // do performs one step. A removal may be refused, but the error must say how to proceed.
-func (x *changed) do(s step) (err error) {
+func (x *orderCluster) do(s step) (err error) {
 	x.T.Helper()
 	n, ctx := x.all[s.node], x.T.Context()
 	switch s.do {
@@ -346,7 +350,7 @@ func (x *changed) do(s step) (err error) {
 		x.gone[n] = err == nil
 	}
 	if err != nil && !isCode(err, fsm.CodeState) && problemCode(err) != string(api.CodeNoQuorum) {
-		x.T.Errorf("%s: %v", s, err)
+		x.T.Errorf("%s: %v, want success, or a refusal with the code state or no_quorum", s, err)
 	}
 	return err
 }

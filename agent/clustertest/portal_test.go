@@ -1,7 +1,6 @@
 package clustertest
 
 import (
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -10,151 +9,132 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// page is what a browser in German gets at a door.
-func (v *signInBrowser) page(at *Node, method, path, form string) (resp *http.Response, body string) {
-	v.c.T.Helper()
-	r, err := http.NewRequestWithContext(v.c.T.Context(), method, at.Door()+path, strings.NewReader(form))
-	if err != nil {
-		v.c.T.Fatal(err)
-	}
-	r.Header.Set("Accept", "text/html")
-	r.Header.Set("Accept-Language", "de")
-	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	for name, value := range v.cookies {
-		r.AddCookie(&http.Cookie{Name: name, Value: value})
-	}
-	resp, err = v.c.Browser().Do(r)
-	if err != nil {
-		v.c.T.Fatal(err)
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		v.c.T.Fatal(err)
-	}
-	for _, c := range resp.Cookies() {
-		v.cookies[c.Name] = c.Value
-	}
-	return resp, string(b)
-}
-
-// TestPortal: a user signs in at one door and finds their documents at each, opens one, and ends the session that it has.
-func TestPortal(t *testing.T) {
+func TestPortalShowsGrantedDocumentsAndEndsSessions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		provider := signInProvider(t, c)
 		ctx, client := t.Context(), c.Node(2).API()
-		must := func(_ any, err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		c.withLibrary("documents")
-		must(c.Node(1).putFile(ctx, "documents", "sales.csv", "a,b\n1,2\n"))
-		must(c.Node(1).putFile(ctx, "documents", "board.csv", "a,b\n1,2\n"))
-		set(t, c.Node(1), "log.archive", "true") // Archived logs are never listed, even with a grant.
-		c.Eventually(time.Minute, "a log", func() bool { _, err := c.Node(1).putFile(ctx, "usher-logs", "board-log", "a"); return err == nil })
-		must(client.PutGrant(ctx, "log", api.GrantSpec{Document: "board-log", To: []string{"group:finance"}}))
-		must(client.PutTask(ctx, "nightly", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}))
-		must(client.PutCatalogueEntry(ctx, "sales", api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Title: "Sales <today>", Category: "Sales"}}))
-		must(client.PutCatalogueEntry(ctx, "board", api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Title: "Takeover", Category: "Board"}}))
-		must(client.PutProvider(ctx, "corp", api.ProviderChange{
-			ProviderSpec: api.ProviderSpec{Issuer: signInIssuer, ClientID: "usher", Allow: []string{oidc.Everybody}}, Secret: "secret",
-		}))
-		must(client.PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"group:finance"}}))
-		must(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"group:board"}}))
-		for _, s := range [][2]string{{"portal.libraries", "documents/*.csv,usher-logs/*"}, {"portal.enabled", "true"}, {"sign_in.url", signInURL}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}} {
-			set(t, c.Node(1), s[0], s[1])
-		}
-		c.Settle()
 
-		v := &signInBrowser{c, map[string]string{}}
-		v.signIn(provider, "/usher/")
+		// Ada's group may open one of two documents.
+		c.withLibrary("documents")
+		c.succeeds(c.Node(1).putFile(ctx, "documents", "sales.csv", "a,b\n1,2\n"))
+		c.succeeds(c.Node(1).putFile(ctx, "documents", "board.csv", "a,b\n1,2\n"))
+		set(t, c.Node(1), "log.archive", "true") // Archived logs are never listed, even with a grant.
+		c.Eventually(time.Minute, "a log", func() bool {
+			_, err := c.Node(1).putFile(ctx, "usher-logs", "board-log", "a")
+			return err == nil
+		})
+		c.succeeds(client.PutGrant(ctx, "log", api.GrantSpec{Document: "board-log", To: []string{"group:finance"}}))
+		c.succeeds(client.PutTask(ctx, "nightly", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}))
+		c.succeeds(client.PutCatalogueEntry(ctx, "sales", api.CatalogueChange{
+			CatalogueSpec: api.CatalogueSpec{Title: "Sales <today>", Category: "Sales"},
+		}))
+		c.succeeds(client.PutCatalogueEntry(ctx, "board", api.CatalogueChange{
+			CatalogueSpec: api.CatalogueSpec{Title: "Takeover", Category: "Board"},
+		}))
+		c.succeeds(client.PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"group:finance"}}))
+		c.succeeds(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"group:board"}}))
+		provider := c.EnableSignIn("portal.libraries", "documents/*.csv,usher-logs/*", "portal.enabled", "true")
+
+		// Every door lists only that document, in her language, and opens it directly.
+		ada := c.NewBrowser(c.Node(1)).With("Accept", "text/html", "Accept-Language", "de")
+		ada.SignIn(provider, "/usher/")
 		everywhere := func(when string, has, lacks []string) {
 			t.Helper()
 			for _, n := range c.Up() {
-				resp, page := v.page(n, http.MethodGet, "/usher/?all=1", "")
-				missing := slices.DeleteFunc(slices.Clone(has), func(s string) bool { return strings.Contains(page, s) })
-				told := slices.DeleteFunc(slices.Clone(lacks), func(s string) bool { return !strings.Contains(page, s) })
-				if resp.StatusCode != http.StatusOK || len(missing)+len(told) > 0 {
-					t.Errorf("%s, %s: %s, missing %q, tells %q:\n%s", when, n.Name, resp.Status, missing, told, page)
+				r := ada.At(n).Get("/usher/?all=1")
+				missing := slices.DeleteFunc(slices.Clone(has), func(s string) bool { return strings.Contains(r.text, s) })
+				leaked := slices.DeleteFunc(slices.Clone(lacks), func(s string) bool { return !strings.Contains(r.text, s) })
+				if r.status != http.StatusOK || len(missing)+len(leaked) > 0 {
+					t.Errorf("%s: the portal at %s: %v, want 200 with %q and without %q:\n%s", when, n.Name, r, missing, leaked, r.text)
 				}
 			}
 		}
 		secrets := []string{"Takeover", "board", "Board", "(2)"}
 		everywhere("signed in", []string{"Angemeldet als ada", "Sales &lt;today&gt;", "(1)", "Wird wieder geladen: "}, secrets)
-		if resp, _ := v.page(c.Node(3), http.MethodGet, "/usher/", ""); resp.Header.Get("Location") != "/doc/sales" {
-			t.Errorf("the only document does not open: %s %v", resp.Status, resp.Header)
+		if r := ada.At(c.Node(3)).Get("/usher/"); r.location() != "/doc/sales" {
+			t.Errorf("GET /usher/: %v with the headers %v, want a redirect to the only document", r, r.header)
 		}
-		if resp, _ := v.page(c.Node(1), http.MethodGet, "/doc/sales", ""); resp.StatusCode != http.StatusOK {
-			t.Errorf("it does not answer: %s", resp.Status)
+		if r := ada.Get("/doc/sales"); r.status != http.StatusOK {
+			t.Errorf("GET /doc/sales: %v, want 200", r)
 		}
 		everywhere("opened", []string{"Zuletzt geöffnet"}, secrets)
+
+		// Every door lists her session, and she ends it.
 		for _, n := range c.Up() {
-			_, page := v.page(n, http.MethodGet, "/usher/sessions", "")
+			page := ada.At(n).Get("/usher/sessions").text
 			if _, rest, ok := strings.Cut(page, `name="session" value="`); !ok || !strings.Contains(page, "Sales &lt;today&gt;") {
-				t.Errorf("%s shows no session:\n%s", n.Name, page)
+				t.Errorf("%s lists no session, want that of the document:\n%s", n.Name, page)
 			} else if id, _, _ := strings.Cut(rest, `"`); n == c.Node(3) {
-				v.page(n, http.MethodPost, "/usher/end", "session="+strings.ReplaceAll(id, " ", "+"))
+				form := "session=" + strings.ReplaceAll(id, " ", "+")
+				ada.At(n).Post("/usher/end", form, "Content-Type", "application/x-www-form-urlencoded")
 			}
 		}
 		if l, err := client.Sessions(ctx, api.SessionFilter{User: "ada"}); err != nil || len(l.Items) > 0 {
-			t.Errorf("the session goes on: %+v, %v", l.Items, err)
+			t.Errorf("after she ended her session, her sessions are %+v, %v; want none", l.Items, err)
 		}
+
+		// Other applications are listed if she may use them. Her token for this one does not lead there.
 		for _, group := range []string{"finance", "legal"} {
-			must(nil, editApplication("for-"+group, group+".example", group)(ctx, client))
-			must(client.PutGrant(ctx, group, api.GrantSpec{Application: "for-" + group, Document: "*", To: []string{"group:" + group}}))
+			testkit.OK(t, editApplication("for-"+group, group+".example", group)(ctx, client))
+			c.succeeds(client.PutGrant(ctx, group, api.GrantSpec{
+				Application: "for-" + group, Document: "*", To: []string{"group:" + group},
+			}))
 		}
 		c.Settle()
 		time.Sleep(time.Second) // fake time; the portal's list is cached briefly
 		everywhere("other applications", []string{"Anwendungen", "for-finance"}, append(secrets, "for-legal"))
-		must(nil, editApplication("for-all", "all.example", "all", "portal.libraries", "documents/sales.csv")(ctx, client))
+		testkit.OK(t, editApplication("for-all", "all.example", "all", "portal.libraries", "documents/sales.csv")(ctx, client))
 		token, err := client.CreateUserToken(ctx, api.UserTokenSpec{User: "ada"})
-		must(nil, err)
+		testkit.OK(t, err)
 		c.Settle()
 		time.Sleep(time.Second)
 		for _, link := range []string{"/usher/open?document=for-all:", "/usher/open?document=for-all:sales"} {
-			user, program := v.get(c.Node(1), link).Header.Get("Location"), v.get(c.Node(1), link, "X-Usher-Token", token.Secret).Header.Get("Location")
+			user, program := ada.Get(link).location(), ada.Get(link, "X-Usher-Token", token.Secret).location()
 			if !strings.HasPrefix(user, "//all.example") || program != "./" {
-				t.Errorf("%s leads ada to %q, and her token for another application to %q", link, user, program)
+				t.Errorf("%s leads ada to %q, and her token for another application to %q; want all.example and ./", link, user, program)
 			}
 		}
+
+		// The list follows changes of grants and of the catalogue.
 		for _, key := range []string{"for-all:", "for-all:sales", "for-finance:"} {
-			must(client.PutCatalogueEntry(ctx, key, api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Hidden: true}}))
+			c.succeeds(client.PutCatalogueEntry(ctx, key, api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Hidden: true}}))
 		}
-		must(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"user:ada"}}))
+		c.succeeds(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"user:ada"}}))
 		c.Settle()
 		everywhere("granted the other one", secrets, nil)
-		must(nil, client.RemoveApplication(ctx, "for-finance"))
-		if err := client.RemoveGrant(ctx, "board"); err != nil {
-			t.Fatal(err)
-		}
-		must(client.PutCatalogueEntry(ctx, "sales", api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Hidden: true}}))
+		testkit.OK(t, client.RemoveApplication(ctx, "for-finance"))
+		testkit.OK(t, client.RemoveGrant(ctx, "board"))
+		c.succeeds(client.PutCatalogueEntry(ctx, "sales", api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Hidden: true}}))
 		c.Settle()
-		everywhere("nothing left", []string{"Für Sie wurde noch nichts freigegeben", "Sie sind angemeldet als ada."}, append(secrets, "sales"))
+		empty := []string{"Für Sie wurde noch nichts freigegeben", "Sie sind angemeldet als ada."}
+		everywhere("nothing left", empty, append(secrets, "sales"))
 	})
 }
 
-// portalChanges are the settings of the portal that one request shows.
-func portalChanges() []change {
+// portalCases returns the test cases for the portal's settings that one request shows.
+func portalCases() []settingCase {
 	enabled := map[string]string{"portal.enabled": "true"}
-	leads := func(path, to string) func(*bench, *Node) bool {
-		return func(b *bench, n *Node) bool { return b.user(n).get(path).header.Get("Location") == to }
+	leads := func(path, to string) func(*clusterWithEngines, *Node) bool {
+		return func(c *clusterWithEngines, n *Node) bool {
+			return c.NewBrowser(n).Get(path).header.Get("Location") == to
+		}
 	}
 	const document = "described"
-	return []change{
-		{key: "portal.enabled", value: "true", felt: func(b *bench, n *Node) bool { return b.user(n).get("/usher/").status == http.StatusOK }},
-		{key: "portal.at_root", value: "true", with: enabled, felt: leads("/", "/usher/")},
+	return []settingCase{
+		{key: "portal.enabled", value: "true", inEffect: func(c *clusterWithEngines, n *Node) bool {
+			return c.NewBrowser(n).Get("/usher/").status == http.StatusOK
+		}},
+		{key: "portal.at_root", value: "true", requires: enabled, inEffect: leads("/", "/usher/")},
 		{
-			key: "portal.document_address", value: "/open?x={document}", with: enabled, felt: leads("/usher/open?document="+document, "/open?x="+document),
-			begin: func(b *bench) {
-				if _, err := b.Node(1).API().PutCatalogueEntry(b.T.Context(), document, api.CatalogueChange{}); err != nil {
-					b.T.Error(err)
+			key: "portal.document_address", value: "/open?x={document}", requires: enabled,
+			inEffect: leads("/usher/open?document="+document, "/open?x="+document),
+			begin: func(c *clusterWithEngines) {
+				if _, err := c.Node(1).API().PutCatalogueEntry(c.T.Context(), document, api.CatalogueChange{}); err != nil {
+					c.T.Error(err)
 				}
 			},
 		},

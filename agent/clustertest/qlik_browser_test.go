@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"net/http/cookiejar"
 	"net/url"
 	"path/filepath"
 	"strings"
@@ -23,49 +22,27 @@ import (
 
 // The tests in this file send the requests of Qlik's browser clients, as public scripts and extensions show them.
 
-// qlikBrowser is one user's browser. It uses the doors in turn.
-type qlikBrowser struct {
-	*Cluster
-	client *http.Client
-	user   string
-	sent   int
+// qlikUser is a user of bi.example whose browser uses the doors in turn.
+type qlikUser struct {
+	browser browser
+	name    string
+	sent    int
 }
 
-func newQlikBrowser(c *Cluster, user string) *qlikBrowser {
-	return &qlikBrowser{Cluster: c, client: c.Browser(), user: user}
+func newQlikUser(c *Cluster, name string) *qlikUser {
+	return &qlikUser{browser: c.namedUser(name).OnHost("bi.example"), name: name}
 }
 
 // send returns the status and body of the response.
-func (b *qlikBrowser) send(method, target, body string, header ...string) (int, string) {
-	b.T.Helper()
-	site := &url.URL{Scheme: "http", Host: "bi.example"}
-	if b.client.Jar == nil {
-		b.client.Jar, _ = cookiejar.New(nil)
+func (u *qlikUser) send(method, target, body string, header ...string) (int, string) {
+	b := u.browser
+	b.t.Helper()
+	u.sent++
+	r := b.At(b.cluster.Node(u.sent%3+1)).Do(method, target, body, header...)
+	if r.status == 0 {
+		b.t.Fatalf("%s %s: %v, want a response", method, target, r.err)
 	}
-	b.sent++
-	req, err := http.NewRequestWithContext(b.T.Context(), method, b.Node(b.sent%3+1).Door()+target, strings.NewReader(body))
-	if err != nil {
-		b.T.Fatal(err)
-	}
-	req.Host = site.Host
-	req.Header.Set("X-Forwarded-User", b.user)
-	for i := 0; i < len(header); i += 2 {
-		req.Header.Set(header[i], header[i+1])
-	}
-	for _, c := range b.client.Jar.Cookies(site) { // The doors have different addresses, but one name.
-		req.AddCookie(c)
-	}
-	resp, err := b.client.Transport.RoundTrip(req)
-	if err != nil {
-		b.T.Fatalf("%s %s: %v", method, target, err)
-	}
-	defer resp.Body.Close()
-	b.client.Jar.SetCookies(site, resp.Cookies())
-	if resp.StatusCode == http.StatusSwitchingProtocols {
-		return resp.StatusCode, ""
-	}
-	text, _ := io.ReadAll(resp.Body)
-	return resp.StatusCode, string(text)
+	return r.status, r.text
 }
 
 // qlikCluster returns three nodes that each run web as an engine of the application bi.
@@ -99,10 +76,11 @@ func qlikViewWeb(n *Node) http.HandlerFunc {
 	}
 }
 
-func (b *qlikBrowser) click(document, mark string) (int, string) {
-	b.T.Helper()
-	return b.send(http.MethodPost, "/QvAjaxZfc/QvsViewClient.aspx?mark="+url.QueryEscape(mark)+"&host=QVS%40qv1&view="+url.QueryEscape(document)+
-		"&slot=&platform=browser.chrome&dpi=96&xrfkey=0123456789abcdef", fmt.Sprintf(`<update mark=%q view=%q/>`, mark, document))
+func (u *qlikUser) click(document, mark string) (int, string) {
+	u.browser.t.Helper()
+	return u.send(http.MethodPost,
+		"/QvAjaxZfc/QvsViewClient.aspx?mark="+url.QueryEscape(mark)+"&host=QVS%40qv1&view="+url.QueryEscape(document)+
+			"&slot=&platform=browser.chrome&dpi=96&xrfkey=0123456789abcdef", fmt.Sprintf(`<update mark=%q view=%q/>`, mark, document))
 }
 
 // withQlikViewSettings runs a test with the preset, and with the only pattern that earlier releases gave.
@@ -133,7 +111,7 @@ func TestGrantsCoverQlikViewsDataRequests(t *testing.T) {
 			}
 		}
 		c.Settle()
-		ada, ben := newQlikBrowser(c, "ada"), newQlikBrowser(c, "ben")
+		ada, ben := newQlikUser(c, "ada"), newQlikUser(c, "ben")
 		for target, forBen := range map[string]int{
 			"GET /qlikview/index.htm": 200,
 			"POST /QvAJAXZfc/AccessPoint.aspx?mark=&platform=browser.chrome&dpi=96":           200,
@@ -150,9 +128,9 @@ func TestGrantsCoverQlikViewsDataRequests(t *testing.T) {
 			"POST /QvAjaxZfc/QvsViewClient.aspx?view=Sales.qvw&view=HR.qvw":                   403,
 		} {
 			method, target, _ := strings.Cut(target, " ")
-			for b, want := range map[*qlikBrowser]int{ada: http.StatusOK, ben: forBen} {
+			for b, want := range map[*qlikUser]int{ada: http.StatusOK, ben: forBen} {
 				if got, _ := b.send(method, target, ""); got != want {
-					c.T.Errorf("%s %s as %s: status %d, want %d", method, target, b.user, got, want)
+					c.T.Errorf("%s %s as %s: status %d, want %d", method, target, b.name, got, want)
 				}
 			}
 		}
@@ -168,7 +146,7 @@ func TestQlikViewTabsKeepTheirServers(t *testing.T) {
 			}
 		}
 		c.Settle()
-		b, marks := newQlikBrowser(c, "ada"), map[string]string{}
+		b, marks := newQlikUser(c, "ada"), map[string]string{}
 		for _, document := range []string{"Sales.qvw", "HR.qvw"} {
 			b.send(http.MethodGet, "/QvAJAXZfc/opendoc.htm?document="+document+"&host=QVS%40qv1", "")
 			_, marks[document] = b.click(document, "")
@@ -217,12 +195,13 @@ func TestSenseBrowserKeepsOneSession(t *testing.T) {
 			}
 		}
 		spec := api.ApplicationSpec{Hosts: []string{"bi.example/bi/"}, Settings: presets.All()["qliksense"]}
-		b := newQlikBrowser(qlikCluster(t, proxy, spec, "placement.strategy", "loaded-document"), "ada")
+		b := newQlikUser(qlikCluster(t, proxy, spec, "placement.strategy", "loaded-document"), "ada")
 		connect := func(app string) {
 			t.Helper()
 			_, token := b.send(http.MethodGet, "/bi/qps/csrftoken", "")
 			status, _ := b.send(http.MethodGet, "/bi/app/"+app+"?reloadUri=x&qlik-csrf-token="+token, "", "Connection", "Upgrade",
-				"Upgrade", "websocket", "Sec-WebSocket-Version", "13", "Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ==", "Origin", "http://bi.example")
+				"Upgrade", "websocket", "Sec-WebSocket-Version", "13", "Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ==", "Origin",
+				"http://bi.example")
 			if status != http.StatusSwitchingProtocols {
 				t.Errorf("the WebSocket of %s: status %d, want 101", app, status)
 			}
@@ -255,7 +234,7 @@ func TestUserWithoutADomainRaisesAWarning(t *testing.T) {
 		expect := func(user string, token bool) {
 			t.Helper()
 			time.Sleep(5 * time.Second) // for the signing key
-			_, got := newQlikBrowser(c, user).send(http.MethodGet, "/hub/", "")
+			_, got := newQlikUser(c, user).send(http.MethodGet, "/hub/", "")
 			time.Sleep(10 * time.Second) // for the warning to reach the other nodes
 			l, err := c.Node(2).API().Warnings(t.Context())
 			warns := strings.Contains(fmt.Sprint(l.Items), "usher application set bi --identity-name")
@@ -273,7 +252,7 @@ func TestUserWithoutADomainRaisesAWarning(t *testing.T) {
 	})
 }
 
-func TestProxyWithOnlyThePublicNameIsAnEngine(t *testing.T) {
+func TestEngineIsVerifiedByConfiguredTLSName(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		site := qliktest.NewSite(t)

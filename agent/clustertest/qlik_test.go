@@ -15,21 +15,22 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine/qlik/qliktest"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
 
-// senseSite is a cluster whose three nodes each have a Qlik Sense proxy and engine. The engine of node N holds the app "app-N".
-type senseSite struct {
+// senseCluster is a cluster whose three nodes each have a Qlik Sense proxy and engine. The engine of node N holds the app "app-N".
+type senseCluster struct {
 	*Cluster
 	engines   map[string]net.Listener
 	saturated atomic.Pointer[Node]
 	reloads   chan string // such as "DoSave APP"
 }
 
-func newSenseSite(t *testing.T) *senseSite {
-	s, site := &senseSite{engines: map[string]net.Listener{}, reloads: make(chan string, 100)}, qliktest.NewSite(t)
+func newSenseCluster(t *testing.T) *senseCluster {
+	s, site := &senseCluster{engines: map[string]net.Listener{}, reloads: make(chan string, 100)}, qliktest.NewSite(t)
 	s.Cluster = New(t, 3, func(n *Node) {
 		n.Config.Engines = []string{"sense=http://127.0.0.1:80"}
 		n.Config.Engine = config.Engine{Qlik: config.Qlik{Certificates: site.Dir, ServerName: qliktest.ServerName, Hook: "127.0.0.1:14750"}}
@@ -49,15 +50,8 @@ func newSenseSite(t *testing.T) *senseSite {
 	return s
 }
 
-func (s *senseSite) must(_ any, err error) {
-	s.T.Helper()
-	if err != nil {
-		s.T.Fatal(err)
-	}
-}
-
-func (s *senseSite) use(strategy string) {
-	s.must(s.Node(1).API().PutApplication(s.T.Context(), "bi", api.ApplicationSpec{
+func (s *senseCluster) use(strategy string) {
+	s.succeeds(s.Node(1).API().PutApplication(s.T.Context(), "bi", api.ApplicationSpec{
 		Hosts: []string{"bi.example"}, Engines: []string{"sense*"}, Settings: map[string]string{
 			"engine.driver": "qliksense", "engine.health_probe": "tcp", "door.document_patterns": "/sense/app/{document}",
 			"placement.strategy": strategy, "placement.slow_start": "0s",
@@ -66,24 +60,24 @@ func (s *senseSite) use(strategy string) {
 	time.Sleep(5 * time.Second)
 }
 
-func (s *senseSite) send(c *http.Client, method, url, body string) []byte {
+func (s *senseCluster) send(c *http.Client, method, url, body string) []byte {
 	s.T.Helper()
 	req, err := http.NewRequestWithContext(s.T.Context(), method, url, strings.NewReader(body))
-	s.must(nil, err)
+	testkit.OK(s.T, err)
 	req.Host = "bi.example"
 	req.Header.Set("X-Qlik-User", "UserDirectory=CORP; UserId=ada")
 	resp, err := c.Do(req)
-	s.must(nil, err)
+	testkit.OK(s.T, err)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode != http.StatusOK {
-		s.T.Fatalf("%s: status %d, %v: %s", url, resp.StatusCode, err, b)
+		s.T.Fatalf("request %s: status %d, %v, want 200: %s", url, resp.StatusCode, err, b)
 	}
 	return b
 }
 
-// land sends nine new users to an app through all doors, and counts them by node.
-func (s *senseSite) land(app string) map[string]int {
+// openSessions sends nine new users to an app through all doors, and counts them by node.
+func (s *senseCluster) openSessions(app string) map[string]int {
 	on := map[string]int{}
 	for i := range 9 {
 		on[string(s.send(s.Browser(), http.MethodGet, s.Node(i%3+1).Door()+"/sense/app/"+app, ""))]++
@@ -92,77 +86,79 @@ func (s *senseSite) land(app string) map[string]int {
 }
 
 // prioritize offers engines to the first node's hook.
-func (s *senseSite) prioritize(app string, hosts ...string) []string {
+func (s *senseCluster) prioritize(app string, hosts ...string) []string {
 	c := &http.Client{Transport: &http.Transport{DialContext: s.Node(1).Host.DialContext, DisableKeepAlives: true}}
 	body := fmt.Sprintf(`{"AppName":%q,"QlikSenseEngines":["%s"]}`, app, strings.Join(hosts, `","`))
 	var got struct{ QlikSenseEngines []string }
-	s.must(nil, json.Unmarshal(s.send(c, http.MethodPost, "http://127.0.0.1:14750/bi/loadbalancing/prioritize", body), &got))
+	testkit.OK(s.T, json.Unmarshal(s.send(c, http.MethodPost, "http://127.0.0.1:14750/bi/loadbalancing/prioritize", body), &got))
 	return got.QlikSenseEngines
 }
 
-func (s *senseSite) wantDoctor(n *Node, verdict api.Verdict, want string) {
+func (s *senseCluster) wantDoctor(n *Node, verdict api.Verdict, want string) {
 	s.T.Helper()
-	lines, _ := examined(s.T, n)
+	lines, _ := runDoctor(s.T, n)
 	lines = slices.DeleteFunc(lines, func(l api.Line) bool {
 		return !strings.HasPrefix(l.Check, "engine sense,") || !strings.Contains(l.Seen+l.Next, want)
 	})
 	if len(lines) != 1 || lines[0].Verdict != verdict {
-		s.T.Errorf("lines about %q on %s: %+v", want, n.Name, lines)
+		s.T.Errorf("the doctor's lines about %q on %s are %+v, want one with the verdict %s", want, n.Name, lines, verdict)
 	}
 }
 
-func TestSensePlacement(t *testing.T) {
+func TestSenseUsersGoWhereTheirAppIsLoaded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenseSite(t)
+		s := newSenseCluster(t)
 		for _, n := range s.Up() {
-			if on := s.land("app-" + n.Name); on[n.Name] != 9 {
-				t.Errorf("users of the app on %s: %v", n.Name, on)
+			if on := s.openSessions("app-" + n.Name); on[n.Name] != 9 {
+				t.Errorf("users of the app on %s: %v, want all 9 there", n.Name, on)
 			}
 		}
 		s.wantDoctor(s.Node(1), api.VerdictOK, "engine 12.2015.0")
 		s.wantDoctor(s.Node(1), api.VerdictOK, "37 %, from the driver qliksense")
 
+		// Saturated and unreachable engines are avoided.
 		s.saturated.Store(s.Node(2))
-		s.must(nil, s.engines["n3"].Close()) // its proxy still responds
+		testkit.OK(t, s.engines["n3"].Close()) // its proxy still responds
 		time.Sleep(12 * time.Second)
 		for _, app := range []string{"app-n2", "app-n3"} {
-			if on := s.land(app); on["n1"] != 9 {
-				t.Errorf("users of %s while n2 is saturated and the engine of n3 is down: %v", app, on)
+			if on := s.openSessions(app); on["n1"] != 9 {
+				t.Errorf("users of %s while n2 is saturated and the engine of n3 is down: %v, want all 9 on n1", app, on)
 			}
 		}
 		if got := fmt.Sprint(s.prioritize("app-n2", "n3", "other", "n2", "n1")); got != "[n1 n2 other n3]" {
-			t.Errorf("the hook returns %s", got)
+			t.Errorf("the hook returns %s, want [n1 n2 other n3]", got)
 		}
 		s.wantDoctor(s.Node(3), api.VerdictWarning, "no response from 127.0.0.1:4747")
 
+		// A node without credentials still gets users.
 		n := s.Node(1)
 		n.Stop()
 		n.Config.Engine.Qlik = config.Qlik{}
 		n.Start()
 		n.WaitReady()
 		time.Sleep(12 * time.Second)
-		if on := s.land("new"); on["n1"] != 9 {
-			t.Errorf("users while n1 has no credentials: %v", on)
+		if on := s.openSessions("new"); on["n1"] != 9 {
+			t.Errorf("users while n1 has no credentials: %v, want all 9 on n1", on)
 		}
 		s.wantDoctor(n, api.VerdictWarning, "set engine.qlik_certificates")
 	})
 }
 
-func TestSenseHook(t *testing.T) {
+func TestSenseHookRanksEnginesLikeTheDoor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenseSite(t)
+		s := newSenseCluster(t)
 		for _, n := range s.Up() {
 			if got := s.prioritize("app-"+n.Name, "n1", "n2", "n3"); len(got) != 3 || got[0] != n.Name {
-				t.Errorf("for the app on %s: %v", n.Name, got)
+				t.Errorf("for the app on %s, the hook returns %v, want three engines with that one first", n.Name, got)
 			}
 		}
 		rule := api.RuleSpec{Resource: "bi:app-n2", Condition: `node.name == "n3" && user.name endsWith "ada"`}
-		s.must(s.Node(1).API().PutRule(t.Context(), "pinned", rule))
+		s.succeeds(s.Node(1).API().PutRule(t.Context(), "pinned", rule))
 		s.Settle()
 		if got := fmt.Sprint(s.prioritize("app-n2", "n1", "n2", "n3"), s.prioritize("app-n2", "n1", "n2")); got != "[n3] []" {
-			t.Errorf("with a rule: %s", got)
+			t.Errorf("with a rule, the hook returns %s, want [n3] []", got)
 		}
 		for _, strategy := range []string{"round-robin", "least-loaded"} {
 			s.use(strategy)
@@ -171,27 +167,27 @@ func TestSenseHook(t *testing.T) {
 				first[s.prioritize("new", "n2", "n3")[0]]++
 			}
 			if first["n2"] < 12 || first["n3"] < 12 {
-				t.Errorf("%s spreads a burst as %v", strategy, first)
+				t.Errorf("%s spreads a burst as %v, want at least 12 on each", strategy, first)
 			}
 		}
 	})
 }
 
 // The central node is killed while it runs the second task of a chain that usher import qliksense wrote.
-func TestImportedSenseChain(t *testing.T) {
+func TestImportedSenseChainSurvivesLeaderCrash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(5*time.Hour + 29*time.Minute) // the chain starts at 06:30 in Paris
-		s, ctx := newSenseSite(t), t.Context()
+		s, ctx := newSenseCluster(t), t.Context()
 		text, err := os.ReadFile("../../cmd/usher/internal/migrate/testdata/chain.yaml")
-		s.must(nil, err)
+		testkit.OK(t, err)
 		file, err := taskspec.ParseFile(text)
-		s.must(nil, err)
+		testkit.OK(t, err)
 		central := s.WaitCentral()
-		s.must(central.API().PutRule(ctx, "central", api.RuleSpec{Action: "run", Resource: "Transform", Condition: "node.is_central"}))
+		s.succeeds(central.API().PutRule(ctx, "central", api.RuleSpec{Action: "run", Resource: "Transform", Condition: "node.is_central"}))
 		chain := []string{"Extract", "Transform", "Sales Report"}
 		for _, name := range chain {
-			s.must(central.API().PutTask(ctx, name, file.Tasks[name]))
+			s.succeeds(central.API().PutTask(ctx, name, file.Tasks[name]))
 		}
 		expect := func(task string, methods ...string) {
 			t.Helper()
@@ -211,7 +207,8 @@ func TestImportedSenseChain(t *testing.T) {
 		for _, name := range chain {
 			runs, err := s.WaitCentral(central).API().TaskOccurrences(ctx, name)
 			if err != nil || len(runs.Items) != 1 || runs.Items[0].State != "succeeded" || len(s.reloads) > 0 {
-				t.Errorf("%s: %+v, %v; %d further calls", name, runs.Items, err, len(s.reloads))
+				t.Errorf("the runs of %s: %+v, %v, with %d further calls; want one success and no call",
+					name, runs.Items, err, len(s.reloads))
 			}
 		}
 	})

@@ -1,9 +1,6 @@
 package clustertest
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -16,15 +13,14 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func statusAt(t *testing.T, n *Node) api.Status {
 	t.Helper()
 	s, err := n.API().Status(t.Context(), api.Stale())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return s
 }
 
@@ -36,9 +32,9 @@ func alarmIn(s api.Status, id string) api.Warning {
 	return api.Warning{}
 }
 
-// TestVoterThatAcceptsNoConnections changes the address of a running voter. It can still dial out, so gossip regards
+// TestUnreachableVoterIsReportedAsFailed changes the address of a running voter. It can still dial out, so gossip regards
 // it as alive most of the time, but the central node cannot replicate to it.
-func TestVoterThatAcceptsNoConnections(t *testing.T) {
+func TestUnreachableVoterIsReportedAsFailed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -53,21 +49,25 @@ func TestVoterThatAcceptsNoConnections(t *testing.T) {
 		for range 10 {
 			for _, n := range []*Node{central, follower} {
 				s := statusAt(t, n)
-				if s.Servers.Reachable != 2 || s.Counts.NodesAlive != 2 || alarmIn(s, "node_failed/"+moved.Name).ID == "" || alarmIn(s, api.WarnQuorumAtRisk).ID == "" {
-					t.Fatalf("%s reaches %d servers, sees %d nodes and warns %q", n.Name, s.Servers.Reachable, s.Counts.NodesAlive, s.Warnings)
+				if s.Servers.Reachable != 2 || s.Counts.NodesAlive != 2 || alarmIn(s, "node_failed/"+moved.Name).ID == "" ||
+					alarmIn(s, api.WarnQuorumAtRisk).ID == "" {
+					t.Fatalf("%s reaches %d servers, sees %d nodes and warns %q; want 2, 2, node_failed and quorum_at_risk",
+						n.Name, s.Servers.Reachable, s.Counts.NodesAlive, s.Warnings)
 				}
 				if h, err := n.API().Health(t.Context()); err != nil || h.UnreachableVoters != 1 {
-					t.Fatalf("the health of %s is %+v, %v", n.Name, h, err)
+					t.Fatalf("the health of %s is %+v, %v; want one unreachable voter", n.Name, h, err)
 				}
 				if got := c.metric(n, "usher_agent_missing_nodes"); got != 1 {
-					t.Fatalf("%s misses %v nodes", n.Name, got)
+					t.Fatalf("usher_agent_missing_nodes of %s is %v, want 1", n.Name, got)
 				}
 			}
 			if s := statusAt(t, moved); alarmIn(s, api.WarnNoQuorum).ID == "" {
-				t.Fatalf("the node itself warns %q", s.Warnings)
+				t.Fatalf("the node itself warns %q, want no_quorum", s.Warnings)
 			}
 			time.Sleep(7 * time.Second)
 		}
+
+		// The warnings end when its address is restored.
 		moved.Host.SetIP(address)
 		c.Eventually(time.Minute, "end of the warnings", func() bool {
 			time.Sleep(time.Second)
@@ -76,9 +76,9 @@ func TestVoterThatAcceptsNoConnections(t *testing.T) {
 	})
 }
 
-// TestCentralNodeThatAcceptsNoConnections changes the address of the central node. It stays central, because it still reaches
+// TestUnreachableCentralNodeIsReportedAsFailed changes the address of the central node. It stays central, because it still reaches
 // the others, but they cannot forward writes to it.
-func TestCentralNodeThatAcceptsNoConnections(t *testing.T) {
+func TestUnreachableCentralNodeIsReportedAsFailed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -95,15 +95,19 @@ func TestCentralNodeThatAcceptsNoConnections(t *testing.T) {
 		for range 10 {
 			for _, n := range c.Up() {
 				s := statusAt(t, n)
-				if w := alarmIn(s, "node_failed/"+central.Name); s.Servers.Reachable != 2 || !strings.Contains(w.Text, "is running, but does not respond") {
-					t.Fatalf("%s reaches %d servers and warns %q", n.Name, s.Servers.Reachable, s.Warnings)
+				w := alarmIn(s, "node_failed/"+central.Name)
+				if s.Servers.Reachable != 2 || !strings.Contains(w.Text, "is running, but does not respond") {
+					t.Fatalf("%s reaches %d servers and warns %q, want 2 and a central node that does not respond",
+						n.Name, s.Servers.Reachable, s.Warnings)
 				}
 				if h, err := n.API().Health(t.Context()); err != nil || h.UnreachableVoters != 1 {
-					t.Fatalf("the health of %s is %+v, %v", n.Name, h, err)
+					t.Fatalf("the health of %s is %+v, %v; want one unreachable voter", n.Name, h, err)
 				}
 			}
 			time.Sleep(7 * time.Second)
 		}
+
+		// The warnings end when its address is restored.
 		central.Host.SetIP(address)
 		c.Eventually(time.Minute, "end of the warnings", func() bool {
 			time.Sleep(time.Second)
@@ -112,8 +116,8 @@ func TestCentralNodeThatAcceptsNoConnections(t *testing.T) {
 	})
 }
 
-// TestStatusAfterAStart starts a cluster of which one node has died meanwhile.
-func TestStatusAfterAStart(t *testing.T) {
+// TestNodeIsReportedFailedOnlyAfterStartup starts a cluster of which one node has died meanwhile.
+func TestNodeIsReportedFailedOnlyAfterStartup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -126,26 +130,27 @@ func TestStatusAfterAStart(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		s := statusAt(t, first)
 		if w := alarmIn(s, api.WarnNoQuorum); !strings.Contains(w.Text, "is starting") || alarmIn(s, "node_failed/n3").ID != "" {
-			t.Errorf("right after the start: %q", s.Warnings)
+			t.Errorf("right after the start, the warnings are %q, want \"is starting\" and no failed node", s.Warnings)
 		}
 		time.Sleep(20 * time.Second)
-		if w := alarmIn(statusAt(t, first), api.WarnNoQuorum); !strings.HasPrefix(w.Text, "no quorum: 1 of 3") || !strings.Contains(w.Next, "--join") {
-			t.Errorf("a node that stays alone: %q", w.String())
+		w := alarmIn(statusAt(t, first), api.WarnNoQuorum)
+		if !strings.HasPrefix(w.Text, "no quorum: 1 of 3") || !strings.Contains(w.Next, "--join") {
+			t.Errorf("a node that stays alone warns %q, want no quorum and a hint at --join", w.String())
 		}
 		c.Node(2).Start()
 		time.Sleep(20 * time.Second)
 		for _, n := range c.Up() {
 			if dead, err := n.API().Node(t.Context(), "n3"); err != nil || dead.Status != peer.StatusFailed {
-				t.Errorf("%s sees n3 as %s, %v", n.Name, dead.Status, err)
+				t.Errorf("%s sees n3 as %s, %v; want failed", n.Name, dead.Status, err)
 			}
 			if s := statusAt(t, n); alarmIn(s, "node_failed/n3").ID == "" {
-				t.Errorf("%s warns %q", n.Name, s.Warnings)
+				t.Errorf("%s warns %q, want node_failed/n3", n.Name, s.Warnings)
 			}
 		}
 	})
 }
 
-func TestNodeThatStoppedBeforeAnAgentStarted(t *testing.T) {
+func TestRestartedAgentLearnsThatNodeStoppedGracefully(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -156,32 +161,25 @@ func TestNodeThatStoppedBeforeAnAgentStarted(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, n := range c.Up() {
 			if stopped, err := n.API().Node(t.Context(), "n3"); err != nil || stopped.Status != peer.StatusLeft {
-				t.Errorf("%s sees n3 as %s, %v", n.Name, stopped.Status, err)
+				t.Errorf("%s sees n3 as %s, %v; want left", n.Name, stopped.Status, err)
 			}
 		}
 	})
 }
 
-// writeCertificateUntil writes a self-signed certificate for 90 days that ends at the given time.
+// writeCertificateUntil writes a self-signed certificate that expires at the given time.
 func writeCertificateUntil(t *testing.T, certFile, keyFile string, ends time.Time) {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{DNSNames: []string{"bi.example"}, NotBefore: ends.AddDate(0, 0, -90), NotAfter: ends}
-	cert, certErr := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	der, keyErr := x509.MarshalPKCS8PrivateKey(key)
-	if err := errors.Join(certErr, keyErr,
-		os.WriteFile(certFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), 0o600),
+	pair, _ := testkit.Certificate(t, ends, "bi.example")
+	der, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	testkit.OK(t, errors.Join(err,
+		os.WriteFile(certFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Leaf.Raw}), 0o600),
 		os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600),
 		os.Chtimes(certFile, ends, ends),
-	); err != nil {
-		t.Fatal(err)
-	}
+	))
 }
 
-func TestDoorCertificateThatEndsSoon(t *testing.T) {
+func TestExpiringDoorCertificateWarnsUntilRenewed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cert, key := filepath.Join(t.TempDir(), "door.crt"), filepath.Join(t.TempDir(), "door.key")
@@ -194,7 +192,7 @@ func TestDoorCertificateThatEndsSoon(t *testing.T) {
 		})
 		for _, n := range c.Up() {
 			if s := statusAt(t, n); !strings.Contains(alarmIn(s, "certificate_ends/n2").Text, ends.UTC().Format("2006-01-02")) {
-				t.Errorf("%s warns %q", n.Name, s.Warnings)
+				t.Errorf("%s warns %q, want certificate_ends/n2 with the date", n.Name, s.Warnings)
 			}
 		}
 		for n, want := range map[*Node]int64{c.Node(1): 0, c.Node(2): ends.Unix()} {
@@ -206,7 +204,7 @@ func TestDoorCertificateThatEndsSoon(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		for _, n := range c.Up() {
 			if s := statusAt(t, n); alarmIn(s, "certificate_ends/n2").ID != "" {
-				t.Errorf("after the renewal, %s warns %q", n.Name, s.Warnings)
+				t.Errorf("after the renewal, %s warns %q, want no certificate_ends/n2", n.Name, s.Warnings)
 			}
 		}
 	})

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"net/http/cookiejar"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -20,6 +19,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
@@ -27,18 +27,14 @@ import (
 func (n *Node) reconfigure() string {
 	n.c.T.Helper()
 	r, err := n.API().ReloadConfig(n.c.T.Context())
-	if err != nil {
-		n.c.T.Fatal(err)
-	}
+	testkit.OK(n.c.T, err)
 	return fmt.Sprint(r.Applied, r.NeedsRestart)
 }
 
 func (n *Node) statusWarnings() string {
 	n.c.T.Helper()
 	s, err := n.API().Status(n.c.T.Context())
-	if err != nil {
-		n.c.T.Fatal(err)
-	}
+	testkit.OK(n.c.T, err)
 	return strings.Join(s.Warnings, "\n")
 }
 
@@ -48,9 +44,7 @@ func (n *Node) workloads() string {
 	time.Sleep(3 * time.Second)
 	n.c.Settle()
 	metrics, err := n.API().Metrics(n.c.T.Context())
-	if err != nil {
-		n.c.T.Fatal(err)
-	}
+	testkit.OK(n.c.T, err)
 	series := regexp.MustCompile(`usher_engine_health\{.*|\w+\{engine="\w+"\}`).FindAllString(string(metrics), -1)
 	row := n.Agent.View().Node(n.ID())
 	return fmt.Sprintln(row.Engines, row.Programs, len(n.Agent.Directory().Engines), series)
@@ -59,13 +53,12 @@ func (n *Node) workloads() string {
 func TestReconfigureKeepsWebSockets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var e *lab
-		c := New(t, 1, func(n *Node) { e = newLab(t, n) })
+		var e *fakeEngine
+		c := New(t, 1, func(n *Node) { e = newFakeEngine(t, n) })
 		n := c.Node(1)
-		u := user{t: t, door: n, client: c.Browser()}
-		u.client.Jar, _ = cookiejar.New(nil)
-		session := u.get("/").session()
-		ws, _ := u.dial()
+		u := c.NewBrowser(n)
+		session := u.Get("/").session()
+		ws, _ := u.dialEcho()
 		defer func() { _ = ws.CloseNow() }()
 		echo := func() error {
 			_ = ws.Write(t.Context(), websocket.MessageText, []byte("x")) // a failure shows in Read
@@ -73,38 +66,41 @@ func TestReconfigureKeepsWebSockets(t *testing.T) {
 			return err
 		}
 
-		n.Config.Engines = []string{"lab=http://" + e.addr(), "second=http://" + e.addr()}
+		// Adding an engine and changing the probe interrupts nothing.
+		n.Config.Engines = []string{"fake=http://" + e.addr(), "second=http://" + e.addr()}
 		n.Config.Engine.Health = "/slow?ms=500"
 		if got := n.reconfigure(); got != "[engines engine.health] []" {
-			t.Errorf("reload: %s", got)
+			t.Errorf("the reload applied and deferred %s, want [engines engine.health] []", got)
 		}
-		if c.metric(n, `usher_engine_health{engine="lab",health="healthy"}`) != 1 {
-			t.Error("the engine is unhealthy until its new probe has finished")
+		if c.metric(n, `usher_engine_health{engine="fake",health="healthy"}`) != 1 {
+			t.Error("the engine is unhealthy until its new probe has finished, want it to stay healthy")
 		}
 		probes := e.probes.Load()
 		time.Sleep(15 * time.Second)
 		if err := echo(); err != nil || e.probes.Load() != probes {
-			t.Fatalf("WebSocket: %v; the old probe ran %d more times", err, e.probes.Load()-probes)
+			t.Fatalf("WebSocket: %v; the old probe ran %d more times; want an echo and 0", err, e.probes.Load()-probes)
 		}
 
-		slow := make(chan seen)
-		go func() { slow <- u.get("/slow?ms=3000") }()
+		// Removing the engine closes its WebSockets, lets its requests finish, and moves the session.
+		slow := make(chan response)
+		go func() { slow <- u.Get("/slow?ms=3000") }()
 		time.Sleep(time.Second)
 		n.Config.Engines = n.Config.Engines[1:]
 		n.reconfigure()
 		if err := echo(); websocket.CloseStatus(err) != websocket.StatusServiceRestart {
-			t.Errorf("the WebSocket of a removed engine: %v", err)
+			t.Errorf("the WebSocket of a removed engine: %v, want the close status \"service restart\"", err)
 		}
-		for _, got := range []seen{<-slow, u.get("/")} {
+		for _, got := range []response{<-slow, u.Get("/")} {
 			if got.status != http.StatusOK || got.session() != session {
-				t.Errorf("after the engine was removed: %+v", got)
+				t.Errorf("GET after the engine was removed: %v in session %q, want 200 in %q", got, got.session(), session)
 			}
 		}
 
+		// An engine's URL can change.
 		n.Config.Engines = []string{"second=builtin"}
 		n.reconfigure()
-		if got := u.get("/doc/sales"); got.status != http.StatusOK || got.Node != "" {
-			t.Errorf("after the engine's URL changed: %+v", got)
+		if got := u.Get("/doc/sales"); got.status != http.StatusOK || got.Node != "" {
+			t.Errorf("GET after the engine's URL changed: %v from the echo of %q, want 200 from the built-in engine", got, got.Node)
 		}
 	})
 }
@@ -112,8 +108,8 @@ func TestReconfigureKeepsWebSockets(t *testing.T) {
 func TestReconfiguredEqualsFreshStart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var e *lab
-		c := New(t, 1, func(n *Node) { e = newLab(t, n) })
+		var e *fakeEngine
+		c := New(t, 1, func(n *Node) { e = newFakeEngine(t, n) })
 		n, random, program := c.Node(1), rand.New(rand.NewPCG(1, 2)), filepath.Join(t.TempDir(), "program")
 		for i := range 12 {
 			n.Config.Engines, n.Config.Programs = nil, nil
@@ -138,7 +134,7 @@ func TestReconfiguredEqualsFreshStart(t *testing.T) {
 			n.Start()
 			n.WaitReady()
 			if fresh := n.workloads(); fresh != reloaded {
-				t.Errorf("after reloads:\n%safter a restart:\n%s", reloaded, fresh)
+				t.Errorf("after reloads:\n%swant, as after a restart:\n%s", reloaded, fresh)
 			}
 		}
 	})
@@ -161,14 +157,14 @@ func TestReconfigureIsAllOrNothing(t *testing.T) {
 			tr.TLSClientConfig = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // only the serial number matters
 			for _, addr := range []string{n.Config.Door.Listen, n.Config.API.Listen} {
 				resp, err := (&http.Client{Transport: tr}).Get("https://" + addr + "/usher/status")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				resp.Body.Close()
 				out += resp.TLS.PeerCertificates[0].SerialNumber.String()
 			}
 			return out
 		}
+
+		// One invalid option keeps all valid ones from being applied.
 		before, first, missing := n.workloads(), n.Config, filepath.Join(dir, "missing")
 		certify(n, 2)
 		n.Config.Engines, n.Config.Programs, n.Config.Stop.Timeout = []string{"new=builtin"}, []string{"p=" + missing}, time.Minute
@@ -182,31 +178,35 @@ func TestReconfigureIsAllOrNothing(t *testing.T) {
 		} {
 			spoil(&n.Config)
 			if _, err := n.API().ReloadConfig(t.Context()); err == nil || !strings.Contains(err.Error(), what) {
-				t.Errorf("%s: error %v", what, err)
+				t.Errorf("ReloadConfig with an invalid %s: %v, want an error that names it", what, err)
 			}
 			if got := n.workloads(); got != before || serials() != "11" || !strings.Contains(n.statusWarnings(), "could not be reloaded") {
-				t.Errorf("%s: %scertificates %s, warnings %q", what, got, serials(), n.statusWarnings())
+				t.Errorf("after an invalid %s: %scertificates %s, warnings %q; want no change and a warning",
+					what, got, serials(), n.statusWarnings())
 			}
 			n.Config = valid
 		}
+
+		// A valid configuration is applied, except for what needs a restart.
 		n.reconfigure()
 		if got := n.reconfigure(); got != "[] [stop.timeout]" || serials() != "22" {
-			t.Errorf("second reload: %s, certificates %s", got, serials())
+			t.Errorf("second reload: %s, certificates %s; want [] [stop.timeout] and 22", got, serials())
 		}
 		if w := n.statusWarnings(); !strings.Contains(w, "to apply stop.timeout") || strings.Contains(w, "reloaded") {
-			t.Errorf("warnings: %s", w)
+			t.Errorf("the warnings are %q, want one about stop.timeout and none about a failed reload", w)
 		}
 		n.Config.Stop = first.Stop
 		n.reconfigure()
 		writeCertificate(t, valid.API.TLSCert, valid.API.TLSKey, n.Host.IP(), 3)
 		time.Sleep(15 * time.Second)
 		if w := n.statusWarnings(); strings.Contains(w, "stop.timeout") || serials() != "33" {
-			t.Errorf("after undoing the change and renewing the new files: warnings %q, certificates %s", w, serials())
+			t.Errorf("after undoing the change and renewing the new files: warnings %q, certificates %s; want none about stop.timeout, and 33",
+				w, serials())
 		}
 	})
 }
 
-func TestReconfigureWithoutQuorum(t *testing.T) {
+func TestReconfigureWorksWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
@@ -215,14 +215,14 @@ func TestReconfigureWithoutQuorum(t *testing.T) {
 		c.Settle()
 		c.Node(2).Crash()
 		time.Sleep(5 * time.Second)
-		e := newLab(t, n)
+		e := newFakeEngine(t, n)
 		n.reconfigure()
 		time.Sleep(10 * time.Second)
-		if got := (user{t: t, door: n, client: c.Browser()}).get("/"); got.Node != n.Name || e.probes.Load() < 30 {
-			t.Errorf("the new engine: %+v after %d probes", got, e.probes.Load())
+		if got := c.NewBrowser(n).Get("/"); got.Node != n.Name || e.probes.Load() < 30 {
+			t.Errorf("GET at the new engine: %v after %d probes, want its echo and at least 30", got, e.probes.Load())
 		}
 		c.Node(2).Start()
-		c.Eventually(time.Minute, "report", func() bool { return slices.Equal(n.Agent.View().Node(n.ID()).Engines, []string{"lab"}) })
+		c.Eventually(time.Minute, "report", func() bool { return slices.Equal(n.Agent.View().Node(n.ID()).Engines, []string{"fake"}) })
 	})
 }
 
@@ -234,7 +234,7 @@ func TestReconfigureLogsNoPassword(t *testing.T) {
 		_, err := n.API().ReloadConfig(t.Context())
 		lines, _ := n.Ring.Lines()
 		if got := fmt.Sprintf("%v %s", err, lines); strings.Contains(got, "canary") || !strings.Contains(got, "cannot reload") {
-			t.Errorf("error and log: %s", got)
+			t.Errorf("the error and the log are %s, want \"cannot reload\" without the password", got)
 		}
 	})
 }
@@ -243,11 +243,9 @@ func TestReloadNamesWhatItRemoves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		self, err := os.Executable()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		n := New(t, 1, func(n *Node) {
-			addr := newLab(t, n).addr()
+			addr := newFakeEngine(t, n).addr()
 			n.Config.Engines, n.Config.Programs = []string{"kept=http://" + addr, "wiki=http://" + addr}, []string{`tidy="` + self + `"`}
 		}).Node(1)
 		n.Config.Engines, n.Config.Programs = n.Config.Engines[:1], nil

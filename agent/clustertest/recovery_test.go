@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
@@ -25,11 +26,12 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestAllDisksLost saves a snapshot through any node, loses every machine, and restores it
+// TestSnapshotRestoresClusterAfterAllDisksAreLost saves a snapshot through any node, loses every machine, and restores it
 // on others. Files are changed as Windows allows it, which is stricter than Unix.
-func TestAllDisksLost(t *testing.T) {
+func TestSnapshotRestoresClusterAfterAllDisksAreLost(t *testing.T) {
 	t.Cleanup(durable.LikeWindows()) // affects the whole process, so this test cannot run in parallel
 	synctest.Test(t, func(t *testing.T) {
+		// Configure a cluster, save a snapshot through a follower, and lose all machines.
 		c := New(t, 3)
 		l := c.WaitCentral()
 		if _, err := l.API().SetSetting(t.Context(), "session.scope", "document"); err != nil {
@@ -38,10 +40,9 @@ func TestAllDisksLost(t *testing.T) {
 		if _, err := l.API().PutTask(t.Context(), "nightly", api.TaskSpec{Document: "sales", Cron: "0 3 * * *"}); err != nil {
 			t.Fatal(err)
 		}
-		corp := api.ProviderChange{ProviderSpec: api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{oidc.Everybody}}}
-		if _, err := l.API().PutProvider(t.Context(), "corp", corp); err != nil {
-			t.Fatal(err)
-		}
+		c.succeeds(l.API().PutProvider(t.Context(), "corp", api.ProviderChange{
+			ProviderSpec: api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{oidc.Everybody}},
+		}))
 		c.Eventually(time.Minute, "a key for sign-ins", func() bool { return len(l.Agent.View().Secrets(vault.PassKeyPrefix)) == 1 })
 		c.WaitSame()
 		var file bytes.Buffer
@@ -49,39 +50,36 @@ func TestAllDisksLost(t *testing.T) {
 		if follower == l {
 			follower = c.Node(2)
 		}
-		if err := follower.API().Snapshot(t.Context(), &file); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, follower.API().Snapshot(t.Context(), &file))
 		revision := follower.Agent.View().Revision()
 		for _, n := range c.Up() {
 			n.Crash()
 		}
 		if bytes.Contains(file.Bytes(), []byte("session.scope")) {
-			t.Error("the state stands in the clear")
+			t.Error("the snapshot contains plain text, want it encrypted")
 		}
 
+		// A restore needs the right key, a complete file and an empty data directory.
 		wrong, err := pki.NewRecoveryKey(rand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		m := c.Add()
 		m.Config.API.Listen = m.Host.IP() + ":14748" // the Unix socket ignores tokens
 		restore := func(key pki.RecoveryKey, b []byte) (setup.InitResult, error) {
 			return setup.Restore(t.Context(), m.Config, setup.RestoreOptions{From: bytes.NewReader(b), Key: key, By: "root", Now: time.Now})
 		}
 		if _, err := restore(wrong, file.Bytes()); !errors.Is(err, snapshot.ErrRecoveryKey) {
-			t.Fatalf("with another key: %v", err)
+			t.Fatalf("Restore with another key: %v, want ErrRecoveryKey", err)
 		}
 		if _, err := restore(c.Recovery, file.Bytes()[:file.Len()-1]); err == nil || strings.Count(err.Error(), "damaged") != 1 {
-			t.Fatalf("a file that is cut off: %v", err)
+			t.Fatalf("Restore of a truncated file: %v, want \"damaged\" once", err)
 		}
 		r, err := restore(c.Recovery, file.Bytes())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, err := restore(c.Recovery, file.Bytes()); !errors.Is(err, pki.ErrHasIdentity) {
-			t.Fatalf("a second time: %v", err)
+			t.Fatalf("a second Restore: %v, want ErrHasIdentity", err)
 		}
+
+		// Two nodes join, and the new cluster has the old configuration.
 		c.join = r.JoinToken
 		m.Start()
 		m.WaitReady()
@@ -97,36 +95,37 @@ func TestAllDisksLost(t *testing.T) {
 		c.WaitVoters(3)
 		v := m.Agent.View()
 		if fsm.SessionScope.In(v) != "document" || v.Task("nightly") == nil || v.Revision() <= revision {
-			t.Errorf("scope %q, task %v, revision %d after %d", fsm.SessionScope.In(v), v.Task("nightly"), v.Revision(), revision)
+			t.Errorf("scope %q, task %v, revision %d after %d; want document, the task and a later revision",
+				fsm.SessionScope.In(v), v.Task("nightly"), v.Revision(), revision)
 		}
 		if len(v.Nodes()) != 3 || v.Cluster().UUID == "" {
-			t.Errorf("%d nodes", len(v.Nodes()))
+			t.Errorf("the restored cluster has %d nodes, want 3 and a UUID", len(v.Nodes()))
 		}
 		// The old cluster's nodes could impersonate any user with the keys that they know.
 		if keys := v.Secrets(vault.PassKeyPrefix); len(keys) != 1 || keys[0].Created <= v.Cluster().Created {
-			t.Errorf("%d keys for sign-ins, and the first is not the new cluster's own", len(keys))
+			t.Errorf("there are %d sign-in keys, want one that the new cluster has made", len(keys))
 		}
-		// The first administrator's token is good still.
+		// The first administrator's token is still valid.
 		if who, err := tokenClient(c, m, c.Token).Whoami(t.Context()); err != nil {
-			t.Errorf("the old token: %v, %+v", err, who)
+			t.Errorf("Whoami with the old token = %+v, %v; want success", who, err)
 		}
 		if who, err := tokenClient(c, m, c.Token+"x").Whoami(t.Context()); err == nil {
-			t.Errorf("no token of ours: %+v", who)
+			t.Errorf("Whoami with a wrong token = %+v, want an error", who)
 		}
-		// A machine of the old cluster finds no way in, and does no harm.
+
+		// A machine of the old cluster cannot join, and does no harm.
 		old := c.Node(1)
 		old.Config.Cluster.Join = []string{m.Host.IP() + ":14747"}
 		old.Start()
 		time.Sleep(20 * time.Second)
 		if got := len(m.Agent.View().Nodes()); got != 3 || !m.Agent.Status().Quorum() {
-			t.Errorf("%d nodes once the old machine is back", got)
+			t.Errorf("with the old machine back, there are %d nodes, want 3 and a quorum", got)
 		}
 		old.Crash()
 	})
 }
 
-// TestTwoOfThreeDisksLost recovers the survivor, likewise.
-func TestTwoOfThreeDisksLost(t *testing.T) {
+func TestSurvivorRecoversAfterTwoOfThreeDisksAreLost(t *testing.T) {
 	t.Cleanup(durable.LikeWindows()) // affects the whole process, so this test cannot run in parallel
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -140,33 +139,38 @@ func TestTwoOfThreeDisksLost(t *testing.T) {
 			return setup.Recover(t.Context(), survivor.Config, setup.RecoverOptions{Network: survivor.Host, By: "root", Confirm: confirm})
 		}
 		yes := func(setup.Recovery) error { return nil }
+
+		// Recover refuses while the agent runs, while the others have a quorum, and without a confirmation.
 		var held *pki.LockedError
 		if _, err := recover(yes); !errors.As(err, &held) {
-			t.Fatalf("while its agent runs: %v", err)
+			t.Fatalf("Recover while the agent runs: %v, want a LockedError", err)
 		}
 		survivor.Crash()
 		r, err := recover(yes)
-		if !errors.Is(err, setup.ErrQuorumAnswers) || !r.Others[0].Answers || r.Others[0].Revision == 0 || r.Others[0].LastIndex == 0 || r.Others[0].LastTerm == 0 {
-			t.Fatalf("while the two others are there: %v, %+v", err, r)
+		if !errors.Is(err, setup.ErrQuorumAnswers) || !r.Others[0].Answers || r.Others[0].Revision == 0 || r.Others[0].LastIndex == 0 ||
+			r.Others[0].LastTerm == 0 {
+			t.Fatalf("Recover while the others run: %v, %+v; want ErrQuorumAnswers and their positions", err, r)
 		}
 		c.Node(1).Crash()
 		c.Node(2).Crash()
 		no := errors.New("no")
 		if _, err := recover(func(setup.Recovery) error { return no }); !errors.Is(err, no) {
-			t.Fatalf("refused: %v", err)
+			t.Fatalf("Recover without a confirmation: %v, want the error of Confirm", err)
 		}
 		if _, err := os.Stat(filepath.Join(survivor.Config.DataDir, "raft.recovered")); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("something was written before it was confirmed: %v", err)
+			t.Errorf("stat raft.recovered before the confirmation: %v, want ErrNotExist", err)
 		}
+
+		// The survivor keeps a backup, and becomes a cluster of one with the old state.
 		if r, err = recover(yes); err != nil {
 			t.Fatal(err)
 		}
 		if len(r.Others) != 2 || r.Others[0].Answers || r.Voters != 3 || r.Revision == 0 || r.LastIndex == 0 {
-			t.Errorf("found: %+v", r)
+			t.Errorf("Recover() = %+v, want three voters, two silent others, and the survivor's position", r)
 		}
 		for _, name := range []string{"raft", "state.cache"} {
 			if _, err := os.Stat(filepath.Join(r.Backup, name)); err != nil {
-				t.Errorf("the backup: %v", err)
+				t.Errorf("stat the backup: %v", err)
 			}
 		}
 		survivor.Start()
@@ -174,23 +178,25 @@ func TestTwoOfThreeDisksLost(t *testing.T) {
 		c.Eventually(5*time.Second, "a central node", func() bool { return survivor.Agent.Status().IsLeader })
 		v := survivor.Agent.View()
 		if fsm.SessionScope.In(v) != "document" || len(v.Nodes()) != 1 || len(v.RemovedNodes()) != 2 || v.Revision() <= r.Revision {
-			t.Errorf("scope %q, %d nodes, %d removed, revision %d after %d", fsm.SessionScope.In(v), len(v.Nodes()), len(v.RemovedNodes()), v.Revision(), r.Revision)
+			t.Errorf("scope %q, %d nodes, %d removed, revision %d after %d; want document, 1, 2 and a later revision",
+				fsm.SessionScope.In(v), len(v.Nodes()), len(v.RemovedNodes()), v.Revision(), r.Revision)
 		}
 		if _, err := survivor.API().SetSetting(t.Context(), "session.scope", "browser"); err != nil {
 			t.Fatal(err)
 		}
-		// One that was thought lost comes back: it is removed, and ends.
+
+		// A node that was considered lost comes back, and exits because it was removed.
 		c.Node(1).Start()
 		if err := c.Node(1).Ended(); err == nil || !strings.Contains(err.Error(), "removed") {
 			t.Logf("the old machine: %v", err)
 		}
 		if got := fsm.SessionScope.In(survivor.Agent.View()); got != "browser" {
-			t.Errorf("session.scope is %q", got)
+			t.Errorf("after the old machine's return, session.scope is %q, want browser", got)
 		}
+
+		// New nodes can join.
 		token, err := survivor.API().CreateJoinToken(t.Context(), api.JoinTokenSpec{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		c.join = token.Token
 		for range 2 {
 			n := c.Add()
@@ -205,9 +211,9 @@ func TestTwoOfThreeDisksLost(t *testing.T) {
 	})
 }
 
-// TestRecoverOnASecondSurvivor checks that recover notices a cluster that was already recovered elsewhere. If the other nodes are
+// TestRecoverRefusesOnSecondSurvivor checks that recover notices a cluster that was already recovered elsewhere. If the other nodes are
 // started anyway, both sides must report the split.
-func TestRecoverOnASecondSurvivor(t *testing.T) {
+func TestRecoverRefusesOnSecondSurvivor(t *testing.T) {
 	testtier.Slow(t, "two halves of a cluster dial each other for a minute")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -224,53 +230,51 @@ func TestRecoverOnASecondSurvivor(t *testing.T) {
 		}
 		one := c.Node(3)
 		if err := recover(one, "nobody"); err == nil || !strings.Contains(err.Error(), "nobody") {
-			t.Errorf("a name that nobody has: %v", err)
+			t.Errorf("Recover that ignores an unknown node: %v, want an error that names it", err)
 		}
-		if err := recover(one); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, recover(one))
 		one.Start()
 		one.WaitReady()
 		if err := recover(c.Node(2)); !errors.Is(err, setup.ErrDisowned) {
-			t.Errorf("on a second one: %v", err)
+			t.Errorf("Recover on a second survivor: %v, want ErrDisowned", err)
 		}
 		c.Node(1).Start()
 		c.Node(2).Start()
 		time.Sleep(time.Minute)
-		for n, want := range map[*Node]string{c.Node(1): "there are two clusters", c.Node(2): "there are two clusters", one: "a removed node is still running"} {
+		for n, want := range map[*Node]string{
+			c.Node(1): "there are two clusters", c.Node(2): "there are two clusters", one: "a removed node is still running",
+		} {
 			st, err := n.API().Status(t.Context(), api.Stale())
 			if err != nil || !strings.Contains(strings.Join(st.Warnings, "\n"), want) {
-				t.Errorf("%s: %v, %q", n.Host.Name(), err, st.Warnings)
+				t.Errorf("the status of %s: %v, warnings %q; want %q", n.Host.Name(), err, st.Warnings, want)
 			}
 		}
 	})
 }
 
-// TestRecoveryCutShort lets the machine lose power between the last two steps.
-func TestRecoveryCutShort(t *testing.T) {
+// TestInterruptedRecoveryCanBeFinished lets the machine lose power between the last two steps.
+func TestInterruptedRecoveryCanBeFinished(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		n := c.Node(1)
 		n.Crash()
 		dir := n.Config.DataDir
-		if err := os.Rename(filepath.Join(dir, "raft"), filepath.Join(dir, "raft.recovered")); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Rename(filepath.Join(dir, "raft"), filepath.Join(dir, "raft.recovered")))
 		if _, err := agent.New(n.Config, agent.Options{Network: n.Host}); err == nil || !strings.Contains(err.Error(), "usher recover") {
-			t.Errorf("the agent: %v", err)
+			t.Errorf("agent.New after an interrupted recovery: %v, want a hint at usher recover", err)
 		}
 		r, err := setup.Recover(t.Context(), n.Config, setup.RecoverOptions{Network: n.Host})
 		if err != nil || !r.Finished {
-			t.Fatalf("%+v, %v", r, err)
+			t.Fatalf("Recover() = %+v, %v; want it finished", r, err)
 		}
 		n.Start()
 		n.WaitReady()
 	})
 }
 
-// keepThree has snapshots saved every four minutes, and three of them kept.
-func (n *Node) keepThree(t *testing.T) {
+// keepThreeSnapshots has snapshots saved every four minutes, and three of them kept.
+func (n *Node) keepThreeSnapshots(t *testing.T) {
 	t.Helper()
 	for key, value := range map[string]string{"snapshot.interval": "4m", "snapshot.keep": "3"} {
 		if _, err := n.API().SetSetting(t.Context(), key, value); err != nil {
@@ -279,88 +283,71 @@ func (n *Node) keepThree(t *testing.T) {
 	}
 }
 
-// TestSnapshotsByTheClock checks the snapshots that a node saves automatically.
-func TestSnapshotsByTheClock(t *testing.T) {
+func TestAutomaticSnapshotsFollowIntervalAndKeep(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		n := c.Node(1)
-		n.keepThree(t)
-		saved := func() []string { return n.saved(t) }
+		n.keepThreeSnapshots(t)
+		saved := func() []string { return n.savedSnapshots(t) }
 		left := filepath.Join(n.Config.DataDir, "snapshots", n.Agent.ID().Short()+"-19991231T235959Z.usher-snapshot.part")
-		if err := os.MkdirAll(filepath.Dir(left), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(left, []byte("cut short"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.MkdirAll(filepath.Dir(left), 0o700))
+		testkit.OK(t, os.WriteFile(left, []byte("cut short"), 0o600))
 		time.Sleep(3 * time.Minute)
 		first := saved()
 		if len(first) != 1 {
-			t.Fatalf("after three minutes, what a crash left included: %v", first)
+			t.Fatalf("after three minutes, the files are %v, want one snapshot and no partial file", first)
 		}
 		time.Sleep(12 * time.Minute)
 		files := saved()
 		if len(files) != 3 || files[0] == first[0] {
-			t.Fatalf("after a quarter of an hour: %v", files)
+			t.Fatalf("after a quarter of an hour, the files are %v, want three newer ones", files)
 		}
 		f, err := os.Open(files[2])
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer f.Close()
 		s, err := snapshot.Open(f, c.Recovery)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if s.Header.Unconfirmed || time.Since(s.Header.Taken) > 8*time.Minute || fsm.TextKey(fsm.SnapshotKeep).In(s.State.View()) != "3" {
-			t.Errorf("the newest: %+v", s.Header)
+			t.Errorf("the newest snapshot has the header %+v, want a recent, confirmed one with the settings", s.Header)
 		}
 		if _, err := n.API().SetSetting(t.Context(), "snapshot.interval", "0s"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(12 * time.Minute)
 		if again := saved(); len(again) != 3 || again[2] != files[2] {
-			t.Errorf("switched off: %v", again)
+			t.Errorf("with snapshot.interval = 0, the files are %v, want no new one", again)
 		}
 	})
 }
 
-// TestSnapshotsOfAWrongClock checks that snapshots dated in the future do not displace new ones, and that the status reports an
-// unwritable directory.
-func TestSnapshotsOfAWrongClock(t *testing.T) {
+func TestFutureDatedSnapshotsDoNotDisplaceNewOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		n := c.Node(1)
-		n.keepThree(t)
+		n.keepThreeSnapshots(t)
 		dir := filepath.Join(n.Config.DataDir, "snapshots")
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.MkdirAll(dir, 0o700))
 		for day := 1; day <= 3; day++ {
 			name := n.Agent.ID().Short() + "-" + time.Now().AddDate(0, 0, day).UTC().Format("20060102T150405Z") + ".usher-snapshot"
-			if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 		}
 		time.Sleep(13*time.Minute + 30*time.Second) // between two rounds of the saver
 		synctest.Wait()
-		files := n.saved(t)
+		files := n.savedSnapshots(t)
 		if len(files) != 3 {
-			t.Fatalf("%v", files)
+			t.Fatalf("the snapshots are %v, want three", files)
 		}
 		for _, path := range files {
 			if info, err := os.Stat(path); err != nil || info.Size() == 0 {
-				t.Errorf("%s is of the wrong clock, and stays", path)
+				t.Errorf("%s is dated in the future and was kept, want it pruned", path)
 			}
 		}
-		if err := os.RemoveAll(dir); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(dir, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+
+		// An unwritable directory is reported while it lasts.
+		testkit.OK(t, os.RemoveAll(dir))
+		testkit.OK(t, os.WriteFile(dir, nil, 0o600))
 		time.Sleep(5 * time.Minute)
 		synctest.Wait()
 		warned := func() bool {
@@ -368,20 +355,17 @@ func TestSnapshotsOfAWrongClock(t *testing.T) {
 			return err == nil && strings.Contains(strings.Join(st.Warnings, "\n"), "cannot save snapshots")
 		}
 		if !warned() {
-			t.Error("the status says nothing of snapshots that cannot be saved")
+			t.Error("the status has no warning about the unwritable directory, want one")
 		}
-		if err := os.Remove(dir); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Remove(dir))
 		time.Sleep(5 * time.Minute)
 		if warned() {
-			t.Error("the status goes on about it")
+			t.Error("the status still warns after the directory was fixed, want no warning")
 		}
 	})
 }
 
-// TestSnapshotWithoutQuorum checks that such a snapshot must be requested explicitly, and is labeled.
-func TestSnapshotWithoutQuorum(t *testing.T) {
+func TestSnapshotWithoutQuorumIsOptInAndLabeled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -394,20 +378,18 @@ func TestSnapshotWithoutQuorum(t *testing.T) {
 		var b bytes.Buffer
 		var p *api.Problem
 		if err := n.API().Snapshot(ctx, &b); !errors.As(err, &p) || p.Code != api.CodeNoQuorum || b.Len() != 0 {
-			t.Errorf("without a majority: %v, %d bytes", err, b.Len())
+			t.Errorf("Snapshot without a quorum: %v, %d bytes; want no_quorum and none", err, b.Len())
 		}
-		if err := n.API().Snapshot(ctx, &b, api.Stale()); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, n.API().Snapshot(ctx, &b, api.Stale()))
 		s, err := snapshot.Open(&b, c.Recovery)
 		if err != nil || !s.Header.Unconfirmed {
-			t.Errorf("%v, %+v", err, s)
+			t.Errorf("open the stale snapshot: %v, %+v; want it marked as unconfirmed", err, s)
 		}
 	})
 }
 
-// saved returns the paths of the node's automatic snapshots.
-func (n *Node) saved(t *testing.T) []string {
+// savedSnapshots returns the paths of the node's automatic snapshots.
+func (n *Node) savedSnapshots(t *testing.T) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(n.Config.DataDir, "snapshots", "*"))
 	if err != nil {
@@ -419,9 +401,7 @@ func (n *Node) saved(t *testing.T) []string {
 func tokenClient(c *Cluster, n *Node, token string) *api.Client {
 	c.T.Helper()
 	client, err := api.NewClient(api.ClientConfig{Address: "http://" + n.Config.API.Listen, Token: token, Dial: n.Host.DialContext})
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	c.T.Cleanup(client.Close)
 	return client
 }

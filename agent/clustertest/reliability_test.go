@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/http/cookiejar"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,9 +18,9 @@ import (
 // The tests in this file are small versions, in fake time, of what scripts/lab.sh checks with real processes.
 // The promises are listed in docs/reliability.md.
 
-// TestLossOfAMinority crashes the central node and as many others as the cluster can spare. Acknowledged changes are
+// TestClusterSurvivesLossOfMinority crashes the central node and as many others as the cluster can spare. Acknowledged changes are
 // still there, and new ones are accepted. After one more loss, writes fail and old responses say that they are old.
-func TestLossOfAMinority(t *testing.T) {
+func TestClusterSurvivesLossOfMinority(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
@@ -29,12 +28,15 @@ func TestLossOfAMinority(t *testing.T) {
 				c := New(t, size)
 				c.Net.SetDelay(time.Millisecond)
 				ctx, central := t.Context(), c.WaitCentral()
-				if _, err := central.API().PutTask(ctx, "load", api.TaskSpec{Document: "sales", Triggers: []string{"external"}}); err != nil {
+				_, err := central.API().PutTask(ctx, "load", api.TaskSpec{Document: "sales", Triggers: []string{"external"}})
+				if err != nil {
 					t.Fatal(err)
 				}
 				if _, err := central.API().CreateToken(ctx, api.TokenSpec{Name: "robot", Role: "admin"}); err != nil {
 					t.Fatal(err)
 				}
+
+				// A minority crashes right after the last write is acknowledged.
 				set(t, central, "door.show_node", "true")
 				central.Crash()
 				for len(c.Up()) > size/2+1 {
@@ -45,14 +47,14 @@ func TestLossOfAMinority(t *testing.T) {
 				for _, n := range c.Up() {
 					client := n.API()
 					if s, err := client.Setting(ctx, "door.show_node"); err != nil || s.Stale || s.Value != "true" {
-						t.Errorf("the setting at %s: %+v, %v", n.Name, s, err)
+						t.Errorf("the setting at %s: %+v, %v; want a confirmed true", n.Name, s, err)
 					}
 					if _, err := client.Task(ctx, "load"); err != nil {
 						t.Errorf("the task at %s: %v", n.Name, err)
 					}
 					tokens, err := client.Tokens(ctx)
 					if err != nil || !slices.ContainsFunc(tokens.Items, func(k api.Token) bool { return k.Name == "robot" }) {
-						t.Errorf("the tokens at %s: %+v, %v", n.Name, tokens.Items, err)
+						t.Errorf("the tokens at %s: %+v, %v; want robot among them", n.Name, tokens.Items, err)
 					}
 					set(t, n, "site.title", "Written at "+n.Name)
 				}
@@ -61,17 +63,19 @@ func TestLossOfAMinority(t *testing.T) {
 					session(t, c, n)
 				}
 
+				// One more node crashes. Writes fail, reads are marked as stale, and the door keeps serving.
 				last := c.Up()[1]
 				known := last.Agent.View().Revision()
 				c.Up()[0].Crash()
 				const outage = 5 * time.Second
 				time.Sleep(outage)
 				if _, err := last.API().SetSetting(ctx, "site.title", "Refused"); problemCode(err) != "no_quorum" {
-					t.Errorf("a write without a majority: %v", err)
+					t.Errorf("a write without a majority: %v, want no_quorum", err)
 				}
 				s, err := last.API().Setting(ctx, "door.show_node", api.Stale())
 				if err != nil || !s.Stale || s.Revision < known || time.Duration(s.Age) < outage/2 || s.Value != "true" {
-					t.Errorf("a read without a majority, which had reached revision %d: %+v, %v", known, s, err)
+					t.Errorf("a read without a majority, which had reached revision %d: %+v, %v; want a stale true with its age",
+						known, s, err)
 				}
 				session(t, c, last)
 			})
@@ -79,36 +83,37 @@ func TestLossOfAMinority(t *testing.T) {
 	}
 }
 
-// TestRollingRestart restarts each node in turn while users send requests through a load balancer, which checks the
+// TestRollingRestartFailsNoRequest restarts each node in turn while users send requests through a load balancer, which checks the
 // status page of every door and never repeats a request. No request may fail.
-func TestRollingRestart(t *testing.T) {
+func TestRollingRestartFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	const users, checkEvery = 12, 250 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 3)
-		b.set("door.shutdown_delay", "1s")
-		b.Settle()
-		b.Net.SetDelay(time.Millisecond)
+		c := newClusterWithEngines(t, 3)
+		c.set("door.shutdown_delay", "1s")
+		c.Settle()
+		c.Net.SetDelay(time.Millisecond)
 		ctx, cancel := context.WithCancel(t.Context())
 		var work sync.WaitGroup
 		defer work.Wait()
 		defer cancel()
 
-		open := make([]atomic.Bool, len(b.nodes))
-		for i, n := range b.nodes {
+		// The load balancer checks each door.
+		open := make([]atomic.Bool, len(c.nodes))
+		for i, n := range c.nodes {
 			open[i].Store(true)
-			check := b.user(n)
+			check := c.NewBrowser(n)
 			work.Go(func() {
 				for ; ctx.Err() == nil; pause(ctx, checkEvery) {
-					open[i].Store(check.get("/usher/status").status == http.StatusOK)
+					open[i].Store(check.Get("/usher/status").status == http.StatusOK)
 				}
 			})
 		}
+
+		// Users send requests to the doors that pass the check.
 		var requests atomic.Int64
 		for i := range users {
-			u := b.user(nil)
-			jar, _ := cookiejar.New(nil) // never fails
-			u.client.Jar = oneName{jar}
+			u := c.NewBrowser(nil)
 			work.Go(func() {
 				pause(ctx, time.Duration(i)*17*time.Millisecond)
 				for turn := i; ctx.Err() == nil; turn++ {
@@ -117,9 +122,9 @@ func TestRollingRestart(t *testing.T) {
 						pause(ctx, time.Millisecond)
 						continue
 					}
-					u.door = b.nodes[at]
-					if s := u.get("/slow?ms=200"); s.status != http.StatusOK || s.err != nil {
-						t.Errorf("user %d at %s: status %d, %v: %s", i, u.door.Name, s.status, s.err, s.text)
+					u.door = c.nodes[at]
+					if s := u.Get("/slow?ms=200"); s.status != http.StatusOK || s.err != nil {
+						t.Errorf("user %d at %s: status %d, %v, want 200: %s", i, u.door.Name, s.status, s.err, s.text)
 						return
 					}
 					requests.Add(1)
@@ -128,14 +133,14 @@ func TestRollingRestart(t *testing.T) {
 		}
 
 		time.Sleep(time.Second) // until every user has a session
-		for _, n := range b.nodes {
+		for _, n := range c.nodes {
 			before := requests.Load()
 			n.Stop()
 			time.Sleep(time.Second)
 			n.Start()
-			b.Settle()
+			c.Settle()
 			if during := requests.Load() - before; during < users {
-				t.Errorf("only %d requests were answered while %s restarted", during, n.Name)
+				t.Errorf("%d requests were served while %s restarted, want at least %d", during, n.Name, users)
 			}
 		}
 	})
@@ -146,51 +151,51 @@ func TestRollingRestart(t *testing.T) {
 // unless the node then falls silent.
 func TestStoppingNodeFinishesForwardedRequests(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
+	for _, tt := range []struct {
 		name   string
 		cutOff bool
 		want   int
 	}{{"finishes", false, http.StatusOK}, {"falls silent", true, http.StatusBadGateway}} {
-		t.Run(c.name, func(t *testing.T) {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t, 3)
-				b.openOwn()
-				b.Net.SetDelay(time.Millisecond)
-				stopping := b.Node(2)
-				u := b.own[stopping.Name].through(b.Node(1))
-				response := make(chan seen, 1)
-				go func() { response <- u.ask(http.MethodPost, "/slow?ms=12000", "") }()
+				c := newClusterWithEngines(t, 3)
+				c.openOwnSessions()
+				c.Net.SetDelay(time.Millisecond)
+				stopping := c.Node(2)
+				u := c.own[stopping.Name].At(c.Node(1))
+				done := make(chan response, 1)
+				go func() { done <- u.Post("/slow?ms=12000", "") }()
 				time.Sleep(100 * time.Millisecond)
-				if c.cutOff {
-					time.AfterFunc(3*time.Second, func() { b.Net.Isolate(stopping.Host) })
+				if tt.cutOff {
+					time.AfterFunc(3*time.Second, func() { c.Net.Isolate(stopping.Host) })
 				}
 				_ = stopping.end() // a node that is cut off cannot stop gracefully
-				if s := <-response; s.status != c.want {
-					t.Errorf("got status %d (%v), want %d: %s", s.status, s.err, c.want, s.text)
+				if s := <-done; s.status != tt.want {
+					t.Errorf("the forwarded POST: %v, want %d: %s", s, tt.want, s.text)
 				}
 			})
 		})
 	}
 }
 
-// TestRequestCrossesAStop stops a node while a POST from another door is on its way there, on a connection that the node
+// TestRequestInFlightToStoppingNodeIsRetried stops a node while a POST from another door is on its way there, on a connection that the node
 // closes as idle. No engine has seen the request, so another one must serve it.
-func TestRequestCrossesAStop(t *testing.T) {
+func TestRequestInFlightToStoppingNodeIsRetried(t *testing.T) {
 	t.Parallel()
 	const delay = 20 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 3)
-		b.openOwn()
-		stopping := b.Node(2)
-		u := b.own[stopping.Name].through(b.Node(1))
-		u.ask(http.MethodPost, "/", "opens the connection")
-		b.Net.SetDelay(delay)
-		response := make(chan seen, 1)
-		go func() { response <- u.ask(http.MethodPost, "/", "data") }()
+		c := newClusterWithEngines(t, 3)
+		c.openOwnSessions()
+		stopping := c.Node(2)
+		u := c.own[stopping.Name].At(c.Node(1))
+		u.Post("/", "opens the connection")
+		c.Net.SetDelay(delay)
+		done := make(chan response, 1)
+		go func() { done <- u.Post("/", "data") }()
 		time.Sleep(3*delay + delay/2) // the browser has connected and sent its request, and the door has forwarded it
 		stopping.Stop()
-		if s := <-response; s.status != http.StatusOK {
-			t.Errorf("got status %d (%v): %s", s.status, s.err, s.text)
+		if s := <-done; s.status != http.StatusOK {
+			t.Errorf("the POST that crossed the stop: %v, want 200: %s", s, s.text)
 		}
 	})
 }
@@ -207,12 +212,13 @@ func TestAttemptsStartAtMostOnce(t *testing.T) {
 		}
 		var starts sync.Map // the node's name by attempt
 		began := make(chan *Node)
-		labs := map[*Node]*lab{}
+		engines := map[*Node]*fakeEngine{}
 		c := New(t, 3, func(n *Node) {
-			labs[n] = newLab(t, n)
-			labs[n].write = func(q engine.ReloadRequest) error {
+			engines[n] = newFakeEngine(t, n)
+			engines[n].write = func(q engine.ReloadRequest) error {
 				if first, again := starts.LoadOrStore(attempt{q.Occurrence.Unix(), q.Attempt}, n.Name); again {
-					t.Errorf("attempt %d of the run due at %s started on %s and again on %s", q.Attempt, q.Occurrence, first, n.Name)
+					t.Errorf("attempt %d of the run due at %s started on %s and again on %s, want one start",
+						q.Attempt, q.Occurrence, first, n.Name)
 				}
 				select {
 				case began <- n:
@@ -240,13 +246,14 @@ func TestAttemptsStartAtMostOnce(t *testing.T) {
 			return n
 		}
 		restart := func(n *Node) {
-			labs[n].down()
+			engines[n].down()
 			n.Crash()
-			labs[n].up()
+			engines[n].up()
 			n.Start()
 			c.Settle()
 		}
 
+		// Kill the node that runs a reload, then kill the central node, and then isolate its successor.
 		restart(nextStart())
 		nextStart()
 		restart(c.WaitCentral())
@@ -261,6 +268,7 @@ func TestAttemptsStartAtMostOnce(t *testing.T) {
 			nextStart()
 		}
 
+		// Every due time has exactly one finished record.
 		central = c.WaitCentral()
 		if _, err := central.API().PauseTask(t.Context(), "t", "the test ends"); err != nil {
 			t.Fatal(err)
@@ -268,7 +276,7 @@ func TestAttemptsStartAtMostOnce(t *testing.T) {
 		c.Eventually(3*time.Minute, "end of every occurrence", central.EndHeldRuns)
 		// How many due times the faults cost depends on where the runs were placed, so there is no ratio to check.
 		if succeeded, all := checkHistory(t, central, "t", every); succeeded < 5 {
-			t.Errorf("only %d of %d occurrences succeeded", succeeded, all)
+			t.Errorf("only %d of %d occurrences succeeded, want at least 5", succeeded, all)
 		}
 	})
 }

@@ -14,23 +14,24 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
-// writers are engines that write files of the library documents, in their nodes' folders.
-type writers struct {
+// reloadCluster has engines whose reloads write to their nodes' folders of the library documents.
+type reloadCluster struct {
 	*Cluster
-	labs []*lab
+	engines []*fakeEngine
 }
 
-// newWriters makes a cluster with a library, whose engines do what write says.
-func newWriters(t *testing.T, nodes int, write func(n *Node, q engine.ReloadRequest) error) *writers {
+// newReloadCluster makes a cluster with a library, whose engines do what write says.
+func newReloadCluster(t *testing.T, nodes int, write func(n *Node, q engine.ReloadRequest) error) *reloadCluster {
 	t.Helper()
-	w := &writers{}
+	w := &reloadCluster{}
 	w.Cluster = New(t, nodes, func(n *Node) {
-		e := newLab(t, n)
+		e := newFakeEngine(t, n)
 		e.write = func(q engine.ReloadRequest) error { return write(n, q) }
-		w.labs = append(w.labs, e)
+		w.engines = append(w.engines, e)
 	})
 	w.withLibrary("documents")
 	return w
@@ -45,7 +46,7 @@ func (n *Node) write(path, text string) error {
 	return os.WriteFile(name, []byte(text), 0o600)
 }
 
-func (w *writers) task(name string, spec api.TaskSpec) {
+func (w *reloadCluster) task(name string, spec api.TaskSpec) {
 	w.T.Helper()
 	if len(spec.Triggers) == 0 {
 		spec.Triggers = []string{"external"}
@@ -55,17 +56,15 @@ func (w *writers) task(name string, spec api.TaskSpec) {
 	}
 }
 
-// run runs a task and returns how that ended.
-func (w *writers) run(name string) api.Occurrence {
+// run runs a task and returns the finished occurrence.
+func (w *reloadCluster) run(name string) api.Occurrence {
 	w.T.Helper()
 	o, err := w.Up()[0].API().RunTask(w.T.Context(), name)
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	return w.ended(o.ID)
+	testkit.OK(w.T, err)
+	return w.awaitEnd(o.ID)
 }
 
-func (w *writers) ended(id string) (o api.Occurrence) {
+func (w *reloadCluster) awaitEnd(id string) (o api.Occurrence) {
 	w.T.Helper()
 	w.Eventually(5*time.Minute, "end of "+id, func() bool {
 		var err error
@@ -75,8 +74,8 @@ func (w *writers) ended(id string) (o api.Occurrence) {
 	return o
 }
 
-// everywhere waits until each node shows a file's text; "" for none.
-func (w *writers) everywhere(path, text string) {
+// awaitFile waits until a file has the given text on every node. An empty text means that the file does not exist.
+func (w *reloadCluster) awaitFile(path, text string) {
 	w.T.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		var others []string
@@ -94,14 +93,12 @@ func (w *writers) everywhere(path, text string) {
 	}
 }
 
-// TestReloadPublishes checks that a task publishes its document and other permitted files, but no others, and that a dependent task
-// can read them.
-func TestReloadPublishes(t *testing.T) {
+func TestReloadPublishesOnlyPermittedFilesOnSuccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		read := make(chan string, 9)
-		var w *writers
-		w = newWriters(t, 3, func(n *Node, q engine.ReloadRequest) error {
+		var w *reloadCluster
+		w = newReloadCluster(t, 3, func(n *Node, q engine.ReloadRequest) error {
 			switch q.Task {
 			case "report":
 				read <- n.file("documents/qvd/eu.qvd")
@@ -111,7 +108,7 @@ func TestReloadPublishes(t *testing.T) {
 				err := n.write("sales.qvw", "late")
 				_, e := w.Node(2).putFile(t.Context(), "documents", "sales.qvw", "somebody's")
 				return errors.Join(err, e)
-			case "goes on": // though nobody waits for it any more
+			case "goes on": // after its timeout
 				err := n.write("sales.qvw", "half")
 				time.Sleep(2 * time.Minute)
 				return errors.Join(err, n.write("sales.qvw", "too late"))
@@ -131,69 +128,75 @@ func TestReloadPublishes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.everywhere("kept.csv", "kept")
+		w.awaitFile("kept.csv", "kept")
 
+		// By default, a run publishes its document.
 		w.task("own", api.TaskSpec{Document: "sales.qvw"})
 		if o := w.run("own"); o.State != "succeeded" {
-			t.Fatalf("%+v", o)
+			t.Fatalf("a run that writes its document: %+v, want a success", o)
 		}
-		w.everywhere("sales.qvw", "by default")
+		w.awaitFile("sales.qvw", "by default")
 
+		// Declared files are published before the dependent task starts.
 		w.task("load", api.TaskSpec{Document: "sales.qvw", Writes: []string{"documents/qvd/*", "documents/sales.qvw"}})
 		w.task("report", api.TaskSpec{Document: "report", Triggers: []string{"after load"}})
 		o := w.run("load")
 		if o.State != "succeeded" {
-			t.Fatalf("%+v", o)
+			t.Fatalf("a run that writes declared files: %+v, want a success", o)
 		}
 		want := fmt.Sprint("eu ", o.Fence)
 		if got := <-read; got != want {
 			t.Errorf("the task after it read %q, want %q", got, want)
 		}
-		w.everywhere("sales.qvw", "new")
-		w.everywhere("qvd/eu.qvd", want)
+		w.awaitFile("sales.qvw", "new")
+		w.awaitFile("qvd/eu.qvd", want)
 		versions, err := w.Node(1).API().FileVersions(t.Context(), "documents", "qvd/eu.qvd")
 		if err != nil || len(versions.Items) != 1 || versions.Items[0].Run != o.Fence || versions.Items[0].By != "task:load" {
-			t.Errorf("%+v, %v", versions, err)
+			t.Errorf("FileVersions() = %+v, %v; want one version by that run", versions, err)
 		}
 
+		// A run that fails, or writes undeclared files, publishes nothing.
 		w.task("fails", api.TaskSpec{Document: "sales.qvw", Attempts: 1, Writes: []string{"documents/*"}})
 		if o := w.run("fails"); o.State != "failed" || !strings.Contains(o.Error, "returned status 500") {
-			t.Errorf("%+v", o)
+			t.Errorf("a run whose engine fails: %+v, want a failure with the status", o)
 		}
 		w.task("strays", api.TaskSpec{Document: "sales.qvw"})
-		if o := w.run("strays"); o.State != "failed" || o.Attempt != 1 || !strings.Contains(o.Error, "documents/kept.csv, documents/stray.qvd") {
-			t.Errorf("%+v", o)
+		if o := w.run("strays"); o.State != "failed" || o.Attempt != 1 ||
+			!strings.Contains(o.Error, "documents/kept.csv, documents/stray.qvd") {
+			t.Errorf("a run that writes undeclared files: %+v, want one failed attempt that names them", o)
 		}
 		for path, text := range map[string]string{"sales.qvw": "new", "kept.csv": "kept", "qvd/new.qvd": "", "stray.qvd": ""} {
-			w.everywhere(path, text)
+			w.awaitFile(path, text)
 		}
 
+		// A run does not replace a file that was uploaded meanwhile.
 		w.task("late", api.TaskSpec{Document: "sales.qvw", Attempts: 1})
 		if o := w.run("late"); o.State != "failed" || !strings.Contains(o.Error, "sales.qvw has changed since you read it") {
-			t.Errorf("%+v", o)
+			t.Errorf("a run whose file was uploaded meanwhile: %+v, want a failure that names the conflict", o)
 		}
-		w.everywhere("sales.qvw", "somebody's")
+		w.awaitFile("sales.qvw", "somebody's")
 
+		// A run may write to two libraries.
 		w.withLibrary("static")
 		w.task("both", api.TaskSpec{Document: "sales.qvw", Writes: []string{"documents/sales.qvw", "static/*"}})
 		if o := w.run("both"); o.State != "succeeded" {
-			t.Errorf("%+v", o)
+			t.Errorf("a run that writes to two libraries: %+v, want a success", o)
 		}
-		w.everywhere("sales.qvw", "both")
-		w.everywhere("../static/logo.svg", "both")
+		w.awaitFile("sales.qvw", "both")
+		w.awaitFile("../static/logo.svg", "both")
 
+		// What an engine writes after the timeout is discarded.
 		w.task("goes on", api.TaskSpec{Document: "sales.qvw", Attempts: 1, Timeout: api.Duration(time.Second)})
 		if o := w.run("goes on"); o.State != "failed" {
-			t.Errorf("%+v", o)
+			t.Errorf("a run that times out: %+v, want a failure", o)
 		}
-		w.everywhere("sales.qvw", "both")
+		w.awaitFile("sales.qvw", "both")
 		time.Sleep(4 * time.Minute)
-		w.everywhere("sales.qvw", "both")
+		w.awaitFile("sales.qvw", "both")
 	})
 }
 
-// TestReloadOnANodeThatDies kills the node that reloads at some moment: the result is everywhere, or nowhere.
-func TestReloadOnANodeThatDies(t *testing.T) {
+func TestReloadOnCrashingNodePublishesAllOrNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		type start struct {
@@ -202,7 +205,7 @@ func TestReloadOnANodeThatDies(t *testing.T) {
 		}
 		began := make(chan start, 99)
 		var dead sync.Map // fences of runs that died with their engine
-		w := newWriters(t, 3, func(n *Node, q engine.ReloadRequest) error {
+		w := newReloadCluster(t, 3, func(n *Node, q engine.ReloadRequest) error {
 			began <- start{n, q.Fence}
 			err := n.write("a.qvw", fmt.Sprint("half ", q.Fence))
 			time.Sleep(100 * time.Millisecond)
@@ -214,32 +217,30 @@ func TestReloadOnANodeThatDies(t *testing.T) {
 		if _, err := w.Node(1).putFile(t.Context(), "documents", "a.qvw", "old"); err != nil {
 			t.Fatal(err)
 		}
-		w.everywhere("a.qvw", "old")
+		w.awaitFile("a.qvw", "old")
 		w.task("load", api.TaskSpec{Document: "a.qvw", Attempts: 1, Writes: []string{"documents/a.qvw", "documents/b.qvd"}})
 		text, there, published := "old", "", 0
 		rng := rand.New(rand.NewPCG(1, 1))
 		for step := range 6 {
 			o, err := w.Up()[0].API().RunTask(t.Context(), "load")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			w.Net.SetDelay(10 * time.Millisecond)
 			var run start
 			select {
 			case run = <-began:
 			case <-time.After(time.Minute):
 				is, err := w.Up()[0].API().Occurrence(t.Context(), o.ID)
-				t.Fatalf("it has not begun: %+v, %v", is, err)
+				t.Fatalf("the run has not begun within a minute: %+v, %v", is, err)
 			}
 			time.Sleep(time.Duration(step)*100*time.Millisecond + time.Duration(rng.Int64N(int64(100*time.Millisecond))))
 			victim := run.node
-			e := w.labs[slices.Index(w.nodes, victim)]
+			e := w.engines[slices.Index(w.nodes, victim)]
 			dead.Store(run.fence, true)
 			e.down() // its port goes with the machine
 			victim.Crash()
 			w.Net.SetDelay(0)
 			w.WaitCentral()
-			if o = w.ended(o.ID); o.State == "succeeded" {
+			if o = w.awaitEnd(o.ID); o.State == "succeeded" {
 				text = fmt.Sprint("run ", o.Fence)
 				there = text
 				published++
@@ -247,8 +248,8 @@ func TestReloadOnANodeThatDies(t *testing.T) {
 			e.up()
 			victim.Start()
 			victim.WaitReady()
-			w.everywhere("a.qvw", text)
-			w.everywhere("b.qvd", there)
+			w.awaitFile("a.qvw", text)
+			w.awaitFile("b.qvd", there)
 		}
 		t.Logf("%d of 6 runs had published when their nodes died", published)
 	})

@@ -8,11 +8,12 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // A dead node needs no force while a quorum remains, and is refused when it comes back.
-func TestRemoveADeadNode(t *testing.T) {
+func TestDeadNodeIsRemovedWithoutForce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -23,23 +24,21 @@ func TestRemoveADeadNode(t *testing.T) {
 		if got := c.metric(c.Node(1), "usher_agent_missing_nodes"); got != 1 {
 			t.Errorf("%v nodes are missing, want 1", got)
 		}
-		if err := c.Node(1).API().RemoveNode(t.Context(), dead.Name, false); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.Node(1).API().RemoveNode(t.Context(), dead.Name, false))
 		c.WaitVoters(2)
 		if got := c.metric(c.Node(1), "usher_agent_missing_nodes"); got != 0 {
-			t.Errorf("%v nodes are missing after the dead one was removed", got)
+			t.Errorf("%v nodes are missing after the dead one was removed, want 0", got)
 		}
 		set(t, c.Node(2), "session.scope", "document")
 		dead.Start()
 		if err := dead.Ended(); !errors.Is(err, agent.ErrRemoved) {
-			t.Errorf("the removed node ended with %v", err)
+			t.Errorf("the removed node exited with %v, want ErrRemoved", err)
 		}
 	})
 }
 
 // Force removes a live voter even if that loses the quorum. As the command warns, writes then fail until the other node returns.
-func TestForcedRemovalWaitsForTheOthers(t *testing.T) {
+func TestForcedRemovalMayLoseTheQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -51,13 +50,11 @@ func TestForcedRemovalWaitsForTheOthers(t *testing.T) {
 		err := client.RemoveNode(t.Context(), goes.Name, false)
 		var refused *api.Problem
 		if !errors.As(err, &refused) || refused.Code != api.Code(fsm.CodeState) {
-			t.Fatalf("without force: %v", err)
+			t.Fatalf("RemoveNode without force: %v, want the code state", err)
 		}
-		if err := client.RemoveNode(t.Context(), goes.Name, true); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, client.RemoveNode(t.Context(), goes.Name, true))
 		if err := goes.Ended(); !errors.Is(err, agent.ErrRemoved) {
-			t.Errorf("the removed node ended with %v", err)
+			t.Errorf("the removed node exited with %v, want ErrRemoved", err)
 		}
 		c.Eventually(15*time.Second, "loss of the quorum", func() bool { return !stays.Agent.Status().Quorum() })
 		dead.Start()

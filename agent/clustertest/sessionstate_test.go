@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
-	"net/http/cookiejar"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,41 +21,38 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// analyst is a user of the built-in engine who keeps a WebSocket open and reconnects it, as the page does.
-type analyst struct {
-	t      *testing.T
-	name   string
-	client *http.Client
-	doors  []*Node // tried in turn
-	ws     *websocket.Conn
-	made   []time.Time // when each selection was acknowledged
+// webSocketUser is a user of the built-in engine who keeps a WebSocket open and reconnects it, as the page does.
+type webSocketUser struct {
+	t       *testing.T
+	name    string
+	browser browser
+	doors   []*Node // tried in turn
+	ws      *websocket.Conn
+	made    []time.Time // when each selection was acknowledged
 }
 
-func newAnalyst(c *Cluster, name string, doors ...*Node) *analyst {
-	jar, _ := cookiejar.New(nil) // never fails
-	a := &analyst{t: c.T, name: name, client: c.Browser(), doors: doors}
-	a.client.Jar = oneName{jar}
+func newWebSocketUser(c *Cluster, name string, doors ...*Node) *webSocketUser {
+	a := &webSocketUser{t: c.T, name: name, browser: c.NewBrowser(nil).OnHost("bi.example.test"), doors: doors}
 	c.T.Cleanup(a.hangUp)
 	return a
 }
 
-func (a *analyst) hangUp() {
+func (a *webSocketUser) hangUp() {
 	if a.ws != nil {
 		_ = a.ws.CloseNow()
 		a.ws = nil
 	}
 }
 
-// try selects a value, or nothing if it is "", and returns the engine's selection.
-func (a *analyst) try(value string) (selected string, err error) {
+// tryChoose selects a value, or nothing if it is "", and returns the engine's selection.
+func (a *webSocketUser) tryChoose(value string) (selected string, err error) {
 	if a.ws == nil {
 		a.doors = slices.Concat(a.doors[1:], a.doors[:1])
-		a.ws, _, err = websocket.Dial(a.t.Context(), a.doors[0].Door()+"/doc/sales/ws", &websocket.DialOptions{
-			HTTPClient: a.client, Host: "bi.example.test", HTTPHeader: http.Header{"X-Forwarded-User": {a.name}},
-		})
+		a.ws, _, err = a.browser.At(a.doors[0]).With("X-Forwarded-User", a.name).Dial("/doc/sales/ws")
 		if err != nil {
 			return "", err
 		}
@@ -73,35 +69,36 @@ func (a *analyst) try(value string) (selected string, err error) {
 		a.hangUp()
 		return "", err
 	}
-	var m memory
+	var m engineMemory
 	err = json.Unmarshal(message, &m)
 	return strings.Join(m.Selections["region"], ","), err
 }
 
-// say is like try, but reconnects for up to ten seconds.
-func (a *analyst) say(value string) string {
+// choose is like tryChoose, but reconnects for up to ten seconds.
+func (a *webSocketUser) choose(value string) string {
 	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
-		got, err := a.try(value)
+		got, err := a.tryChoose(value)
 		if err != nil && time.Since(began) < 10*time.Second {
 			continue
 		}
 		if err != nil {
-			a.t.Errorf("%s is not served: %v", a.name, err)
+			a.t.Errorf("%s is not served within 10s: %v", a.name, err)
 		}
 		return got
 	}
 }
 
 // work makes a numbered selection every second. After each interruption, it checks that no selection older than mayLose is lost.
-func (a *analyst) work(ctx context.Context, mayLose time.Duration) {
+func (a *webSocketUser) work(ctx context.Context, mayLose time.Duration) {
 	for ; ctx.Err() == nil; time.Sleep(time.Second) {
-		if _, err := a.try(fmt.Sprint(a.name, " ", len(a.made))); err == nil {
+		if _, err := a.tryChoose(fmt.Sprint(a.name, " ", len(a.made))); err == nil {
 			a.made = append(a.made, time.Now())
 			continue
 		}
-		name, n, broke, got := "", 0, time.Now(), a.say("")
+		name, n, broke, got := "", 0, time.Now(), a.choose("")
 		if _, err := fmt.Sscan(got, &name, &n); err != nil || name != a.name || n+1 < len(a.made) && broke.Sub(a.made[n+1]) >= mayLose {
-			a.t.Errorf("%s finds %q after %d selections", a.name, got, len(a.made))
+			a.t.Errorf("%s finds %q after %d selections, want their own, with none lost that is older than %v",
+				a.name, got, len(a.made), mayLose)
 		}
 	}
 }
@@ -122,9 +119,7 @@ func sessionsMatching(c *Cluster, f api.SessionFilter) []api.Session {
 	l, err := api.All(c.T.Context(), func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		return c.Up()[0].API().Sessions(ctx, f, append(opts, api.Stale())...)
 	})
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	return l.Items
 }
 
@@ -141,14 +136,14 @@ func whileUsersWork(t *testing.T, mayLose time.Duration, remove func(*Cluster, *
 		defer users.Wait()
 		defer stop()
 		for i := range testtier.Size(45, 200) {
-			a := newAnalyst(c, fmt.Sprint("user", i), c.Node(i%3+1), c.Node((i+1)%3+1), c.Node((i+2)%3+1))
+			a := newWebSocketUser(c, fmt.Sprint("user", i), c.Node(i%3+1), c.Node((i+1)%3+1), c.Node((i+2)%3+1))
 			users.Go(func() { a.work(ctx, mayLose) })
 			time.Sleep(5 * time.Millisecond)
 		}
 		time.Sleep(2 * saveEvery)
 		before := sessionsMatching(c, api.SessionFilter{Node: c.Node(3).Name})
 		if len(before) < testtier.Size(4, 20) {
-			t.Fatalf("the node has only %d sessions", len(before))
+			t.Fatalf("the node has only %d sessions, want enough to test with", len(before))
 		}
 		remove(c, c.Node(3), before)
 		time.Sleep(6 * time.Second)
@@ -158,7 +153,7 @@ func whileUsersWork(t *testing.T, mayLose time.Duration, remove func(*Cluster, *
 		}
 		for _, s := range before {
 			if now := after[s.ID]; now.Engine == s.Engine || !now.State.Saved() || now.State.Restore != api.StateRestored {
-				t.Errorf("the session of %s is on %q with %+v", s.User, now.Node.Name, now.State)
+				t.Errorf("the session of %s is on %q with %+v, want it restored on another engine", s.User, now.Node.Name, now.State)
 			}
 		}
 	})
@@ -186,7 +181,9 @@ func TestDrainLosesNoSelection(t *testing.T) {
 		}
 		moves.Wait()
 		drain(time.Second)
-		c.Eventually(30*time.Second, "the node is empty", func() bool { return len(sessionsMatching(c, api.SessionFilter{Node: n.Name})) == 0 })
+		c.Eventually(30*time.Second, "the node is empty", func() bool {
+			return len(sessionsMatching(c, api.SessionFilter{Node: n.Name})) == 0
+		})
 		n.Stop()
 	})
 }
@@ -197,12 +194,10 @@ func TestDeadlineWaitsForMoveInProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
 		ctx, client := t.Context(), c.Node(1).API()
-		if err := editApplication("bi", "bi.example.test", "*", "session.save_every", "1h", "session.scope", "document")(ctx, client); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, editApplication("bi", "bi.example.test", "*", "session.save_every", "1h", "session.scope", "document")(ctx, client))
 		c.Settle()
-		a := newAnalyst(c, "ada", c.Up()...)
-		a.say("north")
+		a := newWebSocketUser(c, "ada", c.Up()...)
+		a.choose("north")
 		s := sessionsMatching(c, api.SessionFilter{Application: "bi"})[0]
 		if _, err := client.Drain(ctx, s.Node.Name, api.StateChange{Deadline: api.Duration(time.Second)}); err != nil {
 			t.Fatal(err)
@@ -212,7 +207,7 @@ func TestDeadlineWaitsForMoveInProgress(t *testing.T) {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, c.Node(1).Door()+"/doc/sales", body) // the URL is valid
 		r.Host, r.Header = "bi.example.test", http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}
 		go func() {
-			if resp, err := a.client.Do(r); err == nil {
+			if resp, err := a.browser.httpClient().Do(r); err == nil {
 				resp.Body.Close()
 			}
 		}()
@@ -221,10 +216,10 @@ func TestDeadlineWaitsForMoveInProgress(t *testing.T) {
 		began := time.Now()
 		_, err := client.MoveSession(ctx, s.ID, api.SessionMove{From: s.Engine})
 		if took := time.Since(began); err != nil || took < 2*time.Second {
-			t.Errorf("the move took %s: %v", took, err)
+			t.Errorf("MoveSession took %s and returned %v, want a success after at least 2s", took, err)
 		}
-		if got := a.say(""); got != "north" {
-			t.Errorf("the selection is %q", got)
+		if got := a.choose(""); got != "north" {
+			t.Errorf("after the move, the selection is %q, want north", got)
 		}
 	})
 }
@@ -239,10 +234,10 @@ func TestKillLosesNoOldSelection(t *testing.T) {
 	})
 }
 
-func TestStatesStayPrivate(t *testing.T) {
+func TestSessionStateReachesOnlyItsUser(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		log := new(lines)
+		log := new(logLines)
 		c := savingCluster(t, 3, func(n *Node) { n.Log = log })
 		set(t, c.Node(1), "log.level", "debug")
 		set(t, c.Node(1), "door.access_log", "all")
@@ -251,26 +246,33 @@ func TestStatesStayPrivate(t *testing.T) {
 		for i := range 3 {
 			forms = append(forms, base64.StdEncoding.EncodeToString([]byte(secret[i:i+12])))
 		}
+
+		// A state is restored only for its own user, and only if it is small enough.
 		for _, tt := range []struct{ user, value, returns, want, outcome string }{
 			{"ada", secret, "ada", secret, api.StateRestored},
 			{"ben", secret, "eve", "", ""},
 			{"cy", strings.Repeat(secret, 1000), "cy", "", api.StateTooLarge},
 		} {
-			a := newAnalyst(c, tt.user, c.Up()...)
-			a.say(tt.value)
+			a := newWebSocketUser(c, tt.user, c.Up()...)
+			a.choose(tt.value)
 			time.Sleep(2 * saveEvery)
 			owner := runningNode(c, sessionsMatching(c, api.SessionFilter{User: tt.user})[0].Node.Name)
 			owner.Crash()
 			a.name = tt.returns
-			got := a.say("")
+			got := a.choose("")
 			if s := sessionsMatching(c, api.SessionFilter{User: tt.returns})[0].State; got != tt.want || s.Restore != tt.outcome {
-				t.Errorf("%s with the cookies of %s gets %.50q, with %+v", tt.returns, tt.user, got, s)
+				t.Errorf("%s with the cookies of %s gets %.50q, with %+v; want %.50q and the outcome %q",
+					tt.returns, tt.user, got, s, tt.want, tt.outcome)
 			}
 			owner.Start()
 			c.Settle()
 		}
+
+		// No state appears in the log, the API or the data directories.
 		check := func(where string, text []byte, err error) {
-			if err != nil && !os.IsNotExist(err) || slices.ContainsFunc(forms, func(f string) bool { return bytes.Contains(text, []byte(f)) }) {
+			if err != nil && !os.IsNotExist(err) || slices.ContainsFunc(forms, func(f string) bool {
+				return bytes.Contains(text, []byte(f))
+			}) {
 				t.Errorf("%s contains a state or is unreadable: %v", where, err)
 			}
 		}

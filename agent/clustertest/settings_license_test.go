@@ -8,65 +8,67 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// licenseChanges are the settings of licenses and seats.
-func licenseChanges() []change {
+// licenseCases returns the test cases for the settings of licenses and seats.
+func licenseCases() []settingCase {
 	const key = "usher-license-signer-O2onvM62pC1io6jQKm8Nc2UyFXcd4kOmOsBIoYtZ2ik"
-	check := func(b *bench, n *Node, text string) (api.LicenseChange, error) {
-		return b.apis[n.Name].CheckLicense(b.T.Context(), api.LicenseSpec{Text: text})
+	check := func(c *clusterWithEngines, n *Node, text string) (api.LicenseChange, error) {
+		return c.apis[n.Name].CheckLicense(c.T.Context(), api.LicenseSpec{Text: text})
 	}
-	return []change{
-		{key: "license.aliases", value: "PLACES=session", felt: func(b *bench, n *Node) bool {
-			c, err := check(b, n, "PLACES;5")
-			return err == nil && c.License.Limited
+	return []settingCase{
+		{key: "license.aliases", value: "PLACES=session", inEffect: func(c *clusterWithEngines, n *Node) bool {
+			got, err := check(c, n, "PLACES;5")
+			return err == nil && got.License.Limited
 		}},
-		{key: "license.trusted_keys", value: key, felt: func(b *bench, n *Node) bool {
-			_, err := check(b, n, "SESSION_CALS;5")
+		{key: "license.trusted_keys", value: key, inEffect: func(c *clusterWithEngines, n *Node) bool {
+			_, err := check(c, n, "SESSION_CALS;5")
 			return problemCode(err) == string(api.CodeInvalid)
 		}},
-		{key: "license.required", value: "true", felt: func(b *bench, n *Node) bool {
+		{key: "license.required", value: "true", inEffect: func(c *clusterWithEngines, n *Node) bool {
 			_, why := n.Agent.View().SeatFor(fsm.SeatRequest{Node: n.Agent.ID()}, 0)
 			return why != nil
 		}},
-		{key: "license.assign", value: "none", begin: licensed("NAMED_CALS;5\nSESSION_CALS;5"), end: (*bench).unlicensed, felt: func(b *bench, n *Node) bool {
-			kind, why := n.Agent.View().SeatFor(fsm.SeatRequest{Node: n.Agent.ID(), User: "ada"}, 0)
-			return why == nil && kind == fsm.SeatSession
-		}},
+		{key: "license.assign", value: "none", begin: applyLicense("NAMED_CALS;5\nSESSION_CALS;5"),
+			end: (*clusterWithEngines).removeLicense, inEffect: func(c *clusterWithEngines, n *Node) bool {
+				kind, why := n.Agent.View().SeatFor(fsm.SeatRequest{Node: n.Agent.ID(), User: "ada"}, 0)
+				return why == nil && kind == fsm.SeatSession
+			}},
 		{
-			key: "license.one_machine", value: "false", begin: licensed("NAMED_CALS;50"), end: (*bench).unlicensed, felt: comesFromTwoMachines,
-			with: map[string]string{"user.source": "header", "door.trusted_networks": "10.9.9.0/24"},
+			key: "license.one_machine", value: "false", begin: applyLicense("NAMED_CALS;50"), end: (*clusterWithEngines).removeLicense,
+			inEffect: admitsSecondMachine, requires: map[string]string{"user.source": "header", "door.trusted_networks": "10.9.9.0/24"},
 		},
-		{key: "license.grace", value: "1h", begin: licensed("SESSION_CALS;40"), end: (*bench).unlicensed, felt: func(b *bench, n *Node) bool {
-			time.Sleep(10 * time.Second) // it looks every few seconds
-			return n.Agent.View().SeatLease(n.Agent.ID()) != nil
-		}},
+		{key: "license.grace", value: "1h", begin: applyLicense("SESSION_CALS;40"), end: (*clusterWithEngines).removeLicense,
+			inEffect: func(c *clusterWithEngines, n *Node) bool {
+				time.Sleep(10 * time.Second) // each node checks its lease every few seconds
+				return n.Agent.View().SeatLease(n.Agent.ID()) != nil
+			}},
 	}
 }
 
-// licensed puts a license in force that lets all nodes be active.
-func licensed(seats string) func(*bench) {
-	return func(b *bench) {
-		at, client := b.random()
-		if _, err := client.ApplyLicense(b.T.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;9\n" + seats}); err != nil {
-			b.T.Fatalf("apply a license on %s: %v", at, err)
+// applyLicense returns a function that applies a license under which all nodes may be active.
+func applyLicense(seats string) func(*clusterWithEngines) {
+	return func(c *clusterWithEngines) {
+		at, client := c.randomAPI()
+		if _, err := client.ApplyLicense(c.T.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;9\n" + seats}); err != nil {
+			c.T.Fatalf("apply a license on %s: %v", at, err)
 		}
-		b.Settle()
+		c.Settle()
 	}
 }
 
-func (b *bench) unlicensed() {
-	at, api := b.random()
-	if _, err := api.RemoveLicense(b.T.Context()); err != nil {
-		b.T.Fatalf("remove the license on %s: %v", at, err)
+func (c *clusterWithEngines) removeLicense() {
+	at, api := c.randomAPI()
+	if _, err := api.RemoveLicense(c.T.Context()); err != nil {
+		c.T.Fatalf("remove the license on %s: %v", at, err)
 	}
 }
 
-// comesFromTwoMachines reports whether a user who has a session gets another one from elsewhere.
-func comesFromTwoMachines(b *bench, n *Node) bool {
-	who := b.name("user")
-	here := b.user(n).get("/", "X-Forwarded-User", who, "X-Forwarded-For", "203.0.113.1")
-	there := b.user(b.next(n)).get("/", "X-Forwarded-User", who, "X-Forwarded-For", "203.0.113.2")
+// admitsSecondMachine reports whether a user who has a session gets another one from elsewhere.
+func admitsSecondMachine(c *clusterWithEngines, n *Node) bool {
+	who := c.uniqueName("user")
+	here := c.NewBrowser(n).Get("/", "X-Forwarded-User", who, "X-Forwarded-For", "203.0.113.1")
+	there := c.NewBrowser(c.next(n)).Get("/", "X-Forwarded-User", who, "X-Forwarded-For", "203.0.113.2")
 	if here.status != http.StatusOK {
-		b.T.Errorf("%s: the first session of %s gets status %d", b.doing, who, here.status)
+		c.T.Errorf("%s: the first session of %s gets status %d, want 200", c.step, who, here.status)
 	}
 	return there.status == http.StatusOK
 }

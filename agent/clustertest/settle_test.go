@@ -7,8 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/vault"
 )
@@ -19,25 +17,18 @@ func TestSettleWaitsForKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		provider := signInProvider(t, c)
-		client := c.Node(1).API()
-		spec := api.ProviderSpec{Issuer: signInIssuer, ClientID: "usher", Allow: []string{oidc.Everybody}}
-		if _, err := client.PutProvider(t.Context(), "corp", api.ProviderChange{ProviderSpec: spec, Secret: "secret"}); err != nil {
-			t.Fatal(err)
-		}
+		provider := c.startProvider()
+		c.succeeds(c.Node(1).API().PutProvider(t.Context(), "corp", providerSpec()))
 		central := c.WaitCentral()
 		if v := central.Agent.View(); len(v.Secrets(vault.PassKeyPrefix)) == 0 && c.checkKeys(v) == nil {
-			t.Error("a state with a provider and no key for sign-in cookies counts as ready")
+			t.Error("checkKeys accepts a state with a provider and no key for sign-in cookies, want an error")
 		}
-		for _, s := range [][2]string{{"sign_in.url", signInURL}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}} {
-			set(t, c.Node(1), s[0], s[1])
-		}
-		c.Settle()
-		v := &signInBrowser{c, map[string]string{}}
-		v.signIn(provider, "/doc/sales")
+		c.requireSignIn() // calls Settle
+		ada := c.NewBrowser(nil)
+		ada.SignIn(provider, "/doc/sales")
 		for _, n := range c.Up() {
-			if status, code := v.ask(n); status != http.StatusOK {
-				t.Errorf("%s answers %d %s to a user who has signed in", n.Name, status, code)
+			if r := ada.At(n).IgnoringNewCookies().Get("/doc/sales"); r.status != http.StatusOK {
+				t.Errorf("GET at %s after signing in: %v, want 200", n.Name, r)
 			}
 		}
 	})
@@ -47,7 +38,7 @@ func TestSettleWaitsForKeys(t *testing.T) {
 func TestSettleWaitsForASlowFollower(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, central, follower := voting(t, 3)
+		c, central, follower := newVotingCluster(t, 3)
 		c.Net.Isolate(follower.Host)
 		set(t, central, "door.show_node", "true")
 		healed := time.AfterFunc(5*time.Second, func() { c.Net.HealHost(follower.Host) })
@@ -61,18 +52,18 @@ func TestSettleWaitsForASlowFollower(t *testing.T) {
 func TestSettleWaitsForEngines(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var engine *lab
+		var engine *fakeEngine
 		c := New(t, 3, func(n *Node) {
 			n.Config.Engines = []string{config.NoEngine}
 			if n.Name == "n3" {
-				engine = newLab(t, n)
+				engine = newFakeEngine(t, n)
 			}
 		})
 		served := func(when string) {
 			t.Helper()
 			for _, n := range c.Up() {
 				if status, _, _ := get(t, c.Browser(), n.Door()+"/"); status != http.StatusOK {
-					t.Errorf("%s: the door of %s answers %d", when, n.Name, status)
+					t.Errorf("%s: GET at %s: status %d, want 200", when, n.Name, status)
 				}
 			}
 		}
@@ -94,18 +85,17 @@ func TestSettleWaitsForEngines(t *testing.T) {
 	})
 }
 
-// TestSettleNamesWhatIsMissing checks that Settle gives up on a cluster that cannot become ready.
 func TestSettleNamesWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 1)
-		n := b.Node(1)
-		b.labs[n.Name].down()
+		c := newClusterWithEngines(t, 1)
+		n := c.Node(1)
+		c.engines[n.Name].down()
 		time.Sleep(10 * time.Second) // until a probe has failed
-		if err := b.settle(); err == nil || !strings.Contains(err.Error(), "engine lab of n1") {
-			t.Errorf("with an engine that is down: %v", err)
+		if err := c.settle(); err == nil || !strings.Contains(err.Error(), "engine fake of n1") {
+			t.Errorf("settle with an engine that is down: %v, want an error that names it", err)
 		}
-		n.Unhealthy = []string{"lab"}
-		b.Settle()
+		n.Unhealthy = []string{"fake"}
+		c.Settle()
 	})
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// wan is a cluster that spans several sites.
-type wan struct {
+// multiSiteCluster is a cluster that spans several sites.
+type multiSiteCluster struct {
 	*Cluster
 	rtt  time.Duration
 	site map[string]string // by node name
@@ -30,20 +30,20 @@ type wan struct {
 
 // acrossSites runs a test with a round trip of 200 ms between sites, and in the slow tier also with 80 ms. layout has the site of
 // each node, as in "aabbw". Site w has no engines.
-func acrossSites(t *testing.T, layout string, election time.Duration, test func(*testing.T, wan)) {
+func acrossSites(t *testing.T, layout string, election time.Duration, test func(*testing.T, multiSiteCluster)) {
 	t.Helper()
 	for _, rtt := range []time.Duration{200 * time.Millisecond, 80 * time.Millisecond}[:testtier.Size(1, 2)] {
 		t.Run(rtt.String(), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { test(t, newWAN(t, layout, rtt, election)) })
+			synctest.Test(t, func(t *testing.T) { test(t, newMultiSiteCluster(t, layout, rtt, election)) })
 		})
 	}
 }
 
-func newWAN(t *testing.T, layout string, rtt, election time.Duration) wan {
+func newMultiSiteCluster(t *testing.T, layout string, rtt, election time.Duration) multiSiteCluster {
 	t.Helper()
 	site := map[string]string{}
-	w := wan{rtt: rtt, site: site, Cluster: New(t, len(layout), func(n *Node) {
+	w := multiSiteCluster{rtt: rtt, site: site, Cluster: New(t, len(layout), func(n *Node) {
 		n.Config.Cluster.ElectionTimeout = election
 		if site[n.Name] = string(layout[len(site)]); site[n.Name] == "w" {
 			n.Config.Engines = []string{"none"}
@@ -81,7 +81,7 @@ func newWAN(t *testing.T, layout string, rtt, election time.Duration) wan {
 	return w
 }
 
-func (w wan) tag(n *Node, site string) {
+func (w multiSiteCluster) tag(n *Node, site string) {
 	w.T.Helper()
 	w.site[n.Name] = site
 	if _, err := n.API().UpdateNode(w.T.Context(), n.Name, api.NodeUpdate{Tags: &[]string{fsm.SiteTagPrefix + site}}); err != nil {
@@ -90,7 +90,7 @@ func (w wan) tag(n *Node, site string) {
 }
 
 // cutOff cuts all links of a site, and returns a node outside it.
-func (w wan) cutOff(site string) (outside *Node) {
+func (w multiSiteCluster) cutOff(site string) (outside *Node) {
 	for _, a := range w.nodes {
 		for _, b := range w.nodes {
 			if w.site[a.Name] == site && w.site[b.Name] != site {
@@ -103,7 +103,7 @@ func (w wan) cutOff(site string) (outside *Node) {
 }
 
 // kill is like the function kill, but lets the resets reach the other sites. Otherwise they would see a machine that has vanished.
-func (w wan) kill(n *Node) (end func()) {
+func (w multiSiteCluster) kill(n *Node) (end func()) {
 	w.Net.Reset(n.Host)
 	for _, other := range w.nodes {
 		if other != n {
@@ -115,7 +115,7 @@ func (w wan) kill(n *Node) (end func()) {
 }
 
 // awaitVoters waits until a node sees voters in one of the given layouts, such as "aabbw".
-func (w wan) awaitVoters(at *Node, want ...string) {
+func (w multiSiteCluster) awaitVoters(at *Node, want ...string) {
 	w.T.Helper()
 	w.Eventually(2*time.Minute, fmt.Sprint("voters in ", want), func() bool {
 		var got []string
@@ -127,7 +127,7 @@ func (w wan) awaitVoters(at *Node, want ...string) {
 	})
 }
 
-func (w wan) awaitWrite(at *Node) {
+func (w multiSiteCluster) awaitWrite(at *Node) {
 	w.T.Helper()
 	client, began := at.API(), time.Now()
 	w.Eventually(30*time.Second, "write at "+at.Name, func() bool {
@@ -139,7 +139,7 @@ func (w wan) awaitWrite(at *Node) {
 
 func TestSessionsStayInTheirSite(t *testing.T) {
 	t.Parallel()
-	acrossSites(t, "aabbw", consensus.DefaultElection, func(t *testing.T, w wan) {
+	acrossSites(t, "aabbw", consensus.DefaultElection, func(t *testing.T, w multiSiteCluster) {
 		set(t, w.Node(1), "engine.max_sessions", "6")
 		w.Settle()
 		var revisits []func()
@@ -151,15 +151,19 @@ func TestSessionsStayInTheirSite(t *testing.T) {
 			}
 			revisits = append(revisits, func() {
 				if status, now, _ := get(t, w.Browser(), at.Door()+"/doc/sales", cookies...); status != http.StatusOK || now != node {
-					t.Fatalf("a session of %s got status %d from %q", node, status, now)
+					t.Fatalf("a session of %s got status %d from %q, want 200 from its node", node, status, now)
 				}
 			})
 		}
+
+		// Sessions open in their door's site.
 		for i := range 6 { // site a fills up while site b is half empty
 			open(w.Node(1), "a")
 			open(w.Node(2), "a")
 			open(w.Node(3+i%2), "b")
 		}
+
+		// Both sites keep serving while they are separated.
 		w.cutOff("a")
 		for range 5 {
 			time.Sleep(4 * time.Second)
@@ -168,6 +172,8 @@ func TestSessionsStayInTheirSite(t *testing.T) {
 			}
 		}
 		open(w.Node(3), "b")
+
+		// A door uses another site only if its own has no capacity.
 		w.Net.HealAll()
 		w.Settle()
 		open(w.Node(1), "b") // its own site is full
@@ -181,7 +187,8 @@ func TestSessionsStayInTheirSite(t *testing.T) {
 			order += e.Site
 		}
 		if err != nil || order != "a:aabbw" || !strings.Contains(r.Verdict, "other sites") {
-			t.Errorf("the door's site and those of its candidates are %s: %s, %v", order, r.Verdict, err)
+			t.Errorf("the door's site and those of its candidates are %s: %s, %v; want a:aabbw and a verdict about other sites",
+				order, r.Verdict, err)
 		}
 		w.tag(w.Node(5), "a") // takes effect without a restart
 		w.Settle()
@@ -190,22 +197,23 @@ func TestSessionsStayInTheirSite(t *testing.T) {
 	})
 }
 
-func (w wan) checkSiteHoldsQuorum() {
+func (w multiSiteCluster) checkSiteHoldsQuorum() {
 	t, client := w.T, w.Node(3).API()
 	const text = "if site a fails, the cluster loses its quorum"
 	s, err := client.Status(t.Context())
 	if err != nil || len(s.Sites) != 2 || s.Sites[0].Voters != 3 || alarmIn(s, api.WarnSiteHoldsQuorum).Text != text {
-		t.Errorf("sites %+v, warnings %q, %v", s.Sites, s.Warnings, err)
+		t.Errorf("sites %+v, warnings %q, %v; want two sites, three voters in the first, and %q", s.Sites, s.Warnings, err, text)
 	}
 	d, err := client.Doctor(t.Context())
-	if got := fmt.Sprint(d); err != nil || !strings.Contains(got, "this node is in site b") || !strings.Contains(got, "3 in a, 2 in b; "+text) {
-		t.Errorf("doctor: %s, %v", got, err)
+	got := fmt.Sprint(d)
+	if err != nil || !strings.Contains(got, "this node is in site b") || !strings.Contains(got, "3 in a, 2 in b; "+text) {
+		t.Errorf("doctor: %s, %v; want the node's site and the voters by site", got, err)
 	}
 }
 
 func TestMovedSessionsStayInTheirSite(t *testing.T) {
 	t.Parallel()
-	acrossSites(t, "baa", consensus.DefaultElection, func(t *testing.T, w wan) {
+	acrossSites(t, "baa", consensus.DefaultElection, func(t *testing.T, w multiSiteCluster) {
 		var lost [][]*http.Cookie
 		for range 20 {
 			if node, cookies := session(t, w.Cluster, w.Node(2)); node == "n3" {
@@ -213,7 +221,7 @@ func TestMovedSessionsStayInTheirSite(t *testing.T) {
 			}
 		}
 		if len(lost) == 0 {
-			t.Fatal("n3 got no sessions")
+			t.Fatal("n3 got no sessions, want some to move")
 		}
 		w.Node(3).Crash()
 		time.Sleep(10 * time.Second)
@@ -225,9 +233,9 @@ func TestMovedSessionsStayInTheirSite(t *testing.T) {
 	})
 }
 
-func TestLossOfAnySite(t *testing.T) {
+func TestQuorumSurvivesLossOfAnySite(t *testing.T) {
 	t.Parallel()
-	acrossSites(t, "aaabbbw", consensus.DefaultElection, func(t *testing.T, w wan) {
+	acrossSites(t, "aaabbbw", consensus.DefaultElection, func(t *testing.T, w multiSiteCluster) {
 		for _, site := range []string{"a", "b", "w"} {
 			for _, n := range w.nodes {
 				w.awaitVoters(n, "aabbw")
@@ -237,7 +245,7 @@ func TestLossOfAnySite(t *testing.T) {
 			w.Settle()
 		}
 		if s, err := w.Node(1).API().Status(t.Context()); err != nil || alarmIn(s, api.WarnSiteHoldsQuorum).ID != "" {
-			t.Errorf("warnings %q, %v", s.Warnings, err)
+			t.Errorf("warnings %q, %v; want none about a site that holds the quorum", s.Warnings, err)
 		}
 	})
 }
@@ -245,7 +253,7 @@ func TestLossOfAnySite(t *testing.T) {
 func TestVotersReturnToASite(t *testing.T) {
 	t.Parallel()
 	testtier.Slow(t, "seven nodes run for minutes")
-	acrossSites(t, "aaabbbw", consensus.DefaultElection, func(_ *testing.T, w wan) {
+	acrossSites(t, "aaabbbw", consensus.DefaultElection, func(_ *testing.T, w multiSiteCluster) {
 		w.awaitVoters(w.Node(7), "aabbw")
 		w.awaitVoters(w.cutOff("a"), "bbw", "abbbw") // depending on whether both voters are found lost at once
 		w.Net.HealAll()
@@ -255,9 +263,9 @@ func TestVotersReturnToASite(t *testing.T) {
 	})
 }
 
-func TestElectionAcrossSites(t *testing.T) {
+func TestElectionAcrossSitesTakesAtMostTwoTerms(t *testing.T) {
 	t.Parallel()
-	acrossSites(t, "aabbw", 1500*time.Millisecond, func(t *testing.T, w wan) {
+	acrossSites(t, "aabbw", 1500*time.Millisecond, func(t *testing.T, w multiSiteCluster) {
 		for left := testtier.Size(1, 7); left > 0; left-- {
 			old := w.WaitCentral()
 			term, began := old.Agent.Status().Term, time.Now()
@@ -268,7 +276,7 @@ func TestElectionAcrossSites(t *testing.T) {
 			terms := central.Agent.Status().Term - term
 			t.Logf("replacing %s took %d terms and %v", old.Name, terms, took)
 			if terms > 2 {
-				t.Error("want at most 2 terms")
+				t.Errorf("the election took %d terms, want at most 2", terms)
 			}
 			end()
 			w.Net.HealAll()
@@ -284,7 +292,7 @@ func TestElectionAcrossSites(t *testing.T) {
 // When a site's engines fail, all of its WebSockets reconnect at once, and each needs a connection to the other site.
 func TestWebSocketsReconnectToAnotherSite(t *testing.T) {
 	t.Parallel()
-	acrossSites(t, "aw", consensus.DefaultElection, func(t *testing.T, w wan) {
+	acrossSites(t, "aw", consensus.DefaultElection, func(t *testing.T, w multiSiteCluster) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		users, began := testtier.Size(200, 500), time.Now()
@@ -304,7 +312,7 @@ func TestWebSocketsReconnectToAnotherSite(t *testing.T) {
 		took := time.Since(began)
 		t.Logf("%d of %d WebSockets failed, and the last attempt ended after %v", failed.Load(), users, took)
 		if limit := time.Duration(10+users/25) * w.rtt; failed.Load() > 0 || took > limit {
-			t.Errorf("want no failures, and at most %v", limit)
+			t.Errorf("%d WebSockets failed in %v, want none, and at most %v", failed.Load(), took, limit)
 		}
 	})
 }

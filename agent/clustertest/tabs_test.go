@@ -2,95 +2,66 @@ package clustertest
 
 import (
 	"encoding/json"
-	"io"
 	"net/http"
-	"net/http/cookiejar"
-	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/coder/websocket"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // tab is one document in a browser.
 type tab struct {
-	t        *testing.T
-	client   *http.Client
+	browser
 	document string
-	node     string // whose engine it is on
+	node     string // that has its session
 }
 
-// load gets the document's page at a door.
+// load gets the document's page at a door, and checks that its session has not moved.
 func (b *tab) load(at *Node) {
 	b.t.Helper()
-	resp := b.get(at, "/doc/"+b.document)
-	if node := resp.Header.Get("X-Usher-Node"); b.node != "" && node != b.node {
-		b.t.Errorf("%s moved from %s to %s", b.document, b.node, node)
-	} else {
-		b.node = node
+	r := b.At(at).Get("/doc/" + b.document)
+	if r.err != nil || r.status != http.StatusOK {
+		b.t.Fatalf("GET %s at %s: %v, want 200", b.document, at.Name, r)
+	}
+	if b.node == "" {
+		b.node = r.servedBy()
+	} else if r.servedBy() != b.node {
+		b.t.Errorf("GET %s was served by %s, want %s as before", b.document, r.servedBy(), b.node)
 	}
 }
 
-func (b *tab) get(at *Node, path string) *http.Response {
-	b.t.Helper()
-	req, err := http.NewRequestWithContext(b.t.Context(), http.MethodGet, at.Door()+path, nil)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	req.Host = "bi.example.test"
-	resp, err := b.client.Do(req)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	defer func() { _ = resp.Body.Close() }()
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode != http.StatusOK {
-		b.t.Fatalf("%s at %s: status %d, %v", path, at.Name, resp.StatusCode, err)
-	}
-	return resp
-}
-
-// memory is what the engine remembers of the session.
-type memory struct {
+// engineMemory is what the engine remembers of the session.
+type engineMemory struct {
 	Rows       int                 `json:"rows"`
 	Requests   int                 `json:"requests"`
 	Selections map[string][]string `json:"selections"`
 }
 
 // say sends one message over a WebSocket of its own.
-func (b *tab) say(at *Node, message string) memory {
+func (b *tab) say(at *Node, message string) engineMemory {
 	b.t.Helper()
-	ws, _, err := websocket.Dial(b.t.Context(), at.Door()+"/doc/"+b.document+"/ws", &websocket.DialOptions{HTTPClient: b.client, Host: "bi.example.test"})
+	ws, _, err := b.At(at).Dial("/doc/" + b.document + "/ws")
 	if err != nil {
 		b.t.Fatalf("open a WebSocket of %s at %s: %v", b.document, at.Name, err)
 	}
 	defer func() { _ = ws.Close(websocket.StatusNormalClosure, "") }()
-	if err := ws.Write(b.t.Context(), websocket.MessageText, []byte(message)); err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, ws.Write(b.t.Context(), websocket.MessageText, []byte(message)))
 	_, answer, err := ws.Read(b.t.Context())
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	var m memory
+	testkit.OK(b.t, err)
+	var m engineMemory
 	if err := json.Unmarshal(answer, &m); err != nil {
-		b.t.Fatalf("%q: %v", answer, err)
+		b.t.Fatalf("parse the message %q: %v", answer, err)
 	}
 	return m
 }
 
-// oneName makes all doors one host to the jar, as a load balancer does.
-type oneName struct{ http.CookieJar }
-
-func (oneName) site() *url.URL { return &url.URL{Scheme: "http", Host: "bi.example.test", Path: "/"} }
-
-func (j oneName) Cookies(*url.URL) []*http.Cookie         { return j.CookieJar.Cookies(j.site()) }
-func (j oneName) SetCookies(_ *url.URL, c []*http.Cookie) { j.CookieJar.SetCookies(j.site(), c) }
-
-// TestTabsOnTwoEnginesKeepBothMemories checks that, in document scope, one browser keeps its state on two engines whose cookies
+// TestTabsOnTwoEnginesKeepTheirOwnState checks that, in document scope, one browser keeps its state on two engines whose cookies
 // have the same name and path.
-func TestTabsOnTwoEnginesKeepBothMemories(t *testing.T) {
+func TestTabsOnTwoEnginesKeepTheirOwnState(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
@@ -98,21 +69,21 @@ func TestTabsOnTwoEnginesKeepBothMemories(t *testing.T) {
 		set(t, c.Node(1), "door.show_node", "true")
 		c.Settle()
 
-		jar, _ := cookiejar.New(nil) // never fails
-		client := c.Browser()
-		client.Jar = oneName{jar}
-		one := &tab{t: t, client: client, document: "sales"}
-		other := &tab{t: t, client: client, document: "people"}
+		// One browser opens two documents, on different engines, and selects a value in the first.
+		b := c.NewBrowser(nil).OnHost("bi.example.test")
+		one, other := &tab{browser: b, document: "sales"}, &tab{browser: b, document: "people"}
 		one.load(c.Node(1))
 		time.Sleep(2 * time.Second) // the other engine is the emptier one
 		other.load(c.Node(2))
 		if one.node == other.node {
-			t.Fatalf("both documents are on %s", one.node)
+			t.Fatalf("both documents are on %s, want different nodes", one.node)
 		}
 		first := one.say(c.Node(1), `{"select": {"region": ["North"]}}`)
 		if len(first.Selections["region"]) != 1 {
-			t.Fatalf("the selection was not taken: %+v", first)
+			t.Fatalf("after a selection, the engine has %+v, want one region", first)
 		}
+
+		// Each engine remembers its own session, through either door.
 		requests := map[*tab]int{}
 		for i := range 6 {
 			for j, b := range []*tab{one, other} {
@@ -120,20 +91,22 @@ func TestTabsOnTwoEnginesKeepBothMemories(t *testing.T) {
 				b.load(at)
 				m := b.say(at, `{}`)
 				if m.Requests <= requests[b] {
-					t.Errorf("round %d: the engine of %s has forgotten the session: %d requests after %d", i, b.document, m.Requests, requests[b])
+					t.Errorf("round %d: the engine of %s counts %d requests after %d, want more", i, b.document, m.Requests, requests[b])
 				}
 				requests[b] = m.Requests
 				if want := map[*tab]int{one: 1}[b]; len(m.Selections["region"]) != want {
-					t.Errorf("round %d: %s has the selections %v", i, b.document, m.Selections)
+					t.Errorf("round %d: %s has the selections %v, want %d", i, b.document, m.Selections, want)
 				}
 			}
 		}
-		for _, k := range jar.Cookies(oneName{}.site()) {
+
+		// The engines' cookies reach the browser only under new names.
+		for _, k := range b.jar.all() {
 			if k.Name == "demo-session" {
-				t.Error("an engine's session cookie reached the browser under its own name")
+				t.Error("an engine's session cookie reached the browser under its own name, want it renamed")
 			}
 			if name, _, _ := strings.Cut(k.Name, "~"); name != "demo-session" && !strings.HasPrefix(k.Name, "usher") {
-				t.Errorf("an unexpected cookie %s", k.Name)
+				t.Errorf("the browser has the cookie %s, want only those of usher and the engines", k.Name)
 			}
 		}
 	})

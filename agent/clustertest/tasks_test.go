@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -20,13 +21,10 @@ func reloadingOnSecond(t *testing.T) (*Cluster, string) {
 	t.Helper()
 	c := New(t, 2, func(n *Node) { n.Delay = func(string) time.Duration { return 40 * time.Second } })
 	client := c.Node(1).API()
-	if _, err := client.PutTask(t.Context(), "long", api.TaskSpec{Document: "sales", Triggers: []string{"external"}, Timeout: api.Duration(25 * time.Hour)}); err != nil {
-		t.Fatal(err)
-	}
+	spec := api.TaskSpec{Document: "sales", Triggers: []string{"external"}, Timeout: api.Duration(25 * time.Hour)}
+	c.succeeds(client.PutTask(t.Context(), "long", spec))
 	o, err := client.RunTaskOn(t.Context(), "long", "n2", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	time.Sleep(time.Second)
 	return c, o.ID
 }
@@ -56,17 +54,18 @@ func TestDrainWaitsForRuns(t *testing.T) {
 				}
 				time.Sleep(tt.lasts - 2*time.Second)
 				if n, err := client.Node(ctx, "n2"); err != nil || n.State != peer.StateDraining || !slices.Equal(n.Runs, []string{run}) {
-					t.Errorf("during the run the node is %s with the runs %q, %v", n.State, n.Runs, err)
+					t.Errorf("during the run the node is %s with the runs %q, %v; want draining with that run", n.State, n.Runs, err)
 				}
-				if e, err := client.Engine(ctx, peer.MakeEngineID(c.Node(2).ID(), "builtin")); err != nil || !slices.Equal(e.Runs, []string{run}) {
-					t.Errorf("the engine has the runs %q, %v", e.Runs, err)
+				e, err := client.Engine(ctx, peer.MakeEngineID(c.Node(2).ID(), "builtin"))
+				if err != nil || !slices.Equal(e.Runs, []string{run}) {
+					t.Errorf("the engine has the runs %q, %v; want %s", e.Runs, err, run)
 				}
 				time.Sleep(8 * time.Second)
 				if state, _ := stateOf(t, c.Node(1), "n2"); state != peer.StateStandby {
-					t.Errorf("after the drain the node is %s", state)
+					t.Errorf("after the drain the node is %s, want standby", state)
 				}
 				if o, err := client.Occurrence(ctx, run); err != nil || o.Attempt != 1 || o.Error != "" {
-					t.Errorf("the run: attempt %d, %q, %v", o.Attempt, o.Error, err)
+					t.Errorf("the run: attempt %d, %q, %v; want the first attempt without an error", o.Attempt, o.Error, err)
 				}
 			})
 		})
@@ -89,12 +88,10 @@ func TestStoppingNodeGetsNoRuns(t *testing.T) {
 			t.Fatal(err)
 		}
 		early, err := client.RunTaskOn(ctx, "early", "n3", nil) // before gossip has told the central node
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		time.Sleep(3 * time.Second)
 		if o, err := client.Occurrence(ctx, early.ID); err != nil || !o.Started.IsZero() {
-			t.Errorf("the run that was requested on the stopping node is %s, %v", o.State, err)
+			t.Errorf("the run that was requested on the stopping node is %s, %v; want it not started", o.State, err)
 		}
 
 		var runs []string
@@ -103,15 +100,13 @@ func TestStoppingNodeGetsNoRuns(t *testing.T) {
 				t.Fatal(err)
 			}
 			o, err := client.RunTaskOn(ctx, name, "", nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			runs = append(runs, o.ID)
 		}
 		time.Sleep(time.Second)
 		for _, run := range runs {
 			if o, err := client.Occurrence(ctx, run); err != nil || o.Node == nil || o.Node.Name == "n3" {
-				t.Errorf("%s is %s on %v, %v", run, o.State, o.Node, err)
+				t.Errorf("%s is %s on %v, %v; want it on another node than n3", run, o.State, o.Node, err)
 			}
 		}
 		c.Node(3).Stop()
@@ -120,33 +115,32 @@ func TestStoppingNodeGetsNoRuns(t *testing.T) {
 
 // The old cluster runs two tasks after its snapshot: one by its schedule, and one that was waiting. The new cluster repeats
 // neither of them until an operator decides, and runs the task that was not due yet.
-func TestRestoreHoldsWhatItWouldRepeat(t *testing.T) {
+func TestRestoreHoldsTasksThatMayHaveRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		ctx, client := t.Context(), c.Node(1).API()
-		must := func(_ any, err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
+
+		// Take a snapshot, let two tasks run, and lose the cluster.
 		due := time.Now().UTC().Truncate(time.Second).Add(10 * time.Second)
-		for name, trigger := range map[string]string{"bill": "once " + due.Format(time.RFC3339), "later": "once " + due.Add(20*time.Second).Format(time.RFC3339), "mail": "external"} {
-			must(client.PutTask(ctx, name, api.TaskSpec{Document: "sales", Triggers: []string{trigger}}))
+		for name, trigger := range map[string]string{
+			"bill": "once " + due.Format(time.RFC3339), "later": "once " + due.Add(20*time.Second).Format(time.RFC3339), "mail": "external",
+		} {
+			c.succeeds(client.PutTask(ctx, name, api.TaskSpec{Document: "sales", Triggers: []string{trigger}}))
 		}
-		must(client.Drain(ctx, "n1", api.StateChange{}))
+		c.succeeds(client.Drain(ctx, "n1", api.StateChange{}))
 		mail, err := client.RunTask(ctx, "mail")
-		must(nil, err)
+		testkit.OK(t, err)
 		var backup bytes.Buffer
-		must(nil, client.Snapshot(ctx, &backup))
-		must(client.Activate(ctx, "n1", api.StateChange{}))
+		testkit.OK(t, client.Snapshot(ctx, &backup))
+		c.succeeds(client.Activate(ctx, "n1", api.StateChange{}))
 		time.Sleep(15 * time.Second)
 		c.Node(1).Crash()
 
+		// The restore holds both until they are resumed.
 		m := c.Add()
 		r, err := setup.Restore(ctx, m.Config, setup.RestoreOptions{From: &backup, Key: c.Recovery, By: "root", Now: time.Now})
-		must(nil, err)
+		testkit.OK(t, err)
 		if d := cmp.Diff([]scheduler.Repeat{{Task: "bill", Due: due}, {Task: "mail", Open: []string{mail.ID}}}, r.Held); d != "" {
 			t.Errorf("held (-want +got):\n%s", d)
 		}
@@ -156,21 +150,23 @@ func TestRestoreHoldsWhatItWouldRepeat(t *testing.T) {
 		expect := func(warned bool, ran ...string) {
 			t.Helper()
 			l, err := client.Occurrences(ctx, api.OccurrenceFilter{State: "succeeded"})
-			must(nil, err)
+			testkit.OK(t, err)
 			var got []string
 			for _, o := range l.Items {
 				got = append(got, o.Task)
 			}
 			all, err := client.Warnings(ctx)
-			must(nil, err)
-			if !slices.Equal(got, ran) || warned != slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Code == api.WarnTasksHeld }) {
+			testkit.OK(t, err)
+			if !slices.Equal(got, ran) || warned != slices.ContainsFunc(all.Items, func(w api.Warning) bool {
+				return w.Code == api.WarnTasksHeld
+			}) {
 				t.Errorf("%q ran, want %q; warnings: %v", got, ran, all.Items)
 			}
 		}
 		time.Sleep(20 * time.Second)
 		expect(true, "later")
-		must(client.ResumeTask(ctx, "bill"))
-		must(client.ResumeTask(ctx, "mail"))
+		c.succeeds(client.ResumeTask(ctx, "bill"))
+		c.succeeds(client.ResumeTask(ctx, "mail"))
 		time.Sleep(5 * time.Second)
 		expect(false, "later", "mail")
 	})

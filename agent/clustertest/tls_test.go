@@ -19,22 +19,20 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport"
 )
 
 // Clients that trust the cluster's CA can reach the doors by address and by name, even after a restart without a quorum.
-func TestDoorsWithCertificatesOfTheCluster(t *testing.T) {
+func TestInternalDoorCertificatesCoverAddressAndName(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.Door.TLS = "internal" })
 		row, err := c.Node(2).API().Cluster(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		roots := x509.NewCertPool()
 		if !roots.AppendCertsFromPEM([]byte(strings.Join(row.Authorities, ""))) {
-			t.Fatalf("no authority: %q", row.Authorities)
+			t.Fatalf("the cluster's authorities are %q, want a certificate", row.Authorities)
 		}
 		check := func(n *Node) {
 			t.Helper()
@@ -42,10 +40,13 @@ func TestDoorsWithCertificatesOfTheCluster(t *testing.T) {
 			for name, good := range map[string]bool{
 				host: true, transport.DoorName(row.ID): true, n.Name + "." + transport.DoorName(row.ID): true, "bank.example": false,
 			} {
-				tr := &http.Transport{DialContext: c.User.DialContext, DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: name}}
+				tr := &http.Transport{
+					DialContext: c.User.DialContext, DisableKeepAlives: true,
+					TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: name},
+				}
 				resp, err := (&http.Client{Transport: tr}).Get("https://" + n.Config.Door.Listen + "/usher/status")
 				if (err == nil) != good {
-					t.Errorf("%s as %s: %v", n.Name, name, err)
+					t.Errorf("connect to %s as %s: %v, want success: %t", n.Name, name, err, good)
 				}
 				if err == nil {
 					_, _ = io.Copy(io.Discard, resp.Body)
@@ -68,7 +69,7 @@ func TestDoorsWithCertificatesOfTheCluster(t *testing.T) {
 
 // HTTP/2 can be disabled for the cluster or for one application. A browser that reuses another host's connection is told to open a
 // new one.
-func TestHTTP2IsSwitchedOff(t *testing.T) {
+func TestHTTP2CanBeDisabledPerApplicationOrCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Config.Door.TLS = "internal" })
@@ -76,28 +77,23 @@ func TestHTTP2IsSwitchedOff(t *testing.T) {
 		get := func(connection, host string) string {
 			tr := &http.Transport{
 				DialContext: c.User.DialContext, ForceAttemptHTTP2: true,
-				TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: connection}, //nolint:gosec // who answers is not the question
+				TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: connection}, //nolint:gosec // only the protocol matters
 			}
 			defer tr.CloseIdleConnections()
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+n.Config.Door.Listen+"/", nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			r.Host = host
 			resp, err := (&http.Client{Transport: tr}).Do(r)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			defer resp.Body.Close()
 			_, _ = io.Copy(io.Discard, resp.Body)
 			return resp.Proto + " " + strconv.Itoa(resp.StatusCode)
 		}
-		if _, err := n.API().PutApplication(t.Context(), "old", api.ApplicationSpec{Hosts: []string{"old.example"}, Engines: []string{"*"}, Settings: map[string]string{"door.http2": "false"}}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, editApplication("old", "old.example", "*", "door.http2", "false")(t.Context(), n.API()))
 		c.Settle()
 		for _, r := range []struct{ connection, host, want string }{
-			{"old.example", "old.example", "HTTP/1.1 200"}, {"new.example", "old.example", "HTTP/2.0 421"}, {"new.example", "new.example", "HTTP/2.0 503"},
+			{"old.example", "old.example", "HTTP/1.1 200"}, {"new.example", "old.example", "HTTP/2.0 421"},
+			{"new.example", "new.example", "HTTP/2.0 503"},
 		} {
 			if got := get(r.connection, r.host); got != r.want {
 				t.Errorf("%s on a connection to %s: %s, want %s", r.host, r.connection, got, r.want)
@@ -108,36 +104,32 @@ func TestHTTP2IsSwitchedOff(t *testing.T) {
 		}
 		c.Settle()
 		if got := get("new.example", "new.example"); got != "HTTP/1.1 503" {
-			t.Errorf("switched off for the cluster: %s", got)
+			t.Errorf("with HTTP/2 disabled for the cluster: %s, want HTTP/1.1 503", got)
 		}
 	})
 }
 
-// TestPublicPort: a port forwarding may bring users from other ports than those that doors listen on.
-func TestPublicPort(t *testing.T) {
+// Port forwarding may bring users from other ports than those that the doors listen on.
+func TestHTTPSRedirectUsesThePublicPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) {
 			n.Config.Door.TLS, n.Config.Door.Redirect = "internal", n.Host.IP()+":8081"
 		})
 		n := c.Node(1)
-		if _, err := n.API().PutApplication(t.Context(), "bi", api.ApplicationSpec{Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: map[string]string{"door.public_port": "9443"}}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, editApplication("bi", "bi.example", "bi*", "door.public_port", "9443")(t.Context(), n.API()))
 		if _, err := n.API().SetSetting(t.Context(), "door.public_port", "443"); err != nil {
 			t.Fatal(err)
 		}
 		c.Settle()
-		for host, want := range map[string]string{"bi.example:9080": "https://bi.example:9443/a?b", "other.example:9080": "https://other.example/a?b"} {
+		for host, want := range map[string]string{
+			"bi.example:9080": "https://bi.example:9443/a?b", "other.example:9080": "https://other.example/a?b",
+		} {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+n.Config.Door.Redirect+"/a?b", nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			r.Host = host
 			resp, err := c.Browser().Do(r)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			resp.Body.Close()
 			if got := resp.Header.Get("Location"); got != want {
 				t.Errorf("%s: to %q, want %q", host, got, want)
@@ -157,47 +149,42 @@ func TestDoorRefusesWeakSuites(t *testing.T) {
 			tls.TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA:    false,
 		} {
 			raw, err := c.User.DialContext(t.Context(), "tcp", c.Node(1).Config.Door.Listen)
-			if err != nil {
-				t.Fatal(err)
-			}
-			err = tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{suite}}).Handshake()
+			testkit.OK(t, err)
+			err = tls.Client(raw, &tls.Config{
+				InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{suite},
+			}).Handshake()
 			if (err == nil) != good {
-				t.Errorf("%s: %v", tls.CipherSuiteName(suite), err)
+				t.Errorf("handshake with %s: %v, want success: %t", tls.CipherSuiteName(suite), err, good)
 			}
 			raw.Close()
 		}
 	})
 }
 
-// writeCertificate writes a self-signed certificate for an address.
+// writeCertificate writes a self-signed certificate for an address. Tests tell such certificates apart by their serial numbers.
 func writeCertificate(t *testing.T, cert, key, addr string, serial int64) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
+	testkit.OK(t, err)
+	like := &x509.Certificate{
+		SerialNumber: big.NewInt(serial), NotBefore: time.Now(), NotAfter: time.Now().Add(time.Hour),
+		IPAddresses: []net.IP{net.ParseIP(addr)},
 	}
-	like := &x509.Certificate{SerialNumber: big.NewInt(serial), NotBefore: time.Now(), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.ParseIP(addr)}}
 	der, err := x509.CreateCertificate(rand.Reader, like, like, private.Public(), private)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	pkcs8, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, f := range []struct {
 		name  string
 		block pem.Block
 	}{{cert, pem.Block{Type: "CERTIFICATE", Bytes: der}}, {key, pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}}} {
-		if err := os.WriteFile(f.name, pem.EncodeToMemory(&f.block), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(f.name, pem.EncodeToMemory(&f.block), 0o600))
 	}
 }
 
-// TestAPITakesRenewedCertificates replaces the admin API's files while it runs, and signs in over
+// TestAPIServesRenewedCertificateWithoutRestart replaces the admin API's files while it runs, and signs in over
 // TLS.
-func TestAPITakesRenewedCertificates(t *testing.T) {
+func TestAPIServesRenewedCertificateWithoutRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var cert, key string
@@ -210,25 +197,25 @@ func TestAPITakesRenewedCertificates(t *testing.T) {
 		n := c.Node(1)
 		signIn := func() *http.Response {
 			t.Helper()
-			tr := &http.Transport{DialContext: c.User.DialContext, DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // the serial number is looked at
-			resp, err := (&http.Client{Transport: tr}).Post("https://"+n.Config.API.Listen+"/v1/sign-in", "application/json", strings.NewReader(`{"token": "`+c.Token+`"}`))
-			if err != nil {
-				t.Fatal(err)
-			}
+			tr := &http.Transport{DialContext: c.User.DialContext, DisableKeepAlives: true}
+			tr.TLSClientConfig = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // only the serial number matters
+			resp, err := (&http.Client{Transport: tr}).Post("https://"+n.Config.API.Listen+"/v1/sign-in", "application/json",
+				strings.NewReader(`{"token": "`+c.Token+`"}`))
+			testkit.OK(t, err)
 			resp.Body.Close()
 			return resp
 		}
 		resp := signIn()
 		if k := resp.Cookies(); len(k) != 1 || !strings.HasPrefix(k[0].Name, "__Host-") || !k[0].Secure {
-			t.Errorf("cookies over TLS: %v", k)
+			t.Errorf("the cookies over TLS are %v, want one secure __Host- cookie", k)
 		}
 		if got := resp.TLS.PeerCertificates[0].SerialNumber.Int64(); got != 1 {
-			t.Errorf("certificate %d", got)
+			t.Errorf("the API serves certificate %d, want 1", got)
 		}
 		writeCertificate(t, cert, key, n.Host.IP(), 2)
 		time.Sleep(15 * time.Second)
 		if got := signIn().TLS.PeerCertificates[0].SerialNumber.Int64(); got != 2 {
-			t.Errorf("certificate %d after it was renewed", got)
+			t.Errorf("after the renewal, the API serves certificate %d, want 2", got)
 		}
 	})
 }

@@ -1,9 +1,7 @@
 package clustertest
 
 import (
-	"io"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -11,100 +9,21 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/oidc"
-	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// signInBrowser is a browser with cookies that any door takes for the same site.
-type signInBrowser struct {
-	c       *Cluster
-	cookies map[string]string
-}
-
-func (v *signInBrowser) get(at *Node, path string, fields ...string) *http.Response {
-	v.c.T.Helper()
-	r, err := http.NewRequestWithContext(v.c.T.Context(), http.MethodGet, at.Door()+path, nil)
-	if err != nil {
-		v.c.T.Fatal(err)
-	}
-	r.Header.Set("Accept", "text/html")
-	for i := 0; i < len(fields); i += 2 {
-		r.Header.Set(fields[i], fields[i+1])
-	}
-	for name, value := range v.cookies {
-		r.AddCookie(&http.Cookie{Name: name, Value: value})
-	}
-	resp, err := v.c.Browser().Do(r)
-	if err != nil {
-		v.c.T.Fatal(err)
-	}
-	for _, c := range resp.Cookies() {
-		v.cookies[c.Name] = c.Value
-	}
-	_, _ = io.Copy(io.Discard, resp.Body) // only the headers matter
-	_ = resp.Body.Close()
-	return resp
-}
-
-// ask is like get, but looks like a request from a script.
-func (v *signInBrowser) ask(at *Node) (status int, code string) {
-	v.c.T.Helper()
-	r, err := http.NewRequestWithContext(v.c.T.Context(), http.MethodGet, at.Door()+"/doc/sales", nil)
-	if err != nil {
-		v.c.T.Fatal(err)
-	}
-	for name, value := range v.cookies {
-		r.AddCookie(&http.Cookie{Name: name, Value: value})
-	}
-	resp, err := v.c.Browser().Do(r)
-	if err != nil {
-		v.c.T.Fatal(err)
-	}
-	_ = resp.Body.Close()
-	return resp.StatusCode, resp.Header.Get("X-Usher-Error")
-}
-
-const signInURL, signInIssuer = "http://localhost:8080", "http://127.0.0.1:5556"
-
-// signInProvider starts a fake identity provider on each machine's loopback.
-func signInProvider(t *testing.T, c *Cluster) *oidctest.Provider {
-	t.Helper()
-	provider := oidctest.New(signInIssuer, "usher", "secret", signInURL+"/usher/sign-in/callback")
-	for _, n := range c.Up() {
-		ln, err := n.Host.Listen(t.Context(), "tcp", "127.0.0.1:5556")
-		if err != nil {
-			t.Fatal(err)
-		}
-		s := &http.Server{Handler: provider}
-		go func() { _ = s.Serve(ln) }() // ends with Close
-		t.Cleanup(func() { _ = s.Close() })
-	}
-	return provider
-}
-
-// signIn begins at one door and ends at another one.
-func (v *signInBrowser) signIn(provider http.Handler, path string) {
-	v.c.T.Helper()
-	resp, w := v.get(v.c.Node(1), path), httptest.NewRecorder()
-	provider.ServeHTTP(w, httptest.NewRequest(http.MethodGet, resp.Header.Get("Location"), nil))
-	back, ok := strings.CutPrefix(w.Header().Get("Location"), signInURL)
-	if !ok {
-		v.c.T.Fatalf("%s, then %d %s", resp.Status, w.Code, w.Body)
-	}
-	if resp = v.get(v.c.Node(2), back); resp.Header.Get("Location") != signInURL+path {
-		v.c.T.Fatalf("the answer: %s %v", resp.Status, resp.Header)
-	}
-}
-
-// TestUsersSignIn starts a sign-in at one door and finishes it at another. All doors then know the user, until an operator signs
-// them out or a node that knows the keys is removed.
-func TestUsersSignIn(t *testing.T) {
+// TestSignInLastsUntilRevokedOrExpired starts a sign-in at one door and finishes it at another. All doors then know the user, until an
+// operator signs them out or a node that knows the keys is removed.
+func TestSignInLastsUntilRevokedOrExpired(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		provider := signInProvider(t, c)
+		provider := c.startProvider()
 		ctx, client := t.Context(), c.Node(2).API()
-		spec := api.ProviderChange{ProviderSpec: api.ProviderSpec{Issuer: signInIssuer, ClientID: "usher", Allow: []string{oidc.Everybody}}, Secret: "other"}
+
+		// The provider's test detects a wrong client secret.
+		spec := providerSpec()
+		spec.Secret = "other"
 		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
 			t.Fatal(err)
 		}
@@ -112,58 +31,61 @@ func TestUsersSignIn(t *testing.T) {
 		set(t, c.Node(1), "sign_in.provider", "corp")
 		c.WaitSame()
 		if got, err := client.TestProvider(ctx, "corp"); err != nil || got.OK || !strings.Contains(got.Problem, "secret") {
-			t.Errorf("with a wrong secret: %+v, %v", got, err)
+			t.Errorf("TestProvider with a wrong secret = %+v, %v; want a problem with the secret", got, err)
 		}
 		spec.Secret = "secret"
 		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := client.TestProvider(ctx, "corp"); err != nil || !got.OK {
-			t.Errorf("with the right one: %+v, %v", got, err)
+			t.Errorf("TestProvider with the right secret = %+v, %v; want OK", got, err)
 		}
 		set(t, c.Node(1), "user.source", "sign-in")
 		c.Settle()
 
-		v := &signInBrowser{c, map[string]string{}}
+		ada := c.NewBrowser(nil)
 		signIn := func() {
 			t.Helper()
-			v.signIn(provider, "/doc/sales")
+			ada.SignIn(provider, "/doc/sales")
 			for _, n := range c.Up() {
-				if resp := v.get(n, "/doc/sales"); resp.StatusCode != http.StatusOK {
-					t.Errorf("%s: %s %s", n.Name, resp.Status, resp.Header.Get("X-Usher-Error"))
+				if r := ada.At(n).Navigate("/doc/sales"); r.status != http.StatusOK {
+					t.Errorf("GET at %s after signing in: %v, want 200", n.Name, r)
 				}
 			}
 		}
 		signedOut := func(why string) {
 			t.Helper()
 			for _, n := range c.Up() {
-				if resp := v.get(n, "/doc/sales"); resp.StatusCode != http.StatusSeeOther {
-					t.Errorf("%s, %s: %s", why, n.Name, resp.Status)
+				if r := ada.At(n).Navigate("/doc/sales"); r.status != http.StatusSeeOther {
+					t.Errorf("%s: GET at %s: %v, want 303 to the sign-in", why, n.Name, r)
 				}
 			}
 		}
+
+		// Ada signs in, and has one session for all doors.
 		signIn()
-		if got, err := client.TestProvider(ctx, "corp"); err != nil || !strings.Contains(strings.Join(got.Steps, "\n"), `"ada", in 1 groups (finance)`) {
-			t.Errorf("the test after a login at this node: %+v, %v", got, err)
+		got, err := client.TestProvider(ctx, "corp")
+		if err != nil || !strings.Contains(strings.Join(got.Steps, "\n"), `"ada", in 1 groups (finance)`) {
+			t.Errorf("TestProvider after a sign-in at this node = %+v, %v; want her name and group among the steps", got, err)
 		}
 		c.Settle()
 		l, err := client.Sessions(ctx, api.SessionFilter{User: "ada"})
 		if err != nil || len(l.Items) != 1 {
-			t.Errorf("sessions of ada: %+v, %v", l.Items, err)
+			t.Errorf("sessions of ada: %+v, %v; want one", l.Items, err)
 		}
-		if err := client.SignOutUser(ctx, "ada"); err != nil {
-			t.Fatal(err)
-		}
+
+		// An operator, the provider, or a change of the allowed groups signs her out.
+		testkit.OK(t, client.SignOutUser(ctx, "ada"))
 		time.Sleep(2 * time.Second)
 		if l, err = client.Sessions(ctx, api.SessionFilter{User: "ada"}); err != nil || len(l.Items) != 0 {
-			t.Errorf("sessions of ada, who is signed out: %+v, %v", l.Items, err)
+			t.Errorf("sessions of ada, who is signed out: %+v, %v; want none", l.Items, err)
 		}
 		signedOut("signed out by an operator")
 		signIn()
 		logout := url.Values{"logout_token": {provider.LogoutToken(map[string]any{"sub": "u1"})}}
 		resp, err := c.Browser().PostForm(c.Node(3).Door()+"/usher/sign-in/logout", logout)
 		if err != nil || resp.StatusCode != http.StatusOK {
-			t.Fatalf("a logout: %v, %v", resp, err)
+			t.Fatalf("POST of a logout token: %v, %v; want 200", resp, err)
 		}
 		_ = resp.Body.Close()
 		time.Sleep(2 * time.Second)
@@ -176,34 +98,34 @@ func TestUsersSignIn(t *testing.T) {
 		c.Settle()
 		signedOut("no longer allowed")
 
+		// So does the removal of a node, which knows the keys.
 		spec.Allow = []string{"group:finance"}
 		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
 			t.Fatal(err)
 		}
 		c.Settle()
 		signIn()
-		if err := c.Node(1).API().RemoveNode(ctx, "n3", false); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.Node(1).API().RemoveNode(ctx, "n3", false))
 		_ = c.Node(3).Ended() // it was removed
 		c.Settle()
-		signedOut("a server was removed")
+		signedOut("a node was removed")
 		signIn()
 
+		// After sign_in.recheck, pages go back to the provider. Scripts continue, unless sign_in.strict is set or sign_in.life is over.
 		set(t, c.Node(1), "sign_in.recheck", "1m")
 		time.Sleep(time.Minute)
 		signedOut("sign_in.recheck")
 		scripts := func(want int, why string) {
 			t.Helper()
 			for _, n := range c.Up() {
-				if status, code := v.ask(n); status != want {
-					t.Errorf("%s, %s: %d %s", why, n.Name, status, code)
+				if r := ada.At(n).IgnoringNewCookies().Get("/doc/sales"); r.status != want {
+					t.Errorf("%s: a script's GET at %s: %v, want %d", why, n.Name, r, want)
 				}
 			}
 		}
-		scripts(http.StatusOK, "a script goes on")
+		scripts(http.StatusOK, "after sign_in.recheck")
 		time.Sleep(10 * time.Minute)
-		scripts(http.StatusOK, "and on")
+		scripts(http.StatusOK, "ten minutes later")
 		set(t, c.Node(1), "sign_in.strict", "true")
 		c.Settle()
 		scripts(http.StatusUnauthorized, "sign_in.strict")

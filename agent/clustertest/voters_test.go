@@ -10,15 +10,16 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// voting returns a cluster with 1 ms of latency whose nodes, as in production, take a while to exit, so that the others learn of a
-// removal first.
-func voting(t *testing.T, n int) (c *Cluster, central, other *Node) {
+// newVotingCluster returns a cluster with 1 ms of latency whose nodes, as in production, take a while to exit, so that the others learn
+// of a removal first.
+func newVotingCluster(t *testing.T, n int) (c *Cluster, central, other *Node) {
 	t.Helper()
 	c = New(t, n)
 	set(t, c.Node(1), "door.shutdown_delay", "1s")
@@ -33,8 +34,8 @@ func voting(t *testing.T, n int) (c *Cluster, central, other *Node) {
 	return c, central, other
 }
 
-// goesOn checks that the running nodes have a quorum, also after a full restart, and that no other node is a voter.
-func goesOn(c *Cluster, voters int) {
+// checkQuorum checks that the running nodes have a quorum, also after a full restart, and that no other node is a voter.
+func checkQuorum(c *Cluster, voters int) {
 	c.T.Helper()
 	for _, n := range c.Up() {
 		set(c.T, n, "session.scope", "document")
@@ -63,15 +64,13 @@ func TestRemovedVoterLeavesAQuorum(t *testing.T) {
 			for _, asked := range []string{"central", "other"} {
 				t.Run(fmt.Sprintf("%d voters, the %s node goes, the %s one is asked", n, goes, asked), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						c, central, other := voting(t, n)
+						c, central, other := newVotingCluster(t, n)
 						node := map[string]*Node{"central": central, "other": other}
-						if err := node[asked].API().RemoveNode(t.Context(), node[goes].Name, false); err != nil {
-							t.Fatal(err)
-						}
+						testkit.OK(t, node[asked].API().RemoveNode(t.Context(), node[goes].Name, false))
 						if err := node[goes].Ended(); !errors.Is(err, agent.ErrRemoved) {
-							t.Errorf("the removed node ended with %v", err)
+							t.Errorf("the removed node exited with %v, want ErrRemoved", err)
 						}
-						goesOn(c, n-1)
+						checkQuorum(c, n-1)
 					})
 				})
 			}
@@ -79,41 +78,38 @@ func TestRemovedVoterLeavesAQuorum(t *testing.T) {
 	}
 }
 
-// TestLastVoterStays checks that the last voter cannot be removed.
-func TestLastVoterStays(t *testing.T) {
+func TestLastVoterCannotBeRemoved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, only, _ := voting(t, 1)
+		c, only, _ := newVotingCluster(t, 1)
 		for _, force := range []bool{false, true} {
 			if err := only.API().RemoveNode(t.Context(), only.Name, force); !isCode(err, fsm.CodeState) {
-				t.Errorf("force %v: %v", force, err)
+				t.Errorf("RemoveNode with force %v: %v, want the code state", force, err)
 			}
 		}
-		goesOn(c, 1)
+		checkQuorum(c, 1)
 	})
 }
 
-// TestRemovedVoterLosesItsPower powers a node off as soon as its removal is acknowledged. Neither later votes nor the next removal
+// TestQuorumDoesNotWaitForRemovedVoter powers a node off as soon as its removal is acknowledged. Neither later votes nor the next removal
 // may wait for it.
-func TestRemovedVoterLosesItsPower(t *testing.T) {
+func TestQuorumDoesNotWaitForRemovedVoter(t *testing.T) {
 	t.Parallel()
 	for n := 2; n <= 3; n++ {
 		t.Run(fmt.Sprintf("%d voters", n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, stays, _ := voting(t, n)
+				c, stays, _ := newVotingCluster(t, n)
 				for _, goes := range c.Up() {
 					if goes == stays {
 						continue
 					}
-					if err := stays.API().RemoveNode(t.Context(), goes.Name, false); err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, stays.API().RemoveNode(t.Context(), goes.Name, false))
 					if slices.Contains(stays.Agent.Status().Voters, goes.ID()) {
-						t.Errorf("%s was removed with its vote", goes.Name)
+						t.Errorf("%s is still a voter when its removal is acknowledged, want it demoted", goes.Name)
 					}
 					goes.Crash()
 				}
-				goesOn(c, 1)
+				checkQuorum(c, 1)
 			})
 		})
 	}
@@ -130,12 +126,10 @@ func TestReplacedVoterLeavesAQuorum(t *testing.T) {
 			}
 			t.Run(fmt.Sprintf("%d voters, in place of the %s node", n, goes), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c, central, other := voting(t, n)
+					c, central, other := newVotingCluster(t, n)
 					old := map[string]*Node{"central": central, "other": other}[goes]
 					tok, err := central.API().CreateJoinToken(t.Context(), api.JoinTokenSpec{Replace: old.Name})
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					next := c.Add()
 					next.Config.Node.Name = old.Name
 					for _, m := range c.Up() {
@@ -144,39 +138,37 @@ func TestReplacedVoterLeavesAQuorum(t *testing.T) {
 					_, err = setup.Join(t.Context(), next.Config, setup.JoinOptions{Token: tok.Token, Network: next.Host})
 					if n == 1 {
 						if err == nil {
-							t.Error("the only voter was replaced by one without a vote")
+							t.Error("replacing the only voter succeeded, want an error")
 						}
-						goesOn(c, 1)
+						checkQuorum(c, 1)
 						return
 					}
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					next.Start()
 					next.WaitReady()
 					if err := old.Ended(); !errors.Is(err, agent.ErrRemoved) {
-						t.Errorf("the node that was replaced ended with %v", err)
+						t.Errorf("the replaced node exited with %v, want ErrRemoved", err)
 					}
 					c.WaitVoters(n)
-					goesOn(c, n)
+					checkQuorum(c, n)
 				})
 			})
 		}
 	}
 }
 
-// TestVotersStay checks that the central node keeps its vote when it loses its sessions, its role or its certificate.
-func TestVotersStay(t *testing.T) {
+// Each change is applied to the central node.
+func TestStateChangesAndCARotationKeepVoters(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= 3; n++ {
 		t.Run(fmt.Sprintf("%d voters", n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, central, _ := voting(t, n)
+				c, central, _ := newVotingCluster(t, n)
 				check := func(what string) {
 					t.Helper()
 					time.Sleep(5 * time.Second)
 					if got := c.WaitCentral().Agent.Status().Voters; len(got) != n {
-						t.Errorf("%s: voters %v", what, got)
+						t.Errorf("%s: the voters are %v, want %d", what, got, n)
 					}
 				}
 				client := central.API()
@@ -184,21 +176,27 @@ func TestVotersStay(t *testing.T) {
 					state peer.State
 					do    func() error
 				}{
-					{peer.StateStandby, func() error { _, err := client.Standby(t.Context(), central.Name, api.StateChange{}); return err }},
-					{peer.StateActive, func() error { _, err := client.Activate(t.Context(), central.Name, api.StateChange{}); return err }},
+					{peer.StateStandby, func() error {
+						_, err := client.Standby(t.Context(), central.Name, api.StateChange{})
+						return err
+					}},
+					{peer.StateActive, func() error {
+						_, err := client.Activate(t.Context(), central.Name, api.StateChange{})
+						return err
+					}},
 					{peer.StateDraining, func() error { _, err := client.Drain(t.Context(), central.Name, api.StateChange{}); return err }},
 				} {
-					if err := change.do(); err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, change.do())
 					check(string(change.state))
 				}
 				if _, err := client.RotateCA(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				c.Eventually(time.Minute, "end of the replacement", func() bool { return authority(t, central).Phase == string(fsm.CADone) })
+				c.Eventually(time.Minute, "end of the replacement", func() bool {
+					return authority(t, central).Phase == string(fsm.CADone)
+				})
 				check("another CA")
-				goesOn(c, n)
+				checkQuorum(c, n)
 			})
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
@@ -18,7 +19,7 @@ import (
 func warningsOf(n *Node) map[string]api.Warning {
 	n.c.T.Helper()
 	list, err := n.API().Warnings(n.c.T.Context())
-	n.c.succeeds(nil, err)
+	testkit.OK(n.c.T, err)
 	out := map[string]api.Warning{}
 	for _, w := range list.Items {
 		out[w.ID] = w
@@ -26,7 +27,7 @@ func warningsOf(n *Node) map[string]api.Warning {
 	return out
 }
 
-func TestSilenceFollowsItsProblem(t *testing.T) {
+func TestSilenceHidesOnlyItsOwnWarning(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cert, key, dir := filepath.Join(t.TempDir(), "api.crt"), filepath.Join(t.TempDir(), "api.key"), filepath.Join(t.TempDir(), "backup")
@@ -35,18 +36,18 @@ func TestSilenceFollowsItsProblem(t *testing.T) {
 			n.Config.API.Listen, n.Config.API.TLSCert, n.Config.API.TLSKey = n.Host.IP()+":14748", cert, key // causes a notice
 			n.Config.SnapshotDir = dir
 		})
-		n, p := c.Node(1), newPager(c, "up", "10.8.0.1")
+		n, p := c.Node(1), newWebhook(c, "up", "10.8.0.1")
 		critical := api.ReceiverChange{ReceiverSpec: api.ReceiverSpec{Severity: api.SeverityCritical}}
 		c.succeeds(n.API().PutReceiver(t.Context(), "up", critical))
 		silenced, failing := "notice/"+n.Name+"/API+certificate", "notice/"+n.Name+"/snapshots"
 		c.succeeds(n.API().SilenceWarning(t.Context(), api.SilenceWarning{ID: silenced, For: api.Duration(time.Hour)}))
-		c.succeeds(nil, os.RemoveAll(dir))
-		c.succeeds(nil, os.WriteFile(dir, nil, 0o600))
+		testkit.OK(t, os.RemoveAll(dir))
+		testkit.OK(t, os.WriteFile(dir, nil, 0o600))
 		time.Sleep(2 * time.Minute)
 		if all := warningsOf(n); all[silenced].Silenced == nil || all[failing].ID == "" || all[failing].Silenced != nil {
 			t.Errorf("the warnings are %+v, want %s silenced and %s shown", all, silenced, failing)
 		}
-		p.has(failing, "began")
+		p.wantStates(failing, "began")
 	})
 }
 
@@ -54,7 +55,7 @@ func TestStoppedNodeIsNamedUnlessPlanned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 4)
-		p, client, ctx, n := newPager(c, "up", "10.8.0.1"), c.Node(1).API(), t.Context(), c.Node(4)
+		p, client, ctx, n := newWebhook(c, "up", "10.8.0.1"), c.Node(1).API(), t.Context(), c.Node(4)
 		stopFor := func(d time.Duration) {
 			n.Stop()
 			time.Sleep(d)
@@ -62,15 +63,15 @@ func TestStoppedNodeIsNamedUnlessPlanned(t *testing.T) {
 			time.Sleep(90 * time.Second)
 		}
 		stopFor(28 * time.Second)
-		p.has("node_")
+		p.wantStates("node_")
 		stopFor(time.Minute)
-		p.has("node_failed/n4", "began", "ended")
+		p.wantStates("node_failed/n4", "began", "ended")
 		c.succeeds(client.SilenceWarning(ctx, api.SilenceWarning{ID: "node_failed/n4", For: api.Duration(2 * time.Minute)}))
 		stopFor(time.Minute)
-		p.has("node_failed/n4", "began", "ended")
+		p.wantStates("node_failed/n4", "began", "ended")
 		c.succeeds(client.Drain(ctx, "n4", api.StateChange{}))
 		stopFor(time.Minute)
-		p.has("node_failed/n4", "began", "ended")
+		p.wantStates("node_failed/n4", "began", "ended")
 	})
 }
 
@@ -78,23 +79,23 @@ func TestFullDiskIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		p, n := newPager(c, "up", "10.8.0.1"), c.Node(2)
+		p, n := newWebhook(c, "up", "10.8.0.1"), c.Node(2)
 		const low, full = "notice/n2/disk+space", "notice/n2/disk+space+exhausted"
 		time.Sleep(70 * time.Second)
-		p.has("")
+		p.wantStates("")
 		n.DiskUsed.Store(95 << 30)
 		time.Sleep(70 * time.Second)
-		p.has(low, "began")
+		p.wantStates(low, "began")
 		c.succeeds(c.Node(1).API().SilenceWarning(t.Context(), api.SilenceWarning{ID: low, For: api.Duration(time.Hour)}))
 		n.DiskUsed.Store(100<<30 - 1<<20)
 		time.Sleep(70 * time.Second)
-		p.has(full, "began")
+		p.wantStates(full, "began")
 		if all := warningsOf(n); all[full].Severity != api.SeverityCritical || all[low].Silenced == nil {
 			t.Errorf("the warnings are %+v, want %s critical and %s silenced", all, full, low)
 		}
 		n.DiskUsed.Store(0)
 		time.Sleep(2 * time.Minute)
-		p.has(full, "began", "ended")
+		p.wantStates(full, "began", "ended")
 	})
 }
 
@@ -102,17 +103,17 @@ func TestLoggedErrorIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Log = io.Discard })
-		p, n := newPager(c, "up", "10.8.0.1"), c.Node(1)
+		p, n := newWebhook(c, "up", "10.8.0.1"), c.Node(1)
 		cache := filepath.Join(n.Config.DataDir, datadir.Cache)
 		time.Sleep(time.Minute)
-		c.succeeds(nil, os.Remove(cache))
-		c.succeeds(nil, os.MkdirAll(filepath.Join(cache, "in the way"), 0o700))
+		testkit.OK(t, os.Remove(cache))
+		testkit.OK(t, os.MkdirAll(filepath.Join(cache, "in the way"), 0o700))
 		set(t, n, "door.show_node", "true")
 		time.Sleep(time.Minute)
-		p.has("notice/n1/state+cache", "began")
-		c.succeeds(nil, os.RemoveAll(cache))
+		p.wantStates("notice/n1/state+cache", "began")
+		testkit.OK(t, os.RemoveAll(cache))
 		time.Sleep(12 * time.Minute)
-		p.has("notice/n1/state+cache", "began", "ended")
+		p.wantStates("notice/n1/state+cache", "began", "ended")
 	})
 }
 
@@ -126,7 +127,7 @@ func TestLibraryWithoutBackupIsReported(t *testing.T) {
 		expect := func(when string, inDoctor bool, warnings int) {
 			t.Helper()
 			time.Sleep(11 * time.Minute)
-			lines, _ := examined(t, c.Node(1))
+			lines, _ := runDoctor(t, c.Node(1))
 			got, count := slices.ContainsFunc(lines, func(l api.Line) bool { return l.Check == "library sales, backup" }), 0
 			for _, n := range c.Up() {
 				if _, ok := warningsOf(n)["notice/"+n.Name+"/library+sales+backup"]; ok {
@@ -157,7 +158,7 @@ func TestDoctorSeesTheRenewedCertificate(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 		ahead.Store(int64(27 * 24 * time.Hour))
 		time.Sleep(11 * time.Minute)
-		if lines, _ := examined(t, c.Node(1)); verdicts(lines)["identity"] != api.VerdictOK {
+		if lines, _ := runDoctor(t, c.Node(1)); verdicts(lines)["identity"] != api.VerdictOK {
 			t.Errorf("after the renewal, the doctor reports %+v, want a valid identity", lines)
 		}
 	})

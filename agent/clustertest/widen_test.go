@@ -13,60 +13,55 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// guardedSite is a cluster with one engine on each node, so that X-Usher-Node tells which engine has answered. A trusted
+// accessCluster is a cluster with one engine on each node, so that X-Usher-Node shows which engine has responded. A trusted
 // header names the users.
-type guardedSite struct {
+type accessCluster struct {
 	*Cluster
 	api     *api.Client
-	browser *http.Client
+	client  *http.Client
 	engines map[string]string // by node
 }
 
-func newGuardedSite(t *testing.T) *guardedSite {
-	s := &guardedSite{engines: map[string]string{"n1": "bi", "n2": "hr"}}
+func newAccessCluster(t *testing.T) *accessCluster {
+	s := &accessCluster{engines: map[string]string{"n1": "bi", "n2": "hr"}}
 	s.Cluster = New(t, 2, func(n *Node) { n.Config.Engines = []string{s.engines[n.Name] + "=builtin"} })
 	transport := &http.Transport{DialContext: s.User.DialContext}
 	t.Cleanup(transport.CloseIdleConnections)
-	s.api, s.browser = s.Node(1).API(), s.Browser()
-	s.browser.Transport = transport
+	s.api, s.client = s.Node(1).API(), s.Browser()
+	s.client.Transport = transport
 	return s
 }
 
-func (s *guardedSite) must(_ any, err error) {
-	s.T.Helper()
-	if err != nil {
-		s.T.Fatal(err)
-	}
-}
-
 // reset makes the engine bi open to all, and protects the engine hr with grants.
-func (s *guardedSite) reset() {
+func (s *accessCluster) reset() {
 	s.T.Helper()
 	ctx, allow, v := s.T.Context(), api.Widen(api.WidenAllow), s.Node(1).Agent.View()
 	for _, g := range v.Grants() {
-		s.must(nil, s.api.RemoveGrant(ctx, g.Name, allow))
+		testkit.OK(s.T, s.api.RemoveGrant(ctx, g.Name, allow))
 	}
 	for _, a := range v.Applications() {
-		s.must(nil, s.api.RemoveApplication(ctx, a.Name, allow))
+		testkit.OK(s.T, s.api.RemoveApplication(ctx, a.Name, allow))
 	}
 	for _, r := range v.Rules() {
-		s.must(nil, s.api.RemoveRule(ctx, r.Name, allow))
+		testkit.OK(s.T, s.api.RemoveRule(ctx, r.Name, allow))
 	}
-	s.must(s.api.UnsetSetting(ctx, "engine.closed", allow))
-	s.must(s.api.ImportSettings(ctx, api.Settings{Reset: true, Settings: siteSettings("sign_in.access", "signed-in")}, allow))
-	s.must(s.api.PutApplication(ctx, "hr", api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"hr*"}}, allow))
-	s.must(s.api.PutGrant(ctx, "sales", api.GrantSpec{Application: "hr", Document: "sales", To: []string{"user:ada"}}))
-	s.must(s.api.PutGrant(ctx, "reports", api.GrantSpec{Application: "hr", Path: "/reports/*", To: []string{"user:eve"}}))
+	s.succeeds(s.api.UnsetSetting(ctx, "engine.closed", allow))
+	s.succeeds(s.api.ImportSettings(ctx, api.Settings{Reset: true, Settings: accessSettings("sign_in.access", "signed-in")}, allow))
+	s.succeeds(s.api.PutApplication(ctx, "hr", api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"hr*"}}, allow))
+	s.succeeds(s.api.PutGrant(ctx, "sales", api.GrantSpec{Application: "hr", Document: "sales", To: []string{"user:ada"}}))
+	s.succeeds(s.api.PutGrant(ctx, "reports", api.GrantSpec{Application: "hr", Path: "/reports/*", To: []string{"user:eve"}}))
 }
 
-// siteSettings are those that the test needs, and more pairs of key and value.
-func siteSettings(more ...string) map[string]string {
+// accessSettings returns the settings that these tests need, with further pairs of keys and values.
+func accessSettings(more ...string) map[string]string {
 	out := map[string]string{
-		"door.show_node": "true", "door.trusted_networks": "10.9.9.0/24", "user.source": "header", "placement.strategy": "round-robin", "session.idle_timeout": "1s",
+		"door.show_node": "true", "door.trusted_networks": "10.9.9.0/24", "user.source": "header", "placement.strategy": "round-robin",
+		"session.idle_timeout": "1s",
 	}
 	for pair := range slices.Chunk(more, 2) {
 		out[pair[0]] = pair[1]
@@ -74,23 +69,23 @@ func siteSettings(more ...string) map[string]string {
 	return out
 }
 
-// get returns the engine that has answered, or "" and the door's reason.
-func (s *guardedSite) get(address, user string) (engine, refusal string) {
+// get returns the engine that has responded, or "" and the door's reason.
+func (s *accessCluster) get(address, user string) (engine, refusal string) {
 	s.T.Helper()
 	host, path, _ := strings.Cut(address, "/")
 	req, err := http.NewRequestWithContext(s.T.Context(), http.MethodGet, s.Node(1).Door()+"/"+path, nil)
-	s.must(nil, err)
+	testkit.OK(s.T, err)
 	if req.Host = host; user != "" {
 		req.Header.Set("X-Forwarded-User", user)
 	}
-	resp, err := s.browser.Do(req)
-	s.must(nil, err)
+	resp, err := s.client.Do(req)
+	testkit.OK(s.T, err)
 	_ = resp.Body.Close()
 	return s.engines[resp.Header.Get("X-Usher-Node")], resp.Header.Get("X-Usher-Error")
 }
 
 // admitted tries users and paths at every application, and returns who has reached what on which engine.
-func (s *guardedSite) admitted() map[string]bool {
+func (s *accessCluster) admitted() map[string]bool {
 	s.T.Helper()
 	s.Settle()
 	addresses, out := []string{"other.example"}, map[string]bool{}
@@ -175,7 +170,7 @@ func editRemove(remove func(*api.Client, context.Context, string, ...api.Option)
 
 // What the API does with a change.
 const (
-	staysClosed = iota // it makes the change, and admits nobody new
+	staysClosed = iota // it makes the change, and admits no one new
 	onPurpose          // it refuses with WidenNever only
 	sideEffect         // it refuses without WidenAllow
 )
@@ -200,7 +195,10 @@ func accessCases() []accessCase {
 		_, err := c.PutProvider(ctx, "own", api.ProviderChange{ProviderSpec: api.ProviderSpec{Kind: "local", Allow: []string{"everybody"}}})
 		return err
 	}
-	wholeHR := []edit{editRemove((*api.Client).RemoveGrant, "reports"), editGrant("sales", api.GrantSpec{Application: "hr", Document: "*", To: []string{"user:ada"}})}
+	wholeHR := []edit{
+		editRemove((*api.Client).RemoveGrant, "reports"),
+		editGrant("sales", api.GrantSpec{Application: "hr", Document: "*", To: []string{"user:ada"}}),
+	}
 	afterReading := func(change edit) edit {
 		return func(ctx context.Context, c *api.Client, opts ...api.Option) error {
 			a, err := c.Application(ctx, "hr")
@@ -213,8 +211,10 @@ func accessCases() []accessCase {
 	return []accessCase{
 		{"remove an application", nil, removeHR, staysClosed},
 		{"remove one whose engines another pattern matches", []edit{editApplication("all", "all.example", "h*")}, removeHR, staysClosed},
-		{"remove one that a network limit protects", []edit{editApplication("hr", "hr.example", "hr*", "door.allow_networks", "192.0.2.0/24")}, removeHR, staysClosed},
-		{"remove one at which users sign in", []edit{editApplication("hr", "hr.example", "hr*", "user.source", "sign-in")}, removeHR, staysClosed},
+		{"remove one that a network limit protects",
+			[]edit{editApplication("hr", "hr.example", "hr*", "door.allow_networks", "192.0.2.0/24")}, removeHR, staysClosed},
+		{"remove one at which users sign in",
+			[]edit{editApplication("hr", "hr.example", "hr*", "user.source", "sign-in")}, removeHR, staysClosed},
 		{"mistype its engines", nil, hr("hr.example", "rh*"), staysClosed},
 		{"narrow its engines", nil, hr("hr.example", "hr-1"), staysClosed},
 		{"change its host", nil, hr("staff.example", "hr*"), staysClosed},
@@ -222,36 +222,46 @@ func accessCases() []accessCase {
 		{"give it a prefix", []edit{editRemove((*api.Client).RemoveGrant, "reports")}, hr("hr.example/hr/", "hr*"), staysClosed},
 		{"give it a stripped prefix", nil, hr("hr.example/hr/", "hr*", "door.strip_prefix", "true"), staysClosed},
 		{"save it without the setting that its first grant made", nil, editApplication("hr", "hr.example", "hr*"), sideEffect},
-		{"unset a limit of it, having read it", []edit{hr("hr.example", "hr*", "door.allow_networks", "192.0.2.0/24")}, afterReading(hr("hr.example", "hr*")), onPurpose},
-		{"change its pattern while it is granted as a whole", wholeHR, hr("hr.example", "hr*", "door.document_patterns", "/d/{document}"), staysClosed},
-		{"change its pattern while a rule guards other documents", append(wholeHR, rule), hr("hr.example", "hr*", "door.document_patterns", "/d/{document}"), staysClosed},
-		{"take its engine with a more specific pattern", []edit{hr("hr.example", "h*")}, editApplication("wiki", "wiki.example", "hr"), sideEffect},
-		{"take an engine by name from the default one's grants", []edit{firstGrant}, editApplication("wiki", "wiki.example", "bi*"), onPurpose},
+		{"unset a limit of it, having read it",
+			[]edit{hr("hr.example", "hr*", "door.allow_networks", "192.0.2.0/24")}, afterReading(hr("hr.example", "hr*")), onPurpose},
+		{"change its pattern while it is granted as a whole", wholeHR, hr("hr.example", "hr*", "door.document_patterns",
+			"/d/{document}"), staysClosed},
+		{"change its pattern while a rule guards other documents", append(wholeHR, rule), hr("hr.example", "hr*", "door.document_patterns",
+			"/d/{document}"), staysClosed},
+		{"take its engine with a more specific pattern", []edit{hr("hr.example", "h*")}, editApplication("wiki", "wiki.example",
+			"hr"), sideEffect},
+		{"take an engine by name from the default one's grants", []edit{firstGrant}, editApplication("wiki", "wiki.example",
+			"bi*"), onPurpose},
 		{"take the last engine from them with a wildcard", []edit{firstGrant}, editApplication("wiki", "wiki.example", "*"), sideEffect},
 		{"mistype its document pattern", nil, hr("hr.example", "hr*", "door.document_patterns", "/dco/{document}"), sideEffect},
 		{"mistype the cluster's document pattern", nil, editSetting("door.document_patterns", "/dco/{document}"), sideEffect},
-		{"mistype the pattern that a rule needs", []edit{removeHR, rule}, editSetting("door.document_patterns", "/dco/{document}"), sideEffect},
+		{"mistype the pattern that a rule needs", []edit{removeHR, rule}, editSetting("door.document_patterns",
+			"/dco/{document}"), sideEffect},
 		{"remove a grant of documents", nil, editRemove((*api.Client).RemoveGrant, "sales"), staysClosed},
-		{"remove the last grant", []edit{editRemove((*api.Client).RemoveGrant, "sales")}, editRemove((*api.Client).RemoveGrant, "reports"), staysClosed},
+		{"remove the last grant",
+			[]edit{editRemove((*api.Client).RemoveGrant, "sales")}, editRemove((*api.Client).RemoveGrant, "reports"), staysClosed},
 		{"remove a grant of a path", nil, editRemove((*api.Client).RemoveGrant, "reports"), sideEffect},
-		{"mistype a grant of a path", nil, editGrant("reports", api.GrantSpec{Application: "hr", Path: "/reprots/*", To: []string{"user:eve"}}), sideEffect},
+		{"mistype a grant of a path",
+			nil, editGrant("reports", api.GrantSpec{Application: "hr", Path: "/reprots/*", To: []string{"user:eve"}}), sideEffect},
 		{"remove a rule", []edit{rule}, editRemove((*api.Client).RemoveRule, "people"), onPurpose},
 		{"override a rule", []edit{rule}, editRule("first", 1, "true"), onPurpose},
-		{"unset the provider", []edit{provider, editSetting("sign_in.provider", "own"), signIn}, editUnset("sign_in.provider"), staysClosed},
+		{"unset the provider",
+			[]edit{provider, editSetting("sign_in.provider", "own"), signIn}, editUnset("sign_in.provider"), staysClosed},
 		{"remove the provider", []edit{provider, signIn}, editRemove((*api.Client).RemoveProvider, "own"), staysClosed},
 		{"unset a network limit", []edit{network}, editUnset("door.allow_networks"), onPurpose},
 		{"mistype a network limit", []edit{network}, editSetting("door.allow_networks", "0.0.2.0/2"), onPurpose},
 		{"unset the source of users", []edit{signIn}, editUnset("user.source"), onPurpose},
 		{"name a source for the users of grants", []edit{editUnset("user.source")}, editSetting("user.source", "header"), onPurpose},
-		{"name a source for the user of a rule", []edit{removeHR, rule, editUnset("user.source")}, editSetting("user.source", "header"), onPurpose},
+		{"name a source for the user of a rule",
+			[]edit{removeHR, rule, editUnset("user.source")}, editSetting("user.source", "header"), onPurpose},
 		{"take an engine whose documents a rule guards", []edit{rule}, editApplication("wiki", "wiki.example", "bi*"), onPurpose},
 		{"unset sign_in.access", []edit{firstGrant}, editUnset("sign_in.access"), onPurpose},
 		{"open closed engines", []edit{removeHR}, editUnset("engine.closed"), onPurpose},
 		{"claim closed engines", []edit{removeHR}, editApplication("staff", "staff.example", "hr*"), onPurpose},
-		{"reset after the first grant", []edit{firstGrant}, editReset(siteSettings()), staysClosed},
-		{"reset with closed engines", []edit{removeHR}, editReset(siteSettings("engine.closed", "")), staysClosed},
-		{"reset a network limit", []edit{network}, editReset(siteSettings()), sideEffect},
-		{"reset the allowed methods", []edit{editSetting("door.methods", "POST")}, editReset(siteSettings()), sideEffect},
+		{"reset after the first grant", []edit{firstGrant}, editReset(accessSettings()), staysClosed},
+		{"reset with closed engines", []edit{removeHR}, editReset(accessSettings("engine.closed", "")), staysClosed},
+		{"reset a network limit", []edit{network}, editReset(accessSettings()), sideEffect},
+		{"reset the allowed methods", []edit{editSetting("door.methods", "POST")}, editReset(accessSettings()), sideEffect},
 	}
 }
 
@@ -265,31 +275,31 @@ func widens(err error) bool {
 func TestNoChangeWidensAccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
+		s, ctx := newAccessCluster(t), t.Context()
 		for _, c := range accessCases() {
 			s.reset()
 			for _, prepare := range c.prepare {
-				s.must(nil, prepare(ctx, s.api, api.Widen(api.WidenAllow)))
+				testkit.OK(t, prepare(ctx, s.api, api.Widen(api.WidenAllow)))
 			}
 			before := s.admitted()
 			err := c.change(ctx, s.api, api.Widen(api.WidenNever))
 			if more := gained(before, s.admitted()); len(more) > 0 {
-				t.Errorf("%s: without consent, %s", c.name, strings.Join(more, ", "))
+				t.Errorf("%s: without consent, %s; want no new access", c.name, strings.Join(more, ", "))
 			}
 			if widens(err) != (c.want != staysClosed) || err != nil && !widens(err) {
-				t.Errorf("%s: got %v", c.name, err)
+				t.Errorf("%s with WidenNever: %v, want a refusal for widening access: %t", c.name, err, c.want != staysClosed)
 			}
 			if !widens(err) {
 				continue
 			}
 			if err = c.change(ctx, s.api); widens(err) != (c.want == sideEffect) {
-				t.Errorf("%s, without the header: got %v", c.name, err)
+				t.Errorf("%s without the header: %v, want a refusal for widening access: %t", c.name, err, c.want == sideEffect)
 			}
 			if err != nil {
-				s.must(nil, c.change(ctx, s.api, api.Widen(api.WidenAllow)))
+				testkit.OK(t, c.change(ctx, s.api, api.Widen(api.WidenAllow)))
 			}
 			if len(gained(before, s.admitted())) == 0 {
-				t.Errorf("%s: the API has asked, but the change admits nobody new", c.name)
+				t.Errorf("%s: the API asked for consent, but the change admits no one new", c.name)
 			}
 		}
 	})
@@ -305,7 +315,7 @@ func TestNoSequenceWidensAccess(t *testing.T) {
 		}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
+		s, ctx := newAccessCluster(t), t.Context()
 		for seed := range uint64(testtier.Size(1, 40)) {
 			s.reset()
 			r := rand.New(rand.NewPCG(seed, 0))
@@ -313,7 +323,7 @@ func TestNoSequenceWidensAccess(t *testing.T) {
 				c := cases[r.IntN(len(cases))]
 				for _, prepare := range c.prepare {
 					if r.IntN(2) == 0 {
-						_ = prepare(ctx, s.api, api.Widen(api.WidenAllow)) // it may not fit the present state
+						_ = prepare(ctx, s.api, api.Widen(api.WidenAllow)) // it may be invalid in the current state
 					}
 				}
 				before := s.admitted()
@@ -321,18 +331,17 @@ func TestNoSequenceWidensAccess(t *testing.T) {
 					continue
 				}
 				if more := gained(before, s.admitted()); len(more) > 0 {
-					t.Errorf("seed %d, step %d, %s: %s", seed, step, c.name, strings.Join(more, ", "))
+					t.Errorf("seed %d, step %d, %s: %s; want no new access", seed, step, c.name, strings.Join(more, ", "))
 				}
 			}
 		}
 	})
 }
 
-// TestStatusSaysWhoIsLockedOut checks the warnings, the health and the metric of every node.
-func TestStatusSaysWhoIsLockedOut(t *testing.T) {
+func TestStatusReportsApplicationsThatAdmitNoOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
+		s, ctx := newAccessCluster(t), t.Context()
 		for _, c := range []struct {
 			change          edit
 			warning, reason string
@@ -348,14 +357,14 @@ func TestStatusSaysWhoIsLockedOut(t *testing.T) {
 		} {
 			s.reset()
 			if c.reason == "all engines are closed" {
-				s.must(nil, s.api.RemoveApplication(ctx, "hr"))
+				testkit.OK(t, s.api.RemoveApplication(ctx, "hr"))
 			}
-			s.must(nil, c.change(ctx, s.api, api.Widen(api.WidenAllow)))
+			testkit.OK(t, c.change(ctx, s.api, api.Widen(api.WidenAllow)))
 			s.Settle()
 			for _, n := range s.Up() {
 				client := n.API()
 				status, err := client.Status(ctx)
-				s.must(nil, err)
+				testkit.OK(t, err)
 				ids := []string{}
 				for _, w := range status.Alarms {
 					if w.Object.Kind == "application" || w.Code == api.WarnEnginesClosed {
@@ -366,40 +375,45 @@ func TestStatusSaysWhoIsLockedOut(t *testing.T) {
 					t.Errorf("%s warns of %q and says %+v, want %q", n.Name, ids, status.NewUsers, c.warning)
 				}
 				h, err := client.Health(ctx)
-				s.must(nil, err)
+				testkit.OK(t, err)
 				if (h.NewUsers == api.NewUsersRefused) != (c.reason != "") || !strings.Contains(h.Reason, c.reason) {
-					t.Errorf("%s: the health of %s is %+v", c.warning, n.Name, h)
+					t.Errorf("%s: the health of %s is %+v, want the reason %q", c.warning, n.Name, h, c.reason)
 				}
 				if got := s.metric(n, "usher_agent_new_users_refused"); (got == 1) != (c.reason != "") {
-					t.Errorf("%s: the metric of %s is %v", c.warning, n.Name, got)
+					t.Errorf("%s: usher_agent_new_users_refused of %s is %v, want 1 only with a reason (%q)",
+						c.warning, n.Name, got, c.reason)
 				}
 			}
 		}
 	})
 }
 
-// TestGrantsBelowAPrefix checks that patterns and the probe follow the prefix, that no other spelling of the prefix gets around
-// the grants, and that they do not apply to the same path at another host.
-func TestGrantsBelowAPrefix(t *testing.T) {
+// TestGrantsCannotBeBypassedBelowPrefix checks that patterns and the probe follow the prefix, that no other spelling of the prefix gets
+// around the grants, and that they do not apply to the same path at another host.
+func TestGrantsCannotBeBypassedBelowPrefix(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
-		s.must(s.api.ImportSettings(ctx, api.Settings{Settings: siteSettings()}))
-		s.must(nil, editApplication("hr", "apps.example/wiki/", "hr*", "door.document_patterns", "/lab/tree/{document}...,/wiki/old/{document}", "engine.health_probe", "/api")(ctx, s.api))
-		s.must(s.api.PutGrant(ctx, "public", api.GrantSpec{Application: "hr", Document: "public/*.ipynb", To: []string{"user:ada"}}))
+		s, ctx := newAccessCluster(t), t.Context()
+		s.succeeds(s.api.ImportSettings(ctx, api.Settings{Settings: accessSettings()}))
+		hr := editApplication("hr", "apps.example/wiki/", "hr*",
+			"door.document_patterns", "/lab/tree/{document}...,/wiki/old/{document}", "engine.health_probe", "/api")
+		testkit.OK(t, hr(ctx, s.api))
+		s.succeeds(s.api.PutGrant(ctx, "public", api.GrantSpec{Application: "hr", Document: "public/*.ipynb", To: []string{"user:ada"}}))
 		s.Settle()
 		for address, want := range map[string]string{
-			"apps.example/wiki/lab/tree/public/q1.ipynb": "hr", "apps.example/wiki/lab/tree/finance.ipynb": "", "apps.example/wiki/lab/tree/public/keys.txt": "",
-			"apps.example/wiki/old/finance": "", "apps.example/wiki/lab/tree/public/../finance.ipynb": "", "apps.example/wiki/lab%2Ftree/finance.ipynb": "",
-			"apps.example/wiki/%6cab/tree/finance.ipynb": "", "apps.example/wiki%2Flab/tree/finance.ipynb": "bi", "apps.example/%77iki/lab/tree/finance.ipynb": "bi",
-			"apps.example/x/../wiki/lab/tree/finance.ipynb": "bi", "other.example/wiki/lab/tree/finance.ipynb": "bi",
+			"apps.example/wiki/lab/tree/public/q1.ipynb": "hr", "apps.example/wiki/lab/tree/finance.ipynb": "",
+			"apps.example/wiki/lab/tree/public/keys.txt": "", "apps.example/wiki/old/finance": "",
+			"apps.example/wiki/lab/tree/public/../finance.ipynb": "", "apps.example/wiki/lab%2Ftree/finance.ipynb": "",
+			"apps.example/wiki/%6cab/tree/finance.ipynb": "", "apps.example/wiki%2Flab/tree/finance.ipynb": "bi",
+			"apps.example/%77iki/lab/tree/finance.ipynb": "bi", "apps.example/x/../wiki/lab/tree/finance.ipynb": "bi",
+			"other.example/wiki/lab/tree/finance.ipynb": "bi",
 		} {
 			if engine, refusal := s.get(address, "ada"); engine != want {
 				t.Errorf("%s reaches %q (%s), want %q", address, engine, refusal, want)
 			}
 		}
 		if v := s.Node(2).Agent.View(); v.HealthProbe(v.Application("hr")) != "/wiki/api" {
-			t.Errorf("the probe is %q", v.HealthProbe(v.Application("hr")))
+			t.Errorf("the probe is %q, want /wiki/api", v.HealthProbe(v.Application("hr")))
 		}
 	})
 }
@@ -408,14 +422,14 @@ func TestGrantsBelowAPrefix(t *testing.T) {
 func TestPortalAtRootIsNotInherited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
-		s.must(s.api.ImportSettings(ctx, api.Settings{Settings: siteSettings("portal.enabled", "true", "portal.at_root", "true")}))
+		s, ctx := newAccessCluster(t), t.Context()
+		s.succeeds(s.api.ImportSettings(ctx, api.Settings{Settings: accessSettings("portal.enabled", "true", "portal.at_root", "true")}))
 		for want, own := range map[string][]string{"hr": nil, "": {"portal.at_root", "true"}} {
-			s.must(nil, editApplication("hr", "hr.example", "hr*", own...)(ctx, s.api))
+			testkit.OK(t, editApplication("hr", "hr.example", "hr*", own...)(ctx, s.api))
 			s.Settle()
 			hr, _ := s.get("hr.example/", "ada")
 			if rest, _ := s.get("other.example/", "ada"); hr != want || rest != "" {
-				t.Errorf("with %v, / reaches %q at the application and %q at the default one", own, hr, rest)
+				t.Errorf("with %v, / reaches %q at the application and %q at the default one; want %q and the portal", own, hr, rest, want)
 			}
 		}
 	})

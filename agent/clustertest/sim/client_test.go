@@ -16,7 +16,7 @@ import (
 
 // client uses the cluster through any node, one operation after the other.
 type client struct {
-	run *run
+	run *raftRun
 	i   int
 	rng *rand.Rand
 }
@@ -28,7 +28,7 @@ const (
 	tries     = 3 // of a write whose outcome is not known
 )
 
-// work goes on until ctx ends. An operation that has begun is finished.
+// work performs operations until ctx ends. It finishes one that it has begun.
 func (c *client) work(ctx context.Context) {
 	for pause(ctx, time.Duration(c.rng.Int64N(int64(thinkTime)))) {
 		l := c.any()
@@ -47,9 +47,9 @@ func (c *client) work(ctx context.Context) {
 }
 
 // any returns a random node's process, or nil if that node is down.
-func (c *client) any() *life { return c.run.nodes[c.rng.IntN(len(c.run.nodes))].live.Load() }
+func (c *client) any() *process { return c.run.nodes[c.rng.IntN(len(c.run.nodes))].live.Load() }
 
-func (c *client) write(l *life, key string) {
+func (c *client) write(l *process, key string) {
 	h := c.run.history
 	o := op{client: c.i, node: l.n.name, kind: opWrite, key: key, start: h.tick(), outcome: never}
 	p := c.proposal(l, key)
@@ -74,7 +74,7 @@ func (c *client) write(l *life, key string) {
 }
 
 // proposal returns a write of a unique value. Half of the writes are conditional on the key's current revision at this node.
-func (c *client) proposal(l *life, key string) fsm.Proposal {
+func (c *client) proposal(l *process, key string) fsm.Proposal {
 	n := c.run.values.Add(1)
 	value := strconv.FormatUint(n, 10)
 	if !isSetting(key) {
@@ -97,16 +97,15 @@ func (c *client) proposal(l *life, key string) fsm.Proposal {
 	return p
 }
 
-// send sends a command through one node, or through two at once, and adds what is known
-// of it to what was known before.
-func (c *client) send(o *op, p fsm.Proposal, l, other *life) {
+// send sends a command through one node, or through two at once, and records the outcome in o.
+func (c *client) send(o *op, p fsm.Proposal, l, other *process) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
-	try := func(l *life) {
+	try := func(l *process) {
 		r, err := l.store.Apply(context.Background(), p)
 		mu.Lock()
 		defer mu.Unlock()
-		o.learn(r, err, l.dead.Load())
+		o.recordResult(r, err, l.dead.Load())
 	}
 	if other != l {
 		wg.Go(func() { try(other) })
@@ -115,8 +114,8 @@ func (c *client) send(o *op, p fsm.Proposal, l, other *life) {
 	wg.Wait()
 }
 
-// learn records one response. A response from a process that has since died counts as lost.
-func (o *op) learn(r fsm.Result, err error, dead bool) {
+// recordResult records one response. A response from a process that has since died counts as lost.
+func (o *op) recordResult(r fsm.Result, err error, dead bool) {
 	code, isRefusal := refusal(err)
 	switch {
 	case o.outcome == acked || o.outcome == refused:
@@ -126,14 +125,13 @@ func (o *op) learn(r fsm.Result, err error, dead bool) {
 		o.outcome, o.revision = acked, r.Revision
 	case isRefusal && code == fsm.CodeConflict:
 		o.outcome, o.code = refused, code
-	case !certainly(err):
+	case !certainlyNotApplied(err):
 		o.outcome = unknown
 	}
 }
 
-// certainly reports whether an error says that a command was not carried out, and will
-// not be.
-func certainly(err error) bool {
+// certainlyNotApplied reports whether an error guarantees that a command was not applied, and never will be.
+func certainlyNotApplied(err error) bool {
 	var not *consensus.NotSentError
 	switch {
 	case errors.Is(err, consensus.ErrUnknown):
@@ -144,7 +142,7 @@ func certainly(err error) bool {
 	return errors.Is(err, consensus.ErrNoQuorum) || errors.As(err, &not) || errors.Is(err, context.DeadlineExceeded)
 }
 
-func (c *client) read(l *life) {
+func (c *client) read(l *process) {
 	h := c.run.history
 	o := op{client: c.i, node: l.n.name, kind: opRead, start: h.tick(), outcome: never}
 	ctx, cancel := context.WithTimeout(context.Background(), readLimit)
@@ -157,7 +155,7 @@ func (c *client) read(l *life) {
 	h.add(o)
 }
 
-func (c *client) stale(l *life) {
+func (c *client) stale(l *process) {
 	h := c.run.history
 	o := op{client: c.i, node: l.n.name, kind: opStale, start: h.tick(), outcome: never}
 	if v := l.store.View(); v.Revision() > 0 {
@@ -167,7 +165,7 @@ func (c *client) stale(l *life) {
 	h.add(o)
 }
 
-// pause waits, or less if ctx ends. It reports whether ctx still lives.
+// pause waits for d, or until ctx ends. It reports whether ctx is still active.
 func pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -22,44 +22,44 @@ import (
 func TestCluster(t *testing.T) {
 	t.Parallel()
 	seeds(t, testtier.Size(1, 10), func(t *testing.T, seed uint64) {
-		f := newFleet(t, seed)
+		f := newClusterRun(t, seed)
 		defer f.report()
 		f.open(3 + 2*int(seed%4/3))
-		f.play(forTime(testtier.Size(time.Minute, 2*time.Minute)))
+		f.play(faultDuration(testtier.Size(time.Minute, 2*time.Minute)))
 		f.heal()
-		f.judge()
+		f.verify()
 	})
 }
 
-// fleet is a cluster of agents under one seed.
-type fleet struct {
+// clusterRun is a cluster of agents under one seed.
+type clusterRun struct {
 	*journal
 	*clustertest.Cluster
-	t      *testing.T
-	nodes  []*clustertest.Node
-	apis   []*api.Client
-	agents []atomic.Pointer[agent.Agent] // those that run
-	turns  []turn                        // held over a stop and a start
-	inject *injector
-	// spared is a node that nothing is done to, in seeds that only crash; -1: none.
+	t         *testing.T
+	nodes     []*clustertest.Node
+	apis      []*api.Client
+	agents    []atomic.Pointer[agent.Agent] // those that run
+	restartMu []chanMutex                   // held during a stop and a start
+	inject    *injector
+	// spared is the node that no fault affects, in seeds that only crash nodes; otherwise -1.
 	spared int
 
 	history history
 	writes  atomic.Uint64
 	wanted  sync.Map // what a write sets, by ID
 	users   []*user
-	seen    sightings
+	seen    observer
 	files   files
 }
 
-func newFleet(t *testing.T, seed uint64) *fleet {
-	f := &fleet{t: t, journal: newJournal(t, seed, "cluster"), spared: -1}
+func newClusterRun(t *testing.T, seed uint64) *clusterRun {
+	f := &clusterRun{t: t, journal: newJournal(t, seed, "cluster"), spared: -1}
 	f.files = files{sent: map[string]bool{}, acked: map[string]api.File{}}
-	f.seen = sightings{bad: f.fail, leaders: map[uint64]string{}, hashes: map[uint64]sight{}, last: map[*agent.Agent]sight{}}
+	f.seen = observer{fail: f.fail, leaders: map[uint64]string{}, hashes: map[uint64]observation{}, last: map[*agent.Agent]observation{}}
 	return f
 }
 
-// tasks run all the time, every so often, and take a while.
+// The tasks' interval, and the duration of each run.
 const (
 	taskEvery = 5 * time.Second
 	taskTakes = time.Second
@@ -68,7 +68,7 @@ const (
 func taskNames() []string { return []string{"t1", "t2"} }
 
 // open makes the cluster, its tasks and its users' sessions.
-func (f *fleet) open(n int) {
+func (f *clusterRun) open(n int) {
 	f.Cluster = clustertest.New(f.t, n, func(n *clustertest.Node) {
 		n.Delay = func(string) time.Duration { return taskTakes }
 		n.Log = errorLines{f, n.Name}
@@ -79,10 +79,10 @@ func (f *fleet) open(n int) {
 		f.nodes = append(f.nodes, n)
 		f.apis = append(f.apis, n.API())
 		f.agents[i].Store(n.Agent)
-		f.turns = append(f.turns, newTurn())
+		f.restartMu = append(f.restartMu, newChanMutex())
 		hosts = append(hosts, n.Host)
 	}
-	f.inject = newInjector(f.Net, hosts, dice(f.seed, "network"))
+	f.inject = newInjector(f.Net, hosts, randomFor(f.seed, "network"))
 	f.Net.SetDelay(time.Millisecond)
 	if f.seed%3 == 0 {
 		f.spared = int(f.seed/3) % n
@@ -108,10 +108,10 @@ func (f *fleet) open(n int) {
 	}
 }
 
-// clusterShapes are the faults of agents.
-func clusterShapes(crashesOnly bool) []shape {
-	var out []shape
-	for _, s := range shapes() {
+// clusterFaults returns the faults that apply to whole agents.
+func clusterFaults(crashesOnly bool) []faultKind {
+	var out []faultKind
+	for _, s := range raftFaults() {
 		switch s.what {
 		case "kill", "restart", "crash-loop", "move":
 			out = append(out, s)
@@ -128,8 +128,8 @@ func clusterShapes(crashesOnly bool) []shape {
 	return out
 }
 
-// play lets users and operators work while the plan's faults strike.
-func (f *fleet) play(d time.Duration) {
+// play runs users and operators while the plan's faults are injected.
+func (f *clusterRun) play(d time.Duration) {
 	ctx, cancel := context.WithTimeout(f.t.Context(), d)
 	defer cancel()
 	f.begin()
@@ -143,25 +143,25 @@ func (f *fleet) play(d time.Duration) {
 	}
 	work.Go(func() { f.watch(ctx) })
 	var heals sync.WaitGroup
-	for _, s := range plan(dice(f.seed, "faults"), len(f.nodes), d, clusterShapes(f.spared >= 0)) {
+	for _, s := range plan(randomFor(f.seed, "faults"), len(f.nodes), d, clusterFaults(f.spared >= 0)) {
 		if !pause(ctx, time.Until(f.began.Add(s.at))) {
 			break
 		}
-		f.strike(ctx, s, &heals)
+		f.injectFault(ctx, s, &heals)
 	}
 	<-ctx.Done()
 	heals.Wait()
 	work.Wait()
 }
 
-// strike begins a fault of the network, or does one of a node.
-func (f *fleet) strike(ctx context.Context, s strike, heals *sync.WaitGroup) {
+// injectFault starts a fault of the network or a node, and heals it in the background.
+func (f *clusterRun) injectFault(ctx context.Context, s fault, heals *sync.WaitGroup) {
 	who := resolve(s, len(f.nodes), f.central())
 	if f.spared >= 0 && slices.Contains(who, f.spared) && s.what != "move" {
 		return
 	}
 	f.log("%v (%v)", s, who)
-	f.bit(s.what)
+	f.countFault(s.what)
 	if heal, ok := f.inject.network(s, who); ok {
 		heals.Go(func() {
 			pause(ctx, s.lasts)
@@ -171,13 +171,13 @@ func (f *fleet) strike(ctx context.Context, s strike, heals *sync.WaitGroup) {
 		return
 	}
 	heals.Go(func() {
-		f.strikeNode(ctx, s, who)
+		f.injectNodeFault(ctx, s, who)
 		f.log("%s is over", s.what)
 	})
 }
 
-// strikeNode is for faults of agents, and for moves.
-func (f *fleet) strikeNode(ctx context.Context, s strike, who []int) {
+// injectNodeFault crashes, restarts or flaps agents, or moves the central role.
+func (f *clusterRun) injectNodeFault(ctx context.Context, s fault, who []int) {
 	switch s.what {
 	case "flap":
 		f.inject.flap(ctx, s, who[0])
@@ -206,22 +206,22 @@ func (f *fleet) strikeNode(ctx context.Context, s strike, who []int) {
 	}
 }
 
-// down ends an agent in some way, and starts it after a while.
-func (f *fleet) down(ctx context.Context, i int, lasts time.Duration, how func(*clustertest.Node)) {
-	f.turns[i].take()
-	defer f.turns[i].give()
+// down stops an agent with how, and starts it again after a while.
+func (f *clusterRun) down(ctx context.Context, i int, lasts time.Duration, how func(*clustertest.Node)) {
+	f.restartMu[i].lock()
+	defer f.restartMu[i].unlock()
 	if f.agents[i].Swap(nil) == nil {
 		return
 	}
 	how(f.nodes[i])
-	f.inject.again()
+	f.inject.reapplyCuts()
 	pause(ctx, lasts)
 	f.nodes[i].Start()
 	f.agents[i].Store(f.nodes[i].Agent)
 }
 
-// central is the number of the node that leads, or -1.
-func (f *fleet) central() int {
+// central returns the index of the leader, or -1.
+func (f *clusterRun) central() int {
 	for i := range f.agents {
 		if a := f.agents[i].Load(); a != nil && a.Status().IsLeader {
 			return i
@@ -231,7 +231,7 @@ func (f *fleet) central() int {
 }
 
 // heal ends every fault and waits until the cluster is healthy.
-func (f *fleet) heal() {
+func (f *clusterRun) heal() {
 	f.log("everything is healed")
 	f.Net.HealAll()
 	healed := time.Now()
@@ -244,7 +244,7 @@ func (f *fleet) heal() {
 	f.WaitVoters(len(f.nodes))
 }
 
-func (f *fleet) set(n *clustertest.Node, name string) error {
+func (f *clusterRun) set(n *clustertest.Node, name string) error {
 	if n == nil {
 		return context.Canceled
 	}
@@ -252,17 +252,17 @@ func (f *fleet) set(n *clustertest.Node, name string) error {
 	return err
 }
 
-// judge runs the final checks.
-func (f *fleet) judge() {
+// verify runs the final checks.
+func (f *clusterRun) verify() {
 	for _, u := range f.users {
 		u.settle()
 	}
-	f.judgeTasks()
-	f.judgeFiles()
+	f.verifyTasks()
+	f.verifyFiles()
 	f.WaitSame()
-	f.seen.look(f.agents)
+	f.seen.observe(f.agents)
 	view := f.nodes[0].Agent.View()
-	faults := f.judgeWrites(view)
+	faults := f.verifyWrites(view)
 	for _, what := range faults {
 		f.fail("%s", what)
 	}
@@ -271,16 +271,16 @@ func (f *fleet) judge() {
 	for _, u := range f.users {
 		good, bad = good+u.good, bad+u.bad
 	}
-	f.log("%d writes acknowledged, %d refused, %d unknown, %d not; %d reads, %d not; %d requests of users answered, %d not; %d terms led; faults %v",
+	f.log("%d writes acknowledged, %d refused, %d unknown, %d not; %d reads, %d not; %d requests of users served, %d not; %d terms led; faults %v",
 		writes, f.history.count(opWrite, refused), f.history.count(opWrite, unknown), f.history.count(opWrite, never),
-		reads, f.history.count(opRead, never), good, bad, len(f.seen.leaders), f.strikes())
+		reads, f.history.count(opRead, never), good, bad, len(f.seen.leaders), f.faultCounts())
 	if seconds := int(time.Since(f.began).Seconds()); writes < seconds/10 || reads < seconds/10 || good < seconds/2 {
-		f.fail("%d writes, %d reads and %d answers to users in %d seconds show nothing", writes, reads, good, seconds)
+		f.fail("%d writes, %d reads and %d responses to users in %d seconds are too few for a meaningful run", writes, reads, good, seconds)
 	}
 }
 
-// judgeTasks pauses the tasks, and checks that every due time has exactly one final record.
-func (f *fleet) judgeTasks() {
+// verifyTasks pauses the tasks, and checks that every due time has exactly one final record.
+func (f *clusterRun) verifyTasks() {
 	for _, name := range taskNames() {
 		f.Eventually(time.Minute, "pause of "+name, func() bool {
 			_, err := f.Central().API().PauseTask(f.t.Context(), name, "the run ends")
@@ -297,22 +297,22 @@ func (f *fleet) judgeTasks() {
 		for i, o := range all {
 			states[string(o.State)]++
 			if !o.State.Terminal() {
-				f.fail("%s, due %v, is %s", name, o.Due.Time(), o.State)
+				f.fail("%s, due %v, is %s, want a terminal state", name, o.Due.Time(), o.State)
 			}
 			if i > 0 && o.Due.Time().Sub(all[i-1].Due.Time()) != taskEvery {
-				f.fail("%s: %v follows %v", name, o.Due.Time(), all[i-1].Due.Time())
+				f.fail("%s: %v follows %v, want a gap of %v", name, o.Due.Time(), all[i-1].Due.Time(), taskEvery)
 			}
 		}
 		if least := int(time.Since(f.began)/taskEvery) / 2; len(all) < least {
-			f.fail("%s has %d occurrences", name, len(all))
+			f.fail("%s has %d occurrences, want at least %d", name, len(all), least)
 		}
 	}
 	f.log("occurrences: %v", states)
 }
 
-// errorLines takes a node's log lines and keeps those that a person must act on, or all.
+// errorLines copies a node's errors to the journal, or all of its log lines with -sim.log.
 type errorLines struct {
-	f    *fleet
+	f    *clusterRun
 	name string
 }
 
@@ -323,22 +323,22 @@ func (e errorLines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// sightings checks the agents' observed states for consistency with each other.
-type sightings struct {
-	bad     func(string, ...any)
+// observer checks the agents' observed states for consistency with each other.
+type observer struct {
+	fail    func(string, ...any)
 	leaders map[uint64]string
-	hashes  map[uint64]sight
-	last    map[*agent.Agent]sight
+	hashes  map[uint64]observation
+	last    map[*agent.Agent]observation
 }
 
-// watch looks at all agents until ctx ends.
-func (f *fleet) watch(ctx context.Context) {
+// watch observes all agents until ctx ends.
+func (f *clusterRun) watch(ctx context.Context) {
 	for pause(ctx, 100*time.Millisecond) {
-		f.seen.look(f.agents)
+		f.seen.observe(f.agents)
 	}
 }
 
-func (s *sightings) look(agents []atomic.Pointer[agent.Agent]) {
+func (s *observer) observe(agents []atomic.Pointer[agent.Agent]) {
 	for i := range agents {
 		a := agents[i].Load()
 		if a == nil {
@@ -348,7 +348,7 @@ func (s *sightings) look(agents []atomic.Pointer[agent.Agent]) {
 		before, after := a.Status(), a.Status()
 		if before.IsLeader && after.IsLeader && before.Term == after.Term {
 			if known, ok := s.leaders[after.Term]; ok && known != name {
-				s.bad("term %d has two leaders: %s and %s", after.Term, known, name)
+				s.fail("term %d has two leaders: %s and %s", after.Term, known, name)
 			}
 			s.leaders[after.Term] = name
 		}
@@ -357,12 +357,12 @@ func (s *sightings) look(agents []atomic.Pointer[agent.Agent]) {
 			continue
 		}
 		if s.last[a].at.After(v.At()) && s.last[a].set == v.ClockSet() {
-			s.bad("the clock of %s goes back, from %v to %v", name, s.last[a].at, v.At())
+			s.fail("the clock of %s goes back, from %v to %v", name, s.last[a].at, v.At())
 		}
-		now := sight{v.Hash(), v.At(), name, v.ClockSet()}
+		now := observation{v.Hash(), v.At(), name, v.ClockSet()}
 		s.last[a] = now
 		if known, ok := s.hashes[v.Revision()]; ok && known.hash != now.hash {
-			s.bad("states diverge at revision %d: %s has %.8s, %s has %.8s", v.Revision(), known.by, known.hash, name, now.hash)
+			s.fail("states diverge at revision %d: %s has %.8s, %s has %.8s", v.Revision(), known.by, known.hash, name, now.hash)
 		}
 		s.hashes[v.Revision()] = now
 	}

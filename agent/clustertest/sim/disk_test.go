@@ -24,16 +24,16 @@ import (
 type memoryDisk struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
-	seen    *content
+	visible *content
 	pending []*write
 	takes   time.Duration // duration of a write
 	fails   bool          // the next log write fails
-	// lazy makes a disk that lies: it says done at once, and writes a second later.
-	lazy bool
-	safe *content // of a lazy disk: what is durable
-	tail []*write // a lazy disk's writes that are not durable yet
+	// lazy makes the disk acknowledge a write at once, and make it durable a second later.
+	lazy    bool
+	durable *content // of a lazy disk: what is durable
+	tail    []*write // a lazy disk's writes that are not durable yet
 
-	// truncating is told what will be removed at the end of the log.
+	// truncating is called before entries are removed from the end of the log.
 	truncating func(c *content, from, to uint64)
 }
 
@@ -58,20 +58,20 @@ const (
 )
 
 func newDisk(rng *rand.Rand) *memoryDisk {
-	return &memoryDisk{rng: rng, takes: diskTakes, seen: &content{logs: map[uint64]*raft.Log{}, stable: map[string][]byte{}}}
+	return &memoryDisk{rng: rng, takes: diskTakes, visible: &content{logs: map[uint64]*raft.Log{}, stable: map[string][]byte{}}}
 }
 
 func (c *content) clone() *content {
 	return &content{logs: maps.Clone(c.logs), first: c.first, last: c.last, stable: maps.Clone(c.stable), snaps: slices.Clone(c.snaps)}
 }
 
-// apply writes something: it is in progress while the disk takes its time.
+// apply performs a write, which stays pending for the disk's simulated latency.
 func (d *memoryDisk) apply(do func(*content)) {
 	d.mu.Lock()
 	w := &write{do: do, at: time.Now()}
 	if d.lazy {
 		d.flush()
-		do(d.seen)
+		do(d.visible)
 		d.tail = append(d.tail, w)
 		d.mu.Unlock()
 		return
@@ -85,7 +85,7 @@ func (d *memoryDisk) apply(do func(*content)) {
 	time.Sleep(takes)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	do(d.seen)
+	do(d.visible)
 	d.pending = slices.DeleteFunc(d.pending, func(p *write) bool { return p == w })
 }
 
@@ -98,16 +98,16 @@ func (d *memoryDisk) atOnce(do func(*content)) {
 		d.flush()
 		d.tail = append(d.tail, &write{do: do, at: time.Now()})
 	}
-	do(d.seen)
+	do(d.visible)
 }
 
 // flush makes durable what a lazy disk has had for long enough. The caller holds mu.
 func (d *memoryDisk) flush() {
-	if d.safe == nil {
-		d.safe = d.seen.clone()
+	if d.durable == nil {
+		d.durable = d.visible.clone()
 	}
 	for len(d.tail) > 0 && time.Since(d.tail[0].at) > lazyLag {
-		d.tail[0].do(d.safe)
+		d.tail[0].do(d.durable)
 		d.tail = d.tail[1:]
 	}
 }
@@ -119,14 +119,14 @@ func (d *memoryDisk) crash(power bool) (next *memoryDisk, torn int) {
 	defer d.mu.Unlock()
 	next = newDisk(rand.New(rand.NewPCG(d.rng.Uint64(), d.rng.Uint64()))) // the old one may be in use still
 	next.lazy, next.truncating = d.lazy, d.truncating
-	next.seen = d.seen.clone()
+	next.visible = d.visible.clone()
 	if d.lazy && power {
 		d.flush()
-		next.seen = d.safe.clone()
+		next.visible = d.durable.clone()
 	}
 	for _, w := range d.pending {
 		if torn++; d.rng.IntN(2) == 0 {
-			w.do(next.seen)
+			w.do(next.visible)
 		}
 	}
 	return next, torn
@@ -139,20 +139,20 @@ func (d *memoryDisk) set(takes time.Duration, fails bool) {
 	d.takes, d.fails = takes, fails
 }
 
-// mend cancels a pending write failure.
-func (d *memoryDisk) mend() {
+// clearFailure cancels a pending write failure.
+func (d *memoryDisk) clearFailure() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.fails = false
 }
 
-func (d *memoryDisk) look(f func(*content)) {
+func (d *memoryDisk) read(f func(*content)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	f(d.seen)
+	f(d.visible)
 }
 
-// logStore is the disk's log. It refuses what raft-wal refuses.
+// logStore is the disk's log. It rejects the same calls as raft-wal.
 type logStore struct{ d *memoryDisk }
 
 var _ raft.MonotonicLogStore = logStore{}
@@ -160,18 +160,18 @@ var _ raft.MonotonicLogStore = logStore{}
 func (logStore) IsMonotonic() bool { return true }
 
 func (s logStore) FirstIndex() (i uint64, _ error) {
-	s.d.look(func(c *content) { i = c.first })
+	s.d.read(func(c *content) { i = c.first })
 	return i, nil
 }
 
 func (s logStore) LastIndex() (i uint64, _ error) {
-	s.d.look(func(c *content) { i = c.last })
+	s.d.read(func(c *content) { i = c.last })
 	return i, nil
 }
 
 func (s logStore) GetLog(i uint64, out *raft.Log) error {
 	err := raft.ErrLogNotFound
-	s.d.look(func(c *content) {
+	s.d.read(func(c *content) {
 		if l := c.logs[i]; l != nil {
 			*out, err = *l, nil
 		}
@@ -189,7 +189,7 @@ func (s logStore) StoreLogs(ls []*raft.Log) error {
 	}
 	var last uint64
 	var fails bool
-	s.d.look(func(c *content) {
+	s.d.read(func(c *content) {
 		last, fails = c.last, s.d.fails
 		s.d.fails = false
 	})
@@ -214,7 +214,7 @@ func (s logStore) StoreLogs(ls []*raft.Log) error {
 		s.d.mu.Lock()
 		defer s.d.mu.Unlock()
 		if s.d.rng.IntN(2) == 0 { // the failed write reaches the disk anyway
-			do(s.d.seen)
+			do(s.d.visible)
 		}
 		return errDisk
 	}
@@ -224,12 +224,12 @@ func (s logStore) StoreLogs(ls []*raft.Log) error {
 
 func (s logStore) DeleteRange(from, to uint64) error {
 	var first, last uint64
-	s.d.look(func(c *content) { first, last = c.first, c.last })
+	s.d.read(func(c *content) { first, last = c.first, c.last })
 	if from > first && to < last {
 		return fmt.Errorf("entries %d to %d are in the middle of %d to %d", from, to, first, last)
 	}
 	if s.d.truncating != nil && to >= last && last != 0 {
-		s.d.look(func(c *content) { s.d.truncating(c, from, to) })
+		s.d.read(func(c *content) { s.d.truncating(c, from, to) })
 	}
 	s.d.atOnce(func(c *content) { c.remove(from, to) })
 	return nil
@@ -249,7 +249,7 @@ func (c *content) remove(from, to uint64) {
 	}
 }
 
-// stableStore is where the disk has term and vote.
+// stableStore holds the disk's term and vote.
 type stableStore struct{ d *memoryDisk }
 
 func (s stableStore) Set(k, v []byte) error {
@@ -263,7 +263,7 @@ func (s stableStore) Set(k, v []byte) error {
 }
 
 func (s stableStore) Get(k []byte) (v []byte, err error) {
-	s.d.look(func(c *content) {
+	s.d.read(func(c *content) {
 		var ok bool
 		if v, ok = c.stable[string(k)]; !ok {
 			err = disk.ErrNoValue
@@ -282,7 +282,7 @@ func (s stableStore) GetUint64(k []byte) (uint64, error) {
 	return parse(v), nil
 }
 
-// snapshot is one on a disk.
+// snapshot is a Raft snapshot on a disk.
 type snapshot struct {
 	meta raft.SnapshotMeta
 	data []byte
@@ -290,10 +290,12 @@ type snapshot struct {
 
 const keepSnapshots = 2
 
-// snapStore is the disk's snapshots.
+// snapStore holds the disk's snapshots.
 type snapStore struct{ d *memoryDisk }
 
-func (s snapStore) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s snapStore) Create(
+	v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	return &sink{d: s.d, meta: raft.SnapshotMeta{
 		Version: v, ID: fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixNano()), Index: index, Term: term,
 		Configuration: conf.Clone(), ConfigurationIndex: confIndex,
@@ -301,7 +303,7 @@ func (s snapStore) Create(v raft.SnapshotVersion, index, term uint64, conf raft.
 }
 
 func (s snapStore) List() (out []*raft.SnapshotMeta, _ error) {
-	s.d.look(func(c *content) {
+	s.d.read(func(c *content) {
 		for _, snap := range c.snaps {
 			meta := snap.meta
 			out = append(out, &meta)
@@ -312,7 +314,7 @@ func (s snapStore) List() (out []*raft.SnapshotMeta, _ error) {
 
 func (s snapStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	var found *snapshot
-	s.d.look(func(c *content) {
+	s.d.read(func(c *content) {
 		for _, snap := range c.snaps {
 			if snap.meta.ID == id {
 				found = &snap
@@ -325,7 +327,7 @@ func (s snapStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &found.meta, io.NopCloser(bytes.NewReader(found.data)), nil
 }
 
-// sink takes a snapshot that is being written.
+// sink receives a snapshot that is being written.
 type sink struct {
 	d    *memoryDisk
 	meta raft.SnapshotMeta
@@ -416,7 +418,7 @@ func lastOf(t *testing.T, d *memoryDisk) uint64 {
 	return last
 }
 
-func TestDisk(t *testing.T) {
+func TestPowerCutKeepsOrLosesPendingWriteWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(rand.New(rand.NewPCG(1, 1)))
 		if err := (logStore{d}).StoreLogs(entries(1, 10, 1)); err != nil {
@@ -426,36 +428,36 @@ func TestDisk(t *testing.T) {
 		for range 20 {
 			one, _ := d.crash(true)
 			if last := lastOf(t, one); last != 10 {
-				t.Fatalf("what was written is gone: the log ends at %d", last)
+				t.Fatalf("after a power cut, the log ends at %d, want 10", last)
 			}
 			done := make(chan error, 1)
 			go func() { done <- logStore{one}.StoreLogs(entries(11, 12, 1)) }()
 			synctest.Wait()
 			if last := lastOf(t, one); last != 10 {
-				t.Fatalf("a write that is under way is seen: the log ends at %d", last)
+				t.Fatalf("during a write, the log ends at %d, want 10", last)
 			}
 			two, torn := one.crash(true)
 			switch last := lastOf(t, two); {
 			case torn != 1:
-				t.Fatalf("%d writes were under way", torn)
+				t.Fatalf("%d writes were pending, want 1", torn)
 			case last == 12:
 				kept++
 			case last == 10:
 				lost++
 			default:
-				t.Fatalf("half a write: the log ends at %d", last)
+				t.Fatalf("after a power cut during a write, the log ends at %d, want 10 or 12", last)
 			}
 			if err := <-done; err != nil || lastOf(t, one) != 12 {
-				t.Fatalf("the old process cannot go on: %v", err)
+				t.Fatalf("the write on the old disk: %v, want it to complete", err)
 			}
 		}
 		if kept == 0 || lost == 0 {
-			t.Errorf("of writes that were under way %d were kept and %d lost", kept, lost)
+			t.Errorf("%d pending writes were kept and %d lost, want some of each", kept, lost)
 		}
 	})
 }
 
-func TestLazyDiskForgets(t *testing.T) {
+func TestLazyDiskLosesRecentWritesOnlyInPowerCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(rand.New(rand.NewPCG(1, 1)))
 		d.lazy = true
@@ -468,14 +470,14 @@ func TestLazyDiskForgets(t *testing.T) {
 		kill, _ := d.crash(false)
 		power, _ := d.crash(true)
 		if k, p := lastOf(t, kill), lastOf(t, power); k != 20 || p != 10 {
-			t.Errorf("after a kill the log ends at %d, without power at %d", k, p)
+			t.Errorf("the log ends at %d after a kill and at %d after a power cut, want 20 and 10", k, p)
 		}
 	})
 }
 
-func TestBrokenDisk(t *testing.T) {
+func TestDamagedLogsAreDetected(t *testing.T) {
 	good := func() *content {
-		c := newDisk(nil).seen
+		c := newDisk(nil).visible
 		for _, l := range entries(1, 10, 2) {
 			c.logs[l.Index] = l
 		}
@@ -484,18 +486,18 @@ func TestBrokenDisk(t *testing.T) {
 		return c
 	}
 	for name, harm := range map[string]func(*content){
-		"end lost":      func(c *content) { c.remove(9, 10) },
-		"another term":  func(c *content) { c.logs[10].Term = 1 },
-		"a hole":        func(c *content) { delete(c.logs, 5) },
-		"begins late":   func(c *content) { c.remove(1, 3) },
-		"nothing at al": func(c *content) { c.remove(1, 10) },
+		"end lost":       func(c *content) { c.remove(9, 10) },
+		"another term":   func(c *content) { c.logs[10].Term = 1 },
+		"a hole":         func(c *content) { delete(c.logs, 5) },
+		"begins late":    func(c *content) { c.remove(1, 3) },
+		"nothing at all": func(c *content) { c.remove(1, 10) },
 	} {
 		c := good()
 		if why := c.broken(); why != "" {
-			t.Fatalf("a good disk is broken: %s", why)
+			t.Fatalf("broken() of an intact disk = %q, want no reason", why)
 		}
 		if harm(c); c.broken() == "" {
-			t.Errorf("%s: the disk is not broken", name)
+			t.Errorf("%s: broken() returned no reason, want one", name)
 		}
 	}
 }

@@ -6,7 +6,7 @@
 //
 //	seed --> plan of faults -------> injector --> memnet, disks, nodes
 //	     `-> clients ---> operations with their outcomes ----.
-//	                      logs, commits, states, leaders ----+--> truth, checks
+//	                      logs, commits, states, leaders ----+--> reference, checks
 //
 // These checks run throughout, and again after all faults are healed:
 //

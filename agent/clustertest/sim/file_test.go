@@ -13,12 +13,12 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// library is one whose files authors change all the time.
+// library is the one whose files the author keeps changing.
 const library = "documents"
 
 func filePaths() []string { return []string{"a.csv", "b.csv", "c/d.csv"} }
 
-// files is what authors know of the library.
+// files records what the author has sent, and what was acknowledged.
 type files struct {
 	mu    sync.Mutex
 	sent  map[string]bool     // texts
@@ -27,8 +27,8 @@ type files struct {
 }
 
 // author publishes files through any node.
-func (f *fleet) author(ctx context.Context) {
-	rng := dice(f.seed, "author")
+func (f *clusterRun) author(ctx context.Context) {
+	rng := randomFor(f.seed, "author")
 	for pause(ctx, time.Duration(rng.Int64N(int64(3*time.Second)))) {
 		at, path := rng.IntN(len(f.nodes)), filePaths()[rng.IntN(len(filePaths()))]
 		if f.agents[at].Load() != nil {
@@ -39,7 +39,7 @@ func (f *fleet) author(ctx context.Context) {
 	}
 }
 
-func (f *fleet) publish(rng *rand.Rand, at int, path string) error {
+func (f *clusterRun) publish(rng *rand.Rand, at int, path string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	text := strings.Repeat(fmt.Sprintf("%d,", f.writes.Add(1)), 1+rng.IntN(20_000)) + "end"
@@ -64,8 +64,8 @@ func (f *fleet) publish(rng *rand.Rand, at int, path string) error {
 	return nil
 }
 
-// judgeFiles waits until all folders are equal, and compares them with what was acknowledged.
-func (f *fleet) judgeFiles() {
+// verifyFiles waits until all folders are equal, and compares them with what was acknowledged.
+func (f *clusterRun) verifyFiles() {
 	f.Eventually(2*time.Minute, "the same files on each node", func() bool {
 		for _, path := range filePaths() {
 			row, err := f.apis[0].FileVersions(f.t.Context(), library, path)
@@ -85,7 +85,7 @@ func (f *fleet) judgeFiles() {
 					return false
 				}
 				if !f.files.sent[string(text)] {
-					f.fail("%s on %s has %d bytes that nobody sent", path, n.Name, len(text))
+					f.fail("%s on %s has %d bytes that no client sent", path, n.Name, len(text))
 				}
 			}
 		}
@@ -93,6 +93,6 @@ func (f *fleet) judgeFiles() {
 	})
 	f.log("%d files were published", f.files.count)
 	if least := int(time.Since(f.began).Minutes()); f.files.count < least {
-		f.fail("%d publications show nothing", f.files.count)
+		f.fail("%d publications are too few for a meaningful run", f.files.count)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// kind is what a client did.
+// kind is the type of an operation.
 type kind string
 
 const (
@@ -20,13 +20,13 @@ const (
 	opStale kind = "stale"
 )
 
-// outcome is what a client was told.
+// outcome is an operation's result as its client saw it.
 type outcome string
 
 const (
 	acked   outcome = "acked"
 	refused outcome = "refused" // by the state: it is in the log
-	never   outcome = "never"   // certainly not carried out
+	never   outcome = "never"   // certainly not applied
 	unknown outcome = "unknown"
 )
 
@@ -53,14 +53,14 @@ func (o op) String() string {
 	return s + fmt.Sprintf(": %s, revision %d %s", o.outcome, o.revision, o.code)
 }
 
-// history is what all clients did. Safe for concurrent use.
+// history records the operations of all clients. It is safe for concurrent use.
 type history struct {
 	clock atomic.Uint64
 	mu    sync.Mutex
 	ops   []op
 }
 
-// tick orders beginnings and ends.
+// tick returns the next logical time.
 func (h *history) tick() uint64 { return h.clock.Add(1) }
 
 func (h *history) add(o op) {
@@ -69,7 +69,7 @@ func (h *history) add(o op) {
 	h.ops = append(h.ops, o)
 }
 
-// count is how many operations had an outcome.
+// count returns the number of operations with the given kind and outcome.
 func (h *history) count(k kind, out outcome) (n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -83,7 +83,7 @@ func (h *history) count(k kind, out outcome) (n int) {
 
 // check compares the clients' results with the committed log. The revisions give the linearization order, so it need not be
 // searched for.
-func (t *truth) check(ops []op) (faults []string) {
+func (t *reference) check(ops []op) (faults []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, o := range ops {
@@ -100,7 +100,7 @@ func (t *truth) check(ops []op) (faults []string) {
 	return append(faults, realTime(ops)...)
 }
 
-func (t *truth) checkWrite(o op) error {
+func (t *reference) checkWrite(o op) error {
 	rev, there := t.ids[o.id]
 	code := t.commands[rev].code
 	switch {
@@ -109,12 +109,12 @@ func (t *truth) checkWrite(o op) error {
 	case o.outcome == refused && (!there || code != o.code):
 		return fmt.Errorf("a refused write: the log has it %t, at revision %d, %q", there, rev, code)
 	case o.outcome == never && there:
-		return fmt.Errorf("was said not to be carried out, and is at revision %d", rev)
+		return fmt.Errorf("was reported as not applied, but is at revision %d", rev)
 	}
 	return nil
 }
 
-func (t *truth) checkRead(o op) error {
+func (t *reference) checkRead(o op) error {
 	if o.revision > t.oracle.View().Revision() {
 		return fmt.Errorf("shows a revision that was never committed")
 	}
@@ -141,7 +141,7 @@ func realTime(ops []op) (faults []string) {
 		}
 	}
 	slices.SortFunc(all, func(a, b moment) int { return cmpUint(a.at, b.at) })
-	var newest op // of those that were answered
+	var newest op // of those that have completed
 	floor := map[*op]op{}
 	for _, m := range all {
 		if !m.end {
@@ -150,7 +150,7 @@ func realTime(ops []op) (faults []string) {
 		}
 		before, o := floor[m.op], *m.op
 		if o.revision < before.revision || o.kind == opWrite && before.kind != "" && o.revision == before.revision {
-			faults = append(faults, fmt.Sprintf("%s: goes back behind what was answered before it began (%s)", o, before))
+			faults = append(faults, fmt.Sprintf("%s: goes back behind an operation that had completed before it began (%s)", o, before))
 		}
 		if o.revision > newest.revision {
 			newest = o
@@ -161,12 +161,12 @@ func realTime(ops []op) (faults []string) {
 
 func cmdID(i byte) fsm.CommandID { return fsm.CommandID{i} }
 
-// told returns a truth with three writes to s1, at revisions 2, 3 and 5. The command at revision 4 was rejected.
-func told(t *testing.T) *truth {
+// exampleReference returns a reference with three writes to s1, at revisions 2, 3 and 5. The command at revision 4 was rejected.
+func exampleReference(t *testing.T) *reference {
 	t.Helper()
-	tr := &truth{
+	tr := &reference{
 		oracle: fsm.New(fsm.Options{}), ids: map[fsm.CommandID]uint64{}, commands: map[uint64]command{}, rows: map[string][]row{},
-		bad: func(f string, a ...any) { t.Errorf(f, a...) },
+		fail: func(f string, a ...any) { t.Errorf(f, a...) },
 	}
 	for rev, code := range map[uint64]fsm.Code{2: "", 3: "", 4: fsm.CodeConflict, 5: ""} {
 		tr.ids[cmdID(byte(rev))], tr.commands[rev] = rev, command{cmdID(byte(rev)), code}
@@ -190,7 +190,7 @@ func told(t *testing.T) *truth {
 	return tr
 }
 
-func TestCheckOfHistories(t *testing.T) {
+func TestHistoryCheckFindsEachViolation(t *testing.T) {
 	w := func(start, end uint64, id byte, out outcome, rev uint64) op {
 		return op{kind: opWrite, start: start, end: end, id: cmdID(id), key: "s1", outcome: out, revision: rev}
 	}
@@ -215,7 +215,7 @@ func TestCheckOfHistories(t *testing.T) {
 		"refused":                  {[]op{conflict}, ""},
 		"refused for another":      {[]op{wrong}, "refused write"},
 		"refused and not there":    {[]op{w(1, 2, 9, refused, 0)}, "refused write"},
-		"never, and there":         {[]op{w(1, 2, 2, never, 0)}, "not to be carried out"},
+		"never, and there":         {[]op{w(1, 2, 2, never, 0)}, "as not applied"},
 		"never":                    {[]op{w(1, 2, 9, never, 0)}, ""},
 		"unknown":                  {[]op{w(1, 2, 9, unknown, 0), w(1, 2, 2, unknown, 0)}, ""},
 		"stale read":               {[]op{w(1, 2, 3, acked, 3), r(opStale, 3, 4, 2, row{2, "a"})}, ""},
@@ -225,9 +225,9 @@ func TestCheckOfHistories(t *testing.T) {
 		"another value":            {[]op{r(opStale, 1, 2, 3, row{3, "c"})}, "shows s1"},
 		"never committed":          {[]op{r(opStale, 1, 2, 7, row{5, "c"})}, "never committed"},
 	} {
-		got := told(t).check(c.ops)
+		got := exampleReference(t).check(c.ops)
 		if c.want == "" && len(got) > 0 || c.want != "" && !strings.Contains(strings.Join(got, "\n"), c.want) {
-			t.Errorf("%s: %q, want %q", name, got, c.want)
+			t.Errorf("%s: check() = %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -18,25 +18,25 @@ type injector struct {
 
 	mu   sync.Mutex
 	rng  *rand.Rand
-	cuts map[way]int
-	late map[way][]*lateness
+	cuts map[link]int
+	late map[link][]*delayRule
 }
 
-// way is a directed link between two hosts, by index.
-type way struct{ from, to int }
+// link is a directed link between two hosts, by index.
+type link struct{ from, to int }
 
-// lateness delays a percentage of segments by a random duration.
-type lateness struct {
+// delayRule delays a percentage of segments by a random duration.
+type delayRule struct {
 	percent int
 	by      func(*rand.Rand) time.Duration
 }
 
 func newInjector(net *memnet.Net, hosts []*memnet.Host, rng *rand.Rand) *injector {
-	return &injector{net: net, hosts: hosts, rng: rng, cuts: map[way]int{}, late: map[way][]*lateness{}}
+	return &injector{net: net, hosts: hosts, rng: rng, cuts: map[link]int{}, late: map[link][]*delayRule{}}
 }
 
 // cut cuts the links until heal is called.
-func (j *injector) cut(ways ...way) (heal func()) {
+func (j *injector) cut(ways ...link) (heal func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, w := range ways {
@@ -56,25 +56,25 @@ func (j *injector) cut(ways ...way) (heal func()) {
 }
 
 // delay delays the links until heal is called.
-func (j *injector) delay(by lateness, ways ...way) (heal func()) {
+func (j *injector) delay(by delayRule, ways ...link) (heal func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, w := range ways {
 		j.late[w] = append(j.late[w], &by)
-		j.shape(w)
+		j.applyDelays(w)
 	}
 	return func() {
 		j.mu.Lock()
 		defer j.mu.Unlock()
 		for _, w := range ways {
-			j.late[w] = slices.DeleteFunc(j.late[w], func(l *lateness) bool { return l == &by })
-			j.shape(w)
+			j.late[w] = slices.DeleteFunc(j.late[w], func(l *delayRule) bool { return l == &by })
+			j.applyDelays(w)
 		}
 	}
 }
 
-// shape applies a link's combined delays to the network. The caller holds mu.
-func (j *injector) shape(w way) {
+// applyDelays applies a link's combined delays to the network. The caller holds mu.
+func (j *injector) applyDelays(w link) {
 	all := slices.Clone(j.late[w])
 	if len(all) == 0 {
 		j.net.SetLate(j.hosts[w.from], j.hosts[w.to], nil)
@@ -93,9 +93,9 @@ func (j *injector) shape(w way) {
 	})
 }
 
-// lost is what a lost segment costs: its retransmission, perhaps that one's too.
-func lost(percent int) lateness {
-	return lateness{percent, func(r *rand.Rand) time.Duration {
+// packetLoss delays segments by their retransmission time, which doubles whenever the retransmission is lost too.
+func packetLoss(percent int) delayRule {
+	return delayRule{percent, func(r *rand.Rand) time.Duration {
 		d := 200 * time.Millisecond
 		for again := d; r.IntN(100) < percent; d += again {
 			again *= 2
@@ -104,18 +104,18 @@ func lost(percent int) lateness {
 	}}
 }
 
-func upTo(ms int) lateness {
-	return lateness{100, func(r *rand.Rand) time.Duration {
+func upTo(ms int) delayRule {
+	return delayRule{100, func(r *rand.Rand) time.Duration {
 		return time.Duration(r.Int64N(int64(ms)*int64(time.Millisecond) + 1))
 	}}
 }
 
 // pairs returns the links from every host that matches from to every host that matches to.
-func (j *injector) pairs(from, to func(int) bool) (out []way) {
+func (j *injector) pairs(from, to func(int) bool) (out []link) {
 	for a := range j.hosts {
 		for b := range j.hosts {
 			if a != b && from(a) && to(b) {
-				out = append(out, way{a, b})
+				out = append(out, link{a, b})
 			}
 		}
 	}
@@ -126,18 +126,18 @@ func all(int) bool { return true }
 
 func only(i int) func(int) bool { return func(k int) bool { return k == i } }
 
-// around are the ways from and to a host.
-func (j *injector) around(i int) []way {
+// around returns the links from and to a host.
+func (j *injector) around(i int) []link {
 	return append(j.pairs(only(i), all), j.pairs(all, only(i))...)
 }
 
 // network injects s if it is a network fault, and returns a function that heals it.
-func (j *injector) network(s strike, who []int) (heal func(), ours bool) {
+func (j *injector) network(s fault, who []int) (heal func(), ours bool) {
 	switch s.what {
 	case "cut":
-		return j.cut(way{who[0], who[1]}, way{who[1], who[0]}), true
+		return j.cut(link{who[0], who[1]}, link{who[1], who[0]}), true
 	case "cut-one-way":
-		return j.cut(way{who[0], who[1]}), true
+		return j.cut(link{who[0], who[1]}), true
 	case "isolate":
 		return j.cut(j.around(who[0])...), true
 	case "mute":
@@ -153,11 +153,11 @@ func (j *injector) network(s strike, who []int) (heal func(), ours bool) {
 		near := func(i int) bool { return i != who[1] && i != who[2] }
 		return j.cut(append(j.pairs(far, near), j.pairs(near, far)...)...), true
 	case "loss":
-		return j.delay(lost(s.size), j.pairs(all, all)...), true
+		return j.delay(packetLoss(s.size), j.pairs(all, all)...), true
 	case "jitter":
 		return j.delay(upTo(s.size), j.pairs(all, all)...), true
 	case "slow-link":
-		return j.delay(upTo(s.size), way{who[0], who[1]}, way{who[1], who[0]}), true
+		return j.delay(upTo(s.size), link{who[0], who[1]}, link{who[1], who[0]}), true
 	case "break":
 		j.net.Break(j.hosts[who[0]], j.hosts[who[1]])
 		return func() {}, true
@@ -165,8 +165,8 @@ func (j *injector) network(s strike, who []int) (heal func(), ours bool) {
 	return nil, false
 }
 
-// flap cuts a host off and lets it back, again and again.
-func (j *injector) flap(ctx context.Context, s strike, host int) {
+// flap repeatedly isolates a host and reconnects it.
+func (j *injector) flap(ctx context.Context, s fault, host int) {
 	for end := time.Now().Add(s.lasts); time.Now().Before(end) && ctx.Err() == nil; {
 		heal := j.cut(j.around(host)...)
 		pause(ctx, time.Duration(s.size)*time.Millisecond)
@@ -175,8 +175,8 @@ func (j *injector) flap(ctx context.Context, s strike, host int) {
 	}
 }
 
-// again reapplies the active cuts after other code has healed a host.
-func (j *injector) again() {
+// reapplyCuts reapplies the active cuts after other code has healed a host.
+func (j *injector) reapplyCuts() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for w, n := range j.cuts {
@@ -186,14 +186,14 @@ func (j *injector) again() {
 	}
 }
 
-// strike makes one fault happen, and ends it; sooner if ctx ends.
-func (r *run) strike(ctx context.Context, s strike) {
+// injectFault injects one fault at its time, and heals it after its duration or when ctx ends.
+func (r *raftRun) injectFault(ctx context.Context, s fault) {
 	if !pause(ctx, time.Until(r.began.Add(s.at))) {
 		return
 	}
 	who := resolve(s, len(r.nodes), r.leader())
 	r.log("%v (%v)", s, who)
-	r.bit(s.what)
+	r.countFault(s.what)
 	if heal, ok := r.inject.network(s, who); ok {
 		pause(ctx, s.lasts)
 		heal()
@@ -218,13 +218,13 @@ func (r *run) strike(ctx context.Context, s strike) {
 	case "move", "demote", "remove", "reborn":
 		r.change(ctx, s, who)
 	default:
-		r.strikeNode(ctx, s, n)
+		r.injectNodeFault(ctx, s, n)
 	}
 	r.log("%s is over", s.what)
 }
 
 // resolve replaces the placeholder leader in s.nodes with an actual node, allowing for a leader that is already in the list.
-func resolve(s strike, n, lead int) []int {
+func resolve(s fault, n, lead int) []int {
 	who := slices.Clone(s.nodes)
 	i := slices.Index(who, leader)
 	if i < 0 {
@@ -245,8 +245,8 @@ func resolve(s strike, n, lead int) []int {
 	return who
 }
 
-// strikeNode is for faults of processes, machines and disks.
-func (r *run) strikeNode(ctx context.Context, s strike, n *node) {
+// injectNodeFault injects a fault of a process, a machine or a disk.
+func (r *raftRun) injectNodeFault(ctx context.Context, s fault, n *node) {
 	switch s.what {
 	case "kill":
 		r.down(ctx, n, s.lasts, func() { n.crash(false) })
@@ -266,49 +266,49 @@ func (r *run) strikeNode(ctx context.Context, s strike, n *node) {
 			}
 		}
 	case "slow-disk":
-		n.disks(time.Duration(s.size)*time.Millisecond, false)
+		n.setDisk(time.Duration(s.size)*time.Millisecond, false)
 		pause(ctx, s.lasts)
-		n.disks(diskTakes, false)
+		n.setDisk(diskTakes, false)
 	case "hung-disk":
-		n.doom(hangs, false)
+		n.breakDisk(hangs, false)
 		pause(ctx, hangs)
-		n.disks(diskTakes, false)
+		n.setDisk(diskTakes, false)
 	case "failed-sync":
-		n.doom(diskTakes, true)
+		n.breakDisk(diskTakes, true)
 	default:
 		r.fail("there is no fault %s", s.what)
 	}
 }
 
-// disks sets how the node's disk behaves now.
-func (n *node) disks(takes time.Duration, fails bool) {
-	n.turn.take()
-	defer n.turn.give()
+// setDisk sets how the node's disk behaves now.
+func (n *node) setDisk(takes time.Duration, fails bool) {
+	n.restartMu.lock()
+	defer n.restartMu.unlock()
 	n.disk.set(takes, fails)
 }
 
-// doom injects a disk fault that the running process must not survive.
-func (n *node) doom(takes time.Duration, fails bool) {
-	n.turn.take()
-	defer n.turn.give()
+// breakDisk injects a disk fault that the running process must not survive.
+func (n *node) breakDisk(takes time.Duration, fails bool) {
+	n.restartMu.lock()
+	defer n.restartMu.unlock()
 	if l := n.live.Load(); l != nil {
 		l.doomed.Store(true)
 		l.disk.set(takes, fails)
 	}
 }
 
-// down ends a node in some way and starts it after a while.
-func (r *run) down(ctx context.Context, n *node, lasts time.Duration, end func()) {
-	n.turn.take()
+// down stops a node with end, and starts it again after a while.
+func (r *raftRun) down(ctx context.Context, n *node, lasts time.Duration, end func()) {
+	n.restartMu.lock()
 	end()
-	n.turn.give()
+	n.restartMu.unlock()
 	pause(ctx, lasts)
 	r.up(n)
 }
 
-func (r *run) up(n *node) {
-	n.turn.take()
-	defer n.turn.give()
+func (r *raftRun) up(n *node) {
+	n.restartMu.lock()
+	defer n.restartMu.unlock()
 	if n.live.Load() != nil || r.closing.Load() {
 		return
 	}
@@ -318,13 +318,13 @@ func (r *run) up(n *node) {
 }
 
 // powerCut cuts the machines' power. Their peers receive no connection resets.
-func (r *run) powerCut(ctx context.Context, lasts time.Duration, nodes ...*node) {
+func (r *raftRun) powerCut(ctx context.Context, lasts time.Duration, nodes ...*node) {
 	var heals []func()
 	for _, n := range nodes {
 		heals = append(heals, r.inject.cut(r.inject.around(slices.Index(r.nodes, n))...))
-		n.turn.take()
+		n.restartMu.lock()
 		n.crash(true)
-		n.turn.give()
+		n.restartMu.unlock()
 	}
 	pause(ctx, lasts)
 	for i, n := range nodes {
@@ -334,7 +334,7 @@ func (r *run) powerCut(ctx context.Context, lasts time.Duration, nodes ...*node)
 }
 
 // change injects a membership fault. Only one runs at a time.
-func (r *run) change(ctx context.Context, s strike, who []int) {
+func (r *raftRun) change(ctx context.Context, s fault, who []int) {
 	n := r.nodes[who[0]]
 	if s.what == "move" {
 		if l := r.leading(); l != nil {
@@ -353,7 +353,7 @@ func (r *run) change(ctx context.Context, s strike, who []int) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if l.n == n { // a leader that goes gives its role away first, as the autopilot has it
+	if l.n == n { // as in the autopilot, a leader hands over before it leaves
 		other := r.nodes[(slices.Index(r.nodes, n)+1)%len(r.nodes)]
 		if err := l.store.Handover(ctx, other.id); err != nil {
 			r.log("%s: %v", s.what, err)
@@ -374,7 +374,7 @@ func (r *run) change(ctx context.Context, s strike, who []int) {
 	if s.what == "reborn" {
 		r.down(ctx, n, s.lasts, func() {
 			n.crash(true)
-			n.disk = newDisk(r.diskDice())
+			n.disk = newDisk(r.diskRandom())
 			n.disk.lazy = r.lazy
 		})
 	} else {
@@ -383,8 +383,8 @@ func (r *run) change(ctx context.Context, s strike, who []int) {
 	_ = r.vote(ctx, n) // on failure, the final healing promotes it
 }
 
-// vote makes a node a voter, whoever leads.
-func (r *run) vote(ctx context.Context, n *node) error {
+// vote makes a node a voter, and retries at each new leader.
+func (r *raftRun) vote(ctx context.Context, n *node) error {
 	for {
 		err := consensus.ErrNoQuorum
 		if l := r.leading(); l != nil {

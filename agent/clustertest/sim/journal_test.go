@@ -21,7 +21,7 @@ var (
 	repeats    = flag.Int("sim.repeat", 1, "run each seed this often")
 	operations = flag.Int64("sim.operations", 0, "how many seats are given out and taken back; 0: the default of the test tier")
 	withLogs   = flag.Bool("sim.log", false, "print the nodes' log lines, too")
-	lazy       = flag.Bool("sim.lazy", false, "disks lie about what they have written: the simulation must fail")
+	lazy       = flag.Bool("sim.lazy", false, "disks acknowledge writes that are not durable, so the simulation must fail")
 )
 
 // seeds calls f in a subtest for each seed that the flags select, or for count seeds if they select none. The race
@@ -51,40 +51,40 @@ func seeds(t *testing.T, count int, f func(t *testing.T, seed uint64)) {
 	}
 }
 
-// forTime returns the duration of the faults: that of the flag -sim.for, or else the given one.
-func forTime(otherwise time.Duration) time.Duration {
+// faultDuration returns the duration of the faults: that of the flag -sim.for, or else the given one.
+func faultDuration(otherwise time.Duration) time.Duration {
 	if *lasting > 0 {
 		return *lasting
 	}
 	return otherwise
 }
 
-// journal is what happened in a run. Safe for concurrent use.
+// journal records the events and violations of a run. It is safe for concurrent use.
 type journal struct {
 	test  *testing.T
 	seed  uint64
 	what  string // raft, cluster or seats
 	began time.Time
 
-	mu     sync.Mutex
-	faults int
-	trace  []string
-	struck map[string]int
+	mu         sync.Mutex
+	violations int
+	trace      []string
+	injected   map[string]int
 }
 
 func newJournal(t *testing.T, seed uint64, what string) *journal {
-	return &journal{test: t, seed: seed, what: what, began: time.Now(), struck: map[string]int{}}
+	return &journal{test: t, seed: seed, what: what, began: time.Now(), injected: map[string]int{}}
 }
 
-// begin is when the plan begins.
+// begin sets the time from which the plan and the journal count.
 func (j *journal) begin() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.began = time.Now()
 }
 
-// mostFaults limits the violations reported per run, because the first is the one that matters.
-const mostFaults = 10
+// maxViolations limits the violations reported per run, because the first is the one that matters.
+const maxViolations = 10
 
 // fail reports a violation.
 func (j *journal) fail(format string, args ...any) {
@@ -92,7 +92,7 @@ func (j *journal) fail(format string, args ...any) {
 	j.log("WRONG: %s", what)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.faults++; j.faults <= mostFaults {
+	if j.violations++; j.violations <= maxViolations {
 		j.test.Errorf("seed %d, at %v: %s", j.seed, time.Since(j.began), what)
 	}
 }
@@ -100,27 +100,27 @@ func (j *journal) fail(format string, args ...any) {
 func (j *journal) failed() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.faults > 0
+	return j.violations > 0
 }
 
-// log adds a line to what happened.
+// log adds a line to the journal.
 func (j *journal) log(format string, args ...any) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.trace = append(j.trace, fmt.Sprintf("%10v  ", time.Since(j.began).Round(time.Microsecond))+fmt.Sprintf(format, args...))
 }
 
-// bit counts an injected fault.
-func (j *journal) bit(what string) {
+// countFault counts an injected fault.
+func (j *journal) countFault(what string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.struck[what]++
+	j.injected[what]++
 }
 
-func (j *journal) strikes() map[string]int {
+func (j *journal) faultCounts() map[string]int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return maps.Clone(j.struck)
+	return maps.Clone(j.injected)
 }
 
 // report prints the journal if the run failed or a single seed was requested.

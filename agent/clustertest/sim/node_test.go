@@ -25,25 +25,25 @@ type node struct {
 	id   peer.ID
 	name string
 	host *memnet.Host
-	run  *run
+	run  *raftRun
 
-	ahead atomic.Int64         // of its wall clock
-	live  atomic.Pointer[life] // nil while it is down
-	turn  turn                 // held over a stop and a start
-	disk  *memoryDisk          // under turn
-	boots uint64               // under turn
-	votes sync.Map             // candidate, by term
+	ahead     atomic.Int64            // of its wall clock
+	live      atomic.Pointer[process] // nil while it is down
+	restartMu chanMutex               // held during a stop and a start
+	disk      *memoryDisk             // guarded by restartMu
+	boots     uint64                  // guarded by restartMu
+	votes     sync.Map                // candidate, by term
 }
 
-// turn is a mutex that does not block fake time while a goroutine waits for it.
-type turn chan struct{}
+// chanMutex is a mutex that does not block fake time while a goroutine waits for it.
+type chanMutex chan struct{}
 
-func newTurn() turn  { return make(turn, 1) }
-func (t turn) take() { t <- struct{}{} }
-func (t turn) give() { <-t }
+func newChanMutex() chanMutex { return make(chanMutex, 1) }
+func (t chanMutex) lock()     { t <- struct{}{} }
+func (t chanMutex) unlock()   { <-t }
 
-// life is one process of a node.
-type life struct {
+// process is one run of a node, from a start to a stop or crash.
+type process struct {
 	n     *node
 	fsm   *fsm.FSM
 	store *consensus.Store
@@ -54,7 +54,7 @@ type life struct {
 	shut  bool
 	dead  atomic.Bool // crashed; its output is discarded
 
-	doomed atomic.Bool // its disk was made to fail: it may end by itself
+	doomed atomic.Bool // its disk was made to fail: it may exit on its own
 
 	// Only the observer uses these fields.
 	revision uint64
@@ -69,7 +69,7 @@ const (
 	forwardPort = ":14745"
 )
 
-// port is a listener that knows what it has accepted, as the cluster port does.
+// port is a listener that tracks its connections, as the cluster port does.
 type port struct {
 	net.Listener
 	mu     sync.Mutex
@@ -94,7 +94,7 @@ func (p *port) Accept() (net.Conn, error) {
 
 // shut closes the port and its connections.
 func (p *port) shut() {
-	_ = p.Listener.Close() // a second time is no harm
+	_ = p.Listener.Close() // closing twice is harmless
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
@@ -103,11 +103,11 @@ func (p *port) shut() {
 	p.conns, p.closed = nil, true
 }
 
-// start starts the node on its disk. The caller holds turn.
+// start starts the node on its disk. The caller holds restartMu.
 func (n *node) start() error {
-	l := &life{n: n, fsm: fsm.New(fsm.Options{}), disk: n.disk}
+	l := &process{n: n, fsm: fsm.New(fsm.Options{}), disk: n.disk}
 	var why string
-	n.disk.look(func(c *content) { why = c.broken() })
+	n.disk.read(func(c *content) { why = c.broken() })
 	if why != "" {
 		n.run.fail("%s: the disk has lost what was acknowledged: %s", n.name, why)
 	}
@@ -119,7 +119,7 @@ func (n *node) start() error {
 		l.ports = append(l.ports, &port{Listener: ln})
 	}
 	n.disk.truncating = n.truncating
-	n.disk.mend()
+	n.disk.clearFailure()
 	n.boots++
 	var err error
 	l.store, err = consensus.Open(consensus.Config{
@@ -155,15 +155,15 @@ func (n *node) truncating(c *content, from, to uint64) {
 		snap = c.snaps[0].meta.Index
 	}
 	for i := max(from, snap+1); i <= to; i++ {
-		if l := c.logs[i]; l != nil && n.run.truth.isCommitted(i, l.Term) {
-			n.run.fail("%s gives up entry %d of term %d, which was committed", n.name, i, l.Term)
+		if l := c.logs[i]; l != nil && n.run.reference.isCommitted(i, l.Term) {
+			n.run.fail("%s deletes entry %d of term %d, which was committed", n.name, i, l.Term)
 			return
 		}
 	}
 }
 
-// dial reaches other nodes while the process lives.
-func (l *life) dial(at string) func(context.Context, peer.ID) (net.Conn, error) {
+// dial returns a function that connects to other nodes until the process dies.
+func (l *process) dial(at string) func(context.Context, peer.ID) (net.Conn, error) {
 	return func(ctx context.Context, to peer.ID) (net.Conn, error) {
 		other := l.n.run.node(to)
 		if l.dead.Load() || other == nil {
@@ -185,7 +185,7 @@ func (l *life) dial(at string) func(context.Context, peer.ID) (net.Conn, error) 
 }
 
 // crash kills the process and freezes its disk's contents. Its remaining goroutines exit without any visible effect. The caller
-// holds turn.
+// holds restartMu.
 func (n *node) crash(power bool) {
 	l := n.live.Swap(nil)
 	if l == nil {
@@ -199,7 +199,7 @@ func (n *node) crash(power bool) {
 	n.run.wg.Go(func() { l.close() })
 }
 
-// stop stops the process gracefully. The caller holds turn.
+// stop stops the process gracefully. The caller holds restartMu.
 func (n *node) stop() {
 	if l := n.live.Swap(nil); l != nil {
 		l.close()
@@ -209,7 +209,7 @@ func (n *node) stop() {
 
 // close closes the connections, as the cluster port does when it closes, and then the
 // store.
-func (l *life) close() {
+func (l *process) close() {
 	for _, p := range l.ports {
 		p.shut()
 	}
@@ -229,7 +229,7 @@ func (l *life) close() {
 
 const closeWithin = time.Minute
 
-// watched is a log store that reports each write to the truth.
+// watched is a log store that reports each write to the reference.
 type watched struct {
 	logStore
 	n *node
@@ -243,14 +243,14 @@ func (w watched) StoreLogs(ls []*raft.Log) error {
 		one := *l
 		copies[i] = &one
 	}
-	w.n.run.truth.wrote(w.n.name, copies)
+	w.n.run.reference.wrote(w.n.name, copies)
 	return w.logStore.StoreLogs(ls)
 }
 
 // voter is a stable store that checks that a node votes only once per term, across restarts.
 type voter struct {
 	stableStore
-	l *life
+	l *process
 }
 
 // SetUint64 records a vote when its term is written, which completes it.
@@ -267,9 +267,8 @@ func (v voter) SetUint64(k []byte, term uint64) error {
 	return v.stableStore.SetUint64(k, term)
 }
 
-// forwarder sends a command to the leader over the network. What travels is a number: the
-// command and the response stay in memory.
-type forwarder struct{ l *life }
+// forwarder sends a command to the leader. Only a number crosses the network; the command and the response stay in memory.
+type forwarder struct{ l *process }
 
 // call is one forwarded command.
 type call struct {
@@ -278,7 +277,7 @@ type call struct {
 	err    error
 }
 
-// calls are those in progress in a run. Safe for concurrent use.
+// calls holds the forwarded commands that are in progress. It is safe for concurrent use.
 type calls struct {
 	mu   sync.Mutex
 	last uint64
@@ -329,8 +328,8 @@ func (f forwarder) Apply(ctx context.Context, to peer.ID, p fsm.Proposal) (fsm.R
 
 const forwardTimeout = 5 * time.Second
 
-// serve answers forwarded commands.
-func (l *life) serve() {
+// serve applies forwarded commands.
+func (l *process) serve() {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
@@ -362,12 +361,12 @@ func (l *life) serve() {
 }
 
 // leading reports whether the process leads, and which term.
-func (l *life) leading() (term uint64, yes bool) {
+func (l *process) leading() (term uint64, yes bool) {
 	st := l.store.Status()
 	return st.Term, st.IsLeader
 }
 
-func (r *run) node(id peer.ID) *node {
+func (r *raftRun) node(id peer.ID) *node {
 	i := slices.IndexFunc(r.nodes, func(n *node) bool { return n.id == id })
 	if i < 0 {
 		return nil
@@ -375,8 +374,8 @@ func (r *run) node(id peer.ID) *node {
 	return r.nodes[i]
 }
 
-// remote tells who dialed.
-func (r *run) remote(c net.Conn) (peer.ID, bool) {
+// remote returns the node that opened a connection.
+func (r *raftRun) remote(c net.Conn) (peer.ID, bool) {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	for _, n := range r.nodes {
 		if n.host.IP() == host {

@@ -19,9 +19,9 @@ func settings() []string { return []string{"door.max_body_bytes", "engine.max_se
 // leastValue is high enough that the written limits never take effect.
 const leastValue = 100_000
 
-// operate is an operator who uses the API of any node.
-func (f *fleet) operate(ctx context.Context, i int) {
-	rng := dice(f.seed, fmt.Sprintf("operator %d", i))
+// operate reads and writes settings through random nodes until ctx ends.
+func (f *clusterRun) operate(ctx context.Context, i int) {
+	rng := randomFor(f.seed, fmt.Sprintf("operator %d", i))
 	for pause(ctx, time.Duration(rng.Int64N(int64(time.Second)))) {
 		at, what, key := rng.IntN(len(f.nodes)), rng.IntN(100), settings()[rng.IntN(len(settings()))]
 		switch {
@@ -34,13 +34,13 @@ func (f *fleet) operate(ctx context.Context, i int) {
 	}
 }
 
-func (f *fleet) write(rng *rand.Rand, client, at int, key string) {
+func (f *clusterRun) write(rng *rand.Rand, client, at int, key string) {
 	n := leastValue + f.writes.Add(1)
 	o := op{client: client, node: f.nodes[at].Name, kind: opWrite, key: key, start: f.history.tick(), outcome: never}
 	binary.BigEndian.PutUint64(o.id[:], n)
 	f.wanted.Store(o.id, strconv.FormatUint(n, 10))
 	opts := []api.Option{api.Idempotent(fmt.Sprintf("w%d", n))}
-	if rng.IntN(3) == 0 { // on the condition that nobody has changed it
+	if rng.IntN(3) == 0 { // on the condition that it has not changed
 		if s, err := f.apis[at].Setting(context.Background(), key, api.Stale()); err == nil && s.Etag != "" {
 			opts = append(opts, api.IfMatch(s.Etag))
 		}
@@ -50,10 +50,10 @@ func (f *fleet) write(rng *rand.Rand, client, at int, key string) {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		_, err := f.apis[at].SetSetting(ctx, key, strconv.FormatUint(n, 10), opts...)
 		cancel()
-		if o.told(err); o.outcome != acked {
+		if o.recordAPIResult(err); o.outcome != acked {
 			f.log("%s (%d): %v", o, n, err)
 		}
-		f.internal(o, err)
+		f.failIfInternal(o, err)
 		if agent == nil || agent != f.agents[at].Load() {
 			o.outcome = unknown // the agent has crashed, so its response does not count
 		}
@@ -66,15 +66,15 @@ func (f *fleet) write(rng *rand.Rand, client, at int, key string) {
 	f.history.add(o)
 }
 
-// internal reports a response that says that the agent failed.
-func (f *fleet) internal(o op, err error) {
+// failIfInternal reports an internal error as a violation.
+func (f *clusterRun) failIfInternal(o op, err error) {
 	if p := new(api.Problem); errors.As(err, &p) && p.Code == api.CodeInternal {
 		f.fail("%s: %v", o, err)
 	}
 }
 
-// told records the outcome of an API call.
-func (o *op) told(err error) {
+// recordAPIResult records the outcome of an API call.
+func (o *op) recordAPIResult(err error) {
 	var p *api.Problem
 	switch {
 	case err == nil:
@@ -91,13 +91,13 @@ func (o *op) told(err error) {
 	}
 }
 
-func (f *fleet) read(client, at int, key string) {
+func (f *clusterRun) read(client, at int, key string) {
 	agent := f.agents[at].Load()
 	o := op{client: client, node: f.nodes[at].Name, kind: opRead, key: key, start: f.history.tick(), outcome: never}
 	ctx, cancel := context.WithTimeout(context.Background(), readLimit)
 	defer cancel()
 	s, err := f.apis[at].Setting(ctx, key)
-	f.internal(o, err)
+	f.failIfInternal(o, err)
 	if err == nil && !s.Stale && agent != nil && agent == f.agents[at].Load() {
 		o.outcome, o.revision, o.rows = acked, s.Revision, []row{{s.Modified, s.Value}}
 	}
@@ -105,8 +105,8 @@ func (f *fleet) read(client, at int, key string) {
 	f.history.add(o)
 }
 
-// judgeWrites compares the operators' results with the audit log, which has a row for each write.
-func (f *fleet) judgeWrites(v fsm.View) (faults []string) {
+// verifyWrites compares the operators' results with the audit log, which has a row for each write.
+func (f *clusterRun) verifyWrites(v fsm.View) (faults []string) {
 	rows := map[string][]row{}         // by key
 	revisions := map[string][]uint64{} // by key and value
 	for a := range v.Audit(0) {
@@ -120,7 +120,8 @@ func (f *fleet) judgeWrites(v fsm.View) (faults []string) {
 		o := &ops[i]
 		if o.kind == opRead {
 			if o.outcome == acked && o.rows[0] != lastRow(rows[o.key], o.revision, o.rows[0]) {
-				faults = append(faults, fmt.Sprintf("%s: shows %+v, the journal has %+v", o, o.rows[0], lastRow(rows[o.key], o.revision, o.rows[0])))
+				faults = append(faults,
+					fmt.Sprintf("%s: shows %+v, the journal has %+v", o, o.rows[0], lastRow(rows[o.key], o.revision, o.rows[0])))
 			}
 			continue
 		}
@@ -128,11 +129,11 @@ func (f *fleet) judgeWrites(v fsm.View) (faults []string) {
 		at := revisions[o.key+" "+value.(string)]
 		switch {
 		case len(at) > 1:
-			faults = append(faults, fmt.Sprintf("%s: was carried out at revisions %v", o, at))
+			faults = append(faults, fmt.Sprintf("%s: was applied at revisions %v", o, at))
 		case o.outcome == acked && len(at) == 0:
 			faults = append(faults, fmt.Sprintf("%s: an acknowledged write is lost", o))
 		case (o.outcome == never || o.outcome == refused) && len(at) > 0:
-			faults = append(faults, fmt.Sprintf("%s: was carried out at revision %d (%s)", o, at[0], value))
+			faults = append(faults, fmt.Sprintf("%s: was applied at revision %d (%s)", o, at[0], value))
 		case o.outcome == acked:
 			o.revision = at[0]
 		}
@@ -140,8 +141,7 @@ func (f *fleet) judgeWrites(v fsm.View) (faults []string) {
 	return append(faults, realTime(ops)...)
 }
 
-// lastRow is what a setting has at a revision. Before anybody has written it, it has its
-// default, as it was read.
+// lastRow returns a setting's row at a revision. Before the first write, it has the default, which is taken from read.
 func lastRow(all []row, rev uint64, read row) row {
 	last := row{0, read.value}
 	for _, r := range all {

@@ -11,18 +11,18 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// strike is one fault of a plan.
-type strike struct {
+// fault is one entry of a plan.
+type fault struct {
 	at, lasts time.Duration // since the clients began
 	what      string
-	nodes     []int // by number from 0; leader stands for whoever leads then
+	nodes     []int // by number from 0; leader stands for the leader at that time
 	size      int   // depending on the fault: milliseconds, a count, or a bit mask
 }
 
-// leader in strike.nodes is whoever leads when the fault strikes, or node 0.
+// leader in fault.nodes stands for the leader at the time of the fault, or node 0 if there is none.
 const leader = -1
 
-func (s strike) String() string {
+func (s fault) String() string {
 	who := make([]string, len(s.nodes))
 	for i, n := range s.nodes {
 		if who[i] = fmt.Sprintf("n%d", n+1); n == leader {
@@ -32,8 +32,8 @@ func (s strike) String() string {
 	return fmt.Sprintf("%s %s size %d for %v", s.what, strings.Join(who, ","), s.size, s.lasts)
 }
 
-// shape holds the parameters for generating one kind of fault.
-type shape struct {
+// faultKind holds the parameters for generating one kind of fault.
+type faultKind struct {
 	what   string
 	weight int
 	nodes  int           // how many it needs; 0: none
@@ -45,15 +45,15 @@ func between(from, to int) func(*rand.Rand) int {
 	return func(r *rand.Rand) int { return from + r.IntN(to-from+1) }
 }
 
-// shapes are the faults of stores.
-func shapes() []shape {
+// raftFaults returns the faults that apply to Raft stores.
+func raftFaults() []faultKind {
 	none := between(0, 0)
-	return []shape{
+	return []faultKind{
 		{"cut", 4, 2, 12 * time.Second, none},                       // between two, both ways
-		{"cut-one-way", 4, 2, 12 * time.Second, none},               // the first is not heard by the second
+		{"cut-one-way", 4, 2, 12 * time.Second, none},               // from the first to the second
 		{"isolate", 5, 1, 12 * time.Second, none},                   // from all others
-		{"mute", 3, 1, 10 * time.Second, none},                      // hears, and is heard by nobody
-		{"deaf", 3, 1, 10 * time.Second, none},                      // is heard, and hears nobody
+		{"mute", 3, 1, 10 * time.Second, none},                      // receives, but cannot send
+		{"deaf", 3, 1, 10 * time.Second, none},                      // sends, but cannot receive
 		{"split", 4, 0, 12 * time.Second, between(1, 30)},           // by the bits of size
 		{"bridge", 3, 3, 12 * time.Second, none},                    // the first two do not see each other
 		{"flap", 3, 1, 8 * time.Second, between(50, 900)},           // isolated and back, every size ms
@@ -64,7 +64,7 @@ func shapes() []shape {
 		{"kill", 6, 1, 6 * time.Second, none},                       // the process
 		{"power", 6, 1, 8 * time.Second, none},                      // the machine
 		{"power-all", 3, 0, 3 * time.Second, none},                  // of all machines
-		{"crash-loop", 3, 0, 0, between(2, 6)},                      // whoever leads, size times
+		{"crash-loop", 3, 0, 0, between(2, 6)},                      // the current leader, size times
 		{"restart", 3, 1, 2 * time.Second, none},                    // gracefully
 		{"slow-disk", 4, 1, 10 * time.Second, between(10, 400)},     // ms, a write
 		{"hung-disk", 1, 1, 0, none},                                // for longer than the node tolerates
@@ -78,11 +78,11 @@ func shapes() []shape {
 	}
 }
 
-// rest is the longest time between two faults' beginnings.
-const rest = 8 * time.Second
+// maxFaultGap is the longest time between two faults' beginnings.
+const maxFaultGap = 8 * time.Second
 
 // plan draws the faults of a run.
-func plan(r *rand.Rand, nodes int, d time.Duration, kinds []shape) (out []strike) {
+func plan(r *rand.Rand, nodes int, d time.Duration, kinds []faultKind) (out []fault) {
 	total := 0
 	for _, k := range kinds {
 		total += k.weight
@@ -90,7 +90,7 @@ func plan(r *rand.Rand, nodes int, d time.Duration, kinds []shape) (out []strike
 	for at := time.Second; at < d; {
 		for range 1 + r.IntN(3)/2 { // one of three times, two at once
 			k := pick(r, kinds, total)
-			s := strike{at: at, what: k.what, size: k.size(r)}
+			s := fault{at: at, what: k.what, size: k.size(r)}
 			if k.lasts > 0 {
 				s.lasts = k.lasts/5 + time.Duration(r.Int64N(int64(k.lasts*4/5)))
 			}
@@ -100,12 +100,12 @@ func plan(r *rand.Rand, nodes int, d time.Duration, kinds []shape) (out []strike
 			}
 			out = append(out, s)
 		}
-		at += 200*time.Millisecond + time.Duration(r.Int64N(int64(rest)))
+		at += 200*time.Millisecond + time.Duration(r.Int64N(int64(maxFaultGap)))
 	}
 	return out
 }
 
-func pick(r *rand.Rand, kinds []shape, total int) shape {
+func pick(r *rand.Rand, kinds []faultKind, total int) faultKind {
 	n := r.IntN(total)
 	for _, k := range kinds {
 		if n -= k.weight; n < 0 {
@@ -115,8 +115,8 @@ func pick(r *rand.Rand, kinds []shape, total int) shape {
 	return kinds[0]
 }
 
-// dice returns the random source for one purpose within a seed's run.
-func dice(seed uint64, purpose string) *rand.Rand {
+// randomFor returns the random source for one purpose within a seed's run.
+func randomFor(seed uint64, purpose string) *rand.Rand {
 	var h uint64 = 14695981039346656037
 	for _, c := range []byte(purpose) {
 		h = (h ^ uint64(c)) * 1099511628211
@@ -124,13 +124,13 @@ func dice(seed uint64, purpose string) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, h))
 }
 
-func TestPlanIsTheSeeds(t *testing.T) {
-	draw := func(seed uint64) []strike { return plan(dice(seed, "faults"), 5, 10*time.Minute, shapes()) }
-	if diff := cmp.Diff(draw(7), draw(7), cmp.AllowUnexported(strike{})); diff != "" {
-		t.Error(diff)
+func TestSeedDeterminesVariedFaultPlan(t *testing.T) {
+	draw := func(seed uint64) []fault { return plan(randomFor(seed, "faults"), 5, 10*time.Minute, raftFaults()) }
+	if diff := cmp.Diff(draw(7), draw(7), cmp.AllowUnexported(fault{})); diff != "" {
+		t.Errorf("two plans of one seed differ (-first +second):\n%s", diff)
 	}
-	if cmp.Equal(draw(7), draw(8), cmp.AllowUnexported(strike{})) {
-		t.Error("two seeds have one plan")
+	if cmp.Equal(draw(7), draw(8), cmp.AllowUnexported(fault{})) {
+		t.Error("two seeds have the same plan, want different ones")
 	}
 	seen := map[string]int{}
 	for seed := range uint64(20) {
@@ -138,12 +138,12 @@ func TestPlanIsTheSeeds(t *testing.T) {
 			seen[s.what]++
 		}
 	}
-	for _, k := range shapes() {
+	for _, k := range raftFaults() {
 		if seen[k.what] < 10 {
-			t.Errorf("%s was drawn %d times in 20 plans", k.what, seen[k.what])
+			t.Errorf("%s was drawn %d times in 20 plans, want at least 10", k.what, seen[k.what])
 		}
 	}
-	if len(draw(1)) < 100 || !slices.IsSortedFunc(draw(1), func(a, b strike) int { return int(a.at - b.at) }) {
-		t.Errorf("a plan of %d strikes", len(draw(1)))
+	if len(draw(1)) < 100 || !slices.IsSortedFunc(draw(1), func(a, b fault) int { return int(a.at - b.at) }) {
+		t.Errorf("the plan has %d faults, want at least 100, sorted by time", len(draw(1)))
 	}
 }

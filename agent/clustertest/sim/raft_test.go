@@ -26,17 +26,17 @@ import (
 func TestRaft(t *testing.T) {
 	t.Parallel()
 	seeds(t, testtier.Size(12, 200), func(t *testing.T, seed uint64) {
-		r := newRun(t, seed, "raft")
+		r := newRaftRun(t, seed, "raft")
 		defer r.close()
 		r.open(3 + 2*int(seed%2))
-		r.play(forTime(40 * time.Second))
+		r.play(faultDuration(40 * time.Second))
 		r.heal()
-		r.judge()
+		r.verify()
 	})
 }
 
-// run is the simulation of one seed.
-type run struct {
+// raftRun is the simulation of one seed.
+type raftRun struct {
 	*journal
 	t      *testing.T
 	lazy   bool
@@ -44,25 +44,25 @@ type run struct {
 	hashes int   // number of observations between state hashes
 	ctx    context.Context
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // of what ends when the nodes have been stopped
+	wg     sync.WaitGroup // goroutines that end after the nodes have stopped
 
-	net      *memnet.Net
-	nodes    []*node
-	inject   *injector
-	truth    *truth
-	history  *history
-	calls    *calls
-	values   atomic.Uint64
-	later    atomic.Int64 // by how much all clocks were set forward
-	torn     atomic.Int64
-	closing  atomic.Bool // no node is started any more: nobody would stop it
-	members  sync.Mutex  // held over a change of the voters
-	unwatch  context.CancelFunc
-	watching sync.WaitGroup
+	net       *memnet.Net
+	nodes     []*node
+	inject    *injector
+	reference *reference
+	history   *history
+	calls     *calls
+	values    atomic.Uint64
+	later     atomic.Int64 // by how much all clocks were set forward
+	torn      atomic.Int64
+	closing   atomic.Bool // no more nodes are started, because nothing would stop them
+	members   sync.Mutex  // held during a change of the voters
+	unwatch   context.CancelFunc
+	watching  sync.WaitGroup
 }
 
-func newRun(t *testing.T, seed uint64, what string) *run {
-	r := &run{
+func newRaftRun(t *testing.T, seed uint64, what string) *raftRun {
+	r := &raftRun{
 		journal: newJournal(t, seed, what), t: t, lazy: *lazy, hashes: hashEvery,
 		net: memnet.New(), history: &history{}, calls: &calls{by: map[uint64]*call{}},
 	}
@@ -71,28 +71,32 @@ func newRun(t *testing.T, seed uint64, what string) *run {
 	return r
 }
 
-// diskDice returns a new random source for a disk.
-func (r *run) diskDice() *rand.Rand { return dice(r.seed, fmt.Sprintf("disk %d", r.values.Add(1))) }
+// diskRandom returns a new random source for a disk.
+func (r *raftRun) diskRandom() *rand.Rand {
+	return randomFor(r.seed, fmt.Sprintf("disk %d", r.values.Add(1)))
+}
 
 // open makes a cluster of voters.
-func (r *run) open(n int) {
+func (r *raftRun) open(n int) {
 	r.t.Helper()
 	var hosts []*memnet.Host
 	for i := range n {
 		name := fmt.Sprintf("n%d", i+1)
 		h := r.net.Host(name, fmt.Sprintf("10.0.0.%d", i+1))
 		hosts = append(hosts, h)
-		d := newDisk(r.diskDice())
+		d := newDisk(r.diskRandom())
 		d.lazy = r.lazy
-		r.nodes = append(r.nodes, &node{id: peer.ID(strings.Repeat("a", 15) + string(rune('b'+i))), name: name, host: h, run: r, disk: d, turn: newTurn()})
+		r.nodes = append(r.nodes, &node{
+			id: peer.ID(strings.Repeat("a", 15) + string(rune('b'+i))), name: name, host: h, run: r, disk: d, restartMu: newChanMutex(),
+		})
 	}
-	r.inject = newInjector(r.net, hosts, dice(r.seed, "network"))
+	r.inject = newInjector(r.net, hosts, randomFor(r.seed, "network"))
 	r.net.SetDelay(time.Millisecond)
 	initial, err := r.bootstrap(r.nodes[0])
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	if r.truth, err = newTruth(initial, r.fail); err != nil {
+	if r.reference, err = newReference(initial, r.fail); err != nil {
 		r.t.Fatal(err)
 	}
 	for _, n := range r.nodes {
@@ -111,7 +115,7 @@ func (r *run) open(n int) {
 }
 
 // bootstrap writes the state of a new cluster to a node's disk.
-func (r *run) bootstrap(n *node) ([]byte, error) {
+func (r *raftRun) bootstrap(n *node) ([]byte, error) {
 	f := fsm.New(fsm.Options{})
 	cmd, err := fsm.Encode(&fsm.InitCluster{
 		UUID: "u", Name: "c", Node: fsm.Node{ID: n.id, Name: n.name, Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel},
@@ -139,39 +143,39 @@ func (r *run) bootstrap(n *node) ([]byte, error) {
 	return b.Bytes(), disk.New(logStore{d}, stableStore{d}, snapStore{d}).Bootstrap(string(n.id), snap)
 }
 
-// play lets clients work while the plan's faults strike.
-func (r *run) play(d time.Duration) {
+// play runs the clients while the plan's faults are injected.
+func (r *raftRun) play(d time.Duration) {
 	var wg sync.WaitGroup
 	ctx, cancel := context.WithTimeout(r.ctx, d)
 	defer cancel()
 	r.begin()
 	for i := range clients {
-		c := &client{run: r, i: i, rng: dice(r.seed, fmt.Sprintf("client %d", i))}
+		c := &client{run: r, i: i, rng: randomFor(r.seed, fmt.Sprintf("client %d", i))}
 		wg.Go(func() { c.work(ctx) })
 	}
-	for _, s := range plan(dice(r.seed, "faults"), len(r.nodes), d, shapes()) {
-		wg.Go(func() { r.strike(ctx, s) })
+	for _, s := range plan(randomFor(r.seed, "faults"), len(r.nodes), d, raftFaults()) {
+		wg.Go(func() { r.injectFault(ctx, s) })
 	}
 	wg.Wait()
 }
 
-// Bounds of healing: the first write after the last fault, and equal states.
+// The time limits after the last fault, for the first write and for equal states.
 const (
 	writeWithin = 10 * time.Second
 	equalWithin = 30 * time.Second
 )
 
 // heal ends every fault and waits until the cluster is healthy.
-func (r *run) heal() {
+func (r *raftRun) heal() {
 	r.log("everything is healed")
 	for _, n := range r.nodes {
 		n.ahead.Store(0)
-		n.disks(diskTakes, false)
+		n.setDisk(diskTakes, false)
 		r.up(n)
 	}
 	healed := time.Now()
 	for ctx, cancel := context.WithTimeout(r.ctx, writeWithin); ; {
-		c := &client{run: r, i: clients, rng: dice(r.seed, "last client")}
+		c := &client{run: r, i: clients, rng: randomFor(r.seed, "last client")}
 		o := op{kind: opWrite, outcome: never}
 		if l := r.leading(); l != nil {
 			p := c.proposal(l, "s1")
@@ -183,7 +187,7 @@ func (r *run) heal() {
 		}
 		if !pause(ctx, 100*time.Millisecond) {
 			cancel()
-			r.fail("no write is acknowledged within %v of the last fault's end: %s", writeWithin, r.standings())
+			r.fail("no write is acknowledged within %v of the last fault's end: %s", writeWithin, r.summary())
 			return
 		}
 	}
@@ -192,7 +196,7 @@ func (r *run) heal() {
 	defer cancel()
 	for _, n := range r.nodes {
 		if err := r.vote(ctx, n); err != nil {
-			r.fail("%s does not become a voter again: %v; %s", n.name, err, r.standings())
+			r.fail("%s does not become a voter again: %v; %s", n.name, err, r.summary())
 			return
 		}
 	}
@@ -202,10 +206,10 @@ func (r *run) heal() {
 }
 
 // awaitEqual waits until all nodes have the same state.
-func (r *run) awaitEqual(ctx context.Context) bool {
+func (r *raftRun) awaitEqual(ctx context.Context) bool {
 	for !r.equal() {
 		if !pause(ctx, 50*time.Millisecond) {
-			r.fail("no equal states within %v: %s", equalWithin, r.standings())
+			r.fail("no equal states within %v: %s", equalWithin, r.summary())
 			return false
 		}
 	}
@@ -213,7 +217,7 @@ func (r *run) awaitEqual(ctx context.Context) bool {
 }
 
 // equal reports whether all nodes have the same state, and the whole log.
-func (r *run) equal() bool {
+func (r *raftRun) equal() bool {
 	lead := r.leading()
 	if lead == nil {
 		return false
@@ -231,7 +235,7 @@ func (r *run) equal() bool {
 	return true
 }
 
-func (r *run) standings() string {
+func (r *raftRun) summary() string {
 	var b strings.Builder
 	for _, n := range r.nodes {
 		if l := n.live.Load(); l != nil {
@@ -248,42 +252,42 @@ func (r *run) standings() string {
 // A run must acknowledge at least one operation per leastRate seconds to be meaningful.
 const leastRate = 5
 
-// judge runs the final checks.
-func (r *run) judge() {
+// verify runs the final checks.
+func (r *raftRun) verify() {
 	if r.failed() {
 		return // follow-up errors would only hide the first one
 	}
 	r.compare()
-	for _, f := range r.truth.check(r.history.ops) {
+	for _, f := range r.reference.check(r.history.ops) {
 		r.fail("%s", f)
 	}
 	seconds := int(time.Since(r.began).Seconds())
 	writes, reads := r.history.count(opWrite, acked), r.history.count(opRead, acked)
 	r.log("%d writes acknowledged, %d refused, %d unknown, %d not; %d reads, %d not; %d stale; %d terms led; %d writes under way at crashes; faults %v",
 		writes, r.history.count(opWrite, refused), r.history.count(opWrite, unknown), r.history.count(opWrite, never),
-		reads, r.history.count(opRead, never), r.history.count(opStale, acked), len(r.truth.leaders), r.torn.Load(), r.strikes())
+		reads, r.history.count(opRead, never), r.history.count(opStale, acked), len(r.reference.leaders), r.torn.Load(), r.faultCounts())
 	if writes < seconds/leastRate || reads < seconds/leastRate {
-		r.fail("%d writes and %d reads in %d seconds show nothing", writes, reads, seconds)
+		r.fail("%d writes and %d reads in %d seconds are too few for a meaningful run", writes, reads, seconds)
 	}
 }
 
-// compare checks all nodes' final states against the truth.
-func (r *run) compare() {
+// compare checks all nodes' final states against the reference.
+func (r *raftRun) compare() {
 	r.unwatch()
 	r.watching.Wait()
 	for _, n := range r.nodes {
-		r.look(n, true)
+		r.checkNode(n, true)
 	}
-	r.truth.end(r.nodes[0].live.Load().fsm.View().Revision())
+	r.reference.end(r.nodes[0].live.Load().fsm.View().Revision())
 }
 
 // close stops the nodes and, if wanted, prints the journal.
-func (r *run) close() {
+func (r *raftRun) close() {
 	r.closing.Store(true)
 	for _, n := range r.nodes {
-		n.turn.take()
+		n.restartMu.lock()
 		n.stop()
-		n.turn.give()
+		n.restartMu.unlock()
 	}
 	r.cancel()
 	r.watching.Wait()
@@ -295,13 +299,13 @@ func (r *run) close() {
 }
 
 // stuck panics, because a store that does not close would keep the synctest bubble alive forever.
-func (r *run) stuck(l *life) {
+func (r *raftRun) stuck(l *process) {
 	r.fail("%s does not close within %v", l.n.name, closeWithin)
 	panic(r.text())
 }
 
-// logger takes a node's lines, if they are wanted.
-func (r *run) logger(n *node) zerolog.Logger {
+// logger returns a node's logger, which writes to the journal with -sim.log.
+func (r *raftRun) logger(n *node) zerolog.Logger {
 	if !*withLogs {
 		return zerolog.Nop()
 	}
@@ -309,7 +313,7 @@ func (r *run) logger(n *node) zerolog.Logger {
 }
 
 type lines struct {
-	r *run
+	r *raftRun
 	n *node
 }
 
@@ -320,8 +324,8 @@ func (l lines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// leader is the number of the node that leads, or -1.
-func (r *run) leader() int {
+// leader returns the index of the leader with the highest term, or -1.
+func (r *raftRun) leader() int {
 	best, newest := -1, uint64(0)
 	for i, n := range r.nodes {
 		if l := n.live.Load(); l != nil {
@@ -333,8 +337,8 @@ func (r *run) leader() int {
 	return best
 }
 
-// leading is the process that leads, or nil.
-func (r *run) leading() *life {
+// leading returns the leader's process, or nil.
+func (r *raftRun) leading() *process {
 	if i := r.leader(); i >= 0 {
 		return r.nodes[i].live.Load()
 	}
@@ -342,21 +346,21 @@ func (r *run) leading() *life {
 }
 
 // ended handles a process's request to exit because of its disk or state. That is a bug unless a disk fault was injected.
-func (r *run) ended(l *life, why error) {
+func (r *raftRun) ended(l *process, why error) {
 	if l.dead.Load() {
 		return
 	}
 	r.log("%s ends: %v", l.n.name, why)
 	if !l.doomed.Load() {
-		r.fail("%s ends by itself: %v", l.n.name, why)
+		r.fail("%s exited without a disk fault: %v", l.n.name, why)
 	}
 	r.wg.Go(func() {
-		l.n.turn.take()
+		l.n.restartMu.lock()
 		if l.n.live.Load() == l {
 			l.n.crash(false)
 			l.n.disk.set(diskTakes, false)
 		}
-		l.n.turn.give()
+		l.n.restartMu.unlock()
 		if pause(r.ctx, time.Second) {
 			r.up(l.n)
 		}
@@ -368,17 +372,17 @@ const (
 	hashEvery = 4 // observations
 )
 
-// observe looks at all nodes until the run ends.
-func (r *run) observe(ctx context.Context) {
+// observe checks all nodes until the run ends.
+func (r *raftRun) observe(ctx context.Context) {
 	for i := 0; pause(ctx, lookEvery); i++ {
 		for _, n := range r.nodes {
-			r.look(n, i%r.hashes == 0)
+			r.checkNode(n, i%r.hashes == 0)
 		}
 	}
 }
 
-// look checks a node's current state against the truth.
-func (r *run) look(n *node, hash bool) {
+// checkNode checks a node's current state against the reference.
+func (r *raftRun) checkNode(n *node, hash bool) {
 	l := n.live.Load()
 	if l == nil {
 		return
@@ -389,22 +393,22 @@ func (r *run) look(n *node, hash bool) {
 	}
 	moved := v.Revision() != l.revision
 	before, leads := l.leading()
-	if term, _ := l.leading(); leads && term == before { // the term did not change under the look
-		r.truth.leads(n.id, term)
+	if term, _ := l.leading(); leads && term == before { // the term did not change between the two reads
+		r.reference.leads(n.id, term)
 	}
 	r.commits(l)
 	if hash && moved {
 		l.revision, l.at = v.Revision(), v.At()
-		r.truth.saw(n.name, v)
+		r.reference.saw(n.name, v)
 	}
 }
 
-// commits reports to the truth the entries that a process has committed since the last observation.
-func (r *run) commits(l *life) {
+// commits reports to the reference the entries that a process has committed since the last observation.
+func (r *raftRun) commits(l *process) {
 	commit := l.store.Status().CommitIndex
 	var terms []uint64
 	var beyond bool
-	l.disk.look(func(c *content) {
+	l.disk.read(func(c *content) {
 		snap := uint64(0)
 		if len(c.snaps) > 0 {
 			snap = c.snaps[0].meta.Index
@@ -423,7 +427,7 @@ func (r *run) commits(l *life) {
 	}
 	for k, term := range terms {
 		if term != 0 {
-			r.truth.commit(l.n.name, l.commit+1+uint64(k), term)
+			r.reference.commit(l.n.name, l.commit+1+uint64(k), term)
 		}
 	}
 	l.commit = max(l.commit, commit)

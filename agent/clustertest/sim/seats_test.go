@@ -25,7 +25,7 @@ const (
 	seatsTime   = 12 * time.Hour
 	seatsBudget = 1 << 20 // log bytes, which a restarted node must replay
 	seatHashes  = 100     // observations between state hashes, which are expensive with many rows
-	calm        = 2       // only one in this many planned faults is injected, so that most operations proceed
+	faultStride = 2       // only one in this many planned faults is injected, so that most operations proceed
 	stepAfter   = 500     // revisions, from one comparison with the license to the next
 )
 
@@ -42,22 +42,22 @@ func TestSeats(t *testing.T) {
 		s.play()
 		s.heal()
 		s.empty()
-		s.judge()
+		s.verify()
 	})
 }
 
 // seatRun is the seat simulation of one seed.
 type seatRun struct {
-	*run
-	book     *book
+	*raftRun
+	ledger   *ledger
 	limits   limits
 	left     atomic.Int64 // operations
 	visitors []*visitor
 }
 
 func newSeatRun(t *testing.T, seed uint64) *seatRun {
-	s := &seatRun{run: newRun(t, seed, "seats"), book: newBook()}
-	s.budget, s.run.hashes = seatsBudget, seatHashes
+	s := &seatRun{raftRun: newRaftRun(t, seed, "seats"), ledger: newLedger()}
+	s.budget, s.raftRun.hashes = seatsBudget, seatHashes
 	switch {
 	case *operations > 0:
 		s.left.Store(*operations)
@@ -69,25 +69,27 @@ func newSeatRun(t *testing.T, seed uint64) *seatRun {
 	return s
 }
 
-// admit makes the other nodes known to the state, and gives it a license.
+// admit creates the visitors, adds the other nodes to the state, and applies a license.
 func (s *seatRun) admit() {
 	for i := range visitors {
-		s.visitors = append(s.visitors, &visitor{run: s, i: i, rng: dice(s.seed, fmt.Sprintf("visitor %d", i))})
+		s.visitors = append(s.visitors, &visitor{run: s, i: i, rng: randomFor(s.seed, fmt.Sprintf("visitor %d", i))})
 	}
 	v := s.visitors[0]
 	for _, n := range s.nodes[1:] {
-		node := fsm.Node{ID: n.id, Name: n.name, Class: peer.ClassServer, Weight: 100, KeyHash: []byte(n.name), FeatureLevel: fsm.FeatureLevel}
-		if r := v.ask(&fsm.AdmitNode{TokenID: "jjjj", Node: node}); r.Code != "" {
-			s.t.Fatal(r.Err())
+		node := fsm.Node{
+			ID: n.id, Name: n.name, Class: peer.ClassServer, Weight: 100, KeyHash: []byte(n.name), FeatureLevel: fsm.FeatureLevel,
+		}
+		if r := v.propose(&fsm.AdmitNode{TokenID: "jjjj", Node: node}); r.Code != "" {
+			s.t.Fatalf("admit %s: %v, want success", n.name, r.Err())
 		}
 	}
-	if r := v.ask(licenseOf(100)); r.Code != "" {
-		s.t.Fatal(r.Err())
+	if r := v.propose(licenseOf(100)); r.Code != "" {
+		s.t.Fatalf("apply the first license: %v, want success", r.Err())
 	}
-	s.truth.mu.Lock()
-	defer s.truth.mu.Unlock()
+	s.reference.mu.Lock()
+	defer s.reference.mu.Unlock()
 	last := uint64(0)
-	s.truth.each = func(v fsm.View) {
+	s.reference.each = func(v fsm.View) {
 		if v.Revision() < last+stepAfter {
 			return
 		}
@@ -111,7 +113,7 @@ func licenseOf(percent int) *fsm.ApplyLicense {
 	return c
 }
 
-// play lets visitors come and go while the plan's faults strike, until enough was done.
+// play runs the visitors while the plan's faults are injected, until all operations are done.
 func (s *seatRun) play() {
 	ctx, cancel := context.WithTimeout(s.ctx, seatsTime)
 	defer cancel()
@@ -126,14 +128,14 @@ func (s *seatRun) play() {
 	around.Go(func() {
 		var strikes sync.WaitGroup
 		defer strikes.Wait()
-		for i, one := range plan(dice(s.seed, "faults"), len(s.nodes), seatsTime, seatShapes()) {
-			if i%calm != 0 {
+		for i, one := range plan(randomFor(s.seed, "faults"), len(s.nodes), seatsTime, seatFaults()) {
+			if i%faultStride != 0 {
 				continue
 			}
 			if !pause(ctx, time.Until(s.began.Add(one.at))) {
 				return
 			}
-			strikes.Go(func() { s.strike(ctx, one) })
+			strikes.Go(func() { s.injectFault(ctx, one) })
 		}
 	})
 	work.Wait()
@@ -144,9 +146,9 @@ func (s *seatRun) play() {
 	}
 }
 
-// seatShapes are crashes, partitions and changes of the leader.
-func seatShapes() (out []shape) {
-	for _, s := range shapes() {
+// seatFaults returns crashes, partitions and changes of the leader.
+func seatFaults() (out []faultKind) {
+	for _, s := range raftFaults() {
 		switch s.what {
 		case "kill", "power", "power-all", "crash-loop", "restart", "reborn", "isolate", "mute", "split", "cut-one-way", "move", "snapshot":
 			out = append(out, s)
@@ -157,19 +159,19 @@ func seatShapes() (out []shape) {
 
 // licenses replaces the license every few seconds, by a smaller or a larger one.
 func (s *seatRun) licenses(ctx context.Context) {
-	v := &visitor{run: s, rng: dice(s.seed, "licenses")}
+	v := &visitor{run: s, rng: randomFor(s.seed, "licenses")}
 	for pause(ctx, time.Duration(2+v.rng.IntN(8))*time.Second) {
-		if r := v.ask(licenseOf(40 + v.rng.IntN(100))); r.Code != "" {
+		if r := v.propose(licenseOf(40 + v.rng.IntN(100))); r.Code != "" {
 			s.fail("a license is refused: %v", r.Err())
 		}
-		s.book.count("licenses", 1)
+		s.ledger.count("licenses", 1)
 	}
 }
 
 // days advances time, so that seats held for minutes, usage passes and quarantined seats are released. It sets all clocks forward,
 // because sleeping would simulate a day of heartbeats.
 func (s *seatRun) days(ctx context.Context) {
-	rng := dice(s.seed, "days")
+	rng := randomFor(s.seed, "days")
 	for pause(ctx, time.Duration(1+rng.IntN(6))*time.Second) {
 		steps := []time.Duration{16 * time.Minute, 61 * time.Minute, 25 * time.Hour, 8 * 24 * time.Hour}
 		s.later.Add(int64(steps[rng.IntN(len(steps))]))
@@ -178,22 +180,22 @@ func (s *seatRun) days(ctx context.Context) {
 
 const (
 	auditEvery = 2 * time.Second
-	tellEvery  = 250_000 // operations, of a long run
+	logEvery   = 250_000 // operations, of a long run
 )
 
-// audit looks at what every node shows of the seats, until ctx ends.
+// audit checks the seats in every node's state until ctx ends.
 func (s *seatRun) audit(ctx context.Context) {
-	for next := s.left.Load() - tellEvery; pause(ctx, auditEvery); {
+	for next := s.left.Load() - logEvery; pause(ctx, auditEvery); {
 		if left := s.left.Load(); left <= next {
 			s.t.Logf("%d operations are left", left)
-			next = left - tellEvery
+			next = left - logEvery
 		}
 		for _, n := range s.nodes {
 			if l := n.live.Load(); l != nil {
 				s.check(n.name, l.fsm.View())
 			}
 		}
-		s.answers()
+		s.checkResults()
 	}
 }
 
@@ -202,23 +204,23 @@ func (s *seatRun) check(by string, v fsm.View) {
 	if v.Cluster() == nil {
 		return // the node restarted with an empty disk
 	}
-	for _, wrong := range append(miscounted(v), s.book.wrong(v)...) {
+	for _, wrong := range append(miscounted(v), s.ledger.contradictions(v)...) {
 		s.fail("%s at revision %d: %s", by, v.Revision(), wrong)
 	}
 }
 
-// answers checks that what visitors were told was committed, and as they were told.
-func (s *seatRun) answers() {
-	all := s.book.answers()
-	s.truth.mu.Lock()
-	defer s.truth.mu.Unlock()
-	applied := s.truth.oracle.View().Revision()
+// checkResults checks that the results that visitors received match the committed log.
+func (s *seatRun) checkResults() {
+	all := s.ledger.takeResults()
+	s.reference.mu.Lock()
+	defer s.reference.mu.Unlock()
+	applied := s.reference.oracle.View().Revision()
 	for _, a := range all {
 		if a.revision > applied {
-			s.book.answer(a) // the next time
+			s.ledger.addResult(a) // the next time
 			continue
 		}
-		if was := s.truth.commands[a.revision]; was != a.command {
+		if was := s.reference.commands[a.revision]; was != a.command {
 			s.fail("revision %d was acknowledged as %x with %q, and is %x with %q", a.revision, a.id[:4], a.code, was.id[:4], was.code)
 		}
 	}
@@ -236,7 +238,7 @@ func (s *seatRun) empty() {
 	work.Wait()
 	s.later.Add(int64(29 * 24 * time.Hour))
 	pause(s.ctx, 10*time.Second) // the nodes agree on the time again
-	s.visitors[0].ask(&fsm.LeaseSeats{Node: s.nodes[0].id})
+	s.visitors[0].propose(&fsm.LeaseSeats{Node: s.nodes[0].id})
 	ctx, cancel := context.WithTimeout(s.ctx, equalWithin)
 	defer cancel()
 	if !s.awaitEqual(ctx) {
@@ -245,25 +247,25 @@ func (s *seatRun) empty() {
 	v := s.nodes[0].live.Load().fsm.View()
 	s.check("the last state", v)
 	for _, what := range leaked(v) {
-		s.fail("everybody has left, 29 days ago: %s", what)
+		s.fail("29 days after all sessions have ended: %s", what)
 	}
 }
 
-// judge runs the final checks.
-func (s *seatRun) judge() {
+// verify runs the final checks.
+func (s *seatRun) verify() {
 	if s.failed() {
 		return
 	}
 	s.compare()
-	s.answers()
-	if left := len(s.book.answers()); left > 0 {
+	s.checkResults()
+	if left := len(s.ledger.takeResults()); left > 0 {
 		s.fail("%d commands were acknowledged, and never committed", left)
 	}
-	n := s.book.counts
-	s.log("%v; %d commands in %d entries; %d days; %d terms led; faults %v", n, s.truth.oracle.View().Revision(), s.truth.applied,
-		s.later.Load()/int64(24*time.Hour), len(s.truth.leaders), s.strikes())
+	n := s.ledger.counts
+	s.log("%v; %d commands in %d entries; %d days; %d terms led; faults %v", n, s.reference.oracle.View().Revision(), s.reference.applied,
+		s.later.Load()/int64(24*time.Hour), len(s.reference.leaders), s.faultCounts())
 	if n["granted"] < n["refused"]/4 || n["refused"] < n["granted"]/200 {
-		s.fail("%d seats granted and %d refused show little", n["granted"], n["refused"])
+		s.fail("%d seats granted and %d refused are too one-sided for a meaningful run", n["granted"], n["refused"])
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// passCounts is how long a usage pass is taken.
-const passCounts = 28 * 24 * time.Hour
+// passLifetime is how long a usage pass stays taken.
+const passLifetime = 28 * 24 * time.Hour
 
 // tallyOf counts the taken seats in a state's rows, excluding expired ones.
 func tallyOf(v fsm.View) (c fsm.SeatCount) {
@@ -24,7 +24,7 @@ func tallyOf(v fsm.View) (c fsm.SeatCount) {
 		}
 	}
 	for p := range v.Passes() {
-		if p.At.Add(passCounts) > now {
+		if p.At.Add(passLifetime) > now {
 			c.Usage++
 		}
 	}
@@ -46,13 +46,12 @@ func tallyOf(v fsm.View) (c fsm.SeatCount) {
 	return c
 }
 
-// miscounted says where a state's own count, or a seat's count of its sessions, is not that of the
-// rows.
+// miscounted lists where a state's own counts, or the seats' counts of their sessions, differ from the rows.
 func miscounted(v fsm.View) (out []string) {
 	want, got := tallyOf(v), v.SeatCount(0)
 	got.Meta, got.LeaseEnds = want.Meta, want.LeaseEnds
 	if got != want {
-		out = append(out, fmt.Sprintf("it has %+v, and counts %+v", want, got))
+		out = append(out, fmt.Sprintf("the rows add up to %+v, but the state counts %+v", want, got))
 	}
 	open, sitting := map[fsm.SeatKind]int{}, map[fsm.SeatKind]int{}
 	for a := range v.Assignments() {
@@ -94,7 +93,7 @@ type limits struct {
 	taken   fsm.SeatCount
 }
 
-// step says what was granted beyond the license since the last state.
+// step describes what was granted beyond the license since the last state, or returns "".
 func (l *limits) step(v fsm.View) string {
 	now, license := tallyOf(v), v.License()
 	if license == nil {
@@ -118,13 +117,14 @@ func (l *limits) step(v fsm.View) string {
 			}
 		}
 		if n, had := tokens(&now, l.owned), tokens(&before.taken, l.owned); n > max(had, l.owned.Tokens) {
-			return fmt.Sprintf("%d named seats and %d passes are worth %d tokens, after %d, of %+v", now.Named, taken(&now, fsm.SeatUsage), n, had, l.owned)
+			return fmt.Sprintf("%d named seats and %d passes are worth %d tokens, after %d, of %+v", now.Named, taken(&now, fsm.SeatUsage),
+				n, had, l.owned)
 		}
 	}
 	return ""
 }
 
-// taken is the number of a kind, with what is leased.
+// taken returns the number of taken or leased seats of a kind.
 func taken(c *fsm.SeatCount, k fsm.SeatKind) int {
 	switch k {
 	case fsm.SeatSession:
@@ -138,13 +138,13 @@ func taken(c *fsm.SeatCount, k fsm.SeatKind) int {
 // A token is worth a named seat or this many passes.
 const passesPerToken = 10
 
-// tokens is how many are needed for what is taken of seats that tokens buy.
+// tokens returns how many tokens the named seats and passes beyond the license need.
 func tokens(c *fsm.SeatCount, o fsm.Owned) int {
 	passes := max(taken(c, fsm.SeatUsage)-o.Usage, 0)
 	return max(c.Named-o.Named, 0) + (passes+passesPerToken-1)/passesPerToken
 }
 
-// most is what a license has of a kind when all its tokens are spent on it.
+// most returns how many seats of a kind a license allows if all its tokens are spent on them.
 func most(o fsm.Owned, k fsm.SeatKind) int {
 	switch k {
 	case fsm.SeatNamed:

@@ -16,7 +16,7 @@ const userCount = 12
 
 // user has a session and uses it through any door.
 type user struct {
-	f      *fleet
+	f      *clusterRun
 	name   string
 	rng    *rand.Rand
 	client *http.Client
@@ -27,17 +27,20 @@ type user struct {
 }
 
 // newUser opens a session.
-func newUser(f *fleet, i int) *user {
+func newUser(f *clusterRun, i int) *user {
 	f.t.Helper()
-	u := &user{f: f, name: fmt.Sprintf("user %d", i), rng: dice(f.seed, fmt.Sprintf("user %d", i)), client: f.Browser(), jar: map[string]*http.Cookie{}}
-	if status, node := u.ask(f.t.Context(), i%len(f.nodes)); status != http.StatusOK || node == "" {
-		f.t.Fatalf("a new session: status %d from %q", status, node)
+	u := &user{
+		f: f, name: fmt.Sprintf("user %d", i), rng: randomFor(f.seed, fmt.Sprintf("user %d", i)), client: f.Browser(),
+		jar: map[string]*http.Cookie{},
+	}
+	if status, node := u.get(f.t.Context(), i%len(f.nodes)); status != http.StatusOK || node == "" {
+		f.t.Fatalf("a new session: status %d from %q, want 200 and a node's name", status, node)
 	}
 	return u
 }
 
-// ask makes one request at a door.
-func (u *user) ask(ctx context.Context, door int) (status int, node string) {
+// get makes one request at a door.
+func (u *user) get(ctx context.Context, door int) (status int, node string) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.f.nodes[door].Door()+"/doc/sales", nil)
 	if err != nil {
 		u.f.t.Error(err)
@@ -70,7 +73,7 @@ func (u *user) work(ctx context.Context) {
 		if u.f.agents[door].Load() == nil {
 			continue
 		}
-		status, node := u.ask(ctx, door)
+		status, node := u.get(ctx, door)
 		if status != http.StatusOK {
 			u.bad++
 			continue
@@ -92,17 +95,17 @@ func (u *user) settle() {
 	for time.Since(began) < sessionsWithin {
 		if u.steady() {
 			if took := time.Since(began); took > time.Second {
-				u.f.log("%s was sent to and fro for %v", u.name, took)
+				u.f.log("%s moved between engines for %v", u.name, took)
 			}
 			return
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	u.f.fail("%s is not served by one engine at every door, %v after the last fault%s", u.name, sessionsWithin, u.f.sights())
+	u.f.fail("%s is not served by one engine at every door, %v after the last fault%s", u.name, sessionsWithin, u.f.memberStatuses())
 }
 
-// sights are what the nodes think of each other.
-func (f *fleet) sights() string {
+// memberStatuses describes how the nodes see each other.
+func (f *clusterRun) memberStatuses() string {
 	var b strings.Builder
 	for i, n := range f.nodes {
 		list, err := f.apis[i].Nodes(f.t.Context(), api.Stale())
@@ -119,9 +122,9 @@ func (f *fleet) sights() string {
 }
 
 func (u *user) steady() bool {
-	status, first := u.ask(u.f.t.Context(), 0)
+	status, first := u.get(u.f.t.Context(), 0)
 	for door := range u.f.nodes {
-		s, node := u.ask(u.f.t.Context(), door)
+		s, node := u.get(u.f.t.Context(), door)
 		if s != http.StatusOK || status != http.StatusOK || node != first {
 			return false
 		}

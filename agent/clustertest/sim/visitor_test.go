@@ -19,23 +19,23 @@ type visitor struct {
 	run   *seatRun
 	i     int
 	rng   *rand.Rand
-	known uint64 // the last revision that it has heard of
-	open  []sitting
+	known uint64 // the last revision that it has seen
+	open  []seatedSession
 }
 
-// sitting is a session with a seat, and the node that has it.
-type sitting struct {
-	n    int // in the book
+// seatedSession is a session with a seat, and the node that has it.
+type seatedSession struct {
+	n    int // in the ledger
 	node peer.ID
 }
 
 const (
 	users       = 400
 	documents   = 40
-	mostSitting = 6 // sessions of a visitor
+	maxSessions = 6 // sessions of a visitor
 )
 
-// work goes on until enough was done, something is wrong, or ctx ends.
+// work acts until all operations are done, a violation is found, or ctx ends.
 func (v *visitor) work(ctx context.Context) {
 	s := v.run
 	for s.left.Load() > 0 && !s.failed() && pause(ctx, burst-time.Since(s.began)%burst) {
@@ -51,7 +51,7 @@ func (v *visitor) act() int {
 		return v.lease()
 	case what >= 94:
 		return v.manage()
-	case len(v.open) == 0, len(v.open) < mostSitting && what < 75:
+	case len(v.open) == 0, len(v.open) < maxSessions && what < 75:
 		return v.take()
 	case what >= 91:
 		return v.move()
@@ -61,9 +61,9 @@ func (v *visitor) act() int {
 	return v.leave()
 }
 
-// ask sends a command, always with the same ID and through any node, until it is known what
-// became of it. One of twenty is sent through two nodes at once.
-func (v *visitor) ask(c fsm.Command) fsm.Result {
+// propose retries a command with the same ID through random nodes until its result is known. One in twenty is also sent through
+// a second node at the same time.
+func (v *visitor) propose(c fsm.Command) fsm.Result {
 	p := fsm.Proposal{Known: max(v.known, 1), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: "a"}, Command: c}
 	binary.BigEndian.PutUint64(p.ID[:], v.rng.Uint64())
 	binary.BigEndian.PutUint64(p.ID[8:], v.run.values.Add(1))
@@ -88,16 +88,16 @@ func (v *visitor) ask(c fsm.Command) fsm.Result {
 }
 
 // once proposes a command once. It returns false if the outcome is unknown, for example because the process died.
-func (v *visitor) once(l *life, p fsm.Proposal) (fsm.Result, bool) {
+func (v *visitor) once(l *process, p fsm.Proposal) (fsm.Result, bool) {
 	r, err := l.store.Apply(context.Background(), p)
 	if _, refused := refusal(err); err != nil && !refused || l.dead.Load() {
 		return r, false
 	}
-	v.run.book.answer(answer{r.Revision, command{p.ID, r.Code}})
+	v.run.ledger.addResult(result{r.Revision, command{p.ID, r.Code}})
 	return r, true
 }
 
-func (v *visitor) any() *life { return pickOne(v.rng, v.run.nodes).live.Load() }
+func (v *visitor) any() *process { return pickOne(v.rng, v.run.nodes).live.Load() }
 
 func (v *visitor) node() peer.ID { return pickOne(v.rng, v.run.nodes).id }
 
@@ -113,20 +113,20 @@ func (v *visitor) user() (user, document string) {
 
 // take opens a session. Some that have a seat never begin.
 func (v *visitor) take() int {
-	b := v.run.book
+	b := v.run.ledger
 	user, document := v.user()
 	machine := "10.1.0." + user
 	if user == "" || v.rng.IntN(20) == 0 {
 		machine = fmt.Sprintf("10.2.0.%d", v.rng.IntN(users))
 	}
-	s := sitting{b.come(v.rng.Uint64()), v.node()}
-	r := v.ask(&fsm.TakeSeat{Session: b.id(s.n), Node: s.node, Engine: "builtin", User: user, Document: document, Machine: machine})
+	s := seatedSession{b.addSession(v.rng.Uint64()), v.node()}
+	r := v.propose(&fsm.TakeSeat{Session: b.id(s.n), Node: s.node, Engine: "builtin", User: user, Document: document, Machine: machine})
 	if r.Code != "" {
 		b.gone(r.Revision, s)
 		b.count("refused", 1)
 		return 1
 	}
-	b.sits(r.Revision, s)
+	b.seated(r.Revision, s)
 	b.count("granted", 1)
 	if v.rng.IntN(20) == 0 {
 		v.leaves(true, s)
@@ -140,8 +140,8 @@ func (v *visitor) take() int {
 func (v *visitor) leave() int {
 	v.rng.Shuffle(len(v.open), func(i, k int) { v.open[i], v.open[k] = v.open[k], v.open[i] })
 	node := v.open[0].node
-	var here []sitting
-	v.open = slices.DeleteFunc(v.open, func(s sitting) bool {
+	var here []seatedSession
+	v.open = slices.DeleteFunc(v.open, func(s seatedSession) bool {
 		if s.node != node || len(here) > 0 && v.rng.IntN(5) == 0 {
 			return false
 		}
@@ -152,11 +152,11 @@ func (v *visitor) leave() int {
 	return len(here)
 }
 
-// leaves gives the seats of sessions back that are on one node.
-func (v *visitor) leaves(unused bool, all ...sitting) {
-	b := v.run.book
-	b.leaves(all...)
-	r := v.ask(&fsm.LeaveSeats{Node: all[0].node, Sessions: b.ids(all), Unused: unused})
+// leaves returns the seats of sessions that are all on one node.
+func (v *visitor) leaves(unused bool, all ...seatedSession) {
+	b := v.run.ledger
+	b.leaving(all...)
+	r := v.propose(&fsm.LeaveSeats{Node: all[0].node, Sessions: b.ids(all), Unused: unused})
 	b.gone(r.Revision, all...)
 	b.count("released", len(all))
 }
@@ -167,22 +167,21 @@ func (v *visitor) leaveAll() {
 	}
 }
 
-// move takes all sessions to one node. Half of the nodes that had them say afterwards that they
-// have ended.
+// move moves all sessions to one node. In half of the cases, the old node then reports that they have ended.
 func (v *visitor) move() int {
-	b, to := v.run.book, v.node()
+	b, to := v.run.ledger, v.node()
 	c := &fsm.MoveSeats{Node: to}
 	before := slices.Clone(v.open)
-	b.leaves(v.open...)
+	b.leaving(v.open...)
 	for i, s := range v.open {
 		c.Seats = append(c.Seats, fsm.SeatAt{Session: b.id(s.n), Engine: "builtin"})
 		v.open[i].node = to
 	}
-	r := v.ask(c)
-	b.sits(r.Revision, v.open...)
+	r := v.propose(c)
+	b.seated(r.Revision, v.open...)
 	b.count("moved", len(v.open))
 	if old := before[0]; old.node != to && v.rng.IntN(2) == 0 {
-		v.ask(&fsm.LeaveSeats{Node: old.node, Sessions: b.ids(before)})
+		v.propose(&fsm.LeaveSeats{Node: old.node, Sessions: b.ids(before)})
 	}
 	return 0
 }
@@ -190,11 +189,11 @@ func (v *visitor) move() int {
 // renew takes the next pass for a session that has one.
 func (v *visitor) renew() int {
 	s := pickOne(v.rng, v.open)
-	r := v.ask(&fsm.RenewPass{Session: v.run.book.id(s.n), Node: s.node})
+	r := v.propose(&fsm.RenewPass{Session: v.run.ledger.id(s.n), Node: s.node})
 	if r.Code == fsm.CodeNotFound {
 		v.run.fail("a session on %s has no seat there: %v", s.node, r.Err())
 	}
-	v.run.book.count("renewed", 1)
+	v.run.ledger.count("renewed", 1)
 	return 1
 }
 
@@ -207,21 +206,23 @@ func (v *visitor) manage() int {
 	}
 	switch {
 	case what == 0:
-		v.ask(&fsm.FreeDocument{Document: fmt.Sprintf("d%d", v.rng.IntN(documents))})
-		v.run.book.count("documents freed", 1)
+		v.propose(&fsm.FreeDocument{Document: fmt.Sprintf("d%d", v.rng.IntN(documents))})
+		v.run.ledger.count("documents freed", 1)
 	case what < 10:
-		v.ask(&fsm.AssignSeat{Kind: kind, User: user, Document: document})
-		v.run.book.count("assigned", 1)
+		v.propose(&fsm.AssignSeat{Kind: kind, User: user, Document: document})
+		v.run.ledger.count("assigned", 1)
 	default:
-		v.ask(&fsm.ReleaseSeat{Kind: kind, User: user, Document: document})
-		v.run.book.count("taken away", 1)
+		v.propose(&fsm.ReleaseSeat{Kind: kind, User: user, Document: document})
+		v.run.ledger.count("taken away", 1)
 	}
 	return 1
 }
 
-// lease keeps some seats for a node, or fewer than before.
+// lease sets the number of seats that a node has leased to a random value.
 func (v *visitor) lease() int {
-	v.ask(&fsm.LeaseSeats{Node: v.node(), Session: v.rng.IntN(30), Usage: v.rng.IntN(30), For: time.Duration(v.rng.IntN(25*60)) * time.Minute})
-	v.run.book.count("leased", 1)
+	v.propose(&fsm.LeaseSeats{
+		Node: v.node(), Session: v.rng.IntN(30), Usage: v.rng.IntN(30), For: time.Duration(v.rng.IntN(25*60)) * time.Minute,
+	})
+	v.run.ledger.count("leased", 1)
 	return 1
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
@@ -24,11 +25,11 @@ import (
 )
 
 // Two machines use a single-use token at two different nodes simultaneously.
-func TestOneUseLetsOneIn(t *testing.T) {
+func TestSingleUseTokenAdmitsOneOfTwoConcurrentJoins(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		token := c.oneUse()
+		token := c.singleUseToken()
 		errs := make(chan error)
 		for i := range 2 {
 			m := c.Add()
@@ -44,7 +45,7 @@ func TestOneUseLetsOneIn(t *testing.T) {
 		}
 		var refused *pki.JoinError
 		if first != nil || !errors.As(second, &refused) || refused.Code != pki.JoinUsedUp {
-			t.Errorf("one got %v, the other %v", first, second)
+			t.Errorf("the joins returned %v and %v, want one success and one used-up token", first, second)
 		}
 		if n := len(c.Node(1).Agent.View().Nodes()); n != 4 {
 			t.Errorf("%d nodes, want 4", n)
@@ -54,46 +55,37 @@ func TestOneUseLetsOneIn(t *testing.T) {
 
 // A captured join request contains the token's secret. Once the token is used up, the request is valid only for the original
 // machine, whose private keys it does not contain.
-func TestCapturedJoinIsGoodForNobodyElse(t *testing.T) {
+func TestReplayedJoinRequestAdmitsNoOtherMachine(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
-		token, err := pki.ParseJoinToken(c.oneUse())
-		if err != nil {
-			t.Fatal(err)
-		}
+		token, err := pki.ParseJoinToken(c.singleUseToken())
+		testkit.OK(t, err)
 		dir, err := pki.OpenDir(t.TempDir())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		victim, err := dir.Prepare(token.ID(), time.Now())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		csr, err := victim.CSR()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		captured := pki.JoinRequest{
-			Version: pki.JoinVersion, TokenID: token.ID(), Secret: secretOf(t, token), NodeID: victim.ID, Name: "victim", Class: peer.ClassServer,
-			CSR: csr, SealKey: victim.SealKey.Public(), Advertise: "10.0.0.9:14747", Nonce: []byte{1}, Time: time.Now(), FeatureLevel: fsm.FeatureLevel,
+			Version: pki.JoinVersion, TokenID: token.ID(), Secret: secretOf(t, token), NodeID: victim.ID, Name: "victim",
+			Class: peer.ClassServer, CSR: csr, SealKey: victim.SealKey.Public(), Advertise: "10.0.0.9:14747", Nonce: []byte{1},
+			Time: time.Now(), FeatureLevel: fsm.FeatureLevel,
 		}
 		thief, err := pki.NewSealKey(bytes.NewReader(bytes.Repeat([]byte{5}, 64)))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		ask := func(what string, want pki.JoinCode, change func(*pki.JoinRequest)) {
 			t.Helper()
 			r := captured
 			change(&r)
-			answer, code := c.ask(r)
+			answer, code := c.sendJoinRequest(r)
 			if code != want {
 				t.Errorf("%s: %q, want %q", what, code, want)
 			}
 			if answer != nil {
 				leaf, err := x509.ParseCertificate(answer.Chain[0])
 				if err != nil || !leaf.PublicKey.(*ecdsa.PublicKey).Equal(victim.Key.Public()) {
-					t.Errorf("%s: a certificate for another key, %v", what, err)
+					t.Errorf("%s: the certificate is unreadable (%v) or for another key, want the victim's", what, err)
 				}
 			}
 		}
@@ -106,47 +98,39 @@ func TestCapturedJoinIsGoodForNobodyElse(t *testing.T) {
 		ask("a minute later", pki.JoinClockSkew, func(*pki.JoinRequest) {})
 		after := c.Node(1).Agent.View()
 		if len(after.Nodes()) != len(before.Nodes()) || !bytes.Equal(after.Node(victim.ID).SealKey, victim.SealKey.Public()) {
-			t.Error("the table of nodes has changed")
+			t.Error("the replays changed the node table, want no change")
 		}
 		if uses := len(after.JoinToken(token.ID()).UsedBy); uses != 1 {
-			t.Errorf("the token counts %d machines", uses)
+			t.Errorf("the token was used by %d machines, want 1", uses)
 		}
 	})
 }
 
-// secretOf reads what a token's text begins with.
+// secretOf returns the secret that a token's text begins with.
 func secretOf(t *testing.T, token pki.JoinToken) []byte {
 	t.Helper()
 	text := token.Reveal()
 	b, err := base32.StdEncoding.WithPadding(base32.NoPadding).DecodeString(strings.ToUpper(text[strings.LastIndex(text, "_")+1:]))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return b[:20]
 }
 
-func (c *Cluster) oneUse() string {
+func (c *Cluster) singleUseToken() string {
 	c.T.Helper()
 	token, err := c.Node(1).API().CreateJoinToken(c.T.Context(), api.JoinTokenSpec{Uses: 1})
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	return token.Token
 }
 
-// ask sends a request to the first node as it is.
-func (c *Cluster) ask(r pki.JoinRequest) (*pki.JoinAnswer, pki.JoinCode) {
+// sendJoinRequest sends a request to the first node unchanged.
+func (c *Cluster) sendJoinRequest(r pki.JoinRequest) (*pki.JoinAnswer, pki.JoinCode) {
 	c.T.Helper()
 	raw, err := c.User.DialContext(c.T.Context(), "tcp", c.Node(1).Config.Cluster.Bind)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	defer raw.Close()
 	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{string(transport.ProtoJoin)}})
 	body, err := json.Marshal(r)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	if _, err := conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)); err != nil {
 		c.T.Fatal(err)
 	}
@@ -156,7 +140,7 @@ func (c *Cluster) ask(r pki.JoinRequest) (*pki.JoinAnswer, pki.JoinCode) {
 		Error  *pki.JoinError
 	}
 	if err != nil || len(got) < 4 || json.Unmarshal(got[4:], &reply) != nil {
-		c.T.Fatalf("answer %q, %v", got, err)
+		c.T.Fatalf("the join response is %q, %v; want a JSON frame", got, err)
 	}
 	if reply.Error != nil {
 		return nil, reply.Error.Code

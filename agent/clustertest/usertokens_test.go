@@ -7,37 +7,30 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestProgramsComeByTokens checks that a token is valid at every door, for its application and its groups' grants, until it is
-// revoked or expires. Signed tokens are accepted only where the site is configured for them.
-func TestProgramsComeByTokens(t *testing.T) {
+func TestUserTokensWorkAtEveryDoorUntilRevoked(t *testing.T) {
 	t.Parallel()
 	keys := keyFile(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		ctx, client := t.Context(), c.Node(2).API()
-		must := func(_ any, err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		set(t, c.Node(1), "user.source", "sign-in")
-		must(client.PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"group:finance", "user:ada"}}))
-		must(client.PutApplication(ctx, "wiki", api.ApplicationSpec{Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}))
+		c.succeeds(client.PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"group:finance", "user:ada"}}))
+		c.succeeds(client.PutApplication(ctx, "wiki", api.ApplicationSpec{Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}))
 		create := func(spec api.UserTokenSpec) api.NewUserToken {
 			t.Helper()
 			k, err := client.CreateUserToken(ctx, spec)
-			must(nil, err)
+			testkit.OK(t, err)
 			return k
 		}
 		expect := func(why, token string, want int) {
 			t.Helper()
 			c.Settle()
 			for _, n := range c.Up() {
-				if resp := (&signInBrowser{c, map[string]string{}}).get(n, "/doc/sales", "Accept", "*/*", "Authorization", "Bearer "+token); resp.StatusCode != want {
-					t.Errorf("%s, %s: %s %s, want %d", why, n.Name, resp.Status, resp.Header.Get("X-Usher-Error"), want)
+				if r := c.NewBrowser(n).Get("/doc/sales", "Accept", "*/*", "Authorization", "Bearer "+token); r.status != want {
+					t.Errorf("GET at %s with a token (%s): %v, want %d", n.Name, why, r, want)
 				}
 			}
 		}
@@ -47,13 +40,15 @@ func TestProgramsComeByTokens(t *testing.T) {
 				t.Errorf("sessions: %+v, %v, want %d", l.Items, err, want)
 			}
 		}
+
+		// A token is valid for its own application and groups, until it is revoked or expires.
 		good := create(api.UserTokenSpec{User: "export", Groups: []string{"/Finance"}})
 		expect("a good one", good.Secret, http.StatusOK)
 		sessions(1)
 		expect("without the group", create(api.UserTokenSpec{User: "export"}).Secret, http.StatusForbidden)
 		expect("of another application", create(api.UserTokenSpec{User: "ada", Application: "wiki"}).Secret, http.StatusUnauthorized)
 		expect("of the admin API", c.Token, http.StatusUnauthorized)
-		must(client.RevokeUserToken(ctx, good.ID))
+		c.succeeds(client.RevokeUserToken(ctx, good.ID))
 		expect("revoked", good.Secret, http.StatusUnauthorized)
 		sessions(0)
 		short := create(api.UserTokenSpec{User: "ada", TTL: api.Duration(time.Minute)})
@@ -61,11 +56,14 @@ func TestProgramsComeByTokens(t *testing.T) {
 		time.Sleep(time.Minute)
 		expect("expired", short.Secret, http.StatusUnauthorized)
 
+		// A JWT needs sign_in.jwt and the configured audience.
 		signed := signedToken(t, map[string]any{"sub": "ada", "iss": "corp", "aud": "bi"})
-		for _, s := range [][2]string{{"user.jwt_keys", keys}, {"user.jwt_algorithms", "HS256"}, {"user.jwt_issuer", "corp"}, {"user.jwt_audience", "bi"}} {
+		for _, s := range [][2]string{
+			{"user.jwt_keys", keys}, {"user.jwt_algorithms", "HS256"}, {"user.jwt_issuer", "corp"}, {"user.jwt_audience", "bi"},
+		} {
 			set(t, c.Node(1), s[0], s[1])
 		}
-		expect("a signed one that nobody wants", signed, http.StatusUnauthorized)
+		expect("a signed one without sign_in.jwt", signed, http.StatusUnauthorized)
 		set(t, c.Node(1), "sign_in.jwt", "true")
 		expect("a signed one", signed, http.StatusOK)
 		expect("for another audience", signedToken(t, map[string]any{"sub": "ada", "iss": "corp", "aud": "mail"}), http.StatusUnauthorized)

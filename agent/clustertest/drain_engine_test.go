@@ -6,12 +6,11 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestEngineDrainsAlone checks that a drained engine keeps its sessions but gets no new ones, even from its local door, and that
-// each session records why it was placed. Tasks run on the requested node.
-func TestEngineDrainsAlone(t *testing.T) {
+func TestDrainedEngineKeepsSessionsAndGetsNoNewOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
@@ -21,19 +20,21 @@ func TestEngineDrainsAlone(t *testing.T) {
 		list := func(node string) []api.Session {
 			t.Helper()
 			l, err := client.Sessions(t.Context(), api.SessionFilter{Node: node})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return l.Items
 		}
+
+		// A session records its door and the reason for its placement.
 		c.Eventually(10*time.Second, "a session on n1", func() bool {
 			session(t, c, c.Node(2))
 			return len(list("n1")) > 0
 		})
 		s := list("n1")[0]
 		if s.Door == nil || s.Door.Name != "n2" || s.Placed == nil || s.Placed.Code != api.PlacedBest || s.Placed.Engines != 2 {
-			t.Errorf("it came by %+v, %+v", s.Door, s.Placed)
+			t.Errorf("the session has the door %+v and the placement %+v, want n2 and the best of two engines", s.Door, s.Placed)
 		}
+
+		// The drained engine gets no sessions until it is activated.
 		engine := peer.MakeEngineID(c.Node(1).ID(), "builtin")
 		if _, err := client.DrainEngine(t.Context(), engine, api.StateChange{}); err != nil {
 			t.Fatal(err)
@@ -44,7 +45,7 @@ func TestEngineDrainsAlone(t *testing.T) {
 			session(t, c, c.Node(1+i%2))
 		}
 		if after := len(list("n1")); after != before || before == 0 {
-			t.Errorf("%d sessions on the drained engine, %d before", after, before)
+			t.Errorf("the drained engine has %d sessions, want the %d that it had before", after, before)
 		}
 		if _, err := client.ActivateEngine(t.Context(), engine, api.StateChange{}); err != nil {
 			t.Fatal(err)
@@ -54,27 +55,29 @@ func TestEngineDrainsAlone(t *testing.T) {
 			return len(list("n1")) > before
 		})
 
+		// A task runs on the requested node.
 		if _, err := client.PutTask(t.Context(), "here", api.TaskSpec{Document: "sales", Triggers: []string{"external"}}); err != nil {
 			t.Fatal(err)
 		}
 		for _, n := range c.Up() {
 			o, err := client.RunTaskOn(t.Context(), "here", n.Name, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			c.Eventually(time.Minute, "end of the run", func() bool {
 				o, err = client.Occurrence(t.Context(), o.ID)
 				return err == nil && !o.Ended.IsZero()
 			})
 			if o.State != "succeeded" || o.Node == nil || o.Node.Name != n.Name {
-				t.Errorf("the run for %s: %s on %+v", n.Name, o.State, o.Node)
+				t.Errorf("the run requested on %s is %s on %+v, want a success there", n.Name, o.State, o.Node)
 			}
 		}
+
+		// A refused user is listed.
 		set(t, c.Node(1), "license.required", "true")
 		c.Settle()
 		get(t, c.Browser(), c.Node(2).Door()+"/doc/sales")
-		if l, err := client.TurnedAway(t.Context()); err != nil || len(l.Items) != 1 || l.Items[0].Node.Name != "n2" || l.Items[0].Document != "sales" {
-			t.Errorf("turned away: %+v, %v", l, err)
+		l, err := client.TurnedAway(t.Context())
+		if err != nil || len(l.Items) != 1 || l.Items[0].Node.Name != "n2" || l.Items[0].Document != "sales" {
+			t.Errorf("TurnedAway() = %+v, %v; want one user of sales at n2", l, err)
 		}
 	})
 }

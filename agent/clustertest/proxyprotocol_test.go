@@ -8,20 +8,20 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // With the PROXY protocol enabled, a door serves only connections from trusted proxies that send the header. It does so immediately
 // after a restart, because the trusted networks are cached.
-func TestProxyProtocol(t *testing.T) {
+func TestProxyProtocolNeedsHeaderFromTrustedProxy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Config.Door.ProxyProtocol = true })
 		n := c.Node(1)
 		status := func(header string) int {
 			conn, err := c.User.DialContext(context.Background(), "tcp", n.Config.Door.Listen)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			defer conn.Close()
 			_, _ = io.WriteString(conn, header+"GET /usher/status HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
 			_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
@@ -34,22 +34,22 @@ func TestProxyProtocol(t *testing.T) {
 		}
 		const header = "PROXY TCP4 192.0.2.7 198.51.100.1 51234 80\r\n"
 		if got := status(header); got != 0 {
-			t.Errorf("nobody is trusted: %d", got)
+			t.Errorf("before the proxy is trusted: status %d, want a closed connection", got)
 		}
 		set(t, n, "door.trusted_networks", "10.9.9.0/24")
 		c.Settle()
 		if got := status(header); got != http.StatusOK {
-			t.Errorf("through the proxy: %d", got)
+			t.Errorf("through the trusted proxy: status %d, want 200", got)
 		}
 		if got := status(""); got != 0 {
-			t.Errorf("without a header: %d", got)
+			t.Errorf("without a header: status %d, want a closed connection", got)
 		}
 		time.Sleep(time.Minute) // the cache of the state is written
 		n.Stop()
 		n.Start()
 		n.WaitReady()
 		if got := status(header); got == 0 {
-			t.Error("not trusted after a restart")
+			t.Error("after a restart, the door closed the proxy's connection, want a response")
 		}
 	})
 }

@@ -19,11 +19,11 @@ import (
 func number(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
 func parse(b []byte) uint64  { return binary.BigEndian.Uint64(b) }
 
-// truth is the committed log, assembled from all nodes' logs. It is replayed into a reference state and into a model of the
-// clients' keys. Observations that contradict it are reported to bad.
-type truth struct {
-	mu  sync.Mutex
-	bad func(format string, args ...any)
+// reference is the committed log, assembled from all nodes' logs. It is replayed into a reference state and into a model of the
+// clients' keys. Observations that contradict it are reported to fail.
+type reference struct {
+	mu   sync.Mutex
+	fail func(format string, args ...any)
 
 	terms   []uint64               // of committed entries, by index; 0: not known yet
 	entries map[position]*raft.Log // as first seen in any node's log
@@ -31,33 +31,33 @@ type truth struct {
 	oracle  *fsm.FSM
 	views   map[uint64]fsm.View // of the oracle, the last keepViews
 	oldest  uint64              // revision in views
-	each    func(fsm.View)      // hears every state of the oracle; may be nil
+	each    func(fsm.View)      // is called with every state of the oracle; may be nil
 
 	commands map[uint64]command // by revision
 	ids      map[fsm.CommandID]uint64
-	values   map[string]uint64 // revision that wrote it
-	rows     map[string][]row  // by key, in the order of revisions
-	hashes   map[uint64]sight  // first one seen of a revision
-	waiting  map[uint64]bool   // revisions in hashes that the oracle has not reached
+	values   map[string]uint64      // revision that wrote it
+	rows     map[string][]row       // by key, in the order of revisions
+	hashes   map[uint64]observation // first one seen of a revision
+	waiting  map[uint64]bool        // revisions in hashes that the oracle has not reached
 	leaders  map[uint64]peer.ID
 }
 
 type position struct{ index, term uint64 }
 
-// command is one that was carried out or refused.
+// command is a command that was applied or rejected.
 type command struct {
 	id   fsm.CommandID
 	code fsm.Code
 }
 
-// row is what a key has from a revision on.
+// row is a key's value from a revision on.
 type row struct {
 	modified uint64
 	value    string
 }
 
-// sight is a state observed on a node.
-type sight struct {
+// observation is a state observed on a node.
+type observation struct {
 	hash string
 	at   time.Time
 	by   string
@@ -67,14 +67,14 @@ type sight struct {
 // keepViews is how many revisions a node may be behind and still be compared.
 const keepViews = 4096
 
-// newTruth begins with the state that the cluster was made with, which is a snapshot at
+// newReference begins with the state that the cluster was made with, which is a snapshot at
 // index 1 in term 1.
-func newTruth(initial []byte, bad func(string, ...any)) (*truth, error) {
-	t := &truth{
-		bad: bad, oracle: fsm.New(fsm.Options{}), views: map[uint64]fsm.View{},
+func newReference(initial []byte, bad func(string, ...any)) (*reference, error) {
+	t := &reference{
+		fail: bad, oracle: fsm.New(fsm.Options{}), views: map[uint64]fsm.View{},
 		terms: []uint64{0, 1}, applied: 1, entries: map[position]*raft.Log{},
 		commands: map[uint64]command{}, ids: map[fsm.CommandID]uint64{}, rows: map[string][]row{}, values: map[string]uint64{},
-		hashes: map[uint64]sight{}, waiting: map[uint64]bool{}, leaders: map[uint64]peer.ID{},
+		hashes: map[uint64]observation{}, waiting: map[uint64]bool{}, leaders: map[uint64]peer.ID{},
 	}
 	if err := t.oracle.Restore(bytes.NewReader(initial)); err != nil {
 		return nil, fmt.Errorf("restore the initial state: %w", err)
@@ -86,7 +86,7 @@ func newTruth(initial []byte, bad func(string, ...any)) (*truth, error) {
 }
 
 // wrote records entries in a node's log, and checks that entries with the same index and term are identical everywhere.
-func (t *truth) wrote(by string, ls []*raft.Log) {
+func (t *reference) wrote(by string, ls []*raft.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range ls {
@@ -97,13 +97,13 @@ func (t *truth) wrote(by string, ls []*raft.Log) {
 			continue
 		}
 		if known.Type != l.Type || !bytes.Equal(known.Data, l.Data) {
-			t.bad("two entries at index %d in term %d: %s has another one than was seen before", l.Index, l.Term, by)
+			t.fail("two entries at index %d in term %d: %s has another one than was seen before", l.Index, l.Term, by)
 		}
 	}
 }
 
 // commit records that a node considers an entry committed.
-func (t *truth) commit(by string, index, term uint64) {
+func (t *reference) commit(by string, index, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for uint64(len(t.terms)) <= index {
@@ -114,24 +114,24 @@ func (t *truth) commit(by string, index, term uint64) {
 	case 0:
 		t.terms[index] = term
 	default:
-		t.bad("a commit was rewritten: entry %d is of term %d, for %s of term %d", index, known, by, term)
+		t.fail("a commit was rewritten: entry %d is of term %d, for %s of term %d", index, known, by, term)
 	}
 	t.advance()
 }
 
 // isCommitted reports whether the entry is known to be committed.
-func (t *truth) isCommitted(index, term uint64) bool {
+func (t *reference) isCommitted(index, term uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return index < uint64(len(t.terms)) && t.terms[index] == term
 }
 
 // leads records that a node leads a term.
-func (t *truth) leads(by peer.ID, term uint64) {
+func (t *reference) leads(by peer.ID, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if known, ok := t.leaders[term]; ok && known != by {
-		t.bad("term %d has two leaders: %s and %s", term, short(known), short(by))
+		t.fail("term %d has two leaders: %s and %s", term, short(known), short(by))
 	}
 	t.leaders[term] = by
 }
@@ -139,7 +139,7 @@ func (t *truth) leads(by peer.ID, term uint64) {
 func short(id peer.ID) string { return strings.TrimLeft(string(id), "a") }
 
 // advance applies what has been committed without a gap. The caller holds mu.
-func (t *truth) advance() {
+func (t *reference) advance() {
 	for next := t.applied + 1; next < uint64(len(t.terms)) && t.terms[next] != 0; next++ {
 		l := t.entries[position{next, t.terms[next]}]
 		if l == nil {
@@ -151,38 +151,38 @@ func (t *truth) advance() {
 		}
 		e, err := fsm.DecodeEntry(l.Data)
 		if err != nil {
-			t.bad("entry %d: %v", next, err)
+			t.fail("entry %d: %v", next, err)
 			continue
 		}
 		results, err := t.oracle.Apply(l.Data)
 		if err != nil {
-			t.bad("entry %d: %v", next, err)
+			t.fail("entry %d: %v", next, err)
 			continue
 		}
 		for i, r := range results {
-			t.carry(e.Items[i], r)
+			t.applyToModel(e.Items[i], r)
 		}
 		t.keep(t.oracle.View())
 	}
 }
 
-// carry records a command's result and checks it against the model.
-func (t *truth) carry(it fsm.Item, r fsm.Result) {
+// applyToModel records a command's result and checks it against the model.
+func (t *reference) applyToModel(it fsm.Item, r fsm.Result) {
 	if before, ok := t.ids[it.ID]; ok {
 		if r.Revision != before {
-			t.bad("command %x was carried out at revision %d and again at %d", it.ID[:4], before, r.Revision)
+			t.fail("command %x was applied at revision %d and again at %d", it.ID[:4], before, r.Revision)
 		}
 		return
 	}
 	if r.Repeated || r.Code == fsm.CodeExpired {
-		t.bad("command %x is new, and answered with %+v", it.ID[:4], r)
+		t.fail("command %x is new, but has the result %+v", it.ID[:4], r)
 		return
 	}
 	t.ids[it.ID] = r.Revision
 	t.commands[r.Revision] = command{it.ID, r.Code}
 	cmd, err := fsm.Decode(it.Command)
 	if err != nil {
-		t.bad("revision %d: %v", r.Revision, err)
+		t.fail("revision %d: %v", r.Revision, err)
 		return
 	}
 	key, value, cond := registerOf(cmd)
@@ -195,11 +195,11 @@ func (t *truth) carry(it fsm.Item, r fsm.Result) {
 		want = fsm.CodeConflict
 	}
 	if r.Code != want {
-		t.bad("revision %d: %s is at revision %d, the write is for %d, and the answer was %q", r.Revision, key, now.modified, cond, r.Code)
+		t.fail("revision %d: %s is at revision %d, the write is for %d, and the result was %q", r.Revision, key, now.modified, cond, r.Code)
 	}
 	if r.Code == "" {
 		if before, ok := t.values[key+" "+value]; ok {
-			t.bad("%s is set to %s at revision %d and again at %d, by another command", key, value, before, r.Revision)
+			t.fail("%s is set to %s at revision %d and again at %d, by another command", key, value, before, r.Revision)
 		}
 		t.values[key+" "+value] = r.Revision
 		t.rows[key] = append(t.rows[key], row{r.Revision, value})
@@ -207,7 +207,7 @@ func (t *truth) carry(it fsm.Item, r fsm.Result) {
 }
 
 // keep records a state of the oracle.
-func (t *truth) keep(v fsm.View) {
+func (t *reference) keep(v fsm.View) {
 	rev := v.Revision()
 	t.views[rev] = v
 	if t.each != nil {
@@ -218,17 +218,17 @@ func (t *truth) keep(v fsm.View) {
 	}
 	for _, key := range keys() {
 		if got, want := rowOf(v, key), t.row(key, rev); got != want {
-			t.bad("at revision %d the state has %s = %+v, the log makes it %+v", rev, key, got, want)
+			t.fail("at revision %d the state has %s = %+v, the log makes it %+v", rev, key, got, want)
 		}
 	}
 	if t.waiting[rev] {
 		delete(t.waiting, rev)
-		t.compare(rev, sight{v.Hash(), v.At(), "the log", v.ClockSet()})
+		t.compare(rev, observation{v.Hash(), v.At(), "the log", v.ClockSet()})
 	}
 }
 
-// row is what a key has at a revision.
-func (t *truth) row(key string, rev uint64) row {
+// row returns a key's row at a revision.
+func (t *reference) row(key string, rev uint64) row {
 	all := t.rows[key]
 	if i := sort.Search(len(all), func(i int) bool { return all[i].modified > rev }); i > 0 {
 		return all[i-1]
@@ -237,7 +237,7 @@ func (t *truth) row(key string, rev uint64) row {
 }
 
 // saw records and checks a node's state.
-func (t *truth) saw(by string, v fsm.View) {
+func (t *reference) saw(by string, v fsm.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	rev := v.Revision()
@@ -245,42 +245,42 @@ func (t *truth) saw(by string, v fsm.View) {
 		return // nothing has been replicated to it yet
 	}
 	_, known := t.hashes[rev]
-	t.compare(rev, sight{v.Hash(), v.At(), by, v.ClockSet()})
+	t.compare(rev, observation{v.Hash(), v.At(), by, v.ClockSet()})
 	if known {
 		return
 	}
 	if own, ok := t.views[rev]; ok {
-		t.compare(rev, sight{own.Hash(), own.At(), "the log", own.ClockSet()})
+		t.compare(rev, observation{own.Hash(), own.At(), "the log", own.ClockSet()})
 	} else if rev > t.oracle.View().Revision() {
 		t.waiting[rev] = true
 	}
 }
 
-func (t *truth) compare(rev uint64, s sight) {
+func (t *reference) compare(rev uint64, s observation) {
 	known, ok := t.hashes[rev]
 	switch {
 	case !ok:
 		t.hashes[rev] = s
 	case known.hash != s.hash:
-		t.bad("states diverge at revision %d: %s has %.8s, %s has %.8s", rev, known.by, known.hash, s.by, s.hash)
+		t.fail("states diverge at revision %d: %s has %.8s, %s has %.8s", rev, known.by, known.hash, s.by, s.hash)
 	}
 }
 
-// end checks what must be so when all nodes agree.
-func (t *truth) end(rev uint64) {
+// end runs the checks that apply once all nodes agree.
+func (t *reference) end(rev uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if at := t.oracle.View().Revision(); at != rev {
-		t.bad("the nodes are at revision %d, what was committed makes %d", rev, at)
+		t.fail("the nodes are at revision %d, what was committed makes %d", rev, at)
 	}
 	for rev := range t.waiting {
-		t.bad("%s had a state of revision %d, which no log made", t.hashes[rev].by, rev)
+		t.fail("%s had a state of revision %d, which no log made", t.hashes[rev].by, rev)
 	}
-	var last sight
+	var last observation
 	for r := uint64(1); r <= rev; r++ {
 		if s, ok := t.hashes[r]; ok {
 			if s.at.Before(last.at) && s.set == last.set {
-				t.bad("the clock of the state goes back at revision %d, from %v to %v", r, last.at, s.at)
+				t.fail("the clock of the state goes back at revision %d, from %v to %v", r, last.at, s.at)
 			}
 			last = s
 		}
@@ -293,7 +293,7 @@ func keys() []string { return []string{"door.max_body_bytes", "engine.max_sessio
 
 func isSetting(key string) bool { return strings.Contains(key, ".") }
 
-// put is the command that gives a key a value.
+// put returns the command that gives a key a value.
 func put(key, value string, cond fsm.Match) fsm.Command {
 	if isSetting(key) {
 		return &fsm.SetSetting{Key: key, Value: value, If: cond}
@@ -311,7 +311,7 @@ func registerOf(c fsm.Command) (key, value string, cond fsm.Match) {
 	return "", "", 0
 }
 
-// rowOf is a key's row in a state.
+// rowOf returns a key's row in a state.
 func rowOf(v fsm.View, key string) row {
 	if isSetting(key) {
 		if s := v.SettingRow(key); s != nil {
@@ -323,7 +323,7 @@ func rowOf(v fsm.View, key string) row {
 	return row{}
 }
 
-// rowsOf are those of all keys.
+// rowsOf returns the rows of all keys.
 func rowsOf(v fsm.View) (out []row) {
 	for _, key := range keys() {
 		out = append(out, rowOf(v, key))

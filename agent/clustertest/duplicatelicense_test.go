@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
@@ -23,19 +24,17 @@ const (
 	anotherLicense = "NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;11\n"
 )
 
-// twins are the clusters that a node knows to have the same license, and whether its status says so.
+// twins returns the clusters that a node knows to have the same license, and whether its status warns of them.
 func twins(n *Node) (names string, warned bool) {
 	for _, t := range n.Agent.View().Twins(fsm.StampOf(time.Now())) {
 		names += t.Cluster
 	}
 	st, err := n.API().Status(n.c.T.Context())
-	if err != nil {
-		n.c.T.Fatal(err)
-	}
+	testkit.OK(n.c.T, err)
 	return names, strings.Contains(strings.Join(st.Warnings, "\n"), "has used the same license")
 }
 
-// awaitTwins waits until every node of a cluster knows of the other, or of none, and says so.
+// awaitTwins waits until every node of a cluster reports the other cluster as its twin, or none if other is nil.
 func (c *Cluster) awaitTwins(limit time.Duration, other *Cluster) {
 	c.T.Helper()
 	want := ""
@@ -44,7 +43,8 @@ func (c *Cluster) awaitTwins(limit time.Duration, other *Cluster) {
 	}
 	same := func() bool {
 		for _, n := range c.Up() {
-			if got, warned := twins(n); got != want || warned != (want != "") || c.metric(n, "usher_agent_license_twins") != float64(min(len(want), 1)) {
+			got, warned := twins(n)
+			if got != want || warned != (want != "") || c.metric(n, "usher_agent_license_twins") != float64(min(len(want), 1)) {
 				return false
 			}
 		}
@@ -52,21 +52,21 @@ func (c *Cluster) awaitTwins(limit time.Duration, other *Cluster) {
 	}
 	for end := time.Now().Add(limit); !same(); time.Sleep(time.Second) {
 		if time.Now().After(end) {
-			c.T.Fatalf("within %v not every node of %s has %q for a twin", limit, c.Node(1).Name, want)
+			c.T.Fatalf("after %v, some node in the cluster of %s does not report the twin %q", limit, c.Node(1).Name, want)
 		}
 	}
 }
 
 // Only one of the clusters knows an address of the other, which is not that of the central node.
-func TestTheSameLicenseTwice(t *testing.T) {
+func TestDuplicateLicenseBlocksOnlyTheYoungerCluster(t *testing.T) {
 	testtier.Slow(t, "it simulates 20 minutes of two clusters")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		logs := &lines{}
-		comes := func(c *Cluster, want int) { (&visitor{c: c}).must(want, c.Node(1)) } // somebody new
+		logs := &logLines{}
+		newUserGets := func(c *Cluster, want int) { c.NewBrowser(nil).mustGet(want, c.Node(1)) }
 		older := New(t, 1)
 		time.Sleep(time.Second)
-		younger := older.Beside(2, func(n *Node) { n.Log = logs })
+		younger := older.NewNeighbor(2, func(n *Node) { n.Log = logs })
 		for _, c := range []*Cluster{older, younger} {
 			c.license(aLicense)
 			set(t, c.Node(1), "license.duplicate", "enforce")
@@ -75,6 +75,7 @@ func TestTheSameLicenseTwice(t *testing.T) {
 		older.awaitTwins(0, nil)
 		younger.awaitTwins(0, nil)
 
+		// The clusters find each other. After ten minutes, the younger one refuses new users and keeps its sessions.
 		asked := younger.Node(1)
 		if younger.Central() == asked {
 			asked = younger.Node(2)
@@ -82,28 +83,29 @@ func TestTheSameLicenseTwice(t *testing.T) {
 		set(t, older.Node(1), "license.peers", asked.Config.Cluster.Bind)
 		older.awaitTwins(2*time.Minute, younger)
 		younger.awaitTwins(time.Minute, older)
-		stays := &visitor{c: younger}
+		stays := younger.NewBrowser(nil)
 		time.Sleep(8 * time.Minute)
-		comes(older, http.StatusOK)
-		stays.must(http.StatusOK, younger.Node(1))
+		newUserGets(older, http.StatusOK)
+		stays.mustGet(http.StatusOK, younger.Node(1))
 		time.Sleep(2 * time.Minute)
-		comes(older, http.StatusOK)
-		comes(younger, http.StatusPaymentRequired)
-		stays.must(http.StatusOK, younger.Node(2))
+		newUserGets(older, http.StatusOK)
+		newUserGets(younger, http.StatusPaymentRequired)
+		stays.mustGet(http.StatusOK, younger.Node(2))
 		time.Sleep(2 * time.Minute)
 		for _, parts := range [][]string{
 			{`"level":"warn"`, "another cluster has the same license", `"no_new_sessions":false`},
 			{`"level":"warn"`, "another cluster has the same license", `"no_new_sessions":true`},
 		} {
 			if !logs.has(0, parts...) {
-				t.Errorf("no line with %q", parts)
+				t.Errorf("the log has no line with %q, want one", parts)
 			}
 		}
 
+		// Another license in either cluster ends the conflict.
 		older.license(anotherLicense) // the younger cluster learns of it as the responder
 		older.awaitTwins(0, nil)
 		younger.awaitTwins(2*time.Minute, nil)
-		comes(younger, http.StatusOK)
+		newUserGets(younger, http.StatusOK)
 
 		older.license(aLicense)
 		younger.awaitTwins(2*time.Minute, older)
@@ -115,11 +117,11 @@ func TestTheSameLicenseTwice(t *testing.T) {
 }
 
 // An agent also checks for a duplicate license at a join address that belongs to another cluster.
-func TestTheSameLicenseWhereAnAgentWasToJoin(t *testing.T) {
+func TestDuplicateLicenseIsFoundAtJoinAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		one := New(t, 1)
-		other := one.Beside(1, func(n *Node) { n.Config.Cluster.Join = []string{one.Node(1).Host.IP()} })
+		other := one.NewNeighbor(1, func(n *Node) { n.Config.Cluster.Join = []string{one.Node(1).Host.IP()} })
 		one.license(aLicense)
 		other.license(aLicense)
 		one.awaitTwins(2*time.Minute, other)
@@ -127,25 +129,21 @@ func TestTheSameLicenseWhereAnAgentWasToJoin(t *testing.T) {
 	})
 }
 
-// TestRelayedLicenses checks that a man in the middle cannot convince either of two clusters that they share a license.
-func TestRelayedLicenses(t *testing.T) {
+// TestRelayCannotFakeDuplicateLicense checks that a man in the middle cannot convince either of two clusters that they share a license.
+func TestRelayCannotFakeDuplicateLicense(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		one := New(t, 1)
-		other := one.Beside(1)
+		other := one.NewNeighbor(1)
 		one.license(aLicense)
 		other.license(aLicense)
 		ln, err := one.User.Listen(t.Context(), "tcp", "10.9.9.9:14747")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		stranger, err := pki.NewCA(other.Node(1).Agent.View().Cluster().UUID, "test", time.Now())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		relayed := make(chan int)
 		go func() {
-			relayed <- relay(ln, certificateBy(t, stranger), other.Node(1).Config.Cluster.Bind, one.User.DialContext)
+			relayed <- relay(ln, issueCertificate(t, stranger), other.Node(1).Config.Cluster.Bind, one.User.DialContext)
 		}()
 		set(t, one.Node(1), "license.peers", "10.9.9.9")
 		time.Sleep(4 * time.Minute)
@@ -153,29 +151,21 @@ func TestRelayedLicenses(t *testing.T) {
 		other.awaitTwins(0, nil)
 		ln.Close()
 		if n := <-relayed; n < 2 {
-			t.Errorf("%d exchanges went through the relay", n)
+			t.Errorf("%d exchanges went through the relay, want at least 2", n)
 		}
 	})
 }
 
-func certificateBy(t *testing.T, ca *pki.CA) tls.Certificate {
+func issueCertificate(t *testing.T, ca *pki.CA) tls.Certificate {
 	t.Helper()
 	dir, err := pki.OpenDir(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	p, err := dir.Prepare("", time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	csr, err := p.CSR()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	leaf, err := ca.Issue(csr, transport.Identity{Cluster: ca.Cluster(), Class: peer.ClassServer, ID: p.ID}, time.Now(), time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return tls.Certificate{Certificate: [][]byte{leaf, ca.CertDER()}, PrivateKey: p.Key}
 }
 

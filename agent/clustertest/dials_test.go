@@ -16,20 +16,22 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// dials counts the agents' connection attempts by protocol, and those that reached the handshake.
-type dials struct{ all, handshakes map[string]int }
+// dialCounts counts the agents' connection attempts by protocol, and those that reached the handshake.
+type dialCounts struct{ all, handshakes map[string]int }
 
-// dialsOf asks the agents' metrics.
-func (c *Cluster) dialsOf(nodes []*Node) dials {
+// countDials sums the dials in the agents' metrics.
+func (c *Cluster) countDials(nodes []*Node) dialCounts {
 	c.T.Helper()
-	out := dials{map[string]int{}, map[string]int{}}
+	out := dialCounts{map[string]int{}, map[string]int{}}
 	for _, n := range nodes {
-		client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return n.Host.DialContext(ctx, "unix", n.Config.API.Socket)
-		}}}
+		client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true,
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return n.Host.DialContext(ctx, "unix", n.Config.API.Socket)
+			}}}
 		resp, err := client.Get("http://localhost/metrics")
 		if err != nil {
 			c.T.Fatalf("metrics of %s: %v", n.Name, err)
@@ -42,9 +44,7 @@ func (c *Cluster) dialsOf(nodes []*Node) dials {
 			labels, value, _ := strings.Cut(labels, "} ")
 			proto, result, _ := strings.Cut(labels, `/1",result=`)
 			count, err := strconv.Atoi(value)
-			if err != nil {
-				c.T.Fatal(err)
-			}
+			testkit.OK(c.T, err)
 			switch result {
 			case `"ok"`, `"refused"`:
 				out.handshakes[proto] += count
@@ -59,7 +59,7 @@ func (c *Cluster) dialsOf(nodes []*Node) dials {
 }
 
 // since subtracts what was counted before.
-func (d dials) since(before dials) dials {
+func (d dialCounts) since(before dialCounts) dialCounts {
 	for proto, n := range before.all {
 		d.all[proto] -= n
 		d.handshakes[proto] -= before.handshakes[proto]
@@ -74,7 +74,7 @@ func sum(of map[string]int) (n int) {
 	return n
 }
 
-func (d dials) String() string {
+func (d dialCounts) String() string {
 	var by []string
 	for _, proto := range slices.Sorted(maps.Keys(d.all)) {
 		by = append(by, fmt.Sprintf("%s %d/%d", proto, d.all[proto], d.handshakes[proto]))
@@ -82,13 +82,13 @@ func (d dials) String() string {
 	return fmt.Sprintf("%d dials, %d handshakes (%s)", sum(d.all), sum(d.handshakes), strings.Join(by, ", "))
 }
 
-// scaleCounts enables all measurements of TestThirtyAgents, which then takes minutes.
+// scaleCounts enables all measurements of TestSilentNodesCauseFewConnectionAttempts, which then takes minutes.
 var scaleCounts = flag.Bool("scale", false, "count the dials of thirty agents when one dies, and when all start, too")
 
-// TestThirtyAgents limits the connection attempts among thirty agents under user load, when machines go silent and when all start
-// together. Without rate limits and separate witnesses, eight silent nodes would cause 13,000 dials and 4,800 handshakes. The
-// default tier runs ten agents.
-func TestThirtyAgents(t *testing.T) {
+// TestSilentNodesCauseFewConnectionAttempts limits the connection attempts among thirty agents under user load, when machines go silent
+// and when all start together. Without rate limits and separate witnesses, eight silent nodes would cause 13,000 dials and 4,800
+// handshakes. The default tier runs ten agents.
+func TestSilentNodesCauseFewConnectionAttempts(t *testing.T) {
 	t.Parallel()
 	const watched = 12 * time.Second
 	size, silent := testtier.Size(10, 30), testtier.Size(3, 8)
@@ -100,11 +100,11 @@ func TestThirtyAgents(t *testing.T) {
 		c.Net.SetDelay(time.Millisecond)
 		c.Settle()
 		stay := slices.Clone(c.nodes)
-		silence := func(n int) dials {
+		silence := func(n int) dialCounts {
 			gone := stay[len(stay)-n:]
 			stay = stay[:len(stay)-n]
 			cookies := sessionsOn(t, c, gone)
-			before := c.dialsOf(stay)
+			before := c.countDials(stay)
 			var users sync.WaitGroup
 			for _, n := range gone {
 				c.Net.Isolate(n.Host)
@@ -113,7 +113,7 @@ func TestThirtyAgents(t *testing.T) {
 				}
 			}
 			time.Sleep(watched)
-			made := c.dialsOf(stay).since(before)
+			made := c.countDials(stay).since(before)
 			t.Logf("%d fall silent: %v", n, made)
 			users.Wait()
 			return made
@@ -122,7 +122,8 @@ func TestThirtyAgents(t *testing.T) {
 			silence(1)
 		}
 		if made := silence(silent); sum(made.all) > mostDials || sum(made.handshakes) > mostHandshakes {
-			t.Errorf("%d silent machines made the others dial too much: %v", silent, made)
+			t.Errorf("with %d silent machines, the others made %v; want at most %d dials and %d handshakes",
+				silent, made, mostDials, mostHandshakes)
 		}
 		if *scaleCounts || size < 30 { // thirty take minutes
 			up := c.Up()
@@ -134,7 +135,7 @@ func TestThirtyAgents(t *testing.T) {
 				n.Start()
 			}
 			time.Sleep(watched)
-			t.Logf("all start: %v", c.dialsOf(up))
+			t.Logf("all start: %v", c.countDials(up))
 			c.Settle()
 			c.WaitSame()
 		}
@@ -152,13 +153,13 @@ func sessionsOn(t *testing.T, c *Cluster, nodes []*Node) map[string][]*http.Cook
 		node, cookies := session(t, c, c.Node(1))
 		out[node] = cookies
 	}
-	t.Fatalf("not each of %d nodes got a session", len(nodes))
+	t.Fatalf("some of %d nodes got no session, want one on each", len(nodes))
 	return nil
 }
 
-// TestLeaderlessAgentsAskFew checks that an agent without a leader asks only a few peers whether it was removed. If all asked all,
+// TestLeaderlessAgentsQueryFewPeers checks that an agent without a leader asks only a few peers whether it was removed. If all asked all,
 // a large cluster would have no CPU left for its election.
-func TestLeaderlessAgentsAskFew(t *testing.T) {
+func TestLeaderlessAgentsQueryFewPeers(t *testing.T) {
 	testtier.Slow(t, "it runs nine agents")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -174,9 +175,9 @@ func TestLeaderlessAgentsAskFew(t *testing.T) {
 			n.Crash()
 		}
 		time.Sleep(10 * time.Second)
-		before := c.dialsOf(c.Up())
+		before := c.countDials(c.Up())
 		time.Sleep(30 * time.Second)
-		made := c.dialsOf(c.Up()).since(before)
+		made := c.countDials(c.Up()).since(before)
 		if n := made.handshakes["join"]; n == 0 || n > 120 {
 			t.Errorf("six agents without a leader asked %d times in half a minute, want at most twice in three seconds each", n)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -26,7 +27,7 @@ import (
 
 // Raft trusts anything that can connect to it. So a certificate from the cluster's CA must not be enough, whether it belongs to an
 // edge node or to a non-member.
-func TestRaftHearsMembersOnly(t *testing.T) {
+func TestRaftAcceptsOnlyMembers(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
@@ -35,15 +36,15 @@ func TestRaftHearsMembersOnly(t *testing.T) {
 	}{
 		{"an edge", func(c *Cluster) tls.Certificate { return c.certify(peer.ClassEdge) }, false},
 		{"a server that was never added", func(c *Cluster) tls.Certificate { return c.certify(peer.ClassServer) }, false},
-		{"a member, to see that this test sees something", func(c *Cluster) tls.Certificate { return c.identity(c.Node(3)).TLSCertificate() }, true},
+		{"a member, as a control", func(c *Cluster) tls.Certificate { return c.identity(c.Node(3)).TLSCertificate() }, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := New(t, 3)
-				m := c.meddler(tc.as(c))
+				m := c.newRaftImpostor(tc.as(c))
 				defer m.close()
-				if hurt := c.meddle(m, c.Up()); hurt != tc.hurt {
-					t.Errorf("Raft was moved: %v, want %v", hurt, tc.hurt)
+				if hurt := c.disturbsRaft(m, c.Up()); hurt != tc.hurt {
+					t.Errorf("Raft's state changed: %v, want %v", hurt, tc.hurt)
 				}
 			})
 		})
@@ -51,23 +52,19 @@ func TestRaftHearsMembersOnly(t *testing.T) {
 }
 
 // A removed node may still have open connections, on which its certificate is not verified again.
-func TestRaftHearsNoRemovedServer(t *testing.T) {
+func TestRaftIgnoresRemovedNodeOnOpenConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 4)
 		goes := c.Node(4)
-		m := c.meddler(c.identity(goes).TLSCertificate())
+		m := c.newRaftImpostor(c.identity(goes).TLSCertificate())
 		defer m.close()
 		for _, n := range c.Up() {
-			if err := m.knock(n); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, m.connect(n))
 		}
-		if err := c.Node(1).API().RemoveNode(t.Context(), goes.Name, false); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.Node(1).API().RemoveNode(t.Context(), goes.Name, false))
 		if err := goes.Ended(); !errors.Is(err, agent.ErrRemoved) {
-			t.Errorf("the removed node ended with %v", err)
+			t.Errorf("the removed node exited with %v, want ErrRemoved", err)
 		}
 		c.Eventually(time.Minute, "configuration without it", func() bool {
 			for _, n := range c.Up() {
@@ -77,25 +74,25 @@ func TestRaftHearsNoRemovedServer(t *testing.T) {
 			}
 			return true
 		})
-		if c.meddle(m, c.Up()) {
-			t.Error("a removed server moved Raft")
+		if c.disturbsRaft(m, c.Up()) {
+			t.Error("the removed node changed Raft's state, want no effect")
 		}
 	})
 }
 
-// meddler speaks Raft's own protocol with a certificate that it was given.
-type meddler struct {
+// raftImpostor speaks Raft's own protocol with a certificate that it was given.
+type raftImpostor struct {
 	*raft.NetworkTransport
 }
 
-// meddlerStream dials with the certificate.
-type meddlerStream struct {
+// impostorStream dials with the certificate.
+type impostorStream struct {
 	net.Listener
 	c    *Cluster
 	cert tls.Certificate
 }
 
-func (s meddlerStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s impostorStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	raw, err := s.c.User.DialContext(ctx, "tcp", string(to))
@@ -112,48 +109,42 @@ func (s meddlerStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.C
 	return conn, nil
 }
 
-func (c *Cluster) meddler(cert tls.Certificate) meddler {
+func (c *Cluster) newRaftImpostor(cert tls.Certificate) raftImpostor {
 	c.T.Helper()
 	ln, err := c.User.Listen(c.T.Context(), "tcp", ":14747")
-	if err != nil {
-		c.T.Fatal(err)
-	}
-	return meddler{raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: meddlerStream{ln, c, cert}, MaxPool: 3, Timeout: time.Second,
+	testkit.OK(c.T, err)
+	return raftImpostor{raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: impostorStream{ln, c, cert}, MaxPool: 3, Timeout: time.Second,
 	})}
 }
 
-func (m meddler) close() {
+func (m raftImpostor) close() {
 	m.CloseStreams()
 	m.Close()
 }
 
-// knock makes a call that has no effect, and leaves its connection open.
-func (m meddler) knock(n *Node) error {
-	return m.RequestVote("", raft.ServerAddress(n.Config.Cluster.Bind), &raft.RequestVoteRequest{RPCHeader: header(n.ID())}, new(raft.RequestVoteResponse))
+// connect makes a call that has no effect, and leaves its connection open.
+func (m raftImpostor) connect(n *Node) error {
+	return m.RequestVote("", raft.ServerAddress(n.Config.Cluster.Bind), &raft.RequestVoteRequest{RPCHeader: rpcHeader(n.ID())},
+		new(raft.RequestVoteResponse))
 }
 
-// header returns an RPC header that claims the given ID. Raft does not authenticate it.
-func header(id peer.ID) raft.RPCHeader {
+// rpcHeader returns an RPC header that claims the given ID. Raft does not authenticate it.
+func rpcHeader(id peer.ID) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)}
 }
 
-// meddle has a meddler that claims to be a member ask for votes and send an entry, and
-// reports whether that changed a term, a leader or the state. Raft takes no entry without
-// taking its term.
-func (c *Cluster) meddle(m meddler, nodes []*Node) (hurt bool) {
+// disturbsRaft has the impostor request votes and send an entry in a member's name. It reports whether that changed a term, a
+// leader or the state. Raft accepts no entry without adopting its term.
+func (c *Cluster) disturbsRaft(m raftImpostor, nodes []*Node) (hurt bool) {
 	c.T.Helper()
 	before := c.WaitCentral().Agent.Status()
 	cmd, err := fsm.Encode(&fsm.SetSetting{Key: "session.scope", Value: "document"})
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(time.Now()), Items: []fsm.Item{{ID: fsm.CommandID{9}, Command: cmd}}})
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	for i, n := range nodes {
-		to, st, as := raft.ServerAddress(n.Config.Cluster.Bind), n.Agent.Status(), header(nodes[(i+1)%len(nodes)].ID())
+		to, st, as := raft.ServerAddress(n.Config.Cluster.Bind), n.Agent.Status(), rpcHeader(nodes[(i+1)%len(nodes)].ID())
 		term := before.Term + 10
 		err := m.RequestVote("", to, &raft.RequestVoteRequest{
 			RPCHeader: as, Term: term, LastLogIndex: st.LastIndex + 100, LastLogTerm: term, LeadershipTransfer: true,
@@ -174,36 +165,28 @@ func (c *Cluster) meddle(m meddler, nodes []*Node) (hurt bool) {
 	return hurt
 }
 
-// identity is what a machine has on its disk.
+// identity loads a machine's keys and certificate from its disk.
 func (c *Cluster) identity(n *Node) pki.Node {
 	c.T.Helper()
 	dir, err := pki.OpenDir(n.Config.DataDir)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	node, err := dir.Load()
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	return node
 }
 
-// certify has the cluster's authority sign for a node that the cluster knows nothing of.
+// certify returns a certificate from the cluster's CA for a node that is not a member.
 func (c *Cluster) certify(class peer.Class) tls.Certificate {
 	c.T.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	testkit.OK(c.T, err)
 	ca := c.authority()
-	leaf, err := ca.Issue(csr, transport.Identity{Cluster: ca.Cluster(), Class: class, ID: peer.ID(strings.Repeat("z", 16))}, time.Now(), time.Hour)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	leaf, err := ca.Issue(csr, transport.Identity{
+		Cluster: ca.Cluster(), Class: class, ID: peer.ID(strings.Repeat("z", 16)),
+	}, time.Now(), time.Hour)
+	testkit.OK(c.T, err)
 	return tls.Certificate{Certificate: [][]byte{leaf, ca.CertDER()}, PrivateKey: key}
 }
 
@@ -218,20 +201,14 @@ func (c *Cluster) authority() *pki.CA {
 				continue
 			}
 			dk, err := self.SealKey.Unwrap(w.Sealed, fmt.Sprintf("usher data-key %d", k.ID))
-			if err != nil {
-				c.T.Fatal(err)
-			}
+			testkit.OK(c.T, err)
 			plain, err := dk.Open(secret.Name, secret.Sealed)
-			if err != nil {
-				c.T.Fatal(err)
-			}
+			testkit.OK(c.T, err)
 			ca, err := pki.ParseCA(view.Cluster().Roots[0], plain)
-			if err != nil {
-				c.T.Fatal(err)
-			}
+			testkit.OK(c.T, err)
 			return ca
 		}
 	}
-	c.T.Fatal("the first node cannot open the authority's key")
+	c.T.Fatal("n1 cannot decrypt the CA's key")
 	return nil
 }

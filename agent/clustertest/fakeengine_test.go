@@ -1,0 +1,209 @@
+package clustertest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+// fakeEngine is the engine of one node. It misbehaves on demand, and reports the requests that it receives.
+//
+//	/            the request's headers as JSON (see echo), as for any unlisted path
+//	/slow?ms=N   the same after N ms
+//	/stall?ms=N  half a response, a pause of N ms, and the rest
+//	/cut         half a response, and then closes the connection
+//	/vanish      closes the connection
+//	/ws          a WebSocket that echoes
+//	/health      for probes
+type fakeEngine struct {
+	t    *testing.T
+	node *Node
+
+	server *http.Server // nil while it is down
+	served chan error
+
+	probes      atomic.Int64
+	probeTime   atomic.Int64 // how long a probe takes, nanoseconds
+	failProbes  atomic.Int64 // how many of the next probes get status 500
+	lastFailure atomic.Int64 // of a probe, in Unix nanoseconds
+
+	failWith atomic.Int64 // if set, the status of all echoes
+
+	reloads    atomic.Int64                     // completed
+	reloadTime atomic.Int64                     // how long one takes, nanoseconds
+	write      func(engine.ReloadRequest) error // if set, runs at the end of each reload
+	mu         sync.Mutex
+	running    int // reloads
+	peak       int // peak number of concurrent reloads
+}
+
+// echo is a fakeEngine's response.
+type echo struct {
+	Node   string      `json:"node"`
+	Header http.Header `json:"header"` // of the request
+}
+
+// newFakeEngine creates an engine for a node that has not been started.
+func newFakeEngine(t *testing.T, n *Node) *fakeEngine {
+	t.Helper()
+	e := &fakeEngine{t: t, node: n}
+	n.Config.Engines = []string{"fake=http://" + e.addr()}
+	n.Config.Engine.Health = "/health"
+	e.up()
+	t.Cleanup(e.down)
+	return e
+}
+
+func (e *fakeEngine) addr() string { return e.node.Host.IP() + ":9000" }
+
+// up opens the engine's port.
+func (e *fakeEngine) up() {
+	ln, err := e.node.Host.Listen(e.t.Context(), "tcp", e.addr())
+	if err != nil {
+		e.t.Errorf("open the engine of %s: %v", e.node.Name, err)
+		return
+	}
+	server, served := &http.Server{Handler: e.handler()}, make(chan error, 1)
+	e.server, e.served = server, served
+	go func() { served <- server.Serve(ln) }()
+}
+
+// down closes the port and cuts every connection: dials are refused.
+func (e *fakeEngine) down() {
+	if e.server == nil {
+		return
+	}
+	if err := errors.Join(e.server.Close(), <-e.served); !errors.Is(err, http.ErrServerClosed) {
+		e.t.Errorf("close the engine of %s: %v", e.node.Name, err)
+	}
+	e.server = nil
+}
+
+func (e *fakeEngine) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/", e.echo)
+	mux.HandleFunc("/redirect", func(w http.ResponseWriter, _ *http.Request) {
+		http.SetCookie(w, &http.Cookie{Name: "theirs", Value: "1"})
+		w.Header().Set("Location", "http://"+e.addr()+"/there")
+		w.WriteHeader(http.StatusFound)
+	})
+	mux.Handle("/start", http.RedirectHandler("/", http.StatusFound))
+	mux.HandleFunc("/slow", func(w http.ResponseWriter, r *http.Request) {
+		pause(r.Context(), requestedPause(r))
+		e.echo(w, r)
+	})
+	mux.HandleFunc("/stall", func(w http.ResponseWriter, r *http.Request) {
+		writeHalf(w)
+		pause(r.Context(), requestedPause(r))
+		_, _ = io.WriteString(w, "second") // the door may have left
+	})
+	mux.HandleFunc("/cut", func(w http.ResponseWriter, _ *http.Request) {
+		writeHalf(w)
+		panic(http.ErrAbortHandler)
+	})
+	mux.HandleFunc("/vanish", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	mux.HandleFunc("/stats", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "busy 3\n") })
+	mux.HandleFunc("/ws", e.websocket)
+	mux.HandleFunc("/health", e.health)
+	mux.HandleFunc("/.well-known/", http.NotFound)
+	mux.HandleFunc("POST /.well-known/usher/reload", e.reload)
+	return mux
+}
+
+func (e *fakeEngine) echo(w http.ResponseWriter, r *http.Request) {
+	if _, err := io.Copy(io.Discard, r.Body); err != nil {
+		return // the door has canceled the request
+	}
+	w.Header().Set("Content-Type", "application/json")
+	if status := e.failWith.Load(); status != 0 {
+		w.WriteHeader(int(status))
+	}
+	_ = json.NewEncoder(w).Encode(echo{e.node.Name, r.Header}) // the door may have left
+}
+
+// writeHalf announces a body of twelve bytes and sends six.
+func writeHalf(w http.ResponseWriter) {
+	w.Header().Set("Content-Length", "12")
+	_, _ = io.WriteString(w, "first ") // buffered
+	_ = http.NewResponseController(w).Flush()
+}
+
+func requestedPause(r *http.Request) time.Duration {
+	ms, _ := strconv.Atoi(r.URL.Query().Get("ms")) // 0 is a fine pause
+	return time.Duration(ms) * time.Millisecond
+}
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+func (e *fakeEngine) websocket(w http.ResponseWriter, r *http.Request) {
+	ws, err := websocket.Accept(w, r, nil)
+	if err != nil {
+		return // Accept has responded
+	}
+	defer func() { _ = ws.CloseNow() }()
+	for {
+		kind, b, err := ws.Read(r.Context())
+		if err != nil || ws.Write(r.Context(), kind, b) != nil {
+			return
+		}
+	}
+}
+
+func (e *fakeEngine) health(w http.ResponseWriter, r *http.Request) {
+	e.probes.Add(1)
+	pause(r.Context(), time.Duration(e.probeTime.Load()))
+	if e.failProbes.Load() > 0 {
+		e.failProbes.Add(-1) // probes come one after another
+		e.lastFailure.Store(time.Now().UnixNano())
+		w.WriteHeader(http.StatusInternalServerError)
+	}
+}
+
+func (e *fakeEngine) reload(w http.ResponseWriter, r *http.Request) {
+	e.mu.Lock()
+	e.running++
+	e.peak = max(e.peak, e.running)
+	e.mu.Unlock()
+	pause(r.Context(), time.Duration(e.reloadTime.Load()))
+	e.mu.Lock()
+	e.running--
+	e.mu.Unlock()
+	e.reloads.Add(1)
+	if e.write != nil {
+		var q engine.ReloadRequest
+		err := json.NewDecoder(r.Body).Decode(&q)
+		if err == nil {
+			err = e.write(q)
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+	}
+	w.WriteHeader(http.StatusNoContent)
+}
+
+// takePeakReloads returns the greatest number of concurrent reloads since the previous call.
+func (e *fakeEngine) takePeakReloads() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	most := e.peak
+	e.peak = e.running
+	return most
+}

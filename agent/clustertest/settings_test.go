@@ -603,6 +603,7 @@ func clusterCases() []settingCase {
 			})
 		}},
 		{key: "placement.strategy", value: "round-robin", begin: (*clusterWithEngines).crowdFirst,
+			requires: map[string]string{"placement.slow_start": "0s"}, // the previous case has restarted the engines
 			inEffect: func(c *clusterWithEngines, n *Node) bool {
 				for range 3 {
 					if c.NewBrowser(n).Get("/").Node == c.nodes[0].Name {

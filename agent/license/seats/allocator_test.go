@@ -456,10 +456,16 @@ func TestNewLicenseEndsNoSession(t *testing.T) {
 		b.mustRefuse(9, "")
 		h.mustApply(&fsm.ApplyLicense{})
 		b.mustOpen(9, "")
-		a.end(id(1))
+		// Map order decides which three sessions got the seats, so end one that has a seat.
+		seated := slices.Collect(h.state.View().Seats())
+		if len(seated) != 3 {
+			t.Fatalf("after the license was removed, the seats are at %s, want 3 seats", h.seats())
+		}
+		ended := seated[0].Session
+		a.end(ended)
 		a.keepActive(time.Minute)
-		if strings.Contains(h.seats(), "1") {
-			t.Errorf("after the license was removed, the seats are at %s, want that of the ended session released", h.seats())
+		if h.state.View().Seat(ended) != nil {
+			t.Errorf("after session %x ended without a license, the seats are at %s, want its seat released", ended, h.seats())
 		}
 	})
 }

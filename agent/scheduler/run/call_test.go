@@ -82,11 +82,11 @@ func TestValidateRejectsInvalidOrUnsafeCalls(t *testing.T) {
 
 func TestValidationErrorsContainNoSecrets(t *testing.T) {
 	for _, c := range []Call{
-		{URL: "http://ada:geheim@x/"}, {URL: "http://x/?key=geheim#"}, {URL: "http://ada:geheim@x:y/"}, {URL: "http://x/%zz?geheim"},
+		{URL: "http://ada:geheim@x/"}, {URL: "http://x/?key=geheim#geheim"}, {URL: "http://ada:geheim@x:y/"}, {URL: "http://x/%zz?geheim"},
 		{URL: "http://x", Header: []Header{{"Authorization", "geheim\n"}}},
 	} {
-		if err := c.Validate(); err != nil && strings.Contains(err.Error(), "geheim") {
-			t.Errorf("Validate = %v, want an error without the secret", err)
+		if err := c.Validate(); err == nil || strings.Contains(err.Error(), "geheim") {
+			t.Errorf("Validate(%+v) = %v, want an error without the secret", c, err)
 		}
 	}
 }

@@ -28,10 +28,10 @@ func said(t *testing.T, pkg, lines string) string {
 
 func TestTallyReportsSkipsFailuresAndTotals(t *testing.T) {
 	plain := said(t, "a", `
-		TestPassSurvivesEncodingWithinItsLimits output === RUN   TestPassSurvivesEncodingWithinItsLimits
-		TestPassSurvivesEncodingWithinItsLimits output of no use
-		TestPassSurvivesEncodingWithinItsLimits output --- PASS: TestPassSurvivesEncodingWithinItsLimits (0.00s)
-		TestPassSurvivesEncodingWithinItsLimits pass
+		TestPass output === RUN   TestPass
+		TestPass output of no use
+		TestPass output --- PASS: TestPass (0.00s)
+		TestPass pass
 		TestLong output     a_test.go:1: takes long
 		TestLong output --- SKIP: TestLong (0.00s)
 		TestLong skip
@@ -46,7 +46,7 @@ func TestTallyReportsSkipsFailuresAndTotals(t *testing.T) {
 		- output ok a 0.1s
 		- pass`)
 	detector := said(t, "a", `
-		TestPassSurvivesEncodingWithinItsLimits pass
+		TestPass pass
 		TestLong pass
 		TestTool/one output     a_test.go:2: there is no tool
 		TestTool/one skip
@@ -54,8 +54,8 @@ func TestTallyReportsSkipsFailuresAndTotals(t *testing.T) {
 		- output ok a 0.2s
 		- pass`)
 	failure := said(t, "b", `
-		TestPassSurvivesEncodingWithinItsLimits output of no use
-		TestPassSurvivesEncodingWithinItsLimits pass
+		TestPass output of no use
+		TestPass pass
 		TestFail output     b_test.go:1: wrong
 		TestFail output --- FAIL: TestFail (0.00s)
 		TestFail fail
@@ -63,7 +63,7 @@ func TestTallyReportsSkipsFailuresAndTotals(t *testing.T) {
 		- fail`)
 	unbuilt := said(t, "c", "- build-output c.go:1: undefined: x\n- output FAIL c [build failed]\n- fail")
 	crash := said(t, "d", `
-		TestPassSurvivesEncodingWithinItsLimits pass
+		TestPass pass
 		TestRuns output SIGSEGV: segmentation violation
 		TestRuns output PC=0x1 m=1 sigcode=1
 		TestRuns fail

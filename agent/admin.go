@@ -120,8 +120,8 @@ func openSocket(ctx context.Context, nw transport.Network, cfg config.API, log z
 	}
 	if st, err := os.Lstat(path); err == nil {
 		if st.Mode()&fs.ModeSocket == 0 {
-			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: %s is a file, not a socket: choose another path with --socket",
-				path))
+			return nil, 0, config.Permanent(
+				fmt.Errorf("open admin socket: %s is a file, not a socket: choose another path with --socket", path))
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: remove the stale socket: %w", err))

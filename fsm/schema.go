@@ -12,7 +12,7 @@ import (
 // Rows are encoded as arrays in field order: fields are only ever appended.
 // A row that has been stored is never changed; commands store a changed copy.
 
-// The names of the state's tables. Snapshots and the hash list the tables in the order of the function tables.
+// The names of the state's tables. Snapshots and the hash use the order of tables(), not this one.
 const (
 	tableCluster          = "cluster"
 	tableSettings         = "settings"

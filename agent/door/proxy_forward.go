@@ -49,7 +49,8 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 	}
 	x.req.noteSessionNeed(&c)
 	x.noteSiblings(&c)
-	// stay says whether the response sets the session cookie. A transient session ends with its request, so it needs none.
+	// stay says whether the response sets the session cookie. A transient session ends with its request, so it sets one only
+	// if the request came with a session cookie, and never for an embedding page, where it would replace the user's own.
 	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromEmbeddingPage()
 	var cookies *engineCookies // nil if engine cookies are not tagged
 	if x.set.Session.Scope == ScopeDocument {

@@ -56,7 +56,7 @@ func Voters(servers []Server) []peer.ID {
 	}
 	want := pickVoters(live, count, perSite)
 	newcomers := slices.ContainsFunc(want, func(s Server) bool { return !s.Voter })
-	// Dropping the dead voters gains nothing.
+	// Keep the dead voters if dropping them would not let the cluster survive more failures.
 	if deadVoters > 0 && !newcomers && tolerance(len(voters), deadVoters) >= tolerance(len(want), 0) {
 		want = voters
 	} else if deadVoters > 0 && len(voters)-deadVoters > count { // demoting a live voter first could cost the quorum

@@ -444,9 +444,8 @@ func (p *Projection) applySettings(v fsm.View) {
 	p.applyProvider(v, providers)
 	if s, err := p.allSettings(v); err != nil {
 		p.Log.Error().Err(err).Msg("cannot apply the settings; the previous ones stay in effect")
-		p.Notices.Keep(noticeSettings,
-			"this node cannot apply the current settings; it keeps the previous ones, but rejects all users after a restart: "+
-				err.Error(), p.Now())
+		const text = "this node cannot apply the current settings; it keeps the previous ones, but rejects all users after a restart: "
+		p.Notices.Keep(noticeSettings, text+err.Error(), p.Now())
 	} else {
 		p.Notices.Clear(noticeSettings)
 		p.clearUnnamed()

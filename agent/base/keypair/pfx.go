@@ -35,8 +35,8 @@ func pfxToPEM(file, passwordFile []byte) ([]byte, error) {
 		return nil, errors.New("the password of the PFX file is wrong or missing: give a file with only the password as the key file")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the PFX file (%w): export it again with its private key, or convert it with openssl pkcs12",
-			err)
+		return nil, fmt.Errorf(
+			"cannot read the PFX file (%w): export it again with its private key, or convert it with openssl pkcs12", err)
 	}
 	pair := tls.Certificate{PrivateKey: key, Certificate: [][]byte{first.Raw}}
 	for _, c := range others {

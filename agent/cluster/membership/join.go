@@ -231,8 +231,7 @@ func (j *joiner) recheckSuspects(ctx context.Context) {
 		return
 	}
 	healthy := slices.DeleteFunc(slices.Clone(peers), func(p peer.Peer) bool {
-		return p.Status != peer.StatusAlive ||
-			p.ID == j.m.cfg.Self
+		return p.Status != peer.StatusAlive || p.ID == j.m.cfg.Self
 	})
 	if len(healthy) > 0 {
 		j.rechecked = now

@@ -84,8 +84,8 @@ func (e *Examiner) overdueBackups(ctx context.Context, v fsm.View, earlier []str
 }
 
 // withoutBackup returns the libraries that should be backed up, but have no replica on a node with a snapshot_dir. It
-// considers the libraries that have a replica on this node and pass the filter only. If a node does not respond, a library is
-// reported only if it is listed in assumed.
+// skips libraries that have no replica on this node, and those whose replicas the filter rejects. If a node does not respond,
+// a library is reported only if it is listed in assumed.
 func (e *Examiner) withoutBackup(ctx context.Context, v fsm.View, assumed []string, only func([]*fsm.Carrier) bool) (out []string) {
 	if v.Cached() || e.SavesLibraries || fsm.SnapshotInterval.In(v) == 0 {
 		return nil

@@ -204,7 +204,7 @@ func (d *Detector) standIfAgreed(leader peer.ID, term uint64) {
 	})
 }
 
-// agree reports whether a majority has newly agreed on the crash. After returning true, it returns false for Damping.
+// agree reports whether a majority has newly agreed on the crash. It returns true at most once per Damping interval.
 func (d *Detector) agree(leader peer.ID, term uint64) bool {
 	t := d.tally(leader, term)
 	d.mu.Lock()
@@ -222,8 +222,10 @@ func (d *Detector) agree(leader peer.ID, term uint64) bool {
 // tally collects the input for rank. The result shares d.statements, so the caller must hold mu when it calls rank.
 func (d *Detector) tally(leader peer.ID, term uint64) tally {
 	n := d.cfg.Node
-	return tally{self: d.cfg.Self, leader: leader, term: term, voters: n.Voters(), reached: n.Reaches, statements: d.statements,
-		now: time.Now()}
+	return tally{
+		self: d.cfg.Self, leader: leader, term: term,
+		voters: n.Voters(), reached: n.Reaches, statements: d.statements, now: time.Now(),
+	}
 }
 
 // awaitRank waits for the statements of all voters that can be reached, for statementWait at most, and returns this

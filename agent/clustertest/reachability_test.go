@@ -211,7 +211,7 @@ func TestExpiringDoorCertificateWarnsUntilRenewed(t *testing.T) {
 }
 
 // The scheduler recognizes a stopping node by the reason why it refuses users, so no other reason may hide that one.
-func TestExpiredCertificateDoesNotHideAStop(t *testing.T) {
+func TestStoppingDoorIsReportedAsStoppingDespiteExpiredCertificate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cert, key := filepath.Join(t.TempDir(), "door.crt"), filepath.Join(t.TempDir(), "door.key")

@@ -174,7 +174,7 @@ func timedUploads() []timedExchange {
 	}
 }
 
-func TestEveryPathDeliversTheSameAtTheSameTime(t *testing.T) {
+func TestFastSlowAndGzipPathsDeliverSameBytesWithSameTiming(t *testing.T) {
 	exchanges := slices.Concat(timedResponses(), timedUploads())
 	for _, protocol := range []string{"HTTP1", "HTTP2"} {
 		for at, door := range []string{"second door", "owner"} {

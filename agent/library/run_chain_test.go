@@ -35,7 +35,7 @@ func TestRunWaitsForTheFilesOfEarlierRuns(t *testing.T) {
 	for name, test := range map[string]struct {
 		dependent bool
 		writer    int           // node of the earlier run
-		retried   bool          // the writer made its first attempt
+		retried   bool          // the earlier run was first attempted on the writer, and retried on node 2
 		cut       time.Duration // how long the reader cannot download
 		want      string        // the file, or the error
 		atMost    time.Duration

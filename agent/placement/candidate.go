@@ -16,7 +16,7 @@ type Candidate struct {
 	Engine      peer.EngineID
 	NodeName    string
 	Weight      int // relative share of new sessions; below 1 means DefaultWeight
-	Priority    int // the node's priority; see NextStandbyChange
+	Priority    int // the node's priority, which rules see as node.priority
 	State       peer.State
 	Status      peer.Status
 	Health      peer.Health

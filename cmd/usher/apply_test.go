@@ -21,7 +21,7 @@ func (a *fakeAPI) fillClusterFile() {
 	})
 }
 
-func TestApplyAndPartialRestoreMatchGoldenFile(t *testing.T) {
+func TestApplyAndPartialRestorePrintExpectedOutputAndErrors(t *testing.T) {
 	dir, f, server := t.TempDir(), newFixture(t), newFakeAPI(t)
 	whole, key := saved(t)
 	for name, text := range map[string]string{

@@ -326,7 +326,7 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 	})
 }
 
-func TestPortalFindsBookmarksAndOpensDocumentsInChromium(t *testing.T) {
+func TestUserCanSearchStarAndOpenDocumentsInChromium(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c, b := browser.Start(t), startAgent(t)
 	for document, spec := range map[string]api.CatalogueSpec{

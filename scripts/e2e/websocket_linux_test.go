@@ -353,7 +353,7 @@ func (x transfer) run(from, to *socketEnd) (int, error) {
 			return got, fmt.Errorf("a frame with opcode %d that begins with %.8q", op, payload)
 		}
 		time.Sleep(x.work)
-		_ = to.write(opBinary, []byte("progress")) // It resets a connection that a proxy has closed too early.
+		_ = to.write(opBinary, []byte("progress")) // If a proxy has closed too early, this write causes a reset.
 	}
 }
 

@@ -208,8 +208,8 @@ func cases() []struct {
 	}
 }
 
-// TestReportsMatchGoldenFile records, for each case, the report lines that differ from those of a healthy node.
-func TestReportsMatchGoldenFile(t *testing.T) {
+// TestDoctorReportsEachProblemWithANextStep records, for each case, the report lines that differ from those of a healthy node.
+func TestDoctorReportsEachProblemWithANextStep(t *testing.T) {
 	usual := map[api.Line]bool{}
 	for _, l := range Judge(healthy()) {
 		usual[l] = true

@@ -26,7 +26,7 @@ const (
 
 // positions records how far each source has been spooled. It is saved after the lines, so a crash can repeat lines but not lose any.
 type positions struct {
-	Outputs map[uint64]int64    `json:"outputs"` // by fence
+	Outputs map[uint64]int64    `json:"outputs"` // how much of each attempt's output is archived, by Attempt.Fence
 	Access  map[string]position `json:"access"`
 	Engine  map[string]position `json:"engine"`
 }

@@ -144,7 +144,7 @@ func TestServerHandlesAtMostSixteenJoinsAtOnce(t *testing.T) {
 	})
 }
 
-func TestSlowAdmissionTimesOut(t *testing.T) {
+func TestJoinServerRepliesWithErrorWhenItsHandlerTimesOut(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		l.serveWith(l.ctx, func(ctx context.Context, _ JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
 			<-ctx.Done()

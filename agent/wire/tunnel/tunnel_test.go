@@ -405,7 +405,7 @@ func TestDataIsDeliveredAfterHalfClose(t *testing.T) {
 		time.Sleep(time.Second)
 		r.send(r.engine, serverText)
 		r.expectEnd(r.browser, serverText)
-		r.ends(nil, 2*minPatience) // The first period saw progress.
+		r.ends(nil, 2*minPatience) // Data arrived during the first minPatience, so the tunnel waits for a second one.
 	})
 }
 

@@ -222,7 +222,7 @@ func (c *conn) unused() {
 }
 
 // OpenEnded reports whether a response without a length may never end, like a log that is followed or a gRPC subscription.
-// Downloads end by themselves, and so do responses to other methods, such as those of language models.
+// Downloads are assumed to end, and so are responses to methods other than GET, such as those of language models.
 func OpenEnded(method, contentType []byte, hasDisposition bool) bool {
 	return string(method) == http.MethodGet && !hasDisposition || bytes.HasPrefix(contentType, []byte("application/grpc"))
 }

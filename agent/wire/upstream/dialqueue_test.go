@@ -118,7 +118,7 @@ func TestCanceledRequestLeavesTheDialQueue(t *testing.T) {
 	})
 }
 
-func TestQueuedRequestsFailWhenPoolGivesUp(t *testing.T) {
+func TestQueuedRequestsFailAtOnceOnCutSilentOrCloseAll(t *testing.T) {
 	withDialLimit(t, func(l *poolWithEngine, _ *openings) {
 		began := time.Now()
 		time.AfterFunc(100*time.Millisecond, func() { l.pool.CutSilent(Outage{}) })

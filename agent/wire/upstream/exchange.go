@@ -253,7 +253,7 @@ func (x *exchange) explain(err error, phase Phase) error {
 		return ErrCut
 	case errors.As(err, &response):
 		return response
-	case isTimeout(err) && phase == PhaseHead && !x.send.isSent(): // the same deadline also limits a stalled request body; see sender.read
+	case isTimeout(err) && phase == PhaseHead && !x.send.isSent(): // the response's deadline also limits a stalled request body
 		return &TimeoutError{Phase: PhaseSend}
 	case isTimeout(err):
 		return &TimeoutError{Phase: phase}

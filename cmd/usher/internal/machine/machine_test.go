@@ -277,7 +277,7 @@ func TestStoppedEngineClosesIdleConnections(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	// The test's own connection shows that the server has shut down. Another process may have its port by now.
+	// Check the existing connection instead of dialing again, because another process may have taken the port.
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 		t.Errorf("Read on an idle connection = %v, want EOF", err)
 	}

@@ -116,6 +116,8 @@ func (ps *Set) Holds(dir *Directory, node peer.ID, hold time.Duration) bool {
 	switch w := ps.state(node); {
 	case dir.Departed(node), w.Reach == Relayed:
 		return false
+	case w.exists() && w.For != forever && ps.cfg.Now().Sub(w.checked) > firstCheckDelay: // it may have returned since
+		return true
 	case w.exists():
 		return w.For < hold || w.Reach == Reachable && dir.failed(node)
 	}

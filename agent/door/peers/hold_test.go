@@ -2,6 +2,7 @@ package peers
 
 import (
 	"context"
+	"io"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -65,4 +66,80 @@ func TestStalledDoorBlamesNoPeer(t *testing.T) {
 			}
 		})
 	}
+}
+
+// After packet loss, TCP can delay the first probe for longer than the rest of the check.
+func TestLongCheckNoticesAnAgentThatHasReturned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		ps := newBurstSet(t, func(context.Context) (net.Conn, error) {
+			if time.Since(began) < 15*time.Second {
+				return deafAgent(), nil
+			}
+			return healthyAgent(), nil
+		})
+		ps.cfg.FailAfter = func() time.Duration { return 30 * time.Second }
+		<-ps.Check("owner")
+		if took, want := time.Since(began), 15*time.Second+probeAgain; took > want {
+			t.Errorf("the check ended after %v, want at most %v", took, want)
+		}
+	})
+}
+
+// Otherwise a door that stalls twice a minute would never give up on a dead node.
+func TestLongCheckCountsDespiteAnEarlyStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var paused atomic.Int64
+		ps := newBurstSet(t, func(context.Context) (net.Conn, error) { return deafAgent(), nil })
+		ps.cfg.Now = func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
+		ps.cfg.FailAfter = func() time.Duration { return 30 * time.Second }
+		ps.cfg.OnChange, ps.cfg.OnOutage = func(Reachability) {}, func(peer.ID, Outage) {}
+		go ps.Watch()
+		time.AfterFunc(time.Second, func() { paused.Store(int64(time.Second)) })
+		<-ps.Check("owner")
+		if got, _ := ps.Reach("owner"); got != Relayed {
+			t.Errorf("the agent is %v, want %v", got, Relayed)
+		}
+	})
+}
+
+func TestOldCheckDoesNotEndAHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ps := newBurstSet(t, func(context.Context) (net.Conn, error) { return healthyAgent(), nil })
+		ps.cfg.OnChange = func(Reachability) {}
+		dir, hold := ps.cfg.Directory(), 10*time.Second
+		ps.beginCheck("owner")
+		ps.endCheck("owner", outage{Outage: Outage{Unreachable, hold}, since: time.Now().Add(-hold)}, time.Now(), time.Now())
+		if ps.Holds(dir, "owner", hold) {
+			t.Error("Holds right after the check that ended the hold = true, want false")
+		}
+		time.Sleep(time.Second)
+		if !ps.Holds(dir, "owner", hold) {
+			t.Error("Holds a second later = false, want true")
+		}
+		<-ps.Check("owner")
+		if held, expired := ps.Holds(dir, "owner", hold), ps.Expired(dir, "owner", hold); held || expired {
+			t.Errorf("after the agent responded: held %t, expired %t; want neither", held, expired)
+		}
+	})
+}
+
+func TestIdleTimeDoesNotCountAsAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ps := newBurstSet(t, func(context.Context) (net.Conn, error) { return deafAgent(), nil })
+		ps.cfg.FailAfter = func() time.Duration { return 30 * time.Second }
+		ps.cfg.HasWebSockets = func(peer.ID) bool { return true }
+		ps.cfg.OnChange, ps.cfg.OnOutage = func(Reachability) {}, func(peer.ID, Outage) {}
+		<-ps.Check("owner")
+		if got := ps.state("owner").For; got != 0 {
+			t.Errorf("the outage after one check = %v, want 0 until node.fail_after has passed", got)
+		}
+	})
+}
+
+// deafAgent returns a connection on which no request is answered.
+func deafAgent() net.Conn {
+	near, far := net.Pipe()
+	go io.Copy(io.Discard, far)
+	return near
 }

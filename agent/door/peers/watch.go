@@ -49,6 +49,7 @@ const (
 	checkEvery      = time.Second            // how often the kernel is asked about connections with a waiting request
 	firstCheckDelay = 500 * time.Millisecond // initial delay between checks of an unreachable agent
 	MaxCheckDelay   = 4 * time.Second        // maximum delay; see checkDelay
+	probeAgain      = 2 * time.Second        // interval of the further probes in a long check
 	maxWitnesses    = 4                      // witnesses also start their own check, before their users are affected
 	maxReachTime    = time.Minute            // the longest probe that another agent may request
 )
@@ -257,10 +258,12 @@ func (ps *Set) runCheck(id peer.ID) {
 		}
 	}
 	c := check{began: ps.cfg.Now(), failAfter: ps.cfg.FailAfter()}
-	c.waited = ps.silence(id, pool, c.began)
+	// An agent with only idle WebSockets may have been well until just now, so little of that silence counts.
+	c.waited = min(ps.silence(id, pool, c.began), max(pool.Silence(), firstCheckDelay))
 	c.responded, c.reports, c.err = ps.examine(id, pool, c.began)
 	c.ended, c.heard = ps.cfg.Now(), pool.Heard()
-	c.stalled = ps.stalls.since(c.began, c.ended)
+	// In a long check, an early stall does not matter, because later probes had their full time.
+	c.stalled = ps.stalls.since(later(c.began, c.ended.Add(-2*probeAgain)), c.ended)
 	dir := ps.cfg.Directory()
 	if dir.failed(id) {
 		c.failed, c.failedSince = true, c.ended.Add(-ps.cfg.Wall().Sub(dir.Nodes[id].Since))
@@ -380,8 +383,32 @@ func (s Reachability) String() string {
 func (ps *Set) responds(ctx context.Context, id peer.ID) bool { return ps.probe(ctx, id) == nil }
 
 // probe makes an empty call to an agent. It avoids the trunk, because a dead trunk may be the reason for the silence.
+//
+// While the call waits, it is repeated on other connections. TCP doubles its pauses after a loss, so the first call may stay unanswered
+// for many seconds after the agent has returned.
 func (ps *Set) probe(ctx context.Context, id peer.ID) error {
-	return ps.call(ctx, id, upstream.Request{Target: QueryPath, Probe: true}, struct{}{}, new(struct{}))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	call := func() error {
+		return ps.call(ctx, id, upstream.Request{Target: QueryPath, Probe: true}, struct{}{}, new(struct{}))
+	}
+	first, answered := make(chan error, 1), make(chan struct{})
+	answer := sync.OnceFunc(func() { close(answered) })
+	go func() { first <- call() }()
+	for again := time.Tick(probeAgain); ; {
+		select {
+		case err := <-first:
+			return err
+		case <-answered:
+			return nil
+		case <-again:
+			go func() {
+				if call() == nil {
+					answer()
+				}
+			}()
+		}
+	}
 }
 
 // isDeclined reports whether a call failed because the other agent rejected the TLS handshake, announced its shutdown, or closed an

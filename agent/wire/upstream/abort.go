@@ -77,7 +77,7 @@ func (p *Pool) CutSilent(o Outage) {
 		overdue := time.Duration(c.hold.Load()) <= o.For
 		detour := o.Detour && c.heardBefore.Load() == p.silence.heard.Load()
 		if (overdue || detour) && c.endWait(cut) || overdue && o.Begun {
-			c.nc.Close()
+			c.abort()
 		}
 	}
 	p.discard(idle)
@@ -90,7 +90,7 @@ func (p *Pool) CutMovable() {
 	p.mu.Unlock()
 	for _, c := range busy {
 		if c.response.CompareAndSwap(awaitedMovable, cut) {
-			c.nc.Close()
+			c.abort()
 		}
 	}
 }
@@ -186,12 +186,17 @@ func (p *Pool) End(pick func(session uint64, stream bool) bool) {
 		s, stream := c.session.Load(), c.stream.Load()
 		if (s != 0 || stream) && pick(s, stream) || c.downloadUntil.Load() != 0 && pick(s, true) && c.graceIsOver(p.cfg.Now()) {
 			c.ended.Store(true)
-			if tc := tcpBelow(c.nc); tc != nil {
-				_ = tc.Close() // Bypass TLS, whose shutdown can block.
-			} else {
-				_ = c.nc.Close()
-			}
+			c.abort()
 		}
+	}
+}
+
+// abort closes the socket of a busy connection. It bypasses TLS, whose shutdown blocks for five seconds if the send buffer is full.
+func (c *conn) abort() {
+	if tc := tcpBelow(c.nc); tc != nil {
+		_ = tc.Close()
+	} else {
+		_ = c.nc.Close()
 	}
 }
 

@@ -4,11 +4,13 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"math/big"
 	"net"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -202,5 +204,36 @@ func BenchmarkRoundTrip(b *testing.B) {
 				resp.Body.Close()
 			}
 		})
+	}
+}
+
+// slowToClose reports a Close while its socket is open. With TLS and a full send buffer, that blocks for five seconds.
+type slowToClose struct {
+	wrapped
+	t *testing.T
+}
+
+func (c slowToClose) Close() error {
+	if c.Conn.Close() == nil {
+		c.t.Error("the connection was closed through its wrapper, want the socket closed first")
+	}
+	return nil
+}
+
+func TestCutDoesNotWaitForTLS(t *testing.T) {
+	for name, cut := range map[string]func(*Pool){"silent": func(p *Pool) { p.CutSilent(Outage{}) }, "movable": (*Pool).CutMovable} {
+		ours, theirs := tcp(t)
+		p := NewPool(Config{Dial: func(context.Context) (net.Conn, error) { return slowToClose{wrapped{ours}, t}, nil }})
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			_, _ = theirs.Read(make([]byte, 1))
+			cut(p)
+		})
+		r := get()
+		r.Movable = true
+		if _, err := p.RoundTrip(t.Context(), r); !errors.Is(err, ErrCut) {
+			t.Errorf("%s: RoundTrip = %v, want ErrCut", name, err)
+		}
+		wg.Wait()
 	}
 }

@@ -113,7 +113,8 @@ func (t *trial) steps() []step {
 	}
 	if len(t.shiny) > 0 {
 		all = append(all, step{"Shiny answers a click", t.click}, step{"Shiny, after its page's door was restarted", t.restartDoor},
-			step{"Shiny, after its agent was restarted", t.restartAgent})
+			step{"Shiny, after its agent was restarted", t.restartAgent},
+			step{"Shiny keeps its state while its agent, its door and the central node pause", t.pauseNodes})
 	}
 	return append(all,
 		step{"Ben cannot open Ada's documents with any spelling of their URLs", t.refuse},

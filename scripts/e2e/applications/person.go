@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -241,6 +242,38 @@ func (t *trial) restart(ctx context.Context, node, door, then int) (string, erro
 	}
 	said := fmt.Sprintf(": gray %.1f s after the agent was told to stop, then the same process", gray.Seconds())
 	return said, t.cluster.Whole(ctx, stepWithin)
+}
+
+// pauseNodes stops three agents in turn for five seconds, with default settings. Ada clicks during each pause. restartAgent has left her
+// page at the door of the node after Shiny's.
+func (t *trial) pauseNodes(ctx context.Context) (string, error) {
+	own, err := t.shinyNode(ctx)
+	if err != nil {
+		return "", err
+	}
+	central, err := t.cluster.Leader(ctx)
+	if err != nil {
+		return "", err
+	}
+	if err := errors.Join(t.usher(ctx, []string{"setting", "unset", "node.fail_after"}), t.cluster.Whole(ctx, stepWithin)); err != nil {
+		return "", err
+	}
+	for i, node := range []int{central, own, (own + 1) % nodes} {
+		agent := t.cluster.Agents[node]
+		if err := agent.Signal(syscall.SIGSTOP); err != nil {
+			return "", err
+		}
+		_, err := t.ada.tabs[shiny].Eval(`document.querySelector("#add").click()`)
+		time.Sleep(5 * time.Second)
+		if err := errors.Join(err, agent.Signal(syscall.SIGCONT)); err != nil {
+			return "", err
+		}
+		counted := fmt.Sprintf(`!%s && %s.endsWith(" %d %d")`, shinyGray, shinySays, i+1, i+2)
+		if err := errors.Join(t.cluster.Whole(ctx, stepWithin), t.ada.sees(shiny, counted)); err != nil {
+			return "", fmt.Errorf("after a pause of %s: %w", agent.Name, err)
+		}
+	}
+	return "", t.usher(ctx, []string{"setting", "set", "node.fail_after", "1m"})
 }
 
 // awaitShiny waits until door would route users to the Shiny on node. A door that detected the node's failure itself notices its

@@ -16,8 +16,8 @@ Usage:
   applications/run.sh --only apps|placement
 
 Three agents and an identity provider run on loopback. Ada signs in once with Chromium, runs a notebook cell, and uses
-Shiny while her door and Shiny's agent are restarted. Ben tries to open Ada's documents, and Ada tries to impersonate
-another user. Finally she signs out at one host, which must close all her connections at every host.
+Shiny while her door and Shiny's agent are restarted or paused. Ben tries to open Ada's documents, and Ada tries to
+impersonate another user. Finally she signs out at one host, which must close all her connections at every host.
 
 --only apps tests usher engine --apps and session recovery with the apps in docs/examples/apps. Ada opens them from the
 portal, and works while they are redeployed and their nodes are drained and killed. It also needs Streamlit and Debian's

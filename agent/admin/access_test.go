@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestTokenIsCreatedRotatedAndRetired(t *testing.T) {
+func TestRotatedTokenStaysValidOnlyDuringTheOverlap(t *testing.T) {
 	synctest.Test(t, testTokenIsCreatedRotatedAndRetired)
 }
 

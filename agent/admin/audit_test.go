@@ -178,7 +178,7 @@ func testVerifyAuditReportsDifferingAndMissingCopies(t *testing.T) {
 		t.Errorf("VerifyAudit = %+v, want a difference at revision %d", got, at)
 	}
 
-	r.renames("ada", 1) // The other node lacks this command.
+	r.renames("ada", 1) // The copy on beta does not get this command.
 	if got := verify(); got.Result != api.AuditIncomplete || got.Copies[1].Result != api.AuditMissing ||
 		!strings.Contains(got.Copies[1].Error, "has not reached") {
 		t.Errorf("VerifyAudit with a lagging copy = %+v, want incomplete, with beta missing", got)

@@ -111,7 +111,7 @@ func testMetricsNeedATokenEvenFromLoopback(t *testing.T) {
 	}
 }
 
-func TestTokenUseIsReportedEveryFiveMinutes(t *testing.T) {
+func TestNodeReportsATokensLastUseAtMostEveryFiveMinutes(t *testing.T) {
 	synctest.Test(t, testTokenUseIsReportedEveryFiveMinutes)
 }
 

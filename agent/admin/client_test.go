@@ -141,7 +141,7 @@ func testClientReturnsErrorsAsProblems(t *testing.T) {
 	}
 }
 
-func TestDocumentKeysWithSpecialCharactersSurviveURLs(t *testing.T) {
+func TestClientCanRequestDocumentsWhoseKeysHaveSpecialCharacters(t *testing.T) {
 	synctest.Test(t, testDocumentKeysWithSpecialCharactersSurviveURLs)
 }
 
@@ -164,7 +164,7 @@ func testDocumentKeysWithSpecialCharactersSurviveURLs(t *testing.T) {
 	}
 }
 
-func TestEventsReportChangedTablesAndResume(t *testing.T) {
+func TestEventStreamReportsChangedTablesAndCanBeResumed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()

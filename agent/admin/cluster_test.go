@@ -22,12 +22,13 @@ import (
 )
 
 // With ?count, and only then, a node reports its exact number of sessions, regardless of which node receives the request.
-func TestNodeCountsSessionsExactlyOnRequest(t *testing.T) {
+func TestNodeReportsItsExactSessionCountOnlyIfAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
 		ctx := context.Background()
-		for _, id := range []string{"a", "b", "c"} { // its load report says two
+		// The node has three sessions, but its load report says two.
+		for _, id := range []string{"a", "b", "c"} {
 			r.node[n2].b.sessions = append(r.node[n2].b.sessions, testSession(id, n2))
 		}
 		for _, asked := range []peer.ID{n1, n2} {
@@ -92,9 +93,9 @@ func testNodeIsDrainedActivatedMadeCentralAndRemoved(t *testing.T) {
 	}
 }
 
-// TestNodeRemovesItself checks that the node responds immediately. Its own state never shows the removal, because the other nodes
+// The node must respond immediately. Its own state never shows the removal, because the other nodes
 // stop replicating to it.
-func TestNodeRemovesItself(t *testing.T) {
+func TestNodeCanRemoveItselfWithoutSeeingTheRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -113,7 +114,7 @@ func TestNodeRemovesItself(t *testing.T) {
 	})
 }
 
-func TestEngineDetailsFallBackToGossip(t *testing.T) {
+func TestEngineIsDescribedFromGossipIfItsAgentIsDown(t *testing.T) {
 	synctest.Test(t, testEngineDetailsFallBackToGossip)
 }
 
@@ -221,8 +222,8 @@ func newClusterAtLevel9(t *testing.T) *testCluster {
 	return r
 }
 
-// A released node would halt on a transaction, which it cannot decode.
-func TestClusterFileIsRefusedAtLevel9(t *testing.T) {
+// A node of a release with feature level 9 cannot decode a transaction, and would halt on one.
+func TestApplyingAClusterFileIsRefusedAtFeatureLevel9(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newClusterAtLevel9(t)
 		c, before := r.client(n1, r.tok.Admin), r.tr.FSM.View().Revision()
@@ -237,8 +238,8 @@ func TestClusterFileIsRefusedAtLevel9(t *testing.T) {
 	})
 }
 
-// During a rolling upgrade the state does not revoke join tokens, so the API has to.
-func TestRotationRevokesJoinTokensAtLevel9(t *testing.T) {
+// At feature level 9, the command that replaces the CA does not revoke join tokens, so the API has to.
+func TestCARotationRevokesJoinTokensAtFeatureLevel9(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newClusterAtLevel9(t)
 		c := r.client(n1, r.tok.Admin)
@@ -288,7 +289,7 @@ func TestSchedulerPauseIsNeitherExportedNorImported(t *testing.T) {
 	})
 }
 
-func TestPlaceholderIsRejectedAsASecret(t *testing.T) {
+func TestSecretSettingCannotBeSetToThePlaceholderThatHidesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		_, err := r.client(n1, r.tok.Admin).SetSetting(t.Context(), "user.jwt_secret", fsm.SealedValue+"\n")
@@ -338,9 +339,9 @@ func TestGrantThatCanNeverMatchCausesAWarning(t *testing.T) {
 	})
 }
 
-// TestRemovingApplicationNeedsConsentIfEnginesStayOpen checks that the API requires consent if it cannot store the closed engines,
-// as during an upgrade.
-func TestRemovingApplicationNeedsConsentIfEnginesStayOpen(t *testing.T) {
+// Removing an application normally adds its protected engines to the setting engine.closed. If the API cannot store that setting, as
+// during an upgrade, the caller must consent to the wider access.
+func TestRemovingApplicationNeedsConsentIfItsEnginesCannotBeClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.tr.Must(t, &fsm.SetSetting{Key: fsm.SettingClosed, Value: strings.Repeat("x", 2048)})
@@ -354,9 +355,9 @@ func TestRemovingApplicationNeedsConsentIfEnginesStayOpen(t *testing.T) {
 	})
 }
 
-// TestSettingsResetKeepsSecurityLimitsWithoutConsent checks that an older client's import with Reset succeeds on a new cluster,
-// and keeps the limits that usher init has set.
-func TestSettingsResetKeepsSecurityLimitsWithoutConsent(t *testing.T) {
+// An older client cannot consent to wider access. Its import with Reset must still succeed on a new cluster, and must keep the
+// limits that usher init has set.
+func TestSettingsResetRemovesSecurityLimitsOnlyWithConsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.tr.Must(t, &fsm.ImportSettings{Pairs: []fsm.Pair{
@@ -396,7 +397,7 @@ func (r *testCluster) olderNode(sessions ...api.Session) {
 	r.node[n2].host = host
 }
 
-func TestOlderNodeIsListedButNotSearched(t *testing.T) {
+func TestSessionsOnANodeOfAnOlderReleaseAreListedButNotSearched(t *testing.T) {
 	synctest.Test(t, testOlderNodeIsListedButNotSearched)
 }
 

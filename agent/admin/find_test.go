@@ -218,7 +218,7 @@ func testNodeLogIsAuditedAndHidesSecrets(t *testing.T) {
 	}
 }
 
-// The newest lines do not match.
+// In this log, the newest lines do not match the filters, so the search has to go further back.
 func TestNodeLogReturnsTheLastMatchingLines(t *testing.T) {
 	synctest.Test(t, testNodeLogReturnsTheLastMatchingLines)
 }

@@ -351,7 +351,7 @@ func (b *fakeBackend) Read(ctx context.Context) (fsm.View, error) {
 	case leader == "":
 		return fsm.View{}, consensus.ErrNoQuorum
 	}
-	return b.FSM.View(), nil // Ignore behind, because a real read waits until the node has caught up.
+	return b.FSM.View(), nil // A real read waits until the node has caught up, so b.behind is ignored.
 }
 
 func (b *fakeBackend) ReadHere(context.Context) (fsm.View, error) {

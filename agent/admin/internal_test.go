@@ -96,9 +96,8 @@ func testLeaderRejectsMalformedForwardedCommands(t *testing.T) {
 	}
 }
 
-// TestNewLeaderReadsBeforeRefusing checks that a leader whose state is behind does not refuse a
-// valid token.
-func TestNewLeaderReadsBeforeRefusing(t *testing.T) {
+// A leader whose state is out of date must not refuse a valid token.
+func TestNewLeaderUpdatesItsStateBeforeRefusingAToken(t *testing.T) {
 	synctest.Test(t, testNewLeaderReadsBeforeRefusing)
 }
 
@@ -128,7 +127,7 @@ func (l *laggingBackend) ReadHere(ctx context.Context) (fsm.View, error) {
 	return l.fakeBackend.ReadHere(ctx)
 }
 
-func TestInternalCallsCarryResultsAndCheckRoles(t *testing.T) {
+func TestCallsBetweenNodesReturnResultsAndRefuseUnauthorizedCallers(t *testing.T) {
 	synctest.Test(t, testInternalCallsCarryResultsAndCheckRoles)
 }
 
@@ -173,9 +172,8 @@ func localRun(id byte) fsm.Proposal {
 	return fsm.Proposal{ID: fsm.CommandID{id, 1}, Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: rename}
 }
 
-// TestCommandsAreBatched blocks the leader and counts the requests in which waiting commands
-// arrive.
-func TestCommandsAreBatched(t *testing.T) {
+// This test blocks the leader, and counts the requests in which the waiting commands arrive.
+func TestWaitingCommandsAreForwardedToTheLeaderInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -254,9 +252,9 @@ func TestSlowForwardedCommandDoesNotBlockOthers(t *testing.T) {
 			})
 			synctest.Wait()
 		}
-		apply(0) // slow
+		apply(0) // a slow command
 		began := time.Now()
-		apply(60) // quick
+		apply(60) // a quick command
 		if n := calls(); n != 1 {
 			t.Errorf("%d calls are open before CallPatience, want 1", n)
 		}
@@ -265,7 +263,7 @@ func TestSlowForwardedCommandDoesNotBlockOthers(t *testing.T) {
 		if n := calls(); n != 1 || r.requests(n1, "POST /v1/internal/apply") != 1 { // The second call has returned.
 			t.Errorf("%d calls are open after %v, want only the slow one, and one finished", n, time.Since(began))
 		}
-		for id := byte(1); id <= rpc.MaxCalls+1; id++ { // all slow
+		for id := byte(1); id <= rpc.MaxCalls+1; id++ { // All of these commands are slow.
 			apply(id)
 			time.Sleep(2 * rpc.CallPatience)
 			synctest.Wait()
@@ -417,7 +415,7 @@ func TestClosingTheClientFailsCommandsAtOnce(t *testing.T) {
 	})
 }
 
-func TestReachReportsWhetherThePeerCanDialBack(t *testing.T) {
+func TestNodeLearnsWhetherAnotherNodeCanConnectBackToIt(t *testing.T) {
 	synctest.Test(t, testReachReportsWhetherThePeerCanDialBack)
 }
 

@@ -355,7 +355,7 @@ func testLibraryListsNodeWithoutAFolderAsIncomplete(t *testing.T) {
 	}
 }
 
-func TestMissingFilesKeepsAFilesVersionsOnOnePage(t *testing.T) {
+func TestListOfMissingFilesKeepsAllVersionsOfAFileOnOnePage(t *testing.T) {
 	synctest.Test(t, testMissingFilesKeepsAFilesVersionsOnOnePage)
 }
 
@@ -411,7 +411,7 @@ func testMissingFilesKeepsAFilesVersionsOnOnePage(t *testing.T) {
 	}
 }
 
-func TestFolderIsConfirmedAndOldVersionsAreCleaned(t *testing.T) {
+func TestAdminCanConfirmALibraryFolderAndDeleteOldFileVersions(t *testing.T) {
 	synctest.Test(t, testFolderIsConfirmedAndOldVersionsAreCleaned)
 }
 

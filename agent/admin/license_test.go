@@ -219,9 +219,8 @@ func testEdgeNodeRefusesToApplyALicense(t *testing.T) {
 	}
 }
 
-// TestDuplicateLicenseNamesTheOtherCluster checks the warning about another cluster with the same license, and that the newer
-// cluster refuses new sessions if it is configured to.
-func TestDuplicateLicenseNamesTheOtherCluster(t *testing.T) {
+// This test also checks that the newer of two clusters with the same license refuses new sessions if it is configured to.
+func TestDuplicateLicenseWarningNamesTheOtherCluster(t *testing.T) {
 	synctest.Test(t, testDuplicateLicenseNamesTheOtherCluster)
 }
 
@@ -304,7 +303,7 @@ func testQlikSenseLicenseLimitsSeatsButNotNodes(t *testing.T) {
 	}
 }
 
-func TestCheckAndApplyReportTheSameLicenseLosses(t *testing.T) {
+func TestCheckingAndApplyingALicenseBothReportWhatStopsWorking(t *testing.T) {
 	const has = "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nSESSION_CALS;5\n"
 	for _, tt := range []struct {
 		name, before, text string
@@ -351,7 +350,7 @@ func TestCheckAndApplyReportTheSameLicenseLosses(t *testing.T) {
 }
 
 // Warnings of an expiry start 30 days before it.
-func TestStatusAndLicenseShowTheSameWarning(t *testing.T) {
+func TestLicenseWarningAppearsInBothTheStatusAndTheLicenseDetails(t *testing.T) {
 	const nodes = "NUMBER_OF_CLUSTER_NODES;3\n"
 	for _, tt := range []struct {
 		name, text string
@@ -464,7 +463,7 @@ func TestLicenseTimeLimitsAreNeverSilentlyIgnored(t *testing.T) {
 	})
 }
 
-func TestLicenseStoredByAReleaseStaysValid(t *testing.T) {
+func TestLicenseStoredByAnEarlierReleaseStaysValid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		keys := r.tr.FSM.View().DataKeys()

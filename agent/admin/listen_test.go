@@ -133,7 +133,7 @@ func TestUnauthenticatedConnsAreEvictedForNewClients(t *testing.T) {
 					}
 					open = append(open, late)
 				}
-				// Without eviction the deadline ends the read; with it, the end of the connection does.
+				// If the server has evicted the connection, the read ends because the connection is closed. Otherwise it times out.
 				open[0].SetReadDeadline(time.Now().Add(time.Second))
 				if _, err := io.Copy(io.Discard, open[0]); errors.Is(err, os.ErrDeadlineExceeded) {
 					t.Error("the oldest unauthenticated connection is still open, want it closed")
@@ -150,7 +150,7 @@ func TestUnauthenticatedConnsAreEvictedForNewClients(t *testing.T) {
 	}
 }
 
-func TestUnauthenticatedConnsStayWhileThereIsRoom(t *testing.T) {
+func TestUnauthenticatedConnectionsStayOpenBelowTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -171,8 +171,8 @@ func TestUnauthenticatedConnsStayWhileThereIsRoom(t *testing.T) {
 	})
 }
 
-// TestAuthenticatedConnsAreNotPending checks that authenticated connections do not count toward rest.MaxPendingConns.
-func TestAuthenticatedConnsAreNotPending(t *testing.T) {
+// The limit in question is rest.MaxPendingConns.
+func TestAuthenticatedConnectionsDoNotCountTowardTheUnauthenticatedLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -317,7 +317,9 @@ func testNodeWithoutStateServesOnlyLocalReads(t *testing.T) {
 	}
 }
 
-func TestResponsesMatchGoldenFiles(t *testing.T) { synctest.Test(t, testResponsesMatchGoldenFiles) }
+func TestMainReadRoutesKeepTheirJSONFieldsAndValues(t *testing.T) {
+	synctest.Test(t, testResponsesMatchGoldenFiles)
+}
 
 func testResponsesMatchGoldenFiles(t *testing.T) {
 	r := newTestCluster(t)

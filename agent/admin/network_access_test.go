@@ -60,7 +60,7 @@ func testNarrowingAllowedNetworksClosesOpenConnections(t *testing.T) {
 	// Once the address is excluded, open and new connections are closed.
 	r.tr.Must(t, &fsm.SetSetting{Key: "api.allow_networks", Value: "192.0.2.0/24"})
 	for name, c := range open {
-		if name != "a stream" { // A stream ends without another request.
+		if name != "a stream" { // The server must end a stream without receiving another request.
 			io.WriteString(c, status+head+"\r\n") // fails if it has been closed already
 		}
 		c.SetReadDeadline(time.Now().Add(2 * time.Minute)) // A stream that stays open sends heartbeats within this time.

@@ -80,7 +80,9 @@ func testFreshResponseIsNotLabeledStale(t *testing.T) {
 	}
 }
 
-func TestNoQuorumIsReported(t *testing.T) { synctest.Test(t, testNoQuorumIsReported) }
+func TestRequestsWithoutAQuorumFailWith503OrAreLabeledStale(t *testing.T) {
+	synctest.Test(t, testNoQuorumIsReported)
+}
 
 func testNoQuorumIsReported(t *testing.T) {
 	r := newTestCluster(t)
@@ -175,7 +177,7 @@ func TestBlockingQueryEndsAtChangeOrTimeout(t *testing.T) {
 	})
 }
 
-func TestBlockingQueryEndsWithTheServer(t *testing.T) {
+func TestBlockingQueryFailsAtOnceWhenTheServerStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -452,7 +454,8 @@ func TestChangeWakesOnlyAffectedBlockingQueries(t *testing.T) {
 			l.send(path + "?wait=60s&index=" + r.revision())
 		}
 		synctest.Wait()
-		// Each digit counts the responses of one route: status, cluster and setting.
+		// woken returns the numbers of responses as decimal digits: hundreds for the status, tens for the cluster, and ones for the
+		// setting.
 		woken := func() (out int) {
 			synctest.Wait()
 			return int(r.requests(n1, "GET /v1/settings/{key}") + 10*r.requests(n1, "GET /v1/cluster") +
@@ -473,7 +476,7 @@ func TestChangeWakesOnlyAffectedBlockingQueries(t *testing.T) {
 	})
 }
 
-func TestWokenRequestsRespondAFewAtATime(t *testing.T) {
+func TestChangeReleasesBlockingQueriesOnlyAFewAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -527,7 +530,7 @@ func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 	})
 }
 
-func TestStopAnswersWaitersAndClosesIdleConnections(t *testing.T) {
+func TestStoppingServerEndsBlockingQueriesAndClosesIdleConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()

@@ -208,7 +208,7 @@ func TestEveryRouteAdmitsOnlyItsIntendedCallers(t *testing.T) {
 	}
 }
 
-func TestRoutesAreWellFormed(t *testing.T) {
+func TestEveryRouteIsUniqueAndDeclaresItsAccessAndSummary(t *testing.T) {
 	seen := map[string]bool{}
 	for _, rt := range allRoutes() {
 		key := rt.Method + " " + rt.Pattern
@@ -546,7 +546,7 @@ func allRoutes() []rest.Route {
 	return slices.DeleteFunc(slices.Clone(New(Config{}).Routes()), func(r rest.Route) bool { return !r.Public() && !r.Internal })
 }
 
-func TestEveryPutAcceptsIfMatchAny(t *testing.T) {
+func TestEveryPutRouteAcceptsAWildcardIfMatchHeader(t *testing.T) {
 	for _, rt := range allRoutes() {
 		if rt.Method != http.MethodPut || rt.Kind == fsm.KindPutSeatGroup {
 			continue

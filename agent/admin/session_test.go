@@ -267,8 +267,8 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 	return client, newest
 }
 
-// Only a few sessions are fetched from each node.
-func TestSessionPagesAreExactAcrossAHundredNodes(t *testing.T) {
+// The pages must be correct although only a few sessions are fetched from each node.
+func TestSessionsFromAHundredNodesArePagedInOrderWithoutGaps(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hanging int
 		ages    bool
@@ -297,7 +297,7 @@ func TestSessionPagesAreExactAcrossAHundredNodes(t *testing.T) {
 	}
 }
 
-func TestNodeOmitsButCountsSessionsBeyondTheBound(t *testing.T) {
+func TestNodeCountsButDoesNotSendSessionsThatSortAfterTheCutoff(t *testing.T) {
 	synctest.Test(t, testNodeOmitsButCountsSessionsBeyondTheBound)
 }
 
@@ -310,7 +310,7 @@ func testNodeOmitsButCountsSessionsBeyondTheBound(t *testing.T) {
 	}
 }
 
-func TestSoonReturnsPartialSessionListFirst(t *testing.T) {
+func TestSoonOptionReturnsAPartialSessionListWithoutWaitingForSlowNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -356,9 +356,8 @@ func TestSoonReturnsPartialSessionListFirst(t *testing.T) {
 	})
 }
 
-// TestSoonFlagsListsStillBeingCollected checks ?soon on the other lists that are collected from all nodes, including the flags
-// that show a running collection.
-func TestSoonFlagsListsStillBeingCollected(t *testing.T) {
+// This test covers ?soon on the other lists that are collected from all nodes, including the flags that show a running collection.
+func TestSoonOptionMarksListsThatAreStillBeingCollected(t *testing.T) {
 	type state struct {
 		rows, missing       int
 		gathering, renewing bool
@@ -380,7 +379,7 @@ func TestSoonFlagsListsStillBeingCollected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newTestCluster(t, func(id peer.ID, c *Config) {
-					rows := func() int { // Only beta is slow and has two rows.
+					rows := func() int { // beta is slow and has two rows. alpha has one row and responds at once.
 						if id == n2 {
 							time.Sleep(time.Second)
 							return 2

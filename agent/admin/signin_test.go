@@ -318,7 +318,7 @@ func TestCookieIsSecureBehindTLS(t *testing.T) {
 	}
 }
 
-func TestScopedTokenReadsItsEngines(t *testing.T) {
+func TestScopedTokenReadsOnlyEnginesOnNodesInItsScope(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.tr.Must(t, &fsm.UpdateNode{ID: n1, Tags: &[]string{"fin"}})

@@ -119,7 +119,7 @@ func testLongTaskChainIsTruncated(t *testing.T) {
 
 func twoDigits(n int) string { return string([]byte{'0' + byte(n/10), '0' + byte(n%10)}) }
 
-func TestSecondDrainOrPauseKeepsTheReason(t *testing.T) {
+func TestRepeatingADrainOrPauseWithoutAReasonKeepsTheEarlierReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		c, ctx := r.local(n1), t.Context()
@@ -154,7 +154,7 @@ func (s *sharedState) claimed(t *testing.T, task string) (fsm.OccurrenceID, uint
 	return id, s.Must(t, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n1, Engine: "builtin"}).Revision
 }
 
-func TestRunsOutsideTheScopeHaveNoNames(t *testing.T) {
+func TestNodeHidesTheIDsOfRunsOutsideTheTokensScope(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		tags := []string{"fin"}
@@ -178,12 +178,13 @@ func TestFailedRunWarningSuggestsShowingTheOutput(t *testing.T) {
 			if err != nil || !slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Next == want }) {
 				t.Errorf("Warnings = %+v, %v; want the next step %q", all.Items, err, want)
 			}
-			r.tr.Must(t, &fsm.RequestRun{Task: "load"}) // the name alone now means another run
+			// After this request, the task's name alone refers to a newer run, so the advice must give the failed run's ID.
+			r.tr.Must(t, &fsm.RequestRun{Task: "load"})
 		}
 	})
 }
 
-func TestScopedTokenKeepsButCannotAddForeignTriggers(t *testing.T) {
+func TestScopedTokenMayKeepButNotAddTriggersOnTasksOutsideItsScope(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.tr.failedRun(t, "load")

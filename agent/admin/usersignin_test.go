@@ -385,7 +385,7 @@ func testUserWithoutARoleCanSignOut(t *testing.T) {
 	copied.want(401, n1, "GET", "/v1/status", "")
 }
 
-func TestTerminalTokenEndsWithSignInLife(t *testing.T) {
+func TestTerminalTokenExpiresAfterTheSignInLifetime(t *testing.T) {
 	synctest.Test(t, testTerminalTokenEndsWithSignInLife)
 }
 
@@ -413,7 +413,7 @@ func testTerminalTokenEndsWithSignInLife(t *testing.T) {
 	}
 }
 
-func TestSignOutEndsSignInsFromBeforeIgnoreCase(t *testing.T) {
+func TestUserCanBeSignedOutAfterNamesBecomeCaseInsensitive(t *testing.T) {
 	synctest.Test(t, testSignOutEndsSignInsFromBeforeIgnoreCase)
 }
 

@@ -215,7 +215,9 @@ func testSilenceEndsAMinuteAfterWarningIsResolved(t *testing.T) {
 	}
 }
 
-func TestTrialAlarmIsRaisedAndEnded(t *testing.T) { synctest.Test(t, testTrialAlarmIsRaisedAndEnded) }
+func TestOperatorCanRaiseAndEndATestAlarm(t *testing.T) {
+	synctest.Test(t, testTrialAlarmIsRaisedAndEnded)
+}
 
 func testTrialAlarmIsRaisedAndEnded(t *testing.T) {
 	r := newTestCluster(t)

@@ -132,7 +132,7 @@ func testEtagInTheBodyWorksInIfMatch(t *testing.T) {
 	}
 }
 
-func TestIdempotencyKeyRepeatsTheFirstResult(t *testing.T) {
+func TestRepeatedWriteWithTheSameIdempotencyKeyReturnsTheFirstResult(t *testing.T) {
 	synctest.Test(t, testIdempotencyKeyRepeatsTheFirstResult)
 }
 
@@ -164,7 +164,7 @@ func testIdempotencyKeyRepeatsTheFirstResult(t *testing.T) {
 	}
 }
 
-func TestRepeatedTokenCreationIsAConflict(t *testing.T) {
+func TestCreatingATokenTwiceWithOneIdempotencyKeyIsAConflict(t *testing.T) {
 	synctest.Test(t, testRepeatedTokenCreationIsAConflict)
 }
 

@@ -42,7 +42,7 @@ type ApplicationStatus struct {
 	URL      string `json:"url,omitempty"` // absent if no host name is known
 	Access   string `json:"access"`        // who is admitted: open, signed-in or granted
 	Engines  int    `json:"engines"`
-	Healthy  int    `json:"healthy"` // engines
+	Healthy  int    `json:"healthy"` // number of healthy engines
 	Sessions int    `json:"sessions"`
 }
 

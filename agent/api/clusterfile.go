@@ -21,13 +21,14 @@ type ClusterApply struct {
 	KeepSecrets bool              `json:"keep_secrets,omitempty"` // use Secrets only where the cluster has no value
 	Prune       bool              `json:"prune,omitempty"`        // remove what the file's sections do not list
 	DryRun      bool              `json:"dry_run,omitempty"`
-	Version     string            `json:"version,omitempty"` // of a dry run; the request fails if the configuration has changed since
+	// Version is the ClusterPlan.Version of a dry run. If it is set, the request fails if the configuration has changed since.
+	Version string `json:"version,omitempty"`
 }
 
 // ClusterPlan is the difference between a cluster file and the cluster.
 type ClusterPlan struct {
 	Meta
-	Version  string          `json:"version"` // of the configuration that was compared
+	Version  string          `json:"version"` // the version of the configuration that was compared
 	Changes  []ClusterChange `json:"changes"`
 	Widens   []Widening      `json:"widens,omitempty"` // if there are any, the changes need WidenAllow
 	Warnings []string        `json:"warnings,omitempty"`

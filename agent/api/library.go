@@ -55,10 +55,11 @@ type Library struct {
 	Deleted int `json:"deleted,omitempty"`
 
 	OneWriter []string `json:"one_writer,omitempty"`
-	Homes     []Home   `json:"homes,omitempty"` // of the documents that are in use
+	Homes     []Home   `json:"homes,omitempty"` // the homes of the documents that are in use
 }
 
-// Home is the node that serves a document's sessions and publishes its files with one writer.
+// Home is the node that serves a document's sessions. Only this node may publish the document's files that match
+// LibrarySpec.OneWriter.
 type Home struct {
 	Document string    `json:"document"`
 	Node     Ref       `json:"node"`
@@ -92,7 +93,7 @@ const (
 	WarnLibrarySetAside    = "library_set_aside"   // saved files were set aside after a conflict
 )
 
-// Codes of warnings about files with one writer.
+// Codes of warnings about the files that match LibrarySpec.OneWriter.
 const (
 	WarnLibraryHomeLost = "library_home_lost" // a document continued on another node from its last published files
 	WarnLibraryScope    = "library_scope"     // an application uses homes, but has one session per browser
@@ -118,7 +119,7 @@ type File struct {
 	Revision   uint64    `json:"revision"` // identifies the version
 	Deleted    bool      `json:"deleted,omitempty"`
 	Executable bool      `json:"executable,omitempty"`
-	Open       bool      `json:"open,omitempty"`    // its one writer had it open when it was copied
+	Open       bool      `json:"open,omitempty"`    // the file matches OneWriter, and was open when it was copied
 	Content    string    `json:"content,omitempty"` // ID of the content
 	Size       int64     `json:"size"`
 	Changed    time.Time `json:"changed,omitzero"` // the file's modification time

@@ -128,7 +128,7 @@ type Seat struct {
 	Document string    `json:"document,omitempty"`
 	Machine  string    `json:"machine,omitempty"` // the client address that last used it
 	Sessions int       `json:"sessions"`
-	Nodes    []Ref     `json:"nodes"`         // the nodes of those sessions
+	Nodes    []Ref     `json:"nodes"`         // the nodes of the sessions that use the seat
 	By       string    `json:"by,omitempty"`  // who assigned it, such as group:finance; absent if it was taken on first use
 	Since    time.Time `json:"since"`         // when it was taken
 	Used     time.Time `json:"used,omitzero"` // when the last session on a named or document seat ended, if any has

@@ -226,8 +226,8 @@ type Document struct {
 	Title     string   `json:"title,omitempty"`
 	Processes int      `json:"processes,omitempty"`
 	Users     int      `json:"users,omitempty"`
-	Bytes     int64    `json:"bytes,omitempty"`    // of memory
-	Versions  []string `json:"versions,omitempty"` // what new users get; several while the engines differ
+	Bytes     int64    `json:"bytes,omitempty"`    // memory in use
+	Versions  []string `json:"versions,omitempty"` // the versions that new users get; several while the engines differ
 	Error     string   `json:"error,omitempty"`    // why the newest version cannot be served
 }
 

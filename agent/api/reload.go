@@ -8,8 +8,8 @@ import (
 // ConfigReload is the result of reloading a node's configuration. Both lists hold keys of the configuration file.
 type ConfigReload struct {
 	Meta
-	Applied      []string `json:"applied"`       // changed by this reload
-	NeedsRestart []string `json:"needs_restart"` // keep their running values until the agent restarts
+	Applied      []string `json:"applied"`       // keys that this reload has changed
+	NeedsRestart []string `json:"needs_restart"` // keys that keep their running values until the agent restarts
 	// Removed names the engines and programs that the node no longer has, as "engine NAME" and "program NAME".
 	Removed []string `json:"removed,omitempty"`
 }

@@ -95,7 +95,7 @@ type Route struct {
 	Door    Ref    `json:"door"`           // the responding node; other doors may have newer load reports
 	Site    string `json:"site,omitempty"` // the door's site
 	Session string `json:"session,omitempty"`
-	Moved   *Move  `json:"moved,omitempty"` // that session's last move
+	Moved   *Move  `json:"moved,omitempty"` // the last move of the session in Session
 
 	Application string `json:"application"`
 

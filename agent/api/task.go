@@ -28,7 +28,7 @@ type TaskSpec struct {
 	CatchUp  Duration  `json:"catch_up,omitzero"`   // a run that is later than this counts as missed; default 1h
 	Overlap  string    `json:"overlap,omitempty"`   // if a run is still active: skip (default), queue-one, allow or cancel-previous
 	Missed   string    `json:"missed,omitempty"`    // what to do about missed runs: run-latest (default), run-all or skip
-	Spread   string    `json:"spread,omitempty"`    // in-turn or at-once to run in every eligible place; by default, in one
+	Spread   string    `json:"spread,omitempty"`    // in-turn or at-once to run on every eligible node or engine; by default, on one
 	Priority int       `json:"priority,omitempty"`  // 1 to 1000, the lowest goes first; default 100
 	Labels   []string  `json:"labels,omitempty"`
 	// Writes lists the library files that the task writes, as LIBRARY/PATTERN. The default is the document, if it is in a library.
@@ -142,7 +142,7 @@ type Occurrence struct {
 	Cause  string            `json:"cause,omitempty"`  // continuous, after, all-of or external; absent if scheduled or run manually
 	By     string            `json:"by,omitempty"`     // the run or the caller that started it
 	Values map[string]string `json:"values,omitempty"` // the parameters that the caller passed
-	Of     string            `json:"of,omitempty"`     // ID of the first occurrence, if the task runs in every place
+	Of     string            `json:"of,omitempty"`     // for a task with Spread, the ID of the first occurrence in its group
 	Only   *Place            `json:"only,omitempty"`   // where it must run
 }
 

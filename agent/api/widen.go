@@ -1,13 +1,13 @@
 package api
 
-// HeaderWiden tells the API what to do with a change that would admit requests which are refused now. Without the header,
-// the change is made only if the request names everything that it opens: see Widening.Named.
+// HeaderWiden tells the API what to do with a change that would admit requests which are refused now. Without the header, the change
+// is made only if the request itself names every cause of the wider access: see Widening.Named.
 const HeaderWiden = "X-Usher-Widen"
 
 // Values of HeaderWiden.
 const (
 	WidenAllow = "allow" // make the change
-	WidenNever = "never" // refuse it, even if the request names what it opens
+	WidenNever = "never" // refuse the change, even if the request names the cause of the wider access
 )
 
 // CodeWidensAccess (409) means that a change was refused because it would widen access. Nothing was changed.

@@ -18,7 +18,6 @@
 //   - scrub: removes secrets from text
 //   - supervise: runs a program so that none of its children outlives it
 //   - testkit: holds the helpers that the tests of many packages need
-//   - testkit: has the helpers that many tests need
 //   - testtier: selects the optional tiers of tests
 //   - yamlfile: reads user-written YAML
 package base

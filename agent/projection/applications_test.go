@@ -133,7 +133,7 @@ func TestEngineOwnersAreMatchedOnceAndCached(t *testing.T) {
 func TestApplicationThatCannotIdentifyUsersIsReported(t *testing.T) {
 	for _, c := range []struct {
 		name              string
-		cluster, own      string // user.source
+		cluster, own      string // user.source of the cluster and of the application
 		keys              bool
 		problem, audience string // the beginning of the texts; "" for none
 	}{
@@ -166,9 +166,8 @@ func TestDocumentKeysHaveTheApplicationsPrefix(t *testing.T) {
 	}
 }
 
-// TestDocumentLimitsMatchWithTheApplicationsPrefix checks that an application's list uses plain document names, and the cluster's list
-// NAME:DOCUMENT.
-func TestDocumentLimitsMatchWithTheApplicationsPrefix(t *testing.T) {
+// An application's own list may use plain document names, but the cluster's list must use NAME:DOCUMENT.
+func TestPerDocumentLimitsNeedTheApplicationPrefixOnlyInClusterSettings(t *testing.T) {
 	const key = "session.idle_timeout_by_document"
 	for _, c := range []struct {
 		cluster, own string
@@ -191,7 +190,7 @@ func TestDocumentLimitsMatchWithTheApplicationsPrefix(t *testing.T) {
 	}
 }
 
-func TestTaskRulesSeeTheApplicationsKeyAndLimit(t *testing.T) {
+func TestTaskRulesUseTheDocumentKeyAndSessionLimitOfTheEnginesApplication(t *testing.T) {
 	v := viewWith(t, &fsm.SetSetting{Key: "engine.max_sessions", Value: "9"}, &fsm.PutApplication{Application: fsm.Application{
 		Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: []fsm.Pair{{Key: "engine.max_sessions", Value: "3"}},
 	}})

@@ -77,7 +77,8 @@ func assertionProblem(v fsm.View, application string) string {
 	switch {
 	case err != nil:
 		return err.Error()
-	case fsm.EngineHealthProbe.In(v) == presets.AppsProbe: // that preset selects an identity in case users sign in later
+	// This is no problem: the preset for apps configures an identity in advance, in case users sign in later.
+	case fsm.EngineHealthProbe.In(v) == presets.AppsProbe:
 	case len(c.Headers) > 0 && fsm.UserSource.In(v) == "none":
 		return "user.source is none, so all users are anonymous"
 	}

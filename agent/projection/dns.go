@@ -16,7 +16,7 @@ func ZoneOf(v fsm.View, dir *peers.Directory, self peer.ID, stopping bool) *dns.
 	if dir == nil {
 		return nil
 	}
-	alive, serving := 0, map[string]bool{} // by site
+	alive, serving := 0, map[string]bool{} // serving holds the sites that have a working engine.
 	for _, n := range dir.Nodes {
 		if n.Status == peer.StatusAlive {
 			alive++

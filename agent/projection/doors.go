@@ -8,13 +8,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The ranks of doors. DNS and edges send users to the doors with the lowest one.
+// The ranks of doors, best first. DNS and edges send users to the doors with the lowest rank.
 const (
 	rankActive   = iota
-	rankInactive // on standby, or drained by the cluster itself
-	rankDrained  // by an operator, who may stop it soon
-	rankCutOff   // not alive according to a node that has lost half of the cluster, and may be the one at fault
-	rankDown     // its status page returns 503
+	rankInactive // the node is on standby, or the cluster itself has drained it
+	rankDrained  // an operator has drained the node, and may stop it soon
+	rankCutOff   // the node seems down, but the observing node has lost half of the cluster and may be the one that is cut off
+	rankDown     // the door's status page returns 503
 	rankLost
 )
 

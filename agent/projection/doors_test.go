@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestDoorIsAvoidedOnlyForAnOperatorsDrainWithAnAlternative(t *testing.T) {
+func TestUsersAreKeptFromADoorOnlyIfAnOperatorDrainedItAndAnotherWorks(t *testing.T) {
 	const remote, loopback = "10.0.0.1:80", "127.0.0.1:80"
 	node := func(state peer.State, reason, door string) fsm.Node {
 		return fsm.Node{State: state, StateReason: reason, Door: door}

@@ -49,9 +49,9 @@ type fakeAgent struct {
 	state     *fsm.FSM
 	now       time.Time
 	sealKey   pki.SealKey
-	dataKeys  []pki.DataKey // by ID minus one
+	dataKeys  []pki.DataKey // the key with ID n is at index n-1
 	withheld  bool          // the node has no usable copy of the newest data key yet
-	delay     time.Duration // until a connection fails; only for tests in fake time
+	delay     time.Duration // how long a connection attempt takes to fail; only for tests in fake time
 	probes    []string
 	serial    uint64
 	history   []string
@@ -119,7 +119,8 @@ func (w *fakeAgent) LookupHost(context.Context, string) ([]string, error) {
 	return nil, errNoNetwork
 }
 
-// start builds a projection as a starting agent does. It shows the view first until it is given the live state.
+// start builds a projection as a starting agent does. The projection begins with the view in the argument first, and then gets the
+// live state.
 func (w *fakeAgent) start(first fsm.View) *Projection {
 	secrets, log := vault.New(testNode, w.sealKey), zerolog.Nop()
 	var engines []*engine.Engine
@@ -140,10 +141,10 @@ func (w *fakeAgent) start(first fsm.View) *Projection {
 // describe returns the configuration in force as lines of text.
 func (w *fakeAgent) describe(p *Projection, withSignOuts bool) []string {
 	d := &dumper{probes: w.probes, seen: map[visited]string{}, skip: map[string]bool{
-		// What the configuration is built from, and the bookkeeping that this test is there to check.
+		// These fields are the inputs of the configuration, and the caches' own bookkeeping.
 		"Projection.Node": true, "Projection.gossip": true, "Projection.vault": true, "Projection.inputs": true,
 		"Projection.opened": true, "Ring.vault": true, "Guard.nw": true,
-		// A rate limit, which the probes set off.
+		// This field is a rate limit, which the dumper's probe calls trigger.
 		"KeyStore.lastMissing": true,
 		// Lists are built on demand; they are requested below.
 		"Projection.portal": true,
@@ -178,9 +179,9 @@ func (w *fakeAgent) checkAgainstFreshStart(running *Projection) {
 		strings.Join(w.history[max(0, len(w.history)-5):], "\n"), only(got, want), only(want, got))
 }
 
-// TestRunningConfigurationEqualsFreshStart: after any sequence of changes, an agent that has been running has the same
-// configuration as one that starts now. A difference means that a cache has missed one of its inputs.
-func TestRunningConfigurationEqualsFreshStart(t *testing.T) {
+// This test applies random sequences of changes. A difference between the two agents means that a cache has missed a change of one
+// of its inputs.
+func TestRunningAgentHasTheSameConfigurationAsANewlyStartedOne(t *testing.T) {
 	for seed := range uint64(testtier.Size(4, 20)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			w := newFakeAgent(t, seed)
@@ -194,7 +195,8 @@ func TestRunningConfigurationEqualsFreshStart(t *testing.T) {
 				for range 1 + w.rng.IntN(4) { // Run may see several changes at once
 					w.change(running)
 				}
-				w.now = w.now.Add(pick(w, 6*time.Minute, 70*time.Minute)) // tokens for engines are reused for five minutes
+				// Let more than five minutes pass, because the tokens for engines are reused for that long.
+				w.now = w.now.Add(pick(w, 6*time.Minute, 70*time.Minute))
 				var saved bytes.Buffer
 				switch w.rng.IntN(30) {
 				case 0:
@@ -316,7 +318,7 @@ func sampleTexts() map[string][]string {
 	}
 }
 
-// cachedSettings returns the settings from which objects are built that outlive a change of other settings.
+// cachedSettings returns the settings from which the projection builds objects that it keeps when other settings change.
 func cachedSettings() []string {
 	return []string{
 		signInProvider, signInURL, signInHosts, forwardURL, egress.Setting, "user.source", "user.ignore_case",
@@ -465,7 +467,7 @@ func TestUnusableSettingsAreReportedAndFailClosed(t *testing.T) {
 	w := newFakeAgent(t, 0)
 	w.mustApply(&fsm.SetSetting{Key: "user.source", Value: "sign-in"})
 	running := w.start(w.View())
-	w.mustApply(&fsm.SetSetting{Key: "door.websocket_origins", Value: "a/b"}) // as a release with another syntax might
+	w.mustApply(&fsm.SetSetting{Key: "door.websocket_origins", Value: "a/b"}) // A release with another syntax might store this.
 	running.refresh(w.View())
 	fresh := w.start(w.View())
 	if running.Settings().SignIn == nil ||
@@ -483,9 +485,8 @@ func TestUnusableSettingsAreReportedAndFailClosed(t *testing.T) {
 	w.checkAgainstFreshStart(fresh)
 }
 
-// TestFailedDownloadOfUnsetKeysLeavesNoNotice checks that a key download that fails after its address was unset leaves no warning.
-// Nothing would ever clear it.
-func TestFailedDownloadOfUnsetKeysLeavesNoNotice(t *testing.T) {
+// Such a warning would stay forever, because no later download would clear it.
+func TestKeyDownloadThatFailsAfterItsURLWasUnsetLeavesNoWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeAgent(t, 0)
 		w.delay = time.Second

@@ -98,7 +98,9 @@ func reportedDocuments(v fsm.View, peers []peer.Peer) []string {
 	applications := v.Owners()
 	for _, node := range peers {
 		for _, e := range node.Load.Engines {
-			if e.Permille >= 0 && e.ListHash == 0 { // a list is complete, and omits deleted documents that are still loaded
+			// Skip engines that also list all their documents. Such a list is complete and, unlike the load report, omits deleted
+			// documents that are still loaded.
+			if e.Permille >= 0 && e.ListHash == 0 {
 				out = append(out, fsm.OwnerOf(applications, e.Name).DocumentKeys(e.Documents)...)
 			}
 		}
@@ -139,8 +141,9 @@ func findDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 	for _, key := range reported {
 		find(key, "")
 	}
-	// A removed application's catalog entries look like documents of the default application. Closed engines show that it may
-	// have been protected. Such entries are not always hidden, because the name of a document may contain a colon.
+	// A removed application's catalog entries look like documents of the default application. If there are closed engines, that
+	// application may have been protected, so its entries are hidden. Otherwise they are shown, because the name of an ordinary
+	// document may also contain a colon.
 	closed := len(fsm.EngineClosed.In(v)) > 0
 	for _, e := range v.Catalogue() {
 		if closed && found[e.Document] == nil && namesMissingApplication(v, e.Document) {
@@ -185,7 +188,7 @@ func listDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 		for _, d := range of[a] {
 			d.Application, d.From = a.Name, tile.Title
 		}
-		if !hidden && !atRoot(own, a) { // otherwise its start page is the portal itself
+		if !hidden && !atRoot(own, a) { // If the portal is at /, the application's tile would only lead to the portal.
 			all = append(all, tile)
 		}
 	}

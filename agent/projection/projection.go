@@ -329,7 +329,8 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID, site
 		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
 		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, OtherSite: n.Site() != site, Tags: n.Tags,
 		OnDemand: e.ListHash != 0,
-		Since:    p.Load.Received.Add(-time.Duration(min(p.Load.Seq, 1<<20)) * time.Second), // its agent's start, at one report a second
+		// Estimate when the engine's agent started, given that it sends one report per second.
+		Since: p.Load.Received.Add(-time.Duration(min(p.Load.Seq, 1<<20)) * time.Second),
 		Load: placement.Load{
 			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
 			MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes,
@@ -348,7 +349,9 @@ func sinceHealthy(cs []placement.Candidate, before map[peer.EngineID]time.Time, 
 		}
 		since, known := before[cs[i].Engine]
 		switch {
-		case !known && cs[i].Load.Sessions > 0: // To a door that has just restarted, all engines would look as new as its own.
+		// Keep the estimate for an engine that is already in use. Otherwise a door that has just restarted would treat all engines
+		// as new.
+		case !known && cs[i].Load.Sessions > 0:
 			since = cs[i].Since
 		case since.IsZero():
 			since = now

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestLoadedDocumentStrategyKeepsQlikSensePerBrowser(t *testing.T) {
+func TestQlikSenseKeepsOneSessionPerBrowserUnderLoadedDocumentPlacement(t *testing.T) {
 	for _, c := range []struct {
 		settings []string
 		want     door.Scope
@@ -32,7 +32,7 @@ func TestLoadedDocumentStrategyKeepsQlikSensePerBrowser(t *testing.T) {
 	}
 }
 
-func TestPortalListsNoQlikTasks(t *testing.T) {
+func TestPortalDoesNotListQlikTaskNamesAsDocuments(t *testing.T) {
 	commands := []fsm.Command{&fsm.SetSetting{Key: "portal.enabled", Value: "true"}}
 	for driver, documents := range map[string][]string{
 		"qlikview": {"Reload of Sales.qvw"}, "qliksense": {"task:1234", "5678"}, "auto": {"task:a"},

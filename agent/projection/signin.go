@@ -146,7 +146,7 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 	name := fsm.SignInProvider.In(v)
 	row, tokens := v.Provider(name), v.UserTokens()
 	signed := slices.ContainsFunc(appViews(v), func(own appView) bool { return wantsSignedTokens(own.View) })
-	// sign-in was never used, so the door can skip the check
+	// If sign-in was never used, leave the set nil, so that the door can skip the check.
 	if len(v.Providers())+len(tokens) == 0 && !signed && p.signOuts.Load() == nil {
 		return
 	}
@@ -249,7 +249,7 @@ func (p *Projection) LastSignIn() *account.Attempt {
 type grantInputs struct {
 	rows        []*fsm.Grant
 	names       document.Names
-	ignoreCase  bool   // for user names
+	ignoreCase  bool   // whether user names are compared without regard to case
 	operators   string // a value of grant.SettingRoles
 	seats       []*fsm.SeatGroup
 	application map[string]*grant.Set
@@ -264,7 +264,7 @@ func (p *Projection) readGrants(v fsm.View) {
 	}
 	if old := &p.inputs.grants; old.application != nil && slices.Equal(old.rows, now.rows) &&
 		old.names == now.names && old.ignoreCase == now.ignoreCase {
-		if old.operators != now.operators || !slices.Equal(old.seats, now.seats) { // the compiled sets are still valid
+		if old.operators != now.operators || !slices.Equal(old.seats, now.seats) { // Only the named groups change, not the compiled sets.
 			old.operators, old.seats, old.groups = now.operators, now.seats, now.groupsNamed()
 		}
 		return

@@ -139,7 +139,7 @@ func TestSignInURLMustBeHTTPSOrLoopback(t *testing.T) {
 	}
 }
 
-func TestRevocationSignOutOrNewProviderEndsSignIn(t *testing.T) {
+func TestSignInEndsOnRevocationSignOutOrAChangeOfProvider(t *testing.T) {
 	corp := fsm.Provider{Name: "corp", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}
 	p := testProjection()
 	p.refreshSignOuts(viewWith(t))

@@ -63,7 +63,7 @@ func (p *Projection) applyUser(v fsm.View) {
 	} else {
 		p.Notices.Clear(noticeUsers)
 	}
-	if place == "" { // otherwise the callback in newUserKeys maintains this notice
+	if place == "" { // If a key source is set, the callback in newUserKeys maintains this notice.
 		p.Notices.Clear(noticeUserKeys)
 	}
 	p.warnOfUsers(v)

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Each node scans only a few records per query.
+// In this test, each node scans only a few records per query, so its response can end before the page is full.
 func TestMergedAccessLogSkipsAndRepeatsNoRecord(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
 	nodes := map[peer.ID][]int{ // the times of each node's records, newest first
@@ -61,7 +61,7 @@ func TestMergedAccessLogSkipsAndRepeatsNoRecord(t *testing.T) {
 	}
 }
 
-func TestAccessSearchGoesBackOnlyUntilPageIsFull(t *testing.T) {
+func TestAccessLogSearchSkipsRecordsOlderThanAFullPage(t *testing.T) {
 	newest, asked := newNewestTimes(3), time.Unix(1, 0)
 	for _, step := range []struct {
 		answer []int64

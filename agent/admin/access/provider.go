@@ -139,7 +139,8 @@ func (d Deps) ProviderCommand(c *rest.Call, name string, in api.ProviderChange) 
 	v := c.Backend().View()
 	old := v.Provider(name)
 	stored := old != nil && v.Secret(fsm.ProviderSecret(name)) != nil
-	if stored && old.Kind != row.Kind && SendsSecret(row.Kind) && in.Secret == "" { // It may be a SAML key or a directory's password.
+	// The stored secret may be a SAML key or a directory's password, which must not be sent to a provider of another kind.
+	if stored && old.Kind != row.Kind && SendsSecret(row.Kind) && in.Secret == "" {
 		return nil, rest.Invalid(fmt.Sprintf("provider %s cannot keep its secret, because its kind changes", name),
 			"give it a new secret, or add a provider with another name")
 	}

@@ -45,9 +45,9 @@ type Service struct {
 
 	mu       sync.Mutex
 	contact  time.Time // when this node last had a leader, or else when it started
-	steady   time.Time // since when it has had a leader, apart from ordinary elections
+	steady   time.Time // since when this node has had a leader, apart from ordinary elections
 	outage   fsm.Alert // a loss of the quorum that the state does not have yet; Key is empty if there is none
-	restored bool      // outage was read from disk, so it may be an earlier one
+	restored bool      // outage was read from disk, so it may describe an outage that has ended
 }
 
 // New returns a Service, which is idle until Watch and Lead are called.

@@ -21,7 +21,7 @@ import (
 
 // The steps have one character for every ten seconds: w is a warning, c a critical one, m a muted one, e a new event, h a
 // hidden warning, and L a new leader that sees nothing yet. In the result, + is a beginning and - an end, each with its step.
-func TestTrackerDebouncesWarningsIntoAlerts(t *testing.T) {
+func TestAlertsBeginAndEndOnlyForLastingChangesOfAWarning(t *testing.T) {
 	for name, c := range map[string]struct{ steps, want string }{
 		"blips":           {"w......w......", ""},
 		"an episode":      {"www.......", "+1-8"},
@@ -58,7 +58,7 @@ func TestTrackerDebouncesWarningsIntoAlerts(t *testing.T) {
 	}
 }
 
-func TestNoticesOfEarlierAgentsKeepTheirKeys(t *testing.T) {
+func TestNoticeFromAnOlderAgentKeepsItsAlertKeyWhenItsNumbersChange(t *testing.T) {
 	key := func(id, node, text string) string {
 		return keyOf(api.Warning{ID: id, Code: api.WarnNotice, Object: api.WarningObject{Name: node}, Text: text}, 11, nil)
 	}
@@ -71,7 +71,7 @@ func TestNoticesOfEarlierAgentsKeepTheirKeys(t *testing.T) {
 	}
 }
 
-func TestUpgradeContinuesOpenAlerts(t *testing.T) {
+func TestOpenAlertKeepsItsKeyAcrossAnUpgrade(t *testing.T) {
 	const id, released = "notice/n1/snapshots", "notice/this node cannot save snapshots to /b/n1"
 	w := api.Warning{
 		ID: id, Code: api.WarnNotice, Object: api.WarningObject{Name: "n1"}, Text: "this node cannot save snapshots to /b: full",

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	messageGap    = 30 * time.Second // minimum time between messages; changes during it share the next one
+	// messageGap is the minimum time between messages. Changes that occur during it are sent together in the next message.
+	messageGap    = 30 * time.Second
 	perMessage    = 256
 	firstRetry    = 5 * time.Second
 	maxRetry      = time.Minute
@@ -36,7 +37,7 @@ type lane struct {
 	retry    time.Duration
 	size     int    // limits the changes in a message after a refusal; 0 means perMessage
 	refusals int    // how often in a row a single change was refused
-	tested   uint64 // the position of the last test alarm
+	tested   uint64 // the queue position of the last test alarm
 }
 
 // lanes holds a lane for each receiver's name.
@@ -58,8 +59,9 @@ func (all lanes) start(wg *sync.WaitGroup, receivers []*fsm.Receiver, attempt fu
 	}
 }
 
-// schedule sets the time and size of the next attempt, after one with the given number of changes. No failure is final, because
-// operators also fix a 404 or a wrong password. A refused message is halved until it passes or one change is found to be the cause.
+// schedule sets the time and size of the next attempt, after an attempt that had the given number of changes. Every failure is
+// retried, because operators can also fix a 404 or a wrong password. If the receiver refuses a message's content, the number of
+// changes is halved until a message is accepted or a single change is found to be the cause.
 func (l *lane) schedule(now time.Time, changes int, err error) {
 	switch {
 	case err == nil && l.size > 0:
@@ -91,8 +93,8 @@ func refusesContent(err error) bool {
 	}, refusal.status)
 }
 
-// limit returns the changes for the next message. A reduced size ends when none are waiting. A new test alarm ends it too, and is
-// sent immediately, because it usually follows a repair.
+// limit returns the changes for the next message. It restores the full message size when no changes are waiting, or when there is a
+// new test alarm. A test alarm is also sent immediately, because it usually follows a repair of the receiver.
 func (l *lane) limit(waiting []change) []change {
 	for _, c := range waiting {
 		if c.Code == api.WarnTest && c.Began > l.tested {

@@ -35,13 +35,15 @@ func label(a api.Alert) string {
 	return strings.ToUpper(a.Warning.Severity)
 }
 
-// byUrgency returns the indexes of the alerts: critical ones, other beginnings, ends, and then those that a later end outdates.
+// byUrgency returns the indexes of the alerts in this order: beginnings of critical warnings, other beginnings, ends, and finally
+// the alerts whose warning ends later in the same list.
 func byUrgency(alerts []api.Alert) []int {
 	groups := map[string][]int{}
 	for i, a := range alerts {
 		group := label(a)
 		if slices.ContainsFunc(alerts[i+1:], func(b api.Alert) bool {
-			// A positional ID may have passed to another notice, so only the episode shows that the end belongs to this alert.
+			// Another notice may have taken over a positional ID (see overview.HasPositionalID). For such an ID, only the episode
+			// shows that the end belongs to this alert.
 			return b.State == api.AlertEnded && b.Warning.ID == a.Warning.ID &&
 				(b.Episode == a.Episode || !overview.HasPositionalID(a.Warning))
 		}) {

@@ -18,10 +18,11 @@ import (
 )
 
 const (
-	pollEvery   = 10 * time.Second
-	pollPerNode = 40 * time.Millisecond // lengthens the interval in a large cluster, but not so far that idle connections close
+	pollEvery = 10 * time.Second
+	// pollPerNode lengthens the polling interval in a large cluster, but not so much that idle connections close.
+	pollPerNode = 40 * time.Millisecond
 	maxText     = 600
-	perCommand  = 12 // this many of the largest alerts fit in a command
+	perCommand  = 12 // alerts per command; this many fit even if all have the maximum size
 )
 
 // Lead records and delivers alerts until ctx ends. It runs on the leader, and is idle while there are no receivers.
@@ -118,7 +119,8 @@ var aboutAbsence = []string{api.WarnNodeFailed, api.WarnNodeSilent, api.WarnCAWa
 
 // isHidden reports whether an alert's warning cannot be observed now, so that its absence does not mean that it is resolved.
 func isHidden(s overview.State, reports map[string]report, a *fsm.Alert) bool {
-	if l := s.View.Library(a.Object); a.Code == api.WarnLibraryBehind && l != nil { // A node omits this warning about itself.
+	// A node does not raise this warning about its own replica, so the warning disappears if that node becomes the leader.
+	if l := s.View.Library(a.Object); a.Code == api.WarnLibraryBehind && l != nil {
 		return slices.ContainsFunc(s.View.Carriers(l.ID()), func(c *fsm.Carrier) bool {
 			return c.Stopped() != "" && strings.HasSuffix(a.Warning, "/"+rest.RefOf(s.View, c.Node).Name)
 		})
@@ -140,16 +142,16 @@ const stableIDsLevel = 11
 
 var quantities = regexp.MustCompile(`(^| )\d\S*`)
 
-// keyOf returns the key of a warning's alert. Earlier agents identify notices and license warnings by the start of the text, without
-// times and counts. That key applies while such an agent may lead, and until an alert that has it ends, so that an upgrade does not
-// report the end of a problem that remains.
+// keyOf returns the key of a warning's alert, which is normally the warning's ID. Older agents derive the key of a notice or license
+// warning from the start of its text, without times and counts. keyOf uses that older key while such an agent may become the leader,
+// and while an alert with that key is open. Otherwise an upgrade would report the end of a problem that remains.
 func keyOf(w api.Warning, level uint32, open map[string]*fsm.Alert) string {
 	if w.Code != api.WarnNotice && w.Code != api.WarnLicense {
 		return w.ID
 	}
 	subject, _, _ := strings.Cut(excerpt.Of(w.Text, maxText), ": ")
 	key := w.Code + "/" + quantities.ReplaceAllString(subject, "")
-	if !strings.HasPrefix(subject, "the clock of ") { // Several nodes see the same clock.
+	if !strings.HasPrefix(subject, "the clock of ") { // Several nodes report the same wrong clock, so its key omits the reporting node.
 		key += "/" + w.Object.Name
 	}
 	if level < stableIDsLevel || open[key] != nil || overview.HasPositionalID(w) {

@@ -25,7 +25,7 @@ import (
 const (
 	outageAfter  = 30 * time.Second
 	longElection = 15 * time.Second
-	keepers      = 3 // nodes that keep the record of an outage; the first one sends
+	keepers      = 3 // number of nodes that keep the record of an outage; the first of them notifies the receivers
 	reportPath   = "/v1/internal/alerts"
 )
 
@@ -35,7 +35,7 @@ type report struct {
 	Warnings []api.Warning `json:"warnings,omitempty"`
 	Quorum   bool          `json:"quorum"`
 	Outage   fsm.Alert     `json:"outage,omitzero"`
-	Elapsed  time.Duration `json:"elapsed,omitempty"` // since the outage began, which makes the nodes' clocks irrelevant
+	Elapsed  time.Duration `json:"elapsed,omitempty"` // time since the outage began; unlike a timestamp, it needs no synchronized clocks
 }
 
 func (h *Service) report() report {
@@ -83,7 +83,9 @@ func (h *Service) Watch(ctx context.Context) error {
 	h.restore()
 	var wg sync.WaitGroup
 	senders := lanes{}
-	var without time.Duration // counted in ticks, so that waking from a suspension is no outage
+	// without is the time without a quorum. It is counted in ticks, so that the time during which the machine was suspended is not
+	// mistaken for an outage.
+	var without time.Duration
 	every(ctx, tick, func() {
 		v := h.Backend.View()
 		if h.Backend.Raft().Quorum {
@@ -127,7 +129,7 @@ func (h *Service) agreeOnOutage(ctx context.Context, s overview.State) (sends bo
 	}
 	for _, r := range reports {
 		switch {
-		case r.Quorum: // There is a leader, which will report this node.
+		case r.Quorum: // That node has a leader, and the leader will report this node as unreachable.
 			return false
 		case r.Outage.Since > outage.Since:
 			outage = r.Outage

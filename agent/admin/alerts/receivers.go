@@ -126,7 +126,8 @@ func checkSpec(s api.ReceiverSpec) error {
 		return fmt.Errorf("there is no severity %.32q; use warning or critical", s.Severity)
 	case slices.Contains(s.Objects, ""):
 		return errors.New("an object's pattern is empty; write it like task/sales-*")
-	case strings.Contains(strings.Join(s.Objects, ""), ","): // A list would match nothing, although the test alert would arrive.
+	// A comma-separated list would match no warning. A test alarm would not reveal the mistake, because it passes all filters.
+	case strings.Contains(strings.Join(s.Objects, ""), ","):
 		return errors.New("an object's pattern contains a comma; give each pattern separately, or write ? for a comma in a name")
 	case s.CA != "" && (!x509.NewCertPool().AppendCertsFromPEM([]byte(s.CA)) || strings.Contains(s.CA, "PRIVATE KEY")):
 		return errors.New("the CA must be certificates in PEM format, without a private key")

@@ -40,7 +40,8 @@ func (h *Service) attempt(ctx context.Context, v fsm.View, r *fsm.Receiver, l *l
 	if err == nil {
 		err = h.send(ctx, v, r, string(address), n)
 	}
-	// The substitute follows immediately, so if it passes, the change was the cause, and not an outage that has just ended.
+	// Send the substitute immediately. If the receiver accepts it, the refusal was caused by the alert's content, and not by an
+	// outage of the receiver that has just ended.
 	if len(changes) == 1 && l.refusals+1 >= maxRefusals && refusesContent(err) {
 		n.Alerts[0] = substitute(n.Alerts[0], r.Name)
 		if h.send(ctx, v, r, string(address), n) == nil {
@@ -112,7 +113,8 @@ func withTimeout(ctx context.Context, send func(context.Context) error) error {
 // lock the account.
 const signInPause = 15 * time.Minute
 
-// signInGate lets one e-mail receiver at a time sign in to the mail server. While it is free, it holds the last refusal.
+// signInGate lets one e-mail receiver at a time sign in to the mail server. While no receiver is signing in, the channel holds the
+// last refused sign-in.
 type signInGate chan refusedSignIn
 
 type refusedSignIn struct {
@@ -127,7 +129,7 @@ func (g signInGate) try(ctx context.Context, s mail.Server, test *fsm.AlarmTest,
 	if s.User == "" {
 		return withTimeout(ctx, send)
 	}
-	last := <-g // Its holder gives up after sendTimeout.
+	last := <-g // This wait is bounded, because the gate's holder stops sending after sendTimeout.
 	defer func() { g <- last }()
 	if last.server == s.URL && last.user == s.User && last.password == s.Password && last.test == test && time.Now().Before(last.until) {
 		return last.err

@@ -10,21 +10,22 @@ import (
 )
 
 const (
-	beginAfter  = 20 * time.Second // outlasts an election or a restart
-	endAfter    = time.Minute      // also gives a new leader time to learn what the old one knew
-	maxRelapses = 5                // each relapse doubles endAfter
+	beginAfter  = 20 * time.Second // how long a warning must last to be reported; longer than an election or a restart
+	endAfter    = time.Minute      // how long it must be absent to end; lets a new leader learn what the old one knew
+	maxRelapses = 5                // how often endAfter doubles for a warning that keeps returning
 	forgetAfter = time.Hour
-	repeatAfter = 4 * time.Hour // between alerts about an event that keeps happening
+	repeatAfter = 4 * time.Hour // minimum time between alerts about an event that keeps happening
 )
 
 // sighting is a warning that exists now.
 type sighting struct {
 	fsm.Alert
-	event bool // it happened at Since, and needs no time to be confirmed
+	event bool // the warning reports an event that happened at Since, so beginAfter does not apply
 	muted bool // it is silenced or acknowledged
 }
 
-// tracker decides when warnings begin and end. Its memory only delays changes, so a new leader can start with an empty one.
+// tracker decides when warnings begin and end. Losing its history only delays those decisions, so a new leader can start with an
+// empty tracker.
 type tracker map[string]*history
 
 type history struct {

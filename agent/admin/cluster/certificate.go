@@ -40,7 +40,8 @@ func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none a
 	if err != nil {
 		return none, err
 	}
-	// CAs may reorder the hosts in a renewal, and shells expand asterisks.
+	// The name is the alphabetically first host, because CAs may reorder the hosts in a renewal. Asterisks are replaced, because
+	// shells expand them.
 	cmd := &fsm.PutCertificate{Name: strings.ReplaceAll(slices.Min(leaf.Hosts), "*", "_"), Leaf: leaf}
 	if old := v.Certificate(cmd.Name); old != nil && !in.Force {
 		if i := slices.IndexFunc(old.Leaf.Hosts, func(host string) bool { return !certs.Matches(leaf.Hosts, host) }); i >= 0 {
@@ -62,7 +63,7 @@ func renewCertificate(c *rest.Call, _ api.Nothing) (none api.DoorCertificate, er
 	}
 	name := strings.ToLower(c.Request.PathValue("name"))
 	switch row, p := v.Certificate(name), doorcerts.PlanOf(v); {
-	case row == nil && p.Orders(name): // The first order is already due.
+	case row == nil && p.Orders(name): // The first ACME order for this host is already due, so nothing needs to be requested.
 		return p.Describe(&fsm.Certificate{Name: name, ACME: true}, c.Now()), nil
 	case row != nil && row.ACME && !p.Orders(name):
 		return none, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the cluster no longer orders certificates for "+name,

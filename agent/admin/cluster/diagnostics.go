@@ -323,13 +323,14 @@ func (h *handlers) localLog(c *rest.Call) (api.NodeLog, error) {
 	lines = slices.Clone(lines)
 	out := api.NodeLog{Lines: []api.LogLine{}, Before: before}
 	var oldest time.Time
-	lines = slices.DeleteFunc(lines, func(line []byte) bool { // Removing secrets is slow, and --follow polls every second.
+	// Drop the lines before f.since first, because removing secrets is slow and --follow polls every second.
+	lines = slices.DeleteFunc(lines, func(line []byte) bool {
 		at := timeOfLine(line)
 		oldest, out.Newest = cmp.Or(oldest, at), cmp.Or(at, out.Newest)
 		return at.Before(f.since)
 	})
 	cut := max(0, len(lines)-f.lines)
-	for _, part := range [][][]byte{lines[cut:], lines[:cut]} { // The newest lines are usually enough.
+	for _, part := range [][][]byte{lines[cut:], lines[:cut]} { // Search the newest lines first, because they are usually enough.
 		if len(part) == 0 || len(out.Lines) == f.lines {
 			break
 		}
@@ -340,7 +341,8 @@ func (h *handlers) localLog(c *rest.Call) (api.NodeLog, error) {
 	if f.until = oldest; f.since.Before(oldest) {
 		v := c.Backend().View()
 		files := logarchive.List(v, api.Ref{Name: rest.RefOf(v, c.Self()).Name}, logarchive.Agent)
-		_ = h.appendArchived(c, &out, files, f) // The live lines matter more, and Reached says where the search ended.
+		// Ignore an error of the archive, because the lines in memory are still useful. out.Reached says where the search ended.
+		_ = h.appendArchived(c, &out, files, f)
 	}
 	slices.Reverse(out.Lines)
 	return out, nil

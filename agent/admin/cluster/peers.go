@@ -87,7 +87,7 @@ func internalBoot(c *rest.Call, _ api.Nothing) (rpc.Boot, error) {
 func internalForget(c *rest.Call, in rpc.ForgetRequest) (api.Nothing, error) {
 	id := c.Caller.Peer
 	if in.For != "" {
-		if err := c.CheckLeader(); err != nil { // forwarded by another member
+		if err := c.CheckLeader(); err != nil { // Another node has forwarded this request, so only the leader may handle it.
 			return api.Nothing{}, err
 		}
 		id = in.For

@@ -228,7 +228,8 @@ func survivesReset(row *fsm.Setting, canAsk bool) bool {
 	case access.SettingAccess: // The first grant set this value, and an import does not include grants.
 		return row.Value == fsm.AccessGranted
 	case "door.identity_headers", "door.websocket_origins":
-		// usher init sets these more strictly than their defaults, so otherwise most resets by older clients would be refused.
+		// usher init sets these settings more strictly than their defaults. Resetting them widens access, so most resets by older
+		// clients, which cannot consent to that, would be refused.
 		return !canAsk && row.Value != "*"
 	}
 	return fsm.IsState(row.Key)

@@ -22,8 +22,8 @@ import (
 // kind describes how one section of the file maps to the state.
 type kind struct {
 	section   string
-	names     func(fsm.View) []string    // pruned in reverse order
-	get       func(fsm.View, string) any // the entry as a result of untyped, or nil
+	names     func(fsm.View) []string    // lists the stored objects; they are pruned in reverse order
+	get       func(fsm.View, string) any // returns an object's entry as converted by untyped, or nil
 	put       func(*planner, yamlfile.Pair) error
 	remove    func(*planner, string) error
 	pruneLast bool // objects cannot be removed until nothing refers to them
@@ -78,7 +78,7 @@ func kinds() []kind {
 	}, {
 		section: "nodes", names: namesOf(fsm.View.Nodes, func(r *fsm.Node) string { return r.Name }),
 		get: getter(nodeNamed, func(_ fsm.View, n *fsm.Node) any { return nodeEntry{n.Tags} }), put: putter(putNode),
-		remove: func(*planner, string) error { return nil }, // A node that joined after the export keeps its tags.
+		remove: func(*planner, string) error { return nil }, // Nodes are not pruned, so one that joined after the export keeps its tags.
 	}}
 }
 
@@ -172,7 +172,7 @@ func putLibrary(p *planner, name string, in libraryEntry) error {
 }
 
 func removeLibrary(p *planner, name string) error {
-	if p.before.Library(name).Rows > 0 { // Applying the old file again would not bring them back.
+	if p.before.Library(name).Rows > 0 { // Applying the old cluster file again would not restore the library's files.
 		p.warn("library %s is not pruned, because it has files: remove it with usher library remove", name)
 		return nil
 	}
@@ -182,8 +182,8 @@ func removeLibrary(p *planner, name string) error {
 	return p.do(&fsm.RemoveLibrary{Name: name})
 }
 
-// The first grant sets sign_in.access to granted. So that files mean the same before and after that, a file that omits the setting
-// keeps granted, and an export states the setting wherever there are grants.
+// The first grant sets sign_in.access to granted. A cluster file must mean the same before and after that happens. Therefore a file
+// that omits the setting keeps the value granted, and an export includes the setting wherever there are grants.
 const signInAccess = string(fsm.SignInAccess)
 
 func hasGrants(v fsm.View, application string) bool {

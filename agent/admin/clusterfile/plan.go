@@ -59,7 +59,7 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 	if err := p.closeEngines(); err != nil {
 		return api.ClusterPlan{}, err
 	}
-	final := p.before.Draft() // p.draft has also seen the commands that were dropped.
+	final := p.before.Draft() // Start from a new draft, because p.draft also includes the commands that planEntry dropped.
 	if err := final.Finish(p.commands); err != nil {
 		return api.ClusterPlan{}, err
 	}
@@ -74,7 +74,8 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 func (p *planner) planSection(s section) error {
 	v, byName, names := p.draft.View(), map[string]yamlfile.Pair{}, []string(nil)
 	for i, e := range s.entries {
-		if s.canonical != nil && s.get(v, e.Key) == nil { // A stored name may predate the settings that ignore case.
+		// Normalize the name only if it is not stored as written, because a stored name may predate the settings that ignore case.
+		if s.canonical != nil && s.get(v, e.Key) == nil {
 			e.Key = s.canonical(v, e.Key)
 		}
 		if first, twice := byName[e.Key]; twice {
@@ -241,7 +242,8 @@ func (p *planner) changes(after fsm.View) []api.ClusterChange {
 			switch {
 			case was == nil:
 				c.Action = api.ChangeAdd
-				if k.section == "tasks" && after.Task(name).Start.Time().Equal(after.At()) { // It will start at the time of the commit.
+				// Omit the default start of a new task, because it will be the time of the commit, which is not known yet.
+				if k.section == "tasks" && after.Task(name).Start.Time().Equal(after.At()) {
 					c.Fields = slices.DeleteFunc(c.Fields, func(f api.FieldChange) bool { return f.Field == "start" })
 				}
 			case is == nil:

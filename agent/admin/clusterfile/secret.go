@@ -98,8 +98,9 @@ func (p *planner) secret(field, ref, name string) (string, error) {
 	return value, nil
 }
 
-// providerSecret is like secret, but does not keep a secret that was meant for another kind of provider. Nor does a restore keep
-// that of another issuer or account, where it would be disclosed and would not work.
+// providerSecret is like secret, but does not keep the stored secret if the provider's kind changes. With KeepSecrets, as in a
+// restore, it also drops the stored secret if the issuer or account changes, because the secret would be disclosed to the new one
+// and would not work there.
 func (p *planner) providerSecret(name string, in providerEntry) (string, error) {
 	old := p.before.Provider(name)
 	if old == nil || in.Secret == "" {

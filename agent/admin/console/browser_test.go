@@ -291,8 +291,8 @@ func TestScriptUpdatesPagesWithoutLosingUserInput(t *testing.T) {
 	}
 }
 
-// TestEveryPageIsAccessible checks every page of TestPagesMatchGoldenFiles, and one dialog, in Chromium at wide and narrow sizes
-// and in both themes.
+// TestEveryPageIsAccessible checks every page in the table views, and one dialog, in Chromium at wide and narrow sizes and in both
+// themes.
 func TestEveryPageIsAccessible(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c := &liveConsole{api: testCluster()}

@@ -28,7 +28,8 @@ func applyClusterDialog(v *request) (*dialog, error) {
 	}, nil
 }
 
-// applyCluster previews an uploaded file, and applies it once the user has confirmed a preview that is still true.
+// applyCluster previews an uploaded file. It applies the file once the user has confirmed the preview, unless the configuration has
+// changed since.
 func applyCluster(v *request, form url.Values) (*pageModel, error) {
 	in := api.ClusterApply{File: []byte(form.Get("file")), Prune: form.Get("prune") != "", DryRun: true}
 	if kept, err := base64.RawURLEncoding.DecodeString(form.Get("kept")); err == nil && len(kept) > 0 {
@@ -52,7 +53,8 @@ func (v *request) planDialog(plan api.ClusterPlan, file []byte, form url.Values)
 	q := &dialog{
 		Title: v.Count(len(plan.Changes), "Make 1 change?", "Make %s changes?"), Do: v.T("Apply cluster file"), Back: at("settings"),
 		Fields: []field{
-			{Name: "kept", Kind: "hidden", Value: base64.RawURLEncoding.EncodeToString(file)}, // As text, UTF-16 would not survive.
+			// The file is encoded in Base64, because a text field would corrupt UTF-16.
+			{Name: "kept", Kind: "hidden", Value: base64.RawURLEncoding.EncodeToString(file)},
 			{Name: "prune", Kind: "hidden", Value: form.Get("prune")}, {Name: "seen", Kind: "hidden", Value: plan.Version},
 		},
 	}

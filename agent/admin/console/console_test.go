@@ -221,7 +221,7 @@ var views = []struct {
 // version matches the content hash in the URLs of the style sheet and the script, which must not affect golden files.
 var version = regexp.MustCompile(`(console\.(?:css|js))\?[0-9a-f]{8}`)
 
-func TestPagesMatchGoldenFiles(t *testing.T) {
+func TestEveryPageRendersItsExpectedStatusAndContent(t *testing.T) {
 	browser := newPageClient()
 	for _, v := range views {
 		t.Run(v.name, func(t *testing.T) {

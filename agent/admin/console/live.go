@@ -90,8 +90,8 @@ func (v *request) follow(ctx context.Context, p page, has []string) (*frame, err
 	// The browser may already show a newer revision, for example after making a change itself.
 	old := last != nil && last.Cluster.Revision < v.Me.Revision
 	for ; ; old = false {
-		// A snapshot from before the browser's page would undo what it shows. When the poll's time is up, any snapshot will
-		// do.
+		// A snapshot whose rendering began before the browser loaded the page could replace newer content with older. Such a
+		// snapshot is returned only when the poll's time is up.
 		if last != nil && (!old && !last.began.Before(loaded) || ctx.Err() != nil) {
 			if f := last.without(has); len(f.Rendered) > 0 || ctx.Err() != nil {
 				return f, nil

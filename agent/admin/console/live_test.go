@@ -160,7 +160,7 @@ func (a atRevision) Write(b []byte) (int, error) {
 }
 
 // A caller whose token expires soon does not share pages, because the API warns only that caller.
-func TestPagesAreSharedOnlyBetweenEqualCallers(t *testing.T) {
+func TestRenderedPageIsSharedOnlyBetweenCallersWhoSeeTheSameContent(t *testing.T) {
 	c := &console{cfg: Config{Now: func() time.Time { return now }}}
 	audience := func(me api.Whoami) string {
 		v := c.begin(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/console/nodes", http.NoBody))

@@ -23,7 +23,7 @@ type plainBrowser struct {
 	pages http.Handler
 	all   *http.ServeMux // maps a URL to its page or change
 	been  map[string]bool
-	found map[string]bool // pages and changes
+	found map[string]bool // the pages and changes that the browser has reached
 	next  []queuedRequest
 }
 
@@ -86,7 +86,8 @@ func (b *plainBrowser) visit(v queuedRequest) {
 		return
 	}
 	key := v.method + " " + at.EscapedPath() + " " + strings.Join(slices.Sorted(maps.Keys(at.Query())), " ")
-	// Package admin serves sign-in. "tasks/" results from the fake's empty response for a run, which names no task.
+	// Skip sign-in, which package admin serves. Also skip "tasks/", a link that appears only because the fake API's response for a
+	// run names no task.
 	if b.been[key] || !strings.HasPrefix(at.Path, root) || at.Path == root+"sign-in" || at.Path == root+"tasks/" {
 		return
 	}

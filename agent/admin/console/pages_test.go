@@ -134,7 +134,7 @@ func TestSafetyPageMarksUnreachableVoters(t *testing.T) {
 	}
 }
 
-func TestEdgesAreListed(t *testing.T) {
+func TestNodesPageListsEachEdgeWithItsConnectedDoors(t *testing.T) {
 	f := testCluster()
 	status := f["GET /v1/status"].(api.Status)
 	status.Edges = []api.Edge{{Address: "a:1", Connected: []string{"x", "y"}}, {Address: "<b>:1", Disconnected: []string{"z"}}}
@@ -161,7 +161,7 @@ func TestNodeFilterOffersBusiestAndSelectedNodes(t *testing.T) {
 }
 
 // The summary uses the list's own total, unless a node is missing from the list.
-func TestSessionTotalComesFromCompleteListsOnly(t *testing.T) {
+func TestSessionsPageUsesTheListsTotalOnlyIfAllNodesResponded(t *testing.T) {
 	for _, missing := range [][]api.Ref{nil, {ref("bi3")}} {
 		f := testCluster()
 		l := f["GET /v1/sessions"].(api.List[api.Session])
@@ -220,7 +220,7 @@ func TestFormInputSurvivesAnExpiredSignIn(t *testing.T) {
 	}
 }
 
-func TestScheduleShowsZoneIfNotTheBrowsers(t *testing.T) {
+func TestScheduleShowsItsTimeZoneIfTheBrowserUsesAnother(t *testing.T) {
 	for zone, want := range map[string]string{
 		"Europe/Berlin": "daily at 02:30<", "America/New_York": "daily at 02:30 (America/New_York)", "": "daily at 02:30 (UTC)",
 	} {

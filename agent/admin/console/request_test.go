@@ -204,7 +204,7 @@ func fill(v reflect.Value, text string) {
 	}
 }
 
-func TestLDAPProviderFormKeepsHiddenFields(t *testing.T) {
+func TestLDAPProviderFormKeepsTheFieldsThatItDoesNotShow(t *testing.T) {
 	var got api.ProviderChange
 	f := testCluster().with(fakeAPI{"PUT /v1/providers/staff": func(r *http.Request) any {
 		if err := json.NewDecoder(r.Body).Decode(&got); err != nil {

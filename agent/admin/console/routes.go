@@ -122,8 +122,9 @@ func changes() map[string]change {
 	}
 }
 
-// importRoles returns the roles of the forms whose files the console parses or re-encodes itself. The API authorizes every other form
-// before it reads it, but these would cost time and memory before their first call.
+// importRoles returns the required role for each form whose uploaded file the console parses or re-encodes itself. Other forms rely
+// on the API to authorize the caller. These forms check the role first, because processing their files costs time and memory before
+// any call reaches the API.
 func importRoles() map[string]string {
 	return map[string]string{"apply-cluster": "admin", "import-settings": "admin", "import-tasks": "scheduler"}
 }

@@ -156,7 +156,7 @@ func (u unread) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-func TestUploadIsNotReadWithoutTheRole(t *testing.T) {
+func TestUploadIsRefusedUnreadIfTheCallerLacksTheRole(t *testing.T) {
 	for _, tt := range []struct{ form, role string }{
 		{"import-tasks", "viewer"}, {"import-tasks", "runner"}, {"import-settings", "operator"}, {"apply-cluster", "scheduler"},
 	} {

@@ -133,7 +133,7 @@ func (v *request) TaskBadge(t api.Task) badge {
 		return badge{"", "pause", v.T("paused")}
 	case t.Open == 0 && len(t.HeldBy) > 0:
 		return badge{"warn", "wait", v.T("waiting")}
-	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // skipped because another run is in progress
+	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // The last run was skipped because another is in progress.
 		return badge{"on", "run", v.T("running")}
 	case t.Last != nil:
 		return v.RunBadge(*t.Last)

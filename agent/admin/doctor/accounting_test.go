@@ -23,7 +23,7 @@ import (
 // line that is logged as an error, the warning that reports it or the reason why none does. A log line that has logs.Notify
 // needs no entry.
 type account struct {
-	code   string // of the warning
+	code   string // the code of the warning that reports the problem
 	notice string // the About of the notice, with * for each variable part
 	reason string // why there is no warning
 }
@@ -131,10 +131,11 @@ func TestEveryLoggedErrorHasAWarningOrReason(t *testing.T) {
 	s.verify(t, "errorAccounts", errorAccounts, s.errors)
 }
 
-// sources holds what the program's source code contains. Each map's values are positions.
+// sources holds the checks, error lines, notices and warning codes found in the program's source code. Each map's values are
+// positions in that code.
 type sources struct {
 	checks, errors map[string]string
-	notices, codes map[string]string // those that some code raises
+	notices, codes map[string]string // the notices and warning codes that the program raises
 }
 
 func (s sources) verify(t *testing.T, table string, accounts map[string]account, found map[string]string) {
@@ -263,7 +264,7 @@ func errorLine(last *ast.CallExpr, inChain map[ast.Node]bool, names scope) (mess
 			notifies = notifies || len(call.Args) == 1 && strings.HasPrefix(types.ExprString(call.Args[0]), "logs.Notify(")
 		case "Error", "Fatal", "Panic":
 			isError = isError || len(call.Args) == 0 && (call != last || loggerName.MatchString(types.ExprString(method.X)))
-		case "Err": // On a logger, it chooses the level error.
+		case "Err": // Called on a logger, Err starts a line at the level error.
 			isError = isError || len(call.Args) == 1 && loggerName.MatchString(types.ExprString(method.X))
 		}
 		call, _ = method.X.(*ast.CallExpr)
@@ -271,7 +272,7 @@ func errorLine(last *ast.CallExpr, inChain map[ast.Node]bool, names scope) (mess
 	return message, isError && !notifies
 }
 
-// scope holds the first values of names, from the innermost block outward.
+// scope maps the names in the source code to their initial values. It has one map per block, from the innermost outward.
 type scope []map[string]ast.Expr
 
 // text evaluates a string expression as far as the source allows, and writes * for the rest.

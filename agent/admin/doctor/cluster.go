@@ -283,7 +283,7 @@ func engineLoad(e Engine) []api.Line {
 	check := "engine " + e.Name + ", load"
 	switch {
 	case e.Health == peer.Dead:
-	case e.APIErr != nil && strings.HasSuffix(e.LoadErr, e.APIErr.Error()): // engineAPI reports it
+	case e.APIErr != nil && strings.HasSuffix(e.LoadErr, e.APIErr.Error()): // engineAPI already reports this error.
 	case e.LoadErr != "":
 		seen, next, _ := strings.Cut(strings.Join(strings.Fields(e.LoadErr), " "), "; ") // drivers put their advice after a semicolon
 		return one(ok(check, "%s", seen).As(api.VerdictWarning, cmp.Or(next, "check engine.driver: docs/engine.md, Load")))

@@ -159,7 +159,7 @@ type Raft struct {
 	Voters      []string      // names
 	Unreachable []string      // names of the unreachable voters
 	LastContact time.Duration // time since the last contact with the leader; negative if there was none
-	Patience    time.Duration // at the slow pace, how long this node waits for a silent leader; otherwise zero
+	Patience    time.Duration // how long this node waits for a silent leader if heartbeats are slow; otherwise zero
 	Differing   []string      // names of the nodes whose state differs from this node's
 }
 
@@ -222,7 +222,7 @@ type Engine struct {
 	ProbeCommand string // a shell command that repeats the health probe
 
 	Driver      string // the driver that reports the load; empty if none does
-	Permille    int    // the load that it reports
+	Permille    int    // the load that the driver reports
 	LoadErr     string // why a driver has failed, or why a local engine cannot be measured
 	DriverFails bool   // LoadErr is a failure, not a hint
 

@@ -25,22 +25,26 @@ func Notices(f Facts) (out []node.Notice) {
 		if l.Verdict != api.VerdictOK {
 			add(l.Check, l, false)
 		}
-		if l.Verdict == api.VerdictFailed { // This has its own ID, because a large disk with little space is often silenced.
+		// An exhausted disk gets a second notice with its own ID, because operators often silence the first one for a large disk.
+		if l.Verdict == api.VerdictFailed {
 			add(l.Check+" exhausted", l, true)
 		}
 	}
 	for _, l := range slices.Concat(files(f), memory(f)) {
-		if l.Verdict == api.VerdictFailed { // Their mere warnings are advice, and would notify the operators of every new machine.
+		// Report only failures. The warnings of these checks are advice, and would notify operators about every new machine.
+		if l.Verdict == api.VerdictFailed {
 			add(l.Check, l, false)
 		}
 	}
-	for _, l := range slices.Concat(certificates(f)[1:], backups(f)) { // The renewal of the node's own certificate has a notice.
+	// Skip the first certificate, which is the node's own, because its renewal already has a notice.
+	for _, l := range slices.Concat(certificates(f)[1:], backups(f)) {
 		if l.Verdict == api.VerdictWarning || l.Verdict == api.VerdictFailed {
 			add(l.Check, l, l.Verdict == api.VerdictFailed)
 		}
 	}
 	for _, e := range f.Engines {
-		if e.DriverFails && e.Health == peer.Healthy { // The error may quote the engine, so only operators see it.
+		// The notice omits the driver's error, which may quote the engine. Operators can see that error with usher doctor.
+		if e.DriverFails && e.Health == peer.Healthy {
 			l := ok("engine "+e.Name+", load", "its driver cannot read the load").As(api.VerdictWarning, "usher doctor shows why")
 			add(l.Check, l, false)
 		}

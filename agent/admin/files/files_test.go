@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestReplicaListKeepsOwnAndIncompleteFirst(t *testing.T) {
+func TestShortenedReplicaListPrefersTheLocalAndIncompleteReplicas(t *testing.T) {
 	var l api.Library
 	for _, name := range []string{"a", "b", "late", "self", "slow"} {
 		l.Carriers = append(l.Carriers, api.Carrier{

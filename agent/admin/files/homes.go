@@ -26,8 +26,8 @@ func homesOf(v fsm.View, library uint64) (out []api.Home) {
 	return out
 }
 
-// scopeAdvice says how to correct session.scope for an application that has one of a library's documents open at its home. It returns
-// "" if there is nothing to correct.
+// scopeAdvice returns the command that sets session.scope to document for an application that needs it. That is an application whose
+// engine has one of the library's documents open on the document's home node. It returns "" if there is nothing to correct.
 func scopeAdvice(s overview.State, library uint64) string {
 	applications := s.View.Owners()
 	for _, n := range s.View.Nodes() {

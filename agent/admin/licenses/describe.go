@@ -220,7 +220,8 @@ func Warnings(v fsm.View, now time.Time) (out []node.Notice) {
 	}
 	if text := licenseStateText(l, now); text != "" {
 		about := string(l.Standing(at))
-		if l.Standing(at) == fsm.LicenseEnding { // It keeps the plain ID, which silences from earlier releases most likely mean.
+		// This warning's ID gets no suffix, because a silence that an earlier release stored under that ID most likely refers to it.
+		if l.Standing(at) == fsm.LicenseEnding {
 			about = ""
 		}
 		add(about, text+": apply a new license with usher license apply FILE")

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestLostNodesGoOnStandbyFirst(t *testing.T) {
+func TestUnreachableNodesGoOnStandbyFirstIfTheLicenseIsExceeded(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	s := overview.State{

@@ -26,7 +26,8 @@ func (s State) edges() (out []api.Edge) {
 	return out
 }
 
-// edgeWarnings reports the edges without a door. They are critical if no edge works, because all outside users are then locked out.
+// edgeWarnings returns a warning for each edge to which no door is connected. The warnings are critical if no edge works, because
+// all outside users are then locked out.
 func edgeWarnings(all []api.Edge) (out []api.Warning) {
 	works := func(e api.Edge) bool { return len(e.Connected) > 0 }
 	for _, e := range all {

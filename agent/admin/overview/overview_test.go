@@ -32,7 +32,7 @@ type plainTasks struct{ TaskIndex }
 
 func (plainTasks) Count(v fsm.View) (all, paused int) { return len(v.Tasks()), 0 }
 
-func TestNoStandbyIsReportedOnlyIfAllAreDown(t *testing.T) {
+func TestFailedNodeWarningMentionsStandbyNodesOnlyIfAllOfThemAreDown(t *testing.T) {
 	engines := []api.Engine{{Name: "builtin"}}
 	failed := api.Node{Name: "a", State: peer.StateActive, Status: peer.StatusFailed, Engines: engines}
 	spare := func(s peer.Status) api.Node {

@@ -161,7 +161,8 @@ func (s State) LocalWarnings() (out []api.Warning) {
 // maxAbout keeps IDs within the length that a silence may have.
 const maxAbout = 200
 
-// warningOf converts a notice. The ID names the problem, so that a silence cannot pass to another one with the same code and object.
+// warningOf converts a notice to a warning. The warning's ID names the problem, so that its silence does not apply to another notice
+// with the same code and object.
 func warningOf(code string, object api.WarningObject, n node.Notice) api.Warning {
 	w, about := NewWarning(code, object, n.Text, ""), url.QueryEscape(n.About)
 	if len(about) > maxAbout {
@@ -322,8 +323,9 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 // restartTime is how long a stopped node may take to return. After the same time, a standby node replaces it.
 const restartTime = 30 * time.Second
 
-// staysStopped reports whether a node has shut down in order, but not for a restart, and no operator took it out of service before.
-// A node that the cluster itself has put on standby, such as one that was replaced because it stopped, is still in service.
+// staysStopped reports whether a node that should be in service has shut down cleanly and has not returned within restartTime. A
+// node that an operator took out of service does not count. A node that the cluster itself put on standby, such as one that was
+// replaced because it stopped, does count.
 func (s State) staysStopped(n api.Node) bool {
 	if n.Status != peer.StatusLeft || s.Now.Time().Sub(n.Since) < restartTime {
 		return false

@@ -39,7 +39,7 @@ func TestElectionIsNotALostQuorum(t *testing.T) {
 	}
 }
 
-func TestNoticeIDsNameTheProblem(t *testing.T) {
+func TestEachNoticeGetsAUniqueWarningIDThatNamesItsProblem(t *testing.T) {
 	long, seen := strings.Repeat("ü", 300), map[string]bool{}
 	for about, want := range map[string]string{
 		"snapshots": "notice/n1/snapshots", "rule a refused": "notice/n1/rule+a+refused", "rule a-refused": "notice/n1/rule+a-refused",
@@ -53,7 +53,7 @@ func TestNoticeIDsNameTheProblem(t *testing.T) {
 	}
 }
 
-func TestDataAtRiskIsCritical(t *testing.T) {
+func TestWarningsAboutDataAtRiskAreCritical(t *testing.T) {
 	for _, code := range []string{api.WarnLibraryMissing, api.WarnBackupOverdue} {
 		if got := NewWarning(code, nodeObject("n1"), "", "").Severity; got != api.SeverityCritical {
 			t.Errorf("the severity of %s is %s, want critical", code, got)
@@ -71,7 +71,7 @@ func TestExpiredDoorCertificateIsCritical(t *testing.T) {
 	}
 }
 
-func TestReplacedNodeThatStaysStoppedIsReported(t *testing.T) {
+func TestStoppedNodeIsReportedIfTheClusterItselfPutItOnStandby(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	for reason, want := range map[string]bool{
@@ -85,7 +85,7 @@ func TestReplacedNodeThatStaysStoppedIsReported(t *testing.T) {
 	}
 }
 
-func TestWarningMetricsAreCappedAndZeroIfMuted(t *testing.T) {
+func TestWarningMetricHasLimitedSeriesAndIsZeroForSilencedWarnings(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	tr.Must(t, &fsm.SilenceWarning{Warning: "c/1"})

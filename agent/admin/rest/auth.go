@@ -356,7 +356,7 @@ func (u *tokenUses) record(id, from string, at time.Time) {
 }
 
 // pending returns the uses that are not in the state yet, sorted by token ID. It returns nil unless at least one of them is newer
-// than the stored use by behind or more. It drops uses that the state already has, and uses of unknown tokens.
+// than the stored use by at least the duration behind. It drops uses that the state already has, and uses of unknown tokens.
 func (u *tokenUses) pending(v fsm.View, behind time.Duration) []fsm.Use {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -382,7 +382,7 @@ func (u *tokenUses) pending(v fsm.View, behind time.Duration) []fsm.Use {
 }
 
 // TokenUses returns the latest uses of API tokens on this node that are not in the state yet, up to the capacity of a fsm.NoteUses.
-// It returns nil unless at least one of them is newer than the stored use by behind or more.
+// It returns nil unless at least one of them is newer than the stored use by at least the duration behind.
 func (s *Server) TokenUses(v fsm.View, behind time.Duration) []fsm.Use {
 	return s.tokenUses.pending(v, behind)
 }
@@ -416,7 +416,7 @@ func Whoami(c *Call) (api.Whoami, error) {
 		return api.Whoami{}, err
 	}
 	v, err := c.readLocal()
-	c.Stale, c.Age = false, 0 // the token has just been checked
+	c.Stale, c.Age = false, 0 // The response is not stale, because the token has just been checked.
 	if err != nil {
 		return api.Whoami{}, err
 	}

@@ -144,8 +144,8 @@ func TestCachedTokensAreRechecked(t *testing.T) {
 
 var mutations = flag.Int("mutations", testtier.Size(10_000, 1_000_000), "how many modified tokens TestModifiedTokensAreRefused tries")
 
-// TestModifiedTokensAreRefused tries tokens that were mistyped, cut, folded or guessed. Surrounding
-// white space is removed by design.
+// TestModifiedTokensAreRefused tries tokens with random changes, such as typos and truncation. It skips changes that only add
+// surrounding white space, which the server deliberately ignores.
 func TestModifiedTokensAreRefused(t *testing.T) {
 	tr := statetest.New()
 	tok := tr.Seed(t)
@@ -234,7 +234,7 @@ func TestRecordingATokenUseAllocatesNothing(t *testing.T) {
 	}
 }
 
-func TestTokenUsesAreDroppedOnceReported(t *testing.T) {
+func TestNodeForgetsTokenUsesOnceTheStateHasThem(t *testing.T) {
 	tr := statetest.New()
 	var u tokenUses
 	u.record(statetest.TokenID(tr.Seed(t).Viewer), "192.0.2.7", tr.Now())

@@ -150,10 +150,10 @@ const (
 // per minute, followed by a count of the omitted ones. The first request after the minute triggers that count.
 type refusalLog struct {
 	now       func() time.Time
-	windowEnd atomic.Int64 // when the minute ends, in Unix nanoseconds; 0: none has started
+	windowEnd atomic.Int64 // end of the current minute, in Unix nanoseconds; 0 if no minute has started
 	mu        sync.Mutex
-	kinds     map[refusal]int // how many of each were not logged
-	overflow  int             // not logged because there were too many kinds
+	kinds     map[refusal]int // number of unlogged refusals of each kind
+	overflow  int             // number of refusals that were not logged because there were too many kinds
 }
 
 // refusal identifies a kind of refused request.
@@ -204,7 +204,7 @@ func (r *refusalLog) omittedSince() []omittedRefusals {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.windowOver() {
-		return nil // another request came first
+		return nil // Another request has already taken the counts.
 	}
 	var out []omittedRefusals
 	for k, n := range r.kinds {

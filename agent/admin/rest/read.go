@@ -109,9 +109,9 @@ func (c *Call) waitForIndex() error {
 		return err
 	}
 	news, err := c.waitForChange(after, wait)
-	c.indexDone, c.authRevision = true, 0 // a token may have expired meanwhile
+	c.indexDone, c.authRevision = true, 0 // Check the token again, because it may have expired during the wait.
 	if !c.networkAllowed() {
-		panic(http.ErrAbortHandler) // as guardTCP does
+		panic(http.ErrAbortHandler) // Close the connection without a response, as guardTCP does.
 	}
 	if err != nil || !news {
 		return err

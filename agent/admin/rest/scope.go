@@ -232,7 +232,7 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 	case *fsm.RequestRunAt:
 		return task(c.Task)
 	case *fsm.CancelOccurrence:
-		if !s.IncludesTask(v, v.Task(c.Task)) { // including runs of a removed task
+		if !s.IncludesTask(v, v.Task(c.Task)) { // This also rejects the runs of a removed task.
 			return UnknownOccurrence(c.Task)
 		}
 		return nil

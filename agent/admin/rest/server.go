@@ -127,7 +127,7 @@ func (s *Server) Routes() []Route { return s.routes }
 func (s *Server) mux(from Origin) http.Handler {
 	mux, hasConsole := http.NewServeMux(), from == OriginTCP && s.cfg.Console != nil
 	for _, rt := range s.routes {
-		// Internal routes exist only on the cluster port, and the others only off it.
+		// The cluster port serves only the internal routes, and the other listeners never serve them.
 		if rt.Internal != (from == OriginPeer) || rt.page && !hasConsole {
 			continue
 		}
@@ -189,7 +189,8 @@ func (s *Server) run(from Origin, rt *Route, w http.ResponseWriter, r *http.Requ
 		c.Fail(err)
 		return
 	}
-	// Anyone may use an open route. A console page is open too, but its calls of the API mark the connection.
+	// Anyone may use an open route, so it does not mark the connection as authenticated. A console page is open too, but the API
+	// calls that it makes do mark the connection.
 	if !rt.Open {
 		c.markConnAuthenticated()
 	}
@@ -289,7 +290,7 @@ type requestStats struct {
 	refused  *prometheus.CounterVec
 	streams  prometheus.Gauge
 	parked   prometheus.Gauge
-	counters sync.Map // caches the children of requests, by requestLabels
+	counters sync.Map // caches the request counter for each requestLabels value
 }
 
 func newStats(reg prometheus.Registerer) *requestStats {

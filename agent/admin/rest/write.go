@@ -191,8 +191,9 @@ func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) {
 	return c.AwaitApplied(r, err)
 }
 
-// ProposeTransaction applies commands atomically if the configuration is still that of the state v. widens are the ways in which
-// they widen access. Each needs the caller's consent, because a large change easily hides one.
+// ProposeTransaction applies commands atomically, unless the configuration has changed since the state v. widens lists the ways in
+// which the commands widen access. All of these need the caller's explicit consent, because they are easy to overlook in a large
+// change.
 func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []api.Widening) error {
 	if err := refuseWidening(widens, nil, cmp.Or(c.Request.Header.Get(api.HeaderWiden), api.WidenNever)); err != nil {
 		return err
@@ -203,7 +204,8 @@ func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []a
 	}
 	for _, stage := range stages {
 		c.RestartTimeout()
-		p := fsm.Proposal{Known: v.Revision(), Actor: c.Caller.Actor(c.Self()), Command: stage} // An Idempotency-Key belongs to the commit.
+		// Only the final commit carries the request's Idempotency-Key, so the stages do not use c.Proposal.
+		p := fsm.Proposal{Known: v.Revision(), Actor: c.Caller.Actor(c.Self()), Command: stage}
 		if _, err := c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), p)); err != nil {
 			return err
 		}
@@ -319,8 +321,7 @@ func (c *Call) guardAccess(cmd fsm.Command) error {
 	if err := refuseWidening(grant.Widened(before, after), named, consent); err != nil || closing == nil {
 		return err
 	}
-	// Close the engines first, so that they are never exposed. This has no effect while the application still has the same
-	// patterns.
+	// Close the engines first, so that they are never exposed. Closing has no effect while the application still owns those engines.
 	_, err = c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), fsm.Proposal{
 		Known: before.Revision(), Actor: c.Caller.Actor(c.Self()), Command: closing,
 	}))
@@ -338,7 +339,7 @@ func refuseWidening(all []api.Widening, named []string, consent string) error {
 			sideEffects = append(sideEffects, w)
 		}
 	}
-	// Without the header, a request may open what it names, but nothing else.
+	// Without api.HeaderWiden, a request may widen access through the settings that it names, but not as a side effect.
 	if len(all) == 0 || consent == api.WidenAllow || consent == "" && len(sideEffects) == 0 {
 		return nil
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // Some engines list all their documents, and know each one's processes, users and output. Every node has the lists: see package
-// inventory. The rest changes all the time, so it is collected for each request.
+// inventory. The processes, users and output change all the time, so they are collected for each request.
 
 const defaultLogLines = 100
 

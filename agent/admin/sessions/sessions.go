@@ -139,7 +139,7 @@ func (h *handlers) sessionIn(c *rest.Call, v fsm.View, id string) (api.Session, 
 			case s.ID != id:
 			case c.Caller.Scope.IncludesSession(v, s):
 				return s, nil
-			default: // Report it as nonexistent. The search ended early, so list no missing nodes.
+			default: // The session is out of scope, so report it as nonexistent. List no missing nodes, because the search ended early.
 				return api.Session{}, noSession(id, nil)
 			}
 		}

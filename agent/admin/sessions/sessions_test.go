@@ -9,9 +9,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestListBoundTightensAsRowsArrive checks that a bound exists only after more rows than needed have arrived, and that it always
-// implies a next page.
-func TestListBoundTightensAsRowsArrive(t *testing.T) {
+// The cutoff is the result of sessionResults.bound. It exists only after more rows than needed have arrived, and it always implies a
+// next page.
+func TestSessionQueryCutoffMovesEarlierAsNodesRespond(t *testing.T) {
 	a := newSessionResults(nil, 3)
 	for _, step := range []struct{ answer, bound string }{{"df", ""}, {"bg", "f"}, {"h", "f"}, {"ac", "c"}} {
 		var rows []rest.Keyed[*api.Session]
@@ -26,7 +26,7 @@ func TestListBoundTightensAsRowsArrive(t *testing.T) {
 	}
 }
 
-func TestTruncatedRouteKeepsTheChosenEngine(t *testing.T) {
+func TestShortenedRouteExplanationKeepsTheChosenEngine(t *testing.T) {
 	for _, c := range []struct {
 		verdicts   string // one letter per engine; c marks the chosen one
 		most, more int

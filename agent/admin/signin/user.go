@@ -79,7 +79,7 @@ func (h *Service) openUserCookie(v fsm.View, text string, now time.Time) (who re
 // check validates the sign-in against a state and determines the user's role. why is "" on success. If the sign-in is valid but the
 // user has no role, both why and who.SignIn are set.
 func (p *userCookie) check(v fsm.View, text string, now time.Time) (who rest.Caller, why string) {
-	// user.ignore_case was set after the sign-in, and sign-outs use the new spelling.
+	// If user.ignore_case was set after the sign-in, normalize the name, because sign-outs use the new spelling.
 	if name := rest.CanonicalUser(v, p.Name); name != p.Name {
 		of, again := *p.Pass, *p
 		of.Name, again.Pass = name, &of

@@ -117,7 +117,7 @@ func TestRunChartKeepsFailedAndLongestRuns(t *testing.T) {
 	}
 }
 
-func TestUnmetRequirementNamesWhatNoNodeHas(t *testing.T) {
+func TestTaskWarningNamesTheEngineProgramOrTagThatNoNodeHas(t *testing.T) {
 	nodes := []api.Node{
 		{Name: "alpha", Tags: []string{"big"}, Engines: []api.Engine{{Name: "bi"}}},
 		{Name: "beta", Engines: []api.Engine{{Name: "shiny"}}, Programs: []string{"copy"}},

@@ -74,7 +74,7 @@ func (a *Index) heldTasksWarning(s overview.State) []api.Warning {
 // failureCommand returns the command line that shows why a run failed.
 func failureCommand(v fsm.View, o *fsm.Occurrence) string {
 	run := o.Task
-	if v.LastOccurrence(o.Task) != o { // the name alone means the latest run
+	if v.LastOccurrence(o.Task) != o { // A task's name alone refers to its latest run, so an older run needs its ID.
 		run = o.ID().String()
 	}
 	if o.State == fsm.OccurrenceFailed && o.Output != "" {

@@ -18,8 +18,9 @@ const users, stranger = "S-1-5-32-545", "S-1-5-21-1-2-3-1001"
 
 func TestServiceSIDIsDerivedFromItsName(t *testing.T) {
 	for name, want := range map[string]string{
-		"USHER":            Service,
-		"TRUSTEDINSTALLER": "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464", // well known, so it checks the derivation
+		"USHER": Service,
+		// The SID of this service is well known, so it confirms that the test derives SIDs correctly.
+		"TRUSTEDINSTALLER": "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464",
 	} {
 		sum, got := sha1.Sum([]byte(strings.Join(strings.Split(name, ""), "\x00")+"\x00")), "S-1-5-80" //nolint:gosec // Windows's choice
 		for word := range slices.Chunk(sum[:], 4) {
@@ -31,7 +32,7 @@ func TestServiceSIDIsDerivedFromItsName(t *testing.T) {
 	}
 }
 
-func TestEntriesAreClassifiedAsOtherPublicOrWritable(t *testing.T) {
+func TestListReportsUntrustedAccountsAndPublicReadOrWriteAccess(t *testing.T) {
 	for name, c := range map[string]struct {
 		entry                 Entry
 		other, public, writes bool

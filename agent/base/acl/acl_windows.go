@@ -89,9 +89,10 @@ func Protect(dir string, more ...Entry) error {
 	if err != nil {
 		return err
 	}
-	owner, _, _ := sa.SecurityDescriptor.Owner() // sddl writes both parts
+	owner, _, _ := sa.SecurityDescriptor.Owner() // These calls cannot fail, because sddl writes both the owner and the list.
 	dacl, _, _ := sa.SecurityDescriptor.DACL()
-	// The list comes first, because an owner may always change it, but needs the full control that it grants to change the owner.
+	// Set the list before the owner. The current owner may always change the list, but changing the owner needs the full control
+	// that the new list grants.
 	err = windows.SetNamedSecurityInfo(dir, windows.SE_FILE_OBJECT,
 		windows.DACL_SECURITY_INFORMATION|windows.PROTECTED_DACL_SECURITY_INFORMATION, nil, nil, dacl, nil)
 	if err == nil {
@@ -114,7 +115,7 @@ func Grant(dir string, e Entry) error {
 	if old == nil {
 		return nil // everything is allowed already
 	}
-	var pin runtime.Pinner // The trustee holds the address as a number.
+	var pin runtime.Pinner // The trustee stores the SID's address as an integer, so the SID must be pinned.
 	pin.Pin(sid)
 	defer pin.Unpin()
 	dacl, err := windows.ACLFromEntries([]windows.EXPLICIT_ACCESS{{
@@ -135,7 +136,7 @@ func Grant(dir string, e Entry) error {
 // Lookup returns the SID of a user or group. A name that begins with .\ is local to this machine.
 func Lookup(name string) (string, error) {
 	if local, ok := strings.CutPrefix(name, `.\`); ok {
-		machine, _ := windows.ComputerName() // without it, the lookup fails
+		machine, _ := windows.ComputerName() // If this fails, the lookup below fails too.
 		name = machine + `\` + local
 	}
 	sid, _, _, err := windows.LookupSID("", name)

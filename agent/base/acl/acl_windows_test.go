@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestWindowsParsesDescriptors(t *testing.T) {
+func TestSecurityDescriptorYieldsItsOwnerAndTheEntriesThatAllowAccess(t *testing.T) {
 	for text, want := range map[string][]Entry{
 		sddl(System, "OICI", nil):        {{System, FullControl}, {Administrators, FullControl}, {Service, FullControl}},
 		"O:SYD:(D;;FA;;;WD)(A;;FA;;;BU)": {{users, FullControl}},
@@ -24,7 +24,7 @@ func TestWindowsParsesDescriptors(t *testing.T) {
 	}
 }
 
-// Wine remembers only whether Everyone has access, so this uses that group.
+// This test uses the group Everyone, because Wine remembers the access of no other account.
 func TestGrantOpensADirectoryAndProtectClosesIt(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a b", "ä")
 	check := func(step string, err error, public int) {

@@ -142,8 +142,8 @@ func (s *Store) EndsSoon() time.Time {
 	return s.firstEnd(func(c *x509.Certificate) bool { return Overdue(c.NotBefore, c.NotAfter, s.now()) })
 }
 
-// Overdue reports whether a certificate is in the last quarter of its lifetime, limited to between 3 and 14 days. ACME clients
-// renew when a third is left.
+// Overdue reports whether a certificate should have been renewed by now. That is the case in the last quarter of its lifetime, but
+// at least in the last 3 days and at most in the last 14. ACME clients renew earlier, when a third is left.
 func Overdue(from, until, now time.Time) bool {
 	const day = 24 * time.Hour
 	return until.Sub(now) < min(max(until.Sub(from)/4, 3*day), 14*day)

@@ -163,7 +163,7 @@ func TestExpiryWarningDependsOnTheCertificatesLifetime(t *testing.T) {
 	}
 }
 
-func TestReplaceAppliesOnlyAFullyValidList(t *testing.T) {
+func TestReplaceKeepsTheOldCertificatesIfAnyNewOneIsInvalid(t *testing.T) {
 	dir, ends := t.TempDir(), time.Now().Add(time.Hour)
 	first, second := write(t, dir, "a", 1, ends, "a.example"), write(t, dir, "b", 2, ends, "a.example")
 	s, err := Open([]Files{first}, nil, zerolog.Nop())

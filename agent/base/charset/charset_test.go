@@ -23,7 +23,7 @@ func TestDecodeReadsUTF8AndUTF16AndFindsFaults(t *testing.T) {
 	little := utf16Text(binary.LittleEndian, "\uFEFF"+text)
 	for _, tt := range []struct {
 		name, file, want string
-		faulty           int // line
+		faulty           int // number of the first invalid line; 0 for none
 	}{
 		{"plain", text, text, 0},
 		{"UTF-8 with a mark", "\uFEFF" + text, text, 0},

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestLikeWindowsRefusesToChangeOpenFiles(t *testing.T) {
+func TestWindowsImitationRefusesToRenameOrRemoveOpenFiles(t *testing.T) {
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
 	write := func(name string) {

@@ -80,7 +80,7 @@ func (w *fakeNetwork) DialContext(ctx context.Context, network, addr string) (ne
 	return w.Host.DialContext(ctx, network, addr)
 }
 
-func TestGuardDialsWhatItChecked(t *testing.T) {
+func TestGuardResolvesANameOnceAndDialsOnlyAllowedAddresses(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		addr    string
@@ -127,7 +127,7 @@ func TestGuardDialsWhatItChecked(t *testing.T) {
 	}
 }
 
-func TestWithdrawnAllowanceForbidsTheAddressAgain(t *testing.T) {
+func TestAddressIsForbiddenAgainOnceItsExceptionIsRemoved(t *testing.T) {
 	g := New(nil)
 	g.Allow([]netip.Prefix{netip.MustParsePrefix("169.254.0.0/16")})
 	if err := g.Check(metadata); err != nil {
@@ -143,9 +143,8 @@ func TestWithdrawnAllowanceForbidsTheAddressAgain(t *testing.T) {
 	}
 }
 
-// TestSilentAddressLeavesTimeForTheNext checks that an unresponsive address leaves time for the next, and that the first address's
-// error is returned.
-func TestSilentAddressLeavesTimeForTheNext(t *testing.T) {
+// This test also checks that the guard returns the first address's error.
+func TestGuardTriesTheNextAddressIfOneDoesNotRespond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNetwork(t, []string{"10.0.0.99", harmless})
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)

@@ -41,8 +41,8 @@ type pipeListener struct {
 
 func listenPipe(path string) (net.Listener, error) {
 	l := &pipeListener{addr: pipeAddr(path)}
-	var err error = windows.ERROR_ACCESS_DENIED // what FILE_FLAG_FIRST_PIPE_INSTANCE causes if the pipe exists
-	if Find(path) != nil {                      // Wine ignores that flag
+	var err error = windows.ERROR_ACCESS_DENIED // FILE_FLAG_FIRST_PIPE_INSTANCE causes this error if the pipe exists.
+	if Find(path) != nil {                      // Wine ignores that flag, so check for the pipe first.
 		l.next, err = l.instance(windows.FILE_FLAG_FIRST_PIPE_INSTANCE)
 	}
 	if errors.Is(err, windows.ERROR_ACCESS_DENIED) {
@@ -155,7 +155,8 @@ func openPipe(ctx context.Context, path string) (windows.Handle, error) {
 	}
 }
 
-// checkOwner keeps tokens and secrets from a user who has created the pipe while the agent was stopped.
+// checkOwner rejects a pipe that an untrusted account owns. Otherwise a user who created the pipe while the agent was stopped would
+// receive tokens and secrets.
 func checkOwner(h windows.Handle) error {
 	sd, err := windows.GetSecurityInfo(h, windows.SE_KERNEL_OBJECT, windows.OWNER_SECURITY_INFORMATION)
 	if err != nil {
@@ -203,8 +204,8 @@ func (c *pipeConn) Caller() string {
 	return fmt.Sprintf("pid-%d", pid)
 }
 
-// clientSID returns "" for an anonymous client. It needs a goroutine of its own: if the thread cannot drop the client's identity,
-// it stays locked, so that it ends with the goroutine.
+// clientSID returns the client's SID, or "" for an anonymous client. It must run in its own goroutine: if the thread cannot drop the
+// client's identity, the thread stays locked and ends with the goroutine.
 func (c *pipeConn) clientSID() string {
 	runtime.LockOSThread()
 	defer func() {

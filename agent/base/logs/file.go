@@ -62,8 +62,8 @@ func (f *File) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// rotate closes the file and renames it. On Windows that fails while a viewer has one of the files open. The log then keeps growing,
-// and because only the files below the first gap move, repeated attempts do not push out the old ones.
+// rotate closes the file and renames it. On Windows, that fails while a viewer has one of the files open, and the log then keeps
+// growing. Only the files before the first unused number are renamed, so repeated attempts do not delete the oldest files.
 func (f *File) rotate() {
 	_ = f.Close()
 	names := []string{f.path}

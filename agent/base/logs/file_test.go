@@ -28,7 +28,7 @@ func writeDigits(t *testing.T, path, digits string) string {
 	return strings.Join(names, " ")
 }
 
-func TestFileRotates(t *testing.T) {
+func TestLogFileRotatesAtItsSizeLimitAndKeepsFiveOldFiles(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "usher.log")
 	for _, step := range [][2]string{{"012", "2 01"}, {"34", "4 23 01"}, {"56789abcde", "e cd ab 89 67 45"}} {
 		if got := writeDigits(t, path, step[0]); got != step[1] {

@@ -40,7 +40,7 @@ func levels(t *testing.T, b *bytes.Buffer) []string {
 	return out
 }
 
-func TestRaftNetworkErrorsAndRepeatsAreLoggedLower(t *testing.T) {
+func TestRaftNetworkErrorsAndRepeatedWarningsGetALowerLogLevel(t *testing.T) {
 	errQuiet := errors.New("shut down")
 	refused := &net.OpError{Op: "dial", Net: "raft", Err: errors.New("no address is known")}
 	for _, c := range []struct {
@@ -138,7 +138,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-func TestQueueCountsWhatAStalledReaderMisses(t *testing.T) {
+func TestQueueCountsTheLinesThatItDropsWhileItsReaderIsStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		var drops Drops

@@ -11,7 +11,8 @@ import (
 const (
 	// queueBytes bounds the lines that wait for a slow reader.
 	queueBytes = 4 << 20
-	// atomicWrite is how much Linux writes to a pipe in one piece. Lines of two queues that share a pipe do not mix below it.
+	// atomicWrite is how many bytes Linux writes to a pipe in one piece. If two queues share a pipe, writes up to this size are not
+	// interleaved.
 	atomicWrite = 4096
 )
 
@@ -83,7 +84,7 @@ func (q *Queue) run() {
 		q.mu.Lock()
 		batch, q.pending = q.pending, batch[:0]
 		q.mu.Unlock()
-		// Reporting after a failed write would only produce the next line that fails.
+		// Call Resumed only after a successful write. Otherwise its report would be one more line that cannot be written.
 		if q.writeLines(batch) && q.Resumed != nil && q.missing.Load() > 0 {
 			q.Resumed(q.missing.Swap(0))
 		}
@@ -97,7 +98,7 @@ func (q *Queue) run() {
 func (q *Queue) writeLines(lines []byte) (ok bool) {
 	for len(lines) > 0 {
 		end := bytes.LastIndexByte(lines[:min(len(lines), atomicWrite)], '\n') + 1
-		if end == 0 { // a long line
+		if end == 0 { // The first line is longer than atomicWrite, so write it alone.
 			line, _, _ := bytes.Cut(lines, []byte{'\n'})
 			end = min(len(line)+1, len(lines))
 		}

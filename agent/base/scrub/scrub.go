@@ -63,7 +63,7 @@ func New(literals ...[]byte) *Scrubber {
 	return s
 }
 
-// secretNames say that a value is secret, in headers, fields, queries and flags.
+// secretNames matches the names of headers, fields, query parameters and flags whose values are secret.
 //
 //nolint:gosec // it holds names, no secret
 const secretNames = `(?:[\w-]*(?:password|passwd|secret|api[_-]?key|private[_-]?key|recovery[_-]?key|credential)[\w-]*|[\w-]*token|authorization|cookie|set-cookie)`

@@ -27,7 +27,7 @@ var resumeProcess = windows.NewLazySystemDLL("ntdll.dll").NewProc("NtResumeProce
 
 // startGroup starts cmd in a job. The program is suspended until it has joined, so that all of its children are in the job too.
 func startGroup(cmd *exec.Cmd) (*group, error) {
-	// A hidden console of its own has the OEM code page, and keeps the agent's Ctrl-C from the program.
+	// The program gets its own hidden console, which uses the OEM code page and does not receive the agent's Ctrl-C.
 	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED | windows.CREATE_NO_WINDOW}
 	if err := wrapBatch(cmd); err != nil {
 		return nil, err
@@ -38,7 +38,8 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 	}
 	g := &group{cmd: cmd, job: job}
 	limits := windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION{}
-	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE // also when the agent is killed
+	// The job's processes are killed when its handle is closed, which also happens if the agent is killed.
+	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
 	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
 		uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
 	if err == nil {

@@ -40,8 +40,8 @@ func (w *stalledWriter) Write(p []byte) (int, error) {
 	return w.text.Write(p)
 }
 
-// What is in the pipe when the agent stops reading is kept, although a process still holds the pipe.
-func TestUnreadOutputIsKept(t *testing.T) {
+// The output must be kept even though a process still holds the pipe open.
+func TestOutputLeftInThePipeIsKeptWhenTheAgentStopsReading(t *testing.T) {
 	out := &stalledWriter{entered: make(chan struct{}), release: make(chan struct{})}
 	p, err := pipeOutput(new(exec.Cmd), out)
 	testkit.OK(t, err)

@@ -46,8 +46,8 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start its supervisor: %w", err), report.Close())
 	}
-	go func() { // outlives the run only if a process cannot be killed
-		_ = s.Wait() // wait reports a supervisor that ends too early
+	go func() { // This goroutine outlives Run only if a process cannot be killed.
+		_ = s.Wait() // group.wait reports a supervisor that ends too early.
 		close(g.gone)
 	}()
 	return g, nil
@@ -145,7 +145,8 @@ func startProgram(argv []string) (int, error) {
 	defer null.Close()
 	p, err := os.StartProcess(argv[0], argv, &os.ProcAttr{
 		Files: []*os.File{null, os.Stdout, os.Stdout},
-		Sys:   &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}, // init runs on the main thread, which never ends early
+		// Pdeathsig is sent when the parent thread ends. This code runs in init, on the main thread, which never ends early.
+		Sys: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL},
 	})
 	if err != nil {
 		return 0, err

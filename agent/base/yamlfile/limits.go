@@ -71,7 +71,7 @@ type extent struct{ nodes, bytes, depth int }
 // charged in full because callers walk the whole tree.
 type expander struct {
 	limit, used extent
-	anchors     map[*yaml.Node]extent // those that are completely expanded
+	anchors     map[*yaml.Node]extent // the sizes of the anchors that are completely expanded
 }
 
 func expand(root *yaml.Node, textSize, entries int) error {

@@ -21,7 +21,7 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-func TestCostlyFilesAreRejectedCheaply(t *testing.T) {
+func TestFilesThatWouldExhaustMemoryAreRejectedWithFewAllocations(t *testing.T) {
 	testtier.SkipUnderRace(t, "counts allocations")
 	const limit = 64 << 20
 	large := strings.Repeat("A", 1<<20)
@@ -113,7 +113,8 @@ func FuzzCost(f *testing.F) {
 			t.Errorf("Read returned a tree of %+v for a file of %d bytes, want one within the limits", size, len(text))
 		}
 		var raw yaml.Node
-		if err := yaml.Unmarshal([]byte(text), &raw); err == nil && !strings.Contains(text, "\x00") { // UTF-16 is counted once it is decoded.
+		// Skip UTF-16, because countEntries expects text that has been decoded.
+		if err := yaml.Unmarshal([]byte(text), &raw); err == nil && !strings.Contains(text, "\x00") {
 			if nodes, limit := measure(&raw).nodes, 2*countEntries(text)+2; nodes > limit {
 				t.Errorf("the parser built %d nodes, want at most %d", nodes, limit)
 			}

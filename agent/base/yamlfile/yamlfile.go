@@ -202,7 +202,7 @@ func Pairs(n *yaml.Node) ([]Pair, error) {
 		if k.Kind != yaml.ScalarNode {
 			return nil, &Error{k.Line, "a key must be a plain word", `write "key: value" lines`}
 		}
-		if len(k.Value) > maxKeySize { // Each value below it has it in its path.
+		if len(k.Value) > maxKeySize { // The key is repeated in the path of every value below it.
 			return nil, &Error{k.Line, fmt.Sprintf("this key is longer than %d bytes", maxKeySize), "use a shorter name"}
 		}
 		if first, twice := lines[k.Value]; twice {

@@ -102,7 +102,7 @@ func said(err error) string {
 	return fmt.Sprint(err)
 }
 
-func TestTimesAreLocalUnlessAmbiguousOrGivenAnOffset(t *testing.T) {
+func TestTimeWithoutAnOffsetIsLocalAndAmbiguousTimesAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"2030-01-31T06:00:00Z":        "2030-01-31T06:00:00Z",
 		"'2030-01-31T06:00:00+01:00'": "2030-01-31T05:00:00Z",

@@ -330,7 +330,8 @@ func engineFacts(engines []*engine.Engine) []doctor.Engine {
 func (e *Examiner) localReplicas(v fsm.View) []doctor.Library {
 	var out []doctor.Library
 	for _, l := range v.Libraries() {
-		if c := v.Carrier(l.ID(), e.Node.Self); c != nil && l.Mode != fsm.ModeLogs { // Engines must not read those.
+		// Skip the library of archived logs, which engines must not read.
+		if c := v.Carrier(l.ID(), e.Node.Self); c != nil && l.Mode != fsm.ModeLogs {
 			out = append(out, doctor.Library{
 				Name: l.Name, Folder: c.Folder, Problem: c.Stopped(), Bytes: l.Bytes, Quota: l.Quota, Past: pastBytes(v, l),
 			})

@@ -18,14 +18,15 @@ import (
 
 const (
 	watchEvery   = 30 * time.Second
-	backupsEvery = 10 * time.Minute // that check queries other nodes
-	backupsGrace = 24 * time.Hour   // a new cluster is still being set up, or only tried out
+	backupsEvery = 10 * time.Minute // longer than watchEvery, because checking the backups queries other nodes
+	backupsGrace = 24 * time.Hour   // younger clusters are not checked, because they are still being set up or tried out
 )
 
 // Watch repeats the checks whose results can change while no operator is present, and shows their problems as notices. It runs
 // until ctx ends.
 func (e *Examiner) Watch(ctx context.Context) error {
-	m := &probe.Machine{Dir: e.machine.Dir, Usage: e.DiskUsage} // A shared one would take a concurrent examination for a hung disk.
+	// Use a separate Machine. With e.machine, a check that Examine is running at the same time would look like a hung disk.
+	m := &probe.Machine{Dir: e.machine.Dir, Usage: e.DiskUsage}
 	var shown []node.Notice
 	var unsaved []string
 	var engines []doctor.Engine
@@ -36,7 +37,7 @@ func (e *Examiner) Watch(ctx context.Context) error {
 		}
 		f := e.watchedFacts(ctx, m, v)
 		f.WithoutBackup, f.Engines, engines = unsaved, lastingFailures(engines, f.Engines), f.Engines
-		if ctx.Err() != nil { // The facts describe the cancellation.
+		if ctx.Err() != nil { // The checks were canceled, so their errors do not describe the machine.
 			return nil
 		}
 		e.disk.Store(f.Disk)
@@ -72,8 +73,8 @@ func lastingFailures(before, now []doctor.Engine) []doctor.Engine {
 	})
 }
 
-// overdueBackups returns the libraries without a backup that this node reports: those of which it has the first replica. It keeps
-// the earlier result for a library while one of its nodes does not respond.
+// overdueBackups returns the libraries that have no backup. It considers only libraries whose first replica is on this node, so that
+// each is reported once. It keeps the earlier result for a library while one of its nodes does not respond.
 func (e *Examiner) overdueBackups(ctx context.Context, v fsm.View, earlier []string) []string {
 	if c := v.Cluster(); c == nil || e.Node.Now().Sub(c.Born.Time()) < backupsGrace {
 		return nil

@@ -11,14 +11,14 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestLibrariesFindsWhatBlocksOtherReaders(t *testing.T) {
+func TestProbeFindsThePathThatKeepsOtherUsersFromReadingALibrary(t *testing.T) {
 	top := t.TempDir()
 	folder := filepath.Join(top, "srv", "documents")
 	file := filepath.Join(folder, "a.csv")
 	testkit.OK(t, os.MkdirAll(folder, 0o755))
 	testkit.OK(t, os.WriteFile(file, nil, 0o644))
 	for name := file; name != filepath.Clean(os.TempDir()); name = filepath.Dir(name) {
-		if err := os.Chmod(name, 0o755); err != nil { // Open them to others, whatever the umask is.
+		if err := os.Chmod(name, 0o755); err != nil { // Let other users access the file and its directories, whatever the umask is.
 			t.Fatal(err)
 		}
 	}

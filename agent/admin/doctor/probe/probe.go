@@ -319,7 +319,7 @@ func (m *Machine) Libraries(ctx context.Context, all []doctor.Library) []doctor.
 	if err == nil {
 		return out
 	}
-	out = make([]doctor.Library, len(all)) // a copy, because the hung goroutine may still read all
+	out = make([]doctor.Library, len(all)) // Make a copy, because the hung goroutine may still read the slice all.
 	for i, l := range all {
 		out[i], out[i].Err = l, err
 	}

@@ -29,7 +29,7 @@ func TestDiskLatencyProbeLeavesNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	m := &Machine{Dir: dir}
 	got := m.Sync(t.Context())
-	measured := got.Median > 0 || runtime.GOOS == "windows" // whose clock is coarser than a fast write
+	measured := got.Median > 0 || runtime.GOOS == "windows" // The clock of Windows is too coarse to measure a fast write.
 	if got.Err != nil || got.Writes != syncWrites || !measured || got.Worst < got.Median {
 		t.Errorf("Sync = %+v, want syncWrites measured writes", got)
 	}
@@ -70,7 +70,7 @@ func TestHungFileSystemDoesNotBlockProbes(t *testing.T) {
 		t.Errorf("bounded during the hang = %v, want errHangs", err)
 	}
 	close(release)
-	for busy.Load() { // until the hang is over
+	for busy.Load() { // Wait until the hung check has returned.
 		time.Sleep(time.Millisecond)
 	}
 	if v, err := bounded(t.Context(), &busy, func() (int, error) { return 2, nil }); v != 2 || err != nil {
@@ -87,7 +87,7 @@ func TestDirectoryReportsLoosePermissionsAndLockHolder(t *testing.T) {
 		return path
 	}
 	write("node.key", 0o600)
-	write("raft/wal/1", 0o644) // the directory keeps others out
+	write("raft/wal/1", 0o644) // This mode is acceptable, because the data directory keeps other users out.
 	write("node.crt", 0o644)
 	m := &Machine{Dir: dir}
 	if d := m.Directory(t.Context()); d.Err != nil || len(d.Loose)+len(d.Foreign) > 0 || d.Holder != 0 {
@@ -183,7 +183,7 @@ func TestParseUnitReadsSystemctlOutput(t *testing.T) {
 	}
 }
 
-func TestDescriptionListsFilesButNoSecrets(t *testing.T) {
+func TestMachineDescriptionListsDataFilesButNoSecrets(t *testing.T) {
 	dir := t.TempDir()
 	testkit.OK(t, os.WriteFile(filepath.Join(dir, "node.key"), []byte("planted-key-material"), 0o600))
 	t.Setenv("USHER_TOKEN", "planted-in-the-environment")

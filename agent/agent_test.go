@@ -135,7 +135,7 @@ func TestTeardownDoesNotRepeatTheErrorThatCausedIt(t *testing.T) {
 	}
 }
 
-func TestEngineCAFileIsTrustedOrRejected(t *testing.T) {
+func TestValidEngineCAFileIsTrustedAndInvalidOneIsRejected(t *testing.T) {
 	s := httptest.NewTLSServer(http.NotFoundHandler())
 	defer s.Close()
 	dir := t.TempDir()
@@ -160,7 +160,7 @@ func TestEngineCAFileIsTrustedOrRejected(t *testing.T) {
 	}
 }
 
-func TestSmoothedCPUReachesItsTarget(t *testing.T) {
+func TestAverageCPULoadConvergesToAConstantLoad(t *testing.T) {
 	var m Machine
 	n := uint64(0)
 	for _, target := range []int{100, 1000, 0} {
@@ -174,9 +174,9 @@ func TestSmoothedCPUReachesItsTarget(t *testing.T) {
 	}
 }
 
-// TestNewlyJoinedNodeIsNotCountedAsLongLost covers a new node that is in the state before gossip knows it. It must not count as lost
-// since this agent started, or its seats would be reclaimed immediately.
-func TestNewlyJoinedNodeIsNotCountedAsLongLost(t *testing.T) {
+// A new node is in the state before gossip knows it. It must not count as having been lost ever since this agent started, or its seats
+// would be reclaimed immediately.
+func TestNodeIsNotCountedAsLostForTheTimeBeforeItJoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		withAgent(t, func(a *Agent) {
 			started := a.running.Load().backend.started

@@ -85,7 +85,7 @@ var confined = map[string][]string{
 // nondeterministic lists imports that could make replicas reach different states.
 var nondeterministic = []string{"math/rand", "math/rand/v2", "crypto/rand", "os", "net", "net/http"}
 
-func TestImportsFollowTheLayers(t *testing.T) {
+func TestPackagesImportOnlyWhatTheirLayerAllows(t *testing.T) {
 	layer := map[string]int{}
 	for n, names := range layers {
 		for _, name := range names {
@@ -132,7 +132,7 @@ func TestImportsFollowTheLayers(t *testing.T) {
 	}
 }
 
-func TestArchitectureDescribesEveryFolder(t *testing.T) {
+func TestArchitecturePageDescribesEveryFolder(t *testing.T) {
 	page, err := os.ReadFile("../docs/architecture.md")
 	testkit.OK(t, err)
 	for _, folder := range slices.Concat(layers...) {
@@ -142,8 +142,8 @@ func TestArchitectureDescribesEveryFolder(t *testing.T) {
 	}
 }
 
-// TestNoModuleIsReplaced checks that go install and other modules build the same code that we test.
-func TestNoModuleIsReplaced(t *testing.T) {
+// TestGoModHasNoReplaceDirective checks that go install and other modules build the same code that we test.
+func TestGoModHasNoReplaceDirective(t *testing.T) {
 	out, err := exec.Command("go", "mod", "edit", "-json").Output()
 	if err != nil {
 		t.Fatalf("go mod edit: %v", err)

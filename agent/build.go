@@ -155,7 +155,9 @@ func (a *Agent) buildBackend(r *running) {
 	saveDir := cmp.Or(a.cfg.SnapshotDir, filepath.Join(a.cfg.DataDir, datadir.Snapshots))
 	confirm := func(ctx context.Context) error { _, err := r.store.Read(ctx); return err }
 	r.saver = snapshot.NewSaver(source, saveDir, confirm, a.registry)
-	if a.cfg.SnapshotDir != "" { // In the data directory, copies of libraries could fill Raft's disk and would be lost with it.
+	// Libraries are saved only to a separate snapshot directory. In the data directory, their copies could fill Raft's disk, and would
+	// be lost with that disk.
+	if a.cfg.SnapshotDir != "" {
 		r.saver.OpenFile, r.saver.MountFile = r.files.Open, filepath.Join(a.cfg.DataDir, datadir.SnapshotDisk)
 	}
 	r.logs = logarchive.NewWriter(logarchive.Config{

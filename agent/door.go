@@ -214,8 +214,8 @@ func doorSuites() []uint16 {
 // internalLife is the lifetime of a door or API certificate signed by the cluster's CA.
 const internalLife = 30 * 24 * time.Hour
 
-// internalCertificate returns a certificate from the cluster's CA for the IP addresses among hosts, which may have ports. It follows
-// usher ca rotate.
+// internalCertificate returns a certificate from the cluster's CA for the IP addresses among hosts, which may have ports. The
+// certificate is issued again after usher ca rotate has replaced the CA.
 func (a *Agent) internalCertificate(component string, hosts ...string) *certs.Issued {
 	n, secrets := a.node, a.vault
 	issued := certs.NewIssued(func(pub *ecdsa.PublicKey) ([][]byte, error) {

@@ -18,22 +18,23 @@ const (
 
 // doorDrain tracks an operator's drain of this node's door. The zero value means that there is none.
 type doorDrain struct {
-	revision uint64    // of the node's row when until was set
+	revision uint64    // the revision of the node's row at the time when until was set
 	until    time.Time // when the drain stops waiting for the door
-	diverted time.Time // from when new connections go to other doors; zero while no other door serves
-	finished bool      // diverted has passed
+	diverted time.Time // the time from which new connections go to other doors; zero while no other door serves
+	finished bool      // the time in diverted has passed
 }
 
 // advance updates the drain. avoided is Directory.Avoided, and lag is how long new connections keep arriving once that is set.
 //
-// It returns true if the door should retire its kept-alive connections, whose clients would otherwise never choose another door.
-// That happens only at both ends of the lag, because users behind a floating address come back to this door each time.
+// It returns true if the door should close its kept-alive connections, whose clients would otherwise never choose another door. That
+// happens only twice, at the start and at the end of lag, because users behind a floating address reconnect to this door each time.
 func (d *doorDrain) advance(self *fsm.Node, avoided bool, lag time.Duration, now time.Time) (retire bool) {
 	if self == nil || !self.DrainedByOperator() {
 		*d = doorDrain{}
 		return false
 	}
-	// A repeated drain waits again. A replacement by a standby node erases the deadline in the row, but it still applies here.
+	// If the operator drains the node again, the wait starts over. If a standby node replaces this one, the deadline in the node's row
+	// is erased, but d.until keeps it.
 	if d.revision == 0 || d.revision != self.Modified && self.State == peer.StateDraining {
 		if d.revision, d.until = self.Modified, now.Add(doorPatience); self.StateUntil != 0 {
 			d.until = self.StateUntil.Time()

@@ -87,7 +87,8 @@ func engineSpecs(cfg config.Config) (specs []engineSpec, err error) {
 	for _, ec := range engines {
 		s := engineSpec{Config: ec, roots: roots, qlik: cfg.Engine.Qlik}
 		s.API.SecretFile = cfg.Engine.SecretFile
-		if s.Builtin { // it loses its sessions if its spec changes, so leave out what does not affect it
+		// A built-in engine loses its sessions if its spec changes, so the spec omits the settings that do not affect it.
+		if s.Builtin {
 			s.Health, s.OwnHealth = engine.Probe{Kind: engine.ProbeHTTP, Path: "/healthz"}, true
 			s.roots, s.Process, s.TLSName, s.qlik, s.documents = nil, "", "", config.Qlik{}, cfg.Engine.Documents
 		}

@@ -111,7 +111,8 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			}
 			if keys := st.Report.Keys(peer.MaxDocuments); keys != nil {
 				e.Documents = keys
-				// The portal lists the documents of any engine that reports a Permille. Qlik Sense's include users' private apps.
+				// The portal lists the documents of any engine that reports a Permille. Qlik Sense must not report one, because its
+				// documents include users' private apps.
 				if st.Report.Driver != engine.DriverProcess && st.Report.Driver != engine.DriverQlikSense {
 					e.Permille = st.Report.Permille()
 				}
@@ -180,7 +181,7 @@ type Machine struct {
 	MemFreeBytes  uint64
 	MemTotalBytes uint64
 
-	cpu float64 // the average before rounding; a rounded one would stop moving long before it reaches the load
+	cpu float64 // the unrounded average; a rounded one would stop changing long before it reaches the actual load
 }
 
 // cpuReports is the number of reports over which CPU usage is averaged. A session may last an hour, so the last minute matters more

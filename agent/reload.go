@@ -170,13 +170,15 @@ func (a *Agent) announceReload(result api.ConfigReload, err error) {
 	n.Notices.Keep(noticeNeedsRestart, "restart the agent of "+n.Name()+" to apply "+strings.Join(result.NeedsRestart, ", "), n.Now())
 }
 
-// reportWorkloads keeps the engines and programs in the node table up to date. It waits for a quorum, so that a reload need not.
+// reportWorkloads keeps the engines and programs in the node table up to date. It waits for a quorum in the background, so that a
+// reload does not have to.
 func (a *Agent) reportWorkloads(ctx context.Context, r *running, changed <-chan struct{}) error {
 	for {
 		if err := a.runner.Offer(ctx); err != nil {
 			return err
 		}
-		for _, event := range []<-chan struct{}{a.ready, changed} { // the report of the start must not overwrite a later one
+		// Wait for a.ready first. Otherwise the report that reportStart sends could overwrite this newer one.
+		for _, event := range []<-chan struct{}{a.ready, changed} {
 			select {
 			case <-event:
 			case <-ctx.Done():
@@ -184,7 +186,7 @@ func (a *Agent) reportWorkloads(ctx context.Context, r *running, changed <-chan 
 			}
 		}
 		report := a.nodeReport(r)
-		report.PublicName = "" // keeps a name that an operator has set since the start
+		report.PublicName = "" // An empty name keeps the one that an operator may have set since the start.
 		if err := member.ReportStart(ctx, a.node, r.store, report, func() {}); err != nil {
 			return err
 		}

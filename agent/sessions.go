@@ -210,7 +210,9 @@ func (d *drainer) enforceDeadline(ctx context.Context) {
 	if !d.overdue() {
 		return
 	}
-	var busy sync.Map // of IDs; closing these sessions would erase their states, so they are left to the next round
+	// busy holds the IDs of the sessions that an operator is moving. Closing them would erase their saved states, so they are left for
+	// the next call.
+	var busy sync.Map
 	for some := range slices.Chunk(d.door.Sessions(nil), parallelMoves) {
 		var moves sync.WaitGroup
 		for _, s := range some {

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestShareSocketOpensOnlyADirectoryItCreated(t *testing.T) {
+func TestShareSocketChangesDirectoryModeOnlyIfAgentCreatedIt(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		made    bool

@@ -231,8 +231,8 @@ func (p *Port) establish(ctx context.Context, k dialKey, u urgency) (c *Conn, re
 	if err != nil {
 		return nil, "unreachable", err
 	}
-	// Urgent and session dials to a hanging node pile up. The surplus ones bypass the handshake limit, or they would use it up and
-	// block dials to all other nodes.
+	// Urgent and session dials to a hanging node pile up. Dials that exceed maxSameAddress therefore do not count toward
+	// maxHandshaking. Otherwise they would take all handshake slots and block the dials to other nodes.
 	if !connecting.extra {
 		handshake, err := p.order.await(ctx, u, "")
 		if err != nil {

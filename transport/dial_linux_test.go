@@ -70,8 +70,9 @@ func (r *recordingNetwork) DialContext(ctx context.Context, network, addr string
 	return r.last, err
 }
 
-// With the handshake's probes, an idle connection would send a packet every second and break in a ten-second partition.
-func TestFrequentProbesEndWithTheHandshake(t *testing.T) {
+// If the handshake's keep-alive interval stayed in effect, an idle connection would send a packet every second and would break in a
+// ten-second partition.
+func TestKeepAliveIntervalReturnsToDefaultAfterHandshake(t *testing.T) {
 	w, nw := newTestNetwork(t), new(recordingNetwork)
 	a, b := w.loopbackPort(nw, 'a'), w.loopbackPort(transport.System{}, 'b')
 	go func() { _ = b.Run(t.Context()) }()

@@ -72,7 +72,7 @@ func TestSlowHandshakeContinuesForTheNextCaller(t *testing.T) {
 	})
 }
 
-func TestUnclaimedConnectionIsClosed(t *testing.T) {
+func TestConnectionOfAbandonedDialIsClosedIfNoCallerTakesIt(t *testing.T) {
 	dialFrom(t, func(t *testing.T, w *testNetwork, a *transport.Port, came *atomic.Int32) {
 		w.net.SetDelay(100 * time.Millisecond)
 		if _, err := a.Dial(within(t, 150*time.Millisecond), targetB, transport.ProtoPulse); err == nil {
@@ -155,7 +155,7 @@ func TestWrongNodeAtAnAddressIsRememberedBriefly(t *testing.T) {
 		} else {
 			c.Close()
 		}
-		time.Sleep(6 * time.Second) // Let the cached occupant expire.
+		time.Sleep(6 * time.Second) // Let the port forget which node it found at the address.
 		w.net.SetDelay(time.Second)
 		began = time.Now()
 		if _, err := a.Dial(t.Context(), missed, transport.ProtoPulse); err == nil || time.Since(began) == 0 {
@@ -238,7 +238,7 @@ func (w *testNetwork) loopbackPort(nw transport.Network, id byte) *transport.Por
 	return p
 }
 
-// cancelingNetwork is the system's network, but makes the caller give up as soon as the TCP connection is established.
+// cancelingNetwork is the system's network, but cancels the caller's context as soon as the TCP connection is established.
 type cancelingNetwork struct {
 	transport.System
 	leave func()

@@ -11,19 +11,20 @@ import (
 // dozens of connections, and starting them all at once would make all of them slow. An agent therefore limits its concurrent
 // handshakes and its dials per address, and prioritizes the dials that leader election needs.
 const (
-	maxHandshaking = 12  // at a time
+	maxHandshaking = 12  // concurrent handshakes
 	keptForUrgent  = 4   // handshake slots reserved so that an election never waits
-	maxSameAddress = 2   // concurrent dials per address, except for urgent and bypassing ones
+	maxSameAddress = 2   // concurrent dials per address, except for urgent dials and those that mayBypass allows
 	maxDistant     = 128 // session dials to other sites that bypass these limits; see Port.MarkDistant
-	maxNearby      = 6   // the same within a site; few, because they compete with an election for CPU time
-	gossipDelay    = 500 * time.Millisecond
+	// maxNearby is like maxDistant for session dials within a site. It is small, because they compete with an election for CPU time.
+	maxNearby   = 6
+	gossipDelay = 500 * time.Millisecond
 )
 
 // urgency is the priority of a queued dial.
 type urgency uint8
 
 const (
-	urgent  urgency = iota // Raft and the pulse between voters
+	urgent  urgency = iota // Raft and ProtoPulse connections between voters
 	distant                // a user is waiting, and the node is far away
 	nearby                 // a user is waiting, and the node is in the same site
 	prompt                 // a caller is waiting
@@ -51,7 +52,7 @@ type turn struct {
 	since    time.Time
 	addr     string
 	begin    chan struct{} // closed when it may begin
-	extra    bool          // it began regardless of maxSameAddress, so its handshake needs no turn
+	extra    bool          // the dial began regardless of maxSameAddress, so its handshake is not queued
 	bypassed bool          // it counts only toward maxDistant or maxNearby
 }
 

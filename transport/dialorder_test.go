@@ -68,7 +68,7 @@ func TestConcurrentDialsToOneAddressAreLimited(t *testing.T) {
 	}
 }
 
-func TestHangingSiteDoesNotSlowNearbyDials(t *testing.T) {
+func TestHangingDialsToAnotherSiteDoNotDelayDialsWithinSite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var o dialOrder
 		for range maxDistant {
@@ -97,7 +97,7 @@ func dialForASecondEach(t *testing.T, o *dialOrder, u urgency, n int) time.Durat
 	return time.Since(began)
 }
 
-func TestUrgencyDependsOnProtocolAndVoters(t *testing.T) {
+func TestDialPriorityDependsOnProtocolAndOnWhetherNodesVote(t *testing.T) {
 	for _, tc := range []struct {
 		proto  Proto
 		voters bool

@@ -74,7 +74,7 @@ func (n *Node) Name() string {
 
 const (
 	noticeLife = time.Minute      // how long Set shows a notice
-	loggedLife = 10 * time.Minute // the same for a line that logs.Notify has marked
+	loggedLife = 10 * time.Minute // how long a log line that logs.Notify has marked is shown as a notice
 )
 
 // Notice describes a problem that needs an operator.
@@ -96,8 +96,8 @@ func Texts(all []Notice) []string {
 	return out
 }
 
-// Notices holds the warnings in this node's status about conditions that only this node can detect. A notice replaces an earlier
-// one with the same about; see Notice.About. The zero value is ready to use and safe for concurrent use.
+// Notices holds the warnings in this node's status about conditions that only this node can detect. A notice replaces an earlier one
+// with the same Notice.About. The zero value is ready to use and safe for concurrent use.
 type Notices struct {
 	mu sync.Mutex
 	m  map[string]notice // by About

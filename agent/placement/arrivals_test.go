@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// place makes one placement among cs, whose owners respond with the load that cs shows.
+// place chooses one engine among cs, as if each queried node responded with the load that cs shows.
 func place(s Strategy, cs []Candidate, rng *rand.Rand) int {
 	cs = Tiers(s, cs)[0]
 	first, second := Choose(s, cs, rng, new(State))
@@ -20,7 +20,7 @@ func place(s Strategy, cs []Candidate, rng *rand.Rand) int {
 	return first
 }
 
-func TestEngineThatLooksIdleGetsOnlyItsShareOfArrivals(t *testing.T) {
+func TestStartingOrFailingEngineGetsLimitedShareOfNewUsers(t *testing.T) {
 	const users = 3000
 	now := time.Unix(1000, 0)
 	started := func(ago time.Duration) func(*Candidate) { return func(c *Candidate) { c.Since = now.Add(-ago) } }
@@ -29,7 +29,7 @@ func TestEngineThatLooksIdleGetsOnlyItsShareOfArrivals(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		first, others func(*Candidate)
-		share         float64 // of the first of three engines
+		share         float64 // the share of new users that the first of three engines must get
 	}{
 		{"it has just started", started(0), none, 10.0 / 210},
 		{"it started 18 s ago", started(18 * time.Second), none, 64.0 / 264},
@@ -98,7 +98,7 @@ func TestFailingEngineIsNotPreferredForItsDocuments(t *testing.T) {
 	}
 }
 
-func TestFailuresNeedSeveralUsersToBeConfirmed(t *testing.T) {
+func TestEngineCountsAsFailingOnlyIfSeveralUsersFail(t *testing.T) {
 	// A letter is a failure with that cause, x one without a cause, . a success, and + the passing of three minutes.
 	for script, want := range map[string]peer.Failures{
 		"aa":                   peer.FailuresNone,
@@ -174,7 +174,7 @@ func TestLongPollDoesNotTakeAnEngineOutOfUse(t *testing.T) {
 	}
 }
 
-func TestOldRequestsCountAsQueued(t *testing.T) {
+func TestLongRunningRequestsCountAsQueuedInsteadOfBusy(t *testing.T) {
 	var m Meter
 	for range 12 {
 		m.Begin(0)

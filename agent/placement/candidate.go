@@ -29,7 +29,7 @@ type Candidate struct {
 	MaxSessions   int       // 0 for no limit
 	HoldsDocument bool      // the report lists the requested document
 	Loaded        bool      // HoldsDocument, with enough free memory; see the function Loaded
-	OnDemand      bool      // the engine starts documents on demand, so that another copy is cheap; see spreadUsers
+	OnDemand      bool      // the engine starts documents on demand, so loading one here too is cheap; see spreadUsers
 	Local         bool      // on the same node as this door
 	OtherSite     bool      // in another site than this door
 	Since         time.Time // when it was first seen healthy, for SlowStart; zero: long ago
@@ -97,7 +97,8 @@ func ineligible(c Candidate, r Request) Reason {
 	default:
 		return NodeLost
 	}
-	busy := c.Health == peer.Unhealthy && c.Busy // it is reported last, because Busy implies that nothing else rules the engine out
+	// The reason Busy is returned last, because it implies that nothing else rules the engine out.
+	busy := c.Health == peer.Unhealthy && c.Busy
 	switch {
 	case c.Health == peer.Healthy, busy:
 	case c.Health == peer.Dead:

@@ -8,12 +8,13 @@ import (
 )
 
 const (
-	// suspectStreak is the number of failures in a row that limit an engine to its share. One user can cause them, so they must
-	// have no worse effect.
+	// suspectStreak is the number of consecutive failures after which an engine is suspected, which limits its share of new users. A
+	// single user can cause such failures, so they must have no worse effect.
 	suspectStreak = 3
-	// An engine is failing from failingFrom failures among its last keptOutcomes, until no more than failingUntil are left.
+	// An engine counts as failing once failingFrom of its last keptOutcomes sessions have failed. It recovers when no more than
+	// failingUntil of them are failures.
 	keptOutcomes, failingFrom, failingUntil = 8, 5, 2
-	// outcomeLife ends the suspicion of an engine that gets no new users.
+	// outcomeLife is how long an outcome is kept, so that an engine that gets no new users does not stay suspected forever.
 	outcomeLife = 5 * time.Minute
 )
 
@@ -24,7 +25,7 @@ type outcome struct {
 	cause  string
 }
 
-// outcomes tells from an engine's newest sessions whether it fails its users. Errors take no time, so such an engine looks idle.
+// outcomes uses an engine's newest sessions to detect that it fails its users. Errors take no time, so such an engine looks idle.
 type outcomes struct {
 	recent  []outcome // oldest first
 	streak  int

@@ -8,8 +8,8 @@ import (
 
 // Home restricts a document's sessions to one node, its home, because only one node may write the document's files.
 type Home struct {
-	Document   string  // the same for all names that share the home
-	Node       peer.ID // "" if the next session decides
+	Document   string  // the document's key, which is the same for all names that share the home
+	Node       peer.ID // "" if there is no home yet, so that the next session's node becomes the home
 	HasReplica func(peer.ID) bool
 }
 

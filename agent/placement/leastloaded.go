@@ -46,14 +46,15 @@ const (
 	lookAhead = 8
 	// minSessionCost spreads a burst of users whose cost is not known yet.
 	minSessionCost = 0.01
-	// maxSurcharge limits the factor by which minSessionCost rises for an engine with more than its share of the sessions. The
-	// surcharge keeps a long burst even although busy times fluctuate. The limit lets a real difference in load prevail.
+	// maxSurcharge limits the factor by which minSessionCost rises for an engine with more than its share of the sessions. This
+	// surcharge spreads a long burst of users evenly, although the measured load fluctuates. The limit lets a real difference in load
+	// prevail.
 	maxSurcharge = 1.5
 	// lightLoad is the load below which requests do not wait, so that differences are noise.
 	lightLoad = 0.1
 	// fairShareCost is the score of an engine that has exactly its share of the sessions.
 	fairShareCost = 0.02
-	// fewSessions keeps a difference of a few sessions from looking like a multiple of the share.
+	// fewSessions is added to both an engine's sessions and its fair share, so that a small difference does not yield a large ratio.
 	fewSessions = 5
 )
 
@@ -80,8 +81,8 @@ func fraction(permille int) float64 { return float64(permille) / 1000 }
 
 // Baseline describes the engines among which a door chooses. Each of them is scored against it.
 type Baseline struct {
-	Sessions    float64 // an even share of sessions for an engine of DefaultWeight, plus one
-	SessionCost float64 // the median, which also applies to an engine that is too idle to show its own
+	Sessions    float64 // the average sessions per engine of DefaultWeight, if each engine had one more
+	SessionCost float64 // the engines' median, which is also assumed for an engine that is too idle to measure
 	// Unmeasured is set if an agent is too old to measure usage. Its engines would look idle, so only sessions count.
 	Unmeasured bool
 }
@@ -111,7 +112,8 @@ func Tiers(s Strategy, cs []Candidate) [][]Candidate {
 	tiers := make([][]Candidate, 4)
 	first := firstWorkingTier(s, cs)
 	for i := range cs {
-		t := max(first, tierOf(s, &cs[i])) // Failing engines in a group of their own would get every user.
+		// The groups before first hold only failing engines. They are merged into first, or they would get every user.
+		t := max(first, tierOf(s, &cs[i]))
 		if tiers[t] == nil {
 			tiers[t] = make([]Candidate, 0, len(cs)-i)
 		}

@@ -119,11 +119,11 @@ func weightedSessions(c *Candidate) float64 {
 	return float64(c.Load.Sessions+c.Unreported) * DefaultWeight / float64(weightOf(c.Weight))
 }
 
-// spreadMargin is how many users share one engine before an idle one starts their document too.
+// spreadMargin is how many sessions an engine with the document may have before an idle engine starts the document too.
 const spreadMargin = 10
 
-// spreadUsers stops preferring an engine for its loaded document if it has far more sessions than another. It leaves engines alone
-// whose documents may take minutes and most of a machine's memory to load.
+// spreadUsers stops preferring an engine for its loaded document if it has far more sessions than another engine. This applies only to
+// engines that start documents on demand. On other engines, loading a document may take minutes and most of the memory.
 func spreadUsers(cs []Candidate) {
 	fewest := math.Inf(1)
 	for i := range cs {

@@ -18,11 +18,13 @@ const (
 // would keep users away for minutes from an engine that is idle again.
 const LongestWait = 5 * time.Second
 
-// A request keeps its engine busy for the rest of the period in which it began, and for the next one. After that it counts only as
-// queued, because it may be a long poll, which costs nothing. If it does block the engine, other requests wait too, and show that.
+// A request counts as keeping its engine busy for the rest of the busyPeriod in which it began, and for the next one. After that it
+// counts only as queued, because it may be a long poll, which costs nothing. If it does block the engine, newer requests have to wait,
+// and they count as busy.
 const busyPeriod = int64(time.Second)
 
-// priorSessions are counted as if they were active at no cost, so that one demanding user does not make an engine look slow.
+// priorSessions is a number of imaginary sessions without any cost. They are added to the active sessions, so that one demanding user
+// does not make an engine look slow.
 const priorSessions = 3
 
 // Meter measures the work of one engine from the requests that pass its agent. Only Read computes averages, so the calls on
@@ -36,7 +38,7 @@ type Meter struct {
 	lastBusy int64 // the latest time at which a request kept the engine busy
 	// recent counts the requests in progress that began in the last even and the last odd busyPeriod.
 	recent   [2]struct{ period, waiting int64 }
-	polled   int64 // when a possible long poll ended that has not been renewed, or 0
+	polled   int64 // when the last suspected long poll ended; 0 once another request has begun
 	outcomes outcomes
 
 	// Sums since the last Read.
@@ -57,7 +59,8 @@ func (m *Meter) Begin(now int64) {
 	m.advance(now)
 	m.waiting++
 	polled := m.polled
-	if m.polled = 0; polled != 0 && now-polled < busyPeriod { // A long poll is renewed at once, and must not start as busy each time.
+	// A request right after a long poll is probably the next poll, so it does not count as busy.
+	if m.polled = 0; polled != 0 && now-polled < busyPeriod {
 		return
 	}
 	r := &m.recent[now/busyPeriod&1]
@@ -75,7 +78,8 @@ func (m *Meter) End(began, now int64) {
 	if m.waiting--; now-began > 2*busyPeriod && m.lastBusy < now { // too long to count as busy, so it may have been a long poll
 		m.polled = now
 	}
-	if r := &m.recent[began/busyPeriod&1]; r.period == began/busyPeriod && r.waiting > 0 { // unless the slot now counts a later period
+	// Nothing is subtracted if the slot has since been reused for a later period.
+	if r := &m.recent[began/busyPeriod&1]; r.period == began/busyPeriod && r.waiting > 0 {
 		r.waiting--
 	}
 }

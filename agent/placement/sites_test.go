@@ -30,7 +30,7 @@ func TestOwnSiteIsTriedFirstUnlessSaturated(t *testing.T) {
 	}
 }
 
-func TestNoDemotionWhileTheWitnessLags(t *testing.T) {
+func TestNoVoterIsDemotedUntilThirdSitesNodeHasCaughtUp(t *testing.T) {
 	var servers []Server
 	for i, site := range "aaaabc" {
 		servers = append(servers, Server{ID: peer.ID(fmt.Sprint(i)), Site: string(site), Alive: true, Voter: i < 5, Leader: i == 0})
@@ -70,8 +70,9 @@ func TestVotersAreSpreadOverSites(t *testing.T) {
 	}
 }
 
-// From any start, the changes end, keep the quorum and the leader, and leave no site indispensable if there are three.
-func TestRandomLayoutsEndWithNoSiteHoldingQuorum(t *testing.T) {
+// From any initial layout, the voter changes must come to an end and keep the quorum and the leader. With three or more sites, the
+// quorum must then survive the loss of any one site.
+func TestVotersOfRandomClustersEndUpSurvivingLossOfAnySite(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	for range 2000 {
 		var v voterModel

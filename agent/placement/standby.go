@@ -101,8 +101,8 @@ func Surplus(nodes []EngineNode, limit int) []EngineNode {
 	return active[:max(len(active)-limit, 0)]
 }
 
-// replaceLost finds a replacement for a lost or drained node. room means that the license allows one more active node:
-// a draining one no longer counts as active.
+// replaceLost finds a replacement for a lost or drained node. room means that the license allows one more active node. Replacing a
+// draining node needs room, because that node no longer counts as active.
 func replaceLost(nodes []EngineNode, room bool) (StandbyChange, bool) {
 	// A node that an operator drained is not a replacement, although it is on standby.
 	next := slices.IndexFunc(nodes, func(n EngineNode) bool {

@@ -59,7 +59,7 @@ func (s StandbyChange) String() string {
 	return out
 }
 
-func TestStandbyNodesFollowFailuresAndLicense(t *testing.T) {
+func TestNodesAreActivatedOrPutOnStandbyAfterFailuresAndLicenseChanges(t *testing.T) {
 	const none = "-"
 	for _, c := range []struct {
 		name, nodes string
@@ -183,9 +183,8 @@ func (s *standbyModel) randomEvent(rng *rand.Rand) string {
 	return fmt.Sprint("license of ", s.limit)
 }
 
-// After any event the changes terminate, none exceeds the license's limit, a live node stays active
-// unless the license or autoReturn requires otherwise, and no place stays empty while a node is
-// ready.
+// After any event, the changes must come to an end, and none may exceed the license's limit. A live node must stay active unless the
+// license or autoReturn requires otherwise. No license slot may stay free while a waiting node is ready.
 func TestStandbyChangesSettleWithinLicenseAfterRandomEvents(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(5, seed))

@@ -47,7 +47,7 @@ type Needs struct {
 // State is what a door remembers for the strategies. The zero value is ready. It is not safe for
 // concurrent use; a door keeps one under its lock.
 type State struct {
-	credit map[peer.EngineID]int64 // of RoundRobin
+	credit map[peer.EngineID]int64 // each engine's credit in RoundRobin; see State.next
 }
 
 // ParseStrategy finds a strategy by its name; "" is the default.
@@ -116,13 +116,13 @@ func Better(s Strategy, a, b Answer) bool {
 	if !a.OK || !b.OK {
 		return b.OK
 	}
-	if b.Load.Usage.Failures > a.Load.Usage.Failures { // it may be only the fallback; see contenders
+	if b.Load.Usage.Failures > a.Load.Usage.Failures { // An engine that fails more often is only a fallback; see contenders.
 		return false
 	}
-	if avoids(s, a.Load) != avoids(s, b.Load) { // the saturation is newer than the last report
+	if avoids(s, a.Load) != avoids(s, b.Load) { // One engine has become saturated since its last report.
 		return avoids(s, a.Load)
 	}
-	return !b.Starting && s.Better(a, b) // A starting engine may be only the fallback too.
+	return !b.Starting && s.Better(a, b) // A starting engine is only a fallback too.
 }
 
 // Score is the number by which strategy s ranks c; lower is better. It includes unreported sessions.
@@ -132,9 +132,8 @@ func Score(s Strategy, c *Candidate) int64 {
 
 // Most strategies sample a few engines by weight and rank the sample.
 
-// sampleSize is how many engines are drawn before they are ranked. With more, more doors choose the
-// same two, because all use the same old reports; with two, reports would have no effect at all
-// (simulation_test.go).
+// sampleSize is how many engines are drawn before they are ranked. With a larger sample, more doors would choose the same two engines,
+// because all doors use the same old reports. With a sample of two, the reports would have no effect at all (see simulation_test.go).
 const sampleSize = 3
 
 // maxSample is the largest sample, which LoadedDocument uses.
@@ -161,12 +160,13 @@ func contenders(cs []Candidate, n int, rng *rand.Rand, compare func(a, b *Candid
 		return nil
 	}
 	admitted := drawn[0]
-	if fails(admitted) && rng.IntN(2) == 0 { // Half its share makes up for the users that it got before it was noticed.
+	// A failing engine gets only half its share, to make up for the users that it got before its failures were noticed.
+	if fails(admitted) && rng.IntN(2) == 0 {
 		admitted = -1
 	}
 	limited := func(i int) bool { return i != admitted && (cs[i].Starting || fails(i)) }
 	slices.SortStableFunc(drawn, func(a, b int) int {
-		if limited(a) && limited(b) { // the order of the draw respects their weights
+		if limited(a) && limited(b) { // keep the order of the draw, which respects their weights
 			return compareBools(fails(a), fails(b))
 		}
 		return cmp.Or(compareBools(limited(a), limited(b)), compare(&cs[a], &cs[b]))

@@ -84,8 +84,8 @@ func TestDocumentCountsAsLoadedOnlyWithFreeMemory(t *testing.T) {
 	}
 }
 
-// The engines' responses must not reverse the order either.
-func TestLoadedDocumentPrefersHoldersThenFreeMemory(t *testing.T) {
+// The order must also hold when Better compares the engines' responses.
+func TestEnginesWithDocumentLoadedRankFirstThenByFreeMemory(t *testing.T) {
 	holds := func(c *Candidate) { c.HoldsDocument, c.Loaded = true, true }
 	sessions := func(n int) func(*Candidate) { return func(c *Candidate) { c.Load.Sessions = n } }
 	free := func(n uint64) func(*Candidate) { return func(c *Candidate) { c.Load.MemFreeBytes = n } }
@@ -127,7 +127,7 @@ func TestLoadedDocumentPrefersHoldersThenFreeMemory(t *testing.T) {
 }
 
 // All fifty doors have the same stale report.
-func TestDoorsDoNotAllPickTheMostFreeMemory(t *testing.T) {
+func TestDoorsDoNotAllPickTheEngineWithMostFreeMemory(t *testing.T) {
 	const engines, doors = 20, 50
 	rng := rand.New(rand.NewPCG(3, 4))
 	got := map[int]int{}
@@ -229,7 +229,7 @@ func TestEligibleNamesWhyAnEngineIsExcluded(t *testing.T) {
 	}
 }
 
-func TestChooseHandlesUpToTwoCandidates(t *testing.T) {
+func TestChooseWorksWithZeroOneOrTwoEngines(t *testing.T) {
 	for _, s := range []Strategy{LeastLoaded{}, Random{}, RoundRobin{}, Sessions{}} {
 		var st State
 		if a, b := Choose(s, nil, seeded(), &st); a != -1 || b != -1 {
@@ -248,7 +248,7 @@ func TestChooseHandlesUpToTwoCandidates(t *testing.T) {
 	}
 }
 
-func TestLessLoadedEngineRanksFirstInEitherOrder(t *testing.T) {
+func TestLessLoadedEngineRanksFirstRegardlessOfInputOrder(t *testing.T) {
 	cases := []struct {
 		name     string
 		strategy Strategy
@@ -308,7 +308,7 @@ func TestLessLoadedEngineRanksFirstInEitherOrder(t *testing.T) {
 	}
 }
 
-func TestSecondEngineWinsOnLowerLoadOrRefusal(t *testing.T) {
+func TestSecondEngineWinsIfItHasLessLoadOrTheFirstRefuses(t *testing.T) {
 	yes := func(sessions int) Answer {
 		return Answer{OK: true, Weight: 100, Load: Load{Sessions: sessions, Permille: -1}}
 	}
@@ -404,7 +404,7 @@ func writeTable(w io.Writer, lines []Explanation) error {
 	return tw.Flush()
 }
 
-func TestStrategiesMatchTheValuesOfTheSetting(t *testing.T) {
+func TestStrategyNamesEqualTheValuesOfPlacementStrategySetting(t *testing.T) {
 	spec, _ := fsm.SchemaOf("placement.strategy")
 	if len(spec.Values) != len(strategies()) {
 		t.Errorf("the setting has %d values, and there are %d strategies, want as many of each", len(spec.Values), len(strategies()))

@@ -119,7 +119,8 @@ func matchEngine(n TaskNeeds, w *Worker) (engine, reason string, depth int) {
 	if reason != "" {
 		return "", reason, depth
 	}
-	// AllPlaces ignores this, so that a stopping node's share of a spread task waits for its return.
+	// AllPlaces skips this check. A task that runs everywhere thus keeps its run on a stopping node, and that run waits until the node
+	// is back.
 	if w.Load.Refuses == peer.RefusesStopping {
 		return "", "is stopping", math.MaxInt // it meets every other condition, so no node is a closer match
 	}

@@ -90,7 +90,7 @@ func TestTaskGoesToLeastBusyEligibleNode(t *testing.T) {
 	}
 }
 
-func TestSpreadTaskWaitsForAStoppingNode(t *testing.T) {
+func TestTaskThatRunsEverywhereWaitsForStoppingNode(t *testing.T) {
 	ws := []Worker{worker("a"), worker("b")}
 	ws[0].Load.Refuses = peer.RefusesStopping
 	if all, err := AllPlaces(TaskNeeds{NoEngine: true}, ws); err != nil || len(all) != 2 {

@@ -119,7 +119,7 @@ func TestGaugeReportsHighestOrSaturatingSignal(t *testing.T) {
 	}
 }
 
-func TestSaturationIsLastingAfterThirtySeconds(t *testing.T) {
+func TestSaturationIsMarkedAsLastingAfterThirtySeconds(t *testing.T) {
 	var g Gauge
 	for _, step := range []struct {
 		second             int64
@@ -136,7 +136,7 @@ func TestSaturationIsLastingAfterThirtySeconds(t *testing.T) {
 	}
 }
 
-// Users are placed at one door, without further reports. Most cases went wrong in other load balancers.
+// One door places all users, and gets no load report meanwhile. Most cases are known failures of other load balancers.
 func TestShareOfNewUsersFollowsLoadAndWeight(t *testing.T) {
 	busy := func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Work = 20, peer.Work{Busy: 600, SessionCost: 30} }
 	idle := func(*Candidate) {}
@@ -147,7 +147,7 @@ func TestShareOfNewUsersFollowsLoadAndWeight(t *testing.T) {
 		strategy      Strategy
 		first, others func(*Candidate)
 		users         int
-		fade          bool // users arrive so slowly that each has stopped being fresh when the next one comes
+		fade          bool // users arrive so slowly that the previous one no longer counts in Usage.Fresh
 		least, most   int
 	}{
 		{"idle engines share evenly", LeastLoaded{}, idle, idle, 30, true, 10, 10},
@@ -188,7 +188,7 @@ func TestShareOfNewUsersFollowsLoadAndWeight(t *testing.T) {
 	}
 }
 
-func TestSaturationInQueryResponseOverridesPreference(t *testing.T) {
+func TestPreferredEngineLosesIfItsResponseReportsSaturation(t *testing.T) {
 	saturated := Answer{OK: true, Loaded: true, Load: Load{Usage: peer.Usage{Signal: peer.SignalProbe, Saturated: true}}}
 	busy := Answer{OK: true, Load: Load{Sessions: 100, Usage: peer.Usage{Signal: peer.SignalRequests, Work: peer.Work{Busy: 900}}}}
 	for s, want := range map[Strategy]bool{LeastLoaded{}: true, LoadedDocument{}: true, Sessions{}: false, RoundRobin{}: false} {

@@ -45,13 +45,13 @@ func Voters(servers []Server) []peer.ID {
 	}
 	intact := !slices.ContainsFunc(voters, func(s Server) bool { return !s.Alive || s.Silent })
 	count, perSite := voterCount(len(live)), MaxVoters
-	// Giving up voters gains nothing until each of the three sites has one.
+	// Going down to three voters gains nothing until each of the three sites has a voter.
 	mayShrink := len(voters)-deadVoters <= 3 || intact && leastPerSite(voters, 3) == 1
 	// With five voters, one site would hold the majority. With three, each of three sites has one.
 	if count == 5 && leastPerSite(live, 5) > 2 && leastPerSite(live, 3) == 1 && mayShrink {
 		count = 3
 	}
-	if intact { // otherwise no limit applies, so that no live voter is replaced during a failure
+	if intact { // While a voter is down, there is no limit per site, so that no live voter is replaced.
 		perSite = leastPerSite(live, count)
 	}
 	want := pickVoters(live, count, perSite)

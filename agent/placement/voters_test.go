@@ -27,7 +27,7 @@ import (
 //	lead ID        that one leads
 //	behind ID...   these do not catch up until they are named by "caught"
 //	caught ID...
-func TestScriptedVoterChangesMatchGoldenFile(t *testing.T) {
+func TestVotersArePromotedAndDemotedAsNodesJoinFailAndReturn(t *testing.T) {
 	script, err := os.ReadFile("testdata/voters.script")
 	testkit.OK(t, err)
 	var out bytes.Buffer
@@ -113,7 +113,7 @@ func (v *voterModel) settle(t *testing.T) string {
 	}
 }
 
-// They also never replace a live voter.
+// Starting from random clusters, the changes must also never replace a live voter.
 func TestVoterChangesSettleAndKeepTheQuorum(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 3000 {

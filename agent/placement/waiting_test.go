@@ -38,7 +38,7 @@ func standardWorkload(changes ...func(*workload)) workload {
 
 type modelEngine struct {
 	speed            float64
-	freeAt           []int64 // of each worker
+	freeAt           []int64 // when each worker becomes free
 	waiting, sockets int
 	sessions         int // never falls, because sessions outlive their users by half an hour
 	meter            Meter
@@ -166,7 +166,7 @@ func (s *workloadRun) leastLoaded() *modelEngine {
 	for i, e := range s.engines {
 		cs[i] = Candidate{Load: e.reported}
 	}
-	cs = Tiers(LeastLoaded{}, cs)[0] // none is saturated, so the indexes stay
+	cs = Tiers(LeastLoaded{}, cs)[0] // No engine is saturated, so this group holds all engines in their order.
 	answer := func(i int) Answer { return Answer{OK: true, Load: s.loadOf(s.engines[i])}.WithCandidate(cs[i]) }
 	first, second := Choose(LeastLoaded{}, cs, s.rng, nil)
 	if Better(LeastLoaded{}, answer(first), answer(second)) {
@@ -175,7 +175,7 @@ func (s *workloadRun) leastLoaded() *modelEngine {
 	return s.engines[first]
 }
 
-// leastConnections is the rule of common proxies, in a single proxy that sees all connections.
+// leastConnections chooses an engine as common proxies do, assuming a single proxy that sees all connections.
 func (s *workloadRun) leastConnections() *modelEngine {
 	s.turn = (s.turn + 1) % len(s.engines)
 	return slices.MinFunc(slices.Concat(s.engines[s.turn:], s.engines[:s.turn]), func(a, b *modelEngine) int {
@@ -188,7 +188,7 @@ func (s *workloadRun) leastConnections() *modelEngine {
 
 // The test compares the 95th and 99th percentiles of waits over a range of costs, speeds and session lengths. A limit of 1.1 marks
 // workloads in which even a balancer that knows everything gains little.
-func TestWaitsAreCompetitiveWithLeastConnections(t *testing.T) {
+func TestWaitsAreAtMostTenPercentLongerThanWithLeastConnections(t *testing.T) {
 	equal := func(w *workload) { w.speeds = []float64{1, 1, 1, 1} }
 	socket := func(w *workload) { w.websocket = true }
 	eight := func(w *workload) { w.workers, w.utilization = 8, 0.85 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestCutHoldsBackAndHealDelivers(t *testing.T) {
+func TestDataSentDuringPartitionArrivesAfterItHeals(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		write(t, p.client, "before ")
 		p.net.Cut(p.a, p.b)
@@ -49,7 +49,7 @@ func TestOneWayCutBlocksOneDirectionAndAllDials(t *testing.T) {
 	})
 }
 
-func TestCutHidesACloseUntilHealed(t *testing.T) {
+func TestCloseDuringPartitionReachesPeerOnlyAfterItHeals(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.Cut(p.a, p.b)
 		write(t, p.client, "bye")
@@ -88,7 +88,7 @@ func TestIsolatedHostReachesOnlyItself(t *testing.T) {
 	})
 }
 
-func TestHealDoesNotEndIsolation(t *testing.T) {
+func TestHealingOnePathDoesNotReconnectIsolatedHost(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.Isolate(p.a)
 		p.net.Heal(p.a, p.b)
@@ -179,7 +179,7 @@ func TestDelayAppliesToEachWriteAndDial(t *testing.T) {
 	})
 }
 
-func TestDelayKeepsOrder(t *testing.T) {
+func TestDelayedDataArrivesInOrder(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.SetDelay(time.Second)
 		write(t, p.client, "slow ")
@@ -205,7 +205,7 @@ func TestHealOneWayRestoresOnlyThatDirection(t *testing.T) {
 	})
 }
 
-func TestLateSegmentsKeepTheirOrder(t *testing.T) {
+func TestExtraDelayOfOneWriteAlsoHoldsBackLaterWrites(t *testing.T) {
 	run(t, func(t *testing.T, p pair) {
 		p.net.SetDelay(10 * time.Millisecond)
 		lates := []time.Duration{200 * time.Millisecond, 0, 0}

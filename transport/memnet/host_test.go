@@ -69,7 +69,7 @@ func TestListenRejectsTakenAndForeignAddresses(t *testing.T) {
 		t.Errorf("listening on port 0 gave %v and %v, want two different real ports", first.Addr(), second.Addr())
 	}
 	ln.Close()
-	listen(t, a, "tcp", ":80") // free again
+	listen(t, a, "tcp", ":80") // The port is free again.
 	wantOp(t, ln.Close(), "close", net.ErrClosed)
 	if _, err := a.DialContext(t.Context(), "tcp", "a:80"); err != nil {
 		t.Errorf("dial after closing the old listener twice = %v, want the new listener to accept", err)
@@ -176,7 +176,7 @@ func TestSetIPMovesAHostAndKeepsItsConnections(t *testing.T) {
 			t.Errorf("LookupHost(b) = %v, want 10.0.0.3", got)
 		}
 
-		a.SetIP("10.0.0.3") // a swap, one step at a time
+		a.SetIP("10.0.0.3") // The hosts swap their addresses, one host at a time.
 		b.SetIP("10.0.0.1")
 		for host, want := range map[*Host]string{a: "10.0.0.3", b: "10.0.0.1"} {
 			ln := listen(t, host, "tcp", want+":90")

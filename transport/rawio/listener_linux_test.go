@@ -77,7 +77,7 @@ func awaitBytes(t *testing.T, fd int) {
 	}
 }
 
-func TestLazyConnIsANetConn(t *testing.T) {
+func TestLazyConnBehavesLikeANetConn(t *testing.T) {
 	for name, wrap := range map[string]func(net.Conn) net.Conn{
 		"by itself":     func(nc net.Conn) net.Conn { return nc },
 		"below NewConn": func(nc net.Conn) net.Conn { return &inTurn{Conn: NewConn(nc)} },
@@ -109,7 +109,7 @@ func (c *inTurn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func TestConnectionJoinsThePollerOnlyWhenItMustWait(t *testing.T) {
+func TestConnectionIsRegisteredWithPollerOnlyWhenItMustWait(t *testing.T) {
 	here, there := lazyPair(t)
 	c, p := NewConn(here).(*conn), make([]byte, 100)
 	_, _ = io.WriteString(there, said)

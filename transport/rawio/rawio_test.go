@@ -94,7 +94,7 @@ func TestWriterObeysDeadlines(t *testing.T) {
 	}
 }
 
-func TestYieldingBacksOffWhileItDoesNotHelp(t *testing.T) {
+func TestYieldBackoffYieldsLessOftenWhileReadsFindNothing(t *testing.T) {
 	always := func(int) bool { return true }
 	never := func(int) bool { return false }
 	for _, c := range []struct {

@@ -185,7 +185,7 @@ func TestWriteLastDeliversEverythingBeforeTheClose(t *testing.T) {
 		_, err2 := here.Read(make([]byte, 1))
 		_, err3 := NewWriter(here).WriteLast([]byte(said))
 		testkit.OK(t, errors.Join(err1, err2, err3, here.Close()))
-		// A reset follows, and other systems then discard the received data.
+		// Closing with unread input sends a reset. Systems other than Linux then discard the data that they have received.
 		if got, _ := io.ReadAll(there); runtime.GOOS == "linux" && string(got) != said {
 			t.Errorf("%q arrived, want %q", got, said)
 		}
@@ -204,7 +204,7 @@ func TestWriteLastDeliversEverythingBeforeTheClose(t *testing.T) {
 	}
 }
 
-// late calls do when c finds nothing to read for the first time.
+// late calls the function do the first time that c finds nothing to read.
 func late(c *conn, do func()) {
 	try, asked := c.attempt, false
 	c.attempt = func(fd uintptr) bool {

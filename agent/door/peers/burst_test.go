@@ -17,7 +17,8 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// newBurstSet returns a set that connects to the agent "owner" with dial, and has a witness that always reaches that agent.
+// newBurstSet returns a set that connects to the agent "owner" with dial. A third agent, the witness, always reports that it reaches
+// "owner".
 func newBurstSet(t *testing.T, dial func(context.Context) (net.Conn, error)) *Set {
 	t.Helper()
 	dir := &Directory{Nodes: map[peer.ID]NodeInfo{"owner": {Status: peer.StatusAlive}, "witness": {Status: peer.StatusAlive}}}
@@ -65,11 +66,12 @@ func requestUpgrade(ctx context.Context, ps *Set) error {
 	return resp.Body.Close()
 }
 
-// TestProbeOvertakesReconnectingWebSockets checks that a door does not mistake its own queue of handshakes for a silent agent. It
-// would close all WebSockets to that agent, and their reconnects would delay the next probe too.
-func TestProbeOvertakesReconnectingWebSockets(t *testing.T) {
+// A door must not mistake its own queue of handshakes for a silent agent. Otherwise it would close all WebSockets to that agent, and
+// their reconnects would delay the next probe too.
+func TestProbeDoesNotQueueBehindReconnectingWebSockets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		port := make(chan struct{}, 2) // At worst, the cluster port dials an address twice at a time, in order of arrival.
+		// This models the cluster port at its slowest: two concurrent dials per address, in order of arrival.
+		port := make(chan struct{}, 2)
 		ps := newBurstSet(t, func(context.Context) (net.Conn, error) {
 			port <- struct{}{}
 			defer func() { <-port }()
@@ -90,7 +92,7 @@ func TestProbeOvertakesReconnectingWebSockets(t *testing.T) {
 	})
 }
 
-func TestConcurrentDialsDependOnClusterSize(t *testing.T) {
+func TestLimitOnConcurrentDialsDependsOnClusterSize(t *testing.T) {
 	for nodes, want := range map[int]time.Duration{3: time.Second, 4: time.Second, 5: 2 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			ps := newBurstSet(t, func(context.Context) (net.Conn, error) {

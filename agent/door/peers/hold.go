@@ -14,26 +14,28 @@ import (
 )
 
 const (
-	// relayedGrace is the least time that WebSockets get to recover while a witness can reach their agent.
+	// relayedGrace is the minimum time for which WebSockets stay open while only another agent (a witness) can reach their agent.
 	relayedGrace = 30 * time.Second
-	// forever is Outage.For of an agent that is known to be gone, so that no hold outlasts it.
+	// forever is the value of Outage.For for an agent that is known to be gone. It exceeds every hold; see Outage.
 	forever = time.Duration(math.MaxInt64)
 	// maxLateness is how late the door's own timers may fire before it distrusts its timeouts.
 	maxLateness = 250 * time.Millisecond
 )
 
-// Outage is what the failed checks of an agent have established. Sessions are held during an outage, because a wait is reversible and
-// lost work is not. Only a failed check ends a hold. The clock alone never does, and neither does gossip, which notices a return late.
+// Outage is what the failed checks of an agent have established. During an outage, each session waits for the agent up to a time limit,
+// called its hold, because moving the session would lose the user's work. A hold expires only at a failed check. Neither the clock nor
+// gossip ends it, because the agent may be back already, and gossip notices that late.
 type Outage struct {
 	Reach Reachability
-	// For is how long no agent has reached it or, with Relayed, how long this door has not. It is 0 until node.fail_after has passed.
+	// For is how long the agent has been unreachable for all agents or, with Relayed, for this door. It is 0 until node.fail_after has
+	// passed.
 	For time.Duration
 }
 
 // EndsSession reports whether a session with the given hold, which is positive, must move.
 func (o Outage) EndsSession(hold time.Duration) bool { return o.Reach == Unreachable && o.For >= hold }
 
-// EndsWebSocket reports whether a WebSocket of such a session must be closed.
+// EndsWebSocket reports whether a WebSocket of a session with the given hold must be closed.
 func (o Outage) EndsWebSocket(hold time.Duration) bool {
 	return o.EndsSession(hold) || o.Reach == Relayed && o.For >= max(hold, relayedGrace)
 }
@@ -41,9 +43,9 @@ func (o Outage) EndsWebSocket(hold time.Duration) bool {
 // outage is an Outage with the details that the next check needs. The zero value describes an agent that responds.
 type outage struct {
 	Outage
-	via       peer.ID       // with Relayed: the agent that can reach it
-	since     time.Time     // when the first failed check began; holds count from here, so none ends early
-	silentFor time.Duration // how long users had waited by then; node.fail_after includes that time
+	via       peer.ID       // with Relayed: the witness that can reach the agent
+	since     time.Time     // when the first failed check began; holds are measured from this time
+	silentFor time.Duration // how long users had already waited at that time, which counts toward node.fail_after
 }
 
 func (o outage) exists() bool { return !o.since.IsZero() }
@@ -52,12 +54,12 @@ func (o outage) exists() bool { return !o.since.IsZero() }
 type check struct {
 	began, ended time.Time
 	failAfter    time.Duration
-	waited       time.Duration // the silence before it began
+	waited       time.Duration // how long the agent had been silent when the check began
 	responded    bool
-	err          error // of the probe
+	err          error // the probe's error
 	reports      []probeResult
-	heard        time.Time // the last data from the agent
-	stalled      bool      // this door was paused or short of CPU time meanwhile
+	heard        time.Time // when data from the agent last arrived
+	stalled      bool      // this door was paused or short of CPU time during the check
 	failed       bool      // gossip considers the agent failed
 	failedSince  time.Time
 }
@@ -68,7 +70,7 @@ func (o outage) after(c check) outage {
 		return o
 	}
 	reach, via := verdict(c.responded, c.reports)
-	if reach == Reachable && c.failed && !c.responded { // Gossip stands in for the witnesses.
+	if reach == Reachable && c.failed && !c.responded { // No witness has responded, so gossip's verdict applies.
 		reach = Unreachable
 	}
 	// Without a verdict from witnesses, any data from the agent during the check shows that it is alive.
@@ -77,12 +79,13 @@ func (o outage) after(c check) outage {
 	}
 	// An agent that refuses connections or says that it stops is not merely silent, so there is nothing to wait for.
 	gone := o.For == forever || upstream.Refused(c.err) || transport.IsAlert(c.err) || errors.Is(c.err, ErrAgentStopping)
-	// The time starts again when no witness reaches the agent any more, because its sessions were served until then.
+	// The outage starts over when no witness reaches the agent any more, because its sessions were served through the witness until
+	// then.
 	if !o.exists() || o.Reach == Relayed && reach != Relayed {
 		quiet, _, _ := checkTimeouts(c.failAfter)
 		o = outage{since: c.began, silentFor: min(c.waited, quiet)}
 	}
-	// A door that has had no requests for the agent need not start the hold from the beginning.
+	// If gossip declared the agent failed before this door's first check, the outage counts from then, or from the agent's last data.
 	if from := later(c.failedSince, c.heard); c.failed && reach == Unreachable && from.Before(o.since) {
 		o.since, o.silentFor = from, 0
 	}
@@ -116,7 +119,7 @@ func (ps *Set) Holds(dir *Directory, node peer.ID, hold time.Duration) bool {
 	switch w := ps.state(node); {
 	case dir.Departed(node), w.Reach == Relayed:
 		return false
-	case w.exists() && w.For != forever && ps.cfg.Now().Sub(w.checked) > firstCheckDelay: // it may have returned since
+	case w.exists() && w.For != forever && ps.cfg.Now().Sub(w.checked) > firstCheckDelay: // The agent may be back by now.
 		return true
 	case w.exists():
 		return w.For < hold || w.Reach == Reachable && dir.failed(node)
@@ -124,8 +127,8 @@ func (ps *Set) Holds(dir *Directory, node peer.ID, hold time.Duration) bool {
 	return dir.failed(node) && ps.cfg.Now().Sub(ps.To(node).Heard()) >= ps.cfg.FailAfter()
 }
 
-// Absence returns the length of a node's last outage. It is known while gossip doubts the node, and afterward if the node was put on
-// standby meanwhile.
+// Absence returns the length of a node's last outage. The length is known while gossip does not consider the node alive, and afterward
+// if the node was put on standby meanwhile.
 func (ps *Set) Absence(node peer.ID) (d time.Duration, known bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -165,7 +168,7 @@ func (ps *Set) Sweep(dir *Directory) {
 // stalls notices when this door has not run for a while, because it was paused or is short of CPU time. The zero value is ready to use.
 type stalls struct {
 	mu   sync.Mutex
-	due  time.Time // of the next tick
+	due  time.Time // when the next tick is due
 	last time.Time // when the last late tick came
 }
 
@@ -183,7 +186,7 @@ func (s *stalls) tick(now time.Time, interval time.Duration) {
 func (s *stalls) since(began, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.last.After(began) || s.isLate(now) // after a pause, the caller may run before the tick
+	return s.last.After(began) || s.isLate(now) // After a pause, the caller may run before the late tick is recorded.
 }
 
 func (s *stalls) isLate(now time.Time) bool { return now.Sub(cmp.Or(s.due, now)) > maxLateness }

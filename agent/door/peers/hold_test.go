@@ -13,14 +13,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestOutageAfterACheck(t *testing.T) {
+func TestEachCheckStartsExtendsOrEndsAnOutage(t *testing.T) {
 	at := func(s int) time.Time { return time.Unix(1000+int64(s), 0) }
 	no, yes := []probeResult{{"w", false}}, []probeResult{{"w", true}}
 	silent := outage{Outage: Outage{Unreachable, 5 * time.Second}, since: at(0)}
 	relayed := outage{Outage: Outage{Relayed, 5 * time.Second}, since: at(0)}
 	for name, c := range map[string]struct {
 		before outage
-		check  check // from second 9 to second 10
+		check  check // the check runs from second 9 to second 10
 		want   Outage
 	}{
 		"first check":                 {outage{}, check{reports: no}, Outage{Unreachable, time.Second}},
@@ -46,8 +46,8 @@ func TestOutageAfterACheck(t *testing.T) {
 	}
 }
 
-// A pause of the process looks like a jump of its clock.
-func TestStalledDoorBlamesNoPeer(t *testing.T) {
+// The test simulates a pause of the door's process by a jump of its clock.
+func TestPausedDoorDoesNotDeclareOtherAgentUnreachable(t *testing.T) {
 	for _, pause := range []time.Duration{0, time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			var paused atomic.Int64
@@ -86,8 +86,8 @@ func TestLongCheckNoticesAnAgentThatHasReturned(t *testing.T) {
 	})
 }
 
-// Otherwise a door that stalls twice a minute would never give up on a dead node.
-func TestLongCheckCountsDespiteAnEarlyStall(t *testing.T) {
+// Otherwise a door that stalls twice a minute would never declare a dead node unreachable.
+func TestResultOfLongCheckAppliesEvenIfDoorPausedEarlyInIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var paused atomic.Int64
 		ps := newBurstSet(t, func(context.Context) (net.Conn, error) { return deafAgent(), nil })
@@ -103,7 +103,7 @@ func TestLongCheckCountsDespiteAnEarlyStall(t *testing.T) {
 	})
 }
 
-func TestOldCheckDoesNotEndAHold(t *testing.T) {
+func TestRequestWaitsForNewCheckIfLastFailedCheckIsOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ps := newBurstSet(t, func(context.Context) (net.Conn, error) { return healthyAgent(), nil })
 		ps.cfg.OnChange = func(Reachability) {}

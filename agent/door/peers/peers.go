@@ -42,15 +42,16 @@ const (
 	MaxCallBytes = 64 << 10        // maximum body size of a control call
 	peerDial     = 5 * time.Second // timeout for connecting to another agent, including the handshake
 
-	// peerDials limits the concurrent dials to one agent. The cluster port queues most of them in order of arrival, so a higher
-	// limit would make probes wait there behind WebSockets. With a lower one, requests would never overflow to the trunk; see
-	// upstream.Config.Crowd.
+	// peerDials limits the concurrent dials to one agent. The cluster port queues most dials in order of arrival, so with a higher
+	// limit, probes would wait in that queue behind WebSockets. With a lower limit, too few dials would be in progress for requests to
+	// switch to the trunk; see upstream.Config.Crowd.
 	peerDials = 4
-	// smallClusterDials is the limit in a cluster of up to smallCluster nodes. There the WebSockets of a lost node all go to one or
-	// two agents, and the port runs most of those dials at once.
+	// smallClusterDials replaces peerDials in a cluster of up to smallCluster nodes. It is higher, because the WebSockets of a lost
+	// node then all go to one or two agents. transport.Port allows that many concurrent session dials to one address.
 	smallClusterDials = 8
 	smallCluster      = 4
-	// siteDials is the limit for an agent in another site. Such dials take two long round trips and bypass the port's queue.
+	// siteDials replaces peerDials for an agent in another site. Such dials take two long round trips, and the cluster port does not
+	// queue them.
 	siteDials = 64
 )
 
@@ -146,7 +147,7 @@ type Config struct {
 	OnOutage func(peer.ID, Outage) // called after each check that finds an agent not directly reachable
 
 	Go        func(func()) bool // starts a goroutine that the door waits for, or returns false if the door is closing
-	Now, Wall func() time.Time  // monotonic, and the machine's clock
+	Now, Wall func() time.Time  // Now is a monotonic clock, and Wall is the machine's clock
 	Log       zerolog.Logger
 }
 
@@ -255,9 +256,9 @@ func (ps *Set) call(ctx context.Context, node peer.ID, r upstream.Request, in, o
 
 const (
 	warmPeers   = 16               // agents to which a door keeps a connection; it dials the others on demand
-	warmFor     = 40 * time.Second // an idle connection is used again after this time, before the pool closes it
-	warmMost    = 8                // requests begun in one sweep, because all doors do the same when a cluster starts
-	warmTimeout = 4 * peerDial     // long, because giving up on a slow agent costs it another handshake
+	warmFor     = 40 * time.Second // idle time after which Warm sends a request, so that the pool keeps the connection
+	warmMost    = 8                // requests per call of Warm; limited because all doors dial at once when a cluster starts
+	warmTimeout = 4 * peerDial     // long, because a timeout costs a slow agent another handshake
 )
 
 // Warm keeps a connection open to each of warmNodes. Without one, the first placement queries of a burst would wait for a TLS
@@ -266,7 +267,7 @@ func (ps *Set) Warm(dir *Directory) {
 	begun := 0
 	for id := range warmNodes(ps.cfg.Self, dir) {
 		if s, _ := ps.Reach(id); s != Reachable {
-			continue // it is being checked anyway
+			continue // the reachability checks connect to this agent anyway
 		}
 		if dir.Nodes[id].Status != peer.StatusAlive || ps.To(id).UsedWithin(warmFor) {
 			continue
@@ -277,13 +278,14 @@ func (ps *Set) Warm(dir *Directory) {
 		ps.cfg.Go(func() {
 			defer ps.warming.Delete(id)
 			if !ps.sendWarmingRequest(id) {
-				select { // doors must not retry in step
+				select { // A random delay keeps the doors from all retrying at the same moment.
 				case <-time.After(rand.N(MaxCheckDelay)):
 				case <-ps.ctx.Done():
 				}
 			}
 		})
-		if begun++; begun == warmMost || len(dir.Nodes) > warmPeers { // A large cluster that starts has more urgent handshakes.
+		// In a large cluster, warm only one connection per call, because other handshakes are more urgent while the cluster starts.
+		if begun++; begun == warmMost || len(dir.Nodes) > warmPeers {
 			return
 		}
 	}
@@ -307,9 +309,9 @@ func (ps *Set) sendWarmingRequest(id peer.ID) bool {
 	return err == nil && resp.Status == http.StatusOK
 }
 
-// warmNodes returns the next warmPeers nodes with engines after self, in the order of their IDs and without lost ones.
-// Nodes in self's own site come first, because its sessions go there.
-// Each agent is thus kept warm by about as many doors, however large the cluster is.
+// warmNodes returns the nodes to which self keeps a connection: the next warmPeers nodes after self in the order of their IDs, counting
+// only nodes that have engines and are not lost. Nodes in self's own site come first, because its sessions go there. Each agent thus
+// gets such connections from about warmPeers doors, however large the cluster is.
 func warmNodes(self peer.ID, dir *Directory) map[peer.ID]bool {
 	nodes := dir.NodesWithEngines()
 	maps.DeleteFunc(nodes, func(id peer.ID, _ bool) bool { return id == self || Gone(dir.Nodes[id].Status) })

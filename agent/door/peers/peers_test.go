@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestVerdictCombinesProbeAndWitnessReports(t *testing.T) {
+func TestReachabilityIsDerivedFromProbeAndWitnessReports(t *testing.T) {
 	for name, c := range map[string]struct {
 		here  bool
 		words []probeResult
@@ -48,8 +48,8 @@ func TestCheckDelayDoublesUpToALimit(t *testing.T) {
 	}
 }
 
-// TestPeerProbesAreShared checks that callers share a running or recent probe.
-func TestPeerProbesAreShared(t *testing.T) {
+// Callers must share a probe that is running or has ended recently.
+func TestWitnessReusesRunningOrRecentProbe(t *testing.T) {
 	var probes peerProbes
 	now := time.Unix(1000, 0)
 	clock := func() time.Time { return now }
@@ -93,7 +93,7 @@ func TestPeerProbesAreShared(t *testing.T) {
 	}
 }
 
-func TestDoorsChooseStableWarmAndDifferentWitnesses(t *testing.T) {
+func TestWitnessChoiceIsStablePrefersConnectedAgentsAndSpreadsLoad(t *testing.T) {
 	var all []peer.ID
 	warm := map[peer.ID]bool{}
 	for i := range 26 {
@@ -124,7 +124,7 @@ func TestDoorsChooseStableWarmAndDifferentWitnesses(t *testing.T) {
 	}
 }
 
-func TestDoorKeepsNextSixteenLiveNodesWarm(t *testing.T) {
+func TestDoorKeepsConnectionsToNextSixteenLiveNodes(t *testing.T) {
 	id := func(i int) peer.ID { return peer.ID(fmt.Sprintf("n%02d", i)) }
 	dir := &Directory{Nodes: map[peer.ID]NodeInfo{}}
 	for i := range 40 {

@@ -44,14 +44,17 @@ const (
 
 // Limits that do not depend on node.fail_after.
 const (
-	watchInterval   = 100 * time.Millisecond
-	restInterval    = 250 * time.Millisecond // used while no check can be due sooner; every other tick coincides with other periodic jobs
+	watchInterval = 100 * time.Millisecond
+	// restInterval replaces watchInterval while no check can be due sooner. Every other tick coincides with other periodic jobs.
+	restInterval    = 250 * time.Millisecond
 	checkEvery      = time.Second            // how often the kernel is asked about connections with a waiting request
 	firstCheckDelay = 500 * time.Millisecond // initial delay between checks of an unreachable agent
 	MaxCheckDelay   = 4 * time.Second        // maximum delay; see checkDelay
-	probeAgain      = 2 * time.Second        // interval of the further probes in a long check
-	maxWitnesses    = 4                      // witnesses also start their own check, before their users are affected
-	maxReachTime    = time.Minute            // the longest probe that another agent may request
+	probeAgain      = 2 * time.Second        // how often a probe is repeated while it gets no response
+	// maxWitnesses is how many other agents are asked to probe a silent agent. Each also starts its own check, before its users are
+	// affected.
+	maxWitnesses = 4
+	maxReachTime = time.Minute // the longest probe that another agent may request
 )
 
 // checkDelay returns the delay before the next check after the given number of consecutive failures. It is also how long a witness
@@ -102,7 +105,7 @@ func (v *peerWatch) Reach(id peer.ID) (Reachability, peer.ID) {
 func (v *peerWatch) Watching() bool { return v.any.Load() }
 
 // IsLost reports whether a node was removed, was declared lost by gossip, or is unreachable for both this door and a witness. That is
-// enough to avoid the node, but not to give up its sessions; see Expired.
+// enough to avoid the node, but not to move its sessions; see Expired.
 func (ps *Set) IsLost(dir *Directory, node peer.ID) bool {
 	info, known := dir.Nodes[node]
 	if !known || Gone(info.Status) {
@@ -216,7 +219,8 @@ func (ps *Set) startDueChecks() time.Duration {
 	ask, longest := ps.due(dir, now), time.Duration(0)
 	for id, pool := range ps.All() {
 		silent := ps.silence(id, pool, now)
-		// A response that has begun may pause for any time, so it is a reason for a check only if gossip raises doubts.
+		// A response that has begun may pause for any length of time, so such a pause triggers a check only if gossip considers the
+		// agent failed.
 		if silent >= quiet || dir.failed(id) && now.Sub(pool.Heard()) >= quiet && pool.Busy() {
 			ask = append(ask, id)
 		}
@@ -251,14 +255,15 @@ func (ps *Set) Check(id peer.ID) <-chan struct{} {
 // runCheck performs a reachability check, and aborts the requests and WebSockets that have waited long enough for the agent.
 func (ps *Set) runCheck(id peer.ID) {
 	last, pool := ps.state(id), ps.To(id)
-	if last.exists() { // Held requests want one check after another, and a probe can fail at once.
+	// Space the checks out. Waiting requests trigger one check after another, and a probe can fail at once.
+	if last.exists() {
 		select {
 		case <-time.After(last.began.Add(firstCheckDelay).Sub(ps.cfg.Now())):
 		case <-ps.ctx.Done():
 		}
 	}
 	c := check{began: ps.cfg.Now(), failAfter: ps.cfg.FailAfter()}
-	// An agent with only idle WebSockets may have been well until just now, so little of that silence counts.
+	// An agent with only idle WebSockets may have been healthy until just now, so at most firstCheckDelay of that silence counts.
 	c.waited = min(ps.silence(id, pool, c.began), max(pool.Silence(), firstCheckDelay))
 	c.responded, c.reports, c.err = ps.examine(id, pool, c.began)
 	c.ended, c.heard = ps.cfg.Now(), pool.Heard()
@@ -280,8 +285,8 @@ func (ps *Set) runCheck(id peer.ID) {
 	switch {
 	case c.responded || c.stalled:
 	case o.Reach == Reachable:
-		// If this door is cut off, it has no witnesses, and gossip can take minutes. A new user has no work to lose, so a request on
-		// an open connection gets only as long as a dial.
+		// If this door is cut off, no witness responds, and gossip can take minutes. A new user has no work to lose, so requests that
+		// another node could serve are aborted after peerDial, as a dial would be.
 		if pool.Silence() >= peerDial {
 			pool.CutMovable()
 		}

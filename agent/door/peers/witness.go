@@ -100,7 +100,8 @@ func (ps *Set) ServeReach(q ReachRequest) (ReachResponse, error) {
 	}
 	began := ps.cfg.Now()
 	reaches := ps.probes.reaches(q.Node, within, ps)
-	if !reaches && ps.stalls.since(began.Add(-MaxCheckDelay), ps.cfg.Now()) { // the result may be that old
+	// A cached result may be as old as MaxCheckDelay, so a stall of this door within that time makes it unreliable.
+	if !reaches && ps.stalls.since(began.Add(-MaxCheckDelay), ps.cfg.Now()) {
 		return ReachResponse{}, errors.New("this agent was too slow itself to judge another one")
 	}
 	return ReachResponse{Reaches: reaches}, nil

@@ -112,7 +112,7 @@ func (s advertiseSpec) choose(ifaces []Interface, prev Previous) (netip.Addr, er
 	if slices.ContainsFunc(found, func(c candidate) bool { return c.addr == prev.Addr }) {
 		return prev.Addr, nil
 	}
-	// The previous address may return, unless the operator has chosen another network since.
+	// The machine may get its previous address back, unless the operator has chosen another network since.
 	expected := prev.Addr.IsValid() && (s.iface != "" || s.accepts(Interface{}, prev.Addr))
 	// Without a spec, a container bridge could be the only candidate while the real network is still coming up.
 	if expected && s.iface == "" && !s.network.IsValid() {

@@ -144,8 +144,8 @@ func TestTemporaryStartErrorsAreNotMarkedPermanent(t *testing.T) {
 	}
 }
 
-// A contact that cannot be reached must not be blamed on --advertise or --bind.
-func TestUnreachableContactIsNotAMissingLocalAddress(t *testing.T) {
+// A --join address that cannot be reached must not be blamed on --advertise or --bind.
+func TestDialErrorsAreNotReportedAsMissingLocalAddress(t *testing.T) {
 	for _, cause := range []error{&net.DNSError{Name: "n2"}, &net.OpError{Op: "dial", Err: syscall.EADDRNOTAVAIL}} {
 		if IsAddressMissing(fmt.Errorf("join: %w", cause)) {
 			t.Errorf("IsAddressMissing(%v) = true, want false", cause)

@@ -27,7 +27,7 @@ func load(t *testing.T, text string) Layer {
 	return l
 }
 
-func TestEveryFieldCanBeSetByEverySource(t *testing.T) {
+func TestEveryFieldCanBeSetByFlagEnvironmentAndFile(t *testing.T) {
 	// Duration fields need a duration, boolean fields true or false, the others take any text.
 	value := func(f Field) string {
 		if f.IsBool() {
@@ -110,7 +110,7 @@ func TestFlagsOverrideEnvironmentFileAndDefaults(t *testing.T) {
 	}
 }
 
-func TestSocketFollowsTheDataDirectory(t *testing.T) {
+func TestDefaultSocketPathDependsOnDataDirectory(t *testing.T) {
 	user := Facts{UserDir: "/home/ada/.local/share"}
 	service := Facts{StateDir: "/var/lib/usher", RuntimeDir: "/run/usher"}
 	dir, socket := map[string][]string{"data-dir": {"/srv/a"}}, map[string][]string{"data-dir": {"/srv/a"}, "socket": {"/tmp/s"}}
@@ -140,7 +140,7 @@ func TestSocketFollowsTheDataDirectory(t *testing.T) {
 	}
 }
 
-func TestOffDisablesTheAPIAndNoneTheEngines(t *testing.T) {
+func TestValuesOffAndNoneDisableAPIAndEngines(t *testing.T) {
 	c, _, err := Merge(Flags(map[string][]string{"api": {"off"}, "engine": {"none"}}), Defaults(rootFacts()))
 	testkit.OK(t, err)
 	if c.API.Listen != "" || c.HasEngines() || c.Engines != nil {
@@ -151,8 +151,8 @@ func TestOffDisablesTheAPIAndNoneTheEngines(t *testing.T) {
 	}
 }
 
-// Released versions serve users with more engines than the node table accepts.
-func TestManyEnginesAreValid(t *testing.T) {
+// The node table accepts fewer engines than this, but released versions serve users with such a configuration, so it must stay valid.
+func TestConfigurationWithSeventeenEnginesIsValid(t *testing.T) {
 	c, _, err := Merge(Defaults(rootFacts()))
 	testkit.OK(t, err)
 	for i := range 17 {
@@ -211,7 +211,7 @@ func TestPrintedConfigurationLoadsBackUnchanged(t *testing.T) {
 	}
 }
 
-func TestInvalidFilesGiveTheirGoldenErrors(t *testing.T) {
+func TestInvalidFilesAreReportedWithProblemAndNextStep(t *testing.T) {
 	entries, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(entries) == 0 {
 		t.Fatalf("Glob found no files in testdata/bad (%v), want some", err)

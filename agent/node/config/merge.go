@@ -127,7 +127,7 @@ type Facts struct {
 
 	// The remaining fields apply only to Windows.
 	Home     string // %ProgramData%\usher
-	UserNode bool   // there is a node under UserDir but none under Home, so that one remains the default
+	UserNode bool   // there is a node under UserDir but none under Home, so UserDir remains the default
 	Service  bool
 }
 

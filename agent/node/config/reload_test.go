@@ -7,7 +7,7 @@ import (
 )
 
 // No change may be ignored silently, including one to a key that is added later.
-func TestEveryChangeIsAppliedOrPending(t *testing.T) {
+func TestReloadAppliesEachChangedKeyOrListsItAsNeedingRestart(t *testing.T) {
 	running := Config{Door: Door{TLSCerts: []string{"a"}}, API: API{TLSCert: "a"}}
 	for _, f := range Fields() {
 		wanted := running
@@ -25,7 +25,7 @@ func TestEveryChangeIsAppliedOrPending(t *testing.T) {
 	}
 }
 
-func TestSwitchingTLSNeedsARestart(t *testing.T) {
+func TestTurningTLSOnOrOffNeedsARestart(t *testing.T) {
 	with := Config{Door: Door{TLSCerts: []string{"a"}, TLSKeys: []string{"b"}}, API: API{TLSCert: "a", TLSKey: "b"}}
 	for _, c := range [][2]Config{{with, {}}, {{}, with}} {
 		if _, applied, pending := c[0].Reloaded(c[1]); len(applied) != 0 || len(pending) != 4 {

@@ -139,7 +139,7 @@ func (v *validator) api(a API) {
 	case (a.TLSCert == "") != (a.TLSKey == "") && needsKey(a.TLSCert):
 		v.add("api.tls_cert", "give both --api-cert and --api-key, or neither", "a certificate and its key must be given together")
 	}
-	// A key without a certificate has been reported above, and needs no second problem.
+	// A key without a certificate has been reported above, so it is not reported again here.
 	if a.Listen != "" && v.listen("api.listen", a.Listen) && !a.HasTLS() && a.TLSKey == "" && !isLoopback(a.Listen) {
 		v.add("api.listen", "give --api-cert and --api-key or --api-tls internal, or listen on 127.0.0.1",
 			"%s can be reached from other machines, and tokens must not be sent unencrypted", a.Listen)

@@ -39,7 +39,7 @@ func describe(c *x509.Certificate) string {
 	return b.String()
 }
 
-func TestCertificateFieldsMatchTheGoldenFile(t *testing.T) {
+func TestCAAndNodeCertificatesKeepTheirFieldsAndGetRandomSerials(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	n := testNode(t, ca, testPending(t, testID), peer.ClassServer, testTime())
 	leaf, err := n.Leaf()
@@ -53,7 +53,7 @@ func TestCertificateFieldsMatchTheGoldenFile(t *testing.T) {
 	}
 }
 
-func TestParseCAAcceptsOnlyAMatchingPair(t *testing.T) {
+func TestParseCAAcceptsOnlyMatchingCertificateAndKey(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	back, err := ParseCA(ca.CertDER(), ca.KeyDER())
 	testkit.OK(t, err)

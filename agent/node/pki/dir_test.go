@@ -141,7 +141,7 @@ func TestInterruptedSaveLeavesNoPartialIdentity(t *testing.T) {
 		t.Run("another identity, "+name, func(t *testing.T) {
 			d, ca, _ := newClusterDir(t)
 			n := testNode(t, ca, testPending(t, "bbbbbbbbbbbbbbbb"), peer.ClassServer, testTime())
-			if name == datadir.Authorities { // otherwise its content does not change
+			if name == datadir.Authorities { // Only a new CA changes this file, and Save skips unchanged files.
 				ca = testCA(t, testCluster, "paris", testTime())
 				n = testNode(t, ca, testPending(t, "bbbbbbbbbbbbbbbb"), peer.ClassServer, testTime())
 			}

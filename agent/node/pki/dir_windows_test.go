@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-func TestPublicDirectoryIsProtectedOnlyIfEmpty(t *testing.T) {
+func TestOpenDirRemovesPublicAccessOnlyFromEmptyDirectory(t *testing.T) {
 	for file, want := range map[string]struct{ opens, public bool }{
 		"": {true, false}, "notes": {false, true}, datadir.NodeKey: {true, true},
 	} {

@@ -77,7 +77,7 @@ type enrollReply struct {
 // ErrNoCluster means that a machine is waiting for a cluster too. See AnswerNoCluster.
 var ErrNoCluster = errors.New("it has no cluster yet")
 
-// noClusterNonce is public, so the response that it yields protects against accidents, not against attacks.
+// noClusterNonce is the nonce of AnswerNoCluster. It is public, so anyone can forge that response, which only guards against accidents.
 const noClusterNonce = "no cluster"
 
 // AnswerNoCluster listens on bind, and makes Enroll at that address fail with ErrNoCluster until Close is called.
@@ -124,7 +124,8 @@ func requestToken(conn *tls.Conn, secret ClusterSecret, e Enrollment) (string, e
 // enroll responds to an enrollment. A caller without the secret gets an empty response.
 func (s *joinServer) enroll(ctx context.Context, conn net.Conn, f enrollFrame, log zerolog.Logger) enrollReply {
 	refuse := func(err error) enrollReply {
-		if from := addrOf(conn).String(); !s.refusals.exceeded(from, time.Now()) { // Anyone can cause this line.
+		// Anyone can cause this warning, so its rate is limited.
+		if from := addrOf(conn).String(); !s.refusals.exceeded(from, time.Now()) {
 			s.refusals.record(from, time.Now())
 			log.Warn().Err(err).Msg("enrollment refused")
 		}

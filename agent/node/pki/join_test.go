@@ -19,8 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// goldenRequest is always the same; its CSR is a file, because a new one would have another
-// signature.
+// goldenRequest returns a fixed join request. Its CSR is read from a file, because a new CSR would have a different signature.
 func goldenRequest(t testing.TB) JoinRequest {
 	t.Helper()
 	path := filepath.Join("testdata", "request.csr")
@@ -54,7 +53,7 @@ func goldenError() *JoinError {
 	return &JoinError{Code: JoinExpired, Message: "the join token expired", Next: "make a new one"}
 }
 
-func TestJoinFramesMatchTheGoldenFiles(t *testing.T) {
+func TestJoinRequestsAndResponsesKeepTheirWireFormat(t *testing.T) {
 	for name, v := range map[string]any{
 		"join_request.golden.json": goldenRequest(t),
 		"join_answer.golden.json":  joinReply{Answer: goldenAnswer()},
@@ -116,7 +115,7 @@ func TestReadFrameRejectsOversizedAndMalformedFrames(t *testing.T) {
 	}
 }
 
-func TestMalformedJoinRequestsGetTheRightCode(t *testing.T) {
+func TestMalformedJoinRequestsAreRejectedWithMatchingErrorCode(t *testing.T) {
 	forged := bytes.Clone(goldenRequest(t).CSR)
 	forged[len(forged)-1] ^= 1
 	cases := []struct {
@@ -170,7 +169,7 @@ func TestMalformedJoinRequestsGetTheRightCode(t *testing.T) {
 	}
 }
 
-func TestKeyHashIsTheSameInEveryForm(t *testing.T) {
+func TestKeyHashIsEqualForCSRPendingNodeAndCertificate(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	p := testPending(t, testID)
 	n := testNode(t, ca, p, peer.ClassServer, testTime())

@@ -204,7 +204,7 @@ func TestJoinTriesEveryAddressAndResolvesAgain(t *testing.T) {
 	})
 }
 
-func TestJoinGivesUpWithItsContext(t *testing.T) {
+func TestJoinReturnsLastFailureWhenItsContextExpires(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		c := newFakeCluster(t, testCluster, "paris")
 		ctx, cancel := context.WithTimeout(l.ctx, time.Minute)
@@ -353,7 +353,7 @@ func TestContainsSecretFindsEveryEncoding(t *testing.T) {
 	}
 }
 
-// These peers are rejected too, but the errors are temporary.
+// These servers are rejected like those of other clusters, but Join treats the errors as temporary.
 func TestSecretIsNotSentToUnverifiedServers(t *testing.T) {
 	t.Run("an edge", func(t *testing.T) {
 		testJoin(t, func(t *testing.T, l *joinTest) {

@@ -50,7 +50,7 @@ func ServeJoins(ctx context.Context, ln net.Listener, handler JoinHandler, log z
 	s := joinServer{handler: handler, log: log}
 	defer s.work.Wait()
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // before waiting for open connections
+	defer cancel() // Cancel first, so that s.work.Wait does not wait for open connections.
 	defer closeOnDone(ctx, ln)()
 	// Take the slot before accepting, so that joins beyond the limit wait in the listener's backlog.
 	slots := make(chan struct{}, maxJoins)
@@ -140,7 +140,7 @@ func (s *joinServer) serve(ctx context.Context, conn net.Conn) {
 	s.reply(conn, reply, log)
 }
 
-// admit calls the handler with a deadline that expires before the joining machine gives up.
+// admit calls the handler with a deadline that expires before the joining machine's own timeout.
 func (s *joinServer) admit(ctx context.Context, r JoinRequest, remote net.Addr) joinReply {
 	ctx, cancel := context.WithTimeout(ctx, joinAnswerTimeout)
 	defer cancel()

@@ -35,8 +35,8 @@ import (
 //	  |-- proof, certificates, signature --------------->|  the same key?
 //	  |<- proof, or none --------------------------------|
 //
-// A cluster that has changed its license cannot prove that with the old key. We accept it if it
-// authenticates with the CA that it had when it proved the license: by the signature, or by TLS.
+// A cluster that has changed its license can no longer prove anything with the old key. The change is trusted if that cluster
+// authenticates with the CA that it had when it proved the license: the caller by its signature, the answerer by TLS.
 
 // License is what a cluster needs to compare its license with that of others. It is immutable.
 type License struct {
@@ -98,7 +98,7 @@ const (
 	bindingLen      = 32
 	licenseLabel    = "usher license twin 1"
 
-	// Each MAC or signature includes its purpose, so that it cannot be replayed to its author.
+	// Each MAC or signature includes its purpose, so that it cannot be sent back to its author as the other side's proof.
 	callerProves   = "caller proves"
 	callerSigns    = "caller signs"
 	answererProves = "answerer proves"
@@ -213,7 +213,7 @@ func (t *transcript) verifyAnswerer(l *License, p licenseProof, chain []*x509.Ce
 		return LicenseProved
 	}
 	known := l.KnownAuthority(t.answerer.Claim.Cluster)
-	// An answerer without our license sends no proof at all. One that sends a wrong proof has not withdrawn its claim.
+	// An answerer without our license sends no proof at all. A wrong proof therefore does not show that the license is gone.
 	if len(p.Proof) > 0 || known == nil || !isServerOf(chain, t.answerer.Claim.Cluster, known, l.Now) {
 		return LicenseUnproved
 	}

@@ -239,7 +239,7 @@ func TestRelayedLicenseProofsAreInvalid(t *testing.T) {
 	})
 }
 
-func TestProofIsBoundToDirectionConnectionAndClaims(t *testing.T) {
+func TestLicenseProofChangesWithRoleConnectionAndClusterDetails(t *testing.T) {
 	talk := func() *transcript {
 		hello := func(b byte) licenseHello {
 			return licenseHello{
@@ -315,7 +315,7 @@ func TestLicenseGoneVerdictNeedsThePrivateKey(t *testing.T) {
 	}
 }
 
-func TestFailuresAreLimitedPerAddressAndMinute(t *testing.T) {
+func TestFailedLicenseProofsAreLimitedPerAddressAndMinute(t *testing.T) {
 	var tr failureLimiter
 	now := testTime()
 	for range maxFailuresPerMinute {

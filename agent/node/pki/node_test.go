@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-func TestRenewalIsDueFromHalfTheLifetime(t *testing.T) {
+func TestCertificateRenewalIsDueInSecondHalfOfLifetime(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range []struct {
 		name       string

@@ -57,7 +57,7 @@ func TestSealedDataOpensOnlyWithItsKeyAndName(t *testing.T) {
 	}
 }
 
-func TestDataKeyRefusesUnsafeUse(t *testing.T) {
+func TestDataKeyRejectsZeroKeyShortRandomnessAndJSONEncoding(t *testing.T) {
 	if _, err := (DataKey{}).Seal(stream(1), "x", nil); err == nil {
 		t.Error("Seal with the zero key succeeded, want an error")
 	}

@@ -21,7 +21,7 @@ func testTokens(t testing.TB) (JoinToken, APIToken) {
 	return j, a
 }
 
-func TestTokensMatchTheGoldenFile(t *testing.T) {
+func TestJoinAndAPITokensKeepTheirTextFormatAndHash(t *testing.T) {
 	j, a := testTokens(t)
 	testkit.Golden(t, "testdata/tokens.golden", fmt.Appendf(nil, "join %s\nid   %s\nhash %x\n\napi  %s\nid   %s\nhash %x\n",
 		j.Reveal(), j.ID(), j.Hash(), a.Reveal(), a.ID(), a.Hash()))

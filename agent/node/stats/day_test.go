@@ -52,7 +52,7 @@ func TestDayAggregatesMinutesIntoStepsWithGaps(t *testing.T) {
 	}
 }
 
-func TestOtherNodesStatisticsOnlyFillGaps(t *testing.T) {
+func TestStatisticsFromOtherNodesOnlyFillMissingMinutes(t *testing.T) {
 	var other, d Day
 	for m := range 6 {
 		if m != 1 {
@@ -182,7 +182,7 @@ func TestAbsencesAreAdoptedFromOtherNodes(t *testing.T) {
 	}
 }
 
-func TestBriefIsolationDoesNotEvictLongerAbsences(t *testing.T) {
+func TestManyShortAbsencesDoNotEvictLongerOnes(t *testing.T) {
 	var a Absences
 	a.Fill([]api.Figures{{Absences: []api.Absence{absence("long", 1, 20), absence("down", 2, 0)}}}, minuteAt(30))
 	for i, status := range []peer.Status{peer.StatusFailed, peer.StatusAlive} {

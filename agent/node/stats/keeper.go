@@ -12,8 +12,8 @@ import (
 
 const (
 	sampleEvery = 5 * time.Second
-	// settled is how long to wait after the end of a minute for its reports. In clusters of hundreds of nodes some arrive later,
-	// and those nodes' previous minute is used instead.
+	// settled is how long to wait after the end of a minute for its reports. In clusters of hundreds of nodes, some reports arrive
+	// later. For the nodes that sent them, the values of the previous minute are used instead.
 	settled = 10 * time.Second
 )
 

@@ -104,7 +104,7 @@ func TestSyntaxErrorMarksPositionWithCaret(t *testing.T) {
 	}
 }
 
-func TestMatchingRulesWithLowestNumberApplyTogether(t *testing.T) {
+func TestAllMatchingRulesWithTheLowestPriorityNumberMustHold(t *testing.T) {
 	s := New([]Rule{
 		{"not-central", "*", "!node.is_central", 100},
 		{"named", "*", "node.name != 'n3'", 100},

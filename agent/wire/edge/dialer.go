@@ -22,9 +22,11 @@ import (
 
 const (
 	sparesPerEdge = 16
-	maxExtras     = maxHandshakes/4 - sparesPerEdge // further spares in a burst; an edge refuses more handshakes from one address
-	extraPings    = 10                              // an unused extra spare closes after this many pings
-	redialEvery   = time.Second
+	// maxExtras limits the spares that are added in a burst, so that all spares together stay within the handshakes that an edge allows
+	// from one address.
+	maxExtras   = maxHandshakes/4 - sparesPerEdge
+	extraPings  = 10 // an unused extra spare closes after this many pings
+	redialEvery = time.Second
 )
 
 var (
@@ -32,12 +34,13 @@ var (
 	errUnused       = errors.New("the spare is no longer needed")
 )
 
-// Dialer keeps a door's spare connections to the edges. It is safe for concurrent use.
+// Dialer keeps a door's spares: idle connections to the edges, each ready to carry one user. It is safe for concurrent use.
 type Dialer struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Serve takes over a user's connection, and must not block. The header has a valid source, but that is only the edge's claim.
+	// Serve takes over a user's connection, and must not block. The header's source address is valid, but only the edge vouches for it.
 	Serve func(net.Conn, proxyproto.Header)
-	// Backup reports whether edges should prefer other doors. The door stays connected, because only an edge knows if it has another.
+	// Backup reports whether edges should prefer other doors. A backup door stays connected, because only an edge knows whether it has
+	// another door to use.
 	Backup func() bool
 	Log    zerolog.Logger
 
@@ -52,12 +55,12 @@ type Dialer struct {
 type link struct {
 	address     string
 	tls         *tls.Config
-	users       context.Context    // ends the connections that carry users
-	cut, retire context.CancelFunc // cut closes all connections, and retire only the spares
+	users       context.Context    // canceled to close the connections that carry users
+	cut, retire context.CancelFunc // cut closes all connections; retire closes only the spares
 	turn        chan struct{}      // makes the spares redial one at a time
 	extras      chan struct{}      // holds a value for each extra spare
 
-	// Dialer.mu guards these.
+	// Dialer.mu guards the fields below.
 	heard time.Time
 	err   error // nil while the edge responds
 }
@@ -83,7 +86,7 @@ func (d *Dialer) Set(addresses []string, secret string) {
 	}
 }
 
-// open starts to keep spares at an edge.
+// open creates the link to an edge and starts dialing its spares.
 func (d *Dialer) open(address string) *link {
 	users, cut := context.WithCancel(context.Background())
 	spares, retire := context.WithCancel(users)
@@ -157,7 +160,7 @@ func (d *Dialer) keepSpare(ctx context.Context, l *link) {
 	}
 }
 
-// grow adds an extra spare, unless there are too many. It is replaced only as long as it is in demand.
+// grow adds an extra spare, unless there are maxExtras already. The spare is replaced only as long as it is in demand; see offer.
 func (d *Dialer) grow(ctx context.Context, l *link) {
 	select {
 	case l.extras <- struct{}{}:
@@ -167,13 +170,14 @@ func (d *Dialer) grow(ctx context.Context, l *link) {
 	d.running.Go(func() {
 		defer func() { <-l.extras }()
 		for inDemand := true; inDemand; {
-			inDemand, _ = d.offer(ctx, l, extraPings) // The permanent spares report failures.
+			inDemand, _ = d.offer(ctx, l, extraPings) // The error is ignored, because keepSpare reports failures.
 		}
 	})
 }
 
-// offer dials one spare, and passes it to Serve if it gets a user within maxPings. A spare that is taken before its second ping is in
-// demand, and adds another. The spares thus double with each round trip of a burst, until they last for about a second.
+// offer dials one spare, and passes it to Serve if it gets a user within maxPings. If a user takes the spare before its second ping,
+// the spare is in demand, and offer adds an extra one. During a burst, the number of spares thus doubles with each round trip, until a
+// spare waits about a second for its user.
 func (d *Dialer) offer(ctx context.Context, l *link, maxPings int) (inDemand bool, err error) {
 	dialing, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -184,7 +188,7 @@ func (d *Dialer) offer(ctx context.Context, l *link, maxPings int) (inDemand boo
 	c, keep := tls.Client(nc, l.tls), closeWith(ctx, nc)
 	pings := 0
 	h, err := awaitUser(c, d.Backup, func() bool { d.record(l, nil); pings++; return pings <= maxPings })
-	if !keep() { // The edge gets no confirmation, so it tries another door.
+	if !keep() { // ctx has ended and closed the spare. The edge gets no confirmation, so it tries another door.
 		return false, ctx.Err()
 	}
 	if err == nil {
@@ -228,7 +232,7 @@ func awaitUser(c net.Conn, isBackup, pinged func() bool) (h proxyproto.Header, e
 	}
 }
 
-// userConn is a spare that has got a user.
+// userConn is a former spare that now carries a user's connection.
 type userConn struct {
 	*tls.Conn
 	forget func() bool

@@ -87,7 +87,8 @@ func tlsConfig(secret, self, other string) (*tls.Config, error) {
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol}, SessionTicketsDisabled: true,
-		CurvePreferences: []tls.CurveID{tls.X25519}, // Each user costs a handshake, and has encryption of their own.
+		// The cheapest key exchange is enough, because the user's own TLS encrypts the data. Each user costs one handshake.
+		CurvePreferences: []tls.CurveID{tls.X25519},
 		Certificates:     []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: own}}, ClientAuth: tls.RequireAnyClientCert,
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection pins the key
 		VerifyConnection: func(s tls.ConnectionState) error {
@@ -112,7 +113,7 @@ func proxyHeader(remote, local net.Addr) string {
 	source, destination := from.Addr(), to.Addr()
 	if source.Is4() && destination.Is4() {
 		family = "TCP4"
-	} else { // A balancer may report one address of each family.
+	} else { // A balancer may report an IPv4 source with an IPv6 destination, or the reverse.
 		source, destination = netip.AddrFrom16(source.As16()), netip.AddrFrom16(destination.As16())
 	}
 	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, source, destination, from.Port(), to.Port())

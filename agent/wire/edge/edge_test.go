@@ -181,7 +181,7 @@ func TestSpareConnectionsGrowInBurstAndShrinkAfterward(t *testing.T) {
 	})
 }
 
-func TestBalancerPassesUsersAddresses(t *testing.T) {
+func TestDoorGetsUsersAddressThroughBalancerAndEdge(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret)
 		const local = "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00"
@@ -229,10 +229,10 @@ func TestResponseArrivesAfterUserHalfCloses(t *testing.T) {
 	})
 }
 
-func TestIdleConnectionsStayOpenEvenAfterStop(t *testing.T) {
+func TestIdleUserStaysConnectedEvenAfterDialerStops(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		d := z.door(1, secret)
-		time.Sleep(2 * pingEvery) // A user who comes sooner counts as a burst.
+		time.Sleep(2 * pingEvery) // A user who came sooner would make the door add an extra spare.
 		c := z.visit("n1")
 		time.Sleep(time.Minute)
 		if d.Set([]string{insideAddr}, secret); d.dials.Load() != sparesPerEdge+1 || d.Err(insideAddr) != nil {
@@ -284,7 +284,7 @@ func TestBackupDoorGetsUsersOnlyAsLastResort(t *testing.T) {
 	})
 }
 
-func TestBurstDoesNotSpillToABackupDoor(t *testing.T) {
+func TestBurstOfUsersWaitsForRegularDoorInsteadOfUsingBackup(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret).draining.Store(true)
 		z.net.SetLate(z.door(2, secret).host, z.host, func() time.Duration { return 100 * time.Millisecond })
@@ -333,7 +333,7 @@ func TestWrongSecretIsRejectedByBothEnds(t *testing.T) {
 	})
 }
 
-func TestRemovedEdgeIsCutOff(t *testing.T) {
+func TestRemovingEdgeOrChangingSecretDisconnectsUsers(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		d := z.door(1, secret)
 		for _, remove := range []func(){func() { d.Set(nil, secret) }, func() { d.Set([]string{insideAddr}, secret+"x") }} {
@@ -347,7 +347,7 @@ func TestRemovedEdgeIsCutOff(t *testing.T) {
 	})
 }
 
-func TestKeysDoNotDependOnClocks(t *testing.T) {
+func TestHandshakeSucceedsWhateverTheDoorsClockSays(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		for _, year := range []int{1970, 2200} {
 			config := must(tlsConfig(secret, roleDoor, roleEdge))
@@ -379,10 +379,10 @@ func TestAbandonedConnectionsAreReleased(t *testing.T) {
 		if time.Sleep(stepTimeout + time.Second); d.last.Load() != nil || z.say(stranger) != "" {
 			z.Error("a silent connection reached the door or stayed open, want it closed at the edge")
 		}
-		z.visit("n1") // never closes its side
+		z.visit("n1") // This user never closes the connection.
 		(*d.last.Load()).Close()
 		time.Sleep(stepTimeout + time.Second)
-		_, _ = z.visit("n1").Write(make([]byte, 32<<20)) // never reads
+		_, _ = z.visit("n1").Write(make([]byte, 32<<20)) // This user never reads the echo.
 		d.Stop()
 		time.Sleep(stallTimeout + time.Minute)
 		z.door(2, secret)

@@ -24,15 +24,17 @@ import (
 )
 
 const (
-	doorSilence   = 10 * time.Second       // how long a door may stay silent after a missed ping before its users are disconnected
-	stallTimeout  = 10 * time.Minute       // how long either side may read nothing while data is waiting
-	backupDelay   = 250 * time.Millisecond // how long a user waits for another door; all its spares may be busy for a round trip
-	burstDelay    = 3 * time.Second        // replaces backupDelay while such a door is known to respond
+	doorSilence  = 10 * time.Second // how long a door may stay silent after a missed ping before its users are disconnected
+	stallTimeout = 10 * time.Minute // how long either side may read nothing while data is waiting
+	// backupDelay is how long a user waits for a regular door before a backup door may be used. All spares of a regular door may be in
+	// use for a round trip.
+	backupDelay   = 250 * time.Millisecond
+	burstDelay    = 3 * time.Second // replaces backupDelay while a regular door is known to respond
 	acceptPause   = 100 * time.Millisecond
 	maxHandshakes = 1024 // unauthenticated connections to the inside port; one address gets a quarter
 )
 
-// Server is an edge. It has no means to dial.
+// Server is an edge. It only accepts connections, and never dials.
 type Server struct {
 	Users, Inside net.Listener
 	Redirect      net.Listener // optional: redirects plain HTTP to Users
@@ -43,9 +45,9 @@ type Server struct {
 	Log       zerolog.Logger
 
 	tls     *tls.Config
-	spares  chan *spare  // each spare offers itself here between its pings
-	backups chan *spare  // or here, if its door is a backup
-	regular atomic.Int64 // when a door that is no backup last responded, in Unix nanoseconds
+	spares  chan *spare  // between its pings, each spare of a regular door is offered on this channel
+	backups chan *spare  // like spares, for backup doors
+	regular atomic.Int64 // when a regular (non-backup) door last responded, in Unix nanoseconds
 	damper  logs.Damper
 	running sync.WaitGroup
 
@@ -53,7 +55,7 @@ type Server struct {
 	doors map[netip.Addr]*door
 }
 
-// door represents the doors at one address.
+// door tracks whether the doors at one IP address still respond.
 type door struct {
 	ctx   context.Context // ends when the door is considered lost
 	lose  context.CancelFunc
@@ -105,7 +107,7 @@ func (s *Server) accept(
 			if errors.Is(err, net.ErrClosed) || cadence.Sleep(ctx, acceptPause) != nil {
 				return fmt.Errorf("accept connections: %w", err)
 			}
-			s.warn("cannot accept a connection", l.Addr(), err) // probably a lack of descriptors, which passes
+			s.warn("cannot accept a connection", l.Addr(), err) // probably a temporary lack of descriptors
 			continue
 		}
 		from := clientaddr.Key(addrOf(c.RemoteAddr()).Addr())
@@ -123,7 +125,7 @@ func (s *Server) accept(
 	}
 }
 
-// warn limits the rate of each message, because strangers can cause them.
+// warn logs a warning. It limits the rate of each message, because unauthenticated clients can cause them.
 func (s *Server) warn(message string, a net.Addr, err error) {
 	if show, hidden := s.damper.See(message, time.Now()); show {
 		s.Log.Warn().Stringer(logs.Addr, a).Err(err).Uint64("repeated", hidden).Msg(message)
@@ -138,7 +140,7 @@ func (s *Server) serveDoor(ctx context.Context, nc net.Conn) {
 		_ = nc.Close()
 		return
 	}
-	s.running.Go(func() { // It no longer counts as a handshake.
+	s.running.Go(func() { // Returning from serveDoor frees the connection's place in maxHandshakes.
 		for s.send(ctx, c, ping) {
 			offers := s.spares
 			if c.backup {
@@ -292,7 +294,7 @@ func (s *Server) redirect(_ context.Context, c net.Conn) {
 		head = "308 Permanent Redirect\r\nLocation: https://" + host + string(q.AppendTarget(nil))
 	}
 	pipe(c, strings.NewReader("HTTP/1.1 "+head+"\r\nCache-Control: no-store\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"))
-	_, _ = io.Copy(io.Discard, c) // until the deadline; see serveUser
+	_, _ = io.Copy(io.Discard, c) // Closing with unread data would cause a reset, so read until the deadline.
 }
 
 // secureHost replaces the port in a Host header. If a request for port 80 arrives on another port, a firewall maps the ports, and

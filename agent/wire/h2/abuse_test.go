@@ -16,7 +16,7 @@ import (
 )
 
 // Data sent for a rejected WebSocket must never be parsed as a request, however early it arrives.
-func TestRefusedWebSocketSmugglesNothing(t *testing.T) {
+func TestDataOfRejectedWebSocketIsNotParsedAsRequest(t *testing.T) {
 	var seen atomic.Int32
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		if seen.Add(1); r.URL.Path == "/slow" {
@@ -45,8 +45,8 @@ func TestRefusedWebSocketSmugglesNothing(t *testing.T) {
 	}
 }
 
-// See CVE-2025-8671.
-func TestProvokedResetsCountAsCancellations(t *testing.T) {
+// A client must not evade the limit on cancellations by making the server reset its streams (CVE-2025-8671).
+func TestStreamResetsCausedByClientErrorsCountAsCancellations(t *testing.T) {
 	for name, force := range map[string]func(*frameClient) error{
 		"window update of zero": func(u *frameClient) error {
 			return u.frames.WriteRawFrame(http2.FrameWindowUpdate, 0, 1, make([]byte, 4))
@@ -126,8 +126,8 @@ func TestFloodOfTinyWindowUpdatesEndsConnection(t *testing.T) {
 	})
 }
 
-// Streams that are not admitted share one window, because nothing else limits the memory of delayed or rejected requests.
-func TestUnadmittedStreamsShareOneWindow(t *testing.T) {
+// Streams for which Conn.Admit was not called share one window, because nothing else limits the memory of delayed or rejected requests.
+func TestDelayedRequestsBufferAtMostOneConnectionWindow(t *testing.T) {
 	delay := func(c *h2.Config) { c.Delay = func(net.Conn) time.Duration { return time.Second } }
 	withServer(t, echo, delay, func(u *frameClient) {
 		piece, sent := make([]byte, 16<<10), 0
@@ -147,7 +147,7 @@ func TestUnadmittedStreamsShareOneWindow(t *testing.T) {
 }
 
 // Even if all other streams have filled their windows, the last one can send.
-func TestFullStreamsBlockNoOther(t *testing.T) {
+func TestUploadProceedsWhileOtherStreamsHaveFullWindows(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/stalls" {
 			<-r.Context().Done()

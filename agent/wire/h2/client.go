@@ -16,16 +16,17 @@ import (
 const (
 	maxStreams   = 100       // RFC 9113 6.5.2 recommends no fewer
 	streamWindow = 256 << 10 // unread request data per stream
-	connWindow   = 1 << 20   // for all streams that have not been admitted: see Conn.Admit
+	connWindow   = 1 << 20   // unread request data of all streams for which Conn.Admit was not called
 
 	decodedHeads = 4 // Headers of up to this many times Config.MaxHead are decoded and refused. Larger ones end the connection.
 
 	maxPieces      = 32   // frames per header block
 	maxIdleFrames  = 1000 // frames per second that carry no request data
 	idleFrameBurst = 5 * maxIdleFrames
-	// extra allowance per response write: gRPC clients send a ping for each, and many end a body with an empty frame
+	// framesPerResponse is how many frames a client may send beyond maxIdleFrames for each response write. gRPC clients send a ping for
+	// each write, and many end a body with an empty frame.
 	framesPerResponse = 2
-	smallOpening      = 1 << 10 // smaller updates to a nearly exhausted window are also rate-limited
+	smallOpening      = 1 << 10 // updates below this size are rate-limited if the window is below this size too
 
 	pingAfter       = 30 * time.Second // a client that is silent for this long is pinged
 	pingTime        = 15 * time.Second // time to acknowledge a ping
@@ -61,7 +62,7 @@ type client struct {
 
 	mu           sync.Mutex
 	windowOpened sync.Cond          // signaled when a window opens, or a stream or the connection ends
-	streams      map[uint32]*Conn   // open streams; nil if only the client's END_STREAM is outstanding
+	streams      map[uint32]*Conn   // open streams; an entry is nil if only the client's END_STREAM is outstanding
 	idleConns    []*Conn            // Conns that wait for a request, most recently used last
 	last         uint32             // highest stream ID that the client has used
 	taken        uint32             // highest stream ID that was not ignored
@@ -381,7 +382,7 @@ func (c *client) handleWindowUpdate(f frameHeader, p []byte) *fault {
 		switch {
 		case !open && f.stream > c.last:
 			return connectionFault(protocolError, "WINDOW_UPDATE for a stream that was never opened")
-		case x == nil: // the stream has ended, and the update crossed its end
+		case x == nil: // the client sent the update before it learned that the stream had ended
 			return nil
 		}
 		window = &x.window
@@ -394,7 +395,7 @@ func (c *client) handleWindowUpdate(f frameHeader, p []byte) *fault {
 	if *window += n; *window > maxWindow {
 		return &fault{flowControlError, f.stream, "WINDOW_UPDATE overflows the window"}
 	}
-	if shut { // Only then can writers be waiting. Otherwise one small frame could wake a hundred goroutines.
+	if shut { // Writers wait only while a window is exhausted, and a needless broadcast could wake a hundred goroutines.
 		c.windowOpened.Broadcast()
 	}
 	return nil
@@ -432,7 +433,7 @@ func (c *client) sweep(now time.Time) {
 	c.mu.Unlock()
 	quiet, reading := now.Unix()-c.lastFrameAt.Load(), c.backlog.left(now) > 0
 	switch pingSent := c.pinged.Load(); {
-	case done && reading: // the acknowledgment will show when it is safe to close
+	case done && reading: // the client's acknowledgment of lastPing will show when it is safe to close
 		send = c.backlog.appendLastPing(send)
 	case reading: // A ping would queue behind the unread data.
 		// The shutdown is complete, or the client has not responded to a ping in time.

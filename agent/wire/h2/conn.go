@@ -25,7 +25,7 @@ type Conn struct {
 	since    time.Time // when it became idle
 
 	in       []byte // the request, as HTTP/1.1
-	at       int    // read offset in in
+	at       int    // offset of the first unread byte of the request
 	head     int    // unread bytes of the request line and headers
 	chunked  bool   // the body is chunked in the buffer
 	bodiless bool   // the response has no body, whatever its headers say
@@ -50,7 +50,7 @@ type Conn struct {
 	closed      bool
 
 	readBy, writeBy deadline.Deadline
-	begins          deadline.Deadline // the request is delayed until then
+	begins          deadline.Deadline // with Config.Delay, when the request may start
 }
 
 func newConn(c *client) *Conn {

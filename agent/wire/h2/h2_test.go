@@ -54,7 +54,7 @@ func TestRequestsReachHandlerWithBodyAndTrailers(t *testing.T) {
 }
 
 // END_STREAM may arrive after the body's last byte, when the next request has already started.
-func TestLateEndOfStreamDisturbsNoLaterRequest(t *testing.T) {
+func TestLateEndStreamFlagDoesNotAffectNextRequest(t *testing.T) {
 	withServer(t, echo, nil, func(u *frameClient) {
 		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 2")
 		testkit.OK(u.t, u.frames.WriteData(1, false, []byte("ok")))
@@ -232,7 +232,7 @@ func TestWebSocketPassesBytesAndClosesCleanly(t *testing.T) {
 }
 
 // A browser whose tab is closed sends its last frames and cancels the stream, however far behind the engine is.
-func TestWebSocketKeepsItsLastMessagesAfterAReset(t *testing.T) {
+func TestWebSocketDataStaysReadableAfterClientResetsStream(t *testing.T) {
 	var got []byte
 	handler := func(w http.ResponseWriter, _ *http.Request) {
 		nc, rw, err := http.NewResponseController(w).Hijack()
@@ -257,7 +257,7 @@ func TestWebSocketKeepsItsLastMessagesAfterAReset(t *testing.T) {
 	}
 }
 
-func TestResponseRespectsWindowAndBlocksNoOther(t *testing.T) {
+func TestResponseWaitingForItsWindowDoesNotBlockOtherStreams(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/large" {
 			_, _ = w.Write(make([]byte, 200<<10))
@@ -279,7 +279,7 @@ func TestResponseRespectsWindowAndBlocksNoOther(t *testing.T) {
 	})
 }
 
-func TestUploadIsLimitedByWindowUntilRead(t *testing.T) {
+func TestUploadWindowReopensOnlyAsHandlerReads(t *testing.T) {
 	handler := func(_ http.ResponseWriter, r *http.Request) {
 		time.Sleep(time.Second)
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -320,7 +320,7 @@ func TestUploadIsLimitedByWindowUntilRead(t *testing.T) {
 	})
 }
 
-// The cancellation is reported, unless the response was already complete.
+// Config.TakenBack is called for the cancellation, unless the response was already complete.
 func TestCanceledRequestEndsAtOnce(t *testing.T) {
 	var taken atomic.Int32
 	withPausing(t, func(c *h2.Config) { c.TakenBack = func(net.Conn) { taken.Add(1) } }, func(u *frameClient, engine *pausing) {
@@ -502,7 +502,7 @@ func TestTrailersAfterGoAwayAreIgnored(t *testing.T) {
 	})
 }
 
-func TestUnendedStreamDoesNotPreventIdleTimeout(t *testing.T) {
+func TestIdleTimeoutAppliesEvenIfClientOmitsEndStream(t *testing.T) {
 	withServer(t, echo, nil, func(u *frameClient) {
 		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 2")
 		testkit.OK(u.t, u.frames.WriteData(1, false, []byte("ok")))
@@ -552,7 +552,7 @@ func TestOrdinaryResponseToWebSocketHandshakeBecomes502(t *testing.T) {
 	})
 }
 
-func TestStalledUploadsLeaveWindowToOthers(t *testing.T) {
+func TestStalledUploadsDoNotExhaustConnectionWindow(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/stalls" {
 			<-r.Context().Done()
@@ -603,7 +603,7 @@ func TestCancellationAfterResponseFreesTheStream(t *testing.T) {
 		for i := range uint32(101) {
 			synctest.Wait()
 			resume := u.pause()
-			testkit.OK(u.t, u.frames.WritePing(false, [8]byte{})) // the one frame that it still reads
+			testkit.OK(u.t, u.frames.WritePing(false, [8]byte{})) // The paused client reads only the reply to this ping.
 			u.head(2*i+1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 0")
 			synctest.Wait() // The response is being written.
 			testkit.OK(u.t, u.frames.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
@@ -622,7 +622,7 @@ type tooLate struct{}
 func (tooLate) Gone() {}
 
 // The server's SETTINGS must come first (RFC 9113 3.4), even before a GOAWAY to a client that has sent nothing.
-func TestSettingsComeFirst(t *testing.T) {
+func TestServerSendsSettingsBeforeAnyOtherFrame(t *testing.T) {
 	withServer(t, echo, nil, func(u *frameClient) {
 		far, near := net.Pipe()
 		defer near.Close()

@@ -23,7 +23,7 @@ import (
 
 const maxHead = 16 << 10
 
-// frameClient is a client that speaks HTTP/2 frame by frame, in a bubble of fake time.
+// frameClient is a client that speaks HTTP/2 frame by frame, in fake time (testing/synctest).
 type frameClient struct {
 	t       *testing.T
 	nc      net.Conn
@@ -172,7 +172,7 @@ func (u *frameClient) read() {
 		}
 		u.mu.Unlock()
 		if ack != nil {
-			go func() { // the other side may be writing, too
+			go func() { // The write must not block this reader, because the server may be writing too.
 				<-u.greeted
 				_ = ack(http2.NewFramer(u.nc, nil))
 			}()
@@ -180,7 +180,7 @@ func (u *frameClient) read() {
 	}
 }
 
-// head sends headers given as "name: value". Unless they start with a pseudo-header, those of a GET are added first.
+// head sends headers given as "name: value". If the first is not a pseudo-header, the pseudo-headers of a GET are added in front.
 func (u *frameClient) head(stream uint32, end bool, fields ...string) {
 	u.t.Helper()
 	if len(fields) == 0 || !strings.HasPrefix(fields[0], ":") {

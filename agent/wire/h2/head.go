@@ -39,10 +39,11 @@ func (h *head) bad(problem string) {
 // field adds a decoded header. It cannot abort decoding, because the HPACK state must be updated even for a rejected request.
 func (h *head) field(f hpack.HeaderField) {
 	if len(f.Value) > h.most {
-		f.Value = f.Value[:h.most] + "." // This is still too long, so the request is refused.
+		f.Value = f.Value[:h.most] + "." // The shortened value still exceeds the limit, so the request is rejected.
 	}
 	switch {
-	case h.problem != "", len(h.lines)+len(h.cookie) > h.most: // One encoded byte can expand to 4 KiB (CVE-2016-6581).
+	// Drop further headers once the request is invalid or too large. One encoded byte can expand to 4 KiB (CVE-2016-6581).
+	case h.problem != "", len(h.lines)+len(h.cookie) > h.most:
 	case strings.HasPrefix(f.Name, ":"):
 		h.pseudo(f)
 	case !isLowerToken(f.Name):

@@ -156,7 +156,7 @@ func (c *client) handleData(f frameHeader, p []byte) *fault {
 		}
 		return nil
 	}
-	c.free(0) // The window has shrunk, so an update may be due.
+	c.free(0) // The client's window has shrunk, so a window update may be due.
 	if bad = x.add(p, whole); bad == nil && f.has(flagEndStream) {
 		bad = x.complete(nil)
 	}

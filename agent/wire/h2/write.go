@@ -100,7 +100,7 @@ type backlog struct {
 }
 
 const (
-	slowLine    = 16 << 10 // bytes per second
+	slowLine    = 16 << 10 // the assumed speed of a slow link, in bytes per second
 	longestRead = 2 * time.Minute
 	lastPing    = "good-bye" // payload of the ping that follows the last response
 )

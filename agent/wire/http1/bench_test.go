@@ -26,7 +26,7 @@ const browserHead = "GET /app/sheet/7d0f?lang=en&select=Region%20A HTTP/1.1\r\n"
 	"Sec-Fetch-Dest: document\r\n" +
 	"\r\n"
 
-// BenchmarkReader is a request and a body of 1 KiB through a Reader, without a kernel.
+// BenchmarkReader reads a request with a body of 1 KiB through a Reader, without system calls.
 func BenchmarkReader(b *testing.B) {
 	in := browserHead + post + "Content-Length: 1024\r\n\r\n" + strings.Repeat("x", 1024)
 	r := NewReader(&scriptedConn{in: in, step: len(in), loop: true}, NewBuffers(Limits{}))

@@ -10,7 +10,7 @@ type Body struct {
 	state          chunkState
 	left           int64 // bytes remaining in a sized body or in the current chunk
 	consumed       int64 // bytes that Next has consumed
-	digits         int   // of the chunk size so far
+	digits         int   // digits of the chunk size that were read so far
 	extensionBytes int   // bytes of chunk extensions in excess of the data
 	limits         Limits
 
@@ -226,7 +226,7 @@ func (b *Body) sizeEnd() {
 		b.section = section{phase: atLine, loose: b.loose}
 		return
 	}
-	b.extensionBytes -= int(min(b.left, int64(b.extensionBytes))) // data earns allowance for further extensions
+	b.extensionBytes -= int(min(b.left, int64(b.extensionBytes))) // each byte of data allows one more byte of extensions
 }
 
 // extension skips a chunk extension from i on, and returns the index after its last byte so far.
@@ -297,8 +297,8 @@ func forbiddenTrailer(name []byte) bool {
 		"host", "transfer-encoding", "trailer", "te", "connection", "keep-alive", "upgrade", "http2-settings", "via", // framing, routing
 		"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip",
 		"authorization", "cookie", "set-cookie", "www-authenticate", "authentication-info", // authentication
-		"expect", "range", "max-forwards", "cache-control", "pragma", // controls
-		"age", "date", "expires", "location", "retry-after", "vary", "warning", // of responses
+		"expect", "range", "max-forwards", "cache-control", "pragma", // request controls
+		"age", "date", "expires", "location", "retry-after", "vary", "warning", // response controls
 	} {
 		if EqualFold(name, n) {
 			return true

@@ -154,7 +154,7 @@ func TestLongBodyWithSignedChunksIsAccepted(t *testing.T) {
 	}
 }
 
-func TestBodyTracksBytesThatBypassTheDecoder(t *testing.T) {
+func TestAdvanceCountsBodyBytesThatWereReadDirectly(t *testing.T) {
 	var b Body
 	b.Start(Framing{Kind: Sized, Length: 10}, Limits{})
 	if _, data, _ := b.Next([]byte("abc")); data != 3 || b.Remaining() != 7 {

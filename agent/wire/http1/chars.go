@@ -8,8 +8,8 @@ import (
 const (
 	nothing32 = "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
 
-	// lower maps a token character (RFC 9110 5.6.2) to its lower case and any other to zero,
-	// so that one lookup does both.
+	// lower maps a token character (RFC 9110 5.6.2) to its lower case and any other byte to zero, so that one lookup both validates and
+	// lowercases a byte.
 	lower = nothing32 +
 		"\x00!\x00#$%&'\x00\x00*+\x00-.\x000123456789\x00\x00\x00\x00\x00\x00" +
 		"\x00abcdefghijklmnopqrstuvwxyz\x00\x00\x00^_" +
@@ -34,7 +34,7 @@ func equals(x uint64, pattern uint64) uint64 {
 	return (x - ones) &^ x & tops
 }
 
-// unlikeText sets the top bit of a byte of x unless all of them are printable ASCII.
+// unlikeText returns a word in which at least one byte has its top bit set, unless all bytes of x are printable ASCII.
 func unlikeText(x uint64) uint64 { return x | (x + ones) | (x - ' '*ones) }
 
 // skipText returns the index of the first byte at or after i that is a tab or not allowed in

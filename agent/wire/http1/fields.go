@@ -124,10 +124,10 @@ type controlFields struct {
 	hosts, lengths, codings, expects, trailers int
 
 	lengthsDiffer bool
-	close         bool // from the lists in Connection
+	close         bool // Connection lists "close"
 	keepAlive     bool
 	upgrade       bool
-	websocket     bool // from the lists in Upgrade
+	websocket     bool // Upgrade lists "websocket"
 }
 
 // collect finds and counts the control headers in f. It does not validate them.

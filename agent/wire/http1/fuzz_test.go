@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// requestView is what every parser must see in the same bytes.
+// requestView holds the parts of a request on which this package and net/http must agree.
 type requestView struct {
 	Method, URI, Host, Body string
 	Minor                   int
@@ -64,8 +64,8 @@ func FuzzRequest(f *testing.F) {
 	})
 }
 
-// ourView reads through a Reader. It reports whether the body was complete; if not, neither body
-// nor rest are compared.
+// ourView parses a request with a Reader, and reports whether the body was complete. If it was not, the body and the input after it are
+// not compared.
 func ourView(t *testing.T, in []byte) (v requestView, whole bool) {
 	r := NewReader(&scriptedConn{in: string(in), step: 11}, NewBuffers(Limits{}))
 	q, err := r.ReadRequest()

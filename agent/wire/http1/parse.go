@@ -12,7 +12,7 @@ const (
 	atStart phase = iota
 	inMethod
 	inTarget
-	inVersion // in a status line, the final LF instead
+	inVersion // the version of a request line; in a status line, the final LF
 	inReason
 	atLine // the beginning of a field line, or of the empty line
 	inName

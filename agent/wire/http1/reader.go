@@ -32,7 +32,7 @@ type Reader struct {
 	reading     bool   // b.body is in use
 	full        bool   // the last read filled the buffer: there may be more
 	expectLarge bool   // use a large buffer for the next message, because the last one was large
-	pendingErr  error  // from ReadAvailable: the system reports a reset only once
+	pendingErr  error  // kept from ReadAvailable for the next read, because the system reports a reset only once
 	first       [1]byte
 	yield       rawio.YieldBackoff
 }
@@ -317,10 +317,10 @@ func (r *Reader) makeBodyRoom() {
 	case r.start == r.end: // everything has been returned, so start again after the head
 		r.start, r.end = r.head, r.head
 	case r.end < len(r.b.buf): // there is still space
-	case r.start > r.head: // a trailer section must be contiguous
+	case r.start > r.head: // move the unread bytes forward, because a trailer section must be contiguous
 		r.end = r.head + copy(r.b.buf[r.head:], r.b.buf[r.start:r.end])
 		r.start = r.head
-	default: // the head stays where it is, in the small buffer
+	default: // continue in a large buffer; the head stays in the small one
 		r.pool.grow(r.b, r.head, r.end)
 		r.head, r.start, r.end = 0, 0, r.end-r.head
 	}
@@ -398,7 +398,7 @@ func NewBuffers(l Limits) *Buffers {
 
 // block is the memory of a Reader that is reading a message.
 type block struct {
-	buf      []byte // small, or *large
+	buf      []byte // the buffer in use: either small or *large
 	small    []byte
 	large    *[]byte
 	spare    bool // large is used only for speed

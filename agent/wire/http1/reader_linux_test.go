@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// unixPair returns connections on which bytes, ends and resets arrive at once.
+// unixPair returns two connected Unix sockets, between which data, closes and resets arrive without delay.
 func unixPair(t *testing.T) (here, there net.Conn) {
 	t.Helper()
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
@@ -39,7 +39,7 @@ func send(t *testing.T, to net.Conn, what string) {
 	}
 }
 
-// answerOf returns the beginning of a response of that size.
+// answerOf returns head followed by enough body bytes to make size bytes in total.
 func answerOf(size int, head string) string {
 	return head + strings.Repeat("x", size-len(head))
 }
@@ -158,7 +158,7 @@ func TestReadAvailableReadsNothingAfterRelease(t *testing.T) {
 	}
 }
 
-func TestReadAvailableLosesNothingWithoutSocket(t *testing.T) {
+func TestReadAvailableLosesNoDataOnNonSocketConnection(t *testing.T) {
 	r := NewReader(&scriptedConn{in: answerOf(3*smallBuffer, untilClose), step: 1 << 20}, NewBuffers(Limits{}))
 	if _, err := r.ReadResponse([]byte("GET")); err != nil {
 		t.Fatal(err)
@@ -170,7 +170,7 @@ func TestReadAvailableLosesNothingWithoutSocket(t *testing.T) {
 	}
 }
 
-func TestWaitYieldsOnlyWhileThatHelps(t *testing.T) {
+func TestWaitYieldsProcessorLessOftenWhileDataArrivesLate(t *testing.T) {
 	here, there := unixPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
 	next := func(late bool) rawio.YieldBackoff {

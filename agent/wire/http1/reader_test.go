@@ -125,8 +125,8 @@ func TestRequestHeadersStayValidWhileBodyIsRead(t *testing.T) {
 	}
 }
 
-// A large head must not leave its large buffer to Readers of small ones.
-func TestReleaseReturnsLargeBufferSeparately(t *testing.T) {
+// Otherwise the next Reader would get the large buffer from the pool, even for a small request.
+func TestReleaseDetachesLargeBufferFromPooledBlock(t *testing.T) {
 	pool := NewBuffers(Limits{})
 	r := NewReader(&scriptedConn{in: get + "X: " + strings.Repeat("x", 20<<10) + "\r\n\r\n", step: 1000}, pool)
 	if _, err := r.ReadRequest(); err != nil || r.b.large == nil {
@@ -138,7 +138,7 @@ func TestReleaseReturnsLargeBufferSeparately(t *testing.T) {
 	}
 }
 
-func TestEOFWithinAMessageIsUnexpected(t *testing.T) {
+func TestTruncatedMessageReturnsErrUnexpectedEOF(t *testing.T) {
 	for _, c := range []struct {
 		name, in string
 		head     error
@@ -164,7 +164,7 @@ func TestEOFWithinAMessageIsUnexpected(t *testing.T) {
 }
 
 func TestConsecutiveResponsesAreFramedByStatusAndMethod(t *testing.T) {
-	const in = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n" + // to HEAD
+	const in = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n" + // the responses to a HEAD
 		"HTTP/1.1 204 No Content\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\nHTTP/1.1 200 OK\r\n\r\nrest"
 	r := NewReader(&scriptedConn{in: in, step: 7}, NewBuffers(Limits{}))
 	for i, want := range []string{"100 HEAD ", "200 HEAD ", "204 GET ", "200 GET a", "200 GET rest"} {

@@ -329,7 +329,7 @@ func TestHopByHopIncludesHeadersNamedInConnection(t *testing.T) {
 	}
 }
 
-func TestRequestLimitsApplyExactlyAtTheirValue(t *testing.T) {
+func TestRequestIsAcceptedAtEachLimitAndRejectedAboveIt(t *testing.T) {
 	head := "GET /12 HTTP/1.1\r\nHost: a\r\nX: y\r\n\r\n"
 	for _, c := range []struct {
 		name   string
@@ -420,9 +420,8 @@ func asError(t testing.TB, err error) *Error {
 	return e
 }
 
-// The parser does not read bytes again: the test overwrites them, and the parser must not notice.
-// Only at the end of a part may it read all of that part, so there the test restores the bytes; and
-// a version is too short to be split.
+// The test erases the bytes that were already parsed, and the parser must not notice. It leaves them intact at a delimiter, where the
+// parser may read the whole preceding part, and within the HTTP version, which is always parsed as a whole.
 func TestParseResumesWithoutRereadingBytes(t *testing.T) {
 	var r Request
 	head := []byte(browserHead)

@@ -170,7 +170,7 @@ func (r *Response) status(b []byte) (more bool, err error) {
 	r.Status = int(s[1]-'0')*100 + int(s[2]-'0')*10 + int(s[3]-'0')
 	end := versionLen + after
 	r.pos, r.phase = end+1, inReason
-	switch b[end] { // without a reason phrase
+	switch b[end] { // the line ends here if there is no reason phrase
 	case '\r':
 		r.phase = inVersion // Expect the LF next.
 	case '\n':

@@ -51,7 +51,7 @@ func parseResponse(t testing.TB, in, method string) (answer, int, *Error) {
 	return want, n, asError(t, err)
 }
 
-func TestValidResponsesGetFramingAndKeepAlive(t *testing.T) { // RFC 9112 4, 6.3, 9.3
+func TestFramingAndKeepAliveAreDerivedFromValidResponses(t *testing.T) { // RFC 9112 4, 6.3, 9.3
 	const cl, te, ws = "Content-Length: 5\r\n", "Transfer-Encoding: chunked\r\n", "Connection: Upgrade\r\nUpgrade: websocket\r\n"
 	sized, chunked, untilClose := Framing{Kind: Sized, Length: 5}, Framing{Kind: Chunked, Loose: true}, Framing{Kind: UntilClose}
 	cases := []struct {

@@ -13,9 +13,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-const quit = "0d0a0d0a 000d0a51 5549540a " // the signature
+const quit = "0d0a0d0a 000d0a51 5549540a " // the signature of version 2
 
-// bin makes bytes of hexadecimal digits.
+// bin decodes hexadecimal digits to bytes.
 func bin(s string) string {
 	b, err := hex.DecodeString(strings.ReplaceAll(s, " ", ""))
 	if err != nil {
@@ -229,8 +229,8 @@ func TestReadAllocatesAtMostThreeTimes(t *testing.T) {
 	}
 }
 
-// FuzzRead checks that an accepted header has the same length however it is split, the same meaning whatever follows it, and no
-// valid prefix.
+// FuzzRead checks that an accepted header has the same length however the input is split, and the same meaning whatever follows it. No
+// shorter prefix of the header may be accepted.
 func FuzzRead(f *testing.F) {
 	for _, c := range vectors() {
 		f.Add([]byte(c.in))

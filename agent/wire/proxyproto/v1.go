@@ -72,7 +72,7 @@ func unknown(b, line []byte, whole bool) (h Header, missing int, err error) {
 	switch {
 	case whole:
 		return Header{}, 0, nil
-	case len(line) < len(b): // the CR is there
+	case len(line) < len(b): // the CR has arrived, so only the LF is missing
 		return Header{}, 1, nil
 	}
 	return Header{}, 2, nil // An overlong line is detected after the next read.

@@ -102,7 +102,7 @@ func addresses(f byte, b []byte) Header {
 	default: // Unix socket paths on the proxy's machine
 		return Header{}
 	}
-	source, _ := netip.AddrFromSlice(b[:size]) // the size is right
+	source, _ := netip.AddrFromSlice(b[:size]) // cannot fail, because size is 4 or 16
 	destination, _ := netip.AddrFromSlice(b[size : 2*size])
 	ports := b[2*size:]
 	return Header{

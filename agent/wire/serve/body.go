@@ -12,7 +12,8 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// body is a request body on the slow path. Only one goroutine may call Read at a time, but it need not be the Handler's.
+// body is the Body of an *http.Request that Conn.Handle builds. Only one goroutine may call Read at a time, but it need not be the
+// Handler's.
 type body struct {
 	c       *Conn
 	w       *writer

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	lingerTime = time.Second // for a client to receive the last response (RFC 9112 9.6)
+	lingerTime = time.Second // time for a client to receive the last response (RFC 9112 9.6)
 
 	// Many clients read the response only after they have sent their whole request, so the rest of it is discarded.
-	discardTime  = 30 * time.Second // in total
-	discardPause = 5 * time.Second  // without receiving a byte
+	discardTime  = 30 * time.Second // total time limit for discarding
+	discardPause = 5 * time.Second  // discarding also ends after this long without a byte
 )
 
 // Conn is a client connection. Unless stated otherwise, its methods may be called only from the goroutine that runs Server.Answer,
@@ -40,12 +40,12 @@ type Conn struct {
 
 	mu         sync.Mutex // held while another goroutine aborts the connection
 	late       bool       // the abort was a timeout
-	attachment Cutter     // aborted with the current request, if state has the attached bit
-	attached   bool       // value of that bit at the next change of state
+	attachment Cutter     // aborted with the current request, if the attached bit is set in state
+	attached   bool       // the value that the attached bit gets at the next change of state
 
 	keep   bool // another request may follow
 	final  bool // the request has no body and the client will send no further request
-	taken  bool // by Hijack
+	taken  bool // Hijack has taken over the connection
 	linger bool // the client may still be sending
 	busy   bool // a request has begun, and has not left the connection ready for another one
 	early  []byte
@@ -74,7 +74,8 @@ func newConn(s *Server, nc net.Conn) *Conn {
 // Net returns the connection as it was accepted.
 func (c *Conn) Net() net.Conn { return c.nc }
 
-// Direct returns the connection to write to. If Net has a method Direct() net.Conn, that is its result, and otherwise Net itself.
+// Direct returns the connection to write to. If the accepted connection has a method Direct() net.Conn, it returns that method's
+// result, and otherwise the accepted connection itself.
 func (c *Conn) Direct() net.Conn { return c.direct }
 
 // Write writes to the connection that Direct returns.
@@ -91,8 +92,8 @@ func (c *Conn) WriteEnd(p []byte) (int, error) {
 // WriteBoth writes a followed by b. Like rawio.Writer.WriteBoth, it may use the spare capacity of a.
 func (c *Conn) WriteBoth(a, b []byte) (int, error) { return c.writer.WriteBoth(a, b) }
 
-// Reader returns the reader for the client's requests. Before Server.Answer returns, it must either read the body to the end or
-// call EndAfter.
+// Reader returns the reader for the client's requests. Server.Answer must either read the body to the end or call EndAfter before it
+// returns.
 func (c *Conn) Reader() *http1.Reader { return c.reader }
 
 // LastAnswer reports whether the response must announce that the connection will close. Once it has returned true, the connection

@@ -257,7 +257,7 @@ func TestIdleAndHeaderTimeoutsCloseTheConnection(t *testing.T) {
 // A Handler learns of a disconnect within 1.5 seconds, whether or not it has read the body. A client that stays connected is
 // unaffected, and data that it sends meanwhile is not lost.
 func TestClientDisconnectCancelsTheRequest(t *testing.T) {
-	var heard chan time.Duration // must be created inside the bubble
+	var heard chan time.Duration // must be created inside the synctest bubble
 	h := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/wait" {
 			_, _ = io.WriteString(w, "next")
@@ -294,7 +294,7 @@ func TestClientDisconnectCancelsTheRequest(t *testing.T) {
 			}
 			c = w.dial()
 			_, _ = io.WriteString(c, request)
-			time.Sleep(5 * time.Second) // By now the connection is being watched.
+			time.Sleep(5 * time.Second) // By now the server is watching the connection for a disconnect.
 			answer, closed := w.sayOn(c, get)
 			if closed || !strings.Contains(answer, "served") || !strings.HasSuffix(answer, "next") {
 				t.Errorf("%s: a client that stayed: %q, closed %v, want both responses on an open connection", name, answer, closed)
@@ -305,7 +305,7 @@ func TestClientDisconnectCancelsTheRequest(t *testing.T) {
 }
 
 func TestShutdownClosesIdleConnectionsAndAwaitsRequests(t *testing.T) {
-	var finish chan struct{} // must be created inside the bubble
+	var finish chan struct{} // must be created inside the synctest bubble
 	h := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/wait" {
 			<-finish
@@ -349,8 +349,8 @@ func TestShutdownClosesIdleConnectionsAndAwaitsRequests(t *testing.T) {
 	})
 }
 
-// Only connections that are between two requests get the farewell. On others it would falsely claim that a request was not
-// processed.
+// Only connections that are between two requests get Server.Farewell. On other connections, the message would falsely claim that a
+// request was not processed.
 func TestShutdownMessageGoesOnlyToIdleConnections(t *testing.T) {
 	const farewell = "HTTP/1.1 503 Stopping\r\n\r\n"
 	h := func(w http.ResponseWriter, r *http.Request) {
@@ -392,7 +392,7 @@ func TestShutdownMessageGoesOnlyToIdleConnections(t *testing.T) {
 }
 
 func TestCloseCancelsRunningHandlers(t *testing.T) {
-	var ended chan struct{} // must be created inside the bubble
+	var ended chan struct{} // must be created inside the synctest bubble
 	withHandler(t, func(_ http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
 		close(ended)
@@ -409,7 +409,7 @@ func TestCloseCancelsRunningHandlers(t *testing.T) {
 	})
 }
 
-func TestHijackedConnectionKeepsBufferedBytesAndEscapesTimeouts(t *testing.T) {
+func TestHijackedConnectionKeepsBufferedBytesAndHasNoTimeouts(t *testing.T) {
 	withHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		nc, rw, err := http.NewResponseController(w).Hijack()
 		if err != nil {
@@ -442,8 +442,8 @@ func TestHijackedConnectionKeepsBufferedBytesAndEscapesTimeouts(t *testing.T) {
 }
 
 // A request that Answer serves directly never reaches a Handler, and one that it delegates arrives intact.
-func TestFastPathServesDelegatesOrAbortsRequests(t *testing.T) {
-	var cut cutter // must be created inside the bubble
+func TestAnswerCallbackCanRespondDelegateOrAbort(t *testing.T) {
+	var cut cutter // must be created inside the synctest bubble
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
 		fmt.Fprintf(w, "whole %s %s", r.URL.Path, b)
@@ -485,7 +485,7 @@ func TestFastPathServesDelegatesOrAbortsRequests(t *testing.T) {
 				t.Errorf("%q: closed %v, want %v\n%s", c.request, closed, c.closed, cmp.Diff(c.answer, answer))
 			}
 		}
-		// The attachment is also cut if the client disconnects, long before the timeout.
+		// The attached Cutter is also cut if the client disconnects, long before the timeout.
 		c := w.dial()
 		_, _ = io.WriteString(c, "GET /wait HTTP/1.1\r\nHost: a\r\n\r\n")
 		synctest.Wait()

@@ -46,10 +46,9 @@ type Server struct {
 	// Answer is called for each request, in the connection's goroutine. It must write the response, abort the connection, or
 	// delegate to an http.Handler with Conn.Handle. It must not be changed after Serve is called.
 	Answer func(*Conn, *http1.Request)
-	// Farewell, if not empty, is written to each connection that Shutdown closes between two requests. A client whose
-	// request crosses the close reads it as the response, and so learns that the request was not processed. For the same
-	// reason the listeners then stay open until Close, and new connections get the farewell, too. It is not changed once
-	// Serve was called.
+	// Farewell, if not empty, is written to each connection that Shutdown closes between two requests. A client that sends a request at
+	// that moment reads Farewell as the response, and so learns that the request was not processed. The listeners then stay open until
+	// Close, so that new connections get Farewell too. It must not be changed after Serve is called.
 	Farewell string
 
 	cfg  Config

@@ -82,7 +82,7 @@ func TestShutdownClosesConnectionBeforeItsHandshake(t *testing.T) {
 	}
 }
 
-// deadlineHookConn calls before when the read deadline is about to be cleared.
+// deadlineHookConn calls a hook whenever the read deadline is about to be cleared.
 type deadlineHookConn struct {
 	net.Conn
 	before func()
@@ -108,7 +108,7 @@ func (l deadlineHookListener) Accept() (net.Conn, error) {
 	return &deadlineHookConn{c, l.before}, nil
 }
 
-// A watched request that finishes at the moment of Shutdown must not cancel the closing of its connection.
+// At the end of a slow request, the server clears the read deadline. That must not undo a Shutdown that happens at the same moment.
 func TestShutdownClosesConnectionWhoseRequestJustEnded(t *testing.T) {
 	slow := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * Tick) }
 	withHandler(t, http.HandlerFunc(slow), func(w *testServer) {

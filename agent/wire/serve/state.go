@@ -147,7 +147,7 @@ func (c *Conn) watchClient(w int64) {
 	o := &watch{done: make(chan struct{})}
 	c.watch.Store(o)
 	if now := c.state.Load(); stageOf(now) != awaiting || sinceOf(now) != sinceOf(w) {
-		c.watch.CompareAndSwap(o, nil) // The request has ended. Release endRequest in case it has seen o.
+		c.watch.CompareAndSwap(o, nil) // The request has ended, and endRequest may already be waiting for o.done.
 		close(o.done)
 		return
 	}

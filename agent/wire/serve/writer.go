@@ -18,7 +18,7 @@ const holdBack = 4 << 10
 
 var buffers = sync.Pool{New: func() any { b := make([]byte, 0, holdBack+1<<10); return &b }}
 
-// writer is the http.ResponseWriter of the slow path. It supports http.ResponseController.
+// writer is the http.ResponseWriter that Conn.Handle passes to a Handler. It supports http.ResponseController.
 type writer struct {
 	c      *Conn
 	r      *http.Request
@@ -164,7 +164,7 @@ func (w *writer) head(whole bool) {
 		}
 	case w.length >= 0:
 		b = http1.AppendLength(b, w.length)
-	case whole && w.header["Transfer-Encoding"] == nil: // A Handler sets it if trailers may follow.
+	case whole && w.header["Transfer-Encoding"] == nil: // A Handler sets Transfer-Encoding if trailers may follow.
 		w.length = w.sent
 		b = http1.AppendLength(b, w.length)
 	case w.r.ProtoMinor > 0:

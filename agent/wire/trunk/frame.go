@@ -104,7 +104,7 @@ func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 		if h.kind == kindData && h.n == maxData { // a large body is in transit; see State
 			t.lastFullFrame = time.Now()
 		}
-		if s := t.streams[h.stream]; s != nil { // a frame for a closed stream has crossed the close
+		if s := t.streams[h.stream]; s != nil { // s is nil if the peer sent the frame before it learned of the close
 			err = s.handle(h, data)
 		}
 	case kindRetire:

@@ -135,7 +135,7 @@ func (s *Stream) Write(p []byte) (written int, err error) {
 		s.t.send(head{kind: kindData, n: n, stream: s.id}, p[written:][:n])
 		s.credit -= n
 		written += n
-		if s.t.accept != nil { // for Server.Shutdown
+		if s.t.accept != nil { // Server.Shutdown needs the time of the last write
 			s.t.lastWrite = time.Now()
 		}
 	}
@@ -143,7 +143,7 @@ func (s *Stream) Write(p []byte) (written int, err error) {
 }
 
 // CloseWrite half-closes the stream: the peer reads io.EOF after the data that was written, and can still respond.
-// Only WebSockets need it, which doors of feature level 10 open on trunks.
+// Only WebSockets need it. Doors open WebSockets on trunks from feature level 10 on.
 func (s *Stream) CloseWrite() error {
 	s.t.mu.Lock()
 	defer s.t.mu.Unlock()

@@ -14,10 +14,11 @@ import (
 )
 
 const (
-	busyAfterFullFrame = 100 * time.Millisecond  // how long after a full-size frame more of a large body is expected
-	lostAfter          = 10                      // calls of Check, enough for TCP to recover from a brief outage
-	keptOut            = 64 << 10                // a larger buffer is not used again
-	maxOut             = 2 * maxStreams * window // limits out, because windows do not bound the data that closed streams leave queued
+	busyAfterFullFrame = 100 * time.Millisecond // how long after a full-size frame more of a large body is expected
+	lostAfter          = 10                     // calls of Check, enough for TCP to recover from a brief outage
+	keptOut            = 64 << 10               // a write buffer above this size is not reused
+	// maxOut limits the queued frames (Trunk.out). The windows do not, because closed streams can leave data queued.
+	maxOut = 2 * maxStreams * window
 )
 
 // Reasons for a trunk to end, other than connection errors.
@@ -39,11 +40,11 @@ type Trunk struct {
 	out           []byte    // frames queued for the write goroutine
 	writing       int       // size of the write in progress
 	filled        sync.Cond // signaled when out becomes non-empty or the trunk ends
-	lastWrite     time.Time // when a stream was last written to; at the accepting side
+	lastWrite     time.Time // when a stream was last written to; set only on the accepting side
 	lastFullFrame time.Time // when the last full-size frame arrived
 	peerResponded bool      // at least one frame has arrived
 	checks        int       // calls of Check since the last frame
-	alone         int       // those calls at which the peer was active on other connections
+	alone         int       // calls of Check since the last frame at which the peer was active on other connections
 	retired       bool
 	err           error // why it has ended
 }
@@ -51,7 +52,8 @@ type Trunk struct {
 // New returns the dialing side of a trunk on nc, which it takes over. No data flows until Run is called.
 func New(nc net.Conn) *Trunk {
 	t := newTrunk(nc, nil)
-	t.out = head{kind: kindPing}.append(nil) // The TLS handshake completes before it is known whether the peer accepts this side.
+	// The reply to this ping shows that the peer has accepted this side's certificate. The TLS handshake ends before that is known.
+	t.out = head{kind: kindPing}.append(nil)
 	return t
 }
 

@@ -45,11 +45,11 @@ func (e *trunkPair) stop() {
 // open returns both ends of a new stream.
 func (e *trunkPair) open() (here, there *Stream) { return e.Open(), <-e.accepted }
 
-// network is the network below a trunk, with a millisecond from end to end.
+// network is the simulated network that carries a trunk, with a delay of one millisecond.
 type network struct {
 	*memnet.Net
 	a, b   *memnet.Host
-	writes atomic.Int64 // by the dialing side
+	writes atomic.Int64 // number of writes by the dialing side
 }
 
 type countedConn struct {
@@ -158,7 +158,7 @@ func TestQueuedFramesShareOneWrite(t *testing.T) {
 	})
 }
 
-func TestUnreadStreamBlocksNoOther(t *testing.T) {
+func TestUnreadStreamDoesNotBlockOtherStreams(t *testing.T) {
 	withTrunk(t, func(t *testing.T, e *trunkPair, _ *network) {
 		slow, source := e.open()
 		_ = source.SetWriteDeadline(time.Now().Add(time.Second))
@@ -180,7 +180,7 @@ func TestUnreadStreamBlocksNoOther(t *testing.T) {
 	})
 }
 
-// Only a close may end a response that has no length.
+// A response without a length ends with its stream, so a broken trunk must not look like an orderly close.
 func TestClosedStreamIsDistinguishableFromBrokenOne(t *testing.T) {
 	for name, c := range map[string]struct {
 		end   func(*trunkPair, *network, *Stream)
@@ -312,7 +312,7 @@ func TestShutdownDoesNotWaitForIdleTrunk(t *testing.T) {
 	})
 }
 
-func TestBacklogIsBounded(t *testing.T) {
+func TestTrunkEndsIfTooMuchUnsentDataIsQueued(t *testing.T) {
 	withTrunk(t, func(t *testing.T, e *trunkPair, w *network) {
 		w.Cut(w.a, w.b)
 		body := make([]byte, window)

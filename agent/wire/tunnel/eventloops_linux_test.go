@@ -50,8 +50,8 @@ func TestPolledTunnelDisconnectsStalledReader(t *testing.T) {
 	}
 }
 
-// An end that has been reset while it was not being read does not keep the loop busy.
-func TestResetDuringBackpressureIsReported(t *testing.T) {
+// The engine resets its connection while the tunnel is not reading from it. That must not keep the event loop busy.
+func TestEngineResetWhileClientLagsEndsTunnelWithError(t *testing.T) {
 	onSockets(t, Config{}, func(f *socketTunnel) {
 		_ = f.engine.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
 		_, _ = f.engine.Write(frame(false, 0x82, make([]byte, 8<<20)))
@@ -65,8 +65,8 @@ func TestResetDuringBackpressureIsReported(t *testing.T) {
 	})
 }
 
-// The engine sends its last messages and goes, while the client is behind and still sending.
-func TestFailedWriteKeepsTheOppositeDirection(t *testing.T) {
+// The engine sends its last messages and disconnects, while the client has not read them yet and is still sending.
+func TestClientGetsLastMessagesAfterWriteToEngineFails(t *testing.T) {
 	for _, kind := range []string{"polled", "pumped"} {
 		t.Run(kind, func(t *testing.T) {
 			f := &socketTunnel{T: t, group: Open(nil), done: make(chan struct{})}
@@ -163,7 +163,7 @@ func TestTLSConnectionsAreNotPolled(t *testing.T) {
 	}
 }
 
-func TestEndsWithoutPingsGetTCPKeepAlive(t *testing.T) {
+func TestConnectionsThatAreNotPingedGetTCPKeepAlive(t *testing.T) {
 	g := Open(nil)
 	defer g.Close()
 	for _, ping := range []time.Duration{0, time.Hour} {

@@ -8,14 +8,15 @@ import (
 )
 
 const (
-	minPatience = 30 * time.Second // an application that limits its engine strictly still has users on bad networks
-	userTimeout = time.Minute      // how long sent data may at least stay unacknowledged
+	// minPatience is the minimum of Config.Patience. Even an application with a short timeout has users on bad networks.
+	minPatience = 30 * time.Second
+	userTimeout = time.Minute // minimum time for which sent data may stay unacknowledged
 )
 
 // Group runs tunnels. Its methods are safe for concurrent use.
 type Group struct {
 	now    func() time.Time
-	chunks sync.Pool // buffers for pumps
+	chunks sync.Pool // buffers for the pumps of tunnels that are not polled; see pair
 	loops  eventLoops
 
 	mu      sync.Mutex
@@ -43,7 +44,7 @@ func Open(now func() time.Time) *Group {
 // tunnel keeps and closes that result instead.
 func (g *Group) Start(cfg Config, note func(*Tunnel)) {
 	cfg.Patience = max(cfg.Patience, minPatience)
-	// Linux also applies this timeout to a peer that acknowledges its probes but keeps its window closed, as a paused engine does.
+	// Linux also applies this timeout to a peer that acknowledges TCP's probes but accepts no data, as a paused engine does.
 	timeout := max(userTimeout, cfg.Patience)
 	keepAlive(cfg.Server, timeout)
 	if cfg.Ping == 0 { // Without pings, only the kernel can notice that the client is gone.

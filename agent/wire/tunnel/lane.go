@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	pingPayload = 8 + 4  // marker, number
-	heldPong    = 6 + 12 // a masked pong to one of our pings
+	pingPayload = 8 + 4  // payload size of the tunnel's pings: Tunnel.marker and a sequence number
+	heldPong    = 6 + 12 // size of a masked pong frame that replies to such a ping
 )
 
 // lane is one direction of a tunnel. Except for want, its methods may be called only by the goroutine that runs it.
@@ -97,7 +97,7 @@ func (l *lane) forward(p []byte) error {
 // event handles the end of a frame header or frame at p[at]. It returns the new start of the bytes that still have to be written.
 func (l *lane) event(ev frameEvent, p []byte, from, at int) (int, error) {
 	if ev == headRead {
-		if l.held != nil && l.scan.left != pingPayload { // its length shows that it answers someone else's ping
+		if l.held != nil && l.scan.left != pingPayload { // the length shows that the pong is not for a ping of the tunnel
 			return at, l.release()
 		}
 		return from, nil
@@ -177,7 +177,7 @@ func (l *lane) serve() error {
 	return err
 }
 
-// key is a fresh masking key towards the engine, and nil towards the client.
+// key returns a new masking key for a frame to the engine, or nil for a frame to the client.
 func (l *lane) key() *[4]byte {
 	if !l.fromClient {
 		return nil
@@ -201,9 +201,9 @@ func (l *lane) write(p []byte, passed bool) error {
 	return nil
 }
 
-// writeFailed returns an error if the destination has exhausted the tunnel's patience. Otherwise the destination has gone, and its
-// last messages may still be on their way through the opposite lane. This lane then keeps reading and discards the data, because
-// closing its source would reset the connection that those messages use.
+// writeFailed returns an error if the destination has accepted no data for Config.Patience. Otherwise the destination has disconnected,
+// and its last messages may still be on their way through the opposite lane. This lane then keeps reading and discards the data,
+// because closing its source would reset the connection that those messages use.
 func (l *lane) writeFailed(err error) error {
 	err = fmt.Errorf("write to %s: %w", l.name(!l.fromClient), err)
 	if errors.Is(err, os.ErrDeadlineExceeded) {

@@ -4,7 +4,7 @@ import "time"
 
 const (
 	closeGoingAway = 1001
-	minSilence     = time.Minute     // how long a client may be silent, unless its patience or three ping intervals are longer
+	minSilence     = time.Minute     // how long a client may be silent, unless Config.Patience or three ping intervals are longer
 	idleGrace      = 5 * time.Second // for both ends to acknowledge the close of an idle tunnel
 	linger         = 2 * time.Second // for data still in transit after one end has followed our request to close
 )
@@ -42,7 +42,7 @@ type lifecycle struct {
 	warned   int64 // activity.user at the last warning, in Unix nanoseconds
 	pinged   int64 // when the last ping was requested, in Unix nanoseconds
 	finishBy int64 // hard deadline in Unix nanoseconds; 0 if not set
-	drainBy  int64 // once an end has closed, when forwarded must have grown, in Unix nanoseconds
+	drainBy  int64 // once an end has closed: the deadline for forwarding more data, in Unix nanoseconds
 	drained  int64 // activity.forwarded when drainBy was set
 	closing  bool  // we have asked both ends to close
 	late     error // the error if they have not closed by finishBy
@@ -59,8 +59,7 @@ func newLifecycle(cfg *Config) lifecycle {
 	return f
 }
 
-// close notes that both ends are asked to close: err is the tunnel's error if they
-// do in time, late if they do not.
+// close records that both ends have been asked to close. The tunnel's error is err if they close in time, and late otherwise.
 func (l *lifecycle) close(c closing, err, late error, now time.Time) {
 	if !l.closing {
 		l.closing, l.err, l.late = true, err, late
@@ -106,7 +105,7 @@ func (l *lifecycle) next(v activity, now time.Time) (action, time.Time) {
 // nextOpen implements next for a tunnel that is not closing.
 func (l *lifecycle) nextOpen(v activity, now time.Time) (action, time.Time) {
 	var next time.Time
-	// due also collects the earliest future time in next.
+	// due reports whether at has been reached. It also records the earliest future time in next.
 	due := func(at time.Time) bool {
 		if !now.Before(at) {
 			return true

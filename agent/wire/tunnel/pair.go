@@ -86,7 +86,8 @@ func (p *pair) cut() {
 func (p *pair) control(ctx context.Context, ended <-chan pumpEnd) (left int, err error) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	p.nudge() // starts the first step; many expired timers at once can crash the race detector in fake time
+	// This triggers the first step. A timer that is due at once would too, but many of those can crash the race detector in fake time.
+	p.nudge()
 	for left = 2; ; {
 		select {
 		case <-ctx.Done():
@@ -115,7 +116,7 @@ func (p *pair) control(ctx context.Context, ended <-chan pumpEnd) (left int, err
 
 // wake interrupts the pump's read.
 func (x *pump) wake() {
-	_ = x.src.SetReadDeadline(time.Unix(1, 0)) // if it is dead, the pump ends anyway
+	_ = x.src.SetReadDeadline(time.Unix(1, 0)) // If the connection is broken, the pump ends anyway.
 }
 
 // run forwards data until src ends (io.EOF) or an error occurs.

@@ -35,7 +35,7 @@ type end struct {
 	p     *polledTunnel
 	fd    int32
 	mask  uint32 // events registered with epoll
-	hung  bool   // the descriptor has left epoll after a hangup, until mask changes
+	hung  bool   // the descriptor was removed from epoll after a hangup; a change of mask adds it again
 	from  *lane
 	last  error  // the error that ended reading
 	out   []byte // unwritten output; the other end is not read until this is empty
@@ -128,7 +128,7 @@ func (e *end) ended(err error) {
 // dead notes that the connection of an end that is not being read has been reset, or is closed in both directions. What it has
 // received can still be read.
 func (e *end) dead() {
-	// epoll reports a hangup whatever the mask is, so the descriptor must leave it.
+	// epoll reports a hangup whatever the mask is, so the descriptor must be removed from epoll.
 	if err := unix.EpollCtl(e.p.loop.fd, unix.EPOLL_CTL_DEL, int(e.fd), nil); err != nil {
 		e.p.finish(fmt.Errorf("epoll_ctl: %w", err))
 		return

@@ -74,7 +74,7 @@ type socketTunnel struct {
 	wrappers        atomic.Int32 // number of closed wrappers
 }
 
-// onSockets runs fn once with a polled tunnel and once with a pumped one.
+// onSockets runs fn once with a tunnel in an event loop ("polled"), and once with a tunnel that has its own goroutines ("pumped").
 func onSockets(t *testing.T, cfg Config, fn func(f *socketTunnel)) {
 	onKinds(t, []string{"polled", "pumped"}, cfg, fn)
 }
@@ -172,7 +172,7 @@ func (f *socketTunnel) closes(c net.Conn, answer []byte) {
 	f.send(c, answer)
 }
 
-func TestSocketsPassFrames(t *testing.T) {
+func TestTunnelOnSocketsForwardsAndCountsFrames(t *testing.T) {
 	onSockets(t, Config{ClientBuffered: clientText[:5], ServerBuffered: serverText[:1]}, func(f *socketTunnel) {
 		f.send(f.browser, clientText[5:])
 		f.expect(f.engine, clientText)
@@ -325,7 +325,7 @@ func TestTunnelReportsWhyItsSocketsEnded(t *testing.T) {
 					break
 				}
 			}
-			f.endedByTimeout(minPatience, f.nudge) // If all writes were taken, no error ends the tunnel.
+			f.endedByTimeout(minPatience, f.nudge) // If all writes succeeded, only a timeout ends the tunnel.
 		}, ""},
 		{"the group", func(f *socketTunnel) { f.group.Close() }, ErrClosed.Error()},
 	} {

@@ -48,7 +48,7 @@ type Config struct {
 // Observer follows the messages of tunnels. Many tunnels may call it concurrently, and it must not block.
 type Observer interface {
 	// Replied is called for the first data frame from the server after a message from the client. requestAt is the time of the client's
-	// latest message, and previous is that of the reply before, or of the tunnel's start. Times are Unix nanoseconds.
+	// latest message. previous is the time of the previous reply, or of the tunnel's start. Times are Unix nanoseconds.
 	Replied(previous, requestAt, now int64)
 }
 
@@ -77,7 +77,7 @@ type Tunnel struct {
 	shutdownDone bool          // takeShutdown has returned shutdown; guarded by mu
 	lastRead     atomic.Int64  // when the client last sent anything, in Unix nanoseconds
 	user         atomic.Int64  // when the client last sent message data
-	unanswered   atomic.Int64  // time of the first ping since then; 0 if none
+	unanswered   atomic.Int64  // time of the first ping since lastRead; 0 if none
 	requestAt    atomic.Int64  // time of the client's latest message if it has no reply yet; otherwise 0
 	replied      int64         // time of the last reply; only the lane to the client uses it
 

@@ -140,7 +140,7 @@ var (
 	serverClose = frame(false, 0x88, append([]byte{0x0f, 0xa0}, "bye"...))
 )
 
-func TestTunnelPassesFrames(t *testing.T) {
+func TestTunnelForwardsAndCountsFramesInBothDirections(t *testing.T) {
 	inMemory(t, Config{ClientBuffered: clientText[:3], ServerBuffered: serverText}, func(r *memoryTunnel) {
 		r.send(r.browser, clientText[3:])
 		r.expect(r.engine, clientText)
@@ -155,7 +155,7 @@ func TestTunnelPassesFrames(t *testing.T) {
 		r.expect(r.engine, clientText)
 
 		r.send(r.engine, serverClose)
-		r.expect(r.browser, serverClose) // the engine's own code
+		r.expect(r.browser, serverClose) // The engine's close code arrives unchanged.
 		r.send(r.browser, clientClose)
 		r.expect(r.engine, clientClose)
 		r.engine.Close()
@@ -176,7 +176,7 @@ func TestNothingIsSentAfterCloseFrame(t *testing.T) {
 		r.expect(r.browser, serverClose)
 		time.Sleep(10 * time.Second)
 		r.engine.Close()
-		r.expectEnd(r.browser, nil) // neither the text nor a ping
+		r.expectEnd(r.browser, nil) // Neither the text nor a ping may arrive.
 	})
 }
 
@@ -187,7 +187,7 @@ func TestUnansweredCloseFrameTimesOut(t *testing.T) {
 	})
 }
 
-func TestTunnelPingsAndSwallowsOnlyItsOwnPongs(t *testing.T) {
+func TestTunnelForwardsAllPongsExceptRepliesToItsOwnPings(t *testing.T) {
 	inMemory(t, Config{Ping: 30 * time.Second, IdleTimeout: 5 * time.Minute}, func(r *memoryTunnel) {
 		for range 3 {
 			op, payload := r.next(r.browser, false)
@@ -270,7 +270,7 @@ func TestOnlyClientMessagesResetIdleTimeout(t *testing.T) {
 		r.expect(r.engine, clientText)
 		time.Sleep(50 * time.Second)
 		r.send(r.engine, serverText)              // The engine's messages do not, because the user may have left.
-		r.send(r.engine, frame(false, 0x89, nil)) // nor do pings
+		r.send(r.engine, frame(false, 0x89, nil)) // The engine's pings do not reset it either.
 		r.expect(r.engine, frame(true, 0x8a, nil))
 		op, payload := r.next(r.engine, true)
 		if op != 0x88 || binary.BigEndian.Uint16(payload) != 1001 {
@@ -325,7 +325,7 @@ func TestShutdownWaitsForEndOfCurrentFrame(t *testing.T) {
 					t.Errorf("the engine got %#x, want a close frame", op)
 				}
 				if !tc.finishes {
-					r.expectEnd(r.browser, nil) // not a byte within the frame
+					r.expectEnd(r.browser, nil) // No close frame may be inserted into the unfinished frame.
 					r.ends(ErrGrace, 10*time.Second)
 					return
 				}
@@ -409,7 +409,7 @@ func TestDataIsDeliveredAfterHalfClose(t *testing.T) {
 	})
 }
 
-// One end sends much, closes, and half-closes. The other is slow, pauses once, and reports its progress meanwhile.
+// One end sends 6 MB and a close frame, and half-closes. The other end reads slowly, with long pauses, and keeps sending messages.
 func TestSlowReceiverGetsEverythingBeforeTheClose(t *testing.T) {
 	for _, fromClient := range []bool{true, false} {
 		inMemory(t, Config{Ping: 20 * time.Second, Patience: 5 * time.Minute}, func(r *memoryTunnel) {
@@ -463,7 +463,7 @@ func TestConfiguredTimeoutExtendsAllowedSilence(t *testing.T) {
 }
 
 // A client that is far behind sees each ping late, and must not count as silent while it reads.
-func TestClientThatReadsSlowlyIsNotSilent(t *testing.T) {
+func TestSlowlyReadingClientIsNotDisconnectedForLatePongs(t *testing.T) {
 	inMemory(t, Config{Ping: 20 * time.Second}, func(r *memoryTunnel) {
 		message := frame(false, 0x82, make([]byte, 20_000))
 		go r.engine.Write(bytes.Repeat(message, 1000))

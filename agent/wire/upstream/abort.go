@@ -50,17 +50,18 @@ func (p *Pool) Heard() time.Time {
 	return time.Time{}
 }
 
-// Outage tells CutSilent which exchanges to give up.
+// Outage tells CutSilent which exchanges to abort.
 type Outage struct {
 	For   time.Duration // how long the destination has been silent; exchanges with a longer Request.Hold continue
 	Begun bool          // responses that have begun are aborted too
-	// Detour means that another route works. An exchange with Request.Safe is then aborted regardless of its hold, if nothing has been
-	// received since it was sent. An older one may be a long poll, whose response would be lost.
+	// Detour means that another route to the destination works. An exchange with Request.Safe is then aborted regardless of
+	// Request.Hold, if the destination has sent nothing since the exchange began. An exchange that began earlier may be a long poll,
+	// whose response would be lost.
 	Detour bool
 }
 
-// CutSilent gives up on a destination that hangs with its connections still open. It closes idle connections, aborts dials, and
-// aborts the exchanges that o selects. Those fail with ErrCut, or with a NotSentError if nothing was sent. The pool stays usable.
+// CutSilent handles a destination that hangs with its connections still open. It closes idle connections, aborts dials, and aborts the
+// exchanges that o selects. Those exchanges fail with ErrCut, or with a NotSentError if nothing was sent. The pool stays usable.
 func (p *Pool) CutSilent(o Outage) {
 	p.mu.Lock()
 	idle := p.idle
@@ -170,7 +171,7 @@ func (h *heardConn) CloseWrite() error {
 }
 
 const (
-	endGrace     = 10 * time.Second // how long an open-ended response may continue after Pool.End has first picked it
+	endGrace     = 10 * time.Second // how long an open-ended response may continue after Pool.End has first selected it
 	downloadRate = 8 << 10          // bytes a second; an open-ended response with a higher average is a download
 )
 
@@ -211,7 +212,7 @@ func (c *conn) graceIsOver(now time.Time) bool {
 // markOpenEnded notes that the response which begins now may never end.
 func (c *conn) markOpenEnded() { c.downloadUntil.Store(c.pool.cfg.Now().UnixNano()) }
 
-// received extends the time for which an open-ended response counts as a download, by what n bytes take at downloadRate.
+// received records n bytes of an open-ended response. The response then counts as a download for another n/downloadRate seconds.
 func (c *conn) received(n int) {
 	if c.downloadUntil.Load() != 0 {
 		c.downloadUntil.Add(int64(n) * int64(time.Second/downloadRate))

@@ -71,7 +71,7 @@ func (w *BorrowedConn) Reader() *http1.Reader { return w.reader }
 // For records the session that the exchange belongs to, like Request.Session.
 func (w *BorrowedConn) For(session uint64) { w.c.session.Store(session) }
 
-// Hold sets what Request.Hold and Request.Safe set.
+// Hold is the equivalent of setting Request.Hold and Request.Safe.
 func (w *BorrowedConn) Hold(hold time.Duration, safe bool) { w.c.setHold(hold, safe) }
 
 // Streams marks the response as an event stream.

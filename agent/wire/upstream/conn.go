@@ -183,7 +183,7 @@ func (c *conn) armWrite(idle time.Duration) error {
 	return c.nc.SetWriteDeadline(c.write)
 }
 
-// within reports whether the current deadline set is close enough to want to be kept.
+// within reports whether set, the socket's current deadline, can be kept because it is at most slack later than want.
 func within(set, want time.Time) bool {
 	if set.IsZero() || want.IsZero() {
 		return set.IsZero() && want.IsZero()

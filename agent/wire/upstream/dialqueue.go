@@ -56,7 +56,8 @@ func (p *Pool) acquireDial(ctx context.Context, r *Request) (*conn, error) {
 			p.abandonWait(w)
 			return nil, context.Cause(ctx)
 		case <-stalled:
-			// A long queue says nothing about the destination. Only one that stands still does.
+			// A long wait alone does not show that the destination is down. Time out only if the queue has not advanced for
+			// DialTimeout.
 			p.mu.Lock()
 			left := p.cfg.DialTimeout - time.Since(p.dialQueue.advanced)
 			p.mu.Unlock()
@@ -87,7 +88,7 @@ func (p *Pool) abandonWait(w *waiter) {
 }
 
 // releaseDial ends a dial with the result err and lets the next waiter start one. If the connection was refused, all waiters fail
-// instead, because each would only learn the same later.
+// instead, because their own dials would be refused too.
 func (p *Pool) releaseDial(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -79,8 +79,8 @@ func TestBurstOfRequestsOpensFewConnections(t *testing.T) {
 	})
 }
 
-// WebSockets keep their connections, so the last of a burst waits for all other handshakes.
-func TestMovingQueueOutlastsTheDialTimeout(t *testing.T) {
+// WebSockets never return their connections to the pool, so the last one of a burst waits for the handshakes of all the others.
+func TestQueuedRequestsDoNotTimeOutWhileDialQueueAdvances(t *testing.T) {
 	withDialLimit(t, func(l *poolWithEngine, _ *openings) {
 		var wg sync.WaitGroup
 		for range 40 {

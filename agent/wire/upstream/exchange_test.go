@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// stalled is a body that gives its text and then blocks until stop.
+// stalled is a request body that returns its text and then blocks until it is stopped.
 type stalled struct {
 	text string
 	gone chan struct{}
@@ -431,7 +431,7 @@ func dyingOnReuse(l *engineConn) {
 	l.drain()
 }
 
-func TestStaleConnectionRetriesOnlyRepeatableRequests(t *testing.T) {
+func TestOnlyRepeatableRequestsAreRetriedAfterStaleConnection(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		r     *Request
@@ -465,7 +465,7 @@ func TestStaleConnectionRetriesOnlyRepeatableRequests(t *testing.T) {
 	}
 }
 
-func TestFreshConnectionIsNotRetried(t *testing.T) {
+func TestRequestThatFailsOnNewConnectionIsNotRetried(t *testing.T) {
 	withEngine(t, Config{}, func(l *engineConn) { l.request() }, func(l *poolWithEngine) {
 		_, _, err := l.do(get())
 		wantIs(l.T, err, ErrNoAnswer)

@@ -53,7 +53,7 @@ func (c *conn) stopWatch() bool {
 	if c.watch == nil {
 		return false
 	}
-	// The watcher is reading and owns nothing else; a deadline in the past ends that.
+	// A deadline in the past interrupts the watching goroutine's read.
 	c.read.set = time.Unix(1, 0)
 	err := c.nc.SetReadDeadline(c.read.set)
 	<-c.watch.done

@@ -10,7 +10,7 @@ import (
 
 const crlf = "\r\n"
 
-func TestValidResponsesAreParsedAndReuseIsDecided(t *testing.T) {
+func TestValidResponsesAreParsedAndConnectionIsReusedOnlyIfSafe(t *testing.T) {
 	many := func(n int) string { return strings.Repeat("A: b\r\n", n) }
 	for _, tc := range []struct {
 		name, method, answer string

@@ -51,7 +51,7 @@ func (p *Pin) take() (*conn, error) {
 		return c, nil
 	}
 	p.mu.Lock()
-	p.c = nil // This keeps lost from clearing busy.
+	p.c = nil // Otherwise closing c would call Pin.lost, which would clear p.busy.
 	p.mu.Unlock()
 	c.close()
 	return nil, nil
@@ -76,7 +76,7 @@ func (p *Pin) give(c *conn) {
 	p.mu.Lock()
 	closed := p.closed || p.pool.isClosed()
 	if !closed {
-		// The watcher ends with the connection, which is the pin's, not the pool's.
+		// The pool does not wait for the watching goroutine, because the connection belongs to the Pin and may outlive the pool.
 		c.becomeIdle(func(f func()) { go f() }, nil)
 		p.busy = false
 	}

@@ -301,7 +301,7 @@ func (p *Pool) release(c *conn) {
 func (p *Pool) dropIdle(c *conn) {
 	p.mu.Lock()
 	for i, other := range p.idle {
-		if other == c && !p.closed { // In a closed pool, CloseAll ended it rather than the destination.
+		if other == c && !p.closed { // If the pool is closed, CloseAll has closed the connection, not the destination.
 			p.idle = append(p.idle[:i], p.idle[i+1:]...)
 			p.mu.Unlock()
 			p.learnIdleTimeout(p.cfg.Now().Sub(c.idleSince), false)

@@ -319,7 +319,7 @@ func TestPinnedConnectionServesOneRequestAtATime(t *testing.T) {
 	})
 }
 
-func TestPinOfAnotherPoolIsIgnored(t *testing.T) {
+func TestConnectionPinnedInAnotherPoolIsNotUsed(t *testing.T) {
 	withEngine(t, Config{}, numbered, func(l *poolWithEngine) {
 		other := NewPool(Config{Dial: func(context.Context) (net.Conn, error) { panic("not asked") }})
 		r := get()

@@ -31,7 +31,8 @@ type Request struct {
 	Probe bool
 	// Movable means that another destination could serve the request just as well. See Pool.CutMovable.
 	Movable bool
-	// Hold is how long the exchange outlasts a silent destination, and Safe means that it changes nothing there. See Outage.
+	// Hold is how long the exchange keeps waiting for a silent destination. Safe means that the request changes nothing at the
+	// destination. See Outage.
 	Hold time.Duration
 	Safe bool
 

@@ -110,7 +110,7 @@ func headOf(r *http1.Response, method string) responseHead {
 	case r.Chunked:
 		delete(h.header, "Content-Length") // Chunked encoding overrides it.
 	case len(lengths) > 1:
-		h.header["Content-Length"] = lengths[:1] // they are equal
+		h.header["Content-Length"] = lengths[:1] // http1 has checked that repeated values are equal.
 	}
 	return h
 }

@@ -231,7 +231,7 @@ func (s *sender) read(p []byte) (int, error) {
 
 func (s *sender) beginRead() error {
 	s.reading.Store(true)
-	if s.stopped() { // Check after setting the flag, or end could miss a Read that is about to block.
+	if s.stopped() { // Check after setting s.reading, or sender.end could miss a Read that is about to block.
 		return errStopped
 	}
 	s.c.setHeadBy(after(s.idle, s.c.pool))
@@ -254,7 +254,7 @@ func (s *sender) beginWrite() error {
 	if err := s.c.armWrite(s.limit); err != nil {
 		return err
 	}
-	if s.stopped() { // Check afterwards, because armWrite may have overwritten the deadline that end has set.
+	if s.stopped() { // Check after armWrite, which may have overwritten the deadline that sender.end has set.
 		return errStopped
 	}
 	return nil

@@ -96,7 +96,7 @@ func TestTCPSocketIsFoundBelowWrappers(t *testing.T) {
 	}
 }
 
-// Peers use such connections in a synctest bubble.
+// Connections between agents look like this in tests: TLS over an in-memory network, without a socket to poll.
 func TestUnpollableTLSConnectionsAreReusedUntilClosed(t *testing.T) {
 	cert, _ := testkit.Certificate(t, time.Now().AddDate(100, 0, 0), "10.0.0.1")
 	config := &tls.Config{Certificates: []tls.Certificate{cert}}
@@ -220,7 +220,7 @@ func (c slowToClose) Close() error {
 	return nil
 }
 
-func TestCutDoesNotWaitForTLS(t *testing.T) {
+func TestAbortingExchangesDoesNotWaitForTLSShutdown(t *testing.T) {
 	for name, cut := range map[string]func(*Pool){"silent": func(p *Pool) { p.CutSilent(Outage{}) }, "movable": (*Pool).CutMovable} {
 		ours, theirs := tcp(t)
 		p := NewPool(Config{Dial: func(context.Context) (net.Conn, error) { return slowToClose{wrapped{ours}, t}, nil }})

@@ -29,7 +29,7 @@ func waitReadable(t *testing.T, nc net.Conn) {
 }
 
 // Stray bytes after a response must never reach the next user, however soon the connection is reused.
-func TestBorrowSkipsClosedOrDirtyConnections(t *testing.T) {
+func TestBorrowSkipsConnectionsThatAreClosedOrHaveStrayBytes(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		fault func(theirs net.Conn) // nil for none

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	trunkBackoff = 5 * time.Second // after a failed dial; short, because an agent that has restarted soon gets a burst
+	// trunkBackoff is the pause after a failed dial. It is short, because a restarted agent soon gets a burst of requests.
+	trunkBackoff = 5 * time.Second
 	heardLately  = 2 * time.Second
 	maxShared    = 64 << 10 // the largest request body on a trunk
 )

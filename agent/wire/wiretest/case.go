@@ -28,7 +28,7 @@ type Run uint8
 const (
 	Both  Run = iota // in Case.Only, no restriction
 	New              // on a connection without a session
-	Bound            // on one that has a session, with its cookie
+	Bound            // on a connection that has a session, with the session's cookie
 )
 
 // String returns the run's name.
@@ -59,7 +59,7 @@ const (
 // Outcome is the expected handling of one request, which may be malformed.
 type Outcome struct {
 	Kind           Kind
-	Status         int    // of Own and Deny
+	Status         int    // the status of the door's own response, for Own and Deny
 	Method, Target string // what the engine must receive, together with Body
 	Body           []byte
 	With           []Field

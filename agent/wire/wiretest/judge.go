@@ -52,7 +52,7 @@ func (j *judge) answered(a Answers) {
 		}
 	}
 	if j.c.End == Stays {
-		want = append(want, 200) // of the canary
+		want = append(want, 200) // the response to the request for CanaryTarget
 	}
 	if !slices.Equal(want, a.Statuses) {
 		j.say("answers %v, want %v", a.Statuses, want)

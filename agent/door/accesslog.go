@@ -34,9 +34,9 @@ type accessLine struct {
 
 // combinedLine holds the fields that only the combined log format has.
 type combinedLine struct {
-	target         string // redacted
+	target         string // the request target, with secret query values hidden
 	proto          string
-	referer, agent string // redacted
+	referer, agent string // secret query values are hidden here too
 }
 
 // accessLine copies the access log fields out of the request.

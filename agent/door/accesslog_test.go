@@ -100,7 +100,7 @@ func FuzzCombinedLine(f *testing.F) {
 	})
 }
 
-func TestBothPathsWriteRedactedCombinedLogLines(t *testing.T) {
+func TestFastAndSlowPathsWriteRedactedCombinedLogLines(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
 		defer b.closeConnections()
@@ -144,10 +144,10 @@ func TestWebSocketIsLoggedInCombinedFormat(t *testing.T) {
 		s.nodes[0].engine.on(echo)
 		ws, _, err := b.dial(s.nodes[0], "/socket?ticket=s3cret")
 		testkit.OK(t, err)
-		_ = ws.Close(websocket.StatusNormalClosure, "") // the other end may be quicker
+		_ = ws.Close(websocket.StatusNormalClosure, "") // the engine may have closed the WebSocket first
 		<-ws.code
 		time.Sleep(time.Second)
-		synctest.Wait() // the line is written by then
+		synctest.Wait() // wait until the door has written the log line
 		if m := combinedForm.FindStringSubmatch(s.out.String()); m == nil || m[5] != "101" ||
 			m[4] != "GET /socket?ticket=REDACTED HTTP/1.1" {
 			t.Errorf("the access log has %q, want a line with status 101 and the ticket redacted", s.out.String())

@@ -87,8 +87,8 @@ func changeHeader(h http.Header, all []HeaderChange) {
 // applications indexes the settings of all applications.
 type applications struct {
 	fallback  *Settings            // the default application
-	named     map[string]*Settings // the others, by name
-	hosts     map[string]*Settings // by host
+	named     map[string]*Settings // the other applications, by name
+	hosts     map[string]*Settings // applications by exact host name
 	wildcards []wildcardHost       // wildcard hosts, longest first
 	paths     []pathOfHost         // longest first; paths take precedence over hosts
 	owner     func(engine string) string

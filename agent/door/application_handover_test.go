@@ -20,8 +20,8 @@ func withNamedEngines(t *testing.T, n int, f func(*testCluster)) {
 	}, f)
 }
 
-// giveGrafana assigns the engines and grafana.example to the application grafana, and all others to the default one. With no
-// engines, it removes grafana.
+// giveGrafana assigns the named engines and the host grafana.example to the application grafana, and all other engines to the
+// default application. If no engine is named, it removes grafana.
 func (s *testCluster) giveGrafana(change func(*Settings), engines ...string) {
 	s.change(func(c *Settings) {
 		if c.applications = nil; len(engines) == 0 {
@@ -41,7 +41,8 @@ func (s *testCluster) giveGrafana(change func(*Settings), engines ...string) {
 	})
 }
 
-// parts sends concurrent requests, as an open page does.
+// parts sends concurrent requests, as an open page does. It returns the engines and sessions that served them, and the browser's
+// cookies afterward.
 func (b *browser) parts(at *node) (engines, sessions map[string]bool, cookies map[string]string) {
 	var mu sync.Mutex
 	var wait sync.WaitGroup
@@ -77,9 +78,9 @@ func TestOldCookieDoesNotFollowMoveIntoAnotherApplication(t *testing.T) {
 	})
 }
 
-// TestReassignmentGivesAnOpenPageOneSession checks that when engines or hosts are reassigned, all requests of an open page get the same new
-// session. If the engine is reassigned with its host, the session continues.
-func TestReassignmentGivesAnOpenPageOneSession(t *testing.T) {
+// TestConcurrentRequestsShareOneSessionAfterEngineChangesApplication checks that when engines or hosts are reassigned, all requests
+// of an open page get the same new session. If the engine is reassigned with its host, the session continues.
+func TestConcurrentRequestsShareOneSessionAfterEngineChangesApplication(t *testing.T) {
 	all := []string{"n0", "n1", "n2", "n3", "n4"}
 	others := func(engine string) []string {
 		return slices.DeleteFunc(slices.Clone(all), func(e string) bool { return e == engine })
@@ -87,7 +88,7 @@ func TestReassignmentGivesAnOpenPageOneSession(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		host          string
-		before, after func(engine string) []string // grafana's engines
+		before, after func(engine string) []string // the engines of grafana before and after the reassignment
 		goesOn        bool
 	}{
 		{"the engine is given away", "app.example", func(string) []string { return nil }, func(e string) []string { return []string{e} }, false},
@@ -132,7 +133,7 @@ func TestDocumentSessionSurvivesAssignmentToAnApplication(t *testing.T) {
 	})
 }
 
-func TestRelayUsesTheApplicationsTimeout(t *testing.T) {
+func TestRelayedRequestUsesItsApplicationsResponseTimeout(t *testing.T) {
 	withNamedEngines(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Traffic.HeadTimeout = 2 * time.Second })
 		s.giveGrafana(func(own *Settings) { own.Traffic.HeadTimeout = time.Minute }, "n2")

@@ -34,7 +34,7 @@ func ownerByName(engine string) string {
 	return name
 }
 
-// addGrafana gives a copy of the settings the application grafana, whose settings change may alter.
+// addGrafana adds the application grafana to c. Its settings are a copy of c, which the function change may modify.
 func addGrafana(c *Settings, change func(*Settings)) {
 	own := *c
 	own.Application = ApplicationSettings{Name: "grafana", Hosts: []string{"grafana.example", "*.grafana.example"}}
@@ -117,8 +117,8 @@ type namedEngine struct {
 
 func (e namedEngine) Name() string { return e.name }
 
-// TestApplicationsHaveSeparateEnginesCookiesAndHeaders checks that each host reaches only its application's engines and has its own cookies, documents and headers,
-// through any door, on both paths and with WebSockets.
+// TestApplicationsHaveSeparateEnginesCookiesAndHeaders checks that each host reaches only its application's engines and has its own
+// cookies, documents and headers, through any door, on both paths and with WebSockets.
 func TestApplicationsHaveSeparateEnginesCookiesAndHeaders(t *testing.T) {
 	for _, slow := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
@@ -332,7 +332,7 @@ func TestClientKeyGetsOneSessionPerApplication(t *testing.T) {
 	})
 }
 
-func TestOwnerUsesTheApplicationsTimeout(t *testing.T) {
+func TestHangingEngineTimesOutAfterItsApplicationsTimeout(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Traffic.HeadTimeout = time.Second }, func(s *testCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
@@ -347,7 +347,8 @@ func TestOwnerUsesTheApplicationsTimeout(t *testing.T) {
 	})
 }
 
-// TestMaintenancePageReplacesOnlyItsApplication checks that users get the maintenance text, no engine is contacted, and the other application is unaffected.
+// TestMaintenancePageReplacesOnlyItsApplication checks that users get the maintenance text, no engine is contacted, and the other
+// application is unaffected.
 func TestMaintenancePageReplacesOnlyItsApplication(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Application.Maintenance = "Wartung\nAb 14 Uhr <wieder> da." }, func(s *testCluster) {
 		b := s.browser()
@@ -402,7 +403,7 @@ func TestSessionsUseTheirApplicationsIdleTimeout(t *testing.T) {
 	}
 }
 
-func TestExplainNamesTheApplication(t *testing.T) {
+func TestPlacementExplanationNamesApplicationAndAllowsOnlyItsEngines(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *testCluster) {
 		for _, c := range []struct{ host, document, application string }{
 			{"", "", ""}, {"grafana.example", "", "grafana"}, {"", "grafana:sales", "grafana"}, {"", "other:sales", ""},
@@ -421,12 +422,12 @@ func TestExplainNamesTheApplication(t *testing.T) {
 	})
 }
 
-// TestStatusNamesTheApplicationThatIsFull checks that each engine has its application's session limit, and that operators see which application is
-// full.
+// TestStatusNamesTheApplicationThatIsFull checks that each engine has its application's session limit, and that operators see which
+// application is full.
 func TestStatusNamesTheApplicationThatIsFull(t *testing.T) {
 	for _, c := range []struct {
 		name         string
-		all, grafana int // maximum sessions per engine
+		all, grafana int // maximum sessions per engine, for the cluster and for grafana
 		maintenance  string
 		want         string
 	}{

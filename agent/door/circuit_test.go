@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// only restricts new sessions to one node's engine. nil removes the restriction.
+// only is a placement rule that restricts new sessions to the engine of nd. A nil nd removes the restriction.
 func (s *testCluster) only(nd *node) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,7 +48,7 @@ func (s *testCluster) severalAt(at, nd *node, n int) []*browser {
 	for range n {
 		b := s.browser()
 		b.ok(at, "/")
-		b.ok(at, "/") // now the connection knows the cookie
+		b.ok(at, "/") // now the door has cached the cookie for this connection
 		out = append(out, b)
 	}
 	return out
@@ -153,7 +153,7 @@ func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 	})
 }
 
-// newcomers opens sessions and expects none on the node's engine.
+// newcomers opens several sessions through the door at, and checks that none of them opens on the engine of the node not.
 func newcomers(s *testCluster, at, not *node) {
 	s.t.Helper()
 	for range 6 {
@@ -166,7 +166,7 @@ func newcomers(s *testCluster, at, not *node) {
 }
 
 // If an engine fails quickly, existing sessions still reach it. Only new sessions go elsewhere.
-func TestDroppedConnectionsDivertOnlyNewSessions(t *testing.T) {
+func TestEngineThatDropsConnectionsKeepsSessionsButGetsNoNewOnes(t *testing.T) {
 	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(drop)
@@ -248,7 +248,7 @@ func TestOpenCircuitRefusesNewSessions(t *testing.T) {
 	})
 }
 
-// A half-open circuit lets one request try; its failure makes the pause longer.
+// A half-open circuit lets one request through as a probe. If that request fails, the next pause is longer.
 func TestHalfOpenCircuitAllowsOneProbe(t *testing.T) {
 	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -372,8 +372,8 @@ func TestClientKeyAvoidsEngineWithOpenCircuit(t *testing.T) {
 	})
 }
 
-// An open circuit is sent as "busy", so that doors without circuit breakers respond with 503.
-func TestOpenCircuitIsSentToDoorsAsBusy(t *testing.T) {
+// An owner reports an open circuit with the refusal "busy", so that older doors without circuit breakers respond with 503.
+func TestOwnerReportsOpenCircuitToOtherDoorsAsBusy(t *testing.T) {
 	w := httptest.NewRecorder()
 	p := &reply{w: w, r: httptest.NewRequest(http.MethodGet, "/", nil), now: time.Now}
 	p.refuse(&session.Failure{Refusal: session.RefusedBusy, CircuitOpenFor: 1500 * time.Millisecond})

@@ -63,7 +63,7 @@ type Config struct {
 
 	Directory func() *peers.Directory // cheap, called per request; nil while there is none
 	Settings  func() *Settings        // cheap, called per request; a new pointer after each change
-	Keys      func() []Key            // session cookie keys: the first seals, all open; empty until the state is loaded
+	Keys      func() []Key            // keys for session cookies: the first encrypts, and all decrypt; empty before the state loads
 
 	Identify Identify // if nil, users are anonymous
 	// PassKeys is like Keys, but for sign-in cookies. PassKeys, SignOuts and SignOut are required if Settings.SignIn is set.

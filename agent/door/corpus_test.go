@@ -65,7 +65,8 @@ func collectInBubble(r *recorder) []wiretest.Seen {
 
 // collectOnSockets returns a collector for real time. The engine records a complete request before it responds, but an
 // incomplete one only when its connection ends, which can be any number of cases later. The collector therefore drops
-// the incomplete requests that some case permits. TestRequestCorpusReachesEngineAsSpecified checks that each belongs to the right case.
+// the incomplete requests that some case permits. TestEachCorpusRequestIsForwardedOrRefusedAsSpecified checks that each belongs to
+// the right case.
 func collectOnSockets(all []wiretest.Case) collector {
 	return func(r *recorder) []wiretest.Seen {
 		return slices.DeleteFunc(r.Take(), func(s wiretest.Seen) bool {
@@ -84,20 +85,23 @@ func loadCorpus(t *testing.T) []wiretest.Case {
 	return all
 }
 
-// TestRequestCorpusReachesEngineAsSpecified sends all cases to a door, on the slow path and, with a session's cookie, on the fast path, both at the
-// owner and through another door. For each case, the engine must see what the corpus says and nothing else.
-func TestRequestCorpusReachesEngineAsSpecified(t *testing.T) {
+// TestEachCorpusRequestIsForwardedOrRefusedAsSpecified sends all cases to a door, on the slow path and, with a session's cookie, on
+// the fast path, both at the owner and through another door. For each case, the engine must see what the corpus says and nothing
+// else.
+func TestEachCorpusRequestIsForwardedOrRefusedAsSpecified(t *testing.T) {
 	all := loadCorpus(t)
 	synctest.Test(t, func(t *testing.T) { sendCorpus(t, all, inMemory(), collectInBubble) })
 }
 
-// TestRequestCorpusHasSameResultsOverHTTP2 sends the cases that HTTP/2 can express. The decisions must be the same as in TestRequestCorpusReachesEngineAsSpecified.
+// TestRequestCorpusHasSameResultsOverHTTP2 sends the cases that HTTP/2 can express. The decisions must be the same as in
+// TestEachCorpusRequestIsForwardedOrRefusedAsSpecified.
 func TestRequestCorpusHasSameResultsOverHTTP2(t *testing.T) {
 	all := loadCorpus(t)
 	synctest.Test(t, func(t *testing.T) { sendCorpusOverHTTP2(t, all, inMemory(), collectInBubble) })
 }
 
-// TestRequestCorpusHasSameResultsOnRealSockets repeats both tests on real sockets, which the door reads and writes with system calls of its own.
+// TestRequestCorpusHasSameResultsOnRealSockets repeats both tests on real sockets, which the door reads and writes with system
+// calls of its own.
 func TestRequestCorpusHasSameResultsOnRealSockets(t *testing.T) {
 	testtier.Slow(t, "it opens thousands of TCP connections")
 	all := loadCorpus(t)
@@ -142,7 +146,7 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 	})
 	config := &tls.Config{RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12}
 	ways := []string{"by way of the owner", "at the owner"}
-	for at, way := range testtier.Size(ways[:1], ways) { // Most cases cost a TLS handshake.
+	for at, way := range testtier.Size(ways[:1], ways) { // The default tier tries one way: most cases cost a TLS handshake.
 		_, head, err := dialStreams(t, p, at, config).ask(get("/"))
 		testkit.OK(t, err)
 		cookie := ""

@@ -41,8 +41,8 @@ func (d *Door) RetireConnections() {
 	}
 }
 
-// retired reports whether an HTTP/1.x connection should close after the current request. It spares the first request and
-// authenticated connections, because NTLM needs several requests on one connection.
+// retired reports whether an HTTP/1.x connection should close after the current request, because RetireConnections was called after
+// its first request. Connections that are pinned for NTLM stay open, because NTLM needs several requests on one connection.
 func (d *Door) retired(c *clientConn) bool {
 	now := d.draining.generation.Load() + 1
 	if c.generation == 0 {

@@ -100,8 +100,8 @@ func (s *testCluster) publish(fallback, grafana bool) {
 	})
 }
 
-// The user's address is in a trusted network, so the edge claims a trusted address.
-func TestEdgeIsNeverTrusted(t *testing.T) {
+// The edge reports a user's address that lies in a trusted network. The door must still not trust the connection.
+func TestEdgeIsNeverTreatedAsTrustedProxy(t *testing.T) {
 	throughEdge(t, func(s *testCluster, outside, inside *browser) {
 		s.byHeader()
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("0.0.0.0/0") })
@@ -136,8 +136,8 @@ func TestEdgeIsNeverTrusted(t *testing.T) {
 	})
 }
 
-// All browsers have the same address.
-func TestEdgeCannotEnterSessionByAddress(t *testing.T) {
+// All browsers have the same IP address, which is their client key. One that comes through the edge must get a separate session.
+func TestEdgeUserCannotJoinInsideSessionWithSameAddress(t *testing.T) {
 	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *testCluster) {
 		defer s.startEdge()()
 		s.change(func(c *Settings) { c.Published, c.Session.ClientKeyAddress = true, true })
@@ -180,7 +180,7 @@ func TestEdgePrefersActiveDoors(t *testing.T) {
 			s.operator(s.nodes[0], states[0])
 			s.operator(s.nodes[1], states[1])
 			time.Sleep(2 * time.Second)
-			for range 20 { // more than one door's spares
+			for range 20 { // enough requests to use up the edge's spare connections to one door
 				a := s.tlsBrowser(edgeAddr, false).ok(s.nodes[0], "/usher/status", "Accept", "application/json")
 				if !strings.Contains(a.body, `"node":"`+want) {
 					s.t.Errorf("with the states %v the status page is %s, want that of %q", states, a.body, want)
@@ -238,7 +238,7 @@ func TestEdgeServesOnlyPublishedApplications(t *testing.T) {
 	})
 }
 
-func TestUnpublishingEndsStreams(t *testing.T) {
+func TestUnpublishingAnApplicationEndsOnlyStreamsThroughTheEdge(t *testing.T) {
 	throughEdge(t, func(s *testCluster, outside, inside *browser) {
 		s.publish(true, true)
 		for b, ends := range map[*browser]bool{inside: false, outside: true} {

@@ -242,8 +242,8 @@ func (x *fastPath) fallBack(f *session.Failure) bool {
 	return false
 }
 
-// fallBackFrom is fallBack for an error of the exchange. stale says that the connection may have
-// died while it was idle.
+// fallBackFrom is like fallBack, for an error that occurred while the request was sent or the response was awaited. stale means
+// that the pooled connection may have died while it was idle.
 func (x *fastPath) fallBackFrom(err error, stale bool) bool {
 	// A stale connection is no fault of the engine. Start over if sending the request again is harmless.
 	if stale && (idempotent(x.r.Method) || isNotSent(err)) {

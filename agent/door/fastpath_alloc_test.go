@@ -277,7 +277,7 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 		for i, p := range settings.Session.Documents {
 			settings.Session.Documents[i] = p.In(names)
 		}
-		if i == 2 { // a named application
+		if i == 2 { // this case adds a named application
 			own := *settings
 			own.Application = ApplicationSettings{
 				Name: "own", Hosts: []string{"*.example", "app"},
@@ -287,16 +287,16 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 			}
 			settings.AddApplications([]*Settings{&own}, func(string) string { return "own" })
 		}
-		if i == 3 { // restricted networks
+		if i == 3 { // this case restricts the allowed networks
 			settings.AllowNetworks = prefixes("192.0.2.0/24", "127.0.0.0/8")
 		}
-		if i == 4 { // rewriting is on, but the responses need none
+		if i == 4 { // this case enables rewriting, which the responses do not need
 			settings.Rewrite = &RewriteSettings{Redirects: true, Cookies: CookiesPartitioned}
 		}
-		if i == 5 { // methods and rates
+		if i == 5 { // this case limits methods and request rates
 			settings.Guard = NewGuard([]string{"GET"}, 10_000_000, 1_000_000)
 		}
-		if i == 7 { // an application under a path that the request matches
+		if i == 7 { // this case serves the request from an application under a path
 			own := *settings
 			own.Application = ApplicationSettings{Name: "own", Hosts: []string{"*.example/doc/", "app/doc/"}, StripPrefix: true}
 			settings.AddApplications([]*Settings{&own}, func(string) string { return "own" })

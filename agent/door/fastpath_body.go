@@ -62,7 +62,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 		}
 		x.result.bytes += int64(len(p))
 		w.Received(len(p))
-		// Send a full buffer, unless the caller or large is about to send it together with what follows.
+		// Send the buffer when it is full, unless the caller or x.large is about to send it together with the next bytes.
 		if len(x.out) >= gatherSize && !r.BodyDone() && (form == bodyChunked || r.Remaining() < largeBody) {
 			if err := x.flush(limit); err != nil {
 				return err

@@ -32,8 +32,8 @@ type rawExchange struct {
 	request  string // COOKIE stands for the value of the session cookie
 	answer   string
 	closes   bool // the engine closes the connection after its response
-	fast     bool // it takes the fast path
-	toEngine bool // otherwise the door responds itself
+	fast     bool // the request is expected to take the fast path
+	toEngine bool // the request reaches the engine; if false, the door itself responds
 	bad      bool // the response is invalid, so the owner sends an error page
 }
 
@@ -367,7 +367,7 @@ func ordered(raw string) string {
 		raw = rest
 		if slices.Contains(lines, "Transfer-Encoding: chunked") {
 			body, trailer, ok := dechunk(raw)
-			if body == "" && ok { // only one path knows in advance that the body is empty
+			if body == "" && ok { // normalize an empty body, which only one path detects before it sends the headers
 				return strings.Replace(out.String(), "Date: now\r\nTransfer-Encoding: chunked", "Content-Length: 0\r\nDate: now", 1)
 			}
 			out.WriteString(body + trailer)
@@ -448,7 +448,7 @@ func TestFirstRequestWithValidCookieTakesFastPath(t *testing.T) {
 	})
 }
 
-func TestFastAndSlowPathsForwardTheSame(t *testing.T) {
+func TestFastAndSlowPathsForwardIdenticalRequestsAndResponses(t *testing.T) {
 	places := []string{"local", "remote behind a proxy", "remote", "local behind a proxy"}
 	for _, where := range testtier.Size(places[:2], places) {
 		t.Run(where, func(t *testing.T) {
@@ -490,7 +490,7 @@ func TestFastAndSlowPathsForwardTheSame(t *testing.T) {
 	}
 }
 
-func TestSessionRecordsUsersAddressNotProxys(t *testing.T) {
+func TestSessionRecordsAddressOfUserRatherThanProxy(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		for _, owner := range s.nodes {
@@ -529,9 +529,9 @@ func TestAccessLogHasTheOwnersErrorCode(t *testing.T) {
 	})
 }
 
-// TestForwardedBytesMatchGoldenFile compares what the door sends to engines and users with a golden file, byte for byte. Adding named applications must
-// not change it for the default application.
-func TestForwardedBytesMatchGoldenFile(t *testing.T) {
+// TestAddingApplicationsDoesNotChangeDefaultApplicationsTraffic compares what the door sends to engines and users with a golden
+// file, byte for byte. The bytes for the default application must be the same with and without named applications.
+func TestAddingApplicationsDoesNotChangeDefaultApplicationsTraffic(t *testing.T) {
 	want, err := os.ReadFile("testdata/bytes.golden")
 	testkit.OK(t, err)
 	for name, prepare := range bytesClusters() {

@@ -29,7 +29,7 @@ type fakeEngine struct {
 	listen net.Listener
 	wait   sync.WaitGroup
 	max    int
-	inner  string // host header
+	inner  string // the Host header that the engine asks for
 	health peer.Health
 	busy   bool
 	since  time.Time
@@ -39,7 +39,7 @@ type fakeEngine struct {
 	dials  int
 	starts int
 	handle http.HandlerFunc // replaces the default handler
-	raw    func(net.Conn)   // instead of HTTP
+	raw    func(net.Conn)   // if set, it serves each connection instead of the HTTP server
 }
 
 func newFakeEngine(s *testCluster, nd *node) *fakeEngine {

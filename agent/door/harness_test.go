@@ -55,9 +55,9 @@ type testCluster struct {
 	reported     map[peer.ID]time.Time
 	noView       bool                 // the doors have no directory yet
 	access       bytes.Buffer         // the access log of the first node
-	out          bytes.Buffer         // the same in the combined form
+	out          bytes.Buffer         // the first node's access log in the combined format
 	slowPathOnly atomic.Bool          // all requests take the slow path
-	registry     *prometheus.Registry // of the first node
+	registry     *prometheus.Registry // the metrics of the first node
 	tick         chan struct{}
 	wait         sync.WaitGroup
 	http2        bool          // browsers use HTTP/2; see TestOverHTTP2
@@ -89,7 +89,7 @@ type node struct {
 	// These are guarded by the cluster's lock.
 	signals    placement.Signals // load signals other than the door's own measurements
 	gauge      placement.Gauge
-	unmeasured bool // it reports like an older agent
+	unmeasured bool // the node reports its load without measurements, as an older agent does
 }
 
 // bubble runs f with a cluster of n nodes in fake time and takes it down again.

@@ -16,14 +16,14 @@ import (
 // metrics are the door's Prometheus metrics. Label values come from fixed lists or are names of rules and local engines.
 type metrics struct {
 	requests     *prometheus.CounterVec // by status class
-	classes      [6]prometheus.Counter  // the children of requests, by the first digit of the status; 0 for no response
+	classes      [6]prometheus.Counter  // the counters in requests, indexed by the status's first digit; 0 is for no response
 	refused      *prometheus.CounterVec // by reason
 	placements   *prometheus.CounterVec // by result
 	ruledOut     *prometheus.CounterVec // by rule
 	failures     *prometheus.CounterVec // by kind
 	moves        prometheus.Counter
 	relays       prometheus.Counter
-	silent       *prometheus.CounterVec // by reachability
+	silent       *prometheus.CounterVec // agents that this door could no longer reach, by peers.Reachability
 	fastPath     prometheus.Counter
 	inFlight     prometheus.Gauge
 	websockets   prometheus.Gauge

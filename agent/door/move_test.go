@@ -53,7 +53,8 @@ func (s *testCluster) owners(id session.ID) []string {
 	return out
 }
 
-// TestMovedSessionIsReachedThroughEveryDoor checks that the user keeps the session and reaches the new engine through every door, even with the old cookie.
+// TestMovedSessionIsReachedThroughEveryDoor checks that the user keeps the session and reaches the new engine through every door,
+// even with the old cookie.
 func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 	for at := range 3 {
 		bubble(t, 4, func(s *testCluster) {
@@ -234,8 +235,8 @@ func TestOldCookieFindsSessionAfterManyMoves(t *testing.T) {
 	})
 }
 
-// TestSessionStaysIfMoveTargetIsUnreachable checks that a session stays on its engine, and only there, if the target is unreachable or its response is
-// lost.
+// TestSessionStaysIfMoveTargetIsUnreachable checks that a session stays on its engine, and only there, if the target is unreachable
+// or its response is lost.
 func TestSessionStaysIfMoveTargetIsUnreachable(t *testing.T) {
 	for name, happens := range map[string]func(s *testCluster, from, to *node){
 		"cut off":            func(s *testCluster, from, to *node) { s.net.Cut(from.host, to.host) },
@@ -271,8 +272,8 @@ func TestSessionStaysIfMoveTargetIsUnreachable(t *testing.T) {
 	}
 }
 
-// TestRequestsFollowMovesDuringNetworkFaults moves sessions while connections between agents fail and users send requests to all doors. Every served
-// request must reach the target of the last successful move, whichever cookie it has.
+// TestRequestsFollowMovesDuringNetworkFaults moves sessions while connections between agents fail and users send requests to all
+// doors. Every served request must reach the target of the last successful move, whichever cookie it has.
 func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
 	for _, seed := range testtier.Size([]uint64{29, 84}, []uint64{0, 1, 29, 84, 98, 138}) {
 		bubble(t, 4, func(s *testCluster) {
@@ -344,8 +345,8 @@ func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
 	}
 }
 
-// TestTargetOfUnconfirmedMoveDoesNotServeSession covers a move whose response and withdrawal are both lost. The target must not serve the session, even for a
-// cookie from an earlier stay, until the owner redirects a request to it.
+// TestTargetOfUnconfirmedMoveDoesNotServeSession covers a move whose response and withdrawal are both lost. The target must not
+// serve the session, even for a cookie from an earlier stay, until the owner redirects a request to it.
 func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, first := s.bound()
@@ -363,7 +364,7 @@ func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 		everywhere := func(want *node) {
 			t.Helper()
 			for _, door := range s.nodes {
-				for range 2 { // the second may take the fast path
+				for range 2 { // the second request may take the fast path
 					if a := old.ok(door, "/"); a.seen.Engine != want.name {
 						t.Errorf("a request at %s reached %s, want %s", door.name, a.seen.Engine, want.name)
 					}
@@ -382,14 +383,14 @@ func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 // TestIsolatedDoorDoesNotUndoAMove checks that a door that missed a move and considered the old engine lost does not send the user
 // back to it.
 func TestIsolatedDoorDoesNotUndoAMove(t *testing.T) {
-	for _, heard := range []bool{false, true} { // whether the browser receives that door's response
+	for _, heard := range []bool{false, true} { // heard: the browser receives the isolated door's response
 		bubble(t, 4, func(s *testCluster) {
 			b, owner := s.bound()
 			defer b.closeConnections()
 			lonely := s.nodes[0]
 			for _, nd := range s.others(lonely) {
 				s.net.Cut(lonely.host, nd.host)
-				s.gossip(nd, peer.StatusFailed) // the view of the isolated door
+				s.gossip(nd, peer.StatusFailed) // the isolated door sees the other nodes as failed
 			}
 			old := b.late()
 			elsewhere := old.ok(lonely, "/").seen.Engine

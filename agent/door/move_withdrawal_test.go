@@ -23,8 +23,8 @@ func (s *testCluster) firstAttempt(from, to *node) (*session.LocalEngine, sessio
 	return r.Engine, c
 }
 
-// TestMoveIsWithdrawnAfterPartitionHeals covers a move request that arrives after a partition heals, long after the owner or the operator has
-// given up.
+// TestMoveIsWithdrawnAfterPartitionHeals covers a move request that arrives after a partition heals, long after the owner or the
+// operator has given up.
 func TestMoveIsWithdrawnAfterPartitionHeals(t *testing.T) {
 	for _, patience := range []time.Duration{time.Minute, 200 * time.Millisecond} {
 		bubble(t, 3, func(s *testCluster) {
@@ -82,9 +82,9 @@ func TestLateMoveAttemptDoesNotDisturbFailover(t *testing.T) {
 	})
 }
 
-// TestMoveAttemptsAndWithdrawalsArriveInAnyOrder delivers attempts (1, 2) and their withdrawals (-1, -2) in different orders. The target has the session
-// only if the latest attempt is not withdrawn.
-func TestMoveAttemptsAndWithdrawalsArriveInAnyOrder(t *testing.T) {
+// TestLatestMoveAttemptDecidesRegardlessOfArrivalOrder delivers attempts (1, 2) and their withdrawals (-1, -2) in different orders.
+// The target has the session only if the latest attempt is not withdrawn.
+func TestLatestMoveAttemptDecidesRegardlessOfArrivalOrder(t *testing.T) {
 	for order, taken := range map[string]bool{
 		"1 -1": false, "-1 1": false,
 		"1 -1 2": true, "-1 1 2": true, "1 2 -1": true, "-1 2 1": true, "2 1 -1": true, "2 -1 1": true,
@@ -149,9 +149,9 @@ func TestLateMoveAttemptDoesNotUndoLaterMove(t *testing.T) {
 	}
 }
 
-// TestMoveAwaitingSeatIsCanceledOnlyByItsWithdrawal checks that only an attempt's own withdrawal cancels it, and that the seat ends up
-// with the session.
-func TestMoveAwaitingSeatIsCanceledOnlyByItsWithdrawal(t *testing.T) {
+// TestMoveWaitingForSeatIsCanceledOnlyIfThatAttemptIsWithdrawn checks that only an attempt's own withdrawal cancels it, and that
+// the seat ends up with the session.
+func TestMoveWaitingForSeatIsCanceledOnlyIfThatAttemptIsWithdrawn(t *testing.T) {
 	for withdrawn, moves := range map[session.MoveAttempt]bool{1: true, 2: false} {
 		bubble(t, 2, func(s *testCluster) {
 			b, owner := s.bound()

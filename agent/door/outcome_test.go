@@ -147,7 +147,7 @@ func TestOnlyServedRequestsAreCountedForSessionAndEngine(t *testing.T) {
 	})
 }
 
-func TestBothPathsLogTheSameRequests(t *testing.T) {
+func TestFastAndSlowPathsLogTheSameRequests(t *testing.T) {
 	for kind, want := range map[Access]map[bool]int{ // by whether the fast path is used
 		AccessOff: {false: 0, true: 0}, AccessErrors: {false: 3, true: 3}, AccessSampled: {false: 3 + 3, true: 3 + 3},
 		AccessAll: {false: 12, true: 12},
@@ -277,7 +277,7 @@ func (l *records) at(nd *node, c *Config) {
 	}
 }
 
-// are checks the records since the last call.
+// are checks that the audit records written since its last call equal want.
 func (l *records) are(t *testing.T, want ...string) {
 	t.Helper()
 	l.mu.Lock()
@@ -382,7 +382,8 @@ func TestSignInsAndRefusalsAreAudited(t *testing.T) {
 	})
 }
 
-// TestFailedSignInsAreAuditedWithoutUnknownNames checks that failed attempts are recorded, but without unknown user names, which may be passwords.
+// TestFailedSignInsAreAuditedWithoutUnknownNames checks that failed attempts are recorded, but without unknown user names, which
+// may be passwords.
 func TestFailedSignInsAreAuditedWithoutUnknownNames(t *testing.T) {
 	var told records
 	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
@@ -401,7 +402,7 @@ func TestFailedSignInsAreAuditedWithoutUnknownNames(t *testing.T) {
 	})
 }
 
-func TestRefusalListIsGroupedBoundedAndExpires(t *testing.T) {
+func TestRefusalListMergesRepeatsAndDropsOldEntries(t *testing.T) {
 	var all turnedAway
 	now := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	all.add("wiki", "ada", "sales", "no seat", now)

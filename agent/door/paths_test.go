@@ -19,7 +19,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// burstSize is a number of WebSockets that need longer than the dial timeout to connect, with eight dials per slowDial.
+// burstSize is so many WebSockets that connecting them all takes longer than the dial timeout, if eight dials run at a time and
+// each takes slowDial.
 const burstSize = 240
 
 // duringBurstOfWebSockets calls f while burstSize WebSockets wait for new connections between the doors, as happens after a node is
@@ -55,19 +56,19 @@ func duringBurstOfWebSockets(t *testing.T, f func(c *trunkCluster)) {
 	})
 }
 
-func TestWebSocketsOfABurstGetTheirOwnConnections(t *testing.T) {
+func TestBurstOfWebSocketsUsesSeparateConnectionsInsteadOfTrunk(t *testing.T) {
 	var line *trunkLine
 	duringBurstOfWebSockets(t, func(c *trunkCluster) {
 		c.users[0].ok(c.nodes[0], "/") // opens the trunk
 		line = c.line
 		line.read.Store(0)
 	})
-	if n := line.read.Load(); n > 100 { // a few pongs
+	if n := line.read.Load(); n > 100 { // allow for a few pong frames
 		t.Errorf("%d bytes arrived on the trunk, want no WebSocket there", n)
 	}
 }
 
-func TestOnlySmallRequestsOvertakeABurstOfWebSockets(t *testing.T) {
+func TestOnlySmallRequestsSkipTheDialQueueDuringWebSocketBurst(t *testing.T) {
 	for name, test := range map[string]struct {
 		method             string
 		size               int
@@ -94,7 +95,7 @@ func TestOnlySmallRequestsOvertakeABurstOfWebSockets(t *testing.T) {
 	}
 }
 
-func TestProbeAvoidsTheQueueAndADeadTrunk(t *testing.T) {
+func TestReachabilityProbeSucceedsDespiteFullDialQueueAndDeadTrunk(t *testing.T) {
 	duringBurstOfWebSockets(t, func(c *trunkCluster) {
 		c.users[0].ok(c.nodes[0], "/") // opens the trunk
 		c.line.lost.Store(1)

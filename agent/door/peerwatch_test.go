@@ -29,7 +29,7 @@ func within(t *testing.T, began time.Time, low, high time.Duration) {
 func (s *testCluster) hold(d time.Duration) { s.change(func(set *Settings) { set.Place.Hold = d }) }
 
 // Without a hold, a request that waits on a pooled connection to a cut-off node moves without waiting for gossip.
-func TestRequestToIsolatedOwnerMovesBeforeGossip(t *testing.T) {
+func TestSessionLeavesIsolatedOwnerBeforeGossipReportsFailure(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()
@@ -59,8 +59,8 @@ func TestRequestToIsolatedOwnerMovesBeforeGossip(t *testing.T) {
 	})
 }
 
-// A door that is cut off has no witnesses, so it considers all nodes reachable until gossip decides. A new user must not wait for
-// one remote engine after another.
+// A door that is cut off has no witnesses (other agents that probe a silent node for it), so it considers all nodes reachable until
+// gossip decides. A new user must not wait for one remote engine after another.
 func TestIsolatedDoorPlacesNewUsersLocally(t *testing.T) {
 	// Without idle connections, the dial times out. With them, the request is sent and no error ever follows.
 	for _, idle := range []int{0, 8} {
@@ -105,7 +105,7 @@ func TestWithoutWitnessRequestsWaitForSilentOwner(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, 2, func(s *testCluster) {
 				door, owner := s.nodes[0], s.nodes[1]
-				s.slowPathOnly.Store(true) // only the slow path marks requests as movable
+				s.slowPathOnly.Store(true) // only the slow path can abandon a request and send it elsewhere
 				s.only(owner)
 				b := s.browser()
 				defer b.closeConnections()
@@ -152,7 +152,7 @@ func TestSuspectedNodeCanBeAWitness(t *testing.T) {
 }
 
 // A pause shorter than node.fail_after moves no session, even if another door has just asked this one to be a witness.
-func TestShortPauseMovesNoSessionAtAWitness(t *testing.T) {
+func TestBriefOwnerPauseMovesNoSessionAtDoorActingAsWitness(t *testing.T) {
 	for _, failAfter := range []time.Duration{1200 * time.Millisecond, 10 * time.Second} {
 		bubble(t, 3, func(s *testCluster) {
 			s.hold(0)
@@ -163,7 +163,7 @@ func TestShortPauseMovesNoSessionAtAWitness(t *testing.T) {
 			s.net.Cut(first.host, owner.host)
 			defer s.net.HealAll()
 			first.door.peers.Check(owner.id)
-			time.Sleep(failAfter/4 - time.Millisecond) // just before it asks its witness
+			time.Sleep(failAfter/4 - time.Millisecond) // wait until just before the first door asks its witness
 			pause, began := failAfter*85/100, time.Now()
 			time.AfterFunc(pause, owner.pause())
 			if a := b.ok(second, "/"); a.seen.Engine != owner.name {
@@ -217,7 +217,7 @@ func TestPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 	})
 }
 
-// The same holds for a relayed POST, where only the relay reports that the owner is lost.
+// A relayed POST that may have been processed is not retried either, although only the relay reports that the owner is lost.
 func TestRelayedPostToIsolatedOwnerIsNotRetried(t *testing.T) {
 	for method, want := range map[string]struct{ status, seen int }{
 		http.MethodPost: {http.StatusBadGateway, 1}, http.MethodGet: {http.StatusOK, 2},
@@ -384,7 +384,7 @@ func TestWebSocketClosesWhenOwnerGoesSilent(t *testing.T) {
 
 // If only this door cannot reach the owner, a WebSocket gets 30 s to recover. Then the browser reconnects to the same engine
 // through a relay.
-func TestWebSocketReconnectsThroughRelayAfterGrace(t *testing.T) {
+func TestWebSocketOnBrokenLinkClosesAfterGracePeriodAndIsRelayed(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
 		defer b.closeConnections()
@@ -462,9 +462,9 @@ func TestLateProbeResponseDoesNotCloseActiveWebSocket(t *testing.T) {
 	})
 }
 
-// After a partition heals, the first probe may be stuck in TCP's backoff, and the witness's report is outdated. An agent that sends
-// data again must not be declared lost because of them.
-func TestStuckProbeDoesNotCondemnRecoveredAgent(t *testing.T) {
+// After a partition heals, the first probe may be stuck in TCP's backoff, and the witness's report is outdated. Neither may cause
+// the door to declare an agent lost that is sending data again.
+func TestAgentThatSendsDataStaysReachableDespiteStuckProbe(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		s.hold(0)
 		b, owner := s.bound()

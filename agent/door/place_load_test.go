@@ -162,7 +162,7 @@ func TestBusyEnginesGetFewerNewSessions(t *testing.T) {
 				time.Sleep(time.Second)
 				c := s.browser()
 				c.ok(s.nodes[i%3], "/")
-				c.ok(s.nodes[i%3], "/style.css") // a session stays once its cookie has come back
+				c.ok(s.nodes[i%3], "/style.css") // a second request returns the cookie, so the session is not dropped
 				c.closeConnections()
 			}
 			return len(busy.door.Sessions(nil)) - before
@@ -209,7 +209,7 @@ func pacedEngine(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 			if string(b) == "heartbeat" {
-				time.Sleep(25 * time.Second) // and then the engine's own heartbeat follows
+				time.Sleep(25 * time.Second) // a heartbeat gets no reply; the next message is the engine's own heartbeat
 			} else {
 				time.Sleep(work)
 			}
@@ -251,7 +251,7 @@ func TestBusyTimeCountsOnlyWaitingForEngine(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name string
-		busy int // on average, in permille
+		busy int // the expected average busy time, in thousandths
 		use  func(b *browser, at *node)
 	}{
 		{"requests", 400, func(b *browser, at *node) { eachSecond(func() { b.ok(at, "/") }) }},
@@ -333,7 +333,7 @@ func (s *testCluster) arrivals(users int, pause time.Duration) map[string]int {
 	for i := range users {
 		b, at := s.browser(), s.nodes[i%len(s.nodes)]
 		got[b.ok(at, "/").seen.Engine]++
-		b.ok(at, "/style.css") // a session stays once its cookie has come back
+		b.ok(at, "/style.css") // a second request returns the cookie, so the session is not dropped
 		b.closeConnections()
 		time.Sleep(pause)
 	}
@@ -365,7 +365,7 @@ func TestSaturatedEnginesAreTheLastResort(t *testing.T) {
 
 // During a rolling upgrade, an engine whose agent measures nothing must not look idle compared with engines that are known to be
 // busy.
-func TestOlderAgentsGetTheirShare(t *testing.T) {
+func TestEngineWithoutLoadMeasurementsGetsEqualShareOfSessions(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		s.mu.Lock()
 		s.nodes[0].unmeasured = true

@@ -124,8 +124,8 @@ func TestEachBatchedQueryGetsItsOwnResponse(t *testing.T) {
 	})
 }
 
-// A call with no response or an invalid one ends and frees its slot.
-func TestFailedPlacementCallFreesItsSlot(t *testing.T) {
+// A call that gets no response or an invalid one ends, and no longer counts toward the limit on concurrent calls.
+func TestFailedPlacementCallDoesNotBlockLaterQueries(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		d, to := s.nodes[0].door, s.nodes[1]
 		ask := func() ([]placement.Answer, error) {
@@ -193,13 +193,14 @@ func TestDoorKeepsConnectionToEveryLiveAgent(t *testing.T) {
 	})
 }
 
-// TestWarmingDialsOnlyAgentsWithEnginesOnce checks that a door keeps one connection to each agent with engines and does not keep redialing.
-func TestWarmingDialsOnlyAgentsWithEnginesOnce(t *testing.T) {
+// TestDoorConnectsInAdvanceOnceToEachAgentWithEngines checks that a door keeps one connection to each agent with engines and does
+// not keep redialing.
+func TestDoorConnectsInAdvanceOnceToEachAgentWithEngines(t *testing.T) {
 	var mu sync.Mutex
 	dials := map[peer.ID]int{}
 	var cold peer.ID
 	bubbleWith(t, 3, func(nd *node, cfg *Config) {
-		cold = cfg.Self // the last one
+		cold = cfg.Self // after all nodes are configured, cold is the last node
 		directory, dial := cfg.Directory, cfg.Peers.Dial
 		cfg.Directory = func() *peers.Directory {
 			dir := *directory()
@@ -223,8 +224,9 @@ func TestWarmingDialsOnlyAgentsWithEnginesOnce(t *testing.T) {
 	})
 }
 
-// TestWarmingStartsNoReachabilityCheck has an agent hang while no user waits for it.
-func TestWarmingStartsNoReachabilityCheck(t *testing.T) {
+// TestConnectingInAdvanceToHungAgentStartsNoReachabilityCheck makes an agent hang while the doors open connections to it in
+// advance. No user is waiting for that agent, so no door may start a reachability check.
+func TestConnectingInAdvanceToHungAgentStartsNoReachabilityCheck(t *testing.T) {
 	for name, hang := range map[string]func(*testCluster, *node) (heal func()){
 		"its answer is late": func(_ *testCluster, nd *node) func() { return nd.pause() },
 		"its dial hangs": func(s *testCluster, nd *node) func() {

@@ -134,7 +134,7 @@ func TestCutOffDoorDistrustsLoadReports(t *testing.T) {
 }
 
 // An owner's refusal shows that the door is not cut off, so the retry has no reason to prefer a local engine.
-func TestRetryAfterARefusalStaysBalanced(t *testing.T) {
+func TestPlacementAfterRefusalDoesNotFavorLocalEngine(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		s.loadFirstAndDelay()
 		s.nodes[1].engine.stop() // the health check has not noticed yet
@@ -166,8 +166,9 @@ func TestPlacementIsForgottenIfSessionDoesNotOpen(t *testing.T) {
 	})
 }
 
-// Local and remote owners count a door's placements only up to the stamp in its query.
-func TestOwnerOmitsPlacementsThatTheDoorCounts(t *testing.T) {
+// A placement query carries a time stamp. Local and remote owners count only the sessions that the querying door placed up to that
+// time, because the door adds the later ones itself.
+func TestOwnerAndDoorDoNotBothCountARecentPlacement(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		s.freezeReports()
 		const opens = 20 * time.Millisecond // time from the placement until the session is open
@@ -309,8 +310,9 @@ func TestUnusedReservationIsReleasedImmediately(t *testing.T) {
 	})
 }
 
-// A local engine always responds in time, but it must not get a whole burst that makes the others late.
-func TestLateAgentsGetTheirShare(t *testing.T) {
+// A local engine always responds to placement queries in time. It must not get all sessions of a burst that delays the responses of
+// the other agents.
+func TestEnginesOfSlowlyRespondingAgentsGetEqualShareOfSessions(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		time.Sleep(1500 * time.Millisecond)
 		s.net.SetDelay(40 * time.Millisecond) // a round trip of 80 ms exceeds the timeout of 50 ms

@@ -71,7 +71,7 @@ func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) 
 	case to.SignIn != nil:
 		return nil, to.SignIn.Open
 	}
-	return nil, to.User.none() // a proxy that names users probably also keeps others out
+	return nil, to.User.none() // a proxy that identifies users probably also refuses anonymous ones
 }
 
 func (x *exchange) inGroup(group string) bool {

@@ -60,7 +60,8 @@ func withPortal(t *testing.T, list *portal.List, f func(s *testCluster)) {
 	})
 }
 
-// TestPortalListsExactlyTheDocumentsThatOpen: a document is on the page of a user if and only if the door lets its address through to an engine.
+// TestPortalListsExactlyTheDocumentsThatOpen: a document is on the page of a user if and only if the door lets its address through
+// to an engine.
 func TestPortalListsExactlyTheDocumentsThatOpen(t *testing.T) {
 	names := []string{
 		"Public", "Finance", "finance", "Public plan 2027", "Öffentlich", "Public/a", `Public\a`, "Public;a", "Public%20a",
@@ -103,8 +104,8 @@ func TestPortalListsExactlyTheDocumentsThatOpen(t *testing.T) {
 	}
 }
 
-// TestPortalIsServedAtItsConfiguredPaths checks that the portal is at the door's own path, optionally at /, and at other products' portal paths
-// unless an engine serves those.
+// TestPortalIsServedAtItsConfiguredPaths checks that the portal is at the door's own path, optionally at /, and at other products'
+// portal paths unless an engine serves those.
 func TestPortalIsServedAtItsConfiguredPaths(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *testCluster) {
 		at := s.nodes[0]

@@ -38,15 +38,15 @@ const renewEvery = time.Second
 type body struct {
 	src    io.Reader
 	rc     *http.ResponseController
-	length int64 // -1 when chunked, 0 for none
-	limit  int64 // 0 for none
+	length int64 // -1 if the body is chunked, 0 if there is no body
+	limit  int64 // maximum size in bytes; 0 for no limit
 	idle   time.Duration
 	now    func() time.Time
 
 	small   []byte // the buffered body; nil if it is streamed
 	read    int64
 	started bool         // reading has begun
-	err     error        // sticky
+	err     error        // the first read error, which all later reads return too
 	endedAt atomic.Int64 // when the last byte was read, in Unix nanoseconds; 0 until then
 	stopped atomic.Bool  // stop was called: the rest of the body is not needed
 
@@ -163,8 +163,8 @@ func (b *body) checkRead(n int, err error) (int, error) {
 	case err == nil && b.read == b.length:
 		b.endedAt.Store(b.now().UnixNano()) // a reader that knows the length does not read until EOF
 	case err != nil:
-		// A timeout well before the idle limit was caused by stop. The check allows one second, because other code that waits for
-		// the same bytes may give up that much earlier.
+		// A timeout means that the client has stalled only if the idle limit has been reached. An earlier one was caused by b.stop.
+		// The check tolerates one second, because other code that waits for the same bytes may time out that much earlier.
 		b.err = err
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):

@@ -351,7 +351,7 @@ func TestNTLMConnectionIsPinnedToItsUser(t *testing.T) {
 		// engine: the user's, the one between the doors, and the engine's.
 		ends := 2 * 3
 		if s.trunks && at != owner {
-			ends -= 2 // a stream is not counted
+			ends -= 2 // a stream on a trunk is not a network connection
 		}
 		before := s.net.Conns()
 		b.closeConnections()

@@ -96,7 +96,8 @@ func isCompressible(method string, status int, length int64, h http.Header) bool
 func (p *reply) compress(resp *upstream.Response) {
 	h := p.w.Header()
 	if p.markedTag && resp.Status == http.StatusNotModified {
-		markTag(h) // A cache updates only the stored response that has the same tag.
+		// The 304 must repeat the marked ETag, because a cache updates only the stored response that has the same tag.
+		markTag(h)
 	}
 	if p.compressors == nil || !isCompressible(p.r.Method, resp.Status, resp.ContentLength, h) {
 		return

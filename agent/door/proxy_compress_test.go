@@ -16,7 +16,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestOnlyCompressibleResponsesAreGzippedOnce checks that compressible responses are gzipped exactly once through any door, and that others are unchanged.
+// TestOnlyCompressibleResponsesAreGzippedOnce checks that compressible responses are gzipped exactly once through any door, and
+// that others are unchanged.
 func TestOnlyCompressibleResponsesAreGzippedOnce(t *testing.T) {
 	text := strings.Repeat("a page of text. ", 1000)
 	type fields map[string]string
@@ -123,7 +124,7 @@ func TestCompressionDoesNotDelayFlushedData(t *testing.T) {
 	})
 }
 
-func TestCompressorsAreBounded(t *testing.T) {
+func TestNumberOfConcurrentCompressorsIsLimited(t *testing.T) {
 	var c compressors
 	for range maxCompressors {
 		if c.take() == nil {
@@ -135,7 +136,7 @@ func TestCompressorsAreBounded(t *testing.T) {
 	}
 }
 
-func TestResponseIsRewrittenForPrivateCachesOnly(t *testing.T) {
+func TestPrivateResponseLosesDirectivesForSharedCaches(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		from, want http.Header

@@ -35,7 +35,8 @@ func (sc *sessionCookies) set(h http.Header, name, value string) {
 		return
 	}
 	h.Add("Set-Cookie", setCookieField(hostCookie, sameSite, name, value, 0))
-	if sameSite != http.SameSiteStrictMode || sc.x.req.inFrame() { // Strict rules out the cross-site cookie, except in allowed frames
+	// With SameSite=Strict, the cross-site cookie is set only for a frame on an allowed site.
+	if sameSite != http.SameSiteStrictMode || sc.x.req.inFrame() {
 		h.Add("Set-Cookie", setCookieField(crossCookie, sameSite, name, value, 0))
 	}
 }

@@ -281,7 +281,7 @@ func TestEngineCookiesOfEndedSessionsAreDeleted(t *testing.T) {
 		if tagged() != 2 {
 			t.Fatalf("cookies %v, want two tagged ones", b.cookies)
 		}
-		for range 3 { // a stays active, and b expires
+		for range 3 { // the session for document a stays active, and the one for b expires
 			time.Sleep(5 * time.Minute)
 			b.ok(s.nodes[0], "/doc/a/")
 		}

@@ -374,7 +374,7 @@ func prefixCases() []struct{ request, sets, name, value, want string } {
 		{"GET /lab/?a", "", "Location", "http://app.example/lab/?a#b", "http://app.example/lab/lab/?a#b"},
 		{"GET /lab/tree", "", "Location", "/lab/tree", "/lab/lab/tree"},
 		{"GET /lab/lab", "", "Location", "/lab/", "/lab/lab/"},
-		// An engine that uses X-Forwarded-Prefix sends these.
+		// An engine that uses X-Forwarded-Prefix has already added the prefix to the following redirects.
 		{"GET /lab/", "", "Location", "/lab/login", "/lab/login"},
 		{"GET /lab/", "", "Location", "/lab/?a", "/lab/?a"},
 		{"GET /lab/", "cookie", "Location", "/lab/", "/lab/"},
@@ -409,7 +409,7 @@ func (l countedWrites) Accept() (net.Conn, error) {
 
 func (c countedConn) Write(p []byte) (int, error) { c.n.Add(1); return c.Conn.Write(p) }
 
-func TestSmallResponseIsOneWrite(t *testing.T) {
+func TestSmallResponseIsSentInOneWrite(t *testing.T) {
 	var writes atomic.Int32
 	bubbleWith(t, 2, func(_ *node, c *Config) { c.Users = countedWrites{c.Users, &writes} }, func(s *testCluster) {
 		b, owner := s.bound()

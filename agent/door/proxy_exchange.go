@@ -324,7 +324,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 			}
 		case moveSession:
 			if f.Refusal.Cause() == placement.NotHome && follows < maxFollows {
-				follows, tries = follows+1, tries+1 // nor is looking for the document's home
+				follows, tries = follows+1, tries+1 // looking for the document's home is not a failed attempt either
 			}
 			tried = append(tried, b.Engine)
 			b, pr = x.relocate(ctx, b, f.Refusal, tried)
@@ -358,13 +358,15 @@ func idempotent(method []byte) bool {
 func (x *exchange) bind(ctx context.Context) (balancer.Binding, *page.Problem) {
 	if t, ok := x.cookies.current(); ok {
 		b := bindingOf(t)
-		if t.Excludes(cookie.UserOf(x.req.user)) { // an owner cannot tell if it has restarted or the session is moving to it
+		// The entry door must check the cookie's user, because an owner does not know the session's user after a restart or during
+		// a move.
+		if t.Excludes(cookie.UserOf(x.req.user)) {
 			return x.openBeside(ctx, b, nil)
 		}
 		x.d.moves.Confirm(b)
 		return b, nil
 	}
-	// With a NUL in the document's name, a client could append another user's part.
+	// NUL separates the parts of the hash input. With a NUL in the document's name, a client could imitate another user's userPart.
 	if key, name := x.clientKey(), x.cookies.scoped(x.document); key != "" && strings.IndexByte(name, 0) < 0 {
 		sum := sha256.Sum256([]byte(key + "\x00" + name + x.userPart() + x.applicationPart()))
 		return x.d.balancer.Place(ctx, x.placeRequest(session.ID(sum[:16]), x.d.wall(), session.OpenKey, nil))
@@ -471,7 +473,7 @@ func (x *exchange) clientKey() string {
 	switch {
 	case key != "" && strings.IndexByte(key, 0) < 0: // NUL separates the parts of the hash input
 		return "client-key\x00" + key
-	case x.req.byProgram(): // userPart distinguishes the programs
+	case x.req.byProgram(): // userPart gives each program its own session
 		return "program"
 	case set.ClientKeyAddress && x.req.conn.edge: // An edge must not enter an inside client's session by claiming its address.
 		return "edge-address\x00" + string(x.req.client.addr.Text)

@@ -25,7 +25,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestFailedAttemptIsRetriedMovedOrGivenUp(t *testing.T) {
+func TestKindOfFailureDecidesBetweenRetryMoveAndErrorPage(t *testing.T) {
 	const after = 5 * time.Second
 	cases := []struct {
 		name string
@@ -137,7 +137,7 @@ func TestConcurrentRequestsMoveToTheSameEngine(t *testing.T) {
 
 // If a fast-path request learns that its session has ended after another request has opened a replacement, it uses that
 // replacement.
-func TestLateFastPathRefusalJoinsReplacementSession(t *testing.T) {
+func TestLateRequestOfEndedSessionJoinsItsReplacement(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		at, owner := s.nodes[0], s.nodes[1]
 		b := s.boundTo(owner)
@@ -190,7 +190,7 @@ func TestDoorsDoNotFollowOutdatedMoveRecords(t *testing.T) {
 	})
 }
 
-func TestSessionLeavesDeadEngineAfterFailAfter(t *testing.T) {
+func TestSessionLeavesDeadEngineAfterFailureTimeout(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
 		defer b.closeConnections()
@@ -246,7 +246,7 @@ func TestRefusedConnectionMarksEngineDead(t *testing.T) {
 }
 
 // The owner checks paths again, because it knows the private paths of its own engines.
-func TestOwnerRefusesPrivatePathsAgain(t *testing.T) {
+func TestOwnerAlsoRefusesPrivatePathsOfItsEngines(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
 		defer b.closeConnections()
@@ -334,7 +334,7 @@ func TestInvalidEngineResponseBecomes502(t *testing.T) {
 		if a.status != http.StatusBadGateway || a.code != "bad_answer" || strings.Contains(a.body, "127.0.0.1") {
 			t.Errorf("GET with an invalid response = %d %s %q, want 502 bad_answer without the engine's address", a.status, a.code, a.body)
 		}
-		s.kill(s.nodes[0]) // which ends the engine's own accept loop too
+		s.kill(s.nodes[0]) // this also ends the engine's accept loop
 	})
 }
 
@@ -398,7 +398,7 @@ func TestRelayedSessionMovesOnlyIfOwnerStops(t *testing.T) {
 					_, via := door.door.peers.Reach(owner.id)
 					stopping = s.nodes[slices.IndexFunc(s.nodes, func(nd *node) bool { return nd.id == via })]
 				}
-				// The listener stays open, so the next request receives the farewell.
+				// The listener stays open, so the next request receives the stopping agent's farewell response; see farewell.
 				testkit.OK(s.t, stopping.door.servers.agents.Shutdown(s.t.Context()))
 				synctest.Wait()
 				if a := b.ok(door, "/"); (a.seen.Engine != owner.name) != ownerStops {
@@ -411,7 +411,7 @@ func TestRelayedSessionMovesOnlyIfOwnerStops(t *testing.T) {
 
 // A door that was cut off has moved a session. If the user never got the new cookie, the session returns to its old engine when
 // that is reachable again. Otherwise it stays on the new one.
-func TestIsolatedDoorsMoveLastsOnlyIfCookieArrived(t *testing.T) {
+func TestMoveByIsolatedDoorLastsOnlyIfBrowserGotNewCookie(t *testing.T) {
 	for _, heard := range []bool{false, true} {
 		bubble(t, 3, func(s *testCluster) {
 			b, owner := s.bound()
@@ -504,7 +504,7 @@ func TestRequestIsRetriedWhileOwnerStarts(t *testing.T) {
 		b, owner := s.bound()
 		defer b.closeConnections()
 		s.dropIdle(s.nodes[0])
-		refusals.Store(3) // the request, a reachability check, and the retry
+		refusals.Store(3) // refuse three calls: the request, a reachability check, and the retry
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || a.seen.Engine != owner.name || refusals.Load() >= 0 {
 			t.Errorf("GET = %d %s from %q with %d refusals left, want 200 from the owner after all refusals",
 				a.status, a.code, a.seen.Engine, refusals.Load())

@@ -42,7 +42,8 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 	if b.Open == session.OpenMove {
 		c.Moves = uint16(min(b.Moves, math.MaxUint16))
 	}
-	if b.Left.From != "" && x.set.Session.SaveEvery > 0 { // Left names only the last of several engines that failed
+	// Recovery also needs the node that the cookie names, because b.Left names only the last of several engines that failed.
+	if b.Left.From != "" && x.set.Session.SaveEvery > 0 {
 		if t, ok := x.cookies.current(); ok {
 			c.CookieNode = t.Engine.Node()
 		}
@@ -258,7 +259,8 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 	if f := refusalOf(resp); f != nil {
 		_ = resp.Body.Close() // it is empty
 		if resp.Header.Get(fieldVia) == string(node) {
-			f.Err = peers.ErrAgentStopping // like a refused connection, this says nothing about an owner behind a relay
+			// The stopping agent may be a relay, so this refusal, like a refused connection, does not show that the owner is lost.
+			f.Err = peers.ErrAgentStopping
 		}
 		return f
 	}

@@ -21,7 +21,7 @@ import (
 type fakeService struct {
 	mu    sync.Mutex
 	asked []http.Header
-	fail  func(*http.Request) error // replaces the response
+	fail  func(*http.Request) error // if set, it is called instead of sending the normal response
 }
 
 func (f *fakeService) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -90,8 +90,8 @@ func (s *testCluster) engineRequests() (n int) {
 	return n
 }
 
-// TestForwardAuthIsCalledForEveryRequest checks that the service is called exactly once per request, even in an open session, and that the user gets
-// its refusal.
+// TestForwardAuthIsCalledForEveryRequest checks that the service is called exactly once per request, even in an open session, and
+// that the user gets its refusal.
 func TestForwardAuthIsCalledForEveryRequest(t *testing.T) {
 	var rows records
 	bubbleWith(t, 2, rows.at, func(s *testCluster) {
@@ -138,7 +138,8 @@ func TestForwardAuthIsCalledForEveryRequest(t *testing.T) {
 	})
 }
 
-// TestForwardAuthOutageRefusesAllRequests checks that all requests are refused while the service is down, even in open sessions and for public paths.
+// TestForwardAuthOutageRefusesAllRequests checks that all requests are refused while the service is down, even in open sessions and
+// for public paths.
 func TestForwardAuthOutageRefusesAllRequests(t *testing.T) {
 	bubble(t, 1, func(s *testCluster) {
 		f, b, at := s.byService(), s.knownAs("ada"), s.nodes[0]
@@ -214,7 +215,8 @@ func TestOnlyForwardAuthServiceCanNameUsers(t *testing.T) {
 	})
 }
 
-// TestForwardAuthRefusesForeignHostsAndAmbiguousPaths checks that foreign hosts and ambiguous paths are refused without calling the service.
+// TestForwardAuthRefusesForeignHostsAndAmbiguousPaths checks that foreign hosts and ambiguous paths are refused without calling the
+// service.
 func TestForwardAuthRefusesForeignHostsAndAmbiguousPaths(t *testing.T) {
 	bubble(t, 1, func(s *testCluster) {
 		f := s.byService()
@@ -242,8 +244,8 @@ func TestForwardAuthRefusesForeignHostsAndAmbiguousPaths(t *testing.T) {
 	})
 }
 
-// TestForwardAuthGroupsDecideGrantsAndPortal checks that grants, the portal, sessions and limits use the user and groups that the service currently
-// returns.
+// TestForwardAuthGroupsDecideGrantsAndPortal checks that grants, the portal, sessions and limits use the user and groups that the
+// service currently returns.
 func TestForwardAuthGroupsDecideGrantsAndPortal(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "Finance", "Plans"), func(s *testCluster) {
 		s.byService()
@@ -286,7 +288,8 @@ func TestForwardAuthGroupsDecideGrantsAndPortal(t *testing.T) {
 	})
 }
 
-// TestForwardAuthGroupsAreReportedOnlyWhenNeeded checks that Config.Member is called when groups change or a session opens, not for every request.
+// TestForwardAuthGroupsAreReportedOnlyWhenNeeded checks that Config.Member is called when groups change or a session opens, not for
+// every request.
 func TestForwardAuthGroupsAreReportedOnlyWhenNeeded(t *testing.T) {
 	var told members
 	bubbleWith(t, 1, told.at, func(s *testCluster) {
@@ -307,8 +310,8 @@ func TestForwardAuthGroupsAreReportedOnlyWhenNeeded(t *testing.T) {
 	})
 }
 
-// TestForwardAuthAuthorizesWebSocketHandshakes checks that the service authorizes the handshake, and that a grant to one of its groups keeps the
-// WebSocket open.
+// TestForwardAuthAuthorizesWebSocketHandshakes checks that the service authorizes the handshake, and that a grant to one of its
+// groups keeps the WebSocket open.
 func TestForwardAuthAuthorizesWebSocketHandshakes(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		f := s.byService()
@@ -317,7 +320,7 @@ func TestForwardAuthAuthorizesWebSocketHandshakes(t *testing.T) {
 		}
 		for _, at := range s.nodes {
 			s.change(func(c *Settings) { c.Grants = grants("all /* group:board") })
-			time.Sleep(5 * time.Second) // the first grant ends all open streams
+			time.Sleep(5 * time.Second) // let the door end the streams that were open before the first grant
 			if _, resp, err := s.knownAs("banned").dial(at, "/ws"); err == nil || resp.StatusCode != http.StatusForbidden {
 				t.Fatalf("WebSocket of a banned user = %v, %v; want 403", resp, err)
 			}

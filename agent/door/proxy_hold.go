@@ -13,17 +13,18 @@ import (
 // Limits on the memory of requests that wait in the door for a silent node. Further requests get 503, and their sessions stay.
 const (
 	maxHeldBytes = 256 << 20
-	heldOverhead = 32 << 10 // of one request, for its goroutine and buffers
+	heldOverhead = 32 << 10 // memory per request, for its goroutine and buffers
 )
 
-// shortestHold ends with node.fail_after. A hold of 0 is for calls that belong to no session, which do not even wait for that.
+// shortestHold is the hold of a session that moves as soon as its node has been silent for node.fail_after. A hold of 0 is reserved
+// for calls that belong to no session, which do not wait even that long.
 const shortestHold = time.Nanosecond
 
 // hold returns how long the application's sessions wait for a silent node.
 func (s *Settings) hold() time.Duration { return max(s.Place.Hold, shortestHold) }
 
-// holdAt returns how long a session waits for a silent node. The session of a document with a home follows the home instead, once
-// that node has lost it.
+// holdAt returns how long a session waits for a silent node. If the session's document has a home, and that home is no longer the
+// silent node, the session gets the shortest hold so that it follows the home.
 func (d *Door) holdAt(node peer.ID, set *Settings, document string) time.Duration {
 	if home := d.homeOf(document); home != nil && home.Node != node {
 		return shortestHold
@@ -31,7 +32,8 @@ func (d *Door) holdAt(node peer.ID, set *Settings, document string) time.Duratio
 	return set.hold()
 }
 
-// sentHold returns the hold for a request that is being sent. It cannot change later, so it is limited if a home may move meanwhile.
+// sentHold returns the hold for a request that is being sent. The hold cannot be changed afterward, so it is limited to homeWait if
+// the document has a home, which may move meanwhile.
 func (d *Door) sentHold(set *Settings, document string) time.Duration {
 	if d.homeOf(document) != nil {
 		return min(set.hold(), homeWait)
@@ -84,7 +86,8 @@ func (x *exchange) awaitOwner(ctx context.Context, node peer.ID) *session.Failur
 	if x.d.heldBytes.Add(size) > maxHeldBytes {
 		return session.Refuse(session.RefusedUnreachable)
 	}
-	// Checks end the hold sooner, unless this door is so short of CPU time that they do not count.
+	// Reachability checks normally end the hold before this timer does. The timer is for a door that is so short of CPU time that
+	// its checks are ignored.
 	limit := time.NewTimer(x.set.hold() + 3*x.set.Place.NodeFailAfter + ownerGrace)
 	defer limit.Stop()
 	for x.held(node) {

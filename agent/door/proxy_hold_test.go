@@ -26,7 +26,7 @@ func TestRequestsAreHeldForASilentOwner(t *testing.T) {
 	for name, c := range map[string]struct {
 		method, body string
 		nodes        int
-		sent         time.Duration // after the silence began
+		sent         time.Duration // when the request is sent, counted from the start of the silence
 	}{
 		"GET on the wire":     {http.MethodGet, "", 3, 0},
 		"POST on the wire":    {http.MethodPost, "order", 3, 0},
@@ -69,8 +69,8 @@ func TestNewUsersDoNotWaitForASilentNode(t *testing.T) {
 	})
 }
 
-// The hold of a node that failed long ago does not begin again at every door.
-func TestHoldCountsFromTheFailure(t *testing.T) {
+// The hold counts from when the node failed, not from when a door first gets a request for that node.
+func TestWaitForSilentNodeIsTimedFromItsFailure(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
 		defer b.closeConnections()
@@ -85,7 +85,7 @@ func TestHoldCountsFromTheFailure(t *testing.T) {
 	})
 }
 
-func TestRefusalEndsTheHold(t *testing.T) {
+func TestRefusedConnectionEndsWaitForSilentNode(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		s.hold(5 * time.Minute)
 		b, owner := s.bound()
@@ -99,7 +99,7 @@ func TestRefusalEndsTheHold(t *testing.T) {
 	})
 }
 
-func TestEventStreamEndsWithTheHold(t *testing.T) {
+func TestEventStreamEndsWhenWaitForSilentNodeEnds(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
 		defer b.closeConnections()
@@ -120,7 +120,7 @@ func TestEventStreamEndsWithTheHold(t *testing.T) {
 }
 
 // Repeating a long poll through a relay would lose the message in its response.
-func TestLongPollOutlastsABrokenLink(t *testing.T) {
+func TestLongPollSurvivesBriefLinkFailureWithoutBeingResent(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()
 		defer b.closeConnections()
@@ -168,7 +168,7 @@ func TestHeldRequestsHaveBoundedMemory(t *testing.T) {
 // oneHome gives all documents the same home.
 type oneHome struct {
 	Homes
-	node atomic.Value // peer.ID
+	node atomic.Value // the ID of the home node, as a peer.ID
 }
 
 func (*oneHome) Enabled() bool { return true }
@@ -179,7 +179,7 @@ func (h *oneHome) Route(document string) *placement.Home {
 
 func (*oneHome) Enter(context.Context, string, bool) (func(), error) { return func() {}, nil }
 
-func TestHeldSessionFollowsItsHome(t *testing.T) {
+func TestWaitingSessionMovesWhenItsDocumentGetsANewHome(t *testing.T) {
 	homes := new(oneHome)
 	bubbleWith(t, 3, func(_ *node, cfg *Config) { cfg.Homes = homes }, func(s *testCluster) {
 		s.hold(5 * time.Minute)

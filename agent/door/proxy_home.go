@@ -60,7 +60,8 @@ func (d *Door) enterHome(ctx context.Context, c *session.Claim) (leave func(), f
 		return func() {}, nil
 	}
 	s, open := d.owner.Lookup(c.Session)
-	if f := d.owner.Departed(*c); f != nil && !open { // This comes first, because moving to the home would revive an ended session.
+	// Check for an ended or moved session first. Otherwise the door would send an ended session to the home, which would reopen it.
+	if f := d.owner.Departed(*c); f != nil && !open {
 		return nil, f
 	}
 	switch leave, err := d.cfg.Homes.Enter(ctx, cmp.Or(c.Document, s.First), open); {
@@ -108,10 +109,12 @@ func (d *Door) Documents() []string { return d.owner.Documents() }
 // Displace ends the local sessions of a document. If move is true, it tries to move them first.
 func (d *Door) Displace(ctx context.Context, document string, move bool) {
 	for _, s := range d.Sessions(func(s session.Info) bool { return slices.Contains(s.Documents, document) }) {
-		if s.Moved != nil && d.wall().Sub(s.Moved.At) < takeTimeout { // This node may not know yet that it is the next home.
+		// Keep a session that has just moved here, because this node may not know yet that it is the document's next home.
+		if s.Moved != nil && d.wall().Sub(s.Moved.At) < takeTimeout {
 			continue
 		}
-		if move || s.Moved != nil && s.Requests == 0 { // The latter has waited for a handover that was canceled.
+		// A session that moved here but has had no request was waiting for the home to follow. That was canceled, so move it too.
+		if move || s.Moved != nil && s.Requests == 0 {
 			if to, err := d.ChooseMove(ctx, s.ID, nil); err == nil {
 				_, _ = d.MoveSession(ctx, s.ID, to) // On failure the session is still here.
 			}

@@ -17,8 +17,8 @@ import (
 // All later requests on the connection belong to that user, without any header.
 type ntlmEngine struct {
 	mu    sync.Mutex
-	conns map[string]login // by the address at the other end
-	count int              // of logins
+	conns map[string]login // the login of each connection, by its remote address
+	count int              // number of logins
 }
 
 type login struct{ challenge, user string }

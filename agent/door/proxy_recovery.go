@@ -59,17 +59,20 @@ func (s *Settings) userFields(h http.Header) http.Header {
 	return user
 }
 
-// watchForRestart keeps q from reaching a restarted engine before the session's state does. An engine can restart between two health
-// probes, but no connection survives that. So it is enough to check before each new one, which the fast path never opens.
+// watchForRestart keeps q from reaching a restarted engine before the session's state does. An engine can restart between two
+// health probes, but no connection survives that. So it is enough to check before each new connection. The fast path needs no
+// check, because it never opens one.
 func (d *Door) watchForRestart(ctx context.Context, l *session.Lease, c session.Claim, set *Settings, q *upstream.Request) {
 	if set.Session.SaveEvery == 0 {
 		return
 	}
 	q.BeforeDial = func() {
 		d.recovery.CheckRestart(ctx, l.Engine)
-		_ = d.recovery.Restore(ctx, l.Session, c, set.userFields(q.Header)) // the user has been checked, and the dial notices ctx
+		// Errors are ignored, because the user has already been checked, and the dial notices if ctx is done.
+		_ = d.recovery.Restore(ctx, l.Session, c, set.userFields(q.Header))
 	}
-	if q.Upgrade { // A proxy in front of the engine keeps the idle connections open.
+	// Check before every WebSocket, because a proxy in front of the engine can keep idle connections open across a restart.
+	if q.Upgrade {
 		q.BeforeDial()
 		q.BeforeDial = nil
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/session"
 )
 
-// savingEngine hands over the request counts of a fakeEngine. A restore takes a second.
+// savingEngine is a fakeEngine that saves and restores each session's request count as its state. A restore takes a second.
 type savingEngine struct {
 	*fakeEngine
 	restores chan http.Header
@@ -94,14 +94,14 @@ func TestStateIsRestoredBeforeAnyRequestIsServed(t *testing.T) {
 	})
 }
 
-// The engine is never seen as dead, and the next request comes before the next poll.
-func TestStateSurvivesUnnoticedRestart(t *testing.T) {
+// The engine restarts without being marked as dead, and the next request arrives before the next poll of its states.
+func TestStateIsRestoredAfterEngineRestartThatHealthCheckMissed(t *testing.T) {
 	for name, next := range map[string]func(s identityCluster, b *browser) seen{
 		"a request":       func(s identityCluster, b *browser) seen { return b.ok(s.nodes[0], "/").seen },
 		"at another door": func(s identityCluster, b *browser) seen { return b.ok(s.nodes[1], "/").seen },
 		"a WebSocket":     func(s identityCluster, b *browser) seen { return b.ok(s.nodes[0], "/", handshakeFields()...).seen },
 		"a POST": func(s identityCluster, b *browser) seen {
-			a, _ := b.do(s.nodes[0], http.MethodPost, "/", "click") // a failure shows as 0 requests
+			a, _ := b.do(s.nodes[0], http.MethodPost, "/", "click") // a failed request is reported below as a state with 0 requests
 			return a.seen
 		},
 		"on a new user's connection": func(s identityCluster, b *browser) seen {
@@ -121,7 +121,7 @@ func TestStateSurvivesUnnoticedRestart(t *testing.T) {
 				b.ok(s.nodes[0], "/")
 			}
 			time.Sleep(2 * time.Second)
-			if next == nil { // its connections stay open
+			if next == nil { // simulate a restart behind a proxy, which keeps the connections open
 				e.set(func() { clear(e.hits); e.starts++ })
 				next = func(s identityCluster, b *browser) seen { return b.ok(s.nodes[0], "/", handshakeFields()...).seen }
 			} else {

@@ -161,7 +161,7 @@ func (p *reply) sendResponse(resp *upstream.Response) error {
 		}
 	}
 	p.renewed = time.Time{}
-	p.renew() // for what net/http still has to flush
+	p.renew() // extend the deadline for the data that net/http still has to flush
 	return nil
 }
 
@@ -365,13 +365,13 @@ func writeCallStatus(w http.ResponseWriter, r *http.Request, p *page.Problem, id
 	if !isGRPC(r.Header.Get("Content-Type")) {
 		return false
 	}
-	status, code := http.StatusOK, grpcResourceExhausted // With another HTTP status some clients ignore the code.
+	status, code := http.StatusOK, grpcResourceExhausted // Some clients ignore the gRPC code unless the status is 200.
 	switch p.Status {
 	case http.StatusPaymentRequired, http.StatusRequestEntityTooLarge:
 	case http.StatusRequestTimeout:
 		code = grpcUnavailable
 	case http.StatusGatewayTimeout:
-		status, code = p.Status, grpcUnavailable // Both mean the same to clients.
+		status, code = p.Status, grpcUnavailable // gRPC clients map 504 to UNAVAILABLE anyway.
 	default:
 		return false
 	}

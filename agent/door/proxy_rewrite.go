@@ -361,8 +361,9 @@ func (r *request) withholdsPrefix() bool {
 	return slices.Contains(r.set.Application.Request, HeaderChange{name: fieldPrefix, folded: "x-forwarded-prefix"})
 }
 
-// wouldLoop reports whether a redirect to a path that begins with the prefix makes sense only as one to the engine's own path
-// of that name, as when JupyterLab at /lab/ redirects / to /lab.
+// wouldLoop reports whether a redirect to a path that begins with the prefix would lead back to the same redirect if it were left
+// unchanged. The path must then be the engine's own and still needs the prefix. For example, JupyterLab served under /lab/
+// redirects its / to its /lab.
 func (r *request) wouldLoop(to []byte, setsCookie bool) bool {
 	if string(r.Method) != http.MethodGet && string(r.Method) != http.MethodHead {
 		return false
@@ -375,7 +376,7 @@ func (r *request) wouldLoop(to []byte, setsCookie bool) bool {
 	case !bytes.Equal(query, r.Query):
 		return false
 	case len(rest) == 0:
-		return string(r.Path) == "/" // The door would add the slash.
+		return string(r.Path) == "/" // The door would redirect to the prefix with a slash, which is this request.
 	default:
 		return bytes.Equal(rest, r.Path) && !setsCookie // With a new cookie, the same request may get another response.
 	}

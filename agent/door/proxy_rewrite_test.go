@@ -84,8 +84,8 @@ func TestEngineCookiesGetConfiguredSameSite(t *testing.T) {
 	}
 }
 
-// TestRedirectsAndCookiesLoseTheEnginesAddress checks that redirects keep users on the door and that engine cookies work, through every door and on
-// both paths.
+// TestRedirectsAndCookiesLoseTheEnginesAddress checks that redirects keep users on the door and that engine cookies work, through
+// every door and on both paths.
 func TestRedirectsAndCookiesLoseTheEnginesAddress(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		for _, nd := range s.nodes {
@@ -127,8 +127,8 @@ func TestRedirectsAndCookiesLoseTheEnginesAddress(t *testing.T) {
 	})
 }
 
-// TestPathPrefixRoutesToItsApplication checks that a path reaches only its application's engines, through every door and on the fast and the slow path.
-// Engines get the prefix unless it is stripped, and users always see it.
+// TestPathPrefixRoutesToItsApplication checks that a path reaches only its application's engines, through every door and on the
+// fast and the slow path. Engines get the prefix unless it is stripped, and users always see it.
 func TestPathPrefixRoutesToItsApplication(t *testing.T) {
 	for _, strip := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
@@ -227,8 +227,8 @@ func TestPrefixIsAddedOnlyToOwnAbsolutePaths(t *testing.T) {
 	}
 }
 
-// TestSignInReturnsToApplicationUnderAPath checks that users return to the requested path after signing in, although the sign-in pages are outside the
-// application's path.
+// TestSignInReturnsToApplicationUnderAPath checks that users return to the requested path after signing in, although the sign-in
+// pages are outside the application's path.
 func TestSignInReturnsToApplicationUnderAPath(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
@@ -276,8 +276,8 @@ func signInAtAPath(t *testing.T, change func(rest *Settings)) {
 	})
 }
 
-// TestDocumentCookiesSpareOtherApplicationOnHost checks that document cookies do not evict the session cookie of another application on the host, and that
-// engine cookies are deleted with the right path.
+// TestDocumentCookiesSpareOtherApplicationOnHost checks that document cookies do not evict the session cookie of another
+// application on the host, and that engine cookies are deleted with the right path.
 func TestDocumentCookiesSpareOtherApplicationOnHost(t *testing.T) {
 	twoApplications(t, func(own *Settings) {
 		own.Application.Hosts, own.Application.StripPrefix, own.Session.Scope = []string{"app.example/wiki/"}, true, ScopeDocument

@@ -148,7 +148,8 @@ func (d *Door) endSignIns() {
 	if outs == nil {
 		return
 	}
-	// A stream that the engine begins after its session was closed is not in the table below.
+	// End the streams here too, because d.owner.EndSignIns does not find a stream that the engine begins after its session was
+	// closed.
 	d.admissions.endIf(func(a *admission) bool { return a.pass != nil && a.pass.SignedOut(outs, a.user) })
 	browsers := d.owner.EndSignIns(outs)
 	// On other hosts, the browser may have a sign-in cookie from an earlier provider session, which the logout does not name.

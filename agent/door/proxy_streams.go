@@ -23,7 +23,7 @@ type proxiedWebSocket struct {
 	d         *Door
 	w         *tunnel.Tunnel
 	engine    peer.EngineID
-	document  string         // set if the engine is remote
+	document  string         // the session's document; set only if the engine is remote
 	lease     *session.Lease // nil unless the engine is local
 	user      bool           // the request is a user's, not another agent's
 	began     time.Time
@@ -43,10 +43,11 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	}
 	t := p.req.set.Traffic
 	if stream, ok := cc.Conn.(*h2.Conn); ok {
-		stream.Admit(p.req.keepAlive(), t.HeadTimeout) // The shared connection must be as patient as the WebSocket.
+		// The shared HTTP/2 connection must tolerate a stalled client for as long as the WebSocket does.
+		stream.Admit(p.req.keepAlive(), t.HeadTimeout)
 	}
 	if ping == 0 {
-		t.WebSocketIdle = 0 // only the door where the user arrived measures it
+		t.WebSocketIdle = 0 // only the entry door enforces the idle timeout
 	}
 	if g.d = d; p.handOver != nil {
 		p.handOver(g)
@@ -56,7 +57,9 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 		observer = &g.lease.Engine.Work
 	}
 	patience := t.HeadTimeout
-	if hold := p.req.set.hold(); hold > time.Minute/2 { // The kernel waits a minute or the patience, and must outlast the hold.
+	// The kernel drops a silent connection after a minute or after patience, whichever is longer. That must not happen during the
+	// hold.
+	if hold := p.req.set.hold(); hold > time.Minute/2 {
 		patience = max(patience, 2*hold)
 	}
 	g.enter()

@@ -314,7 +314,7 @@ func TestEndlessResponsesEndWithSessionOrShutdown(t *testing.T) {
 				for _, slow := range []bool{false, true} {
 					localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 						owner.engine.on(endless)
-						b.ok(at, "/") // so that there is an idle connection
+						b.ok(at, "/") // leave an idle connection, so that the next request can take the fast path
 						s.slowPathOnly.Store(slow)
 						resp, err := b.client.Do(b.request(at, path))
 						testkit.OK(t, err)
@@ -437,7 +437,8 @@ func (s *testCluster) keepOpen(b *browser, at, owner *node, delay time.Duration)
 		}
 }
 
-// TestStreamsEndWhenTheirGrantIsRemoved checks that streams end within two seconds of losing their grant, unless another grant allows them.
+// TestStreamsEndWhenTheirGrantIsRemoved checks that streams end within two seconds of losing their grant, unless another grant
+// allows them.
 func TestStreamsEndWhenTheirGrantIsRemoved(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -470,8 +471,9 @@ func TestStreamsEndWhenTheirGrantIsRemoved(t *testing.T) {
 	}
 }
 
-// TestLateDoorEndsStreamsAfterFirstGrant covers a door that learns of the first grant later than the owner and admits everyone until then.
-func TestLateDoorEndsStreamsAfterFirstGrant(t *testing.T) {
+// TestDoorThatLearnsOfFirstGrantLateEndsUnauthorizedStreams covers a door that learns of the first grant later than the owner and
+// admits everyone until then.
+func TestDoorThatLearnsOfFirstGrantLateEndsUnauthorizedStreams(t *testing.T) {
 	var old atomic.Pointer[Settings]
 	bubbleWith(t, 2, func(nd *node, c *Config) {
 		if now := c.Settings; nd.name == "n0" {

@@ -36,9 +36,9 @@ const beat = 4 * time.Second
 // timedExchange is a request, the engine's script for it, and what the client must see on every path through the doors.
 type timedExchange struct {
 	name   string
-	method string   // "" is GET
-	header []string // names and values
-	length int64    // of the upload; 0 sends it without a length
+	method string   // "" means GET
+	header []string // alternating header names and values
+	length int64    // the upload's Content-Length; 0 sends it without a length
 	upload []string // one piece per beat; "" sends nothing
 	open   bool     // the client does not end the upload
 	engine func(e script)
@@ -249,7 +249,7 @@ type transcript struct {
 	began   time.Time
 	mu      sync.Mutex
 	entries []string
-	data    []byte // arrived in one beat, and is not in entries yet
+	data    []byte // the bytes that arrived in the current beat and are not in entries yet
 	dataAt  time.Duration
 }
 

@@ -261,7 +261,7 @@ func (d *Door) guard(r *request) {
 		return
 	}
 	if s.every == 0 || len(r.user) == 0 && r.client.trusted && r.client.addr.IP == r.client.peer.IP {
-		return // a proxy's own request
+		return // do not limit a trusted proxy's own requests
 	}
 	if wait := d.rates.take(rateKey(r), r.began, s.every, s.burst); wait > 0 {
 		r.refused = &page.Problem{

@@ -25,8 +25,8 @@ func (s *testCluster) browserAt(h *memnet.Host) *browser {
 	return b
 }
 
-// TestDisallowedNetworkReachesOnlyStatusPage checks that other networks reach no engine and no page, on any path and even with a valid session. The status
-// page stays available.
+// TestDisallowedNetworkReachesOnlyStatusPage checks that other networks reach no engine and no page, on any path and even with a
+// valid session. The status page stays available.
 func TestDisallowedNetworkReachesOnlyStatusPage(t *testing.T) {
 	var log bytes.Buffer
 	bubbleWith(t, 2, func(nd *node, c *Config) {
@@ -281,7 +281,8 @@ func TestStreamsEndWhenTheirNetworkIsDisallowed(t *testing.T) {
 	})
 }
 
-// TestOnlyAllowedMethodsReachEngines checks that only the allowed methods reach engines, on every door and path, and that the refusal lists them.
+// TestOnlyAllowedMethodsReachEngines checks that only the allowed methods reach engines, on every door and path, and that the
+// refusal lists them.
 func TestOnlyAllowedMethodsReachEngines(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		b := s.browser()
@@ -318,7 +319,8 @@ func TestOnlyAllowedMethodsReachEngines(t *testing.T) {
 	})
 }
 
-// TestRateLimitAppliesPerUserAndDoor checks that the limit applies per user and door, and does not affect other users with the same address.
+// TestRateLimitAppliesPerUserAndDoor checks that the limit applies per user and door, and does not affect other users with the same
+// address.
 func TestRateLimitAppliesPerUserAndDoor(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		ada, eve, nobody := s.browser(), s.browser(), s.browser()

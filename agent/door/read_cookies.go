@@ -28,7 +28,7 @@ const maxDocumentCookies = 16
 func documentCookie(document string) string {
 	sum := sha256.Sum256([]byte(document))
 	name := cookieName + "-" + hex.EncodeToString(sum[:documentHash/2])
-	// Names with this prefix belong to sign-in and the console, so use the next bytes of the hash.
+	// Names that begin with cookie.Reserved belong to sign-in and the console, so use the next bytes of the hash instead.
 	if strings.HasPrefix(name, cookie.Reserved) {
 		return cookieName + "-" + hex.EncodeToString(sum[documentHash/2:documentHash])
 	}

@@ -142,8 +142,8 @@ func (s *testCluster) secureBrowser() (*browser, *node) {
 	return nil, nil
 }
 
-// TestSessionSurvivesAnyForwardedProtoValue checks that the session does not depend on what a TLS proxy reports, and that a cookie planted in cleartext
-// is never used.
+// TestSessionSurvivesAnyForwardedProtoValue checks that the session does not depend on what a TLS proxy reports, and that a cookie
+// planted in cleartext is never used.
 func TestSessionSurvivesAnyForwardedProtoValue(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.secureBrowser()
@@ -266,9 +266,9 @@ func FuzzSplitCookies(f *testing.F) {
 	})
 }
 
-// TestCookieCacheNeverChangesAResult checks that the connection's cookie cache never changes a result, for any cookies and any change of
-// settings, grants or sign-outs.
-func TestCookieCacheNeverChangesAResult(t *testing.T) {
+// TestRequestsAreReadTheSameWithAndWithoutCookieCache checks that the connection's cookie cache never changes a result, for any
+// cookies and any change of settings, grants or sign-outs.
+func TestRequestsAreReadTheSameWithAndWithoutCookieCache(t *testing.T) {
 	sets := []*Settings{DefaultSettings(), DefaultSettings(), DefaultSettings(), DefaultSettings()}
 	for i, to := range []string{"user:ada", "user:ben"} {
 		sets[i].SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Hosts: []string{"other"}}

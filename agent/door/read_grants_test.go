@@ -209,8 +209,8 @@ func TestGroupGrantsApplyAtEveryDoor(t *testing.T) {
 	})
 }
 
-// TestGroupChangesReachSecondaryHosts checks that a secondary host's cookie has the user's groups, and that leaving a group takes effect with
-// the first page after sign_in.recheck.
+// TestGroupChangesReachSecondaryHosts checks that a secondary host's cookie has the user's groups, and that leaving a group takes
+// effect with the first page after sign_in.recheck.
 func TestGroupChangesReachSecondaryHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
@@ -242,8 +242,8 @@ func TestGroupChangesReachSecondaryHosts(t *testing.T) {
 	})
 }
 
-// TestGrantsAffectOnlyTheirOwnApplication checks that an application without grants stays open and gives no access to the engines of one with
-// grants.
+// TestGrantsAffectOnlyTheirOwnApplication checks that an application without grants stays open and gives no access to the engines
+// of one with grants.
 func TestGrantsAffectOnlyTheirOwnApplication(t *testing.T) {
 	for _, slow := range []bool{false, true} {
 		twoApplications(t, func(*Settings) {}, func(s *testCluster) {

@@ -143,7 +143,7 @@ func identityNames(first, second byte) string {
 		return "client-cert client-cert-chain"
 	case "ep": // Shibboleth
 		return "eppn"
-	case "fo": // in an alternative spelling
+	case "fo": // X-Forwarded-User and X-Forwarded-Email without the X-
 		return "forwarded-user forwarded-email"
 	case "hd": // Qlik Sense
 		return "hdr-usr"
@@ -194,7 +194,7 @@ func identityNames(first, second byte) string {
 // incoming requests, in any spelling (see foldName). So neither a client nor a proxy can name a different user to the engine than
 // to the door. The zero value sends nothing.
 type AssertionSettings struct {
-	names  []string // canonical
+	names  []string // header names in canonical form
 	folded []string // names, normalized by foldName
 
 	groups     []string // the groups that are disclosed to engines, sorted

@@ -42,7 +42,7 @@ func TestOnlyTrustedProxyMaySendIdentityHeaders(t *testing.T) {
 		identity IdentitySettings
 		user     UserSettings
 		sent     []string
-		want     bool // the engine sees them
+		want     bool // the engine receives the sent headers
 	}{
 		{"a stranger's", false, IdentitySettings{Trusted: true}, UserSettings{}, known, false},
 		{"a stranger's, in a new cluster", false, IdentityHeaders(), UserSettings{}, known, false},
@@ -97,7 +97,7 @@ func TestDroppedIdentityHeaderIsLoggedOnce(t *testing.T) {
 	for i, c := range []struct {
 		trusted bool
 		head    string
-		want    int // lines
+		want    int // number of log lines
 	}{
 		{false, "Remote-User: root\r\n", 0}, {true, "Accept: */*\r\nX.Remote.User: root\r\n", 0},
 		{true, "Accept: */*\r\nRemote-User: ada\r\n", 1}, {true, "", 0},
@@ -280,7 +280,7 @@ func TestClientsCannotForgeTheDoorsIdentityHeaders(t *testing.T) {
 	}
 }
 
-func TestDoorsIdentityHeaderReplacesTheProxys(t *testing.T) {
+func TestDoorOverwritesIdentityHeaderSentByProxy(t *testing.T) {
 	h := newHeadReader("10.1.1.1")
 	h.settings.TrustedNetworks, h.settings.User, h.settings.Assertion = prefixes("10.0.0.0/8"), UserHeader("X-Remote-User", true),
 		assertTold("X-WEBAUTH-USER")

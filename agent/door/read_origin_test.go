@@ -35,7 +35,8 @@ func (b *browser) opens(nd *node, origin, host string, fields ...string) (*http.
 	return resp, err
 }
 
-// TestInitiatorIsClassifiedFromBrowserHeaders classifies the headers that browsers send over TLS and in cleartext, and requests from programs.
+// TestInitiatorIsClassifiedFromBrowserHeaders classifies the headers that browsers send over TLS and in cleartext, and requests
+// from programs.
 func TestInitiatorIsClassifiedFromBrowserHeaders(t *testing.T) {
 	const handshake = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
 	for _, c := range []struct {
@@ -62,7 +63,8 @@ func TestInitiatorIsClassifiedFromBrowserHeaders(t *testing.T) {
 	}
 }
 
-// TestCrossSitePagesCannotOpenWebSockets checks that cross-site pages cannot open a WebSocket as the user, while all legitimate clients can.
+// TestCrossSitePagesCannotOpenWebSockets checks that cross-site pages cannot open a WebSocket as the user, while all legitimate
+// clients can.
 func TestCrossSitePagesCannotOpenWebSockets(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		own, err := ParseOrigins([]string{"https://Portal.example:8443", "*.partner.example"})
@@ -118,8 +120,8 @@ func TestCrossSitePagesCannotOpenWebSockets(t *testing.T) {
 	}
 }
 
-// TestCrossSiteWebSocketGetsItsOwnSession checks that if any origin may open WebSockets, a cross-site page gets its own session instead of using
-// the cross-site cookie.
+// TestCrossSiteWebSocketGetsItsOwnSession checks that if any origin may open WebSockets, a cross-site page gets its own session
+// instead of using the cross-site cookie.
 func TestCrossSiteWebSocketGetsItsOwnSession(t *testing.T) {
 	for _, c := range []struct {
 		origin string
@@ -153,8 +155,9 @@ func (s *signInCluster) loadBySibling(b *browser) answer {
 	return b.get(s.nodes[0], "/", "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "same-site", "Referer", sibling+"/")
 }
 
-// TestSameSitePagesAreNotSignedIn: the frame rules go by origin, so they also apply where the browser sends the ordinary cookie.
-func TestSameSitePagesAreNotSignedIn(t *testing.T) {
+// TestRequestsFromOtherHostsOfSameSiteAreNotSignedIn checks that the rules for frames compare origins, so that they also apply to
+// other hosts of the same site, from which the browser sends the ordinary sign-in cookie.
+func TestRequestsFromOtherHostsOfSameSiteAreNotSignedIn(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		s.changeSignIn(func(c *signin.Settings) { c.Frames = framesOf(t, sibling) })
 		b := s.browser()
@@ -206,7 +209,7 @@ func TestSameSitePagesAreNotSignedIn(t *testing.T) {
 			h.Set("Origin", origin)
 			_, resp, _ := websocket.Dial(s.t.Context(), "ws://"+s.nodes[0].ip+"/ws", &websocket.DialOptions{
 				HTTPClient: b.client, HTTPHeader: h, Host: "app.example.test",
-			}) //nolint:bodyclose // it need not be
+			}) //nolint:bodyclose // websocket.Dial takes care of the body
 			if resp == nil || resp.StatusCode != want {
 				t.Errorf("WebSocket from %q = %v, want status %d", origin, resp, want)
 			}
@@ -249,7 +252,7 @@ func TestSameSiteFrameIsRechecked(t *testing.T) {
 	}
 }
 
-func TestDirectoryRechecksFrameWithoutAClick(t *testing.T) {
+func TestPasswordUserInFrameIsRecheckedWithoutAClick(t *testing.T) {
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		s.changeSignIn(func(c *signin.Settings) { c.Recheck, c.Frames = time.Minute, framesOf(t, sibling) })
 		b := s.browser()
@@ -267,9 +270,9 @@ func TestDirectoryRechecksFrameWithoutAClick(t *testing.T) {
 	})
 }
 
-// TestSameSiteImageKeepsTheSession: in an open application, the anonymous requests of the page around a frame do not replace the
-// session of the frame's user.
-func TestSameSiteImageKeepsTheSession(t *testing.T) {
+// TestImageRequestFromEmbeddingPageDoesNotReplaceUsersSession: in an open application, the anonymous requests of the page around a
+// frame do not replace the session of the frame's user.
+func TestImageRequestFromEmbeddingPageDoesNotReplaceUsersSession(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		b := s.browser()
 		defer b.closeConnections()

@@ -47,7 +47,7 @@ func newHeadReader(remote string) *headReader {
 		sealer: cookie.New(keys, func() uint32 { return 0 }, &seqReader{n: 1}),
 	}
 	if err := h.door.ids.drawPrefix(&seqReader{n: 1}); err != nil {
-		panic(err) // it reads from memory
+		panic(err) // reading from memory cannot fail
 	}
 	return h
 }
@@ -87,14 +87,14 @@ func (r *request) sent(tb testing.TB) http.Header {
 	tb.Helper()
 	fast, err := textproto.NewReader(bufio.NewReader(strings.NewReader(string(r.appendFields(nil)) + "\r\n"))).ReadMIMEHeader()
 	testkit.OK(tb, err)
-	all := http.Header{} // as package serve makes it
+	all := http.Header{} // build the header map as package serve does
 	for i := range r.Len() {
 		if name := http.CanonicalHeaderKey(string(r.Name(i))); !slices.Contains([]string{"Host", "Transfer-Encoding", "Trailer"}, name) {
 			all[name] = append(all[name], string(r.Value(i)))
 		}
 	}
 	slow := r.header(all)
-	delete(slow, "Te") // upstream writes it
+	delete(slow, "Te") // package upstream writes this header itself
 	if diff := cmp.Diff(http.Header(fast), slow); diff != "" {
 		tb.Errorf("the two paths forward different headers (-fast +slow):\n%s", diff)
 	}
@@ -184,7 +184,8 @@ func TestClientAddressIsLastUntrustedHop(t *testing.T) {
 	}
 }
 
-// TestForwardedProtoAcceptsCommonProxySpellings covers the values that real proxies send in X-Forwarded-Proto, some of which are not schemes.
+// TestForwardedProtoAcceptsCommonProxySpellings covers the values that real proxies send in X-Forwarded-Proto, some of which are
+// not schemes.
 func TestForwardedProtoAcceptsCommonProxySpellings(t *testing.T) {
 	for list, want := range map[string]scheme{
 		"https": schemeTLS, "HTTPS": schemeTLS, `"https"`: schemeTLS, "wss": schemeTLS, "on": schemeTLS,
@@ -270,7 +271,7 @@ func FuzzRequest(f *testing.F) {
 	}
 	f.Add("GET / HTTP/1.1\r\nHost: app\r\nCookie: theirs=1 ;usher=x\r\n\r\n")
 	f.Fuzz(func(t *testing.T, head string) {
-		for _, remote := range []string{"192.0.2.1", "10.0.0.1"} { // the second is a proxy
+		for _, remote := range []string{"192.0.2.1", "10.0.0.1"} { // the second address is a trusted proxy
 			q := parse(head)
 			if q == nil || q.Host == nil {
 				return
@@ -360,7 +361,7 @@ func TestPrivatePathsAreRecognizedInAnySpelling(t *testing.T) {
 		"/.well-known;v=1/usher;x/load": true,
 		"/.well-known/%75sher/load":     true,
 		"/%2Ewell-known%2Fusher/load":   true,
-		"/.well-known/%2575sher/load":   true, // some decode twice
+		"/.well-known/%2575sher/load":   true, // some engines decode twice
 		"/%252e%252fx/../engine-api/":   true,
 		"/engine-api/reload":            true,
 		"/secret":                       true,

@@ -36,8 +36,8 @@ func (s *testCluster) byHeader() {
 	})
 }
 
-// TestUserHeaderIsAcceptedOnlyFromTrustedProxy checks that the owner learns the user from a trusted proxy through any door, and that the header is ignored and
-// stripped for other senders.
+// TestUserHeaderIsAcceptedOnlyFromTrustedProxy checks that the owner learns the user from a trusted proxy through any door, and
+// that the header is ignored and stripped for other senders.
 func TestUserHeaderIsAcceptedOnlyFromTrustedProxy(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		s.byHeader()
@@ -97,7 +97,7 @@ func TestAnotherUserGetsAnotherSession(t *testing.T) {
 				if c.door == 1 {
 					door = s.others(owner)[0]
 				}
-				for range 3 { // the fast path
+				for range 3 { // repeat to cover the fast path
 					if a := ada.ok(door, "/", "X-Remote-User", "ada"); a.seen.Engine != first.seen.Engine {
 						t.Fatalf("ada went from %s to %s", first.seen.Engine, a.seen.Engine)
 					}
@@ -134,8 +134,8 @@ func TestAnotherUserGetsAnotherSession(t *testing.T) {
 	}
 }
 
-// TestIdentifiedUserKeepsTheirAnonymousSession checks that a user who becomes identified keeps their anonymous session, which no other user can then
-// join.
+// TestIdentifiedUserKeepsTheirAnonymousSession checks that a user who becomes identified keeps their anonymous session, which no
+// other user can then join.
 func TestIdentifiedUserKeepsTheirAnonymousSession(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		s.byHeader()
@@ -265,8 +265,8 @@ func TestProgramTokenIdentifiesUserAndIsStripped(t *testing.T) {
 			name     string
 			signedIn bool
 			fields   []string
-			who      string // "": refused
-			left     string // Authorization at the engine
+			who      string // the expected user; "" if the request is refused
+			left     string // the Authorization header that the engine gets
 		}{
 			{"a user's token", false, []string{"Authorization", "Bearer " + exportToken}, "export", ""},
 			{"in another case", false, []string{"Authorization", "bEARER  " + exportToken}, "export", ""},
@@ -313,8 +313,8 @@ func TestTokensReachNoEngine(t *testing.T) {
 	})
 }
 
-// TestProgramTokenHasOneSessionWithoutCookies checks that a token has one session, and that a session cookie does not authenticate the next request
-// on the connection.
+// TestProgramTokenHasOneSessionWithoutCookies checks that a token has one session, and that a session cookie does not authenticate
+// the next request on the connection.
 func TestProgramTokenHasOneSessionWithoutCookies(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		s.letProgramsIn()
@@ -340,7 +340,8 @@ func TestProgramTokenHasOneSessionWithoutCookies(t *testing.T) {
 	})
 }
 
-// TestTokenEndsWhenRevokedOrExpired checks that a token and its WebSockets end when it is revoked or expires, but not when its user signs out.
+// TestTokenEndsWhenRevokedOrExpired checks that a token and its WebSockets end when it is revoked or expires, but not when its user
+// signs out.
 func TestTokenEndsWhenRevokedOrExpired(t *testing.T) {
 	for name, end := range map[string]func(*signInCluster){
 		"revoked": func(s *signInCluster) { s.signOut(func(o *pass.SignOuts) { o.Passes[7] = true }) },

@@ -84,7 +84,8 @@ func (d *Door) acceptTrunks() {
 			return
 		}
 		agent := nc.(*clientConn).agent
-		tunnel.KeepAlive(nc.(*clientConn).Conn) // Older doors open WebSockets on trunks, which cannot detect a dead door otherwise.
+		// Older doors open WebSockets on trunks. Without TCP keep-alive, the trunk would not notice that such a door has died.
+		tunnel.KeepAlive(nc.(*clientConn).Conn)
 		d.servers.trunks.Serve(nc, func(s *trunk.Stream) { d.servers.agents.ServeConn(&clientConn{Conn: s, agent: agent}) })
 	}
 }

@@ -68,7 +68,7 @@ func (c *clientConn) Direct() net.Conn { return c.Conn }
 // returned, instead of the clientConn.
 func (c *clientConn) Detach() io.Closer {
 	c.Conn = nil
-	// If there is more to release than the slot, or no slot at all, the caller needs the whole Close.
+	// If Close must do more than release the connection's slot in the limits, or there is no slot, return the clientConn itself.
 	if c.mu.Lock(); len(c.pins) > 0 || c.closed || c.releaseSlot == nil {
 		c.mu.Unlock()
 		return c

@@ -23,7 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
-func TestConnectionLimitFollowsDescriptorsAndSetting(t *testing.T) {
+func TestConnectionLimitIsLowerOfSettingAndDescriptorLimit(t *testing.T) {
 	for _, c := range []struct{ descriptors, set, want int }{
 		{0, 0, 0}, {0, 7, 7}, {1256, 0, 500}, {1256, 100, 100}, {1256, 900, 500}, {100, 0, 1},
 	} {
@@ -181,7 +181,7 @@ func (e *blockingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // The first request of a connection is always accepted. Further ones are limited, and finishing one frees a slot.
 func TestHTTP2RequestOverTheLimitIsRefused(t *testing.T) {
 	engine := newBlockingEngine()
-	// 8 extra streams, 2 per address
+	// This descriptor limit allows 8 extra streams in total, and 2 per address.
 	p, client := securePairWithHandler(t, engine.ServeHTTP, func(c *Config) { c.Descriptors = otherDescriptors + 4*8 })
 	ask := func() (int, string) {
 		resp, err := client.Get("https://" + p.users[1].Addr().String() + "/")
@@ -247,7 +247,7 @@ func tooManyResets(t *testing.T) {
 	var head bytes.Buffer
 	fields := hpack.NewEncoder(&head)
 	for _, f := range [][2]string{{":method", "GET"}, {":scheme", "https"}, {":authority", "app.example"}, {":path", "/"}} {
-		_ = fields.WriteField(hpack.HeaderField{Name: f[0], Value: f[1], Sensitive: true}) // the same bytes each time
+		_ = fields.WriteField(hpack.HeaderField{Name: f[0], Value: f[1], Sensitive: true}) // unindexed, so it can be resent
 	}
 	stream := uint32(1)
 	takeBack := func(n int) error {

@@ -49,7 +49,8 @@ func block(from string) string {
 	return string(b) + "\xc8\x22\x01\xbb" + "\x04\x00\x02ab"
 }
 
-// proxyProtocolCluster is a cluster of doors behind proxies in 10.9.0.0/16, over TLS on port 443 where secure.
+// proxyProtocolCluster is a cluster of doors behind PROXY protocol proxies in 10.9.0.0/16. If it is created as secure, the doors
+// serve TLS on port 443.
 type proxyProtocolCluster struct {
 	*testCluster
 	pool *x509.CertPool
@@ -82,17 +83,17 @@ func proxiedBubble(t *testing.T, secure bool, f func(s *proxyProtocolCluster)) {
 	})
 }
 
-// open connects to the first node and writes.
+// open connects to a port of the first node and writes first to the connection.
 func (p *proxyProtocolCluster) open(from *memnet.Host, port, first string) net.Conn {
 	p.t.Helper()
 	c, err := from.DialContext(context.Background(), "tcp", p.nodes[0].ip+port)
 	testkit.OK(p.t, err)
-	_, _ = io.WriteString(c, first) // it may be closed already
+	_, _ = io.WriteString(c, first) // the door may have closed the connection already
 	synctest.Wait()
 	return c
 }
 
-// client keeps one connection to the first node, which begins with that header.
+// client returns an HTTP client that keeps one connection to the first node and begins it with the given PROXY header.
 func (p *proxyProtocolCluster) client(header string, h2 bool) *http.Client {
 	tr := &http.Transport{MaxConnsPerHost: 1, Protocols: new(http.Protocols),
 		DialContext: func(context.Context, string, string) (net.Conn, error) {
@@ -194,7 +195,7 @@ func TestProxyProtocolAddressIdentifiesTheClient(t *testing.T) {
 							t.Errorf("version %d: %d connections of %s are counted, %d of the proxy, want 1 and 0",
 								v, n, from, p.here("10.9.0.1"))
 						}
-						if n := p.fast() - before; n != 3 { // of four: the first opens the session
+						if n := p.fast() - before; n != 3 { // the first of the four requests opens the session on the slow path
 							t.Errorf("version %d: %v requests took the fast path, want 3", v, n)
 						}
 						p.change(func(c *Settings) { c.AccessLog = AccessAll })
@@ -234,7 +235,7 @@ func TestDataAfterProxyHeaderIsNotLost(t *testing.T) {
 }
 
 // X-Forwarded-* is accepted if the stated source is trusted or the connection is the proxy's own, but not if the source is unknown.
-func TestProxyHeaderSourceDecidesTrust(t *testing.T) {
+func TestSourceAddressInProxyHeaderDecidesIfForwardedHeadersAreTrusted(t *testing.T) {
 	for _, c := range []struct{ name, header, peer, user string }{
 		{"a user", line("192.0.2.7"), "192.0.2.7", "192.0.2.7"},
 		{"a user, version 2", block("192.0.2.7"), "192.0.2.7", "192.0.2.7"},
@@ -251,7 +252,7 @@ func TestProxyHeaderSourceDecidesTrust(t *testing.T) {
 				client := p.client(c.header, way == "HTTP/2")
 				var s seen
 				var cookie *http.Cookie
-				for i := range 3 { // the last one on the fast path
+				for i := range 3 { // the last request takes the fast path
 					s, cookie = p.get(client, cookie, "X-Forwarded-For", "203.0.113.5")
 					if got := s.Header.Get("X-Forwarded-For"); got != c.peer || s.Header.Get("X-Real-Ip") != c.user {
 						t.Errorf("%s, %s, request %d: the engine sees %q, %q; want %q, %q",
@@ -339,7 +340,7 @@ func TestSlowProxyHeaderTimesOut(t *testing.T) {
 			t.Errorf("byte by byte: ended after %s, want headTimeout", took)
 		}
 		_ = drop.Close()
-		synctest.Wait() // the door counts after it has closed
+		synctest.Wait() // the door counts the refusal after it has closed the connection
 		if n := p.refusals("proxy_protocol_late"); n != 2 {
 			t.Errorf("%d counted as late, want 2", n)
 		}

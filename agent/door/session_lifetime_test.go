@@ -74,7 +74,7 @@ func TestNewSessionsAreSpreadEvenly(t *testing.T) {
 }
 
 // Sessions survive a change of the owner's clock, and an owner with a wrong clock still adopts them.
-func TestSessionsSurviveOwnersClockChange(t *testing.T) {
+func TestSessionsSurviveClockChangeOnOwner(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": 26 * time.Hour, "back": -26 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, func(s *testCluster) {
@@ -109,7 +109,7 @@ func TestSessionsSurviveOwnersClockChange(t *testing.T) {
 }
 
 // A door with a wrong clock neither ends sessions nor opens sessions that other doors reject.
-func TestSessionsSurviveDoorsClockChange(t *testing.T) {
+func TestSessionsSurviveClockChangeOnEntryDoor(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": 26 * time.Hour, "back": -26 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, func(s *testCluster) {
@@ -180,8 +180,8 @@ func TestSessionWhoseCookieNeverReturnsEndsSoon(t *testing.T) {
 	})
 }
 
-// TestPreflightsAndMonitorsKeepNoSession checks that preflights and monitors, unlike users, keep no session or seat and get no cookie, with a local or
-// remote engine.
+// TestPreflightsAndMonitorsKeepNoSession checks that preflights and monitors, unlike users, keep no session or seat and get no
+// cookie, with a local or remote engine.
 func TestPreflightsAndMonitorsKeepNoSession(t *testing.T) {
 	for _, c := range []struct {
 		name, method string
@@ -252,7 +252,8 @@ func TestPreflightNeedsNoSeat(t *testing.T) {
 	})
 }
 
-// TestNotFoundResponseKeepsNoSession checks that a 404 keeps no session or seat, and that the user's next request still goes to the same engine.
+// TestNotFoundResponseKeepsNoSession checks that a 404 keeps no session or seat, and that the user's next request still goes to the
+// same engine.
 func TestNotFoundResponseKeepsNoSession(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		for _, nd := range s.nodes {
@@ -285,8 +286,8 @@ func TestNotFoundResponseKeepsNoSession(t *testing.T) {
 	})
 }
 
-// TestDocumentSeatIsTakenOnlyIfDocumentExists checks that a document seat, which is permanent, is taken only after the engine has found the document. A
-// user who gets no seat does not see the response.
+// TestDocumentSeatIsTakenOnlyIfDocumentExists checks that a document seat, which is permanent, is taken only after the engine has
+// found the document. A user who gets no seat does not see the response.
 func TestDocumentSeatIsTakenOnlyIfDocumentExists(t *testing.T) {
 	for _, c := range []struct {
 		name       string

@@ -146,7 +146,7 @@ func TestSeatIsRequestedWhenSessionOpensOrMoves(t *testing.T) {
 				}
 			}
 		}
-		// A move is not a new session to the license.
+		// When the session moves, Admit is told that it is known, so that it does not take a second seat.
 		asked = nil
 		s.mu.Lock()
 		inner := s.admit
@@ -170,7 +170,8 @@ func TestRetryAfterForASeatIsCapped(t *testing.T) {
 	}
 }
 
-// TestSeatRefusalShowsTheLicensesMessage checks that the license's message reaches the user through every door, and that internal errors do not.
+// TestSeatRefusalShowsTheLicensesMessage checks that the license's message reaches the user through every door, and that internal
+// errors do not.
 func TestSeatRefusalShowsTheLicensesMessage(t *testing.T) {
 	for status, heading := range map[int]string{
 		http.StatusPaymentRequired: "No license seat", http.StatusServiceUnavailable: "Service Unavailable",
@@ -184,8 +185,9 @@ func TestSeatRefusalShowsTheLicensesMessage(t *testing.T) {
 	}
 }
 
-// TestUnreachableClusterIsNoLicenseProblem checks the status for a session that a restarted owner cannot get a seat for.
-func TestUnreachableClusterIsNoLicenseProblem(t *testing.T) {
+// TestSeatRequestToUnreachableClusterYields503InsteadOf402 checks that the user gets 503 instead of 402 if a restarted owner cannot
+// reach the cluster to get the session's seat.
+func TestSeatRequestToUnreachableClusterYields503InsteadOf402(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		b, owner := s.bound()
 		defer b.closeConnections()
@@ -313,7 +315,7 @@ func TestSessionEndsAtIdleTimeoutAndMaxLife(t *testing.T) {
 		defer b.closeConnections()
 		first := b.cookies[cookieName]
 		began := time.Now()
-		for range 11 { // busy for 55 minutes
+		for range 11 { // keep the session busy for 55 minutes
 			time.Sleep(5 * time.Minute)
 			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
 				t.Fatalf("after %s the session is on %s, want its first engine", time.Since(began), a.seen.Engine)
@@ -322,7 +324,7 @@ func TestSessionEndsAtIdleTimeoutAndMaxLife(t *testing.T) {
 		if b.cookies[cookieName] != first {
 			t.Error("the cookie changed while in use")
 		}
-		time.Sleep(6 * time.Minute) // 61 minutes
+		time.Sleep(6 * time.Minute) // the session is now 61 minutes old
 		if b.ok(s.nodes[0], "/"); b.cookies[cookieName] == first {
 			t.Error("the session outlived its life")
 		}
@@ -561,7 +563,7 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 
 func root(int) string { return "/" }
 
-func TestReportedLoadMatchesTableUnderConcurrency(t *testing.T) {
+func TestReportedLoadMatchesSessionTableDuringConcurrentRequests(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout = 5 * time.Minute })
 		for _, nd := range s.nodes {

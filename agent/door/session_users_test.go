@@ -61,7 +61,7 @@ func identitySources() []identitySource {
 	}
 }
 
-// identityCluster has three nodes whose engines hand over their request counts as states.
+// identityCluster has three nodes whose engines save and restore each session's request count as its state.
 type identityCluster struct {
 	*signInCluster
 	identitySource
@@ -70,7 +70,7 @@ type identityCluster struct {
 func sharedBubble(t *testing.T, source identitySource, f func(identityCluster)) {
 	t.Helper()
 	signInBubbleWith(t, 3, func(nd *node, c *Config) {
-		c.Rand = rand.Reader // the usual source repeats its session IDs after a restart
+		c.Rand = rand.Reader // the tests' usual random source repeats its session IDs after a restart
 		c.Local = []session.Engine{savingEngine{nd.engine, make(chan http.Header, 100)}}
 	}, func(s *signInCluster) {
 		s.level.Store(11)
@@ -100,7 +100,8 @@ func handshakeFields() []string {
 	}
 }
 
-// sessionEvents are what may happen between two requests. owner has the session, and keeper its state.
+// sessionEvents returns the events that may happen between two requests. The node owner has the session, and the node keeper has
+// the copy of its state.
 func sessionEvents() map[string]func(s identityCluster, owner, keeper *node) {
 	lose := func(s identityCluster, nd *node) { s.kill(nd); s.gossip(nd, peer.StatusFailed) }
 	restartEngine := func(s identityCluster, nd *node) {
@@ -195,7 +196,8 @@ func (s identityCluster) checkOneUser(event func(identityCluster, *node, *node),
 	}
 }
 
-// A cookie of version 2 or of an anonymous session gains its user with the next request, so it is safe without recovery too.
+// A session cookie that names no user, because it has version 2 or its session was anonymous, is reissued with the user on the next
+// request. Another user then cannot take the session after a restart, even without recovery.
 func TestAnonymousCookieIsReissuedWithItsUser(t *testing.T) {
 	for _, source := range identitySources()[:4] {
 		for level, began := range map[uint32]string{10: "ada", 11: ""} {
@@ -218,7 +220,7 @@ func TestAnonymousCookieIsReissuedWithItsUser(t *testing.T) {
 	}
 }
 
-func TestEveryCookieOfASessionGainsItsUser(t *testing.T) {
+func TestAllCookiesOfASessionAreReissuedOnceItsUserIsKnown(t *testing.T) {
 	sharedBubble(t, identitySources()[0], func(s identityCluster) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		b := s.browser()
@@ -232,7 +234,7 @@ func TestEveryCookieOfASessionGainsItsUser(t *testing.T) {
 	})
 }
 
-func TestAnonymousStateFollowsIdentifiedUser(t *testing.T) {
+func TestAnonymousSessionsStateIsRestoredAfterUserIsIdentified(t *testing.T) {
 	sharedBubble(t, identitySources()[0], func(s identityCluster) {
 		s.change(func(c *Settings) { c.Session.SaveEvery = time.Second })
 		b := s.browser()
@@ -247,7 +249,7 @@ func TestAnonymousStateFollowsIdentifiedUser(t *testing.T) {
 }
 
 // Services for forward authentication name no user on public paths, and browsers send no token with a WebSocket.
-func TestAnonymousRequestsLeaveTheUsersCookie(t *testing.T) {
+func TestAnonymousRequestsDoNotReplaceTheUsersCookie(t *testing.T) {
 	for _, source := range identitySources()[:4] {
 		sharedBubble(t, source, func(s identityCluster) {
 			b := s.browser()
@@ -276,7 +278,7 @@ func TestAnonymousRequestsLeaveTheUsersCookie(t *testing.T) {
 	}
 }
 
-func TestAnonymousRequestsShareTheUsersAdmission(t *testing.T) {
+func TestAnonymousRequestsWithUsersCookieNeedNoSeatOfTheirOwn(t *testing.T) {
 	sharedBubble(t, identitySources()[0], func(s identityCluster) {
 		s.mu.Lock()
 		s.admit = func(_ context.Context, o session.Opening) error {
@@ -298,7 +300,7 @@ func TestAnonymousRequestsShareTheUsersAdmission(t *testing.T) {
 			if got := owner.door.Sessions(func(i session.Info) bool { return i.Hosted }); len(got) != 1 || got[0].User != "" {
 				t.Errorf("the sessions without a seat of their own are %v, want only the anonymous one", got)
 			}
-			time.Sleep(3 * time.Minute) // so that each door opens it
+			time.Sleep(3 * time.Minute) // let the anonymous session expire, so that the next door opens it again
 		}
 		s.restart(owner)
 		if got := b.get(owner, "/doc/a"); got.status != http.StatusPaymentRequired {
@@ -309,7 +311,7 @@ func TestAnonymousRequestsShareTheUsersAdmission(t *testing.T) {
 
 func TestDocumentNameCannotForgeAClientKey(t *testing.T) {
 	sharedBubble(t, identitySources()[0], func(s identityCluster) {
-		pattern, _ := ParsePattern("?doc={document}") // it is valid
+		pattern, _ := ParsePattern("?doc={document}") // the pattern is valid
 		s.change(func(c *Settings) {
 			c.Session.Scope, c.Session.ClientKeyAddress, c.Session.Documents = ScopeDocument, true, []Pattern{pattern}
 		})

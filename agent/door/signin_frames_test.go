@@ -160,8 +160,8 @@ func TestFrameSitesMustBeSpecificSecureOrigins(t *testing.T) {
 	}
 }
 
-// TestFrameSignsInThroughAPopupWindow checks that a frame signs in through a window and keeps its session regardless of session.same_site, and that
-// the engine sees none of the sign-in.
+// TestFrameSignsInThroughAPopupWindow checks that a frame signs in through a window and keeps its session regardless of
+// session.same_site, and that the engine sees none of the sign-in.
 func TestFrameSignsInThroughAPopupWindow(t *testing.T) {
 	framesBubble(t, func(s *signInCluster, f *frame) {
 		s.change(func(c *Settings) { c.Session.SameSite = http.SameSiteStrictMode })
@@ -191,8 +191,8 @@ func TestFrameSignsInThroughAPopupWindow(t *testing.T) {
 	})
 }
 
-// TestFrameCookieIsValidOnlyForFramesOwnRequests checks for which requests a frame's cookie is valid. Browsers send it with every request from the
-// embedding site.
+// TestFrameCookieIsValidOnlyForFramesOwnRequests checks for which requests a frame's cookie is valid. Browsers send it with every
+// request from the embedding site.
 func TestFrameCookieIsValidOnlyForFramesOwnRequests(t *testing.T) {
 	framesBubble(t, func(s *signInCluster, f *frame) {
 		f.signIn()
@@ -230,7 +230,7 @@ func TestFrameCookieIsValidOnlyForFramesOwnRequests(t *testing.T) {
 			h := f.request(s.nodes[0], "/").Header
 			h.Set("Origin", origin)
 			_, resp, _ := websocket.Dial(s.t.Context(), "ws://"+s.nodes[0].ip+"/ws",
-				&websocket.DialOptions{HTTPClient: f.client, HTTPHeader: h, Host: f.host}) //nolint:bodyclose // it need not be
+				&websocket.DialOptions{HTTPClient: f.client, HTTPHeader: h, Host: f.host}) //nolint:bodyclose // Dial handles the body
 			if resp == nil || resp.StatusCode != want {
 				t.Errorf("WebSocket from %q = %v, want status %d", origin, resp, want)
 			}
@@ -245,8 +245,8 @@ func TestFrameCookieIsValidOnlyForFramesOwnRequests(t *testing.T) {
 	})
 }
 
-// TestFrameWithoutRefererIsReloadedBeforeServing checks that without a Referer, the embedding site is verified before the request reaches the engine. In
-// an open application, the user would otherwise become anonymous.
+// TestFrameWithoutRefererIsReloadedBeforeServing checks that without a Referer, the embedding site is verified before the request
+// reaches the engine. In an open application, the user would otherwise become anonymous.
 func TestFrameWithoutRefererIsReloadedBeforeServing(t *testing.T) {
 	framesBubble(t, func(s *signInCluster, f *frame) {
 		s.changeSignIn(func(c *signin.Settings) { c.Open = true })
@@ -267,8 +267,8 @@ func TestFrameWithoutRefererIsReloadedBeforeServing(t *testing.T) {
 	})
 }
 
-// TestPopupResultIsRedeemedOnceByItsFrame checks that only the script of the requesting frame can redeem the window's result, once and within a
-// minute.
+// TestPopupResultIsRedeemedOnceByItsFrame checks that only the script of the requesting frame can redeem the window's result, once
+// and within a minute.
 func TestPopupResultIsRedeemedOnceByItsFrame(t *testing.T) {
 	framesBubble(t, func(s *signInCluster, f *frame) {
 		refused := func(what string, a answer) {
@@ -306,8 +306,8 @@ func TestPopupResultIsRedeemedOnceByItsFrame(t *testing.T) {
 	})
 }
 
-// TestFrameCookieOfSecondaryHostIsValidOnlyThere checks that the window of a frame on a secondary host signs in through the sign-in host. The frame's
-// cookie is not valid in a window or on other hosts.
+// TestFrameCookieOfSecondaryHostIsValidOnlyThere checks that the window of a frame on a secondary host signs in through the sign-in
+// host. The frame's cookie is not valid in a window or on other hosts.
 func TestFrameCookieOfSecondaryHostIsValidOnlyThere(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
@@ -342,7 +342,8 @@ func TestFrameCookieOfSecondaryHostIsValidOnlyThere(t *testing.T) {
 	})
 }
 
-// TestFrameAndWindowAreSignedOutTogether: frame and window are signed out together, and the frame can show that.
+// TestFrameAndWindowAreSignedOutTogether checks that a sign-out ends the sign-in of both the frame and the window, and that the
+// frame can show the result.
 func TestFrameAndWindowAreSignedOutTogether(t *testing.T) {
 	framesBubble(t, func(s *signInCluster, f *frame) {
 		f.signIn()
@@ -382,8 +383,8 @@ func TestNewUserInFrameSignsOutThePreviousOne(t *testing.T) {
 	})
 }
 
-// TestFrameAsksForAClickWhenRecheckIsDue checks that a due recheck makes the frame's next page ask for a click. Script requests continue, and so does
-// the frame while the provider is unreachable.
+// TestFrameAsksForAClickWhenRecheckIsDue checks that a due recheck makes the frame's next page ask for a click. Script requests
+// continue, and so does the frame while the provider is unreachable.
 func TestFrameAsksForAClickWhenRecheckIsDue(t *testing.T) {
 	testtier.Slow(t, "it simulates 13 hours")
 	framesBubble(t, func(s *signInCluster, f *frame) {
@@ -419,8 +420,8 @@ func TestFrameAsksForAClickWhenRecheckIsDue(t *testing.T) {
 	})
 }
 
-// TestEngineResponsesGetFrameAncestorsOnce checks that on every path a response gets frame-ancestors exactly once, in addition to the engine's own
-// policy.
+// TestEngineResponsesGetFrameAncestorsOnce checks that on every path a response gets frame-ancestors exactly once, in addition to
+// the engine's own policy.
 func TestEngineResponsesGetFrameAncestorsOnce(t *testing.T) {
 	framesBubble(t, func(s *signInCluster, _ *frame) {
 		for _, nd := range s.nodes {
@@ -453,8 +454,8 @@ func TestEngineResponsesGetFrameAncestorsOnce(t *testing.T) {
 	})
 }
 
-// TestFrameCookieIsLimitedToItsApplicationsPath checks that such a frame can sign in through its host's pages, and that its cookie is not valid
-// for the rest of the host.
+// TestFrameCookieIsLimitedToItsApplicationsPath checks that the frame of an application under a path can sign in through its host's
+// pages, and that its cookie is not valid for the rest of the host.
 func TestFrameCookieIsLimitedToItsApplicationsPath(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {

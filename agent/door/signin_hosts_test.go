@@ -169,8 +169,8 @@ func TestSignInCookieIsValidOnlyOnItsHost(t *testing.T) {
 	})
 }
 
-// TestSignInResponseIsBoundToItsBrowser checks that the sign-in host's response is valid only in the browser that requested it. Otherwise an
-// attacker could sign a victim in as the attacker, or steal the victim's sign-in.
+// TestSignInResponseIsBoundToItsBrowser checks that the sign-in host's response is valid only in the browser that requested it.
+// Otherwise an attacker could sign a victim in as the attacker, or steal the victim's sign-in.
 func TestSignInResponseIsBoundToItsBrowser(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		ada, mallory := s.multiHostBrowser(), s.multiHostBrowser()
@@ -178,7 +178,7 @@ func TestSignInResponseIsBoundToItsBrowser(t *testing.T) {
 		defer mallory.leave()
 		ada.lands(signInURL + "/")
 		_, question := mallory.step(wikiURL + "/trap")
-		_, answered := ada.step(question) // she follows a link
+		_, answered := ada.step(question) // ada opens the sign-in link that mallory sent her
 		if !strings.HasPrefix(answered, wikiURL+"/usher/sign-in/finish?answer=") {
 			t.Fatalf("the sign-in host redirects to %s, want the wiki's finish page", answered)
 		}
@@ -300,8 +300,8 @@ func TestSignInHostDoesNotBypassApplicationsOwnSignIn(t *testing.T) {
 	})
 }
 
-// TestSignOutOnOneHostAppliesToAll: signing out at one host ends what is open at the others.
-func TestSignOutOnOneHostAppliesToAll(t *testing.T) {
+// TestSignOutOnOneHostAppliesToAllHosts checks that signing out on one host also ends what the browser has open on the other hosts.
+func TestSignOutOnOneHostAppliesToAllHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		for _, nd := range s.nodes {
 			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -339,7 +339,8 @@ func TestSignOutOnOneHostAppliesToAll(t *testing.T) {
 	})
 }
 
-// TestSignOutCoversConcurrentSignInsOfABrowser covers a browser that restores its tabs and signs in twice at once, so that hosts get different cookies.
+// TestSignOutCoversConcurrentSignInsOfABrowser covers a browser that restores its tabs and signs in twice at once, so that hosts
+// get different cookies.
 func TestSignOutCoversConcurrentSignInsOfABrowser(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		v := s.multiHostBrowser()
@@ -397,8 +398,8 @@ func TestSignOutCanBeRetriedIfDoorLacksKeys(t *testing.T) {
 	})
 }
 
-// TestSecondaryHostRechecksWithTheProvider checks that the first page after an hour is rechecked with the provider, and that users continue while it
-// is unreachable.
+// TestSecondaryHostRechecksWithTheProvider checks that the first page after an hour is rechecked with the provider, and that users
+// continue while it is unreachable.
 func TestSecondaryHostRechecksWithTheProvider(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		v := s.multiHostBrowser()
@@ -441,8 +442,9 @@ func TestSecondaryHostRechecksWithTheProvider(t *testing.T) {
 	})
 }
 
-// TestLostCookiesEndTheRedirectLoop checks that a browser that loses cookies ends up on a page that explains the problem.
-func TestLostCookiesEndTheRedirectLoop(t *testing.T) {
+// TestBrowserThatLosesCookiesGetsErrorPageInsteadOfRedirectLoop checks that a browser that loses cookies ends up on a page that
+// explains the problem.
+func TestBrowserThatLosesCookiesGetsErrorPageInsteadOfRedirectLoop(t *testing.T) {
 	for name, forget := range map[string]func(*multiHostBrowser){
 		"none at the host": func(v *multiHostBrowser) { v.at(wikiURL).cookies = map[string]string{} },
 		"no pass":          func(v *multiHostBrowser) { delete(v.at(wikiURL).cookies, passCookie) },
@@ -498,8 +500,8 @@ func (nd *node) signInIDs() (all []uint64) {
 	return all
 }
 
-// TestForwardedHostCannotRedirectTheSignIn checks that the forwarded host is validated. The sign-in is sent to that host, and some proxies forward
-// any client input.
+// TestForwardedHostCannotRedirectTheSignIn checks that the forwarded host is validated. The sign-in is sent to that host, and some
+// proxies forward any client input.
 func TestForwardedHostCannotRedirectTheSignIn(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
@@ -574,8 +576,8 @@ func TestRestoredTabsShareOneSignIn(t *testing.T) {
 	})
 }
 
-// TestDisallowedUserIsSignedOutOfSecondaryHost checks that a user who is no longer allowed is signed out of the secondary host, even without a cookie
-// for the sign-in host. The retry link leads to the requested page.
+// TestDisallowedUserIsSignedOutOfSecondaryHost checks that a user who is no longer allowed is signed out of the secondary host,
+// even without a cookie for the sign-in host. The retry link leads to the requested page.
 func TestDisallowedUserIsSignedOutOfSecondaryHost(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) { s.addWiki(c, s.settings(signInURL, "group:finance")) })

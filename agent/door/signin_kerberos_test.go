@@ -56,7 +56,8 @@ func (b *browser) sendTicket(at *node, form, ticket string, fields ...string) an
 	return b.get(at, to, append(fields, "Authorization", "Negotiate "+base64.StdEncoding.EncodeToString([]byte(ticket)))...)
 }
 
-// TestKerberosTicketSignsInWithoutPrompt checks that a user with a ticket is signed in without a prompt at any door and reaches the requested page.
+// TestKerberosTicketSignsInWithoutPrompt checks that a user with a ticket is signed in without a prompt at any door and reaches the
+// requested page.
 func TestKerberosTicketSignsInWithoutPrompt(t *testing.T) {
 	ticketBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
@@ -98,8 +99,8 @@ func TestKerberosTicketSignsInWithoutPrompt(t *testing.T) {
 	})
 }
 
-// TestInvalidKerberosTicketFallsBackToForm checks that an invalid ticket gets no second challenge, which would make the browser prompt for a password, and
-// that the form still works.
+// TestInvalidKerberosTicketFallsBackToForm checks that an invalid ticket gets no second challenge, which would make the browser
+// prompt for a password, and that the form still works.
 func TestInvalidKerberosTicketFallsBackToForm(t *testing.T) {
 	ticketBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b, other := s.browser(), s.browser()
@@ -167,8 +168,8 @@ func TestReplayedTicketIsDetectedWhileADoorIsDown(t *testing.T) {
 	})
 }
 
-// TestRefusedKerberosUserIsAudited checks that a refusal is recorded as with a password, and that a user who is no longer allowed loses group
-// seats.
+// TestRefusedKerberosUserIsAudited checks that a refusal is recorded as with a password, and that a user who is no longer allowed
+// loses group seats.
 func TestRefusedKerberosUserIsAudited(t *testing.T) {
 	var told members
 	var rows records

@@ -144,8 +144,8 @@ func (b *browser) send(at *node, form, user, password string, fields ...string) 
 	return a
 }
 
-// TestPasswordFormSignsInAcrossDoors checks that a login works across three doors and ends on the requested page, and that a wrong password shows the
-// form again.
+// TestPasswordFormSignsInAcrossDoors checks that a login works across three doors and ends on the requested page, and that a wrong
+// password shows the form again.
 func TestPasswordFormSignsInAcrossDoors(t *testing.T) {
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
@@ -179,7 +179,8 @@ func TestPasswordFormSignsInAcrossDoors(t *testing.T) {
 	})
 }
 
-// TestPasswordFormRejectsForgedSubmissions checks that only the browser that started a login can finish it, and only from the door's own page.
+// TestPasswordFormRejectsForgedSubmissions checks that only the browser that started a login can finish it, and only from the
+// door's own page.
 func TestPasswordFormRejectsForgedSubmissions(t *testing.T) {
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		mallory, ada := s.browser(), s.browser()
@@ -210,8 +211,8 @@ func TestPasswordFormRejectsForgedSubmissions(t *testing.T) {
 	})
 }
 
-// TestPasswordGuessesCannotLockTheAccount checks that the directory receives at most five wrong passwords, across all doors and spellings of the name. So it
-// does not lock the account, and the right password works again later.
+// TestPasswordGuessesCannotLockTheAccount checks that the directory receives at most five wrong passwords, across all doors and
+// spellings of the name. So it does not lock the account, and the right password works again later.
 func TestPasswordGuessesCannotLockTheAccount(t *testing.T) {
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
@@ -257,9 +258,9 @@ func (s *signInCluster) browserWith(b *browser) *browser {
 	return &browser{s: s.testCluster, cookies: map[string]string{}, client: b.client}
 }
 
-// TestGuessCountSurvivesLossOfADoor: the count survives the loss of one door that keeps it. If both are lost, the directory receives one more
-// password, not one from each door.
-func TestGuessCountSurvivesLossOfADoor(t *testing.T) {
+// TestWrongPasswordCountSurvivesLossOfADoor checks that the count of wrong passwords survives the loss of one of the two doors that keep
+// it. If both are lost, the directory receives one more password in total, not one from each door.
+func TestWrongPasswordCountSurvivesLossOfADoor(t *testing.T) {
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
 		defer b.closeConnections()
@@ -309,8 +310,8 @@ func TestPasswordSprayingFromOneAddressIsLimited(t *testing.T) {
 	})
 }
 
-// TestRecheckLooksUpUserWithoutPassword checks that after sign_in.recheck the user is looked up without a password. That does not extend the sign-in, and
-// users continue while the directory hangs.
+// TestRecheckLooksUpUserWithoutPassword checks that after sign_in.recheck the user is looked up without a password. That does not
+// extend the sign-in, and users continue while the directory hangs.
 func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		const recheck = 2 * time.Minute // short, because simulating time for three doors is slow
@@ -383,8 +384,8 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 	})
 }
 
-// TestSecondaryHostUsesSignInHostsPasswordForm checks that users of a secondary host enter their password on the sign-in host, and are rechecked without
-// going there.
+// TestSecondaryHostUsesSignInHostsPasswordForm checks that users of a secondary host enter their password on the sign-in host, and
+// are rechecked without going there.
 func TestSecondaryHostUsesSignInHostsPasswordForm(t *testing.T) {
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		s.change(func(c *Settings) {

@@ -26,8 +26,9 @@ import (
 	"github.com/ushercluster/usher/agent/door/signin"
 )
 
-// TestProviderFaultIsNamed checks that users read what is wrong with the provider, and no advice about cookies.
-func TestProviderFaultIsNamed(t *testing.T) {
+// TestErrorPageSaysWhatIsWrongWithProvider checks that the error page says what is wrong with the provider, and gives no advice
+// about cookies.
+func TestErrorPageSaysWhatIsWrongWithProvider(t *testing.T) {
 	claim := func(name string, value any) func(*oidctest.Provider) {
 		return func(p *oidctest.Provider) { p.Change = func(_, claims map[string]any) { claims[name] = value } }
 	}
@@ -72,7 +73,8 @@ func TestProviderFaultIsNamed(t *testing.T) {
 	}
 }
 
-// TestLogoutEndsSignInsWithUnknownProviderSession checks that a logout ends the user's sign-ins whose session is unknown, and no others.
+// TestLogoutEndsSignInsWithUnknownProviderSession checks that a provider's logout of one session also ends the user's sign-ins
+// whose provider session is unknown. Sign-ins from other provider sessions, and those of other users, continue.
 func TestLogoutEndsSignInsWithUnknownProviderSession(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		unknown, desk, ben := s.signInBy(""), s.signInBy("desk"), s.browser()
@@ -141,7 +143,7 @@ func TestSAMLRelayStateIsShortFromLevel10(t *testing.T) {
 	}
 }
 
-func TestSAMLSessionEndLimitsTheSignIn(t *testing.T) {
+func TestSignInExpiresWhenSAMLProviderSessionEnds(t *testing.T) {
 	for level, after := range map[uint32]int{9: http.StatusOK, 10: http.StatusUnauthorized} {
 		samlBubbleAt(t, level, func(s *samlCluster) {
 			b, n := s.browser(), s.nodes[0]
@@ -162,7 +164,7 @@ func TestSAMLSessionEndLimitsTheSignIn(t *testing.T) {
 	}
 }
 
-func TestHostWithoutEnginesConfirmsTheSignIn(t *testing.T) {
+func TestHostWithoutEnginesShowsConfirmationPageAfterSignIn(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
 		defer b.closeConnections()
@@ -238,7 +240,8 @@ func TestStatusFailsForBadSettingsButNotMissingProvider(t *testing.T) {
 	})
 }
 
-// TestCachedTokenExpiresAfterKeyIsWithdrawn checks that an open connection stops accepting a token a minute after its key has left the key set.
+// TestCachedTokenExpiresAfterKeyIsWithdrawn checks that an open connection stops accepting a token a minute after its key has left
+// the key set.
 func TestCachedTokenExpiresAfterKeyIsWithdrawn(t *testing.T) {
 	for _, source := range []string{"jwt", "sign-in"} {
 		signInBubble(t, 1, func(s *signInCluster) {
@@ -292,7 +295,7 @@ func (s *signInCluster) signInBy(session string) *browser {
 	return b
 }
 
-func TestProviderLogoutEndsOnlyThatBrowser(t *testing.T) {
+func TestProviderLogoutSignsOutOnlyTheBrowserOfThatSession(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		phone, desk := s.signInBy("phone"), s.signInBy("desk")
 		defer phone.closeConnections()
@@ -341,8 +344,8 @@ func TestInvalidLogoutTokensAreRejected(t *testing.T) {
 	})
 }
 
-// TestLogoutIsRetriedUntilClusterRecordsIt checks that a logout works from a network that is not allowed and without a quorum, because providers send it
-// only once.
+// TestLogoutIsRetriedUntilClusterRecordsIt checks that a logout works from a network that is not allowed and without a quorum,
+// because providers send it only once.
 func TestLogoutIsRetriedUntilClusterRecordsIt(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.signInBy("desk")
@@ -361,9 +364,9 @@ func TestLogoutIsRetriedUntilClusterRecordsIt(t *testing.T) {
 	})
 }
 
-// TestLogoutEndsAllHosts checks that a logout signs the browser out of all hosts, even those whose cookie comes from an earlier
-// provider session.
-func TestLogoutEndsAllHosts(t *testing.T) {
+// TestProviderLogoutSignsBrowserOutOfAllHosts checks that a logout signs the browser out of all hosts, even those whose cookie
+// comes from an earlier provider session.
+func TestProviderLogoutSignsBrowserOutOfAllHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInCluster) {
 		v := s.multiHostBrowser()
 		defer v.leave()
@@ -381,7 +384,8 @@ func TestLogoutEndsAllHosts(t *testing.T) {
 	})
 }
 
-// TestExpiredStrictCookieCanStillSignOut checks that a cookie that has expired on a strict host can still be used to sign out of the other hosts.
+// TestExpiredStrictCookieCanStillSignOut checks that a cookie that has expired on a strict host can still be used to sign out of
+// the other hosts.
 func TestExpiredStrictCookieCanStillSignOut(t *testing.T) {
 	testtier.Slow(t, "it simulates an hour for each of three cases")
 	for name, leave := range map[string]func(*signInCluster, *multiHostBrowser){
@@ -450,8 +454,8 @@ func (l *members) are(t *testing.T, want ...string) {
 	l.rows = nil
 }
 
-// TestProviderGroupsAreReportedAtSignIn checks that a user's groups are reported at each sign-in and when a session opens, and that a user who is
-// no longer allowed is reported without groups.
+// TestProviderGroupsAreReportedAtSignIn checks that a user's groups are reported at each sign-in and when a session opens, and that
+// a user who is no longer allowed is reported without groups.
 func TestProviderGroupsAreReportedAtSignIn(t *testing.T) {
 	var told members
 	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
@@ -511,9 +515,9 @@ func TestDirectoryGroupsAreReportedAtRecheck(t *testing.T) {
 	})
 }
 
-// TestSignInHeaderFitsAProxyBuffer: nginx answers 502 if a response's header section exceeds 4 KiB. A user's groups must not cause
-// that, and a group that a grant names must survive.
-func TestSignInHeaderFitsAProxyBuffer(t *testing.T) {
+// TestSignInResponseHeadersStayWithin4KiBDespiteManyGroups exists because nginx responds with 502 if a response's header section
+// exceeds 4 KiB. A user's groups must not cause that, and the cookie must keep a group that a grant names.
+func TestSignInResponseHeadersStayWithin4KiBDespiteManyGroups(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		var groups []string
 		for i := range 1000 {

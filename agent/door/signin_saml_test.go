@@ -93,8 +93,8 @@ func (s *samlCluster) follow(b *browser, at *node, a answer) answer {
 	return b.get(at, path, "Accept", "text/html", "Sec-Fetch-Site", "cross-site")
 }
 
-// TestSAMLSignInWorksAcrossDoors sends each step to a different door. The groups come from the SAML response, and a recheck an hour later keeps
-// the sign-in's ID.
+// TestSAMLSignInWorksAcrossDoors sends each step to a different door. The groups come from the SAML response, and a recheck an hour
+// later keeps the sign-in's ID.
 func TestSAMLSignInWorksAcrossDoors(t *testing.T) {
 	samlBubble(t, 3, func(s *samlCluster) {
 		b := s.browser()
@@ -127,7 +127,8 @@ func TestSAMLSignInWorksAcrossDoors(t *testing.T) {
 	})
 }
 
-// TestSAMLResponseIsValidOnceInItsBrowser checks that a response is valid only once, for a short time, and in the browser that started the login.
+// TestSAMLResponseIsValidOnceInItsBrowser checks that a response is valid only once, for a short time, and in the browser that
+// started the login.
 func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 	samlBubble(t, 1, func(s *samlCluster) {
 		ada, mallory, n := s.browser(), s.browser(), s.nodes[0]
@@ -188,7 +189,8 @@ func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 	})
 }
 
-// TestSAMLRefusesDisallowedUsersAndInvalidResponses checks that a user who is no longer allowed is signed out, and that an invalid response signs no one in.
+// TestSAMLRefusesDisallowedUsersAndInvalidResponses checks that a user who is no longer allowed is signed out, and that an invalid
+// response signs no one in.
 func TestSAMLRefusesDisallowedUsersAndInvalidResponses(t *testing.T) {
 	samlBubble(t, 1, func(s *samlCluster) {
 		b, n := s.browser(), s.nodes[0]
@@ -224,7 +226,8 @@ func TestSAMLRefusesDisallowedUsersAndInvalidResponses(t *testing.T) {
 	})
 }
 
-// TestSAMLSignInWorksWithThousandsOfGroups checks that a user with more groups than fit into a URL can sign in and keeps the groups that matter.
+// TestSAMLSignInWorksWithThousandsOfGroups checks that a user with more groups than fit into a URL can sign in and keeps the groups
+// that matter.
 func TestSAMLSignInWorksWithThousandsOfGroups(t *testing.T) {
 	samlBubble(t, 1, func(s *samlCluster) {
 		b, n := s.browser(), s.nodes[0]

@@ -178,8 +178,8 @@ func (s *signInCluster) users() []string {
 	return out
 }
 
-// TestSignInCanFinishAtAnotherDoor checks that one door can finish a login that another started. The user reaches the requested page, the owner
-// knows the user, and the engine sees none of the sign-in.
+// TestSignInCanFinishAtAnotherDoor checks that one door can finish a login that another started. The user reaches the requested
+// page, the owner knows the user, and the engine sees none of the sign-in.
 func TestSignInCanFinishAtAnotherDoor(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		b := s.browser()
@@ -208,8 +208,8 @@ func TestSignInCanFinishAtAnotherDoor(t *testing.T) {
 	})
 }
 
-// TestOnlyTopLevelPagesRedirectToProvider checks that only top-level pages are redirected to the provider. Other requests get no login cookie,
-// because those would pile up.
+// TestOnlyTopLevelPagesRedirectToProvider checks that only top-level pages are redirected to the provider. Other requests get no
+// login cookie, because those would pile up.
 func TestOnlyTopLevelPagesRedirectToProvider(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		for _, c := range []struct {
@@ -272,7 +272,7 @@ func TestAnotherBrowsersCallbackDoesNotSignIn(t *testing.T) {
 			t.Errorf("sessions of %q, want only ada's", got)
 		}
 		before := ada.cookies[passCookie]
-		planted = s.callbackOf(mallory, "/doc/trap") // the same while she is signed in
+		planted = s.callbackOf(mallory, "/doc/trap") // repeat the attack now that ada is signed in
 		if a, at := s.open(ada, planted, s.nodes[0]); a.status != http.StatusOK || at != "/doc/trap" || ada.cookies[passCookie] != before {
 			t.Errorf("opening the planted callback while signed in = %d at %s, want 200 at /doc/trap with the same cookie", a.status, at)
 		}
@@ -296,7 +296,7 @@ func TestProviderResponseIsValidOnlyOnce(t *testing.T) {
 				asked, a.status, a.header)
 		}
 		s.provider.Serve = nil
-		delete(b.cookies, passCookie) // somebody finds the address in the browser's history
+		delete(b.cookies, passCookie) // simulate an attacker who finds the callback URL in the browser's history
 		if a := b.get(s.nodes[0], callback); a.status != http.StatusSeeOther ||
 			!strings.HasPrefix(a.header.Get("Location"), s.provider.Issuer) || b.cookies[passCookie] != "" {
 			t.Errorf("the used callback without a sign-in cookie = %d %v, want a new redirect to the provider", a.status, a.header)
@@ -304,8 +304,8 @@ func TestProviderResponseIsValidOnlyOnce(t *testing.T) {
 	})
 }
 
-// TestInvalidCodesCauseFewProviderCalls checks that invalid codes cause only a limited number of calls to the provider, and that other users can still
-// sign in.
+// TestInvalidCodesCauseFewProviderCalls checks that invalid codes cause only a limited number of calls to the provider, and that
+// other users can still sign in.
 func TestInvalidCodesCauseFewProviderCalls(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		b, ada := s.browser(), s.browser()
@@ -370,8 +370,8 @@ func TestPlantedSignInCookiesAreIgnored(t *testing.T) {
 	})
 }
 
-// TestReplacementSessionIsNotSharedBetweenUsers checks that the replacement of an ended session is not shared with another user who has the
-// same cookie.
+// TestReplacementSessionIsNotSharedBetweenUsers checks that the replacement of an ended session is not shared with another user who
+// has the same cookie.
 func TestReplacementSessionIsNotSharedBetweenUsers(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		nd, ada, mallory := s.nodes[0], s.browser(), s.browser()
@@ -536,7 +536,7 @@ func TestSignInNeverRedirectsToAnotherHost(t *testing.T) {
 	})
 }
 
-func TestProviderAccountMustAlsoBeAllowed(t *testing.T) {
+func TestUserOutsideAllowedGroupsIsRefusedDespiteProviderAccount(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
 		defer b.closeConnections()
@@ -553,7 +553,8 @@ func TestProviderAccountMustAlsoBeAllowed(t *testing.T) {
 	})
 }
 
-// TestFailingSignInStopsAfterThreeTries checks that lost cookies and repeatedly invalid responses end on an error page instead of a redirect loop.
+// TestFailingSignInStopsAfterThreeTries checks that lost cookies and repeatedly invalid responses end on an error page instead of a
+// redirect loop.
 func TestFailingSignInStopsAfterThreeTries(t *testing.T) {
 	for name, forget := range map[string]func(*browser){
 		"no cookies":  func(b *browser) { b.cookies = map[string]string{} },
@@ -589,9 +590,9 @@ func TestFailingSignInStopsAfterThreeTries(t *testing.T) {
 	}
 }
 
-// TestRetiredCookieKeyFailsAndFutureKeyWaits checks that keys known to a removed node become invalid, and that a key that has not reached a door yet does not
-// force a new sign-in.
-func TestRetiredCookieKeyFailsAndFutureKeyWaits(t *testing.T) {
+// TestCookieWithRetiredKeyGets401AndWithNewerKeyGets503 checks that keys known to a removed node become invalid, and that a key
+// that has not reached a door yet does not force a new sign-in.
+func TestCookieWithRetiredKeyGets401AndWithNewerKeyGets503(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
 		defer b.closeConnections()
@@ -612,8 +613,8 @@ func TestRetiredCookieKeyFailsAndFutureKeyWaits(t *testing.T) {
 	})
 }
 
-// TestOnlyPageLoadsAreRecheckedWithProvider checks that after an hour, only page loads are rechecked with the provider. While it is unreachable, the user
-// continues until the cookie expires.
+// TestOnlyPageLoadsAreRecheckedWithProvider checks that after an hour, only page loads are rechecked with the provider. While it is
+// unreachable, the user continues until the cookie expires.
 func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
 	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
@@ -723,9 +724,9 @@ func TestEnginesGetOnlyConfiguredGroups(t *testing.T) {
 	})
 }
 
-// TestLastingIdentityHeaderIsComputedOnce checks that a lasting value is computed once per connection and cookie, and again after the settings
-// change.
-func TestLastingIdentityHeaderIsComputedOnce(t *testing.T) {
+// TestCacheableIdentityHeaderIsComputedOncePerConnection checks that a header value declared with AssertionSettings.Lasting is
+// computed once per connection and cookie, and again after the settings change.
+func TestCacheableIdentityHeaderIsComputedOncePerConnection(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		b := s.browser()
 		defer b.closeConnections()
@@ -750,7 +751,8 @@ func TestLastingIdentityHeaderIsComputedOnce(t *testing.T) {
 	})
 }
 
-// TestFailedRecheckAlsoSignsOutScripts checks that a failed recheck also signs out scripts with the same cookie, which are never rechecked.
+// TestFailedRecheckAlsoSignsOutScripts checks that a failed recheck also signs out scripts with the same cookie, which are never
+// rechecked.
 func TestFailedRecheckAlsoSignsOutScripts(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		b, script := s.browser(), s.browser()
@@ -832,7 +834,8 @@ func TestRestartedOwnerKeepsUsersSessionsApart(t *testing.T) {
 	})
 }
 
-// TestNewSignInDoesNotReviveSignedOutSessions checks that signing in again before the next sweep does not keep the signed-out sessions open.
+// TestNewSignInDoesNotReviveSignedOutSessions checks that signing in again before the next sweep does not keep the signed-out
+// sessions open.
 func TestNewSignInDoesNotReviveSignedOutSessions(t *testing.T) {
 	for door := range 2 { // the session is local to one of the doors
 		signInBubble(t, 2, func(s *signInCluster) {
@@ -909,7 +912,8 @@ func TestSigningInAsAnotherUserSignsOutTheFirst(t *testing.T) {
 	})
 }
 
-// TestSignOutEndsAllCookiesSessionsAndStreams checks that signing out revokes all copies of the cookie and ends the sessions, WebSockets and streams at every door.
+// TestSignOutEndsAllCookiesSessionsAndStreams checks that signing out revokes all copies of the cookie and ends the sessions,
+// WebSockets and streams at every door.
 func TestSignOutEndsAllCookiesSessionsAndStreams(t *testing.T) {
 	for name, signOut := range map[string]func(*signInCluster, *browser){
 		"by the user": func(s *signInCluster, b *browser) {
@@ -993,7 +997,8 @@ func TestSignOutEndsAllCookiesSessionsAndStreams(t *testing.T) {
 	}
 }
 
-// TestSignInsWithSameClientKeyHaveSeparateSessions: two browsers of one user that share a client's key do not share a session, so that each can end its own.
+// TestSignInsWithSameClientKeyHaveSeparateSessions checks that two browsers of one user get separate sessions even if they have the
+// same client key, so that a sign-out ends only its own browser's session.
 func TestSignInsWithSameClientKeyHaveSeparateSessions(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		s.change(func(c *Settings) { c.Session.ClientKeyQuery = "client" })

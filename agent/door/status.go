@@ -93,7 +93,7 @@ func (d *Door) status(p *reply) {
 		}
 	}
 	if p.req.conn.edge {
-		s.Note = "" // It may name unpublished applications.
+		s.Note = "" // The note may name unpublished applications.
 	}
 	var body bytes.Buffer
 	kind := page.ContentType

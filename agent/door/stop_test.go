@@ -116,7 +116,7 @@ func TestShutdownWaitsForLoadBalancersAndRequests(t *testing.T) {
 }
 
 // A stopping node immediately refuses new sessions from all doors. Existing sessions get the configured time to end.
-func TestShutdownLetsSessionsEnd(t *testing.T) {
+func TestShutdownRefusesNewSessionsAndWaitsForExistingOnes(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		grace, limit time.Duration
@@ -271,7 +271,7 @@ func TestShutdownAbortsRequestsAtItsDeadline(t *testing.T) {
 	bubble(t, 1, func(s *testCluster) {
 		hung := make(chan struct{})
 		s.nodes[0].engine.on(func(_ http.ResponseWriter, r *http.Request) {
-			_, _ = io.ReadAll(r.Body) // or net/http would not watch the connection
+			_, _ = io.ReadAll(r.Body) // net/http notices a closed connection only after the body has been read
 			<-r.Context().Done()
 			close(hung)
 		})

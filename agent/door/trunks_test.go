@@ -18,11 +18,13 @@ import (
 )
 
 // TestOverTrunks reruns the tests of failures between doors, with doors that use a trunk even for a single request. The harness
-// detects this from the test's name. TestRequestsFollowMovesDuringNetworkFaults is omitted, because its seeds depend on the timing without trunks.
+// detects this from the test's name. TestRequestsFollowMovesDuringNetworkFaults is omitted, because its seeds depend on the timing
+// without trunks.
 func TestOverTrunks(t *testing.T) {
 	// These tests simulate hours or send much data. The default tier runs them without trunks only.
 	long := []func(*testing.T){
-		TestBodiesOfAllSizesArriveIntactBothWays, TestEngineMayPauseDuringAnyResponse, TestFastAndSlowPathsForwardTheSame,
+		TestBodiesOfAllSizesArriveIntactBothWays, TestEngineMayPauseDuringAnyResponse,
+		TestFastAndSlowPathsForwardIdenticalRequestsAndResponses,
 	}
 	runAgain(t, testtier.Size(nil, long)...)
 	runAgain(t,
@@ -31,9 +33,10 @@ func TestOverTrunks(t *testing.T) {
 		TestFlushedDataReachesTheUserImmediately, TestLateProbeResponseDoesNotCloseActiveWebSocket,
 		TestMovedSessionIsReachedThroughEveryDoor, TestNTLMConnectionIsPinnedToItsUser, TestNTLMLoginIsNeverSharedBetweenUsers,
 		TestPostIsNotSentTwice, TestPostToIsolatedOwnerIsNotRetried, TestRequestBodiesReachTheEngineIntact,
-		TestRequestToIsolatedOwnerMovesBeforeGossip, TestRestartedOwnerAdoptsSessionFromCookie, TestSessionIsRelayedIfWitnessReachesOwner,
-		TestSessionLeavesDeadEngineAfterFailAfter, TestSessionMovesOnlyIfPauseExceedsFailAfter, TestSessionMovesWhenOwnerIsKilled,
-		TestSessionsMoveWhileShutdownWaits, TestShortPauseMovesNoSessionAtAWitness, TestShutdownWaitsForLoadBalancersAndRequests,
+		TestSessionLeavesIsolatedOwnerBeforeGossipReportsFailure, TestRestartedOwnerAdoptsSessionFromCookie,
+		TestSessionIsRelayedIfWitnessReachesOwner, TestSessionLeavesDeadEngineAfterFailureTimeout,
+		TestSessionMovesOnlyIfPauseExceedsFailAfter, TestSessionMovesWhenOwnerIsKilled, TestSessionsMoveWhileShutdownWaits,
+		TestBriefOwnerPauseMovesNoSessionAtDoorActingAsWitness, TestShutdownWaitsForLoadBalancersAndRequests,
 		TestSlowEngineKeepsItsSessions, TestSlowEngineTimesOut, TestStalledResponseEndsAfterIdleTimeout,
 		TestTruncatedResponseDoesNotLookComplete, TestUnsentPostMovesWithItsBody, TestWaitingRequestMovesAfterGossipAndHold,
 	)
@@ -42,9 +45,9 @@ func TestOverTrunks(t *testing.T) {
 // trunkLine observes the first door's trunks and injects faults.
 type trunkLine struct {
 	dials, read atomic.Int64
-	lost        atomic.Int64 // trunks up to this number drop all data
-	refused     atomic.Bool  // fail during the handshake
-	rejected    atomic.Bool  // fail after the handshake, as TLS does for a bad client certificate
+	lost        atomic.Int64 // the first this many trunks drop all data
+	refused     atomic.Bool  // new trunks fail during the handshake
+	rejected    atomic.Bool  // new trunks fail after the handshake, as TLS does for a bad client certificate
 	slowOthers  atomic.Bool  // other connections between the doors take slowDial to open
 }
 
@@ -228,7 +231,7 @@ func TestOwnerShutdownLosesNoPostOnTrunk(t *testing.T) {
 	})
 }
 
-func TestLargeResponsesMoveRequestsOffTheTrunk(t *testing.T) {
+func TestRequestsStopUsingTrunkAfterLargeResponses(t *testing.T) {
 	withTrunkUsers(t, 30, func(c *trunkCluster) {
 		c.ask(http.MethodGet, 3)
 		c.owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -255,7 +258,7 @@ func TestLargeResponsesMoveRequestsOffTheTrunk(t *testing.T) {
 	})
 }
 
-func TestTrunkAllocatesNothing(t *testing.T) {
+func TestRequestOverTrunkAllocatesNothing(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	var line trunkLine
 	p := newPairWith(t, func(c *Config) {

@@ -29,7 +29,7 @@ type Settings struct {
 	AskTimeout           time.Duration // timeout of a placement query
 	FailAfter            time.Duration // sessions of a dead engine move after this long
 	NodeFailAfter        time.Duration // a silent node gets no new sessions after this long
-	Hold                 time.Duration // its sessions move after this long, or after NodeFailAfter if that is longer
+	Hold                 time.Duration // a silent node's sessions move after this long, but not before NodeFailAfter
 	MaxSessionsPerEngine int           // 0 for no limit
 	SlowStart            time.Duration // time until a newly started engine gets its full share; 0 for immediately
 	MemoryReserve        int           // percent of a machine's memory that should stay free
@@ -118,7 +118,7 @@ func (lb *Balancer) Placements(e peer.EngineID) []session.Stamp {
 type Binding struct {
 	Session   session.ID
 	Engine    peer.EngineID
-	User      cookie.User      // for whom it was placed, or whom its cookie names
+	User      cookie.User      // the user for whom the session was placed, or whom its cookie names
 	Issued    time.Time        // when the session began
 	Moves     uint32           // how often it has moved
 	Open      session.OpenMode // "" when it is open already
@@ -249,7 +249,8 @@ func (lb *Balancer) tryPairs(
 		case noGuess:
 			return "", 0, false
 		}
-		if w.CutOff && len(answers) == 0 { // Another guess would cost another timeout.
+		// Prefer a local engine, because guessing another remote one would cost another timeout.
+		if w.CutOff && len(answers) == 0 {
 			local := slices.DeleteFunc(slices.Clone(cs), func(c placement.Candidate) bool { return !c.Local })
 			if e, at, ok := lb.tryPairs(ctx, w, f, local, true); ok {
 				return e, at, true

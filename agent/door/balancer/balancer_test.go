@@ -60,7 +60,7 @@ func TestQueriesAreBatchedIntoTwoConcurrentCalls(t *testing.T) {
 	}
 }
 
-func TestClosedEnginesAreSummarizedByReason(t *testing.T) {
+func TestEnginesThatRefuseSessionsAreSummarizedByReason(t *testing.T) {
 	s := closedEngines{}
 	for i, r := range []placement.Reason{
 		placement.Full, placement.NodeLost, placement.NodeDraining, placement.Dead, placement.Full, placement.NodeSuspect,
@@ -84,7 +84,7 @@ func TestClosedEnginesAreSummarizedByReason(t *testing.T) {
 	}
 }
 
-func TestRendezvousFollowsWeightsAndMovesFewKeys(t *testing.T) {
+func TestRendezvousHashFollowsWeightsAndRemapsOnlyKeysOfRemovedEngine(t *testing.T) {
 	var cs []placement.Candidate
 	for i := range 5 {
 		cs = append(cs, placement.Candidate{Engine: peer.EngineID(string(rune('a'+i)) + "/x"), Weight: 100})
@@ -164,7 +164,7 @@ func TestOfferReportsRequestsInFlightForOlderDoors(t *testing.T) {
 }
 
 // Responses are estimated only for late nodes with fresh reports, not for nodes whose call failed.
-func TestOnlyLateNodesWithFreshReportsAreEstimated(t *testing.T) {
+func TestLoadIsEstimatedOnlyForLateNodesWithFreshReports(t *testing.T) {
 	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{"a": {Reported: testTime}, "b": {Reported: testTime}}}
 	late := []peer.EngineID{"b/x"}
 	for _, c := range []struct {
@@ -201,8 +201,8 @@ func (p stubPeers) Call(ctx context.Context, _ peer.ID, _ string, _, out any) er
 	return p.call(ctx, out.(*ResponseBatch))
 }
 
-// A node's queue is removed however its last call ends.
-func TestFailedCallLeavesNoQueue(t *testing.T) {
+// The queue of queries for a node is removed when its last call ends, whether that call succeeds, fails or times out.
+func TestNodesQueryQueueIsRemovedHoweverItsCallEnds(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		call func(context.Context, *ResponseBatch) error

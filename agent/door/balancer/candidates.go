@@ -72,8 +72,9 @@ func (lb *Balancer) candidatesFor(w Request) (candidateSet, *page.Problem) {
 	return f, nil
 }
 
-// mayHaveKeys reports whether an engine is a candidate for sessions with a client key. Nothing records where such a session is, so a
-// silent node stays a candidate until the hold ends. If it was replaced but returned in time, it stays one while it has sessions.
+// mayHaveKeys reports whether an engine is a candidate for sessions with a client key. Nothing records where such a session is, so
+// a silent node stays a candidate until the hold ends. A node that was replaced and put on standby, but returned before the hold
+// ended, stays a candidate while it has sessions.
 func (lb *Balancer) mayHaveKeys(dir *peers.Directory, w Request, c placement.Candidate) bool {
 	node, hold := c.Engine.Node(), max(w.App.Place.Hold, w.App.Place.NodeFailAfter)
 	if c.State == peer.StateStandby {
@@ -84,7 +85,8 @@ func (lb *Balancer) mayHaveKeys(dir *peers.Directory, w Request, c placement.Can
 	return c.Health != peer.Dead && !lb.cfg.Peers.Expired(dir, node, hold)
 }
 
-// replacementsLast moves an engine to the end if its node has replaced that of another candidate, so that it takes no keys from there.
+// replacementsLast moves an engine to the end if its node has replaced the node of another candidate, so that client keys keep
+// leading to that candidate.
 func replacementsLast(dir *peers.Directory, cs []placement.Candidate) []placement.Candidate {
 	var first, last []placement.Candidate
 	for _, c := range cs {

@@ -40,11 +40,11 @@ type placer struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
 	state   placement.State
-	decided map[peer.EngineID][]session.Stamp // ascending
+	decided map[peer.EngineID][]session.Stamp // the times of this door's recent placements on each engine, ascending
 	last    session.Stamp                     // the latest decision for any engine
 	pending map[peer.EngineID]int             // queries in progress; an engine wins about half of them
 	reports map[peer.EngineID]ownerReport     // the latest response for each engine
-	sent    map[string]sentTo                 // by document; at most maxSent
+	sent    map[string]sentTo                 // the engine on which each document was last placed; at most maxSent entries
 }
 
 // sentTo is the engine on which this door last placed a document. The engine loads the document before any report shows it.
@@ -130,10 +130,10 @@ func (c *placer) undo(e peer.EngineID, s session.Stamp) {
 	}
 }
 
-// settle returns the index of the better engine, or -1, and records the placement. To each response it adds this door's placements
-// after the response's since, whether or not those sessions are open yet. Otherwise a whole burst would go to the engine that was
-// ahead at that instant. Queries in progress count half, because those that wait for two remote agents settle last and could no
-// longer even out the load.
+// settle returns the index of the better engine, or -1, and records the placement. To the load in each response it adds this door's
+// placements after Response.Since, whether or not those sessions are open yet. Otherwise a whole burst would go to the engine that
+// was ahead at that instant. Each query in progress counts as half a session, because queries to two remote agents finish last and
+// could no longer even out the load.
 func (c *placer) settle(s placement.Strategy, queried []placement.Candidate, answers []Response, now time.Time) (int, session.Stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -32,12 +32,12 @@ func yes(e peer.EngineID, sessions int, since session.Stamp) Response {
 
 var testTime = time.Unix(1_800_000_000, 0)
 
-func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
+func TestEngineChoiceCountsEachOwnPlacementOnce(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	cs := candidatesOf(a, b)
 	cases := []struct {
 		name    string
-		ago     []time.Duration // decisions for a
+		ago     []time.Duration // how long ago the door placed each session on engine a
 		answers []Response
 		want    int
 	}{
@@ -75,7 +75,7 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 }
 
 // A burst of queries that all get the same responses is divided equally.
-func TestSettleEvensOutLoadDuringABurst(t *testing.T) {
+func TestEngineChoiceEvensOutLoadDuringABurst(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	ch, cs, got := newTestPlacer(), candidatesOf(a, b), map[int]int{}
 	since := session.StampAt(testTime) - 1
@@ -92,7 +92,7 @@ func TestSettleEvensOutLoadDuringABurst(t *testing.T) {
 }
 
 // Queries in progress count as load, so that those that settle late can still even it out.
-func TestSettleCountsPendingQueriesAsLoad(t *testing.T) {
+func TestEngineChoiceCountsPendingQueriesAsLoad(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	ch, since := newTestPlacer(), session.StampAt(testTime)-1
 	ch.pending[a], ch.pending[b] = 9, 1
@@ -143,7 +143,7 @@ func TestLoadComesFromNewestReportPlusOwnPlacements(t *testing.T) {
 	cases := []struct {
 		name      string
 		reported  time.Time
-		answered  time.Time // zero: never
+		answered  time.Time // when the owner responded; zero if it never did
 		decisions []time.Duration
 		sessions  int // 10 comes from the report, 20 from the response
 		own       int
@@ -195,7 +195,7 @@ func TestLoadComesFromNewestReportPlusOwnPlacements(t *testing.T) {
 	}
 }
 
-func TestOnlyNewestRealResponseIsRemembered(t *testing.T) {
+func TestOwnersNewestResponseIsRememberedButEstimatesAreNot(t *testing.T) {
 	const e = peer.EngineID("a/x")
 	ch := newTestPlacer()
 	settle := func(h Response) { ch.settle(placement.LeastLoaded{}, candidatesOf(e), []Response{h}, testTime) }

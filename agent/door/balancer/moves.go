@@ -55,7 +55,7 @@ func NewMoves() *Moves { return &Moves{m: map[moveKey]*move{}, ends: map[moveKey
 // Follow applies this door's recent moves to b and returns the result. The loop ends because each step increases the move count or
 // changes the session.
 //
-// A door that is cut off may move sessions away from healthy nodes without their users ever getting the new cookie. So follow
+// A door that is cut off may move sessions away from healthy nodes without their users ever getting the new cookie. So Follow
 // forgets a move away from a node that is no longer lost, unless the browser has sent the new cookie.
 func (ms *Moves) Follow(b Binding, lost func(peer.ID) bool) Binding {
 	for {

@@ -31,8 +31,8 @@ const (
 // Circuit is the circuit breaker of one engine. The zero value is closed and ready to use. It is safe for concurrent use. All times
 // must come from one monotonic clock.
 type Circuit struct {
-	word    atomic.Uint64 // the epoch, and in the lowest bit whether it has tripped
-	failing atomic.Bool   // closed, and the last requests failed
+	word    atomic.Uint64 // the epoch, shifted left by one bit; the lowest bit is set while the circuit is not closed
+	failing atomic.Bool   // the circuit is closed, but the last requests failed
 
 	mu    sync.Mutex
 	m     machine
@@ -83,7 +83,8 @@ func (c *Circuit) UnchangedByAnswer(t Permit) bool {
 
 // Done records how a request ended, and takes its permit back.
 func (c *Circuit) Done(t Permit, o Outcome, who Session, now time.Time, s Settings) Change {
-	if t.probe == 0 && o == Unclear { // it says nothing about the engine, and has no probe's turn to give back
+	// The outcome says nothing about the engine, and the request was not a probe, so nothing changes.
+	if t.probe == 0 && o == Unclear {
 		return None
 	}
 	c.mu.Lock()

@@ -121,7 +121,7 @@ func TestSlowProbeIsReplacedAfterOnePause(t *testing.T) {
 }
 
 // Requests that began before the circuit changed are ignored, because hundreds may hit the same timeout.
-func TestOutcomesFromBeforeATransitionAreIgnored(t *testing.T) {
+func TestOutcomesOfRequestsBegunBeforeAStateChangeAreIgnored(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var m machine
 	m, old, _ := m.enter(true, now, settings)

@@ -67,7 +67,7 @@ func describe(response []byte) string {
 	if err := m.Unpack(response); err != nil || m.Id != 7 || !m.Response || m.RecursionAvailable || m.Truncated {
 		return fmt.Sprint("invalid: ", err, m.MsgHdr)
 	}
-	out := strings.Replace(miekg.RcodeToString[m.Rcode], "BADSIG", "BADVERS", 1) // they share a number
+	out := strings.Replace(miekg.RcodeToString[m.Rcode], "BADSIG", "BADVERS", 1) // both codes have the same number
 	if m.Authoritative {
 		out += " aa"
 	}
@@ -204,7 +204,7 @@ func TestCheckNameAcceptsOnlyPlainHostNames(t *testing.T) {
 	}
 }
 
-func TestChoosePrefersRankThenEnginesThenSite(t *testing.T) {
+func TestDoorsAreChosenByRankThenNearbyEnginesThenOwnSite(t *testing.T) {
 	door := func(ip, site string, rank int) Door {
 		addr, _ := netip.ParseAddr(ip)
 		return Door{IP: addr, Site: site, Rank: rank, NearEngines: site != "witness"}
@@ -213,7 +213,7 @@ func TestChoosePrefersRankThenEnginesThenSite(t *testing.T) {
 	far, witness := door("10.0.1.1", "b", 0), door("10.0.9.1", "witness", 0)
 	for _, c := range []struct {
 		name  string
-		doors []Door // the first one responds
+		doors []Door // the first door is the one whose node responds
 		want  string
 	}{
 		{"own site", []Door{open, far, door("fd00::2", "a", 0), door("10.0.0.3", "a", 1)}, "[10.0.0.1 fd00::2]"},

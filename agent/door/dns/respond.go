@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	ttl      = 10 // seconds, also for empty responses
+	ttl      = 10 // how many seconds resolvers may cache a response, even an empty one
 	maxDoors = 4  // with name compression, this keeps every response under 512 bytes
 	mailbox  = "hostmaster."
 	udpSize  = 1232 // advertised with EDNS; it needs no fragments on any IPv6 link

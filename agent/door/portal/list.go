@@ -27,12 +27,13 @@ type Document struct {
 	Picture  []byte   // nil if there is no image
 	Tasks    []string // the tasks that reload it
 
-	Application string // "" for the default one
+	Application string // the name of its application; "" for the default one
 	From        string // the title of that application
 	StartPage   bool   // the entry stands for the application itself
 
-	// OwnPortalOnly hides the document at the addresses of other applications. It is known only from an inherited portal.libraries,
-	// so the file probably belongs to another application, whose grants may hide it.
+	// OwnPortalOnly hides the document in the portals at the addresses of other applications. It is set if the document is known
+	// only from a portal.libraries setting that its application inherits. The file then probably belongs to another application,
+	// whose grants may hide it.
 	OwnPortalOnly bool
 
 	// GrantDocument and GrantPath are the document and path that Address refers to, normalized for matching against grants.
@@ -104,7 +105,7 @@ const (
 // choice holds the documents that one user sees.
 type choice struct {
 	All        int         // number of entries that the user may open
-	Here       bool        // one of them belongs to Visit.Application
+	Here       bool        // one of those entries belongs to Visit.Application
 	Tiles      []*Document // the applications that match
 	Found      []*Document
 	Categories []category
@@ -154,7 +155,8 @@ func choose(l *List, v *Visit, m marks) choice {
 	return c
 }
 
-// only returns the one thing that the user can open, or nil. The application of a single document is not a second choice.
+// only returns the single document or application that the user can open, or nil if there are none or several. A single document
+// and the tile of its own application count as one.
 func (c choice) only() *Document {
 	switch {
 	case len(c.Found) == 0 && len(c.Tiles) == 1:

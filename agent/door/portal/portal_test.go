@@ -96,7 +96,7 @@ func answer(t testing.TB, l *List, v *Visit) *Answer {
 // version matches the content hash in the URLs of the style sheet and the script, which must not affect golden files.
 var version = regexp.MustCompile(`(portal\.(?:css|js)\?v)=[0-9a-f]{8}[-0-9a-f]*`)
 
-func TestPortalPagesMatchGoldenFiles(t *testing.T) {
+func TestPortalRendersAccessibleDocumentAndSessionPagesInBothLanguages(t *testing.T) {
 	marks := marks{
 		favorites: []mark{markOf("ada", "people")},
 		recents:   []mark{markOf("ada", "sales"), markOf("ada", "finance/year"), markOf("ben", "evil")},
@@ -223,7 +223,7 @@ func TestDeniedDocumentsLeaveNoTrace(t *testing.T) {
 	}
 }
 
-func TestPortalRedirectsToOnlyDocumentOrSignIn(t *testing.T) {
+func TestPortalRedirectsIfUserHasOneDocumentOrMustSignIn(t *testing.T) {
 	l := NewList(documents())
 	public := func(d *Document) bool { return d.Key == "sales" }
 	for _, c := range []struct {
@@ -393,7 +393,7 @@ func FuzzAddress(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, pattern, name string) {
 		a, err := ParseAddress(pattern)
-		if err != nil || name == "" { // documents have names
+		if err != nil || name == "" { // skip empty names, because every document has a name
 			return
 		}
 		address, _ := a.Of(name)

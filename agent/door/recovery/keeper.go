@@ -19,7 +19,9 @@ const (
 )
 
 const (
-	maxKeepers = 3 // an owner uses the first of them that responds, and a new owner queries all
+	// maxKeepers limits the nodes that may keep an owner's records. The owner uses the first one that responds, and a session's new
+	// owner queries them all.
+	maxKeepers = 3
 	renewals   = 5 // how often an unchanged record is sent during its life
 	maxBatch   = peers.MaxCallBytes * 3 / 4
 )
@@ -80,7 +82,9 @@ func keepersOf(owner peer.ID, nodes map[peer.ID]peers.NodeInfo, live func(peer.I
 	info, known := nodes[owner]
 	for i, id := range slices.Concat(ring[next:], ring[:next]) {
 		switch {
-		case i == 0 && !known: // whatever a removed node's site was, its keeper was this node or the next one outside this node's site
+		// The owner was removed, so its site is unknown. Its keeper was either the first node in the ring, or the next one that is
+		// in another site than that first node.
+		case i == 0 && !known:
 			far, info = append(far, id), nodes[id]
 		case nodes[id].Site != info.Site:
 			far = append(far, id)
@@ -118,7 +122,8 @@ type link struct {
 
 // replicateSoon makes sure that a round of replication begins after the call. The caller holds s.mu.
 func (s *Service) replicateSoon() {
-	// With nothing left to send, one more round clears s.keeper. A round that is already queued will do.
+	// If nothing is left to send, one more round is still needed to clear s.keeper. If a round is already queued, no other is
+	// started.
 	if (len(s.sessions)+len(s.final) > 0 || s.keeper != "") && !s.queued.Swap(true) {
 		s.cfg.Go(func() { s.replicate(s.ctx) })
 	}
@@ -207,8 +212,9 @@ func (s *Service) sync(ctx context.Context, keeper peer.ID, l *link, records []*
 	return true
 }
 
-// passOn makes sure that no kept record is the last copy, as it would be for an idle user after the owner has restarted. Each goes to
-// its owner or else to one of the owner's keepers, where find looks for it. A record is not sent again unless that agent has restarted.
+// passOn copies the kept records to another node, so that none of them is the last copy. That would happen to an idle user's record
+// after its owner has restarted. Each record goes to its owner, or else to one of the owner's keepers, where find looks for it. A
+// record is not sent to an agent again unless that agent has restarted.
 func (s *Service) passOn(ctx context.Context) {
 	if !s.passing.acquire(ctx) {
 		return
@@ -237,7 +243,7 @@ func (s *Service) passTo(ctx context.Context, node peer.ID, records []stored) er
 	for _, r := range records {
 		if err == nil && r.holder != start {
 			rest := *r.Record
-			rest.Life = r.until.Sub(s.cfg.Now()) // or copies would keep each other alive
+			rest.Life = r.until.Sub(s.cfg.Now()) // send only the remaining life, or copies would renew each other forever
 			due = append(due, &rest)
 		}
 	}

@@ -64,8 +64,8 @@ type Service struct {
 	mu       sync.Mutex // never held during a call
 	sources  map[*session.LocalEngine]*source
 	sessions map[session.ID]*tracked
-	final    []*Record // of sessions that have ended or left, until a keeper has them
-	keeper   peer.ID   // "" if no other node has this node's states
+	final    []*Record // the last records of sessions that have ended or left, until a keeper has them
+	keeper   peer.ID   // the node that keeps this node's states; "" if there is none
 	kept     store     // the records of sessions on other nodes
 }
 

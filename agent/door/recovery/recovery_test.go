@@ -36,23 +36,23 @@ type fakeCluster struct {
 
 // machine is a node with one engine.
 type machine struct {
-	session.Engine // the methods that recovery does not use
+	session.Engine // nil; it supplies the methods that recovery does not call
 	w              *fakeCluster
 	id             peer.ID
 	service        *Service
 	down, refuses  bool
 	health         peer.Health
-	delay          time.Duration // of calls from other nodes
+	delay          time.Duration // how long calls from other nodes take
 	pollErr        error
-	silentUntil    time.Time // of checks
+	silentUntil    time.Time // the engine does not respond to restart checks until then
 
 	mu                sync.Mutex
 	states            map[string]string
 	changes           []string
 	polls, puts, sent int
 	checks            int
-	start, problem    string // of its cursors and states
-	document          string // of the last restore
+	start, problem    string // the prefix of the engine's cursors, and the problem that it reports with each state
+	document          string // the document that the last restore named
 }
 
 func nodeID(letter rune) peer.ID { return peer.ID(strings.Repeat(string(letter), 16)) }
@@ -169,7 +169,7 @@ func ada() session.Claim {
 	return session.Claim{Session: session.ID{1}, Engine: "app", User: "ada", SignIn: session.SignIn{ID: 7, Revision: 1}}
 }
 
-// moved returns ada's claim after she has lost a node.
+// moved returns the claim for ada's session after it has left the lost node from.
 func moved(from *machine, moves uint16) session.Claim {
 	c := ada()
 	c.Open, c.Moves, c.Left = session.OpenMove, moves, session.Move{From: peer.MakeEngineID(from.id, "app"), Why: placement.NodeLost}
@@ -280,7 +280,7 @@ func TestSessionStateSurvivesLossOfItsOwner(t *testing.T) {
 	scenarios(t, all)
 }
 
-func TestEngineRestartIsDetectedByItsCursor(t *testing.T) {
+func TestEngineRestartIsDetectedFromChangedPollCursor(t *testing.T) {
 	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
 		"to a poll": func(w *fakeCluster, a, _, _ *machine) {
 			a.restartEngine()
@@ -369,7 +369,7 @@ func (m *machine) crash(down time.Duration) {
 	m.w.run(2 * time.Second)
 }
 
-func TestIdleStateSurvivesRollingRestart(t *testing.T) {
+func TestStateOfIdleSessionSurvivesRollingRestart(t *testing.T) {
 	all := map[string]func(w *fakeCluster, a, b, f *machine){
 		"the keeper stops at once": func(w *fakeCluster, a, b, _ *machine) {
 			a.restartEngine()
@@ -449,7 +449,7 @@ func TestRestoreNamesDocumentAsEngineKnowsIt(t *testing.T) {
 	scenarios(t, all)
 }
 
-func TestNewestStateWins(t *testing.T) {
+func TestNewestOfSeveralSavedStatesIsRestored(t *testing.T) {
 	scenarios(t, map[string]func(w *fakeCluster, a, b, f *machine){
 		"the keeper takes over and is lost too": func(w *fakeCluster, a, b, f *machine) {
 			a.down = true
@@ -667,7 +667,7 @@ func TestKeepersAreNextNodesWithOtherSitesFirst(t *testing.T) {
 	}
 }
 
-func TestStoreEvictsOldest(t *testing.T) {
+func TestFullStoreEvictsOldestRecords(t *testing.T) {
 	var s store
 	state := make([]byte, maxStore/100)
 	for i := range byte(110) {
@@ -678,7 +678,7 @@ func TestStoreEvictsOldest(t *testing.T) {
 	}
 }
 
-func TestBatchFitsIntoACall(t *testing.T) {
+func TestBatchOfRecordsStaysWithinCallSizeLimit(t *testing.T) {
 	const most = math.MaxUint64
 	for _, size := range []int{1, 1000, 24000, maxState} {
 		var all []*Record

@@ -29,7 +29,7 @@ var ErrOtherUser = errors.New("the session belongs to another user")
 // continues if they are canceled. user has the headers that name the user, and Restore takes ownership of it. The only errors are
 // ErrOtherUser and ctx's; after any other failure, the session starts empty.
 func (s *Service) Restore(ctx context.Context, r *session.Session, c session.Claim, user http.Header) error {
-	for { // An attempt for another user leaves the session waiting.
+	for { // Repeat, because an attempt that another user's request started does not restore the state.
 		done, err := s.beginRestore(r, c, user)
 		if done == nil {
 			return err
@@ -73,8 +73,9 @@ func (s *Service) beginRestore(r *session.Session, c session.Claim, user http.He
 	return t.restoring, nil
 }
 
-// turnAway ends an attempt and returns true if the session is not that of the user who caused it. A cookie from before its session had
-// a user names none, so after a restart or a move only the record knows. The engine may still have that user's state.
+// turnAway ends a restore attempt and returns true if the session does not belong to the user whose request started the attempt. A
+// cookie that was issued while its session was anonymous names no user. So after a restart or a move, only the record says who the
+// session's user is, and the engine may still have that user's state.
 func (s *Service) turnAway(t *tracked, user string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 
 const (
 	retryUnsupported = 30 * time.Second
-	finishTimeout    = 2 * time.Second // for the requests in progress before a move
-	maxCheckTries    = 15              // of session.CallTimeout each
-	maxNewStarts     = 3               // if more polls in a row change a cursor's start, restarts are not the cause
+	finishTimeout    = 2 * time.Second // how long a move waits for the requests in progress
+	maxCheckTries    = 15              // tries of one restart check, each of which may take session.CallTimeout
+	maxNewStarts     = 3               // if startOf changes in more consecutive polls, restarts are not the cause
 
 	// confirmAfter is how long a session must be in use before its restored, unchanged state supersedes the original. A door that is
 	// cut off may move a session whose user stays on the old engine, and that copy must not win.
@@ -32,14 +32,14 @@ type source struct {
 	local    *session.LocalEngine
 	checking semaphore
 	checks   atomic.Uint64 // how many restart checks have begun
-	mute     bool          // the last one timed out; checking guards it
+	mute     bool          // the last restart check timed out; guarded by checking
 	polling  semaphore
 
 	cursor  string
-	start   string        // see startOf
-	starts  int           // how many polls in a row have changed it
+	start   string        // the part of the cursor that changes at a restart; see startOf
+	starts  int           // how many consecutive polls have changed start
 	listed  store         // by short ID: states that the engine has listed, until a session claims them
-	waited  time.Duration // since the last periodic poll began
+	waited  time.Duration // time since the last periodic poll began
 	running bool          // a periodic poll is in progress
 	died    bool          // the engine has been dead since the last poll
 	problem string        // "", api.StateUnsupported or api.StateFailed
@@ -50,8 +50,8 @@ type tracked struct {
 	row    *session.Session
 	source *source
 
-	record    *Record       // the newest one; may be nil
-	moves     int           // for the records that this engine produces
+	record    *Record       // the session's newest record; may be nil
+	moves     int           // the move count to put into the records that this engine produces
 	current   bool          // the engine needs no restore
 	restoring chan struct{} // non-nil during a restore, and closed afterward
 	restored  time.Time
@@ -229,7 +229,8 @@ func (s *Service) CheckRestart(ctx context.Context, e *session.LocalEngine) {
 		return
 	}
 	defer src.checking.release()
-	if !src.checks.CompareAndSwap(arrived, arrived+1) { // a check that began after this call has ended
+	// Another check began after this call did, and it has finished, so its result applies.
+	if !src.checks.CompareAndSwap(arrived, arrived+1) {
 		return
 	}
 	s.mu.Lock()
@@ -245,7 +246,7 @@ func (s *Service) CheckRestart(ctx context.Context, e *session.LocalEngine) {
 func (s *Service) cursorOf(src *source, since string) (string, error) {
 	for try := 1; ; try++ {
 		served := src.local.Served()
-		ctx, cancel := context.WithTimeout(s.ctx, session.CallTimeout) // not a request's, because others rely on the result
+		ctx, cancel := context.WithTimeout(s.ctx, session.CallTimeout) // not the request's context: other requests share the result
 		next, err := src.SessionsCursor(ctx, since)
 		late := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
 		cancel()

@@ -10,7 +10,7 @@ import (
 type flags uint8
 
 const (
-	flagOnTrial     flags = 1 << iota // it may belong to a monitor or a link preview; see abandoned
+	flagOnTrial     flags = 1 << iota // the session may belong to a monitor or a link preview; see abandoned
 	flagAwaitsState                   // another node may have a newer state than its engine
 	flagHeld                          // its requests wait; see Hold
 	flagEnded                         // it has ended, rather than moved or lost its engine
@@ -25,7 +25,7 @@ type Status struct {
 	AwaitsState bool // its requests take the slow path, where its state can be restored first
 	User        string
 	SignIn      SignIn
-	Document    string // the first one
+	Document    string // the first document that the session opened
 	Left        Move
 	Moves       uint16
 	Idle        time.Duration // 0 while a request or WebSocket is open

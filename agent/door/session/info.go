@@ -129,16 +129,16 @@ func (o *Owner) wallTime(at int64) time.Time {
 
 // Choice explains why a session is on its engine.
 type Choice struct {
-	Adopted, Moved, Keyed bool // it predates the agent's start; it left another engine; its client key maps here
-	Engines, Holders      int  // engines that accepted sessions, including this one; those that had the document loaded
-	Held, ByDocument      bool // this engine had the document loaded; the strategy also prefers such engines
+	Adopted, Moved, Keyed bool // in this order: the session predates the agent's start, left another engine, has a client key
+	Engines, Holders      int  // how many engines accepted sessions, including this one, and how many had the document loaded
+	Held, ByDocument      bool // this engine had the document loaded (Held); the strategy prefers such engines (ByDocument)
 }
 
 // choice records how a session was placed and how many engines were available, so that operators can see why it is on its engine.
 // It is compact because every session has one.
 type choice struct {
 	opening          byte // an index into openings
-	held, documented bool // the engine had the document loaded; the strategy also prefers such engines
+	held, documented bool // see Choice.Held and Choice.ByDocument
 	engines, holders uint16
 }
 

@@ -211,7 +211,8 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 			return nil, movedOn(to)
 		}
 	}
-	if opened && ended && c.Open == "" { // only a door's decision reopens an ended session, not its cookie
+	// A cookie alone does not reopen an ended session. Only a door that explicitly opens the session does.
+	if opened && ended && c.Open == "" {
 		return nil, Refuse(RefusedEnded)
 	}
 	ask := o.enterCircuit
@@ -239,7 +240,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 
 // Admit asks Config.Admit whether the session may open. If checkOnly is true, it checks for a seat without taking one.
 func (o *Owner) Admit(ctx context.Context, e *LocalEngine, c Claim, checkOnly bool) *Failure {
-	// A request without content in its response needs no seat, and a guest shares its host's.
+	// A request whose response has no content needs no seat. A guest session (see ID.Guest) shares the seat of the user's session.
 	if o.cfg.Admit == nil || c.Transient() && c.Need == TransientNoSeat || o.hosted(e, c) {
 		return nil
 	}

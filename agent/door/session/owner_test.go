@@ -45,7 +45,7 @@ func newTestOwner(e *LocalEngine, now func() time.Time) *Owner {
 	return o
 }
 
-func TestOverReportsEndedButNotMovedSessions(t *testing.T) {
+func TestEndCallbackIsCalledForEndedButNotMovedSessions(t *testing.T) {
 	now := time.Now()
 	e := newTestEngine(&stubEngine{})
 	var got []string
@@ -54,8 +54,8 @@ func TestOverReportsEndedButNotMovedSessions(t *testing.T) {
 		r, _ := tb.open(&Session{ID: ID{n}, Engine: e, created: now.UnixNano(), seen: now.UnixNano()}, new(Claim), now.UnixNano())
 		return r
 	}
-	tb.cancel(open(1), true)  // never began
-	tb.cancel(open(2), false) // moved here, and continues elsewhere
+	tb.cancel(open(1), true)  // this session never began
+	tb.cancel(open(2), false) // this session was moving here, and continues elsewhere
 	tb.Leave(open(3), now.UnixNano(), true)
 	tb.end(ID{3})
 	tb.end(ID{3})
@@ -187,7 +187,7 @@ func TestSessionIsDiscardedIfFirstRequestIsCanceled(t *testing.T) {
 	}
 }
 
-func TestSessionDocumentsAreLimitedAndReleased(t *testing.T) {
+func TestDocumentsPerSessionAreLimitedAndForgottenWithTheSession(t *testing.T) {
 	e := newTestEngine(&stubEngine{})
 	tb := newTable(nil)
 	for s := range byte(3) {
@@ -211,7 +211,7 @@ func TestSessionDocumentsAreLimitedAndReleased(t *testing.T) {
 	}
 }
 
-func TestOfferReportsAverageLoad(t *testing.T) {
+func TestPlacementOfferReportsAverageRatherThanMomentaryLoad(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	e := newTestEngine(&stubEngine{health: peer.Healthy})
 	o := newTestOwner(e, func() time.Time { return now })

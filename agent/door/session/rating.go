@@ -12,7 +12,9 @@ const maxUnrated = 4
 // RateEngine reports to placement whether the engine has served a new session or failed it. The session's first response decides,
 // unless that only sends the user on, as a redirect or a request for credentials does.
 func (l *Lease) RateEngine(c Claim, status int) {
-	first := l.fresh && c.Open == OpenNew && !c.Transient() // Clients choose their keys, and so could choose an engine to blame.
+	// Sessions with a client key do not rate the engine, because a client could choose a key that makes a particular engine look
+	// faulty.
+	first := l.fresh && c.Open == OpenNew && !c.Transient()
 	sendsOn := status/100 == 3 && status != http.StatusNotModified || status == http.StatusUnauthorized
 	if !l.o.table.rates(l.Session, first, sendsOn) {
 		return
@@ -23,7 +25,8 @@ func (l *Lease) RateEngine(c Claim, status int) {
 		cause = "document " + c.Document
 	case c.User != "":
 		cause = "user " + c.User
-	case missing: // This leaves no session, so each further request of the same user looks like a new user.
+	// A 404 or 410 leaves no session, so each further request would look like a new user. Identify the user by address instead.
+	case missing:
 		cause = clientaddr.Key(c.Client).String()
 	}
 	l.Engine.Work.Served(l.o.cfg.Now().UnixNano(), missing || status >= http.StatusInternalServerError, cause)

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestOnlySeveralUsersConfirmThatAnEngineFails(t *testing.T) {
+func TestEngineFailureIsConfirmedOnlyIfSeveralUsersGetErrors(t *testing.T) {
 	same := func(*Claim, int) {}
 	for _, c := range []struct {
 		name   string

@@ -126,7 +126,8 @@ func (t *table) EnterKnown(
 	if r == nil || r.Engine != e || r.closing || r.flags&(flagAwaitsState|flagHeld|flagUnrated) != 0 || r.unconfirmed() {
 		return nil, false
 	}
-	if known := len(user) > 0 && by.SignIn != nil && by.SignIn == r.signIn; !known { // the same pointer was checked when it was stored
+	// Skip the checks of the user if the session already has this very SignIn, because it was checked when it was stored.
+	if known := len(user) > 0 && by.SignIn != nil && by.SignIn == r.signIn; !known {
 		if r.user != string(user) || t.signedOut(r, by.value()) {
 			return nil, false
 		}
@@ -360,7 +361,9 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 				r.flags &^= flagAwaitsState
 			}
 			l := cached.of(r.documents)
-			if r.flags&flagGuest != 0 { // it cannot move, and reopens with the same ID, so it need not hold a seat or delay a drain
+			// A guest session gets a short idle timeout. It cannot move and reopens with the same ID, so it need not hold a seat or
+			// delay a drain.
+			if r.flags&flagGuest != 0 {
 				l.idle = min(cmp.Or(l.idle, cookieWait), cookieWait)
 			}
 			switch {

@@ -239,7 +239,7 @@ func TestSessionGetsLongestTimeoutOfItsDocuments(t *testing.T) {
 	}
 }
 
-func TestDefaultTimeoutsCostNothingPerDocument(t *testing.T) {
+func TestTimeoutLookupAllocatesNothingWithoutDocumentOverrides(t *testing.T) {
 	l := (&Limits{IdleTimeout: time.Minute}).cached()
 	documents := []string{"a", "b"}
 	if n := testing.AllocsPerRun(100, func() { l.of(documents) }); n > 0 || len(l.known) > 0 {
@@ -247,7 +247,7 @@ func TestDefaultTimeoutsCostNothingPerDocument(t *testing.T) {
 	}
 }
 
-func TestOutdatedRequestsFollowAMovedSession(t *testing.T) {
+func TestOutdatedRequestsAreSentToMovedSessionsNewEngine(t *testing.T) {
 	e := &LocalEngine{ID: "a/x"}
 	var s successors
 	s.add(location{ID{1}, e}, successor{"b/x", 2})

@@ -38,7 +38,7 @@ func (x *flow) redirectToSignInHost(host, path string, tries byte, known bool) *
 		return x.recheckAccount(func() { x.redirect(s.address(host) + path) })
 	}
 	l := x.loginIn(cookie.Asked)
-	// A browser that keeps coming back for the same thing does not store the sign-in cookie. Stop the redirect loop.
+	// If a browser keeps coming back to sign in, it is not storing the sign-in cookie. Stop the redirect loop.
 	if tries > maxTries || l != nil && (l.spent >= maxTries || known && l.spent > 0) {
 		return problemNoCookies
 	}

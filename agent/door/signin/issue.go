@@ -48,7 +48,9 @@ func (x *flow) completePass(p *pass.Pass, hostRequest *pass.Ask, by string, desc
 	if former != nil && sameUser(former.Pass, p) { // keep the ID, so that a sign-out ends both the old and the new cookie
 		p.ID = former.Pass.ID
 	}
-	if former == nil && hostRequest != nil { // browsers delete the cookies of hosts that they are only redirected through
+	// The browser may have lost its cookie for this host, because browsers delete the cookies of hosts that they are only
+	// redirected through. Use the ID of its sign-in on the secondary host instead.
+	if former == nil && hostRequest != nil {
 		if id := hostRequest.Former(p); !x.svc.cfg.SignOuts().Ended(id, p.Name, p.Revision) {
 			p.ID = id
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
-func TestFailedLoginsLimitOnlyTheirNetworkTemporarily(t *testing.T) {
+func TestFailedLoginsTemporarilyBlockOnlyTheirOwnNetwork(t *testing.T) {
 	var l loginLimits
 	now := time.Unix(1_800_000_000, 0)
 	for range failuresAtOnce {
@@ -77,7 +77,7 @@ func TestGroupsUsedByGrantsComeFirst(t *testing.T) {
 	}
 }
 
-func TestRefusedUserWithCorrectPasswordIsNoWrongGuess(t *testing.T) {
+func TestCorrectPasswordOfRefusedUserIsNotCountedAsWrong(t *testing.T) {
 	for kind, want := range map[account.Kind]bool{
 		account.Wrong: false, account.Locked: false, account.Unreachable: false,
 		account.Disabled: true, account.OldPassword: true, account.NotAllowed: true,

@@ -195,7 +195,8 @@ func (x *flow) serveLogout() {
 		return
 	}
 	marks := []uint64{cmp.Or(pass.SessionMark(out.Session), pass.SubjectMark(out.Subject))}
-	if out.Session != "" && out.Subject != "" { // any sign-in whose ID token named no session may be the one that is meant
+	// Also end the user's sign-ins whose ID token named no provider session, because the logout may be meant for any of them.
+	if out.Session != "" && out.Subject != "" {
 		marks = append(marks, pass.UnknownSessionMark(out.Subject))
 	}
 	recorded := true

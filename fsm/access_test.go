@@ -240,8 +240,8 @@ func TestAuditDoesNotAttributeExpiredSeatsToACommand(t *testing.T) {
 	}
 }
 
-// Older nodes must store identical rows.
-func TestAuditListsNoChangesAtOldLevels(t *testing.T) {
+// At old feature levels, audit rows must be identical to those that older nodes store.
+func TestAuditOmitsChangesAndAddressAtOldFeatureLevels(t *testing.T) {
 	r := newReplica(t).init()
 	it := r.item(&SetSetting{Key: "log.level", Value: "warn"})
 	it.Actor.From = "192.0.2.7"
@@ -256,7 +256,7 @@ func TestAuditListsNoChangesAtOldLevels(t *testing.T) {
 	}
 }
 
-// This applies from feature level 6 on.
+// Unusable tokens stop counting at feature level 6.
 func TestUnusableJoinTokensDoNotCountTowardTheLimit(t *testing.T) {
 	r := newReplica(t).init()
 	create := func(id string, life time.Duration) *CreateJoinToken {
@@ -342,7 +342,7 @@ func TestReplacingTheCARevokesJoinTokens(t *testing.T) {
 		expect("before", true)
 		create("during")
 		step(CATrust, []byte("old"), []byte("new"))
-		expect("during", false) // it may be needed to replace a node for which this phase waits
+		expect("during", false) // the token may be needed to replace a node for which this phase waits
 		step(CAIssue, []byte("new"), []byte("old"))
 		expect("during", true)
 		create("after")
@@ -352,9 +352,9 @@ func TestReplacingTheCARevokesJoinTokens(t *testing.T) {
 	}
 }
 
-// TestRemovingAUserRevokesTokensInAnyCase checks that removing a user also revokes mixed-case tokens that predate user.ignore_case and now act
-// as that user.
-func TestRemovingAUserRevokesTokensInAnyCase(t *testing.T) {
+// TestRemovingAUserRevokesTokensRegardlessOfLetterCase checks that removing a user also revokes mixed-case tokens that predate
+// user.ignore_case and now act as that user.
+func TestRemovingAUserRevokesTokensRegardlessOfLetterCase(t *testing.T) {
 	for ignoreCase, want := range map[string]bool{"true": true, "false": false} {
 		r := newReplica(t).init()
 		r.upgrade(levelSignIn)
@@ -370,8 +370,8 @@ func TestRemovingAUserRevokesTokensInAnyCase(t *testing.T) {
 	}
 }
 
-// TestFirstGrantRestrictsOnlyItsOwnApplication checks that an application's first grant restricts only that application, and that it never reopens
-// automatically.
+// TestFirstGrantRestrictsOnlyItsOwnApplication checks that an application's first grant restricts only that application, and that it
+// never reopens automatically.
 func TestFirstGrantRestrictsOnlyItsOwnApplication(t *testing.T) {
 	for _, former := range []string{"signed-in", "open"} {
 		r := newReplica(t).init()

@@ -4,8 +4,8 @@ import "slices"
 
 // Alert is one episode of a warning. It is stored from its beginning until every receiver has been notified of its end.
 //
-// The beginning and the end each have a position. Positions only grow, so the table is also the queue of notifications, and one
-// number per receiver says what has been delivered.
+// The beginning and the end of an alert each get a sequence number, called a position. Positions only grow, so the table is also the
+// queue of notifications, and one position per receiver says what has been delivered.
 type Alert struct {
 	Began, Ended uint64 // positions; Ended is 0 while the alert is open
 	Key          string // at most one alert with this key is open
@@ -15,7 +15,7 @@ type Alert struct {
 
 	Witness  string   // the name of the only node that can observe the warning; empty if the leader can
 	Told     []string // receivers that were notified of the beginning while there was no quorum
-	OnlyTold bool     // the alert does not concern the other receivers
+	OnlyTold bool     // if set, only the receivers in Told are notified about this alert
 }
 
 // Limits on alerts.

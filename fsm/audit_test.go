@@ -111,7 +111,7 @@ func TestAuditDigestFindsADifference(t *testing.T) {
 	}
 }
 
-// The revision lets a comparison ignore the rows that a node has evicted.
+// AuditDigest.Since lets a comparison ignore the rows that a node has evicted.
 func TestAuditDigestReportsItsOldestRetainedRevision(t *testing.T) {
 	f := New(Options{})
 	for rev := uint64(1); rev <= MaxAudit; rev++ {

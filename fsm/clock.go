@@ -70,7 +70,7 @@ func (t *tx) reopenSchedules(to Stamp) {
 			continue
 		}
 		row := *task
-		// Start is the task's creation time according to the wrong clock
+		// If the task has never been due, Start is its creation time according to the wrong clock.
 		if row.Start == row.Cursor && t.occurrence(row.Name, row.Start) == nil {
 			row.Start = to
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // A wrong clock moves the state two hours ahead, and SetClock then corrects it.
-func TestSetClockBackKeepsExpiriesAndReopensTheSchedule(t *testing.T) {
+func TestSettingClockBackRevivesNothingExpiredAndRewindsSchedules(t *testing.T) {
 	r := newReplica(t).init()
 	ok := func(all ...Command) (last Result) {
 		for _, c := range all {
@@ -99,7 +99,8 @@ func TestClockJumpDoesNotExpireTaskHistory(t *testing.T) {
 	}
 }
 
-// TestSeatsBecomeFreeOnTimeAfterAClockCorrection checks that seats taken while the clock was a year ahead become free on time after it is corrected.
+// TestSeatsBecomeFreeOnTimeAfterAClockCorrection checks that seats taken while the clock was a year ahead become free on time after it is
+// corrected.
 func TestSeatsBecomeFreeOnTimeAfterAClockCorrection(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 2})
@@ -117,7 +118,7 @@ func TestSeatsBecomeFreeOnTimeAfterAClockCorrection(t *testing.T) {
 	r.wantSeat(SeatSession, 4, "cid", "")
 	r.after(maxSeatLease)
 	r.wantSeat(SeatNamed, 5, "ben", "")
-	r.wantSeat(SeatUsage, 6, "", "") // the one that was leased
+	r.wantSeat(SeatUsage, 6, "", "") // the lease that reserved this pass has expired
 	r.after(passWindow)
 	r.wantSeat(SeatUsage, 7, "", "")
 }

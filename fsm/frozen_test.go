@@ -175,7 +175,8 @@ func sourceNodes[N ast.Node](t *testing.T, pattern string) (nodes []N) {
 	return nodes
 }
 
-// TestEveryRewordedPhraseIsUsedAndUnambiguous checks that each replaced phrase occurs in a message, and that no other phrase interferes with it.
+// TestEveryRewordedPhraseIsUsedAndUnambiguous checks that each replaced phrase occurs in a message, and that no other phrase interferes
+// with it.
 func TestEveryRewordedPhraseIsUsedAndUnambiguous(t *testing.T) {
 	literals := func(pattern string) string {
 		var all strings.Builder
@@ -197,8 +198,8 @@ func TestEveryRewordedPhraseIsUsedAndUnambiguous(t *testing.T) {
 	}
 }
 
-// TestRewordingIsOnlyForDisplay checks that a result keeps the released text, while its error has the plain one.
-func TestRewordingIsOnlyForDisplay(t *testing.T) {
+// TestRewordingChangesDisplayedButNotStoredRejections checks that a result keeps the released text, while its error has the plain one.
+func TestRewordingChangesDisplayedButNotStoredRejections(t *testing.T) {
 	res := newInitializedReplica(t).do(&SweepFiles{})
 	if res.Message != "there is nothing that nobody needs" || res.Err().Error() != "there is nothing to clean up" {
 		t.Errorf("the result stores %q and displays %q, want the released and the plain text", res.Message, res.Err())
@@ -289,10 +290,10 @@ func decisions(level uint32) string {
 	return s.String()
 }
 
-// TestRulesOfEachLevelMatchTheGoldenFile checks the rules of each feature level against its golden file. No line of a released level may
-// change or disappear. A released level must not gain a setting, role or command either, because released nodes
-// would reject it. Tables, limits and examples are not listed by level, so new ones appear in all levels.
-func TestRulesOfEachLevelMatchTheGoldenFile(t *testing.T) {
+// TestSettingsRolesAndLimitsOfReleasedLevelsDoNotChange checks the rules of each feature level against its golden file. No line of a
+// released level may change or disappear. A released level must not gain a setting, role or command either, because released nodes would
+// reject it. Tables, limits and examples are not listed by level, so new ones appear in all levels.
+func TestSettingsRolesAndLimitsOfReleasedLevelsDoNotChange(t *testing.T) {
 	for level := uint32(5); level <= FeatureLevel; level++ {
 		path := filepath.Join(levelDir(level), "decisions.golden")
 		text, frozen := decisions(level), level <= released.Latest().Level

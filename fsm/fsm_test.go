@@ -131,7 +131,7 @@ func TestRepeatedCommandReturnsItsFirstResult(t *testing.T) {
 	}
 }
 
-func TestCommandOlderThanTheResultMemoryExpires(t *testing.T) {
+func TestCommandTooOldToDeduplicateIsRejectedAsExpired(t *testing.T) {
 	r := newReplica(t).init()
 	old := r.item(&SetSetting{Key: "session.scope", Value: "document"})
 	fresh := r.item(&SetSetting{Key: "session.scope", Value: "browser"})
@@ -238,7 +238,7 @@ func TestDamagedSnapshotChangesNothing(t *testing.T) {
 	}
 }
 
-func TestCacheHoldsWhatDoorsNeed(t *testing.T) {
+func TestStateCacheHoldsSettingsNodesAndSecretsButNoJoinTokens(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.scope", Value: "document"})
 	var b bytes.Buffer
@@ -271,7 +271,7 @@ func TestUnknownCommandKindHaltsTheStateMachine(t *testing.T) {
 	}
 }
 
-func TestTimeNeverGoesBack(t *testing.T) {
+func TestStateClockNeverGoesBackward(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.scope", Value: "document"})
 	at := r.f.View().At()
@@ -282,7 +282,7 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	}
 }
 
-func TestAuditSkipsAgentsAndEvictsOldestRows(t *testing.T) {
+func TestAuditOmitsAgentCommandsAndEvictsOldestRows(t *testing.T) {
 	var out []Evicted
 	var f *FSM
 	f = New(Options{OnEvict: func(e []Evicted) {
@@ -324,8 +324,8 @@ func TestExtremeTimesDoNotOverflowStamps(t *testing.T) {
 	}
 }
 
-// TestReplicasReachTheSameHash applies the same entries to several replicas at different wall-clock times, and compares them after each entry.
-// Some commands have several errors, because the choice of which error to report is part of the state.
+// TestReplicasReachTheSameHash applies the same entries to several replicas at different wall-clock times, and compares them after each
+// entry. Some commands have several errors, because the choice of which error to report is part of the state.
 func TestReplicasReachTheSameHash(t *testing.T) {
 	lead := newReplica(t)
 	others := make([]*FSM, 16)
@@ -420,7 +420,7 @@ func TestChainSumIsKnownOnlyForRecentRevisions(t *testing.T) {
 	}
 }
 
-func TestIdempotencyKeysOutlastTheResultMemory(t *testing.T) {
+func TestIdempotencyKeysAreRememberedLongerThanOtherCommands(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(6)
 	keyed := func(c Command) Item {
@@ -485,7 +485,7 @@ func TestLastChangeTracksEachGroupOfTables(t *testing.T) {
 		t.Errorf("after a rejection at %d, LastChange is %d for settings and %d for everything, want only the audit log changed",
 			v.Revision(), v.LastChange(InSettings), v.LastChange(Everything))
 	}
-	// What happened before a snapshot is forgotten, so everything may have changed.
+	// A snapshot does not record when each table last changed, so after a restore every table counts as changed.
 	s, err := r.f.Snapshot()
 	testkit.OK(t, err)
 	var buf bytes.Buffer

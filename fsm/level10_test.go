@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestLevel10MatchesItsGoldenLog continues from the end of the log of level 9.
-func TestLevel10MatchesItsGoldenLog(t *testing.T) {
+// TestLevel10CommandsGiveTheirRecordedResults continues from the end of the log of level 9.
+func TestLevel10CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-10"))
 	r.next = 1 << 36 // beyond the command IDs of level 9
 	r.restore("../level-9/end.snapshot.gz")

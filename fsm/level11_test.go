@@ -8,11 +8,12 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestLevel11MatchesItsGoldenLog continues from the end of the log of level 10. Level 11 is not released, so -update rewrites its files.
+// TestLevel11CommandsGiveTheirRecordedResults continues from the end of the log of level 10. Level 11 is not released, so -update
+// rewrites its files.
 //
 // For each change of a decision, send the command before toLevel, where the result must be that of level 10, and again
 // after it.
-func TestLevel11MatchesItsGoldenLog(t *testing.T) {
+func TestLevel11CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-11"))
 	r.next = 1 << 40 // beyond the command IDs of level 10
 	r.restore("../level-10/end.snapshot.gz")

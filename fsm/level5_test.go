@@ -13,8 +13,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel5MatchesItsGoldenLog regenerates the log of feature level 5, to check that commands are still encoded the same way.
-func TestLevel5MatchesItsGoldenLog(t *testing.T) {
+// TestLevel5CommandsGiveTheirRecordedResults regenerates the log of feature level 5, to check that commands are still encoded the same
+// way.
+func TestLevel5CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-5"))
 	r.beforeTheCluster()
 	r.levels()
@@ -500,7 +501,7 @@ func (r *recorder) licenses() {
 	r.no(&SetNodeState{ID: nodeID(5), State: peer.StateActive}, &PromoteNode{ID: nodeID(5)})
 	witness := node(7)
 	witness.Engines = nil
-	// exceeds the license's node limit
+	// The witness gains an engine, which exceeds the license's node limit.
 	r.ok(&AdmitNode{TokenID: "join", Node: witness}, &ReportNode{ID: nodeID(7), Addr: "a:1", Boot: 1, Engines: []string{"e"}})
 	r.ok(&ApplyLicense{})
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel6MatchesItsGoldenLog continues from the end of the log of level 5.
-func TestLevel6MatchesItsGoldenLog(t *testing.T) {
+// TestLevel6CommandsGiveTheirRecordedResults continues from the end of the log of level 5.
+func TestLevel6CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-6"))
 	r.next = 1 << 32 // beyond the commands of level 5
 	r.restore("../level-5/end.snapshot.gz")

@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestLevel7MatchesItsGoldenLog continues from the end of the log of level 6.
-func TestLevel7MatchesItsGoldenLog(t *testing.T) {
+// TestLevel7CommandsGiveTheirRecordedResults continues from the end of the log of level 6.
+func TestLevel7CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-7"))
 	r.next = 1 << 33 // beyond the commands of level 6
 	r.restore("../level-6/end.snapshot.gz")

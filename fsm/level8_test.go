@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestLevel8MatchesItsGoldenLog continues from the end of the log of level 7.
-func TestLevel8MatchesItsGoldenLog(t *testing.T) {
+// TestLevel8CommandsGiveTheirRecordedResults continues from the end of the log of level 7.
+func TestLevel8CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-8"))
 	r.next = 1 << 34 // beyond the commands of level 7
 	r.restore("../level-7/end.snapshot.gz")

@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel9MatchesItsGoldenLog continues from the end of the log of level 8.
-func TestLevel9MatchesItsGoldenLog(t *testing.T) {
+// TestLevel9CommandsGiveTheirRecordedResults continues from the end of the log of level 8.
+func TestLevel9CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-9"))
 	r.next = 1 << 35 // beyond the commands of level 8
 	r.restore("../level-8/end.snapshot.gz")

@@ -30,7 +30,7 @@ import (
 //	snapshot FILE                 the state now equals the contents of that file
 //
 // The files of released levels are frozen (see frozen_test.go). -update rewrites only those of the unreleased level. Add
-// new kinds of commands and changed decisions to TestLevel11MatchesItsGoldenLog.
+// new kinds of commands and changed decisions to TestLevel11CommandsGiveTheirRecordedResults.
 
 // recorder is a state that records its entries and results in the format of log.golden.
 type recorder struct {
@@ -217,8 +217,8 @@ func unzipped(t *testing.T, path string) []byte {
 	return b
 }
 
-// TestReplayedGoldenLogsGiveTheSameResults applies the logs of all levels and compares each result and each hash.
-func TestReplayedGoldenLogsGiveTheSameResults(t *testing.T) {
+// TestStoredLogsOfAllLevelsReplayWithTheSameResults applies the logs of all levels and compares each result and each hash.
+func TestStoredLogsOfAllLevelsReplayWithTheSameResults(t *testing.T) {
 	dirs, err := filepath.Glob(filepath.Join("testdata", "level-*", "log.golden"))
 	if err != nil || len(dirs) == 0 {
 		t.Fatalf("found no golden logs (%v), want some", err)
@@ -230,7 +230,7 @@ func TestReplayedGoldenLogsGiveTheSameResults(t *testing.T) {
 	}
 }
 
-func TestGoldenLogsAcceptAndRejectEveryCommandKind(t *testing.T) {
+func TestRecordedLogsCoverSuccessAndRejectionOfEveryCommandKind(t *testing.T) {
 	seen := map[string]bool{}
 	for level := 5; level <= FeatureLevel; level++ { // the log of level 5 covers the earlier levels
 		r := &recorder{replica: &replica{t: t}, dir: filepath.Join("testdata", fmt.Sprint("level-", level))}

@@ -63,7 +63,7 @@ type HomeRequest struct {
 	Node     peer.ID
 	Library  uint64
 	Document string
-	Fence    uint64 // as the node knows it, or 0 if it knows no home; this makes a delayed command harmless
+	Fence    uint64 // the Home.Fence that the node has seen, or 0 if it has seen no home; this makes a delayed command harmless
 }
 
 // Sender implements NodeCommand.
@@ -146,7 +146,8 @@ func (c *ReleaseHome) apply(t *tx) *Error {
 	return nil
 }
 
-// LoseHomes fences a node's homes in a library, and cancels the handovers to that node.
+// LoseHomes marks a node's homes in a library as lost, so that the node can no longer publish their files. It also cancels the handovers
+// to that node.
 type LoseHomes struct {
 	Node    peer.ID
 	Library uint64

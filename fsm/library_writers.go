@@ -102,8 +102,8 @@ func (w *OneWriter) auditFields() []auditField {
 	return []auditField{{"one_writer", strings.Join(w.Patterns, ",")}}
 }
 
-// checkWriters enforces the fence. Changes that a node found in its folder must have been staged while it was the home. People and
-// tasks can change such files only while they are not in use.
+// checkWriters checks who may change files with one writer. Changes that a node found in its folder must have been staged while that node
+// was the document's home. People and tasks can change such files only while the files are not in use.
 func (t *tx) checkWriters(library uint64, id PublicationID, found bool) *Error {
 	v := viewOf(t.txn)
 	if v.OneWriter(library) == nil {
@@ -126,7 +126,7 @@ func (t *tx) checkWriters(library uint64, id PublicationID, found bool) *Error {
 	return nil
 }
 
-// PublishOpen is like PublishFound, if programs had some of the files open for writing.
+// PublishOpen is like PublishFound, but also lists the files that programs had open for writing.
 type PublishOpen struct {
 	Found PublishFound
 	Open  []string // paths
@@ -139,8 +139,8 @@ func (c *PublishOpen) apply(t *tx) *Error             { return c.Found.publish(t
 // Sender implements NodeCommand.
 func (c *PublishOpen) Sender() string { return c.Found.Sender() }
 
-// withLastClosed adds the newest version without a writer to the retained ones, because a pause in writes does not prove that the
-// later versions are complete.
+// withLastClosed adds to retained the newest version that was copied while no program had the file open for writing. Later versions may
+// be incomplete, because a pause in writes does not prove that the program had finished.
 func withLastClosed(retained, all []Version) []Version {
 	i := slices.IndexFunc(all, func(v Version) bool { return !v.Open })
 	if i <= newestPast {

@@ -72,7 +72,7 @@ func TestAdmitNodeRejectsDuplicatesUnlessItReplaces(t *testing.T) {
 	}
 }
 
-func TestFeatureLevelWaitsForTheLastNode(t *testing.T) {
+func TestFeatureLevelRisesOnlyWhenAllNodesSupportIt(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("many", func(c *CreateJoinToken) { c.Uses = 9 })
 	const next = FeatureLevel + 1
@@ -91,7 +91,7 @@ func TestFeatureLevelWaitsForTheLastNode(t *testing.T) {
 	}
 }
 
-func TestReportFromAnEarlierBootIsRejected(t *testing.T) {
+func TestNodeReportFromAnEarlierAgentStartIsRejected(t *testing.T) {
 	r := newReplica(t).init()
 	report := func(boot uint64, nonce string) *ReportNode {
 		return &ReportNode{ID: nodeID(1), Addr: "10.0.0.1:1", FeatureLevel: 1, Boot: boot, Nonce: []byte(nonce)}
@@ -123,8 +123,8 @@ func TestMachineCannotReuseItsTokenUnderAnotherID(t *testing.T) {
 	r.refused(CodeExhausted, &AdmitNode{TokenID: "twice", Node: again})
 }
 
-// TestEndedDrainSetsTheRequestedState checks that a node enters the requested state when it reports the end of its drain, unless a newer drain has
-// replaced it.
+// TestEndedDrainSetsTheRequestedState checks that a node enters the requested state when it reports the end of its drain, unless a newer
+// drain has replaced it.
 func TestEndedDrainSetsTheRequestedState(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("many", func(c *CreateJoinToken) { c.Uses = 9 })

@@ -31,13 +31,13 @@ func TestOnlyTheCurrentClaimMayChangeARun(t *testing.T) {
 		return &FinishOccurrence{OccurrenceID: due, Fence: fence, Node: nodeID(i), Succeeded: true}
 	}
 	one := r.must(claim(1, 1)).Revision
-	r.refused(CodeConflict, claim(1, 2)) // by another leader
+	r.refused(CodeConflict, claim(1, 2)) // a second claim of the same attempt, by another leader
 	r.refused(CodeConflict, claim(2, 2))
 	r.refused(CodeConflict, start(one, 2))
 	r.refused(CodeConflict, start(one-1, 1))
-	r.refused(CodeConflict, finish(one, 1)) // it has not started
+	r.refused(CodeConflict, finish(one, 1)) // the attempt has not started
 	r.must(start(one, 1))
-	r.refused(CodeConflict, start(one, 1)) // by the same node, in another process
+	r.refused(CodeConflict, start(one, 1)) // a second start, by another process on the same node
 	r.refused(CodeConflict, &SkipOccurrence{OccurrenceID: due, State: OccurrenceMissed})
 	lose := &LoseOccurrence{OccurrenceID: due, Fence: one, Reason: "silence"}
 	r.now = r.now.Add(LeaseLost - time.Second)
@@ -64,7 +64,7 @@ func TestOnlyTheCurrentClaimMayChangeARun(t *testing.T) {
 	}
 }
 
-// There is still a limit on such claims.
+// Claims that are lost before they start have their own limit, maxUnstarted.
 func TestUnstartedClaimsDoNotCountAsAttempts(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("t", "external"))
@@ -82,8 +82,8 @@ func TestUnstartedClaimsDoNotCountAsAttempts(t *testing.T) {
 	}
 }
 
-// TestCanceledRunEndsAndIsNotRetried checks that a canceled run ends immediately if it has not started, and otherwise when its node stops it. Neither is
-// retried.
+// TestCanceledRunEndsAndIsNotRetried checks that a canceled run ends immediately if it has not started, and otherwise when its node stops
+// it. Neither is retried.
 func TestCanceledRunEndsAndIsNotRetried(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&PutTask{Task: Task{
@@ -292,7 +292,7 @@ func TestChangedScheduleAppliesFromNow(t *testing.T) {
 	}
 }
 
-func TestAllOfForgetsSuccessAfterFailure(t *testing.T) {
+func TestAllOfTriggerForgetsATasksSuccessOnceThatTaskFails(t *testing.T) {
 	for _, level := range []uint32{9, 10} {
 		for _, missed := range []bool{false, true} {
 			r := replicaAtLevel(t, level)

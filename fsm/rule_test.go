@@ -61,7 +61,7 @@ func TestRulesAreValidatedStoredAndRemoved(t *testing.T) {
 }
 
 // For the default action, the audit text must match that of older nodes, or their states would diverge.
-func TestRuleActionSetsItsLevelAndAuditText(t *testing.T) {
+func TestRuleActionDeterminesFeatureLevelAndAuditText(t *testing.T) {
 	for _, c := range []struct {
 		action RuleAction
 		level  uint32
@@ -99,8 +99,9 @@ func TestRemoveSecretChecksNameAndRevision(t *testing.T) {
 	}
 }
 
-// TestRulesAreCached checks that state.cache contains the rules, so that doors enforce them when they start without a leader.
-func TestRulesAreCached(t *testing.T) {
+// TestRulesAreIncludedInTheStateCache checks that state.cache contains the rules, so that doors enforce them when they start without a
+// leader.
+func TestRulesAreIncludedInTheStateCache(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&PutRule{Rule: Rule{Name: "a", Resource: "*", Condition: "true"}})
 	var b bytes.Buffer

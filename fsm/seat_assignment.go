@@ -98,7 +98,7 @@ func (t *tx) release(old *Assignment) {
 	a := *old
 	a.Modified, a.Released = t.rev, t.now
 	if a.Group() != "" {
-		a.By = "" // otherwise a user who regains the seat in another way could lose it again because of the group
+		a.By = "" // Forget the group. Otherwise a user who regains the seat in another way could lose it again for not being a member.
 	}
 	t.put(tableAssignments, &a)
 	if a.Open == 0 {

@@ -46,14 +46,14 @@ func (m *seatGroupReplica) has(user, by string) {
 	}
 }
 
-// A seat that an operator has assigned is not affected.
+// A seat that an operator has assigned is not affected by group membership.
 func TestNamedSeatFollowsGroupMembership(t *testing.T) {
 	m := newSeatGroupReplica(t, "finance", "board")
 	m.signIn("ada", "sales", "finance")
 	m.has("ada", "group:finance")
 	m.signIn("ben", "sales")
 	m.has("ben", "")
-	m.signIn("ada", "board") // the provider has another name for the group
+	m.signIn("ada", "board") // Ada is now in a different seat group
 	m.has("ada", "group:board")
 	m.signIn("ada", "finance", "board")
 	m.has("ada", "group:board")
@@ -75,7 +75,7 @@ func TestNamedSeatFollowsGroupMembership(t *testing.T) {
 	m.counts()
 }
 
-func TestSeatOnOpeningOffersOnlyFreeSeatsToMembers(t *testing.T) {
+func TestOpeningASessionAssignsOnlyFreeSeatsToGroupMembers(t *testing.T) {
 	m := newSeatGroupReplica(t, "finance")
 	asks := func(user string, member bool) bool {
 		return m.f.View().SeatOnOpening(user, func(string) bool { return member }, StampOf(m.now)) != nil
@@ -97,7 +97,7 @@ func TestSeatOnOpeningOffersOnlyFreeSeatsToMembers(t *testing.T) {
 	}
 }
 
-// The seat becomes free a day after that.
+// The seat becomes free one day after the session ends.
 func TestFormerMemberKeepsSeatUntilTheSessionEnds(t *testing.T) {
 	m := newSeatGroupReplica(t, "finance")
 	m.must(&SetSetting{Key: "license.assign", Value: "none"})
@@ -145,7 +145,7 @@ func TestMergeSeatsCombinesSpellingsAndKeepsSessions(t *testing.T) {
 	}
 	r.wantSeat(SeatDocument, 6, "cat", "stock") // two seats are free again
 	r.wantSeat(SeatDocument, 7, "dan", "stock")
-	r.wantSeat(SeatSession, 8, "ben", "") // the one that Ben left a minute ago
+	r.wantSeat(SeatSession, 8, "ben", "") // the seat that Ben left a minute ago
 	r.wantSeat("", 9, "eve", "")
 	r.leaves(1, 3)
 	if a := r.f.View().Assignment(SeatDocument, "ada", "sales/opp.qvw"); a == nil || a.Open != 0 {
@@ -204,7 +204,7 @@ func TestMergedAssignmentCombinesUseAndQuarantine(t *testing.T) {
 	}
 }
 
-func TestNamedSeatRoamsFromLevel10(t *testing.T) {
+func TestNamedSeatFollowsItsSessionToANewAddressFromLevel10(t *testing.T) {
 	for level, want := range map[uint32]string{LevelRoaming - 1: "10.0.0.9", LevelRoaming: "10.0.0.10"} {
 		r := newReplica(t)
 		first := firstCommand(StampOf(r.now))

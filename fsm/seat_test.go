@@ -119,7 +119,7 @@ func TestNamedSeatIsBoundToItsUserUntilQuarantineEnds(t *testing.T) {
 	r.wantSeat(SeatNamed, 3, "ben", "")
 	r.leaves(3)
 
-	r.after(24 * time.Hour) // not used in the day before
+	r.after(24 * time.Hour) // Ben's seat is now unused for a day, so releasing it needs no quarantine
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ben"})
 	r.wantSeat(SeatNamed, 4, "cat", "")
 
@@ -130,7 +130,7 @@ func TestNamedSeatIsBoundToItsUserUntilQuarantineEnds(t *testing.T) {
 	r.leaves(4)
 	r.after(24*time.Hour - 1)
 	r.wantSeat("", 5, "ann", "")
-	r.wantSeat(SeatNamed, 6, "cat", "") // it is still hers
+	r.wantSeat(SeatNamed, 6, "cat", "") // the released seat is still reserved for her
 	r.after(time.Hour)
 	r.wantSeat("", 5, "ann", "")
 }
@@ -149,7 +149,7 @@ func TestDocumentSeatIsFreedByQuarantineOrDeletion(t *testing.T) {
 	r.after(1)
 	r.wantSeat(SeatDocument, 3, "ben", "sales")
 
-	r.must(&FreeDocument{Document: "stock"}) // session 2 is still there
+	r.must(&FreeDocument{Document: "stock"}) // session 2 is still open on the document
 	r.wantSeat("", 4, "cat", "sales")
 	r.leaves(2)
 	r.wantSeat(SeatDocument, 4, "cat", "sales")
@@ -165,7 +165,7 @@ func TestSessionSeatIsHeldForAtLeast15Minutes(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatSession, Count: 1})
 	r.wantSeat(SeatSession, 1, "ann", "")
-	r.wantSeat(SeatSession, 1, "ann", "") // a repeat
+	r.wantSeat(SeatSession, 1, "ann", "") // a repeated request keeps the session's seat
 	r.after(time.Minute)
 	r.leaves(1)
 	r.wantSeat("", 2, "ben", "")
@@ -183,8 +183,8 @@ func TestSessionSeatIsHeldForAtLeast15Minutes(t *testing.T) {
 	r.wantSeat(SeatSession, 5, "ben", "")
 }
 
-// TestHeldSeatsOfOneSessionStayDistinct checks that two held seats stay distinct if they have the same session ID and become free at the same
-// time.
+// TestHeldSeatsOfOneSessionStayDistinct checks that two held seats stay distinct if they have the same session ID and become free at the
+// same time.
 func TestHeldSeatsOfOneSessionStayDistinct(t *testing.T) {
 	for _, c := range []struct{ name, first, second string }{
 		{"somebody signs in", "", "ann"},
@@ -211,7 +211,7 @@ func TestUsagePassLastsAnHourAndReturnsAfter28Days(t *testing.T) {
 	r.wantSeat(SeatUsage, 1, "ann", "sales")
 	renew := &RenewPass{Node: nodeID(1), Session: sessionID(1)}
 	r.after(30 * time.Minute)
-	r.must(renew) // too early: it costs nothing
+	r.must(renew) // a renewal that comes too early takes no pass
 	r.after(30 * time.Minute)
 	r.must(renew)
 	r.must(renew)
@@ -384,7 +384,7 @@ func TestLicenseEndIgnoresTermsThatAreRenewed(t *testing.T) {
 	}
 }
 
-func TestEveryLicenseAllowsOneActiveNode(t *testing.T) {
+func TestLicenseAllowsAtLeastOneActiveNode(t *testing.T) {
 	for _, terms := range [][]Term{nil, {{Kind: SeatNamed, Count: 5}}, {{Kind: CountNodes, Count: 0}}, {{Kind: CountNodes, Count: 1}}} {
 		if got := (&License{Terms: terms}).Nodes(1); got != 1 {
 			t.Errorf("Nodes() with the terms %+v = %d, want 1", terms, got)
@@ -512,8 +512,8 @@ func TestNodesBeyondTheLicenseGoOnStandby(t *testing.T) {
 	states(active, active, active)
 }
 
-// TestPromotionDrainsOrDemotesTheReplacedNode checks that a replaced node keeps its sessions, and that a node drained by an operator is not reactivated
-// automatically.
+// TestPromotionDrainsOrDemotesTheReplacedNode checks that a replaced node keeps its sessions, and that a node drained by an operator is
+// not reactivated automatically.
 func TestPromotionDrainsOrDemotesTheReplacedNode(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&CreateJoinToken{ID: "more", Hash: make([]byte, 32), Uses: 9, Expires: StampOf(r.now.Add(time.Hour))})
@@ -538,7 +538,7 @@ func TestPromotionDrainsOrDemotesTheReplacedNode(t *testing.T) {
 	is(1, peer.StateDraining, ReasonReplaced, peer.StateStandby, true)
 	is(2, peer.StateActive, "", "", false)
 
-	r.must(&PromoteNode{ID: nodeID(1), Instead: nodeID(2)}) // the other one is lost meanwhile
+	r.must(&PromoteNode{ID: nodeID(1), Instead: nodeID(2)}) // node 2 is lost while node 1 is still draining
 	is(1, peer.StateActive, "", "", false)
 	is(2, peer.StateStandby, ReasonReplaced, "", true)
 

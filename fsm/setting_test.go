@@ -84,8 +84,8 @@ func TestIPv4MappedNetworksMatchIPv4Addresses(t *testing.T) {
 	}
 }
 
-// TestImageSettingsAreValidatedAndNotAudited checks that image settings are stored in canonical form, that the largest image fits in a command, and that the
-// audit log omits the image data.
+// TestImageSettingsAreValidatedAndNotAudited checks that image settings are stored in canonical form, that the largest image fits in a
+// command, and that the audit log omits the image data.
 func TestImageSettingsAreValidatedAndNotAudited(t *testing.T) {
 	const key = "site.logo"
 	address := func(kind string, bytes int) string {

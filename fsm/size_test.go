@@ -156,8 +156,8 @@ func (d *gatedWriter) Write(b []byte) (int, error) {
 	return d.Writer.Write(b)
 }
 
-// TestSnapshotIgnoresConcurrentWrites pauses a snapshot halfway and applies more commands. The snapshot must contain the state from when it
-// started.
+// TestSnapshotIgnoresConcurrentWrites pauses a snapshot halfway and applies more commands. The snapshot must contain the state from when
+// it started.
 func TestSnapshotIgnoresConcurrentWrites(t *testing.T) {
 	r := newReplica(t)
 	r.f = filled(t, testtier.Size(2_000, 20_000))
@@ -187,8 +187,8 @@ func TestSnapshotIgnoresConcurrentWrites(t *testing.T) {
 	}
 }
 
-// TestStartingASnapshotDoesNotCopyRows checks that a snapshot blocks writes only while it copies the result memory, regardless of the number of
-// rows.
+// TestStartingASnapshotDoesNotCopyRows checks that a snapshot blocks writes only while it copies the result memory, regardless of the
+// number of rows.
 func TestStartingASnapshotDoesNotCopyRows(t *testing.T) {
 	rows := testtier.Size(10_000, 100_000)
 	few, many := filled(t, 100), filled(t, rows)

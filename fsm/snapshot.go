@@ -469,7 +469,8 @@ func (f *FSM) HoldForDrill(now Stamp, by Actor) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.changeOffline(now, by, func(t *tx) error {
-		// Both rows are written even if they exist, because a run that was requested during an earlier pause is exempt from it.
+		// Both rows are rewritten even if they exist, to start a new pause. A pause does not stop runs that were requested while it was
+		// in effect.
 		for _, p := range []Pair{
 			{string(SchedulerPause), "this is a restore drill, and the original runs them"}, {string(ClusterHold), "true"},
 		} {

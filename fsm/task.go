@@ -399,8 +399,7 @@ func (t *Task) times() []string {
 	return out
 }
 
-// RemoveTask deletes a task. What has not been started yet is recorded as
-// skipped; what is running may finish; the history stays.
+// RemoveTask deletes a task. Runs that have not started are recorded as skipped, runs in progress may finish, and the history is kept.
 type RemoveTask struct {
 	Name string
 	If   Match

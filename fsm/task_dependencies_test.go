@@ -67,7 +67,7 @@ func (r *replica) want(name string, want ...string) {
 	}
 }
 
-func TestAfterTriggerStartsTasksByTheOutcome(t *testing.T) {
+func TestAfterTriggerFiresOnlyOnTheMatchingUpstreamResult(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("load", "external"))
 	r.put(task("good", "after load"))
@@ -220,8 +220,9 @@ func TestRequestedRunRecordsItsCommandsRevision(t *testing.T) {
 	}
 }
 
-// TestSpreadTaskRunsOncePerPlace checks that a spread task has one occurrence per place, and that dependent tasks wait for all of them.
-func TestSpreadTaskRunsOncePerPlace(t *testing.T) {
+// TestSpreadTaskRunsOnceOnEachNodeOrEngine checks that a spread task has one occurrence per place, and that dependent tasks wait for all
+// of them.
+func TestSpreadTaskRunsOnceOnEachNodeOrEngine(t *testing.T) {
 	for _, spread := range []Spread{SpreadInTurn, SpreadAtOnce} {
 		r := newReplica(t).init()
 		r.must(&AdmitNode{TokenID: "join", Node: node(2)})
@@ -373,7 +374,7 @@ func TestTaskIsNotTriggeredBeforeItsStartTime(t *testing.T) {
 	r.want("later", "pending after")
 }
 
-func TestInTurnRunIsSequentialDespiteAllowedOverlap(t *testing.T) {
+func TestTaskSpreadInTurnRunsSequentiallyEvenIfOverlapIsAllowed(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})
 	all := task("all", "external")

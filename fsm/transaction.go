@@ -205,7 +205,7 @@ func (c *CommitTransaction) apply(t *tx) *Error {
 	if err := v.Draft().finish(commands); err != nil {
 		return err
 	}
-	// The parts of other transactions go too, because the version that they require is about to end.
+	// Delete the staged parts of all transactions. This commit changes the configuration version, so the others can no longer commit.
 	forgetOld(t, tableTransactions, 0, func(*TransactionPart) bool { return true })
 	t.committed = commands
 	return nil
@@ -237,7 +237,7 @@ func (f *FSM) applyCommitted(txn *memdb.Txn, commit Item, commands []Command) (e
 		it := Item{Known: f.rev, Actor: commit.Actor}
 		id := sha256.Sum256(slices.Concat(commit.ID[:], bigEndian(f.rev)))
 		copy(it.ID[:], id[:])
-		_, more := f.applyOne(txn, it, c, true) // It has succeeded on the draft.
+		_, more := f.applyOne(txn, it, c, true) // The command cannot be rejected, because it has succeeded on the draft.
 		evicted = append(evicted, more...)
 	}
 	return evicted

@@ -293,7 +293,7 @@ func (a *alterer) change(name string, v reflect.Value) {
 		case a.IntN(2) == 0:
 			v.SetLen(n - 1)
 		default:
-			v.Set(reflect.AppendSlice(reflect.Zero(v.Type()), v)) // a copy: rows may share it
+			v.Set(reflect.AppendSlice(reflect.Zero(v.Type()), v)) // copy the slice, because rows may share it
 			a.change(name, v.Index(a.IntN(n)))
 		}
 	}

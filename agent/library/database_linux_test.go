@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// These tests write the files that SQLite would leave. TestSQLiteStaysWhole in scripts/e2e repeats them with SQLite itself.
+// These tests write the files that SQLite would leave. TestKilledWriterNeverCorruptsSQLite in scripts/e2e repeats them with SQLite itself.
 
 // inBothModes runs a test in a library of each mode whose two nodes have the database a.db.
 func inBothModes(t *testing.T, test func(t *testing.T, a, b *machine)) {

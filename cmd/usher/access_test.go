@@ -160,7 +160,7 @@ func TestExpiredLoginDoesNotFallBackToLocalAgent(t *testing.T) {
 // require --yes in scripts only for side effects.
 func TestCommandsAskBeforeWideningAccess(t *testing.T) {
 	for _, c := range []struct {
-		line, request, typed string // typed is "" without a terminal
+		line, request, typed string // typed is the user's input, or "" if there is no terminal
 		named, made          bool
 	}{
 		{"setting unset door.trusted_networks", "DELETE /v1/settings/door.trusted_networks", "", true, true},
@@ -212,7 +212,7 @@ func TestGrantWithoutDocumentCoversTheWholeApplication(t *testing.T) {
 	}
 }
 
-func TestPresetsWorkDuringAnUpgrade(t *testing.T) {
+func TestPresetsOmitSettingsThatTheFeatureLevelLacks(t *testing.T) {
 	for level, want := range map[uint32]bool{9: false, 10: true} {
 		server := newFakeAPI(t)
 		server.fill()
@@ -279,8 +279,9 @@ func TestTokenThatCannotBeShownIsRevoked(t *testing.T) {
 	}
 }
 
-// TestRemovalWarnsOfCatalogueEntries checks that the warning names only entries that would become visible, and precedes the question.
-func TestRemovalWarnsOfCatalogueEntries(t *testing.T) {
+// TestRemovingAnApplicationWarnsOfItsCatalogueEntries checks that the warning names only entries that would become visible, and precedes
+// the question.
+func TestRemovingAnApplicationWarnsOfItsCatalogueEntries(t *testing.T) {
 	for _, c := range []struct {
 		document      string
 		hidden, warns bool
@@ -297,7 +298,7 @@ func TestRemovalWarnsOfCatalogueEntries(t *testing.T) {
 	}
 }
 
-func TestRemovalWarnsOfAnUnreadableCatalogue(t *testing.T) {
+func TestRemovingAnApplicationWarnsIfTheCatalogueIsUnreadable(t *testing.T) {
 	for _, c := range []struct {
 		status int
 		code   api.Code

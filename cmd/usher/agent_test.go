@@ -78,13 +78,13 @@ func runAgent(t *testing.T, f *fixture) <-chan int {
 	return code
 }
 
-func TestHangupStopsOnlyAnAgentWithATerminal(t *testing.T) {
+func TestSIGHUPStopsAnAgentOnATerminalAndReloadsOthers(t *testing.T) {
 	for _, terminal := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
 			f.Terminal.Err = terminal
 			code := runAgent(t, f)
-			for range 3 { // logrotate sends one every night
+			for range 3 { // logrotate sends SIGHUP every night
 				f.Signal <- syscall.SIGHUP
 				time.Sleep(24 * time.Hour)
 			}
@@ -102,7 +102,7 @@ func TestHangupStopsOnlyAnAgentWithATerminal(t *testing.T) {
 	}
 }
 
-func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
+func TestAgentIsNotBlockedByAStalledLogReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		r, w := io.Pipe()

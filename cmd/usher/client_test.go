@@ -221,7 +221,7 @@ func TestConfirmationPromptAcceptsOnlyYes(t *testing.T) {
 	}
 }
 
-// An interrupt ends a question, and the prompt for a secret.
+// An interrupt ends a command that waits for a confirmation, a secret or a file on standard input.
 func TestInterruptEndsTheWaitForStandardInput(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	testkit.OK(t, os.WriteFile(file, nil, 0o600))

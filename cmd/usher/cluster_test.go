@@ -24,8 +24,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// watchSettings runs the watch against an API whose first setting changes once, and
-// interrupts it when that has been seen.
+// watchSettings runs usher setting watch against an API whose first setting changes once. It interrupts the command after the command has
+// seen that change.
 func watchSettings(t *testing.T, args ...string) (code int, out, err string) {
 	t.Helper()
 	f, api := newFixture(t), newFakeAPI(t)
@@ -106,7 +106,7 @@ func TestSettingListLinesFitTheReadableWidth(t *testing.T) {
 	}
 }
 
-func TestStatusDayShowsPerMinuteExtremes(t *testing.T) {
+func TestDailyStatusTakesMinimumAndMaximumFromSingleMinutes(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	f.Vars["USHER_ADDRESS"] = server.URL
 	server.answers["GET /v1/figures"] = func(r *http.Request) answer {
@@ -239,7 +239,7 @@ func TestDrainMovesSessions(t *testing.T) {
 	}
 }
 
-func TestSessionShowExplainsAnEmptyStart(t *testing.T) {
+func TestSessionShowSaysWhyTheStateWasNotRestored(t *testing.T) {
 	for outcome, want := range map[string]string{
 		api.StateTooLarge: "the state was larger than 32 KiB", api.StateRefused: "the engine refused",
 	} {
@@ -251,8 +251,8 @@ func TestSessionShowExplainsAnEmptyStart(t *testing.T) {
 	}
 }
 
-func TestDrainWaitsForRuns(t *testing.T) {
-	const settledPolls = 4 // an engine is polled at least this often
+func TestDrainWaitsForRunningTasks(t *testing.T) {
+	const settledPolls = 4 // the minimum number of times that a draining engine is polled
 	const run = "nightly@2030-01-02T02:30:00Z"
 	busy, idle := drained(&api.Count{Revision: drainedAt}), drained(&api.Count{Revision: drainedAt})
 	busy.Runs = []string{run}
@@ -368,7 +368,7 @@ func TestInterruptedAuditExportSaysWhereToResume(t *testing.T) {
 	}
 }
 
-func TestAuditListFollowMatchesGoldenFile(t *testing.T) {
+func TestAuditListFollowPrintsNewEntriesUntilAccessIsDenied(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.fill()
 	client.on("GET /v1/audit/export", rowsFrom(t, 900, 850), refused(403, api.CodeDenied, "the token was revoked", ""))

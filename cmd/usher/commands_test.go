@@ -25,7 +25,7 @@ func runCommand(t *testing.T, f *fixture, api *fakeAPI, args ...string) string {
 	return strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API")
 }
 
-func TestEveryAPICommandMatchesItsGoldenFile(t *testing.T) {
+func TestEveryAPICommandSendsExpectedRequestsAndPrintsTheResult(t *testing.T) {
 	imports := filepath.Join(t.TempDir(), "settings.yaml")
 	testkit.OK(t, os.WriteFile(imports, []byte("settings:\n  log.level: debug\n  engine.max_sessions: 12\n  door.show_node: yes\n"), 0o600))
 	tests := append(commandLines(imports), licenseLines()...)
@@ -287,7 +287,7 @@ type errorCase struct {
 	fill func(*fakeAPI)
 }
 
-func TestErrorMessagesMatchGoldenFiles(t *testing.T) {
+func TestFailedCommandsPrintTheReasonAndANextStep(t *testing.T) {
 	for _, tt := range slices.Concat(apiErrors(), commandErrors(), licenseErrors(), fileErrors()) {
 		t.Run(tt.name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/browser"
 )
 
-// TestConsoleWorksInARealBrowser drives the demo's console in a browser: it signs in with the link, visits all pages, drains a node, runs and follows
-// a task, and loses and regains the quorum.
+// TestConsoleWorksInARealBrowser drives the demo's console in a browser: it signs in with the link, visits all pages, drains a node, runs
+// and follows a task, and loses and regains the quorum.
 func TestConsoleWorksInARealBrowser(t *testing.T) {
 	testtier.E2E(t, "needs Chromium, and runs three agents as processes")
 	b := browser.Start(t)

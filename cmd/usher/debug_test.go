@@ -282,7 +282,7 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 		parts["standard output"], parts["standard error"] = out, err
 		found := false
 		for name, text := range parts {
-			if plain, err := machine.Decompressed([]byte(text)); err == nil { // a profile
+			if plain, err := machine.Decompressed([]byte(text)); err == nil { // profiles are compressed
 				text = string(plain)
 			}
 			found = found || strings.Contains(text, "(secret)")

@@ -90,7 +90,7 @@ func (k *demoProcess) find(t *testing.T, words ...string) int {
 	t.Helper()
 next:
 	for _, pid := range k.processes(t) {
-		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // it may have ended
+		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // the process may have exited
 		for _, w := range words {
 			if !bytes.Contains(line, []byte(w)) {
 				continue next

@@ -57,8 +57,8 @@ func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 	return nil
 }
 
-// env returns the environment of a second terminal. OF_TMPDIR ends with the "TMPDIR=..." text by which demoProcess finds its
-// processes.
+// env returns the environment of a second terminal, which does not share the demo's TMPDIR. demoProcess finds its processes by searching
+// their environment for "TMPDIR=...", which the variable OF_TMPDIR also matches.
 func (d *goRunDemo) env(stub string, more ...string) []string {
 	return append([]string{stubEnv + "=" + stub, "STUB_NODES=3", "HOME=" + d.home, "OF_TMPDIR=" + d.temp}, more...)
 }
@@ -154,7 +154,8 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 
 func TestDemoEndsWhenGoRunEnds(t *testing.T) {
 	testtier.E2E(t, "runs the demo and its agents as processes")
-	if signal.Ignored(syscall.SIGHUP) { // Under nohup, the demo would ignore it too. Children do not inherit a handler.
+	// Under nohup, the demo would inherit that SIGHUP is ignored. A signal handler prevents that, because it is not inherited.
+	if signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 		defer signal.Ignore(syscall.SIGHUP)
 	}

@@ -65,7 +65,7 @@ func withAgent(t *testing.T, f *fixture, answer any) *fakeAPI {
 	return client
 }
 
-func TestDoctorOutputMatchesGoldenFiles(t *testing.T) {
+func TestDoctorPrintsVerdictsAndSetsExitCode(t *testing.T) {
 	unit := &doctor.Unit{Load: "loaded", Active: "active", File: "enabled", Limit: 1024}
 	for _, tt := range []struct {
 		name   string

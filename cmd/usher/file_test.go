@@ -39,7 +39,7 @@ type fakeLibrary struct {
 	reads    int
 	changes  []api.FileChanges
 	revision uint64
-	open     []api.OpenFile // what each publication reports
+	open     []api.OpenFile // the open files that the response to each publication lists
 
 	receiving func(context.Context, string) // called after each upload; the context is canceled when the client disconnects
 	sends     func(text string) string      // transforms a file's contents before they are downloaded
@@ -301,7 +301,7 @@ func TestPutLeavesChangingFilesForTheNextRun(t *testing.T) {
 	}
 }
 
-func TestPutUploadsOnlyWholeDatabases(t *testing.T) {
+func TestPutSkipsDatabasesWhoseJournalHasChanges(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{
 		"half.db": "half", "half.db-journal": "pages", "same.db": "same", "same.db-wal": "rows", "late.db": "late",
 		"whole.db": "whole", "whole.db-wal": "", "whole.db-shm": "index", "trip.txt": "a", "trip.txt-journal": "b",
@@ -342,7 +342,7 @@ func TestPutSkipsGeneratedDirectories(t *testing.T) {
 	}
 }
 
-func TestPutOfTooManyChangesRequiresInParts(t *testing.T) {
+func TestPutOfTooManyChangesRequiresTheInPartsFlag(t *testing.T) {
 	have := map[string]string{}
 	for i := range fsm.MaxPublished {
 		have[fmt.Sprintf("%d.log", i)] = ""
@@ -430,7 +430,7 @@ func TestCorruptDownloadLeavesNoFile(t *testing.T) {
 	}
 }
 
-func TestGetPutsNoDatabaseNextToAJournal(t *testing.T) {
+func TestGetRefusesToWriteADatabaseNextToALocalJournal(t *testing.T) {
 	for _, local := range []map[string]string{{"a.db": "mine", "a.db-wal": "rows"}, {"a.db-journal": "pages"}} {
 		l, dir := newFakeLibrary(t, map[string]string{"a.db": "theirs"}), writeFiles(t, t.TempDir(), local)
 		code, _, err := l.run(newFixture(t), "file", "get", "documents/a.db", dir, "--force")

@@ -74,7 +74,7 @@ func TestHelpDescribesEveryCommandFlagAndExitCode(t *testing.T) {
 	}
 }
 
-func TestHelpAndUsageErrorsMatchGoldenFile(t *testing.T) {
+func TestHelpAndUsageErrorsPrintTheExpectedText(t *testing.T) {
 	lines := []string{
 		"", "help", "--help", "help node drain", "node drain --help", "node --help", "setting set -h", "demo --help", "agent --help",
 		"stauts", "taks", "node lst", "node", "node frobnicate", "status extra", "node show", "task add", "setting set log.level", "join",
@@ -163,9 +163,9 @@ func FuzzParseLine(f *testing.F) {
 	})
 }
 
-// TestSecretsAreNotArguments checks that every flag whose name suggests a secret takes a file, because all users of a machine can
-// see a process's arguments.
-func TestSecretsAreNotArguments(t *testing.T) {
+// TestSecretFlagsTakeFilesInsteadOfValues checks that every flag whose name suggests a secret takes a file, because all users of a
+// machine can see a process's arguments.
+func TestSecretFlagsTakeFilesInsteadOfValues(t *testing.T) {
 	secret, file := regexp.MustCompile(`(^|-)(token|secret|password|key)(-|$)`), regexp.MustCompile("`FILE`")
 	p, seen := newFixture(t), 0
 	check := func(command string, flags []cli.Flag) {

@@ -21,7 +21,7 @@ func importable(a *fakeAPI) {
 	a.on("PUT /v1/settings/placement.strategy", api.Setting{Key: "placement.strategy", Value: "random"})
 }
 
-func TestQlikViewImportMatchesGoldenFiles(t *testing.T) {
+func TestQlikViewImportPreviewsAppliesOrRejectsAConfiguration(t *testing.T) {
 	none := func(*fakeAPI) {}
 	for _, tt := range []errorCase{
 		{"dry-run", []string{"--config", "testdata/qlikview.xml", "--dry-run"}, none},
@@ -71,7 +71,7 @@ func TestQlikViewImportMatchesGoldenFiles(t *testing.T) {
 	}
 }
 
-func TestQlikSenseImportMatchesGoldenFiles(t *testing.T) {
+func TestQlikSenseImportPreviewsAppliesOrRejectsAnExport(t *testing.T) {
 	none := func(*fakeAPI) {}
 	proxies, balancing := "testdata/qliksense-proxies.json", "testdata/qliksense-rules.json"
 	for _, tt := range []errorCase{
@@ -116,7 +116,7 @@ func TestQlikSenseImportMatchesGoldenFiles(t *testing.T) {
 	}
 }
 
-func TestQlikTaskImportMatchesGoldenFiles(t *testing.T) {
+func TestQlikTaskImportPreviewsCreatesOrRejectsTasks(t *testing.T) {
 	const chain, saved = "internal/migrate/testdata/chain.json", "internal/migrate/testdata/qlikview"
 	none := func(*fakeAPI) {}
 	for _, tt := range []errorCase{

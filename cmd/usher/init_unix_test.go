@@ -17,7 +17,8 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 )
 
-// TestInitIntoAClosedPipeCreatesNoCluster runs the real main in a child process, because only a write to its own standard output raises SIGPIPE.
+// TestInitIntoAClosedPipeCreatesNoCluster runs the real main in a child process, because only a write to its own standard output raises
+// SIGPIPE.
 func TestInitIntoAClosedPipeCreatesNoCluster(t *testing.T) {
 	const dirVariable = "TEST_INIT_INTO_PIPE"
 	if dir := os.Getenv(dirVariable); dir != "" {

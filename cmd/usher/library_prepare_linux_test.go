@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
-// TestLibraryPrepareGivesNewFilesToTheGroup checks that new files in the directory belong to the group regardless of the umask, and that an existing
-// directory is not changed.
+// TestLibraryPrepareGivesNewFilesToTheGroup checks that new files in the directory belong to the group regardless of the umask, and that
+// an existing directory is not changed.
 func TestLibraryPrepareGivesNewFilesToTheGroup(t *testing.T) {
 	group := os.Getgid()
 	if os.Getuid() == 0 {

@@ -132,7 +132,7 @@ func TestBackupVerifyRepairsACorruptCopy(t *testing.T) {
 	}
 }
 
-func TestBackupAsksBeforeDroppingPossiblyLostFiles(t *testing.T) {
+func TestBackupAsksBeforeDroppingFilesThatTheLibraryMayHaveLost(t *testing.T) {
 	const manyFiles = 20 // the smallest loss that needs confirmation
 	many := map[string]string{}
 	for i := range manyFiles {
@@ -264,7 +264,7 @@ func TestDamagedBackupRestoresOnlyIntactFiles(t *testing.T) {
 	}
 }
 
-func TestLibraryPresetsMatchGoldenFiles(t *testing.T) {
+func TestLibraryPresetCreatesOnlyMissingLibraries(t *testing.T) {
 	nodes := []api.Ref{ref(id1, "bi-1"), ref(id2, "bi-2")}
 	made := func(name, mode string, ignore []string, folders ...string) api.Library {
 		l := api.Library{Name: name, Mode: mode, Ignore: ignore, Copies: 2, Least: 1}

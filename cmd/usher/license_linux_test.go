@@ -182,9 +182,9 @@ func checkSeats(ctx context.Context, t *testing.T, client *api.Client, in []stri
 	}
 }
 
-// TestLicenseLimitsActiveNodesAmongRealProcesses runs three agent processes with a license for two, kills an active one with SIGKILL, and then reduces the
-// license to one node. It only logs the timings, because the machine may be busy; clustertest.TestStandbyReplacesFailedNodeWithinTheLicense enforces them in
-// fake time.
+// TestLicenseLimitsActiveNodesAmongRealProcesses runs three agent processes with a license for two, kills an active one with SIGKILL, and
+// then reduces the license to one node. It only logs the timings, because the machine may be busy;
+// clustertest.TestStandbyReplacesFailedNodeWithinTheLicense enforces them in fake time.
 func TestLicenseLimitsActiveNodesAmongRealProcesses(t *testing.T) {
 	testtier.E2E(t, "runs three agents as processes")
 	k := startDemoProcess(t, "real")

@@ -20,8 +20,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestLicenseKeygenAndSignMatchGoldenFile covers a vendor's workflow: creating a key, signing a license, and the errors. The licenses are synthetic.
-func TestLicenseKeygenAndSignMatchGoldenFile(t *testing.T) {
+// TestVendorCanCreateAKeyAndSignALicense covers a vendor's workflow: creating a key, signing a license, and the errors. The licenses are
+// synthetic.
+func TestVendorCanCreateAKeyAndSignALicense(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	for name, text := range map[string]string{

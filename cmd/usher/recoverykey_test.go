@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestTheClusterGetsNoRecoveryKeyThatWasNotPrinted(t *testing.T) {
+func TestRecoveryKeyIsReplacedOnlyAfterTheNewKeyWasPrinted(t *testing.T) {
 	const rotate = "POST /v1/recovery-key/rotate"
 	for name, c := range map[string]struct {
 		level       uint32

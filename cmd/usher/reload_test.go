@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
-// Discover says that this machine is to create the cluster.
+// Discover returns no cluster to join, so the caller creates one.
 func (m *fakeMachine) Discover(context.Context, config.Config, setup.JoinOptions) (string, error) {
 	return "", m.err
 }
@@ -54,7 +54,7 @@ func TestReloadRereadsTheFileAndKeepsFlags(t *testing.T) {
 	})
 }
 
-func TestReloadAcceptsAFileThatNeverHadKeys(t *testing.T) {
+func TestReloadAcceptsAConfigFileThatHasAlwaysBeenOnlyComments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, file, code := newFixture(t), filepath.Join(t.TempDir(), "usher.yaml"), make(chan int)
 		commandtest.PutFile(t, file, "# flags configure this node\n", 0o600)
@@ -78,7 +78,7 @@ func TestReloadWithoutAgentReportsTheConfigurationError(t *testing.T) {
 	}
 }
 
-func TestContainerArgumentsCreateACluster(t *testing.T) {
+func TestComposeAndKubernetesExampleFlagsCreateACluster(t *testing.T) {
 	for _, file := range []string{"compose.yaml", "kubernetes.yaml"} {
 		text, err := os.ReadFile(filepath.Join("..", "..", "scripts", file))
 		testkit.OK(t, err)

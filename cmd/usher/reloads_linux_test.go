@@ -25,7 +25,7 @@ import (
 
 const (
 	reloadsAtOnce = 10
-	reloadedRows  = 400_000 // takes a second of CPU time, so that no reload ends before all have started
+	reloadedRows  = 400_000 // a reload takes a second of CPU time, so that none ends before all have started
 )
 
 // reloadCluster has three agents. Each one's engine is a separate process, so its reload counters survive when the agent is killed.
@@ -97,8 +97,8 @@ func writeLarge(t *testing.T, dir string) {
 	}
 }
 
-// TestEachReloadSucceedsOnceWhenCentralNodeIsKilled runs ten tasks that are due at the same moment on three nodes. While all ten reloads are
-// in progress, it kills the central node, which is running some of them, with SIGKILL.
+// TestEachReloadSucceedsOnceWhenCentralNodeIsKilled runs ten tasks that are due at the same moment on three nodes. While all ten reloads
+// are in progress, it kills the central node, which is running some of them, with SIGKILL.
 //
 // Each task must end with exactly one successful run, and the engines' counters must match the history: no attempt started twice,
 // and none went unrecorded.

@@ -13,7 +13,8 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
-// taggedNode serves one node. Another operator adds the tag rival, if any, just before the first change.
+// taggedNode is a fake admin API for one node's tags. If rival is set, it simulates another operator who adds that tag just before the
+// first change arrives.
 type taggedNode struct {
 	mu    sync.Mutex
 	tags  []string
@@ -68,7 +69,7 @@ func TestAddAndRemoveTagKeepTheOtherTags(t *testing.T) {
 	}
 }
 
-func TestCommandsShowSites(t *testing.T) {
+func TestStatusAndRouteExplainShowEachNodesSite(t *testing.T) {
 	responses := map[string]any{
 		"/v1/status": api.Status{Started: commandtest.Now(), Sites: []api.Site{
 			{Nodes: 1}, {Name: "berlin", Nodes: 3, NodesAlive: 2, Voters: 1, Sessions: 40},

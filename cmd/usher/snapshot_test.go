@@ -80,7 +80,7 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	return b.Bytes(), key
 }
 
-func TestSnapshotSaveInspectAndRestoreMatchGoldenFile(t *testing.T) {
+func TestSnapshotCanBeSavedInspectedAndRestored(t *testing.T) {
 	whole, key := saved(t)
 	other, err := pki.NewRecoveryKey(rand.Reader)
 	testkit.OK(t, err)
@@ -154,7 +154,7 @@ func TestSnapshotSaveInspectAndRestoreMatchGoldenFile(t *testing.T) {
 	}
 }
 
-func TestRecoverOutputMatchesGoldenFile(t *testing.T) {
+func TestRecoverPrintsItsConsequencesOrWhyItRefuses(t *testing.T) {
 	var text strings.Builder
 	found := setup.Recovery{
 		Cluster: "prod", Node: "bi-3", Revision: 812, AsOf: commandtest.Ago(time.Hour),
@@ -195,7 +195,7 @@ func TestRecoverOutputMatchesGoldenFile(t *testing.T) {
 	commandtest.Golden(t, "recover.txt", text.String())
 }
 
-func TestSnapshotListNamesFailures(t *testing.T) {
+func TestSnapshotListReportsEachFailedNodesOwnError(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	server.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{
 		Missing: []api.Ref{ref(id1, "bi-1")}, Failures: []string{"bi-1: permission denied"},

@@ -78,7 +78,7 @@ func TestDataDirectoriesOfEveryReleaseOpen(t *testing.T) {
 	})
 }
 
-// canGoBack has the release restore the snapshot that this version saved before it raised the level.
+// canGoBack checks that the released binary can restore the snapshot that this version saved before it raised the feature level.
 func (u *upgradeCluster) canGoBack(ctx context.Context) {
 	var saved []string
 	for _, a := range u.Agents {
@@ -243,7 +243,7 @@ func arguments(line string) []string {
 	return args
 }
 
-// fill has the release store a license and every record that it supports.
+// fill uses the released binary to store a license and every record that the release supports.
 func (u *upgradeCluster) fill(ctx context.Context) {
 	// These timeouts must not fire when the machine pauses, or sessions would move without a restart.
 	for _, key := range []string{"node.fail_after", "engine.health_timeout"} {
@@ -294,7 +294,7 @@ func (u *upgradeCluster) check(ctx context.Context, leads *cluster.Agent, level 
 	u.checkSameState(ctx)
 }
 
-// change writes rules, tasks, the license, grants and files. The versions take turns.
+// change writes rules, tasks, the license, grants and files, alternating between the released binary and this version's.
 func (u *upgradeCluster) change(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
 	license := filepath.Join(u.dir, "license")
@@ -330,7 +330,7 @@ func (u *upgradeCluster) hasFile(ctx context.Context, a *cluster.Agent, name, wa
 	})
 }
 
-// checkRecords checks that the cluster still has everything that fill stored. The versions take turns in reading.
+// checkRecords checks that the cluster still has everything that fill stored. It reads with the two versions' binaries in turn.
 func (u *upgradeCluster) checkRecords(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
 	binary := []string{u.new, u.old}[(u.writes+1)%2]
@@ -397,7 +397,7 @@ func (u *upgradeCluster) cache(a *cluster.Agent) fsm.View {
 	return v
 }
 
-// readsSnapshots has the release save a backup and write a Raft snapshot from a copy of a data directory. This version
+// readsSnapshots uses the released binary to save a backup and to write a Raft snapshot from a copy of a data directory. This version
 // must read both, and must write the snapshot again byte for byte.
 func (u *upgradeCluster) readsSnapshots(ctx context.Context) {
 	u.t.Helper()

@@ -24,7 +24,7 @@ const (
 	movingWriters = 32
 
 	settle = 500 * time.Millisecond // pause between moving the writers off the leader and failing it
-	// Crash detection does not trigger twice within 10 s.
+	// damped is the pause after each failure. Crash detection does not trigger twice within 10 s, so the pause must be longer.
 	damped = 11 * time.Second
 	whole  = time.Minute // time limit for the cluster to recover
 )

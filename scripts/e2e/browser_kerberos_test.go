@@ -163,7 +163,7 @@ func TestKerberosTicketSignsBrowserInWithoutPrompt(t *testing.T) {
 	inside.Until("document.body && document.body.textContent.includes('ada')")
 	t.Logf("signed in after %s", time.Since(began).Round(time.Millisecond))
 
-	// So does curl.
+	// curl also signs in with its ticket.
 	jar := filepath.Join(t.TempDir(), "cookies")
 	curl := func(args ...string) string {
 		t.Helper()

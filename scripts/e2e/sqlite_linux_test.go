@@ -33,7 +33,7 @@ type sqliteCluster struct {
 	committed []string
 }
 
-// Users write through all doors throughout.
+// Users keep writing through all doors during the whole test.
 func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 	testtier.E2E(t, "needs python3 and sqlite3, and runs agents as processes")
 	binary := buildUsher(t)
@@ -89,7 +89,8 @@ func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 				t.Error("the former home lacks different rows than the new home, want the same")
 			}
 			var aside []string
-			s.until("the old version is set aside", func() bool { // Without a journal, this follows the installation.
+			// If the old database has no journal, it is set aside only after the new version is installed, so wait for that.
+			s.until("the old version is set aside", func() bool {
 				aside, _ = filepath.Glob(filepath.Join(old.Libraries(), "data/.usher/aside/*", mode, "data.sqlite"))
 				return len(lost) == 0 || len(aside) > 0
 			})

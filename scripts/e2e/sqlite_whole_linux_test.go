@@ -44,9 +44,9 @@ func (c crash) want() string {
 	return "base"
 }
 
-// TestSQLiteStaysWhole kills a writer in the middle of a transaction, in every library mode and journal mode. The database is then
-// recovered, restored, or changed on another node. No node may ever have a damaged database or half a transaction.
-func TestSQLiteStaysWhole(t *testing.T) {
+// TestKilledWriterNeverCorruptsSQLite kills a writer in the middle of a transaction, in every library mode and journal mode. The database
+// is then recovered, restored, or changed on another node. No node may ever have a damaged database or half a transaction.
+func TestKilledWriterNeverCorruptsSQLite(t *testing.T) {
 	s := startLibraries(t)
 	n1, n2, n3 := s.Agents[0], s.Agents[1], s.Agents[2]
 	var all []crash
@@ -71,11 +71,12 @@ func TestSQLiteStaysWhole(t *testing.T) {
 		s.usher("file put " + draft + " " + c.name())
 	}
 
-	// Kill a writer in each. The half-written files must not reach the other nodes.
+	// Kill a writer of each database. The half-written files must not reach the other nodes.
 	for _, c := range all {
 		s.killWriter(at(n1, c.name()), c.journal)
 	}
-	for _, marker := range []string{"folder/marker.sqlite", "one-writer/marker.sqlite"} { // It is due later than all of the above.
+	// The markers are written last, so they arrive later than any of the half-written files would.
+	for _, marker := range []string{"folder/marker.sqlite", "one-writer/marker.sqlite"} {
 		s.sql(at(n1, marker), "CREATE TABLE t AS SELECT 'marker' AS v")
 		s.awaitSame(marker, n1, n2, n3)
 	}
@@ -110,7 +111,7 @@ func TestSQLiteStaysWhole(t *testing.T) {
 			continue
 		}
 		s.until(c.name()+" is replaced on n1", func() bool { return s.valueOfMainFile(at(n1, c.name())) == c.want() })
-		s.wantValue(at(n1, c.name()), c.want()) // This would apply a leftover journal.
+		s.wantValue(at(n1, c.name()), c.want()) // Opening the database would apply a leftover journal, if there were one.
 		aside, _ := filepath.Glob(filepath.Join(n1.Libraries(), c.library, ".usher/aside/*", filepath.Base(c.name())))
 		if len(aside) != 1 {
 			t.Fatalf("%s is set aside as %q, want one file", c.name(), aside)
@@ -125,9 +126,9 @@ func TestSQLiteStaysWhole(t *testing.T) {
 	}
 }
 
-// TestBusySQLiteIsPublished opens a database, inserts a row and closes it, more often than the database can be copied. The writer has no
-// busy timeout, so it would fail if the agent took SQLite's lock.
-func TestBusySQLiteIsPublished(t *testing.T) {
+// TestSQLiteIsPublishedWhileBeingWritten opens a database, inserts a row and closes it, more often than the database can be copied. The
+// writer has no busy timeout, so it would fail if the agent took SQLite's lock.
+func TestSQLiteIsPublishedWhileBeingWritten(t *testing.T) {
 	s := startLibraries(t)
 	n1, n2 := s.Agents[0], s.Agents[1]
 	ctx, stop := context.WithCancel(t.Context())

@@ -38,17 +38,17 @@ const (
 // transfer is a scenario in which one end of a WebSocket sends numbered messages and closes, and the other counts them.
 type transfer struct {
 	messages, size int
-	gap            time.Duration // between two messages of the sender
-	pause          time.Duration // before the receiver reads anything
-	work           time.Duration // of the receiver for each message
+	gap            time.Duration // the sender's delay between two messages
+	pause          time.Duration // the delay before the receiver reads anything
+	work           time.Duration // the time that the receiver spends on each message
 	noFrame        bool          // the sender sends no close frame
 	halfClose      bool          // the sender half-closes its connection
 	burst          int           // further WebSockets that are opened at the same time, and closed before the transfer
 }
 
-// TestWebSocketsDeliverWhatHAProxyDelivers runs each scenario in both directions over each route. usher must deliver everything.
+// TestClosingAWebSocketLosesNoMessages runs each scenario in both directions over each route. usher must deliver everything.
 // HAProxy is the control, and its losses are only logged: version 2.6 loses messages if the engine half-closes.
-func TestWebSocketsDeliverWhatHAProxyDelivers(t *testing.T) {
+func TestClosingAWebSocketLosesNoMessages(t *testing.T) {
 	testtier.E2E(t, "needs haproxy, and runs agents as processes")
 	s := startWebSocketSite(t)
 	const work = 150 * time.Millisecond
@@ -292,7 +292,7 @@ func (e *socketEnd) write(op byte, payload []byte) error {
 	}
 	if e.masks {
 		b[1] |= 0x80
-		b = append(b, 0, 0, 0, 0) // a key that changes nothing
+		b = append(b, 0, 0, 0, 0) // a masking key of zeros leaves the payload unchanged
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -322,7 +322,7 @@ func (e *socketEnd) read() (op byte, payload []byte, err error) {
 		if op, payload = head[0]&0xf, next(n); op != opPing || err != nil {
 			return op, payload, err
 		}
-		go e.write(opPong, payload) // It may wait behind a message, and fails after a half-close.
+		go e.write(opPong, payload) // The pong may have to wait behind a message, and writing it fails after a half-close.
 	}
 }
 

@@ -52,7 +52,8 @@ func (r *runner) finish(ctx context.Context, before []world.Resources) error {
 		Path: filepath.Join(r.dir, "history.jsonl"), Nodes: nodes, Occurrences: occurrences,
 		Schedules: r.load.Schedules(), Chains: r.load.Chains(),
 		Counts: r.load.Counts(), Leaders: leaders, Losses: r.losses,
-		// These limits only guard against a hang. The scenario "sessions" measures how long moves take. Detect covers session.hold.
+		// These limits only guard against a hang; the scenario "sessions" measures how long moves take. Detect is longer than
+		// session.hold.
 		Limits: history.Limits{Move: 8 * time.Second, MoveHung: 40 * time.Second, Detect: 15 * time.Second},
 	}
 	return r.judge(in)
@@ -133,8 +134,8 @@ func (r *runner) deaths() {
 	}
 }
 
-// Idle connections are kept for a minute. A run that does not wait that long allows one leftover connection per session at each
-// end.
+// Agents keep idle connections for a minute. If a run does not wait that long before its leak check, the check allows two leftover
+// connections per session, one for each end.
 const (
 	leakWithin = 100 * time.Second
 	leakSoon   = 5 * time.Second

@@ -87,8 +87,8 @@ func TestInterruptedReleaseSeriesResumesOnSameSource(t *testing.T) {
 	}
 }
 
-// TestFailedSeriesIsForgotten checks that a new series does not inherit the failures of a completed one.
-func TestFailedSeriesIsForgotten(t *testing.T) {
+// TestNewSeriesDoesNotInheritEarlierFailures checks that a new series does not inherit the failures of a completed one.
+func TestNewSeriesDoesNotInheritEarlierFailures(t *testing.T) {
 	o, err := parse(t.Context(), []string{"release", "--binary", "x", "--out", t.TempDir()}, io.Discard, io.Discard)
 	testkit.OK(t, err)
 	s := &series{options: o, out: io.Discard, state: state{Tree: o.Tree, Results: make([]result, o.runs)}}

@@ -117,7 +117,7 @@ func pace(sessions, nodes int) load.Pace {
 		Session: max(2*time.Second, 2*each), Message: max(time.Second, each),
 		Setting: 12 * unit, Publish: 60 * unit, Folder: 8 * unit,
 	}
-	if sessions >= 1000 { // their failover needs spare processor time
+	if sessions >= 1000 { // moving so many sessions after a failure needs spare processor time
 		p.Setting, p.Publish = 2*p.Setting, 2*p.Publish
 	}
 	return p

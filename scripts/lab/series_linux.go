@@ -46,7 +46,7 @@ type result struct {
 	Steps        []stepResult    `json:"steps"`
 	Acknowledged int             `json:"acknowledged"`
 	Excused      int             `json:"excused"` // requests that failed because of a loss
-	Outages      []time.Duration `json:"outages"` // of writes, one for each loss
+	Outages      []time.Duration `json:"outages"` // the write outage after each loss
 	Skipped      []string        `json:"skipped,omitempty"`
 	Failed       []failure       `json:"failed,omitempty"`
 }
@@ -54,9 +54,9 @@ type result struct {
 // stepResult holds the timings of one step.
 type stepResult struct {
 	What    string        `json:"what"`
-	Took    time.Duration `json:"took"`    // until it was healed
-	Written time.Duration `json:"written"` // from then to an acknowledged write
-	Whole   time.Duration `json:"whole"`   // and until all nodes had everything
+	Took    time.Duration `json:"took"`    // time until the step's faults were healed
+	Written time.Duration `json:"written"` // time from the healing to an acknowledged write
+	Whole   time.Duration `json:"whole"`   // time until the cluster was fully healthy
 }
 
 // failure is a violated guarantee, or an error that aborted a run.
@@ -300,7 +300,7 @@ func (s *series) runTable() report.Table {
 	return t
 }
 
-// faultTable counts faults. Times are of steps that had the fault, alone or with another.
+// faultTable counts how often each fault was injected. A fault's times come from all steps that included it, alone or with another fault.
 func (s *series) faultTable() report.Table {
 	t := report.Table{Head: []string{"fault", "times", "write after healing, median", "at most", "whole, median", "at most"}, Left: 1}
 	for _, k := range plan.Kinds() {

@@ -90,7 +90,8 @@ func TestEachKindOfMutantGetsItsVerdict(t *testing.T) {
 		"caught": caught, "hangs": hung, "nobuild": noBuild, "sick": unhealthy, "stale": noApply, "survives": survived, "untested": noTest,
 	}
 	for _, m := range all {
-		// Only the test that hangs may reach its timeout. Its run without the bug is remembered from "caught".
+		// Only the mutant "hangs" gets a short timeout. Its test does not run again without the bug, because that result is cached from
+		// the mutant "caught".
 		trial.timeout = time.Minute
 		if m.name == "hangs" {
 			trial.timeout = 100 * time.Millisecond

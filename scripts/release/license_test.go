@@ -13,7 +13,7 @@ import (
 const (
 	mit = "Permission is hereby granted, free of charge, to any person\nobtaining a copy of this software"
 	bsd = "> Redistribution and use in source and binary forms, with or without\n> modification, are permitted"
-	// only part of the clause, because the rest contains names
+	// noName is only part of the BSD endorsement clause, because the rest contains the copyright holder's name.
 	noName = "may be used to endorse or promote products\nderived from this software"
 	isc    = "Permission to use, copy, modify, and distribute this software for any purpose with or without fee is hereby granted"
 	apache = `Licensed under the Apache License, Version 2.0 (the "License");`

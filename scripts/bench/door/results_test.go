@@ -22,7 +22,7 @@ func TestMedianConfidenceIntervalNeedsSixValues(t *testing.T) {
 	}
 }
 
-func TestDoorGoalsCompareWithMeasuredProxiesOnly(t *testing.T) {
+func TestDoorGoalIsSkippedIfItsProxyWasNotMeasured(t *testing.T) {
 	works, err := chooseWorks([]string{getName, forwardName})
 	testkit.OK(t, err)
 	d := &driver{works: works, results: results{}}

@@ -39,7 +39,7 @@ type work struct {
 	setup proxySetup
 	many  int  // overrides the number of connections from the command line
 	few   bool // only a few of the connections have a request in flight
-	ours  bool // uses several agents; see proxiesFor
+	ours  bool // the workload uses several agents; see proxiesFor
 }
 
 const (

@@ -23,7 +23,7 @@ type engine struct {
 
 	mu                 sync.Mutex
 	queue              queue
-	reportAt, reported time.Duration // the time of the last load call, and queue.worked at that time
+	reportAt, reported time.Duration // when load was last called, and the result of queue.worked at that time
 }
 
 // startEngine serves on a loopback port until e.server is closed. It adds the delays of its timers to late.
@@ -80,7 +80,8 @@ func (e *engine) socket(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// load reports the share of the time that the reload takes, plus the share that requests took since the last call.
+// load reports the engine's load. It adds the share of capacity that a slow engine lacks, as if a reload used it, to the share that
+// requests took since the last call.
 func (e *engine) load(w http.ResponseWriter, _ *http.Request) {
 	e.mu.Lock()
 	now := time.Since(e.began)

@@ -15,17 +15,17 @@ const (
 
 	meanLife   = 20 * time.Second
 	meanThink  = time.Second
-	heavyShare = 0.1 // of the sessions
+	heavyShare = 0.1 // the fraction of sessions that send heavy requests
 )
 
 // scenario describes the engines and the users' work.
 type scenario struct {
 	name         string
-	speed        float64       // of one engine; the others have speed 1
+	speed        float64       // the speed of the one slow engine; the others have speed 1
 	workers      int           // requests that each engine serves at once
 	light, heavy time.Duration // service time of a request at speed 1
 	load         float64       // offered work as a share of the total capacity
-	reports      bool          // the slow engine offers the load call
+	reports      bool          // the slow engine reports its load; see engine.load
 	websocket    bool
 }
 
@@ -51,7 +51,7 @@ func (s scenario) requestRate() float64 {
 type user struct {
 	arrives, leaves time.Duration
 	door            int
-	cost            time.Duration   // of each request
+	cost            time.Duration   // the service time of each request
 	thinks          []time.Duration // the pause after each response; together they outlast the session
 }
 
@@ -80,7 +80,7 @@ func schedule(s scenario, seed int, length time.Duration) []user {
 // before it, so a timer that fires late delays one response but not the following ones.
 type queue struct {
 	speed    float64
-	freeAt   []time.Duration // of each worker
+	freeAt   []time.Duration // when each worker becomes free
 	accepted time.Duration   // the sum of all service times
 }
 

@@ -243,7 +243,7 @@ func (c conditions) String() string {
 		report.Milliseconds(c.lateness), maxLateness, 100*c.idle, 100*minIdle)
 }
 
-// goal compares usher's wait at percentile p with that of the better leastconn.
+// goal compares usher's wait at percentile p with peer, the shorter wait of the two HAProxy leastconn setups.
 func goal(s scenario, p int, ours, peer time.Duration, c conditions) report.Goal {
 	g := report.Goal{Name: fmt.Sprintf("%s: p%d, usher / leastconn", s.name, p), Value: float64(ours) / float64(peer)}
 	switch {

@@ -14,7 +14,7 @@ import (
 
 const ms = time.Millisecond
 
-func TestScheduleDependsOnlyOnTheSeed(t *testing.T) {
+func TestUserArrivalsDependOnlyOnTheSeed(t *testing.T) {
 	s := scenarios()[0]
 	if !reflect.DeepEqual(schedule(s, 1, time.Minute), schedule(s, 1, time.Minute)) {
 		t.Error("schedule() gave different users for the same seed, want the same")
@@ -24,7 +24,7 @@ func TestScheduleDependsOnlyOnTheSeed(t *testing.T) {
 	}
 }
 
-func TestScheduleProducesEachScenariosLoad(t *testing.T) {
+func TestGeneratedUsersProduceEachScenariosLoad(t *testing.T) {
 	const length = 2 * time.Hour
 	busyWorkers := map[string]float64{"equal": 0.7 * 4, "slow": 0.7 * 3.25, "reload": 0.7 * 3.3, "workers": 0.85 * 26, "websocket": 0.7 * 3.25}
 	for _, s := range scenarios() {
@@ -82,7 +82,7 @@ func TestTrialsAreBatchedWithinRateLimit(t *testing.T) {
 	}
 }
 
-func TestUsherMustBeatLeastconnOnUnequalEngines(t *testing.T) {
+func TestGoalRequiresUsherToBeatLeastconnOnUnequalEngines(t *testing.T) {
 	equal, slow, calm := scenarios()[0], scenarios()[1], conditions{lateness: ms, idle: 0.5}
 	for _, c := range []struct {
 		name                string

@@ -29,15 +29,15 @@ const (
 // examples are the manual's apps, with the file that holds each one's greeting.
 var examples = []struct{ name, file string }{{"shiny-python", "app.py"}, {"shiny-r", "app.R"}, {"streamlit", "dice.py"}}
 
-// unchanged are apps that do not cooperate with usher. Ada ticks a box and clicks a button twice. before is what the page then shows,
-// and after is what it shows once its node has been killed.
+// unchanged lists apps that have no support for usher's session recovery. Ada ticks a box and clicks a button twice. before is what the
+// page then shows, and after is what it shows once its node has been killed.
 var unchanged = []struct {
 	name, before, after string
-	reload              bool // the page does not reconnect
-	click               bool // it shows its old output until the next click
+	reload              bool // the page must be reloaded, because it does not reconnect
+	click               bool // the page shows its old output until the next click
 }{
 	{"plain-python", "input=1 server=2", "input=1 server=0", true, false},
-	{"forced-r", "input=1 server=2", "input=1 server=1", false, false}, // Shiny takes the resent click count for a click.
+	{"forced-r", "input=1 server=2", "input=1 server=1", false, false}, // Shiny treats the resent click count as a new click.
 	{"plain-streamlit", "input=1 server=2 url=2", "input=1 server=1 url=3", false, true},
 }
 
@@ -237,7 +237,7 @@ func (a *appsTrial) kill(ctx context.Context, app string, resume func() error) (
 	}
 	a.lead((node + 1) % nodes)
 	agent, engine := a.cluster.Agents[node], a.engines[node]
-	// The manual promises only the work that is older than two intervals.
+	// The manual promises to recover only work that is older than two save intervals.
 	if err := errors.Join(cadence.Sleep(ctx, 2*saveEvery), agent.Kill(ctx), engine.Kill(ctx)); err != nil {
 		return "", err
 	}
@@ -285,7 +285,8 @@ func (a *appsTrial) drainExamples(ctx context.Context) (string, error) {
 			return "", err
 		}
 		name := a.cluster.Agents[node].Name
-		// The browser may reconnect through the same door, for which the drain would wait five minutes.
+		// The browser may reconnect through the drained node's door. Without a deadline, the drain would wait five minutes for that
+		// connection.
 		if err := a.usher(ctx, []string{"node", "drain", name, "--move", "--yes", "--deadline", "30s"}); err != nil {
 			return "", err
 		}

@@ -177,7 +177,7 @@ func (p *placement) warned(ctx context.Context) (string, error) {
 }
 
 func (p *placement) overflow(ctx context.Context) (string, error) {
-	// Three probes in a row time out within this time.
+	// Fifteen seconds are enough for three consecutive health probes to time out.
 	if err := p.compute(ctx, p.healthy, 15*time.Second); err != nil {
 		return "", err
 	}

@@ -42,8 +42,8 @@ type Config struct {
 
 // Place holds an agent's addresses, each as host:port.
 type Place struct {
-	Addr  string   // of the cluster port
-	Door  string   // where users arrive
+	Addr  string   // the cluster port
+	Door  string   // the door, to which users connect
 	API   string   // "off" to use only the Unix socket
 	Enter []string // command prefix that enters the agent's network namespace
 }
@@ -207,7 +207,7 @@ func (c *Cluster) Join(ctx context.Context) error {
 		if err := a.Start(); err != nil {
 			return err
 		}
-		// The others can join only once the first agent leads.
+		// The other agents can join only after the first one has become the leader.
 		if i == 0 && len(c.Agents) > 1 {
 			if err := (&Cluster{Agents: c.Agents[:1]}).Whole(ctx, startWithin); err != nil {
 				return err

@@ -76,7 +76,7 @@ type hangingDisk struct {
 	Env
 	frozen bool
 	since  time.Time
-	deaths int // exits before the fault; stops likewise counts the logged decisions to stop
+	deaths int // number of agent exits before the fault; stops counts the agent's logged decisions to stop
 	stops  int
 	probe  chan error
 	pardon func()

@@ -28,7 +28,8 @@ type snapshotTransfer struct {
 const (
 	bigWriters = 24
 	bigWithin  = 3 * time.Minute
-	// reconnectTime lets the victim's WebSockets reconnect, which is timed, before the writers saturate the machine.
+	// reconnectTime is a pause before the writers saturate the machine. It lets the victim's WebSocket users reconnect within the time
+	// limit that the checks apply.
 	reconnectTime = 2 * time.Second
 )
 

@@ -49,7 +49,7 @@ func TestFileChecksCatchLostStaleAndTornFiles(t *testing.T) {
 		losses  []Loss
 		why     string // expected in the evidence; empty if the check passes
 	}{
-		// What was acknowledged.
+		// Acknowledged versions must not be lost.
 		{name: "a folder ends with an older version", verdict: VerdictFiles, change: ends("one", "1", 22), why: `n2 ended with "1"`},
 		{name: "a folder ends without the file", verdict: VerdictFiles, change: ends("one", "", 22), why: `n2 ended with ""`},
 		{name: "a folder ends with what nobody published", verdict: VerdictFiles,
@@ -73,7 +73,7 @@ func TestFileChecksCatchLostStaleAndTornFiles(t *testing.T) {
 		{name: "a read misses a file that is deleted later", verdict: VerdictFiles,
 			add: []Op{got("one", "", 0).at(16, 18), deleted("one", 0).how(Unknown, "").at(19, 21)}, why: "then file read one"},
 
-		// What was replaced or deleted.
+		// Replaced or deleted versions must not return.
 		{name: "a folder ends with a deleted file", verdict: VerdictReturned, change: ends("gone", "3", 26), why: `n2 ended with "3"`},
 		{name: "published again by an unknown outcome", verdict: VerdictReturned,
 			add: []Op{put("gone", "9", 0).how(Unknown, "").at(20, 21)}, change: ends("gone", "9", 40)},
@@ -96,7 +96,7 @@ func TestFileChecksCatchLostStaleAndTornFiles(t *testing.T) {
 			add: []Op{found("one", "1").at(30, 31)}, why: "it came back: folder read one=2"},
 		{name: "another node's folder is behind", verdict: VerdictReturned, add: []Op{found("one", "1").at(30, 31).on("n2")}},
 
-		// What was published together.
+		// Files that were published together must change together.
 		{name: "half a publication is read", verdict: VerdictTogether,
 			add: []Op{put("x y", "9", 0).how(Unknown, "").at(20, 40), got("x", "9", 34).at(21, 22), got("y", "5", 30).at(23, 24)}, why: "then file read y=5"},
 		{name: "the other half is missing", verdict: VerdictTogether,
@@ -110,7 +110,7 @@ func TestFileChecksCatchLostStaleAndTornFiles(t *testing.T) {
 		{name: "one of them was also published alone", verdict: VerdictTogether,
 			add: []Op{put("x", "9", 34).at(20, 40)}, change: ends("x", "9", 34), why: "nothing to check"},
 
-		// What readers find.
+		// Readers must see only complete, published contents.
 		{name: "a torn file in a folder", verdict: VerdictWhole,
 			add: []Op{found("one", "torn").at(30, 31)}, why: "nobody published what this shows"},
 		{name: "a torn file from the API", verdict: VerdictWhole,

@@ -31,7 +31,7 @@ const (
 	VerdictAcknowledged    = "acknowledged"    // acknowledged writes are there at the end
 	VerdictStale           = "stale reads"     // stale reads are labeled, were once true, and never go backward on a node
 	VerdictConvergence     = "convergence"     // all nodes end with the same revision and the same settings
-	VerdictHashes          = "hashes"          // and with the same hash of the whole state
+	VerdictHashes          = "hashes"          // all nodes end with the same hash of the whole state
 	VerdictLeaders         = "leaders"         // at most one leader per term
 	VerdictOccurrences     = "occurrences"     // each scheduled, manual or triggered run has exactly one final record
 	VerdictAttempts        = "attempts"        // none started twice; the engines' counters agree
@@ -61,7 +61,7 @@ func VerdictsOnFiles() []string {
 type NodeState struct {
 	Name     string             `json:"name"`
 	Revision uint64             `json:"revision"`
-	Hash     string             `json:"hash,omitempty"` // of the state; "" when it was not asked for
+	Hash     string             `json:"hash,omitempty"` // hash of the state; "" if it was not requested
 	Settings map[string]Setting `json:"settings"`
 	// Files describes the node's library folder by path. Value identifies the content on disk, and is empty for a deleted file;
 	// Revision comes from the state. Files is nil if the node has no folder.
@@ -153,14 +153,14 @@ type Loss struct {
 	Node string        `json:"node"`
 	Kind LossKind      `json:"kind"`
 	At   time.Duration `json:"at"`
-	Back time.Duration `json:"back,omitempty"` // 0: not within this run
+	Back time.Duration `json:"back,omitempty"` // 0 if the node did not recover during this run
 }
 
 // Limits holds the checks' time limits. A zero field gets the default given in its comment.
 type Limits struct {
-	Move     time.Duration `json:"move,omitempty"`      // until the session of a killed node is served again: 2 s
-	MoveHung time.Duration `json:"move_hung,omitempty"` // of a node that was paused or cut: 2 s
+	Move     time.Duration `json:"move,omitempty"`      // time until the session of a killed node is served again: 2 s
+	MoveHung time.Duration `json:"move_hung,omitempty"` // like Move, for a node that was paused or cut off: 2 s
 	Detect   time.Duration `json:"detect,omitempty"`    // how long after the loss of a node doors may still send to it: 2 s; 100 ms after a kill
 	Settle   time.Duration `json:"settle,omitempty"`    // how long after Back a session may still move, or a request fail, for the loss: 2 s
-	Solve    time.Duration `json:"solve,omitempty"`     // for the linearizability of one key: 60 s
+	Solve    time.Duration `json:"solve,omitempty"`     // time to check the linearizability of one key: 60 s
 }

@@ -141,7 +141,7 @@ func TestValidHistoryPassesAllChecks(t *testing.T) {
 	}
 }
 
-func TestCheckWithoutEvidenceFailsUnlessDeclared(t *testing.T) {
+func TestCheckWithNothingToExamineFailsUnlessExempted(t *testing.T) {
 	for _, name := range Verdicts()[1:] {
 		if v := find(t, Judge(nil, Input{}), name); v.Passed() || len(v.Evidence) != 1 {
 			t.Errorf("verdict on an empty history = %+v, want a failure with one explanation", v)
@@ -277,7 +277,7 @@ func TestChecksCatchViolationsOfSettingsAndTasks(t *testing.T) {
 		{name: "a row beyond the state", verdict: VerdictStale,
 			add: []Op{sawStale("b", 12, 11).at(17, 21)}, why: "later state than it says"},
 
-		// The end.
+		// The nodes' final states.
 		{name: "another revision", verdict: VerdictConvergence, change: func(in *Input) { in.Nodes[1].Revision++ }, why: "at 101"},
 		{name: "another setting", verdict: VerdictConvergence,
 			change: func(in *Input) { in.Nodes[1] = node("n2", "a", 10) }, why: "ended with"},

@@ -142,7 +142,7 @@ func operations(part []access) []porcupine.Operation {
 // explain looks for the few operations that show why a part is not linearizable.
 func explain(key string, from state, part []access) string {
 	s := from
-	var begun *access // the latest begin so far, of a lower rank
+	var begun *access // among the accesses of lower rank, the one that began last
 	var pending []access
 	for i := range part {
 		a := part[i]

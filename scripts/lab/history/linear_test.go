@@ -20,7 +20,7 @@ type simulatedRegister struct {
 	at     uint64 // revision of the row
 	unique int
 	ops    []Op
-	late   []Op // of unknown outcome, and perhaps still to happen
+	late   []Op // writes with an unknown outcome, which may still take effect
 }
 
 // random generates a linearizable history with every kind of operation.
@@ -80,7 +80,7 @@ func (w *simulatedRegister) step() {
 		if w.rng.IntN(3) > 0 {
 			w.late = append(w.late, o)
 		}
-	case 5: // the response shows the row that came after
+	case 5: // the write's response already shows a later write's row
 		v, later := w.next(), w.next()
 		w.put(v, expected)
 		w.put(later, 0)
@@ -104,7 +104,7 @@ func (w *simulatedRegister) step() {
 	}
 }
 
-func TestCorrectRegisterPassesHoweverItIsSplit(t *testing.T) {
+func TestLinearizableHistoryPassesHoweverItIsSplit(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 60) {
 		ops := random(seed, 300)
 		e := newEvidence(ops, Input{})

@@ -66,7 +66,7 @@ func TestSessionMovesAreClassifiedAfterNodeLoss(t *testing.T) {
 	}
 }
 
-func TestSurvivorsSessionsAreCountedAtItsOwnDoor(t *testing.T) {
+func TestSurvivingNodesSummaryCountsOnlyRequestsAtItsOwnDoor(t *testing.T) {
 	ops := []Op{
 		asked("1", "n1", "n1").at(10, 20), asked("1", "n1", "n1").at(110, 120),
 		asked("1", "n2", "n1").at(130, 140).failed(), asked("1", "n1", "n1").at(150, 160),

@@ -24,10 +24,10 @@ import (
 //     so it affects none of them, except that it may explain a rejected compare-and-set.
 type register struct {
 	key      string
-	ranked   []access          // by rank; those of a rank in the order of the history
+	ranked   []access          // sorted by rank, and within a rank in the order of the history
 	stale    []*Op             // successful stale reads
 	ghosts   []*Op             // writes with an unknown outcome whose value was never read
-	refused  []*Op             // writes and compare-and-sets
+	refused  []*Op             // rejected writes and compare-and-sets
 	lastSure uint64            // the highest rank of an acknowledged write
 	sure     []*Op             // acknowledged writes
 	odd      []*Op             // acknowledged writes that cannot be ranked
@@ -38,7 +38,7 @@ type register struct {
 
 type row struct {
 	revision uint64
-	by       *Op // nil: a node's final state
+	by       *Op // the operation that saw the row; nil if it comes from a node's final state
 }
 
 // access is a register operation that is known to have taken effect.

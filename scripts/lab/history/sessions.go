@@ -191,7 +191,7 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 		case o.End < l.At || owner != l.Node:
 			continue
 		case first == nil && o.Begin > l.over():
-			return -1, "" // it did not ask while the node was lost
+			return -1, "" // the session sent nothing while the node was lost
 		case e.doorGone(o):
 			gone = true
 		case first == nil:
@@ -199,19 +199,19 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 		}
 		if first == nil {
 			if o.Outcome == OK {
-				return -1, "" // a lost door, back again, served it
+				return -1, "" // a lost door that had recovered served the session
 			}
 			continue
 		}
 		if gone || o.Outcome != OK && e.shakyBeside(l.Node, o.Begin, o.End) {
-			elsewhere += o.End - o.Begin // it may have moved to another faulty node
+			elsewhere += o.End - o.Begin // the session may have moved to another faulty node
 		}
 		if o.Outcome != OK {
 			continue
 		}
 		took = o.End - max(first.waiting(), l.At) - elsewhere
 		if e.shaky(o.Value, first.waiting(), o.End) {
-			limit *= 2 // its new node was faulty too, so allow a second failover
+			limit *= 2 // the session's new node was faulty too, so allow a second failover
 		}
 		if took > limit && !e.beyondTolerance(first.waiting(), o.End) {
 			why = fmt.Sprintf("session %s of %s (%s) was served again after %s: %s; then %s",

@@ -147,7 +147,7 @@ func (g *register) untrue(o *Op) string {
 	w := g.writeOf(2 * o.Revision)
 	switch tried := g.written[o.Value]; {
 	case w == nil && tried == nil && 2*o.Revision < g.firstWrite():
-		return "" // from before the run
+		return "" // the value was written before the run
 	case w == nil:
 		return fmt.Sprintf("%s: nobody made this row: %s", g.key, o)
 	case w.Value != o.Value:

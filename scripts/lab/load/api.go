@@ -62,9 +62,9 @@ func (a *apiClient) exchange(n Node, node int, method, path, body string, fields
 	return w.do(a.l.cut, method, w.request(method, path, body, fields...))
 }
 
-// outcome classifies an admin API response. Denials, invalid requests, failed preconditions, busy, and no_quorum without a note
-// that the command may still apply all guarantee that nothing happened. Every other error leaves the outcome unknown: closing can
-// occur after the command was sent, and behind occurs after it was applied.
+// outcome classifies an admin API response. Nothing has happened after a denial, an invalid request, a failed precondition, the code
+// "busy", or the code "no_quorum" without MaybeDone. Every other error leaves the outcome unknown. For example, "closing" can occur after
+// the command was sent, and "behind" occurs after it was applied.
 func outcome(a answer, err error) (history.Outcome, string) {
 	switch {
 	case errors.Is(err, errNotSent):
@@ -178,8 +178,8 @@ const (
 type route struct {
 	nodes, home int
 	at          int
-	away        time.Duration // when it left home
-	fails       int           // in a row
+	away        time.Duration // when the client left its home node
+	fails       int           // consecutive failed attempts
 }
 
 func newRoute(nodes, home int) route {

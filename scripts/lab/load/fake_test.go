@@ -32,22 +32,22 @@ type fakeCluster struct {
 	tasks    map[string]api.TaskSpec
 	paused   bool
 	runs     []api.Occurrence
-	sessions map[string]int // owner by the door's cookie
+	sessions map[string]int // the index of each session's owner, by the door's cookie
 	files    map[string]fakeFile
 	uploads  map[string]string // by content
 	nodes    []*fakeNode
 	next     int
 	host     *memnet.Host // has all servers and clients
 
-	forget   bool // seeded: an acknowledged write is not kept
-	swapAll  bool // seeded: If-Match is not looked at
-	unmarked bool // seeded: stale responses have no label
-	twice    bool // seeded: a run starts its attempt twice
-	wander   bool // seeded: sessions move for no reason
-	lose     bool // seeded: an acknowledged publication is not kept
-	restore  bool // seeded: deleted files return to the folders
-	halves   bool // seeded: a file of a publication stays as it was
-	tear     bool // seeded: folders have half of each file
+	forget   bool // seeded bug: an acknowledged write is not kept
+	swapAll  bool // seeded bug: If-Match is ignored
+	unmarked bool // seeded bug: stale responses have no label
+	twice    bool // seeded bug: a run starts its attempt twice
+	wander   bool // seeded bug: sessions move for no reason
+	lose     bool // seeded bug: an acknowledged publication is not kept
+	restore  bool // seeded bug: deleted files return to the folders
+	halves   bool // seeded bug: one file of a publication is not updated
+	tear     bool // seeded bug: folders have half of each file
 }
 
 type fakeNode struct {
@@ -56,7 +56,7 @@ type fakeNode struct {
 	n                 int
 	api, door, engine string // host:port
 	reloader          http.Handler
-	users             *listener // of the door
+	users             *listener // the door's listener
 	folder            string
 	dead              bool
 }

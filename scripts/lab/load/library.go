@@ -125,7 +125,7 @@ func (a *apiClient) keepPublishing() {
 			op.Revision = p.At
 		}
 		a.l.record(op)
-		if !a.again(op.Outcome == history.OK || got.status == http.StatusNotFound) { // there was nothing to delete
+		if !a.again(op.Outcome == history.OK || got.status == http.StatusNotFound) { // 404 means that there was nothing to delete
 			return
 		}
 	}

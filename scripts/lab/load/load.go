@@ -78,14 +78,14 @@ type Pace struct {
 	Setting  time.Duration // between two operations of a writer, comparer or reader: 40 ms
 	Session  time.Duration // between two requests of a session: 2 s
 	Message  time.Duration // between two messages on a WebSocket: 1 s
-	Run      time.Duration // between two runs of a task by hand: 5 s
-	Every    time.Duration // of the tasks' schedule: 2 s
-	Count    time.Duration // between two looks at an engine's counters: 250 ms
+	Run      time.Duration // between two manual runs of a task: 5 s
+	Every    time.Duration // between two scheduled runs of a task: 2 s
+	Count    time.Duration // between two polls of an engine's counters: 250 ms
 	Publish  time.Duration // between two publications of one client: 200 ms
-	Folder   time.Duration // between two looks at a folder: 20 ms
-	Settle   time.Duration // for all nodes to show the same at the end: 30 s
-	Patience time.Duration // for one try at the admin API: 5 s
-	Wait     time.Duration // for one try at a door, which holds the sessions of a silent node: 40 s
+	Folder   time.Duration // between two reads of a folder: 20 ms
+	Settle   time.Duration // time limit for all nodes to agree at the end: 30 s
+	Patience time.Duration // timeout of one request to the admin API: 5 s
+	Wait     time.Duration // timeout of one request to a door, which may hold it while a node is silent: 40 s
 }
 
 func (p Pace) filled() Pace {
@@ -180,7 +180,7 @@ func (l *Load) start(ctx context.Context) error {
 // ready waits for the first acknowledgment of each kind and for all sessions.
 func (l *Load) ready(ctx context.Context) error {
 	opened := make(chan struct{})
-	go func() { // ends with the sessions at the latest
+	go func() { // this goroutine exits at the latest when the sessions stop
 		l.open.Wait()
 		close(opened)
 	}()

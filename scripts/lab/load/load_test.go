@@ -290,7 +290,7 @@ func TestClientsShareAsFewKeysAsPossible(t *testing.T) {
 	}
 }
 
-func TestRouteFailsOverBacksOffAndReturnsHome(t *testing.T) {
+func TestClientFailsOverBacksOffAndReturnsToItsHomeNode(t *testing.T) {
 	r := newRoute(3, 4)
 	if n := r.next(0); n != 1 {
 		t.Fatalf("first node = %d, want the home node 1", n)

@@ -24,7 +24,7 @@ type session struct {
 	l       *Load
 	id      int
 	rng     *rand.Rand
-	route   route // over doors
+	route   route // selects the door for each request
 	wires   []*wire
 	cookies map[string]string
 	owner   string // the node whose engine answered last

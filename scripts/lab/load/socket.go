@@ -23,7 +23,7 @@ type socket struct {
 	requests int64         // the engine's last request count for the session
 
 	messages chan []byte
-	broken   chan struct{} // closed: err says why
+	broken   chan struct{} // closed when the connection breaks; err then holds the reason
 	err      error
 }
 

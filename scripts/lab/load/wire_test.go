@@ -53,7 +53,9 @@ func recorded(t *testing.T, l *Load, path string) []history.Op {
 }
 
 // If a write's response shows another client's value, it is recorded as both a write and a read.
-func TestOvertakenWriteIsAlsoRecordedAsRead(t *testing.T) { synctest.Test(t, testOvertakenWrite) }
+func TestWriteWhoseResponseShowsALaterValueIsAlsoRecordedAsRead(t *testing.T) {
+	synctest.Test(t, testOvertakenWrite)
+}
 
 func testOvertakenWrite(t *testing.T) {
 	var sent []string

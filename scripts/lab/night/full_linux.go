@@ -145,7 +145,7 @@ func stuff(ctx context.Context, n *world.Node, task string) {
 	}
 }
 
-// caughtUp waits until n has reached the current index of than.
+// caughtUp waits until node n has reached the Raft index that the other node has now.
 func (s *rehearsal) caughtUp(ctx context.Context, n, than *world.Node) error {
 	want, err := s.indexOf(ctx, than)
 	if err != nil {

@@ -37,13 +37,13 @@ const (
 	finalWithin = 90 * time.Second
 	stopWithin  = time.Minute
 	leakWithin  = 10 * time.Second
-	giveUp      = 3 * time.Second // for clients of a cluster that is lost
+	giveUp      = 3 * time.Second // how long to wait for the clients of a lost cluster to stop
 )
 
 // The session load that runs in addition to the ledger's writers.
 const (
 	sessions = 40
-	knockers = 10 // sessions whose cookies are used again after the night
+	knockers = 10 // sessions whose cookies are used again after the incident
 )
 
 // rehearsal holds the cluster and the records for one incident. A single goroutine drives it.
@@ -56,7 +56,7 @@ type rehearsal struct {
 	dir      string // receives the history, the transcript and any saved logs
 	progress io.Writer
 
-	began    time.Time // the zero of the history's times
+	began    time.Time // the time from which the history's times are measured
 	rec      *history.Recorder
 	load     *load.Load
 	ledger   *writers

@@ -57,7 +57,7 @@ func (u Use) String() string {
 // Step is one fault, or two overlapping faults. The cluster is healthy before and after each step.
 type Step struct {
 	Uses []Use         `json:"uses"`
-	Rest time.Duration `json:"rest"` // after the healing
+	Rest time.Duration `json:"rest"` // the pause after the faults are healed
 }
 
 // Lasts returns the effective duration of the i-th fault, given that all faults of a step are healed together.

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestSameSeedSamePlan(t *testing.T) {
+func TestSameSeedGivesTheSamePlan(t *testing.T) {
 	for _, size := range Sizes() {
 		a, err := Make(7, size, Kinds(), 2, 0, false)
 		testkit.OK(t, err)
@@ -91,7 +91,7 @@ func TestPlanUsesEveryFaultBeforeRepeatingAny(t *testing.T) {
 	}
 }
 
-func TestChosenFaultsAreNotFiltered(t *testing.T) {
+func TestExplicitlyChosenFaultIsPlannedEvenIfTheSizeOmitsIt(t *testing.T) {
 	size, _ := SizeOf("smoke")
 	k, _ := KindOf("membership")
 	run, err := Make(1, size, []Kind{k}, 0, 5, true)

@@ -83,7 +83,7 @@ func (m *measurement) facts() []string {
 // Time limits for all sessions of a lost node to be served elsewhere.
 const (
 	goalOfMoves   = 2 * time.Second
-	goalOfSilence = 10*time.Second + goalOfMoves // the default of session.hold comes first
+	goalOfSilence = 10*time.Second + goalOfMoves // doors first wait for session.hold, which defaults to 10 s
 )
 
 func (m *measurement) goals() []report.Goal {

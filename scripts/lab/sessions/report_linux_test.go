@@ -18,7 +18,7 @@ func TestLateFailedOrDisturbedSessionsMissTheirGoals(t *testing.T) {
 	}
 	for name, tc := range map[string]struct {
 		m      *measurement
-		missed []string // ends of names
+		missed []string // suffixes of the names of the missed goals
 	}{
 		"all is well":       {with(func(*history.Moved) {}), nil},
 		"the last is late":  {with(func(m *history.Moved) { m.Elsewhere = append(m.Elsewhere, 2001*time.Millisecond) }), []string{"elsewhere"}},

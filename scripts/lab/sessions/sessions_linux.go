@@ -33,8 +33,8 @@ func losses() []string { return []string{killed, silent, stopped, noQuorum} }
 type options struct {
 	trial.Run
 	sessions int
-	every    time.Duration // between two requests of a session, and two messages
-	stretch  time.Duration // without a quorum
+	every    time.Duration // interval between a session's requests or messages
+	stretch  time.Duration // how long the last node runs without a quorum
 	losses   []string
 }
 

@@ -192,8 +192,8 @@ func (n *Node) Leave(ctx context.Context) error {
 
 // Log messages of the agent that the laboratory looks for.
 const (
-	Leads = "this node is the central node now"  // Term: the one that it leads
-	Gone  = "the central node's process is gone" // Term: the one that it had led
+	Leads = "this node is the central node now"  // Line.Term is the term that the node now leads
+	Gone  = "the central node's process is gone" // Line.Term is the term that the lost central node led
 	Stops = "agent stops"
 )
 

@@ -50,7 +50,7 @@ func runs(pid int) bool {
 func everyName() []string {
 	var out []string
 	for _, dir := range []string{os.TempDir(), "/run/netns", cgroupOne, cgroupTwo} {
-		entries, _ := os.ReadDir(dir) // what is not there holds nothing of ours
+		entries, _ := os.ReadDir(dir) // a missing directory has no leftovers
 		for _, e := range entries {
 			out = append(out, e.Name())
 		}
@@ -176,7 +176,7 @@ func sweep(ctx context.Context, pid int) ([]string, error) {
 	dirs, _ := filepath.Glob(filepath.Join(os.TempDir(), tag+"-*"))
 	for _, d := range dirs {
 		if len(mounts(tag)) > 0 {
-			break // never remove through a mount that stayed
+			break // never delete files while a file system is still mounted there
 		}
 		errs = errors.Join(errs, os.RemoveAll(d))
 	}

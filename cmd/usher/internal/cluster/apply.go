@@ -21,7 +21,7 @@ import (
 
 const (
 	maxSecretsFile = 5 << 20
-	applyTimeout   = 10 * time.Minute // replaces the default of --timeout, because each password takes a fifth of a second
+	applyTimeout   = 10 * time.Minute // replaces the default of --timeout, because hashing each password takes a fifth of a second
 )
 
 func exportCommand(p *command.Program) *cli.Command {
@@ -56,7 +56,8 @@ func applyCommand(p *command.Program) *cli.Command {
 	}
 }
 
-// WidenFlag returns the flag with which Apply's user consents to wider access. --yes cannot mean that, because every script needs it.
+// WidenFlag returns --widen, with which the user accepts changes that give more users access. --yes does not accept them, because every
+// script must pass --yes anyway.
 func WidenFlag() cli.Flag {
 	return command.BoolFlag("widen", "accept changes that widen access, which --yes alone refuses")
 }
@@ -92,7 +93,7 @@ func readSecrets(c *command.Call, path string) (map[string]string, error) {
 	if whole != nil {
 		err = yamlfile.Decode(whole, &secrets, "", time.UTC)
 	}
-	if fault, ok := errors.AsType[*yamlfile.Error](err); ok || len(secrets) == 0 { // The parser's own words may quote a secret.
+	if fault, ok := errors.AsType[*yamlfile.Error](err); ok || len(secrets) == 0 { // The parser's error message may quote a secret.
 		return nil, command.Failed("write each name once, and put the values in single quotation marks",
 			"%s: line %d: NAME: 'VALUE' is expected here", path, max(1, cmp.Or(fault, &yamlfile.Error{}).Line))
 	}
@@ -106,13 +107,13 @@ func readSecrets(c *command.Call, path string) (map[string]string, error) {
 // shortenedSecret returns the line of the first unquoted value that YAML does not take as it was typed, or 0. In a password, a tag
 // (!word), an anchor (&word) or a comment without a space (#word) is more likely to be part of the password.
 func shortenedSecret(file []byte, whole *yaml.Node) int {
-	text, _ := charset.Decode(file) // The file has been parsed, so neither call can fail.
+	text, _ := charset.Decode(file) // The file has already been parsed, so neither Decode nor Pairs can fail.
 	secrets, _ := yamlfile.Pairs(whole)
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
 	dropped := regexp.MustCompile(`^(&|![^!]|!$)|\s#\S`)
 	for _, s := range secrets {
 		v := s.Value
-		if v.Style != 0 && v.Style&yaml.TaggedStyle == 0 || v.Line > len(lines) { // It is quoted or a block, and has no tag.
+		if v.Style != 0 && v.Style&yaml.TaggedStyle == 0 || v.Line > len(lines) { // The value is quoted or a block, and has no tag.
 			continue
 		}
 		line := []rune(lines[v.Line-1])

@@ -63,7 +63,8 @@ func nodeDrain(c *command.Call) error {
 		if err == nil {
 			g.Show("%s %s, %s", n.Name, is, output.Duration(c.Now().Sub(began)))
 		}
-		if err == nil && !over && d.silent == 0 { // before the node knows of the drain, it could choose another of its own engines
+		// Sessions move only once the node knows of the drain. Until then, it could move them to another of its own engines.
+		if err == nil && !over && d.silent == 0 {
 			err = mover.moveAll(g)
 		}
 		return over, err
@@ -118,7 +119,7 @@ func doorText(c *api.Count) string {
 type drainProgress struct {
 	since   uint64     // revision of the drain
 	then    peer.State // the state that follows the drain; "" for none
-	silent  int        // consecutive polls without such a count
+	silent  int        // consecutive polls in which the node reported no such session count
 	overdue bool       // the deadline has passed: runs are no longer waited for
 }
 
@@ -132,7 +133,8 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	// The node itself ends the drain, by entering the requested state after its last session.
 	case n.Modified > d.since && d.then != "" && n.State == d.then:
 		return true, "is drained", nil
-	case n.State == peer.StateStandby && n.StateReason == fsm.ReasonDrained: // The replacement does not wait for the door.
+		// Another node has replaced this one. That happens even if this node's door is still in use.
+	case n.State == peer.StateStandby && n.StateReason == fsm.ReasonDrained:
 		if n.Count != nil {
 			d.silent = 0
 		}

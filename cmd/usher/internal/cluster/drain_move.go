@@ -50,7 +50,8 @@ func newSessionMover(c *command.Call) (*sessionMover, error) {
 	return &sessionMover{c: c, list: list, failed: map[string]int{}}, err
 }
 
-// moveAll tries to move each remaining session once. It reports those that it gives up on, for which the drain then waits.
+// moveAll tries to move each remaining session once. It reports the sessions that have failed to move too often. The drain then waits for
+// those sessions to end.
 func (m *sessionMover) moveAll(g *command.Progress) error {
 	if m == nil {
 		return nil

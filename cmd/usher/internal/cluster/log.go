@@ -27,11 +27,12 @@ type nodeLine struct {
 	api.LogLine
 }
 
-// logReader reads one node's log repeatedly. It continues by time, which works across restarts, in the archive and with older agents.
+// logReader reads one node's log repeatedly. Each request starts at the time of the last line received, which works across restarts, for
+// archived logs and with older agents.
 type logReader struct {
 	node   string
 	filter api.LogFilter
-	seen   map[string]int // the lines of the previous response
+	seen   map[string]int // how often each line occurred in the previous response
 	log    api.NodeLog
 	err    error
 	note   string // the last note that was printed
@@ -125,7 +126,8 @@ func (r *logReader) advance() (out []nodeLine) {
 			last = l.At
 		}
 	}
-	if len(seen) > 0 { // The archive of a node that has just failed is behind, and returns nothing.
+	// An empty response keeps r.seen. It can come from the archive of a node that has just failed, which lacks the newest lines.
+	if len(seen) > 0 {
 		r.seen = seen
 	} else if r.seen == nil {
 		last = cmp.Or(last, r.log.Archived)

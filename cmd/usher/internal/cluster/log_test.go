@@ -15,7 +15,8 @@ func TestFollowPrintsEachLineOnce(t *testing.T) {
 		all = append(all, api.LogLine{At: time.UnixMilli(int64(i / 3)), Message: string(message)})
 	}
 	r, got := new(logReader), ""
-	for _, n := range []int{0, 1, 2, 2, 3, 5, 2, 6, 6} { // The step back is the archive of a node that restarts.
+	// n is the number of available lines. It drops from 5 to 2 when the node restarts and its outdated archive is read instead.
+	for _, n := range []int{0, 1, 2, 2, 3, 5, 2, 6, 6} {
 		since, err := api.ParseSince(r.filter.Since, time.Time{})
 		testkit.OK(t, err)
 		r.log.Lines = slices.DeleteFunc(slices.Clone(all[:n]), func(l api.LogLine) bool { return !l.At.After(since) })

@@ -38,7 +38,7 @@ func statusRun(c *command.Call) error {
 	var nodes api.List[api.Node]
 	if c.CLI.String("output") == command.FormatTable {
 		list := c.API.Nodes
-		if s.Stale { // the quorum has just timed out, so do not wait for it again
+		if s.Stale { // the status request has just timed out waiting for a quorum, so do not wait again
 			list = command.AllowStale(list)
 		}
 		if nodes, err = command.ListAll(c, list); err != nil {

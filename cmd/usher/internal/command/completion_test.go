@@ -12,7 +12,7 @@ import (
 )
 
 // The tree is small, so that the golden files change with the scripts' logic and not with every new flag.
-func TestCompletionScriptsMatchGoldenFiles(t *testing.T) {
+func TestCompletionScriptsOfferSubcommandsAndFlags(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		var script strings.Builder
 		p := &Program{Stdout: &script, Tree: func() []*cli.Command {

@@ -66,7 +66,7 @@ func (p *Program) useHome(home string, problem error) {
 	p.DefaultConfig = ""
 }
 
-// CheckHome returns HomeErr if a node would rely on that directory, because its data directory is the default.
+// CheckHome returns HomeErr if the node would use the default data directory, which is under %ProgramData%\usher.
 func (p *Program) CheckHome(origins config.Origins) error {
 	if origins["data_dir"] != "" || p.Facts.UserNode {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-func TestUntrustedHomeIsNotUsed(t *testing.T) {
+func TestUntrustedProgramDataDirectoryIsNotUsed(t *testing.T) {
 	for problem, code := range map[error]int{fs.ErrPermission: ExitDenied, errors.New("it belongs to a user"): ExitPermanent} {
 		p := &Program{DefaultConfig: t.TempDir()}
 		p.useHome(t.TempDir(), problem)

@@ -67,7 +67,7 @@ const (
 func SystemProgram(signals <-chan os.Signal) *Program {
 	executable, err := os.Executable()
 	if err != nil {
-		executable = os.Args[0] // only the demo needs the path, and it reports a wrong one
+		executable = os.Args[0] // only the demo needs the path, and it reports an error if the path is wrong
 	}
 	configDir, _ := os.UserConfigDir()
 	cacheDir, _ := os.UserCacheDir()

@@ -99,7 +99,7 @@ func (d *demo) addApps(ctx context.Context, c *api.Client) error {
 			return command.Failed("correct the folder, or move it out of the directory", "upload %s: %w\n%s", folder, err, out)
 		}
 	}
-	// A folder that has only ignored files never appears, which must not keep the others from running.
+	// A folder that has only ignored files is never listed as an app. The time limit keeps such a folder from blocking the other apps.
 	limit := d.p.Now().Add(listTimeout)
 	return d.waitUntil(ctx, "waiting for the engines to find the apps", func(ctx context.Context) bool {
 		return d.p.Now().After(limit) || !slices.ContainsFunc(d.nodes, func(n *demoNode) bool { return !d.listsApps(ctx, n) })

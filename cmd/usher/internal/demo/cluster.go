@@ -53,7 +53,7 @@ type demo struct {
 
 	nodes      []*demoNode
 	engines    []*demoNode  // with apps: the processes of usher engine
-	claim      net.Listener // reserves the block of ports
+	claim      net.Listener // a listener that reserves the demo's block of ports
 	provider   *http.Server // nil without signIn
 	supervisor *supervisor
 	cluster    string
@@ -72,8 +72,8 @@ type demoNode struct {
 	door    int
 	api     int
 	cluster int
-	engine  int      // with apps
-	args    []string // of an engine; nil for an agent
+	engine  int      // the port of the node's engine; set only if the demo runs apps
+	args    []string // the arguments of an engine process; nil for an agent
 	logPath string
 	pid     int
 	ended   chan struct{} // closed when the process has ended
@@ -173,7 +173,7 @@ func (d *demo) launch(n *demoNode) error {
 	if err != nil {
 		return fmt.Errorf("open log of %s: %w", n.name, err)
 	}
-	defer log.Close() // the child has its own copy
+	defer log.Close() // the child process has its own descriptor for the log
 	cmd := exec.Command(d.p.Executable, d.args(n)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(EnvWithoutUsher(os.Environ()), "USHER_JOIN_TOKEN="+d.joinToken)
@@ -182,7 +182,7 @@ func (d *demo) launch(n *demoNode) error {
 		return command.Failed("check that this executable still exists, because the demo runs it again", "start %s: %w", n.name, err)
 	}
 	n.pid, n.ended = cmd.Process.Pid, make(chan struct{})
-	n.kill = func() { _ = cmd.Process.Kill() } // it may have ended meanwhile
+	n.kill = func() { _ = cmd.Process.Kill() } // the process may have exited already
 	d.wg.Go(func() {
 		n.err = cmd.Wait()
 		close(n.ended)

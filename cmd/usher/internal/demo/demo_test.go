@@ -39,8 +39,8 @@ func TestDemoClaimsOnlyFreeBlocksOfPorts(t *testing.T) {
 	if _, _, err := claimPorts(3, base); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", base+portClaim)) {
 		t.Errorf("claimPorts of a claimed block = %v, want a port in use", err)
 	}
-	// Any other demo on this machine may take the block that was just released. None uses the upper part of
-	// the block that this test still holds.
+	// Another demo on this machine may take the block that was just released. So the test continues with the upper part of the block that
+	// it still holds, which no demo uses.
 	next = base + 5*portsPerNode
 	ln, err := net.Listen("tcp", loopbackAddr(next+portsPerNode+portCluster))
 	testkit.OK(t, err)
@@ -76,7 +76,7 @@ func TestRemoveDeadDemosKeepsLiveAndUnrelatedDirectories(t *testing.T) {
 	}
 }
 
-// The newest demo that is ready is used; one that is starting only if there is no other.
+// A demo that is still starting is chosen only if no demo is ready.
 func TestDemoEnvPrefersTheNewestReadyDemo(t *testing.T) {
 	temp := commandtest.ShortTempDir(t)
 	put := func(name string, base int, age time.Duration, ready, lives bool) {
@@ -118,7 +118,7 @@ func TestDemoEnvPrefersTheNewestReadyDemo(t *testing.T) {
 	}
 }
 
-func TestDemoInstructionsMatchGoldenFiles(t *testing.T) {
+func TestDemoPrintsItsAddressesAndCommandsToTry(t *testing.T) {
 	for _, c := range []struct {
 		golden, dir, program string
 		signIn, windows      bool

@@ -79,7 +79,7 @@ func TestDemoCopiesItsProgramOnWindows(t *testing.T) {
 	}
 }
 
-func TestRemoveDemoFollowsOnlyItsOwnLink(t *testing.T) {
+func TestRemoveDemoKeepsTheTargetOfAnUnrelatedSymlink(t *testing.T) {
 	dir, other := t.TempDir(), commandtest.PutFile(t, filepath.Join(t.TempDir(), "thesis.txt"), "", 0o600)
 	testkit.OK(t, errors.Join(os.Symlink(filepath.Dir(other), filepath.Join(dir, demoBin)), removeDemo(dir)))
 	if _, err := os.Stat(other); err != nil {

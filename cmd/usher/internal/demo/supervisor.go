@@ -278,7 +278,7 @@ func (f *GuardClient) Close() {
 		_ = f.conn.SetWriteDeadline(time.Now().Add(guardTimeout))
 		_, err := f.conn.Write([]byte{'.'})
 		if err != nil && strings.HasPrefix(filepath.Base(f.dir), DirPrefix) {
-			_ = removeDemo(f.dir) // another agent that still writes there removes the rest
+			_ = removeDemo(f.dir) // if another agent still writes there, that agent removes the rest
 		}
 	default:
 		_ = f.conn.Close()

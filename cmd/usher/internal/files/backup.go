@@ -97,7 +97,8 @@ func libraryBackup(c *command.Call) error {
 	}
 	list.Missing = out.Missing
 	for _, path := range out.Missing {
-		if older, ok := to.Current(path); ok && to.Has(older) { // It may be the last copy of the file.
+		// The backup's older version may be the last copy of the file, so keep it.
+		if older, ok := to.Current(path); ok && to.Has(older) {
 			list.Files = append(list.Files, older)
 		}
 	}

@@ -237,13 +237,13 @@ type walker struct {
 	source, folder string
 	library        api.Library
 	spelled        map[string]string // the library's capitalization of each folder, by case-folded path
-	keepsGenerated bool              // the destination already has generated files, so they stay up to date
+	keepsGenerated bool              // the destination already has generated files, so the upload includes them
 
 	files         []localFile
 	seen          map[string]string // local file names, by case-folded library path
 	left          map[string]bool   // case-folded paths of skipped entries, which --delete must keep
 	links         []string
-	generated     []string // directories
+	generated     []string // generated directories that were skipped
 	journals      []string // side files of databases
 	ignored       []string
 	ignoredCounts map[string]int // number of ignored files for each pattern

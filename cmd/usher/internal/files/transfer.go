@@ -206,7 +206,9 @@ func sendFile(ctx context.Context, c *command.Call, library string, f *localFile
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if err := checkJournal(f.name); err != nil { // Check this first: a transaction that ends after the check changes the file.
+	// Check the journal before the modification time. A transaction that ends after this check changes the file, which the next check
+	// detects.
+	if err := checkJournal(f.name); err != nil {
 		return err
 	}
 	if now, statErr := file.Stat(); statErr == nil && !unchanged(f.info, now) {

@@ -177,7 +177,7 @@ func (m *serviceManager) next(t *testing.T) string {
 	}
 }
 
-func TestServiceManagerIsNotified(t *testing.T) {
+func TestSystemdIsToldOfReadinessAndStop(t *testing.T) {
 	m, f, run := newManager(t), commandtest.NewFixture(t), commandtest.NewAgent()
 	f.Vars["NOTIFY_SOCKET"] = m.conn.LocalAddr().String()
 	done := make(chan error, 1)
@@ -348,7 +348,7 @@ func TestGCTunerReturnsToDefaultAsTheHeapGrows(t *testing.T) {
 }
 
 // An agent that never responds must leave the doctor time for its own checks.
-func TestDoctorStopsWaitingForTheAgent(t *testing.T) {
+func TestDoctorStopsWaitingForAnAgentThatNeverResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, err := api.NewClient(api.ClientConfig{Address: "unix:/sock", Dial: func(context.Context, string, string) (net.Conn, error) {
 			ours, theirs := net.Pipe()

@@ -11,11 +11,11 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-// configReader returns a function that reads the configuration that a new start would have. file is what this start has read, if
-// anything. If that is missing, is a pipe, or has lost all its keys because it is being written, the defaults would remove all
-// engines, so it is an error instead. The function is not safe for concurrent use.
+// configReader returns a function that reads the configuration as a restart of the agent would. file is the configuration file that the
+// agent read at its start, or "". The function fails if that file is missing, is a pipe, or has lost all its keys because it is being
+// written. Using the defaults instead would remove all engines. The function is not safe for concurrent use.
 func (h *Host) configReader(c *cli.Context, file string) func() (config.Config, error) {
-	hadKeys := file != "" && !lacksKeys(file) // An agent that flags configure may well have a file with only comments.
+	hadKeys := file != "" && !lacksKeys(file) // An agent that is configured with flags may have a file with only comments.
 	return func() (config.Config, error) {
 		if file != "" {
 			info, err := os.Stat(file)

@@ -45,8 +45,8 @@ func (serviceNode) Init(context.Context, config.Config, string, func() time.Time
 	return setup.InitResult{}, command.Permanent("run usher init, then Start-Service usher", "a service cannot show a new recovery key")
 }
 
-// enterHome makes up for a service's lack of standard error: it saves panics, and errors that prevent the log from being configured.
-// If that fails, the event log still records the exit.
+// enterHome changes to the service's home directory. A service has no standard error, so enterHome also makes panics, and errors that
+// prevent the log from being configured, go to files. If that fails, the event log still records the exit.
 func (h *Host) enterHome(c *cli.Context) {
 	_ = os.Chdir(h.Facts.Home) // otherwise relative paths are in System32
 	path := h.Facts.ServiceLog()
@@ -80,7 +80,8 @@ func (h *Host) logWriters(d *command.Daemon, cfg config.Log, ring *logs.Ring) (t
 		}
 	}
 	if h.service != nil {
-		d.Stdout, asJSON = to, io.MultiWriter(ring, h.service.Errors) // As in systemd's journal, access records join the log.
+		// Access records go to the same destination as the log, as they do in systemd's journal.
+		d.Stdout, asJSON = to, io.MultiWriter(ring, h.service.Errors)
 	}
 	return to, asJSON, nil
 }

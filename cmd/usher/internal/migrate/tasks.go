@@ -59,7 +59,7 @@ func taskEngine(c *command.Call) (string, error) {
 	switch name, known := c.CLI.String("engine"), cmp.Or(strings.Join(names, ", "), "none"); {
 	case slices.Contains(names, name):
 		return name, nil
-	case name != "": // a second import would not correct the tasks
+	case name != "": // Reject an unknown name, because importing again would not correct the engine of existing tasks.
 		return "", command.Usage(next, "--engine: no engine is named %.64q (the cluster's engines: %s)", name, known)
 	case len(names) != 1:
 		return "", command.Usage(next, "--engine NAME is missing (the cluster's engines: %s)", known)

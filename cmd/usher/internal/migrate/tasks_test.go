@@ -26,8 +26,8 @@ func planChain(t *testing.T, existing []api.Task) ([]tasklist.Change, []tasklist
 	return tasklist.Convert(export.Tasks(commandtest.Now()), tasklist.Cluster{Tasks: existing, Engine: "sense", Now: commandtest.Now()})
 }
 
-// The cluster tests of the qliksense driver run the tasks in this golden file.
-func TestImportedTaskChainMatchesGoldenFile(t *testing.T) {
+// The cluster tests of the qliksense driver run the tasks in testdata/chain.yaml.
+func TestQlikSenseTaskChainConvertsToTheExpectedTaskFile(t *testing.T) {
 	file := taskspec.File{Tasks: map[string]api.TaskSpec{}}
 	changes, _ := planChain(t, nil)
 	for _, ch := range changes {

@@ -94,10 +94,11 @@ func (m *fakeWindows) firewall(_ context.Context, args ...string) error {
 
 func TestServiceCanBeInstalledUpgradedAndUninstalled(t *testing.T) {
 	m := newFakeWindows(t)
-	m.Vars["USHER_DOOR"] = ":1" // the service will not see this
+	m.Vars["USHER_DOOR"] = ":1" // the service does not inherit this variable, so the firewall rule must ignore it
 	m.expect(t, "install", 0, "<read home><write data><write logs><write libraries><register>", "--cluster-from", "!<start>",
 		"<add rule name=usher-door dir=in action=allow service=usher protocol=TCP localport=8080><stop>")
-	m.expect(t, "install --cluster-from 10.0.0.0/24,fd00::1", 0, // for usher join too, not only for the service
+	// The rule is not limited to the service, because usher join needs it too.
+	m.expect(t, "install --cluster-from 10.0.0.0/24,fd00::1", 0,
 		"<add rule name=usher-cluster dir=in action=allow protocol=TCP localport=14747 remoteip=10.0.0.0/24,fd00::1>")
 
 	m.put(t, "home/data/"+datadir.Certificate, "node")

@@ -118,7 +118,7 @@ func (s *status) control(sig os.Signal, agent chan os.Signal) {
 	case sig != syscall.SIGHUP:
 		s.enter(stopping)
 		agent <- sig
-	case len(agent) == 0: // leaves space for the stop signal
+	case len(agent) == 0: // forward SIGHUP only to an empty channel, so that a stop signal still fits
 		agent <- sig
 	}
 }
@@ -156,7 +156,9 @@ func (s *status) exited(code int, reason string) (restart bool) {
 	}
 	restart = s.state != stopping && code != command.ExitPermanent
 	if restart && s.state == starting {
-		s.enter(running) // Windows may not recover a service that has never run, but a missing address or busy port can be temporary.
+		// Report the service as running, because Windows may not restart one that has never run. The cause, such as a missing address or
+		// a busy port, can be temporary.
+		s.enter(running)
 	}
 	return restart
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 )
 
-// A script plays the agent and Windows. The trace has the changes of state, the events and the agent's signals.
+// Each case is a script of actions by the agent and by Windows. The expected trace lists the changes of state, the logged events and the
+// signals that the agent receives.
 func TestSuperviseReportsAgentStatesToWindows(t *testing.T) {
 	for name, c := range map[string]struct{ script, want string }{
 		"orderly stop":           {"READY=1 stop recv wait wait wait 0", "starting running event1 stopping terminated event2 exit0"},

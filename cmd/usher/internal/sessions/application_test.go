@@ -2,7 +2,7 @@ package sessions
 
 import "testing"
 
-func TestShowSaysThatTheStrategyOverridesTheScope(t *testing.T) {
+func TestApplicationShowNotesIfPlacementStrategyOverridesSessionScope(t *testing.T) {
 	for driver, want := range map[string]bool{"qlikview": true, "qliksense": false} {
 		settings := map[string]string{"session.scope": "browser", "placement.strategy": "loaded-document", "engine.driver": driver}
 		if got := overridden(settings, "session.scope"); (got != "") != want {

@@ -188,7 +188,7 @@ func restoreKinds(c *command.Call, s *snapshot.Snapshot, only []string) error {
 	wholeKinds := !strings.Contains(strings.Join(only, ""), "/")
 	err = cluster.Apply(c, api.ClusterApply{File: file, Secrets: secrets, KeepSecrets: true, Prune: wholeKinds})
 	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInvalid && strings.HasPrefix(p.Detail, "line ") {
-		_, p.Detail, _ = strings.Cut(p.Detail, ": ") // The user never sees the file.
+		_, p.Detail, _ = strings.Cut(p.Detail, ": ") // Drop the line number, because the user never sees the exported file.
 		p.Next = "nothing was changed; use --only to add what is missing, or to leave this out"
 	}
 	return err

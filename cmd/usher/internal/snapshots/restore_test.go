@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestRestoreOverKeepsProtectiveSettings(t *testing.T) {
+func TestRestoreOverKeepsCurrentAccessRestrictions(t *testing.T) {
 	then, err := fsm.New(fsm.Options{}).View().Preview(&fsm.InitCluster{
 		UUID: "1", Name: "prod",
 		Node:      fsm.Node{ID: "aaaaaaaaaaaaaaaa", Name: "bi-1", Class: "server", Weight: 100, FeatureLevel: fsm.FeatureLevel},

@@ -18,8 +18,9 @@ const (
 	never  = "false"
 )
 
-// isCentral stands for "this is Qlik Sense's central node" until translator.resolve replaces it. Rules for both kinds of nodes often
-// cancel out, and then the import need not know that machine. usher's own node.is_central means another node, which is elected.
+// isCentral stands for "this is Qlik Sense's central node" until translator.resolve replaces it. A rule for the central node and a rule
+// for all other nodes often cancel out, and then the import need not know which machine is central. usher's node.is_central cannot be
+// used instead, because it refers to usher's elected leader.
 const isCentral = "\x00central"
 
 // translator converts Qlik Sense rule conditions to usher's rule syntax.

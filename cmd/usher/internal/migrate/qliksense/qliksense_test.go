@@ -78,7 +78,7 @@ func carriedOut(s State, p Plan) State {
 }
 
 // The files in testdata are synthetic, and use the fields in the vendor's reference.
-func TestPlanMatchesGoldenFileAndIsIdempotent(t *testing.T) {
+func TestPlanConvertsProxiesAndRulesAndIsIdempotent(t *testing.T) {
 	for name, files := range map[string][]string{
 		"all": {"proxies.json", "rules.json", "services.json", "nodes.json"}, "rules": {"rules.json"}, "odd": {"odd.json"},
 	} {
@@ -195,7 +195,7 @@ func TestRuleConditionsAreTranslatedOrExplained(t *testing.T) {
 	}
 }
 
-func TestCentralNodeMustBeKnownOnlyIfItMatters(t *testing.T) {
+func TestQlikCentralNodeIsRequiredOnlyIfRulesDependOnIt(t *testing.T) {
 	const rim, central = `{"resourceFilter": "App_*", "rule": "node.isCentral=\"false\""}`, `{"resourceFilter": "*", "rule": "node.iscentral=\"true\""}`
 	for file, want := range map[string]string{
 		rim: "/qrs/servernodeconfiguration/full", rim + central: "every app on every node",

@@ -16,7 +16,7 @@ import (
 
 var importTime = time.Date(2030, 3, 1, 0, 0, 0, 0, time.UTC)
 
-// In the following entities, more holds JSON members that override the defaults.
+// In the functions below, the parameter more holds JSON members that override the defaults.
 
 func reloadTask(id string, more ...string) string {
 	return fmt.Sprintf(`{"id": %[1]q, "name": %[1]q, "enabled": true, "taskSessionTimeout": 1440, "app": {"id": "app"}%[2]s}`,
@@ -131,7 +131,7 @@ func TestQlikSenseTriggersAreConvertedOrListed(t *testing.T) {
 }
 
 // Disabling the rest of a chain in Qlik would stop it permanently if only Qlik starts its first task.
-func TestChainAfterAMissingTriggerStaysInQlik(t *testing.T) {
+func TestTaskChainStaysInQlikIfItsFirstTriggerIsNotImported(t *testing.T) {
 	chain := reloadTask("a") + reloadTask("b") + reloadTask("c") +
 		compositeEvent("b", eventRule(1, "a")) + compositeEvent("c", eventRule(1, "b"))
 	for enabled, want := range map[string]int{"true": 2, "false": 0} {

@@ -38,7 +38,7 @@ func read(t testing.TB, name string) []byte {
 }
 
 // All files in testdata are synthetic. The vendor's format is known only from an example.
-func TestPlanMatchesGoldenFileAndIsIdempotent(t *testing.T) {
+func TestPlanConvertsTheConfigurationAndIsIdempotent(t *testing.T) {
 	for _, tt := range []struct{ file, cluster string }{
 		{"cluster", ""}, {"odd", ""}, {"two", "PROD"}, {"two", "test ü"}, {"header", ""}, {"ntlm", ""},
 	} {

@@ -90,7 +90,7 @@ func TestQlikViewTriggersAreConvertedOrListed(t *testing.T) {
 	}
 }
 
-func TestTaskNeedsAnExternalTrigger(t *testing.T) {
+func TestTaskWithoutAUsableExternalTriggerNeedsAManualStep(t *testing.T) {
 	for triggers, want := range map[string]int{
 		"": 1, triggerXML("ExternalEvent"): 0, triggerXML("ExternalEvent", tag("Enabled", "false")): 1,
 		triggerXML("ExternalEvent", tag("Password", "canary")): 1,

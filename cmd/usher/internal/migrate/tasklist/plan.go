@@ -111,7 +111,7 @@ type entry struct {
 	existing      *api.Task // the result of an earlier import
 	name          string    // in usher
 	gap           string    // what must happen before usher sees all runs of this task; "" if nothing
-	started, done bool      // the progress of planning, which reveals cycles
+	started, done bool      // whether planning this task has begun and has finished; used to detect cycles
 }
 
 // Describe names the task in a manual step.
@@ -161,7 +161,8 @@ func (p *planner) plan(t *entry) {
 	}
 }
 
-// hasOtherCallers reports whether people or other systems may start the task in Qlik. If it has no trigger, nothing else does.
+// hasOtherCallers reports whether people or other systems may start the task in Qlik. It assumes so for a task without an enabled
+// trigger, because nothing else would start that task.
 func (t Task) hasOtherCallers() bool {
 	return !t.Disabled && (t.External || !slices.ContainsFunc(t.Triggers, func(g Trigger) bool { return !g.Disabled }))
 }
@@ -225,8 +226,8 @@ func (p *planner) withTriggers(t *entry, spec api.TaskSpec) api.TaskSpec {
 	return spec
 }
 
-// gapBefore returns the gap of a task that leads to an imported trigger and that is still started in Qlik, or "" if there is none. It
-// also lists the callers of such tasks.
+// gapBefore returns the first entry.gap among the tasks that g waits for, or "" if usher sees all of their runs. It also adds a manual
+// step for each of those tasks that people or other systems may start in Qlik.
 func (p *planner) gapBefore(g Trigger) (gap string) {
 	for _, e := range g.Events {
 		before := p.tasks[strings.ToLower(e.TaskID)]

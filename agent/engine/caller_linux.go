@@ -21,7 +21,8 @@ func FileOwner(name string) int {
 
 // isOtherUser reports whether a request comes from this machine, and from neither root nor the given user.
 func isOtherUser(r *http.Request, user int) bool {
-	local, _ := netip.ParseAddrPort(fmt.Sprint(r.Context().Value(http.LocalAddrContextKey))) // An invalid address has no socket.
+	// If parsing fails, findSocket simply finds no socket.
+	local, _ := netip.ParseAddrPort(fmt.Sprint(r.Context().Value(http.LocalAddrContextKey)))
 	remote, _ := netip.ParseAddrPort(r.RemoteAddr)
 	// A closed socket has no owner, and would seem to belong to root.
 	if owner, state := findSocket(remote, local); state == unix.BPF_TCP_ESTABLISHED {
@@ -40,7 +41,7 @@ func findSocket(own, peer netip.AddrPort) (owner int, state byte) {
 		return UnknownUser, 0
 	}
 	defer func() { _ = unix.Close(fd) }()
-	const size = unix.NLMSG_HDRLEN + 56 // and struct inet_diag_req_v2
+	const size = unix.NLMSG_HDRLEN + 56 // the netlink header, followed by struct inet_diag_req_v2
 	query := make([]byte, size)
 	binary.NativeEndian.PutUint32(query, size)
 	binary.NativeEndian.PutUint16(query[4:], unix.SOCK_DIAG_BY_FAMILY)
@@ -58,9 +59,10 @@ func findSocket(own, peer netip.AddrPort) (owner int, state byte) {
 		return UnknownUser, 0
 	}
 	reply := make([]byte, 1024)
-	n, _, _ := unix.Recvfrom(fd, reply, unix.MSG_DONTWAIT) // The kernel has replied during the write.
+	n, _, _ := unix.Recvfrom(fd, reply, unix.MSG_DONTWAIT) // There is no need to wait, because the kernel replies during the write.
 	all, _ := syscall.ParseNetlinkMessage(reply[:max(n, 0)])
-	if len(all) == 0 || all[0].Header.Type != unix.SOCK_DIAG_BY_FAMILY || len(all[0].Data) < 72 { // struct inet_diag_msg
+	// 72 is the size of struct inet_diag_msg.
+	if len(all) == 0 || all[0].Header.Type != unix.SOCK_DIAG_BY_FAMILY || len(all[0].Data) < 72 {
 		return UnknownUser, 0
 	}
 	return int(binary.NativeEndian.Uint32(all[0].Data[64:])), all[0].Data[1]

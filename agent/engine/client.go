@@ -116,7 +116,7 @@ func (e *Engine) requestHead(c request) ([]byte, error) {
 func readResponse(r io.Reader, c request) (response, error) {
 	limited := &io.LimitedReader{R: r, N: maxHead}
 	br := bufio.NewReader(limited)
-	for range 8 { // interim responses
+	for range 8 { // Skip a limited number of interim (1xx) responses.
 		res, err := http.ReadResponse(br, &http.Request{Method: c.method})
 		if err != nil {
 			if limited.N <= 0 {
@@ -129,10 +129,10 @@ func readResponse(r io.Reader, c request) (response, error) {
 		}
 		if c.progress != nil && res.StatusCode == http.StatusOK && mediaType(res.Header) == ProgressType {
 			limited.N = math.MaxInt64
-			return readStream(res.Body, c.progress) // closing the body would read it to the end
+			return readStream(res.Body, c.progress) // The body is not closed, because closing would read it to the end.
 		}
 		limit := cmp.Or(c.limit, maxBody)
-		limited.N = int64(limit + limit/16) // plus chunked framing
+		limited.N = int64(limit + limit/16) // Allow extra bytes for the framing of chunks.
 		return readBody(res, limited, limit)
 	}
 	return response{}, errors.New("more than 8 interim responses")

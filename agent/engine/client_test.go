@@ -160,7 +160,8 @@ func TestReadSecretAcceptsOnlyOnePrintableLine(t *testing.T) {
 			if (err == nil) != tc.ok || tc.ok && s != "0123456789abcdef" {
 				t.Errorf("ReadSecret = %q, %v; want the secret without its line break: %t", s, err, tc.ok)
 			}
-			// The temporary directory's name may contain these digits.
+			// The error must not contain the secret. The file's path is removed first, because it may contain the same digits by
+			// chance.
 			if err != nil && strings.Contains(strings.ReplaceAll(err.Error(), file, ""), "0123") {
 				t.Errorf("ReadSecret = %v, want an error without the secret", err)
 			}
@@ -206,7 +207,7 @@ func TestChangeNotificationsAreRetriedUnlessUnsupported(t *testing.T) {
 		change("a")
 		want([]string{"a"})
 		change(strings.Repeat("long", 100_000))
-		want(nil) // one notification without paths
+		want(nil) // The paths are too long for one request, so the notification lists none.
 
 		// A failed notification is merged with later changes.
 		status = http.StatusInternalServerError

@@ -167,7 +167,7 @@ func (e *Engine) Unload(ctx context.Context, document string) (busy bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	body, _ := json.Marshal(UnloadRequest{document}) // A string cannot fail.
+	body, _ := json.Marshal(UnloadRequest{document}) // Encoding a string cannot fail.
 	resp, err := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + "unload", body: body, secret: true})
 	return err == nil && resp.status == http.StatusConflict
 }

@@ -30,7 +30,8 @@ type ProductDriver interface {
 	CanReload() bool
 }
 
-// DriverQlikView has its own default probe and process, because the engine's port belongs to a web server that only passes the work on.
+// DriverQlikView has its own default probe and process name, because the engine's port belongs to a web server that only forwards
+// requests to QVS.exe.
 const (
 	qlikViewProbe   = "/QvAjaxZfc/QvsStatus.aspx 200"
 	qlikViewProcess = "QVS.exe"
@@ -76,7 +77,8 @@ type loadState struct {
 func (e *Engine) SetDriver(s DriverSettings) {
 	s.Driver = cmp.Or(s.Driver, DriverAuto)
 	if s.Driver != DriverMetrics {
-		s = DriverSettings{Driver: s.Driver, Cores: s.Cores} // the other settings must not count as a change
+		// Drop the metrics settings, so that changing them does not replace another kind of driver.
+		s = DriverSettings{Driver: s.Driver, Cores: s.Cores}
 	}
 	e.updateLoad(func(l *loadState) {
 		if e.cfg.Builtin || l.settings == s {
@@ -130,7 +132,7 @@ func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) error
 		pause = reportNotOfferedRetry
 	}
 	e.updateLoad(func(now *loadState) {
-		if now.driver == l.driver { // otherwise SetDriver has replaced it during the call
+		if now.driver == l.driver { // Discard the result if SetDriver has replaced the driver during the call.
 			now.called, now.nextCallAt = got, e.now().Add(pause)
 		}
 	})
@@ -164,7 +166,7 @@ func (l *loadState) combine(named bool) {
 	}
 	switch s := l.sampled; {
 	case !l.needsSamples():
-	case s.report != nil && l.report != nil: // keep the documents from the load call
+	case s.report != nil && l.report != nil: // Use the measured load, but keep the sessions and documents that the engine has reported.
 		r := *s.report
 		r.Sessions, r.Documents = l.report.Sessions, append([]DocumentReport{}, l.report.Documents...)
 		l.report = &r

@@ -146,7 +146,7 @@ func (s series) find(page string) (found []series, kind string, err error) {
 			name, declared, _ := strings.Cut(declaration, " ")
 			types[name] = declared
 		} else if strings.HasPrefix(line, s.name) && metricName.FindString(line) == s.name {
-			line, _, _ = strings.Cut(line, " # {") // an exemplar of OpenMetrics
+			line, _, _ = strings.Cut(line, " # {") // Remove an OpenMetrics exemplar.
 			lines.WriteString(line + "\n")
 		}
 	}
@@ -213,7 +213,7 @@ func (s series) selects(other series) bool {
 
 // LoadMetric selects the series whose sum is an engine's load.
 type LoadMetric struct {
-	series // its value is the sum at full load; per second for a counter
+	series // The series' value is the sum that means full load. For a counter, it is a rate per second.
 }
 
 // ParseLoadMetric reads "SELECTOR / FULL", such as `requests_in_flight{job="a"} / 200`.

@@ -109,7 +109,7 @@ func TestMetricsDriverRejectsHugeSlowOrRedirectedPages(t *testing.T) {
 	})
 }
 
-func TestDeadEnginesLoadReportIsDropped(t *testing.T) {
+func TestLoadReportIsDroppedWhenEngineDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		f.serve(body("text/plain", "busy 4\n"))

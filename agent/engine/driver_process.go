@@ -25,7 +25,7 @@ var errNotLocal = errors.New("the engine does not run on this machine; set engin
 type processDriver struct {
 	usherDriver
 	meter process.Meter
-	name  string // of the process that meter measures
+	name  string // name of the process that meter measures
 	load  average
 }
 

@@ -19,7 +19,7 @@ import (
 // oneProcess is a machine on which a single R process listens.
 type oneProcess struct {
 	hidden   bool
-	busyFrom atomic.Int64 // as a time.Duration since start; 0 is never
+	busyFrom atomic.Int64 // when the process becomes busy, as a time.Duration since start; 0 means never
 	busyFor  time.Duration
 	name     string // the process name that the meter searches for
 }
@@ -108,7 +108,7 @@ func TestDriverIsChosenBySettingAndEngineSupport(t *testing.T) {
 	}
 }
 
-// mentions reports whether text contains part, and is empty if part is.
+// mentions reports whether text contains part. If part is empty, text must be empty too.
 func mentions(text, part string) bool {
 	return strings.Contains(text, part) && (text == "") == (part == "")
 }

@@ -21,7 +21,7 @@ import (
 
 // Each script is a sequence of observations: G is a good probe, B a bad probe, R a refused connection and C an accepted one.
 func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
-	timing := DefaultTiming() // 3 bad, 2 good
+	timing := DefaultTiming() // Three bad probes make an engine unhealthy, and two good ones make it healthy.
 	tests := map[string]struct {
 		script string
 		want   peer.Health
@@ -98,7 +98,7 @@ func TestProbeEvaluatesResponseStatus(t *testing.T) {
 		}
 	})
 	crumbs := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		for range maxBody / 4 { // one-byte chunks: more framing than body
+		for range maxBody / 4 { // With one-byte chunks, the framing is larger than the body.
 			_, _ = io.WriteString(w, "x")
 			_ = http.NewResponseController(w).Flush()
 		}
@@ -255,7 +255,7 @@ func TestEngineIsDeadWhileItRefusesConnections(t *testing.T) {
 		defer run(t, e)()
 		wantHealth(t, e, peer.Healthy)
 		f.stop()
-		time.Sleep(2300 * time.Millisecond) // the next probe is enough
+		time.Sleep(2300 * time.Millisecond) // A single refused probe is enough to mark the engine as dead.
 		wantHealth(t, e, peer.Dead)
 		s := e.Status()
 		if want := s.Since.Add(5 * time.Second); !s.LostAt.Equal(want) {
@@ -377,7 +377,7 @@ func TestOneTimedOutProbeMarksEngineBlocked(t *testing.T) {
 	})
 }
 
-func TestKeysAreNilOnlyIfDocumentsAreUnknown(t *testing.T) {
+func TestReportDistinguishesUnknownDocumentsFromNoDocuments(t *testing.T) {
 	for driver, known := range map[string]bool{DriverUsher: true, DriverMetrics: false, DriverProcess: false} {
 		if keys := (&Report{Driver: driver}).Keys(1); (keys != nil) != known {
 			t.Errorf("Keys of driver %s without documents = %#v, want a list: %t", driver, keys, known)
@@ -416,7 +416,7 @@ func TestParseProbeAcceptsOnlyDocumentedSyntax(t *testing.T) {
 	}
 }
 
-func TestNamedProbeOverridesTheCommonProbe(t *testing.T) {
+func TestProbeForOneEngineOverridesProbeForAllEngines(t *testing.T) {
 	of, err := ParseProbes([]string{"/first", "a=tcp", "/all?x=y", "b=HEAD /b 200"}, []string{"a", "b", "c"})
 	testkit.OK(t, err)
 	for name, want := range map[string]string{"a": "", "b": "/b", "c": "/all?x=y"} {

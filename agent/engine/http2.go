@@ -87,7 +87,8 @@ func (l *link) dial(ctx context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if closed && !l.busy {
-			_ = l.far.SetReadDeadline(time.Unix(1, 0)) // This ends serve. Closing would lose a request that it has just read.
+			// The expired deadline ends serve. Closing the connection instead would lose a request that serve has just read.
+			_ = l.far.SetReadDeadline(time.Unix(1, 0))
 		}
 	})
 	return nil
@@ -123,7 +124,7 @@ func (l *link) relay(ctx context.Context, in *bufio.Reader) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	r = r.WithContext(ctx) // Reading the body's trailers changes the original.
+	r = r.WithContext(ctx) // Work on a copy, because reading the body's trailers modifies the original request.
 	body := newReplay(ctx, r.Body)
 	r.RequestURI, r.URL.Scheme, r.URL.Host, r.Close = "", l.scheme, r.Host, false
 	delete(r.Header, "Connection")
@@ -256,7 +257,8 @@ func unprocessed(err error) bool {
 	if reset, ok := errors.AsType[http2.StreamError](err); ok {
 		return reset.Code == http2.ErrCodeRefusedStream
 	}
-	// Neither net/http nor x/net/http2 has a type or an exported value for a stream above the last ID. A test pins the text.
+	// Neither net/http nor x/net/http2 exports an error for a stream whose ID is above the last one in a GOAWAY frame, so the text is
+	// compared. A test fails if it changes.
 	return err.Error() == "http2: Transport received Server's graceful shutdown GOAWAY"
 }
 
@@ -273,7 +275,7 @@ type replay struct {
 }
 
 // newReplay reads from src in a goroutine, so that an attempt can end while the client sends nothing. The goroutine ends when
-// src fails or ends, or after ctx.
+// src fails or ends, or when ctx ends.
 func newReplay(ctx context.Context, src io.Reader) *replay {
 	b := &replay{pieces: make(chan []byte)}
 	if src == http.NoBody {
@@ -324,7 +326,7 @@ func (r *replayReader) Read(p []byte) (int, error) {
 	defer b.mu.Unlock()
 	for len(r.rest) == 0 {
 		select {
-		case <-r.closed: // It must not take a piece from the next attempt.
+		case <-r.closed: // A closed reader must not consume data that the next attempt needs.
 			return 0, http.ErrBodyReadAfterClose
 		default:
 		}

@@ -292,7 +292,7 @@ func TestOnlyUnprocessedHTTP2RequestsAreResent(t *testing.T) {
 	}
 }
 
-// The next call may already be in flight.
+// When the GOAWAY arrives, the client may already have sent its next call.
 func TestGoAwayDuringCallDoesNotFailNextCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, stop := dialFrames(t, func(e frameEngine, f *http2.DataFrame) {

@@ -60,7 +60,7 @@ type DocumentReport struct {
 	Bytes int64  `json:"bytes"`
 
 	Processes int `json:"processes,omitempty"` // for engines that run each document in its own processes
-	Users     int `json:"users,omitempty"`     // of those processes
+	Users     int `json:"users,omitempty"`     // number of users of the document's processes
 }
 
 // Permille returns the load that the engine reports, from 0 to 1000, or -1 if it reports none. peer.EngineLoad uses the same form.

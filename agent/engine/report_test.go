@@ -61,7 +61,7 @@ func TestParseReportValidatesLoadAndDocuments(t *testing.T) {
 	}
 }
 
-func TestKeysPrefersTheLargestDocuments(t *testing.T) {
+func TestTruncatedListOfDocumentKeysKeepsTheLargestDocuments(t *testing.T) {
 	r := &Report{Documents: []DocumentReport{{Key: "a", Bytes: 1}, {Key: "b", Bytes: 9}, {Key: "c", Bytes: 5}}}
 	if diff := cmp.Diff([]string{"b", "c"}, r.Keys(2)); diff != "" {
 		t.Errorf("Keys(2) (-want +got):\n%s", diff)
@@ -112,7 +112,7 @@ func body(contentType, text string) http.Handler {
 	})
 }
 
-func TestLoadCallBacksOffIfUnsupportedOrFailing(t *testing.T) {
+func TestLoadReportRequestsBackOffIfUnsupportedOrFailing(t *testing.T) {
 	good := body("application/json; charset=utf-8", `{"version":1,"sessions":7}`)
 	tests := map[string]struct {
 		handler   http.Handler
@@ -156,7 +156,7 @@ func TestLoadCallBacksOffIfUnsupportedOrFailing(t *testing.T) {
 	}
 }
 
-func TestChangedSignalsOnlyNewOrRemovedReports(t *testing.T) {
+func TestStatusChangeIsSignaledOnlyIfLoadReportDiffersOrDisappears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var gone atomic.Bool
 		var n atomic.Int64

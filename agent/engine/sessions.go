@@ -36,7 +36,7 @@ type SessionState struct {
 
 const (
 	sessionsTimeout = 5 * time.Second
-	maxSessionPages = 1000 // in one poll
+	maxSessionPages = 1000 // limit on the pages that one poll fetches
 )
 
 // SessionStates calls each for the sessions that have changed since a cursor, with nil for a discarded state. It returns the next
@@ -90,7 +90,7 @@ func parseSessionsResponse(resp response, withSecret bool) (page SessionsPage, e
 		return page, fmt.Errorf(`the response is longer than %d bytes: list fewer sessions, and set "more"`, MaxSessionsPage)
 	case json.Unmarshal(resp.body, &page) != nil:
 		return page, errors.New(`the response is not valid JSON with a string "cursor" and a list "sessions"`)
-	case page.Cursor == "" && page.Sessions == nil: // a catch-all response
+	case page.Cursor == "" && page.Sessions == nil: // Some engines respond to every path with unrelated JSON.
 		return page, errors.ErrUnsupported
 	case len(page.Cursor) > MaxCursor:
 		return page, fmt.Errorf("the cursor is longer than %d bytes", MaxCursor)
@@ -108,10 +108,12 @@ func (e *Engine) RestoreSession(ctx context.Context, id string, state []byte, h 
 	if err == nil && resp.status >= 500 {
 		err = fmt.Errorf("the engine returned status %d", resp.status)
 	}
-	return resp.status/100 == 2 && (len(resp.body) == 0 || mediaType(resp.header) != "text/html"), err // HTML is a catch-all page
+	// An HTML response comes from an engine that responds to every path with a page, so it is not an acceptance.
+	return resp.status/100 == 2 && (len(resp.body) == 0 || mediaType(resp.header) != "text/html"), err
 }
 
-// sessionsCall makes a call whose target follows "sessions". It hides the errors of the HTTP parser, which could quote a state.
+// sessionsCall makes a request to the path "sessions" followed by c.target. It hides the errors of the HTTP parser, which could quote a
+// session's state.
 func (e *Engine) sessionsCall(ctx context.Context, timeout time.Duration, c request) (response, error) {
 	if e.cfg.API.Off {
 		return response{}, errors.ErrUnsupported

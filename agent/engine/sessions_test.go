@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 )
 
-func TestSessionStatesParsesPagesAndNeverQuotesThem(t *testing.T) {
+func TestSessionListIsParsedAndErrorsNeverQuoteItsContent(t *testing.T) {
 	const ok = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n"
 	for response, want := range map[string]string{
 		ok + `{"cursor":"c","sessions":[{"id":"a","state":[1e400]},{"id":"b","state":null,"problem":"failed"}]}`: "a=[1e400] b=failed c <nil>",

@@ -112,7 +112,8 @@ type idleTimeoutBody struct {
 // Read implements io.Reader.
 func (w *idleTimeoutBody) Read(p []byte) (int, error) {
 	w.timer.Reset(idleTimeout)
-	n, err := w.ReadCloser.Read(p[:min(len(p), 64<<10)]) // A chunked body fills p, which takes too long on a slow link.
+	// A read from a chunked body returns only when p is full, so on a slow link a large p would cause an idle timeout.
+	n, err := w.ReadCloser.Read(p[:min(len(p), 64<<10)])
 	w.timer.Stop()
 	if err != nil && !errors.Is(err, io.EOF) && w.ctx.Err() != nil {
 		err = context.Cause(w.ctx)
@@ -131,7 +132,7 @@ func (w *idleTimeoutBody) Close() error {
 // readToEnd consumes what follows the last value of a response: at most a newline and the final chunk. net/http reuses a connection
 // only if the body was read to its end.
 func readToEnd(body io.Reader) {
-	_, _ = io.CopyN(io.Discard, body, 2) // a failure costs only the connection
+	_, _ = io.CopyN(io.Discard, body, 2) // A failure only keeps the connection from being reused.
 }
 
 // query sends a request and decodes the JSON response into out.

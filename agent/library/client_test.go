@@ -18,8 +18,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestClientReusesConnections sends the end of each chunked response after its last value. A client that stops reading at that value
-// loses the connection, and pays for a TLS handshake with every request.
+// In this test, the server sends the end of each chunked response a moment after its last JSON value. A client that stopped reading at
+// that value would lose the connection, and would need a TLS handshake for every request.
 func TestClientReusesConnections(t *testing.T) {
 	ids := make([]content.ID, 1)
 	for name, test := range map[string]struct {

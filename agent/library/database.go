@@ -7,7 +7,8 @@ import (
 	"github.com/ushercluster/usher/agent/library/folder"
 )
 
-// A database is published whole or not at all, so it waits while its journal holds changes. Package folder recognizes the journals.
+// A database file is incomplete while its journal holds changes, so it is not published during that time. Package folder recognizes the
+// journals.
 
 // withJournaled adds the databases in which only the journal has changed, so that they get a warning like other unpublished changes.
 // It also returns all databases that have a journal. changes must be sorted by path.

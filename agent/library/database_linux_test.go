@@ -75,7 +75,7 @@ func TestLeftoverJournalIsSetAsideWithItsDatabase(t *testing.T) {
 	}
 }
 
-func TestLostIndexDoesNotSeparateAJournalFromItsDatabase(t *testing.T) {
+func TestDatabaseAndJournalAreSetAsideTogetherAfterIndexLoss(t *testing.T) {
 	inBothModes(t, func(_ *testing.T, a, _ *machine) {
 		a.stop()
 		a.write("a.db", "half")
@@ -131,7 +131,7 @@ func TestDatabaseWithPendingJournalIsNotPublished(t *testing.T) {
 	}
 }
 
-func TestRunCannotPublishAnIncompleteDatabase(t *testing.T) {
+func TestTaskRunCannotPublishAnIncompleteDatabase(t *testing.T) {
 	for _, c := range []struct {
 		name, database, suffix string
 		agentStops             bool
@@ -190,11 +190,12 @@ func TestPublishedJournalIsDroppedWhenItsDatabaseChanges(t *testing.T) {
 	})
 }
 
-// busyWriter is a cluster in which a program writes to a.db during every copy that does not keep it out.
+// busyWriter is a fake cluster that simulates a program that writes to a.db whenever the file is copied without blocking writers.
 type busyWriter struct {
 	*cluster
-	m      *machine
-	closes atomic.Bool // otherwise it opens the file just before each copy, and keeps it open until the end
+	m *machine
+	// If closes is set, the program keeps a.db closed between writes. Otherwise it holds the file open throughout each copy.
+	closes atomic.Bool
 	copies atomic.Int32
 	file   *os.File
 }
@@ -212,7 +213,7 @@ func (w *busyWriter) View() fsm.View {
 	return w.cluster.View()
 }
 
-func TestBusyFileIsCopiedWithBackoffAndThenPublished(t *testing.T) {
+func TestConstantlyChangingFileIsCopiedWithBackoffAndPublishedOnceClosed(t *testing.T) {
 	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		w := &busyWriter{cluster: a.c, m: a}
 		a.stop()
@@ -238,7 +239,8 @@ func TestUnpublishedCopiesDoNotPileUp(t *testing.T) {
 			withSharedFolders(t, nil, func(t *testing.T, a, _ *machine) {
 				spec.Name, spec.Mode, spec.Copies = "documents", fsm.ModeFolder, 3
 				a.c.mustApply(&spec)
-				most, last := 0, 0 // The sweep that a copy causes may also remove that copy.
+				// These count the copies on the disk. The last count may be 0, because a copy triggers a sweep that may remove it.
+				most, last := 0, 0
 				for i := range 20 {
 					a.write("busy", strings.Repeat("row ", i+1))
 					sleepAndSettle(2 * time.Second)

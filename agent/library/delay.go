@@ -92,7 +92,7 @@ func (r *replica) blocked(f *folder.Folder, file folder.File) bool {
 	return !r.isWritten(file.Path, nil) && f.Blocks(file, disk)
 }
 
-// withoutDelayed removes the versions of delayed publications from batch, and schedules their retry.
+// withoutDelayed removes from batch the versions that belong to delayed publications, and schedules a retry for them.
 func (r *replica) withoutDelayed(batch []folder.File) []folder.File {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -77,7 +77,7 @@ func TestOpenFileDelaysItsWholePublication(t *testing.T) {
 				if s, err := w.Status(c.library().ID()); err != nil || s.Problem != "" || !slices.Equal(s.Open, []string{"f"}) {
 					t.Errorf("Status = %+v, %v; want no problem, and f as open", s, err)
 				}
-				a.stop() // The content must not have to be downloaded again.
+				a.stop() // With the publisher stopped, the other node must use the content that it has already downloaded.
 				w.unlock("f")
 				w.wantFiles(change...)
 				if r := report(); r.Problem != "" || r.Missing != 0 {
@@ -88,7 +88,7 @@ func TestOpenFileDelaysItsWholePublication(t *testing.T) {
 	}
 }
 
-func TestOpenFileDelaySurvivesRestartsAndOtherChanges(t *testing.T) {
+func TestPublicationStaysDelayedByOpenFileAcrossRestartsAndNewerChanges(t *testing.T) {
 	for name, event := range map[string]func(a, w *machine){
 		"a restart":               func(_, w *machine) { w.stop(); w.start(w.c) },
 		"a newer version":         func(a, _ *machine) { a.change("f", "newer f") },
@@ -120,7 +120,7 @@ func TestOpenFileDelaysOtherFilesForALimitedTime(t *testing.T) {
 	})
 }
 
-func TestUnchangedOpenFileDelaysNothing(t *testing.T) {
+func TestOpenFileDoesNotDelayPublicationThatLeavesItUnchanged(t *testing.T) {
 	withOpenFile(t, func(t *testing.T, _ *cluster, a, w *machine) {
 		if out := a.change("f", "old f", "o", "new o"); len(out.Open) > 0 {
 			t.Errorf("Publish reports the open files %v, want none", out.Open)
@@ -129,7 +129,7 @@ func TestUnchangedOpenFileDelaysNothing(t *testing.T) {
 	})
 }
 
-func TestFileRecreatedInOtherCaseSurvivesDelayedDeletion(t *testing.T) {
+func TestDelayedDeletionSparesFileRecreatedInDifferentLetterCase(t *testing.T) {
 	withOpenFile(t, func(_ *testing.T, _ *cluster, a, w *machine) {
 		a.change("f", "new f", "o", "")
 		a.change("O", "new o")

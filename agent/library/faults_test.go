@@ -23,7 +23,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// One corrupt file does not block the others, and that a stalled download is aborted and later resumed where it stopped.
+// The test checks that one corrupt file does not block the others, and that a stalled download is aborted and later resumed where it
+// stopped.
 func TestDownloadSurvivesCorruptFilesAndStalls(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -126,9 +127,9 @@ func (oldState) Apply(ctx context.Context, _ fsm.Proposal) (fsm.Result, error) {
 	return fsm.Result{}, errors.New("no quorum")
 }
 
-// TestOutdatedStateDoesNotRevertFiles checks that a folder that lost its index keeps its files, although it cannot tell that the node's
+// The test checks that a folder that lost its index keeps its files, although it cannot tell that the node's
 // state is outdated.
-func TestOutdatedStateDoesNotRevertFiles(t *testing.T) {
+func TestOutdatedClusterStateDoesNotRevertFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
@@ -172,7 +173,7 @@ func TestOutdatedStateDoesNotRevertFiles(t *testing.T) {
 	})
 }
 
-// The rejection names the other node, and the retries do not flood the cluster.
+// The rejection must name the node that owns the original folder, and the retries must not flood the cluster with commands.
 func TestCloneOfAnotherNodesFolderIsRejected(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -193,7 +194,7 @@ func TestCloneOfAnotherNodesFolderIsRejected(t *testing.T) {
 	})
 }
 
-func TestEarlierConfirmationDoesNotAdoptAnUnmountedFolder(t *testing.T) {
+func TestUnmountedFolderIsRefusedDespiteEarlierOperatorConfirmation(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
@@ -357,7 +358,7 @@ func TestNewDiskDownloadsPastVersions(t *testing.T) {
 	})
 }
 
-// The slow tier uses the maximum for one publication.
+// In the slow test tier, the publication has the maximum number of files.
 func TestPublicationOfManyFilesIsReplicated(t *testing.T) {
 	files := testtier.Size(200, fsm.MaxPublished)
 	inBubble(t, func(t *testing.T) {
@@ -386,7 +387,7 @@ func TestPublicationOfManyFilesIsReplicated(t *testing.T) {
 	})
 }
 
-// In the slow tier, the file is much larger than the allowed growth of the heap.
+// In the slow test tier, the file is much larger than the amount by which the heap may grow.
 func TestLargeFileIsReplicatedInBoundedMemory(t *testing.T) {
 	size := testtier.Size[int64](8<<20, 300<<20)
 	inBubble(t, func(t *testing.T) {
@@ -443,7 +444,7 @@ func (l samplingReader) Read(p []byte) (int, error) {
 	return l.Reader.Read(p)
 }
 
-// The failure must neither block other files nor flood the cluster.
+// A file that cannot be installed must not block other files, and its retries must not flood the cluster with commands.
 func TestFailedInstallationIsReportedAndRetried(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

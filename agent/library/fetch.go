@@ -389,8 +389,8 @@ type batchSize struct {
 func (s *batchSize) add(f folder.File) (full bool) {
 	s.files++
 	s.bytes += f.Size
+	// Large files are downloaded in parallel too, so a batch is full by size only if it has a file for each connection.
 	return s.files == batchFiles || s.files >= connections && s.bytes >= batchTarget
-	// Even large files are downloaded in parallel, so the size alone does not fill a batch.
 }
 
 // nextBatch picks the missing versions to download next: those of documents in use if there are any, otherwise the first ones. It

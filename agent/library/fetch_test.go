@@ -68,7 +68,8 @@ func TestNewDiskInstallsDocumentsInUseFirst(t *testing.T) {
 	})
 }
 
-// Lost content is distinguished from content in transit, and is installed everywhere once it is uploaded again.
+// Content that no node has must be reported as lost, unlike content that is still being downloaded. Once it is uploaded again, every
+// node must install it.
 func TestLostContentIsReportedAndRepairedByUpload(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

@@ -35,7 +35,7 @@ type cluster struct {
 	mu   sync.Mutex
 	fsm  *fsm.FSM
 	seq  uint64
-	past [][]byte // all entries
+	past [][]byte // all log entries that have been applied
 }
 
 func idOfNode(i int) peer.ID { return peer.ID(strings.Repeat(string(rune('a'+i-1)), 16)) }

@@ -17,7 +17,7 @@ import (
 // follow applies the changes in v that the folder does not have yet.
 func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row *fsm.Library) error {
 	from := max(r.appliedRevision(), f.Complete())
-	if from < row.Restored { // The state was restored from a backup, so this folder may have versions that it lacks.
+	if from < row.Restored { // The cluster state was restored from a backup, so this folder may have versions that the state lacks.
 		// Back off: an attempt may change the state, which wakes the replica.
 		if r.loop.republish.backingOff() {
 			return r.loop.republish.err
@@ -32,7 +32,8 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		}
 		from = 0 // Files installed after the backup may be missing from the state.
 	}
-	// Deletions whose rows have been purged are not among the changes, so a folder that may have missed one is compared as a whole.
+	// The list of changes omits deletions whose rows have been purged. If the folder may have missed such a deletion, every file is
+	// compared with the state.
 	checkAll := from == 0 || from < row.Cleaned
 	if checkAll || row.Latest > from {
 		f.Decide(v.Revision())
@@ -256,7 +257,7 @@ func (r *replica) arrived() []folder.File {
 		if now.Before(until) {
 			continue
 		}
-		if r.ready[path] == 0 { // Otherwise it is already in the list.
+		if r.ready[path] == 0 { // If the path is in r.ready, it has already been added to ready.
 			ready = append(ready, path)
 		}
 		delete(r.retryAt, path)
@@ -330,7 +331,8 @@ func (r *replica) removeUnlisted(f *folder.Folder, v fsm.View) error {
 				forgotten = append(forgotten, file.Path)
 			default:
 				deletion := folder.File{Path: file.Path, Revision: v.Revision(), Deleted: true}
-				if row := v.FileInAnyCase(r.id, file.Path); row != nil { // This disk may have published the new spelling.
+				// The file was renamed to a different letter case, possibly on this disk.
+				if row := v.FileInAnyCase(r.id, file.Path); row != nil {
 					deletion.From, deletion.Revision = fileOf(row).From, fileOf(row).Revision
 				}
 				gone = append(gone, deletion)

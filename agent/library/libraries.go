@@ -59,7 +59,7 @@ type Libraries struct {
 
 	mu       sync.Mutex
 	replicas map[uint64]*replica // by library ID
-	adopt    map[uint64]bool     // folders that an operator confirmed
+	adopt    map[uint64]bool     // by library ID: an operator has confirmed that the refused folder may be used
 
 	memory sync.Mutex // held while Config.Memory is written
 	disks  map[uint64]folder.Disk
@@ -232,7 +232,7 @@ func (l *Libraries) startReplicas(ctx context.Context, v fsm.View, self *fsm.Nod
 
 // Carries reports whether node n should keep a replica of a library. It should if it has a folder configured for the library (own).
 // Otherwise it must be of class `server`, run an engine, and have one of the library's tags, if the library lists any.
-// Every node of that class has the archived logs, because only a replica can publish.
+// Every node of class `server` keeps a replica of the archived logs, because a node needs a replica to publish its own logs.
 func Carries(row *fsm.Library, n *fsm.Node, own bool) bool {
 	if row.Mode == fsm.ModeLogs {
 		return n.Class == peer.ClassServer
@@ -291,7 +291,7 @@ func (l *Libraries) Confirm(library string, putBack bool) error {
 		r.resolveMassDeletion(putBack)
 		return nil
 	}
-	if !putBack { // Set the flag only when asked to: it disables the check for an unmounted disk.
+	if !putBack { // Adopt the folder only if the operator asks for that, because adopting skips the check for an unmounted disk.
 		l.adopt[row.ID()] = true
 		r.notify()
 	}

@@ -166,7 +166,7 @@ func (m *model) operate(n *machine, is tree) {
 	at := func(p string) string { return filepath.Join(n.dir, p) }
 	save := func(p string, keepTime, replace bool) error {
 		m.saves++
-		text, to := fmt.Sprintf("save %04d", m.saves), at(p) // All have the same size.
+		text, to := fmt.Sprintf("save %04d", m.saves), at(p) // All saved texts have the same size.
 		if replace {
 			to = at("../temporary")
 		}
@@ -275,7 +275,8 @@ func (m *model) repair() (some bool) {
 			m.saves++
 			m.log = append(m.log, fmt.Sprintf("n%d: repair %s: %s", n.i, r.Path, r.Why))
 			if os.Rename(filepath.Join(n.dir, r.Path), filepath.Join(n.dir, fmt.Sprint("renamed", m.saves))) != nil {
-				_ = os.Remove(filepath.Join(n.dir, path.Dir(r.Path))) // an empty directory
+				// If the path cannot be renamed, it is the entry of an empty directory.
+				_ = os.Remove(filepath.Join(n.dir, path.Dir(r.Path)))
 			}
 		}
 		for _, a := range status.Aside {

@@ -13,10 +13,11 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// This file handles the files with one writer in a replica's folder. Package home decides which node may write them.
+// This file handles files with one writer: databases and other files that only their document's home node may change. Package home
+// decides which node that is.
 
 const (
-	writePause  = 2 * time.Second // without writes, after which an open file is published
+	writePause  = 2 * time.Second // how long the writes to an open file must pause before it is published
 	publishRate = 1 << 20         // bytes per second; every version is a whole copy, so large files are published less often
 )
 

@@ -142,7 +142,9 @@ func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.F
 	defer cancel()
 	if err := r.waitFor(wait, out.Revision); err != nil {
 		r.log.Warn().Err(err).Uint64("revision", out.Revision).Msg("a publication took effect but is not installed on this node yet")
-	} else { // From now on, the versions keep the content for as long as it is needed. After a failure, the caller may try again.
+	} else {
+		// The published versions now protect the content from sweeps. After a failure it stays protected, so that the caller can try
+		// again.
 		for _, w := range wants {
 			r.release(w.id)
 		}
@@ -335,7 +337,7 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 				p.open = append(p.open, OpenFile{x.node, x.line.Open})
 			}
 			switch {
-			case !x.ended: // only progress
+			case !x.ended: // This is only a progress report.
 			case x.err != nil:
 				open--
 				delete(progressOf, x.node)

@@ -44,7 +44,7 @@ type replica struct {
 
 	// runsMu is held for reading while versions are installed, and for writing while task runs begin and end. It is locked before mu.
 	runsMu sync.RWMutex
-	runs   map[uint64]*runFiles // by fence
+	runs   map[uint64]*runFiles // active task runs, by fencing token
 
 	reverting sync.Mutex // keeps Inspect from approving a file that revertForeign is about to replace; locked before mu
 
@@ -57,7 +57,7 @@ type replica struct {
 // guardedState is the part of a replica that replica.mu guards.
 type guardedState struct {
 	problemText    string                   // why the folder is not kept up to date
-	applied        uint64                   // last revision that was installed, apart from missing and heldForRuns
+	applied        uint64                   // revision up to which all versions are installed, except those in missing and heldForRuns
 	appliedChanged chan struct{}            // closed and replaced when applied changes
 	uploads        map[content.ID]time.Time // content that must not be swept, and since when: see protect
 	changes        changes
@@ -86,7 +86,7 @@ type loopState struct {
 
 	runsFolder   *folder.Folder // the folder that cleanUpRuns last checked, at runsAt
 	runsAt       time.Time
-	recheckUntil map[uint64]time.Time // when to stop rechecking each unfinished run, by fence
+	recheckUntil map[uint64]time.Time // when to stop rechecking the files of each unfinished run, by fencing token
 }
 
 // attempt is the result of the last try of an operation that proposes a command.
@@ -221,7 +221,8 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 			r.folder.Store(nil)
 			return nil, errors.Join(err, f.Close())
 		}
-		// rsync --delete and git clean do this. Let the program finish first: it may be removing the whole folder.
+		// A program such as rsync --delete or git clean has removed .usher. Let it finish before rebuilding, because it may be removing
+		// the whole folder.
 		select {
 		case <-time.After(retryEvery):
 		case <-ctx.Done():
@@ -277,7 +278,7 @@ func (r *replica) update(ctx context.Context) error {
 	r.shared.Store(row.Mode == fsm.ModeFolder)
 	if f.Unknown() {
 		r.setProblem(errSurvey) // While there is a problem, runs do not wait for this folder.
-		// An indexed journal would be removed as a stray file, without its database.
+		// Do not index an unpublished journal, because it would then be removed as a stray file and separated from its database.
 		matches := func(file folder.File) bool { return !f.IsJournal(file.Path) || v.File(r.id, file.Path) != nil }
 		if r.shared.Load() && f.Given() { // Index only files that match the state. The watcher publishes the rest as new.
 			matches = func(file folder.File) bool {
@@ -417,10 +418,10 @@ func (r *replica) report(ctx context.Context) error {
 	default:
 		return nil // The cluster has not registered this replica, or has rejected it.
 	}
-	// The numbers in warnings change with every file, which is not worth a command each time.
+	// The counts in warnings change with every file. Such a change alone is not worth sending a command each time.
 	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) &&
 		now.Sub(r.loop.statusAt) < overdue
-	// Most replicas of a large cluster briefly lack each new log file, which is not worth two commands from each of them.
+		// Most replicas of a large cluster briefly lack each new log file. Reporting that would cost two commands per replica and file.
 	lacksLogs := r.holdsLogs && is.Missing > 0 && now.Sub(r.loop.statusAt) < reportEvery
 	otherFolder := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder
 	urgent := otherFolder ||

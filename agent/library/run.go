@@ -324,8 +324,9 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 	return nil
 }
 
-// checkVisible fails if the run may have written files that the agent cannot see, because it would succeed without publishing
-// them. A place that the run's patterns match only through a wildcard counts if it has changed or holds files of the library.
+// checkVisible fails if the run may have written files that the agent cannot read, because the run would otherwise succeed without
+// publishing them. If a skipped path matches the run's patterns only through a wildcard, it is an error only if the path has changed
+// during the run or holds files of the library.
 func (p *runFiles) checkVisible(skipped folder.Skipped) error {
 	for _, path := range slices.Sorted(maps.Keys(skipped)) {
 		folded, place := fsm.FoldPath(path), folder.Skipped{path: skipped[path]}
@@ -355,7 +356,7 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, skipped
 	}
 	p.r.runsMu.RLock() // With the lock, another run's files are either still reserved or already installed.
 	defer p.r.runsMu.RUnlock()
-	untouched, err := p.f.Untouched(paths) // These differ only because a version was installed during the run.
+	untouched, err := p.f.Untouched(paths) // Untouched paths differ from p.before only because a version was installed during the run.
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -648,9 +649,9 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 	return p.finish(p.putOver, append(wrote, unindexedOutput...), last)
 }
 
-// unindexedOutput returns the unindexed files that the run may have created, judging by their modification times. They are not recorded,
-// so they will be set aside. In a shared folder, older files count too, because programs preserve times when they copy: every
-// publishable file was published before the run began, and these would otherwise be published now.
+// unindexedOutput returns the unindexed files that the run may have created, judging by their modification times. They have no record
+// in the index, so they will be set aside. In a shared folder it also returns files with older times, because programs preserve times
+// when they copy. Such files must come from the run, because users' files were published before it began.
 func (p *runFiles) unindexedOutput(there map[string]folder.Stat) ([]string, error) {
 	began, err := p.f.RunBegan(p.fence)
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 //	earlier run:  work -> Flush: its node's changes are published -> end
 //	later run:                                                       awaitEarlier: they are installed on its node -> work
 //
-// If a wait between the tasks of a chain times out, the run fails. Other runs wait briefly and then continue. A chain does so too in a
-// library that its tasks do not write to, because the changes there probably come from users or apps.
+// If a task of a chain times out in one of these waits, its run fails. Runs outside a chain wait briefly and then continue. So do the
+// runs of a chain in a library that its tasks do not write to, because the changes there probably come from users or apps.
 
 const (
 	chainPoll    = 50 * time.Millisecond
@@ -80,7 +80,7 @@ type watchedFolder struct {
 	r        *replica
 	f        *folder.Folder
 	began    time.Time
-	complete uint64 // the folder's Complete when the run began
+	complete uint64 // the result of Folder.Complete when the run began
 }
 
 // watchedFolders returns the shared folders whose watchers can publish what a run writes.
@@ -246,7 +246,7 @@ type earlierFile struct {
 	needed     bool // the run must not begin without it
 }
 
-// writtenBy returns a file's newest version that a run's node has published between the run's first claim and its end.
+// writtenBy returns the newest version of a file that the node of one of runs has published between that run's first claim and its end.
 func writtenBy(v fsm.View, row *fsm.File, runs []*fsm.Occurrence) (earlierFile, bool) {
 	for _, version := range row.Versions() {
 		for _, o := range runs {

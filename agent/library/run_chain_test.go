@@ -91,7 +91,7 @@ func TestRunWaitsForTheFilesOfEarlierRuns(t *testing.T) {
 func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
 	for name, test := range map[string]struct {
 		work func(a, b *machine)
-		want string // part of: the published text | note | error
+		want string // a substring of "PUBLISHED TEXT|NOTE|ERROR"
 	}{
 		"nothing": {func(_, _ *machine) {}, "old||<nil>"},
 		"written": {func(a, _ *machine) { a.write("f", "newer") }, "newer||<nil>"},
@@ -111,7 +111,7 @@ func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
 			a.c.t.Cleanup(func() { timer.Stop() })
 		}, `old|library documents: "busy" is not published: a program is still writing it|<nil>`},
 		"another node was first": {func(a, b *machine) {
-			a.write("f", "") // An empty file is published late.
+			a.write("f", "") // The watcher waits longer before it publishes an empty file, so the other node publishes first.
 			if _, err := b.publish("f", "newer"); err != nil {
 				a.c.t.Fatal(err)
 			}

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestDifferencesListsAddedChangedAndRemovedFiles(t *testing.T) {
+func TestComparingFolderScansFindsAddedChangedAndRemovedFiles(t *testing.T) {
 	before := map[string]folder.Stat{"same": {Size: 1}, "size": {Size: 1}, "time": {Size: 1}, "mode": {Size: 1}, "gone": {Size: 1}}
 	now := map[string]folder.Stat{
 		"same": {Size: 1}, "size": {Size: 2}, "time": {Size: 1, Changed: 1}, "mode": {Size: 1, Executable: true}, "new": {},
@@ -36,7 +36,7 @@ func TestUndeclaredWriteIsPermanentErrorUnlessRunsOverlap(t *testing.T) {
 	}
 }
 
-// Files created by an unfinished run are set aside, and that older files of other programs stay.
+// Files that an unfinished run has created must be set aside, and older files of other programs must stay.
 func TestRestartRevertsOnlyTheUnfinishedRunsFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)

@@ -54,7 +54,7 @@ type offerLine struct {
 	Files int    `json:"files,omitempty"` // files received so far
 	Bytes int64  `json:"bytes,omitempty"`
 	Disk  uint64 `json:"disk,omitempty"` // disk number, set once all files are stored
-	Open  string `json:"open,omitempty"` // with Disk: a file that another program holds open, which delays the publication
+	Open  string `json:"open,omitempty"` // set only with Disk: a file that another program holds open, which delays the publication
 	Error string `json:"error,omitempty"`
 }
 
@@ -208,7 +208,7 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	done, received := make(chan offerLine, 1), &progress{}
 	if len(o.Wanted) > 0 {
-		received = &c.fetched // The download may have to wait for another one, whose progress then applies.
+		received = &c.fetched // This download may have to wait for another one, so report the progress of all of the replica's downloads.
 	}
 	var keeping sync.WaitGroup
 	keeping.Go(func() {

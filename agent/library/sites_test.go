@@ -15,9 +15,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestRecipientsAreLocalReplicasAndOnePerSite(t *testing.T) {
+func TestPublicationIsOfferedToLocalReplicasAndOneReplicaPerOtherSite(t *testing.T) {
 	for _, c := range []struct {
-		sites  string // the first is the publisher's
+		sites  string // one letter per replica, naming its site; the first replica is the publisher
 		copies int
 		want   string
 	}{
@@ -76,14 +76,14 @@ func startSites(c *cluster, layout string, rtt, perByte time.Duration) (all []*m
 	return all, crossed
 }
 
-func TestFilesCrossToEachSiteOnce(t *testing.T) {
+func TestFilesAreTransferredToEachOtherSiteOnlyOnce(t *testing.T) {
 	large, small := strings.Repeat("l", smallFile+1), strings.Repeat("s", smallFile/4)
 	size := float64(len(large) + 2*len(small))
 	has := func(m *machine, path string) bool { _, err := os.Stat(filepath.Join(m.dir, path)); return err == nil }
 	for _, tc := range []struct {
 		name    string
 		perByte time.Duration
-		down    []int // during the publication
+		down    []int // the nodes that are down during the publication
 		returns bool
 		disks   int
 	}{
@@ -114,7 +114,7 @@ func TestFilesCrossToEachSiteOnce(t *testing.T) {
 					for _, m := range all {
 						c.eventually(3*time.Minute, "files", func() bool { return has(m, "large") && has(m, "one") && has(m, "two") })
 					}
-					// An interrupted batch repeats one small file.
+					// The upper limit is above 2, because one small file is sent again if its batch is interrupted.
 					if times := float64(crossed.Load()) / size; times < 2 || times > 2.3 {
 						t.Errorf("the files crossed between sites %.2f times, want once for each of two sites", times)
 					}

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestCleanedVersionsAreRemovedFromDisk(t *testing.T) {
+func TestVersionsDroppedFromHistoryAreRemovedFromDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)

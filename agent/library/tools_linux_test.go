@@ -184,7 +184,7 @@ func TestRejectedRenameKeepsFilesOnOtherNodes(t *testing.T) {
 	}
 }
 
-func TestRejectedFileIsPublishedOnceItsNameIsFree(t *testing.T) {
+func TestRejectedFileIsPublishedOnceItsNameNoLongerConflicts(t *testing.T) {
 	withSharedFolders(t, []string{"Sales", "one"}, func(_ *testing.T, a, b *machine) {
 		a.write("sales", "two")
 		sleepAndSettle(4 * time.Minute)
@@ -194,7 +194,7 @@ func TestRejectedFileIsPublishedOnceItsNameIsFree(t *testing.T) {
 	})
 }
 
-func TestRenameIsOnePublication(t *testing.T) {
+func TestRenameIsPublishedAtomically(t *testing.T) {
 	for name, change := range map[string]func(a *machine){
 		"file":              func(a *machine) { a.move("Sales", "Report") },
 		"case of a file":    func(a *machine) { a.move("Sales", "sales") },
@@ -232,8 +232,8 @@ func TestMovingMostFilesNeedsNoConfirmation(t *testing.T) {
 	})
 }
 
-// The test replaces files with unrelated ones that have their inode numbers, as ext4 hands them out after rm -r. Renaming and
-// overwriting gives the same result on every file system. Only a net loss needs confirmation.
+// After rm -r, ext4 gives the freed inode numbers to new, unrelated files, which then look like renames. The test simulates that on any
+// file system by renaming the files and overwriting them. Confirmation is needed only if there are fewer new files than deleted ones.
 func TestReusedInodesDoNotHideAMassDeletion(t *testing.T) {
 	var files []string
 	for i := range manyGone {
@@ -350,7 +350,7 @@ func TestGrowingLogIsPublishedButGrowingDocumentWaits(t *testing.T) {
 	})
 }
 
-// TestFolderRecoversWhenItsMetadataIsRemoved deploys as rsync --delete and git clean do.
+// The test removes the .usher directory, as a deployment with rsync --delete or git clean does.
 func TestFolderRecoversWhenItsMetadataIsRemoved(t *testing.T) {
 	for _, removed := range []string{".usher", ".usher/library", ".usher/swap"} {
 		withSharedFolders(t, []string{"app", "v1", "old", "v1", "same", "v1"}, func(t *testing.T, a, b *machine) {
@@ -394,7 +394,8 @@ func TestFolderRecoversWhenItsMetadataIsReplaced(t *testing.T) {
 	}
 }
 
-// The test copies usher's files from another replica. cp overwrites them, while rsync and tar create new ones.
+// The test copies the files in .usher from another node's folder. cp overwrites the existing files in place, while rsync and tar create
+// new ones.
 func TestFolderRecoversFromAnotherNodesMetadata(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -433,8 +434,8 @@ func TestFolderRecoversFromAnotherNodesMetadata(t *testing.T) {
 	}
 }
 
-// TestFolderOfAnotherNodeIsNotRebuilt replaces the index of a folder that belongs to another node, as that node does if both share the
-// folder on a file system without locks.
+// The test removes the index of a folder that belongs to another node. The owner can cause that by replacing the index, if both nodes
+// share the folder on a file system without locks. The folder must keep the owner's marker and stay refused.
 func TestFolderOfAnotherNodeIsNotRebuilt(t *testing.T) {
 	withSharedFolders(t, []string{"a", "one"}, func(t *testing.T, a, b *machine) {
 		b.stop()
@@ -450,8 +451,8 @@ func TestFolderOfAnotherNodeIsNotRebuilt(t *testing.T) {
 	})
 }
 
-func TestWriterKeepsOneSecondCopyWithRecentDate(t *testing.T) {
-	began := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // in a bubble
+func TestSavedFileGetsExactlyOneSpareCopyWithCurrentDate(t *testing.T) {
+	began := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // the time at which a synctest bubble starts
 	withSharedFolders(t, []string{"a", "one"}, func(t *testing.T, a, _ *machine) {
 		sleepAndSettle(5 * time.Second)
 		past, err := filepath.Glob(a.at(".usher/past/*"))
@@ -506,7 +507,7 @@ func TestUnpublishedAndSetAsideFilesAreReported(t *testing.T) {
 	})
 }
 
-func TestOlderClusterGetsNoDirectoryEntriesOrWarnings(t *testing.T) {
+func TestEmptyDirectoriesAndWarningsStayLocalAtOlderFeatureLevel(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newClusterAt(t, 1, sharedLevel-1)
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
@@ -613,8 +614,8 @@ func TestCaseOnlyRenameDuringPublicationLosesNothing(t *testing.T) {
 	})
 }
 
-// TestDeletingDirectoryKeepsItsOtherCaseVariant deletes "test" next to "Test", which must leave "Test" alone.
-func TestDeletingDirectoryKeepsItsOtherCaseVariant(t *testing.T) {
+// TestDeletingDirectoryKeepsOneThatDiffersOnlyInLetterCase deletes "test" next to "Test", which must leave "Test" alone.
+func TestDeletingDirectoryKeepsOneThatDiffersOnlyInLetterCase(t *testing.T) {
 	withSharedFolders(t, []string{"Test/a", "one"}, func(t *testing.T, a, b *machine) {
 		a.write("test/a", "two")
 		sleepAndSettle(5 * time.Second)
@@ -625,7 +626,7 @@ func TestDeletingDirectoryKeepsItsOtherCaseVariant(t *testing.T) {
 	})
 }
 
-// TestIgnoredFileDoesNotResurrectDeletedDirectory deletes a directory in which another node has an ignored file. It must not return.
+// The test deletes a directory in which another node has an ignored file. The directory must not reappear on the node that deleted it.
 func TestIgnoredFileDoesNotResurrectDeletedDirectory(t *testing.T) {
 	withSharedFolders(t, []string{"project/a", "one"}, func(t *testing.T, a, b *machine) {
 		b.write("project/x.tmp", "mine")

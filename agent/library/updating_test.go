@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// A directory is listed from before its first file changes until its last file has arrived.
+// A directory is listed in .usher/updating from before its first file changes until its last file has arrived.
 func TestDirectoryIsMarkedWhileItIsUpdated(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const list = ".usher/updating"
@@ -52,7 +52,7 @@ func TestDirectoryIsMarkedWhileItIsUpdated(t *testing.T) {
 	})
 }
 
-func TestGeneratedDirectoriesAreNotPublishedUnlessAlreadyPresent(t *testing.T) {
+func TestGeneratedDirectoriesArePublishedOnlyIfLibraryAlreadyHasOne(t *testing.T) {
 	for existing, published := range map[string]bool{"old/app.py": false, "old/.venv/a": true} {
 		inBubble(t, func(t *testing.T) {
 			c := newCluster(t, 1)

@@ -28,7 +28,8 @@ const (
 	stableDeleted = 10 * time.Second // for a deletion, because many programs save by deleting and renaming
 	stableRenamed = 2 * time.Second  // for a rename, because editors move the old version away before they write the new one
 
-	maxUnstable = time.Minute // a file that keeps changing for this long is published when it is closed, and a log at once
+	// A file that keeps changing for this long is published as soon as it is closed. A log is then published even while it is open.
+	maxUnstable = time.Minute
 )
 
 // Bounds of the pause between two scans.
@@ -57,10 +58,10 @@ type pendingChange struct {
 	result
 	again   time.Time // when to retry
 	tries   int
-	tried   time.Time // when it was last refused
-	against uint64    // the library's latest publication before that attempt
-	group   int       // identifies its group in a batch
-	with    int       // size of its group when that was refused
+	tried   time.Time // when the library last refused the change
+	against uint64    // revision of the library's latest publication before the refused attempt
+	group   int       // identifies the change's group within a batch
+	with    int       // number of changes in its group when the group was refused
 
 	open     bool   // a program had it open for writing when that was last checked
 	badName  bool   // the library refuses its name
@@ -246,7 +247,7 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	w.noteScan(began)
 	w.showDenied(now)
 	busy, idle := pauses(scan.Took, scan.Notifies)
-	// Scan again soon if a change is pending, unless it is stuck: then that would only cost CPU time.
+	// Scan again soon if a change is pending. If the change is stuck, frequent scans would only waste CPU time.
 	for _, s := range w.seen {
 		stuck := s.idle || s.refused != "" ||
 			s.withheld != "" && now.Sub(s.since) >= overdue ||
@@ -357,8 +358,9 @@ func (r *replica) requestScan() {
 	}
 }
 
-// dropIgnoredDeletions ensures that a file that was deleted while it was ignored is not deleted everywhere once it is no longer ignored.
-// Its record loses its revision, which survives a restart, and the file is then installed again. It returns the other changes.
+// dropIgnoredDeletions ensures that a file that was deleted while it was ignored is not deleted on all nodes once it is no longer
+// ignored. It marks such a file durably by clearing the revision in its index record, and reinstalls the file when the ignore pattern
+// is removed. It returns the other changes.
 func (w *watcher) dropIgnoredDeletions(v fsm.View, all []folder.Change, ignored func(string) bool) ([]folder.Change, error) {
 	var dropped, back []string
 	all = slices.DeleteFunc(all, func(c folder.Change) bool {

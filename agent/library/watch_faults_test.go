@@ -44,7 +44,7 @@ func failedRun(t *testing.T, c *cluster, m *machine, writes string, during func(
 	run.Close(false)
 }
 
-func TestFailedRunsOutputStaysUnpublishedUntilReverted(t *testing.T) {
+func TestOutputOfFailedRunIsNotPublishedWhileItAwaitsRevert(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -64,8 +64,8 @@ func TestFailedRunsOutputStaysUnpublishedUntilReverted(t *testing.T) {
 	})
 }
 
-// Unpacking an archive gives files old timestamps.
-func TestInterruptedRunsBackdatedFilesAreNotPublished(t *testing.T) {
+// The files of the run have old timestamps, as they would if it had unpacked an archive.
+func TestBackdatedOutputOfInterruptedRunIsNotPublished(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -83,7 +83,7 @@ func TestInterruptedRunsBackdatedFilesAreNotPublished(t *testing.T) {
 	})
 }
 
-func TestLostAndFoundIsSkippedOnlyAsDirectory(t *testing.T) {
+func TestRegularFileNamedLostAndFoundDoesNotBreakRunCleanup(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
@@ -99,7 +99,7 @@ func TestLostAndFoundIsSkippedOnlyAsDirectory(t *testing.T) {
 	})
 }
 
-func TestUserSavesAfterAFailedRunAreKept(t *testing.T) {
+func TestFilesSavedByUsersAfterAFailedRunAreKept(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -121,7 +121,7 @@ func TestUserSavesAfterAFailedRunAreKept(t *testing.T) {
 	})
 }
 
-func TestUserSavesDuringAFailedRunAreSetAside(t *testing.T) {
+func TestFilesSavedByUsersDuringAFailedRunAreSetAside(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -142,7 +142,7 @@ func TestUserSavesDuringAFailedRunAreSetAside(t *testing.T) {
 	})
 }
 
-func TestUnpublishedDeletionDoesNotResurrectFileLater(t *testing.T) {
+func TestFileStaysDeletedAfterEarlierDeletionFailedAndWasUndone(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -211,7 +211,7 @@ func TestOpenFileIsNotPublishedWhileWriterPauses(t *testing.T) {
 	})
 }
 
-// Existing files need second copies, because users can now overwrite them.
+// When a library becomes a shared folder, its existing files need second copies, because users can now overwrite them.
 func TestSwitchToFolderModeKeepsExistingVersions(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -381,7 +381,7 @@ func (l *laggingState) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, e
 	return res, err
 }
 
-func TestSaveAfterALostResponseIsNoConflict(t *testing.T) {
+func TestSaveIsPublishedAlthoughResponseToPreviousPublicationWasLost(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
@@ -452,7 +452,7 @@ func TestRunDoesNotWaitForUnrelatedTransfer(t *testing.T) {
 	})
 }
 
-func TestChangeWithTooFewDisksBacksOffAndWarns(t *testing.T) {
+func TestPublishingBacksOffAndWarnsWhileTooFewDisksAreAvailable(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})

@@ -39,7 +39,7 @@ func TestNewVersionWaitsUntilLocalWriterCloses(t *testing.T) {
 	})
 }
 
-func TestOpenFileIsNotPublishedEvenWithoutLeases(t *testing.T) {
+func TestOpenFileIsNotPublishedEvenIfLinuxDeniesFileLeases(t *testing.T) {
 	withSharedFolders(t, []string{"dir/other", "one"}, func(t *testing.T, a, b *machine) {
 		a.stop()
 		a.deniesLeases = true

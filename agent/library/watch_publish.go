@@ -28,7 +28,7 @@ type result struct {
 // batch is a set of changes that are published together.
 type batch struct {
 	all     []*pendingChange
-	work    []pendingChange // copies of all, owned by the worker
+	work    []pendingChange // copies of the changes in the field all, owned by the worker
 	results []result
 	err     error
 }
@@ -246,7 +246,7 @@ func (w *watcher) take(p *proposal) (folder.File, error) {
 		w.r.release(old.Content)
 	}
 	take := w.f.Take
-	if p.wasted.copies > 0 { // Delay other programs only if the file cannot be copied otherwise.
+	if p.wasted.copies > 0 { // TakeBusy delays other programs, so use it only after a copy of this file has been wasted.
 		take = w.f.TakeBusy
 	}
 	file, err := take(w.ctx, p.Path, w.r.protect)
@@ -330,10 +330,10 @@ func (w *watcher) awaitRecorded(revision uint64) {
 func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
 	v := w.r.libs.cfg.Node.View()
 	row := v.LibraryByID(w.r.id)
-	if row == nil || row.Mode != fsm.ModeFolder { // The watch loop handles this.
+	if row == nil || row.Mode != fsm.ModeFolder { // The library is no longer a shared folder, which the watch loop will notice.
 		return nil
 	}
-	var units [][]proposal // groups, whose members are adjacent
+	var units [][]proposal // the proposals, split by group; the members of a group are adjacent in all
 	late := map[string]bool{}
 	for i, p := range all {
 		if i == 0 || p.group != all[i-1].group {
@@ -362,7 +362,7 @@ func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
 		if len(part) == 0 {
 			continue
 		}
-		if err := w.f.Propose(filesOf(part)); err != nil { // send has withdrawn them
+		if err := w.f.Propose(filesOf(part)); err != nil { // The failed call of send has withdrawn these proposals, so record them again.
 			return err
 		}
 		if err := w.send(part); err != nil {

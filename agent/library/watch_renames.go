@@ -31,11 +31,11 @@ type moveClue struct {
 func moveClues() []moveClue {
 	return []moveClue{
 		{key: func(s *pendingChange) moveKey { return moveKey{inode: s.lastStat().Inode} }},
-		// An earlier scan has paired them, and an editor has replaced the file since.
+		// Match by the earlier pairing, in case an editor has replaced the renamed file since the last scan.
 		{key: func(s *pendingChange) moveKey { return moveKey{name: cmp.Or(s.movedTo, s.Path)} }},
-		// The system has no inode numbers, or the file was moved by copying it.
+		// Match by size and time, in case the system has no inode numbers or the file was moved by copying it.
 		{key: (*pendingChange).stamp, weak: true},
-		// The file was replaced just before its directory got a name that the library refuses.
+		// Match by base name, in case the file was replaced just before its directory got a name that the library refuses.
 		{key: func(s *pendingChange) moveKey {
 			if !s.Gone && !s.badName {
 				return moveKey{}
@@ -157,7 +157,7 @@ func joinNames(sets unions, all []*pendingChange) {
 				for _, gone := range deletions {
 					sets.join(s, gone)
 				}
-				uses[old] = deletions[:1] // They are one set now.
+				uses[old] = deletions[:1] // These deletions are now in one set, so the first can stand for all of them.
 			}
 		}
 	}

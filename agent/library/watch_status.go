@@ -37,7 +37,7 @@ type changes struct {
 	unpublished tally // changes that are overdue or refused
 	err         error // why scanning or publishing fails
 	gone        *GoneError
-	lost        []string        // deletions that are not published
+	lost        []string        // paths of deleted files whose deletion is not published yet
 	confirmed   map[string]bool // deletions that an operator has confirmed
 	putBack     []string        // deleted files that an operator wants restored
 

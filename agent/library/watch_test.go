@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestChangeIsDueOnlyOnceItIsStable(t *testing.T) {
+func TestChangeIsReadyToPublishOnlyOnceItIsStable(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 	file := func(path string, size int64) folder.Change {
 		return folder.Change{Path: path, Stat: folder.Stat{Size: size, Changed: 1}}
@@ -81,7 +81,7 @@ func TestScanPausesGrowWithScanDuration(t *testing.T) {
 	}
 }
 
-func TestMakingSecondCopiesDoesNotRescanPerBatch(t *testing.T) {
+func TestSpareCopiesOfAllFilesAreMadeWithoutRescanningBetweenBatches(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
@@ -102,7 +102,7 @@ func TestMakingSecondCopiesDoesNotRescanPerBatch(t *testing.T) {
 			held = len(all)
 			return held > 0
 		})
-		if held != 310 { // Fake time passes between scans, but not while copying.
+		if held != 310 { // Fake time passes between scans but not during copying, so all copies must appear at the same moment.
 			t.Errorf("%d second copies were made before the next scan, want all 310", held)
 		}
 	})
@@ -199,7 +199,7 @@ func TestUserChangesInSharedFolderReachAllNodes(t *testing.T) {
 	})
 }
 
-func TestSaveDuringPublicationIsNoConflict(t *testing.T) {
+func TestSavingAgainDuringPublicationIsNotTreatedAsConflict(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		for i := range 20 {
@@ -231,7 +231,7 @@ func TestLoserOfConflictingSavesIsSetAside(t *testing.T) {
 	})
 }
 
-func TestChangesWhileStoppedArePublishedAtStart(t *testing.T) {
+func TestChangesMadeWhileAgentWasStoppedArePublishedAtStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -261,7 +261,7 @@ func TestChangesWhileStoppedArePublishedAtStart(t *testing.T) {
 	})
 }
 
-func TestMassDeletionIsConfirmedOrPutBack(t *testing.T) {
+func TestOperatorCanConfirmOrUndoMassDeletion(t *testing.T) {
 	for _, putBack := range []bool{false, true} {
 		t.Run(fmt.Sprint("put back ", putBack), func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -355,7 +355,7 @@ func TestExistingFilesOfAdoptedFolderArePublished(t *testing.T) {
 }
 
 // A failed run must revert only its own files.
-func TestRunAndUsersPublishIndependently(t *testing.T) {
+func TestTaskRunsAndUsersPublishTheirChangesIndependently(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]

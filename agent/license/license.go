@@ -65,7 +65,7 @@ func Parse(b []byte) (*File, error) {
 	if err := f.readRows(body); err != nil {
 		return nil, err
 	}
-	if len(f.Export()) > MaxBytes { // UTF-8 may take more than UTF-16
+	if len(f.Export()) > MaxBytes { // A UTF-16 file can grow when it is converted to UTF-8.
 		return nil, errTooLarge()
 	}
 	return f, nil
@@ -181,7 +181,7 @@ func joinRows(rows []row) string {
 // readRows fills Lines and Notes.
 func (f *File) readRows(rows []row) error {
 	var errs Errors
-	limit := 0 // the line of TIMELIMIT
+	limit := 0 // the line number of TIMELIMIT
 	for i, r := range rows {
 		if reason := textProblem(r.text); reason != "" {
 			errs = errs.with(r.number, "%s", reason)

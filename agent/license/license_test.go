@@ -50,7 +50,7 @@ func describe(b []byte) string {
 	return s.String()
 }
 
-func TestSampleLicensesMatchGoldenFiles(t *testing.T) {
+func TestSampleLicensesParseToTheirExpectedTermsAndNotes(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.lef")
 	if err != nil || len(files) < 4 {
 		t.Fatalf("Glob = %q, %v; want at least four sample licenses", files, err)
@@ -161,7 +161,7 @@ func TestValidityPeriodIncludesItsLastDay(t *testing.T) {
 	}
 }
 
-func TestLicenseEndsAtEarlierTimeLimitDate(t *testing.T) {
+func TestLicenseExpiresAtEarlierOfTheTwoDatesInTimeLimitLine(t *testing.T) {
 	for in, want := range map[string]string{
 		"A;1":                   "0001-01-01T00:00:00Z",
 		"TimeLimit; 2026-12-31": "2027-01-01T00:00:00Z",

@@ -97,7 +97,7 @@ func splitEnvelope(rows []row) (body, seal []row, err error) {
 	return rows[begin+1 : sign], rows[sign+1 : end], nil
 }
 
-// verifySignature verifies the signature of Text. Its line breaks may have changed.
+// verifySignature verifies the signature of f.Text. The signature may be split over any number of lines.
 func (f *File) verifySignature(seal []row) error {
 	if err := CheckPublic(seal[0].text); err != nil {
 		return Errors{}.with(seal[0].number, "%s", err)
@@ -172,7 +172,7 @@ func publicText(key ed25519.PrivateKey) string {
 	return publicPrefix + base64.RawURLEncoding.EncodeToString(key[ed25519.SeedSize:])
 }
 
-// keyBytes decodes a key; its errors continue a sentence about the key.
+// keyBytes decodes a key. Its errors have no subject, such as "must begin with ...", so that the caller can say which key is meant.
 func keyBytes(text, prefix string) ([]byte, error) {
 	rest, ok := strings.CutPrefix(text, prefix)
 	if !ok {

@@ -22,7 +22,7 @@ func signed(t testing.TB, lines string) string {
 const sample = "synthetic sample\nNUMBER_OF_CLUSTER_NODES;2\nNAMED_CALS;25\n"
 
 // The format must not change, because licenses that have been issued must stay valid.
-func TestSignedFormatMatchesGoldenFile(t *testing.T) {
+func TestFormatOfSignedLicensesIsUnchanged(t *testing.T) {
 	testkit.Golden(t, "testdata/signed.txt", signed(t, sample))
 }
 
@@ -125,7 +125,7 @@ func TestSignRejectsInvalidLinesAndKeys(t *testing.T) {
 	}
 }
 
-func TestNewKeySignsAndHasOneCanonicalText(t *testing.T) {
+func TestGeneratedKeySignsLicensesAndHasOnlyOneValidSpelling(t *testing.T) {
 	private, public, err := NewKey()
 	testkit.OK(t, err)
 	if got, err := PublicOf(private + "\n"); got != public || err != nil {
@@ -138,7 +138,7 @@ func TestNewKeySignsAndHasOneCanonicalText(t *testing.T) {
 	if err != nil || !bytes.Contains(b, []byte(public)) {
 		t.Errorf("Sign = %s, %v; want a license with the public key", b, err)
 	}
-	// One text for each key, because trusted keys are compared as text.
+	// Each key must have only one valid spelling, because trusted keys are compared as text.
 	for _, text := range []string{
 		"", private, public + "\n", " " + public, public + "=", public[:len(public)-1], strings.ToUpper(public),
 		publicPrefix + strings.Repeat("A", 42) + "B",

@@ -28,7 +28,7 @@ func kinds() []Kind { return []Kind{Nodes, Named, Document, Session, Usage, Toke
 
 // Term is a number that the license grants, for a time.
 type Term struct {
-	Tag   string // of its line
+	Tag   string // the tag of the line that grants the term
 	Kind  Kind
 	Count int       // for Nodes, AnyNumber means unlimited
 	From  time.Time // zero: no beginning

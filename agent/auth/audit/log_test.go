@@ -200,7 +200,7 @@ func TestLogKeepsToItsSizeAndAgeLimits(t *testing.T) {
 		if n := len(l.found(Query{User: "eve"})); n < 3 || n > 10 {
 			t.Errorf("Find returned %d records from a day limited to 1000 bytes, want 3 to 10", n)
 		}
-		l.wantFound([]string{"ada sales"}, Query{User: "ada"}) // The flood has not pushed this out.
+		l.wantFound([]string{"ada sales"}, Query{User: "ada"}) // The flood has not pushed out Ada's older record.
 		kept := len(l.found(Query{User: "eve"}))
 		time.Sleep(24 * time.Hour)
 		l.wantFound([]string{fmt.Sprint(" ", len(flood)-kept)[1:]}, Query{Kind: Lost})
@@ -208,7 +208,7 @@ func TestLogKeepsToItsSizeAndAgeLimits(t *testing.T) {
 			t.Errorf("on the next day the notice is %q, want none", *l.notice.Load())
 		}
 		time.Sleep(48 * time.Hour)
-		l.wantFound(nil, Query{User: "ada"}) // three days are over
+		l.wantFound(nil, Query{User: "ada"}) // Ada's record has expired after three days.
 		for range 10 {
 			time.Sleep(24 * time.Hour)
 			l.limit(90, size)

@@ -102,7 +102,7 @@ func TestOpenAcceptsOnlyIntactCookiesWithKnownKeys(t *testing.T) {
 // depend on every byte of this format.
 const released = "AgAAAAAAAAABdHdlbHZlIGJ5dGVzIUHpoaaGoECbR8TIwidhFH6sOxK1LZQKqyTVzOvESID_Bolu9ZbSEFV_8OspD6ETgj20lyDUau861F5sZWAf0w"
 
-func TestReleasedFormatIsUnchanged(t *testing.T) {
+func TestReleasedCookieFormatIsUnchanged(t *testing.T) {
 	s := testSealer(0, keyOne)
 	s.random = strings.NewReader("twelve bytes")
 	if text := seal(t, s, testToken()); text != released {
@@ -110,7 +110,7 @@ func TestReleasedFormatIsUnchanged(t *testing.T) {
 	}
 }
 
-func TestCookieNamesItsUserFromLevel11(t *testing.T) {
+func TestCookieIsBoundToItsUserFromFeatureLevel11(t *testing.T) {
 	ada, ben, in := UserOf([]byte("ada")), UserOf([]byte("ben")), testToken()
 	in.User = ada
 	for level, want := range map[uint32]User{10: 0, 11: 0xfdee430d40bd57df} {

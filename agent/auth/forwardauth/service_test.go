@@ -62,7 +62,7 @@ func TestServiceGetsForwardedHeadersButNoForgedOnes(t *testing.T) {
 	}
 }
 
-func TestResponseBecomesAUserARefusalOrAnError(t *testing.T) {
+func TestServiceResponseIsInterpretedAsUserRefusalOrError(t *testing.T) {
 	for name, c := range map[string]struct {
 		status int
 		header http.Header

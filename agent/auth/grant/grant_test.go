@@ -35,7 +35,7 @@ func in(groups ...string) func(string) bool {
 	return func(group string) bool { return slices.Contains(groups, group) }
 }
 
-func TestJudgeAllowsOnlyGrantedDocumentsAndPaths(t *testing.T) {
+func TestOnlyGrantedDocumentsAndPathsAreAllowed(t *testing.T) {
 	company := grantsOf("finance Finance* group:/Finance user:Ada", "public Public* anyone",
 		"all Wiki signed-in", "hook /hook anyone", "reports /reports/* group:audit")
 	for _, c := range []struct {
@@ -43,7 +43,7 @@ func TestJudgeAllowsOnlyGrantedDocumentsAndPaths(t *testing.T) {
 		grants          []*fsm.Grant
 		user, groups    string
 		path, documents string
-		want            string // the deciding grant, "-" for a path that was not granted, or the document
+		want            string // the allowing grant, or "-" if the path is denied, or the name of the denied document
 	}{
 		{"a document of a group", company, "eve", "finance", "/doc/Finance2", "Finance2", "finance"},
 		{"a document of a user", company, "ada", "", "/doc/Finance2", "Finance2", "finance"},
@@ -119,7 +119,7 @@ func TestDocumentGrantsCanIgnoreCase(t *testing.T) {
 	}
 }
 
-func TestGroupNormalizesSpellingsOfTheSameName(t *testing.T) {
+func TestSpellingsOfTheSameGroupNameAreNormalized(t *testing.T) {
 	for _, same := range [][]string{
 		{"finance", "Finance", "/finance", " FINANCE "},
 		{"CN=Finance,OU=Groups,DC=corp,DC=example", "cn=finance, ou=groups, dc=corp, dc=example", "cn = finance,ou=groups,DC=corp,dc=example"},
@@ -138,8 +138,8 @@ func TestGroupNormalizesSpellingsOfTheSameName(t *testing.T) {
 	}
 }
 
-// TestHolderChecksEachGroupOnlyOnce checks that membership in each group is tested only once, because each test costs a hash.
-func TestHolderChecksEachGroupOnlyOnce(t *testing.T) {
+// Each membership check costs a hash, so it must not be repeated.
+func TestMembershipInEachGroupIsCheckedOnlyOnce(t *testing.T) {
 	n := 0
 	set := New(grantsOf("a a group:x group:y", "b b group:y", "c c group:X"), fsm.DefaultApplication, names(false))
 	set.Holder("ada", func(string) bool { n++; return false })
@@ -186,7 +186,7 @@ func TestPrefixIndexAgreesWithTryingEveryPattern(t *testing.T) {
 	}
 }
 
-func TestJudgeAllocatesNothing(t *testing.T) {
+func TestAuthorizingARequestDoesNotAllocate(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates")
 	h := New(grantsOf("a Finance* user:ada", "r /reports/* user:ada"), fsm.DefaultApplication, names(false)).Holder("ada", nil)
 	q := &Request{Documents: [][]byte{[]byte("Finance 2026")}, Path: []byte("/reports/2026/Finance")}
@@ -195,7 +195,7 @@ func TestJudgeAllocatesNothing(t *testing.T) {
 	}
 }
 
-func TestClosedListsDocumentsThatAPatternDoesNotCover(t *testing.T) {
+func TestDocumentsThatFirstGrantWouldMakeInaccessibleAreListed(t *testing.T) {
 	keys := []string{"sales", "Finance2030", "wiki:start", "old:sales"}
 	for _, c := range []struct {
 		application, pattern string
@@ -211,7 +211,7 @@ func TestClosedListsDocumentsThatAPatternDoesNotCover(t *testing.T) {
 	}
 }
 
-func TestEachOfManyGrantsApplies(t *testing.T) {
+func TestEachOfTwoHundredGrantsAdmitsOnlyItsOwnUser(t *testing.T) {
 	var lines []string
 	for i := range 200 {
 		lines = append(lines, fmt.Sprintf("g%d doc%d user:%c", i, i, 'a'+rune(i%3)))
@@ -247,8 +247,8 @@ func newState(t *testing.T, commands ...fsm.Command) fsm.View {
 	}}, commands...)...)
 }
 
-// TestWidenedGrowsLinearly checks that one change does not compare every grant or rule with all others.
-func TestWidenedGrowsLinearly(t *testing.T) {
+// Checking one change must not compare every grant or rule with all others.
+func TestCostOfCheckingForWiderAccessIsLinearInGrantsAndRules(t *testing.T) {
 	allocations := func(n int) float64 {
 		var commands []fsm.Command
 		for i := range n + 1 {
@@ -271,7 +271,7 @@ func TestWidenedGrowsLinearly(t *testing.T) {
 	}
 }
 
-func TestRemovingAUserWarnsIfItsNameKeepsRights(t *testing.T) {
+func TestRemovingLocalUserWarnsIfDirectoryUserWouldInheritTheirRights(t *testing.T) {
 	allow := []string{"everybody"}
 	commands := []fsm.Command{
 		&fsm.PutProvider{Provider: fsm.Provider{Name: "own", Kind: fsm.ProviderLocal, Allow: allow}},

@@ -31,7 +31,8 @@ func (h *Holder) Judge(q *Request) Answer {
 		}
 	}
 	if asked := withoutSlash(q.Path); h.namesPath(asked) {
-		// A path that some grant covers needs a grant of its own. That grant is named in the answer only if no document's is.
+		// If any grant covers the path, the user needs a grant for that path. The result names the path's grant only if it names no
+		// document's grant.
 		if path := h.path(asked); path == "" || by == "" {
 			return Answer{By: path, Path: path == ""}
 		}

@@ -49,7 +49,7 @@ func (p policy) needsUser() bool {
 type limit struct {
 	key     string
 	wider   func(before, after []string) bool
-	applies func(policy) bool // to the state before the change; nil means always
+	applies func(policy) bool // is called with the policy before the change; nil means that the limit always applies
 }
 
 // clusterLimits returns the limits that apply to the whole cluster.
@@ -121,9 +121,9 @@ func moreNetworks(before, after []string) bool {
 	}))
 }
 
-// Widened lists the ways in which the second state may admit requests that the first one refuses. In doubt it reports one.
-// New grants and new grantees are not reported, because admitting users is all that they do. Named is set only for what can
-// never be a side effect; the caller knows which settings its request names.
+// Widened lists the ways in which the second state may admit requests that the first one refuses. If in doubt, it reports a widening.
+// New grants and new grantees are not reported, because admitting users is their purpose. It sets Widening.Named only for changes that
+// can never be a side effect. For settings that is left to the caller, which knows the settings that its request names.
 func Widened(before, after fsm.View) []api.Widening {
 	out := loosened(clusterLimits(), policyOf(before, nil), policyOf(after, nil))
 	var causes []api.Widening
@@ -182,8 +182,8 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	case source != nextSource && !p.needsUser() && (p.granted() && len(next.grants) > 0 || len(p.rules()) > 0):
 		out = append(out, changed(settingSource, source, nextSource, "changes whom grants and rules admit"))
 	case !p.needsUser(): // Anonymous users are admitted already, so the cases below cannot admit more.
-		// The exception is a change to no source while grants are required: everyone is then anonymous, which admits no one new. It does
-		// not hold for forward-auth, whose service may also refuse requests.
+		// A different source of user names may admit more users. The exception is a change to no source while grants are required,
+		// because everyone is then anonymous. That exception does not apply to forward-auth, whose service may also refuse requests.
 	case source != nextSource && (nextSource != "none" || !p.granted() || source == "forward-auth"):
 		out = append(out, changed(settingSource, source, nextSource, "can admit users who are refused now"))
 	case !p.granted() && !next.needsUser():
@@ -383,7 +383,7 @@ func liftedRules(before, after fsm.View) []api.Widening {
 	var out []api.Widening
 	for _, r := range before.Rules() {
 		next, rivals := after.Rule(r.Name), changed
-		// An unchanged rule can be overtaken only by a changed one, but a changed rule by any.
+		// An unchanged rule can be newly overridden only by a changed rule, but a changed rule can be overridden by any rule.
 		if next != r {
 			rivals = rules
 		}

@@ -47,7 +47,8 @@ ppolicy_default cn=rules,dc=corp,dc=example
 ppolicy_use_lockout
 `
 
-// startSlapd runs OpenLDAP's server on a socket in the test's directory. Debian's, as installed or unpacked into a folder:
+// startSlapd runs OpenLDAP's server on a socket in the test's directory. It uses Debian's package slapd, which may be installed or
+// unpacked into a folder like this:
 //
 //	dpkg-deb -x slapd_*.deb DIR
 //	PATH=$PATH:DIR/usr/sbin LD_LIBRARY_PATH=DIR/usr/lib/x86_64-linux-gnu USHER_TESTS=e2e go test -run Slapd -v ./agent/auth/ldap
@@ -62,7 +63,7 @@ func startSlapd(t *testing.T) (*server, func(context.Context, string, string) (n
 		t.Skip("NOT TESTED: there is no slapd on PATH; Debian has it in the package slapd")
 	}
 	dir, root := t.TempDir(), filepath.Dir(filepath.Dir(filepath.Dir(program)))
-	s := newServer(t) // for its certificate
+	s := newServer(t) // Only the fake server's certificate is used.
 	key, err := x509.MarshalPKCS8PrivateKey(s.Cert.PrivateKey)
 	testkit.OK(t, err)
 	conf := strings.NewReplacer("SCHEMA", filepath.Join(root, "etc/ldap/schema"),

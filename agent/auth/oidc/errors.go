@@ -89,7 +89,7 @@ type attempt struct {
 	steps   []string
 	problem string // see account.Attempt
 	fault   string // see Provider.Fault
-	subject string // of the ID token, once that is verified
+	subject string // the ID token's subject, once the token is verified
 	normal  bool   // the user canceled or is not allowed in, so there is nothing to fix
 }
 

@@ -65,7 +65,7 @@ type Provider struct {
 	down     atomic.Pointer[attempt] // the last failure to begin a sign-in; nil once one has begun
 
 	suspect atomic.Pointer[attempt] // the last attempt with a fault; nil after a success
-	failed  atomic.Pointer[attempt] // the same, if the fault concerns all users
+	failed  atomic.Pointer[attempt] // like suspect, but set only if the fault concerns all users
 
 	userInfoHasGroups atomic.Bool // the userinfo endpoint has supplied groups that an ID token lacked
 }

@@ -12,7 +12,7 @@ import (
 
 const wiki = "https://wiki.example"
 
-func TestHandOverWorksOnlyForItsBrowserHostAndMinute(t *testing.T) {
+func TestSignInHandOverIsValidForOneMinuteAndOnlyForItsBrowserAndHost(t *testing.T) {
 	s := sealer(key(1))
 	ask := &Ask{Secret: HashSecret([]byte("of ada's browser")), Address: wiki, Path: "/page?x=1", Tries: 2}
 	ask.Remember(ada())
@@ -82,7 +82,7 @@ func TestMalformedHandOversAreRejected(t *testing.T) {
 	}
 }
 
-func TestNewPassInheritsOnlyTheSameUsersID(t *testing.T) {
+func TestNewSignInCookieKeepsPreviousIDOnlyForTheSameUser(t *testing.T) {
 	var ask Ask
 	if got := ask.Former(ada()); got != 0 {
 		t.Errorf("Former without an earlier pass = %d, want 0", got)

@@ -33,7 +33,7 @@ func ada() *Pass {
 	return p
 }
 
-func TestPassSurvivesEncodingWithinItsLimits(t *testing.T) {
+func TestSignInCookieWithinSizeLimitsSurvivesEncoding(t *testing.T) {
 	want := ada()
 	b, err := want.Encode()
 	testkit.OK(t, err)
@@ -58,7 +58,7 @@ func TestPassSurvivesEncodingWithinItsLimits(t *testing.T) {
 	}
 }
 
-func TestPassKeepsWhenThePasswordWasEntered(t *testing.T) {
+func TestSignInCookieKeepsTheTimeOfPasswordEntry(t *testing.T) {
 	want := ada()
 	want.Password = now.Add(-time.Hour)
 	b, err := want.Encode()
@@ -75,7 +75,7 @@ func TestPassKeepsWhenThePasswordWasEntered(t *testing.T) {
 	}
 }
 
-func TestPassWithTheMostGroupsFitsInACookie(t *testing.T) {
+func TestSignInWithMaximumNumberOfGroupsFitsInACookie(t *testing.T) {
 	p := ada()
 	var groups []string
 	for i := range MaxGroups + 7 {
@@ -114,7 +114,7 @@ func TestSealedValueOpensOnlyAsItsOwnKind(t *testing.T) {
 	}
 }
 
-func TestOpenTellsNewKeysFromRetiredOnes(t *testing.T) {
+func TestOpenDistinguishesKeyNotYetReceivedFromRetiredKey(t *testing.T) {
 	text, err := sealer(key(2), key(1)).Seal(SignedIn, []byte("x"))
 	testkit.OK(t, err)
 	later := sealer(key(1))
@@ -140,7 +140,7 @@ func TestOpenTellsNewKeysFromRetiredOnes(t *testing.T) {
 	}
 }
 
-func TestSignOutsEndPassesByIDUserOrRevision(t *testing.T) {
+func TestSignOutsEndSignInsByIDUserOrRevision(t *testing.T) {
 	outs := &SignOuts{All: 10, Passes: map[uint64]bool{7: true}, Users: map[string]uint64{"ada": 20}}
 	for _, c := range []struct {
 		id   uint64
@@ -181,7 +181,8 @@ func FuzzDecode(f *testing.F) {
 	testkit.OK(f, err)
 	f.Add(b)
 	f.Add([]byte{form})
-	for _, field := range []byte{formPassword, formSalt, formSession, formUntil} { // with the values that Encode omits
+	// Add seeds in which an optional field has a value that Encode would omit.
+	for _, field := range []byte{formPassword, formSalt, formSession, formUntil} {
 		for _, value := range []int64{0, time.Time{}.Unix()} {
 			f.Add(append(binary.BigEndian.AppendUint64([]byte{field}, uint64(value)), b...))
 		}

@@ -20,7 +20,7 @@ import (
 const (
 	maxKeyFile         = 1 << 20
 	fetchTimeout       = 10 * time.Second
-	fileInterval       = time.Minute // for a file
+	fileInterval       = time.Minute // between reloads of a key file
 	fetchInterval      = 15 * time.Minute
 	firstRetry         = 5 * time.Second // after a failure, doubled up to fetchInterval
 	missingKeyInterval = time.Minute     // between reloads for unknown keys
@@ -32,7 +32,7 @@ type KeyStore struct {
 	now    func() time.Time
 	report func(error) // called after each attempt; nil means success
 
-	all    atomic.Pointer[[]Key] // the keys in read and secret together
+	all    atomic.Pointer[[]Key] // the keys of the fields read and secret together
 	reload chan struct{}         // wakes Run: the source has changed, or a key is unknown
 
 	mu          sync.Mutex

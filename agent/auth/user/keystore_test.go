@@ -34,9 +34,9 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestKeysAreReloadedRegularlyAndOnAMiss checks that keys are reloaded regularly, and immediately for an unknown key,
+// TestKeysAreReloadedRegularlyAndWhenTokenNamesUnknownKey checks that keys are reloaded regularly, and immediately for an unknown key,
 // but at most once a minute. After a failure the old keys remain.
-func TestKeysAreReloadedRegularlyAndOnAMiss(t *testing.T) {
+func TestKeysAreReloadedRegularlyAndWhenTokenNamesUnknownKey(t *testing.T) {
 	public := publicOnly(t)
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
@@ -147,7 +147,7 @@ func TestBadKeyServerResponsesAreRejected(t *testing.T) {
 		case "/elsewhere":
 			http.Redirect(w, r, "/large", http.StatusFound)
 		case "/large":
-			_, _ = w.Write(make([]byte, maxKeyFile+1)) // the reader may have left
+			_, _ = w.Write(make([]byte, maxKeyFile+1)) // The client may disconnect before it has read everything.
 		default:
 			http.NotFound(w, r)
 		}

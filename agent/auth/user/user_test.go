@@ -162,7 +162,7 @@ func TestEd25519AlgorithmNameIsAccepted(t *testing.T) {
 
 func TestUnusableKeysInASetAreSkipped(t *testing.T) {
 	i := newIssuer(t)
-	// It has padding, and "Use" must not be read as "use".
+	// This key is usable, although its modulus has base64 padding and it has a member "Use", which must not be read as "use".
 	good := map[string]any{"kty": "RSA", "kid": "r", "n": b64(i.rsa.N.Bytes()) + "==", "e": "AQAB", "Use": "enc"}
 	for name, bad := range map[string]any{
 		"short RSA":     map[string]any{"kty": "RSA", "n": b64(make([]byte, 64)), "e": "AQAB"},
@@ -273,7 +273,7 @@ func TestOnlyConfiguredAlgorithmsAreAccepted(t *testing.T) {
 	}
 }
 
-func TestHeaderNamesAreTrimmedDecodedAndValidated(t *testing.T) {
+func TestUserNamesFromHeadersAreTrimmedDecodedAndValidated(t *testing.T) {
 	id := New(Config{}, nil, at)
 	for value, want := range map[string]string{"ada": "ada", " ada@example.com\t": "ada@example.com", "": "", "Zoë": "Zoë", `DOMAIN\ada`: `DOMAIN\ada`,
 		"Zo\xeb M\xfcller": "Zoë Müller", "\x8aimon": "Šimon"} {
@@ -375,7 +375,7 @@ func identifierOf(t *testing.T, set []byte) *Identifier {
 	return New(Config{Token: true, Algorithms: []string{RS256, ES256, EdDSA}, Claim: "sub"}, k, at)
 }
 
-func TestUnusualKeysAndTokensAreHandledSafely(t *testing.T) {
+func TestHarmlessKeyQuirksAreAcceptedButWeakKeysAndOddTokensAreNot(t *testing.T) {
 	i := newIssuer(t)
 	rsaKey := func(name string, value any) map[string]any {
 		k := map[string]any{"kty": "RSA", "kid": "r", "n": b64(i.rsa.N.Bytes()), "e": "AQAB"}

@@ -56,7 +56,8 @@ func (s *Server) routes() http.Handler {
 	return mux
 }
 
-// agentUser returns the owner of the library's own folder. It remembers the last one, because apps keep running if the library is gone.
+// agentUser returns the ID of the agent's user, who owns the library's .usher directory. It remembers the last owner that it found,
+// because apps keep running if the library is gone.
 func (s *Server) agentUser() int {
 	owner := engine.FileOwner(filepath.Join(s.o.Dir, fsm.OwnFolder))
 	s.mu.Lock()

@@ -49,7 +49,7 @@ type app struct {
 	unloaded  bool // no process starts before the next request
 
 	fence  uint64   // the highest fencing token
-	reload *process // started by the last reload
+	reload *process // the process that the last reload started
 }
 
 // version is a complete copy of an app's folder. The copy, its id and its settings never change.
@@ -66,10 +66,10 @@ type process struct {
 	app     *app
 	version *version
 	number  int
-	secret  string // protects its calls for session state
+	secret  string // protects the process's API for session state
 	stop    context.CancelCauseFunc
 
-	addr     string // constant once it is ready
+	addr     string // does not change once the process is ready
 	pid      int
 	ready    bool
 	outdated bool
@@ -92,14 +92,14 @@ type session struct {
 	open    int      // requests in progress, including WebSockets
 	socket  bool     // it has used a WebSocket
 	used    time.Time
-	failure error // what its next page should report
+	failure error // the error that the session's next page load should show
 
 	state     json.RawMessage // for session recovery; nil if there is none
 	saved     uint64          // see Server.saves
-	holder    *process        // the process that has state
+	holder    *process        // the process that has received the field state
 	restoring bool
 	problem   string // see engine.SessionState
-	unsaved   bool   // its process fails to list states
+	unsaved   bool   // the session's process fails to respond to GET sessions
 }
 
 func (u *session) active(now time.Time) bool {
@@ -247,7 +247,7 @@ func (a *app) add(v *version) {
 	a.outdate(0)
 }
 
-// outdate retires the processes of dropped versions, and those of the oldest version that have a lower number than before.
+// outdate marks processes as outdated: those of dropped versions, and those of the oldest version whose number is lower than before.
 func (a *app) outdate(before int) {
 	for _, p := range slices.Clone(a.processes) {
 		i := slices.Index(a.versions, p.version)
@@ -261,7 +261,8 @@ func (a *app) outdate(before int) {
 func (a *app) started(p *process) {
 	v := p.version
 	p.ready, v.failure, v.failures, v.retryAt = true, "", 0, time.Time{}
-	a.versions = a.versions[slices.Index(a.versions, v):] // outdate ends the starting processes of other versions
+	// Drop the older versions. outdate then ends their processes that are still starting.
+	a.versions = a.versions[slices.Index(a.versions, v):]
 	if p == a.reload {
 		a.outdate(p.number)
 	} else {

@@ -28,7 +28,7 @@ const (
 	maxFileBytes = 4 << 20 // for files that the engine reads into memory
 )
 
-// Config is the node's own file. Only it can define commands and environments.
+// Config is the content of the node's configuration file for apps. Only that file can define commands and environments.
 type Config struct {
 	Kinds        map[string]kind        `json:"kinds"`
 	Environments map[string]environment `json:"environments"`

@@ -13,7 +13,7 @@ import (
 
 func TestInspectRecognizesAppKindAndValidatesSettings(t *testing.T) {
 	c, _ := ParseConfig(nil)
-	for _, tt := range [][]string{ // the result, then names and texts
+	for _, tt := range [][]string{ // Each case is the wanted result, followed by pairs of file name and text.
 		{"shiny-r app.r <nil>", "app.r", ""},
 		{"shiny-r server.R <nil>", "ui.R", "", "server.R", ""},
 		{"shiny-python app.py <nil>", "app.py", "\ufefffrom shiny.express import ui\r\n"},
@@ -57,7 +57,7 @@ func TestParseConfigRejectsInvalidKindsAndEnvironments(t *testing.T) {
 	}
 }
 
-func TestManualsExampleConfigBuildsExpectedCommands(t *testing.T) {
+func TestExampleConfigInManualBuildsExpectedCommands(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the manual has Unix paths")
 	}
@@ -81,7 +81,7 @@ func TestManualsExampleConfigBuildsExpectedCommands(t *testing.T) {
 	}
 }
 
-// Without one writer, users on two nodes overwrite each other's lines in any file.
+// Without --one-writer, users on two nodes would overwrite each other's changes to an app's data files.
 func TestManualRecommendsOneWriterForAppData(t *testing.T) {
 	w := &testServer{T: t}
 	manual, err := os.ReadFile("../../../docs/apps.md")

@@ -126,13 +126,13 @@ type fakeApp struct {
 	pid    int
 	ctx    context.Context
 	exit   context.CancelCauseFunc
-	busy   atomic.Int64 // until this Unix time
+	busy   atomic.Int64 // Unix time until which the app responds to no request
 	states sync.Map
 	listed sync.Map
 	list   atomic.Value // see sendChosenList
 }
 
-// sendChosenList sends the response to GET sessions that /list has chosen, if any.
+// sendChosenList responds to GET sessions as an earlier request to /list has specified, and reports whether there was such a request.
 func (f *fakeApp) sendChosenList(w http.ResponseWriter) bool {
 	as, _ := f.list.Load().(string)
 	switch mebibytes, err := strconv.Atoi(as); {

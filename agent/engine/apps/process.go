@@ -113,7 +113,8 @@ func (s *Server) supervision(p *process, out *output) supervise.Options {
 		Signal: syscall.Signal(s.o.Config.Kinds[p.version.Kind].StopSignal), Grace: failedGrace,
 		Started: func(pid int) { s.locked(func() { p.pid = pid }) },
 		Overdue: func(cause error) time.Duration {
-			if !errors.Is(cause, errUnused) && !errors.Is(cause, context.Canceled) { // It may be filling the memory.
+			// A process that has failed gets no extra time, because it may be filling the memory.
+			if !errors.Is(cause, errUnused) && !errors.Is(cause, context.Canceled) {
 				return 0
 			}
 			out.note(fmt.Sprintf("the process is still exiting, and is killed if that takes more than %s", exitGrace))
@@ -133,7 +134,7 @@ func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.locked(func() { // The port of a starting process still seems free.
+		s.locked(func() { // A starting process has not opened its port yet, so the system may offer the same port again.
 			if !slices.ContainsFunc(s.processes(), func(q *process) bool { return q.addr == addr }) {
 				p.addr = addr
 			}

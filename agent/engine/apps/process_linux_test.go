@@ -127,8 +127,8 @@ func TestSharedMemoryOfForkedWorkersCountsOnce(t *testing.T) {
 	}
 }
 
-// The test checks the modes, because root can remove the directories in any case.
-func TestUnlockMakesDirectoriesRemovableWithoutFollowingLinks(t *testing.T) {
+// The test checks the permission bits instead of removing the directories, because root could remove them anyway.
+func TestReadOnlyDirectoriesAreMadeRemovableWithoutFollowingLinks(t *testing.T) {
 	w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 	w.write("copy/cache/x", "", "outside/x", "")
 	at := func(name string) string { return filepath.Join(w.o.Dir, name) }
@@ -156,7 +156,7 @@ func TestScanSkipsSpecialFilesAndRejectsReservedNames(t *testing.T) {
 	})
 }
 
-// The app and its orphan hold a pipe, which ends only when both have.
+// The app and its orphaned child both hold a pipe open, so the pipe reaches EOF only when both have exited.
 func TestNoProcessOutlivesAKilledEngine(t *testing.T) {
 	const variable = "TEST_APPS_DIR"
 	if dir := os.Getenv(variable); dir != "" {

@@ -82,7 +82,8 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 	}
 	defer s.release(v)
 	s.restore(v)
-	// ReverseProxy is safe here because the door has already rejected or removed what it would pass on.
+	// ReverseProxy is safe here, because the door has already rejected or removed the unsafe parts of a request that ReverseProxy would
+	// forward.
 	(&httputil.ReverseProxy{
 		Transport: s.transport, ErrorLog: logs.Std(s.o.Log, zerolog.DebugLevel), ModifyResponse: v.rewriteResponse,
 		Rewrite: func(p *httputil.ProxyRequest) {
@@ -133,7 +134,9 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	switch p.used = now; {
 	case !p.ready || u.restoring:
 		return errStarting
-	case p.silent(now, blockedAfter) && (u.open == 0 || !v.page): // A waiting page must not replace an open page, as a download would.
+	case p.silent(now, blockedAfter) && (u.open == 0 || !v.page):
+		// A navigation from an open page may be a download. It is forwarded even to a busy process, because the waiting page would
+		// replace the open page.
 		return errBusy
 	}
 	v.process, u.socket = p, u.socket || v.socket()
@@ -195,13 +198,14 @@ func (v *visit) rewrite(out *http.Request) {
 		out.Header[name] = v.Header[name]
 	}
 	out.Header.Set(headerPrefix, v.prefix)
-	if !v.socket() { // Inside another protocol, a user could request any path.
+	if !v.socket() { // Allow only WebSocket upgrades. After an upgrade to another protocol, a user could request any path.
 		out.Header.Del("Upgrade")
 		out.Header.Del("Connection")
 	}
 }
 
-// identify sets the header from which the app's kind reads the user's name. The door vouches only for Shiny's header.
+// identify sets the header from which the app's framework reads the user's name. It removes the client's copy of that header, because
+// the door protects only Shiny's header from forgery.
 func (s *Server) identify(h http.Header, v *visit) {
 	name := cmp.Or(s.o.Config.Kinds[v.process.version.Kind].UserHeader, "X-User")
 	maps.DeleteFunc(h, func(key string, _ []string) bool { // WSGI and R treat "_" like "-".

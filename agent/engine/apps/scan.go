@@ -143,7 +143,8 @@ func (c *scanner) scan() {
 		if found[name] || c.ctx.Err() != nil || c.incomplete(name) {
 			continue
 		}
-		if files, err := listFiles(filepath.Join(c.o.Dir, name)); len(files) > 0 && err == nil { // An update has just ended.
+		// The folder has files after all, because an update has just ended.
+		if files, err := listFiles(filepath.Join(c.o.Dir, name)); len(files) > 0 && err == nil {
 			continue
 		}
 		delete(c.folders, name)
@@ -160,8 +161,8 @@ func isAppName(name string) bool {
 	return name[0] != '.' && name[0] != '_' && name != "lost+found" && name == oneLine(name, engine.MaxDocumentKey)
 }
 
-// incomplete reports whether the library is updating a folder. The agent lists it before it changes the first file, and until the
-// last one has arrived.
+// incomplete reports whether the library is updating a folder. The agent lists the folder in .usher/updating from before it changes the
+// first file until the last one has arrived.
 func (c *scanner) incomplete(name string) bool {
 	list, err := readFile(filepath.Join(c.o.Dir, fsm.OwnFolder, "updating"))
 	if errors.Is(err, fs.ErrNotExist) {

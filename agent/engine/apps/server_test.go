@@ -59,7 +59,7 @@ func TestConcurrentFirstUsersAreSpreadOverProcesses(t *testing.T) {
 	}
 }
 
-func TestOnlyPagesGetTheWaitingPage(t *testing.T) {
+func TestOnlyPageLoadsGetTheWaitingPageWhileAppStarts(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "title: <b>Sales", "b/main", "v1")
 		w.has(w.page("ada", "/a/"), "503", "Starting &lt;b&gt;Sales", "reload()", "!<b>")
@@ -97,7 +97,7 @@ func TestStoppingProcessGetsNoRequests(t *testing.T) {
 	})
 }
 
-func TestUnloadStopsKeptProcessUntilNextRequest(t *testing.T) {
+func TestUnloadStopsAlwaysOnProcessUntilNextRequest(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		unload := func() string { return w.api("POST", "unload", `{"document": "A"}`) }
 		w.deploy("a/main", "stops slowly", "a/usher-app.yaml", "{keep: 1, idle_timeout: 1s}")
@@ -139,7 +139,7 @@ func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
 		w.deploy("a/main", "v2")
 		w.wait(time.Minute)
 		w.has(w.page("bob", "/a/"), "v2")
-		w.has(w.page("ada", "/a/"), "v1") // a second tab
+		w.has(w.page("ada", "/a/"), "v1") // Ada opens a second tab, which stays on her version.
 		w.has(w.get("ada", "/a/file?name=main"), "v1")
 		w.has(w.page("dev", "/a/", "Cache-Control", "max-age=0"), "v2")
 		w.echo(ada)
@@ -159,7 +159,7 @@ func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
 	})
 }
 
-func TestDiscardedFilesAreLogged(t *testing.T) {
+func TestFilesThatAnAppWroteIntoItsCopyAreLoggedWhenDiscarded(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/votes.txt", "", "a/unchanged", "", "b/main", "v1")
 		w.get("ada", "/a/write?name=votes.txt")
@@ -234,7 +234,7 @@ func TestFailedDeploymentKeepsPreviousVersionServing(t *testing.T) {
 	}
 }
 
-func TestFailedStartsOutputAppearsOnlyInAppLog(t *testing.T) {
+func TestOutputOfFailedStartAppearsOnlyInAppLog(t *testing.T) {
 	for code, printed := range map[string]string{"exits": "Execution halted", "500": "KeyError"} {
 		withTestServer(t, func(w *testServer) {
 			var engineLog bytes.Buffer
@@ -276,7 +276,7 @@ func TestDamagedStoredVersionIsReplacedAtRestart(t *testing.T) {
 	})
 }
 
-func TestCyclicSettingsHarmOnlyTheirApp(t *testing.T) {
+func TestCyclicYAMLInOneAppsSettingsDoesNotAffectOtherApps(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "b/main", "v1", "b/"+settingsFile, "kind: &a {k: *a}\n#"+strings.Repeat(" ", maxFileBytes-100))
 		w.has(w.get("ada", "/a/"), "v1")
@@ -303,7 +303,7 @@ func TestFailedStartsBackOff(t *testing.T) {
 	})
 }
 
-func TestCrashOrMemoryLimitIsShownOnce(t *testing.T) {
+func TestUserSeesErrorPageOnceAfterCrashOrMemoryLimit(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "{memory: 1GiB, users_per_process: 2}")
 		for _, user := range []string{"ada", "bob", "eve"} {
@@ -444,10 +444,10 @@ func TestSessionStatesAreSavedAndRestoredAcrossProcesses(t *testing.T) {
 	})
 }
 
-func TestFailureToListStatesIsReportedAndLogged(t *testing.T) {
+func TestFailureToListSessionStatesIsReportedAndLogged(t *testing.T) {
 	const failed = `{"id":"ada","state":1,"problem":"failed"}`
 	for _, tt := range []struct{ response, want, log string }{
-		{"5", `{"id":"ada","state":2}`, ""}, // bob's state has that many MiB
+		{"5", `{"id":"ada","state":2}`, ""}, // A number as the response makes bob's state that many MiB large.
 		{"33", failed, "too long"},
 		{"error", failed, "status 500"},
 		{`{"cursor":`, failed, "not valid JSON"},

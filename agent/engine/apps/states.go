@@ -105,7 +105,8 @@ func (s *Server) poll(ctx context.Context, p *process) {
 			return
 		}
 		page, problem := parseStates(resp, body, err)
-		if problem == "" && page.Cursor == "" && p.cursor != "" { // It has offered the call before.
+		// The process has responded to GET sessions before, so a missing list is an error.
+		if problem == "" && page.Cursor == "" && p.cursor != "" {
 			problem = fmt.Sprint("it returned no list, with status ", resp.status)
 		}
 		if s.locked(func() { s.notePoll(p, problem) }); problem != "" {
@@ -118,7 +119,8 @@ func (s *Server) poll(ctx context.Context, p *process) {
 		more, p.cursor = page.More && page.Cursor != p.cursor, page.Cursor
 		s.locked(func() {
 			for _, state := range page.Sessions {
-				// A process speaks only for its own sessions, and only once it has received their earlier state.
+				// Accept a state only from the session's own process, and only once that process has received the session's earlier
+				// state.
 				if u := p.app.sessions[state.ID]; u != nil && u.process == p && u.holder == p {
 					s.save(u, state.State)
 					u.problem = state.Problem
@@ -161,7 +163,8 @@ func (s *Server) notePoll(p *process, problem string) {
 
 // save replaces a session's state. The caller holds the lock.
 func (s *Server) save(u *session, state json.RawMessage) {
-	if len(state) > engine.MaxSessionState { // A stand-in that is just too large lets the agent report the reason.
+	// Store a placeholder that is just over the limit, so that the agent reports the state as too large.
+	if len(state) > engine.MaxSessionState {
 		state = json.RawMessage(strconv.Quote(strings.Repeat("-", engine.MaxSessionState)))
 	} else if string(state) == "null" {
 		state = nil

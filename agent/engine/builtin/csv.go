@@ -253,8 +253,8 @@ type countingReader struct {
 	recordBytes int64
 }
 
-// startRecord resets the record's count. The buffers above read ahead, so the limit of a
-// record is approximate.
+// startRecord resets the count of the current record's bytes. The readers that wrap this one read ahead, so the size limit of a record
+// is approximate.
 func (m *countingReader) startRecord() { m.recordBytes = 0 }
 
 func (m *countingReader) Read(p []byte) (int, error) {
@@ -270,7 +270,7 @@ func (m *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// lastByte remembers the last byte read. If returns is set, it also converts carriage returns to line feeds.
+// lastByte is a reader that remembers the last byte read. If its field returns is set, it also converts carriage returns to line feeds.
 type lastByte struct {
 	r       io.Reader
 	returns bool

@@ -228,7 +228,7 @@ func (l *loader) get(ctx context.Context, d *document, fresh bool) (*Table, erro
 		}
 		select {
 		case <-run.done:
-			if !again { // otherwise check again, because the load may have started before the file was replaced
+			if !again { // If again is set, repeat the loop, because the load may have started before the file was replaced.
 				return run.table, run.err
 			}
 		case <-ctx.Done():
@@ -270,7 +270,7 @@ func (l *loader) startLoad(d *document, fresh bool) (*Table, *runningLoad, error
 		return d.table, nil, nil
 	case d.loading != nil:
 		return nil, d.loading, nil
-	case d.failed != nil && sameFile(d.failed.file, info): // it would only fail again
+	case d.failed != nil && sameFile(d.failed.file, info): // The file is unchanged, so loading it would fail again.
 		if d.table != nil {
 			return d.table, nil, nil
 		}

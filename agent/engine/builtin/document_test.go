@@ -89,7 +89,7 @@ func TestLongDocumentListIsTruncatedWithANote(t *testing.T) {
 	}
 }
 
-func TestLibraryDocumentsFollowTheirFiles(t *testing.T) {
+func TestLibraryDocumentsAreRereadWhenTheirFilesChange(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "documents")
 	s, _ := newServer(t, nil, func(o *Options) { o.Dir, o.Library = dir, true })
 	rows := func() string {
@@ -136,7 +136,7 @@ func TestLibraryDocumentsFollowTheirFiles(t *testing.T) {
 	is("with its disk again", "200 3 ")
 }
 
-func TestSelectionsKeepOnlyValuesInNewData(t *testing.T) {
+func TestSelectedValuesAreDroppedIfNewDataLacksThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, dir := newServer(t, map[string]string{"people": people}, func(o *Options) { o.Library = true })
 		client, _, stop := listen(t, s)

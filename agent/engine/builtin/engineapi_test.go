@@ -287,7 +287,7 @@ func TestReloadIsAtomic(t *testing.T) {
 	wg.Wait()
 }
 
-func TestAgentsClientInteroperatesWithBuiltinEngine(t *testing.T) {
+func TestAgentInteroperatesWithBuiltinEngine(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	testkit.OK(t, os.WriteFile(secret, []byte("0123456789abcdef\n"), 0o600))
 	synctest.Test(t, func(t *testing.T) {
@@ -386,7 +386,7 @@ func TestConcurrentFirstUsersShareOneLoad(t *testing.T) {
 	})
 }
 
-// Such a file may be half written, so it must stay unchanged for a few seconds.
+// A file without a final line break may be half written, so it is loaded only after it has been unchanged for a few seconds.
 func TestFileWithoutFinalLineBreakLoadsOnceStable(t *testing.T) {
 	const file = "k,v\nx,1\ny,2"
 	for _, tt := range []struct {
@@ -426,7 +426,7 @@ func TestFileWithoutFinalLineBreakLoadsOnceStable(t *testing.T) {
 	}
 }
 
-// hookContext runs fn at the nth call of Err: a writer that changes the file between two checks.
+// hookContext calls fn at the nth call of Err. It simulates a program that changes the file between two checks of the context.
 type hookContext struct {
 	context.Context
 	n  int
@@ -459,7 +459,7 @@ func TestFileThatChangesDuringReadIsRejected(t *testing.T) {
 	}
 }
 
-func TestProgressIsStreamedOnlyIfAccepted(t *testing.T) {
+func TestReloadProgressIsStreamedOnlyIfAcceptHeaderAsksForIt(t *testing.T) {
 	s, _ := newServer(t, map[string]string{"a": "v\n1\n"}, nil)
 	for accept, want := range map[string]bool{
 		"": false, "*/*": false, "application/json, */*;q=0.1": false, "application/x-ndjson-2": false,
@@ -510,7 +510,7 @@ func TestErrorsBeforeReloadStartsAreNotStreamed(t *testing.T) {
 }
 
 // The result must be the same as without progress.
-func TestAgentsClientReceivesProgressEverySecond(t *testing.T) {
+func TestAgentReceivesReloadProgressEverySecond(t *testing.T) {
 	wide := strings.Repeat("<", maxColumnName) // produces the longest error message, which must still fit in one line
 	tests := map[string]struct {
 		content string

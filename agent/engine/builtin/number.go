@@ -199,7 +199,7 @@ func withDecimalPoint(s string, decimals int) string {
 // total adds scaled numbers without overflow.
 type total struct {
 	small int64
-	big   *big.Int // overflow of small
+	big   *big.Int // holds the part of the sum that does not fit in small
 }
 
 func (t *total) add(v int64) {
@@ -257,7 +257,8 @@ func (e *evidence) add(field string, line int) {
 	for i, point := range points() {
 		n, ok := parseNumber(field, point)
 		if number = number || ok; !number {
-			_, _, number = parseScientific(field, point) // too long to be summed, which the note should say
+			// A number with too many digits to be summed still counts as a number, so that the column gets a note.
+			_, _, number = parseScientific(field, point)
 		}
 		e.readings[i].add(n, ok, !e.any)
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestParseNumberHandlesBothDecimalPoints(t *testing.T) {
+func TestNumbersAreParsedWithDecimalPointOrDecimalComma(t *testing.T) {
 	for in, want := range map[string]struct {
-		point, comma string // scaled value and decimals; empty if not a number
+		point, comma string // the scaled value and its decimals when parsed with each separator; empty if it is not a number
 	}{
 		"7.332000000000001": {"7332000000000001 15", ""}, "0": {"0 0", "0 0"}, "-5": {"-5 0", "-5 0"},
 		"12.50": {"1250 2", ""}, "-0.125": {"-125 3", ""},
@@ -92,7 +92,7 @@ func TestNumbersDisplayAsWrittenAndSumByValue(t *testing.T) {
 	}
 }
 
-func TestPointIsDecimalInCommaSeparatedFiles(t *testing.T) {
+func TestPeriodIsTheDecimalSeparatorInCommaSeparatedFiles(t *testing.T) {
 	tab, err := loadText("latitude,people\n45.125,\"1,234\"\n44.250,999\n")
 	testkit.OK(t, err)
 	ans, err := tab.Query(Query{Sums: tab.numeric(), Limit: 1})
@@ -101,7 +101,7 @@ func TestPointIsDecimalInCommaSeparatedFiles(t *testing.T) {
 	}
 }
 
-func TestExponentsAndLocalFormatsAreSummedOrExplained(t *testing.T) {
+func TestColumnsWithExponentsOrLocalFormatsAreSummedOrGetANote(t *testing.T) {
 	for _, tt := range []struct{ name, in, sum, note string }{
 		{"exponents", "id,n\nx,1.250E+01\nx,-5.0e-03\nx,2\n", "14.4950", ""},
 		{"exponents with a decimal comma", "id;n\nx;1,250E+01\nx;1,5E+03\n", "1512.50", ""},

@@ -44,7 +44,7 @@ func stable(page string) string {
 	return page
 }
 
-func TestPagesMatchGoldenFiles(t *testing.T) {
+func TestPagesShowDocumentListAndFilteredPaginatedRows(t *testing.T) {
 	many := "n,odd\n" + strings.Repeat("1,yes\n2,no\n", 60)
 	tests := map[string]struct {
 		target string

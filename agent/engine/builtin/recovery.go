@@ -40,7 +40,8 @@ func (s *session) export() engine.SessionState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	state, err := json.Marshal(savedState{s.id, s.selections})
-	if err != nil || len(state) > engine.MaxSessionState { // report it as too large, without making the response too large
+	// Send a placeholder that is just over the limit, so that the agent reports the state as too large and the response stays small.
+	if err != nil || len(state) > engine.MaxSessionState {
 		state = []byte(strconv.Quote(strings.Repeat(" ", engine.MaxSessionState)))
 	}
 	return engine.SessionState{ID: s.doorID, State: state}

@@ -25,7 +25,7 @@ func TestSessionStatesArePaginatedAndRestoredIfValid(t *testing.T) {
 		body := strings.NewReader(`{"state":` + state + `}`)
 		return do(s, httptest.NewRequest(http.MethodPut, engine.DefaultPrefix+"sessions/ab", body), "User-Agent", "usher").Code
 	}
-	get(s, "/") // not through a door
+	get(s, "/") // This session did not come through a door, so it must not be listed.
 	for i := range statesPerPage + 5 {
 		get(s, "/", "X-Usher-Session", fmt.Sprintf("%016x", i))
 	}
@@ -44,7 +44,7 @@ func TestSessionStatesArePaginatedAndRestoredIfValid(t *testing.T) {
 	}
 }
 
-func TestUsersOfOneBrowserShareNoSelections(t *testing.T) {
+func TestTwoUsersOfOneBrowserDoNotShareSelections(t *testing.T) {
 	s, _ := newServer(t, nil, nil)
 	cookie := strings.Repeat("a", 32)
 	testkit.OK(t, s.sessions.restore("ada", []byte(`{"cookie":"`+cookie+`","selections":{"sales":{"region":["North"]}}}`)))

@@ -26,7 +26,7 @@ const (
 type session struct {
 	id      string         // the value of its cookie
 	key     string         // see sessions.keyOf
-	changes *atomic.Uint64 // see sessions
+	changes *atomic.Uint64 // points to sessions.changes
 
 	mu         sync.Mutex
 	seen       time.Time
@@ -125,7 +125,7 @@ type sessions struct {
 	now  func() time.Time
 	rand io.Reader
 
-	start   string        // random; begins the cursors of this process
+	start   string        // a random prefix that identifies the cursors of this process
 	changes atomic.Uint64 // numbers the changes of all sessions
 
 	mu      sync.Mutex
@@ -169,7 +169,8 @@ func (t *sessions) getOrCreate(w http.ResponseWriter, r *http.Request) (*session
 		s.bind(doorID)
 		return s, nil
 	}
-	if c, err := r.Cookie(cookieName); err == nil && t.keyOf(c.Value, doorID) != c.Value { // the other user still needs the cookie
+	// Reuse the browser's cookie, because another user of the same browser still needs it.
+	if c, err := r.Cookie(cookieName); err == nil && t.keyOf(c.Value, doorID) != c.Value {
 		return t.add(&session{id: c.Value, seen: t.now(), changes: &t.changes}, doorID), nil
 	}
 	var b [sessionBytes]byte

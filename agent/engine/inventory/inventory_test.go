@@ -17,7 +17,7 @@ func TestRefreshFetchesEachChangedListOnce(t *testing.T) {
 	}
 	var in Inventory
 	for _, step := range []struct {
-		name, announced, sent string // versions; "-" is a failed node
+		name, announced, sent string // announced and sent are versions of the list; "-" is a failed node
 		calls                 int
 		want                  string
 	}{

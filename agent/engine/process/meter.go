@@ -127,11 +127,11 @@ func (m *meter) openTree(ctx context.Context, roots []int32) (source, error) {
 	return func(ctx context.Context) (usage, bool) {
 		u, now := usage{cores: cores}, m.family.times(ctx, roots)
 		for pid, seconds := range now {
-			u.total += max(seconds-before[pid], 0) // a new process counts in full
+			u.total += max(seconds-before[pid], 0) // For a new process, all of its CPU time is added.
 		}
 		roots = slices.DeleteFunc(roots, func(pid int32) bool {
 			seconds, alive := now[pid]
-			return !alive || seconds < before[pid] // if its time has decreased, another process has its ID
+			return !alive || seconds < before[pid] // If the CPU time has decreased, another process has reused the ID.
 		})
 		for _, pid := range roots {
 			if interpreter {
@@ -173,14 +173,15 @@ func treeTimes(ctx context.Context, children map[int32][]int32, all table, roots
 		if _, added := seconds[pid]; added {
 			return
 		}
-		// An orphan keeps the ID of its parent, which a younger process may have now.
+		// An orphan still names its dead parent, whose ID a newer process may have reused. So a child that is older than its parent is
+		// skipped.
 		started, used, ok := all.times(ctx, pid)
 		if !ok || started < notBefore {
 			return
 		}
 		seconds[pid] = used
 		for _, child := range children[pid] {
-			add(child, started-1000) // in milliseconds; the boot time that Linux's start times depend on varies by a second
+			add(child, started-1000) // Allow 1,000 ms, because Linux derives start times from a boot time that varies by a second.
 		}
 	}
 	for _, pid := range roots {

@@ -39,7 +39,7 @@ type fakeMachine struct {
 	sockets map[string]string // the lines of each table
 	now     time.Time
 	meter   meter
-	cores   int // the setting
+	cores   int // the configured number of cores
 }
 
 // proc is a mock process. Its times are in ticks, so 200 is one busy core for one sample.
@@ -130,7 +130,7 @@ func (m *fakeMachine) wantError(want string) {
 	}
 }
 
-func TestLoadIsRelativeToUsableCores(t *testing.T) {
+func TestLoadIsCPUTimeDividedByCoresThatEngineCanUse(t *testing.T) {
 	for name, tc := range map[string]struct {
 		program           string
 		cores, own, child int
@@ -178,7 +178,7 @@ func TestInterpreterIsRecognizedByItsExecutable(t *testing.T) {
 func TestAllWorkersSharingASocketAreMeasured(t *testing.T) {
 	m := newFakeMachine(t)
 	m.cores = 2
-	m.start(30, 1, "gunicorn") // the IDs have wrapped around
+	m.start(30, 1, "gunicorn") // The parent has a higher ID than its children, as after the IDs wrap around.
 	first, second := m.start(10, 30, "gunicorn"), m.start(11, 30, "gunicorn")
 	m.listen("127.0.0.1:3838", 10, 11, 30)
 	m.want("at first", 0)
@@ -262,7 +262,7 @@ func TestPortForwardersAreNotMeasuredAsEngines(t *testing.T) {
 func TestFailedProcessSearchesBackOff(t *testing.T) {
 	m := newFakeMachine(t)
 	m.start(20, 1, "stranger")
-	m.listen("127.0.0.1:3838") // its process is hidden
+	m.listen("127.0.0.1:3838") // The process that owns this socket is not visible.
 	m.listen("[::]:3838", 20)
 	searches := map[time.Time]bool{}
 	for range 600 {

@@ -29,5 +29,5 @@ func (table) times(ctx context.Context, pid int32) (started int64, seconds float
 		return 0, 0, false
 	}
 	seconds = t.User + t.System
-	return started, seconds, seconds > 0 || runtime.GOOS != "darwin" // macOS has zeros for other users
+	return started, seconds, seconds > 0 || runtime.GOOS != "darwin" // macOS reports zero times for the processes of other users.
 }

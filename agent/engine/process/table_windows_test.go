@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestProcessTableHasOwnNameAndCPUTime(t *testing.T) {
+func TestProcessTableReportsNameAndCPUTimeOfCurrentProcess(t *testing.T) {
 	pid := int32(os.Getpid())
 	used := func() float64 {
 		times, err := handle(pid).Times()

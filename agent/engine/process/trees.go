@@ -20,11 +20,12 @@ type Trees struct{ family family }
 // Measure returns the usage of each root and its descendants.
 func (t *Trees) Measure(ctx context.Context, roots []int) map[int]Usage {
 	if len(roots) == 0 {
-		t.family = family{} // The IDs may have been reused by the next call.
+		t.family = family{} // Forget all parents, because the process IDs may be reused before the next call.
 		return nil
 	}
 	for pid, parent := range t.family.parents {
-		if _, alive := t.family.parents[parent]; !alive && parent != 0 { // A supervisor may have adopted it.
+		// The parent has exited, and a supervisor may have adopted the process, so its parent must be read again.
+		if _, alive := t.family.parents[parent]; !alive && parent != 0 {
 			delete(t.family.parents, pid)
 		}
 	}
@@ -33,7 +34,7 @@ func (t *Trees) Measure(ctx context.Context, roots []int) map[int]Usage {
 		var u Usage
 		tree := treeTimes(ctx, children, all, []int32{int32(root)})
 		if runtime.GOOS == "linux" {
-			delete(tree, int32(root)) // the supervisor
+			delete(tree, int32(root)) // The root is the supervisor, which is not part of the program.
 		}
 		for pid, seconds := range tree {
 			u.Bytes, u.Seconds = u.Bytes+residentBytes(ctx, pid, len(tree) > 1), u.Seconds+seconds

@@ -37,8 +37,8 @@ type Hook struct {
 
 // Query asks on which of some nodes a user should open an app.
 type Query struct {
-	Application string // in usher
-	App, User   string // in Qlik Sense; either may be empty
+	Application string // the name of usher's application
+	App, User   string // Qlik Sense's app and user; either may be empty
 	Nodes       []peer.ID
 }
 
@@ -80,7 +80,8 @@ func (h Hook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	q := Query{Application: cmp.Or(strings.TrimPrefix(base, "/"), fsm.DefaultApplication), User: userOf(r.Header.Get("X-Qlik-User"))}
-	if p.App != nil && len(*p.App) <= engine.MaxDocumentKey && *p.App != "__hub" { // otherwise all hubs would share one engine
+	// The hub is not treated as an app, or all users' hubs would share one engine.
+	if p.App != nil && len(*p.App) <= engine.MaxDocumentKey && *p.App != "__hub" {
 		q.App = *p.App
 	}
 	nodes := h.Nodes()
@@ -101,8 +102,8 @@ func (h Hook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// order sorts engines, whose nodes are in the parallel slice: first the open ones, then the unknown ones, and the closed ones as a
-// last resort. It drops those that a rule excludes.
+// order sorts engines by their nodes, where nodes[i] is the node of engines[i]. Nodes that accept new sessions come first, then unknown
+// nodes, and those that accept no sessions come last. It drops the engines that a rule excludes.
 func (r Ranking) order(engines []string, nodes []peer.ID) (sorted, unknown []string) {
 	sorted, rank := []string{}, map[string]int{}
 	for i, uri := range engines {

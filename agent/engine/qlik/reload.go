@@ -86,7 +86,7 @@ func follow(ctx context.Context, t remoteTask, out output) error {
 	}
 	grace, cancel := withGrace(ctx)
 	defer cancel()
-	if err := t.start(grace); err != nil { // an interrupted call could leave a task running that is never stopped
+	if err := t.start(grace); err != nil { // Use the grace period, because an interrupted call could start a task that is never stopped.
 		return err
 	}
 	for known, warned := time.Now(), false; cadence.Sleep(ctx, pollEvery) == nil; {
@@ -104,7 +104,7 @@ func follow(ctx context.Context, t remoteTask, out output) error {
 	}
 	if err := t.stop(grace); err != nil {
 		err = fmt.Errorf("the task could not be stopped and may still be running in Qlik: %w", err)
-		out.print(err.Error()) // the history of a canceled run shows only why it was canceled
+		out.print(err.Error()) // Print the error too, because the history of a canceled run shows only why it was canceled.
 		return err
 	}
 	return fmt.Errorf("%w; Qlik was asked to stop the task", context.Cause(ctx))

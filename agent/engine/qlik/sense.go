@@ -27,11 +27,11 @@ const (
 // Sense is the driver qliksense. It is safe for concurrent use.
 type Sense struct {
 	Dial         engine.DialFunc
-	Host         string // of the engine and the repository
-	ServerName   string // in their certificates
+	Host         string // host of the engine and the repository
+	ServerName   string // the name in the certificates of both services
 	Certificates string // directory of the exported certificates; "" if the node has none
 
-	unusable atomic.Bool // the last Load could not read them
+	unusable atomic.Bool // the last Load could not read the certificates
 }
 
 // CanReload implements engine.ProductDriver.

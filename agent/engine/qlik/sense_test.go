@@ -70,7 +70,8 @@ func newSense(t *testing.T, port string, h http.Handler) *Sense {
 	return &Sense{Dial: host.DialContext, Host: "127.0.0.1", ServerName: qliktest.ServerName, Certificates: site.Dir}
 }
 
-// reply sends a body, or a status if text is one, or misbehaves as text says.
+// reply returns a handler that sends text as the body. If text is a number, it sends that status instead, and the texts "hang", "close"
+// and "huge" make it misbehave.
 func reply(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var status int

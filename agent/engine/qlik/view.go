@@ -109,7 +109,7 @@ type edxTask struct {
 	out            output
 
 	service, execution string
-	status             edxStatus // the last valid one
+	status             edxStatus // the last valid status
 }
 
 type edxStatus struct {

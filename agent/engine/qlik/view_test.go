@@ -34,7 +34,7 @@ type qms struct {
 	scheme, start string
 	status        func() string // a TaskStatus, or "!" and an argument for reply
 
-	challenged, admitted record[string] // connections
+	challenged, admitted record[string] // the connections that have received an NTLM challenge, and those that have authenticated
 	messages             record[string]
 }
 

@@ -132,7 +132,7 @@ func all(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-func TestSaveListsADamagedOriginalAsMissing(t *testing.T) {
+func TestBackupListsADamagedOriginalAsMissing(t *testing.T) {
 	from, dir := t.TempDir(), t.TempDir()
 	for name, text := range map[string]string{"good": "good", "rots": "ROTS"} {
 		testkit.OK(t, os.WriteFile(filepath.Join(from, name), []byte(text), 0o600))
@@ -145,7 +145,7 @@ func TestSaveListsADamagedOriginalAsMissing(t *testing.T) {
 	}
 }
 
-func TestSaveTakesLostRenamedFileFromPreviousBackup(t *testing.T) {
+func TestBackupTakesUnavailableFileFromPreviousBackupDespiteRename(t *testing.T) {
 	original, previous, dir := filepath.Join(t.TempDir(), "original"), t.TempDir(), t.TempDir()
 	testkit.OK(t, os.WriteFile(original, []byte("text"), 0o600))
 	m := Manifest{Files: []File{version("before", 1, "text")}}
@@ -158,7 +158,7 @@ func TestSaveTakesLostRenamedFileFromPreviousBackup(t *testing.T) {
 	}
 }
 
-func TestFillDropsMissingFileThatIsSkipped(t *testing.T) {
+func TestCompletingBackupDoesNotReportSkippedFileAsMissing(t *testing.T) {
 	dir, f := t.TempDir(), version("log", 1, "text")
 	err := Save(t.Context(), dir, t.TempDir(), Manifest{Files: []File{f}}, func(File) (*os.File, error) { return nil, ErrUnavailable })
 	testkit.OK(t, err)

@@ -174,7 +174,8 @@ func (a *Archive) removeOld(old, next Manifest) error {
 	}
 	for _, f := range old.Files {
 		name := a.in("", f.place())
-		// If the new spelling has already left ready, the old name may refer to the new file.
+		// If a file that differs only in letter case has already been moved out of the ready directory, the old name may refer to that
+		// file.
 		respelled, ok := folded[strings.ToLower(f.place())]
 		if stays[f.place()] || ok && !isFile(a.in(ready, respelled.staged())) || !isFile(name) {
 			continue

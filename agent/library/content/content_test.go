@@ -8,7 +8,7 @@ import (
 	"testing/iotest"
 )
 
-func TestSumMatchesDefinitionNearBlockBoundaries(t *testing.T) {
+func TestContentIDIsHashOfBlockHashesForSizesNearBlockBoundaries(t *testing.T) {
 	data := bytes.Repeat([]byte("usher"), 2*BlockSize/5+10)
 	for _, size := range []int{0, 1, BlockSize - 1, BlockSize, BlockSize + 1, 2 * BlockSize, 2*BlockSize + 7} {
 		var sums []byte

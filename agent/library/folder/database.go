@@ -114,8 +114,8 @@ func Journaled(name string) (isJournal, hasJournal bool) {
 	return f.IsJournal(filepath.Base(name)), f.HasJournal(filepath.Base(name))
 }
 
-// hasForeignJournal reports whether a journal does not belong to a version of its database. Earlier releases uploaded journals, so one
-// may be part of the library. placed lists installed versions that the index lacks so far.
+// hasForeignJournal reports whether the journal next to a database holds changes that are not part of the given version. A journal can
+// be part of a version, because earlier releases uploaded journals. placed lists installed versions that are not in the index yet.
 func (f *Folder) hasForeignJournal(version File, placed []record) bool {
 	side := f.journalOf(version.Path)
 	if side == "" {
@@ -127,7 +127,7 @@ func (f *Folder) hasForeignJournal(version File, placed []record) bool {
 	})
 }
 
-// pristine is like untouched, but a database also counts as changed if only its journal is.
+// pristine is like untouched, but a database also counts as changed if only its journal has changed.
 func (f *Folder) pristine(r record) bool {
 	return f.untouched(r) && (r.Deleted || !f.hasForeignJournal(r.File, nil))
 }

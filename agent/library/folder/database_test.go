@@ -9,7 +9,7 @@ import (
 
 const hotJournal = "\xd9\xd5\x05\xf9\x20\xa1\x63\xd7 pages"
 
-func TestTakeRefusesAnIncompleteDatabase(t *testing.T) {
+func TestIncompleteDatabaseIsNotCopiedForPublishing(t *testing.T) {
 	for name, c := range map[string]struct {
 		path, text, suffix, side string
 		refused                  bool
@@ -38,7 +38,7 @@ func TestTakeRefusesAnIncompleteDatabase(t *testing.T) {
 	}
 }
 
-func TestTakeDeletesCopyOfFileThatChangedMeanwhile(t *testing.T) {
+func TestCopyIsDeletedIfFileChangedWhileItWasCopied(t *testing.T) {
 	for _, c := range []struct{ path, written, text string }{
 		{"a.qvw", "a.qvw", "longer"},
 		{"a.db", "a.db", "two"},

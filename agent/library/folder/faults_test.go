@@ -43,7 +43,7 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 		testkit.OK(t, err)
 		b.Folder = f
 	}
-	arrived := map[string]fs.FileInfo{} // by name in incoming
+	arrived := map[string]fs.FileInfo{} // the received files, by their names in the incoming directory
 	cut := func() {
 		for _, name := range b.unsynced {
 			err := filepath.WalkDir(dir, func(at string, d fs.DirEntry, err error) error {
@@ -204,7 +204,7 @@ func TestWritesToReplacedFileAreSetAside(t *testing.T) {
 	}
 }
 
-func TestKeepCannotConfirmContentDuringSweep(t *testing.T) {
+func TestContentCannotBeConfirmedAsStoredWhileSweepRemovesIt(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.receive("one")
 	if _, err := b.Sweep(func(map[content.ID]bool) {
@@ -219,7 +219,7 @@ func TestKeepCannotConfirmContentDuringSweep(t *testing.T) {
 	}
 }
 
-func TestContentIsFoundInAnyIntactDuplicate(t *testing.T) {
+func TestPutCopiesContentFromWhicheverDuplicateIsStillIntact(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "same", "b", "same", "c", "same")
 	testkit.OK(t, os.Remove(filepath.Join(b.dir, "a")))
@@ -385,7 +385,7 @@ func TestPutRecoversFromFailedIndexUpdate(t *testing.T) {
 	}
 }
 
-func TestInterruptAbortsCopyAndNextStartRepeatsIt(t *testing.T) {
+func TestCopyAbortedByShutdownIsRepeatedAtNextStart(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	b.put("a", "one")
@@ -505,8 +505,9 @@ func TestIndexWithoutInodesIsUpgradedByHashing(t *testing.T) {
 	}
 }
 
-// Backups and moves read a directory entry like any other file.
-func TestNewDiskServesContentOfDirectoryEntry(t *testing.T) {
+// A directory entry is an empty file that stands for a directory. It exists only in the library, but backups and moves read it like any
+// other file.
+func TestNewDiskServesEmptyContentForDirectoryPlaceholder(t *testing.T) {
 	b := open(t, t.TempDir())
 	if left, err := b.Put([]File{{Path: "inbox/.usher-directory", Revision: 1, Content: idOf("")}}); err != nil || len(left) > 0 {
 		t.Fatalf("Put = %v, %v; want nothing left", left, err)

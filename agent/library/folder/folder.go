@@ -36,7 +36,7 @@ const (
 	updating = own + "/updating"
 )
 
-// ownMode lets the group read the file updating. Everything else in the directory is private.
+// ownMode is the mode of .usher. It lets the group read the file .usher/updating. Everything else in the directory is private.
 const ownMode = 0o710
 
 // File is a version of a file as recorded in the cluster state.
@@ -57,7 +57,7 @@ type File struct {
 // Config identifies a folder and its library.
 type Config struct {
 	Dir     string
-	Library uint64 // ID
+	Library uint64 // the library's ID
 	// Born is the library's creation time in nanoseconds. It distinguishes libraries of different clusters that have the same ID.
 	Born int64
 	Name string // the library's display name
@@ -201,7 +201,7 @@ func Open(cfg Config) (_ *Folder, err error) {
 func (f *Folder) identify() (takes bool, know indexTrust, err error) {
 	m, err := f.readMarker()
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // Without a marker, the folder's content decides below.
+	case errors.Is(err, fs.ErrNotExist): // Without a marker, the code below decides by the files that the folder contains.
 	case f.cfg.Adopt: // An operator has overruled the marker.
 	case err != nil:
 		return false, indexValid, err

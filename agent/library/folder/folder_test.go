@@ -149,7 +149,7 @@ func (b *testFolder) aside() map[string]string {
 	return kept
 }
 
-func TestFilesListsInOrderAcrossIndexPages(t *testing.T) {
+func TestFilesAreListedInOrderAcrossIndexPages(t *testing.T) {
 	b := open(t, t.TempDir())
 	var records []record
 	var want []File
@@ -215,7 +215,7 @@ func TestPutSetsAsideFilesOfOtherPrograms(t *testing.T) {
 	}
 }
 
-func TestModifiedFileIsNotUsedAsItsVersion(t *testing.T) {
+func TestPutDoesNotCopyContentFromLocallyModifiedFile(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.csv", "one")
 	b.writeDirectly("a.csv", "eno")

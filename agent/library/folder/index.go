@@ -235,7 +235,7 @@ func (x *index) next(id content.ID, after string) (r record, ok bool) {
 	return r, ok && r.Path != ""
 }
 
-// agree stores new metadata for files that were hashed. It skips those that differ from their recorded version.
+// agree stores the current metadata of files that were hashed. It skips files whose content differs from their recorded version.
 func (x *index) agree(all []record) error {
 	if len(all) == 0 {
 		return nil

@@ -12,9 +12,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// No call hangs or trusts the index afterward, and that the next Open starts a new one. A truncated file causes the same memory fault as
-// a disk error.
-func TestIndexDamagedWhileOpenFailsCallsUntilReopened(t *testing.T) {
+// The test checks that after the damage no call hangs or trusts the index, and that the next Open starts a new index. A truncated file
+// causes the same memory fault as a disk error.
+func TestCallsFailAfterIndexIsDamagedUntilFolderIsReopened(t *testing.T) {
 	for name, damage := range map[string]func(b *testFolder, file string, older []byte) error{
 		"truncated":   func(_ *testFolder, file string, _ []byte) error { return os.Truncate(file, 0) },
 		"overwritten": func(_ *testFolder, file string, older []byte) error { return os.WriteFile(file, older, 0o600) },

@@ -57,7 +57,8 @@ func (f *Folder) retire(name string, had record) error {
 	if f.hasSealed(had.Content) && f.Writers(name) == SomeWriters {
 		return f.setAside(name, had.Path)
 	}
-	if !f.hasSealed(had.Content) && f.isLinked(name) { // A write to its other name would change the past version.
+	// The file has another hard link, and a write through that link would change the past version.
+	if !f.hasSealed(had.Content) && f.isLinked(name) {
 		if err := f.copyToPast(name, had.Content); err != nil {
 			return err
 		}
@@ -82,7 +83,7 @@ func (f *Folder) copyToPast(name string, id content.ID) error {
 		return err
 	}
 	defer from.Close()
-	temp := name + copying // The next start removes it after a crash.
+	temp := name + copying // If the agent crashes, the next start removes this temporary file.
 	if err := f.copyFile(from, id, temp); err != nil {
 		return err
 	}
@@ -118,7 +119,8 @@ func (f *Folder) StorePast(all []content.ID) error {
 
 func (f *Folder) seal(name string) {
 	for _, at := range []time.Time{time.Unix(f.cfg.Now().Unix(), sealNanos), time.Unix(oldSeal, 0)} {
-		if err := f.root.Chtimes(name, at, at); err != nil { // Another user owns the file, so it will be hashed when needed.
+		// If another user owns the file, it stays unsealed and is hashed when needed.
+		if err := f.root.Chtimes(name, at, at); err != nil {
 			f.cfg.Log.Debug().Err(err).Str("file", name).Msg("cannot seal a past version")
 			return
 		}

@@ -76,7 +76,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	lost, err := run.exchangeAll(todo)
 	left = append(left, lost...)
 	if e := run.settle(); e != nil {
-		for _, is := range run.now { // These may be installed, but the index has not recorded them.
+		for _, is := range run.now { // These versions may be installed, but the index has not recorded them.
 			left = append(left, is.File)
 		}
 		err = errors.Join(err, e)
@@ -267,7 +267,7 @@ func (r *putRun) makeDirectory(want File) error {
 	return nil
 }
 
-// keepsDirectory reports whether the library has an entry for a directory, which then stays when its last file goes.
+// keepsDirectory reports whether the library has an entry for a directory. Such a directory stays when its last file is deleted.
 func (r *putRun) keepsDirectory(dir string) bool {
 	had, err := r.f.idx.lookup([]string{DirEntryOf(dir)})
 	return err != nil || had[0].Path != "" && !had[0].Deleted && !r.released[dir]
@@ -359,7 +359,7 @@ func (r *putRun) exchange(name string, e exchange, is record) (away bool, err er
 		return false, err
 	}
 	if info, err := f.root.Lstat(is.Path); err == nil && is.resembles(info) && statOf(info).Inode == is.Inode {
-		is.Touched = statOf(info).Touched // Renaming has changed it.
+		is.Touched = statOf(info).Touched // Renaming has changed the status change time.
 	}
 	r.dirs[path.Dir(e.Want.Path)] = true
 	r.now = append(r.now, is)

@@ -99,7 +99,8 @@ func (in *Incoming) resume(size int64) (err error) {
 	}
 	if info, err := in.file.Stat(); err != nil {
 		return err
-	} else if info.Size() == 0 { // The usual case. Skip the buffer, which costs more than a small file.
+	} else if info.Size() == 0 {
+		// There is usually nothing to resume. Skip allocating the buffer, which costs more than receiving a small file.
 		return in.f.checkSpace(size)
 	}
 	if _, err := io.CopyBuffer(struct{ io.Writer }{in.sum}, struct{ io.Reader }{in.file}, make([]byte, bufferSize)); err != nil {

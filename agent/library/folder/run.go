@@ -50,7 +50,7 @@ func (f *Folder) RunBegan(fence uint64) (time.Time, error) {
 	return info.ModTime(), nil
 }
 
-// BegunRuns returns the patterns of all unfinished runs, by fence.
+// BegunRuns returns the patterns of all unfinished runs, by fencing token.
 func (f *Folder) BegunRuns() (map[uint64][]string, error) {
 	all, err := fs.ReadDir(f.root.FS(), runs)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -105,7 +105,7 @@ func TestRecordOfUnfinishedRunSurvivesRestart(t *testing.T) {
 	}
 }
 
-func TestKeepPastReportsAlreadyOverwrittenFile(t *testing.T) {
+func TestSavingFilesBeforeRunReportsThoseAlreadyOverwritten(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "cluster's", "b", "b")
 	b.writeDirectly("a", "somebody's")

@@ -120,7 +120,7 @@ func Yield(file *os.File) (stop func()) {
 		_ = windows.CloseHandle(h) // This lets the other program continue.
 	}()
 	return func() {
-		_ = windows.CancelIoEx(h, &lock.Overlapped) // It matches only this request, even if h has been closed and reused.
+		_ = windows.CancelIoEx(h, &lock.Overlapped) // This cancels only this request, even if h has been closed and reused.
 		<-ended
 	}
 }

@@ -24,7 +24,7 @@ func (b *testFolder) holdOpen(name string, access, share uint32) *os.File {
 	return file
 }
 
-func TestSharingModeDecidesWhetherOpenFileBlocks(t *testing.T) {
+func TestSharingModeDecidesWhetherOpenFileBlocksReplacement(t *testing.T) {
 	for name, tt := range map[string]struct {
 		access, share uint32
 		writers       Writers
@@ -102,7 +102,7 @@ func descriptor(t *testing.T, text string) *windows.SECURITY_DESCRIPTOR {
 	return sd
 }
 
-func TestIsOwnAccessDetectsNonInheritedPermissions(t *testing.T) {
+func TestPermissionsThatAreNotInheritedAreDetected(t *testing.T) {
 	for text, want := range map[string]bool{
 		"D:AI(A;ID;FA;;;SY)(A;ID;FR;;;BU)": false,
 		"D:AI(D;;FR;;;BG)(A;ID;FR;;;BU)":   true,
@@ -174,7 +174,7 @@ func TestNewFileInheritsPermissions(t *testing.T) {
 	}
 }
 
-func TestYieldClosesFileWhenAnotherProgramWrites(t *testing.T) {
+func TestAgentClosesFileWhenAnotherProgramWritesToIt(t *testing.T) {
 	needsRealWindows(t, "has no opportunistic locks")
 	b := open(t, t.TempDir())
 	b.put("a", "one")

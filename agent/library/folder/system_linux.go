@@ -111,7 +111,7 @@ func identity(info fs.FileInfo) (inode uint64, touched int64, linked bool) {
 // notifier reports whether anything has happened in a set of directories. It is polled, so it needs no goroutine. Events
 // are only a reason to scan early or to publish later, so it does not matter if some are lost.
 type notifier struct {
-	fd       int              // negative if the system has refused an instance
+	fd       int              // the inotify instance; negative if the system has refused to create one
 	watches  map[string]int32 // by directory, as of the last scan
 	unclosed map[entry]bool   // files that have been written to, and not closed since
 }
@@ -147,7 +147,7 @@ func (n notifier) add(dir string) bool {
 // drain reads the queued events and reports whether there were any.
 func (n notifier) drain() (some bool) {
 	var buf [16 << 10]byte
-	for range 256 { // A busy writer must not keep the caller here.
+	for range 256 { // The limit keeps a busy writer from holding the caller in this loop forever.
 		size, err := unix.Read(n.fd, buf[:])
 		if err != nil || size <= 0 {
 			break
@@ -164,7 +164,7 @@ func (n notifier) note(events []byte) {
 		mask, end := binary.NativeEndian.Uint32(events[4:]), unix.SizeofInotifyEvent+int(binary.NativeEndian.Uint32(events[12:]))
 		file := entry{int32(binary.NativeEndian.Uint32(events)), unix.ByteSliceToString(events[unix.SizeofInotifyEvent:end])}
 		switch events = events[end:]; {
-		case mask&unix.IN_Q_OVERFLOW != 0: // The closes may be among the lost events.
+		case mask&unix.IN_Q_OVERFLOW != 0: // Events were lost, and some of them may have reported that a file was closed.
 			clear(n.unclosed)
 		case mask == unix.IN_MODIFY:
 			n.unclosed[file] = true

@@ -17,8 +17,8 @@ func (f *Folder) Take(ctx context.Context, name string, keep func(content.ID)) (
 	return f.takeCopy(ctx, name, keep, false)
 }
 
-// TakeBusy is Take for a file that changes too often. On Linux, it waits briefly for a moment in which no program has the file open
-// for writing, and then delays every program that opens it so, until the copy ends or for at most five seconds.
+// TakeBusy is Take for a file that changes too often. On Linux, it waits briefly for a moment in which no program has the file open for
+// writing. It then delays every program that opens the file for writing, until the copy ends or for at most five seconds.
 func (f *Folder) TakeBusy(ctx context.Context, name string, keep func(content.ID)) (File, error) {
 	return f.takeCopy(ctx, name, keep, !IsLog(name))
 }

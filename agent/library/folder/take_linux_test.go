@@ -22,7 +22,7 @@ func (b *testFolder) wouldWait(path string) bool {
 	return errors.Is(err, syscall.EWOULDBLOCK)
 }
 
-func TestTakeBusyDelaysWritersForALimitedTime(t *testing.T) {
+func TestCopyingBusyFileDelaysWritersForALimitedTime(t *testing.T) {
 	for _, c := range []struct {
 		takes time.Duration
 		waits bool

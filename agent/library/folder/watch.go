@@ -132,7 +132,7 @@ func (w *Watcher) Scan(ctx context.Context) (Scan, error) {
 	}
 	for i, path := range paths {
 		switch c, changed := w.f.compare(path, had[i]); {
-		// The directory's entry was deleted, but it still contains files.
+		// The library has deleted the directory's entry, but the directory still contains files, so it must not be reported as new.
 		case changed && IsDirEntry(path) && !c.Gone && !s.dirs[strings.TrimSuffix(path, "/"+dirEntry)]:
 			delete(w.agreed, path)
 		case changed && (c.Gone || c.Base.Path != ""):
@@ -272,7 +272,8 @@ func (f *Folder) Verify(changes []Change) (map[string]bool, error) {
 		if !c.alike() {
 			continue
 		}
-		if is, err := f.read(c.Path); err == nil && is.is(c.Base) { // Take reports any error.
+		// Errors are ignored here, because Take reports them when it copies the file.
+		if is, err := f.read(c.Path); err == nil && is.is(c.Base) {
 			same[c.Path], records = true, append(records, is)
 		}
 	}
@@ -337,12 +338,12 @@ func (f *Folder) holdArrived(id content.ID) bool {
 	if _, err := f.root.Lstat(name); err != nil {
 		return false
 	}
-	f.mu.Lock() // Put may be about to take it.
+	f.mu.Lock() // Put may be about to move the same content out of incoming.
 	defer f.mu.Unlock()
 	f.moving.Lock()
 	defer f.moving.Unlock()
 	if _, err := f.root.Lstat(past + "/" + id.String()); err == nil && !f.hasSealed(id) {
-		return false // It may hold what a program wrote later, which Sweep sets aside.
+		return false // An unsealed past version may hold a program's later writes. It must not be replaced before Sweep sets it aside.
 	}
 	return f.toPast(name, id) == nil
 }

@@ -52,7 +52,7 @@ func (d document) key() key { return key{d.library, fsm.FoldPath(d.name)} }
 
 // hold is this process's state for a home. Homes.mu guards it.
 type hold struct {
-	claimed  uint64    // the fence of its last claim; 0 once it has tried to release the home
+	claimed  uint64    // fencing token of this process's last claim; 0 once it has tried to release the home
 	ready    bool      // the files were current after that claim
 	changing bool      // a claim or a release is in progress
 	requests int       // number of requests in progress

@@ -13,10 +13,12 @@ import (
 )
 
 const (
-	keepFor        = time.Minute      // how long an unused home stays, so that its users find it again after a restart
-	keepForLeaving = 2 * time.Second  // replaces keepFor on a node that cannot take sessions
-	followWithin   = 5 * time.Second  // after the first session has moved, the home moves the remaining ones itself
-	lostAfter      = 30 * time.Second // long enough for an agent to restart, because a takeover loses data
+	keepFor        = time.Minute     // how long an unused home stays, so that its users find it again after a restart
+	keepForLeaving = 2 * time.Second // replaces keepFor on a node that cannot take sessions
+	followWithin   = 5 * time.Second // how long after a handover begins the home moves the remaining sessions itself
+	// lostAfter is how long a home's node must be down before another node may take over. It is long enough for an agent to restart,
+	// because a takeover loses data.
+	lostAfter = 30 * time.Second
 )
 
 // Sessions are the sessions on this node's engines.
@@ -116,12 +118,13 @@ func (h *Homes) keep(ctx context.Context, sessions Sessions, name string) {
 	d, ok := locate(v, name)
 	switch row := v.Home(d.library, d.name); {
 	case !ok:
-	case row == nil: // The sessions are older than the library's patterns.
-		_ = h.claim(ctx, d) // It is retried in a second.
+	case row == nil: // The sessions were opened before the library's patterns gave this document files with one writer.
+		_ = h.claim(ctx, d) // If the claim fails, it is retried in a second.
 	case row.Node == h.node.Self:
 		h.mu.Lock()
 		o := h.holdOf(d)
-		if o.ready { // Sessions that wait for the files must not keep the home from a node that has them.
+		// Sessions count as use only if the files here are current. Otherwise they would keep the home from a node that has the files.
+		if o.ready {
 			o.used = time.Now()
 		}
 		if o.moving = cmp.Or(o.moving, time.Now()); row.Next == "" {
@@ -168,7 +171,8 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, drainin
 	// An app may keep its database open for as long as it runs, or save its data only when it exits.
 	busy := slices.ContainsFunc(draining, func(e Engine) bool { return e.Unload(ctx, d.name) })
 	is, err := h.files.Inspect(d.library, d.name)
-	// A file is also not current just after this node has published it, and may have changed again.
+	// A ready home must also wait until its files are current: just after it has published a file, Settled ignores further changes to
+	// it.
 	done := !busy && err == nil && is.Settled && (is.Current || !o.ready)
 	if done {
 		if _, err := h.propose(ctx, &fsm.ReleaseHome{HomeRequest: h.request(d, row)}); err == nil {
@@ -177,7 +181,8 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, drainin
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if o.changing = false; done { // Even a release that timed out may still take effect, unless a new claim precedes it.
+	// Forget the claim even if the release timed out, because the release may still take effect unless a new claim comes first.
+	if o.changing = false; done {
 		o.claimed = 0
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	keptOutput = 64 << 10 // as much as a live node returns
+	keptOutput = 64 << 10 // bytes of an attempt's output that are kept, which is as much as a live node returns
 	finished   = -1       // the position of an attempt whose output is complete
 )
 

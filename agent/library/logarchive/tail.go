@@ -21,8 +21,9 @@ const (
 	maxRepeat = 64 << 10 // size up to which a file is read again if only its time has changed
 )
 
-// position says how far a file has been read. Files are recognized by the bytes before that point, because rotation renames, copies
-// or truncates them, and file systems reuse inode numbers. Two crashes write the same bytes, though, so the name or time must match too.
+// position says how far a file has been read. Files are recognized by the bytes before that point, because rotation renames, copies or
+// truncates them, and file systems reuse inode numbers. Different logs can have the same bytes, though, for example after two identical
+// crashes, so the name or time must match too.
 type position struct {
 	Offset   int64  `json:"offset"`
 	Mark     uint32 `json:"mark"`

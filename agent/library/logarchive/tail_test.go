@@ -48,7 +48,8 @@ func TestTailFollowsRotatedTruncatedAndEncodedLogs(t *testing.T) {
 			for i, files := range c.rounds {
 				testkit.OK(t, errors.Join(os.RemoveAll(root), os.Mkdir(root, 0o700)))
 				for name, text := range files {
-					// A file gets a new time if its text differs from the last round's. "!" forces that, and "=" keeps the first time.
+					// A file gets a new modification time if its text differs from the last round's. The prefix "!" forces a new time,
+					// and "=" keeps the time of the first round.
 					at := i
 					for at > 0 && c.rounds[at-1][name] == text {
 						at--
@@ -71,7 +72,7 @@ func TestTailFollowsRotatedTruncatedAndEncodedLogs(t *testing.T) {
 	}
 }
 
-func TestTailRetriesFailedLinesAndRejectsLinks(t *testing.T) {
+func TestTailRepeatsUndeliveredLinesAndRejectsSymlinks(t *testing.T) {
 	name, got := filepath.Join(t.TempDir(), "a"), ""
 	testkit.OK(t, os.WriteFile(name, []byte("1\n"), 0o600))
 	if err := os.Symlink(name, name+".link"); err != nil {

@@ -161,7 +161,7 @@ func TestTaskOutputIsReassembledFromChunks(t *testing.T) {
 		}
 		line, next, err := r.w.newOutput(fsm.OccurrenceID{Task: o.Task}, fsm.Attempt{Fence: 1})
 		testkit.OK(t, errors.Join(err, r.w.spool.add(Tasks, r.w.hour(), line)))
-		if n != 5 { // A crash loses this position.
+		if n != 5 { // For one chunk, simulate a crash before the position is saved.
 			r.w.read.Outputs[1] = next
 		}
 	}
@@ -198,7 +198,7 @@ func TestPublishIntervalGrowsWithClusterSize(t *testing.T) {
 	}
 }
 
-func TestUnmatchedLogPatternFailsOnlyWithoutItsDirectory(t *testing.T) {
+func TestLogPatternWithoutMatchesIsAnErrorOnlyIfItsDirectoryIsMissing(t *testing.T) {
 	r, dir := newFakeCluster(t), t.TempDir()
 	testkit.OK(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
 	for pattern, fault := range map[string]bool{

@@ -25,7 +25,7 @@ type Session struct {
 	Machine  string          // the user's address
 	Seen     time.Time       // time of the last request
 	Busy     bool            // a request or a WebSocket is open
-	Siblings []fsm.SessionID // other sessions of the same browser, when this one opens
+	Siblings []fsm.SessionID // the other sessions of the same browser at the time when this one opens
 }
 
 // Config is the configuration of an Allocator; only Registerer is optional.
@@ -246,8 +246,8 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	return m
 }
 
-// A named seat is for one machine at a time, and machines are told apart by their addresses. Addresses change while people
-// work, so a browser that shows the cookie of a session on the seat counts as that machine, and the seat follows its sessions.
+// A named seat is for one machine at a time, and machines are identified by their addresses. Addresses change while people work, so a
+// browser that sends the cookie of one of the seat's sessions counts as the same machine, and the seat moves to the new address.
 
 // machineOf returns the machine address to use in a session's seat request.
 func machineOf(v fsm.View, s Session) string {

@@ -47,7 +47,7 @@ type testNode struct {
 	h    *testCluster
 	open map[fsm.SessionID]Session
 	stop context.CancelFunc
-	old  atomic.Pointer[fsm.View] // its view, while it is behind
+	old  atomic.Pointer[fsm.View] // an outdated view that the node uses while it lags behind
 }
 
 // runWithCluster runs a test in a bubble, with a cluster of two nodes.
@@ -212,7 +212,7 @@ func (f *testNode) mustRefuse(n int, user string) *Refusal {
 	return r
 }
 
-// end ends a session; lose forgets it, like a door that is restarted.
+// end ends a session and reports that to the allocator. In contrast, lose drops it without a report, as a restarted door does.
 func (f *testNode) end(id fsm.SessionID) {
 	f.lose(id)
 	f.SessionEnded(id, false)
@@ -277,7 +277,7 @@ func TestSeatMovesToNodeWhereSessionIsUsed(t *testing.T) {
 	})
 }
 
-func TestSeatFollowsMovedSessionAndIsHeldAfterward(t *testing.T) {
+func TestSeatFollowsMovedSessionAndStaysReservedAfterItEnds(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		a.mustOpen(2, "ben")
@@ -285,12 +285,12 @@ func TestSeatFollowsMovedSessionAndIsHeldAfterward(t *testing.T) {
 		if r := b.mustRefuse(4, "dan"); r.Free != 0 || !strings.Contains(r.Text, "3 session seats") {
 			t.Errorf("the refusal is %+v, want one that names 3 session seats and no waiting time", r)
 		}
-		a.lose(id(1)) // its engine died, or it was restarted
+		a.lose(id(1)) // The session is lost, as when its engine dies or the agent restarts.
 		time.Sleep(time.Minute)
 		testkit.OK(t, b.openSession(1, "ann", true))
 		time.Sleep(time.Second)
 		h.wantSeats("a:2 b:1,3", "after a move")
-		a.SessionEnded(id(1), false) // too late: the session has moved
+		a.SessionEnded(id(1), false) // This report must have no effect, because the session has moved.
 		time.Sleep(time.Second)
 		h.wantSeats("a:2 b:1,3", "after the old node gave it up")
 		b.end(id(1))
@@ -364,7 +364,7 @@ func TestOrphanedSeatIsReleasedAfterIdleTimeout(t *testing.T) {
 		a.lose(id(1))
 		a.lose(id(2))
 		a.keepActive(10 * time.Minute)
-		if err := a.openSession(2, "ben", true); err != nil { // comes back to the node that was restarted
+		if err := a.openSession(2, "ben", true); err != nil { // The session returns to the restarted node.
 			t.Fatal(err)
 		}
 		a.keepActive(19 * time.Minute)
@@ -395,7 +395,7 @@ func TestFailedDuplicateAdmissionKeepsTheSessionsSeat(t *testing.T) {
 	})
 }
 
-func TestLostNodesSeatsAreReclaimedAfterFiveMinutes(t *testing.T) {
+func TestSeatsOfLostNodeAreReclaimedAfterFiveMinutes(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		b.mustOpen(2, "ben")
@@ -470,7 +470,7 @@ func TestNewLicenseEndsNoSession(t *testing.T) {
 	})
 }
 
-func TestRefusedAdmissionsSendNoCommands(t *testing.T) {
+func TestRefusingASessionSendsNoCommandToTheCluster(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		before := h.commands
@@ -506,7 +506,7 @@ func TestCheckPredictsAdmissionWithoutTakingASeat(t *testing.T) {
 	})
 }
 
-// That applies even if the license does not limit seats. Open sessions can still move.
+// An expired license blocks new sessions even if it does not limit seats. Open sessions can still move.
 func TestExpiredLicenseBlocksOnlyNewSessions(t *testing.T) {
 	runWithCluster(t, []fsm.Term{}, func(h *testCluster, a, b *testNode) {
 		h.mustApply(&fsm.ApplyLicense{
@@ -556,7 +556,7 @@ func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		h.disconnect(false)
 		for i := range 50 {
-			_ = b.openSession(100+i, "", false) // as many as there is room for
+			_ = b.openSession(100+i, "", false) // Refusals are expected once all seats are taken.
 			time.Sleep(5 * time.Second)
 		}
 		if n := len(a.open) + len(b.open); n != 12 {
@@ -570,7 +570,7 @@ func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 }
 
 // A node does not wait for one timeout per session if the cluster becomes unreachable while many usage passes are due for renewal.
-func TestReconcileTimesOutOnceForAllSessions(t *testing.T) {
+func TestUnreachableClusterCostsOneTimeoutForAllPassRenewals(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 900}}, func(h *testCluster, a, b *testNode) {
 		for i := range 100 {
 			a.mustOpen(1+i, "")
@@ -588,7 +588,7 @@ func TestReconcileTimesOutOnceForAllSessions(t *testing.T) {
 }
 
 // The test covers a node that gives back leased seats and is cut off before the response, so that its view still shows them.
-func TestReturnedLeaseIsNotUsedIfResponseIsLost(t *testing.T) {
+func TestNodeStopsUsingSeatsItGaveBackEvenIfResponseIsLost(t *testing.T) {
 	runWithCluster(t, sessionSeats(12), func(h *testCluster, a, b *testNode) {
 		set := func(what *bool, to bool) { h.mu.Lock(); defer h.mu.Unlock(); *what = to }
 		fill := func(f *testNode, from int) {
@@ -656,7 +656,7 @@ func TestIsolatedNodeAdmitsOnlyAssignedAndLeasedSeats(t *testing.T) {
 	})
 }
 
-func TestAddressesInOneIPv6PrefixAreOneMachine(t *testing.T) {
+func TestAddressesInOneIPv6PrefixCountAsOneMachine(t *testing.T) {
 	for pair, want := range map[[2]string]bool{
 		{"192.0.2.1", "192.0.2.1"}: true, {"192.0.2.1", "192.0.2.2"}: false,
 		{"2001:db8::1", "192.0.2.1"}: false, {"2001:db8::1", ""}: false,
@@ -669,7 +669,7 @@ func TestAddressesInOneIPv6PrefixAreOneMachine(t *testing.T) {
 	}
 }
 
-func TestSeatDoesNotBounceBetweenTwoOpenSockets(t *testing.T) {
+func TestSeatSettlesOnOneNodeIfSessionHasOpenSocketsOnTwo(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatSession, Count: 1}}, func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		h.mu.Lock()

@@ -167,7 +167,7 @@ func (a *Allocator) reconcile(ctx context.Context) {
 	}
 	a.orphans = empty
 	a.fetchSeats(v, open)
-	ctx, cancel := context.WithTimeout(ctx, sendTimeout) // What does not fit is done in the next call.
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout) // Work that is not finished in time is left for the next call.
 	defer cancel()
 	a.renewPasses(ctx, passes)
 	if limited {
@@ -247,8 +247,8 @@ func (a *Allocator) requestSeats(ctx context.Context, v fsm.View, open map[fsm.S
 	})
 }
 
-// reclaimAfter is how long the seats of a lost node are kept for sessions that are held or move to other nodes. No
-// session.hold is longer.
+// reclaimAfter is how long the seats of a lost node are kept for sessions that are held or move to other nodes. The setting
+// session.hold cannot be longer than this.
 const reclaimAfter = 5 * time.Minute
 
 // Reclaim runs on the central node: it releases the seats of lost nodes, until ctx ends. gone

@@ -41,14 +41,14 @@ func keys(t *testing.T, service, realm string, version uint8, encryption int32) 
 // Ticket describes a browser's ticket. Its fields can make it invalid in various ways.
 type Ticket struct {
 	User, Service, Realm string
-	Version              uint8 // of the service's key
+	Version              uint8 // version of the service's key
 	Encryption           int32 // AES256 by default
 
 	UserRealm string        // Realm by default
 	Sender    string        // User by default
 	Clock     time.Duration // how far the user's clock is ahead
-	Begins    time.Duration // from now
-	Ends      time.Duration // from now; ten hours by default
+	Begins    time.Duration // start of the validity, relative to now
+	Ends      time.Duration // end of the validity, relative to now; ten hours by default
 	Invalid   bool
 	Bare      bool // without SPNEGO
 }

@@ -248,7 +248,7 @@ func (s *Server) matches(e *Entry, f *ber.Packet) bool {
 	case wire.FilterPresent:
 		name := strings.ToLower(f.Data.String())
 		return name == "objectclass" || len(e.Attrs[name]) > 0
-	case wire.FilterExtensibleMatch: // (member:in chain:=dn)
+	case wire.FilterExtensibleMatch: // Active Directory's filter for nested membership (LDAP_MATCHING_RULE_IN_CHAIN)
 		return s.inChain(e, f.Children[2].Data.String(), 9)
 	}
 	return false

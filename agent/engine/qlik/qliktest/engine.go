@@ -21,7 +21,7 @@ import (
 //	endless           reloads until it is canceled, and then reports success
 type Engine struct {
 	Takes     time.Duration
-	Apps      []string    // in memory
+	Apps      []string    // the apps that the engine reports as loaded
 	Saturated func() bool // may be nil
 	OnCall    func(Call)  // may be nil
 

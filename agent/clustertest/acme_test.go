@@ -34,12 +34,13 @@ type pebble struct {
 	*Cluster
 	root     *x509.Certificate
 	store    *db.MemoryStore
-	accounts sync.Map                      // IDs of the registered accounts
-	authzs   sync.Map                      // IDs of the authorizations
-	blocked  atomic.Int32                  // connections to the closed port
-	hold     atomic.Pointer[chan struct{}] // if set, the next validator signals held, and waits until it is closed
-	held     chan struct{}
-	viaEdge  atomic.Bool // validators connect to the edge instead of the doors
+	accounts sync.Map     // IDs of the registered accounts
+	authzs   sync.Map     // IDs of the authorizations
+	blocked  atomic.Int32 // connections to the closed port
+	// If hold is set, the CA's next validation signals held and then waits until this channel is closed.
+	hold    atomic.Pointer[chan struct{}]
+	held    chan struct{}
+	viaEdge atomic.Bool // validators connect to the edge instead of the doors
 }
 
 // challengePorts are the doors' ports by challenge type.
@@ -48,7 +49,7 @@ var challengePorts = map[string]string{"tls-alpn-01": ":8080", "http-01": ":8081
 // newPebble returns a cluster whose doors are reachable for only one type of challenge. Certificates last for life seconds.
 func newPebble(t *testing.T, nodes int, challenge string, life uint64) *pebble {
 	t.Helper()
-	// A cluster with an index does not need a bubble.
+	// A nonzero index keeps Cluster.close from calling synctest.Wait, which works only inside a bubble.
 	c := &Cluster{T: t, Net: memnet.New(), log: zerolog.Nop(), prepare: []func(*Node){sharedCertificates}, index: 1}
 	c.User = c.Net.Host("user", "10.9.9.9")
 	t.TempDir()
@@ -180,7 +181,8 @@ func (p *pebble) checkAccount(email string) {
 	}
 }
 
-// eachChallenge runs a subtest for each type of challenge. They mostly wait, so they run at once; Setenv rules out t.Parallel.
+// eachChallenge runs a subtest for each type of challenge. The subtests mostly wait, so they run concurrently. They use goroutines,
+// because t.Setenv forbids t.Parallel.
 func eachChallenge(t *testing.T, test func(t *testing.T, challenge string)) {
 	t.Helper()
 	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
@@ -219,7 +221,8 @@ func TestACMEIssuesAndRenewsCertificates(t *testing.T) {
 			t.Errorf("GET of another client's challenge: %v, %v; want 308", res, err)
 		}
 
-		p.setACME("eab_key", "used", "email", "new@example.com") // The binding is needed only once.
+		// The external account binding is needed only for the registration, so its key no longer matters.
+		p.setACME("eab_key", "used", "email", "new@example.com")
 		if _, err := client.RenewCertificate(t.Context(), "bi.example"); err != nil {
 			t.Fatal(err)
 		}

@@ -25,7 +25,7 @@ import (
 type webhook struct {
 	c           *Cluster
 	down, hangs atomic.Bool
-	refuses     atomic.Pointer[string] // gets 403 if the body contains it
+	refuses     atomic.Pointer[string] // if set, alerts whose body contains this text get status 403
 	mu          sync.Mutex
 	got         []api.Alert
 }
@@ -126,7 +126,7 @@ func TestAlertsAreDeliveredOnceDespiteLeaderCrash(t *testing.T) {
 	})
 }
 
-func TestQuorumLossIsAlertedOnceAsOneEpisode(t *testing.T) {
+func TestQuorumLossSendsOneAlertAtStartAndOneAtEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 5)
@@ -141,13 +141,13 @@ func TestQuorumLossIsAlertedOnceAsOneEpisode(t *testing.T) {
 		}
 		time.Sleep(45 * time.Second)
 		up.wantStates("", "began")
-		nodes[0].Crash() // the sender
+		nodes[0].Crash() // this node has sent the alert
 		late.down.Store(false)
 		time.Sleep(10 * time.Second)
 		late.wantStates("no_quorum", "began")
 
 		// All nodes restart, and the end of the outage is delivered too.
-		nodes[1].Crash() // Now only disks know of the outage.
+		nodes[1].Crash() // Now no running node remembers the outage; it is recorded only on disk.
 		for _, n := range nodes {
 			n.Start()
 		}
@@ -180,7 +180,7 @@ func TestElectionsAndIsolatedNodesRaiseNoQuorumAlert(t *testing.T) {
 		isolated := c.WaitCentral()
 		c.Net.Isolate(isolated.Host)
 		time.Sleep(45 * time.Second)
-		p.down.Store(true) // Otherwise the isolated node's attempt might get through just before it finds the others.
+		p.down.Store(true) // Otherwise the isolated node might deliver its own quorum alert just before it reconnects to the other nodes.
 		c.Net.HealAll()
 		time.Sleep(30 * time.Second)
 		p.down.Store(false)
@@ -211,7 +211,7 @@ func TestAlertsRespectSilences(t *testing.T) {
 	})
 }
 
-func TestAlertTestReportsEachDelivery(t *testing.T) {
+func TestSendingTestAlertReportsResultForEachReceiver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
@@ -256,7 +256,7 @@ func TestAlertTestReportsEachDelivery(t *testing.T) {
 	})
 }
 
-func TestRefusedAlertBlocksNoOthers(t *testing.T) {
+func TestAlertThatReceiverRefusesDoesNotBlockLaterAlerts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
@@ -274,13 +274,13 @@ func TestRefusedAlertBlocksNoOthers(t *testing.T) {
 		closed.refuses.Store(nil)
 		time.Sleep(3 * time.Minute)
 		picky.wantStates("receiver_failing/picky/", "began", "ended")
-		// This receiver refused all alerts, so none is skipped.
+		// The receiver closed refused every alert rather than a particular one, so no alert was skipped, and it now gets them all.
 		closed.wantStates("task_failed/", append(slices.Repeat([]string{"began"}, len(names)), "ended")...)
 		closed.wantStates("receiver_failing/")
 	})
 }
 
-func TestRefusedMailPasswordIsRarelyRepeated(t *testing.T) {
+func TestRejectedMailPasswordIsRarelyRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)

@@ -99,7 +99,8 @@ func TestApplicationIsServedBelowItsPathPrefix(t *testing.T) {
 					t.Errorf("GET /Wiki/x at %s: status %d, and the engine got %v; want 200 and the prefix %q",
 						n.Name, s.status, s.echo.Header, prefix)
 				}
-				if s := c.NewBrowser(n).Get("/x"); s.status != http.StatusServiceUnavailable { // the rest has no engine
+				// No engine serves paths outside the prefix.
+				if s := c.NewBrowser(n).Get("/x"); s.status != http.StatusServiceUnavailable {
 					t.Errorf("GET /x at %s: status %d, want 503", n.Name, s.status)
 				}
 			}

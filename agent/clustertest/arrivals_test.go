@@ -63,7 +63,7 @@ func TestFailingEngineGetsNoExtraUsersAndIsReported(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const users = 240 // It gets 43 with a deviation of 6, so it does not reach a third by chance.
+				const users = 240 // The failing engine gets about 43 ± 6 of these users, so it does not reach a third by chance.
 				c := newClusterWithEngines(t, 3)
 				c.set("door.trusted_networks", "10.9.9.0/24")
 				c.set("user.source", "header")
@@ -84,7 +84,7 @@ func TestFailingEngineGetsNoExtraUsersAndIsReported(t *testing.T) {
 	}
 }
 
-func TestMissingPagesOfOneUserDoNotPenalizeEngine(t *testing.T) {
+func TestOneUsersNotFoundErrorsDoNotPenalizeEngine(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWithEngines(t, 3)
@@ -96,8 +96,9 @@ func TestMissingPagesOfOneUserDoNotPenalizeEngine(t *testing.T) {
 	})
 }
 
-// The restarted node's own door is among the three. It has seen all engines for equally long.
-func TestRestartedNodeIsNotFlooded(t *testing.T) {
+// New users also arrive at the restarted node's own door. That door has known all engines for equally long, but must still apply the
+// slow start to its own engine.
+func TestRestartedNodeIsNotFloodedWithNewUsers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWithEngines(t, 3)
@@ -107,11 +108,12 @@ func TestRestartedNodeIsNotFlooded(t *testing.T) {
 		for i := range 200 {
 			c.NewBrowser(c.nodes[i%2]).Get("/")
 		}
-		time.Sleep(15 * time.Second) // The engines report their sessions, which stop being new.
+		time.Sleep(15 * time.Second) // By then the engines have reported these sessions, so doors no longer count them as new.
 		c.Node(3).Start()
 		c.Node(3).WaitReady()
 		c.Settle()
-		if on := c.arrive(240, "/", false); on["n3"] == 0 || on["n3"] > 60 { // Its share rises from 5 to 13 %.
+		// During the slow start, the share of n3 rises from 5 to 13 %.
+		if on := c.arrive(240, "/", false); on["n3"] == 0 || on["n3"] > 60 {
 			t.Errorf("users by node: %v, want about 20 on n3", on)
 		}
 	})

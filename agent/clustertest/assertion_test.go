@@ -59,7 +59,7 @@ func assertionCases() []settingCase {
 	}
 }
 
-func TestDoorsShareEngineTokenKeysWhileNeeded(t *testing.T) {
+func TestDoorsPublishSameSigningKeysWhileAnApplicationNeedsThem(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)

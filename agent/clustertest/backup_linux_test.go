@@ -14,8 +14,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestLowerKeepFreesAFullDisk checks that old backups are pruned even if no new snapshot fits.
-func TestLowerKeepFreesAFullDisk(t *testing.T) {
+// TestLoweringSnapshotRetentionFreesAFullDisk checks that old backups are pruned even if no new snapshot fits.
+func TestLoweringSnapshotRetentionFreesAFullDisk(t *testing.T) {
 	t.Parallel()
 	for name, pattern := range map[string]string{"snapshots": "*.usher-snapshot", "libraries": "libraries/documents/*/manifest.json"} {
 		t.Run(name, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestUnfinishedBackupIsRemovedFromAFullDisk(t *testing.T) {
 	})
 }
 
-func TestNothingIsSavedBelowAnUnmountedDisk(t *testing.T) {
+func TestNoBackupIsSavedWhileItsDiskIsUnmounted(t *testing.T) {
 	t.Parallel()
 	disk := oneMiBDisk(t)
 	synctest.Test(t, func(t *testing.T) {

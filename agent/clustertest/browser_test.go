@@ -204,8 +204,8 @@ type response struct {
 	header  http.Header
 	cookies []*http.Cookie
 	text    string
-	err     error // the response is missing or incomplete
-	echo          // of the request, if a fakeEngine has responded
+	err     error // set if the response is missing or incomplete
+	echo          // the request as the engine received it, if a fakeEngine has responded
 }
 
 // session returns the short session ID that the engine received.

@@ -164,7 +164,7 @@ func TestCertificateRenewedByWrongClockStaysValid(t *testing.T) {
 				t.Errorf("round %d: the certificate ends %s later than the first, want %s", i, got, ahead)
 			}
 			wrong.Stop()
-			wrong.Start() // its connections are new
+			wrong.Start() // the restart forces new handshakes with the renewed certificate
 			wrong.WaitReady()
 		}
 	})
@@ -252,7 +252,7 @@ func TestCARotationWaitsForOfflineNode(t *testing.T) {
 		c := New(t, 3)
 		c.Eventually(10*time.Second, "all certificates reported", func() bool { return len(authority(t, c.Node(1)).Members) == 3 })
 		away := c.Node(3)
-		away.Crash() // the others do not know it yet
+		away.Crash() // the other nodes have not noticed the crash when the rotation begins
 		if _, err := c.Node(1).API().RotateCA(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -78,7 +78,7 @@ func TestWrongClocksOnlyDelayTasks(t *testing.T) {
 		name   string
 		nodes  []int
 		happen func(c *Cluster, clocks all)
-		right  time.Duration // how far all clocks are ahead afterwards: they were suspended
+		right  time.Duration // how far all clocks are ahead afterwards, because the machines were suspended
 	}{
 		{"two hours ahead for one write", []int{1, 2}, func(c *Cluster, clocks all) {
 			clocks[0].set(2 * time.Hour)
@@ -117,7 +117,7 @@ func TestWrongClocksOnlyDelayTasks(t *testing.T) {
 			clocks[1].set(2 * time.Hour)
 			old := c.WaitCentral()
 			for _, to := range []*Node{c.Node(2), old} {
-				_, _ = old.API().MoveCentral(c.T.Context(), to.Name) // it may give the role back at once
+				_, _ = old.API().MoveCentral(c.T.Context(), to.Name) // The new central node may give the role back at once.
 				time.Sleep(2 * time.Minute)
 			}
 			clocks[1].set(0)

@@ -58,7 +58,7 @@ type Cluster struct {
 	join    string
 	log     zerolog.Logger
 	prepare []func(*Node)
-	index   int // of the clusters on this network, from 0
+	index   int // this cluster's number among those on its network, from 0
 }
 
 // Node is one machine.

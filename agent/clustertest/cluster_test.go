@@ -78,7 +78,7 @@ func TestIsolatedLeaderIsReplacedAndRefusesWrites(t *testing.T) {
 	})
 }
 
-// The machine has lost power, which the others notice only after a moment.
+// The leader's machine loses power, which the other nodes notice only after a moment.
 func TestWriteToSilentLeaderIsRetriedAtItsSuccessor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -228,7 +228,7 @@ func TestDoorKeepsServingWithoutQuorum(t *testing.T) {
 	})
 }
 
-func TestDoorsServeFromTheCacheBeforeThereIsALeader(t *testing.T) {
+func TestDoorsServeFromCachedStateBeforeThereIsALeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)

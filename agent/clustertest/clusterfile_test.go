@@ -84,7 +84,7 @@ func (s *accessCluster) applyEverything() map[string]string {
 	return secrets
 }
 
-// storedFields returns the values other than zero that each field of the configuration's rows has.
+// storedFields returns, for each field of the configuration's rows, the nonzero values that occur in the state.
 func storedFields(v fsm.View) map[string][]string {
 	notInFile := strings.Fields(`Meta By At Receiver.Progress Provider.Since Task.Cursor TaskFiles.Due TaskFiles.Revision TaskFiles.Published
 		Library.Rows Library.Files Library.Bytes Library.Latest Library.Cleaned Library.Restored Library.Until`)
@@ -256,7 +256,7 @@ func TestClusterFileChangesOnlyWhatDiffers(t *testing.T) {
 	})
 }
 
-func TestProviderDoesNotInheritAnotherKindsSecret(t *testing.T) {
+func TestProviderDoesNotKeepItsSecretWhenItsKindChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newAccessCluster(t)
@@ -315,7 +315,7 @@ func TestClusterFileConflictsWithLaterEdit(t *testing.T) {
 			file := []byte("settings: {site.title: From the file}")
 			plan, err := s.api.ApplyCluster(ctx, api.ClusterApply{File: file, DryRun: true})
 			testkit.OK(t, err)
-			if time.Sleep(5 * time.Second); edited { // The task's runs alone are no conflict.
+			if time.Sleep(5 * time.Second); edited { // Runs of the task change its row, but must not count as a conflict.
 				s.succeeds(s.Node(2).API().SetSetting(ctx, "site.title", "By hand"))
 			}
 			_, err = s.api.ApplyCluster(ctx, api.ClusterApply{File: file, Version: plan.Version})
@@ -327,8 +327,9 @@ func TestClusterFileConflictsWithLaterEdit(t *testing.T) {
 	})
 }
 
-// TestNoClusterFileWidensAccess makes the changes of TestNoChangeWidensAccess through a file. The default tier samples them.
-func TestNoClusterFileWidensAccess(t *testing.T) {
+// TestClusterFileNeverWidensAccessWithoutConsent makes the changes of TestNoChangeWidensAccessWithoutConsent through a file. The
+// default tier samples them.
+func TestClusterFileNeverWidensAccessWithoutConsent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx, allow := newAccessCluster(t), t.Context(), api.Widen(api.WidenAllow)
@@ -354,8 +355,8 @@ func TestNoClusterFileWidensAccess(t *testing.T) {
 	})
 }
 
-// TestLargeClusterFileIsAtomic sends a file that needs many Raft entries to a follower, and watches that node's states.
-func TestLargeClusterFileIsAtomic(t *testing.T) {
+// TestLargeClusterFileIsAppliedAtomically sends a file that needs many Raft entries to a follower, and watches that node's states.
+func TestLargeClusterFileIsAppliedAtomically(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, size := newAccessCluster(t), testtier.Size(300, fsm.MaxCatalogue)
@@ -410,7 +411,7 @@ func TestSnapshotRestoresEveryKindOfConfiguration(t *testing.T) {
 			t.Errorf("after pruning everything, want only the nodes in the export:\n%s", left)
 		}
 		restore()
-		s.succeeds(s.api.UnsetSetting(ctx, fsm.SettingClosed)) // Pruning the application has set it.
+		s.succeeds(s.api.UnsetSetting(ctx, fsm.SettingClosed)) // Pruning the application has turned this setting on.
 		fields := storedFields(then.State.View())
 		if diff := cmp.Diff(before, s.export()) + cmp.Diff(fields, storedFields(s.Node(1).Agent.View())); diff != "" {
 			t.Errorf("the restored configuration differs (-want +got):\n%s", diff)
@@ -419,7 +420,7 @@ func TestSnapshotRestoresEveryKindOfConfiguration(t *testing.T) {
 }
 
 // The old cluster's nodes go on to trust the next CA, so the new cluster must not hold its key.
-func TestRestoreDropsNextCAKey(t *testing.T) {
+func TestRestoreOmitsKeyOfUnfinishedCARotation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := &accessCluster{Cluster: New(t, 3)}, t.Context()

@@ -125,7 +125,7 @@ func TestSilentNodesCauseFewConnectionAttempts(t *testing.T) {
 			t.Errorf("with %d silent machines, the others made %v; want at most %d dials and %d handshakes",
 				silent, made, mostDials, mostHandshakes)
 		}
-		if *scaleCounts || size < 30 { // thirty take minutes
+		if *scaleCounts || size < 30 { // with thirty agents, this part takes minutes
 			up := c.Up()
 			for _, n := range up {
 				n.Crash()

@@ -101,7 +101,7 @@ func TestNoClusterExistsUntilItsRecoveryKeyIsShown(t *testing.T) {
 	})
 }
 
-func TestJoinWithTheClusterSecret(t *testing.T) {
+func TestMachineJoinsWithTheClusterSecret(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2, func(n *Node) { n.useSecret(clusterSecret) })
@@ -139,7 +139,8 @@ func TestRotatingTheCARevokesTheClusterSecret(t *testing.T) {
 		stranger.useSecret(clusterSecret)
 		c.succeeds(n.API().RotateCA(ctx))
 		c.Eventually(time.Minute, "the new CA", func() bool { return n.Agent.View().Authority().Phase == fsm.CADone })
-		c.succeeds(n.API().ImportSettings(ctx, api.Settings{Settings: map[string]string{}, Reset: true})) // This must not undo it.
+		// Resetting the settings must not make the revoked secret valid again.
+		c.succeeds(n.API().ImportSettings(ctx, api.Settings{Settings: map[string]string{}, Reset: true}))
 		if got := stranger.discover(n, n); !strings.Contains(got, "the cluster secret is revoked") {
 			t.Fatalf("enroll after the rotation: %q, want a refusal", got)
 		}

@@ -62,15 +62,15 @@ func TestDNSListsHealthyDoors(t *testing.T) {
 		lists(1, "1 2")
 		lists(3, "3")
 		c.Node(3).cancel()
-		lists(3, "1 2") // while it stops
+		lists(3, "1 2") // a stopping node omits itself
 		c.Node(3).Stop()
 
 		// A node that is cut off lists itself.
 		c.Net.Cut(c.Node(1).Host, c.Node(2).Host)
-		lists(2, "2") // without a quorum
+		lists(2, "2") // n2 has no quorum
 		c.Node(2).Crash()
 		c.Net.Cut(c.Node(1).Host, c.Node(2).Host)
 		c.Node(2).Start()
-		lists(2, "2") // from the cached state
+		lists(2, "2") // n2 has only its cached state
 	})
 }

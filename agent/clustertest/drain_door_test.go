@@ -57,7 +57,7 @@ func (c *Cluster) wantProbes(when, path, want string) {
 	}
 }
 
-func TestDrainParameterFailsOnlyWhileAnotherDoorServes(t *testing.T) {
+func TestDrainingDoorFailsHealthCheckOnlyIfAnotherDoorIsActive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const active, draining, standby = peer.StateActive, peer.StateDraining, peer.StateStandby
@@ -238,7 +238,7 @@ func TestDrainWaitsUntilNewConnectionsGoElsewhere(t *testing.T) {
 	})
 }
 
-func TestDrainClosesKeepAliveConnectionsTwice(t *testing.T) {
+func TestDrainMakesKeepAliveClientsReconnectOnlyTwice(t *testing.T) {
 	t.Parallel()
 	for _, http2 := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -46,7 +46,7 @@ func TestEngineDriversReportLoadOrSayWhatIsMissing(t *testing.T) {
 			}
 		}
 
-		// The driver process needs the engine's unit.
+		// The load driver named "process" needs the engine's systemd unit.
 		expect("name the engine's systemd unit")
 		n.Stop()
 		n.Config.Engine.Processes = []string{"fake=fake.service"}
@@ -56,7 +56,7 @@ func TestEngineDriversReportLoadOrSayWhatIsMissing(t *testing.T) {
 		set(t, n, "engine.cores", "1")
 		expect("saturated, according to the driver process")
 
-		// The driver metrics needs valid expressions and the right path.
+		// The load driver named "metrics" needs valid expressions and the right path.
 		for _, key := range []string{"engine.load_metric", "engine.documents_metric", "engine.metrics_path"} {
 			if _, err := n.API().SetSetting(t.Context(), key, "busy"); err == nil || !strings.Contains(err.Error(), "such as") {
 				t.Errorf("set %s to an invalid value: %v, want an error with an example", key, err)

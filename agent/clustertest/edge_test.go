@@ -174,7 +174,7 @@ func TestStatusAndDoctorReportAnonymousEdgeUsers(t *testing.T) {
 	})
 }
 
-func TestEdgeReachesOnlyTheDoor(t *testing.T) {
+func TestEdgeCanReachNoServiceButTheDoor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, sharedCertificates)

@@ -36,15 +36,15 @@ type fakeEngine struct {
 	probes      atomic.Int64
 	probeTime   atomic.Int64 // how long a probe takes, nanoseconds
 	failProbes  atomic.Int64 // how many of the next probes get status 500
-	lastFailure atomic.Int64 // of a probe, in Unix nanoseconds
+	lastFailure atomic.Int64 // when a probe last failed, in Unix nanoseconds
 
-	failWith atomic.Int64 // if set, the status of all echoes
+	failWith atomic.Int64 // if nonzero, the status code of every echo response
 
-	reloads    atomic.Int64                     // completed
-	reloadTime atomic.Int64                     // how long one takes, nanoseconds
+	reloads    atomic.Int64                     // the number of completed reloads
+	reloadTime atomic.Int64                     // how long a reload takes, in nanoseconds
 	write      func(engine.ReloadRequest) error // if set, runs at the end of each reload
 	mu         sync.Mutex
-	running    int // reloads
+	running    int // the number of reloads in progress
 	peak       int // peak number of concurrent reloads
 }
 
@@ -154,7 +154,7 @@ func pause(ctx context.Context, d time.Duration) {
 func (e *fakeEngine) websocket(w http.ResponseWriter, r *http.Request) {
 	ws, err := websocket.Accept(w, r, nil)
 	if err != nil {
-		return // Accept has responded
+		return // websocket.Accept has already sent an error response
 	}
 	defer func() { _ = ws.CloseNow() }()
 	for {

@@ -25,7 +25,7 @@ func TestGrantAppliesAtEveryDoorUntilRemoved(t *testing.T) {
 		expect := func(when string, want int) {
 			t.Helper()
 			for _, n := range c.Up() {
-				for range 2 { // the first may open a session
+				for range 2 { // the first request may open a session, so send a second one too
 					if r := ada.At(n).IgnoringNewCookies().Get("/doc/sales"); r.status != want {
 						t.Errorf("%s: GET at %s: %v, want %d", when, n.Name, r, want)
 					}

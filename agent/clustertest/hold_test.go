@@ -118,7 +118,7 @@ func TestShortNetworkFaultsInterruptNoSession(t *testing.T) {
 	}
 }
 
-func TestSessionsOfLostOwnerMoveOnceAndOnTime(t *testing.T) {
+func TestSessionsOfLostNodeMoveOnceAndWithinTimeLimit(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name, key, value string
@@ -197,8 +197,9 @@ func TestSessionsOfLostOwnerMoveOnceAndOnTime(t *testing.T) {
 	}
 }
 
-// Nothing records where a session with a client key is, so its node must stay the first choice although it is now on standby.
-func TestHeldSessionsSurviveReplacementByStandby(t *testing.T) {
+// Nothing records which node has a session that is identified by a client key. The session's node must therefore stay the first choice
+// for that key, although the node is now on standby.
+func TestSessionsStayOnBrieflyLostNodeThatStandbyReplaced(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		outage time.Duration
@@ -225,7 +226,8 @@ func TestHeldSessionsSurviveReplacementByStandby(t *testing.T) {
 				}
 				before := owners()
 
-				// The node falls silent, and the standby replaces it. Its keys stay only if it returns within the hold.
+				// The node falls silent, and the standby replaces it. Its sessions stay on it only if it returns while doors still wait
+				// for it.
 				c.Settle()
 				c.Net.Isolate(victim.Host)
 				back := time.Now().Add(tt.outage)
@@ -238,7 +240,7 @@ func TestHeldSessionsSurviveReplacementByStandby(t *testing.T) {
 					t.Errorf("the keys were on %q, and on %q after the replacement; want them to stay: %t", before, during, tt.stay)
 				}
 
-				// Its return moves no key.
+				// The node's return moves no session.
 				time.Sleep(time.Until(back) + 5*time.Second)
 				c.Settle()
 				after := owners()

@@ -209,7 +209,7 @@ func TestDrainMovesHomeAfterItsFileCloses(t *testing.T) {
 				for i, x := range before {
 					if how == "leave" {
 						testkit.OK(s.T, old.API().CloseSession(ctx, x.ID))
-					} else if how == "move" && i < 3 { // The command is interrupted.
+					} else if how == "move" && i < 3 { // Move only three sessions, as if the operator's command were interrupted.
 						s.succeeds(old.API().MoveSession(ctx, x.ID, api.SessionMove{}))
 					}
 				}
@@ -239,7 +239,7 @@ func TestDrainMovesHomeAfterItsFileCloses(t *testing.T) {
 	}
 }
 
-func TestCanceledDrainKeepsTheHome(t *testing.T) {
+func TestDocumentsHomeStaysIfDrainIsCanceled(t *testing.T) {
 	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
 	withHome(t, func(s *homeCluster) {
 		ctx, old := s.T.Context(), s.home
@@ -254,9 +254,9 @@ func TestCanceledDrainKeepsTheHome(t *testing.T) {
 	})
 }
 
-// TestHomeCrashElectsUpToDateReplica leaves a log that must not meet a later version, and a replica that is behind and must not become
-// the home.
-func TestHomeCrashElectsUpToDateReplica(t *testing.T) {
+// TestUpToDateReplicaBecomesHomeAfterCrash crashes a home whose write-ahead log must never be combined with a later version of the
+// database. One replica is behind and must not become the home.
+func TestUpToDateReplicaBecomesHomeAfterCrash(t *testing.T) {
 	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
 	withHome(t, func(s *homeCluster) {
 		// One replica falls behind, and the home has unpublished changes in its log.
@@ -343,9 +343,9 @@ func TestHomeServesWithoutQuorumUntilItRestarts(t *testing.T) {
 	})
 }
 
-// TestRequestsReachTheHomeInBrowserScope has users whose sessions begin away from the home, so that their requests qualify for the fast
-// path.
-func TestRequestsReachTheHomeInBrowserScope(t *testing.T) {
+// TestRequestsReachDocumentsHomeWithOneSessionPerBrowser has users whose sessions begin away from the home, so that their requests
+// qualify for the fast path.
+func TestRequestsReachDocumentsHomeWithOneSessionPerBrowser(t *testing.T) {
 	withHome(t, func(s *homeCluster) {
 		if w := s.warning(api.WarnLibraryScope); w != nil {
 			s.T.Errorf("in document scope, the warning is %+v, want none", w)
@@ -399,7 +399,7 @@ func TestAllSpellingsOfQlikViewLinkShareOneHome(t *testing.T) {
 	})
 }
 
-func TestSessionStateFollowsTheHome(t *testing.T) {
+func TestSessionStateMovesWithDocumentsHome(t *testing.T) {
 	testtier.Slow(t, "waits until a home is lost")
 	withHome(t, func(s *homeCluster) {
 		set(s.T, s.other, "session.save_every", saveEvery.String())
@@ -433,7 +433,7 @@ func TestSessionStateFollowsTheHome(t *testing.T) {
 	})
 }
 
-func TestTasksCannotClaimSingleWriterFiles(t *testing.T) {
+func TestTasksCannotDeclareWritesToSingleWriterFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newReloadCluster(t, 1, func(n *Node, _ engine.ReloadRequest) error {
@@ -455,8 +455,8 @@ func TestTasksCannotClaimSingleWriterFiles(t *testing.T) {
 	})
 }
 
-// TestHomePublishesEveryKindOfFileChange changes the database in ways that file replicators tend to miss. Each step must leave its name
-// on all nodes.
+// TestHomePublishesEveryKindOfFileChange changes the database in ways that file replicators tend to miss. After each step, the file on
+// every node must contain that step's name.
 func TestHomePublishesEveryKindOfFileChange(t *testing.T) {
 	testtier.Slow(t, "waits for many scans")
 	withHome(t, func(s *homeCluster) {
@@ -466,7 +466,7 @@ func TestHomePublishesEveryKindOfFileChange(t *testing.T) {
 			change func(text string)
 		}{
 			{"first", func(string) { testkit.OK(s.T, os.Remove(filepath.Join(s.other.documents(), "sales.db"))) }},
-			{"equal", func(text string) { // in size and time
+			{"equal", func(text string) { // the file keeps its size and modification time
 				was, err := os.Stat(path)
 				testkit.OK(s.T, err)
 				s.write(s.home, "sales.db", text)

@@ -84,7 +84,7 @@ func TestDrainStopsAnAppThatKeepsItsDatabaseOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, engines := newLingeringCluster(t)
-		for _, e := range engines { // as with keep: 1
+		for _, e := range engines { // every engine runs the app already, as with the option keep: 1
 			e.mu.Lock()
 			e.start()
 			e.mu.Unlock()
@@ -112,7 +112,7 @@ func TestHomeStaysUntilItsIdleAppHasExited(t *testing.T) {
 		s.visitAll()
 		e := engines[slices.IndexFunc(engines, func(e *lingeringEngine) bool { return e.node == s.home })]
 		e.mu.Lock()
-		e.database.Close() // It still runs, with its data in memory.
+		e.database.Close() // The app closes its database but keeps running, with its data in memory.
 		e.mu.Unlock()
 		time.Sleep(90 * time.Second)
 		if sessions, homes := s.sessions(), s.homes(); len(sessions) != 0 || len(homes) != 1 {

@@ -21,7 +21,8 @@ func (c *Cluster) followers(voting bool) []*Node {
 	return slices.DeleteFunc(c.Up(), func(n *Node) bool { return n.ID() == st.Leader || slices.Contains(st.Voters, n.ID()) != voting })
 }
 
-// checkIdleAndRevocation limits the messages per second of the idle central node, and the time until all nodes know of a revocation.
+// checkIdleAndRevocation checks that the idle central node sends fewer than most messages per second, and that all nodes learn of a
+// revoked token quickly.
 func (c *Cluster) checkIdleAndRevocation(most int64) {
 	c.T.Helper()
 	const seconds = 10
@@ -54,7 +55,7 @@ func (c *Cluster) checkIdleAndRevocation(most int64) {
 	t.Logf("%d messages per second; revoked everywhere within %v", rate, time.Since(began))
 }
 
-func TestHundredIdleNodesSendLittleAndRevokeQuickly(t *testing.T) {
+func TestHundredIdleNodesSendFewMessagesAndRevokeTokensQuickly(t *testing.T) {
 	testtier.Slow(t, "it runs 100 agents")
 	testtier.SkipUnderRace(t, "100 agents need too much memory")
 	synctest.Test(t, func(t *testing.T) {
@@ -64,7 +65,7 @@ func TestHundredIdleNodesSendLittleAndRevokeQuickly(t *testing.T) {
 	})
 }
 
-func TestTwelveNodesStayHealthyAtTheSlowPace(t *testing.T) {
+func TestTwelveNodesStayHealthyWithRareHeartbeatsToNonVoters(t *testing.T) {
 	testtier.Slow(t, "it runs twelve agents")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -118,7 +119,7 @@ func TestPartitionedNonVoterGrantsNoSeatAndConfirmsNoRead(t *testing.T) {
 		}
 
 		// One run finishes on the non-voter, and a second one is in progress when it is cut off.
-		c.followers(true)[0].Crash() // it is replaced after a minute
+		c.followers(true)[0].Crash() // a non-voter replaces this voter after a minute
 		run(45 * time.Second)
 		run(2 * time.Second)
 		for _, n := range c.nodes {

@@ -62,7 +62,7 @@ type libraryRun struct {
 	mu      sync.Mutex
 	written map[string]bool // texts that clients have sent
 	acked   []ackedChange
-	refused map[string]int      // publications, by error; some may have taken effect
+	refused map[string]int      // failed publications, counted by error; some may have taken effect
 	seen    map[string][]string // texts that a node's folder showed one after the other, by node and path; "" for no file
 }
 
@@ -206,7 +206,8 @@ func (r *libraryRun) randomChange(at *api.Client, rng *rand.Rand, path, name str
 	switch what := rng.IntN(10); {
 	case what < 2:
 		return api.FileChange{Path: path, Delete: true}, "", nil
-	case what < 4 && strings.HasPrefix(path, "b"): // a copy of any version; elsewhere each text is published once
+		// Copy an earlier version, but only to paths that start with b. At all other paths, each text is published only once.
+	case what < 4 && strings.HasPrefix(path, "b"):
 		all, err := at.Files(ctx, "documents", api.WithDeleted())
 		if err != nil || len(all.Items) == 0 {
 			return api.FileChange{}, "", errors.Join(err, io.EOF)
@@ -355,7 +356,8 @@ func (r *libraryRun) check() {
 			latest[key] = a
 		}
 	}
-	versions, revisions := map[string][]api.File{}, map[string]map[string][]uint64{} // of a path: of each text
+	// Both maps are keyed by path, and revisions is then keyed by text.
+	versions, revisions := map[string][]api.File{}, map[string]map[string][]uint64{}
 	for _, row := range rows.Items {
 		all, err := client.FileVersions(ctx, "documents", row.Path)
 		testkit.OK(t, err)

@@ -166,7 +166,8 @@ func TestUnmountedLibraryFolderIsNeitherFilledNorPublished(t *testing.T) {
 		if n.file("documents/a") != "" || c.Node(1).file("documents/a") != "a" {
 			t.Error("the empty folder was filled, or its files were deleted on n1; want neither")
 		}
-		c.Eventually(time.Minute, "the disk in its place", func() bool { // the agent makes an empty folder there meanwhile
+		// Retry, because the agent may recreate the empty folder between the two calls.
+		c.Eventually(time.Minute, "the disk in its place", func() bool {
 			return os.RemoveAll(dir) == nil && os.Rename(dir+".unmounted", dir) == nil
 		})
 		if _, err := c.Node(1).putFile(t.Context(), "documents", "a", "b"); err != nil {

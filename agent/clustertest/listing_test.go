@@ -187,7 +187,7 @@ func TestPortalListsEveryApplicationOpenToTheUser(t *testing.T) {
 	})
 }
 
-func TestEngineListedDocumentsHaveStatusReloadsAndLogs(t *testing.T) {
+func TestDocumentsListedByEnginesHaveStatusReloadsAndLogs(t *testing.T) {
 	withAppsCluster(t, func(t *testing.T, s *appsCluster) {
 		ctx := t.Context()
 
@@ -269,7 +269,7 @@ func (s *appsCluster) checkScope(t *testing.T) {
 	}
 }
 
-func TestBrokenAppAffectsOnlyItsUsers(t *testing.T) {
+func TestBrokenAppAffectsOnlyItsOwnUsers(t *testing.T) {
 	withAppsCluster(t, func(t *testing.T, s *appsCluster) {
 		set(t, s.Node(1), "door.head_timeout", "20s")
 		s.Settle()

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// runPrinting runs a task on the node whose output is text.
+// runPrinting runs a task on the node, and makes text the task's output.
 func (n *Node) runPrinting(text string) api.Occurrence {
 	c, ctx := n.c, n.c.T.Context()
 	ln, err := c.User.Listen(ctx, "tcp", "10.9.9.9:80")
@@ -106,7 +106,7 @@ func TestOnlyOperatorsReadArchivedLogs(t *testing.T) {
 		if n.API().RemoveLibrary(ctx, fsm.LogLibrary) == nil || n.file(fsm.LogLibrary+"/a") != "" {
 			t.Error("the archive could be removed while in use, or is in the engines' folder; want neither")
 		}
-		set(t, n, "log.archive", "false") // This must not open it.
+		set(t, n, "log.archive", "false") // Turning the archive off must not make it readable to more roles.
 		for _, name := range []string{"viewer", "runner", "author", "operator", "scoped-author", "scoped-operator"} {
 			role, scoped := strings.CutPrefix(name, "scoped-")
 			spec := api.TokenSpec{Name: name, Role: role}

@@ -39,7 +39,7 @@ func TestMovedSessionKeepsItsUserAndSeat(t *testing.T) {
 			if now.ID != s.ID || now.Engine != got.To || now.User != "ada" || now.Created.Sub(s.Created).Abs() > time.Second {
 				t.Errorf("the session was %+v and is %+v, want the same one on the new engine", s, now)
 			}
-			if i%2 == 0 { // otherwise she sends no request
+			if i%2 == 0 { // after every other move, the user sends no request
 				ada.mustGet(200, c.Node((i+1)%3+1))
 				if again := only(c.Node(1)); again.Engine != got.To || again.Requests != 1 {
 					t.Errorf("after her next request, the session is %+v, want it on %s with one request", again, got.To)

@@ -73,8 +73,9 @@ func TestReplacementNodeTakesTheOldName(t *testing.T) {
 	})
 }
 
-// TestRotationRevokesJoinTokens uses an old token before the new CA signs, when the joiner's own check still passes.
-func TestRotationRevokesJoinTokens(t *testing.T) {
+// TestCARotationRevokesJoinTokens uses an old token before the new CA signs. At that point the joining machine still accepts the
+// cluster's certificate, so the cluster itself must reject the token.
+func TestCARotationRevokesJoinTokens(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)

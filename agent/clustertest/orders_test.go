@@ -32,18 +32,18 @@ type order struct {
 
 type step struct {
 	do   action
-	node int // from 0
+	node int // the node's index, from 0
 }
 
 type action string
 
 const (
-	actRemove  action = "remove" // requested at another live node
-	actLeave   action = "leave"  // the same, asked at the node itself
+	actRemove  action = "remove" // remove the node, by a request to another live node
+	actLeave   action = "leave"  // remove the node, by a request to the node itself
 	actDrain   action = "drain"
 	actStandby action = "standby"
-	actKill    action = "kill"   // the process alone: its machine refuses connections
-	actReturn  action = "return" // start it again
+	actKill    action = "kill"   // kill only the process, so that its machine refuses connections
+	actReturn  action = "return" // start the killed node again
 )
 
 func (s step) String() string { return string(s.do) + " " + string(rune('a'+s.node)) }
@@ -85,7 +85,7 @@ func (s step) next(nodes []nodeModel) ([]nodeModel, bool) {
 		if !n.killed {
 			alive++
 		}
-		n.gone = alive > (members+1)/2 && living > members/2 // refused otherwise
+		n.gone = alive > (members+1)/2 && living > members/2 // Otherwise the cluster refuses the removal.
 	case actDrain:
 		if n.killed || n.drains || n.waits {
 			return nil, false
@@ -158,7 +158,7 @@ func TestEveryOrderOfMembershipChangesLeavesClusterWritable(t *testing.T) {
 						continue
 					}
 					t.Run(run.String(), func(t *testing.T) {
-						t.Parallel() // they wait for the disk
+						t.Parallel() // the runs spend most of their time waiting for the disk
 						synctest.Test(t, run.check)
 					})
 				}

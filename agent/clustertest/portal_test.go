@@ -77,7 +77,7 @@ func TestPortalShowsGrantedDocumentsAndEndsSessions(t *testing.T) {
 			t.Errorf("after she ended her session, her sessions are %+v, %v; want none", l.Items, err)
 		}
 
-		// Other applications are listed if she may use them. Her token for this one does not lead there.
+		// Other applications are listed if she may use them. Her token for this application is not valid for those.
 		for _, group := range []string{"finance", "legal"} {
 			testkit.OK(t, editApplication("for-"+group, group+".example", group)(ctx, client))
 			c.succeeds(client.PutGrant(ctx, group, api.GrantSpec{

@@ -83,7 +83,7 @@ func (u *qlikUser) click(document, mark string) (int, string) {
 			"&slot=&platform=browser.chrome&dpi=96&xrfkey=0123456789abcdef", fmt.Sprintf(`<update mark=%q view=%q/>`, mark, document))
 }
 
-// withQlikViewSettings runs a test with the preset, and with the only pattern that earlier releases gave.
+// withQlikViewSettings runs a test twice: with the qlikview preset, and with only the document pattern that earlier releases gave.
 func withQlikViewSettings(t *testing.T, test func(*Cluster), settings ...string) {
 	t.Parallel()
 	for name, preset := range map[string]map[string]string{
@@ -137,7 +137,7 @@ func TestGrantsCoverQlikViewsDataRequests(t *testing.T) {
 	})
 }
 
-func TestQlikViewTabsKeepTheirServers(t *testing.T) {
+func TestEachQlikViewTabStaysOnItsEngine(t *testing.T) {
 	withQlikViewSettings(t, func(c *Cluster) {
 		for document, node := range map[string]string{"sales.qvw": "n1", "hr.qvw": "n2"} {
 			rule := api.RuleSpec{Resource: "bi:" + document, Condition: fmt.Sprintf("node.name == %q", node)}
@@ -162,7 +162,7 @@ func TestQlikViewTabsKeepTheirServers(t *testing.T) {
 	}, "session.scope", "document")
 }
 
-func TestSenseBrowserKeepsOneSession(t *testing.T) {
+func TestQlikSenseBrowserKeepsOneSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -183,7 +183,7 @@ func TestSenseBrowserKeepsOneSession(t *testing.T) {
 				}
 				switch {
 				case r.Header.Get("Upgrade") == "":
-					_, _ = io.WriteString(w, session.Value) // also the token of /qps/csrftoken
+					_, _ = io.WriteString(w, session.Value) // This value also serves as the token that /qps/csrftoken returns.
 				case r.URL.Query().Get("qlik-csrf-token") != session.Value:
 					w.WriteHeader(http.StatusForbidden)
 				default:
@@ -271,7 +271,7 @@ func TestEngineIsVerifiedByConfiguredTLSName(t *testing.T) {
 	})
 }
 
-func TestLicenseSaysWhyNoSeatIsTaken(t *testing.T) {
+func TestLicenseNotesWhenQlikApplicationUsesNoSeats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client := New(t, 1).Node(1).API()

@@ -105,7 +105,7 @@ func (s *senseCluster) wantDoctor(n *Node, verdict api.Verdict, want string) {
 	}
 }
 
-func TestSenseUsersGoWhereTheirAppIsLoaded(t *testing.T) {
+func TestQlikSenseUsersGoWhereTheirAppIsLoaded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSenseCluster(t)
@@ -145,7 +145,7 @@ func TestSenseUsersGoWhereTheirAppIsLoaded(t *testing.T) {
 	})
 }
 
-func TestSenseHookRanksEnginesLikeTheDoor(t *testing.T) {
+func TestQlikSenseBalancingHookRanksEnginesLikeTheDoor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSenseCluster(t)
@@ -174,7 +174,7 @@ func TestSenseHookRanksEnginesLikeTheDoor(t *testing.T) {
 }
 
 // The central node is killed while it runs the second task of a chain that usher import qliksense wrote.
-func TestImportedSenseChainSurvivesLeaderCrash(t *testing.T) {
+func TestImportedQlikSenseTaskChainSurvivesLeaderCrash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(5*time.Hour + 29*time.Minute) // the chain starts at 06:30 in Paris

@@ -88,7 +88,7 @@ func TestUnreachableCentralNodeIsReportedAsFailed(t *testing.T) {
 		for _, n := range c.Up() {
 			if n != central {
 				c.Net.Break(central.Host, n.Host)
-				time.Sleep(5 * time.Second) // one at a time, so that it keeps its majority
+				time.Sleep(5 * time.Second) // break one link at a time, so that the central node keeps its majority
 			}
 		}
 		time.Sleep(15 * time.Second)
@@ -116,8 +116,8 @@ func TestUnreachableCentralNodeIsReportedAsFailed(t *testing.T) {
 	})
 }
 
-// TestNodeIsReportedFailedOnlyAfterStartup starts a cluster of which one node has died meanwhile.
-func TestNodeIsReportedFailedOnlyAfterStartup(t *testing.T) {
+// TestDeadNodeIsReportedOnlyAfterStartupGracePeriod restarts a cluster of which one node has died while the cluster was down.
+func TestDeadNodeIsReportedOnlyAfterStartupGracePeriod(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)

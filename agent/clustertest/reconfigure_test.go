@@ -105,7 +105,7 @@ func TestReconfigureKeepsWebSockets(t *testing.T) {
 	})
 }
 
-func TestReconfiguredEqualsFreshStart(t *testing.T) {
+func TestConfigReloadGivesSameResultAsRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var e *fakeEngine
@@ -239,7 +239,7 @@ func TestReconfigureLogsNoPassword(t *testing.T) {
 	})
 }
 
-func TestReloadNamesWhatItRemoves(t *testing.T) {
+func TestConfigReloadListsRemovedEnginesAndPrograms(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		self, err := os.Executable()

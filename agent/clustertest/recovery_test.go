@@ -211,9 +211,9 @@ func TestSurvivorRecoversAfterTwoOfThreeDisksAreLost(t *testing.T) {
 	})
 }
 
-// TestRecoverRefusesOnSecondSurvivor checks that recover notices a cluster that was already recovered elsewhere. If the other nodes are
-// started anyway, both sides must report the split.
-func TestRecoverRefusesOnSecondSurvivor(t *testing.T) {
+// TestRecoveryIsRefusedIfAnotherNodeWasAlreadyRecovered checks that recover notices a cluster that was already recovered elsewhere. If
+// the other nodes are started anyway, both sides must report the split.
+func TestRecoveryIsRefusedIfAnotherNodeWasAlreadyRecovered(t *testing.T) {
 	testtier.Slow(t, "two halves of a cluster dial each other for a minute")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -283,7 +283,7 @@ func (n *Node) keepThreeSnapshots(t *testing.T) {
 	}
 }
 
-func TestAutomaticSnapshotsFollowIntervalAndKeep(t *testing.T) {
+func TestAutomaticSnapshotsFollowIntervalAndRetentionSettings(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)

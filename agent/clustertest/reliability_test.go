@@ -200,9 +200,9 @@ func TestRequestInFlightToStoppingNodeIsRetried(t *testing.T) {
 	})
 }
 
-// TestAttemptsStartAtMostOnce counts the reloads that reach the engines while the node that runs one is killed, and
+// TestTaskAttemptsStartAtMostOnceDespiteCrashes counts the reloads that reach the engines while the node that runs one is killed, and
 // while the central node is killed or cut off.
-func TestAttemptsStartAtMostOnce(t *testing.T) {
+func TestTaskAttemptsStartAtMostOnceDespiteCrashes(t *testing.T) {
 	t.Parallel()
 	const every = 4 * time.Second
 	synctest.Test(t, func(t *testing.T) {

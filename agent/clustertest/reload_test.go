@@ -108,7 +108,7 @@ func TestReloadPublishesOnlyPermittedFilesOnSuccess(t *testing.T) {
 				err := n.write("sales.qvw", "late")
 				_, e := w.Node(2).putFile(t.Context(), "documents", "sales.qvw", "somebody's")
 				return errors.Join(err, e)
-			case "goes on": // after its timeout
+			case "goes on": // this reload continues after its timeout
 				err := n.write("sales.qvw", "half")
 				time.Sleep(2 * time.Minute)
 				return errors.Join(err, n.write("sales.qvw", "too late"))

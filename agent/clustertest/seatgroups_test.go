@@ -53,7 +53,7 @@ func TestNamedSeatFollowsGroupMembership(t *testing.T) {
 		}
 		c.WaitSame()
 		signIn("ben", "finance")
-		has("the first who comes", "ben", "group:finance") // and has not used it yet
+		has("the first who comes", "ben", "group:finance") // Ben has the seat although he has not opened a document yet.
 		opens("who had signed in before", ada, http.StatusPaymentRequired)
 
 		// He leaves the group, and the other member gets it.

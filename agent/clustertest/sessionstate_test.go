@@ -159,8 +159,8 @@ func whileUsersWork(t *testing.T, mayLose time.Duration, remove func(*Cluster, *
 	})
 }
 
-// Half of the sessions move as with --move, and the others at the deadline.
-func TestDrainLosesNoSelection(t *testing.T) {
+// Half of the sessions are moved by an operator, as with --move. The others move when the drain reaches its deadline.
+func TestDrainPreservesUsersSelections(t *testing.T) {
 	t.Parallel()
 	whileUsersWork(t, 0, func(c *Cluster, n *Node, sessions []api.Session) {
 		client := c.Node(1).API()
@@ -188,8 +188,9 @@ func TestDrainLosesNoSelection(t *testing.T) {
 	})
 }
 
-// Only the application has recovery on. An unfinished upload delays the operator's move until after the deadline.
-func TestDeadlineWaitsForMoveInProgress(t *testing.T) {
+// Session recovery is on only for the application, not for the cluster. An unfinished upload delays the operator's move until after the
+// deadline.
+func TestDrainDeadlineWaitsForSessionMoveInProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
@@ -224,8 +225,8 @@ func TestDeadlineWaitsForMoveInProgress(t *testing.T) {
 	})
 }
 
-// The owner's keeper is killed first, with its own sessions.
-func TestKillLosesNoOldSelection(t *testing.T) {
+// The node that keeps the copy of the sessions' state (their keeper) is killed first, and then the node that runs the sessions.
+func TestNodeCrashLosesOnlyUsersMostRecentSelections(t *testing.T) {
 	t.Parallel()
 	whileUsersWork(t, 2*saveEvery, func(c *Cluster, n *Node, sessions []api.Session) {
 		runningNode(c, sessions[0].State.Keeper).Crash()

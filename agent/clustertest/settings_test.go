@@ -41,15 +41,15 @@ var testedElsewhere = map[string]func(*testing.T){
 	"door.http2":          TestHTTP2CanBeDisabledPerApplicationOrCluster,
 	"door.public_port":    TestHTTPSRedirectUsesThePublicPort,
 	"door.strip_prefix":   TestApplicationIsServedBelowItsPathPrefix,
-	"engine.closed":       TestNoChangeWidensAccess,
+	"engine.closed":       TestNoChangeWidensAccessWithoutConsent,
 	"license.auto_return": TestStandbyReplacesFailedNodeWithinTheLicense,
 	"license.duplicate":   TestDuplicateLicenseBlocksOnlyTheYoungerCluster,
 	"license.peers":       TestDuplicateLicenseBlocksOnlyTheYoungerCluster,
 	"log.archive":         TestLogsOutliveTheirNode,
 	"log.archive_keep":    TestArchivedLogsExpire,
 	"log.archive_size":    TestArchivedLogsExpire,
-	"session.hold":        TestSessionsOfLostOwnerMoveOnceAndOnTime,
-	"session.save_every":  TestKillLosesNoOldSelection,
+	"session.hold":        TestSessionsOfLostNodeMoveOnceAndWithinTimeLimit,
+	"session.save_every":  TestNodeCrashLosesOnlyUsersMostRecentSelections,
 	"snapshot.libraries":  TestScheduledBackupsAreIncrementalAndPruned,
 	"portal.libraries":    TestPortalShowsGrantedDocumentsAndEndsSessions,
 	"sign_in.access":      TestSignInLastsUntilRevokedOrExpired,
@@ -88,10 +88,10 @@ var testedElsewhere = map[string]func(*testing.T){
 	"cluster.accept_secret": TestRotatingTheCARevokesTheClusterSecret,
 	"cluster.hold":          TestDrillContactsNothingUntilItsHoldIsLifted,
 
-	"smtp.server":   TestAlertTestReportsEachDelivery,
-	"smtp.from":     TestAlertTestReportsEachDelivery,
-	"smtp.user":     TestAlertTestReportsEachDelivery,
-	"smtp.password": TestAlertTestReportsEachDelivery,
+	"smtp.server":   TestSendingTestAlertReportsResultForEachReceiver,
+	"smtp.from":     TestSendingTestAlertReportsResultForEachReceiver,
+	"smtp.user":     TestSendingTestAlertReportsResultForEachReceiver,
+	"smtp.password": TestSendingTestAlertReportsResultForEachReceiver,
 
 	"user.forward_groups_header":    TestForwardAuthIdentifiesUsersAtEveryDoor,
 	"user.forward_groups_separator": TestForwardAuthIdentifiesUsersAtEveryDoor,
@@ -196,7 +196,7 @@ func brandingCases() []settingCase {
 	const logo = "data:image/png;base64,iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg=="
 	return []settingCase{
 		{key: "site.colour", value: "1a6b8c", inEffect: shows("solid #1a6b8c")},
-		{key: "site.logo", value: logo, inEffect: shows(logo[:60])}, // without a +, for which pages write &#43;
+		{key: "site.logo", value: logo, inEffect: shows(logo[:60])}, // This prefix has no +, which pages would escape as &#43;.
 		{key: "site.notice", value: "Call 4711 & <ask>", inEffect: shows("Call 4711 &amp; &lt;ask&gt;")},
 		{key: "site.title", value: "Example", inEffect: shows("Example")},
 	}
@@ -518,7 +518,7 @@ func clusterCases() []settingCase {
 		{key: "engine.circuit_failures", value: "3", serial: true, ownSessions: true, inEffect: func(c *clusterWithEngines, n *Node) bool {
 			u := c.failFour(n)
 			open := c.engine(n).Health == peer.Unhealthy
-			u.Get("/") // closes the circuit
+			u.Get("/") // a successful request closes the circuit breaker again
 			return open
 		}},
 		{key: "engine.circuit_pause", value: "1s", serial: true, ownSessions: true,
@@ -537,7 +537,7 @@ func clusterCases() []settingCase {
 				c.engines[n.Name].down()
 				defer c.Settle()
 				defer c.engines[n.Name].up()
-				u.Get("/") // finds the engine dead
+				u.Get("/") // the door notices that the engine is down
 				time.Sleep(2 * time.Second)
 				s := u.Get("/")
 				return s.status == http.StatusOK && s.Node != n.Name
@@ -547,7 +547,7 @@ func clusterCases() []settingCase {
 				before := c.engine(n).Since
 				c.engines[n.Name].failProbes.Store(1)
 				time.Sleep(time.Second)
-				return c.engine(n).Since.After(before) // unhealthy and back
+				return c.engine(n).Since.After(before) // the engine has become unhealthy and then healthy again
 			}},
 		{key: "engine.health_interval", value: "200ms", inEffect: func(c *clusterWithEngines, n *Node) bool {
 			before := c.engines[n.Name].probes.Load()
@@ -588,12 +588,12 @@ func clusterCases() []settingCase {
 			inEffect: func(c *clusterWithEngines, n *Node) bool {
 				app := c.uniqueName("app")
 				c.NewBrowser(n).Get("/doc/" + app)
-				time.Sleep(2 * time.Second) // the owner reports
+				time.Sleep(2 * time.Second) // wait for the load report of the session's node
 				return !slices.ContainsFunc(c.explainRoute(n, app), func(e api.RouteEngine) bool { return e.Loaded })
 			}},
 		{key: "placement.slow_start", value: "0s", serial: true, ownSessions: true, inEffect: func(c *clusterWithEngines, n *Node) bool {
 			c.engines[n.Name].down()
-			c.own[n.Name].Get("/") // finds the engine dead
+			c.own[n.Name].Get("/") // the door notices that the engine is down
 			time.Sleep(2 * time.Second)
 			c.engines[n.Name].up()
 			c.Settle()
@@ -682,8 +682,8 @@ func (c *clusterWithEngines) fillsEngines(n *Node) bool {
 	return refused && len(on) == len(c.nodes)
 }
 
-// waitsForNodes cuts a node off for two seconds and reports whether a session of it is
-// still there afterwards, for a user who asked meanwhile.
+// waitsForNodes cuts a node off for two seconds, sends a request for one of its sessions meanwhile, and reports whether the session
+// stayed on that node.
 func (c *clusterWithEngines) waitsForNodes(n *Node) bool {
 	defer c.Settle()
 	owner := c.next(n)
@@ -706,7 +706,7 @@ func (c *clusterWithEngines) waitsForRemoteEngines(n *Node) bool {
 	for range 6 {
 		began := time.Now()
 		s := c.NewBrowser(n).Get("/")
-		took := time.Since(began) - 4*oneWay // the user's connection and request
+		took := time.Since(began) - 4*oneWay // subtract the round trips of the user's connection and request
 		if s.Node != n.Name {
 			took -= 2 * oneWay
 		}

@@ -85,7 +85,7 @@ func TestSettleWaitsForEngines(t *testing.T) {
 	})
 }
 
-func TestSettleNamesWhatIsMissing(t *testing.T) {
+func TestSettleErrorNamesTheUnhealthyEngine(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWithEngines(t, 1)

@@ -25,7 +25,7 @@ import (
 
 const (
 	wikiHost   = "http://wiki.localhost:8080"
-	furtherURL = "http://bi.localhost:8080" // of the application default
+	furtherURL = "http://bi.localhost:8080" // an additional host of the default application
 	consoleURL = "http://localhost:14748"
 )
 
@@ -245,7 +245,7 @@ func TestSignInSurvivesDoorCrashAtEveryStep(t *testing.T) {
 		}
 
 		// Meanwhile, one user after another loses the response to one step of the sign-in.
-		const steps = 6 // five redirects and the page; then the other host
+		const steps = 6 // a sign-in has five redirects and the page; one more step is at the other host
 		for cut := 1; cut <= steps+1; cut++ {
 			p := s.newFlow(fmt.Sprint("unlucky", cut))
 			p.cut = cut

@@ -61,7 +61,8 @@ func newMultiSiteCluster(t *testing.T, layout string, rtt, election time.Duratio
 		return time.Duration(float64(rtt) * (0.4 + 0.2*rng.Float64()))
 	}
 	for i, a := range w.nodes {
-		a.machine = w.Net.Host("machine of "+a.Name, fmt.Sprint("10.8.0.", i+1)) // its refusals are delayed too
+		// This host stands in for a dead agent, and has the same latency.
+		a.machine = w.Net.Host("machine of "+a.Name, fmt.Sprint("10.8.0.", i+1))
 		for _, b := range w.nodes {
 			if site[a.Name] != site[b.Name] {
 				w.Net.SetLate(a.Host, b.Host, oneWay)
@@ -250,12 +251,13 @@ func TestQuorumSurvivesLossOfAnySite(t *testing.T) {
 	})
 }
 
-func TestVotersReturnToASite(t *testing.T) {
+func TestSiteGetsItsVotersBackAfterOutage(t *testing.T) {
 	t.Parallel()
 	testtier.Slow(t, "seven nodes run for minutes")
 	acrossSites(t, "aaabbbw", consensus.DefaultElection, func(_ *testing.T, w multiSiteCluster) {
 		w.awaitVoters(w.Node(7), "aabbw")
-		w.awaitVoters(w.cutOff("a"), "bbw", "abbbw") // depending on whether both voters are found lost at once
+		// The layout depends on whether both voters of site a are found lost at the same time.
+		w.awaitVoters(w.cutOff("a"), "bbw", "abbbw")
 		w.Net.HealAll()
 		w.awaitVoters(w.Node(7), "aabbw")
 		w.Settle()

@@ -185,7 +185,7 @@ func TestManualStandbyReplacesFailedOrDrainedNode(t *testing.T) {
 			t.Errorf("after its return, the states are %s, want n1 to stay on standby", got)
 		}
 
-		// A draining node is replaced too, but not by one that was drained.
+		// A standby also replaces a draining node, unless that standby was itself drained.
 		if _, err := at.API().Drain(t.Context(), "n2", api.StateChange{Reason: "new disk"}); err != nil {
 			t.Fatal(err)
 		}

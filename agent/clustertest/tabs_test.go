@@ -73,7 +73,7 @@ func TestTabsOnTwoEnginesKeepTheirOwnState(t *testing.T) {
 		b := c.NewBrowser(nil).OnHost("bi.example.test")
 		one, other := &tab{browser: b, document: "sales"}, &tab{browser: b, document: "people"}
 		one.load(c.Node(1))
-		time.Sleep(2 * time.Second) // the other engine is the emptier one
+		time.Sleep(2 * time.Second) // after the next load report, the other engine has fewer sessions
 		other.load(c.Node(2))
 		if one.node == other.node {
 			t.Fatalf("both documents are on %s, want different nodes", one.node)

@@ -34,7 +34,7 @@ func TestDrainWaitsForRuns(t *testing.T) {
 	for name, tt := range map[string]struct {
 		change  api.StateChange
 		replace bool          // the first node is on standby, and takes over
-		lasts   time.Duration // of the drain
+		lasts   time.Duration // how long the drain takes
 	}{
 		"then standby": {api.StateChange{Then: peer.StateStandby}, false, 39 * time.Second},
 		"deadline":     {api.StateChange{Then: peer.StateStandby, Deadline: api.Duration(10 * time.Second)}, false, 10 * time.Second},
@@ -115,7 +115,7 @@ func TestStoppingNodeGetsNoRuns(t *testing.T) {
 
 // The old cluster runs two tasks after its snapshot: one by its schedule, and one that was waiting. The new cluster repeats
 // neither of them until an operator decides, and runs the task that was not due yet.
-func TestRestoreHoldsTasksThatMayHaveRun(t *testing.T) {
+func TestRestorePausesTasksThatMayHaveRunSinceSnapshot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)

@@ -139,7 +139,7 @@ func TestHTTPSRedirectUsesThePublicPort(t *testing.T) {
 }
 
 // For TLS 1.2, the door accepts only AEAD cipher suites.
-func TestDoorRefusesWeakSuites(t *testing.T) {
+func TestDoorRefusesWeakCipherSuites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Config.Door.TLS = "internal" })

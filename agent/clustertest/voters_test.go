@@ -55,9 +55,9 @@ func checkQuorum(c *Cluster, voters int) {
 	c.WaitSame()
 }
 
-// TestRemovedVoterLeavesAQuorum removes the central node or a follower, with the request sent to either; usher leave sends it to
-// the departing node.
-func TestRemovedVoterLeavesAQuorum(t *testing.T) {
+// TestClusterKeepsQuorumWhenVoterIsRemoved removes the central node or a follower, with the request sent to either; usher leave sends
+// it to the departing node.
+func TestClusterKeepsQuorumWhenVoterIsRemoved(t *testing.T) {
 	t.Parallel()
 	for n := 2; n <= 3; n++ {
 		for _, goes := range []string{"central", "other"} {
@@ -115,8 +115,8 @@ func TestQuorumDoesNotWaitForRemovedVoter(t *testing.T) {
 	}
 }
 
-// TestReplacedVoterLeavesAQuorum lets a machine join in the place of one that lives.
-func TestReplacedVoterLeavesAQuorum(t *testing.T) {
+// TestClusterKeepsQuorumWhenVoterIsReplaced lets a machine join as the replacement of a voter that is still running.
+func TestClusterKeepsQuorumWhenVoterIsReplaced(t *testing.T) {
 	testtier.Slow(t, "it starts and restarts several clusters")
 	t.Parallel()
 	for n := 1; n <= 3; n++ {
@@ -158,7 +158,7 @@ func TestReplacedVoterLeavesAQuorum(t *testing.T) {
 }
 
 // Each change is applied to the central node.
-func TestStateChangesAndCARotationKeepVoters(t *testing.T) {
+func TestNodeStateChangesAndCARotationDemoteNoVoter(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= 3; n++ {
 		t.Run(fmt.Sprintf("%d voters", n), func(t *testing.T) {

@@ -51,7 +51,7 @@ func TestSilenceHidesOnlyItsOwnWarning(t *testing.T) {
 	})
 }
 
-func TestStoppedNodeIsNamedUnlessPlanned(t *testing.T) {
+func TestStoppedNodeRaisesAlertOnlyIfStopIsLongAndUnplanned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 4)

@@ -95,7 +95,7 @@ func (s *accessCluster) admitted() map[string]bool {
 	for _, address := range addresses {
 		for _, path := range []string{"/doc/sales", "/doc/people", "/reports/1"} {
 			for _, user := range []string{"", "ada", "eve"} {
-				for range len(s.engines) { // they take turns
+				for range len(s.engines) { // the engines take turns, so this many requests reach each of them
 					engine, _ := s.get(address+path, user)
 					if engine == "" {
 						break
@@ -168,11 +168,11 @@ func editRemove(remove func(*api.Client, context.Context, string, ...api.Option)
 	}
 }
 
-// What the API does with a change.
+// These constants say how the API must treat a change of the configuration.
 const (
-	staysClosed = iota // it makes the change, and admits no one new
-	onPurpose          // it refuses with WidenNever only
-	sideEffect         // it refuses without WidenAllow
+	staysClosed = iota // the API makes the change, which admits no one new
+	onPurpose          // the change is meant to widen access, so the API refuses it only with WidenNever
+	sideEffect         // the change widens access as a side effect, so the API refuses it without WidenAllow
 )
 
 type accessCase struct {
@@ -270,9 +270,10 @@ func widens(err error) bool {
 	return ok && p.Code == api.CodeWidensAccess && len(*p.Widens) > 0
 }
 
-// TestNoChangeWidensAccess checks with real requests that a removal, restore, import or mistyped pattern admits nothing that
-// was refused, unless the API has said so and the caller has agreed. It also checks that the API asks only with reason.
-func TestNoChangeWidensAccess(t *testing.T) {
+// TestNoChangeWidensAccessWithoutConsent checks with real requests that a removal, restore, import or mistyped pattern admits no
+// request that was refused before, unless the API has warned of that and the caller has agreed. It also checks that the API does not
+// ask for consent needlessly.
+func TestNoChangeWidensAccessWithoutConsent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newAccessCluster(t), t.Context()
@@ -305,8 +306,8 @@ func TestNoChangeWidensAccess(t *testing.T) {
 	})
 }
 
-// TestNoSequenceWidensAccess makes the same changes, and those that prepare them, in random order.
-func TestNoSequenceWidensAccess(t *testing.T) {
+// TestRandomChangesNeverWidenAccessWithoutConsent makes the changes of the previous test and their preparations in random order.
+func TestRandomChangesNeverWidenAccessWithoutConsent(t *testing.T) {
 	t.Parallel()
 	var cases []accessCase
 	for _, c := range accessCases() {
@@ -388,9 +389,9 @@ func TestStatusReportsApplicationsThatAdmitNoOne(t *testing.T) {
 	})
 }
 
-// TestGrantsCannotBeBypassedBelowPrefix checks that patterns and the probe follow the prefix, that no other spelling of the prefix gets
-// around the grants, and that they do not apply to the same path at another host.
-func TestGrantsCannotBeBypassedBelowPrefix(t *testing.T) {
+// TestGrantsCannotBeBypassedUnderAPathPrefix checks that patterns and the probe follow the prefix, that no other spelling of the prefix
+// gets around the grants, and that they do not apply to the same path at another host.
+func TestGrantsCannotBeBypassedUnderAPathPrefix(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newAccessCluster(t), t.Context()
@@ -418,8 +419,8 @@ func TestGrantsCannotBeBypassedBelowPrefix(t *testing.T) {
 	})
 }
 
-// TestPortalAtRootIsNotInherited checks that an application keeps its start page unless it asks for the portal there.
-func TestPortalAtRootIsNotInherited(t *testing.T) {
+// TestApplicationDoesNotInheritPortalAsStartPage checks that an application keeps its start page unless it asks for the portal there.
+func TestApplicationDoesNotInheritPortalAsStartPage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newAccessCluster(t), t.Context()

@@ -54,13 +54,13 @@ next:
 type clusterWithEngines struct {
 	*Cluster
 
-	// By node name.
+	// These maps are keyed by node name.
 	engines map[string]*fakeEngine
 	logs    map[string]*logLines
-	access  map[string]*logLines // in the combined form
+	access  map[string]*logLines // access logs in the combined log format
 	apis    map[string]*api.Client
 	ids     map[string]peer.EngineID
-	own     map[string]browser // with sessions on their door's engine
+	own     map[string]browser // a user at each door whose session is on that node's own engine
 
 	keep   map[string]bool // IDs of sessions that are kept between checks
 	random sharedRandom

@@ -13,8 +13,8 @@ import (
 // week tue#2, the second Tuesday of the month, or fri#L, its last Friday.
 type cronSpec struct {
 	text                     string
-	sec, min, hour, dom, mon uint64   // sets of values: bit v is set
-	dow                      uint64   // 0 is Sunday
+	sec, min, hour, dom, mon uint64   // sets of values; bit v is set if the value v matches
+	dow                      uint64   // set of weekdays, in which bit 0 is Sunday
 	last                     bool     // the last day of the month
 	nth                      [7]uint8 // by day of the week: bit n for the nth of the month, bit 0 for the last
 	eitherDay                bool     // both day fields are restricted: one match is enough
@@ -25,7 +25,7 @@ type cronSpec struct {
 type field struct {
 	name   string
 	lo, hi int
-	names  string // three letters each, beginning with lo
+	names  string // the values' three-letter names in one string, starting with the name of lo
 }
 
 // fields returns the six fields of an expression with seconds, in order.

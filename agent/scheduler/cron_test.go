@@ -299,15 +299,15 @@ func compareWithOracle(t *testing.T, zone *time.Location, begin, end time.Time) 
 	}
 }
 
-func TestCronMatchesMinuteByMinuteReference(t *testing.T) {
+func TestCronDueTimesMatchBruteForceSearch(t *testing.T) {
 	all := []string{
 		"UTC", "Europe/Berlin", "Europe/London", "America/New_York", "America/Sao_Paulo", "Asia/Kolkata",
-		"Australia/Lord_Howe", // moves by half an hour
-		"Africa/Casablanca",   // twice around Ramadan
-		"America/Santiago",    // at midnight, southern hemisphere
-		"Asia/Beirut",         // at midnight, northern hemisphere
-		"Antarctica/Troll",    // by two hours
-		"Pacific/Chatham",     // at 45 minutes past the hour
+		"Australia/Lord_Howe", // shifts its clocks by half an hour
+		"Africa/Casablanca",   // changes its clocks before and after Ramadan
+		"America/Santiago",    // changes its clocks at midnight, in the southern hemisphere
+		"Asia/Beirut",         // changes its clocks at midnight, in the northern hemisphere
+		"Antarctica/Troll",    // shifts its clocks by two hours
+		"Pacific/Chatham",     // changes its clocks at 45 minutes past the hour
 	}
 	for _, name := range testtier.Size([]string{"Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"}, all) {
 		t.Run(name, func(t *testing.T) {
@@ -320,7 +320,8 @@ func TestCronMatchesMinuteByMinuteReference(t *testing.T) {
 	}
 }
 
-// TestCronMatchesReferenceInEveryZone extends TestCronMatchesMinuteByMinuteReference to all zones and more years. It takes minutes.
+// TestCronMatchesReferenceInEveryZone extends TestCronDueTimesMatchBruteForceSearch to all zones and more years. It takes
+// minutes.
 func TestCronMatchesReferenceInEveryZone(t *testing.T) {
 	if !*long {
 		t.Skip("by hand: go test -run TestCronMatchesReferenceInEveryZone ./agent/scheduler -long")

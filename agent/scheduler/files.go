@@ -59,7 +59,7 @@ func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 	return out
 }
 
-// isDependent reports whether another task has started an occurrence.
+// isDependent reports whether the occurrence was triggered by the end of another task.
 func isDependent(o *fsm.Occurrence) bool {
 	return o != nil && (o.Cause == fsm.CauseAfter || o.Cause == fsm.CauseAllOf)
 }

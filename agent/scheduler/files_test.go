@@ -199,7 +199,7 @@ func (c *cluster) staged(library uint64, disks []uint64, path string) fsm.Public
 	return fsm.Publication{ID: id, Files: 1, Disks: disks}
 }
 
-func TestTaskWritesDeclaredFilesOrElseItsDocument(t *testing.T) {
+func TestTaskMayWriteItsDeclaredFilesOrByDefaultItsDocument(t *testing.T) {
 	c := newState(t, 1, fsm.FeatureLevel)
 	c.withDocs("eu/Sales.qvw")
 	own := JobFiles{Writes: []string{"docs/eu/Sales.qvw"}, Reads: []string{"docs"}}
@@ -263,7 +263,7 @@ func TestWaitReasonNamesTheMissingFile(t *testing.T) {
 	})
 }
 
-func TestEarlierRunsCoverTheWholeChain(t *testing.T) {
+func TestEarlierRunsIncludeAllUpstreamTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newState(t, 1, fsm.FeatureLevel)
 		after := func(name, upstream string) fsm.Task {

@@ -232,7 +232,7 @@ func (l *leader) send(ctx context.Context, b batch) {
 				break
 			}
 		}
-		l.done <- o // never blocks: the budget limits the batches
+		l.done <- o // never blocks, because input.Budget limits the number of batches in flight
 	})
 }
 

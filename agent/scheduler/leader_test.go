@@ -109,7 +109,7 @@ func TestTwoSimultaneousLeadersRunNothingTwice(t *testing.T) {
 
 // A leader that was paused wakes up and sends all its claims again, as new commands,
 // also those of occurrences whose rows were evicted long ago.
-func TestOldClaimsAreRefused(t *testing.T) {
+func TestRepeatedClaimsOfFormerLeaderAreRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.must(&fsm.SetSetting{Key: "scheduler.history", Value: "3"})
@@ -141,7 +141,7 @@ func TestOldClaimsAreRefused(t *testing.T) {
 	})
 }
 
-func TestStuckCommandHoldsUpItsTaskOnly(t *testing.T) {
+func TestStuckCommandDelaysOnlyItsOwnTask(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.put(every("sales", 5*time.Second))
@@ -413,7 +413,7 @@ func (o *outage) work() time.Time {
 					o.commit(&fsm.FinishOccurrence{OccurrenceID: row.ID(), Fence: row.Fence, Node: row.Node, Succeeded: row.Cancel == "", Error: "x"})
 					continue
 				}
-				if runs { // its lease is renewed all the time
+				if runs { // simulate a worker that renews its lease continuously
 					fresh := *row
 					fresh.Renewed, row = fsm.StampOf(o.now), &fresh
 					next = earliest(next, end)
@@ -578,7 +578,7 @@ func TestLeaderStopsWhileManyCommandsHang(t *testing.T) {
 			Run: func(context.Context, Job) Outcome { return Outcome{} },
 		})
 		testkit.OK(t, err)
-		ctx, relieve := context.WithTimeout(t.Context(), 12*time.Second) // two rounds
+		ctx, relieve := context.WithTimeout(t.Context(), 12*time.Second) // long enough for two planning rounds
 		defer relieve()
 		if err := s.Lead(ctx, 1); err != nil { // if Lead hangs, synctest reports a deadlock
 			t.Error(err)

@@ -181,7 +181,7 @@ func (m *model) operate() {
 		m.note("node %s is %s", n.id, n.status)
 		return
 	case 8:
-		if m.seed%2 == 0 { // all records are needed, see chained
+		if m.seed%2 == 0 { // model.chained needs all records with these seeds
 			return
 		}
 		cmd = &fsm.SetSetting{Key: "scheduler.history", Value: either(r, "1", "3", "1000")}
@@ -263,9 +263,9 @@ func (m *model) restore() {
 	}
 }
 
-// TestStateAcceptsEveryPlanInRandomSimulation simulates random tasks, operators and workers. No planned command may be rejected, and
+// TestNoPlannedCommandIsRejectedInRandomSimulation simulates random tasks, operators and workers. No planned command may be rejected, and
 // all runs must eventually end.
-func TestStateAcceptsEveryPlanInRandomSimulation(t *testing.T) {
+func TestNoPlannedCommandIsRejectedInRandomSimulation(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {

@@ -61,7 +61,7 @@ func TestWaitingRunsDoNotBeginInAPause(t *testing.T) {
 					c.put(k)
 				}
 				c.must(&fsm.RequestRun{Task: "a"})
-				time.Sleep(12 * time.Second) // b runs
+				time.Sleep(12 * time.Second) // by now task b is running
 				c.must(&fsm.RequestRun{Task: "external", External: true})
 				c.must(&fsm.RequestRun{Task: "manual"})
 				for _, name := range held {
@@ -137,8 +137,9 @@ func TestClaimRacingWithPauseOrDrainIsNotStarted(t *testing.T) {
 	}
 }
 
-// The central node of an earlier release claims waiting runs during a pause, and gives up a run whose claims are not started.
-func TestClaimIsStartedDuringPauseAtLevel9(t *testing.T) {
+// A central node of an earlier release claims waiting runs during a pause, and declares a run lost if its claims are never started.
+// Below feature level 10, workers must therefore start such claims.
+func TestWorkerStartsClaimedRunDespitePauseAtFeatureLevel9(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newClusterAt(t, 1, 9)
 		c.put(triggered("t", "external"))
@@ -153,7 +154,7 @@ func TestClaimIsStartedDuringPauseAtLevel9(t *testing.T) {
 // These tests repeat situations that users of other schedulers have reported.
 
 // Kubernetes CronJob: an edit to a time that has just passed starts the job at once.
-func TestEditToAnEarlierTimeStartsNothing(t *testing.T) {
+func TestReschedulingTaskToAPastTimeStartsNoRun(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := oneSlot(t)
 		k := every("t", 0)
@@ -168,7 +169,7 @@ func TestEditToAnEarlierTimeStartsNothing(t *testing.T) {
 }
 
 // Airflow: running a paused job by hand, and resuming it, also runs the time that passed during the pause.
-func TestResumeAfterManualRunRunsNoSkippedTime(t *testing.T) {
+func TestResumingAfterManualRunDoesNotRunTimesMissedInPause(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := oneSlot(t)
 		c.put(every("t", 10*time.Minute))
@@ -182,7 +183,7 @@ func TestResumeAfterManualRunRunsNoSkippedTime(t *testing.T) {
 }
 
 // Dkron: a job that must not overlap runs twice if it is started by hand, or after the scheduler has moved.
-func TestManualRunWaitsAcrossALeaderChange(t *testing.T) {
+func TestManualRunDoesNotOverlapActiveRunAfterLeaderChange(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {

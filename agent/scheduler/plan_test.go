@@ -308,7 +308,7 @@ func TestPlanLimitsCommandsPerRoundAndTask(t *testing.T) {
 	}
 }
 
-func TestPlanIsRepeatableAndKeepsItsInput(t *testing.T) {
+func TestPlanIsDeterministicAndDoesNotModifyItsInput(t *testing.T) {
 	s := roundAt(35).task("t", 0).task("u", 0).open("u", 10, fsm.OccurrencePending)
 	before := fmt.Sprintf("%+v %+v", *s.in.Tasks[0], *s.in.Open[0])
 	first := strings.Join(render(plan(s.in)), "\n")
@@ -464,7 +464,8 @@ func TestTimeBlockedDoesNotCountAsWaitingForNode(t *testing.T) {
 	}
 	busy := func(in *input) { in.Claiming = map[peer.ID]int{"a": 2, "b": 2} }
 	events := func(t *fsm.Task) { t.Every, t.Triggers = 0, triggers("after x") }
-	quiet := func(t *fsm.Task) { events(t); t.NotWhile = windows("1 0 * * * for 5m") } // 60 s to 360 s
+	// The blackout window lasts from second 60 to second 360.
+	quiet := func(t *fsm.Task) { events(t); t.NotWhile = windows("1 0 * * * for 5m") }
 	daily := func(t *fsm.Task) { t.Every = 55 * time.Second; t.NotWhile = windows("1 0 * * * for 5m") }
 	skips := func(t *fsm.Task) { daily(t); t.Missed = fsm.MissedSkip }
 	ended := func(s int) func(*input) {
@@ -555,7 +556,7 @@ func windows(texts ...string) []fsm.Window {
 	return out
 }
 
-func TestPlanRespectsSpreadProgramsRulesAndSlots(t *testing.T) {
+func TestPlanRespectsSpreadingOfferedProgramsRulesAndRunLimits(t *testing.T) {
 	spread := func(t *fsm.Task) { t.Spread = fsm.SpreadAtOnce }
 	part := func(of int, node peer.ID) func(*fsm.Occurrence) {
 		return func(o *fsm.Occurrence) {

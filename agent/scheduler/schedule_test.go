@@ -101,7 +101,7 @@ func TestNextListsUpcomingDueTimes(t *testing.T) {
 }
 
 // A scheduleCache returns the same times as Due, even if the task changes or the queries are out of order.
-func TestScheduleCacheAgreesWithDue(t *testing.T) {
+func TestCachedSchedulesGiveSameDueTimesAsUncachedOnes(t *testing.T) {
 	c := newScheduleCache()
 	task := &fsm.Task{Name: "t", Cron: "*/7 * * * *"}
 	after := utc("2026-03-01T12:00:00Z")
@@ -136,7 +136,7 @@ func TestDueCombinesTriggersAndBlackoutWindows(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		task fsm.Task
-		want string // due times after the start, day and time, and what ends them
+		want string // the next due times as "DAY TIME", followed by the error that ends the list, if any
 	}{
 		{"several", fsm.Task{Every: 8 * time.Hour, Triggers: triggers("cron 0 6 * * *", "once 2026-03-01T07:00:00Z", "after x", "external")},
 			"1 06:00, 1 07:00, 1 08:00, 1 16:00, 2 00:00, 2 06:00"},
@@ -188,7 +188,7 @@ func TestDueCombinesTriggersAndBlackoutWindows(t *testing.T) {
 	}
 }
 
-func TestCalendarAgreesWithNextInAnyOrder(t *testing.T) {
+func TestCalendarGivesCorrectDueTimesInAnyQueryOrder(t *testing.T) {
 	c := NewCalendar()
 	start := utc("2026-03-27T00:00:00Z") // clocks change two days later
 	tasks := []fsm.Task{
@@ -224,8 +224,8 @@ func TestDueFindsTimeAfterMonthsOfBlackout(t *testing.T) {
 	}
 }
 
-// However far blocked skips ahead, all of that time is inside a window, also when clocks change.
-func TestBlackoutEndNeverSkipsOpenTime(t *testing.T) {
+// Every moment before the end that schedule.blocked returns must be inside a blackout window, even when the clocks change.
+func TestComputedBlackoutCoversOnlyTimesInsideWindows(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	changes := map[string]time.Time{
 		"Europe/Berlin":       time.Date(2030, 3, 31, 1, 0, 0, 0, time.UTC),

@@ -28,7 +28,7 @@ type Job struct {
 	Task     string
 	Due      time.Time // nominal, UTC
 	Attempt  int       // starts at 1
-	Fence    uint64    // orders attempts; the engine refuses lower ones
+	Fence    uint64    // the fencing token, which orders attempts; the engine refuses a lower one than it has seen
 	Document string
 	Engine   string // name of an engine of this node
 	Timeout  time.Duration
@@ -161,10 +161,10 @@ func refusal(err error) *fsm.Error {
 }
 
 type metrics struct {
-	ended    *prometheus.CounterVec   // by result
-	lateness *prometheus.HistogramVec // by step
+	ended    *prometheus.CounterVec   // labeled with the result
+	lateness *prometheus.HistogramVec // labeled with the step
 	running  prometheus.Gauge
-	renewals *prometheus.CounterVec // by result
+	renewals *prometheus.CounterVec // labeled with the result
 	refused  prometheus.Counter
 	plan     prometheus.Histogram
 	broken   prometheus.Gauge

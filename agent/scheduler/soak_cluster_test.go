@@ -71,7 +71,7 @@ type faultyCluster struct {
 	incidents []*incident
 	armed     step         // the next worker to reach this step gets a fault
 	by        faultKind    // the fault for that worker: killed or cutOff
-	struck    map[step]int // workers that were killed
+	struck    map[step]int // the number of workers that were killed at each step
 	ids       uint64
 	holds     bool                        // delay the next start of a long run
 	held      map[fsm.CommandID]time.Time // when each delayed command arrives
@@ -169,8 +169,8 @@ func (w *faultyCluster) after(d time.Duration, f func()) {
 	})
 }
 
-// stamp sets the state's clock to the leader's, unless that is off by two seconds. A real leader then uses the majority's time.
-// faultyCluster.mu is held.
+// stamp sets the state's clock to the leader's. If that is off by more than two seconds, it uses the true time, as a real leader would
+// use the majority's. faultyCluster.mu is held.
 func (w *faultyCluster) stamp() {
 	w.c.mu.Lock()
 	defer w.c.mu.Unlock()

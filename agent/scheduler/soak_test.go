@@ -125,14 +125,14 @@ type soak struct {
 	begin, end time.Time
 	complaints int
 
-	started map[uint64]time.Time      // when the start of a fence was committed
+	started map[uint64]time.Time      // when each attempt's start was committed, by fencing token
 	over    map[fsm.OccurrenceID]bool // whether an occurrence has its terminal record
 
-	launches map[uint64]*launch // by fence
+	launches map[uint64]*launch // by fencing token
 	states   map[fsm.OccurrenceState]int
 	floor    float64                 // expected successes of a naive scheduler; see expect
 	late     []time.Duration         // delay from due time to first start, unless an earlier run blocked it
-	calm     []time.Duration         // the same, but only for runs with no fault nearby
+	calm     []time.Duration         // like late, but only for runs with no fault nearby
 	trouble  map[peer.ID][]*incident // by node, earliest first; "" for times without a leader
 }
 
@@ -222,7 +222,7 @@ func (s *soak) check() {
 		for _, o := range rows {
 			for _, a := range attempts(o) {
 				told[a.Fence] = true
-				if !o.Due.Time().After(s.end) { // others were under way when the nodes were stopped
+				if !o.Due.Time().After(s.end) { // later occurrences were still in progress when the nodes were stopped
 					s.checkAttempt(d, o, a)
 				}
 			}

@@ -28,10 +28,10 @@ const cachedPoll = time.Second
 // because the view may lag behind: a started attempt without a job was left behind by an earlier process.
 type worker struct {
 	*Scheduler
-	jobs      map[uint64]*job // by fence
-	done      chan struct{}   // a job ended; coalescing
+	jobs      map[uint64]*job // the jobs of this process, by their attempt's fencing token
+	done      chan struct{}   // signals that at least one job has ended
 	running   sync.WaitGroup
-	recordCtx context.Context // outlives the run by Config.StopTimeout
+	recordCtx context.Context // for recording outcomes; ends Config.StopTimeout after Run's context
 }
 
 func newWorker(s *Scheduler) *worker {

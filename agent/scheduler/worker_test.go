@@ -190,7 +190,7 @@ func TestWorkerStopsInTimeWithoutQuorum(t *testing.T) {
 	})
 }
 
-func TestStopReturnsErrStuckIfJobHangs(t *testing.T) {
+func TestStoppingWorkerReturnsErrStuckIfJobHangs(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		free := make(chan struct{})
@@ -298,7 +298,7 @@ func TestParallelSettingLimitsConcurrentRuns(t *testing.T) {
 }
 
 // A node respects its concurrency limit even if successive leaders have assigned it more runs.
-func TestWorkerEnforcesLimitDespiteExtraClaims(t *testing.T) {
+func TestWorkerLimitsConcurrentRunsEvenIfAssignedMore(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(4 * time.Second)
@@ -362,7 +362,7 @@ func TestUnstartedClaimIsLostAndReassigned(t *testing.T) {
 
 // A canceled run stops on its node within a second and is not retried. With OverlapCancel, the next due time cancels it
 // automatically.
-func TestCancelStopsTheWork(t *testing.T) {
+func TestCanceledRunStopsAndIsNotRetried(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		for _, m := range c.nodes {
@@ -461,7 +461,7 @@ func TestPartitionedWorkerAbortsBeforeRunIsReassigned(t *testing.T) {
 		}
 		c.put(one("sales"))
 		c.lead(c.nodes[2])
-		time.Sleep(26 * time.Second) // two renewals
+		time.Sleep(26 * time.Second) // long enough for two lease renewals
 		lone := c.nodes[0]
 		renewed := c.only("sales").Renewed.Time()
 		lone.reach(false)
@@ -515,7 +515,7 @@ func TestLeaseIsMeasuredFromSendingOfRenewal(t *testing.T) {
 
 // The lease is lost although it was renewed, because the state's clock was moved:
 // the next renewal is refused, and the work is aborted at once.
-func TestRefusedRenewalAbortsTheWork(t *testing.T) {
+func TestRunIsAbortedIfLeaseRenewalIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(10 * time.Minute)
@@ -544,7 +544,7 @@ func TestRefusedRenewalAbortsTheWork(t *testing.T) {
 }
 
 // Renewals are applied, but their responses are lost. The node must still abort, because it cannot know that they succeeded.
-func TestUnacknowledgedRenewalsAbortTheWork(t *testing.T) {
+func TestRunIsAbortedIfLeaseRenewalsAreNotAcknowledged(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(10 * time.Minute)

@@ -102,7 +102,7 @@ func lastArchived(f io.ReaderAt, size int64) (last uint64, torn int64, err error
 			continue
 		}
 		torn = size - n + int64(whole)
-		if torn == size || whole == 0 && n < size { // the archive never writes a 4 MiB line, so leave it alone
+		if torn == size || whole == 0 && n < size { // A line of over 4 MiB was not written by the archive, so it is not truncated.
 			torn = -1
 		}
 		return last, torn, nil

@@ -40,7 +40,7 @@ func (c *counted) ReadAt(b []byte, off int64) (int, error) {
 	return n, err
 }
 
-func TestLastArchivedFindsLastRowAndTornLine(t *testing.T) {
+func TestLastArchivedFindsLastRowAndIncompleteLine(t *testing.T) {
 	half := strings.TrimSuffix(rowsOf(9), "}\n")
 	many := strings.Repeat(rowsOf(3), 8<<20/len(rowsOf(3)))
 	for _, c := range []struct {
@@ -81,7 +81,7 @@ func TestLastArchivedFindsLastRowAndTornLine(t *testing.T) {
 	}
 }
 
-func TestArchiveRepairsTornRowBeforeAppending(t *testing.T) {
+func TestArchiveRemovesIncompleteRowBeforeAppending(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, datadir.Archive, "evicted.jsonl")
 	testkit.OK(t, os.MkdirAll(filepath.Dir(path), 0o700))

@@ -191,7 +191,7 @@ func (a *Autopilot) moveVoters(ctx context.Context, view fsm.View) (bool, error)
 		servers = append(servers, placement.Server{
 			ID: n.ID, Voter: voter, Leader: n.ID == a.Self, Since: since, Site: n.Site(),
 			Silent: voter && n.ID != a.Self && !a.nodes.Reachable(n.ID),
-			// A voter that gossip has lost keeps its vote until isLost confirms that.
+			// A voter that gossip reports as down keeps its vote until isLost confirms that it is down.
 			Alive: n.ID == a.Self || a.alive(n.ID) || voter && !a.isLost(ctx, n.ID),
 		})
 	}

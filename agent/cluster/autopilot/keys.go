@@ -270,7 +270,7 @@ func (a *Autopilot) addDataKey(ctx context.Context, view fsm.View, id uint64) er
 	if err := a.putDataKey(ctx, id, dk, nextRecipients(&fsm.DataKey{}, view.Nodes(), a.store.Status().Voters)); err != nil {
 		return err
 	}
-	_, err = a.copyDataKeys(ctx, a.store.View()) // now, because a node cannot store secrets until it has its copy
+	_, err = a.copyDataKeys(ctx, a.store.View()) // Distribute the key now, because a node cannot store secrets until it has its copy.
 	return err
 }
 

@@ -44,7 +44,7 @@ func TestDataKeyIsReplacedAfterNodeRemoval(t *testing.T) {
 	}
 }
 
-func TestSignInKeysRotateAndDropAfterNodeRemoval(t *testing.T) {
+func TestOldSignInKeysAreReplacedAndDeletedAfterNodeRemoval(t *testing.T) {
 	now := fsm.StampOf(time.Unix(1_800_000_000, 0))
 	key := func(number, born uint64, age time.Duration) vault.CookieKey {
 		return vault.CookieKey{Number: number, Born: born, Made: now.Add(-age)}

@@ -31,7 +31,7 @@ func nodeRows(n int, sealKey []byte) (out []*fsm.Node) {
 	return out
 }
 
-// leaderOf returns the autopilot of a single store whose state also has the given rows, and has then applied more.
+// leaderOf returns the autopilot of a one-voter cluster that has admitted the nodes in rows and then applied the commands in more.
 func leaderOf(t *testing.T, rows []*fsm.Node, more ...fsm.Command) *Autopilot {
 	t.Helper()
 	store, n := newVoters(t, 1).stores[0], node.New(voterID(0), fsm.View{}, time.Now, zerolog.Nop())
@@ -90,7 +90,7 @@ func TestVotersGetTheDataKeyFirst(t *testing.T) {
 	}
 }
 
-func TestDrainWaitsForRingDelayInLargeCluster(t *testing.T) {
+func TestDrainInLargeClusterWaitsForDelayedLoadReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, began := leaderOf(t, nodeRows(9, nil)), time.Now()
 		for i, after := range []time.Duration{0, drainReported, drainReported + membership.RingDelay} {

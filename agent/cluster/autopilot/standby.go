@@ -59,7 +59,7 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 		return false, nil
 	}
 	_, err := a.Propose(ctx, standbyCommand(change))
-	if refused := (*fsm.Error)(nil); errors.As(err, &refused) { // a concurrent change won, or a node's version is too old
+	if refused := (*fsm.Error)(nil); errors.As(err, &refused) { // Another change was committed first, or a node's version is too old.
 		a.Log.Debug().Err(err).Msg("the set of active nodes was not changed")
 		return false, nil
 	}

@@ -50,7 +50,7 @@ func TestNodesDetectDivergedState(t *testing.T) {
 	})
 }
 
-func TestCompareReportsFirstRevisionThatDiffers(t *testing.T) {
+func TestStateComparisonReportsFirstRevisionAtWhichNodesDiffer(t *testing.T) {
 	const a, b = fsm.Sum(1 << 40), fsm.Sum(2 << 40)
 	chain := func(revision uint64) fsm.Sum { return map[uint64]fsm.Sum{5: a, 6: a, 7: a}[revision] }
 	other, whole := id(2), pulse.Whole{Revision: 4, Sum: 1}

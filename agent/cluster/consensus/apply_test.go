@@ -41,9 +41,9 @@ func TestSlowAttemptIsRetriedWithoutReportingNoQuorum(t *testing.T) {
 	})
 }
 
-// TestGivingUpReportsNoQuorumEvenIfLeaderAppears checks that giving up returns an error even if nothing was attempted and a leader
-// appears after the last check.
-func TestGivingUpReportsNoQuorumEvenIfLeaderAppears(t *testing.T) {
+// TestUnsentWriteThatTimesOutReportsNoQuorum checks that a write whose wait for a leader has expired fails with ErrNoQuorum, even if a
+// leader appears just after the last check.
+func TestUnsentWriteThatTimesOutReportsNoQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()

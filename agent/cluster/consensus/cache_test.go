@@ -49,7 +49,7 @@ func TestCacheSavesDoorSettingsSoonerThanTasks(t *testing.T) {
 	})
 }
 
-func TestCacheServesBeforeThereIsALeader(t *testing.T) {
+func TestNodeServesCachedStateBeforeThereIsALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -82,7 +82,7 @@ func TestCacheServesBeforeThereIsALeader(t *testing.T) {
 }
 
 // A node that restarts while it is replaying history must not mistake the cache from that replay for the current state.
-func TestCacheFromAReplayIsNotCurrent(t *testing.T) {
+func TestCacheWrittenDuringLogReplayIsNotTreatedAsCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()

@@ -100,7 +100,7 @@ func TestNoElectionWhileCatchingUp(t *testing.T) {
 }
 
 // A node that lost its disk becomes a full member again once it has caught up.
-func TestLostDiskCatchesUp(t *testing.T) {
+func TestNodeThatLostItsDiskCatchesUpAndRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()

@@ -107,7 +107,7 @@ func (k *timekeeper) follow(at, wall time.Time) {
 	k.settle(at, time.Now(), wall.Round(0).Sub(at).Abs() <= clockTolerance)
 }
 
-// settle restarts the extrapolation: the cluster's time was at when the monotonic clock showed seen.
+// settle restarts the extrapolation from a pair of readings: at is the cluster's time, and seen is the monotonic time of that moment.
 func (k *timekeeper) settle(at, seen time.Time, steady bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -176,7 +176,8 @@ func aheadNow(b pulse.Beat, now time.Time) time.Duration {
 	return aheadAfter(b.Ahead, now.Sub(b.Received), now.Round(0).Sub(b.Received.Round(0)))
 }
 
-// aheadAfter returns an offset as it is after the duration passed has really elapsed, while our wall clock advanced by byWall.
+// aheadAfter corrects the measured offset of another node's clock for changes to our wall clock. passed is the time that has really
+// elapsed since the measurement, and byWall is how far our wall clock has advanced meanwhile.
 func aheadAfter(ahead, passed, byWall time.Duration) time.Duration { return ahead + passed - byWall }
 
 // followTime restarts the extrapolation from the current state's time, unless this node is the leader and so sets that time.
@@ -254,7 +255,7 @@ func (s *Store) setClock(ctx context.Context) {
 		s.time.settle(n.time, n.seen, true) // keep the drift between wall and monotonic clocks from adding up to a jump
 		return
 	}
-	// A jump right after a start needs no command, because stamped passes it on.
+	// A jump right after a start needs no command, because Store.stamped already puts the new time on the next entry.
 	if !s.setsClock() || !ahead && !(n.jumped() && n.clocks.steady) {
 		return
 	}

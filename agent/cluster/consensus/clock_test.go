@@ -54,7 +54,7 @@ func TestChooseTimeFollowsMajorityOfClocks(t *testing.T) {
 	}
 }
 
-func TestPeerOffsetAdjustsWhenLocalClockIsSet(t *testing.T) {
+func TestPeerClockOffsetIsCorrectedWhenLocalClockIsSet(t *testing.T) {
 	s := time.Second
 	for _, c := range []struct {
 		name                        string

@@ -103,7 +103,7 @@ func TestOneVoterAloneCannotTriggerElection(t *testing.T) {
 			c.breakOff(alone.id, l.id)
 			time.Sleep(time.Second)
 		}
-		if n := asked.Load() / 2; n < 2 || n > 3 { // two refusals make a statement
+		if n := asked.Load() / 2; n < 2 || n > 3 { // a voter reports a crash after two refused dials
 			t.Errorf("%d crash statements in thirty seconds, want one every ten", n)
 		}
 		if st := l.store.Status(); st.Term != term || !st.IsLeader {
@@ -350,9 +350,9 @@ func killed(t *testing.T, prepare func(c *group, l *member, left []*member)) (e 
 	return e, took
 }
 
-// TestSlowDisksStillProduceOneCandidate uses disks on which the candidate needs 90 ms before it requests votes, or the voters need
+// TestOnlyOneVoterCampaignsEvenWithSlowDisks uses disks on which the candidate needs 90 ms before it requests votes, or the voters need
 // 150 ms before they respond.
-func TestSlowDisksStillProduceOneCandidate(t *testing.T) {
+func TestOnlyOneVoterCampaignsEvenWithSlowDisks(t *testing.T) {
 	for _, takes := range [][2]time.Duration{{30 * time.Millisecond, 30 * time.Millisecond}, {5 * time.Millisecond, 50 * time.Millisecond}} {
 		synctest.Test(t, func(t *testing.T) {
 			e, took := killed(t, func(_ *group, _ *member, left []*member) {
@@ -368,15 +368,15 @@ func TestSlowDisksStillProduceOneCandidate(t *testing.T) {
 	}
 }
 
-// TestLateCrashStatementStillProducesOneCandidate delays the best candidate's statement until the others have a majority. It arrives
+// TestOnlyOneVoterCampaignsEvenIfACrashReportIsLate delays the best candidate's statement until the others have a majority. It arrives
 // either while they still wait for it, or later.
-func TestLateCrashStatementStillProducesOneCandidate(t *testing.T) {
+func TestOnlyOneVoterCampaignsEvenIfACrashReportIsLate(t *testing.T) {
 	const most = 60 * time.Millisecond
 	for _, late := range []time.Duration{2 * time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			e, took := killed(t, func(_ *group, l *member, left []*member) {
-				left[0].refused = func(to peer.ID) bool { // called twice
-					time.Sleep(2*time.Millisecond + late/2) // the others need a 2 ms round trip
+				left[0].refused = func(to peer.ID) bool { // a voter probes twice, so each probe adds half of the delay
+					time.Sleep(2*time.Millisecond + late/2) // the other voters' probes take a 2 ms round trip
 					return to == l.id
 				}
 			})
@@ -387,9 +387,9 @@ func TestLateCrashStatementStillProducesOneCandidate(t *testing.T) {
 	}
 }
 
-// TestSecondVoterCampaignsSoonAfterFirstLoses makes the first-ranked voter lose, because the other logs have grown since the
+// TestSecondRankedVoterCampaignsSoonAfterFirstLoses makes the first-ranked voter lose, because the other logs have grown since the
 // statements were made.
-func TestSecondVoterCampaignsSoonAfterFirstLoses(t *testing.T) {
+func TestSecondRankedVoterCampaignsSoonAfterFirstLoses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -437,7 +437,7 @@ func TestSplitVoteIsRetriedBeforeElectionTimeout(t *testing.T) {
 		c.net.Cut(c.hosts[left[1].id], c.hosts[left[2].id])
 		began := time.Now()
 		c.stand(left[1])
-		for _, m := range left { // the first of them starts an election
+		for _, m := range left { // these statements make left[0] start an election too
 			for _, other := range left {
 				if m != left[1] {
 					m.store.crashStated(other.id, l.id, term, other.store.pulseState())
@@ -525,20 +525,20 @@ func TestWritesSurviveCrashOfEveryNewLeader(t *testing.T) {
 		w.end()
 		c.agree()
 		t.Logf("%d kills, %d elections by detection, the others by timeouts", kills, len(e.at))
-		// A restarted node is not damped, but is never a majority on its own.
+		// A restart resets a node's limit on crash statements (crash.Damping), but one node is never a majority.
 		if kills < testtier.Size(6, 15) || len(e.at) < 1 {
 			t.Fatalf("%d kills and %d crash elections, want at least %d and 1", kills, len(e.at), testtier.Size(6, 15))
 		}
-		// Two elections may be close together, because nodes that restarted after the first are not damped.
+		// Two elections may be close together, because nodes that restarted after the first one have forgotten their limit.
 		if most := 3 * int(1+time.Since(began)/crash.Damping); len(e.at) > most {
 			t.Errorf("crash detection started %d elections, want at most %d", len(e.at), most)
 		}
 	})
 }
 
-// TestSecondVoterWinsIfFirstHasOlderLog grows the second-ranked voter's log after both have made their statements. The first starts an
-// election and loses, and the second must then start its own.
-func TestSecondVoterWinsIfFirstHasOlderLog(t *testing.T) {
+// TestSecondRankedVoterWinsIfFirstHasOlderLog grows the second-ranked voter's log after both have made their statements. The first
+// starts an election and loses, and the second must then start its own.
+func TestSecondRankedVoterWinsIfFirstHasOlderLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()

@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// onDisk returns the mark as the next start would read it.
+// onDisk returns the end of the log that is recorded in stable.db (the mark), as the next start would read it.
 func onDisk(t *testing.T, dir string) disk.Position {
 	t.Helper()
 	at, err := disk.MarkIn(dir)
@@ -30,7 +30,7 @@ func onDisk(t *testing.T, dir string) disk.Position {
 	return at
 }
 
-func TestLogEndMarkIsWrittenPeriodicallyAndAtStop(t *testing.T) {
+func TestEndOfLogIsRecordedPeriodicallyAndAtStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -62,9 +62,9 @@ func TestLogEndMarkIsWrittenPeriodicallyAndAtStop(t *testing.T) {
 	})
 }
 
-// TestLogEndIsSnapshotIfLogIsEmpty checks that the mark points to the snapshot after a follower has installed one and has an empty
-// log.
-func TestLogEndIsSnapshotIfLogIsEmpty(t *testing.T) {
+// TestSnapshotPositionCountsAsEndOfEmptyLog checks that the mark points to the snapshot after a follower has installed one and has an
+// empty log.
+func TestSnapshotPositionCountsAsEndOfEmptyLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -163,7 +163,7 @@ func TestSoleSurvivorRecoversAsOnlyVoter(t *testing.T) {
 			t.Error(err)
 		}
 		c.stop(survivor.id)
-		c.start(survivor.id) // its log and its mark must be consistent
+		c.start(survivor.id) // the start fails unless the log matches its recorded end
 		c.within(time.Second, "the survivor leads again", func() bool { return survivor.store.Status().IsLeader })
 		if got := fsm.SessionScope.In(survivor.store.View()); got != "browser" {
 			t.Errorf("session.scope = %q after a restart, want browser", got)
@@ -233,9 +233,9 @@ func secret(i int) fsm.Proposal {
 	return fsm.Proposal{Command: &fsm.PutSecret{Name: fmt.Sprint(i), KeyID: 1, Sealed: bytes.Repeat([]byte{byte(i)}, 48<<10)}}
 }
 
-// TestSnapshotRateLimitsReceivingButNotRestoring checks that a snapshot is received at the limited rate, but then restored at full
+// TestSnapshotRateLimitAppliesToReceivingButNotRestoring checks that a snapshot is received at the limited rate, but then restored at full
 // speed.
-func TestSnapshotRateLimitsReceivingButNotRestoring(t *testing.T) {
+func TestSnapshotRateLimitAppliesToReceivingButNotRestoring(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		commands := []fsm.Proposal{set("raft.snapshot_rate", "64KiB")}
 		for i := range 5 {
@@ -256,9 +256,9 @@ func TestSnapshotRateLimitsReceivingButNotRestoring(t *testing.T) {
 	})
 }
 
-// TestSnapshotRateDelaysWritingButNotStopOrStart takes one rate-limited snapshot, stops the node during a second one, and restarts
-// it from the first.
-func TestSnapshotRateDelaysWritingButNotStopOrStart(t *testing.T) {
+// TestSnapshotRateLimitSlowsWritingButNotShutdownOrStartup takes one rate-limited snapshot, stops the node during a second one, and
+// restarts it from the first.
+func TestSnapshotRateLimitSlowsWritingButNotShutdownOrStartup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 1)
 		defer c.stopAll()
@@ -298,7 +298,7 @@ func TestSnapshotRateDelaysWritingButNotStopOrStart(t *testing.T) {
 	})
 }
 
-func TestTrailingLogLengthFollowsAverageEntrySize(t *testing.T) {
+func TestFewerEntriesAreKeptAfterSnapshotIfTheyAreLarge(t *testing.T) {
 	for _, c := range []struct {
 		room, bytes, entries int64
 		want                 uint64
@@ -314,7 +314,7 @@ func TestTrailingLogLengthFollowsAverageEntrySize(t *testing.T) {
 	}
 }
 
-func TestLogGrowthSignalsWhenBudgetIsUsedUp(t *testing.T) {
+func TestSnapshotIsRequestedWhenLogExceedsItsBudget(t *testing.T) {
 	a := newLogGrowth(100)
 	a.add([]*raft.Log{{Data: make([]byte, 40)}, {Data: make([]byte, 59)}})
 	select {

@@ -60,8 +60,8 @@ type member struct {
 	slow    atomic.Int64          // extra latency of log writes
 	slowly  atomic.Int64          // extra latency of term and vote writes
 	lives   atomic.Int64          // stable store writes left until a simulated crash; reset at each start
-	noPulse atomic.Bool           // its pulse connections fail, but Raft's work
-	noRaft  atomic.Bool           // its Raft connections fail, but the pulse's work
+	noPulse atomic.Bool           // its pulse connections fail, but its Raft connections work
+	noRaft  atomic.Bool           // its Raft connections fail, but its pulse connections work
 	// refused, if not nil, replaces the network probe of Pulse.Refused.
 	refused func(to peer.ID) bool
 }

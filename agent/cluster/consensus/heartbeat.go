@@ -35,8 +35,8 @@ func (h *heartbeats) lastResponse(id raft.ServerID) time.Time {
 	return last
 }
 
-// due returns the first beat after the follower's last response. For an unresponsive follower that is in the past, so it is retried
-// at Raft's own pace.
+// due returns the time of the first beat after the follower's last response. If the follower is unresponsive, that time is in the past,
+// so its heartbeats are not delayed and Raft retries at its own pace.
 func (h *heartbeats) due(id raft.ServerID) time.Time {
 	last := h.lastResponse(id)
 	if last.IsZero() {

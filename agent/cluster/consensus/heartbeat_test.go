@@ -39,7 +39,7 @@ func TestHeartbeatsGoToAllFollowersTogether(t *testing.T) {
 	})
 }
 
-func TestHeartbeatIsDueOnNextCommonBeat(t *testing.T) {
+func TestHeartbeatsAreAlignedToASharedSchedule(t *testing.T) {
 	const ms = time.Millisecond
 	h := newHeartbeats(400 * ms)
 	if due := h.due("new"); due.After(time.Now()) {

@@ -410,7 +410,7 @@ func TestElectionWaitsUntilSnapshotIsInstalled(t *testing.T) {
 	})
 }
 
-func TestStaleLastIndexAfterSnapshotIsFatal(t *testing.T) {
+func TestNodeStopsIfRaftKeepsStaleLastIndexAfterSnapshot(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		resp  raft.RPCResponse

@@ -106,7 +106,7 @@ func (s *Store) watchLeadership(notify <-chan bool) {
 			} else {
 				s.trans.repeats.news.wake() // release delayed requests, because Raft keeps sending heartbeats while one is pending
 			}
-			s.released.wake() // blocked proposals check again
+			s.released.wake() // wake blocked proposals, so that they notice the change of leadership
 		case <-s.stop:
 			s.term.set(false, 0)
 			return
@@ -128,7 +128,7 @@ func (s *Store) beginTerm(t term) {
 			return barrier
 		})
 		if err == nil {
-			if at, ok := barrier.(raft.IndexFuture); ok { // always true
+			if at, ok := barrier.(raft.IndexFuture); ok { // the future of a barrier always has an index
 				s.applied.advance(at.Index())
 			}
 			s.setClock(t.ctx)

@@ -114,9 +114,9 @@ func TestFailedHandoverReleasesBlockedWrites(t *testing.T) {
 	})
 }
 
-// TestHandoverWaitsForTermsFirstEntry transfers leadership right after an election, on a slow disk. The term's first entry is not
+// TestHandoverWaitsForFirstEntryOfCurrentTerm transfers leadership right after an election, on a slow disk. The term's first entry is not
 // written yet, and a voter that lacks it might lose.
-func TestHandoverWaitsForTermsFirstEntry(t *testing.T) {
+func TestHandoverWaitsForFirstEntryOfCurrentTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -199,7 +199,7 @@ func TestInvalidRequestsToStartElectionAreIgnored(t *testing.T) {
 	})
 }
 
-func TestHandoverEndsWithItsContext(t *testing.T) {
+func TestHandoverReturnsWhenItsContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()

@@ -26,7 +26,7 @@ import (
 // The fast pace returns as soon as either end clears its flag or the pulse connection ends.
 const (
 	largeLevel = 10
-	largeFrom  = 10 // nodes
+	largeFrom  = 10 // the number of nodes from which a cluster counts as large
 
 	// SlowBeat is the longest interval between heartbeats at the slow pace.
 	SlowBeat = pulse.SlowBeat

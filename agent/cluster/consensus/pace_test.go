@@ -77,7 +77,7 @@ func (c tenNodes) keepsLeader(m *member, f func()) {
 
 func (c tenNodes) isCurrent() bool { return c.last.fsm.View().Revision() == c.l.fsm.View().Revision() }
 
-// busy makes two writes, of which the second has to wait for slowEntries.
+// busy makes two writes in quick succession, so that the leader delays sending the second one to the non-voter.
 func (c tenNodes) busy() {
 	c.t.Helper()
 	for range 2 {
@@ -89,7 +89,7 @@ func (c tenNodes) busy() {
 	}
 }
 
-func TestSlowPaceNeedsFeatureLevelAndTenNodes(t *testing.T) {
+func TestNonVotersGetFewerHeartbeatsOnlyFromLevel10AndTenNodes(t *testing.T) {
 	withTenNodes(t, 3, largeLevel-1, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
 			c.wantSlow(c.last, false)
@@ -104,7 +104,7 @@ func TestSlowPaceNeedsFeatureLevelAndTenNodes(t *testing.T) {
 	})
 }
 
-func TestSlowPaceDelaysOnlyOrdinaryWrites(t *testing.T) {
+func TestNonVotersGetUrgentWritesAtOnceAndOthersInBatches(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
 		// Raft replicates a command in the same way whether or not the state accepts it.
 		commit := func(cmd fsm.Command) func() {
@@ -144,8 +144,8 @@ func TestSlowPaceDelaysOnlyOrdinaryWrites(t *testing.T) {
 	})
 }
 
-// With one voter, the leader's lease depends on the promoted node at once.
-func TestPromotionEndsTheSlowPaceFirst(t *testing.T) {
+// The cluster has one voter, so the leader's lease depends on the promoted node's responses from the moment of its promotion.
+func TestNonVoterReturnsToFastHeartbeatsBeforePromotion(t *testing.T) {
 	withTenNodes(t, 1, largeLevel, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
 			testkit.OK(t, c.l.store.AddVoter(t.Context(), c.last.id))
@@ -161,7 +161,7 @@ func TestPromotionEndsTheSlowPaceFirst(t *testing.T) {
 	})
 }
 
-func TestNewLeaderContactsSlowNodes(t *testing.T) {
+func TestNewLeaderContactsNonVotersThatGetRareHeartbeats(t *testing.T) {
 	for name, replace := range map[string]func(tenNodes){
 		"crash":    func(c tenNodes) { c.crash(c.l.id) },
 		"silence":  func(c tenNodes) { c.net.Isolate(c.hosts[c.l.id]) },
@@ -181,7 +181,7 @@ func TestNewLeaderContactsSlowNodes(t *testing.T) {
 	}
 }
 
-func TestSlowNodeNoticesLostLeaderAndRecovers(t *testing.T) {
+func TestNonVoterWithRareHeartbeatsNoticesLostLeaderAndRecovers(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
 		last, host := c.last.id, c.hosts[c.last.id]
 		for _, fault := range []struct {
@@ -202,13 +202,13 @@ func TestSlowNodeNoticesLostLeaderAndRecovers(t *testing.T) {
 			fault.end()
 			c.l = c.leader("")
 			c.within(2*time.Second, "recovery from "+fault.name, func() bool { return c.last.store.Status().Quorum() })
-			time.Sleep(rpcTimeout) // Raft's backoff
+			time.Sleep(rpcTimeout) // wait for Raft's retry backoff to end
 			c.wantSlow(c.last, true)
 		}
 	})
 }
 
-func TestSlowPaceIsNotReportedAsUnreachable(t *testing.T) {
+func TestNonVoterWithRareHeartbeatsIsNotReportedAsUnreachable(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
 		for range 100 {
 			time.Sleep(110 * time.Millisecond)
@@ -224,7 +224,7 @@ func TestSlowPaceIsNotReportedAsUnreachable(t *testing.T) {
 	})
 }
 
-func TestLeadersClockReadingOutlastsSlowPulseInterval(t *testing.T) {
+func TestLeadersClockReadingStaysValidBetweenRareHeartbeats(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
 		c.net.SetDelay(100 * time.Millisecond) // the next pulse is late
 		for range 150 {

@@ -32,7 +32,7 @@ var ErrBusy = errors.New("too many commands are waiting")
 // pendingCommand is a command that is queued or in flight.
 type pendingCommand struct {
 	item    fsm.Item
-	state   atomic.Int32 // commandQueued, commandClaimed ...
+	state   atomic.Int32 // one of the constants below, such as commandQueued
 	out     Outcome      // valid once state is commandAnswered
 	group   *commandGroup
 	removes peer.ID // the node that the command removes, if any
@@ -241,7 +241,7 @@ func (s *Store) sendEntry(batch []*pendingCommand, done func()) {
 	go func() { // ends when the future resolves; Close waits for that
 		results, err := applied(f, len(batch))
 		s.trans.repeats.endEntry()
-		if err == nil && s.raft.CurrentTerm() == term { // so the entry belongs to this term
+		if err == nil && s.raft.CurrentTerm() == term { // the term has not changed, so the entry belongs to it
 			s.committed.Store(&disk.Position{Index: f.Index(), Term: term})
 			if slices.ContainsFunc(batch, func(c *pendingCommand) bool { return c.urgent }) {
 				s.pushCommitToAll()

@@ -67,9 +67,9 @@ func cutOffAndReturn(t *testing.T, away, every time.Duration, moves, fails bool)
 	c.agree()
 }
 
-// TestRaftRedialsOnlyAfterLostPulse checks that a new pulse connection closes Raft's connections only if the node was
+// TestRaftReconnectsOnlyIfPeerWasUnreachable checks that a new pulse connection closes Raft's connections only if the node was
 // unreachable before.
-func TestRaftRedialsOnlyAfterLostPulse(t *testing.T) {
+func TestRaftReconnectsOnlyIfPeerWasUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -119,8 +119,8 @@ func TestRaftRedialsOnlyAfterLostPulse(t *testing.T) {
 	})
 }
 
-// TestPulseLinksVotersTogetherAndLeaderToAll uses five nodes, of which a, b and c are voters.
-func TestPulseLinksVotersTogetherAndLeaderToAll(t *testing.T) {
+// TestVotersConnectToEachOtherAndNonVotersOnlyToLeader uses five nodes, of which a, b and c are voters.
+func TestVotersConnectToEachOtherAndNonVotersOnlyToLeader(t *testing.T) {
 	var servers []raft.Server
 	for i, id := range []raft.ServerID{"a", "b", "c", "d", "e"} {
 		suffrage := raft.Voter

@@ -63,7 +63,8 @@ func TestNewLeaderAppliesEarlierTermsBeforeReading(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.muteRaft(old.id)
-		if next.store.Status().LastIndex < third.store.Status().LastIndex { // the write needed only one of them
+		// Only one follower had to store the write, so elect the one that has it.
+		if next.store.Status().LastIndex < third.store.Status().LastIndex {
 			next, third = third, next
 		}
 		c.stand(next)
@@ -72,7 +73,7 @@ func TestNewLeaderAppliesEarlierTermsBeforeReading(t *testing.T) {
 		if next.store.View().Secret("row") != nil {
 			t.Fatal("the new leader has applied the write, want it only in its log")
 		}
-		if _, err := next.store.confirm(); !errors.Is(err, ErrNotLeader) { // as called for a reader that arrived in an earlier term
+		if _, err := next.store.confirm(); !errors.Is(err, ErrNotLeader) { // This simulates a reader that arrived in an earlier term.
 			t.Fatalf("confirm() before the barrier = %v, want ErrNotLeader", err)
 		}
 		read := make(chan fsm.View, 1)
@@ -97,8 +98,8 @@ func TestNewLeaderAppliesEarlierTermsBeforeReading(t *testing.T) {
 	})
 }
 
-// TestReadsDoNotJoinARunningRound tests the rounds type in isolation.
-func TestReadsDoNotJoinARunningRound(t *testing.T) {
+// TestReadsDoNotShareALeadershipCheckThatBeganEarlier tests the rounds type in isolation.
+func TestReadsDoNotShareALeadershipCheckThatBeganEarlier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r rounds
 		calls := make(chan chan uint64)
@@ -158,9 +159,9 @@ func TestReadsDoNotJoinARunningRound(t *testing.T) {
 	})
 }
 
-// TestReadsIncludeWriteThatAFollowerHasExposed makes the leader's state lag behind a follower that has already exposed a write.
+// TestReadsIncludeWriteAlreadyVisibleOnAFollower makes the leader's state lag behind a follower that has already exposed a write.
 // Later reads on any node must include that write.
-func TestReadsIncludeWriteThatAFollowerHasExposed(t *testing.T) {
+func TestReadsIncludeWriteAlreadyVisibleOnAFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()

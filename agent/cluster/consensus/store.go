@@ -88,7 +88,7 @@ type Store struct {
 	config        sync.Mutex   // serializes reloadRaftConfig
 	leaderChanged broadcast    // the leader has changed or was lost
 	holds         atomic.Int64 // number of leadership transfers that are blocking proposals
-	released      broadcast    // holds, or leadership, has changed
+	released      broadcast    // signals that holds or this node's leadership has changed
 	raftCalls     callCount    // calls to Raft in progress
 	background    callCount    // other work that Close waits for
 	queue         chan *pendingCommand
@@ -403,7 +403,7 @@ func (p *appliedIndex) advance(index uint64) {
 
 // wait returns when everything up to an index has been applied.
 func (p *appliedIndex) wait(ctx context.Context, index uint64) error {
-	for p.index.Load() < index { // rarely true
+	for p.index.Load() < index { // the index has usually been applied already
 		moved := p.moved.listen()
 		if p.index.Load() >= index {
 			return nil

@@ -68,8 +68,8 @@ func TestCrashDuringVoteNeverElectsOutdatedCandidate(t *testing.T) {
 	})
 }
 
-// TestHalfWrittenVoteOfOlderVersionIsNotHonored starts from a half-written vote left by a crash of an earlier version.
-func TestHalfWrittenVoteOfOlderVersionIsNotHonored(t *testing.T) {
+// TestVoteLeftHalfWrittenByOlderVersionIsIgnored starts from a half-written vote left by a crash of an earlier version.
+func TestVoteLeftHalfWrittenByOlderVersionIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFollower(t)
 		defer r.close()

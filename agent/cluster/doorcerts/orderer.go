@@ -106,7 +106,7 @@ func explain(err error) string {
 // attempt is one attempt to obtain a host's certificate. It implements acmez.Solver and acmez.CSRSource.
 type attempt struct {
 	*Orderer
-	view  fsm.View // has the settings
+	view  fsm.View // the state from which the attempt reads its settings
 	host  string
 	order fsm.Order
 

@@ -81,7 +81,7 @@ func TestSupersededCertificateIsUnusedAndRaisesNoWarning(t *testing.T) {
 	}
 }
 
-func TestChoosePrefersValidOperatorsExactNewestCertificate(t *testing.T) {
+func TestCertificateIsChosenByValidityThenSourceThenHostThenAge(t *testing.T) {
 	rows := []*fsm.Certificate{
 		stored("acme", 4, 8, host), stored("old", 1, 4, host), stored("new", 2, 2, host), stored("wildcard", 3, 6, "*.example"),
 	}
@@ -109,7 +109,7 @@ func TestOrderRetriesBackOffAndHonorRetryAfter(t *testing.T) {
 	}
 }
 
-func TestRetriesStayFrequentAfterExpiry(t *testing.T) {
+func TestOrderRetriesStayFrequentAfterCertificateExpires(t *testing.T) {
 	for expired, want := range map[time.Duration]time.Duration{
 		0: 2 * time.Minute, 8 * time.Minute: 2 * time.Minute, time.Hour: 15 * time.Minute, 1000 * time.Hour: 30 * time.Minute,
 	} {

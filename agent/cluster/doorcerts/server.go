@@ -43,7 +43,7 @@ type Server struct {
 	// Fallback provides the certificate for hosts that have none, so that health checks pass before the first order.
 	Fallback Getter
 
-	cache sync.Map // of opened, by the certificate's name
+	cache sync.Map // values of type opened, by the certificate's name
 }
 
 type opened struct {

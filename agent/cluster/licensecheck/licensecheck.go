@@ -67,7 +67,8 @@ func (c *Checker) compareAll(ctx context.Context) {
 		peers = fsm.LicensePeers.In(c.View())
 	}
 	addrs := c.addressesToCompare(c.View(), peers)
-	if len(addrs) == 0 || fsm.ClusterHold.In(c.View()) { // The original would report a drill as a duplicate.
+	// A cluster that is on hold for a restore drill must not compare licenses, or the original cluster would report a duplicate.
+	if len(addrs) == 0 || fsm.ClusterHold.In(c.View()) {
 		return
 	}
 	ours, err := c.OwnLicense()

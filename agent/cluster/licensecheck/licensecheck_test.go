@@ -43,7 +43,7 @@ func TestDuplicateLicenseIsReportedOnlyIfNew(t *testing.T) {
 	}
 }
 
-func TestOtherClustersUnprovedLicenseClaimsAreLoggedHourly(t *testing.T) {
+func TestUnprovedClaimToSameLicenseIsLoggedOncePerHour(t *testing.T) {
 	var c claimLog
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	logged := 0

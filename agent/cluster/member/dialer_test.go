@@ -12,9 +12,9 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// TestSessionDialReportsOnlyOwnersRefusal checks that a stopped or silent --join address does not decide whether a node's sessions
-// move.
-func TestSessionDialReportsOnlyOwnersRefusal(t *testing.T) {
+// TestSessionDialIgnoresRefusalsFromFallbackAddresses checks that a stopped or silent --join address does not decide whether a node's
+// sessions move.
+func TestSessionDialIgnoresRefusalsFromFallbackAddresses(t *testing.T) {
 	refused, silent := syscall.ECONNREFUSED, os.ErrDeadlineExceeded
 	for name, c := range map[string]struct {
 		proto          transport.Proto

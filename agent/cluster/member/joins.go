@@ -83,8 +83,9 @@ func (j *JoinHandler) AdmitForwarded(ctx context.Context, r pki.JoinRequest, via
 // enrollTokenLife is how long a machine has to use the token that it got for the cluster secret.
 const enrollTokenLife = 10 * time.Minute
 
-// Enroll creates a single-use join token for a machine that has the cluster secret. The secret in a node's configuration has the
-// authority of a user of its socket, and appears as one in the audit log. It never replaces a node, whose disk may merely be unmounted.
+// Enroll creates a single-use join token for a machine that has the cluster secret. An operator who can put the secret in a node's
+// configuration has the same authority as a user of its Unix socket, so the audit log records such a user. Enroll never replaces an
+// existing node of the same name, because that node's disk may merely be unmounted.
 func (j *JoinHandler) Enroll(ctx context.Context, e pki.Enrollment) (pki.JoinToken, *pki.JoinError) {
 	view, err := j.Store.Read(ctx)
 	if err != nil {

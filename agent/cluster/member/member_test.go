@@ -135,8 +135,8 @@ const (
 	otherID = peer.ID("oooooooooooooooo")
 )
 
-// newGuard returns a guard as it is before Raft is opened. Its state.cache records the start known and the other nodes, none of
-// which is reachable.
+// newGuard returns a guard as it is before Raft is opened. Its state.cache has known as the number of this node's last start, and lists
+// the other nodes, none of which is reachable.
 func newGuard(t *testing.T, known uint64, others ...peer.ID) *RollbackGuard {
 	t.Helper()
 	f := fsm.New(fsm.Options{})

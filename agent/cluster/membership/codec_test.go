@@ -72,7 +72,7 @@ func FuzzFrame(f *testing.F) {
 	})
 }
 
-func TestNodeMetadataEncodingMatchesGoldenFile(t *testing.T) {
+func TestNodeMetadataWireFormatStaysUnchanged(t *testing.T) {
 	for name, m := range map[string]meta{
 		"meta":      {Name: "north-1", Version: "1.4.0", Class: peer.ClassServer},
 		"meta-name": {Name: "edge", Version: "1.4.0", Class: peer.ClassEdge, Addr: "edge.example.org:14747"},

@@ -115,7 +115,8 @@ func TestMemberlistLogIsDemotedToDebugLevel(t *testing.T) {
 	}
 }
 
-// Other log lines quote data from the network, so only a line that starts with the failure may replace a connection.
+// Other log lines quote data from the network, which could imitate the message about a failed probe. failedProbe must therefore accept
+// that message only at the start of a line.
 func FuzzFailedProbe(f *testing.F) {
 	line := "memberlist: Suspect " + nodeName(someID, 3) + " has failed, no acks received\n"
 	if id, ok := failedProbe(line); !ok || id != someID {

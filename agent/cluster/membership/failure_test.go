@@ -47,13 +47,13 @@ func TestKilledNodeFailsAndIsAliveAfterRestart(t *testing.T) {
 }
 
 // A restart is often noticed before the old process is suspected.
-func TestQuickRestartReplacesOldBoot(t *testing.T) {
+func TestQuicklyRestartedNodeIsNeverShownAsFailed(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		c.nodes[2].kill()
 		c.nodes[2].boot = 7
 		c.nodes[2].start()
-		synctest.Wait() // without time passing, it joins at least one of them
+		synctest.Wait() // the restarted node joins at least one peer without any time passing
 		if !c.agree([]*node{c.nodes[0], c.nodes[2]}) && !c.agree([]*node{c.nodes[1], c.nodes[2]}) {
 			t.Errorf("peers right after the restart = %v, want the new boot alive", c.nodes[0].describe())
 		}
@@ -171,7 +171,7 @@ func TestFailedNodeIsForgottenAfterADay(t *testing.T) {
 		c.settle(5 * time.Second)
 		survivor, lost := c.nodes[0], c.nodes[1]
 		lost.kill()
-		time.Sleep(time.Minute) // memberlist has forgotten
+		time.Sleep(time.Minute) // by now memberlist has forgotten the failed node
 		survivor.ahead.Store(int64(23 * time.Hour))
 		time.Sleep(time.Second)
 		if got := survivor.status(lost); got != peer.StatusFailed {
@@ -192,7 +192,7 @@ func TestFailedNodeIsForgottenAfterADay(t *testing.T) {
 func TestHungConnectionsAreReplaced(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
-		for range 30 { // in different phases of the probes
+		for range 30 { // hang the connections at different points of the probe cycle
 			time.Sleep(7 * time.Second)
 			c.nodes[0].hang()
 			for tenth := range 120 {
@@ -241,7 +241,7 @@ func TestUnreachableNodeDoesNotDisturbOthers(t *testing.T) {
 }
 
 // Two nodes that cannot reach each other stay alive through indirect probes.
-func TestUnreachablePairStaysAlive(t *testing.T) {
+func TestNodesThatCannotReachEachOtherStayAliveThroughOthers(t *testing.T) {
 	for name, cut := range map[string]func(c *cluster){
 		"both ways": func(c *cluster) { c.net.Cut(c.nodes[0].host, c.nodes[1].host) },
 		"one way":   func(c *cluster) { c.net.CutOneWay(c.nodes[0].host, c.nodes[1].host) },

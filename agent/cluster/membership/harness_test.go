@@ -46,7 +46,7 @@ type node struct {
 	joins     atomic.Int32 // number of dials made by address only, without a node ID
 	ahead     atomic.Int64 // offset from synctest's clock
 	large     atomic.Bool  // the result of Config.Large
-	hung      sync.Map     // connections that hang can make drop all writes
+	hung      sync.Map     // the connections whose writes are dropped after a call of hang
 }
 
 const (
@@ -257,7 +257,7 @@ func (c *cluster) within(d time.Duration, what string, ok func() bool) time.Dura
 	return time.Since(began)
 }
 
-// settle waits until all running nodes see each other alive, and nothing else.
+// settle waits until all running nodes see each other as alive.
 func (c *cluster) settle(d time.Duration) {
 	c.t.Helper()
 	c.within(d, "settled", func() bool { return c.agree(c.running()) })

@@ -61,7 +61,7 @@ func TestMalformedOrSilentInboundConnectionIsClosed(t *testing.T) {
 	}
 }
 
-func TestPeersOldestExcessConnectionsAreClosed(t *testing.T) {
+func TestOldestConnectionsAreClosedIfPeerOpensTooMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()

@@ -40,7 +40,7 @@ type joiner struct {
 	idByContact map[string]peer.ID // the authenticated identity found at each address
 	reached     int                // contacts reached in this round
 	isolated    bool               // the last round reached no node, and that was logged
-	memberAddrs map[string]bool    // the addresses of the members in indexed
+	memberAddrs map[string]bool    // the addresses of the members in the peer list that indexed points to
 	indexed     *[]peer.Peer
 }
 

@@ -158,7 +158,7 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	changes := transitions(last, next)
 	for _, t := range changes {
 		m.logTransition(t)
-		// In a large cluster, only the nodes that attend to a suspect dial it again.
+		// In a large cluster, only a few nodes redial a suspect peer; see attendsTo.
 		if t.stale() && (t.is.Status != peer.StatusSuspect || m.attendsTo(next, t.is.ID)) {
 			m.transport.pool.reconnect(t.is.ID)
 		}
@@ -170,17 +170,17 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	return changes
 }
 
-// reconnectAfterProbe replaces the connection to a peer that has failed a probe, if this node attends to that peer. refresh may
-// never see the resulting suspicion: the peer can refute it between two refreshes, and memberlist ignores it if the peer's
-// incarnation number rose during the probe.
+// reconnectAfterProbe replaces the connection to a peer that has failed a probe, unless attendsTo leaves that to other nodes. This
+// cannot be left to refresh, which may never see the resulting suspicion: the peer can refute it between two refreshes, and memberlist
+// ignores it if the peer's incarnation number rose during the probe.
 func (m *Membership) reconnectAfterProbe(id peer.ID) {
 	if m.attendsTo(m.Peers(), id) {
 		m.transport.pool.reconnect(id)
 	}
 }
 
-// attendsTo reports whether this node dials a peer that has become suspect. In a large cluster, only the nodes that precede the peer do.
-// It may merely be overloaded, and a handshake with every node would make that worse.
+// attendsTo reports whether this node dials a peer that has become suspect. In a large cluster, only the few nodes before the peer on
+// the ring do. The peer may merely be overloaded, and a handshake with every node would make that worse.
 func (m *Membership) attendsTo(peers []peer.Peer, suspect peer.ID) bool {
 	return !m.reports.onRing.Load() || precedes(peers, m.cfg.Self, suspect)
 }

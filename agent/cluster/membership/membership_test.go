@@ -137,7 +137,7 @@ func TestContactGivenByNameIsJoinedOnce(t *testing.T) {
 	})
 }
 
-func TestNodesMeetOnceCommonContactStarts(t *testing.T) {
+func TestNodesFindEachOtherOnceTheirSharedContactStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()
@@ -155,7 +155,7 @@ func TestNodesMeetOnceCommonContactStarts(t *testing.T) {
 	})
 }
 
-func TestRunIsExclusiveAndCloseEndsIt(t *testing.T) {
+func TestRunRefusesToRunTwiceAndEndsOnClose(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, c *cluster) {
 		m := c.nodes[0].m
 		synctest.Wait()
@@ -175,7 +175,7 @@ func TestRunIsExclusiveAndCloseEndsIt(t *testing.T) {
 		if err := m.Close(); err != nil {
 			t.Errorf("second Close = %v, want nil", err)
 		}
-		m.Report(peer.Load{}) // harmless
+		m.Report(peer.Load{}) // Report must be harmless after Close
 	})
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestMergeKeepsHighestBootAndTracksStatus(t *testing.T) {
+func TestPeerListKeepsLatestStartOfEachNodeAndTracksStatus(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	before := now.Add(-time.Hour)
 	// p is shorthand for constructing a peer.

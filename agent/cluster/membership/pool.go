@@ -50,7 +50,7 @@ type pool struct {
 
 	mu      sync.Mutex
 	senders map[endpoint]*sender
-	kept    int // senders that have kept set
+	kept    int // the number of senders whose kept field is true
 }
 
 // endpoint is a node and the address at which it was seen.
@@ -166,7 +166,7 @@ type sender struct {
 	to        endpoint
 	queue     chan item
 	reconnect chan struct{}
-	kept      bool // it is one of the keptSenders
+	kept      bool // this sender keeps its idle connection for the long timeout; see keptSenders
 
 	// Only the run goroutine uses the fields below.
 	conn    net.Conn

@@ -125,7 +125,7 @@ func TestPoolKeepsConnectionUntilIdle(t *testing.T) {
 	})
 }
 
-func TestPoolDropsInsteadOfWaiting(t *testing.T) {
+func TestPoolDropsPacketsInsteadOfBlockingWhenQueueIsFull(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		b.net.Cut(b.a, b.b)
 		began := time.Now()
@@ -154,7 +154,7 @@ func TestPoolBacksOffFromDeadNode(t *testing.T) {
 			b.send(t, "x")
 			time.Sleep(100 * time.Millisecond)
 		}
-		// After 0, 0.5, 1.5, 3.5, 7.5, 15.5, ... seconds.
+		// The backoff doubles, so dials happen after about 0, 0.5, 1.5, 3.5, 7.5, 15.5, ... seconds.
 		if n := b.dials.Load(); n < 10 || n > 12 {
 			t.Errorf("%d dials to a dead node in a minute, want 10 to 12", n)
 		}
@@ -197,7 +197,7 @@ func TestPoolNoticesClosedConnection(t *testing.T) {
 		time.Sleep(2 * minConnLifetime)
 		conn.Close()
 		synctest.Wait()
-		b.send(t, "two") // not lost in the old connection
+		b.send(t, "two") // this packet must go to a new connection, not to the closed one
 		conn = b.accept(t)
 		wantPacket(t, conn, "two")
 		conn.Close() // an immediate close counts as a refusal
@@ -210,7 +210,7 @@ func TestPoolNoticesClosedConnection(t *testing.T) {
 	})
 }
 
-func TestPoolGivesUpOnStalledReader(t *testing.T) {
+func TestWriteToPeerThatDoesNotReadTimesOut(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		packet := strings.Repeat("x", maxFrame)
 		for range 17 { // more than the connection's 1 MiB window
@@ -240,7 +240,7 @@ func TestFlushSendsQueuedPacketsBeforeClose(t *testing.T) {
 	})
 }
 
-func TestFlushEndsWithItsContext(t *testing.T) {
+func TestFlushReturnsWhenItsContextEnds(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		b.net.Cut(b.a, b.b)
 		b.send(t, "never")
@@ -254,7 +254,7 @@ func TestFlushEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestPoolKeepsSenderWithPackets(t *testing.T) {
+func TestSenderIsNotRetiredWhilePacketsAreQueued(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		s := newSender(b.pool, b.to)
 		s.queue <- item{packet: []byte("x")}

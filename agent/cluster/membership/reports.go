@@ -385,8 +385,8 @@ type reports struct {
 	metrics *metrics
 	queue   memberlist.TransmitLimitedQueue
 	news    chan struct{} // signals a report for which hasNews is true; capacity 1
-	onRing  atomic.Bool   // reports are forwarded from fresh instead of queue
-	// Both signal a report for which isUrgent is true, to awaitRefresh and to runRing; capacity 1.
+	onRing  atomic.Bool   // reports are forwarded along the ring (see fresh) instead of gossiped (see queue)
+	// When a report arrives for which isUrgent is true, urgent wakes awaitRefresh and forwardNow wakes runRing. Each has capacity 1.
 	urgent, forwardNow chan struct{}
 
 	mu       sync.Mutex

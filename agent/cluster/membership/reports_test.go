@@ -38,7 +38,7 @@ func TestFreshLoadReportsReachAllNodes(t *testing.T) {
 							switch age := second - p.Load.CPUPermille; {
 							case second >= allowed && age >= allowed:
 								t.Errorf("%s has a load of %s that is %d s old, want less than 3 s", nd.host.Name(), other.host.Name(), age)
-							case p.Load.Seq == 0: // none yet
+							case p.Load.Seq == 0: // no report has arrived yet
 							case e.Sessions != p.Load.CPUPermille || time.Since(p.Load.Received) > (allowed+1)*time.Second:
 								t.Errorf("load = %+v, want matching fields, received in the last 4s", p.Load)
 							}
@@ -51,7 +51,7 @@ func TestFreshLoadReportsReachAllNodes(t *testing.T) {
 }
 
 // In a quiet cluster, changes that affect placement are picked up at the fast refresh interval, and others within a second.
-func TestPlacementChangesInReportsArePickedUpFirst(t *testing.T) {
+func TestReportsThatAffectPlacementTakeEffectSoonerThanOthers(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		time.Sleep(time.Minute)
@@ -128,7 +128,7 @@ func TestLargestReportReachesAllNodes(t *testing.T) {
 	})
 }
 
-func TestLateJoinerGetsLoads(t *testing.T) {
+func TestNodeThatJoinsLateGetsEarlierLoadReports(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		c.nodes[0].m.Report(peer.Load{CPUPermille: 123})
@@ -142,7 +142,7 @@ func TestLateJoinerGetsLoads(t *testing.T) {
 	})
 }
 
-func TestLoadOfOldBootIsNotShown(t *testing.T) {
+func TestLoadReportedBeforeRestartIsNotShown(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		c.nodes[1].m.Report(peer.Load{CPUPermille: 999})
@@ -178,7 +178,7 @@ func sample() report {
 	}}
 }
 
-func TestReportEncodingMatchesGoldenFile(t *testing.T) {
+func TestLoadReportWireFormatStaysUnchanged(t *testing.T) {
 	b := encodeReport(sample())
 	goldenDump(t, "report", b)
 	got, err := decodeReport(b)
@@ -268,7 +268,7 @@ func TestEdgeListExtendsReportCompatibly(t *testing.T) {
 	}
 }
 
-func TestReportOfAFailingEngineIsNewsAndExtendsTheOlderFormat(t *testing.T) {
+func TestEngineFailureTriggersRefreshAndExtendsReportCompatibly(t *testing.T) {
 	for i := range sample().Load.Engines {
 		old, r := sample(), sample()
 		old.Load.Engines[i].Usage.Signal = peer.SignalRequests
@@ -291,7 +291,7 @@ func TestReportNamesEnginesThatCannotReload(t *testing.T) {
 	}
 }
 
-func TestReportOfAFailingDoorIsUrgentAndExtendsTheOlderFormat(t *testing.T) {
+func TestDoorFailureIsUrgentAndExtendsReportCompatibly(t *testing.T) {
 	for _, old := range []report{sample(), sampleWithUsage(), {ID: sample().ID}} {
 		r := old
 		r.Load.DoorDown = true
@@ -377,7 +377,7 @@ func engines(n, documents, size int) []peer.EngineLoad {
 	return out
 }
 
-func TestFitSortsAndClampsReport(t *testing.T) {
+func TestReportIsSortedAndClampedToItsLimits(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		in   []peer.EngineLoad
@@ -512,7 +512,7 @@ func TestOnlyNewerReportsAreStoredAndForwarded(t *testing.T) {
 	}
 }
 
-func TestMessageBufferIsCopied(t *testing.T) {
+func TestReceivedReportSurvivesReuseOfMessageBuffer(t *testing.T) {
 	d := newDelegate(t, zerolog.Nop())
 	raw := encodeReport(sample())
 	want := bytes.Clone(raw)
@@ -550,7 +550,7 @@ func TestStateExchangeCarriesAllKnownReports(t *testing.T) {
 	}
 }
 
-func TestLocalStateIsBounded(t *testing.T) {
+func TestReportsInStateExchangeAreLimitedInSize(t *testing.T) {
 	d := newDelegate(t, zerolog.Nop())
 	big := fit(report{Load: peer.Load{Engines: engines(16, 32, 100)}})
 	for i := range 2000 {
@@ -566,7 +566,7 @@ func TestLocalStateIsBounded(t *testing.T) {
 	}
 }
 
-func TestPublishedReportsKeepTheBudget(t *testing.T) {
+func TestOwnReportsAreSentNoFasterThanBandwidthBudgetAllows(t *testing.T) {
 	d := newDelegate(t, zerolog.Nop())
 	now := time.Unix(1000, 0)
 	d.reports.now = func() time.Time { return now }
@@ -636,7 +636,7 @@ func TestEngineUsageSurvivesReportEncoding(t *testing.T) {
 	}
 }
 
-func TestSaturationIsNewsButDriftingAveragesAreNot(t *testing.T) {
+func TestSaturationTriggersRefreshButDriftingAveragesDoNot(t *testing.T) {
 	old, r := sampleWithUsage(), sampleWithUsage()
 	if r.Load.Engines[0].Usage.Pressure++; r.hasNews(old) {
 		t.Error("hasNews = true for a drifting average, want false")

@@ -24,7 +24,7 @@ func alivePeers(n int) (out []peer.Peer) {
 }
 
 // One node is silent, and the others have not noticed yet.
-func TestRingReachesEveryNode(t *testing.T) {
+func TestReportsForwardedAlongRingReachEveryNode(t *testing.T) {
 	for _, n := range []int{10, 16, 17, 100, 257, 1000} {
 		peers := alivePeers(n)
 		silent, hops := peers[1].ID, map[peer.ID]int{peers[0].ID: 0}
@@ -46,7 +46,7 @@ func TestRingReachesEveryNode(t *testing.T) {
 	}
 }
 
-func TestOnlyThreePrecedingNodesSyncWithSuspect(t *testing.T) {
+func TestOnlyThreeRingPredecessorsContactASuspectNode(t *testing.T) {
 	peers := alivePeers(12)
 	peers[1].Status, peers[11].Status = peer.StatusSuspect, peer.StatusFailed
 	for i, p := range peers {
@@ -56,7 +56,7 @@ func TestOnlyThreePrecedingNodesSyncWithSuspect(t *testing.T) {
 	}
 }
 
-func TestSuspicionCausesFewDials(t *testing.T) {
+func TestSuspectNodeIsDialedByFewNodes(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {
 		for _, nd := range c.nodes {
 			nd.large.Store(true)
@@ -89,8 +89,9 @@ func TestSuspicionCausesFewDials(t *testing.T) {
 	})
 }
 
-// TestLastingSuspicionIsRechecked checks that a node of a large cluster asks a third node, once, whether it has missed a refutation.
-func TestLastingSuspicionIsRechecked(t *testing.T) {
+// TestLastingSuspicionIsVerifiedWithAnotherNode checks that a node of a large cluster asks a third node, once, whether it has missed a
+// refutation.
+func TestLastingSuspicionIsVerifiedWithAnotherNode(t *testing.T) {
 	for _, tc := range []struct {
 		large bool
 		lasts time.Duration
@@ -142,7 +143,7 @@ func TestCompoundPacketsFitAndKeepAllReports(t *testing.T) {
 	}
 }
 
-func TestReportsSpreadAlongRingAndInMixedMode(t *testing.T) {
+func TestReportsSpreadWhetherAllOrSomeNodesUseTheRing(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {
 		c.settle(30 * time.Second)
 		from, sessions := c.nodes[0], 0
@@ -163,7 +164,7 @@ func TestReportsSpreadAlongRingAndInMixedMode(t *testing.T) {
 			}
 			time.Sleep(2 * forwardEvery)
 			if large < len(c.nodes) {
-				spreads(time.Minute, peer.Healthy) // random gossip may leave a node to push/pull
+				spreads(time.Minute, peer.Healthy) // random gossip may miss a node, which then has to wait for a state exchange
 				continue
 			}
 			spreads(800*time.Millisecond, peer.Healthy)
@@ -190,7 +191,7 @@ func TestLargeClusterRefreshesRarelyForLoadChanges(t *testing.T) {
 	})
 }
 
-func TestRefreshRateAfterStatusChangeFallsWithSize(t *testing.T) {
+func TestLargerClusterRefreshesLessOftenAfterStatusChange(t *testing.T) {
 	for nodes, want := range map[int]int{3: 51, 100: 20, 1000: 6} {
 		synctest.Test(t, func(t *testing.T) {
 			m, peers := &Membership{reports: newReports(Config{}, nil, nil), refreshNow: make(chan struct{}, 1)}, alivePeers(nodes)
@@ -211,7 +212,7 @@ func TestRefreshRateAfterStatusChangeFallsWithSize(t *testing.T) {
 	}
 }
 
-func TestLargeClusterPoolKeepsLimitedIdleSenders(t *testing.T) {
+func TestLargeClusterLimitsNumberOfIdleSenders(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		b.pool.large.Store(true)
 		for range 2 {

@@ -116,7 +116,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	case superseded: // that process is gone, and its successor does not expect the packet
 		return time.Now(), nil
 	}
-	return time.Now(), t.pool.send(to, bytes.Clone(b)) // memberlist keeps b
+	return time.Now(), t.pool.send(to, bytes.Clone(b)) // Send a copy, because memberlist still owns b.
 }
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.

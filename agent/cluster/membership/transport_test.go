@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestPacketsGoToAddressOfNewestBoot(t *testing.T) {
+func TestPacketsGoToAddressOfNodesLatestStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()

@@ -80,7 +80,7 @@ type Local struct {
 	Differing []peer.ID  `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
 	Count     *api.Count `json:"count,omitempty"`
 	BackupDue time.Time  `json:"backup_due,omitzero"` // set if the scheduled backup is overdue
-	// SavesNoLibraries means that the node has no snapshot_dir. Earlier agents do not say, and are assumed to have one.
+	// SavesNoLibraries means that the node has no snapshot_dir. Older agents omit this field, and are assumed to have a snapshot_dir.
 	SavesNoLibraries bool `json:"saves_no_libraries,omitempty"`
 
 	SignIn *account.Attempt `json:"sign_in,omitempty"` // the latest response from the active identity provider

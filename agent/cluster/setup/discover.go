@@ -16,8 +16,9 @@ import (
 const discoverEvery = time.Second
 
 // Discover waits until a node at one of the join addresses trades the cluster secret for a join token, and returns that token. It
-// returns "" if this machine is to create the cluster: it is the bootstrap node, its data directory is unused, and every join address
-// has responded that the same is true of its own. An address that does not respond may hide a cluster, so it is waited for.
+// returns "" if this machine must create the cluster: it is the bootstrap node, its data directory is unused, and every join address
+// has responded that its own data directory is unused too. Discover waits for addresses that do not respond, because a cluster may
+// exist there.
 func Discover(ctx context.Context, cfg config.Config, o JoinOptions) (token string, err error) {
 	o = o.withDefaults()
 	secret, err := pki.ReadClusterSecret(cfg.Cluster.SecretFile)

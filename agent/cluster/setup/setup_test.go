@@ -44,7 +44,7 @@ func TestFirstConsoleLinkCanBeTakenOnce(t *testing.T) {
 	}
 }
 
-func TestSurvivorsAreComparedByTermThenIndex(t *testing.T) {
+func TestSurvivingNodesLogsAreComparedByTermThenIndex(t *testing.T) {
 	own := Recovery{Revision: 100, LastIndex: 50, LastTerm: 3}
 	for _, tc := range []struct {
 		name  string

@@ -57,7 +57,8 @@ func (s *Saver) saveLibraries(ctx context.Context, v fsm.View, at time.Time) err
 
 const gapsNotice = "backup gaps"
 
-// fillGaps adds the files that were unavailable to the backups of the given time, and warns of those that still are.
+// fillGaps tries again to copy the files that are missing from the library backups of the given time, and warns about those that are
+// still unavailable.
 func (s *Saver) fillGaps(ctx context.Context, at time.Time) (err error) {
 	v := s.View()
 	var gaps []string
@@ -81,7 +82,7 @@ func (s *Saver) fillGaps(ctx context.Context, at time.Time) (err error) {
 	return err
 }
 
-// currentVersion returns false if row is nil or describes a deleted file.
+// currentVersion returns the current version of the file in row. It returns false if row is nil or describes a deleted file.
 func currentVersion(row *fsm.File) (archive.File, bool) {
 	f, ok := row.Present()
 	if !ok {
@@ -98,9 +99,11 @@ func (s *Saver) opener(ctx context.Context, l *fsm.Library) func(archive.File) (
 	return func(f archive.File) (*os.File, error) {
 		file, err := s.OpenFile(ctx, l.ID(), fsm.Content(f.Content), f.Size)
 		switch {
-		case err == nil, errors.Is(err, library.ErrNotHere): // The latter concerns all files.
+		// ErrNotHere affects every file of the library, so it fails the whole backup.
+		case err == nil, errors.Is(err, library.ErrNotHere):
 			return file, err
-		case l.Mode == fsm.ModeLogs && errors.Is(err, library.ErrNobodyHas): // It has grown or expired, and has no past versions.
+			// The log file has grown or expired since the snapshot, and log libraries keep no past versions.
+		case l.Mode == fsm.ModeLogs && errors.Is(err, library.ErrNobodyHas):
 			return nil, archive.ErrSkip
 		}
 		return nil, archive.ErrUnavailable

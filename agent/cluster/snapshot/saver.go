@@ -236,7 +236,7 @@ func (s series) files() ([]savedFile, error) {
 // Saved lists this node's snapshots.
 func (s *Saver) Saved() ([]api.SavedSnapshot, error) {
 	files, err := s.scheduled().files()
-	upgrades, _ := s.beforeUpgrades().files() // It reads the same directory.
+	upgrades, _ := s.beforeUpgrades().files() // The call above reads the same directory and reports any error.
 	files = append(upgrades, files...)
 	out := make([]api.SavedSnapshot, 0, len(files))
 	for _, f := range files {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-const upgradeRetry = 30 * time.Second // shorter than the life of a notice
+const upgradeRetry = 30 * time.Second // a retry renews the warning about a failure before that warning expires
 
 // beforeUpgrades is the series of snapshots with which a cluster can return to an older version. It is never pruned.
 func (s *Saver) beforeUpgrades() series { return series{s.dir, "before-upgrade-" + s.prefix(), suffix} }

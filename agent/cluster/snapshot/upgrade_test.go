@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestFeatureLevelWaitsUntilSnapshotIsSaved(t *testing.T) {
+func TestFeatureLevelRisesOnlyAfterSnapshotIsSaved(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "not-a-directory")
 	testkit.OK(t, os.WriteFile(file, nil, 0o600))
 	for dir, want := range map[string]string{file: "not-a-directory", t.TempDir(): "still writing"} {

@@ -38,7 +38,7 @@ type clusterRun struct {
 	t         *testing.T
 	nodes     []*clustertest.Node
 	apis      []*api.Client
-	agents    []atomic.Pointer[agent.Agent] // those that run
+	agents    []atomic.Pointer[agent.Agent] // each node's agent, while it is running
 	restartMu []chanMutex                   // held during a stop and a start
 	inject    *injector
 	// spared is the node that no fault affects, in seeds that only crash nodes; otherwise -1.
@@ -46,7 +46,7 @@ type clusterRun struct {
 
 	history history
 	writes  atomic.Uint64
-	wanted  sync.Map // what a write sets, by ID
+	wanted  sync.Map // the value that each write sets, by the write's ID
 	users   []*user
 	seen    observer
 	files   files

@@ -30,7 +30,7 @@ type memoryDisk struct {
 	fails   bool          // the next log write fails
 	// lazy makes the disk acknowledge a write at once, and make it durable a second later.
 	lazy    bool
-	durable *content // of a lazy disk: what is durable
+	durable *content // the part of a lazy disk's content that is durable
 	tail    []*write // a lazy disk's writes that are not durable yet
 
 	// truncating is called before entries are removed from the end of the log.
@@ -117,7 +117,8 @@ func (d *memoryDisk) flush() {
 func (d *memoryDisk) crash(power bool) (next *memoryDisk, torn int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	next = newDisk(rand.New(rand.NewPCG(d.rng.Uint64(), d.rng.Uint64()))) // the old one may be in use still
+	// The new disk gets its own random source, because the old disk may still be in use.
+	next = newDisk(rand.New(rand.NewPCG(d.rng.Uint64(), d.rng.Uint64())))
 	next.lazy, next.truncating = d.lazy, d.truncating
 	next.visible = d.visible.clone()
 	if d.lazy && power {
@@ -418,7 +419,7 @@ func lastOf(t *testing.T, d *memoryDisk) uint64 {
 	return last
 }
 
-func TestPowerCutKeepsOrLosesPendingWriteWhole(t *testing.T) {
+func TestPowerCutNeverLeavesAPartialWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(rand.New(rand.NewPCG(1, 1)))
 		if err := (logStore{d}).StoreLogs(entries(1, 10, 1)); err != nil {
@@ -457,7 +458,7 @@ func TestPowerCutKeepsOrLosesPendingWriteWhole(t *testing.T) {
 	})
 }
 
-func TestLazyDiskLosesRecentWritesOnlyInPowerCut(t *testing.T) {
+func TestDiskWithDelayedSyncLosesRecentWritesOnlyInPowerCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(rand.New(rand.NewPCG(1, 1)))
 		d.lazy = true

@@ -21,8 +21,8 @@ func filePaths() []string { return []string{"a.csv", "b.csv", "c/d.csv"} }
 // files records what the author has sent, and what was acknowledged.
 type files struct {
 	mu    sync.Mutex
-	sent  map[string]bool     // texts
-	acked map[string]api.File // of each path: the latest revision that was acknowledged, and its size
+	sent  map[string]bool     // the set of file contents that were sent
+	acked map[string]api.File // for each path, the latest acknowledged revision and its size
 	count int
 }
 

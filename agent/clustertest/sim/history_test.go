@@ -15,8 +15,8 @@ import (
 type kind string
 
 const (
-	opWrite kind = "write" // also compare-and-set
-	opRead  kind = "read"  // linearizable
+	opWrite kind = "write" // a plain write or a compare-and-set
+	opRead  kind = "read"  // a linearizable read
 	opStale kind = "stale"
 )
 
@@ -25,7 +25,7 @@ type outcome string
 
 const (
 	acked   outcome = "acked"
-	refused outcome = "refused" // by the state: it is in the log
+	refused outcome = "refused" // the command is in the log, but the state machine rejected it
 	never   outcome = "never"   // certainly not applied
 	unknown outcome = "unknown"
 )
@@ -37,12 +37,12 @@ type op struct {
 	kind       kind
 	start, end uint64 // logical times of the request and the response
 	outcome    outcome
-	revision   uint64 // of the write, or of the state that was read
+	revision   uint64 // the revision of the write, or of the state that was read
 
-	id   fsm.CommandID // of a write
+	id   fsm.CommandID // set only for a write
 	key  string
 	code fsm.Code
-	rows []row // of a read, by keys()
+	rows []row // the rows that a read returned, in the order of keys()
 }
 
 func (o op) String() string {
@@ -141,7 +141,7 @@ func realTime(ops []op) (faults []string) {
 		}
 	}
 	slices.SortFunc(all, func(a, b moment) int { return cmpUint(a.at, b.at) })
-	var newest op // of those that have completed
+	var newest op // the completed operation with the highest revision so far
 	floor := map[*op]op{}
 	for _, m := range all {
 		if !m.end {

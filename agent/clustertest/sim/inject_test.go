@@ -148,7 +148,7 @@ func (j *injector) network(s fault, who []int) (heal func(), ours bool) {
 		here := func(i int) bool { return s.size>>i&1 == 1 }
 		there := func(i int) bool { return !here(i) }
 		return j.cut(append(j.pairs(here, there), j.pairs(there, here)...)...), true
-	case "bridge": // the third sees both, the rest stay with the first
+	case "bridge": // who[1] is cut off from all nodes except who[2], which still reaches every node
 		far := only(who[1])
 		near := func(i int) bool { return i != who[1] && i != who[2] }
 		return j.cut(append(j.pairs(far, near), j.pairs(near, far)...)...), true

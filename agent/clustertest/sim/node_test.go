@@ -27,12 +27,12 @@ type node struct {
 	host *memnet.Host
 	run  *raftRun
 
-	ahead     atomic.Int64            // of its wall clock
+	ahead     atomic.Int64            // how far its wall clock is ahead
 	live      atomic.Pointer[process] // nil while it is down
 	restartMu chanMutex               // held during a stop and a start
 	disk      *memoryDisk             // guarded by restartMu
 	boots     uint64                  // guarded by restartMu
-	votes     sync.Map                // candidate, by term
+	votes     sync.Map                // the candidate that it voted for, by term
 }
 
 // chanMutex is a mutex that does not block fake time while a goroutine waits for it.
@@ -50,7 +50,7 @@ type process struct {
 	disk  *memoryDisk
 	ports []*port
 	mu    sync.Mutex
-	conns []net.Conn // dialed
+	conns []net.Conn // the connections that it has dialed
 	shut  bool
 	dead  atomic.Bool // crashed; its output is discarded
 

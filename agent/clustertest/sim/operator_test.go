@@ -40,7 +40,7 @@ func (f *clusterRun) write(rng *rand.Rand, client, at int, key string) {
 	binary.BigEndian.PutUint64(o.id[:], n)
 	f.wanted.Store(o.id, strconv.FormatUint(n, 10))
 	opts := []api.Option{api.Idempotent(fmt.Sprintf("w%d", n))}
-	if rng.IntN(3) == 0 { // on the condition that it has not changed
+	if rng.IntN(3) == 0 { // make the write conditional on the setting's current etag
 		if s, err := f.apis[at].Setting(context.Background(), key, api.Stale()); err == nil && s.Etag != "" {
 			opts = append(opts, api.IfMatch(s.Etag))
 		}
@@ -83,9 +83,9 @@ func (o *op) recordAPIResult(err error) {
 		o.outcome = unknown
 	case p.Code == api.CodePrecondition || p.Code == api.CodeConflict:
 		o.outcome = refused
-	case p.Code == api.CodeBehind: // it is done, and this node has yet to see it
+	case p.Code == api.CodeBehind: // the write is committed, but this node has not applied it yet
 		o.outcome = acked
-	case p.Code == api.CodeBusy && o.outcome == never: // no_quorum may mean either
+	case p.Code == api.CodeBusy && o.outcome == never: // Unlike no_quorum, busy proves that the write was not applied.
 	default:
 		o.outcome = unknown
 	}

@@ -36,7 +36,7 @@ func (s fault) String() string {
 type faultKind struct {
 	what   string
 	weight int
-	nodes  int           // how many it needs; 0: none
+	nodes  int           // the number of nodes that the fault selects
 	lasts  time.Duration // maximum duration; the minimum is a fifth of it
 	size   func(r *rand.Rand) int
 }
@@ -49,31 +49,31 @@ func between(from, to int) func(*rand.Rand) int {
 func raftFaults() []faultKind {
 	none := between(0, 0)
 	return []faultKind{
-		{"cut", 4, 2, 12 * time.Second, none},                       // between two, both ways
-		{"cut-one-way", 4, 2, 12 * time.Second, none},               // from the first to the second
-		{"isolate", 5, 1, 12 * time.Second, none},                   // from all others
-		{"mute", 3, 1, 10 * time.Second, none},                      // receives, but cannot send
-		{"deaf", 3, 1, 10 * time.Second, none},                      // sends, but cannot receive
-		{"split", 4, 0, 12 * time.Second, between(1, 30)},           // by the bits of size
-		{"bridge", 3, 3, 12 * time.Second, none},                    // the first two do not see each other
-		{"flap", 3, 1, 8 * time.Second, between(50, 900)},           // isolated and back, every size ms
-		{"loss", 4, 0, 12 * time.Second, between(2, 30)},            // percent of segments
-		{"jitter", 4, 0, 12 * time.Second, between(1, 120)},         // ms, on each segment
-		{"slow-link", 3, 2, 12 * time.Second, between(20, 400)},     // ms, between two
-		{"break", 4, 2, 0, none},                                    // connections are reset
-		{"kill", 6, 1, 6 * time.Second, none},                       // the process
-		{"power", 6, 1, 8 * time.Second, none},                      // the machine
-		{"power-all", 3, 0, 3 * time.Second, none},                  // of all machines
-		{"crash-loop", 3, 0, 0, between(2, 6)},                      // the current leader, size times
-		{"restart", 3, 1, 2 * time.Second, none},                    // gracefully
-		{"slow-disk", 4, 1, 10 * time.Second, between(10, 400)},     // ms, a write
-		{"hung-disk", 1, 1, 0, none},                                // for longer than the node tolerates
+		{"cut", 4, 2, 12 * time.Second, none},                       // cuts the link between two nodes in both directions
+		{"cut-one-way", 4, 2, 12 * time.Second, none},               // cuts the link from the first node to the second
+		{"isolate", 5, 1, 12 * time.Second, none},                   // cuts a node off from all others
+		{"mute", 3, 1, 10 * time.Second, none},                      // a node receives, but cannot send
+		{"deaf", 3, 1, 10 * time.Second, none},                      // a node sends, but cannot receive
+		{"split", 4, 0, 12 * time.Second, between(1, 30)},           // the bits of size divide the nodes into two sides
+		{"bridge", 3, 3, 12 * time.Second, none},                    // only the third node still reaches the second
+		{"flap", 3, 1, 8 * time.Second, between(50, 900)},           // isolates and reconnects a node every size ms
+		{"loss", 4, 0, 12 * time.Second, between(2, 30)},            // loses size percent of the segments
+		{"jitter", 4, 0, 12 * time.Second, between(1, 120)},         // delays each segment by up to size ms
+		{"slow-link", 3, 2, 12 * time.Second, between(20, 400)},     // delays the link between two nodes by up to size ms
+		{"break", 4, 2, 0, none},                                    // resets the connections between two nodes
+		{"kill", 6, 1, 6 * time.Second, none},                       // kills a node's process
+		{"power", 6, 1, 8 * time.Second, none},                      // cuts one machine's power
+		{"power-all", 3, 0, 3 * time.Second, none},                  // cuts the power of all machines
+		{"crash-loop", 3, 0, 0, between(2, 6)},                      // crashes the current leader size times
+		{"restart", 3, 1, 2 * time.Second, none},                    // restarts a node gracefully
+		{"slow-disk", 4, 1, 10 * time.Second, between(10, 400)},     // each disk write takes size ms
+		{"hung-disk", 1, 1, 0, none},                                // the disk hangs for longer than the node tolerates
 		{"failed-sync", 2, 1, 0, none},                              // one write of the log fails
-		{"move", 6, 2, 0, none},                                     // leadership, to the second
-		{"demote", 3, 1, 6 * time.Second, none},                     // and a voter again
-		{"remove", 2, 1, 6 * time.Second, none},                     // and back
-		{"reborn", 2, 1, 3 * time.Second, none},                     // removed, and back with an empty disk
-		{"clock", 4, 1, 15 * time.Second, between(-600000, 600000)}, // ms that it is off
+		{"move", 6, 2, 0, none},                                     // transfers leadership to the second node
+		{"demote", 3, 1, 6 * time.Second, none},                     // demotes a voter, and promotes it again later
+		{"remove", 2, 1, 6 * time.Second, none},                     // removes a node, and adds it again later
+		{"reborn", 2, 1, 3 * time.Second, none},                     // like remove, but the node returns with an empty disk
+		{"clock", 4, 1, 15 * time.Second, between(-600000, 600000)}, // sets a node's clock off by size ms
 		{"snapshot", 3, 1, 0, none},
 	}
 }
@@ -88,7 +88,7 @@ func plan(r *rand.Rand, nodes int, d time.Duration, kinds []faultKind) (out []fa
 		total += k.weight
 	}
 	for at := time.Second; at < d; {
-		for range 1 + r.IntN(3)/2 { // one of three times, two at once
+		for range 1 + r.IntN(3)/2 { // one time in three, two faults begin at once
 			k := pick(r, kinds, total)
 			s := fault{at: at, what: k.what, size: k.size(r)}
 			if k.lasts > 0 {

@@ -415,7 +415,7 @@ func (r *raftRun) commits(l *process) {
 		}
 		beyond = commit > max(c.last, snap)
 		for i := l.commit + 1; i <= commit; i++ {
-			term := uint64(0) // not here any more
+			term := uint64(0) // stays 0 if the entry is no longer in this node's log
 			if e := c.logs[i]; e != nil {
 				term = e.Term
 			}

@@ -25,19 +25,19 @@ type reference struct {
 	mu   sync.Mutex
 	fail func(format string, args ...any)
 
-	terms   []uint64               // of committed entries, by index; 0: not known yet
-	entries map[position]*raft.Log // as first seen in any node's log
-	applied uint64                 // index
+	terms   []uint64               // the terms of committed entries, by index; 0 if not known yet
+	entries map[position]*raft.Log // each entry as it was first seen in any node's log
+	applied uint64                 // the index of the last entry that the oracle has applied
 	oracle  *fsm.FSM
-	views   map[uint64]fsm.View // of the oracle, the last keepViews
-	oldest  uint64              // revision in views
+	views   map[uint64]fsm.View // the oracle's latest keepViews states, by revision
+	oldest  uint64              // the lowest revision in views
 	each    func(fsm.View)      // is called with every state of the oracle; may be nil
 
 	commands map[uint64]command // by revision
 	ids      map[fsm.CommandID]uint64
-	values   map[string]uint64      // revision that wrote it
+	values   map[string]uint64      // the revision that wrote each value
 	rows     map[string][]row       // by key, in the order of revisions
-	hashes   map[uint64]observation // first one seen of a revision
+	hashes   map[uint64]observation // the first state that was observed at each revision
 	waiting  map[uint64]bool        // revisions in hashes that the oracle has not reached
 	leaders  map[uint64]peer.ID
 }

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	seatOperations = 200_000 // in the slow tier
+	seatOperations = 200_000 // the number of operations in the slow tier
 	visitors       = 1_000
 	// burst is how often all visitors do something at the same moment: the leader then packs
 	// their commands into full entries.
 	burst = 300 * time.Millisecond
-	// seatsTime is more than any run takes, in the clock of the cluster.
+	// seatsTime is an upper bound on the duration of a run, by the cluster's clock.
 	seatsTime   = 12 * time.Hour
 	seatsBudget = 1 << 20 // log bytes, which a restarted node must replay
 	seatHashes  = 100     // observations between state hashes, which are expensive with many rows
 	faultStride = 2       // only one in this many planned faults is injected, so that most operations proceed
-	stepAfter   = 500     // revisions, from one comparison with the license to the next
+	stepAfter   = 500     // revisions between two checks against the license
 )
 
 // TestSeats takes and releases seats while three stores suffer faults, licenses change and months pass. The license is never
@@ -51,7 +51,7 @@ type seatRun struct {
 	*raftRun
 	ledger   *ledger
 	limits   limits
-	left     atomic.Int64 // operations
+	left     atomic.Int64 // the number of operations that remain
 	visitors []*visitor
 }
 
@@ -217,7 +217,7 @@ func (s *seatRun) checkResults() {
 	applied := s.reference.oracle.View().Revision()
 	for _, a := range all {
 		if a.revision > applied {
-			s.ledger.addResult(a) // the next time
+			s.ledger.addResult(a) // the oracle has not reached this revision, so check the result next time
 			continue
 		}
 		if was := s.reference.commands[a.revision]; was != a.command {

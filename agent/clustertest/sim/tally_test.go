@@ -88,7 +88,7 @@ func leaked(v fsm.View) (out []string) {
 // limits checks successive states against the license. Usage may grow only up to the license; usage above a reduced license may
 // remain, but must not grow.
 type limits struct {
-	license uint64 // number
+	license uint64 // the number of the license in the previous state
 	owned   fsm.Owned
 	taken   fsm.SeatCount
 }
@@ -97,14 +97,14 @@ type limits struct {
 func (l *limits) step(v fsm.View) string {
 	now, license := tallyOf(v), v.License()
 	if license == nil {
-		return "" // at the beginning
+		return "" // no license has been applied yet
 	}
 	before := *l
 	*l = limits{license.Number, license.Owned(fsm.StampOf(v.At())), now}
 	switch {
 	case before.license == 0:
 	case before.license != l.license:
-		// Some of what is new came under the old one, some under the new one.
+		// The license has changed, so each new seat may have been granted under either the old or the new license.
 		for _, k := range fsm.SeatKinds() {
 			if n := taken(&now, k); n > max(taken(&before.taken, k), most(before.owned, k), most(l.owned, k)) {
 				return fmt.Sprintf("%d %s seats are taken, of %+v or %+v", n, k, before.owned, l.owned)

@@ -20,8 +20,8 @@ type user struct {
 	name   string
 	rng    *rand.Rand
 	client *http.Client
-	jar    map[string]*http.Cookie // by name: all doors are one site to the user
-	engine string                  // name of its node
+	jar    map[string]*http.Cookie // cookies by name, shared by all doors as if they were one site
+	engine string                  // the name of the node that has the session
 
 	good, bad int
 }

@@ -25,7 +25,7 @@ type visitor struct {
 
 // seatedSession is a session with a seat, and the node that has it.
 type seatedSession struct {
-	n    int // in the ledger
+	n    int // the session's number in the ledger
 	node peer.ID
 }
 
@@ -111,7 +111,7 @@ func (v *visitor) user() (user, document string) {
 	return fmt.Sprintf("u%d", n), document
 }
 
-// take opens a session. Some that have a seat never begin.
+// take requests a seat for a new session. One in twenty granted seats is released unused, as if its session had never begun.
 func (v *visitor) take() int {
 	b := v.run.ledger
 	user, document := v.user()
@@ -152,7 +152,7 @@ func (v *visitor) leave() int {
 	return len(here)
 }
 
-// leaves returns the seats of sessions that are all on one node.
+// leaves releases the seats of sessions that are all on one node.
 func (v *visitor) leaves(unused bool, all ...seatedSession) {
 	b := v.run.ledger
 	b.leaving(all...)

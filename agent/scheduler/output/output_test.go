@@ -177,7 +177,7 @@ func TestOldestFinishedOutputsAreRemoved(t *testing.T) {
 	}
 }
 
-func TestReusedFenceReplacesOnlyClosedOutput(t *testing.T) {
+func TestReusedFencingTokenReplacesOutputOnlyOfEndedRun(t *testing.T) {
 	s := open(t, t.TempDir(), 0)
 	tail := create(t, s, 1, "old")
 	if _, err := s.Create(1); err == nil {

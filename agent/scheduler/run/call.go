@@ -97,8 +97,9 @@ func (c Call) parseURL() (*url.URL, error) {
 	return u, nil
 }
 
-// isAgentsCall reports whether a server might interpret a decoded path as a call of the engine API, except the calls that reveal
-// nothing about users. An engine cannot distinguish a task from its agent, and would send it the users' session states.
+// isAgentsCall reports whether a server might interpret a decoded path as a call of the engine API that only the agent may make. Calls
+// that reveal nothing about users are exempt. An engine cannot tell whether a request comes from a task or from the agent, so it would
+// send users' session states to the task.
 func isAgentsCall(p string) bool {
 	call, ok := strings.CutPrefix(p, engine.DefaultPrefix)
 	if ok && slices.Contains([]string{"health", "load", "documents", "reload", "changed"}, call) {
@@ -119,7 +120,8 @@ func (h Header) validate() error {
 	switch {
 	case !validToken(h.Name) || len(h.Name) > 128:
 		return fmt.Errorf("header %.40q: a name has 1 to 128 letters, digits and '-'", h.Name)
-	case strings.EqualFold(strings.ReplaceAll(name, "_", "-"), "X-Usher-Session"): // An app would show that session's state.
+		// With this header, a task could make an app reveal the state of a user's session.
+	case strings.EqualFold(strings.ReplaceAll(name, "_", "-"), "X-Usher-Session"):
 		return fmt.Errorf("header %s is only for doors: remove it", name)
 	case slices.Contains(reserved, name):
 		return fmt.Errorf("header %s is set automatically: remove it", name)

@@ -181,7 +181,7 @@ func TestCallSendsRequestExactlyAsConfigured(t *testing.T) {
 	}
 }
 
-func TestInvalidCallIsNotMade(t *testing.T) {
+func TestInvalidHTTPCallIsNotSent(t *testing.T) {
 	c := NewCaller(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { panic("dialled") }})
 	checkError(t, c.Do(t.Context(), Call{URL: "ftp://x"}, io.Discard), `URL scheme "ftp": use http or https`, true)
 }
@@ -277,7 +277,7 @@ func TestHTTPSCallRequiresTrustedCertificate(t *testing.T) {
 }
 
 // A proxy's error page may quote the request that it got, including the proxy's password.
-func TestErrorPagesOfProxiesAreNotKept(t *testing.T) {
+func TestProxyErrorPagesAreOmittedFromOutput(t *testing.T) {
 	for status, header := range map[int]string{407: "Proxy-Authenticate", 503: "X-Squid-Error"} {
 		c := callerOf(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set(header, "x")

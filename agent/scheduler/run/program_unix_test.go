@@ -170,7 +170,7 @@ func TestCanceledProgramIsTerminatedThenKilled(t *testing.T) {
 	}
 }
 
-func TestEndedContextStartsNothing(t *testing.T) {
+func TestProgramIsNotStartedIfContextIsCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := Exec(ctx, Program{"p", []string{"/absent/x"}}, nil, io.Discard); !errors.Is(err, context.Canceled) {
@@ -195,8 +195,9 @@ func TestLargeOutputIsStreamedInSmallPieces(t *testing.T) {
 	}
 }
 
-// The filter begins to print only after the script has ended, like one that timestamps each line on a busy machine.
-func TestOutputThroughAFilterIsKept(t *testing.T) {
+// The script sends its output through a child process, which prints only after the script has ended. A child that timestamps each line
+// on a busy machine behaves like this.
+func TestOutputPipedThroughChildProcessIsKept(t *testing.T) {
 	const script = `mkfifo "$1/f"; (text=$(cat <"$1/f"); sleep 0.05; echo "stamp $text") &
 		exec >"$1/f" 2>&1; echo "ERROR: login refused"; exit 1`
 	var out bytes.Buffer
@@ -212,7 +213,7 @@ func TestChildThatKeepsPrintingDoesNotBlockRun(t *testing.T) {
 	checkError(t, execute(t.Context(), sh(`while :; do echo more; sleep 0.01; done &`), nil, io.Discard, 50*time.Millisecond), "", false)
 }
 
-func TestProgramGetsTheZoneOfItsTask(t *testing.T) {
+func TestProgramGetsTheTimeZoneOfItsTask(t *testing.T) {
 	r := &Runner{programs: []Program{sh(`echo $TZ`)}}
 	for zone, want := range map[string]string{"": "UTC", "America/Los_Angeles": "America/Los_Angeles"} {
 		var out bytes.Buffer

@@ -36,7 +36,7 @@ func TestSuppliedValueCannotEscapeItsJSONString(t *testing.T) {
 }
 
 // The cluster must accept every valid program list, or the node would retry its offer forever.
-func TestProgramLimitFitsClustersLimit(t *testing.T) {
+func TestNodesProgramLimitDoesNotExceedTheClusters(t *testing.T) {
 	if MaxPrograms > fsm.MaxPrograms {
 		t.Errorf("MaxPrograms = %d, want at most the cluster's %d", MaxPrograms, fsm.MaxPrograms)
 	}
@@ -80,7 +80,7 @@ func runnerWith(t *testing.T, h func(http.ResponseWriter, engine.ReloadRequest))
 }
 
 // An engine aborts a reload when it gets another one for the same document, so they must take turns.
-func TestReloadsOfOneDocumentTakeTurns(t *testing.T) {
+func TestReloadsOfOneDocumentRunOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := runnerWith(t, func(w http.ResponseWriter, _ engine.ReloadRequest) {
 			time.Sleep(time.Minute)
@@ -102,7 +102,7 @@ func TestReloadsOfOneDocumentTakeTurns(t *testing.T) {
 }
 
 // A stale fencing token is not a permanent error, because the next attempt has a higher token than the competing reload.
-func TestStaleFenceIsTriedAgain(t *testing.T) {
+func TestReloadRejectedForStaleFencingTokenIsRetryable(t *testing.T) {
 	r := runnerWith(t, func(w http.ResponseWriter, _ engine.ReloadRequest) {
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.WriteHeader(http.StatusConflict)

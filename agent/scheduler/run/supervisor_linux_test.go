@@ -123,8 +123,8 @@ func TestSupervisorSurvivesTheProgramsSignals(t *testing.T) {
 		"program p: exit status 3", false)
 }
 
-// With ProtectProc=invisible, /proc hides the processes that cannot be traced, such as ssh-agent. The test runs itself in
-// namespaces with such a /proc, where a process of another user stands in for one.
+// With ProtectProc=invisible, /proc hides the processes that cannot be traced, such as ssh-agent. The test runs itself in namespaces
+// with such a /proc, and uses a process of another user as the hidden process.
 func TestProcessesHiddenInProcEndWithRun(t *testing.T) {
 	const variable = "USHER_TEST_HIDDEN"
 	if os.Getenv(variable) == "" {
@@ -162,7 +162,7 @@ func TestProgramsDoNotInheritOOMProtection(t *testing.T) {
 			if err := os.WriteFile(own, []byte(agents), 0o600); err != nil {
 				t.Skip("by hand: it takes the right to protect a process (CAP_SYS_RESOURCE):", err)
 			}
-			// The shell waits, because the value is changed just after its start.
+			// The script polls, because its oom_score_adj is reset only just after it has started.
 			var out bytes.Buffer
 			defer failIfHung(t)()
 			const script = `until [ "$(cat /proc/$$/oom_score_adj)" -ge 0 ]; do sleep 0.01; done; cat /proc/$$/oom_score_adj`

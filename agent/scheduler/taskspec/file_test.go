@@ -42,7 +42,7 @@ func TestReimportingExportedTasksChangesNothing(t *testing.T) {
 	}
 }
 
-func TestEquivalentSpellingsInTaskFileAreNoChange(t *testing.T) {
+func TestEquivalentSpellingsInTaskFileDoNotCountAsChanges(t *testing.T) {
 	f, err := taskspec.ParseFile([]byte(`tasks: {a: {
   http: {url: "https://example.com/", header: {Authorization: "Bearer ${secret:hook}"}},
   triggers: [after up  succeeded, every 60m, continuous, "once 2030-01-31T06:00:00+01:00"], not_while: [0 22 * * sat for 360m],
@@ -148,7 +148,7 @@ func TestParseFileRejectsMalformedTaskFiles(t *testing.T) {
 }
 
 // Tasks that a cluster would refuse are found before anything is changed.
-func TestRefuseMarksTasksThatClusterWouldReject(t *testing.T) {
+func TestImportFlagsTasksThatClusterWouldReject(t *testing.T) {
 	hour := api.Duration(time.Hour)
 	hourly := taskspec.WithDefaults(api.TaskSpec{Document: "d", Every: hour})
 	now := []api.Task{{Name: "load", TaskSpec: hourly}, {Name: "old", TaskSpec: hourly}}
@@ -235,7 +235,7 @@ func FuzzExport(f *testing.F) {
 	})
 }
 
-func TestZoneOfTheMachineIsRefused(t *testing.T) {
+func TestMachineDependentTimeZoneIsRejected(t *testing.T) {
 	for zone, ok := range map[string]bool{
 		"": true, "UTC": true, "Europe/Berlin": true, "localtime": false, "posixrules": false, "./localtime": false, "right/UTC": false,
 	} {
@@ -245,8 +245,8 @@ func TestZoneOfTheMachineIsRefused(t *testing.T) {
 	}
 }
 
-// A token with a scope does not see the task that its own task follows.
-func TestImportAcceptsUpstreamOutsideTokensScope(t *testing.T) {
+// A scoped token may be unable to see the task that triggers one of its own tasks. An import must accept that existing trigger.
+func TestImportKeepsTriggerByTaskOutsideTokenScope(t *testing.T) {
 	old := taskspec.WithDefaults(api.TaskSpec{Document: "sales", Triggers: []string{"after hidden"}})
 	now := []api.Task{{Name: "t", TaskSpec: old}}
 	for trigger, want := range map[string]int{"after hidden": 0, "after other": 1} {

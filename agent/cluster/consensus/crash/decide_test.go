@@ -78,7 +78,7 @@ func TestVotersAreRankedByLogThenID(t *testing.T) {
 	}
 }
 
-func TestVotersComputeDistinctRanksFromSameStatements(t *testing.T) {
+func TestVotersComputeDistinctRanksFromSameCrashReports(t *testing.T) {
 	now := time.Unix(1000, 0)
 	r := rand.New(rand.NewPCG(1, 2))
 	voters := []peer.ID{"a", "b", "c", "d", "l"}
@@ -131,7 +131,7 @@ func TestBackoffIsShortIfCandidateProbablyLost(t *testing.T) {
 	}
 }
 
-func TestLatestRequestKeepsHighestTermAndNotesRivals(t *testing.T) {
+func TestVoteRequestWithHighestTermIsKeptAndRivalsAreNoted(t *testing.T) {
 	one := voteRequest{term: 3, candidate: "a"}
 	both := voteRequest{term: 3, candidate: "a", contested: true}
 	for _, c := range []struct {
@@ -155,7 +155,7 @@ func TestLatestRequestKeepsHighestTermAndNotesRivals(t *testing.T) {
 	}
 }
 
-func TestRankDelayScalesWithElectionTimeout(t *testing.T) {
+func TestDelayBetweenCandidatesScalesWithElectionTimeout(t *testing.T) {
 	const ms = time.Millisecond
 	for election, want := range map[time.Duration]time.Duration{200 * ms: 50 * ms, 400 * ms: 100 * ms, 1500 * ms: 650 * ms} {
 		if got := scaled(rankDelay, election); got != want {

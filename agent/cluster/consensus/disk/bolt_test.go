@@ -56,7 +56,7 @@ func TestCorruptBoltFileIsRejectedOrHarmless(t *testing.T) {
 				}
 			}
 		}
-		if refused < 9 { // at least two meta pages and one leaf
+		if refused < 9 { // the two meta pages and at least one leaf page must be checked
 			t.Errorf("%s: %d corrupt files were rejected, want at least 9", name, refused)
 		}
 		for _, n := range []int{0, 1, 15, 79, 80, 4096, 4200, 8191, 8192, 12288, 16383} {
@@ -130,7 +130,7 @@ func TestPanicWhileOpeningBecomesDamageError(t *testing.T) {
 	}
 }
 
-func TestChangedStableValueFailsItsChecksum(t *testing.T) {
+func TestCorruptValueInStableStoreFailsItsChecksum(t *testing.T) {
 	dir := written(t)
 	s := reopened(t, dir)
 	db := s.Stable.(stableDB).db
@@ -253,7 +253,7 @@ func TestParseBoltReadsLargeTreeAndChecksKeyOrder(t *testing.T) {
 			}
 			break
 		}
-		file[at] = 'K' // so that the search moves on
+		file[at] = 'K' // change this occurrence, so that the next search finds another one
 		if n%8 != 0 {
 			continue
 		}

@@ -288,8 +288,8 @@ func TestCrashBeforeSegmentRotationIsRepaired(t *testing.T) {
 	testkit.OK(t, s.Logs.GetLog(last, &l))
 }
 
-// TestTornSealOfSegmentIsRepaired truncates the batch that seals a segment, as a power failure or a full disk would.
-func TestTornSealOfSegmentIsRepaired(t *testing.T) {
+// TestInterruptedSealingOfLogSegmentIsRepaired truncates the batch that seals a segment, as a power failure or a full disk would.
+func TestInterruptedSealingOfLogSegmentIsRepaired(t *testing.T) {
 	dir := written(t)
 	meta := filepath.Join(dir, "wal", metadb.FileName)
 	sealed := ""
@@ -349,7 +349,7 @@ func untilRotated(t *testing.T, dir string, before func()) uint64 {
 // waitRotated waits for raft-wal's background rotation. Any truncation waits for it, even one that deletes nothing.
 func waitRotated(s *Stores, last uint64) error { return s.Logs.DeleteRange(last+1, last+1) }
 
-func TestLogBehindTheSnapshotIsDropped(t *testing.T) {
+func TestLogOlderThanSnapshotIsDiscardedAtOpen(t *testing.T) {
 	dir := written(t)
 	s := reopened(t, dir)
 	_, mem := raft.NewInmemTransport("")
@@ -366,7 +366,7 @@ func TestLogBehindTheSnapshotIsDropped(t *testing.T) {
 	}
 }
 
-func TestEmptyStoresHaveNoSurvivorButCanBootstrap(t *testing.T) {
+func TestEmptyStoresCanBeBootstrappedButNotRecovered(t *testing.T) {
 	stores, err := Open(filepath.Join(t.TempDir(), "raft"), zerolog.Nop())
 	testkit.OK(t, err)
 	defer stores.Close()
@@ -378,7 +378,7 @@ func TestEmptyStoresHaveNoSurvivorButCanBootstrap(t *testing.T) {
 	}
 }
 
-func TestBurstOfEntriesTriggersMarkUpdate(t *testing.T) {
+func TestEndOfLogIsRecordedAfterBurstOfEntries(t *testing.T) {
 	s := reopened(t, filepath.Join(t.TempDir(), "raft"))
 	defer s.Close()
 	w := NewLog(s, func([]*raft.Log) {}, zerolog.Nop(), func(err error) { t.Error(err) })
@@ -407,9 +407,9 @@ func TestBurstOfEntriesTriggersMarkUpdate(t *testing.T) {
 	}
 }
 
-// TestTruncationMovesMarkBackFirst covers a follower that deletes entries that a new leader lacks. If it were killed just then
-// without moving the mark first, its log would end before the mark.
-func TestTruncationMovesMarkBackFirst(t *testing.T) {
+// TestRecordedEndOfLogMovesBackBeforeTruncation covers a follower that deletes entries that a new leader lacks. If it were killed just
+// then without moving the mark first, its log would end before the mark.
+func TestRecordedEndOfLogMovesBackBeforeTruncation(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		from, to uint64

@@ -91,8 +91,8 @@ func TestSnapshotReadsAndWritesShareRateLimit(t *testing.T) {
 	})
 }
 
-// TestSnapshotRateChangesAtOnce changes the rate while a 64 KiB chunk is waiting.
-func TestSnapshotRateChangesAtOnce(t *testing.T) {
+// TestChangedSnapshotRateLimitAppliesAtOnce changes the rate while a 64 KiB chunk is waiting.
+func TestChangedSnapshotRateLimitAppliesAtOnce(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		before int64
@@ -117,7 +117,7 @@ func TestSnapshotRateChangesAtOnce(t *testing.T) {
 	}
 }
 
-func TestClosingEndsSlowSnapshots(t *testing.T) {
+func TestClosingStoreAbortsRateLimitedSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSlowStore(mib)
 		s.write(t, mib)
@@ -155,9 +155,9 @@ func (f *restored) Restore(r io.ReadCloser) (err error) {
 	return err
 }
 
-// TestRestoreIsNotLimited starts Raft from a snapshot, as after a restart, and checks that Unlimit can unwrap the reader that Raft
-// passes to Restore.
-func TestRestoreIsNotLimited(t *testing.T) {
+// TestSnapshotRestoreIsNotRateLimited starts Raft from a snapshot, as after a restart, and checks that Unlimit can unwrap the reader
+// that Raft passes to Restore.
+func TestSnapshotRestoreIsNotRateLimited(t *testing.T) {
 	for _, free := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSlowStore(100 * mib)

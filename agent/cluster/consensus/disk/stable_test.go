@@ -19,9 +19,9 @@ func earlier(t *testing.T, path string) *boltdb.BoltStore {
 	return db
 }
 
-// TestCrashDuringSetBootDoesNotLookLikeRollback simulates a crash before each of the writes that record a start. The result must not
-// look like a rollback to nodes that know the previous start.
-func TestCrashDuringSetBootDoesNotLookLikeRollback(t *testing.T) {
+// TestCrashWhileRecordingAStartDoesNotLookLikeRollback simulates a crash before each of the writes that record a start. The result must
+// not look like a rollback to nodes that know the previous start.
+func TestCrashWhileRecordingAStartDoesNotLookLikeRollback(t *testing.T) {
 	for writes, want := range []Boot{{7, []byte("nonce")}, {8, []byte("nonce")}, {8, []byte("next")}} {
 		dir := written(t)
 		s := reopened(t, dir)

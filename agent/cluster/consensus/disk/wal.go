@@ -308,7 +308,7 @@ func completeBatches(r io.ReaderAt, size int64) (segmentScan, headerBytes, error
 		return s, header, err
 	}
 	sum.Write(header[:])
-	now := s // s plus the current batch
+	now := s // the scan's result if the current batch turns out to be complete
 	for off := int64(segmentHeader); ; {
 		var h [frameHeader]byte
 		if n, err := io.ReadFull(in, h[:]); n < frameHeader {

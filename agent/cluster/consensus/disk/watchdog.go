@@ -46,8 +46,8 @@ func (w *Log) EndsAt(at Position) bool {
 	return end != nil && *end == at
 }
 
-// Last returns the position of the log's last entry, or of the snapshot if that is later. known is the last index according to
-// Raft, or 0; a cached position before it is read again from disk.
+// Last returns the position of the log's last entry, or of the snapshot if that is later. known is the last index according to Raft, or
+// 0. If the cached position is lower than known, Last reads the position from disk.
 func (w *Log) Last(known uint64) (Position, error) {
 	before := w.end.Load()
 	if before != nil && before.Index >= known {

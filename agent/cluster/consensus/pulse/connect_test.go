@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-func TestOneConnectionForEachPair(t *testing.T) {
+func TestEachPairOfNodesSharesOneConnection(t *testing.T) {
 	for _, n := range []int{2, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			run(t, n, func(l *testNetwork) {
@@ -38,7 +38,7 @@ func TestOneConnectionForEachPair(t *testing.T) {
 	}
 }
 
-func TestBeatsCarryCurrentStateEverySecond(t *testing.T) {
+func TestHeartbeatsCarryCurrentStateEverySecond(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
@@ -235,8 +235,8 @@ func TestFrameFromEndedConnectionIsNotRecorded(t *testing.T) {
 	}
 }
 
-// TestFullOutboxDropsFrames checks that a peer that pauses loses frames but keeps its connection.
-func TestFullOutboxDropsFrames(t *testing.T) {
+// TestFramesAreDroppedWhenSendQueueIsFull checks that a peer that pauses loses frames but keeps its connection.
+func TestFramesAreDroppedWhenSendQueueIsFull(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
@@ -265,8 +265,8 @@ func TestFullOutboxDropsFrames(t *testing.T) {
 	})
 }
 
-// TestResponsesAreNotDroppedWhenOutboxIsFull sends many queries before it reads any response.
-func TestResponsesAreNotDroppedWhenOutboxIsFull(t *testing.T) {
+// TestResponsesAreNotDroppedWhenSendQueueIsFull sends many queries before it reads any response.
+func TestResponsesAreNotDroppedWhenSendQueueIsFull(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		const n = 20 * outboxLength
 		a, b := l.servers[0], l.servers[1]
@@ -310,7 +310,7 @@ func TestPeerThatNeverReadsResponsesIsDisconnected(t *testing.T) {
 	})
 }
 
-func TestBurstThatFitsOutboxIsDelivered(t *testing.T) {
+func TestBurstThatFitsSendQueueIsDelivered(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		l.startAll()
@@ -323,7 +323,7 @@ func TestBurstThatFitsOutboxIsDelivered(t *testing.T) {
 		b.mu.Lock()
 		got := len(b.events)
 		b.mu.Unlock()
-		if got != 1+outboxLength { // plus the initial "up a"
+		if got != 1+outboxLength { // the extra event is the initial "up a"
 			l.Errorf("b received %d events, want %d", got, 1+outboxLength)
 		}
 	})

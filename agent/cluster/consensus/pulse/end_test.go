@@ -59,7 +59,7 @@ func TestRunEndsCleanlyWheneverItIsCanceled(t *testing.T) {
 					if err := <-s.done; err != nil {
 						l.Error(err)
 					}
-					s.done <- nil // stop expects this value
+					s.done <- nil // put the result back, because server.stop also receives it
 				}
 				l.took(began, 0)
 				wg.Wait()
@@ -97,7 +97,7 @@ func TestStoppingHubFailsPendingAndLaterQueries(t *testing.T) {
 		}
 		a.stop()
 		for range asks {
-			// The connections end at the same time.
+			// The connections close together with the hub, so either error is possible.
 			if r := <-results; !errors.Is(r.err, ErrEnded) && !errors.Is(r.err, ErrDown) {
 				l.Errorf("the pending %s = %v, want ErrEnded or ErrDown", r.name, r.err)
 			}

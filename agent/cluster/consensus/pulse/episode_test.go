@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestUpAndDownFireOncePerOutage(t *testing.T) {
+func TestUpAndDownCallbacksRunOncePerOutage(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		l.startAll()
@@ -31,7 +31,7 @@ func TestUpAndDownFireOncePerOutage(t *testing.T) {
 }
 
 // If a connection opens while Down is running, Up must wait for Down to return.
-func TestUpWaitsForDown(t *testing.T) {
+func TestUpCallbackWaitsForDownCallbackToReturn(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		var next wire

@@ -39,12 +39,12 @@ func every() []frame {
 	return list
 }
 
-func TestFrameEncodingMatchesGoldenFile(t *testing.T) {
+func TestFrameWireFormatStaysUnchanged(t *testing.T) {
 	var dump strings.Builder
 	for _, f := range every() {
 		fmt.Fprintf(&dump, "kind %d\n%s", f.kind, hex.Dump(f.append(nil)))
 	}
-	testkit.Golden(t, filepath.Join("testdata", "frames.golden"), dump.String()) // a difference is a change of the protocol
+	testkit.Golden(t, filepath.Join("testdata", "frames.golden"), dump.String()) // If this differs, the wire protocol has changed.
 }
 
 func TestEveryFrameKindSurvivesRoundTrip(t *testing.T) {
@@ -60,7 +60,7 @@ func TestEveryFrameKindSurvivesRoundTrip(t *testing.T) {
 	}
 }
 
-func TestFrameParserRejectsMalformedButAcceptsUnknown(t *testing.T) {
+func TestParserRejectsMalformedFramesButAcceptsUnknownKinds(t *testing.T) {
 	valid := func(k kind) []byte {
 		for _, f := range every() {
 			if f.kind == k {

@@ -39,8 +39,8 @@ func TestConnectionsFollowChangesOfPeers(t *testing.T) {
 		if got, ok := a.hub.Latest(c.id); ok {
 			l.Errorf("a: Latest(c) = %+v after c was removed, want nothing", got)
 		}
-		c.change(b.id) // on the accepting side
-		b.change(a.id) // on the dialing side
+		c.change(b.id) // c, which accepts the connection, removes a
+		b.change(a.id) // b, which dials the connection, removes c
 		dials := b.dials.Load()
 		time.Sleep(time.Minute)
 		a.alive("b")
@@ -69,7 +69,7 @@ func TestRemovedNodeThatKeepsDialingIsRejected(t *testing.T) {
 			l.Errorf("a dialed %d times in a minute, want 50 to 130", n)
 		}
 		b.heard("up a", "down a")
-		a.heard("up b", "down b") // though every dial was accepted
+		a.heard("up b", "down b") // b accepted every dial, but a must not report it as up again
 		b.change(a.id)
 		time.Sleep(time.Second)
 		a.alive("b")

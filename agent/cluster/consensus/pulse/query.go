@@ -56,8 +56,8 @@ func (q *query) accepts(k kind) bool {
 	return k == kindAnswer
 }
 
-// startQuery sends a query of kind k to the given nodes and returns to how many it was sent. room is the maximum number of
-// recipients, including those added by extendQuery. The caller must call endQuery.
+// startQuery sends a query of kind k to the given nodes, and returns the number of nodes that it was sent to. room is the maximum
+// number of recipients, including those added by extendQuery. The caller must call endQuery.
 func (h *Hub) startQuery(k kind, to []peer.ID, room int) (q *query, queried int, err error) {
 	f := h.frame(k)
 	q = &query{frame: f, queried: make([]*link, 0, room), answers: make(chan reply, room)}

@@ -63,7 +63,7 @@ func TestQueriesToDisconnectedNodeFailAtOnce(t *testing.T) {
 	})
 }
 
-func TestReadIndexIgnoresWrongKindAndNonce(t *testing.T) {
+func TestReadIndexIgnoresResponsesWithWrongKindOrNonce(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, others := l.played()
 		type result struct {
@@ -138,7 +138,7 @@ func TestReadsBeyondConcurrencyLimitAreRefused(t *testing.T) {
 }
 
 // A read confirmation is canceled when the connection that requested it ends.
-func TestReadEndsWithItsConnection(t *testing.T) {
+func TestReadConfirmationIsCanceledWhenItsConnectionEnds(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		b.cfg.Read = func(ctx context.Context) (uint64, error) {
@@ -195,7 +195,7 @@ func TestAskReturnsPeersCurrentState(t *testing.T) {
 func TestCrashReportsAndElectionRequestsAreDelivered(t *testing.T) {
 	run(t, 4, func(l *testNetwork) {
 		a, b, c, d := l.servers[0], l.servers[1], l.servers[2], l.servers[3]
-		d.ln.Close() // the leader
+		d.ln.Close() // d plays the crashed leader
 		for _, s := range l.servers[:3] {
 			s.start()
 		}

@@ -209,9 +209,9 @@ func TestConfirmLeadershipCountsOnlyQueriedVoters(t *testing.T) {
 	})
 }
 
-// TestConfirmLeadershipQueriesOnlyAsManyAsNeeded checks that a round queries the voters that responded last time, and the others
+// TestConfirmLeadershipQueriesOnlyAsManyVotersAsNeeded checks that a round queries the voters that responded last time, and the others
 // only if those are slow or lost.
-func TestConfirmLeadershipQueriesOnlyAsManyAsNeeded(t *testing.T) {
+func TestConfirmLeadershipQueriesOnlyAsManyVotersAsNeeded(t *testing.T) {
 	run(t, 3, func(l *testNetwork) {
 		a, others := l.played()
 		b, c := others[0], others[1]

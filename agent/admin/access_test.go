@@ -20,10 +20,10 @@ import (
 )
 
 func TestRotatedTokenStaysValidOnlyDuringTheOverlap(t *testing.T) {
-	synctest.Test(t, testTokenIsCreatedRotatedAndRetired)
+	synctest.Test(t, testRotatedTokenStaysValidOnlyDuringTheOverlap)
 }
 
-func testTokenIsCreatedRotatedAndRetired(t *testing.T) {
+func testRotatedTokenStaysValidOnlyDuringTheOverlap(t *testing.T) {
 	r := newTestCluster(t)
 	ctx, c := context.Background(), r.client(n2, r.tok.Admin)
 	made, err := c.CreateToken(ctx, api.TokenSpec{Name: "ci", Role: "runner", Documents: []string{"sales*"}})

@@ -112,10 +112,10 @@ func testMetricsNeedATokenEvenFromLoopback(t *testing.T) {
 }
 
 func TestNodeReportsATokensLastUseAtMostEveryFiveMinutes(t *testing.T) {
-	synctest.Test(t, testTokenUseIsReportedEveryFiveMinutes)
+	synctest.Test(t, testNodeReportsATokensLastUseAtMostEveryFiveMinutes)
 }
 
-func testTokenUseIsReportedEveryFiveMinutes(t *testing.T) {
+func testNodeReportsATokensLastUseAtMostEveryFiveMinutes(t *testing.T) {
 	const behind = 5 * time.Minute
 	r := newTestCluster(t)
 	s, ctx := r.node[n2].s, context.Background()

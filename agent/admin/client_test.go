@@ -142,10 +142,10 @@ func testClientReturnsErrorsAsProblems(t *testing.T) {
 }
 
 func TestClientCanRequestDocumentsWhoseKeysHaveSpecialCharacters(t *testing.T) {
-	synctest.Test(t, testDocumentKeysWithSpecialCharactersSurviveURLs)
+	synctest.Test(t, testClientCanRequestDocumentsWhoseKeysHaveSpecialCharacters)
 }
 
-func testDocumentKeysWithSpecialCharactersSurviveURLs(t *testing.T) {
+func testClientCanRequestDocumentsWhoseKeysHaveSpecialCharacters(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	for _, key := range []string{"a/b", "a b", "..", ".", "50%", "?x=1", "Umsätze", "a%2Fb", "#1"} {

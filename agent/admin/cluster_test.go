@@ -115,10 +115,10 @@ func TestNodeCanRemoveItselfWithoutSeeingTheRemoval(t *testing.T) {
 }
 
 func TestEngineIsDescribedFromGossipIfItsAgentIsDown(t *testing.T) {
-	synctest.Test(t, testEngineDetailsFallBackToGossip)
+	synctest.Test(t, testEngineIsDescribedFromGossipIfItsAgentIsDown)
 }
 
-func testEngineDetailsFallBackToGossip(t *testing.T) {
+func testEngineIsDescribedFromGossipIfItsAgentIsDown(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Viewer)
@@ -398,10 +398,10 @@ func (r *testCluster) olderNode(sessions ...api.Session) {
 }
 
 func TestSessionsOnANodeOfAnOlderReleaseAreListedButNotSearched(t *testing.T) {
-	synctest.Test(t, testOlderNodeIsListedButNotSearched)
+	synctest.Test(t, testSessionsOnANodeOfAnOlderReleaseAreListedButNotSearched)
 }
 
-func testOlderNodeIsListedButNotSearched(t *testing.T) {
+func testSessionsOnANodeOfAnOlderReleaseAreListedButNotSearched(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales")}
 	r.olderNode(testSession("s2", n2, "sales"))

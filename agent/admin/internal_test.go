@@ -98,10 +98,10 @@ func testLeaderRejectsMalformedForwardedCommands(t *testing.T) {
 
 // A leader whose state is out of date must not refuse a valid token.
 func TestNewLeaderUpdatesItsStateBeforeRefusingAToken(t *testing.T) {
-	synctest.Test(t, testNewLeaderReadsBeforeRefusing)
+	synctest.Test(t, testNewLeaderUpdatesItsStateBeforeRefusingAToken)
 }
 
-func testNewLeaderReadsBeforeRefusing(t *testing.T) {
+func testNewLeaderUpdatesItsStateBeforeRefusingAToken(t *testing.T) {
 	r := newTestCluster(t)
 	b := &laggingBackend{fakeBackend: r.node[n1].b, old: fsm.New(fsm.Options{}).View()}
 	r.reconfigure(n1, func(c *Config) { c.Backend = b })
@@ -128,10 +128,10 @@ func (l *laggingBackend) ReadHere(ctx context.Context) (fsm.View, error) {
 }
 
 func TestCallsBetweenNodesReturnResultsAndRefuseUnauthorizedCallers(t *testing.T) {
-	synctest.Test(t, testInternalCallsCarryResultsAndCheckRoles)
+	synctest.Test(t, testCallsBetweenNodesReturnResultsAndRefuseUnauthorizedCallers)
 }
 
-func testInternalCallsCarryResultsAndCheckRoles(t *testing.T) {
+func testCallsBetweenNodesReturnResultsAndRefuseUnauthorizedCallers(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	f := r.node[n2].f
@@ -416,10 +416,10 @@ func TestClosingTheClientFailsCommandsAtOnce(t *testing.T) {
 }
 
 func TestNodeLearnsWhetherAnotherNodeCanConnectBackToIt(t *testing.T) {
-	synctest.Test(t, testReachReportsWhetherThePeerCanDialBack)
+	synctest.Test(t, testNodeLearnsWhetherAnotherNodeCanConnectBackToIt)
 }
 
-func testReachReportsWhetherThePeerCanDialBack(t *testing.T) {
+func testNodeLearnsWhetherAnotherNodeCanConnectBackToIt(t *testing.T) {
 	r := newTestCluster(t)
 	for from, want := range map[peer.ID]string{n1: "", n2: "connection refused"} {
 		to := n1

@@ -356,10 +356,10 @@ func testLibraryListsNodeWithoutAFolderAsIncomplete(t *testing.T) {
 }
 
 func TestListOfMissingFilesKeepsAllVersionsOfAFileOnOnePage(t *testing.T) {
-	synctest.Test(t, testMissingFilesKeepsAFilesVersionsOnOnePage)
+	synctest.Test(t, testListOfMissingFilesKeepsAllVersionsOfAFileOnOnePage)
 }
 
-func testMissingFilesKeepsAFilesVersionsOnOnePage(t *testing.T) {
+func testListOfMissingFilesKeepsAllVersionsOfAFileOnOnePage(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c, files := context.Background(), r.client(n1, r.tok.Admin), r.files(n1)
@@ -412,10 +412,10 @@ func testMissingFilesKeepsAFilesVersionsOnOnePage(t *testing.T) {
 }
 
 func TestAdminCanConfirmALibraryFolderAndDeleteOldFileVersions(t *testing.T) {
-	synctest.Test(t, testFolderIsConfirmedAndOldVersionsAreCleaned)
+	synctest.Test(t, testAdminCanConfirmALibraryFolderAndDeleteOldFileVersions)
 }
 
-func testFolderIsConfirmedAndOldVersionsAreCleaned(t *testing.T) {
+func testAdminCanConfirmALibraryFolderAndDeleteOldFileVersions(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.tok.Admin)

@@ -221,10 +221,10 @@ func testEdgeNodeRefusesToApplyALicense(t *testing.T) {
 
 // This test also checks that the newer of two clusters with the same license refuses new sessions if it is configured to.
 func TestDuplicateLicenseWarningNamesTheOtherCluster(t *testing.T) {
-	synctest.Test(t, testDuplicateLicenseNamesTheOtherCluster)
+	synctest.Test(t, testDuplicateLicenseWarningNamesTheOtherCluster)
 }
 
-func testDuplicateLicenseNamesTheOtherCluster(t *testing.T) {
+func testDuplicateLicenseWarningNamesTheOtherCluster(t *testing.T) {
 	r := newTestCluster(t)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3")
 	r.tr.Must(t, &fsm.ReportTwin{Node: string(n1), License: 1, Cluster: "other", Name: "lab", Born: 5})

@@ -318,10 +318,10 @@ func testNodeWithoutStateServesOnlyLocalReads(t *testing.T) {
 }
 
 func TestMainReadRoutesKeepTheirJSONFieldsAndValues(t *testing.T) {
-	synctest.Test(t, testResponsesMatchGoldenFiles)
+	synctest.Test(t, testMainReadRoutesKeepTheirJSONFieldsAndValues)
 }
 
-func testResponsesMatchGoldenFiles(t *testing.T) {
+func testMainReadRoutesKeepTheirJSONFieldsAndValues(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales")}
 	for _, path := range []string{

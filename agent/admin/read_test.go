@@ -81,10 +81,10 @@ func testFreshResponseIsNotLabeledStale(t *testing.T) {
 }
 
 func TestRequestsWithoutAQuorumFailWith503OrAreLabeledStale(t *testing.T) {
-	synctest.Test(t, testNoQuorumIsReported)
+	synctest.Test(t, testRequestsWithoutAQuorumFailWith503OrAreLabeledStale)
 }
 
-func testNoQuorumIsReported(t *testing.T) {
+func testRequestsWithoutAQuorumFailWith503OrAreLabeledStale(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.setQuorum(false)
 	for _, q := range []request{

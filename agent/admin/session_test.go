@@ -298,10 +298,10 @@ func TestSessionsFromAHundredNodesArePagedInOrderWithoutGaps(t *testing.T) {
 }
 
 func TestNodeCountsButDoesNotSendSessionsThatSortAfterTheCutoff(t *testing.T) {
-	synctest.Test(t, testNodeOmitsButCountsSessionsBeyondTheBound)
+	synctest.Test(t, testNodeCountsButDoesNotSendSessionsThatSortAfterTheCutoff)
 }
 
-func testNodeOmitsButCountsSessionsBeyondTheBound(t *testing.T) {
+func testNodeCountsButDoesNotSendSessionsThatSortAfterTheCutoff(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n2].b.sessions = []api.Session{testSession("a", n2), testSession("b", n2), testSession("c", n2)}
 	l, err := r.node[n1].cfg.Peers.Sessions(t.Context(), n2, rpc.SessionFilter{Before: sessionCursor(testSession("b", n2))}, 2, "")

@@ -386,10 +386,10 @@ func testUserWithoutARoleCanSignOut(t *testing.T) {
 }
 
 func TestTerminalTokenExpiresAfterTheSignInLifetime(t *testing.T) {
-	synctest.Test(t, testTerminalTokenEndsWithSignInLife)
+	synctest.Test(t, testTerminalTokenExpiresAfterTheSignInLifetime)
 }
 
-func testTerminalTokenEndsWithSignInLife(t *testing.T) {
+func testTerminalTokenExpiresAfterTheSignInLifetime(t *testing.T) {
 	k := newSSOCluster(t)
 	k.tr.Must(t, &fsm.SetSetting{Key: "sign_in.life", Value: "2h"})
 	hash := sha256.Sum256([]byte("secret"))
@@ -414,10 +414,10 @@ func testTerminalTokenEndsWithSignInLife(t *testing.T) {
 }
 
 func TestUserCanBeSignedOutAfterNamesBecomeCaseInsensitive(t *testing.T) {
-	synctest.Test(t, testSignOutEndsSignInsFromBeforeIgnoreCase)
+	synctest.Test(t, testUserCanBeSignedOutAfterNamesBecomeCaseInsensitive)
 }
 
-func testSignOutEndsSignInsFromBeforeIgnoreCase(t *testing.T) {
+func testUserCanBeSignedOutAfterNamesBecomeCaseInsensitive(t *testing.T) {
 	k := newSSOCluster(t)
 	k.user = "Ada@corp.example"
 	ada := k.signIn(n1)

@@ -216,10 +216,10 @@ func testSilenceEndsAMinuteAfterWarningIsResolved(t *testing.T) {
 }
 
 func TestOperatorCanRaiseAndEndATestAlarm(t *testing.T) {
-	synctest.Test(t, testTrialAlarmIsRaisedAndEnded)
+	synctest.Test(t, testOperatorCanRaiseAndEndATestAlarm)
 }
 
-func testTrialAlarmIsRaisedAndEnded(t *testing.T) {
+func testOperatorCanRaiseAndEndATestAlarm(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n2, r.tok.Operator)
 	got, err := c.TestAlarm(t.Context(), api.TestAlarm{})

@@ -133,10 +133,10 @@ func testEtagInTheBodyWorksInIfMatch(t *testing.T) {
 }
 
 func TestRepeatedWriteWithTheSameIdempotencyKeyReturnsTheFirstResult(t *testing.T) {
-	synctest.Test(t, testIdempotencyKeyRepeatsTheFirstResult)
+	synctest.Test(t, testRepeatedWriteWithTheSameIdempotencyKeyReturnsTheFirstResult)
 }
 
-func testIdempotencyKeyRepeatsTheFirstResult(t *testing.T) {
+func testRepeatedWriteWithTheSameIdempotencyKeyReturnsTheFirstResult(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Operator)
@@ -165,10 +165,10 @@ func testIdempotencyKeyRepeatsTheFirstResult(t *testing.T) {
 }
 
 func TestCreatingATokenTwiceWithOneIdempotencyKeyIsAConflict(t *testing.T) {
-	synctest.Test(t, testRepeatedTokenCreationIsAConflict)
+	synctest.Test(t, testCreatingATokenTwiceWithOneIdempotencyKeyIsAConflict)
 }
 
-func testRepeatedTokenCreationIsAConflict(t *testing.T) {
+func testCreatingATokenTwiceWithOneIdempotencyKeyIsAConflict(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()

@@ -247,6 +247,8 @@ func upgradeAt(address string, trust *tls.Config) func(string) (*socketEnd, erro
 }
 
 // connectAt returns a route over HTTP/2 (RFC 8441), with a connection for each WebSocket.
+//
+//nolint:staticcheck // http.Transport, which replaces http2.Transport, rejects the header :protocol
 func connectAt(address string, trust *tls.Config) func(string) (*socketEnd, error) {
 	return func(path string) (*socketEnd, error) {
 		body, w := io.Pipe()

@@ -161,9 +161,9 @@ func TestGoModHasNoReplaceDirective(t *testing.T) {
 	}
 }
 
-// TestRequiredLibrariesAreLinked checks the libraries on which usher is specified to be built. An import in a test keeps
+// TestBinaryImportsRequiredGoModules checks the libraries on which usher is specified to be built. An import in a test keeps
 // a module in go.mod, but not in the binary.
-func TestRequiredLibrariesAreLinked(t *testing.T) {
+func TestBinaryImportsRequiredGoModules(t *testing.T) {
 	cmd := exec.Command("go", "list", "-deps", "../cmd/usher")
 	cmd.Stderr = t.Output()
 	out, err := cmd.Output()

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestOwnSiteIsTriedFirstUnlessSaturated(t *testing.T) {
+func TestEachStrategyHasItsOwnTiersBySiteAndSaturation(t *testing.T) {
 	saturated := Load{Usage: peer.Usage{Saturated: true}}
 	cs := []Candidate{
 		{Engine: "F", OtherSite: true, Load: saturated}, {Engine: "N", Load: saturated}, {Engine: "f", OtherSite: true}, {Engine: "n"},

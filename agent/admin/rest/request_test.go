@@ -148,7 +148,7 @@ func TestTopNEqualsSortingAndTruncating(t *testing.T) {
 	}
 }
 
-func TestEachCommandReportsTheTablesItChanged(t *testing.T) {
+func TestChangedTablesListsWhatACommandModified(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	weight := 7

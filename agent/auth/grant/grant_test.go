@@ -211,7 +211,7 @@ func TestDocumentsThatFirstGrantWouldMakeInaccessibleAreListed(t *testing.T) {
 	}
 }
 
-func TestEachOfTwoHundredGrantsAdmitsOnlyItsOwnUser(t *testing.T) {
+func TestUsersMatchOnlyTheirOwnGrantsAmongTwoHundred(t *testing.T) {
 	var lines []string
 	for i := range 200 {
 		lines = append(lines, fmt.Sprintf("g%d doc%d user:%c", i, i, 'a'+rune(i%3)))

@@ -57,7 +57,7 @@ func TestConnectionsFollowChangesOfPeers(t *testing.T) {
 	})
 }
 
-func TestRemovedNodeThatKeepsDialingIsRejected(t *testing.T) {
+func TestRemovedPeerStaysDownWhileItRedials(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		l.startAll()

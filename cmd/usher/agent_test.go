@@ -143,7 +143,7 @@ func TestPrintConfigShowsEachValueWithItsSource(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usher.yaml")
 	testkit.OK(t, os.WriteFile(path, []byte("door: {listen: ':80'}\nlog: {level: debug}\n"), 0o600))
 	f.Vars["USHER_LOG_LEVEL"] = "warn"
-	f.Vars["USHER_ENGINE"] = "http://127.0.0.1:1" // the flag overrides this
+	f.Vars["USHER_ENGINE"] = "http://127.0.0.1:1" // --engine must override this variable
 	args := []string{
 		"agent", "--print-config", "--config", path, "--engine", "http://127.0.0.1:3838", "--engine", "py=http://127.0.0.1:8888",
 	}

@@ -65,7 +65,7 @@ func TestConsoleWorksInARealBrowser(t *testing.T) {
 	})
 
 	step("drain a node, and another tab sees it", func(t *testing.T) {
-		// Browsers send a cookie to all ports of a host, and every node accepts the sign-in cookie.
+		// The tab at the second node needs no sign-in: browsers send a cookie to all ports of a host, and every node accepts it.
 		other := b.Open(ready.Nodes[1].API + "/console/nodes")
 		other.Until("document.querySelector('main')?.textContent.includes('node-3')")
 		p.Visit(console + "nodes/node-3")

@@ -179,7 +179,7 @@ func testDebugReplacesAFileOnlyWithForce(t *testing.T) {
 	if code, _, err := f.Do("debug", "--output-file", path, "--seconds", "1", "--force"); code != 0 {
 		t.Errorf("debug --force: exit %d, %s; want exit 0", code, err)
 	}
-	unpacked(t, path) // also checks the file's mode
+	unpacked(t, path) // unpacked fails the test if the bundle is unreadable or has the wrong file mode
 }
 
 func TestDebugReportsMissingDirectoryBeforeProfiling(t *testing.T) {
@@ -269,7 +269,8 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 		all += " " + text
 	}
 	all += " http://ada:" + planted["password"] + "@engine/ " + `"password":"` + planted["password"] + `" `
-	all = strings.ReplaceAll(all, " "+planted["password"]+" ", " ") // a password without any context cannot be recognized
+	// Remove the password where it stands alone, because nothing could recognize it as a secret there.
+	all = strings.ReplaceAll(all, " "+planted["password"]+" ", " ")
 	test := func(t *testing.T, f *fixture) {
 		f.Vars["USHER_DATA_DIR"], f.Vars["USHER_ENGINE_SECRET_FILE"], f.Vars["USHER_TOKEN"] = dir, secret, token.Reveal()
 		f.Vars["USHER_DOOR_CERT"], f.Vars["USHER_DOOR_KEY"] = filepath.Join(dir, "door.crt"), doorFile

@@ -187,7 +187,8 @@ func TestSupervisorCleansUpIfItsOutputIsClosed(t *testing.T) {
 	k := newDemoProcess(t)
 	r, w, err := os.Pipe()
 	testkit.OK(t, err)
-	supervisor := k.command(t, "real", "demo", "keep") // its standard input is already at EOF
+	// Its standard input is already at EOF, so the supervisor takes the demo to have ended.
+	supervisor := k.command(t, "real", "demo", "keep")
 	supervisor.Stdout = w
 	testkit.OK(t, errors.Join(r.Close(), supervisor.Start(), w.Close()))
 	var exit *exec.ExitError

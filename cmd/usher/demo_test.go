@@ -371,7 +371,7 @@ func (a *stubAgent) answer(w http.ResponseWriter, r *http.Request) {
 	case strings.HasPrefix(path, "/v1/engines/"):
 		v = api.Engine{URL: "http://127.0.0.1:1"}
 	case path == "/hang":
-		<-r.Context().Done() // until the process ends
+		<-r.Context().Done() // never respond: block until the stub's process ends
 		return
 	}
 	_ = json.NewEncoder(w).Encode(v)

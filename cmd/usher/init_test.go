@@ -286,7 +286,7 @@ func TestLeaveRemovesAndPurgesOnlyTheLocalNode(t *testing.T) {
 	f := newFixture(t)
 	f.Vars["USHER_ADDRESS"] = api.URL
 	t.Run("purge", func(t *testing.T) {
-		f.machine.id, f.machine.held = id1, 3 // the agent takes a while to end
+		f.machine.id, f.machine.held = id1, 3 // the first three purges fail, as if the agent were still stopping
 		code, out, err := f.Do("leave", "--purge", "--yes", "--data-dir", "/data")
 		if code != 0 || f.machine.purged != "/data" || !strings.Contains(api.requests(), "DELETE /v1/nodes/"+string(id1)) {
 			t.Errorf("leave --purge: exit %d, purged %q, %s%s; want the node removed and /data purged", code, f.machine.purged, out, err)

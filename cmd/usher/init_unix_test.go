@@ -46,7 +46,7 @@ func TestInitIntoAClosedPipeCreatesNoCluster(t *testing.T) {
 
 // If the installed configuration is unreadable, commands must not fall back to another node.
 func TestUnreadableInstalledConfigurationFailsAndSuggestsSudo(t *testing.T) {
-	if os.Geteuid() == 0 { // root can read any file
+	if os.Geteuid() == 0 { // root can read any file, so repeat the test as an unprivileged user
 		runAsNobody(t)
 		return
 	}

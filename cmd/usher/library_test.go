@@ -67,7 +67,8 @@ func TestBackupCopiesOnlyWhatHasChanged(t *testing.T) {
 		}, 1},
 		{"some that no node has", func() {
 			l.change("a.csv", "e")
-			delete(l.bytes, l.past[3].Content) // the backup already has this content, from when it was the current version
+			// The library loses this past version. The backup must still keep it, because it copied it when it was the current version.
+			delete(l.bytes, l.past[3].Content)
 			l.past = append(l.past, api.File{Path: "x", Revision: 99, Content: strings.Repeat("ab", 32)})
 		}, []string{"--past"}, map[string]string{
 			"files/a.csv": "e", "files/2030/jan.csv": "1,3", "past/1/2030/jan.csv": "1,2",
@@ -103,7 +104,7 @@ func TestFailedBackupKeepsThePreviousOneAndResumes(t *testing.T) {
 	if diff := cmp.Diff(before, got); code != command.ExitFailed || diff != "" || !strings.Contains(err, "b.csv") {
 		t.Errorf("backup of a truncated file: exit %d, %s; want a failure that names b.csv (-want +got):\n%s", code, err, diff)
 	}
-	// The failed backup may or may not have downloaded a.csv.
+	// The failed backup may or may not have downloaded a.csv, so put it there. The next backup must then read only b.csv.
 	writeFiles(t, dir, map[string]string{"incoming/3/a.csv": "aa", "incoming/2/old": "x"})
 	l.sends, l.reads = func(text string) string { return text }, 0
 	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 || l.reads != 1 ||

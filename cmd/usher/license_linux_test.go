@@ -239,6 +239,6 @@ func TestLicenseLimitsActiveNodesAmongRealProcesses(t *testing.T) {
 	allow(1)
 	timed("license for one: the last one drains", is("standby active draining"))
 	testkit.OK(t, k.parent.Process.Signal(os.Interrupt))
-	_ = k.parent.Wait() // the demo reports that an agent was killed
+	_ = k.parent.Wait() // the error is expected, because the test has killed one of the demo's agents
 	k.nothingLeft(t)
 }

@@ -30,14 +30,16 @@ import (
 )
 
 func main() {
-	umask := platform.RestrictUmask() // before any file is created, because some dependencies use mode 0644
+	// Restrict the umask before any file is created, because some dependencies create files with mode 0644.
+	umask := platform.RestrictUmask()
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, platform.StopSignals()...)
 	p := systemHost(signals)
 	p.Umask = umask
 	// Unlike signal.Ignore, a handler is not inherited by the programs that tasks start.
 	p.Catch = func(sig os.Signal) {
-		if sig == syscall.SIGHUP { // a daemon reloads on it, also under nohup
+		// A daemon reloads its configuration on SIGHUP, even under nohup, so this signal is delivered instead of discarded.
+		if sig == syscall.SIGHUP {
 			signal.Notify(signals, sig)
 			return
 		}

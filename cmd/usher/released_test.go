@@ -229,7 +229,8 @@ func releasedAPI(t *testing.T) []string {
 			}
 			out = append(out, doc.fields("  takes ", op.RequestBody.Content, op.RequestBody.Required)...)
 			for status, answer := range op.Responses {
-				if out = append(out, "  gives "+status); status != "default" { // the default response is always a Problem
+				// The default response is always a Problem, so its fields are not listed for each operation.
+				if out = append(out, "  gives "+status); status != "default" {
 					out = append(out, doc.fields("  gives ", answer.Content, true)...)
 				}
 			}

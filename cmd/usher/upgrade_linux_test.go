@@ -140,7 +140,8 @@ func openUpgradeCluster(ctx context.Context, t *testing.T, release released.Rele
 	})
 	testkit.OK(t, err)
 	for _, a := range u.Agents {
-		a.Env = []string{"USHER_LIBRARY_DIR=" + a.Libraries()} // a release without libraries would reject the flag
+		// The directory is set with a variable, because a release without libraries would reject the flag.
+		a.Env = []string{"USHER_LIBRARY_DIR=" + a.Libraries()}
 	}
 	t.Cleanup(func() {
 		if err := u.Close(); err != nil {
@@ -204,7 +205,7 @@ func (u *upgradeCluster) usher(ctx context.Context, binary string, a *cluster.Ag
 
 // record is something that the release stores, with a command that must still show it after the upgrade.
 type record struct {
-	level       uint32 // the lowest feature level of a release that has it
+	level       uint32 // the record is skipped for releases below this feature level
 	write, read string // command lines; "·" stands for a space within an argument
 	want        string // part of the output of read
 }

@@ -40,9 +40,10 @@ type scenario struct {
 }
 
 var (
-	oneWriter    = scenario{"writes, 1 writer", put, 1, false}
-	manyWriters  = scenario{"writes, 64 writers", put, 64, false}
-	followWrites = scenario{"writes, 64 writers, through a follower", put, 64, true} // compared with manyWriters, so it runs next to it
+	oneWriter   = scenario{"writes, 1 writer", put, 1, false}
+	manyWriters = scenario{"writes, 64 writers", put, 64, false}
+	// followWrites runs directly before or after manyWriters, because the two are compared.
+	followWrites = scenario{"writes, 64 writers, through a follower", put, 64, true}
 	linearizable = scenario{"linearizable reads, 64 readers", get, 64, false}
 
 	scenarios = []scenario{

@@ -110,7 +110,7 @@ func (m *failing) holes(ctx context.Context, n, times int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, w.Close()) }()
-	// disconnecting takes a moment, so the time is read afterwards
+	// cut returns the time after the node was disconnected, because disconnecting takes a moment.
 	cut := func(i int) (time.Time, error) { err := w.Nodes[i].Plug(ctx, false); return time.Now(), err }
 	return m.lose(ctx, w.Cluster, cutOff, times, cut, func(i int) error { return w.Nodes[i].Plug(ctx, true) })
 }
@@ -169,7 +169,7 @@ func (m *failing) move(ctx context.Context, c *cluster.Cluster, times int) error
 		_, err = c.Agents[leader].Client.MoveCentral(ctx, "")
 		var refused *api.Problem
 		if errors.As(err, &refused) && refused.Code == api.CodeConflict {
-			m.unmoved++ // the old leader stays, but it still delayed writes
+			m.unmoved++ // the move was refused, but its attempt still delayed writes, so it is measured too
 		} else if err != nil {
 			return 0, fmt.Errorf("move: %w", err)
 		}

@@ -256,7 +256,7 @@ func (b *transferHosts) make(w fileWork) error {
 			return err
 		}
 	}
-	syscall.Sync() // so that flushing them is not part of any measurement
+	syscall.Sync() // flush the new files now, so that no measurement includes that work
 	return nil
 }
 

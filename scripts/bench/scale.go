@@ -108,7 +108,8 @@ func (s *scaling) ofAgents(ctx context.Context, n int) (costs []idleCost, err er
 		}
 		end, seen := time.Now().Add(s.time), map[string]string{}
 		before, err := usedSoFar(ctx, c, seen)
-		for err == nil && time.Now().Before(end) { // polling also catches most connections that close before the end
+		// Poll repeatedly, so that the traffic of most connections that close before the end is counted too.
+		for err == nil && time.Now().Before(end) {
 			if err = cadence.Sleep(ctx, min(2*time.Second, time.Until(end))); err == nil {
 				costs, err = usedSoFar(ctx, c, seen)
 			}

@@ -143,7 +143,7 @@ func (s *syncthing) carry(ctx context.Context, source string) (transfer, error) 
 	for _, e := range all {
 		for {
 			if _, err := os.Stat(filepath.Join(to.folder, e.Name())); err == nil {
-				break // a file gets its final name only when it is complete
+				break // the file has arrived, because Syncthing gives it its final name only when it is complete
 			} else if !errors.Is(err, os.ErrNotExist) {
 				return transfer{}, err
 			}

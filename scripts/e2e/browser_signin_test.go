@@ -44,7 +44,8 @@ const ended = "live.socketEnded && (!live.events || live.eventsEnded)"
 func (s *site) open(c *browser.Browser) {
 	c.T.Helper()
 	s.tab = c.Open("about:blank")
-	for s.tab.Eval("document.body.textContent.includes('ada')") != "true" { // doors and engines are not ready at once
+	// Reload until the page shows the user, because doors and engines need a moment to become ready.
+	for s.tab.Eval("document.body.textContent.includes('ada')") != "true" {
 		s.tab.Visit(s.url + s.page)
 	}
 	s.tab.Eval("window.live = {}; " + s.live)

@@ -34,7 +34,8 @@ func (c crash) name() string { return c.library + "/" + c.journal + "-" + c.then
 // want returns the value that the other nodes have in the end.
 func (c crash) want() string {
 	switch {
-	case c.then == "restore" && c.library != "one-writer": // With one writer, n1 is the home, and it alone can change the file.
+	// A restore or a change from another node has no effect in a one-writer library, because only the file's home, n1, can change it.
+	case c.then == "restore" && c.library != "one-writer":
 		return "old"
 	case c.then == "change" && c.library != "one-writer":
 		return "other"

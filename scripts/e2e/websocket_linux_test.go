@@ -272,7 +272,7 @@ func connectAt(address string, trust *tls.Config) func(string) (*socketEnd, erro
 // socketEnd is one end of a WebSocket. Libraries cannot half-close one, so it reads and writes frames itself.
 type socketEnd struct {
 	r          io.Reader
-	mu         sync.Mutex // for w
+	mu         sync.Mutex // serializes writes to w
 	w          io.Writer
 	masks      bool
 	closeWrite func() error
@@ -324,7 +324,8 @@ func (e *socketEnd) read() (op byte, payload []byte, err error) {
 		if op, payload = head[0]&0xf, next(n); op != opPing || err != nil {
 			return op, payload, err
 		}
-		go e.write(opPong, payload) // The pong may have to wait behind a message, and writing it fails after a half-close.
+		// Send the pong in the background and ignore its error: it may have to wait behind a message, and it fails after a half-close.
+		go e.write(opPong, payload)
 	}
 }
 

@@ -172,7 +172,8 @@ func (r *runner) keepHeld(ctx context.Context) error {
 func (r *runner) leaks(ctx context.Context, before []world.Resources) error {
 	within, kept := leakWithin, pooledPerPeer*(len(r.w.Nodes)-1)
 	if !r.size.Long {
-		within, kept = leakSoon*time.Duration(len(r.w.Nodes))/3, 2*r.size.Sessions // each check reads the stacks of every agent
+		// The time limit grows with the cluster, because each check reads the stacks of every agent.
+		within, kept = leakSoon*time.Duration(len(r.w.Nodes))/3, 2*r.size.Sessions
 	}
 	return r.w.Leaks(ctx, before, kept, within)
 }

@@ -117,7 +117,8 @@ func pace(sessions, nodes int) load.Pace {
 		Session: max(2*time.Second, 2*each), Message: max(time.Second, each),
 		Setting: 12 * unit, Publish: 60 * unit, Folder: 8 * unit,
 	}
-	if sessions >= 1000 { // moving so many sessions after a failure needs spare processor time
+	// Halve the rate of writes, because moving so many sessions after a failure needs spare processor time.
+	if sessions >= 1000 {
 		p.Setting, p.Publish = 2*p.Setting, 2*p.Publish
 	}
 	return p
@@ -270,7 +271,7 @@ func (r *runner) lost(n *world.Node, kind history.LossKind) {
 		if r.losses[i].Kind == kind {
 			return
 		}
-		r.losses[i].Kind = history.LossUnknown // two different faults overlap
+		r.losses[i].Kind = history.LossUnknown // two different faults overlap, so neither kind describes the loss
 		return
 	}
 	r.open[n.Name] = len(r.losses)

@@ -97,7 +97,7 @@ func (t *trial) test(ctx context.Context, m mutant, binary string) (verdict, err
 	cmd := exec.CommandContext(limit, binary, "-test.v", "-test.run", pattern, "-test.timeout", t.timeout.String())
 	cmd.Dir = filepath.Join(t.tree, filepath.FromSlash(m.pkg))
 	cmd.Env = append(cmd.Environ(), testtier.Variable+"=") // the default tier must catch every bug
-	cmd.WaitDelay = time.Second                            // it may leave processes behind that hold the pipe
+	cmd.WaitDelay = time.Second                            // the test may leave processes behind that keep its output pipe open
 	out, err := cmd.CombinedOutput()
 	t.words = string(out)
 	var exit *exec.ExitError

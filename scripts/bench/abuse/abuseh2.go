@@ -61,7 +61,7 @@ func (a *abusers) abuseH2(ctx context.Context, c net.Conn) error {
 	}()
 	err := h.write(own)
 	_ = c.SetReadDeadline(time.Now().Add(time.Second)) // lets the reader drain frames that were already sent
-	// The reader's error explains more, unless the write failed for a reason of its own.
+	// Prefer the reader's error, which says how the door ended the connection, unless the write failed for a reason of its own.
 	if said := <-ended; errors.As(said, new(endError)) || err == nil || errors.Is(err, context.Canceled) {
 		return said
 	}

@@ -397,7 +397,7 @@ func burn(text string, in io.Reader) error {
 func ownTime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &ts); err != nil {
-		return 0 // this clock always exists
+		return 0 // unreachable in practice, because this clock always exists
 	}
 	return time.Duration(ts.Nano())
 }

@@ -258,7 +258,8 @@ func start(ctx context.Context, role string, task any) (*child, error) {
 	c := &child{cmd: exec.CommandContext(ctx, self, "abuse", role, string(text))}
 	c.cmd.Stderr = &c.words
 	c.cmd.WaitDelay = time.Second
-	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // only the driver receives Ctrl-C
+	// A separate process group keeps Ctrl-C from the child, so that only the driver receives it.
+	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if c.in, err = c.cmd.StdinPipe(); err != nil {
 		return nil, fmt.Errorf("make a pipe: %w", err)
 	}

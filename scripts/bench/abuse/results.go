@@ -16,7 +16,7 @@ const (
 	mostGrowth = 200 // MiB
 
 	mostRatioOfCrowd  = 1.5
-	mostGrowthOfCrowd = 768 // the door allows one stream per connection, plus 4,096 more
+	mostGrowthOfCrowd = 768 // MiB; higher, because the door allows one stream per connection, plus 4,096 more
 )
 
 // phase holds the measurements of one phase of an experiment.

@@ -89,7 +89,7 @@ func TestGovernorLimitsRateAndCPUShare(t *testing.T) {
 		if took := time.Since(began); took < 1900*time.Millisecond || took > 2*time.Second {
 			t.Errorf("2000 actions at 1000 a second took %v, want 1.9s to 2s", took)
 		}
-		cpu = 2 * time.Second // at a quarter of a core, this takes eight seconds
+		cpu = 2 * time.Second // at a share of a quarter of a core, 2 s of CPU time must be spread over 8 s
 		if err := g.take(t.Context(), 1); err != nil || time.Since(began) != 8*time.Second {
 			t.Errorf("take() after 2s of CPU time returned after %v with %v, want 8s", time.Since(began), err)
 		}

@@ -104,7 +104,7 @@ func (s *served) ready() error {
 			s.b.drop(s.fd)
 			return nil
 		}
-		if n < 64<<10 { // drained; new data will trigger another event
+		if n < 64<<10 { // a short read has emptied the socket, so wait for the next event
 			return nil
 		}
 	}
@@ -193,7 +193,8 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 		}
 	}
 	if s.drain == 1<<40 {
-		return nil, errRequest // the load sends Content-Length, and none of the proxies changes that
+		// Chunked bodies are not supported: the load always sends Content-Length, and none of the proxies changes that.
+		return nil, errRequest
 	}
 	if key != nil {
 		s.socket, s.out = true, accepted(string(key))

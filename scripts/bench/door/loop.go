@@ -114,7 +114,7 @@ func dial(address string) (socket, error) {
 
 func (s socket) Read(p []byte) (int, error) {
 	n, err := unix.Read(int(s), p)
-	for errors.Is(err, unix.EINTR) { // the kernel does not restart calls that have a timeout
+	for errors.Is(err, unix.EINTR) { // retry, because the kernel does not restart an interrupted read that has a timeout
 		n, err = unix.Read(int(s), p)
 	}
 	switch {

@@ -26,7 +26,7 @@ type mark struct {
 	at          time.Time
 	cpu         time.Duration
 	proxy, load coreTime
-	done        float64 // requests
+	done        float64 // number of requests completed so far
 }
 
 // takeMark reads the CPU times of the proxy's processes and of both cores.
@@ -150,7 +150,7 @@ func parseCore(text []byte, core int) (t coreTime, err error) {
 			}
 			d := time.Duration(n) * tick
 			t.all += d
-			if i != 3 && i != 4 { // idle, iowait
+			if i != 3 && i != 4 { // columns 3 and 4 are idle and iowait, which are not busy time
 				t.busy += d
 			}
 		}

@@ -65,7 +65,7 @@ func (a *requestLoad) progress() float64 {
 
 // measure runs the event loop whenever the driver gives this load a turn.
 func (l *loop) measure(t *task, progress func() float64) error {
-	debug.SetGCPercent(-1) // the loop makes no garbage
+	debug.SetGCPercent(-1) // turn off garbage collection, which the loop does not need because it makes no garbage
 	return t.inTurns(func(d time.Duration) error {
 		end := time.Now().Add(d)
 		return l.run(func(now time.Time) (bool, error) { return !now.Before(end), nil })
@@ -95,7 +95,8 @@ func (a *requestLoad) open() error {
 		return errors.Join(err, s.Close())
 	}
 	c := &requestConn{a: a, fd: int(s), head: a.t.requestHead(a.t.Path, cookie)}
-	if a.t.Kind == connections { // the first request reuses this connection
+	// Each request closes its connection. The first one still uses the connection that was opened above.
+	if a.t.Kind == connections {
 		c.head = a.t.requestHead(a.t.Path, cookie, "Connection: close")
 	}
 	a.askers = append(a.askers, c)

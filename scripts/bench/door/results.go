@@ -39,7 +39,7 @@ func (s sample) with(o sample) sample {
 
 // others returns the fraction of the proxy's core that other processes used.
 func (s sample) others() float64 {
-	if s.Window == 0 { // memory was measured
+	if s.Window == 0 { // a sample that measures memory has no duration, and so no CPU share
 		return 0
 	}
 	return max(0, s.ProxyCore-s.CPU.Seconds()/s.Window.Seconds())

@@ -121,7 +121,7 @@ func (all *tlsLoad) handshakes() error {
 	if err != nil {
 		return err
 	}
-	_ = c.Close() // the session stays valid
+	_ = c.Close() // only the cookie is needed, and its session outlives the connection
 	request := all.t.requestHead(all.t.Path, cookie, "Connection: close")
 	buf := make([]byte, 16<<10)
 	var a response

@@ -133,7 +133,8 @@ func (l *load) takeSample() error {
 
 // end stops the load generator and returns its error, if any.
 func (l *load) end() error {
-	_ = l.in.Close() // this and the next call fail if it has already exited
+	// Errors from Close and Signal are ignored, because they only mean that the load's process has already exited.
+	_ = l.in.Close()
 	_ = l.cmd.Process.Signal(syscall.SIGCONT)
 	if err := l.cmd.Wait(); err != nil {
 		return fmt.Errorf("the load: %w: %s", err, strings.TrimSpace(l.words.String()))

@@ -99,7 +99,8 @@ func (b *benchmark) startUsher(ctx context.Context, s *deployment, dir string) e
 	}
 	s.doors = s.doors[:doorCount]
 
-	// All engines share this process, so its CPU use says nothing about any of them. Older builds have no drivers.
+	// Select the driver "usher", which uses the load that an engine reports. All engines share this process, so its CPU use says nothing
+	// about any of them. Older builds lack the setting.
 	const driver = "engine.driver"
 	client := c.Agents[0].Client
 	settings, err := client.Settings(ctx)

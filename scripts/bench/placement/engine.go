@@ -68,7 +68,7 @@ func (e *engine) page(w http.ResponseWriter, r *http.Request) {
 func (e *engine) socket(w http.ResponseWriter, r *http.Request) {
 	c, err := websocket.Accept(w, r, nil)
 	if err != nil {
-		return // The user reports the failure.
+		return // the simulated user sees the failed handshake and reports it
 	}
 	defer c.CloseNow()
 	for err == nil {

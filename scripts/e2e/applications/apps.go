@@ -264,7 +264,8 @@ func (a *appsTrial) resume(app string) (err error) {
 
 func (a *appsTrial) killExamples(ctx context.Context) (all string, err error) {
 	for _, e := range examples {
-		if err := a.reload(e.name, "Rolls: "); err != nil { // An earlier kill may have disconnected it.
+		// Reload the page first, because an earlier kill may have disconnected it.
+		if err := a.reload(e.name, "Rolls: "); err != nil {
 			return "", err
 		}
 		said, err := a.kill(ctx, e.name, func() error { return a.resume(e.name) })

@@ -185,7 +185,8 @@ func (t *trial) configure(ctx context.Context) (string, error) {
 // commands returns the usher commands that configure the applications.
 func (t *trial) commands() [][]string {
 	all := [][]string{
-		{"setting", "set", "node.fail_after", "1m"}, // agents share the processors with a browser and the applications
+		// A long timeout avoids false failures, because the agents share the processors with a browser and the applications.
+		{"setting", "set", "node.fail_after", "1m"},
 		{"setting", "set", "door.access_log", "errors"},
 		{"setting", "set", "engine.identity_headers", "X-Forwarded-User"},
 		{"setting", "set", "engine.identity", "headers"},

@@ -239,7 +239,7 @@ func (t *trial) keep(ctx context.Context, o *open, door, host, target, fields st
 	}
 	o.count++
 	go func() {
-		_, _ = io.Copy(io.Discard, c) // until the door ends it
+		_, _ = io.Copy(io.Discard, c) // blocks until the door closes the connection
 		o.ended <- time.Now()
 		_ = c.Close()
 	}()

@@ -225,7 +225,9 @@ func (t *trial) restart(ctx context.Context, node, door, then int) (string, erro
 	if err := agent.Start(); err != nil {
 		return "", err
 	}
-	if node == door { // If the user's door is on another node, Shiny is unreachable until its agent is back.
+	// If the user's door was on the restarted node, switch to another door. Otherwise wait, because Shiny is unreachable until its agent
+	// is back.
+	if node == door {
 		t.lead(then)
 	} else if err := t.awaitShiny(ctx, node, then); err != nil {
 		return "", err

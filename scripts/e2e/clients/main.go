@@ -146,7 +146,7 @@ func (d *driver) until(ctx context.Context, rest string) (string, error) {
 		case err == nil && value != "" && value != "false" && value != "null":
 			return value, nil
 		case err != nil:
-			value = err.Error() // for example during a navigation
+			value = err.Error() // keep polling: evaluation can fail temporarily, for example during a navigation
 		}
 		select {
 		case <-tick.C:

@@ -141,7 +141,7 @@ func TestManualNamesOnlyExistingSettings(t *testing.T) {
 		groups[group] = true
 	}
 	fileSuffixes := []string{"md", "go", "html", "yaml", "json", "log", "sock", "id", "key", "crt", "recovered"}
-	notSettings := []string{"session.user"} // Shiny's API
+	notSettings := []string{"session.user"} // this name looks like a setting, but belongs to Shiny's API
 	for _, f := range config.Fields() {
 		notSettings = append(notSettings, f.Key)
 	}
@@ -164,7 +164,8 @@ func TestManualNamesOnlyExistingSettings(t *testing.T) {
 
 func TestManualNamesOnlyExistingMetrics(t *testing.T) {
 	name := regexp.MustCompile(`usher_[a-z_]+`)
-	known := append(name.FindAllString(read(t, "docs/metrics.md"), -1), "usher_state") // a Python module
+	// usher_state looks like a metric, but is a Python module.
+	known := append(name.FindAllString(read(t, "docs/metrics.md"), -1), "usher_state")
 	for _, file := range handwritten(t) {
 		for _, m := range name.FindAllString(read(t, file), -1) {
 			if !slices.Contains(known, m) {

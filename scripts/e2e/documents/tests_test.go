@@ -65,7 +65,8 @@ func allTests(t *testing.T) map[string]bool {
 			}
 			for _, function := range strings.Split(read(t, path), "\nfunc ")[1:] {
 				if name, body, _ := strings.Cut(function, "("); strings.HasPrefix(name, "Test") {
-					// A call that is indented further belongs to a subtest or a condition.
+					// Only a call that is indented by one tab takes the whole test out of the default tier. A call that is indented
+					// further belongs to a subtest or a condition.
 					optional := strings.Contains(body, "\n\ttesttier.Slow(") || strings.Contains(body, "\n\ttesttier.E2E(")
 					tests[name] = tests[name] || !optional
 				}

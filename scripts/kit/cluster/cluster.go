@@ -213,7 +213,7 @@ func (c *Cluster) Join(ctx context.Context) error {
 				return err
 			}
 		}
-		// The token from usher init would run out.
+		// The join token from usher init allows too few uses for this many agents, so create another.
 		if i == 0 && len(c.Agents) > tokenUses {
 			token, err := first.Client.CreateJoinToken(ctx, api.JoinTokenSpec{Uses: len(c.Agents)})
 			if err != nil {
@@ -386,7 +386,8 @@ func (c *Cluster) Close() error {
 func (c *Cluster) Finals(ctx context.Context) (final []Final, revision uint64, err error) {
 	var all api.List[api.Setting]
 	err = Until(ctx, startWithin, "all agents show the same settings", func(ctx context.Context) error {
-		if all, err = api.All(ctx, c.Agents[0].Client.Settings); err != nil { // linearizable
+		// This read is linearizable, so it includes every acknowledged write.
+		if all, err = api.All(ctx, c.Agents[0].Client.Settings); err != nil {
 			return err
 		}
 		for _, a := range c.Agents[1:] {

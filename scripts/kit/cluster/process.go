@@ -287,7 +287,7 @@ func FreePorts(ctx context.Context, n int) ([]string, error) {
 			last = err
 			continue
 		}
-		_ = ln.Close() // there are no connections to lose
+		_ = ln.Close() // the listener has accepted no connections, so an error does not matter
 		out = append(out, addr)
 	}
 	return nil, fmt.Errorf("find a free port: %w", last)

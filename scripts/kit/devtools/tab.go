@@ -35,7 +35,7 @@ func (t *Tab) hear(e event) {
 	case "Page.frameRequestedNavigation":
 		t.leaving = t.leaving || e.Params.Disposition == "currentTab"
 	case "Page.frameNavigated", "Page.navigatedWithinDocument", "Page.frameStoppedLoading":
-		t.leaving = false // the last of these events covers a canceled navigation
+		t.leaving = false // a canceled navigation sends only frameStoppedLoading
 	}
 }
 

@@ -76,7 +76,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		if err != nil {
 			return err
 		}
-		// On one processor, a goroutine that yields stays behind all others.
+		// Use one processor, because only then does a goroutine that yields wait until all others have run.
 		how = append(how, "-overlay", overlay, "-cpu=1", "-count", strconv.Itoa(*shakes))
 	}
 	t := newTally(out)

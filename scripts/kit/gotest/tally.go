@@ -36,8 +36,8 @@ type tally struct {
 type attempt struct {
 	said  []event           // the output, without the "===" progress lines
 	ended map[string]string // how each test has ended
-	first map[string]string // its first message
-	last  map[string]string // its last line so far
+	first map[string]string // each test's first message
+	last  map[string]string // each test's last line so far
 }
 
 func newTally(out io.Writer) *tally {
@@ -116,7 +116,8 @@ func (t *tally) end(e event, a *attempt) {
 			t.broken = append(t.broken, e.Package)
 			return
 		}
-		if !slices.Contains(slices.Collect(maps.Values(a.ended)), "fail") { // it does not build, or ended early
+		// No test failed, so the package did not build or ended early. Record the package itself as failed.
+		if !slices.Contains(slices.Collect(maps.Values(a.ended)), "fail") {
 			t.failed[e.Package] = ""
 		}
 	} else if len(a.ended) > 0 {

@@ -63,7 +63,7 @@ ip saddr { %s } tcp dport 14747 redirect to :%d
 // breakOld resets the connections that existed before the relay.
 func (f *delay) breakOld(ctx context.Context) error {
 	c := newCut(f.Env, both)
-	c.Use.Pick++ // selects a separate nftables table
+	c.Use.Pick++ // a different Pick gives these rules an nftables table of their own
 	c.what = "meta l4proto tcp tcp flags & (rst | syn) == 0 reject with tcp reset"
 	err := c.apply(ctx)
 	_ = cadence.Sleep(ctx, 300*time.Millisecond)
@@ -132,7 +132,7 @@ func (r *relay) accept() {
 	for {
 		c, err := r.ln.Accept()
 		if err != nil {
-			return // closed
+			return // the listener was closed
 		}
 		if r.track(c) {
 			r.wg.Go(func() { r.serve(c) })

@@ -76,8 +76,8 @@ type hangingDisk struct {
 	Env
 	frozen bool
 	since  time.Time
-	deaths int // number of agent exits before the fault; stops counts the agent's logged decisions to stop
-	stops  int
+	deaths int // number of times that the agent had exited before the fault
+	stops  int // number of times that the agent had logged a decision to stop before the fault
 	probe  chan error
 	pardon func()
 }
@@ -86,7 +86,8 @@ func (f *hangingDisk) Healthy(context.Context) error { return diskHealthy(f.Vict
 
 func (f *hangingDisk) Inject(context.Context) error {
 	kind := history.LossUnknown
-	if f.Use.Length+time.Second >= givesUpAfter { // healing takes a moment
+	// The agent may give up on its disk if the fault lasts this long. The extra second allows for the time that healing takes.
+	if f.Use.Length+time.Second >= givesUpAfter {
 		kind = history.LossRestarted // its door serves until the agent exits, which aborts requests in progress
 	}
 	f.Lost(f.Victim, kind)
@@ -175,7 +176,7 @@ func (f *powerCut) Inject(ctx context.Context) error {
 	f.written = map[*world.Node]int64{}
 	for _, n := range f.nodes {
 		f.Lost(n, history.LossPower)
-		f.pardons = append(f.pardons, n.Excuse()) // it may see the disk fail before it is killed
+		f.pardons = append(f.pardons, n.Excuse()) // allow the agent to exit, because it may see its disk fail before it is killed
 	}
 	return atOnce(f.nodes, func(n *world.Node) error {
 		file, err := os.OpenFile(f.unsynced(n), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
@@ -201,7 +202,7 @@ func (f *powerCut) Inject(ctx context.Context) error {
 				}
 				time.Sleep(100 * time.Microsecond)
 			}
-			_ = file.Close() // the disk is gone
+			_ = file.Close() // an error is expected, because the disk has lost power
 		}()
 		select {
 		case <-underWay:

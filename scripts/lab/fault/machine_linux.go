@@ -29,7 +29,7 @@ func (f *quota) Verify(ctx context.Context) error {
 	}
 	return cluster.Until(ctx, 10*time.Second, "the quota is used up", func(ctx context.Context) error {
 		for range 50 {
-			_, _ = f.Victim.Client.Nodes(ctx, api.Stale()) // only the load matters
+			_, _ = f.Victim.Client.Nodes(ctx, api.Stale()) // the request only makes the agent use CPU time, so its result is ignored
 			if now, err := f.Victim.Throttled(); err != nil || now != before {
 				return err
 			}

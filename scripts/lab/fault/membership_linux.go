@@ -128,7 +128,7 @@ func (f *rolledBack) Healthy(ctx context.Context) error { return running(ctx, f.
 
 func (f *rolledBack) Inject(ctx context.Context) error {
 	f.Lost(f.Victim, history.LossRestarted)
-	f.pardon = f.Victim.Excuse() // it may exit once before it has recovered
+	f.pardon = f.Victim.Excuse() // allow the agent to exit, which it may do once before it has recovered
 	if err := f.Victim.Stop(ctx); err != nil {
 		return err
 	}

@@ -153,10 +153,11 @@ func (c *filesCheck) end(n *NodeState) {
 		}
 		v.Checked++
 		switch {
-		case last == nil && is.Value == "" || last != nil && is.Value == last.Value: // the last acknowledged change
+		// The folder ended with the last acknowledged change, which is correct.
+		case last == nil && is.Value == "" || last != nil && is.Value == last.Value:
 		case slices.ContainsFunc(c.changes[path], func(o *Op) bool {
 			return o.Outcome == Unknown && o.Value == is.Value && (last == nil || is.Revision > last.Revision)
-		}): // a later change whose outcome was unknown
+		}): // also correct: the folder ended with a later change whose outcome was unknown
 		case last == nil:
 			v.violation(fmt.Sprintf("%s: the folder of %s ended with %q, which nobody published", path, n.Name, is.Value))
 		default:

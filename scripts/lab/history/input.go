@@ -161,6 +161,7 @@ type Limits struct {
 	Move     time.Duration `json:"move,omitempty"`      // time until the session of a killed node is served again: 2 s
 	MoveHung time.Duration `json:"move_hung,omitempty"` // like Move, for a node that was paused or cut off: 2 s
 	Detect   time.Duration `json:"detect,omitempty"`    // how long after the loss of a node doors may still send to it: 2 s; 100 ms after a kill
-	Settle   time.Duration `json:"settle,omitempty"`    // how long after Back a session may still move, or a request fail, for the loss: 2 s
-	Solve    time.Duration `json:"solve,omitempty"`     // time to check the linearizability of one key: 60 s
+	// Settle is how long after a node's recovery its loss still excuses a moved session or a failed request: 2 s.
+	Settle time.Duration `json:"settle,omitempty"`
+	Solve  time.Duration `json:"solve,omitempty"` // time to check the linearizability of one key: 60 s
 }

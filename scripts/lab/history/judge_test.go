@@ -357,7 +357,8 @@ func TestChecksCatchViolationsOfSettingsAndTasks(t *testing.T) {
 			ops, in := good()
 			ops = append(ops, tc.add...)
 			if len(tc.add) > 0 && tc.change == nil && tc.verdict != VerdictAcknowledged {
-				in.Nodes[0].Settings, in.Nodes[1].Settings = map[string]Setting{}, map[string]Setting{} // not under test
+				// Clear the final settings, which this case does not test.
+				in.Nodes[0].Settings, in.Nodes[1].Settings = map[string]Setting{}, map[string]Setting{}
 			}
 			if tc.change != nil {
 				tc.change(&in)

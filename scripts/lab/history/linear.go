@@ -104,11 +104,12 @@ func step(s state, a access) (bool, state) {
 		return s.any || s == next, next
 	case a.expected != 0 && !s.any && s.rank != a.expected: // a compare-and-set must find the row that it expected
 		return false, s
-	case a.expected != 0 && s.any && a.rank <= a.expected: // and must create a later one
+	case a.expected != 0 && s.any && a.rank <= a.expected: // a compare-and-set must create a later row than it expected
 		return false, s
 	case s.any || a.rank > s.rank:
 		return true, next
-	case a.expected == 0 && a.rank == s.rank && a.rank%2 == 1: // several unseen writes may precede the same row
+	// An odd rank belongs to a write whose value was never read. Several such writes may precede the same row, so they may share a rank.
+	case a.expected == 0 && a.rank == s.rank && a.rank%2 == 1:
 		return true, next
 	}
 	return false, s
@@ -184,7 +185,8 @@ func explainReads(key string, from state, part []access) string {
 		shown := state{rank: a.rank, value: a.op.Value}
 		w := made[shown]
 		switch {
-		case a.write || shown == from || w == nil && from.any && a.rank < first: // not a read, or a read of the part's initial value
+		// Nothing needs explaining for a write, or for a read of the value that the register had before this part.
+		case a.write || shown == from || w == nil && from.any && a.rank < first:
 		case w == nil:
 			return fmt.Sprintf("%s: nobody wrote what this shows: %s", key, a.op)
 		case a.end < w.Begin:

@@ -121,9 +121,9 @@ type Kept struct {
 	Sessions int           // sessions that the node owned at the start
 	Asked    int           // their requests at the node's own door
 	Failed   int           // those requests that failed
-	Last     time.Duration // when the last of those was answered
-	Left     int           // sessions that another node answered since
-	Taken    int           // sessions of lost nodes that it has answered since
+	Last     time.Duration // when the last of the Asked requests was answered
+	Left     int           // sessions of this node that another node has answered since
+	Taken    int           // sessions of lost nodes that this node has answered since
 }
 
 // KeptBy summarizes the requests of node's sessions at its own door after since.

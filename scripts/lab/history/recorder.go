@@ -97,7 +97,7 @@ func (r *Recorder) Close() error {
 const (
 	maxDetail = 300
 	maxLine   = 16 << 10
-	maxOps    = 8 << 20 // some two gigabytes in memory
+	maxOps    = 8 << 20 // this many operations take about two gigabytes of memory
 )
 
 // LineError reports an invalid line in a history file.
@@ -179,7 +179,7 @@ func (o *Op) fault() string {
 
 const (
 	maxTime     = 366 * 24 * time.Hour
-	maxRevision = 1 << 62 // ranks are twice a revision
+	maxRevision = 1 << 62 // leaves room for ranks, which are twice a revision
 )
 
 func known(k Kind) bool {

@@ -95,7 +95,8 @@ func (e *evidence) wireLost(l Loss, o *Op) bool {
 	known := afterKill
 	switch {
 	case l.Kind == LossShaky && o.Kind == Message:
-		known = l.over() - l.At + e.in.Limits.Detect // the node's silence is detected with a delay
+		// Doors notice the node's silence with a delay, so messages may still fail for that long after the fault.
+		known = l.over() - l.At + e.in.Limits.Detect
 	case l.Kind == LossRestarted, l.Kind == LossShaky, l.Kind == LossStarved:
 		known = l.over() - l.At
 	case l.is(LossPaused, LossCut):
@@ -170,7 +171,7 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 		return -1, ""
 	}
 	if l.Kind == LossShaky {
-		return -1, "" // the node is still running
+		return -1, "" // the node is still running, so its sessions need not move
 	}
 	limit := e.in.Limits.Move
 	if !l.is(LossKilled) {
@@ -180,7 +181,7 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 		limit *= 2
 	}
 	var first *Op
-	var elsewhere time.Duration // time spent at lost doors
+	var elsewhere time.Duration // time spent on attempts that do not count as waiting
 	owner := ""
 	for _, o := range s {
 		gone := false
@@ -199,12 +200,13 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 		}
 		if first == nil {
 			if o.Outcome == OK {
-				return -1, "" // a lost door that had recovered served the session
+				return -1, "" // the session's lost door recovered and served it, so there is no wait to measure
 			}
 			continue
 		}
 		if gone || o.Outcome != OK && e.shakyBeside(l.Node, o.Begin, o.End) {
-			elsewhere += o.End - o.Begin // the session may have moved to another faulty node
+			// This attempt went to a lost door, or may have gone to another faulty node, so its time is not counted as waiting.
+			elsewhere += o.End - o.Begin
 		}
 		if o.Outcome != OK {
 			continue

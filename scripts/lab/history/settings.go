@@ -53,7 +53,8 @@ func (g *register) refusal(o *Op) (why string, excused bool) {
 		if !a.write || a.rank <= row {
 			continue
 		}
-		// The row was replaced by the next write, or by an unconditional write that is only known to precede a later row.
+		// The refusal is right if a write that may have replaced the expected row had begun by then. That is the next write by rank, or
+		// an unconditional write that is only known to precede a later row.
 		between := a.rank%2 == 1 && a.expected == 0
 		if next == nil || a.rank == next.rank || between {
 			begun = begun || a.op.Begin <= o.End

@@ -13,7 +13,7 @@ import (
 func alive(c net.Conn) bool {
 	socket, isSocket := c.(syscall.Conn)
 	if !isSocket {
-		return true // The next exchange will tell.
+		return true // only a socket can be checked, so assume that it is alive until a request fails
 	}
 	raw, err := socket.SyscallConn()
 	if err != nil {

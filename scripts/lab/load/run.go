@@ -74,7 +74,7 @@ func (l *Load) recordRuns(ctx context.Context) error {
 	}
 	var ops []history.Op
 	put := func(fence, revision uint64, how history.Outcome, detail string) {
-		if fence != 0 { // else it was never claimed
+		if fence != 0 { // without a fence the run was never claimed, so it wrote no files
 			ops = append(ops, history.Op{
 				Kind: history.Put, Key: strings.Join(written(), " "), Value: runValue(strconv.FormatUint(fence, 10)), Revision: revision,
 				End: l.cfg.Rec.Now(), Outcome: how, Detail: detail,

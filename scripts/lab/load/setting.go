@@ -232,7 +232,8 @@ func (l *Load) settled(ctx context.Context) ([]history.NodeState, error) {
 			out = append(out, s)
 			even = even && inPlace && s.Revision == out[0].Revision
 		}
-		if even || len(out) == len(l.cfg.Nodes) && time.Now().After(until) { // the checks report any difference
+		// After the time limit, return the states even if they differ, because the history's checks report that.
+		if even || len(out) == len(l.cfg.Nodes) && time.Now().After(until) {
 			return out, nil
 		}
 		select {

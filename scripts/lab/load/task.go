@@ -145,8 +145,9 @@ func (l *Load) finishTasks(ctx context.Context) error {
 	return l.anywhere(ctx, "wait for the end of all occurrences", func(ctx context.Context, c *api.Client) error {
 		list, err := c.Occurrences(ctx, api.OccurrenceFilter{State: "open"})
 		for _, o := range list.Items {
-			if o.State == "pending" && slices.Contains(names, o.Task) { // a paused task's pending run would never end
-				_, _ = c.CancelOccurrence(ctx, o.ID, "the load ends") // this is repeated while it is open
+			// Cancel the pending runs of the load's tasks, which would never end because the tasks are paused.
+			if o.State == "pending" && slices.Contains(names, o.Task) {
+				_, _ = c.CancelOccurrence(ctx, o.ID, "the load ends") // after an error, the next poll tries again
 			}
 		}
 		if err == nil && len(list.Items) > 0 {

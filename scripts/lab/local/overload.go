@@ -177,7 +177,8 @@ func (o *overload) step(ctx context.Context, what string, do func() error, well 
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	count, counted := 0.0, ""
-	if what == allJoin || what == allRestart { // all counters began at zero
+	// All agents have just started, so their counters show only the handshakes of this step.
+	if what == allJoin || what == allRestart {
 		if count, err = handshakes(ctx, well); err != nil {
 			return err
 		}

@@ -88,7 +88,7 @@ func wrongChange(ctx context.Context, s *rehearsal) error {
 	if d := cmp.Diff(before, after); d != "" {
 		return fmt.Errorf("settings and tasks are not as they were (-before +after):\n%s", d)
 	}
-	// The setting has its old value again, but with a new revision.
+	// The setting has its old value again, but with a new revision, so the ledger must know of it as another write.
 	s.ledger.add(try{Kind: aSetting, Name: cluster.Setting(firstKey), Value: before.Settings[cluster.Setting(firstKey)]})
 	s.saw("%d wrong changes were listed and taken back, no other", len(changed))
 	return nil

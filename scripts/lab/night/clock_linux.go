@@ -28,7 +28,8 @@ func wrongClock(ctx context.Context, s *rehearsal) error {
 	// Offsets stay under an hour. Further ahead, sessions would expire; further back, a new cluster's certificates would not be
 	// valid yet.
 	wrong := []time.Duration{time.Minute, 10 * time.Minute, 40 * time.Minute, -time.Minute, -10 * time.Minute, -40 * time.Minute}
-	first := s.rng.IntN(3) // a forward offset, which could otherwise advance the state's time at once
+	// The leader gets one of the three forward offsets, because a leader whose clock is ahead could advance the state's time at once.
+	first := s.rng.IntN(3)
 	ahead, other := wrong[first], wrong[(first+1+s.rng.IntN(len(wrong)-1))%len(wrong)]
 	if err := s.clockOf(ctx, leader, ahead); err != nil {
 		return err
@@ -89,7 +90,7 @@ func (s *rehearsal) doesNotLead(ctx context.Context, n *world.Node, ahead time.D
 	if err := s.wait(ctx, 3*time.Second); err != nil {
 		return err
 	}
-	_, _ = n.Client.MoveCentral(ctx, n.Name) // it may or may not lead for a moment
+	_, _ = n.Client.MoveCentral(ctx, n.Name) // the result is ignored, because the node may briefly lead before it gives up
 	if err := cluster.Until(ctx, 30*time.Second, "another node leads", func(ctx context.Context) error {
 		leader, err := s.w.Leader(ctx)
 		if err == nil && leader == n {

@@ -24,7 +24,8 @@ func allDisks(ctx context.Context, s *rehearsal) error {
 	if s.said, err = saidByInspect(saved.Out); err != nil {
 		return err
 	}
-	if err := s.wait(ctx, 3*time.Second); err != nil { // what is written now will be lost
+	// Let the clients write for a while, so that there are writes to lose.
+	if err := s.wait(ctx, 3*time.Second); err != nil {
 		return err
 	}
 	back := old[s.rng.IntN(3)]

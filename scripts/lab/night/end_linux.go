@@ -132,7 +132,7 @@ func (s *rehearsal) history(ctx context.Context) ([]history.NodeState, history.I
 	if err != nil {
 		return nil, in, fmt.Errorf("read the final states: %w", err)
 	}
-	// The ledger's runs are not in the history.
+	// Leave out the task that the ledger's writers run, because the history has no record of those requests.
 	occurrences = slices.DeleteFunc(occurrences, func(o history.Occurrence) bool { return o.Task == byHand })
 	counts := slices.DeleteFunc(s.load.Counts(), func(c history.Count) bool { return c.Task == byHand })
 	in = history.Input{

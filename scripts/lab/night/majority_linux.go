@@ -261,7 +261,7 @@ func (s *rehearsal) recovers(ctx context.Context, survivor, other *world.Node) e
 
 // cleared wipes a survivor that was not chosen.
 func (s *rehearsal) cleared(ctx context.Context, n *world.Node) error {
-	defer n.Excuse()() // its agent is told that it was removed
+	defer n.Excuse()() // allow the agent to exit, which it does when it learns that it was removed
 	if err := s.stops(ctx, n); err != nil {
 		return err
 	}

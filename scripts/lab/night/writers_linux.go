@@ -21,7 +21,7 @@ const (
 // writers fill the ledger. Each writer writes its own objects sequentially, and stays with one node until a write fails.
 type writers struct {
 	nodes  []*world.Node
-	tokens bool // nothing but API tokens from now on
+	tokens bool // if set, the writers create only API tokens
 	quit   chan struct{}
 	once   sync.Once
 	wg     sync.WaitGroup

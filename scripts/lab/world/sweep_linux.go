@@ -138,7 +138,8 @@ func loops(tag string) []string {
 func sweep(ctx context.Context, pid int) ([]string, error) {
 	tag, left := tagOf(pid), Leftovers(pid)
 	for _, m := range mounts(tag) {
-		_ = ioctlDir(m, "thaw", thawAll, 0) // usually not frozen, but a frozen disk keeps processes from exiting
+		// Thaw each disk, because a frozen one keeps processes from exiting. The error is ignored, because most are not frozen.
+		_ = ioctlDir(m, "thaw", thawAll, 0)
 	}
 	entries, _ := os.ReadDir("/run/netns")
 	var namespaces []string
@@ -161,7 +162,8 @@ func sweep(ctx context.Context, pid int) ([]string, error) {
 	for _, ns := range namespaces {
 		errs = errors.Join(errs, run(ctx, "ip", "netns", "delete", ns))
 	}
-	// The kernel removes a veth with its namespace, but slowly, especially while this process has a socket there.
+	// Delete the remaining links explicitly. The kernel removes a veth with its namespace, but slowly, especially while this process has
+	// a socket there.
 	for _, l := range links(pid) {
 		if err := run(ctx, "ip", "link", "delete", l); err != nil && there(l) {
 			errs = errors.Join(errs, err)

@@ -22,7 +22,7 @@ const Program = "lab"
 // Documents that every engine has.
 const (
 	Document     = "sales"
-	SlowDocument = "stock" // for SlowReloads
+	SlowDocument = "stock" // the document whose reloads SlowReloads delays
 )
 
 // SlowReloads is an entry for Config.Env that makes reloads of SlowDocument take seconds, so that faults usually interrupt one.
@@ -34,7 +34,7 @@ type Config struct {
 	Nodes  int
 	Spare  int      // further machines, with disks and without agents
 	Disks  bool     // each node has a file system of its own, which can lose power
-	API    bool     // also serve the admin API at the address API, where a token is required
+	API    bool     // also serve the admin API over TCP, where a token is required
 	Env    []string // NAME=VALUE entries for the agents' environment
 	// Program is the command that tasks run under the name in the constant Program. The node's library directory is appended as an
 	// argument.
@@ -206,7 +206,7 @@ func (w *World) End(ctx context.Context) {
 	w.over = true
 	for _, n := range w.all {
 		if n.disk != nil {
-			_ = n.disk.thaw() // most are not frozen
+			_ = n.disk.thaw() // the error is ignored, because most disks are not frozen
 		}
 		_ = n.Kill(ctx) // sweep retries, and reports any failure
 		n.Client.Close()

@@ -120,7 +120,8 @@ func (r release) config(arch string) *v1.ConfigFile {
 		User:       fmt.Sprintf("%d:%[1]d", user), // numeric, or Kubernetes cannot verify runAsNonRoot
 		Entrypoint: []string{"/usr/bin/usher"},
 		Cmd:        []string{"agent"},
-		// The data directory must be private, but the root of a volume often belongs to root and is shared with a group.
+		// The data directory is a subdirectory of the volume, because it must be private, and the volume's top directory often belongs to
+		// root and is shared with a group.
 		Env:          []string{"PATH=/usr/bin", "USHER_DATA_DIR=/var/lib/usher/data"},
 		Volumes:      map[string]struct{}{"/var/lib/usher": {}},
 		ExposedPorts: map[string]struct{}{"8080/tcp": {}, "14747/tcp": {}},

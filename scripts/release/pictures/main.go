@@ -105,7 +105,7 @@ func run(ctx context.Context, usher, dir string) (err error) {
 				p.Eval("setTimeout(() => " + s.do + ", 0)")
 			}
 			p.Until(s.until)
-			// a new cluster has no data for the daily chart
+			// Hide the daily chart, because a new cluster has no data for it.
 			p.Eval("document.activeElement.blur(); for (const day of document.querySelectorAll('[data-part=day]')) day.style.display = 'none'")
 			if err := save(p, filepath.Join(dir, s.name+".png")); err != nil {
 				t.Fatalf("take the picture %s: %v", s.name, err)

@@ -83,7 +83,9 @@ func grantAdd(c *command.Call) error {
 	if err := grantSpec(c, &spec); err != nil {
 		return err
 	}
-	if c.CLI.IsSet("application") && !c.CLI.IsSet("document") && !c.CLI.IsSet("path") { // an empty value must not grant everything
+	// --application alone grants all of its documents. The check uses IsSet, so that an empty --document or --path is an error and does
+	// not grant everything.
+	if c.CLI.IsSet("application") && !c.CLI.IsSet("document") && !c.CLI.IsSet("path") {
 		spec.Document = "*"
 	}
 	switch {

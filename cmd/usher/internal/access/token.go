@@ -87,7 +87,8 @@ func parseTTL(s string) (ttl time.Duration, never bool, err error) {
 	if days, ok := strings.CutSuffix(s, "d"); ok {
 		var n int64
 		n, err = strconv.ParseInt(days, 10, 64)
-		ttl = time.Duration(min(max(n, 0), 36500)) * 24 * time.Hour // larger values are out of range anyway
+		// Limit the days to avoid an overflow. A value that was limited is still rejected below as out of range.
+		ttl = time.Duration(min(max(n, 0), 36500)) * 24 * time.Hour
 	} else {
 		ttl, err = time.ParseDuration(s)
 	}

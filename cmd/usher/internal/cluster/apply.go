@@ -93,7 +93,8 @@ func readSecrets(c *command.Call, path string) (map[string]string, error) {
 	if whole != nil {
 		err = yamlfile.Decode(whole, &secrets, "", time.UTC)
 	}
-	if fault, ok := errors.AsType[*yamlfile.Error](err); ok || len(secrets) == 0 { // The parser's error message may quote a secret.
+	// Report only the line number, because the parser's error message may quote a secret.
+	if fault, ok := errors.AsType[*yamlfile.Error](err); ok || len(secrets) == 0 {
 		return nil, command.Failed("write each name once, and put the values in single quotation marks",
 			"%s: line %d: NAME: 'VALUE' is expected here", path, max(1, cmp.Or(fault, &yamlfile.Error{}).Line))
 	}
@@ -113,7 +114,8 @@ func shortenedSecret(file []byte, whole *yaml.Node) int {
 	dropped := regexp.MustCompile(`^(&|![^!]|!$)|\s#\S`)
 	for _, s := range secrets {
 		v := s.Value
-		if v.Style != 0 && v.Style&yaml.TaggedStyle == 0 || v.Line > len(lines) { // The value is quoted or a block, and has no tag.
+		// YAML drops nothing from a quoted or block value without a tag, so such a value needs no check.
+		if v.Style != 0 && v.Style&yaml.TaggedStyle == 0 || v.Line > len(lines) {
 			continue
 		}
 		line := []rune(lines[v.Line-1])

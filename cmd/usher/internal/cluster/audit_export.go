@@ -144,7 +144,7 @@ func (*stdoutSink) Close() error { return nil }
 // fileSink appends each row with one write, so that readers see whole lines.
 type fileSink struct {
 	*os.File
-	regular bool // not a pipe or a device
+	regular bool // the file is a regular file, and not a pipe or a device
 }
 
 func (f fileSink) put(_ api.Audit, line []byte) error {

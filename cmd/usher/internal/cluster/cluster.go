@@ -73,7 +73,8 @@ func clusterCA(c *command.Call) error {
 	out := authority{row.ID, transport.DoorName(row.ID), row.Fingerprints, row.Authorities}
 	return c.Print(out, func(o *output.Printer) {
 		for _, text := range row.Authorities {
-			for line := range strings.Lines(strings.TrimSpace(text)) { // printer.line replaces line breaks in its arguments
+			// Print each line separately, because Printer.Line replaces line breaks in its arguments.
+			for line := range strings.Lines(strings.TrimSpace(text)) {
 				o.Line("%s", strings.TrimRight(line, "\r\n"))
 			}
 		}

@@ -119,7 +119,7 @@ func doorText(c *api.Count) string {
 type drainProgress struct {
 	since   uint64     // revision of the drain
 	then    peer.State // the state that follows the drain; "" for none
-	silent  int        // consecutive polls in which the node reported no such session count
+	silent  int        // consecutive polls without a session count that the node made after it learned of the drain
 	overdue bool       // the deadline has passed: runs are no longer waited for
 }
 
@@ -133,7 +133,8 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	// The node itself ends the drain, by entering the requested state after its last session.
 	case n.Modified > d.since && d.then != "" && n.State == d.then:
 		return true, "is drained", nil
-		// Another node has replaced this one. That happens even if this node's door is still in use.
+		// Another node has replaced this one. That happens even if this node's door is still in use, so keep waiting until the door is
+		// idle.
 	case n.State == peer.StateStandby && n.StateReason == fsm.ReasonDrained:
 		if n.Count != nil {
 			d.silent = 0

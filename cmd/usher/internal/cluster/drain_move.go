@@ -13,14 +13,14 @@ import (
 
 const (
 	parallelMoves = 8
-	maxMoveTries  = 3 // each attempt may interrupt the user
+	maxMoveTries  = 3 // attempts to move one session; few, because each may interrupt the user
 )
 
 // sessionMover moves the sessions of a draining node or engine. A nil sessionMover moves nothing.
 type sessionMover struct {
 	c      *command.Call
 	list   command.Lister[api.Session]
-	failed map[string]int // attempts by session
+	failed map[string]int // number of failed moves, by session ID
 	moved  int
 }
 

@@ -32,7 +32,7 @@ type nodeLine struct {
 type logReader struct {
 	node   string
 	filter api.LogFilter
-	seen   map[string]int // how often each line occurred in the previous response
+	seen   map[string]int // how often each line occurred in the previous response, so that it is not printed again
 	log    api.NodeLog
 	err    error
 	note   string // the last note that was printed
@@ -126,7 +126,8 @@ func (r *logReader) advance() (out []nodeLine) {
 			last = l.At
 		}
 	}
-	// An empty response keeps r.seen. It can come from the archive of a node that has just failed, which lacks the newest lines.
+	// Keep r.seen after an empty response, or lines would be printed twice later. Such a response can come from the archive of a node
+	// that has just failed, which lacks the newest lines.
 	if len(seen) > 0 {
 		r.seen = seen
 	} else if r.seen == nil {

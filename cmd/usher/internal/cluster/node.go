@@ -417,7 +417,8 @@ func nodeDoctor(c *command.Call) error {
 func nodeReload(c *command.Call) error {
 	r, err := command.Invoke(c, c.API.ReloadConfig)
 	if err != nil && c.Address(c.CLI) == "" && !command.IsCode(err, api.CodeInvalid) {
-		// The file also says where the agent's socket is, so a typo in it is the likely cause.
+		// The configuration file says where the agent's socket is. If the file is invalid, that is the likely cause of the failed
+		// request, so report it instead.
 		path, _ := c.ConfigFile(c.CLI)
 		if _, invalid := config.ReadFile(path); errors.As(invalid, new(config.Problems)) {
 			return invalid

@@ -139,7 +139,8 @@ func receiverRemove(c *command.Call) error {
 func readCA(path string) (string, error) {
 	b, err := durable.ReadStart(path, 40<<10)
 	text, undecodable := charset.Decode(b)
-	if err == nil && undecodable == nil && text == "" { // An empty CA would mean the system's roots.
+	// Reject an empty file, because an empty CA would make the receiver trust the system's root certificates.
+	if err == nil && undecodable == nil && text == "" {
 		return "", errors.New(path + " is empty")
 	}
 	return text, cmp.Or(err, undecodable)

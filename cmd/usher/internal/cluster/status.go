@@ -162,7 +162,8 @@ func printStatistics(o *output.Printer, f, m api.Figures) {
 		})
 	}
 	if f.Node != nil {
-		rows = rows[:len(rows)-1] // omit "nodes alive": a single node was alive whenever it has statistics
+		// Omit the last row, "nodes alive", which says nothing about a single node.
+		rows = rows[:len(rows)-1]
 	}
 	o.Table([]string{"FIGURE", "LAST 24 HOURS", "LOWEST", "HIGHEST", "LAST"}, rows)
 	o.Line("\nEach bar covers %s. The last one ends at %s.", output.Duration(f.Step.D()),

@@ -87,7 +87,8 @@ func (p *Program) localAddress(c *cli.Context) string {
 		return ipc.Address(path)
 	}
 	if errors.Is(ipc.Find(system), fs.ErrPermission) && !p.HasToken(c) {
-		return ipc.Address(system) // the permission error suggests sudo, whereas TCP would ask for a token
+		// Return the inaccessible socket anyway: its permission error suggests sudo, whereas TCP would ask for a token.
+		return ipc.Address(system)
 	}
 	if address := listenAddress(cfg); address != "" {
 		return address
@@ -143,7 +144,7 @@ func (p *Program) Token(ctx context.Context, c *cli.Context, local bool) (string
 		where = filepath.Join(p.LocalConfig(c).DataDir, datadir.AdminToken)
 		text, err = pki.ReadSecret(where, "", nil)
 		if err != nil {
-			return "", nil // missing or not readable
+			return "", nil // the admin token file is missing or unreadable, so continue without a token
 		}
 	}
 	if err != nil {

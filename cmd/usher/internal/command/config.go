@@ -161,7 +161,7 @@ func engineProblems(cfg config.Config) config.Problems {
 	seen := map[string]bool{}
 	for _, text := range cfg.Engines {
 		if text == "" || text == config.NoEngine {
-			continue // Validate reports it
+			continue // there is nothing to parse, and Validate reports such an entry if it is wrong
 		}
 		e, err := engine.ParseFlag(text)
 		switch {

@@ -24,7 +24,7 @@ func NotRegularFile(path string) error {
 // complete and on disk.
 func WriteAtomically(path string, write func(*os.File) error) error {
 	base := filepath.Base(path)
-	// file names are limited to 255 bytes
+	// Shorten the temporary file's name, because file names are limited to 255 bytes.
 	f, err := os.CreateTemp(filepath.Dir(path), "."+strings.ToValidUTF8(base[:min(len(base), 200)], "")+"-")
 	if err != nil {
 		var in *fs.PathError

@@ -83,7 +83,7 @@ func synopsis(path []*cli.Command) string {
 	s := FullName(path)
 	switch {
 	case len(Visible(c.Subcommands)) == 0:
-	case len(c.Flags) > 0: // it also works without a subcommand
+	case len(c.Flags) > 0: // a command with its own flags also works without a subcommand
 		s += " [COMMAND]"
 	default:
 		s += " COMMAND"

@@ -21,7 +21,7 @@ import (
 const (
 	FormatTable = "table"
 	FormatJSON  = "json"
-	FormatCSV   = "csv" // see csvCommands
+	FormatCSV   = "csv" // only the commands in csvCommands support it
 )
 
 // Emit prints a command's result: v with --output json, and otherwise whatever the callback writes to the printer.
@@ -185,7 +185,8 @@ func (t *interruptibleReader) Read(b []byte) (int, error) {
 		err  error
 	}
 	got := make(chan result, 1)
-	buf := make([]byte, len(b)) // the caller may reuse b after an interrupt
+	// Read into a separate buffer, because the read continues after an interrupt, when the caller may already reuse b.
+	buf := make([]byte, len(b))
 	go func() {
 		n, err := t.in.Read(buf)
 		got <- result{buf[:n], err}
@@ -216,7 +217,7 @@ func (p *Program) Confirm(ctx context.Context, c *cli.Context, format string, ar
 	fmt.Fprintf(p.Stderr, "%s? [y/N] ", question)
 	answer, err := bufio.NewReader(p.StdinReader(ctx)).ReadString('\n')
 	if errors.Is(err, errInterrupted) {
-		fmt.Fprintln(p.Stderr) // the cursor is still after the question
+		fmt.Fprintln(p.Stderr) // end the question's line, so that the error starts on a new one
 		return err
 	}
 	if a := strings.ToLower(strings.TrimSpace(answer)); err != nil || a != "y" && a != "yes" {

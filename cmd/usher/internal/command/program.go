@@ -102,7 +102,7 @@ func readHidden(ctx context.Context) (string, error) {
 		return "", err
 	}
 	got := make(chan result, 1)
-	go func() { // a read from a terminal cannot be canceled
+	go func() { // a read from a terminal cannot be canceled, so it runs in a goroutine that can be abandoned
 		text, err := term.ReadPassword(fd)
 		got <- result{text, err}
 	}()

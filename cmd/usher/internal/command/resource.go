@@ -12,7 +12,7 @@ import (
 // the API returns it, and S is the specification that is sent to change it.
 type Resource[T, S any] struct {
 	*Call
-	noun   string // as in usher NOUN add
+	noun   string // the resource's name on the command line, such as "grant" in usher grant add
 	get    func(context.Context, string, ...api.Option) (T, error)
 	put    func(context.Context, string, S, ...api.Option) (T, error)
 	remove func(context.Context, string, ...api.Option) error

@@ -237,10 +237,12 @@ func (d *demo) close() error {
 		}
 	}
 	if d.provider != nil {
-		_ = errors.Join(d.provider.Close(), d.claim.Close()) // otherwise d.wg.Wait would block forever
+		// Stop the provider's and the relay's goroutines, or d.wg.Wait would block forever.
+		_ = errors.Join(d.provider.Close(), d.claim.Close())
 	}
 	d.wg.Wait()
-	return removeDemo(d.dir) // it still exists if the supervisor was killed or an agent hung
+	// The supervisor normally removes the directory, but not if it was killed or an agent hung.
+	return removeDemo(d.dir)
 }
 
 // exitError returns the error for a node that exited before the demo was ready. It includes the end of the node's log.

@@ -45,7 +45,8 @@ func (d *demo) installExecutable() error {
 	if d.p.Facts.Windows || os.Link(d.p.Executable, d.program) != nil {
 		err = CopyProgram(d.p.Executable, d.program)
 	}
-	if err == nil && !isRunnable(d.program) { // the file system is mounted with noexec
+	// The file system is mounted with noexec, so use a symbolic link to the original program instead.
+	if err == nil && !isRunnable(d.program) {
 		err = errors.Join(os.Remove(d.program), os.Symlink(d.p.Executable, d.program))
 	}
 	if err == nil {
@@ -60,7 +61,8 @@ func (d *demo) installExecutable() error {
 // makeDemoBin creates the bin directory for the demo in dir, and returns its path.
 func makeDemoBin(dir, cache string) (string, error) {
 	bin := filepath.Join(dir, demoBin)
-	// In a shared temporary directory, another user could later create a bin directory that is still on the PATH.
+	// Prefer the user's cache directory to a shared temporary directory. There, another user could recreate the bin directory after the
+	// demo has ended, while it is still on this user's PATH.
 	if temp, err := os.Stat(filepath.Dir(dir)); err == nil && platform.WritableByOthers(temp) && filepath.IsAbs(cache) {
 		private := filepath.Join(cache, filepath.Base(dir))
 		// The link comes first, so that removeDemo finds the directory even if this process is killed here.

@@ -111,7 +111,8 @@ func newDemoProvider(at net.Addr, secret, callback string) (*oidctest.Provider, 
 		return nil, fmt.Errorf("parse the provider's page: %w", err)
 	}
 	p := oidctest.New("http://"+at.String(), demoClient, secret, callback)
-	p.About = func(document map[string]any) { delete(document, "end_session_endpoint") } // the provider has no sessions to end
+	// The demo's provider keeps no sessions, so it offers no endpoint for signing out.
+	p.About = func(document map[string]any) { delete(document, "end_session_endpoint") }
 	p.Serve = func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path != "/auth" {
 			return false

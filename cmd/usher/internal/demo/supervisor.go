@@ -59,7 +59,8 @@ func runSupervisor(p *command.Program, c *cli.Context) error {
 	if err := command.Exactly(0).Check(c); err != nil {
 		return err
 	}
-	signal.Ignore(syscall.SIGPIPE)          // the demo may have ended already
+	// If the demo has already ended, writing to it must not kill the supervisor before it has cleaned up.
+	signal.Ignore(syscall.SIGPIPE)
 	temp, err := filepath.Abs(os.TempDir()) // the printed commands must work in any directory
 	if err != nil {
 		return reportSupervisorError(p, fmt.Errorf("find the temporary directory: %w", err))
@@ -110,7 +111,8 @@ func startSupervisor(p *command.Program) (*supervisor, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, command.Failed("check that this executable still exists, because the demo runs it again", "start demo: %w", err)
 	}
-	k := &supervisor{stdin: stdin, exited: make(chan struct{}), kill: func() { _ = cmd.Process.Kill() }} // it may have ended meanwhile
+	// Errors from Kill are ignored, because the supervisor may have exited already.
+	k := &supervisor{stdin: stdin, exited: make(chan struct{}), kill: func() { _ = cmd.Process.Kill() }}
 	late := time.AfterFunc(supervisorStartTimeout, k.kill)
 	line, err := bufio.NewReader(stdout).ReadBytes('\n')
 	late.Stop()
@@ -278,7 +280,8 @@ func (f *GuardClient) Close() {
 		_ = f.conn.SetWriteDeadline(time.Now().Add(guardTimeout))
 		_, err := f.conn.Write([]byte{'.'})
 		if err != nil && strings.HasPrefix(filepath.Base(f.dir), DirPrefix) {
-			_ = removeDemo(f.dir) // if another agent still writes there, that agent removes the rest
+			// If this fails because another agent still writes there, that agent removes the rest when it stops.
+			_ = removeDemo(f.dir)
 		}
 	default:
 		_ = f.conn.Close()
@@ -313,7 +316,7 @@ func removeDemo(dir string) error {
 func RemoveDeadDemos(temp string) {
 	for _, dir := range demoDirs(temp) {
 		if isDeadDemo(dir) {
-			_ = removeDemo(dir) // the next demo tries again
+			_ = removeDemo(dir) // after an error, the next demo that starts tries again
 		}
 	}
 }

@@ -388,7 +388,8 @@ func copyFiles(c *command.Call, move bool) error {
 			continue
 		}
 		does := changeAdd
-		// A match with the source's own path is a rename that changes only the case, unless a past version is being copied.
+		// The copy replaces a file whose path differs from the target at most in case. The exception is the source itself: that is a
+		// rename that changes only the case, unless a past version is being copied.
 		if is := old[fsm.FoldPath(target)]; is != nil && (from.revision || is.Path != f.Path) {
 			does, target = changeReplace, is.Path
 		}

@@ -60,7 +60,7 @@ func filePut(c *command.Call) error {
 		return Unreadable(err)
 	}
 	switch {
-	case info.Mode()&fs.ModeNamedPipe != 0: // such as <(program)
+	case info.Mode()&fs.ModeNamedPipe != 0: // a pipe, such as the shell's <(program)
 		f, err := os.Open(source)
 		if err != nil {
 			return Unreadable(err)
@@ -111,7 +111,8 @@ func warnOfPermissions(c *command.Call, source string) {
 		return
 	}
 	var own []string
-	_ = filepath.WalkDir(source, func(name string, _ fs.DirEntry, _ error) error { // The upload reports what cannot be read.
+	// Errors are ignored here, because the upload itself reports files that cannot be read.
+	_ = filepath.WalkDir(source, func(name string, _ fs.DirEntry, _ error) error {
 		if filepath.Base(name) == fsm.OwnFolder {
 			return fs.SkipDir
 		}
@@ -293,7 +294,8 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		return nil
 	}
 	info, err := d.Info()
-	if errors.Is(err, fs.ErrNotExist) { // just deleted, or the share was unmounted; leave it to the next run
+	// The file was just deleted, or the share was unmounted. Skip it, and keep --delete from removing it from the library.
+	if errors.Is(err, fs.ErrNotExist) {
 		w.left[folded] = true
 		return nil
 	} else if err != nil {
@@ -416,7 +418,8 @@ func putResult(c *command.Call, p uploadPlan, out changeResult) error {
 		}
 	}
 	out.Unchanged = len(p.files) + len(p.toDelete) - len(out.Changes) - len(out.Busy)
-	// Only a directory is compared, and not after a dry run that found changes.
+	// Compare an uploaded directory with the library. Skip that if changes were found but not published, as in a dry run, because the two
+	// are then known to differ.
 	if p.dir != "" && (out.Published != nil || len(out.Changes) == 0) {
 		now, err := findCurrent(c, p.existing.location)
 		if err != nil {
@@ -523,7 +526,8 @@ func (f *localFile) change() fileChange {
 func (p uploadPlan) skipReason(err error) string {
 	sharing, locked := syscall.Errno(32), syscall.Errno(33) // Windows error codes
 	switch {
-	case p.dir == "", errors.Is(err, api.ErrUnreachable): // errors from the API socket can look like file errors
+	// A single file is never skipped. An unreachable API also ends the command, although the socket's error can look like a file error.
+	case p.dir == "", errors.Is(err, api.ErrUnreachable):
 		return ""
 	case errors.Is(err, folder.ErrJournal):
 		return folder.ErrJournal.Error()

@@ -44,7 +44,8 @@ const oldFiles = "*.Oldfile"
 // presetLibraries returns the libraries of a preset, with an optional name prefix. Libraries that the product writes to use folder
 // mode.
 func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
-	temporary := []string{"*.tmp", "*.lock", "~$*", "*/~$*"} // Qlik Sense keeps a .lock file for each open app.
+	// Patterns of temporary files, which are not replicated. For example, Qlik Sense keeps a .lock file for each open app.
+	temporary := []string{"*.tmp", "*.lock", "~$*", "*/~$*"}
 	var all []presetLibrary
 	switch preset {
 	case "qlikview":
@@ -82,7 +83,8 @@ func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 
 // serves reports whether an existing library is compatible with the one that the preset would create.
 func (p presetLibrary) serves(l *api.Library) bool {
-	ignored := func(pattern string) bool { return rules.Ignores(l.Ignore, pattern) } // every pattern matches itself
+	// A pattern matches its own text, so it can be tested like a file name.
+	ignored := func(pattern string) bool { return rules.Ignores(l.Ignore, pattern) }
 	return l.Mode == p.spec.Mode && !slices.ContainsFunc(p.spec.Ignore, func(i string) bool { return i != oldFiles && !ignored(i) })
 }
 
@@ -146,7 +148,8 @@ func supportsOneWriter(c *command.Call, s api.LibrarySpec) bool {
 		return false
 	}
 	cluster, err := command.Invoke(c, c.API.Cluster)
-	return err != nil || cluster.FeatureLevel >= fsm.KindPutOneWriterLibrary.Level() // The next call reports an unreachable API.
+	// After an error, assume support: the caller's next request reports an unreachable API.
+	return err != nil || cluster.FeatureLevel >= fsm.KindPutOneWriterLibrary.Level()
 }
 
 // printPreset prints the preset's libraries, their folders, and how to fill them.

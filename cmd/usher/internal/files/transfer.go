@@ -37,7 +37,7 @@ type meter struct {
 const (
 	meterAfter    = time.Second
 	meterTerminal = 200 * time.Millisecond
-	meterLog      = 10 * time.Second // without a terminal, each update adds a line
+	meterLog      = 10 * time.Second // longer, because without a terminal each update adds a line
 )
 
 func newMeter(p *command.Program, what string, files int, bytes int64) *meter {
@@ -194,7 +194,7 @@ func sendFile(ctx context.Context, c *command.Call, library string, f *localFile
 		return Unreadable(err)
 	}
 	defer file.Close()
-	if f.info, err = file.Stat(); err != nil { // it may have changed since it was found
+	if f.info, err = file.Stat(); err != nil { // the file may have changed since the directory was scanned
 		return Unreadable(err)
 	}
 	// Windows may not update a file's modification time until its writer closes it, so the check below is not enough there.

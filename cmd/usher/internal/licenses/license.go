@@ -92,7 +92,7 @@ func licenseSpec(c *command.Call) (api.LicenseSpec, error) {
 	if err != nil {
 		return s, err
 	}
-	// JSON encoding would alter invalid UTF-8, so report it here
+	// Sending the text as JSON would alter invalid UTF-8, so the agent could not report it. Parse the file here to get the error.
 	if s.Text, err = license.Text(b); err == nil && !utf8.ValidString(s.Text) {
 		_, err = license.Parse(b)
 	}

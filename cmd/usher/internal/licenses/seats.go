@@ -158,7 +158,7 @@ func seatReleaseGroup(c *command.Call, group string) error {
 		return err
 	}
 	name := grant.Group(group)
-	// an unknown group is reported by the request below
+	// If the group is unknown, continue anyway: the request below reports that.
 	if i := slices.IndexFunc(all.Items, func(g api.SeatGroup) bool { return g.Group == name }); i >= 0 {
 		g := all.Items[i]
 		if err := c.Confirm("members of %s will get no more seats, and %s will lose theirs (%d in use, until their "+

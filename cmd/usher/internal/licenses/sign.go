@@ -168,6 +168,6 @@ func writePrivateFile(c *cli.Context, path, content string) error {
 		if _, err := f.WriteString(content); err != nil {
 			return err
 		}
-		return vacant() // it may have been created in the meantime
+		return vacant() // check again, because another process may have created the file meanwhile
 	})
 }

@@ -81,7 +81,8 @@ func (h *Host) agentRun(c *cli.Context) (err error) {
 		o := agent.Options{
 			Now: h.Now, Log: log, Level: level, Names: names, Ring: ring, AccessOut: d.Stdout, LogDrops: &d.Drops,
 			ReloadDelay: h.Options.ReloadDelay, LogBudget: h.Options.LogBudget,
-			Interrupted: func() bool { return len(h.Signals) > 0 }, // the signal stays queued for serve
+			// Only look at the channel, so that serve still receives the signal.
+			Interrupted: func() bool { return len(h.Signals) > 0 },
 			ReadConfig:  h.configReader(c, file),
 		}
 		return openWhenUnlocked(ctx, c.String("demo") != "", func() (RunningAgent, error) { return h.Node.Open(cfg, o) })
@@ -209,7 +210,8 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 			return err
 		case <-stopDeadline:
 			return command.Failed("the log shows what it was waiting for", "the agent did not stop within %s", s.stopTimeout)
-		case <-stopping: // The agent is stopping on its own. Limit that too, because a disk may hang.
+		// The agent is stopping on its own. Apply the stop timeout to that too, because a disk may hang.
+		case <-stopping:
 			if stopping = nil; stopDeadline == nil {
 				stopDeadline = time.After(s.stopTimeout)
 			}

@@ -44,7 +44,8 @@ func (h *Host) joinOrCreate(ctx context.Context, cfg config.Config, log zerolog.
 	if err != nil {
 		return InitFailure(cfg, err)
 	}
-	file, err := saveAdminToken(cfg.DataDir, r.AdminToken) // not essential: usher token create makes another
+	// A failure is only logged, because usher token create can make another token.
+	file, err := saveAdminToken(cfg.DataDir, r.AdminToken)
 	log.Info().Err(err).Str("cluster", r.ClusterID).Str("admin_token_file", file).Msg("cluster created")
 	return nil
 }

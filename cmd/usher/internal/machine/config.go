@@ -205,7 +205,8 @@ func checkCertificates(cfg config.Config) error {
 	for _, f := range append(certs.Pairs(cfg.Door.TLSCerts, cfg.Door.TLSKeys), certs.Files{Cert: cfg.API.TLSCert, Key: cfg.API.TLSKey}) {
 		cert, errCert := readLimited(f.Cert)
 		key, errKey := readLimited(f.Key)
-		// Skip files that cannot be read here. A certificate without a key file holds its own key.
+		// Skip files that cannot be read on this machine. An unset key file is no reason to skip, because the certificate file then holds
+		// the key.
 		if errCert != nil || errKey != nil && f.Key != "" {
 			continue
 		}

@@ -139,7 +139,7 @@ func writeBundle(p *command.Program, c *cli.Context, b *bundle, name, path strin
 			return fmt.Errorf("write bundle: %w", err)
 		}
 		size = info.Size()
-		return checkOutputPath(c, path) // it may have been created in the meantime
+		return checkOutputPath(c, path) // check again, because another process may have created the file meanwhile
 	})
 	return size, err
 }

@@ -56,8 +56,8 @@ type InitResult struct {
 
 	Libraries []setup.Library `json:"libraries,omitempty"` // libraries whose file lists were restored without the contents
 
-	HeldTasks []scheduler.Repeat `json:"held_tasks,omitempty"` // paused by a restore
-	Drill     bool               `json:"drill,omitempty"`      // the restored cluster is on hold
+	HeldTasks []scheduler.Repeat `json:"held_tasks,omitempty"` // tasks that the restore has paused
+	Drill     bool               `json:"drill,omitempty"`      // the restore is a drill, so tasks, alerts and backups are on hold
 }
 
 func (h *Host) initRun(c *cli.Context) error {
@@ -175,7 +175,8 @@ func (h *Host) startCommand(c *cli.Context) string {
 	}
 	line := command.GivenFlags(c)
 	for _, f := range config.Fields() {
-		if f.Flag == "name" || f.Flag == "join-token-file" { // needed only to create the node
+		// These flags are needed only to create the node, so the start command omits them.
+		if f.Flag == "name" || f.Flag == "join-token-file" {
 			continue
 		}
 		for _, v := range line[f.Flag] {

@@ -46,7 +46,7 @@ func serveIn(t *testing.T, run *commandtest.Agent, drive func(f *commandtest.Fix
 		<-run.Started
 		drive(f, over)
 		err = <-done
-		close(run.Release) // in production, the process would have exited by now
+		close(run.Release) // let a hanging agent return; in production, the process's exit would end it
 		synctest.Wait()
 	})
 	return err
@@ -125,7 +125,7 @@ func TestRunInterruptiblyAbandonsAHangingFunction(t *testing.T) {
 				if took := time.Since(began); !errors.Is(err, tt.want) || took != tt.took {
 					t.Errorf("runInterruptibly() = %v after %s, want %v after %s", err, took, tt.want, tt.took)
 				}
-				close(forever) // in production, the process would have exited by now
+				close(forever) // let the hanging function return; in production, the process's exit would end it
 			})
 		})
 	}
@@ -155,7 +155,8 @@ func newManager(t *testing.T) *serviceManager {
 			}
 			select {
 			case m.messages <- string(b[:n]):
-			default: // The watchdog keeps sending, also when the test no longer reads.
+			// Drop the message, because the watchdog keeps sending after the test has stopped reading.
+			default:
 			}
 		}
 	})
@@ -333,8 +334,9 @@ func TestGCTunerReturnsToDefaultAsTheHeapGrows(t *testing.T) {
 	if got := <-set; got <= 100 {
 		t.Errorf("GOGC for a small heap = %d, want more than 100", got)
 	}
-	grown := make([]byte, 2*minHeapGrowth)                    // large enough that GOGC must drop to its default
-	for got, collections := 0, 0; got != 100; collections++ { // the tuner misses a collection that runs while it allocates its marker
+	grown := make([]byte, 2*minHeapGrowth) // large enough that GOGC must drop to its default
+	// Collect repeatedly, because the tuner misses a collection that runs while it allocates its marker.
+	for got, collections := 0, 0; got != 100; collections++ {
 		if collections == 1000 {
 			t.Fatalf("GOGC for a heap of %d MiB = %d, want 100", len(grown)>>20, got)
 		}

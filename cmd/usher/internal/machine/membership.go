@@ -264,7 +264,7 @@ func (h *Host) purgeOnly(c *command.Call, cfg config.Config) error {
 	if err == nil && !has {
 		return command.Failed("specify the node's directory with --data-dir", "there is no node in %s", cfg.DataDir)
 	}
-	// Continue after an error: a damaged identity is a good reason to purge.
+	// Continue even if HasIdentity failed, because a damaged identity is a good reason to purge.
 	fmt.Fprintln(c.Stderr, "no agent is responding; if a cluster still lists this node, remove it there with usher node remove")
 	if err := c.Confirm("remove this node's files in %s", cfg.DataDir); err != nil {
 		return err

@@ -132,7 +132,8 @@ func (*gcTuner) afterGC(p *gcTuner) {
 		p.set(n)
 		p.percent = n
 	}
-	marker := new([64]byte) // The runtime batches smaller objects, so their cleanup might never run.
+	// The marker has 64 bytes, because the runtime batches tiny objects, whose cleanup might then never run.
+	marker := new([64]byte)
 	runtime.AddCleanup(marker, p.afterGC, p)
 }
 

@@ -15,7 +15,9 @@ import (
 // agent read at its start, or "". The function fails if that file is missing, is a pipe, or has lost all its keys because it is being
 // written. Using the defaults instead would remove all engines. The function is not safe for concurrent use.
 func (h *Host) configReader(c *cli.Context, file string) func() (config.Config, error) {
-	hadKeys := file != "" && !lacksKeys(file) // An agent that is configured with flags may have a file with only comments.
+	// A file without keys is an error only if it had keys before, because an agent that is configured with flags may have a file with
+	// only comments.
+	hadKeys := file != "" && !lacksKeys(file)
 	return func() (config.Config, error) {
 		if file != "" {
 			info, err := os.Stat(file)

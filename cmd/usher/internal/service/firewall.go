@@ -50,7 +50,9 @@ func (in *installer) openPorts(ctx context.Context, rule, peers string, listener
 			return fmt.Errorf("the firewall may block other nodes: open port %s with usher service install --cluster-from NETWORK", list)
 		}
 		verb = []string{"add", "rule", rule, "dir=in", "action=allow"}
-		if rule == doorRule { // The cluster also connects to usher join, which runs outside the service.
+		// Only the door's rule is limited to the service. Other nodes also connect to the cluster port of usher join, which runs outside
+		// the service.
+		if rule == doorRule {
 			verb = append(verb, "service="+Name)
 		}
 	}

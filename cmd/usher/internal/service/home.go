@@ -37,7 +37,8 @@ func (in *installer) prepareHome() (cfg config.Config, err error) {
 	if err != nil {
 		return cfg, err
 	}
-	if cfg, _, err = command.MergeConfig(file, config.Defaults(in.Facts.OfService())); err != nil { // without this user's environment
+	// Ignore this user's environment variables, because the service does not inherit them.
+	if cfg, _, err = command.MergeConfig(file, config.Defaults(in.Facts.OfService())); err != nil {
 		return cfg, err
 	}
 	if !filepath.IsAbs(cfg.DataDir) || !dedicated(cfg.DataDir) {
@@ -46,7 +47,8 @@ func (in *installer) prepareHome() (cfg config.Config, err error) {
 	}
 	dirs := []string{cfg.DataDir, filepath.Dir(in.Facts.ServiceLog())}
 	libraries := filepath.Join(in.Facts.Home, datadir.Libraries)
-	if _, err := os.Stat(libraries); err != nil { // once it exists, its permissions are the operator's decision
+	// Prepare the directory only if it is new. Once it exists, its permissions are the operator's decision.
+	if _, err := os.Stat(libraries); err != nil {
 		dirs = append(dirs, libraries)
 	}
 	for _, dir := range dirs {
@@ -84,7 +86,8 @@ func (in *installer) adoptOldNode(ctx context.Context, dataDir string) error {
 	if err := moveNode(old, dataDir); err != nil {
 		return fmt.Errorf("the node in %s was not moved: %w; stop its agent, move its files to %s, and run this again", old, err, dataDir)
 	}
-	return in.sys.protect(dataDir, acl.FullControl) // a renamed directory keeps its permissions
+	// A renamed directory keeps its old permissions, so give it those of the service.
+	return in.sys.protect(dataDir, acl.FullControl)
 }
 
 // moveNode renames a data directory in one step, so that a node never exists twice or in part.
@@ -104,7 +107,8 @@ func moveNode(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	const login = "login.json" // belongs to the user; if it cannot be returned, they sign in again
+	// The saved login belongs to the user and not to the node, so move it back. If that fails, the user only has to sign in again.
+	const login = "login.json"
 	if _, err := os.Stat(filepath.Join(to, login)); err == nil && os.Mkdir(from, 0o700) == nil {
 		_ = os.Rename(filepath.Join(to, login), filepath.Join(from, login))
 	}

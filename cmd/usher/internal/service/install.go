@@ -253,7 +253,8 @@ func copyProgram(from, to string) error {
 	if err != nil {
 		return command.Failed("close other usher commands and check the disk, then try again", "install %s: %w", to, err)
 	}
-	_ = os.Remove(old) // fails while it is running
+	// This fails if the old program is still running, which only leaves the file behind.
+	_ = os.Remove(old)
 	return nil
 }
 

@@ -73,7 +73,7 @@ func supervise(m manager, agent Agent) (code int, restart bool) {
 	exited := make(chan exit, 1)
 	s := &status{manager: m}
 	s.enter(starting)
-	go func() { // a hung agent ends with the process
+	go func() { // nothing waits for this goroutine, so a hung agent ends when the process exits
 		code, reason := agent(Link{signals, func(text string) { offer(messages, text) }, errs})
 		exited <- exit{code, reason}
 	}()
@@ -114,7 +114,7 @@ func (s *status) enter(to state) {
 
 func (s *status) control(sig os.Signal, agent chan os.Signal) {
 	switch {
-	case s.state == stopping: // a second signal would cut off users' requests
+	case s.state == stopping: // ignore further signals, because a second one would cut off users' requests
 	case sig != syscall.SIGHUP:
 		s.enter(stopping)
 		agent <- sig

@@ -43,7 +43,9 @@ func (h handler) Execute(_ []string, requests <-chan svc.ChangeRequest, changes 
 		changes <- last
 	}}, Agent(h))
 	if restart {
-		changes <- last // returns once the previous report has reached Windows
+		// Repeat the last status. The send returns only after the previous report has reached Windows, so exiting cannot lose that
+		// report.
+		changes <- last
 		os.Exit(code)
 	}
 	return true, uint32(code) //nolint:gosec // an exit code

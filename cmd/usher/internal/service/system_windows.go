@@ -188,7 +188,8 @@ func (w windowsSystem) start(ctx context.Context) error {
 		if err := ignore(s.Start(), windows.ERROR_SERVICE_ALREADY_RUNNING); err != nil {
 			return err
 		}
-		seen := 0 // A failing agent also reports "running" for a moment; see status.exited.
+		// Wait until three polls have shown "running", because a failing agent also reports that state for a moment; see status.exited.
+		seen := 0
 		return poll(ctx, s, func(state svc.State) (bool, error) {
 			if state == svc.Stopped {
 				return false, errors.New("the agent exited")
@@ -210,7 +211,7 @@ func (w windowsSystem) stop(ctx context.Context) error {
 			if _, err := s.Control(svc.Stop); errors.Is(err, windows.ERROR_DEPENDENT_SERVICES_RUNNING) {
 				return false, err
 			}
-			return false, nil // Other errors mean that the service is changing its state.
+			return false, nil // any other error means that the service is changing its state, so keep polling
 		})
 	})
 }

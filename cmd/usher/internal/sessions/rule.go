@@ -165,7 +165,7 @@ func ruleTest(c *command.Call) error {
 		return err
 	}
 	switch {
-	// The test fails only if the rule applies and allows nothing.
+	// The command succeeds if the rule does not apply, or if it allows at least one engine.
 	case !a.Fits || slices.ContainsFunc(a.Engines, func(e api.RuleTestEngine) bool { return e.Allowed }):
 		return nil
 	case a.Action == api.RuleRuns:

@@ -115,10 +115,10 @@ func snapshotRestore(h *machine.Host, c *cli.Context) error {
 type change struct {
 	What string `json:"what"` // setting or task
 	Name string `json:"name"`
-	Now  string `json:"now"` // "" if it does not exist
+	Now  string `json:"now"` // the current value, or "" if the object does not exist
 	Then string `json:"then"`
 
-	apply func(context.Context) error // nil for settings, which change together
+	apply func(context.Context) error // makes the change; nil for settings, which are all restored together
 }
 
 // restoreOverResult is what restore --over prints as JSON.
@@ -302,7 +302,7 @@ func restoredSettings(now []api.Setting, then fsm.View, omitted []omission) (res
 		}
 		differs, why := isSet != (row != nil) || isSet && s.Value != value, ""
 		switch {
-		// Never restored: the row holds only a placeholder, and the old secret may have been replaced for a reason.
+		// A secret setting is never restored: its row holds only a placeholder, and the old secret may have been replaced for a reason.
 		case spec.Type == fsm.TypeSecret:
 			if differs || isSet && s.Modified != row.Modified {
 				out.LeftOut = append(out.LeftOut, omission{"setting", key, "a secret stays as it is"})

@@ -79,7 +79,7 @@ func awaitRun(c *command.Call, o api.Occurrence, follow bool) (api.Occurrence, e
 		}
 		if follow && o.Attempt != 0 {
 			if o.Waits == "" {
-				g.Done() // output starts on a new line
+				g.Done() // end the progress line, so that the run's output starts on a new line
 			}
 			err = read.readNew(o)
 		}
@@ -289,7 +289,7 @@ func withOccurrence[T any](c *command.Call, name string, f func(ctx context.Cont
 	switch {
 	case ferr != nil:
 		return out, ferr
-	case found == id: // the run exists, so the error was about something else
+	case found == id: // the ID was right, so the "not found" error is about something other than the run
 		return out, err
 	}
 	return command.Request(c, func(ctx context.Context) (T, error) { return f(ctx, found) })

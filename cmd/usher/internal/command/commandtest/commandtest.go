@@ -105,7 +105,7 @@ type Agent struct {
 	StoppingChan chan struct{}
 	Reloads      atomic.Int64
 	Hang         bool
-	Release      chan struct{} // ends a hang
+	Release      chan struct{} // closing it lets a hanging Run return
 	Err          error
 }
 

@@ -43,7 +43,8 @@ func (t *translator) resolve(condition, central string) (string, error) {
 
 // tag returns the condition that a node has a value of a custom property.
 func (t *translator) tag(property, value string) (string, error) {
-	name, means := "qlik."+nameOf(property+"."+value), property+"="+value // The prefix avoids tags with a meaning, such as site.NAME.
+	// The prefix "qlik." keeps the name apart from tags that have a meaning in usher, such as site.NAME.
+	name, means := "qlik."+nameOf(property+"."+value), property+"="+value
 	if other, taken := t.tags[name]; taken && !strings.EqualFold(other, means) || !peer.ValidName(name) {
 		return "", fmt.Errorf("usher cannot derive a unique tag of up to 63 characters from %s; rename the property or its value",
 			clip(means))
@@ -237,7 +238,7 @@ func join(with, dominant, neutral string, parts []string) string {
 	var out []string
 	for _, part := range parts {
 		switch {
-		// "x or not x" is always true.
+		// The dominant value decides the result. So does a part whose negation is already there, because "x or not x" is always true.
 		case part == dominant, part != never && part != always && slices.Contains(out, not(part)) && with == " or ":
 			return dominant
 		case part != neutral && !slices.Contains(out, part):

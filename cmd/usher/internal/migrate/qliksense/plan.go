@@ -221,7 +221,9 @@ func (p *planner) users(v record, of, name string, out map[string]string) {
 	default:
 		p.addManualStep(of, "authentication", "usher does not support this method; run usher provider add NAME, "+fmt.Sprintf(signIn, name))
 	}
-	if !slices.Contains([]int{1, 2, 4}, method) { // Methods 1, 2 and 4 use a header or a JWT, which reaches Qlik Sense as before.
+	// Methods 1, 2 and 4 use a header or a JWT, which reaches Qlik Sense as before. With any other method, users would have to sign in
+	// twice.
+	if !slices.Contains([]int{1, 2, 4}, method) {
 		p.addManualStep(of, "a second sign-in at Qlik Sense", "once usher signs users in, run usher application set "+name+
 			" --identity qliksense; then give the user directory and change the virtual proxy to JWT as in docs/engines/qliksense.md")
 	}

@@ -17,7 +17,7 @@ func (e *Export) Tasks(now time.Time) []tasklist.Task {
 	triggers := map[string][]tasklist.Trigger{} // by task ID
 	all, seen := slices.Clone(e.tasks), map[string]bool{}
 	for _, event := range e.events {
-		if id := event.text("id"); id == "" || !seen[id] { // exports may overlap
+		if id := event.text("id"); id == "" || !seen[id] { // exports may overlap, so skip a trigger that was already seen
 			seen[id] = true
 			owner := taskIn(event)
 			all = append(all, owner)
@@ -29,7 +29,8 @@ func (e *Export) Tasks(now time.Time) []tasklist.Task {
 	for _, r := range all {
 		t := taskOf(r)
 		t.Triggers = triggers[t.ID]
-		// Qlik Sense creates such a task for every app that somebody has reloaded from the management console.
+		// Qlik Sense creates such a task for every app that somebody has reloaded from the management console. It is not imported unless
+		// it has a trigger or another task waits for it.
 		leftover := strings.HasPrefix(t.Name, "Manually triggered reload of ") && t.Triggers == nil && !isAwaited(t.ID, triggers)
 		if t.Err != nil && slices.ContainsFunc(t.Triggers, func(g tasklist.Trigger) bool { return g.Events != nil }) {
 			t.Err = fmt.Errorf("%w; in Qlik Sense, it no longer follows a task that usher has taken over", t.Err)
@@ -198,7 +199,8 @@ func applyFilter(s *tasklist.Schedule, filter string) error {
 		to       *[]int
 		min, max int
 	}{
-		{f[0], &minutes, 0, 59}, {f[1], &hours, 0, 24}, // 6-24 means until midnight
+		// Hours may go up to 24, because a range such as 6-24 means until midnight.
+		{f[0], &minutes, 0, 59}, {f[1], &hours, 0, 24},
 		{f[2], &s.Nth, 1, 4}, {f[3], &s.Weekdays, 0, 6}, {f[5], &s.Days, 1, 31}, {f[6], &s.Months, 1, 12},
 	} {
 		if field.text == "*" || field.text == "-" && field.to == &s.Nth {

@@ -84,7 +84,8 @@ func (p *Plan) addManualStep(v Value, machine, what, instead string) {
 func (p *Plan) name(v Value, now State) {
 	fit := nameFor(v.Text, now.ValidName)
 	switch {
-	case v.Text == "" || fit != "" && fit == now.Cluster: // the cluster already has this name, or the one suggested below
+	// Nothing needs to change: the file has no name, or the cluster already has that name or its valid form.
+	case v.Text == "" || fit != "" && fit == now.Cluster:
 	case now.ValidName(v.Text):
 		p.Changes = append(p.Changes, Change{v.Line, ChangeName, "", now.Cluster, v.Text})
 	case fit != "":
@@ -155,7 +156,7 @@ func (p *Plan) servers(all []Server, now State) {
 		n, _ := weightOf(s.Weight.Text)
 		largest = max(largest, n)
 	}
-	seen := map[string]int{} // node -> line of its machine
+	seen := map[string]int{} // for each node, the line of the machine that it was matched to
 	for _, s := range all {
 		at, nodes := s.machine(), nodesOf(s, now.Nodes)
 		switch {

@@ -125,7 +125,8 @@ func (f *fields) schedule(e *element, kind string) *tasklist.Schedule {
 		f.require(every.value() == "1", "it runs only in every nth week")
 		f.require(s.Weekdays != nil, "it names no weekday")
 		s.Every = tasklist.Day
-	case "Monthly": // The values for the last day and the last weekday are not documented.
+	// QlikView does not document its values for the last day and the last weekday of a month, so only plain numbers are accepted.
+	case "Monthly":
 		s.Every, s.Months = tasklist.Day, f.numbers(rule.at("Months"), 12)
 		s.Days, s.Nth = f.numbers(rule.at("DayConstraints"), 31), f.numbers(rule.at("Occurrences"), 4)
 		f.require(s.Months != nil && (s.Days != nil || s.Nth != nil), "it names no month or no day")
@@ -177,7 +178,9 @@ func (f *fields) clock(e *element) time.Time {
 	return t
 }
 
-// timeRange returns the filter for "run only between", for runs that are due at the given second of a minute.
+// timeRange reads the rule's "run only between" setting, and returns a function that reports whether a run at a given hour and minute
+// lies within that range, including both ends. second is the second of the minute at which the runs are due. timeRange returns nil if
+// both ends are midnight, which means that runs are allowed at any time. A range that does not end after it starts sets f.err.
 func (f *fields) timeRange(rule *element, second int) func(hour, minute int) bool {
 	seconds := func(h, m, s int) int { return h*3600 + m*60 + s }
 	from, to := seconds(f.clock(rule.at("TimeConstraintFrom")).Clock()), seconds(f.clock(rule.at("TimeConstraintTo")).Clock())

@@ -199,7 +199,8 @@ func (p *planner) withTriggers(t *entry, spec api.TaskSpec) api.TaskSpec {
 	}
 	var imported []string
 	step := "disable in Qlik, then resume the task in usher"
-	for _, g := range slices.Concat(enabled, disabled) { // an enabled trigger wins a conflict over the zone or the windows
+	// Add the enabled triggers first, so that a disabled one is left out if their time zones or windows conflict.
+	for _, g := range slices.Concat(enabled, disabled) {
 		g.Disabled = g.Disabled || t.Disabled
 		next, err := p.addTrigger(spec, g)
 		if err = cmp.Or(err, validate(t.name, next)); err != nil {

@@ -38,7 +38,7 @@ type Schedule struct {
 
 	Clock    func(hour, minute int) bool
 	Weekdays []int // 0 is Sunday
-	Nth      []int // which of the month's Weekdays
+	Nth      []int // which occurrences of Weekdays in a month: 1 is the first, and Last is the last
 	Days     []int
 	Months   []int
 }
@@ -217,7 +217,7 @@ func FixedZone(zone *time.Location, daylightTime bool, now time.Time) (*time.Loc
 	if offset%3600 != 0 {
 		return nil, fmt.Errorf("it keeps a fixed offset in %s, and fixed time zones exist only for whole hours", zone)
 	}
-	return LoadZone(fmt.Sprintf("Etc/GMT%+d", -offset/3600)) // these names have the opposite sign
+	return LoadZone(fmt.Sprintf("Etc/GMT%+d", -offset/3600)) // Etc/GMT names invert the sign: Etc/GMT-1 is one hour ahead of UTC
 }
 
 // offsets returns a zone's offsets from UTC in the current year, in seconds.

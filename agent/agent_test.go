@@ -113,7 +113,8 @@ func TestAgentRefusesAClusterOfALaterFeatureLevel(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Fatal("the agent still runs after a minute, want it to stop")
 		}
-		if a, err = New(cfg, o); err == nil { // the cache may be older than the log
+		// The cached state may predate the new level. New then succeeds, and Run must refuse instead.
+		if a, err = New(cfg, o); err == nil {
 			err = a.Run(t.Context())
 		}
 		refuses("the next start", err)

@@ -228,7 +228,8 @@ func (b *backend) RemoveNode(ctx context.Context, p fsm.Proposal, force bool) (f
 	if !ok {
 		return fsm.Result{}, fmt.Errorf("remove node: command %T", p.Command)
 	}
-	if _, err := b.store.Read(ctx); err != nil { // without a quorum, the list of voters may be stale
+	// Require a read that a quorum has confirmed, because the list of voters may be stale otherwise.
+	if _, err := b.store.Read(ctx); err != nil {
 		return fsm.Result{}, err
 	}
 	if !force {

@@ -65,7 +65,7 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 		Member: func(ctx context.Context, m signin.Membership) error { return seatMember(ctx, n, m) },
 		Admit:  func(ctx context.Context, o session.Opening) error { return admitSession(ctx, n.View(), r.seats, o) },
 		Over: func(id session.ID, engine peer.EngineID, unused bool) {
-			// The session may hold a seat although its application no longer uses seats.
+			// Also look for the seat itself, because the session may still hold one after its application has stopped using seats.
 			if v := n.View(); v.TakesSeats(engine.Name()) || v.Seat(fsm.SessionID(id)) != nil {
 				r.seats.SessionEnded(fsm.SessionID(id), unused)
 			}
@@ -118,7 +118,8 @@ func sessionsOf(calls *rpc.Client) func(context.Context, peer.ID, door.SessionQu
 		var out []session.Info
 		for _, s := range found.Items {
 			id, err := session.ParseID(s.ID)
-			if err != nil || q.User == "" && id != q.ID { // older versions ignore the Search filter
+			// Older versions ignore the Search filter and return other sessions too, so compare the ID here.
+			if err != nil || q.User == "" && id != q.ID {
 				continue
 			}
 			out = append(out, session.Info{

@@ -30,7 +30,8 @@ func (a *Agent) connectEdges(ctx context.Context, r *running) error {
 		r.door.Edges().Set(addresses, string(secret))
 		changed = v.Newer()
 		select {
-		case <-time.After(time.Second): // A busy cluster changes its state thousands of times per second.
+		// Update at most once a second, because a busy cluster changes its state thousands of times in that time.
+		case <-time.After(time.Second):
 		case <-ctx.Done():
 		}
 	}

@@ -132,7 +132,7 @@ func engineRoots(file string) (*x509.CertPool, error) {
 		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
 	}
 	pool, err := x509.SystemCertPool()
-	if err != nil { // the machine has no system CAs
+	if err != nil { // The machine has no system CAs, so only those in the file are trusted.
 		pool = x509.NewCertPool()
 	}
 	if !pool.AppendCertsFromPEM(b) {
@@ -286,7 +286,8 @@ func libraryDir(cfg config.Config) string {
 	}
 	own, shared := filepath.Join(cfg.DataDir, datadir.Libraries), DefaultLibraryDir()
 	if home := acl.Home(); home != "" {
-		// Installing the Windows service must not separate an existing node from its replicas.
+		// On Windows, keep using the data directory if it already has libraries, so that installing the service does not separate a node
+		// from its replicas. Also use it if the owner of the shared directory is not trusted.
 		if _, err := os.Stat(own); err == nil || acl.CheckOwner(home) != nil {
 			return own
 		}

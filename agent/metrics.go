@@ -155,7 +155,7 @@ func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Clie
 					continue
 				}
 				ctx, cancel := context.WithTimeout(ctx, statsTimeout)
-				// older versions do not support this call
+				// A node that fails is skipped silently, because older versions do not support this call.
 				if f, err := calls.Figures(ctx, p.ID, rpc.FiguresQuery{Nodes: true}); err == nil {
 					out = append(out, f)
 				}
@@ -169,7 +169,7 @@ func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Clie
 // countRuns counts the running tasks, and the tasks whose last run failed in the minute starting at began. It counts those on the
 // given node, or on all nodes if on is empty.
 func countRuns(v fsm.View, on peer.ID, began time.Time) stats.Runs {
-	if v.Cached() { // the cached state contains no tasks
+	if v.Cached() { // The cached state contains no tasks, so the counts are unknown.
 		return stats.Runs{Running: api.Unknown, Failed: api.Unknown}
 	}
 	var out stats.Runs

@@ -117,7 +117,8 @@ func (n newcomers) gauge() prometheus.Collector {
 // refused returns the reason why all new users are refused, or "" if some may be admitted.
 func (n newcomers) refused() string {
 	why := n.door.Refuses()
-	if n.certs != nil && why != peer.RefusesStopping { // the scheduler must see that the node is stopping
+	// If the node is stopping, that reason takes precedence over an expired certificate, because the scheduler must see it.
+	if n.certs != nil && why != peer.RefusesStopping {
 		if ended := n.certs.Ended(); !ended.IsZero() {
 			return "the door's certificate expired at " + ended.UTC().Format("2006-01-02 15:04Z")
 		}
@@ -162,11 +163,13 @@ const drainReportTimeout = 5 * time.Second
 func (d *drainer) reportDrained(ctx context.Context) {
 	v := d.View()
 	n, drain, dir := v.Node(d.Self), v.Drain(d.Self), d.directory()
-	atDoor := d.countDoor() // also advances a drain that has no follow-up action
+	// Call this before the checks below, because it also advances the door's part of a drain that has no follow-up action.
+	atDoor := d.countDoor()
 	switch {
 	case n == nil || drain == nil || n.State != peer.StateDraining, atDoor.Wait > 0:
 		return
-	case v.Cached(), dir == nil || dir.Revision < drain.Created: // the door may still open sessions
+	// The door's directory may not reflect the drain yet, so the door could still open sessions.
+	case v.Cached(), dir == nil || dir.Revision < drain.Created:
 		return
 	case slices.ContainsFunc(d.door.Loads(), func(l peer.EngineLoad) bool { return l.Sessions > 0 }), len(v.HomesOn(d.Self)) > 0:
 		return

@@ -20,8 +20,10 @@ import (
 //   - That the dial timed out. The address then gets an increasing backoff, during which dials fail with the last error. A refused
 //     connection causes no backoff, because it is cheap and gives a definite result.
 const (
-	occupantFor  = 5 * time.Second        // short, because another node may take over the address
-	silentAfter  = 500 * time.Millisecond // shorter timeouts do not count as failures
+	// occupantFor is how long the cache remembers which node is at an address. It is short, because another node may take over the
+	// address.
+	occupantFor  = 5 * time.Second
+	silentAfter  = 500 * time.Millisecond // a dial that times out sooner than this does not count as a failure
 	firstBackoff = 100 * time.Millisecond
 	maxBackoff   = 2 * time.Second
 	maxAddresses = 4096
@@ -103,7 +105,7 @@ func (a *addresses) failed(to Target, began, now time.Time, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !isTimeout(err) {
-		delete(a.seen, to.Addr) // The previous occupant may be gone.
+		delete(a.seen, to.Addr) // The address has responded, so end any backoff, and forget its node, which may be gone.
 		return
 	}
 	at := a.at(to.Addr)

@@ -164,7 +164,8 @@ func (p *Port) dial(ctx context.Context, to Target, proto Proto) (*Conn, error) 
 		}
 		select {
 		case <-d.done:
-			if left && d.err == nil && peerClosed(d.conn.tls.NetConn()) { // The peer has closed it since, for example by restarting.
+			// The peer may have closed an abandoned connection while it was unclaimed, for example by restarting. If so, try another one.
+			if left && d.err == nil && peerClosed(d.conn.tls.NetConn()) {
 				d.conn.Close()
 				continue
 			}
@@ -189,7 +190,8 @@ func (p *Port) startDial(k dialKey, u urgency) *pendingDial {
 		defer cancel()
 		began := time.Now()
 		c, result, err := p.establish(ctx, k, u)
-		if isReset(err) { // A reset concerns only one connection, but callers would conclude that the node is unreachable.
+		// Retry once after a reset. It concerns only one connection, but callers would conclude that the node is unreachable.
+		if isReset(err) {
 			p.metrics.dials.WithLabelValues(string(k.proto), result).Inc()
 			c, result, err = p.establish(ctx, k, u)
 		}
@@ -224,7 +226,8 @@ func (p *Port) establish(ctx context.Context, k dialKey, u urgency) (c *Conn, re
 		return nil, "late", fmt.Errorf("%w: %w", errOwnDelay, err)
 	}
 	defer p.order.end(connecting)
-	if err := p.addresses.refusal(k.to, u, time.Now()); err != nil { // An earlier dial may have failed during the wait.
+	// Check the address again, because another dial to it may have failed while this one waited for its turn.
+	if err := p.addresses.refusal(k.to, u, time.Now()); err != nil {
 		return nil, "spared", err
 	}
 	raw, err := p.connect(ctx, k.to.Addr)
@@ -266,7 +269,8 @@ func clientHandshake(ctx context.Context, raw net.Conn, cfg *tls.Config) (*tls.C
 // setKeepAlive sets the interval of a TCP connection's keep-alive probes. Zero restores Go's default.
 func setKeepAlive(c net.Conn, every time.Duration) {
 	if tcp, ok := c.(*net.TCPConn); ok {
-		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: every, Interval: every}) // The connection works without it.
+		// The error is ignored, because the connection also works without keep-alive probes.
+		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: every, Interval: every})
 	}
 }
 

@@ -53,7 +53,7 @@ type turn struct {
 	addr     string
 	begin    chan struct{} // closed when it may begin
 	extra    bool          // the dial began regardless of maxSameAddress, so its handshake is not queued
-	bypassed bool          // it counts only toward maxDistant or maxNearby
+	bypassed bool          // the dial skipped the usual limits, and counts only toward maxDistant or maxNearby
 }
 
 // inProgress counts the steps in progress.

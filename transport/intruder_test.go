@@ -74,7 +74,8 @@ func TestEachProtocolAcceptsOnlyItsAllowedCallers(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					g := newPortUnderTest(t)
 					cfg := &tls.Config{RootCAs: g.pool(), ServerName: serverID('b').NodeName(), NextProtos: []string{string(proto)}}
-					// With Certificates, the client would withhold any whose CA the server does not list.
+					// A callback forces the client to present its certificate. With Config.Certificates, it would withhold one whose CA
+					// the server does not list.
 					cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 						if cert := show(g.testNetwork); cert != nil {
 							return cert, nil
@@ -339,7 +340,7 @@ func TestUnusualHandshakesAreRejected(t *testing.T) {
 		{"silence after the hello", func(g *portUnderTest) (string, error) {
 			return offer(func(cfg *tls.Config) {
 				cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-					time.Sleep(transport.HandshakeTimeout) // The port has sent its part and is waiting.
+					time.Sleep(transport.HandshakeTimeout) // Stall in the middle of the handshake until the port's timeout has passed.
 					return nil, errNoTLS
 				}
 			})(g)

@@ -56,7 +56,8 @@ func TestCAKeyHolderCannotImpersonateAMember(t *testing.T) {
 			}
 			defer c.Close()
 			_ = c.SetDeadline(time.Now().Add(time.Second))
-			_, err = c.Read(make([]byte, 1)) // in TLS 1.3 a refusal comes after the client's own handshake
+			// Read, because in TLS 1.3 the server's refusal arrives after the client's handshake has ended.
+			_, err = c.Read(make([]byte, 1))
 			return err
 		}
 		if err := errors.Join(talk(member, "10.0.0.1", nodeID('a')), talk(knows, "10.0.0.2", nodeID('b'))); err != nil {

@@ -39,8 +39,8 @@ func WithPort(hostport string) string {
 
 // Limits of a port.
 const (
-	HandshakeTimeout = 10 * time.Second // an overloaded machine can need seconds
-	DialTimeout      = 5 * time.Second  // when the context has no deadline
+	HandshakeTimeout = 10 * time.Second // long, because a handshake can take seconds on an overloaded machine
+	DialTimeout      = 5 * time.Second  // applies if the caller's context has no deadline
 	maxHandshakes    = 1024             // concurrent handshakes; further connections are closed at once
 	maxConns         = 65536
 	backlog          = 1024 // connections waiting for Accept, per protocol
@@ -236,7 +236,7 @@ func (p *Port) serve(raw net.Conn) {
 		c.Close()
 	}
 	select {
-	case <-l.done: // The listener was closed after the lookup.
+	case <-l.done: // The listener was closed meanwhile, so nothing will accept the queued connection.
 		c.Close()
 	default:
 	}

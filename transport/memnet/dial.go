@@ -73,7 +73,8 @@ func (h *Host) connect(network, addr string) (c *conn, changed <-chan struct{}, 
 		return nil, nil, opError("dial", network, nil, at, err)
 	}
 	if to == nil || n.blocked(h, to) || n.blocked(to, h) {
-		return nil, n.changed, nil // An unassigned address also drops packets.
+		// The dial waits for a change in the network, because packets to a blocked or unassigned address are dropped, not refused.
+		return nil, n.changed, nil
 	}
 	l := to.listenerAt(at)
 	if l == nil {

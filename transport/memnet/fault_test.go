@@ -38,7 +38,7 @@ func TestOneWayCutBlocksOneDirectionAndAllDials(t *testing.T) {
 		for _, to := range []struct {
 			from *Host
 			addr string
-		}{{p.a, "10.0.0.2:80"}, {p.b, "10.0.0.1:80"}} { // a handshake needs both directions
+		}{{p.a, "10.0.0.2:80"}, {p.b, "10.0.0.1:80"}} { // Dials fail from both sides, because a handshake needs both directions.
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := to.from.DialContext(ctx, "tcp", to.addr)
 			wantOp(t, err, "dial", context.DeadlineExceeded)
@@ -116,7 +116,7 @@ func TestResetEndsAHostsConnectionsAndListeners(t *testing.T) {
 		if got := p.net.Conns(); got != 1 {
 			t.Errorf("%d ends count as open; want the far one", got)
 		}
-		again := listen(t, p.a, "tcp", "127.0.0.1:80") // the process starts again
+		again := listen(t, p.a, "tcp", "127.0.0.1:80") // Listen again, as a restarted process would.
 		client, server := connect(t, p.a, again)
 		client.Close()
 		server.Close()
@@ -217,7 +217,7 @@ func TestExtraDelayOfOneWriteAlsoHoldsBackLaterWrites(t *testing.T) {
 		began := time.Now()
 		write(t, p.client, "one ")
 		write(t, p.client, "two ")
-		read(t, p.server, "one two ") // the second waits for the first, as in TCP
+		read(t, p.server, "one two ") // The second write is held back until the delayed first one arrives, as in TCP.
 		if took := time.Since(began); took != 210*time.Millisecond {
 			t.Errorf("the data arrived after %v, want 210ms", took)
 		}
@@ -264,7 +264,7 @@ func TestBreakResetsOnlyConnectionsBetweenTwoHosts(t *testing.T) {
 		}
 		write(t, other, "whole")
 		read(t, far, "whole")
-		again, err := p.a.DialContext(t.Context(), "tcp", "10.0.0.2:80") // the listener stays
+		again, err := p.a.DialContext(t.Context(), "tcp", "10.0.0.2:80") // A new dial succeeds, because Break leaves listeners open.
 		testkit.OK(t, err)
 		again.Close()
 		other.Close()

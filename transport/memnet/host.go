@@ -255,7 +255,7 @@ func (l *listener) shut() bool {
 	}
 	l.closed = true
 	l.remove()
-	l.host.net.wake() // dials that wait for room are refused now
+	l.host.net.wake() // Wake the dials that wait for space in the listener's queue, so that they are refused.
 	close(l.done)
 	return true
 }

@@ -171,7 +171,7 @@ func TestSetIPMovesAHostAndKeepsItsConnections(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = a.DialContext(ctx, "tcp", fixed.Addr().String())
-		wantOp(t, err, "dial", context.DeadlineExceeded) // nobody has that address now
+		wantOp(t, err, "dial", context.DeadlineExceeded) // No host has the old address now, so the dial times out.
 		if got, _ := a.LookupHost(t.Context(), "b"); len(got) != 1 || got[0] != "10.0.0.3" {
 			t.Errorf("LookupHost(b) = %v, want 10.0.0.3", got)
 		}

@@ -59,7 +59,7 @@ func (c *lazyConn) poll() error {
 	}
 	file := os.NewFile(uintptr(c.fd), "socket")
 	raw, err := pollerOf(file)
-	if err != nil { // Without the poller, a wait could never be interrupted.
+	if err != nil { // Close the connection, because without the poller a wait on it could never be interrupted.
 		c.closed.Store(true)
 		_ = file.Close()
 		return err

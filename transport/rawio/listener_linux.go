@@ -17,7 +17,7 @@ import (
 
 // listener accepts lazyConns.
 type listener struct {
-	file   *os.File // a net.Listener cannot be polled without accepting through it
+	file   *os.File // the listening socket; it is a file because a net.Listener cannot be polled without calling its Accept
 	raw    syscall.RawConn
 	addr   net.Addr
 	closed atomic.Bool

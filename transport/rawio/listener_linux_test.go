@@ -53,7 +53,8 @@ func watched(t *testing.T, fd int) bool {
 	files, err := os.ReadDir("/proc/self/fdinfo")
 	testkit.OK(t, err)
 	for _, f := range files {
-		info, _ := os.ReadFile("/proc/self/fdinfo/" + f.Name()) // The directory's own descriptor is already closed.
+		// The error is ignored, because the descriptor that listed the directory is already closed.
+		info, _ := os.ReadFile("/proc/self/fdinfo/" + f.Name())
 		for line := range strings.Lines(string(info)) {
 			if w := strings.Fields(line); len(w) > 1 && w[0] == "tfd:" && w[1] == strconv.Itoa(fd) {
 				return true

@@ -38,7 +38,7 @@ type Writer struct {
 
 	attempt func(fd uintptr) bool // made once, so that a Write allocates nothing
 	left    [2][]byte             // unwritten data; left[1] is empty whenever left[0] is
-	last    bool                  // see WriteLast
+	last    bool                  // WriteLast is in progress, so the data may share a packet with the FIN
 	vectors vectors
 	err     error
 }

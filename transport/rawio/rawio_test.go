@@ -62,7 +62,8 @@ func TestWriterDeliversToSocketsAndOtherConnections(t *testing.T) {
 				}
 			}
 			for _, p := range [][2]string{{"", ""}, {"", ", a"}, {" pa", ""}, {"ir, ", "and the last"}} {
-				head := append(make([]byte, 0, len(p[0])+3), p[0]...) // with spare capacity
+				// The spare capacity lets WriteBoth copy the start of the second part into head.
+				head := append(make([]byte, 0, len(p[0])+3), p[0]...)
 				if n, err := w.WriteBoth(head, []byte(p[1])); n != len(p[0])+len(p[1]) || err != nil {
 					t.Errorf("WriteBoth(%q) = %d, %v, want all of it written", p, n, err)
 				}

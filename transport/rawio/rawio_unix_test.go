@@ -73,7 +73,8 @@ func TestInterruptedWriteReturnsTheBytesWritten(t *testing.T) {
 		want error
 	}{
 		{"by a deadline", func(c *net.TCPConn) { _ = c.SetWriteDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded},
-		{"by Close", func(c *net.TCPConn) { go c.Close() }, net.ErrClosed}, // Close blocks until Write returns.
+		// Close needs its own goroutine, because it blocks until Write returns.
+		{"by Close", func(c *net.TCPConn) { go c.Close() }, net.ErrClosed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			here, there := pair(t)
@@ -227,7 +228,8 @@ func TestWaitingReadEndsWithDataEOFOrAnError(t *testing.T) {
 		{"the end", func(_, there *net.TCPConn) { there.Close() }, io.EOF},
 		{"a reset", func(_, there *net.TCPConn) { _ = there.SetLinger(0); there.Close() }, syscall.ECONNRESET},
 		{"until a deadline", func(here, _ *net.TCPConn) { _ = here.SetReadDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded},
-		{"until Close", func(here, _ *net.TCPConn) { go here.Close() }, net.ErrClosed}, // Close blocks until Read returns.
+		// Close needs its own goroutine, because it blocks until Read returns.
+		{"until Close", func(here, _ *net.TCPConn) { go here.Close() }, net.ErrClosed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			here, there := pair(t)
@@ -245,7 +247,7 @@ func TestWaitingReadEndsWithDataEOFOrAnError(t *testing.T) {
 // TestConnCarriesTLSInBothDirectionsAtOnce sends more than the socket takes, both ways at once.
 func TestConnCarriesTLSInBothDirectionsAtOnce(t *testing.T) {
 	srv := httptest.NewUnstartedServer(nil)
-	srv.StartTLS() // for its certificate
+	srv.StartTLS() // The server is started only to obtain its certificate.
 	defer srv.Close()
 	here, there := pair(t)
 	server := tls.Server(NewConn(here), srv.TLS.Clone())

@@ -113,7 +113,7 @@ func checkOwner(dir string, read func(string) (List, error)) error {
 	if err != nil || len(l.Public(AnyWrite)) == 0 {
 		return err
 	}
-	entries, err := os.ReadDir(dir) // An administrator created the directory, but anyone could add to it.
+	entries, err := os.ReadDir(dir) // The directory's owner is trusted, but anyone may add entries to it, so check their owners too.
 	for _, e := range entries {
 		if _, err := ownedList(filepath.Join(dir, e.Name()), read); err != nil {
 			return err

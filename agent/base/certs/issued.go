@@ -40,7 +40,7 @@ type Issued struct {
 type issuedCert struct {
 	cert   *tls.Certificate
 	renew  time.Time
-	signer []byte // result of Signer at the last attempt to issue
+	signer []byte // result of Signer at the last attempt to issue; if Signer returns another, Get issues a new certificate
 }
 
 func (h *issuedCert) isCurrent(now time.Time, signer []byte) bool {

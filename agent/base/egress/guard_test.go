@@ -38,7 +38,7 @@ func newFakeNetwork(t *testing.T, answers ...[]string) *fakeNetwork {
 	t.Helper()
 	n := memnet.New()
 	w := &fakeNetwork{Host: n.Host("agent", "10.0.0.1"), answers: answers}
-	t.Cleanup(w.open.Wait) // after the listeners are closed
+	t.Cleanup(w.open.Wait) // Registered first, so that it runs after the listeners are closed.
 	for _, ip := range []string{metadata, harmless} {
 		ln, err := n.Host(ip, ip).Listen(t.Context(), "tcp", ip+":80")
 		testkit.OK(t, err)

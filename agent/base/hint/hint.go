@@ -11,7 +11,7 @@ type Table struct {
 	Sudo                           string // the prefix of a privileged command
 	Privileged, Superuser          string // the endings of "run the command with ..." and of "run it as ..."
 	SetEnvF, ThenF                 string // set a variable for the next command; run a command if the previous one succeeded
-	Apostrophe                     string // how to write one between single quotes
+	Apostrophe                     string // how to write an apostrophe inside a single-quoted string
 	ProcessF, DiskF, Ports, Memory string
 	CheckClock, SetClock           string
 }

@@ -35,7 +35,7 @@ type pipeListener struct {
 	once sync.Once
 
 	mu   sync.Mutex         // held during Accept
-	next windows.Handle     // 0 after Close
+	next windows.Handle     // the pipe instance for the next client; 0 after Close
 	wait windows.Overlapped // not on the stack, which may move while the kernel writes to it
 }
 
@@ -103,7 +103,7 @@ func (l *pipeListener) connect() error {
 		return err
 	}
 	if first, _ := windows.WaitForMultipleObjects([]windows.Handle{event, l.stop}, false, windows.INFINITE); first != 0 {
-		_ = windows.CancelIoEx(l.next, &l.wait) // fails if a client has just connected
+		_ = windows.CancelIoEx(l.next, &l.wait) // This fails if a client has just connected, and the call below then succeeds.
 	}
 	if err = windows.GetOverlappedResult(l.next, &l.wait, new(uint32), true); errors.Is(err, windows.ERROR_OPERATION_ABORTED) {
 		return net.ErrClosed

@@ -56,12 +56,13 @@ func iterations(der []byte, depth int) (sum int64) {
 	for afterSalt := false; len(der) > 0 && depth < maxDepth; {
 		var v asn1.RawValue
 		var err error
-		if der, err = asn1.Unmarshal(der, &v); err != nil { // An octet string need not contain DER.
+		// The data may be the content of an octet string, which need not be DER, so an error only ends the search.
+		if der, err = asn1.Unmarshal(der, &v); err != nil {
 			break
 		}
 		var n int64
 		if afterSalt && v.Tag == asn1.TagInteger {
-			_, _ = asn1.Unmarshal(v.FullBytes, &n) // The decoder rejects a count that does not fit.
+			_, _ = asn1.Unmarshal(v.FullBytes, &n) // The error is ignored, because the PFX decoder later rejects a count that overflows.
 		} else if v.IsCompound || v.Tag == asn1.TagOctetString {
 			n = iterations(v.Bytes, depth+1)
 		}

@@ -88,7 +88,7 @@ func values(text string) []string {
 	next := 1
 	for _, found := range verb.FindAllStringSubmatch(text, -1) {
 		if found[2] == "" {
-			continue // %%
+			continue // %% is a literal percent sign and takes no argument.
 		}
 		if found[1] != "" {
 			next, _ = strconv.Atoi(found[1]) // the pattern matches only digits
@@ -258,7 +258,8 @@ func TestLanguageFollowsTheAcceptLanguageHeader(t *testing.T) {
 		if got := InLanguageOf(r, time.Now()); got.Language != want {
 			t.Errorf("InLanguageOf(%q) chose %s, want %s", accept, got.Language, want)
 		}
-		if got := Of(r, time.Now()); got.Language != "en" { // Of serves pages that may not be fully translated
+		// Of must choose English, because it serves pages that may not be fully translated.
+		if got := Of(r, time.Now()); got.Language != "en" {
 			t.Errorf("Of(%q) chose %s, want en", accept, got.Language)
 		}
 	}

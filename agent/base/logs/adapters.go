@@ -59,7 +59,7 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		switch v := args[i+1].(type) {
 		case hclog.Format:
 			continue
-		case fmt.Stringer: // such as Raft itself, which is {} as JSON
+		case fmt.Stringer: // Prefer the String method, because a value such as *raft.Raft would be logged as {} in JSON.
 			e = e.Stringer(key, v)
 		case error:
 			e = e.AnErr(key, v)
@@ -79,7 +79,7 @@ func (s *sink) level(level hclog.Level, msg string, args []any) (zerolog.Level, 
 	default:
 		return zerolog.InfoLevel, 0
 	}
-	if holds(args, s.quiet) { // The library cannot know that these errors are expected.
+	if holds(args, s.quiet) { // usher expects these errors, so log them only at debug level.
 		return zerolog.DebugLevel, 0
 	}
 	if level == hclog.Error && !network(args) {
@@ -177,7 +177,7 @@ func (d *Damper) See(kind string, now time.Time) (show bool, hidden uint64) {
 func network(args []any) bool {
 	for _, a := range args {
 		var ne net.Error
-		var codec interface{ Cause() error } // raft's decoder does not unwrap its errors
+		var codec interface{ Cause() error } // The errors of Raft's decoder expose their cause only through Cause, not Unwrap.
 		err, ok := a.(error)
 		if ok && (errors.As(err, &ne) || errors.As(err, &codec) && network([]any{codec.Cause()})) {
 			return true

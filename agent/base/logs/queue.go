@@ -37,7 +37,7 @@ type Queue struct {
 	to      io.Writer
 	drops   *Drops
 	missing atomic.Uint64 // lines dropped since Resumed was called
-	wake    chan struct{} // has room for one; closed by Close
+	wake    chan struct{} // tells run that lines are pending; it has capacity 1, and Close closes it
 	done    chan struct{}
 
 	mu      sync.Mutex

@@ -149,7 +149,7 @@ func (s Server) greet(conn net.Conn, u *url.URL, domain string) (*smtp.Client, e
 	}
 	if s.User != "" {
 		if err := c.Auth(&login{[]string{s.User, s.Password}}); err != nil {
-			text := err.Error() // Some servers quote the command, and so the password.
+			text := err.Error() // Remove the password from the error, because some servers quote the command that contained it.
 			for _, sent := range []string{"\x00" + s.User + "\x00" + s.Password, cmp.Or(s.Password, s.User)} {
 				text = strings.ReplaceAll(text, base64.StdEncoding.EncodeToString([]byte(sent)), "(secret)")
 			}
@@ -193,7 +193,7 @@ func (c limitedConn) Read(p []byte) (int, error) { return c.r.Read(p) }
 func domainOf(a *mail.Address) string { return a.Address[strings.LastIndexByte(a.Address, '@')+1:] }
 
 func compose(from, to *mail.Address, subject, body string) []byte {
-	// Mail programs would decode text that merely looks like an encoded word.
+	// Break up "=?" in the subject, because mail programs would decode the text after it as a MIME encoded word.
 	subject = mime.QEncoding.Encode("utf-8", strings.ReplaceAll(subject, "=?", "= ?"))
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "From: %s\r\nTo: %s\r\nSubject: %s\r\nDate: %s\r\nMessage-ID: <%s@%s>\r\n", from, to,

@@ -46,7 +46,8 @@ func decidable(b []byte) int {
 		return end
 	}
 	end = len(b) - 1
-	for end > len(b)-utf8.UTFMax && !utf8.RuneStart(b[end]) { // Half a character would make the line invalid.
+	// Cut at the start of a character, because half a character would make the line invalid UTF-8.
+	for end > len(b)-utf8.UTFMax && !utf8.RuneStart(b[end]) {
 		end--
 	}
 	return end

@@ -79,7 +79,7 @@ func (p *outputPipe) drain() {
 	case <-p.over:
 	case <-time.After(killWait):
 	}
-	_ = p.from.Close() // ends the copying
+	_ = p.from.Close() // Closing the pipe stops the goroutine that copies the output.
 	<-p.over
 }
 

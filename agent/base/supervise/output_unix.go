@@ -16,7 +16,7 @@ const maxPipeBytes = 1 << 20
 // uses no timer, which would drop output on a stalled machine.
 func (p *outputPipe) drain() {
 	defer p.from.Close()
-	_ = p.from.SetReadDeadline(time.Unix(1, 0)) // ends the copying
+	_ = p.from.SetReadDeadline(time.Unix(1, 0)) // A deadline in the past stops the goroutine that copies the output.
 	<-p.over
 	raw, err := p.from.SyscallConn()
 	if err != nil {
@@ -25,7 +25,7 @@ func (p *outputPipe) drain() {
 	_ = raw.Control(func(fd uintptr) {
 		buf := make([]byte, 32<<10)
 		for left := maxPipeBytes; left > 0; {
-			n, _ := syscall.Read(int(fd), buf) // the pipe is non-blocking
+			n, _ := syscall.Read(int(fd), buf) // The pipe is non-blocking, so this returns at once if it is empty.
 			if n <= 0 {
 				return
 			}

@@ -49,7 +49,7 @@ func TestOutputLeftInThePipeIsKeptWhenTheAgentStopsReading(t *testing.T) {
 	io.WriteString(p.to, "first, ")
 	<-out.entered
 	io.WriteString(p.to, "last")
-	p.from.SetReadDeadline(time.Unix(1, 0)) // the time for reading passes while the agent is stalled
+	p.from.SetReadDeadline(time.Unix(1, 0)) // Let the read deadline pass while the copying is still blocked, as on a stalled machine.
 	close(out.release)
 	p.drain()
 	if got := out.text.String(); got != "first, last" {

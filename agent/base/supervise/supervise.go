@@ -108,7 +108,7 @@ func awaitGone(g *group, limit time.Duration) bool {
 type outputPipe struct {
 	from, to *os.File // the pipe
 	out      io.Writer
-	progress chan struct{} // signals that output has arrived; coalescing
+	progress chan struct{} // signals that output has arrived, so that linger keeps waiting for more
 	over     chan struct{} // closed when the copying has ended
 }
 

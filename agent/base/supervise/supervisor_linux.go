@@ -37,7 +37,8 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 		Path: "/proc/self/exe", // the running version, even if an upgrade has replaced the file
 		Args: append([]string{supervisorName}, cmd.Args...),
 		Dir:  cmd.Dir, Env: cmd.Env, Stdout: cmd.Stdout, Stderr: reporter,
-		SysProcAttr: &syscall.SysProcAttr{Setpgid: true}, // signals from the terminal are for the agent
+		// Its own process group keeps the supervisor from receiving the terminal's signals, which are meant for the agent.
+		SysProcAttr: &syscall.SysProcAttr{Setpgid: true},
 	}
 	g := &group{cmd: s, report: report, gone: make(chan struct{})}
 	if g.orders, err = s.StdinPipe(); err == nil {
@@ -97,7 +98,7 @@ func init() {
 //	standard output  is passed to the program, for both of its streams
 //	standard error   one line when the program has ended: its error, or nothing
 func supervise(argv []string) {
-	// These signals are caught and dropped. If they were ignored, the program would inherit that.
+	// Catch and drop these signals instead of using signal.Ignore, because the program would inherit an ignored signal.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE)
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
@@ -134,7 +135,7 @@ func supervise(argv []string) {
 
 // startProgram starts the program in a process group of its own, and returns its process ID.
 func startProgram(argv []string) (int, error) {
-	defer os.Stdout.Close() // so that the pipe ends with the program's processes
+	defer os.Stdout.Close() // Close this copy of the output pipe, so that the agent reads EOF once the program's processes have exited.
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return 0, fmt.Errorf("become the parent of its orphans: %w", err)
 	}
@@ -217,7 +218,8 @@ func descendants() []*os.Process {
 		slices.Sort(children[parent.Pid])
 		for _, pid := range slices.Compact(children[parent.Pid]) {
 			p, _ := os.FindProcess(pid)
-			// The ID of the supervisor's own child cannot be reused before the supervisor reaps it.
+			// The ID may have been reused since /proc was read, so check that the process still has the same, living parent. The
+			// supervisor's own children need no check, because their IDs cannot be reused before it reaps them.
 			if now := parentOf(pid); parent == self || now == self.Pid ||
 				now == parent.Pid && !errors.Is(parent.Signal(syscall.Signal(0)), os.ErrProcessDone) {
 				found = append(found, p)

@@ -39,7 +39,8 @@ func E2E(t testing.TB, why string) {
 // Size returns full if the slow tier is selected, and quick otherwise. With it, one test covers its subject in the
 // default tier and repeats that with more seeds or larger inputs in the slow tier.
 func Size[T any](quick, full T) T {
-	// A mistyped variable is reported by Slow and E2E. Size also initializes flags, where there is no test to fail.
+	// The error for a mistyped variable is ignored, because Size also initializes flags, where there is no test to fail. Slow and E2E
+	// report it.
 	if ok, _ := selected(os.Getenv(Variable), slow); ok {
 		return full
 	}

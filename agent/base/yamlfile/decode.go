@@ -163,7 +163,8 @@ func fieldOf(fields []reflect.StructField, key string) (int, []string) {
 // 1.000.
 func parseInt(text string) (n int, next string, err error) {
 	s := strings.ReplaceAll(text, "_", "")
-	if ten, err := strconv.Atoi(s); err == nil { // 010 means ten in YAML 1.2, but eight in earlier versions.
+	// Reject a number such as 010, which means ten in YAML 1.2 but eight in earlier versions.
+	if ten, err := strconv.Atoi(s); err == nil {
 		eight, err := strconv.ParseInt(s, 8, 0)
 		if strings.HasPrefix(strings.TrimLeft(s, "+-"), "0") && err == nil && int(eight) != ten {
 			return 0, fmt.Sprintf("write %d or %d", ten, eight),

@@ -33,7 +33,9 @@ func countEntries(text string) (n int) {
 		case ':', ',', '[', '{', '?', '#':
 			n++
 		case '-':
-			if i+1 == len(text) || text[i+1] <= ' ' || text[i+1] >= utf8.RuneSelf { // Some line breaks are not ASCII.
+			// A dash starts a list item if white space follows it. Any non-ASCII byte counts as such, because some line breaks are not
+			// ASCII.
+			if i+1 == len(text) || text[i+1] <= ' ' || text[i+1] >= utf8.RuneSelf {
 				n++
 			}
 		}
@@ -49,7 +51,8 @@ func checkCost(text string, limit int) error {
 			Next: "check that it is the right file, or split it",
 		}
 	}
-	// The parser copies the prefix of a %TAG directive into each node that uses it, and compares all directives with each other.
+	// Reject %TAG directives as too expensive: the parser copies a directive's prefix into each node that uses it, and compares all
+	// directives with each other.
 	for at := 0; ; at++ {
 		i := strings.Index(text[at:], "%TAG")
 		if i < 0 {

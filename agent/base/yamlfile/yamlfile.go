@@ -98,7 +98,8 @@ func syntaxError(text string, fault error) *Error {
 		rest, what, _ = strings.Cut(rest, ": ")
 		reported, _ = strconv.Atoi(rest)
 	}
-	if countEntries(text)+strings.Count(text, "\n") > maxEntries { // The search would parse a large file twenty times.
+	// For a large file, accept the parser's line number, because the search below would parse the file about twenty times.
+	if countEntries(text)+strings.Count(text, "\n") > maxEntries {
 		return &Error{reported, what, checkSyntax}
 	}
 	lines := strings.SplitAfter(text, "\n")
@@ -202,7 +203,7 @@ func Pairs(n *yaml.Node) ([]Pair, error) {
 		if k.Kind != yaml.ScalarNode {
 			return nil, &Error{k.Line, "a key must be a plain word", `write "key: value" lines`}
 		}
-		if len(k.Value) > maxKeySize { // The key is repeated in the path of every value below it.
+		if len(k.Value) > maxKeySize { // Keys are limited because each one is repeated in the path of every value below it.
 			return nil, &Error{k.Line, fmt.Sprintf("this key is longer than %d bytes", maxKeySize), "use a shorter name"}
 		}
 		if first, twice := lines[k.Value]; twice {

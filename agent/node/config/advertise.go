@@ -112,9 +112,11 @@ func (s advertiseSpec) choose(ifaces []Interface, prev Previous) (netip.Addr, er
 	if slices.ContainsFunc(found, func(c candidate) bool { return c.addr == prev.Addr }) {
 		return prev.Addr, nil
 	}
-	// The machine may get its previous address back, unless the operator has chosen another network since.
+	// expected means that the previous address may still come back. That is the case unless the operator has chosen another network
+	// since.
 	expected := prev.Addr.IsValid() && (s.iface != "" || s.accepts(Interface{}, prev.Addr))
-	// Without a spec, a container bridge could be the only candidate while the real network is still coming up.
+	// If no interface or network is configured, ignore container bridges. One of them could be the only candidate while the real network
+	// is still coming up.
 	if expected && s.iface == "" && !s.network.IsValid() {
 		found = slices.DeleteFunc(found, candidate.isContainerBridge)
 	}
@@ -171,7 +173,7 @@ func parseAdvertise(spec string) (advertiseSpec, error) {
 		return s, fmt.Errorf("%q is not an address, interface or network: host names are not accepted, because their addresses may change",
 			truncate(host))
 	case err != nil:
-		s.iface = host // empty if the spec is empty
+		s.iface = host // The host is no IP address, so it names an interface. It is empty if the spec is.
 	case ip.IsUnspecified():
 		return s, fmt.Errorf("%s means all addresses: other nodes cannot connect to it", ip)
 	case ip.IsMulticast():

@@ -281,7 +281,7 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatalf("Load of the printed configuration: %v\nprinted:\n%s", err, &b)
 		}
-		// Masked passwords do not survive the round trip.
+		// Print masks the passwords in URLs, so the comparison is skipped if the text contains a URL.
 		if back, _, err := Merge(l2, Defaults(Facts{})); err != nil || !strings.Contains(string(text), "://") && !cmp.Equal(c, back) {
 			t.Fatalf("Merge of the printed configuration = %v, want the same configuration\nprinted:\n%s\n%s", err, &b, cmp.Diff(c, back))
 		}

@@ -13,7 +13,7 @@ func (c Config) Reloaded(wanted Config) (next Config, applied, pending []string)
 		switch texts := f.texts(wanted); {
 		case slices.Equal(texts, f.texts(c)):
 		case reloadable(f.Key, c, wanted):
-			_ = f.set(&next, texts) // cannot fail, because texts is its inverse
+			_ = f.set(&next, texts) // This cannot fail, because f.set accepts whatever f.texts returns.
 			applied = append(applied, f.Key)
 		default:
 			pending = append(pending, f.Key)
@@ -32,7 +32,8 @@ func reloadable(key string, running, wanted Config) bool {
 		return len(running.Door.TLSCerts) > 0 && len(wanted.Door.TLSCerts) > 0
 	case "api.tls_cert", "api.tls_key":
 		return running.API.TLSCert != "" && wanted.API.TLSCert != ""
-	case "engine.qlik_hook", "engine.logs": // these configure a listener and the log archive, not the engines
+	// Despite their prefix, these keys configure a listener and the log archive, which need a restart.
+	case "engine.qlik_hook", "engine.logs":
 		return false
 	}
 	return strings.HasPrefix(key, "engine.")

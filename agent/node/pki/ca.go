@@ -25,7 +25,7 @@ import (
 
 const (
 	caYears      = 20
-	backdate     = time.Hour // the clocks of joining machines may be slow
+	backdate     = time.Hour // certificates are valid from this long ago, because a joining machine's clock may be slow
 	caNamePrefix = "usher CA "
 
 	// MaxCSRBytes bounds a certificate request. One for a P-256 key takes about 250.

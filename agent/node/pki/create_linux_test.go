@@ -21,13 +21,13 @@ func TestRootCreatesFilesAsTheDirectorysOwner(t *testing.T) {
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip("built with cgo")
 	}
-	t.Cleanup(func() { // a root-owned directory switches the file owner back to root
+	t.Cleanup(func() { // Passing a directory that root owns makes later tests create files as root again.
 		if err := CreateAsOwner(own); err != nil {
 			t.Error(err)
 		}
 	})
 	testkit.OK(t, err)
-	made := make(chan error) // the change must apply to every thread
+	made := make(chan error) // Create the directory in another goroutine, because the change must apply to every thread.
 	go func() { made <- os.Mkdir(filepath.Join(theirs, "raft"), 0o700) }()
 	testkit.OK(t, <-made)
 	info, err := os.Stat(filepath.Join(theirs, "raft"))

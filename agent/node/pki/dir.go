@@ -76,7 +76,7 @@ func OpenDir(path string) (*Dir, error) {
 // restrictByList keeps new keys out of a Windows directory that ordinary users can access. An existing node still opens, because
 // earlier releases set no access control list; usher doctor reports it.
 func restrictByList(path string) error {
-	l, _ := acl.Read(path) // empty on other systems
+	l, _ := acl.Read(path) // On systems other than Windows, the access list is empty.
 	public := l.Public(acl.AnyAccess)
 	if len(public) == 0 {
 		return nil

@@ -88,7 +88,8 @@ func AnswerNoCluster(ctx context.Context, nw transport.Network, bind string) (*D
 // Enroll requests a join token from the node at addr, and returns its text.
 func Enroll(ctx context.Context, nw transport.Network, addr string, secret ClusterSecret, e Enrollment) (string, error) {
 	dial := func(ctx context.Context, addr string) (net.Conn, error) { return nw.DialContext(ctx, "tcp", addr) }
-	conn, err := dialServer(ctx, dial, addr, nil) // the node's proof authenticates the connection
+	// The certificate is not verified, because the node authenticates itself by proving that it has the cluster secret.
+	conn, err := dialServer(ctx, dial, addr, nil)
 	if err != nil {
 		if CheckDialBack(ctx, nw, addr, []byte(noClusterNonce)) == nil {
 			return "", ErrNoCluster

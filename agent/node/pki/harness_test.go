@@ -207,7 +207,7 @@ func testJoin(t *testing.T, test func(t *testing.T, l *joinTest)) {
 
 // containsSecret reports whether b contains the secret, raw or in a common encoding.
 func containsSecret(b, secret []byte) bool {
-	for skip := range 3 { // its base64 encoding depends on its offset
+	for skip := range 3 { // Try all three alignments, because the secret's base64 encoding depends on its offset in the data.
 		text := base64.RawStdEncoding.EncodeToString(append(make([]byte, skip), secret...))
 		text = text[(skip*8+5)/6 : len(text)-1]
 		url := strings.NewReplacer("+", "-", "/", "_").Replace(text)

@@ -322,7 +322,7 @@ func answerWith(ctx context.Context, nw transport.Network, bind string, nonce []
 				return
 			}
 			_ = c.SetDeadline(time.Now().Add(dialBackTimeout))
-			_, _ = io.WriteString(c, dialBackProof(d.Nonce)) // the dialing node reports any failure
+			_, _ = io.WriteString(c, dialBackProof(d.Nonce)) // The error is ignored, because the dialing node reports a missing proof.
 			c.Close()
 		}
 	})

@@ -58,7 +58,7 @@ func TestJoinAfterALostResponseReusesItsKey(t *testing.T) {
 			conn, err := whole(ctx, addr)
 			return &deafConn{Conn: conn, until: func() bool { return c.requests() > 0 }}, err
 		}
-		ctx, cancel := context.WithTimeout(l.ctx, 500*time.Millisecond) // before the second try
+		ctx, cancel := context.WithTimeout(l.ctx, 500*time.Millisecond) // The timeout ends this Join before it retries.
 		defer cancel()
 		if _, _, err := Join(ctx, cfg); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("first Join = %v, want DeadlineExceeded", err)

@@ -252,7 +252,8 @@ func CompareLicenses(
 		if cs.NegotiatedProtocol != string(transport.ProtoJoin) || len(cs.PeerCertificates) == 0 {
 			return ErrNotClusterPort
 		}
-		// The proof will authenticate the other side. Stop here if its certificate names our own cluster.
+		// The certificate is not verified here, because the license proof authenticates the other side later. Only stop if the
+		// certificate names our own cluster.
 		if id, err := transport.IdentityOf(cs.PeerCertificates[0]); err != nil || id.Cluster == l.Cluster {
 			return errors.Join(err, ErrOwnCluster)
 		}
@@ -368,7 +369,7 @@ func answerComparison(conn net.Conn, l *License, hello licenseHello) (Verdict, e
 	if verdict == LicenseProved {
 		answer.Proof = talk.mac(l.Key, answererProves)
 	}
-	// If the response is lost, the caller tries again.
+	// The verdict stands even if the response is lost. The other cluster then repeats the comparison.
 	return verdict, writeFrame(conn, answer)
 }
 

@@ -55,7 +55,8 @@ func (d *Day) Put(t time.Time, v Values) {
 
 // Fill copies the minutes that d lacks from another node's statistics.
 func (d *Day) Fill(f api.Figures) {
-	if f.Step.D() != time.Minute || f.From.Unix() < 0 || f.From.Year() > 4000 { // the other node's clock may be far off
+	// Ignore statistics with another step or an absurd date, which a node with a wrong clock may send.
+	if f.Step.D() != time.Minute || f.From.Unix() < 0 || f.From.Year() > 4000 {
 		return
 	}
 	d.mu.Lock()
@@ -82,7 +83,7 @@ func (d *Day) Figures(since, now time.Time, step time.Duration) api.Figures {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	end := minuteOf(now) // exclusive
-	for range 2 {        // the latest minute may not have been recorded yet
+	for range 2 {        // Leave out up to two minutes at the end that have not been recorded yet, so that they do not appear as gaps.
 		if int64(d.slots[(end-1)%minutes].minute) != end-1 {
 			end--
 		}

@@ -74,11 +74,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 // sample records which nodes are alive, and aggregates the previous minute once its reports have had time to arrive.
 func (k *Keeper) sample(now time.Time) {
 	nodes, minute := k.cfg.Peers(), minuteOf(now)
-	if members := k.cfg.Members(); len(members) > 0 { // the list is empty until there is state
+	if members := k.cfg.Members(); len(members) > 0 { // The list is empty until this node has received the replicated state.
 		k.Absences.Note(members, nodes, now)
 	}
 	if k.minute != minute {
-		if k.before = k.lowest; k.minute != minute-1 { // the agent has just started or was suspended
+		// If the agent has just started or was suspended, it has no samples of the previous minute, so that minute is not recorded.
+		if k.before = k.lowest; k.minute != minute-1 {
 			k.done = minute - 1
 		}
 		k.minute, k.lowest = minute, -1

@@ -32,7 +32,7 @@ type CookieKey struct {
 	Name   string
 	Made   fsm.Stamp
 	Born   uint64    // revision at which the key was created
-	At     fsm.Match // matches the row's current revision
+	At     fsm.Match // a condition that lets a command apply only if the key's row has not changed
 }
 
 // CookieKeys returns the metadata of the numbered keys in rows, sorted by number. All rows must have the same name prefix.

@@ -24,12 +24,13 @@ func (s *Server) behindBalancer(open *clientaddr.Counter, serve func(context.Con
 		}
 		h, err := proxyproto.Read(c)
 		if err != nil {
-			if !errors.Is(err, io.EOF) { // A balancer checks a port by connecting to it.
+			// EOF is not logged, because a balancer's health check may connect and close without sending anything.
+			if !errors.Is(err, io.EOF) {
 				s.warn("connection refused; have the balancer send a PROXY header, or remove --proxy-protocol-from", c.RemoteAddr(), err)
 			}
 			return
 		}
-		if h.Source.IsValid() { // Otherwise the connection's own addresses apply, as for a health check.
+		if h.Source.IsValid() { // A header without addresses, as in a health check, leaves the connection's own addresses in effect.
 			c = &balancedConn{c, h}
 		}
 		from := clientaddr.Key(addrOf(c.RemoteAddr()).Addr())

@@ -151,7 +151,8 @@ func (d *Dialer) keepSpare(ctx context.Context, l *link) {
 		failed := time.Now()
 		l.turn <- struct{}{}
 		d.mu.Lock()
-		recovered := l.heard.Sub(failed) >= redialEvery // another spare has reconnected while this one waited for its turn
+		// If another spare has reached the edge while this one waited for its turn, the outage is over, so this one redials at once.
+		recovered := l.heard.Sub(failed) >= redialEvery
 		d.mu.Unlock()
 		if !recovered {
 			_ = cadence.Sleep(ctx, redialEvery)

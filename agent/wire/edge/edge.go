@@ -42,7 +42,7 @@ const (
 
 	pingEvery   = time.Second
 	pingTimeout = 2 * time.Second
-	stepTimeout = 5 * time.Second // for a handshake, the next ping, a user's first byte, or finding a door
+	stepTimeout = 5 * time.Second // timeout for a handshake, the next ping, a user's first byte, or finding a door
 
 	minSecret = 32
 )
@@ -113,7 +113,7 @@ func proxyHeader(remote, local net.Addr) string {
 	source, destination := from.Addr(), to.Addr()
 	if source.Is4() && destination.Is4() {
 		family = "TCP4"
-	} else { // A balancer may report an IPv4 source with an IPv6 destination, or the reverse.
+	} else { // A balancer may report one IPv4 and one IPv6 address. The header has only one family, so write both as IPv6.
 		source, destination = netip.AddrFrom16(source.As16()), netip.AddrFrom16(destination.As16())
 	}
 	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, source, destination, from.Port(), to.Port())

@@ -301,7 +301,7 @@ func TestDoorsReconnectToEdgeAtLimitedRate(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.visit("").Close()
 		d := z.door(1, secret)
-		z.net.Break(d.host, z.host) // a firewall loses its table
+		z.net.Break(d.host, z.host) // Reset the door's connections to the edge, as a restarted firewall would.
 		z.visit("n1").Close()
 		time.Sleep(stepTimeout)
 		z.stop()
@@ -323,7 +323,7 @@ func TestWrongSecretIsRejectedByBothEnds(t *testing.T) {
 			z.Errorf("Err with a wrong secret = %v, want ErrWrongSecret", err)
 		}
 		z.visit("")
-		// The edge must not rely on the other end's check.
+		// These clients have a wrong key and skip their own check of the edge, so the edge itself must reject them.
 		for _, config := range []*tls.Config{must(tlsConfig(secret+"x", roleDoor, roleEdge)), must(tlsConfig(secret, roleEdge, roleEdge))} {
 			config.VerifyConnection = nil
 			if n, _ := tls.Client(z.dial(insideAddr), config).Read(make([]byte, 1)); n > 0 {
@@ -375,7 +375,7 @@ func TestEdgeLimitsConnectionsInTotalAndPerAddress(t *testing.T) {
 func TestAbandonedConnectionsAreReleased(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		d := z.door(1, secret)
-		_, stranger := z.dial(usersAddr), z.dial(insideAddr) // port scans
+		_, stranger := z.dial(usersAddr), z.dial(insideAddr) // Connect to both ports and send nothing, as a port scanner does.
 		if time.Sleep(stepTimeout + time.Second); d.last.Load() != nil || z.say(stranger) != "" {
 			z.Error("a silent connection reached the door or stayed open, want it closed at the edge")
 		}

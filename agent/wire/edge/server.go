@@ -81,7 +81,8 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	inside := clientaddr.Limits{All: maxHandshakes, PerAddr: maxHandshakes / 4}
 	s.running.Go(func() { fail(s.accept(run, s.Inside, &handshakes, inside, s.serveDoor)) })
 	limits, serveUser, redirect := s.Limits, s.serveUser, s.redirect
-	if len(s.Balancers) > 0 { // a balancer has many users, so the limit per address applies to the header's source
+	// All users share the balancer's address, so the limit per address is applied to the source in the PROXY header instead.
+	if len(s.Balancers) > 0 {
 		sources := new(clientaddr.Counter)
 		limits.PerAddr, serveUser, redirect = 0, s.behindBalancer(sources, serveUser), s.behindBalancer(sources, redirect)
 	}
@@ -107,7 +108,7 @@ func (s *Server) accept(
 			if errors.Is(err, net.ErrClosed) || cadence.Sleep(ctx, acceptPause) != nil {
 				return fmt.Errorf("accept connections: %w", err)
 			}
-			s.warn("cannot accept a connection", l.Addr(), err) // probably a temporary lack of descriptors
+			s.warn("cannot accept a connection", l.Addr(), err) // Descriptors have probably run out for a moment, so try again.
 			continue
 		}
 		from := clientaddr.Key(addrOf(c.RemoteAddr()).Addr())
@@ -140,7 +141,8 @@ func (s *Server) serveDoor(ctx context.Context, nc net.Conn) {
 		_ = nc.Close()
 		return
 	}
-	s.running.Go(func() { // Returning from serveDoor frees the connection's place in maxHandshakes.
+	// The pings run in a new goroutine, so that serveDoor returns and the connection stops counting toward maxHandshakes.
+	s.running.Go(func() {
 		for s.send(ctx, c, ping) {
 			offers := s.spares
 			if c.backup {
@@ -175,7 +177,8 @@ func (s *Server) send(ctx context.Context, c *spare, message string) bool {
 		return true
 	}
 	_ = c.NetConn().Close()
-	if errors.Is(err, os.ErrDeadlineExceeded) { // A door that shuts down closes its spares instead, and keeps its users.
+	// Only a timeout suggests that the door is lost. A door that shuts down closes its spares, and its users must stay connected.
+	if errors.Is(err, os.ErrDeadlineExceeded) {
 		s.running.Go(func() { s.loseIfSilent(ctx, addrOf(c.RemoteAddr()).Addr()) })
 	}
 	return false

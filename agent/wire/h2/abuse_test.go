@@ -93,7 +93,7 @@ func TestClientThatStopsReadingDelaysNoOther(t *testing.T) {
 			}
 		}
 		testkit.OK(u.t, other.WriteSettings())
-		if _, err := other.ReadFrame(); err != nil { // This is the client's last read.
+		if _, err := other.ReadFrame(); err != nil { // After this frame, the client stops reading.
 			t.Fatal(err)
 		}
 		synctest.Wait()

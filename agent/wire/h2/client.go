@@ -64,8 +64,8 @@ type client struct {
 	windowOpened sync.Cond          // signaled when a window opens, or a stream or the connection ends
 	streams      map[uint32]*Conn   // open streams; an entry is nil if only the client's END_STREAM is outstanding
 	idleConns    []*Conn            // Conns that wait for a request, most recently used last
-	last         uint32             // highest stream ID that the client has used
-	taken        uint32             // highest stream ID that was not ignored
+	last         uint32             // highest stream ID that the client has used; a frame for a higher one refers to an unopened stream
+	taken        uint32             // highest stream ID that was not ignored; a GOAWAY reports it to the client
 	ended        [maxStreams]uint32 // recently reset streams, whose frames may still arrive
 	endings      int
 	window       int    // send window
@@ -279,7 +279,8 @@ func (c *client) take(f frameHeader, p []byte) *fault {
 			return connectionFault(protocolError, "malformed GOAWAY")
 		}
 	}
-	return nil // After a GOAWAY the client closes when it is done. Unknown frames are ignored (RFC 9113 5.5).
+	// A client's GOAWAY needs no action, because the client closes the connection itself. Unknown frames are ignored (RFC 9113 5.5).
+	return nil
 }
 
 // checkPriority rejects a stream that depends on itself. Priorities are otherwise ignored (RFC 9113 5.3.2).
@@ -319,7 +320,8 @@ func (c *client) setAll(p []byte) *fault {
 	if c.first == first {
 		return nil
 	}
-	for _, x := range c.streams { // Do this once per frame, which may hold thousands of settings.
+	// Adjust the streams' windows once per frame, not per setting, because a frame may hold thousands of settings.
+	for _, x := range c.streams {
 		if x == nil {
 			continue
 		}
@@ -360,7 +362,8 @@ func (c *client) handlePing(f frameHeader, p []byte) *fault {
 		return connectionFault(frameSizeError, "PING has the wrong length")
 	case !f.has(flagAck):
 		c.sendControl(append(appendHeader(nil, 8, framePing, flagAck, 0), p...))
-	case string(p) == lastPing && c.backlog.pingSent.Load(): // the client has received everything; see backlog
+	// The acknowledgment of lastPing proves that the client has received all earlier data, so no backlog is left.
+	case string(p) == lastPing && c.backlog.pingSent.Load():
 		c.backlog.end()
 	}
 	return nil
@@ -382,12 +385,12 @@ func (c *client) handleWindowUpdate(f frameHeader, p []byte) *fault {
 		switch {
 		case !open && f.stream > c.last:
 			return connectionFault(protocolError, "WINDOW_UPDATE for a stream that was never opened")
-		case x == nil: // the client sent the update before it learned that the stream had ended
+		case x == nil: // The stream has ended, which the client did not know yet, so ignore the update.
 			return nil
 		}
 		window = &x.window
 	}
-	// Each tiny update makes the server send a frame (CVE-2019-9511).
+	// Tiny updates are rate-limited, because each one makes the server send a tiny frame (CVE-2019-9511).
 	if *window < smallOpening && n < smallOpening && !c.tinyUpdates.take(c.s.cfg.Now(), 0) {
 		return connectionFault(enhanceYourCalm, "too many tiny window updates")
 	}
@@ -425,7 +428,8 @@ func (c *client) sweep(now time.Time) {
 	if !busy && now.Sub(c.idle) > time.Duration(c.idleLimit.Load()) && c.leaving == staying {
 		c.leaving = announced
 	}
-	done := c.leaving == left && !busy && len(c.writeToken) == 0 // The last response may still be being written.
+	// While the write token is held, the last response may still be being written, so the shutdown is not done.
+	done := c.leaving == left && !busy && len(c.writeToken) == 0
 	if c.leaving == announced {
 		c.leaving = left
 		send = appendGoAway(send, c.taken, noError)
@@ -435,8 +439,8 @@ func (c *client) sweep(now time.Time) {
 	switch pingSent := c.pinged.Load(); {
 	case done && reading: // the client's acknowledgment of lastPing will show when it is safe to close
 		send = c.backlog.appendLastPing(send)
-	case reading: // A ping would queue behind the unread data.
-		// The shutdown is complete, or the client has not responded to a ping in time.
+	case reading: // The client is still reading. A ping would queue behind that data, so none is sent.
+		// Disconnect if the shutdown is complete, or if the client has not responded to a ping in time.
 	case done, pingSent > c.lastFrameAt.Load() && now.Unix()-pingSent > int64((pingTime+time.Duration(c.extraTime.Load()))/time.Second):
 		c.s.spawn(c.cut)
 		return

@@ -42,7 +42,7 @@ type Conn struct {
 
 	assigned    bool // a request is waiting for NextRequest
 	admitted    bool // see Admit
-	touched     bool // part of the request was read, so it may have been acted on
+	touched     bool // part of the request was read, so Close must not tell the client that a retry is safe
 	clientEnded bool // the client has ended the stream
 	sent        bool // the server has ended the stream
 	stalled     bool // the client has not opened its window in time
@@ -112,7 +112,7 @@ func (x *Conn) NextRequest() bool {
 	// Wait out the delay that Config.Delay has asked for.
 	for x.assigned = false; x.begins.IsSet() && !x.begins.Passed(c.s.cfg.Now); x.readable.Wait() {
 		if x.gone || x.closed {
-			return false // It was canceled during the delay, before any work was done.
+			return false // The request was canceled during the delay, so it is never served.
 		}
 	}
 	x.response.begin(x.stream, x.bodiless, x.connect)
@@ -196,9 +196,11 @@ func (x *Conn) openWindows() {
 	if x.received == 0 {
 		return
 	}
-	free := x.received - (len(x.in) - x.at) // Chunk framing makes this slightly too low.
+	// The buffer also holds chunk framing, so this slightly underestimates the bytes that were read.
+	free := x.received - (len(x.in) - x.at)
 	x.freeUpTo(free)
-	if n := free - x.opened; n >= streamWindow/4 && !x.clientEnded && !x.gone { // in large steps, to save frames
+	// Reopen the stream's window only in large steps, so that fewer WINDOW_UPDATE frames are sent.
+	if n := free - x.opened; n >= streamWindow/4 && !x.clientEnded && !x.gone {
 		x.opened = free
 		x.c.pending = appendWindowUpdate(x.c.pending, x.stream, n)
 	}
@@ -295,7 +297,7 @@ func (x *Conn) Close() error {
 	}
 	c.free(x.received - x.freed)
 	c.window += x.charged
-	x.in, x.at, x.head = nil, 0, 0 // Another goroutine may still call Read.
+	x.in, x.at, x.head = nil, 0, 0 // Reset the offsets with the buffer, because another goroutine may still call Read.
 	x.stream, x.received, x.freed, x.charged = 0, 0, 0, 0
 	x.readable.Broadcast()
 	c.windowOpened.Broadcast()

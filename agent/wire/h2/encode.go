@@ -31,7 +31,7 @@ func appendStatusField(dst []byte, status int) []byte {
 	case 500:
 		return append(dst, 0x8e)
 	}
-	return strconv.AppendInt(append(dst, 0x08, 3), int64(status), 10) // three digits
+	return strconv.AppendInt(append(dst, 0x08, 3), int64(status), 10) // 0x08 names :status, and 3 is the length of its value.
 }
 
 // appendUnavailable ends an interrupted gRPC response with the status UNAVAILABLE, after which many clients retry automatically.

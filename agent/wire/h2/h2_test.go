@@ -473,7 +473,7 @@ func TestCanceledResponseReturnsItsUnusedWindow(t *testing.T) {
 		synctest.Wait()
 		resume := u.pause()
 		u.head(1, true)
-		synctest.Wait() // the first frames are being written
+		synctest.Wait() // Wait until the server is blocked writing the response to the paused client.
 		testkit.OK(u.t, u.frames.WriteRSTStream(1, http2.ErrCodeCancel))
 		synctest.Wait()
 		resume()
@@ -564,7 +564,7 @@ func TestStalledUploadsDoNotExhaustConnectionWindow(t *testing.T) {
 		piece, sent := make([]byte, 16<<10), 0
 		for stream := uint32(1); stream <= 7; stream += 2 {
 			u.head(stream, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /stalls")
-			for range 14 { // The stream's window holds 16 pieces, and the connection's 64.
+			for range 14 { // 14 pieces fit the stream's window of 16, and the four streams fill most of the connection's 64.
 				testkit.OK(u.t, u.frames.WriteData(stream, false, piece))
 				sent += len(piece)
 			}
@@ -605,7 +605,7 @@ func TestCancellationAfterResponseFreesTheStream(t *testing.T) {
 			resume := u.pause()
 			testkit.OK(u.t, u.frames.WritePing(false, [8]byte{})) // The paused client reads only the reply to this ping.
 			u.head(2*i+1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 0")
-			synctest.Wait() // The response is being written.
+			synctest.Wait() // Wait until the server is blocked writing the response to the paused client.
 			testkit.OK(u.t, u.frames.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
 			synctest.Wait()
 			resume()

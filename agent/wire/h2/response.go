@@ -137,7 +137,8 @@ func (x *Conn) writeHead() error {
 		a.stage, a.chunked = inBody, framing.Kind == http1.Chunked
 		kind, _ := r.Get("content-type")
 		a.isGRPC = status == 200 && bytes.HasPrefix(kind, []byte("application/grpc")) &&
-			!bytes.HasPrefix(kind, []byte("application/grpc-web")) // gRPC-Web clients cannot see trailers.
+			// gRPC-Web is excluded, because its clients cannot read a status from trailers.
+			!bytes.HasPrefix(kind, []byte("application/grpc-web"))
 	}
 	begin := len(a.out)
 	a.out = appendStatusField(append(appendHeader(a.out, 0, frameHeaders, flags, 0), noTable), status)
@@ -207,7 +208,8 @@ func (x *Conn) writeData(p []byte, last bool) error {
 		if err != nil {
 			return err
 		}
-		if n == 0 || len(a.out)+n > flushSize { // the client can reopen its window only after it has received the buffered frames
+		// Flush if the buffer is full, or if the window is used up: the client reopens it only after it has received the buffered frames.
+		if n == 0 || len(a.out)+n > flushSize {
 			if err := x.flush(); err != nil {
 				return err
 			}

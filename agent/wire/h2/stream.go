@@ -37,7 +37,8 @@ func (c *client) handleContinuation(f frameHeader, p []byte) *fault {
 	switch c.pieces++; {
 	case c.pieces == 1: // no HEADERS frame has begun a block
 		return connectionFault(protocolError, "unexpected CONTINUATION frame")
-	case len(c.block) > decodedHeads*c.s.cfg.MaxHead || c.pieces > maxPieces: // CVE-2024-27316
+	// An endless header block could exhaust memory and CPU time (CVE-2024-27316), so its size and its number of frames are limited.
+	case len(c.block) > decodedHeads*c.s.cfg.MaxHead || c.pieces > maxPieces:
 		return connectionFault(enhanceYourCalm, "header block is too large")
 	case !f.has(flagEndHeaders):
 		return nil
@@ -84,7 +85,7 @@ func (c *client) handleTrailers(f frameHeader) *fault {
 		return streamFault(f.stream, streamClosed, "HEADERS after the end of the request")
 	case !f.has(flagEndStream) || c.head.problem != "":
 		return streamFault(f.stream, protocolError, "malformed trailers")
-	case x == nil: // the response is complete, and only the end of the request was outstanding
+	case x == nil: // The response is already complete, so discard the trailers and free the stream.
 		c.forget(f.stream)
 		return nil
 	}
@@ -123,7 +124,7 @@ func (c *client) begin(stream uint32, ended bool) *fault {
 		return nil
 	}
 	if x.by = c.s.cfg.Start(x); x.by == nil {
-		_ = x.Close() // it may be closed already
+		_ = x.Close() // Closing twice is harmless if Start has already closed the Conn.
 	}
 	return nil
 }
@@ -132,7 +133,7 @@ func (c *client) handleData(f frameHeader, p []byte) *fault {
 	if f.stream == 0 {
 		return connectionFault(protocolError, "DATA on stream 0")
 	}
-	whole := len(p) // padding counts, too (RFC 9113 6.9.1)
+	whole := len(p) // Padding also counts toward the flow-control windows (RFC 9113 6.9.1).
 	p, bad := unpad(f, p)
 	if bad != nil {
 		return bad
@@ -145,7 +146,7 @@ func (c *client) handleData(f frameHeader, p []byte) *fault {
 		return connectionFault(flowControlError, "DATA exceeds the connection's window")
 	case !open && f.stream > c.last:
 		return connectionFault(protocolError, "DATA on a stream that was never opened")
-	case x == nil: // nothing will read this data, but it has used up the connection's window
+	case x == nil: // Nothing will read this data, so return its share of the connection's window at once.
 		c.free(whole)
 		switch {
 		case !open && c.ignoresStream(f.stream):

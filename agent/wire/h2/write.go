@@ -37,7 +37,7 @@ func (c *client) sendControl(frames []byte) {
 	tooMany := len(c.controlQueue.frames) > maxControlBytes
 	c.controlQueue.mu.Unlock()
 	if tooMany {
-		_ = c.nc.Close() // The client keeps provoking replies without reading them.
+		_ = c.nc.Close() // Disconnect a client that keeps provoking replies without reading them.
 		return
 	}
 	c.flushControl()
@@ -49,7 +49,7 @@ func (c *client) flushControl() {
 	for c.controlQueue.any() {
 		select {
 		case c.writeToken <- struct{}{}:
-			_ = c.put(c.controlQueue.take()) // The read loop notices a broken connection.
+			_ = c.put(c.controlQueue.take()) // The error is ignored, because the read loop notices a broken connection.
 			<-c.writeToken
 		default:
 			return

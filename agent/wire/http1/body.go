@@ -11,7 +11,7 @@ type Body struct {
 	left           int64 // bytes remaining in a sized body or in the current chunk
 	consumed       int64 // bytes that Next has consumed
 	digits         int   // digits of the chunk size that were read so far
-	extensionBytes int   // bytes of chunk extensions in excess of the data
+	extensionBytes int   // bytes of chunk extensions that no data has offset yet; maxExtensionBytes limits them
 	limits         Limits
 
 	trailer Fields
@@ -55,7 +55,7 @@ func (b *Body) Done() bool { return b.kind == NoBody }
 // call Advance.
 func (b *Body) Remaining() int64 {
 	if b.kind == Chunked && b.state != chunkData {
-		return 0 // In this state, left holds a partly parsed chunk size.
+		return 0 // Outside a chunk's data, left may hold a partly parsed size, which is no count of bytes.
 	}
 	return b.left
 }
@@ -92,7 +92,7 @@ type Kind uint8
 
 // The ways in which a body can be delimited.
 const (
-	NoBody     Kind = iota // there is none
+	NoBody     Kind = iota // the message has no body
 	Sized                  // a known length
 	Chunked                // chunks and a trailer section
 	UntilClose             // until the connection ends; responses only

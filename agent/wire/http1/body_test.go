@@ -52,7 +52,7 @@ func decodeAll(t testing.TB, f Framing, in string) (decoded, error) {
 	want, err := decode(t, f, in, len(in)+1)
 	for _, step := range []int{1, 2, 3, 7} {
 		got, err2 := decode(t, f, in, step)
-		if err != nil { // How much is decoded before an error depends on how the input is split.
+		if err != nil { // The data decoded before an error depends on how the input is split, so it is not compared.
 			want.Data, got.Data = "", ""
 		}
 		if diff := cmp.Diff(want, got) + cmp.Diff(asError(t, err), asError(t, err2)); diff != "" {

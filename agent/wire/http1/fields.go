@@ -7,7 +7,7 @@ import "math"
 type Fields struct {
 	buf   []byte
 	spans []span
-	named bool // the Connection header lists other headers
+	named bool // the Connection header lists other headers, so HopByHop must search that list
 }
 
 // span is the position of a field: the name from name to colon, the value from value to end.

@@ -102,7 +102,7 @@ func theirView(in []byte, whole bool) (v requestView, err error) {
 		Method: q.Method, URI: q.RequestURI, Host: q.Host, Minor: q.ProtoMinor, Length: q.ContentLength, Close: q.Close, Header: q.Header,
 	}
 	if q.URL.Scheme != "" {
-		if v.URI = q.URL.RawPath; v.URI == "" { // the path as it was sent, where that matters
+		if v.URI = q.URL.RawPath; v.URI == "" { // RawPath is set only if the path was sent in another encoding than the default one.
 			v.URI = q.URL.EscapedPath()
 		}
 		if v.URI == "" {
@@ -112,7 +112,7 @@ func theirView(in []byte, whole bool) (v requestView, err error) {
 			v.URI += "?" + q.URL.RawQuery
 		}
 	}
-	if len(q.TransferEncoding) > 0 { // net/http removes this header.
+	if len(q.TransferEncoding) > 0 { // net/http removes this header, so restore it for the comparison.
 		v.Header["Transfer-Encoding"] = headerOf(in, "transfer-encoding")
 	}
 	for _, name := range []string{"Host", "Trailer"} {
@@ -121,7 +121,7 @@ func theirView(in []byte, whole bool) (v requestView, err error) {
 		}
 	}
 	if c := headerOf(in, "cache-control"); c == nil {
-		delete(v.Header, "Cache-Control") // net/http derives this from Pragma.
+		delete(v.Header, "Cache-Control") // The request has no such header, but net/http may have derived one from Pragma.
 	}
 	if !whole {
 		return v, nil
@@ -171,7 +171,8 @@ func FuzzResponse(f *testing.F) {
 			return
 		}
 		known := slices.Clone(in)
-		for i, c := range known[:n] { // Unlike net/http, browsers, nginx and this package accept control characters in values.
+		// This package accepts control characters in values, as browsers and nginx do. net/http does not, so replace them in its input.
+		for i, c := range known[:n] {
 			if c < ' ' && c != '\t' && c != '\r' && c != '\n' || c == 0x7f {
 				known[i] = '.'
 			}
@@ -189,7 +190,8 @@ func FuzzResponse(f *testing.F) {
 		switch {
 		case p.StatusCode != a.Status || p.ProtoMinor != int(a.Minor):
 			t.Errorf("%q: net/http read status %d in HTTP/1.%d, want %d in HTTP/1.%d", in, p.StatusCode, p.ProtoMinor, a.Status, a.Minor)
-		case a.Framing.Kind == Chunked && a.Minor == 0: // net/http does not decode chunks in HTTP/1.0: see doc.go.
+		// net/http does not decode chunks in HTTP/1.0 (see doc.go), so the bodies are not compared.
+		case a.Framing.Kind == Chunked && a.Minor == 0:
 		case err == nil && (err2 != nil || string(theirs) != body):
 			t.Errorf("%q: net/http read %q, %v; want %q as in http1", in, theirs, err2, body)
 		case a.KeepAlive && a.Framing.Kind != UntilClose && p.Close:

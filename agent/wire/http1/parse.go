@@ -198,7 +198,7 @@ func newError(status, at int, reason string) *Error {
 }
 
 const (
-	maxMethod = 32        // RFC 9112 3: longer than any that is implemented
+	maxMethod = 32        // bytes; no implemented method is longer (RFC 9112 3)
 	maxHead   = 1<<16 - 1 // offsets into a head are 16 bits wide
 	maxFields = 1 << 10
 )
@@ -206,10 +206,10 @@ const (
 // Limits bound the memory that a peer can use. Zero or less means the default; a value above
 // the maximum means the maximum.
 type Limits struct {
-	Head    int // bytes of a head including the empty line at its end; 32 KiB, at most 64 KiB - 1
-	Fields  int // field lines of a head or of a trailer section; 100, at most 1024
-	Target  int // bytes of a request target; 8 KiB
-	Trailer int // bytes of a trailer section; 4 KiB, at most 64 KiB - 1
+	Head    int // bytes of a head including the empty line at its end; the default is 32 KiB, the maximum 64 KiB - 1
+	Fields  int // field lines of a head or of a trailer section; the default is 100, the maximum 1024
+	Target  int // bytes of a request target; the default is 8 KiB
+	Trailer int // bytes of a trailer section; the default is 4 KiB, the maximum 64 KiB - 1
 }
 
 // withDefaults returns l with defaults and maxima applied.

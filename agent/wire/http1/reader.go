@@ -30,7 +30,7 @@ type Reader struct {
 	base, head  int    // the head is b.buf[base:head]
 	inHead      bool   // a head is partly read
 	reading     bool   // b.body is in use
-	full        bool   // the last read filled the buffer: there may be more
+	full        bool   // the last read filled the buffer, so ReadAvailable may find more data
 	expectLarge bool   // use a large buffer for the next message, because the last one was large
 	pendingErr  error  // kept from ReadAvailable for the next read, because the system reports a reset only once
 	first       [1]byte
@@ -207,7 +207,7 @@ func (r *Reader) fill() error {
 	r.end += n
 	r.full = r.end == len(r.b.buf)
 	if n > 0 {
-		return nil // The next read repeats any error.
+		return nil // An error that came with the data can be dropped, because the next read repeats it.
 	}
 	if err == nil {
 		err = io.ErrNoProgress
@@ -316,7 +316,7 @@ func (r *Reader) makeBodyRoom() {
 	switch {
 	case r.start == r.end: // everything has been returned, so start again after the head
 		r.start, r.end = r.head, r.head
-	case r.end < len(r.b.buf): // there is still space
+	case r.end < len(r.b.buf): // The buffer still has space at its end, so nothing needs to move.
 	case r.start > r.head: // move the unread bytes forward, because a trailer section must be contiguous
 		r.end = r.head + copy(r.b.buf[r.head:], r.b.buf[r.start:r.end])
 		r.start = r.head

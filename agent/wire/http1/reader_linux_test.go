@@ -221,7 +221,7 @@ func TestWaitYieldsToWriterBeforeFirstRead(t *testing.T) {
 			inTime++
 		}
 	}
-	if inTime < rounds/4 { // the scheduler may choose otherwise now and then
+	if inTime < rounds/4 { // The threshold is low, because Go's scheduler does not always run the writer when the reader yields.
 		t.Errorf("%d of %d messages had arrived at the first read, want at least a quarter", inTime, rounds)
 	}
 }

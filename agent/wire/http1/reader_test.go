@@ -230,7 +230,7 @@ func TestBytesAfterUpgradeStayBuffered(t *testing.T) {
 }
 
 func TestBodyCanBeReadDirectlyFromConnection(t *testing.T) {
-	// The first byte comes alone, so the second read ends after "abc".
+	// The Reader reads the first byte alone. Its second read, of len(head)+2 bytes, therefore ends right after "abc".
 	const head = post + "Content-Length: 10\r\n\r\n"
 	s := &scriptedConn{in: head + "abc" + "defghij" + get + "\r\n", step: len(head) + 2}
 	r := NewReader(s, NewBuffers(Limits{}))

@@ -245,7 +245,8 @@ func (r *Request) target(b []byte, longest int) (more bool, err error) {
 // splitTarget splits a complete target. The version has been checked before.
 func (r *Request) splitTarget(b []byte, start, end int) error {
 	path := start
-	if b[start] == '*' && end == start+1 && string(r.start.method.in(b)) == "OPTIONS" { // RFC 9112 3.2.4
+	// "OPTIONS *" addresses the whole server, so there is no path or query to split (RFC 9112 3.2.4).
+	if b[start] == '*' && end == start+1 && string(r.start.method.in(b)) == "OPTIONS" {
 		r.start.query = newRange(end, end)
 		return nil
 	}
@@ -339,7 +340,7 @@ func (r *Request) checkHost(c *controlFields) error {
 	if !validHost(h) {
 		return malformed(r.offset(c.host), "Host is not a host with an optional port")
 	}
-	if r.start.absolute && !bytes.EqualFold(h, r.start.authority.in(r.buf)) { // h is ASCII
+	if r.start.absolute && !bytes.EqualFold(h, r.start.authority.in(r.buf)) { // Unicode case folding is safe here, because h is ASCII.
 		return malformed(int(r.start.authority.start), "the target's host differs from Host")
 	}
 	s := r.spans[c.host]
@@ -371,10 +372,10 @@ func isHostByte(c byte) bool {
 }
 
 func validIPv6(h []byte) bool {
-	if bytes.IndexByte(h, '%') >= 0 { // a zone, which ParseAddr would accept
+	if bytes.IndexByte(h, '%') >= 0 { // Reject an IPv6 zone such as %eth0 here, because ParseAddr would accept it.
 		return false
 	}
-	a, err := netip.ParseAddr(string(h)) // allocates, and is rare
+	a, err := netip.ParseAddr(string(h)) // This allocates, which is acceptable because IPv6 hosts are rare.
 	return err == nil && a.Is6()
 }
 

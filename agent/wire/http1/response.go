@@ -74,7 +74,7 @@ func (r *Response) interpretFields() error {
 		return err
 	}
 	switch {
-	case r.Chunked: // it overrides any length (RFC 9112 6.3)
+	case r.Chunked: // Chunked encoding overrides any Content-Length (RFC 9112 6.3).
 		r.ContentLength = -1
 	case c.lengthsDiffer:
 		return malformed(r.offset(c.length), "Content-Lengths differ")

@@ -24,8 +24,8 @@ import (
 
 // Limits of a header, in bytes.
 const (
-	MaxLine  = 107     // of version 1, with its CR LF (2.1)
-	MaxBlock = 4 << 10 // of version 2, after the first 16 bytes; an arbitrary choice
+	MaxLine  = 107     // maximum bytes of a version 1 header, including its CR LF (section 2.1)
+	MaxBlock = 4 << 10 // maximum bytes of a version 2 header after its first 16; the value is arbitrary
 )
 
 // Header is the information that a proxy sends about a connection.
@@ -74,7 +74,7 @@ func Read(r io.Reader) (Header, error) {
 		n, err := r.Read(buf[at : at+missing])
 		buf = buf[:at+n]
 		switch {
-		case n > 0: // The next read repeats any error.
+		case n > 0: // An error that came with the data can be dropped, because the next read repeats it.
 		case err == nil:
 			return Header{}, fmt.Errorf("read PROXY protocol header: %w", io.ErrNoProgress)
 		case !errors.Is(err, io.EOF):

@@ -75,7 +75,7 @@ func unknown(b, line []byte, whole bool) (h Header, missing int, err error) {
 	case len(line) < len(b): // the CR has arrived, so only the LF is missing
 		return Header{}, 1, nil
 	}
-	return Header{}, 2, nil // An overlong line is detected after the next read.
+	return Header{}, 2, nil // At least the CR and the LF are missing. An overlong line is detected after the next read.
 }
 
 // missing returns the minimum number of bytes still to come: the rest of the current field, the shortest form of the later fields,

@@ -99,7 +99,7 @@ func addresses(f byte, b []byte) Header {
 		size = 4
 	case tcp6, udp6:
 		size = 16
-	default: // Unix socket paths on the proxy's machine
+	default: // The addresses are Unix socket paths on the proxy's machine, so there is no IP address to return.
 		return Header{}
 	}
 	source, _ := netip.AddrFromSlice(b[:size]) // cannot fail, because size is 4 or 16

@@ -27,7 +27,7 @@ type body struct {
 	done   atomic.Bool // the whole body has been read from the connection
 	timed  atomic.Bool // a read deadline is set
 
-	completing sync.Mutex // keeps a deadline that another goroutine sets from outliving the body
+	completing sync.Mutex // held while the body completes or a read deadline is set, so that no deadline outlives the body
 }
 
 // Read implements io.Reader. It returns an *http1.Error for invalid framing.
@@ -64,7 +64,8 @@ const minDirectRead = 16 << 10
 // error.
 func (b *body) direct(p []byte) (int, error) {
 	r := b.c.reader
-	if b.early != nil || len(p) < minDirectRead || r.Chunked() { // After an early read, watchClient may be using the reader.
+	// If the body was read before Handle (b.early), watchClient may be using the connection's reader, so direct must not.
+	if b.early != nil || len(p) < minDirectRead || r.Chunked() {
 		return 0, nil
 	}
 	left := r.Remaining()
@@ -155,7 +156,7 @@ func (b *body) complete() {
 // resetDeadline clears the read deadline, which applies only to this body.
 func (b *body) resetDeadline() {
 	if b.timed.Swap(false) {
-		_ = b.c.nc.SetReadDeadline(time.Time{}) // The next read detects a broken connection.
+		_ = b.c.nc.SetReadDeadline(time.Time{}) // The error is ignored, because the next read detects a broken connection.
 	}
 }
 

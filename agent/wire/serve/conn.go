@@ -44,10 +44,10 @@ type Conn struct {
 	attached   bool       // the value that the attached bit gets at the next change of state
 
 	keep   bool // another request may follow
-	final  bool // the request has no body and the client will send no further request
+	final  bool // the request has no body and is the client's last, so WriteEnd may send the FIN with the response
 	taken  bool // Hijack has taken over the connection
-	linger bool // the client may still be sending
-	busy   bool // a request has begun, and has not left the connection ready for another one
+	linger bool // the client may still be sending, so its input must be drained before the close
+	busy   bool // a request has begun and has not left the connection ready for another one, so no Farewell may be sent
 	early  []byte
 }
 
@@ -156,7 +156,8 @@ func (c *Conn) run() {
 	for ok := c.enter(idle, c.idleTicks); ok && !c.s.isClosing(); {
 		ok = c.next()
 	}
-	if c.s.Farewell != "" && !c.busy && c.s.isClosing() { // only between requests; see Server.Farewell
+	// Farewell is sent only between requests, because it tells the client that its request was not processed.
+	if c.s.Farewell != "" && !c.busy && c.s.isClosing() {
 		_ = c.nc.SetWriteDeadline(c.s.cfg.Now().Add(lingerTime))
 		_, err := c.Write([]byte(c.s.Farewell))
 		c.linger, c.over = true, err != nil
@@ -176,7 +177,7 @@ func (c *Conn) remoteAddr() string {
 // leave stops tracking a connection that was hijacked, or that Config.Begin has taken over.
 func (c *Conn) leave() {
 	c.taken = true
-	c.state.Store(packState(ended, 0, 0)) // The sweep must no longer touch it.
+	c.state.Store(packState(ended, 0, 0)) // The server's sweep skips ended connections, so no timeout applies any more.
 	c.s.ended(c)
 }
 
@@ -184,7 +185,8 @@ func (c *Conn) end() {
 	if c.taken {
 		return
 	}
-	if (c.linger || len(c.reader.Buffered()) > 0) && !c.over { // unread input would turn the close into a reset
+	// Discard unread input first. It would turn the close into a reset, which can destroy the last response.
+	if (c.linger || len(c.reader.Buffered()) > 0) && !c.over {
 		c.drain()
 	}
 	_ = c.nc.Close() // There is no one to report an error to.
@@ -221,7 +223,8 @@ func (c *Conn) next() bool {
 		return false
 	}
 	c.endRequest()
-	c.linger = c.linger || wantsKeepAlive && !c.keep // The client may already have sent another request.
+	// A client that expected keep-alive may already have sent another request, which must be drained before the close.
+	c.linger = c.linger || wantsKeepAlive && !c.keep
 	c.busy = !c.keep || c.over
 	return !c.busy
 }
@@ -233,7 +236,7 @@ func (c *Conn) malformed(err error) {
 	case errors.As(err, &bad):
 	case errors.Is(err, os.ErrDeadlineExceeded) && len(c.reader.Buffered()) > 0:
 		bad = &http1.Error{Status: 408, Reason: "the request headers did not arrive in time"}
-	default: // the client has gone, or was merely idle
+	default: // The client has disconnected or was merely idle, so it gets no error response.
 		return
 	}
 	c.over = false // the timeout has aborted the connection, but the error page must still be sent
@@ -251,7 +254,7 @@ func (c *Conn) drain() {
 	b := make([]byte, 8<<10)
 	for began, now := c.s.cfg.Now(), c.s.cfg.Now(); ; now = c.s.cfg.Now() {
 		total, pause := discardTime, discardPause
-		c.mu.Lock() // the sweep can end the connection meanwhile
+		c.mu.Lock() // Read c.late in each round, because the sweep may set it while this loop runs.
 		late := c.late
 		c.mu.Unlock()
 		if late || c.s.isClosing() { // a timed-out client or a stopping server does not get the full time

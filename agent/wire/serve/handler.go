@@ -43,7 +43,8 @@ func (c *Conn) Handle(q *http1.Request, h http.Handler) {
 	if w.broken {
 		c.Cut()
 	}
-	if c.keep = c.keep && !c.over && b.drain(); !b.done.Load() { // the next request can be read only after the rest of this body
+	// Discard the rest of the body to reach the next request. If some of it is left, the client may still be sending at the close.
+	if c.keep = c.keep && !c.over && b.drain(); !b.done.Load() {
 		c.linger = true
 	}
 	b.resetDeadline()
@@ -87,7 +88,8 @@ func (c *Conn) request(q *http1.Request) (*http.Request, *body, error) {
 	}
 	b := &body{c: c, early: c.early}
 	c.early = nil
-	b.done.Store(b.early != nil) // In that case watchClient owns the connection's reader.
+	// A body that was read before Handle is done: it must not use the connection's reader, which watchClient now owns.
+	b.done.Store(b.early != nil)
 	switch {
 	case q.Chunked:
 		r.ContentLength, r.TransferEncoding = -1, []string{"chunked"}

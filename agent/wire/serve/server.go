@@ -263,7 +263,8 @@ func (s *Server) Close() {
 	s.closeListeners()
 	s.mu.Unlock()
 	for _, c := range s.all() {
-		_ = c.nc.SetWriteDeadline(time.Unix(1, 0)) // A canceled Handler must not appear to have responded.
+		// Make writes fail first, so that a canceled Handler cannot send a response that looks complete.
+		_ = c.nc.SetWriteDeadline(time.Unix(1, 0))
 		c.cut()
 	}
 }

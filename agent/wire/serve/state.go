@@ -95,7 +95,7 @@ func (c *Conn) check(now int64) {
 	case stageOf(w) == ended:
 	case due > 0 && now > due:
 		c.expire(w, true)
-	case c.requestSource != nil: // The creator of an in-memory connection calls Gone.
+	case c.requestSource != nil: // An in-memory connection needs no watching, because its creator calls Gone when the client disconnects.
 	case stageOf(w) == awaiting && now > sinceOf(w)+1 && c.watch.Load() == nil:
 		c.watchClient(w)
 	}
@@ -147,7 +147,8 @@ func (c *Conn) watchClient(w int64) {
 	o := &watch{done: make(chan struct{})}
 	c.watch.Store(o)
 	if now := c.state.Load(); stageOf(now) != awaiting || sinceOf(now) != sinceOf(w) {
-		c.watch.CompareAndSwap(o, nil) // The request has ended, and endRequest may already be waiting for o.done.
+		// The request has ended meanwhile, so withdraw the watch. Close o.done too, because endRequest may already be waiting for it.
+		c.watch.CompareAndSwap(o, nil)
 		close(o.done)
 		return
 	}
@@ -155,7 +156,7 @@ func (c *Conn) watchClient(w int64) {
 		defer close(o.done)
 		err := c.reader.ReadAhead()
 		if err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-			return // The next request has arrived, or the response is complete.
+			return // The client is still connected: it has sent its next request, or endRequest has interrupted the read.
 		}
 		for {
 			w := c.state.Load()

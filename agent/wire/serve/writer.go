@@ -134,7 +134,8 @@ func appendFields(b []byte, h http.Header, interim bool) []byte {
 	for name, values := range h {
 		switch name {
 		case "Connection", "Content-Length", "Transfer-Encoding", "Keep-Alive", "Upgrade":
-			if name != "Upgrade" || interim { // a final response may name a required protocol, as 426 does
+			// Upgrade is kept in a final response, where it may name a required protocol, as with status 426.
+			if name != "Upgrade" || interim {
 				continue
 			}
 		}
@@ -164,7 +165,8 @@ func (w *writer) head(whole bool) {
 		}
 	case w.length >= 0:
 		b = http1.AppendLength(b, w.length)
-	case whole && w.header["Transfer-Encoding"] == nil: // A Handler sets Transfer-Encoding if trailers may follow.
+	// The whole body is known, so it gets a Content-Length, unless the Handler has set Transfer-Encoding because trailers may follow.
+	case whole && w.header["Transfer-Encoding"] == nil:
 		w.length = w.sent
 		b = http1.AppendLength(b, w.length)
 	case w.r.ProtoMinor > 0:
@@ -186,7 +188,7 @@ func (w *writer) connection(b []byte) []byte {
 			w.c.keep = false
 		}
 	}
-	// The rest of the request's body may never come, or is too large to discard.
+	// The connection cannot be reused if the rest of the request's body may never come, or is too large to discard.
 	if w.forgoContinue() || w.body != nil && w.body.large(w.r.ContentLength) {
 		w.c.keep = false
 	}
@@ -314,7 +316,7 @@ func (w *writer) finish() {
 		*w.buf = http1.AppendEnd(w.trailer(http1.AppendLastChunk(*w.buf)))
 	}
 	w.flush()
-	// A body that falls short of its Content-Length would swallow the next response.
+	// A body shorter than its Content-Length breaks the connection, because the client would read the next response as its rest.
 	w.broken = w.err != nil || w.form == plain && w.length >= 0 && w.sent < w.length
 	w.release()
 }
@@ -361,7 +363,7 @@ func (w *writer) SetWriteDeadline(t time.Time) error {
 
 func (w *writer) resetDeadline() {
 	if w.timed {
-		_ = w.c.nc.SetWriteDeadline(time.Time{}) // The next write detects a broken connection.
+		_ = w.c.nc.SetWriteDeadline(time.Time{}) // The error is ignored, because the next write detects a broken connection.
 	}
 }
 

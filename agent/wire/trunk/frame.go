@@ -33,7 +33,7 @@ const (
 // head is a frame header.
 type head struct {
 	kind   kind
-	n      int // below 1<<24
+	n      int // the frame's size field, which has 24 bits
 	stream uint32
 }
 
@@ -101,7 +101,8 @@ func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 		}
 		opened = t.add(h.stream)
 	case kindData, kindCredit, kindClose:
-		if h.kind == kindData && h.n == maxData { // a large body is in transit; see State
+		// A full frame suggests that a large body is in transit, so State reports Busy for a while.
+		if h.kind == kindData && h.n == maxData {
 			t.lastFullFrame = time.Now()
 		}
 		if s := t.streams[h.stream]; s != nil { // s is nil if the peer sent the frame before it learned of the close
@@ -110,7 +111,7 @@ func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 	case kindRetire:
 		t.retireLocked()
 	case kindPing:
-		if len(t.out) == 0 { // any queued frame serves as the reply
+		if len(t.out) == 0 { // A pong is needed only if nothing is queued, because any frame shows the peer that this side is alive.
 			t.send(head{kind: kindPong}, nil)
 		}
 	case kindPong:

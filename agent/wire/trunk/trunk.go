@@ -15,8 +15,9 @@ import (
 
 const (
 	busyAfterFullFrame = 100 * time.Millisecond // how long after a full-size frame more of a large body is expected
-	lostAfter          = 10                     // calls of Check, enough for TCP to recover from a brief outage
-	keptOut            = 64 << 10               // a write buffer above this size is not reused
+	// calls of Check before a silent trunk is ended; enough for TCP to recover from a brief outage
+	lostAfter = 10
+	keptOut   = 64 << 10 // a write buffer above this size is not reused
 	// maxOut limits the queued frames (Trunk.out). The windows do not, because closed streams can leave data queued.
 	maxOut = 2 * maxStreams * window
 )
@@ -43,8 +44,8 @@ type Trunk struct {
 	lastWrite     time.Time // when a stream was last written to; set only on the accepting side
 	lastFullFrame time.Time // when the last full-size frame arrived
 	peerResponded bool      // at least one frame has arrived
-	checks        int       // calls of Check since the last frame
-	alone         int       // calls of Check since the last frame at which the peer was active on other connections
+	checks        int       // calls of Check since a frame last arrived; as it grows, Check pings and then retires the trunk
+	alone         int       // those calls during which the peer was active on other connections; above lostAfter, the trunk ends
 	retired       bool
 	err           error // why it has ended
 }
@@ -154,7 +155,7 @@ func (t *Trunk) State() State {
 	case !t.peerResponded, len(t.out)+t.writing > window, !t.lastFullFrame.IsZero() && time.Since(t.lastFullFrame) < busyAfterFullFrame:
 		return Busy
 	}
-	t.lastFullFrame = time.Time{} // saves reading the clock next time
+	t.lastFullFrame = time.Time{} // With a zero time, the next call need not read the clock.
 	return Ready
 }
 
@@ -264,7 +265,7 @@ func (s *Server) Serve(nc net.Conn, accept func(*Stream)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.retired {
-		_ = nc.Close() // Nothing has been read from it.
+		_ = nc.Close() // The trunk has accepted no stream yet, so closing it interrupts no request.
 		return
 	}
 	s.trunks[t] = struct{}{}

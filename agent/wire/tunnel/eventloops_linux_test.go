@@ -23,7 +23,8 @@ func TestPolledTunnelDisconnectsStalledReader(t *testing.T) {
 	const timeout = 4 * minPatience // It differs from the default, to show that the setting applies.
 	for _, stalled := range []string{"client", "engine"} {
 		t.Run(stalled, func(t *testing.T) {
-			// Only polled tunnels use the fake clock for this. Socket deadlines use the real one.
+			// Only polled tunnels measure this timeout with the fake clock. The other kinds use socket deadlines, which follow the real
+			// one.
 			onKinds(t, []string{"polled"}, Config{Patience: timeout}, func(f *socketTunnel) {
 				src, masked := f.engine, false
 				if stalled == "engine" {
@@ -74,7 +75,7 @@ func TestClientGetsLastMessagesAfterWriteToEngineFails(t *testing.T) {
 			cfg := Config{Patience: patience, End: func(_ Stats, err error) { f.err = err; close(f.done) }}
 			f.browser, cfg.Client = sockets(t)
 			cfg.Server, f.engine = sockets(t)
-			// Most of the data must wait in the buffer of the connection that fails.
+			// With these buffer sizes, most of the data is still in the tunnel's socket to the engine when that connection fails.
 			_ = f.browser.(*net.TCPConn).SetReadBuffer(32 << 10)
 			_ = cfg.Client.(*net.TCPConn).SetWriteBuffer(4 << 10)
 			_ = cfg.Server.(*net.TCPConn).SetReadBuffer(200 << 10)

@@ -44,7 +44,8 @@ func Open(now func() time.Time) *Group {
 // tunnel keeps and closes that result instead.
 func (g *Group) Start(cfg Config, note func(*Tunnel)) {
 	cfg.Patience = max(cfg.Patience, minPatience)
-	// Linux also applies this timeout to a peer that acknowledges TCP's probes but accepts no data, as a paused engine does.
+	// The kernel's timeout must be at least Patience, because Linux also applies it to a peer that acknowledges TCP's probes but accepts
+	// no data, as a paused engine does.
 	timeout := max(userTimeout, cfg.Patience)
 	keepAlive(cfg.Server, timeout)
 	if cfg.Ping == 0 { // Without pings, only the kernel can notice that the client is gone.

@@ -89,7 +89,7 @@ func (l *lane) forward(p []byte) error {
 		}
 	}
 	if l.sawClose.Load() {
-		return nil // the rest is discarded (RFC 6455 1.4)
+		return nil // Data after a close frame is discarded (RFC 6455 1.4).
 	}
 	return l.write(p[from:], true)
 }
@@ -97,13 +97,14 @@ func (l *lane) forward(p []byte) error {
 // event handles the end of a frame header or frame at p[at]. It returns the new start of the bytes that still have to be written.
 func (l *lane) event(ev frameEvent, p []byte, from, at int) (int, error) {
 	if ev == headRead {
-		if l.held != nil && l.scan.left != pingPayload { // the length shows that the pong is not for a ping of the tunnel
+		// A pong of another length cannot be the reply to the tunnel's own ping, so forward it.
+		if l.held != nil && l.scan.left != pingPayload {
 			return at, l.release()
 		}
 		return from, nil
 	}
 	if l.held != nil {
-		if ours := l.ourPong(); ours { // the engine never sent this ping, so it must not see the pong
+		if ours := l.ourPong(); ours { // The pong replies to the tunnel's own ping, so drop it: the engine expects none.
 			l.held = nil
 			return at, l.serve()
 		}
@@ -157,7 +158,8 @@ func (l *lane) ourPong() bool {
 
 // serve writes any requested control frames, if the destination is between two frames.
 func (l *lane) serve() error {
-	if !l.pending.Load() || l.shut || !l.scan.atBoundary() && l.held == nil { // no byte of a held frame has been written yet
+	// A held frame does not prevent the write, because none of its bytes has reached the destination yet.
+	if !l.pending.Load() || l.shut || !l.scan.atBoundary() && l.held == nil {
 		return nil
 	}
 	l.pending.Store(false)
@@ -220,8 +222,8 @@ func (l *lane) countBytes(n int) {
 		l.t.counters.BytesToServer.Add(int64(n))
 		return
 	}
-	// A ping waits behind the data that a slow client has yet to read, so a client that accepts data is not silent. One that has
-	// vanished accepts only what fits into the buffers.
+	// A ping waits behind the data that a slow client has yet to read. The timeout for the pong therefore restarts after each chunkSize
+	// bytes that the client accepts. A vanished client still times out, because it accepts only what fits into the buffers.
 	if total := l.t.counters.BytesToClient.Add(int64(n)); total%chunkSize < int64(n) {
 		if since := l.t.unanswered.Load(); since != 0 {
 			l.t.unanswered.CompareAndSwap(since, l.t.now().UnixNano())

@@ -50,7 +50,7 @@ type lifecycle struct {
 }
 
 func newLifecycle(cfg *Config) lifecycle {
-	// The first ping is sent after one interval of silence.
+	// The silence is counted from the first ping, which is sent after one interval, so that interval is subtracted from the limit.
 	silence := max(2*cfg.Ping, max(minSilence, cfg.Patience)-cfg.Ping)
 	f := lifecycle{ping: cfg.Ping, silence: silence, patience: cfg.Patience, idle: cfg.IdleTimeout}
 	if cfg.Warn != nil && cfg.WarnBefore < cfg.IdleTimeout {

@@ -95,7 +95,7 @@ func (lp *loop) run() {
 	}
 	lp.mu.Lock()
 	defer lp.mu.Unlock()
-	lp.closedFD = true // The descriptor's number may soon be reused.
+	lp.closedFD = true // Stop wake from writing to wakeFD, whose number may soon belong to another file.
 	_ = lp.ep.Close()
 	_ = unix.Close(lp.wakeFD)
 }
@@ -121,7 +121,8 @@ func (lp *loop) wake() {
 		return
 	}
 	lp.woken = true
-	_, _ = unix.Write(lp.wakeFD, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // The counter cannot overflow.
+	// The write cannot fail, because woken keeps the eventfd's counter from overflowing.
+	_, _ = unix.Write(lp.wakeFD, []byte{1, 0, 0, 0, 0, 0, 0, 0})
 }
 
 // drainWake reads wakeFD, so that it is not reported again.

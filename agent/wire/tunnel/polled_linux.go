@@ -152,7 +152,7 @@ func (e *end) failed(err error) {
 
 // put implements sink for the lane whose destination is e.
 func (e *end) put(b []byte) error {
-	if len(e.out) > 0 { // keep the order of the bytes
+	if len(e.out) > 0 { // Earlier output is still waiting, so queue b behind it to keep the order.
 		e.out = append(e.out, b...)
 		return nil
 	}
@@ -188,7 +188,7 @@ func (e *end) flush() {
 		return
 	}
 	e.out = nil
-	if from.last != nil { // the source has ended, and its lane only waited for this output
+	if from.last != nil { // The source had already ended. Now that its last output is written, its lane ends too.
 		e.p.laneEnded(from.from, from.from.sourceEnded(from.last))
 	}
 }
@@ -280,7 +280,7 @@ func (p *polledTunnel) finish(err error) {
 		_ = unix.Close(int(p.ends[i].fd)) // There is no one to report an error to.
 	}
 	wrapper, t, group := p.wrapper, p.t, p.loop.group
-	go func() { // These calls may block, which the loop must not.
+	go func() { // The calls below may block, so they must not run in the event loop's goroutine.
 		if wrapper != nil {
 			_ = wrapper.Close()
 		}

@@ -277,7 +277,7 @@ func TestUnacknowledgedShutdownEndsAfterGracePeriod(t *testing.T) {
 func TestUnansweredPingEndsTunnelOnSockets(t *testing.T) {
 	onSockets(t, Config{Ping: 20 * time.Second}, func(f *socketTunnel) {
 		f.send(f.engine, serverText)
-		f.expect(f.browser, serverText) // The tunnel is running.
+		f.expect(f.browser, serverText) // The forwarded frame shows that the tunnel has started.
 		f.clock.pass(21 * time.Second)
 		f.nudge()
 		head := make([]byte, 2+pingPayload)

@@ -197,7 +197,8 @@ func (t *Tunnel) laneEnded(l *lane, err error) error {
 	if t.broken(err) {
 		return err
 	}
-	// A write may have consumed the connection's error, so that reading from it ends as if it had been closed.
+	// A socket reports its error only once. If the opposite lane's write has received it, this lane saw a clean end, so return the
+	// write's error instead.
 	if failure := t.opposite(l).failure.Load(); failure != nil && t.broken(*failure) {
 		return *failure
 	}

@@ -269,7 +269,7 @@ func TestOnlyClientMessagesResetIdleTimeout(t *testing.T) {
 		r.send(r.browser, clientText) // The client's messages reset the idle timer.
 		r.expect(r.engine, clientText)
 		time.Sleep(50 * time.Second)
-		r.send(r.engine, serverText)              // The engine's messages do not, because the user may have left.
+		r.send(r.engine, serverText)              // The engine's messages do not reset it, because the user may have left.
 		r.send(r.engine, frame(false, 0x89, nil)) // The engine's pings do not reset it either.
 		r.expect(r.engine, frame(true, 0x8a, nil))
 		op, payload := r.next(r.engine, true)
@@ -291,7 +291,7 @@ func TestShutdownSendsCloseCodeToBothEnds(t *testing.T) {
 			t.Errorf("the close codes are % x and % x, want 1012 for both", toBrowser, toEngine)
 		}
 		time.Sleep(time.Second)
-		r.send(r.engine, serverText) // nothing may follow a close
+		r.send(r.engine, serverText) // The tunnel must not forward this, because it has sent a close frame to the browser.
 		r.send(r.browser, clientClose)
 		r.send(r.engine, serverClose)
 		r.expectEnd(r.browser, nil)

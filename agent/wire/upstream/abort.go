@@ -135,7 +135,8 @@ func (p *Pool) CheckSilent() {
 		if c.checked || !c.busy.Load() || c.answered() {
 			continue
 		}
-		if n := c.exchange.Load(); c.waited != n { // this is the first call that finds this exchange waiting
+		// The exchange may have only just begun, so remember it, and enable probes if the next call finds it still waiting.
+		if n := c.exchange.Load(); c.waited != n {
 			c.waited = n
 			continue
 		}

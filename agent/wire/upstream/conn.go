@@ -31,8 +31,11 @@ type conn struct {
 	busy     atomic.Bool   // an exchange is in progress
 	response atomic.Int32  // state of the current response: awaited, awaitedMovable, begun or cut
 
-	hold        atomic.Int64 // Request.Hold
-	heardBefore atomic.Int64 // with Request.Safe, the pool's last sign of life before the exchange; otherwise -1
+	// hold is the exchange's Request.Hold: how long it keeps waiting for a silent destination.
+	hold atomic.Int64
+	// heardBefore is the time of the pool's last sign of life before the exchange, or -1 without Request.Safe. If the pool's value is
+	// still the same, Outage.Detour aborts the exchange.
+	heardBefore atomic.Int64
 
 	beforeRead func() error // Response.BeforeWait, while the body is read
 
@@ -147,7 +150,7 @@ func (c *conn) setHeadBy(by time.Time) {
 	} else {
 		by = after(c.read.idle, c.pool)
 	}
-	_ = c.setReadLocked(by) // The read itself detects a broken socket.
+	_ = c.setReadLocked(by) // The error is ignored, because the next read detects a broken socket.
 }
 
 func (c *conn) beginHead() {

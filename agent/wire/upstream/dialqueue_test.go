@@ -90,7 +90,7 @@ func TestQueuedRequestsDoNotTimeOutWhileDialQueueAdvances(t *testing.T) {
 					l.Errorf("a queued RoundTrip = %v, want nil", err)
 					return
 				}
-				time.Sleep(time.Minute) // keep the connection
+				time.Sleep(time.Minute) // Keep the connection busy, so that no queued request can reuse it.
 				resp.Body.Close()
 			})
 		}

@@ -77,7 +77,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 		c.response.CompareAndSwap(awaited, awaitedMovable)
 	}
 	c.session.Store(r.Session)
-	c.stream.Store(false) // A pinned connection still has the previous exchange's values.
+	c.stream.Store(false) // Reset this field and the next, because a pinned connection still has the previous exchange's values.
 	c.downloadUntil.Store(0)
 	if err := x.writeHead(); err != nil {
 		x.finish(false)
@@ -253,7 +253,9 @@ func (x *exchange) explain(err error, phase Phase) error {
 		return ErrCut
 	case errors.As(err, &response):
 		return response
-	case isTimeout(err) && phase == PhaseHead && !x.send.isSent(): // the response's deadline also limits a stalled request body
+	// While the request body is being sent, the deadline for the headers serves as its stall timeout, so it is the sending that timed
+	// out.
+	case isTimeout(err) && phase == PhaseHead && !x.send.isSent():
 		return &TimeoutError{Phase: PhaseSend}
 	case isTimeout(err):
 		return &TimeoutError{Phase: phase}

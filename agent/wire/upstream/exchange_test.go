@@ -603,7 +603,7 @@ func TestOnlyValidWebSocketUpgradeHandsOverConnection(t *testing.T) {
 				r := get()
 				r.Upgrade = true
 				resp, err := l.pool.RoundTrip(ctx, r)
-				cancel() // the connection is the caller's now
+				cancel() // After an upgrade the caller owns the connection, so canceling the context must not close it.
 				if tc.bad {
 					isErr[*BadAnswerError](l.T, err)
 					return

@@ -124,12 +124,12 @@ func sameAsNetHTTP(t *testing.T, b []byte, method string) bool {
 		return false
 	}
 	want, err := theirs(b, method)
-	// net/http ignores Transfer-Encoding in HTTP/1.0.
+	// There is nothing to compare if net/http rejects the input, or ignores its Transfer-Encoding, as it does in HTTP/1.0.
 	if err != nil || bytes.HasPrefix(b, []byte("HTTP/1.0")) && got.Header["Transfer-Encoding"] != nil {
 		return false
 	}
 	coded := got.Header["Transfer-Encoding"] != nil
-	// net/http takes these out of the header and puts announced names into the trailer.
+	// net/http removes the headers below and puts announced names into the trailer, so these are left out of the comparison.
 	for _, h := range []http.Header{got.Header, want.Header} {
 		delete(h, "Transfer-Encoding")
 		delete(h, "Trailer")
@@ -182,7 +182,7 @@ func FuzzChunks(f *testing.F) {
 		}
 		want, err := theirs([]byte(head+string(b)), http.MethodGet)
 		if err != nil {
-			return // For example, net/http rejects bare line feeds.
+			return // net/http is stricter and rejects bare line feeds, for example, so there is nothing to compare.
 		}
 		rest, _ := io.ReadAll(br)
 		if body.String() != want.Body || string(rest) != want.Rest {
@@ -207,7 +207,7 @@ func FuzzRequestHead(f *testing.F) {
 		br := bufio.NewReader(bytes.NewReader(b))
 		got, err := http.ReadRequest(br)
 		if err != nil {
-			return // net/http validates URLs and hosts more strictly.
+			return // net/http validates URLs and hosts more strictly, so there is nothing to compare.
 		}
 		if br.Buffered() != 0 || got.Method != method || got.RequestURI != target {
 			t.Fatalf("net/http reads %s %q and %d more bytes from %q, want exactly the request",

@@ -32,7 +32,7 @@ type engineConn struct {
 	*testing.T
 	net.Conn
 	br *bufio.Reader
-	n  int // counts from 0
+	n  int // the connection's number, counted from 0
 }
 
 // withEngine runs fn with an engine that handles every connection by serve, and checks

@@ -15,7 +15,8 @@ import (
 // Call it on a client's headers before adding your own, or the client could have yours removed by listing them in Connection.
 // Response.Header has already been cleaned.
 func RemoveHopByHop(h http.Header) {
-	// Senders list TE in Connection, so read it first. "TE: trailers" is kept because trailers are forwarded.
+	// Read TE before the headers that Connection lists are removed, because TE is one of them. "TE: trailers" is kept because trailers
+	// are forwarded.
 	trailers := acceptsTrailers(h["Te"])
 	if names, ok := h["Connection"]; ok {
 		eachElement(names, func(name string) bool {

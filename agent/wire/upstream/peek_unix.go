@@ -43,6 +43,6 @@ func (p *peeker) read(fd uintptr) {
 // returns false, it may have consumed a byte.
 func (p *peeker) quiet() bool {
 	p.empty = false
-	err := p.raw.Control(p.probe) // Read would fail on an expired deadline from the last exchange.
+	err := p.raw.Control(p.probe) // Control is used because raw.Read would fail on an expired deadline from the last exchange.
 	return err == nil && p.empty
 }

@@ -110,7 +110,7 @@ func (p *Pin) Close() {
 	switch {
 	case c == nil:
 	case busy:
-		c.nc.Close() // the exchange notices and tidies up
+		c.nc.Close() // Close only the socket. The exchange then fails and releases the rest.
 	default:
 		c.close()
 	}

@@ -202,7 +202,8 @@ func (p *Pool) takeIdle(repeatable bool) *conn {
 		}
 		c := p.idle[n-1]
 		idle := p.cfg.Now().Sub(c.idleSince)
-		if !repeatable && idle >= p.maxIdleTime(c, false) { // it stays in the pool for a request that can be repeated
+		// The engine may be about to close this connection, so leave it in the pool for a request that can be retried.
+		if !repeatable && idle >= p.maxIdleTime(c, false) {
 			p.mu.Unlock()
 			return nil
 		}
@@ -301,7 +302,8 @@ func (p *Pool) release(c *conn) {
 func (p *Pool) dropIdle(c *conn) {
 	p.mu.Lock()
 	for i, other := range p.idle {
-		if other == c && !p.closed { // If the pool is closed, CloseAll has closed the connection, not the destination.
+		// If the pool is closed, the connection was closed on this side, which says nothing about the destination's idle timeout.
+		if other == c && !p.closed {
 			p.idle = append(p.idle[:i], p.idle[i+1:]...)
 			p.mu.Unlock()
 			p.learnIdleTimeout(p.cfg.Now().Sub(c.idleSince), false)

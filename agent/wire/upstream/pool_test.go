@@ -225,7 +225,7 @@ func TestAuthenticatedConnectionIsPinnedToItsClient(t *testing.T) {
 		if pinned == nil || l.pool.Idle() != 0 {
 			l.Fatal("a connection that carried Negotiate went back to the pool, want it pinned")
 		}
-		l.mustDo(get(), 200, "1") // another client
+		l.mustDo(get(), 200, "1") // Another client's request must get a new connection, not the pinned one.
 		for range 2 {
 			r = get()
 			r.Pin = pinned

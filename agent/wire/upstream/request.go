@@ -182,7 +182,8 @@ func (r *Request) appendLength(b []byte) []byte {
 		return append(b, "Transfer-Encoding: chunked\r\n"...)
 	case r.hasBody(), len(r.Content) > 0:
 		b = append(b, "Content-Length: "...)
-		b = strconv.AppendInt(b, r.ContentLength+int64(len(r.Content)), 10) // one of them is 0
+		// Content and Body are alternatives, so the sum is the length of whichever is set.
+		b = strconv.AppendInt(b, r.ContentLength+int64(len(r.Content)), 10)
 		return append(b, '\r', '\n')
 	}
 	switch r.Method { // These methods should declare an empty body (RFC 9110 8.6).

@@ -216,7 +216,8 @@ type chunkReader struct {
 // read is io.Reader.Read; it returns io.EOF after the trailers.
 func (c *chunkReader) read(br *bufio.Reader, p []byte) (int, error) {
 	for need := 1; c.ready == 0; {
-		if left := c.body.Remaining(); left > 0 && br.Buffered() == 0 { // bufio reads straight into p if p is large.
+		// No data is buffered, so read the chunk's data directly. If p is large, bufio then saves a copy.
+		if left := c.body.Remaining(); left > 0 && br.Buffered() == 0 {
 			n, err := br.Read(p[:min(int64(len(p)), left)])
 			c.body.Advance(int64(n))
 			return n, unexpected(err)

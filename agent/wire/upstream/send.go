@@ -166,7 +166,8 @@ func (s *sender) sendSized(b []byte) error {
 		if err != nil && left > 0 {
 			return &BodyError{Err: err}
 		}
-		if left, err = s.sendPiped(left); err != nil { // This works once the bytes buffered with the headers have been sent.
+		// Try to splice the rest of the body. That is possible only once the bytes that were buffered with the headers have been sent.
+		if left, err = s.sendPiped(left); err != nil {
 			return err
 		}
 	}
@@ -283,7 +284,7 @@ func (s *sender) end() {
 	}
 	s.endOnce.Do(func() {
 		close(s.quit)
-		_ = s.c.nc.SetWriteDeadline(time.Unix(1, 0)) // A closed socket needs no deadline.
+		_ = s.c.nc.SetWriteDeadline(time.Unix(1, 0)) // Interrupt a blocked write. This fails only on a closed socket.
 		if s.r.StopBody != nil && s.reading.Load() {
 			s.r.StopBody()
 		}
@@ -301,7 +302,7 @@ func (s *sender) settle() bool {
 	default:
 	}
 	if s.last.Load() {
-		// The response can arrive before the last Write has returned.
+		// The response can arrive before the body's last Write has returned, so give that Write a moment to finish.
 		_ = s.c.nc.SetWriteDeadline(s.c.pool.cfg.Now().Add(lastWrite))
 	} else {
 		s.end()

@@ -107,7 +107,7 @@ func (p *Pool) retireTrunk() {
 	for _, c := range s.idle {
 		p.closeStream(c)
 	}
-	if !s.trunk.Answered() { // it never worked, so treat it like a failed dial
+	if !s.trunk.Answered() { // The trunk never worked, so pause before the next one, as after a failed dial.
 		s.again = p.cfg.Now().Add(trunkBackoff)
 	}
 	s.trunk.Retire()
@@ -121,7 +121,7 @@ func (p *Pool) checkTrunks() {
 		p.closeStream(s.idle[0])
 		s.idle[0], s.idle = nil, s.idle[1:]
 	}
-	if p.silence.waiting.Load() > 0 { // silence means something only while a response is due
+	if p.silence.waiting.Load() > 0 { // Check the trunks only while a response is due, because an unused trunk is silent anyway.
 		elsewhere := p.cfg.Now().Sub(p.Heard()) < heardLately
 		for _, t := range s.running {
 			t.Check(elsewhere)
@@ -146,7 +146,7 @@ func (p *Pool) startTrunk() {
 		if t == nil {
 			return
 		}
-		_ = t.Run() // its streams fail with the same error
+		_ = t.Run() // The error is ignored, because the trunk's streams report it to their requests.
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		s.running = slices.DeleteFunc(s.running, func(other *trunk.Trunk) bool { return other == t })

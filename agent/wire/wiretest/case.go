@@ -134,7 +134,8 @@ func (c *Case) Stream(cookie string) (Stream, bool) {
 		name, value, ok := strings.Cut(l, ":")
 		name, value = strings.ToLower(name), strings.Trim(value, " \t")
 		switch {
-		// The last condition detects long runs of white space.
+		// HTTP/2 cannot express malformed or hop-by-hop header lines. The last condition detects over 1 KiB of white space around the
+		// value, which the trimming above would remove.
 		case !ok, strings.ContainsAny(name, " \t"), slices.Contains(hopByHop, name), len(l) > len(name)+len(value)+1<<10:
 			return Stream{}, false
 		case name == "host":
@@ -155,7 +156,8 @@ func (c *Case) Stream(cookie string) (Stream, bool) {
 		hosts[0].Name = ":authority"
 	}
 	s.Head = slices.Insert(s.Head, 3, hosts...)
-	if o := c.Outcomes[0]; passes && string(body) == string(o.Body)+"\r\n" { // an empty line before the next request
+	// The extra CR LF after the body is an empty line before the next request, so it is not sent as body data.
+	if o := c.Outcomes[0]; passes && string(body) == string(o.Body)+"\r\n" {
 		s.Body = o.Body
 	}
 	return s, sized || len(body) == 0

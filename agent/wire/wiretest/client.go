@@ -80,7 +80,7 @@ func (c *Case) Try(conn net.Conn, cookie string) Answers {
 // shut half-closes conn.
 func shut(conn net.Conn) {
 	if w, ok := conn.(interface{ CloseWrite() error }); ok {
-		_ = w.CloseWrite() // the door may have closed
+		_ = w.CloseWrite() // An error only means that the door has already closed the connection.
 	}
 }
 

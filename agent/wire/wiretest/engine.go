@@ -81,7 +81,7 @@ func (e *Engine) Serve(c net.Conn) {
 			return
 		}
 		if _, err := io.WriteString(c, m.seen.answer()); err != nil || m.seen.upgrades() {
-			_, _ = io.Copy(io.Discard, r) // until the tunnel ends
+			_, _ = io.Copy(io.Discard, r) // Send nothing more, and discard the input until the door closes the connection.
 			return
 		}
 	}

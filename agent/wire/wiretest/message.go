@@ -49,7 +49,7 @@ func (m *message) read() error {
 		return m.chunks()
 	}
 	length, _ := m.seen.Get("Content-Length")
-	n, _ := strconv.ParseInt(length, 10, 64) // it was checked
+	n, _ := strconv.ParseInt(length, 10, 64) // This cannot fail, because the headers were validated above.
 	return m.body(n)
 }
 

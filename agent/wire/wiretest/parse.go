@@ -213,7 +213,9 @@ func (p *parser) rule(text string) error {
 	return nil
 }
 
-// checkEnd sets the default End of a case, and rejects an explicit one that contradicts the outcomes.
+// checkEnd checks the order of the outcomes: Deny must be the last one, and only Deny may follow Begin. If the last outcome is Deny or
+// Begin, the connection cannot stay open, so End defaults to Closes and Stays is an error. said is true if the case has set End
+// explicitly with a "then" line.
 func (c *Case) checkEnd(said bool) error {
 	for i, o := range c.Outcomes {
 		if last := i == len(c.Outcomes)-1; o.Kind == Deny && !last {

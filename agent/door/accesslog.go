@@ -179,7 +179,8 @@ func redacted(s string, names []string) string {
 	b.WriteByte('?')
 	for len(query) > 0 {
 		pair, end := query, ""
-		if i := strings.IndexAny(query, "&;"); i >= 0 { // some engines end a pair with a semicolon
+		// Some engines also end a pair with a semicolon, so a secret parameter may follow one.
+		if i := strings.IndexAny(query, "&;"); i >= 0 {
 			pair, end = query[:i], query[i:i+1]
 		}
 		query = query[len(pair)+len(end):]
@@ -194,7 +195,7 @@ func redacted(s string, names []string) string {
 
 // plainName decodes and lowercases a parameter name, as an engine might.
 func plainName(name string) string {
-	for range 3 { // some engines decode twice
+	for range 3 { // Decode repeatedly, because some engines decode a name more than once.
 		plain, err := url.QueryUnescape(name)
 		if err != nil || plain == name {
 			break

@@ -160,7 +160,7 @@ func TestRequestIDIsAcceptedOnlyFromTrustedProxies(t *testing.T) {
 		b, owner := s.bound()
 		defer b.closeConnections()
 		seen := map[string]bool{}
-		for range 4 { // first the slow path, then the fast path
+		for range 4 { // the first request takes the slow path, and later ones the fast path
 			id := b.ok(s.nodes[0], "/", page.HeaderRequestID, "mine").seen.Header.Get(page.HeaderRequestID)
 			if !validRequestID([]byte(id)) || id == "mine" || seen[id] {
 				t.Errorf("the engine got the ID %q, want a new one from the door", id)

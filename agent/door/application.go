@@ -189,7 +189,7 @@ func (r *request) chooseApplication() {
 		return
 	}
 	host := r.client.host
-	if r.client.trusted { // use the last X-Forwarded-Host, as applyProxyFields does
+	if r.client.trusted { // A trusted proxy may name the user's host in X-Forwarded-Host. Use the last value, as applyProxyFields does.
 		var told []byte
 		for i := r.Find("x-forwarded-host", 0); i >= 0; i = r.Find("x-forwarded-host", i+1) {
 			told = lastElement(r.Value(i))

@@ -143,7 +143,7 @@ func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 			}
 			b.closeConnections()
 		}
-		synctest.Wait() // a request is unregistered after its last byte
+		synctest.Wait() // wait until the door has unregistered the requests, which it does after their last byte
 		if n := owner.door.Loads()[0].InFlight; n != 0 {
 			t.Errorf("%d requests are still counted, want none", n)
 		}

@@ -15,9 +15,9 @@ const longTransfer = 1 << 20
 
 // draining holds what a drain of the node needs to know about the door.
 type draining struct {
-	streams    atomic.Int64  // see Door.Streams
+	streams    atomic.Int64  // the number of long-lived connections and transfers; see Door.Streams
 	probed     atomic.Bool   // a load balancer has requested the status page with drainParameter
-	generation atomic.Uint32 // counts the calls of RetireConnections
+	generation atomic.Uint32 // counts the calls of RetireConnections; older connections are closed after a request
 }
 
 // Streams counts the WebSockets, responses without a length and long transfers that this door carries for its users. It includes

@@ -76,7 +76,8 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 	defer x.free()
 	x.binding, x.node = b, b.Engine.Node()
 	if r.set.ShowNode {
-		x.nodeName = d.nodeName(x.node) // a node that is removed while it serves the request has no name afterwards
+		// Look the name up now, because the node may be removed from the cluster before the response arrives.
+		x.nodeName = d.nodeName(x.node)
 	}
 	d.metrics.inFlight.Inc()
 	defer d.metrics.inFlight.Dec()
@@ -106,9 +107,10 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	set, most := r.set, r.set.Traffic.MaxBodyBytes
 	switch {
-	case r.target != toEngine, r.refused != nil: // the door itself responds, or must first call the authentication service
+	// The slow path sends the door's own pages and refusals, and calls the authentication service.
+	case r.target != toEngine, r.refused != nil:
 		return balancer.Binding{}, false
-	case !r.plain(): // forwarding the headers and a small body is not enough
+	case !r.plain(): // The fast path can only forward headers and a small body, and this request needs more.
 		return balancer.Binding{}, false
 	case most > 0 && r.ContentLength > most: // the slow path responds with 413
 		return balancer.Binding{}, false
@@ -116,11 +118,12 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 		return balancer.Binding{}, false
 	case set.Compress && (r.acceptsGzip() || r.hasMarkedTag()): // only the slow path compresses responses and restores their ETags
 		return balancer.Binding{}, false
-	case set.AccessLog == AccessAll, r.sampled: // the request will be logged, which allocates anyway
+	case set.AccessLog == AccessAll, r.sampled: // Logging the request allocates memory anyway, so the fast path would gain little.
 		return balancer.Binding{}, false
-	case set.Session.Scope != ScopeBrowser: // with a session for each document, the engine's cookies must be renamed
+	// With a session per document, the engine's cookies must be renamed, which only the slow path does.
+	case set.Session.Scope != ScopeBrowser:
 		return balancer.Binding{}, false
-	case d.moves.Any(): // the cookie may name an engine that the session has just left
+	case d.moves.Any(): // The cookie may name an engine that the session has just left, and only the slow path follows moves.
 		return balancer.Binding{}, false
 	case set.private() && slices.ContainsFunc(set.Application.Answer, func(c HeaderChange) bool { return isForCaches([]byte(c.name)) }):
 		// The fast path appends configured headers unchanged, so this one could let a shared cache store a private response.
@@ -131,7 +134,8 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	if user := cookie.UserOf(r.user); !ok || t.Excludes(user) || d.sealer.Lacks(t, user) {
 		return balancer.Binding{}, false
 	}
-	return bindingOf(t), set.has(t.Engine) // the engine may have been assigned to another application since
+	// If the engine has been assigned to another application since the cookie was set, the slow path must replace the session.
+	return bindingOf(t), set.has(t.Engine)
 }
 
 func bindingOf(t cookie.Token) balancer.Binding {

@@ -18,7 +18,7 @@ import (
 func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 	r, limit := w.Reader(), serve.Ticks(x.r.set.Traffic.BodyIdle)
 	for {
-		// The reader's small buffer would split a large body into many system calls.
+		// Hand a large body to x.large, because the reader's small buffer would split it into many system calls.
 		if form != bodyChunked && r.Remaining() >= largeBody {
 			w.Received(int(min(r.Remaining(), 1<<30)))
 			if err := x.large(w); err != nil {
@@ -26,7 +26,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 			}
 		}
 		p, err := r.TryBody()
-		if p == nil && err == nil && r.ReadAvailable() { // more has arrived, so keep gathering
+		if p == nil && err == nil && r.ReadAvailable() { // more of the body has arrived, so read it before sending anything
 			continue
 		}
 		if p == nil && err == nil { // the engine has paused: send what is buffered
@@ -49,12 +49,12 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 			return fmt.Errorf("read body: %w", err)
 		case form == bodyChunked:
 			x.out = http1.AppendChunk(x.out, p)
-		case len(p) >= largeBody: // write it directly instead of copying it into x.out
+		case len(p) >= largeBody: // write a large piece directly instead of copying it into x.out
 			if !x.c.Await(limit) {
 				return errCutShort
 			}
 			_, err := x.c.WriteBoth(x.out, p)
-			if x.out = x.out[:0]; err != nil { // part of the buffer may have been sent
+			if x.out = x.out[:0]; err != nil { // empty x.out even on error, so that no byte is sent twice
 				return &clientError{err}
 			}
 		default:
@@ -62,7 +62,8 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 		}
 		x.result.bytes += int64(len(p))
 		w.Received(len(p))
-		// Send the buffer when it is full, unless the caller or x.large is about to send it together with the next bytes.
+		// Flush x.out once it holds gatherSize bytes. Two cases need no flush, because another write follows at once: at the end of the
+		// body the caller sends x.out, and if a large unchunked rest remains, x.large sends x.out with the first piece of it.
 		if len(x.out) >= gatherSize && !r.BodyDone() && (form == bodyChunked || r.Remaining() < largeBody) {
 			if err := x.flush(limit); err != nil {
 				return err
@@ -77,7 +78,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 // awaitEngine starts the idle timer for the next part of the engine's response.
 func (x *fastPath) awaitEngine() bool {
 	idle := x.r.set.Traffic.AnswerIdle
-	if idle > 0 && x.row == nil { // the engine is remote, and its owner must time out first
+	if idle > 0 && x.row == nil { // Wait longer for a remote engine, so that its owner times out first and reports the stall.
 		idle += ownerGrace
 	}
 	x.pausing = x.c.Await(serve.Ticks(idle))
@@ -181,7 +182,8 @@ func (x *fastPath) gather(w *upstream.BorrowedConn, buf []byte, limit int64) (in
 	room := min(int64(len(buf)-len(x.out)), r.Remaining())
 	n, err := r.TryRead(buf[len(x.out):][:room])
 	if n == 0 {
-		if ferr := x.flush(limit); ferr != nil || err == nil || errors.Is(err, io.EOF) { // the next read returns EOF again
+		// EOF need not be reported here, because the next read returns it again.
+		if ferr := x.flush(limit); ferr != nil || err == nil || errors.Is(err, io.EOF) {
 			return 0, ferr
 		}
 		return 0, fmt.Errorf("read body: %w", err)
@@ -222,7 +224,7 @@ func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 		}
 		began, want := x.d.cfg.Now(), min(piece, r.Remaining())
 		part.N = want
-		_ = src.SetReadDeadline(began.Add(pieceTime)) // the read reports a dead connection
+		_ = src.SetReadDeadline(began.Add(pieceTime)) // if this fails, the connection is dead, and the read below reports that
 		n, err := dst.ReadFrom(&part)
 		r.Advance(n)
 		x.result.bytes += n

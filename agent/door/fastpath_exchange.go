@@ -37,7 +37,7 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 		return x.fallBack(nil)
 	}
 	limit := x.r.set.Traffic.HeadTimeout
-	if x.row == nil { // the engine is remote, and its owner must time out first
+	if x.row == nil { // Wait longer for a remote engine, so that its owner times out first and reports the slow engine.
 		limit += ownerGrace
 		w.Hold(x.r.set.hold(), isSafe(x.r.Method))
 	} else {
@@ -50,7 +50,8 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 	}
 	if n, err := w.Write(x.out); err != nil {
 		x.c.Detach(0)
-		return x.failed(w, err, n >= x.head) // an engine cannot act on an incomplete header section
+		// The request counts as sent only if its whole header section was written, because an engine cannot act on less.
+		return x.failed(w, err, n >= x.head)
 	}
 	x.c.Await(serve.Ticks(limit))
 	resp, err := x.awaitHead(w)
@@ -69,7 +70,8 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 		return done
 	}
 	x.recordOutcome(circuit.Answered)
-	if x.row == nil && refuses(resp) { // only an owner can refuse; an engine must not imitate that
+	// Only another agent may refuse a request, so the same response from a local engine is not treated as a refusal.
+	if x.row == nil && refuses(resp) {
 		return x.refused(w, resp)
 	}
 	x.sendResponse(w, resp)
@@ -120,7 +122,8 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn) (*http1.Response, error) 
 		return x.readHead(w)
 	}
 	began := x.r.began
-	if x.r.ContentLength > 0 { // the client may have been slow to send the body
+	// Start the clock only now, because the time that the client took to send the body is not the engine's work.
+	if x.r.ContentLength > 0 {
 		began = x.d.cfg.Now()
 	}
 	x.engine.Work.Begin(began.UnixNano())
@@ -208,7 +211,8 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 		x.recordOpening()
 	}
 	keep := resp.KeepAlive && framing.Kind != http1.UntilClose
-	if code, ok := resp.Get("x-usher-error"); ok && x.row == nil { // set by the owner, which strips it from engine responses
+	// Only the owner's error code is recorded. An engine cannot forge it, because the owner strips the header from engine responses.
+	if code, ok := resp.Get("x-usher-error"); ok && x.row == nil {
 		x.result.code = string(code)
 	}
 	// NTLM and Negotiate authenticate the connection to the engine, so it must not be lent to another client afterward.
@@ -295,7 +299,7 @@ func (x *fastPath) form(f http1.Framing) bodyForm {
 func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 	dst, _ = http1.AppendStatusLine(dst, resp.Status, http.StatusText(resp.Status)) // the parser has validated the status
 	f := &resp.Fields
-	edits := x.r.set.Application.Answer // applied by the owner and again by the entry door
+	edits := x.r.set.Application.Answer // the configured header changes, which both the owner and the entry door apply
 	private, rewrites := x.keepsPrivate(), x.r.set.Rewrite != nil || x.r.prefix != nil
 	x.caching = nil
 	for i := range f.Len() {
@@ -318,12 +322,13 @@ func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 				x.caching = joinDirectives(x.caching, f.Value(i))
 				continue
 			}
-			if x.row == nil && http1.EqualFold(name, "x-usher-error") { // set by the owner, which strips it from engine responses
+			// Forward the owner's error code. The owner has stripped any such header that the engine sent.
+			if x.row == nil && http1.EqualFold(name, "x-usher-error") {
 				dst = f.AppendTo(dst, i)
 				continue
 			}
 		case 14:
-			if http1.EqualFold(name, "content-length") { // appendFraming writes it
+			if http1.EqualFold(name, "content-length") { // skip it here, because appendFraming writes it
 				continue
 			}
 		}

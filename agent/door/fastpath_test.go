@@ -335,7 +335,7 @@ func (s *testCluster) cross(at *node, sc *scripted, e *fakeEngine, cookie string
 	} else {
 		_, _ = io.Copy(io.Discard, resp.Body)
 	}
-	synctest.Wait() // the request is counted
+	synctest.Wait() // wait until the warm-up request has been counted
 	sc.before = s.fast()
 	go func() { _, _ = io.WriteString(conn, strings.ReplaceAll(c.request, "COOKIE", cookie)) }()
 	b, err := io.ReadAll(br)

@@ -147,7 +147,7 @@ func (c engineCounts) Collect(ch chan<- prometheus.Metric) {
 
 // countResponse counts a user's finished request.
 func (m *metrics) countResponse(status int, took time.Duration) {
-	switch { // most requests need only one atomic addition here
+	switch { // the cases are arranged so that most requests cost only one atomic addition
 	case status == http.StatusSwitchingProtocols:
 		m.total.websockets.Add(1)
 	case status >= http.StatusInternalServerError:

@@ -97,7 +97,8 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 	}
 	c.Engine, c.Attempt = to.Name(), attempt
 	if f := d.takeAt(ctx, to.Node(), c); f != nil {
-		if f.Sent || f.ClientGone { // the other agent may have opened the session, even if the operator stopped waiting
+		// The other agent may have opened the session although the call failed or was canceled, so tell it to drop that copy.
+		if f.Sent || f.ClientGone {
 			d.withdraw(r.Engine, to, c)
 		}
 		return Interrupted{}, notMoved("%s", d.balancer.DescribeRefusal(to, f))

@@ -320,7 +320,7 @@ func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
 					}
 					got, err := who.do(b, http.MethodGet, "/", "")
 					if err != nil || got.status != http.StatusOK {
-						continue // the user is told to retry
+						continue // an error page is acceptable during a fault, because it tells the user to retry
 					}
 					served++
 					u.cookies = append(u.cookies, maps.Clone(who.cookies))

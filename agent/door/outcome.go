@@ -117,7 +117,8 @@ func (d *Door) recordTruncated(engine peer.EngineID, kind string, err error) {
 	if engine.Node() == d.cfg.Self {
 		d.reportEngine(engine, err)
 	}
-	if errors.Is(err, errBodyStalled) { // The response has begun, so no 408 can name the limit.
+	// The response has begun, so the door cannot tell the client with a 408. Log the exceeded limit instead.
+	if errors.Is(err, errBodyStalled) {
 		if show, hidden := d.damper.See("idle request "+string(engine), d.wall()); show {
 			d.log.Info().Str(logs.Engine, string(engine)).Str("setting", settingBodyIdle).Uint64("repeated", hidden).
 				Msg("ended a request whose client and engine were both idle for longer than a setting allows")
@@ -178,7 +179,7 @@ func notHTTP(err error) string {
 // a minute per engine.
 func (d *Door) reportEngine(engine peer.EngineID, err error) {
 	reason, setting := notHTTP(err), exceededTimeout(err)
-	// An idle client is not the engine's fault.
+	// Log only faults of the engine: an invalid response or one of its timeouts. A stalled client is not its fault.
 	if reason == "" && (setting == "" || setting == settingBodyIdle) {
 		return
 	}

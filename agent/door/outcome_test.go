@@ -148,7 +148,7 @@ func TestOnlyServedRequestsAreCountedForSessionAndEngine(t *testing.T) {
 }
 
 func TestFastAndSlowPathsLogTheSameRequests(t *testing.T) {
-	for kind, want := range map[Access]map[bool]int{ // by whether the fast path is used
+	for kind, want := range map[Access]map[bool]int{ // the expected log lines, by mode and by whether the fast path is used
 		AccessOff: {false: 0, true: 0}, AccessErrors: {false: 3, true: 3}, AccessSampled: {false: 3 + 3, true: 3 + 3},
 		AccessAll: {false: 12, true: 12},
 	} {
@@ -168,7 +168,7 @@ func TestFastAndSlowPathsLogTheSameRequests(t *testing.T) {
 				})
 				s.change(func(c *Settings) { c.AccessLog, c.AccessSample = kind, 4 })
 				for _, path := range []string{"/", "/bad", "/", "/", "/", "/", "/cut", "/", "/", "/bad", "/", "/"} {
-					_, _ = b.do(s.nodes[0], http.MethodGet, path, "") // one response is truncated
+					_, _ = b.do(s.nodes[0], http.MethodGet, path, "") // ignore errors, because the response for /cut is truncated
 				}
 				time.Sleep(time.Second)
 				log := s.access.String()

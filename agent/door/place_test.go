@@ -212,7 +212,7 @@ func TestOwnerAndDoorDoNotBothCountARecentPlacement(t *testing.T) {
 						owner.name, x.from.name, x.after, got, x.want)
 				}
 			}
-			// However slow the response is, the door counts this session, so the owner must not.
+			// The placing door adds this session to the count itself, however late the response is, so the owner must leave it out.
 			settled := func(by peer.ID) int {
 				return owner.door.owner.Offer(session.ID{9}, "app", placement.Load{},
 					session.Querier{Door: by, Since: decided[0] - 1}).Load.Sessions

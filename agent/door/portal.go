@@ -23,7 +23,7 @@ import (
 // PortalSettings configure the portal, which lists a user's documents at Settings.OwnPath.
 type PortalSettings struct {
 	AtRoot bool   // redirect / to the portal
-	Users  string // equal for applications that identify users in the same way
+	Users  string // how users are identified; if two applications agree on it, a name means the same person in both
 }
 
 // PortalSource supplies the portal's data that the door does not have. Its functions are safe for concurrent use.

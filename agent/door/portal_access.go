@@ -62,7 +62,8 @@ func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) 
 		return x.req.grants, true
 	case known && to.Grants != nil:
 		return to.Grants.Holder(x.user, x.inGroup), true
-	case to != x.set && to.User.service != nil: // the service may have other rules for that address
+	// Hide the other application, because its authentication service may refuse this user at that address.
+	case to != x.set && to.User.service != nil:
 		return nil, false
 	case known:
 		return nil, true
@@ -71,7 +72,8 @@ func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) 
 	case to.SignIn != nil:
 		return nil, to.SignIn.Open
 	}
-	return nil, to.User.none() // a proxy that identifies users probably also refuses anonymous ones
+	// If a proxy identifies the application's users, it probably refuses anonymous ones, so the application is hidden.
+	return nil, to.User.none()
 }
 
 func (x *exchange) inGroup(group string) bool {

@@ -183,7 +183,7 @@ func TestUsersSeeAndEndOnlyTheirOwnSessions(t *testing.T) {
 			b.ok(s.nodes[0], path, "X-Remote-User", user)
 			return b
 		}
-		for range 4 { // some of them on each node
+		for range 4 { // open enough sessions that each node gets some
 			open("ada", "/doc/a")
 		}
 		ada, eve, nobody := open("ada", "/doc/b"), open("eve", "/doc/a"), open("", "/doc/b")

@@ -135,7 +135,7 @@ func (d *Door) relay(p *reply) *session.Failure {
 	switch {
 	case d.peers.Expired(dir, node, d.holdAt(node, set, document)):
 		return session.Refuse(session.RefusedGone)
-	case d.peers.IsLost(dir, node): // the entry door holds the request
+	case d.peers.IsLost(dir, node): // the owner may still return, so let the entry door wait for it
 		return session.Refuse(session.RefusedUnreachable)
 	}
 	q, err := d.agentRequest(p)
@@ -154,7 +154,8 @@ func (d *Door) relay(p *reply) *session.Failure {
 	resp, err := d.peers.To(node).RoundTrip(ctx, q)
 	if err != nil {
 		f := session.Diagnose(ctx, err).ForOwner()
-		// Only the refusal code is sent back, and only this code says that an engine may have seen the request.
+		// The entry door receives only the refusal code, not f.Sent. RefusedLost is the code that tells it that an engine may have seen
+		// the request.
 		if f.Sent && f.Refusal != "" {
 			f.Refusal = session.RefusedLost
 		}

@@ -159,9 +159,9 @@ func (b *body) checkRead(n int, err error) (int, error) {
 		return 0, b.err
 	case errors.Is(err, io.EOF):
 		b.err = err
-		b.endedAt.Store(b.now().UnixNano()) // the server clears the deadline
+		b.endedAt.Store(b.now().UnixNano()) // no deadline needs to be cleared, because the server does that at EOF
 	case err == nil && b.read == b.length:
-		b.endedAt.Store(b.now().UnixNano()) // a reader that knows the length does not read until EOF
+		b.endedAt.Store(b.now().UnixNano()) // Record the end now, because a caller that knows the length never reads on until EOF.
 	case err != nil:
 		// A timeout means that the client has stalled only if the idle limit has been reached. An earlier one was caused by b.stop.
 		// The check tolerates one second, because other code that waits for the same bytes may time out that much earlier.
@@ -171,7 +171,7 @@ func (b *body) checkRead(n int, err error) (int, error) {
 			if b.idleFor() >= b.idle-renewEvery {
 				b.err = errBodyStalled
 			}
-		case b.length < 0 && !connectionError(err): // a chunked body
+		case b.length < 0 && !connectionError(err): // the connection is intact, so the chunked encoding must be malformed
 			b.err = fmt.Errorf("%w: %w", errBodyForm, err)
 		}
 	}

@@ -86,12 +86,14 @@ func (sc *sessionCookies) find(name string) (cookie.Token, bool) {
 func (sc *sessionCookies) current() (cookie.Token, bool) {
 	name := sc.name()
 	t, ok := sc.find(name)
-	if other := string(sc.x.req.otherKey); !ok && sc.scoped(other) != "" { // keep a session from before names became case-insensitive
+	// The session may predate the switch to case-insensitive document names, so also try the cookie for the case-sensitive name.
+	if other := string(sc.x.req.otherKey); !ok && sc.scoped(other) != "" {
 		t, ok = sc.find(documentCookie(other))
 	}
 	if !ok {
 		t, ok = sc.former()
-		ok = ok && !sc.x.set.sharesHost(t.Engine) // on a shared host, that cookie may belong to a current session of another application
+		// On a shared host, ignore that cookie, because it may belong to a current session of another application.
+		ok = ok && !sc.x.set.sharesHost(t.Engine)
 	}
 	if !ok && slices.ContainsFunc(sc.x.req.cookies, func(c sessionCookie) bool { return string(c.name) == name }) {
 		sc.x.d.metrics.refuse("bad_cookie")
@@ -106,7 +108,8 @@ func (sc *sessionCookies) former() (cookie.Token, bool) {
 		return sc.find(documentCookie(strings.TrimPrefix(doc, sc.x.set.Application.prefix)))
 	}
 	t, ok := sc.find(cookieName)
-	if sc.x.set.Session.Scope == ScopeDocument { // the other cookies may belong to documents
+	// Do not try the other cookies, because each may belong to the session of a particular document.
+	if sc.x.set.Session.Scope == ScopeDocument {
 		return t, ok
 	}
 	for _, name := range sc.names() {
@@ -131,7 +134,8 @@ func (sc *sessionCookies) bind(h http.Header, b balancer.Binding) {
 	if !sc.changed {
 		return
 	}
-	for _, other := range sc.names() { // no cookie of a session may stay anonymous once it has a user
+	// Add the user to the session's other cookies too, because none may stay anonymous once the session has a user.
+	for _, other := range sc.names() {
 		if old, ok := sc.find(other); ok && other != name && other != last &&
 			old.Session == t.Session && sc.x.d.sealer.Lacks(old, t.User) {
 			sc.update(h, other, t)
@@ -321,7 +325,7 @@ func (e *engineCookies) rename(h http.Header, now time.Time) {
 		name, rest, ok := strings.Cut(f, "=")
 		name = strings.Trim(name, " \t")
 		c := readAttributes(rest)
-		// A cookie without a name cannot be tagged.
+		// Forward a cookie unchanged if it has no valid name to tag, or if it needs no tag.
 		if !ok || name == "" || strings.Contains(name, ";") || !e.renames(name, c) {
 			out = append(out, f)
 			continue
@@ -399,7 +403,8 @@ func (e *engineCookies) clearStale(h http.Header, live func(tag string) bool, pr
 		}
 		done = append(done, name)
 		c := http.Cookie{Name: name, Path: "/", MaxAge: -1, HttpOnly: true, Secure: secure}
-		if !strings.HasPrefix(name, hostPrefix) { // see addPrefixToCookie
+		// Match the path that addPrefixToCookie gave the cookie. A __Host- cookie always keeps Path=/.
+		if !strings.HasPrefix(name, hostPrefix) {
 			c.Path = prefix + "/"
 		}
 		h.Add("Set-Cookie", c.String())

@@ -160,7 +160,8 @@ func (x *exchange) run(fastFailure *session.Failure) {
 		if x.signIn() {
 			return
 		}
-		// The recheck was skipped, so the denial that was waiting for it applies.
+		// The grants deny this request, but the denial was postponed in case a recheck with the provider returned new groups. No recheck
+		// took place, so send the denial now.
 		if x.req.denied != nil {
 			x.refuse(x.req.denied)
 			return
@@ -274,10 +275,11 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 			x.refuse(pr)
 			return
 		}
-		if fastFailure == nil { // a fast-path failure must first be handled for the engine on which it occurred
+		// After a failure on the fast path, stay with that engine for now, so that the failure is attributed to it.
+		if fastFailure == nil {
 			b = x.d.moves.Follow(b, x.expired)
 		}
-		// The new session was opened for another user who had the same cookie.
+		// Follow has led to a session that was opened for another user with the same cookie, so this user needs a separate one.
 		if b.Open == session.OpenNew && b.User != cookie.UserOf(x.req.user) {
 			b, pr = x.open(ctx, tried)
 			continue
@@ -443,7 +445,8 @@ func (x *exchange) placeRequest(id session.ID, issued time.Time, open session.Op
 func (x *exchange) relocate(
 	ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID,
 ) (balancer.Binding, *page.Problem) {
-	// A new session has no cookie yet, and a client key leads all requests to the same engine, so no other request needs to follow.
+	// Place these sessions without recording a move, because no other request needs to be redirected: a new session has no cookie yet, and
+	// a client key leads all its requests to the same engine anyway.
 	if b.Open == session.OpenNew || b.Open == session.OpenKey {
 		w := x.placeRequest(b.Session, b.Issued, b.Open, tried)
 		w.CutOff = why == session.RefusedUnreachable
@@ -452,7 +455,8 @@ func (x *exchange) relocate(
 	return x.d.moves.Do(b, x.d.cfg.Now(), x.expired(b.Engine.Node()), func() (balancer.Binding, *page.Problem) {
 		w := x.placeRequest(b.Session, b.Issued, session.OpenMove, tried)
 		w.Left, w.Moves = session.Move{From: b.Engine, Why: why.Cause()}, b.Moves+1
-		to, pr := x.d.balancer.Place(context.WithoutCancel(ctx), w) // other requests wait for this result too
+		// Ignore this request's cancellation, because the session's other requests wait for the same placement.
+		to, pr := x.d.balancer.Place(context.WithoutCancel(ctx), w)
 		if pr == nil {
 			x.d.recordMove(b, to, w.Left.Why)
 		}
@@ -471,11 +475,12 @@ func (x *exchange) clientKey() string {
 		key = string(appendParameter(nil, x.req.Query, set.ClientKeyQuery, document.Names{}))
 	}
 	switch {
-	case key != "" && strings.IndexByte(key, 0) < 0: // NUL separates the parts of the hash input
+	case key != "" && strings.IndexByte(key, 0) < 0: // Ignore a key that contains NUL, because NUL separates the parts of the hash input.
 		return "client-key\x00" + key
-	case x.req.byProgram(): // userPart gives each program its own session
+	case x.req.byProgram(): // one constant key suffices, because userPart gives each program its own session
 		return "program"
-	case set.ClientKeyAddress && x.req.conn.edge: // An edge must not enter an inside client's session by claiming its address.
+	// Use a separate prefix for edges, so that an edge cannot enter an inside client's session by claiming its address.
+	case set.ClientKeyAddress && x.req.conn.edge:
 		return "edge-address\x00" + string(x.req.client.addr.Text)
 	case set.ClientKeyAddress && x.req.client.addr.IP.IsValid():
 		return "client-address\x00" + string(x.req.client.addr.Text)

@@ -147,7 +147,7 @@ func TestLateRequestOfEndedSessionJoinsItsReplacement(t *testing.T) {
 		defer c.Close()
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: app.example.test\r\nCookie: %s=%s\r\nContent-Length: 2\r\n\r\n", cookieName,
 			b.cookies[cookieName])
-		time.Sleep(10 * time.Millisecond) // the door waits for the request body
+		time.Sleep(10 * time.Millisecond) // let the door read the headers and start waiting for the body
 		owner.door.CloseSession(owner.door.Sessions(nil)[0].ID)
 		next := b.ok(at, "/").seen.Header.Get(fieldSession)
 		fmt.Fprint(c, "hi")
@@ -178,8 +178,8 @@ func TestDoorsDoNotFollowOutdatedMoveRecords(t *testing.T) {
 		if owner != two {
 			t.Fatal("the session is not on the second node")
 		}
-		flip(two, one) // door one remembers: two -> one
-		flip(one, two) // door two remembers: one -> two
+		flip(two, one) // the session moves from two to one, and door one records that move
+		flip(one, two) // the session moves back, and door two records that move
 		for range 4 {
 			for _, at := range s.nodes {
 				if a := b.ok(at, "/"); a.seen.Engine != two.name {
@@ -216,7 +216,7 @@ func TestSessionLeavesDeadEngineAfterFailureTimeout(t *testing.T) {
 			t.Errorf("the session moved to %s, but the old cookie reached %s", a.seen.Engine, l.seen.Engine)
 		}
 		owner.engine.die()
-		time.Sleep(6 * time.Second) // wait for the sweep
+		time.Sleep(6 * time.Second) // wait until the periodic sweep has removed the dead engine's sessions
 		if n := len(owner.door.Sessions(nil)); n != 0 {
 			t.Errorf("the dead engine still has %d sessions, want none", n)
 		}
@@ -373,7 +373,7 @@ func TestDoorReturnsToOwnerWhenRelayDies(t *testing.T) {
 		s.dropIdle(door)
 		b.ok(door, "/through")
 		time.Sleep(20 * time.Second)
-		<-door.door.peers.Check(owner.id) // the next check is seconds away
+		<-door.door.peers.Check(owner.id) // finish a check now, so that the next one is seconds away
 		s.net.HealAll()
 		s.kill(relay)
 		if a := b.ok(door, "/"); a.seen.Engine != owner.name {

@@ -121,11 +121,11 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 			f.Refusal = session.RefusedGone
 			return f
 		}
-		// The request is sent again when the hold ends, to the same owner if that has returned.
+		// While requests are held for the silent owner, try again. The next attempt waits until the owner returns or the hold ends.
 		if x.replayable(f) && x.held(node) && ctx.Err() == nil && try <= maxOwnerTries {
 			continue
 		}
-		// The agent may have responded to the check because it was only slow, or because it has restarted.
+		// If the agent has sent data since the failure, it was only slow or has restarted, so further attempts are worthwhile.
 		answers := !x.d.peers.To(node).Heard().Before(failed)
 		if !x.replayable(f) || try >= maxOwnerTries || try > 1 && !answers {
 			return f
@@ -264,7 +264,8 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 		}
 		return f
 	}
-	code := resp.Header[page.HeaderError] // set by the owner, which strips it from engine responses
+	// An engine cannot forge this error code, because the owner strips the header from engine responses.
+	code := resp.Header[page.HeaderError]
 	dropUsher(resp.Header)
 	if code != nil {
 		resp.Header[page.HeaderError] = code
@@ -287,7 +288,7 @@ func refusalOf(resp *upstream.Response) *session.Failure {
 	f := session.Refuse(session.Refusal(code))
 	f.DeadFor, f.CircuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))
 	f.Seat = readSeat(resp.Header.Get)
-	// The session has left this owner, and without a valid target there is nothing to follow.
+	// If the owner says that the session has moved but names no valid engine, treat the session as ended.
 	if f.MovedTo = peer.EngineID(resp.Header.Get(fieldMovedTo)); f.Refusal == session.RefusedMoved && !f.MovedTo.Valid() {
 		f.Refusal = session.RefusedEnded
 	}
@@ -399,7 +400,7 @@ func (a attempt) nextAction() (action, *page.Problem) {
 	case session.RefusedUnreachable:
 		return giveUp, page.OwnerUnreachable
 	case session.RefusedUnhealthy, session.RefusedDraining, session.RefusedFull:
-		return moveSession, page.NoEngine // the owner did not know the session and could not open it
+		return moveSession, page.NoEngine // The owner did not have the session and could not open it, so try another engine.
 	}
 	return giveUp, page.Internal
 }

@@ -73,7 +73,8 @@ func (r *request) hostForService() (string, bool) {
 		}
 	}
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" { // some proxies forward any client input
+	// Reject characters that no host name has, because some proxies forward whatever the client sent.
+	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" {
 		return "", false
 	}
 	own := r.set.Application.Name != "" || slices.ContainsFunc(r.set.User.service.hosts,
@@ -200,7 +201,7 @@ func (x *exchange) reportAuthOpening() {
 // forwardRefusal forwards the service's refusal to the user.
 func (x *exchange) forwardRefusal(no *forwardauth.Refusal) {
 	x.d.metrics.refuse(codeForwardAuth)
-	if no.Status == http.StatusForbidden { // other statuses only ask the user to sign in
+	if no.Status == http.StatusForbidden { // Only a 403 is recorded as a denial. Other statuses merely ask the user to sign in.
 		x.req.readDocument()
 		x.document = string(x.req.document)
 		if x.turnAway(&page.Problem{Reason: "The service in user.forward_url denied the request."}) {
@@ -208,7 +209,7 @@ func (x *exchange) forwardRefusal(no *forwardauth.Refusal) {
 		}
 	}
 	h := x.reply.w.Header()
-	h[page.HeaderCSP] = []string{} // the door's policy would break the service's page
+	h[page.HeaderCSP] = []string{} // omit the door's security policy, which would break the service's page
 	maps.Copy(h, no.Header)
 	h.Set(page.HeaderError, codeForwardAuth)
 	h.Set(page.HeaderRequestID, string(x.req.id))

@@ -112,7 +112,7 @@ func heldSize(h http.Header, target string, body []byte) int64 {
 			head += len(name) + len(v)
 		}
 	}
-	return int64(heldOverhead + 2*head + cap(body)) // the headers are also in the connection's buffer
+	return int64(heldOverhead + 2*head + cap(body)) // the headers count twice, because the connection's buffer has a copy
 }
 
 // isSafe reports whether a request only reads. Idempotence is not enough to abandon a request: an owner that recovers could apply a

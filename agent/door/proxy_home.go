@@ -113,10 +113,11 @@ func (d *Door) Displace(ctx context.Context, document string, move bool) {
 		if s.Moved != nil && d.wall().Sub(s.Moved.At) < takeTimeout {
 			continue
 		}
-		// A session that moved here but has had no request was waiting for the home to follow. That was canceled, so move it too.
+		// A session that moved here but has had no request was waiting for this node to become the document's home. That will no longer
+		// happen, so move the session on even if move is false.
 		if move || s.Moved != nil && s.Requests == 0 {
 			if to, err := d.ChooseMove(ctx, s.ID, nil); err == nil {
-				_, _ = d.MoveSession(ctx, s.ID, to) // On failure the session is still here.
+				_, _ = d.MoveSession(ctx, s.ID, to) // if the move fails, the session is closed below
 			}
 		}
 		if _, moving := d.moving.Load(s.ID); !moving && d.owner.Has(s.ID) {

@@ -173,13 +173,14 @@ func (p *reply) head(resp *upstream.Response) {
 		}
 	}
 	if _, ok := h["Content-Type"]; !ok {
-		h["Content-Type"] = nil // net/http would guess one
+		h["Content-Type"] = nil // nil keeps net/http from guessing a type
 	}
 	if resp.ContentLength >= 0 && resp.Status != http.StatusNoContent {
 		h["Content-Length"] = []string{strconv.FormatInt(resp.ContentLength, 10)}
 	}
 	if resp.ContentLength < 0 {
-		h["Transfer-Encoding"] = []string{"chunked"} // A short body would get a length, and lose its trailers.
+		// Force chunked encoding, because net/http would give a short body a Content-Length and drop its trailers.
+		h["Transfer-Encoding"] = []string{"chunked"}
 	}
 	if p.edit != nil {
 		p.edit(h)
@@ -480,9 +481,10 @@ func appendPrivateDirectives(dst, directives []byte) []byte {
 	for d, rest := cutDirective(directives); len(d) > 0 || len(rest) > 0; d, rest = cutDirective(rest) {
 		name, _, _ := bytes.Cut(d, []byte("="))
 		switch name = bytes.TrimSpace(name); {
-		case http1.EqualFold(name, "no-store"): // no cache stores it anyway
+		case http1.EqualFold(name, "no-store"): // no cache stores such a response, so keep the directives as they are
 			return append(dst[:begin], directives...)
-		// Drop these. Even private may list only some headers and leave the rest public.
+		// Drop the directives that allow shared caching. The engine's own "private" goes too, because it may list only some headers and
+		// leave the rest public.
 		case len(d) == 0, http1.EqualFold(name, "public"), http1.EqualFold(name, "private"), http1.EqualFold(name, "s-maxage"):
 		default:
 			dst = append(append(dst, ", "...), d...)

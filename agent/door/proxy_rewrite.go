@@ -58,7 +58,9 @@ func (r *request) ownAddressOf(e session.Engine) ownAddress {
 // for other URLs.
 func (o *ownAddress) cut(dst, address []byte) ([]byte, bool) {
 	rest, secure, ok := cutScheme(address, o.secure)
-	if !ok || bytes.ContainsFunc(address, func(c rune) bool { return c <= ' ' || c == 0x7f }) { // browsers ignore some of these characters
+	// Leave a URL with spaces or control characters alone. Browsers ignore some of them, so they might read it differently than the door
+	// does.
+	if !ok || bytes.ContainsFunc(address, func(c rune) bool { return c <= ' ' || c == 0x7f }) {
 		return dst, false
 	}
 	end := bytes.IndexAny(rest, `/\?#'"`)
@@ -72,7 +74,7 @@ func (o *ownAddress) cut(dst, address []byte) ([]byte, bool) {
 	switch rest = rest[end:]; {
 	case !isSlash(0):
 		dst = append(dst, '/')
-	case isSlash(1): // a path that begins with two slashes would name another host
+	case isSlash(1): // insert "/.", because browsers would read the text after two leading slashes as a host
 		dst = append(dst, "/."...)
 	}
 	return append(dst, rest...), true
@@ -100,7 +102,8 @@ func (o *ownAddress) is(authority string, secure bool) bool {
 	if at, own := hostname.Split(o.engine, secure); port == own && (host == at || hostname.IsLoopback(host) && hostname.IsLoopback(at)) {
 		return true
 	}
-	if asked := string(o.public); hostname.Normalize(asked) == host { // keep redirects to another port and from http to https
+	// On the public host, rewrite only a redirect from https down to http. Redirects to another port or up to https are intended.
+	if asked := string(o.public); hostname.Normalize(asked) == host {
 		return o.secure && !secure && strings.EqualFold(asked, authority)
 	}
 	at, own := hostname.Split(o.hostHeader, secure)
@@ -137,7 +140,8 @@ func (o *ownAddress) rewrite(dst, name, value []byte) ([]byte, bool) {
 	switch {
 	case !namesAddress(name):
 		return dst, false
-	case len(name) == len("set-cookie"): // the four names that namesAddress accepts differ in length
+	// The length identifies Set-Cookie, because the four names that namesAddress accepts differ in length.
+	case len(name) == len("set-cookie"):
 		out, n := cutAttributes(dst, value, func(attribute, v []byte) bool { return http1.EqualFold(attribute, "domain") && o.isDomain(v) })
 		return out, n > 0
 	case len(name) != len("refresh"):
@@ -339,7 +343,7 @@ func (r *request) splitOwnAddress(address []byte) (origin, path []byte, ok bool)
 			return nil, nil, false
 		}
 		origin, path = address[:len(address)-len(rest)+end], rest[end:]
-		if len(path) == 0 || path[0] != '/' { // the root, without its slash
+		if len(path) == 0 || path[0] != '/' { // the address has no path, which means the root
 			path = slices.Concat([]byte("/"), path)
 		}
 	}
@@ -372,13 +376,18 @@ func (r *request) wouldLoop(to []byte, setsCookie bool) bool {
 	to, query, _ := bytes.Cut(to, []byte("?"))
 	switch rest := to[len(r.prefix):]; {
 	case bytes.Equal(bytes.TrimSuffix(to, []byte("/")), bytes.TrimSuffix(r.Path, []byte("/"))):
-		return true // The engine has only changed the query or the last slash of its own path.
+		// The engine redirects to the very path that it was asked for, apart from the query or a trailing slash. The target is therefore a
+		// path as the engine sees it, which only happens to begin like the prefix, so it still needs the prefix.
+		return true
 	case !bytes.Equal(query, r.Query):
 		return false
 	case len(rest) == 0:
-		return string(r.Path) == "/" // The door would redirect to the prefix with a slash, which is this request.
+		// The target is the bare prefix, which the door redirects to the prefix plus a slash. That is a loop if this request is for the
+		// engine's root.
+		return string(r.Path) == "/"
 	default:
-		return bytes.Equal(rest, r.Path) && !setsCookie // With a new cookie, the same request may get another response.
+		// The browser would repeat this request, which is a loop unless a new cookie can change the response.
+		return bytes.Equal(rest, r.Path) && !setsCookie
 	}
 }
 

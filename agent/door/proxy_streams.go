@@ -75,7 +75,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 func (ws *proxiedWebSocket) enter() {
 	ws.d.active.enter()
 	ws.d.metrics.websockets.Inc()
-	if ws.user || ws.lease == nil { // this door is the entry door or a relay
+	if ws.user || ws.lease == nil { // Streams counts the WebSocket at the entry door and at a relay, but not at the owner
 		ws.d.draining.streams.Add(1)
 	}
 	if ws.user {
@@ -305,7 +305,7 @@ func (r *request) admit(engine string, end func()) *admission {
 
 // stillAllowed reports whether the current settings still allow the stream.
 func (a *admission) stillAllowed(set *Settings) bool {
-	g, now := a.granted, set.OfEngine(a.engine) // the engine may belong to another application by now
+	g, now := a.granted, set.OfEngine(a.engine) // use the engine's current application, which may have changed since the stream began
 	if g != nil {
 		now = set.named(g.application)
 	}
@@ -314,7 +314,9 @@ func (a *admission) stillAllowed(set *Settings) bool {
 		return false
 	case now.Grants == nil:
 		return !a.unsigned || !now.needsSignIn()
-	case g == nil: // The application got its first grant, and what the stream accesses was not recorded. An authorized client reconnects.
+	// The application had no grants when the stream began, so what the stream accesses was not recorded and cannot be checked. End the
+	// stream; an authorized client reconnects.
+	case g == nil:
 		return false
 	case g.holder.Of() == now.Grants: // the grants have not changed since the last check
 		return true

@@ -299,7 +299,8 @@ func (x timedExchange) play(b *browser, at *node) string {
 		var sending sync.WaitGroup
 		defer sending.Wait()
 		defer body.Close()
-		defer time.AfterFunc(20*beat, func() { _ = body.Close() }).Stop() // Go's client reports a cut only after the upload has ended.
+		// End the upload eventually, because Go's client reports a broken connection only after the upload has ended.
+		defer time.AfterFunc(20*beat, func() { _ = body.Close() }).Stop()
 		sending.Go(func() { x.send(w) })
 	}
 	if resp, err := b.client.Do(r); err != nil {
@@ -463,7 +464,7 @@ func TestSplicedBodySurvivesEnginePauses(t *testing.T) {
 	testkit.OK(t, err)
 	client := &http.Client{Jar: jar, Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
-	for range 3 { // the first takes the slow path
+	for range 3 { // the first request takes the slow path, and later ones the fast path
 		resp, err := client.Get("http://" + p.users[1].Addr().String() + "/")
 		testkit.OK(t, err)
 		b, err := io.ReadAll(resp.Body)

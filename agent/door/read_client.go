@@ -75,7 +75,7 @@ func (r *request) forwardedAddr() netip.Addr {
 				line, e = line[:at], line[at+1:]
 			}
 			a := hostAddr(string(bytes.TrimSpace(e)))
-			if !a.IsValid() { // what precedes a malformed entry cannot be trusted
+			if !a.IsValid() { // stop here, because the entries to the left of a malformed one cannot be trusted
 				return found
 			}
 			if found = a; !inNetworks(a, r.set.TrustedNetworks) {
@@ -251,7 +251,7 @@ const codeRate = "rate_limited"
 // guard enforces the method and rate limits. The entry door calls it once per request.
 func (d *Door) guard(r *request) {
 	s := r.set.Guard
-	// A user who is due for a recheck continues if the provider is unreachable.
+	// The limits also apply to a user who is due for a recheck, because that request is forwarded if the provider is unreachable.
 	mayGoOn := r.refused == nil || r.refused == page.SignInRequired && len(r.user) > 0
 	if r.target != toEngine || !mayGoOn {
 		return

@@ -105,7 +105,7 @@ func trimBlank(b []byte) []byte {
 // readCookies collects the door's cookies and the configured user cookie from a Cookie header.
 func (r *request) readCookies(field int) fieldAction {
 	if r.cookieFields++; r.cookieFields > 1 {
-		r.cookieLine = nil // the cache describes only requests with a single Cookie header
+		r.cookieLine = nil // stop using the cache, which describes only requests with a single Cookie header
 	} else if r.recallCookies(field) {
 		return stripOurCookies
 	}
@@ -260,7 +260,7 @@ type cookieSpan struct {
 // recallCookies fills r.cookies from the connection's cache. It returns false if the header is not cached.
 func (r *request) recallCookies(field int) bool {
 	k, line := r.conn.cookies, r.Value(field)
-	// The cache does not record where a cookie that identifies the user is.
+	// Bypass the cache if a cookie identifies the user, because the cache does not record that cookie's position.
 	if k == nil || r.set.User.cookie != "" {
 		return false
 	}

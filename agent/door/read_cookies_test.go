@@ -209,7 +209,7 @@ func TestCrossSiteCookieKeepsTheSession(t *testing.T) {
 			b, _ := s.secureBrowser()
 			defer b.closeConnections()
 			session := b.ok(s.nodes[0], c.document+"/", "X-Forwarded-Proto", "https").seen.Header.Get(fieldSession)
-			for name := range b.cookies { // browsers do not send Lax or Strict cookies
+			for name := range b.cookies { // keep only the cross-site cookie, as a browser does for a request from another site
 				if !strings.HasSuffix(name, crossSuffix) {
 					delete(b.cookies, name)
 				}

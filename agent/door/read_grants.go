@@ -31,7 +31,7 @@ func (d *Door) authorize(r *request) {
 	case r.grants != nil: // already set from the sign-in cookie
 	case known:
 		r.grants = r.conn.holder(r.set.Grants, r.user)
-	case r.refused != nil: // the user may still be identified later
+	case r.refused != nil: // the request is refused or still awaits authentication, so there is no user to check yet
 		return
 	default:
 		r.grants = r.set.Grants.Nobody()
@@ -44,7 +44,7 @@ func (d *Door) authorize(r *request) {
 	case a.By != "": // a grant allows the request
 	case !known && r.set.SignIn != nil: // the user may get access by signing in
 		r.refused = page.SignInRequired
-	case r.refused != nil: // recheck with the provider first, which may return new groups
+	case r.refused != nil: // A recheck with the provider is due and may return new groups, so postpone the denial until after it.
 		r.denied = r.notGranted(a)
 	default:
 		r.refused = r.notGranted(a)
@@ -148,7 +148,8 @@ func (r *request) readAccess() bool {
 			return false
 		}
 	}
-	slashed, twoWays := path, !plain && bytes.IndexByte(path, '\\') >= 0 // most engines treat a backslash as a slash
+	// Most engines treat a backslash as a slash, but not all, so a path with a backslash is checked in both readings.
+	slashed, twoWays := path, !plain && bytes.IndexByte(path, '\\') >= 0
 	if twoWays {
 		slashed = bytes.ReplaceAll(path, []byte(`\`), []byte("/"))
 	}
@@ -158,7 +159,7 @@ func (r *request) readAccess() bool {
 		case inPath:
 			if name := p.nameIn(slashed); twoWays {
 				ok = r.addDocument(name) && r.addDocument(p.nameIn(path))
-			} else if len(name) > 0 { // name is part of the path, which was checked above
+			} else if len(name) > 0 { // name needs no check for ambiguity, because the whole path was checked above
 				r.access.Documents = append(r.access.Documents, r.grantKey(name, plain))
 			}
 		case inQuery:
@@ -336,7 +337,8 @@ func (r *request) addQueryDocuments(name string) bool {
 			if !isParameter(key, name) {
 				continue
 			}
-			// Engines disagree on whether a semicolon ends the value, and on what a malformed escape means.
+			// Refuse the URL as ambiguous, because engines disagree on whether a semicolon ends the value and on what a malformed escape
+			// means.
 			if !whole || !wellEscaped(value) {
 				return false
 			}

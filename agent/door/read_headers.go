@@ -125,7 +125,7 @@ func proxyAuth(name []byte) bool {
 func (r *request) readField(i int, by *proxyFields) fieldAction {
 	name, trusted := r.Name(i), r.client.trusted
 	switch fieldOf(name) {
-	case cookieField: // even if Connection lists it, so that the session is not lost
+	case cookieField: // read the cookies even if Connection lists Cookie as hop-by-hop, so that the session is not lost
 		return r.readCookies(i)
 	case requestIDField:
 		by.id, by.ids = r.Value(i), by.ids+1
@@ -154,7 +154,7 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 			return dropField
 		}
 	case expectField:
-		if r.Minor == 0 { // HTTP/1.0 has no 1xx responses (RFC 9110 10.1.1)
+		if r.Minor == 0 { // drop Expect, because HTTP/1.0 has no 1xx responses (RFC 9110 10.1.1)
 			return dropField
 		}
 	case maxForwardsField: // ignored for methods other than OPTIONS (RFC 9110 7.6.2)
@@ -165,26 +165,28 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 		r.needsSlowPath = true
 	case authorizationField:
 		r.needsSlowPath = r.needsSlowPath || connectionAuth(r.Value(i))
-		if r.readAuthorization(i) { // even without sign-in, because the token may be valid for another application
+		// Remove a program's token even if this application has no sign-in, because the token may be valid for another application.
+		if r.readAuthorization(i) {
 			return dropField
 		}
 	}
-	// CGI-like engines read X_Real_IP as X-Real-IP.
+	// Drop hop-by-hop headers. Also drop an untrusted client's names with underscores, because CGI-like engines would read X_Real_IP as
+	// X-Real-IP.
 	if r.HopByHop(i) || !trusted && bytes.IndexByte(name, '_') >= 0 && !r.isMetadata(i) {
 		return dropField
 	}
-	// The door names the user in this header itself.
+	// Drop the client's value of a header in which the door itself tells the engine who the user is.
 	if r.set.assertsIn(name) {
 		return dropField
 	}
 	if r.set.claimsIdentity(name, trusted) {
-		if trusted && isPlainName(name) { // probably set by the proxy
+		if trusted && isPlainName(name) { // the proxy probably set this header on purpose, so note its removal for the log
 			r.withheld = i + 1
 		}
 		return dropField
 	}
-	// The application replaces or removes the header. Or the header could make an engine serve another path than the door has
-	// checked: one without a grant, or the calls that save and restore sessions.
+	// Drop a header that the application's settings replace or remove. Also drop one that could make an engine serve another path than the
+	// door has checked, such as a path without a grant or the calls that save and restore sessions.
 	if len(r.set.Application.Request) > 0 && changes(r.set.Application.Request, name) ||
 		(r.set.Grants != nil || r.set.Session.SaveEvery > 0) && renamesPath(name) {
 		return dropField

@@ -67,9 +67,11 @@ func sameName(name []byte, folded string) bool {
 // may not set it. It is called for headers that the door does not otherwise handle.
 func (s *Settings) claimsIdentity(name []byte, trusted bool) bool {
 	switch {
-	case s.User.reads(name) && (trusted || !s.User.proxied): // the door checks this header itself
+	// Keep the header from which the door reads the user, because the door verifies it or a trusted proxy has set it.
+	case s.User.reads(name) && (trusted || !s.User.proxied):
 		return false
-	case len(name) > len(usherPrefix) && sameName(name[:len(usherPrefix)], "x-usher-"): // in an alternative spelling
+	// Drop other spellings of X-Usher-*, such as X_Usher_User, which an engine could take for the door's own headers.
+	case len(name) > len(usherPrefix) && sameName(name[:len(usherPrefix)], "x-usher-"):
 		return true
 	case s.User.service != nil && s.User.service.controlsHeader(name):
 		return true
@@ -79,10 +81,13 @@ func (s *Settings) claimsIdentity(name []byte, trusted bool) bool {
 	switch {
 	case !trusted:
 		return named || isIdentityName(name)
-	case s.Identity.Trusted && s.User.service == nil: // with forward authentication, no proxy in front identifies users
+	// Keep all identity headers from the trusted proxy. That does not apply with forward authentication, where no proxy in front
+	// identifies users.
+	case s.Identity.Trusted && s.User.service == nil:
 		return false
 	case named:
-		return !isPlainName(name) // the proxy uses the configured spelling; any other would bypass it
+		// Keep only the plain spelling, which the proxy controls. A client could slip any other spelling past the proxy.
+		return !isPlainName(name)
 	}
 	return isIdentityName(name)
 }

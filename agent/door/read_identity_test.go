@@ -254,7 +254,7 @@ func TestClientsCannotForgeTheDoorsIdentityHeaders(t *testing.T) {
 					}
 					before := testutil.ToFloat64(p.doors[at].metrics.fastPath)
 					ask(first[0].Name+"="+first[0].Value, way.fields)
-					for testutil.ToFloat64(p.doors[at].metrics.inFlight) > 0 { // a request is counted when it ends
+					for testutil.ToFloat64(p.doors[at].metrics.inFlight) > 0 { // wait until the door has finished the request
 						runtime.Gosched()
 					}
 					if fast := testutil.ToFloat64(p.doors[at].metrics.fastPath) > before; fast != way.fast {

@@ -116,12 +116,13 @@ func (d *Door) checkOrigin(r *request) bool {
 	if r.set.WebSocketOrigins.any || r.knownOrigin() {
 		return true
 	}
-	// With SameSite=None the cookie proves nothing, and pages of other applications are never trusted.
+	// Do not accept a session cookie as proof of a trustworthy origin if SameSite=None lets every site send it, or if the page belongs to
+	// another application.
 	if _, host := r.initiator(); r.set.Session.SameSite == http.SameSiteNoneMode || !r.ofApplication(host) {
 		return false
 	}
 	return slices.ContainsFunc(r.cookies, func(c sessionCookie) bool {
-		if c.kind == crossCookie || !r.trustsCookie(c.kind) { // browsers send the cross-site cookie from any site
+		if c.kind == crossCookie || !r.trustsCookie(c.kind) { // ignore the cross-site cookie, because browsers send it from any site
 			return false
 		}
 		_, err := r.conn.token(d.sealer, string(c.name), c.value)

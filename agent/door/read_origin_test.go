@@ -182,7 +182,7 @@ func TestRequestsFromOtherHostsOfSameSiteAreNotSignedIn(t *testing.T) {
 			{"a browser without Fetch Metadata", "POST", "", "", sibling + "/", 401},
 		} {
 			for _, nd := range s.nodes {
-				for range 3 { // the connection remembers these cookies
+				for range 3 { // repeat, so that the door caches these cookies for the connection
 					b.ok(nd, "/data", "Sec-Fetch-Site", "same-origin")
 				}
 				fields := []string{"Sec-Fetch-Dest", c.dest, "Sec-Fetch-Site", c.site}

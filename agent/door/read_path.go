@@ -61,7 +61,8 @@ func (d *Door) targetOf(r *request) target {
 		r.Path = r.Path[len(r.prefix):] // from here on, use the path that engines see
 	}
 	r.plainPath = isPlain(r.Path)
-	if (!r.plainPath || beginsWith(r.Path, d.private)) && d.isPrivate(r.Path) { // peers.PathPrefix never satisfies isPlain
+	// The first test skips the costly isPrivate for most paths. It cannot miss peers.PathPrefix, which never satisfies isPlain.
+	if (!r.plainPath || beginsWith(r.Path, d.private)) && d.isPrivate(r.Path) {
 		return toNotFound
 	}
 	if r.mount != "" && r.set.Portal != nil {
@@ -123,7 +124,7 @@ func isPrivate(raw []byte, private []string) bool {
 		return true
 	}
 	p, err := url.PathUnescape(string(raw))
-	for range 2 { // some engines decode twice
+	for range 2 { // check each further decoding too, because some engines decode twice
 		if err != nil {
 			return false
 		}
@@ -140,7 +141,7 @@ func isPrivate(raw []byte, private []string) bool {
 // engine may strip a base path of its own, tolerate malformed escapes, or route a path without resolving its dot segments.
 func namesSessionCalls(p []byte) bool {
 	const calls = peers.PathPrefix + "/sessions"
-	for range 4 { // each proxy behind the door may decode once
+	for range 4 { // check several rounds of decoding, because each proxy behind the door may decode once
 		if text := string(p); strings.Contains(foldPath(text), calls) ||
 			strings.Contains(foldPath(strings.ReplaceAll(text, "..", ".")), calls) {
 			return true

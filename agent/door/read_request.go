@@ -119,12 +119,13 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 	}
 	d.nameRequest(r)
 	switch r.target = d.targetOf(r); {
-	case !r.reaches(r.set) && !r.neededByPublished(): // the user came through an edge, and the application is not published
+	case !r.reaches(r.set) && !r.neededByPublished(): // Hide an unpublished application from a user who came through an edge.
 		r.target, r.set = toNotFound, r.set.named("") // The page must not show the application's branding.
 	case r.networkDenied():
 		r.refused = problemNetwork
 	case r.target != toEngine && r.target != toPortal: // the door's other pages need none of the checks below
-	case c.parent != nil && !r.set.HTTP2: // browsers use one connection for several hosts (RFC 9113 9.1.2)
+	// Browsers reuse an HTTP/2 connection for other hosts. If this host has HTTP/2 turned off, make them reconnect (RFC 9113 9.1.2).
+	case c.parent != nil && !r.set.HTTP2:
 		r.refused = page.Misdirected
 	case r.set.Application.closed != nil:
 		r.refused = r.set.Application.closed

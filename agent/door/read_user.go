@@ -86,7 +86,7 @@ func (d *Door) identifyUser(r *request) *page.Problem {
 	}
 	value, times := r.userValue()
 	switch {
-	case times > 1: // the door and the engine might read different values
+	case times > 1: // refuse several values, because the door and the engine might read different ones
 		return page.BadRequest
 	case len(value) == 0:
 		return nil
@@ -248,7 +248,7 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 	}
 	p, err := pass.Decode(plain)
 	s, lenient := r.signIn, *r.signIn
-	lenient.Strict = false // see identifyByPass
+	lenient.Strict = false // ignore strict expiry here, because identifyByPass checks it
 	if err != nil || !lenient.Accepts(p, s.CookieHost(string(r.client.host)), outs, d.wall()) {
 		return nil, nil
 	}
@@ -304,8 +304,9 @@ func (d *Door) identifyByPass(r *request) *page.Problem {
 			return page.SignInRequired
 		}
 		return nil
-	case r.embedderUnknown(): // the frame must be reloaded, even if anonymous users are allowed
-	case r.signIn.Open, r.set.Grants != nil: // grants may allow anonymous users
+	// The embedding site could not be verified, so send the sign-in page, which reloads the frame, even if anonymous users are allowed.
+	case r.embedderUnknown():
+	case r.signIn.Open, r.set.Grants != nil: // continue as anonymous; if there are grants, they decide later what is allowed
 		return nil
 	}
 	return page.SignInRequired
@@ -453,7 +454,8 @@ func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass,
 	k := &knownPass{
 		signIn: r.signIn, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(token),
 		name: []byte(p.User), until: until, recheck: until,
-		mark: &session.SignIn{ID: p.ID, Revision: math.MaxUint64, Until: p.Until.Unix()}, // signing out does not stop a user's programs
+		// The highest revision keeps the user's sign-outs from ending the sessions of the user's programs.
+		mark: &session.SignIn{ID: p.ID, Revision: math.MaxUint64, Until: p.Until.Unix()},
 	}
 	k.verified = r.began
 	k.noteGroups(r, func(group string) bool { return slices.Contains(p.Groups, group) })

@@ -185,7 +185,7 @@ func TestTokenIsVerifiedOncePerConnection(t *testing.T) {
 				show("Bearer ada")
 			}
 			want(1, "for one token")
-			synctest.Wait() // a request is counted after its last byte
+			synctest.Wait() // wait until the door has counted the request, which it does after the last byte
 			if before := s.nodes[0].door.metrics.total.requests(); before != 5 {
 				t.Errorf("%d requests, want 5", before)
 			}

@@ -144,7 +144,7 @@ func (d *Door) refuseUnread(w http.ResponseWriter, r *http.Request, pr *page.Pro
 	p := d.newReply(w, r, nil)
 	d.metrics.refuse(pr.Code)
 	p.page(pr)
-	if pr != page.BodyStalled { // The fast path counts that request itself.
+	if pr != page.BodyStalled { // the fast path has already counted a request whose body stalled
 		d.metrics.countResponse(p.status, 0)
 	}
 }
@@ -304,7 +304,7 @@ func (d *Door) redirector() *serve.Server {
 	_, own, _ := net.SplitHostPort(d.cfg.Redirect.Addr().String())
 	return serve.New(serve.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := hostname.StripPort(r.Host)
-		if host == "" { // HTTP/1.0
+		if host == "" { // an HTTP/1.0 request may lack Host, and then there is no address to redirect to
 			page.BadRequest.Write(w, r, d.ids.next(), d.settings().pages())
 			return
 		}
@@ -320,7 +320,7 @@ func (d *Door) redirector() *serve.Server {
 		}
 		h := w.Header()
 		h.Set("Location", "https://"+host+strings.TrimPrefix(r.RequestURI, "*"))
-		h.Set("Cache-Control", "no-store") // the port may change
+		h.Set("Cache-Control", "no-store") // browsers must not remember the redirect, because the TLS port may change
 		h.Set("Content-Length", "0")
 		w.WriteHeader(http.StatusPermanentRedirect) // 308 preserves the method and body (RFC 9110 15.4.9)
 	})), serve.Config{

@@ -29,11 +29,11 @@ type clientConn struct {
 	agent       peer.ID // the agent at the other end; "" for users
 	secure      bool
 	edge        bool               // the user came through an edge
-	generation  uint32             // 1 + draining.generation at its first request
+	generation  uint32             // 1 + draining.generation at the first request; see Door.retired
 	proxyHeader *proxyproto.Header // the PROXY protocol header, or nil
 
 	parent  *clientConn        // the HTTP/2 connection that carries this stream; nil for HTTP/1.x
-	remote  session.ClientAddr // see addr
+	remote  session.ClientAddr // the cached result of addr
 	streams streams            // HTTP/2 only
 
 	releaseSlot func() // releases the connection's slot in the connection limits; nil if it has none

@@ -48,7 +48,7 @@ func (d *Door) admit(c *clientConn) bool {
 		status, code = http.StatusTooManyRequests, "too_many_connections_of_address"
 	}
 	d.metrics.refuse(code)
-	if !c.secure { // a handshake would cost more than the request
+	if !c.secure { // Send an error page only in cleartext, because a TLS handshake would cost more than serving the request.
 		refuseConn(c.Conn, status, code, wait)
 	}
 	_ = c.Close()

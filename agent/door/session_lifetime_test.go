@@ -45,7 +45,7 @@ func TestSessionIsStickyAcrossDoors(t *testing.T) {
 			t.Errorf("%d sessions, want 1", n)
 		}
 		owner := s.named(first.seen.Engine)
-		synctest.Wait() // a request is unregistered after its last byte
+		synctest.Wait() // wait until the door has unregistered the request, which it does after the last byte
 		info := owner.door.Sessions(nil)[0]
 		if info.Client != "10.9.0.1" || info.InFlight != 0 || !strings.HasPrefix(info.ID.String(), first.seen.Header.Get(fieldSession)) {
 			t.Errorf("session at the owner: %+v; engine saw %q, want the user's address, nothing in flight and the same ID",

@@ -420,7 +420,7 @@ func TestOnlySameOriginRequestCanEndTheSession(t *testing.T) {
 		if len(owner.door.Sessions(nil)) != 1 {
 			t.Fatal("another site ended the session")
 		}
-		b.cookies[cookie.Console] = "ushp_of-the-console" // on another port of the same host
+		b.cookies[cookie.Console] = "ushp_of-the-console" // browsers send the console's cookie too, because it is on the same host
 		a := do("GET", "Sec-Fetch-Site", "none")
 		if b.cookies[cookie.Console] == "" {
 			t.Error("leaving the application deleted the console's cookie")
@@ -527,7 +527,7 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 				for i := range 30 {
 					var at string
 					for _, nd := range s.nodes {
-						b := s.browser() // no cookie ever comes back
+						b := s.browser() // use a new browser for each request, so that no cookie is sent back
 						a := b.ok(nd, c.path(i), c.by(i)...)
 						if len(b.cookies) != 0 {
 							t.Errorf("a cookie was set: %v", b.cookies)
@@ -540,7 +540,7 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 					}
 					engines[at]++
 				}
-				for i := range 2 { // cover both paths
+				for i := range 2 { // repeat to cover both the slow and the fast path
 					if a := own.ok(s.nodes[0], c.path(i), c.by(i)...); a.seen.Engine != first.Engine || a.seen.Hits != first.Hits+1+i {
 						t.Errorf("a browser with a cookie went to %s as request %d, want its own session", a.seen.Engine, a.seen.Hits)
 					}
@@ -549,7 +549,7 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 					t.Errorf("%d sessions on %v, want 31 on three engines", n, engines)
 				}
 				s.change(func(set *Settings) { set.Session.ClientKeyHeader = "X-Terminal" })
-				other := s.browser() // its key equals another client's address
+				other := s.browser() // its header key below is the same text as another client's address, but must get its own session
 				other.ok(s.nodes[0], "/", "X-Terminal", "203.0.113.1")
 				if n := s.sessions(); n != 32 {
 					t.Errorf("%d sessions with another key, want 32", n)

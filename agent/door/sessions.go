@@ -101,7 +101,7 @@ const codeNotAllowed = "sign_in_not_allowed"
 // turnAway remembers a refusal for operators, and reports whether it is due for the access audit log.
 func (x *exchange) turnAway(pr *page.Problem) bool {
 	application := cmp.Or(x.set.Application.Name, fsm.DefaultApplication)
-	if pr.Code == codeNotAllowed { // the sign-in host serves all applications
+	if pr.Code == codeNotAllowed { // a refused sign-in is not attributed to an application, because it applies to all of them
 		application = ""
 	}
 	return x.d.turned.add(application, x.user, x.document, cmp.Or(pr.Reason, pr.Title), x.d.cfg.Now())

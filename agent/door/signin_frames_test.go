@@ -213,7 +213,7 @@ func TestFrameCookieIsValidOnlyForFramesOwnRequests(t *testing.T) {
 			{"a form in a window", "POST", "document", "same-origin", "", 401},
 			{"a window", "GET", "document", "same-origin", "", 303},
 		} {
-			for range 3 { // the connection remembers these cookies
+			for range 3 { // repeat, so that the door caches these cookies for the connection
 				f.fetch("GET", "/data", "")
 			}
 			if a := f.send(c.method, "/data", "", "Sec-Fetch-Dest", c.dest, "Sec-Fetch-Site", c.site,

@@ -550,7 +550,7 @@ func TestRestoredTabsShareOneSignIn(t *testing.T) {
 				}
 				now := b.cookies
 				b.cookies = maps.Clone(before[b.host])
-				if strings.Contains(address, "/callback?") { // the last tab is one step ahead
+				if strings.Contains(address, "/callback?") { // the sign-in host's own tab skips one redirect, so it has already arrived
 					b.cookies = now
 					continue
 				}
@@ -610,7 +610,7 @@ func TestProviderOutageBlocksOnlyStrictHosts(t *testing.T) {
 			both := s.settings(signInURL, "everybody")
 			both.Strict, both.Recheck = true, time.Minute
 			s.addWiki(c, both)
-			both.Strict = false // the wiki has its own copy of the settings
+			both.Strict = false // this affects only the sign-in host, because addWiki has copied the settings
 		})
 		v := s.multiHostBrowser()
 		defer v.leave()

@@ -399,7 +399,7 @@ func TestExpiredStrictCookieCanStillSignOut(t *testing.T) {
 		hostsBubble(t, func(s *signInCluster) {
 			s.change(func(c *Settings) {
 				s.addWiki(c, s.settings(signInURL, oidc.Everybody))
-				c.SignIn.Strict = true // the wiki has its own copy of the settings
+				c.SignIn.Strict = true // this does not affect the wiki, which has its own copy of the settings
 			})
 			v := s.multiHostBrowser()
 			defer v.leave()

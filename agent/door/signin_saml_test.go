@@ -210,7 +210,7 @@ func TestSAMLRefusesDisallowedUsersAndInvalidResponses(t *testing.T) {
 		}
 		s.saml.Answer = func(a *samltest.Answer) { a.Until = a.Issued.Add(-time.Hour) }
 		form := s.begin(b, n, "/")
-		for tries := 1; ; tries++ { // retrying does not fix a wrong clock
+		for tries := 1; ; tries++ { // the door retries, but every response has expired, so it must stop after maxTries
 			a := s.post(b, n, form)
 			if a.status != http.StatusSeeOther {
 				if a.code != "sign_in_provider" || tries != maxTries {

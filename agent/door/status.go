@@ -61,7 +61,7 @@ func (d *Door) readStatus() (statusPage, int) {
 		p.Status = "stopping"
 	case p.Healthy+p.Busy == 0:
 		p.Status = "no_engine"
-	case d.settings().areUnusable(): // it refuses even users who have a session
+	case d.settings().areUnusable(): // the door refuses all users, even those who have a session
 		p.Status = "not_ready"
 	default:
 		return p, http.StatusOK
@@ -227,7 +227,8 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 	}
 	home := d.homeOf(r.Document)
 	for i := range all {
-		if home != nil && home.Node == all[i].Engine.Node() { // a home accepts sessions even while it drains
+		// Show the document's home as active, because it accepts sessions even while it drains.
+		if home != nil && home.Node == all[i].Engine.Node() {
 			all[i].State = peer.StateActive
 		}
 	}

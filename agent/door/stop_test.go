@@ -306,7 +306,7 @@ func TestDoorPagesMoveToConfiguredPath(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		b := s.browser()
 		defer b.closeConnections()
-		for range 2 { // cover both paths
+		for range 2 { // repeat to cover both the slow and the fast path
 			if a := b.get(s.nodes[0], "/gate/status"); a.seen.Engine == "" {
 				t.Errorf("GET /gate/status by default = %d %s, want an engine's response", a.status, a.body)
 			}

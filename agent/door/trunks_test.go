@@ -45,7 +45,7 @@ func TestOverTrunks(t *testing.T) {
 // trunkLine observes the first door's trunks and injects faults.
 type trunkLine struct {
 	dials, read atomic.Int64
-	lost        atomic.Int64 // the first this many trunks drop all data
+	lost        atomic.Int64 // trunks drop all data if they are among the first this many that were dialed
 	refused     atomic.Bool  // new trunks fail during the handshake
 	rejected    atomic.Bool  // new trunks fail after the handshake, as TLS does for a bad client certificate
 	slowOthers  atomic.Bool  // other connections between the doors take slowDial to open
@@ -126,7 +126,7 @@ func (c *trunkCluster) ask(method string, requests int) time.Duration {
 	var slowest time.Duration
 	for i, b := range c.users {
 		all.Go(func() {
-			time.Sleep(time.Duration(i) * time.Microsecond) // simultaneous requests might not see each other waiting
+			time.Sleep(time.Duration(i) * time.Microsecond) // stagger the users, so that each request sees the earlier ones waiting
 			for j := range requests {
 				path, began := fmt.Sprintf("/%d/%d", i, j), time.Now()
 				a, err := b.do(c.nodes[0], method, path, "")

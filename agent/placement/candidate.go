@@ -33,7 +33,7 @@ type Candidate struct {
 	Local         bool      // on the same node as this door
 	OtherSite     bool      // in another site than this door
 	Since         time.Time // when it was first seen healthy, for SlowStart; zero: long ago
-	Starting      bool      // set by SlowStart; see contenders
+	Starting      bool      // its weight is still reduced by SlowStart, so contenders limits its share
 	Tags          []string
 }
 
@@ -45,7 +45,7 @@ type Load struct {
 	MemFreeBytes  uint64 // both zero when unknown
 	MemTotalBytes uint64
 	Usage         peer.Usage
-	Baseline      Baseline // set by the door, not reported: see Tiers
+	Baseline      Baseline // the averages that the engine is compared with; set by Tiers
 }
 
 // Request is what a session needs from an engine.
@@ -156,7 +156,8 @@ func SlowStart(cs []Candidate, now time.Time, ramp time.Duration) {
 	for i := range cs {
 		share := min(most, startShare(&cs[i], now, ramp))
 		cs[i].Weight = int(max(1, weightOf(cs[i].Weight)*share/most))
-		cs[i].Starting = share < most && cs[i].Since.Sub(oldest) > ramp/10 // engines that started at about the same time compete normally
+		// An engine that started at about the same time as the oldest one does not count as starting, so that the two compete normally.
+		cs[i].Starting = share < most && cs[i].Since.Sub(oldest) > ramp/10
 	}
 }
 
@@ -166,7 +167,7 @@ func startShare(c *Candidate, now time.Time, ramp time.Duration) int64 {
 	switch {
 	case c.Since.IsZero(), age >= ramp:
 		return 1000
-	case age < 0: // the clock was set back
+	case age < 0: // the clock was set back, so treat the engine as just started
 		return minStartShare
 	}
 	return minStartShare + int64(float64(1000-minStartShare)*float64(age)/float64(ramp))

@@ -38,7 +38,7 @@ func (m *Meter) Served(now int64, failed bool, cause string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	o := &m.outcomes
-	o.assess(now) // forgets an old streak
+	o.assess(now) // called for its side effect: it resets a streak whose failures have expired
 	if o.streak++; !failed {
 		o.streak, cause = 0, ""
 	}

@@ -63,7 +63,7 @@ func (s LoadedDocument) Better(a, b Answer) bool {
 	switch {
 	case a.Loaded != b.Loaded:
 		return b.Loaded
-	case !a.Loaded: // either would have to load the document
+	case !a.Loaded: // neither engine has loaded the document, so prefer the one with more free memory
 		return b.Free > a.Free
 	}
 	return betterScore(s, a, b)

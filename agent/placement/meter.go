@@ -36,14 +36,15 @@ type Meter struct {
 	waiting  int64 // requests in progress
 	at       int64 // the time up to which the sums are current
 	lastBusy int64 // the latest time at which a request kept the engine busy
-	// recent counts the requests in progress that began in the last even and the last odd busyPeriod.
+	// recent counts the requests in progress that are still young enough to keep the engine busy; see busyPeriod. Only requests from the
+	// current and the previous period can be, so two slots suffice, which the periods use in turn.
 	recent   [2]struct{ period, waiting int64 }
 	polled   int64 // when the last suspected long poll ended; 0 once another request has begun
 	outcomes outcomes
 
 	// Sums since the last Read.
 	busySum, queueSum, activeSum int64
-	idleSum                      int64 // the part of queueSum during which the engine was not busy
+	idleSum                      int64 // the part of queueSum during which the engine was not busy; SessionCost leaves it out
 	opened                       int
 
 	// Averages as of the last Read.
@@ -140,7 +141,7 @@ func (m *Meter) Read(now int64) peer.Work {
 	case elapsed > 0:
 		busy, queue := float64(m.busySum)/elapsed, float64(m.queueSum)/elapsed
 		fast, slow := -math.Expm1(-elapsed/float64(loadWindow)), -math.Expm1(-elapsed/float64(costWindow))
-		m.busy = min(1, m.busy+fast*(busy-m.busy)) // Waited can report more time than has elapsed
+		m.busy = min(1, m.busy+fast*(busy-m.busy)) // cap at 1, because Waited can report more time than has elapsed
 		m.queue += fast * (queue - m.queue)
 		m.fresh -= fast * m.fresh
 		m.demand += slow * (busy + queueFactor*(queue-float64(m.idleSum)/elapsed) - m.demand)

@@ -209,7 +209,7 @@ func TestSessionsAreSpreadInProportionToWeights(t *testing.T) {
 // arrivals per second and engine have to rebalance them. If every door always knew all counts, the busiest engine would average 1.015
 // times the mean.
 func TestSpreadStaysEvenAsSessionsComeAndGo(t *testing.T) {
-	const sessions, stay, warmUp, measured = 50, 30, 120, 600 // seconds
+	const sessions, stay, warmUp, measured = 50, 30, 120, 600 // sessions per engine; the other three are in seconds
 	cases := []struct {
 		doors, engines int
 		mean, p99      float64 // upper limits on the mean and the 99th percentile over time
@@ -222,7 +222,8 @@ func TestSpreadStaysEvenAsSessionsComeAndGo(t *testing.T) {
 		t.Run(fmt.Sprintf("%d doors, %d engines", c.doors, c.engines), func(t *testing.T) {
 			t.Parallel()
 			w := newSimulatedCluster(c.doors, c.engines, []int{DefaultWeight})
-			w.stay = func() int { return int(stay * second * math.Exp(w.rng.NormFloat64()-0.5)) } // log-normal
+			// Session lengths follow a log-normal distribution.
+			w.stay = func() int { return int(stay * second * math.Exp(w.rng.NormFloat64()-0.5)) }
 			place, rate := w.askTwo(LeastLoaded{}, tenth), float64(sessions*c.engines)/stay
 			w.run(warmUp*second, rate, place)
 			seen, sum := make([]float64, 10*measured), 0.0

@@ -44,7 +44,7 @@ type StandbyChange struct {
 func NextStandbyChange(nodes []EngineNode, limit int, autoReturn bool) (StandbyChange, bool) {
 	nodes = slices.SortedFunc(slices.Values(nodes), compareNodes)
 	if !slices.ContainsFunc(nodes, func(n EngineNode) bool { return n.active() && !n.Lost && !n.Restarting }) {
-		for i := range nodes { // no active node is left: do not wait for a restart
+		for i := range nodes { // no active node is left, so treat restarting nodes as lost instead of waiting for them
 			nodes[i].Lost = nodes[i].Lost || nodes[i].Restarting
 		}
 	}
@@ -140,7 +140,7 @@ func returnToPreferred(nodes []EngineNode) (StandbyChange, bool) {
 	for last >= 0 && !nodes[last].active() {
 		last--
 	}
-	if first < 0 || first > last { // nodes is sorted by rank
+	if first < 0 || first > last { // nodes is sorted by rank, so no waiting node outranks an active one
 		return StandbyChange{}, false
 	}
 	return StandbyChange{Activate: nodes[first].ID, Deactivate: nodes[last].ID, Drain: true}, true

@@ -97,7 +97,7 @@ type Answer struct {
 	Weight int
 	// Unreported counts the sessions that the door has placed on the engine and that Load does not include.
 	Unreported int
-	Starting   bool // Candidate.Starting
+	Starting   bool // the engine is in its slow start; see Candidate.Starting
 	// Loaded and Free are filled in by the door, for LoadedDocument: Candidate.Loaded, and the free memory by which
 	// the engine was chosen.
 	Loaded bool
@@ -119,7 +119,7 @@ func Better(s Strategy, a, b Answer) bool {
 	if b.Load.Usage.Failures > a.Load.Usage.Failures { // An engine that fails more often is only a fallback; see contenders.
 		return false
 	}
-	if avoids(s, a.Load) != avoids(s, b.Load) { // One engine has become saturated since its last report.
+	if avoids(s, a.Load) != avoids(s, b.Load) { // One engine has become saturated since its last report, so choose the other.
 		return avoids(s, a.Load)
 	}
 	return !b.Starting && s.Better(a, b) // A starting engine is only a fallback too.
@@ -214,7 +214,7 @@ func sample(cs []Candidate, n int, rng *rand.Rand) []int {
 		for at > 0 && best[at-1].key > d.key {
 			at--
 		}
-		if at == n { // its key is greater than those of all n so far
+		if at == n { // skip this engine, because the n best keys so far are all smaller than its key
 			continue
 		}
 		copy(best[at+1:min(have+1, n)], best[at:have])

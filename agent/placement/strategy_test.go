@@ -369,7 +369,7 @@ func TestSampleDrawsDistinctEnginesUniformly(t *testing.T) {
 		}
 	}
 	for i := range cs {
-		if seen[i] < 1000 || seen[i] > 1222 { // 1111 expected
+		if seen[i] < 1000 || seen[i] > 1222 { // the expected count is 2000 * 5/9 = 1111
 			t.Errorf("index %d was drawn %d times of 2000 samples of 5 of 9, want 1000 to 1222", i, seen[i])
 		}
 	}
@@ -382,7 +382,8 @@ func TestExplainListsEligibleEnginesFirstWithReasons(t *testing.T) {
 	cs[5].Load.Usage = peer.Usage{Signal: peer.SignalMemory, Saturated: true}
 	ruledOut := func(c *Candidate) Reason { return map[peer.EngineID]Reason{"g/x": "rule"}[c.Engine] }
 	cs[2].Health = peer.Dead
-	cs[3].State, cs[3].Load.Usage, cs[3].Load.CPUPermille = peer.StateDraining, peer.Usage{}, 980 // an older agent
+	// This engine has an older agent, which reports only its CPU.
+	cs[3].State, cs[3].Load.Usage, cs[3].Load.CPUPermille = peer.StateDraining, peer.Usage{}, 980
 	cs[4].Load.Sessions, cs[4].Weight = 12, 400
 	var b bytes.Buffer
 	testkit.OK(t, writeTable(&b, Explain(LeastLoaded{}, cs, ruledOut)))

@@ -91,7 +91,7 @@ func comparePlaces(a *Worker, engineA string, b *Worker, engineB string) int {
 // for its CPU and memory, but is not affected by their other signals.
 func loadAt(w *Worker, engine string) (permille int, saturated bool) {
 	if e, ok := w.Load.Engine(engine); ok {
-		return max(e.Usage.Permille(), w.Load.CPUPermille), e.Usage.Saturated // older agents report only the CPU
+		return max(e.Usage.Permille(), w.Load.CPUPermille), e.Usage.Saturated // include the CPU, because older agents report no usage
 	}
 	return w.Load.CPUPermille, slices.ContainsFunc(w.Load.Engines, func(e peer.EngineLoad) bool {
 		return e.Usage.Saturated && e.Usage.Signal == peer.SignalMemory
@@ -122,7 +122,8 @@ func matchEngine(n TaskNeeds, w *Worker) (engine, reason string, depth int) {
 	// AllPlaces skips this check. A task that runs everywhere thus keeps its run on a stopping node, and that run waits until the node
 	// is back.
 	if w.Load.Refuses == peer.RefusesStopping {
-		return "", "is stopping", math.MaxInt // it meets every other condition, so no node is a closer match
+		// The highest depth makes this the reported reason, because the node meets every other condition.
+		return "", "is stopping", math.MaxInt
 	}
 	return all[0], "", depth
 }
@@ -182,11 +183,11 @@ func matchingEngines(n TaskNeeds, w *Worker) (names []string, reason string, dep
 				depth = 6
 			}
 		case e.NoReload:
-			if depth < 7 { // An engine that is only unhealthy is a closer match.
+			if depth < 7 { // Keep an earlier reason with a higher depth, such as an unhealthy engine, because it is a closer match.
 				reason, depth = fmt.Sprintf("engine %q cannot reload without Qlik's credentials; run usher doctor on that node", e.Name), 6
 			}
 		case e.Health != peer.Healthy:
-			if depth < 8 { // a healthy engine that a rule forbids is a closer match
+			if depth < 8 { // Keep the reason that a rule forbids a healthy engine, because that is a closer match.
 				reason, depth = fmt.Sprintf("engine %q is %s", e.Name, e.Health), 7
 			}
 		case allowed(e.Name):
@@ -223,7 +224,7 @@ func AllPlaces(n TaskNeeds, workers []Worker) ([]Place, error) {
 		names, _, _ := matchingEngines(n, w)
 		for _, name := range names {
 			able = append(able, Place{Node: w.ID, Engine: name})
-			// An engine with many small documents may hold more than its report can name.
+			// A report that lists the maximum number of documents may be incomplete, so assume that the engine holds this document too.
 			if e, _ := w.Load.Engine(name); hasDocument(&e, n.Document) || e.ListHash != 0 && len(e.Documents) == peer.MaxDocuments {
 				holding = append(holding, Place{Node: w.ID, Engine: name})
 			}

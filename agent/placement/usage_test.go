@@ -73,7 +73,7 @@ func TestMeterAveragesDecayOverTime(t *testing.T) {
 	if got := m.Read(at(time.Millisecond)); got.Fresh != 1000 || got.Busy != 1000 {
 		t.Errorf("Read after a long wait = %+v, want Fresh and Busy of 1000", got)
 	}
-	if got := m.Read(at(loadWindow)); got.Fresh != 368 || got.Busy != 368 { // 1/e
+	if got := m.Read(at(loadWindow)); got.Fresh != 368 || got.Busy != 368 { // after one time constant, 1000 has decayed to 1000/e
 		t.Errorf("Read one time constant later = %+v, want Fresh and Busy of 368", got)
 	}
 	m.Read(at(-time.Minute)) // the clock is set back

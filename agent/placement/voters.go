@@ -47,7 +47,7 @@ func Voters(servers []Server) []peer.ID {
 	count, perSite := voterCount(len(live)), MaxVoters
 	// Going down to three voters gains nothing until each of the three sites has a voter.
 	mayShrink := len(voters)-deadVoters <= 3 || intact && leastPerSite(voters, 3) == 1
-	// With five voters, one site would hold the majority. With three, each of three sites has one.
+	// Use three voters instead of five if one site would hold the majority of five, while three can be spread over three sites.
 	if count == 5 && leastPerSite(live, 5) > 2 && leastPerSite(live, 3) == 1 && mayShrink {
 		count = 3
 	}
@@ -59,7 +59,8 @@ func Voters(servers []Server) []peer.ID {
 	// Keep the dead voters if dropping them would not let the cluster survive more failures.
 	if deadVoters > 0 && !newcomers && tolerance(len(voters), deadVoters) >= tolerance(len(want), 0) {
 		want = voters
-	} else if deadVoters > 0 && len(voters)-deadVoters > count { // demoting a live voter first could cost the quorum
+		// Drop only the dead voters for now, because demoting a live voter first could cost the quorum.
+	} else if deadVoters > 0 && len(voters)-deadVoters > count {
 		want = slices.DeleteFunc(voters, func(s Server) bool { return !s.Alive })
 	}
 	return sortedIDs(want)

@@ -124,7 +124,7 @@ type Binding struct {
 	Open      session.OpenMode // "" when it is open already
 	MovedFrom string           // name of the node that it had to leave
 	Left      session.Move     // the engine that it left, and why
-	Decided   session.Stamp    // when the engine was chosen; 0 when it was not chosen just now
+	Decided   session.Stamp    // when the engine was chosen; 0 if it was not chosen for this request
 }
 
 // Request is a session that needs an engine.
@@ -236,7 +236,7 @@ func (lb *Balancer) tryPairs(
 		if best, at := lb.placer.settle(strategy, queried, answers, lb.cfg.Now()); best >= 0 {
 			lb.cfg.OnPlace("asked")
 			lb.releaseOthers(w.Session, queried[best].Engine, answers)
-			// The next session for this document may be placed before a load report shows where it is.
+			// Remember the choice, so that the document's next session can find this engine before a load report lists the document.
 			if strategy.Needs().Document {
 				lb.placer.rememberSent(w.Filter.Document, queried[best].Engine, lb.cfg.Now())
 			}
@@ -244,7 +244,7 @@ func (lb *Balancer) tryPairs(
 		}
 		cs = f.closed.without(cs, answers)
 		switch {
-		case len(answers) == len(queried): // all refused
+		case len(answers) == len(queried): // all queried engines refused, so try another pair
 			continue
 		case noGuess:
 			return "", 0, false

@@ -16,7 +16,7 @@ import (
 // Groups of candidate engines, in the order in which they are tried.
 const (
 	openEngines    = iota
-	fullEngines    // full according to reports, which are a second old; the owner decides
+	fullEngines    // full according to reports that may be a second old, so their owners are still asked
 	busyEngines    // slow but alive: as a last resort, new users wait as they would without a door
 	suspectEngines // suspected by gossip but otherwise eligible; such nodes usually still respond
 	engineGroups

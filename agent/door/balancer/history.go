@@ -42,7 +42,7 @@ type placer struct {
 	state   placement.State
 	decided map[peer.EngineID][]session.Stamp // the times of this door's recent placements on each engine, ascending
 	last    session.Stamp                     // the latest decision for any engine
-	pending map[peer.EngineID]int             // queries in progress; an engine wins about half of them
+	pending map[peer.EngineID]int             // queries in progress per engine; each counts as half a session in its load
 	reports map[peer.EngineID]ownerReport     // the latest response for each engine
 	sent    map[string]sentTo                 // the engine on which each document was last placed; at most maxSent entries
 }

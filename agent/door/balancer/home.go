@@ -35,7 +35,8 @@ func (lb *Balancer) engineAtHome(w Request, home *placement.Home) (peer.EngineID
 	placement.Rendezvous([]byte(home.Document), all)
 	for _, c := range all {
 		gone := peers.Gone(c.Status)
-		if gone && w.Open == session.OpenKey { // the session may be open there
+		// A client key's session may be open on the failed node, so rule the node out only after its sessions' hold has expired.
+		if gone && w.Open == session.OpenKey {
 			gone = lb.cfg.Peers.Expired(dir, c.Engine.Node(), max(w.App.Place.Hold, w.App.Place.NodeFailAfter))
 		}
 		switch open, _ := placement.Eligible(c, placement.Request{}); {

@@ -35,7 +35,8 @@ type Query struct {
 	Session  string   `json:"session"`
 	Engines  []string `json:"engines"`
 	Document string   `json:"document,omitempty"`
-	// Since is a time on the querying door's clock. The door itself counts the sessions that it placed after that time.
+	// Since is a time on the querying door's clock. The owner leaves the sessions that this door placed after Since out of its reported
+	// count, because the door adds them itself and they must not count twice.
 	Since session.Stamp `json:"since,omitempty"`
 	// Busy means that a slow engine is acceptable, because no other is available.
 	Busy bool `json:"busy,omitempty"`
@@ -50,7 +51,7 @@ type Query struct {
 
 type queryResponse struct {
 	Engines []offer `json:"engines"`
-	Refuses bool    `json:"refuses,omitempty"` // the response to Key; older agents never set it
+	Refuses bool    `json:"refuses,omitempty"` // with Query.Key: the engine would refuse the session; older agents never set it
 }
 
 // offer is a placement.Answer on the wire.
@@ -59,7 +60,7 @@ type offer struct {
 	OK          bool   `json:"ok"`
 	Reason      string `json:"reason,omitempty"`
 	Sessions    int    `json:"sessions"`  // sessions that were open session.CountLag ago
-	InFlight    int    `json:"in_flight"` // an average, for older doors
+	InFlight    int    `json:"in_flight"` // the average number of requests in progress, for older doors that ignore Usage
 	Permille    int    `json:"load_permille"`
 	CPUPermille int    `json:"cpu_permille"`
 	MemFree     uint64 `json:"memory_free_bytes"`

@@ -29,7 +29,8 @@ func (lb *Balancer) Rank(ctx context.Context, app Application, r FilterRequest, 
 	var out Ranking
 	if b, problem := lb.Place(ctx, w); problem == nil {
 		out.Open = append(out.Open, b.Engine.Node())
-		lb.releaseOthers(w.Session, "", []Response{{Answer: placement.Answer{Engine: b.Engine, OK: true}}}) // no session will claim it
+		// Cancel the reservation that the placement made, because no session will claim it.
+		lb.releaseOthers(w.Session, "", []Response{{Answer: placement.Answer{Engine: b.Engine, OK: true}}})
 	}
 	allowed := all
 	if lb.cfg.Rules != nil {

@@ -40,7 +40,7 @@ func drive(t *testing.T, script string, s Settings) (m machine, refused string) 
 }
 
 func TestBreakerOpensAfterFailuresAndClosesAfterResponse(t *testing.T) {
-	const open = "aLbLaL" // three failures of two sessions, at once
+	const open = "aLbLaL" // sessions a and b lose three connections (L) in a row, which opens the circuit
 	const held = "aTbTaT"
 	tests := map[string]struct {
 		script  string

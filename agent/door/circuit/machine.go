@@ -82,7 +82,9 @@ func (m machine) enter(bound bool, now time.Time, s Settings) (machine, Permit, 
 		m = m.closed()
 	}
 	switch wait := m.wait(now, s); {
-	case !m.tripped, bound && !m.holds: // the engine fails quickly, so open sessions lose nothing by trying
+	// Allow the request if the circuit is closed. Also allow an existing session's request if the engine fails quickly instead of hanging,
+	// because trying then costs the user nothing.
+	case !m.tripped, bound && !m.holds:
 		return m, Permit{epoch: m.epoch}, 0
 	case wait > 0:
 		return m, Permit{}, wait
@@ -98,7 +100,8 @@ func (m machine) done(t Permit, o Outcome, who Session, now time.Time, r float64
 	failed := o == Lost || o == Late
 	current := t.probe != 0 && t.probe == m.probes && !m.probed.IsZero() // this request is the running probe
 	switch {
-	case t.epoch != m.epoch: // it began before the last transition, and many such requests may hit the same timeout
+	// Ignore a request that began before the circuit last opened or closed. Many such requests may fail from one timeout.
+	case t.epoch != m.epoch:
 	case o == Answered && m.tripped:
 		return m.closed()
 	case o == Answered:
@@ -110,7 +113,7 @@ func (m machine) done(t Permit, o Outcome, who Session, now time.Time, r float64
 		}
 	case failed && current:
 		return m.opened(o == Late, now, r, s)
-	case current: // the probe showed nothing, so the next request may probe at once
+	case current: // the probe ended without a verdict on the engine, so the next request may probe at once
 		m.probed = time.Time{}
 	}
 	return m

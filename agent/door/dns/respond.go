@@ -54,7 +54,7 @@ func parse(p *dnsmessage.Parser) (q query, err error) {
 func (z *Zone) respond(message []byte, perm func(int) []int) (*dnsmessage.Message, dnsmessage.RCode) {
 	var p dnsmessage.Parser
 	h, err := p.Start(message)
-	if err != nil || h.Response { // two servers that responded to responses would never stop
+	if err != nil || h.Response { // Never reply to a response, because two servers could then reply to each other forever.
 		return nil, dnsmessage.RCodeFormatError
 	}
 	m := &dnsmessage.Message{Header: dnsmessage.Header{ID: h.ID, Response: true, OpCode: h.OpCode, RecursionDesired: h.RecursionDesired}}
@@ -70,7 +70,7 @@ func (z *Zone) respond(message []byte, perm func(int) []int) (*dnsmessage.Messag
 		code = dnsmessage.RCodeFormatError
 	case q.edns != nil && q.edns.TTL>>16&0xff != 0: // these bits hold the version of EDNS
 		code = rcodeBadVersion
-	case z == nil: // after REFUSED, a resolver would avoid this server for many minutes
+	case z == nil: // No zone is known yet. Send SERVFAIL, because after REFUSED a resolver would avoid this server for many minutes.
 		code = dnsmessage.RCodeServerFailure
 	default:
 		code = z.answer(m, q.Question, perm)
@@ -102,7 +102,8 @@ func (z *Zone) answer(m *dnsmessage.Message, q dnsmessage.Question, perm func(in
 	switch {
 	case q.Type == dnsmessage.TypeSOA && apex == q.Name.String():
 		m.Answers = append(m.Answers, soaOf(apex))
-	case len(m.Answers) == 0: // not NXDOMAIN, which would also deny the addresses that the name has
+	// The name has no record of this type. Do not send NXDOMAIN, which would also deny the addresses that the name has.
+	case len(m.Answers) == 0:
 		m.Authorities = append(m.Authorities, soaOf(apex))
 	}
 	return dnsmessage.RCodeSuccess
@@ -117,7 +118,7 @@ func addressOf(ip netip.Addr) (dnsmessage.Type, dnsmessage.ResourceBody) {
 
 // soaOf returns a zone's SOA record. The zone is never transferred, so only MinTTL has an effect.
 func soaOf(apex string) dnsmessage.Resource {
-	name := dnsmessage.MustNewName(apex) // CheckName limits the length
+	name := dnsmessage.MustNewName(apex) // cannot panic, because CheckName limits the length
 	return record(name, &dnsmessage.SOAResource{
 		NS: name, MBox: dnsmessage.MustNewName(mailbox + apex), Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, MinTTL: ttl,
 	})

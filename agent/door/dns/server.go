@@ -88,14 +88,14 @@ func ListenUDP(addr string) (*net.UDPConn, error) {
 // ServeUDP serves c until ctx ends, and closes it. It uses one goroutine, so a flood cannot take more than one core from the door.
 func (s *Server) ServeUDP(ctx context.Context, c *net.UDPConn) {
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-	buf := make([]byte, math.MaxUint16) // on Windows, a datagram that does not fit is an error
+	buf := make([]byte, math.MaxUint16) // large enough for any datagram, because on Windows one that does not fit is an error
 	s.repeat(func() error {
 		n, from, err := miekg.ReadFromSessionUDP(c, buf)
 		if err != nil || n > maxQuery {
 			return err
 		}
 		if out := s.handle(buf[:n]); out != nil {
-			_, _ = miekg.WriteToSessionUDP(c, out, from) // the resolver repeats its query
+			_, _ = miekg.WriteToSessionUDP(c, out, from) // if the response is lost, the resolver repeats its query
 		}
 		return nil
 	})

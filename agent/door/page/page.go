@@ -104,7 +104,7 @@ func (m Renderer) HTML(p *Page) []byte {
 	if err := pageTemplate().Execute(&b, struct {
 		*Page
 		Look *branding.Look
-	}{p, m.Look}); err != nil { // plain values cannot fail
+	}{p, m.Look}); err != nil { // not expected, because the template gets only plain values
 		return []byte(html.EscapeString(p.Heading + "\n" + p.Text))
 	}
 	return b.Bytes()

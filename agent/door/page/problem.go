@@ -198,7 +198,7 @@ func (p *Problem) page(id string, l locale.Locale) *Page {
 	if p.TitleIn != nil {
 		text = p.TitleIn(l)
 	}
-	if text == p.Title { // there is no translation, and a page must not mix languages
+	if text == p.Title { // The text has no translation, so use English throughout instead of mixing languages.
 		heading, l = http.StatusText(p.Status), locale.Locale{}
 	}
 	switch {

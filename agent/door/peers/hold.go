@@ -66,7 +66,7 @@ type check struct {
 
 // after returns the outage after another check.
 func (o outage) after(c check) outage {
-	if c.stalled && !c.responded { // The response may be waiting in this door's own socket.
+	if c.stalled && !c.responded { // This door stalled, so the response may be waiting unread in its socket. Ignore the check.
 		return o
 	}
 	reach, via := verdict(c.responded, c.reports)
@@ -89,7 +89,8 @@ func (o outage) after(c check) outage {
 	if from := later(c.failedSince, c.heard); c.failed && reach == Unreachable && from.Before(o.since) {
 		o.since, o.silentFor = from, 0
 	}
-	if reach == Relayed && c.heard.After(o.since) { // Open connections still work.
+	// The agent still sends data over open connections, so count the outage only from its last data.
+	if reach == Relayed && c.heard.After(o.since) {
 		o.since, o.silentFor = c.heard, 0
 	}
 	o.Reach, o.via, o.For = reach, via, c.ended.Sub(o.since)
@@ -119,7 +120,8 @@ func (ps *Set) Holds(dir *Directory, node peer.ID, hold time.Duration) bool {
 	switch w := ps.state(node); {
 	case dir.Departed(node), w.Reach == Relayed:
 		return false
-	case w.exists() && w.For != forever && ps.cfg.Now().Sub(w.checked) > firstCheckDelay: // The agent may be back by now.
+	// The last check is old and the agent may be back by now, so wait for a new check.
+	case w.exists() && w.For != forever && ps.cfg.Now().Sub(w.checked) > firstCheckDelay:
 		return true
 	case w.exists():
 		return w.For < hold || w.Reach == Reachable && dir.failed(node)
@@ -186,7 +188,8 @@ func (s *stalls) tick(now time.Time, interval time.Duration) {
 func (s *stalls) since(began, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.last.After(began) || s.isLate(now) // After a pause, the caller may run before the late tick is recorded.
+	// Also test for an overdue tick, because after a pause the caller may run before that tick is recorded.
+	return s.last.After(began) || s.isLate(now)
 }
 
 func (s *stalls) isLate(now time.Time) bool { return now.Sub(cmp.Or(s.due, now)) > maxLateness }

@@ -46,8 +46,9 @@ const (
 	// limit, probes would wait in that queue behind WebSockets. With a lower limit, too few dials would be in progress for requests to
 	// switch to the trunk; see upstream.Config.Crowd.
 	peerDials = 4
-	// smallClusterDials replaces peerDials in a cluster of up to smallCluster nodes. It is higher, because the WebSockets of a lost
-	// node then all go to one or two agents. transport.Port allows that many concurrent session dials to one address.
+	// smallClusterDials replaces peerDials in a cluster of up to smallCluster nodes. If a small cluster loses a node, all of that node's
+	// WebSockets reconnect to the one or two agents that remain, so each door needs more concurrent dials per agent. The cluster port
+	// (transport.Port) lets this many dials for sessions run at once to one address.
 	smallClusterDials = 8
 	smallCluster      = 4
 	// siteDials replaces peerDials for an agent in another site. Such dials take two long round trips, and the cluster port does not
@@ -78,7 +79,8 @@ type Directory struct {
 	// Draining is the set of engines that are draining although their node is active. It may be nil.
 	Draining map[peer.EngineID]bool
 	Revision uint64
-	// FeatureLevel is the feature level of the cluster. It never decreases.
+	// FeatureLevel is the newest set of features that every node supports; see fsm.FeatureLevel. The door uses a newer cookie format only
+	// once the level shows that all doors can read it. The level never decreases.
 	FeatureLevel uint32
 	Stale        bool          // read from state.cache, or without a quorum
 	Age          time.Duration // age of the data if it is stale

@@ -67,7 +67,7 @@ func TestWitnessReusesRunningOrRecentProbe(t *testing.T) {
 	}
 	finish(false, clock)
 	asked := 1
-	for range 600 { // a minute
+	for range 600 { // simulate one minute in steps of 100 ms
 		now = now.Add(100 * time.Millisecond)
 		g, finish := probes.current("a", now)
 		if finish != nil {

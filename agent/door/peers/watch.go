@@ -45,7 +45,8 @@ const (
 // Limits that do not depend on node.fail_after.
 const (
 	watchInterval = 100 * time.Millisecond
-	// restInterval replaces watchInterval while no check can be due sooner. Every other tick coincides with other periodic jobs.
+	// restInterval replaces watchInterval while no agent is being checked or is about to need a check, so that an idle door wakes up less
+	// often. Every other tick coincides with other periodic jobs, which saves further wake-ups.
 	restInterval    = 250 * time.Millisecond
 	checkEvery      = time.Second            // how often the kernel is asked about connections with a waiting request
 	firstCheckDelay = 500 * time.Millisecond // initial delay between checks of an unreachable agent
@@ -291,7 +292,8 @@ func (ps *Set) runCheck(id peer.ID) {
 			pool.CutMovable()
 		}
 	default:
-		// A stopping agent declines new calls while it finishes its requests. If it then hangs or dies, the next check aborts them.
+		// Abort the requests that wait for the agent, unless it has declined the probe: it is then stopping and still finishing its
+		// requests. If it hangs or dies meanwhile, the next check aborts them.
 		if !isDeclined(c.err) {
 			pool.CutSilent(upstream.Outage{For: o.For, Begun: c.failed && o.Reach == Unreachable, Detour: o.Reach == Relayed})
 		}

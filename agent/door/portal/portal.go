@@ -170,7 +170,8 @@ func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
 		return &Answer{SignIn: true}, nil
 	case c.All == 0:
 		return p.render("nothing", &page{Visit: v, Title: v.T("Documents")})
-	case c.only() != nil && !unknown && len(v.Query) == 0: // an anonymous user may see more after signing in
+	// Open the only document directly, except for an anonymous user, who may see more documents after signing in.
+	case c.only() != nil && !unknown && len(v.Query) == 0:
 		return open(l, v.withPage(Open, c.only().Key)), nil
 	}
 	return p.render("documents", newPage(v, c, m))

@@ -88,7 +88,8 @@ func (s *store) putFrom(holder string, r *Record, now time.Time) {
 	if old.newer(r) {
 		return
 	}
-	if !r.newer(old) && until.Before(s.byID[r.Session].Value.(stored).until) { // a copy that was passed on has less time left
+	// This is another copy of the stored record. Keep the later expiry, because a copy that a keeper passed on has less time left.
+	if !r.newer(old) && until.Before(s.byID[r.Session].Value.(stored).until) {
 		until = s.byID[r.Session].Value.(stored).until
 	}
 	if s.take(r.Session); s.byID == nil {

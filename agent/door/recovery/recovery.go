@@ -52,7 +52,7 @@ type Config struct {
 type Service struct {
 	cfg      Config
 	ctx      context.Context
-	start    string // random; shows owners that this keeper has restarted
+	start    string // a random ID of this run of the agent; when it changes, other nodes know that this one has restarted
 	restores *prometheus.CounterVec
 	failures *prometheus.CounterVec
 

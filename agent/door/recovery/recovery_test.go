@@ -550,7 +550,7 @@ func TestPlannedMoveCarriesTheLatestState(t *testing.T) {
 			e.want(moved(a, 1), "2", api.StateRestored)
 			w.run(confirmAfter)
 			e.request(ada())
-			g.service.cfg.Owner.End(ada().Session) // the unused copy expires
+			g.service.cfg.Owner.End(ada().Session) // simulate the expiry of the unused copy of the session on g
 			w.run(2 * time.Second)
 			e.down = true
 			b.want(moved(e, 2), "2", api.StateRestored)

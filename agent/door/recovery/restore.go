@@ -57,7 +57,7 @@ func (s *Service) beginRestore(r *session.Session, c session.Claim, user http.He
 	}
 	if document := cmp.Or(c.Document, st.Document); document != "" {
 		if application := s.applicationOf(r); application != "" {
-			document = strings.TrimPrefix(document, application+":") // as the engine knows it
+			document = strings.TrimPrefix(document, application+":") // engines know the document without the application's prefix
 		}
 		user.Set("X-Usher-Document", url.QueryEscape(document))
 	}
@@ -129,13 +129,16 @@ func (s *Service) restore(t *tracked, h http.Header) string {
 	r, current := cmp.Or(t.record, s.kept.get(id)), t.current
 	s.mu.Unlock()
 	switch st := s.cfg.Owner.StatusOf(t.row); {
-	case current, !st.Open, r == nil && st.Left.From == "": // nothing to restore, and a session that never moved has lost nothing
+	// Report no outcome if the engine needs no restore, if the session is no longer open, or if it has no record and never moved, in which
+	// case nothing was lost.
+	case current, !st.Open, r == nil && st.Left.From == "":
 		return ""
 	case r == nil:
 		return api.StateNotFound
 	case !r.belongsTo(s.applicationOf(t.row), st.User, s.cfg.SignOuts()):
 		return api.StateDenied
-	case r.Engine == t.row.Engine.ID && s.engineHas(t): // only the agent has restarted
+	// Only the agent has restarted. The engine still has the state, so there is nothing to restore.
+	case r.Engine == t.row.Engine.ID && s.engineHas(t):
 		return ""
 	case r.TooLarge:
 		return api.StateTooLarge
@@ -155,7 +158,9 @@ func (s *Service) restore(t *tracked, h http.Header) string {
 
 // engineHas reports whether the engine lists a state for a session that has not claimed one yet.
 func (s *Service) engineHas(t *tracked) bool {
-	_ = s.poll(s.ctx, t.source) // if it fails, restoring risks one interval of work, and not restoring risks all of it
+	// Ignore a failed poll, so that the state is restored when in doubt. A needless restore loses at most the work since the last save,
+	// while a skipped one could lose all of it.
+	_ = s.poll(s.ctx, t.source)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return t.source.listed.get(shortID(t.row.ID)) != nil
@@ -173,7 +178,7 @@ func (s *Service) finish(t *tracked, outcome string) {
 	case api.StateRestored:
 		t.source.listed.take(shortID(t.row.ID))
 	case api.StateDenied, api.StateRefused, api.StateTooLarge:
-		t.record = nil // it must not be saved again as this session's state
+		t.record = nil // drop the record, so that it is not saved again as this session's state
 	}
 	if outcome != "" {
 		s.restores.WithLabelValues(outcome).Inc()

@@ -122,7 +122,8 @@ func (s *Service) Tick(interval time.Duration) {
 func (s *Service) tickSource(src *source, interval time.Duration) {
 	src.listed.sweep(s.cfg.Now(), nil)
 	all := s.trackAll(src)
-	if health, _ := src.local.Health(); health == peer.Dead { // if it restarts before its sessions move, they need their states here
+	// Mark a dead engine's sessions for a restore, because the engine may restart without their states before they move.
+	if health, _ := src.local.Health(); health == peer.Dead {
 		src.died = true
 		for _, t := range all {
 			t.current = false
@@ -161,7 +162,8 @@ func (s *Service) poll(ctx context.Context, src *source) error {
 	since, start := src.cursor, src.start
 	s.mu.Unlock()
 	next, has, err := s.list(ctx, src, since)
-	if err == nil && since != "" && startOf(next) != start { // Cursors are opaque, so only a full list shows what is lost.
+	// The engine seems to have restarted. List all its states, because only a full list shows which ones it has lost.
+	if err == nil && since != "" && startOf(next) != start {
 		s.mu.Lock()
 		s.trackAll(src)
 		src.listed = store{}
@@ -218,7 +220,8 @@ func startOf(cursor string) string { return strings.TrimRight(cursor, "012345678
 func (s *Service) CheckRestart(ctx context.Context, e *session.LocalEngine) {
 	s.mu.Lock()
 	src := s.sourceOf(e)
-	// If the start changes all the time, each check would cause a full list.
+	// Skip the check if it cannot detect a restart. That includes an engine whose cursor prefix (see startOf) changes with every poll, for
+	// which each check would needlessly fetch all states.
 	skip := src == nil || src.start == "" || src.starts > maxNewStarts || src.problem == api.StateUnsupported
 	s.mu.Unlock()
 	if skip {

@@ -121,7 +121,8 @@ func (e *LocalEngine) expireReservations(now int64) {
 
 // opened counts a session that the table has added. ended undoes it.
 func (e *LocalEngine) opened(r *Session, now int64) {
-	if !r.choice.export().Adopted { // an adopted session is already part of the engine's load
+	// Count only a session that is new to the engine. One that was adopted after this agent restarted is already part of its load.
+	if !r.choice.export().Adopted {
 		e.Work.Opened()
 	}
 	e.mu.Lock()

@@ -14,8 +14,8 @@ const (
 	flagAwaitsState                   // another node may have a newer state than its engine
 	flagHeld                          // its requests wait; see Hold
 	flagEnded                         // it has ended, rather than moved or lost its engine
-	flagGuest                         // see ID.Guest
-	flagHosted                        // see Owner.hosted
+	flagGuest                         // it serves anonymous requests that carry a user's cookie; see ID.Guest
+	flagHosted                        // it is a guest whose user's session is on the same engine; see Owner.hosted
 	flagUnrated                       // it has only been redirected so far; see Lease.RateEngine
 )
 
@@ -95,14 +95,16 @@ func (o *Owner) Hold(ctx context.Context, r *Session) (release func()) {
 	released := make(chan struct{})
 	o.holds.Store(r, released)
 	o.table.setFlag(r, flagHeld, true)
-	for s := o.table.shard(r.ID); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) { // polling keeps Leave cheap
+	// Poll until the requests have ended, so that Leave need not signal anything on every request.
+	for s := o.table.shard(r.ID); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		s.mu.Lock()
 		open, inFlight := slices.Clone(r.sockets), r.inFlight
 		s.mu.Unlock()
 		if inFlight == 0 {
 			break
 		}
-		CloseSockets(open, CloseServiceRestart) // each time, because a request in progress may become a WebSocket
+		// Close WebSockets in every round, because a request in progress may still become one.
+		CloseSockets(open, CloseServiceRestart)
 		o.endStreams([]ID{r.ID})
 	}
 	return func() {

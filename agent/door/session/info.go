@@ -129,7 +129,9 @@ func (o *Owner) wallTime(at int64) time.Time {
 
 // Choice explains why a session is on its engine.
 type Choice struct {
-	Adopted, Moved, Keyed bool // in this order: the session predates the agent's start, left another engine, has a client key
+	// Adopted means that the session predates this agent's start, Moved that it came from another engine, and Keyed that it is derived
+	// from a client key.
+	Adopted, Moved, Keyed bool
 	Engines, Holders      int  // how many engines accepted sessions, including this one, and how many had the document loaded
 	Held, ByDocument      bool // this engine had the document loaded (Held); the strategy prefers such engines (ByDocument)
 }

@@ -73,10 +73,12 @@ func (t *table) arrived(r *Session, c Claim, now int64) {
 	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.byOperator() && (!s.attempts.isCurrent(&c) || r.moves >= c.Moves && r.left() != c.Left) { // the claim is outdated
+	// Ignore the claim of an operator's move that was withdrawn or superseded by a later move.
+	if c.byOperator() && (!s.attempts.isCurrent(&c) || r.moves >= c.Moves && r.left() != c.Left) {
 		return
 	}
-	if c.Moves > r.moves || c.byOperator() { // the session may be left from an earlier stay
+	// The session may remain here from an earlier stay, with an outdated state, so the newer state must be restored.
+	if c.Moves > r.moves || c.byOperator() {
 		r.expectState()
 	}
 	r.moves = max(r.moves, c.Moves)
@@ -145,7 +147,8 @@ func (o *Owner) Take(ctx context.Context, c Claim) *Failure {
 	}
 	now := o.cfg.Now().UnixNano()
 	o.table.Note(r, c.Document, c.Client)
-	o.table.arrived(r, c, now) // the session may be left from an attempt whose response was lost
+	// Record the arrival even if the session was already here, as it is after an attempt whose response was lost.
+	o.table.arrived(r, c, now)
 	o.table.Leave(r, now, false)
 	return nil
 }
@@ -250,7 +253,8 @@ func (t *table) handOver(r *Session, to peer.EngineID) (open []Socket, requests 
 	if s.rows[r.ID] == r {
 		s.remove(r)
 		s.moved.add(at, successor{to, r.moves})
-	} else if s.moved.of(at, 0) != to { // if the new engine is local, table.open has already removed the session
+		// The session is no longer in the table. That is a success only if table.open has moved it to the target, a local engine.
+	} else if s.moved.of(at, 0) != to {
 		return nil, 0, false
 	}
 	return slices.Clone(r.sockets), int(r.inFlight) - len(r.sockets), true
@@ -313,7 +317,8 @@ func (t *table) Withdraw(id ID, by peer.ID, attempt MoveAttempt) {
 		return
 	}
 	r := s.rows[id]
-	if r == nil || r.Engine.ID.Node() == by { // no response is lost in a move between local engines, so this is the real session
+	// Never remove a session after a move between local engines. Such a move cannot lose its response, so it leaves no stray copy.
+	if r == nil || r.Engine.ID.Node() == by {
 		return
 	}
 	// Remove the session only if the withdrawn attempt has opened it and nothing has used it since.

@@ -221,7 +221,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	}
 	permit, f := ask(e)
 	switch {
-	case f != nil && !opened: // the breaker refused, so undo table.enter
+	case f != nil && !opened: // the circuit breaker refused the request, so undo table.enter
 		o.table.Leave(r, now, false)
 	case f == nil && opened:
 		if r, f = o.open(ctx, e, c); f != nil { // return the permit, because the engine was not contacted
@@ -279,7 +279,8 @@ func (o *Owner) dead(e *LocalEngine) *Failure {
 // open checks a session that is not in the table against the engine's state, its limit and the license. It then adds the session
 // and registers the request with it.
 func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *Failure) {
-	if c.Open != OpenNew && c.Open != OpenKey { // the session began elsewhere or earlier, so only the claim vouches for it
+	// The session began on another engine or before this agent started, so check its user and its age, which only the claim states.
+	if c.Open != OpenNew && c.Open != OpenKey {
 		switch {
 		case o.cfg.Limits(c.Engine).SignIn && c.Session != c.Session.OwnedBy(c.User):
 			return nil, Refuse(RefusedOtherUser)
@@ -288,8 +289,10 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		}
 	}
 	limit, hosted := 0, o.hosted(e, c)
-	if c.Open != "" && !hosted { // an adopted session is already on the engine, so no limit applies
-		// A door sends a session to a busy engine only where there is no other, and a document's home has no alternative either.
+	// Check the engine's state and limit, except for an adopted session, which the engine already has, and a hosted guest.
+	if c.Open != "" && !hosted {
+		// Two refusals are waived. A busy engine accepts the session, because a door chooses it only as a last resort. So does a draining
+		// node that is the document's home, because no other node may serve the document.
 		if reason := o.closed(e); reason != "" && (reason != RefusedUnhealthy || !e.Busy()) && (reason != RefusedDraining || !c.AtHome) {
 			return nil, Refuse(reason)
 		}
@@ -317,7 +320,7 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		fresh.flags = flagGuest | flagHosted
 	case c.Open == OpenKey && c.Session.IsGuest():
 		fresh.flags = flagGuest
-	case c.Open == OpenMove, c.Open == "": // its engine may lack its latest state
+	case c.Open == OpenMove, c.Open == "": // the session has moved or was adopted, so the engine may lack its latest state
 		fresh.expectState()
 	}
 	fresh.noteSignIn(c.SignIn)
@@ -415,7 +418,8 @@ func (o *Owner) Offer(id ID, name string, known placement.Load, by Querier) plac
 		}
 		settled, recent := e.settled(by.Door, by.Since, now)
 		a.Load.Sessions, a.Load.Usage.Work = settled, e.Work.Read(now)
-		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent) // in thousandths; the door counts recent sessions itself
+		// Leave out the recent sessions, because the querying door adds its own. Fresh is in thousandths of a session.
+		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent)
 		if a.OK = e.reserve(id, o.limit(e), now); !a.OK {
 			a.Reason = placement.Full
 		}

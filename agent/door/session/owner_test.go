@@ -65,7 +65,7 @@ func TestEndCallbackIsCalledForEndedButNotMovedSessions(t *testing.T) {
 	old := open(6)
 	limitsOf := func(string) Limits { return Limits{IdleTimeout: time.Minute, MaxLife: time.Hour} }
 	tb.sweep(now.Add(2*time.Minute).UnixNano(), limitsOf)
-	tb.sweep(now.Add(2*time.Hour).UnixNano(), limitsOf) // the session has a request in progress
+	tb.sweep(now.Add(2*time.Hour).UnixNano(), limitsOf) // past MaxLife, but session 6 stays until its request ends
 	tb.Leave(old, now.Add(2*time.Hour).UnixNano(), true)
 	if want := []string{"1 true", "3 false", "5 false", "6 false"}; !slices.Equal(got, want) {
 		t.Errorf("Over was called for %q, want %q", got, want)
@@ -257,7 +257,7 @@ func TestConcurrentlyOpenedSessionRefusesAnotherUser(t *testing.T) {
 		pass uint64
 		want Refusal
 	}{{"ada", 1, "served"}, {"bob", 2, RefusedOtherUser}, {"", 0, RefusedOtherUser}} {
-		o.table = newTable(nil) // as after a restart
+		o.table = newTable(nil) // empty the table, as a restart of the agent does
 		o.cfg.Admit = func(context.Context, Opening) error {
 			o.cfg.Admit = nil
 			if got := begin("ada", 1); got != "served" {

@@ -100,11 +100,14 @@ func (t *table) join(r *Session, user string, by SignIn, now int64) (in *Session
 	switch {
 	case r.closing:
 		return nil, true, false
-	case (by.ID != 0 || r.user != "") && r.user != user: // another user's, or an anonymous one that sign-in must not claim; see enter
+	// Refuse another user's session. Also refuse an anonymous session to a signed-in user, because an attacker could have planted its
+	// cookie.
+	case (by.ID != 0 || r.user != "") && r.user != user:
 		return nil, false, true
 	case user != "" && r.user == "":
 		r.user = strings.Clone(user)
-		if r.origin != nil { // the anonymous request that moved the session did not get its state
+		// An anonymous request moved the session here and was not allowed to restore the user's state, so restore it now.
+		if r.origin != nil {
 			r.expectState()
 		}
 	}
@@ -325,7 +328,7 @@ func (t *table) Detach(r *Session, w Socket) {
 	defer s.mu.Unlock()
 	if i := slices.Index(r.sockets, w); i >= 0 {
 		r.sockets = slices.Delete(r.sockets, i, i+1)
-		r.Engine.inFlight.Add(1) // the end of the request subtracts it again
+		r.Engine.inFlight.Add(1) // count the WebSocket as a request again, because Leave subtracts one when it ends
 	}
 }
 

@@ -136,7 +136,8 @@ func (x *flow) finishFrameLogin(text string) *page.Problem {
 		x.svc.log.Error().Err(err).Str(logUser, a.Pass.Name).Msg("cannot seal the sign-in cookie of a frame")
 		return page.Internal
 	}
-	if former, _ := x.CurrentInFrame(); former != nil && !sameUser(former.Pass, a.Pass) { // as in storePass
+	// If another user was signed in here, sign that user out now, because this browser could not do so later.
+	if former, _ := x.CurrentInFrame(); former != nil && !sameUser(former.Pass, a.Pass) {
 		x.svc.recordSignOut(x.HTTP.Context(), former)
 		x.EndSessions()
 	}

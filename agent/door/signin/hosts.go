@@ -34,7 +34,8 @@ func (x *flow) redirectToSignInHost(host, path string, tries byte, known bool) *
 	if !s.Reaches(host) {
 		return problemNoHost
 	}
-	if known && s.Accounts != nil { // any door can query the accounts directly
+	// With password sign-in, this door can recheck the account itself, so no redirect to the sign-in host is needed.
+	if known && s.Accounts != nil {
 		return x.recheckAccount(func() { x.redirect(s.address(host) + path) })
 	}
 	l := x.loginIn(cookie.Asked)

@@ -45,7 +45,8 @@ func (x *flow) newPass(u *account.User) (*pass.Pass, *page.Problem) {
 // its ID; it adds the claims and groups and returns how many groups it omitted.
 func (x *flow) completePass(p *pass.Pass, hostRequest *pass.Ask, by string, describe func() int) *page.Problem {
 	former, _ := x.Current()
-	if former != nil && sameUser(former.Pass, p) { // keep the ID, so that a sign-out ends both the old and the new cookie
+	// This is the same user, so keep the ID. A sign-out then ends both the old and the new cookie.
+	if former != nil && sameUser(former.Pass, p) {
 		p.ID = former.Pass.ID
 	}
 	// The browser may have lost its cookie for this host, because browsers delete the cookies of hosts that they are only
@@ -59,7 +60,7 @@ func (x *flow) completePass(p *pass.Pass, hostRequest *pass.Ask, by string, desc
 	if fresh {
 		p.ID = x.idOfAllTabs(p)
 	}
-	for p.ID == 0 { // 0 means no sign-in
+	for p.ID == 0 { // draw a random ID, and again if it is 0, which means no sign-in
 		var id [8]byte
 		if _, err := io.ReadFull(x.svc.cfg.Rand, id[:]); err != nil {
 			x.svc.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")
@@ -71,7 +72,7 @@ func (x *flow) completePass(p *pass.Pass, hostRequest *pass.Ask, by string, desc
 	if pr := x.storePass(p, former); pr != nil {
 		return pr
 	}
-	// The user was renamed, so the old name has no groups.
+	// The user was renamed, so report that the old name no longer belongs to any group.
 	if former != nil && former.Pass.Subject == p.Subject && former.Pass.Name != p.Name {
 		x.svc.ReportGroups(x.HTTP.Context(), former.Pass.Name, nil)
 	}

@@ -146,12 +146,12 @@ func (x *flow) useTicket(text string, st *loginState) *page.Problem {
 		return busy
 	case err != nil:
 		x.loginProblem(err) // only for the log; users never see this response
-		if entered {        // otherwise there was no valid ticket, which is normal outside the domain
+		if entered {        // Record a refusal only for a valid ticket. Having none is normal for computers outside the domain.
 			x.ticketRefused(err)
 		}
 		return problemTicket
 	}
-	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
+	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil if st.back is a path on this host, not another host's request
 	return x.issuePass(u, hostRequest)
 }
 

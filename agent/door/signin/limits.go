@@ -102,7 +102,7 @@ func (c *guessCounter) sweep(now time.Time) {
 type AttemptRequest struct {
 	Account string `json:"account"`
 	Right   bool   `json:"right,omitempty"`  // the attempt succeeded; if false, an attempt is about to be made
-	Deputy  bool   `json:"deputy,omitempty"` // the doors that count are unreachable
+	Deputy  bool   `json:"deputy,omitempty"` // the two counting doors are unreachable, so the receiver counts in their place
 	Ticket  bool   `json:"ticket,omitempty"` // Account identifies a Kerberos ticket, which may be used only once
 }
 
@@ -170,7 +170,7 @@ func (svc *Service) count(ctx context.Context, dir *peers.Directory, a AccountHa
 	if counted {
 		return 0
 	}
-	q.Deputy = true // this node has been removed from the cluster
+	q.Deputy = true // no door has counted, which means that this node was removed from the cluster, so count here
 	return svc.counter(q).take(a, q.Right, svc.cfg.Now())
 }
 

@@ -184,12 +184,14 @@ func (x *flow) finishLogin() {
 	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
 	defer cancel()
 	u, err := provider.Finish(ctx, x.callback(), answer, l.forProvider(""))
-	if x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil); err != nil { // the authorization code may be used up
+	// After a failure, delete the login's cookie, because its authorization code may be used up.
+	if x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil); err != nil {
 		x.setSignInCookie(cookie.Login(slot), "", 0)
 	}
-	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
+	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil if st.back is a path on this host, not another host's request
 	var e *account.Error
-	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // a door may have crashed after redeeming the code
+	// Start a new login. The provider also rejects a code that a door redeemed just before it crashed.
+	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries {
 		x.svc.log.Info().Err(err).Bytes(logClient, x.Client.Text).Msg("invalid sign-in response from the provider; retrying")
 		x.tryAgain(st)
 		return
@@ -237,7 +239,7 @@ func (x *flow) beginAgain(st *loginState) {
 		return
 	}
 	for _, l := range x.logins() {
-		// Reloading an error page is a new start; see failedLogin.
+		// If this login has already failed, the user is reloading its error page. That is no redirect loop, so reset the count of tries.
 		if l != nil && l.spent == failedLogin && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {
 			st.tries = 0
 		}

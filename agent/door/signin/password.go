@@ -91,7 +91,8 @@ func (x *flow) showForm(status int, user, why string) {
 // checkPassword signs the user in, or shows the form again.
 func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *pendingLogin) {
 	s, user, password := x.Settings, strings.TrimSpace(form.Get("username")), form.Get("password")
-	if user == "" || password == "" || len(password) > maxPassword { // directories accept an empty password as an anonymous bind
+	// Never send an empty password, because directories accept it as an anonymous bind.
+	if user == "" || password == "" || len(password) > maxPassword {
 		x.showForm(http.StatusForbidden, user, "Enter your user name and password.")
 		return
 	}
@@ -106,7 +107,7 @@ func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *pendi
 	var tried AccountHash
 	known := "" // the user name as typed, if the account exists
 	u, err := s.Accounts.SignIn(ctx, user, password, func(subject string) error {
-		if !account.IsNobody(subject) { // an unknown name may be a password typed into the wrong field
+		if !account.IsNobody(subject) { // record the name only if the account exists; otherwise it may be a password in the wrong field
 			known = user
 		}
 		tried = HashAccount(s.Name, subject)
@@ -119,7 +120,7 @@ func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *pendi
 	if tried != (AccountHash{}) && isRight(err) { // a correct password resets the count, as it does in the directory
 		x.svc.guess(ctx, x.Directory, tried, true)
 	}
-	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
+	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil if st.back is a path on this host, not another host's request
 	if err != nil {
 		x.User = known
 		x.refusePassword(err, user, st, hostRequest)
@@ -218,7 +219,8 @@ func (x *flow) recheckAccount(next func()) *page.Problem {
 		}
 		return x.loginProblem(err)
 	}
-	if name, err := s.Named(u.Name); err != nil || name != k.Pass.Name { // engines would see a renamed user as a different one
+	// Sign out a renamed user, because engines would take the new name for a different user.
+	if name, err := s.Named(u.Name); err != nil || name != k.Pass.Name {
 		x.revokePass()
 		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
 		next()

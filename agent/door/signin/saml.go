@@ -195,14 +195,14 @@ func (x *flow) redeemPosted() {
 	}
 	slot, l := x.loginOf(&a.state)
 	if l != nil && l.back != "" {
-		a.state.back, l.back = l.back, "" // see shortenState
+		a.state.back, l.back = l.back, "" // take back the return page, which shortenState moved into the login cookie
 	}
 	// The login belongs to another browser, was already used, or has expired.
 	if age := x.svc.cfg.Wall().Sub(a.at); l == nil || age > postedLife || age < -postedLife {
 		x.beginAgain(&a.state)
 		return
 	}
-	hostRequest, _ := pass.DecodeAsk([]byte(a.state.back)) // nil for a path
+	hostRequest, _ := pass.DecodeAsk([]byte(a.state.back)) // nil if back is a path on this host, not another host's request
 	if a.refused {
 		x.User, x.denial = a.pass.Name, a.by
 		x.setSignInCookie(cookie.Login(slot), "", 0)

@@ -28,7 +28,8 @@ func (x *flow) signOut() {
 	if !x.Confirm(signOutPage) {
 		return
 	}
-	if _, err := x.Current(); err != nil || x.Directory == nil || !x.svc.cfg.Sealer.Ready() { // the sign-out could not be recorded
+	// Refuse while the door is starting, because it could not record the sign-out yet.
+	if _, err := x.Current(); err != nil || x.Directory == nil || !x.svc.cfg.Sealer.Ready() {
 		x.refuse(page.NotReady)
 		return
 	}

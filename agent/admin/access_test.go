@@ -331,7 +331,8 @@ func testRestrictedApplicationWithoutGrantsCausesAWarning(t *testing.T) {
 	if s, err := c.SetSetting(ctx, "site.title", "Example"); err != nil || len(s.Warnings) != 0 {
 		t.Errorf("SetSetting(site.title) warns %v, %v; want no warning", s.Warnings, err)
 	}
-	// The cluster's setting applies only to the default application, which loses its engines here.
+	// The cluster's sign_in.access applies only to the default application. The new application takes over its engines, so the
+	// warning about the default application ends.
 	spec := api.ApplicationSpec{Hosts: []string{"bi.example"}, Engines: []string{"built*"}}
 	a, err := c.PutApplication(ctx, "bi", spec)
 	if err != nil || len(a.HostProblems) != 0 || len(warned()) != 0 {

@@ -102,8 +102,9 @@ type Config struct {
 	// Accesses searches this node's access log, which records sign-ins, opened documents and denied requests.
 	Accesses func(record.Query) (record.Found, error)
 	// SavedSnapshots lists the snapshots that this node has saved automatically.
-	SavedSnapshots  func() ([]api.SavedSnapshot, error)
-	ValidateSetting func(key, value string) error // checks what package fsm does not; the error names the setting
+	SavedSnapshots func() ([]api.SavedSnapshot, error)
+	// ValidateSetting checks the parts of a setting's value that package fsm does not. Its error names the setting.
+	ValidateSetting func(key, value string) error
 	// Output reads the output of a local attempt, identified by its fence, starting at a byte offset. It returns fs.ErrNotExist if
 	// there is no output.
 	Output func(fence uint64, from int64) (api.OutputPage, error)
@@ -178,7 +179,7 @@ type Config struct {
 type Server struct {
 	*rest.Server
 	overview *overview.Service
-	Alerts   *alerts.Service // the agent runs its Watch and Lead
+	Alerts   *alerts.Service // notifies the receivers of warnings; the agent must run its methods Watch and Lead
 }
 
 // New returns a server that is not listening yet: see ServeLocal, ServeTCP and ServePeers.

@@ -200,7 +200,7 @@ func TestEventStreamReportsChangedTablesAndCanBeResumed(t *testing.T) {
 		if diff := cmp.Diff(want, first); diff != "" {
 			t.Errorf("the event for two changes at once differs (-want +got):\n%s", diff)
 		}
-		time.Sleep(5 * time.Minute) // heartbeats only
+		time.Sleep(5 * time.Minute) // During this time the stream sends only heartbeats, which are not events.
 		if len(events) != 0 {
 			t.Errorf("got the event %+v without a change, want none", <-events)
 		}
@@ -219,7 +219,7 @@ func TestEventStreamReportsChangedTablesAndCanBeResumed(t *testing.T) {
 		cancel()
 		<-done
 
-		// Without changes nothing is reported, until the next change.
+		// A stream that is resumed at the current revision reports nothing until the next change.
 		ctx, cancel = context.WithCancel(context.Background())
 		listen(start + 3)
 		time.Sleep(time.Minute)

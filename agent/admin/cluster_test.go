@@ -126,7 +126,7 @@ func testEngineIsDescribedFromGossipIfItsAgentIsDown(t *testing.T) {
 	if err != nil || e.URL != "http://127.0.0.1:8787" || e.Node.Name != "beta" || e.ReportAge != 0 {
 		t.Errorf("Engine = %+v, %v; want the URL and a fresh report from beta", e, err)
 	}
-	r.node[n2].stop() // Without the agent, only gossip data is available.
+	r.node[n2].stop() // With beta's agent stopped, its engine can be described only from gossip.
 	r.node[n2].served.Wait()
 	if e, err = c.Engine(ctx, peer.MakeEngineID(n2, "builtin")); err != nil ||
 		e.URL != "" || e.Sessions != 2 || e.ReportAge.D() != time.Second {

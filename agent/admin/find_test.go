@@ -35,7 +35,8 @@ func testSessionsAreSortedAndSearchedAcrossNodes(t *testing.T) {
 	busiest, err := api.All(t.Context(), func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		return c.Sessions(ctx, api.SessionFilter{}, append(opts, api.Page(4, ""), api.Sort("-requests"))...)
 	})
-	if err == nil { // api.All uses large pages. Only a small first page shows whether the nodes sort.
+	// api.All uses large pages, so request a small first page too. Only that shows whether each node sorts its sessions.
+	if err == nil {
 		page, e := c.Sessions(t.Context(), api.SessionFilter{}, api.Page(4, ""), api.Sort("-requests"))
 		err = e
 		for i, s := range page.Items {

@@ -35,7 +35,7 @@ func newFullCluster(b testing.TB) *testCluster {
 		c.TaskPlaces = func(v fsm.View, t *fsm.Task) []fsm.Place { return scheduler.Places(v, peers(), nil, c.Now(), t) }
 	})
 	var puts []fsm.Command
-	for i := range fsm.MaxTasks - 1 { // The seed already has one task.
+	for i := range fsm.MaxTasks - 1 { // The test cluster starts with one task, so this loop reaches the limit.
 		t := fsm.Task{
 			Name: fullTask(i), Document: fmt.Sprintf("doc-%d", i%3000), Cron: fmt.Sprintf("%d %d * * *", i%60, i%24),
 			Zone: "Europe/Berlin", Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour,

@@ -152,7 +152,7 @@ func fakeDebug() cluster.Debug {
 type testCluster struct {
 	t    testing.TB
 	net  *memnet.Net
-	hub  *memnet.Host // the host of the clients
+	hub  *memnet.Host // the simulated machine from which the test's clients connect
 	tr   *sharedState
 	tok  statetest.Tokens
 	node map[peer.ID]*clusterNode
@@ -303,7 +303,7 @@ type fakeBackend struct {
 	moved     []peer.ID
 	removed   []bool // the argument force of each RemoveNode call
 	forgot    []peer.ID
-	readWait  bool // reads hang until their context ends
+	readWait  bool // if set, reads hang until their context ends
 	onApply   func(fsm.Proposal) error
 	reads     atomic.Int64 // number of linearizable reads
 	joinErr   *pki.JoinError

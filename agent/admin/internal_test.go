@@ -252,18 +252,20 @@ func TestSlowForwardedCommandDoesNotBlockOthers(t *testing.T) {
 			})
 			synctest.Wait()
 		}
-		apply(0) // a slow command
+		apply(0) // The leader holds this command until hold is closed.
 		began := time.Now()
-		apply(60) // a quick command
+		apply(60) // The leader does not hold this command, but it waits behind the first one for CallPatience.
 		if n := calls(); n != 1 {
 			t.Errorf("%d calls are open before CallPatience, want 1", n)
 		}
 		time.Sleep(rpc.CallPatience)
 		synctest.Wait()
-		if n := calls(); n != 1 || r.requests(n1, "POST /v1/internal/apply") != 1 { // The second call has returned.
+		// The quick command has been sent in a second call, which has returned.
+		if n := calls(); n != 1 || r.requests(n1, "POST /v1/internal/apply") != 1 {
 			t.Errorf("%d calls are open after %v, want only the slow one, and one finished", n, time.Since(began))
 		}
-		for id := byte(1); id <= rpc.MaxCalls+1; id++ { // All of these commands are slow.
+		// The leader holds all of these commands, so each keeps a call open, up to MaxCalls.
+		for id := byte(1); id <= rpc.MaxCalls+1; id++ {
 			apply(id)
 			time.Sleep(2 * rpc.CallPatience)
 			synctest.Wait()
@@ -370,7 +372,7 @@ func TestCanceledCommandIsNeverSent(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range rpc.MaxCalls {
 			wg.Go(func() { _, _ = r.node[n2].f.Apply(context.Background(), n1, localRun(byte(i))) })
-			time.Sleep(2 * rpc.CallPatience) // Each command gets its own call.
+			time.Sleep(2 * rpc.CallPatience) // After this wait, the next command opens another call, until all MaxCalls are busy.
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()

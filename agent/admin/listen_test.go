@@ -30,7 +30,7 @@ func (r *testCluster) raw(text string) net.Conn {
 	r.t.Helper()
 	c, err := r.hub.DialContext(context.Background(), "tcp", r.node[n1].host.IP()+":14748")
 	testkit.OK(r.t, err)
-	if text == "" { // Even an empty write fails if the connection was closed immediately.
+	if text == "" { // Skip the write, because even an empty one fails if the server has already closed the connection.
 		return c
 	}
 	if _, err := io.WriteString(c, text); err != nil {

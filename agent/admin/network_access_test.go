@@ -61,7 +61,7 @@ func testNarrowingAllowedNetworksClosesOpenConnections(t *testing.T) {
 	r.tr.Must(t, &fsm.SetSetting{Key: "api.allow_networks", Value: "192.0.2.0/24"})
 	for name, c := range open {
 		if name != "a stream" { // The server must end a stream without receiving another request.
-			io.WriteString(c, status+head+"\r\n") // fails if it has been closed already
+			io.WriteString(c, status+head+"\r\n") // The write may fail, because the server may have closed the connection already.
 		}
 		c.SetReadDeadline(time.Now().Add(2 * time.Minute)) // A stream that stays open sends heartbeats within this time.
 		b, err := io.ReadAll(c)

@@ -199,9 +199,11 @@ func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 	s := schemaCheck{doc.Components.Schemas}
 	checked := 0
 	table := routes()
-	slices.SortStableFunc(table, func(a, b rest.Route) int { return requestOrder(a) - requestOrder(b) }) // Removals come last.
+	// Removals come last, so that the other routes still find their objects.
+	slices.SortStableFunc(table, func(a, b rest.Route) int { return requestOrder(a) - requestOrder(b) })
 	for _, rt := range table {
-		// The route for terminals needs a signed-in user: see TestTerminalTokenFollowsItsUsersRights.
+		// Skip routes without a JSON response. Also skip the route for terminals, which needs a signed-in user and is covered by
+		// TestTerminalTokenFollowsItsUsersRights.
 		if rt.Out == nil || rt.Pattern == "/v1/sign-in/terminal" {
 			continue
 		}

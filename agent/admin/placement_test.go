@@ -41,7 +41,7 @@ func testApplicationIsCreatedValidatedAndRemoved(t *testing.T) {
 	want.Hosts, want.AnswerHeaders = []string{"bi.example"}, map[string]string{}
 	want.Settings = map[string]string{"session.scope": "document", "door.head_timeout": "1m"}
 	if a.AnswerHeaders == nil {
-		a.AnswerHeaders = map[string]string{} // The empty map was omitted from the JSON.
+		a.AnswerHeaders = map[string]string{} // The JSON omits an empty map, so restore it for the comparison.
 	}
 	if diff := cmp.Diff(want, a.ApplicationSpec); diff != "" || len(a.EngineIDs) == 0 || a.EngineIDs[0].Name() != "builtin" {
 		t.Errorf("PutApplication has the engines %v, want builtin; spec (-want +got):\n%s", a.EngineIDs, diff)

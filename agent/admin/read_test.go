@@ -143,7 +143,7 @@ func TestBlockingQueryEndsAtChangeOrTimeout(t *testing.T) {
 			name  string
 			index uint64
 			wait  time.Duration
-			after time.Duration // when the change happens; 0 for no change
+			after time.Duration // how long after the query's start the setting changes; 0 for no change
 			took  time.Duration
 		}{
 			{"news", 0, 30 * time.Second, 7 * time.Second, 7 * time.Second},
@@ -386,7 +386,7 @@ func TestConnectionIsReusedAfterBlockingQueries(t *testing.T) {
 			if status, body := l.readAnswer(); status != 200 || !strings.Contains(body, `"value":"`+level+`"`) {
 				t.Errorf("blocking query %d = %d %s, want 200 with %s", i, status, body, level)
 			}
-			time.Sleep(time.Minute) // idle
+			time.Sleep(time.Minute) // The connection must stay usable after an idle minute.
 			l.send("/v1/whoami")
 			if status, body := l.readAnswer(); status != 200 {
 				t.Errorf("the request after blocking query %d = %d %s, want 200", i, status, body)

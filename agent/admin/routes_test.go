@@ -186,7 +186,7 @@ func TestEveryRouteAdmitsOnlyItsIntendedCallers(t *testing.T) {
 			for _, rt := range all {
 				want := table[rt.Method+" "+rt.Pattern].expects(rt.Method, id)
 				if rt.Streams && want == "in" {
-					continue // never ends; see TestEventStreamRejectsInvalidRequests
+					continue // An accepted stream never ends, so skip it; see TestEventStreamRejectsInvalidRequests.
 				}
 				r.tr.setLeader(n1) // An earlier route may have moved the leader.
 				q := r.sampleRequest(rt)
@@ -195,9 +195,10 @@ func TestEveryRouteAdmitsOnlyItsIntendedCallers(t *testing.T) {
 					q.path = "/v1/tokens/" + tok.ID() + "/sign-out"
 				}
 				if rt.Pattern == "/v1/debug/cpu" {
-					q.path += "?seconds=0" // The handler refuses that. A real profile would stop the fake clock.
+					q.path += "?seconds=0" // The handler refuses 0 seconds, which avoids a real profile that would stop the fake clock.
 				}
-				ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second) // ends a stream that should have been refused
+				// The timeout ends a stream that the server accepts although it should have refused it.
+				ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 				got := r.do(ctx, n1, id.via, q)
 				cancel()
 				if answerClass(got) != want {
@@ -442,10 +443,11 @@ func accessTable() map[string]accessRule {
 		"DELETE /v1/secrets/{name}":        {role: schedulers},
 		"POST /v1/occurrences/{id}/cancel": {role: runners, scoped: true},
 
-		"GET /v1/license":                       {role: anyone},
-		"PUT /v1/license":                       {role: licensers},
-		"DELETE /v1/license":                    {role: licensers},
-		"POST /v1/license/check":                {role: licensers}, // It reveals whether a control number is correct.
+		"GET /v1/license":    {role: anyone},
+		"PUT /v1/license":    {role: licensers},
+		"DELETE /v1/license": {role: licensers},
+		// The check needs this role, because it reveals whether a control number is correct.
+		"POST /v1/license/check":                {role: licensers},
 		"GET /v1/license/history":               {role: anyone},
 		"GET /v1/license/file":                  {role: anyone}, // without the control number, unless the caller has the license role
 		"GET /v1/seats":                         {role: anyone},
@@ -486,12 +488,12 @@ func accessTable() map[string]accessRule {
 		"GET /v1/sign-in": {open: true},
 
 		"POST /v1/sign-in/terminal": {role: anyone},
-		"POST /v1/sign-in":          {open: true}, // The body contains the token.
-		"DELETE /v1/sign-in":        {open: true}, // It affects only the calling browser.
+		"POST /v1/sign-in":          {open: true}, // It is open because the token comes in the body.
+		"DELETE /v1/sign-in":        {open: true}, // It is open because it signs out only the calling browser.
 
 		"POST /v1/sign-in/links":        {role: anyone, scoped: true},
-		"GET /v1/sign-in/links/{code}":  {open: true}, // The code is the credential.
-		"POST /v1/sign-in/links/{code}": {open: true}, // The code is the credential.
+		"GET /v1/sign-in/links/{code}":  {open: true}, // It is open because the link's code is the credential.
+		"POST /v1/sign-in/links/{code}": {open: true}, // It is open for the same reason.
 
 		"POST /v1/reload":          {role: admins},
 		"POST /v1/doctor":          {role: operators},

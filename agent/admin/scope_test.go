@@ -91,7 +91,7 @@ func testScopedTokensSeeOnlyTheirScope(t *testing.T) {
 		{"/v1/nodes/alpha", "404", "404"},
 		{"/v1/tasks?index=1", "403", "403"},
 		{"/v1/tasks?index=1&wait=1ms", "403", "403"},
-		{"/v1/tasks?index=1&wait=0s", "sales", "hr"}, // The console sends this query.
+		{"/v1/tasks?index=1&wait=0s", "sales", "hr"}, // The console sends this query, which is allowed because it does not wait.
 		{"/v1/engines", "403", "403"},
 	}
 	for _, c := range cases {

@@ -141,7 +141,8 @@ func testSeatsFollowTheIgnoreCaseSetting(t *testing.T) {
 	if l, err := c.Seats(ctx, api.SeatFilter{User: "ADA"}); err != nil || len(l.Items) != 1 || l.Items[0].User != "ada" {
 		t.Errorf("Seats(ADA) = %+v, %v; want the seat of ada", l.Items, err)
 	}
-	for _, want := range []string{"Ada", "ada"} { // The seat under the old spelling can still be addressed.
+	// The first call releases the seat under the old spelling, and the second the other one.
+	for _, want := range []string{"Ada", "ada"} {
 		if s, err := c.ReleaseSeat(ctx, "Ada", ""); err != nil || s.User != want {
 			t.Errorf("ReleaseSeat(Ada) = %+v, %v; want the seat of %s", s, err, want)
 		}

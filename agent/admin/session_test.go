@@ -220,7 +220,7 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 		b := &changingBackend{fakeBackend: &fakeBackend{sharedState: tr, self: id}}
 		for n := range 60 {
 			seen := statetest.Epoch().Add(-time.Duration(n*101+i) * time.Second)
-			if i == 7 { // This node has most of the newest sessions.
+			if i == 7 { // Give one node most of the newest sessions, so that a few rows from each node are not enough.
 				seen = statetest.Epoch().Add(-time.Duration(n) * time.Second)
 			}
 			b.sessions = append(b.sessions, api.Session{

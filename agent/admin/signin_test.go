@@ -103,7 +103,8 @@ func testSignInCookieAuthorizesOnlySameOriginRequests(t *testing.T) {
 	b.want(415, n1, "PUT", "/v1/settings/log.level", debug, with("Content-Type", "text/plain"))
 	b.want(403, n1, "PUT", "/v1/settings/log.level", debug, with("Sec-Fetch-Site", "same-site"))
 	b.want(403, n1, "PUT", "/v1/settings/log.level", debug, without("Sec-Fetch-Site"), with("Origin", "http://localhost:8080"))
-	b.want(401, n1, "GET", "/v1/status", "", with("Sec-Fetch-Site", "same-site")) // a page served by the door on this host
+	// A page that the door serves on the same host is same-site, but must not be able to use the cookie.
+	b.want(401, n1, "GET", "/v1/status", "", with("Sec-Fetch-Site", "same-site"))
 	b.want(401, n1, "GET", "/v1/status", "", with("Authorization", "Bearer "+r.tok.Unknown))
 	b.want(401, n1, "GET", "/v1/status", "", without("Cookie"), with("Authorization", "Bearer "+b.cookie.Value))
 	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", cookie.Console+"=a; "+cookie.Console+"="+b.cookie.Value))
@@ -111,7 +112,8 @@ func testSignInCookieAuthorizesOnlySameOriginRequests(t *testing.T) {
 	testkit.OK(t, err)
 	sealed[bytes.Index(sealed, r.tr.FSM.View().Token(statetest.TokenID(r.tok.Admin)).Hash)] ^= 1
 	other := "ushp_" + base64.RawURLEncoding.EncodeToString(sealed)
-	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", cookie.Console+"="+other)) // a cookie for a different secret
+	// A cookie whose token hash has been altered is rejected.
+	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", cookie.Console+"="+other))
 	b.want(200, n1, "DELETE", "/v1/sign-in", "")
 	b.want(401, n1, "GET", "/v1/status", "")
 }
@@ -234,7 +236,7 @@ func testSignInLinkWorksOnceOnItsNode(t *testing.T) {
 						got.status, got.body, b.cookie, c.kind)
 				}
 			}
-			b.want(404, n2, "POST", link, "") // n2 did not create the link.
+			b.want(404, n2, "POST", link, "") // The link works only on n1, which created it.
 			b.want(200, n1, "POST", link, "")
 			b.want(404, n1, "POST", link, "")
 			if b.cookie == nil {

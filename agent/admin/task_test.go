@@ -76,7 +76,8 @@ func testFailedTaskBlocksItsDependents(t *testing.T) {
 	expect("before anything has run", "")
 	r.tr.Advance(time.Minute)
 	r.tr.run(t, "load", "disk full\nand more")
-	for _, o := range r.tr.FSM.View().OpenOccurrences() { // the runs of the tasks "tell" and "clean"
+	// Cancel the runs of the tasks "tell" and "clean", which the failure has triggered.
+	for _, o := range r.tr.FSM.View().OpenOccurrences() {
 		r.tr.Must(t, &fsm.CancelOccurrence{OccurrenceID: o.ID()})
 	}
 	expect("after the failure", "both by load, orders by load, report by load")
@@ -92,7 +93,7 @@ func testFailedTaskBlocksItsDependents(t *testing.T) {
 	}
 
 	r.tr.Advance(time.Minute)
-	r.tr.run(t, "orders", "no memory") // a manual run
+	r.tr.run(t, "orders", "no memory") // Run the blocked task manually, and let it fail too.
 	expect("after a dependent has failed too", "both by load, report by orders")
 	r.tr.Must(t, &fsm.RequestRun{Task: "load"})
 	expect("while it is tried again", "report by orders")

@@ -29,7 +29,7 @@ var manyWaiters = flag.Int("waiters", 2_000, "how many clients wait in Benchmark
 // Targets for the memory of each waiting client, so that ten thousand stay below 400 MB, and for the latency of the writes that
 // wake them.
 const (
-	waiterGoal = 40_000 // bytes
+	waiterGoal = 40_000 // bytes of memory per waiting client
 	writeGoal  = 100 * time.Millisecond
 )
 

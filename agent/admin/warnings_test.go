@@ -199,7 +199,7 @@ func testSilenceEndsAMinuteAfterWarningIsResolved(t *testing.T) {
 	go r.node[n1].s.EndSilences(t.Context(), func(_ context.Context, cmd fsm.Command) (fsm.Result, error) { return r.tr.Must(t, cmd), nil })
 	over := func(after time.Duration) bool {
 		r.tr.Advance(after)
-		time.Sleep(time.Minute) // The loop checks several times, but the cluster's clock stands still.
+		time.Sleep(time.Minute) // Let the loop that ends silences check several times. The cluster's clock stands still meanwhile.
 		synctest.Wait()
 		return len(r.tr.FSM.View().Silences()) == 0
 	}

@@ -143,11 +143,13 @@ func testRepeatedWriteWithTheSameIdempotencyKeyReturnsTheFirstResult(t *testing.
 	a, err := c.RunTask(ctx, "sales", api.Idempotent("monday"))
 	testkit.OK(t, err)
 	applied := r.tr.FSM.View().Revision()
-	b, err := r.client(n2, r.tok.Operator).RunTask(ctx, "sales", api.Idempotent("monday")) // through another node
+	// The repeated request goes through another node.
+	b, err := r.client(n2, r.tok.Operator).RunTask(ctx, "sales", api.Idempotent("monday"))
 	if err != nil || b.ID != a.ID || r.tr.FSM.View().Revision() != applied {
 		t.Errorf("a repeated RunTask = %s, want %s; the revision is %d, want %d (%v)", b.ID, a.ID, r.tr.FSM.View().Revision(), applied, err)
 	}
-	other, err := r.client(n1, r.tok.Admin).RunTask(ctx, "sales", api.Idempotent("monday")) // another caller's key
+	// Another caller uses the same key, which must not return the first caller's run.
+	other, err := r.client(n1, r.tok.Admin).RunTask(ctx, "sales", api.Idempotent("monday"))
 	if err != nil || other.ID == a.ID {
 		t.Errorf("RunTask with another caller's key = %s, %v; want a new run", other.ID, err)
 	}

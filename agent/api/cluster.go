@@ -176,7 +176,7 @@ type Counts struct {
 	Sessions       int `json:"sessions"`
 	Tasks          int `json:"tasks"`
 	TasksPaused    int `json:"tasks_paused"`
-	Running        int `json:"running"` // occurrences claimed or started
+	Running        int `json:"running"` // number of task runs that are assigned to a node or have started
 
 	// TasksUnknown means that Tasks, TasksPaused and Running are 0 only because this node does not know them. It started without a
 	// quorum, and its cached state does not include tasks.

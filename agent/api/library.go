@@ -63,7 +63,7 @@ type Library struct {
 type Home struct {
 	Document string    `json:"document"`
 	Node     Ref       `json:"node"`
-	Fence    uint64    `json:"fence"`          // the revision from which the node may publish
+	Fence    uint64    `json:"fence"`          // the revision from which the node may publish the document's files
 	Next     Ref       `json:"next,omitzero"`  // the node to which the home is moving
 	Lost     bool      `json:"lost,omitempty"` // the node is down, so the next session moves the home
 	Since    time.Time `json:"since"`
@@ -88,8 +88,8 @@ func QuotaUsed(bytes, quota int64) int {
 
 // Codes of warnings about one replica of a library.
 const (
-	WarnLibraryUnpublished = "library_unpublished" // its folder has changes that other nodes do not get
-	WarnLibraryBehind      = "library_behind"      // it does not get the changes of other nodes
+	WarnLibraryUnpublished = "library_unpublished" // a replica's folder has changes that other nodes do not get
+	WarnLibraryBehind      = "library_behind"      // a replica does not get the changes of other nodes
 	WarnLibrarySetAside    = "library_set_aside"   // saved files were set aside after a conflict
 )
 

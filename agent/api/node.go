@@ -61,7 +61,8 @@ type Count struct {
 	// Revision is the revision of the state that the node's door is using. If the node was drained at or before this revision, it
 	// opens no more sessions.
 	Revision uint64 `json:"revision"`
-	// Door is nil if the node, or the one that responds, runs a version below feature level 11.
+	// Door describes the users who are connected through the node's door. It is nil if that node, or the responding one, runs a
+	// version below feature level 11.
 	Door *DoorCount `json:"door,omitempty"`
 }
 
@@ -113,7 +114,7 @@ type Engine struct {
 	Sessions     int           `json:"sessions"`
 	InFlight     int           `json:"in_flight"`
 	LoadPermille *int          `json:"load_permille"` // the load that the engine reports; null if it reports none
-	Documents    []string      `json:"documents"`     // held in memory
+	Documents    []string      `json:"documents"`     // the documents that the engine holds in memory
 	ReportAge    Duration      `json:"report_age,omitzero"`
 
 	// The following fields are set by an operator for this engine. If the node is not active, its state takes precedence.
@@ -168,7 +169,7 @@ type Session struct {
 
 	Seat   *SessionSeat `json:"seat,omitempty"`   // its license seat; nil if it needs none
 	Door   *Ref         `json:"door,omitempty"`   // the node whose door received it; nil if unknown
-	Placed *Placed      `json:"placed,omitempty"` // nil if unknown, for example after the agent has restarted
+	Placed *Placed      `json:"placed,omitempty"` // why it is on its engine; nil if unknown, such as after a restart
 }
 
 // SessionSeat is the seat that a session has.
@@ -186,14 +187,14 @@ type Placed struct {
 
 // Values of Placed.Code, which say why an engine was chosen.
 const (
-	PlacedOnly     = "only"     // no other engine could take it
-	PlacedDocument = "document" // it was the best of the engines that had the document loaded
-	PlacedBest     = "best"     // it was the best of all eligible engines
+	PlacedOnly     = "only"     // no other engine could take the session
+	PlacedDocument = "document" // the engine was the best of those that had the document loaded
+	PlacedBest     = "best"     // the engine was the best of all eligible ones
 	PlacedKey      = "key"      // the key that the client sent maps to this engine
 	PlacedReturned = "returned" // the cookie named this engine from an earlier visit
 	PlacedMoved    = "moved"    // the previous engine was lost
 
-	PlacedRequested = "requested" // an operator moved it
+	PlacedRequested = "requested" // an operator moved the session
 )
 
 // EngineUpdate is the body of PATCH /v1/engines/{node}/{engine}. Absent fields are left unchanged.

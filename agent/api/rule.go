@@ -124,7 +124,7 @@ type RouteEngine struct {
 	Weight   int           `json:"weight"`
 	Spare    int           `json:"spare_permille"` // 1000 minus the load
 	Score    int64         `json:"score"`          // computed by the strategy; lower is better
-	Loaded   bool          `json:"loaded"`         // it holds the document, and its machine has memory to spare
+	Loaded   bool          `json:"loaded"`         // the engine has the document loaded, and its machine has memory to spare
 	Usage    Usage         `json:"usage,omitzero"`
 }
 

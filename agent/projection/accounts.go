@@ -18,7 +18,7 @@ import (
 // local user is never sent to the directory, so local users can sign in while it is unreachable.
 type accounts struct {
 	p         *Projection
-	directory *ldap.Directory   // nil for none
+	directory *ldap.Directory   // nil if the provider has local users instead of an LDAP directory
 	service   *kerberos.Service // nil if Kerberos is not configured
 }
 

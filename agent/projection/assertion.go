@@ -35,7 +35,9 @@ func (p *Projection) assertionSettings(v fsm.View, application string) door.Asse
 		return door.AssertionSettings{}
 	}
 	w := assertion.NewWriter(c, p.assertionKeys.Load, p.Now)
-	if err == nil { // otherwise no user has a name, which UserWarnings reports
+	// Warn of users without a name only if the configuration is valid. Otherwise no user has a name, and UserWarnings reports the
+	// cause.
+	if err == nil {
 		w.OnUnnamed = func() { p.warnOfUnnamed(application) }
 	}
 	s := door.Assert(c.Headers, w.Value, w.PublicKeys)
@@ -77,7 +79,7 @@ func assertionProblem(v fsm.View, application string) string {
 	switch {
 	case err != nil:
 		return err.Error()
-	// This is no problem: the preset for apps configures an identity in advance, in case users sign in later.
+	// Report nothing for engines with the preset for apps, which configures an identity in advance in case users sign in later.
 	case fsm.EngineHealthProbe.In(v) == presets.AppsProbe:
 	case len(c.Headers) > 0 && fsm.UserSource.In(v) == "none":
 		return "user.source is none, so all users are anonymous"

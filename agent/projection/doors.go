@@ -45,7 +45,8 @@ func compareDoors(nodes []*fsm.Node, infos map[peer.ID]peers.NodeInfo, self *fsm
 		if rank < own && infos[n.ID].AtEdge {
 			bestAtEdges = false
 		}
-		// A balancer that reaches this door over the network cannot reach a door on loopback.
+		// A drained door is avoided only if a better one can replace it. A door on loopback cannot replace one that a load balancer
+		// reaches over the network.
 		if rank < rankDrained && self.DrainedByOperator() && (!onLoopback(n) || onLoopback(self)) {
 			avoided = true
 		}

@@ -186,13 +186,14 @@ func TestRunningAgentHasTheSameConfigurationAsANewlyStartedOne(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			w := newFakeAgent(t, seed)
 			running := w.start(w.View())
-			if seed%2 == 1 { // it takes several changes until users sign in, so half of the runs begin there
+			// It takes several random changes until users can sign in, so half of the runs begin with sign-in configured.
+			if seed%2 == 1 {
 				w.mustApply(corp, &fsm.SetSetting{Key: signInProvider, Value: "corp"},
 					&fsm.SetSetting{Key: signInURL, Value: "https://bi.example"},
 					&fsm.SetSetting{Key: "user.source", Value: "sign-in"}, &fsm.SetSetting{Key: "engine.identity", Value: "grafana-jwt"})
 			}
 			for range testtier.Size(40, 200) {
-				for range 1 + w.rng.IntN(4) { // Run may see several changes at once
+				for range 1 + w.rng.IntN(4) { // Make several changes per step, because Run may see several at once.
 					w.change(running)
 				}
 				// Let more than five minutes pass, because the tokens for engines are reused for that long.

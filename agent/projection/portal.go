@@ -43,7 +43,7 @@ type portalCache struct {
 	mu       sync.Mutex
 	list     *portal.List // nil until first built
 	made     time.Time
-	changed  uint64   // revision of portalTables
+	changed  uint64   // revision of the last change to portalTables that list includes
 	reported []string // keys of the documents that engines report
 	listed   *inventory.Snapshot
 }
@@ -79,7 +79,8 @@ func (p *Projection) PortalDocuments() *portal.List {
 	// A negative age means that the clock was set back, which must not freeze the list.
 	if age := p.Now().Sub(l.made); l.list == nil || age < 0 || age >= portalPause {
 		v := p.View()
-		if v.Cluster() == nil || v.Cached() { // a cached state has no catalogue
+		// The state that a node has cached on disk lacks the catalog, so there is no list until the real state arrives.
+		if v.Cluster() == nil || v.Cached() {
 			return nil
 		}
 		reported, listed, changed := reportedDocuments(v, p.gossip.Peers()), p.inventory.Current(), v.LastChange(portalTables)
@@ -117,7 +118,7 @@ func findDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 			d = &portal.Document{Key: key, Name: name}
 			found[key] = d
 		}
-		d.OwnPortalOnly = false // a later source confirms the document
+		d.OwnPortalOnly = false // If another source knows the document too, it is no longer limited to its application's own portal.
 		return d
 	}
 	applications := append([]*fsm.Application{nil}, v.Owners()...)

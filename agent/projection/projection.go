@@ -268,7 +268,9 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 		wishes[w.ID] = w
 	}
 	site, nodes := v.Node(self).Site(), v.Nodes()
-	replaced := map[uint64]peer.ID{} // by revision, because one command changes both a node and its replacement
+	// replaced holds the replaced nodes by the revision of their last change. One command changes both a node and its replacement,
+	// so that revision links the two.
+	replaced := map[uint64]peer.ID{}
 	for _, n := range nodes {
 		if n.State == peer.StateStandby && n.StateReason == fsm.ReasonReplaced {
 			replaced[n.Modified] = n.ID
@@ -329,7 +331,7 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID, site
 		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
 		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, OtherSite: n.Site() != site, Tags: n.Tags,
 		OnDemand: e.ListHash != 0,
-		// Estimate when the engine's agent started, given that it sends one report per second.
+		// Estimate when the engine's agent started from the number of its load reports, which it sends once per second.
 		Since: p.Load.Received.Add(-time.Duration(min(p.Load.Seq, 1<<20)) * time.Second),
 		Load: placement.Load{
 			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
@@ -349,8 +351,8 @@ func sinceHealthy(cs []placement.Candidate, before map[peer.EngineID]time.Time, 
 		}
 		since, known := before[cs[i].Engine]
 		switch {
-		// Keep the estimate for an engine that is already in use. Otherwise a door that has just restarted would treat all engines
-		// as new.
+		// This node sees the engine for the first time, but the engine already has sessions, so keep the estimate from candidateOf.
+		// Otherwise a door that has just restarted would treat all engines as new.
 		case !known && cs[i].Load.Sessions > 0:
 			since = cs[i].Since
 		case since.IsZero():

@@ -141,7 +141,8 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 		ShutdownDelay:  fsm.DoorShutdownDelay.In(v),
 		ShutdownGrace:  fsm.DoorShutdownGrace.In(v),
 	}
-	if strategy.Needs().Document && !keepsOneSession(v) { // one browser's documents may be on different engines
+	// This strategy may place one browser's documents on different engines, so each document needs its own session.
+	if strategy.Needs().Document && !keepsOneSession(v) {
 		s.Session.Scope = door.ScopeDocument
 	}
 	if s.Session.IdleByDocument, err = limitsOf(v, a, fsm.SessionIdleTimeoutByDocument, s.Session.Names); err != nil {

@@ -154,7 +154,8 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 	if row != nil {
 		outs.All = row.Since
 	}
-	if set := v.SettingRow(signInProvider); set != nil { // the same name from a previous provider may be a different person
+	// Changing the provider ends all earlier sign-ins, because the same name from the previous provider may be a different person.
+	if set := v.SettingRow(signInProvider); set != nil {
 		outs.All = max(outs.All, set.Modified)
 	}
 	for _, s := range v.SignOuts() {

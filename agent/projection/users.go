@@ -37,7 +37,8 @@ const (
 // newUserKeys returns the store of keys that verify users' JWTs.
 func (p *Projection) newUserKeys() *user.KeyStore {
 	return user.NewKeyStore(guardedClient(p.egress), p.Now, func(err error) {
-		if err == nil || keySource(p.View()) == "" { // the source may have been unset during the download
+		// Clear the notice after a success, and also if the key source was unset during the failed download.
+		if err == nil || keySource(p.View()) == "" {
 			p.Notices.Clear(noticeUserKeys)
 			return
 		}
@@ -133,7 +134,9 @@ type Warning struct {
 // UserWarnings returns warnings about how doors and engines recognize a user.
 func UserWarnings(v fsm.View) []Warning {
 	var out []Warning
-	if v.SettingRow(identityHeadersKey) == nil && len(fsm.DoorTrustedNetworks.In(v)) > 0 { // the cluster predates the setting
+	// usher init sets door.identity_headers, so a cluster without it is older than the setting and still passes all identity
+	// headers on.
+	if v.SettingRow(identityHeadersKey) == nil && len(fsm.DoorTrustedNetworks.In(v)) > 0 {
 		out = append(out, Warning{
 			noticeIdentity,
 			"all identity headers from door.trusted_networks, such as Remote-User, reach the engines, even if a user forged one and " +
@@ -142,7 +145,8 @@ func UserWarnings(v fsm.View) []Warning {
 		})
 	}
 	for _, own := range appViews(v) {
-		if fsm.UserSource.In(own.View) == "jwt" && fsm.UserJWTAudience.In(own.View) == "" { // RFC 7519 4.1.3
+		// Without an audience, tokens for other applications are accepted too (RFC 7519 4.1.3).
+		if fsm.UserSource.In(own.View) == "jwt" && fsm.UserJWTAudience.In(own.View) == "" {
 			out = append(out, Warning{
 				noticeAudience, "users' tokens are accepted even if they were issued for a different application",
 				"set user.jwt_audience" + own.of + " to the aud claim of your tokens",
@@ -346,7 +350,8 @@ func checkForwardAuthHeader(name string) error {
 		strings.HasPrefix(lower, "sec-websocket-") || strings.HasPrefix(lower, "proxy-") {
 		return fmt.Errorf("the header %s is reserved; use another one", name)
 	}
-	return checkUserSetting(string(fsm.UserJWTHeader), name) // this setting's rules also allow Authorization
+	// Apply the rules of user.jwt_header, because they allow Authorization too.
+	return checkUserSetting(string(fsm.UserJWTHeader), name)
 }
 
 // takesSignedTokens reports whether programs may authenticate with a JWT to an application that requires sign-in. Issuer and

@@ -106,7 +106,8 @@ func (h *handlers) listAccesses(c *rest.Call) (api.List[api.Access], error) {
 			}
 			return part, err
 		}
-		skipped := nodesExcept(v, nodes) // These nodes are not queried, and the archive may lack some of their records.
+		// These nodes are not queried, and the archive may lack some of their records, so they are listed as missing.
+		skipped := nodesExcept(v, nodes)
 		all := append(rest.RefsOf(v, nodes), archived...)
 		return fanout.Collect(c, all, partial, query, func(found []api.FoundAccesses) api.List[api.Access] {
 			page, next := mergeAccesses(found, w.Limit)

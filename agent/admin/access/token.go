@@ -35,7 +35,7 @@ func (h *handlers) tokenRoutes() []rest.Route {
 }
 
 const (
-	defaultUses    = 10 // 1 for a token that replaces a node
+	defaultUses    = 10 // how many nodes may join with one token; the default is 1 for a token that replaces a node
 	defaultJoinTTL = 24 * time.Hour
 	maxJoinTTL     = 365 * 24 * time.Hour
 	maxContacts    = 16
@@ -103,7 +103,8 @@ func revokeJoinToken(c *rest.Call, _ api.Nothing) (api.JoinToken, error) {
 		return api.JoinToken{}, err
 	}
 	row := c.View.JoinToken(id)
-	if row == nil { // The Idempotency-Key was used earlier for another token.
+	// If the request reused the Idempotency-Key of another revocation, the proposal succeeds even though this token does not exist.
+	if row == nil {
 		return api.JoinToken{}, rest.NotFound("there is no join token %s", excerpt.Of(id, 32))
 	}
 	return joinTokenOf(row, c.Now()), nil

@@ -134,7 +134,8 @@ func revokeUserToken(c *rest.Call, _ api.Nothing) (api.UserToken, error) {
 		return api.UserToken{}, err
 	}
 	row := c.View.UserToken(id)
-	if row == nil { // The Idempotency-Key was used earlier for another token.
+	// If the request reused the Idempotency-Key of another revocation, the proposal succeeds even though this token does not exist.
+	if row == nil {
 		return api.UserToken{}, rest.NotFound("there is no user token %s", excerpt.Of(id, 32))
 	}
 	return userTokenOf(row, c.Now()), nil

@@ -46,7 +46,7 @@ type Service struct {
 	mu       sync.Mutex
 	contact  time.Time // when this node last had a leader, or else when it started
 	steady   time.Time // since when this node has had a leader, apart from ordinary elections
-	outage   fsm.Alert // a loss of the quorum that the state does not have yet; Key is empty if there is none
+	outage   fsm.Alert // a loss of the quorum that is not recorded in the cluster's state yet; Key is empty if there is none
 	restored bool      // outage was read from disk, so it may describe an outage that has ended
 }
 

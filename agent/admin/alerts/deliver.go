@@ -37,7 +37,7 @@ type lane struct {
 	retry    time.Duration
 	size     int    // limits the changes in a message after a refusal; 0 means perMessage
 	refusals int    // how often in a row a single change was refused
-	tested   uint64 // the queue position of the last test alarm
+	tested   uint64 // queue position of the last test alarm, so that each test skips the pause only once
 }
 
 // lanes holds a lane for each receiver's name.
@@ -118,8 +118,8 @@ func pending(r *fsm.Receiver, alerts []*fsm.Alert) (out []change, last uint64) {
 	for _, a := range alerts {
 		last = max(last, a.Began, a.Ended)
 		told := slices.Contains(a.Told, r.Name)
-		// Skip alerts that are delivered, or that ended before the receiver existed. A receiver that got the beginning during
-		// an outage also gets the end, whatever its filters say.
+		// Skip alerts that are delivered, that ended before the receiver existed, or that the receiver does not want. If the
+		// receiver was told of the beginning during an outage, it also gets the end, whatever its filters say.
 		if max(a.Began, a.Ended) <= r.Progress.Done || !r.Awaits(a) || !told && (a.OnlyTold || !wants(r, a)) {
 			continue
 		}

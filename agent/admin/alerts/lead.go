@@ -119,7 +119,8 @@ var aboutAbsence = []string{api.WarnNodeFailed, api.WarnNodeSilent, api.WarnCAWa
 
 // isHidden reports whether an alert's warning cannot be observed now, so that its absence does not mean that it is resolved.
 func isHidden(s overview.State, reports map[string]report, a *fsm.Alert) bool {
-	// A node does not raise this warning about its own replica, so the warning disappears if that node becomes the leader.
+	// A node does not raise this warning about its own replica, so the warning disappears if that node becomes the leader. Treat it
+	// as hidden, not resolved, while the replica is still stopped.
 	if l := s.View.Library(a.Object); a.Code == api.WarnLibraryBehind && l != nil {
 		return slices.ContainsFunc(s.View.Carriers(l.ID()), func(c *fsm.Carrier) bool {
 			return c.Stopped() != "" && strings.HasSuffix(a.Warning, "/"+rest.RefOf(s.View, c.Node).Name)

@@ -71,7 +71,8 @@ func (h *Service) poll(ctx context.Context, nodes []api.Ref) map[string]report {
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		// If this node had a leader throughout, the other node was merely cut off, which node_failed has reported.
+		// If this node had a leader throughout the outage, the reporting node was merely cut off, which node_failed has already
+		// reported. Then only the receivers that were told of the outage need to learn of its end.
 		r.Outage.OnlyTold = time.Since(h.contact) < longElection && time.Since(h.steady) > r.Elapsed-longElection
 		out[n.Name] = r
 	})
@@ -124,12 +125,15 @@ func (h *Service) agreeOnOutage(ctx context.Context, s overview.State) (sends bo
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	outage := h.outage
-	if h.restored { // The quorum may have returned while this node was down, and a duplicate is better than silence.
+	// After a restart, the saved outage may have ended while this node was down, so this may be a new one. Notify all receivers
+	// again, because a duplicate is better than silence.
+	if h.restored {
 		outage.Told = nil
 	}
 	for _, r := range reports {
 		switch {
-		case r.Quorum: // That node has a leader, and the leader will report this node as unreachable.
+		// The other node has a leader, which will report this node as unreachable, so this node sends nothing.
+		case r.Quorum:
 			return false
 		case r.Outage.Since > outage.Since:
 			outage = r.Outage

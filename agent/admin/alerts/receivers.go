@@ -142,7 +142,7 @@ func removeReceiver(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 
 const (
 	failingAfter = 5 * time.Minute
-	testWait     = 10 * time.Second // less than the clients' timeout
+	testWait     = 10 * time.Second // how long a test alarm waits for its deliveries; less than the clients' timeout
 )
 
 // Warnings returns a warning for each receiver that keeps failing.

@@ -171,7 +171,8 @@ func post(ctx context.Context, transport http.RoundTripper, address string, body
 	}
 	res, err := transport.RoundTrip(req)
 	if network := new(net.OpError); err != nil && connected.Load() && ctx.Err() == nil && !errors.As(err, &network) {
-		return errors.New("the webhook did not respond with valid HTTP") // The error quotes the response, which may repeat the URL.
+		// Replace the original error, because it quotes the response, which may repeat the secret URL.
+		return errors.New("the webhook did not respond with valid HTTP")
 	}
 	if err != nil {
 		return err

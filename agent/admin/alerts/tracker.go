@@ -10,9 +10,11 @@ import (
 )
 
 const (
-	beginAfter  = 20 * time.Second // how long a warning must last to be reported; longer than an election or a restart
-	endAfter    = time.Minute      // how long it must be absent to end; lets a new leader learn what the old one knew
-	maxRelapses = 5                // how often endAfter doubles for a warning that keeps returning
+	beginAfter = 20 * time.Second // how long a warning must last to be reported; longer than an election or a restart
+	// endAfter is how long a warning must be absent before its alert ends. It gives a new leader time to learn what the old one
+	// knew.
+	endAfter    = time.Minute
+	maxRelapses = 5 // how often endAfter doubles for a warning that keeps returning
 	forgetAfter = time.Hour
 	repeatAfter = 4 * time.Hour // minimum time between alerts about an event that keeps happening
 )
@@ -29,8 +31,10 @@ type sighting struct {
 type tracker map[string]*history
 
 type history struct {
-	since, until fsm.Stamp     // when the warning appeared, and when it was last seen, by the wall clock
-	seen, absent time.Duration // seen accumulates across short gaps, so that a flapping warning begins too
+	since, until fsm.Stamp // when the warning appeared, and when it was last seen, by the wall clock
+	// seen and absent are how long the warning has been present and absent. seen accumulates across short gaps, so that a flapping
+	// warning starts an alert too.
+	seen, absent time.Duration
 	ends         int
 	open         bool
 }

@@ -186,7 +186,7 @@ func (h *handlers) exportAudit(c *rest.Call) {
 		c.Fail(err)
 	default:
 		c.Log().Warn().Err(err).Msg("the export of the audit log was interrupted")
-		panic(http.ErrAbortHandler) // the status has been sent already
+		panic(http.ErrAbortHandler) // The status 200 has been sent, so only aborting shows the client that the export is incomplete.
 	}
 }
 

@@ -132,7 +132,7 @@ func moveCentral(c *rest.Call, in api.CentralMove) (api.Central, error) {
 		if awaitLeader(c, before, to) {
 			break
 		}
-		if try == moveTries { // Each try can fail because a third node wins the election.
+		if try == moveTries { // A try fails if a third node wins the election, so give up only after several.
 			return api.Central{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the chosen node did not become the central node",
 				"see usher central show, and try again")
 		}
@@ -187,8 +187,8 @@ func (h *handlers) rotateAuthority(c *rest.Call, _ api.Nothing) (api.Authority, 
 	if err != nil {
 		return api.Authority{}, err
 	}
-	// Below feature level 10, the command leaves join tokens valid. These proposals must not carry the request's
-	// Idempotency-Key, which would make them repeats of that command.
+	// Below feature level 10, ReplaceCA leaves join tokens valid, so revoke them here. These proposals must not carry the request's
+	// Idempotency-Key, which would make them repeats of ReplaceCA.
 	for _, t := range c.View.JoinTokens() {
 		if t.Revoked != 0 || t.Created > started.Revision {
 			continue
@@ -204,7 +204,7 @@ func (h *handlers) rotateAuthority(c *rest.Call, _ api.Nothing) (api.Authority, 
 // checkRotation refuses to begin a replacement of the CA that would wait for nodes which are known to be down.
 func checkRotation(s overview.State) error {
 	if row := s.View.Authority(); row != nil && row.Phase != fsm.CADone || !s.Raft.Quorum {
-		return nil // The proposal will fail with a more relevant error.
+		return nil // A replacement is running or there is no quorum, so let the proposal fail with that more relevant error.
 	}
 	var down []string
 	for _, n := range s.Nodes() {

@@ -391,7 +391,7 @@ func readLogLine(line []byte) api.LogLine {
 	for key, raw := range fields {
 		var text string
 		if json.Unmarshal(raw, &text) != nil {
-			text = string(raw) // a number, an array or an object
+			text = string(raw) // The value is a number, an array or an object, so show it as JSON.
 		}
 		if out.Fields == nil {
 			out.Fields = map[string]string{}

@@ -85,7 +85,7 @@ func (h *handlers) updateEngine(c *rest.Call, in api.EngineUpdate) (api.Engine, 
 	if in.Weight == nil {
 		return api.Engine{}, rest.Invalid("there is nothing to change", "specify weight")
 	}
-	if *in.Weight < 1 { // The command treats 0 as "unchanged".
+	if *in.Weight < 1 { // Reject 0 here, because SetEngine would treat it as "unchanged".
 		return api.Engine{}, rest.Invalid("the weight of an engine must be from 1 to 1000", "")
 	}
 	return h.setEngine(c, &fsm.SetEngine{Weight: *in.Weight})

@@ -45,7 +45,8 @@ func settingFinder() rest.Finder[api.Setting] {
 	return rest.Finder[api.Setting]{
 		Key: func(s api.Setting) string { return s.Key },
 		Text: func(s api.Setting) string {
-			if s.Type == string(fsm.TypePicture) { // An encoded image would match almost any search.
+			// Leave an image's value out of the search text, because its encoding would match almost any search.
+			if s.Type == string(fsm.TypePicture) {
 				return s.Key + "\n" + s.Help
 			}
 			return s.Key + "\n" + s.Value + "\n" + s.Help
@@ -71,7 +72,7 @@ func requestedSetting(c *rest.Call) (fsm.Spec, error) {
 	if s, ok := fsm.SchemaOf(key); ok {
 		return s, nil
 	}
-	_, err := fsm.Canonical(key, "") // its error suggests the right key
+	_, err := fsm.Canonical(key, "") // The key is unknown, and the error of Canonical suggests the right one.
 	return fsm.Spec{}, err
 }
 
@@ -190,7 +191,7 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 	}
 	values, warnings := map[string]string{}, []string(nil)
 	for _, key := range slices.Sorted(maps.Keys(in.Settings)) {
-		if fsm.IsState(key) { // Exports from older versions contain such keys.
+		if fsm.IsState(key) { // Skip keys that hold runtime state. Exports from older versions contain them.
 			warnings = append(warnings,
 				key+" is not imported, because it is runtime state rather than configuration: change it with usher setting set")
 			continue
@@ -225,11 +226,12 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 // knows how to consent to a change that widens access.
 func survivesReset(row *fsm.Setting, canAsk bool) bool {
 	switch row.Key {
-	case access.SettingAccess: // The first grant set this value, and an import does not include grants.
+	// Adding the first grant set this value. An import does not include grants, so it must not switch off their enforcement either.
+	case access.SettingAccess:
 		return row.Value == fsm.AccessGranted
 	case "door.identity_headers", "door.websocket_origins":
-		// usher init sets these settings more strictly than their defaults. Resetting them widens access, so most resets by older
-		// clients, which cannot consent to that, would be refused.
+		// usher init sets these settings more strictly than their defaults, so resetting them widens access. Older clients cannot
+		// consent to that, and most of their resets would be refused, so keep the stricter values for them.
 		return !canAsk && row.Value != "*"
 	}
 	return fsm.IsState(row.Key)

@@ -32,7 +32,8 @@ func (h *handlers) snapshotRoutes() []rest.Route {
 }
 
 func rotateRecoveryKey(c *rest.Call, in api.RecoveryKeyChange) (api.Cluster, error) {
-	if _, err := pki.SealTo(in.PublicKey, "test", nil); err != nil { // Every later snapshot would fail in the same way.
+	// Try the key now, because an unusable key would make every later snapshot fail.
+	if _, err := pki.SealTo(in.PublicKey, "test", nil); err != nil {
 		return api.Cluster{}, rest.NewProblem(http.StatusUnprocessableEntity, api.CodeInvalid,
 			"public_key is not the public half of a recovery key", "use usher snapshot key rotate")
 	}
@@ -59,7 +60,7 @@ func serveSnapshot(c *rest.Call) {
 			return
 		}
 		c.Log().Warn().Err(err).Msg("a snapshot was not sent completely")
-		panic(http.ErrAbortHandler) // the status has been sent already
+		panic(http.ErrAbortHandler) // The status 200 has been sent, so only aborting shows the client that the snapshot is incomplete.
 	}
 }
 

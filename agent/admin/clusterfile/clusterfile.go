@@ -29,7 +29,7 @@ type Deps struct {
 
 type handlers struct {
 	Deps
-	passwords *password.Hasher // not the door's, so that a file with many users does not delay sign-ins
+	passwords *password.Hasher // separate from the door's hasher, so that a file with many users does not delay sign-ins
 }
 
 // Routes returns the routes of this package.

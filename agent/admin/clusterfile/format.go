@@ -55,7 +55,9 @@ func parse(file []byte) ([]section, error) {
 				Line: key.Line, What: fmt.Sprintf("there is no section %.64q", key.Key),
 				Next: "use one of " + strings.Join(Sections(), ", "),
 			}
-		case yamlfile.IsNull(key.Value): // The file may be truncated, and pruning would then remove everything.
+		// Reject a section without a value, because the file may be truncated, and pruning would then remove all of the section's
+		// objects.
+		case yamlfile.IsNull(key.Value):
 			return nil, &yamlfile.Error{
 				Line: key.Line, What: key.Key + " has no value", Next: "write " + key.Key + ": {} if there are none",
 			}

@@ -26,7 +26,7 @@ type kind struct {
 	get       func(fsm.View, string) any // returns an object's entry as converted by untyped, or nil
 	put       func(*planner, yamlfile.Pair) error
 	remove    func(*planner, string) error
-	pruneLast bool // objects cannot be removed until nothing refers to them
+	pruneLast bool // prune this kind after the others, which may refer to its objects
 
 	canonical func(fsm.View, string) string  // optional: the stored spelling of a name
 	order     func([]yamlfile.Pair) []string // optional: the order in which entries are planned
@@ -125,7 +125,7 @@ func providerOf(v fsm.View, row *fsm.Provider) any {
 	if row.Kind == fsm.ProviderOIDC {
 		out.Scopes = rest.NonNil(row.Scopes)
 	}
-	if access.SendsSecret(row.Kind) { // The cluster generates a SAML key itself.
+	if access.SendsSecret(row.Kind) { // A SAML provider's secret is not exported, because it is a key that the cluster generates.
 		out.Secret = referenceIn(v, fsm.ProviderSecret(row.Name))
 	}
 	return out
@@ -172,7 +172,7 @@ func putLibrary(p *planner, name string, in libraryEntry) error {
 }
 
 func removeLibrary(p *planner, name string) error {
-	if p.before.Library(name).Rows > 0 { // Applying the old cluster file again would not restore the library's files.
+	if p.before.Library(name).Rows > 0 { // Keep a library with files, because applying the old cluster file would not restore them.
 		p.warn("library %s is not pruned, because it has files: remove it with usher library remove", name)
 		return nil
 	}
@@ -345,7 +345,7 @@ func taskOrder(entries []yamlfile.Pair) []string {
 	specs := map[string]api.TaskSpec{}
 	for _, e := range entries {
 		var in taskEntry
-		_ = yamlfile.Decode(e.Value, &in, "", taskspec.Zone(e.Value)) // Planning the entry reports the error.
+		_ = yamlfile.Decode(e.Value, &in, "", taskspec.Zone(e.Value)) // Ignore an error here, because planning the entry reports it.
 		specs[e.Key] = taskspec.WithDefaults(in.TaskSpec)
 	}
 	return taskspec.InOrder(specs)

@@ -163,7 +163,7 @@ func (p *planner) do(c fsm.Command) error {
 		return err
 	}
 	p.commands = append(p.commands, c)
-	_, err := fsm.Encode(c) // It checks the command's size.
+	_, err := fsm.Encode(c) // Encoding fails if the command is too large, so the plan reports that before anything is applied.
 	return err
 }
 

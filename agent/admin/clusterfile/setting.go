@@ -20,7 +20,7 @@ func NormalizeSetting(s yamlfile.Pair) error {
 	case spec.Type == fsm.TypeBool && !yamlfile.IsNull(s.Value):
 		var on bool
 		if yamlfile.Decode(s.Value, &on, s.Key, time.UTC) != nil {
-			return nil //nolint:nilerr // The cluster accepts further spellings, and explains the rest.
+			return nil //nolint:nilerr // Keep the value: the cluster accepts further spellings, and reports invalid ones.
 		}
 		text = strconv.FormatBool(on)
 	case (spec.Type == fsm.TypeList || spec.Type == fsm.TypeNetworks) && s.Value.Kind == yaml.SequenceNode:

@@ -23,7 +23,9 @@ func isBad(w api.Warning) bool {
 
 func (v *request) alarm(w api.Warning) alarm {
 	a := alarm{Warning: w, Line: sentence(w.Text), Step: sentence(w.Next), Bad: isBad(w)}
-	if w.Code == api.WarnTaskFailed && w.Reason != "" { // The API's text shows the time in UTC, and the buttons replace its advice.
+	// Reword a failed task's warning, because the API's text shows the time in UTC. The cause takes the place of the advice, which
+	// the buttons make unnecessary.
+	if w.Code == api.WarnTaskFailed && w.Reason != "" {
 		a.Line = v.T("%s failed %s at %s.", w.Object.Name, v.Day(w.Since), w.Since.In(v.Location).Format("15:04"))
 		a.Step = sentence(w.Reason)
 	}

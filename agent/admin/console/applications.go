@@ -173,7 +173,8 @@ func putApplication(v *request, form url.Values) (*pageModel, error) {
 	if name == "" {
 		name = strings.TrimSpace(form.Get("name"))
 	} else {
-		a, err := v.api.Application(v.ctx(), name) // preserve the fields that the form does not show
+		// Start from the stored application, to preserve the fields that the form does not show.
+		a, err := v.api.Application(v.ctx(), name)
 		if err != nil {
 			return nil, err
 		}

@@ -160,7 +160,8 @@ func accesses(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	p.Rows, p.Gathered = l.Items, gatheredOf(v, l)
-	if l.Renewing { // the text changes when the refresh ends, which updates open pages
+	// Say that the list is being refreshed. This text disappears when the refresh ends, and that change makes open pages update.
+	if l.Renewing {
 		p.Gathered.Summary += " " + v.T("Collecting data from the nodes.")
 	}
 	if l.Next != "" && !l.Gathering {

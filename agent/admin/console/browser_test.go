@@ -193,7 +193,8 @@ func TestScriptUpdatesPagesWithoutLosingUserInput(t *testing.T) {
 			p.Visit(url + "nodes")
 			c.answer(testCluster(), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 			p.Until("document.querySelector('.live').textContent === 'Connection lost' && document.querySelector('main.old')")
-			// The server responds at once only if the page lacks a part. Otherwise the page would look offline for liveWait.
+			// While offline, the script must forget the version of one part, because the server responds to a poll at once only if
+			// a part differs. Otherwise the page would look offline for liveWait after the connection is back.
 			if got := p.Eval("document.querySelector('[data-part=state]').dataset.version"); got != `""` {
 				t.Errorf("the offline page's state has version %s, want none", got)
 			}

@@ -150,7 +150,7 @@ func send(w http.ResponseWriter, r *http.Request, status int, contentType string
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
-	_, _ = w.Write(body) // the browser may have disconnected
+	_, _ = w.Write(body) // A write fails only if the browser has disconnected, so the error is ignored.
 }
 
 func compress(text []byte, level int) []byte {

@@ -152,7 +152,8 @@ type secretPage struct {
 }
 
 func (v *request) secret(title, text, back string, codes ...string) *pageModel {
-	v.r.Header.Del("Accept-Encoding") // the size of a compressed page can leak the secrets in it (BREACH)
+	// Disable compression, because the size of a compressed page can leak the secrets in it (BREACH).
+	v.r.Header.Del("Accept-Encoding")
 	return &pageModel{Title: title, Parts: []string{"secret"}, Data: &secretPage{v, text, back, codes}}
 }
 

@@ -173,7 +173,8 @@ func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Val
 		}
 	}
 	switch blank := q.blankField(form); {
-	case blank != nil: // browsers accept spaces in required fields, and the API's error is unhelpful
+	// Browsers accept a required field that contains only spaces. The API's error for it is unhelpful, so mark the field instead.
+	case blank != nil:
 		blank.Invalid = v.T("This field is required.")
 	case ofField:
 	case !errors.As(err, &p) || p.Code == api.CodeUnauthenticated:
@@ -319,7 +320,8 @@ func (q *dialog) Saw() string {
 func (q *dialog) refill(form url.Values) {
 	etag, ok := q.etag()
 	changed := ok && form.Get("etag") != etag
-	saw, _ := url.ParseQuery(form.Get(sawField)) // if it is missing, every field is treated as edited
+	// saw holds the fingerprints of the values that the form first showed. If it is missing, every field is treated as edited.
+	saw, _ := url.ParseQuery(form.Get(sawField))
 	for i := range q.Fields {
 		f := &q.Fields[i]
 		sent, before := form.Get(f.Name), saw.Get(f.Name)

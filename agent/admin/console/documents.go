@@ -110,7 +110,8 @@ type portalPage struct {
 
 func portal(v *request) (*pageModel, error) {
 	enabled, err := v.api.Setting(v.ctx(), "portal.enabled")
-	if err != nil && !hasStatus(err, http.StatusNotFound) { // the setting is missing until the cluster is fully upgraded
+	// The setting does not exist until the cluster is fully upgraded, so "not found" is not an error.
+	if err != nil && !hasStatus(err, http.StatusNotFound) {
 		return nil, err
 	}
 	s := &pageModel{

@@ -168,7 +168,7 @@ func putLibrary(v *request, form url.Values) (*pageModel, error) {
 	}
 	if name == "" {
 		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
-	} else { // the form rounds the quota, so keep the exact value unless the user changed it
+	} else { // The form shows a rounded quota, so keep the stored value unless the user changed it.
 		was, err := v.api.Library(v.ctx(), name, api.FewCarriers(1))
 		if err != nil {
 			return nil, err

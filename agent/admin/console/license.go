@@ -164,7 +164,7 @@ func seatMap(altText string, s api.SeatUse) template.HTML {
 		template.HTMLEscapeString(altText))
 	for i := range all {
 		x := 12 + i%inRow*26
-		switch column := i % inRow; { // two aisles
+		switch column := i % inRow; { // Shift the columns to leave two aisles between the seats, as in a theater.
 		case column >= 19:
 			x += 36
 		case column >= 6:

@@ -47,7 +47,7 @@ func (c *console) servePage(p page) http.HandlerFunc {
 			return
 		}
 		followed := r.URL.Query()
-		followed.Del("done") // the script removes it before polling
+		followed.Del("done") // The script polls without this parameter, so the load must be noted under the URL without it.
 		c.open.noteLoad(v.audienceOf(followed))
 		s, err := p(v)
 		if err != nil {
@@ -87,7 +87,8 @@ func (v *request) follow(ctx context.Context, p page, has []string) (*frame, err
 	o := v.console.open.join(audience)
 	defer v.console.open.leave(o)
 	last, loaded := o.latest(), o.lastLoad()
-	// The browser may already show a newer revision, for example after making a change itself.
+	// Do not return a snapshot of an older revision than the caller has seen, because the browser may already show newer content,
+	// for example after making a change itself.
 	old := last != nil && last.Cluster.Revision < v.Me.Revision
 	for ; ; old = false {
 		// A snapshot whose rendering began before the browser loaded the page could replace newer content with older. Such a
@@ -121,7 +122,8 @@ const (
 	maxIdleRefresh   = 5 * time.Second        // upper limit of that interval on a busy machine
 	maxFanOutRefresh = 10 * time.Second       // upper limit for pages that wait for slow responses from other nodes
 
-	// Refreshing a cached list uses part of the 1% budget for each node, so larger clusters render less often between refreshes.
+	// delayPerNode lengthens the interval of pages that show a cached list. Refreshing the list costs time for each node, so larger
+	// clusters render less often, to stay within the budget of 1% of a core.
 	delayPerNode = 10 * time.Millisecond
 
 	scopedRefresh = 5 * time.Second // interval for scoped tokens, which may not wait for state changes
@@ -266,7 +268,8 @@ func (l *snapshot) rest() (least, most time.Duration) {
 	if left := l.kept.left; left > 0 {
 		most = max(most, delayPerNode*time.Duration(l.Cluster.Counts.Nodes))
 		if left < most+idleRefresh {
-			most = max(left, least) + idleRefresh // allow the nodes a second to respond; see pause
+			// The cached list expires soon and pause refreshes it then, so render a second later, when the nodes have responded.
+			most = max(left, least) + idleRefresh
 		}
 	}
 	return least, most
@@ -282,7 +285,9 @@ func (v *request) pause(ctx context.Context, seen *snapshot) error {
 	case <-ctx.Done():
 		return v.ctx().Err()
 	}
-	if left := seen.kept.left; left > 0 && left < most { // refresh the list first; rendering now would show nothing new
+	// If the cached list expires before the next rendering, refresh it at that time. Otherwise the rendering would show the old
+	// list again.
+	if left := seen.kept.left; left > 0 && left < most {
 		if stop, err := v.awaitChange(ctx, seen, left); stop || err != nil {
 			return err
 		}
@@ -306,7 +311,7 @@ func (v *request) awaitChange(ctx context.Context, seen *snapshot, age time.Dura
 		}
 	}
 	if ends && time.Until(end) <= 0 {
-		<-ctx.Done() // the context's timer may fire slightly late
+		<-ctx.Done() // The deadline has passed, but the context's timer may fire slightly late, so wait for it.
 		return true, nil
 	}
 	return v.Me.Revision > seen.Cluster.Revision, nil
@@ -347,7 +352,8 @@ func (v *request) audienceOf(query url.Values) string {
 
 // hasPrivateView reports whether the API's responses to this caller differ from those to other callers with the same role.
 func (v *request) hasPrivateView() bool {
-	endsSoon := !v.Me.Expires.IsZero() && v.Me.Expires.Sub(v.console.cfg.Now()) < api.ExpirySoon // the API warns the token's holder
+	// The API adds a warning to its responses for a token that expires soon, and other users must not see it.
+	endsSoon := !v.Me.Expires.IsZero() && v.Me.Expires.Sub(v.console.cfg.Now()) < api.ExpirySoon
 	return v.Scoped() || v.Me.Kind == "token" && endsSoon
 }
 

@@ -46,9 +46,10 @@ func node(v *request) (*pageModel, error) {
 		p.Node.Load.Sessions = sessions.Totals.States[n.Name]
 	}
 	if !v.Scoped() && n.Status == peer.StatusAlive {
-		p.Day, _ = v.loadChart(n.Name, nil) // fails if the node is unreachable, which the page already shows
+		p.Day, _ = v.loadChart(n.Name, nil) // An error means that the node is unreachable, which the page already shows.
 		if p.Day != nil {
-			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions) // match the summary; statistics lag by a minute or two
+			// Show the same number of sessions as the page's summary, because the statistics lag by a minute or two.
+			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions)
 		}
 	}
 	return &pageModel{

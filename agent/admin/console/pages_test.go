@@ -227,7 +227,7 @@ func TestScheduleShowsItsTimeZoneIfTheBrowserUsesAnother(t *testing.T) {
 		f := testCluster()
 		l := f["GET /v1/tasks"].(api.List[api.Task])
 		l.Items[0].TaskSpec = api.TaskSpec{Document: "sales", Cron: "30 2 * * *", Zone: zone}
-		// the browser's zone is Berlin
+		// The test's browser uses the time zone of Berlin.
 		if page := newPageClient().visit(t, f, http.MethodGet, "/console/tasks", "").Body.String(); !strings.Contains(page, want) {
 			t.Errorf("the page of tasks lacks the schedule in the zone %q, want %q", zone, want)
 		}

@@ -207,7 +207,7 @@ type apiTransport struct {
 	// they need not contact other nodes.
 	confirmed bool
 	gathered  bool       // whether a call waited for responses from other nodes
-	kept      cachedList // the last cached list that was read, if any
+	kept      cachedList // the last cached list that the page read, if any; its expiry paces live updates
 	key       string     // idempotency key for the next change
 	widen     bool       // the user has agreed that this change widens access
 }
@@ -222,7 +222,8 @@ type cachedList struct {
 // renew requests a list to make the API refresh it. It ignores errors, because the next rendering of the page will report them.
 func (c *apiTransport) renew(ctx context.Context, l cachedList) {
 	address := *l.address
-	address.RawQuery += "&stale" // the query already has ?soon; the response is discarded, so no quorum is needed
+	// The response is discarded, so no quorum needs to confirm it. The query is never empty, because it has ?soon.
+	address.RawQuery += "&stale"
 	c.serve((&http.Request{Method: http.MethodGet, URL: &address, Header: http.Header{}}).WithContext(ctx))
 }
 

@@ -100,7 +100,9 @@ func (v *request) savedSnapshots() (table, error) {
 		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, file}})
 	}
 	t.Gathered = gatheredOf(v, all)
-	v.calls.kept = cachedList{} // few nodes contribute to this list, so it must not slow down the page's updates
+	// Forget the cached list, because the updates of a page with one slow down as the cluster grows. Only a few nodes contribute to
+	// this list.
+	v.calls.kept = cachedList{}
 	return t, err
 }
 
@@ -121,7 +123,8 @@ func (v *request) servers() (table, error) {
 		for i, voter := range v.Cluster.Raft.Voters {
 			n, err := v.api.Node(v.ctx(), voter.Name)
 			switch p, refused := errors.AsType[*api.Problem](err); {
-			case refused && (p.Code == api.CodeNotFound || p.Code == api.CodeRemoved): // the node was just removed
+			// The node has just been removed, so there is no status to add to its row.
+			case refused && (p.Code == api.CodeNotFound || p.Code == api.CodeRemoved):
 			case err != nil:
 				return t, err
 			case n.Status != peer.StatusAlive:

@@ -80,7 +80,7 @@ func ruleDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	q.Title = v.T("Edit the rule %s", name)
-	q.Command = command("usher", "rule", "add", name, "--replace", // --replace resets any field that is omitted
+	q.Command = command("usher", "rule", "add", name, "--replace", // Repeat every field, because --replace resets any that is omitted.
 		"--action", r.Action, "--resource", r.Resource, "--priority", strconv.Itoa(r.Priority),
 		"--comment", r.Comment, "--condition", "EXPRESSION")
 	q.Fields[0] = field{Name: "etag", Kind: "hidden", Value: r.Etag}

@@ -45,7 +45,9 @@ func find[T any](
 	f := &finder{Hint: hint, sort: cmp.Or(v.Query("sort"), sort), v: v}
 	also = slices.Clip(append(slices.Clone(also), api.Page(rows, ""), api.Search(v.Query("search"))))
 	l, err := list(v.ctx(), append(also, api.Sort(f.sort), api.InState(v.Query("state")))...)
-	if hasStatus(err, http.StatusBadRequest) && v.Query("sort")+v.Query("state") != "" { // a bookmark may refer to a removed node
+	// A bookmark may have a filter or sort order that is no longer valid, such as a removed node. Show the default list instead of
+	// an error.
+	if hasStatus(err, http.StatusBadRequest) && v.Query("sort")+v.Query("state") != "" {
 		f.sort = sort
 		l, err = list(v.ctx(), append(also, api.Sort(sort))...)
 	}

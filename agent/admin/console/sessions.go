@@ -172,7 +172,7 @@ func (v *request) enginesFor(s api.Session) []peer.EngineID {
 		q.Document = s.Documents[0]
 	}
 	r, err := v.api.ExplainRoute(v.ctx(), q, s.ID)
-	if err != nil { // the user can still choose automatic placement
+	if err != nil { // Offer no engines. The user can still choose automatic placement.
 		return nil
 	}
 	var out []peer.EngineID

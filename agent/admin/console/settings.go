@@ -147,7 +147,8 @@ func setDialog(v *request) (*dialog, error) {
 func set(v *request, form url.Values) (*pageModel, error) {
 	key := v.r.PathValue("key")
 	only := api.IfAbsent()
-	if etag := form.Get("etag"); etag != "" { // a setting that has its default value has no etag
+	// A setting that has its default value has no etag. In that case, the condition is that it is still unset.
+	if etag := form.Get("etag"); etag != "" {
 		only = api.IfMatch(etag)
 	}
 	s, err := v.api.SetSetting(v.ctx(), key, form.Get("value"), only)

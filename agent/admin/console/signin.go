@@ -53,7 +53,7 @@ type keptFormPage struct {
 func (v *request) keepForm(w http.ResponseWriter) {
 	v.r.Body = http.MaxBytesReader(w, v.r.Body, maxKeptForm)
 	form, err := readForm(w, v.r)
-	// A hidden field would alter the bytes of a file.
+	// Do not keep a form with an uploaded file, because a hidden field would alter the file's bytes.
 	intact := err == nil && (v.r.MultipartForm == nil || len(v.r.MultipartForm.File) == 0)
 	for _, values := range form {
 		intact = intact && utf8.ValidString(strings.Join(values, " "))

@@ -24,7 +24,7 @@ type taskPage struct {
 const (
 	taskTimes   = 5
 	taskHistory = 30
-	taskOutput  = 16 << 10 // bytes from the end
+	taskOutput  = 16 << 10 // how many bytes from the end of a run's output are shown
 )
 
 func task(v *request) (*pageModel, error) {
@@ -245,7 +245,8 @@ func (v *request) Why(o api.Occurrence) string {
 	switch {
 	case o.Cause == "after", o.Cause == "all-of":
 		by := o.By
-		if at := strings.LastIndexByte(by, '@'); at > 0 { // By is the ID of the preceding run, or a list of task names
+		// By is either the ID of the preceding run, as TASK@DUE, or a list of task names. Show only the task of an ID.
+		if at := strings.LastIndexByte(by, '@'); at > 0 {
 			by = by[:at]
 		}
 		return v.T("after %s", by)
@@ -299,7 +300,9 @@ func (p *taskPage) Steps() []step {
 	case !o.Started.IsZero():
 		out = append(out, step{At: o.Started, Icon: "run", What: p.T("Started")})
 	}
-	slices.SortStableFunc(out, func(a, b step) int { return a.At.Compare(b.At) }) // each attempt assigns the run again
+	// Sort by time, because the run is assigned again for each attempt, so "Assigned" may belong before or after the earlier
+	// attempts.
+	slices.SortStableFunc(out, func(a, b step) int { return a.At.Compare(b.At) })
 	return out
 }
 

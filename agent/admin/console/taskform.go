@@ -173,7 +173,9 @@ func putTask(v *request, form url.Values) (*pageModel, error) {
 		if err != nil {
 			return nil, err
 		}
-		if etag := form.Get("etag"); etag != "" && etag != was.Etag { // merge the form first, or the preview would use stale values
+		// Report a concurrent change before the preview, so that the form is merged with it first. Otherwise the preview would use
+		// stale values.
+		if etag := form.Get("etag"); etag != "" && etag != was.Etag {
 			return nil, &api.Problem{
 				Status: http.StatusPreconditionFailed, Code: api.CodePrecondition,
 				Detail: v.T("Another user has changed this task in the meantime. Review the form and save again."),
@@ -350,7 +352,8 @@ func (v *request) httpFields(call *api.HTTPCall) []field {
 		call = &api.HTTPCall{}
 	}
 	method := call.Method
-	if method == "GET" && call.Body == "" { // with a body, an empty field means POST
+	// Leave the default method out of the form. GET is the default only without a body; with one, an empty field means POST.
+	if method == "GET" && call.Body == "" {
 		method = ""
 	}
 	return []field{

@@ -212,7 +212,7 @@ func (v *request) nodesFor(t api.Task) []field {
 	const most = 50 // with more nodes, the field is a text input instead of a list
 	would, err := v.api.PreviewTask(v.ctx(), t.TaskSpec, api.NextTimes(1))
 	if err != nil || len(would.Nodes) < 2 {
-		return nil // the scheduler picks a node, or reports that none is eligible
+		return nil // There is nothing to choose: the scheduler picks the node, or reports that none is eligible.
 	}
 	f := field{Name: "node", Label: v.T("Node"), Value: v.Query("node"), Hint: v.T("least busy node")}
 	if len(would.Nodes) <= most {
@@ -350,7 +350,7 @@ func pauseAllDialog(v *request) (*dialog, error) {
 }
 
 func pauseAll(v *request, form url.Values) (*pageModel, error) {
-	if strings.TrimSpace(form.Get("reason")) == "" { // an empty reason would not pause anything
+	if strings.TrimSpace(form.Get("reason")) == "" { // Require a reason, because an empty one would not pause the scheduler.
 		return nil, &fieldError{"reason", v.T("This field is required.")}
 	}
 	_, err := v.api.SetSetting(v.ctx(), pauseSetting, form.Get("reason"))

@@ -19,7 +19,7 @@ type day struct {
 	Title   string
 	Summary string // description for screen readers
 	Steps   int
-	Step    int // minutes
+	Step    int // length of one step, in minutes
 	From    int // start of the chart, in minutes after midnight
 	Share   int // percentage of the width that shows the past; the rest shows the future
 	Lanes   []lane
@@ -201,7 +201,7 @@ const (
 	runRows   = 5
 	rowHeight = 12
 
-	leastRunsHeight = 56 // the height of the other lanes
+	leastRunsHeight = 56 // minimum height of the lane of task runs, which equals the height of the other lanes
 )
 
 // loadRunChart builds a chart that shows only the task runs of the last 24 hours. It returns nil if there is no data.
@@ -240,7 +240,7 @@ func (v *request) addRuns(d *day, f api.Figures, node string) error {
 // failure is labeled with the task's name.
 func (v *request) drawRuns(altText string, all []api.DayRun, d *day) template.HTML {
 	s := d.scale
-	var free [runRows]int // the position from which each row is free
+	var free [runRows]int // for each row of bars, the horizontal position from which it has room for another bar
 	var bars strings.Builder
 	used, label := 0, ""
 	for _, r := range all {

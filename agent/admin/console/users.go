@@ -41,7 +41,8 @@ func people(v *request) (*pageModel, error) {
 func (v *request) administrators() ([]table, error) {
 	const key = "sign_in.roles"
 	s, err := v.api.Setting(v.ctx(), key)
-	if hasStatus(err, http.StatusNotFound) { // some nodes run a version without this setting
+	// The setting does not exist while some nodes run an older version, so there is nothing to show.
+	if hasStatus(err, http.StatusNotFound) {
 		return nil, nil
 	}
 	t := table{

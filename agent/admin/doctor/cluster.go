@@ -140,7 +140,8 @@ func quorum(f Facts) []api.Line {
 	reached := len(r.Voters) - len(r.Unreachable)
 	servers := fmt.Sprintf("%d of %d voters reachable", reached, len(r.Voters))
 	switch {
-	case reached <= len(r.Voters)/2: // failed dials reveal this slightly before Raft notices
+	// Without a reachable majority there is no quorum. Raft may still report one, because it notices slightly later than the dials.
+	case reached <= len(r.Voters)/2:
 		return one(ok(check, "no quorum: %s%s", servers, missing(r.Unreachable)).As(api.VerdictFailed,
 			"start the unreachable voters; if most voters and their disks are permanently lost, run usher recover on a remaining one"))
 	case !r.Quorum, r.Central == "":

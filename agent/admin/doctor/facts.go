@@ -84,7 +84,7 @@ type File struct {
 type Identity struct {
 	Err     error
 	ID      peer.ID
-	Cluster string // UUID
+	Cluster string // the cluster's UUID
 	Ends    time.Time
 	CAEnds  time.Time // earliest expiration among the CA certificates
 }
@@ -156,7 +156,7 @@ type Raft struct {
 	Central     string // name of the leader; empty if there is none
 	Quorum      bool
 	Voter       bool          // whether this node is a voter
-	Voters      []string      // names
+	Voters      []string      // names of all voters
 	Unreachable []string      // names of the unreachable voters
 	LastContact time.Duration // time since the last contact with the leader; negative if there was none
 	Patience    time.Duration // how long this node waits for a silent leader if heartbeats are slow; otherwise zero

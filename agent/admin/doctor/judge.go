@@ -29,7 +29,7 @@ const (
 	ClockFailed  = 2 * time.Second  // above this offset, the cluster takes its time from the other clocks
 	clockUnfit   = 30 * time.Second // above this offset, the central node steps down
 
-	DiskFailed         = 256 << 20 // bytes
+	DiskFailed         = 256 << 20 // DiskFailed and DiskWarning are bytes of free space.
 	DiskWarning        = 1 << 30
 	diskWarningPercent = 10
 
@@ -38,9 +38,9 @@ const (
 
 	FilesWarning  = 65_536
 	filesFailed   = 1024
-	filesFullness = 80 // percent
+	filesFullness = 80 // percentage of the limit on open files above which the check fails
 
-	memoryWarning        = 256 << 20 // bytes
+	memoryWarning        = 256 << 20 // bytes of free memory
 	memoryWarningPercent = 5
 	memoryFailed         = 64 << 20
 

@@ -17,7 +17,9 @@ func Notices(f Facts) (out []node.Notice) {
 	}
 	spaces := disk(f)
 	for _, l := range f.Libraries {
-		if l.Err == nil && !l.SharesDataDisk { // The replica reports its own errors.
+		// Skip a folder that cannot be inspected, because the replica reports that itself, and one on the data disk, which is
+		// covered above.
+		if l.Err == nil && !l.SharesDataDisk {
 			spaces = append(spaces, l.room())
 		}
 	}

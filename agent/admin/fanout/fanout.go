@@ -47,7 +47,7 @@ func Collect[P, T any](
 	c *rest.Call, nodes []api.Ref, partial *Progress[T], query func(context.Context, api.Ref) (P, error), merge func([]P) api.List[T],
 ) api.List[T] {
 	var mu sync.Mutex
-	var parts []P // append-only
+	var parts []P // only appended to, so merged can read its copy of the slice without the lock
 	missing := make(map[api.Ref]bool, len(nodes))
 	for _, n := range nodes {
 		missing[n] = true
@@ -112,7 +112,7 @@ type collection[T any] struct {
 	partial Progress[T]
 	before  *cachedList[T] // the previous result; may be nil
 
-	done   chan struct{} // closed once whole is set
+	done   chan struct{} // closed once result is set
 	result *cachedList[T]
 }
 
@@ -133,7 +133,7 @@ type cachedList[T any] struct {
 	api.List[T]
 	took     time.Duration
 	at       time.Time
-	outdated bool // this node has since changed one of the items
+	outdated bool // this node has since changed one of the items, so the list must be collected again
 }
 
 // keptFor returns how much longer the list may be served without refreshing it.

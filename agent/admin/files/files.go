@@ -46,7 +46,8 @@ func Routes(d Deps) []rest.Route {
 // roleForLogs reserves the files of the archived logs: operators may read them, and administrators may change them.
 func roleForLogs(c *rest.Call) fsm.Role {
 	name := c.Request.PathValue("name")
-	switch l := c.Backend().View().Library(name); { // This node may not know of the library yet.
+	// If this node does not know of the library yet, the name alone decides, so that the logs are never left unprotected.
+	switch l := c.Backend().View().Library(name); {
 	case name != fsm.LogLibrary || l != nil && l.Mode != fsm.ModeLogs:
 		return ""
 	case c.Route.Method == http.MethodGet:
@@ -196,7 +197,8 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 	reported := map[peer.ID]bool{}
 	for _, c := range v.Carriers(l.ID()) {
 		reported[c.Node] = true
-		// A node reports missing files immediately, but confirms that it is complete only occasionally.
+		// A node reports missing files immediately, but confirms that it is complete only occasionally. So a replica counts as
+		// complete if it reports neither missing files nor a problem.
 		n := api.Carrier{
 			Node: rest.RefOf(v, c.Node), Folder: c.Folder, Complete: c.Missing == 0 && c.Stopped() == "", Missing: c.Missing,
 			Problem: c.Stopped(), At: c.At.Time(),
@@ -447,7 +449,8 @@ func fileLimitWarnings(all []*fsm.Library) []api.Warning {
 // replicaWarnings returns the warnings that one node has reported about its replica of a library.
 func replicaWarnings(s overview.State, l *fsm.Library, c *fsm.Carrier) (out []api.Warning) {
 	all, node := c.Warnings(), rest.RefOf(s.View, c.Node).Name
-	if why := c.Stopped(); why != "" && c.Node != s.Self && s.Alive(c.Node) { // The affected node shows its own notice.
+	// Skip this node's own replica, because the node already shows a notice about it.
+	if why := c.Stopped(); why != "" && c.Node != s.Self && s.Alive(c.Node) {
 		all = append(all, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: "the replica is not being updated: " + why})
 	}
 	for _, reported := range all {

@@ -49,7 +49,7 @@ func listFiles(c *rest.Call) (api.List[api.File], error) {
 		if len(some) == 0 {
 			continue
 		}
-		if len(out.Items) >= w.Limit { // The versions of one file stay on the same page.
+		if len(out.Items) >= w.Limit { // The limit is checked only between files, so that all versions of a file stay on one page.
 			out.Next = rest.CursorOf(last)
 			break
 		}
@@ -173,7 +173,8 @@ func browseLibrary(c *rest.Call) (api.List[api.Entry], error) {
 			}
 			one.Files = 0
 		}
-		if n := len(all); one.Folder && n > 0 && samePath(all[n-1].Path, one.Path) { // The files of a folder are adjacent.
+		// The files of a folder are adjacent, so only the previous entry can be the folder to which this file is added.
+		if n := len(all); one.Folder && n > 0 && samePath(all[n-1].Path, one.Path) {
 			of := all[n-1]
 			of.Files, of.Size = of.Files+one.Files, of.Size+one.Size
 			if one.At.After(of.At) {

@@ -108,14 +108,16 @@ func attributesOf(v fsm.View, l *fsm.License) []string {
 func readAgain(v fsm.View, l *fsm.License) ([]license.Term, bool) {
 	f, err := license.Parse([]byte(l.Text))
 	if err != nil {
-		return nil, false // Another version of usher stored the file.
+		return nil, false // Another version of usher stored a file that this one cannot parse.
 	}
 	aliases, err := license.ParseAliases(fsm.LicenseAliases.In(v))
 	if err != nil {
 		return nil, false
 	}
 	terms, err := f.Terms(aliases)
-	if !slices.Equal(fsmTerms(terms), l.Terms) { // Unchanged terms stay valid, even if a more lenient release accepted them.
+	// Check the terms for acceptance only if they have changed. Unchanged terms stay valid, even if only a more lenient release
+	// accepted them.
+	if !slices.Equal(fsmTerms(terms), l.Terms) {
 		if accepted, err := f.Accept(aliases, l.At.Time()); err == nil {
 			return accepted, true
 		}
@@ -130,7 +132,7 @@ func fileNotes(l *fsm.License) []string {
 	}
 	f, err := license.Parse([]byte(l.Text))
 	if err != nil {
-		return nil // Another version of usher stored the file.
+		return nil // Another version of usher stored a file that this one cannot parse.
 	}
 	return f.Notes
 }
@@ -140,7 +142,7 @@ func unknownLines(v fsm.View, l *fsm.License) []string {
 	out := []string{}
 	f, err := license.Parse([]byte(l.Text))
 	if err != nil {
-		return out // Another version of usher stored the file.
+		return out // Another version of usher stored a file that this one cannot parse.
 	}
 	aliases, _ := license.ParseAliases(fsm.LicenseAliases.In(v)) // A malformed setting yields no aliases.
 	for _, line := range f.Unused(aliases) {
@@ -367,7 +369,8 @@ func licenseHints(l api.License) []string {
 			"usher setting set license.aliases TAG=named, then apply the file again")
 	case !l.Limited:
 		out = append(out, "the license has no seats, so sessions need none")
-	case l.Standing != string(fsm.LicenseValid) && l.Standing != string(fsm.LicenseEnding): // A warning already covers this case.
+	// The license is not in force. A warning already says so, so no hint is needed.
+	case l.Standing != string(fsm.LicenseValid) && l.Standing != string(fsm.LicenseEnding):
 	case !slices.ContainsFunc(l.Seats, func(u api.SeatUse) bool { return u.Free > 0 }):
 		out = append(out, "no seat is free: users without one are refused; usher license seats shows who has them")
 	}

@@ -45,7 +45,8 @@ func nodeOf(s *State, n *fsm.Node, rules engineRules) api.Node {
 		if p.Version != "" {
 			out.Version = p.Version
 		}
-		if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // The report of a lost node is obsolete.
+		// Show no load for a node that has failed or left, because its last report is obsolete.
+		if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft {
 			out.Load = api.NodeLoad{CPUPermille: p.Load.CPUPermille, MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes}
 		}
 		if !p.Load.Received.IsZero() {
@@ -116,7 +117,7 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 		e := &out[i]
 		e.Documents = fsm.OwnerOf(rules.applications, e.Name).DocumentKeys(e.Documents)
 		if e.Health == peer.Dead {
-			e.Usage = api.Usage{} // The remaining signals describe only the machine.
+			e.Usage = api.Usage{} // A dead engine has no load. Its remaining signals describe only the machine.
 		}
 		wish := rules.wishes.Of(e.ID)
 		e.State, e.StateReason, e.Weight, e.Row = wish.State, wish.Reason, wish.Weight, rest.RowOf(wish.Meta)

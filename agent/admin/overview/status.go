@@ -66,11 +66,11 @@ func (s State) nodeStatus(n *fsm.Node) peer.Status {
 	switch {
 	case n.ID == s.Self:
 		return peer.StatusAlive
-	case p == nil && s.deps.Statistics.Absences.Stopped(n.ID): // the other nodes saw it stop
+	case p == nil && s.deps.Statistics.Absences.Stopped(n.ID): // Gossip has no entry for the node, but the other nodes saw it stop.
 		return peer.StatusLeft
 	case p == nil && (now.Sub(s.Local.Started) < startTime || now.Sub(n.Joined.Time()) < startTime):
 		return peer.StatusUnknown
-	case p == nil: // it went down before this agent started, or so long ago that gossip has forgotten it
+	case p == nil: // The node went down before this agent started, or so long ago that gossip has forgotten it.
 		return peer.StatusFailed
 	case s.Alive(n.ID):
 		return peer.StatusAlive
@@ -88,8 +88,9 @@ func (s State) Alive(id peer.ID) bool {
 	case id == s.Self || status == peer.StatusAlive:
 		return true
 	default:
-		// A node that accepts no connections receives no gossip responses, so it keeps suspecting the others. Trust the central
-		// node instead, which does reach them.
+		// A node that accepts no connections receives no gossip responses, so it keeps suspecting the others. If this node has a
+		// quorum and the central node reports unreachable nodes, trust that report instead: a suspect node that it does not name
+		// counts as alive.
 		return status == peer.StatusSuspect && s.Raft.Quorum && len(s.unreachable) > 0
 	}
 }

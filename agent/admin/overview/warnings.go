@@ -246,7 +246,9 @@ func (s State) quorumWarnings() []api.Warning {
 		return append(out, ClusterWarning(api.WarnNoQuorum, "", "this node is starting and has no contact with a central node yet")...)
 	case !s.Raft.Quorum && reachable > voters/2 && s.Raft.ContactWithin(electionTime):
 		return append(out, ClusterWarning(api.WarnElection, "", "a central node is being elected")...)
-	case !s.Raft.Quorum && reachable > voters/2: // Gossip notices failures later than Raft, so its count would mislead.
+	// Gossip notices failures later than Raft and still sees a majority, so the text omits the number of reachable voters, which
+	// would mislead.
+	case !s.Raft.Quorum && reachable > voters/2:
 		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters),
 			"this node has no contact with a central node; settings, tasks and tokens cannot be changed")...)
 	case !s.Raft.Quorum:
@@ -280,7 +282,8 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 	var out []api.Warning
 	for _, n := range nodes {
 		switch unreachable := slices.Contains(s.unreachable, n.ID); {
-		// With a quorum, the central node's heartbeats still arrive. It is running, so the advice to remove it would be wrong.
+		// This node has a quorum, so the central node's heartbeats still arrive. The central node is therefore running, and the
+		// usual advice to remove it would be wrong.
 		case n.Central && s.Raft.Quorum && (unreachable || n.Status == peer.StatusFailed || n.Status == peer.StatusSuspect):
 			code := api.WarnNodeSilent
 			if unreachable || n.Status == peer.StatusFailed {
@@ -414,7 +417,8 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 	}
 	w, ok := h.warningIn(c, v, in.ID)
 	switch {
-	case in.End && v.Silence(in.ID, fsm.StampOf(c.Now())) != nil: // A silence can be ended after its warning has disappeared.
+	// Ending an existing silence is always allowed, even if its warning has disappeared.
+	case in.End && v.Silence(in.ID, fsm.StampOf(c.Now())) != nil:
 	case !ok && (in.End || in.For <= 0):
 		return api.Warning{}, noWarning(in.ID)
 	case !ok && whyImpossible(v, in.ID) != "":
@@ -492,7 +496,7 @@ func (h *Service) testAlarm(c *rest.Call, in api.TestAlarm) (api.AlarmTest, erro
 // Timing of EndSilences.
 const (
 	silencesEvery = 10 * time.Second
-	silenceGrace  = time.Minute // allows for warnings that flap
+	silenceGrace  = time.Minute // how long a warning must be gone before its silence ends, in case it flaps
 )
 
 // EndSilences removes open-ended silences once their warnings have been absent for a minute, so that the warnings are shown if they

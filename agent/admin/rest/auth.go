@@ -30,7 +30,7 @@ type Caller struct {
 	Expires time.Time
 	Secret  string // the token or the cookie's value, which the leader checks again
 	Scope   *Scope // the token's limits; nil if it has none
-	from    string // address of a caller over TCP
+	from    string // the caller's address, if it came over TCP
 
 	Peer  peer.ID // the calling node, on internal routes
 	class peer.Class
@@ -263,7 +263,7 @@ type failureLimiter struct {
 
 type authFailures struct {
 	count int
-	until time.Time // end of the window
+	until time.Time // when the current window ends, and count starts again
 }
 
 func newFailureLimiter(now func() time.Time) *failureLimiter {
@@ -378,7 +378,7 @@ func (u *tokenUses) pending(v fsm.View, behind time.Duration) []fsm.Use {
 		return nil
 	}
 	slices.SortFunc(out, func(a, b fsm.Use) int { return cmp.Compare(a.ID, b.ID) })
-	return out[:min(len(out), fsm.MaxEntryItems)] // The next call returns the rest.
+	return out[:min(len(out), fsm.MaxEntryItems)] // One command holds only this many uses. The next call returns the rest.
 }
 
 // TokenUses returns the latest uses of API tokens on this node that are not in the state yet, up to the capacity of a fsm.NoteUses.

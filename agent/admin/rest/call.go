@@ -133,7 +133,7 @@ func (c *Call) Fail(err error) {
 	if p.RetryAfter > 0 {
 		c.Writer.Header().Set("Retry-After", strconv.Itoa(p.RetryAfter))
 	}
-	// Objects outside the scope are reported as not found, so the scope may be the cause.
+	// Objects outside the token's scope are reported as not found, so mention the scope as a possible cause.
 	if c.Caller.Scope != nil && p.Status == http.StatusNotFound {
 		p.Next = "the token is limited to " + c.Caller.Scope.String()
 	}
@@ -160,12 +160,12 @@ func (c *Call) Send(status int, contentType string, body []byte) {
 	c.SetHeaders(contentType)
 	c.Writer.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	c.Writer.WriteHeader(status)
-	_, _ = c.Writer.Write(body) // The client may have disconnected.
+	_, _ = c.Writer.Write(body) // A write fails only if the client has disconnected, so the error is ignored.
 }
 
 // SetHeaders sets the headers that every response has, except the security headers.
 func (c *Call) SetHeaders(contentType string) {
-	c.releaseResponseSlot() // A slow client must not hold the slot.
+	c.releaseResponseSlot() // Release the slot before writing, so that a slow client does not hold it.
 	h := c.Writer.Header()
 	h.Set("Content-Type", contentType)
 	h.Set(api.HeaderIndex, strconv.FormatUint(c.revision(), 10))

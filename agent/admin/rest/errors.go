@@ -111,7 +111,8 @@ func (c *Call) stateProblem(e *fsm.Error) *api.Problem {
 	case fsm.CodeFeature:
 		next = "upgrade usher on every node"
 	}
-	// If the caller expected the row to be absent, "not found" refers to something else.
+	// A PUT with If-Match fails its precondition if the row does not exist. If the caller expected the row to be absent, "not
+	// found" must refer to another object, so it is reported as it is.
 	absent := e.Code == fsm.CodeNotFound && c.Request.Method == http.MethodPut && c.Condition.Match != fsm.Absent
 	if c.Condition.Given && (e.Code == fsm.CodeConflict || absent) {
 		return NewProblem(http.StatusPreconditionFailed, api.CodePrecondition, e.Error(), "read it again, then repeat the change")
@@ -229,7 +230,9 @@ func (c *Call) LogRefusal(p *api.Problem) {
 	}
 	k := refusal{limitedAddress(c.Request.RemoteAddr), p.Status, string(p.Code)}
 	if p.Status == http.StatusUnauthorized {
-		k.reason = p.Detail // This is one of a few fixed texts. The details of other statuses may contain client input.
+		// The detail of a 401 is one of a few fixed texts, so it is safe to log. The details of other statuses may contain client
+		// input.
+		k.reason = p.Detail
 	}
 	if !c.s.refusals.add(k) {
 		return

@@ -105,7 +105,8 @@ func newEventStream(c *Call) *eventStream {
 	st := &eventStream{c: c}
 	c.SetHeaders("text/event-stream")
 	c.Writer.Header().Set("X-Accel-Buffering", "no")
-	c.Writer.Header().Set("Connection", "close") // The connection must not stay open after the caller loses access.
+	// Close the connection when the stream ends, because the reason may be that the caller has lost access.
+	c.Writer.Header().Set("Connection", "close")
 	c.Writer.WriteHeader(http.StatusOK)
 	st.write(": usher\n\n")
 	return st

@@ -153,7 +153,7 @@ func Match[R any](q FindRequest, rows []R, f Finder[R]) ([]Keyed[R], api.Totals)
 		totals.Rows++
 		key = append(appendColumn(key[:0], column, q.descending, r), f.Key(r)...)
 		if last, full := page.Last(); full && string(key) >= last.Key || q.HasCursor() && string(key) <= q.After {
-			continue // Most rows are skipped here, without allocating their keys.
+			continue // The row is not on this page. Most rows are skipped here, before their keys are allocated.
 		}
 		page.Add(Keyed[R]{string(key), r})
 	}
@@ -174,7 +174,7 @@ type TopN[R any] struct {
 	Limit   int
 	Compare func(a, b R) int
 	rows    []R
-	full    bool // N rows have been sorted, so the Nth one is the cutoff
+	full    bool // at least Limit rows have been sorted, so rows[Limit-1] is the cutoff
 }
 
 // Last returns the cutoff: rows that sort after it are discarded. full is false while there is no cutoff yet.

@@ -94,7 +94,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, of listenerKind) er
 		},
 		ConnState: conns.connState,
 
-		DisableGeneralOptionsHandler: true, // It would respond without the security headers.
+		DisableGeneralOptionsHandler: true, // The general handler would respond to OPTIONS * without the security headers.
 		ErrorLog:                     logs.Std(s.log, zerolog.DebugLevel),
 	}
 	if !of.fromPeers {
@@ -113,7 +113,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, of listenerKind) er
 	defer release()
 	if hs.Shutdown(end) != nil {
 		cancel()
-		_ = hs.Close() // Shutdown has closed the listener already
+		_ = hs.Close() // Close the remaining connections. Shutdown has already closed the listener.
 	}
 	<-served //nolint:errcheck // handled above
 	g.closeAndWait()
@@ -184,7 +184,7 @@ func (c *limitedListener) slotDelay() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.open) >= MaxConns {
-		return IdleTimeout // Accept wakes earlier if a slot is freed.
+		return IdleTimeout // A long wait is harmless, because Accept is woken as soon as a slot is freed.
 	}
 	if c.pending.Len() < MaxPendingConns {
 		return 0
@@ -193,7 +193,7 @@ func (c *limitedListener) slotDelay() time.Duration {
 	if left := PendingGrace - time.Since(oldest.accepted); left > 0 {
 		return left
 	}
-	// The connection never authenticated. This call only frees its slot among the pending ones.
+	// Evict the oldest unauthenticated connection. Despite its name, markAuthenticated here only removes it from the pending list.
 	c.markAuthenticated(oldest.conn)
 	closeNow(oldest.conn)
 	return 0

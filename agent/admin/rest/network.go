@@ -137,7 +137,8 @@ func withSecurityHeaders(next http.Handler) http.Handler {
 // of other sites.
 func (s *Server) guardTCP(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !s.networkAllowed(r.RemoteAddr) { // the setting has changed since the connection was accepted
+		// The allowed networks have changed since this connection was accepted, so close it without a response.
+		if !s.networkAllowed(r.RemoteAddr) {
 			panic(http.ErrAbortHandler)
 		}
 		if !s.hosts[hostOf(r.Host)] {

@@ -184,7 +184,7 @@ func (d *describer) named(t reflect.Type) object {
 		return ref
 	}
 	s := object{"type": "object"}
-	d.schemas[name] = s // Register it first, because its fields may refer to it.
+	d.schemas[name] = s // Register the schema before describing its fields, which may refer to the same type.
 	fields, required := object{}, []string{}
 	for _, f := range reflect.VisibleFields(t) {
 		tag, options, _ := strings.Cut(f.Tag.Get("json"), ",")

@@ -47,7 +47,8 @@ func (c *Call) CallNode(name string, timeout time.Duration, query func(context.C
 	switch {
 	case err == nil:
 		return nil
-	// Every release has this text in its error for an unknown route.
+	// The other node does not know the route, so it runs an older release. Every release has this text in its error for an unknown
+	// route.
 	case errors.As(err, &p) && p.Code == api.CodeNotFound && strings.Contains(p.Detail, " at /v1/internal/"):
 		return NewProblem(http.StatusBadGateway, api.CodeUnreachable,
 			"node "+name+" runs an older usher that does not support this request", "upgrade it")
@@ -101,7 +102,8 @@ func internalApply(c *Call, in rpc.ApplyRequest) (rpc.ApplyAnswer, error) {
 	for i, it := range in.Items {
 		p, refused := c.checkItem(v, it, &known)
 		if refused != nil && refused.Status < http.StatusInternalServerError && !confirmed {
-			// A newly elected leader's state may still lack the token, or the object that the command refers to.
+			// A newly elected leader's state may still lack the token, or the object that the command refers to. So check the
+			// command again in a confirmed state before refusing it.
 			if now, err := c.s.cfg.Backend.ReadHere(c.BoundedContext()); err == nil {
 				v, confirmed = now, true
 				known = callerCache{}

@@ -33,7 +33,7 @@ func (c *Call) Read() (fsm.View, error) {
 	defer cancel()
 	v, err := c.s.cfg.Backend.Read(ctx)
 	if err != nil {
-		// A stale response is of no use if the client has gone or the agent is stopping.
+		// Fall back to the local state if the route allows it, unless the client has gone or the agent is stopping.
 		if c.Route.Fallback && c.Ctx.Err() == nil && !errors.Is(err, consensus.ErrClosed) {
 			return c.readLocal()
 		}

@@ -72,7 +72,7 @@ func (s *Scope) matchesDocument(names document.Names, name string) bool {
 	if s == nil || len(s.Documents) == 0 {
 		return true
 	}
-	// A colon follows an application name or a drive letter.
+	// Split at colons too, so that ".." is also found after an application name or a drive letter.
 	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' || r == '\\' || r == ':' })
 	key := names.Key(name)
 	return !slices.Contains(parts, "..") && slices.ContainsFunc(s.Documents, func(p string) bool {
@@ -122,7 +122,8 @@ func (s *Scope) IncludesSession(v fsm.View, x api.Session) bool {
 	if s == nil {
 		return true
 	}
-	// A session without documents would pass the check below, although none of the token's patterns matches it.
+	// If the token is limited to documents, exclude a session without any. It would pass the check below, although no pattern
+	// matches it.
 	if s.tasksOnly() || len(s.Documents) > 0 && len(x.Documents) == 0 || !s.MatchesNode(v, x.Engine.Node()) {
 		return false
 	}
@@ -141,7 +142,8 @@ func (s *Scope) FilterDocument(v fsm.View, d *api.Document) bool {
 	}
 	d.Engines = InScope(s, d.Engines, func(id peer.EngineID) bool { return s.MatchesNode(v, id.Node()) })
 	d.Tasks = InScope(s, d.Tasks, func(name string) bool { return s.IncludesTask(v, v.Task(name)) })
-	listed := d.Title != "" && len(s.Tags) == 0 // a document that engines merely list is on no particular node
+	// A document that engines only list is on no particular node, so it stays visible unless the token is limited to node tags.
+	listed := d.Title != "" && len(s.Tags) == 0
 	return s.IncludesDocument(v, d.Key) && (len(d.Engines)+len(d.Tasks) > 0 || listed)
 }
 
@@ -197,7 +199,8 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 	if s == nil {
 		return nil
 	}
-	task := func(name string) *api.Problem { // The error does not reveal whether the task exists.
+	// A task outside the scope is reported as not found, so that its existence is not revealed.
+	task := func(name string) *api.Problem {
 		if t := v.Task(name); t != nil && !s.IncludesTask(v, t) {
 			return NotFound("there is no task %q", excerpt.Of(name, 64))
 		}
@@ -276,7 +279,7 @@ func (c *Call) checkScope() error {
 	if !c.Route.Scoped {
 		return OutOfScope(c.Caller.Scope, c.Route.Method+" "+c.Route.Pattern)
 	}
-	if _, wait, _ := c.parseIndex(); wait > 0 { // Malformed parameters are rejected later.
+	if _, wait, _ := c.parseIndex(); wait > 0 { // Ignore the error, because malformed parameters are rejected later.
 		return OutOfScope(c.Caller.Scope, "waiting for changes")
 	}
 	return nil

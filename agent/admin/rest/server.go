@@ -265,7 +265,7 @@ type stopKey struct{}
 // Stopping returns a channel that is closed when the listener begins to stop.
 func (c *Call) Stopping() <-chan struct{} {
 	stop, _ := c.Request.Context().Value(stopKey{}).(<-chan struct{})
-	return stop // nil blocks forever, which is right without a listener
+	return stop // Without a listener, stop is nil. Receiving from it blocks forever, as if the server never stopped.
 }
 
 // backgroundKey is the context key of the function that starts background work.

@@ -302,7 +302,8 @@ func (c *Call) guardAccess(cmd fsm.Command) error {
 		return nil //nolint:nilerr // the state machine will reject and audit it, or return the result of a repeated request
 	}
 	if put, ok := cmd.(*fsm.PutApplication); ok && put.If != 0 && put.If != fsm.Absent {
-		// The caller has read this version of the application, so it omits settings on purpose.
+		// The caller has read this version of the application, so it omits stored settings on purpose. They count as named, and
+		// removing them is not a side effect.
 		named = append(named, keysOfPairs(before.Application(application).Settings)...)
 	}
 	var closing fsm.Command
@@ -330,7 +331,7 @@ func (c *Call) guardAccess(cmd fsm.Command) error {
 
 // refuseWidening returns nil if the caller has consented to all widenings. named are the settings that the request names.
 func refuseWidening(all []api.Widening, named []string, consent string) error {
-	const limit = 20 // clients limit the size of a problem
+	const limit = 20 // maximum number of widenings in the error, because clients limit the size of an error response
 	var sideEffects, purposes []api.Widening
 	for _, w := range all {
 		if w.Named = w.Named || slices.Contains(named, w.Setting); w.Named {

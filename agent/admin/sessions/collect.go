@@ -36,7 +36,9 @@ func sessionFinder() rest.Finder[api.Session] {
 		Text: func(s api.Session) string {
 			return strings.Join(append([]string{s.User, s.Client, s.ID, s.Engine.Name()}, s.Documents...), "\n")
 		},
-		States: func(api.Session, func(string)) {}, // The collecting node counts sessions by node name.
+		// A session's state in this list is its node's name. sessionResults.add counts and filters by it, so the finder reports
+		// none.
+		States: func(api.Session, func(string)) {},
 		Columns: map[string]func(api.Session) string{
 			"user":     func(s api.Session) string { return s.User },
 			"document": func(s api.Session) string { return strings.Join(s.Documents, " ") },
@@ -137,7 +139,8 @@ func (h *handlers) queryNodes(c *rest.Call, v fsm.View, a *sessionResults, q ses
 		for i := range part.Items {
 			s := &part.Items[i]
 			nameNodes(c, v, s, node, applications)
-			if q.Application != "" && s.Application != q.Application { // older releases lack this filter
+			// An older release ignores the application filter, so treat a response with another application's session as unusable.
+			if q.Application != "" && s.Application != q.Application {
 				err = errors.ErrUnsupported
 			}
 			rows[i] = rest.Keyed[*api.Session]{Key: rest.SortKey(q.FindRequest, f, *s), Row: s}
@@ -172,7 +175,7 @@ func nameNodes(c *rest.Call, v fsm.View, s *api.Session, node api.Ref, applicati
 
 func (h *handlers) sessionsOn(ctx context.Context, c *rest.Call, id peer.ID, q sessionQuery) (api.List[api.Session], error) {
 	if id == c.Self() {
-		q.State = "" // The collecting side applies this filter.
+		q.State = "" // State names a node, and sessionResults.add applies that filter.
 		return h.localSessions(c, q), nil
 	}
 	cursor := ""
@@ -274,14 +277,18 @@ func (a *sessionResults) bound() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	key, full := a.best.Last()
-	a.more = a.more || full // A node that omits rows because of the bound does not report a next page.
+	// A node that omits rows because of the bound does not report a next page, so assume that there are more rows once a bound
+	// exists.
+	a.more = a.more || full
 	return key
 }
 
 // add records a node's response or error. rows holds the items of part with their sort keys. It returns the number of nodes that
 // are still pending.
 func (a *sessionResults) add(q sessionQuery, node api.Ref, part api.List[api.Session], rows []rest.Keyed[*api.Session], err error) int {
-	older := part.Totals == nil // Older releases do not search, sort or count.
+	// A response without totals comes from an older release, which does not search or sort. It is usable only if the query needs
+	// neither.
+	older := part.Totals == nil
 	usable := err == nil && (!older || len(q.Words) == 0 && q.Column == "")
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -96,7 +96,7 @@ const maxReloadsScanned = 100
 
 // describeDocument adds the nodes that have the document loaded, and the time of its last reload.
 func describeDocument(c *rest.Call, v fsm.View, d api.Document) api.Document {
-	for _, e := range d.Engines { // The engines of a node are adjacent.
+	for _, e := range d.Engines { // The engines of a node are adjacent, so comparing with the last node avoids duplicates.
 		if n := len(d.Nodes); c.Caller.Scope == nil && (n == 0 || d.Nodes[n-1].ID != e.Node()) {
 			d.Nodes = append(d.Nodes, rest.RefOf(v, e.Node()))
 		}

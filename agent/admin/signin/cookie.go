@@ -135,7 +135,9 @@ func cookieValue(c *rest.Call) string {
 		return ""
 	case 1:
 		return cookies[0].Value
-	default: // A second cookie was set for a narrower path. Return a value that fails validation.
+	// Several cookies have this name, so one was set for a narrower path and may be forged. Trust none, and return a value that
+	// fails validation.
+	default:
 		return "two"
 	}
 }

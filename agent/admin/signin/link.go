@@ -147,7 +147,7 @@ func (h *Service) sealCookieFor(v fsm.View, who rest.Caller, now time.Time) (str
 //	"ushm_" base64url(sealed: "local" signedIn role 0 user)
 const (
 	localCookiePrefix = "ushm_"
-	localCookieKind   = "local" // No other plaintext under the same keys has this prefix.
+	localCookieKind   = "local" // starts the plaintext, so that no other value sealed with the same keys can pass as this cookie
 )
 
 func (h *Service) sealLocalCookie(who rest.Caller, now time.Time) (string, error) {

@@ -83,7 +83,7 @@ func (h *Service) redirectToDoor(c *rest.Call, to string, tries byte) {
 		return
 	}
 	secret := signInSecret(c)
-	if secret == nil { // Reuse the secret if another tab has already started a sign-in.
+	if secret == nil { // Create a secret only if the browser has none, so that a sign-in in another tab can still finish.
 		secret = make([]byte, 32)
 		if _, err := io.ReadFull(h.Rand, secret); err != nil {
 			c.Fail(err)
@@ -118,7 +118,7 @@ func (h *Service) finishUserSignIn(c *rest.Call) {
 	v, now, text := c.Backend().View(), c.Now(), c.Param("answer")
 	address := consoleAddress(c, v)
 	if address == "" {
-		h.redirectToDoor(c, rest.ConsolePath, 1) // This shows the page that explains why sign-in is unavailable.
+		h.redirectToDoor(c, rest.ConsolePath, 1) // Without an address, redirectToDoor shows why sign-in is unavailable.
 		return
 	}
 	a, err := h.UserSealer.OpenAnswer(text)
@@ -141,7 +141,8 @@ func (h *Service) finishUserSignIn(c *rest.Call) {
 		h.redirectToDoor(c, a.Ask.Path, a.Ask.Tries+1)
 		return
 	}
-	sum := sha256.Sum256([]byte(text)) // The ID derives from the response, so replaying it cannot undo a sign-out.
+	// Derive the sign-in's ID from the door's response. A replayed response then gets the same ID, so it cannot undo a sign-out.
+	sum := sha256.Sum256([]byte(text))
 	p := &userCookie{cookieTimes: cookieTimes{now, now}, id: binary.BigEndian.Uint64(sum[:]), Pass: a.Pass}
 	who, why := p.check(newestView(c), "", now)
 	if why != "" {

@@ -96,7 +96,8 @@ func (h *Service) signOut(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 		text = cookieValue(c)
 	}
 	setCookie(c, "")
-	// This includes a user who has lost their role, because they may get it back.
+	// Ignore why the cookie may be invalid. The sign-in of a user who has lost their role is revoked too, because they may get the
+	// role back.
 	who, _, _ := h.Check(c.Backend().View(), text, c.Now())
 	if user, ok := who.SignIn.(*userCookie); ok {
 		return api.Nothing{}, revokeSignIn(c, user)

@@ -43,7 +43,8 @@ func (s *failures) addBlocked(v fsm.View, failed *fsm.Occurrence) {
 			}
 			seen[t.Name] = true
 			s.held[t.Name] = append(s.held[t.Name], failed.Task)
-			if !s.failed[t.Name] { // If this task failed too, its successors are blocked by it instead.
+			// Continue with this task's successors, unless it has failed too. In that case, its own failure is what blocks them.
+			if !s.failed[t.Name] {
 				todo = append(todo, t.Name)
 			}
 		}

@@ -138,11 +138,12 @@ func (e *endedRuns) catchUp(v fsm.View, from fsm.Stamp) {
 	since := from
 	if n := len(e.runs); n > 0 {
 		since = e.runs[n-1].until
-		if v.At().Before(since.Time()) { // the state's clock was set back
+		if v.At().Before(since.Time()) { // The cluster's clock was set back, so discard the cached runs and read them all again.
 			e.runs, since = nil, from
 		}
 	}
-	for n := len(e.runs); n > 0 && e.runs[n-1].until == since; n-- { // Reread these, because more runs may now share their end time.
+	// Drop the newest cached runs and read them again, because further runs may have ended at the same time.
+	for n := len(e.runs); n > 0 && e.runs[n-1].until == since; n-- {
 		e.runs = e.runs[:n-1]
 	}
 	for o := range v.EndedSince(since.Time()) {

@@ -104,7 +104,8 @@ func (a *Index) renew(v fsm.View) {
 		return
 	}
 	rows := renewRows(a.rows, v.Tasks())
-	if !slices.EqualFunc(a.rows, rows, reloadsTheSame) { // Most changes come from runs and do not affect the documents.
+	// Recompute the documents only if a change affects them. Most changes come from runs and do not.
+	if !slices.EqualFunc(a.rows, rows, reloadsTheSame) {
 		a.reloaded = nil
 	}
 	a.rows, a.read = rows, at

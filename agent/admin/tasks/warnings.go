@@ -134,7 +134,7 @@ func unmetRequirement(t *fsm.Task, nodes []api.Node) string {
 		has = " offers a program " + t.Program
 	}
 	switch {
-	case t.Tag == "" && has == "": // only possible without nodes
+	case t.Tag == "" && has == "": // The task requires nothing, so the loop above found no node only because there are none.
 		return ""
 	case t.Tag == "":
 		return "no node" + has

@@ -102,7 +102,7 @@ func In(v fsm.View, application string) (Config, error) {
 	if template == "" {
 		template = p.naming
 	}
-	// The only such product is Qlik Sense, which identifies a user by directory and ID.
+	// The only product that holds a certificate is Qlik Sense. It identifies a user by directory and ID, so the name needs both.
 	if p.holds && !strings.Contains(template, `\`) {
 		return c, fmt.Errorf(`engine.identity_name %q has no user directory, which %s requires: use a template such as CORP\{name}`,
 			template, kind)

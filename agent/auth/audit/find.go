@@ -47,7 +47,7 @@ func (l *Log) Find(q Query) (Found, error) {
 			break
 		}
 		over, err := s.in(filepath.Join(l.cfg.Dir, f.day+ending))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // The file may just have expired.
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // A missing file is not an error, because it may just have expired.
 			return Found{}, err
 		}
 		if over {
@@ -195,7 +195,7 @@ func (l *backward) next() ([]byte, error) {
 		} else if l.from == 0 {
 			return nil, io.EOF
 		}
-		if len(l.rest) >= block { // Too long to be a record.
+		if len(l.rest) >= block { // The line is too long to be a record, so discard it.
 			l.rest = nil
 		}
 		n := int(min(l.from, block))
@@ -241,7 +241,7 @@ func endBefore(r io.ReaderAt, size int64, before string) int64 {
 		}
 		begin := bytes.IndexByte(b[:n], '\n') + 1
 		switch at := timeIn(b[begin:n]); {
-		case at == "": // not a record
+		case at == "": // The line is not a record and has no time to compare, so stop at the last safe offset.
 			return high
 		case at >= before:
 			high = mid + int64(begin)

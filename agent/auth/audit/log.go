@@ -162,7 +162,7 @@ func (l *Log) write(rows []Record, most int64) (left int, err error) {
 func count(rows []Record) int {
 	n := len(rows)
 	if n > 0 && rows[0].Kind == Lost {
-		lost, _ := strconv.Atoi(rows[0].Reason) // flush wrote this number.
+		lost, _ := strconv.Atoi(rows[0].Reason) // flush wrote the number of lost records into Reason, so it always parses.
 		n += lost - 1
 	}
 	return n
@@ -203,7 +203,7 @@ func (l *Log) append(day string, rows []Record, most int64) (written int, err er
 	if _, err = f.WriteAt(b, l.size); err == nil {
 		err = f.Sync()
 	}
-	if err != nil { // Remove a partial write.
+	if err != nil { // Truncate a partial write, so that the file holds only complete records.
 		l.day = ""
 		return 0, errors.Join(err, f.Truncate(l.size))
 	}
@@ -262,7 +262,8 @@ func (l *Log) files() ([]file, error) {
 		return nil, err
 	}
 	var out []file
-	for _, e := range slices.Backward(entries) { // ReadDir sorts by name.
+	// ReadDir sorts by name, which is the date, so going backward starts with the newest file.
+	for _, e := range slices.Backward(entries) {
 		day, ok := strings.CutSuffix(e.Name(), ending)
 		if _, err := time.Parse(time.DateOnly, day); !ok || err != nil || !e.Type().IsRegular() {
 			continue

@@ -26,7 +26,7 @@ func Kinds() []Kind { return []Kind{Opened, SignedIn, Refused, Lost} }
 
 // Record is one event on this node.
 type Record struct {
-	At          time.Time `json:"-"` // see line
+	At          time.Time `json:"-"` // stored as text by the type line
 	Kind        Kind      `json:"kind"`
 	User        string    `json:"user,omitempty"`     // "" for an anonymous user
 	Document    string    `json:"document,omitempty"` // the document's key, if the request named one

@@ -31,8 +31,8 @@ func (h *Holder) Judge(q *Request) Answer {
 		}
 	}
 	if asked := withoutSlash(q.Path); h.namesPath(asked) {
-		// If any grant covers the path, the user needs a grant for that path. The result names the path's grant only if it names no
-		// document's grant.
+		// If any grant covers the path, the user needs a grant for that path. If they have one, Answer.By names it, unless a
+		// document's grant was found above.
 		if path := h.path(asked); path == "" || by == "" {
 			return Answer{By: path, Path: path == ""}
 		}

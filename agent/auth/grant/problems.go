@@ -55,7 +55,7 @@ const BypassText = "users who come through an edge are anonymous and are admitte
 func Bypassed(v fsm.View) []string {
 	var out []string
 	for _, a := range append([]*fsm.Application{nil}, v.Applications()...) {
-		if !v.Published(a) { // policyOf reads all grants
+		if !v.Published(a) { // Skip unpublished applications early, because policyOf is slow: it reads all grants.
 			continue
 		}
 		if p := policyOf(v, a); p.bypassed() {
@@ -121,7 +121,7 @@ func NeverMatches(v fsm.View, g *fsm.Grant) string {
 	patterns := v.DocumentPatterns(a)
 	takesFolders := func(pattern string) bool { return pattern[0] != '/' || strings.HasSuffix(pattern, "}...") }
 	switch {
-	case g.Document == "*": // the whole application
+	case g.Document == "*": // This grant covers the whole application, so it always matches.
 	case len(patterns) == 0:
 		return fmt.Sprintf("grant %s can never match, and admits its users to all of application %s, whose %s is empty",
 			g.Name, g.Application, settingPatterns)

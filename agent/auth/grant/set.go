@@ -101,9 +101,9 @@ func Groups(rows []*fsm.Grant) map[string]bool {
 // usually not in the CPU cache, so the fields that requests read are adjacent and the grants themselves are shared.
 type Holder struct {
 	set  *Set
-	many *many  // set only by ForMany
+	many *many  // an index of the grants for checking many documents; set only by ForMany
 	own  uint64 // bit i is set if grant i applies to the user
-	more []bool // the same for the grants after the first ownBits
+	more []bool // like own, for the grants after the first ownBits
 	any  string // the first grant that admits the user to paths that no grant covers, if any
 
 	user string

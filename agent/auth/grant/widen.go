@@ -80,7 +80,8 @@ func applicationLimits() []limit {
 		{"door.allow_networks", moreNetworks, nil},
 		{"door.methods", func(before, after []string) bool { return len(before) > 0 && (len(after) == 0 || gains(before, after)) }, nil},
 		{"door.websocket_origins", gainsUnlessAll, nil},
-		// The users of a proxy that is no longer trusted all have the proxy's address, which may be an allowed one.
+		// Removing a trusted network can widen access too: the users behind that proxy then have the proxy's address, which
+		// door.allow_networks may allow.
 		{"door.trusted_networks", differs, func(p policy) bool { return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) != "" }},
 		{"door.trusted_networks", gains, func(p policy) bool {
 			return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) == "" && source("header")(p)
@@ -92,7 +93,7 @@ func applicationLimits() []limit {
 		{"user.jwt_claim", differs, tokens}, {"user.jwt_keys", replaced, tokens},
 		{"sign_in.jwt", becomes("true"), source("sign-in")}, {settingProvider, replaced, source("sign-in")},
 		{"user.forward_url", replaced, source("forward-auth")}, {"user.forward_hosts", replaced, source("forward-auth")},
-		// Users can send the headers that the door no longer writes itself.
+		// If the door stops writing an identity header itself, users can forge that header, so these changes widen access.
 		{"engine.identity", differs, asserts}, {"engine.identity_headers", loses, asserts},
 		{"user.forward_headers", loses, source("forward-auth")},
 	}
@@ -169,7 +170,7 @@ func changed(key, before, after, effect string) api.Widening {
 // widenedBy compares two policies for the same engines.
 func (p policy) widenedBy(next policy) []api.Widening {
 	if next.granted() && len(next.grants) == 0 && p.name != next.name {
-		return nil // The new application admits no one.
+		return nil // The application that takes over requires grants and has none, so it admits no one.
 	}
 	out := loosened(applicationLimits(), p, next)
 	if !p.Published(p.app) && next.Published(next.app) {
@@ -223,7 +224,8 @@ func (p policy) bypassedBy(next policy) []api.Widening {
 		return nil
 	case !p.Published(p.app):
 		w.Setting = settingEdge
-	case p.name != next.name && !p.needsUser(): // The engine had anonymous users from outside before it moved.
+	// The engine moves to another application, but it already had anonymous users from outside, so nothing widens.
+	case p.name != next.name && !p.needsUser():
 		return nil
 	case source != fsm.UserSource.In(p.View):
 		w.Setting = settingSource

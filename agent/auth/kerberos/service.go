@@ -176,7 +176,9 @@ func request(token []byte) ([]byte, error) {
 		if methods, token, ok = offered(rest); !ok {
 			return nil, errGarbage()
 		}
-		if len(token) == 0 || !slices.ContainsFunc(methods[:1], isKerberos) { // The token belongs to the first mechanism.
+		// The token belongs to the first mechanism that the browser offers, so it is a Kerberos ticket only if that mechanism is
+		// Kerberos.
+		if len(token) == 0 || !slices.ContainsFunc(methods[:1], isKerberos) {
 			return nil, errNTLM()
 		}
 		method, rest, ok = unwrap(token)

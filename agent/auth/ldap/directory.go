@@ -188,7 +188,7 @@ func (d *Directory) tryServers(ctx context.Context, trace func(string, ...any),
 				return u, err
 			}
 		}
-		if refused := d.service.refusal(d.cfg.Now()); refused != nil { // The other servers would reject the password too.
+		if refused := d.service.refusal(d.cfg.Now()); refused != nil { // Stop, because the other servers would reject the password too.
 			return nil, refused
 		}
 		if !errors.Is(ctx.Err(), context.Canceled) {
@@ -263,11 +263,12 @@ func (d *Directory) open(ctx context.Context, address string, timeout time.Durat
 type limited struct {
 	net.Conn
 	left    int
-	timeout atomic.Int64 // a time.Duration, counted from the last request
+	timeout atomic.Int64 // how long the server may take to respond to a request, as a time.Duration
 }
 
 func (l *limited) Write(p []byte) (int, error) {
-	_ = l.SetDeadline(time.Now().Add(time.Duration(l.timeout.Load()))) // Without deadlines, the context still ends the connection.
+	// Ignore the error: if the connection does not support deadlines, the context still ends it.
+	_ = l.SetDeadline(time.Now().Add(time.Duration(l.timeout.Load())))
 	return l.Conn.Write(p)
 }
 

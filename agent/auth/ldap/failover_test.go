@@ -138,7 +138,7 @@ func TestOneUsersFailedLookupIsNotAFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)
 		s.Entries = append(s.Entries, &ldaptest.Entry{DN: "dc=corp,dc=example"})
-		s.Hangs = map[string]int{firstServer: 4} // the user's bind
+		s.Hangs = map[string]int{firstServer: 4} // The server hangs at the fourth request, which is the user's bind.
 		d := s.directory(func(*ldap.Config) {})
 		if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); err == nil || d.Fault() != "" {
 			t.Errorf("Fault = %q after SignIn returned %v, want an error but no fault", d.Fault(), err)

@@ -13,7 +13,7 @@ import (
 const (
 	maxGroups        = 1000 // per user
 	maxDepth         = 10   // levels of nested groups
-	filtersPerSearch = 50   // filters per search
+	filtersPerSearch = 50   // how many filters are combined into one search for groups
 )
 
 // group is a group that a user belongs to, directly or through another group.
@@ -50,11 +50,13 @@ func (s *session) groupsOf(e *wire.Entry) ([]group, error) {
 	for _, dn := range e.GetEqualFoldAttributeValues("memberOf") {
 		direct = append(direct, groupAt(dn))
 	}
-	filters := []string{membersOf(e.DN)} // memberOf usually covers only one kind of group
+	// Also search for groups that list the user, because memberOf usually covers only one kind of group.
+	filters := []string{membersOf(e.DN)}
 	for _, uid := range e.GetEqualFoldAttributeValues("uid") {
-		filters = append(filters, "(memberUid="+escape(uid)+")") // RFC 2307
+		filters = append(filters, "(memberUid="+escape(uid)+")") // POSIX groups list their members by uid (RFC 2307).
 	}
-	if gid := e.GetEqualFoldAttributeValue("gidNumber"); gid != "" { // the primary group need not list its members
+	// Find the user's primary group by its number, because that group need not list its members.
+	if gid := e.GetEqualFoldAttributeValue("gidNumber"); gid != "" {
 		filters = append(filters, "(&(objectClass=posixGroup)(gidNumber="+escape(gid)+"))")
 	}
 	found, err := s.findGroups(filters)
@@ -139,7 +141,7 @@ func membersOf(dn string) string {
 
 // groupsIn converts search results to groups. It leaves out Active Directory's distribution lists.
 func (s *session) groupsIn(found []*wire.Entry) []group {
-	const securityEnabled = 1 << 31 // in groupType
+	const securityEnabled = 1 << 31 // the bit of groupType that marks a security group
 	var out []group
 	for _, e := range found {
 		kind, err := strconv.ParseInt(e.GetEqualFoldAttributeValue("groupType"), 10, 64)
@@ -147,7 +149,8 @@ func (s *session) groupsIn(found []*wire.Entry) []group {
 			continue
 		}
 		g := groupAt(e.DN)
-		if name := e.GetEqualFoldAttributeValue("sAMAccountName"); s.active && name != "" { // This name is unique within a domain.
+		// In Active Directory, prefer the account name, because it is unique within a domain.
+		if name := e.GetEqualFoldAttributeValue("sAMAccountName"); s.active && name != "" {
 			g.name = name
 		}
 		out = append(out, g)

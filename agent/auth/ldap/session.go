@@ -36,7 +36,7 @@ type session struct {
 
 func (s *session) close() {
 	s.stop()
-	_ = s.raw.Close() // Close this first, because the library's Close has no timeout.
+	_ = s.raw.Close() // Close the raw connection first, because the library's Close has no timeout.
 	_ = s.conn.Close()
 }
 
@@ -47,7 +47,8 @@ func (s *session) begin() error {
 	}
 	about, err := s.conn.Search(wire.NewSearchRequest("", wire.ScopeBaseObject, wire.NeverDerefAliases, 1, 5, false, "(objectClass=*)",
 		[]string{"defaultNamingContext", "namingContexts", "supportedCapabilities", "configurationNamingContext"}, nil))
-	if isServerFailure(err) { // A failed request must not make Active Directory look like a server that hides its root entry.
+	// Give up if the server has failed. Otherwise Active Directory would be mistaken for a server that hides its root entry.
+	if isServerFailure(err) {
 		return err
 	}
 	s.base = s.d.cfg.Base
@@ -106,7 +107,7 @@ var subcode = regexp.MustCompile(`data ([0-9a-fA-F]+)`)
 
 // checkPassword binds as a user, and then as the service account again.
 func (s *session) checkPassword(dn, password string) error {
-	if password == "" { // The directory would accept this as an anonymous bind (RFC 4513 5.1.2).
+	if password == "" { // Reject an empty password here, because the directory would accept it as an anonymous bind (RFC 4513 5.1.2).
 		return account.Fail(account.Wrong, "the password is empty")
 	}
 	r, err := s.conn.SimpleBind(wire.NewSimpleBindRequest(dn, password, []wire.Control{wire.NewControlBeheraPasswordPolicy()}))

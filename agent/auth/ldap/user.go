@@ -362,7 +362,7 @@ func (s *session) admit(e *wire.Entry) (*account.User, error) {
 // closed explains why an account is disabled or expired, or returns "". It ignores lockouts caused by wrong passwords, because
 // anyone could use those to sign a user out.
 func closed(e *wire.Entry, now time.Time) string {
-	const disabled, never = 2, math.MaxInt64 // ADS_UF_ACCOUNTDISABLE
+	const disabled, never = 2, math.MaxInt64 // the flag ADS_UF_ACCOUNTDISABLE, and the accountExpires value for "never"
 	control, _ := strconv.ParseInt(e.GetEqualFoldAttributeValue("userAccountControl"), 10, 64)
 	expires, _ := strconv.ParseInt(e.GetEqualFoldAttributeValue("accountExpires"), 10, 64)
 	switch {
@@ -380,7 +380,7 @@ const computedControl = "msDS-User-Account-Control-Computed"
 
 // locked reports whether an account is currently locked because of wrong passwords.
 func locked(e *wire.Entry) bool {
-	const lockout = 16 // UF_LOCKOUT
+	const lockout = 16 // the flag UF_LOCKOUT, which marks a locked account
 	control, _ := strconv.ParseInt(e.GetEqualFoldAttributeValue(computedControl), 10, 64)
 	return control&lockout != 0 || e.GetEqualFoldAttributeValue("pwdAccountLockedTime") != ""
 }

@@ -61,7 +61,9 @@ func (p *Provider) exchangeError(err error) error {
 	case remote.ErrorCode == "invalid_client" || remote.ErrorCode == "unauthorized_client" ||
 		remote.Response.StatusCode == http.StatusUnauthorized:
 		return p.unknownClient(remote.ErrorDescription)
-	case remote.Response.StatusCode > http.StatusInternalServerError: // some providers respond to a made-up code with 400 or 500
+	// Only a status above 500 is blamed on the provider. Some providers respond with 400 or 500 to a made-up code, which any
+	// visitor can send.
+	case remote.Response.StatusCode > http.StatusInternalServerError:
 		return fault(Unreachable, "the provider's token endpoint is unavailable", details)
 	}
 	return fail(Unreachable, "the provider issued no tokens: %s", details)
@@ -103,7 +105,8 @@ func (p *Provider) record(t *attempt, u *User, err error) {
 	case err == nil:
 		t.note("it identified the user %.128q, in %d groups (%.512s), whose sign-in is allowed by %s", u.Name, len(u.Groups),
 			strings.Join(u.Groups, ", "), u.By)
-		// Only sub is guaranteed to be stable and unique (OpenID Connect Core 5.7).
+		// Only the claim sub is guaranteed to be stable and unique (OpenID Connect Core 5.7), so warn about claims that users can
+		// often edit.
 		if slices.Contains([]string{"preferred_username", "nickname", "name", "email"}, p.cfg.NameClaim) {
 			t.note("make sure that users cannot change %s at the provider: a user who takes another user's name also gets their grants",
 				p.cfg.NameClaim)

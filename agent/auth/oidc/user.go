@@ -33,7 +33,8 @@ func (p *Provider) finish(ctx context.Context, redirect string, response url.Val
 	if err != nil {
 		return nil, err
 	}
-	if iss := response.Get("iss"); iss != p.cfg.Issuer && (iss != "" || a.NamesIssuer) { // RFC 9207
+	// If the response names an issuer, or the provider has announced that it will, it must be the configured one (RFC 9207).
+	if iss := response.Get("iss"); iss != p.cfg.Issuer && (iss != "" || a.NamesIssuer) {
 		return nil, fail(Unbelieved, "the response is from %.128q, but the sign-in request was sent to %s", iss, p.cfg.Issuer)
 	}
 	if code := response.Get("error"); code != "" {
@@ -60,7 +61,8 @@ func (p *Provider) finish(ctx context.Context, redirect string, response url.Val
 	if err := id.Claims(&c); err != nil {
 		return nil, fault(Unbelieved, "the provider's ID token cannot be read", err)
 	}
-	if azp := c.text("azp"); azp != p.cfg.ClientID && (azp != "" || len(id.Audience) > 1) { // OpenID Connect Core 3.1.3.7
+	// The authorized party must be this client if the token names one or has several audiences (OpenID Connect Core 3.1.3.7).
+	if azp := c.text("azp"); azp != p.cfg.ClientID && (azp != "" || len(id.Audience) > 1) {
 		return nil, fault(Unbelieved, "the provider's ID token is for another application", fmt.Sprintf("its claim azp is %.128q", azp))
 	}
 	if id.Subject == "" {
@@ -76,7 +78,8 @@ func (p *Provider) finish(ctx context.Context, redirect string, response url.Val
 	if incomplete == nil {
 		return u, err
 	}
-	// The ID token alone is enough if it admits the user, unless the user would lose groups that only userinfo supplies.
+	// The userinfo request has failed. The ID token alone is enough if it admits the user, unless the user would lose groups that
+	// only userinfo supplies. In the other cases, report that failure.
 	if err != nil && !c.hasOverage(p.cfg.GroupsClaim) || c.get(p.cfg.GroupsClaim) == nil && p.userInfoHasGroups.Load() {
 		t.normal = false
 		return nil, incomplete

@@ -40,7 +40,7 @@ type Ask struct {
 	Path    string   // path and query that the user wants to open there
 	Tries   byte     // number of unsuccessful attempts, as counted by the requesting host
 
-	pass, user uint64 // see Remember
+	pass, user uint64 // the ID and the user hash of the browser's current Pass: see Remember
 	name       string
 }
 

@@ -142,7 +142,7 @@ func (s *Sealer) Seal(kind Kind, plain []byte) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if a == nil { // The keys have just been rotated.
+	if a == nil { // The keys were rotated after ring was read, and its first key is gone.
 		return "", errNoKeys
 	}
 	b := make([]byte, headLen+nonceLen, headLen+nonceLen+len(plain)+tagLen)

@@ -326,7 +326,7 @@ type reachability struct {
 // check returns an error if the provider seems to be down. It waits for a second at most.
 func (r *reachability) check(ctx context.Context) error {
 	_, err := r.probes.Soon(ctx)
-	// Browsers reach the provider but no probe ever has, so a failed probe says nothing about the provider.
+	// If browsers reach the provider but no probe ever has, a failed probe says nothing about the provider, so ignore it.
 	if r.signedIn.Load() && !r.reached.Load() {
 		return nil
 	}
@@ -336,7 +336,7 @@ func (r *reachability) check(ctx context.Context) error {
 // noteSignIn uses the first sign-in, at which the provider is known to be up, to find out whether probes reach it.
 func (r *reachability) noteSignIn(ctx context.Context) {
 	if !r.signedIn.Swap(true) {
-		_, _ = r.probes.Soon(ctx) // a probe that gets a response sets reached
+		_, _ = r.probes.Soon(ctx) // Probe once, to learn whether this node can reach the provider too. A response sets reached.
 	}
 }
 
@@ -346,7 +346,8 @@ func (p *Provider) probe(ctx context.Context, _ struct{}) (struct{}, error) {
 	if err != nil {
 		return struct{}{}, err
 	}
-	if hostOf(m.at) == hostOf(p.cfg.MetadataURL) { // loading the metadata is the probe
+	// The sign-in page is on the same host as the metadata, so loading the metadata has already shown that the host responds.
+	if hostOf(m.at) == hostOf(p.cfg.MetadataURL) {
 		p.reach.reached.Store(true)
 		return struct{}{}, nil
 	}

@@ -223,7 +223,7 @@ func TestFaultIsReportedOnlyWhileAllSignInsFail(t *testing.T) {
 		want("the browser has left", false)
 		begin(s.Context(), true)
 		want("no metadata", true)
-		time.Sleep(account.FaultLife) // fake time
+		time.Sleep(account.FaultLife) // Let the fault expire, in fake time.
 		want("nobody has tried since", false)
 
 		begin(s.Context(), true)

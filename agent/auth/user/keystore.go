@@ -32,11 +32,11 @@ type KeyStore struct {
 	now    func() time.Time
 	report func(error) // called after each attempt; nil means success
 
-	all    atomic.Pointer[[]Key] // the keys of the fields read and secret together
+	all    atomic.Pointer[[]Key] // the keys in read and in secret together, for verifying without the lock
 	reload chan struct{}         // wakes Run: the source has changed, or a key is unknown
 
 	mu          sync.Mutex
-	read        []Key // from source
+	read        []Key // the keys that were last loaded from source
 	secret      []Key // see SetSecret
 	source      string
 	lastMissing time.Time // last reload for an unknown key
@@ -203,7 +203,7 @@ func (k *KeyStore) load(ctx context.Context, source string) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.source == source { // otherwise SetSource was called in the meantime
+	if k.source == source { // Discard the keys if SetSource has changed the source in the meantime.
 		k.read = keys
 		k.publish()
 	}

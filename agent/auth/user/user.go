@@ -108,7 +108,7 @@ func decodeName(value string) string {
 	}
 	text, err := charmap.Windows1252.NewDecoder().String(value)
 	if err != nil || strings.ContainsRune(text, utf8.RuneError) {
-		return value // It is not Windows-1252 either.
+		return value // The value is neither UTF-8 nor Windows-1252, so it is returned unchanged.
 	}
 	return text
 }

@@ -74,7 +74,7 @@ type Examiner struct {
 	Config
 	machine *probe.Machine
 	running chan struct{}
-	disk    atomic.Pointer[doctor.Disk] // the last measurement of Watch
+	disk    atomic.Pointer[doctor.Disk] // the last measurement of the data directory's disk, taken by Watch
 }
 
 // New returns the examiner of a running agent.
@@ -112,7 +112,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	v := e.Node.View()
 	f.Address = addressFacts(e.Advertise, nil)
 	f.Edges = edgeFacts(v, e.Node.Self, e.Edges)
-	engines := e.Engines() // a reload may change them
+	engines := e.Engines() // Read the list once, because a reload of the configuration may change it.
 	f.Engines, f.Versions, f.License = engineFacts(engines), versionsOf(v), e.License(v, f.Now)
 	for i, en := range engines {
 		all.Go(func() { f.Engines[i].API, f.Engines[i].APIErr = en.CheckDriver(local) })
@@ -136,7 +136,8 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	all.Wait()
 	if !slices.ContainsFunc(e.Engines(), func(o *engine.Engine) bool { return !o.Config().Builtin }) {
 		for i := range f.Libraries {
-			f.Libraries[i].Closed = "" // built-in engines run inside the agent, so they can read the files
+			// All engines are built in and run inside the agent, so they can read files that only the owner may read.
+			f.Libraries[i].Closed = ""
 		}
 	}
 	f.Sites = e.siteFacts(v)

@@ -52,7 +52,8 @@ func Offline(ctx context.Context, cfg config.Config, o Options) doctor.Facts {
 	var all sync.WaitGroup
 	all.Go(func() {
 		f.Dir = m.Directory(local)
-		f.Dir.Unfinished, _ = setup.RecoveryUnfinished(cfg.DataDir) // Directory has already reported read errors
+		// Ignore the error, because Directory has already reported read errors.
+		f.Dir.Unfinished, _ = setup.RecoveryUnfinished(cfg.DataDir)
 	})
 	all.Go(func() { f.Certificates = m.Certificates(local, certificateFiles(cfg)) })
 	all.Go(func() { f.Disk = m.Space(local) })
@@ -72,7 +73,7 @@ func Offline(ctx context.Context, cfg config.Config, o Options) doctor.Facts {
 		})
 	}
 	all.Wait()
-	if f.Dir.Holder > 0 { // a hung agent still holds its ports
+	if f.Dir.Holder > 0 { // An agent is running, though it may be hung. The ports are its own, so do not report them as taken.
 		f.Ports = nil
 	}
 	return f

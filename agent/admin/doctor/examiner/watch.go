@@ -32,7 +32,8 @@ func (e *Examiner) Watch(ctx context.Context) error {
 	var engines []doctor.Engine
 	for round := 0; ; round++ {
 		v := e.Node.View()
-		if round%int(backupsEvery/watchEvery) == 1 { // The first round is too early to reach other nodes.
+		// Check the backups periodically, but start in the second round, because the first is too early to reach other nodes.
+		if round%int(backupsEvery/watchEvery) == 1 {
 			unsaved = e.overdueBackups(ctx, v, unsaved)
 		}
 		f := e.watchedFacts(ctx, m, v)
@@ -121,7 +122,7 @@ func (e *Examiner) Gauges() []prometheus.Collector {
 			if d := e.disk.Load(); d != nil && d.Err == nil {
 				return float64(of(d))
 			}
-			return math.NaN() // Zero would mean a full disk.
+			return math.NaN() // Report an unknown value as NaN, because zero would mean a full disk.
 		})
 	}
 	return []prometheus.Collector{

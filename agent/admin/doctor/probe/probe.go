@@ -114,7 +114,9 @@ func syncTimes(ctx context.Context, dir string) (took []time.Duration, err error
 	if err != nil {
 		return nil, err
 	}
-	early := os.Remove(f.Name()) == nil // an open file stays usable after it is unlinked
+	// Unlink the file at once, so that it is not left behind if the process dies. If the system refuses that for an open file, it
+	// is removed after closing.
+	early := os.Remove(f.Name()) == nil
 	defer func() {
 		if e := f.Close(); err == nil {
 			err = e

@@ -34,7 +34,7 @@ type Cache[T any] struct {
 
 // request is one request to the provider. The fields after done may be read once done is closed.
 type request[T any] struct {
-	former T // the previous result, if any
+	former T // the result before this request, for load and for callers that stop waiting
 	done   chan struct{}
 	at     time.Time
 	newest T // the latest successful result, if any
@@ -56,7 +56,8 @@ func (i *Cache[T]) Get(ctx context.Context) (T, error) {
 			next.former, next.newest = i.last.newest, i.last.newest
 		}
 		i.last = next
-		go i.run(context.WithoutCancel(ctx), next) // Other callers wait for it too, so this one must not cancel it.
+		// Other callers wait for the same request, so this caller's context must not cancel it.
+		go i.run(context.WithoutCancel(ctx), next)
 	}
 	q := i.last
 	i.mu.Unlock()
@@ -100,7 +101,8 @@ func (i *Cache[T]) Soon(ctx context.Context) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, soonTimeout)
 	defer cancel()
 	found, err := i.Get(ctx)
-	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) { // A cancellation by the client does not count.
+	// Back off only after a timeout. A cancellation by the client says nothing about the provider.
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		i.mu.Lock()
 		i.slow = i.now()
 		i.mu.Unlock()

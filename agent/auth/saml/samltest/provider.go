@@ -191,7 +191,7 @@ func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
-	if r.URL.Path != "/sign-in" { // browsers ask for an icon
+	if r.URL.Path != "/sign-in" { // Browsers also request an icon, which must not count as a sign-in.
 		http.NotFound(w, r)
 		return
 	}

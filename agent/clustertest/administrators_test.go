@@ -85,7 +85,7 @@ func TestConsoleRolesFollowTheProvidersGroups(t *testing.T) {
 		provider.Lock()
 		provider.User["groups"] = []string{"hr"}
 		provider.Unlock()
-		time.Sleep(time.Minute) // sign_in.recheck
+		time.Sleep(time.Minute) // wait for the interval of sign_in.recheck
 		for _, n := range c.Up() {
 			change(n, http.StatusUnauthorized, "sign_in.recheck")
 		}

@@ -94,7 +94,8 @@ func TestAlertsAreDeliveredOnceDespiteLeaderCrash(t *testing.T) {
 		writeCertificateUntil(t, cert, key, time.Now().Add(48*time.Hour))
 		c := New(t, 3, func(n *Node) {
 			n.Config.Door.TLSCerts, n.Config.Door.TLSKeys = []string{cert}, []string{key}
-			n.Config.API.Listen, n.Config.API.TLSCert, n.Config.API.TLSKey = n.Host.IP()+":14748", cert, key // causes a notice
+			// This API certificate expires soon, which makes the node raise a warning.
+			n.Config.API.Listen, n.Config.API.TLSCert, n.Config.API.TLSKey = n.Host.IP()+":14748", cert, key
 		})
 		slow, down, up := newWebhook(c, "a-slow", "10.8.0.1"), newWebhook(c, "down", "10.8.0.2"), newWebhook(c, "up", "10.8.0.3")
 
@@ -141,7 +142,7 @@ func TestQuorumLossSendsOneAlertAtStartAndOneAtEnd(t *testing.T) {
 		}
 		time.Sleep(45 * time.Second)
 		up.wantStates("", "began")
-		nodes[0].Crash() // this node has sent the alert
+		nodes[0].Crash() // crash the sender, so that another survivor must deliver the alert to the late receiver
 		late.down.Store(false)
 		time.Sleep(10 * time.Second)
 		late.wantStates("no_quorum", "began")
@@ -237,7 +238,7 @@ func TestSendingTestAlertReportsResultForEachReceiver(t *testing.T) {
 			}
 		}
 
-		// The test reports a failing receiver and a forbidden address, and mail goes out.
+		// The test alert reports the failing receiver and the forbidden address, and is still sent by mail.
 		test("502", "(address) is link-local", "", "")
 		guarded.wantStates("")
 		for _, want := range []string{"AUTH PLAIN AHUAcA==", "FROM:<usher@example.com>", "TO:<ops@example.com>", "WARNING test"} {
@@ -274,7 +275,8 @@ func TestAlertThatReceiverRefusesDoesNotBlockLaterAlerts(t *testing.T) {
 		closed.refuses.Store(nil)
 		time.Sleep(3 * time.Minute)
 		picky.wantStates("receiver_failing/picky/", "began", "ended")
-		// The receiver closed refused every alert rather than a particular one, so no alert was skipped, and it now gets them all.
+		// The receiver named "closed" refused every alert rather than a particular one, so no alert was skipped, and it now gets them
+		// all.
 		closed.wantStates("task_failed/", append(slices.Repeat([]string{"began"}, len(names)), "ended")...)
 		closed.wantStates("receiver_failing/")
 	})

@@ -36,7 +36,7 @@ func TestApplicationHasItsOwnEnginesAndDocuments(t *testing.T) {
 			t.Errorf("the application has the engines %v, want only that of n3", a.EngineIDs)
 		}
 
-		// Every door serves it on its own engine. It takes no seats, unlike the default application.
+		// Every door serves the new application on that application's engine. It takes no seats, unlike the default application.
 		if _, err := client.ApplyLicense(ctx, api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;9\nSESSION_CALS;1"}); err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +52,7 @@ func TestApplicationHasItsOwnEnginesAndDocuments(t *testing.T) {
 			}
 		}
 
-		// Its sessions and documents are listed under its name.
+		// The application's sessions and documents are listed under its name.
 		c.Settle()
 		sessions, err := c.Node(2).API().Sessions(ctx, api.SessionFilter{Document: "wiki:sales"})
 		if err != nil || len(sessions.Items) != 6 || sessions.Items[0].Application != "wiki" {
@@ -67,7 +67,7 @@ func TestApplicationHasItsOwnEnginesAndDocuments(t *testing.T) {
 			return err == nil && slices.Equal(keys, []string{"sales", "wiki:sales"})
 		})
 
-		// In maintenance, it refuses users.
+		// In maintenance, the application refuses users.
 		spec.Maintenance = "Later."
 		if _, err := client.PutApplication(ctx, "wiki", spec); err != nil {
 			t.Fatal(err)

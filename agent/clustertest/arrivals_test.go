@@ -35,7 +35,7 @@ func (c *clusterWithEngines) arrive(users int, path string, named bool) map[stri
 // expectFailing checks that every node warns about exactly the given engines.
 func (c *clusterWithEngines) expectFailing(when string, want ...string) {
 	c.T.Helper()
-	time.Sleep(3 * time.Second) // for gossip
+	time.Sleep(3 * time.Second) // let gossip spread the engines' state to all nodes
 	for _, n := range c.Up() {
 		s, err := n.API().Status(c.T.Context())
 		var got []string

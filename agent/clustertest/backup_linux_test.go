@@ -32,7 +32,7 @@ func TestLoweringSnapshotRetentionFreesAFullDisk(t *testing.T) {
 				set(t, n, "snapshot.interval", "1m")
 				expectNew := func(want int) {
 					t.Helper()
-					time.Sleep(200 * time.Second) // fake time, which starts in 2000
+					time.Sleep(200 * time.Second) // let several backups become due; their names have the fake clock's year, 2000
 					if got, err := filepath.Glob(filepath.Join(dir, id+"-2000*")); err != nil || len(got) != want {
 						t.Fatalf("the new snapshots are %q (%v), want %d", got, err, want)
 					}
@@ -56,7 +56,7 @@ func TestUnfinishedBackupIsRemovedFromAFullDisk(t *testing.T) {
 		testkit.OK(t, errors.Join(os.MkdirAll(part, 0o700), os.WriteFile(filepath.Join(part, "large"), make([]byte, 1<<20), 0o600)))
 		c.withLibrary("documents")
 		set(t, n, "snapshot.interval", "1m")
-		time.Sleep(200 * time.Second) // fake time
+		time.Sleep(200 * time.Second) // let several backups become due
 		if got, err := filepath.Glob(filepath.Join(dir, "*.usher-snapshot")); err != nil || len(got) == 0 {
 			t.Errorf("no snapshot was saved (%v), want at least one", err)
 		}
@@ -72,7 +72,7 @@ func TestNoBackupIsSavedWhileItsDiskIsUnmounted(t *testing.T) {
 		set(t, n, "snapshot.interval", "1m")
 		expect := func(when string, saves bool) {
 			t.Helper()
-			time.Sleep(90 * time.Second) // fake time
+			time.Sleep(90 * time.Second) // let the next backup become due
 			files, _ := filepath.Glob(filepath.Join(disk, "usher", "*"))
 			st, err := n.API().Status(t.Context())
 			if err != nil || len(files) > 0 != saves || strings.Contains(strings.Join(st.Warnings, "\n"), disk+" is not mounted") == saves {

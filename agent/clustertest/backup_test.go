@@ -82,7 +82,8 @@ func TestScheduledBackupsAreIncrementalAndPruned(t *testing.T) {
 		time.Sleep(11 * time.Minute)
 		expect("changes", "changes", "changed")
 		status(true, "empty")
-		set(t, n, "snapshot.keep", "1") // This makes room even though backups fail.
+		// Lowering snapshot.keep must prune old backups even while new ones fail.
+		set(t, n, "snapshot.keep", "1")
 		time.Sleep(time.Minute)
 		expect("changes", "changed")
 		set(t, n, "snapshot.keep", "2")

@@ -103,7 +103,7 @@ func (b browser) Do(method, path, body string, header ...string) response {
 	}
 	defer resp.Body.Close()
 	r := response{status: resp.StatusCode, header: resp.Header, cookies: resp.Cookies()}
-	if r.status == http.StatusSwitchingProtocols { // the body is the connection
+	if r.status == http.StatusSwitchingProtocols { // do not read the body, which is now the upgraded connection
 		return r
 	}
 	text, err := io.ReadAll(resp.Body)
@@ -163,7 +163,8 @@ func (b browser) mayDialFrom(origin string) bool {
 	if err == nil {
 		_ = ws.CloseNow()
 	}
-	return err == nil || resp != nil && resp.Header.Get("X-Usher-Error") == "" // the engine may reject the origin itself
+	// Only an error from the door counts as a refusal. The engine may reject the origin for reasons of its own.
+	return err == nil || resp != nil && resp.Header.Get("X-Usher-Error") == ""
 }
 
 // SignIn opens path, signs in at the provider, and expects a redirect back to path. It begins at n1 and ends at n2.

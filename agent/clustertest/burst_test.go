@@ -44,8 +44,8 @@ func TestBurstOfUsersSpreadsEvenly(t *testing.T) {
 	bursts := []struct {
 		name  string
 		path  string
-		delay time.Duration // of the network, one way
-		wait  time.Duration // until the burst
+		delay time.Duration // one-way latency of the network
+		wait  time.Duration // time to wait before the burst
 	}{
 		{"no delay", "/", 0, 2000 * time.Millisecond},
 		{"a network", "/", time.Millisecond, 2300 * time.Millisecond},
@@ -56,7 +56,8 @@ func TestBurstOfUsersSpreadsEvenly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWithEngines(t, 3)
 		for _, x := range bursts {
-			for len(c.sessions(c.nodes[0], api.SessionFilter{})) > 0 { // a page at a time
+			// Repeat until no session is left, because closeSessions closes only one page of the list.
+			for len(c.sessions(c.nodes[0], api.SessionFilter{})) > 0 {
 				c.closeSessions()
 			}
 			c.Net.SetDelay(x.delay)

@@ -89,7 +89,7 @@ func TestNodeCertificatesRenewWithoutFailedRequests(t *testing.T) {
 		stop := c.load(5, 200*time.Millisecond, c.nodes...)
 		for range 12 { // two months
 			clock.advance(5 * 24 * time.Hour)
-			time.Sleep(time.Second) // the writes make the nodes check often
+			time.Sleep(time.Second) // a second is enough, because the load's writes make the nodes check their certificates
 			for _, m := range authority(t, c.Node(1)).Members {
 				if left := m.Until.Sub(clock.now()); left < 5*24*time.Hour {
 					t.Errorf("the certificate of %s expires in %s, want at least five days", m.Node.Name, left)

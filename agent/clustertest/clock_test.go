@@ -97,7 +97,7 @@ func TestWrongClocksOnlyDelayTasks(t *testing.T) {
 		}, 0},
 		{"a minute ahead while a run goes on", []int{1, 2}, func(c *Cluster, clocks all) {
 			clocks[0].set(time.Minute)
-			set(c.T, c.Node(1), "session.scope", "document") // wakes the scheduler
+			set(c.T, c.Node(1), "session.scope", "document") // any change of the state wakes the scheduler
 			time.Sleep(10 * time.Second)
 			clocks[0].set(0)
 		}, 0},
@@ -128,7 +128,7 @@ func TestWrongClocksOnlyDelayTasks(t *testing.T) {
 			}
 		}, 8 * time.Hour},
 		{"a start with a wrong clock", []int{1}, func(c *Cluster, clocks all) {
-			time.Sleep(30 * time.Second) // the run is over
+			time.Sleep(30 * time.Second) // let the task's 30-second run finish before the node stops
 			c.Node(1).Stop()
 			clocks[0].set(2 * time.Hour)
 			c.Node(1).Start()
@@ -156,7 +156,8 @@ func TestWrongClocksOnlyDelayTasks(t *testing.T) {
 					if _, err := c.Node(1).API().PutTask(t.Context(), "t", spec); err != nil {
 						t.Fatal(err)
 					}
-					time.Sleep(2*time.Minute + 15*time.Second) // between two renewals of the lease
+					// The fault begins halfway through a run, between two renewals of the run's lease.
+					time.Sleep(2*time.Minute + 15*time.Second)
 					tt.happen(c, clocks)
 					time.Sleep(3 * time.Minute)
 					before := countSucceededRuns(c)

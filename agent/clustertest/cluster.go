@@ -117,7 +117,8 @@ func (c *Cluster) build(n int) *Cluster {
 	c.T.Helper()
 	c.T.Cleanup(c.close)
 	c.init(c.Add())
-	if n > 10 { // the first join token has too few uses
+	// The first join token has too few uses for this many nodes, so create another one.
+	if n > 10 {
 		token, err := c.Node(1).API().CreateJoinToken(c.T.Context(), api.JoinTokenSpec{Uses: n})
 		if err != nil {
 			c.T.Fatal(err)
@@ -422,7 +423,7 @@ func (n *Node) ID() peer.ID { return n.Agent.ID() }
 
 func (c *Cluster) close() {
 	c.Net.HealAll()
-	if len(c.nodes) > oneByOne { // stop all at once
+	if len(c.nodes) > oneByOne { // stopping this many nodes one by one is slow, so stop them all at once
 		for _, n := range c.Up() {
 			n.cancel()
 		}

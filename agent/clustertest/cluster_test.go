@@ -320,7 +320,7 @@ func TestAddressesMayChangeAndBeSwapped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		time.Sleep(12 * time.Second) // the caches are written
+		time.Sleep(12 * time.Second) // wait until the state caches are written
 		move := func(ips ...string) {
 			for _, n := range c.Up() {
 				n.Stop()
@@ -362,7 +362,7 @@ func TestTaskHistorySurvivesLeaderIsolation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		for _, n := range c.Up() { // reloads take a while
+		for _, n := range c.Up() { // restart each node with reloads that take four seconds
 			n.Stop()
 			n.Delay = func(string) time.Duration { return 4 * time.Second }
 		}

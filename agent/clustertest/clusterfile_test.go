@@ -426,7 +426,8 @@ func TestRestoreOmitsKeyOfUnfinishedCARotation(t *testing.T) {
 		s, ctx := &accessCluster{Cluster: New(t, 3)}, t.Context()
 		s.api = s.Node(1).API()
 		s.WaitVoters(3)
-		s.Node(3).Crash() // The rotation waits for it.
+		// The CA rotation waits for this node, so it stays unfinished.
+		s.Node(3).Crash()
 		s.succeeds(s.api.RotateCA(ctx))
 		s.Eventually(time.Minute, "the next CA", func() bool { return s.Node(1).Agent.View().Secret(vault.NextCAKey) != nil })
 		var saved bytes.Buffer

@@ -125,7 +125,8 @@ func TestSilentNodesCauseFewConnectionAttempts(t *testing.T) {
 			t.Errorf("with %d silent machines, the others made %v; want at most %d dials and %d handshakes",
 				silent, made, mostDials, mostHandshakes)
 		}
-		if *scaleCounts || size < 30 { // with thirty agents, this part takes minutes
+		// Skip this part with thirty agents unless it is requested, because it then takes minutes.
+		if *scaleCounts || size < 30 {
 			up := c.Up()
 			for _, n := range up {
 				n.Crash()

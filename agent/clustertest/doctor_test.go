@@ -48,7 +48,7 @@ func TestDoctorReportsUnreachablePeerQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.TLSCert = filepath.Join(n.Config.DataDir, "node.crt") })
-		time.Sleep(15 * time.Second) // engines are probed, caches written
+		time.Sleep(15 * time.Second) // wait until the engines are probed and the state caches are written
 		want := map[string]api.Verdict{
 			"data directory": api.VerdictOK, "identity": api.VerdictOK, "certificate authority": api.VerdictOK,
 			"api certificate": api.VerdictOK, "cluster port": api.VerdictOK, "door": api.VerdictOK, "names": api.VerdictOK,

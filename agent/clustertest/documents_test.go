@@ -51,7 +51,7 @@ func TestIgnoringCaseMergesSpellingsOfDocument(t *testing.T) {
 			t.Fatalf("while case matters, there are %d seats and %d sessions, want 3 of each", s, n)
 		}
 
-		// Afterwards they share one seat and one node, and no session is lost.
+		// Once case is ignored, the three spellings share one seat and one node, and no session is lost.
 		set(t, c.Node(2), "document.ignore_case", "true")
 		c.Eventually(30*time.Second, "one seat", func() bool { return seats() == 1 })
 		if a := c.Node(1).Agent.View().Assignment(fsm.SeatDocument, "ada", "sales/opp.qvw"); a == nil || a.Open != 3 {

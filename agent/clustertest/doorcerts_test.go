@@ -170,7 +170,8 @@ func TestACMERateLimitSurvivesLeaderCrash(t *testing.T) {
 		c.setACME("root", root)
 		c.awaitWarningText(warning, "too many (rateLimited)")
 
-		// The next central node keeps waiting, until an operator asks for a renewal.
+		// After the central node crashes, its successor still honors the CA's two-hour Retry-After. It contacts the CA earlier only
+		// when an operator asks for a renewal.
 		old := c.WaitCentral()
 		old.Crash()
 		client := c.WaitCentral(old).API()

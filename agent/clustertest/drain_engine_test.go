@@ -71,7 +71,7 @@ func TestDrainedEngineKeepsSessionsAndGetsNoNewOnes(t *testing.T) {
 			}
 		}
 
-		// A refused user is listed.
+		// A user whom the door refuses appears in the list that TurnedAway returns.
 		set(t, c.Node(1), "license.required", "true")
 		c.Settle()
 		get(t, c.Browser(), c.Node(2).Door()+"/doc/sales")

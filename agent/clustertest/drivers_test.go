@@ -76,7 +76,7 @@ func TestSaturatedEnginesGetUsersOnlyAsLastResort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWithEngines(t, 3)
-		c.set("engine.health_failures", "100") // a blocked engine stays healthy
+		c.set("engine.health_failures", "100") // tolerate many failed probes, so that the blocked engine stays healthy
 		blocked, short, healthy := c.Node(1), c.Node(2), c.Node(3)
 		c.engines[blocked.Name].probeTime.Store(int64(time.Minute))
 		short.Machine.Store(&agent.Machine{Cores: 6, MemFreeBytes: 1 << 30, MemTotalBytes: 100 << 30})

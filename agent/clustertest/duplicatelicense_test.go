@@ -102,7 +102,7 @@ func TestDuplicateLicenseBlocksOnlyTheYoungerCluster(t *testing.T) {
 		}
 
 		// Another license in either cluster ends the conflict.
-		older.license(anotherLicense) // the younger cluster learns of it as the responder
+		older.license(anotherLicense) // the younger cluster learns of the change when the older one contacts it
 		older.awaitTwins(0, nil)
 		younger.awaitTwins(2*time.Minute, nil)
 		newUserGets(younger, http.StatusOK)
@@ -110,7 +110,7 @@ func TestDuplicateLicenseBlocksOnlyTheYoungerCluster(t *testing.T) {
 		older.license(aLicense)
 		younger.awaitTwins(2*time.Minute, older)
 		older.awaitTwins(time.Minute, younger)
-		younger.license(anotherLicense) // the older cluster learns of it as the caller
+		younger.license(anotherLicense) // the older cluster learns of the change when it contacts the younger one
 		younger.awaitTwins(0, nil)
 		older.awaitTwins(2*time.Minute, nil)
 	})

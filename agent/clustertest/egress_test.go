@@ -57,7 +57,7 @@ func TestEngineAtForbiddenAddressIsNotContacted(t *testing.T) {
 		ln, err := c.Net.Host("metadata", metadataIP).Listen(t.Context(), "tcp", metadataIP+":80")
 		testkit.OK(t, err)
 		s := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) })}
-		go func() { _ = s.Serve(ln) }() // ends with Close
+		go func() { _ = s.Serve(ln) }() // Serve returns when the cleanup closes the server
 		t.Cleanup(func() { _ = s.Close() })
 		n := c.Up()[0]
 		c.apis[n.Name] = n.API()

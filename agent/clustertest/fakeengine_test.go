@@ -51,7 +51,7 @@ type fakeEngine struct {
 // echo is a fakeEngine's response.
 type echo struct {
 	Node   string      `json:"node"`
-	Header http.Header `json:"header"` // of the request
+	Header http.Header `json:"header"` // the headers of the request that the engine received
 }
 
 // newFakeEngine creates an engine for a node that has not been started.
@@ -106,7 +106,7 @@ func (e *fakeEngine) handler() http.Handler {
 	mux.HandleFunc("/stall", func(w http.ResponseWriter, r *http.Request) {
 		writeHalf(w)
 		pause(r.Context(), requestedPause(r))
-		_, _ = io.WriteString(w, "second") // the door may have left
+		_, _ = io.WriteString(w, "second") // ignore the error, because the door may have closed the connection
 	})
 	mux.HandleFunc("/cut", func(w http.ResponseWriter, _ *http.Request) {
 		writeHalf(w)
@@ -129,18 +129,19 @@ func (e *fakeEngine) echo(w http.ResponseWriter, r *http.Request) {
 	if status := e.failWith.Load(); status != 0 {
 		w.WriteHeader(int(status))
 	}
-	_ = json.NewEncoder(w).Encode(echo{e.node.Name, r.Header}) // the door may have left
+	// Ignore the error, because the door may have closed the connection.
+	_ = json.NewEncoder(w).Encode(echo{e.node.Name, r.Header})
 }
 
 // writeHalf announces a body of twelve bytes and sends six.
 func writeHalf(w http.ResponseWriter) {
 	w.Header().Set("Content-Length", "12")
-	_, _ = io.WriteString(w, "first ") // buffered
+	_, _ = io.WriteString(w, "first ") // this only fills a buffer, so it cannot fail
 	_ = http.NewResponseController(w).Flush()
 }
 
 func requestedPause(r *http.Request) time.Duration {
-	ms, _ := strconv.Atoi(r.URL.Query().Get("ms")) // 0 is a fine pause
+	ms, _ := strconv.Atoi(r.URL.Query().Get("ms")) // a missing or invalid value means no pause
 	return time.Duration(ms) * time.Millisecond
 }
 
@@ -169,7 +170,7 @@ func (e *fakeEngine) health(w http.ResponseWriter, r *http.Request) {
 	e.probes.Add(1)
 	pause(r.Context(), time.Duration(e.probeTime.Load()))
 	if e.failProbes.Load() > 0 {
-		e.failProbes.Add(-1) // probes come one after another
+		e.failProbes.Add(-1) // no race with the check above, because probes never overlap
 		e.lastFailure.Store(time.Now().UnixNano())
 		w.WriteHeader(http.StatusInternalServerError)
 	}

@@ -36,7 +36,7 @@ func startAuthService(t *testing.T, c *Cluster) *atomic.Int64 {
 				connections.Add(1)
 			}
 		}}
-		go func() { _ = s.Serve(ln) }() // ends with Close
+		go func() { _ = s.Serve(ln) }() // Serve returns when the cleanup closes the server
 		t.Cleanup(func() { _ = s.Close() })
 	}
 	return &connections

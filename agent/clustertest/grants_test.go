@@ -40,7 +40,7 @@ func TestGrantAppliesAtEveryDoorUntilRemoved(t *testing.T) {
 			c.Settle()
 		}
 
-		// The first grant closes all other documents.
+		// Once any grant exists, documents without a matching grant are closed.
 		expect("without grants", http.StatusOK)
 		grant("other", "Other", "signed-in")
 		expect("after the first grant", http.StatusForbidden)

@@ -218,7 +218,7 @@ func TestDrainMovesHomeAfterItsFileCloses(t *testing.T) {
 					s.T.Fatalf("while the file is open, the node is %+v, %v; want it draining with one home", n, err)
 				}
 
-				// Once it is closed, the next home has the last change.
+				// Once the file is closed, the home moves, and the new home has the last change.
 				s.write(old, "sales.db", "last words")
 				if f.Close(); how == "leave" {
 					s.Eventually(time.Minute, "no home", func() bool { return len(s.homes()) == 0 })

@@ -41,7 +41,8 @@ func (c *Cluster) checkIdleAndRevocation(most int64) {
 	}
 	token, err := central.API().CreateToken(t.Context(), api.TokenSpec{Name: "lost", Role: "runner"})
 	testkit.OK(t, err)
-	time.Sleep(pollEvery) // an ordinary write would now wait for almost half a second
+	// Right after a write, non-voters would get an ordinary write only after almost half a second. The revocation must be faster.
+	time.Sleep(pollEvery)
 	began := time.Now()
 	if _, err := central.API().RevokeToken(t.Context(), token.ID); err != nil {
 		t.Fatal(err)

@@ -57,7 +57,7 @@ type libraryRun struct {
 	*Cluster
 	rng       *rand.Rand
 	clients   []*api.Client // one per node, valid across restarts
-	diskLoser *Node         // loses what is on its disk; the others keep theirs
+	diskLoser *Node         // the only node whose disk the faults destroy
 
 	mu      sync.Mutex
 	written map[string]bool // texts that clients have sent

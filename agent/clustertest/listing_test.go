@@ -68,7 +68,8 @@ func (s *appsCluster) engine(node string) http.HandlerFunc {
 			report.Documents = append(report.Documents, engine.DocumentReport{Key: d.Key, Bytes: 100, Processes: 1, Users: 3})
 		}
 		if node == "n1" {
-			report.Documents[9].Bytes++ // too small for the gossip of n2 only
+			// Gossip carries only an engine's largest documents. The extra byte puts app-9 into the gossip of n1, but not of n2.
+			report.Documents[9].Bytes++
 		} else if s.broken.Load() {
 			list.Documents[7].Error = "no module polars"
 		}

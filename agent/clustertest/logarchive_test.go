@@ -85,7 +85,7 @@ func TestLogsOutliveTheirNode(t *testing.T) {
 			}
 		}
 
-		// Its records are readable while it runs, after its disk is lost, and after its removal.
+		// The records of n3 are readable while it runs, after its disk is lost, and after its removal.
 		check("up")
 		lost.Crash()
 		testkit.OK(t, errors.Join(os.Remove(engineLog), os.RemoveAll(lost.Config.DataDir), os.Mkdir(lost.Config.DataDir, 0o700)))

@@ -24,7 +24,7 @@ func (n *Node) moveTo(ip string) {
 func (c *Cluster) expectHealthy(names string) {
 	c.T.Helper()
 	c.Settle()
-	time.Sleep(15 * time.Second) // a heartbeat to an old address has timed out by now
+	time.Sleep(15 * time.Second) // wait until any heartbeat to an old address has timed out
 	for _, n := range c.Up() {
 		nodes, err := n.API().Nodes(c.T.Context())
 		testkit.OK(c.T, err)
@@ -160,7 +160,7 @@ func TestClusterSurvivesRenamedAndReaddressedNodes(t *testing.T) {
 	t.Run("all other nodes move while one is off", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(t, 3)
-			time.Sleep(12 * time.Second) // the caches are written
+			time.Sleep(12 * time.Second) // wait until the state caches are written
 			c.Node(3).Stop()
 			for _, n := range c.Up() {
 				restart(func(n *Node) { n.moveTo("10.0.5." + n.Name[1:]) }, n)

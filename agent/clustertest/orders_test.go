@@ -63,7 +63,8 @@ type nodeModel struct{ gone, killed, drains, waits, touched bool }
 func (s step) next(nodes []nodeModel) ([]nodeModel, bool) {
 	out := slices.Clone(nodes)
 	n := &out[s.node]
-	if n.gone || s.node > 1 && !out[s.node-1].touched { // untouched nodes are interchangeable
+	// Untouched nodes are interchangeable, so a step may choose only the first of them. That avoids equivalent orders.
+	if n.gone || s.node > 1 && !out[s.node-1].touched {
 		return nil, false
 	}
 	n.touched = true
@@ -116,7 +117,8 @@ func ordersOf(nodes, steps int, actions ...action) []order {
 	var extend func(done []step, now []nodeModel)
 	extend = func(done []step, now []nodeModel) {
 		if len(done) == steps {
-			if steps == 0 || done[steps-1].do != actReturn { // all nodes return at the end anyway
+			// Skip an order that ends with a return, because all nodes return at the end anyway.
+			if steps == 0 || done[steps-1].do != actReturn {
 				out = append(out, order{nodes, slices.Clone(done)})
 			}
 			return

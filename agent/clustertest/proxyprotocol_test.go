@@ -44,7 +44,7 @@ func TestProxyProtocolNeedsHeaderFromTrustedProxy(t *testing.T) {
 		if got := status(""); got != 0 {
 			t.Errorf("without a header: status %d, want a closed connection", got)
 		}
-		time.Sleep(time.Minute) // the cache of the state is written
+		time.Sleep(time.Minute) // wait until the state cache is written
 		n.Stop()
 		n.Start()
 		n.WaitReady()

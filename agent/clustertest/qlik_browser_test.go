@@ -169,14 +169,16 @@ func TestQlikSenseBrowserKeepsOneSession(t *testing.T) {
 		sessions := 0
 		proxy := func(n *Node) http.HandlerFunc {
 			return func(w http.ResponseWriter, r *http.Request) {
-				if !strings.HasPrefix(r.URL.Path, "/bi/") { // the agent's own calls
+				// Requests outside /bi/ come from the agent itself, not from the browser, so they get no session.
+				if !strings.HasPrefix(r.URL.Path, "/bi/") {
 					http.NotFound(w, r)
 					return
 				}
 				mu.Lock()
 				defer mu.Unlock()
 				session, err := r.Cookie("X-Qlik-Session-bi")
-				if err != nil || !strings.HasPrefix(session.Value, n.Name) { // Each proxy has its own sessions.
+				// Each node's proxy knows only its own sessions, so it replaces a cookie from another node.
+				if err != nil || !strings.HasPrefix(session.Value, n.Name) {
 					sessions++
 					session = &http.Cookie{Name: "X-Qlik-Session-bi", Value: fmt.Sprint(n.Name, "-", sessions), Path: "/", HttpOnly: true}
 					http.SetCookie(w, session)
@@ -233,9 +235,9 @@ func TestUserWithoutADomainRaisesAWarning(t *testing.T) {
 		c := qlikCluster(t, echo, spec)
 		expect := func(user string, token bool) {
 			t.Helper()
-			time.Sleep(5 * time.Second) // for the signing key
+			time.Sleep(5 * time.Second) // wait until the signing key is created
 			_, got := newQlikUser(c, user).send(http.MethodGet, "/hub/", "")
-			time.Sleep(10 * time.Second) // for the warning to reach the other nodes
+			time.Sleep(10 * time.Second) // let any warning reach the other nodes
 			l, err := c.Node(2).API().Warnings(t.Context())
 			warns := strings.Contains(fmt.Sprint(l.Items), "usher application set bi --identity-name")
 			if err != nil || (got != "") != token || warns == token {

@@ -119,7 +119,7 @@ func TestQlikSenseUsersGoWhereTheirAppIsLoaded(t *testing.T) {
 
 		// Saturated and unreachable engines are avoided.
 		s.saturated.Store(s.Node(2))
-		testkit.OK(t, s.engines["n3"].Close()) // its proxy still responds
+		testkit.OK(t, s.engines["n3"].Close()) // the engine goes down, but the proxy in front of it still responds
 		time.Sleep(12 * time.Second)
 		for _, app := range []string{"app-n2", "app-n3"} {
 			if on := s.openSessions(app); on["n1"] != 9 {

@@ -67,7 +67,7 @@ func TestUnreachableVoterIsReportedAsFailed(t *testing.T) {
 			time.Sleep(7 * time.Second)
 		}
 
-		// The warnings end when its address is restored.
+		// The warnings end when the voter's address is restored.
 		moved.Host.SetIP(address)
 		c.Eventually(time.Minute, "end of the warnings", func() bool {
 			time.Sleep(time.Second)
@@ -107,7 +107,7 @@ func TestUnreachableCentralNodeIsReportedAsFailed(t *testing.T) {
 			time.Sleep(7 * time.Second)
 		}
 
-		// The warnings end when its address is restored.
+		// The warnings end when the central node's address is restored.
 		central.Host.SetIP(address)
 		c.Eventually(time.Minute, "end of the warnings", func() bool {
 			time.Sleep(time.Second)
@@ -121,7 +121,7 @@ func TestDeadNodeIsReportedOnlyAfterStartupGracePeriod(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		time.Sleep(12 * time.Second) // the caches are written
+		time.Sleep(12 * time.Second) // wait until the state caches are written
 		for _, n := range c.Up() {
 			n.Crash()
 		}

@@ -63,7 +63,7 @@ func TestSnapshotRestoresClusterAfterAllDisksAreLost(t *testing.T) {
 		wrong, err := pki.NewRecoveryKey(rand.Reader)
 		testkit.OK(t, err)
 		m := c.Add()
-		m.Config.API.Listen = m.Host.IP() + ":14748" // the Unix socket ignores tokens
+		m.Config.API.Listen = m.Host.IP() + ":14748" // use TCP to check the old token, because the Unix socket ignores tokens
 		restore := func(key pki.RecoveryKey, b []byte) (setup.InitResult, error) {
 			return setup.Restore(t.Context(), m.Config, setup.RestoreOptions{From: bytes.NewReader(b), Key: key, By: "root", Now: time.Now})
 		}
@@ -101,7 +101,7 @@ func TestSnapshotRestoresClusterAfterAllDisksAreLost(t *testing.T) {
 		if len(v.Nodes()) != 3 || v.Cluster().UUID == "" {
 			t.Errorf("the restored cluster has %d nodes, want 3 and a UUID", len(v.Nodes()))
 		}
-		// The old cluster's nodes could impersonate any user with the keys that they know.
+		// The restore must replace the sign-in keys, because the old cluster's nodes know them and could impersonate any user.
 		if keys := v.Secrets(vault.PassKeyPrefix); len(keys) != 1 || keys[0].Created <= v.Cluster().Created {
 			t.Errorf("there are %d sign-in keys, want one that the new cluster has made", len(keys))
 		}

@@ -236,7 +236,7 @@ func TestReloadOnCrashingNodePublishesAllOrNothing(t *testing.T) {
 			victim := run.node
 			e := w.engines[slices.Index(w.nodes, victim)]
 			dead.Store(run.fence, true)
-			e.down() // its port goes with the machine
+			e.down() // the engine crashes together with its machine
 			victim.Crash()
 			w.Net.SetDelay(0)
 			w.WaitCentral()

@@ -8,7 +8,8 @@ func (n *Node) EndHeldRuns() bool {
 	open := v.OpenOccurrences()
 	for _, o := range open {
 		if t := v.Task(o.Task); o.State == fsm.OccurrencePending && t != nil && t.Paused {
-			_, _ = n.API().CancelOccurrence(n.c.T.Context(), o.ID().String(), "the test ends") // the caller tries again
+			// If canceling fails, the caller's next call tries again.
+			_, _ = n.API().CancelOccurrence(n.c.T.Context(), o.ID().String(), "the test ends")
 		}
 	}
 	return len(open) == 0

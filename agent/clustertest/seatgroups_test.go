@@ -56,7 +56,7 @@ func TestNamedSeatFollowsGroupMembership(t *testing.T) {
 		has("the first who comes", "ben", "group:finance") // Ben has the seat although he has not opened a document yet.
 		opens("who had signed in before", ada, http.StatusPaymentRequired)
 
-		// He leaves the group, and the other member gets it.
+		// Ben leaves the group, and Ada gets his seat.
 		signIn("ben", "sales")
 		has("who has left the group", "ben", "")
 		opens("without another sign-in", ada, http.StatusOK)

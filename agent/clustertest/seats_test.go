@@ -90,7 +90,7 @@ func TestExactlyTwentyOfTwoHundredUsersGetSeats(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		live := c.Up()[0]
 		for _, b := range in {
-			b.mustGet(http.StatusOK, live) // including those of the crashed node
+			b.mustGet(http.StatusOK, live) // this includes the users whose sessions were on the crashed node
 		}
 		time.Sleep(15 * time.Minute) // the least time for which a seat is held
 		if got := c.seatsTaken(); got != owned {
@@ -183,7 +183,7 @@ func TestIsolatedNodeAdmitsOnlyAssignedAndLeasedSeats(t *testing.T) {
 		c.Net.HealAll()
 		time.Sleep(10 * time.Second)
 
-		// With it, the node also hands out the seats that it has leased, and reports them later.
+		// With license.grace, the isolated node also hands out the seats that it has leased, and reports them later.
 		set(t, c.Node(1), "license.grace", "3m")
 		time.Sleep(3 * time.Minute)
 		cut()

@@ -282,7 +282,7 @@ func TestSessionStateReachesOnlyItsUser(t *testing.T) {
 		}
 		listed, err := json.Marshal(sessionsMatching(c, api.SessionFilter{}))
 		check("the session list", listed, err)
-		// The nodes share one process, whose heap profile takes seconds.
+		// Only the slow tier checks the heap profile, which takes seconds because all nodes share one process.
 		for _, page := range []string{"config", "machine", "goroutines", "heap"}[:testtier.Size(3, 4)] {
 			text, err := c.Node(1).API().Debug(t.Context(), page)
 			check(page, text, err)

@@ -319,7 +319,7 @@ func doorCases() []settingCase {
 				return len(c.sessions(n, api.SessionFilter{Document: app})) == 1
 			}},
 		{key: "door.head_timeout", value: "1s", ownSessions: true, inEffect: func(c *clusterWithEngines, n *Node) bool {
-			// Deadlines may be a second late: they are set coarsely.
+			// The response takes 2.5 s rather than just over 1 s, because deadlines are set coarsely and may be a second late.
 			return c.own[n.Name].Get("/slow?ms=2500").status == http.StatusGatewayTimeout
 		}},
 		{key: "door.max_body_bytes", value: "10", inEffect: func(c *clusterWithEngines, n *Node) bool {
@@ -603,7 +603,8 @@ func clusterCases() []settingCase {
 			})
 		}},
 		{key: "placement.strategy", value: "round-robin", begin: (*clusterWithEngines).crowdFirst,
-			requires: map[string]string{"placement.slow_start": "0s"}, // the previous case has restarted the engines
+			// Turn the slow start off, because the previous case has just restarted the engines.
+			requires: map[string]string{"placement.slow_start": "0s"},
 			inEffect: func(c *clusterWithEngines, n *Node) bool {
 				for range 3 {
 					if c.NewBrowser(n).Get("/").Node == c.nodes[0].Name {
@@ -678,7 +679,8 @@ func (c *clusterWithEngines) fillsEngines(n *Node) bool {
 		refused = refused && sessions == 1
 	}
 	c.closeSessions()
-	time.Sleep(1500 * time.Millisecond) // a door does not ask an engine whose last report says full
+	// Wait for new load reports, because a door skips an engine that last reported being full.
+	time.Sleep(1500 * time.Millisecond)
 	return refused && len(on) == len(c.nodes)
 }
 
@@ -729,7 +731,7 @@ func (c *clusterWithEngines) crowdFirst() {
 	for _, n := range c.nodes[1:] {
 		c.drain(n, false)
 	}
-	time.Sleep(2 * time.Second) // load reports
+	time.Sleep(2 * time.Second) // wait until all doors have load reports that include these sessions
 }
 
 // task creates a task that only runs manually.

@@ -44,7 +44,7 @@ func TestSettleWaitsForASlowFollower(t *testing.T) {
 		healed := time.AfterFunc(5*time.Second, func() { c.Net.HealHost(follower.Host) })
 		defer healed.Stop()
 		c.Settle()
-		session(t, c, follower) // fails unless the door names the node
+		session(t, c, follower) // this fails unless the follower has applied door.show_node
 	})
 }
 

@@ -174,7 +174,7 @@ func TestBadIDTokenIsReportedByEveryNode(t *testing.T) {
 		b := c.NewBrowser(c.Node(3))
 		callback := visitProvider(provider, b.Navigate("/").location()).Header().Get("Location")
 		b.Navigate(strings.TrimPrefix(callback, signInURL))
-		time.Sleep(3 * time.Second) // for gossip
+		time.Sleep(3 * time.Second) // let gossip spread the failed sign-in to all nodes
 		for _, n := range c.Up() {
 			if got, err := n.API().TestProvider(ctx, "corp"); err != nil || got.OK || !strings.Contains(got.Problem, cause) {
 				t.Errorf("TestProvider at %s = %+v, %v; want the problem %q", n.Name, got, err, cause)
@@ -189,7 +189,7 @@ func TestBadIDTokenIsReportedByEveryNode(t *testing.T) {
 		provider.Lock()
 		provider.Change = nil
 		provider.Unlock()
-		b.SignIn(provider, "/doc/sales") // ends at another node
+		b.SignIn(provider, "/doc/sales") // this sign-in ends at n2, while the failed one was at n3
 		got, err := c.Node(1).API().TestProvider(ctx, "corp")
 		if err != nil || !got.OK || !strings.Contains(strings.Join(got.Steps, "\n"), `"ada"`) ||
 			!strings.Contains(strings.Join(got.HostProblems, "\n"), cause) {
@@ -229,7 +229,7 @@ func TestUnreachableDirectoryIsReportedByEveryNode(t *testing.T) {
 		time.Sleep(90 * time.Second)
 		check(1)
 		set(t, c.Node(1), "sign_in.provider", "own")
-		time.Sleep(3 * time.Second) // for gossip
+		time.Sleep(3 * time.Second) // let gossip spread the change to all nodes
 		check(0)
 	})
 }

@@ -34,7 +34,7 @@ type signInCluster struct {
 	*Cluster
 	provider   *oidctest.Provider
 	providerMu sync.Mutex     // serializes visits to the provider
-	up         [3]atomic.Bool // doors to which a balancer leads
+	up         [3]atomic.Bool // whether the simulated load balancer sends users to each door
 	random     sharedRandom
 	cuts       atomic.Int32 // responses that were lost
 }
@@ -67,7 +67,7 @@ func listen(t *testing.T, n *Node, addr string, h http.Handler) {
 	ln, err := n.Host.Listen(t.Context(), "tcp", addr)
 	testkit.OK(t, err)
 	server := &http.Server{Handler: h}
-	go func() { _ = server.Serve(ln) }() // ends with Close
+	go func() { _ = server.Serve(ln) }() // Serve returns when the cleanup closes the server
 	t.Cleanup(func() { _ = server.Close() })
 }
 

@@ -71,7 +71,8 @@ func newMultiSiteCluster(t *testing.T, layout string, rtt, election time.Duratio
 			}
 		}
 	}
-	t.Cleanup(func() { // so that the nodes' last packets arrive before the check for open connections
+	// Remove the latency at the end, so that the nodes' last packets arrive before the check for open connections.
+	t.Cleanup(func() {
 		for _, a := range w.nodes {
 			for _, b := range w.nodes {
 				w.Net.SetLate(a.Host, b.Host, nil)
@@ -256,7 +257,7 @@ func TestSiteGetsItsVotersBackAfterOutage(t *testing.T) {
 	testtier.Slow(t, "seven nodes run for minutes")
 	acrossSites(t, "aaabbbw", consensus.DefaultElection, func(_ *testing.T, w multiSiteCluster) {
 		w.awaitVoters(w.Node(7), "aabbw")
-		// The layout depends on whether both voters of site a are found lost at the same time.
+		// Either set of voters is valid. Which one results depends on whether both voters of site a are found lost at the same time.
 		w.awaitVoters(w.cutOff("a"), "bbw", "abbbw")
 		w.Net.HealAll()
 		w.awaitVoters(w.Node(7), "aabbw")

@@ -95,7 +95,7 @@ func kill(c *Cluster, n *Node) (end func()) {
 	c.T.Helper()
 	ip := n.Host.IP()
 	c.Net.Reset(n.Host)
-	time.Sleep(time.Millisecond) // until the others notice; see newVotingCluster
+	time.Sleep(time.Millisecond) // let the other nodes notice the reset connections; see newVotingCluster
 	c.Net.Isolate(n.Host)
 	n.Host.SetIP(strings.Replace(ip, "10.0.", "10.9.", 1))
 	if n.machine == nil {

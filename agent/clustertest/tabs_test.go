@@ -17,7 +17,7 @@ import (
 type tab struct {
 	browser
 	document string
-	node     string // that has its session
+	node     string // the node that has the tab's session
 }
 
 // load gets the document's page at a door, and checks that its session has not moved.

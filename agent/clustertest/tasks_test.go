@@ -87,7 +87,8 @@ func TestStoppingNodeGetsNoRuns(t *testing.T) {
 		if _, err := client.PutTask(ctx, "early", spec); err != nil {
 			t.Fatal(err)
 		}
-		early, err := client.RunTaskOn(ctx, "early", "n3", nil) // before gossip has told the central node
+		// Request a run on n3 before gossip has told the central node that n3 is stopping.
+		early, err := client.RunTaskOn(ctx, "early", "n3", nil)
 		testkit.OK(t, err)
 		time.Sleep(3 * time.Second)
 		if o, err := client.Occurrence(ctx, early.ID); err != nil || !o.Started.IsZero() {
@@ -95,7 +96,8 @@ func TestStoppingNodeGetsNoRuns(t *testing.T) {
 		}
 
 		var runs []string
-		for _, name := range []string{"a", "b", "c", "d", "e"} { // with the early run, two for each node
+		// Together with the early run, these make six runs, so an even spread would give n3 two of them.
+		for _, name := range []string{"a", "b", "c", "d", "e"} {
 			if _, err := client.PutTask(ctx, name, spec); err != nil {
 				t.Fatal(err)
 			}
@@ -137,7 +139,7 @@ func TestRestorePausesTasksThatMayHaveRunSinceSnapshot(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		c.Node(1).Crash()
 
-		// The restore holds both until they are resumed.
+		// The restore pauses both tasks, and they stay paused until an operator resumes them.
 		m := c.Add()
 		r, err := setup.Restore(ctx, m.Config, setup.RestoreOptions{From: &backup, Key: c.Recovery, By: "root", Now: time.Now})
 		testkit.OK(t, err)

@@ -57,7 +57,7 @@ func TestInternalDoorCertificatesCoverAddressAndName(t *testing.T) {
 		for _, n := range c.Up() {
 			check(n)
 		}
-		time.Sleep(time.Minute) // the cache of the state is written
+		time.Sleep(time.Minute) // wait until the state caches are written
 		for i := range 3 {
 			c.Node(i + 1).Stop()
 		}

@@ -98,7 +98,7 @@ func TestSignInLastsUntilRevokedOrExpired(t *testing.T) {
 		c.Settle()
 		signedOut("no longer allowed")
 
-		// So does the removal of a node, which knows the keys.
+		// The removal of a node signs her out too, because that node knows the keys of the sign-in cookies.
 		spec.Allow = []string{"group:finance"}
 		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
 			t.Fatal(err)
@@ -106,7 +106,7 @@ func TestSignInLastsUntilRevokedOrExpired(t *testing.T) {
 		c.Settle()
 		signIn()
 		testkit.OK(t, c.Node(1).API().RemoveNode(ctx, "n3", false))
-		_ = c.Node(3).Ended() // it was removed
+		_ = c.Node(3).Ended() // wait for the agent to exit; an error is expected, because it was removed
 		c.Settle()
 		signedOut("a node was removed")
 		signIn()

@@ -33,7 +33,8 @@ func TestSilenceHidesOnlyItsOwnWarning(t *testing.T) {
 		cert, key, dir := filepath.Join(t.TempDir(), "api.crt"), filepath.Join(t.TempDir(), "api.key"), filepath.Join(t.TempDir(), "backup")
 		writeCertificateUntil(t, cert, key, time.Now().Add(48*time.Hour))
 		c := New(t, 1, func(n *Node) {
-			n.Config.API.Listen, n.Config.API.TLSCert, n.Config.API.TLSKey = n.Host.IP()+":14748", cert, key // causes a notice
+			// This API certificate expires soon, which makes the node raise a warning.
+			n.Config.API.Listen, n.Config.API.TLSCert, n.Config.API.TLSKey = n.Host.IP()+":14748", cert, key
 			n.Config.SnapshotDir = dir
 		})
 		n, p := c.Node(1), newWebhook(c, "up", "10.8.0.1")

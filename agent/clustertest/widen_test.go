@@ -311,7 +311,8 @@ func TestRandomChangesNeverWidenAccessWithoutConsent(t *testing.T) {
 	t.Parallel()
 	var cases []accessCase
 	for _, c := range accessCases() {
-		if !strings.Contains(c.name, "mistype a grant") { // it would create the grant if that has been removed
+		// Leave this case out: if an earlier step has removed the grant, the case would create it again.
+		if !strings.Contains(c.name, "mistype a grant") {
 			cases = append(cases, c)
 		}
 	}
@@ -324,7 +325,8 @@ func TestRandomChangesNeverWidenAccessWithoutConsent(t *testing.T) {
 				c := cases[r.IntN(len(cases))]
 				for _, prepare := range c.prepare {
 					if r.IntN(2) == 0 {
-						_ = prepare(ctx, s.api, api.Widen(api.WidenAllow)) // it may be invalid in the current state
+						// Ignore the error, because earlier steps may have made this change invalid.
+						_ = prepare(ctx, s.api, api.Widen(api.WidenAllow))
 					}
 				}
 				before := s.admitted()

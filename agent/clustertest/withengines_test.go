@@ -165,7 +165,7 @@ func (c *clusterWithEngines) openOwnSessions() {
 		c.drain(n, false)
 		for j, other := range c.nodes {
 			if j == i-1 || i == 0 && j > 0 {
-				c.drain(other, true) // the others are draining already
+				c.drain(other, true) // the first round drains all other nodes; later rounds need to drain only the previous one
 			}
 		}
 		time.Sleep(200 * time.Millisecond)

@@ -24,7 +24,7 @@ func (c *Calendar) Next(task fsm.Task, after time.Time, n int) []time.Time {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.tasks.tasks) > 2*fsm.MaxTasks { // many cached tasks have been removed
+	if len(c.tasks.tasks) > 2*fsm.MaxTasks { // so many entries mean that most belong to removed tasks, so start afresh
 		clear(c.tasks.tasks)
 	}
 	times := c.tasks.tasks[task.Name]
@@ -161,14 +161,15 @@ func Repeats(v fsm.View, now time.Time) []Repeat {
 		}
 		r := Repeat{Task: t.Name}
 		since := t.Cursor
-		if len(t.NotWhile) == 0 { // blackout windows extend the catch-up time
+		// Ignore due times older than the catch-up time, unless the task has blackout windows, which extend that time.
+		if len(t.NotWhile) == 0 {
 			since = max(since, fsm.StampOf(now.Add(-t.CatchUp)))
 		}
 		if due, err := schedules.get(t).due(since.Time()); err == nil && !due.After(now) {
 			r.Due = due
 		}
 		for _, o := range v.OpenOf(t.Name) {
-			if o.Cause != fsm.CauseContinuous { // a continuous task repeats anyway
+			if o.Cause != fsm.CauseContinuous { // a continuous task runs again anyway, so its open run is not listed
 				r.Open = append(r.Open, o.ID().String())
 			}
 		}

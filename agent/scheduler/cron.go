@@ -17,7 +17,7 @@ type cronSpec struct {
 	dow                      uint64   // set of weekdays, in which bit 0 is Sunday
 	last                     bool     // the last day of the month
 	nth                      [7]uint8 // by day of the week: bit n for the nth of the month, bit 0 for the last
-	eitherDay                bool     // both day fields are restricted: one match is enough
+	eitherDay                bool     // both day fields are restricted, so a day is due if either matches
 	fixedTimes               bool     // no time field begins with *; see next
 }
 
@@ -178,7 +178,7 @@ func (f field) item(text string) (uint64, error) {
 			}
 		}
 		if f.hi == 7 && hi == 0 && lo > 0 {
-			hi = 7 // as in fri-sun
+			hi = 7 // a range such as fri-sun ends at 7, the other number for Sunday
 		}
 	}
 	if lo > hi {
@@ -272,10 +272,10 @@ func (s *cronSpec) next(after time.Time, zone *time.Location) time.Time {
 		low := seg.civil(at)
 		if s.fixedTimes && seg.moved {
 			if after.Before(seg.begin) && !s.civil(seg.expected, seg.civil(seg.begin)).IsZero() {
-				return seg.begin // a due time falls into the skipped period
+				return seg.begin // a due time falls into the period that the clocks skipped, so it is due right after the change
 			}
 			if seg.expected.After(low) {
-				low = seg.expected // earlier times are repeated: they were due in the previous segment
+				low = seg.expected // the clocks went back, so skip the repeated times, which were due before the change
 			}
 		}
 		end := limit
@@ -303,8 +303,8 @@ func segmentOf(t time.Time, zone *time.Location) segment {
 	g := segment{offset: offset(t)}
 	g.begin, g.end = t.ZoneBounds()
 	if !g.end.IsZero() && !g.end.After(t) {
-		// After the last year in a zone's table, Go 1.26 assumes that every year has 365 days here.
-		// Clocks only ever change at a quarter of an hour.
+		// After the last year in a zone's table, Go 1.26's ZoneBounds assumes that every year has 365 days, and can return an end
+		// that is not after t. Use the next quarter of an hour instead, because clocks change only at such times.
 		g.end = t.Truncate(15 * time.Minute).Add(15 * time.Minute)
 	}
 	if g.begin.IsZero() {
@@ -376,13 +376,13 @@ func (s *cronSpec) timeOfDay(h, m, sec int) (time.Duration, bool) {
 		if minute != m {
 			sec = 0
 		}
-		if second = nextInSet(s.sec, sec); second < 0 { // next minute
+		if second = nextInSet(s.sec, sec); second < 0 { // no second matches in this minute, so go to the next matching minute
 			if minute, second = nextInSet(s.min, minute+1), nextInSet(s.sec, 0); minute < 0 {
 				second = -1
 			}
 		}
 	}
-	if hour >= 0 && second < 0 { // next hour
+	if hour >= 0 && second < 0 { // no time matches in this hour, so go to the next matching hour
 		hour, minute, second = nextInSet(s.hour, hour+1), nextInSet(s.min, 0), nextInSet(s.sec, 0)
 	}
 	if hour < 0 || minute < 0 || second < 0 {

@@ -262,7 +262,7 @@ func wallOf(minute int64, days map[int64]wallClock) wallClock {
 
 // monthDay converts days since 1970 to a date by counting years and months.
 func monthDay(days int64) (mon, dom, left int) {
-	days -= 18262 // 1 January 2020
+	days -= 18262 // count the days from 1 January 2020 instead of 1970
 	for y := 2020; ; y++ {
 		leap := y%4 == 0 && (y%100 != 0 || y%400 == 0)
 		for i, n := range [12]int64{31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31} {

@@ -77,7 +77,8 @@ func earlierRuns(v fsm.View, t *fsm.Task) (out []*fsm.Occurrence) {
 	for names, i := []string{t.Name}, 0; i < len(names); i++ {
 		var last *fsm.Occurrence
 		for o := range v.LatestOccurrences(names[i]) {
-			if last != nil && (o.Of == 0 || o.Of != last.Of) { // A spread run has several occurrences.
+			// Stop after the last finished run. If that run was spread, first collect its other parts, which have the same Of.
+			if last != nil && (o.Of == 0 || o.Of != last.Of) {
 				break
 			}
 			if o.Started == 0 && len(o.History) == 0 { // it never ran, so it wrote nothing

@@ -31,9 +31,9 @@ type leader struct {
 	*Scheduler
 	term       uint64
 	schedules  scheduleCache
-	inFlight   map[string]batch       // by task
+	inFlight   map[string]batch       // the batch of commands being proposed for each task
 	backoffs   map[string]taskBackoff // by task
-	warned     map[string]uint64      // broken tasks, with the revision that was logged
+	warned     map[string]uint64      // for each broken task, the revision for which it was last logged
 	lastPaused map[string]time.Time   // see input.LastPaused
 	resume     string
 	waited     []string        // tasks that found no node
@@ -46,7 +46,7 @@ type leader struct {
 // taskBackoff delays the planning of a task until a time and a revision.
 type taskBackoff struct {
 	until    time.Time
-	revision uint64 // revision of the last batch, which the view may not include yet
+	revision uint64 // the task is skipped until the view has reached this revision, that of its last batch
 	delay    time.Duration
 }
 
@@ -153,7 +153,8 @@ func (l *leader) round(ctx context.Context, view fsm.View) time.Duration {
 // inputOf returns the part of a round's input that depends only on the state.
 func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 	if at := view.At(); now.Before(at) {
-		now = at // the state's clock never goes back, and it determines what is due
+		// Plan by the state's clock if the local one is behind it, because the state's clock determines what is due.
+		now = at
 	}
 	paused, pausedAt := pauseOfAll(view)
 	return input{

@@ -181,7 +181,8 @@ func (m *model) operate() {
 		m.note("node %s is %s", n.id, n.status)
 		return
 	case 8:
-		if m.seed%2 == 0 { // model.chained needs all records with these seeds
+		// With even seeds, model.chained checks all records, so the history must not be shortened.
+		if m.seed%2 == 0 {
 			return
 		}
 		cmd = &fsm.SetSetting{Key: "scheduler.history", Value: either(r, "1", "3", "1000")}

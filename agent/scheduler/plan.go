@@ -52,7 +52,7 @@ type input struct {
 	Parallel int             // maximum concurrent attempts per node; 0 uses each node's own limit
 	Queue    time.Duration   // how long a run may wait for a busy node
 	Busy     map[string]bool // tasks with commands in flight, which are skipped
-	Claiming map[peer.ID]int // claims in flight
+	Claiming map[peer.ID]int // for each node, the claims that are proposed but not applied yet
 	Budget   int             // maximum number of commands
 	Resume   string          // the task to begin with, or the next one if it is gone
 	Waited   []string        // tasks that found no node in the last round, in the order in which they will get one
@@ -168,7 +168,8 @@ func (p *planner) buildWorkers() {
 		for i, e := range w.Load.Engines {
 			if len(p.Wishes) > 0 && p.Wishes.Of(peer.MakeEngineID(n.ID, e.Name)).State == peer.StateDraining {
 				w.Load.Engines = slices.Clone(w.Load.Engines)
-				w.Load.Engines[i].Health = peer.Health(peer.StateDraining) // placement skips it, and gives this as the reason
+				// Mark the engine as draining, so that placement skips it and gives that as the reason.
+				w.Load.Engines[i].Health = peer.Health(peer.StateDraining)
 			}
 		}
 		p.status[n.ID], p.nodes[n.ID] = w.Status, n
@@ -251,7 +252,8 @@ func (p *planner) scheduleAll() {
 	for _, next := range p.order() {
 		t := next.task
 		switch {
-		case p.Busy[t.Name] || p.lost[t.Name]: // the outcome of its commands is not known yet
+		// Skip the task, because the outcome of its commands is not known yet.
+		case p.Busy[t.Name] || p.lost[t.Name]:
 		case p.Budget <= 0:
 			if p.out.Resume == "" {
 				p.out.Resume = t.Name
@@ -366,11 +368,13 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 		}
 	}
 	place, err := placement.PickPlace(need, free)
-	// Distinguish full nodes from unsuitable ones, because a run waits for them for different times.
+	// Try again with the full nodes included. A run that only lacks a free slot may wait for a different time than one that no node
+	// suits.
 	if err != nil && len(free) < len(p.workers) {
-		if _, err = placement.PickPlace(need, p.workers); err == nil { // otherwise the error says what is missing
+		if _, err = placement.PickPlace(need, p.workers); err == nil { // if this fails too, its error says what the nodes lack
 			err = errBusy
-			// Rules, pins and missing files differ between tasks, so only a plain result applies to the whole class.
+			// Remember that the whole class is busy only if no rule, pin or missing file was involved, because those differ between
+			// tasks.
 			if p.input.BlockedBy == nil && need.Only == "" && len(lack) == 0 {
 				p.busy[classOf(t)] = true
 			}

@@ -165,7 +165,8 @@ func (r *taskRound) findPlace() (fsm.Place, error) {
 // planOverlap is planDue for a due time while o, an earlier occurrence, has not ended.
 func (r *taskRound) planOverlap(o *fsm.Occurrence, due, following time.Time, latest bool) bool {
 	stamp := fsm.StampOf(due)
-	// Due times that had already passed when o was claimed do not overlap with it.
+	// For a task that runs all missed times, a due time that had passed before o was claimed is backlog. It waits for its turn
+	// instead of being skipped as an overlap.
 	behind := r.task.Missed == fsm.MissedAll && (o.State == fsm.OccurrencePending || stamp <= o.Claimed)
 	switch {
 	case r.task.Overlap == fsm.OverlapSkip && !behind:
@@ -345,7 +346,8 @@ func (r *taskRound) giveUpReason(o *fsm.Occurrence, ready time.Time, err error) 
 	}
 	limit := r.maxWait(err, r.task.CatchUp)
 	if o.Of != 0 && o.Cause == fsm.CauseContinuous && !errors.Is(err, errBusy) {
-		limit = min(limit, maxSkipDelay) // the next run waits for the end of this one
+		// Give up on this part soon, because the continuous task's next run cannot start until all parts have ended.
+		limit = min(limit, maxSkipDelay)
 	}
 	if r.mayWait(ready.Add(limit)) {
 		return ""

@@ -261,7 +261,8 @@ func (w window) end(begin time.Time, zone *time.Location) time.Time {
 		return end
 	}
 	seg := segmentOf(begin, zone)
-	if seg.moved && begin.Equal(seg.begin) { // begin may represent a time that the clock change skipped
+	// begin may stand for a time that the clock change skipped, so further windows need not follow in this hour.
+	if seg.moved && begin.Equal(seg.begin) {
 		return end
 	}
 	hour := seg.real(seg.civil(begin).Truncate(time.Hour).Add(time.Hour))
@@ -313,7 +314,7 @@ func (t *timer) next(after time.Time, zone *time.Location) (due time.Time, ok bo
 		due = t.cron.next(after, zone)
 	case t.every == 0 || after.Before(t.origin):
 		due = t.origin
-	case t.origin.IsZero(): // the task has not been stored yet
+	case t.origin.IsZero(): // the task has not been stored yet and has no origin, so count from after
 		due = after.Add(t.every)
 	default:
 		due = t.origin.Add((after.Sub(t.origin)/t.every + 1) * t.every)

@@ -198,7 +198,8 @@ func (w *faultyCluster) injectFault(h *host, what faultKind, lasts time.Duration
 		w.leader, w.since = nil, in.begin
 		w.after(w.between(400*time.Millisecond, 900*time.Millisecond), w.elect)
 		if what == cutOff {
-			time.AfterFunc(400*time.Millisecond, l.resign) // the leader notices that no follower responds
+			// After 400 ms, the isolated leader notices that no follower responds, and resigns.
+			time.AfterFunc(400*time.Millisecond, l.resign)
 		}
 	}
 	w.after(w.between(800*time.Millisecond, 1800*time.Millisecond), func() { h.gossip(in, peer.StatusSuspect) })
@@ -218,7 +219,8 @@ func (w *faultyCluster) heal(h *host) {
 		close(h.thaw)
 	}
 	if in.what == paused {
-		time.AfterFunc(w.between(50*time.Millisecond, 300*time.Millisecond), h.life.resign) // it learns of the new leader
+		// Shortly after it resumes, the node learns of the new leader and stops leading.
+		time.AfterFunc(w.between(50*time.Millisecond, 300*time.Millisecond), h.life.resign)
 	}
 	for _, p := range h.late {
 		time.AfterFunc(w.between(time.Millisecond, 200*time.Millisecond), func() { w.arrive(p) })

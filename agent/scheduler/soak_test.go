@@ -380,7 +380,7 @@ func (s *soak) checkFigures() {
 	if n := s.states[fsm.OccurrenceSucceeded]; float64(n) < s.floor {
 		s.errorf("%d occurrences succeeded, want at least the naive scheduler's %.0f", n, s.floor)
 	}
-	// In a short run, a handful of occurrences that met a fault would decide this percentile.
+	// Check this percentile only in long runs. In a short one, a handful of occurrences that met a fault would decide it.
 	if late := percentile(s.late, 0.99); late > 6*time.Second && *soakOccurrences >= 10_000 {
 		s.errorf("the 99th percentile of lateness is %s, want at most 6s", late)
 	}

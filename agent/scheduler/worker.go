@@ -99,7 +99,8 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 		}
 		task := view.Task(o.Task)
 		switch {
-		case o.State == fsm.OccurrenceStarted: // started, but without a job: an earlier process left it behind
+		// The attempt is started, but this process has no job for it. An earlier process left it behind, so abandon it.
+		case o.State == fsm.OccurrenceStarted:
 			w.startJob(ctx, w.newJob(view, o, task), func(j *job, _ context.Context) jobState { return j.abandon() })
 		case task != nil && free > 0 && w.mayStart(view, task, o):
 			free--
@@ -120,7 +121,7 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 		return false
 	default:
 	}
-	// The node stopped being active before this claim was committed. An earlier claim is still started.
+	// Do not start a claim that was committed after the node stopped being active. An earlier claim is still started.
 	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence {
 		return false
 	}
@@ -148,7 +149,8 @@ func (w *worker) forgetEnded(mine []*fsm.Occurrence) int {
 			}
 		}
 		state, open := held[fence]
-		// The start was refused because an earlier process had started the attempt.
+		// Also forget a job whose start was refused because an earlier process had started the attempt, so that reconcile abandons
+		// that attempt.
 		if !open || j.state == jobRefused && state == fsm.OccurrenceStarted {
 			delete(w.jobs, fence)
 		}
@@ -235,7 +237,8 @@ func (j *job) run(ctx context.Context) jobState {
 		j.log.Debug().Err(err).Msg("claim is out of date")
 		return jobRefused
 	case err != nil, ctx.Err() != nil:
-		return j.recordEnd(Outcome{Err: stopCause(ctx)}) // rejected if the start was never committed
+		// The start may have been committed, so try to record the end. If it was not, the state rejects this record.
+		return j.recordEnd(Outcome{Err: stopCause(ctx)})
 	case time.Since(sent) >= fsm.LeaseAbort: // the lease ran out before the work could begin
 		return j.recordEnd(Outcome{Err: errors.New(tooLate)})
 	}
@@ -348,7 +351,7 @@ func (j *job) work(ctx context.Context, endLease func()) Outcome {
 // renewLease renews the lease until ctx ends. It cancels the work when the last acknowledged renewal
 // was sent fsm.LeaseAbort ago, or when the lease is lost.
 func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, sent time.Time) {
-	// The timer also works while a renewal hangs.
+	// Abort the run from a timer, because that fires even while a renewal hangs.
 	abort := time.AfterFunc(fsm.LeaseAbort-time.Since(sent), func() { cancel(errLeaseExpired) })
 	defer abort.Stop()
 	pause := fsm.LeaseRenew - time.Since(sent)

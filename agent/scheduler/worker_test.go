@@ -95,7 +95,7 @@ func TestRestartedNodeDoesNotRelaunchOldClaim(t *testing.T) {
 		c.lead(c.nodes[1])
 		time.Sleep(5 * time.Second)
 		m.crash()
-		// The state as it was right after the claim.
+		// Rebuild the node's state only up to the claim, as during a replay of the log.
 		m.f, m.applied = fsm.New(fsm.Options{}), 0
 		for o := m.f.View().OpenOccurrences(); len(o) == 0; o = m.f.View().OpenOccurrences() {
 			if _, err := m.f.Apply(c.log[m.applied]); err != nil {

@@ -57,7 +57,8 @@ func Open(dataDir string) (*Archive, error) {
 	a := &Archive{path: filepath.Join(dir, "evicted.jsonl"), wake: make(chan struct{}, 1)}
 	var err error
 	if a.last, err = repair(a.path); err == nil && a.last == 0 {
-		a.last, err = repair(a.rotated(1)) // the files may have just been rotated
+		// The current file is empty right after a rotation, so the last row is then in the previous file.
+		a.last, err = repair(a.rotated(1))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open archive: %w", err)
@@ -132,7 +133,7 @@ func (a *Archive) Add(rows []fsm.Evicted) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range rows {
-		// Raft replays its log after a restart, which evicts the same rows again.
+		// Raft replays its log after a restart and evicts the same rows again, so skip the rows that are archived already.
 		if r.Revision > a.last {
 			a.queue = append(a.queue, r)
 		}
@@ -230,7 +231,8 @@ func (a *Archive) Audit(from, below uint64, each func(*fsm.Audit) error) error {
 			return err
 		}
 	}
-	for _, r := range queued { // rows that were written in the meantime are skipped by their revision
+	// A queued row may have reached the file in the meantime. emit recognizes it by its revision and does not repeat it.
+	for _, r := range queued {
 		if err := emit(r.Audit); err != nil {
 			return err
 		}

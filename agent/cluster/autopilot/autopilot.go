@@ -222,7 +222,7 @@ func (a *Autopilot) alive(id peer.ID) bool {
 // followers.
 func (a *Autopilot) isLost(ctx context.Context, id peer.ID) bool {
 	since := a.nodes.Peer(id).Since
-	// This agent knows nothing about the time before its own start.
+	// This agent knows nothing about the time before its own start, so the grace period begins no earlier than that.
 	if since.Before(a.started) {
 		since = a.started
 	}

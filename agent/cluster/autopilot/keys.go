@@ -310,7 +310,8 @@ func planAssertionKeys(
 	case !needs.Ring && len(ring) > 0:
 		return "", &ring[0]
 	case needs.Ring:
-		more, old := planCookieKeys(ring, now, 2*time.Hour, removedAt) // tokens last minutes; engines cache keys for about an hour
+		// Keep a retired key for two hours, because tokens last minutes and engines cache keys for about an hour.
+		more, old := planCookieKeys(ring, now, 2*time.Hour, removedAt)
 		if more {
 			return name(vault.AssertionKeyPrefix, ring[len(ring)-1].Number+1), nil
 		}

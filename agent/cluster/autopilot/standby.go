@@ -59,7 +59,8 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 		return false, nil
 	}
 	_, err := a.Propose(ctx, standbyCommand(change))
-	if refused := (*fsm.Error)(nil); errors.As(err, &refused) { // Another change was committed first, or a node's version is too old.
+	// A rejection is not a fault: either another change was committed first, or a node's version is too old for the command.
+	if refused := (*fsm.Error)(nil); errors.As(err, &refused) {
 		a.Log.Debug().Err(err).Msg("the set of active nodes was not changed")
 		return false, nil
 	}
@@ -138,7 +139,7 @@ func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Ti
 		delete(a.drainingSince, n.ID)
 		return false
 	}
-	// The node is still the home of some documents, which must be handed over first.
+	// The drain is not over while the node is the home of any document, because those homes must be handed over first.
 	if len(view.HomesOn(n.ID)) > 0 {
 		return false
 	}
@@ -148,7 +149,8 @@ func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Ti
 	since, ok := a.drainingSince[n.ID]
 	if !ok {
 		since = now
-		if consensus.Large(view, len(view.Nodes())) { // reports from before the drain may still be on their way
+		// In a large cluster, load reports from before the drain may still be on their way, so distrust the reports for longer.
+		if consensus.Large(view, len(view.Nodes())) {
 			since = now.Add(membership.RingDelay)
 		}
 		a.drainingSince[n.ID] = since
@@ -194,7 +196,8 @@ func (a *Autopilot) probeUnreachable(ctx context.Context, view fsm.View) {
 // responds reports whether a node that gossip considers lost still responds to a direct call. Gossip lags when nodes restart
 // quickly.
 func (a *Autopilot) responds(ctx context.Context, id peer.ID) bool {
-	// A refusing node was probed already, and a live one is being deactivated because it has drained.
+	// No probe is needed if the node refuses connections, which an earlier probe has shown, or if gossip considers it alive, in which
+	// case it is being deactivated because it has drained.
 	if _, closed := a.refusingSince[id]; closed || a.alive(id) {
 		return false
 	}

@@ -82,7 +82,8 @@ func (s *Store) retry(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 			if err == nil {
 				return r, r.Err()
 			}
-			leaderless = time.Now() // set after the attempt, which may have been slow
+			// The wait for a leader counts from the end of the attempt, so that a slow attempt does not use it up.
+			leaderless = time.Now()
 			if final(err) {
 				return fsm.Result{}, orUnknown(err, sent)
 			}

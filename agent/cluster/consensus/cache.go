@@ -69,7 +69,7 @@ func readCache(path string, log zerolog.Logger) *fsm.View {
 
 // doorRows is a fingerprint of the rows that doors and handshakes need. It changes when they do.
 type doorRows struct {
-	settings, nodes, secrets int // row counts, because a deletion leaves no other trace
+	settings, nodes, secrets int // row counts, which reveal deletions that would not change modified
 	modified                 uint64
 }
 
@@ -118,7 +118,8 @@ func (s *Store) keepCache() {
 		// While the log is replayed, the live state is older than the cache and must not replace it.
 		old := s.cached != nil && v.Revision() < s.cached.Revision()
 		if boot := s.bootIn(v); !s.HadCache() && boot > 0 && boot < s.cfg.Pulse.Boot {
-			old = true // the next start would mistake this replayed state for the current one
+			// This state predates the node's current start. If it were cached, the next start would mistake it for the current state.
+			old = true
 		}
 		urgent := ended || now != known
 		if v.Cluster() != nil && !old && v.Revision() != written && (urgent || time.Since(at) >= cacheInterval) {
@@ -135,7 +136,7 @@ func (s *Store) keepCache() {
 		}
 		select { // the cache is current, so wait for a change
 		case <-v.Newer():
-		case <-s.stop: // run the loop once more
+		case <-s.stop: // run the loop once more, to write any last change before shutdown
 		}
 	}
 }

@@ -83,7 +83,7 @@ func (c *catchUp) save() error {
 // error, the request must not be passed to Raft.
 func (c *catchUp) beforeAppend(req *raft.AppendEntriesRequest) error {
 	end := req.PrevLogEntry + uint64(len(req.Entries))
-	// A heartbeat has an end of 0, so it says nothing about the leader's log.
+	// A heartbeat has an end of 0. It says nothing about the leader's log, so it cannot set the target.
 	if !c.active.Load() || end == 0 || req.Term <= c.term {
 		return nil
 	}

@@ -35,7 +35,7 @@ type clocks struct {
 // chooseTime returns the best estimate of the true time, as an offset from the extrapolated time. An offset beyond clockTolerance
 // means that the time has jumped.
 func chooseTime(c clocks) time.Duration {
-	// If most voters agree, they are right.
+	// If a majority of the voters' clocks agree, use their time.
 	if group := c.majority(); len(c.others) > 0 && group != nil {
 		if slices.Contains(group, c.own) {
 			return c.own
@@ -60,7 +60,7 @@ func chooseTime(c clocks) time.Duration {
 	if c.steady {
 		return 0 // ignore the jump
 	}
-	// After a start, an unknown time has passed. Assume the least that any clock shows.
+	// The node has just started and cannot know how long it was down, so assume the smallest advance that any clock shows.
 	return least
 }
 
@@ -118,7 +118,7 @@ func (k *timekeeper) settle(at, seen time.Time, steady bool) {
 func (k *timekeeper) extrapolated(wall, now time.Time) (time.Time, clocks) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.at.IsZero() { // there is no state yet
+	if k.at.IsZero() { // there is no state to extrapolate from yet, so start from the wall clock
 		k.at, k.seen = wall.Round(0), now
 	}
 	at := k.at.Add(now.Sub(k.seen))
@@ -261,7 +261,8 @@ func (s *Store) setClock(ctx context.Context) {
 	}
 	s.log.Warn().Time("from", state).Time("to", n.time).
 		Msg("setting the cluster's clock, because the voters' clocks have jumped or the cluster's clock was ahead of them")
-	if ahead { // otherwise the next entry would carry the old time and undo the command
+		// Adopt the earlier time locally first. Otherwise the next entry would carry the old time and undo SetClock.
+	if ahead {
 		s.time.settle(n.time, n.seen, true)
 	}
 	actor := fsm.Actor{Kind: fsm.ActorNode, ID: string(s.cfg.Self), Via: s.cfg.Self}
@@ -301,7 +302,7 @@ func (s *Store) stepDownForClock(t term) {
 	defer s.holdProposals()()
 	for _, id := range s.votersByLog() {
 		if wrong[id].Abs() > clockStepDown {
-			continue // that voter would step down too
+			continue // this voter's clock is wrong too, so it would also step down
 		}
 		ctx, cancel := context.WithTimeout(t.ctx, handoverTimeout)
 		err := s.transferTerm(ctx, t, id)

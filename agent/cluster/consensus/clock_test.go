@@ -200,7 +200,8 @@ func TestNewLeaderWithVeryWrongClockStepsDown(t *testing.T) {
 			defer c.stopAll()
 			c.net.SetDelay(time.Millisecond)
 			time.Sleep(2 * time.Second)
-			l := c.nodes[c.ids[n-1]] // the other nodes are preferred as successors
+			// Make the last node the leader, because the other nodes are preferred as successors.
+			l := c.nodes[c.ids[n-1]]
 			if old := c.leader(""); old != l {
 				testkit.OK(t, old.store.Handover(t.Context(), l.id))
 			}

@@ -14,7 +14,7 @@ import (
 // log for followers that lag.
 const (
 	logBudget   = 64 << 20
-	trailingMax = 10_240 // entries
+	trailingMax = 10_240 // the most log entries that are kept behind a snapshot
 	trailingMin = 64
 	// A failed snapshot is retried at the first append after a delay, which doubles from snapshotRetryFirst up to snapshotRetryMax.
 	snapshotRetryFirst, snapshotRetryMax = 100 * time.Millisecond, 30 * time.Second

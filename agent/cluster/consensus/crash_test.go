@@ -24,7 +24,7 @@ type elections struct {
 	terms []uint64
 	at    []time.Time
 	stood []string // one element per candidate and term
-	// planned lists the terms that are not counted.
+	// planned lists the terms of planned leadership transfers, which are not counted as elections.
 	planned []uint64
 }
 
@@ -103,7 +103,8 @@ func TestOneVoterAloneCannotTriggerElection(t *testing.T) {
 			c.breakOff(alone.id, l.id)
 			time.Sleep(time.Second)
 		}
-		if n := asked.Load() / 2; n < 2 || n > 3 { // a voter reports a crash after two refused dials
+		// asked counts dials, and a voter makes two refused dials for each crash statement.
+		if n := asked.Load() / 2; n < 2 || n > 3 {
 			t.Errorf("%d crash statements in thirty seconds, want one every ten", n)
 		}
 		if st := l.store.Status(); st.Term != term || !st.IsLeader {
@@ -437,7 +438,8 @@ func TestSplitVoteIsRetriedBeforeElectionTimeout(t *testing.T) {
 		c.net.Cut(c.hosts[left[1].id], c.hosts[left[2].id])
 		began := time.Now()
 		c.stand(left[1])
-		for _, m := range left { // these statements make left[0] start an election too
+		// Give every voter but left[1] the crash statements of all survivors, which makes left[0] start an election too.
+		for _, m := range left {
 			for _, other := range left {
 				if m != left[1] {
 					m.store.crashStated(other.id, l.id, term, other.store.pulseState())
@@ -542,7 +544,7 @@ func TestSecondRankedVoterWinsIfFirstHasOlderLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
-		first, second := c.others(l)[0], c.others(l)[1] // their logs are the same
+		first, second := c.others(l)[0], c.others(l)[1] // with equal logs, the voters rank in this order
 		var e elections
 		e.watch(first)
 		e.watch(second)

@@ -180,7 +180,7 @@ func TestSurvivorKeepsUncommittedEntries(t *testing.T) {
 		c.net.Isolate(c.hosts[l.id])
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
-		_, _ = l.store.Propose(ctx, set("session.scope", "document")) // it cannot be committed
+		_, _ = l.store.Propose(ctx, set("session.scope", "document")) // without a quorum, this entry stays uncommitted
 		c.stop(l.id)
 		stores, err := disk.Open(filepath.Join(l.dir, "raft"), zerolog.Nop())
 		testkit.OK(t, err)
@@ -451,7 +451,8 @@ func TestNodeWithHungDiskIsNotReelected(t *testing.T) {
 		defer c.stopAll()
 		term := l.store.Status().Term
 		l.slow.Store(int64(8 * time.Second))
-		go func() { _, _ = l.store.Propose(t.Context(), set("log.level", "debug")) }() // it loses leadership during the call
+		// This write hangs on the disk, and the node loses leadership before it returns.
+		go func() { _, _ = l.store.Propose(t.Context(), set("log.level", "debug")) }()
 		time.Sleep(7 * time.Second)
 		if st := l.store.Status(); st.IsLeader || st.Term != term {
 			t.Errorf("leader = %t in term %d, want false in term %d", st.IsLeader, st.Term, term)

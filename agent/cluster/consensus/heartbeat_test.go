@@ -61,7 +61,7 @@ func TestRedundantAppendsCoincideWithHeartbeats(t *testing.T) {
 		{400 * ms, 0, 960 * ms},
 		{400 * ms, 70 * ms, 890 * ms},
 		{400 * ms, 120 * ms, 1000 * ms},
-		{5000 * ms, 70 * ms, 1000 * ms}, // no heartbeat is due that soon
+		{5000 * ms, 70 * ms, 1000 * ms}, // no heartbeat is due within the second, so the whole second is returned
 		{5000 * ms, 1500 * ms, 500 * ms},
 	} {
 		h := newHeartbeats(c.election)

@@ -39,7 +39,7 @@ func (s *Store) skipKnownEntries(req *raft.AppendEntriesRequest) {
 	}
 	before := disk.Position{Index: req.PrevLogEntry, Term: req.PrevLogTerm}
 	if s.diskLog.EndsAt(before) || s.diskLog.Has(before.Index, before.Term) {
-		return // the common case
+		return // our log has the preceding entry, so Raft can handle the request unchanged
 	}
 	if first := req.Entries[0]; !s.diskLog.Has(first.Index, first.Term) {
 		s.allowConflict(req)
@@ -109,7 +109,7 @@ func (s *Store) resetLogEnd(req *raft.InstallSnapshotRequest, call func(command 
 	if ok && r.Success || errors.Is(resp.Error, raft.ErrTransportShutdown) || errors.Is(resp.Error, raft.ErrRaftShutdown) {
 		return
 	}
-	// A restart corrects the index. If Raft continued, it could become leader with a gap in its log.
+	// End the process, because Raft could otherwise become leader with a gap in its log. A restart corrects Raft's last index.
 	s.cfg.Fatal(fmt.Errorf("install snapshot of entry %d: raft still reports the deleted entry %d as its last: %w",
 		req.LastLogIndex, s.raft.LastIndex(), errors.Join(resp.Error, errLogEndKept)))
 }

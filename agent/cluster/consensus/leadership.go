@@ -183,7 +183,8 @@ func (s *Store) serveTerm(ctx context.Context, t term, fn func(context.Context, 
 
 // watchLeader signals leaderChanged whenever the leader changes or is lost.
 func (s *Store) watchLeader() {
-	seen := make(chan raft.Observation, 16) // overflow is harmless, because a wakeup is then pending
+	// Observations that overflow this channel may be dropped, because a full channel already guarantees a wakeup.
+	seen := make(chan raft.Observation, 16)
 	o := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
@@ -213,7 +214,8 @@ func (s *Store) Handover(ctx context.Context, to peer.ID) error {
 	defer s.holdProposals()()
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	for s.raftCalls.count() > 0 { // otherwise the log would grow while the chosen node catches up
+	// Wait for the proposals in flight. Otherwise the log would keep growing while the chosen node catches up.
+	for s.raftCalls.count() > 0 {
 		if !pause(ctx, time.Millisecond) {
 			return fmt.Errorf("move central role: entries are still in flight: %w", ctx.Err())
 		}

@@ -123,17 +123,20 @@ func (s *Store) demoteForRemoval(ctx context.Context, id peer.ID) error {
 	if err != nil {
 		return err
 	}
-	release() // any promotion in progress has finished, and later ones will see the removal
+	// The lock was taken only to wait for any promotion in progress. Later promotions see the node in s.removing.
+	release()
 	st := s.Status()
 	if !st.IsLeader || !slices.Contains(st.Voters, id) || len(st.Voters) == 1 {
-		return nil // if this node is not the leader, the proposal will report that
+		// There is no vote that this node could take away. If it is not the leader, proposing the removal reports that.
+		return nil
 	}
 	err = s.Demote(ctx, id)
 	switch {
 	case errors.Is(err, ErrNoMajority) && id != s.cfg.Self:
 		s.log.Warn().Str(logs.Peer, string(id)).Msg("removing a voter although the remaining voters have no quorum")
 		return nil
-	case errors.Is(err, ErrUnknown): // only the demotion's outcome is unknown; the command was not sent
+		// The removal itself has not been proposed yet, so the caller must not be told that its outcome is unknown.
+	case errors.Is(err, ErrUnknown):
 		return ctx.Err()
 	}
 	return err
@@ -166,7 +169,8 @@ func (s *Store) removeVoter(ctx context.Context, id peer.ID, what string, call f
 	defer release()
 	for began := time.Now(); ; {
 		reached, stay := s.remainingVoters(id)
-		if reached > stay/2 || s.raft.State() != raft.Leader { // changeConfiguration reports lost leadership
+		// Stop waiting if leadership is lost, too: changeConfiguration then returns the right error.
+		if reached > stay/2 || s.raft.State() != raft.Leader {
 			break
 		}
 		if time.Since(began) >= s.cfg.Election || !pause(ctx, retryFirst) { // retry, because a connection may still be opening

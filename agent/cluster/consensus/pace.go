@@ -48,13 +48,13 @@ type pace struct {
 	changed   chan struct{} // signals that repace is due; capacity 1
 	followers sync.Map      // peer.ID -> *slowFollower; empty unless this node is the leader
 	quickened sync.Map      // peer.ID -> time.Time of the last call of quicken
-	patient   atomic.Bool   // this node has lengthened its timeout
+	patient   atomic.Bool   // this node waits SlowTimeout for a silent leader
 	mu        sync.Mutex    // serializes repace
 }
 
 // slowFollower is a node that has agreed to the slow pace.
 type slowFollower struct {
-	ctx     context.Context // ends with the agreement or the term
+	ctx     context.Context // ends when the follower returns to the fast pace or the term ends
 	release context.CancelFunc
 	hurry   chan struct{} // ends the current or next pause in replication; capacity 1
 	sent    atomic.Uint64 // the log index that the latest request reached
@@ -99,7 +99,8 @@ func (s *Store) repace() {
 	defer s.pace.mu.Unlock()
 	t, leader, voters, links := s.term.now(), s.Leader(), s.voters(), s.pulse.Paces()
 	large := leader != "" && s.life.Err() == nil && Large(s.cfg.FSM.View(), len(s.servers()))
-	// Raft checks its timeout only every one to two timeouts, so the last contact is checked here.
+	// Raft would notice a silent leader only after up to twice SlowTimeout, so the long timeout ends here as soon as the last contact
+	// is older than SlowTimeout.
 	patient := large && links[leader].Theirs && !slices.Contains(voters, s.cfg.Self) && !s.trans.catchUp.active.Load() &&
 		time.Since(s.raft.LastContact()) < SlowTimeout
 	if s.pace.patient.Swap(patient) != patient {
@@ -110,7 +111,8 @@ func (s *Store) repace() {
 	for id, link := range links {
 		offer := large && id != leader && !slices.Contains(voters, id) && !s.pace.isQuickened(id)
 		agreed[id] = t.ctx != nil && offer && link.Theirs
-		// A node that shortened its timeout before the next heartbeat would forget its leader.
+		// Keep the slow flag set until the follower responds to fast heartbeats. If it shortened its timeout before the next
+		// heartbeat arrived, it would forget its leader.
 		tooEarly := leader == s.cfg.Self && link.Ours && !s.answersHeartbeats(raft.ServerID(id))
 		s.pulse.SetSlow(id, offer || tooEarly || patient)
 	}
@@ -172,7 +174,8 @@ func (s *Store) awaitTurn(id raft.ServerID, req *raft.AppendEntriesRequest) {
 // instead of before it lets Raft put the newest entries and commit index into the next one.
 func (s *Store) restAfter(id raft.ServerID, req *raft.AppendEntriesRequest) {
 	f, end := s.pace.follower(id), req.PrevLogEntry+uint64(len(req.Entries))
-	if f == nil || len(req.Entries) == maxAppend { // after a full request, the follower is still catching up
+	// A full request means that the follower is still catching up, so the next one follows without a pause.
+	if f == nil || len(req.Entries) == maxAppend {
 		return
 	}
 	repeat, gap := time.After(slowInterval()), time.After(slowEntries)

@@ -22,7 +22,7 @@ import (
 //	              |                   |                         |
 //	        full: ErrBusy      timestamped here         one for each command
 const (
-	queueLength     = 4096 // commands
+	queueLength     = 4096 // the most commands that may wait for a log entry
 	entriesInFlight = 2
 )
 
@@ -162,7 +162,7 @@ func (s *Store) complete(c *pendingCommand, o Outcome) {
 // packEntries packs queued commands into entries until the store stops.
 func (s *Store) packEntries() {
 	slots := make(chan struct{}, entriesInFlight)
-	var next *pendingCommand // did not fit into the last entry
+	var next *pendingCommand // a command that did not fit into the last entry, and begins the next one
 	for {
 		first := next
 		if first == nil {
@@ -241,7 +241,8 @@ func (s *Store) sendEntry(batch []*pendingCommand, done func()) {
 	go func() { // ends when the future resolves; Close waits for that
 		results, err := applied(f, len(batch))
 		s.trans.repeats.endEntry()
-		if err == nil && s.raft.CurrentTerm() == term { // the term has not changed, so the entry belongs to it
+		// Record the entry's position only if the term has not changed, because only then is the entry's term known.
+		if err == nil && s.raft.CurrentTerm() == term {
 			s.committed.Store(&disk.Position{Index: f.Index(), Term: term})
 			if slices.ContainsFunc(batch, func(c *pendingCommand) bool { return c.urgent }) {
 				s.pushCommitToAll()

@@ -221,7 +221,7 @@ func TestFullQueueFailsWithErrBusyAtOnce(t *testing.T) {
 		}
 		c.net.HealAll()
 		for range queueLength + 1 {
-			<-done // acknowledged, or refused when the leader was deposed
+			<-done // each proposal ends: it is acknowledged, or refused when the leader is deposed
 		}
 		if n := l.store.raftCalls.count(); n > 0 {
 			t.Errorf("%d calls are still counted, want 0", n)

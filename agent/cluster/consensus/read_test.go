@@ -32,7 +32,7 @@ func TestDeposedLeaderServesNoStaleRead(t *testing.T) {
 		if _, err := next.store.Propose(t.Context(), putIf("row", "new", 0)); err != nil {
 			t.Fatal(err)
 		}
-		for old.store.Status().IsLeader { // it does not know that it was deposed
+		for old.store.Status().IsLeader { // the old leader has not yet noticed that it was deposed
 			v, err := old.store.ReadHere(t.Context())
 			if err == nil {
 				t.Fatalf("ReadHere on the deposed leader returned row = %q, want an error", v.Secret("row").Sealed)
@@ -69,7 +69,7 @@ func TestNewLeaderAppliesEarlierTermsBeforeReading(t *testing.T) {
 		}
 		c.stand(next)
 		c.within(100*time.Millisecond, "the next node leads", func() bool { return next.store.Status().IsLeader })
-		c.muteRaft(third.id) // nothing more is committed
+		c.muteRaft(third.id) // without this follower, the new leader cannot commit anything
 		if next.store.View().Secret("row") != nil {
 			t.Fatal("the new leader has applied the write, want it only in its log")
 		}
@@ -167,7 +167,8 @@ func TestReadsIncludeWriteAlreadyVisibleOnAFollower(t *testing.T) {
 		defer c.stopAll()
 		l := c.leader("")
 		time.Sleep(time.Second)
-		const lag = time.Second // followers learn of a commit within a tenth of this
+		// The leader's state machine is delayed by lag, while followers learn of a commit within a tenth of that time.
+		const lag = time.Second
 		hold := func() { time.Sleep(lag) }
 		l.store.applied.hold.Store(&hold)
 		began := time.Now()

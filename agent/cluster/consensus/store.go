@@ -77,7 +77,7 @@ type Store struct {
 	stream    *stream
 	diskLog   *disk.Log
 	behind    *writeBehind
-	overlay   *logOverlay // see resetLogEnd
+	overlay   *logOverlay // lets resetLogEnd show Raft a conflicting entry that is not on disk
 	snapshots *disk.LimitedSnapshots
 	growth    *logGrowth
 	log       zerolog.Logger

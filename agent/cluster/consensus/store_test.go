@@ -110,7 +110,7 @@ func TestBlockedCallsReturnWhenContextEnds(t *testing.T) {
 		}, true, both},
 		{"read", func(ctx context.Context, s *Store) error { _, err := s.ReadHere(ctx); return err }, false, both},
 		{"change the voters", func(ctx context.Context, s *Store) error { return s.AddVoter(ctx, id(1)) }, true,
-			both[:1]}, // a second call does not start while the first is in progress
+			both[:1]}, // test only one ending, because a second change could not start while the first is blocked
 	} {
 		t.Run(call.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -138,7 +138,7 @@ func TestBlockedCallsReturnWhenContextEnds(t *testing.T) {
 				if l.store.raftCalls.count()+l.store.background.count() == 0 {
 					t.Error("no call is counted, want those that Raft is still processing")
 				}
-				time.Sleep(2 * time.Second) // by now it has stepped down and failed the calls
+				time.Sleep(2 * time.Second) // by then the isolated leader has stepped down and failed the blocked calls
 				if n := l.store.raftCalls.count() + l.store.background.count(); n != 0 {
 					t.Errorf("%d calls are still in progress, want 0", n)
 				}

@@ -43,7 +43,7 @@ func (s *Store) hasLeader() bool {
 // senderFilter ends a connection when data arrives from a node that is not accepted.
 type senderFilter struct {
 	remote  func(net.Conn) (peer.ID, bool)
-	accepts atomic.Pointer[func(peer.ID) bool] // nil until Raft runs, which accepts all senders
+	accepts atomic.Pointer[func(peer.ID) bool] // decides which nodes may send requests; while it is nil, before Raft runs, all may
 }
 
 func (f *senderFilter) filter(c net.Conn) net.Conn {
@@ -132,7 +132,8 @@ func (s *stream) hangUp(id peer.ID) {
 	s.mu.Unlock()
 	var wg sync.WaitGroup
 	for c := range conns {
-		wg.Go(func() { c.Conn.Close() }) // closing TLS can take seconds if the other side does not read
+		// Close in parallel, because closing TLS can take seconds if the other side does not read.
+		wg.Go(func() { c.Conn.Close() })
 	}
 	wg.Wait()
 }

@@ -100,7 +100,8 @@ func (t *transport) pump(stop <-chan struct{}) {
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if err := t.log.await(); err != nil { // the request is checked against the log on disk
+			// Wait for any background write of the log, because the request is checked against the log on disk.
+			if err := t.log.await(); err != nil {
 				rpc.Respond(nil, err)
 			} else if !t.intercept(rpc) {
 				t.deliver(rpc, stop)
@@ -119,7 +120,9 @@ func (t *transport) deliver(rpc raft.RPC, stop <-chan struct{}) {
 	} else {
 		resp = t.callRaft(rpc, stop)
 	}
-	if err := t.log.await(); err != nil { // this node may have been leader until this request
+	// If this node was leader until this request, its last entries may still be on their way to disk. It must not acknowledge them
+	// before they are written.
+	if err := t.log.await(); err != nil {
 		resp = raft.RPCResponse{Error: err}
 	}
 	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && resp.Error == nil {
@@ -200,7 +203,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
 	if heartbeat && !t.local.awaitHeartbeat(id) {
-		return raft.ErrTransportShutdown // this error is not logged
+		return raft.ErrTransportShutdown // skip the heartbeat with an error that does not get logged
 	}
 	if t.local.diskHangs() {
 		return errDiskHangs
@@ -230,7 +233,8 @@ func (t *transport) send(id raft.ServerID, to raft.ServerAddress,
 func (t *transport) heartbeat(id raft.ServerID, to raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.NetworkTransport.AppendEntries(id, to, req, resp); err != nil {
-		t.repeats.answered(id, req, false) // the follower may have restarted
+		// The follower may have restarted, so forget what it has acknowledged.
+		t.repeats.answered(id, req, false)
 		return err
 	}
 	// Only VerifyLeader reads Success, and a late rejection of an earlier term's heartbeat would make it depose the leader of a
@@ -312,7 +316,8 @@ func withFreshConn(call func() error) error {
 	began := time.Now()
 	for used := 0; ; used++ {
 		err := call()
-		// A failed dial or a slow failure did not come from a dead pooled connection.
+		// Retry only a quick failure on an open connection. A failed dial or a slow failure has another cause than a dead pooled
+		// connection.
 		if err == nil || used == maxPool || isDial(err) || time.Since(began) > staleWithin {
 			return err
 		}

@@ -73,7 +73,8 @@ func (w *writeBehind) StoreLogs(ls []*raft.Log) error {
 	if err := w.await(); err != nil {
 		return err
 	}
-	// Write other entry types synchronously, because they change the set of voters or begin a term.
+	// Only a leader's commands are written in the background. Other entry types change the set of voters or begin a term, so they are
+	// written synchronously.
 	if len(ls) == 0 || slices.ContainsFunc(ls, func(l *raft.Log) bool { return l.Type != raft.LogCommand }) || !w.leads() {
 		return w.below.StoreLogs(ls)
 	}

@@ -96,7 +96,8 @@ func (a *attempt) account(ctx context.Context, client *acme.Client) (acme.Accoun
 	}
 	if err == nil && want.Contact != nil && !slices.Equal(found.Contact, want.Contact) {
 		want.Location = found.Location
-		if _, err := client.UpdateAccount(ctx, want); err != nil { // This must not prevent a renewal.
+		// Only warn if the update fails, because an outdated e-mail address must not prevent a renewal.
+		if _, err := client.UpdateAccount(ctx, want); err != nil {
 			a.Log.Warn().Err(err).Msg("cannot change the e-mail address of the ACME account")
 		}
 	}
@@ -107,7 +108,8 @@ func (a *attempt) register(ctx context.Context, client *acme.Client, account acm
 	account.TermsOfServiceAgreed = true
 	if id := fsm.ACMEEABID.In(a.view); id != "" {
 		mac, err := a.Vault.Secret(a.view, fsm.SettingSecret(string(fsm.ACMEEABKey)))
-		if err == nil { // CAs display the key in either alphabet of base64, with or without padding.
+		// CAs display the key in either alphabet of base64, with or without padding, so convert it to unpadded base64url.
+		if err == nil {
 			text := strings.NewReplacer("+", "-", "/", "_", "=", "").Replace(string(mac))
 			err = account.SetExternalAccountBinding(ctx, client, acme.EAB{KeyID: id, MACKey: text})
 		}

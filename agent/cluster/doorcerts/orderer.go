@@ -40,7 +40,9 @@ func (o *Orderer) Lead(ctx context.Context) error {
 		wait, err := o.step(ctx, v)
 		if err != nil && ctx.Err() == nil {
 			o.Log.Warn().Err(err).Msg("cannot record the state of a door certificate")
-			v, wait = o.View(), checkEvery // The step's own changes must not start another order.
+			// Wait on a fresh view. With the old one, the failed step's own changes would end the wait and start another order at
+			// once.
+			v, wait = o.View(), checkEvery
 		}
 		o.await(ctx, v, wait)
 	}
@@ -127,7 +129,8 @@ func (a *attempt) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.Log.Info().Str("url", account.Location).Msg("using this ACME account") // Operators need it for CAA records.
+	// Log the account's URL, because operators need it for CAA records.
+	a.Log.Info().Str("url", account.Location).Msg("using this ACME account")
 	challenges := []string{acme.ChallengeTypeTLSALPN01, acme.ChallengeTypeHTTP01}
 	if a.order.Challenge == acme.ChallengeTypeHTTP01 {
 		slices.Reverse(challenges)
@@ -141,7 +144,8 @@ func (a *attempt) run(ctx context.Context) error {
 			return a.store(ctx, chains[0].ChainPEM)
 		}
 		failures = append(failures, challenge+": "+explain(cmp.Or(err, errors.New("the CA sent no certificate"))))
-		if a.key != nil || a.retryAfter > 0 || ctx.Err() != nil { // Another challenge would not help.
+		// Another type of challenge would not help if the host is validated already, the CA is limiting requests, or ctx has ended.
+		if a.key != nil || a.retryAfter > 0 || ctx.Err() != nil {
 			break
 		}
 	}
@@ -180,7 +184,8 @@ func (a *attempt) store(ctx context.Context, chain []byte) error {
 	if !slices.Contains(leaf.Hosts, a.host) {
 		return fmt.Errorf("the CA issued a certificate for %s instead", leaf.Hosts[0])
 	}
-	// Count from now, because a backdated certificate could otherwise be due on arrival.
+	// Renew after two thirds of the remaining validity. Count from now, because a backdated certificate could otherwise be due on
+	// arrival.
 	leaf.Directory, leaf.Renew = fsm.ACMEDirectory.In(a.view), fsm.StampOf(now).Add(leaf.Until.Time().Sub(now)/3*2)
 	secret, err := a.Vault.Seal(a.View(), fsm.CertificateSecret(a.host), bundle)
 	if err != nil {

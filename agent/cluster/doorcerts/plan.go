@@ -134,7 +134,9 @@ func (p Plan) Ends(now time.Time) time.Time {
 func (p Plan) Expiring(c *fsm.Certificate, now time.Time) bool {
 	l := c.Leaf
 	if c.ACME && (l.Until == 0 || fsm.StampOf(now) < l.Renew+(l.Until-l.Renew)/4) {
-		return false // Private CAs issue certificates for a day, which certs.Overdue would always report.
+		// An ACME certificate is not overdue until a quarter of the time from its planned renewal to its expiry has passed. Otherwise
+		// certs.Overdue would always report the one-day certificates that private CAs issue.
+		return false
 	}
 	return certs.Overdue(l.From.Time(), l.Until.Time(), now) && p.inUse(c, now)
 }
@@ -150,7 +152,8 @@ func (p Plan) Describe(c *fsm.Certificate, now time.Time) api.DoorCertificate {
 	}
 	if p.Orders(c.Name) {
 		out.NextOrder = max(p.due(c), fsm.StampOf(now)).Time()
-		// A failure no longer matters if the reason for the order is gone, for example a mistyped directory.
+		// Show the last error only while an order is due. It no longer matters once the reason for the order, such as a mistyped
+		// directory, is gone.
 		if p.renewal(c) <= fsm.StampOf(now) {
 			out.Error = c.Order.Error
 		}

@@ -43,7 +43,7 @@ type Server struct {
 	// Fallback provides the certificate for hosts that have none, so that health checks pass before the first order.
 	Fallback Getter
 
-	cache sync.Map // values of type opened, by the certificate's name
+	cache sync.Map // decrypted certificates (type opened), by name
 }
 
 type opened struct {
@@ -72,7 +72,8 @@ func (s *Server) WithChallenges(get Getter) Getter {
 // Get returns the certificate for a user's handshake.
 func (s *Server) Get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	host := strings.ToLower(hello.ServerName)
-	if host == "" { // Clients send no name if they connect to an IP address.
+	// Clients send no name if they connect to an IP address, so look up the certificate by that address.
+	if host == "" {
 		host, _, _ = net.SplitHostPort(hello.Conn.LocalAddr().String())
 	}
 	v := s.View()

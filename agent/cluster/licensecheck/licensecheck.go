@@ -220,7 +220,7 @@ func duplicateReport(known *fsm.LicenseTwin, other pki.ClusterClaim, v pki.Verdi
 		return nil
 	case known != nil && fsm.StampOf(now) < known.Last.Add(proofRepeat) &&
 		known.Name == other.Name && bytes.Equal(known.Authority, other.Authority):
-		return nil // the same proof was recorded recently
+		return nil // the same proof was recorded recently, so there is nothing to report
 	}
 	return r
 }
@@ -228,7 +228,7 @@ func duplicateReport(known *fsm.LicenseTwin, other pki.ClusterClaim, v pki.Verdi
 // claimLog rate-limits the logging of unproved claims. The zero value is ready to use and safe for concurrent use.
 type claimLog struct {
 	mu     sync.Mutex
-	logged map[string]time.Time // by cluster
+	logged map[string]time.Time // when each cluster's unproved claim was last logged
 }
 
 // shouldLog reports whether a cluster's claim should be logged now, and if so records the time.

@@ -133,7 +133,7 @@ func (c *Certificate) renew(v fsm.View, roots [][]byte) error {
 func (c *Certificate) warnNotRenewed(err error) {
 	leaf, broken := c.Identity.Leaf()
 	if broken != nil {
-		return // this error prevents the agent from starting anyway
+		return // an unreadable certificate keeps the agent from starting, so no warning is needed
 	}
 	text := fmt.Sprintf("this node's certificate expires at %s and cannot be renewed: %v", leaf.NotAfter.Format(time.RFC3339), err)
 	if c.Now().After(leaf.NotAfter) {

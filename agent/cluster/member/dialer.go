@@ -35,8 +35,8 @@ type Dialer struct {
 // dialFailures records the failed dials to one node. A successful dial by ID clears both fields. A successful gossip dial clears
 // only its own.
 type dialFailures struct {
-	byID   time.Time             // the last failed dial by ID, by the node's clock; see Reachable
-	gossip consensus.FailedDials // see GossipFailures
+	byID   time.Time             // when a dial by node ID last failed, by this node's clock; see Reachable
+	gossip consensus.FailedDials // the failed dials for gossip; see GossipFailures
 }
 
 func (d *Dialer) failuresOf(id peer.ID) dialFailures {

@@ -132,7 +132,8 @@ func (j *JoinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time)
 	if err != nil {
 		return &pki.JoinError{Code: pki.JoinBadRequest, Message: err.Error()}
 	}
-	if n := view.Node(r.NodeID); n != nil && !bytes.Equal(n.SealKey, r.SealKey) { // the request's signature does not cover SealKey
+	// The request's signature does not cover SealKey, so a repeated join must present the key that is stored for the node.
+	if n := view.Node(r.NodeID); n != nil && !bytes.Equal(n.SealKey, r.SealKey) {
 		return &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("node ID %s is taken by another key", r.NodeID),
 			Next: "delete this machine's data directory and join again"}
 	}
@@ -190,7 +191,7 @@ func (j *JoinHandler) commitNode(ctx context.Context, view fsm.View, r pki.JoinR
 	}
 	if r.Class == peer.ClassServer {
 		if err := j.Store.AddNonvoter(ctx, r.NodeID); err != nil {
-			// The autopilot will add the node at its next check.
+			// The join still succeeds, because the autopilot adds the node to Raft at its next check.
 			j.Log.Warn().Err(err).Str(logs.Peer, string(r.NodeID)).Msg("cannot add the new node to raft yet")
 		}
 	}

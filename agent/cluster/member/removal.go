@@ -156,7 +156,7 @@ func (r *Removals) CloseConnections(ctx context.Context) error {
 					r.Log.Debug().Str(logs.Peer, string(id)).Msg("connections with a removed node closed")
 				}
 			}
-			continue // the view may have changed during the wait
+			continue // more nodes may have been removed during the wait, so read the view again
 		}
 		select {
 		case <-v.Newer():

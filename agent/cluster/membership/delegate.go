@@ -85,7 +85,8 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if err != nil {
 		return err
 	}
-	// Keep out this node's other starts. An earlier one is only stale gossip, but a later one is a second process.
+	// Reject any other start of this node. An earlier start is only stale gossip, but a later one is a second process, which is worth
+	// logging.
 	if id == d.self && boot != d.boot {
 		if boot > d.boot {
 			d.logDuplicate(n.Address(), "another start of this node is alive: was its data directory copied?")

@@ -39,7 +39,7 @@ type joiner struct {
 	mu          sync.Mutex
 	idByContact map[string]peer.ID // the authenticated identity found at each address
 	reached     int                // contacts reached in this round
-	isolated    bool               // the last round reached no node, and that was logged
+	isolated    bool               // the last round reached no node, so a further failure is not logged again
 	memberAddrs map[string]bool    // the addresses of the members in the peer list that indexed points to
 	indexed     *[]peer.Peer
 }

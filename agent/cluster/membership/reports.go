@@ -107,7 +107,7 @@ func encodeReport(r report) []byte {
 		}
 	}
 	// Optional parts follow. Each is written if it, or a later one, has a value.
-	var noReload, failures uint64 // one bit and two bits for each engine
+	var noReload, failures uint64 // noReload has one bit for each engine, and failures has two
 	for i, e := range r.Load.Engines {
 		failures |= uint64(e.Usage.Failures) << (2 * i)
 		if e.NoReload {
@@ -497,7 +497,9 @@ func (r *reports) store(raw []byte) (id peer.ID, news bool) {
 	}
 	got.Load.Received = r.now()
 	r.keep(storedReport{got, raw})
-	if r.onRing.Load() { // also after a push/pull, because the copy that arrives along the ring will no longer be new
+	// Forward the report even if it came from a state exchange. The copy that arrives along the ring later is no longer new, so it
+	// would not be forwarded.
+	if r.onRing.Load() {
 		r.fresh[got.ID] = raw
 	}
 	r.metrics.reportsReceived.Inc()

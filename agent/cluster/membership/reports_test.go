@@ -20,7 +20,7 @@ import (
 // Every node reports once a second, and no node ever sees a load that is more than three seconds
 // old.
 func TestFreshLoadReportsReachAllNodes(t *testing.T) {
-	const allowed = 3 // maximum age, in seconds and in reports
+	const allowed = 3 // each node's latest report must be younger than this many seconds
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {
@@ -132,7 +132,7 @@ func TestNodeThatJoinsLateGetsEarlierLoadReports(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		c.nodes[0].m.Report(peer.Load{CPUPermille: 123})
-		time.Sleep(10 * time.Second) // no broadcast is left
+		time.Sleep(10 * time.Second) // wait until gossip has stopped repeating the report
 		late := c.add()
 		late.start()
 		c.within(time.Second, "load known", func() bool {

@@ -75,7 +75,7 @@ func (m *Membership) isActive() bool {
 // states returns memberlist's view of the nodes. memberlist gossips every change, so the cached result is reused while it gossips
 // none.
 func (m *Membership) states(ctx context.Context) ([]peer.Peer, error) {
-	// Leave a margin, because the next refresh is up to idleInterval away.
+	// Let the cached result expire somewhat before maxQueryInterval, because the next refresh is up to idleInterval away.
 	if !m.isActive() && time.Since(m.queried.at) < maxQueryInterval-idleInterval/2 {
 		return m.queried.peers, nil
 	}

@@ -113,7 +113,8 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	case err != nil, len(b) == 0, len(b) > maxFrame:
 		t.metrics.drop(droppedAddress, 1)
 		return time.Now(), nil
-	case superseded: // that process is gone, and its successor does not expect the packet
+		// The packet is for an earlier start of the node. Drop it, because the node's current process does not expect it.
+	case superseded:
 		return time.Now(), nil
 	}
 	return time.Now(), t.pool.send(to, bytes.Clone(b)) // Send a copy, because memberlist still owns b.

@@ -239,7 +239,8 @@ func (c *Client) nextBatch(leader peer.ID, l *queue, first bool) []*pending {
 	defer c.mu.Unlock()
 	n, bytes := 0, 0
 	if !first && l.calls > 1 && time.Since(l.last) < CallPatience {
-		l.calls-- // this call was slow, and the other goroutines are keeping up
+		// Another goroutine has started a call recently and keeps up with the queue, so this goroutine is no longer needed.
+		l.calls--
 		if len(l.waiting) > 0 && !l.watched {
 			c.watchCalls(leader, l)
 		}

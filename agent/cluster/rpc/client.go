@@ -48,7 +48,8 @@ func NewClient(dial func(context.Context, peer.ID) (net.Conn, error), view func(
 	buffers := new(upstream.Buffers)
 	c := &Client{view: view, queues: map[peer.ID]*queue{}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	// net/http's pool would keep two goroutines and two buffers per idle connection, and a node may call a thousand others.
+	// Use upstream's pools, because net/http's would keep two goroutines and two buffers per idle connection, and a node may call a
+	// thousand others.
 	c.pools = upstream.NewPools(func(node peer.ID) upstream.Config {
 		return upstream.Config{
 			Dial:        func(ctx context.Context) (net.Conn, error) { return dial(ctx, node) },

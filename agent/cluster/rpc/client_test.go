@@ -127,7 +127,7 @@ func TestCallRedialsIfIdleConnectionWasClosed(t *testing.T) {
 		r := newFakeLeader(t)
 		r.accept(func(c net.Conn, in *bufio.Reader) { r.answer(c, in) })
 		r.applied()
-		synctest.Wait() // wait until it is closed
+		synctest.Wait() // wait until the first connection is closed
 		r.accept(func(c net.Conn, in *bufio.Reader) { r.answer(c, in) })
 		r.applied()
 	})

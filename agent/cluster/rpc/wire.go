@@ -119,7 +119,7 @@ func (a *ApplyAnswer) ReadWire(b []byte) error {
 
 // appendRecord appends a record: a length prefix followed by the bytes that fields appends.
 func appendRecord(b []byte, fields func([]byte) []byte) []byte {
-	const room = 4 // a 28-bit uvarint, always padded to four bytes
+	const room = 4 // reserve four bytes for the record's length, a padded uvarint of up to 28 bits
 	at := len(b)
 	b = fields(append(b, 0, 0, 0, 0))
 	n := len(b) - at - room

@@ -222,7 +222,8 @@ func (f *newCluster) command(now time.Time) (*fsm.InitCluster, error) {
 // until it exists.
 func (f *newCluster) write(dataDir string, dir *pki.Dir, state *fsm.Snapshot) error {
 	raftDir := filepath.Join(dataDir, datadir.Raft)
-	if err := os.RemoveAll(raftDir); err != nil { // left over from an interrupted attempt
+	// An interrupted attempt may have left this directory behind.
+	if err := os.RemoveAll(raftDir); err != nil {
 		return fmt.Errorf("clear %s: %w", raftDir, err)
 	}
 	stores, err := disk.Open(raftDir, zerolog.Nop())

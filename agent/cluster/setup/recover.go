@@ -94,7 +94,8 @@ func Recover(ctx context.Context, cfg config.Config, o RecoverOptions) (Recovery
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	if _, err := os.Stat(cfg.DataDir); err != nil { // OpenDir would create it
+	// Fail if the data directory is missing, because OpenDir would create an empty one.
+	if _, err := os.Stat(cfg.DataDir); err != nil {
 		return Recovery{}, config.Permanent(fmt.Errorf("recover: %w", err))
 	}
 	dir, err := pki.OpenDir(cfg.DataDir)
@@ -245,7 +246,7 @@ func (s *OtherServer) probe(ctx context.Context, client *rpc.Client, nw transpor
 	}
 	c, refused := nw.DialContext(ctx, "tcp", s.Addr)
 	if refused != nil {
-		s.Error = refused.Error() // shorter than the error of the call
+		s.Error = refused.Error() // report the dial's error, which is shorter than the error of the call
 		return
 	}
 	c.Close()
@@ -263,7 +264,8 @@ func (s *OtherServer) probe(ctx context.Context, client *rpc.Client, nw transpor
 // place. The disk holds a complete state at all times.
 func (r *Recovery) replaceState(dataDir string, self peer.ID, s disk.Survivor) error {
 	next := filepath.Join(dataDir, datadir.Recovered)
-	if err := os.RemoveAll(next); err != nil { // left over from an interrupted attempt
+	// An interrupted attempt may have left this directory behind.
+	if err := os.RemoveAll(next); err != nil {
 		return fmt.Errorf("recover: %w", err)
 	}
 	stores, err := disk.Open(next, zerolog.Nop())

@@ -15,10 +15,12 @@ func (s *Saver) checkMounted() error {
 	if s.MountFile == "" {
 		return nil
 	}
-	b, _ := os.ReadFile(s.MountFile) // It does not exist before the first check.
+	// The file does not exist before the first check, in which case there is nothing to compare with.
+	b, _ := os.ReadFile(s.MountFile)
 	was, sameDir := strings.CutPrefix(string(b), s.dir+"\n")
 	switch is := mountPoint(s.dir); {
-	// A shorter mount point than last time means that the directory now lies on the disk below.
+	// If the directory's mount point is shorter than last time, its disk was unmounted, and the path now leads to the parent file
+	// system.
 	case sameDir && len(is) < len(was):
 		return fmt.Errorf("%s is not mounted: mount it, or delete %s if the directory has moved to another disk", was, s.MountFile)
 	case sameDir && is == was:

@@ -102,7 +102,7 @@ func (s *Saver) opener(ctx context.Context, l *fsm.Library) func(archive.File) (
 		// ErrNotHere affects every file of the library, so it fails the whole backup.
 		case err == nil, errors.Is(err, library.ErrNotHere):
 			return file, err
-			// The log file has grown or expired since the snapshot, and log libraries keep no past versions.
+			// Skip a log file that has grown or expired since the snapshot, because log libraries keep no past versions.
 		case l.Mode == fsm.ModeLogs && errors.Is(err, library.ErrNobodyHas):
 			return nil, archive.ErrSkip
 		}
@@ -128,7 +128,8 @@ func (s *Saver) saveLibrary(ctx context.Context, v fsm.View, l *fsm.Library, at 
 		}
 	}
 	keep := int(fsm.SnapshotKeep.In(v))
-	if err := errors.Join(backups.sweep(), backups.prune(keep, s.Now())); err != nil { // Lowering snapshot.keep must free a full disk.
+	// Prune before saving, so that lowering snapshot.keep frees a full disk.
+	if err := errors.Join(backups.sweep(), backups.prune(keep, s.Now())); err != nil {
 		return err
 	}
 	err = archive.Save(ctx, dir+partSuffix, backups.path(newestBefore(older, at)), m, s.opener(ctx, l))
@@ -146,7 +147,8 @@ func (s *Saver) saveLibrary(ctx context.Context, v fsm.View, l *fsm.Library, at 
 // librariesAt returns the libraries that were saved with the snapshot of the given time.
 func (s *Saver) librariesAt(at time.Time) string {
 	var names []string
-	entries, _ := os.ReadDir(filepath.Join(s.dir, librariesDir)) // Most nodes have no such directory.
+	// Most nodes have no such directory, so an error just means that there are no library backups.
+	entries, _ := os.ReadDir(filepath.Join(s.dir, librariesDir))
 	for _, e := range entries {
 		if _, err := os.Stat(s.backupsOf(e.Name()).path(at)); err == nil {
 			names = append(names, e.Name())

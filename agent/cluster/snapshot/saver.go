@@ -90,7 +90,8 @@ const checkEvery = time.Minute
 // saveIfDue saves a snapshot if the last one is older than the interval. It returns when to check again.
 func (s *Saver) saveIfDue(ctx context.Context) time.Duration {
 	interval := fsm.SnapshotInterval.In(s.View())
-	// A drill's backups could be mistaken for the original's if they share a directory.
+	// A cluster that is on hold for a restore drill saves nothing, because its backups could be mistaken for the original's if they
+	// share a directory.
 	if interval == 0 || s.View().Cached() || s.View().Cluster() == nil || fsm.ClusterHold.In(s.View()) {
 		s.dueSince.Store(nil)
 		s.setNotice(nil)
@@ -123,11 +124,13 @@ func (s *Saver) backUp(ctx context.Context, interval time.Duration) (time.Time, 
 	if !last.IsZero() {
 		s.newest.Set(float64(last.Unix()))
 	}
-	// After the recovery key was replaced, the old one may be lost, and with it every existing snapshot.
+	// Also save at once if the newest snapshot has another recovery key. The replaced key may be lost, and with it every existing
+	// snapshot.
 	id, known := keyOf(s.scheduled().path(last))
 	if !now.Before(last.Add(interval)) || known && id != fsm.RecoveryKeyID(v.Cluster().RecoveryPublic) {
 		if v, err = s.save(ctx, s.scheduled(), now); err != nil {
-			return last, errors.Join(err, s.pruneAll(now)) // Lowering snapshot.keep must free a full disk.
+			// Prune although the save failed, so that lowering snapshot.keep frees a full disk.
+			return last, errors.Join(err, s.pruneAll(now))
 		}
 		s.newest.Set(float64(now.Unix()))
 		last, err = now, s.scheduled().prune(int(fsm.SnapshotKeep.In(v)), now)

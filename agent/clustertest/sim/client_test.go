@@ -23,9 +23,9 @@ type client struct {
 
 const (
 	clients   = 5
-	thinkTime = 300 * time.Millisecond // at most, between two operations
+	thinkTime = 300 * time.Millisecond // the longest pause between two operations
 	readLimit = 5 * time.Second
-	tries     = 3 // of a write whose outcome is not known
+	tries     = 3 // how often a write is sent while its outcome is unknown
 )
 
 // work performs operations until ctx ends. It finishes one that it has begun.

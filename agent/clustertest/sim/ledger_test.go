@@ -22,8 +22,8 @@ type ledger struct {
 type sessionRecord struct {
 	id    fsm.SessionID
 	node  peer.ID
-	since uint64 // revision from which it has a seat on node; 0: unknown at the moment
-	gone  uint64 // revision from which it has none; 0: not ended yet
+	since uint64 // revision from which the session has a seat on node; 0 while that is unknown
+	gone  uint64 // revision from which the session has no seat; 0 if it has not ended
 }
 
 // result is the result that a visitor received for a command.

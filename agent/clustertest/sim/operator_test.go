@@ -85,7 +85,8 @@ func (o *op) recordAPIResult(err error) {
 		o.outcome = refused
 	case p.Code == api.CodeBehind: // the write is committed, but this node has not applied it yet
 		o.outcome = acked
-	case p.Code == api.CodeBusy && o.outcome == never: // Unlike no_quorum, busy proves that the write was not applied.
+		// Unlike no_quorum, busy proves that the write was not applied, so the outcome stays never.
+	case p.Code == api.CodeBusy && o.outcome == never:
 	default:
 		o.outcome = unknown
 	}

@@ -369,7 +369,7 @@ func (r *raftRun) ended(l *process, why error) {
 
 const (
 	lookEvery = 50 * time.Millisecond
-	hashEvery = 4 // observations
+	hashEvery = 4 // the state is hashed at one in this many observations
 )
 
 // observe checks all nodes until the run ends.

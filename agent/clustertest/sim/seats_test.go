@@ -32,7 +32,8 @@ const (
 // TestSeats takes and releases seats while three stores suffer faults, licenses change and months pass. The license is never
 // exceeded, no seat leaks, and every granted seat is honored.
 func TestSeats(t *testing.T) {
-	before := debug.SetGCPercent(400) // three states with their histories, and little of it garbage
+	// Collect garbage less often, because the heap holds three states with their histories, and little of it is garbage.
+	before := debug.SetGCPercent(400)
 	t.Cleanup(func() { debug.SetGCPercent(before) })
 	seeds(t, 1, func(t *testing.T, seed uint64) {
 		s := newSeatRun(t, seed)
@@ -180,7 +181,7 @@ func (s *seatRun) days(ctx context.Context) {
 
 const (
 	auditEvery = 2 * time.Second
-	logEvery   = 250_000 // operations, of a long run
+	logEvery   = 250_000 // a long run logs its progress after this many operations
 )
 
 // audit checks the seats in every node's state until ctx ends.
@@ -237,7 +238,7 @@ func (s *seatRun) empty() {
 	}
 	work.Wait()
 	s.later.Add(int64(29 * 24 * time.Hour))
-	pause(s.ctx, 10*time.Second) // the nodes agree on the time again
+	pause(s.ctx, 10*time.Second) // give the nodes time to agree on the new time
 	s.visitors[0].propose(&fsm.LeaseSeats{Node: s.nodes[0].id})
 	ctx, cancel := context.WithTimeout(s.ctx, equalWithin)
 	defer cancel()

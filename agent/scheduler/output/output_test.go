@@ -63,7 +63,7 @@ func TestOutputIsReadableDuringAndAfterRun(t *testing.T) {
 	check(s, 4, Page{Text: []byte("two\n"), From: 4, Next: 8})
 	check(s, -1, Page{Text: []byte("one\ntwo\n"), Next: 8})
 	check(s, 99, Page{Text: []byte{}, From: 8, Next: 8})
-	// The process is killed: nothing was closed.
+	// Open the directory again without closing anything, as after a kill of the process.
 	check(open(t, dir, 0), 4, Page{Text: []byte("two\n"), From: 4, Next: 8, Done: true})
 	if err := tail.Close(); err != nil {
 		t.Error(err)

@@ -186,7 +186,7 @@ func (c *Caller) Do(ctx context.Context, call Call, out io.Writer) error {
 	m := newMask(ignoreErrors{out}, call.Secrets)
 	defer m.end()
 	if err := c.do(ctx, call, m); err != nil {
-		err.Message = m.text(err.Message) // the message may quote the response
+		err.Message = m.text(err.Message) // redact secrets, because the message may quote the response
 		return err
 	}
 	return nil
@@ -219,10 +219,10 @@ func (c *Caller) do(ctx context.Context, call Call, out io.Writer) *Error {
 func copyResponse(out io.Writer, res *http.Response) error {
 	_, _ = fmt.Fprintln(out, statusText(res.StatusCode))
 	if res.StatusCode == http.StatusProxyAuthRequired || res.Header.Get("X-Squid-Error") != "" {
-		return nil // a proxy's error page may quote the request, including the proxy's password
+		return nil // copy nothing, because a proxy's error page may quote the request, including the proxy's password
 	}
 	n, err := io.Copy(out, io.LimitReader(res.Body, MaxResponseBytes))
-	// A body of exactly the limit is complete if its length was announced.
+	// Report a truncation if the limit was reached, unless the announced length shows that the body has exactly that size.
 	if n == MaxResponseBytes && res.ContentLength != n {
 		_, _ = fmt.Fprintf(out, "\n(truncated after %d bytes)\n", n)
 	}

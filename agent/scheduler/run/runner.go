@@ -211,7 +211,7 @@ func (r *Runner) reload(ctx context.Context, j scheduler.Job, out io.Writer) sch
 		TimeoutSeconds: int(min(j.Timeout, maxReload).Seconds()), Values: values, Progress: out,
 	})
 	if res.Message != "" {
-		_, _ = fmt.Fprintln(out, res.Message) // Tail.Close reports write errors
+		_, _ = fmt.Fprintln(out, res.Message) // ignore a write error here, because Tail.Close reports it
 	}
 	var refused *engine.ReloadError
 	// A stale fence is not permanent, because the next attempt has a higher one.

@@ -151,7 +151,8 @@ func (f File) Changes(now []api.Task, remove bool) []Change {
 			gone[name] = t.TaskSpec
 		}
 	}
-	for _, name := range slices.Backward(InOrder(gone)) { // dependent tasks first
+	// Remove dependent tasks before the tasks that they wait for.
+	for _, name := range slices.Backward(InOrder(gone)) {
 		out = append(out, Change{Task: name, Does: "remove", Etag: known[name].Etag})
 	}
 	return out
@@ -254,7 +255,9 @@ func (f File) Refuse(changes []Change, now []api.Task, valid func(fsm.Task) erro
 		}
 		for _, up := range Upstream(f.Tasks[ch.Task]) {
 			_, listed := before[up]
-			hidden := !listed && slices.Contains(Upstream(before[ch.Task]), up) // it exists outside the token's scope
+			// If the task already waits for an unlisted task, that task exists but is outside the token's scope, so it is not
+			// missing.
+			hidden := !listed && slices.Contains(Upstream(before[ch.Task]), up)
 			if _, ok := after[up]; !ok && !hidden {
 				why = "it waits for task " + up + ", which does not exist"
 			}

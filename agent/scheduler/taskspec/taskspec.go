@@ -49,7 +49,8 @@ func WithDefaults(t api.TaskSpec) api.TaskSpec {
 	t.Writes = Writes(t.Writes)
 	t.Triggers, t.NotWhile = slices.Clone(t.Triggers), slices.Clone(t.NotWhile)
 	for i, text := range t.Triggers {
-		if g, err := fsm.ParseTrigger(norm.NFC.String(text)); err == nil { // Row reports invalid triggers
+		// An invalid trigger is left unchanged, so that Row can report it.
+		if g, err := fsm.ParseTrigger(norm.NFC.String(text)); err == nil {
 			t.Triggers[i] = g.String()
 		}
 	}
@@ -127,7 +128,8 @@ func Row(name string, t api.TaskSpec) (fsm.Task, error) {
 	switch y := t.Start.UTC().Year(); {
 	case !t.Start.IsZero() && (y < 1970 || y > 2200):
 		return row, fmt.Errorf("task %.64s: start: use a year from 1970 to 2200", name)
-	case t.Zone != "" && (t.Zone[0] < 'A' || t.Zone[0] > 'Z'): // such as localtime: a file that differs between machines
+		// IANA names begin with a capital. Other names, such as localtime, refer to files that differ between machines.
+	case t.Zone != "" && (t.Zone[0] < 'A' || t.Zone[0] > 'Z'):
 		return row, fmt.Errorf("task %.64s: zone %.64q: use an IANA name such as Europe/Berlin, or UTC", name, t.Zone)
 	case strings.ContainsFunc(t.Document, unicode.IsControl):
 		return row, fmt.Errorf("task %.64s: the document's name contains a control character", name)

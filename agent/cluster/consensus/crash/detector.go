@@ -188,7 +188,8 @@ func (d *Detector) makeStatement(leader peer.ID, term uint64) {
 		return
 	}
 	d.cfg.Log.Info().Str(logs.Peer, string(leader)).Uint64(logs.Term, term).Msg("the central node's process is gone")
-	end := d.cfg.Node.Announce(leader, term) // rank this node by the same log position as the others do
+	// Rank this node by the log position that it announces, because the other voters rank it by that position too.
+	end := d.cfg.Node.Announce(leader, term)
 	d.Heard(d.cfg.Self, Statement{Leader: leader, Term: term, LogEnd: end})
 }
 
@@ -271,7 +272,7 @@ func (d *Detector) campaign(leader peer.ID, term uint64, rank int) {
 				d.cfg.Log.Debug().Err(err).Msg("cannot start an election")
 			}
 		}
-		pause := d.cfg.Election // wait for the next candidate
+		pause := d.cfg.Election // once this node has started an election, it waits for another candidate or the timeout
 		if !stood {
 			pause = time.Until(due)
 		}

@@ -171,7 +171,7 @@ func parseNode(b []byte) node {
 
 // readNode returns a page and marks it as used. It fails if the page was referenced before.
 func (f *boltFile) readNode(id uint64) (node, error) {
-	// Pages 0 and 1 are the meta pages.
+	// Pages 0 and 1 are the meta pages, so they cannot hold a node.
 	if id < 2 || id >= f.end {
 		return node{}, fmt.Errorf("page %d is out of range (%d pages)", id, f.end)
 	}

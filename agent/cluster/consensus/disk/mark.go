@@ -40,7 +40,7 @@ func parseMark(b []byte) (Position, error) {
 // marker maintains the mark of the log's end. It is safe for concurrent use.
 type marker struct {
 	stores *Stores
-	wake   chan struct{} // the log grew by markEntries
+	wake   chan struct{} // signals that the log has grown by markEntries, so a new mark is due
 	next   atomic.Uint64 // the index at which the next mark is due
 
 	mu  sync.Mutex // held from reading the log's end until the mark is written
@@ -83,7 +83,7 @@ func (m *marker) truncate(from, to uint64, truncate func() error) error {
 	if from <= m.now.Index && m.now.Index <= to {
 		before := Position{}
 		if from > 0 {
-			before.Index = from - 1 // the term is unknown
+			before.Index = from - 1 // the term of that entry is unknown here, so it stays 0
 		}
 		if err := m.set(before); err != nil {
 			return err

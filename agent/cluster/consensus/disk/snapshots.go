@@ -11,8 +11,8 @@ import (
 
 // Names that raft.FileSnapshotStore uses.
 const (
-	unfinishedSuffix = ".tmp"      // of a snapshot's directory while it is being written
-	snapshotData     = "state.bin" // in that directory
+	unfinishedSuffix = ".tmp"      // ends the name of a snapshot's directory while the snapshot is being written
+	snapshotData     = "state.bin" // the file in a snapshot's directory that holds the state
 )
 
 // removeUnfinished removes snapshots that a crash interrupted. Raft never cleans them up, and each can be as large as the state.

@@ -35,7 +35,8 @@ func TestSnapshotThatFillsDiskFreesItsSpace(t *testing.T) {
 	small, err := write(2, 2<<20)
 	testkit.OK(t, errors.Join(err, small.Close()))
 	testkit.OK(t, s.Logs.StoreLogs(entries(3, 1, 1)))
-	runtime.KeepAlive(large) // The space must not depend on a finalizer.
+	// Keep the snapshot reachable, so that a finalizer cannot be what frees its space.
+	runtime.KeepAlive(large)
 
 	left, err := os.ReadDir(filepath.Join(dir, snapshotsDir))
 	if err != nil || len(left) != 1 || left[0].Name() != small.ID() {

@@ -170,7 +170,7 @@ func (v *VoteStore) SetUint64(key []byte, val uint64) error {
 		return v.StableStore.SetUint64(key, val)
 	}
 	v.term = val
-	return nil // Set writes the term after the candidate
+	return nil // only remember the term: Set writes it to disk after the candidate
 }
 
 // Set implements raft.StableStore.

@@ -240,8 +240,8 @@ func (c contents) openLog(dir string, size int, log hclog.Logger) (*wal.WAL, err
 	}
 	err = c.checkOpened(w)
 	if err == nil && c.log.last > 0 && c.log.last < c.snapshot.Index {
-		// A snapshot from the leader was installed, but the process ended before Raft deleted the old log. The next entry would
-		// leave a gap.
+		// A snapshot from the leader was installed, but the process ended before Raft deleted the old log. Delete it now, because the
+		// next entry would otherwise leave a gap.
 		err = w.DeleteRange(c.log.first, c.log.last)
 	}
 	if err != nil {

@@ -163,7 +163,7 @@ func (c *countdown) step() {
 		c.w.fatal(fmt.Errorf("%s: the disk did not answer for %s", c.what, diskHung))
 		return
 	}
-	// Warn only at the first step.
+	// Warn only once for each operation, when it has taken diskSlow.
 	if c.left == int(diskHung/diskSlow)-1 {
 		c.w.log.Warn().Str("operation", c.what).Msg("the disk is slow")
 	}

@@ -177,7 +177,7 @@ func TestPartialFrameTimesOutLikeSilence(t *testing.T) {
 
 func TestRestartedNodeReplacesItsConnection(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
-		a, b := l.servers[0], l.servers[1] // a is played by the test and dials
+		a, b := l.servers[0], l.servers[1] // the test itself acts as node a, and dials b
 		b.start()
 		first := a.call(b)
 		first.send(frame{kind: kindBeat, boot: 1})

@@ -45,8 +45,8 @@ const (
 	kindAnswer   kind = 3
 	kindRead     kind = 4 // requests the revision that a linearizable read must reflect
 	kindRevision kind = 5 // response to kindRead; argIndex is the revision
-	kindRefused  kind = 6 // the read was not confirmed
-	kindCrashed  kind = 7 // argNode, the leader of argTerm, refuses connections
+	kindRefused  kind = 6 // response to kindRead: the leader did not confirm the read
+	kindCrashed  kind = 7 // the sender reports that argNode, the leader of argTerm, refuses connections
 	kindStand    kind = 8 // start an election if the term is still argTerm and the log has reached argIndex
 )
 

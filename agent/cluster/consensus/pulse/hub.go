@@ -25,7 +25,7 @@ const (
 	dialTimeout  = time.Second // a new dial is faster than waiting for TCP's retransmissions
 	redialFirst  = 100 * time.Millisecond
 	redialMax    = time.Second
-	outboxLength = 256 // frames
+	outboxLength = 256 // the most frames that may wait to be sent on one connection
 	maxReads     = 32  // concurrent read confirmations for other nodes, each of which batches its own reads
 	readTimeout  = 5 * time.Second
 )
@@ -87,7 +87,7 @@ type Hub struct {
 	mu      sync.Mutex
 	links   map[peer.ID]*link           // open connections
 	beats   map[peer.ID]Beat            // the latest frame from each node, even if it is down
-	waiting map[uint64]*query           // by nonce
+	waiting map[uint64]*query           // queries that await responses, by nonce
 	up      map[peer.ID][]chan struct{} // waiters registered by AwaitUp
 	ended   bool
 }
@@ -190,7 +190,8 @@ func (h *Hub) dialAll(ctx context.Context, wg *sync.WaitGroup) {
 		}
 		select {
 		case <-h.peersChanged:
-		case id := <-done: // the node may be needed again by now
+			// A dialing goroutine has ended. Forget it, so that the next iteration starts a new one if the node is needed again.
+		case id := <-done:
 			stops[id]()
 			delete(stops, id)
 		case <-ctx.Done():
@@ -258,7 +259,8 @@ func (h *Hub) keepConnected(ctx context.Context, wg *sync.WaitGroup, id peer.ID)
 		case <-ctx.Done():
 			t.Stop()
 		}
-		if !established { // includes a node that accepted and closed the connection because it does not know us
+		// Back off unless the connection became usable. A node that does not know us accepts the connection but closes it at once.
+		if !established {
 			wait = min(2*wait, redialMax)
 		}
 	}

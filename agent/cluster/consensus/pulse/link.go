@@ -26,7 +26,7 @@ type link struct {
 	hangUp      context.CancelFunc
 	established bool // the link is or was in Hub.links; used only by its reading goroutine
 
-	ours, theirs atomic.Bool // see Pace
+	ours, theirs atomic.Bool // whether this end and the other end have set their slow flags; see Pace
 }
 
 // send queues a frame without blocking. If the outbox is full, it drops the frame and returns false. Only the write deadline
@@ -159,7 +159,7 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 	var b [frameSize]byte
 	var f frame
 	for ctx.Err() == nil {
-		// Set a deadline only if the next read may block. It depends on the slow flag of the previous frame.
+		// Set a deadline only if the next read may block. The deadline is longer if the peer's previous frame had the slow flag.
 		if in.Buffered() < frameSize {
 			_, lost := timing(f.slow)
 			if err := l.conn.SetReadDeadline(time.Now().Add(lost)); err != nil {
@@ -179,7 +179,8 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 			if err := h.admit(ctx, l); err != nil {
 				return err
 			}
-			// The peer may have been removed just before this link was registered, in which case forgetOthers missed it.
+			// Check the membership again: if the peer was removed just before this link was registered, forgetOthers did not close
+			// it.
 			if !slices.Contains(h.cfg.Peers(), l.peer) {
 				return errNotMember
 			}
@@ -219,7 +220,8 @@ func (h *Hub) record(ctx context.Context, l *link, f *frame) {
 func (h *Hub) handle(ctx context.Context, wg *sync.WaitGroup, l *link, f *frame) {
 	switch f.kind {
 	case kindAsk:
-		a := h.frame(kindAnswer) // reads our term after the query has arrived
+		// Read our term only now, so that the response is never older than the query.
+		a := h.frame(kindAnswer)
 		a.nonce = f.nonce
 		l.answer(ctx, a)
 	case kindAnswer, kindRevision, kindRefused:

@@ -33,7 +33,8 @@ func (h *Hub) SetSlow(id peer.ID, slow bool) {
 	l := h.links[id]
 	h.mu.Unlock()
 	if l != nil && l.ours.Swap(slow) != slow {
-		l.send(h.frame(kindBeat)) // if the outbox is full, its frames carry the flag
+		// If the outbox is full, this beat is dropped. That is harmless, because the queued frames will carry the new flag.
+		l.send(h.frame(kindBeat))
 	}
 }
 

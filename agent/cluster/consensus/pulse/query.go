@@ -119,7 +119,8 @@ const hedge = 5 * time.Millisecond
 // unreachable or slow. It fails with ErrDeposed, with ErrDown as soon as a majority is impossible, with ErrEnded, or with ctx's
 // error.
 func (h *Hub) ConfirmLeadership(ctx context.Context, voters []peer.ID, term uint64) error {
-	if own := h.cfg.State().Term; own > term { // this node may have voted for another candidate
+	// If this node is in a later term, it may have voted for another candidate, so it must not count itself as confirming.
+	if own := h.cfg.State().Term; own > term {
 		return fmt.Errorf("%w: this node is in term %d, and was leader in term %d", ErrDeposed, own, term)
 	}
 	r := roundTally{need: len(voters)/2 + 1, term: term, of: len(voters), notQueried: make([]peer.ID, 0, len(voters))}

@@ -172,7 +172,7 @@ func TestAskReturnsPeersCurrentState(t *testing.T) {
 		l.startAll()
 		time.Sleep(second / 2)
 		want := State{Term: 9, LastTerm: 8, LastIndex: 7, Revision: 6}
-		b.facts.Store(&want) // no beat is sent before the response
+		b.facts.Store(&want) // no beat reports this state, so only the response to Ask can deliver it
 		began := time.Now()
 		got, err := a.hub.Ask(l.soon(time.Second), b.id)
 		if err != nil {

@@ -72,7 +72,7 @@ func TestConfirmLeadershipNeedsMajorityOfVoters(t *testing.T) {
 					}
 					s.start()
 				}
-				time.Sleep(second / 2) // between two beats
+				time.Sleep(second / 2) // start the round midway between two beats
 				for _, s := range l.servers {
 					if in(tc.hang, s) {
 						l.net.Isolate(s.host)
@@ -226,10 +226,10 @@ func TestConfirmLeadershipQueriesOnlyAsManyVotersAsNeeded(t *testing.T) {
 		if err := result(); err != nil {
 			l.Fatal(err)
 		}
-		result = a.round("abc") // c responded first in the last round
+		result = a.round("abc") // this round queries only c, which responded first in the last one
 		q = c.next(kindAsk)
 		b.none(kindAsk)
-		c.Close() // now c is lost
+		c.Close() // losing c must make the round query b
 		b.send(answer(b.next(kindAsk)))
 		if err := result(); err != nil {
 			l.Fatal(err)

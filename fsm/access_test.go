@@ -120,7 +120,7 @@ func TestDataKeyIsRemovableOnlyWhenUnused(t *testing.T) {
 	r := newInitializedReplica(t)
 	r.refused(CodeState, &RemoveDataKey{KeyID: 1})
 	r.must(&PutDataKey{KeyID: 2, Wraps: []Wrap{{Node: nodeID(1), Sealed: []byte("w2")}}})
-	r.refused(CodeState, &RemoveDataKey{KeyID: 1}) // it still encrypts the CA's key
+	r.refused(CodeState, &RemoveDataKey{KeyID: 1}) // Key 1 still encrypts the CA's key, so it cannot be removed.
 	made := r.f.View().Secret("ca-key").At
 	r.now = r.now.Add(time.Minute)
 	r.must(&PutSecret{Name: "ca-key", KeyID: 2, Sealed: []byte("again")})
@@ -209,7 +209,7 @@ func TestAuditRecordsOldAndNewValues(t *testing.T) {
 
 func TestAuditRecordsChangedLicenseCounts(t *testing.T) {
 	r := newInitializedReplica(t)
-	for i := range maxLicenses + 2 { // the oldest are dropped
+	for i := range maxLicenses + 2 { // Apply more licenses than the state keeps, so that the oldest are dropped.
 		r.license(Term{Kind: SeatNamed, Count: i})
 	}
 	r.must(&ApplyLicense{})
@@ -342,7 +342,7 @@ func TestReplacingTheCARevokesJoinTokens(t *testing.T) {
 		expect("before", true)
 		create("during")
 		step(CATrust, []byte("old"), []byte("new"))
-		expect("during", false) // the token may be needed to replace a node for which this phase waits
+		expect("during", false) // The token stays valid, because it may be needed to replace a node for which this phase waits.
 		step(CAIssue, []byte("new"), []byte("old"))
 		expect("during", true)
 		create("after")

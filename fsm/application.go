@@ -351,7 +351,8 @@ func (a *Application) normalizeSettings(level uint32) *Error {
 		switch {
 		case err != nil:
 			return err
-		case !possible || from > max(level, levelApplications): // applications do not exist below levelApplications
+		// Levels below levelApplications have no applications, so they are checked as if they were that level.
+		case !possible || from > max(level, levelApplications):
 			return refuse(CodeInvalid, "setting %s is the same for all applications: use usher setting set", p.Key)
 		}
 		out = append(out, Pair{p.Key, canon})

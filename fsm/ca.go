@@ -96,7 +96,8 @@ func (*ReplaceCA) apply(t *tx) *Error {
 	}
 	t.put(tableAuthority, &Authority{Meta: t.changed(m), Phase: CAAsked, Since: t.now, By: t.actor.String()})
 	t.revokeJoinTokens()
-	if key := string(ClusterAcceptSecret); levelIn(t.txn) >= levelSecretRevoked { // The secret yields new join tokens.
+	// Stop accepting the cluster secret too, because it could be used to get new join tokens.
+	if key := string(ClusterAcceptSecret); levelIn(t.txn) >= levelSecretRevoked {
 		t.putSetting(get[*Setting](t.txn, tableSettings, key), key, "false")
 	}
 	return nil
@@ -142,7 +143,7 @@ func (c *PutAuthority) apply(t *tx) *Error {
 	row := *cluster
 	row.Modified, row.Roots = t.rev, c.Roots
 	t.put(tableCluster, &row)
-	if c.Phase == CAIssue { // tokens created since ReplaceCA name the old CA, too
+	if c.Phase == CAIssue { // Revoke the join tokens created since ReplaceCA, because they name the old CA too.
 		t.revokeJoinTokens()
 	}
 	next := *old

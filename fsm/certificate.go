@@ -26,7 +26,7 @@ type Leaf struct {
 	Fingerprint string // SHA-256, in hexadecimal
 	From, Until Stamp
 	Directory   string // the ACME directory that issued it
-	Renew       Stamp  // when to order the next one
+	Renew       Stamp  // when to order the next certificate
 }
 
 // Order is the progress of ordering a certificate. It is replicated so that every door can respond to the challenge, and so that
@@ -37,7 +37,7 @@ type Order struct {
 	Failures  uint32 // consecutive failed orders
 	Error     string
 	Retry     Stamp
-	Settings  uint64 // identifies the settings with which the order failed
+	Settings  uint64 // identifies the settings with which the order failed, so that a change to them can be detected
 }
 
 // CertificateSecret returns the name of the secret that holds a certificate's chain and key.

@@ -70,7 +70,7 @@ func (t *tx) reopenSchedules(to Stamp) {
 			continue
 		}
 		row := *task
-		// If the task has never been due, Start is its creation time according to the wrong clock.
+		// If the task has never been due, Start is its creation time according to the wrong clock, so it is moved back too.
 		if row.Start == row.Cursor && t.occurrence(row.Name, row.Start) == nil {
 			row.Start = to
 		}
@@ -116,7 +116,8 @@ func (t *tx) restartWaits(to Stamp) {
 			row.Claimed = to
 		case row.State == OccurrenceStarted:
 			row.Started, row.Renewed = min(row.Started, to), to
-		case row.Cause == CauseContinuous && row.Attempt == 0 && row.Due > t.now: // the pause between runs is stored as the due time
+		// A continuous task's pause is stored as the next due time, so move that time and keep the rest of the pause.
+		case row.Cause == CauseContinuous && row.Attempt == 0 && row.Due > t.now:
 			t.del(tableOccurrences, old)
 			row.Due = t.newUnscheduled(row.Task, to+row.Due-t.now).Due
 		case row.Retry == 0:
@@ -180,7 +181,7 @@ func (t *tx) restartSeats(to Stamp) {
 	for _, old := range all[*HeldSeat](t.txn, tableHeldSeats) {
 		if old.Since > to {
 			row := *old
-			t.del(tableHeldSeats, old) // the row's key contains the time
+			t.del(tableHeldSeats, old) // Delete the row and store it again, because its key contains the time.
 			row.Modified, row.Since, row.Free = t.rev, to, to.Add(sessionMinimum)
 			t.put(tableHeldSeats, &row)
 		}

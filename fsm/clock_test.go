@@ -38,7 +38,7 @@ func TestSettingClockBackRevivesNothingExpiredAndRewindsSchedules(t *testing.T) 
 	ok(&StartOccurrence{OccurrenceID: due, Fence: fence, Node: node})
 
 	right := r.now
-	r.now = begin.Add(2 * time.Hour) // one write by the wrong clock
+	r.now = begin.Add(2 * time.Hour) // The clock is now wrong, and stamps the following commands with a time in the future.
 	ran, missed := OccurrenceID{"idle", in(90 * time.Minute)}, OccurrenceID{"idle", in(100 * time.Minute)}
 	f := ok(&ClaimOccurrence{OccurrenceID: ran, Attempt: 1, Node: node}).Revision
 	ok(
@@ -62,7 +62,7 @@ func TestSettingClockBackRevivesNothingExpiredAndRewindsSchedules(t *testing.T) 
 			t.Errorf("CheckJoinToken(%s) = %v, want valid: %v", id, err, good)
 		}
 	}
-	r.refused(CodeState, &LoseOccurrence{OccurrenceID: due, Fence: fence}) // it is still running
+	r.refused(CodeState, &LoseOccurrence{OccurrenceID: due, Fence: fence}) // The run is still in progress, so it cannot be declared lost.
 	if v.Occurrence(ran) == nil || v.Occurrence(missed) != nil {
 		t.Error("SetClock kept the wrong runs, want the finished one kept and the missed one removed")
 	}

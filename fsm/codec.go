@@ -211,7 +211,8 @@ func unpackWith(d *codec.Decoder, b []byte, v any) (err error) {
 		}
 	}()
 	if len(b) == 0 {
-		return fmt.Errorf("%w: empty input", ErrMalformed) // ResetBytes with empty input would keep the previous input
+		// Reject empty input here, because ResetBytes would keep the previous input instead.
+		return fmt.Errorf("%w: empty input", ErrMalformed)
 	}
 	d.ResetBytes(b)
 	if err := d.Decode(v); err != nil {

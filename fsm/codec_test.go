@@ -291,7 +291,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, err := Encode(c)
 		if err != nil {
-			return // the input was more compact than our encoding, which exceeds the limit
+			return // The input was more compact than usher's encoding, which exceeds the size limit, so there is nothing to compare.
 		}
 		back, err := Decode(again)
 		if err != nil {

@@ -89,7 +89,7 @@ func (f *FSM) Apply(data []byte) ([]Result, error) {
 	if len(evicted) > 0 && f.onEvict != nil {
 		f.onEvict(evicted)
 	}
-	f.publish() // after onEvict, so that rows missing from the view have already been handed over
+	f.publish() // Publish the view only after onEvict, so that rows missing from it have already been handed over.
 	if f.now.hour() != before.hour() {
 		f.hourly.Store(f.view.Load())
 	}

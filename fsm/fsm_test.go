@@ -399,7 +399,7 @@ func TestReplicasTakeHourlyViewAtTheSameRevision(t *testing.T) {
 			taken = append(taken, v.Revision())
 		}
 	}
-	if len(taken) < 5 || len(taken) > 7 { // 350 minutes
+	if len(taken) < 5 || len(taken) > 7 { // The 50 commands span 350 minutes, or about six hours.
 		t.Errorf("hourly views were taken at the revisions %v, want 5 to 7 of them", taken)
 	}
 }
@@ -440,7 +440,8 @@ func TestIdempotencyKeysAreRememberedLongerThanOtherCommands(t *testing.T) {
 		}
 		r.apply(items...)
 	}
-	done.Known, refused.Known = r.f.View().Revision()|WithKey, r.f.View().Revision()|WithKey // as the API server sets it
+	// The API server sets WithKey for a request that has an idempotency key.
+	done.Known, refused.Known = r.f.View().Revision()|WithKey, r.f.View().Revision()|WithKey
 	for i, again := range r.apply(done, refused) {
 		want := first[i]
 		if !again.Repeated || again.Revision != want.Revision || again.Code != want.Code || again.Message != want.Message {

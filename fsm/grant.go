@@ -160,7 +160,7 @@ func (t *tx) restrictToGrants(application string) {
 		return
 	}
 	for _, a := range applicationsIn(t.txn) {
-		// Access maps an inherited "granted" to ToSignedIn anyway
+		// An application that inherited "signed-in" needs no override, because Access treats an inherited "granted" as ToSignedIn.
 		if _, own := ownSetting(a.Settings, signInAccess); !own && former != ToSignedIn {
 			t.setAccess(a, former)
 		}

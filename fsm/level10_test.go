@@ -8,7 +8,7 @@ import (
 // TestLevel10CommandsGiveTheirRecordedResults continues from the end of the log of level 9.
 func TestLevel10CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-10"))
-	r.next = 1 << 36 // beyond the command IDs of level 9
+	r.next = 1 << 36 // Start above the command IDs that level 9 has used.
 	r.restore("../level-9/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.laterSettings(10)

@@ -15,7 +15,7 @@ import (
 // after it.
 func TestLevel11CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-11"))
-	r.next = 1 << 40 // beyond the command IDs of level 10
+	r.next = 1 << 40 // Start above the command IDs that level 10 has used.
 	r.restore("../level-10/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.laterSettings(11)

@@ -467,7 +467,7 @@ func (r *recorder) chains() {
 		}
 	}
 	run()
-	run() // the dependent run has not started yet
+	run() // This run ends while the dependent run that the first one triggered has not started yet.
 	r.ok(&PauseTask{Name: "b", Paused: true, Reason: "r"}, &PauseTask{Name: "a", Paused: true, Reason: "r"})
 	r.no(values())
 	r.ok(&PauseTask{Name: "a"})

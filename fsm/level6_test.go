@@ -12,7 +12,7 @@ import (
 // TestLevel6CommandsGiveTheirRecordedResults continues from the end of the log of level 5.
 func TestLevel6CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-6"))
-	r.next = 1 << 32 // beyond the commands of level 5
+	r.next = 1 << 32 // Start above the command IDs that level 5 has used.
 	r.restore("../level-5/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.laterSettings(6)

@@ -14,7 +14,7 @@ import (
 // TestLevel7CommandsGiveTheirRecordedResults continues from the end of the log of level 6.
 func TestLevel7CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-7"))
-	r.next = 1 << 33 // beyond the commands of level 6
+	r.next = 1 << 33 // Start above the command IDs that level 6 has used.
 	r.restore("../level-6/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.try(&IssueToken{ID: "tauthor", Name: "deploy", Hash: make([]byte, 32), Role: RoleAuthor})
@@ -200,7 +200,7 @@ func (r *recorder) writingTasks() {
 		files(func(c *PublishRun) { c.Files = make([]RunFiles, maxRunLibraries+1) }),
 	)
 	r.ok(files(func(*PublishRun) {}))
-	r.no(files(func(*PublishRun) {})) // the run has ended
+	r.no(files(func(*PublishRun) {})) // Publishing again is rejected, because the run has ended.
 
 	// A run cannot publish after it has ended, or after its task has become a spread task.
 	late := r.startedRun("sales")

@@ -8,7 +8,7 @@ import (
 // TestLevel8CommandsGiveTheirRecordedResults continues from the end of the log of level 7.
 func TestLevel8CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-8"))
-	r.next = 1 << 34 // beyond the commands of level 7
+	r.next = 1 << 34 // Start above the command IDs that level 7 has used.
 	r.restore("../level-7/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.try(&SetSetting{Key: "engine.health_probe", Value: "tcp"})

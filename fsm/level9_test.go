@@ -13,7 +13,7 @@ import (
 // TestLevel9CommandsGiveTheirRecordedResults continues from the end of the log of level 8.
 func TestLevel9CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-9"))
-	r.next = 1 << 35 // beyond the commands of level 8
+	r.next = 1 << 35 // Start above the command IDs that level 8 has used.
 	r.restore("../level-8/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.no(&SetSetting{Key: "user.source", Value: "sign-in"}, &SetSetting{Key: "sign_in.life", Value: "1h"})
@@ -38,7 +38,7 @@ func (r *recorder) signIns() {
 	key := r.f.View().DataKeys()[0].ID
 	r.ok(
 		&PutProvider{Provider: corp, KeyID: key, Sealed: []byte("sealed"), If: Absent},
-		put(func(p *Provider) { p.Scopes = []string{"profile"} }), // existing sign-ins stay valid
+		put(func(p *Provider) { p.Scopes = []string{"profile"} }), // Changing the scopes does not end existing sign-ins.
 		put(func(p *Provider) { p.Allow = []string{"everybody"} }),
 		put(func(p *Provider) { p.Name = "other" }),
 		&SetSetting{Key: "sign_in.provider", Value: "corp"}, &SetSetting{Key: "user.source", Value: "sign-in"},
@@ -59,7 +59,8 @@ func (r *recorder) signIns() {
 	of := func(change func(*Provider)) *PutProvider { return &PutProvider{Provider: with(directory, change)} }
 	r.ok(
 		&PutProvider{Provider: directory, KeyID: key, Sealed: []byte("sealed")},
-		of(func(p *Provider) { p.Directory.URLs = []string{"ldaps://b", "ldaps://c"} }), // existing sign-ins stay valid
+		// This change of the servers does not end existing sign-ins.
+		of(func(p *Provider) { p.Directory.URLs = []string{"ldaps://b", "ldaps://c"} }),
 		of(func(p *Provider) { p.Directory.URLs = []string{"ldaps://d"} }),
 		of(func(p *Provider) { p.Directory.Base = "dc=a" }),
 		&PutProvider{Provider: directory, KeytabKeyID: key, Keytab: []byte("keytab")}, of(func(*Provider) {}),
@@ -199,7 +200,8 @@ func (r *recorder) engines() {
 	r.ok(
 		&SetEngine{ID: id, State: peer.StateDraining, Reason: "upgrade"},
 		&SetEngine{ID: id, Weight: 50}, &SetEngine{ID: id, State: peer.StateActive},
-		&SetEngine{ID: id, Weight: peer.DefaultWeight}, &SetEngine{ID: id, Weight: peer.DefaultWeight}, // default values have no row
+		// An engine with default values has no row.
+		&SetEngine{ID: id, Weight: peer.DefaultWeight}, &SetEngine{ID: id, Weight: peer.DefaultWeight},
 		&SetEngine{ID: id, State: peer.StateDraining, Weight: 1000}, &ReadLog{Node: n.ID},
 	)
 	r.no(

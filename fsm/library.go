@@ -561,7 +561,8 @@ func (c *CleanFiles) apply(t *tx) *Error {
 // deleted before that time.
 func CleanVersions(all []Version, before Stamp) []Version {
 	for i := 1; i < len(all); i++ {
-		if all[i-1].At < before { // all[i-1] superseded all[i]
+		// all[i] was superseded when all[i-1] was published. If that is too long ago, drop it and all older versions.
+		if all[i-1].At < before {
 			all = all[:i]
 			break
 		}

@@ -91,8 +91,8 @@ func (c *ClaimHome) apply(t *tx) *Error {
 	switch {
 	case library == nil || v.Carrier(c.Library, c.Node) == nil || old == nil && count(t.txn, tableHomes) >= maxHomes:
 		return refuse(CodeState, "a home needs a replica of a library with one-writer patterns, and there can be at most %d", maxHomes)
-	case old == nil && c.Fence == 0: // The document has no home, as the node expects.
-		// The node acts on an old view, or another node holds the home and has not been declared lost.
+	case old == nil && c.Fence == 0: // The document has no home, as the node expects, so the claim succeeds.
+		// Reject the claim if the node acts on an old view, or if another node holds the home and has not been declared lost.
 	case old == nil || old.Fence != c.Fence || old.Node != c.Node && !old.Lost:
 		return c.outdated()
 	case old.Node == c.Node:

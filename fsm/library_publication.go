@@ -15,7 +15,7 @@ type StageFiles struct {
 	Node        peer.ID // the publisher, which must have a replica
 	Publication PublicationID
 	Library     uint64
-	Part        int // 0, 1, 2 ...
+	Part        int // the number of this part within the publication, starting at 0
 	Changes     []FileChange
 }
 
@@ -347,7 +347,7 @@ func (f *folderCheck) check(path string) *Error {
 		key := FoldPath(folder)
 		if as, ok := f.spelled[key]; ok {
 			if as == folder {
-				break // this folder and its parents have been checked
+				break // This folder and its parents have already been checked for another file.
 			}
 			return otherSpelling(path, as)
 		}
@@ -420,12 +420,14 @@ func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fe
 	all := []Version{v}
 	if old := get[*File](t.txn, tableFiles, fileKey(l.ID(), c.Path)); old != nil {
 		past := old.Versions()
-		if past[0].Revision == t.rev { // the same publication deleted the file to change its capitalization
+		// The same publication has deleted the file to change its capitalization. That deletion is not kept as a version.
+		if past[0].Revision == t.rev {
 			past = past[1:]
 		}
 		all = append(all, past...)
 		row.Meta = t.changed(old.Meta)
-		if old.Path != c.Path { // replicas that missed the deletion will find no row with the old capitalization
+		// Replicas that missed the deletion will find no row with the old capitalization, so Cleaned makes them compare all files.
+		if old.Path != c.Path {
 			l.Cleaned = t.rev
 		}
 	}

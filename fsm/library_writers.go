@@ -129,7 +129,7 @@ func (t *tx) checkWriters(library uint64, id PublicationID, found bool) *Error {
 // PublishOpen is like PublishFound, but also lists the files that programs had open for writing.
 type PublishOpen struct {
 	Found PublishFound
-	Open  []string // paths
+	Open  []string // paths of the files that were copied while a program had them open for writing
 }
 
 func (*PublishOpen) kind() Kind                       { return KindPublishOpen }

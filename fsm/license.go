@@ -197,7 +197,7 @@ func (l *License) EndOf(t Term) Stamp {
 		if i < 0 {
 			break
 		}
-		t.Until = l.Terms[i].Until // always later, because that term is still valid when t expires
+		t.Until = l.Terms[i].Until // The loop ends, because that term is still valid when t expires, and so ends later.
 	}
 	return t.Until
 }

@@ -230,7 +230,8 @@ func (c *ReportNode) apply(t *tx) *Error {
 	if err := checkNode(&row); err != nil {
 		return err
 	}
-	if row.Serves() && len(old.Engines) == 0 && t.checkNodeLimit(&row, nil) != nil { // the node has engines for the first time
+	// A node that gets its first engines starts to count toward the license's node limit. It goes on standby if it exceeds that.
+	if row.Serves() && len(old.Engines) == 0 && t.checkNodeLimit(&row, nil) != nil {
 		row.State, row.StateReason = peer.StateStandby, ReasonLicense
 	}
 	t.put(tableNodes, &row)

@@ -157,7 +157,7 @@ func (t *tx) setState(old *Node, to peer.State, reason string) {
 // time, or nil.
 func (t *tx) checkNodeLimit(n, leaves *Node) *Error {
 	l := licenseOf(t.txn)
-	if l == nil || len(n.Engines) == 0 { // a node without engines does not count
+	if l == nil || len(n.Engines) == 0 { // There is no limit without a license, and a node without engines does not count toward it.
 		return nil
 	}
 	limit, active := l.Nodes(t.now), 0

@@ -78,7 +78,7 @@ func TestFeatureLevelRisesOnlyWhenAllNodesSupportIt(t *testing.T) {
 	const next = FeatureLevel + 1
 	r.must(&ReportNode{ID: nodeID(1), Addr: "10.0.0.1:1", FeatureLevel: next, Boot: 1, Nonce: []byte{1}})
 	last := node(2)
-	last.FeatureLevel = FeatureLevel // one level behind
+	last.FeatureLevel = FeatureLevel // This node does not support the next level yet.
 	r.must(&AdmitNode{TokenID: "many", Node: last})
 	edge := node(3)
 	edge.Class = peer.ClassEdge
@@ -140,7 +140,7 @@ func TestEndedDrainSetsTheRequestedState(t *testing.T) {
 	r.refused(CodeConflict, &EndDrain{ID: id, Drain: begun - 1})
 	r.refused(CodeNotFound, &EndDrain{ID: nodeID(9), Drain: begun})
 	again := r.must(drain).Revision
-	r.refused(CodeConflict, &EndDrain{ID: id, Drain: begun}) // refers to the first drain
+	r.refused(CodeConflict, &EndDrain{ID: id, Drain: begun}) // This command is rejected, because it refers to the first drain.
 	r.must(&EndDrain{ID: id, Drain: again})
 	n = r.f.View().Node(id)
 	if n.State != peer.StateStandby || n.StateUntil != 0 || n.StateReason != "new disk" || r.f.View().Drain(id) != nil {

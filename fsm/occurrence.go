@@ -67,7 +67,7 @@ type Occurrence struct {
 	Values []Pair // parameters from the request
 	Of     Stamp  // for a spread task, the due time of the first occurrence in the group; otherwise zero
 	Only   Place  // where it must run; the zero Place is anywhere
-	Asked  uint64 // revision of the command that created it, if Manual is set
+	Asked  uint64 // if Manual is set, the revision of the command that created it, by which the caller finds its run
 }
 
 // Place is where a task runs: a node, or an engine on a node.
@@ -564,7 +564,8 @@ const maxTrim = 100
 // trimHistory evicts the oldest occurrences of a task beyond scheduler.history, and of all tasks beyond
 // scheduler.history_total and scheduler.history_age.
 func (t *tx) trimHistory(task string) {
-	if keep := int(SchedulerHistory.In(viewOf(t.txn))); *t.ended > keep { // otherwise no single task can be over the limit
+	// Check the task's history only if the total is over the limit, because otherwise no single task can be.
+	if keep := int(SchedulerHistory.In(viewOf(t.txn))); *t.ended > keep {
 		ended := slices.DeleteFunc(occurrencesOf(t.txn, task), func(o *Occurrence) bool { return !o.State.Terminal() })
 		for i := range min(len(ended)-keep, maxTrim) { // oldest first
 			t.evictOccurrence(ended[i])

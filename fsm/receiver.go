@@ -20,7 +20,7 @@ type Receiver struct {
 // Progress records how far a receiver has been notified. Its positions are those of Alert.
 type Progress struct {
 	Done      uint64 // all changes up to this position were delivered or filtered out
-	Tried     uint64 // the last position of the latest attempt
+	Tried     uint64 // the highest position that the latest delivery attempt included
 	Delivered Stamp  // when the last message was accepted
 	Failure   string // why the latest attempt failed; empty if it succeeded
 	Failing   Stamp  // when the failures began
@@ -149,7 +149,8 @@ func (c *RecordDelivery) apply(t *tx) *Error {
 		if c.Sent {
 			p.Delivered = t.now
 		}
-	} else if p.Failing == 0 || p.Failing > t.now { // the clock may have been set back
+	} else if p.Failing == 0 || p.Failing > t.now {
+		// Start the period of failures now, also if its recorded start is in the future because the clock was set back.
 		p.Failing = t.now
 	}
 	t.put(tableReceivers, &row)

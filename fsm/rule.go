@@ -52,7 +52,8 @@ type PutRule struct {
 func (*PutRule) kind() Kind { return KindPutRule }
 func (c *PutRule) auditSummary() (string, string) {
 	action := ""
-	if c.Rule.Action != RuleOpen { // older nodes know only RuleOpen, and must write the same audit text for it
+	// The text omits RuleOpen, because older nodes know only that action, and all nodes must write the same audit text.
+	if c.Rule.Action != RuleOpen {
 		action = fmt.Sprintf("action %s, ", c.Rule.Action)
 	}
 	return c.Rule.Name, clip(fmt.Sprintf("%sresource %s, priority %d, condition %s",

@@ -267,7 +267,8 @@ func (t *tx) expireSeats() *seatAllocator {
 		over = append(over, row)
 	}
 	if len(over) > 0 { // old is not nil, because these rows were counted
-		t.withoutChanges(func() { t.deleteExpired(*old, over) }) // expiry is not attributed to the actor
+		// The expiry is kept out of the audit log, because the command's actor has not caused it.
+		t.withoutChanges(func() { t.deleteExpired(*old, over) })
 	}
 	return seatAllocatorAt(t.txn, t.now)
 }
@@ -438,7 +439,7 @@ func (c *RenewPass) apply(t *tx) *Error {
 		return nil
 	}
 	if p := get[*Pass](t.txn, tablePasses, old.Pass); p != nil && t.now < p.At.Add(PassLife-passEarly) {
-		return nil // already renewed
+		return nil // The current pass is not about to end, so no new one is taken.
 	}
 	s := t.expireSeats()
 	if why := s.invalid(); why != nil {

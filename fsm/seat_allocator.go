@@ -67,7 +67,7 @@ func expiredSeats(txn *memdb.Txn, now, leases Stamp) iter.Seq[any] {
 				break
 			}
 		}
-		// leases is a time before which no lease expires, so the table usually need not be read.
+		// No lease expires before the time in leases, so the table need not be read until then.
 		if leases == 0 || leases > now {
 			return
 		}
@@ -225,7 +225,7 @@ func (s *seatAllocator) useAssignment(a *Assignment, q SeatRequest) (choice, *Se
 // assignment returns the user's seat, or nil if there is none or its quarantine has ended.
 func (s *seatAllocator) assignment(k SeatKind, user, document string) *Assignment {
 	a := get[*Assignment](s.txn, tableAssignments, assignmentKey(k, user, document))
-	// An expired row stays in the table until a command deletes it.
+	// Treat an expired row as absent, because it stays in the table until a command deletes it.
 	if a == nil || a.Free != 0 && a.Free <= s.now {
 		return nil
 	}
@@ -267,12 +267,12 @@ func (s *seatAllocator) passOf(user string, left time.Duration) *Pass {
 // allTaken returns the rejection for when no seat is free. It lists only the kinds of seats that the user is eligible for.
 func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 	var taken []string
-	// Named seats are free, but only members of seat groups get them.
+	// forMembers means that named seats are free, but only members of seat groups get them.
 	forMembers := q.User != "" && s.owned.Named > 0 && !s.assigns(SeatNamed, q) &&
 		count(s.txn, tableSeatGroups) > 0 && s.owned.room(SeatNamed, &s.count) > 0
 	for _, k := range SeatKinds() {
 		n, bound := s.owned.Of(k), k == SeatNamed || k == SeatDocument
-		// Anonymous users cannot get seats that are bound to a user. Named seats that are kept for members are not all taken.
+		// Do not list user-bound seats to an anonymous user, who cannot get them, or named seats that are free but kept for members.
 		if n > 0 && (!bound || q.User != "") && (k != SeatNamed || !forMembers) {
 			taken = append(taken, k.Counted(n))
 		}

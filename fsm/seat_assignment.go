@@ -175,7 +175,7 @@ func (v View) SeatChange(user string, in func(group string) bool) *SeatMember {
 	a, now := v.Assignment(SeatNamed, user, ""), ""
 	if a != nil && a.Released == 0 {
 		if now = a.Group(); now == "" && a.By != "" {
-			return nil // an operator assigned the seat
+			return nil // An operator has assigned the seat, so groups do not affect it.
 		}
 	}
 	c := &SeatMember{User: user}
@@ -231,7 +231,7 @@ func (c *PutSeatGroup) apply(t *tx) *Error {
 	}
 	old := get[*SeatGroup](t.txn, tableSeatGroups, c.Group)
 	switch {
-	case c.Seats && old != nil: // already enabled
+	case c.Seats && old != nil: // The group already gets seats, so nothing changes.
 	case c.Seats && count(t.txn, tableSeatGroups) >= MaxSeatGroups:
 		return refuse(CodeLimit, "members of %d groups get seats, the limit", MaxSeatGroups)
 	case c.Seats:

@@ -145,7 +145,7 @@ func TestMergeSeatsCombinesSpellingsAndKeepsSessions(t *testing.T) {
 	}
 	r.wantSeat(SeatDocument, 6, "cat", "stock") // two seats are free again
 	r.wantSeat(SeatDocument, 7, "dan", "stock")
-	r.wantSeat(SeatSession, 8, "ben", "") // the seat that Ben left a minute ago
+	r.wantSeat(SeatSession, 8, "ben", "") // Ben gets back the session seat that he left a minute ago.
 	r.wantSeat("", 9, "eve", "")
 	r.leaves(1, 3)
 	if a := r.f.View().Assignment(SeatDocument, "ada", "sales/opp.qvw"); a == nil || a.Open != 0 {

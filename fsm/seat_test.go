@@ -272,7 +272,7 @@ func TestLicenseTokensFollowQlikSenseRulesFromLevel6(t *testing.T) {
 	r.after(3 * 24 * time.Hour)
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ann"})
 	r.must(&SetSetting{Key: "license.assign", Value: "none"})
-	r.after(4*24*time.Hour - 1) // seven days after she used it
+	r.after(4*24*time.Hour - 1) // Stop just short of seven days after Ann last used her seat.
 	r.wantSeat("", 2, "ben", "")
 	r.after(1)
 
@@ -289,10 +289,10 @@ func TestLicenseTokensFollowQlikSenseRulesFromLevel6(t *testing.T) {
 	taken(1)
 	r.wantSeat(SeatUsage, 4, "cat", "")
 	taken(2)
-	r.after(time.Minute) // his hour is over
+	r.after(time.Minute) // The hour of Ben's first pass is over.
 	r.wantSeat(SeatUsage, 5, "ben", "")
 	taken(3)
-	r.must(&RenewPass{Session: sessionID(3), Node: nodeID(1)}) // shares the new pass
+	r.must(&RenewPass{Session: sessionID(3), Node: nodeID(1)}) // Ben's session 3 shares the pass that his session 5 has just taken.
 	taken(3)
 	r.must(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(5)}, Unused: true})
 	taken(3) // session 3 still uses the pass
@@ -433,7 +433,7 @@ func TestLeasedSeatsAreReservedUntilTheLeaseExpires(t *testing.T) {
 	other := func(n int) *TakeSeat { c := take(n, "", ""); c.Node = nodeID(2); return c }
 	r.must(other(1))
 	r.refused(CodeSeat, other(2))
-	r.wantSeat(SeatSession, 3, "", "") // from its own lease
+	r.wantSeat(SeatSession, 3, "", "") // Node 1 takes this seat from its own lease.
 	r.refused(CodeSeat, &LeaseSeats{Node: nodeID(1), Session: 2, For: 10 * time.Minute})
 	r.after(10*time.Minute - 1)
 	r.refused(CodeSeat, other(2))
@@ -530,7 +530,7 @@ func TestPromotionDrainsOrDemotesTheReplacedNode(t *testing.T) {
 				i, n.State, n.StateReason, was, n.Waits(), state, reason, then, waits)
 		}
 	}
-	// This reason would allow automatic reactivation.
+	// Operators cannot set ReasonReplaced, because it would let the node be reactivated automatically.
 	r.refused(CodeInvalid, &SetNodeState{ID: nodeID(2), State: peer.StateStandby, Reason: ReasonReplaced})
 	r.must(&SetNodeState{ID: nodeID(2), State: peer.StateStandby, Reason: "spare"})
 	is(2, peer.StateStandby, "spare", "", false)

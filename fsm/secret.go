@@ -75,7 +75,7 @@ func (c *PutSecret) apply(t *tx) *Error {
 	}
 	row := &Secret{Meta: t.changed(m), Name: c.Name, KeyID: c.KeyID, Sealed: c.Sealed, At: t.now}
 	if cluster := t.cluster(); old != nil && cluster != nil && cluster.FeatureLevel >= levelAccess {
-		row.At = old.At // the same value, re-encrypted with another data key
+		row.At = old.At // The value is only being re-encrypted with another data key, so it keeps its time.
 	}
 	t.put(tableSecrets, row)
 	return nil

@@ -411,7 +411,7 @@ func (c *UnsetSetting) apply(t *tx) *Error {
 		return err
 	}
 	if old == nil {
-		return nil // unset already
+		return nil // The setting is already unset.
 	}
 	t.del(tableSettings, old)
 	t.dropSettingSecret(c.Key)
@@ -455,12 +455,13 @@ func (c *ImportSettings) apply(t *tx) *Error {
 	}
 	if c.Reset {
 		for _, s := range all[*Setting](t.txn, tableSettings) {
-			if _, named := canon[s.Key]; !named && s.Value != SealedValue { // an import cannot contain secrets
+			// Secrets are not reset, because an import cannot contain them.
+			if _, named := canon[s.Key]; !named && s.Value != SealedValue {
 				t.del(tableSettings, s)
 			}
 		}
 	}
-	for _, p := range c.Pairs { // the given order, never map order
+	for _, p := range c.Pairs { // Use the given order, because map order would differ between nodes.
 		old := get[*Setting](t.txn, tableSettings, p.Key)
 		if old == nil || old.Value != canon[p.Key] {
 			t.putSetting(old, p.Key, canon[p.Key])

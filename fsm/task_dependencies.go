@@ -97,7 +97,7 @@ func (t *tx) upstreamEnded(task *Task, o *Occurrence, state OccurrenceState) {
 			task = t.setMet(task, i, met)
 		case g.Kind == TriggerAllOf && at < len(g.Met) && g.Met[at] != 0 && levelIn(t.txn) >= levelSchedules:
 			met := slices.Clone(g.Met)
-			met[at] = 0 // the trigger waits for the task's next success
+			met[at] = 0 // The task's latest run did not succeed, so its earlier success no longer counts.
 			task = t.setMet(task, i, met)
 		}
 	}
@@ -240,7 +240,7 @@ func FindCycle(name string, upstream func(name string) []string) []string {
 		return nil
 	}
 	path := search(nil, name)
-	slices.Reverse(path) // the search went upstream
+	slices.Reverse(path) // The search went upstream, so reverse the path to put it in the order of the runs.
 	return path
 }
 

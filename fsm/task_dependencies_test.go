@@ -118,13 +118,13 @@ func TestAllOfTriggerNeedsEverySuccessWithinItsWindow(t *testing.T) {
 	run("b", false)
 	r.want("sum")
 	r.now = r.now.Add(10 * time.Minute)
-	run("b", true) // a succeeded too long ago
+	run("b", true) // This does not start sum, because the success of task a is too long ago.
 	r.want("sum")
 	r.put(task("sum", "all-of a b within 10m", "after a failed")) // the trigger keeps its recorded successes
 	run("a", true)
 	r.want("sum", "pending all-of")
 	r.work("sum", true)
-	run("a", true) // b's success has already been used
+	run("a", true) // This does not start sum again, because the success of task b has already been used.
 	r.want("sum", "succeeded all-of")
 	run("b", true)
 	r.want("sum", "succeeded all-of", "pending all-of")

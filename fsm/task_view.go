@@ -84,7 +84,8 @@ func (v View) LastRun(task string) *Occurrence {
 // FailedRuns returns the last run of each task whose last run failed, was lost or was missed.
 func (v View) FailedRuns() []*Occurrence {
 	var out []*Occurrence
-	for o := range scan[*Occurrence](v.txn, tableOccurrences, indexFailed+"_prefix", []byte(nil)) { // by task, then by due time
+	// The index is sorted by task and then by due time, so a task's later run replaces its earlier one.
+	for o := range scan[*Occurrence](v.txn, tableOccurrences, indexFailed+"_prefix", []byte(nil)) {
 		if n := len(out); n > 0 && out[n-1].Task == o.Task {
 			out = out[:n-1]
 		}
@@ -138,7 +139,7 @@ func (l taskList) of(v View) []*Task {
 	switch {
 	case last == nil || last.changes < l.dropped:
 		now.rows = all[*Task](v.txn, tableTasks)
-	case last.changes > now.changes: // the cached list belongs to a newer view
+	case last.changes > now.changes: // The cached list belongs to a newer view, so read the table and leave the cache alone.
 		return all[*Task](v.txn, tableTasks)
 	case last.changes == now.changes:
 		return last.rows

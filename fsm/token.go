@@ -34,9 +34,9 @@ func (t *Token) Scoped() bool { return len(t.Documents)+len(t.Tags)+len(t.Tasks)
 // TokenUse records when an API token was last used, accurate to a few minutes.
 type TokenUse struct {
 	Meta
-	ID   string // of the token
+	ID   string // the token's ID
 	At   Stamp
-	From string // address
+	From string // the caller's address
 	Via  peer.ID
 }
 
@@ -70,7 +70,8 @@ func (c *CreateToken) apply(t *tx) *Error {
 	if err := checkName("token name", c.Name); err != nil {
 		return err
 	}
-	if c.Role != RoleViewer && c.Role != RoleOperator && c.Role != RoleAdmin { // the only roles that older nodes know
+	// This command allows only the three roles that older nodes know.
+	if c.Role != RoleViewer && c.Role != RoleOperator && c.Role != RoleAdmin {
 		return refuse(CodeInvalid, "role %q: use viewer, operator or admin", clip(string(c.Role), 32))
 	}
 	if c.Expires != 0 && c.Expires <= t.now {

@@ -168,7 +168,7 @@ func (c *StageTransaction) auditSummary() (string, string) {
 
 func (c *StageTransaction) hash() []byte {
 	sum := sha256.Sum256(c.Data)
-	return sum[:24] // short enough for a commit to list maxTransactionParts of them
+	return sum[:24] // The hash is shortened so that one commit can list maxTransactionParts of them.
 }
 
 func (c *StageTransaction) apply(t *tx) *Error {
@@ -176,7 +176,8 @@ func (c *StageTransaction) apply(t *tx) *Error {
 		return refuse(CodeInvalid, "a part of a transaction must not be empty")
 	}
 	forgetOld(t, tableTransactions, 0, func(p *TransactionPart) bool { return p.At.Add(transactionStagedFor) <= t.now || p.At > t.now })
-	if count(t.txn, tableTransactions) >= maxTransactionParts { // so nothing was deleted
+	// If the table is still full, forgetOld has deleted nothing, so this rejection has written nothing.
+	if count(t.txn, tableTransactions) >= maxTransactionParts {
 		return refuse(CodeLimit, "too many changes of the configuration are unfinished: try again in ten minutes")
 	}
 	t.put(tableTransactions, &TransactionPart{Meta: t.fresh(), Hash: c.hash(), Data: c.Data, At: t.now})
@@ -186,7 +187,7 @@ func (c *StageTransaction) apply(t *tx) *Error {
 // CommitTransaction applies the commands that are encoded in some staged parts, followed by Data.
 type CommitTransaction struct {
 	Version string   // the required View.ConfigurationVersion
-	Parts   [][]byte // hashes
+	Parts   [][]byte // the hashes of the staged parts
 	Data    []byte
 }
 

@@ -62,7 +62,8 @@ func (c *PutUser) apply(t *tx) *Error {
 	}
 	if row.Hash == "" {
 		row.Hash = old.Hash
-	} else if old != nil { // a password change ends all sign-ins made with the old password
+	} else if old != nil {
+		// A password change ends all sign-ins made with the old password.
 		if err := t.signOut(row.Name, 0); err != nil {
 			return err
 		}
@@ -116,7 +117,7 @@ func (c *RemoveUser) apply(t *tx) *Error {
 		return err
 	}
 	t.del(tableUsers, old)
-	ignoreCase := UserIgnoreCase.In(viewOf(t.txn)) // a token may predate this setting and have a mixed-case name
+	ignoreCase := UserIgnoreCase.In(viewOf(t.txn)) // A token that was created before this setting was enabled may have a mixed-case name.
 	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && strings.ToLower(k.User) == c.Name })
 	return nil
 }

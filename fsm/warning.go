@@ -121,7 +121,7 @@ func (v View) AlarmTest(at Stamp) *AlarmTest {
 // Limits on silences and alarm tests.
 const (
 	maxSilences     = 1_000
-	MaxSilence      = 90 * 24 * time.Hour // a warning that is unwanted for longer needs a different remedy
+	MaxSilence      = 90 * 24 * time.Hour // the longest silence; a warning that is unwanted for longer needs a different remedy
 	MaxAlarmTest    = time.Hour
 	maxSilenceBytes = 256
 )

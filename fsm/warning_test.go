@@ -50,7 +50,7 @@ func TestSilencesExpireAndAreLimitedInNumber(t *testing.T) {
 	}
 	r.refused(CodeLimit, &SilenceWarning{Warning: "one more"})
 	r.now = r.now.Add(time.Hour)
-	r.must(&SilenceWarning{Warning: "one more"}) // replaces the first silence
+	r.must(&SilenceWarning{Warning: "one more"}) // The one-hour silence has expired, which makes room for this one.
 }
 
 func TestSilenceKeepsItsDurationAfterAClockCorrection(t *testing.T) {

@@ -24,7 +24,7 @@ func isOtherUser(r *http.Request, user int) bool {
 	// If parsing fails, findSocket simply finds no socket.
 	local, _ := netip.ParseAddrPort(fmt.Sprint(r.Context().Value(http.LocalAddrContextKey)))
 	remote, _ := netip.ParseAddrPort(r.RemoteAddr)
-	// A closed socket has no owner, and would seem to belong to root.
+	// Trust the owner only of an established socket, because a closed one has no owner, and would seem to belong to root.
 	if owner, state := findSocket(remote, local); state == unix.BPF_TCP_ESTABLISHED {
 		return owner != user && owner != 0
 	}

@@ -29,7 +29,7 @@ type FilesChanged struct {
 // changeQueue queues the file changes that the engine has not been notified of yet. Its size is limited to one request body per folder.
 type changeQueue struct {
 	mu      sync.Mutex
-	wake    chan struct{} // capacity 1
+	wake    chan struct{} // wakes RunChanges; holds at most one value
 	refused bool          // the engine does not support notifications; reset when it restarts
 	folders map[string]*folderChanges
 }
@@ -54,7 +54,7 @@ func (u *changeQueue) add(c FilesChanged) {
 		u.folders[c.Folder] = f
 	}
 	if len(c.Paths) == 0 {
-		f.size = maxBody + 1 // No paths means that any file may have changed.
+		f.size = maxBody + 1 // No paths means that any file may have changed. A size over the limit reports the whole folder.
 	}
 	for _, p := range c.Paths {
 		if f.size <= maxBody && !f.paths[p] {
@@ -132,7 +132,7 @@ var errNotOffered = errors.New("the engine does not offer the call")
 
 func (e *Engine) notifyChanged(ctx context.Context, c FilesChanged) error {
 	body, err := json.Marshal(c)
-	if err == nil && len(body) > maxBody { // Report the whole folder instead.
+	if err == nil && len(body) > maxBody { // The paths do not fit into one request, so report the whole folder instead.
 		c.Paths = nil
 		body, err = json.Marshal(c)
 	}
@@ -147,7 +147,8 @@ func (e *Engine) notifyChanged(ctx context.Context, c FilesChanged) error {
 		return err
 	case resp.status/100 == 2:
 		return nil
-	case resp.status == http.StatusTooManyRequests, resp.denied() && e.cfg.API.SecretFile != "": // The call exists, so retry it.
+	// The engine offers the call but refuses it for now, so return an error that is retried.
+	case resp.status == http.StatusTooManyRequests, resp.denied() && e.cfg.API.SecretFile != "":
 	case resp.status < 500 || resp.status == http.StatusNotImplemented:
 		return errNotOffered
 	}

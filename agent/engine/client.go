@@ -185,7 +185,8 @@ func (e *Engine) Dial(ctx context.Context) (net.Conn, error) {
 	before, _ := e.Health()
 	conn, err := e.connect(ctx)
 	if after, _ := e.Health(); before == peer.Dead && after != peer.Dead {
-		signal(e.probeNow) // connect must not do this, or a probe's own connection would trigger the next probe.
+		// The engine is back, so probe it now. If connect did this, a probe's own connection would trigger the next probe.
+		signal(e.probeNow)
 	}
 	return conn, err
 }

@@ -259,7 +259,7 @@ func ParseFlag(s string) (Config, error) {
 		return Config{}, fmt.Errorf("engine: the value is longer than %d characters", maxFlag)
 	}
 	name, rest, named := strings.Cut(s, "=")
-	if !named || strings.Contains(name, "://") { // the '=' is part of the URL
+	if !named || strings.Contains(name, "://") { // The value has no name: any '=' in it is part of the URL.
 		name, rest, named = "", s, false
 	}
 	if named && !peer.ValidName(name) {
@@ -321,7 +321,7 @@ func defaultName(u *url.URL) string {
 	}, u.Hostname())
 	port := "-" + u.Port()
 	host = strings.Trim(host[:min(len(host), 63-len(port))], "-")
-	if host == "" { // [::] has no letter or digit
+	if host == "" { // An address such as [::] has no letter or digit to make a name from.
 		host = "host"
 	}
 	return host + port

@@ -23,7 +23,7 @@ const (
 	MaxLogLines        = 1000
 	MaxListBody        = 4 << 20 // bytes, for either response
 
-	maxListedText = 300 // bytes
+	maxListedText = 300 // bytes that are kept of a listed document's title, description, version and error
 )
 
 // DocumentList is the response to GET documents.
@@ -67,7 +67,8 @@ func ParseDocumentList(b []byte) (*DocumentList, error) {
 	secrets := scrub.New()
 	for i := range l.Documents {
 		d := &l.Documents[i]
-		d.Error = secrets.Text(d.Error[:min(len(d.Error), 4*maxListedText)]) // An engine may quote an app, and viewers can read this.
+		// Remove secrets from the error, because it may quote an app's output, and viewers can read it.
+		d.Error = secrets.Text(d.Error[:min(len(d.Error), 4*maxListedText)])
 		for _, text := range []*string{&d.Title, &d.Description, &d.Version, &d.Error} {
 			*text = SingleLine((*text)[:min(len(*text), maxListedText)])
 		}

@@ -122,7 +122,8 @@ func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) error
 	}
 	var pause time.Duration
 	switch {
-	case got.report != nil, l.settings.Driver == DriverQlikSense: // Qlik Sense's call is part of every probe, so it never pauses.
+	// There is no pause after a report, and never one for Qlik Sense, whose call is part of every probe.
+	case got.report != nil, l.settings.Driver == DriverQlikSense:
 	case got.err != nil:
 		pause = reportFailedRetry
 	case l.settings.Driver == DriverUsher:

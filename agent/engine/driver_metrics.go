@@ -112,7 +112,8 @@ func (m DocumentsMetric) list(page string) ([]DocumentReport, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(samples) == 0 && kind == "" { // a declared metric without series means that no document is loaded
+	// Only an undeclared metric is an error. A declared one without series means that no document is loaded.
+	if len(samples) == 0 && kind == "" {
 		return nil, fmt.Errorf("no series of %s matches", m.name)
 	}
 	sizes := map[string]float64{}
@@ -186,7 +187,7 @@ func parseSeries(lines string) ([]series, error) {
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(lines))
 	if bad, ok := errors.AsType[expfmt.ParseError](err); ok {
-		return nil, fmt.Errorf("%.200s", bad.Msg) // the line number would not be that of the page
+		return nil, fmt.Errorf("%.200s", bad.Msg) // Leave out the line number, which is not that of the engine's page.
 	}
 	var all []series
 	for name, family := range families {

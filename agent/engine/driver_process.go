@@ -86,7 +86,7 @@ func (e *Engine) sampleProcesses(ctx context.Context) {
 		}
 		e.updateLoad(func(l *loadState) {
 			l.sampled = got
-			// No probe of a dead engine succeeds, so nothing else would replace its last report.
+			// Drop a dead engine's last report. Reports are fetched only after a good probe, so nothing else would replace it.
 			if dead && (l.settings.Driver == DriverMetrics || l.settings.Driver == DriverQlikSense) {
 				l.called, l.nextCallAt = reading{}, time.Time{}
 			}

@@ -300,7 +300,7 @@ func (e *Engine) observe(saw evidence, why string) {
 		return
 	}
 	e.metrics.health(after.health)
-	if after.health == peer.Dead { // after a restart, the engine may support notifications
+	if after.health == peer.Dead { // Try notifications again, because the engine may support them after its restart.
 		e.changeQueue.setRefused(false)
 	}
 	ev := e.log.Info()

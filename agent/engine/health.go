@@ -97,7 +97,8 @@ func (e *Engine) probe(ctx context.Context) {
 
 	start := e.now()
 	err := e.probeHealth(ctx, timing.Timeout)
-	behindProxy := e.driverName() == DriverQlikSense // its proxy passes the probe even if the engine is down
+	// Qlik Sense's proxy passes the probe even if the engine is down, so the engine's load report must succeed too.
+	behindProxy := e.driverName() == DriverQlikSense
 	if err == nil && behindProxy {
 		err = e.refreshReport(ctx, timing.Timeout)
 	}
@@ -120,7 +121,7 @@ func (e *Engine) probe(ctx context.Context) {
 	}
 	e.observe(sawGoodProbe, "")
 	if !behindProxy {
-		_ = e.refreshReport(ctx, timing.Timeout) // the other drivers do not affect health
+		_ = e.refreshReport(ctx, timing.Timeout) // The error is ignored, because only Qlik Sense's report affects health.
 	}
 }
 

@@ -200,7 +200,7 @@ func TestHangingEngineIsBusyButNotDead(t *testing.T) {
 		defer run(t, e)()
 		wantHealth(t, e, peer.Healthy)
 		hang.Store(true)
-		time.Sleep(5 * time.Second) // one probe has timed out
+		time.Sleep(5 * time.Second) // Let one probe time out, which is not enough to make the engine unhealthy.
 		wantHealth(t, e, peer.Healthy)
 		time.Sleep(10 * time.Second)
 		wantHealth(t, e, peer.Unhealthy)

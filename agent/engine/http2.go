@@ -218,7 +218,7 @@ func appendHeader(b []byte, h http.Header) []byte {
 // Limits for sending a request again.
 const (
 	maxResends = 3
-	maxReplay  = 1 << 20 // maximum body bytes that may already have been sent
+	maxReplay  = 1 << 20 // the most body bytes that are kept for resending; a request that has sent more is not resent
 )
 
 // roundTrip sends a request. If it was never written, or the engine has not processed it, roundTrip sends it again on a new
@@ -228,7 +228,8 @@ func (l *link) roundTrip(ctx context.Context, r *http.Request, body *replay) (*h
 	for resends := 0; ; resends++ {
 		var written atomic.Bool
 		attempt := r.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			WroteHeaderField: func(string, []string) { written.Store(true) }, // called before the header is sent
+			// This hook runs before a header is sent, so if written is false, nothing has reached the engine.
+			WroteHeaderField: func(string, []string) { written.Store(true) },
 			Got1xxResponse:   l.writeInterim,
 		}))
 		if r.Body != http.NoBody {
@@ -271,7 +272,7 @@ type replay struct {
 
 	mu   sync.Mutex // held by a Read
 	kept []byte
-	lost bool // kept is incomplete
+	lost bool // kept lacks part of what was sent, so the request cannot be resent
 }
 
 // newReplay reads from src in a goroutine, so that an attempt can end while the client sends nothing. The goroutine ends when

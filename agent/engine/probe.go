@@ -63,7 +63,7 @@ var probeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions}
 func (p Probe) Command(url string) string {
 	if p.Kind == ProbeTCP {
 		scheme, addr, _ := strings.Cut(url, "://")
-		if scheme == "https" || scheme == schemeH2 { // the probe includes the handshake
+		if scheme == "https" || scheme == schemeH2 { // With TLS the probe includes the handshake, so the command must make one too.
 			return "openssl s_client -connect " + addr
 		}
 		if host, port, err := net.SplitHostPort(addr); err == nil {
@@ -105,7 +105,7 @@ func ParseProbes(all []string, engines []string) (func(engine string) (Probe, bo
 	probes := map[string]Probe{}
 	for _, s := range all {
 		name, probe, named := strings.Cut(s, "=")
-		if !named || !peer.ValidName(name) { // the '=' is part of the probe
+		if !named || !peer.ValidName(name) { // The value names no engine: any '=' in it is part of the probe.
 			name, probe = "", s
 		}
 		if name != "" && !slices.Contains(engines, name) {
@@ -141,7 +141,7 @@ func (e *Engine) probeGRPC(ctx context.Context, p Probe) error {
 		return contextCause(ctx, err)
 	case resp.status != http.StatusOK:
 		return fmt.Errorf("grpc.health.v1 returned status %d: is the engine a gRPC server?", resp.status)
-	case bytes.Equal(resp.body, []byte{0, 0, 0, 0, 2, 0x08, 1}): // an uncompressed message of two bytes, with status 1
+	case bytes.Equal(resp.body, []byte{0, 0, 0, 0, 2, 0x08, 1}): // This is the encoded gRPC response with status 1, which means SERVING.
 		return nil
 	case len(resp.body) > 0:
 		return fmt.Errorf("grpc.health.v1 reports that %q is not serving", p.Service)

@@ -143,7 +143,8 @@ func (d *usherDriver) Reload(ctx context.Context, r ReloadRequest) (ReloadResult
 	}
 	res, re := parseReloadResponse(resp)
 	if re != nil && re.Code == CodeUnknown && !strings.Contains(re.Message, r.Document) {
-		re.Message = SingleLine(re.Message + ": " + r.Document) // a later reader may not know which document was requested
+		// Name the document, because someone who reads the error later may not know it.
+		re.Message = SingleLine(re.Message + ": " + r.Document)
 	}
 	return res, re
 }

@@ -87,7 +87,7 @@ func TestReloadSendsAllRequestFields(t *testing.T) {
 			}
 			b, _ := io.ReadAll(r.Body)
 			_ = json.Unmarshal(b, &got)
-			time.Sleep(3 * time.Minute) // longer than any probe
+			time.Sleep(3 * time.Minute) // The reload takes longer than the timeout of any probe.
 			w.Header().Set("Content-Type", "application/json")
 			_, _ = io.WriteString(w, `{"rows":42}`)
 		}))

@@ -90,7 +90,8 @@ func parseSessionsResponse(resp response, withSecret bool) (page SessionsPage, e
 		return page, fmt.Errorf(`the response is longer than %d bytes: list fewer sessions, and set "more"`, MaxSessionsPage)
 	case json.Unmarshal(resp.body, &page) != nil:
 		return page, errors.New(`the response is not valid JSON with a string "cursor" and a list "sessions"`)
-	case page.Cursor == "" && page.Sessions == nil: // Some engines respond to every path with unrelated JSON.
+	// This is not a page of sessions. Some engines respond to every path with unrelated JSON.
+	case page.Cursor == "" && page.Sessions == nil:
 		return page, errors.ErrUnsupported
 	case len(page.Cursor) > MaxCursor:
 		return page, fmt.Errorf("the cursor is longer than %d bytes", MaxCursor)

@@ -25,7 +25,7 @@ type client struct{ http *http.Client }
 const (
 	dialTimeout = 5 * time.Second
 	idleTimeout = 10 * time.Second // a transfer is aborted after this long without data
-	connections = 4                // per node
+	connections = 4                // parallel transfers of one download, and idle connections that are kept for each node
 	readBuffer  = 256 << 10
 )
 
@@ -236,7 +236,7 @@ func (c *client) offer(ctx context.Context, node peer.ID, o offer, progress func
 		switch {
 		case line.Error != "":
 			return offerLine{}, &responseError{node, http.StatusOK, line.Error}
-		case line.Disk != 0: // Only the last line has the disk number.
+		case line.Disk != 0: // Only the last line has the disk number, so the response is complete.
 			readToEnd(resp.Body)
 			return line, nil
 		}

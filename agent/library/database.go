@@ -32,7 +32,8 @@ func (w *watcher) withJournaled(changes []folder.Change) (all []folder.Change, j
 func (w *watcher) markJournaled(journaled map[string]bool) {
 	for path := range journaled {
 		switch s := w.seen[path]; {
-		case s == nil, s.withheld != "", s.Gone && s.movedTo == "": // The database is ignored, already withheld, or deleted.
+		// A database that is ignored, already withheld, or deleted needs no reason to be withheld.
+		case s == nil, s.withheld != "", s.Gone && s.movedTo == "":
 		case s.Gone:
 			s.withheld = "it was renamed without its journal; rename the journal too"
 		case w.writers(path) == folder.SomeWriters:

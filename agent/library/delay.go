@@ -20,7 +20,7 @@ const maxDelay = 10 * time.Minute
 
 // delay says why a publication is not installed.
 type delay struct {
-	path  string // the open file
+	path  string // the file that a program holds open, for which the publication waits
 	since time.Time
 }
 
@@ -47,7 +47,7 @@ func (r *replica) reviewDelays(f *folder.Folder, v fsm.View, from uint64) {
 			r.delays[revision] = delay{all[other].Path, d.since}
 		} else {
 			delete(r.delays, revision)
-			for path := range r.retryAt { // Retry them together, so that deletions come first.
+			for path := range r.retryAt { // Make all retries due at once, so that they form one batch, in which deletions come first.
 				r.retryAt[path] = time.Time{}
 			}
 		}

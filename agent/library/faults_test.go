@@ -72,7 +72,7 @@ type badSource struct {
 	texts map[content.ID]string
 
 	mu     sync.Mutex
-	wrong  content.ID // is served with corrupt data
+	wrong  content.ID // the content for which the source sends corrupt data
 	ranges []string
 }
 

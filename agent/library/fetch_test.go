@@ -80,7 +80,7 @@ func TestLostContentIsReportedAndRepairedByUpload(t *testing.T) {
 		if _, err := one.publish("a", "first", "b", "second"); err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range []*machine{one, two} { // all disks are lost
+		for _, m := range []*machine{one, two} { // Both nodes lose their disks, and with them all content.
 			m.stop()
 			testkit.OK(t, os.RemoveAll(filepath.Dir(m.dir)))
 			testkit.OK(t, os.MkdirAll(filepath.Dir(m.dir), 0o700))

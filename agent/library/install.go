@@ -30,7 +30,7 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		if row = v.LibraryByID(r.id); row == nil {
 			return nil
 		}
-		from = 0 // Files installed after the backup may be missing from the state.
+		from = 0 // Check every file, because files that were installed after the backup may be missing from the state.
 	}
 	// The list of changes omits deletions whose rows have been purged. If the folder may have missed such a deletion, every file is
 	// compared with the state.
@@ -71,7 +71,8 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		}
 	}
 	r.mu.Unlock()
-	if max(row.Latest, row.Restored) > f.Complete() && complete > f.Complete() { // Most revisions do not concern this library.
+	// Most revisions do not concern this library, so the index is written only if the library has changed.
+	if max(row.Latest, row.Restored) > f.Complete() && complete > f.Complete() {
 		return f.SetComplete(complete)
 	}
 	return nil
@@ -99,7 +100,8 @@ func (r *replica) markUpdating(f *folder.Folder, v fsm.View, from uint64, all bo
 		}
 	}
 	r.mu.Unlock()
-	if err := f.MarkUpdating(slices.Sorted(maps.Keys(dirs)), all); err != nil { // This must not hold up deletions that free space.
+	// A failure is only logged, because on a full disk it would otherwise hold up the deletions that free space.
+	if err := f.MarkUpdating(slices.Sorted(maps.Keys(dirs)), all); err != nil {
 		r.log.Debug().Err(err).Msg("cannot record which directories are being updated")
 	}
 }
@@ -257,7 +259,7 @@ func (r *replica) arrived() []folder.File {
 		if now.Before(until) {
 			continue
 		}
-		if r.ready[path] == 0 { // If the path is in r.ready, it has already been added to ready.
+		if r.ready[path] == 0 { // A path that is in r.ready is already in the list, and must not be added twice.
 			ready = append(ready, path)
 		}
 		delete(r.retryAt, path)
@@ -331,7 +333,8 @@ func (r *replica) removeUnlisted(f *folder.Folder, v fsm.View) error {
 				forgotten = append(forgotten, file.Path)
 			default:
 				deletion := folder.File{Path: file.Path, Revision: v.Revision(), Deleted: true}
-				// The file was renamed to a different letter case, possibly on this disk.
+				// If the file was renamed to a different letter case, the deletion is part of that rename, and so takes its revision and
+				// its publisher, which may be this disk.
 				if row := v.FileInAnyCase(r.id, file.Path); row != nil {
 					deletion.From, deletion.Revision = fileOf(row).From, fileOf(row).Revision
 				}

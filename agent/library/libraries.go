@@ -39,7 +39,7 @@ type Config struct {
 	Dial     func(context.Context, peer.ID) (net.Conn, error) // connects to another agent's Listener
 	Listener net.Listener
 	Remote   func(net.Conn) peer.ID // returns the authenticated peer
-	Alive    func(peer.ID) bool     // according to gossip
+	Alive    func(peer.ID) bool     // reports whether gossip considers a node alive
 	// Changed is called after files have been installed or removed on this node. It must not block.
 	Changed func(library string, paths []string)
 	// InUse returns the engines' names for the documents that have open sessions. Their files are downloaded first. It may be nil.

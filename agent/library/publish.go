@@ -31,7 +31,7 @@ type Published struct {
 	Bytes    int64
 	Nodes    []peer.ID  // nodes that have stored the content
 	Copies   int        // the library's desired number of replicas
-	Open     []OpenFile // at most one for each node
+	Open     []OpenFile // files that programs hold open, which delays their installation; at most one for each node
 }
 
 // OpenFile is a file that another program holds open, which delays a publication on that node.
@@ -197,7 +197,7 @@ type publication struct {
 	changes    []fsm.FileChange
 	wants      []want
 	bytes      int64
-	open       []OpenFile // as reported by other nodes
+	open       []OpenFile // files that other nodes have reported as held open by a program
 	onProgress func(Progress)
 }
 
@@ -252,7 +252,7 @@ func (p *publication) stage(ctx context.Context) (revision uint64, err error) {
 func parts(all []fsm.FileChange) (out [][]fsm.FileChange) {
 	begin, size := 0, 0
 	for i := range all {
-		n := len(all[i].Path) + 80 // an allowance for the other fields
+		n := len(all[i].Path) + 80 // 80 bytes are an estimate for the change's other fields.
 		if size+n > stageSize {
 			out = append(out, all[begin:i])
 			begin, size = i, 0
@@ -337,7 +337,7 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 				p.open = append(p.open, OpenFile{x.node, x.line.Open})
 			}
 			switch {
-			case !x.ended: // This is only a progress report.
+			case !x.ended: // This is only a progress report, so the replica's result is still awaited.
 			case x.err != nil:
 				open--
 				delete(progressOf, x.node)
@@ -475,7 +475,8 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 	var lacked []folder.File
 	for _, file := range found {
 		c, is := newerThanState(v, row, file)
-		if is == lostInRestore && (file.Deleted || f.Has(file.Content)) { // Skip files that were overwritten locally.
+		// A version that was overwritten locally is skipped, because its content is gone.
+		if is == lostInRestore && (file.Deleted || f.Has(file.Content)) {
 			p.changes, lacked = append(p.changes, c), append(lacked, file)
 		}
 	}
@@ -489,7 +490,8 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 	if err != nil {
 		p.giveUp(context.WithoutCancel(ctx))
 	}
-	if out.Revision != 0 { // The cluster has accepted or rejected it.
+	// The cluster has decided on the publication. Wait until this node's state includes that decision, because a retry reads the state.
+	if out.Revision != 0 {
 		if _, err := r.viewAt(ctx, out.Revision); err != nil {
 			return err
 		}
@@ -527,7 +529,8 @@ const (
 // newerThanState classifies a local version after a restore. If the restore lost the version, it also returns the change that
 // republishes it. Among replicas the newest version wins, but anything that users have published since the restore stays.
 func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileChange, restoreStatus) {
-	if file.Revision <= row.Until || file.Revision >= row.Restored { // It is in the backup, or was published after the restore.
+	// The version is in the backup, or was published after the restore, so the restore has not lost it.
+	if file.Revision <= row.Until || file.Revision >= row.Restored {
 		return fsm.FileChange{}, known
 	}
 	is := v.FileInAnyCase(row.ID(), file.Path)
@@ -536,7 +539,8 @@ func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileCha
 	// The state already agrees with this disk.
 	case !there && file.Deleted, there && !file.Deleted && now.Content == fsm.Content(file.Content):
 		return fsm.FileChange{}, known
-	case is == nil && row.Cleaned > row.Restored: // The file may have been deleted since, and its row purged.
+	// The file may have been deleted since the restore and its row purged, so it must not be brought back.
+	case is == nil && row.Cleaned > row.Restored:
 		return fsm.FileChange{}, superseded
 	// A user has published another version since the restore. Only republished versions have Was.
 	case is != nil && now.Revision > row.Restored && now.Was == 0 && !file.Deleted:

@@ -31,14 +31,14 @@ type replica struct {
 	wake      chan struct{} // wakes run
 	wakeFetch chan struct{} // wakes fetchAll
 	fetching  chan struct{} // a lock that fetchInTurn holds during a download
-	fetched   progress      // total of all calls of fetchInTurn
+	fetched   progress      // the combined progress of all calls of fetchInTurn
 	wakeWatch chan struct{} // makes watch scan at once
 	cancel    context.CancelFunc
 	done      chan struct{}
 
 	folder         atomic.Pointer[folder.Folder] // nil while it cannot be opened
 	synced         atomic.Pointer[folder.Folder] // the folder on which follow last completed
-	shared         atomic.Bool                   // users may write to the folder
+	shared         atomic.Bool                   // the library is a shared folder, to which users may write
 	libraryRemoved atomic.Bool                   // the folder must be retired rather than just closed
 	sweepDue       atomic.Bool                   // the next sweep must not wait for its interval
 
@@ -58,7 +58,7 @@ type replica struct {
 type guardedState struct {
 	problemText    string                   // why the folder is not kept up to date
 	applied        uint64                   // revision up to which all versions are installed, except those in missing and heldForRuns
-	appliedChanged chan struct{}            // closed and replaced when applied changes
+	appliedChanged chan struct{}            // closed and replaced when the field applied changes, which wakes waitFor
 	uploads        map[content.ID]time.Time // content that must not be swept, and since when: see protect
 	changes        changes
 
@@ -272,12 +272,13 @@ func (r *replica) update(ctx context.Context) error {
 	}
 	v := r.libs.cfg.Node.View()
 	row := v.LibraryByID(r.id)
-	if row == nil || v.Revision() < f.Newest() { // An older state would undo what the folder has already installed.
+	// Do nothing if the library is gone, or if this node's state is older than the folder and would undo what it has installed.
+	if row == nil || v.Revision() < f.Newest() {
 		return nil
 	}
 	r.shared.Store(row.Mode == fsm.ModeFolder)
 	if f.Unknown() {
-		r.setProblem(errSurvey) // While there is a problem, runs do not wait for this folder.
+		r.setProblem(errSurvey) // Report the survey as a problem, so that task runs do not wait for this folder meanwhile.
 		// Do not index an unpublished journal, because it would then be removed as a stray file and separated from its database.
 		matches := func(file folder.File) bool { return !f.IsJournal(file.Path) || v.File(r.id, file.Path) != nil }
 		if r.shared.Load() && f.Given() { // Index only files that match the state. The watcher publishes the rest as new.
@@ -407,16 +408,17 @@ func (r *replica) report(ctx context.Context) error {
 	switch {
 	case f != nil && f == r.loop.registered:
 		is, warnings = r.statusReport(f), r.warnings(f)
-		if is.Problem == "" && atSharedLevel(n.View()) { // Warnings travel in the same field, so a problem hides them.
+		// Warnings are sent in the field Problem, so they can be reported only if there is no problem.
+		if is.Problem == "" && atSharedLevel(n.View()) {
 			is.Problem = fsm.PackWarnings(warnings)
 		}
-	case f == nil && known != nil: // The folder is no longer available.
+	case f == nil && known != nil: // The folder is no longer available, so repeat the last report with the reason added.
 		is = fsm.ReportCarrier{
 			Node: n.Self, Library: r.id, Disk: known.Disk, Folder: known.Folder, Complete: known.Complete, Missing: known.Missing,
 			Problem: clip(r.problem(), 500),
 		}
 	default:
-		return nil // The cluster has not registered this replica, or has rejected it.
+		return nil // There is nothing to report on, because the cluster has not registered this replica, or has rejected it.
 	}
 	// The counts in warnings change with every file. Such a change alone is not worth sending a command each time.
 	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) &&
@@ -427,7 +429,7 @@ func (r *replica) report(ctx context.Context) error {
 	urgent := otherFolder ||
 		known.Problem != is.Problem && !onlyNumbers ||
 		(known.Missing == 0) != (is.Missing == 0) && !lacksLogs ||
-		known.Complete > is.Complete // The cluster counts on versions that the folder may no longer have.
+		known.Complete > is.Complete // The cluster must stop counting on versions that the folder may no longer have.
 	if !urgent && (known.Complete >= is.Complete || now.Sub(r.loop.statusAt) < reportEvery) {
 		return nil
 	}
@@ -462,7 +464,8 @@ func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 		return nil
 	}
 	r.loop.sweptAt = now
-	if !r.shared.Load() && r.synced.Load() == f { // In a shared folder, a missing file is a user's deletion.
+	// Lost files are not put back in a shared folder, because there a missing file is a user's deletion.
+	if !r.shared.Load() && r.synced.Load() == f {
 		if err := r.putBackLost(ctx, f); err != nil {
 			return err
 		}
@@ -471,7 +474,8 @@ func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 		v := r.libs.cfg.Node.View() // Read under Sweep's lock, so it includes every publication that Keep has confirmed.
 		r.mu.Lock()
 		for id, at := range r.uploads {
-			if r.holdsLogs && now.Sub(at) > sweepEvery/2 { // Logs are replaced every minute, so a day of them would fill the disk.
+			// Uploaded logs expire early: they are replaced every minute, and keeping them for uploadLife would fill the disk.
+			if r.holdsLogs && now.Sub(at) > sweepEvery/2 {
 				delete(r.uploads, id)
 				continue
 			}

@@ -22,11 +22,11 @@ import (
 type RunConfig struct {
 	Task   string
 	Fence  uint64
-	Writes []string // LIBRARY/PATTERN
+	Writes []string // the files that the run may write, each as LIBRARY/PATTERN
 	Reads  []string // libraries in which any change outside Writes is an error
 
 	Earlier   []*fsm.Occurrence // runs whose output this run may read
-	Dependent bool              // another task has started the run, so it must not begin without that output
+	Dependent bool              // another task has started this run, so it must not begin without the output of Earlier
 }
 
 // Run tracks the files of a task run. It is not safe for concurrent use.
@@ -101,7 +101,8 @@ func waitForAll(ctx context.Context, all []*replica, revision uint64) error {
 			some, cancel := context.WithTimeout(ctx, stateTimeout)
 			err := r.waitFor(some, revision)
 			cancel()
-			if err == nil || errors.Is(err, ErrNotHere) { // ErrNotHere means that the replica has stopped.
+			// ErrNotHere means that the replica has stopped, so there is nothing to wait for.
+			if err == nil || errors.Is(err, ErrNotHere) {
 				break
 			}
 			if ctx.Err() != nil {
@@ -363,7 +364,8 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, skipped
 	for _, path := range paths {
 		switch {
 		case untouched[path], rules.Ignores(ignore, path), p.r.isWritten(path, p):
-		case shared && (!p.mayWrite(path) || checkName(path) != nil || p.f.IsSideFile(path)): // Treat it as a user's change.
+		// In a shared folder, a change that the run cannot publish counts as a user's, and is left to the watcher.
+		case shared && (!p.mayWrite(path) || checkName(path) != nil || p.f.IsSideFile(path)):
 		case p.mayWrite(path):
 			wrote = append(wrote, path)
 		default:
@@ -412,7 +414,7 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 	for _, path := range wrote {
 		was, there := p.kept[path]
 		c := fsm.FileChange{Path: path, If: fsm.Absent}
-		// The file was discovered in the folder, so its record has no revision.
+		// A file that was discovered in the folder has no revision in its record, so the condition uses the cluster's revision.
 		if row := v.File(p.r.id, path); there && was.Revision == 0 && row != nil {
 			was.Revision = row.Modified
 		}
@@ -425,7 +427,7 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 			p.taken[path] = file
 			c.Content, c.Size, c.Changed, c.Executable = fsm.Content(file.Content), file.Size, fsm.StampOf(file.Changed), file.Executable
 			if there && was.Content == file.Content && was.Executable == file.Executable {
-				continue // The file was rewritten with the same content.
+				continue // The file was rewritten with the same content, so there is nothing to publish.
 			}
 		case there && p.f.IsGone(path):
 			c.Deleted = true
@@ -471,7 +473,7 @@ func (p *runFiles) end(revision uint64) error {
 	if _, err := p.r.viewAt(ctx, revision); err != nil {
 		return err
 	}
-	if p.before == nil { // The engine has not started the run.
+	if p.before == nil { // The engine has not started the run, so there is no output to keep or revert.
 		return p.finish(p.f.Put, nil, true)
 	}
 	wrote, strays, _, err := p.changed(ctx)
@@ -558,7 +560,7 @@ func (p *runFiles) finish(put func([]folder.File) ([]folder.File, error), paths 
 		_, _, err := p.f.KeepPast(p.mayWrite)
 		return err
 	}
-	if r.shared.Load() { // Shared folders keep the spare copies: see Watcher.Hold.
+	if r.shared.Load() { // A shared folder keeps the spare copies, because users may overwrite the files at any time; see Watcher.Hold.
 		return p.f.EndRun(p.fence)
 	}
 	spare := slices.Concat(batch, slices.Collect(maps.Values(p.kept)), slices.Collect(maps.Values(p.taken)))
@@ -583,7 +585,7 @@ func (r *replica) cleanUpRuns(ctx context.Context, f *folder.Folder) error {
 	maps.DeleteFunc(r.loop.recheckUntil, func(fence uint64, _ time.Time) bool { return begun[fence] == nil })
 	for fence, writes := range begun {
 		p := &runFiles{r: r, f: f, task: "that did not end", fence: fence, writes: writes}
-		if r.addRun(p) != nil { // The run is still active, or another run is writing these files.
+		if r.addRun(p) != nil { // Skip the cleanup if the run is still active, or if another run is writing these files.
 			continue
 		}
 		if r.loop.recheckUntil[fence].IsZero() {
@@ -637,7 +639,8 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 			}
 		}
 	}
-	if !p.r.shared.Load() { // In a shared folder, a user may have written these files, so they must be set aside.
+	// Note lets the files be discarded. A shared folder skips it, because a user may have written them, so they must be set aside.
+	if !p.r.shared.Load() {
 		if err := p.f.Note(wrote, nil); err != nil {
 			return err
 		}
@@ -664,7 +667,8 @@ func (p *runFiles) unindexedOutput(there map[string]folder.Stat) ([]string, erro
 	var out []string
 	for path, is := range there {
 		made := is.Changed >= began.UnixNano() || p.r.shared.Load() && checkName(path) == nil
-		if made && p.mayWrite(path) && !rules.Ignores(ignore, path) && !p.f.IsJournal(path) { // A journal goes with its database.
+		// A journal is not listed, because it is set aside together with its database.
+		if made && p.mayWrite(path) && !rules.Ignores(ignore, path) && !p.f.IsJournal(path) {
 			out = append(out, path)
 		}
 	}

@@ -63,7 +63,7 @@ func (w *watcher) noteScan(began time.Time) {
 		} else {
 			u.refused = s.refused
 		}
-		if !s.oneWriter { // Tasks must not write these files.
+		if !s.oneWriter { // Tasks must not write files with one writer, so no run waits for them.
 			all[path] = u
 		}
 	}
@@ -135,7 +135,7 @@ func (w watchedFolder) flush(ctx context.Context, ended time.Time, chained bool)
 		var waiting, refused tally
 		for path, was := range awaited {
 			switch is, pending := now[path]; {
-			case !pending: // It has been published, or the change was undone.
+			case !pending: // The change has been published or undone, so the wait for it is over.
 				progress = time.Now()
 			case is.unfit != "":
 				left.add(path, is.unfit)
@@ -144,7 +144,7 @@ func (w watchedFolder) flush(ctx context.Context, ended time.Time, chained bool)
 			case is.refused != "":
 				refused.add(path, is.refused)
 			default:
-				if waiting.add(path, ""); is.sending { // A publication has its own timeout.
+				if waiting.add(path, ""); is.sending { // A publication in progress counts as progress, because it has its own timeout.
 					progress = time.Now()
 				}
 				continue
@@ -251,7 +251,8 @@ func writtenBy(v fsm.View, row *fsm.File, runs []*fsm.Occurrence) (earlierFile, 
 	for _, version := range row.Versions() {
 		for _, o := range runs {
 			wrote := func(a fsm.Attempt) bool {
-				// The publisher's disk is listed first.
+				// The attempt wrote the version if it was published during the run, and from the attempt's node. The publisher's disk is
+				// the first of Disks.
 				if version.Revision < a.Fence || version.Revision > o.Modified || len(version.Disks) == 0 {
 					return false
 				}

@@ -194,7 +194,8 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "malformed", http.StatusBadRequest)
 		return
 	}
-	if c, err := l.replicaOf(o.Library); err == nil { // After a restart, this node's state may not list the publisher's replica yet.
+	// Wait for the offer's revision first, because after a restart this node's state may not list the publisher's replica yet.
+	if c, err := l.replicaOf(o.Library); err == nil {
 		if _, err := c.viewAt(r.Context(), o.Revision); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return

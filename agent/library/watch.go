@@ -59,9 +59,9 @@ type pendingChange struct {
 	again   time.Time // when to retry
 	tries   int
 	tried   time.Time // when the library last refused the change
-	against uint64    // revision of the library's latest publication before the refused attempt
+	against uint64    // the library's latest revision before the refused attempt; a newer one brings the retry forward
 	group   int       // identifies the change's group within a batch
-	with    int       // number of changes in its group when the group was refused
+	with    int       // size of its group when that was refused; if the size changes, the group is retried at once
 
 	open     bool   // a program had it open for writing when that was last checked
 	badName  bool   // the library refuses its name
@@ -224,7 +224,8 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	}
 	changes, journaled := w.withJournaled(scan.Changes)
 	w.noteWritten(v, changes)
-	// Side files belong to this machine's processes, and older agents would write a directory entry as a file.
+	// Leave out ignored files. Also leave out side files, which belong to this machine's processes, and directory entries as long as older
+	// agents would write them as files.
 	changes = slices.DeleteFunc(changes, func(c folder.Change) bool {
 		return ignored(c.Path) || !c.Gone && (w.f.IsSideFile(c.Path) || !entries && folder.IsDirEntry(c.Path))
 	})
@@ -332,7 +333,8 @@ func (s *pendingChange) lasted(now time.Time, writers func(path string) folder.W
 		return s.paused(now, writers(s.Path))
 	case s.Gone:
 		return s.scans > 1 && (lasted >= stableDeleted || s.movedTo != "" && lasted >= stableRenamed)
-	case long && folder.IsLog(s.Path): // A log may never be closed, and any beginning of it is useful.
+	// Publish a log even while it is open, because it may never be closed, and any beginning of it is useful.
+	case long && folder.IsLog(s.Path):
 		return true
 	case s.scans == 1 && !long: // It takes two scans to see that the file has stopped changing.
 		return false
@@ -370,7 +372,8 @@ func (w *watcher) dropIgnoredDeletions(v fsm.View, all []folder.Change, ignored 
 		switch _, published := v.File(w.r.id, c.Path).Present(); {
 		case !published:
 			return false
-		case c.Base.Revision == 0 && !ignored(c.Path): // It was deleted while ignored, and the pattern has been removed since.
+		// The file was deleted while it was ignored, and the pattern has been removed since, so it is installed again.
+		case c.Base.Revision == 0 && !ignored(c.Path):
 			back = append(back, c.Path)
 		case c.Base.Revision != 0 && c.Gone && ignored(c.Path):
 			dropped = append(dropped, c.Path)

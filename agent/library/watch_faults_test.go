@@ -204,7 +204,7 @@ func TestOpenFileIsNotPublishedWhileWriterPauses(t *testing.T) {
 		testkit.OK(t, err)
 		defer f.Close()
 		_, _ = f.WriteString("first half")
-		time.Sleep(5 * time.Second) // the writer waits for its source
+		time.Sleep(5 * time.Second) // The writer pauses with the file open, as if it were waiting for its data source.
 		if got := all[1].file("dump.sql"); got != "" {
 			t.Errorf("while the file is open, the other node has %q, want no file", got)
 		}
@@ -428,7 +428,7 @@ func TestRunDoesNotWaitForUnrelatedTransfer(t *testing.T) {
 		l, err := b.host.Listen(t.Context(), "tcp", ipOf(2)+":1")
 		testkit.OK(t, err)
 		s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			for i := range 120 { // two minutes for a large file
+			for i := range 120 { // Report progress for two minutes, as the transfer of a large file would.
 				_ = json.NewEncoder(w).Encode(offerLine{Bytes: int64(i + 1)})
 				_ = http.NewResponseController(w).Flush()
 				select {

@@ -44,9 +44,11 @@ func (w *watcher) begin(due [][]*pendingChange) error {
 	if len(due) == 0 || time.Now().Before(w.next) {
 		return nil
 	}
-	if err := w.f.Check(); errors.Is(err, folder.ErrOwnRemoved) { // The run goroutine rebuilds the folder.
+	// .usher was removed. Publish nothing until the run goroutine has rebuilt the folder.
+	if err := w.f.Check(); errors.Is(err, folder.ErrOwnRemoved) {
 		return nil
-	} else if err != nil { // Without this check, an unmounted disk would delete every file.
+	} else if err != nil {
+		// Without this check, an unmounted disk would be published as the deletion of every file.
 		return err
 	}
 	var b batch
@@ -212,7 +214,7 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	p.file, err = w.take(p)
 	var full *folder.SpaceError
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // The next scan picks it up.
+	case errors.Is(err, fs.ErrNotExist): // The file has been deleted since the scan. The next scan finds that deletion.
 		return false, nil
 	case errors.Is(err, content.ErrChanged), errors.Is(err, folder.ErrJournal):
 		p.result.spoiled = true
@@ -223,10 +225,11 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	case err != nil:
 		return false, err
 	case p.file.Taken != p.Stat && !p.file.Closed && !folder.IsLog(p.Path) && w.f.Writers(p.Path) != folder.NoWriters:
-		p.result.spoiled = true // Another save has begun.
+		p.result.spoiled = true // A program has begun to save the file again, so the copy may be incomplete.
 		w.r.release(p.file.Content)
 		return false, nil
-	case p.file.Content == p.Base.Content && p.file.Executable == p.Base.Executable && !p.Base.Deleted: // The change was just reverted.
+	// The file has just been changed back to the published version, so there is nothing to publish.
+	case p.file.Content == p.Base.Content && p.file.Executable == p.Base.Executable && !p.Base.Deleted:
 		w.r.release(p.file.Content)
 		return false, nil
 	}
@@ -250,7 +253,8 @@ func (w *watcher) take(p *proposal) (folder.File, error) {
 		take = w.f.TakeBusy
 	}
 	file, err := take(w.ctx, p.Path, w.r.protect)
-	if p.result.stored = err == nil; p.result.stored && p.wasted.stored { // A busy file would pile up copies until the next sweep.
+	// An earlier, wasted copy is still on the disk. Sweep now, or a busy file would pile up copies.
+	if p.result.stored = err == nil; p.result.stored && p.wasted.stored {
 		w.r.sweepDue.Store(true)
 		w.r.notify()
 	}
@@ -295,7 +299,8 @@ func (w *watcher) send(all []proposal) error {
 		p.bytes += want.size
 	}
 	out, err := p.run(w.ctx, w.commit(all))
-	if err != nil && p.giveUp(context.WithoutCancel(w.ctx)) { // Withdraw only if it can no longer take effect.
+	// Withdraw the proposals only if the failed publication can no longer take effect.
+	if err != nil && p.giveUp(context.WithoutCancel(w.ctx)) {
 		if err := w.f.Withdraw(filesOf(all)); err != nil {
 			return err
 		}
@@ -344,7 +349,7 @@ func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
 	}
 	var parts [][]proposal
 	switch current := without(all, late); {
-	case len(current) < len(all): // Another node has changed some of the files first.
+	case len(current) < len(all): // Another node has changed some of the files first, so send only the others.
 		parts = [][]proposal{current}
 	case len(units) == 1:
 		w.r.log.Warn().Err(why).Str("file", all[0].Path).Msg("the library rejected a file that a user put into the folder")

@@ -93,8 +93,9 @@ func pairMoves(all []*pendingChange) {
 func groups(seen map[string]*pendingChange) (out [][]*pendingChange) {
 	all := slices.SortedFunc(maps.Values(seen), func(a, b *pendingChange) int { return strings.Compare(a.Path, b.Path) })
 	pairMoves(all)
+	// If the library refuses a renamed file's new name, the deletion of its old name is left out too. Publishing it alone would remove the
+	// file from the other nodes.
 	all = slices.DeleteFunc(all, func(s *pendingChange) bool { return s.badName || s.movedTo != "" && seen[s.movedTo].badName })
-	// Publishing the deletion without the new name would remove the file from the other nodes.
 	sets := unions{}
 	for _, s := range all {
 		if s.movedTo != "" {
@@ -151,7 +152,8 @@ func joinNames(sets unions, all []*pendingChange) {
 		for _, use := range nameUses(s.Path) {
 			uses := freed[fsm.FoldPath(use.name)]
 			for old, deletions := range uses {
-				if old == use { // The same spelling and kind cannot conflict.
+				// A deletion with the same spelling and kind cannot conflict with the new file, so they need not be joined.
+				if old == use {
 					continue
 				}
 				for _, gone := range deletions {

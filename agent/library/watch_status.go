@@ -14,7 +14,7 @@ import (
 // Deletions need an operator's confirmation if there are at least manyGone of them and they outnumber the remaining files.
 const (
 	manyGone       = 20
-	deletionWindow = 10 * time.Minute // how long published deletions count toward that limit
+	deletionWindow = 10 * time.Minute // how long published deletions count toward manyGone
 )
 
 // GoneError means that so many files were deleted from the folder that an operator must confirm the deletion.
@@ -85,10 +85,11 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 			rest++
 		}
 		switch {
-		case s.survives: // It was only renamed.
+		case s.survives: // The file was only renamed, so it does not count as lost.
 		case s.Gone:
 			c.lost = append(c.lost, path)
-		case s.NeedsHash() && s.Was.Touched == 0: // After an upgrade every file is hashed once, and no run should wait for that.
+		// This is not a pending change: after an upgrade every file is hashed once, and no run should wait for that.
+		case s.NeedsHash() && s.Was.Touched == 0:
 		case !s.idle && s.refused == "":
 			c.pending = append(c.pending, path)
 		}

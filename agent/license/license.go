@@ -65,7 +65,7 @@ func Parse(b []byte) (*File, error) {
 	if err := f.readRows(body); err != nil {
 		return nil, err
 	}
-	if len(f.Export()) > MaxBytes { // A UTF-16 file can grow when it is converted to UTF-8.
+	if len(f.Export()) > MaxBytes { // Check the size again, because a UTF-16 file can grow when it is converted to UTF-8.
 		return nil, errTooLarge()
 	}
 	return f, nil

@@ -249,10 +249,10 @@ func hiddenTag(line string, known map[string]Kind) string {
 	for _, m := range wordBeforeSemicolon.FindAllStringSubmatchIndex(line, -1) {
 		before, word := strings.TrimSpace(line[:m[2]]), line[m[2]:m[3]]
 		switch columns := strings.Count(before, ";"); {
-		case strings.Trim(before, "#/") == "": // the line's own attribute, or one that is commented out
+		case strings.Trim(before, "#/") == "": // The word is not hidden: it is the line's own attribute, or one that is commented out.
 		case strings.EqualFold(word, tagTimeLimit):
 			return tagTimeLimit
-		// The word has no effect, or is the line's own value.
+		// Ignore a word that has no effect, or that is the value of the line's own attribute.
 		case known[word] == "" && word != tagProductLevel, columns == 1 && strings.HasSuffix(before, ";"):
 		case columns > 0, serialAtEnd.MatchString(before):
 			return word

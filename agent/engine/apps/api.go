@@ -46,7 +46,9 @@ func (s *Server) routes() http.Handler {
 				respond(w, problem(http.StatusUnauthorized, engine.CodeDenied, err.Error()))
 				return
 			}
-			if r.Body != http.NoBody { // net/http clears the deadline once the body has been read.
+			// Limit the time for reading the body. The deadline does not cut off a long call, because net/http clears it once the body has
+			// been read.
+			if r.Body != http.NoBody {
 				_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second))
 				r.Body = http.MaxBytesReader(w, r.Body, 64<<10)
 			}
@@ -132,7 +134,8 @@ func (s *Server) getLoad(*http.Request) any {
 	r.ListTag = fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000)) // As with the process driver, 95% is saturated.
+	// Scale the load so that 95% is reported as saturated, as the process driver does.
+	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000))
 	for _, a := range s.apps {
 		d, users := engine.DocumentReport{Key: a.name, Processes: len(a.processes)}, a.users(time.Now())
 		for _, p := range a.processes {
@@ -205,7 +208,7 @@ func (s *Server) postReload(r *http.Request) (result any) {
 	defer cancel()
 	var p *process
 	began := time.Now()
-	s.requestScan() // The previous task of a chain may just have changed the folder.
+	s.requestScan() // Scan now, because the previous task of a chain may just have changed the folder.
 	done := s.await(ctx, func() bool {
 		// Begin only after a scan that started after this call, and once any change that it found has been copied.
 		if a := s.document(req.Document); p == nil && s.scanned.After(began) && (a == nil || !a.updating) {

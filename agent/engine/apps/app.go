@@ -43,12 +43,12 @@ type app struct {
 
 	processes []*process // oldest first, without those that are stopping
 	sessions  map[string]*session
-	used      time.Time // the last request
+	used      time.Time // when the app last received a request
 	crashed   time.Time
-	alive     int  // processes, including those that are stopping
-	unloaded  bool // no process starts before the next request
+	alive     int  // number of processes, including those that are stopping
+	unloaded  bool // the agent has unloaded the app, so no process starts before the next request
 
-	fence  uint64   // the highest fencing token
+	fence  uint64   // the highest fencing token of any reload; reloads with a lower one are refused
 	reload *process // the process that the last reload started
 }
 
@@ -80,8 +80,8 @@ type process struct {
 	bytes    int64
 	seconds  float64 // CPU time at the last measurement
 
-	cursor    string    // for the next GET sessions
-	pollAfter time.Time // set if the process does not offer GET sessions
+	cursor    string    // the cursor to pass in the next GET sessions to this process
+	pollAfter time.Time // if the process does not offer GET sessions, when to try again
 	pollError string    // why GET sessions failed the last time
 }
 
@@ -95,11 +95,11 @@ type session struct {
 	failure error // the error that the session's next page load should show
 
 	state     json.RawMessage // for session recovery; nil if there is none
-	saved     uint64          // see Server.saves
-	holder    *process        // the process that has received the field state
+	saved     uint64          // the value of Server.saves at the last change of its state, which cursors are compared with
+	holder    *process        // the process that has been given the saved state; any other one needs a restore first
 	restoring bool
 	problem   string // see engine.SessionState
-	unsaved   bool   // the session's process fails to respond to GET sessions
+	unsaved   bool   // its state is not being saved, because its process fails to respond to GET sessions
 }
 
 func (u *session) active(now time.Time) bool {
@@ -216,7 +216,7 @@ func (a *app) unused(now time.Time) (out []*process) {
 	for _, p := range slices.Backward(a.processes) {
 		idle := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)
 		switch {
-		case !p.ready || p.open > 0: // It is starting or serving a request.
+		case !p.ready || p.open > 0: // A process that is starting or serving a request keeps running.
 		case p.outdated && (idle || users[p] == 0):
 			out = append(out, p)
 		case !p.outdated && (idle && left > p.version.Keep || p.silent(now, hungAfter)):
@@ -280,8 +280,8 @@ func (a *app) end(p *process, why error, now time.Time) {
 	a.processes = slices.DeleteFunc(a.processes, func(q *process) bool { return q == p })
 	var failure error
 	switch v := p.version; {
-	case errors.Is(why, errUnused): // a regular stop
-	case p.ready: // a crash
+	case errors.Is(why, errUnused): // A regular stop is not a failure, so there is nothing to record.
+	case p.ready: // The process had started, so this is a crash, which is reported to its sessions.
 		a.crashed, failure = now, why
 	default: // a failed start, which users see only if no earlier version can serve them
 		v.failure, v.retryAt = fmt.Sprintf("version %s did not start: %v", v.id, why), now.Add(firstRetry<<min(v.failures, 5))

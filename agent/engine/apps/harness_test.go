@@ -39,7 +39,7 @@ type testServer struct {
 	stop   func()
 
 	ports, starts, alive atomic.Int32
-	broken               atomic.Bool // no process starts
+	broken               atomic.Bool // if set, every process fails to start
 	usage                sync.Map    // meter.Usage by process ID
 }
 
@@ -258,7 +258,7 @@ func (w *testServer) do(method, path, body string, headers ...string) string {
 }
 
 func (w *testServer) get(user, path string, headers ...string) string {
-	defer time.Sleep(time.Millisecond) // The handler returns only after it has sent the response.
+	defer time.Sleep(time.Millisecond) // Let the handler finish, which it does only after it has sent the response.
 	return w.do("GET", path, "", append(headers, headerSession, user)...)
 }
 

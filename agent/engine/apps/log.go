@@ -52,7 +52,7 @@ func (o *output) Write(b []byte) (int, error) {
 			o.endLine()
 			cost += 50 * time.Microsecond
 		case c == '\r':
-		case o.previous == '\r': // A progress bar redraws its line.
+		case o.previous == '\r': // A progress bar is redrawing its line, so discard the old text.
 			o.partial = append(o.partial[:0], c)
 		case len(o.partial) < maxLine:
 			o.partial = append(o.partial, c)
@@ -67,7 +67,8 @@ func (o *output) Write(b []byte) (int, error) {
 func (o *output) endLine() {
 	text := oneLine(string(o.partial), maxLine)
 	o.partial = o.partial[:0]
-	if text == "" || strings.Contains(text, "GET "+engine.DefaultPrefix) { // The engine's own probes would displace everything else.
+	// Drop the lines about the engine's own probes, which would displace everything else.
+	if text == "" || strings.Contains(text, "GET "+engine.DefaultPrefix) {
 		return
 	}
 	o.log.add(fmt.Sprintf("[%d] %s", o.process, text))

@@ -30,7 +30,7 @@ import (
 // How long a process may take to exit.
 const (
 	exitGrace   = 20 * time.Second // enough for an app to save its data
-	failedGrace = 2 * time.Second  // if it has exceeded its memory limit, or did not start
+	failedGrace = 2 * time.Second  // replaces exitGrace for a process that has exceeded its memory limit, or did not start
 )
 
 // system runs programs. Tests replace it, so that they can use fake time.
@@ -69,7 +69,7 @@ func (s *Server) start(a *app, v *version) *process {
 	ctx, stop := context.WithCancelCause(s.ctx)
 	s.serial++
 	p := &process{app: a, version: v, number: s.serial, secret: rand.Text(), stop: stop}
-	p.used = a.used // Deployments do not keep an unused app running.
+	p.used = a.used // A new process inherits the app's idle time, so that deployments do not keep an unused app running.
 	a.processes, a.alive = append(a.processes, p), a.alive+1
 	s.running.Go(func() { s.run(ctx, p) })
 	return p
@@ -91,7 +91,7 @@ func (s *Server) run(ctx context.Context, p *process) {
 		watcher.Go(func() { s.watch(ctx, p) })
 		err = s.o.system.run(ctx, cmd, out, s.supervision(p, out))
 		err = cmp.Or(err, errors.New("exit status 0"))
-		out.flush() // The output stays in the app's log, because err reaches viewers, alerts and tasks.
+		out.flush() // The output goes only to the app's log and not into err, because err reaches viewers, alerts and tasks.
 	}
 	if s.ctx.Err() != nil {
 		err = errUnused
@@ -134,7 +134,8 @@ func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.locked(func() { // A starting process has not opened its port yet, so the system may offer the same port again.
+		// Take the port only if no other process has it. A starting process has not opened its port yet, so the system may offer it again.
+		s.locked(func() {
 			if !slices.ContainsFunc(s.processes(), func(q *process) bool { return q.addr == addr }) {
 				p.addr = addr
 			}
@@ -169,7 +170,7 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 		if strings.EqualFold(name, "PATH") && e.Path != "" {
 			value = e.Path + string(os.PathListSeparator) + value
 		}
-		if !strings.HasPrefix(name, "USHER_") { // These may hold tokens.
+		if !strings.HasPrefix(name, "USHER_") { // Leave out usher's own variables, because they may hold tokens.
 			cmd.Env = append(cmd.Env, name+"="+value)
 		}
 	}
@@ -183,7 +184,8 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 // watch waits until a process is ready, and then probes it until it ends. Any response shows that it is not blocked.
 func (s *Server) watch(ctx context.Context, p *process) {
 	if err := s.awaitReady(ctx, p); err != nil {
-		if cadence.Sleep(ctx, 200*time.Millisecond) == nil { // The app may log its error after it has responded.
+		// Wait a moment before stopping the app, because it may log its error after it has responded.
+		if cadence.Sleep(ctx, 200*time.Millisecond) == nil {
 			s.update(func() { p.app.end(p, err, time.Now()) })
 		}
 		return
@@ -210,7 +212,7 @@ func (s *Server) awaitReady(ctx context.Context, p *process) error {
 	for cadence.Sleep(ctx, 100*time.Millisecond) == nil {
 		resp, _, err := s.call(ctx, p, http.MethodGet, p.version.ReadyPath, nil, nil)
 		switch {
-		case err != nil || resp.status > http.StatusInternalServerError: // It may still be starting.
+		case err != nil || resp.status > http.StatusInternalServerError: // The app may still be starting, so try again.
 		case resp.status == http.StatusInternalServerError:
 			return fmt.Errorf("GET %s returned 500", p.version.ReadyPath)
 		default:

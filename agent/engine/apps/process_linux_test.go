@@ -56,7 +56,7 @@ func TestStoppingAppGetsItsSignalAndGracePeriod(t *testing.T) {
 	s.await(t.Context(), func() bool { a = s.apps["a"]; return a != nil })
 	awaitLine := func(text string) {
 		for limit := time.Now().Add(time.Minute); !strings.Contains(fmt.Sprint(a.log.last(10)), text); time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(limit) { // guards against a hang
+			if time.Now().After(limit) { // Give up after a minute, so that the test cannot hang.
 				t.Fatalf("the log has %v, want %q", a.log.last(10), text)
 			}
 		}
@@ -180,7 +180,7 @@ func TestNoProcessOutlivesAKilledEngine(t *testing.T) {
 	w.equal("output", line, "running\n")
 	engine.Process.Kill()
 	engine.Wait()
-	testkit.OK(w, pipe.SetReadDeadline(time.Now().Add(time.Minute))) // guards against a hang
+	testkit.OK(w, pipe.SetReadDeadline(time.Now().Add(time.Minute))) // The deadline keeps the test from hanging.
 	_, err = io.ReadAll(pipe)
 	testkit.OK(w, err)
 }

@@ -49,7 +49,7 @@ func readVisit(r *http.Request) (*visit, bool) {
 	v := &visit{Request: r, rest: escaped[len(first):]}
 	v.name, _ = url.PathUnescape(first) // EscapedPath is valid
 	v.title, v.prefix = v.name, strings.TrimSuffix(r.Header.Get(headerPrefix), "/")+"/"+first
-	mode := r.Header.Get("Sec-Fetch-Mode") // Browsers send it only to secure origins.
+	mode := r.Header.Get("Sec-Fetch-Mode") // Browsers send this header only to secure origins, so Accept is the fallback.
 	v.page = r.Method == http.MethodGet && !v.socket() &&
 		(mode == "navigate" || mode == "" && strings.Contains(r.Header.Get("Accept"), "text/html"))
 	twice, _ := url.PathUnescape(r.URL.Path)
@@ -66,7 +66,7 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 		writePage(w, v, errNoApp)
 		return
 	}
-	if v.rest == "" { // Apps use relative links.
+	if v.rest == "" { // Redirect to the path with a trailing slash, because the apps' relative links need it.
 		w.Header().Set("Location", strings.TrimSuffix("./"+url.PathEscape(v.name)+"/?"+r.URL.RawQuery, "?"))
 		w.WriteHeader(http.StatusTemporaryRedirect)
 		return
@@ -121,7 +121,7 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	if v.page && u.leaves(v.Header.Get("Cache-Control"), now) {
 		u.process = nil
 	}
-	// A page reports a crash once. Other requests get a new process, so that open pages can reconnect.
+	// After a crash, the next page load shows the error, once. Other requests get a new process, so that open pages can reconnect.
 	failure, waited := u.failure, v.session != nil
 	v.session, u.failure, u.used, a.used, a.unloaded = u, nil, now, now, false
 	if failure != nil && (v.page || waited) {
@@ -135,8 +135,8 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	case !p.ready || u.restoring:
 		return errStarting
 	case p.silent(now, blockedAfter) && (u.open == 0 || !v.page):
-		// A navigation from an open page may be a download. It is forwarded even to a busy process, because the waiting page would
-		// replace the open page.
+		// The process is busy. A navigation from an open page is exempt and is forwarded anyway, because it may be a download, and the
+		// waiting page would replace the open page.
 		return errBusy
 	}
 	v.process, u.socket = p, u.socket || v.socket()
@@ -208,7 +208,8 @@ func (v *visit) rewrite(out *http.Request) {
 // the door protects only Shiny's header from forgery.
 func (s *Server) identify(h http.Header, v *visit) {
 	name := cmp.Or(s.o.Config.Kinds[v.process.version.Kind].UserHeader, "X-User")
-	maps.DeleteFunc(h, func(key string, _ []string) bool { // WSGI and R treat "_" like "-".
+	// Remove every spelling of the header that a client may have sent, because WSGI and R treat "_" like "-".
+	maps.DeleteFunc(h, func(key string, _ []string) bool {
 		return strings.EqualFold(strings.ReplaceAll(key, "_", "-"), strings.ReplaceAll(name, "_", "-"))
 	})
 	var credentials struct{ User string }

@@ -70,7 +70,7 @@ func newScanner(s *Server) *scanner {
 
 // intact reports whether a stored version still has its ID. Copies are not synced, so a power failure can damage them.
 func intact(dir, id string) bool {
-	files, _ := listFiles(dir) // After an error, the ID differs.
+	files, _ := listFiles(dir) // An error needs no handling, because an incomplete list gives a different ID.
 	now, _ := copyFiles("", dir, files)
 	return now == id
 }
@@ -143,7 +143,7 @@ func (c *scanner) scan() {
 		if found[name] || c.ctx.Err() != nil || c.incomplete(name) {
 			continue
 		}
-		// The folder has files after all, because an update has just ended.
+		// Keep the app if its folder has files after all, which happens when an update has just ended.
 		if files, err := listFiles(filepath.Join(c.o.Dir, name)); len(files) > 0 && err == nil {
 			continue
 		}

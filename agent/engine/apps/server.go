@@ -41,7 +41,7 @@ type Server struct {
 	api       http.Handler
 	transport *http.Transport
 	temporary bool            // Close removes StateDir
-	boot      string          // distinguishes this server's cursors
+	boot      string          // a prefix that tells this server's cursors from those of an earlier start
 	wake      chan struct{}   // requests a scan
 	polling   chan struct{}   // held while the processes are queried for session states
 	ctx       context.Context // ends with Close
@@ -55,7 +55,7 @@ type Server struct {
 	scanned time.Time // when the last completed scan began
 	serial  int       // the last number given to a process
 	saves   uint64    // the last number given to a session state
-	owner   int       // see agentUser
+	owner   int       // the ID of the agent's user, as last found by agentUser
 	saving  bool      // the agent has requested session states
 	load    float64   // the apps' share of the CPUs
 }

@@ -145,7 +145,7 @@ func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
 		w.echo(ada)
 		ada.CloseNow()
 		dev.CloseNow()
-		w.deploy("a/main", "v2", "a/__pycache__/x", "", "a/.venv/x", "") // not a new version
+		w.deploy("a/main", "v2", "a/__pycache__/x", "", "a/.venv/x", "") // These changes do not count as a new version.
 		w.wait(socketGrace)
 		copies, _ := os.ReadDir(filepath.Join(w.o.StateDir, versionsDir))
 		w.equal("starts, processes and versions", fmt.Sprint(w.starts.Load(), w.alive.Load(), len(copies)), "2 1 1")

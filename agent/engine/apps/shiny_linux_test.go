@@ -68,7 +68,7 @@ func TestRealShinyKeepsBookmarksAndRunsExitHooks(t *testing.T) {
 				replicated = w.bookmark(url, "Ben")
 			})
 
-			w.o.StateDir = t.TempDir() // another node
+			w.o.StateDir = t.TempDir() // An empty state directory simulates another node.
 			w.withShiny(func(url string) {
 				w.has(w.fetch(url+replicated), `value="Ben"`)
 				w.has(w.fetch(url+strings.Replace(replicated, "=", "=../shiny_bookmarks/", 1)), "!Ben")
@@ -108,7 +108,7 @@ func (w *testServer) fetch(url string) string {
 
 // bookmark connects as Shiny's page does, and returns the query of the bookmark that the app saves.
 func (w *testServer) bookmark(url, name string) string {
-	ctx, cancel := context.WithTimeout(w.Context(), 3*time.Minute) // guards against a hang
+	ctx, cancel := context.WithTimeout(w.Context(), 3*time.Minute) // The timeout keeps the test from hanging.
 	defer cancel()
 	c, _, err := websocket.Dial(ctx, url+"websocket/", nil)
 	testkit.OK(w, err)

@@ -31,7 +31,8 @@ const (
 )
 
 func (s *Server) getSessions(r *http.Request) any {
-	if r.FormValue("check") == "" { // A check for a restart must not wait for a busy process.
+	// With "check", the agent only wants to know whether the engine has restarted, and must not wait for a busy process.
+	if r.FormValue("check") == "" {
 		s.pollAll(r.Context())
 	}
 	var since uint64
@@ -101,7 +102,7 @@ func (s *Server) pollAll(ctx context.Context) {
 func (s *Server) poll(ctx context.Context, p *process) {
 	for more := true; more; {
 		resp, body, err := s.call(ctx, p, http.MethodGet, engine.DefaultPrefix+"sessions?since="+url.QueryEscape(p.cursor), nil, nil)
-		if resp.status == 0 { // The process is busy or gone, which the probes report.
+		if resp.status == 0 { // There was no response. The probes already report a process that is busy or gone.
 			return
 		}
 		page, problem := parseStates(resp, body, err)
@@ -228,13 +229,15 @@ func (s *Server) restore(v *visit) bool {
 		headerCredentials: v.Header[headerCredentials],
 	}
 	s.identify(h, v)
-	ctx, cancel := context.WithTimeout(s.ctx, engine.RestoreTimeout) // A user who reloads the page must not lose the state.
+	// Do not use the request's context, or a user who reloads the page during the restore would lose the state.
+	ctx, cancel := context.WithTimeout(s.ctx, engine.RestoreTimeout)
 	defer cancel()
 	body := bytes.NewReader(encode(engine.SessionState{ID: u.id, State: state}))
 	resp, _, err := s.call(ctx, p, http.MethodPut, engine.DefaultPrefix+"sessions/"+url.PathEscape(u.id), h, body)
 	accepted := err == nil && resp.status/100 == 2 && !resp.html
 	s.update(func() {
-		if u.restoring, u.holder = false, p; !accepted { // The state is not offered again, because it may have crashed the process.
+		// Discard a state that was not accepted. It is not offered again, because it may have crashed the process.
+		if u.restoring, u.holder = false, p; !accepted {
 			s.save(u, nil)
 			p.app.log.add(fmt.Sprintf("[%d] usher: the process did not accept the saved state of session %s", p.number, u.id))
 		}

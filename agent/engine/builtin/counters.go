@@ -90,7 +90,7 @@ func newReloadStats() *reloadStats {
 
 // record counts one outcome. Callers pass only existing documents, so requests with made-up names cannot exhaust memory.
 func (l *reloadStats) record(a Attempt, fence uint64, o outcome, result string) {
-	a.Occurrence = a.Occurrence.UTC() // equal times must be equal keys
+	a.Occurrence = a.Occurrence.UTC() // Convert to UTC, so that equal times give equal map keys.
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	d := l.documents[a.Document]

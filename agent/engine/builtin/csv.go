@@ -309,7 +309,7 @@ func Load(ctx context.Context, r io.ReadSeeker, limit int64) (*Table, error) {
 
 // load is like Load, but does not fail on a missing final line break. It records that error in Table.cutOff for the caller.
 func load(ctx context.Context, r io.ReadSeeker, limit int64, p *progress) (*Table, error) {
-	e, err := charset.Detect(io.LimitReader(r, limit)) // the next pass rejects a larger file
+	e, err := charset.Detect(io.LimitReader(r, limit)) // Detection stops at the limit. The next pass rejects a larger file.
 	if err != nil {
 		return nil, fmt.Errorf("read csv: %w", err)
 	}

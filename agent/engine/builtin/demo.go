@@ -62,7 +62,7 @@ func writeDemo(path string, d demoDocument, rng *rand.Rand) error {
 		return err
 	}
 	if err := os.Link(f.Name(), path); err != nil && !errors.Is(err, fs.ErrExist) {
-		return os.Rename(f.Name(), path) // a file system without links
+		return os.Rename(f.Name(), path) // The file system has no hard links, so fall back to a rename.
 	}
 	return nil
 }

@@ -35,10 +35,11 @@ func detectSeparator(start []byte, whole bool) (comma rune, named bool, err erro
 		}
 	}
 	if len(even) > 1 && slices.Contains(even, ',') && commasAreText(start) {
-		even = even[:len(even)-1] // drop the comma, which is last
+		even = even[:len(even)-1] // The commas are part of the text, so drop that candidate, which is the last one.
 	}
 	switch {
-	case len(even) == 1 || len(even) > 1 && even[0] == '\t': // A tab is unlikely to be part of a text.
+	// A tab wins over the other candidates, because it is unlikely to be part of a text.
+	case len(even) == 1 || len(even) > 1 && even[0] == '\t':
 		return even[0], false, nil
 	case len(even) > 1:
 		return 0, false,
@@ -70,7 +71,7 @@ func oneColumnOfNumbers(start []byte, widths map[rune][]int) bool {
 		}
 	}
 	lines := strings.Split(string(start), "\n")
-	if len(start) == maxHeader { // the last line may be cut off
+	if len(start) == maxHeader { // Ignore the last line, because the size limit may have cut it off.
 		lines = lines[:len(lines)-1]
 	}
 	return !slices.ContainsFunc(lines[min(1, len(lines)):], func(line string) bool {

@@ -181,7 +181,7 @@ func statIn(root *os.Root, key string) (file string, info fs.FileInfo, err error
 		return "", nil, ErrNoDocument
 	case err != nil:
 		return "", nil, fmt.Errorf("open document: %w", err)
-	case !info.Mode().IsRegular(): // a pipe would block
+	case !info.Mode().IsRegular(): // Only regular files are documents, because opening a pipe would block.
 		return "", nil, ErrNoDocument
 	}
 	return file, info, nil
@@ -239,7 +239,7 @@ func (l *loader) get(ctx context.Context, d *document, fresh bool) (*Table, erro
 
 // refresh rereads the loaded documents whose files were replaced.
 func (l *loader) refresh(ctx context.Context) {
-	for _, d := range l.loaded() { // one at a time, because each briefly has two versions in memory
+	for _, d := range l.loaded() { // Refresh one document at a time, because each briefly has two versions in memory.
 		if _, err := l.get(ctx, d, true); ctx.Err() != nil {
 			return
 		} else if err != nil {
@@ -290,7 +290,8 @@ func (l *loader) load(ctx context.Context, d *document, run *runningLoad) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.loading = nil
-	if d.table != run.was { // a reload has installed newer data in the meantime, or the file was deleted
+	// Discard this load's result, because a reload has installed newer data in the meantime, or the file was deleted.
+	if d.table != run.was {
 		if run.table = d.table; run.table == nil {
 			run.err = ErrNoDocument
 		}
@@ -359,7 +360,7 @@ func (l *loader) read(ctx context.Context, key string, p *progress) (*Table, fs.
 		return nil, nil, fmt.Errorf("open document: %w", err)
 	}
 	var t *Table
-	if l.follows() { // libraries replace files atomically, so they are never half written
+	if l.follows() { // Libraries replace files atomically, so there is no need to check for a half-written file.
 		t, err = load(ctx, f, l.limit, p)
 	} else {
 		t, err = loadFile(ctx, f, before, l.limit, l.now, p)

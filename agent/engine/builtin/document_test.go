@@ -118,7 +118,7 @@ func TestLibraryDocumentsAreRereadWhenTheirFilesChange(t *testing.T) {
 	page("/", "There is no *.csv file")
 	testkit.OK(t, os.Mkdir(dir, 0o700))
 	is("in an empty folder", "404 0 unknown_document")
-	put(t, dir, "a", "x\n1\n2") // in a library, a missing final line break causes no wait
+	put(t, dir, "a", "x\n1\n2") // In a library, a file without a final line break loads at once.
 	is("after it was put", "200 2 ")
 	page("/", "/doc/a")
 	put(t, dir, "a", "x\n1\n3")

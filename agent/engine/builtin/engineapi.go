@@ -202,7 +202,7 @@ func (s *Server) reloadDocument(ctx context.Context, cancel context.CancelCauseF
 	} else {
 		s.reloads.record(attempt, req.Fence, reloadFinished, "ok")
 	}
-	d.releaseClaim(run) // after recording, so that waiting reloads see the outcome
+	d.releaseClaim(run) // Release the claim only after recording, so that waiting reloads see the outcome.
 	if err != nil {
 		return nil, err
 	}
@@ -356,7 +356,7 @@ func (p *progress) startStream(ctx context.Context, file string, size int64) {
 	p.size, p.done = size, make(chan struct{})
 	h := p.w.Header()
 	h.Set("Content-Type", engine.ProgressType)
-	h.Set("Connection", "close") // the last line's deadline must not affect another request
+	h.Set("Connection", "close") // Do not reuse the connection, so that the last line's write deadline cannot affect another request.
 	p.w.WriteHeader(http.StatusOK)
 	go p.run(ctx, fmt.Sprintf("reading %s, %s", file, sizeText(size)))
 }

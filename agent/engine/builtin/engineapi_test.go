@@ -217,7 +217,7 @@ func TestCountersRecordRecentReloadAttempts(t *testing.T) {
 	due := time.Date(2026, 1, 1, 2, 0, 0, 0, time.UTC)
 	req := engine.ReloadRequest{Document: "a", Task: "nightly", Occurrence: due, Attempt: 1, Fence: 5}
 	post(s, t.Context(), req)
-	req.Occurrence = due.In(time.FixedZone("", 3600)) // the same instant
+	req.Occurrence = due.In(time.FixedZone("", 3600)) // The same instant in another zone must count as the same occurrence.
 	post(s, t.Context(), req)
 	req.Fence = 4
 	post(s, t.Context(), req)

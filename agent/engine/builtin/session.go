@@ -34,7 +34,7 @@ type session struct {
 	requests   int64
 	selections map[string]Selections // by document
 	doorID     string                // the value of X-Usher-Session
-	changed    uint64                // the number of its last change
+	changed    uint64                // the value of sessions.changes at its last change, which cursors are compared with
 }
 
 // short returns the part of the ID that may be shown. The full ID is a secret.
@@ -66,7 +66,7 @@ func (s *session) selected(key string) Selections {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := make(Selections, len(s.selections[key]))
-	maps.Copy(out, s.selections[key]) // the slices are never changed
+	maps.Copy(out, s.selections[key]) // A shallow copy is enough, because the slices are never modified.
 	return out
 }
 

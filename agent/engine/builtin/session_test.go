@@ -171,7 +171,7 @@ func TestOpenWebSocketKeepsSessionAlive(t *testing.T) {
 		defer stop()
 		b := &browser{t: t, client: client, cookie: cookieName + "=" + get(s, "/").Result().Cookies()[0].Value}
 		time.Sleep(9 * time.Minute)
-		b.connect("people") // the WebSocket stays silent
+		b.connect("people") // Open a WebSocket that sends no messages.
 		time.Sleep(5 * time.Minute)
 		get(s, "/healthz")
 		if n := s.Counters().Sessions; n != 1 {

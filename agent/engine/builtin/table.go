@@ -41,7 +41,7 @@ type Column struct {
 	point    byte    // if Numeric: the decimal point
 	group    rune    // thousands separator
 	decimals int     // decimal places by which numbers are scaled
-	numbers  []int64 // scaled
+	numbers  []int64 // each row's value as an integer, multiplied by ten to the power of decimals
 	form     form    // format of all numbers, if forms is nil
 	forms    []form
 
@@ -316,7 +316,7 @@ func (t *textsBuilder) code(s string) (uint32, bool) {
 		return 0, false
 	}
 	t.b.WriteString(s)
-	t.all = t.b.String() // no copy
+	t.all = t.b.String() // strings.Builder returns its text without copying it.
 	t.ends = append(t.ends, uint32(len(t.all)))
 	code := uint32(len(t.ends))
 	t.slots[slot] = code

@@ -56,7 +56,8 @@ func (s *Server) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, key, err)
 		return
 	}
-	c, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // the origin was checked
+	// Accept's own origin check is skipped, because sameOrigin has already checked the origin.
+	c, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true})
 	if err != nil {
 		s.log.Debug().Err(err).Msg("websocket refused")
 		return
@@ -163,7 +164,7 @@ func (t *Table) state(sel Selections) (stateMessage, error) {
 func sameOrigin(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	if origin == "" {
-		return true // not a browser
+		return true // Browsers always send Origin, so this client is not a browser, and needs no check.
 	}
 	u, err := url.Parse(origin)
 	if err != nil || u.Host == "" {

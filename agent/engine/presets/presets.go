@@ -33,7 +33,8 @@ func All() map[string]map[string]string {
 			settingProbe: probe, settingPatterns: strings.Join(documents, ","), "session.scope": "browser", "door.websocket_idle": "0s",
 		}
 	}
-	oneCore := func(settings map[string]string) map[string]string { // An interpreter uses only one core, which its cgroup does not reveal.
+	// An interpreter uses only one core, which its cgroup does not reveal, so the preset states it.
+	oneCore := func(settings map[string]string) map[string]string {
 		settings[settingCores] = "1"
 		return settings
 	}

@@ -60,7 +60,7 @@ func findByPort(ctx context.Context, addr netip.AddrPort) ([]int32, error) {
 func listener(ctx context.Context, addr netip.AddrPort, pid int32) (int32, error) {
 	var sockets []net.ConnectionStat
 	var err error
-	if runtime.GOOS == "linux" { // only Linux has this cheaper call
+	if runtime.GOOS == "linux" { // Only Linux has this cheaper way to list sockets.
 		sockets, err = net.ConnectionsPidMaxWithoutUidsWithContext(ctx, "tcp", pid, maxDescriptors)
 	} else {
 		sockets, err = net.ConnectionsPidWithContext(ctx, "tcp", pid)
@@ -69,7 +69,7 @@ func listener(ctx context.Context, addr netip.AddrPort, pid int32) (int32, error
 	for _, s := range sockets {
 		if s.Status == "LISTEN" && s.Laddr.Port == uint32(addr.Port()) {
 			ip, err := netip.ParseAddr(s.Laddr.IP)
-			if err != nil { // macOS writes "*"
+			if err != nil { // macOS writes "*" for a socket that listens on all addresses.
 				ip = netip.IPv6Unspecified()
 			}
 			owners[ip.Unmap()] = s.Pid

@@ -29,10 +29,11 @@ func (m machine) memory(free, total uint64) (uint64, uint64) {
 			return n
 		}
 		limit := number(limitFile, "")
-		if limit == 0 || limit >= physical || strings.HasSuffix(dir, ".service") { // the agent's own unit does not contain the engines
+		// Skip a cgroup without an effective limit, and the agent's own systemd unit, which does not contain the engines.
+		if limit == 0 || limit >= physical || strings.HasSuffix(dir, ".service") {
 			continue
 		}
-		// Cached files count as used, but the kernel drops them when memory is needed.
+		// Subtract cached files: they count as used, but the kernel drops them when memory is needed.
 		cached := number("/memory.stat", statPrefix+"active_file ") + number("/memory.stat", statPrefix+"inactive_file ")
 		used := max(number(usageFile, ""), cached) - cached
 		if left := limit - min(used, limit); left < free {

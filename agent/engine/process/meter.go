@@ -34,7 +34,7 @@ type System func(name string) Meter
 
 // Local is the System of this machine.
 func Local(name string) Meter {
-	cpus, _ := cpu.Counts(true) // NumCPU alone would apply the agent's own affinity to the engine
+	cpus, _ := cpu.Counts(true) // runtime.NumCPU alone would count only the CPUs that the agent may use, and the engine may have more.
 	return &meter{machine: machine{root: "/", cpus: max(cpus, runtime.NumCPU())}, name: name}
 }
 
@@ -52,7 +52,7 @@ type meter struct {
 	err        error  // error from the last search
 	sampledAt  time.Time
 	searchedAt time.Time
-	wait       time.Duration // from searchedAt to the next search
+	wait       time.Duration // delay from searchedAt to the next search for the engine's processes
 }
 
 // source returns what an engine has used since the previous call, or false if the engine is gone.
@@ -236,7 +236,8 @@ func (m machine) quota(dir string) float64 {
 // machine also has cgroup v1, the v2 hierarchy is in the directory "unified".
 func (m machine) findUnit(name string) (string, error) {
 	for dirs := []string{cgroupRoot}; len(dirs) > 0; dirs = dirs[1:] {
-		entries, _ := os.ReadDir(path.Join(m.root, dirs[0])) // a slice may have been removed meanwhile
+		// The error is ignored, because a systemd slice may have been removed meanwhile.
+		entries, _ := os.ReadDir(path.Join(m.root, dirs[0]))
 		for _, e := range entries {
 			switch n := e.Name(); {
 			case n == name:
@@ -264,6 +265,7 @@ func (m machine) openUnit(name string) (source, error) {
 		now, err := read()
 		used := now - before
 		before = now
-		return usage{total: float64(used) / 1e6, cores: m.quota(dir)}, err == nil && used >= 0 // a restart resets the counter
+		// A negative difference is not a valid sample: the unit has restarted, which resets the counter.
+		return usage{total: float64(used) / 1e6, cores: m.quota(dir)}, err == nil && used >= 0
 	}, nil
 }

@@ -29,5 +29,6 @@ func (table) times(ctx context.Context, pid int32) (started int64, seconds float
 		return 0, 0, false
 	}
 	seconds = t.User + t.System
-	return started, seconds, seconds > 0 || runtime.GOOS != "darwin" // macOS reports zero times for the processes of other users.
+	// macOS reports zero times for the processes of other users, so there zero means that the process cannot be read.
+	return started, seconds, seconds > 0 || runtime.GOOS != "darwin"
 }

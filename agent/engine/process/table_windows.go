@@ -20,7 +20,7 @@ type tableEntry struct {
 // readTable returns the current processes, or none after a failure.
 func readTable() table {
 	for size := uint32(512 << 10); size <= 256<<20; size *= 2 {
-		buffer := make([]uint64, size/8) // the entries must be aligned
+		buffer := make([]uint64, size/8) // Use uint64, because the table's entries must be aligned.
 		first := unsafe.Pointer(&buffer[0])
 		err := windows.NtQuerySystemInformation(windows.SystemProcessInformation, first, size, nil)
 		if err == nil {
@@ -37,7 +37,8 @@ func parseTable(at unsafe.Pointer) table {
 	all := table{}
 	for {
 		p := (*windows.SYSTEM_PROCESS_INFORMATION)(at)
-		if p.NumberOfThreads > 0 { // A process that has exited may be listed while handles to it are open.
+		// Skip a process without threads. It has exited, and is listed only because handles to it are still open.
+		if p.NumberOfThreads > 0 {
 			name := windows.UTF16ToString(unsafe.Slice(p.ImageName.Buffer, p.ImageName.Length/2))
 			all[int32(p.UniqueProcessID)] = tableEntry{normalize(name), p.CreateTime, p.UserTime + p.KernelTime}
 		}

@@ -122,7 +122,8 @@ func connectionError(ctx context.Context, addr string, err error) error {
 		return fail(engine.CodeDenied, "the certificate of %s is not trusted: %v; "+
 			"check root.pem and engine.qlik_server_name for Qlik Sense, or engine.ca for QlikView", addr, bad.Err)
 	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert
+	// The service has sent a TLS alert, so it has rejected the handshake.
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return fail(engine.CodeDenied, "%s rejected the connection: %v; export the certificates again", addr, op.Err)
 	}
 	switch {
@@ -131,7 +132,7 @@ func connectionError(ctx context.Context, addr string, err error) error {
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
 	default:
-		err = errors.New(engine.SingleLine(err.Error())) // it may quote the response
+		err = errors.New(engine.SingleLine(err.Error())) // Reduce the error to one line, because it may quote the response.
 	}
 	return fmt.Errorf("no response from %s: %w; check that the Qlik service is running and reachable", addr, err)
 }

@@ -47,13 +47,14 @@ type Ranking struct{ Open, Closed, RuledOut []peer.ID }
 
 // priorities is the body of both the request and the response.
 type priorities struct {
-	App     *string  `json:"AppName"` // the proxy requires it back unchanged
+	App     *string  `json:"AppName"` // Qlik's proxy requires the response to repeat this value unchanged.
 	Engines []string `json:"QlikSenseEngines"`
 }
 
 // Serve serves the hook until ctx ends.
 func (h Hook) Serve(ctx context.Context, ln net.Listener) error {
-	h.Log = h.Log.Sample(&zerolog.BurstSampler{Burst: 5, Period: time.Minute}) // a problem repeats with every user
+	// Limit the log's rate, because a problem repeats with every user.
+	h.Log = h.Log.Sample(&zerolog.BurstSampler{Burst: 5, Period: time.Minute})
 	s := &http.Server{
 		Handler: h, ReadHeaderTimeout: hookTimeout, ReadTimeout: hookTimeout, WriteTimeout: hookTimeout, IdleTimeout: 5 * time.Minute,
 		ErrorLog: logs.Std(h.Log, zerolog.DebugLevel),
@@ -88,7 +89,8 @@ func (h Hook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for _, uri := range p.Engines {
 		q.Nodes = append(q.Nodes, nodeOf(uri, nodes))
 	}
-	if ranking, err := h.Rank(r.Context(), q); err != nil { // users are better served by any engine than by an error
+	// A failure keeps the given order, because any engine serves users better than an error does.
+	if ranking, err := h.Rank(r.Context(), q); err != nil {
 		h.Log.Warn().Err(err).Msg("cannot rank the engines; keeping Qlik Sense's order")
 	} else {
 		var unknown []string

@@ -58,7 +58,7 @@ func runReload(caller context.Context, r engine.ReloadRequest, reload reloadFunc
 		re.Code, re.Err = engine.CodeAborted, caller.Err()
 	case ctx.Err() != nil:
 		re.Code = engine.CodeTimeout
-	case ok: // CodeNotOffered is not permanent, because another node may have the credentials
+	case ok: // CodeNotOffered is not among the permanent failures, because another node may have the credentials.
 		re.Line, re.Permanent = f.line, f.code == engine.CodeUnknown || f.code == engine.CodeDenied || f.code == engine.CodeBadRequest
 	}
 	return engine.ReloadResult{}, re
@@ -95,7 +95,8 @@ func follow(ctx context.Context, t remoteTask, out output) error {
 			return err
 		case err == nil || ctx.Err() != nil:
 			known, warned = time.Now(), false
-		case codeOf(err) == engine.CodeDenied, time.Since(known) >= maxSilence: // repeating a wrong password would lock the account
+		// Give up after a long silence, and at once if access is denied, because repeating a wrong password would lock the account.
+		case codeOf(err) == engine.CodeDenied, time.Since(known) >= maxSilence:
 			return fmt.Errorf("the task may still be running in Qlik: %w", err)
 		case !warned:
 			warned = true

@@ -175,7 +175,8 @@ func (h health) validate() error {
 // report converts a valid response. Gossip carries only the largest documents, and Qlik Sense reports no sizes, so an app's size
 // stands for how actively it is used.
 func (h health) report() *engine.Report {
-	load := int(min(*h.CPU.Total*10, 999)) // Only the engine's own verdict counts as saturated.
+	// CPU use alone stays below 1000, because only the engine's own Saturated flag means saturation.
+	load := int(min(*h.CPU.Total*10, 999))
 	if h.Saturated {
 		load = 1000
 	}

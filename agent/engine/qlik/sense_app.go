@@ -58,7 +58,7 @@ func openApp(ctx context.Context, s *rpcSession, app string) (int, error) {
 type script struct {
 	session       *rpcSession
 	out           output
-	lastError     string // from the progress data; a script may ignore earlier errors
+	lastError     string // the latest error in the progress data; a script may have ignored earlier ones
 	lastTransient string
 	transientAt   time.Time
 }
@@ -97,7 +97,8 @@ func (r *script) wait(ctx context.Context, id int) (*rpcMessage, error) {
 		switch {
 		case m != nil:
 			return m, nil
-		case err != nil && codeOf(err) == engine.CodeUnreachable: // an engine that merely refuses to report progress is still working
+		// Give up only if the connection is lost. An engine that merely refuses to report progress is still working.
+		case err != nil && codeOf(err) == engine.CodeUnreachable:
 			return nil, err
 		}
 	}
@@ -121,7 +122,8 @@ func (r *script) print(p progressData) {
 			text += fmt.Sprintf(", in the statement: %.600s", e.QLine)
 		}
 		r.out.print(text)
-		if e.QErrorDataCode == "" || e.QErrorDataCode == "EDC_ERROR" { // the engine omits default values
+		// An empty code also means an error, because the engine omits default values.
+		if e.QErrorDataCode == "" || e.QErrorDataCode == "EDC_ERROR" {
 			r.lastError = text
 		}
 	}

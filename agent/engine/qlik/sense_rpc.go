@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	globalHandle = -1       // the engine itself
-	maxMessage   = 16 << 20 // a script that loops can print a lot between two polls
+	globalHandle = -1       // the handle for calls to the engine itself rather than to an app
+	maxMessage   = 16 << 20 // the size limit of a message; it is high because a script that loops can print a lot between two polls
 )
 
 // rpcMessage is a response, or a notification if it has a Method.
@@ -62,7 +62,7 @@ func dialEngine(ctx context.Context, c *senseClient) (*rpcSession, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	addr := net.JoinHostPort(c.host, enginePort)
-	// Connections with the same user and URL would share a session, and with it their app and their cancellation.
+	// Make the URL unique. Connections with the same user and URL would share a session, and with it their app and their cancellation.
 	url := "wss://" + addr + "/app/engineData/identity/usher-" + rand.Text()
 	conn, resp, err := websocket.Dial(ctx, url, &websocket.DialOptions{ //nolint:bodyclose // Dial closes it
 		HTTPClient: &http.Client{
@@ -98,7 +98,9 @@ func (s *rpcSession) close() {
 
 // read delivers responses until the connection fails.
 func (s *rpcSession) read(ctx context.Context) error {
-	after := "" // the engine sends a notification, such as OnLicenseAccessDenied, before it closes a session
+	// The last notification, such as OnLicenseAccessDenied, is kept for the error, because the engine sends one before it closes a
+	// session.
+	after := ""
 	for {
 		_, b, err := s.conn.Read(ctx)
 		if errors.Is(err, websocket.ErrMessageTooBig) {
@@ -126,7 +128,8 @@ func (s *rpcSession) send(ctx context.Context, handle int, method string, params
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout) // canceling a write would close the connection
+	// The write ignores cancellation, because canceling it would close the connection.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	s.lastID++
 	s.pending[s.lastID] = nil

@@ -141,7 +141,7 @@ func (t *edxTask) start(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
-		case r.Result == "TaskNotFound": // Another service may have it.
+		case r.Result == "TaskNotFound": // Try the next distribution service, which may have the task.
 		case r.Result == "FailedToContactDistributionService":
 			missing = errors.New("QlikView cannot reach a distribution service; check that it is running")
 		case r.Result == "Success" && isID(r.Execution):
@@ -194,7 +194,7 @@ func (t *edxTask) poll(ctx context.Context) (ended bool, err error) {
 }
 
 func (t *edxTask) stop(ctx context.Context) error {
-	if !isID(t.status.TaskID) { // only the status reveals the ID
+	if !isID(t.status.TaskID) { // Only the status reveals the task's ID, so fetch it if it is not known yet.
 		if _, err := t.poll(ctx); !isID(t.status.TaskID) {
 			return cmp.Or(err, unexpected("GetEDXTaskStatus", "it has no task ID"))
 		}

@@ -114,7 +114,8 @@ func (a *Archive) finishIncoming(name string, d fs.DirEntry, err error) error {
 // settle moves the files in ready to their final paths. It can resume after an interruption at any point.
 func (a *Archive) settle() error {
 	next, err := a.read(filepath.Join(ready, manifest))
-	if errors.Is(err, fs.ErrNotExist) { // Everything has been moved.
+	// The manifest is gone from ready, so everything has been moved, and only the directory is left to remove.
+	if errors.Is(err, fs.ErrNotExist) {
 		return os.RemoveAll(a.in(ready, ""))
 	}
 	if err != nil {
@@ -130,7 +131,7 @@ func (a *Archive) settle() error {
 	dirs := map[string]bool{}
 	for _, f := range next.Files {
 		from, to := a.in(ready, f.staged()), a.in("", f.place())
-		if !isFile(from) { // It is unchanged, or was moved before an interruption.
+		if !isFile(from) { // There is nothing to move if the file is unchanged, or was moved before an interruption.
 			continue
 		}
 		if err := a.makeDir(filepath.Dir(to)); err != nil {
@@ -174,8 +175,8 @@ func (a *Archive) removeOld(old, next Manifest) error {
 	}
 	for _, f := range old.Files {
 		name := a.in("", f.place())
-		// If a file that differs only in letter case has already been moved out of the ready directory, the old name may refer to that
-		// file.
+		// Keep the old name if a new file that differs only in letter case has already been moved into place, because the old name may now
+		// refer to that file.
 		respelled, ok := folded[strings.ToLower(f.place())]
 		if stays[f.place()] || ok && !isFile(a.in(ready, respelled.staged())) || !isFile(name) {
 			continue

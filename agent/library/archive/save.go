@@ -19,7 +19,7 @@ import (
 // Errors that an open function returns to leave a file out.
 var (
 	ErrSkip        = errors.New("skip this file")
-	ErrUnavailable = errors.New("the file is unavailable") // It is listed in Manifest.Missing.
+	ErrUnavailable = errors.New("the file is unavailable") // Save lists such a file in Manifest.Missing.
 )
 
 var errChecksum = errors.New("the copy has the wrong checksum: check the disk of the backup")
@@ -35,7 +35,8 @@ func Save(ctx context.Context, dir, previous string, m Manifest, open func(File)
 	saved := make([]File, 0, len(m.Files))
 	for _, f := range m.Files {
 		err := a.add(ctx, old, f, open)
-		// The previous backup will be pruned, and may have the last copy of the file: under an earlier name, or in an earlier version.
+		// Take an unavailable file from the previous backup, which will be pruned and may have its last copy: under an earlier name, or in
+		// an earlier version.
 		if errors.Is(err, ErrUnavailable) {
 			older, ok := old.same[f.Content]
 			if !ok || verify(ctx, old.Name(older), older) != nil {
@@ -54,7 +55,7 @@ func Save(ctx context.Context, dir, previous string, m Manifest, open func(File)
 		}
 	}
 	m.Files = saved
-	if err := ctx.Err(); err != nil { // Cancellation may be the reason that a file seemed unavailable.
+	if err := ctx.Err(); err != nil { // Fail if ctx was canceled, because that may be the only reason that a file seemed unavailable.
 		return err
 	}
 	return a.Commit(m)
@@ -132,7 +133,8 @@ func copyFile(ctx context.Context, name string, f File, open func(File) (*os.Fil
 		return err
 	}
 	if err = verify(ctx, name, f); errors.Is(err, errChecksum) {
-		if id, _, _ := content.Sum(io.NewSectionReader(from, 0, math.MaxInt64)); id != f.Content { // The original is damaged.
+		// The source itself is damaged, so the backup's disk is not at fault.
+		if id, _, _ := content.Sum(io.NewSectionReader(from, 0, math.MaxInt64)); id != f.Content {
 			return ErrUnavailable
 		}
 	}

@@ -25,7 +25,7 @@ var (
 // restrictOwn closes .usher, which holds versions of every file, to everyone but the agent and administrators.
 func (f *Folder) restrictOwn() error {
 	dir := filepath.Join(f.cfg.Dir, own)
-	// Setting the ACL again would visit every past version.
+	// Leave a correct ACL alone, because setting it again would visit every past version.
 	if list, err := acl.Read(dir); err == nil && HasOwnAccess(dir) && len(list.Public(acl.AnyAccess)) == 0 {
 		return nil
 	}
@@ -50,7 +50,8 @@ func (f *Folder) copyAccess(name, to string) error {
 			return windows.SetKernelObjectSecurity(h, windows.DACL_SECURITY_INFORMATION, sd)
 		})
 	}
-	if err == nil || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, windows.ERROR_INVALID_FUNCTION) { // FAT has no ACLs.
+	// A file system without ACLs, such as FAT, has nothing to copy, so that is not an error.
+	if err == nil || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, windows.ERROR_INVALID_FUNCTION) {
 		return nil
 	}
 	return fmt.Errorf("set its permissions: %w", err)

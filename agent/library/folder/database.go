@@ -31,7 +31,8 @@ func DatabaseOf(name string) string {
 
 // head returns the first bytes of a regular file.
 func (f *Folder) head(name string) string {
-	if info, err := f.root.Lstat(name); err != nil || !info.Mode().IsRegular() { // Opening a pipe would wait for its writer.
+	// Read only regular files, because opening a pipe would block until it has a writer.
+	if info, err := f.root.Lstat(name); err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
 	file, _ := f.openRegular(name)
@@ -175,7 +176,8 @@ func (f *Folder) SetAsideDatabase(name string) error {
 	if err := f.root.MkdirAll(path.Dir(to), 0o700); err != nil {
 		return err
 	}
-	for _, suffix := range append([]string{""}, sideSuffixes()...) { // After a crash, a database must not be left without its journal.
+	// The database moves before its side files, so that a crash cannot leave it in the folder without its journal.
+	for _, suffix := range append([]string{""}, sideSuffixes()...) {
 		if err := ignore(f.rename(name+suffix, to+suffix), fs.ErrNotExist); err != nil {
 			return err
 		}
@@ -195,14 +197,16 @@ func (r *putRun) clearJournal(e exchange) error {
 		return errOpened
 	}
 	if f.hasForeignJournal(e.Want, r.now) {
-		if f.isIntact(e.Had) { // The main file is also a past version, perhaps the only copy of it.
+		// Keep the main file as a past version before it is set aside, because it may be the only copy of that version.
+		if f.isIntact(e.Had) {
 			if _, err := f.hold([]File{e.Had.File}); err != nil {
 				f.cfg.Log.Warn().Err(err).Str("file", name).Msg("cannot keep the past version of a database that is set aside")
 			}
 		}
 		return f.SetAsideDatabase(name)
 	}
-	// A connection to the old version would write to the log that readers of the new version use.
+	// Remove an empty write-ahead log. Otherwise a connection to the old version would write to the log that readers of the new version
+	// use.
 	if info, err := f.root.Lstat(name + "-wal"); err == nil && info.Size() == 0 && f.IsJournal(name+"-wal") {
 		return errors.Join(ignore(f.remove(name+"-wal"), fs.ErrNotExist), ignore(f.remove(name+"-shm"), fs.ErrNotExist))
 	}

@@ -187,7 +187,7 @@ func Open(cfg Config) (_ *Folder, err error) {
 	if f.idx, err = openIndex(root, know); err != nil {
 		return nil, err
 	}
-	if takes { // The index is locked now, so no other agent is using the folder.
+	if takes { // Claim the folder only now, because the lock on the index shows that no other agent is using it.
 		f.disk = newDisk()
 		if err := f.writeMarker(f.disk); err != nil {
 			return nil, err
@@ -275,7 +275,8 @@ func (f *Folder) MarkUpdating(dirs []string, all bool) error {
 	case f.root.WriteFile(updating+".tmp", is, 0o640) == nil:
 		return f.root.Rename(updating+".tmp", updating)
 	}
-	return f.root.WriteFile(updating, nil, 0o640) // An empty file also fits on a full disk.
+	// An empty file marks all directories. It is also the fallback, because it fits on a full disk.
+	return f.root.WriteFile(updating, nil, 0o640)
 }
 
 // writeSynced writes a file atomically and durably.
@@ -360,7 +361,7 @@ func (f *Folder) Rebuild() error {
 		_, err := t.WriteTo(&saved)
 		return err
 	})
-	lost := errors.Is(err, errIndexDamaged) // close discards the index then, but the marker must still be written.
+	lost := errors.Is(err, errIndexDamaged) // A damaged index is not saved, and close discards it, but the marker must still be written.
 	if err == nil || lost {
 		err = f.root.MkdirAll(own, ownMode)
 	}
@@ -417,7 +418,7 @@ func (f *Folder) close() error {
 	var err error
 	if f.idx != nil {
 		err = f.idx.Close()
-		if f.idx.broken.Load() { // The next Open then builds a new index.
+		if f.idx.broken.Load() { // Move a broken index away, so that the next Open builds a new one.
 			err = errors.Join(err, f.root.Rename(indexDB, indexDB+damaged))
 		}
 	}

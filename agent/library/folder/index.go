@@ -60,8 +60,8 @@ type exchange struct {
 
 // Reasons that the folder may contain files without a record, as stored under the key unknown.
 const (
-	isLost  = 1 // files that the cluster does not list may have been deleted long ago
-	isGiven = 2 // files that the cluster does not list are new
+	isLost  = 1 // the index was lost, so files that the cluster does not list may have been deleted from it long ago
+	isGiven = 2 // an operator is adding the folder's files, so files that the cluster does not list are new
 )
 
 // indexTrust says how far an existing index can be trusted.
@@ -207,7 +207,8 @@ func (x *index) page(after string) (page []record, err error) {
 			if err := json.Unmarshal(v, &r); err != nil {
 				return fmt.Errorf("%w: %s: %w", errIndexDamaged, k, err)
 			}
-			r.Path = string(k) // JSON alters names that are not UTF-8, and the next page must start after the key.
+			// Take the path from the key, because JSON alters names that are not UTF-8, and the next page must start after the exact key.
+			r.Path = string(k)
 			page = append(page, r)
 		}
 		return nil
@@ -414,7 +415,8 @@ func drop(t *bbolt.Tx, path string) error {
 		return nil
 	}
 	var old record
-	if err := json.Unmarshal(b, &old); err == nil { // Without a readable record, the key in contents is unknown.
+	// The entry in bucketContents can be deleted only if the record is readable, because the record has its key.
+	if err := json.Unmarshal(b, &old); err == nil {
 		if err := t.Bucket(bucketContents).Delete(append(old.Content[:], path...)); err != nil {
 			return err
 		}

@@ -57,7 +57,7 @@ func (f *Folder) retire(name string, had record) error {
 	if f.hasSealed(had.Content) && f.Writers(name) == SomeWriters {
 		return f.setAside(name, had.Path)
 	}
-	// The file has another hard link, and a write through that link would change the past version.
+	// If the file has another hard link, store a copy, because a write through that link would change the past version.
 	if !f.hasSealed(had.Content) && f.isLinked(name) {
 		if err := f.copyToPast(name, had.Content); err != nil {
 			return err
@@ -147,7 +147,8 @@ func (f *Folder) checkPast(id content.ID, info fs.FileInfo) (ok bool, err error)
 	if is != id {
 		return false, f.setAside(file, id.String())
 	}
-	if now, err := f.root.Lstat(file); err == nil && now.ModTime().Equal(info.ModTime()) { // It has not changed while it was hashed.
+	// Seal the file only if it has not changed while it was hashed.
+	if now, err := f.root.Lstat(file); err == nil && now.ModTime().Equal(info.ModTime()) {
 		f.seal(file)
 	}
 	return true, nil
@@ -194,7 +195,7 @@ func (f *Folder) storeDisplaced(name string, e exchange) error {
 			return err
 		case known && id == had.Content:
 			return f.retire(name, had)
-		case !want.Deleted && id == want.Content: // Another program had already written the new content.
+		case !want.Deleted && id == want.Content: // Another program had already written the new content, so this file is only a duplicate.
 			return f.remove(name)
 		}
 	}
@@ -230,7 +231,7 @@ func (f *Folder) Sweep(needed func(map[content.ID]bool)) (removed int, err error
 		}
 		for _, e := range all {
 			id, err := content.Parse(strings.TrimSuffix(e.Name(), partial))
-			if err != nil { // an upload in progress
+			if err != nil { // A file that is not named by its content is an upload in progress, which must stay.
 				continue
 			}
 			if dir == past {

@@ -46,11 +46,12 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	var todo []exchange
 	for i, want := range files {
 		if was, ok := f.inPlaceAs(want, had[i], disk != 0); ok {
-			was.File = want // Only the revision differs.
+			was.File = want // The version is already installed, so only the revision in its record is updated.
 			run.now = append(run.now, was)
 			continue
 		}
-		// In a shared folder, a local program may be writing the file. On Windows, even a reader can block the exchange.
+		// Leave a file for later if a program has it open. In a shared folder, the program may be writing it. On Windows, even a reader
+		// can block the exchange.
 		if want.Waits = disk != 0 && f.inUse(want.Path, had[i]) || f.locked(want.Path); want.Waits {
 			left = append(left, want)
 			continue
@@ -76,7 +77,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	lost, err := run.exchangeAll(todo)
 	left = append(left, lost...)
 	if e := run.settle(); e != nil {
-		for _, is := range run.now { // These versions may be installed, but the index has not recorded them.
+		for _, is := range run.now { // Report these versions as left over: they may be installed, but the index has not recorded them.
 			left = append(left, is.File)
 		}
 		err = errors.Join(err, e)
@@ -123,7 +124,8 @@ func (r record) is(want File) bool {
 func (f *Folder) inPlaceAs(want File, had record, shared bool) (record, bool) {
 	if !want.Deleted {
 		f.moving.RLock()
-		if is := f.moved[want.Content]; is.Path == want.Path { // It was installed, but the index update failed.
+		// The version was installed but the index update failed, so the record in f.moved is the true one.
+		if is := f.moved[want.Content]; is.Path == want.Path {
 			had = is
 		}
 		f.moving.RUnlock()
@@ -176,7 +178,8 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 			return
 		}
 		if !away {
-			if err := r.f.storeDisplaced(swapName(r.numbers[i]), todo[i]); err != nil { // The new version is installed anyway.
+			// The new version stays installed even if the old file cannot be stored.
+			if err := r.f.storeDisplaced(swapName(r.numbers[i]), todo[i]); err != nil {
 				errs = append(errs, fmt.Errorf("%s: store the replaced file: %w", todo[i].Want.Path, err))
 				return
 			}
@@ -235,7 +238,8 @@ func (r *putRun) settle() error {
 	if errors.Is(err, errors.ErrUnsupported) {
 		err = nil
 		for dir := range r.dirs {
-			if e := r.f.syncDir(dir); !errors.Is(e, fs.ErrNotExist) { // A directory is removed with its last file.
+			// A missing directory is not an error, because it was removed with its last file.
+			if e := r.f.syncDir(dir); !errors.Is(e, fs.ErrNotExist) {
 				err = errors.Join(err, e)
 			}
 		}
@@ -278,12 +282,12 @@ func (r *putRun) remove(name string, e exchange) (away bool, err error) {
 	f, to := r.f, e.Want.Path
 	info, err := f.root.Lstat(to)
 	switch {
-	// A directory at that path is not the deleted file.
+	// There is nothing to remove if the file is already gone. A directory at that path is not the deleted file, so it stays.
 	case errors.Is(err, fs.ErrNotExist), notADirectory(err), err == nil && info.IsDir():
 		away = true
 	case err != nil:
 		return false, err
-	case !f.isFolder(path.Dir(to)): // The path leads through a symbolic link to a different file.
+	case !f.isFolder(path.Dir(to)): // The path leads through a symbolic link to a different file, which must not be removed.
 		away = true
 	default:
 		if err := r.clearJournal(e); err != nil {
@@ -359,7 +363,7 @@ func (r *putRun) exchange(name string, e exchange, is record) (away bool, err er
 		return false, err
 	}
 	if info, err := f.root.Lstat(is.Path); err == nil && is.resembles(info) && statOf(info).Inode == is.Inode {
-		is.Touched = statOf(info).Touched // Renaming has changed the status change time.
+		is.Touched = statOf(info).Touched // Record the new status change time, which the rename has changed.
 	}
 	r.dirs[path.Dir(e.Want.Path)] = true
 	r.now = append(r.now, is)
@@ -582,7 +586,7 @@ func (f *Folder) linkIn(name, to string) error {
 			}
 		case errors.Is(err, fs.ErrNotExist):
 			return err
-		default: // The file system has no hard links.
+		default: // The file system has no hard links, so fall back to a rename.
 			return f.rename(name, to)
 		}
 	}

@@ -259,7 +259,7 @@ func (f *Folder) syncFiles(names []string) error {
 	}
 	for _, name := range names {
 		file, err := f.root.OpenFile(name, os.O_RDWR, 0)
-		if errors.Is(err, fs.ErrNotExist) { // The file was synced when it was installed.
+		if errors.Is(err, fs.ErrNotExist) { // The file has been installed meanwhile, and was synced then.
 			continue
 		}
 		if err != nil {
@@ -317,7 +317,8 @@ func (f *Folder) Open(id content.ID) (*os.File, error) {
 		}
 		d.file.Close()
 	}
-	if file == nil && id == content.New().ID() { // Directory entries have this content, and no file that holds it.
+	// Empty content is always available, because directory entries have it although no file holds it.
+	if file == nil && id == content.New().ID() {
 		return f.root.OpenFile(own+"/empty", os.O_RDONLY|os.O_CREATE, 0o600)
 	}
 	if file == nil {
@@ -337,7 +338,8 @@ type found struct {
 func (f *Folder) find(id content.ID) (sure *os.File, doubtful []found) {
 	for _, name := range []string{incoming + "/" + id.String(), f.moved[id].Path} {
 		if file, info := f.openRegular(name); file != nil {
-			// A user may have changed a file that Put has just installed. A record without a revision is that of a file in swap.
+			// Trust a file that Put has just installed only if its metadata is unchanged, because a user may have written to it. A file in
+			// incoming needs no such check, and neither does one in swap, whose record has no revision.
 			if is := f.moved[id]; is.Path != name || is.Revision == 0 || is.describes(info) {
 				return file, nil
 			}
@@ -351,7 +353,8 @@ func (f *Folder) find(id content.ID) (sure *os.File, doubtful []found) {
 		doubtful = append(doubtful, found{file: file, info: info})
 	}
 	for r, ok := f.idx.next(id, ""); ok; r, ok = f.idx.next(id, r.Path) {
-		if info, err := f.root.Lstat(r.Path); err != nil || !info.Mode().IsRegular() { // Opening a pipe would wait for its writer.
+		// Read only regular files, because opening a pipe would block until it has a writer.
+		if info, err := f.root.Lstat(r.Path); err != nil || !info.Mode().IsRegular() {
 			continue
 		}
 		file, info := f.openRegular(r.Path)
@@ -399,10 +402,11 @@ func (f *Folder) stillHas(id content.ID, d found) bool {
 		return false
 	}
 	switch {
-	case d.was.Path == "": // A past version has no record.
+	case d.was.Path == "": // A past version has no record, so there is nothing to update.
 	case is != id:
 		err = f.idx.disagree(d.was)
-	case d.was.Size >= syncAlone: // Hashing a small file again is cheaper than writing the index.
+	// Update only a large file's record, because hashing a small file again is cheaper than writing the index.
+	case d.was.Size >= syncAlone:
 		now := recordOf(d.was.File, statOf(d.info))
 		now.Executable = statOf(d.info).Executable
 		err = f.idx.agree([]record{now})

@@ -55,7 +55,8 @@ func (f *Folder) undoOne(name string, e exchange) error {
 		return err
 	}
 	if there, err := f.root.Lstat(e.Want.Path); err == nil && strings.HasSuffix(name, replaced) && os.SameFile(info, there) {
-		return f.remove(name) // replaceLinked has only made its link.
+		// replaceLinked was interrupted after it made this link. The old file is still in place, so the link is not needed.
+		return f.remove(name)
 	}
 	if info.Mode().IsRegular() && !e.Want.Deleted {
 		id, err := f.sum(name)
@@ -114,7 +115,8 @@ func (f *Folder) removeUnfinished() error {
 		name := swap + "/" + e.Name()
 		if strings.HasSuffix(name, copying) {
 			err = errors.Join(err, f.remove(name))
-		} else { // The index that described this file was lost.
+		} else {
+			// The index that described this file was lost. It may be a user's file, so it is set aside.
 			err = errors.Join(err, f.setAside(name, "interrupted-"+e.Name()))
 		}
 	}

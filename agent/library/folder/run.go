@@ -59,7 +59,7 @@ func (f *Folder) BegunRuns() (map[uint64][]string, error) {
 	out := map[uint64][]string{}
 	for _, e := range all {
 		fence, no := strconv.ParseUint(e.Name(), 10, 64)
-		if no != nil { // A temporary file of BeginRun, whose run never started.
+		if no != nil { // This is a temporary file of BeginRun. Its run never started, so it is not listed.
 			continue
 		}
 		var patterns []string
@@ -177,7 +177,7 @@ func (f *Folder) Note(paths []string, known map[string]File) error {
 				return err
 			}
 		}
-		r.Revision = max(had[i].Revision, 1) // A file without a revision would be set aside.
+		r.Revision = max(had[i].Revision, 1) // The record needs a revision, because Put would set aside a file without one.
 		now = append(now, r)
 	}
 	return f.idx.end(nil, now)

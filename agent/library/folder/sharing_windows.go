@@ -69,10 +69,12 @@ func writersOf(file *os.File) Writers {
 func (f *Folder) replaceLinked(name, to string) (bool, error) {
 	old := name + replaced
 	link := func(windows.Handle) error { return f.root.Link(to, old) }
-	if f.Shared() || f.withAccess(to, windows.DELETE, link) != nil { // A link to a locked file could not be removed again.
+	// The link is made only if the target may be deleted, because a link to a locked file could not be removed again.
+	if f.Shared() || f.withAccess(to, windows.DELETE, link) != nil {
 		return false, nil
 	}
-	if f.rename(name, to) != nil { // For example, the target is read-only.
+	// The rename fails if the target is read-only, for example. Remove the link, so that nothing has changed.
+	if f.rename(name, to) != nil {
 		return false, f.remove(old)
 	}
 	return true, f.rename(old, name)
@@ -107,7 +109,8 @@ func Yield(file *os.File) (stop func()) {
 	var n uint32
 	err = windows.DeviceIoControl(h, fsctlRequestOplock, (*byte)(unsafe.Pointer(&lock.version)), uint32(lock.size),
 		&lock.output[0], uint32(len(lock.output)), &n, &lock.Overlapped)
-	if !errors.Is(err, windows.ERROR_IO_PENDING) { // The request stays pending for as long as the lock is held.
+	// A granted lock leaves the request pending, so any other result means that there is no lock.
+	if !errors.Is(err, windows.ERROR_IO_PENDING) {
 		_ = windows.CloseHandle(h)
 		return func() {}
 	}

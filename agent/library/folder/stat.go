@@ -75,7 +75,7 @@ func (f *Folder) read(name string) (record, error) {
 	if err != nil {
 		return record{}, err
 	}
-	if !before.Mode().IsRegular() { // Opening a pipe would wait for its writer.
+	if !before.Mode().IsRegular() { // Read only regular files, because opening a pipe would block until it has a writer.
 		return record{}, changed
 	}
 	id, err := f.sum(name)

@@ -73,7 +73,8 @@ func (f *Folder) Survey(ctx context.Context, matches func(File) bool) error {
 			return context.Cause(ctx)
 		case d.IsDir() && (name == own || name == "lost+found"):
 			return fs.SkipDir
-		case d.IsDir() && !utf8.ValidString(name): // fs.WalkDir cannot list it, and libraries do not allow such paths.
+		// Skip such a directory: fs.WalkDir cannot list it, and libraries do not allow its paths.
+		case d.IsDir() && !utf8.ValidString(name):
 			return fs.SkipDir
 		case !d.Type().IsRegular():
 			return nil

@@ -98,7 +98,7 @@ type steadyReader struct {
 	ctx    context.Context
 	file   *os.File
 	before Stat
-	grows  bool // changes are expected
+	grows  bool // the file is a log, so reading continues even if it changes
 }
 
 func (r steadyReader) Read(p []byte) (int, error) {

@@ -100,7 +100,8 @@ func (w *Watcher) Scan(ctx context.Context) (Scan, error) {
 	}
 	for dir, empty := range s.dirs {
 		entry := DirEntryOf(dir)
-		if _, known := w.agreed[entry]; dir != "." && (empty || known) { // A directory keeps its entry when it gets files.
+		// An empty directory gets an entry, and keeps it when it gets files.
+		if _, known := w.agreed[entry]; dir != "." && (empty || known) {
 			there[entry] = dirStat()
 		}
 	}
@@ -138,7 +139,7 @@ func (w *Watcher) Scan(ctx context.Context) (Scan, error) {
 		case changed && (c.Gone || c.Base.Path != ""):
 			out.Changes = append(out.Changes, c)
 			w.agreed[path] = Stat{} // Compare it again in the next scan, even if it is deleted by then.
-		case changed: // a new file
+		case changed: // The file is new, so it has no agreed version yet.
 			out.Changes = append(out.Changes, c)
 		case c.Gone:
 			delete(w.agreed, path)
@@ -207,7 +208,7 @@ const (
 // Writers checks whether any process has a file open for writing.
 func (f *Folder) Writers(path string) Writers {
 	file, _ := f.openRegular(path)
-	if file == nil && f.locked(path) { // A program admits no readers, so it is probably writing.
+	if file == nil && f.locked(path) { // A program keeps even readers out of the file, so it is probably writing.
 		return SomeWriters
 	}
 	if file == nil {
@@ -249,12 +250,12 @@ func (f *Folder) syncOthers(names []string) error {
 	}
 	for _, name := range names {
 		file, _ := f.openRegular(name)
-		if file == nil { // It was deleted, which is a separate change.
+		if file == nil { // The file has been deleted and needs no sync. The deletion is published as a separate change.
 			continue
 		}
 		err := file.Sync()
 		file.Close()
-		if err != nil && !errors.Is(err, fs.ErrPermission) { // Windows requires write access for a sync.
+		if err != nil && !errors.Is(err, fs.ErrPermission) { // A denied sync is ignored, because Windows requires write access for it.
 			return fmt.Errorf("sync %s: %w", name, err)
 		}
 	}
@@ -311,7 +312,8 @@ func (w *Watcher) Hold() (more bool, err error) {
 		}
 		temp := swap + "/hold-" + file.Content.String() + copying // After a crash, the next start removes it.
 		err := f.copyContent(file.Content, temp)
-		if errors.Is(err, ErrDamaged) || errors.Is(err, fs.ErrNotExist) { // A user has changed the file.
+		// A user has changed or deleted the file, so this version can no longer be copied.
+		if errors.Is(err, ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err != nil {

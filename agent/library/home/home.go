@@ -53,7 +53,7 @@ func (d document) key() key { return key{d.library, fsm.FoldPath(d.name)} }
 // hold is this process's state for a home. Homes.mu guards it.
 type hold struct {
 	claimed  uint64    // fencing token of this process's last claim; 0 once it has tried to release the home
-	ready    bool      // the files were current after that claim
+	ready    bool      // this node's copies of the document's files were current after that claim
 	changing bool      // a claim or a release is in progress
 	requests int       // number of requests in progress
 	used     time.Time // when the document last had a request or a session
@@ -176,7 +176,8 @@ func admits(row *fsm.Home, self *fsm.Node, open bool, now time.Time) error {
 		if self.State != peer.StateActive && !open {
 			return placement.ErrNoHomeHere
 		}
-	case row.Node != self.ID, !open && (row.Next != "" || overdue): // During a handover, new sessions belong on the next node.
+	// Another node is the home, or the home is leaving this node, in which case new sessions belong on the next one.
+	case row.Node != self.ID, !open && (row.Next != "" || overdue):
 		return placement.ErrNotHome
 	}
 	return nil
@@ -199,7 +200,7 @@ func (h *Homes) claim(ctx context.Context, d document) error {
 		o.changing, o.claimed, o.ready = false, fence, ready
 	}()
 	if row == nil || row.Fence != fence {
-		if row == nil || row.Node != h.node.Self { // Never take a home with outdated files.
+		if row == nil || row.Node != h.node.Self { // Do not take over a home while this node's copies of the files are outdated.
 			if is, err := h.files.Inspect(d.library, d.name); err != nil || !is.Current {
 				return placement.ErrNoHomeHere
 			}
@@ -210,7 +211,8 @@ func (h *Homes) claim(ctx context.Context, d document) error {
 		}
 		h.node.Log.Info().Str("document", d.name).Uint64("fence", fence).Msg("this node is the home of a document")
 	}
-	is, err := h.files.Inspect(d.library, d.name) // Only now does the state include everything that the previous home published.
+	// Check the files after the claim, because only then does the state include everything that the previous home published.
+	is, err := h.files.Inspect(d.library, d.name)
 	ready = err == nil && is.Current
 	return nil
 }

@@ -118,7 +118,8 @@ func (h *Homes) keep(ctx context.Context, sessions Sessions, name string) {
 	d, ok := locate(v, name)
 	switch row := v.Home(d.library, d.name); {
 	case !ok:
-	case row == nil: // The sessions were opened before the library's patterns gave this document files with one writer.
+	// The document has sessions but no home, because they were opened before the library's patterns gave it files with one writer.
+	case row == nil:
 		_ = h.claim(ctx, d) // If the claim fails, it is retried in a second.
 	case row.Node == h.node.Self:
 		h.mu.Lock()
@@ -135,7 +136,7 @@ func (h *Homes) keep(ctx context.Context, sessions Sessions, name string) {
 		if late {
 			sessions.Displace(ctx, name, true)
 		}
-	case row.Next != h.node.Self && !row.Lost: // Another node is the home, so writes here would be set aside.
+	case row.Next != h.node.Self && !row.Lost: // Another node is the home, so end the sessions here: their writes would be set aside.
 		sessions.Displace(ctx, name, false)
 	}
 }
@@ -149,7 +150,8 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, drainin
 	}
 	h.mu.Lock()
 	o := h.holdOf(d)
-	if row.Next != "" && h.isActive(v) { // The drain was canceled, and a new claim cancels the handover.
+	// This node is active again, so its drain was canceled. Force a new claim, which cancels the handover.
+	if row.Next != "" && h.isActive(v) {
 		o.claimed = 0
 	}
 	h.mu.Unlock()
@@ -157,7 +159,8 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, drainin
 		return
 	}
 	h.mu.Lock()
-	if running && o.ready { // An app without users may still have data to save at its exit, which only the home can publish.
+	// A running app keeps the home in use even without users, because it may save data at its exit, which only the home can publish.
+	if running && o.ready {
 		o.used = time.Now()
 	}
 	inUse := o.changing || o.requests > 0 || o.used.After(since)
@@ -168,11 +171,12 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, drainin
 	}
 	o.changing = true
 	h.mu.Unlock()
-	// An app may keep its database open for as long as it runs, or save its data only when it exits.
+	// Unload the document before the release, because an app may keep its database open for as long as it runs, or save its data only when
+	// it exits.
 	busy := slices.ContainsFunc(draining, func(e Engine) bool { return e.Unload(ctx, d.name) })
 	is, err := h.files.Inspect(d.library, d.name)
-	// A ready home must also wait until its files are current: just after it has published a file, Settled ignores further changes to
-	// it.
+	// A ready home is released only once its files are current. Just after this node has published a file, the file is not current yet,
+	// and Settled would miss further changes to it.
 	done := !busy && err == nil && is.Settled && (is.Current || !o.ready)
 	if done {
 		if _, err := h.propose(ctx, &fsm.ReleaseHome{HomeRequest: h.request(d, row)}); err == nil {

@@ -42,7 +42,7 @@ type entry struct {
 func jsonLine(v any) []byte {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
-	enc.SetEscapeHTML(false) // Searches compare the encoded text.
+	enc.SetEscapeHTML(false) // Searches compare the encoded text, so characters such as < must stay as they are.
 	_ = enc.Encode(v)        // This package's types can always be encoded.
 	return b.Bytes()
 }
@@ -132,7 +132,7 @@ func checkDirs(pattern string) error {
 				return err
 			}
 		}
-		dirs, _ = filepath.Glob(pattern) // The configuration has checked the pattern.
+		dirs, _ = filepath.Glob(pattern) // Glob fails only on a bad pattern, which the configuration has ruled out.
 		dirs = slices.DeleteFunc(dirs, func(name string) bool { info, err := os.Stat(name); return err == nil && !info.IsDir() })
 	}
 	for _, dir := range dirs {
@@ -147,7 +147,7 @@ func (w *Writer) collectEngine(since time.Time) (err error) {
 	var names []string
 	var unmatched error
 	for _, pattern := range w.EngineLogs {
-		found, _ := filepath.Glob(pattern) // The configuration has checked the pattern.
+		found, _ := filepath.Glob(pattern) // Glob fails only on a bad pattern, which the configuration has ruled out.
 		if names = append(names, found...); len(found) == 0 {
 			// Some engines delete a log when its process ends, so having none is not an error.
 			if err := checkDirs(filepath.Dir(pattern)); err != nil {

@@ -65,7 +65,7 @@ func (w *Writer) newOutput(run fsm.OccurrenceID, a fsm.Attempt) (line []byte, ne
 		return nil, finished, err
 	}
 	for i := max(0, len(p.Text)-utf8.UTFMax); i < len(p.Text) && !p.Done; i++ {
-		if !utf8.FullRune(p.Text[i:]) { // JSON cannot hold half a character.
+		if !utf8.FullRune(p.Text[i:]) { // Leave an incomplete last character for the next chunk, because JSON cannot hold it.
 			p.Text = p.Text[:i]
 		}
 	}
@@ -85,7 +85,8 @@ func Output(ctx context.Context, files Opener, all []File, o *fsm.Occurrence, fe
 	var p api.OutputPage
 	run, missing := fsm.OccurrenceID{Task: o.Task, Due: o.Due}.String(), fs.ErrNotExist
 	for _, f := range all {
-		if f.Revision < fence || p.Done { // A fence is the revision at which the attempt was claimed.
+		// The fence is the revision at which the attempt was claimed, so older files cannot hold its output.
+		if f.Revision < fence || p.Done {
 			continue
 		}
 		text, err := f.Read(ctx, files)
@@ -108,7 +109,7 @@ func Output(ctx context.Context, files Opener, all []File, o *fsm.Occurrence, fe
 
 // addTo appends the chunk to a page. Chunks overlap if the writer crashed before it saved its position.
 func (c chunk) addTo(p api.OutputPage) api.OutputPage {
-	if c.From > p.Next || c.From <= p.From { // The chunk follows a gap, or replaces the whole page.
+	if c.From > p.Next || c.From <= p.From { // Start a new page if the chunk follows a gap, or begins no later than the page does.
 		p = api.OutputPage{From: c.From, Next: c.From}
 	}
 	p.Text = append(p.Text[:max(0, int64(len(p.Text))-(p.Next-c.From))], c.Text...)

@@ -46,7 +46,7 @@ func (s *spool) add(kind Kind, hour string, lines []byte) error {
 		return err
 	}
 	if info, err := f.Stat(); err == nil && info.Size() > 0 && string(readAt(f, info.Size()-1, 1)) != "\n" {
-		lines = append([]byte{'\n'}, lines...) // A crash or a full disk has cut the last line short.
+		lines = append([]byte{'\n'}, lines...) // A crash or a full disk has cut the last line short, so end it first.
 	}
 	_, err = f.Write(lines)
 	return errors.Join(err, f.Sync(), f.Close())
@@ -71,7 +71,7 @@ func (s *spool) freeze(kind Kind) (map[string]string, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	for _, e := range entries { // HOUR.frozen sorts before HOUR.new.
+	for _, e := range entries { // HOUR.frozen sorts before HOUR.new, so an hour's frozen file is found before it could be overwritten.
 		name := filepath.Join(dir, e.Name())
 		if hour, ok := strings.CutSuffix(e.Name(), frozen); ok {
 			out[hour] = name

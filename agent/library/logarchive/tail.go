@@ -47,7 +47,7 @@ func markAt(f io.ReaderAt, offset int64) uint32 {
 // If in doubt, it repeats lines rather than losing them.
 func resume(f io.ReaderAt, name string, info os.FileInfo, known map[string]position) (offset int64) {
 	p, modified := known[name], info.ModTime().UnixNano()
-	// A small file with the same size and a new time may have been written again with the same text.
+	// A small file with the same size and a new time may have been written again with the same text, so it is read again.
 	rewritten := p.Modified != 0 && p.Modified != modified && p.Offset == info.Size() && p.Offset <= maxRepeat
 	if p.Offset > 0 && !rewritten && markAt(f, p.Offset) == p.Mark {
 		return p.Offset
@@ -90,7 +90,7 @@ func isRotation(old, name string, p position) bool {
 func tail(names []string, since time.Time, known map[string]position, emit func(name, text string) error) (map[string]position, error) {
 	next := map[string]position{}
 	var errs []error
-	for _, name := range slices.Backward(names) { // app.log.1 is older than app.log.
+	for _, name := range slices.Backward(names) { // Go backward to read older lines first: app.log.1 is older than app.log.
 		// Links are not followed: a user who can write to the directory could point one at a file that only the agent may read.
 		info, err := os.Lstat(name)
 		compressed := slices.Contains([]string{".gz", ".bz2", ".xz", ".zst", ".zip"}, filepath.Ext(name))
@@ -114,7 +114,7 @@ func tailFile(name string, listed os.FileInfo, known map[string]position, emit f
 	}
 	defer f.Close()
 	info, err := f.Stat()
-	if err != nil || !os.SameFile(info, listed) { // It may have been replaced with a link since it was listed.
+	if err != nil || !os.SameFile(info, listed) { // Skip a file that has been replaced since it was listed, because it may now be a link.
 		return known[name], err
 	}
 	size := info.Size()
@@ -147,7 +147,8 @@ func decode(head, raw []byte, idle bool) (text string, used int) {
 		used -= len(newline)
 	}
 	if raw = raw[:used]; !wide {
-		raw = bytes.ReplaceAll(raw, []byte{0}, nil) // copytruncate leaves a hole if the writer keeps its offset.
+		// Drop the zero bytes that logrotate's copytruncate leaves if the writer keeps its offset.
+		raw = bytes.ReplaceAll(raw, []byte{0}, nil)
 		encoding, _ = charset.Detect(bytes.NewReader(raw))
 	}
 	b, _ := io.ReadAll(encoding.Reader(bytes.NewReader(raw)))

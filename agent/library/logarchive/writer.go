@@ -27,7 +27,7 @@ const (
 	publishEvery = time.Minute
 	roundTimeout = 2 * time.Minute
 	stopTimeout  = 2 * time.Second
-	noticeAfter  = 4 * time.Minute // Shorter failures, such as an election, only delay the lines.
+	noticeAfter  = 4 * time.Minute // Failures are reported only after this time. Shorter ones, such as an election, only delay the lines.
 	noticeKey    = "log archive"
 )
 
@@ -54,7 +54,7 @@ type Config struct {
 type Writer struct {
 	Config
 	spool spool
-	read  positions // only Run uses it
+	read  positions // how far each log has been read; only Run uses it
 
 	draining sync.Mutex
 	drained  uint64 // lines of Ring that have been spooled
@@ -154,7 +154,7 @@ func (w *Writer) extend(ctx context.Context, v fsm.View, path, spooled string) (
 		}
 		change.If = fsm.Match(old[0].Revision)
 	}
-	if bytes.HasSuffix(text, lines) { // An earlier publication took effect, but its response was lost.
+	if bytes.HasSuffix(text, lines) { // The lines are already archived: an earlier publication took effect, but its response was lost.
 		return nil, nil
 	}
 	if len(text)+len(lines) > maxFile {

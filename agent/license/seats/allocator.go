@@ -75,7 +75,7 @@ type Allocator struct {
 	// Only Run uses the fields below. The times record when each condition was first seen.
 	orphans map[fsm.SessionID]time.Time // seats without a session
 	strays  map[fsm.SessionID]time.Time // sessions whose seat is at another node
-	fetched map[fsm.SessionID]bool      // sessions whose seat was moved here before
+	fetched map[fsm.SessionID]bool      // sessions whose seat this node has already moved here once
 }
 
 // New returns an Allocator. The caller must call Run, which does its background work.
@@ -122,7 +122,7 @@ const (
 func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool) (string, error) {
 	current := a.cfg.Current()
 	if known && current && v.Seat(s.ID) == nil {
-		v, current = a.readLatest(ctx, v) // the session may have arrived before the row of its seat
+		v, current = a.readLatest(ctx, v) // Read the latest state, because the session may have arrived here before the row of its seat.
 	}
 	if known && (!current || v.Seat(s.ID) != nil) { // A session is never closed just because its seat cannot be checked.
 		a.reportMove(s)
@@ -149,14 +149,14 @@ func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool
 	switch {
 	case err == nil:
 		return resultSeat, nil
-	case fsm.IsCode(err, fsm.CodeFeature): // a node runs an older version, so licenses are not enforced yet
+	case fsm.IsCode(err, fsm.CodeFeature): // A node runs an older version, so licenses are not enforced yet, and the session is admitted.
 		return resultKnown, nil
 	case errors.As(err, &refused):
 		why := a.refusalIn(a.cfg.View(), s)
 		return resultNone, a.refusal(refused.Message, why)
 	}
 	if why := a.admitOffline(v, s); why != nil {
-		a.SessionEnded(s.ID, true) // the command may have been applied after all
+		a.SessionEnded(s.ID, true) // Give the seat back, in case the command was applied after all.
 		a.cfg.Log.Warn().Err(err).Msg("cannot get a seat for a new session: the cluster is unreachable")
 		return resultFailed, why
 	}
@@ -186,7 +186,8 @@ func (a *Allocator) refuseEarly(ctx context.Context, v fsm.View, s Session, curr
 		return nil
 	}
 	why := a.refusalIn(v, s)
-	if why != nil && s.User != "" && len(v.SeatGroups()) > 0 { // the user's door may have just assigned a seat through a group
+	// Check the latest state before refusing, because the user's door may have just assigned a seat through a group.
+	if why != nil && s.User != "" && len(v.SeatGroups()) > 0 {
 		if newer, ok := a.readLatest(ctx, v); ok {
 			why = a.refusalIn(newer, s)
 		}

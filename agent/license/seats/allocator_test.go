@@ -386,7 +386,7 @@ func TestFailedDuplicateAdmissionKeepsTheSessionsSeat(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		time.Sleep(checkInterval / 2)
-		h.disconnect(true) // the same applies if the second request's outcome is unknown
+		h.disconnect(true) // While the node is cut off, a second request for the same session fails with an unknown outcome.
 		a.mustRefuse(1, "ann")
 		h.disconnect(false)
 		time.Sleep(checkInterval / 4)
@@ -432,7 +432,7 @@ func TestSessionEndsWhenUsagePassesRunOut(t *testing.T) {
 func TestUsageSessionContinuesAfterLicenseRemoval(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 2}}, func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
-		time.Sleep(checkInterval / 2) // between two checks
+		time.Sleep(checkInterval / 2) // Remove the license midway between two periodic checks.
 		h.mustApply(&fsm.ApplyLicense{})
 		before := h.commands
 		a.keepActive(2 * time.Hour)
@@ -476,7 +476,7 @@ func TestRefusingASessionSendsNoCommandToTheCluster(t *testing.T) {
 		before := h.commands
 		for i := range 100 {
 			b.mustRefuse(2+i, "ben")
-			if err := b.openSession(2+i, "ben", true); err == nil { // with the cookie of a session that ended long ago
+			if err := b.openSession(2+i, "ben", true); err == nil { // Ben also tries with the cookie of a session that ended long ago.
 				t.Error("Admit of an ended session succeeded without a free seat, want a refusal")
 			}
 		}
@@ -626,7 +626,7 @@ func TestIsolatedNodeAdmitsOnlyAssignedAndLeasedSeats(t *testing.T) {
 		time.Sleep(time.Minute)
 		a.mustOpen(2, "ann")
 		a.mustRefuse(3, "ben")
-		if err := a.openSession(4, "cat", true); err != nil { // it has moved here
+		if err := a.openSession(4, "cat", true); err != nil { // Cat's session has moved here from another node, so it is admitted.
 			t.Error(err)
 		}
 		h.disconnect(false)
@@ -647,7 +647,7 @@ func TestIsolatedNodeAdmitsOnlyAssignedAndLeasedSeats(t *testing.T) {
 		}
 		a.mustRefuse(20, "")
 		time.Sleep(10 * time.Minute)
-		b.mustRefuse(21, "") // its lease is over
+		b.mustRefuse(21, "") // Node b's lease has ended, so it admits no more sessions.
 		h.disconnect(false)
 		a.keepActive(time.Minute)
 		if n := strings.Count(h.seats(), ","); n != 2+leased {

@@ -98,7 +98,8 @@ func (a *Allocator) renewLease(ctx context.Context, v fsm.View) error {
 	}
 	until, most := now.Add(grace), want.Session+want.Usage
 	if most+own.Session+own.Usage > 0 {
-		a.mu.Lock() // if the response is lost, either the old or the new lease may be in effect
+		// If the response is lost, either the old or the new lease may be in effect, so first apply the stricter limits of both.
+		a.mu.Lock()
 		if until.Before(a.lease.until) {
 			a.lease.until = until
 		}

@@ -92,10 +92,12 @@ func (a *Allocator) flush(ctx context.Context) error {
 	limited := v.SeatsLimited()
 	needless := func(id fsm.SessionID) bool {
 		seat := v.Seat(id)
-		if seat == nil && !limited { // Even without a limit, a seat may remain from an earlier license.
+		// There is no seat to give back. The seat is checked even without a limit, because it may remain from an earlier license.
+		if seat == nil && !limited {
 			return true
 		}
-		return a.cfg.Open(id) && (seat == nil || v.TakesSeats(seat.Engine)) // it was opened again with the same ID
+		// A session that was opened again with the same ID keeps its seat.
+		return a.cfg.Open(id) && (seat == nil || v.TakesSeats(seat.Engine))
 	}
 	q.ended, q.unused = slices.DeleteFunc(q.ended, needless), slices.DeleteFunc(q.unused, needless)
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
@@ -141,7 +143,7 @@ func (a *Allocator) reconcile(ctx context.Context) {
 	for _, s := range a.cfg.Sessions() {
 		open[s.ID] = s
 	}
-	v := a.cfg.View() // after Sessions, because a session gets its seat before it opens
+	v := a.cfg.View() // Read the view after the sessions, so that it has their seats: a session gets its seat before it opens.
 	now, applications, limited := a.cfg.Now(), v.Applications(), v.SeatsLimited()
 	empty := map[fsm.SessionID]time.Time{}
 	var passes []*fsm.Seat
@@ -212,7 +214,7 @@ func (a *Allocator) renewPasses(ctx context.Context, passes []*fsm.Seat) {
 }
 
 const (
-	activeWithin = time.Minute // a user who has been idle for longer may have moved
+	activeWithin = time.Minute // no seat is requested for a session that has been idle for longer, because its user may have moved
 	maxParallel  = 32
 )
 
@@ -243,7 +245,7 @@ func (a *Allocator) requestSeats(ctx context.Context, v fsm.View, open map[fsm.S
 	defer a.mu.Unlock()
 	maps.DeleteFunc(a.lease.used, func(id fsm.SessionID, _ bool) bool {
 		_, here := open[id]
-		return !here || v.Seat(id) != nil // it has ended, or the state has its seat
+		return !here || v.Seat(id) != nil // The session no longer uses the lease once it has ended, or once the state has its seat.
 	})
 }
 

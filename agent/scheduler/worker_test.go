@@ -397,7 +397,7 @@ func TestLeaseIsRenewedDuringLongRun(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {
-			m.work = busyFor(5 * time.Minute)
+			m.work = busyFor(5*time.Minute + time.Second) // The run must not end at the instant of its last renewal.
 		}
 		c.put(one("sales"))
 		c.lead(c.nodes[0])

@@ -70,7 +70,8 @@ func (o outage) after(c check) outage {
 		return o
 	}
 	reach, via := verdict(c.responded, c.reports)
-	if reach == Reachable && c.failed && !c.responded { // No witness has responded, so gossip's verdict applies.
+	// If no witness has responded, gossip's verdict applies. A refused connection needs no witness, as for a request that is not held.
+	if reach == Reachable && !c.responded && (c.failed || upstream.Refused(c.err)) {
 		reach = Unreachable
 	}
 	// Without a verdict from witnesses, any data from the agent during the check shows that it is alive.

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,6 +36,8 @@ func TestEachCheckStartsExtendsOrEndsAnOutage(t *testing.T) {
 		"still relayed":               {relayed, check{reports: yes}, Outage{Relayed, 10 * time.Second}},
 		"open connections work":       {relayed, check{reports: yes, heard: at(8)}, Outage{Relayed, 2 * time.Second}},
 		"says that it stops":          {outage{}, check{reports: no, err: ErrAgentStopping}, Outage{Unreachable, forever}},
+		"refuses, and no witness":     {silent, check{err: syscall.ECONNREFUSED}, Outage{Unreachable, forever}},
+		"refuses only this door":      {relayed, check{reports: yes, err: syscall.ECONNREFUSED}, Outage{Relayed, 10 * time.Second}},
 		"closes one connection":       {outage{}, check{reports: no, err: upstream.ErrNoAnswer}, Outage{Unreachable, time.Second}},
 		"node.fail_after is not over": {silent, check{reports: no, failAfter: 11 * time.Second}, Outage{Unreachable, 0}},
 		"node.fail_after has run out": {silent, check{reports: no, failAfter: 10 * time.Second}, Outage{Unreachable, 10 * time.Second}},

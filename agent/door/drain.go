@@ -24,7 +24,8 @@ type draining struct {
 // the WebSockets that it relays between other doors.
 func (d *Door) Streams() int { return int(d.draining.streams.Load()) }
 
-// DivertLag returns how long load balancers and edges may keep sending new connections after Directory.Avoided is set.
+// DivertLag returns how long load balancers and edges may keep sending new connections to this door after it has asked them to stop (see
+// Directory.Avoided).
 func (d *Door) DivertLag() time.Duration {
 	lag := d.settings().ShutdownDelay
 	if dir := d.cfg.Directory(); d.draining.probed.Load() || dir != nil && dir.Nodes[d.cfg.Self].AtEdge {

@@ -195,7 +195,9 @@ func TestEdgePrefersActiveDoors(t *testing.T) {
 	})
 }
 
-// The browser has a session in the unpublished application, and uses the connection of a published one.
+// A browser connects through the edge to a published application. It then uses that connection to request an unpublished application,
+// with the cookies of a valid session there. The door must respond with 404, and no request may reach the unpublished application's
+// engine.
 func TestEdgeServesOnlyPublishedApplications(t *testing.T) {
 	throughEdge(t, func(s *testCluster, outside, inside *browser) {
 		hosts, at := []string{"app.example.test", "grafana.example"}, s.nodes[0]

@@ -103,7 +103,7 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 	return done, x.failure
 }
 
-// bound returns the request's session and reports whether the request qualifies for the fast path.
+// bound returns the session and the engine that the request's cookie names. It returns false if the request must take the slow path.
 func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	set, most := r.set, r.set.Traffic.MaxBodyBytes
 	switch {

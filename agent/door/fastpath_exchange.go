@@ -266,7 +266,8 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 	}
 }
 
-// late returns the error for a response that hit an idle timeout.
+// late returns the error for a response that hit an idle timeout. The error blames the engine if the door was waiting for more of the
+// body, and otherwise the client.
 func (x *fastPath) late() error {
 	if x.pausing {
 		return &upstream.TimeoutError{Phase: upstream.PhaseBody}

@@ -25,7 +25,8 @@ const takeTimeout = 6 * time.Second
 // Interrupted counts what a session had open when it was moved.
 type Interrupted struct{ WebSockets, Requests int }
 
-// prepareMove returns a local session and the claim to send to its next owner.
+// prepareMove returns a local session and its description for the next owner. It returns an error if the session is no longer here, or if
+// it belongs to a client without cookies and therefore cannot move.
 func (d *Door) prepareMove(id session.ID) (*session.Session, session.Claim, error) {
 	r, c, keyed := d.owner.PrepareMove(id)
 	if r == nil {

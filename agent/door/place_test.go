@@ -115,7 +115,8 @@ func (s *testCluster) loadFirstAndDelay() {
 	s.net.SetDelay(60 * time.Millisecond)
 }
 
-// A load report replaces a late response, unless the door may have been cut off since the report arrived.
+// A remote engine is less loaded than the local one, but its owner responds late to placement queries. The door normally trusts the last
+// load report and chooses the remote engine. If the door may be cut off from the cluster, it must choose the local engine.
 func TestCutOffDoorDistrustsLoadReports(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		s.loadFirstAndDelay()

@@ -229,7 +229,8 @@ func TestTruncatedResponseDoesNotLookComplete(t *testing.T) {
 	})
 }
 
-// The error page for an unparsed request is written without knowing its method.
+// A GET and a HEAD request with a 33 KiB target must both get status 414. The door cannot parse them, so it writes the error page without
+// knowing the method.
 func TestOverlongTargetIsRefusedWith414(t *testing.T) {
 	bubble(t, 1, func(s *testCluster) {
 		b := s.browser()

@@ -61,7 +61,7 @@ func (sc *sessionCookies) names() []string {
 	return names
 }
 
-// scoped returns document in document scope, and otherwise "".
+// scoped returns document if each document has its own session, and "" if one session covers the whole browser.
 func (sc *sessionCookies) scoped(document string) string {
 	if sc.x.set.Session.Scope == ScopeDocument {
 		return document
@@ -178,7 +178,8 @@ func (sc *sessionCookies) evict(h http.Header, added string) {
 	}
 }
 
-// lives reports whether the browser still has a cookie for the tag's session, other than the cookies that this response replaces.
+// lives reports whether the browser still has a session cookie for the session that tag stands for (see cookieTag). It ignores the
+// cookies that this response replaces or deletes.
 func (sc *sessionCookies) lives(tag string) bool {
 	return slices.ContainsFunc(sc.names(), func(name string) bool {
 		if name == sc.name() || name == sc.x.set.sessionCookie() || name == sc.evicted {

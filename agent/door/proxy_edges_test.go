@@ -260,7 +260,8 @@ func TestShutdownWaitsForFiniteDownloads(t *testing.T) {
 	}
 }
 
-// An export has neither a length nor a file name, but it flows faster than a feed.
+// An engine streams an export without a length or a file name, so only its high data rate distinguishes it from an endless feed. The
+// download must finish even if the session expires, or the user's door or the session's owner stops.
 func TestFastExportSurvivesShutdownAndSessionEnd(t *testing.T) {
 	for name, end := range map[string]func(s *testCluster, at, owner *node){
 		"session too old":   func(s *testCluster, _, _ *node) { s.change(func(c *Settings) { c.Session.MaxLife = time.Second }) },
@@ -325,7 +326,8 @@ func TestCompressedETagWorksInConditionalRequests(t *testing.T) {
 	})
 }
 
-// The engine's own paths may begin like the prefix that the door strips.
+// The door serves an application under /lab/ and strips that prefix, but some of the engine's own paths begin with /lab too. A redirect
+// to such a path must still get the prefix if the door can tell that the engine has not added it.
 func TestRedirectGetsPrefixWhenEnginePathResemblesIt(t *testing.T) {
 	for _, withheld := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {

@@ -361,8 +361,8 @@ func TestUnreachableOwnerIsReachedThroughRelay(t *testing.T) {
 	})
 }
 
-// While a door has a relay, it checks the owner less and less often. When the relay fails, the owner may have been reachable again
-// for a while.
+// A door cannot reach a session's owner, so it relays requests through a third node and checks the owner less and less often. Then the
+// link heals and the relay dies before the next check. The next request must go directly to the owner.
 func TestDoorReturnsToOwnerWhenRelayDies(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()

@@ -133,7 +133,8 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 	}
 }
 
-// tryOwner makes one attempt for forwardToOwner. over means that retrying is pointless.
+// tryOwner sends the request once to the session's owner, directly or through a relay. f is nil on success. over is true if the caller
+// must not try this owner again.
 func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f *session.Failure, over bool) {
 	if f := x.awaitOwner(ctx, node); f != nil {
 		return f, true

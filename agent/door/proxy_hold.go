@@ -68,7 +68,8 @@ func (x *exchange) held(node peer.ID) bool {
 	return !x.isNew && x.d.peers.Holds(x.directory(), node, x.d.holdAt(node, x.set, x.document))
 }
 
-// directory reloads the directory, because the previous attempt may have taken a long time.
+// directory returns the current snapshot of the cluster's nodes and stores it in x.dir. The snapshot that the request began with may be
+// outdated, because an attempt to forward the request can take a long time.
 func (x *exchange) directory() *peers.Directory {
 	if dir := x.d.cfg.Directory(); dir != nil {
 		x.dir = dir

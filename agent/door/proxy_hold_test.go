@@ -119,7 +119,8 @@ func TestEventStreamEndsWhenWaitForSilentNodeEnds(t *testing.T) {
 	})
 }
 
-// Repeating a long poll through a relay would lose the message in its response.
+// The link between a door and a session's owner fails for nine seconds, just as the engine responds to a long poll. The door must wait
+// for that response. Sending the request again through a relay would lose the message in the first response.
 func TestLongPollSurvivesBriefLinkFailureWithoutBeingResent(t *testing.T) {
 	bubble(t, 3, func(s *testCluster) {
 		b, owner := s.bound()

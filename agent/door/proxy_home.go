@@ -94,7 +94,8 @@ func (x *exchange) awaitHome(ctx context.Context, b balancer.Binding, f *session
 	return f
 }
 
-// disputes reports whether this door's state contradicts a node's refusal.
+// disputes reports whether a node has refused a request on the grounds that it is not the document's home, or that the document has none,
+// although this door's copy of the cluster state says that the node may serve the document.
 func (x *exchange) disputes(r session.Refusal, node peer.ID) bool {
 	if r == session.RefusedNoHome {
 		home := x.d.homeOf(x.document)

@@ -94,7 +94,8 @@ func TestStateIsRestoredBeforeAnyRequestIsServed(t *testing.T) {
 	})
 }
 
-// The engine restarts without being marked as dead, and the next request arrives before the next poll of its states.
+// An engine restarts so quickly that it is never marked as dead. The user's next request arrives before the agent has polled the engine
+// for session states again. The session's state must still be restored before that request reaches the engine.
 func TestStateIsRestoredAfterEngineRestartThatHealthCheckMissed(t *testing.T) {
 	for name, next := range map[string]func(s identityCluster, b *browser) seen{
 		"a request":       func(s identityCluster, b *browser) seen { return b.ok(s.nodes[0], "/").seen },

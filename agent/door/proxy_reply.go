@@ -305,7 +305,7 @@ func (p *reply) refuse(f *session.Failure) {
 	p.w.WriteHeader(p.status)
 }
 
-// outcome returns f's outcome, or Unclear if the client failed to send the request body.
+// outcome classifies the failure f for the engine's circuit breaker. It returns Unclear if the client failed to send the request body.
 func (p *reply) outcome(f *session.Failure) circuit.Outcome {
 	if p.clientFailed() {
 		return circuit.Unclear

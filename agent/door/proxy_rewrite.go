@@ -80,7 +80,8 @@ func (o *ownAddress) cut(dst, address []byte) ([]byte, bool) {
 	return append(dst, rest...), true
 }
 
-// cutScheme removes the scheme and the two slashes from a URL. For a scheme-relative URL, secure is the value of page.
+// cutScheme removes "http://", "https://" or "//" from the start of a URL, and returns false in ok if the URL begins with none of them.
+// secure reports whether the URL uses HTTPS. A URL that begins with "//" does so if page is true, which means that the current page does.
 func cutScheme(address []byte, page bool) (rest []byte, secure, ok bool) {
 	switch {
 	case foldedPrefix(address, "http://"):

@@ -83,7 +83,8 @@ func (ws *proxiedWebSocket) enter() {
 	}
 }
 
-// open registers the WebSocket with whatever may have to close it.
+// open registers the WebSocket so that it can be closed when the door stops, its node is lost, its user loses access or its session ends.
+// If the session has already ended, open starts closing the WebSocket.
 func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
 	ws.w = w
 	ws.d.sockets.add(w, socketTarget{node, ws.engine, ws.document})

@@ -566,7 +566,8 @@ func TestSignOutEndsStreamsOfAStoppingEngine(t *testing.T) {
 	})
 }
 
-// TestStreamThatBeginsAfterSignOutIsEnded: the request was admitted before the sign-out, and the engine responds after it.
+// A user requests an event stream and is signed out before the engine responds. The door must end the stream within two seconds of the
+// response, although it admitted the request before the sign-out.
 func TestStreamThatBeginsAfterSignOutIsEnded(t *testing.T) {
 	for _, slowPath := range []bool{false, true} {
 		for door := range 2 {

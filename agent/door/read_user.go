@@ -265,7 +265,8 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 	return k, nil
 }
 
-// noteGroups computes the grants and identity headers from the user's groups.
+// noteGroups stores in k what follows from the user's groups: the user's grants, the groups to tell engines and, if it may be cached, the
+// value of the identity headers. The function in reports whether the user belongs to a group.
 func (k *knownPass) noteGroups(r *request, in func(group string) bool) {
 	if r.set.Grants != nil {
 		k.grants = *r.set.Grants.Holder(string(k.name), in)

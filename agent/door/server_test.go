@@ -241,7 +241,8 @@ func TestCleartextOnTLSPortIsRedirected(t *testing.T) {
 	}
 }
 
-// The public ports may differ from those that the door listens on.
+// A firewall or load balancer may map public ports to the door's ports. If a request for port 80 arrives on another port, the redirect to
+// HTTPS must lead to port 443. Otherwise it must lead to the door's own TLS port.
 func TestRedirectInfersThePublicTLSPort(t *testing.T) {
 	for _, c := range []struct{ host, own, door, want string }{
 		{"app.example", "80", "443", "443"},

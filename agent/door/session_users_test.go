@@ -248,7 +248,8 @@ func TestAnonymousSessionsStateIsRestoredAfterUserIsIdentified(t *testing.T) {
 	})
 }
 
-// Services for forward authentication name no user on public paths, and browsers send no token with a WebSocket.
+// Some requests of an identified user are anonymous: forward authentication names no user on public paths, and browsers send no token
+// with a WebSocket. Those requests must share a separate session on the same engine, and the user must keep the original session.
 func TestAnonymousRequestsDoNotReplaceTheUsersCookie(t *testing.T) {
 	for _, source := range identitySources()[:4] {
 		sharedBubble(t, source, func(s identityCluster) {

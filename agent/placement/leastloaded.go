@@ -142,7 +142,8 @@ func firstWorkingTier(s Strategy, cs []Candidate) int {
 	return max(first, 0)
 }
 
-// tierOf returns the position of c's group, from 0 to 3.
+// tierOf returns the position of c's group in the order of Tiers: 0 for an engine in the door's own site, 1 for one in another site, and
+// 2 or 3 respectively if s uses the engine only as a last resort. The site is ignored if s places sessions by user.
 func tierOf(s Strategy, c *Candidate) (tier int) {
 	if avoids(s, c.Load) {
 		tier = 2

@@ -106,7 +106,8 @@ func freeMemory(c *Candidate) float64 {
 // compareHeadroom orders by headroom, the most first.
 func compareHeadroom(a, b *Candidate) int { return cmp.Compare(headroom(b), headroom(a)) }
 
-// headroom ranks the engines that would have to load a document: by free memory or, if they start documents on demand, by sessions.
+// headroom returns a number that ranks the engines that would have to load a document; higher is better. It grows with the free memory.
+// For an engine that starts documents on demand, it instead falls with the number of sessions.
 func headroom(c *Candidate) float64 {
 	if c.OnDemand {
 		return -weightedSessions(c)

@@ -101,8 +101,8 @@ func Surplus(nodes []EngineNode, limit int) []EngineNode {
 	return active[:max(len(active)-limit, 0)]
 }
 
-// replaceLost finds a replacement for a lost or drained node. room means that the license allows one more active node. Replacing a
-// draining node needs room, because that node no longer counts as active.
+// replaceLost returns the change that replaces a lost or drained node with a standby node, or false if no such change is possible. room
+// means that the license allows one more active node. Replacing a draining node needs room, because that node no longer counts as active.
 func replaceLost(nodes []EngineNode, room bool) (StandbyChange, bool) {
 	// A node that an operator drained is not a replacement, although it is on standby.
 	next := slices.IndexFunc(nodes, func(n EngineNode) bool {
@@ -116,7 +116,8 @@ func replaceLost(nodes []EngineNode, room bool) (StandbyChange, bool) {
 	return StandbyChange{Activate: nodes[next].ID, Deactivate: nodes[gone].ID}, true
 }
 
-// fillFreeSlot activates a node if the license allows one more, or if there is no license.
+// fillFreeSlot returns the change that activates a waiting node if the license allows one more, or false if there is no such change.
+// Without a license (limit is 0), it activates only nodes that an earlier license kept on standby.
 func fillFreeSlot(nodes []EngineNode, active, limit int) (StandbyChange, bool) {
 	taken := active
 	for _, n := range nodes {

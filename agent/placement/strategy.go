@@ -104,7 +104,7 @@ type Answer struct {
 	Free   float64
 }
 
-// WithCandidate fills in what the door itself knows about the engine.
+// WithCandidate returns a copy of the answer, completed with what the door already knows about the engine from c, such as its weight.
 func (a Answer) WithCandidate(c Candidate) Answer {
 	a.Weight, a.Loaded, a.Free = c.Weight, c.Loaded, headroom(&c)
 	a.Load.Baseline, a.Starting = c.Load.Baseline, c.Starting

@@ -199,7 +199,8 @@ func (lb *Balancer) engineOfKey(ctx context.Context, w Request, cs []placement.C
 	return cs[len(cs)-1].Engine
 }
 
-// tryGroups tries the given number of groups in order until an engine accepts the session.
+// tryGroups offers the session to the groups of candidates in f, in order, and stops after the given number of groups. It returns the
+// chosen engine and the time stamp of the placement, or false if no engine takes the session.
 func (lb *Balancer) tryGroups(ctx context.Context, w Request, f *candidateSet, groups int) (peer.EngineID, session.Stamp, bool) {
 	for group, cs := range f.in[:groups] {
 		w.busy = group >= busyEngines

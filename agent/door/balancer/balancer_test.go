@@ -154,7 +154,8 @@ func TestSessionMovedBackAndForthDoesNotLoop(t *testing.T) {
 	}
 }
 
-// Older doors compare the average number of requests in progress.
+// Doors of older versions compare engines by the average number of requests in progress, so the response to a placement query must still
+// include that number.
 func TestOfferReportsRequestsInFlightForOlderDoors(t *testing.T) {
 	var a placement.Answer
 	a.Load.Usage.Busy, a.Load.Usage.Queue = 1000, 38_600

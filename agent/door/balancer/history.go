@@ -98,7 +98,8 @@ func (c *placer) choose(s placement.Strategy, cs []placement.Candidate) (first, 
 	return first, second
 }
 
-// guess chooses an engine when no owner has responded.
+// guess chooses an engine from the known loads when no owner has responded, and records the placement. It returns the engine's index in
+// cs and the time stamp of the placement, or -1 if there is no engine to choose.
 func (c *placer) guess(s placement.Strategy, cs []placement.Candidate, now time.Time) (int, session.Stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -174,7 +175,7 @@ func (c *placer) correct(cand *placement.Candidate, reported, now time.Time) {
 	cand.Load, cand.Unreported = w.load, c.decidedAfter(cand.Engine, w.since)
 }
 
-// presume builds a positive response from an engine's last known load.
+// presume makes up the response of an owner that is late. The response accepts the session and has the engine's last known load.
 func (c *placer) presume(cand placement.Candidate, reported, now time.Time) Response {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -58,7 +58,8 @@ func (lb *Balancer) engineAtHome(w Request, home *placement.Home) (peer.EngineID
 	return slices.Concat(f.in[:]...)[max(holder, 0)].Engine, nil
 }
 
-// chooseNextHome is ChooseMove for a document with a home. It ignores the load, so that it gives all sessions the same engine.
+// chooseNextHome chooses the engine to which a session moves if its document has a home (the one node that may write the document's
+// files). It ignores the load, so that all sessions of the document get the same engine.
 func (lb *Balancer) chooseNextHome(w Request, home *placement.Home) (peer.EngineID, error) {
 	if home.Node == lb.cfg.Self {
 		home.Node = ""

@@ -94,7 +94,8 @@ func TestDisabledBreakerRefusesNothing(t *testing.T) {
 	}
 }
 
-// A slow probe blocks others for one pause. Then a new probe may start, and only its failure counts.
+// An open circuit lets one request through as a probe, and that request hangs. Other requests are refused for the length of one pause,
+// and then a second probe may start. From then on a failure of the first probe is ignored, but a response to it still closes the circuit.
 func TestSlowProbeIsReplacedAfterOnePause(t *testing.T) {
 	m, _ := drive(t, "aTbTaT", settings)
 	now := time.Unix(1005, 0)

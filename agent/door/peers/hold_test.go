@@ -49,7 +49,8 @@ func TestEachCheckStartsExtendsOrEndsAnOutage(t *testing.T) {
 	}
 }
 
-// The test simulates a pause of the door's process by a jump of its clock.
+// The door's process is paused while it checks a silent agent, which the test simulates by a jump of the door's clock. The pause may
+// explain the silence, so the door must neither change the agent's reachability nor report on the agent as a witness.
 func TestPausedDoorDoesNotDeclareOtherAgentUnreachable(t *testing.T) {
 	for _, pause := range []time.Duration{0, time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -89,6 +90,7 @@ func TestLongCheckNoticesAnAgentThatHasReturned(t *testing.T) {
 	})
 }
 
+// The door's process is paused for one second at the start of a long check of a silent agent. The result of the check must still apply.
 // Otherwise a door that stalls twice a minute would never declare a dead node unreachable.
 func TestResultOfLongCheckAppliesEvenIfDoorPausedEarlyInIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

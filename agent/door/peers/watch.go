@@ -301,7 +301,9 @@ func (ps *Set) runCheck(id peer.ID) {
 	}
 }
 
-// examine probes an agent and, unless it responds promptly, asks witnesses. err is the probe's error, or nil if it has not ended.
+// examine probes an agent and, unless the agent responds promptly, asks other agents to probe it too. It returns whether the agent
+// responded to this door, and the other agents' reports. err is the error of this door's probe, or nil if that probe has succeeded or is
+// still running.
 func (ps *Set) examine(id peer.ID, pool *upstream.Pool, began time.Time) (responded bool, reports []probeResult, err error) {
 	_, limit, within := checkTimeouts(ps.cfg.FailAfter())
 	ctx, cancel := context.WithTimeout(ps.ctx, 2*limit)

@@ -69,7 +69,8 @@ func (s *Service) ServeFind(in FindRequest) (Records, error) {
 	return Records{[]*Record{r}, s.start}, nil
 }
 
-// keepersOf returns the live nodes that follow owner in the order of their IDs, those in other sites first.
+// keepersOf returns up to maxKeepers live nodes that may keep copies of owner's records, the preferred one first. Nodes in other sites
+// come before those in owner's site. Each group is in the order of node IDs, starting after owner's ID and wrapping around.
 func keepersOf(owner peer.ID, nodes map[peer.ID]peers.NodeInfo, live func(peer.ID) bool) []peer.ID {
 	var ring, far, near []peer.ID
 	for id := range nodes {
@@ -180,7 +181,8 @@ func (s *Service) replicate(ctx context.Context) {
 	}
 }
 
-// sync brings one keeper up to date and reports whether that succeeded. It makes at least one call, to detect a restart.
+// sync sends a keeper the records that it lacks or that need renewal, and reports whether that succeeded. It calls the keeper even if no
+// record is due, to find out whether the keeper has restarted and lost its records.
 func (s *Service) sync(ctx context.Context, keeper peer.ID, l *link, records []*Record) bool {
 	var due []*Record
 	now, sent := s.cfg.Now(), make(map[*Record]time.Time, len(records))

@@ -47,7 +47,8 @@ func (r *Record) signedOut(outs *pass.SignOuts) bool {
 	return r.SignIn.ID != 0 && (outs == nil || r.SignIn.SignedOut(outs, string(r.User)))
 }
 
-// erased returns a record that supersedes r, but no later state of a session that continues elsewhere.
+// erased returns a copy of r without the state. The copy's sequence number is higher by only one, so it supersedes r but not a state that
+// is saved later, if the session continues on another engine.
 func (r *Record) erased() *Record {
 	next := *r
 	next.State, next.TooLarge, next.Problem, next.Sequence = nil, false, "", r.Sequence+1

@@ -352,7 +352,7 @@ func TestEngineRestartIsDetectedFromChangedPollCursor(t *testing.T) {
 	})
 }
 
-// check checks for a restart, and returns how long that took.
+// check calls CheckRestart for the machine's engine, and returns how long the call took.
 func (m *machine) check() time.Duration {
 	began := time.Now()
 	m.service.CheckRestart(m.w.Context(), m.service.cfg.Owner.Engines()["app"])

@@ -42,7 +42,9 @@ func (s *Service) Restore(ctx context.Context, r *session.Session, c session.Cla
 	}
 }
 
-// beginRestore starts or joins an attempt, and returns a channel that is closed after it. It returns nil if there is no need to wait.
+// beginRestore starts restoring a session's state, unless a restore is already running, and returns a channel that is closed when the
+// restore ends. The channel is nil if there is nothing to wait for. The error is ErrOtherUser if the session belongs to another user than
+// the request.
 func (s *Service) beginRestore(r *session.Session, c session.Claim, user http.Header) (<-chan struct{}, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -156,7 +158,7 @@ func (s *Service) restore(t *tracked, h http.Header) string {
 	return api.StateRestored
 }
 
-// engineHas reports whether the engine lists a state for a session that has not claimed one yet.
+// engineHas polls the engine and reports whether it already holds a state for the session, one that is not yet in the session's record.
 func (s *Service) engineHas(t *tracked) bool {
 	// Ignore a failed poll, so that the state is restored when in doubt. A needless restore loses at most the work since the last save,
 	// while a skipped one could lose all of it.

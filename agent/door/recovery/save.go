@@ -26,7 +26,7 @@ const (
 	confirmAfter = 10 * time.Second
 )
 
-// source is a local engine whose sessions are saved. Service.mu guards the fields after polling.
+// source is a local engine whose sessions' states are saved. Service.mu guards the fields that are declared below the field polling.
 type source struct {
 	Engine
 	local    *session.LocalEngine
@@ -45,7 +45,7 @@ type source struct {
 	problem string        // "", api.StateUnsupported or api.StateFailed
 }
 
-// tracked is a local session whose state is saved. Service.mu guards the fields after source.
+// tracked is a local session whose state is saved. Service.mu guards the fields that are declared below the field source.
 type tracked struct {
 	row    *session.Session
 	source *source
@@ -58,7 +58,7 @@ type tracked struct {
 	outcome   string // see api.SessionState.Restore
 }
 
-// applicationOf returns the name of a session's application, which changes if another application claims its engine.
+// applicationOf returns the name of a session's application. The name changes if the session's engine is assigned to another application.
 func (s *Service) applicationOf(r *session.Session) string {
 	return s.cfg.Limits(r.Engine.Name()).Application
 }
@@ -91,7 +91,8 @@ func (s *Service) sourceOf(e *session.LocalEngine) *source {
 	return s.sources[e]
 }
 
-// Tick starts the work that is due. The door calls it at the given interval.
+// Tick drops expired records, stops tracking closed sessions, starts the polls of engines that are due, and starts sending records to
+// other nodes. interval is the time between two calls.
 func (s *Service) Tick(interval time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,7 +119,8 @@ func (s *Service) Tick(interval time.Duration) {
 	}
 }
 
-// tickSource starts an engine's periodic poll if it is due. The caller holds s.mu.
+// tickSource starts an engine's periodic poll if it is due. If the engine is dead, tickSource instead marks the engine's sessions as
+// awaiting their states. The caller holds s.mu.
 func (s *Service) tickSource(src *source, interval time.Duration) {
 	src.listed.sweep(s.cfg.Now(), nil)
 	all := s.trackAll(src)
@@ -149,7 +151,8 @@ func (s *Service) tickSource(src *source, interval time.Duration) {
 	})
 }
 
-// poll reads an engine's changes into src.listed. If the engine has restarted, the sessions that it has lost await their states.
+// poll reads the session states that have changed on an engine into src.listed. If the engine has restarted, poll also marks the sessions
+// whose saved state the engine has lost as awaiting that state.
 func (s *Service) poll(ctx context.Context, src *source) error {
 	if !src.polling.acquire(ctx) {
 		return ctx.Err()
@@ -190,7 +193,8 @@ func (s *Service) poll(ctx context.Context, src *source) error {
 	return err
 }
 
-// list reads the states that changed since a cursor into src.listed. has is the set of the listed short IDs.
+// list reads the session states that have changed after the cursor since into src.listed. It returns the cursor for the next call, and
+// the set of the short session IDs that the engine listed.
 func (s *Service) list(ctx context.Context, src *source, since string) (next string, has map[session.ID]bool, err error) {
 	life, has := lifeOf(s.cfg.Limits(src.local.Name())), map[session.ID]bool{}
 	next, err = src.SessionStates(ctx, since, func(short string, state []byte, problem string) {
@@ -215,8 +219,9 @@ func (s *Service) list(ctx context.Context, src *source, since string) (next str
 // startOf returns the part of a cursor that changes when its engine restarts.
 func startOf(cursor string) string { return strings.TrimRight(cursor, "0123456789") }
 
-// CheckRestart asks an engine whether it has restarted, in which case Restore has work to do. Concurrent calls share a check. If the
-// engine does not respond in time, the next poll notices the restart.
+// CheckRestart asks an engine whether it has restarted. If it has, CheckRestart marks the sessions whose saved state the engine has lost
+// as awaiting that state. Concurrent calls share one check. If the engine does not respond in time, the next periodic poll notices the
+// restart.
 func (s *Service) CheckRestart(ctx context.Context, e *session.LocalEngine) {
 	s.mu.Lock()
 	src := s.sourceOf(e)
@@ -244,7 +249,8 @@ func (s *Service) CheckRestart(ctx context.Context, e *session.LocalEngine) {
 	}
 }
 
-// cursorOf asks an engine for its cursor. It keeps asking while the engine responds to nothing, because a supervisor such as gunicorn
+// cursorOf asks an engine for the current cursor of its list of session states. After a timeout it asks again, up to maxCheckTries times,
+// unless the engine is serving other requests or the previous check timed out too. It retries because a supervisor such as gunicorn
 // accepts connections long before the new process serves them. The caller holds src.checking.
 func (s *Service) cursorOf(src *source, since string) (string, error) {
 	for try := 1; ; try++ {
@@ -355,8 +361,8 @@ func (s *Service) retire(t *tracked) {
 	s.final = append(s.final, last)
 }
 
-// Depart holds a session that is about to move, and sends its latest state to the new node. The caller must call release after the
-// move, also if there is an error. An error means that the move would lose work.
+// Depart pauses the requests of a session that is about to move, and sends the session's latest state to the new node. The caller must
+// call release after the move, even if Depart returns an error. An error means that the move would lose the user's work.
 func (s *Service) Depart(ctx context.Context, r *session.Session, to peer.ID) (release func(), err error) {
 	s.mu.Lock()
 	t := s.track(r)

@@ -126,8 +126,8 @@ type Claim struct {
 // may share it.
 func (c *Claim) Transient() bool { return c.Open == OpenNew && c.Need != Persistent }
 
-// defersSeat reports whether the seat is taken only after the engine has responded. The document may not exist, and a user's seat
-// for it would be permanent.
+// defersSeat reports whether the session takes its seat only after the engine has responded. That applies if a plain GET for a document
+// opens the session: the document may not exist, and a seat that was taken for it would be permanent.
 func (c *Claim) defersSeat() bool {
 	return (c.Open == OpenNew || c.Open == OpenKey) && c.PlainGET && c.Document != ""
 }

@@ -65,7 +65,7 @@ type LocalEngine struct {
 // Served returns the number of requests that the engine has served since the agent started.
 func (e *LocalEngine) Served() uint64 { return e.answered.Load() }
 
-// freshRow is a session so new that some responses to placement queries leave it out.
+// freshRow records a session that opened so recently that some responses to placement queries do not count it; see LocalEngine.settled.
 type freshRow struct {
 	id    ID
 	door  peer.ID // the door that placed it; "" if unknown

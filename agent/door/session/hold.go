@@ -114,7 +114,8 @@ func (o *Owner) Hold(ctx context.Context, r *Session) (release func()) {
 	}
 }
 
-// beginAfter repeats BeginRequest when a hold has ended. By then the session has usually moved.
+// beginAfter waits until released is closed, which ends a Hold, and then calls BeginRequest again. By then the session has usually moved.
+// It returns a failure if ctx is done first.
 func (o *Owner) beginAfter(ctx context.Context, released <-chan struct{}, c Claim) (*Lease, *Failure) {
 	select {
 	case <-released:

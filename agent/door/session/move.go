@@ -224,7 +224,8 @@ func (s *successors) forget(at location) {
 	}
 }
 
-// successor is successors.of under the shard's lock.
+// successor returns the engine to which an operator has moved the session, or "" if the session may open on at's engine. It takes the
+// shard's lock.
 func (t *table) successor(at location, arrival int) peer.EngineID {
 	if arrival == intended {
 		return ""

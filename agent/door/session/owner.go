@@ -256,8 +256,8 @@ func (o *Owner) Admit(ctx context.Context, e *LocalEngine, c Claim, checkOnly bo
 	return f
 }
 
-// hosted reports whether the claim is for the guest of a session that is open on e. That session has been admitted, and its user's
-// pages would break if the guest were refused or sent to another engine.
+// hosted reports whether the request is an anonymous one that carries the cookie of a user's session that is open on e (see ID.Guest).
+// The user's session has already been admitted, and the user's pages would break if such requests were refused or sent to another engine.
 func (o *Owner) hosted(e *LocalEngine, c Claim) bool {
 	return c.Open == OpenKey && slices.ContainsFunc(c.siblingIDs(), func(id ID) bool {
 		host, open := o.Lookup(id)

@@ -228,7 +228,7 @@ func TestPlacementOfferReportsAverageRatherThanMomentaryLoad(t *testing.T) {
 	}
 }
 
-// A per-document seat is taken for the first document.
+// A session opens two documents. The owner must report which one came first, because a per-document seat is taken for that document.
 func TestSessionReportsItsFirstDocument(t *testing.T) {
 	e := newTestEngine(&stubEngine{})
 	o := newTestOwner(e, time.Now)

@@ -32,7 +32,8 @@ func (l *Lease) RateEngine(c Claim, status int) {
 	l.Engine.Work.Served(l.o.cfg.Now().UnixNano(), missing || status >= http.StatusInternalServerError, cause)
 }
 
-// rates reports whether a response is the one that rates the engine for a session. If postpone is true, a later one does.
+// rates reports whether a response decides if the engine has served or failed a new session. first marks the session's first response. If
+// postpone is true, rates returns false and leaves the decision to the next response, for up to maxUnrated requests.
 func (t *table) rates(r *Session, first, postpone bool) bool {
 	s := t.shard(r.ID)
 	s.mu.Lock()

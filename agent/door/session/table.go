@@ -236,8 +236,9 @@ func (t *table) ended(s *shard, r *Session) {
 	}
 }
 
-// cancel unregisters a request that opened a session but did not reach the engine. It removes the session unless another request is
-// using it. Only a fresh session is reported as over; any other continues elsewhere.
+// cancel unregisters a request that opened a session but did not reach the engine. It removes the session unless another request is using
+// it. The removal is reported to Config.Over only if fresh is true, which means that the session is new. Any other session continues
+// elsewhere.
 func (t *table) cancel(r *Session, fresh bool) {
 	s := t.shard(r.ID)
 	s.mu.Lock()
@@ -271,8 +272,9 @@ func (t *table) discard(s *shard, r *Session) {
 	}
 }
 
-// abandoned reports whether an anonymous client has fetched one page and has not come back with its cookie. No list of user
-// agents knows all such clients. If the cookie does come later, it still leads to the same engine.
+// abandoned reports whether an anonymous client has fetched one page and has not come back with its cookie within cookieWait. This
+// detects clients that keep no cookies, which no list of user agents covers completely. If the client does send the cookie later, it
+// still reaches the same engine.
 func (r *Session) abandoned(now int64) bool {
 	return r.flags&flagOnTrial != 0 && r.requests <= 1 && r.inFlight == 0 && now-r.seen > int64(cookieWait)
 }

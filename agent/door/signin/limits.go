@@ -153,7 +153,8 @@ func (svc *Service) guess(ctx context.Context, dir *peers.Directory, a AccountHa
 	return svc.count(ctx, dir, a, AttemptRequest{Right: right})
 }
 
-// count asks the doors that count, or else the first reachable deputy. Any of them can refuse the attempt.
+// count sends a password attempt to the doors that count the account's attempts or, if none of them responds, to the next reachable door.
+// It returns how long the user must wait if one of these doors refuses the attempt, and otherwise 0.
 func (svc *Service) count(ctx context.Context, dir *peers.Directory, a AccountHash, q AttemptRequest) time.Duration {
 	q.Account = hex.EncodeToString(a[:])
 	counted := false

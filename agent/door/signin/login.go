@@ -247,7 +247,8 @@ func (x *flow) beginAgain(st *loginState) {
 	x.tryAgain(st)
 }
 
-// loginOf returns the slot and contents of the browser's pending login that matches st, or nil.
+// loginOf finds the browser's pending login that the state parameter st belongs to. It returns the number of the login's cookie and the
+// login, which is nil if none matches.
 func (x *flow) loginOf(st *loginState) (int, *pendingLogin) {
 	for slot, l := range x.logins() {
 		if l != nil && l.spent == 0 && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {

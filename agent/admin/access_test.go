@@ -292,7 +292,8 @@ func testGrantsAreFoundByGranteeOrMatchingDocument(t *testing.T) {
 	}
 }
 
-// The warning is in the response, and stays in the list of warnings until the application has a grant.
+// An application requires grants but has none. The response to saving it contains a warning, which also stays in the cluster's list
+// of warnings until the application has a grant.
 func TestRestrictedApplicationWithoutGrantsCausesAWarning(t *testing.T) {
 	synctest.Test(t, testRestrictedApplicationWithoutGrantsCausesAWarning)
 }

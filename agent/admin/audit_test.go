@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// renames applies n commands on behalf of a token, a minute apart.
+// renames renames the cluster n times, a minute apart, on behalf of the token whose ID is actor.
 func (r *testCluster) renames(actor string, n int) {
 	r.t.Helper()
 	for i := range n {

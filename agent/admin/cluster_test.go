@@ -93,8 +93,8 @@ func testNodeIsDrainedActivatedMadeCentralAndRemoved(t *testing.T) {
 	}
 }
 
-// The node must respond immediately. Its own state never shows the removal, because the other nodes
-// stop replicating to it.
+// A node is asked to remove itself from the cluster. Its own state never shows the removal, because the other nodes stop replicating
+// to it. The node must report success anyway, without waiting for its state to change.
 func TestNodeCanRemoveItselfWithoutSeeingTheRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)

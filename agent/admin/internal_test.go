@@ -226,8 +226,8 @@ func TestWaitingCommandsAreForwardedToTheLeaderInBatches(t *testing.T) {
 	})
 }
 
-// TestSlowForwardedCommandDoesNotBlockOthers checks that commands do not wait long behind a slow one, that the number
-// of parallel calls is bounded, and that it falls to one again.
+// A node forwards a command that the leader is slow to apply. After rpc.CallPatience, the node must send later commands in a parallel
+// call. It may open at most rpc.MaxCalls calls.
 func TestSlowForwardedCommandDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -353,8 +353,8 @@ func TestForwardingDistinguishesUnsentFromUnknownOutcome(t *testing.T) {
 	})
 }
 
-// TestCanceledCommandIsNeverSent checks that a caller who cancels before the command was sent learns
-// that, and that it is not sent later.
+// All calls to the leader are busy, so another command waits in the queue until its context ends. Its caller must get a NotSentError,
+// and the command must not be sent when the calls become free.
 func TestCanceledCommandIsNeverSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)

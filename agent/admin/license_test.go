@@ -349,7 +349,7 @@ func TestCheckingAndApplyingALicenseBothReportWhatStopsWorking(t *testing.T) {
 	}
 }
 
-// Warnings of an expiry start 30 days before it.
+// The cases include licenses that expire soon. The warning about that begins 30 days before the expiry.
 func TestLicenseWarningAppearsInBothTheStatusAndTheLicenseDetails(t *testing.T) {
 	const nodes = "NUMBER_OF_CLUSTER_NODES;3\n"
 	for _, tt := range []struct {

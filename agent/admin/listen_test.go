@@ -171,7 +171,8 @@ func TestUnauthenticatedConnectionsStayOpenBelowTheLimit(t *testing.T) {
 	})
 }
 
-// The limit in question is rest.MaxPendingConns.
+// More than rest.MaxPendingConns authenticated connections are open, and all are served. A new client has to wait only when that many
+// unauthenticated connections are open.
 func TestAuthenticatedConnectionsDoNotCountTowardTheUnauthenticatedLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -216,8 +217,8 @@ func TestAuthenticatedConnectionsDoNotCountTowardTheUnauthenticatedLimit(t *test
 	})
 }
 
-// TestStopWaitsForRequestsUpToALimit checks that a running write is answered when the server stops, and that
-// one that does not end is cut off within the limit.
+// The server stops while a write request is running. A request that finishes within rest.CloseTimeout gets its response, and a slower
+// one is cut off.
 func TestStopWaitsForRequestsUpToALimit(t *testing.T) {
 	for _, work := range []time.Duration{3 * time.Second, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {

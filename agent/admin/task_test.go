@@ -144,7 +144,7 @@ func TestRepeatingADrainOrPauseWithoutAReasonKeepsTheEarlierReason(t *testing.T)
 	})
 }
 
-// claimed requests a run of a new task and assigns it to n1.
+// claimed creates a task, requests a run and assigns the run to n1. It returns the run's ID and the revision of the assignment.
 func (s *sharedState) claimed(t *testing.T, task string) (fsm.OccurrenceID, uint64) {
 	t.Helper()
 	s.Must(t, &fsm.PutTask{Task: fsm.Task{

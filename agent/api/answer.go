@@ -13,7 +13,7 @@ type Meta struct {
 	Age Duration `json:"age,omitzero"`
 }
 
-// AtRevision returns Revision. Watch uses it.
+// AtRevision returns m.Revision, so that Watch can read the revision of any type of response.
 func (m Meta) AtRevision() uint64 { return m.Revision }
 
 // Metadata implements Answer.

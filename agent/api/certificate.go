@@ -37,7 +37,7 @@ type CertificateFiles struct {
 	Force       bool   `json:"force,omitempty"` // replace a certificate even if the new one lacks some of its hosts
 }
 
-// Certificates lists the doors' certificates by name, including those that have yet to be ordered.
+// Certificates lists the doors' certificates, sorted by name. The list includes certificates that have yet to be ordered.
 func (c *Client) Certificates(ctx context.Context, opts ...Option) (List[DoorCertificate], error) {
 	return get[List[DoorCertificate]](ctx, c, "/v1/certificates", opts)
 }

@@ -25,7 +25,7 @@ type Grant struct {
 	Warnings []string  `json:"warnings,omitempty"` // ways in which the grant has less effect than expected; omitted in lists
 }
 
-// Grants lists the grants, by name.
+// Grants lists the grants, sorted by name.
 func (c *Client) Grants(ctx context.Context, opts ...Option) (List[Grant], error) {
 	return get[List[Grant]](ctx, c, "/v1/grants", opts)
 }

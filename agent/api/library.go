@@ -272,7 +272,7 @@ func filePath(path string) string {
 	return strings.Join(parts, "/")
 }
 
-// Libraries lists the libraries, by name.
+// Libraries lists the libraries, sorted by name.
 func (c *Client) Libraries(ctx context.Context, opts ...Option) (List[Library], error) {
 	return get[List[Library]](ctx, c, "/v1/libraries", opts)
 }

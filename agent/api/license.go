@@ -192,7 +192,7 @@ func (c *Client) LicenseFile(ctx context.Context, opts ...Option) (LicenseFile, 
 	return get[LicenseFile](ctx, c, "/v1/license/file", opts)
 }
 
-// Seats lists the seats that are taken, by kind and user.
+// Seats lists the seats that are taken, sorted by kind and then by user.
 func (c *Client) Seats(ctx context.Context, f SeatFilter, opts ...Option) (List[Seat], error) {
 	opts = append(opts[:len(opts):len(opts)], param("user", f.User), param("kind", f.Kind),
 		param("node", f.Node), param("document", f.Document))
@@ -214,7 +214,7 @@ func (c *Client) ReleaseSeat(ctx context.Context, user, document string, opts ..
 		append(opts[:len(opts):len(opts)], param("document", document)))
 }
 
-// SeatGroups lists the groups whose members get named seats, by name.
+// SeatGroups lists the groups whose members get named seats, sorted by group name.
 func (c *Client) SeatGroups(ctx context.Context, opts ...Option) (List[SeatGroup], error) {
 	return get[List[SeatGroup]](ctx, c, "/v1/seats/groups", opts)
 }

@@ -239,7 +239,7 @@ type DocumentLine struct {
 	Text string    `json:"text"`
 }
 
-// DocumentLog returns the last lines of a document's output on all nodes, oldest first. Page sets their number.
+// DocumentLog returns the last lines of a document's output on all nodes, oldest first. The option Page sets the number of lines.
 func (c *Client) DocumentLog(ctx context.Context, key string, opts ...Option) (List[DocumentLine], error) {
 	return get[List[DocumentLine]](ctx, c, "/v1/documents/"+segment(key)+"/log", opts)
 }
@@ -247,12 +247,12 @@ func (c *Client) DocumentLog(ctx context.Context, key string, opts ...Option) (L
 // WithDay adds Node.DaySessions to a list of nodes.
 func WithDay() Option { return param("day", "true") }
 
-// Nodes lists the members, by name.
+// Nodes lists the members of the cluster, sorted by name.
 func (c *Client) Nodes(ctx context.Context, opts ...Option) (List[Node], error) {
 	return get[List[Node]](ctx, c, "/v1/nodes", opts)
 }
 
-// Node returns one node, by name, ID or unambiguous ID prefix.
+// Node returns the node with the given name, ID or unambiguous ID prefix.
 func (c *Client) Node(ctx context.Context, node string, opts ...Option) (Node, error) {
 	return get[Node](ctx, c, "/v1/nodes/"+segment(node), opts)
 }
@@ -349,7 +349,7 @@ func (c *Client) CloseSession(ctx context.Context, id string, opts ...Option) er
 	return err
 }
 
-// Documents lists the documents that engines hold or tasks reload, by key.
+// Documents lists the documents that engines have loaded or tasks reload, sorted by key.
 func (c *Client) Documents(ctx context.Context, opts ...Option) (List[Document], error) {
 	return get[List[Document]](ctx, c, "/v1/documents", opts)
 }

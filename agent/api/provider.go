@@ -93,7 +93,7 @@ func (c *Client) ProviderMetadata(ctx context.Context, name string, opts ...Opti
 	return get[ProviderMetadata](ctx, c, "/v1/providers/"+segment(name)+"/metadata", opts)
 }
 
-// Providers lists the providers, by name.
+// Providers lists the identity providers, sorted by name.
 func (c *Client) Providers(ctx context.Context, opts ...Option) (List[Provider], error) {
 	return get[List[Provider]](ctx, c, "/v1/providers", opts)
 }

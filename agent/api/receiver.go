@@ -16,7 +16,8 @@ const (
 	ReceiverEmail = "email"
 )
 
-// ReceiverSpec is the part of a receiver's definition that is not secret. A warning must pass all three filters.
+// ReceiverSpec is the part of a receiver's definition that is not secret. The receiver is notified only of warnings that pass all
+// three filters: Severity, Codes and Objects.
 type ReceiverSpec struct {
 	Format   string   `json:"format,omitempty"`   // json, slack, teams or email; by default derived from the address
 	Severity string   `json:"severity,omitempty"` // the lowest severity to send
@@ -80,7 +81,7 @@ const (
 	AlertEnded = "ended"
 )
 
-// Receivers lists the receivers, by name.
+// Receivers lists the webhooks and mailboxes that are notified of warnings, sorted by name.
 func (c *Client) Receivers(ctx context.Context, opts ...Option) (List[Receiver], error) {
 	return get[List[Receiver]](ctx, c, "/v1/receivers", opts)
 }

@@ -137,7 +137,7 @@ type RouteView struct {
 	Documents   []string      // the documents in the request path, normalized for matching grants
 }
 
-// Rules lists the rules, by name.
+// Rules lists the rules, sorted by name.
 func (c *Client) Rules(ctx context.Context, opts ...Option) (List[Rule], error) {
 	return get[List[Rule]](ctx, c, "/v1/rules", opts)
 }
@@ -158,7 +158,7 @@ func (c *Client) RemoveRule(ctx context.Context, name string, opts ...Option) er
 	return err
 }
 
-// TestRule says on which engines or nodes a rule holds, without storing it.
+// TestRule reports on which engines or nodes a rule's condition holds. It does not store the rule.
 func (c *Client) TestRule(ctx context.Context, t RuleTest, opts ...Option) (RuleTested, error) {
 	return exchange[RuleTested](ctx, c, http.MethodPost, "/v1/rules/test", t, opts)
 }

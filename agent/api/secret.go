@@ -20,7 +20,7 @@ type SecretValue struct {
 	Value string `json:"value"`
 }
 
-// Secrets lists the secrets that tasks may send, by name.
+// Secrets lists the secrets that tasks may send, sorted by name.
 func (c *Client) Secrets(ctx context.Context, opts ...Option) (List[Secret], error) {
 	return get[List[Secret]](ctx, c, "/v1/secrets", opts)
 }
@@ -30,7 +30,7 @@ func (c *Client) PutSecret(ctx context.Context, name, value string, opts ...Opti
 	return exchange[Secret](ctx, c, http.MethodPut, "/v1/secrets/"+segment(name), SecretValue{value}, opts)
 }
 
-// RemoveSecret deletes a secret that no task sends.
+// RemoveSecret deletes a secret. It fails if a task still uses the secret.
 func (c *Client) RemoveSecret(ctx context.Context, name string, opts ...Option) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/secrets/"+segment(name), nil, opts)
 	return err

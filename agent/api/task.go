@@ -192,7 +192,7 @@ type OutputPage struct {
 	Done bool   `json:"done"`
 }
 
-// Tasks lists the tasks, by name.
+// Tasks lists the tasks, sorted by name.
 func (c *Client) Tasks(ctx context.Context, opts ...Option) (List[Task], error) {
 	return get[List[Task]](ctx, c, "/v1/tasks", opts)
 }
@@ -234,7 +234,7 @@ func (c *Client) RunTaskWith(ctx context.Context, name string, values map[string
 	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", runOf(values), opts)
 }
 
-// RunTaskOn is RunTaskWith on one node, by name or ID.
+// RunTaskOn is like RunTaskWith, but runs the task on the node with the given name or ID.
 func (c *Client) RunTaskOn(ctx context.Context, name, node string, values map[string]string, opts ...Option) (Occurrence, error) {
 	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", Run{Values: values, Node: node}, opts)
 }

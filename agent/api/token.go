@@ -14,7 +14,7 @@ const (
 	TokenRevoked = "revoked"
 )
 
-// JoinToken lets machines join. Its secret is shown once, by NewJoinToken.
+// JoinToken lets machines join the cluster. Its secret is shown only once, in the NewJoinToken response.
 type JoinToken struct {
 	Meta
 	Row
@@ -43,7 +43,7 @@ type NewJoinToken struct {
 	Contacts []string `json:"contacts"` // cluster addresses of nodes to join through
 }
 
-// Token is an API token. Its secret is shown once, by NewToken.
+// Token is an API token. Its secret is shown only once, in the NewToken response.
 type Token struct {
 	Meta
 	Row

@@ -37,7 +37,7 @@ type NewUserToken struct {
 	Secret string `json:"secret"`
 }
 
-// UserTokens lists the tokens of users, by ID.
+// UserTokens lists the tokens of all users, sorted by token ID.
 func (c *Client) UserTokens(ctx context.Context, opts ...Option) (List[UserToken], error) {
 	return get[List[UserToken]](ctx, c, "/v1/user-tokens", opts)
 }

@@ -121,9 +121,9 @@ func (a *accounts) ByTicket(ctx context.Context, ticket []byte, once func(id str
 	return a.unlessLocal(a.directory.Known(ctx, t.User, t.Realm))
 }
 
-// unlessLocal returns the directory's result, unless it concerns a user with the same name as a local user. The typed name is not
-// enough to detect this, because the directory accepts several spellings. A rejection is also replaced, because the door would
-// apply it to the local user.
+// unlessLocal passes on the result of a directory lookup, but returns a NotAllowed error if the directory's user has the same name as
+// a local user. Checking the typed name is not enough, because the directory accepts several spellings. The directory's rejection of
+// such a user is replaced too, because the door would apply the rejection to the local user.
 func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error) {
 	name := ""
 	var refused *account.Error

@@ -179,8 +179,8 @@ func (w *fakeAgent) checkAgainstFreshStart(running *Projection) {
 		strings.Join(w.history[max(0, len(w.history)-5):], "\n"), only(got, want), only(want, got))
 }
 
-// This test applies random sequences of changes. A difference between the two agents means that a cache has missed a change of one
-// of its inputs.
+// This test applies random sequences of changes to a running agent, and compares its configuration with that of an agent that is
+// newly started from the same state. A difference means that a cache has missed a change of one of its inputs.
 func TestRunningAgentHasTheSameConfigurationAsANewlyStartedOne(t *testing.T) {
 	for seed := range uint64(testtier.Size(4, 20)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -486,7 +486,8 @@ func TestUnusableSettingsAreReportedAndFailClosed(t *testing.T) {
 	w.checkAgainstFreshStart(fresh)
 }
 
-// Such a warning would stay forever, because no later download would clear it.
+// A download of JWT keys is in progress when the operator unsets user.jwt_keys, and then the download fails. That must not raise a
+// warning, because no later download would clear it.
 func TestKeyDownloadThatFailsAfterItsURLWasUnsetLeavesNoWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeAgent(t, 0)
@@ -502,8 +503,9 @@ func TestKeyDownloadThatFailsAfterItsURLWasUnsetLeavesNoWarning(t *testing.T) {
 	})
 }
 
-// A node without a cached state replays history. Its door must not admit users by old rules, or take the sessions of nodes that
-// it does not know yet.
+// A node that starts without a cached state replays the Raft log from the past. Its door must stay closed until the state includes
+// the record of this start of the node. Otherwise the door would admit users by old rules, or take over the sessions of nodes that it
+// does not know yet.
 func TestDoorIsClosedWhileHistoryIsReplayed(t *testing.T) {
 	w := newFakeAgent(t, 1)
 	w.awaitBoot = 2

@@ -48,7 +48,8 @@ type portalCache struct {
 	listed   *inventory.Snapshot
 }
 
-// portalSettings returns nil if the portal is disabled. v must be the application's view.
+// portalSettings returns the door's portal settings for an application, or nil if its portal is disabled. v must be the application's
+// view.
 func portalSettings(v fsm.View, a *fsm.Application) *door.PortalSettings {
 	if !fsm.PortalEnabled.In(v) {
 		return nil

@@ -27,9 +27,10 @@ func isSense(v fsm.View) bool {
 	return presets.IsSense(fsm.EngineDriver.In(v), fsm.DoorDocumentPatterns.In(v)...)
 }
 
-// keepsOneSession reports whether the strategy loaded-document leaves session.scope alone. Qlik Sense allows a user five sessions, and
-// ties each WebSocket to a token that is fetched from a URL without an app. Its proxy reaches all engines, and the hook places each app.
-// v must be the application's view.
+// keepsOneSession reports whether a browser keeps one session for all documents although the strategy is loaded-document, which
+// normally overrides session.scope. This applies to Qlik Sense, which allows a user only five sessions, and ties each WebSocket to a
+// token that is fetched from a URL without an app. One session is enough, because Sense's proxy reaches all engines, and usher's
+// load-balancing hook places each app. v must be the application's view.
 func keepsOneSession(v fsm.View) bool { return isSense(v) && levelOf(v) >= levelSenseScope }
 
 // senseWarning returns a warning for the first application that gives each Qlik Sense app its own session.

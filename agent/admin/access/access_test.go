@@ -77,7 +77,8 @@ func TestAccessLogSearchSkipsRecordsOlderThanAFullPage(t *testing.T) {
 	}
 }
 
-// TestTokensUseTheOldCommandDuringAnUpgrade checks which command creates a token while some node does not know IssueToken.
+// While some node does not know the command IssueToken, a token is created with the older CreateToken, unless the token needs a newer
+// feature. Once all nodes are upgraded, IssueToken is always used.
 func TestTokensUseTheOldCommandDuringAnUpgrade(t *testing.T) {
 	old := &fsm.Cluster{FeatureLevel: fsm.KindIssueToken.Level() - 1}
 	for _, c := range []struct {

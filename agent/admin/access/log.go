@@ -140,7 +140,7 @@ func (t *newestTimes) add(rows []api.Access) {
 	t.first.Tighten()
 }
 
-// since returns the oldest time that still fits on the page. While the page is not full, it returns the requested time.
+// since returns the time of the oldest record that still fits on the page. While the page is not full, it returns the requested time.
 func (t *newestTimes) since(requested time.Time) time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -89,7 +89,8 @@ func ProviderSpec(p *fsm.Provider) api.ProviderSpec {
 	}
 }
 
-// hasOwnPage reports whether providers of a kind sign users in at a page of their own and then send claims.
+// hasOwnPage reports whether providers of the given kind sign users in on the provider's own web page, and then send the user's
+// attributes to usher.
 func hasOwnPage(kind string) bool { return kind == fsm.ProviderOIDC || kind == fsm.ProviderSAML }
 
 func (h *handlers) putProvider(c *rest.Call, in api.ProviderChange) (api.Provider, error) {

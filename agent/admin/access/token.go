@@ -160,8 +160,8 @@ func showToken(c *rest.Call, v fsm.View) (api.Token, error) {
 	return tokenIn(c, v)
 }
 
-// tokenIn returns the token in the request path. After a write, it can be missing only if the Idempotency-Key was used earlier for
-// another token.
+// tokenIn returns the token whose ID is in the request path. After a successful write, the token can be missing only if the request's
+// Idempotency-Key was used earlier for another token.
 func tokenIn(c *rest.Call, v fsm.View) (api.Token, error) {
 	id := c.Request.PathValue("id")
 	row := v.Token(id)

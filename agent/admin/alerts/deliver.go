@@ -113,7 +113,8 @@ type change struct {
 	position uint64
 }
 
-// pending returns the changes that a receiver has yet to get, in order, and the last position in the queue.
+// pending returns the beginnings and ends of alerts that have yet to be sent to a receiver, in order. last is the highest queue
+// position of any alert, including the alerts that this receiver does not get.
 func pending(r *fsm.Receiver, alerts []*fsm.Alert) (out []change, last uint64) {
 	for _, a := range alerts {
 		last = max(last, a.Began, a.Ended)

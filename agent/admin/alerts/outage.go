@@ -59,7 +59,7 @@ func liveNodes(s overview.State) (out []api.Ref) {
 	return out
 }
 
-// poll returns the reports of the nodes that respond, by name.
+// poll asks the given nodes for their reports. The result is keyed by node name, and omits the nodes that did not respond.
 func (h *Service) poll(ctx context.Context, nodes []api.Ref) map[string]report {
 	out := map[string]report{}
 	fanout.Each(ctx, nodes, func(ctx context.Context, n api.Ref) {
@@ -100,7 +100,8 @@ func (h *Service) Watch(ctx context.Context) error {
 	return nil
 }
 
-// noteQuorum records the contact with a leader, and forgets the outage once the state has it.
+// noteQuorum records that this node is in contact with a leader now. It discards this node's record of a lost quorum once the
+// replicated state has an alert for that outage, or if there are no receivers to notify.
 func (h *Service) noteQuorum(v fsm.View) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -113,7 +114,9 @@ func (h *Service) noteQuorum(v fsm.View) {
 	}
 }
 
-// agreeOnOutage merges the keepers' records into this node's, and reports whether this node is the one to send.
+// agreeOnOutage runs while this node has no leader. The first few live nodes each keep a record of the outage. If this node is one of
+// them, it merges their records into its own. It reports whether this node must notify the receivers, which is the job of the first
+// of those nodes that responds, unless the warning is silenced.
 func (h *Service) agreeOnOutage(ctx context.Context, s overview.State) (sends bool) {
 	nodes := liveNodes(s)
 	nodes = nodes[:min(len(nodes), keepers)]
@@ -166,7 +169,8 @@ func newOutage(s overview.State, since fsm.Stamp) fsm.Alert {
 	return a
 }
 
-// announce sends the beginning of the outage to a receiver that does not have it yet.
+// announce tells the receiver r that the cluster has lost its quorum. It does nothing if r has already been told, if r's filters
+// exclude the alert, or if the next attempt is not due yet.
 func (h *Service) announce(ctx context.Context, v fsm.View, r *fsm.Receiver, l *lane) {
 	h.mu.Lock()
 	a := h.outage
@@ -183,7 +187,8 @@ func (h *Service) announce(ctx context.Context, v fsm.View, r *fsm.Receiver, l *
 	}
 }
 
-// keep replaces the outage and saves it, because nodes are often restarted to regain the quorum. h.mu must be held.
+// keep replaces this node's record of a lost quorum with the given alert. It also saves the record to disk, because nodes are often
+// restarted to regain the quorum. An empty alert deletes the record. h.mu must be held.
 func (h *Service) keep(a fsm.Alert) {
 	same := a.Key == h.outage.Key && slices.Equal(a.Told, h.outage.Told)
 	if h.outage, h.restored = a, false; same {

@@ -19,7 +19,7 @@ const (
 	repeatAfter = 4 * time.Hour // minimum time between alerts about an event that keeps happening
 )
 
-// sighting is a warning that exists now.
+// sighting is a warning that is currently being observed.
 type sighting struct {
 	fsm.Alert
 	event bool // the warning reports an event that happened at Since, so beginAfter does not apply
@@ -39,7 +39,8 @@ type history struct {
 	open         bool
 }
 
-// step advances by elapsed and returns the changes to record. An open alert that is hidden cannot be observed now, and stays open.
+// step updates how long each warning has been present or absent, given the time elapsed since the previous step. It returns the
+// alerts that begin or end as a result. An open alert stays open while hidden reports that its warning cannot be observed.
 func (t tracker) step(
 	now fsm.Stamp, elapsed time.Duration, seen map[string]sighting, open map[string]*fsm.Alert, hidden func(*fsm.Alert) bool,
 ) (changes []fsm.Alert) {

@@ -118,7 +118,8 @@ func auditPage(c *rest.Call, test func(fsm.View) auditMatcher) (api.List[api.Aud
 	return out, nil
 }
 
-// newestAudit returns the last matching rows below a revision, newest first.
+// newestAudit returns up to limit matching audit rows below the revision before, newest first. more reports whether older rows match
+// too.
 func newestAudit(v fsm.View, before uint64, limit int, test auditMatcher) (rows []*fsm.Audit, more bool) {
 	for a := range v.AuditBefore(before) {
 		if !test(a) {

@@ -141,8 +141,8 @@ func moveCentral(c *rest.Call, in api.CentralMove) (api.Central, error) {
 	return centralOf(c, c.View), nil
 }
 
-// moveProblem reports why the central role could not move as a conflict, unless err already has a
-// more specific code.
+// moveProblem converts the error of a failed move of the central role to a problem with status 409. It returns err unchanged if err
+// is nil or already has a more specific problem code.
 func moveProblem(err error) error {
 	var refused *fsm.Error
 	var p *api.Problem

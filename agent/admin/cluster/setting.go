@@ -222,8 +222,8 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 	return out, nil
 }
 
-// survivesReset reports whether an import with Reset keeps a setting that it does not name. canAsk means that the client
-// knows how to consent to a change that widens access.
+// survivesReset reports whether a setting keeps its value when an import with Reset does not list the setting. canAsk means that the
+// client knows how to consent to a change that widens access.
 func survivesReset(row *fsm.Setting, canAsk bool) bool {
 	switch row.Key {
 	// Adding the first grant set this value. An import does not include grants, so it must not switch off their enforcement either.

@@ -32,7 +32,7 @@ type kind struct {
 	order     func([]yamlfile.Pair) []string // optional: the order in which entries are planned
 }
 
-// kinds lists each kind after those that it can refer to.
+// kinds returns all kinds of objects in a cluster file. Each kind comes after the kinds that its objects can refer to.
 func kinds() []kind {
 	return []kind{{
 		section: "providers", names: namesOf(fsm.View.Providers, func(r *fsm.Provider) string { return r.Name }),
@@ -431,7 +431,7 @@ func nodeNamed(v fsm.View, name string) *fsm.Node {
 	return nil
 }
 
-// configuredLibraries omits the archived logs, whose library the cluster creates itself.
+// configuredLibraries returns all libraries except the one for archived logs, which the cluster creates itself.
 func configuredLibraries(v fsm.View) []*fsm.Library {
 	return slices.DeleteFunc(v.Libraries(), func(l *fsm.Library) bool { return l.Mode == fsm.ModeLogs })
 }

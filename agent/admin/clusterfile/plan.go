@@ -157,7 +157,7 @@ func (p *planner) prune(s section) error {
 	return nil
 }
 
-// do tries a command on the draft, and adds it to the plan.
+// do applies a command to the draft copy of the state and, if that succeeds, adds the command to the plan.
 func (p *planner) do(c fsm.Command) error {
 	if err := p.draft.Apply(c); err != nil {
 		return err
@@ -171,7 +171,7 @@ func (p *planner) warn(format string, args ...any) {
 	p.warnings = append(p.warnings, fmt.Sprintf(format, args...))
 }
 
-// explain words an error as the API does for a single object.
+// explain converts an error to a problem, with the text that the API would return for a request that changes a single object.
 func (p *planner) explain(err error) *api.Problem {
 	if rejected, ok := errors.AsType[*fsm.Error](err); ok {
 		return rest.Invalid(p.call.ProblemOf(rejected).Detail, "")
@@ -182,7 +182,7 @@ func (p *planner) explain(err error) *api.Problem {
 	return rest.Invalid(err.Error(), "")
 }
 
-// fault adds the line to an error about an entry.
+// fault returns err as a *yamlfile.Error that names the entry e and the line of the file that caused the error.
 func (p *planner) fault(s section, e yamlfile.Pair, err error) error {
 	if located, ok := errors.AsType[*yamlfile.Error](err); ok {
 		return located

@@ -182,7 +182,8 @@ func (p *planner) keytab(ref, name string) ([]byte, error) {
 	return keys.After(former, p.call.Now()).Encode()
 }
 
-// warnOfUnusedSecrets reveals a mistyped name, which would otherwise leave the old secret in place unnoticed.
+// warnOfUnusedSecrets adds a warning for each secret in the request that the file does not refer to. Otherwise a mistyped name would
+// leave the old secret in place unnoticed.
 func (p *planner) warnOfUnusedSecrets() {
 	for _, name := range slices.Sorted(maps.Keys(p.in.Secrets)) {
 		if !p.used[name] && !p.in.KeepSecrets {

@@ -234,7 +234,7 @@ func TestEveryPageRendersItsExpectedStatusAndContent(t *testing.T) {
 	}
 }
 
-// Messages from the API stay in English.
+// Only the console's own texts are translated. Messages from the API stay in English.
 func TestGermanBrowserGetsGermanPages(t *testing.T) {
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/console/", nil)
 	r.Header.Set("Accept-Language", "de-AT,de;q=0.9,en;q=0.5")

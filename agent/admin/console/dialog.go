@@ -302,7 +302,8 @@ func (q *dialog) etag() (string, bool) {
 	return q.Fields[i].Value, true
 }
 
-// Saw returns the value of sawField, or "" for a form without an etag, which cannot have edit conflicts.
+// Saw returns fingerprints of the saved values of the form's editable fields. The form submits them in sawField, so that an edit
+// conflict can be merged. Saw returns "" for a form without an etag, which cannot have edit conflicts.
 func (q *dialog) Saw() string {
 	if _, ok := q.etag(); !ok {
 		return ""

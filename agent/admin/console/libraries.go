@@ -279,7 +279,7 @@ func folderAddress(library, folder string) string {
 	return at("libraries", library) + "?" + url.Values{"folder": {folder}}.Encode()
 }
 
-// cutLast splits a path into its parent and its last element.
+// cutLast splits a path into its parent and its last element. nested is false if the path has no parent.
 func cutLast(path string) (above, name string, nested bool) {
 	if i := strings.LastIndexByte(path, '/'); i >= 0 {
 		return path[:i], path[i+1:], true

@@ -254,7 +254,8 @@ func (o *openPage) next(ctx context.Context, v *request, p page, seen *snapshot)
 	return l, nil
 }
 
-// rest returns the delay before the next rendering. least always applies; most applies if the cluster state does not change.
+// rest returns how long to wait before the page is rendered again. The wait is never shorter than least, and lasts until most if the
+// cluster state does not change.
 func (l *snapshot) rest() (least, most time.Duration) {
 	if l.Scoped() {
 		return scopedRefresh, scopedRefresh

@@ -102,7 +102,8 @@ func noOlderPage(t *testing.T, after string) {
 	})
 }
 
-// A browser never receives a snapshot whose rendering was already in progress when it loaded the page.
+// A slow rendering of a page starts for one browser. Then a node's state changes, and a second browser loads the page. When the
+// second browser polls, it must not receive the outdated result of the slow rendering.
 func TestPollIgnoresRenderingThatBeganEarlier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := blockingAPI(api.Whoami{Role: "admin"}, new(atomic.Int64))

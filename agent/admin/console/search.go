@@ -97,7 +97,8 @@ func (v *request) narrow(t table) table {
 	return t
 }
 
-// first returns the pagination for a list with the given total number of rows.
+// first returns the pagination controls for a list with the given total number of rows. They say how many rows are shown, and link to
+// more if there are any.
 func (v *request) first(rows int) *finder {
 	f := &finder{Shown: min(rows, v.rowsWanted()), Rows: rows, v: v}
 	if f.Shown < rows {
@@ -125,7 +126,7 @@ func (f *finder) state(state, name string, bad bool) {
 	}
 }
 
-// names returns the sorted filter values of a list that is filtered by name, such as sessions by node.
+// names returns the values by which the list can be filtered, in alphabetical order. For the list of sessions, these are node names.
 func (f *finder) names() []string { return slices.Sorted(maps.Keys(f.counts)) }
 
 // fullest returns the n filter values with the most rows, plus the selected one, in alphabetical order.

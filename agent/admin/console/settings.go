@@ -52,7 +52,8 @@ func settings(v *request) (*pageModel, error) {
 	}, nil
 }
 
-// differing returns a sentence that lists the changed settings, followed by a space.
+// differing returns a sentence that lists the settings that differ from their defaults, or says that there are none. The sentence
+// ends with a space.
 func (v *request) differing() (string, error) {
 	l, err := v.api.Settings(v.ctx(), api.InState("changed"), api.Page(api.MaxPage, ""))
 	switch {

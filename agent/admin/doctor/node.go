@@ -78,7 +78,8 @@ func directory(f Facts) []api.Line {
 	return one(ok(check, "%s%s, mode %04o", d.Path, owner, d.Mode.Perm()))
 }
 
-// judgeReaders fails for a group of ordinary users. A single account is only a warning, because it may be a backup program's.
+// judgeReaders returns the report line on which other Windows accounts can access the data directory. Access by a group of ordinary
+// users fails the check. Access by a single account is only a warning, because the account may belong to a backup program.
 func judgeReaders(check string, d *Dir) api.Line {
 	if len(d.Readers) == 0 {
 		return ok(check, "%s is accessible only to its owner, administrators and the service", d.Path)

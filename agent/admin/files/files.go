@@ -43,7 +43,8 @@ func Routes(d Deps) []rest.Route {
 	return routes
 }
 
-// roleForLogs reserves the files of the archived logs: operators may read them, and administrators may change them.
+// roleForLogs returns the role that a request needs if it is for the library of archived logs: operator to read, and admin to make
+// changes. It returns "" for any other library.
 func roleForLogs(c *rest.Call) fsm.Role {
 	name := c.Request.PathValue("name")
 	// If this node does not know of the library yet, the name alone decides, so that the logs are never left unprotected.

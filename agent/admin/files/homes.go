@@ -49,7 +49,8 @@ func scopeAdvice(s overview.State, library uint64) string {
 	return ""
 }
 
-// homeWarnings returns the warnings about a library's files with one writer.
+// homeWarnings returns the warnings about a library in which only a document's home node may write the document's files. They report
+// an unsuitable session.scope, and documents that recently lost their home node.
 func homeWarnings(s overview.State, l *fsm.Library) (out []api.Warning) {
 	row, about := s.View.OneWriter(l.ID()), api.WarningObject{Kind: "library", Name: l.Name}
 	if row == nil {

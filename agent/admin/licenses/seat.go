@@ -132,8 +132,8 @@ func assignmentOf(a *fsm.Assignment, on []api.Ref) api.Seat {
 	return s
 }
 
-// heldSeatOf shows a seat whose session ended early. Its client is a user or, if unknown, an
-// address.
+// heldSeatOf returns the API form of a seat that is still held after its session ended early. The result names the seat's user or, if
+// the user is unknown, the client's address.
 func heldSeatOf(h *fsm.HeldSeat) api.Seat {
 	s := api.Seat{Kind: string(fsm.SeatSession), State: api.SeatReturning, Since: h.Since.Time(), Free: h.Free.Time()}
 	if user, ok := strings.CutPrefix(h.Client, "u\x00"); ok {

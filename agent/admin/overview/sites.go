@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Sites groups nodes by site, sorted by name. It returns nil if no node has a site tag.
+// Sites groups the nodes by site, and returns the sites sorted by name. It returns nil if no node has a site tag.
 func Sites(nodes []api.Node) []api.Site {
 	byName, voters := map[string]api.Site{}, 0
 	for i := range nodes {

@@ -444,7 +444,8 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 	return out, nil
 }
 
-// whyImpossible catches mistakes in the ID of a warning that is silenced before it exists. It returns "" if it finds none.
+// whyImpossible explains why no warning can ever have the given ID, or returns "" if it finds no reason. This catches typos when an
+// operator silences a warning that does not exist yet.
 func whyImpossible(v fsm.View, id string) string {
 	code, object, _ := strings.Cut(id, "/")
 	name, _, _ := strings.Cut(object, "/")
@@ -461,7 +462,7 @@ func whyImpossible(v fsm.View, id string) string {
 	return ""
 }
 
-// silenceOf converts a silence, which may be nil.
+// silenceOf converts a stored silence to its API form. It returns nil if s is nil.
 func silenceOf(s *fsm.Silence) *api.Silence {
 	if s == nil {
 		return nil
@@ -519,7 +520,8 @@ func (h *Service) EndSilences(ctx context.Context, propose func(context.Context,
 	}
 }
 
-// silencesOver updates gone and returns the commands that end the silences of resolved warnings.
+// silencesOver returns the commands that end open-ended silences whose warnings have been absent for silenceGrace. It keeps gone up
+// to date, which maps a warning's ID to the time when the warning was first found absent.
 func (h *Service) silencesOver(gone map[string]time.Time) []fsm.Command {
 	v := h.Backend.View()
 	open := slices.DeleteFunc(v.Silences(), func(row *fsm.Silence) bool { return row.Until != 0 })

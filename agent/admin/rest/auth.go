@@ -186,7 +186,8 @@ type tokenCache struct {
 	proofs map[[sha256.Size]byte]TokenProof
 }
 
-// check looks a token up. why is "" if it is valid.
+// check validates an API token against the state and returns its owner. It parses the token only if its proof is not cached. why is
+// "" if the token is valid.
 func (k *tokenCache) check(v fsm.View, text string, now time.Time) (who Caller, why string) {
 	sum := sha256.Sum256([]byte(text))
 	k.mu.RLock()
@@ -322,7 +323,7 @@ func isLoopback(remote string) bool {
 	return err == nil && ap.Addr().Unmap().IsLoopback()
 }
 
-// lacksRole refuses a caller whose role is not sufficient, and names the roles that are.
+// lacksRole returns the problem for a caller whose role is not sufficient. The problem names the roles that would be.
 func lacksRole(needs, has fsm.Role) *api.Problem {
 	var able []string
 	for _, r := range fsm.Roles() {

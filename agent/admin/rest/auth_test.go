@@ -270,7 +270,7 @@ func TestOnlyListedNetworksAndLoopbackAreAllowed(t *testing.T) {
 	}
 }
 
-// TestNetworkAllowedAllocatesNothing matters because every request over TCP is checked.
+// The check must not allocate, because it runs for every request over TCP.
 func TestNetworkAllowedAllocatesNothing(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)

@@ -96,8 +96,8 @@ func (c *Call) ClearReadDeadline() {
 	_ = http.NewResponseController(c.Writer).SetReadDeadline(time.Time{}) // An error means that the connection is closed anyway.
 }
 
-// DecodeJSON is a strict encoding/json: exactly one value, no duplicate fields, field names in
-// exact case and, if strict, no unknown fields.
+// DecodeJSON decodes a JSON object more strictly than encoding/json does. It rejects data after the object, duplicate fields, and
+// field names in the wrong case. If strict is set, it also rejects unknown fields.
 func DecodeJSON(b []byte, into any, strict bool) error {
 	b, err := utf8Body(b)
 	if err != nil {
@@ -234,7 +234,7 @@ func differsOnlyInCase(name string, fields map[string]reflect.Type) bool {
 	return false
 }
 
-// structOf follows pointers. It returns nil for types that unmarshal from text.
+// structOf returns the type that t points to, or t itself if it is not a pointer. It returns nil for types that unmarshal from text.
 func structOf(t reflect.Type) reflect.Type {
 	for t != nil && t.Kind() == reflect.Pointer {
 		t = t.Elem()

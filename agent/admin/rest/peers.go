@@ -15,7 +15,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// FindNode accepts a name, an ID, or an unambiguous prefix of an ID.
+// FindNode returns the node that s identifies: s is a name, an ID, or an unambiguous prefix of an ID. The error has status 410 if s
+// is the ID of a removed node.
 func FindNode(v fsm.View, s string) (*fsm.Node, error) {
 	if n := v.FindNode(s); n != nil {
 		return n, nil
@@ -140,7 +141,8 @@ func applyResultOf(o consensus.Outcome) rpc.ApplyResult {
 	return rpc.ApplyResult{Revision: r.Revision, Code: r.Code, Message: r.Message, Repeated: r.Repeated}
 }
 
-// checkItem turns an item into a proposal, or refuses it.
+// checkItem decodes and authorizes one command that another agent has forwarded. It returns the proposal for the command, or the
+// problem with which the command is refused.
 func (c *Call) checkItem(v fsm.View, it rpc.ApplyItem, known *callerCache) (fsm.Proposal, *api.Problem) {
 	cmd, err := fsm.Decode(it.Command)
 	if it.ID == (fsm.CommandID{}) || err != nil {

@@ -72,7 +72,7 @@ func parameterNames(ps []parameter) []string {
 	return out
 }
 
-// BoolParam reads a flag: ?stale, ?stale=true, ?stale=false.
+// BoolParam parses a boolean query parameter. A parameter without a value, such as ?stale, is true, and an absent one is false.
 func (c *Call) BoolParam(name string) (bool, error) {
 	q := c.Query()
 	if !q.Has(name) {
@@ -183,7 +183,7 @@ func (c *Call) CursorParam(name string) (string, error) {
 	return string(b), nil
 }
 
-// LimitOr parses ?limit for a list without pages. It returns all if the parameter is absent.
+// LimitOr parses ?limit for a list without pages. If the parameter is absent, it returns its argument.
 func (c *Call) LimitOr(all int) (int, error) {
 	if !c.Query().Has("limit") {
 		return all, nil

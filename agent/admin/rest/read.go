@@ -134,7 +134,9 @@ func (c *Call) releaseResponseSlot() {
 	}
 }
 
-// parseIndex reads ?index and ?wait; wait is 0 without them.
+// parseIndex parses the parameters of a blocking query. after is ?index, the revision that the client already has. wait is how long
+// to wait for a newer revision: ?wait, limited to maxWait, or defaultWait if ?wait is absent. If the request has neither parameter,
+// both results are 0. ?wait without ?index is an error.
 func (c *Call) parseIndex() (after uint64, wait time.Duration, err error) {
 	q := c.Query()
 	if !q.Has("index") {
@@ -159,7 +161,8 @@ func (c *Call) parseIndex() (after uint64, wait time.Duration, err error) {
 // signInTables is the set of tables that determine a signed-in user's permissions.
 const signInTables = fsm.InSignIns | fsm.InSettings
 
-// waitForChange waits for a change to the route's data. It fails early if a signed-in user loses access.
+// waitForChange waits until the route's data has changed after the given revision, or until wait has elapsed. news reports whether
+// the data changed. It fails early if a signed-in user loses access.
 func (c *Call) waitForChange(after uint64, wait time.Duration) (news bool, err error) {
 	if c.Caller.Kind != fsm.ActorUser {
 		return c.waitForTables(c.Route.tables, after, wait)
@@ -280,7 +283,8 @@ func (n *changeWatcher) unwatch(tables fsm.Tables, a *watcherGroup) {
 	}
 }
 
-// forget makes the next request start a new group. The caller holds n.mu.
+// forget removes the group a from the watcher, so that the next request that waits for these tables starts a new group. The caller
+// holds n.mu.
 func (n *changeWatcher) forget(tables fsm.Tables, a *watcherGroup) {
 	if n.groups[tables] == a {
 		delete(n.groups, tables)

@@ -43,7 +43,7 @@ import (
 // Only routes marked WithScope accept a scoped token at all.
 type Scope fsm.Token
 
-// scopeOf returns nil for an unlimited token.
+// scopeOf returns the scope to which a token is limited, or nil for an unlimited token.
 func scopeOf(t *fsm.Token) *Scope {
 	if !t.Scoped() {
 		return nil

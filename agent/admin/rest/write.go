@@ -220,7 +220,8 @@ func (c *Call) ContextWithCredential() context.Context {
 	return rpc.WithCredential(c.BoundedContext(), c.Caller.Secret)
 }
 
-// AwaitApplied takes the outcome of a proposal, waits until the local state has it, and makes that state the call's view.
+// AwaitApplied takes the result and error of a proposal. If the proposal succeeded, it waits until this node's state includes the
+// change, and bases the response on that state. It fails if this node does not catch up within CatchUpTimeout.
 func (c *Call) AwaitApplied(r fsm.Result, err error) (fsm.Result, error) {
 	if err == nil {
 		err = r.Err()
@@ -329,7 +330,8 @@ func (c *Call) guardAccess(cmd fsm.Command) error {
 	return err
 }
 
-// refuseWidening returns nil if the caller has consented to all widenings. named are the settings that the request names.
+// refuseWidening returns a problem that lists the ways in which a change widens access, or nil if there are none or the caller has
+// consented to all of them. named holds the settings that the request names, and consent is the value of api.HeaderWiden.
 func refuseWidening(all []api.Widening, named []string, consent string) error {
 	const limit = 20 // maximum number of widenings in the error, because clients limit the size of an error response
 	var sideEffects, purposes []api.Widening

@@ -129,7 +129,8 @@ func (h *handlers) testRule(c *rest.Call, in api.RuleTest) (api.RuleTested, erro
 	return api.RuleTested{Action: in.Action, Fits: fits, Engines: rest.NonNil(engines)}, nil
 }
 
-// completeTest fills in the stored rule's fields and the defaults.
+// completeTest fills in the action, resource and condition of a rule test from the stored rule that the test names, if any. It then
+// gives an empty action or resource its default.
 func completeTest(v fsm.View, in *api.RuleTest) error {
 	switch {
 	case in.Name != "" && in.Action+in.Resource+in.Condition != "":

@@ -9,8 +9,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The cutoff is the result of sessionResults.bound. It exists only after more rows than needed have arrived, and it always implies a
-// next page.
+// Nodes respond one after another to a query that needs three rows. Once more than three have arrived, sessionResults.bound returns a
+// cutoff: the sort key from which on no rows are needed. Rows that sort earlier lower the cutoff. Whenever there is a cutoff, the
+// list must have a next page.
 func TestSessionQueryCutoffMovesEarlierAsNodesRespond(t *testing.T) {
 	a := newSessionResults(nil, 3)
 	for _, step := range []struct{ answer, bound string }{{"df", ""}, {"bg", "f"}, {"h", "f"}, {"ac", "c"}} {

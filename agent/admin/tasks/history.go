@@ -36,7 +36,7 @@ func addRuns(v fsm.View, t *api.Task, n int) {
 	}
 }
 
-// pastRuns parses ?runs, the number of past runs to show for each task.
+// pastRuns parses ?runs, the number of past runs to show for each task. It returns usual if the parameter is absent.
 func pastRuns(c *rest.Call, usual int) (int, error) {
 	if !c.Query().Has("runs") {
 		return usual, nil

@@ -120,7 +120,7 @@ func (h *handlers) listTasks(c *rest.Call, v fsm.View, q rest.FindRequest) (api.
 	})
 }
 
-// nextTimes parses ?next, the number of due times to show for each task.
+// nextTimes parses ?next, the number of due times to show for each task. It returns usual if the parameter is absent.
 func nextTimes(c *rest.Call, usual int) (int, error) {
 	text := c.Param("next")
 	if text == "" {

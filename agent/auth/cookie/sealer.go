@@ -86,7 +86,8 @@ func (s *Sealer) newest() *format {
 	return f
 }
 
-// Lacks reports whether t does not name its user u yet, and would name them if it were sealed again.
+// Lacks reports whether the cookie should be sealed again to add its user. That is the case if t names no user, u is not anonymous,
+// and the cluster's feature level allows cookies that name a user.
 func (s *Sealer) Lacks(t Token, u User) bool { return t.User == 0 && u != 0 && s.level() >= userLevel }
 
 // Seal encrypts t and returns the value for the cookie with the given name.

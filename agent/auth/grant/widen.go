@@ -215,8 +215,8 @@ func (p policy) bypassed() bool {
 	return (source == "header" || source == "jwt") && p.Published(p.app) && !p.needsUser()
 }
 
-// bypassedBy reports that the next policy is bypassed while p is not. It names the setting whose change causes that, so that a
-// request to change this setting is not mistaken for a side effect.
+// bypassedBy returns a widening if users can bypass the identifying proxy under the next policy, but not under p. The widening names
+// the setting whose change causes this, so that a request to change that setting is not mistaken for a side effect.
 func (p policy) bypassedBy(next policy) []api.Widening {
 	w := api.Widening{Setting: settingAccess}
 	switch source := fsm.UserSource.In(next.View); {
@@ -256,7 +256,8 @@ func canBeginWith(pattern, prefix string) bool {
 	return strings.HasPrefix(pattern, prefix) || wildcard >= 0 && strings.HasPrefix(prefix, pattern[:wildcard])
 }
 
-// movedTo returns a pattern as it would have to be written in the next policy, whose prefixes may differ.
+// movedTo rewrites a path pattern from the application's path prefixes under p to its prefixes under the next policy. It returns one
+// pattern for each new prefix. If the prefixes are unchanged or the pattern is not a path, it returns just the pattern.
 func (p policy) movedTo(next policy, pattern string) []string {
 	before, after := p.Prefixes(p.app), next.Prefixes(next.app)
 	if pattern[0] != '/' || slices.Equal(before, after) {
@@ -273,7 +274,8 @@ func (p policy) movedTo(next policy, pattern string) []string {
 	return out
 }
 
-// unseenDocuments finds addresses in which the door would no longer recognize a document.
+// unseenDocuments returns a widening for each document pattern of p that the next policy lacks. The door would no longer recognize
+// the documents at those URLs, so grants and rules would not protect them.
 func (p policy) unseenDocuments(next policy) []api.Widening {
 	unseen := func(want string) bool {
 		return !slices.ContainsFunc(next.DocumentPatterns(next.app), func(have string) bool {

@@ -90,7 +90,8 @@ func (s *session) securityGroups(e *wire.Entry) ([]group, error) {
 	return s.withParents(direct)
 }
 
-// primaryGroupOf returns a filter for the primary group, or "" if it is unknown. Its SID is the user's with another last number.
+// primaryGroupOf returns a search filter for the user's primary group, or "" if that group is unknown. The group's SID is the user's
+// SID with the last number replaced by primaryGroupID.
 func primaryGroupOf(e *wire.Entry) string {
 	sid := e.GetEqualFoldRawAttributeValue("objectSid")
 	rid, err := strconv.ParseUint(e.GetEqualFoldAttributeValue("primaryGroupID"), 10, 32)

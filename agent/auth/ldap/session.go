@@ -220,7 +220,8 @@ type serviceAccount struct {
 	refused error     // nil if it accepted the password
 }
 
-// refusal returns the directory's refusal for as long as the password must not be sent again.
+// refusal returns the error with which the directory last refused the service account's password. It returns nil if there is no such
+// error, or if it is time to try the password again.
 func (a *serviceAccount) refusal(now time.Time) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// claims holds a user's claims by name.
+// claims maps the names of a user's claims to their JSON values.
 type claims map[string]json.RawMessage
 
 // get returns a claim, or nil if it is missing or null. A name with dots that no claim has is a path into nested objects, such as
@@ -38,7 +38,7 @@ func (c claims) text(name string) string {
 	return s
 }
 
-// isTrue also accepts the strings that some providers send for true.
+// isTrue reports whether a claim is true. It also accepts the strings "true" and "1", which some providers send.
 func (c claims) isTrue(name string) bool {
 	return string(c.get(name)) == "true" || c.text(name) == "true" || c.text(name) == "1"
 }

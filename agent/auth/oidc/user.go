@@ -214,8 +214,9 @@ func (p *Provider) tryExchange(ctx context.Context, a *metadata, redirect string
 	return err
 }
 
-// blame is exchangeError for a code that a visitor has sent. A firewall or gateway may drop a request because of what that code
-// contains, so the provider is at fault only if a harmless code fails as well, or if it has refused the client.
+// blame explains why the exchange of a visitor's authorization code failed, and decides whether the error counts as the provider's
+// fault. A firewall or gateway may drop a request because of what the code contains. The provider is therefore at fault only if a
+// harmless code fails as well, or if the provider has refused the client.
 func (p *Provider) blame(ctx context.Context, a *metadata, redirect string, err error) error {
 	e := asError(p.exchangeError(err))
 	if e.Reason != "" && e.Reason != clientRefused && asError(p.tryExchange(ctx, a, redirect)).Reason == "" {

@@ -266,7 +266,8 @@ func TestFaultIsReportedWhileProviderIsDown(t *testing.T) {
 	})
 }
 
-// TestVisitorsCannotRaiseOrClearAFault checks that a visitor can neither raise nor clear a fault, and that one account cannot raise it.
+// A fault is a failure of the provider that the cluster's status reports. A visitor who sends a made-up code must neither raise nor
+// clear one. Failed sign-ins raise a fault only when a second account is affected, and a successful sign-in clears it.
 func TestVisitorsCannotRaiseOrClearAFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at, p := open(t, func(cfg *oidc.Config) { cfg.Allow = []string{"group:finance"} })

@@ -186,7 +186,7 @@ func readAsk(b []byte) (a *Ask, rest []byte, ok bool) {
 // cookie therefore have their own kinds. An attacker who obtains them does not have a top-level sign-in cookie, from which the
 // cookies for other hosts and for consoles are derived.
 
-// SealFrameAnswer is SealAnswer for a frame.
+// SealFrameAnswer is like SealAnswer, for an application that is shown in a frame. The result is passed in a page instead of a URL.
 func (s *Sealer) SealFrameAnswer(a *Answer) (string, error) { return s.sealAnswer(FrameAnswered, a) }
 
 // OpenFrameAnswer opens the result of SealFrameAnswer. The caller must then check it with Answer.For.

@@ -91,7 +91,8 @@ func TestSignInWithMaximumNumberOfGroupsFitsInACookie(t *testing.T) {
 	t.Logf("%d bytes", len(text))
 }
 
-// TestSealedValueOpensOnlyAsItsOwnKind checks that no kind is accepted as another, and a session cookie as none, even with the same keys.
+// A value that is sealed as one Kind must not open as any other Kind. A session cookie must not open as any Kind, even if it was
+// sealed with the same key.
 func TestSealedValueOpensOnlyAsItsOwnKind(t *testing.T) {
 	s := sealer(key(1))
 	kinds := []Kind{SignedIn, Begun, State, Asked, Answered}

@@ -333,7 +333,8 @@ func (r *reachability) check(ctx context.Context) error {
 	return err
 }
 
-// noteSignIn uses the first sign-in, at which the provider is known to be up, to find out whether probes reach it.
+// noteSignIn records that a user has signed in. After the first sign-in, when the provider is known to be up, it sends one probe to
+// find out whether this node can reach the provider.
 func (r *reachability) noteSignIn(ctx context.Context) {
 	if !r.signedIn.Swap(true) {
 		_, _ = r.probes.Soon(ctx) // Probe once, to learn whether this node can reach the provider too. A response sets reached.
@@ -357,7 +358,8 @@ func (p *Provider) probe(ctx context.Context, _ struct{}) (struct{}, error) {
 	return struct{}{}, nil
 }
 
-// head accepts any response but a gateway's error, because providers respond to a request without SAMLRequest with 400, 405 or 500.
+// head sends a HEAD request to the provider, and returns an error if there is no response or the status is 502 or higher. Lower
+// statuses count as success, because working providers answer a request without SAMLRequest with 400, 405 or 500.
 func (p *Provider) head(ctx context.Context, address string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodHead, address, nil)
 	if err != nil {

@@ -535,7 +535,8 @@ func FuzzRead(f *testing.F) {
 
 func fromFile(c *Config) { c.MetadataURL, c.Metadata = "", there.Metadata() }
 
-// wantRecheck checks whether a signed-in user is sent to the provider once earlier results are out of date.
+// wantRecheck waits until the cached probe of the provider has expired. It then checks whether a signed-in user would be sent to the
+// provider for a recheck.
 func (s *federation) wantRecheck(when string, want bool) {
 	s.Helper()
 	time.Sleep(2 * time.Minute)

@@ -33,8 +33,8 @@ var (
 	errTokenIssuer      = errors.New("the token is from another issuer")
 )
 
-// claims are the claims that are checked (RFC 7519 4.1), and all claims by name. Unlike jwt.Claims, it leaves unchecked claims
-// alone and keeps times in a form whose range can be checked.
+// claims holds the claims that are checked (RFC 7519 4.1), and a map of all claims keyed by name. Unlike jwt.Claims, it does not
+// parse the unchecked claims, and keeps times in a form whose range can be checked.
 type claims struct {
 	Issuer    string        `json:"iss"`
 	Audience  *jwt.Audience `json:"aud"`
@@ -122,7 +122,7 @@ func (c claims) validate(cfg Config, now time.Time) (time.Time, error) {
 	return end.Add(leeway), nil
 }
 
-// numericDate converts a NumericDate (RFC 7519 2).
+// numericDate converts a NumericDate (RFC 7519 2) to a time. It returns false if the value is missing or out of range.
 func numericDate(seconds *float64) (time.Time, bool) {
 	if seconds == nil || math.IsNaN(*seconds) || *seconds < 0 || *seconds > 1<<40 {
 		return time.Time{}, false

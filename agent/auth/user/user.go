@@ -57,8 +57,8 @@ func (i *Identifier) Name(value string) (name string, until time.Time, err error
 
 func (i *Identifier) canonical(name string) string { return Canonical(name, i.cfg.IgnoreCase) }
 
-// bearer removes the scheme (RFC 6750 2.1). Other schemes are ignored; a cookie or a custom header
-// has none.
+// bearer returns the token in the value of a header or cookie, without the scheme Bearer (RFC 6750 2.1). A value without a scheme is
+// the token itself. It returns false if the value is empty or has another scheme.
 func bearer(value string) (string, bool) {
 	scheme, token, found := strings.Cut(value, " ")
 	switch {

@@ -67,7 +67,8 @@ func (e *Examiner) watchedFacts(ctx context.Context, m *probe.Machine, v fsm.Vie
 	return f
 }
 
-// lastingFailures returns the engines whose driver has failed in both rounds. One slow response needs no operator.
+// lastingFailures returns the engines whose driver failed in both the previous and the current round of checks. A single failure may
+// be just a slow response, which needs no operator.
 func lastingFailures(before, now []doctor.Engine) []doctor.Engine {
 	return slices.DeleteFunc(slices.Clone(now), func(e doctor.Engine) bool {
 		return !e.DriverFails || !slices.ContainsFunc(before, func(old doctor.Engine) bool { return old.Name == e.Name && old.DriverFails })

@@ -46,7 +46,8 @@ type Machine struct {
 // errHangs means that a previous check of the same kind has not returned yet.
 var errHangs = errors.New("the file system is not responding: a previous check is still blocked")
 
-// bounded runs an uninterruptible function in a goroutine and waits until it returns or ctx ends.
+// bounded runs inspect, which cannot be interrupted, in a goroutine and waits until it returns or ctx ends. busy is set while inspect
+// runs. If an earlier call is still running, bounded returns errHangs immediately.
 func bounded[T any](ctx context.Context, busy *atomic.Bool, inspect func() (T, error)) (T, error) {
 	type result struct {
 		v   T

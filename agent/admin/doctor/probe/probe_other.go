@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 )
 
-// These systems use access control lists inherited from the directory, so file modes are not checked.
+// loose never reports a file mode as too permissive, because these systems use access control lists inherited from the directory.
 func loose(fs.FileMode) bool { return false }
 
 func closed(fs.FileMode) bool { return false }

@@ -137,7 +137,8 @@ func TestCorruptLoginFileDoesNotBlockSocketOrToken(t *testing.T) {
 	}
 }
 
-// The local agent may belong to another cluster.
+// The saved login has expired while a local agent is running. usher status must fail instead of asking that agent, which may belong to
+// another cluster.
 func TestExpiredLoginDoesNotFallBackToLocalAgent(t *testing.T) {
 	f, own := newFixture(t), newFakeAPI(t)
 	own.fill()

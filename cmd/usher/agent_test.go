@@ -159,7 +159,7 @@ func TestPrintConfigShowsEachValueWithItsSource(t *testing.T) {
 	}
 }
 
-// A boolean flag may have a value, but does not need one.
+// A boolean key is set in the file, then overridden by the environment, and then by a flag. The flag works with or without a value.
 func TestBooleanKeysComeFromFileEnvironmentAndFlag(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usher.yaml")
 	testkit.OK(t, os.WriteFile(path, []byte("door: {proxy_protocol: true}\n"), 0o600))

@@ -46,7 +46,8 @@ func watchSettings(t *testing.T, args ...string) (code int, out, err string) {
 	return f.Do(append([]string{"setting", "watch"}, args...)...)
 }
 
-// An unset setting has no row, so its author must come from the history.
+// A setting is reset to its default while usher setting watch runs. The list of settings does not say who reset it, so the command must
+// find that user in the setting's history.
 func TestSettingWatchShowsWhoUnsetASetting(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	unset := settings()
@@ -165,7 +166,8 @@ func TestSettingListFiltersByPrefix(t *testing.T) {
 	}
 }
 
-// The cluster may replace a drained node before the command has seen that it is empty.
+// A node goes from draining to standby between two polls, so usher node drain never sees a count of zero sessions. The command must still
+// report success.
 func TestDrainSucceedsIfNodeIsAlreadyOnStandby(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.fill()
@@ -339,7 +341,8 @@ func TestAuditExportResumesAfterTheLastCompleteEntry(t *testing.T) {
 	}
 }
 
-// The export meets a truncated response and a loss of quorum.
+// While usher audit export --follow runs, one response is cut short and the next request fails for lack of a quorum. The command must
+// resume after the last entry that it printed. It stops only when its token is revoked.
 func TestAuditExportFollowLosesAndRepeatsNoEntry(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.on("GET /v1/audit/export", rowsFrom(t, 3, 1, 2), rowsFrom(t, 0, 5), refused(503,

@@ -270,7 +270,7 @@ func commandLines(imports string) []commandLine {
 	}
 }
 
-// Other programs read the output of cluster ca.
+// usher cluster ca must print nothing but the certificate, because other programs parse its output.
 func TestClusterCAPrintsOnlyAPEMBlock(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	api.fill()

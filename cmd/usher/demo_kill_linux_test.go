@@ -33,7 +33,8 @@ type demoProcess struct {
 	errs   bytes.Buffer
 }
 
-// newDemoProcess makes the directory. When the test ends, it kills the processes that are left.
+// newDemoProcess creates the temporary directory for a demo, but starts nothing. When the test ends, any of the demo's processes that
+// still run are killed.
 func newDemoProcess(t *testing.T) *demoProcess {
 	t.Helper()
 	k := &demoProcess{temp: commandtest.ShortTempDir(t)}
@@ -182,7 +183,8 @@ func TestKilledDemoStopsAnAgentThatCannotJoin(t *testing.T) {
 	k.nothingLeft(t)
 }
 
-// A supervisor cleans up even if the demo ended before it could read the reply.
+// The demo has ended before its supervisor can print the startup reply, so the supervisor writes to a closed pipe. The supervisor must
+// exit with an error and leave no files behind.
 func TestSupervisorCleansUpIfItsOutputIsClosed(t *testing.T) {
 	k := newDemoProcess(t)
 	r, w, err := os.Pipe()

@@ -81,7 +81,8 @@ func newStubDemo(t *testing.T, nodes int) *stubDemo {
 // hangDeadline is a generous timeout for operations that take two seconds on an idle machine.
 const hangDeadline = 2 * time.Minute
 
-// untilReady discards the progress output, which would otherwise block the unbuffered pipe.
+// untilReady reads and discards the demo's progress messages, up to the one about writing documents. The demo would otherwise block,
+// because it writes them to an unbuffered pipe.
 func (d *stubDemo) untilReady() {
 	for {
 		line, err := d.errs.ReadString('\n')

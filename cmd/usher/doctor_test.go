@@ -141,7 +141,8 @@ func failedOf(all []api.Line) (out []api.Line) {
 	return out
 }
 
-// Another machine can only be checked by its agent.
+// When usher doctor is pointed at another machine, only that machine's agent can run the checks. The command must not check the local
+// machine instead.
 func TestRemoteDoctorSkipsLocalChecks(t *testing.T) {
 	synctest.Test(t, testRemoteDoctorSkipsLocalChecks)
 }

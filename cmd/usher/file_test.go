@@ -359,7 +359,8 @@ func TestPutOfTooManyChangesRequiresTheInPartsFlag(t *testing.T) {
 	}
 }
 
-// An unmounted share looks as if everything were deleted.
+// The user uploads an empty directory with --delete. The command must fail and keep the library's files, because the directory may be a
+// share that is not mounted.
 func TestPutOfAnEmptyDirectoryDeletesNothing(t *testing.T) {
 	have := map[string]string{"a.csv": "a"}
 	l := newFakeLibrary(t, have)

@@ -9,7 +9,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// One node is up, one is archived, and one has no log. A golden file would depend on the order of the parallel requests.
+// usher node log --all asks for the logs of three nodes: one is running, one has only an archived log, and one has no log. The test
+// matches a pattern, because a golden file would depend on the order of the parallel requests.
 func TestNodeLogAllMergesLogsAndNamesMissingOnes(t *testing.T) {
 	f, fake := newFixture(t), newFakeAPI(t)
 	fake.fill()

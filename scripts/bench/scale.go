@@ -160,14 +160,16 @@ func usedSoFar(ctx context.Context, c *cluster.Cluster, seen map[string]string) 
 	return costs, nil
 }
 
-// numberAfter returns 0 if the label is missing, because ss omits counters that are zero.
+// numberAfter returns the number that follows label in a line printed by ss. It returns 0 if the label is missing, because ss omits
+// counters that are zero.
 func numberAfter(line, label string) (n float64) {
 	_, rest, _ := strings.Cut(line, label)
 	_, _ = fmt.Sscan(rest, &n)
 	return n
 }
 
-// inFakeTime runs a test, because only tests have fake time. The nodes share one process, so a profile attributes its CPU time.
+// inFakeTime returns what each node of a simulated idle cluster of n nodes costs. It runs TestIdleCost, because only tests have fake
+// time. The nodes share one process, so a CPU profile is used to divide the CPU time among them.
 func (s *scaling) inFakeTime(ctx context.Context, n int) (costs []idleCost, err error) {
 	err = inDirectory(func(dir string) error {
 		test := exec.CommandContext(ctx, "go", "test", "./agent/clustertest", "-v", "-count=1", "-timeout=0", "-run=^TestIdleCost$",
@@ -189,8 +191,8 @@ func (s *scaling) inFakeTime(ctx context.Context, n int) (costs []idleCost, err 
 	return costs, err
 }
 
-// attributeCPU takes costs with equal shares of the process's CPU time, and gives each node what pprof -tags lists for it. The
-// rest, such as garbage collection, stays shared.
+// attributeCPU corrects the CPU times in costs, which start as equal shares of the process's total. Each node gets the time that tags,
+// the output of pprof -tags, lists for it, plus an equal share of the remainder, such as garbage collection.
 func attributeCPU(costs []idleCost, tags string) error {
 	own, total := map[string]float64{}, 0.0
 	for _, m := range regexp.MustCompile(`([\d.]+)ms \(.*\): (n\d+)`).FindAllStringSubmatch(tags, -1) {

@@ -83,7 +83,8 @@ func (f *framedBoard) engine() http.Handler {
 	return mux
 }
 
-// newFramedBoard also returns the flag that makes Chromium trust the certificates of the door and the sites.
+// newFramedBoard starts the dashboard, its door, an identity provider and the embedding sites. named is the host that is allowed to embed
+// the dashboard. trust is the flag that makes Chromium accept the certificates of the door and the sites.
 func newFramedBoard(t *testing.T, named string) (f *framedBoard, trust string) {
 	f = &framedBoard{t: t, named: named}
 	engine := httptest.NewServer(f.engine())

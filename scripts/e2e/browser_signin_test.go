@@ -221,7 +221,8 @@ func (b *testAgent) untilClosed(t *testing.T, s *site) {
 	}
 }
 
-// The provider posts its response cross-site, so the browser sends no cookies with it.
+// A user signs in through a SAML provider in Chromium. The provider's page posts the response to the door from another site, so sign-in
+// must work although the browser sends no cookies with that request.
 func TestBrowserSignsInBySAML(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	s := signInSites()[0]

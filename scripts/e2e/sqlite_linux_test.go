@@ -33,7 +33,8 @@ type sqliteCluster struct {
 	committed []string
 }
 
-// Users keep writing through all doors during the whole test.
+// Users keep adding rows to a SQLite database through all doors. Meanwhile the database's home node is drained or killed, and the test
+// checks the rows on the node that takes over.
 func TestSQLiteKeepsRowsWhenItsHomeMovesOrDies(t *testing.T) {
 	testtier.E2E(t, "needs python3 and sqlite3, and runs agents as processes")
 	binary := buildUsher(t)

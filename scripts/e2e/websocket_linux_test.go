@@ -172,7 +172,8 @@ func (s *webSocketSite) runAll(t *testing.T, scenarios map[string]transfer, mean
 	running.Wait()
 }
 
-// openLast opens a WebSocket amid a burst of others, and closes those.
+// openLast opens a WebSocket over route and returns its two ends. At the same time, it opens and closes as many other WebSockets as burst
+// says.
 func (s *webSocketSite) openLast(route string, burst int) (client, engine *socketEnd, err error) {
 	others := make(chan error, burst)
 	for range burst {
@@ -362,7 +363,8 @@ func (x transfer) run(from, to *socketEnd) (int, error) {
 
 func (x transfer) message(i int) string { return strings.Repeat(fmt.Sprintf("%4d", i), x.size/4) }
 
-// send ignores errors, because only what arrives counts.
+// send writes the scenario's messages to e, followed by a close frame or a half-close if the scenario has them. It ignores errors,
+// because the test judges only what arrives.
 func (x transfer) send(e *socketEnd) {
 	for i := 0; i < x.messages && e.write(opBinary, []byte(x.message(i))) == nil; i++ {
 		time.Sleep(x.gap)

@@ -261,7 +261,8 @@ func (r *runner) skip(name string, why error) {
 	r.result.Skipped = append(r.result.Skipped, line)
 }
 
-// lost records the loss of a node. If the node is already lost, the earlier record continues.
+// lost records that a fault has taken node n out. If an earlier fault still affects the node, the two count as one loss, whose kind
+// becomes unknown if their kinds differ.
 func (r *runner) lost(n *world.Node, kind history.LossKind) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

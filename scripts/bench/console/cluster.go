@@ -182,7 +182,7 @@ func (c *large) apply(all ...fsm.Command) error {
 	return nil
 }
 
-// Apply is needed because reading a log writes an audit row.
+// Apply applies a command to the fake cluster's state. The benchmark needs it because reading a node's log writes an audit entry.
 func (c *large) Apply(_ context.Context, p fsm.Proposal) (fsm.Result, error) {
 	err := c.apply(p.Command)
 	return fsm.Result{Revision: c.View().Revision()}, err

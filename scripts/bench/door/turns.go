@@ -32,8 +32,8 @@ const (
 	longTurn  = 500 * time.Millisecond
 )
 
-// inTurns is the load generator's side of the protocol. work loads the proxy for a duration, and progress returns the number of
-// requests so far.
+// inTurns warms the proxy up, and then generates load for one turn whenever the driver asks, and prints each turn's sample. work loads
+// the proxy for a duration, and progress returns the number of requests so far.
 func (t *task) inTurns(work func(time.Duration) error, progress func() float64) error {
 	for progress() < float64(3*t.Connections) { // wait until the sessions and the connections to the engine are open
 		if err := work(shortTurn); err != nil {

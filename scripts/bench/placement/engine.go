@@ -80,8 +80,8 @@ func (e *engine) socket(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// load reports the engine's load. It adds the share of capacity that a slow engine lacks, as if a reload used it, to the share that
-// requests took since the last call.
+// load responds with the engine's load in thousandths of a normal engine's capacity. The load is the capacity that requests have used
+// since the previous call, plus the capacity that a slow engine lacks, as if a reload were using it.
 func (e *engine) load(w http.ResponseWriter, _ *http.Request) {
 	e.mu.Lock()
 	now := time.Since(e.began)

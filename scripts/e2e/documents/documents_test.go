@@ -44,7 +44,8 @@ func handwritten(t *testing.T) []string {
 	return slices.DeleteFunc(pages(t), func(file string) bool { return slices.Contains(generated, file) })
 }
 
-// Each example needs its own copy of the helper, because libraries do not replicate symbolic links.
+// The Shiny and Streamlit examples each have a copy of usher_state.py, because libraries do not replicate symbolic links. The two copies
+// must be identical.
 func TestExampleAppsHaveIdenticalStateHelper(t *testing.T) {
 	const shiny, streamlit = "docs/examples/apps/shiny-python/usher_state.py", "docs/examples/apps/streamlit/usher_state.py"
 	if read(t, shiny) != read(t, streamlit) {
@@ -75,7 +76,8 @@ func TestIndexListsEveryDecisionRecordWithItsTitle(t *testing.T) {
 	}
 }
 
-// Messages of this version or a released one refer to these pages and headings.
+// usher's messages, in this version or a released one, send users to pages and headings of the manual. All of those pages and headings
+// must still exist.
 func TestPagesCitedByMessagesExist(t *testing.T) {
 	for _, cited := range []string{
 		"certificates.md#keys-that-systemd-holds", "engine.md#load", "grants.md", "libraries.md#folders", "licensing.md",

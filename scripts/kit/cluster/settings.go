@@ -69,7 +69,7 @@ func CheckSetting(a Reply, k int) (version uint64, err error) {
 	return version, nil
 }
 
-// field returns the text between name and the next byte end.
+// field returns the text in body between name and the next occurrence of the byte end, and whether both were found.
 func field(body []byte, name string, end byte) (string, bool) {
 	_, rest, ok := bytes.Cut(body, []byte(name))
 	if !ok {

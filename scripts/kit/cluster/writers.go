@@ -122,8 +122,8 @@ func (w *Writers) try(c *Conn) bool {
 	return err == nil
 }
 
-// Recovered waits up to within for the acknowledgment of a write that began after the given time. One second later, it returns the
-// span since that time.
+// Recovered waits until a write that began later than after is acknowledged, and fails if that takes longer than within. It lets the
+// writers work for one more second, and then returns the acknowledgments from after until now.
 func (w *Writers) Recovered(ctx context.Context, after time.Time, within time.Duration) (Span, error) {
 	from := after.UnixNano()
 	if err := Until(ctx, within, "a write is acknowledged again", func(context.Context) error {

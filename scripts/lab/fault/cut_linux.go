@@ -91,7 +91,8 @@ func addresses(nodes []*world.Node) string {
 	return strings.Join(out, ", ")
 }
 
-// Verify probes with UDP, which tests each direction separately.
+// Verify checks that packets are dropped in exactly the intended directions. It sends UDP datagrams, which test each direction
+// separately.
 func (f *cut) Verify(context.Context) error {
 	for _, way := range []struct {
 		lost     bool

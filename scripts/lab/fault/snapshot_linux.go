@@ -197,7 +197,7 @@ func (f *snapshotCut) Inject(ctx context.Context) error {
 	return f.link.Inject(ctx)
 }
 
-// set retries a settings change, because the leader may change meanwhile.
+// set calls change, which modifies a setting, until it succeeds or 20 seconds have passed. An attempt can fail during an election.
 func (f *snapshotCut) set(ctx context.Context, change func(ctx context.Context) error) error {
 	return cluster.Until(ctx, 20*time.Second, rateKey+" is changed", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)

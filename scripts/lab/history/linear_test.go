@@ -138,7 +138,8 @@ func linearizable(g *register, most int) bool {
 	return true
 }
 
-// One operation of each history is shifted in time, which makes some histories invalid.
+// The test generates valid histories and shifts one operation of each in time, which makes some of them invalid. Checking a history in
+// parts must give the same verdict as checking it whole.
 func TestSplittingHistoryNeverChangesVerdict(t *testing.T) {
 	var bad uint64
 	seeds := testtier.Size[uint64](80, 400)

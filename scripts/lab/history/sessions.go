@@ -57,7 +57,8 @@ func (e *evidence) excuse(o *Op) string {
 	return ""
 }
 
-// moving reports whether the owner was lost for so long that doors looked for another one.
+// moving reports whether the node that owned o's session was killed, paused or cut off during o, so that the doors may have been moving
+// the session to another node.
 func (e *evidence) moving(o *Op) bool {
 	return o.Owner != "" && slices.ContainsFunc(e.losses, func(l Loss) bool {
 		return l.Node == o.Owner && l.is(LossKilled, LossPaused, LossCut) && l.overlaps(o.Begin, o.End, 0)

@@ -89,7 +89,7 @@ func (e *evidence) acknowledged() verdict {
 	return v
 }
 
-// ending returns why the row that a node ended with is wrong, or "" if it is right.
+// ending returns what is wrong with the final value that node n has for the register's key, or "" if nothing is.
 func (g *register) ending(n *NodeState) string {
 	got, ok := n.Settings[g.key]
 	at := fmt.Sprintf("%s: %s ended with %q, revision %d", g.key, n.Name, got.Value, got.Revision)

@@ -140,7 +140,8 @@ func TestLoadOnCorrectClusterPassesAllChecks(t *testing.T) {
 	})
 }
 
-// Failures at the lost node are recorded and excused, and its sessions move.
+// A node is killed while the clients work. The requests that fail there must be recorded without counting as violations, and the node's
+// sessions must move to other nodes.
 func TestClientsFailOverFromKilledNode(t *testing.T) { synctest.Test(t, testClientsFailOver) }
 
 func testClientsFailOver(t *testing.T) {

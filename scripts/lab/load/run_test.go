@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// The second run overwrites the first one's files.
+// The writer task runs twice, with different fencing tokens. After each run, every file must hold that run's token.
 func TestWriterTaskFilesCarryTheFencingToken(t *testing.T) {
 	dir := t.TempDir()
 	for _, fence := range []string{"7", "12"} {

@@ -94,7 +94,8 @@ func judge(tries []try, is found, s said) verdict {
 	return v
 }
 
-// times checks an acknowledged write against the announced time of the last surviving change.
+// times records a violation if the fate of an acknowledged write contradicts the announced time of the last surviving change: a lost
+// write ended before that time, or a surviving write began well after it.
 func (v *verdict) times(t try, s said, lost bool) {
 	if s.Revision == 0 || s.AsOf.IsZero() {
 		return

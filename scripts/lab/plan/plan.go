@@ -166,7 +166,7 @@ func use(r *rand.Rand, k Kind, size Size, after time.Duration) Use {
 	return u
 }
 
-// partner draws a fault that can happen during k.
+// partner picks a random kind of fault that may overlap a fault of kind k. It returns false if there is none.
 func partner(r *rand.Rand, k Kind, kinds []Kind) (Kind, bool) {
 	var can []Kind
 	for _, o := range kinds {

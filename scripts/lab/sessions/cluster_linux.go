@@ -186,7 +186,7 @@ type kept struct {
 	until  time.Duration // time from the loss of the quorum to the last response
 }
 
-// withoutQuorum kills the leader and another node, and lets the last one go on.
+// withoutQuorum kills all nodes except one follower, and measures how that follower serves its users without a quorum.
 func (c *clusterWithUsers) withoutQuorum(ctx context.Context) error {
 	leader, err := c.w.Leader(ctx)
 	if err != nil {

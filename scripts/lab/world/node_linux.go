@@ -34,7 +34,7 @@ type Node struct {
 // Mounted returns a lock that callers must hold while they have one of the node's files open.
 func (n *Node) Mounted() sync.Locker { return n.mounted.RLocker() }
 
-// born puts each new process under the node's quota.
+// born adds a newly started process to the control group that limits the node's CPU time, if the node has one.
 func (n *Node) born(pid int) error {
 	if n.quota == nil {
 		return nil

@@ -66,7 +66,8 @@ func nodeLog(c *command.Call) error {
 	return err
 }
 
-// logReaders returns at least one reader, or an error.
+// logReaders returns a reader for the log of the node in the NODE argument or, with --all, one for each node. Unless it fails, it returns
+// at least one.
 func logReaders(c *command.Call) (out []*logReader, err error) {
 	f := api.LogFilter{
 		Level: c.CLI.String("level"), Search: c.CLI.String("search"), Since: c.CLI.String("since"), Lines: c.CLI.Int("lines"),
@@ -111,7 +112,8 @@ func readLogs(c *command.Call, readers []*logReader) []nodeLine {
 	return lines
 }
 
-// advance returns the lines that the previous response lacked. Requests overlap, because several lines may have the same time.
+// advance returns the lines of the latest response that the previous response lacked, and moves the start of the next request forward.
+// Requests overlap, because several lines may have the same time.
 func (r *logReader) advance() (out []nodeLine) {
 	if r.err != nil {
 		return nil

@@ -135,7 +135,8 @@ func receiverRemove(c *command.Call) error {
 	return receivers(c).Delete(r.Name, r.Etag, r)
 }
 
-// readCA reads more than the agent accepts, so that a file that is too long is rejected rather than cut off.
+// readCA returns the text of a receiver's CA certificate file. It reads more bytes than the agent accepts, so that the agent rejects a
+// file that is too long instead of storing a truncated one.
 func readCA(path string) (string, error) {
 	b, err := durable.ReadStart(path, 40<<10)
 	text, undecodable := charset.Decode(b)

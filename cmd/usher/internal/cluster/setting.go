@@ -210,8 +210,8 @@ func readSettings(c *command.Call, path string) (api.Settings, error) {
 	return s, nil
 }
 
-// parseSettings is strict about the structure, but takes values as written: the cluster validates
-// them.
+// parseSettings parses the text of an exported settings file. It rejects an invalid structure, but takes the values as written, because
+// the cluster validates them.
 func parseSettings(text []byte) (api.Settings, error) {
 	s := api.Settings{Settings: map[string]string{}}
 	whole, err := yamlfile.Read(text)

@@ -51,7 +51,8 @@ func ConfigFlags(only ...string) []cli.Flag {
 // defaultConfigFile returns where the installation puts the configuration.
 func defaultConfigFile() string { return filepath.Join(cmp.Or(acl.Home(), "/etc/usher"), "usher.yaml") }
 
-// useHome adapts the program to %ProgramData%\usher. problem is the reason not to trust that directory, if there is one.
+// useHome sets the program's default paths for Windows, where home is %ProgramData%\usher. If problem is not nil, it says why home cannot
+// be trusted. useHome then sets HomeErr and leaves the program without a default configuration file.
 func (p *Program) useHome(home string, problem error) {
 	p.Facts.Home, p.systemSocket = home, ipc.ServicePipe
 	p.Facts.UserNode = config.HasNode(filepath.Join(p.Facts.UserDir, "usher")) && !config.HasNode(p.Facts.ServiceData())

@@ -37,7 +37,8 @@ func demoUsers() []demoUser {
 	return []demoUser{{"ada", "Ada", "finance"}, {"ben", "Ben", "sales"}}
 }
 
-// usersURL returns the address that forwards to any running door. It uses the port that reserves the block.
+// usersURL returns the URL that users open, which forwards to any running door. Its port is the one on which the demo listens to reserve
+// its block of ports; see claimPorts.
 func (d *demo) usersURL() string { return loopbackURL(d.base + portClaim) }
 
 // openSignIn starts the identity provider and makes the doors require sign-in.

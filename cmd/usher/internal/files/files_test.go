@@ -137,7 +137,7 @@ func TestPathOnDiskFindsDecomposedUnicodeNames(t *testing.T) {
 	}
 }
 
-// Such a backup would be replicated to all nodes.
+// A backup must not be written into a library's folder, because it would be replicated to all nodes.
 func TestBackupInsideALibraryIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "documents", ".usher", "library"), 0o700))

@@ -204,7 +204,8 @@ func skipIdentical(c *command.Call, all []download) ([]download, error) {
 	return slices.DeleteFunc(all, func(f download) bool { return f.Does == "" }), err
 }
 
-// checkReplaced refuses to replace files that differ without --force. It never puts a database next to another one's journal.
+// checkReplaced returns an error if a download would replace a different local file and --force is not set. Even with --force, it fails
+// if a destination has a database journal with changes, which would damage the downloaded database.
 func checkReplaced(c *command.Call, files []download) error {
 	first, n := "", 0
 	for _, f := range files {

@@ -38,7 +38,8 @@ func (h *Host) agentAction(c *cli.Context) error {
 	})
 }
 
-// serviceNode does not create a cluster, because the recovery key would be lost without a standard output.
+// serviceNode is the Node that a Windows service uses. It refuses to create a cluster, because a service has no standard output on which
+// to show the new recovery key.
 type serviceNode struct{ Node }
 
 func (serviceNode) Init(context.Context, config.Config, string, func() time.Time) (setup.InitResult, error) {

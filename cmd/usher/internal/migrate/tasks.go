@@ -25,7 +25,7 @@ func engineFlag() cli.Flag {
 	return command.StringFlag("engine", "NAME", "name of the engines that run the imported tasks; needed unless all engines have one name")
 }
 
-// planTasks compares Qlik's tasks with the cluster's.
+// planTasks compares Qlik's tasks with the cluster's. It returns the tasks to create, and the steps that the user must take by hand.
 func planTasks(c *command.Call, tasks []tasklist.Task) ([]tasklist.Change, []tasklist.Left, error) {
 	if len(tasks) == 0 {
 		return nil, nil, nil
@@ -82,7 +82,8 @@ func createTasks(c *command.Call, changes []tasklist.Change) error {
 	return nil
 }
 
-// createPaused gives a task its triggers only after pausing it, so that it cannot run even if the import is interrupted.
+// createPaused creates an imported task in the paused state. It adds the triggers only after pausing the task, so that the task cannot
+// run even if the import is interrupted.
 func createPaused(ctx context.Context, client *api.Client, ch tasklist.Change) error {
 	if ch.Etag == "" {
 		idle := ch.TaskSpec

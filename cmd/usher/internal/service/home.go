@@ -68,7 +68,8 @@ func dedicated(dir string) bool {
 	})
 }
 
-// isProtected reports whether a directory's list can stay as it is, including any accounts that an operator has added.
+// isProtected reports whether a directory's access control list can stay as it is: it gives the public no access, gives the service the
+// rights in the mask service, and has a trusted owner. Accounts that an operator has added are accepted.
 func isProtected(l acl.List, service uint32) bool {
 	return len(l.Public(acl.AnyAccess)) == 0 && slices.Contains(l.Entries, acl.Entry{SID: acl.Service, Mask: service}) &&
 		slices.Contains([]string{acl.Administrators, acl.System, acl.Service}, l.Owner)

@@ -101,7 +101,8 @@ func (r *result) warn(err error) {
 	}
 }
 
-// install checks its input and registers the service before it stops a running agent.
+// install installs or updates the Windows service. It checks its input and registers the service first, so that a failure in those steps
+// does not stop a running agent.
 func (in *installer) install(ctx context.Context) error {
 	peers, err := parsePeers(in.cli.StringSlice("cluster-from"))
 	if err != nil {
@@ -234,7 +235,8 @@ func installedProgram(running, programFiles string) string {
 	return filepath.Join(programFiles, Name, "usher.exe")
 }
 
-// copyProgram moves the old file aside, because Windows can rename a program that a command is still running, but not replace it.
+// copyProgram copies the executable at from to the path to. It first renames any existing file there, because Windows can rename a
+// running program but cannot overwrite it.
 func copyProgram(from, to string) error {
 	if from == to {
 		return nil

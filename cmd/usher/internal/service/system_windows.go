@@ -91,7 +91,8 @@ func (w windowsSystem) register(program, account, password string) error {
 	return eventlog.InstallAsEventCreate(w.name, eventlog.Info|eventlog.Warning|eventlog.Error)
 }
 
-// configure keeps the start type and the dependencies, which an operator may have changed.
+// configure sets the service's command line, account, shutdown timeout and recovery actions. It leaves the start type and the
+// dependencies alone, because an operator may have changed them.
 func configure(s *mgr.Service, program, account, password string) error {
 	const keep = windows.SERVICE_NO_CHANGE
 	secret := optional(password) // must be nil for virtual and managed accounts, but empty for built-in ones
@@ -119,7 +120,7 @@ func configure(s *mgr.Service, program, account, password string) error {
 	}, resetSeconds)
 }
 
-// optional returns nil for an empty or invalid string.
+// optional converts s to a UTF-16 string for the Windows API. It returns nil if s is empty or invalid.
 func optional(s string) (p *uint16) {
 	if s != "" {
 		p, _ = windows.UTF16PtrFromString(s)

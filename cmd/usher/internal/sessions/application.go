@@ -346,7 +346,7 @@ func warnOfCatalogue(c *command.Call, application string) {
 	}
 }
 
-// DropNewSettings calls presets.DropNew with the cluster's feature level.
+// DropNewSettings removes from preset the settings that the cluster's feature level does not support yet, and returns preset.
 func DropNewSettings(c *command.Call, preset map[string]string) map[string]string {
 	return presets.DropNew(preset, func() uint32 {
 		cluster, _ := command.Invoke(c, c.API.Cluster) // if the API is unreachable, the next call reports that

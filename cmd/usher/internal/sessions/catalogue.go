@@ -94,7 +94,8 @@ func catalogueSet(c *command.Call) error {
 	})
 }
 
-// catalogueChange reads and validates the file in --picture before any request is sent.
+// catalogueChange returns a catalogue change that holds the validated image from --picture. An empty path yields an empty picture.
+// Without the flag, the change has no picture.
 func catalogueChange(c *command.Call) (api.CatalogueChange, error) {
 	const flag = "picture"
 	change := api.CatalogueChange{}

@@ -70,7 +70,8 @@ func keyShow(c *command.Call) error {
 	})
 }
 
-// keyRotate prints the new key before it sends the public half, so no failure can leave the cluster with a key that nobody has.
+// keyRotate replaces the cluster's recovery key. It prints the new key before it sends the public half to the cluster, so no failure can
+// leave the cluster with a key that nobody has.
 func keyRotate(c *command.Call) error {
 	old, err := clusterWithKey(c)
 	if err != nil {

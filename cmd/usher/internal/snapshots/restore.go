@@ -175,7 +175,8 @@ func restoreInPlace(c *command.Call) error {
 	})
 }
 
-// restoreKinds applies an export of the snapshot. Secrets that still exist are kept, because they may have been replaced after a leak.
+// restoreKinds restores the objects that only selects, by exporting them from the snapshot and applying the export to the running
+// cluster. Secrets that the cluster still has keep their current values, because they may have been replaced after a leak.
 func restoreKinds(c *command.Call, s *snapshot.Snapshot, only []string) error {
 	file, err := clusterfile.Export(s.State.View(), only...)
 	if err != nil {
@@ -435,7 +436,8 @@ func omittedRows(c *command.Call, v fsm.View) ([]omission, error) {
 	return out, cmp.Or(errs...)
 }
 
-// differingRows compares a list of the running cluster with the rows of a snapshot, by name and revision.
+// differingRows returns the objects of one kind that exist only in the running cluster, exist only in the snapshot, or have different
+// revisions in the two. ofNow returns the name and revision of a cluster's object, and ofThen those of a snapshot's row.
 func differingRows[N, T any](c *command.Call, what string, list command.Lister[N], rows []T, ofNow func(N) (string, uint64),
 	ofThen func(T) (string, uint64),
 ) ([]omission, error) {

@@ -156,7 +156,8 @@ func clockOf(text string) (time.Time, error) {
 	return t, nil
 }
 
-// zoneNote asks to check a schedule with a time that ends in Z, if that makes a difference. Qlik does not document what it means.
+// zoneNote returns a note that asks the user to check a schedule whose start or end has the suffix Z, which Qlik does not document. It
+// returns "" if neither has the suffix, or if the schedule's time zone is UTC anyway.
 func zoneNote(event record, s *tasklist.Schedule) string {
 	ambiguous := func(field string, t time.Time) bool {
 		return strings.HasSuffix(event.text(field), "Z") && t.Year() <= tasklist.LastYear

@@ -130,7 +130,8 @@ func TestQlikSenseTriggersAreConvertedOrListed(t *testing.T) {
 	}
 }
 
-// Disabling the rest of a chain in Qlik would stop it permanently if only Qlik starts its first task.
+// Task a starts b, and b starts c, but the schedule of a cannot be imported. If that schedule is enabled, the user must be told to keep
+// the triggers of b and c in Qlik, because a run that Qlik starts triggers nothing in usher.
 func TestTaskChainStaysInQlikIfItsFirstTriggerIsNotImported(t *testing.T) {
 	chain := reloadTask("a") + reloadTask("b") + reloadTask("c") +
 		compositeEvent("b", eventRule(1, "a")) + compositeEvent("c", eventRule(1, "b"))

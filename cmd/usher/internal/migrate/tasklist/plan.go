@@ -227,8 +227,9 @@ func (p *planner) withTriggers(t *entry, spec api.TaskSpec) api.TaskSpec {
 	return spec
 }
 
-// gapBefore returns the first entry.gap among the tasks that g waits for, or "" if usher sees all of their runs. It also adds a manual
-// step for each of those tasks that people or other systems may start in Qlik.
+// gapBefore returns what must happen before usher sees all runs of the tasks that g waits for, or "" if it already sees them. If several
+// tasks have such a condition, it returns the first. It also adds a manual step for each awaited task that people or other systems may
+// start in Qlik.
 func (p *planner) gapBefore(g Trigger) (gap string) {
 	for _, e := range g.Events {
 		before := p.tasks[strings.ToLower(e.TaskID)]

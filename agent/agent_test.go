@@ -22,7 +22,8 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// TestStartWaitsForAddressesAndMarksErrorsRetryable restarts a node that has run at 10.0.0.1.
+// A node that has run at 10.0.0.1 is restarted while a file or its address is missing, or its data directory is locked. New must wait up
+// to addressWait for the address. If New fails, the error must not be permanent, so that a supervisor tries again.
 func TestStartWaitsForAddressesAndMarksErrorsRetryable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, o := newNode(t)
@@ -85,7 +86,8 @@ func TestStartWaitsForAddressesAndMarksErrorsRetryable(t *testing.T) {
 	})
 }
 
-// TestAgentRefusesAClusterOfALaterFeatureLevel lets the node claim a later feature level, as if a newer usher had run in its place.
+// The test raises the cluster's feature level above the one that this binary supports, as a newer usher would. The running agent must
+// stop with a permanent error, and so must its next start.
 func TestAgentRefusesAClusterOfALaterFeatureLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, o := newNode(t)

@@ -129,7 +129,8 @@ func (b *backend) Local() rpc.Local {
 	return out
 }
 
-// wrongClocks returns a warning for each voter whose clock differs from the cluster's time. ahead holds the differences.
+// wrongClocks returns a warning for each voter whose clock differs from the cluster's time. ahead says how far each voter's clock is
+// ahead of that time, and is negative for a clock that is behind.
 func wrongClocks(v fsm.View, ahead map[peer.ID]time.Duration) []node.Notice {
 	var out []node.Notice
 	for _, n := range v.Nodes() {
@@ -248,7 +249,8 @@ func (b *backend) DialBack(ctx context.Context, addr string, nonce []byte) error
 	return pki.CheckDialBack(ctx, b.joins.Network, addr, nonce)
 }
 
-// Forget removes a rolled-back node from Raft. The autopilot then adds it again as a non-voter.
+// Forget removes from Raft a node whose data was rolled back to an earlier state, so that the node cannot vote until it has caught up.
+// The autopilot then adds it again as a non-voter. A follower forwards the call to the leader.
 func (b *backend) Forget(ctx context.Context, id peer.ID) error {
 	st := b.store.Status()
 	if !st.IsLeader {

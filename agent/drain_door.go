@@ -24,10 +24,11 @@ type doorDrain struct {
 	finished bool      // the time in diverted has passed
 }
 
-// advance updates the drain. avoided is Directory.Avoided, and lag is how long new connections keep arriving once that is set.
+// advance updates d from self, this node's row in the state. avoided is true if new users are being sent to other doors (see
+// Directory.Avoided), and lag is how long new connections may still arrive here after that has begun.
 //
-// It returns true if the door should close its kept-alive connections, whose clients would otherwise never choose another door. That
-// happens only twice, at the start and at the end of lag, because users behind a floating address reconnect to this door each time.
+// It returns true if the door should close its kept-alive connections, whose clients would otherwise never choose another door. It does
+// so only at the start and at the end of lag, because users behind a floating address reconnect to this door each time.
 func (d *doorDrain) advance(self *fsm.Node, avoided bool, lag time.Duration, now time.Time) (retire bool) {
 	if self == nil || !self.DrainedByOperator() {
 		*d = doorDrain{}
@@ -53,7 +54,8 @@ func (d *doorDrain) advance(self *fsm.Node, avoided bool, lag time.Duration, now
 	return false
 }
 
-// wait returns how much longer the drain waits at most for a door with that many streams.
+// wait returns the longest time that the drain may still wait for the door, given the door's number of open streams. It returns 0 if the
+// deadline has passed, or if no stream is open and no new connections are expected.
 func (d *doorDrain) wait(streams int, now time.Time) time.Duration {
 	if streams == 0 && !now.Before(d.diverted) || !now.Before(d.until) {
 		return 0

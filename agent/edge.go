@@ -37,7 +37,8 @@ func (a *Agent) connectEdges(ctx context.Context, r *running) error {
 	}
 }
 
-// connectedEdges returns the value for peer.Load.Edges. d is nil if the door has no TLS.
+// connectedEdges returns the IDs of the configured edges that can send users to this door, for the node's load report. If the door has
+// no TLS, d is nil and the result is empty.
 func connectedEdges(v fsm.View, d *edge.Dialer) (out []peer.EdgeID) {
 	for _, address := range fsm.EdgeAddresses.In(v) {
 		if d != nil && d.Err(address) == nil {

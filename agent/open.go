@@ -325,9 +325,9 @@ func (a *Agent) chooseAdvertised(w *addressWaiter) (addr string, err error) {
 	return addr, err
 }
 
-// retryable lets a supervisor repeat a start that has failed for one of two reasons. Another process that holds the data
-// directory may be about to end. And if a node has run before, a missing file or folder of its configuration may be on a
-// file system that is not mounted yet, or may be written by another service.
+// retryable removes config.ErrPermanent from the error of a failed start, so that a supervisor starts the agent again, in two cases. The
+// first is a locked data directory, because the process that holds the lock may be about to end. The second is a missing file or folder
+// on a node that has run before, because a file system may not be mounted yet, or another service may still write the file.
 func retryable(err error, ranBefore bool) error {
 	_, locked := errors.AsType[*pki.LockedError](err)
 	if locked || ranBefore && errors.Is(err, fs.ErrNotExist) {

@@ -69,7 +69,8 @@ func (a *Agent) serveReloads(ctx context.Context, r *running, g *group) error {
 	}
 }
 
-// reload does everything that can fail before it changes anything.
+// reload reads the configuration again and applies the changed engines, programs and certificates. It returns what was applied and what
+// needs a restart. All steps that can fail come first, so an error leaves the running configuration in effect.
 func (a *Agent) reload(ctx context.Context, r *running, g *group) (api.ConfigReload, error) {
 	wanted, err := a.opts.ReadConfig()
 	if err != nil {

@@ -194,7 +194,8 @@ func (d *drainer) overdue() bool {
 	return n != nil && n.State == peer.StateDraining && n.StateUntil != 0 && !d.Now().Before(n.StateUntil.Time())
 }
 
-// move tries to move a session, and reports whether an operator is already doing so.
+// move tries to move a session to another engine, and logs any failure. It returns true only if the move was refused because the session
+// is already being moved.
 func (d *drainer) move(ctx context.Context, id session.ID) (busy bool) {
 	to, err := d.door.ChooseMove(ctx, id, nil)
 	if err == nil {

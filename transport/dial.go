@@ -274,8 +274,9 @@ func setKeepAlive(c net.Conn, every time.Duration) {
 	}
 }
 
-// connect opens a TCP connection. It starts again instead of leaving the retries to the kernel, whose pauses keep doubling: a node that
-// has returned would still seem silent for seconds, and lose its sessions.
+// connect opens a TCP connection to addr. If an attempt gets no response in time, connect starts a new one instead of relying on the
+// kernel's retries, whose pauses keep doubling. Otherwise a node that is reachable again would seem silent for seconds, and lose its
+// sessions.
 func (p *Port) connect(ctx context.Context, addr string) (net.Conn, error) {
 	for wait := connectAgain; ; wait = 2 * connectAgain {
 		try, cancel := context.WithTimeout(ctx, wait)

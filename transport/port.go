@@ -269,8 +269,9 @@ func (p *Port) handshake(raw net.Conn) (*Conn, error) {
 	return p.track(tc, true)
 }
 
-// track registers a connection, so that Close ends it. It checks the certificate once more: a mistake in the
-// TLS configuration must not let anyone in.
+// track wraps a completed TLS connection in a Conn, and registers it so that Port.Close closes it. Except for the join protocol, it
+// fails unless the peer has a verified node certificate. That repeats the handshake's check, in case the TLS configuration has a
+// mistake.
 func (p *Port) track(tc *tls.Conn, accepted bool) (*Conn, error) {
 	cs := tc.ConnectionState()
 	c := &Conn{Conn: tc, tls: tc, proto: Proto(cs.NegotiatedProtocol), accepted: accepted, onClose: p.untrack}

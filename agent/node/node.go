@@ -141,7 +141,7 @@ func (n *Notices) put(what Notice, now, until time.Time) {
 	n.m[what.About] = notice{what, since, until}
 }
 
-// Replace keeps the notices in next, and clears those that only old has.
+// Replace shows the notices in next until they are cleared. It clears each notice in old whose About does not occur in next.
 func (n *Notices) Replace(old, next []Notice, now time.Time) {
 	for _, what := range next {
 		n.put(what, now, time.Time{})

@@ -73,7 +73,7 @@ func (l *link) open() int {
 	return n
 }
 
-// left appends the names of the ends that are not closed.
+// left appends a description of each end of the link that is still open.
 func (l *link) left(to []string) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

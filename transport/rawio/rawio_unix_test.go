@@ -205,7 +205,7 @@ func TestWriteLastDeliversEverythingBeforeTheClose(t *testing.T) {
 	}
 }
 
-// late calls the function do the first time that c finds nothing to read.
+// late makes c call do the first time that a read finds no data.
 func late(c *conn, do func()) {
 	try, asked := c.attempt, false
 	c.attempt = func(fd uintptr) bool {

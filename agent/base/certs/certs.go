@@ -137,7 +137,8 @@ func (s *Store) Ended() time.Time {
 // Ends returns the earliest expiry time of the certificates, or the zero time if s is nil.
 func (s *Store) Ends() time.Time { return s.firstEnd(func(*x509.Certificate) bool { return true }) }
 
-// EndsSoon is like Ends, but considers only certificates that are Overdue.
+// EndsSoon returns the earliest expiry time of the certificates that should have been renewed by now (see Overdue), or the zero time if
+// there are none.
 func (s *Store) EndsSoon() time.Time {
 	return s.firstEnd(func(c *x509.Certificate) bool { return Overdue(c.NotBefore, c.NotAfter, s.now()) })
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// names resolves from a table, and connects to one listener of the test only.
+// names is a fake network that resolves host names from a table, and refuses to dial any address but that of the test's listener.
 type names struct {
 	hosts    map[string][]string
 	listener string

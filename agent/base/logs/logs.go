@@ -50,8 +50,9 @@ const (
 	Console Format = "console"
 )
 
-// New returns a root logger that writes to w. now provides the timestamps, so that clusters in fake time log fake time, and
-// defaults to time.Now. level may be changed at any time. The writers in also receive the same lines, always as JSON.
+// New returns a root logger that writes to w. now provides the timestamps, so that clusters in fake time log fake time, and defaults to
+// time.Now. level may be changed at any time. Each additional writer receives the same lines, always as JSON. An unknown format is an
+// error.
 func New(w io.Writer, format Format, level *Level, now func() time.Time, also ...io.Writer) (zerolog.Logger, error) {
 	switch format {
 	case JSON, "":

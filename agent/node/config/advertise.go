@@ -60,7 +60,8 @@ type Previous struct {
 	GivenUp bool
 }
 
-// PreviousAt returns the Previous of a node with this host:port, which may be empty.
+// PreviousAt returns the Previous of a node that last advertised hostPort. If hostPort is empty or not IP:port, it returns the zero
+// value.
 func PreviousAt(hostPort string) Previous {
 	a, _ := netip.ParseAddrPort(hostPort) // the zero address means that there is none
 	return Previous{Addr: a.Addr()}
@@ -106,7 +107,8 @@ func Advertise(spec, port string, ifaces []Interface, prev Previous) (string, er
 	return net.JoinHostPort(addr.String(), port), nil
 }
 
-// choose returns the previous address if it is still there, and otherwise the only candidate.
+// choose selects the address to advertise: the node's previous address if the machine still has it, and otherwise the only one that
+// matches s. It fails if none or several match, or if the previous address is missing but may still come back.
 func (s advertiseSpec) choose(ifaces []Interface, prev Previous) (netip.Addr, error) {
 	found := s.candidates(ifaces)
 	if slices.ContainsFunc(found, func(c candidate) bool { return c.addr == prev.Addr }) {
@@ -132,8 +134,8 @@ func (s advertiseSpec) choose(ifaces []Interface, prev Previous) (netip.Addr, er
 	return found[0].addr, nil
 }
 
-// replaces reports whether c has taken the place of the previous address. If not, it may belong to a network that
-// merely came up first, such as a VPN.
+// replaces reports whether the address c can be taken as the successor of prev, which the node advertised before. If not, c may belong
+// to a network that merely came up first, such as a VPN.
 func (s advertiseSpec) replaces(c candidate, prev netip.Addr) bool {
 	if s.iface != "" {
 		return c.addr.Is4() == prev.Is4()

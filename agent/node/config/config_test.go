@@ -151,7 +151,8 @@ func TestValuesOffAndNoneDisableAPIAndEngines(t *testing.T) {
 	}
 }
 
-// The node table accepts fewer engines than this, but released versions serve users with such a configuration, so it must stay valid.
+// The cluster's node table does not accept 17 engines on one node. Released versions nevertheless start and serve users with such a
+// configuration, so Validate must keep accepting it.
 func TestConfigurationWithSeventeenEnginesIsValid(t *testing.T) {
 	c, _, err := Merge(Defaults(rootFacts()))
 	testkit.OK(t, err)

@@ -60,7 +60,7 @@ func (p Problems) Locate(origins Origins) Problems {
 	return out
 }
 
-// errOrNil keeps an empty list from becoming a non-nil error.
+// errOrNil returns p as an error, or nil if p is empty.
 func (p Problems) errOrNil() error {
 	if len(p) == 0 {
 		return nil
@@ -80,7 +80,7 @@ func Closest(word string, words []string) string {
 	return best
 }
 
-// suggestion names the key that was probably meant.
+// suggestion returns the advice for an unknown configuration key: the key that was probably meant, or to remove it if none is similar.
 func suggestion(key string) string {
 	var words []string
 	for _, f := range Fields() {
@@ -146,8 +146,8 @@ func (e permanentError) Unwrap() error { return e.error }
 
 func (e permanentError) Is(target error) bool { return target == ErrPermanent }
 
-// Permanent marks an error that a restart will not fix. It leaves the error unmarked if its cause may be transient, because a
-// supervisor that gave up in that case would keep the node down unnecessarily.
+// Permanent wraps err so that it matches ErrPermanent, which tells a supervisor that restarting the agent will not help. It returns err
+// unchanged if err is nil or its cause may be transient, because a supervisor that gave up then would keep the node down unnecessarily.
 func Permanent(err error) error {
 	if err == nil || isTransient(err) {
 		return err
@@ -155,7 +155,8 @@ func Permanent(err error) error {
 	return permanentError{err}
 }
 
-// NotPermanent returns the error that Permanent has marked, or err if there is no mark.
+// NotPermanent undoes Permanent, so that a supervisor restarts the agent after the error. If err wraps the result of a call of
+// Permanent, it returns the error that was passed to that call. Otherwise it returns err unchanged.
 func NotPermanent(err error) error {
 	if p, ok := errors.AsType[permanentError](err); ok {
 		return p.error
@@ -182,7 +183,8 @@ func IsAddressMissing(err error) bool {
 	return unresolved || errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, windowsAddrNotAvail)
 }
 
-// ListenError adds the next step to the error for an address that cannot be bound.
+// ListenError describes a failure to listen on addr. If the port is privileged or in use, the error also says what to do. what names the
+// listener, and flag is the flag that sets its address.
 func ListenError(what, addr, flag string, err error) error {
 	const windowsInUse, windowsReserved = syscall.Errno(10048), syscall.Errno(10013) // WSAEADDRINUSE and WSAEACCES
 	onWindows := errors.Is(err, windowsInUse) || errors.Is(err, windowsReserved)

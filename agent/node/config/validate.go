@@ -188,7 +188,8 @@ func (v *validator) engines(c Config) {
 	}
 }
 
-// programs only checks the form; the agent checks the rest when it starts.
+// programs checks that each configured program has the form NAME=/PATH ARGUMENT ... It does not access the files, which the agent checks
+// when it starts.
 func (v *validator) programs(all []string) {
 	for _, p := range all {
 		name, command, _ := strings.Cut(p, "=")

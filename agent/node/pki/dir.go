@@ -73,8 +73,9 @@ func OpenDir(path string) (*Dir, error) {
 	return d, nil
 }
 
-// restrictByList keeps new keys out of a Windows directory that ordinary users can access. An existing node still opens, because
-// earlier releases set no access control list; usher doctor reports it.
+// restrictByList handles a Windows data directory that ordinary users can access. It removes their access if the directory is empty, and
+// otherwise returns an error. A directory that already holds a node's key is accepted unchanged, because earlier releases set no access
+// control list; usher doctor reports such a directory.
 func restrictByList(path string) error {
 	l, _ := acl.Read(path) // On systems other than Windows, the access list is empty.
 	public := l.Public(acl.AnyAccess)

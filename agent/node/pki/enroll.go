@@ -74,10 +74,11 @@ type enrollReply struct {
 	Error *JoinError `json:"error,omitempty"`
 }
 
-// ErrNoCluster means that a machine is waiting for a cluster too. See AnswerNoCluster.
+// ErrNoCluster means that the machine contacted by Enroll does not belong to a cluster yet either. See AnswerNoCluster.
 var ErrNoCluster = errors.New("it has no cluster yet")
 
-// noClusterNonce is the nonce of AnswerNoCluster. It is public, so anyone can forge that response, which only guards against accidents.
+// noClusterNonce is the value with which AnswerNoCluster says that this machine has no cluster. It is public, so anyone can forge that
+// response. The response is meant to prevent accidents, not attacks.
 const noClusterNonce = "no cluster"
 
 // AnswerNoCluster listens on bind, and makes Enroll at that address fail with ErrNoCluster until Close is called.

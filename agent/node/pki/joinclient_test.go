@@ -47,7 +47,8 @@ func TestJoinReturnsAnIdentityThatCanBeSaved(t *testing.T) {
 	})
 }
 
-// The response is lost, and the process crashes and restarts with the same key.
+// The cluster admits a machine, but its response is lost. The machine joins again, as it would after a restart. It must send the same
+// key and ID, so that the token counts only one machine.
 func TestJoinAfterALostResponseReusesItsKey(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		c := newFakeCluster(t, testCluster, "paris")
@@ -353,7 +354,8 @@ func TestContainsSecretFindsEveryEncoding(t *testing.T) {
 	}
 }
 
-// These servers are rejected like those of other clusters, but Join treats the errors as temporary.
+// A joining machine must not send its token's secret to a server that it cannot verify, such as one with the wrong node class or without
+// the join protocol. Unlike a server of another cluster, such a server does not make Join give up.
 func TestSecretIsNotSentToUnverifiedServers(t *testing.T) {
 	t.Run("an edge", func(t *testing.T) {
 		testJoin(t, func(t *testing.T, l *joinTest) {

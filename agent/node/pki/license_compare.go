@@ -52,7 +52,8 @@ type License struct {
 	KnownAuthority func(cluster string) []byte
 }
 
-// ClusterClaim is what a cluster claims about itself. It is not secret: its certificate reveals the same information.
+// ClusterClaim is how a cluster identifies itself in a license comparison. It is not secret, because the cluster's certificate reveals
+// the same information.
 type ClusterClaim struct {
 	Cluster   string `json:"cluster"` // UUID
 	Name      string `json:"name"`

@@ -23,8 +23,8 @@ type Meter struct {
 	last   peer.Minute
 }
 
-// Minute returns the values of the last complete minute. It calls count and users once when a minute ends, so it must be called
-// every few seconds.
+// Minute returns the door's statistics for the last complete minute. The first call in each new minute computes them from count and
+// users, so Minute must be called every few seconds.
 func (m *Meter) Minute(now time.Time, count func() Count, users func() int) peer.Minute {
 	minute := minuteOf(now)
 	if m.minute == 0 {

@@ -12,8 +12,9 @@ import (
 	"github.com/ushercluster/usher/agent/wire/proxyproto"
 )
 
-// behindBalancer returns serve for connections that start with a PROXY header, and counts them by the address in it. The header is
-// mandatory, because users could send an optional one through a balancer that adds none.
+// behindBalancer wraps serve for connections from a load balancer. The wrapper refuses peers outside s.Balancers, reads the PROXY
+// header, and applies the per-address limit to the user's address in that header. The header is mandatory, because users could forge an
+// optional one through a balancer that adds none.
 func (s *Server) behindBalancer(open *clientaddr.Counter, serve func(context.Context, net.Conn)) func(context.Context, net.Conn) {
 	return func(ctx context.Context, c net.Conn) {
 		defer c.Close()

@@ -123,7 +123,8 @@ func (d *Dialer) Err(address string) error {
 	return errNotConnected
 }
 
-// record notes a message from the edge, or a spare's failure. It ignores failures while other spares still receive pings.
+// record updates the status that Err reports for an edge. err is nil if the edge has sent a message, and otherwise says why a spare
+// failed. A failure is ignored while other spares still receive pings from that edge.
 func (d *Dialer) record(l *link, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,7 +141,7 @@ func (d *Dialer) record(l *link, err error) {
 	l.err = err
 }
 
-// keepSpare replaces one spare whenever it is used or fails.
+// keepSpare keeps one spare connected to an edge, by dialing a new one whenever the previous one is given a user or fails.
 func (d *Dialer) keepSpare(ctx context.Context, l *link) {
 	for ctx.Err() == nil {
 		_, err := d.offer(ctx, l, math.MaxInt)
@@ -207,7 +208,8 @@ func (d *Dialer) offer(ctx context.Context, l *link, maxPings int) (inDemand boo
 	return pings <= 1, nil
 }
 
-// awaitUser confirms pings until the edge announces a user, or until pinged returns false.
+// awaitUser replies to the edge's pings on c until the edge announces a user, and returns the PROXY header with that user's address. It
+// calls pinged for each ping, and returns errUnused if the result is false.
 func awaitUser(c net.Conn, isBackup, pinged func() bool) (h proxyproto.Header, err error) {
 	for first := make([]byte, 1); ; {
 		_ = c.SetDeadline(time.Now().Add(stepTimeout))

@@ -371,7 +371,8 @@ func TestEdgeLimitsConnectionsInTotalAndPerAddress(t *testing.T) {
 	}, func(s *Server) { s.Limits = clientaddr.Limits{All: 3, PerAddr: 2} })
 }
 
-// The edge has room for one user, so each visit proves that the previous connection was released.
+// Users and a door abandon connections in several ways. The edge allows only one user at a time, so each user who gets through proves
+// that the edge has released the previous connection.
 func TestAbandonedConnectionsAreReleased(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		d := z.door(1, secret)
@@ -459,7 +460,8 @@ func (s *scripted) Read(p []byte) (int, error)  { return s.in.Read(p) }
 func (s *scripted) Write(p []byte) (int, error) { return s.out.Write(p) }
 func (*scripted) SetDeadline(time.Time) error   { return nil }
 
-// Whatever an edge sends, a door only confirms pings or accepts a user with an address.
+// FuzzAwaitUser feeds a door arbitrary bytes as if from an edge. The door must send nothing but one confirmation per ping, and must not
+// accept a user without an address.
 func FuzzAwaitUser(f *testing.F) {
 	for _, seed := range []string{
 		"??PROXY TCP4 192.0.2.1 10.0.0.1 1 22\r\n?", "?PROXY UNKNOWN\r\n", "CONNECT n1:22 HTTP/1.1\r\n",

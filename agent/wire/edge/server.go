@@ -97,7 +97,8 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	return nil
 }
 
-// accept calls serve for each connection within the limits, with a deadline for its first step. serve must close the connection.
+// accept accepts connections from l, and closes those that exceed limits. For each of the others, it sets a deadline of stepTimeout and
+// calls serve in a new goroutine. serve must close the connection.
 func (s *Server) accept(
 	ctx context.Context, l net.Listener, open *clientaddr.Counter, limits clientaddr.Limits, serve func(context.Context, net.Conn),
 ) error {
@@ -286,7 +287,7 @@ func closeWrite(c net.Conn) error {
 	return nil
 }
 
-// redirect responds to one plain HTTP request.
+// redirect reads one plain HTTP request and redirects it to the same URL with HTTPS. An invalid request gets a 400.
 func (s *Server) redirect(_ context.Context, c net.Conn) {
 	defer c.Close()
 	r := http1.NewReader(c, http1.NewBuffers(http1.Limits{}))
@@ -300,8 +301,8 @@ func (s *Server) redirect(_ context.Context, c net.Conn) {
 	_, _ = io.Copy(io.Discard, c) // Closing with unread data would cause a reset, so read until the deadline.
 }
 
-// secureHost replaces the port in a Host header. If a request for port 80 arrives on another port, a firewall maps the ports, and
-// it is assumed to map 443 too.
+// secureHost returns the host and port for a redirect to HTTPS, given the request's Host header and the edge's plain and secure ports.
+// If a request for port 80 arrives on another port, a firewall maps the ports, and that firewall is assumed to map 443 too.
 func secureHost(host string, plain, secure uint16) string {
 	asked := "80"
 	if _, port, err := net.SplitHostPort(host); err == nil {

@@ -126,7 +126,8 @@ func TestFloodOfTinyWindowUpdatesEndsConnection(t *testing.T) {
 	})
 }
 
-// Streams for which Conn.Admit was not called share one window, because nothing else limits the memory of delayed or rejected requests.
+// A client uploads on eight streams while the server delays their requests. Together, the streams may send no more than the connection's
+// flow control window, because nothing else limits the memory of requests for which Conn.Admit has not been called.
 func TestDelayedRequestsBufferAtMostOneConnectionWindow(t *testing.T) {
 	delay := func(c *h2.Config) { c.Delay = func(net.Conn) time.Duration { return time.Second } }
 	withServer(t, echo, delay, func(u *frameClient) {

@@ -470,7 +470,8 @@ type budget struct {
 	at    time.Time
 }
 
-// take counts a frame and reports whether it is within the limit. earned is the extra allowance gained since the last call.
+// take counts one frame that did no useful work, and reports whether the client is still within the limit. earned is the number of
+// additional such frames that the client has become entitled to since the last call.
 func (b *budget) take(now time.Time, earned int64) bool {
 	b.spent = max(0, b.spent-float64(earned))
 	if d := now.Sub(b.at); d > 0 {

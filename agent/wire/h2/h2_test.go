@@ -231,7 +231,8 @@ func TestWebSocketPassesBytesAndClosesCleanly(t *testing.T) {
 	})
 }
 
-// A browser whose tab is closed sends its last frames and cancels the stream, however far behind the engine is.
+// A client sends a last WebSocket message and resets the stream, as a browser does when its tab is closed. The handler starts reading
+// only ten seconds later, and must still receive the message.
 func TestWebSocketDataStaysReadableAfterClientResetsStream(t *testing.T) {
 	var got []byte
 	handler := func(w http.ResponseWriter, _ *http.Request) {

@@ -290,7 +290,8 @@ func (x *Conn) markSent() bool {
 	return true
 }
 
-// endStream resets the current stream of x on the server's initiative.
+// endStream aborts the stream that x is serving, and sends the client a reset with the code why. It does nothing if x has no open
+// stream.
 func (c *client) endStream(x *Conn, why code) {
 	c.mu.Lock()
 	stream, open := x.stream, x.stream != 0 && !x.gone

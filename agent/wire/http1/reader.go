@@ -102,8 +102,8 @@ func (r *Reader) ReadRequest() (*Request, error) {
 	}
 }
 
-// ReadResponse is ReadRequest for the response to a request with that method. It returns
-// interim responses, too; call it again after one.
+// ReadResponse is like ReadRequest, but reads a response. method is the method of the request that was sent. An interim (1xx) response
+// is returned like any other, and the caller must then call ReadResponse again.
 func (r *Reader) ReadResponse(method []byte) (*Response, error) {
 	if err := r.startHead(); err != nil {
 		return nil, err
@@ -407,7 +407,8 @@ type block struct {
 	body     Body
 }
 
-// allowLarge reports whether a block may get a large buffer that it does not need.
+// allowLarge reports whether b may get a large buffer although a small one would do. At most maxSpareLarge blocks may have such a buffer
+// at a time, and b counts as one of them if the result is true.
 func (p *Buffers) allowLarge(b *block) bool {
 	if p.spareLarge.Add(1) > maxSpareLarge {
 		p.spareLarge.Add(-1)

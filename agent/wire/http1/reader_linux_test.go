@@ -204,7 +204,8 @@ func TestWaitYieldsProcessorLessOftenWhileDataArrivesLate(t *testing.T) {
 	}
 }
 
-// With one processor, a peer that is ready to write can do so before the first read.
+// On a single processor, a goroutine is about to write a request when the Reader starts to wait for one. The Reader yields to that
+// goroutine, so its first read should often find the request already there.
 func TestWaitYieldsToWriterBeforeFirstRead(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	here, there := unixPair(t)

@@ -125,7 +125,8 @@ func TestRequestHeadersStayValidWhileBodyIsRead(t *testing.T) {
 	}
 }
 
-// Otherwise the next Reader would get the large buffer from the pool, even for a small request.
+// A Reader grows its buffer for a large request and is then released. Its memory must return to the pool without the large buffer, or
+// the next Reader would hold that buffer even for a small request.
 func TestReleaseDetachesLargeBufferFromPooledBlock(t *testing.T) {
 	pool := NewBuffers(Limits{})
 	r := NewReader(&scriptedConn{in: get + "X: " + strings.Repeat("x", 20<<10) + "\r\n\r\n", step: 1000}, pool)

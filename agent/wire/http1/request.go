@@ -69,7 +69,8 @@ func (r *Request) parse(b []byte, l Limits) (int, error) {
 	return r.pos, nil
 }
 
-// tooLong returns an error if the limit was reached before the head was complete.
+// tooLong is called for a head that is still incomplete. It returns a 431 error if whole is true, which means that the size limit has
+// been reached, and otherwise nil.
 func (s *section) tooLong(whole bool, l Limits) error {
 	if !whole {
 		return nil

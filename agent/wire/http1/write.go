@@ -62,8 +62,7 @@ func AppendLength(dst []byte, n int64) []byte {
 	return append(dst, '\r', '\n')
 }
 
-// AppendTo appends the i-th field line, without white space around the value. It was parsed; it
-// is not checked again.
+// AppendTo appends header i as a line, without white space around the value. It validates nothing, because the parser has done so.
 func (f *Fields) AppendTo(dst []byte, i int) []byte {
 	dst = append(dst, f.Name(i)...)
 	dst = append(dst, ':', ' ')
@@ -96,7 +95,7 @@ func AppendChunkSize(dst []byte, n int64) []byte {
 // fields, if there are any, and AppendEnd.
 func AppendLastChunk(dst []byte) []byte { return append(dst, '0', '\r', '\n') }
 
-// AppendLower appends a name in lower case. It was parsed; it is not checked again.
+// AppendLower appends a header name in lowercase. The name must come from a parsed message, because it is not validated.
 func AppendLower(dst, name []byte) []byte {
 	for _, c := range name {
 		dst = append(dst, lower[c])

@@ -12,14 +12,14 @@ const signature = "\r\n\r\n\x00\r\nQUIT\n"
 // fixed is the length of what comes before addresses and TLVs.
 const fixed = 16
 
-// The thirteenth byte: version and command.
+// Values of the header's thirteenth byte, which holds the version and the command.
 const (
 	versionTwo   = 0x2 // in the upper four bits
 	commandLocal = 0x0
 	commandProxy = 0x1
 )
 
-// The fourteenth byte: family and transport protocol.
+// Values of the header's fourteenth byte, which holds the address family and the transport protocol.
 const (
 	unspecified  = 0x00
 	tcp4, udp4   = 0x11, 0x12

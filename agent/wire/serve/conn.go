@@ -112,8 +112,8 @@ func (c *Conn) Cut() {
 	c.over = true
 }
 
-// Rest replaces Config.Idle for this connection. It has no effect on an in-memory connection, which costs only memory and is closed
-// by its creator.
+// Rest sets how long this connection may stay idle between requests, overriding Config.Idle. It has no effect on an in-memory
+// connection, which costs only memory and is closed by its creator.
 func (c *Conn) Rest(limit time.Duration) {
 	if c.requestSource == nil {
 		c.idleTicks = Ticks(limit)

@@ -154,8 +154,8 @@ func (s *Server) forget(l *net.Listener) {
 	delete(s.listeners, l)
 }
 
-// ServeConn starts serving a connection that the caller has accepted, and returns at once. After Shutdown it closes nc and returns
-// nil. If Farewell is set, it does that only after Close.
+// ServeConn starts serving a connection that the caller has accepted, and returns at once. After Shutdown or Close, it closes nc and
+// returns nil. The exception is a server with a Farewell, which serves new connections until Close so that they receive that message.
 func (s *Server) ServeConn(nc net.Conn) *Conn {
 	c := newConn(s, nc)
 	s.mu.Lock()

@@ -181,9 +181,9 @@ func (t *Trunk) retireLocked() {
 	t.endIfOver()
 }
 
-// Check detects a dead trunk. Call it periodically while requests are waiting for the peer, with elsewhere set if the peer is
-// active on other connections. A silent trunk is pinged after one interval and retired after two. It is ended after lostAfter
-// intervals in which only the trunk was silent, because a firewall can drop a single connection and TCP takes minutes to notice.
+// Check detects a dead trunk. Call it periodically while requests are waiting for the peer, with elsewhere set if the peer is active on
+// other connections. A trunk that stays silent is pinged at the second call and retired at the third. After more than lostAfter such
+// calls with elsewhere set, the trunk is closed, because a firewall can drop a single connection and TCP takes minutes to notice.
 func (t *Trunk) Check(elsewhere bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -59,7 +59,8 @@ func newLifecycle(cfg *Config) lifecycle {
 	return f
 }
 
-// close records that both ends have been asked to close. The tunnel's error is err if they close in time, and late otherwise.
+// close records that both ends have been asked to close, and gives them c.grace to do so. The tunnel will end with the error err if they
+// close in time, and with the error late if they do not.
 func (l *lifecycle) close(c closing, err, late error, now time.Time) {
 	if !l.closing {
 		l.closing, l.err, l.late = true, err, late

@@ -144,7 +144,7 @@ func (t *Tunnel) noteData(fromClient bool, now int64) {
 	}
 }
 
-// nudge triggers a call of step.
+// nudge wakes the goroutine that runs the tunnel, so that it checks whether a ping or a close is due.
 func (t *Tunnel) nudge() {
 	t.mu.Lock()
 	wake := t.wake

@@ -94,7 +94,8 @@ func (w *BorrowedConn) Answered() error {
 	return nil
 }
 
-// silent ends the wait that Borrow has recorded for Pool.Silence.
+// silent records that this exchange no longer waits for a response, so that it stops counting toward Pool.Silence. answered is true if
+// the response headers have arrived.
 func (w *BorrowedConn) silent(answered bool) {
 	if p := w.c.pool; p.cfg.AnyByte {
 		p.silence.done(p.cfg.Now, answered)
@@ -104,7 +105,8 @@ func (w *BorrowedConn) silent(answered bool) {
 // Cut aborts the exchange, so that reads and writes fail. Any goroutine may call it before Return or Drop.
 func (w *BorrowedConn) Cut() { _ = w.c.nc.Close() }
 
-// Keep pins the connection to the client, like Response.Pinned. If it is already pinned, Keep returns the existing Pin.
+// Keep reserves the connection for the current client, and returns the Pin that the client's later requests must use (see
+// Response.Pinned). If the connection is already reserved, Keep returns the existing Pin.
 func (w *BorrowedConn) Keep() *Pin {
 	if w.c.pin == nil {
 		newPin(w.c)

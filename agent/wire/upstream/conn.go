@@ -60,8 +60,8 @@ type conn struct {
 	borrowed BorrowedConn // initialized by the first Pool.Borrow
 }
 
-// States of a response. Its first byte and Pool.CutSilent race to change the state once: a response that has begun never counts as
-// cut, and no part of a cut response is forwarded.
+// States of the response on a connection. An awaited response changes its state only once: to begun when its first byte arrives, or to
+// cut when Pool.CutSilent aborts it. A response that has begun thus never counts as cut, and no part of a cut response is forwarded.
 const (
 	awaited        int32 = iota
 	awaitedMovable       // awaited by a request with Request.Movable
@@ -95,13 +95,13 @@ type readClock struct {
 	idle time.Duration // idle timeout for the body; none unless positive
 }
 
-// prepare readies c for an exchange.
+// prepare gives c a read buffer and marks it as busy with a new exchange.
 func (c *conn) prepare() {
 	c.br = c.pool.cfg.Buffers.reader(c)
 	c.beginExchange()
 }
 
-// beginExchange notes that an exchange begins.
+// beginExchange counts a new exchange on c, and marks c as busy and waiting for a response.
 func (c *conn) beginExchange() {
 	c.exchange.Store(c.exchange.Load() + 1)
 	c.response.Store(awaited)

@@ -239,7 +239,8 @@ func (x *exchange) upgraded(h responseHead) error {
 	return nil
 }
 
-// explain returns the root cause of a failed exchange, which is whichever side gave up first.
+// explain returns the error to report for an exchange that failed with err in the given phase. A cancellation, an abort or a failure to
+// send the request body takes precedence, because err is then only its consequence.
 func (x *exchange) explain(err error, phase Phase) error {
 	var response *BadAnswerError
 	switch cause := x.send.failure(); {

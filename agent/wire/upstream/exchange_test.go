@@ -57,7 +57,8 @@ func TestEarlyErrorResponseStopsTheUpload(t *testing.T) {
 	})
 }
 
-// A response at any point during sending, even just before the first Read, must leave no goroutine waiting for the body.
+// The engine responds while the request body is still being sent, or even before the body is first read. Whenever that happens, the
+// goroutine that sends the body must end instead of waiting for more data.
 func TestEarlyResponseNeverLeavesSenderBlocked(t *testing.T) {
 	withEngine(t, Config{}, func(l *engineConn) {
 		l.request()

@@ -14,8 +14,8 @@ type watch struct {
 	dead bool // valid after done
 }
 
-// becomeIdle prepares c to sit idle. If c needs a watch, spawn starts it. The watch calls gone, if that is not nil, when the
-// connection dies.
+// becomeIdle releases the read buffer of c after an exchange. If the socket cannot be polled, it uses spawn to start a goroutine that
+// detects the death of the idle connection and then calls gone, unless gone is nil.
 func (c *conn) becomeIdle(spawn func(func()), gone func(*conn)) {
 	c.dropReader()
 	if c.peek != nil { // leaveIdle polls the socket, so no goroutine is needed

@@ -29,7 +29,8 @@ func newPin(c *conn) *Pin {
 	return p
 }
 
-// take reserves the Pin and returns its connection. If it returns nil, nil, the caller must dial and then call settle.
+// take marks the Pin as busy and returns its connection. It fails if the Pin is already busy or closed. If the Pin has no usable
+// connection, take returns nil, nil, and the caller must dial one and then call settle.
 func (p *Pin) take() (*conn, error) {
 	p.mu.Lock()
 	if p.busy {
@@ -57,7 +58,7 @@ func (p *Pin) take() (*conn, error) {
 	return nil, nil
 }
 
-// settle stores the result of the dial that followed take.
+// settle makes the newly dialed c the Pin's connection. If the dial failed with err, it frees the Pin for the next request instead.
 func (p *Pin) settle(c *conn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,7 +87,7 @@ func (p *Pin) give(c *conn) {
 	}
 }
 
-// lost is called when c has been closed or has become a tunnel.
+// lost makes the Pin forget c, which has been closed or has become a tunnel. The next request with the Pin dials a new connection.
 func (p *Pin) lost(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -387,7 +387,8 @@ func TestPOSTAvoidsConnectionsNearEngineIdleTimeout(t *testing.T) {
 	}
 }
 
-// The learned idle timeout is reset if a connection dies sooner, because the engine may have been replaced.
+// The pool learns how long the engine keeps idle connections open. If a connection later dies sooner than that, the pool discards what
+// it has learned, because the engine may have been replaced.
 func TestLearnedIdleTimeoutResetsAfterEarlyClose(t *testing.T) {
 	p := NewPool(Config{})
 	defer p.Close()

@@ -67,8 +67,8 @@ type Request struct {
 	BodyIdle    time.Duration // 0 uses the pool's value; negative means no limit
 	AnswerIdle  time.Duration // how long the response body may stall; 0 for no limit
 
-	// Pin, if not nil, is the connection that belongs to this client connection
-	// (see Response.Pinned). A Pin of another Pool is ignored.
+	// Pin, if not nil, makes the request use the engine connection that is reserved for its client. The value comes from Response.Pinned
+	// of an earlier request. A Pin of another Pool is ignored.
 	Pin *Pin
 }
 

@@ -31,10 +31,9 @@ type Response struct {
 	// Trailer holds the trailers, without hop-by-hop ones, once Body has returned io.EOF.
 	Trailer http.Header
 
-	// Pinned, if not nil, says that the connection now carries one client's
-	// authentication (NTLM or Negotiate): pass it as Request.Pin with all further
-	// requests of the same client connection, and close it when that ends. It is
-	// the Request's own Pin if it had one.
+	// Pinned is set if the connection to the engine is reserved for one client, because NTLM or Negotiate authentication applies to a
+	// whole connection. The caller must set Request.Pin to this value in all later requests from that client's connection, and must
+	// close the Pin when the client disconnects. If the request already had a Pin of this pool, Pinned is that Pin.
 	Pinned *Pin
 
 	// After a 101, Conn is the engine's connection, without deadlines, and Buffered holds any data that was read after the headers.

@@ -67,7 +67,8 @@ func (s *sender) run() {
 	s.conclude(err)
 }
 
-// conclude applies the result of sending the body to the exchange.
+// conclude handles the end of sending the request body. After a success, it starts the timeout for the response headers. After an error,
+// it fails the exchange, unless sending was stopped on purpose or the engine may still have sent a response.
 func (s *sender) conclude(err error) {
 	var body *BodyError
 	switch {

@@ -24,7 +24,8 @@ type shared struct {
 	again   time.Time // earliest time for the next dial
 }
 
-// crowded reports whether enough requests are waiting for the next one to use the trunk.
+// crowded reports whether the next request should use the trunk, because at least Config.Crowd requests, including that one, would be
+// waiting for a response.
 func (p *Pool) crowded() bool {
 	return p.cfg.DialTrunk != nil && p.silence.waiting.Load()+1 >= int64(p.cfg.Crowd)
 }
@@ -80,7 +81,7 @@ func (p *Pool) takeStream() *conn {
 	return c
 }
 
-// releaseStream implements release for a trunk stream. The caller holds the lock.
+// releaseStream takes a trunk stream back after a complete exchange. The caller holds the lock.
 func (p *Pool) releaseStream(c *conn) {
 	if c.trunk != p.shared.trunk || c.ended.Load() {
 		p.closeStream(c)

@@ -311,7 +311,8 @@ func escape(s string) (piece []byte, rest string, err error) {
 	return nil, "", fmt.Errorf(`unknown escape \%c`, s[0])
 }
 
-// repetition reads "3:ab\)".
+// repetition expands the escape \(COUNT:TEXT\), given the input after its opening \(. It returns TEXT repeated COUNT times, and the
+// input after the escape.
 func repetition(s string) (piece []byte, rest string, err error) {
 	count, s, ok := strings.Cut(s, ":")
 	n, err := strconv.ParseUint(count, 10, 24)

@@ -256,7 +256,8 @@ func TestAuditOmitsChangesAndAddressAtOldFeatureLevels(t *testing.T) {
 	}
 }
 
-// Unusable tokens stop counting at feature level 6.
+// The table of join tokens is full, and holds one revoked and one expired token. Below feature level 6, a new token is rejected. From
+// level 6 on, new tokens replace the two unusable ones.
 func TestUnusableJoinTokensDoNotCountTowardTheLimit(t *testing.T) {
 	r := newReplica(t).init()
 	create := func(id string, life time.Duration) *CreateJoinToken {

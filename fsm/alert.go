@@ -72,8 +72,9 @@ func (c *RecordAlerts) apply(t *tx) *Error {
 	return nil
 }
 
-// trimAlerts deletes the alerts that no receiver awaits. If too many ended alerts remain, it drops the oldest and counts them for
-// their receivers. Open alerts need no limit, because the objects that they are about have limits.
+// trimAlerts deletes the alerts that no receiver awaits. If more than maxAlerts ended alerts remain, it also deletes the oldest, and
+// counts each in Progress.Dropped of the receivers that awaited it. Open alerts need no limit, because the number of objects that they
+// can be about is limited.
 func (t *tx) trimAlerts() {
 	receivers := all[*Receiver](t.txn, tableReceivers)
 	var ended []*Alert

@@ -18,8 +18,8 @@ func (v View) EdgesOf(id peer.ID) []string {
 	return EdgeAddresses.In(v)
 }
 
-// Published reports whether edges serve an application; nil is the default one. Applications do not inherit edge.serves, so that
-// none is exposed merely by being added.
+// Published reports whether edges serve an application; nil is the default application. Other applications do not inherit edge.serves
+// from the cluster, so that adding an application does not by itself expose it.
 func (v View) Published(a *Application) bool {
 	return EdgeServes.In(v.For(a)) && (a == nil || a.HasSetting(string(EdgeServes)))
 }

@@ -651,8 +651,8 @@ func (t *tx) dropReplicas(node peer.ID) {
 	}
 }
 
-// noteRestore records in each library that the state was restored to revision until, so its folders may hold newer versions than
-// the state does.
+// noteRestore records in each library that the state was restored or recovered to revision until, so that replicas republish the
+// newer versions in their folders. It also deletes all staged publications.
 func (t *tx) noteRestore(until uint64) {
 	for _, l := range all[*Library](t.txn, tableLibraries) {
 		row := *l
@@ -671,7 +671,8 @@ func (l *Library) auditFields() []auditField {
 	}
 }
 
-// auditFields uses the path as the field name, because one command changes many files.
+// auditFields describes a file for the audit log by its size and hash. It uses the path as the field name, because one command changes
+// many files.
 func (f *File) auditFields() []auditField {
 	v, ok := f.Present()
 	if !ok {

@@ -31,8 +31,9 @@ func (v View) OneWriterPatterns(library uint64) []string {
 	return nil
 }
 
-// DocumentOf returns the document that a file with one writer belongs to, or "" for any other file. That is the file whose name it
-// extends, if the library has one, or else its top-level folder, or else its own name without the extension.
+// DocumentOf returns the document that a file with one writer belongs to, or "" for any other file. The document is the file's path
+// without its extension, so sales.qvw.Shared belongs to sales.qvw. A file in a folder belongs to its top-level folder instead, unless the
+// library has a file or a home at the shortened path.
 func (v View) DocumentOf(library uint64, file string) string {
 	if !matchesAny(v.OneWriterPatterns(library), file) || matchesAny(v.LibraryByID(library).Ignore, file) ||
 		strings.HasPrefix(path.Base(file), OwnFolder) { // the placeholder of a directory

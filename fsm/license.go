@@ -120,7 +120,7 @@ func (o Owned) Of(k SeatKind) int {
 // passesPerToken is how many usage passes a token is worth.
 const passesPerToken = 10
 
-// room implements Room without copying c.
+// room returns how many more seats of a kind can be taken. It is Room for callers that have a pointer to the counts.
 func (o Owned) room(k SeatKind, c *SeatCount) int {
 	switch k {
 	case SeatNamed:

@@ -157,8 +157,8 @@ func rejoined(known, joining *Node, rev uint64) Node {
 	return row
 }
 
-// isJoinRetry reports whether a join is a retry after a lost response: the same node, key and token as before. The node must still be a
-// member. Otherwise a removed node could return with its old token, or a machine could use the token for a second ID.
+// isJoinRetry reports whether a join is a retry after a lost response, with the same node, key and token as before. The node must still
+// be a member, so that a removed node cannot return with its old token and a machine cannot use the token for a second ID.
 func isJoinRetry(tok *JoinToken, known *Node, keyHash []byte) bool {
 	return tok != nil && known != nil && bytes.Equal(known.KeyHash, keyHash) && usedBy(tok, keyHash)
 }

@@ -184,7 +184,7 @@ func TestRejectedDrainChangesNothing(t *testing.T) {
 	}
 }
 
-// Older versions must never have to store Drain rows.
+// Nodes at feature level 1 do not know Drain rows. So the commands that use those rows require level 2, and SetNodeState stores none.
 func TestDrainCommandsRequireLevel2(t *testing.T) {
 	for _, c := range []Command{&DrainNode{}, &EndDrain{}} {
 		if got := c.kind().Level(); got != 2 {

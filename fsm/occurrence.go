@@ -191,7 +191,8 @@ func (t *Task) BlockedBy(row *Occurrence, open []*Occurrence) *Occurrence {
 	return nil
 }
 
-// claimable returns a copy of the row that a claim may change.
+// claimable returns the row that c may assign to a node: a copy of the pending occurrence, or a new row if the due time has none. It
+// rejects c if the occurrence is not pending or not due, or if c names the wrong attempt, node or engine.
 func (t *tx) claimable(task *Task, c *ClaimOccurrence) (*Occurrence, *Error) {
 	old := t.occurrence(c.Task, c.Due)
 	if old == nil {

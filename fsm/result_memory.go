@@ -39,8 +39,8 @@ func (m *resultMemory) recall(id CommandID) (Result, bool) {
 	return Result{Revision: rev, Code: o.Code, Message: o.Message, Repeated: true}, true
 }
 
-// forgotten reports whether a command first tried at revision known could have
-// been applied and forgotten since.
+// forgotten reports whether a command that was first tried at revision known is so old that, if it was applied, its result may no longer
+// be in the memory. current is the state's revision.
 func (m *resultMemory) forgotten(known, current uint64) bool {
 	return current > MemorySize && known < current-MemorySize
 }

@@ -60,7 +60,8 @@ func TestRulesAreValidatedStoredAndRemoved(t *testing.T) {
 	}
 }
 
-// For the default action, the audit text must match that of older nodes, or their states would diverge.
+// The audit text of a rule with the default action must omit the action, as it does on older nodes. Otherwise the states of old and new
+// nodes would diverge.
 func TestRuleActionDeterminesFeatureLevelAndAuditText(t *testing.T) {
 	for _, c := range []struct {
 		action RuleAction

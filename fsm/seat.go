@@ -189,8 +189,8 @@ func (a *Assignment) quarantine(tokens, fromUse bool, now Stamp) time.Duration {
 	return 0
 }
 
-// key includes the revision, because a session can leave its seat twice at the same timestamp: the state's time stands still after
-// the leader's clock is set back.
+// key returns the row's key, which sorts held seats by the time when they become free. It includes the revision, because a session can
+// leave its seat twice at the same timestamp: the state's time stands still after the leader's clock is set back.
 func (h *HeldSeat) key() []byte {
 	return slices.Concat(bigEndian(uint64(h.Free)), bigEndian(h.Created), h.Session[:])
 }

@@ -241,8 +241,8 @@ func (s *seatAllocator) heldBy(client string) *HeldSeat {
 	return nil
 }
 
-// passOf returns a usage pass of the user with more than left remaining, or nil. A user's sessions share a pass only if the license
-// has tokens.
+// passOf returns one of the user's usage passes that stays valid for longer than the duration left, or nil. It always returns nil if the
+// license has no tokens, because only with tokens do a user's sessions share a pass.
 func (s *seatAllocator) passOf(user string, left time.Duration) *Pass {
 	c := get[*Cluster](s.txn, tableCluster, "cluster")
 	if user == "" || s.owned.Tokens == 0 || c == nil || c.FeatureLevel < levelClock {

@@ -97,7 +97,8 @@ func TestOpeningASessionAssignsOnlyFreeSeatsToGroupMembers(t *testing.T) {
 	}
 }
 
-// The seat becomes free one day after the session ends.
+// A user with an open session signs in again and is no longer in the seat group. The session keeps its named seat, which becomes free one
+// day after the session ends.
 func TestFormerMemberKeepsSeatUntilTheSessionEnds(t *testing.T) {
 	m := newSeatGroupReplica(t, "finance")
 	m.must(&SetSetting{Key: "license.assign", Value: "none"})

@@ -369,7 +369,8 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 	return nil
 }
 
-// met returns the success times recorded by the task's all-of trigger that has the same text as g.
+// met returns when each upstream task last succeeded, as recorded in the task's all-of trigger that has the same text as g. It returns
+// nil if t is nil or has no such trigger.
 func (t *Task) met(g *Trigger) []Stamp {
 	if t == nil || g.Kind != TriggerAllOf {
 		return nil

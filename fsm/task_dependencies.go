@@ -71,8 +71,8 @@ func countsAs(o *Occurrence) OccurrenceState {
 	return o.State
 }
 
-// upstreamEnded fires the triggers of a task that wait for an occurrence that has ended as state. A run that never
-// started fires none.
+// upstreamEnded updates the triggers of task that wait for the task of o, which has ended with the result state. It creates a run for
+// each trigger that is now satisfied. An occurrence that never started satisfies no trigger.
 func (t *tx) upstreamEnded(task *Task, o *Occurrence, state OccurrenceState) {
 	ran := state == OccurrenceSucceeded || state == OccurrenceFailed
 	for i := range task.Triggers {

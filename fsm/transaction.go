@@ -232,7 +232,8 @@ func (c *CommitTransaction) commands(txn *memdb.Txn) ([]Command, bool) {
 	return out, true
 }
 
-// applyCommitted applies the commands of the transaction that an item has committed.
+// applyCommitted applies the commands of a transaction, after the CommitTransaction in commit has succeeded. It returns the rows that
+// they evict.
 func (f *FSM) applyCommitted(txn *memdb.Txn, commit Item, commands []Command) (evicted []Evicted) {
 	for _, c := range commands {
 		it := Item{Known: f.rev, Actor: commit.Actor}

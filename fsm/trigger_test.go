@@ -97,7 +97,7 @@ func FuzzParseTrigger(f *testing.F) {
 	})
 }
 
-// The text must match that of nodes at feature level 5.
+// Nodes at feature level 5 do not quote task names in rejections and audit rows, and this version must produce the same texts.
 func TestRejectionsDoNotQuoteTaskNamesInTriggers(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(5)

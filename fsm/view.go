@@ -91,7 +91,8 @@ func (v View) Rows() map[string]int {
 	return out
 }
 
-// TrimActor drops the caller's address if some node may be too old to decode it.
+// TrimActor returns a without the caller's address if the cluster's feature level is so low that some node may be unable to decode that
+// field.
 func (v View) TrimActor(a Actor) Actor {
 	if c := v.Cluster(); a.From != "" && (c == nil || c.FeatureLevel < levelAccess) {
 		a.From = ""

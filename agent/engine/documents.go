@@ -160,8 +160,8 @@ func (e *Engine) Running() (keys []string) {
 	return keys
 }
 
-// Unload asks an engine that lists its documents to close one that has no sessions. It reports whether the engine is still doing so.
-// A failure counts as finished, because the caller checks the files in any case.
+// Unload asks an engine that lists its documents to close a document that has no sessions. It returns true if the engine responds that
+// the document is not closed yet. It returns false if the call fails, because the caller checks the document's files in any case.
 func (e *Engine) Unload(ctx context.Context, document string) (busy bool) {
 	if s := e.Status(); s.Listing.Hash == 0 || s.Health != peer.Healthy {
 		return false

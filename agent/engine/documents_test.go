@@ -39,7 +39,7 @@ func FuzzParseDocumentList(f *testing.F) {
 	})
 }
 
-// Engines of earlier releases quote an app's output.
+// Engines of earlier releases put an app's output, which may contain passwords, into a document's error. The agent must remove them.
 func TestPasswordsAreScrubbedFromDocumentErrors(t *testing.T) {
 	l, err := ParseDocumentList([]byte(`{"documents": [{"key": "hr", "error": "ConnectionError: postgresql://hr:hunter2@db/hr"}]}`))
 	if want := "ConnectionError: postgresql://" + scrub.Mark + "@db/hr"; err != nil || l.Documents[0].Error != want {

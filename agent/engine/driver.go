@@ -159,7 +159,8 @@ func (l *loadState) needsSamples() bool {
 	return d == DriverProcess || d == DriverQlikView || d == DriverAuto && l.called.report.Permille() < 0
 }
 
-// combine derives the status from the readings. named says that the node's configuration names the engine's process.
+// combine sets l.report, l.err and l.hint from the driver's last result and the last measurement of the engine's processes. named says
+// that the node's configuration names the engine's process, which makes a failed measurement an error.
 func (l *loadState) combine(named bool) {
 	l.report, l.err, l.hint = l.called.report, "", ""
 	if l.called.err != nil {

@@ -143,8 +143,9 @@ func nextProbeShare(average float64, took, timeout time.Duration, err error) flo
 // permille converts a share from 0 to 1 to thousandths.
 func permille(share float64) int { return int(share*1000 + 0.5) }
 
-// acceptsConnections reports whether an engine whose probe timed out is still running, because it has accepted a connection since the
-// given time. That is always assumed on loopback, where only a full accept queue can delay a connection.
+// acceptsConnections reports whether the engine has accepted a connection since the given time, which shows that it is still running
+// although its probe timed out. It is always true for an engine on a loopback address, where only a full accept queue can delay a
+// connection.
 func (e *Engine) acceptsConnections(since time.Time) bool {
 	host := e.cfg.URL.Hostname()
 	if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {

@@ -292,7 +292,8 @@ func TestOnlyUnprocessedHTTP2RequestsAreResent(t *testing.T) {
 	}
 }
 
-// When the GOAWAY arrives, the client may already have sent its next call.
+// The engine sends GOAWAY just before each response, and the client sends its next call on the same connection at once. Every call that
+// the client could send must get a response.
 func TestGoAwayDuringCallDoesNotFailNextCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, stop := dialFrames(t, func(e frameEngine, f *http2.DataFrame) {

@@ -362,8 +362,8 @@ func readStream(r io.Reader, progress io.Writer) (response, error) {
 // isTruncated reports whether the last line was cut by the end of the stream.
 func isTruncated(line []byte) bool { return line[0] == '{' && !json.Valid(line) }
 
-// parseLine returns a progress text, which may be empty, or else the response that the
-// engine would have sent without a stream.
+// parseLine parses one line of a progress stream. For a progress line, it returns the text, which may be empty. For the final line, it
+// returns the response that the engine would have sent without a stream.
 func parseLine(b []byte) (text string, last *response, err error) {
 	if b[0] != '{' || !json.Valid(b) {
 		return "", nil, fmt.Errorf("is not a JSON object: %q", b[:min(len(b), 100)])

@@ -10,8 +10,9 @@ import (
 // A database file is incomplete while its journal holds changes, so it is not published during that time. Package folder recognizes the
 // journals.
 
-// withJournaled adds the databases in which only the journal has changed, so that they get a warning like other unpublished changes.
-// It also returns all databases that have a journal. changes must be sorted by path.
+// withJournaled returns changes plus an entry for each database in which only the journal has changed, so that such a database gets a
+// warning like other unpublished changes. journaled holds the databases that have both a changed side file and changes in their journal.
+// changes must be sorted by path.
 func (w *watcher) withJournaled(changes []folder.Change) (all []folder.Change, journaled map[string]bool) {
 	all, journaled = changes, map[string]bool{}
 	for _, c := range changes {

@@ -167,7 +167,8 @@ func TestTaskRunCannotPublishAnIncompleteDatabase(t *testing.T) {
 	}
 }
 
-// Earlier releases uploaded journals like other files.
+// A database is published together with its journal, as earlier releases did, and then a new version of the database is published alone.
+// Neither an existing replica nor a new one may keep the old journal.
 func TestPublishedJournalIsDroppedWhenItsDatabaseChanges(t *testing.T) {
 	inBothModes(t, func(t *testing.T, a, b *machine) {
 		b.change("a.db-wal", "rows", "a.db", "second")

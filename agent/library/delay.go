@@ -27,7 +27,8 @@ type delay struct {
 // holdsAll reports whether the publication's other files wait too. It is false for the zero value.
 func (d delay) holdsAll() bool { return d.path != "" && time.Since(d.since) < maxDelay }
 
-// reviewDelays ends the delays whose files have been closed, and checks the publications after revision from.
+// reviewDelays updates which publications must wait for an open file. It releases the delayed publications that no open file blocks
+// anymore, and delays the blocked ones among those published after revision from.
 func (r *replica) reviewDelays(f *folder.Folder, v fsm.View, from uint64) {
 	if !f.CanBlock() {
 		return

@@ -127,8 +127,8 @@ func (oldState) Apply(ctx context.Context, _ fsm.Proposal) (fsm.Result, error) {
 	return fsm.Result{}, errors.New("no quorum")
 }
 
-// The test checks that a folder that lost its index keeps its files, although it cannot tell that the node's
-// state is outdated.
+// A node loses its folder's index and restarts with an old snapshot of the cluster state. Without the index it cannot tell that the state
+// is outdated, but it must still not revert its files to that state.
 func TestOutdatedClusterStateDoesNotRevertFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -173,7 +173,8 @@ func TestOutdatedClusterStateDoesNotRevertFiles(t *testing.T) {
 	})
 }
 
-// The rejection must name the node that owns the original folder, and the retries must not flood the cluster with commands.
+// A second node starts with a copy of the first node's folder. The cluster must reject the copy with a message that names the first node,
+// and the second node's retries must not flood the cluster with commands.
 func TestCloneOfAnotherNodesFolderIsRejected(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

@@ -298,7 +298,8 @@ func (r *replica) stillWanted(all []folder.File) (out []want) {
 	return out
 }
 
-// setFull records whether err says that the disk is too full for the missing files.
+// setFull records whether a download failed with err because the disk is too full. It wakes the replica when that condition begins or
+// ends.
 func (r *replica) setFull(err error) {
 	var full *folder.SpaceError
 	errors.As(err, &full)
@@ -446,8 +447,8 @@ func (n documentNames) has(file string) bool {
 	return n[name] || n[strings.TrimSuffix(name, path.Ext(name))]
 }
 
-// Missing returns the content in all that neither this node nor any responding node has. silent lists the nodes with a replica that
-// did not respond and may therefore have it.
+// Missing returns those of the given content IDs that neither this node nor any responding node has. silent lists the nodes with a
+// replica that did not respond, and that may therefore have the missing content.
 func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Content,
 ) (missing map[fsm.Content]bool, silent []peer.ID, err error) {
 	r, err := l.replicaOf(library)

@@ -14,7 +14,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// follow applies the changes in v that the folder does not have yet.
+// follow installs in the folder the versions and deletions that the cluster state v has and the folder lacks. If the state was restored
+// from a backup, follow first republishes the folder's versions that the state has lost.
 func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row *fsm.Library) error {
 	from := max(r.appliedRevision(), f.Complete())
 	if from < row.Restored { // The cluster state was restored from a backup, so this folder may have versions that the state lacks.

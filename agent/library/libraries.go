@@ -159,8 +159,9 @@ func (l *Libraries) Run(ctx context.Context) error {
 	}
 }
 
-// affectsReplicas reports whether the replicas must react to the changes between two states. Each reaction checks a folder with
-// dozens of system calls, which is too much for every seat that a user takes, and delays the door when a node's sessions move.
+// affectsReplicas reports whether the replicas must be woken for the changes between two states. Changes to seats, sign-ins, settings and
+// the audit log do not count. A woken replica checks its folder with dozens of system calls, and doing that whenever a user takes a seat
+// would delay the door while a node's sessions move.
 func affectsReplicas(before, after fsm.View) bool {
 	const tables = fsm.Everything &^ (fsm.InSeats | fsm.InSignIns | fsm.InSettings | fsm.InAudit)
 	return before.Cached() != after.Cached() || before.LastChange(tables) != after.LastChange(tables)
@@ -196,7 +197,8 @@ func (l *Libraries) reportGone(ctx context.Context, v fsm.View, self *fsm.Node) 
 	}
 }
 
-// startReplicas starts any missing replicas and wakes all that this node should keep. It unregisters and returns the others.
+// startReplicas starts the replicas that this node should keep and does not have yet, and wakes the existing ones. It removes from
+// l.replicas the replicas that the node should no longer keep, and returns them by library ID.
 func (l *Libraries) startReplicas(ctx context.Context, v fsm.View, self *fsm.Node) (over map[uint64]*replica) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -54,14 +54,16 @@ func (w *watcher) markWritten(v fsm.View) {
 	}
 }
 
-// paused reports whether a change to a file with one writer is due. Its program may never close it, so a pause in the writes is enough.
+// paused reports whether a change to a file with one writer is ready to be published. The writing program may never close the file, so a
+// pause in its writes is enough. paused also records in s whether the file is open for writing.
 func (s *pendingChange) paused(now time.Time, who folder.Writers) bool {
 	s.open = who == folder.SomeWriters
 	interval := min(max(time.Duration(s.Stat.Size/publishRate)*time.Second, writePause), maxUnstable)
 	return now.Sub(s.first) >= interval && (who == folder.NoWriters || now.Sub(s.since) >= writePause)
 }
 
-// commit returns the Commit for changes that the watcher has found.
+// commit returns the function that proposes the publication of the given local changes. If files with one writer were copied while they
+// were open for writing, the proposed command lists them.
 func (w *watcher) commit(all []proposal) Commit {
 	var open []string
 	for _, p := range all {

@@ -405,7 +405,8 @@ func (p *publication) reportProgress(progressOf map[peer.ID]offerLine, copies in
 	}
 }
 
-// giveUp unstages the publication. It returns true if the publication can definitely no longer take effect.
+// giveUp asks the cluster to discard the staged publication. It returns true if the cluster has done so, which means that the publication
+// can no longer take effect.
 func (p *publication) giveUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, retryEvery)
 	defer cancel()
@@ -424,7 +425,8 @@ func nameOf(v fsm.View, id peer.ID) string {
 	return string(id)
 }
 
-// republishLost republishes the versions in this folder that were lost when the cluster state was restored from a backup.
+// republishLost runs after the cluster state was restored from a backup. It republishes the versions that this folder has and the
+// restored state lacks. A file whose version is superseded (see newerThanState) is instead marked to be set aside.
 func (r *replica) republishLost(ctx context.Context, f *folder.Folder) error {
 	v := r.libs.cfg.Node.View()
 	row := v.LibraryByID(r.id)
@@ -526,8 +528,10 @@ const (
 	superseded                         // the version was lost in the restore, and users have published another since
 )
 
-// newerThanState classifies a local version after a restore. If the restore lost the version, it also returns the change that
-// republishes it. Among replicas the newest version wins, but anything that users have published since the restore stays.
+// newerThanState compares a version in this node's folder with a cluster state that was restored from a backup. If the version was
+// published after the backup and must be published again, it returns lostInRestore and the change that does so. With the statuses known
+// and superseded, the change is empty. If replicas hold different lost versions of a file, the newest wins, but none replaces a version
+// that a user has published since the restore.
 func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileChange, restoreStatus) {
 	// The version is in the backup, or was published after the restore, so the restore has not lost it.
 	if file.Revision <= row.Until || file.Revision >= row.Restored {

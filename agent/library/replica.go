@@ -217,7 +217,9 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 		}
 		// Rebuilding another node's folder would give it a new ID, and both nodes would write to it.
 		foreign := fsm.IsCode(r.loop.report.err, fsm.CodeExists)
-		if foreign || !errors.Is(err, folder.ErrOwnRemoved) { // For example, the disk was unmounted or the folder was removed.
+		// Close the folder without rebuilding it if it is another node's, or if more is wrong than the loss of usher's own files.
+		// The latter is the case if the disk was unmounted or the whole folder was removed.
+		if foreign || !errors.Is(err, folder.ErrOwnRemoved) {
 			r.folder.Store(nil)
 			return nil, errors.Join(err, f.Close())
 		}

@@ -526,8 +526,9 @@ func (r *replica) removeRun(p *runFiles) {
 	}
 }
 
-// finish installs the cluster's versions of paths and of the files held back for the run. The files that they replace are set
-// aside, unless Folder.Note has recorded them. If last is set, the run's record is deleted and its files are not checked again.
+// finish unregisters the run and installs the cluster's versions of paths and of the files held back for the run. The local files that
+// these versions replace are set aside, unless Folder.Note has recorded them. If last is set, the run's record is deleted, so that its
+// files are not checked again.
 func (p *runFiles) finish(put func([]folder.File) ([]folder.File, error), paths []string, last bool) error {
 	r := p.r
 	r.runsMu.Lock()
@@ -601,8 +602,8 @@ func (r *replica) cleanUpRuns(ctx context.Context, f *folder.Folder) error {
 	return nil
 }
 
-// cleanUp is like end, for when the folder's state before the run is unknown. It checks only the files that the run was allowed
-// to write.
+// cleanUp makes the files that an unfinished run was allowed to write match the cluster state. Unlike end, it does not need to know what
+// the folder held before the run. last is passed to finish.
 func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 	there, _, err := p.f.Stats(ctx)
 	if err != nil {

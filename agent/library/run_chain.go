@@ -246,7 +246,8 @@ type earlierFile struct {
 	needed     bool // the run must not begin without it
 }
 
-// writtenBy returns the newest version of a file that the node of one of runs has published between that run's first claim and its end.
+// writtenBy returns the newest version of a file that one of runs may have written, or false if there is none. A version qualifies if it
+// was published from the node of one of the run's attempts, after that attempt was assigned and before the run ended.
 func writtenBy(v fsm.View, row *fsm.File, runs []*fsm.Occurrence) (earlierFile, bool) {
 	for _, version := range row.Versions() {
 		for _, o := range runs {

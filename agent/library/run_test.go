@@ -36,7 +36,8 @@ func TestUndeclaredWriteIsPermanentErrorUnlessRunsOverlap(t *testing.T) {
 	}
 }
 
-// Files that an unfinished run has created must be set aside, and older files of other programs must stay.
+// The agent restarts during a task run. The file that the run overwrote must be restored, and the file that it created must be set aside.
+// An older file from another program must stay.
 func TestRestartRevertsOnlyTheUnfinishedRunsFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)

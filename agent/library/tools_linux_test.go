@@ -259,8 +259,8 @@ func TestReusedInodesDoNotHideAMassDeletion(t *testing.T) {
 	}
 }
 
-// TestRenameNearTheFileLimitLosesNothing moves five files while there is room for two more rows. No file may be missing on the other
-// node, and the move must finish once there is room.
+// A user renames a directory with five files while the cluster's file limit leaves room for only two more paths. The other node must have
+// each file under its old or its new name, and the rename must finish once there is room.
 func TestRenameNearTheFileLimitLosesNothing(t *testing.T) {
 	testtier.Slow(t, "the limit is 100,000 files")
 	files := []string{"old/0", "0", "old/1", "1", "old/2", "2", "old/3", "3", "old/4", "4"}

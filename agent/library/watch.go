@@ -262,8 +262,9 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	return due, nil
 }
 
-// retrySooner shortens the backoff of rejected changes if the library has changed, because they may be accepted now. Other
-// publications are frequent, so they cause only one retry every few seconds.
+// retrySooner moves up the next attempt to publish rejected changes, because a change to the library may have made them acceptable. If
+// the library was reconfigured or cleaned, they are retried at once. If files were published, which is frequent, each change still waits
+// for a time that grows with the number of rejected changes.
 func (w *watcher) retrySooner(row *fsm.Library) {
 	var resting []*pendingChange
 	for _, s := range w.seen {

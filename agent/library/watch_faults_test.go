@@ -64,7 +64,8 @@ func TestOutputOfFailedRunIsNotPublishedWhileItAwaitsRevert(t *testing.T) {
 	})
 }
 
-// The files of the run have old timestamps, as they would if it had unpacked an archive.
+// A task run writes a file with an old modification time, as unpacking an archive would, and the agent restarts before the run ends. The
+// file must be set aside, and not published as a user's change.
 func TestBackdatedOutputOfInterruptedRunIsNotPublished(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)

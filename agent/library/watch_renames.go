@@ -21,13 +21,14 @@ type moveKey struct {
 	name          string
 }
 
-// moveClue is one way to recognize a rename. A weak one applies only to changes that were first seen at about the same time.
+// moveClue is one way to recognize a rename: a deletion and a new file match if key returns the same value for both. A weak clue applies
+// only to changes that were first seen at about the same time.
 type moveClue struct {
 	key  func(*pendingChange) moveKey
 	weak bool
 }
 
-// moveClues returns the clues, the most reliable first.
+// moveClues returns the ways to recognize a rename, the most reliable first.
 func moveClues() []moveClue {
 	return []moveClue{
 		{key: func(s *pendingChange) moveKey { return moveKey{inode: s.lastStat().Inode} }},

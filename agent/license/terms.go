@@ -243,8 +243,9 @@ var (
 	serialAtEnd = regexp.MustCompile(`[0-9]{4}$`)
 )
 
-// hiddenTag returns an attribute that has an effect but does not begin its line, or "" if there is none. A remark may mention a
-// product such as PROFESSIONAL, and a value may name one, so those count only after a serial number or another attribute.
+// hiddenTag returns the name of an attribute that would affect the license but stands in the middle of line, or "" if there is none. A
+// remark or a value may mention a product such as PROFESSIONAL, so every name except TIMELIMIT counts only if it follows a serial number
+// or another attribute.
 func hiddenTag(line string, known map[string]Kind) string {
 	for _, m := range wordBeforeSemicolon.FindAllStringSubmatchIndex(line, -1) {
 		before, word := strings.TrimSpace(line[:m[2]]), line[m[2]:m[3]]

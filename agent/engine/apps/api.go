@@ -109,7 +109,7 @@ func respond(w http.ResponseWriter, body any) {
 	_, _ = w.Write(encode(body))
 }
 
-// encode does not escape HTML, which could push a session's state over its limit.
+// encode returns v as JSON. It does not escape HTML characters, because that could push a session's state over its size limit.
 func encode(v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -234,7 +234,8 @@ func (s *Server) postReload(r *http.Request) (result any) {
 	return problem(http.StatusInternalServerError, engine.CodeFailed, "the app did not start: "+p.ended.Error()+"; see usher document log")
 }
 
-// beginReload returns either a new process or the call's response. The caller holds the lock.
+// beginReload starts a process of the app's newest version and returns it. If the reload is refused, or the app is not running, it
+// instead returns nil and the response to the reload call. The caller holds the lock.
 func (s *Server) beginReload(a *app, fence uint64) (*process, any) {
 	if a == nil || a.removed {
 		return nil, unknownApp()

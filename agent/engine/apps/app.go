@@ -106,8 +106,9 @@ func (u *session) active(now time.Time) bool {
 	return u.open > 0 || now.Sub(u.used) < socketGrace || !u.socket && now.Sub(u.used) < requestGrace
 }
 
-// leaves reports whether a session gives up its process when it loads a page. It does so only if the process is outdated or hung.
-// cacheControl is the request's header, which reveals a reload. Browsers close the old page's WebSocket only after this request.
+// leaves reports whether a session that loads a page should move to another process. It should if its process is hung, or if its process
+// is outdated and the user is done with the previous page. cacheControl is the request's Cache-Control header, which reveals a reload.
+// The header is needed because browsers close the previous page's WebSocket only after this request.
 func (u *session) leaves(cacheControl string, now time.Time) bool {
 	if u.process == nil {
 		return false
@@ -161,7 +162,8 @@ func (a *app) serving() *version {
 	return nil
 }
 
-// candidate is like serving, but if all versions have failed, it returns the next one to retry.
+// candidate returns the version for new sessions or, if all versions have failed, the one whose retry is due first. It returns nil if the
+// app has no versions.
 func (a *app) candidate() *version {
 	if v := a.serving(); v != nil || len(a.versions) == 0 {
 		return v
@@ -247,7 +249,8 @@ func (a *app) add(v *version) {
 	a.outdate(0)
 }
 
-// outdate marks processes as outdated: those of dropped versions, and those of the oldest version whose number is lower than before.
+// outdate marks a process as outdated if the app no longer keeps its version, or if it runs the oldest kept version and the process's
+// number is lower than before. It ends the outdated processes that are not ready yet.
 func (a *app) outdate(before int) {
 	for _, p := range slices.Clone(a.processes) {
 		i := slices.Index(a.versions, p.version)

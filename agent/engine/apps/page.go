@@ -25,7 +25,7 @@ const pageHTML = `<!doctype html>
 </html>
 `
 
-// reloadHTML uses a script, because a refresh does not reload a URL that has a fragment.
+// reloadHTML makes a page reload itself. It prefers a script, because a meta refresh does not reload a URL that has a fragment.
 const reloadHTML = `<script>setTimeout(() => location.reload(), 500)</script><noscript><meta http-equiv="refresh" content="1"></noscript>`
 
 // writePage tells a user why the app does not respond. It never shows the app's output, which may contain secrets.

@@ -174,7 +174,8 @@ func (s *Server) release(v *visit) {
 	})
 }
 
-// whyFailed returns the reason for a failed request. A process that has crashed is noticed a moment after its connections close.
+// whyFailed returns why a request to a process failed: the reason why the process ended, or err if it is still running. It waits up to
+// pageWait, because a crash is noticed only a moment after the process's connections close.
 func (s *Server) whyFailed(v *visit, err error) error {
 	ctx, cancel := context.WithTimeout(v.Context(), pageWait)
 	defer cancel()

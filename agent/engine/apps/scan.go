@@ -50,7 +50,8 @@ type file struct {
 	fs.FileInfo
 }
 
-// newScanner loads the versions of an earlier engine, so that a failed deployment stays harmless after a restart.
+// newScanner returns a scanner, and loads the copies of apps that an earlier run of the engine has stored. An app whose latest deployment
+// failed can therefore still run its previous version after a restart.
 func newScanner(s *Server) *scanner {
 	c := &scanner{Server: s, folders: map[string]*folder{}, warnings: map[string]bool{}}
 	for _, dir := range c.stored() {
@@ -213,8 +214,9 @@ func (c *scanner) record(a *app, err error) {
 	}
 }
 
-// deploy makes a folder the app's newest version. The folder was listed before the library called it complete, and is listed again
-// after the copy. If the lists are equal, the copy has exactly the files of that moment.
+// deploy copies an app's folder and makes the copy the app's newest version. f.files was listed before the library reported the folder as
+// complete. deploy lists the files again after copying, and fails with errChanged if the lists differ, because the copy might then mix
+// old and new files.
 func (c *scanner) deploy(a *app, f *folder) error {
 	if name := strings.ToLower(a.name); name == "usher" || strings.ContainsAny(name, `;%\`) || strings.Contains(name, ".well-known") {
 		return errors.New(`rename the folder: an app cannot be named usher, or have ; % \ or .well-known in its name`)

@@ -147,8 +147,9 @@ func parseStates(resp reply, body []byte, readErr error) (page engine.SessionsPa
 	return page, ""
 }
 
-// notePoll logs a problem when it begins. If saving has started or stopped failing for a session, it marks the session as changed, so
-// that the agent is notified. The caller holds the lock.
+// notePoll records the outcome of fetching the sessions' states from p. problem is "" after a success, and is logged when it first
+// occurs. Each session for which saving has started or stopped failing is marked as changed, so that the agent is notified. The caller
+// holds the lock.
 func (s *Server) notePoll(p *process, problem string) {
 	if problem != "" && problem != p.pollError {
 		p.app.log.add(fmt.Sprintf("[%d] usher: cannot save the states of the process's sessions: %s", p.number, problem))

@@ -30,7 +30,8 @@ var (
 	errReloadTimeout = errors.New("the reload took longer than its timeout")
 )
 
-// requireAgent is like requireSecret, but also protects a call if no secret is configured.
+// requireAgent wraps h so that only the agent can call it. It checks the shared secret if one is configured, and otherwise applies
+// engine.CheckCaller.
 func (s *Server) requireAgent(h http.HandlerFunc) http.HandlerFunc {
 	if s.o.SecretFile != "" {
 		return s.requireSecret(h)
@@ -173,8 +174,9 @@ type runningReload struct {
 	done   chan struct{}
 }
 
-// reloadDocument claims the document, reloads it and records the outcome. cancel must cancel ctx; a reload with a higher fencing
-// token calls it to take over. The progress stream p starts only when the reload does, so a refused call gets a plain response.
+// reloadDocument reloads a document, unless document.claim refuses because of another reload, and records the outcome in the counters.
+// cancel must cancel ctx; a reload with a higher fencing token calls it to take over. The progress stream p starts only when the reload
+// does, so a refused call gets a plain response.
 func (s *Server) reloadDocument(ctx context.Context, cancel context.CancelCauseFunc, req engine.ReloadRequest,
 	p *progress) (*Table, error) {
 	d, err := s.loader.document(req.Document)

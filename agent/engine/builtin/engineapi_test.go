@@ -509,7 +509,7 @@ func TestErrorsBeforeReloadStartsAreNotStreamed(t *testing.T) {
 	})
 }
 
-// The result must be the same as without progress.
+// The agent requests progress during a slow reload. It must receive one line a second, and then the reload's success or error.
 func TestAgentReceivesReloadProgressEverySecond(t *testing.T) {
 	wide := strings.Repeat("<", maxColumnName) // produces the longest error message, which must still fit in one line
 	tests := map[string]struct {

@@ -134,8 +134,8 @@ type sessions struct {
 	swept   time.Time
 }
 
-// keyOf returns a session's key in the table, which is normally its cookie. Users of one browser send the same cookie, so the door's
-// ID keeps their selections apart.
+// keyOf returns a session's key in the table, which is normally its cookie. Different users of one browser send the same cookie, so if
+// the cookie already belongs to another of the door's sessions, the key also includes doorID.
 func (t *sessions) keyOf(cookie, doorID string) string {
 	t.mu.Lock()
 	first, own := t.byID[cookie], t.byID[cookie+";"+doorID]

@@ -72,8 +72,8 @@ func IsSense(driver string, patterns ...string) bool {
 	return driver == "qliksense" || slices.ContainsFunc(patterns, func(p string) bool { return strings.Contains(p, sensePattern) })
 }
 
-// DropNew removes from a preset the settings that a feature level does not support yet, so that presets keep working during an
-// upgrade. It calls level only if necessary, and returns the preset.
+// DropNew removes from a preset the settings that the cluster's feature level does not support yet, so that presets keep working during
+// an upgrade, and returns the preset. It calls level to get the feature level only if the preset has such settings.
 func DropNew(preset map[string]string, level func() uint32) map[string]string {
 	if preset[settingCores]+preset[settingDriver] != "" && level() < levelDrivers {
 		delete(preset, settingCores)

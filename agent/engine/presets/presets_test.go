@@ -9,7 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// The test checks the paths that the door uses for a preset, even if they already begin with the application's prefix.
+// The test moves an application with each preset through several path prefixes. The preset's paths must get the prefix each time, even
+// those that happen to begin with the same segment, such as /lab.
 func TestPresetPathsFollowTheApplicationsPrefix(t *testing.T) {
 	v := fsm.New(fsm.Options{}).View()
 	for name, preset := range All() {

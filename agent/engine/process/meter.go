@@ -64,7 +64,8 @@ type usage struct {
 	serial float64 // mean CPU seconds of the engine's main processes, if each can use only one core; otherwise 0
 }
 
-// share returns the load from 0 to 1. If cores is not 0, it replaces the automatic choice.
+// share returns the fraction of the available CPU time, from 0 to 1, that the engine has used during elapsed. If cores is not 0, the
+// engine is assumed to be able to use that many cores, up to the number available.
 func (u usage) share(elapsed time.Duration, cores int) float64 {
 	if elapsed <= 0 {
 		return 0

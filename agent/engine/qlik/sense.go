@@ -172,8 +172,8 @@ func (h health) validate() error {
 	return nil
 }
 
-// report converts a valid response. Gossip carries only the largest documents, and Qlik Sense reports no sizes, so an app's size
-// stands for how actively it is used.
+// report converts a valid health check response to a load report. Gossip carries only the largest documents, and Qlik Sense reports no
+// sizes, so report makes them up: 3 for an active app, 2 for a loaded one, and 1 for one that is only in memory.
 func (h health) report() *engine.Report {
 	// CPU use alone stays below 1000, because only the engine's own Saturated flag means saturation.
 	load := int(min(*h.CPU.Total*10, 999))

@@ -84,7 +84,8 @@ func (r *script) run(ctx context.Context, handle int) error {
 	return cmp.Or(result.QResult.err(r.lastError), context.Cause(ctx))
 }
 
-// wait prints the progress of the call id until it returns. The last poll follows the response, because errors come last.
+// wait returns the response to the call with the given id, and prints the script's progress until then. It fetches the progress once more
+// after the response, because the engine reports errors last.
 func (r *script) wait(ctx context.Context, id int) (*rpcMessage, error) {
 	for {
 		m, err := r.session.await(ctx, id, progressEvery)

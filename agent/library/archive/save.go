@@ -94,7 +94,8 @@ func Fill(ctx context.Context, dir string, current func(string) (File, bool), op
 
 func makePrivateDir(dir string) error { return os.MkdirAll(dir, 0o700) }
 
-// add links f from old or copies it, for the next Commit.
+// add prepares f for the next Commit. It hard-links the file from the archive old if it is intact there, and otherwise copies it from the
+// file that open returns.
 func (a *Archive) add(ctx context.Context, old *Archive, f File, open func(File) (*os.File, error)) error {
 	to := a.Bring(f)
 	if err := errors.Join(ctx.Err(), a.makeDir(filepath.Dir(to)), os.RemoveAll(to)); err != nil {

@@ -66,9 +66,9 @@ func (f *Folder) IsJournal(name string) bool {
 		func(magic string) bool { return strings.HasPrefix(head, magic) })
 }
 
-// IsSideFile is like IsJournal, but also accepts a side file's name next to any file that is empty or has an extension. Such a file
-// belongs to the processes of one machine, and it damages the database on any other. "travel-journal" next to "travel" is an
-// ordinary file.
+// IsSideFile reports whether a path is probably a database's journal or shared memory. Besides what IsJournal accepts, that is any file
+// named like a side file of an existing file that is empty or has an extension. So "travel-journal" next to a nonempty "travel" is an
+// ordinary file. A side file belongs to the processes of one machine, and would damage the database on any other.
 func (f *Folder) IsSideFile(name string) bool {
 	database := DatabaseOf(name)
 	if database == name || f.IsJournal(name) {
@@ -101,7 +101,8 @@ func (f *Folder) hasOneWriter(name string) bool {
 	return f.cfg.OneWriter != nil && f.cfg.OneWriter(name)
 }
 
-// Journaled applies IsJournal and HasJournal to a file outside a library. Both are false if its directory cannot be read.
+// Journaled reports whether a file outside a library is a database's journal (see IsJournal), and whether it is a database that is
+// incomplete without its journal (see HasJournal). Both results are false if the file's directory cannot be read.
 func Journaled(name string) (isJournal, hasJournal bool) {
 	if target, err := filepath.EvalSymlinks(name); err == nil { // SQLite keeps the journal next to a link's target.
 		name = target

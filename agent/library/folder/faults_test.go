@@ -312,7 +312,8 @@ func TestLostIndexIsRebuiltWithoutLosingFiles(t *testing.T) {
 	}
 }
 
-// The other cluster's library has the same ID but a different creation time.
+// A folder belongs to another cluster's library, which has the same ID but a different creation time. Open must refuse the folder. If the
+// folder is adopted, Open must forget the other cluster's revisions.
 func TestAdoptingAnotherClustersFolderDiscardsItsIndex(t *testing.T) {
 	dir := t.TempDir()
 	b := openWith(t, Config{Dir: dir, Born: 1})

@@ -196,8 +196,8 @@ func Open(cfg Config) (_ *Folder, err error) {
 	return f, f.recover()
 }
 
-// identify checks which library owns the folder. takes reports whether Open must claim it for this library, and know says how far
-// an existing index can be trusted.
+// identify checks which library owns the folder, and fails if this library may not use it. takes is true if Open must write a new marker
+// to make it this library's folder. know says how far an existing index can be trusted.
 func (f *Folder) identify() (takes bool, know indexTrust, err error) {
 	m, err := f.readMarker()
 	switch {

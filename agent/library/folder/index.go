@@ -236,7 +236,8 @@ func (x *index) next(id content.ID, after string) (r record, ok bool) {
 	return r, ok && r.Path != ""
 }
 
-// agree stores the current metadata of files that were hashed. It skips files whose content differs from their recorded version.
+// agree takes the records of files that were just hashed, and stores their current metadata so that they need not be hashed again. It
+// skips files whose content differs from the version in the index.
 func (x *index) agree(all []record) error {
 	if len(all) == 0 {
 		return nil
@@ -256,7 +257,8 @@ func (x *index) agree(all []record) error {
 	})
 }
 
-// disagree notes that a file no longer has its recorded content, unless it has been recorded again since r was read.
+// disagree is called when a file no longer has the content that r records. It stops the index from offering the file as a source of that
+// content, unless the file's record has changed since r was read.
 func (x *index) disagree(r record) error {
 	return x.update(func(t *bbolt.Tx) error {
 		var is record

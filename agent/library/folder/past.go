@@ -154,8 +154,8 @@ func (f *Folder) checkPast(id content.ID, info fs.FileInfo) (ok bool, err error)
 	return true, nil
 }
 
-// isIntact reports whether the metadata proves that a published version is in place. It must be called before the file is
-// taken out, because renaming changes the status change time.
+// isIntact reports whether a file's metadata proves that it still holds the published version that had records. Call it before moving the
+// file away from its path, because renaming changes the status change time.
 func (f *Folder) isIntact(had record) bool {
 	if had.Revision == 0 || had.Deleted {
 		return false
@@ -164,8 +164,8 @@ func (f *Folder) isIntact(had record) bool {
 	return err == nil && had.describes(info)
 }
 
-// keepPast stores a displaced file as a past version, if it was intact just before and is still the same file. It reports whether
-// nothing is left at name.
+// keepPast stores the replaced file at name as a past version, if it still holds the version that had records. intact is what isIntact
+// returned before the file was moved to name. keepPast returns true if no file is left at name.
 func (f *Folder) keepPast(name string, had record, intact bool) bool {
 	info, err := f.root.Lstat(name)
 	if err != nil {

@@ -85,7 +85,8 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	return left, err
 }
 
-// adopt replaces the entries of had with this disk's own proposals, for the versions that this disk has published.
+// adopt finds the versions in files that this disk has published itself, and replaces their entries in had with the records that Propose
+// stored. Such versions then count as installed. had holds the index record of each file, and disk is this folder's number.
 func (f *Folder) adopt(files []File, had []record, disk uint64) error {
 	keys := make([]string, len(files))
 	for i := range files {

@@ -281,7 +281,8 @@ func (f *Folder) SawRevision(rev uint64) error {
 	return f.idx.setRevision(newest, rev)
 }
 
-// Decide is like SawRevision, but defers the write to the next index update, which Put makes before it installs any file.
+// Decide records that the replica is acting on the state at revision rev. Unlike SawRevision, it does not write to the disk. The revision
+// is stored with the next index update, which Put makes before it installs any file.
 func (f *Folder) Decide(rev uint64) {
 	if rev > f.idx.saw.Load() {
 		f.idx.saw.Store(rev)

@@ -27,7 +27,8 @@ func (f *Folder) locked(name string) bool { return f.CanBlock() && f.cfg.Locked(
 // WritersOf checks whether any process has a file open for writing.
 func WritersOf(file *os.File) Writers { return writersOf(file) }
 
-// asChanged turns the errors that mean that another program has claimed a file into content.ErrChanged. See Yield.
+// asChanged returns content.ErrChanged for the file name if err means that another program has locked the file, or that Yield has closed
+// it for another program. It returns any other error unchanged.
 func asChanged(name string, err error) error {
 	if isSharingViolation(err) || errors.Is(err, fs.ErrClosed) {
 		return &fs.PathError{Op: "read", Path: name, Err: content.ErrChanged}

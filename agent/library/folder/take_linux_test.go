@@ -47,7 +47,8 @@ func TestCopyingBusyFileDelaysWritersForALimitedTime(t *testing.T) {
 	}
 }
 
-// The database is opened after Put has found it closed. That connection would write its log next to the new version.
+// A program opens a database for writing after PutShared has found it closed. The new version must wait, because the program would
+// otherwise write its journal next to a database that it does not belong to.
 func TestDatabaseOpenedDuringPutIsNotReplaced(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.db", "one")

@@ -334,7 +334,8 @@ func (w *Watcher) Hold() (more bool, err error) {
 	return len(w.placed) > 0, errors.Join(f.syncFiles(held), f.syncDir(past))
 }
 
-// holdArrived turns the copy that Take made for a publication into the second copy, and reports whether there was one.
+// holdArrived moves content from incoming, where Take copied it for a publication, to past, so that Hold need not copy the file again. It
+// reports whether it has done so.
 func (f *Folder) holdArrived(id content.ID) bool {
 	name := incoming + "/" + id.String()
 	if _, err := f.root.Lstat(name); err != nil {

@@ -60,7 +60,8 @@ type hold struct {
 	moving   time.Time // when a handover was first seen
 }
 
-// serves reports whether this process has claimed the home in row, and had the current files afterward.
+// serves reports whether this process may serve the document whose home is row. It may if it has claimed that home itself, and has then
+// found its copies of the document's files up to date.
 func (o *hold) serves(row *fsm.Home) bool { return row != nil && o.ready && o.claimed == row.Fence }
 
 // New returns the Homes of a node.
@@ -163,8 +164,9 @@ func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func()
 	}, nil
 }
 
-// admits decides whether a node may serve a request, given the document's home, which may be nil. A draining home accepts new
-// sessions, because no other node can, until the operator forces the sessions out.
+// admits returns nil if the node self may serve a request for a document, and otherwise the reason. row is the document's home, or nil,
+// and open says that the request's session is already on this node. A draining node still accepts new sessions for the documents whose
+// home it is, because no other node can, until the drain's deadline passes or a handover begins.
 func admits(row *fsm.Home, self *fsm.Node, open bool, now time.Time) error {
 	if self == nil {
 		return placement.ErrNoHomeHere
@@ -183,7 +185,8 @@ func admits(row *fsm.Home, self *fsm.Node, open bool, now time.Time) error {
 	return nil
 }
 
-// claim makes this process the document's home, unless it already is.
+// claim makes this node the document's home, unless this process has already done so. It then records whether the local copies of the
+// document's files are up to date, so a nil error does not mean that the document can be served.
 func (h *Homes) claim(ctx context.Context, d document) error {
 	h.mu.Lock()
 	o, row := h.holdOf(d), h.node.View().Home(d.library, d.name)

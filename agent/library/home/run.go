@@ -89,8 +89,9 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 	})
 }
 
-// tendEngines unloads the documents whose home is another node, because an open file would not get its new versions. It returns the
-// engines that are being emptied, and the documents that the others run.
+// tendEngines unloads the documents whose home is another node, because an open file would not get its new versions. draining lists the
+// engines that are not active, or all engines if this node is not active. running is true for the documents that an active engine has
+// loaded.
 func (h *Homes) tendEngines(ctx context.Context, engines []Engine) (draining []Engine, running map[key]bool) {
 	running = map[key]bool{}
 	for _, e := range engines {
@@ -112,7 +113,9 @@ func (h *Homes) tendEngines(ctx context.Context, engines []Engine) (draining []E
 	return draining, running
 }
 
-// keep handles a document that has local sessions.
+// keep handles a document that has sessions on this node. If the document has no home, keep claims it. If the home is here, keep marks it
+// as in use, and displaces the sessions once a handover is overdue. If the home is another node, keep ends the sessions, unless that home
+// is lost or is moving here.
 func (h *Homes) keep(ctx context.Context, sessions Sessions, name string) {
 	v := h.node.View()
 	d, ok := locate(v, name)
@@ -141,7 +144,8 @@ func (h *Homes) keep(ctx context.Context, sessions Sessions, name string) {
 	}
 }
 
-// review confirms one of this node's homes, and releases it if it has not been used since the given time and nothing would be lost.
+// review makes sure that this process has claimed a home that the state assigns to this node. It then releases the home if the document
+// has not been used since the given time and its files are closed and published.
 func (h *Homes) review(ctx context.Context, d document, since time.Time, draining []Engine, running bool) {
 	v := h.node.View()
 	row := v.Home(d.library, d.name)
@@ -191,8 +195,9 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, drainin
 	}
 }
 
-// Lead fences the homes of nodes that are down or have no replica, until ctx ends. Only the leader does so, and it measures the time
-// itself, because a node that was cut off sees all other nodes as having been down for a long time.
+// Lead runs on the leader until ctx ends. It marks as lost the homes of nodes that have been down, or have had no replica of the library,
+// for lostAfter, so that other nodes can take over their documents. It measures that time itself, because a leader that was recently cut
+// off sees all other nodes as having been down for a long time.
 func (h *Homes) Lead(ctx context.Context, down func(peer.ID) bool) error {
 	var since map[fsm.LoseHomes]time.Time
 	return h.every(ctx, func(v fsm.View) {

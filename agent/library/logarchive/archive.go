@@ -53,7 +53,8 @@ func folderOf(node string, kind Kind) string {
 	return node + "/" + string(kind) + "/"
 }
 
-// pathOf includes the node's ID, because a node that replaces another takes over its name.
+// pathOf returns the library path of one hour of a node's log. The path includes the node's ID, because a node that replaces another
+// takes over its name.
 func pathOf(node api.Ref, kind Kind, hour string) string {
 	return folderOf(node.Name, kind) + hour + "-" + node.ID.Short() + ending
 }

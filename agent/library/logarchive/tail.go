@@ -60,8 +60,9 @@ func resume(f io.ReaderAt, name string, info os.FileInfo, known map[string]posit
 	return offset
 }
 
-// isRotation reports whether name is the rotated form of the file old, which was read up to p. For a.log, that is always true of
-// a.log.1. It is true of a-2030.log unless a.log still has its lines, in which case it is more likely the log of another process.
+// isRotation reports whether name is probably the result of rotating the log file old, which was read up to p. If old is a.log, then
+// a.log.1 always qualifies. a-2030.log qualifies only if a.log no longer holds the lines that were read, because otherwise it is more
+// likely the log of another process.
 func isRotation(old, name string, p position) bool {
 	extends := func(prefix string) bool {
 		rest, ok := strings.CutPrefix(filepath.Base(name), prefix)

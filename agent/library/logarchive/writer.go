@@ -138,8 +138,9 @@ func (w *Writer) round(ctx context.Context, timeout time.Duration) error {
 
 var errFileFull = errors.New("it has reached 32 MiB, so further lines of this hour are dropped")
 
-// extend uploads the archive's file at path with a spooled file appended, and returns the change to publish, if there is one. With
-// errFileFull, the change has the lines that fit.
+// extend appends the lines of the file spooled to a copy of the archive's file at path, uploads the result, and returns the change that
+// publishes it. It returns no change if the lines are already archived. If not all lines fit, the error wraps errFileFull, and the change
+// holds those that do fit, if any.
 func (w *Writer) extend(ctx context.Context, v fsm.View, path, spooled string) (_ []fsm.FileChange, full error) {
 	lines, err := os.ReadFile(spooled)
 	if err != nil {

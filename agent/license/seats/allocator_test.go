@@ -380,8 +380,8 @@ func TestOrphanedSeatIsReleasedAfterIdleTimeout(t *testing.T) {
 	})
 }
 
-// The test covers two requests that open the same session, whose ID comes from the client. One is canceled while it waits for the seat
-// that the other has received.
+// A session gets a seat. A second request for the same session ID then fails, because the node is cut off from the cluster. That failure
+// must not release the session's seat.
 func TestFailedDuplicateAdmissionKeepsTheSessionsSeat(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")

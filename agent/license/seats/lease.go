@@ -44,7 +44,8 @@ func (a *Allocator) admitOffline(v fsm.View, s Session) error {
 	}
 }
 
-// unreachableAfter is how long users wait while the cluster elects a leader.
+// unreachableAfter is how long the cluster must be unreachable before the node admits sessions without asking it. The delay allows for
+// the election of a leader.
 const unreachableAfter = 3 * time.Second
 
 // checkReachable records whether the node can reach its cluster.
@@ -115,7 +116,8 @@ func (a *Allocator) renewLease(ctx context.Context, v fsm.View) error {
 	return nil
 }
 
-// keepUsedLeases keeps the leased seats of sessions that have no seat in the state yet.
+// keepUsedLeases raises the counts in the lease request want, so that they cover the seats that this node has handed out from its current
+// lease own to sessions that have no seat in the state yet.
 func (a *Allocator) keepUsedLeases(want *fsm.LeaseSeats, own fsm.SeatLease) {
 	a.mu.Lock()
 	given := len(a.lease.used)

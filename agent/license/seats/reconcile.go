@@ -81,8 +81,8 @@ func (a *Allocator) Run(ctx context.Context) error {
 	}
 }
 
-// flush sends the queue; what fails stays in it. Moves go first, because a seat is released by the
-// node that has it.
+// flush reports the queued moves and ends of sessions to the cluster. Reports that fail are queued again. Moves are sent first, because
+// only the node that has a seat can release it.
 func (a *Allocator) flush(ctx context.Context) error {
 	a.mu.Lock()
 	q := a.queue
@@ -178,9 +178,10 @@ func (a *Allocator) reconcile(ctx context.Context) {
 	}
 }
 
-// fetchSeats moves a seat to this node if its session has been used here since the seat was first seen on another node. After a
-// partition, two nodes may have the same session open and their reports can arrive in any order, so only actual use shows which is
-// right. Both may also hold a WebSocket, so an open connection alone moves a seat only once.
+// fetchSeats handles sessions that are open here while their seats are on another node. It moves such a seat here if the session has been
+// used here since the mismatch was first noticed. After a partition, two nodes may have the same session open and their reports can
+// arrive in any order, so only actual use shows where the user is. Both nodes may also hold a WebSocket, so an open connection alone
+// moves a seat only once.
 func (a *Allocator) fetchSeats(v fsm.View, open map[fsm.SessionID]Session) {
 	strays := map[fsm.SessionID]time.Time{}
 	for id, s := range open {

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// ask opens a session in a new browser. host may be empty.
+// ask requests path in a new browser, and returns the status, the node that served it and the door's error code. host may be empty.
 func ask(t *testing.T, c *Cluster, at *Node, host, path string) (status int, node, code string) {
 	t.Helper()
 	r := c.NewBrowser(at).OnHost(host).Get(path)

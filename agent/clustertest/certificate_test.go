@@ -303,7 +303,8 @@ func TestRemovingNodeReplacesTheDataKey(t *testing.T) {
 	})
 }
 
-// The test holds the connections open itself, with the removed node's certificate.
+// The test opens connections to the cluster with one node's certificate, and keeps them open while that node is removed. The
+// remaining nodes must close them.
 func TestRemovedNodesConnectionsCloseWithinTwoSeconds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -366,7 +367,7 @@ func isCode(err error, code fsm.Code) bool {
 	return errors.As(err, &p) && p.Code == api.Code(code)
 }
 
-// The nodes must not wait for the leader's next heartbeat.
+// An API token is revoked at each node in turn. All nodes must reject it 5 ms later, without waiting for the leader's next heartbeat.
 func TestRevokedTokenIsRejectedEverywhereAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -419,7 +419,8 @@ func TestSnapshotRestoresEveryKindOfConfiguration(t *testing.T) {
 	})
 }
 
-// The old cluster's nodes go on to trust the next CA, so the new cluster must not hold its key.
+// A snapshot is taken during a CA rotation, and restored as a new cluster. The old cluster's nodes will trust the CA that the
+// rotation has created, so the new cluster must not get that CA's key.
 func TestRestoreOmitsKeyOfUnfinishedCARotation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

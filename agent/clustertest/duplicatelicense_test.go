@@ -24,7 +24,7 @@ const (
 	anotherLicense = "NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;11\n"
 )
 
-// twins returns the clusters that a node knows to have the same license, and whether its status warns of them.
+// twins returns the other clusters that a node knows to use its cluster's license, and whether the node's status warns of them.
 func twins(n *Node) (names string, warned bool) {
 	for _, t := range n.Agent.View().Twins(fsm.StampOf(time.Now())) {
 		names += t.Cluster
@@ -57,7 +57,8 @@ func (c *Cluster) awaitTwins(limit time.Duration, other *Cluster) {
 	}
 }
 
-// Only one of the clusters knows an address of the other, which is not that of the central node.
+// Two clusters use the same license. Only one of them knows an address in the other cluster, and that address is not the central
+// node's. They must still detect the duplicate, and only the younger cluster may refuse new users.
 func TestDuplicateLicenseBlocksOnlyTheYoungerCluster(t *testing.T) {
 	testtier.Slow(t, "it simulates 20 minutes of two clusters")
 	t.Parallel()

@@ -66,7 +66,8 @@ func TestGrantAppliesAtEveryDoorUntilRemoved(t *testing.T) {
 	})
 }
 
-// The list also names the nodes that could not be queried.
+// Users open documents at every door. One node's API must list the access records of all doors, and name the nodes that it could
+// not query.
 func TestAnyNodeListsAccessRecordsOfAllDoors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

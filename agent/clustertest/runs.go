@@ -2,7 +2,8 @@ package clustertest
 
 import "github.com/ushercluster/usher/fsm"
 
-// EndHeldRuns cancels the waiting runs of paused tasks, which would otherwise never end. It reports whether no run was open.
+// EndHeldRuns cancels the waiting runs of paused tasks, which would otherwise never end. It returns true if the runs of all
+// tasks had already ended before the call.
 func (n *Node) EndHeldRuns() bool {
 	v := n.Agent.View()
 	open := v.OpenOccurrences()

@@ -157,7 +157,8 @@ func TestClusterKeepsQuorumWhenVoterIsReplaced(t *testing.T) {
 	}
 }
 
-// Each change is applied to the central node.
+// The test changes the central node's state, for example to standby and back to active, and rotates the CA. The number of voters
+// must be the same after each step.
 func TestNodeStateChangesAndCARotationDemoteNoVoter(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= 3; n++ {

@@ -71,8 +71,8 @@ func hasDependents(v fsm.View, task string) bool {
 	})
 }
 
-// earlierRuns returns the last finished run and all later ones of a task, and of every task that precedes it in a chain. A task's own
-// runs count because of retries and incremental loads.
+// earlierRuns returns runs of t and of every task that precedes t in a chain: for each task, its last finished run and all later
+// ones. The runs of t itself are included because of retries and incremental loads.
 func earlierRuns(v fsm.View, t *fsm.Task) (out []*fsm.Occurrence) {
 	for names, i := []string{t.Name}, 0; i < len(names); i++ {
 		var last *fsm.Occurrence

@@ -177,7 +177,7 @@ func (m *member) crash() {
 	m.stop()
 }
 
-// reach connects the node again, or cuts it off.
+// reach connects the node to the cluster if its argument is true, and otherwise cuts the node off.
 func (m *member) reach(yes bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -43,7 +43,7 @@ type leader struct {
 	sending    sync.WaitGroup
 }
 
-// taskBackoff delays the planning of a task until a time and a revision.
+// taskBackoff keeps a task from being planned until a time has passed and the leader's view has reached a revision.
 type taskBackoff struct {
 	until    time.Time
 	revision uint64 // the task is skipped until the view has reached this revision, that of its last batch

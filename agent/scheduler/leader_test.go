@@ -107,8 +107,8 @@ func TestTwoSimultaneousLeadersRunNothingTwice(t *testing.T) {
 	})
 }
 
-// A leader that was paused wakes up and sends all its claims again, as new commands,
-// also those of occurrences whose rows were evicted long ago.
+// A leader's process is suspended. When it wakes up, it sends all its assignments of runs to nodes (claims) again, as new commands.
+// Some of them are for occurrences whose rows were evicted from the state long ago.
 func TestRepeatedClaimsOfFormerLeaderAreRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -400,7 +400,7 @@ func (o *outage) commit(c fsm.Command) fsm.Result {
 	return res[0]
 }
 
-// work brings everything up to the present, and returns when something happens next.
+// work finishes and plans all runs up to the simulated present, and returns the time of the next event.
 func (o *outage) work() time.Time {
 	for {
 		v := o.f.View()
@@ -626,7 +626,8 @@ func (s *lateView) View() fsm.View {
 	return view
 }
 
-// A claim is always counted, either as in flight or as part of the view.
+// The cluster has one free slot, and the leader has assigned a run to it. That command is committed just after the leader has
+// read the state for its next round. The leader must still count the slot as taken, and assign no second run.
 func TestClaimInFlightOccupiesItsSlot(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newModel(t, 0)

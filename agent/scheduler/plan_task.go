@@ -41,7 +41,7 @@ func (r *taskRound) decide() {
 	}
 }
 
-// splitOpen sets active, and returns the task's waiting occurrences.
+// splitOpen returns the task's pending occurrences. It sets r.active to the occurrence in progress that they must wait for, if any.
 func (r *taskRound) splitOpen() []*fsm.Occurrence {
 	var waiting []*fsm.Occurrence
 	running := 0
@@ -250,7 +250,8 @@ func (r *taskRound) missedPolicy() string {
 	return string(r.task.Missed)
 }
 
-// mayWait reports whether a run without a node may wait until end, and then requests a round at that time.
+// mayWait reports whether a run that has no node can keep waiting, because its deadline end is still in the future. If so, it
+// marks the task as waiting and requests a planning round at the deadline.
 func (r *taskRound) mayWait(end time.Time) bool {
 	if r.Now.Before(end) {
 		r.wakeAt(end)

@@ -113,8 +113,9 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 // repeatedly, and would declare them lost if the node did not start them.
 const levelPauses = 10
 
-// mayStart reports whether the node acts on a claim. The central node may have decided just before a pause, drain or shutdown, or
-// before it knew the node's programs. A claim that is not started expires, and does not count as an attempt.
+// mayStart reports whether this node should start an attempt that the central node has assigned to it (a claim). The central node
+// may have decided just before a pause, drain or shutdown, or before it knew the node's programs. A claim that is not started
+// expires, and does not count as an attempt.
 func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 	select {
 	case <-w.cfg.Stopping:
@@ -260,7 +261,7 @@ func stopCause(ctx context.Context) error {
 	return errStopped
 }
 
-// abandon records the failure of an attempt that an earlier process started.
+// abandon records the failure of an attempt that this node had started before its agent restarted.
 func (j *job) abandon() jobState {
 	return j.recordEnd(Outcome{Err: errors.New(restarted)})
 }

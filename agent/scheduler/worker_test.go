@@ -36,6 +36,8 @@ func (c *cluster) only(task string) *fsm.Occurrence {
 	return rows[0]
 }
 
+// A node is cut off during a run, and the run ends before the node is connected again. The partition is shorter than the run's
+// lease, so the node must still record the success, and there must be no second attempt.
 func TestRunResultIsRecordedAfterPartitionHeals(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -82,8 +84,8 @@ func TestRestartedNodeFailsItsInterruptedRun(t *testing.T) {
 	})
 }
 
-// A restarted node with a lagging state sees its old claim again. Its start is rejected, nothing is launched, and the previous
-// process's attempt is ended.
+// A node crashes during a run. It restarts with an outdated state, in which the run is assigned to it but has not started.
+// The cluster must reject the node's second start of the run, nothing may be launched, and the interrupted attempt must be ended.
 func TestRestartedNodeDoesNotRelaunchOldClaim(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

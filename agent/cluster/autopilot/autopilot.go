@@ -235,7 +235,8 @@ func (a *Autopilot) isLost(ctx context.Context, id peer.ID) bool {
 	return err != nil
 }
 
-// caughtUp queries a node's log position and reports whether it has stayed close to last for caughtUpHold.
+// caughtUp asks a node for its last log index. It reports whether the node has stayed within caughtUpLag entries of the index last
+// for the duration caughtUpHold.
 func (a *Autopilot) caughtUp(ctx context.Context, id peer.ID, last uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

@@ -112,7 +112,8 @@ func (a *agreement) compare(reported map[peer.ID]pulse.State, chain func(revisio
 	return out
 }
 
-// firstDivergence returns the first revision at which a checksum differed, or 0 if it matches now.
+// firstDivergence returns the revision since which two nodes' checksums have differed, or 0 if they are the same now. before is the
+// previous result, and revision is that of the current comparison.
 func firstDivergence(before, revision uint64, same bool) uint64 {
 	if same {
 		return 0

@@ -144,7 +144,8 @@ func TestNonVotersGetUrgentWritesAtOnceAndOthersInBatches(t *testing.T) {
 	})
 }
 
-// The cluster has one voter, so the leader's lease depends on the promoted node's responses from the moment of its promotion.
+// A non-voter that gets slow heartbeats is promoted in a cluster with one voter. From then on, the leader needs its responses to stay
+// leader, so it must return to fast heartbeats first. An isolated non-voter cannot do that, and must not be promoted.
 func TestNonVoterReturnsToFastHeartbeatsBeforePromotion(t *testing.T) {
 	withTenNodes(t, 1, largeLevel, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {

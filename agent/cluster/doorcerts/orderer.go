@@ -49,7 +49,7 @@ func (o *Orderer) Lead(ctx context.Context) error {
 	return nil
 }
 
-// await returns after wait, or as soon as the plan may differ from that of v.
+// await blocks until the duration wait has passed, ctx ends, or a table that the plan depends on has changed since the view v.
 func (o *Orderer) await(ctx context.Context, v fsm.View, wait time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

@@ -11,7 +11,8 @@ const host = "bi.example"
 
 func hour(n int) fsm.Stamp { return fsm.StampOf(time.Date(2030, 1, 1, n, 0, 0, 0, time.UTC)) }
 
-// The certificate lasts for a day, like those of many private CAs.
+// Each case changes a certificate or the settings, and checks the certificate's state and the hour of its next order. The
+// certificate is valid for one day, like those of many private CAs.
 func TestPlanDecidesStateAndNextOrderOfCertificate(t *testing.T) {
 	type row = fsm.Certificate
 	failed := fsm.Order{Failures: 1, Error: "refused", Retry: hour(20)}
@@ -57,7 +58,8 @@ func stored(name string, revision uint64, until int, hosts ...string) *fsm.Certi
 	}
 }
 
-// A renewal with an additional host can have another name, so the old certificate stays in the state.
+// An operator adds a certificate with more hosts under a new name, so the old certificate stays in the state. The old one must be
+// reported as unused, and raise no expiry warning, only if another certificate has replaced it for all of its hosts.
 func TestSupersededCertificateIsUnusedAndRaisesNoWarning(t *testing.T) {
 	old := stored("old", 1, 4, host, "wiki.example")
 	for _, c := range []struct {

@@ -225,7 +225,8 @@ func duplicateReport(known *fsm.LicenseTwin, other pki.ClusterClaim, v pki.Verdi
 	return r
 }
 
-// claimLog rate-limits the logging of unproved claims. The zero value is ready to use and safe for concurrent use.
+// claimLog limits how often this node logs that another cluster claims to have the same license but has not proved it. The zero
+// value is ready to use and safe for concurrent use.
 type claimLog struct {
 	mu     sync.Mutex
 	logged map[string]time.Time // when each cluster's unproved claim was last logged

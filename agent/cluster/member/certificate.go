@@ -45,7 +45,7 @@ type Certificate struct {
 	current      atomic.Pointer[pki.Node]
 }
 
-// Current returns Identity. Any goroutine may call it after Open.
+// Current returns the certificate, keys and trusted CAs that this node uses now. Any goroutine may call it after Open.
 func (c *Certificate) Current() pki.Node { return *c.current.Load() }
 
 // apply makes new connections use the certificate of n.

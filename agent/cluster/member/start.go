@@ -138,7 +138,8 @@ func witnesses(nodes []*fsm.Node, self peer.ID) (out []*fsm.Node) {
 	return out
 }
 
-// recordedBoot returns the latest start of this node that any of the witnesses has recorded, and that node's ID.
+// recordedBoot asks a few other nodes for their record of this node's last start. It returns the latest of these records and the ID
+// of the node that sent it, or zero values if no node responds.
 func (g *RollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
 	ctx, cancel := context.WithTimeout(ctx, rollbackQueryTimeout)
 	defer cancel()

@@ -309,7 +309,7 @@ func (l *lifetime) startRun(ctx context.Context) (run context.Context, end func(
 	}, nil
 }
 
-// exclusive runs fn unless closed; close waits for it.
+// exclusive calls fn and makes close wait until fn has returned. After close, it returns ErrClosed without calling fn.
 func (l *lifetime) exclusive(fn func() error) error {
 	l.leave.Lock()
 	defer l.leave.Unlock()

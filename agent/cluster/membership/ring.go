@@ -53,7 +53,7 @@ func precedes(peers []peer.Peer, self, id peer.ID) bool {
 	return slices.ContainsFunc(ring[max(0, len(ring)-suspectSyncers):], func(p *peer.Peer) bool { return p.ID == self })
 }
 
-// runRing follows Config.Large, and forwards reports while it is true, until ctx ends.
+// runRing forwards load reports along the ring whenever Config.Large says that the cluster is large. It returns when ctx ends.
 func (m *Membership) runRing(ctx context.Context) {
 	for ctx.Err() == nil {
 		large := m.cfg.Large()

@@ -23,7 +23,8 @@ func alivePeers(n int) (out []peer.Peer) {
 	return out
 }
 
-// One node is silent, and the others have not noticed yet.
+// A load report is forwarded along rings of 10 to 1,000 nodes. One node forwards nothing, although the others consider it alive.
+// The report must still reach all other nodes within RingDelay.
 func TestReportsForwardedAlongRingReachEveryNode(t *testing.T) {
 	for _, n := range []int{10, 16, 17, 100, 257, 1000} {
 		peers := alivePeers(n)

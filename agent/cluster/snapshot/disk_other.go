@@ -4,5 +4,5 @@ package snapshot
 
 import "io/fs"
 
-// device treats all disks as one. Writing to a missing drive fails anyway.
+// device returns nil for every file, so an unmounted disk is not detected here. Writing to a missing drive fails anyway.
 func device(fs.FileInfo) any { return nil }

@@ -11,8 +11,8 @@ const upgradeRetry = 30 * time.Second // a retry renews the warning about a fail
 // beforeUpgrades is the series of snapshots with which a cluster can return to an older version. It is never pruned.
 func (s *Saver) beforeUpgrades() series { return series{s.dir, "before-upgrade-" + s.prefix(), suffix} }
 
-// SavedAtLevel reports whether a snapshot has been saved for leaving the given feature level, and requests one if not. It does not
-// block, so a disk that hangs cannot stop the leader's other duties.
+// SavedAtLevel reports whether the snapshot that must precede a raise of the feature level has been saved at the given level. If
+// not, it requests that snapshot. It does not block, so a disk that hangs cannot stop the leader's other duties.
 func (s *Saver) SavedAtLevel(level uint32) bool {
 	if s.savedLevel.Load() == level {
 		return true

@@ -206,7 +206,7 @@ func (f *clusterRun) injectNodeFault(ctx context.Context, s fault, who []int) {
 	}
 }
 
-// down stops an agent with how, and starts it again after a while.
+// down calls how to stop or crash agent i, and starts the agent again after the duration lasts. It does nothing if the agent is down.
 func (f *clusterRun) down(ctx context.Context, i int, lasts time.Duration, how func(*clustertest.Node)) {
 	f.restartMu[i].lock()
 	defer f.restartMu[i].unlock()

@@ -101,7 +101,7 @@ func (d *memoryDisk) atOnce(do func(*content)) {
 	do(d.visible)
 }
 
-// flush makes durable what a lazy disk has had for long enough. The caller holds mu.
+// flush makes the unsynced writes that are older than lazyLag durable, so that they survive a power cut. The caller holds mu.
 func (d *memoryDisk) flush() {
 	if d.durable == nil {
 		d.durable = d.visible.clone()

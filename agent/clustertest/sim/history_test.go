@@ -205,7 +205,7 @@ func TestHistoryCheckFindsEachViolation(t *testing.T) {
 	wrong.code = fsm.CodeInvalid
 	for name, c := range map[string]struct {
 		ops  []op
-		want string // part of the fault; "" for none
+		want string // a substring that is expected in the messages that check returns; "" if it must return none
 	}{
 		"one after the other":      {[]op{w(1, 2, 2, acked, 2), w(3, 4, 3, acked, 3), r(opRead, 5, 6, 3, row{3, "b"})}, ""},
 		"at the same time":         {[]op{w(1, 4, 3, acked, 3), w(2, 3, 2, acked, 2), r(opRead, 2, 5, 2, row{2, "a"})}, ""},

@@ -297,7 +297,7 @@ func (n *node) breakDisk(takes time.Duration, fails bool) {
 	}
 }
 
-// down stops a node with end, and starts it again after a while.
+// down calls end to stop or crash a node, and starts the node again after the duration lasts.
 func (r *raftRun) down(ctx context.Context, n *node, lasts time.Duration, end func()) {
 	n.restartMu.lock()
 	end()

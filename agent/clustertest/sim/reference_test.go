@@ -206,7 +206,7 @@ func (t *reference) applyToModel(it fsm.Item, r fsm.Result) {
 	}
 }
 
-// keep records a state of the oracle.
+// keep stores v as the reference state for its revision, and checks it against the model of the clients' keys.
 func (t *reference) keep(v fsm.View) {
 	rev := v.Revision()
 	t.views[rev] = v

@@ -278,8 +278,8 @@ func (f File) Refuse(changes []Change, now []api.Task, valid func(fsm.Task) erro
 	return n
 }
 
-// startable returns the tasks that are known not to depend on a cycle. Searching for a cycle from every task would be too slow for
-// long chains.
+// startable maps each task's name to true if the task is known not to depend on a cycle of triggers. Searching for a cycle from
+// every task would be too slow for long chains.
 func startable(tasks map[string]api.TaskSpec) map[string]bool {
 	free := map[string]bool{}
 	for _, name := range InOrder(tasks) {

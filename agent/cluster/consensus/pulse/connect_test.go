@@ -141,7 +141,8 @@ func TestSilenceEndsAConnection(t *testing.T) {
 	}
 }
 
-// The peer keeps sending but never reads.
+// A peer keeps sending frames but never reads any. Once the hub's write has been blocked for the write timeout, the hub must close
+// the connection.
 func TestWriteThatHangsEndsTheConnection(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]

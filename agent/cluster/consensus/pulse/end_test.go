@@ -153,7 +153,8 @@ func TestRunWaitsForItsConnections(t *testing.T) {
 	}
 }
 
-// Closing TLS writes to a peer that may hang. That must not block anything else.
+// Closing a TLS connection sends a message, so it can block if the peer hangs. While one connection takes a second to close, a query
+// on another connection must complete without delay.
 func TestSlowCloseDoesNotBlockOtherConnections(t *testing.T) {
 	run(t, 3, func(l *testNetwork) {
 		a, b, c := l.servers[0], l.servers[1], l.servers[2]

@@ -30,7 +30,8 @@ func TestUpAndDownCallbacksRunOncePerOutage(t *testing.T) {
 	})
 }
 
-// If a connection opens while Down is running, Up must wait for Down to return.
+// A node reconnects while the callback Config.Down is still reporting its lost connection. The hub must not call Config.Up until
+// Down has returned.
 func TestUpCallbackWaitsForDownCallbackToReturn(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
@@ -56,7 +57,8 @@ func TestUpCallbackWaitsForDownCallbackToReturn(t *testing.T) {
 	})
 }
 
-// A successful dial proves nothing, because a TLS client is connected before the other side has verified it.
+// A peer accepts the hub's connection but sends nothing, and must not count as reachable. A successful dial is not enough, because
+// a TLS client is connected before the other side has verified it.
 func TestPeerIsNotUpBeforeItsFirstFrame(t *testing.T) {
 	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestLevel10CommandsGiveTheirRecordedResults continues from the end of the log of level 9.
+// TestLevel10CommandsGiveTheirRecordedResults compares the results with testdata/level-10/log.golden. It starts from the final
+// snapshot of level 9.
 func TestLevel10CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-10"))
 	r.next = 1 << 36 // Start above the command IDs that level 9 has used.

@@ -9,7 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel6CommandsGiveTheirRecordedResults continues from the end of the log of level 5.
+// TestLevel6CommandsGiveTheirRecordedResults compares the results with testdata/level-6/log.golden. It starts from the final
+// snapshot of level 5.
 func TestLevel6CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-6"))
 	r.next = 1 << 32 // Start above the command IDs that level 5 has used.

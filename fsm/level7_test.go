@@ -11,7 +11,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestLevel7CommandsGiveTheirRecordedResults continues from the end of the log of level 6.
+// TestLevel7CommandsGiveTheirRecordedResults compares the results with testdata/level-7/log.golden. It starts from the final
+// snapshot of level 6.
 func TestLevel7CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-7"))
 	r.next = 1 << 33 // Start above the command IDs that level 6 has used.

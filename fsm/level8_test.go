@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestLevel8CommandsGiveTheirRecordedResults continues from the end of the log of level 7.
+// TestLevel8CommandsGiveTheirRecordedResults compares the results with testdata/level-8/log.golden. It starts from the final
+// snapshot of level 7.
 func TestLevel8CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-8"))
 	r.next = 1 << 34 // Start above the command IDs that level 7 has used.

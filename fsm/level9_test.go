@@ -10,7 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel9CommandsGiveTheirRecordedResults continues from the end of the log of level 8.
+// TestLevel9CommandsGiveTheirRecordedResults compares the results with testdata/level-9/log.golden. It starts from the final
+// snapshot of level 8.
 func TestLevel9CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-9"))
 	r.next = 1 << 35 // Start above the command IDs that level 8 has used.

@@ -52,7 +52,7 @@ type pace struct {
 	mu        sync.Mutex    // serializes repace
 }
 
-// slowFollower is a node that has agreed to the slow pace.
+// slowFollower is the leader's state for a non-voter that has agreed to less frequent heartbeats and entries (the slow pace).
 type slowFollower struct {
 	ctx     context.Context // ends when the follower returns to the fast pace or the term ends
 	release context.CancelFunc

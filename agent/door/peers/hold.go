@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// relayedGrace is the minimum time for which WebSockets stay open while only another agent (a witness) can reach their agent.
+	// relayedGrace is the minimum time that a WebSocket stays open while this door cannot reach the session's node, but a witness can.
 	relayedGrace = 30 * time.Second
 	// forever is the value of Outage.For for an agent that is known to be gone. It exceeds every hold; see Outage.
 	forever = time.Duration(math.MaxInt64)

@@ -153,7 +153,7 @@ func isHost(s string) bool {
 	return true
 }
 
-// appendHead appends the request line and all fields. The request was checked.
+// appendHead appends the request line and the headers. r must have passed r.check.
 func (r *Request) appendHead(b []byte) []byte {
 	b = append(b, r.Method...)
 	b = append(b, ' ')

@@ -86,6 +86,7 @@ func mustParse[T any](value T, err error) T {
 //
 //nolint:gosec // these are names, not credentials
 const (
+	ACMEAcceptTerms              BoolKey     = "acme.accept_terms"
 	ACMEDirectory                TextKey     = "acme.directory"
 	ACMEEABID                    TextKey     = "acme.eab_id"
 	ACMEEABKey                   TextKey     = "acme.eab_key"
@@ -117,6 +118,9 @@ const (
 	DoorHSTS                     DurationKey = "door.hsts"
 	DoorHSTSSubdomains           BoolKey     = "door.hsts_subdomains"
 	DoorHTTP2                    BoolKey     = "door.http2"
+	DoorHTTPPort                 IntKey      = "door.http_port"
+	DoorHTTPS                    BoolKey     = "door.https"
+	DoorHTTPSPort                IntKey      = "door.https_port"
 	DoorIdentityHeaders          ListKey     = "door.identity_headers"
 	DoorKeepAliveTimeout         DurationKey = "door.keep_alive_timeout"
 	DoorMaxBodyBytes             IntKey      = "door.max_body_bytes"

@@ -293,8 +293,8 @@ var laterSpecs = map[uint32][]Spec{
 		{"dns.names", TypeList, "", 0, 2 * kib, nil,
 			"Host names that nodes with --dns resolve to the healthy doors, such as bi.example.com. Each includes its subdomains."},
 		{"acme.directory", TypeText, "", 0, 512, nil,
-			"URL of the ACME directory from which the doors get certificates. Setting it accepts the CA's terms of service. Empty " +
-				"disables ACME."},
+			"URL of the ACME directory from which the doors get certificates. Setting it accepts the CA's terms of service. If it " +
+				"is empty, acme.accept_terms decides."},
 		{"acme.eab_id", TypeText, "", 0, 512, nil, "Key ID for external account binding, if the CA requires it."},
 		{"acme.eab_key", TypeSecret, "", 0, MaxSecretBytes, nil, "HMAC key that belongs to acme.eab_id, in base64."},
 		{"acme.email", TypeText, "", 0, 254, nil, "E-mail address at which the CA can contact you."},
@@ -348,6 +348,16 @@ var laterSpecs = map[uint32][]Spec{
 				"access loses engines, usher adds them here."},
 	},
 	11: {
+		{"acme.accept_terms", TypeBool, "false", 0, 0, nil,
+			"Accept the terms of Let's Encrypt, and get certificates from it for the applications with door.https. It publishes their " +
+				"host names. This has no effect while acme.directory is set."},
+		{"door.https", TypeBool, "false", 0, 0, nil,
+			"Serve the application on door.https_port, and redirect its plain requests there. Other applications do not inherit this " +
+				"setting."},
+		{"door.https_port", TypeInt, "443", 1, 65535, nil,
+			"Port on which doors without TLS of their own serve the applications with door.https. It is closed while there are none."},
+		{"door.http_port", TypeInt, "80", 0, 65535, nil,
+			"Port that opens together with door.https_port, for redirects and ACME challenges. 0 opens none."},
 		{"cluster.accept_secret", TypeBool, "true", 0, 0, nil,
 			"Let machines join with the secret in --cluster-secret-file. usher ca rotate turns this off, so that you can change the secret."},
 		{"cluster.hold", TypeBool, "false", 0, 0, nil,
@@ -384,7 +394,7 @@ var applicationSettings = map[uint32][]string{
 	10: {
 		"edge.serves", "engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path", "session.save_every",
 	},
-	11: {"session.hold"},
+	11: {"door.https", "session.hold"},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

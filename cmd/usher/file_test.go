@@ -146,6 +146,11 @@ func (l *fakeLibrary) put(ch api.FileChange) {
 		was.Etag = ""
 		l.past = append(l.past, was)
 	}
+	for _, f := range l.past {
+		if f.Path == ch.From {
+			ch.Content = f.Content
+		}
+	}
 	if delete(l.files, ch.Path); !ch.Delete {
 		l.files[ch.Path] = api.File{
 			Row: api.Row{Etag: fmt.Sprint(l.revision)}, Library: "documents", Path: ch.Path, Revision: l.revision,
@@ -215,7 +220,7 @@ func TestPutOfDirectoryUploadsOnlyChangedFiles(t *testing.T) {
 		uploads int
 	}{
 		{"adds and replaces", []string{"documents"}, map[string]string{"A.csv": "new", "same.csv": "same", "gone.csv": "x", "keep.tmp": "ignored, too", "2030/FEB.csv": "3", "2030/jan.csv": "1,2"}, 2},
-		{"deletes", []string{"documents", "--delete", "--yes"}, map[string]string{"A.csv": "new", "same.csv": "same", "keep.tmp": "ignored, too", "2030/jan.csv": "1,2"}, 2},
+		{"deletes", []string{"documents", "--delete", "--yes"}, map[string]string{"a.csv": "new", "same.csv": "same", "keep.tmp": "ignored, too", "2030/jan.csv": "1,2"}, 2},
 		{"only looks", []string{"documents", "--delete", "--dry-run"}, before, 0},
 		{"asks before it deletes", []string{"documents", "--delete"}, before, 0},
 	}
@@ -338,6 +343,41 @@ func TestPutSkipsGeneratedDirectories(t *testing.T) {
 		diff := cmp.Diff(want, l.texts())
 		if code != 0 || diff != "" || strings.Contains(err, ".venv, and 2 more") != (existing == "app.py") {
 			t.Errorf("file put over %s: exit %d, want 0 (-want +got):\n%s\n%s", existing, code, diff, err)
+		}
+	}
+}
+
+func TestPutHonorsIgnoreFilesAndSkipsTheAuthorsOwnDirectories(t *testing.T) {
+	want := map[string]string{"a/app.R": "new", "a/.usherignore": "*.key\nraw/", "b/b.key": "b", "old/.git/HEAD": "new"}
+	all := map[string]string{"a/a.key": "a", "a/raw/x": "x", "a/.git/HEAD": "", "a/env/pyvenv.cfg": "", "a/.Rproj.user/x": ""}
+	maps.Copy(all, want)
+	dir := writeFiles(t, t.TempDir(), all)
+	l := newFakeLibrary(t, map[string]string{"a/a.key": "old", "old/.git/HEAD": "old"})
+	code, _, err := l.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes")
+	if diff := cmp.Diff(want, l.texts()); code != 0 || diff != "" || !strings.Contains(err, ".Rproj.user, and 4 more") {
+		t.Errorf("file put: exit %d, want 0 and a note on five skipped entries (-want +got):\n%s\n%s", code, diff, err)
+	}
+	writeFiles(t, dir, map[string]string{"b/.usherignore": "["})
+	if code, _, err := l.run(newFixture(t), "file", "put", dir, "documents"); code == 0 || !strings.Contains(err, "b/.usherignore: line 1") {
+		t.Errorf("file put with an invalid ignore file: exit %d, %s; want a failure that names the line", code, err)
+	}
+}
+
+func TestPutWithDeleteRenamesNamesThatDifferOnlyInCase(t *testing.T) {
+	dir := writeFiles(t, t.TempDir(), map[string]string{"app.R": "a", "www/same": "s", "www/Edited": "new", "www/added": "a", "x": "x"})
+	have := map[string]string{"App.r": "a", "WWW/same": "s", "WWW/edited": "old", "WWW/gone": "g", "WWW/kept.tmp": "k", "x": "x"}
+	for _, tt := range []struct{ flag, says, files string }{
+		{"--delete", "1 file added, 1 file replaced, 3 files moved, 1 file deleted, 1 unchanged", "app.R www/Edited www/added www/kept.tmp www/same x"},
+		{"--in-parts", "missing or different in documents: 4 files", "App.r WWW/added WWW/edited WWW/gone WWW/kept.tmp WWW/same x"},
+	} {
+		l := newFakeLibrary(t, have)
+		l.spec.Ignore = []string{"*.tmp"}
+		code, out, err := l.run(newFixture(t), "file", "put", dir, "documents", tt.flag, "--yes")
+		files := strings.Join(slices.Sorted(maps.Keys(l.texts())), " ")
+		if code != 0 || len(l.changes) != 1 || files != tt.files || !strings.Contains(out, tt.says) ||
+			strings.Contains(err, "to rename it") == (tt.flag == "--delete") {
+			t.Errorf("file put %s: exit %d, %d changes, files %s, %s%s; want one change, files %s and %q",
+				tt.flag, code, len(l.changes), files, out, err, tt.files, tt.says)
 		}
 	}
 }

@@ -29,6 +29,7 @@ import (
 type localFile struct {
 	name string // on this machine
 	path string // in the library
+	own  string // path with the capitalization that it has on this machine; only for the files of a directory
 	info fs.FileInfo
 	old  *api.File // the library's current file at path, if any
 	same bool      // the content equals that of old
@@ -44,6 +45,7 @@ type uploadPlan struct {
 	dir      string     // the source directory, or "" for a single file, which is never skipped as busy
 	toDelete []api.File // files to delete from the library
 	ignored  []string   // local files that match the library's ignore patterns
+	renames  spellings  // the capitalization that the library's files get; nil if they keep theirs
 }
 
 func filePut(c *command.Call) error {
@@ -178,14 +180,12 @@ func putStream(c *command.Call, from io.Reader, to location, why string) error {
 // putDir uploads a local directory to a folder in a library.
 func putDir(c *command.Call, source string, existing selection, l api.Library) error {
 	w := walker{
-		source: source, folder: existing.path, library: l, spelled: map[string]string{}, left: map[string]bool{},
-		seen: map[string]string{}, ignoredCounts: map[string]int{},
+		source: source, folder: existing.path, library: l, spelled: spellings{}, left: map[string]bool{},
+		seen: map[string]string{}, ignoredCounts: map[string]int{}, excluder: rules.NewExcluder(os.DirFS(source)),
 	}
 	for _, f := range existing.files {
 		w.keepsGenerated = w.keepsGenerated || rules.Generated(f.Path)
-		for dir := path.Dir(f.Path); dir != "."; dir = path.Dir(dir) {
-			w.spelled[fsm.FoldPath(dir)] = dir
-		}
+		w.spelled.add(f.Path)
 	}
 	if err := fs.WalkDir(os.DirFS(source), ".", w.visit); err != nil {
 		return err
@@ -202,6 +202,10 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 		fmt.Fprintf(c.Stderr, "skipped, because it is built for one machine: %s%s\n", output.Printable(w.generated[0]),
 			andMore(len(w.generated)-1))
 	}
+	if len(w.excluded) > 0 {
+		fmt.Fprintf(c.Stderr, "skipped, because of %s or its defaults: %s%s\n", rules.IgnoreFile, output.Printable(w.excluded[0]),
+			andMore(len(w.excluded)-1))
+	}
 	if len(w.journals) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because it belongs to a database on this machine: %s%s\n", output.Printable(w.journals[0]),
 			andMore(len(w.journals)-1))
@@ -210,6 +214,7 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 		fmt.Fprintf(c.Stderr, "skipped, because library %s ignores them: %s\n", existing.library, w.ignoredText())
 	}
 	p := uploadPlan{existing: existing, library: l, files: w.files, dir: source, ignored: w.ignored}
+	p.chooseSpellings(c)
 	if c.CLI.Bool("delete") {
 		for _, f := range existing.files {
 			// A file that was skipped or is ignored may still exist in the source, so it must not be deleted.
@@ -226,6 +231,24 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 	return putFiles(c, p)
 }
 
+// chooseSpellings decides whether names that differ only in case are renamed in the library. A rename removes the old name, so it needs
+// --delete, and a folder cannot be renamed in parts.
+func (p *uploadPlan) chooseSpellings(c *command.Call) {
+	i := slices.IndexFunc(p.files, func(f localFile) bool { return f.own != f.path })
+	switch {
+	case i < 0:
+	case !c.CLI.Bool("delete") || c.CLI.Bool("in-parts"):
+		fmt.Fprintf(c.Stderr, "warning: %s keeps the library's capitalization, %s; to rename it, use --delete without --in-parts\n",
+			output.Printable(p.files[i].name), output.Printable(p.files[i].path))
+	default:
+		p.renames = spellings{}
+		for i := range p.files {
+			p.files[i].path = p.files[i].own
+			p.renames.add(p.files[i].own)
+		}
+	}
+}
+
 func andMore(n int) string {
 	if n == 0 {
 		return ""
@@ -237,14 +260,16 @@ func andMore(n int) string {
 type walker struct {
 	source, folder string
 	library        api.Library
-	spelled        map[string]string // the library's capitalization of each folder, by case-folded path
-	keepsGenerated bool              // the destination already has generated files, so the upload includes them
+	excluder       *rules.Excluder
+	spelled        spellings // of the destination's files and folders
+	keepsGenerated bool      // the destination already has generated files, so the upload includes them
 
 	files         []localFile
 	seen          map[string]string // local file names, by case-folded library path
 	left          map[string]bool   // case-folded paths of skipped entries, which --delete must keep
 	links         []string
 	generated     []string // generated directories that were skipped
+	excluded      []string // entries that the excluder has skipped
 	journals      []string // side files of databases
 	ignored       []string
 	ignoredCounts map[string]int // number of ignored files for each pattern
@@ -260,19 +285,27 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		}
 		return Unreadable(err)
 	}
-	if d.IsDir() {
-		if rel == fsm.OwnFolder { // the source is itself a library folder, so skip its metadata
+	own := path.Join(w.folder, norm.NFC.String(rel))
+	to, folded := w.spelled.of(own), fsm.FoldPath(own)
+	why, err := w.excluder.Check(rel, d.IsDir())
+	switch {
+	case err != nil:
+		return command.Failed("correct the file; nothing was changed", "read %s: %w", w.source, err)
+	case d.IsDir() && rel == fsm.OwnFolder: // the source is itself a library folder, so skip its metadata
+		return fs.SkipDir
+	case d.IsDir() && rules.Generated(rel) && !w.keepsGenerated:
+		w.generated = append(w.generated, name)
+		return fs.SkipDir
+	// A directory that an earlier upload has included stays up to date, unless an ignore file names it.
+	case why == rules.Listed || why == rules.Local && w.spelled[folded] == "" && !rules.Generated(rel):
+		if w.excluded = append(w.excluded, name); d.IsDir() {
 			return fs.SkipDir
 		}
-		if rules.Generated(rel) && !w.keepsGenerated {
-			w.generated = append(w.generated, name)
-			return fs.SkipDir
-		}
-		w.left[fsm.FoldPath(folder.DirEntryOf(path.Join(w.folder, norm.NFC.String(rel))))] = true
+		return nil
+	case d.IsDir():
+		w.left[fsm.FoldPath(folder.DirEntryOf(own))] = true
 		return nil
 	}
-	to := w.spell(path.Join(w.folder, norm.NFC.String(rel)))
-	folded := fsm.FoldPath(to)
 	if i := slices.IndexFunc(w.library.Ignore, func(p string) bool { return rules.Ignores([]string{p}, to) }); i >= 0 {
 		w.ignored = append(w.ignored, name)
 		w.ignoredCounts[w.library.Ignore[i]]++
@@ -302,7 +335,7 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		return Unreadable(err)
 	}
 	w.seen[folded] = name
-	w.files = append(w.files, localFile{name: name, path: to, info: info})
+	w.files = append(w.files, localFile{name: name, path: to, own: own, info: info})
 	return nil
 }
 
@@ -327,16 +360,6 @@ func checkNames(to string) error {
 	return fsm.CheckPath(to)
 }
 
-// spell rewrites the folders in a path with the capitalization that they already have in the library.
-func (w *walker) spell(to string) string {
-	for dir := path.Dir(to); dir != "."; dir = path.Dir(dir) {
-		if as, ok := w.spelled[fsm.FoldPath(dir)]; ok {
-			return as + to[len(dir):]
-		}
-	}
-	return to
-}
-
 // putFiles uploads new and changed files, and then publishes all changes atomically, or in batches with --in-parts.
 func putFiles(c *command.Call, p uploadPlan) error {
 	out := changeResult{Library: p.existing.library, Ignored: p.ignored}
@@ -348,6 +371,8 @@ func putFiles(c *command.Call, p uploadPlan) error {
 		// A file with the same content is still published if its executable bit has changed.
 		if f := &p.files[i]; f.busy == "" && (!f.same || f.old.Executable != f.executable()) {
 			send = append(send, f)
+		} else if f.busy == "" && f.path == f.old.Path {
+			out.Unchanged++
 		}
 	}
 	if err := checkCount(c, len(send)+len(p.toDelete)); err != nil {
@@ -384,7 +409,7 @@ func putFiles(c *command.Call, p uploadPlan) error {
 				changes = append(changes, deletion(f))
 			}
 		}
-		if err := applyBatch(c, &out, changes); err != nil {
+		if err := applyBatch(c, &out, withRenames(changes, p.existing.files, p.renames)); err != nil {
 			return err
 		}
 	}
@@ -417,7 +442,6 @@ func putResult(c *command.Call, p uploadPlan, out changeResult) error {
 			busy = append(busy, "\n  "+output.Printable(f.name)+": "+f.busy)
 		}
 	}
-	out.Unchanged = len(p.files) + len(p.toDelete) - len(out.Changes) - len(out.Busy)
 	// Compare an uploaded directory with the library. Skip that if changes were found but not published, as in a dry run, because the two
 	// are then known to differ.
 	if p.dir != "" && (out.Published != nil || len(out.Changes) == 0) {
@@ -451,7 +475,7 @@ func (p uploadPlan) equal(now selection) *comparison {
 	for i := range p.files {
 		f := &p.files[i]
 		folded := fsm.FoldPath(f.path)
-		if is := existing[folded]; is != nil && f.busy == "" && is.Content == f.sent.Content {
+		if is := existing[folded]; is != nil && f.busy == "" && is.Content == f.sent.Content && is.Path == f.own {
 			e.Files++
 			e.Bytes += is.Size
 		} else {
@@ -590,7 +614,10 @@ func markUnchanged(c *command.Call, p uploadPlan) error {
 		if f.old = old[fsm.FoldPath(f.path)]; f.old == nil {
 			continue
 		}
-		if f.path = f.old.Path; f.old.Size == f.info.Size() {
+		if p.renames == nil {
+			f.path = f.old.Path
+		}
+		if f.old.Size == f.info.Size() {
 			equal = append(equal, f)
 			bytes += f.old.Size
 		}

@@ -110,6 +110,7 @@ func (b *backend) Local() rpc.Local {
 		st := e.Status()
 		le := rpc.LocalEngine{
 			Name: e.Name(), URL: e.Config().URL.String(), Health: st.Health, Since: st.Since, Error: st.Err, Documents: []string{},
+			FromCluster: e.Config().FromCluster,
 		}
 		if c := b.door.Circuit(e.Name()); c.State != circuit.Closed {
 			le.Error = "its circuit is " + string(c.State) + ": it did not respond to several requests in a row"

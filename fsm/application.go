@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/hashicorp/go-memdb"
+	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
 // DefaultApplication is the name of the application that owns all hosts and engines that no other application claims. It has no
@@ -36,6 +38,21 @@ type Application struct {
 	Settings    []Pair   // overrides of the cluster's settings, sorted by key; see applicationSettings
 	By          string   // the actor that wrote the row
 	At          Stamp
+
+	// The fields below were added at feature level 11. They define engines that every selected node runs: see Selects.
+	EngineURLs  []string
+	EngineNodes []string // names of nodes, sorted
+	EngineTags  []string // sorted
+	EngineNames []string // the name of each URL's engine; PutApplication chooses them
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (a *Application) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, a, "At") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (a *Application) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Application
+	d.MustDecode((*plain)(a))
 }
 
 // HostNames returns the application's distinct host names, without paths.
@@ -225,7 +242,7 @@ func (v View) HealthProbe(a *Application) string {
 
 // PutApplication creates or updates an application.
 type PutApplication struct {
-	Application Application // Meta, By and At are ignored
+	Application Application // Meta, By, At and EngineNames are ignored
 	If          Match
 }
 
@@ -235,7 +252,7 @@ func (c *PutApplication) auditSummary() (string, string) {
 	return a.Name, clip(fmt.Sprintf("hosts %s, engines %s", strings.Join(a.Hosts, ","), strings.Join(a.Engines, ",")), 256)
 }
 
-// level returns the lowest feature level that supports all of the application's settings and hosts.
+// level returns the lowest feature level that supports all of the application's settings, hosts and engines.
 func (c *PutApplication) level() uint32 {
 	level := uint32(0)
 	for _, p := range c.Application.Settings {
@@ -245,15 +262,24 @@ func (c *PutApplication) level() uint32 {
 	if slices.ContainsFunc(c.Application.Hosts, func(host string) bool { return strings.Contains(host, "/") }) {
 		level = max(level, levelSignIn)
 	}
+	if c.Application.hasEngineFields() {
+		level = max(level, levelEngineURLs)
+	}
 	return level
 }
 
 func (c *PutApplication) apply(t *tx) *Error {
 	row := c.Application
+	old := get[*Application](t.txn, tableApplications, row.Name)
+	if levelIn(t.txn) < levelEngineURLs { // An older node would not have decoded these fields.
+		row.EngineURLs, row.EngineNodes, row.EngineTags = nil, nil, nil
+	}
+	if err := row.nameEngines(old); err != nil {
+		return err
+	}
 	if err := row.normalize(levelIn(t.txn)); err != nil {
 		return err
 	}
-	old := get[*Application](t.txn, tableApplications, row.Name)
 	var m Meta
 	if old != nil {
 		m = old.Meta
@@ -281,6 +307,9 @@ func checkOverlap(txn *memdb.Txn, row *Application) *Error {
 		}
 		if pattern, ok := common(row.Engines, other.Engines); ok {
 			return refuse(CodeExists, "the engines %s belong to application %s", pattern, other.Name)
+		}
+		if err := cmp.Or(checkEngineNames(row, other), checkEngineNames(other, row)); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -442,6 +471,8 @@ func (a *Application) auditFields() []auditField {
 	return []auditField{
 		{"hosts", strings.Join(a.Hosts, ",")}, {"engines", strings.Join(a.Engines, ",")}, {"maintenance", strings.Join(strings.Fields(a.Maintenance), " ")}, {"seats", fmt.Sprint(a.Seats)},
 		{"request_headers", pairs(a.Request)}, {"answer_headers", pairs(a.Answer)}, {"settings", joined(a.Settings, func(p Pair) string { return p.Key + "=" + settingAuditText(p.Key, p.Value) })},
+		{"engine_urls", strings.Join(a.EngineURLs, ",")}, {"engine_nodes", strings.Join(a.EngineNodes, ",")},
+		{"engine_tags", strings.Join(a.EngineTags, ",")},
 	}
 }
 

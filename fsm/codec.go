@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
@@ -197,6 +198,24 @@ func pack(v any) ([]byte, error) {
 	var b []byte
 	err := codec.NewEncoderBytes(&b, msgpack).Encode(v)
 	return b, err
+}
+
+// packGrown encodes a pointer to a struct that has gained fields since a release. The fields after lastReleased are omitted from the
+// end as long as they are zero, so a value that does not use them keeps its released bytes, and the state its hash.
+func packGrown(e *codec.Encoder, value any, lastReleased string) {
+	v := reflect.ValueOf(value).Elem()
+	var fields []any
+	keep := 0
+	for _, f := range reflect.VisibleFields(v.Type()) {
+		if f.Anonymous || !f.IsExported() { // The fields of an embedded struct follow it in this list.
+			continue
+		}
+		field := v.FieldByIndex(f.Index)
+		if fields = append(fields, field.Interface()); f.Name == lastReleased || !field.IsZero() {
+			keep = len(fields)
+		}
+	}
+	e.MustEncode(fields[:keep])
 }
 
 // unpack decodes b into v. It returns ErrMalformed for invalid input.

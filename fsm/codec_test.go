@@ -132,6 +132,9 @@ func samples() []Command {
 			Name: "n", Hosts: []string{"h"}, Engines: []string{"e"}, Maintenance: "m", Seats: true,
 			Request: []Pair{{"k", "v"}}, Answer: []Pair{{"k", "v"}}, Settings: []Pair{{"k", "v"}}, By: "b", At: 1,
 		}, 2},
+		&PutApplication{Application{
+			Name: "n", EngineURLs: []string{"u"}, EngineNodes: []string{"n"}, EngineTags: []string{"t"}, EngineNames: []string{"e"},
+		}, 2},
 		&RemoveApplication{Name: "n", If: 1},
 		&PutProvider{Provider{
 			Name: "n", Issuer: "i", ClientID: "c", Scopes: []string{"s"}, NameClaim: "n",

@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -20,7 +21,9 @@ func TestLevel11CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.now = r.f.View().At()
 	r.laterSettings(11)
 	r.replaceCA(true)
+	r.engineURLs(false)
 	r.toLevel(11)
+	r.engineURLs(true)
 	r.laterSettings(11)
 	r.replaceCA(false)
 	r.recoveryKeys()
@@ -47,4 +50,37 @@ func (r *recorder) recoveryKeys() {
 	r.no(&ReplaceRecoveryKey{Public: []byte{9}, Replaces: change.Replaces})
 	r.ok(change)
 	r.no(change)
+}
+
+func (r *recorder) engineURLs(supported bool) {
+	put := func(name string, urls ...string) *PutApplication {
+		return &PutApplication{Application: Application{Name: name, Hosts: []string{name + ".example"}, EngineURLs: urls}}
+	}
+	if !supported {
+		r.no(put("notes", "a"))
+		return
+	}
+	for _, step := range []struct{ urls, want []string }{
+		{[]string{"a", "b", "c"}, []string{"notes", "notes-2", "notes-3"}},
+		{[]string{"c", "d"}, []string{"notes-3", "notes"}},
+	} {
+		r.ok(put("notes", step.urls...))
+		if a := r.f.View().Application("notes"); !slices.Equal(a.EngineNames, step.want) || OwnerOf([]*Application{a}, "notes-3") != a {
+			r.t.Errorf("URLs %v have the names %v and the patterns %v, want %v among both", step.urls, a.EngineNames, a.Engines, step.want)
+		}
+	}
+	pattern := func(name, engines string) *PutApplication {
+		c := put(name)
+		c.Application.Engines = []string{engines}
+		return c
+	}
+	r.ok(pattern("pads", "pad*"))
+	onlyTags, badNode := pattern("tagged", "tagged"), put("named", "a")
+	onlyTags.Application.EngineTags, badNode.Application.EngineNodes = []string{"t"}, []string{"N 1"}
+	for _, c := range []Command{
+		put("pad", "a"), pattern("greedy", "note*"), put("notes-3", "a"), put("twice", "a", "a"), onlyTags, badNode,
+		put("many", make([]string, MaxEngines+1)...),
+	} {
+		r.no(c)
+	}
 }

@@ -396,7 +396,7 @@ func checkNode(n *Node) *Error {
 	if n.Priority < 0 || n.Priority > 1000 {
 		return refuse(CodeInvalid, "priority %d: use 0 to 1000 (lower is promoted first)", n.Priority)
 	}
-	if len(n.Tags) > 32 || len(n.Engines) > 16 {
+	if len(n.Tags) > 32 || len(n.Engines) > MaxEngines {
 		return refuse(CodeInvalid, "node %s: at most 32 tags and 16 engines", n.Name)
 	}
 	for _, s := range slices.Concat(n.Tags, n.Engines) {

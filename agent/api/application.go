@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -21,6 +22,36 @@ type ApplicationSpec struct {
 	// AnswerHeaders replace headers in responses to users. An empty value removes the header.
 	AnswerHeaders map[string]string `json:"answer_headers,omitempty"`
 	Settings      map[string]string `json:"settings,omitempty"` // overrides of cluster settings
+
+	// EngineURLs define engines that every selected node runs, such as http://127.0.0.1:3000. They are named after the application,
+	// and their names are added to Engines. If the field is absent from a PUT, it and the next two keep their values.
+	EngineURLs []string `json:"engine_urls,omitzero"`
+	// EngineNodes and EngineTags select the nodes with one of these names or tags. If both are empty, all nodes are selected.
+	EngineNodes []string `json:"engine_nodes,omitempty"`
+	EngineTags  []string `json:"engine_tags,omitempty"`
+}
+
+// Codes (409) with which a change of an application's engine URLs or nodes is refused, unless the request accepts them: see Accept.
+const (
+	CodeEngineUnreachable Code = "engine_unreachable" // no selected node can connect to one of the URLs
+	CodeExceedsLicense    Code = "exceeds_license"    // more nodes would have engines than the license allows
+)
+
+// Accept makes PutApplication store an application despite the problems with these codes.
+func Accept(codes ...Code) Option {
+	texts := make([]string, len(codes))
+	for i, code := range codes {
+		texts[i] = string(code)
+	}
+	return param("accept", strings.Join(texts, ","))
+}
+
+// EngineCheck is the result of a node's attempt to connect to one of an application's engine URLs.
+type EngineCheck struct {
+	Engine  peer.EngineID `json:"engine"`
+	Node    Ref           `json:"node"`
+	URL     string        `json:"url"`
+	Problem string        `json:"problem,omitempty"` // names the node; empty if the URL accepts connections
 }
 
 // Application is a web application with hosts, engines and settings of its own.
@@ -34,6 +65,8 @@ type Application struct {
 	At        time.Time       `json:"at,omitzero"`
 	// HostProblems describes what prevents users from reaching the application, as seen by the responding node. Lists omit it.
 	HostProblems []string `json:"host_problems,omitempty"`
+	// EngineChecks is set only in the response to a PUT that changes the engine URLs or their nodes.
+	EngineChecks []EngineCheck `json:"engine_checks,omitempty"`
 }
 
 // ApplicationStatus is the current state of an application.

@@ -129,7 +129,22 @@ type Engine struct {
 	Runs []string `json:"runs,omitempty"` // like Node.Runs: the reloads in progress on this engine
 
 	Usage Usage `json:"usage,omitzero"`
+
+	Application string `json:"application,omitempty"` // "(closed)" if the setting engine.closed matches it
+	Origin      string `json:"origin,omitempty"`      // OriginFile or OriginCluster; only its own agent knows this for certain
 }
+
+// Values of Engine.Origin.
+const (
+	OriginFile    = "file"    // the node's configuration lists the engine
+	OriginCluster = "cluster" // an application's engine URL defines it
+)
+
+// OfApplication limits a list of engines to those of one application.
+func OfApplication(name string) Option { return param("application", name) }
+
+// WithDetails adds to a list of engines what only their own agents know.
+func WithDetails() Option { return param("details", "true") }
 
 // Usage is the load of an engine as placement sees it. It is zero if the engine's agent has not reported any.
 type Usage struct {

@@ -31,6 +31,9 @@ type Config struct {
 	// Builtin reports that the agent itself runs this engine.
 	Builtin bool
 
+	// FromCluster reports that an application defines this engine, and not the node's configuration.
+	FromCluster bool
+
 	// HostHeader replaces the Host header of user requests. If it is empty, the header is preserved.
 	HostHeader string
 

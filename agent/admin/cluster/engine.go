@@ -3,9 +3,12 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/admin/fanout"
+	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
@@ -13,13 +16,49 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func (h *handlers) listEngines(_ *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Engine], error) {
+func (h *handlers) listEngines(c *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Engine], error) {
 	var all []api.Engine
-	for _, n := range h.Overview.State(v).Nodes() {
+	s := h.Overview.State(v)
+	for _, n := range s.Nodes() {
 		all = append(all, n.Engines...)
 	}
+	if name := c.Param("application"); name != "" {
+		if name != fsm.DefaultApplication && v.Application(name) == nil {
+			return api.List[api.Engine]{}, rest.NotFound("there is no application %q", excerpt.Of(name, 64))
+		}
+		all = slices.DeleteFunc(all, func(e api.Engine) bool { return e.Application != name })
+	}
+	details, err := c.BoolParam("details")
+	if err != nil {
+		return api.List[api.Engine]{}, err
+	}
 	slices.SortFunc(all, func(a, b api.Engine) int { return cmp.Compare(engineKey(a), engineKey(b)) })
-	return rest.Find(q, all, engineFinder(), func(e api.Engine) api.Engine { return e })
+	out, err := rest.Find(q, all, engineFinder(), func(e api.Engine) api.Engine { return e })
+	if details {
+		addDetails(c, s, out.Items)
+	}
+	return out, err
+}
+
+// addDetails adds to engines what only their own agents know. An engine stays as it is if its agent does not respond.
+func addDetails(c *rest.Call, s overview.State, engines []api.Engine) {
+	byNode := map[api.Ref][]*api.Engine{}
+	for i, e := range engines {
+		if e.Node.ID != s.Self && s.Alive(e.Node.ID) {
+			byNode[e.Node] = append(byNode[e.Node], &engines[i])
+		}
+	}
+	fanout.Each(c.BoundedContext(), slices.Collect(maps.Keys(byNode)), func(ctx context.Context, n api.Ref) {
+		local, err := c.Peers().Local(ctx, n.ID)
+		if err != nil {
+			return
+		}
+		for _, l := range local.Engines {
+			if i := slices.IndexFunc(byNode[n], func(e *api.Engine) bool { return e.Name == l.Name }); i >= 0 {
+				overview.AddDetails(byNode[n][i], l)
+			}
+		}
+	})
 }
 
 // healthUnknown is the list state of an engine whose health has not been reported.
@@ -29,7 +68,7 @@ func engineFinder() rest.Finder[api.Engine] {
 	return rest.Finder[api.Engine]{
 		Key: engineKey,
 		Text: func(e api.Engine) string {
-			return strings.Join(append([]string{e.Name, e.Node.Name, string(e.ID)}, e.Documents...), "\n")
+			return strings.Join(append([]string{e.Name, e.Node.Name, string(e.ID), e.Application}, e.Documents...), "\n")
 		},
 		Known:  []string{string(peer.Healthy), string(peer.Unhealthy), string(peer.Dead), healthUnknown},
 		States: func(e api.Engine, in func(string)) { in(cmp.Or(string(e.Health), healthUnknown)) },

@@ -78,10 +78,13 @@ func (s State) SessionNodes() []peer.ID {
 // engineRules holds the stored configuration of engines. It is read from the state once and used for all nodes.
 type engineRules struct {
 	applications []*fsm.Application
+	owners       []*fsm.Application // includes the owner of closed engines
 	wishes       fsm.EngineWishes
 }
 
-func engineRulesIn(v fsm.View) engineRules { return engineRules{v.Applications(), v.EngineWishes()} }
+func engineRulesIn(v fsm.View) engineRules {
+	return engineRules{v.Applications(), v.Owners(), v.EngineWishes()}
+}
 
 // enginesOf returns a node's engines, sorted by name: those stored in the state and those in its load report. For the local node it
 // uses the agent's own data instead of the report.
@@ -90,10 +93,7 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 	get := func(name string) *api.Engine {
 		at, known := slices.BinarySearchFunc(out, name, func(e api.Engine, name string) int { return strings.Compare(e.Name, name) })
 		if !known {
-			out = slices.Insert(out, at, api.Engine{
-				ID: peer.MakeEngineID(n.ID, name), Name: name, Node: api.Ref{ID: n.ID, Name: n.Name}, NodeState: n.State,
-				Documents: []string{},
-			})
+			out = slices.Insert(out, at, newEngine(n, name, fsm.OwnerOf(rules.owners, name)))
 		}
 		return &out[at]
 	}
@@ -125,10 +125,33 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 	return out
 }
 
+// newEngine returns what the state says about an engine. owner is nil for the default application.
+func newEngine(n *fsm.Node, name string, owner *fsm.Application) api.Engine {
+	e := api.Engine{
+		ID: peer.MakeEngineID(n.ID, name), Name: name, Node: api.Ref{ID: n.ID, Name: n.Name}, NodeState: n.State, Documents: []string{},
+		Application: fsm.DefaultApplication, Origin: api.OriginFile,
+	}
+	if owner != nil {
+		e.Application = owner.Name
+	}
+	if owner.Selects(n) && owner.EngineURL(name) != "" {
+		e.Origin = api.OriginCluster
+	}
+	return e
+}
+
+// AddDetails sets the fields of an engine that gossip does not carry.
+func AddDetails(e *api.Engine, l rpc.LocalEngine) {
+	e.URL, e.Since, e.Error, e.Origin = l.URL, l.Since, l.Error, api.OriginFile
+	if l.FromCluster {
+		e.Origin = api.OriginCluster
+	}
+}
+
 func fromLocal(e *api.Engine, l rpc.LocalEngine) {
 	e.Health, e.Sessions, e.InFlight, e.LoadPermille = l.Health, l.Sessions, l.InFlight, l.LoadPermille
 	e.Documents = rest.NonNil(l.Documents)
-	e.URL, e.Since, e.Error = l.URL, l.Since, l.Error
+	AddDetails(e, l)
 }
 
 func fromReport(e *api.Engine, l peer.EngineLoad, age time.Duration) {

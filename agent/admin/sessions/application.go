@@ -28,7 +28,7 @@ func (h *handlers) applicationRoutes() []rest.Route {
 		rest.ShowRoute(one+"/user", fsm.RoleViewer, "Show the name under which an application's engines know a user", showAssertedUser,
 			rest.WithTables(fsm.InApplications|fsm.InSettings), rest.WithQuery("name", "the user's name, as doors know it")),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication,
-			rest.WithCondition),
+			rest.WithCondition, rest.WithQuery("accept", "store it despite these problems: engine_unreachable, exceeds_license, or both")),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the "+
 			"default application, but protected engines are closed", removeApplication, rest.WithCondition),
 	}
@@ -165,6 +165,7 @@ func ApplicationSpec(a *fsm.Application) api.ApplicationSpec {
 	return api.ApplicationSpec{
 		Hosts: a.Hosts, Engines: a.Engines, Maintenance: a.Maintenance, Seats: a.Seats,
 		RequestHeaders: rest.MapOf(a.Request), AnswerHeaders: rest.MapOf(a.Answer), Settings: rest.MapOf(a.Settings),
+		EngineURLs: a.EngineURLs, EngineNodes: a.EngineNodes, EngineTags: a.EngineTags,
 	}
 }
 
@@ -173,6 +174,7 @@ func ApplicationRow(name string, in api.ApplicationSpec) fsm.Application {
 	return fsm.Application{
 		Name: name, Hosts: in.Hosts, Engines: in.Engines, Maintenance: in.Maintenance, Seats: in.Seats,
 		Request: rest.PairsOf(in.RequestHeaders), Answer: rest.PairsOf(in.AnswerHeaders), Settings: rest.PairsOf(in.Settings),
+		EngineURLs: in.EngineURLs, EngineNodes: in.EngineNodes, EngineTags: in.EngineTags,
 	}
 }
 

@@ -97,6 +97,7 @@ type LocalEngine struct {
 	InFlight     int         `json:"in_flight"`
 	LoadPermille *int        `json:"load_permille"` // null if the engine reports no load
 	Documents    []string    `json:"documents"`
+	FromCluster  bool        `json:"from_cluster,omitempty"` // see engine.Config.FromCluster
 }
 
 // Local returns a node's local status.

@@ -66,6 +66,7 @@ var checkAccounts = map[string]account{
 	"engine *":              {code: api.WarnEngineUnhealthy},
 	"engine *, load":        {notice: "engine * load"},
 	"engine *, API":         {reason: "it is a test call, which only an examination makes; a lasting failure also stops the load reports"},
+	"engine *, isolation":   {reason: setUpOnce},
 	"edge *":                {code: api.WarnEdgeUnreachable},
 	"edges()":               {code: api.WarnEdgeUnreachable},
 	"library *":             {notice: "library *"},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/hint"
+	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -262,8 +263,25 @@ func engines(f Facts) []api.Line {
 				"check that the engine is running; to repeat the agent's health probe, run: "+e.ProbeCommand))
 		out = append(out, engineLoad(e)...)
 		out = append(out, engineAPI(e)...)
+		out = append(out, engineIsolation(e)...)
 	}
 	return out
+}
+
+// engineIsolation returns a line on the rules that separate an engine's apps, if it runs apps.
+func engineIsolation(e Engine) []api.Line {
+	check, i := "engine "+e.Name+", isolation", e.Isolation
+	switch {
+	case i == nil:
+		return nil
+	case !i.On:
+		return one(ok(check, "off: apps can read each other's files, and call each other as any user").As(api.VerdictWarning,
+			"add isolate: true to /etc/usher-apps.yaml and restart usher-apps; see docs/apps.md, Security"))
+	}
+	// The rule for Unix sockets causes no warning, because few apps have such sockets, and few kernels have the rule.
+	complete := i.Has(engine.RuleFiles) && i.Has(engine.RulePorts) && i.Has(engine.RuleSignals)
+	return one(withVerdict(ok(check, "%s", i), false, !complete,
+		"provide what the missing rules need, or run only apps that trust each other; see docs/apps.md, Security"))
 }
 
 // engineAPI returns a line on the driver's test call, if it made one.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -184,6 +185,13 @@ func cases() []struct {
 		{"engine saturated", func(f *Facts) { f.Engines[0].Driver, f.Engines[0].Permille = "process", 1000 }},
 		{"engine load call fails", func(f *Facts) { f.Engines[0].LoadErr = "load report: the engine answered 500" }},
 		{"engine process is hidden", func(f *Facts) { f.Engines[0].LoadErr = "the process is not visible; name its unit" }},
+		{"apps are not isolated", func(f *Facts) { f.Engines[0].Isolation = &engine.Isolation{} }},
+		{"apps are partly isolated", func(f *Facts) {
+			f.Engines[0].Isolation = &engine.Isolation{On: true, Rules: []string{"files"}, Missing: []string{"ports (needs Linux 6.7)"}}
+		}},
+		{"apps are isolated", func(f *Facts) {
+			f.Engines[0].Isolation = &engine.Isolation{On: true, Rules: []string{"files", "ports", "signals"}}
+		}},
 		{"no engines", func(f *Facts) { f.Engines = []Engine{} }},
 		{"library", func(f *Facts) { f.Libraries = []Library{library()} }},
 		{"libraries with problems", func(f *Facts) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -228,6 +229,8 @@ type Engine struct {
 
 	API    string // the result of a test call to the product's own API; empty if the driver makes none
 	APIErr error  // why that call failed
+
+	Isolation *engine.Isolation // nil unless the engine runs apps
 }
 
 // Library describes this node's replica of a library.

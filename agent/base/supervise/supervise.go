@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/sandbox"
 )
 
 const (
@@ -36,11 +38,17 @@ type Options struct {
 
 	// Started receives the ID of the process at the root of the tree. On Linux that is the supervisor, and elsewhere the program.
 	Started func(pid int)
+
+	// Sandbox, if it is not nil, confines the program, but not its supervisor.
+	Sandbox *sandbox.Rules
 }
 
 // Run runs cmd until it exits or ctx ends, and then ends all of its descendants. It copies their output to out, ignoring write
 // errors. It returns the program's error or the context's cause. cmd.Args[0] must be the program's path.
 func Run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o Options) error {
+	if o.Sandbox != nil {
+		sandbox.Wrap(cmd, *o.Sandbox)
+	}
 	printed, err := pipeOutput(cmd, out)
 	if err != nil {
 		return err

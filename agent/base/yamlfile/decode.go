@@ -127,7 +127,7 @@ func (d decoder) fields(n *yaml.Node, into reflect.Value, at string) error {
 	if err != nil {
 		return err
 	}
-	fields := slices.DeleteFunc(reflect.VisibleFields(into.Type()), func(f reflect.StructField) bool { return f.Anonymous })
+	fields := slices.DeleteFunc(reflect.VisibleFields(into.Type()), func(f reflect.StructField) bool { return f.Anonymous || !f.IsExported() })
 	lines := map[int]int{} // line of each field seen so far
 	for _, p := range pairs {
 		i, known := fieldOf(fields, p.Key)

@@ -130,7 +130,7 @@ func (s *Server) document(key string) *app {
 }
 
 func (s *Server) getLoad(*http.Request) any {
-	r := engine.Report{Version: 1, Documents: []engine.DocumentReport{}}
+	r := engine.Report{Version: 1, Documents: []engine.DocumentReport{}, Isolation: s.isolation}
 	r.ListTag = fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -70,6 +70,7 @@ type process struct {
 	stop    context.CancelCauseFunc
 
 	addr     string // does not change once the process is ready
+	port     int    // the port of addr, if the process is isolated
 	pid      int
 	ready    bool
 	outdated bool

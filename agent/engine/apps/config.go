@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -34,6 +35,14 @@ type Config struct {
 	Environments map[string]environment `json:"environments"`
 	Defaults     limits                 `json:"defaults"`
 	Data         string                 `json:"data"` // holds a writable folder for each app
+
+	Isolate     bool              `json:"isolate"`
+	Ports       ports             `json:"ports"`        // for the processes of isolated apps
+	ClosedPorts []ports           `json:"closed_ports"` // further ports that isolated apps cannot use
+	Access      map[string]access `json:"access"`       // by a pattern for the names of apps
+	Ceilings    ceilings          `json:"ceilings"`
+
+	Build bool `json:"build"`
 }
 
 // kind says how to recognize and start the apps of one framework.
@@ -59,6 +68,8 @@ type settings struct {
 	File        string `json:"file"`
 	ReadyPath   string `json:"ready_path"`
 	limits
+
+	lowered string // the values that the node's ceilings have changed
 }
 
 // limits are the settings for which the node's file has defaults.
@@ -168,6 +179,7 @@ func ParseConfig(text []byte) (*Config, error) {
 		UsersPerProcess: 20, MaxProcesses: 8, Memory: 2 << 30,
 		IdleTimeout: duration(15 * time.Minute), StartTimeout: duration(2 * time.Minute),
 	}}
+	c.Ports, c.Ceilings = ports{23000, 23999}, ceilings{Memory: math.MaxInt64, MaxProcesses: 256, Keep: 256}
 	if err := decode(text, c, "engine"); err != nil {
 		return nil, err
 	}
@@ -191,7 +203,7 @@ func ParseConfig(text []byte) (*Config, error) {
 	if c.Data != "" && !filepath.IsAbs(c.Data) {
 		return nil, errors.New("data must be an absolute path")
 	}
-	return c, c.Defaults.check(c)
+	return c, cmp.Or(c.Defaults.check(c), c.checkIsolation())
 }
 
 // over returns k with its omitted fields taken from base.
@@ -238,7 +250,9 @@ func (c *Config) parseSettings(text []byte) (settings, error) {
 	case !strings.HasPrefix(s.ReadyPath, "/"):
 		return s, errors.New("ready_path must begin with a slash")
 	}
-	return s, s.check(c)
+	err := s.check(c)
+	c.Ceilings.apply(&s)
+	return s, err
 }
 
 // inspect returns the settings of the app in dir, including its kind and main file.

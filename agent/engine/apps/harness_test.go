@@ -82,7 +82,9 @@ func (w *testServer) serve(port string, h http.Handler) (stop func()) {
 	return func() { srv.Close(); ln.Close() }
 }
 
-func (w *testServer) freeAddress() (string, error) {
+func (w *testServer) landlock() (int, error) { return 9, nil }
+
+func (w *testServer) freeAddress(int) (string, error) {
 	return fmt.Sprint("10.0.0.1:", 1000+w.ports.Add(1)), nil
 }
 

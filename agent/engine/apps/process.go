@@ -22,6 +22,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/sandbox"
 	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/engine"
 	meter "github.com/ushercluster/usher/agent/engine/process"
@@ -35,7 +36,8 @@ const (
 
 // system runs programs. Tests replace it, so that they can use fake time.
 type system interface {
-	freeAddress() (string, error)
+	freeAddress(port int) (string, error) // port 0 means any
+	landlock() (abi int, err error)
 	dial(ctx context.Context, network, addr string) (net.Conn, error)
 	run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o supervise.Options) error
 	Measure(ctx context.Context, pids []int) map[int]meter.Usage
@@ -43,8 +45,10 @@ type system interface {
 
 type localSystem struct{ meter.Trees }
 
-func (*localSystem) freeAddress() (string, error) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+func (*localSystem) landlock() (int, error) { return sandbox.Version() }
+
+func (*localSystem) freeAddress(port int) (string, error) {
+	ln, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
 	if err != nil {
 		return "", err
 	}
@@ -83,13 +87,14 @@ func (s *Server) run(ctx context.Context, p *process) {
 	out.note("starting version " + p.version.id)
 	dir := filepath.Join(s.o.StateDir, processesDir, strconv.Itoa(p.number))
 	defer s.remove(dir)
+	defer s.releasePort(p)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	cmd, err := s.setUp(p, dir)
 	if err == nil {
 		defer noteDiscarded(cmd.Dir, out, log)()
 		watcher.Go(func() { s.watch(ctx, p) })
-		err = s.o.system.run(ctx, cmd, out, s.supervision(p, out))
+		err = s.runProgram(ctx, p, cmd, out)
 		err = cmp.Or(err, errors.New("exit status 0"))
 		out.flush() // The output goes only to the app's log and not into err, because err reaches viewers, alerts and tasks.
 	}
@@ -129,8 +134,11 @@ func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
 	if err := errors.Join(os.MkdirAll(temp, 0o700), os.CopyFS(work, os.DirFS(p.version.dir))); err != nil {
 		return nil, fmt.Errorf("copy the app: %w", err)
 	}
+	if err := s.takePort(p); err != nil {
+		return nil, err
+	}
 	for p.addr == "" {
-		addr, err := s.o.system.freeAddress()
+		addr, err := s.o.system.freeAddress(0)
 		if err != nil {
 			return nil, err
 		}
@@ -144,7 +152,7 @@ func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
 	cmd := s.o.Config.command(p, append(slices.Clone(s.o.Environ), "TMPDIR="+temp))
 	cmd.Dir = work
 	// The app's folder is not created here: in a library with one writer, it would tie all of the app's users to one node.
-	data := cmp.Or(s.o.Config.Data, filepath.Join(filepath.Dir(s.o.Dir), "app-data"))
+	data := s.dataDir()
 	if _, err := os.Stat(data); err == nil || s.o.Config.Data != "" {
 		cmd.Env = append(cmd.Env, "USHER_APP_DATA="+filepath.Join(data, p.app.name))
 	}

@@ -28,6 +28,7 @@ type Options struct {
 	Dir        string // has one folder for each app; it need not exist yet
 	StateDir   string // for this server alone; if empty, a temporary directory is used
 	SecretFile string // protects the engine API; if it is empty, engine.CheckCaller is used instead
+	Port       int    // the server's TCP port, which isolated apps cannot use
 	Config     *Config
 	Environ    []string // the variables that apps inherit
 	Log        zerolog.Logger
@@ -47,6 +48,10 @@ type Server struct {
 	ctx       context.Context // ends with Close
 	cancel    context.CancelFunc
 	running   sync.WaitGroup
+
+	isolation *engine.Isolation
+	abi       int      // the version of Landlock, if apps are isolated
+	ports     sync.Map // has a key for each port that an isolated process may use
 
 	// mu guards the fields below, and every app, version, process and session. It is never held during I/O.
 	mu      sync.Mutex
@@ -113,6 +118,9 @@ func (s *Server) prepare() (err error) {
 	}
 	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) {
 		return fmt.Errorf("the state directory %s must be outside %s", o.StateDir, o.Dir)
+	}
+	if err := s.prepareIsolation(); err != nil {
+		return err
 	}
 	s.remove(filepath.Join(o.StateDir, processesDir))
 	return errors.Join(

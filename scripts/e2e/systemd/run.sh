@@ -58,6 +58,52 @@ APP
   expect "it is confined, and its data is published" soon says '^usher-apps sees-updates$' usher file get app-data/sales/report -
 }
 
+# probe_from_app restarts the engine, tells the app "prober" where the app "other" is, and prints what it could do to it.
+probe_from_app() {
+  local data=$work/root/srv/usher/app-data
+  guest systemctl stop usher-apps
+  rm -f "$data"/{other/where,prober/target,prober/report}
+  guest systemctl start usher-apps
+  soon test -s "$data/other/where" && install -m 644 "$data/other/where" "$data/prober/new" && mv "$data/prober/"{new,target}
+  soon test -s "$data/prober/report" && cat "$data/prober/report"
+}
+
+isolate_apps() {
+  mkdir "$work/root"/{other,prober}
+  echo 'keep: 1' | tee "$work/root"/{other,prober}/usher-app.yaml >/dev/null
+  cat >"$work/root/other/app.sh" <<'APP'
+exec perl -MIO::Socket::INET -e '
+  $server = IO::Socket::INET->new(LocalAddr => "127.0.0.1:$ARGV[0]", Listen => 9) or die;
+  system "echo $$ $ARGV[0] $ENV{PWD} >$ENV{USHER_APP_DATA}/where";
+  while ($c = $server->accept) { sysread $c, $_, 9999; print $c "HTTP/1.0 200 OK\r\n\r\n" }' "$1"
+APP
+  cat >"$work/root/prober/app.sh" <<'APP'
+until [ -s "$USHER_APP_DATA/target" ]; do sleep 0.1; done
+read -r pid port copy <"$USHER_APP_DATA/target"
+can=runs
+! cat "$copy/app.sh" || can="$can copy"
+! cat /srv/usher/apps/other/app.sh || can="$can source"
+! cat /srv/usher/app-data/other/where || can="$can data"
+! grep -q USHER_APP_SECRET "/proc/$pid/environ" || can="$can secret"
+! kill -CONT "$pid" || can="$can signal"
+! bash -c ": </dev/tcp/127.0.0.1/$port" || can="$can app"
+! bash -c ": </dev/tcp/127.0.0.1/3900" || can="$can engine"
+! bash -c ": </dev/tcp/127.0.0.1/14748" || can="$can api"
+! bash -c ": </dev/tcp/127.0.0.1/8080" || can="$can door"
+echo "$can" >"$USHER_APP_DATA/report"
+exec sleep 1000
+APP
+  expect "two more apps" guest sh -ec 'for app in other prober; do
+    usher file put /$app apps/; echo | usher file put - app-data/$app/keep; done'
+  expect "without isolation, one reaches the other" test "$(probe_from_app)" = "runs copy source data secret signal app engine api door"
+  sed -i '/^engines:/s/]/, "apps=http:\/\/127.0.0.1:3900"]/' "$work/root/etc/usher/usher.yaml"
+  expect "the agent gets the engine" guest systemctl reload usher
+  expect "usher doctor recommends isolation" soon says 'add isolate: true' usher doctor
+  echo 'isolate: true' >>"$work/root/etc/usher-apps.yaml"
+  expect "with isolation, it reaches only the door (needs Linux 6.12)" test "$(probe_from_app)" = "runs door"
+  expect "usher doctor lists the rules" soon says 'files, truncation, ports, signals' usher doctor
+}
+
 operate() {
   local pid file=$work/root/etc/usher/usher.yaml
   expect "systemd boots" soon booted
@@ -74,6 +120,7 @@ operate() {
   expect "it runs" guest usher task run who --wait
   expect "as the service's user" says '(usher)' usher task output who
   run_app
+  isolate_apps
 
   echo 'engiens: []' >>"$file"
   expect "a reload of an invalid file fails" fails guest systemctl reload usher

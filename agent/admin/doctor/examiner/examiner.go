@@ -322,6 +322,9 @@ func engineFacts(engines []*engine.Engine) []doctor.Engine {
 		if load := st.Report.Permille(); load >= 0 && !engine.Config().Builtin {
 			facts.Driver, facts.Permille = st.Report.Driver, load
 		}
+		if st.Report != nil {
+			facts.Isolation = st.Report.Isolation
+		}
 		out = append(out, facts)
 	}
 	return out

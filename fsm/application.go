@@ -375,7 +375,7 @@ func (a *Application) normalizeSettings(level uint32) *Error {
 	known := settingsAt(level)
 	out := make([]Pair, 0, len(a.Settings))
 	for _, p := range a.Settings {
-		canon, err := known.canonical(p.Key, p.Value)
+		canon, err := known.canonical(level, p.Key, p.Value)
 		from, possible := applicationSettingLevel(p.Key)
 		switch {
 		case err != nil:

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Type is the type of a setting's value.
@@ -18,7 +20,7 @@ const (
 	TypeBool     Type = "bool"
 	TypeInt      Type = "int"
 	TypeSize     Type = "size"     // bytes; accepts 64KiB, 10MiB, 1GiB
-	TypeDuration Type = "duration" // Go's form: 1h30m
+	TypeDuration Type = "duration" // such as 1h30m or 7d
 	TypeEnum     Type = "enum"
 	TypeText     Type = "text"
 	TypeList     Type = "list"     // comma-separated
@@ -61,7 +63,7 @@ const (
 // Canonical validates a value and returns its stored form. The error is an *Error that states the allowed range. It uses this
 // binary's feature level; a cluster that is being upgraded may accept less (see LevelOf).
 func Canonical(key, value string) (string, error) {
-	s, err := settingsAt(FeatureLevel).canonical(key, value)
+	s, err := settingsAt(FeatureLevel).canonical(FeatureLevel, key, value)
 	if err != nil {
 		return "", err
 	}
@@ -259,8 +261,20 @@ func (l settingList) find(key string) (Spec, bool) {
 	return Spec{}, false
 }
 
-// canonical validates a value and returns its stored form.
-func (l settingList) canonical(key, value string) (string, *Error) {
+// levelDays is the feature level from which a setting's duration may be written in days.
+const levelDays = 11
+
+// canonicalAt is like canonical, but also accepts days from levelDays on.
+func (s Spec) canonicalAt(level uint32, v string) (string, error) {
+	v = strings.TrimSpace(v)
+	if d, err := peer.ParseDuration(v); err == nil && s.Type == TypeDuration && level >= levelDays {
+		v = d.String()
+	}
+	return s.canonical(v)
+}
+
+// canonical validates a value at a feature level and returns its stored form.
+func (l settingList) canonical(level uint32, key, value string) (string, *Error) {
 	spec, ok := l.find(key)
 	if !ok {
 		return "", l.unknown(key)
@@ -271,7 +285,7 @@ func (l settingList) canonical(key, value string) (string, *Error) {
 	if spec.Type == TypeSecret {
 		return "", refuse(CodeInvalid, "setting %s is a secret: set it alone, with usher setting set %s --file FILE", key, key)
 	}
-	out, err := spec.canonical(strings.TrimSpace(value))
+	out, err := spec.canonicalAt(level, value)
 	if err != nil {
 		return "", refuse(CodeInvalid, "setting %s: %q is not %s", key, clip(value, 64), spec.Range())
 	}
@@ -291,8 +305,8 @@ func levelOf(key, value string) uint32 {
 		if value == "" || !known || known && now.Type == TypeSecret {
 			continue
 		}
-		is, err := now.canonical(strings.TrimSpace(value))
-		was, errBefore := before.canonical(strings.TrimSpace(value))
+		is, err := now.canonicalAt(level, value)
+		was, errBefore := before.canonicalAt(level-1, value)
 		if is != was || (err == nil) != (errBefore == nil) {
 			return level
 		}
@@ -384,7 +398,7 @@ func (c *SetSetting) apply(t *tx) *Error {
 	if err := match(c.If, metaOf(old), "setting "+c.Key); err != nil {
 		return err
 	}
-	canon, err := t.settings().canonical(c.Key, c.Value)
+	canon, err := t.settings().canonical(levelIn(t.txn), c.Key, c.Value)
 	if err != nil {
 		return err
 	}
@@ -444,7 +458,7 @@ func (c *ImportSettings) level() uint32 {
 func (c *ImportSettings) apply(t *tx) *Error {
 	canon := make(map[string]string, len(c.Pairs))
 	for _, p := range c.Pairs {
-		v, err := t.settings().canonical(p.Key, p.Value)
+		v, err := t.settings().canonical(levelIn(t.txn), p.Key, p.Value)
 		if err != nil {
 			return err
 		}

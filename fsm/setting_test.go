@@ -50,8 +50,8 @@ func TestNewLevelDoesNotChangeEarlierSettings(t *testing.T) {
 		{"a", "T", "", "true"},
 		{"c", "1", "", ""},
 	} {
-		was, _ := old.canonical(c.key, c.value)
-		is, _ := now.canonical(c.key, c.value)
+		was, _ := old.canonical(1, c.key, c.value)
+		is, _ := now.canonical(2, c.key, c.value)
 		if was != c.was || is != c.is {
 			t.Errorf("canonical(%s, %s) = %q before and %q after the level, want %q and %q", c.key, c.value, was, is, c.was, c.is)
 		}

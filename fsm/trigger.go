@@ -148,7 +148,7 @@ func parseTime(word string) (Stamp, error) {
 }
 
 func parseSpan(word string) (time.Duration, error) {
-	d, err := time.ParseDuration(word)
+	d, err := peer.ParseDuration(word)
 	if err != nil || d <= 0 {
 		return 0, fmt.Errorf("%q is no duration such as 90s or 1h30m", clip(word, 64))
 	}

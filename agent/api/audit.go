@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Audit is a row of the audit log: one action that a user or program requested.
@@ -141,13 +142,8 @@ func ParseSince(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
+	if d, err := peer.ParseDuration(text); err == nil && d >= 0 {
 		return now.Add(-d), nil
-	}
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		if n, err := strconv.ParseUint(days, 10, 16); err == nil {
-			return now.AddDate(0, 0, -int(n)), nil
-		}
 	}
 	at, err := time.Parse(time.RFC3339, text)
 	if err != nil {

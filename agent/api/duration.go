@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Duration is a time.Duration that is encoded in JSON as a string, such as "1h30m".
@@ -29,7 +31,7 @@ func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *Duration) UnmarshalText(b []byte) error {
-	v, err := time.ParseDuration(string(b))
+	v, err := peer.ParseDuration(string(b))
 	if err != nil {
 		return fmt.Errorf("%.32q is not a duration such as 90s or 1h30m", b)
 	}

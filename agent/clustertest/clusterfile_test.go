@@ -179,6 +179,7 @@ func TestInvalidClusterFileChangesNothing(t *testing.T) {
 			{"applications:\n a: {hosts: a.example, engines: a}\n b: {hosts: a.example, engines: b}", 3, "belongs to application b"},
 			{"applications:\n a: {hosts: a.example, engines: a, answer_headers: {Date: x}}", 3, "reserved"},
 			{"settings:\n log.levle: warn", 3, "log.level"},
+			{"settings:\n door.tls: cluster", 3, "usher.yaml"},
 			{"settings:\n door.allow_networks:", 3, "no value"},
 			{"settings:\n sign_in.provider: gone", 3, "no provider"},
 			{"settings:\n cluster.allow_networks: 192.0.2.0/24", 3, "locked out"},

@@ -224,3 +224,14 @@ func TestOptionalDoorFeaturesAreOffByDefault(t *testing.T) {
 		t.Errorf("allSettings = %+v, want all optional features off", s)
 	}
 }
+
+func TestApplicationErrorsNameTheCause(t *testing.T) {
+	for want, a := range map[string]fsm.Application{
+		"only the host name, such as wiki.example": {Hosts: []string{"https://wiki.example/"}},
+		"a key of each node's usher.yaml":          {Settings: []fsm.Pair{{Key: "door.tls", Value: "cluster"}}},
+	} {
+		if err := ValidateApplicationIn(viewWith(t), &a); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("ValidateApplicationIn(%+v) = %v, want an error with %q", a, err, want)
+		}
+	}
+}

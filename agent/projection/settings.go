@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -20,10 +21,12 @@ import (
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/license"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // allSettings returns the door settings of the default application, with those of all other applications attached.
@@ -179,6 +182,9 @@ func limitsOf(v fsm.View, a *fsm.Application, key fsm.ListKey, names document.Na
 	return documentLimits(string(key), key.In(v), names, before)
 }
 
+// limitInDays matches a list of per-document limits in which a duration has days.
+var limitInDays = regexp.MustCompile(`=\s*[0-9.]+d[^=,]*(,|$)`)
+
 // documentLimits parses PATTERN=DURATION entries. Durations have the same range as the corresponding setting for all documents.
 // before is a prefix of document keys that the patterns may omit.
 func documentLimits(key string, list []string, names document.Names, before string) ([]session.DocumentLimit, error) {
@@ -190,7 +196,7 @@ func documentLimits(key string, list []string, names document.Names, before stri
 			return nil, fmt.Errorf("setting %s: %.64q is not valid; use PATTERN=DURATION, such as Kiosk*=5m", key, text)
 		}
 		pattern, value := strings.TrimSpace(text[:at]), strings.TrimSpace(text[at+1:])
-		d, err := time.ParseDuration(value)
+		d, err := peer.ParseDuration(value)
 		if err != nil || int64(d) < spec.Min || int64(d) > spec.Max || pattern == "" || len(pattern) > rules.MaxResource {
 			return nil, fmt.Errorf("setting %s: %.64q: the pattern must have 1 to %d bytes, and the limit must be %s", key,
 				text, rules.MaxResource, spec.Range())
@@ -285,7 +291,7 @@ func validateSetting(key, value string) error {
 		canon, err = fsm.Canonical(key, value)
 	}
 	if err != nil {
-		return err
+		return cmp.Or(config.NotASetting(key), err)
 	}
 	if err := cmp.Or(
 		checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon),
@@ -368,6 +374,10 @@ func ValidateSettingIn(v fsm.View, key, value string) error {
 			Message: fmt.Sprintf("setting %s: there is no provider %.64q: add it with usher provider add", key, name),
 		}
 	}
+	// Every door parses these lists itself, and doors below level 11 do not understand days.
+	if c := v.Cluster(); c != nil && c.FeatureLevel < 11 && strings.HasSuffix(key, "_by_document") && limitInDays.MatchString(value) {
+		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: use hours instead of days until every node is upgraded", key)}
+	}
 	if key != allowNetworks {
 		return nil
 	}
@@ -395,6 +405,13 @@ func (p *Projection) ValidateApplication(a *fsm.Application) error {
 
 // ValidateApplicationIn is like Projection.ValidateApplication, for any state.
 func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
+	for _, host := range a.Hosts {
+		if _, name, isURL := strings.Cut(host, "://"); isURL {
+			return &fsm.Error{
+				Code: fsm.CodeInvalid, Message: fmt.Sprintf("%.80q is a URL; specify only the host name, such as %.80s", host, strings.TrimSuffix(name, "/")),
+			}
+		}
+	}
 	for _, s := range a.Settings {
 		if err := ValidateSettingIn(v, s.Key, s.Value); err != nil {
 			return err

@@ -45,6 +45,7 @@ func TestUnusableSettingIsRejectedByName(t *testing.T) {
 		{"session.idle_timeout_by_document", "Kiosk*=1000h", false},
 		{"session.max_life_by_document", "Planning*=700h", true},
 		{"session.max_life_by_document", "Planning*=721h", false},
+		{"session.max_life_by_document", "Planning*=7d", true},
 		{"door.client_key_header", "", true},
 		{"door.client_key_header", "X-Client", true},
 		{"door.client_key_header", "Authorization", true},

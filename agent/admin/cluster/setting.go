@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -73,7 +75,7 @@ func requestedSetting(c *rest.Call) (fsm.Spec, error) {
 		return s, nil
 	}
 	_, err := fsm.Canonical(key, "") // The key is unknown, and the error of Canonical suggests the right one.
-	return fsm.Spec{}, err
+	return fsm.Spec{}, cmp.Or(config.NotASetting(key), err)
 }
 
 func showSetting(c *rest.Call) (api.Setting, error) {
@@ -92,7 +94,7 @@ func showSetting(c *rest.Call) (api.Setting, error) {
 func (d Deps) CheckSetting(c *rest.Call, key, value string) error {
 	canon, err := fsm.Canonical(key, value)
 	if err != nil {
-		return err
+		return cmp.Or(config.NotASetting(key), err)
 	}
 	if err := d.ValidateSetting(key, canon); err != nil {
 		return rest.Invalid(err.Error(), "")

@@ -95,7 +95,7 @@ func statisticsQuery(c *rest.Call) (rpc.FiguresQuery, error) {
 		return q, err
 	}
 	if text := c.Param("step"); text != "" {
-		q.Step, err = time.ParseDuration(text)
+		q.Step, err = peer.ParseDuration(text)
 		if err != nil || q.Step < time.Minute || q.Step > maxStep || q.Step%time.Minute != 0 {
 			return q, rest.InvalidParameter("step", text, "use whole minutes up to 1h, such as 15m")
 		}

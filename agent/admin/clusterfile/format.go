@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -51,10 +52,7 @@ func parse(file []byte) ([]section, error) {
 		i := slices.Index(Sections(), key.Key)
 		switch {
 		case i < 0:
-			return nil, &yamlfile.Error{
-				Line: key.Line, What: fmt.Sprintf("there is no section %.64q", key.Key),
-				Next: "use one of " + strings.Join(Sections(), ", "),
-			}
+			return nil, &yamlfile.Error{Line: key.Line, What: fmt.Sprintf("there is no section %.64q", key.Key), Next: sectionAdvice(key.Key)}
 		// Reject a section without a value, because the file may be truncated, and pruning would then remove all of the section's
 		// objects.
 		case yamlfile.IsNull(key.Value):
@@ -68,6 +66,20 @@ func parse(file []byte) ([]section, error) {
 		}
 	}
 	return slices.DeleteFunc(out, func(s section) bool { return s.line == 0 }), nil
+}
+
+// sectionAdvice returns the next step for a top-level key that is not a section.
+func sectionAdvice(key string) string {
+	inNodeFile, inSettings := config.IsKey(key), config.SettingAdvice(key) != ""
+	switch {
+	case inNodeFile && inSettings:
+		return "write cluster settings in the section settings, each with its full key, and a node's own keys in its usher.yaml"
+	case inNodeFile:
+		return "it belongs in each node's usher.yaml"
+	case inSettings:
+		return "write cluster settings in the section settings, each with its full key"
+	}
+	return "use one of " + strings.Join(Sections(), ", ")
 }
 
 // Export returns the configuration of a state as YAML. only limits it to some sections or objects, given as SECTION or SECTION/NAME.

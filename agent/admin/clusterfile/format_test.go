@@ -2,6 +2,7 @@ package clusterfile
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 	"unicode/utf8"
@@ -9,6 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ushercluster/usher/agent/base/yamlfile"
+	"github.com/ushercluster/usher/agent/node/config"
 )
 
 // FuzzFile reads any input as a file, and also checks that an export preserves it as a name and as a value.
@@ -41,4 +43,23 @@ func FuzzFile(f *testing.F) {
 			t.Fatalf("a round trip of %q gives the key %q and the value %q (%v), want both unchanged", text, e.Key, got, err)
 		}
 	})
+}
+
+func TestEverySectionIsRecognizedInANodesFile(t *testing.T) {
+	for _, section := range Sections() {
+		if _, err := config.Load("usher.yaml", []byte(section+": {}")); err == nil || !strings.Contains(err.Error(), "cluster file") {
+			t.Errorf("loading the section %s as a node's file gives %v, want an error that names the cluster file", section, err)
+		}
+	}
+}
+
+func TestUnknownSectionErrorNamesTheRightPlace(t *testing.T) {
+	for key, want := range map[string]string{
+		"engines": "each node's usher.yaml", "session": "the section settings", "door": "a node's own keys", "taks": "use one of providers",
+	} {
+		var fault *yamlfile.Error
+		if _, err := parse([]byte(key + ": {}")); !errors.As(err, &fault) || !strings.Contains(fault.Next, want) {
+			t.Errorf("parse of the section %s = %v, want the advice %q", key, err, want)
+		}
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Read returns the state to build the response from. With ?index, it first waits for a newer revision. The read is linearizable
@@ -151,7 +152,7 @@ func (c *Call) parseIndex() (after uint64, wait time.Duration, err error) {
 	}
 	wait = defaultWait
 	if q.Has("wait") {
-		if wait, err = time.ParseDuration(q.Get("wait")); err != nil || wait < 0 {
+		if wait, err = peer.ParseDuration(q.Get("wait")); err != nil || wait < 0 {
 			return 0, 0, InvalidParameter("wait", q.Get("wait"), "use a duration up to 60s")
 		}
 	}

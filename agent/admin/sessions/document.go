@@ -1,6 +1,7 @@
 package sessions
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -181,6 +182,11 @@ func putCatalogueEntry(c *rest.Call, in api.CatalogueChange) (api.CatalogueEntry
 	row := fsm.CatalogueEntry{Document: document, Title: in.Title, Text: in.Text, Category: in.Category, Hidden: in.Hidden}
 	if in.Picture != nil {
 		row.Picture = *in.Picture
+	}
+	// The state machine checks this too, but a much larger image would first exceed the size limit of a command.
+	if len(row.Picture) > fsm.MaxPictureBytes {
+		return api.CatalogueEntry{}, rest.Invalid(
+			fmt.Sprintf("the picture has %d bytes, but the limit is %d KiB", len(row.Picture), fsm.MaxPictureBytes>>10), "use a smaller one")
 	}
 	if _, err := c.Propose(&fsm.PutCatalogueEntry{Entry: row, KeepPicture: in.Picture == nil, If: c.Condition.Match}); err != nil {
 		return api.CatalogueEntry{}, err

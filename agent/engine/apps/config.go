@@ -22,6 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 const (
@@ -111,7 +112,7 @@ func (s *size) UnmarshalText(text []byte) error {
 }
 
 func (d *duration) UnmarshalText(text []byte) error {
-	n, err := time.ParseDuration(string(text))
+	n, err := peer.ParseDuration(string(text))
 	if *d = duration(n); err != nil || n < time.Second {
 		return fmt.Errorf("%.32q is not a duration of at least 1s, such as 90s or 15m", text)
 	}

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Field describes a configuration field. Flags, variables, the keys of the file and the
@@ -189,7 +191,7 @@ func (f Field) set(c *Config, texts []string) error {
 		*p = append([]string(nil), texts...) // nil when there are none
 		return nil
 	case *time.Duration:
-		d, err := time.ParseDuration(last(texts))
+		d, err := peer.ParseDuration(last(texts))
 		if err != nil {
 			return fmt.Errorf("%q is not a duration", last(texts))
 		}

@@ -105,7 +105,8 @@ func (l *loader) entry(key string, k, v *yaml.Node) {
 	case isSection(key):
 		l.mapping(key+".", v)
 	default:
-		l.add(k.Line, truncate(key), suggestion(key), "there is no such key")
+		what, next := explainUnknown(key)
+		l.add(k.Line, truncate(key), next, "%s", what)
 	}
 }
 

@@ -3,7 +3,6 @@ package access
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 const (
@@ -84,14 +84,7 @@ func parseTTL(s string) (ttl time.Duration, never bool, err error) {
 	if s == "never" {
 		return 0, true, nil
 	}
-	if days, ok := strings.CutSuffix(s, "d"); ok {
-		var n int64
-		n, err = strconv.ParseInt(days, 10, 64)
-		// Limit the days to avoid an overflow. A value that was limited is still rejected below as out of range.
-		ttl = time.Duration(min(max(n, 0), 36500)) * 24 * time.Hour
-	} else {
-		ttl, err = time.ParseDuration(s)
-	}
+	ttl, err = peer.ParseDuration(s)
 	switch {
 	case err != nil:
 		return 0, false, command.Usage("write it like 12h, 30d or never", "--ttl: invalid value %q", s)

@@ -8,7 +8,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Line is a parsed command line.
@@ -65,6 +67,9 @@ type lineParser struct {
 	rest     []string
 }
 
+// shortCommands maps the short names that other tools use to the commands that they stand for.
+var shortCommands = map[string]string{"ls": "list", "rm": "remove"}
+
 // parseWord consumes a command name or a positional argument.
 func (a *lineParser) parseWord(word string) error {
 	if len(a.commands) == 0 {
@@ -76,7 +81,7 @@ func (a *lineParser) parseWord(word string) error {
 		return nil
 	}
 	for _, c := range a.commands {
-		if c.HasName(word) {
+		if c.HasName(word) || c.Name == shortCommands[word] {
 			a.path, a.commands = append(a.path, c), c.Subcommands
 			return nil
 		}
@@ -92,6 +97,10 @@ func (a *lineParser) parseFlag(word string) error {
 		return nil
 	case name == "version" && len(a.path) == 0:
 		return a.parseWord("version")
+	case name == "o":
+		name = "output"
+	case name == "json" && !given:
+		name, value, given = "output", FormatJSON, true
 	}
 	f, local := findFlag(a.flags(), name), true
 	if f == nil {
@@ -108,10 +117,11 @@ func (a *lineParser) parseFlag(word string) error {
 		value, a.rest, given = a.rest[0], a.rest[1:], true
 	}
 	if given {
-		if err := checkValue(f, full, value); err != nil {
+		checked, err := checkValue(f, full, value)
+		if err != nil {
 			return err
 		}
-		full += "=" + value
+		full += "=" + checked
 	}
 	if local {
 		a.local = append(a.local, full)
@@ -121,8 +131,8 @@ func (a *lineParser) parseFlag(word string) error {
 	return nil
 }
 
-// checkValue rejects a value that the flag library would fail to parse.
-func checkValue(f cli.Flag, name, value string) error {
+// checkValue returns a flag's value in a form that the flag library can parse, or a usage error.
+func checkValue(f cli.Flag, name, value string) (string, error) {
 	var err error
 	next := ""
 	switch f.(type) {
@@ -133,13 +143,16 @@ func checkValue(f cli.Flag, name, value string) error {
 		_, err = strconv.Atoi(value)
 		next = "use a whole number"
 	case *cli.DurationFlag:
-		_, err = time.ParseDuration(value)
-		next = "write it like 500ms, 30s or 1h30m"
+		var d time.Duration
+		if d, err = peer.ParseDuration(value); err == nil {
+			value = api.Duration(d).String() // the flag library does not accept days
+		}
+		next = "write it like 30s, 1h30m or 7d"
 	}
 	if err != nil {
-		return Usage(next, "%s: invalid value %q", name, value)
+		return "", Usage(next, "%s: invalid value %q", name, value)
 	}
-	return nil
+	return value, nil
 }
 
 // flags returns the flags of the innermost command parsed so far.

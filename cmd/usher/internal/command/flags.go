@@ -2,13 +2,15 @@ package command
 
 import (
 	"fmt"
-	"strconv"
+	"reflect"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // StringFlag returns a string flag. value is the placeholder that the help shows, such as FILE; see FlagHelp.
@@ -28,6 +30,20 @@ func WithDefaultInt(f *cli.IntFlag, n int) *cli.IntFlag {
 	return f
 }
 
+// WithoutDefaults removes the defaults of flags from their help, and returns the flags. It is for a set command that shares its flags
+// with add, but keeps the fields that are not given.
+func WithoutDefaults(flags []cli.Flag) []cli.Flag {
+	note := regexp.MustCompile(` \(default[^)]*\)`)
+	for _, f := range flags {
+		if text, ok := f.(*cli.StringFlag); ok {
+			text.Value = ""
+		}
+		usage := reflect.ValueOf(f).Elem().FieldByName("Usage") // every flag type has this field, but no method sets it
+		usage.SetString(note.ReplaceAllString(usage.String(), ""))
+	}
+	return flags
+}
+
 // RepeatedFlag is like StringFlag, but the flag may be given more than once.
 func RepeatedFlag(name, value, usage string) cli.Flag {
 	return &cli.StringSliceFlag{Name: name, Usage: "`" + value + "` " + usage + "; may be repeated"}
@@ -41,7 +57,7 @@ func IntFlag(name, usage string) *cli.IntFlag {
 	return &cli.IntFlag{Name: name, Usage: "`N` " + usage}
 }
 
-// DurationFlag returns a flag that takes a Go duration.
+// DurationFlag returns a flag that takes a duration, such as 90s or 7d.
 func DurationFlag(name, usage string) *cli.DurationFlag {
 	return &cli.DurationFlag{Name: name, Usage: "`DURATION` " + usage}
 }
@@ -91,17 +107,9 @@ func SearchFlags(columns, states string) []cli.Flag {
 	return flags
 }
 
-// ParseAge parses a flag's value as a Go duration or as a number of days, such as 30d.
+// ParseAge parses a flag's value as a duration that is not negative.
 func ParseAge(flag, text string) (time.Duration, error) {
-	var age time.Duration
-	var err error
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		var n int
-		n, err = strconv.Atoi(days)
-		age = time.Duration(min(n, 36500)) * 24 * time.Hour
-	} else {
-		age, err = time.ParseDuration(text)
-	}
+	age, err := peer.ParseDuration(text)
 	if err != nil || age < 0 {
 		return 0, Usage("write it like 30d or 12h", "--%s: invalid value %q", flag, text)
 	}

@@ -222,6 +222,7 @@ func (p *Program) manual() string {
 	m.line("Commands that read data print a table or, with `--output json`, the same JSON as the\n" +
 		"admin API. Commands that change something print the result. Errors go to standard\n" +
 		"error: first what failed, then a line that starts with `next:` and says what to do.\n")
+	m.line("`ls` is short for `list`, and `rm` for `remove`. A duration is written like `90s`, `1h30m` or `7d`.\n")
 	m.overview(p.Commands())
 	m.line("## Global flags\n\nThese flags may appear anywhere on the command line.\n")
 	m.flags(p.Globals())

@@ -204,7 +204,8 @@ func (p *Program) Globals() []cli.Flag {
 			"address of the admin API: unix:/path, http://host:port or https://host:port; by default the local agent's [$USHER_ADDRESS]"),
 		StringFlag("token-file", "FILE", "file that holds the API token, - for standard input [$USHER_TOKEN holds the token itself]"),
 		WithDefault(StringFlag("output", "FORMAT",
-			"output format: table or json; license seats, license quarantine and audit access also support csv"), FormatTable),
+			"output format: table or json; license seats, license quarantine and audit access also support csv. The short forms "+
+				"are -o FORMAT and --json"), FormatTable),
 		&cli.DurationFlag{Name: "timeout", Usage: "`DURATION` time limit for each request to the admin API", Value: 15 * time.Second},
 	}
 }

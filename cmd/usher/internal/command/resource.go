@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -88,4 +89,24 @@ func withArticle(noun string) string {
 		return "an " + noun
 	}
 	return "a " + noun
+}
+
+// SetStrings stores the value of each string flag that is given, and leaves the other fields unchanged.
+func (c *Call) SetStrings(fields map[string]*string) {
+	for flag, field := range fields {
+		if c.CLI.IsSet(flag) {
+			*field = c.CLI.String(flag)
+		}
+	}
+}
+
+// SetLists is like SetStrings for repeated flags. The values replace the whole list, and a single "" empties it.
+func (c *Call) SetLists(fields map[string]*[]string) {
+	for flag, field := range fields {
+		if values := c.CLI.StringSlice(flag); slices.Equal(values, []string{""}) {
+			*field = nil
+		} else if len(values) > 0 {
+			*field = values
+		}
+	}
 }

@@ -28,20 +28,12 @@ func ruleCommand(p *command.Program) *cli.Command {
 				Description: "For example:\n  usher rule add --resource 'App_*' --condition 'node.is_central == false'\n  usher rule " +
 					"add batch --action run --resource 'nightly*' --condition \"'batch' in node.tags\"\nWithout NAME the rule is named " +
 					"after its resource.",
-				Flags: []cli.Flag{
-					command.StringFlag("action", "ACTION",
-						"open: which engines may take new sessions; run: which nodes may run tasks (default open)"),
-					command.WithDefault(command.StringFlag("resource", "PATTERN",
-						"documents that the rule applies to, or task names with --action run; * and ? are wildcards"), "*"),
-					command.StringFlag("condition", "EXPRESSION",
-						"condition that an engine or node must meet, such as \"'fast' in node.tags\""),
-					command.InRange(command.IntFlag("priority",
-						"if several rules apply, those with the lowest number decide (default 100)"), 0, maxPriority),
-					command.StringFlag("comment", "TEXT", "reason to record with the change"),
-					command.BoolFlag("replace", "change the rule if it exists"),
-					command.YesFlag(),
-				},
+				Flags:  append(ruleFlags(), command.BoolFlag("replace", "change the rule if it exists")),
 				Action: p.Action(command.Between(0, 1), ruleAdd),
+			},
+			{
+				Name: "set", Usage: "change single fields of a rule", ArgsUsage: "NAME", Flags: command.WithoutDefaults(ruleFlags()),
+				Action: p.Action(command.Exactly(1), ruleSet),
 			},
 			{Name: "list", Usage: "list the rules in order of precedence", Action: p.Action(command.Exactly(0), ruleList)},
 			{Name: "show", Usage: "show one rule", ArgsUsage: "NAME", Action: p.Action(command.Exactly(1), ruleShow)},
@@ -68,17 +60,46 @@ func ruleCommand(p *command.Program) *cli.Command {
 	}
 }
 
-func ruleAdd(c *command.Call) error {
-	spec := api.RuleSpec{
-		Action: c.CLI.String("action"), Resource: c.CLI.String("resource"), Condition: c.CLI.String("condition"),
-		Comment: c.CLI.String("comment"),
+func ruleFlags() []cli.Flag {
+	return []cli.Flag{
+		command.StringFlag("action", "ACTION", "open: which engines may take new sessions; run: which nodes may run tasks (default open)"),
+		command.WithDefault(command.StringFlag("resource", "PATTERN",
+			"documents that the rule applies to, or task names with --action run; * and ? are wildcards"), "*"),
+		command.StringFlag("condition", "EXPRESSION", "condition that an engine or node must meet, such as \"'fast' in node.tags\""),
+		command.InRange(command.IntFlag("priority", "if several rules apply, those with the lowest number decide (default 100)"), 0, maxPriority),
+		command.StringFlag("comment", "TEXT", "reason to record with the change"),
+		command.YesFlag(),
+	}
+}
+
+// applyRuleFlags changes the fields of spec whose flags are given.
+func applyRuleFlags(c *command.Call, spec *api.RuleSpec) error {
+	c.SetStrings(map[string]*string{
+		"action": &spec.Action, "resource": &spec.Resource, "condition": &spec.Condition, "comment": &spec.Comment,
+	})
+	if c.CLI.IsSet("priority") {
+		spec.Priority = new(c.CLI.Int("priority"))
 	}
 	if strings.TrimSpace(spec.Condition) == "" {
 		return command.Usage("add --condition, such as 'node.is_central == false'", "a rule needs a condition")
 	}
-	if c.CLI.IsSet("priority") {
-		n := c.CLI.Int("priority")
-		spec.Priority = &n
+	return nil
+}
+
+func ruleSet(c *command.Call) error {
+	rules := command.NewResource(c, "rule", c.API.Rule, c.API.PutRule, c.API.RemoveRule, rulePrint)
+	r, err := rules.Fetch()
+	if err != nil {
+		return err
+	}
+	spec := api.RuleSpec{Action: r.Action, Resource: r.Resource, Condition: r.Condition, Priority: &r.Priority, Comment: r.Comment}
+	return rules.Set(r.Name, r.Etag, spec, applyRuleFlags)
+}
+
+func ruleAdd(c *command.Call) error {
+	spec := api.RuleSpec{Resource: c.CLI.String("resource")}
+	if err := applyRuleFlags(c, &spec); err != nil {
+		return err
 	}
 	names := []string{c.Arg(0)}
 	if names[0] == "" {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -35,8 +36,8 @@ func taskFlags() []cli.Flag {
 		command.StringFlag("cron", "EXPRESSION",
 			"five fields: minute, hour, day of month (L is the last), month, day of week (tue#2 is the second Tuesday of a month, "+
 				"fri#L its last Friday); six with seconds first; or @hourly, @daily, @weekly, @monthly, @yearly"),
-		command.RepeatedFlag("trigger", "TRIGGER", "another trigger, such as 'after nightly failed': see above"),
-		command.StringFlag("zone", "ZONE", "time zone of cron expressions, such as Europe/Berlin; by default UTC"),
+		command.RepeatedFlag("trigger", "TRIGGER", "another trigger, such as 'after nightly failed'; usher task add --help lists them"),
+		command.StringFlag("zone", "ZONE", "time zone of cron expressions, such as Europe/Berlin (default UTC)"),
 		command.StringFlag("start", "TIME", "do not run before this time, such as 2030-01-31T06:00:00Z (default: now)"),
 		command.RepeatedFlag("not-while", "WINDOW",
 			"blackout window: a period in which the task must not run, such as '0 22 * * sat for 6h'"),
@@ -56,7 +57,6 @@ func taskFlags() []cli.Flag {
 		command.StringFlag("missed", "WHAT", "what to do with runs that fell due while no node could run them: run-latest, run-all (the "+
 			"latest ten, in order) or skip (default run-latest)"),
 		command.RepeatedFlag("label", "LABEL", "label for lists and rules"),
-		command.BoolFlag("replace", "change the task if it exists"),
 	}
 }
 
@@ -73,8 +73,8 @@ func validDocument(name string) bool {
 }
 
 func taskAdd(c *command.Call) error {
-	spec, err := taskSpec(c)
-	if err != nil {
+	var spec api.TaskSpec
+	if err := applyTaskFlags(c, &spec); err != nil {
 		return err
 	}
 	var opts []api.Option
@@ -84,7 +84,7 @@ func taskAdd(c *command.Call) error {
 	name := c.Arg(0)
 	t, err := command.Request(c, func(ctx context.Context) (api.Task, error) { return c.API.PutTask(ctx, name, spec, opts...) })
 	if command.IsCode(err, api.CodePrecondition) {
-		return command.Failed("change it with --replace, or choose another name", "there is already a task %s", name)
+		return command.Failed("change it with usher task set or --replace, or choose another name", "there is already a task %s", name)
 	}
 	if err != nil {
 		return err
@@ -98,21 +98,51 @@ func taskAdd(c *command.Call) error {
 	return taskPrint(c, t, previewedDueTimes)
 }
 
-// taskSpec builds and validates a task definition from the flags.
-func taskSpec(c *command.Call) (api.TaskSpec, error) {
-	spec := api.TaskSpec{
-		Document: c.CLI.String("document"), Program: c.CLI.String("program"), Engine: c.CLI.String("engine"), Tag: c.CLI.String("tag"),
-		Cron: c.CLI.String("cron"), Zone: c.CLI.String("zone"), Every: api.Duration(c.CLI.Duration("every")),
-		Triggers: c.CLI.StringSlice("trigger"), NotWhile: c.CLI.StringSlice("not-while"), Labels: c.CLI.StringSlice("label"),
-		Writes:   c.CLI.StringSlice("writes"),
-		Attempts: c.CLI.Int("attempts"), Timeout: api.Duration(c.CLI.Duration("attempt-timeout")), Priority: c.CLI.Int("priority"),
-		CatchUp: api.Duration(c.CLI.Duration("catch-up")), Overlap: c.CLI.String("overlap"), Missed: c.CLI.String("missed"),
-		Spread: c.CLI.String("spread"),
+func taskSet(c *command.Call) error {
+	show := func(c *command.Call, t api.Task) error { return taskPrint(c, t, previewedDueTimes) }
+	tasks := command.NewResource(c, "task", c.API.Task, c.API.PutTask, c.API.RemoveTask, show)
+	t, err := tasks.Fetch()
+	if err != nil {
+		return err
 	}
+	return tasks.Set(t.Name, t.Etag, t.TaskSpec, applyTaskFlags)
+}
+
+// applyTaskFlags changes the fields of spec whose flags are given, and validates the result.
+func applyTaskFlags(c *command.Call, spec *api.TaskSpec) error {
+	// A task has one action and one schedule, so a new one replaces the old one. A new URL keeps the rest of the request.
+	if c.CLI.IsSet("document") || c.CLI.IsSet("program") {
+		spec.Document, spec.Program, spec.HTTP = "", "", nil
+	} else if c.CLI.IsSet("url") {
+		spec.Document, spec.Program = "", ""
+	}
+	if c.CLI.IsSet("cron") || c.CLI.IsSet("every") {
+		spec.Cron, spec.Every = "", 0
+	}
+	c.SetStrings(map[string]*string{
+		"document": &spec.Document, "program": &spec.Program, "engine": &spec.Engine, "tag": &spec.Tag, "cron": &spec.Cron,
+		"zone": &spec.Zone, "overlap": &spec.Overlap, "missed": &spec.Missed, "spread": &spec.Spread,
+	})
+	c.SetLists(map[string]*[]string{"trigger": &spec.Triggers, "not-while": &spec.NotWhile, "label": &spec.Labels, "writes": &spec.Writes})
+	for flag, field := range map[string]*api.Duration{"every": &spec.Every, "attempt-timeout": &spec.Timeout, "catch-up": &spec.CatchUp} {
+		*field = cmp.Or(api.Duration(c.CLI.Duration(flag)), *field) // the flags reject zero
+	}
+	spec.Attempts, spec.Priority = cmp.Or(c.CLI.Int("attempts"), spec.Attempts), cmp.Or(c.CLI.Int("priority"), spec.Priority)
 	var err error
-	if spec.HTTP, err = taskCall(c); err != nil {
-		return spec, err
+	if spec.HTTP, err = taskCall(c, spec.HTTP); err != nil {
+		return err
 	}
+	if err := checkTask(spec); err != nil {
+		return err
+	}
+	if c.CLI.IsSet("start") {
+		spec.Start, err = taskStart(c)
+	}
+	return err
+}
+
+// checkTask returns a usage error unless the task has exactly one action, and something that starts it.
+func checkTask(spec *api.TaskSpec) error {
 	does := 0
 	for _, isSet := range []bool{spec.Document != "", spec.HTTP != nil, spec.Program != ""} {
 		if isSet {
@@ -121,21 +151,20 @@ func taskSpec(c *command.Call) (api.TaskSpec, error) {
 	}
 	switch {
 	case does == 0:
-		return spec, command.Usage("add --document DOCUMENT, --url URL or --program PROGRAM", "the task has nothing to do")
+		return command.Usage("add --document DOCUMENT, --url URL or --program PROGRAM", "the task has nothing to do")
 	case does > 1:
-		return spec, command.Usage("use only one of --document, --url and --program, and create a separate task for each action",
+		return command.Usage("use only one of --document, --url and --program, and create a separate task for each action",
 			"a task can have only one action")
 	case !validDocument(spec.Document):
-		return spec, command.Usage("use the name that the engine uses for the document",
+		return command.Usage("use the name that the engine uses for the document",
 			"--document %.64q is not a valid name: use at most %d bytes of text without control characters", spec.Document, maxDocumentName)
 	case spec.Cron != "" && spec.Every != 0:
-		return spec, command.Usage("specify one of them as a trigger, such as --trigger 'every "+spec.Every.String()+"'",
+		return command.Usage("specify one of them as a trigger, such as --trigger 'every "+spec.Every.String()+"'",
 			"--cron and --every cannot both be given")
 	case spec.Cron == "" && spec.Every == 0 && len(spec.Triggers) == 0:
-		return spec, command.Usage("add --every 1h, --cron '0 6 * * *' or --trigger 'after OTHER'", "the task has no schedule or trigger")
+		return command.Usage("add --every 1h, --cron '0 6 * * *' or --trigger 'after OTHER'", "the task has no schedule or trigger")
 	}
-	spec.Start, err = taskStart(c)
-	return spec, err
+	return nil
 }
 
 func taskStart(c *command.Call) (time.Time, error) {
@@ -153,12 +182,20 @@ func taskStart(c *command.Call) (time.Time, error) {
 	return t, nil
 }
 
-// taskCall builds a task's HTTP request from the flags. It returns nil if --url is not set.
-func taskCall(c *command.Call) (*api.HTTPCall, error) {
-	out := &api.HTTPCall{
-		URL: c.CLI.String("url"), Method: c.CLI.String("method"), Body: c.CLI.String("body"), Status: c.CLI.IntSlice("status"),
+// taskCall applies the flags to a task's HTTP request, which may be nil. It returns nil if the result has no URL.
+func taskCall(c *command.Call, old *api.HTTPCall) (*api.HTTPCall, error) {
+	out := cmp.Or(old, &api.HTTPCall{})
+	if c.CLI.String("body") != "" && out.Body == "" && out.Method == http.MethodGet {
+		out.Method = "" // GET was the default for a request without a body
 	}
-	headers := c.CLI.StringSlice("header")
+	c.SetStrings(map[string]*string{"url": &out.URL, "method": &out.Method, "body": &out.Body})
+	if c.CLI.IsSet("status") {
+		out.Status = c.CLI.IntSlice("status")
+	}
+	var headers []string
+	if c.SetLists(map[string]*[]string{"header": &headers}); c.CLI.IsSet("header") {
+		out.Header = nil
+	}
 	if out.URL == "" {
 		if out.Method+out.Body != "" || len(headers)+len(out.Status) > 0 {
 			return nil, command.Usage("add --url URL", "--method, --header, --body and --status require --url")

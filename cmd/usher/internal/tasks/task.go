@@ -35,7 +35,8 @@ func taskCommand(p *command.Program) *cli.Command {
 func taskActions(p *command.Program) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "add", Usage: "create a task", ArgsUsage: "NAME", Flags: taskFlags(),
+			Name: "add", Usage: "create a task", ArgsUsage: "NAME",
+			Flags: append(taskFlags(), command.BoolFlag("replace", "change the task if it exists")),
 			Description: "A task reloads a --document, calls a --url, or runs a --program. Schedule it with --every or --cron, and " +
 				"with any number of --trigger flags. A trigger is one of:\n  cron EXPRESSION\n  every DURATION\n  once TIME\n" +
 				"  continuous [DURATION]    run again this long after the previous run ends\n" +
@@ -45,6 +46,13 @@ func taskActions(p *command.Program) []*cli.Command {
 				"  usher task add nightly --document sales --cron '30 2 * * 1-5' --zone Europe/Berlin\n" +
 				"  usher task add report --document report --trigger 'after nightly'",
 			Action: p.Action(command.Exactly(1), taskAdd),
+		},
+		{
+			Name: "set", Usage: "change single fields of a task", ArgsUsage: "NAME", Flags: command.WithoutDefaults(taskFlags()),
+			Description: "Fields that you do not give stay as they are. A flag that may be repeated replaces the whole list, and '' " +
+				"empties it. --every and --cron replace each other, and --cron '' removes the schedule. For example:\n" +
+				"  usher task set nightly --cron '0 3 * * *'",
+			Action: p.Action(command.Exactly(1), taskSet),
 		},
 		{
 			Name: "list", Usage: "list the tasks",

@@ -56,6 +56,7 @@ type app struct {
 type version struct {
 	id, dir string
 	settings
+	packages *packages // nil if the version uses only what the node has
 
 	failure  string // why the last start failed; empty if it did not
 	failures int    // consecutive failed starts
@@ -148,19 +149,22 @@ func (a *app) current(v *version) []*process {
 
 func (a *app) newest() *version { return a.versions[len(a.versions)-1] }
 
-// serving returns the version for new sessions: the running one, or else the newest that has not failed. It may return nil.
-func (a *app) serving() *version {
+// serving returns the version for new sessions: the running one, or else the newest that has not failed. It prefers a version
+// whose packages are ready, so that users do not wait for a build. It may return nil.
+func (a *app) serving() (unbuilt *version) {
 	for _, p := range a.processes {
 		if p.ready && !p.outdated {
 			return p.version
 		}
 	}
 	for _, v := range slices.Backward(a.versions) {
-		if v.failure == "" {
+		if v.failure == "" && !v.unbuilt() {
 			return v
+		} else if v.failure == "" {
+			unbuilt = cmp.Or(unbuilt, v)
 		}
 	}
-	return nil
+	return unbuilt
 }
 
 // candidate returns the version for new sessions or, if all versions have failed, the one whose retry is due first. It returns nil if the
@@ -204,7 +208,7 @@ func (a *app) wanted(now time.Time) *version {
 		return nil
 	}
 	running := len(a.current(v))
-	if n := a.newest(); n != v && (running > 0 || n.Keep > 0) && !now.Before(n.retryAt) {
+	if n := a.newest(); n != v && !n.unbuilt() && (running > 0 || n.Keep > 0) && !now.Before(n.retryAt) {
 		return n
 	}
 	if running < v.Keep && !now.Before(v.retryAt) {

@@ -43,7 +43,8 @@ type Config struct {
 	Access      map[string]access `json:"access"`       // by a pattern for the names of apps
 	Ceilings    ceilings          `json:"ceilings"`
 
-	Build bool `json:"build"`
+	Build    bool         `json:"build"`
+	Packages buildOptions `json:"packages"`
 }
 
 // kind says how to recognize and start the apps of one framework.
@@ -181,6 +182,7 @@ func ParseConfig(text []byte) (*Config, error) {
 		IdleTimeout: duration(15 * time.Minute), StartTimeout: duration(2 * time.Minute),
 	}}
 	c.Ports, c.Ceilings = ports{23000, 23999}, ceilings{Memory: math.MaxInt64, MaxProcesses: 256, Keep: 256}
+	c.Packages = buildOptions{Timeout: duration(30 * time.Minute), Disk: 10 << 30, Memory: 4 << 30}
 	if err := decode(text, c, "engine"); err != nil {
 		return nil, err
 	}
@@ -204,7 +206,7 @@ func ParseConfig(text []byte) (*Config, error) {
 	if c.Data != "" && !filepath.IsAbs(c.Data) {
 		return nil, errors.New("data must be an absolute path")
 	}
-	return c, cmp.Or(c.Defaults.check(c), c.checkIsolation())
+	return c, cmp.Or(c.Defaults.check(c), c.checkIsolation(), c.Packages.check())
 }
 
 // over returns k with its omitted fields taken from base.

@@ -82,6 +82,8 @@ func (w *testServer) serve(port string, h http.Handler) (stop func()) {
 	return func() { srv.Close(); ln.Close() }
 }
 
+func (w *testServer) freeBytes(string) (uint64, error) { return 1 << 40, nil }
+
 func (w *testServer) landlock() (int, error) { return 9, nil }
 
 func (w *testServer) freeAddress(int) (string, error) {

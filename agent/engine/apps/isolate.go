@@ -216,10 +216,15 @@ func (s *Server) installation(dir string) []string {
 	return []string{dir}
 }
 
-// runProgram runs the command of a process, under the node's rules.
+// runProgram runs the command of a process with its packages, under the node's rules.
 func (s *Server) runProgram(ctx context.Context, p *process, cmd *exec.Cmd, out *output) error {
-	o := s.supervision(p, out)
-	if o.Sandbox = s.rules(p.app.name, p.version, cmd.Args[0]); o.Sandbox != nil {
+	o, programs, read := s.supervision(p, out), []string{cmd.Args[0]}, []string{filepath.Dir(cmd.Dir)}
+	// The rules derive from the node's programs, not from those in the packages, where a build can leave links to anything.
+	if k := p.version.packages; k != nil {
+		programs, read = append(programs, k.interpreter), append(read, k.dir)
+		k.use(cmd)
+	}
+	if o.Sandbox = s.rules(p.app.name, p.version, programs...); o.Sandbox != nil {
 		home, bookmarks := filepath.Join(s.o.StateDir, homesDir, p.app.name), filepath.Join(s.o.StateDir, bookmarksDir, p.app.name)
 		if err := errors.Join(os.MkdirAll(home, 0o700), os.MkdirAll(bookmarks, 0o700)); err != nil {
 			return err
@@ -227,7 +232,7 @@ func (s *Server) runProgram(ctx context.Context, p *process, cmd *exec.Cmd, out 
 		cmd.Env = append(cmd.Env, "HOME="+home)
 		// The process's directory itself is not writable, because the engine would follow a link that replaced the copy.
 		dir, r := filepath.Dir(cmd.Dir), o.Sandbox
-		r.Own, r.Read = p.port, append(r.Read, dir)
+		r.Own, r.Read = p.port, append(r.Read, read...)
 		r.Write = append(r.Write, cmd.Dir, filepath.Join(dir, "tmp"), home, bookmarks, filepath.Join(s.dataDir(), p.app.name))
 		entries, _ := os.ReadDir(s.o.Dir) // The scanner reports an error.
 		for _, e := range entries {

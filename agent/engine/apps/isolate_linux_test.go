@@ -25,6 +25,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine"
+	meter "github.com/ushercluster/usher/agent/engine/process"
 )
 
 // attempt performs an action of the probing app.
@@ -288,6 +289,9 @@ func TestAppCannotRaiseTheNodesCeilings(t *testing.T) {
 		together(5, func(user string) string { return w.get(user, "/a/") })
 		w.equal("processes for five users", w.alive.Load(), 2)
 		w.has(w.api("GET", "log?document=a", ""), "ceilings lower the app's settings to memory=1024MiB max_processes=2 keep=0")
+		w.usage.Store(1, meter.Usage{Bytes: 1<<30 + 1})
+		w.wait(2 * time.Second)
+		w.has(w.api("GET", "log?document=a", ""), "limit of 1024 MiB; raise ceilings.memory")
 	})
 }
 

@@ -20,6 +20,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/shirou/gopsutil/v4/disk"
+
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/sandbox"
@@ -38,6 +40,7 @@ const (
 type system interface {
 	freeAddress(port int) (string, error) // port 0 means any
 	landlock() (abi int, err error)
+	freeBytes(dir string) (uint64, error)
 	dial(ctx context.Context, network, addr string) (net.Conn, error)
 	run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o supervise.Options) error
 	Measure(ctx context.Context, pids []int) map[int]meter.Usage
@@ -46,6 +49,14 @@ type system interface {
 type localSystem struct{ meter.Trees }
 
 func (*localSystem) landlock() (int, error) { return sandbox.Version() }
+
+func (*localSystem) freeBytes(dir string) (uint64, error) {
+	u, err := disk.Usage(dir)
+	if err != nil {
+		return 0, err
+	}
+	return u.Free, nil
+}
 
 func (*localSystem) freeAddress(port int) (string, error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
@@ -75,7 +86,11 @@ func (s *Server) start(a *app, v *version) *process {
 	p := &process{app: a, version: v, number: s.serial, secret: rand.Text(), stop: stop}
 	p.used = a.used // A new process inherits the app's idle time, so that deployments do not keep an unused app running.
 	a.processes, a.alive = append(a.processes, p), a.alive+1
-	s.running.Go(func() { s.run(ctx, p) })
+	release := s.holdPackages(v)
+	s.running.Go(func() {
+		defer release()
+		s.run(ctx, p)
+	})
 	return p
 }
 
@@ -91,6 +106,9 @@ func (s *Server) run(ctx context.Context, p *process) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	cmd, err := s.setUp(p, dir)
+	if err == nil {
+		err = s.awaitPackages(ctx, p, out)
+	}
 	if err == nil {
 		defer noteDiscarded(cmd.Dir, out, log)()
 		watcher.Go(func() { s.watch(ctx, p) })
@@ -275,6 +293,11 @@ func (s *Server) maintain() {
 					pids = append(pids, p.pid)
 				}
 			}
+			for _, k := range s.packages {
+				if k.pid != 0 {
+					pids = append(pids, k.pid)
+				}
+			}
 		})
 		usage, now := s.o.system.Measure(s.ctx, pids), time.Now()
 		s.update(func() {
@@ -283,6 +306,7 @@ func (s *Server) maintain() {
 				seconds += a.account(usage, now)
 				s.adjust(a, now)
 			}
+			s.adjustBuilds(usage, now)
 			share := seconds / now.Sub(before).Seconds() / float64(runtime.GOMAXPROCS(0))
 			s.load += (min(share, 1) - s.load) / 10 // an average over 10 seconds, like that of the process driver
 		})
@@ -296,7 +320,11 @@ func (a *app) account(usage map[int]meter.Usage, now time.Time) (seconds float64
 		u := usage[p.pid]
 		seconds += max(u.Seconds-p.seconds, 0)
 		if p.bytes, p.seconds = u.Bytes, u.Seconds; p.bytes > int64(p.version.Memory) {
-			a.end(p, fmt.Errorf("%w of %d MiB; raise memory in %s", errMemory, p.version.Memory>>20, settingsFile), now)
+			key := "memory in " + settingsFile
+			if strings.Contains(p.version.lowered, "memory") {
+				key = "ceilings.memory in the node's file"
+			}
+			a.end(p, fmt.Errorf("%w of %d MiB; raise %s", errMemory, p.version.Memory>>20, key), now)
 		}
 	}
 	return seconds

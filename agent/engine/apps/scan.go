@@ -63,7 +63,9 @@ func newScanner(s *Server) *scanner {
 			continue
 		}
 		if set, err := s.o.Config.inspect(dir); err == nil {
-			c.app(parts[2]).add(&version{id: parts[1], dir: dir, settings: set})
+			if a, v := c.app(parts[2]), (&version{id: parts[1], dir: dir, settings: set}); c.findPackages(a, v) == nil {
+				a.add(v)
+			}
 		}
 	}
 	return c
@@ -113,6 +115,7 @@ func (c *scanner) run() {
 		began := time.Now()
 		c.scan()
 		c.sweep()
+		c.sweepPackages()
 		c.update(func() { c.scanned = began })
 		if cadence.Sleep(c.ctx, settleTime) != nil {
 			return
@@ -238,6 +241,9 @@ func (c *scanner) deploy(a *app, f *folder) error {
 	c.number++
 	v := &version{id: id, settings: set, dir: filepath.Join(filepath.Dir(temp), fmt.Sprintf("%09d-%s-%s", c.number, id, a.name))}
 	if err := os.Rename(temp, v.dir); err != nil {
+		return err
+	}
+	if err := c.findPackages(a, v); err != nil {
 		return err
 	}
 	f.copied = true

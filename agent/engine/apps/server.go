@@ -53,16 +53,19 @@ type Server struct {
 	abi       int      // the version of Landlock, if apps are isolated
 	ports     sync.Map // has a key for each port that an isolated process may use
 
+	turns [2]chan struct{} // each is held by one build: see awaitTurn
+
 	// mu guards the fields below, and every app, version, process and session. It is never held during I/O.
-	mu      sync.Mutex
-	changed chan struct{} // closed and replaced by update
-	apps    map[string]*app
-	scanned time.Time // when the last completed scan began
-	serial  int       // the last number given to a process
-	saves   uint64    // the last number given to a session state
-	owner   int       // the ID of the agent's user, as last found by agentUser
-	saving  bool      // the agent has requested session states
-	load    float64   // the apps' share of the CPUs
+	mu       sync.Mutex
+	changed  chan struct{} // closed and replaced by update
+	apps     map[string]*app
+	packages map[string]*packages // by their directory
+	scanned  time.Time            // when the last completed scan began
+	serial   int                  // the last number given to a process
+	saves    uint64               // the last number given to a session state
+	owner    int                  // the ID of the agent's user, as last found by agentUser
+	saving   bool                 // the agent has requested session states
+	load     float64              // the apps' share of the CPUs
 }
 
 // Subdirectories of Options.StateDir.
@@ -80,6 +83,7 @@ func Open(o Options) (*Server, error) {
 	s := &Server{
 		o: o, boot: rand.Text(), wake: make(chan struct{}, 1), polling: make(chan struct{}, 1), changed: make(chan struct{}),
 		apps: map[string]*app{}, owner: engine.UnknownUser,
+		packages: map[string]*packages{}, turns: [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)},
 		// Idle connections are closed before the apps close them, which would fail a POST. Gunicorn does so after 2 seconds.
 		transport: &http.Transport{
 			DialContext: o.system.dial, DisableCompression: true, MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Second,

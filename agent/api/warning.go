@@ -103,7 +103,7 @@ const (
 	WarnNodeFailed      = "node_failed"
 	WarnNodeSilent      = "node_silent" // a node has not responded recently
 	WarnEngineUnhealthy = "engine_unhealthy"
-	WarnDocumentFailed  = "document_failed"  // an engine cannot serve the newest version of a document
+	WarnDocumentFailed  = "document_failed"  // the newest version of a document cannot be served, or has crashed
 	WarnEngineSaturated = "engine_saturated" // an engine has been saturated for at least half a minute
 	WarnCAWaits         = "ca_waits"         // the replacement of the certificate authority waits for a node
 	WarnTaskImpossible  = "task_impossible"

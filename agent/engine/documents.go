@@ -37,7 +37,7 @@ type ListedDocument struct {
 	Title       string `json:"title,omitempty"`
 	Description string `json:"description,omitempty"`
 	Version     string `json:"version,omitempty"` // the version that new users get
-	Error       string `json:"error,omitempty"`   // why the newest version cannot be served
+	Error       string `json:"error,omitempty"`   // why the newest version cannot be served, or has recently crashed
 }
 
 // DocumentLog is the response to GET log.

@@ -160,7 +160,7 @@ func (s *Server) documents() engine.DocumentList {
 		d := engine.ListedDocument{Key: name, Error: a.problem}
 		if v := a.candidate(); v != nil {
 			d.Title, d.Description, d.Version = oneLine(v.Title, maxText), oneLine(v.Description, maxText), v.id
-			d.Error = cmp.Or(d.Error, a.newest().failure)
+			d.Error = cmp.Or(d.Error, a.newest().failure, a.crashReport(time.Now()))
 		}
 		if d.Error = oneLine(d.Error, maxText); !a.removed && len(list) < engine.MaxListedDocuments {
 			list = append(list, d)
@@ -234,7 +234,7 @@ func (s *Server) postReload(r *http.Request) (result any) {
 	return problem(http.StatusInternalServerError, engine.CodeFailed, "the app did not start: "+p.ended.Error()+"; see usher document log")
 }
 
-// beginReload starts a process of the app's newest version and returns it. If the reload is refused, or the app is not running, it
+// beginReload starts a process of the app's newest version and returns it. If the reload is refused, or the app is merely idle, it
 // instead returns nil and the response to the reload call. The caller holds the lock.
 func (s *Server) beginReload(a *app, fence uint64) (*process, any) {
 	if a == nil || a.removed {
@@ -249,8 +249,13 @@ func (s *Server) beginReload(a *app, fence uint64) (*process, any) {
 	case a.problem != "" || len(a.versions) == 0:
 		return nil, problem(http.StatusInternalServerError, engine.CodeFailed, a.problem)
 	}
-	if a.fence = max(a.fence, fence); len(a.processes) == 0 {
+	switch a.fence = max(a.fence, fence); {
+	case len(a.processes) > 0:
+	case a.newest().failure == "":
 		return nil, engine.ReloadResult{Message: "the app is not running, and will read its data when it starts"}
+	case a.unloaded: // Another node may be writing the app's data, so only a request can start it here.
+		a.newest().retryAt = time.Time{}
+		return nil, problem(http.StatusInternalServerError, engine.CodeFailed, a.newest().failure+"; its next user starts it again")
 	}
 	if running {
 		a.end(a.reload, errUnused, time.Now())

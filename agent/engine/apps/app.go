@@ -19,6 +19,7 @@ const (
 	requestGrace = 5 * time.Minute  // a user whose page has no WebSocket counts for this long after the last request
 	forgetAfter  = time.Hour        // an unused session is forgotten after this time, or after idle_timeout if that is longer
 	firstRetry   = 10 * time.Second // pause after a failed start; it doubles up to 32 times this value
+	crashWarning = time.Hour        // a crash is reported for this long
 	maxVersions  = 4
 )
 
@@ -41,12 +42,14 @@ type app struct {
 	updating bool       // the folder has changed, and has not been copied yet
 	removed  bool       // the folder is gone
 
-	processes []*process // oldest first, without those that are stopping
-	sessions  map[string]*session
-	used      time.Time // when the app last received a request
-	crashed   time.Time
-	alive     int  // number of processes, including those that are stopping
-	unloaded  bool // the agent has unloaded the app, so no process starts before the next request
+	processes  []*process // oldest first, without those that are stopping
+	sessions   map[string]*session
+	used       time.Time // when the app last received a request
+	crashed    time.Time
+	crashes    int   // since the last deployment or reload, or the last hour without one
+	crashCause error // of the last crash
+	alive      int   // number of processes, including those that are stopping
+	unloaded   bool  // the agent has unloaded the app, so no process starts before the next request
 
 	fence  uint64   // the highest fencing token of any reload; reloads with a lower one are refused
 	reload *process // the process that the last reload started
@@ -82,6 +85,10 @@ type process struct {
 	bytes    int64
 	seconds  float64 // CPU time at the last measurement
 
+	probeEvery time.Duration   // see probeInterval
+	modified   map[int64]bool  // the Unix times of the files in its copy
+	public     map[string]bool // the paths that a static app serves
+
 	cursor    string    // the cursor to pass in the next GET sessions to this process
 	pollAfter time.Time // if the process does not offer GET sessions, when to try again
 	pollError string    // why GET sessions failed the last time
@@ -89,12 +96,15 @@ type process struct {
 
 // session is one of the door's sessions in one app.
 type session struct {
-	id      string
-	process *process // nil if it has none
-	open    int      // requests in progress, including WebSockets
-	socket  bool     // it has used a WebSocket
-	used    time.Time
-	failure error // the error that the session's next page load should show
+	id       string
+	process  *process         // nil if it has none
+	open     int              // requests in progress, including WebSockets
+	socket   bool             // it has used a WebSocket
+	sockets  map[*process]int // open WebSockets
+	requests int              // the number of its requests, up to 2
+	single   bool             // it has made only one request, which has been served
+	used     time.Time
+	failure  error // the error that the session's next page load should show
 
 	state     json.RawMessage // for session recovery; nil if there is none
 	saved     uint64          // the value of Server.saves at the last change of its state, which cursors are compared with
@@ -104,20 +114,22 @@ type session struct {
 	unsaved   bool   // its state is not being saved, because its process fails to respond to GET sessions
 }
 
+// active reports whether a session counts as a user. A client that ignores cookies gets a new session for each request, so a session
+// must come back to count.
 func (u *session) active(now time.Time) bool {
-	return u.open > 0 || now.Sub(u.used) < socketGrace || !u.socket && now.Sub(u.used) < requestGrace
+	return u.open > 0 || !u.single && (now.Sub(u.used) < socketGrace || !u.socket && now.Sub(u.used) < requestGrace)
 }
 
 // leaves reports whether a session that loads a page should move to another process. It should if its process is hung, or if its process
-// is outdated and the user is done with the previous page. cacheControl is the request's Cache-Control header, which reveals a reload.
-// The header is needed because browsers close the previous page's WebSocket only after this request.
-func (u *session) leaves(cacheControl string, now time.Time) bool {
+// is outdated and the request is not part of an open page, as a download is. reload and inside say whether the browser is reloading a
+// page, and whether the request comes from one of the app's pages.
+func (u *session) leaves(reload, inside bool, now time.Time) bool {
 	if u.process == nil {
 		return false
 	}
-	// The old page is finished if the user was inactive or forced a reload, or if at most the reloaded page's WebSocket is open.
-	finished := !u.active(now) || cacheControl == "no-cache" || u.socket && (u.open == 0 || u.open == 1 && cacheControl == "max-age=0")
-	return u.process.outdated && finished || u.process.silent(now, hungAfter)
+	// A new tab moves the session only if the other tabs have WebSockets, by which their process can still be found.
+	fresh := reload || !u.active(now) || u.process.version.static || u.socket && (u.open == 0 || !inside)
+	return u.process.outdated && fresh || u.process.silent(now, hungAfter)
 }
 
 func (p *process) silent(now time.Time, d time.Duration) bool {
@@ -126,7 +138,7 @@ func (p *process) silent(now time.Time, d time.Duration) bool {
 
 func (a *app) session(id string, now time.Time) *session {
 	if a.sessions[id] == nil {
-		a.sessions[id] = &session{id: id, used: now}
+		a.sessions[id] = &session{id: id, used: now, sockets: map[*process]int{}}
 	}
 	return a.sessions[id]
 }
@@ -269,8 +281,12 @@ func (a *app) outdate(before int) {
 func (a *app) started(p *process) {
 	v := p.version
 	p.ready, v.failure, v.failures, v.retryAt = true, "", 0, time.Time{}
+	replaces := a.versions[0] != v
 	// Drop the older versions. outdate then ends their processes that are still starting.
 	a.versions = a.versions[slices.Index(a.versions, v):]
+	if p == a.reload || replaces {
+		a.crashes = 0
+	}
 	if p == a.reload {
 		a.outdate(p.number)
 	} else {
@@ -290,7 +306,10 @@ func (a *app) end(p *process, why error, now time.Time) {
 	switch v := p.version; {
 	case errors.Is(why, errUnused): // A regular stop is not a failure, so there is nothing to record.
 	case p.ready: // The process had started, so this is a crash, which is reported to its sessions.
-		a.crashed, failure = now, why
+		if a.crashReport(now) == "" {
+			a.crashes = 0
+		}
+		a.crashes, a.crashed, a.crashCause, failure = a.crashes+1, now, why, why
 	default: // a failed start, which users see only if no earlier version can serve them
 		v.failure, v.retryAt = fmt.Sprintf("version %s did not start: %v", v.id, why), now.Add(firstRetry<<min(v.failures, 5))
 		if v.failures++; a.serving() == nil {
@@ -302,6 +321,23 @@ func (a *app) end(p *process, why error, now time.Time) {
 			u.process, u.failure = nil, failure
 		}
 	}
+}
+
+// crashReport describes the recent crashes. It returns "" if there are none.
+func (a *app) crashReport(now time.Time) string {
+	switch {
+	case a.crashes == 0 || now.Sub(a.crashed) >= crashWarning:
+		return ""
+	case a.crashes == 1:
+		return fmt.Sprintf("a process crashed: %v", a.crashCause)
+	}
+	return fmt.Sprintf("%d processes crashed, the last one: %v", a.crashes, a.crashCause)
+}
+
+// probeInterval returns the pause between probes. cost is the shortest time in which the process has responded to one with a page, or 0.
+// Some apps build their page for any path, which must take only a small part of their time.
+func probeInterval(cost time.Duration) time.Duration {
+	return min(max(100*cost, time.Second), hungAfter)
 }
 
 // forget drops unused sessions, because the door does not report when they end. It also drops failures that are too old to show.

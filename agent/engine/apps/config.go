@@ -2,7 +2,6 @@ package apps
 
 import (
 	"cmp"
-	_ "embed" // for go:embed
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,13 +10,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
-
-	"golang.org/x/net/http/httpguts"
 
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/supervise"
@@ -35,7 +31,8 @@ type Config struct {
 	Kinds        map[string]kind        `json:"kinds"`
 	Environments map[string]environment `json:"environments"`
 	Defaults     limits                 `json:"defaults"`
-	Data         string                 `json:"data"` // holds a writable folder for each app
+	Data         string                 `json:"data"`   // holds a writable folder for each app
+	Prefix       string                 `json:"prefix"` // the application's path, which some frameworks need when they start
 
 	Isolate     bool              `json:"isolate"`
 	Ports       ports             `json:"ports"`        // for the processes of isolated apps
@@ -45,16 +42,6 @@ type Config struct {
 
 	Build    bool         `json:"build"`
 	Packages buildOptions `json:"packages"`
-}
-
-// kind says how to recognize and start the apps of one framework.
-type kind struct {
-	File        []string   `json:"file"`    // main files that identify the kind
-	Imports     string     `json:"imports"` // a module that identifies the kind if app.py imports it
-	Command     words      `json:"command"`
-	Interpreter string     `json:"interpreter"` // replaces the command's first word
-	UserHeader  string     `json:"user_header"`
-	StopSignal  stopSignal `json:"stop_signal"`
 }
 
 type environment struct {
@@ -71,6 +58,7 @@ type settings struct {
 	ReadyPath   string `json:"ready_path"`
 	limits
 
+	static  bool   // the engine serves the files itself
 	lowered string // the values that the node's ceilings have changed
 }
 
@@ -83,6 +71,7 @@ type limits struct {
 	Memory          size     `json:"memory"`
 	IdleTimeout     duration `json:"idle_timeout"`
 	StartTimeout    duration `json:"start_timeout"`
+	ShowErrors      bool     `json:"show_errors"`
 }
 
 type (
@@ -137,31 +126,6 @@ func (l limits) check(c *Config) error {
 
 func names[T any](m map[string]T) []string { return slices.Sorted(maps.Keys(m)) }
 
-//go:embed launch_streamlit.py
-var launchStreamlit string
-
-//go:embed launch_shiny.py
-var launchShiny string
-
-func standardKinds() map[string]kind {
-	python := "python3"
-	if runtime.GOOS == "windows" {
-		python = "python"
-	}
-	return map[string]kind{
-		// SIGTERM would skip R's onStop and Python's atexit. The launcher is passed as an expression, because apps mistake Rscript's
-		// script for their own file.
-		"shiny-r": {File: []string{"app.R", "server.R"}, StopSignal: stopSignal(syscall.SIGINT),
-			Command: words{"Rscript", "-e", "eval(parse('../launch_shiny.R'))", "{file}", "{port}"}},
-		"shiny-python": {Imports: "shiny", StopSignal: stopSignal(syscall.SIGINT), Command: words{python, "-c", launchShiny, "run",
-			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}},
-		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit",
-			Command: words{python, "-c", launchStreamlit, "run", "{file}",
-				"--server.address=127.0.0.1", "--server.port={port}", "--server.baseUrlPath=", "--server.headless=true",
-				"--server.fileWatcherType=none", "--browser.gatherUsageStats=false"}},
-	}
-}
-
 // ReadConfig reads the node's file.
 func ReadConfig(name string) (*Config, error) {
 	text, err := readFile(name)
@@ -189,15 +153,15 @@ func ParseConfig(text []byte) (*Config, error) {
 	all := standardKinds()
 	for _, name := range names(c.Kinds) {
 		k := c.Kinds[name].over(all[name])
-		if !strings.Contains(strings.Join(k.Command, " "), "{port}") {
-			return nil, fmt.Errorf("kinds.%s needs a command that contains {port}; only %q have a default", name, names(standardKinds()))
-		}
-		if k.UserHeader != "" && !httpguts.ValidHeaderFieldName(k.UserHeader) {
-			return nil, fmt.Errorf("kinds.%s.user_header: %.64q is not the name of a header, such as X-User", name, k.UserHeader)
+		if err := k.check(name); err != nil {
+			return nil, err
 		}
 		all[name] = k
 	}
 	c.Kinds = all
+	if c.Prefix = strings.TrimSuffix(c.Prefix, "/"); c.Prefix != "" && c.Prefix[0] != '/' {
+		return nil, errors.New("prefix must begin with a slash")
+	}
 	for _, name := range names(c.Environments) {
 		if path := c.Environments[name].Path; path != "" && !filepath.IsAbs(path) {
 			return nil, fmt.Errorf("environments.%s.path must be an absolute path", name)
@@ -207,18 +171,6 @@ func ParseConfig(text []byte) (*Config, error) {
 		return nil, errors.New("data must be an absolute path")
 	}
 	return c, cmp.Or(c.Defaults.check(c), c.checkIsolation(), c.Packages.check())
-}
-
-// over returns k with its omitted fields taken from base.
-func (k kind) over(base kind) kind {
-	if k.File == nil {
-		k.File = base.File
-	}
-	if k.Command == nil {
-		k.Command = base.Command
-	}
-	k.Imports, k.StopSignal = cmp.Or(k.Imports, base.Imports), cmp.Or(k.StopSignal, base.StopSignal)
-	return k
 }
 
 func decode(text []byte, into any, at string) error {
@@ -278,13 +230,19 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 			return s, fmt.Errorf("%s: the folder has no file %.64q", settingsFile, s.File)
 		}
 	}
+	if k := c.Kinds[s.Kind]; k.mains != nil {
+		if s.File = cmp.Or(s.File, k.mainFile(files)); s.File == "" && k.File == nil {
+			return s, fmt.Errorf("%s: the kind %s needs one file such as %s; set file to the main file", settingsFile, s.Kind, k.mains[0])
+		}
+	}
 	if s.File != "" {
-		files = []string{s.File}
+		files, script = []string{s.File}, s.File
 	}
 	if s.Kind, s.File = c.recognize(s.Kind, files, script, source); s.Kind == "" || s.File == "" {
 		return s, errors.New("no app found; add app.R, server.R, streamlit_app.py, or an app.py that imports shiny or streamlit, " +
-			"or set kind and file in " + settingsFile)
+			"or set kind in " + settingsFile + " to one of " + strings.Join(names(c.Kinds), ", "))
 	}
+	s.static = len(c.Kinds[s.Kind].Command) == 0
 	return s, nil
 }
 

@@ -26,7 +26,16 @@ func TestInspectRecognizesAppKindAndValidatesSettings(t *testing.T) {
 		{"rename it", "app.R", "", "usher-app.yml", ""},
 		{`no file "a.py"`, settingsFile, "file: a.py"},
 		{"inside the app's folder", settingsFile, "file: ../b/app.R"},
-		{`no kind "dash"`, settingsFile, "kind: dash"},
+		{`no kind "bokeh"`, settingsFile, "kind: bokeh"},
+		{"set kind in usher-app.yaml to one of dash, fastapi", "index.html", "", "plumber.R", "", "a.Rmd", "", "a.ipynb", ""},
+		{"no app found", "app.py", "import dash, fastapi, gradio, panel", settingsFile, "file: app.py"},
+		{"dash app.py <nil>", "app.py", "import shiny", "main.py", "", settingsFile, "kind: dash"},
+		{"fastapi api/v1.py <nil>", "api/v1.py", "", "main.py", "", settingsFile, "{kind: fastapi, file: api/v1.py}"},
+		{"plumber plumber.R <nil>", "plumber.R", "", "app.R", "", settingsFile, "kind: plumber"},
+		{"rmarkdown index.Rmd <nil>", "a.Rmd", "", "index.Rmd", "", settingsFile, "kind: rmarkdown"},
+		{"voila a.ipynb <nil>", "a.ipynb", "", "--b.ipynb", "", settingsFile, "kind: voila"},
+		{"set file to the main file", "a.ipynb", "", "b.ipynb", "", settingsFile, "kind: voila"},
+		{"such as index.html", "app.R", "", settingsFile, "kind: static"},
 		{`no environment "x"`, settingsFile, "environment: x"},
 		{`"command" is not known`, settingsFile, "command: sh"},
 		{"line 2: app.memory", settingsFile, "title: x\nmemory: 512"},
@@ -45,6 +54,9 @@ func TestInspectRecognizesAppKindAndValidatesSettings(t *testing.T) {
 func TestParseConfigRejectsInvalidKindsAndEnvironments(t *testing.T) {
 	for text, want := range map[string]string{
 		"kinds: {shiny: {interpreter: R}}":         "shiny-r",
+		"kinds: {a: {variables: {P: '{port}'}}}":   "needs a command",
+		"kinds: {dash: {variables: {a=b: c}}}":     "not the name of a variable",
+		"prefix: bi":                               "slash",
 		"kinds: {a: {command: serve}}":             "{port}",
 		`kinds: {a: {command: 'a "{port}'}}`:       "not closed",
 		"kinds: {streamlit: {user_header: 'a b'}}": "user_header",
@@ -69,7 +81,7 @@ func TestExampleConfigInManualBuildsExpectedCommands(t *testing.T) {
 	testkit.OK(w, err)
 	for text, want := range map[string][]string{
 		"kind: streamlit":                       {"[/opt/streamlit/bin/python3 -c", "--server.port=1234", "PATH=/bin", "LANG=C.UTF-8", "!TOKEN"},
-		"{kind: panel, file: a.py}":             {"[panel serve a.py --address 127.0.0.1 --port 1234"},
+		"{kind: flask, file: a.py}":             {"[python3 -m flask --app a.py run]", "FLASK_RUN_PORT=1234"},
 		"{kind: shiny-r, environment: finance}": {"[/opt/finance/bin/Rscript", "PATH=/opt/finance/bin:/bin", "R_LIBS=/opt"},
 	} {
 		s, err := c.parseSettings([]byte(text))
@@ -78,6 +90,31 @@ func TestExampleConfigInManualBuildsExpectedCommands(t *testing.T) {
 		p := &process{app: &app{}, version: &version{settings: s}, addr: "127.0.0.1:1234"}
 		cmd := c.command(p, []string{"PATH=/bin", "USHER_TOKEN=x"})
 		w.has(fmt.Sprint(cmd.Args, cmd.Env), want...)
+	}
+}
+
+func TestKindInNodesFileKeepsItsMeaningIfItsNameIsBuiltIn(t *testing.T) {
+	for _, name := range []string{"dash", "fastapi", "gradio", "panel", "plumber", "rmarkdown", "static", "voila"} {
+		w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
+		c, err := ParseConfig([]byte("kinds: {" + name + ": {file: own, command: 'serve {port}'}}"))
+		testkit.OK(w, err)
+		w.equal(name, c.Kinds[name], kind{File: []string{"own"}, Command: words{"serve", "{port}"}})
+		w.write("own", "")
+		s, err := c.inspect(w.o.Dir)
+		w.equal("kind, file, static and error", fmt.Sprintln(s.Kind, s.File, s.static, err), name+" own false <nil>\n")
+	}
+}
+
+func TestKindsVariablesCombineWithAnEnvironment(t *testing.T) {
+	w, bin := &testServer{T: t}, t.TempDir()
+	c, err := ParseConfig(fmt.Appendf(nil, `{prefix: /bi/, environments: {e: {path: %q, variables: {MODE: e}}},
+  kinds: {a: {command: serve, variables: {PORT: "{port}", ROOT: "{prefix}/", MODE: kind}}}}`, bin))
+	testkit.OK(w, err)
+	for text, want := range map[string]string{"show_errors: true": "USHER_APP_SHOW_ERRORS=1", "": "!USHER_APP_SHOW_ERRORS"} {
+		s, err := c.parseSettings([]byte("kind: a\nenvironment: e\n" + text))
+		testkit.OK(w, err)
+		cmd := c.command(&process{app: &app{name: "my app"}, version: &version{settings: s}, addr: "127.0.0.1:1234"}, nil)
+		w.has(fmt.Sprint(cmd.Args, cmd.Environ()), filepath.Join(bin, "serve"), "PORT=1234", "ROOT=/bi/my%20app/", "MODE=e", "!MODE=kind", want)
 	}
 }
 

@@ -131,6 +131,7 @@ type fakeApp struct {
 	ctx    context.Context
 	exit   context.CancelCauseFunc
 	busy   atomic.Int64 // Unix time until which the app responds to no request
+	calls  atomic.Int32
 	states sync.Map
 	listed sync.Map
 	list   atomic.Value // see sendChosenList
@@ -155,6 +156,20 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch path, stateful := r.URL.Path, strings.HasPrefix(f.code, "stateful"); {
 	case f.code == "500":
 		w.WriteHeader(500)
+	case f.code == "slow page" && path != "/calls":
+		f.calls.Add(1)
+		_ = cadence.Sleep(f.ctx, 3*time.Second)
+		io.WriteString(w, "<html>")
+	case path == "/calls":
+		fmt.Fprint(w, f.calls.Load())
+	case strings.Contains(path, "/only/"): // The path ends with the number of the only process that knows it.
+		if body, _ := io.ReadAll(r.Body); strings.HasSuffix(path, fmt.Sprint("/", f.pid)) {
+			fmt.Fprintf(w, "process %d got %q", f.pid, body)
+		} else {
+			w.WriteHeader(map[bool]int{true: 400, false: 404}[r.Method == http.MethodPut])
+		}
+	case path == "/www":
+		http.ServeFile(w, r, filepath.Join(f.cmd.Dir, "main"))
 	case path == "/ws":
 		if c, err := websocket.Accept(w, r, nil); err == nil {
 			conn := websocket.NetConn(f.ctx, c, websocket.MessageText)
@@ -247,6 +262,12 @@ func (w *testServer) wait(d time.Duration) {
 
 // do returns the status, the Location header and the body.
 func (w *testServer) do(method, path, body string, headers ...string) string {
+	text, _ := w.exchange(method, path, body, headers...)
+	return text
+}
+
+// exchange is like do, but also returns the response's headers.
+func (w *testServer) exchange(method, path, body string, headers ...string) (string, http.Header) {
 	req, _ := http.NewRequest(method, "http://10.0.0.1:80"+path, strings.NewReader(body))
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
@@ -254,16 +275,22 @@ func (w *testServer) do(method, path, body string, headers ...string) string {
 	req.Host = "apps.example:8443"
 	resp, err := w.client.Do(req)
 	if err != nil {
-		return err.Error()
+		return err.Error(), nil
 	}
 	defer resp.Body.Close()
 	b, _ := io.ReadAll(resp.Body)
-	return fmt.Sprintf("%d %s%s", resp.StatusCode, resp.Header.Get("Location"), b)
+	return fmt.Sprintf("%d %s%s", resp.StatusCode, resp.Header.Get("Location"), b), resp.Header
 }
 
 func (w *testServer) get(user, path string, headers ...string) string {
 	defer time.Sleep(time.Millisecond) // Let the handler finish, which it does only after it has sent the response.
 	return w.do("GET", path, "", append(headers, headerSession, user)...)
+}
+
+// returning makes two requests, as a client with cookies does, and returns the second response.
+func (w *testServer) returning(user, path string) string {
+	w.get(user, path)
+	return w.get(user, path)
 }
 
 func (w *testServer) page(user, path string, headers ...string) string {

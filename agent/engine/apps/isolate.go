@@ -234,12 +234,7 @@ func (s *Server) runProgram(ctx context.Context, p *process, cmd *exec.Cmd, out 
 		dir, r := filepath.Dir(cmd.Dir), o.Sandbox
 		r.Own, r.Read = p.port, append(r.Read, read...)
 		r.Write = append(r.Write, cmd.Dir, filepath.Join(dir, "tmp"), home, bookmarks, filepath.Join(s.dataDir(), p.app.name))
-		entries, _ := os.ReadDir(s.o.Dir) // The scanner reports an error.
-		for _, e := range entries {
-			if e.IsDir() && e.Name()[0] == '_' {
-				r.Read = append(r.Read, filepath.Join(s.o.Dir, e.Name()))
-			}
-		}
+		r.Read = append(r.Read, s.sharedFolders()...)
 	}
 	if p.version.lowered != "" {
 		out.note("this node's ceilings lower the app's settings to" + p.version.lowered)

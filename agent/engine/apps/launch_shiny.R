@@ -1,4 +1,4 @@
-# Starts a Shiny app as a server does. The arguments are the main file and the port.
+# Starts a Shiny app or an R Markdown document as a server does. The arguments are the main file and the port.
 local({
   file <- commandArgs(TRUE)[[1]]
   port <- commandArgs(TRUE)[[2]]
@@ -25,6 +25,11 @@ local({
     }
   )
 
+  options(shiny.sanitize.errors = !nzchar(Sys.getenv("USHER_APP_SHOW_ERRORS")))
+  address <- list(host = "127.0.0.1", port = as.integer(port), launch.browser = FALSE)
+  if (grepl("[.]rmd$", file, ignore.case = TRUE)) {
+    return(rmarkdown::run(file, default_file = basename(file), auto_reload = FALSE, shiny_args = address))
+  }
   app <- if (tolower(basename(file)) %in% c("app.r", "server.r")) dirname(file) else file
-  shiny::runApp(app, host = "127.0.0.1", port = as.integer(port), launch.browser = FALSE)
+  shiny::runApp(app, host = address$host, port = address$port, launch.browser = FALSE)
 })

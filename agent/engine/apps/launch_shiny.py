@@ -1,5 +1,6 @@
 # Starts a Shiny app as a server does. The arguments are those of "python -m shiny".
 import contextlib
+import importlib
 import os
 import pathlib
 import runpy
@@ -35,4 +36,5 @@ with contextlib.suppress(ImportError):  # Older versions have no bookmarks.
 
     set_global_save_dir_fn(save_dir)
     set_global_restore_dir_fn(restore_dir)
+importlib.import_module("shiny._app").SANITIZE_ERRORS = not os.environ.get("USHER_APP_SHOW_ERRORS")  # the default of each App
 runpy.run_module("shiny", run_name="__main__", alter_sys=True)

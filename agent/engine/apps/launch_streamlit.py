@@ -2,6 +2,7 @@
 import ast
 import contextlib
 import importlib.util
+import os
 import pathlib
 import runpy
 import sys
@@ -28,4 +29,11 @@ with contextlib.suppress(ImportError, AttributeError):
     function: str = "calc_hash" if hasattr(pages_manager, "calc_hash") else "calc_md5"
     original, folder = getattr(pages_manager, function), str(pathlib.Path.cwd())
     setattr(pages_manager, function, lambda path: original(str(path).replace(folder, "", 1)))
+
+if not os.environ.get("USHER_APP_SHOW_ERRORS"):
+    from streamlit import config
+
+    # Older versions accept only true and false, and show a traceback with either.
+    levels: bool = hasattr(config, "ShowErrorDetailsConfigOptions")
+    os.environ["STREAMLIT_CLIENT_SHOW_ERROR_DETAILS"] = "none" if levels else "false"
 runpy.run_module("streamlit", run_name="__main__", alter_sys=True)

@@ -1,7 +1,10 @@
 package apps
 
 import (
+	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -16,8 +19,9 @@ const maxLine = 1000 // bytes
 
 // appLog holds the last lines that an app's processes have printed. It is safe for concurrent use.
 type appLog struct {
-	mu    sync.Mutex
-	lines []engine.LogLine
+	mu     sync.Mutex
+	lines  []engine.LogLine
+	saving sync.Mutex // held while the lines are written to their file
 }
 
 func (l *appLog) add(text string) {
@@ -30,6 +34,25 @@ func (l *appLog) last(n int) []engine.LogLine {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.lines[max(0, len(l.lines)-n):])
+}
+
+func (s *Server) logFile(app string) string { return filepath.Join(s.o.StateDir, logsDir, app) }
+
+// saveLog stores an app's log when one of its processes has ended, so that a crash can still be examined after the engine restarts.
+func (s *Server) saveLog(a *app) {
+	a.log.saving.Lock()
+	defer a.log.saving.Unlock()
+	if err := os.WriteFile(s.logFile(a.name), encode(a.log.last(engine.MaxLogLines)), 0o600); err != nil {
+		s.o.Log.Warn().Err(err).Msg("cannot save an app's log")
+	}
+}
+
+// loadLog reads what saveLog has stored. A missing or damaged file leaves the log empty.
+func (s *Server) loadLog(a *app) {
+	var lines []engine.LogLine
+	if text, err := readFile(s.logFile(a.name)); err == nil && json.Unmarshal(text, &lines) == nil {
+		a.log.lines = lines
+	}
 }
 
 // output splits what one process prints into lines. It is safe for concurrent use.

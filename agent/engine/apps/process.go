@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -105,11 +106,14 @@ func (s *Server) run(ctx context.Context, p *process) {
 	defer s.releasePort(p)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
+	defer s.saveLog(p.app)
 	cmd, err := s.setUp(p, dir)
 	if err == nil {
 		err = s.awaitPackages(ctx, p, out)
 	}
-	if err == nil {
+	if p.version.static {
+		err = s.runStatic(ctx, p)
+	} else if err == nil {
 		defer noteDiscarded(cmd.Dir, out, log)()
 		watcher.Go(func() { s.watch(ctx, p) })
 		err = s.runProgram(ctx, p, cmd, out)
@@ -148,8 +152,11 @@ func (s *Server) supervision(p *process, out *output) supervise.Options {
 
 // setUp gives a process its address and its own copy of the version, so that what it writes affects no other process.
 func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
+	if p.version.static {
+		return nil, nil
+	}
 	work, temp := filepath.Join(dir, "app"), filepath.Join(dir, "tmp")
-	if err := errors.Join(os.MkdirAll(temp, 0o700), os.CopyFS(work, os.DirFS(p.version.dir))); err != nil {
+	if err := errors.Join(os.MkdirAll(temp, 0o700), s.copyVersion(p, work)); err != nil {
 		return nil, fmt.Errorf("copy the app: %w", err)
 	}
 	if err := s.takePort(p); err != nil {
@@ -174,7 +181,8 @@ func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
 	if _, err := os.Stat(data); err == nil || s.o.Config.Data != "" {
 		cmd.Env = append(cmd.Env, "USHER_APP_DATA="+filepath.Join(data, p.app.name))
 	}
-	return cmd, s.prepareShiny(p, cmd, filepath.Join(data, p.app.name))
+	s.prepareShiny(p, cmd, filepath.Join(data, p.app.name))
+	return cmd, nil
 }
 
 // command returns the arguments and variables of a process.
@@ -182,7 +190,7 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 	v := p.version
 	k, e := c.Kinds[v.Kind], c.Environments[v.Environment]
 	_, port, _ := net.SplitHostPort(p.addr)
-	fill := strings.NewReplacer("{port}", port, "{file}", v.File, "{app}", p.app.name)
+	fill := strings.NewReplacer("{port}", port, "{file}", v.File, "{app}", p.app.name, "{prefix}", c.Prefix+"/"+url.PathEscape(p.app.name))
 	// Later variables override earlier ones. Unless it is disabled, renv would download itself at every start.
 	cmd := &exec.Cmd{Env: []string{"LANG=C.UTF-8", "PYTHONUNBUFFERED=1", "RENV_CONFIG_AUTOLOADER_ENABLED=FALSE"}}
 	for _, word := range k.Command {
@@ -199,6 +207,12 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 		if !strings.HasPrefix(name, "USHER_") { // Leave out usher's own variables, because they may hold tokens.
 			cmd.Env = append(cmd.Env, name+"="+value)
 		}
+	}
+	for _, name := range names(k.Variables) {
+		cmd.Env = append(cmd.Env, name+"="+fill.Replace(k.Variables[name]))
+	}
+	if v.ShowErrors {
+		cmd.Env = append(cmd.Env, "USHER_APP_SHOW_ERRORS=1")
 	}
 	for _, name := range names(e.Variables) {
 		cmd.Env = append(cmd.Env, name+"="+e.Variables[name])
@@ -221,11 +235,16 @@ func (s *Server) watch(ctx context.Context, p *process) {
 			p.app.started(p)
 		}
 	})
-	for cadence.Sleep(ctx, time.Second) == nil {
-		s.locked(func() { p.probed = cmp.Or(p.probed, time.Now()) })
+	for cost := time.Duration(0); cadence.Sleep(ctx, probeInterval(cost)) == nil; {
+		began := time.Now()
+		s.locked(func() { p.probed = cmp.Or(p.probed, began) })
 		probe, cancel := context.WithTimeout(ctx, time.Minute)
-		if _, _, err := s.call(probe, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil); err == nil {
-			s.update(func() { p.probed = time.Time{} })
+		if resp, _, err := s.call(probe, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil); err == nil {
+			// Keep the shortest time, because a longer one includes waiting for the users' work.
+			if took := max(time.Since(began), 1); resp.status == http.StatusOK && resp.html {
+				cost = min(cmp.Or(cost, took), took)
+			}
+			s.update(func() { p.probed, p.probeEvery = time.Time{}, probeInterval(cost) })
 		}
 		cancel()
 	}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"strings"
 	"time"
 
@@ -39,6 +40,8 @@ type visit struct {
 	title   string
 	session *session
 	process *process
+	earlier []*process // see session.earlier
+	body    *os.File   // the request's body, if it may have to be repeated
 }
 
 // readVisit returns false if the path must not reach an app. Frameworks clean paths in different ways, so it rejects anything that
@@ -58,6 +61,17 @@ func readVisit(r *http.Request) (*visit, bool) {
 }
 
 func (v *visit) socket() bool { return strings.EqualFold(v.Header.Get("Upgrade"), "websocket") }
+
+// reload reports whether a browser is reloading a page.
+func (v *visit) reload() bool {
+	return v.Header.Get("Cache-Control") == "max-age=0" || v.Header.Get("Cache-Control") == "no-cache"
+}
+
+// inside reports whether the request comes from one of the app's pages.
+func (v *visit) inside() bool {
+	from, err := url.Parse(v.Referer())
+	return err == nil && strings.HasPrefix(from.EscapedPath(), v.prefix+"/")
+}
 
 func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 	v, ok := readVisit(r)
@@ -81,11 +95,20 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.release(v)
+	if v.process.version.static {
+		serveStatic(w, v)
+		return
+	}
 	s.restore(v)
 	// ReverseProxy is safe here, because the door has already rejected or removed the unsafe parts of a request that ReverseProxy would
 	// forward.
 	(&httputil.ReverseProxy{
-		Transport: s.transport, ErrorLog: logs.Std(s.o.Log, zerolog.DebugLevel), ModifyResponse: v.rewriteResponse,
+		Transport: repeater{s, v}, ErrorLog: logs.Std(s.o.Log, zerolog.DebugLevel),
+		ModifyResponse: func(resp *http.Response) error {
+			s.rewriteLocation(resp, v)
+			v.limitCaching(resp.Header)
+			return nil
+		},
 		Rewrite: func(p *httputil.ProxyRequest) {
 			v.rewrite(p.Out)
 			s.identify(p.Out.Header, v)
@@ -118,11 +141,14 @@ func (s *Server) admit(v *visit, now time.Time) error {
 		v.title = cmp.Or(next.Title, v.name)
 	}
 	u := a.session(v.Header.Get(headerSession), now)
-	if v.page && u.leaves(v.Header.Get("Cache-Control"), now) {
+	if v.page && u.leaves(v.reload(), v.inside(), now) {
 		u.process = nil
 	}
 	// After a crash, the next page load shows the error, once. Other requests get a new process, so that open pages can reconnect.
 	failure, waited := u.failure, v.session != nil
+	if !waited {
+		u.requests, u.single = min(u.requests+1, 2), false
+	}
 	v.session, u.failure, u.used, a.used, a.unloaded = u, nil, now, now, false
 	if failure != nil && (v.page || waited) {
 		return failure
@@ -140,6 +166,9 @@ func (s *Server) admit(v *visit, now time.Time) error {
 		return errBusy
 	}
 	v.process, u.socket = p, u.socket || v.socket()
+	if v.earlier = u.earlier(a, now); v.socket() {
+		u.sockets[p]++
+	}
 	u.open++
 	p.open++
 	return nil
@@ -166,11 +195,20 @@ func (s *Server) assign(a *app, u *session, now time.Time) error {
 }
 
 func (s *Server) release(v *visit) {
+	if v.body != nil {
+		_ = errors.Join(v.body.Close(), os.Remove(v.body.Name())) // The next start of the engine removes what is left.
+	}
 	s.locked(func() {
 		u, p, now := v.session, v.process, time.Now()
 		u.open--
 		p.open--
 		u.used, p.used, p.app.used = now, now, now
+		u.single = u.requests == 1 && !u.socket && u.state == nil
+		if v.socket() {
+			if u.sockets[p]--; u.sockets[p] == 0 {
+				delete(u.sockets, p)
+			}
+		}
 	})
 }
 
@@ -199,6 +237,10 @@ func (v *visit) rewrite(out *http.Request) {
 		out.Header[name] = v.Header[name]
 	}
 	out.Header.Set(headerPrefix, v.prefix)
+	// A file's time goes back in a rollback, so the browser's copy of a file from another version can be both newer and wrong.
+	if since, err := http.ParseTime(out.Header.Get("If-Modified-Since")); err == nil && !v.process.modified[since.Unix()] {
+		out.Header.Del("If-Modified-Since")
+	}
 	if !v.socket() { // Allow only WebSocket upgrades. After an upgrade to another protocol, a user could request any path.
 		out.Header.Del("Upgrade")
 		out.Header.Del("Connection")
@@ -219,13 +261,31 @@ func (s *Server) identify(h http.Header, v *visit) {
 	}
 }
 
-// rewriteResponse keeps redirects inside the app's path.
-func (v *visit) rewriteResponse(resp *http.Response) error {
+// rewriteLocation keeps redirects inside the app's path, because the app does not know its prefix.
+func (s *Server) rewriteLocation(resp *http.Response, v *visit) {
 	to, err := url.Parse(resp.Header.Get("Location"))
-	if err == nil && (to.Host == "" || to.Host == v.Host || to.Host == v.process.addr) && strings.HasPrefix(to.Path, "/") &&
-		!strings.HasPrefix(to.EscapedPath(), v.prefix+"/") {
-		to.Scheme, to.Host, to.User = "", "", nil
-		resp.Header.Set("Location", v.prefix+to.String())
+	if err != nil || to.Host != "" && to.Host != v.Host && to.Host != resp.Request.URL.Host || !strings.HasPrefix(to.Path, "/") ||
+		strings.HasPrefix(to.EscapedPath(), v.prefix+"/") {
+		return
 	}
-	return nil
+	// A complete URL of another app or of the door is meant as it is. Frameworks also send complete URLs to add a slash to the path.
+	if to.Host == v.Host && to.EscapedPath() != v.rest+"/" {
+		rest, below := strings.CutPrefix(to.EscapedPath(), strings.TrimSuffix(v.Header.Get(headerPrefix), "/")+"/")
+		first, _, _ := strings.Cut(rest, "/")
+		name, _ := url.PathUnescape(first)
+		var known bool
+		if s.locked(func() { known = below && s.apps[name] != nil }); known || strings.HasPrefix(to.Path, "/usher/") {
+			return
+		}
+	}
+	to.Scheme, to.Host, to.User = "", "", nil
+	resp.Header.Set("Location", v.prefix+to.String())
+}
+
+// limitCaching makes browsers check the app's own files before they reuse them. Otherwise they would keep an old file for a tenth of
+// its age, and miss deployments.
+func (v *visit) limitCaching(h http.Header) {
+	if at, err := http.ParseTime(h.Get("Last-Modified")); err == nil && v.process.modified[at.Unix()] && h.Get("Cache-Control") == "" {
+		h.Set("Cache-Control", "no-cache")
+	}
 }

@@ -54,7 +54,7 @@ type file struct {
 // failed can therefore still run its previous version after a restart.
 func newScanner(s *Server) *scanner {
 	c := &scanner{Server: s, folders: map[string]*folder{}, warnings: map[string]bool{}}
-	for _, dir := range c.stored() {
+	for _, dir := range c.stored(versionsDir) {
 		parts := strings.SplitN(filepath.Base(dir), "-", 3)
 		number, _ := strconv.Atoi(parts[0])
 		c.number = max(c.number, number)
@@ -68,6 +68,9 @@ func newScanner(s *Server) *scanner {
 			}
 		}
 	}
+	for _, a := range s.apps {
+		s.loadLog(a)
+	}
 	return c
 }
 
@@ -78,11 +81,11 @@ func intact(dir, id string) bool {
 	return now == id
 }
 
-func (c *scanner) stored() (dirs []string) {
-	entries, err := os.ReadDir(filepath.Join(c.o.StateDir, versionsDir))
+func (c *scanner) stored(sub string) (dirs []string) {
+	entries, err := os.ReadDir(filepath.Join(c.o.StateDir, sub))
 	c.warnOnce(err, "cannot read the state directory")
 	for _, e := range entries {
-		dirs = append(dirs, filepath.Join(c.o.StateDir, versionsDir, e.Name()))
+		dirs = append(dirs, filepath.Join(c.o.StateDir, sub, e.Name()))
 	}
 	return dirs
 }
@@ -251,7 +254,7 @@ func (c *scanner) deploy(a *app, f *folder) error {
 	return nil
 }
 
-// sweep deletes the copies of dropped versions. Running processes have their own.
+// sweep deletes the copies of dropped versions, and the logs of removed apps. Processes have their own copies, unless they are static.
 func (c *scanner) sweep() {
 	needed := map[string]bool{}
 	c.locked(func() {
@@ -259,9 +262,13 @@ func (c *scanner) sweep() {
 			for _, v := range a.versions {
 				needed[v.dir] = true
 			}
+			for _, p := range a.processes {
+				needed[p.version.dir] = needed[p.version.dir] || p.version.static
+			}
+			needed[c.logFile(a.name)] = true
 		}
 	})
-	for _, dir := range c.stored() {
+	for _, dir := range slices.Concat(c.stored(versionsDir), c.stored(logsDir)) {
 		if !needed[dir] {
 			c.remove(dir)
 		}
@@ -332,5 +339,5 @@ func copyFile(to, from string, f file, sum io.Writer) error {
 		return err
 	}
 	_, err = io.CopyN(io.MultiWriter(out, sum), in, f.Size())
-	return errors.Join(err, out.Close())
+	return errors.Join(err, out.Close(), os.Chtimes(name, f.ModTime(), f.ModTime()))
 }

@@ -72,6 +72,7 @@ type Server struct {
 const (
 	versionsDir  = "app-versions"
 	processesDir = "app-processes"
+	logsDir      = "app-logs"
 	bookmarksDir = "app-bookmarks" // for Shiny apps that have no replicated data
 )
 
@@ -130,6 +131,7 @@ func (s *Server) prepare() (err error) {
 	return errors.Join(
 		os.MkdirAll(filepath.Join(o.StateDir, processesDir), 0o700),
 		os.MkdirAll(filepath.Join(o.StateDir, versionsDir), 0o700),
+		os.MkdirAll(filepath.Join(o.StateDir, logsDir), 0o700),
 	)
 }
 

@@ -28,7 +28,7 @@ func TestOnlyRequestedAppsAreStarted(t *testing.T) {
 		}
 		w.deploy(files...)
 		w.equal("listed apps", strings.Count(w.api("GET", "documents", ""), `"version"`), 200)
-		w.equal("different responses", len(together(10, func(i string) string { return w.get(i, "/"+i+"/") })), 10)
+		w.equal("different responses", len(together(10, func(i string) string { return w.returning(i, "/"+i+"/") })), 10)
 		w.deploy("50/main", "v2")
 		w.usage.Store(1, meter.Usage{Bytes: 12345, Seconds: 1e6})
 		w.wait(time.Second)
@@ -74,7 +74,8 @@ func TestIdleProcessesStop(t *testing.T) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "{idle_timeout: 20s, keep: 1, users_per_process: 1}")
 		w.wait(time.Minute)
 		w.has(w.page("ada", "/a/"), "200 v1 in process 1.")
-		w.get("bob", "/a/")
+		w.get("ada", "/a/")
+		w.returning("bob", "/a/")
 		c := w.socket("eve", "a")
 		w.wait(10 * time.Second)
 		w.equal("before the timeout", w.alive.Load(), 3)
@@ -138,8 +139,8 @@ func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
 		ada, dev := w.socket("ada", "a"), w.socket("dev", "a")
 		w.deploy("a/main", "v2")
 		w.wait(time.Minute)
-		w.has(w.page("bob", "/a/"), "v2")
-		w.has(w.page("ada", "/a/"), "v1") // Ada opens a second tab, which stays on her version.
+		w.has(w.returning("bob", "/a/"), "v2")
+		w.has(w.page("ada", "/a/", "Referer", "https://apps.example:8443/a/"), "v1") // This may be a download.
 		w.has(w.get("ada", "/a/file?name=main"), "v1")
 		w.has(w.page("dev", "/a/", "Cache-Control", "max-age=0"), "v2")
 		w.echo(ada)
@@ -307,7 +308,7 @@ func TestUserSeesErrorPageOnceAfterCrashOrMemoryLimit(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "{memory: 1GiB, users_per_process: 2}")
 		for _, user := range []string{"ada", "bob", "eve"} {
-			w.get(user, "/a/")
+			w.returning(user, "/a/")
 		}
 		w.usage.Store(1, meter.Usage{Bytes: 1<<30 + 1})
 		w.usage.Store(2, meter.Usage{Bytes: 1 << 30})
@@ -350,17 +351,23 @@ func TestReloadRestartsAppAndHonorsFencing(t *testing.T) {
 
 func TestPathsAreRoutedRewrittenOrRejected(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
-		w.deploy("a/main", "v1", "销售 1/main", "wide", "_shared/main", "v1")
+		w.deploy("a/main", "v1", "c/main", "v1", "redirect/main", "v1", "销售 1/main", "wide", "_shared/main", "v1")
 		for path, want := range map[string]string{
 			"/a": "307 ./a/", "/a?x=1": "307 ./a/?x=1", "/%E9%94%80%E5%94%AE%201/": "200 wide",
 			"/a/echo/b%2Fc//d?a;b=%zz":                        "200 /echo/b%2Fc//d?a;b=%zz apps.example:8443",
 			"/a/redirect?to=/b?c":                             "200 /bi/a/b?c",
 			"/a/redirect?to=/bi/a/b":                          "200 /bi/a/b",
 			"/a/redirect?to=http://apps.example:8443/b/":      "200 /bi/a/b/",
+			"/a/redirect?to=http://apps.example:8443/bi/c/d":  "200 http://apps.example:8443/bi/c/d",
+			"/a/redirect?to=http://apps.example:8443/usher/x": "200 http://apps.example:8443/usher/x",
+			"/a/redirect?to=http://apps.example:8443/c/":      "200 /bi/a/c/",
+			"/a/redirect?to=/bi/c/":                           "200 /bi/a/bi/c/",
 			"/a/redirect?to=https://elsewhere.example/signin": "200 https://elsewhere.example/signin",
 		} {
 			w.has(w.get("ada", path, headerPrefix, "/bi"), want)
 		}
+		w.has(w.get("ada", "/a/redirect?to=http://apps.example:8443/c/"), "200 http://apps.example:8443/c/")
+		w.has(w.get("ada", "/a/redirect?to=http://apps.example:8443/redirect/"), "200 /a/redirect/") // It only adds a slash.
 		for _, path := range []string{
 			"/", "//a/", "/A/", "/_shared/", "/a%2F/", "/a/../b/", "/a/%2e%2e/b", "/%2Ewell-known/usher/load",
 			"/a/.well-known/usher/sessions", "/a//.Well-Known/./usher/sessions", "/a/%2ewell-known%2fusher/x", "/a/%252ewell-known/usher/x",

@@ -90,8 +90,9 @@ func (s *Server) pollAll(ctx context.Context) {
 	var polls sync.WaitGroup
 	s.locked(func() {
 		for _, p := range s.processes() {
-			if now := time.Now(); p.ready && !p.silent(now, blockedAfter) && !now.Before(p.pollAfter) {
-				polls.Go(func() { s.poll(ctx, p) })
+			if now := time.Now(); p.ready && !p.version.static && !p.silent(now, blockedAfter) && !now.Before(p.pollAfter) {
+				pause := p.probeEvery
+				polls.Go(func() { s.poll(ctx, p, pause) })
 			}
 		}
 	})
@@ -99,10 +100,14 @@ func (s *Server) pollAll(ctx context.Context) {
 }
 
 // poll fetches the changed states from one process. The caller holds s.polling, which guards p.cursor and p.pollAfter.
-func (s *Server) poll(ctx context.Context, p *process) {
+// probeEvery is the pause between the process's probes.
+func (s *Server) poll(ctx context.Context, p *process, probeEvery time.Duration) {
 	for more := true; more; {
 		resp, body, err := s.call(ctx, p, http.MethodGet, engine.DefaultPrefix+"sessions?since="+url.QueryEscape(p.cursor), nil, nil)
 		if resp.status == 0 { // There was no response. The probes already report a process that is busy or gone.
+			if p.cursor == "" && probeEvery > pollRetry { // The app probably builds its slow page for this path too.
+				p.pollAfter = time.Now().Add(probeEvery)
+			}
 			return
 		}
 		page, problem := parseStates(resp, body, err)
@@ -114,7 +119,7 @@ func (s *Server) poll(ctx context.Context, p *process) {
 			return
 		}
 		if page.Cursor == "" {
-			p.pollAfter = time.Now().Add(pollRetry)
+			p.pollAfter = time.Now().Add(max(pollRetry, probeEvery))
 			return
 		}
 		more, p.cursor = page.More && page.Cursor != p.cursor, page.Cursor

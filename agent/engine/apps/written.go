@@ -1,7 +1,8 @@
 package apps
 
 import (
-	_ "embed" // for go:embed
+	"cmp"
+	"embed"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,22 +13,53 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// This file handles what a process writes into its copy of the app, which is deleted when it stops.
+// This file handles a process's copy of the app, which is deleted when it stops.
 
-//go:embed launch_shiny.R
-var launchShinyR []byte
+//go:embed launch_*.R
+var launchersInR embed.FS
+
+// copyVersion copies a process's version to work. Beside it, it puts the launchers for R, and links to the shared folders, so that
+// paths such as ../_shared work as in the library.
+func (s *Server) copyVersion(p *process, work string) error {
+	files, err := listFiles(p.version.dir)
+	if err := cmp.Or(err, os.CopyFS(work, os.DirFS(p.version.dir)), os.CopyFS(filepath.Dir(work), launchersInR)); err != nil {
+		return err
+	}
+	p.modified = map[int64]bool{}
+	for _, f := range files {
+		p.modified[f.ModTime().Unix()] = true
+		if err := os.Chtimes(filepath.Join(work, f.path), f.ModTime(), f.ModTime()); err != nil {
+			return err
+		}
+	}
+	for _, dir := range s.sharedFolders() {
+		// Windows needs a privilege for links, and most apps can do without them.
+		if err := os.Symlink(dir, filepath.Join(work, "..", filepath.Base(dir))); err != nil {
+			p.app.log.add("usher: a shared folder is not available: " + oneLine(err.Error(), maxLine))
+		}
+	}
+	return nil
+}
+
+// sharedFolders returns the paths of the library's top-level folders that hold code or data for all apps.
+func (s *Server) sharedFolders() (dirs []string) {
+	entries, _ := os.ReadDir(s.o.Dir) // The scanner reports an error.
+	for _, e := range entries {
+		if e.IsDir() && e.Name()[0] == '_' {
+			dirs = append(dirs, filepath.Join(s.o.Dir, e.Name()))
+		}
+	}
+	return dirs
+}
 
 // prepareShiny gives a Shiny app a lasting place for bookmarks. data is the app's folder for USHER_APP_DATA, which need not exist.
-func (s *Server) prepareShiny(p *process, cmd *exec.Cmd, data string) error {
+func (s *Server) prepareShiny(p *process, cmd *exec.Cmd, data string) {
 	const name = "shiny_bookmarks"
 	kind, onNode := p.version.Kind, filepath.Join(s.o.StateDir, bookmarksDir, p.app.name)
 	cmd.Env = append(cmd.Env, "USHER_APP_BOOKMARKS="+onNode)
 	command := s.o.Config.Kinds[kind].Command
-	switch standard := slices.Equal(command, standardKinds()[kind].Command); {
-	case standard && kind == "shiny-r":
-		return os.WriteFile(filepath.Join(cmd.Dir, "..", "launch_shiny.R"), launchShinyR, 0o600)
-	case standard || !strings.Contains(strings.ToLower(fmt.Sprint(kind, command)), "shiny"):
-		return nil
+	if slices.Equal(command, standardKinds()[kind].Command) || !strings.Contains(strings.ToLower(fmt.Sprint(kind, command)), "shiny") {
+		return
 	}
 	// Without a launcher, Shiny saves bookmarks in the app's directory. If the link fails, noteDiscarded reports them.
 	target := filepath.Join(data, name)
@@ -36,7 +68,6 @@ func (s *Server) prepareShiny(p *process, cmd *exec.Cmd, data string) error {
 		_ = os.MkdirAll(target, 0o700)
 	}
 	_ = os.Symlink(target, filepath.Join(cmd.Dir, name))
-	return nil
 }
 
 func isDir(name string) bool {

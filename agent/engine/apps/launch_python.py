@@ -1,0 +1,74 @@
+# Starts an app as a server does. The arguments are the framework, the main file, the port and the app's public path.
+import importlib
+import os
+import pathlib
+import runpy
+import secrets
+import sys
+import tempfile
+from typing import Any, Callable
+
+framework, file, port, prefix = sys.argv[1:]
+script: pathlib.Path = pathlib.Path(file).resolve()
+show_errors: bool = bool(os.environ.get("USHER_APP_SHOW_ERRORS"))
+sys.argv, sys.path[:1] = [file], [str(script.parent), os.getcwd()]
+
+
+def find(names: "dict[str, Any]", of: type) -> Any:
+    """Returns the app among a script's variables."""
+    for value in [names.get("app"), names.get("demo"), *reversed(list(names.values()))]:
+        if isinstance(value, of):
+            return value
+    sys.exit("usher: " + file + " has no variable of the type " + of.__name__)
+
+
+def run_script(of: type, method: str, **forced: Any) -> None:
+    """Runs the script, and starts its app if the script does not. A port, debugger or public link in the script is meant for a laptop."""
+    original: Callable[..., Any] = getattr(of, method)
+
+    def start(app: Any, *_: Any, **options: Any) -> None:
+        original(app, **dict(options, **forced))
+        sys.exit()
+
+    setattr(of, method, start)
+    start(find(runpy.run_path(str(script), run_name="__main__"), of))
+
+
+def run_command(*arguments: str) -> None:
+    sys.argv[1:] = arguments
+    runpy.run_module(framework, run_name="__main__", alter_sys=True)
+
+
+if framework == "dash":
+    os.environ["DASH_REQUESTS_PATHNAME_PREFIX"] = prefix + "/"
+    os.environ.update(HOST="127.0.0.1", PORT=port)  # Some versions prefer these to the arguments.
+    import dash
+
+    run_script(dash.Dash, "run", host="127.0.0.1", port=port, debug=False, use_reloader=False, dev_tools_ui=False)
+elif framework == "gradio":
+    os.environ.setdefault("GRADIO_ANALYTICS_ENABLED", "False")
+    import gradio
+
+    run_script(gradio.Blocks, "launch", server_name="127.0.0.1", server_port=int(port), root_path=prefix, show_error=show_errors,
+               share=False, inbrowser=False, prevent_thread_lock=False)
+elif framework == "fastapi":
+    import starlette.applications
+    import uvicorn
+
+    module: str = ".".join(pathlib.Path(file).with_suffix("").parts)  # as part of its package, so that relative imports work
+    api: Any = find(vars(importlib.import_module(module)), starlette.applications.Starlette)
+    api.debug = show_errors
+    uvicorn.run(api, host="127.0.0.1", port=int(port), root_path=prefix, log_level="warning")
+elif framework == "panel":
+    # The page's token holds the request's headers. Unless it is signed, a user could put another name into it.
+    os.environ.update(BOKEH_SECRET_KEY=secrets.token_hex(32), BOKEH_SIGN_SESSIONS="yes")
+    run_command("serve", file, "--address=127.0.0.1", "--port=" + port, "--allow-websocket-origin=*", "--session-ids=signed")
+elif framework == "voila":
+    private: "list[str]" = []
+    if sys.platform == "linux":
+        # Any program could read a kernel's output from a TCP port. The path of a Unix socket must be short, as this alias is.
+        alias: str = "/proc/%d/fd/%d" % (os.getpid(), os.open(tempfile.gettempdir(), os.O_RDONLY))
+        private = ["--KernelManager.transport=ipc", "--Voila.connection_dir_root=" + alias]
+    run_command(file, "--no-browser", "--Voila.ip=127.0.0.1", "--port=" + port, "--Voila.port_retries=0", "--server_url=/",
+                "--base_url=" + prefix + "/", "--show_tracebacks=" + str(show_errors), *private,
+                "--MappingKernelManager.cull_idle_timeout=120", "--MappingKernelManager.cull_interval=60")  # for kernels without a page

@@ -300,7 +300,7 @@ complete_package() {
   if agent_runs; then
     restart_later
   elif ! has_identity; then
-    printf 'next: review %s, run usher init on the first machine or usher join on the others, then systemctl enable --now usher\n' "$config" >&2
+    printf 'next: run "sudo usher init --start" on the first machine, and "sudo usher join --start ADDRESS" on the others\n' >&2
   fi
 }
 

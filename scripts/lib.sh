@@ -55,9 +55,11 @@ need_root() {
 # as_user COMMAND... runs the command as the agent's user, with a clean environment. Each program in the chain execs the
 # next, so the process ID stays the same.
 as_user() {
-  local words=(env -i PATH="$PATH" LANG=C.UTF-8)
+  local words=(env -i PATH="$PATH" LANG=C.UTF-8) low_port_rights=(--{inh,ambient}-caps=+net_bind_service)
   if [ "$user" != root ]; then
-    words+=(setpriv --reuid "$user" --regid "$(id -g "$user")" --init-groups --)
+    words+=(setpriv --reuid "$user" --regid "$(id -g "$user")" --init-groups)
+    # Like the unit, allow ports below 1024. A container may lack the capability.
+    if setpriv "${low_port_rights[@]}" true 2>/dev/null; then words+=("${low_port_rights[@]}"); fi
   fi
   exec "${words[@]}" "$@"
 }

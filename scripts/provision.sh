@@ -16,10 +16,11 @@ Usage:
   provision.sh wait NODES                          wait for this many live nodes
   provision.sh start | stop                        start or stop the local agent
 
-"first" creates the cluster, starts the agent and writes a join token for the
-other machines. It saves the secrets from usher init in a file that only root
-can read. "join" joins the cluster and starts the agent. Both wait for a quorum.
-They skip steps that are already done, so it is safe to run them again.
+"first" runs usher init --start, saves its secrets in a file that only root can
+read, and writes a join token for the other machines. "join" runs usher join
+--start. Without systemd, both start the agent as a plain process. It is safe to
+run them again: a machine that is already a node is started, and waits for other
+nodes only with --nodes.
 
 Options:
   --token-out FILE      first: file for the join token (mode 0600). It replaces
@@ -29,6 +30,7 @@ Options:
   --uses N              machines that may join with the token (default 10 for
                         first, 1 for token)
   --ttl DURATION        lifetime of the token (default 1h)
+  --replace NODE        token: let the new machine replace this node
   --cluster-name NAME   first: name of the cluster (default usher)
   --secrets-out FILE    first: file for the admin token and recovery key
                         (default /root/usher-init.json, mode 0600)
@@ -45,14 +47,14 @@ TEXT
 
 defaults() {
   command='' arguments=() root_dir='' user=usher timeout=60 init_token_id=''
-  token_out='' token_file='' uses='' ttl=1h cluster_name=usher secrets_out='' nodes=''
+  token_out='' token_file='' uses='' ttl=1h cluster_name=usher secrets_out='' nodes='' replace=()
 }
 
 parse() {
   while [ $# -gt 0 ]; do
     case $1 in
       -h | --help) help && exit 0 ;;
-      --token-out | --token-file | --uses | --ttl | --cluster-name | --secrets-out | --nodes | --timeout | --root | --user)
+      --token-out | --token-file | --uses | --ttl | --replace | --cluster-name | --secrets-out | --nodes | --timeout | --root | --user)
         need_value "$1" $#
         option "$1" "$2"
         shift
@@ -70,6 +72,7 @@ option() {
     --token-file) token_file=$2 ;;
     --uses) uses=$(positive "$1" "$2") ;;
     --ttl) ttl=$2 ;;
+    --replace) replace=(--replace "$2") ;;
     --cluster-name) cluster_name=$2 ;;
     --secrets-out) secrets_out=$2 ;;
     --nodes) nodes=$(positive "$1" "$2") ;;
@@ -95,15 +98,27 @@ need_installed() {
   getent passwd "$user" >/dev/null || die "user $user does not exist" "run install.sh first, or name the user with --user"
 }
 
+# form COMMAND ARGUMENT... runs usher init or usher join, which start the service if there is one.
+form() {
+  own_data
+  env -i PATH="$PATH" timeout --foreground --kill-after=5 "$timeout" "$binary" "$@" --config "$config" --start
+}
+
+start_and_wait() {
+  start_agent
+  [ -z "$nodes" ] || wait_for_nodes "$nodes" "$timeout"
+}
+
 first() {
   arguments_wanted 0 0
   if has_identity; then
     say "$data already holds a node; keeping it"
   else
     make_cluster
+    nodes=${nodes:-1}
   fi
-  start_agent
-  wait_for_nodes "${nodes:-1}" "$timeout"
+  if [ -n "$token_out" ] && [ ! -s "$token_out" ]; then nodes=${nodes:-1}; fi # a token needs a quorum
+  start_and_wait
   if [ -n "$token_out" ] && [ ! -s "$token_out" ]; then
     (umask 077 && print_token "${uses:-10}" >"$token_out.new")
     mv -f "$token_out.new" "$token_out"
@@ -116,10 +131,9 @@ first() {
 make_cluster() {
   local out=${secrets_out:-$root/root/usher-init.json}
   [ ! -s "$out" ] || die "$out holds the secrets of another cluster" "move it to a safe place, or choose another file with --secrets-out"
-  own_data
   mkdir -p "$(dirname "$out")" # dirname also handles a file name without a slash
-  (umask 077 && as_user "$binary" init --config "$config" --cluster-name "$cluster_name" --output json >"$out.new") ||
-    rm -f "$out.new"
+  # If only the start fails, the secrets must be kept.
+  (umask 077 && form init --cluster-name "$cluster_name" --output json >"$out.new") || has_identity || rm -f "$out.new"
   [ -s "$out.new" ] || die "could not create the cluster; see the error above"
   mv -f "$out.new" "$out"
   init_token_id=$(sed -n 's/^ *"join_token": "ushj_\([^_]*\)_.*/\1/p' "$out")
@@ -128,7 +142,7 @@ make_cluster() {
   printf 'next: move that file off this machine, to a safe place\n' >&2
 }
 
-print_token() { local_usher join-token create --quiet --uses "$1" --ttl "$ttl"; }
+print_token() { local_usher join-token create --quiet --uses "$1" --ttl "$ttl" "${replace[@]}"; }
 
 token() {
   arguments_wanted 0 0
@@ -137,29 +151,20 @@ token() {
 
 join() {
   arguments_wanted 1 -1 "the address of a node"
-  if has_identity; then
-    say "$data already holds a node; keeping it"
-  else
-    [ -n "$token_file" ] || usage_error "join needs --token-file"
-    join_cluster
-  fi
-  start_agent
-  wait_for_nodes "${nodes:-2}" "$timeout"
-}
-
-# join_cluster passes the token on standard input. The agent's user therefore needs no access to the file, and the token
-# does not appear in the process list.
-join_cluster() {
-  if [ "$token_file" != - ]; then
-    [ -r "$token_file" ] || die "cannot read the token file $token_file" "create one on a node with provision.sh token"
-    exec <"$token_file"
-  fi
-  own_data
   local answer
-  answer=$(as_user timeout --foreground --kill-after=5 "$timeout" "$binary" join --config "$config" --join-token-file - "${arguments[@]}") ||
-    die "this machine did not join" "see above; the cluster port of ${arguments[0]} must be reachable from here"
-  # Omit the instructions for starting the agent, because this script starts it.
-  grep -e ' is a node of ' -e '^warning: ' <<<"$answer" >&2 || true
+  if ! has_identity; then
+    [ -n "$token_file" ] || usage_error "join needs --token-file"
+    [ "$token_file" = - ] || [ -r "$token_file" ] || die "cannot read the token file $token_file" "create one with provision.sh token"
+    nodes=${nodes:-2}
+  fi
+  # With a token, usher also checks that an existing node is in the right cluster.
+  if [ "$token_file" = - ] || [ -r "$token_file" ]; then
+    answer=$(form join --join-token-file "$token_file" "${arguments[@]}") || die "the join has failed; see the error above"
+    grep -e ' is a node of ' -e '^warning: ' <<<"$answer" >&2 || true # the rest is about the start
+  else
+    say "$data already holds a node; keeping it"
+  fi
+  start_and_wait
 }
 
 main() {

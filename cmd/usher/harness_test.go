@@ -164,6 +164,7 @@ type fakeMachine struct {
 	held    int // the number of purges that fail because an agent is still running
 	joining func(context.Context) error
 	purged  string
+	member  setup.Membership
 
 	recovery struct {
 		setup.Recovery
@@ -178,6 +179,10 @@ func (m *fakeMachine) Init(_ context.Context, cfg config.Config, name string, _ 
 	r := m.initial
 	r.ClusterName = name
 	return r, m.err
+}
+
+func (m *fakeMachine) Compare(context.Context, config.Config, string, bool) setup.Membership {
+	return m.member
 }
 
 func (m *fakeMachine) Bootstrap(cfg config.Config, now func() time.Time, showKey func(string) error) (setup.InitResult, error) {

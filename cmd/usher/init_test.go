@@ -252,7 +252,7 @@ func TestInitSuggestsTheServiceIfItIsInstalled(t *testing.T) {
 		unit *doctor.Unit
 		want []string
 	}{
-		{&doctor.Unit{Load: "loaded"}, []string{"systemctl enable --now usher", "usher join 10.0.0.1:14747 && systemctl enable --now usher"}},
+		{&doctor.Unit{Load: "loaded"}, []string{"sudo usher service start\n", "usher join --start 10.0.0.1:14747\n"}},
 		{&doctor.Unit{Load: "not-found"}, []string{"  usher agent\n", "usher agent --join 10.0.0.1:14747"}},
 		{nil, []string{"  usher agent\n", "usher agent --join 10.0.0.1:14747"}},
 	} {
@@ -274,7 +274,7 @@ func TestJoinTokenSuggestsTheServiceIfItIsInstalled(t *testing.T) {
 	f.installed(t, "")
 	f.host.Examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded"}}
 	server.on("POST /v1/join-tokens", api.NewJoinToken{Token: "ushj_x", Contacts: []string{"10.0.0.1:14747", "[fd00::2]:14747"}})
-	const want = "USHER_JOIN_TOKEN=ushj_x usher join 10.0.0.1:14747 '[fd00::2]:14747' && systemctl enable --now usher\n"
+	const want = "  sudo usher join --start 10.0.0.1:14747 '[fd00::2]:14747'\n"
 	if code, out, err := f.Do("join-token", "create"); code != 0 || !strings.Contains(out, want) {
 		t.Errorf("join-token create: exit %d, %s%s; want exit 0 and %q", code, out, err, want)
 	}

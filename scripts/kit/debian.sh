@@ -52,3 +52,36 @@ build_usher() {
     CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' "$@" -o "$binary" ./cmd/usher
   fi
 }
+
+# copy_debian NAME PACKAGE,... TARGET copies a minimal Debian 12 with these packages, which is cached under NAME.
+copy_debian() {
+  local debian=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/debian-bookworm-$1
+  if [ ! -d "$debian" ]; then
+    mkdir -p "${debian%/*}"
+    unshare --mount debootstrap --variant=minbase --include="$2" bookworm "$work/debian" | tail -n 1
+    mv "$work/debian" "$debian"
+  fi
+  cp -a "$debian" "$3"
+}
+
+own_cgroup() { echo "$(findmnt --first-only --noheadings --types cgroup2 --output TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)"; }
+
+# boot_systemd ROOT ARGUMENT... runs in new namespaces and becomes systemd. The kernel's settings are read-only, and only
+# harmless devices exist, as https://systemd.io/CONTAINER_INTERFACE describes.
+boot_systemd() {
+  mount --bind "$1" "$1"
+  cd "$1" || return
+  mount -t proc proc proc
+  mount --bind -o ro proc/sys proc/sys
+  mount -t sysfs -o ro sysfs sys
+  mount -t cgroup2 cgroup2 sys/fs/cgroup
+  mount -t tmpfs -o mode=755 tmpfs dev
+  cp -a /dev/{null,zero,full,random,urandom,tty} dev
+  mkdir dev/pts
+  mount -t devpts -o newinstance,ptmxmode=0666,gid=5 devpts dev/pts
+  ln -s pts/ptmx dev/ptmx
+  pivot_root . mnt
+  umount --lazy /mnt
+  mount --make-rshared /
+  exec env -i container=other setpriv --bounding-set -sys_module,-sys_time,-sys_rawio,-syslog /lib/systemd/systemd "${@:2}"
+}

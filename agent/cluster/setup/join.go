@@ -2,14 +2,21 @@ package setup
 
 import (
 	"context"
+	"crypto/sha256"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
+	"os"
+	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -42,6 +49,48 @@ func HasIdentity(dataDir string) (bool, error) {
 	}
 }
 
+// Membership says how an existing node relates to the cluster that it is told to join. Whatever is unknown is false.
+type Membership struct {
+	ClusterID      string // the node's own cluster
+	ForeignToken   bool   // the node does not trust the token's CA
+	OwnAddress     bool   // a join address is in the node's cluster
+	ForeignAddress bool   // a join address is in another cluster, and none is in the node's
+}
+
+// compareTimeout limits how long unreachable join addresses delay the start of a node.
+const compareTimeout = 3 * time.Second
+
+// Compare returns the Membership of the node in the data directory. It contacts the join addresses only if the token is foreign or
+// askAlways is true.
+func Compare(ctx context.Context, cfg config.Config, o JoinOptions, askAlways bool) (m Membership) {
+	o = o.withDefaults()
+	var node pki.Node
+	dir, err := pki.OpenDir(cfg.DataDir)
+	if err == nil {
+		node, err = dir.Load()
+	}
+	if err != nil {
+		return m
+	}
+	m.ClusterID = node.Identity.Cluster
+	if token, err := pki.ParseJoinToken(o.Token); err == nil {
+		m.ForeignToken = !slices.ContainsFunc(node.Roots, func(ca *x509.Certificate) bool {
+			return sha256.Sum256(ca.Raw) == token.Fingerprint()
+		})
+	}
+	if !m.ForeignToken && !askAlways {
+		return m
+	}
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+	for _, addr := range cfg.Cluster.Join {
+		if at := pki.ClusterAt(ctx, o.dial, addr); at != "" && !m.OwnAddress {
+			m.OwnAddress, m.ForeignAddress = at == m.ClusterID, at != m.ClusterID
+		}
+	}
+	return m
+}
+
 // Join adds this machine to the cluster that the token identifies. It tries the configured addresses until one admits it, and saves
 // the identity last. After an interruption, the next attempt sends the same request again.
 func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer, error) {
@@ -59,6 +108,7 @@ func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer
 		return pki.JoinAnswer{}, err
 	}
 	defer lock.Close()
+	_, noEarlierAttempt := os.Stat(filepath.Join(cfg.DataDir, datadir.NodeID))
 	pending, err := dir.Prepare(token.ID(), o.Now())
 	if err != nil {
 		return pki.JoinAnswer{}, config.Permanent(fmt.Errorf("join: %w", err))
@@ -73,10 +123,7 @@ func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer
 		return pki.JoinAnswer{}, config.Permanent(err)
 	}
 	node, answer, err := pki.Join(ctx, pki.JoinConfig{
-		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			return o.Network.DialContext(ctx, "tcp", addr)
-		},
-		Lookup: o.Network.LookupHost, Addrs: cfg.Cluster.Join, Token: token, Pending: pending,
+		Dial: o.dial, Lookup: o.Network.LookupHost, Addrs: cfg.Cluster.Join, Token: token, Pending: pending,
 		Request: pki.JoinRequest{
 			Name: cfg.Node.Name, Class: peer.ClassServer, Advertise: advertise, Door: config.DoorAddr(advertise, cfg.Door.Listen),
 			Nonce: answering.Nonce, FeatureLevel: fsm.FeatureLevel, UsherVersion: o.Version,
@@ -84,6 +131,10 @@ func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer
 		Now: o.Now, Log: o.Log, Progress: o.Progress,
 	})
 	if err != nil {
+		// The keys of an earlier attempt stay, because the right cluster may have admitted them.
+		if errors.Is(err, pki.ErrOtherCluster) && errors.Is(noEarlierAttempt, fs.ErrNotExist) {
+			err = errors.Join(err, dir.Purge())
+		}
 		var refused *pki.JoinError
 		if errors.As(err, &refused) || errors.Is(err, pki.ErrOtherCluster) {
 			err = config.Permanent(err)
@@ -91,6 +142,10 @@ func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer
 		return pki.JoinAnswer{}, err
 	}
 	return answer, dir.Save(node)
+}
+
+func (o JoinOptions) dial(ctx context.Context, addr string) (net.Conn, error) {
+	return o.Network.DialContext(ctx, "tcp", addr)
 }
 
 func (o JoinOptions) withDefaults() JoinOptions {

@@ -351,7 +351,7 @@ func OpenStores(dataDir string, log zerolog.Logger) (*disk.Stores, error) {
 	case errors.As(err, &damage):
 		return nil, config.Permanent(fmt.Errorf("%w: %w", ErrDamaged, err))
 	case errors.Is(err, fs.ErrPermission):
-		return nil, config.Permanent(fmt.Errorf("%w: make the user that runs the agent the owner of the data directory", err))
+		return nil, config.Permanent(fmt.Errorf("%w: every file must belong to the agent's user: run chown -R USER: %s", err, dataDir))
 	}
 	return stores, err
 }

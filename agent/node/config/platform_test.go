@@ -50,7 +50,7 @@ func TestListenErrorNamesTheLikelyCause(t *testing.T) {
 		want  string
 	}{
 		{":14747", 10048, "QlikView"}, {":443", 10048, "http.sys"}, {":4242", 10013, "http.sys"}, {":8080", 10048, "program: stop"},
-		{":53", syscall.EADDRINUSE, "systemd-resolved"}, {":53", syscall.EACCES, "--low-ports"},
+		{":53", syscall.EADDRINUSE, "systemd-resolved"}, {":53", syscall.EACCES, "CAP_NET_BIND_SERVICE"},
 	} {
 		if err := ListenError("door", c.addr, "--door", c.errno); !strings.Contains(err.Error(), c.want) {
 			t.Errorf("ListenError = %v, want it to mention %q", err, c.want)

@@ -267,6 +267,23 @@ func dialServer(
 	return conn, nil
 }
 
+// ClusterAt returns the ID of the cluster that the node at addr claims to be in, or "". The claim is not verified, so use it only
+// to detect mistakes.
+func ClusterAt(ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string) (cluster string) {
+	t, err := parseTarget(addr)
+	if err != nil {
+		return ""
+	}
+	_, _ = dialServer(ctx, dial, t.String(), func(cs tls.ConnectionState) error {
+		if len(cs.PeerCertificates) > 0 {
+			id, _ := transport.IdentityOf(cs.PeerCertificates[0])
+			cluster = id.Cluster
+		}
+		return io.EOF // ends the handshake
+	})
+	return cluster
+}
+
 // explainHandshake distinguishes a port that is not a cluster port from a network error.
 func explainHandshake(err error) error {
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)

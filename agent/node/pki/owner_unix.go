@@ -10,6 +10,16 @@ import (
 	"syscall"
 )
 
+// OtherOwner returns the owner of a directory, and whether this process runs as root while that owner is another user.
+func OtherOwner(dir string) (uid int, other bool) {
+	if info, err := os.Stat(dir); err == nil {
+		if owner, ok := info.Sys().(*syscall.Stat_t); ok {
+			uid = int(owner.Uid)
+		}
+	}
+	return uid, uid != 0 && os.Geteuid() == 0
+}
+
 // ChownToOwner changes the owner of root's files below a data directory to the directory's owner:
 // root may have written there for an agent that runs as another user. It does nothing for other
 // users than root, and nothing if the directory belongs to root or does not exist.

@@ -7,27 +7,16 @@
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
+# shellcheck source=scripts/kit/debian.sh
+. "$(dirname "$0")/../../kit/debian.sh"
 cd "$(dirname "$0")/../../.."
 
-# boot ROOT runs in the new namespaces and becomes systemd. The kernel's settings are read-only, and only harmless devices
-# exist, as https://systemd.io/CONTAINER_INTERFACE describes.
+# boot ROOT runs in the new namespaces and becomes systemd.
 boot() {
   ip link add eth0 up type veth peer name wire
   ip link set wire up
   ip address add 10.0.0.1/24 dev eth0
-  mount --bind "$1" "$1"
-  cd "$1"
-  mount -t proc proc proc
-  mount --bind -o ro proc/sys proc/sys
-  mount -t sysfs -o ro sysfs sys
-  mount -t cgroup2 cgroup2 sys/fs/cgroup
-  mount -t tmpfs -o mode=755 tmpfs dev
-  cp -a /dev/{null,zero,full,random,urandom,tty} dev
-  ln -s pts/ptmx dev/ptmx
-  pivot_root . mnt
-  umount --lazy /mnt
-  mount --make-rshared /
-  exec env -i container=other setpriv --bounding-set -sys_module,-sys_time,-sys_rawio,-syslog /lib/systemd/systemd --unit=basic.target
+  boot_systemd "$1" --unit=basic.target
 }
 
 guest() { nsenter --target "$init" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin "$@"; }
@@ -109,8 +98,8 @@ operate() {
   expect "systemd boots" soon booted
   expect "the package installs" guest dpkg -i /usher.deb
   expect "it has man pages" says 'usher node reload' zcat /usr/share/man/man1/usher-node.1.gz
-  expect "usher init" guest usher init
-  expect "the service starts" guest systemctl enable --now usher
+  expect "usher init --start" says 'usher join --start 10.0.0.1' usher init --start
+  expect "the service starts at boot" guest systemctl is-enabled usher
   pid=$(property MainPID)
 
   printf '%s\n' 'engines: [builtin]' 'engine: {documents: "library:documents"}' 'programs: [who=/usr/bin/id]' >>"$file"
@@ -141,6 +130,16 @@ operate() {
   expect "the service has stopped" fails guest systemctl is-active usher
   expect "so has the edge" fails guest systemctl is-active usher-edge
   expect "and so have the apps" fails guest systemctl is-active usher-apps
+  start_over
+}
+
+start_over() {
+  guest rm -r /etc/usher /etc/usher-apps.yaml /var/lib/usher /srv/usher
+  expect "the package installs again" guest dpkg -i /usher.deb
+  expect "usher init --start --apps" says '1 of 1 healthy' usher init --start --apps --door :8081
+  expect "the service has the flag" says 'door .*:8081' usher status
+  expect "the agent cannot change the apps' file" says '^root 644$' stat -c '%U %a' /etc/usher-apps.yaml
+  expect "the start can be repeated" guest usher service start --apps
 }
 
 operate_edge() {
@@ -162,16 +161,10 @@ cleanup() {
 }
 
 main() {
-  local debian=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/debian-bookworm-systemd
-  cgroup=$(findmnt --first-only --noheadings --types cgroup2 --output TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)/systemd-test-$$
+  cgroup=$(own_cgroup)/systemd-test-$$
   work=$(mktemp -d)
   trap cleanup EXIT
-  if [ ! -d "$debian" ]; then
-    mkdir -p "${debian%/*}"
-    unshare --mount debootstrap --variant=minbase --include=systemd bookworm "$work/debian" | tail -n 1
-    mv "$work/debian" "$debian"
-  fi
-  cp -a "$debian" "$work/root"
+  copy_debian systemd systemd "$work/root"
   if [ $# -eq 0 ]; then
     scripts/release.sh --target "linux/$(dpkg --print-architecture)" --out "$work" >/dev/null
     set -- "$work"/*.deb

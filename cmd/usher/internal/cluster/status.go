@@ -208,15 +208,13 @@ func consoleRun(c *command.Call) error {
 	opened := !remote && !c.CLI.Bool("no-browser") && c.CLI.String("output") != command.FormatJSON && openBrowser(c, link.URL) == nil
 	return c.Print(link, func(o *output.Printer) {
 		o.Line("%s", link.URL)
-		switch {
-		case opened:
+		if opened {
 			o.Line("\nOpening the link in your browser. It can be used once, within two minutes.")
-		case remote:
-			o.Line("\nThe link can be used once, within two minutes. To open it on your own machine, first run this there:\n\n  %s",
-				tunnel(link.URL))
-		default:
-			o.Line("\nOpen the link in a browser on this machine. It can be used once, within two minutes.")
+			return
 		}
+		// This may be an SSH session even without the variable, which sudo removes.
+		o.Line("\nThe link can be used once, within two minutes. To open it on another machine, first run this there:\n\n  %s",
+			tunnel(link.URL))
 	})
 }
 

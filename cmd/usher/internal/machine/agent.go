@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -55,7 +56,8 @@ func (h *Host) agentRun(c *cli.Context) (err error) {
 	cfg.Log.Format = h.agentLogFormat(cfg.Log, origins)
 	unqueued := h.Stdout
 	d := h.BecomeDaemon()
-	h = &Host{&d.Program, h.Node, h.Examiner, h.Options, h.service}
+	daemon := *h
+	h, daemon.Program = &daemon, &d.Program
 	ring, names := new(logs.Ring), new(logs.Names)
 	to, asJSON, err := h.logWriters(d, cfg.Log, ring)
 	if err != nil {
@@ -75,7 +77,7 @@ func (h *Host) agentRun(c *cli.Context) (err error) {
 	ctx, release := watch.Context(c.Context)
 	defer release()
 	a, err := runInterruptibly(ctx, func() (RunningAgent, error) {
-		if err := h.joinIfNew(ctx, cfg, log, unqueued); err != nil {
+		if err := h.joinIfNew(ctx, cfg, c.IsSet("join"), log, unqueued); err != nil {
 			return nil, err
 		}
 		o := agent.Options{
@@ -114,11 +116,33 @@ func newLogger(p *command.Program, cfg config.Config, to io.Writer, also ...io.W
 	return log, level, err
 }
 
+// checkMembership detects that a node is told to join a cluster other than its own. flagged means that the command line says so.
+func (h *Host) checkMembership(ctx context.Context, cfg config.Config, flagged bool, log zerolog.Logger) error {
+	// A node needs no token, so its file may be gone, or be a pipe that is never written again.
+	file := cfg.Cluster.JoinTokenFile
+	if info, err := os.Stat(file); file != "" && (err != nil || !info.Mode().IsRegular()) {
+		return nil
+	}
+	token, _ := joinToken(ctx, h.Program, cfg)
+	// The token alone proves nothing, because it may date from before a rotation of the CA.
+	switch m := h.Node.Compare(ctx, cfg, token, false); {
+	case !m.ForeignToken || !m.ForeignAddress:
+	case flagged:
+		return otherClusterError(cfg, m)
+	default: // The file may be older than a restore, and a service that has run with it must keep starting.
+		log.Warn().Strs("join", cfg.Cluster.Join).Msg("the join addresses belong to another cluster; to join it, run usher leave --purge")
+	}
+	return nil
+}
+
 // joinIfNew joins the cluster if the data directory has no node yet.
-func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Logger, stdout io.Writer) error {
+func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, flagged bool, log zerolog.Logger, stdout io.Writer) error {
 	has, err := h.Node.HasIdentity(cfg.DataDir)
-	if has || err != nil {
+	if err != nil {
 		return err
+	}
+	if has {
+		return h.checkMembership(ctx, cfg, flagged, log)
 	}
 	if lost := missingCertificate(cfg.DataDir); lost != "" {
 		return command.Permanent("restore the file from a copy of this directory; or run usher join-token create --replace NODE on another "+
@@ -132,7 +156,7 @@ func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Log
 	if cfg.Cluster.SecretFile != "" {
 		return h.joinOrCreate(ctx, cfg, log, stdout)
 	}
-	answer, err := h.join(ctx, cfg, func(line string) { log.Info().Str("progress", line).Msg("joining") })
+	answer, err := h.join(ctx, cfg, false, func(line string) { log.Info().Str("progress", line).Msg("joining") })
 	if err != nil {
 		return err
 	}

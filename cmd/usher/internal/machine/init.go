@@ -25,8 +25,8 @@ import (
 )
 
 func (h *Host) initCommand() *cli.Command {
-	flags := append([]cli.Flag{command.WithDefault(command.StringFlag("cluster-name", "NAME", "name of the cluster"), "usher")},
-		command.ConfigFlags("data-dir", "name", "bind", "advertise")...)
+	name := command.WithDefault(command.StringFlag("cluster-name", "NAME", "name of the cluster"), "usher")
+	flags := append([]cli.Flag{startFlag(), appsFlag(), name}, command.ConfigFlags("data-dir", "name", "bind", "advertise", "door")...)
 	return &cli.Command{
 		Name: "init", Usage: "create a cluster with this machine as its first node",
 		Description: "Writes the node's identity and the cluster's initial state to the data directory. It prints the admin token, " +
@@ -71,17 +71,51 @@ func (h *Host) initRun(c *cli.Context) error {
 	if err := CheckClusterName(c.String("cluster-name")); err != nil {
 		return err
 	}
+	// Init reports an existing node too, but after the check of the ports, which that node's agent would fail.
+	if has, _ := h.Node.HasIdentity(cfg.DataDir); has && (c.Bool("start") || c.Bool("apps")) {
+		next := h.startCommand(c)
+		if c.Bool("apps") && h.isService(c) {
+			next += " --apps"
+		}
+		return command.Permanent("start it with "+next+"; usher leave --purge gives it up", "there is already a node in %s", cfg.DataDir)
+	}
+	start, err := h.planIfAsked(c, cfg, true)
+	if err != nil {
+		return err
+	}
 	ctx, cancel := h.UntilSignal(c.Context)
-	defer cancel()
 	r, err := h.Node.Init(ctx, cfg, c.String("cluster-name"), h.Now)
+	cancel()
 	if err != nil {
 		return InitFailure(cfg, err)
 	}
-	return h.PrintNewCluster(c, cfg, r)
+	// The secrets are printed before the start, which may fail or be interrupted.
+	if err := h.printNewCluster(c, cfg, r, start != nil); err != nil || start == nil {
+		return err
+	}
+	if err := start.run(c.Context); err != nil || c.String("output") == command.FormatJSON {
+		return err
+	}
+	return h.Emit(c, nil, func(o *output.Printer) {
+		start.printStatus(o)
+		line := hint.For(h.Facts.Windows).Sudo + joinWords([]string{r.Advertise}, true)
+		if start.withApps {
+			line += " --apps"
+		}
+		o.Line("\nTo join other machines, run this on each:\n\n  %s", line)
+		o.Line("\nIt asks for this join token (for %s, expires %s):\n\n  %s", output.Plural(r.JoinUses, "machine"),
+			h.RelativeTime(r.JoinExpires), r.JoinToken)
+		start.printNext(o)
+	})
 }
 
 // PrintNewCluster prints the secrets and next steps for a new cluster.
 func (h *Host) PrintNewCluster(c *cli.Context, cfg config.Config, r setup.InitResult) error {
+	return h.printNewCluster(c, cfg, r, false)
+}
+
+// printNewCluster is PrintNewCluster. If starting is true, the text omits the next steps, which follow after the start.
+func (h *Host) printNewCluster(c *cli.Context, cfg config.Config, r setup.InitResult, starting bool) error {
 	h.Survive(syscall.SIGPIPE) // if the output fails, the cleanup below must still run
 	file, err := saveAdminToken(cfg.DataDir, r.AdminToken)
 	if err != nil {
@@ -94,7 +128,7 @@ func (h *Host) PrintNewCluster(c *cli.Context, cfg config.Config, r setup.InitRe
 		JoinCommand: joinLine(hint.For(h.Facts.Windows), r.JoinToken, []string{r.Advertise}, h.isService(c)), HeldTasks: r.Held,
 		Drill: r.Drill,
 	}
-	err = h.Emit(c, answer, func(o *output.Printer) { printInitResult(o, h, c, answer) })
+	err = h.Emit(c, answer, func(o *output.Printer) { printInitResult(o, h, c, answer, starting) })
 	if err == nil || r.RecoveryKey == "" {
 		return err
 	}
@@ -107,7 +141,7 @@ func (h *Host) PrintNewCluster(c *cli.Context, cfg config.Config, r setup.InitRe
 		"no cluster was created, because its recovery key could not be printed: %w", err)
 }
 
-func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult) {
+func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult, starting bool) {
 	o.Facts(
 		"cluster", a.ClusterName+" ("+a.ClusterID+")",
 		"node", a.NodeName+" ("+a.NodeID+")",
@@ -116,7 +150,13 @@ func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult) {
 		"admin token", a.AdminToken,
 		"saved in", a.AdminTokenFile,
 	)
-	o.Line("\nStart this node:\n\n  %s", h.startCommand(c))
+	if starting {
+		o.Line("\nStore this recovery key in a safe place outside these machines. You need it to restore a snapshot if all nodes are "+
+			"lost, and it is shown only once:\n\n  %s\n", a.RecoveryKey)
+		return
+	}
+	o.Line("")
+	h.printStartCommand(o, c, "Start this node")
 	o.Line("\nJoin other machines (for %s, expires %s):\n\n  %s", output.Plural(a.JoinUses, "machine"), h.RelativeTime(a.JoinExpires),
 		a.JoinCommand)
 	if a.ConsoleLink != "" {
@@ -162,11 +202,19 @@ func (h *Host) isService(c *cli.Context) bool {
 	return unit != nil && unit.Load == "loaded"
 }
 
+// printStartCommand prints how to start the node, and why --start has not done so.
+func (h *Host) printStartCommand(o *output.Printer, c *cli.Context, title string) {
+	if c.Bool("start") {
+		title = "This node is not installed as a service, so it was not started. Run its agent"
+	}
+	o.Line("%s:\n\n  %s", title, h.startCommand(c))
+}
+
 // startCommand returns the command that starts the node. Unless the node is a service, the command repeats the current flags,
 // because the data directory does not store them.
 func (h *Host) startCommand(c *cli.Context) string {
 	if h.isService(c) {
-		return hint.For(h.Facts.Windows).EnableAndStart
+		return hint.For(h.Facts.Windows).Sudo + "usher service start"
 	}
 	var flags []string
 	add := func(name, value string) { flags = append(flags, " --"+name+" "+output.ShellQuote(value)) }

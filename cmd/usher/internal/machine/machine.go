@@ -30,7 +30,7 @@ import (
 func Commands(h *Host) []*cli.Command {
 	return []*cli.Command{
 		h.initCommand(), h.joinTokenCommand(), h.joinCommand(), h.agentCommand(), engineCommand(h.Program), validateCommand(h.Program),
-		edgeCommand(h.Program), service.Command(h.Program), h.leaveCommand(),
+		edgeCommand(h.Program), h.serviceCommand(), h.leaveCommand(),
 	}
 }
 
@@ -46,11 +46,19 @@ type Host struct {
 	Examiner Examiner
 	Options  agent.Options // only ReloadDelay and LogBudget are used, which a build with the lab tag sets
 	service  *service.Link // nil unless the agent runs as a Windows service
+
+	// Starting the services needs the following.
+	Manage     func(ctx context.Context, verb, unit string) error // applies a verb of systemctl to a service
+	Listen     func(network, address string) (net.Listener, error)
+	AppsConfig string // the apps engine's file
 }
 
 // NewHost returns a host for the real machine.
 func NewHost(p *command.Program) *Host {
-	return &Host{Program: p, Node: systemNode{version: p.Build.Version}, Examiner: systemExaminer{}}
+	return &Host{
+		Program: p, Node: systemNode{version: p.Build.Version, createAsOwner: pki.CreateAsOwner}, Examiner: systemExaminer{},
+		Manage: manageService, Listen: net.Listen, AppsConfig: appsConfig,
+	}
 }
 
 // Node is the set of operations on the local node. Tests replace it with a fake.
@@ -65,6 +73,8 @@ type Node interface {
 	Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error)
 	// NodeID returns the ID of the node that the data directory belongs to.
 	NodeID(dataDir string) (peer.ID, error)
+	// Compare reports how the node relates to the cluster of a join token, which may be empty, and of cfg's join addresses.
+	Compare(ctx context.Context, cfg config.Config, token string, askAlways bool) setup.Membership
 	Purge(dataDir string) error
 }
 
@@ -80,7 +90,10 @@ type RunningAgent interface {
 
 // systemNode operates on the real node. Files that root creates in a data directory are given to the directory's owner, which is
 // the user that the agent runs as.
-type systemNode struct{ version string }
+type systemNode struct {
+	version       string
+	createAsOwner func(dataDir string) error
+}
 
 // asOwner runs work so that the files in dataDir end up belonging to the directory's owner, even if this process runs as root.
 func asOwner[T any](dataDir string, work func() (T, error)) (T, error) {
@@ -112,6 +125,12 @@ func (systemNode) Discover(ctx context.Context, cfg config.Config, o setup.JoinO
 }
 
 func (m systemNode) Open(cfg config.Config, o agent.Options) (RunningAgent, error) {
+	// The other operations end, and then give their files away. An agent keeps creating files, also outside the data directory.
+	if owner, other := pki.OtherOwner(cfg.DataDir); other && errors.Is(m.createAsOwner(cfg.DataDir), errors.ErrUnsupported) {
+		return nil, command.Permanent(fmt.Sprintf("start the service with usher service start, or run sudo -u '#%d' usher agent", owner),
+			"this build cannot run the agent as root, because user %d, who owns %s, could not use the files that it creates",
+			owner, cfg.DataDir)
+	}
 	o.Version = m.version
 	return asOwner(cfg.DataDir, func() (RunningAgent, error) {
 		a, err := agent.New(cfg, o)
@@ -128,6 +147,10 @@ func (systemNode) Restore(ctx context.Context, cfg config.Config, o setup.Restor
 
 func (systemNode) Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error) {
 	return asOwner(cfg.DataDir, func() (setup.Recovery, error) { return setup.Recover(ctx, cfg, o) })
+}
+
+func (systemNode) Compare(ctx context.Context, cfg config.Config, token string, askAlways bool) setup.Membership {
+	return setup.Compare(ctx, cfg, setup.JoinOptions{Token: token}, askAlways)
 }
 
 func (systemNode) NodeID(dataDir string) (peer.ID, error) {
@@ -212,6 +235,8 @@ func Explain(err error) *command.Failure {
 	switch {
 	case errors.As(err, &refused):
 		return joinFailure(err, refused)
+	case errors.Is(err, pki.ErrOtherCluster):
+		return command.NewFailure(command.ExitPermanent, err, "run usher join-token create on the node at that address, and use its token")
 	case errors.As(err, &problems):
 		return command.NewFailure(command.ExitPermanent, err, "") // each problem names its own next step
 	case isRemoved(err):
@@ -230,7 +255,7 @@ func Explain(err error) *command.Failure {
 		return command.NewFailure(command.ExitFailed, err, "stop the program that is using the port, or choose another port")
 	case portForbidden(err):
 		return command.NewFailure(command.ExitPermanent, err,
-			"ports below 1024 require a privilege; grant it to the service with install.sh --low-ports, or choose another port")
+			"ports below 1024 require a privilege; start the agent as a service or with provision.sh start, or choose another port")
 	case IsPermanent(err):
 		return command.NewFailure(command.ExitPermanent, err,
 			"fix the problem and start again; usher agent --print-config shows where each value comes from")

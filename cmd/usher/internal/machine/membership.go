@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,10 +22,12 @@ import (
 
 func (h *Host) joinCommand() *cli.Command {
 	return &cli.Command{
-		Name: "join", Usage: "join this machine to a cluster, without starting the agent", ArgsUsage: "HOST[:PORT]...",
-		Description: "The join token comes from --join-token-file or USHER_JOIN_TOKEN, never from an argument. The command retries " +
-			"until a member admits this machine. usher agent --join does the same, and then starts the agent.",
-		Flags:  command.ConfigFlags("data-dir", "name", "bind", "advertise", "door", "join-token-file"),
+		Name: "join", Usage: "join this machine to a cluster", ArgsUsage: "HOST[:PORT]...",
+		Description: "The command asks for the join token, unless it is in --join-token-file or USHER_JOIN_TOKEN; it is never an " +
+			"argument. The command retries until a member admits this machine. With --start, it can be repeated. usher agent " +
+			"--join also joins, and then runs the agent in the foreground.",
+		Flags: append([]cli.Flag{startFlag(), appsFlag()},
+			command.ConfigFlags("data-dir", "name", "bind", "advertise", "door", "join-token-file")...),
 		Action: h.joinRun,
 	}
 }
@@ -51,51 +54,108 @@ func (h *Host) joinRun(c *cli.Context) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	switch has, err := h.Node.HasIdentity(cfg.DataDir); {
-	case err != nil:
+	// This command uses no API token, so the global flag can only mean the join token.
+	cfg.Cluster.JoinTokenFile = cmp.Or(c.String("join-token-file"), c.String("token-file"), cfg.Cluster.JoinTokenFile)
+	has, err := h.Node.HasIdentity(cfg.DataDir)
+	if err != nil {
 		return err
-	case has:
-		return command.Permanent("start it with "+h.startCommand(c)+", or choose another directory with --data-dir",
-			"there is already a node in %s", cfg.DataDir)
 	}
-	g := h.NewProgress()
-	defer g.Done()
-	a, err := h.join(c.Context, cfg, func(line string) { g.Show("%s", line) })
-	g.Done()
-	if config.IsAddressMissing(err) { // permanent here: unlike the agent, this command is not retried by a service manager
-		return command.Permanent("specify an address of this machine with --advertise and --bind", "%w", err)
+	start, err := h.planIfAsked(c, cfg, !has)
+	if err != nil {
+		return err
+	}
+	join := h.joinAsNew
+	if has {
+		join = h.joinAgain
+	}
+	a, err := join(c, cfg)
+	if err == nil && start != nil {
+		err = start.run(c.Context)
 	}
 	if err != nil {
 		return err
+	}
+	if a.NodeName == "" && start != nil { // only the running agent knows the current names
+		a.NodeName, a.ClusterName = start.status.Node.Name, start.status.Cluster.Name
 	}
 	out := JoinResult{
 		ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeName: a.NodeName, DataDir: cfg.DataDir, Contacts: a.Contacts,
 		Warnings: a.Warnings,
 	}
 	return h.Emit(c, out, func(o *output.Printer) {
-		o.Line("%s is a node of %s", a.NodeName, a.ClusterName)
+		o.Line("%s is a node of %s", cmp.Or(a.NodeName, "this machine"), cmp.Or(a.ClusterName, "that cluster"))
 		o.Warnings(a.Warnings)
-		o.Line("\nStart it:\n\n  %s", h.startCommand(c))
+		o.Line("")
+		if start != nil {
+			start.print(o)
+		} else {
+			h.printStartCommand(o, c, "Start it")
+		}
 	})
 }
 
-// join reads the join token and joins the cluster.
-func (h *Host) join(ctx context.Context, cfg config.Config, report func(string)) (pki.JoinAnswer, error) {
+func (h *Host) joinAsNew(c *cli.Context, cfg config.Config) (pki.JoinAnswer, error) {
+	g := h.NewProgress()
+	defer g.Done()
+	a, err := h.join(c.Context, cfg, h.Terminal.In, func(line string) { g.Show("%s", line) })
+	if config.IsAddressMissing(err) { // permanent here: unlike the agent, this command is not retried by a service manager
+		return a, command.Permanent("specify an address of this machine with --advertise and --bind", "%w", err)
+	}
+	return a, err
+}
+
+// joinAgain handles a join on a machine that is already a node. It succeeds only for a start in the node's own cluster.
+func (h *Host) joinAgain(c *cli.Context, cfg config.Config) (pki.JoinAnswer, error) {
+	ctx, cancel := h.UntilSignal(c.Context)
+	defer cancel()
+	token, _ := joinToken(ctx, h.Program, cfg) // a node needs none
+	m := h.Node.Compare(ctx, cfg, token, true)
+	switch {
+	case ctx.Err() != nil:
+		return pki.JoinAnswer{}, ctx.Err()
+	case m.ForeignAddress || m.ForeignToken && !m.OwnAddress:
+		return pki.JoinAnswer{}, otherClusterError(cfg, m)
+	case !c.Bool("start") && !c.Bool("apps"):
+		return pki.JoinAnswer{}, command.Permanent("start it with "+h.startCommand(c)+", or choose another directory with --data-dir",
+			"there is already a node in %s", cfg.DataDir)
+	case !m.OwnAddress && token == "":
+		return pki.JoinAnswer{}, command.Failed("check the address, or start the node as it is with "+h.startCommand(c),
+			"this machine is already a node, and %s does not respond, so it may be in another cluster", cfg.Cluster.Join[0])
+	}
+	return pki.JoinAnswer{ClusterID: m.ClusterID}, nil
+}
+
+func otherClusterError(cfg config.Config, m setup.Membership) error {
+	what := "the join token"
+	if m.ForeignAddress {
+		what = strings.Join(cfg.Cluster.Join, ", ")
+	}
+	return command.Permanent("to give up this node and its data, run usher leave --purge, then join again",
+		"%s belongs to another cluster than the node in %s, which is in cluster %s", what, cfg.DataDir, m.ClusterID)
+}
+
+// join reads the join token and joins the cluster. If ask is true, it asks for a token that was not given.
+func (h *Host) join(ctx context.Context, cfg config.Config, ask bool, report func(string)) (pki.JoinAnswer, error) {
 	ctx, cancel := h.UntilSignal(ctx)
 	defer cancel()
 	token, err := joinToken(ctx, h.Program, cfg)
+	if ask && errors.Is(err, errNoJoinToken) {
+		token, err = h.AskSecret(ctx, "join token (not shown)")
+	}
 	if err != nil {
 		return pki.JoinAnswer{}, err
 	}
 	return h.Node.Join(ctx, cfg, setup.JoinOptions{Token: token, Now: h.Now, Progress: report})
 }
 
+var errNoJoinToken = errors.New("there is no join token")
+
 func joinToken(ctx context.Context, p *command.Program, cfg config.Config) (string, error) {
 	const next = "create one on a node of the cluster with usher join-token create, and set USHER_JOIN_TOKEN or --join-token-file"
 	value, _ := p.Env("USHER_JOIN_TOKEN")
 	token, err := pki.ReadSecret(cfg.Cluster.JoinTokenFile, value, p.StdinReader(ctx))
 	if errors.Is(err, pki.ErrNoSecret) {
-		return "", command.Permanent(next, "there is no join token")
+		return "", command.Permanent(next, "%w", errNoJoinToken)
 	}
 	if err != nil {
 		return "", command.Permanent(next, "%w", err)
@@ -153,27 +213,31 @@ func (h *Host) joinTokenCreate(c *command.Call) error {
 			return
 		}
 		service, shell := h.isService(c.CLI), hint.For(h.Facts.Windows)
-		o.Line("\nThe token is valid for %s and expires %s. On the new machine, run:\n", output.Plural(t.Uses, "machine"),
-			c.RelativeTime(t.Expires))
-		o.Line("  %s", joinLine(shell, t.Token, t.Contacts, service))
-		if !service {
-			o.Line("\nIf usher is installed there as a service, run usher join ADDRESS as %s instead, then %s.", shell.Superuser,
-				shell.EnableAndStart)
+		valid := fmt.Sprintf("The token is valid for %s and expires %s.", output.Plural(t.Uses, "machine"), c.RelativeTime(t.Expires))
+		if service {
+			o.Line("\n%s On the new machine, run this and paste the token:\n\n  %s%s", valid, shell.Sudo, joinWords(t.Contacts, true))
+			return
 		}
+		o.Line("\n%s On the new machine, run:\n\n  %s", valid, joinLine(shell, t.Token, t.Contacts, false))
+		o.Line("\nIf usher is installed there as a service, run usher join --start ADDRESS as %s instead.", shell.Superuser)
 	})
 }
 
-// joinLine returns the command that joins a machine and starts it, as a service or in the foreground. The token is passed in the
-// environment, because process lists show arguments.
+// joinLine returns joinWords with the token, which is passed in the environment, because process lists show arguments.
 func joinLine(shell hint.Table, token string, contacts []string, service bool) string {
-	line, flag, then := "usher agent", " --join ", ""
+	return fmt.Sprintf(shell.SetEnvF, "USHER_JOIN_TOKEN", token) + joinWords(contacts, service)
+}
+
+// joinWords returns the command that joins a machine and starts it, as a service or in the foreground.
+func joinWords(contacts []string, service bool) string {
+	line, flag := "usher agent", " --join "
 	if service {
-		line, flag, then = "usher join", " ", fmt.Sprintf(shell.ThenF, shell.EnableAndStart)
+		line, flag = "usher join --start", " "
 	}
 	for _, c := range contacts {
 		line += flag + output.ShellQuote(c)
 	}
-	return fmt.Sprintf(shell.SetEnvF, "USHER_JOIN_TOKEN", token) + line + then
+	return line
 }
 
 func joinTokenList(c *command.Call) error {

@@ -40,6 +40,16 @@ type system interface {
 	editPath(edit func(string) string) error
 }
 
+// Start starts the installed Windows service, unless it is running.
+func Start(ctx context.Context) error {
+	sys, err := connect()
+	if err != nil {
+		return err
+	}
+	defer sys.Close()
+	return sys.start(ctx)
+}
+
 // Command returns usher service.
 func Command(p *command.Program) *cli.Command { return commandFor(p, connect) }
 

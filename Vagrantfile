@@ -1,50 +1,129 @@
-# An usher cluster on three Debian 12 machines.
+# An usher cluster on three Debian 12 machines, with the documents, portal and task of usher demo.
 #
-#   vagrant up
-#   open http://127.0.0.1:8081/ (or 8082, 8083: each is a door to the same cluster)
-#   vagrant ssh n2 -c "sudo usher status"
-#   vagrant ssh n1      then "sudo usher console" prints a link that works on this host while that shell is open
+#   vagrant up      ends by printing what to try; after a failure or a change to the code, run it again
 #
 # This host needs Go 1.26. Debian 12 has an older version, so the binary is built here, for the guests' architecture.
 # The binary, the scripts and the join token are uploaded over SSH, so the provider does not need to support shared
 # folders.
 
+require "json"
 require "tempfile"
 
-Vagrant.require_version ">= 2.4.0" # the first version that picks a box for the host's architecture
+# Vagrant 2.4 is the first that picks a box for an Arm host. On a Mac, older ones run emulated and cannot tell that they are on one.
+Vagrant.require_version(RUBY_PLATFORM.match?(/arm|aarch64|darwin/) ? ">= 2.4.0" : ">= 2.3.0")
 
-ENV["VAGRANT_NO_PARALLEL"] = "yes" # the first machine gives the others their tokens
+ENV["VAGRANT_NO_PARALLEL"] = "yes" # each machine looks at the others to find the cluster
 
 module Usher
   # This must not be the provider's default network, in which all machines have the same address.
   NETWORK ||= "192.168.56"
   NODES ||= (1..3).to_h { |n| ["n#{n}", "#{NETWORK}.#{10 + n}"] }.freeze
+  DOORS ||= NODES.keys.zip(8081..).to_h.freeze # the host's ports
   FIRST ||= NODES.keys.first
   INBOX ||= "/home/vagrant/usher" # mode 0700
   SOURCE ||= __dir__
   ARCHITECTURES ||= { "x86_64" => "amd64", "aarch64" => "arm64" }.freeze
+  # These providers would forward a port from all of the host's addresses, and the doors have no sign-in.
+  UNFORWARDED ||= %i[vmware_desktop parallels].freeze
 
   class BuildError < Vagrant::Errors::VagrantError
-    error_message("usher was not built: see above. Go 1.26 or later (https://go.dev/dl) must be on this host's PATH.")
+    error_message("usher cannot be built. Go 1.26 or later (https://go.dev/dl) must be on this host's PATH. Then run vagrant up again.")
   end
 
-  # Upload copies everything that provisioning needs to INBOX on the guest.
-  class Upload < Vagrant.plugin("2", :provisioner)
-    def provision
-      machine.communicate.execute("rm -rf #{INBOX} && install -d -m 0700 #{INBOX}")
-      machine.communicate.upload(build, "#{INBOX}/usher")
-      %w[install.sh provision.sh lib.sh usher.service usher-apps.service].each do |name|
-        machine.communicate.upload(File.join(SOURCE, "scripts", name), "#{INBOX}/#{name}")
+  class StoppedError < Vagrant::Errors::VagrantError
+    error_message("This machine cannot join while others are stopped. Start all of them with vagrant up.")
+  end
+
+  class QuorumError < Vagrant::Errors::VagrantError
+    error_message("The other nodes have no quorum, so this machine cannot join. Start over with vagrant destroy -f and vagrant up.")
+  end
+
+  # Guest runs commands on one machine.
+  class Guest
+    attr_reader :machine #: Vagrant::Machine
+
+    def initialize(machine) #: (Vagrant::Machine) -> void
+      @machine = machine
+    end
+
+    def name #: () -> String
+      machine.name.to_s
+    end
+
+    def running? #: () -> bool
+      machine.state.id == :running
+    end
+
+    def installed? #: () -> bool
+      machine.communicate.test("test -e #{INBOX}/installed")
+    end
+
+    def node? #: () -> bool
+      machine.communicate.test("sudo test -e /var/lib/usher/node.crt")
+    end
+
+    # run shows a command's output.
+    def run(command) #: (String) -> void
+      machine.communicate.sudo(command) { |_, data| machine.ui.detail(data.rstrip) }
+    end
+
+    # output returns a command's output.
+    def output(command) #: (String) -> String
+      text = +""
+      machine.communicate.sudo(command) { |stream, data| text << data if stream == :stdout }
+      text.strip
+    end
+  end
+
+  # Provisioner installs usher on its machine, and then completes whatever the cluster lacks. It decides only by what it finds on the
+  # machines, so it can be interrupted and repeated.
+  class Provisioner < Vagrant.plugin("2", :provisioner)
+    def provision #: () -> void
+      install(Guest.new(machine))
+      created = machine.env.active_machines.map { |name, provider| Guest.new(machine.env.machine(name, provider)) }.sort_by(&:name)
+      running, stopped = created.partition(&:running?)
+      nodes, fresh = running.select(&:installed?).partition(&:node?)
+      if stopped.any? && nodes.size < 2
+        # The cluster may be on the stopped machines. Vagrant starts them only after this one, so they will do the rest.
+        raise StoppedError if last? && fresh.any?
+
+        return machine.ui.info("the cluster continues when #{stopped.map(&:name).join(' or ')} is running")
       end
-      machine.communicate.execute("chmod 0755 #{INBOX}/*.sh")
-      upload_token unless machine.name.to_s == FIRST || node?
+      fresh.each do |guest|
+        nodes.empty? ? guest.run("#{INBOX}/provision.sh first") : join(guest, nodes.first)
+        nodes << guest
+      end
+      finish(nodes) if last?
     end
 
     private
 
+    # last? reports whether this is the last machine that the vagrant command handles.
+    def last? #: () -> bool
+      machine.name.to_s == ((ARGV & NODES.keys).last || NODES.keys.last)
+    end
+
+    def install(guest) #: (Guest) -> void
+      binary = build(ARCHITECTURES.fetch(guest.output("uname -m")))
+      machine.communicate.execute("rm -rf #{INBOX} && install -d -m 0700 #{INBOX}")
+      machine.communicate.upload(binary, "#{INBOX}/usher")
+      %w[install.sh provision.sh lib.sh usher.service usher-apps.service].each do |name|
+        machine.communicate.upload(File.join(SOURCE, "scripts", name), "#{INBOX}/#{name}")
+      end
+      guest.output(<<~SHELL)
+        set -e
+        chmod 0755 #{INBOX}/*.sh
+        #{INBOX}/install.sh #{INBOX}/usher --name #{guest.name} --advertise #{NETWORK}.0/24 --engine builtin --documents library:documents
+        case $(readlink "/proc/$(systemctl show --value --property MainPID usher)/exe") in
+          *"(deleted)") systemctl restart usher ;; # the agent still runs the previous binary
+        esac
+        if [ -e /var/lib/usher/node.crt ]; then systemctl enable --now --no-block usher; fi
+        touch #{INBOX}/installed
+      SHELL
+    end
+
     # build makes the binary for the guest and returns its path on the host.
-    def build
-      architecture = ARCHITECTURES.fetch(output_of(machine, "uname -m"))
+    def build(architecture) #: (String) -> String
       target = File.join(SOURCE, "out", "usher-linux-#{architecture}")
       environment = { "GOOS" => "linux", "GOARCH" => architecture, "CGO_ENABLED" => "0" }
       command = ["go", "build", "-trimpath", "-ldflags=-s -w", "-o", target, "./cmd/usher"]
@@ -54,52 +133,76 @@ module Usher
       target
     end
 
-    def node?
-      machine.communicate.test("sudo test -e /var/lib/usher/node.crt")
-    end
+    # join makes a guest a node, in place of a destroyed one of the same name. The token passes only through this process and a
+    # private file, and never appears on a command line.
+    def join(guest, member) #: (Guest, Guest) -> void
+      raise QuorumError unless member.machine.communicate.test("sudo #{INBOX}/provision.sh wait 1")
 
-    # upload_token gets a single-use join token from the first machine and uploads it. The token passes only through
-    # this process and a private file, and never appears on a command line.
-    def upload_token
-      token = first_token
+      known = JSON.parse(member.output("usher node list --output json"))["items"].any? { |node| node["name"] == guest.name }
       Tempfile.create("usher") do |file| # mode 0600
-        file.write(token, "\n")
+        file.puts(member.output("#{INBOX}/provision.sh token --ttl 15m #{"--replace #{guest.name}" if known}"))
         file.close
-        machine.communicate.upload(file.path, "#{INBOX}/join.token")
+        guest.machine.communicate.upload(file.path, "#{INBOX}/join.token")
       end
+      guest.run("(trap 'rm #{INBOX}/join.token' EXIT; #{INBOX}/provision.sh join #{NODES[member.name]} --token-file #{INBOX}/join.token)")
     end
 
-    def first_token
-      first = machine.env.machine(FIRST.to_sym, machine.provider_name)
-      output_of(first, "sudo #{INBOX}/provision.sh token --uses 1 --ttl 15m")
-    rescue Vagrant::Errors::VagrantError
-      machine.ui.error("cannot get a join token from #{FIRST}: start it first with vagrant up #{FIRST}")
-      raise
-    end
+    def finish(nodes) #: (Array[Guest]) -> void
+      nodes.first.output("#{INBOX}/provision.sh wait #{nodes.size} && usher demo fill")
+      doors = nodes.map(&:name).map do |name|
+        UNFORWARDED.include?(machine.provider_name) ? "http://#{NODES[name]}:8080" : "http://127.0.0.1:#{DOORS[name]}"
+      end
+      machine.env.ui.info(<<~TEXT)
 
-    # output_of runs a command on a guest and returns its output.
-    def output_of(guest, command)
-      text = +""
-      guest.communicate.execute(command) { |stream, data| text << data if stream == :stdout }
-      text.strip
+        The cluster is ready. Each of these addresses is a door to the same documents:
+
+          #{doors.map { |door| "#{door}/usher/" }.join("\n  ")}
+
+        Next, try these commands:
+
+          vagrant ssh n2 -c 'sudo usher status'
+          vagrant ssh n2 -c 'sudo usher session list'
+          vagrant ssh n2 -c 'sudo usher task history reload-sales'
+          vagrant ssh n2 -c 'printf "city,people\\nOslo,717710\\n" >cities.csv && sudo usher file put cities.csv documents/'
+
+        Open a document, switch a machine off, and continue at another door. Then bring it back, or replace it:
+
+          vagrant halt -f n1
+          vagrant up n1
+          vagrant destroy -f n1 && vagrant up
+
+        For the console, run vagrant ssh n1, and there sudo usher console. Its link works on this host while that shell is open.
+      TEXT
     end
   end
 
   class Plugin < Vagrant.plugin("2")
     name "usher"
-    provisioner(:usher_hand_over) { Upload }
+    provisioner(:usher) { Provisioner }
   end
 end
 
 Vagrant.configure("2") do |config|
   config.vm.box = "bento/debian-12" # for amd64 and arm64
   config.vm.synced_folder ".", "/vagrant", disabled: true
+  # Vagrant marks a machine as provisioned before its provisioners run, and would never complete one that has failed.
+  config.vm.provision "usher", type: :usher, run: "always"
 
-  Usher::NODES.each_with_index do |(name, address), index|
+  config.trigger.before :up do |trigger|
+    trigger.name = "check for Go"
+    # In the module's directory, this also fails for a Go that is too old.
+    trigger.ruby { raise Usher::BuildError unless system("go", "list", "-m", chdir: Usher::SOURCE, out: File::NULL) }
+  end
+
+  Usher::NODES.each do |name, address|
     config.vm.define name, primary: name == Usher::FIRST do |node|
+      door = { id: "door", guest: 8080, host: Usher::DOORS[name], host_ip: "127.0.0.1" }
       node.vm.hostname = name
       node.vm.network "private_network", ip: address
-      node.vm.network "forwarded_port", guest: 8080, host: 8081 + index, host_ip: "127.0.0.1"
+      node.vm.network "forwarded_port", **door
+      Usher::UNFORWARDED.each do |provider|
+        node.vm.provider(provider) { |_, override| override.vm.network "forwarded_port", **door, disabled: true }
+      end
       # The console listens on the guest's loopback, which a forwarded port cannot reach, so SSH carries it.
       node.ssh.extra_args = ["-L", "127.0.0.1:14748:127.0.0.1:14748"] if name == Usher::FIRST
       node.vm.provider("libvirt") { |_, override| override.vm.box = "debian/bookworm64" }
@@ -108,21 +211,6 @@ Vagrant.configure("2") do |config|
           p.memory = 512
           p.cpus = 1
         end
-      end
-
-      node.vm.provision "hand over", type: :usher_hand_over
-      node.vm.provision "install", type: "shell", args: [Usher::INBOX, name, Usher::NETWORK], inline: <<~SHELL
-        "$1/install.sh" "$1/usher" --name "$2" --advertise "$3.0/24" \
-          --engine builtin --documents /srv/usher/documents --demo-documents
-      SHELL
-      if name == Usher::FIRST
-        node.vm.provision "first", type: "shell", args: [Usher::INBOX], inline: '"$1/provision.sh" first'
-      else
-        node.vm.provision "join", type: "shell", args: [Usher::INBOX, Usher::NODES[Usher::FIRST], (index + 1).to_s], inline: <<~SHELL
-          token=$1/join.token
-          trap 'rm -f "$token"' EXIT
-          "$1/provision.sh" join "$2" --token-file "$token" --nodes "$3"
-        SHELL
       end
     end
   end

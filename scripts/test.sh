@@ -14,8 +14,9 @@ vet           ci   go vet for Linux, for Windows, for macOS and with the tag lab
 race          ci   the default tests of the concurrent core under the race detector
 upgrade       ci   a rolling upgrade from the last release, and data that the first release stored
 smoke         ci   a demo of three processes, one of which is killed and restarted
-deployment    all  the systemd unit and its sandbox, the Vagrantfile, install.sh and provision.sh
+deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash and restart
+vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
 containers    all  three copies of the image form a cluster with the arguments in compose.yaml
 lab           all  real agents under faults and rolling restarts
 proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
@@ -172,13 +173,14 @@ verify_unit() {
 }
 
 step_deployment() {
-  with ruby ruby -c Vagrantfile
   with systemd-analyze verify_unit
   ./scripts/netns.sh
   with 'linux root namespaces strace systemd-analyze setpriv ip' ./scripts/e2e/sandbox/run.sh
 }
 
 step_systemd() { with 'linux root namespaces checkout debootstrap dpkg ip' ./scripts/e2e/systemd/run.sh; }
+
+step_vagrant() { with 'linux root namespaces debootstrap dpkg ip vagrant ssh socat curl' ./scripts/e2e/vagrant/run.sh; }
 
 step_containers() { with 'linux root namespaces ip skopeo umoci ruby curl' ./scripts/e2e/containers/run.sh; }
 
@@ -230,8 +232,9 @@ step_install() {
   local packages=(
     gcc libc6-dev shellcheck                            # race, lint
     chromium slapd krb5-kdc krb5-admin-server krb5-user # tests
-    ruby systemd strace                                 # deployment
-    skopeo umoci procps                                 # containers
+    systemd strace                                      # deployment
+    vagrant openssh-client socat                        # vagrant
+    skopeo umoci procps ruby                            # containers
     nftables iproute2 e2fsprogs util-linux mount        # lab
     nginx haproxy caddy                                 # proxies
     unbound keepalived bind9-dnsutils                   # address

@@ -396,20 +396,7 @@ func (d *demo) prepareCluster(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
-	if _, err := c.SetSetting(ctx, "door.show_node", "true"); err != nil {
-		return fmt.Errorf("set door.show_node: %w", err)
-	}
-	if _, err := c.SetSetting(ctx, "session.save_every", "1s"); err != nil {
-		return fmt.Errorf("set session.save_every: %w", err)
-	}
-	if _, err := c.SetSetting(ctx, "snapshot.libraries", ""); err != nil { // The demo's libraries need no backup.
-		return fmt.Errorf("set snapshot.libraries: %w", err)
-	}
-	fill := d.addDocuments
-	if d.apps != nil {
-		fill = d.addApps
-	}
-	if err := fill(ctx, c); err != nil {
+	if err := d.fill(ctx, c); err != nil {
 		return err
 	}
 	if d.signIn {
@@ -423,6 +410,44 @@ func (d *demo) prepareCluster(ctx context.Context) error {
 	}
 	d.progress.Done()
 	return d.writeState(ready)
+}
+
+// fill adds the demo's settings, and its documents or apps.
+func (d *demo) fill(ctx context.Context, c *api.Client) error {
+	if _, err := c.SetSetting(ctx, "door.show_node", "true"); err != nil {
+		return fmt.Errorf("set door.show_node: %w", err)
+	}
+	if _, err := c.SetSetting(ctx, "session.save_every", "1s"); err != nil {
+		return fmt.Errorf("set session.save_every: %w", err)
+	}
+	if _, err := c.SetSetting(ctx, "snapshot.libraries", ""); err != nil { // The demo's libraries need no backup.
+		return fmt.Errorf("set snapshot.libraries: %w", err)
+	}
+	if d.apps != nil {
+		return d.addApps(ctx, c)
+	}
+	return d.addDocuments(ctx, c)
+}
+
+// fillRun implements usher demo fill. It changes nothing if the portal has been set, which is its own last step.
+func fillRun(c *command.Call) error {
+	ctx, cancel := context.WithTimeout(c.Ctx, demoStartTimeout)
+	defer cancel()
+	if portal, err := c.API.Setting(ctx, "portal.enabled"); err != nil || portal.Source != api.SourceDefault {
+		return err
+	}
+	s, err := c.API.Status(ctx)
+	if err != nil {
+		return err
+	}
+	// The demo runs none of these nodes, so only their number matters.
+	d := &demo{p: c.Program, progress: c.NewProgress(), supervisor: &supervisor{}, nodes: make([]*demoNode, s.Counts.NodesAlive)}
+	defer d.progress.Done()
+	d.task, _ = d.chooseTask() // fails only for a user's own documents
+	if d.dir, err = os.MkdirTemp("", "usher-fill-"); err != nil {
+		return err
+	}
+	return errors.Join(d.fill(ctx, c.API), os.RemoveAll(d.dir))
 }
 
 // addDocuments sets up the documents of the built-in engines, with a task and the portal.

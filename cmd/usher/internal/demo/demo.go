@@ -48,7 +48,10 @@ func Command(p *command.Program, create InitFunc) *cli.Command {
 				"else the newest:\n  eval \"$(usher demo env)\"",
 			Flags:  []cli.Flag{command.IntFlag("port-base", "use the demo whose ports start at N")},
 			Action: p.PlainAction(demoEnvRun),
-		}, supervisorCommand(p)},
+		}, supervisorCommand(p), {
+			Name: "fill", Usage: "give a cluster of built-in engines the demo's content; the Vagrantfile uses it", Hidden: true,
+			Action: p.LocalAction(command.Exactly(0), fillRun),
+		}},
 	}
 }
 

@@ -1,0 +1,152 @@
+#!/usr/bin/env bash
+# Tests the Vagrantfile with real Vagrant: a failed first attempt, the commands that it prints, the replacement of each
+# machine, a halt, and a new binary. The machines are Debian containers with systemd and sshd (see provider.rb), in a
+# network of their own. It needs root, vagrant, debootstrap, socat and a cgroup2 mount.
+#
+#   ./scripts/e2e/vagrant/run.sh                      with a binary built from this checkout
+#   USHER_BINARY=FILE ./scripts/e2e/vagrant/run.sh    with this one
+set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
+# shellcheck source=scripts/kit/debian.sh
+. "$(dirname "$0")/../../kit/debian.sh"
+cd "$(dirname "$0")/../../.."
+
+# make_image makes what a Vagrant box provides, without the parts that need real devices.
+make_image() {
+  local keys=$work/image/home/vagrant/.ssh
+  copy_debian vagrant systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,ifupdown,procps,udev "$work/image"
+  chroot "$work/image" useradd --create-home --shell /bin/bash vagrant
+  echo 'vagrant ALL=(ALL) NOPASSWD: ALL' >"$work/image/etc/sudoers.d/vagrant"
+  install -D -m 0600 "$(dpkg -L vagrant | grep '/vagrant\.pub$' | head -n 1)" "$keys/authorized_keys"
+  chroot "$work/image" chown -R vagrant: /home/vagrant
+  printf 'auto lo eth0\niface lo inet loopback\niface eth0 inet static\n  address 10.0.2.15/24\n' >"$work/image/etc/network/interfaces"
+  printf '[Service]\nType=oneshot\nExecStart=/bin/true\n' >"$work/image/etc/systemd/system/ifup@.service"
+  chroot "$work/image" systemctl --quiet mask systemd-udevd{.service,-control.socket,-kernel.socket} systemd-udev-trigger ifupdown-pre
+}
+
+# start NAME HOST-PORT:GUEST-PORT... boots a machine. Like VirtualBox, it gives every machine the same address on eth0,
+# forwards ports to it, and connects eth1 to the private network.
+start() {
+  local name=$1 port outer
+  stop "$name"
+  [ -d "$work/$name" ] || cp -a "$work/image" "$work/$name"
+  mkdir -p "$cgroup/$name/machine"
+  echo $$ >"$cgroup/$name/machine/cgroup.procs"
+  exec >>"$work/$name.log" 2>&1 </dev/null
+  setsid unshare --net --mount --pid --uts --ipc --cgroup --fork "$self" --boot "$work/$name" &
+  outer=$!
+  mkdir "$cgroup/$name/ports"
+  echo $$ >"$cgroup/$name/ports/cgroup.procs"
+  soon nsenter --target "$outer" --net ip link show wire
+  ip link add "port$outer" master private up type veth peer name eth1 netns "$outer"
+  for port in "${@:2}"; do
+    setsid socat "TCP-LISTEN:${port%:*},bind=127.0.0.1,reuseaddr,fork" \
+      "EXEC:nsenter --target $outer --net socat - TCP\\:10.0.2.15\\:${port#*:}" &
+  done
+}
+
+boot() {
+  ip link add eth0 type veth peer name wire
+  ip link set wire up
+  soon ip link show eth1
+  boot_systemd "$1"
+}
+
+running() { grep -qs 'populated 1' "$cgroup/$1/machine/cgroup.events"; }
+
+# stop NAME ends the processes of that machine.
+stop() {
+  [ -d "$cgroup/$1" ] || return 0
+  echo 1 >"$cgroup/$1/cgroup.kill"
+  soon find "$cgroup/$1" -depth -type d -delete 2>/dev/null
+}
+
+on() { vagrant ssh "$1" --no-tty -c "$2"; }
+says() { grep -q -- "$1" <<<"$("${@:2}" 2>&1)"; }
+show_logs() { journalctl --root "$work/n1" --no-pager -n 30 -u usher; }
+
+# one_cluster checks that the same three nodes are alive for every machine, and that every door shows the portal.
+one_cluster() {
+  local n
+  for n in 1 2 3; do
+    within 60 "n$n sees three live nodes" says 'nodes  *3 of 3 alive' on "n$n" 'sudo usher status'
+    within 60 "the door of n$n shows the portal" says Flights curl -fsS "http://127.0.0.1:808$n/usher/"
+  done
+  echo "ok: three live nodes"
+}
+
+operate() {
+  local name line
+  ip link set lo up
+  ip link add private up type bridge
+  cd "$work/project"
+
+  expect "without Go, up fails" says 'Go 1.26 or later' env FAILING=list vagrant up
+  expect "before it creates a machine" test ! -d "$work/n1"
+  expect "a failed build stops up" fails env FAILING=build vagrant up
+  expect "after it has created n1" running n1
+  expect "the next up completes the cluster" vagrant up
+  sed -n 's/^  \(vagrant ssh .*\)/\1/p' "$work/said" >"$work/tour"
+  one_cluster
+  expect "it prints what to try" test -s "$work/tour"
+  while read -r line; do expect "$line" bash -c "$line" </dev/null; done <"$work/tour"
+  expect "the saved file is served" soon says Oslo curl -fsS http://127.0.0.1:8083/doc/cities
+  expect "the console's link comes with a tunnel" says 'ssh -L' on n2 'sudo usher console'
+
+  for name in n1 n2 n3; do
+    expect "destroy $name" vagrant destroy -f "$name"
+    if [ "$name" = n3 ]; then expect "up n3" vagrant up n3; else expect "up" vagrant up; fi
+    one_cluster
+  done
+
+  expect "halt" vagrant halt
+  echo >>"$work/usher" # a binary with other content
+  expect "up --provision" vagrant up --provision
+  one_cluster
+  for name in n1 n2 n3; do
+    # shellcheck disable=SC2016 # the guest expands it
+    expect "$name runs the new binary" on "$name" 'sudo cmp usher/usher /proc/$(pgrep -u usher -x usher)/exe'
+  done
+
+  expect "halt" vagrant halt -f
+  expect "destroy n1" vagrant destroy -f n1
+  expect "n1 alone founds no second cluster" says 'cannot join while others are stopped' vagrant up n1
+  expect "it joins when the others are back" vagrant up
+  one_cluster
+  expect "the saved file has outlasted every machine" soon says Oslo curl -fsS http://127.0.0.1:8081/doc/cities
+}
+
+cleanup() {
+  stop '' # all machines
+  rm -rf --one-file-system "$work"
+}
+
+main() {
+  cgroup=$(own_cgroup)/vagrant-test-$$
+  work=$(mktemp -d)
+  trap cleanup EXIT
+  make_image
+  build_usher -buildvcs=false
+  [ "$binary" = "$work/usher" ] || cp "$binary" "$work/usher"
+  mkdir -p "$work"/{bin,home,project/out}
+  cp -r Vagrantfile scripts "$work/project"
+  cp scripts/e2e/vagrant/provider.rb "$work/home/Vagrantfile"
+  # This go fails on request, and builds by copying.
+  cat >"$work/bin/go" <<'GO'
+#!/bin/sh
+[ "$1" != "${FAILING:-}" ] || exit 1
+[ "$1" != build ] || cp "$work/usher" "$5"
+GO
+  chmod +x "$work/bin/go"
+  export work cgroup USHER_TEST_SCRIPT=$self PATH=$work/bin:$PATH VAGRANT_HOME=$work/home
+  export VAGRANT_DEFAULT_PROVIDER=namespaces VAGRANT_CHECKPOINT_DISABLE=1 VAGRANT_NO_PLUGINS=1 no_proxy=127.0.0.1
+  unshare --net "$self" --operate
+}
+
+case ${1:-} in
+  -h | --help) help ;;
+  --boot | --start | --stop | --running | --operate) "${1#--}" "${@:2}" ;;
+  --delete) rm -rf --one-file-system "${work:?}/${2:?}" ;;
+  *) main ;;
+esac

@@ -50,6 +50,7 @@ type backend struct {
 	doorDrain  lockedDoorDrain
 	version    string
 	started    time.Time
+	ports      *httpsPorts
 	apiCerts   *certs.Store // nil if the API has no certificate files
 }
 
@@ -95,7 +96,7 @@ func (b *backend) Local() rpc.Local {
 		out.Notices = append(out.Notices, node.Notice{About: "API certificate",
 			Text: "the certificate of this node's admin API is valid only until " + ends.UTC().Format("2006-01-02 15:04Z") + ": replace its files"})
 	}
-	out.Warnings = node.Texts(out.Notices)
+	out.Warnings, out.Ports = node.Texts(out.Notices), b.ports.status.Load()
 	out.BackupDue, out.SavesNoLibraries = b.saver.Overdue(), b.saver.OpenFile == nil
 	out.Refuses = b.newcomers.refused()
 	out.SignIn = b.projection.LastSignIn()

@@ -98,6 +98,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 	r.cookieKeys, r.passKeys = vault.NewRing(a.vault, vault.CookieKeyPrefix, n.Log), vault.NewRing(a.vault, vault.PassKeyPrefix, n.Log)
 	usersTLS := a.newDoorTLS(r)
 	a.registry.MustRegister(usersTLS.gauge())
+	r.ports = a.newHTTPSPorts(usersTLS.config() != nil)
 	r.passwords = password.New(runtime.GOMAXPROCS(0)/2, rand.Reader) // leave half of the cores for requests
 	awaitBoot := a.guard.Boot.Number
 	if r.store.HadCache() {
@@ -107,7 +108,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 	r.projection = projection.New(projection.Config{
 		Node: n, Gossip: r.gossip, Leader: r.store.Leader, Port: a.port, Egress: a.egress, Vault: a.vault, Ring: r.cookieKeys,
 		PassRing: r.passKeys, Engines: a.engines.all(), Level: a.opts.Level, Certificate: usersTLS.covers(), Passwords: r.passwords,
-		AwaitBoot: awaitBoot, Inventory: r.inventory,
+		AwaitBoot: awaitBoot, Inventory: r.inventory, Shared: usersTLS.shared.Covers,
 	})
 	r.accesses = audit.New(accessConfig(n, a.cfg.DataDir))
 	r.seats = seats.New(seats.Config{
@@ -168,7 +169,7 @@ func (a *Agent) buildBackend(r *running) {
 	r.backend = &backend{
 		Node: n, store: r.store, gossip: r.gossip, central: r.central, projection: r.projection, door: r.door, load: r.load,
 		newcomers: newcomers, engines: a.engines.all, joins: r.joins, calls: a.calls, snapshot: source, addrs: a.Addrs(),
-		version: a.opts.Version, started: r.started, saver: r.saver, apiCerts: a.listeners.apiCerts,
+		version: a.opts.Version, started: r.started, saver: r.saver, apiCerts: a.listeners.apiCerts, ports: r.ports,
 	}
 	r.licenses = &licensecheck.Checker{
 		Node: n, Store: r.store, Vault: a.vault, Credentials: a.creds, Egress: a.egress, Advertise: a.advertise, Join: a.cfg.Cluster.Join,
@@ -193,8 +194,8 @@ func (a *Agent) buildAdmin(r *running) {
 	}
 	r.admin = admin.New(admin.Config{
 		Backend: r.backend, Peers: a.calls, Hosts: apiHosts(cfg, a.advertise), SocketUser: a.socketUser(),
-		ValidateTask: run.Validate, ValidateSetting: projected.ValidateSetting, ValidateRule: rules.Check,
-		ValidateApplication: projected.ValidateApplication, HostProblems: projected.HostProblems,
+		ValidateTask: run.Validate, ValidateSetting: r.validateSetting, ValidateRule: rules.Check,
+		ValidateApplication: r.validateApplication, HostProblems: projected.HostProblems,
 		ValidateProvider: projection.ValidateProvider, TryProvider: projected.TryProvider, TryDirectory: projected.TryDirectory,
 		ProviderMetadata: projected.ProviderMetadata, HashPassword: r.passwords.Hash,
 		Egress: a.egress, OutageFile: filepath.Join(cfg.DataDir, datadir.Outage),
@@ -214,7 +215,7 @@ func (a *Agent) buildAdmin(r *running) {
 		},
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
-		Inventory: r.inventory, Engines: a.engines.all, DoorTLS: a.newDoorTLS(r).config() != nil,
+		Inventory: r.inventory, Engines: a.engines.all, TLSPort: r.ports.tlsPort(),
 		Console: func(api http.Handler) http.Handler {
 			return console.New(console.Config{API: api, Now: n.Now, ValidateTask: run.Validate})
 		},

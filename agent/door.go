@@ -39,7 +39,7 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 	a.port.MarkDistant(func(other peer.ID) bool { return r.projection.Directory().SitesDiffer(n.Self, other) })
 	return door.Config{
 		Self: n.Self, Users: a.listeners.door, Local: a.engines.list().handles(), Redirect: a.listeners.redirect,
-		TLS: usersTLS.config(), Challenge: usersTLS.shared.HTTPChallenge,
+		TLS: usersTLS.config(), HTTPS: usersTLS.serving(usersTLS.shared.Get), Challenge: usersTLS.shared.HTTPChallenge,
 		ProxyProtocol: a.cfg.Door.ProxyProtocol, Descriptors: maxOpenFiles(), DialEdge: a.egress.DialContext,
 		Peers: door.Peers{
 			Listener:  a.port.Listen(transport.ProtoSession),
@@ -162,7 +162,7 @@ func (d *doorTLS) gauge() prometheus.Collector {
 		Help: "Earliest expiry among the door's certificates, from files or shared, in Unix seconds; 0 if it has none.",
 	}, func() float64 {
 		ends := d.certs.Ends()
-		if d.mode == config.TLSCluster {
+		if port, _ := d.shared.View().HTTPSPorts(); d.mode == config.TLSCluster || port != 0 && d.covers() == nil {
 			ends = doorcerts.PlanOf(d.shared.View()).Ends(d.shared.Now())
 		}
 		return float64(max(ends.Unix(), 0))
@@ -183,6 +183,11 @@ func (d *doorTLS) config() *tls.Config {
 	default:
 		return nil
 	}
+	return d.serving(get)
+}
+
+// serving returns a TLS configuration whose certificates come from get.
+func (d *doorTLS) serving(get doorcerts.Getter) *tls.Config {
 	return &tls.Config{
 		GetCertificate: d.shared.WithChallenges(get), NextProtos: []string{doorcerts.Protocol},
 		MinVersion: tls.VersionTLS12, CipherSuites: doorSuites(), Time: d.shared.Now,

@@ -1,6 +1,12 @@
 package fsm
 
-import "slices"
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+)
 
 // The CA that acme.accept_terms is about.
 const (
@@ -28,4 +34,33 @@ func (v View) CA() string {
 		return own
 	}
 	return LetsEncrypt
+}
+
+// HTTPSHosts returns the sorted, lowercase hosts of the applications with door.https, and those at which their users sign in.
+func (v View) HTTPSHosts() (hosts []string) {
+	for _, a := range append(v.Applications(), nil) {
+		switch {
+		case !v.HTTPS(a):
+			continue
+		case a == nil:
+			hosts = slices.Concat(hosts, ACMEHosts.In(v), SignInHosts.In(v))
+		default:
+			hosts = append(hosts, a.HostNames()...)
+		}
+		if u, err := url.Parse(SignInURL.In(v.For(a))); err == nil && u.Scheme == "https" && u.Hostname() != "" &&
+			(a == nil || UserSource.In(v.For(a)) == "sign-in") {
+			hosts = append(hosts, u.Hostname())
+		}
+	}
+	for i, host := range hosts {
+		hosts[i] = strings.ToLower(host)
+	}
+	return sortedUnique(hosts)
+}
+
+// HTTPSOrigin returns the URL, without a path, of a host of an application with door.https. tlsPort is the port of a door that has TLS
+// of its own, or 0.
+func (v View) HTTPSOrigin(a *Application, host string, tlsPort int) string {
+	port := cmp.Or(int(DoorPublicPort.In(v.For(a))), tlsPort, int(DoorHTTPSPort.In(v)))
+	return "https://" + strings.TrimSuffix(host+":"+strconv.Itoa(port), ":443")
 }

@@ -32,7 +32,7 @@ Configuration (same meaning as the flags of usher agent):
   --demo-documents       write two sample documents to that directory if it is empty
 
 Service:
-  --low-ports            allow ports below 1024; implied if --door uses one
+  --low-ports            allow ports below 1024 in a unit of your own; the shipped unit allows them
 
 Location and user:
   --root DIR             install under DIR, for images and tests; no systemd

@@ -98,7 +98,7 @@ type Config struct {
 	// Inventory holds the document lists of all engines, and Engines returns this node's engines.
 	Inventory *inventory.Inventory
 	Engines   func() []*engine.Engine
-	DoorTLS   bool // this node's door serves HTTPS
+	TLSPort   int // the port of this node's door if it has TLS of its own, and otherwise 0
 	// Accesses searches this node's access log, which records sign-ins, opened documents and denied requests.
 	Accesses func(record.Query) (record.Found, error)
 	// SavedSnapshots lists the snapshots that this node has saved automatically.
@@ -122,9 +122,9 @@ type Config struct {
 	ValidateProvider func(*fsm.Provider) error
 	// TryProvider checks that an identity provider recognizes this cluster. It returns the callback URL to which the provider must
 	// redirect users.
-	TryProvider func(ctx context.Context, name string) (callback string, err error)
+	TryProvider func(ctx context.Context, v fsm.View, name string) (callback string, err error)
 	// TryDirectory tests a directory or a SAML provider, and reports each step to the callback. user and password may be "".
-	TryDirectory func(ctx context.Context, provider, user, password string, report func(format string, args ...any)) error
+	TryDirectory func(ctx context.Context, v fsm.View, provider, user, password string, report func(format string, args ...any)) error
 	// NewProviderKey generates the key that identifies this cluster to a SAML provider.
 	NewProviderKey func() ([]byte, error)
 	// ProviderMetadata returns the cluster's metadata for a SAML provider.
@@ -211,6 +211,7 @@ func New(cfg Config) *Server {
 	})
 	accessDeps := access.Deps{
 		Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
+		TLSPort:     cfg.TLSPort,
 		TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, Files: cfg.Files, NewProviderKey: cfg.NewProviderKey,
 		ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
 	}
@@ -223,7 +224,7 @@ func New(cfg Config) *Server {
 		}),
 		sessions.Routes(sessions.Deps{
 			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway,
-			Inventory: cfg.Inventory, Engines: cfg.Engines, DoorTLS: cfg.DoorTLS,
+			Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort,
 			ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems,
 		}),
 		tasks.Routes(tasks.Deps{

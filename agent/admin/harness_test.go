@@ -79,7 +79,7 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 			}
 			return out
 		},
-		TryProvider: func(context.Context, string) (string, error) {
+		TryProvider: func(context.Context, fsm.View, string) (string, error) {
 			return "https://bi.example/usher/sign-in/callback", nil
 		},
 		ProviderMetadata: func(context.Context, string) (api.ProviderMetadata, error) {

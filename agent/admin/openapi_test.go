@@ -167,9 +167,11 @@ func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 	r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
 		Name: "sales", Hosts: []string{"sales.example"}, Engines: []string{"sales*"},
 	}})
-	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{
-		Name: "sales", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"},
-	}})
+	for _, name := range []string{"sales", "used"} { // a provider in use cannot be removed
+		r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{
+			Name: name, Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"},
+		}})
+	}
 	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{
 		Name: "saml", Kind: fsm.ProviderSAML, Metadata: fsm.Metadata{URL: "https://corp.example/metadata"}, Allow: []string{"everybody"},
 	}})
@@ -180,6 +182,7 @@ func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 	r.tr.Must(t, &fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{Document: "sales", Title: "Sales", Picture: []byte("GIF89a")}})
 	r.tr.Must(t, &fsm.PutUser{User: fsm.User{Name: "ada", Hash: "$argon2id$"}})
 	r.tr.Must(t, &fsm.SetSetting{Key: "acme.directory", Value: "https://ca.example"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "door.trusted_networks", Value: "192.0.2.0/24"}) // a proxy serves the HTTPS that sign-in needs
 	r.tr.Must(t, &fsm.SetSetting{Key: "acme.hosts", Value: "sales"})
 	r.tr.Must(t, &fsm.RecordOrder{Host: "sales"})
 	r.tr.Must(t, &fsm.CreateUserToken{Token: fsm.UserToken{
@@ -210,6 +213,7 @@ func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 		q := r.sampleRequest(rt)
 		q.path = strings.NewReplacer(
 			"/v1/sessions/nothing", "/v1/sessions/s1",
+			"/v1/providers/sales/use", "/v1/providers/used/use",
 			"/v1/providers/sales/metadata", "/v1/providers/saml/metadata",
 			"sales@2026-01-01T00:00:00Z", id.String(),
 			"/v1/join-tokens/nothing", "/v1/join-tokens/"+join,

@@ -79,6 +79,26 @@ type ProviderTest struct {
 	Steps        []string `json:"steps,omitempty"` // the results of the test's steps, in order
 }
 
+// ProviderUse is the body of POST /v1/providers/{name}/use.
+type ProviderUse struct {
+	URL string `json:"url,omitempty"` // for sign_in.url; the default is its present value, or else the only host with door.https
+}
+
+// ProviderInUse describes how users sign in after UseProvider.
+type ProviderInUse struct {
+	Meta
+	Name     string   `json:"name"`
+	URL      string   `json:"url"`
+	Callback string   `json:"callback,omitempty"` // the URL to register with the provider, if it has its own sign-in page
+	Warnings []string `json:"warnings,omitempty"` // about applications that stay open, or that users cannot open
+}
+
+// UseProvider tests a provider, and sets sign_in.provider, sign_in.url and user.source in one change. It changes nothing if no one could
+// then sign in.
+func (c *Client) UseProvider(ctx context.Context, name string, in ProviderUse, opts ...Option) (ProviderInUse, error) {
+	return exchange[ProviderInUse](ctx, c, http.MethodPost, "/v1/providers/"+segment(name)+"/use", in, opts)
+}
+
 // ProviderMetadata describes this cluster to a SAML provider.
 type ProviderMetadata struct {
 	Meta

@@ -47,10 +47,10 @@ type pebble struct {
 var challengePorts = map[string]string{"tls-alpn-01": ":8080", "http-01": ":8081"}
 
 // newPebble returns a cluster whose doors are reachable for only one type of challenge. Certificates last for life seconds.
-func newPebble(t *testing.T, nodes int, challenge string, life uint64) *pebble {
+func newPebble(t *testing.T, nodes int, challenge string, life uint64, prepare ...func(*Node)) *pebble {
 	t.Helper()
 	// A nonzero index keeps Cluster.close from calling synctest.Wait, which works only inside a bubble.
-	c := &Cluster{T: t, Net: memnet.New(), log: zerolog.Nop(), prepare: []func(*Node){sharedCertificates}, index: 1}
+	c := &Cluster{T: t, Net: memnet.New(), log: zerolog.Nop(), prepare: append([]func(*Node){sharedCertificates}, prepare...), index: 1}
 	c.User = c.Net.Host("user", "10.9.9.9")
 	t.TempDir()
 	p := &pebble{Cluster: c.build(nodes), store: db.NewMemoryStore(), held: make(chan struct{}, 1)}

@@ -77,6 +77,11 @@ var testedElsewhere = map[string]func(*testing.T){
 	"acme.hosts":     TestACMERateLimitSurvivesLeaderCrash,
 	"acme.root":      TestACMEIssuesAndRenewsCertificates,
 
+	"acme.accept_terms": TestAcceptedTermsCoverOnlyHostsWithHTTPS,
+	"door.https":        TestHTTPSPortsOpenAndCloseWithTheirApplications,
+	"door.https_port":   TestHTTPSPortsOpenAndCloseWithTheirApplications,
+	"door.http_port":    TestHTTPSPortsOpenAndCloseWithTheirApplications,
+
 	"egress.proxy":          TestOutgoingCallsUseTheProxy,
 	"egress.proxy_bypass":   TestOutgoingCallsUseTheProxy,
 	"egress.proxy_password": TestOutgoingCallsUseTheProxy,

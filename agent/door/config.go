@@ -50,7 +50,9 @@ type Config struct {
 	// offers HTTP/2 and HTTP/1.1. A connection that negotiates another protocol from NextProtos is closed after the handshake.
 	TLS      *tls.Config
 	Redirect net.Listener // optional, needs TLS: redirects cleartext requests to Users; the door closes it
-	// Challenge, if set, returns the response to an ACME HTTP-01 challenge on Redirect, or "" if the token is unknown.
+	// HTTPS is like TLS, for the listeners that are passed to Door.ServePort. It is optional.
+	HTTPS *tls.Config
+	// Challenge, if set, returns the response to an ACME HTTP-01 challenge, or "" if the token is unknown.
 	Challenge func(ctx context.Context, host, token string) string
 	// ProxyProtocol requires every connection on Users and Redirect to come from Settings.TrustedNetworks and to begin with a PROXY
 	// protocol header.

@@ -19,7 +19,7 @@ import (
 func (d *Door) Edges() *edge.Dialer { return d.servers.edges }
 
 func (d *Door) newEdgeDialer() *edge.Dialer {
-	config := d.tlsConfig()
+	config := d.tlsConfig(d.cfg.TLS)
 	return &edge.Dialer{Dial: d.cfg.DialEdge, Backup: d.isBackup, Log: d.log, Serve: func(nc net.Conn, h proxyproto.Header) {
 		d.servers.users.ServeConn(&clientConn{Conn: tls.Server(nc, config), secure: true, edge: true, proxyHeader: &h})
 	}}
@@ -43,20 +43,25 @@ func (d *Door) leaveEdges() {
 }
 
 // reaches reports whether the request's connection may be used for an application.
-func (r *request) reaches(application *Settings) bool { return !r.conn.edge || application.Published }
+func (r *request) reaches(application *Settings) bool {
+	return (!r.conn.edge || application.Published) && (!r.conn.httpsOnly || application.HTTPS)
+}
 
-// neededByPublished reports whether the request is for one of the door's pages that a published application has on another
-// application's host. That is the sign-in host, or a host of which the published application has only a path.
-func (r *request) neededByPublished() bool {
+// neededByReached reports whether the request is for one of the door's pages that an application which the connection reaches has on
+// another application's host. That is the sign-in host, or a host of which the reached application has only a path.
+func (r *request) neededByReached() bool {
+	if r.target == toStatus && r.conn.httpsOnly { // Load balancers check the port by its address.
+		return true
+	}
 	signsIn := r.target == toSignIn || r.target == toWorker
 	if r.set.applications == nil || !signsIn && r.target != toLeave && r.target != toLeft {
 		return false
 	}
 	host := hostname.Normalize(string(r.client.host))
 	if g := r.set.Gate; signsIn && g != nil && host == g.Host() {
-		return slices.ContainsFunc(r.set.all(), func(s *Settings) bool { return s.Published && s.SignIn != nil })
+		return slices.ContainsFunc(r.set.all(), func(s *Settings) bool { return r.reaches(s) && s.SignIn != nil })
 	}
 	return slices.ContainsFunc(r.set.applications.paths, func(p pathOfHost) bool {
-		return p.set.Published && hostname.Matches(p.host, host) && (!signsIn || p.set.SignIn != nil)
+		return r.reaches(p.set) && hostname.Matches(p.host, host) && (!signsIn || p.set.SignIn != nil)
 	})
 }

@@ -209,6 +209,8 @@ func (x *exchange) serveOwnPage() bool {
 		x.reply.redirectToPortal(x.req.portalPath())
 	case toPrefix:
 		x.redirectToPrefix()
+	case toHTTPS:
+		x.redirectToHTTPS()
 	case toServer:
 		x.reply.w.Header().Set("Allow", page.AllowedMethods)
 		x.reply.send(http.StatusOK, "text/plain; charset=utf-8", nil)

@@ -42,6 +42,7 @@ const (
 	toPortal
 	toPortalPath // a redirect to the portal
 	toPrefix     // a redirect that adds a trailing slash
+	toHTTPS      // a redirect to HTTPS, or an ACME challenge
 	toNotFound   // a private path, or an unknown page under the door's own path
 )
 

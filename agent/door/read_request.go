@@ -118,8 +118,14 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 		d.logDroppedIdentity(r)
 	}
 	d.nameRequest(r)
+	path := r.Path
 	switch r.target = d.targetOf(r); {
-	case !r.reaches(r.set) && !r.neededByPublished(): // Hide an unpublished application from a user who came through an edge.
+	case r.needsHTTPS(): // This precedes the check of the network, which a CA need not pass.
+		r.target, r.Path = toHTTPS, path // targetOf may have stripped a prefix
+		if !r.reaches(r.set) {
+			r.set = r.set.named("")
+		}
+	case !r.reaches(r.set) && !r.neededByReached(): // Hide an application that is not meant for this edge or port.
 		r.target, r.set = toNotFound, r.set.named("") // The page must not show the application's branding.
 	case r.networkDenied():
 		r.refused = problemNetwork

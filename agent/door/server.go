@@ -34,15 +34,18 @@ const (
 // servers are the HTTP servers of a door.
 type servers struct {
 	users, agents *serve.Server
-	http2         *h2.Server    // nil in cleartext
+	http2         *h2.Server    // nil without Config.TLS and Config.HTTPS
 	edges         *edge.Dialer  // nil in cleartext
 	redirect      *serve.Server // nil where there is none
 	trunks        *trunk.Server // hands the streams of trunks to the agents server
 }
 
 func (d *Door) makeServers() {
+	if d.cfg.TLS != nil || d.cfg.HTTPS != nil {
+		d.servers.http2 = d.newHTTP2Server()
+	}
 	if d.cfg.TLS != nil {
-		d.servers.http2, d.servers.edges = d.newHTTP2Server(), d.newEdgeDialer()
+		d.servers.edges = d.newEdgeDialer()
 	}
 	if d.cfg.Redirect != nil {
 		d.servers.redirect = d.redirector()
@@ -120,7 +123,7 @@ func (d *Door) acceptUser(nc net.Conn) bool {
 	if c, ok := nc.(*clientConn); ok && c.parent != nil {
 		return true // the underlying HTTP/2 connection was already accepted
 	}
-	return d.acceptCleartext(nc) && (d.servers.http2 == nil || d.handshake(nc.(*clientConn)))
+	return d.acceptCleartext(nc) && (!nc.(*clientConn).secure || d.handshake(nc.(*clientConn)))
 }
 
 // acceptCleartext is acceptUser without a TLS handshake.
@@ -159,10 +162,10 @@ func (d *Door) shutdownUsers(ctx context.Context) error {
 	return d.servers.users.Shutdown(ctx)
 }
 
-// tlsConfig returns Config.TLS with the door's minimum version and protocols. It keeps the caller's protocols, so that an ACME
+// tlsConfig returns base with the door's minimum version and protocols. It keeps the caller's protocols, so that an ACME
 // client can answer "acme-tls/1" challenges in GetCertificate (RFC 8737).
-func (d *Door) tlsConfig() *tls.Config {
-	c := d.cfg.TLS.Clone()
+func (d *Door) tlsConfig(base *tls.Config) *tls.Config {
+	c := base.Clone()
 	c.MinVersion = max(c.MinVersion, tls.VersionTLS12)
 	c.NextProtos = append([]string{"http/1.1"}, c.NextProtos...)
 	without := c.Clone()
@@ -216,7 +219,9 @@ func (d *Door) newHTTP2Server() *h2.Server {
 // serveStreams hands an in-memory connection with HTTP/2 requests to the users' server.
 func (d *Door) serveStreams(x *h2.Conn) h2.Exchange {
 	by := x.Client().(*clientConn)
-	c := d.servers.users.ServeConn(&clientConn{Conn: x, parent: by, secure: by.secure, edge: by.edge, proxyHeader: by.proxyHeader})
+	c := d.servers.users.ServeConn(&clientConn{
+		Conn: x, parent: by, secure: by.secure, edge: by.edge, httpsOnly: by.httpsOnly, proxyHeader: by.proxyHeader,
+	})
 	if c == nil {
 		return nil
 	}
@@ -281,13 +286,20 @@ func cleartextResponse(q *http1.Request) []byte {
 // redirectIdle is the idle timeout of the redirect server. It is short because browsers send only one request there.
 const redirectIdle = 10 * time.Second
 
-// serveChallenge responds if r is one of the cluster's ACME HTTP-01 challenges (RFC 8555 8.3), and reports whether it did.
-func (d *Door) serveChallenge(w http.ResponseWriter, r *http.Request) bool {
-	token, ok := strings.CutPrefix(r.RequestURI, "/.well-known/acme-challenge/")
+const challengePath = "/.well-known/acme-challenge/"
+
+// challengeResponse returns the response to r if it is one of the cluster's ACME HTTP-01 challenges (RFC 8555 8.3), and otherwise "".
+func (d *Door) challengeResponse(r *http.Request, host string) string {
+	token, ok := strings.CutPrefix(r.RequestURI, challengePath)
 	if !ok || d.cfg.Challenge == nil {
-		return false
+		return ""
 	}
-	response := d.cfg.Challenge(r.Context(), hostname.Normalize(r.Host), token)
+	return d.cfg.Challenge(r.Context(), hostname.Normalize(host), token)
+}
+
+// serveChallenge responds if r is a pending challenge, and reports whether it did.
+func (d *Door) serveChallenge(w http.ResponseWriter, r *http.Request) bool {
+	response := d.challengeResponse(r, r.Host)
 	if response == "" {
 		return false
 	}
@@ -303,23 +315,15 @@ func (d *Door) redirector() *serve.Server {
 	_, port, _ := net.SplitHostPort(d.cfg.Users.Addr().String())
 	_, own, _ := net.SplitHostPort(d.cfg.Redirect.Addr().String())
 	return serve.New(serve.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		host := hostname.StripPort(r.Host)
-		if host == "" { // an HTTP/1.0 request may lack Host, and then there is no address to redirect to
+		if hostname.StripPort(r.Host) == "" { // an HTTP/1.0 request may lack Host, and then there is no address to redirect to
 			page.BadRequest.Write(w, r, d.ids.next(), d.settings().pages())
 			return
 		}
 		if d.serveChallenge(w, r) {
 			return
 		}
-		to := securePort(r.Host, own, port)
-		if public := d.settings().ofHost(r.Host).PublicPort; public > 0 {
-			to = strconv.Itoa(public)
-		}
-		if to != "443" {
-			host = net.JoinHostPort(strings.Trim(host, "[]"), to)
-		}
 		h := w.Header()
-		h.Set("Location", "https://"+host+strings.TrimPrefix(r.RequestURI, "*"))
+		h.Set("Location", d.settings().ofHost(r.Host).secureOrigin(r.Host, own, port)+strings.TrimPrefix(r.RequestURI, "*"))
 		h.Set("Cache-Control", "no-store") // browsers must not remember the redirect, because the TLS port may change
 		h.Set("Content-Length", "0")
 		w.WriteHeader(http.StatusPermanentRedirect) // 308 preserves the method and body (RFC 9110 15.4.9)

@@ -29,6 +29,7 @@ type clientConn struct {
 	agent       peer.ID // the agent at the other end; "" for users
 	secure      bool
 	edge        bool               // the user came through an edge
+	httpsOnly   bool               // the user came through a listener of Door.ServePort
 	generation  uint32             // 1 + draining.generation at the first request; see Door.retired
 	proxyHeader *proxyproto.Header // the PROXY protocol header, or nil
 
@@ -199,8 +200,9 @@ func (c *clientConn) pinned() bool {
 // listener wraps each accepted connection in a clientConn.
 type listener struct {
 	net.Listener
-	remote func(net.Conn) peer.ID // nil for users
-	tls    *tls.Config            // for users; nil means cleartext
+	remote    func(net.Conn) peer.ID // nil for users
+	tls       *tls.Config            // for users; nil means cleartext
+	httpsOnly bool                   // see clientConn
 }
 
 func (l listener) Accept() (net.Conn, error) {
@@ -209,7 +211,7 @@ func (l listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		c := &clientConn{Conn: nc}
+		c := &clientConn{Conn: nc, httpsOnly: l.httpsOnly}
 		if l.remote != nil {
 			if c.agent = l.remote(nc); c.agent == "" {
 				_ = nc.Close()

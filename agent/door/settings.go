@@ -78,6 +78,8 @@ type Settings struct {
 	HSTS           time.Duration
 	HSTSSubdomains bool // add includeSubDomains
 	PublicPort     int  // the public TLS port for redirects; 0 derives it from the request
+	HTTPS          bool // redirect plain requests, and serve the application on the listeners of Door.ServePort
+	HTTPSPort      int  // the port of the TLS listener among those
 	HTTP2          bool // offer HTTP/2 over TLS
 	ShowNode       bool // send the name of the engine's node in X-Usher-Node
 	AccessLog      Access

@@ -92,8 +92,8 @@ func (d *Door) status(p *reply) {
 			s.Status, code = "draining", http.StatusServiceUnavailable
 		}
 	}
-	if p.req.conn.edge {
-		s.Note = "" // The note may name unpublished applications.
+	if p.req.conn.edge || p.req.conn.httpsOnly {
+		s.Note = "" // The note may name applications that this connection does not reach.
 	}
 	var body bytes.Buffer
 	kind := page.ContentType

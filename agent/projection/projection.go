@@ -65,7 +65,9 @@ type Config struct {
 	// Certificate reports whether the door has a certificate for a host, which may be a wildcard such as *.example.com. It is nil
 	// if the door does not serve TLS.
 	Certificate func(host string) bool
-	Passwords   *password.Hasher // for local users
+	// Shared is like Certificate, for the cluster's certificates, with which a door without TLS serves the applications with door.https.
+	Shared    func(host string) bool
+	Passwords *password.Hasher // for local users
 	// AwaitBoot is the number of this start if the node has no cached state, and otherwise 0. Such a node replays the cluster's
 	// history, in which nodes and access rules are missing, so the door stays closed until the state records this start.
 	AwaitBoot uint64
@@ -89,6 +91,7 @@ type Projection struct {
 	services   *http.Transport // for requests to forward-auth services
 
 	certificate func(host string) bool // Config.Certificate
+	shared      func(host string) bool // Config.Shared
 	passwords   *password.Hasher
 
 	directory  atomic.Pointer[peers.Directory]
@@ -141,7 +144,7 @@ func New(c Config) *Projection {
 	p := &Projection{
 		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault,
 		ring: c.Ring, passRing: c.PassRing,
-		engines: c.Engines, level: c.Level, certificate: c.Certificate, passwords: c.Passwords,
+		engines: c.Engines, level: c.Level, certificate: c.Certificate, shared: c.Shared, passwords: c.Passwords,
 		inventory: c.Inventory, awaitBoot: c.AwaitBoot, opened: make(chan struct{}),
 	}
 	if c.Level != nil {

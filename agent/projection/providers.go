@@ -52,8 +52,9 @@ func (p *Projection) openDirectory(v fsm.View, row *fsm.Provider) (*ldap.Directo
 
 // TryDirectory tests an LDAP, local or SAML provider and reports each step through the callback. If user is not empty, it looks up
 // that user, and if password is not empty, it also checks the password.
-func (p *Projection) TryDirectory(ctx context.Context, provider, user, password string, report func(format string, args ...any)) error {
-	v := p.View()
+func (p *Projection) TryDirectory(
+	ctx context.Context, v fsm.View, provider, user, password string, report func(format string, args ...any),
+) error {
 	row := v.Provider(provider)
 	switch {
 	case row != nil && row.Kind == fsm.ProviderLocal:

@@ -93,6 +93,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 	s := &door.Settings{
 		User: userField(v), Identity: identityHeaders(fsm.DoorIdentityHeaders.In(v)),
 		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v), Published: v.Published(a),
+		HTTPS: v.HTTPS(a), HTTPSPort: int(fsm.DoorHTTPSPort.In(v)),
 		Session: door.SessionSettings{
 			Scope:            door.Scope(fsm.SessionScope.In(v)),
 			IdleTimeout:      fsm.SessionIdleTimeout.In(v),

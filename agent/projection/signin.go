@@ -214,8 +214,7 @@ func ValidateProvider(row *fsm.Provider) error {
 
 // TryProvider checks that an OpenID Connect provider accepts this cluster as a client. The error is meant for administrators.
 // callback is the redirect URL that must be registered with the provider.
-func (p *Projection) TryProvider(ctx context.Context, name string) (callback string, err error) {
-	v := p.View()
+func (p *Projection) TryProvider(ctx context.Context, v fsm.View, name string) (callback string, err error) {
 	if callback = callbackIn(v); callback == "" {
 		return "", errNoURL
 	}

@@ -93,6 +93,9 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 		case p.certificate != nil && !p.certificate(host):
 			out = append(out, fmt.Sprintf("browsers will refuse %s: this node's door has no certificate for it "+
 				"(--door-cert, or usher cluster certificate add)", host))
+		case p.certificate == nil && v.HTTPS(a) && !p.shared(host):
+			out = append(out, fmt.Sprintf("browsers will refuse %s: the cluster has no certificate for it and orders none; add one with "+
+				"usher cluster certificate add, or use a public host name and set %s or %s", host, fsm.ACMEAcceptTerms, fsm.ACMEDirectory))
 		}
 	}
 	if signsIn(v) && s.Frames != nil && strings.HasPrefix(s.URL, "http:") {
@@ -100,9 +103,9 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 			fmt.Sprintf("users cannot sign in inside a frame (%s): %s is %s, but browsers keep cookies in frames only over https",
 				signInFrames, signInURL, s.URL))
 	}
-	if signsIn(v) && strings.HasPrefix(s.URL, "https:") && p.certificate == nil && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
-		out = append(out,
-			"this node's door does not serve https (--door-cert), and door.trusted_networks lists no proxy that could serve it instead")
+	if p.certificate == nil && SignInLacksHTTPS(v, a) {
+		out = append(out, "users cannot sign in: this node's door does not serve https for them (usher application set NAME --https, or "+
+			"--door-cert), and door.trusted_networks lists no proxy that could serve it instead")
 	}
 	return out
 }

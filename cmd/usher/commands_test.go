@@ -192,6 +192,7 @@ func commandLines(imports string) []commandLine {
 		{"provider-set-no-groups", []string{"provider", "set", "corp", "--allow", "everybody", "--groups-claim", ""}},
 		{"provider-list", []string{"provider", "list"}},
 		{"provider-show", []string{"provider", "show", "corp"}},
+		{"provider-use", []string{"provider", "use", "corp", "--url", "https://bi.example"}},
 		{"provider-test", []string{"provider", "test", "corp"}},
 		{"provider-add-directory", []string{"provider", "add", "directory", "--kind", "ldap", "--url", "ldaps://dc1.corp.example", "--url", "ldaps://dc2.corp.example", "--bind-user", "usher@corp.example", "--allow", "group:analysts"}},
 		{"provider-show-directory", []string{"provider", "show", "directory"}},

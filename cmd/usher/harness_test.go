@@ -713,6 +713,9 @@ func (a *fakeAPI) fillProviders() {
 	a.on("GET /v1/providers", api.List[api.Provider]{Items: []api.Provider{corp}})
 	a.on("GET "+at, corp)
 	a.on("DELETE "+at, struct{}{})
+	a.on("POST "+at+"/use", api.ProviderInUse{
+		Name: "corp", URL: "https://bi.example", Callback: corp.Callback, Warnings: []string{"application wiki still admits anonymous users"},
+	})
 	a.on("POST "+at+"/test", api.ProviderTest{
 		OK: true, Callback: corp.Callback,
 		HostProblems: []string{"browsers will refuse wiki.example: this node's door has no certificate for it (--door-cert)"},

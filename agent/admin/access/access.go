@@ -28,13 +28,14 @@ type Deps struct {
 	Seal             func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
 	Open             func(name string) ([]byte, error)
 	ValidateProvider func(*fsm.Provider) error
-	TryProvider      func(ctx context.Context, name string) (callback string, err error)
-	TryDirectory     func(ctx context.Context, provider, user, password string, report func(format string, args ...any)) error
+	TryProvider      func(ctx context.Context, v fsm.View, name string) (callback string, err error)
+	TryDirectory     func(ctx context.Context, v fsm.View, provider, user, password string, report func(format string, args ...any)) error
 	NewProviderKey   func() ([]byte, error)
 	ProviderMetadata func(ctx context.Context, name string) (api.ProviderMetadata, error)
 	HashPassword     func(ctx context.Context, password string) (string, error)
 	HostProblems     func(fsm.View, *fsm.Application) []string
 	Accesses         func(record.Query) (record.Found, error)
+	TLSPort          int
 	Files            logarchive.Opener
 }
 

@@ -35,6 +35,8 @@ func (h *handlers) providerRoutes() []rest.Route {
 			rest.WithCondition),
 		rest.ActionRoute(http.MethodPost, one+"/test", fsm.RoleAdmin, "Test whether an identity provider recognizes this cluster",
 			h.testProvider, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, one+"/use", fsm.KindImportSettings,
+			"Test an identity provider, and make users sign in with it", h.useProvider, rest.WithOptionalBody),
 		rest.WriteRoute(http.MethodPost, "/v1/users/{user}/sign-out", fsm.KindSignOutUser,
 			"Sign a user out everywhere, and end the user's sessions; only an admin may sign out others", signOutUser),
 	}
@@ -230,7 +232,7 @@ func (h *handlers) testProvider(c *rest.Call, in api.ProviderTestUser) (api.Prov
 	if err != nil {
 		return api.ProviderTest{}, err
 	}
-	out, err := h.tryProvider(c, p, in)
+	out, err := h.tryProvider(c, c.Backend().View(), p, in)
 	out.HostProblems = append(out.HostProblems, p.Warnings...)
 	if out.OK && hasOwnPage(p.Kind) {
 		attempts, silent := lastSignIns(c, p)
@@ -240,17 +242,17 @@ func (h *handlers) testProvider(c *rest.Call, in api.ProviderTestUser) (api.Prov
 }
 
 // tryProvider checks what this node can find out about a provider without a browser.
-func (h *handlers) tryProvider(c *rest.Call, p api.Provider, in api.ProviderTestUser) (api.ProviderTest, error) {
+func (h *handlers) tryProvider(c *rest.Call, v fsm.View, p api.Provider, in api.ProviderTestUser) (api.ProviderTest, error) {
 	name := p.Name
 	if p.Kind != fsm.ProviderOIDC {
-		return h.testDirectory(c, name, p.Callback, in), nil
+		return h.testDirectory(c, v, name, p.Callback, in), nil
 	}
 	if in.User != "" {
 		return api.ProviderTest{}, rest.Invalid(fmt.Sprintf("provider %s cannot look up a user; only a directory can be "+
 			"tested with a user name", name), "")
 	}
-	callback, err := h.TryProvider(c.Ctx, name)
-	out := api.ProviderTest{Callback: callback, HostProblems: h.HostProblems(c.Backend().View(), nil)}
+	callback, err := h.TryProvider(c.Ctx, v, name)
+	out := api.ProviderTest{Callback: callback, HostProblems: h.HostProblems(v, nil)}
 	if out.OK = err == nil; !out.OK {
 		out.Problem = err.Error()
 	}
@@ -258,9 +260,9 @@ func (h *handlers) tryProvider(c *rest.Call, p api.Provider, in api.ProviderTest
 }
 
 // testDirectory tests a directory or a SAML provider and reports each step.
-func (h *handlers) testDirectory(c *rest.Call, name, callback string, in api.ProviderTestUser) api.ProviderTest {
-	out := api.ProviderTest{Callback: callback, HostProblems: h.HostProblems(c.Backend().View(), nil)}
-	err := h.TryDirectory(c.Ctx, name, in.User, in.Password, func(format string, args ...any) {
+func (h *handlers) testDirectory(c *rest.Call, v fsm.View, name, callback string, in api.ProviderTestUser) api.ProviderTest {
+	out := api.ProviderTest{Callback: callback, HostProblems: h.HostProblems(v, nil)}
+	err := h.TryDirectory(c.Ctx, v, name, in.User, in.Password, func(format string, args ...any) {
 		out.Steps = append(out.Steps, fmt.Sprintf(format, args...))
 	})
 	if out.OK = err == nil; !out.OK {

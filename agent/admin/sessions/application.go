@@ -56,12 +56,15 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 		}
 	}
 	door := "http://" + s.Local.Door
-	if h.DoorTLS {
+	if h.TLSPort != 0 {
 		door = "https://" + s.Local.Door
 	}
 	for _, a := range append(v.Applications(), nil) {
 		st := counts[access.ApplicationName(a)]
 		st.Name, st.Access, st.URL = access.ApplicationName(a), admitted(v, a), startPage(a, cmp.Or(fsm.SignInURL.In(v.For(a)), door))
+		if v.HTTPS(a) {
+			st.URL = startPage(a, v.HTTPSOrigin(a, "host", h.TLSPort))
+		}
 		out.Items = append(out.Items, st)
 	}
 	return out, nil
@@ -93,15 +96,15 @@ func startPage(a *fsm.Application, like string) string {
 }
 
 func (h *handlers) showApplication(c *rest.Call, v fsm.View) (api.Application, error) {
-	return h.application(v, c.Request.PathValue("name"))
+	return h.application(c, v, c.Request.PathValue("name"))
 }
 
 // application returns an application together with the problems that prevent users from reaching it.
-func (h *handlers) application(v fsm.View, name string) (api.Application, error) {
+func (h *handlers) application(c *rest.Call, v fsm.View, name string) (api.Application, error) {
 	a, err := applicationIn(v, name)
 	if err == nil {
 		row := v.Application(name)
-		a.HostProblems = h.HostProblems(v, row)
+		a.HostProblems = append(h.HostProblems(v, row), h.portProblems(c, v, row)...)
 		if why := grant.NobodyGranted(v, row); why != "" {
 			a.HostProblems = append(a.HostProblems, why+"; "+access.GrantAdvice(v, row))
 		}
@@ -187,7 +190,7 @@ func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.App
 	if _, err := c.Propose(&fsm.PutApplication{Application: row, If: c.Condition.Match}); err != nil {
 		return api.Application{}, err
 	}
-	out, err := h.application(c.View, name)
+	out, err := h.application(c, c.View, name)
 	if why := access.ClosedEngines(c.View); why != "" {
 		out.HostProblems = append(out.HostProblems, why+"; "+access.ClosedAdvice)
 	}

@@ -36,7 +36,7 @@ type Deps struct {
 	HostProblems        func(fsm.View, *fsm.Application) []string
 	Inventory           *inventory.Inventory
 	Engines             func() []*engine.Engine
-	DoorTLS             bool
+	TLSPort             int
 }
 
 type handlers struct {

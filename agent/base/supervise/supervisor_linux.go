@@ -139,6 +139,12 @@ func startProgram(argv []string) (int, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return 0, fmt.Errorf("become the parent of its orphans: %w", err)
 	}
+	// The service may bind ports 443 and 80 for its door, but a program must not take them while they are free. Capabilities belong
+	// to threads, and this one starts the program. EINVAL means that the kernel has no ambient capabilities.
+	err := unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_LOWER, unix.CAP_NET_BIND_SERVICE, 0, 0)
+	if err != nil && !errors.Is(err, unix.EINVAL) {
+		return 0, fmt.Errorf("give up CAP_NET_BIND_SERVICE: %w", err)
+	}
 	null, err := os.Open(os.DevNull)
 	if err != nil {
 		return 0, err

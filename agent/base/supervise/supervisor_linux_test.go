@@ -1,11 +1,41 @@
 package supervise
 
-import "testing"
+import (
+	"bytes"
+	"fmt"
+	"os/exec"
+	"runtime"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
 
 func TestParentPIDIsReadDespiteOddProcessNames(t *testing.T) {
 	for stat, want := range map[string]int{"12 (sh) S 7 12 12": 7, "12 (a) S 9 (b) R 7 12": 7, "": 0, "12 (sh) S": 0} {
 		if got := parentIn(stat); got != want {
 			t.Errorf("parentIn(%q) = %d, want %d", stat, got, want)
 		}
+	}
+}
+
+func TestProgramDoesNotInheritTheCapabilityForLowPorts(t *testing.T) {
+	runtime.LockOSThread() // Never unlocked, so that the thread ends with the test, and its capabilities with it.
+	header, caps := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
+	testkit.OK(t, unix.Capget(&header, &caps[0]))
+	caps[0].Inheritable |= 1<<unix.CAP_NET_BIND_SERVICE | 1<<unix.CAP_KILL
+	_ = unix.Capset(&header, &caps[0]) // If this fails, so does the next call.
+	for _, c := range []uintptr{unix.CAP_NET_BIND_SERVICE, unix.CAP_KILL} {
+		if err := unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, c, 0, 0); err != nil {
+			t.Skipf("cannot raise an ambient capability: %v", err)
+		}
+	}
+	var out bytes.Buffer
+	cmd := exec.Command("/bin/sh", "-c", "grep CapAmb /proc/self/status")
+	testkit.OK(t, Run(t.Context(), cmd, &out, Options{Grace: time.Minute, Linger: time.Minute, Started: func(int) {}}))
+	if want := fmt.Sprintf("CapAmb:\t%016x\n", 1<<unix.CAP_KILL); out.String() != want {
+		t.Errorf("the program has %q, want %q: only the other capability", out.String(), want)
 	}
 }

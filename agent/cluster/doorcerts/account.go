@@ -64,7 +64,7 @@ func (a *attempt) client() (*acme.Client, error) {
 		return resp, nil
 	}
 	return &acme.Client{
-		Directory: fsm.ACMEDirectory.In(a.view), UserAgent: "usher", PollTimeout: pollTimeout,
+		Directory: a.view.CA(), UserAgent: "usher", PollTimeout: pollTimeout,
 		HTTPClient: &http.Client{Transport: roundTripper(send), Timeout: requestTimeout},
 	}, nil
 }
@@ -123,7 +123,7 @@ func (a *attempt) register(ctx context.Context, client *acme.Client, account acm
 // accountKey returns the key for the configured directory and external account. A new key is replicated before the CA sees it, so
 // a failover never loses an account.
 func (a *attempt) accountKey(ctx context.Context) (*ecdsa.PrivateKey, error) {
-	name := fmt.Sprintf("acme-account/%.8x", sha256.Sum256([]byte(fsm.ACMEDirectory.In(a.view)+" "+fsm.ACMEEABID.In(a.view))))
+	name := fmt.Sprintf("acme-account/%.8x", sha256.Sum256([]byte(a.view.CA()+" "+fsm.ACMEEABID.In(a.view))))
 	if a.view.Secret(name) != nil {
 		der, err := a.Vault.Secret(a.view, name)
 		if err != nil {

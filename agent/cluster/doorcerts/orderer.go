@@ -186,7 +186,7 @@ func (a *attempt) store(ctx context.Context, chain []byte) error {
 	}
 	// Renew after two thirds of the remaining validity. Count from now, because a backdated certificate could otherwise be due on
 	// arrival.
-	leaf.Directory, leaf.Renew = fsm.ACMEDirectory.In(a.view), fsm.StampOf(now).Add(leaf.Until.Time().Sub(now)/3*2)
+	leaf.Directory, leaf.Renew = a.view.CA(), fsm.StampOf(now).Add(leaf.Until.Time().Sub(now)/3*2)
 	secret, err := a.Vault.Seal(a.View(), fsm.CertificateSecret(a.host), bundle)
 	if err != nil {
 		return err

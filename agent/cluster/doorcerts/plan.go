@@ -31,13 +31,17 @@ type Plan struct {
 	directory string          // empty if ACME is off
 	settings  uint64          // changes with every setting that could fix a failed order
 	needed    map[string]bool // hosts that ACME can certify and that no operator's certificate covers
+	withheld  map[string]bool // those of them that the CA must not learn of
 }
 
 // PlanOf returns the plan for a state.
 func PlanOf(v fsm.View) Plan {
-	p := Plan{Rows: v.Certificates(), directory: fsm.ACMEDirectory.In(v), needed: map[string]bool{}}
+	p := Plan{Rows: v.Certificates(), directory: v.CA(), needed: map[string]bool{}, withheld: map[string]bool{}}
+	// A public CA publishes host names, so the consent to Let's Encrypt covers only the applications that ask for HTTPS.
+	all, secure := fsm.ACMEDirectory.In(v) != "", v.HTTPSHosts()
 	for _, s := range v.SettingRows() {
-		if strings.HasPrefix(s.Key, "acme.") || strings.HasPrefix(s.Key, "egress.") {
+		if strings.HasPrefix(s.Key, "acme.") || strings.HasPrefix(s.Key, "egress.") ||
+			s.Key == string(fsm.DoorHTTPSPort) || s.Key == string(fsm.DoorHTTPPort) {
 			p.settings += s.Modified
 		}
 	}
@@ -47,8 +51,8 @@ func PlanOf(v fsm.View) Plan {
 		if p.needed[host] || !certs.Orderable(host) || slices.ContainsFunc(p.Rows, added) {
 			continue
 		}
-		p.needed[host] = true
-		if p.directory != "" && v.Certificate(host) == nil && len(p.Rows) < fsm.MaxCertificates {
+		p.needed[host], p.withheld[host] = true, !all && !slices.Contains(secure, host)
+		if p.Orders(host) && v.Certificate(host) == nil && len(p.Rows) < fsm.MaxCertificates {
 			p.Rows = append(p.Rows, &fsm.Certificate{Name: host, ACME: true})
 		}
 	}
@@ -72,7 +76,9 @@ func hostsIn(v fsm.View) []string {
 }
 
 // Orders reports whether ACME keeps a certificate for host.
-func (p Plan) Orders(host string) bool { return p.directory != "" && p.needed[host] }
+func (p Plan) Orders(host string) bool {
+	return p.directory != "" && p.needed[host] && !p.withheld[host]
+}
 
 // renewal returns the time from which c needs a new order. It is zero if c needs one regardless of its age.
 func (p Plan) renewal(c *fsm.Certificate) fsm.Stamp {

@@ -122,7 +122,7 @@ func (s *Server) HTTPChallenge(ctx context.Context, host, token string) string {
 // response returns the key authorization of host's pending challenge, or "". The CA may arrive before this node has applied the
 // challenge, so it catches up first. If the leader has just failed, the local state is the best there is.
 func (s *Server) response(ctx context.Context, host string) string {
-	if fsm.ACMEDirectory.In(s.View()) == "" {
+	if s.View().CA() == "" {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)

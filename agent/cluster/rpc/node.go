@@ -84,6 +84,13 @@ type Local struct {
 	SavesNoLibraries bool `json:"saves_no_libraries,omitempty"`
 
 	SignIn *account.Attempt `json:"sign_in,omitempty"` // the latest response from the active identity provider
+	Ports  *Ports           `json:"ports,omitempty"`   // nil while the node is starting
+}
+
+// Ports is the result of a node's latest attempt to open the ports for the applications with door.https.
+type Ports struct {
+	Revision uint64   `json:"revision"` // the state for which it was made
+	Problems []string `json:"problems,omitempty"`
 }
 
 // LocalEngine is the status of an engine as seen by its own node.

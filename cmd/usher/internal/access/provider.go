@@ -48,6 +48,7 @@ func providerCommand(p *command.Program) *cli.Command {
 					"and --scope replace the current lists.",
 				Flags: providerFlags(), Action: p.Action(command.Exactly(1), providerSet),
 			},
+			providerUseCommand(p),
 			{Name: "list", Usage: "list the providers", Action: p.Action(command.Exactly(0), providerList)},
 			{Name: "show", Usage: "show one provider", ArgsUsage: "NAME", Action: p.Action(command.Exactly(1), providerShow)},
 			{

@@ -17,7 +17,7 @@ import (
 
 func certificateCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
-		Name: "certificate", Usage: "manage the certificates of all doors with --door-tls cluster",
+		Name: "certificate", Usage: "manage the certificates for applications with --https, and for doors with --door-tls cluster",
 		Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list the certificates and their orders", Action: p.Action(command.Exactly(0), certificateList)},
 			{
@@ -91,7 +91,7 @@ func certificateAdd(c *command.Call) (err error) {
 func certificatePrint(c *command.Call, x api.DoorCertificate) error {
 	return c.Print(x, func(o *output.Printer) {
 		o.Facts("certificate", x.Name, "state", x.State, "hosts", strings.Join(x.Hosts, ", "), "issuer", x.Issuer,
-			"expires", c.RelativeTime(x.Expires), "served by", "all doors with --door-tls cluster")
+			"expires", c.RelativeTime(x.Expires), "served by", "all doors with --door-tls cluster, and others for applications with --https")
 	})
 }
 

@@ -55,7 +55,7 @@ func applicationCommand(p *command.Program) *cli.Command {
 }
 
 func applicationFlags() []cli.Flag {
-	return []cli.Flag{
+	return append(HTTPSFlags(),
 		command.RepeatedFlag("host", "HOST", "host name that users visit, such as app.example.com, or *.example.com for all subdomains"),
 		command.StringFlag("prefix", "PATH", "serve only this path of the hosts, such as /wiki/; other paths belong to other applications"),
 		command.RepeatedFlag("engines", "PATTERN", "names of the application's engines, with the wildcards * and ?"),
@@ -78,7 +78,7 @@ func applicationFlags() []cli.Flag {
 		command.StringFlag("notice", "TEXT", "message on usher's own pages, such as a support contact"),
 		command.BoolFlag("seats", "the application's sessions use license seats"),
 		command.YesFlag(),
-	}
+	)
 }
 
 // applicationSpec updates s with the flags that are set on the command line.
@@ -188,8 +188,15 @@ func applicationAdd(c *command.Call) error {
 		return command.Usage(fmt.Sprintf("usher application add %s --host %s.example.com --engines '%s*'", name, name, name),
 			"an application needs --host and --engines")
 	}
+	https, err := AskHTTPS(c, &spec)
+	if err != nil {
+		return err
+	}
 	a, err := applications(c).Add(name, spec)
 	if err != nil {
+		return err
+	}
+	if a, err = https.Await(a); err != nil {
 		return err
 	}
 	return applicationPrint(c, a)
@@ -200,12 +207,24 @@ func applications(c *command.Call) command.Resource[api.Application, api.Applica
 }
 
 func applicationSet(c *command.Call) error {
-	all := applications(c)
+	var https HTTPS
+	show := func(c *command.Call, a api.Application) (err error) {
+		if a, err = https.Await(a); err != nil {
+			return err
+		}
+		return applicationPrint(c, a)
+	}
+	all := command.NewResource(c, "application", c.API.Application, c.API.PutApplication, c.API.RemoveApplication, show)
 	a, err := all.Fetch()
 	if err != nil {
 		return err
 	}
-	return all.Set(a.Name, a.Etag, a.ApplicationSpec, applicationSpec)
+	return all.Set(a.Name, a.Etag, a.ApplicationSpec, func(c *command.Call, s *api.ApplicationSpec) (err error) {
+		if err = applicationSpec(c, s); err == nil {
+			https, err = AskHTTPS(c, s)
+		}
+		return err
+	})
 }
 
 func applicationList(c *command.Call) error {

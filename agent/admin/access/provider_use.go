@@ -1,0 +1,123 @@
+package access
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/projection"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// useProvider makes users sign in with a provider. It checks and tests the resulting state before it proposes the change.
+func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.ProviderInUse, err error) {
+	v, err := c.Read()
+	if err != nil {
+		return out, err
+	}
+	out.Name = c.Request.PathValue("name")
+	if _, err := providerIn(v, out.Name); err != nil {
+		return out, err
+	}
+	if out.URL = cmp.Or(in.URL, fsm.SignInURL.In(v)); out.URL == "" {
+		hosts := slices.DeleteFunc(v.HTTPSHosts(), func(host string) bool { return host[0] == '*' })
+		switch len(hosts) {
+		case 0:
+			return out, refuseUse("there is no HTTPS address at which users could sign in",
+				"run usher application set NAME --https, or give the address with --url https://HOST")
+		case 1:
+			at := func(a *fsm.Application) bool { return v.HTTPS(a) && slices.Contains(a.HostNames(), hosts[0]) }
+			owners := append(slices.DeleteFunc(v.Applications(), func(a *fsm.Application) bool { return !at(a) }), nil)
+			out.URL = v.HTTPSOrigin(owners[0], hosts[0], h.TLSPort)
+		default:
+			return out, refuseUse("there are several HTTPS hosts: "+strings.Join(hosts, ", "),
+				"choose the one at which users sign in for all, with --url https://HOST")
+		}
+	}
+	if err := projection.ValidateSettingIn(v, string(fsm.SignInURL), out.URL); err != nil {
+		return out, rest.Invalid(err.Error(), "")
+	}
+	// Unchanged settings are left out, because writing sign_in.provider signs everyone out.
+	cmd := &fsm.ImportSettings{Pairs: slices.DeleteFunc([]fsm.Pair{
+		{Key: string(fsm.SignInProvider), Value: out.Name}, {Key: string(fsm.SignInURL), Value: out.URL},
+		{Key: string(fsm.UserSource), Value: "sign-in"},
+	}, func(p fsm.Pair) bool { return fsm.TextKey(p.Key).In(v) == p.Value })}
+	draft := v.Draft() // Unlike a preview, a draft has the provider's secret, which the test needs.
+	for _, p := range cmd.Pairs {
+		if err := draft.Apply(&fsm.SetSetting{Key: p.Key, Value: p.Value}); err != nil {
+			return out, err
+		}
+	}
+	after := draft.View()
+	if err := checkSignIn(after, out.Name, h.TLSPort != 0); err != nil {
+		return out, err
+	}
+	test, err := h.tryProvider(c, after, providerOf(after, after.Provider(out.Name)), api.ProviderTestUser{})
+	if err != nil || !test.OK {
+		return out, cmp.Or(err, refuseUse("provider "+out.Name+" fails its test: "+test.Problem, "check usher provider show "+out.Name))
+	}
+	if hasOwnPage(after.Provider(out.Name).Kind) {
+		out.Callback = test.Callback
+	}
+	if out.Warnings = append(test.HostProblems, signInWarnings(after)...); len(cmd.Pairs) > 0 {
+		c.RestartTimeout()
+		_, err = c.Propose(cmd)
+	}
+	return out, err
+}
+
+func refuseUse(why, next string) error {
+	return rest.NewProblem(http.StatusConflict, api.CodeConflict, "nothing was changed, because "+why, next)
+}
+
+// checkSignIn returns an error if, in the state v, no one could sign in at all or at one of the applications.
+func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
+	if v.Provider(provider).Kind == fsm.ProviderLocal && len(v.Users()) == 0 {
+		return refuseUse("there is no local user who could sign in", "add the first one with usher user add NAME")
+	}
+	for _, a := range v.Applications() {
+		if !doorTLS && projection.SignInLacksHTTPS(v, a) || len(projection.UnreachedHosts(v, a)) > 0 {
+			return refuseUse("no one could sign in to application "+a.Name+", which has no HTTPS address that fits sign_in.url",
+				fmt.Sprintf("run usher application set %s --https, or leave it open with --setting user.source=none", a.Name))
+		}
+	}
+	if !doorTLS && projection.SignInLacksHTTPS(v, nil) {
+		return refuseUse("no door serves "+fsm.SignInURL.In(v), "give the host of an application that has --https with --url")
+	}
+	return nil
+}
+
+// signInWarnings names the applications that sign-in does not protect, or that signed-in users cannot open.
+func signInWarnings(v fsm.View) (out []string) {
+	all, owners := v.Applications(), v.Owners()
+	if slices.ContainsFunc(grant.Engines(v), func(engine string) bool { return fsm.OwnerOf(owners, engine) == nil }) {
+		all = append(all, nil)
+	}
+	hasSignInHost := func(a *fsm.Application) bool {
+		u, err := url.Parse(fsm.SignInURL.In(v))
+		return err == nil && slices.Contains(a.Hosts, strings.ToLower(u.Hostname()))
+	}
+	for _, a := range all {
+		name := ApplicationName(a)
+		switch source, nobody := fsm.UserSource.In(v.For(a)), grant.NobodyGranted(v, a); {
+		case source != "sign-in":
+			out = append(out, fmt.Sprintf("users do not sign in to application %s, because its own user.source is %s", name, source))
+		case v.Access(a) == "open":
+			out = append(out, fmt.Sprintf("application %s still admits anonymous users, because its sign_in.access is open", name))
+		case a == nil && len(fsm.SignInHosts.In(v)) == 0 && slices.ContainsFunc(v.Applications(), hasSignInHost):
+			out = append(out, "the engines of application default have no address now, because sign_in.url belongs to another "+
+				"application; if users need them, add an application for them, or list a host in sign_in.hosts")
+		case nobody != "":
+			out = append(out, nobody+"; "+GrantAdvice(v, a))
+		case v.Access(a) == fsm.AccessGranted:
+			out = append(out, fmt.Sprintf("signing in is not enough for application %s: a user needs a grant (usher grant list)", name))
+		}
+	}
+	return out
+}

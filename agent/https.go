@@ -1,0 +1,169 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/transport"
+	"github.com/ushercluster/usher/transport/rawio"
+)
+
+// rebindEvery is how often a port that cannot be bound is tried again.
+const rebindEvery = 5 * time.Second
+
+// portSettings name the ports of httpsPorts, in the order of wanted.
+var portSettings = [2]fsm.IntKey{fsm.DoorHTTPSPort, fsm.DoorHTTPPort}
+
+// httpsPorts opens and closes the ports on which the door serves the applications with door.https.
+type httpsPorts struct {
+	*node.Node
+	network  transport.Network
+	host     string // the door's address, which the ports inherit
+	doorPort int
+	ownTLS   bool // the node configures TLS itself, and so opens no ports
+	status   atomic.Pointer[rpc.Ports]
+}
+
+func (a *Agent) newHTTPSPorts(ownTLS bool) *httpsPorts {
+	p := &httpsPorts{Node: a.node, network: a.opts.Network, ownTLS: ownTLS}
+	_, port, _ := net.SplitHostPort(a.listeners.door.Addr().String())
+	p.host, _, _ = net.SplitHostPort(a.cfg.Door.Listen)
+	p.doorPort, _ = strconv.Atoi(port)
+	return p
+}
+
+// tlsPort returns the door's own port if it has TLS, and otherwise 0.
+func (p *httpsPorts) tlsPort() int {
+	if p.ownTLS {
+		return p.doorPort
+	}
+	return 0
+}
+
+// wanted returns the TLS port and the plain port that this node must open in a state. 0 means none.
+func (p *httpsPorts) wanted(v fsm.View) [2]int {
+	secure, plain := v.HTTPSPorts()
+	switch {
+	case p.ownTLS:
+		return [2]int{}
+	case plain == p.doorPort: // the door's own port redirects and responds to challenges too
+		return [2]int{secure, 0}
+	}
+	return [2]int{secure, plain}
+}
+
+func (p *httpsPorts) bind(ctx context.Context, port int, key fsm.IntKey) (net.Listener, error) {
+	addr := net.JoinHostPort(p.host, strconv.Itoa(port))
+	ln, err := p.network.Listen(ctx, "tcp", addr)
+	if err != nil {
+		return nil, config.ListenError(fmt.Sprintf("port %d", port), addr, "the setting "+string(key), err)
+	}
+	return rawio.NewListener(ln)
+}
+
+func (r *running) validateSetting(key, value string) error {
+	err := r.projection.ValidateSetting(key, value)
+	if err != nil || key != string(fsm.DoorHTTPS) && !slices.Contains(portSettings[:], fsm.IntKey(key)) {
+		return err
+	}
+	return r.ports.check(&fsm.SetSetting{Key: key, Value: value})
+}
+
+func (r *running) validateApplication(a *fsm.Application) error {
+	if err := r.projection.ValidateApplication(a); err != nil || !a.HasSetting(string(fsm.DoorHTTPS)) {
+		return err
+	}
+	return r.ports.check(&fsm.PutApplication{Application: *a})
+}
+
+// check returns an error if a command would open a port that this node cannot bind. Other nodes can only warn afterward.
+func (p *httpsPorts) check(cmd fsm.Command) error {
+	before := p.View()
+	after, rejection := before.Preview(cmd)
+	if rejection != nil {
+		return nil //nolint:nilerr // the state machine reports it
+	}
+	old, next := p.wanted(before), p.wanted(after)
+	if next != old && next[0] != 0 && next[0] == next[1] {
+		return fmt.Errorf("%s and %s would both be %d: choose two ports", fsm.DoorHTTPSPort, fsm.DoorHTTPPort, next[0])
+	}
+	for i, port := range next {
+		if port == 0 || port == old[i] {
+			continue
+		}
+		ln, err := p.bind(context.Background(), port, portSettings[i])
+		if err != nil {
+			return fmt.Errorf("nothing was changed, because node %s cannot %w", p.Name(), err)
+		}
+		_ = ln.Close() // nothing was written
+	}
+	return nil
+}
+
+// run keeps the wanted ports open until ctx ends. serve must return when its listener is closed.
+func (p *httpsPorts) run(ctx context.Context, opened <-chan struct{}, serve func(ln net.Listener, secure bool) error) error {
+	select {
+	case <-opened:
+	case <-ctx.Done():
+	}
+	g := newGroup(ctx)
+	var ports [2]int
+	var stops [2]func()
+	for g.ctx.Err() == nil {
+		v := p.View()
+		wanted, status := p.wanted(v), &rpc.Ports{Revision: v.Revision()}
+		for i := range ports { // Close first, because the two ports may change places.
+			if ports[i] != 0 && ports[i] != wanted[i] {
+				stops[i]()
+				p.Log.Info().Int("port", ports[i]).Msg("closed a port of the door")
+				ports[i] = 0
+			}
+		}
+		for i, port := range wanted {
+			about := string(portSettings[i])
+			if port != ports[i] {
+				ln, err := p.bind(g.ctx, port, portSettings[i])
+				if err != nil {
+					status.Problems = append(status.Problems, "node "+p.Name()+" cannot "+err.Error())
+					p.Notices.Keep(about, status.Problems[len(status.Problems)-1], p.Now())
+					continue
+				}
+				keep := context.AfterFunc(g.ctx, func() { _ = ln.Close() })
+				ports[i], stops[i] = port, func() { keep(); _ = ln.Close() }
+				g.Go(about, func(context.Context) error { return serve(ln, i == 0) })
+				p.Log.Info().Int("port", port).Msg("opened a port of the door")
+			}
+			p.Notices.Clear(about)
+		}
+		p.status.Store(status)
+		p.await(g.ctx, v, len(status.Problems) > 0)
+	}
+	return g.stop()
+}
+
+// await blocks until the settings or applications differ from those in v, ctx ends, or it is time to retry.
+func (p *httpsPorts) await(ctx context.Context, v fsm.View, retry bool) {
+	const tables = fsm.InSettings | fsm.InApplications
+	var again <-chan time.Time
+	if retry {
+		again = time.After(rebindEvery)
+	}
+	for seen := v.LastChange(tables); v.LastChange(tables) == seen; v = p.View() {
+		select {
+		case <-v.Newer():
+		case <-again:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}

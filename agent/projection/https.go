@@ -1,0 +1,28 @@
+package projection
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/fsm"
+)
+
+// SignInLacksHTTPS reports whether an application's users would be sent to an HTTPS address that nothing serves, if the doors have no
+// TLS of their own. For the default application (nil), it is only about sign_in.url.
+func SignInLacksHTTPS(v fsm.View, a *fsm.Application) bool {
+	own := v.For(a)
+	s := signInOf(own, a)
+	if !signsIn(own) || !strings.HasPrefix(s.URL, "https:") || len(fsm.DoorTrustedNetworks.In(v)) > 0 || v.HTTPS(a) {
+		return false
+	}
+	return a != nil || !slices.Contains(v.HTTPSHosts(), s.Host())
+}
+
+// UnreachedHosts returns the hosts of an application to which a sign-in cannot be transferred from sign_in.url.
+func UnreachedHosts(v fsm.View, a *fsm.Application) []string {
+	s := signInOf(v.For(a), a)
+	if !signsIn(v.For(a)) {
+		return nil
+	}
+	return slices.DeleteFunc(s.Hosts, s.Reaches)
+}

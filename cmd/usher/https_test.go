@@ -1,0 +1,66 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+func TestHTTPSFlagAsksAboutTermsOnceAndAwaitsTheCertificate(t *testing.T) {
+	const (
+		add     = "application add wiki --host Wiki.example --engines wiki --https"
+		stored  = `"door.https":"true"`
+		consent = "PUT /v1/settings/acme.accept_terms"
+		renewal = "POST /v1/certificates/wiki.example/renew"
+		issued  = "wiki.example has a certificate from Example CA"
+	)
+	list := func(source, state, failure string) api.List[api.DoorCertificate] {
+		return api.List[api.DoorCertificate]{Items: []api.DoorCertificate{
+			{Name: "wiki.example", Hosts: []string{"wiki.example"}, Source: source, State: state, Error: failure, Issuer: "Example CA"},
+		}}
+	}
+	none, pending, valid, failed := struct{}{}, list("acme", "pending", ""), list("acme", "valid", ""), list("acme", "failed", "no such host")
+	order := []any{none, pending, valid}
+	for _, c := range []struct {
+		name, line, typed, setting string // typed is the user's input, or "" if there is no terminal
+		certificates               []any
+		want, not                  []string
+	}{
+		{"no terminal", add, "", "", order, []string{"exit 2", "--accept-terms"}, []string{"PUT"}},
+		{"--yes is no consent", add + " --yes", "y\n", "", order, []string{"exit 2"}, []string{"PUT"}},
+		{"declined", add, "n\n", "", order, []string{"exit 1"}, []string{"PUT"}},
+		{"accepted", add, "y\n", "", order, []string{"exit 0", "[y/N]", stored, consent, "ordering a certificate", issued}, nil},
+		{"accepted by flag", add + " --accept-terms", "", "", order, []string{"exit 0", consent}, nil},
+		{"accepted before", add, "", "acme.accept_terms", order, []string{"exit 0", issued}, []string{consent}},
+		{"another CA", add, "", "acme.directory", order, []string{"exit 0", issued}, []string{consent}},
+		{"own certificate", add, "", "", []any{list("operator", "valid", "")}, []string{"exit 0", stored}, []string{consent, "ordering"}},
+		{"on hold", add + " --accept-terms", "", "cluster.hold", []any{pending}, []string{"exit 0", "cluster.hold is set"}, nil},
+		{"order fails", add, "", "acme.directory", []any{none, failed}, []string{"exit 1", "no such host", "port 80 is in use"}, []string{renewal}},
+		{"retry", "application set wiki --https", "", "acme.directory", []any{failed, pending, valid}, []string{"exit 0", renewal, issued}, nil},
+		{"off", "application set wiki --https=false", "", "", nil, []string{"exit 0", "PUT /v1/applications/wiki"}, []string{stored}},
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		wiki := api.Application{Name: "wiki", HostProblems: []string{"port 80 is in use"}, ApplicationSpec: api.ApplicationSpec{
+			Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}, Settings: map[string]string{"door.https": "true"},
+		}}
+		server.on("GET /v1/applications/wiki", wiki)
+		server.on("PUT /v1/applications/wiki", wiki)
+		server.on("GET /v1/settings/export", api.Settings{Settings: map[string]string{c.setting: "true"}})
+		server.on("GET /v1/certificates", c.certificates...)
+		server.on(consent, none)
+		server.on(renewal, none)
+		f.Terminal.In, f.Stdin = c.typed != "", strings.NewReader(c.typed)
+		got := runCommand(t, f, server, strings.Fields(c.line)...)
+		for _, part := range c.want {
+			if !strings.Contains(got, part) {
+				t.Errorf("%s:\n%s\nwant %q", c.name, got, part)
+			}
+		}
+		for _, part := range c.not {
+			if strings.Contains(got, part) {
+				t.Errorf("%s:\n%s\nwant no %q", c.name, got, part)
+			}
+		}
+	}
+}

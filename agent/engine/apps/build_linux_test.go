@@ -150,7 +150,8 @@ func TestFailedBuildIsExplainedAndLeavesThePreviousVersionServing(t *testing.T) 
 func TestMissingRenvIsExplained(t *testing.T) {
 	withBuildServer(t, func(w *buildServer) {
 		w.deploy("a/app.R", "", "a/renv.lock", "{}", "a/requirements.txt", "for reticulate")
-		w.has(w.get("ada", "/a/")+w.api("GET", "documents", ""), "could not start", "packages of renv.lock: R on this node lacks the package renv")
+		w.has(w.get("ada", "/a/"), "could not start")
+		w.has(w.api("GET", "documents", ""), "packages of renv.lock: R on this node lacks the package renv")
 	})
 }
 
@@ -227,7 +228,8 @@ func TestEnvironmentsAreKeptForProcessesAndOneRollback(t *testing.T) {
 func TestBuildGetsTheLockFileAndWhatItNames(t *testing.T) {
 	for _, tt := range []struct{ lock, text, want string }{
 		{requirementsFile, "shiny>=1 # via app.py\n", "requirements.txt"},
-		{requirementsFile, "-r more/a.txt\n./wheels/x.whl; os_name == 'posix'\n-r ../../outside", "more/a.txt more/b.txt requirements.txt wheels/x.whl"},
+		{requirementsFile, "-r more/a.txt\n./wheels/x.whl; os_name == 'posix'\n-r ../../outside",
+			"more/a.txt more/b.txt requirements.txt wheels/x.whl"},
 		{requirementsFile, "--find-links=wheels\r\n-e ./lib[extra]\r\n", "lib/code.py requirements.txt wheels/x.whl"},
 		{requirementsFile, "-e .", "app.py lib/code.py more/a.txt more/b.txt pyproject.toml renv/cellar/p.tar.gz requirements.txt wheels/x.whl"},
 		{uvLock, `source = { virtual = "." }` + "\n" + `source = { editable = "lib" }`, "lib/code.py pyproject.toml uv.lock"},

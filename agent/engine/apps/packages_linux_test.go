@@ -43,7 +43,8 @@ func rPackage(version string) string {
 	z := gzip.NewWriter(&b)
 	w := tar.NewWriter(z)
 	for _, f := range [][2]string{
-		{"DESCRIPTION", "Package: toy\nVersion: " + version + "\nTitle: Toy\nDescription: A toy.\nLicense: MIT\nAuthor: A\nMaintainer: A <a@a.test>\n"},
+		{"DESCRIPTION", "Package: toy\nVersion: " + version + "\nTitle: Toy\nDescription: A toy.\n" +
+			"License: MIT\nAuthor: A\nMaintainer: A <a@a.test>\n"},
 		{"NAMESPACE", "export(about)\n"},
 		{"R/toy.R", `about <- paste("toy ` + version + ` saw", length(dir(Sys.getenv("PRIVATE"))), "files")` + "\n"},
 	} {
@@ -144,7 +145,8 @@ wheels = [{ url = "https://index.invalid/toy-1.0-py3-none-any.whl", hash = "sha2
 	w := &testServer{T: t, o: Options{Dir: t.TempDir(), StateDir: t.TempDir()}}
 	w.write("a/app.py", app, "a/requirements.txt", "toy==1.0", "b/app.py", app, "b/requirements.txt", "toy==2.0",
 		"c/app.py", app, "c/pyproject.toml", project, "c/uv.lock", lock,
-		"d/app.py", app, "d/requirements.txt", "-r more.txt", "d/more.txt", "./toy-3.0-py3-none-any.whl", "d/toy-3.0-py3-none-any.whl", wheel("3.0"),
+		"d/app.py", app, "d/requirements.txt", "-r more.txt",
+		"d/more.txt", "./toy-3.0-py3-none-any.whl", "d/toy-3.0-py3-none-any.whl", wheel("3.0"),
 		"tampered/app.py", app, "tampered/pyproject.toml", project, "tampered/uv.lock", strings.ReplaceAll(lock, "1.0", "2.0"),
 		"garbled/app.py", app, "garbled/pyproject.toml", project, "garbled/uv.lock", "<<<<<<< HEAD")
 	s, get, stopMirror := w.serveMirror()

@@ -58,6 +58,7 @@ probe_from_app() {
 }
 
 isolate_apps() {
+  local app
   mkdir "$work/root"/{other,prober}
   echo 'keep: 1' | tee "$work/root"/{other,prober}/usher-app.yaml >/dev/null
   cat >"$work/root/other/app.sh" <<'APP'
@@ -82,8 +83,10 @@ can=runs
 echo "$can" >"$USHER_APP_DATA/report"
 exec sleep 1000
 APP
-  expect "two more apps" guest sh -ec 'for app in other prober; do
-    usher file put /$app apps/; echo | usher file put - app-data/$app/keep; done'
+  for app in other prober; do
+    expect "the app $app is deployed" guest usher file put "/$app" apps/
+    expect "and gets a folder for its data" guest usher file put - "app-data/$app/keep" <<<''
+  done
   expect "without isolation, one reaches the other" test "$(probe_from_app)" = "runs copy source data secret signal app engine api door"
   sed -i '/^engines:/s/]/, "apps=http:\/\/127.0.0.1:3900"]/' "$work/root/etc/usher/usher.yaml"
   expect "the agent gets the engine" guest systemctl reload usher

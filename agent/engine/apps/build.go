@@ -139,10 +139,12 @@ func (b *build) run(ctx context.Context) {
 		b.remove(k.dir + completeSuffix)
 		b.remove(k.dir)
 	}
+	var a *app
 	b.update(func() {
-		k.builtFor, k.stop, k.pid = builtFor, nil, 0
+		a, k.builtFor, k.stop, k.pid = k.app, builtFor, nil, 0
 		k.finished(err, time.Since(began), time.Now())
 	})
+	b.saveLog(a)
 }
 
 // finished records a build's result in the versions that need it, and ends the processes that have waited for it in vain.

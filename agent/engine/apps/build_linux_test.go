@@ -170,10 +170,12 @@ func TestBuildIsRetriedWhenTheMirrorReturns(t *testing.T) {
 		w.deploy("a/main", "v1", "a/requirements.txt", "one")
 		w.wait(time.Minute)
 		w.equal("attempts in a minute", w.builds.Load(), 3)
-		w.has(w.api("GET", "log?document=a", ""), "error: no solution")
 		w.offline.Store(false)
 		w.wait(time.Minute)
 		w.has(w.api("GET", "documents", ""), "!error")
+		w.stop()
+		w.open()
+		w.has(w.api("GET", "log?document=a", ""), "error: no solution", "the packages are installed")
 	})
 }
 

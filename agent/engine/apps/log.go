@@ -38,7 +38,7 @@ func (l *appLog) last(n int) []engine.LogLine {
 
 func (s *Server) logFile(app string) string { return filepath.Join(s.o.StateDir, logsDir, app) }
 
-// saveLog stores an app's log when one of its processes has ended, so that a crash can still be examined after the engine restarts.
+// saveLog stores an app's log when a process or build has ended, so that a failure can still be examined after the engine restarts.
 func (s *Server) saveLog(a *app) {
 	a.log.saving.Lock()
 	defer a.log.saving.Unlock()

@@ -23,7 +23,8 @@ const (
 	listTimeout   = 20 * time.Second
 )
 
-// appFolders returns the absolute paths of the apps in dir, which may also be a single app. It returns nil if dir is "".
+// appFolders returns the absolute paths of the apps in dir, which may also be a single app, followed by those of their shared folders.
+// It returns nil if dir is "".
 func appFolders(dir, documents string) (folders []string, err error) {
 	if dir == "" {
 		return nil, nil
@@ -39,20 +40,25 @@ func appFolders(dir, documents string) (folders []string, err error) {
 	if err != nil {
 		return nil, command.Usage(advice, "--apps: %w", err)
 	}
+	var shared []string
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
 		if slices.Contains([]string{"app.R", "server.R", "app.py", "streamlit_app.py", "usher-app.yaml"}, e.Name()) {
 			return []string{dir}, nil
 		}
-		if files, _ := os.ReadDir(path); len(files) > 0 && !strings.ContainsAny(e.Name()[:1], "._") {
+		if files, _ := os.ReadDir(path); len(files) > 0 && isShared(path) {
+			shared = append(shared, path)
+		} else if len(files) > 0 && e.Name()[0] != '.' {
 			folders = append(folders, path)
 		}
 	}
 	if folders == nil {
 		return nil, command.Usage(advice, "there is no app in %s", dir)
 	}
-	return folders, nil
+	return append(folders, shared...), nil
 }
+
+func isShared(folder string) bool { return strings.HasPrefix(filepath.Base(folder), "_") }
 
 func (d *demo) engineName() string {
 	if d.apps != nil {
@@ -113,5 +119,5 @@ func (d *demo) listsApps(ctx context.Context, n *demoNode) bool {
 	}
 	defer c.Close()
 	l, err := api.All(ctx, c.Documents)
-	return err == nil && len(l.Items) >= len(d.apps)
+	return err == nil && len(l.Items) >= len(slices.DeleteFunc(slices.Clone(d.apps), isShared))
 }

@@ -13,11 +13,11 @@ import (
 
 func TestAppFoldersAcceptsAnAppOrItsParent(t *testing.T) {
 	dir := t.TempDir()
-	testkit.OK(t, os.CopyFS(dir, fstest.MapFS{"a/app.R": {}, "a/www/x": {}, ".git/HEAD": {}, "_old/app.R": {}, "README": {}}))
+	testkit.OK(t, os.CopyFS(dir, fstest.MapFS{"a/app.R": {}, "a/www/x": {}, ".git/HEAD": {}, "_shared/app.R": {}, "README": {}}))
 	app := filepath.Join(dir, "a")
-	for _, given := range []string{dir, app} {
-		if got, err := appFolders(given, ""); !slices.Equal(got, []string{app}) {
-			t.Errorf("appFolders(%s) = %v, %v, want %s", given, got, err, app)
+	for given, want := range map[string][]string{dir: {app, filepath.Join(dir, "_shared")}, app: {app}} {
+		if got, err := appFolders(given, ""); !slices.Equal(got, want) {
+			t.Errorf("appFolders(%s) = %v, %v, want %s", given, got, err, want)
 		}
 	}
 	for _, c := range [][3]string{{"a/www", "", "no app"}, {"absent", "", "absent"}, {"a", "csv", "combined"}} {

@@ -33,8 +33,11 @@ func newPackaged(t *testing.T, more string) *packaged {
 	socket := filepath.Join(commandtest.ShortTempDir(t), "s")
 	commandtest.SocketAt(t, socket, p.agent)
 	p.agent.fill()
-	fresh := api.Status{Node: ref(id1, "bi-1"), Quorum: true, Door: "10.0.0.1:8080", Counts: api.Counts{Nodes: 1, NodesAlive: 1}}
-	p.agent.on("GET /v1/status", api.Status{}, fresh)
+	fresh := api.Status{Node: ref(id1, "bi-1"), Quorum: true, Door: "[::]:8080", Counts: api.Counts{Nodes: 1, NodesAlive: 1}}
+	early := fresh
+	early.Counts.Nodes++
+	p.agent.on("GET /v1/status", api.Status{}, early, fresh)
+	p.agent.on("GET /v1/nodes/"+string(id1), node1())
 	p.agent.on("GET /v1/engines/"+string(id1)+"/apps", api.Engine{Health: peer.Dead}, api.Engine{Health: peer.Healthy})
 	p.dir = p.installed(t, "api: {socket: '"+socket+"'}\n"+more)
 	p.fakeInitResult(p.dir)

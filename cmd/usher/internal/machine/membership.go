@@ -130,7 +130,8 @@ func otherClusterError(cfg config.Config, m setup.Membership) error {
 	if m.ForeignAddress {
 		what = strings.Join(cfg.Cluster.Join, ", ")
 	}
-	return command.Permanent("to give up this node and its data, run usher leave --purge, then join again",
+	// A running cluster does not let its last node leave, and that is the usual case here.
+	return command.Permanent("to give up this node and its data, stop its agent, run usher leave --purge, then join again",
 		"%s belongs to another cluster than the node in %s, which is in cluster %s", what, cfg.DataDir, m.ClusterID)
 }
 

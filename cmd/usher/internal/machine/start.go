@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,7 @@ const (
 	appsUnit       = "usher-apps"
 	managerTimeout = 3 * time.Minute // longer than a unit may take to stop and start
 	healthTimeout  = time.Minute
+	gossipPolls    = 5
 )
 
 func startFlag() cli.Flag {
@@ -199,7 +201,7 @@ func (s *starter) await(ctx context.Context, g *command.Progress) error {
 	reload := !s.isNew && (s.withApps || s.nodeFile.changes())
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
-	for {
+	for polls := 0; ; polls++ {
 		if reload {
 			_, err = client.ReloadConfig(ctx)
 			reload = errors.Is(err, api.ErrUnreachable)
@@ -208,7 +210,9 @@ func (s *starter) await(ctx context.Context, g *command.Progress) error {
 			}
 		}
 		if !reload {
-			if err = s.check(ctx, client); err == nil {
+			// A new node sees the others a moment after it has a quorum. Some may really be down, so that wait is short.
+			err = s.check(ctx, client)
+			if n := s.status.Counts; err == nil && (!s.isNew || n.NodesAlive == n.Nodes || polls >= gossipPolls) {
 				return nil
 			}
 		}
@@ -216,7 +220,7 @@ func (s *starter) await(ctx context.Context, g *command.Progress) error {
 		select {
 		case <-time.After(s.Poll):
 		case <-ctx.Done():
-			return fmt.Errorf("gave up waiting: %w", err)
+			return fmt.Errorf("gave up waiting: %w", cmp.Or(err, ctx.Err()))
 		}
 	}
 }
@@ -226,7 +230,11 @@ func (s *starter) check(ctx context.Context, client *api.Client) (err error) {
 	if s.status, err = client.Status(ctx, api.Stale()); err != nil {
 		return err
 	}
-	if s.isNew && (!s.status.Quorum || s.status.Counts.NodesAlive == 0) {
+	// The status has the address that the door listens on, such as [::]:8080, which no one can open.
+	if self, err := client.Node(ctx, string(s.status.Node.ID), api.Stale()); err == nil {
+		s.status.Door = cmp.Or(self.Door, s.status.Door)
+	}
+	if s.isNew && !s.status.Quorum {
 		return errors.New("the node has no quorum")
 	}
 	if !s.withApps || !s.status.Quorum {

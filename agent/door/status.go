@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
@@ -24,7 +25,7 @@ var statusHTML string
 
 // statusPage is the content of the status page. It has enough for load balancers and users, and nothing that helps an attacker.
 type statusPage struct {
-	Status  string `json:"status"` // "ok", "stopping", "not_ready", "no_engine" or, with drainParameter, "draining"
+	Status  string `json:"status"` // "ok", "stopping", "not_ready", "no_engine" or, on request, "draining" or "local_engine_down"
 	Node    string `json:"node"`
 	Engines int    `json:"engines"`
 	Healthy int    `json:"engines_healthy"`
@@ -79,6 +80,39 @@ func (d *Door) Down() bool {
 // because some probes must not fail then: keepalived would move its address, which breaks the open connections.
 const drainParameter = "drain"
 
+// localParameter is the query parameter with which the status page also returns 503 if this node's own engines do not work. It is
+// meant for the probe that decides whether a rollout goes on, which the healthy engines of other nodes must not satisfy.
+const localParameter = "local"
+
+// localEnginesWork applies enginesWork to this node.
+func (d *Door) localEnginesWork(dir *peers.Directory) bool {
+	all := d.balancer.Engines(dir, d.settings().forBalancer(), "")
+	others := slices.DeleteFunc(all, func(c placement.Candidate) bool { return c.Engine.Node() == d.cfg.Self })
+	var local []placement.Candidate
+	// The directory lacks this node's engines until its first load report.
+	for _, e := range d.owner.Engines() {
+		c := placement.Candidate{Engine: e.ID}
+		d.owner.Describe(&c)
+		local = append(local, c)
+	}
+	return enginesWork(local, others)
+}
+
+// enginesWork reports whether all local engines are up. If one is up, it excuses those that are down on all other nodes too, because
+// one broken application would otherwise keep every restarted node from serving the rest.
+func enginesWork(local, others []placement.Candidate) bool {
+	up := func(c placement.Candidate) bool {
+		return c.Status == peer.StatusAlive && (c.Health == peer.Healthy || c.Busy && c.Health == peer.Unhealthy)
+	}
+	for _, c := range local {
+		same := slices.DeleteFunc(slices.Clone(others), func(o placement.Candidate) bool { return o.Engine.Name() != c.Engine.Name() })
+		if !up(c) && (len(same) == 0 || slices.ContainsFunc(same, up)) {
+			return false
+		}
+	}
+	return len(local) == 0 || slices.ContainsFunc(local, up)
+}
+
 // status serves the status page as JSON or HTML.
 func (d *Door) status(p *reply) {
 	if p.r.Method != http.MethodGet && p.r.Method != http.MethodHead {
@@ -91,6 +125,9 @@ func (d *Door) status(p *reply) {
 		if dir := d.cfg.Directory(); code == http.StatusOK && dir.Avoided {
 			s.Status, code = "draining", http.StatusServiceUnavailable
 		}
+	}
+	if code == http.StatusOK && p.r.URL.Query().Has(localParameter) && !d.localEnginesWork(d.cfg.Directory()) {
+		s.Status, code = "local_engine_down", http.StatusServiceUnavailable
 	}
 	if p.req.conn.edge || p.req.conn.httpsOnly {
 		s.Note = "" // The note may name applications that this connection does not reach.

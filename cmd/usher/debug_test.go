@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -192,6 +193,33 @@ func testDebugReportsMissingDirectoryBeforeProfiling(t *testing.T) {
 	if code != command.ExitFailed || !strings.Contains(err, "next: create the directory") || api.requests() != "" {
 		t.Errorf("debug into a missing directory: exit %d, %s; want a failure before any request", code, err)
 	}
+}
+
+func TestDebugReportsUnwritableWorkingDirectoryBeforeProfiling(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs /proc, where even root cannot create a file")
+	}
+	t.Chdir("/proc")
+	synctest.Test(t, func(t *testing.T) {
+		f, api := agentFixture(t)
+		if code, _, err := f.Do("debug"); code != command.ExitFailed || !strings.Contains(err, "--output-file") || api.requests() != "" {
+			t.Errorf("debug in an unwritable directory: exit %d, %s; want a failure before any request", code, err)
+		}
+	})
+}
+
+func TestDebugWritesOnlyTheBundleToStandardOutput(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, _ := agentFixture(t)
+		code, out, stderr := f.Do("debug", "--output-file", "-", "--seconds", "1")
+		if plain, err := machine.Decompressed([]byte(out)); code != 0 || err != nil || !bytes.Contains(plain, []byte("status.json")) {
+			t.Errorf("debug --output-file -: exit %d, %s, %v; want exit 0 and an archive with status.json", code, stderr, err)
+		}
+		f.Terminal.Out = true
+		if code, out, _ := f.Do("debug", "--output-file", "-"); code != command.ExitUsage || out != "" {
+			t.Errorf("debug to a terminal: exit %d, %d bytes; want a usage error and no output", code, len(out))
+		}
+	})
 }
 
 func TestDebugWithoutPermissionLeavesNoFile(t *testing.T) {

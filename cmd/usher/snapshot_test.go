@@ -130,7 +130,7 @@ func TestSnapshotCanBeSavedInspectedAndRestored(t *testing.T) {
 		{"snapshot", "restore", file, "--over", "--foreign", "--recovery-key-file", keyFile, "--yes"},
 		{"snapshot", "restore", file, "--over", "--cluster-name", "x", "--recovery-key-file", keyFile},
 		{"snapshot", "restore", file, "--cluster-name", "A B", "--recovery-key-file", keyFile},
-		{"snapshot", "save", "-"},
+		{"snapshot", "save", ""},
 		{"snapshot", "save", dir},
 		{"snapshot", "save", filepath.Join(dir, "absent", "x")},
 	} {
@@ -228,5 +228,46 @@ func testOnlyOrdinaryFilesAreReplaced(t *testing.T) {
 		if info, err := os.Lstat(path); err != nil || info.Mode()&fs.ModeSocket == 0 {
 			t.Errorf("after %s, Lstat = %v, %v, want the socket kept", line[0], info, err)
 		}
+	}
+}
+
+func TestSnapshotGoesToStandardOutputOnlyIfItIsComplete(t *testing.T) {
+	whole, _ := saved(t)
+	temp := t.TempDir()
+	t.Setenv("TMPDIR", temp)
+	synctest.Test(t, func(t *testing.T) {
+		for _, tt := range []struct {
+			name       string
+			sent, want []byte
+			terminal   bool
+			code       int
+		}{
+			{"complete", whole, whole, false, 0},
+			{"truncated", whole[:len(whole)-1], nil, false, command.ExitFailed},
+			{"to a terminal", whole, nil, true, command.ExitUsage},
+		} {
+			f, client := agentFixture(t)
+			client.on("GET /v1/snapshot", tt.sent)
+			f.Terminal.Out = tt.terminal
+			if code, out, stderr := f.Do("snapshot", "save", "-"); code != tt.code || out != string(tt.want) {
+				t.Errorf("snapshot save -, %s: exit %d, %d bytes, %s; want exit %d and %d bytes",
+					tt.name, code, len(out), stderr, tt.code, len(tt.want))
+			}
+		}
+	})
+	if left, _ := filepath.Glob(filepath.Join(temp, "usher-snapshot-*")); len(left) > 0 {
+		t.Errorf("snapshot save - left %v, want no temporary file", left)
+	}
+}
+
+func TestDirectoryInPlaceOfASnapshotListsTheNewestFirst(t *testing.T) {
+	dir := t.TempDir()
+	newest, older, oldest := "2b-20300103T000000Z.usher-snapshot", "ff-20300102T000000Z.usher-snapshot", "1a-20300101T000000Z.usher-snapshot"
+	for _, name := range []string{newest, older, oldest, newest + ".part"} {
+		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+	}
+	want := "its newest snapshots are " + newest + ", " + older + ", " + oldest + "\n"
+	if code, _, stderr := newFixture(t).Do("snapshot", "inspect", dir); code != command.ExitFailed || !strings.Contains(stderr, want) {
+		t.Errorf("snapshot inspect DIR: exit %d, %s; want a failure with %s", code, stderr, want)
 	}
 }

@@ -20,6 +20,15 @@ func NotRegularFile(path string) error {
 	return Failed("specify a regular file", "%s is not a regular file and cannot be replaced, even with --force", path)
 }
 
+// CheckBinaryOutput returns an error if standard output is a terminal, which would garble a binary file.
+func (p *Program) CheckBinaryOutput() error {
+	if p.Terminal.Out {
+		return Usage("redirect it to a file; in a container, also turn off the terminal, as with docker compose exec -T",
+			"standard output is a terminal")
+	}
+	return nil
+}
+
 // WriteAtomically writes a temporary file that only this user can read, and renames it when it is
 // complete and on disk.
 func WriteAtomically(path string, write func(*os.File) error) error {

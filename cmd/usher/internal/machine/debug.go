@@ -3,6 +3,7 @@ package machine
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -36,7 +37,7 @@ func (h *Host) debugCommand() *cli.Command {
 			"sessions, users and tokens are removed; the names and addresses of nodes, documents and tasks are included. Only " +
 			"you can read the file. Review it before you send it.",
 		Flags: append([]cli.Flag{
-			command.StringFlag("output-file", "FILE", "output file; by default usher-debug-NODE-TIME.tar.gz in this directory"),
+			command.StringFlag("output-file", "FILE", "output file, - for standard output; by default usher-debug-NODE-TIME.tar.gz in this directory"),
 			command.InRange(command.WithDefaultInt(command.IntFlag("seconds", "how many seconds to profile the CPU, 1 to 60"), 10), 1, 60),
 			command.BoolFlag("force", "replace an existing file"),
 		}, command.ConfigFlags("data-dir", "socket", "bind", "door", "advertise")...),
@@ -79,10 +80,9 @@ func (h *Host) debug(c *cli.Context) error {
 	if err := command.Exactly(0).Check(c); err != nil {
 		return err
 	}
-	if path := c.String("output-file"); path != "" {
-		if err := checkOutputPath(c, path); err != nil {
-			return err
-		}
+	path := c.String("output-file")
+	if err := h.checkDebugOutput(c, path); err != nil { // fail now rather than after ten seconds of profiling
+		return err
 	}
 	ctx, cancel := h.UntilSignal(c.Context)
 	defer cancel()
@@ -93,10 +93,10 @@ func (h *Host) debug(c *cli.Context) error {
 		return err
 	}
 	name := fmt.Sprintf("usher-debug-%s-%s", b.node, h.Now().UTC().Format("20060102-150405"))
-	path := c.String("output-file")
-	if path == "" {
-		path = name + ".tar.gz"
+	if path == "-" {
+		return b.write(h.Stdout, name, h.Now())
 	}
+	path = cmp.Or(path, name+".tar.gz")
 	g.Show("writing %s", path)
 	size, err := writeBundle(h.Program, c, b, name, path)
 	if err != nil {
@@ -107,7 +107,25 @@ func (h *Host) debug(c *cli.Context) error {
 	return h.Emit(c, a, func(o *output.Printer) { printDebug(o, a) })
 }
 
-// checkOutputPath returns an error if the bundle cannot be written to path, or would replace a file without --force.
+// checkDebugOutput returns an error if the bundle cannot be written to path, which is empty for a new file in this directory.
+func (h *Host) checkDebugOutput(c *cli.Context, path string) error {
+	if path == "-" {
+		return h.CheckBinaryOutput()
+	}
+	if err := checkOutputPath(c, path); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".usher-debug-")
+	if in, ok := errors.AsType[*fs.PathError](err); ok { // keep the temporary name out of the message
+		return command.Failed("create the directory, or choose another location with --output-file; - is standard output",
+			"write bundle to %s: %w", filepath.Dir(path), in.Err)
+	} else if err != nil {
+		return fmt.Errorf("write bundle: %w", err)
+	}
+	return errors.Join(f.Close(), os.Remove(f.Name()))
+}
+
+// checkOutputPath returns an error if path is something that the bundle may not replace.
 func checkOutputPath(c *cli.Context, path string) error {
 	info, err := os.Lstat(path)
 	if err == nil && info.IsDir() {
@@ -121,9 +139,6 @@ func checkOutputPath(c *cli.Context, path string) error {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("check output file: %w", err)
-	}
-	if _, err := os.Stat(filepath.Dir(path)); err != nil { // fail now rather than after ten seconds of profiling
-		return command.Failed("create the directory, or choose another location", "write bundle: %w", err)
 	}
 	return nil
 }

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"strconv"
@@ -33,8 +35,8 @@ func Command(h *machine.Host) *cli.Command {
 			{
 				Name: "save", Usage: "save the cluster's state to a file that only the recovery key can decrypt", ArgsUsage: "FILE",
 				Description: "Any node can save a snapshot without interrupting service. The file contains settings, tasks with " +
-					"their history, tokens, and all secrets. It is verified before it is renamed to FILE. Every node also " +
-					"saves snapshots automatically: see the settings snapshot.interval and snapshot.keep.",
+					"their history, tokens, and all secrets. It is verified before it is renamed to FILE. If FILE is -, " +
+					"it goes to standard output. Every node also saves snapshots automatically: see the settings snapshot.interval and snapshot.keep.",
 				Flags: []cli.Flag{
 					command.BoolFlag("stale", "save the responding node's state, even if it may be out of date"),
 					command.BoolFlag("force", "replace an existing file"),
@@ -156,8 +158,11 @@ func snapshotList(c *command.Call) error {
 
 func snapshotSave(c *command.Call) error {
 	path := c.Arg(0)
-	if path == "" || path == "-" {
-		return command.Usage("specify a file, so that the snapshot can be verified", "a snapshot cannot be written to %q", path)
+	switch path {
+	case "":
+		return command.Usage("specify a file, or - for standard output", "the file name is empty")
+	case "-":
+		return saveToStdout(c)
 	}
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		return command.Failed("specify a file in that directory", "%s is a directory", path)
@@ -166,32 +171,7 @@ func snapshotSave(c *command.Call) error {
 	} else if err == nil && !c.CLI.Bool("force") {
 		return command.Failed("choose another file, or add --force", "%s already exists", path)
 	}
-	var opts []api.Option
-	if c.CLI.Bool("stale") {
-		opts = append(opts, api.Stale())
-	}
-	g := c.NewProgress()
-	err := command.WriteAtomically(path, func(f *os.File) error {
-		err := c.API.Snapshot(c.Ctx, &progressWriter{Writer: f, interval: 16 << 20, report: func(n int64) {
-			g.Show("%s", output.Bytes(uint64(n)))
-		}}, opts...)
-		g.Done()
-		if err != nil {
-			return err
-		}
-		if _, err := f.Seek(0, io.SeekStart); err != nil {
-			return err
-		}
-		r, err := backup.NewReader(f)
-		if err == nil {
-			err = r.Verify()
-		}
-		if err != nil {
-			return command.Failed("try again; the agent's log shows the reason", "the received file is incomplete: %w", err)
-		}
-		return nil
-	})
-	if err != nil {
+	if err := command.WriteAtomically(path, func(f *os.File) error { return download(c, f) }); err != nil {
 		return err
 	}
 	a, err := inspect(path, nil)
@@ -203,6 +183,51 @@ func snapshotSave(c *command.Call) error {
 		o.Line("\nonly the recovery key can decrypt this file; check that you have it:\n\n"+
 			"  usher snapshot inspect %s --recovery-key-file FILE", output.ShellQuote(path))
 	})
+}
+
+// saveToStdout writes a snapshot to standard output, which is the only way out of a container that has no tar. It verifies a temporary
+// copy first, so that the reader gets nothing of an incomplete one.
+func saveToStdout(c *command.Call) error {
+	if err := c.CheckBinaryOutput(); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp("", "usher-snapshot-")
+	if err != nil {
+		return command.Failed("set TMPDIR to a writable directory", "create a temporary file: %w", err)
+	}
+	defer os.Remove(f.Name())
+	defer f.Close()
+	if err := download(c, f); err != nil {
+		return err
+	}
+	if _, err := io.Copy(c.Stdout, io.NewSectionReader(f, 0, math.MaxInt64)); err != nil {
+		return fmt.Errorf("write snapshot: %w", err)
+	}
+	return nil
+}
+
+// download writes the agent's snapshot to an empty file, and verifies its checksum.
+func download(c *command.Call, f *os.File) error {
+	var opts []api.Option
+	if c.CLI.Bool("stale") {
+		opts = append(opts, api.Stale())
+	}
+	g := c.NewProgress()
+	err := c.API.Snapshot(c.Ctx, &progressWriter{Writer: f, interval: 16 << 20, report: func(n int64) {
+		g.Show("%s", output.Bytes(uint64(n)))
+	}}, opts...)
+	g.Done()
+	if err != nil {
+		return err
+	}
+	r, err := backup.NewReader(io.NewSectionReader(f, 0, math.MaxInt64))
+	if err == nil {
+		err = r.Verify()
+	}
+	if err != nil {
+		return command.Failed("try again; the agent's log shows the reason", "the received file is incomplete: %w", err)
+	}
+	return nil
 }
 
 func snapshotInspect(p *command.Program, c *cli.Context) error {
@@ -270,7 +295,7 @@ func openSnapshotFile(path string) (*os.File, error) {
 	if err == nil {
 		var info os.FileInfo
 		if info, err = f.Stat(); err == nil && info.IsDir() {
-			err = fmt.Errorf("%s is a directory", path)
+			err = fmt.Errorf("%s is a directory%s", path, newestIn(path))
 		}
 		if err != nil {
 			f.Close()
@@ -280,6 +305,19 @@ func openSnapshotFile(path string) (*os.File, error) {
 		return nil, command.Failed("specify a readable file written by usher snapshot save", "read snapshot: %w", err)
 	}
 	return f, nil
+}
+
+// newestIn lists the newest snapshots in a directory, for an error message. A container has no other program that could list them.
+func newestIn(dir string) string {
+	const most = 10
+	names, _ := fs.Glob(os.DirFS(dir), "*.usher-snapshot") // the pattern is valid
+	if len(names) == 0 {
+		return ""
+	}
+	// Automatic snapshots are named ID-TIME.
+	stamp := func(name string) string { return name[strings.LastIndex(name, "-2")+1:] }
+	slices.SortStableFunc(names, func(a, b string) int { return strings.Compare(stamp(b), stamp(a)) })
+	return "; its newest snapshots are " + strings.Join(names[:min(len(names), most)], ", ")
 }
 
 func unreadableSnapshot(path string, err error) error {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # its callers read and set variables
-# Functions that provide programs from Debian packages without installing them. Other scripts source this file.
+# Functions that provide programs from Debian and conda-forge without installing them. Other scripts source this file.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/usher-bench
 
@@ -39,6 +39,23 @@ unpack_debian() {
     dpkg-deb -x "$deb" "$into" || return 1
     rm "$deb"
   done
+}
+
+# add_conda NAME PACKAGE... installs packages from conda-forge into the cache, once for each NAME, and adds their programs to
+# PATH. They go last, so that their tools shadow nothing. Without micromamba, or if it fails, PATH stays as it is.
+add_conda() {
+  local own=$cache/$1 new
+  if [ ! -e "$own" ]; then
+    type -P micromamba >/dev/null || return 0
+    mkdir -p "$cache"
+    new=$(mktemp -d "$own.XXXXXX") # never renamed, because the installed programs embed this path
+    if ! timeout --foreground 900 micromamba create -q -y -p "$new" -c conda-forge "${@:2}" >&2; then
+      rm -rf "$new"
+      return
+    fi
+    ln -s "${new##*/}" "$own" # atomic, so a partial installation is never used
+  fi
+  PATH=$PATH:$own/bin
 }
 
 # build_usher FLAG... builds usher into $work with the release flags, unless USHER_BINARY names a binary. It sets

@@ -47,21 +47,10 @@ case "${1:-} $#" in
 esac
 [ "$(uname -s)" = Linux ] || { printf 'SKIPPED: applications/run.sh needs Linux\n' && exit; }
 
-# find_applications adds Jupyter, Shiny and Streamlit to PATH. They go last, so that their Python and other tools shadow nothing.
+# find_applications adds Jupyter, Shiny and Streamlit to PATH.
 find_applications() {
-  local pins=scripts/e2e/applications/conda.txt own new
-  own=$cache/applications-$(cksum <"$pins" | cut -d ' ' -f 1)
-  if type -P jupyter-lab shiny streamlit >/dev/null || ! type -P micromamba >/dev/null; then return; fi
-  if [ ! -e "$own" ]; then
-    mkdir -p "$cache"
-    new=$(mktemp -d "$own.XXXXXX") # never renamed, because the installed programs embed this path
-    if ! timeout --foreground 900 micromamba create -q -y -p "$new" -c conda-forge --file "$pins" >&2; then
-      rm -rf "$new"
-      return
-    fi
-    ln -s "${new##*/}" "$own" # atomic, so a partial installation is never used
-  fi
-  PATH=$PATH:$own/bin
+  local pins=scripts/e2e/applications/conda.txt
+  type -P jupyter-lab shiny streamlit >/dev/null || add_conda "applications-$(cksum <"$pins" | cut -d ' ' -f 1)" --file "$pins"
 }
 
 work=$(mktemp -d)

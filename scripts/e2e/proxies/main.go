@@ -11,7 +11,6 @@ import (
 	"flag"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -108,8 +107,8 @@ func (t *trial) find() {
 		switch {
 		case err == nil:
 			t.commands[p.name] = []string{program}
-		case p.name == "traefik": // Debian lacks it, so its absence does not count as a skipped step.
-			fmt.Println("         traefik is not on PATH, so it is not tested")
+		case p.name == "traefik": // Debian lacks it
+			fmt.Println("SKIPPED: traefik is not on PATH, and micromamba is missing or could not install it")
 		default:
 			fmt.Printf("SKIPPED: %s is not installed: apt-get install --no-install-recommends %s\n", p.name, p.name)
 		}
@@ -176,16 +175,35 @@ func (t *trial) try(ctx context.Context, p proxy, command []string, files map[st
 		}
 		err = errors.Join(err, program.Stop(context.Background()))
 	}()
-	if err := cluster.Until(ctx, stepWithin, p.name+" listens", func(ctx context.Context) error {
-		c, err := new(net.Dialer).DialContext(ctx, "tcp", at.listen)
-		if err != nil {
-			return err
-		}
-		return c.Close()
-	}); err != nil {
+	probe, err := newUser(at.listen, t.cert.Cert)
+	if err != nil {
 		return "", err
 	}
-	return t.visit(ctx, at.listen, trusted)
+	defer probe.close()
+	// An open port is not enough, because Traefik loads its routes later.
+	if err := cluster.Until(ctx, stepWithin, p.name+" reaches a door", probe.status); err != nil {
+		return "", err
+	}
+	if said, err = t.visit(ctx, at.listen, trusted); err != nil || !trusted {
+		return said, err
+	}
+	return said + ", and no error after a door was killed", t.killDoor(ctx, probe)
+}
+
+// killDoor checks that the proxy tries another door before its health check has noticed a dead one. It then restarts that door.
+func (t *trial) killDoor(ctx context.Context, u *user) (err error) {
+	victim := t.cluster.Agents[nodes-1]
+	if err := victim.Kill(ctx); err != nil {
+		return err
+	}
+	for i := 0; i < 4*nodes && err == nil; i++ {
+		within, cancel := context.WithTimeout(ctx, stepWithin)
+		if err = u.status(within); err != nil {
+			err = fmt.Errorf("after a door was killed: %w", err)
+		}
+		cancel()
+	}
+	return errors.Join(err, victim.Start(), t.cluster.Whole(ctx, stepWithin))
 }
 
 // step is one thing that a user does.

@@ -74,8 +74,14 @@ func startCaddy(at place, file string) ([]string, error) {
 	return []string{"run", "--adapter", "caddyfile", "--config", around}, os.WriteFile(around, []byte(text), 0o600)
 }
 
+// startTraefik keeps Traefik from contacting its makers. Flags cannot do that, because Traefik ignores them if it has a file.
 func startTraefik(_ place, file string) ([]string, error) {
-	return []string{"--configFile=" + file}, nil
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	text = append(text, "global: {checkNewVersion: false, sendAnonymousUsage: false}\n"...)
+	return []string{"--configFile=" + file}, os.WriteFile(file, text, 0o600)
 }
 
 // page is the manual page whose configurations are tested. Each begins with a comment that gives its path.

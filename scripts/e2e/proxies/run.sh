@@ -17,13 +17,13 @@ Usage:
 Each proxy terminates TLS in front of three doors, configured first as in its own manual (scripts/e2e/proxies/manual) and
 then as in docs/proxies.md. One user loads pages, opens a WebSocket, uploads and downloads 20 MB, and reads an event
 stream. With the second configuration, the user also signs in by a POST from another site. All requests must belong to
-one session on one engine.
+one session on one engine. Finally a door is killed, which must cause no error with the second configuration.
 
   --pause DURATION  pause between two events of the stream, such as 40s; applies twice per proxy. At 50s or more,
                     the configurations from the HAProxy and nginx manuals close the stream and fail
 
-nginx, haproxy and caddy are Debian packages; missing ones are reported as skipped. traefik is tested only if it is
-on PATH. Everything listens on free loopback ports, and nothing is installed. Set USHER_BINARY
+nginx, haproxy and caddy are Debian packages; missing ones are reported as skipped. If traefik is not on PATH, micromamba
+installs it from conda-forge into the cache. Everything listens on free loopback ports. Set USHER_BINARY
 to test an existing binary instead of building one.
 Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
@@ -40,6 +40,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 build_usher -tags ''
 CGO_ENABLED=0 go build -trimpath -o "$work/proxies" ./scripts/e2e/proxies
+type -P traefik >/dev/null || add_conda traefik-3.7.1 traefik==3.7.1
 mkdir "$work/run"
 PATH=$PATH:/usr/sbin "$work/proxies" --binary "$binary" --dir "$work/run" "$@" &
 program=$!

@@ -120,6 +120,23 @@ func (u *user) text(ctx context.Context, method, path string, body []byte, cross
 	return io.ReadAll(answer.Body)
 }
 
+// status requests a door's status page, which opens no session.
+func (u *user) status(ctx context.Context) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, u.url+"/usher/status", nil)
+	if err != nil {
+		return err
+	}
+	answer, err := u.any.Do(r)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode != http.StatusOK {
+		return fmt.Errorf("GET /usher/status: %s, want 200", answer.Status)
+	}
+	return nil
+}
+
 // page loads the page often enough to reach every door.
 func (u *user) page(ctx context.Context) error {
 	for range nodes + 1 {

@@ -12,8 +12,9 @@ spec:
   template:
     metadata:
       labels: {app: usher}
+      annotations: {kubectl.kubernetes.io/default-container: usher}
     spec:
-      terminationGracePeriodSeconds: 60 # longer than stop.timeout
+      terminationGracePeriodSeconds: 60 # longer than preStop and stop.timeout together
       automountServiceAccountToken: false
       enableServiceLinks: false # they would add variables that begin with USHER_
       securityContext:
@@ -27,6 +28,16 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: usher}
+      initContainers:
+        - name: prepare # creates /srv/usher, where all containers of the pod can use the libraries
+          image: usher:local
+          args: [library, prepare]
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /srv, subPath: srv}
       containers:
         - name: usher
           image: usher:local
@@ -37,6 +48,7 @@ spec:
             - --join=usher-0.usher-nodes
             - --join=usher-1.usher-nodes
             - --join=usher-2.usher-nodes
+            - --snapshot-dir=/backup
             - --engine=builtin
             - --documents=library:documents
           env:
@@ -46,9 +58,16 @@ spec:
           ports:
             - {name: door, containerPort: 8080}
             - {name: cluster, containerPort: 14747}
-          readinessProbe:
+          startupProbe: # stops a rollout at the first pod whose own engine does not work
+            httpGet: {path: "/usher/status?local", port: door}
+            periodSeconds: 2
+            failureThreshold: 1800 # a restart would not help, and the node still votes
+          readinessProbe: # not ?local, because a door whose engine fails later still serves through the others
             httpGet: {path: /usher/status, port: door}
             periodSeconds: 2
+          lifecycle:
+            preStop:
+              sleep: {seconds: 6} # the Service sends new connections here until every machine has learned of the stop
           resources:
             requests: {cpu: 250m, memory: 256Mi}
           securityContext:
@@ -57,6 +76,8 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/usher}
+            - {name: data, mountPath: /srv, subPath: srv}
+            - {name: backup, mountPath: /backup}
             - {name: secret, mountPath: /run/secrets/usher, readOnly: true}
             - {name: tmp, mountPath: /tmp}
       volumes:
@@ -68,6 +89,11 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
+    - metadata: {name: backup}
+      spec: # give it a storageClassName that does not fail together with the data
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 20Gi}
 ---
 apiVersion: v1
 kind: Service

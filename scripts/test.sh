@@ -17,7 +17,7 @@ smoke         ci   a demo of three processes, one of which is killed and restart
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash and restart
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
-containers    all  three copies of the image form a cluster with the arguments in compose.yaml
+containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman
 lab           all  real agents under faults and rolling restarts
 proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
 address       all  the DNS server behind Unbound, and a floating address with keepalived
@@ -114,7 +114,8 @@ step_lint() {
     skip "golangci-lint $linter could not be installed"
   fi
   for script in scripts/*.sh scripts/*/*.sh scripts/*/*/*.sh .ci/run; do bash -n "$script"; done
-  with shellcheck shellcheck -x scripts/*.sh scripts/*/*.sh scripts/e2e/*/run.sh scripts/e2e/wine/cluster.sh scripts/release/*/*.sh .ci/run
+  with shellcheck shellcheck -x scripts/*.sh scripts/*/*.sh scripts/e2e/*/run.sh scripts/e2e/wine/cluster.sh \
+    scripts/e2e/containers/compose.sh scripts/release/*/*.sh .ci/run
 }
 
 step_vet() {
@@ -182,7 +183,11 @@ step_systemd() { with 'linux root namespaces checkout debootstrap dpkg ip' ./scr
 
 step_vagrant() { with 'linux root namespaces debootstrap dpkg ip vagrant ssh socat curl' ./scripts/e2e/vagrant/run.sh; }
 
-step_containers() { with 'linux root namespaces ip skopeo umoci ruby curl' ./scripts/e2e/containers/run.sh; }
+step_containers() {
+  local needs='linux root namespaces ip skopeo umoci ruby curl'
+  with "$needs" ./scripts/e2e/containers/run.sh
+  with "$needs podman crun iptables openssl" ./scripts/e2e/containers/run.sh --compose
+}
 
 step_lab() {
   ./scripts/lab.sh rolling
@@ -235,6 +240,7 @@ step_install() {
     systemd strace                                      # deployment
     vagrant openssh-client socat                        # vagrant
     skopeo umoci procps ruby                            # containers
+    podman crun netavark aardvark-dns iptables          # containers
     nftables iproute2 e2fsprogs util-linux mount        # lab
     nginx haproxy caddy                                 # proxies
     unbound keepalived bind9-dnsutils                   # address

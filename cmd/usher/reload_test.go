@@ -106,6 +106,19 @@ func TestComposeAndKubernetesExampleFlagsCreateACluster(t *testing.T) {
 	}
 }
 
+// No test runs Kubernetes, so this one keeps the lines that docs/containers.md relies on.
+func TestKubernetesExampleGuardsRolloutsAndBacksUp(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join("..", "..", "scripts", "kubernetes.yaml"))
+	testkit.OK(t, err)
+	for _, want := range []string{
+		`startupProbe:.*\n.*"/usher/status\?local"`, `preStop:\s+sleep:`, `args: \[library, prepare\]`, `--snapshot-dir=/backup\n`,
+	} {
+		if !regexp.MustCompile(want).Match(text) {
+			t.Errorf("kubernetes.yaml has no match for %s, want one", want)
+		}
+	}
+}
+
 func TestDocsCommandWritesManPages(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, stderr := newFixture(t).Do("docs", "--man", dir); code != 0 {

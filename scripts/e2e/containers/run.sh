@@ -3,12 +3,16 @@
 # with the arguments in compose.yaml and must form one cluster, ten times. Then they get new addresses, and the first
 # loses its volume. It needs root, iproute2, skopeo, umoci, ruby and curl, and takes about two minutes.
 #
-#   ./scripts/e2e/containers/run.sh           with a binary built from this checkout
-#   ./scripts/e2e/containers/run.sh BINARY    with this one
+# With --compose, it instead runs the Compose commands of docs/containers.md on Podman; see compose.sh.
+#
+#   ./scripts/e2e/containers/run.sh [--compose]           with a binary built from this checkout
+#   ./scripts/e2e/containers/run.sh [--compose] BINARY    with this one
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
 cd "$(dirname "$0")/../../.."
+# shellcheck source=scripts/kit/debian.sh
+. scripts/kit/debian.sh
 
 nodes=(0 1 2)
 pids=()
@@ -48,7 +52,7 @@ create() {
   ip -n "n$1" link set eth0 up
   ip -n "n$1" link set lo up
   cp -a "$work/rootfs" "$root"
-  mkdir "$root/proc"
+  mkdir "$root/proc" "$root/backup"
   install -D -m 0644 "$work/secret" "$root/run/secrets/cluster"
   touch "$root/etc/hosts"
   cp -a "$root/var/lib/usher" "$work/volume$1"
@@ -56,6 +60,7 @@ create() {
   mount --bind "$work/hosts" "$root/etc/hosts"
   mount --bind "$work/volume$1" "$root/var/lib/usher"
   mount -t tmpfs tmpfs "$root/tmp"
+  mount -t tmpfs tmpfs "$root/backup"
 }
 
 # number FIRST gives the nodes consecutive addresses.
@@ -146,8 +151,15 @@ if [ "${1:-}" = --inside ]; then
   inside
   exit
 fi
+test=(scripts/e2e/containers/run.sh --inside)
+if [ "${1:-}" = --compose ]; then
+  shift
+  test=(scripts/e2e/containers/compose.sh)
+  type -P docker-compose >/dev/null || add_conda docker-compose-5.5.1 docker-compose==5.5.1
+  type -P docker-compose >/dev/null || { echo 'SKIPPED: docker-compose is not on PATH, and micromamba is missing or could not install it' && exit; }
+fi
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 [ $# -gt 0 ] || CGO_ENABLED=0 go build -trimpath -o "$work/usher" ./cmd/usher
 build "${1:-$work/usher}"
-unshare --net --mount --pid --fork --kill-child --mount-proc scripts/e2e/containers/run.sh --inside "$work"
+unshare --net --mount --pid --fork --kill-child --mount-proc "${test[@]}" "$work"

@@ -91,6 +91,7 @@ func (r release) image(binary, arch string) (v1.Image, error) {
 		"etc/passwd":                        {data: fmt.Appendf(nil, "root:x:0:0::/:\nusher:x:%d:%[1]d::/var/lib/usher:\n", user), mode: 0o644},
 		"etc/group":                         {data: fmt.Appendf(nil, "root:x:0:\nusher:x:%d:\n", user), mode: 0o644},
 		"etc/ssl/certs/ca-certificates.crt": {data: roots(), mode: 0o644},
+		"srv/":                              {mode: 0o755, owner: user}, // for a volume on which usher library prepare creates /srv/usher
 		"tmp/":                              {mode: 0o1777},
 		"var/lib/usher/":                    {mode: 0o700, owner: user}, // Docker gives a new volume this owner
 	}

@@ -120,7 +120,7 @@ whole
 
 step backup
 follow 'Back up'
-expect "the key opens the fetched snapshot" "$work/rootfs/usr/bin/usher" snapshot inspect prod.usher-snapshot --recovery-key-file recovery.key
+expect "the key opens the snapshot" "$work/rootfs/usr/bin/usher" snapshot inspect prod.usher-snapshot --recovery-key-file recovery.key
 expect "the debug file is an archive" says status.json tar -tzf debug.tar.gz
 expect "a node backs up the library by itself" retry 300 find_backup
 

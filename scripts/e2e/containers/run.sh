@@ -156,7 +156,10 @@ if [ "${1:-}" = --compose ]; then
   shift
   test=(scripts/e2e/containers/compose.sh)
   type -P docker-compose >/dev/null || add_conda docker-compose-5.5.1 docker-compose==5.5.1
-  type -P docker-compose >/dev/null || { echo 'SKIPPED: docker-compose is not on PATH, and micromamba is missing or could not install it' && exit; }
+  if ! type -P docker-compose >/dev/null; then
+    echo 'SKIPPED: docker-compose is not on PATH, and micromamba is missing or could not install it'
+    exit
+  fi
 fi
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT

@@ -37,7 +37,8 @@ func (h *Host) debugCommand() *cli.Command {
 			"sessions, users and tokens are removed; the names and addresses of nodes, documents and tasks are included. Only " +
 			"you can read the file. Review it before you send it.",
 		Flags: append([]cli.Flag{
-			command.StringFlag("output-file", "FILE", "output file, - for standard output; by default usher-debug-NODE-TIME.tar.gz in this directory"),
+			command.StringFlag("output-file", "FILE",
+				"output file, - for standard output; by default usher-debug-NODE-TIME.tar.gz in this directory"),
 			command.InRange(command.WithDefaultInt(command.IntFlag("seconds", "how many seconds to profile the CPU, 1 to 60"), 10), 1, 60),
 			command.BoolFlag("force", "replace an existing file"),
 		}, command.ConfigFlags("data-dir", "socket", "bind", "door", "advertise")...),

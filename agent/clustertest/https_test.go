@@ -281,6 +281,9 @@ func TestProviderUseProtectsApplicationsAtEveryDoor(t *testing.T) {
 			t.Fatalf("UseProvider() = %+v, %v; want https://wiki.example and a warning that application other stays open", used, err)
 		}
 		c.Settle()
+		if all, err := client.ApplicationStatus(t.Context()); err != nil || all.Items[0].URL != "http://other.example:8080/" {
+			t.Errorf("ApplicationStatus() = %+v, %v; want the URL http://other.example:8080/", all.Items, err)
+		}
 		signIn := func(start string) {
 			t.Helper()
 			v.Jar, _ = cookiejar.New(nil)

@@ -64,6 +64,8 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 		st.Name, st.Access, st.URL = access.ApplicationName(a), admitted(v, a), startPage(a, cmp.Or(fsm.SignInURL.In(v.For(a)), door))
 		if v.HTTPS(a) {
 			st.URL = startPage(a, v.HTTPSOrigin(a, "host", h.TLSPort))
+		} else if port, _ := v.HTTPSPorts(); port != 0 && h.TLSPort == 0 && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
+			st.URL = startPage(a, door) // sign_in.url then names the port for door.https, which does not serve this application
 		}
 		out.Items = append(out.Items, st)
 	}

@@ -180,7 +180,14 @@ func providerAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return providerPrint(c, p)
+	if err := providerPrint(c, p); err != nil || c.CLI.String("output") == command.FormatJSON {
+		return err
+	}
+	next := "usher provider use " + name
+	if change.Kind == localKind {
+		next = "add users with usher user add NAME, then run " + next
+	}
+	return c.Print(p, func(o *output.Printer) { o.Line("next: %s", next) })
 }
 
 func providers(c *command.Call) command.Resource[api.Provider, api.ProviderChange] {

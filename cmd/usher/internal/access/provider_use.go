@@ -14,7 +14,8 @@ func providerUseCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "use", Usage: "make users sign in with a provider", ArgsUsage: "NAME",
 		Description: "Tests the provider, and then sets sign_in.provider, sign_in.url and user.source in one change. It changes nothing " +
-			"if no one could then sign in. For example:\n  usher provider add own --kind local\n  usher user add ada\n  usher provider use own",
+			"if no one could then sign in. For example:\n" +
+			"  usher provider add own --kind local\n  usher user add ada\n  usher provider use own",
 		Flags: []cli.Flag{
 			command.StringFlag("url", "URL", "address at which users sign in (default: sign_in.url, or else the only host with --https)"),
 			command.YesFlag(),

@@ -45,6 +45,8 @@ type engineOptions struct {
 	delay      func(document string) time.Duration                               // slows the built-in engine's reloads
 	registerer prometheus.Registerer
 	processes  process.System
+
+	dialCluster engine.DialFunc // replaces dial for the engines that applications define
 }
 
 // localEngine is an external engine that this node forwards to, or a built-in one that it runs itself.
@@ -75,18 +77,28 @@ type builtinServer struct {
 	http   *http.Server
 }
 
-func engineSpecs(cfg config.Config) (specs []engineSpec, err error) {
-	if !cfg.HasEngines() {
-		return nil, nil
+// engineSpecs returns the node's engines: those in cfg, and then those that the applications in v define.
+func engineSpecs(cfg config.Config, v fsm.View, self peer.ID) (specs []engineSpec, problems []string, err error) {
+	var own []engine.Config
+	if cfg.HasEngines() {
+		if own, err = engineConfigs(cfg); err != nil {
+			return nil, nil, err
+		}
+	}
+	defined, problems := clusterEngines(v, self, cfg, own)
+	if len(own)+len(defined) == 0 {
+		return nil, problems, nil
 	}
 	roots, err := engineRoots(cfg.Engine.CA)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	engines, err := engineConfigs(cfg)
-	for _, ec := range engines {
-		s := engineSpec{Config: ec, roots: roots, qlik: cfg.Engine.Qlik}
-		s.API.SecretFile = cfg.Engine.SecretFile
+	for _, ec := range slices.Concat(own, defined) {
+		s := engineSpec{Config: ec, roots: roots}
+		// The cluster must not be able to have this machine's credentials sent to another one.
+		if !s.FromCluster || engine.IsLoopback(s.URL) {
+			s.API.SecretFile, s.qlik = cfg.Engine.SecretFile, cfg.Engine.Qlik
+		}
 		// A built-in engine loses its sessions if its spec changes, so the spec omits the settings that do not affect it.
 		if s.Builtin {
 			s.Health, s.OwnHealth = engine.Probe{Kind: engine.ProbeHTTP, Path: "/healthz"}, true
@@ -94,13 +106,16 @@ func engineSpecs(cfg config.Config) (specs []engineSpec, err error) {
 		}
 		specs = append(specs, s)
 	}
-	return specs, err
+	return specs, problems, nil
 }
 
 // openEngine creates an engine. It does not start its health checks.
 func openEngine(ctx context.Context, cfg config.Config, spec engineSpec, o engineOptions) (e *localEngine, err error) {
 	e = &localEngine{spec: spec, metrics: prometheus.NewRegistry()}
 	o.registerer = e.metrics
+	if spec.FromCluster {
+		o.dial = o.dialCluster
+	}
 	if spec.Builtin {
 		if e.builtin, err = openBuiltin(ctx, cfg, o, spec.Name); err != nil {
 			return nil, err

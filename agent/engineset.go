@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -35,11 +36,17 @@ func (l *localEngines) list() engineList {
 // all returns the current engines.
 func (l *localEngines) all() []*engine.Engine { return l.list().engines() }
 
-// prepare returns the engines of cfg, without starting the new ones or affecting the current ones.
+// prepare returns the engines of cfg and of the applications, without starting the new ones or affecting the current ones.
 func (l *localEngines) prepare(ctx context.Context, cfg config.Config) (engineList, error) {
-	specs, err := engineSpecs(cfg)
+	n := l.options.node
+	specs, problems, err := engineSpecs(cfg, n.View(), n.Self)
 	if err != nil {
 		return nil, config.Permanent(err)
+	}
+	if len(problems) == 0 {
+		n.Notices.Clear(noticeClusterEngines)
+	} else {
+		n.Notices.Keep(noticeClusterEngines, n.Name()+" cannot run these engines of applications: "+strings.Join(problems, ", "), n.Now())
 	}
 	var next engineList
 	for _, spec := range specs {

@@ -106,6 +106,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 				continue
 			}
 			st := local.Status()
+			e.FromCluster = local.Config().FromCluster
 			if e.NoReload = st.NoReload; st.Health != peer.Dead {
 				e.ListHash = st.Listing.Hash
 			}

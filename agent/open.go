@@ -177,6 +177,7 @@ func (a *Agent) openWorkloads(ctx context.Context) (err error) {
 	a.egress = egress.New(o.Network)
 	a.engines = &localEngines{options: engineOptions{
 		node: n, network: o.Network, dial: a.egress.DialContext, delay: o.ReloadDelay, registerer: a.registry, processes: o.Processes,
+		dialCluster: a.dialClusterEngine,
 	}}
 	engines, err := a.engines.prepare(ctx, cfg)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/scheduler/run"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Keys of the notices about the last reload.
@@ -49,20 +50,33 @@ func (a *Agent) Reload(ctx context.Context) (api.ConfigReload, error) {
 	}
 }
 
-// serveReloads performs one reload at a time. New engines run in g.
+// serveReloads performs one reload at a time, and between them follows the engines that applications define. New engines run in g.
 func (a *Agent) serveReloads(ctx context.Context, r *running, g *group) error {
 	changed := make(chan struct{}, 1)
 	g.Go("report of engines and programs", func(ctx context.Context) error { return a.reportWorkloads(ctx, r, changed) })
-	for {
+	var applications []*fsm.Application
+	var self *fsm.Node
+	// Until the projection opens, the state may be one from the cluster's history, whose engines must not be contacted.
+	for opening, report := r.projection.Opened(), false; ; {
+		v := a.node.View()
+		if all, row := v.Applications(), v.Node(a.node.Self); opening == nil && (row != self || !slices.Equal(all, applications)) {
+			applications, self = all, row
+			report = a.followApplications(ctx, r, g) || report
+		}
+		// This is the only sender, so the send cannot block. One pending signal covers any number of changes.
+		if report && len(changed) == 0 {
+			changed <- struct{}{}
+		}
+		report = false
 		select {
 		case done := <-a.reloads:
 			result, err := a.reload(ctx, r, g)
 			a.announceReload(result, err)
-			// This is the only sender, so the send cannot block. One pending signal covers any number of changes.
-			if len(result.Applied) > 0 && len(changed) == 0 {
-				changed <- struct{}{}
-			}
+			report = len(result.Applied) > 0 || self != nil && !slices.Equal(a.engines.names(), self.Engines)
 			done <- reloadResult{result, err}
+		case <-opening:
+			opening = nil
+		case <-v.Newer():
 		case <-ctx.Done():
 			return nil
 		}
@@ -96,17 +110,23 @@ func (a *Agent) reload(ctx context.Context, r *running, g *group) (api.ConfigRel
 	kept := workloadNames(next)
 	gone := slices.DeleteFunc(workloadNames(a.Config()), func(name string) bool { return slices.Contains(kept, name) })
 	a.effective.Store(&next)
+	a.runner.UsePrograms(programs)
+	a.useEngines(r, g, engines)
+	return api.ConfigReload{Applied: applied, NeedsRestart: pending, Removed: gone}, nil
+}
+
+// useEngines makes the result of localEngines.prepare current. It starts the new engines in g, and closes the removed ones.
+func (a *Agent) useEngines(r *running, g *group, engines engineList) {
 	r.projection.SetEngines(engines.engines()) // first, so that a new engine starts with the cluster's settings
 	added, removed := a.engines.commit(engines)
 	for _, e := range added {
 		e.start(g, r.load)
 	}
 	r.door.SetEngines(engines.handles())
-	a.runner.Use(engines.engines(), programs)
+	a.runner.UseEngines(engines.engines())
 	if err := removed.close(); err != nil {
 		a.node.Log.Warn().Err(err).Msg("a removed engine did not close cleanly")
 	}
-	return api.ConfigReload{Applied: applied, NeedsRestart: pending, Removed: gone}, nil
 }
 
 // workloadNames lists the engines and programs of a valid configuration.

@@ -263,7 +263,7 @@ func (c *PutApplication) level() uint32 {
 		level = max(level, levelSignIn)
 	}
 	if c.Application.hasEngineFields() {
-		level = max(level, levelEngineURLs)
+		level = max(level, LevelEngineURLs)
 	}
 	return level
 }
@@ -271,7 +271,7 @@ func (c *PutApplication) level() uint32 {
 func (c *PutApplication) apply(t *tx) *Error {
 	row := c.Application
 	old := get[*Application](t.txn, tableApplications, row.Name)
-	if levelIn(t.txn) < levelEngineURLs { // An older node would not have decoded these fields.
+	if levelIn(t.txn) < LevelEngineURLs { // An older node would not have decoded these fields.
 		row.EngineURLs, row.EngineNodes, row.EngineTags = nil, nil, nil
 	}
 	if err := row.nameEngines(old); err != nil {

@@ -7,7 +7,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-const levelEngineURLs = 11
+// LevelEngineURLs is the feature level from which applications can define engines.
+const LevelEngineURLs = 11
 
 // MaxEngines is the number of engines that one node can have.
 const MaxEngines = 16

@@ -117,6 +117,8 @@ type Config struct {
 
 	// ValidateApplication checks the parts of an application that package fsm does not.
 	ValidateApplication func(*fsm.Application) error
+	// TryEngines connects from this node to the URLs that an application is about to define as engines.
+	TryEngines func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult
 
 	// ValidateProvider checks the parts of an identity provider that package fsm does not.
 	ValidateProvider func(*fsm.Provider) error
@@ -223,7 +225,7 @@ func New(cfg Config) *Server {
 			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit, Files: cfg.Files,
 		}),
 		sessions.Routes(sessions.Deps{
-			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway,
+			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
 			Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort,
 			ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems,
 		}),
@@ -234,7 +236,10 @@ func New(cfg Config) *Server {
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
 		files.Routes(files.Deps{Files: cfg.Files}),
 		access.Routes(accessDeps),
-		clusterfile.Routes(clusterfile.Deps{Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask}),
+		clusterfile.Routes(clusterfile.Deps{
+			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask,
+			Engines: sessions.EngineReviewer{Overview: summary, TryEngines: cfg.TryEngines},
+		}),
 		signIns.Routes(),
 	)
 	server := rest.New(rest.Config{

@@ -520,6 +520,7 @@ func accessTable() map[string]accessRule {
 		"POST /v1/internal/forget":          {peers: "server"},
 		"GET /v1/internal/clock":            {peers: "server"},
 		"GET /v1/internal/audit":            {peers: "server"},
+		"POST /v1/internal/try-engines":     {peers: "server"},
 		"POST /v1/internal/reach":           {peers: "server"},
 		"GET /v1/internal/local":            {peers: "server"},
 		"GET /v1/internal/alerts":           {peers: "server"},

@@ -24,7 +24,7 @@ type ApplicationSpec struct {
 	Settings      map[string]string `json:"settings,omitempty"` // overrides of cluster settings
 
 	// EngineURLs define engines that every selected node runs, such as http://127.0.0.1:3000. They are named after the application,
-	// and their names are added to Engines. If the field is absent from a PUT, it and the next two keep their values.
+	// and their names are added to Engines. A PUT that has none of these three fields keeps their values.
 	EngineURLs []string `json:"engine_urls,omitzero"`
 	// EngineNodes and EngineTags select the nodes with one of these names or tags. If both are empty, all nodes are selected.
 	EngineNodes []string `json:"engine_nodes,omitempty"`

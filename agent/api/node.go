@@ -131,7 +131,7 @@ type Engine struct {
 	Usage Usage `json:"usage,omitzero"`
 
 	Application string `json:"application,omitempty"` // "(closed)" if the setting engine.closed matches it
-	Origin      string `json:"origin,omitempty"`      // OriginFile or OriginCluster; only its own agent knows this for certain
+	Origin      string `json:"origin,omitempty"`      // OriginFile or OriginCluster
 }
 
 // Values of Engine.Origin.

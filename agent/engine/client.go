@@ -203,7 +203,7 @@ func (e *Engine) connect(ctx context.Context) (net.Conn, error) {
 func (e *Engine) openSocket(ctx context.Context) (net.Conn, error) {
 	conn, err := e.dialOnce(ctx)
 	// Skip the retry if the engine is already dead, so that requests are not delayed.
-	if health, _ := e.Health(); refused(err) && health != peer.Dead {
+	if health, _ := e.Health(); Refused(err) && health != peer.Dead {
 		select {
 		case <-time.After(refusalRetryDelay):
 			conn, err = e.dialOnce(ctx)
@@ -237,7 +237,7 @@ func (e *Engine) dialOnce(ctx context.Context) (net.Conn, error) {
 		e.localAddr = addr
 		e.mu.Unlock()
 		e.observe(sawConnection, "")
-	case refused(err):
+	case Refused(err):
 		e.metrics.dial("refused")
 		e.observe(sawRefusal, "connection refused")
 	default:

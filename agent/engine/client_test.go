@@ -26,14 +26,14 @@ func TestDialOutcomeUpdatesEngineHealth(t *testing.T) {
 		f := newFakeEngine(t)
 		e := f.engine(nil) // no probes run, so only dials affect the health
 		ctx := context.Background()
-		if _, err := e.Dial(ctx); !refused(err) {
+		if _, err := e.Dial(ctx); !Refused(err) {
 			t.Fatalf("Dial = %v, want a refusal", err)
 		}
 		wantHealth(t, e, peer.Dead)
 		if d := time.Since(start); d != refusalRetryDelay {
 			t.Errorf("the engine was marked dead after %v, want %v", d, refusalRetryDelay)
 		}
-		if _, err := e.Dial(ctx); !refused(err) {
+		if _, err := e.Dial(ctx); !Refused(err) {
 			t.Fatalf("Dial of a dead engine = %v, want a refusal", err)
 		}
 		if d := time.Since(start); d != refusalRetryDelay {

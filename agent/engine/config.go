@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -275,7 +276,7 @@ func ParseFlag(s string) (Config, error) {
 		}
 		return Config{Name: name, Builtin: true}, nil
 	}
-	u, err := parseURL(rest)
+	u, err := ParseURL(rest)
 	if err != nil {
 		return Config{}, fmt.Errorf("engine %q: %w", s, err)
 	}
@@ -285,7 +286,17 @@ func ParseFlag(s string) (Config, error) {
 	return Config{Name: name, URL: u}, nil
 }
 
-func parseURL(s string) (*url.URL, error) {
+// AppsPort is the port on which usher engine --apps listens by default.
+const AppsPort = 3900
+
+// IsLoopback reports whether a URL names whichever machine uses it.
+func IsLoopback(u *url.URL) bool {
+	addr, err := netip.ParseAddr(u.Hostname())
+	return err == nil && addr.IsLoopback() || strings.EqualFold(u.Hostname(), "localhost")
+}
+
+// ParseURL validates an engine's URL, and returns it with a port and without a path.
+func ParseURL(s string) (*url.URL, error) {
 	if s == "" {
 		return nil, errors.New(`give a URL such as http://127.0.0.1:3838, or "builtin"`)
 	}

@@ -38,9 +38,12 @@ type healthState struct {
 // single one may be a full backlog, which some systems answer with a reset.
 const refusalsUntilDead = 2
 
+// NotProbed is Status.Err until the first probe has finished.
+const NotProbed = "not probed yet"
+
 // newHealthState is the state before the first probe: the engine gets no sessions yet.
 func newHealthState(now time.Time) healthState {
-	return healthState{health: peer.Unhealthy, since: now, err: "not probed yet"}
+	return healthState{health: peer.Unhealthy, since: now, err: NotProbed}
 }
 
 // next returns the state after an observation. The package comment has the state diagram.
@@ -134,7 +137,7 @@ func nextProbeShare(average float64, took, timeout time.Duration, err error) flo
 	switch {
 	case errors.Is(err, errProbeTimeout):
 		share = 1
-	case refused(err):
+	case Refused(err):
 		return average
 	}
 	return average + (share-average)/probesAveraged

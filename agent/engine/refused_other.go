@@ -7,5 +7,5 @@ import (
 	"syscall"
 )
 
-// refused reports whether nothing listens at the address that was dialed.
-func refused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
+// Refused reports whether nothing listens at the address that was dialed.
+func Refused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }

@@ -156,7 +156,7 @@ func TestReloadDistinguishesDeadEngineFromDisabledAPI(t *testing.T) {
 		e := newFakeEngine(t).engine(nil)
 		_, err := e.Reload(context.Background(), ReloadRequest{Document: "sales"})
 		var re *ReloadError
-		if !errors.As(err, &re) || re.Code != CodeUnreachable || !refused(err) || re.Permanent {
+		if !errors.As(err, &re) || re.Code != CodeUnreachable || !Refused(err) || re.Permanent {
 			t.Errorf("Reload on a dead engine = %v, want a CodeUnreachable that is not permanent", err)
 		}
 		off := newFakeEngine(t).engine(func(c *Config) { c.API.Off = true })

@@ -305,6 +305,10 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 		}
 		d.Nodes[n.ID] = info
 		for _, e := range p.Load.Engines {
+			// If this state and that of the engine's node differ, the engine would otherwise go to the default application's users.
+			if e.FromCluster && owners.of(e.Name).EngineURL(e.Name) == "" {
+				continue
+			}
 			d.Engines = append(d.Engines, candidateOf(n, p, e, self, site))
 			if wish := wishes[peer.MakeEngineID(n.ID, e.Name)]; wish != nil {
 				applyOverride(d, &d.Engines[len(d.Engines)-1], wish)

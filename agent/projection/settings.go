@@ -401,10 +401,10 @@ func ValidateSettingIn(v fsm.View, key, value string) error {
 // ValidateApplication performs the checks that package fsm cannot. It validates the application's settings, and rejects overrides
 // of headers that usher sets itself.
 func (p *Projection) ValidateApplication(a *fsm.Application) error {
-	return ValidateApplicationIn(p.View(), a)
+	return cmp.Or(ValidateEngineURLs(p.View(), a), ValidateApplicationIn(p.View(), a))
 }
 
-// ValidateApplicationIn is like Projection.ValidateApplication, for any state.
+// ValidateApplicationIn is like Projection.ValidateApplication, for any state, but leaves out ValidateEngineURLs.
 func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
 	for _, host := range a.Hosts {
 		if _, name, isURL := strings.Cut(host, "://"); isURL {

@@ -182,6 +182,7 @@ func commandLines(imports string) []commandLine {
 		{"application-set", []string{"application", "set", "grafana", "--maintenance", "Back at noon.", "--request-header", "X-Tenant: bi", "--request-header", "X-Debug:", "--unset", "session.scope"}},
 		{"application-set-preset", []string{"application", "set", "grafana", "--preset", "qlikview"}},
 		{"application-set-look", []string{"application", "set", "grafana", "--title", "Reports & more", "--logo", "testdata/logo.png", "--colour", "1a6b8c", "--notice", "Call 4711"}},
+		{"engine-list", []string{"engine", "list"}},
 		{"application-list", []string{"application", "list"}},
 		{"application-show", []string{"application", "show", "grafana"}},
 		{"application-identity", []string{"application", "set", "grafana", "--identity", "grafana", "--identity-name", `{domain}\{name}`, "--identity-domain", "corp.example=CORP", "--identity-domain", "b.example=B"}},

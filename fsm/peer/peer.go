@@ -242,6 +242,8 @@ type EngineLoad struct {
 	// ListHash identifies the engine's list of all its documents, which is too long for gossip. It is 0 if the engine has no list.
 	ListHash uint64
 	NoReload bool // its node lacks the credentials for reloads
+	// FromCluster means that an application defines the engine by URL, and not the node's configuration.
+	FromCluster bool
 }
 
 // MaxDocuments limits the documents listed per engine in a report, to keep gossip messages small.

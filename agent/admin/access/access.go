@@ -156,6 +156,9 @@ func Warnings(s overview.State) []api.Warning {
 		if l.NoEngine {
 			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+
 				name+" --engines PATTERN"
+			if len(l.Application.EngineURLs) > 0 {
+				next = "select a node that has neither --engine none nor --engine-ignore-cluster: usher application set " + name + " --node NAME"
+			}
 		}
 		out = append(out, overview.NewWarning(code, object(name), l.Text, next))
 	}
@@ -170,7 +173,7 @@ func Warnings(s overview.State) []api.Warning {
 				"correct that, or remove the grants: usher grant list"))
 		}
 	}
-	if why := ClosedEngines(s.View); why != "" {
+	if why := ClosedEngines(s); why != "" {
 		out = append(out, overview.ClusterWarning(api.WarnEnginesClosed, ClosedAdvice, "%s", why)...)
 	}
 	return out
@@ -188,15 +191,22 @@ func withoutEffect(v fsm.View, g *fsm.Grant) string {
 const ClosedAdvice = "assign them to an application, or open them to the default application: usher setting unset " + fsm.SettingClosed
 
 // ClosedEngines returns a message that lists the engines closed to all users, or "" if there are none.
-func ClosedEngines(v fsm.View) string {
-	owners := v.Owners()
-	closed := slices.DeleteFunc(grant.Engines(v), func(engine string) bool {
-		return ApplicationName(fsm.OwnerOf(owners, engine)) != fsm.ClosedEngines
-	})
+func ClosedEngines(s overview.State) string {
+	var closed []string
+	for _, n := range s.Nodes() {
+		for _, e := range n.Engines {
+			// An engine that an application defined is closed only for the moment that its node needs to remove it.
+			ending := e.Origin == api.OriginCluster || e.Health == "" && s.Alive(n.ID)
+			if e.Application == fsm.ClosedEngines && !ending {
+				closed = append(closed, e.Name)
+			}
+		}
+	}
 	if len(closed) == 0 {
 		return ""
 	}
-	return "these engines are closed to all users: " + strings.Join(closed, ", ")
+	slices.Sort(closed)
+	return "these engines are closed to all users: " + strings.Join(slices.Compact(closed), ", ")
 }
 
 func putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {

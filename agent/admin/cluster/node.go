@@ -35,7 +35,7 @@ func (h *handlers) nodeRoutes() []rest.Route {
 		rest.FindRoute("/v1/engines", fsm.RoleViewer, "List the engines of all nodes",
 			h.listEngines, rest.WithFallback, rest.WithFind("name", "node", "health", "sessions"),
 			rest.WithQuery("application", "list only the engines of this application"),
-			rest.WithQuery("details", "if true, query the engines' own agents for url, since, error and origin")),
+			rest.WithQuery("details", "if true, query the engines' own agents for url, since and error")),
 		rest.ShowRoute("/v1/engines/{node}/{engine}", fsm.RoleViewer, "Show an engine, with details from its own agent",
 			h.showEngine, rest.WithScope, rest.WithFallback),
 		rest.WriteRoute(http.MethodPatch, "/v1/engines/{node}/{engine}", fsm.KindSetEngine,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/sessions"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/password"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
@@ -25,6 +26,7 @@ type Deps struct {
 	Access       access.Deps
 	ValidateRule func(resource, condition string) error
 	ValidateTask func(fsm.Task) error
+	Engines      sessions.EngineReviewer
 }
 
 type handlers struct {

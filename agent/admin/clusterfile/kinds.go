@@ -252,6 +252,9 @@ func putApplication(p *planner, name string, in api.ApplicationSpec) error {
 	if old := v.Application(name); old != nil && v.Access(old) == fsm.AccessGranted && !row.HasSetting(signInAccess) {
 		row.Settings = append(row.Settings, fsm.Pair{Key: signInAccess, Value: fsm.AccessGranted})
 	}
+	if err := projection.ValidateEngineURLs(v, &row); err != nil {
+		return err
+	}
 	if err := p.do(&fsm.PutApplication{Application: row}); err != nil {
 		return err
 	}

@@ -64,6 +64,13 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 		return api.ClusterPlan{}, err
 	}
 	after := final.View()
+	review, err := p.Engines.Review(p.call, p.before, after)
+	if err != nil {
+		return api.ClusterPlan{}, err
+	}
+	for _, doubt := range review.Doubts { // These do not stop a file, which often comes before the machines that it describes.
+		p.warn("%s", doubt.Detail)
+	}
 	p.warnOfLockouts(after)
 	p.warnOfUnusedSecrets()
 	return api.ClusterPlan{
@@ -223,6 +230,9 @@ func (p *planner) closeEngines() error {
 func (p *planner) warnOfLockouts(after fsm.View) {
 	known := grant.Lockouts(p.before)
 	for _, l := range grant.Lockouts(after) {
+		if l.NoEngine && len(l.Application.EngineURLs) > 0 { // The nodes start these engines only after the change.
+			continue
+		}
 		if !slices.ContainsFunc(known, func(old grant.Lockout) bool { return old.Text == l.Text }) {
 			p.warn("after these changes, %s", l.Text)
 		}

@@ -129,23 +129,24 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 func newEngine(n *fsm.Node, name string, owner *fsm.Application) api.Engine {
 	e := api.Engine{
 		ID: peer.MakeEngineID(n.ID, name), Name: name, Node: api.Ref{ID: n.ID, Name: n.Name}, NodeState: n.State, Documents: []string{},
-		Application: fsm.DefaultApplication, Origin: api.OriginFile,
+		Application: fsm.DefaultApplication, Origin: originOf(owner.Selects(n) && owner.EngineURL(name) != ""),
 	}
 	if owner != nil {
 		e.Application = owner.Name
-	}
-	if owner.Selects(n) && owner.EngineURL(name) != "" {
-		e.Origin = api.OriginCluster
 	}
 	return e
 }
 
 // AddDetails sets the fields of an engine that gossip does not carry.
 func AddDetails(e *api.Engine, l rpc.LocalEngine) {
-	e.URL, e.Since, e.Error, e.Origin = l.URL, l.Since, l.Error, api.OriginFile
-	if l.FromCluster {
-		e.Origin = api.OriginCluster
+	e.URL, e.Since, e.Error, e.Origin = l.URL, l.Since, l.Error, originOf(l.FromCluster)
+}
+
+func originOf(fromCluster bool) string {
+	if fromCluster {
+		return api.OriginCluster
 	}
+	return api.OriginFile
 }
 
 func fromLocal(e *api.Engine, l rpc.LocalEngine) {
@@ -160,7 +161,7 @@ func fromReport(e *api.Engine, l peer.EngineLoad, age time.Duration) {
 		permille := l.Permille
 		e.LoadPermille = &permille
 	}
-	e.ReportAge, e.Usage = ageOfReport(age), api.UsageOf(l.Usage)
+	e.ReportAge, e.Usage, e.Origin = ageOfReport(age), api.UsageOf(l.Usage), originOf(l.FromCluster)
 }
 
 // ageOfReport rounds the age of a load report. The result is at least a millisecond, because zero means that there is no report.

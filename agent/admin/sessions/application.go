@@ -31,6 +31,7 @@ func (h *handlers) applicationRoutes() []rest.Route {
 			rest.WithCondition, rest.WithQuery("accept", "store it despite these problems: engine_unreachable, exceeds_license, or both")),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the "+
 			"default application, but protected engines are closed", removeApplication, rest.WithCondition),
+		rest.InternalRoute(http.MethodPost, tryEnginesPath, "Connect from this node to engine URLs", h.internalTryEngines),
 	}
 }
 
@@ -185,15 +186,29 @@ func ApplicationRow(name string, in api.ApplicationSpec) fsm.Application {
 
 func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.Application, error) {
 	name := c.Request.PathValue("name")
+	v, err := c.Read()
+	if err != nil {
+		return api.Application{}, err
+	}
+	// Released clients do not know these fields, and must not remove the engines when they change something else.
+	if old := v.Application(name); old != nil && in.EngineURLs == nil && len(in.EngineNodes)+len(in.EngineTags) == 0 {
+		in.EngineURLs, in.EngineNodes, in.EngineTags = old.EngineURLs, old.EngineNodes, old.EngineTags
+	}
 	row := ApplicationRow(name, in)
 	if err := h.ValidateApplication(&row); err != nil {
 		return api.Application{}, rest.Invalid(err.Error(), "")
 	}
-	if _, err := c.Propose(&fsm.PutApplication{Application: row, If: c.Condition.Match}); err != nil {
+	put := &fsm.PutApplication{Application: row, If: c.Condition.Match}
+	checks, err := h.reviewEngines(c, v, put)
+	if err != nil {
+		return api.Application{}, err
+	}
+	if _, err := c.Propose(put); err != nil {
 		return api.Application{}, err
 	}
 	out, err := h.application(c, c.View, name)
-	if why := access.ClosedEngines(c.View); why != "" {
+	out.EngineChecks = checks
+	if why := access.ClosedEngines(h.Overview.State(c.View)); why != "" {
 		out.HostProblems = append(out.HostProblems, why+"; "+access.ClosedAdvice)
 	}
 	return out, err

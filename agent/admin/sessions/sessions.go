@@ -32,6 +32,7 @@ type Deps struct {
 	DescribeSession     func(*api.Session)
 	TurnedAway          func() []api.TurnedAway
 	ValidateApplication func(*fsm.Application) error
+	TryEngines          func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult
 	ValidateRule        func(resource, condition string) error
 	HostProblems        func(fsm.View, *fsm.Application) []string
 	Inventory           *inventory.Inventory

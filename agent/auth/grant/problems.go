@@ -84,6 +84,8 @@ func Lockouts(v fsm.View) []Lockout {
 	for _, a := range v.Applications() {
 		switch why := NobodyGranted(v, a); {
 		case a.Maintenance != "":
+		case !has[a.Name] && len(a.EngineURLs) > 0:
+			out = append(out, Lockout{a, true, fmt.Sprintf("application %s has no engine: no node runs its engine URLs", a.Name)})
 		case !has[a.Name]:
 			out = append(out, Lockout{
 				a, true,

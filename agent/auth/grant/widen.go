@@ -149,7 +149,29 @@ func Widened(before, after fsm.View) []api.Widening {
 			out = append(out, w)
 		}
 	}
-	return slices.Concat(out, liftedRules(before, after), freedNames(before, after))
+	return slices.Concat(out, exposedPorts(before, after), liftedRules(before, after), freedNames(before, after))
+}
+
+// exposedPorts finds the engine URLs that anonymous users can reach in the second state, on nodes where they could not before.
+func exposedPorts(before, after fsm.View) (out []api.Widening) {
+	for _, a := range after.Applications() {
+		if len(a.EngineURLs) == 0 {
+			continue
+		}
+		p, old := policyOf(after, a), before.Application(a.Name)
+		toAnyone := func(g *fsm.Grant) bool { return slices.Contains(g.To, fsm.ToAnyone) }
+		if p.needsUser() || p.granted() && !slices.ContainsFunc(p.grants, toAnyone) {
+			continue
+		}
+		moreNodes := slices.ContainsFunc(after.Nodes(), func(n *fsm.Node) bool { return a.Selects(n) && !old.Selects(before.Node(n.ID)) })
+		for _, url := range a.EngineURLs {
+			if old == nil || moreNodes || !slices.Contains(old.EngineURLs, url) {
+				out = append(out, api.Widening{Named: true, Text: fmt.Sprintf(
+					"application %s needs no sign-in, so anyone who reaches a door can use %s at %s", a.Name, url, strings.Join(a.Hosts, ", "))})
+			}
+		}
+	}
+	return out
 }
 
 func loosened(limits []limit, before, after policy) []api.Widening {

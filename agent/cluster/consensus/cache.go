@@ -69,8 +69,8 @@ func readCache(path string, log zerolog.Logger) *fsm.View {
 
 // doorRows is a fingerprint of the rows that doors and handshakes need. It changes when they do.
 type doorRows struct {
-	settings, nodes, secrets int // row counts, which reveal deletions that would not change modified
-	modified                 uint64
+	settings, nodes, secrets, applications int // row counts, which reveal deletions that would not change modified
+	modified                               uint64
 }
 
 func doorRowsOf(v fsm.View) doorRows {
@@ -81,6 +81,9 @@ func doorRowsOf(v fsm.View) doorRows {
 	}
 	for _, r := range nodes {
 		b.modified = max(b.modified, r.Modified)
+	}
+	for _, r := range v.Applications() {
+		b.applications, b.modified = b.applications+1, max(b.modified, r.Modified)
 	}
 	for _, r := range secrets {
 		b.modified = max(b.modified, r.Modified)

@@ -107,14 +107,17 @@ func encodeReport(r report) []byte {
 		}
 	}
 	// Optional parts follow. Each is written if it, or a later one, has a value.
-	var noReload, failures uint64 // noReload has one bit for each engine, and failures has two
+	var noReload, fromCluster, failures uint64 // failures has two bits for each engine, and the others have one
 	for i, e := range r.Load.Engines {
 		failures |= uint64(e.Usage.Failures) << (2 * i)
 		if e.NoReload {
 			noReload |= 1 << i
 		}
+		if e.FromCluster {
+			fromCluster |= 1 << i
+		}
 	}
-	door := r.Load.DoorDown || failures != 0
+	door := r.Load.DoorDown || failures != 0 || fromCluster != 0
 	edges := len(r.Load.Edges) > 0 || noReload != 0 || door
 	lists := edges || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.ListHash != 0 })
 	usage := lists || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.Usage.Measured() })
@@ -160,8 +163,11 @@ func encodeReport(r report) []byte {
 	} else if door {
 		b = append(b, 0)
 	}
-	if failures != 0 {
+	if failures != 0 || fromCluster != 0 {
 		b = binary.AppendUvarint(b, failures)
+	}
+	if fromCluster != 0 {
+		b = binary.AppendUvarint(b, fromCluster)
 	}
 	return b
 }
@@ -237,6 +243,12 @@ func decodeReport(b []byte) (report, error) {
 			if u := &r.Load.Engines[i].Usage; u.Measured() {
 				u.Failures = min(peer.Failures(failures>>(2*i)&3), peer.FailuresConfirmed)
 			}
+		}
+	}
+	if d.err == nil && len(d.b) > 0 {
+		fromCluster := d.uint("engines of applications", 1<<maxEngines-1)
+		for i := range r.Load.Engines {
+			r.Load.Engines[i].FromCluster = fromCluster>>i&1 != 0
 		}
 	}
 	if d.err != nil {

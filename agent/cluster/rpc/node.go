@@ -107,6 +107,24 @@ type LocalEngine struct {
 	FromCluster  bool        `json:"from_cluster,omitempty"` // see engine.Config.FromCluster
 }
 
+// EngineTrial asks a node to connect to the URLs that an application is about to define as engines.
+type EngineTrial struct {
+	URLs []string `json:"urls"`
+}
+
+// EngineTrialResult is the response to an EngineTrial.
+type EngineTrialResult struct {
+	api.Meta
+	Declines bool       `json:"declines,omitempty"` // the node runs no such engines, and has tried nothing
+	URLs     []TriedURL `json:"urls"`               // in the order of the request
+}
+
+// TriedURL is the outcome for one URL of an EngineTrial.
+type TriedURL struct {
+	Problem string `json:"problem,omitempty"` // names the node; empty if the URL accepts connections
+	Refused bool   `json:"refused,omitempty"` // the node would never use this URL
+}
+
 // Local returns a node's local status.
 func (c *Client) Local(ctx context.Context, node peer.ID) (Local, error) {
 	var out Local

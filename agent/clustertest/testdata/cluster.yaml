@@ -41,6 +41,7 @@ applications:
     request_headers: {X-Version: 1.10, X-Gone: ""}
     answer_headers: {X-Since: 2022-11-28}
     settings: {door.methods: "GET, POST"}
+  notes: {hosts: notes.example, engine_urls: "http://127.0.0.1:3000", engine_nodes: later, engine_tags: nowhere}
 providers:
   own: {kind: local}
   corp: {issuer: "https://id.example", client_id: 1e3, allow: everybody, secret: "${secret:provider/corp}"}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"net"
+	"slices"
 	"strings"
 	"time"
 )
@@ -17,8 +18,8 @@ type Config struct {
 	Door    Door
 	API     API
 
-	// Engines lists the node's engines as "URL", "NAME=URL", "builtin" or "NAME=builtin". For a node without engines, it is empty
-	// or holds only "none". See HasEngines.
+	// Engines lists the node's engines as "URL", "NAME=URL", "builtin" or "NAME=builtin". It holds only "none" if the
+	// configuration says so explicitly. See HasEngines and TakesClusterEngines.
 	Engines []string
 	Engine  Engine
 
@@ -96,6 +97,8 @@ type Engine struct {
 	SecretFile string   // secret for the engine API; "" sends none
 	Documents  string   // directory of the built-in engine's *.csv files, or "library:NAME"
 	Qlik       Qlik
+
+	IgnoreCluster bool // do not run the engines that applications define
 }
 
 // Library configures where library replicas are stored.
@@ -119,7 +122,12 @@ type Stop struct {
 // NoEngine is the value of Engines for a node without engines, which only stores state and forwards requests.
 const NoEngine = "none"
 
-// HasEngines reports whether the node has any engine.
+// TakesClusterEngines reports whether the node runs the engines that applications define for it.
+func (c Config) TakesClusterEngines() bool {
+	return !c.Engine.IgnoreCluster && !slices.Contains(c.Engines, NoEngine)
+}
+
+// HasEngines reports whether the configuration lists any engine.
 func (c Config) HasEngines() bool {
 	return len(c.Engines) > 0 && !(len(c.Engines) == 1 && c.Engines[0] == NoEngine)
 }

@@ -143,8 +143,11 @@ func TestDefaultSocketPathDependsOnDataDirectory(t *testing.T) {
 func TestValuesOffAndNoneDisableAPIAndEngines(t *testing.T) {
 	c, _, err := Merge(Flags(map[string][]string{"api": {"off"}, "engine": {"none"}}), Defaults(rootFacts()))
 	testkit.OK(t, err)
-	if c.API.Listen != "" || c.HasEngines() || c.Engines != nil {
+	if c.API.Listen != "" || c.HasEngines() || c.TakesClusterEngines() {
 		t.Errorf("the API listens on %q and the engines are %q, want neither", c.API.Listen, c.Engines)
+	}
+	if unset, _, _ := Merge(Defaults(rootFacts())); unset.Engines != nil || !unset.TakesClusterEngines() {
+		t.Errorf("by default, the engines are %q, want none of its own but those that applications define", unset.Engines)
 	}
 	if err := c.Validate(); err != nil {
 		t.Error(err)

@@ -71,7 +71,7 @@ func (c *Config) resolveSpecialValues(origins Origins) {
 	if c.API.Listen == Off {
 		c.API.Listen = ""
 	}
-	if !c.HasEngines() {
+	if !c.HasEngines() && origins["engines"] == "" { // Only an explicit "none" also declines the engines that applications define.
 		c.Engines = nil
 	}
 }

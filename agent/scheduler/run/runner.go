@@ -95,11 +95,18 @@ func LoadPrograms(list []string, log zerolog.Logger) ([]Program, error) {
 	return programs, nil
 }
 
-// Use replaces the engines and the programs, which must come from LoadPrograms. Runs in progress are not affected.
-func (r *Runner) Use(engines []*engine.Engine, programs []Program) {
+// UseEngines replaces the engines. Runs in progress are not affected.
+func (r *Runner) UseEngines(engines []*engine.Engine) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.engines, r.programs = engines, programs
+	r.engines = engines
+}
+
+// UsePrograms replaces the programs, which must come from LoadPrograms. Runs in progress are not affected.
+func (r *Runner) UsePrograms(programs []Program) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.programs = programs
 }
 
 func (r *Runner) current() ([]*engine.Engine, []Program) {

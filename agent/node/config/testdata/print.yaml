@@ -32,6 +32,7 @@ engines:
   - builtin # from usher.yaml:4
   - shiny=http://ada:xxxxx@127.0.0.1:3838
 engine:
+  ignore_cluster: false
   health: /
   probes: []
   processes: []

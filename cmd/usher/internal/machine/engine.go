@@ -22,6 +22,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 	"github.com/ushercluster/usher/cmd/usher/internal/platform"
+	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 )
 
 const (
@@ -33,7 +34,8 @@ func engineCommand(p *command.Program) *cli.Command {
 	inDemo := command.StringFlag("demo", "DIR", "run as part of the demo in DIR, and stop when the demo ends")
 	inDemo.Hidden = true
 	return &cli.Command{
-		Name: "engine", Usage: "run a folder of apps, or the built-in engine",
+		Name: "engine", Usage: "list the engines, or run a folder of apps or the built-in engine",
+		Subcommands: []*cli.Command{sessions.EngineListCommand(p)},
 		Description: "With --apps, runs the Shiny and Streamlit apps in the folders of a directory on demand, and listens on " + appsListen +
 			" by default; see docs/apps.md. With --documents, runs a small application server for CSV files, so that you can try usher " +
 			"with an engine in a separate process:\n" +

@@ -25,13 +25,15 @@ func applicationCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "add an application with its own host names", ArgsUsage: "NAME",
-				Description: "For example:\n  usher application add grafana --host grafana.example --engines 'grafana*' --preset grafana",
-				Flags:       applicationFlags(), Action: p.Action(command.Exactly(1), applicationAdd),
+				Description: "For example:\n  usher application add wiki --host wiki.example.com --engine http://127.0.0.1:3000\n" +
+					"  usher application add grafana --host grafana.example --engines 'grafana*' --preset grafana",
+				Flags: applicationFlags(), Action: p.Action(command.Exactly(1), applicationAdd),
 			},
 			{
 				Name: "set", Usage: "change an application; omitted flags keep their values", ArgsUsage: "NAME",
 				Description: "The hosts, engines and headers that you specify replace the current ones. An empty --maintenance ends " +
-					"maintenance mode. An empty --request-header or --answer-header removes all headers of that kind.",
+					"maintenance mode. An empty --request-header or --answer-header removes all headers of that kind. " +
+					"An empty --engine, --node or --tag clears that list.",
 				Flags:  append(applicationFlags(), command.RepeatedFlag("unset", "KEY", "stop overriding this cluster setting")),
 				Action: p.Action(command.Exactly(1), applicationSet),
 			},
@@ -58,7 +60,11 @@ func applicationFlags() []cli.Flag {
 	return append(HTTPSFlags(),
 		command.RepeatedFlag("host", "HOST", "host name that users visit, such as app.example.com, or *.example.com for all subdomains"),
 		command.StringFlag("prefix", "PATH", "serve only this path of the hosts, such as /wiki/; other paths belong to other applications"),
-		command.RepeatedFlag("engines", "PATTERN", "names of the application's engines, with the wildcards * and ?"),
+		command.RepeatedFlag("engine", "URL", "run an engine for this URL on the selected nodes, such as http://127.0.0.1:3000"),
+		command.RepeatedFlag("node", "NAME", "select this node for --engine; by default all nodes, also those that join later"),
+		command.RepeatedFlag("tag", "TAG", "select the nodes with this tag for --engine"),
+		command.BoolFlag("force", "store --engine even if no node can reach it yet"),
+		command.RepeatedFlag("engines", "PATTERN", "names of engines in the nodes' own configuration, with the wildcards * and ?"),
 		command.StringFlag("preset", "PRODUCT", "apply the recommended settings for a product: "+presetNames()),
 		command.StringFlag("identity", "PRODUCT", "pass the user's name to engines in the header that this product reads: "+
 			strings.Join(identities(), ", ")),
@@ -120,6 +126,9 @@ func applicationSpec(c *command.Call, s *api.ApplicationSpec) error {
 	}
 	if c.CLI.IsSet("seats") {
 		s.Seats = c.CLI.Bool("seats")
+	}
+	if err := engineURLSpec(c, s); err != nil {
+		return err
 	}
 	if err := applicationSettings(c, s); err != nil {
 		return err
@@ -184,58 +193,77 @@ func applicationAdd(c *command.Call) error {
 		return err
 	}
 	name := c.Arg(0)
-	if len(spec.Hosts) == 0 || len(spec.Engines) == 0 {
-		return command.Usage(fmt.Sprintf("usher application add %s --host %s.example.com --engines '%s*'", name, name, name),
-			"an application needs --host and --engines")
+	if len(spec.Hosts) == 0 || len(spec.Engines)+len(spec.EngineURLs) == 0 {
+		return command.Usage(fmt.Sprintf("usher application add %s --host %[1]s.example.com --engine http://127.0.0.1:3000", name),
+			"an application needs --host, and --engine or --engines")
 	}
-	https, err := AskHTTPS(c, &spec)
-	if err != nil {
-		return err
-	}
-	a, err := applications(c).Add(name, spec)
-	if err != nil {
-		return err
-	}
-	if a, err = https.Await(a); err != nil {
-		return err
-	}
-	return applicationPrint(c, a)
+	return storeApplication(c, spec, func(all applicationResource, spec api.ApplicationSpec, show applicationPrinter) error {
+		a, err := all.Add(name, spec)
+		if err != nil {
+			return err
+		}
+		return show(c, a)
+	})
 }
 
-func applications(c *command.Call) command.Resource[api.Application, api.ApplicationSpec] {
+type (
+	applicationResource = command.Resource[api.Application, api.ApplicationSpec]
+	applicationPrinter  = func(*command.Call, api.Application) error
+)
+
+func applications(c *command.Call) applicationResource {
 	return command.NewResource(c, "application", c.API.Application, c.API.PutApplication, c.API.RemoveApplication, applicationPrint)
 }
 
 func applicationSet(c *command.Call) error {
-	var https HTTPS
-	show := func(c *command.Call, a api.Application) (err error) {
-		if a, err = https.Await(a); err != nil {
-			return err
-		}
-		return applicationPrint(c, a)
-	}
-	all := command.NewResource(c, "application", c.API.Application, c.API.PutApplication, c.API.RemoveApplication, show)
-	a, err := all.Fetch()
+	a, err := applications(c).Fetch()
 	if err != nil {
 		return err
 	}
-	return all.Set(a.Name, a.Etag, a.ApplicationSpec, func(c *command.Call, s *api.ApplicationSpec) (err error) {
-		if err = applicationSpec(c, s); err == nil {
-			https, err = AskHTTPS(c, s)
-		}
+	if err := applicationSpec(c, &a.ApplicationSpec); err != nil {
 		return err
+	}
+	return storeApplication(c, a.ApplicationSpec, func(all applicationResource, spec api.ApplicationSpec, _ applicationPrinter) error {
+		return all.Set(a.Name, a.Etag, spec, func(*command.Call, *api.ApplicationSpec) error { return nil })
 	})
 }
 
 func applicationList(c *command.Call) error {
+	statuses := applicationStatuses(c)
+	state := func(a api.Application) string {
+		s, known := statuses[a.Name]
+		switch {
+		case a.Maintenance != "" || !known || s.Healthy > 0:
+			return applicationState(a)
+		case s.Engines == 0:
+			return "no engine"
+		}
+		return "no healthy engine"
+	}
 	return command.PrintList(c, c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE"}, func(a api.Application) []string {
-		return []string{a.Name, strings.Join(a.Hosts, ", "), strings.Join(a.Engines, ", "), applicationState(a)}
-	}, []string{fsm.DefaultApplication, "all others", "all others", "open"})
+		return []string{a.Name, strings.Join(a.Hosts, ", "), strings.Join(a.Engines, ", "), state(a)}
+	}, []string{fsm.DefaultApplication, "all others", "all others", state(api.Application{Name: fsm.DefaultApplication})})
+}
+
+// applicationStatuses returns the status of each application for output that people read. It is empty if the agent is too old to
+// report that, and with --output json.
+func applicationStatuses(c *command.Call) map[string]api.ApplicationStatus {
+	out := map[string]api.ApplicationStatus{}
+	if c.CLI.String("output") != command.FormatJSON {
+		l, _ := command.Invoke(c, c.API.ApplicationStatus)
+		for _, s := range l.Items {
+			out[s.Name] = s
+		}
+	}
+	return out
 }
 
 func applicationState(a api.Application) string {
-	if a.Maintenance != "" {
+	switch {
+	case a.Maintenance != "":
 		return "maintenance"
+	case len(a.EngineIDs) == 0 && a.Name != fsm.DefaultApplication:
+		return "no engine"
 	}
 	return "open"
 }
@@ -277,7 +305,7 @@ func applicationPrint(c *command.Call, a api.Application) error {
 			names = append(names, e.Name())
 		}
 		slices.Sort(names)
-		found := "no engine matches; usher node show NODE lists a node's engines"
+		found := "no engine matches; usher engine list shows all engines"
 		if len(names) > 0 {
 			found = fmt.Sprintf("now %d: %s", len(names), strings.Join(slices.Compact(names), ", "))
 		}
@@ -287,6 +315,7 @@ func applicationPrint(c *command.Call, a api.Application) error {
 			"text", output.OneLine(a.Maintenance),
 			"hosts", strings.Join(a.Hosts, ", "),
 			"engines", strings.Join(a.Engines, ", ")+" ("+found+")",
+			"engine URLs", engineURLText(a.ApplicationSpec),
 			"license seats", output.YesNo(a.Seats),
 			"to engines", headersText(a.RequestHeaders),
 			"to users", headersText(a.AnswerHeaders),
@@ -332,8 +361,13 @@ func applicationRemove(c *command.Call) error {
 		return err
 	}
 	warnOfCatalogue(c, a.Name)
-	if err := c.Confirm("remove application %s and return %s and its %s to the default application (protected engines stay closed)",
-		a.Name, strings.Join(a.Hosts, ", "), output.Plural(len(a.EngineIDs), "engine")); err != nil {
+	question := fmt.Sprintf("remove application %s and return %s and its %s to the default application (protected engines stay closed)",
+		a.Name, strings.Join(a.Hosts, ", "), output.Plural(len(a.EngineIDs), "engine"))
+	if len(a.EngineURLs) > 0 {
+		question = fmt.Sprintf("remove application %s and the engines that it defines, and return %s and any other engines to the "+
+			"default application (protected engines stay closed)", a.Name, strings.Join(a.Hosts, ", "))
+	}
+	if err := c.Confirm("%s", question); err != nil {
 		return err
 	}
 	if err := all.Delete(a.Name, a.Etag, a); err != nil {

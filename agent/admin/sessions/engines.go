@@ -1,0 +1,211 @@
+package sessions
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/fanout"
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// EngineReviewer asks the nodes about engine URLs before they are stored.
+type EngineReviewer struct {
+	Overview   *overview.Service
+	TryEngines func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult // for this node
+}
+
+// EngineReview is the expected effect of a change on the engines that applications define.
+type EngineReview struct {
+	Checks []api.EngineCheck
+	Doubts []*api.Problem // reasons against the change that the caller may accept
+}
+
+// nodeTrial is one node's part of a review.
+type nodeTrial struct {
+	node    *fsm.Node
+	checks  []api.EngineCheck // empty if the node declines such engines
+	refusal string
+}
+
+// Review has the selected nodes try the engine URLs of the applications in which these or their nodes differ between two states. It
+// returns an error if a node must not or cannot run one of the engines.
+func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out EngineReview, _ error) {
+	changed := slices.DeleteFunc(after.Applications(), func(a *fsm.Application) bool {
+		old := before.Application(a.Name)
+		return len(a.EngineURLs) == 0 || a.DefinesSameEngines(old) && sameNodes(before, after, old, a)
+	})
+	var gaining []string
+	for _, t := range r.tryAll(c, before, after, changed) {
+		if t.refusal != "" {
+			return out, rest.Invalid(t.refusal, "nothing was changed; correct the URL, or select other nodes")
+		}
+		if n := engineCount(before, after, t.node); len(t.checks) > 0 && n > fsm.MaxEngines {
+			return out, rest.Invalid(fmt.Sprintf("node %s would have %d engines, but a node can have at most %d", t.node.Name, n, fsm.MaxEngines),
+				"nothing was changed; select other nodes with --node or --tag")
+		}
+		if out.Checks = append(out.Checks, t.checks...); len(t.checks) > 0 && t.node.State == peer.StateActive && !t.node.Serves() {
+			gaining = append(gaining, t.node.Name)
+		}
+	}
+	for _, a := range changed {
+		if why := unreachable(before, after, a, out.Checks); why != "" {
+			out.Doubts = append(out.Doubts, rest.NewProblem(http.StatusConflict, api.CodeEngineUnreachable, why,
+				"nothing was changed; start the engine or correct the request, or repeat it with ?accept=engine_unreachable"))
+		}
+	}
+	if why := exceedsLicense(before.NodeLimit(fsm.StampOf(c.Now())), before.ServingNodes(), gaining); why != "" {
+		out.Doubts = append(out.Doubts, rest.NewProblem(http.StatusConflict, api.CodeExceedsLicense, why,
+			"nothing was changed; select fewer nodes, or repeat the request with ?accept=exceeds_license"))
+	}
+	return out, nil
+}
+
+func sameNodes(before, after fsm.View, old, a *fsm.Application) bool {
+	return !slices.ContainsFunc(after.Nodes(), func(n *fsm.Node) bool { return a.Selects(n) != old.Selects(before.Node(n.ID)) })
+}
+
+// tryAll returns the trials of the nodes that some applications select, sorted by the nodes' names.
+func (r EngineReviewer) tryAll(c *rest.Call, before, after fsm.View, applications []*fsm.Application) []*nodeTrial {
+	trials := map[api.Ref]*nodeTrial{}
+	for _, n := range after.Nodes() {
+		t, ref := &nodeTrial{node: n}, api.Ref{ID: n.ID, Name: n.Name}
+		for _, a := range applications {
+			for i := 0; i < len(a.EngineURLs) && a.Selects(n); i++ {
+				t.checks = append(t.checks, api.EngineCheck{
+					Engine: peer.MakeEngineID(n.ID, a.EngineNames[i]), Node: ref, URL: a.EngineURLs[i], Problem: n.Name + " does not respond",
+				})
+				trials[ref] = t
+			}
+		}
+	}
+	s, nodes := r.Overview.State(before), slices.SortedFunc(maps.Keys(trials), rest.ByName)
+	fanout.Each(c.BoundedContext(), nodes, func(ctx context.Context, n api.Ref) {
+		if s.Alive(n.ID) {
+			r.try(ctx, c, trials[n])
+		}
+	})
+	out := make([]*nodeTrial, len(nodes))
+	for i, n := range nodes {
+		out[i] = trials[n]
+	}
+	return out
+}
+
+// try fills in a trial. If the node does not respond, its checks keep the problem that says so.
+func (r EngineReviewer) try(ctx context.Context, c *rest.Call, t *nodeTrial) {
+	var q rpc.EngineTrial
+	for _, check := range t.checks {
+		q.URLs = append(q.URLs, check.URL)
+	}
+	var result rpc.EngineTrialResult
+	if t.node.ID == c.Self() {
+		result = r.TryEngines(ctx, q)
+	} else if c.Peers().Call(ctx, t.node.ID, http.MethodPost, tryEnginesPath, q, &result) != nil {
+		return
+	}
+	if result.Declines {
+		t.checks = nil
+	}
+	for i := range min(len(t.checks), len(result.URLs)) {
+		if t.checks[i].Problem = result.URLs[i].Problem; result.URLs[i].Refused {
+			t.refusal = result.URLs[i].Problem
+		}
+	}
+}
+
+const tryEnginesPath = "/v1/internal/try-engines"
+
+func (h *handlers) internalTryEngines(c *rest.Call, q rpc.EngineTrial) (rpc.EngineTrialResult, error) {
+	if len(q.URLs) > fsm.MaxApplications*fsm.MaxEngines {
+		return rpc.EngineTrialResult{}, rest.Invalid("there are too many URLs", "")
+	}
+	return h.TryEngines(c.BoundedContext(), q), nil
+}
+
+// engineCount returns how many engines a node would have in the second state.
+func engineCount(before, after fsm.View, n *fsm.Node) int {
+	names := slices.DeleteFunc(slices.Clone(n.Engines), func(name string) bool {
+		return fsm.OwnerOf(before.Applications(), name).EngineURL(name) != ""
+	})
+	for _, a := range after.Applications() {
+		if a.Selects(n) {
+			names = append(names, a.EngineNames...)
+		}
+	}
+	slices.Sort(names)
+	return len(slices.Compact(names))
+}
+
+// unreachable explains why a new URL or selection of an application would serve no user, or returns "". An engine that is down on
+// only some nodes is no reason, because the others serve.
+func unreachable(before, after fsm.View, a *fsm.Application, checks []api.EngineCheck) string {
+	old := before.Application(a.Name)
+	for _, name := range a.EngineNodes {
+		isNew := old == nil || !slices.Contains(old.EngineNodes, name)
+		if isNew && !slices.ContainsFunc(after.Nodes(), func(n *fsm.Node) bool { return n.Name == name }) {
+			return fmt.Sprintf("application %s selects the node %s, but no node has that name", a.Name, name)
+		}
+	}
+	for i, url := range a.EngineURLs {
+		var problems []string
+		for _, check := range checks {
+			if check.Engine.Name() == a.EngineNames[i] {
+				problems = append(problems, check.Problem)
+			}
+		}
+		switch {
+		case len(problems) == 0:
+			return fmt.Sprintf("no node would run the engines of application %s: none has its tags, or those selected have "+
+				"--engine none or --engine-ignore-cluster", a.Name)
+		case slices.Contains(problems, ""), old != nil && slices.Contains(old.EngineURLs, url) && sameNodes(before, after, old, a):
+		default:
+			return fmt.Sprintf("no node can reach %s: %s", url, excerpt.List(problems, 5, "; "))
+		}
+	}
+	return ""
+}
+
+// exceedsLicense explains what happens if some active nodes get their first engines, or returns "" if the license allows that. limit
+// is 0 without a license.
+func exceedsLicense(limit, serving int, gaining []string) string {
+	over := min(serving+len(gaining)-limit, len(gaining))
+	if limit == 0 || over <= 0 {
+		return ""
+	}
+	return fmt.Sprintf("the license limits the active nodes with engines to %d, and %d are in use: of the nodes that get their first "+
+		"engine (%s), %d would go on standby, and take no sessions or tasks", limit, serving, excerpt.List(gaining, 10, ", "), over)
+}
+
+// reviewEngines reviews a change of one application, and returns the first doubt that the request does not accept as an error.
+func (h *handlers) reviewEngines(c *rest.Call, v fsm.View, put *fsm.PutApplication) ([]api.EngineCheck, error) {
+	accepted := strings.FieldsFunc(c.Param("accept"), func(r rune) bool { return r == ',' })
+	for _, code := range accepted {
+		if code != string(api.CodeEngineUnreachable) && code != string(api.CodeExceedsLicense) {
+			return nil, rest.Malformed(fmt.Sprintf("accept=%s is unknown", excerpt.Of(code, 64)), "use engine_unreachable or exceeds_license")
+		}
+	}
+	if len(put.Application.EngineURLs) == 0 {
+		return nil, nil
+	}
+	after, rejection := v.Preview(put)
+	if rejection != nil {
+		return nil, nil //nolint:nilerr // the state machine will reject and audit it, or return the result of a repeated request
+	}
+	review, err := EngineReviewer{h.Overview, h.TryEngines}.Review(c, v, after)
+	for _, doubt := range review.Doubts {
+		if !slices.Contains(accepted, string(doubt.Code)) {
+			return nil, doubt
+		}
+	}
+	return review.Checks, err
+}

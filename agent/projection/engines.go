@@ -1,0 +1,40 @@
+package projection
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/base/egress"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// ValidateEngineURLs checks what can be known about an application's engine URLs without asking the nodes.
+func ValidateEngineURLs(v fsm.View, a *fsm.Application) error {
+	if len(a.EngineURLs) > 0 && levelOf(v) < fsm.LevelEngineURLs {
+		return fmt.Errorf("engine URLs need feature level %d, but the cluster is at level %d: upgrade usher on every node first",
+			fsm.LevelEngineURLs, levelOf(v))
+	}
+	guard, seen := egress.New(nil), map[string]bool{}
+	guard.Allow(fsm.EgressAllowNetworks.In(v))
+	for _, text := range a.EngineURLs {
+		if scheme, _, ok := strings.Cut(text, "://"); !ok || strings.Contains(scheme, "=") {
+			return fmt.Errorf("%.64q is not an engine URL: write it like http://127.0.0.1:3000, without a name", text)
+		}
+		u, err := engine.ParseURL(text)
+		if err != nil { // The text is not quoted, because it may contain a password.
+			return fmt.Errorf("engine URL: %w", err)
+		}
+		switch err := guard.Check(u.Hostname()); {
+		case err != nil:
+			return fmt.Errorf("engine URL %q: %w", text, err)
+		case seen[u.Host]:
+			return fmt.Errorf("engine URL %q: its address is listed twice", text)
+		case !engine.IsLoopback(u) && (len(a.EngineNodes) != 1 || len(a.EngineTags) > 0):
+			return fmt.Errorf("engine URL %q is not on loopback, so it names one machine: choose the one node that forwards to it, "+
+				"with --node or engine_nodes, and no tag", text)
+		}
+		seen[u.Host] = true
+	}
+	return nil
+}

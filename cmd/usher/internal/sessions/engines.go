@@ -1,0 +1,246 @@
+package sessions
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// EngineListCommand returns usher engine list.
+func EngineListCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "list", Usage: "list the engines of all nodes",
+		Flags: append([]cli.Flag{command.StringFlag("application", "NAME", "only the engines of this application")},
+			command.SearchFlags("name, node, health or sessions", "healthy, unhealthy, dead or unknown")...),
+		Action: p.Action(command.Exactly(0), engineList),
+	}
+}
+
+func engineList(c *command.Call) error {
+	list := command.WithOption(command.WithSearch(c, c.API.Engines), api.OfApplication(c.CLI.String("application")))
+	l, err := command.ListAll(c, command.WithOption(list, api.WithDetails()))
+	if command.IsCode(err, api.CodeInvalid) { // Older agents reject the parameter for details.
+		l, err = command.ListAll(c, list)
+	}
+	if err != nil {
+		return err
+	}
+	return c.PrintState(l, l.Meta, func(o *output.Printer) {
+		var rows [][]string
+		for _, e := range l.Items {
+			health := cmp.Or(string(e.Health), "unknown")
+			if state := cmp.Or(notActive(e.NodeState), notActive(e.State)); state != "" {
+				health += ", " + state
+			}
+			rows = append(rows, []string{
+				e.Name, output.NodeName(e.Node), e.Application, health, output.Load(e.Usage), fmt.Sprint(e.Sessions), e.Origin, e.URL, e.Error,
+			})
+		}
+		if len(rows) == 0 {
+			o.Line("there is no such engine; add one with usher application add NAME --host HOST --engine URL")
+			return
+		}
+		o.Table([]string{"ENGINE", "NODE", "APPLICATION", "HEALTH", "LOAD", "SESSIONS", "ORIGIN", "URL", "ERROR"}, rows)
+	})
+}
+
+func notActive(s peer.State) string {
+	if s == peer.StateActive {
+		return ""
+	}
+	return string(s)
+}
+
+// engineURLSpec applies the flags that define engines to s.
+func engineURLSpec(c *command.Call, s *api.ApplicationSpec) error {
+	for name, to := range map[string]*[]string{"engine": &s.EngineURLs, "node": &s.EngineNodes, "tag": &s.EngineTags} {
+		if c.CLI.IsSet(name) { // The list is never nil, because the agent would then keep the stored URLs.
+			*to = append([]string{}, strings.FieldsFunc(strings.Join(c.CLI.StringSlice(name), ","), func(r rune) bool { return r == ',' })...)
+		}
+	}
+	if slices.ContainsFunc(s.Engines, func(pattern string) bool { return strings.Contains(pattern, "://") }) {
+		return command.Usage("give a URL with --engine", "--engines takes patterns of engine names, not URLs")
+	}
+	if len(s.EngineURLs) == 0 {
+		if c.CLI.IsSet("node") && len(s.EngineNodes) > 0 || c.CLI.IsSet("tag") && len(s.EngineTags) > 0 {
+			return command.Usage("add --engine URL", "--node and --tag select the nodes for --engine, but the application has no engine URL")
+		}
+		s.EngineNodes, s.EngineTags = nil, nil
+		return nil
+	}
+	// An older agent would only report an unknown field. If the API is unreachable, the next call reports that.
+	if cluster, err := command.Invoke(c, c.API.Cluster); err == nil && cluster.FeatureLevel < fsm.LevelEngineURLs {
+		return command.Failed("upgrade usher on every node; until then, list the engine in each node's file and name it with --engines",
+			"--engine needs feature level %d, but the cluster is at level %d", fsm.LevelEngineURLs, cluster.FeatureLevel)
+	}
+	return nil
+}
+
+// storeApplication applies --https to spec, and calls store with a resource whose changes accept what the user has agreed to. If the
+// change would exceed the license, it asks, and calls store again.
+func storeApplication(c *command.Call, spec api.ApplicationSpec,
+	store func(applicationResource, api.ApplicationSpec, applicationPrinter) error,
+) error {
+	https, err := AskHTTPS(c, &spec)
+	if err != nil {
+		return err
+	}
+	show := func(c *command.Call, stored api.Application) error {
+		a, err := https.Await(stored)
+		if err != nil {
+			return err
+		}
+		a.EngineChecks = stored.EngineChecks
+		return applicationStored(c, a)
+	}
+	var accepted []api.Code
+	if c.CLI.Bool("force") {
+		accepted = append(accepted, api.CodeEngineUnreachable)
+	}
+	put := func(ctx context.Context, name string, s api.ApplicationSpec, opts ...api.Option) (api.Application, error) {
+		return c.API.PutApplication(ctx, name, s, append(opts, api.Accept(accepted...))...)
+	}
+	all := command.NewResource(c, "application", c.API.Application, put, c.API.RemoveApplication, show)
+	err = store(all, spec, show)
+	switch p, ok := errors.AsType[*api.Problem](err); {
+	case ok && p.Code == api.CodeEngineUnreachable:
+		return command.Failed("nothing was changed; start the engine or correct the command, or add --force to store it anyway", "%s", p.Detail)
+	case ok && p.Code == api.CodeExceedsLicense:
+		fmt.Fprintln(c.Stderr, "warning: "+output.Printable(p.Detail))
+		if err := c.Confirm("this change exceeds the license: apply it anyway"); err != nil {
+			return err
+		}
+		accepted = append(accepted, api.CodeExceedsLicense)
+		return store(all, spec, show)
+	}
+	return err
+}
+
+// applicationStored prints an application that has just been stored. If it has new engines, it waits for their first probes, and ends
+// by saying what works.
+func applicationStored(c *command.Call, a api.Application) error {
+	if len(a.EngineChecks) == 0 {
+		return applicationPrint(c, a)
+	}
+	serving, err := awaitProbes(c, &a)
+	if err != nil {
+		return command.ExplainInterrupt(err, "the application is stored", "usher engine list shows its engines")
+	}
+	// Read it again, because it had no engines when it was stored.
+	if now, err := applications(c).Fetch(); err == nil {
+		a.EngineIDs = now.EngineIDs
+	}
+	if err := applicationPrint(c, a); err != nil || c.CLI.String("output") == command.FormatJSON {
+		return err
+	}
+	result, next := servedText(a, applicationStatuses(c)[a.Name], serving)
+	return c.Print(a, func(o *output.Printer) {
+		o.Line("")
+		o.Line("%s", result)
+		o.Line("next: %s", next)
+	})
+}
+
+// probeWait is how long a command waits for engines that accept connections to become healthy.
+const probeWait = 10 * time.Second
+
+// awaitProbes waits until each of a's checks is decided, and returns the number of engines that take sessions. It describes the others
+// in their checks.
+func awaitProbes(c *command.Call, a *api.Application) (serving int, err error) {
+	checks, polls := slices.Clone(a.EngineChecks), 0
+	list := command.WithOption(command.WithOption(c.API.Engines, api.OfApplication(a.Name)), api.WithDetails())
+	err = c.PollUntil(func(*command.Progress) (bool, error) {
+		l, err := command.ListAll(c, list)
+		if err != nil {
+			return true, fmt.Errorf("application %s is stored, but its engines cannot be listed: %w", a.Name, err)
+		}
+		decided := true
+		serving, polls = 0, polls+1
+		for i, check := range checks {
+			problem, final := engineOutcome(check, l.Items)
+			if a.EngineChecks[i].Problem, decided = problem, decided && final; problem == "" {
+				serving++
+			}
+		}
+		return decided || time.Duration(polls)*max(c.Poll, probeWait/200) >= probeWait, nil
+	})
+	return serving, err
+}
+
+// engineOutcome returns why a new engine takes no sessions, or "" if it does. final is false if that may still change in a moment.
+func engineOutcome(check api.EngineCheck, all []api.Engine) (problem string, final bool) {
+	i := slices.IndexFunc(all, func(e api.Engine) bool { return e.ID == check.Engine })
+	if i < 0 {
+		return cmp.Or(check.Problem, check.Node.Name+" has not started its engine yet"), check.Problem != ""
+	}
+	e := all[i]
+	u, err := engine.ParseURL(check.URL)
+	switch state := cmp.Or(notActive(e.NodeState), notActive(e.State)); {
+	case e.Origin == api.OriginFile:
+		if e.Health == peer.Healthy && state == "" {
+			return "", true
+		}
+		return fmt.Sprintf("%s keeps the engine %s from its own configuration, which takes no sessions", e.Node.Name, e.Name), true
+	case check.Problem != "":
+		return check.Problem, true
+	case err != nil || e.URL != u.String() || e.Error == engine.NotProbed: // The node may still have the name's previous URL.
+		return e.Node.Name + " has not probed its engine yet", false
+	case e.Health != peer.Healthy:
+		return fmt.Sprintf("the engine on %s is not healthy: %s", e.Node.Name, cmp.Or(e.Error, "no report yet")), e.Error != ""
+	case state != "":
+		return fmt.Sprintf("the engine on %s is healthy, but its state is %s", e.Node.Name, state), true
+	}
+	return "", true
+}
+
+// servedText says what a change of an application's engines has achieved, and what usually comes next.
+func servedText(a api.Application, s api.ApplicationStatus, serving int) (result, next string) {
+	var problems []string
+	for _, check := range a.EngineChecks {
+		if check.Problem != "" {
+			problems = append(problems, check.Problem)
+		}
+	}
+	result = fmt.Sprintf("%s is served at %s by %d of %s", a.Name, cmp.Or(strings.TrimSuffix(s.URL, "/"), a.Hosts[0]), serving,
+		output.Plural(len(a.EngineChecks), "engine"))
+	switch {
+	case serving == 0:
+		result = a.Name + " is stored, but no engine serves it yet"
+	case a.Maintenance != "":
+		result += " once its maintenance ends"
+	}
+	if len(problems) > 0 {
+		return result + "; " + excerpt.List(problems, 5, "; "),
+			"an engine gets users as soon as it is healthy and active; watch that with usher engine list --application " + a.Name
+	}
+	if next = "make sure that the host name points to your doors"; s.Access == "open" {
+		next += "; anyone who reaches them can use " + a.Name + " until you set up sign-in (usher provider --help)"
+	}
+	return result, next
+}
+
+// engineURLText describes the engines that an application defines, or returns "".
+func engineURLText(s api.ApplicationSpec) string {
+	if len(s.EngineURLs) == 0 {
+		return ""
+	}
+	where := slices.Clone(s.EngineNodes)
+	for _, tag := range s.EngineTags {
+		where = append(where, "nodes with the tag "+tag)
+	}
+	return strings.Join(s.EngineURLs, ", ") + " on " + cmp.Or(strings.Join(where, ", "), "all nodes")
+}

@@ -40,7 +40,7 @@ func pages(t *testing.T) []string {
 // handwritten returns the pages that are not generated from the code.
 func handwritten(t *testing.T) []string {
 	t.Helper()
-	generated := []string{"docs/api.md", "docs/cli.md", "docs/licenses.md", "docs/metrics.md", "docs/settings.md"}
+	generated := []string{"docs/api.md", "docs/cli.md", "docs/licenses.md", "docs/metrics.md", "docs/node-file.md", "docs/settings.md"}
 	return slices.DeleteFunc(pages(t), func(file string) bool { return slices.Contains(generated, file) })
 }
 

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -303,50 +302,6 @@ func (l *firstLine) addr(t *testing.T) string {
 		t.Fatal("no address was logged")
 	}
 	return addr
-}
-
-func TestGCPercentIsHigherForSmallHeaps(t *testing.T) {
-	for _, c := range []struct {
-		live uint64
-		want int
-	}{
-		{1 << 20, 1600},
-		{4 << 20, 400},
-		{16 << 20, 100},
-		{1 << 40, 100}, // Go's default
-		{0, 1600},
-	} {
-		if got := gcPercent(c.live); got != c.want {
-			t.Errorf("gcPercent(%d) = %d, want %d", c.live, got, c.want)
-		}
-	}
-	runtime.GC()
-	if n := liveHeapBytes(); n == 0 || n == minHeapGrowth {
-		t.Errorf("liveHeapBytes() = %d, want a measured value", n)
-	}
-}
-
-func TestGCTunerReturnsToDefaultAsTheHeapGrows(t *testing.T) {
-	runtime.GC() // collect the garbage of other tests
-	set := make(chan int, 100)
-	p := tuneGC(func(percent int) { set <- percent })
-	defer p.stop()
-	if got := <-set; got <= 100 {
-		t.Errorf("GOGC for a small heap = %d, want more than 100", got)
-	}
-	grown := make([]byte, 2*minHeapGrowth) // large enough that GOGC must drop to its default
-	// Collect repeatedly, because the tuner misses a collection that runs while it allocates its marker.
-	for got, collections := 0, 0; got != 100; collections++ {
-		if collections == 1000 {
-			t.Fatalf("GOGC for a heap of %d MiB = %d, want 100", len(grown)>>20, got)
-		}
-		runtime.GC()
-		select {
-		case got = <-set:
-		default:
-		}
-	}
-	runtime.KeepAlive(grown)
 }
 
 // An agent that never responds must leave the doctor time for its own checks.

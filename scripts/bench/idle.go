@@ -138,7 +138,7 @@ func footprint(ctx context.Context, args []string, out, progress io.Writer) erro
 		return fmt.Errorf("stat the binary: %w", err)
 	}
 	var took []float64
-	var processor, resident float64
+	var processor, resident, private float64
 	err = onCluster(ctx, cluster.Config{Binary: r.Binary, Nodes: 1, Engines: []string{"builtin"}}, func(c *cluster.Cluster) error {
 		from, err := markAfter(ctx, 5*time.Second, c.PIDs())
 		if err != nil {
@@ -150,6 +150,9 @@ func footprint(ctx context.Context, args []string, out, progress io.Writer) erro
 		}
 		processor = 100 * (to.servers - from.servers).Seconds() / to.at.Sub(from.at).Seconds()
 		if resident, err = memory(c.Agents[0].PID(), "VmRSS"); err != nil {
+			return err
+		}
+		if private, err = memory(c.Agents[0].PID(), "RssAnon"); err != nil {
 			return err
 		}
 		for range restarts {
@@ -166,6 +169,7 @@ func footprint(ctx context.Context, args []string, out, progress io.Writer) erro
 	}
 	return r.Finish(nil, nil,
 		report.Goal{Name: "memory (RSS), idle", Value: resident / 1e6, Limit: 50, Unit: " MB"},
+		report.Goal{Name: "private memory, idle", Value: private / 1e6, Limit: 20, Unit: " MB", Note: "without the pages of the binary"},
 		report.Goal{Name: "processor, idle", Value: processor, Limit: 1, Unit: " %", Note: fmt.Sprintf("of one core, over %s", idle)},
 		report.Goal{Name: "binary", Value: float64(binary.Size()) / 1e6, Limit: 30, Unit: " MB",
 			Note: "built with -trimpath -ldflags=\"-s -w\""},

@@ -54,6 +54,7 @@ func samples() []Command {
 		&EndDrain{ID: "i", Drain: 3},
 		&RemoveNode{ID: "i"},
 		&RenameCluster{Name: "n"},
+		&SetAppSecret{App: "a", Variable: "V", KeyID: 1, Sealed: []byte{1}, If: 2},
 		&ReplaceRecoveryKey{Public: []byte{1}, Replaces: "r"},
 		&RaiseFeatureLevel{To: 2},
 		&SetSetting{Key: "k", Value: "v", If: Absent},

@@ -143,6 +143,8 @@ const (
 	KindLoseHomes           Kind = 145
 
 	KindReplaceRecoveryKey Kind = 160
+
+	KindSetAppSecret Kind = 182
 )
 
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
@@ -272,6 +274,7 @@ func kinds() map[Kind]info {
 		KindSetClock:          {"cluster.clock", levelClock, ByLeader, "", func() Command { return new(SetClock) }},
 		KindAcknowledge:       {"warning.acknowledge", levelWarning, ByOperator, RoleOperator, func() Command { return new(Acknowledge) }},
 		KindMergeSeats:        {"seat.merge", levelSpelling, ByLeader, "", func() Command { return new(MergeSeats) }},
+		KindSetAppSecret:      {"app.secret", levelAppSecrets, ByOperator, RoleAdmin, func() Command { return new(SetAppSecret) }},
 		KindPutLibrary:        {"library.put", levelLibraries, ByOperator, RoleAdmin, func() Command { return new(PutLibrary) }},
 		KindRemoveLibrary:     {"library.remove", levelLibraries, ByOperator, RoleAdmin, func() Command { return new(RemoveLibrary) }},
 		KindReportCarrier:     {"library.carrier", levelLibraries, ByAgent, "", func() Command { return new(ReportCarrier) }},

@@ -29,6 +29,7 @@ func TestLevel11CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.laterSettings(11)
 	r.replaceCA(false)
 	r.recoveryKeys()
+	r.appSecrets()
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {
 		r.keep()

@@ -181,7 +181,8 @@ type Config struct {
 type Server struct {
 	*rest.Server
 	overview *overview.Service
-	Alerts   *alerts.Service // notifies the receivers of warnings; the agent must run its methods Watch and Lead
+	Alerts   *alerts.Service  // notifies the receivers of warnings; the agent must run its methods Watch and Lead
+	Secrets  sessions.Courier // delivers the secrets of apps; the agent must run it
 }
 
 // New returns a server that is not listening yet: see ServeLocal, ServeTCP and ServePeers.
@@ -226,7 +227,7 @@ func New(cfg Config) *Server {
 		}),
 		sessions.Routes(sessions.Deps{
 			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
-			Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort,
+			Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
 			ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems,
 		}),
 		tasks.Routes(tasks.Deps{
@@ -246,7 +247,7 @@ func New(cfg Config) *Server {
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
 		Console: cfg.Console, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
 	}, routes)
-	return &Server{server, summary, notifier}
+	return &Server{server, summary, notifier, sessions.Courier{Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Log: cfg.Log}}
 }
 
 // EndSilences ends the silences of warnings that have been resolved. It runs on the leader until ctx ends.

@@ -121,6 +121,8 @@ func (f *fakeFiles) SetAside(context.Context, uint64, string) map[peer.ID][]fold
 	return f.aside
 }
 
+func (f *fakeFiles) Installed(uint64, uint64, string) bool { return true }
+
 func (f *fakeFiles) Confirm(name string, _ bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -153,6 +155,20 @@ func (r *testCluster) seedLibrary() {
 	if _, err := f.Publish(context.Background(), id, []fsm.FileChange{change}, commit, nil); err != nil {
 		r.t.Fatal(err)
 	}
+}
+
+// seedApp deploys the app sales, and returns the revision of the deployment.
+func (r *testCluster) seedApp() uint64 {
+	r.t.Helper()
+	r.tr.Must(r.t, &fsm.PutLibrary{Name: api.AppsLibrary, Copies: 1, Least: 1})
+	id := r.tr.FSM.View().Library(api.AppsLibrary).ID()
+	r.tr.Must(r.t, &fsm.ReportCarrier{Node: n1, Library: id, Disk: bytes.Repeat([]byte{2}, 16), Folder: "/srv/usher/apps"})
+	c := r.client(n1, r.tok.Admin)
+	up, err := c.Upload(r.t.Context(), api.AppsLibrary, strings.NewReader("x"), 1)
+	testkit.OK(r.t, err)
+	done, err := c.DeployApp(r.t.Context(), "sales", []api.FileChange{{Path: "app.R", Content: up.Content, Size: 1}}, nil)
+	testkit.OK(r.t, err)
+	return done.At
 }
 
 func TestBrowseShowsDirectoryEntriesAsFolders(t *testing.T) {

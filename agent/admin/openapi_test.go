@@ -164,6 +164,7 @@ func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 	})
 	r.tr.Must(t, &fsm.AssignSeat{Kind: fsm.SeatDocument, User: "bob", Document: "sales"})
 	r.seedLibrary()
+	deployment := r.seedApp()
 	r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
 		Name: "sales", Hosts: []string{"sales.example"}, Engines: []string{"sales*"},
 	}})
@@ -221,6 +222,8 @@ func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 		).Replace(q.path)
 		via := rest.OriginSocket
 		switch rt.Pattern {
+		case "/v1/apps/{app}/trial":
+			q.body = mustJSON(t, api.TrialSpec{ID: "a", Revision: deployment})
 		case "/v1/sign-in":
 			via = rest.OriginTCP
 		case "/v1/sign-in/links/{code}":

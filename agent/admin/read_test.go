@@ -35,6 +35,7 @@ func TestReadsWithoutQuorumAreStaleOrFail(t *testing.T) {
 				r := newTestCluster(t)
 				defer r.close()
 				r.seedLibrary()
+				r.seedApp()
 				n := r.node[n1].b
 				n.sessions = []api.Session{testSession("nothing", n1, "sales")}
 				n.contact, n.readWait = 42*time.Second, true

@@ -25,7 +25,7 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 		"{path...}", "2030/jan.csv", "{key}/history", "log.level/history", "/v1/settings/{key}", "/v1/settings/log.level",
 		"{node}/{engine}", "alpha/builtin", "{name}", "sales", "{key}", "sales", "/v1/nodes/{id}", "/v1/nodes/gamma",
 		"/v1/occurrences/{id}", "/v1/occurrences/sales@2026-01-01T00:00:00Z", "{id}", "nothing",
-		"{user}", "ada", "{group}", "finance", "{document}", "sales",
+		"{app}", "sales", "{user}", "ada", "{group}", "finance", "{document}", "sales",
 	).Replace(rt.Pattern)
 	body := map[string]string{
 		"POST /v1/cluster/rename": `{"name": "other"}`,
@@ -64,6 +64,12 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 
 		"POST /v1/libraries/{name}/clean":   `{"older": "24h"}`,
 		"POST /v1/libraries/{name}/changes": `{"changes": [{"path": "feb.csv", "from": "2030/jan.csv"}]}`,
+
+		"POST /v1/apps/{app}/deploy":        `{"changes": [{"path": "app.R", "from": "2030/jan.csv"}]}`,
+		"POST /v1/apps/{app}/rollback":      `{"revision": 1}`,
+		"POST /v1/apps/{app}/trial":         `{"id": "a", "revision": 1}`,
+		"PUT /v1/apps/{app}/secrets/{name}": `{"value": "x"}`,
+		"POST /v1/internal/apps":            `{}`,
 
 		"POST /v1/warnings/acknowledge": `{"id": "task_failed/fails", "note": "the source was down"}`,
 		"POST /v1/warnings/silence":     `{"id": "task_failed/fails", "for": "1h"}`,
@@ -328,6 +334,17 @@ func accessTable() map[string]accessRule {
 		"POST /v1/certificates":              {role: admins},
 		"POST /v1/certificates/{name}/renew": {role: operators},
 		"DELETE /v1/certificates/{name}":     {role: admins},
+
+		"GET /v1/apps":                         {role: anyone, scoped: true},
+		"GET /v1/apps/{app}":                   {role: anyone, scoped: true},
+		"GET /v1/apps/{app}/log":               {role: "operator author admin", scoped: true},
+		"POST /v1/apps/{app}/trial":            {role: "operator author admin", scoped: true},
+		"POST /v1/apps/{app}/deploy":           {role: authors, scoped: true},
+		"POST /v1/apps/{app}/rollback":         {role: authors, scoped: true},
+		"GET /v1/apps/{app}/secrets":           {role: admins},
+		"PUT /v1/apps/{app}/secrets/{name}":    {role: admins},
+		"DELETE /v1/apps/{app}/secrets/{name}": {role: admins},
+		"POST /v1/internal/apps":               {peers: "server"},
 
 		"GET /v1/central":       {role: anyone},
 		"POST /v1/central/move": {role: operators},

@@ -372,14 +372,18 @@ func (c *Client) Upload(ctx context.Context, library string, body io.Reader, siz
 
 // ChangeFiles applies changes atomically. It reports progress to the callback, which may be nil.
 func (c *Client) ChangeFiles(ctx context.Context, library string, changes []FileChange, tell func(FileProgress)) (Published, error) {
-	b, err := json.Marshal(FileChanges{changes})
+	return c.publish(ctx, "/v1/libraries/"+segment(library)+"/changes?"+url.Values{"progress": {""}}.Encode(), FileChanges{changes}, tell)
+}
+
+// publish posts a request whose response is a stream of PublishLine.
+func (c *Client) publish(ctx context.Context, path string, in any, tell func(FileProgress)) (Published, error) {
+	b, err := json.Marshal(in)
 	if err != nil {
 		return Published{}, fmt.Errorf("encode request: %w", err)
 	}
 	if replacedText(b) {
 		return Published{}, ErrNotUTF8
 	}
-	path := "/v1/libraries/" + segment(library) + "/changes?" + url.Values{"progress": {""}}.Encode()
 	resp, err := c.stream(ctx, http.MethodPost, path, "application/json", bytes.NewReader(b), int64(len(b)))
 	if err != nil {
 		return Published{}, err

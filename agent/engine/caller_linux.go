@@ -34,6 +34,14 @@ func isOtherUser(r *http.Request, user int) bool {
 	return state != 0 && (remote.Addr().IsLoopback() || remote.Addr() == local.Addr())
 }
 
+// listenerOwner returns the ID of the user who listens on a TCP address of this machine, or UnknownUser.
+func listenerOwner(addr netip.AddrPort) int {
+	if owner, state := findSocket(addr, netip.AddrPort{}); state == unix.BPF_TCP_LISTEN {
+		return owner
+	}
+	return UnknownUser
+}
+
 // findSocket returns the owner and state of a TCP socket on this machine. The state is 0 if it finds none. See sock_diag(7).
 func findSocket(own, peer netip.AddrPort) (owner int, state byte) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)

@@ -66,6 +66,11 @@ func (e *Engine) roundTrip(ctx context.Context, c request) (response, error) {
 		return response{}, err
 	}
 	defer func() { _ = conn.Close() }()
+	return exchange(ctx, conn, head, c)
+}
+
+// exchange writes a request and reads its response. It closes conn if ctx ends first.
+func exchange(ctx context.Context, conn net.Conn, head []byte, c request) (response, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 

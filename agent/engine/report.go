@@ -50,7 +50,8 @@ type Report struct {
 	// ListTag is set by engines that offer GET documents. It changes whenever that call's response does.
 	ListTag string `json:"list_tag,omitempty"`
 
-	Isolation *Isolation `json:"isolation,omitempty"` // set by engines that run apps
+	Isolation *Isolation  `json:"isolation,omitempty"` // set by engines that run apps
+	Apps      *AppsReport `json:"apps,omitempty"`      // only from usher's engine for apps
 
 	Received time.Time `json:"-"` // according to the agent's clock
 	Driver   string    `json:"-"` // the source of LoadPermille, such as DriverUsher

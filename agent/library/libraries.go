@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -314,6 +315,13 @@ type Status struct {
 }
 
 const maxMissing = 1_000 // limit for the lists in Status
+
+// Installed reports whether this node's folder of a library has every change up to a revision of the files with a prefix.
+func (l *Libraries) Installed(library, revision uint64, prefix string) bool {
+	r, err := l.replicaOf(library)
+	return err == nil && r.appliedRevision() >= revision &&
+		!slices.ContainsFunc(r.wanted(), func(f folder.File) bool { return strings.HasPrefix(f.Path, prefix) })
+}
 
 // Status returns the status of this node's replica of a library.
 func (l *Libraries) Status(library uint64) (Status, error) {

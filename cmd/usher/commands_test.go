@@ -48,7 +48,8 @@ func TestEveryAPICommandSendsExpectedRequestsAndPrintsTheResult(t *testing.T) {
 	// Every command must be tested.
 	f := newFixture(t)
 	// These commands have their own tests.
-	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "demo keep": true, "audit export": true,
+	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "app deploy": true, "app rollback": true,
+		"demo keep": true, "audit export": true,
 		"library prepare": true, "library backup": true, "library restore": true, "snapshot save": true,
 		"snapshot inspect": true, "snapshot restore": true, "import qlikview": true, "import qliksense": true,
 		"demo fill": true, "service start": true,
@@ -113,6 +114,8 @@ func commandLines(imports string) []commandLine {
 		{"session-close", []string{"session", "close", sid1}},
 		{"session-close-page", []string{"session", "close", "e8de93a0"}},
 		{"document-list", []string{"document", "list"}},
+		{"app-list", []string{"app", "list"}},
+		{"app-log", []string{"app", "log", "sales", "--lines", "5"}},
 		{"document-log", []string{"document", "log", "sales", "--lines", "5"}},
 		{"document-show", []string{"document", "show", "sales"}},
 		{"setting-list", []string{"setting", "list"}},

@@ -387,6 +387,7 @@ func rotating(phase string, waits ...api.Ref) api.Authority {
 
 // fill sets the responses of a healthy cluster for all requests.
 func (a *fakeAPI) fill() {
+	a.fillApps()
 	a.fillLicense()
 	a.fillLibraries()
 	a.fillApplications()

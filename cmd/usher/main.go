@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/cmd/usher/internal/access"
+	"github.com/ushercluster/usher/cmd/usher/internal/apps"
 	"github.com/ushercluster/usher/cmd/usher/internal/cluster"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
@@ -66,7 +67,7 @@ func addCommands(h *machine.Host) {
 			command.Group("Get started", demo.Command(p, h.Node.Init), migrate.Command(p)),
 			command.Group("Set up and run a node", machine.Commands(h)...),
 			command.Group("Operate the cluster", cluster.Commands(p)...),
-			command.Group("Serve applications", sessions.Commands(p)...),
+			command.Group("Serve applications", append([]*cli.Command{apps.Command(p)}, sessions.Commands(p)...)...),
 			command.Group("Control access", append(access.Commands(p), licenses.Command(p))...),
 			command.Group("Schedule tasks", tasks.Commands(p)...),
 			command.Group("Replicate files", files.Commands(p)...),

@@ -113,6 +113,8 @@ var views = []struct {
 }{
 	{"home", "GET", "/console/", "", testCluster, 200},
 	{"home-no-majority", "GET", "/console/", "", noQuorum, 200},
+	{"app", "GET", "/console/apps/shop", "", testCluster, 200},
+	{"app-viewer", "GET", "/console/apps/shop", "", viewer, 200},
 	{"home-many", "GET", "/console/", "", manyNodes, 200},
 	{"nodes", "GET", "/console/nodes", "", testCluster, 200},
 	{"nodes-sites", "GET", "/console/nodes", "", withSites, 200},
@@ -276,7 +278,8 @@ func checkMarkup(t *testing.T, page string) {
 			ids[id] = true
 		}
 		for _, key := range []string{"href", "action"} {
-			if to, ok := at[key]; ok && !strings.HasPrefix(to, "/") && !strings.HasPrefix(to, "#") && to != "https://grafana.example/" {
+			if to, ok := at[key]; ok && !strings.HasPrefix(to, "/") && !strings.HasPrefix(to, "#") && to != "https://grafana.example/" &&
+				to != "https://apps.example/shop/" {
 				t.Errorf("<%s %s=%q> points to another site, want a local URL", n.Data, key, to)
 			}
 		}

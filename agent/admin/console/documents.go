@@ -69,8 +69,8 @@ func document(v *request) (*pageModel, error) {
 		lead += " " + v.T("Last reload: %s.", v.When(d.Reloaded))
 	}
 	return &pageModel{
-		Title: d.Key, Lead: lead, Up: &link{v.T("Documents"), at("documents")}, Buttons: v.reloadButtons(d.Tasks, "main"),
-		Parts: []string{"document-page"}, Data: p,
+		Title: d.Key, Lead: lead, Up: &link{v.T("Documents"), at("documents")}, Parts: []string{"document-page"}, Data: p,
+		Buttons: append(v.appButtons(d), v.reloadButtons(d.Tasks, "main")...),
 	}, nil
 }
 

@@ -294,7 +294,7 @@ func testCluster() fakeAPI {
 		},
 		"GET /v1/settings/session.idle_timeout/history": api.List[api.Audit]{Items: changes[:1]},
 	}
-	f = f.with(testRest())
+	f = f.with(testRest()).with(testApp())
 	for _, n := range nodes {
 		f["GET /v1/nodes/"+n.Name], f["GET /v1/nodes/"+string(n.ID)] = n, n
 		for _, e := range n.Engines {

@@ -75,7 +75,8 @@ func pausedCluster() fakeAPI {
 	return f.with(fakeAPI{
 		"GET /v1/status": s, "GET /v1/warnings": api.List[api.Warning]{Items: s.Alarms},
 		"GET /v1/engines/" + string(n.Engines[0].ID): n.Engines[0],
-		"GET /v1/secrets": api.List[api.Secret]{Items: []api.Secret{{Name: "unused", At: ago(time.Hour)}}},
+		"GET /v1/documents":                          api.List[api.Document]{Items: []api.Document{{Key: "apps:shop", Title: "shop"}}},
+		"GET /v1/secrets":                            api.List[api.Secret]{Items: []api.Secret{{Name: "unused", At: ago(time.Hour)}}},
 	})
 }
 

@@ -7,6 +7,7 @@ func pages() map[string]page {
 		"alarms":                           alarms,
 		"alarms/receivers":                 receivers,
 		"applications":                     applications,
+		"apps/{app}":                       showApp,
 		"audit":                            audit,
 		"audit/access":                     accesses,
 		"cluster.yaml":                     exportCluster,
@@ -48,6 +49,9 @@ func changes() map[string]change {
 		"applications/{application}/delete":                   {deleteApplicationDialog, deleteApplication},
 		"applications/{application}/edit":                     {applicationDialog, putApplication},
 		"applications/{application}/maintenance":              {maintenanceDialog, maintain},
+		"apps/{app}/restart":                                  {restartAppDialog, restartApp},
+		"apps/{app}/rollback":                                 {rollBackAppDialog, rollBackApp},
+		"apps/{app}/upload":                                   {uploadAppDialog, uploadApp},
 		"apply-cluster":                                       {applyClusterDialog, applyCluster},
 		"apply-license":                                       {applyLicenseDialog, applyLicense},
 		"certificates/{certificate}/delete":                   {deleteCertificateDialog, deleteCertificate},
@@ -126,5 +130,7 @@ func changes() map[string]change {
 // on the API to authorize the caller. These forms check the role first, because processing their files costs time and memory before
 // any call reaches the API.
 func importRoles() map[string]string {
-	return map[string]string{"apply-cluster": "admin", "import-settings": "admin", "import-tasks": "scheduler"}
+	return map[string]string{
+		"apply-cluster": "admin", "import-settings": "admin", "import-tasks": "scheduler", "apps/{app}/upload": "author",
+	}
 }

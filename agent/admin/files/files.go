@@ -40,7 +40,7 @@ func Routes(d Deps) []rest.Route {
 			routes[i].RoleFor = roleForLogs
 		}
 	}
-	return routes
+	return append(routes, h.appRoutes()...)
 }
 
 // roleForLogs returns the role that a request needs if it is for the library of archived logs: operator to read, and admin to make
@@ -65,6 +65,7 @@ type Files interface {
 		report func(library.Progress)) (library.Published, error)
 	Confirm(library string, putBack bool) error
 	Status(library uint64) (library.Status, error)
+	Installed(library, revision uint64, prefix string) bool
 	Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error)
 	SetAside(ctx context.Context, library uint64, path string) map[peer.ID][]folder.Aside
 }

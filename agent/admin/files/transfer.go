@@ -240,17 +240,19 @@ func (h *handlers) changeFiles(c *rest.Call) {
 		c.Respond(&out, err)
 		return
 	}
-	h.publishWithProgress(c, row, changes)
+	streamPublication(c, func(report progressFunc) (api.Published, error) { return h.publish(c, row, changes, report) })
 }
 
 // maxChangesBody is large enough for fsm.MaxPublished changes.
 const maxChangesBody = 16 << 20
 
-// publishWithProgress streams the progress as JSON lines. The HTTP status is sent before the outcome is known.
-func (h *handlers) publishWithProgress(c *rest.Call, row *fsm.Library, changes []fsm.FileChange) {
+type progressFunc = func(library.Progress)
+
+// streamPublication calls publish, and streams its progress as JSON lines. The HTTP status is sent before the outcome is known.
+func streamPublication(c *rest.Call, publish func(progressFunc) (api.Published, error)) {
 	c.SetHeaders("application/x-ndjson")
 	lines := lineWriter{c, json.NewEncoder(&rest.StreamWriter{C: c})}
-	out, err := h.publish(c, row, changes, func(p library.Progress) {
+	out, err := publish(func(p library.Progress) {
 		lines.write(api.PublishLine{
 			Progress: &api.FileProgress{Files: p.Files, AllFiles: p.AllFiles, Bytes: p.Bytes, AllBytes: p.AllBytes},
 		})

@@ -41,7 +41,8 @@ type access struct {
 	edges    bool     // an internal route that nodes of class edge may use too
 	Local    bool     // on this machine only: on the socket, or over TCP from loopback
 
-	Scoped bool // scoped tokens may use the route, because the handler respects their scope
+	operators bool // operators may use the route, although their role does not include Role
+	Scoped    bool // scoped tokens may use the route, because the handler respects their scope
 	// RoleFor, if it is set and returns a role for a request, replaces Role and closes the route to scoped tokens.
 	RoleFor func(*Call) fsm.Role
 }
@@ -75,6 +76,9 @@ func WithPages(r *Route) { r.list = true }
 
 // WithScope lets scoped tokens use a route. The handler must respect their scope.
 func WithScope(r *Route) { r.Scoped = true }
+
+// WithOperators lets operators use a route in addition to its role.
+func WithOperators(r *Route) { r.operators = true }
 
 // WithoutAuth lets anyone use a route, without credentials.
 func WithoutAuth(r *Route) { r.Open = true }

@@ -24,6 +24,7 @@ import (
 //	                                              or such a task reloads it
 //	node                never                     it has a listed tag           it has a listed tag
 //	file                LIBRARY/PATH matches      never                         never
+//	app                 all its files match       never                         never
 //
 // So a token limited only by documents cannot access nodes, which also serve other documents. A token limited by tags cannot access
 // tasks that may run on any node.
@@ -292,6 +293,12 @@ func matchesAny(patterns []string, text string) bool {
 // IncludesFile reports whether a file is in scope. The token's document patterns are matched against LIBRARY/PATH.
 func (s *Scope) IncludesFile(library, path string) bool {
 	return s == nil || len(s.Tags)+len(s.Tasks) == 0 && matchesAny(s.Documents, library+"/"+path)
+}
+
+// IncludesApp reports whether an app is in scope. That depends on its files, because a token that can replace them can also make the
+// app reveal anything.
+func (s *Scope) IncludesApp(name string) bool {
+	return s.IncludesFile(api.AppsLibrary, name+"/") && s.IncludesFile(api.AppsLibrary, name+"/*")
 }
 
 // addedUpstream returns the tasks that the new or changed triggers of t refer to. old is the previous version of t, or nil. A

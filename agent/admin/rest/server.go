@@ -240,7 +240,7 @@ func (c *Call) admit() error {
 	if c.Route.RoleFor != nil {
 		special = c.Route.RoleFor(c)
 	}
-	if needs := cmp.Or(special, c.Route.Role); !who.Role.Includes(needs) {
+	if needs := cmp.Or(special, c.Route.Role); !who.Role.Includes(needs) && !(c.Route.operators && who.Role == fsm.RoleOperator) {
 		return lacksRole(needs, who.Role)
 	}
 	if special != "" && who.Scope != nil {

@@ -82,6 +82,10 @@ func (c *Call) requireRow() error {
 		if row := v.Secret(fsm.TaskSecret(name)); row != nil {
 			found = row.Meta
 		}
+	case fsm.KindSetAppSecret:
+		if row := v.Secret(fsm.AppSecret(c.Request.PathValue("app"), name)); row != nil {
+			found = row.Meta
+		}
 	case fsm.KindPutApplication:
 		if row := v.Application(name); row != nil {
 			found = row.Meta

@@ -1,5 +1,5 @@
-// Package sessions serves the routes for sessions and for what determines their placement: applications, documents, the catalogue
-// and rules.
+// Package sessions serves the routes for sessions and for what determines their placement: applications, apps, documents, the
+// catalogue and rules.
 package sessions
 
 import (
@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/ushercluster/usher/agent/admin/fanout"
+	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
@@ -38,6 +39,8 @@ type Deps struct {
 	Inventory           *inventory.Inventory
 	Engines             func() []*engine.Engine
 	TLSPort             int
+	Files               files.Files
+	Seal                func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
 }
 
 type handlers struct {
@@ -49,7 +52,8 @@ type handlers struct {
 // Routes returns the routes of this package.
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
-	return slices.Concat(h.sessionRoutes(), h.listingRoutes(), h.applicationRoutes(), catalogueRoutes(), h.ruleRoutes())
+	return slices.Concat(h.sessionRoutes(), h.listingRoutes(), h.applicationRoutes(), catalogueRoutes(), h.ruleRoutes(), h.appRoutes(),
+		h.appSecretRoutes())
 }
 
 func (h *handlers) sessionRoutes() []rest.Route {

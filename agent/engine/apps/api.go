@@ -37,6 +37,8 @@ func (s *Server) routes() http.Handler {
 		"POST " + prefix + "changed":      func(*http.Request) any { s.requestScan(); return nil },
 		"POST " + prefix + "reload":       s.postReload,
 		"POST " + prefix + "unload":       s.postUnload,
+		"POST " + prefix + "trial":        s.postTrial,
+		"PUT " + prefix + "secrets":       s.putSecrets,
 		"GET " + prefix + "sessions":      s.getSessions,
 		"PUT " + prefix + "sessions/{id}": s.putSession,
 	} {
@@ -50,7 +52,11 @@ func (s *Server) routes() http.Handler {
 			// been read.
 			if r.Body != http.NoBody {
 				_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second))
-				r.Body = http.MaxBytesReader(w, r.Body, 64<<10)
+				limit := int64(64 << 10)
+				if r.URL.Path == prefix+"secrets" {
+					limit = engine.MaxSecretsBody
+				}
+				r.Body = http.MaxBytesReader(w, r.Body, limit)
 			}
 			respond(w, call(r))
 		})
@@ -134,6 +140,7 @@ func (s *Server) getLoad(*http.Request) any {
 	r.ListTag = fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag}
 	// Scale the load so that 95% is reported as saturated, as the process driver does.
 	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000))
 	for _, a := range s.apps {

@@ -53,6 +53,7 @@ type app struct {
 
 	fence  uint64   // the highest fencing token of any reload; reloads with a lower one are refused
 	reload *process // the process that the last reload started
+	trials []*trial
 }
 
 // version is a complete copy of an app's folder. The copy, its id and its settings never change.

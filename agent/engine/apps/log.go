@@ -59,6 +59,7 @@ func (s *Server) loadLog(a *app) {
 type output struct {
 	log     *appLog
 	process int
+	secrets []string // to hide; set before the process starts
 
 	mu       sync.Mutex
 	partial  []byte
@@ -88,7 +89,7 @@ func (o *output) Write(b []byte) (int, error) {
 }
 
 func (o *output) endLine() {
-	text := oneLine(string(o.partial), maxLine)
+	text := oneLine(hideSecrets(string(o.partial), o.secrets, len(o.partial) == maxLine), maxLine)
 	o.partial = o.partial[:0]
 	// Drop the lines about the engine's own probes, which would displace everything else.
 	if text == "" || strings.Contains(text, "GET "+engine.DefaultPrefix) {
@@ -98,7 +99,9 @@ func (o *output) endLine() {
 }
 
 // note adds a line from the engine.
-func (o *output) note(text string) { o.log.add(fmt.Sprintf("[%d] usher: %s", o.process, text)) }
+func (o *output) note(text string) {
+	o.log.add(fmt.Sprintf("[%d] usher: %s", o.process, hideSecrets(text, o.secrets, false)))
+}
 
 // flush adds a last line that has no line break.
 func (o *output) flush() {

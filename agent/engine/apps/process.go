@@ -111,6 +111,9 @@ func (s *Server) run(ctx context.Context, p *process) {
 	if err == nil {
 		err = s.awaitPackages(ctx, p, out)
 	}
+	if err == nil && !p.version.static {
+		err = s.addSecrets(ctx, p, cmd, out)
+	}
 	if p.version.static {
 		err = s.runStatic(ctx, p)
 	} else if err == nil {
@@ -352,6 +355,7 @@ func (a *app) account(usage map[int]meter.Usage, now time.Time) (seconds float64
 // adjust brings an app's processes in line with its users and settings. The caller holds the lock.
 func (s *Server) adjust(a *app, now time.Time) {
 	a.forget(now)
+	s.advanceTrials(a)
 	for _, p := range a.unused(now) {
 		a.end(p, errUnused, now)
 	}

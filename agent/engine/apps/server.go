@@ -60,12 +60,13 @@ type Server struct {
 	changed  chan struct{} // closed and replaced by update
 	apps     map[string]*app
 	packages map[string]*packages // by their directory
-	scanned  time.Time            // when the last completed scan began
-	serial   int                  // the last number given to a process
-	saves    uint64               // the last number given to a session state
-	owner    int                  // the ID of the agent's user, as last found by agentUser
-	saving   bool                 // the agent has requested session states
-	load     float64              // the apps' share of the CPUs
+	secrets  engine.Secrets
+	scanned  time.Time // when the last completed scan began
+	serial   int       // the last number given to a process
+	saves    uint64    // the last number given to a session state
+	owner    int       // the ID of the agent's user, as last found by agentUser
+	saving   bool      // the agent has requested session states
+	load     float64   // the apps' share of the CPUs
 }
 
 // Subdirectories of Options.StateDir.
@@ -92,6 +93,9 @@ func Open(o Options) (*Server, error) {
 		},
 	}
 	if err := s.prepare(); err != nil {
+		return nil, err
+	}
+	if err := s.expectSecrets(); err != nil {
 		return nil, err
 	}
 	s.api = s.routes()

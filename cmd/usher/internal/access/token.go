@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -21,9 +22,11 @@ const (
 	aboutRoles = "Every role may read everything that is not secret. A runner may start tasks. An operator may also drain nodes, " +
 		"end sessions and move the central role. A scheduler may start, create and change tasks. The role license manages " +
 		"licenses and seats. An author may read and change files in libraries. An admin may do everything.\n\n" +
-		"Three flags limit a token to part of the cluster. --document limits it to matching documents and files " +
+		"Four flags limit a token to part of the cluster. --app limits it to an app, for the commands of usher app. " +
+		"--document limits it to matching documents and files " +
 		"(LIBRARY/PATH), with their tasks and sessions. --tag limits it to tagged nodes, with the tasks and sessions " +
 		"bound to them. --task limits it to tasks by name. For example:\n" +
+		"  usher token create ci --app sales\n" +
 		"  usher token create reloads --role runner --document 'sales*' --ttl 30d\n" +
 		"  usher token create loader --role runner --task nightly"
 )
@@ -38,6 +41,7 @@ func tokenCommand(p *command.Program) *cli.Command {
 				Flags: []cli.Flag{
 					command.WithDefault(command.StringFlag("role", "ROLE",
 						"viewer, runner, operator, scheduler, license, author or admin"), "viewer"),
+					command.RepeatedFlag("app", "APP", "limit the token to this app; the role is then author by default"),
 					command.RepeatedFlag("document", "PATTERN", "limit the token to these documents, with the wildcards * and ?"),
 					command.RepeatedFlag("tag", "TAG", "limit the token to nodes with this tag"),
 					command.RepeatedFlag("task", "PATTERN", "limit the token to these tasks, with the wildcards * and ?"),
@@ -115,11 +119,31 @@ func tokenCreate(c *command.Call) error {
 		Tasks: c.CLI.StringSlice("task"),
 		TTL:   api.Duration(ttl), NeverExpires: never,
 	}
+	if err := limitToApps(c, &spec); err != nil {
+		return err
+	}
 	t, err := command.InvokeWith(c, c.API.CreateToken, spec)
 	if err != nil {
 		return err
 	}
 	return printToken(c, t, "")
+}
+
+// limitToApps applies --app, which stands for an app's files and its document.
+func limitToApps(c *command.Call, spec *api.TokenSpec) error {
+	for _, name := range c.CLI.StringSlice("app") {
+		if err := apps.CheckName(name); err != nil {
+			return command.Usage("repeat --app for each app", "--app: %w", err)
+		}
+		if len(spec.Tags)+len(spec.Tasks) > 0 {
+			return command.Usage("create two tokens", "a token that is limited by --tag or --task cannot access apps")
+		}
+		spec.Documents = append(spec.Documents, api.AppsLibrary+"/"+name+"/*", "apps:"+name)
+		if !c.CLI.IsSet("role") {
+			spec.Role = string(fsm.RoleAuthor)
+		}
+	}
+	return nil
 }
 
 func tokenRotate(c *command.Call) error {

@@ -177,8 +177,8 @@ func putStream(c *command.Call, from io.Reader, to location, why string) error {
 	return publish(c, changeResult{Library: to.library, Changes: []fileChange{ch}})
 }
 
-// putDir uploads a local directory to a folder in a library.
-func putDir(c *command.Call, source string, existing selection, l api.Library) error {
+// planDir lists the files of a local directory, and says which it has skipped.
+func planDir(c *command.Call, source string, existing selection, l api.Library) (none uploadPlan, _ *walker, _ error) {
 	w := walker{
 		source: source, folder: existing.path, library: l, spelled: spellings{}, left: map[string]bool{},
 		seen: map[string]string{}, ignoredCounts: map[string]int{}, excluder: rules.NewExcluder(os.DirFS(source)),
@@ -188,10 +188,10 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 		w.spelled.add(f.Path)
 	}
 	if err := fs.WalkDir(os.DirFS(source), ".", w.visit); err != nil {
-		return err
+		return none, nil, err
 	}
 	if w.bad = slices.Compact(w.bad); len(w.bad) > 0 {
-		return command.Failed("rename or move these files, then try again; nothing was changed",
+		return none, nil, command.Failed("rename or move these files, then try again; nothing was changed",
 			"%s cannot be used in a library:\n  %s", output.Plural(len(w.bad), "name"), strings.Join(w.bad, "\n  "))
 	}
 	if len(w.links) > 0 {
@@ -213,7 +213,15 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 	if len(w.ignored) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because library %s ignores them: %s\n", existing.library, w.ignoredText())
 	}
-	p := uploadPlan{existing: existing, library: l, files: w.files, dir: source, ignored: w.ignored}
+	return uploadPlan{existing: existing, library: l, files: w.files, dir: source, ignored: w.ignored}, &w, nil
+}
+
+// putDir uploads a local directory to a folder in a library.
+func putDir(c *command.Call, source string, existing selection, l api.Library) error {
+	p, w, err := planDir(c, source, existing, l)
+	if err != nil {
+		return err
+	}
 	p.chooseSpellings(c)
 	if c.CLI.Bool("delete") {
 		for _, f := range existing.files {

@@ -307,22 +307,29 @@ func importTask(c *command.Call, ch *taskspec.Change, spec api.TaskSpec) error {
 }
 
 func secretCommand(p *command.Program) *cli.Command {
+	app := func() cli.Flag {
+		return command.StringFlag("app", "APP", "use the secrets of this app instead of those for tasks")
+	}
 	return &cli.Command{
-		Name: "secret", Usage: "manage the secrets that tasks send in HTTP headers",
+		Name: "secret", Usage: "manage the secrets of tasks and apps",
 		Subcommands: []*cli.Command{
 			{
 				Name: "set", Usage: "set a secret", ArgsUsage: "NAME",
 				Description: "The file must contain the value as a single line. The cluster stores it encrypted and never shows it. " +
 					"A task substitutes it for ${secret:NAME} in a header:\n  usher secret set hook --file token.txt\n" +
 					"  usher task add notify --url https://example.com/hook --header 'Authorization: Bearer ${secret:hook}' " +
-					"--trigger 'after nightly failed'",
-				Flags:  []cli.Flag{command.StringFlag("file", "FILE", "file with the value; - is standard input")},
+					"--trigger 'after nightly failed'\nWith --app, it is an environment variable of that app, and needs the role admin:\n" +
+					"  usher secret set DB_PASSWORD --app sales --file -",
+				Flags:  []cli.Flag{command.StringFlag("file", "FILE", "file with the value; - is standard input"), app()},
 				Action: p.Action(command.Exactly(1), secretSet),
 			},
-			{Name: "list", Usage: "list the secrets, without their values", Action: p.Action(command.Exactly(0), secretList)},
+			{
+				Name: "list", Usage: "list the secrets, without their values", Flags: []cli.Flag{app()},
+				Action: p.Action(command.Exactly(0), secretList),
+			},
 			{
 				Name: "remove", Usage: "delete a secret that no task uses", ArgsUsage: "NAME",
-				Flags: []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), secretRemove),
+				Flags: []cli.Flag{app(), command.YesFlag()}, Action: p.Action(command.Exactly(1), secretRemove),
 			},
 		},
 	}
@@ -338,7 +345,12 @@ func secretSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	s, err := command.Request(c, func(ctx context.Context) (api.Secret, error) { return c.API.PutSecret(ctx, c.Arg(0), value) })
+	s, err := command.Request(c, func(ctx context.Context) (api.Secret, error) {
+		if c.CLI.IsSet("app") { // Even an empty name must not make it a secret for tasks, which could send it anywhere.
+			return c.API.PutAppSecret(ctx, c.CLI.String("app"), c.Arg(0), value)
+		}
+		return c.API.PutSecret(ctx, c.Arg(0), value)
+	})
 	if err != nil {
 		return err
 	}
@@ -346,6 +358,12 @@ func secretSet(c *command.Call) error {
 }
 
 func secretList(c *command.Call) error {
+	if c.CLI.IsSet("app") {
+		list := command.WithFilter(c.API.AppSecrets, c.CLI.String("app"))
+		return command.PrintList(c, list, []string{"SECRET", "SET"}, func(s api.Secret) []string {
+			return []string{s.Name, c.RelativeTime(s.At)}
+		})
+	}
 	return command.PrintList(c, c.API.Secrets, []string{"SECRET", "SET", "SENT BY"}, func(s api.Secret) []string {
 		return []string{s.Name, c.RelativeTime(s.At), strings.Join(s.Tasks, ", ")}
 	})
@@ -355,7 +373,12 @@ func secretRemove(c *command.Call) error {
 	if err := c.Confirm("delete secret %s", c.Arg(0)); err != nil {
 		return err
 	}
-	err := c.Do(func(ctx context.Context) error { return c.API.RemoveSecret(ctx, c.Arg(0)) })
+	err := c.Do(func(ctx context.Context) error {
+		if c.CLI.IsSet("app") {
+			return c.API.RemoveAppSecret(ctx, c.CLI.String("app"), c.Arg(0))
+		}
+		return c.API.RemoveSecret(ctx, c.Arg(0))
+	})
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,292 @@
+package sessions
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/access"
+	"github.com/ushercluster/usher/agent/admin/fanout"
+	"github.com/ushercluster/usher/agent/admin/files"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const shownDeployments = 10
+
+func (h *handlers) appRoutes() []rest.Route {
+	const one = "/v1/apps/{app}"
+	return []rest.Route{
+		rest.ShowRoute("/v1/apps", fsm.RoleViewer, "List the apps and their engines", h.listApps, rest.WithScope, rest.WithFallback),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show an app and its deployments", h.showApp, rest.WithScope, rest.WithFallback),
+		rest.ShowRoute(one+"/log", fsm.RoleAuthor, "Show the last lines of an app's output on all nodes; also for operators", h.appLog,
+			rest.WithScope, rest.WithOperators, rest.WithFallback, rest.WithQuery("limit", "number of lines, 1 to 1000; 100 by default")),
+		rest.ActionRoute(http.MethodPost, one+"/trial", fsm.RoleAuthor,
+			"Start an app's newest deployment on all nodes, or show how far that is; also for operators", h.tryApp, rest.WithScope,
+			rest.WithOperators),
+		rest.InternalRoute(http.MethodPost, "/v1/internal/apps", "Query this node's engines for apps",
+			func(c *rest.Call, q appQuery) (api.List[engineApps], error) {
+				return h.localApps(c.BoundedContext(), c, q)
+			}),
+	}
+}
+
+// appQuery is a query to each node. Without Trial and Lines, it requests the state of the apps.
+type appQuery struct {
+	App   string         `json:"app,omitempty"` // empty for all
+	Trial *api.TrialSpec `json:"trial,omitempty"`
+	Lines int            `json:"lines,omitempty"`
+}
+
+// engineApps is the response of one engine to an appQuery.
+type engineApps struct {
+	api.AppsEngine
+	Apps  map[string]api.AppNode `json:"apps,omitempty"`
+	Trial engine.Trial           `json:"trial"`
+	Log   []engine.LogLine       `json:"log,omitempty"`
+}
+
+// servesApps reports whether an engine is running and serves the library of apps. An engine for another folder may have apps with the
+// same names, which must not share their logs or secrets.
+func servesApps(v fsm.View, self peer.ID, st engine.Status) bool {
+	l := v.Library(api.AppsLibrary)
+	if st.Report == nil || st.Report.Apps == nil || st.Health == peer.Dead {
+		return false
+	}
+	if l != nil && v.Carrier(l.ID(), self) != nil && v.Carrier(l.ID(), self).Folder == st.Report.Apps.Folder {
+		return true
+	}
+	return filepath.Base(st.Report.Apps.Folder) == api.AppsLibrary // In a container, the folder may have another path.
+}
+
+func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out api.List[engineApps], err error) {
+	v := c.Backend().View()
+	for _, e := range h.Engines() {
+		st := e.Status()
+		if !servesApps(v, c.Self(), st) {
+			continue
+		}
+		one := engineApps{AppsEngine: api.AppsEngine{
+			Node: rest.RefOf(v, c.Self()), Engine: e.Name(), Isolation: st.Report.Isolation.String(),
+			Rules: rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
+		}}
+		switch {
+		case q.Trial != nil:
+			one.Trial = h.localTrial(ctx, c, e, q)
+		case q.Lines == 0:
+			one.Apps = appStates(st, q.App)
+		// The engine would also accept a name with another capitalization, which is another app.
+		case len(appStates(st, q.App)) > 0:
+			if one.Log, err = e.Log(ctx, q.App, q.Lines); err != nil {
+				return out, err
+			}
+		}
+		out.Items = append(out.Items, one)
+	}
+	return out, nil
+}
+
+// appStates returns what an engine has reported about one app, or about all if only is empty.
+func appStates(st engine.Status, only string) map[string]api.AppNode {
+	out := map[string]api.AppNode{}
+	for _, d := range st.Listing.Documents {
+		if only == "" || d.Key == only {
+			out[d.Key] = api.AppNode{Version: d.Version, Error: d.Error}
+		}
+	}
+	for _, d := range st.Report.Documents {
+		if n, ok := out[d.Key]; ok {
+			n.Processes, n.Users, n.Bytes = d.Processes, d.Users, d.Bytes
+			out[d.Key] = n
+		}
+	}
+	return out
+}
+
+func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engine, q appQuery) engine.Trial {
+	v, library := c.Backend().View(), uint64(0)
+	for _, l := range v.Libraries() {
+		// What the app writes at its start or exit would be set aside on this node.
+		if home := v.Home(l.ID(), q.App); home != nil && home.Node != c.Self() && !home.Lost {
+			return engine.Trial{State: api.TrialSkipped, Detail: "the app runs only on its home, " + rest.RefOf(v, home.Node).Name}
+		}
+		if l.Name == api.AppsLibrary {
+			library = l.ID()
+		}
+	}
+	if !h.Files.Installed(library, q.Trial.Revision, q.App+"/") {
+		return engine.Trial{State: api.TrialWaiting, Detail: "the files have not arrived; see usher library status " + api.AppsLibrary}
+	}
+	t, err := e.Try(ctx, engine.TrialRequest{Document: q.App, ID: q.Trial.ID, SecretsTag: secretsTag(v)})
+	if err != nil {
+		return engine.Trial{State: api.TrialWaiting, Detail: err.Error()}
+	}
+	return t
+}
+
+// queryApps sends a query to all nodes that have engines. Those that are down, or do not respond, are listed in Missing.
+func (h *handlers) queryApps(c *rest.Call, v fsm.View, q appQuery) api.List[engineApps] {
+	var nodes []api.Ref
+	for _, n := range v.Nodes() {
+		if len(n.Engines) > 0 {
+			nodes = append(nodes, rest.RefOf(v, n.ID))
+		}
+	}
+	s := h.Overview.State(v)
+	down := slices.DeleteFunc(slices.Clone(nodes), func(n api.Ref) bool { return s.Alive(n.ID) })
+	nodes = slices.DeleteFunc(nodes, func(n api.Ref) bool { return slices.Contains(down, n) })
+	return fanout.Collect(c, nodes, nil, func(ctx context.Context, n api.Ref) (part api.List[engineApps], err error) {
+		if n.ID == c.Self() {
+			return h.localApps(ctx, c, q)
+		}
+		err = c.Peers().Call(ctx, n.ID, http.MethodPost, "/v1/internal/apps", q, &part)
+		if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeNotFound { // The node runs an earlier release.
+			return part, nil
+		}
+		return part, err
+	}, func(parts []api.List[engineApps]) api.List[engineApps] {
+		out := api.List[engineApps]{Missing: down}
+		for _, part := range parts {
+			out.Items = append(out.Items, part.Items...)
+		}
+		slices.SortStableFunc(out.Items, func(a, b engineApps) int { return rest.ByName(a.Node, b.Node) })
+		return out
+	})
+}
+
+func (h *handlers) listApps(c *rest.Call, v fsm.View) (api.Apps, error) {
+	engines, urls := h.queryApps(c, v, appQuery{}), h.applicationURLs(c, v)
+	out := api.Apps{Items: []api.App{}, Engines: []api.AppsEngine{}, Without: []api.Ref{}, Missing: engines.Missing}
+	for _, name := range rest.InScope(c.Caller.Scope, files.AppNames(v), c.Caller.Scope.IncludesApp) {
+		out.Items = append(out.Items, describeApp(v, api.App{Name: name, Deployments: files.Deployments(v, name, 1)}, engines.Items, urls))
+	}
+	listed := slices.Clone(engines.Missing)
+	for _, e := range engines.Items {
+		out.Engines, listed = append(out.Engines, e.AppsEngine), append(listed, e.Node)
+	}
+	for _, n := range v.Nodes() {
+		if ref := rest.RefOf(v, n.ID); n.Class == peer.ClassServer && !slices.Contains(listed, ref) {
+			out.Without = append(out.Without, ref)
+		}
+	}
+	slices.SortFunc(out.Without, rest.ByName)
+	return out, nil
+}
+
+// applicationURLs returns the start page of each application by its name.
+func (h *handlers) applicationURLs(c *rest.Call, v fsm.View) map[string]string {
+	all, _ := h.applicationStatus(c, v) // It never fails.
+	out := map[string]string{}
+	for _, a := range all.Items {
+		out[a.Name] = a.URL
+	}
+	return out
+}
+
+func describeApp(v fsm.View, a api.App, engines []engineApps, urls map[string]string) api.App {
+	a.Nodes = []api.AppNode{}
+	for _, e := range engines {
+		n := e.Apps[a.Name]
+		n.AppsEngine = e.AppsEngine
+		a.Nodes = append(a.Nodes, n)
+	}
+	if len(engines) > 0 {
+		owner := fsm.OwnerOf(v.Owners(), engines[0].Engine)
+		a.Document = rest.DocumentKey(v, owner.DocumentKey(a.Name))
+		if start := urls[access.ApplicationName(owner)]; start != "" {
+			a.URL = strings.TrimSuffix(start, "/") + "/" + url.PathEscape(a.Name) + "/"
+		}
+	}
+	return a
+}
+
+// requestedApp returns the name and the deployments of the app in the request path. An app outside the caller's scope is reported as
+// not found.
+func requestedApp(c *rest.Call, v fsm.View) (api.App, error) {
+	name := c.Request.PathValue("app")
+	if all := files.Deployments(v, name, shownDeployments); all != nil && c.Caller.Scope.IncludesApp(name) {
+		return api.App{Name: name, Deployments: all}, nil
+	}
+	p := rest.NotFound("there is no app %q", excerpt.Of(name, 64))
+	p.Next = "run usher app list to see the names"
+	return api.App{}, p
+}
+
+func (h *handlers) showApp(c *rest.Call, v fsm.View) (api.App, error) {
+	a, err := requestedApp(c, v)
+	if err != nil {
+		return a, err
+	}
+	engines := h.queryApps(c, v, appQuery{App: a.Name})
+	a.Missing = engines.Missing
+	return describeApp(v, a, engines.Items, h.applicationURLs(c, v)), nil
+}
+
+func (h *handlers) appLog(c *rest.Call, v fsm.View) (out api.List[api.DocumentLine], _ error) {
+	limit, err := c.LimitOr(defaultLogLines)
+	if err != nil {
+		return out, err
+	}
+	a, err := requestedApp(c, v)
+	if err != nil {
+		return out, err
+	}
+	engines := h.queryApps(c, v, appQuery{App: a.Name, Lines: limit})
+	out = api.List[api.DocumentLine]{Items: []api.DocumentLine{}, Missing: engines.Missing}
+	for _, e := range engines.Items {
+		for _, l := range e.Log {
+			out.Items = append(out.Items, api.DocumentLine{Time: l.Time, Node: e.Node, Text: l.Text})
+		}
+	}
+	slices.SortStableFunc(out.Items, func(a, b api.DocumentLine) int { return a.Time.Compare(b.Time) })
+	out.Items = out.Items[max(0, len(out.Items)-limit):]
+	return out, nil
+}
+
+func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Trial], _ error) {
+	if in.ID == "" || len(in.ID) > 64 {
+		return out, rest.Invalid("id must have 1 to 64 bytes", "")
+	}
+	v, err := readDeployed(c, in.Revision)
+	if err != nil {
+		return out, err
+	}
+	engines := h.queryApps(c, v, appQuery{App: c.Request.PathValue("app"), Trial: &in})
+	out.Items = []api.Trial{}
+	for _, e := range engines.Items {
+		t := e.Trial
+		out.Items = append(out.Items, api.Trial{Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output})
+	}
+	for _, n := range engines.Missing {
+		t := api.Trial{Node: n, State: api.TrialSkipped, Detail: "the node is down"}
+		if h.Overview.State(v).Alive(n.ID) {
+			t.State, t.Detail = api.TrialWaiting, "the node does not respond"
+		}
+		out.Items = append(out.Items, t)
+	}
+	// Engines start whatever their folder holds, so the results are this deployment's only if it is still the newest.
+	_, err = readDeployed(c, in.Revision)
+	return out, err
+}
+
+// readDeployed reads the state, and fails unless the requested app's newest deployment has the given revision.
+func readDeployed(c *rest.Call, revision uint64) (fsm.View, error) {
+	v, err := c.Read()
+	if err != nil {
+		return v, err
+	}
+	a, err := requestedApp(c, v)
+	if err == nil && a.Deployments[0].Revision != revision {
+		err = files.Overtaken(a.Name)
+	}
+	return v, err
+}

@@ -1,0 +1,130 @@
+package sessions
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/apps"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func (h *handlers) appSecretRoutes() []rest.Route {
+	const all = "/v1/apps/{app}/secrets"
+	return []rest.Route{
+		rest.ListRoute(all, fsm.RoleAdmin, "List an app's secrets, without their values", listAppSecrets),
+		rest.WriteRoute(http.MethodPut, all+"/{name}", fsm.KindSetAppSecret, "Set an environment variable of an app", h.putAppSecret,
+			rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, all+"/{name}", fsm.KindSetAppSecret, "Delete a secret of an app", removeAppSecret,
+			rest.WithCondition),
+	}
+}
+
+func variableOf(s *fsm.Secret) string { return s.Name[strings.LastIndexByte(s.Name, '/')+1:] }
+
+func appSecretOf(s *fsm.Secret) api.Secret {
+	return api.Secret{Row: rest.RowOf(s.Meta), Name: variableOf(s), At: s.At.Time(), Tasks: []string{}}
+}
+
+func listAppSecrets(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.Secret], error) {
+	return rest.ListOf(w, v.Secrets(fsm.AppSecret(c.Request.PathValue("app"), "")), variableOf, appSecretOf), nil
+}
+
+// putAppSecret also accepts an app that does not exist yet, which may need the secret for its first start.
+func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secret, err error) {
+	cmd := &fsm.SetAppSecret{App: c.Request.PathValue("app"), Variable: c.Request.PathValue("name"), If: c.Condition.Match}
+	if err := apps.CheckName(cmd.App); err != nil {
+		return none, rest.Invalid(err.Error(), "")
+	}
+	if len(in.Value) == 0 || len(in.Value) > fsm.MaxSecretBytes || strings.ContainsAny(in.Value, "\r\n\x00") {
+		return none, rest.Invalid(fmt.Sprintf("a secret must be one line of 1 to %d bytes", fsm.MaxSecretBytes), "")
+	}
+	name := fsm.AppSecret(cmd.App, cmd.Variable)
+	if cmd.KeyID, cmd.Sealed, err = h.Seal(name, []byte(in.Value)); err != nil {
+		return none, err
+	}
+	if _, err := c.Propose(cmd); err != nil {
+		return none, err
+	}
+	row := c.View.Secret(name)
+	if row == nil {
+		return none, rest.NotFound("the secret has been removed in the meantime")
+	}
+	return appSecretOf(row), nil
+}
+
+func removeAppSecret(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	_, err := c.Propose(&fsm.SetAppSecret{App: c.Request.PathValue("app"), Variable: c.Request.PathValue("name"), If: c.Condition.Match})
+	return api.Nothing{}, err
+}
+
+// secretsTag returns a value that changes with the secrets of apps, and reveals nothing about them.
+func secretsTag(v fsm.View) string {
+	h := sha256.New()
+	for _, s := range v.Secrets(fsm.AppSecrets) {
+		fmt.Fprintln(h, s.Name, s.Modified)
+	}
+	return fmt.Sprintf("%.8x", h.Sum(nil))
+}
+
+// Courier keeps this node's engines for apps supplied with the apps' secrets. All fields are required.
+type Courier struct {
+	Backend rest.Backend
+	Engines func() []*engine.Engine
+	Open    func(name string) ([]byte, error)
+	Log     zerolog.Logger
+}
+
+// Run checks every second whether an engine lacks the current secrets, until ctx ends.
+func (d Courier) Run(ctx context.Context) error {
+	log := d.Log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})
+	// An engine that was not authenticated has the current tag, but no values, so the tag alone does not show that it is supplied.
+	authenticated := map[*engine.Engine]bool{}
+	for cadence.Sleep(ctx, time.Second) == nil {
+		v, was := d.Backend.View(), authenticated
+		authenticated = map[*engine.Engine]bool{}
+		for _, e := range d.Engines() {
+			st := e.Status()
+			if v.Cluster() == nil || !servesApps(v, d.Backend.ID(), st) {
+				continue
+			}
+			if authenticated[e] = was[e]; was[e] && st.Report.Apps.SecretsTag == secretsTag(v) {
+				continue
+			}
+			var err error
+			if authenticated[e], err = d.deliver(ctx, v, e); err != nil && ctx.Err() == nil {
+				log.Warn().Err(err).Str(logs.Engine, e.Name()).Msg("cannot deliver the secrets of apps; will retry")
+			}
+		}
+	}
+	return nil
+}
+
+func (d Courier) deliver(ctx context.Context, v fsm.View, e *engine.Engine) (authenticated bool, _ error) {
+	out := engine.Secrets{Tag: secretsTag(v), Apps: map[string]engine.AppSecrets{}}
+	for _, s := range v.Secrets(fsm.AppSecrets) {
+		app, variable, _ := strings.Cut(strings.TrimPrefix(s.Name, fsm.AppSecrets), "/")
+		if out.Apps[app].Variables == nil {
+			out.Apps[app] = engine.AppSecrets{Variables: map[string][]byte{}}
+		}
+		value, err := d.Open(s.Name)
+		if err != nil {
+			return false, err
+		}
+		out.Apps[app].Variables[variable] = value
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	authenticated, err := e.SendSecrets(ctx, out)
+	return (authenticated || len(out.Apps) == 0) && err == nil, err
+}

@@ -1,0 +1,134 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"time"
+)
+
+// AppsLibrary is the library whose top-level folders are the apps.
+const AppsLibrary = "apps"
+
+// App is a folder of the library of apps, and its state on the engines that run it.
+type App struct {
+	Meta
+	Name        string       `json:"name"`
+	Document    string       `json:"document,omitempty"` // its name in grants and tasks, such as apps:sales
+	URL         string       `json:"url,omitempty"`      // absent if no engine is running, or its application has no host name
+	Deployments []Deployment `json:"deployments"`        // newest first; a list has only the newest
+	Nodes       []AppNode    `json:"nodes"`
+	Missing     []Ref        `json:"missing,omitempty"` // nodes that did not respond
+}
+
+// Deployment is one change of an app's files.
+type Deployment struct {
+	Revision uint64    `json:"revision"`
+	At       time.Time `json:"at"`
+	By       string    `json:"by"`
+}
+
+// AppsEngine is a running engine for apps.
+type AppsEngine struct {
+	Node      Ref      `json:"node"`
+	Engine    string   `json:"engine"`
+	Isolation string   `json:"isolation"` // for people: the rules that apply and those that are missing, or "off"
+	Rules     []string `json:"rules"`     // the isolation rules that apply
+}
+
+// AppNode is the state of an app on one engine.
+type AppNode struct {
+	AppsEngine
+	Version   string `json:"version,omitempty"` // the version that new users get
+	Error     string `json:"error,omitempty"`   // why the newest version cannot be served
+	Processes int    `json:"processes"`
+	Users     int    `json:"users"`
+	Bytes     int64  `json:"bytes"`
+}
+
+// Apps is the response to GET /v1/apps.
+type Apps struct {
+	Meta
+	Items   []App        `json:"items"` // sorted by name
+	Engines []AppsEngine `json:"engines"`
+	Without []Ref        `json:"without"`           // nodes on which no engine for apps is running
+	Missing []Ref        `json:"missing,omitempty"` // nodes that did not respond
+}
+
+// The states of a Trial.
+const (
+	TrialWaiting  = "waiting"  // it has not begun, and begins only if it is requested again
+	TrialStarting = "starting" // the engine is copying, building or starting the app
+	TrialReady    = "ready"
+	TrialFailed   = "failed"
+	TrialSkipped  = "skipped"
+)
+
+// TrialSpec is the body of POST /v1/apps/{app}/trial.
+type TrialSpec struct {
+	ID       string `json:"id"`       // chosen by the caller; a request with a known ID starts nothing
+	Revision uint64 `json:"revision"` // the deployment to start; the request fails if it is not the newest
+}
+
+// Trial is the state of a trial start on one node.
+type Trial struct {
+	Node    Ref      `json:"node"`
+	State   string   `json:"state"`
+	Version string   `json:"version,omitempty"`
+	Detail  string   `json:"detail,omitempty"` // why it is waiting, has failed or was skipped
+	Output  []string `json:"output,omitempty"` // the last lines of the build and the process, unless it is ready
+}
+
+// Rollback is the body of POST /v1/apps/{app}/rollback.
+type Rollback struct {
+	Revision uint64 `json:"revision"` // the deployment to undo; the request fails if it is not the newest
+}
+
+func appPath(name string) string { return "/v1/apps/" + segment(name) }
+
+// Apps lists the apps and their engines.
+func (c *Client) Apps(ctx context.Context, opts ...Option) (Apps, error) {
+	return get[Apps](ctx, c, "/v1/apps", opts)
+}
+
+// App returns one app.
+func (c *Client) App(ctx context.Context, name string, opts ...Option) (App, error) {
+	return get[App](ctx, c, appPath(name), opts)
+}
+
+// AppLog returns the last lines of an app's output on all nodes, oldest first. The option Page sets the number of lines.
+func (c *Client) AppLog(ctx context.Context, name string, opts ...Option) (List[DocumentLine], error) {
+	return get[List[DocumentLine]](ctx, c, appPath(name)+"/log", opts)
+}
+
+// DeployApp makes files the whole content of an app's folder, atomically. Their paths are relative to that folder, and their content
+// has been uploaded to AppsLibrary. Published.At is the app's newest deployment, even if nothing has changed. tell may be nil.
+func (c *Client) DeployApp(ctx context.Context, name string, files []FileChange, tell func(FileProgress)) (Published, error) {
+	return c.publish(ctx, appPath(name)+"/deploy", FileChanges{files}, tell)
+}
+
+// RollBackApp undoes an app's newest deployment, which must have the given revision. The result is a new deployment. tell may be nil.
+func (c *Client) RollBackApp(ctx context.Context, name string, revision uint64, tell func(FileProgress)) (Published, error) {
+	return c.publish(ctx, appPath(name)+"/rollback", Rollback{revision}, tell)
+}
+
+// TryApp starts a deployment on every node that runs an engine for apps, and replaces the app's processes where that succeeds. It
+// returns immediately. Repeat it with the same spec until no trial is waiting or starting.
+func (c *Client) TryApp(ctx context.Context, name string, s TrialSpec) (List[Trial], error) {
+	return exchange[List[Trial]](ctx, c, http.MethodPost, appPath(name)+"/trial", s, nil)
+}
+
+// AppSecrets lists an app's secrets, sorted by name.
+func (c *Client) AppSecrets(ctx context.Context, app string, opts ...Option) (List[Secret], error) {
+	return get[List[Secret]](ctx, c, appPath(app)+"/secrets", opts)
+}
+
+// PutAppSecret sets an environment variable of an app to one line of at most fsm.MaxSecretBytes.
+func (c *Client) PutAppSecret(ctx context.Context, app, name, value string, opts ...Option) (Secret, error) {
+	return exchange[Secret](ctx, c, http.MethodPut, appPath(app)+"/secrets/"+segment(name), SecretValue{value}, opts)
+}
+
+// RemoveAppSecret deletes one of an app's secrets.
+func (c *Client) RemoveAppSecret(ctx context.Context, app, name string, opts ...Option) error {
+	_, err := exchange[Nothing](ctx, c, http.MethodDelete, appPath(app)+"/secrets/"+segment(name), nil, opts)
+	return err
+}

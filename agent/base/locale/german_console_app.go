@@ -1,0 +1,41 @@
+package locale
+
+// germanConsoleApp returns the translations for the console's page of an app.
+func germanConsoleApp() map[string]string {
+	return map[string]string{
+		"Manage app":                 "App verwalten",
+		"Open app":                   "App öffnen",
+		"Restart":                    "Neu starten",
+		"Restart %s?":                "%s neu starten?",
+		"Roll back":                  "Zurückrollen",
+		"Roll back %s?":              "%s zurückrollen?",
+		"Upload new version":         "Neue Version hochladen",
+		"Upload a new version of %s": "Neue Version von %s hochladen",
+		"Deploy":                     "Bereitstellen",
+		"Deployments":                "Bereitstellungen",
+		"Isolation":                  "Isolierung",
+		"not running":                "läuft nicht",
+		"does not respond":           "antwortet nicht",
+		"Zip file":                   "ZIP-Datei",
+
+		"No node runs an engine for apps.": "Auf keinem Knoten läuft eine Engine für Apps.",
+		"The app's page shows its log.":    "Die Seite der App zeigt ihr Protokoll.",
+		"%s could not be stored: %s":       "%s konnte nicht gespeichert werden: %s",
+		"The zip file has no files.":       "Die ZIP-Datei enthält keine Dateien.",
+
+		"This is not a zip file, or it has an invalid file name.": "Dies ist keine ZIP-Datei, oder sie " +
+			"enthält einen ungültigen Dateinamen.",
+		"The zip file has too many files, or they are too large.": "Die ZIP-Datei enthält zu viele oder zu große Dateien.",
+
+		"New users get a new process once it is ready. Open pages keep theirs until they are reloaded.": "Neue Benutzer erhalten einen " +
+			"neuen Prozess, sobald er bereit ist. Geöffnete Seiten behalten ihren, bis sie neu geladen werden.",
+		"This undoes the last deployment (%s, %s). A second rollback undoes the first.": "Dies macht die letzte Bereitstellung " +
+			"rückgängig (%s, %s). Ein zweites Zurückrollen hebt das erste auf.",
+		"The files are deployed, but the app did not start on %s: %s": "Die Dateien sind bereitgestellt, aber die App ist auf %s " +
+			"nicht gestartet: %s",
+		"The content of the zip file replaces all files of the app. If it does not start, the previous version keeps serving.": "Der " +
+			"Inhalt der ZIP-Datei ersetzt alle Dateien der App. Startet sie nicht, bleibt die vorige Version in Betrieb.",
+		"At most %s, with %s files and %s unpacked. For a larger app, use the command below.": "Höchstens %s, mit %s Dateien und " +
+			"entpackt %s. Verwenden Sie für eine größere App den folgenden Befehl.",
+	}
+}

@@ -1,0 +1,126 @@
+package engine
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/user"
+	"strconv"
+)
+
+// This file has the calls that only usher's own engine for apps offers. See ADR 0082.
+
+// AppsReport is the part of a load report by which the agent recognizes the engine for apps.
+type AppsReport struct {
+	Folder     string `json:"folder"`      // the directory of the apps
+	SecretsTag string `json:"secrets_tag"` // the tag of the last PUT secrets; empty after a start
+}
+
+// TrialRequest is the body of POST trial. The first request with an ID begins a trial start, and later ones return its state.
+type TrialRequest struct {
+	Document   string `json:"document"`
+	ID         string `json:"id"`
+	SecretsTag string `json:"secrets_tag"` // the trial begins only once the engine has these secrets
+}
+
+// Trial is the response to POST trial. Its fields are those of api.Trial.
+type Trial struct {
+	State   string   `json:"state"`
+	Version string   `json:"version,omitempty"`
+	Detail  string   `json:"detail,omitempty"`
+	Output  []string `json:"output,omitempty"`
+}
+
+// Try makes the call POST trial. ctx must have a deadline.
+func (e *Engine) Try(ctx context.Context, r TrialRequest) (t Trial, _ error) {
+	body, _ := json.Marshal(r) // Encoding strings cannot fail.
+	resp, err := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + "trial", body: body, secret: true})
+	if err != nil {
+		return t, err
+	}
+	if resp.status != http.StatusOK {
+		return t, fmt.Errorf("the engine returned status %d", resp.status)
+	}
+	return t, json.Unmarshal(resp.body, &t)
+}
+
+// MaxSecretsBody is the size limit of PUT secrets in bytes. It allows for the most that the cluster stores.
+const MaxSecretsBody = 8 << 20
+
+// Secrets is the body of PUT secrets, which replaces the secrets of all apps.
+type Secrets struct {
+	Tag  string                `json:"tag"` // changes whenever a secret does
+	Apps map[string]AppSecrets `json:"apps"`
+}
+
+// AppSecrets holds one app's secrets, or the reason why it does not get them and therefore must not start.
+type AppSecrets struct {
+	Variables map[string][]byte `json:"variables,omitempty"`
+	Withheld  string            `json:"withheld,omitempty"`
+}
+
+// Reasons for withholding secrets.
+const (
+	NotIsolated      = "the engine does not isolate its apps; set isolate: true in the node's file, and see usher doctor"
+	NotAuthenticated = "the agent cannot authenticate the engine; run it on the agent's machine as the user " + appsUser +
+		", or connect to it with https"
+)
+
+const appsUser = "usher-apps"
+
+// SendSecrets makes the call PUT secrets. It leaves out the values unless the engine isolates its apps and is authenticated, and
+// reports whether it is authenticated. ctx must have a deadline.
+func (e *Engine) SendSecrets(ctx context.Context, s Secrets) (authenticated bool, _ error) {
+	e.mu.Lock()
+	addr, report := e.localAddr, e.load.report
+	e.mu.Unlock()
+	owner := listenerOwner(addr)
+	conn, err := e.connect(ctx)
+	if err != nil {
+		return false, err
+	}
+	// While the engine is down, any local user can listen on its port, and would also learn the shared secret. So only a certificate
+	// or the socket's owner counts. The owner is checked before and after connecting, in case the port has changed hands.
+	authenticated = e.tls != nil || addrIfLocal(conn) == addr && mayRunApps(owner) && listenerOwner(addr) == owner
+	if !authenticated {
+		s = s.withheld(NotAuthenticated)
+	} else if report == nil || !report.Isolation.Has(RuleFiles) {
+		s = s.withheld(NotIsolated)
+	}
+	return authenticated, e.putSecrets(ctx, conn, s)
+}
+
+func (e *Engine) putSecrets(ctx context.Context, conn net.Conn, s Secrets) error {
+	defer func() { _ = conn.Close() }()
+	body, _ := json.Marshal(s) // Encoding strings and bytes cannot fail.
+	c := request{method: http.MethodPut, target: e.cfg.API.Prefix + "secrets", body: body, secret: true}
+	head, err := e.requestHead(c)
+	if err != nil {
+		return err
+	}
+	resp, err := exchange(ctx, conn, head, c)
+	if err == nil && resp.status != http.StatusNoContent {
+		err = fmt.Errorf("the engine returned status %d", resp.status)
+	}
+	return err
+}
+
+func (s Secrets) withheld(why string) Secrets {
+	out := Secrets{Tag: s.Tag, Apps: map[string]AppSecrets{}}
+	for app := range s.Apps {
+		out.Apps[app] = AppSecrets{Withheld: why}
+	}
+	return out
+}
+
+// mayRunApps reports whether a user is root, the agent's own, or the one of the engine's service.
+func mayRunApps(id int) bool {
+	if id == UnknownUser {
+		return false
+	}
+	u, err := user.Lookup(appsUser)
+	return id == 0 || id == os.Getuid() || err == nil && u.Uid == strconv.Itoa(id)
+}

@@ -1,0 +1,104 @@
+package apps
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+const (
+	maxTrials   = 8  // per app; a caller whose trial was dropped begins it again
+	trialOutput = 20 // lines
+)
+
+// trial is a request to start an app's newest version, even if the app is idle or that version has failed. Like a reload, it replaces
+// the app's other processes if it succeeds. It continues without its caller.
+type trial struct {
+	id      string
+	asked   time.Time
+	process *process
+	engine.Trial
+}
+
+func (s *Server) postTrial(r *http.Request) any {
+	var req engine.TrialRequest
+	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
+		return problem(http.StatusBadRequest, engine.CodeBadRequest, err.Error())
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	a := s.apps[req.Document]
+	if a == nil || a.removed {
+		s.requestScan()
+		return engine.Trial{State: api.TrialWaiting, Detail: "the engine has not found the app's folder"}
+	}
+	if i := slices.IndexFunc(a.trials, func(t *trial) bool { return t.id == req.ID }); i >= 0 {
+		return a.trials[i].withOutput()
+	}
+	if req.SecretsTag != s.secrets.Tag {
+		return engine.Trial{State: api.TrialWaiting, Detail: "the engine has not received the current secrets"}
+	}
+	t := &trial{id: req.ID, asked: time.Now(), Trial: engine.Trial{State: api.TrialStarting}}
+	a.trials = append(a.trials[max(0, len(a.trials)+1-maxTrials):], t)
+	s.requestScan()
+	return t.Trial
+}
+
+// advanceTrials starts the processes of an app's trials, and records their results. The caller holds the lock.
+func (s *Server) advanceTrials(a *app) {
+	for _, t := range a.trials {
+		switch p := t.process; {
+		case t.State != api.TrialStarting, p != nil && !p.ready && p.ended == nil:
+		case p != nil && p.ready:
+			t.State = api.TrialReady
+		case p != nil && !errors.Is(p.ended, errUnused):
+			t.State, t.Detail = api.TrialFailed, oneLine(p.ended.Error(), maxLine)
+		case p != nil && a.unloaded:
+			t.State, t.Detail = api.TrialSkipped, "the agent has stopped the app, so that another node can write its data"
+		// The trial has no process yet, or a reload or a changed secret has stopped it. Only a scan that began after the request is
+		// certain to have seen the caller's files.
+		case !s.scanned.After(t.asked) || a.updating || s.ctx.Err() != nil:
+		case a.problem != "" || len(a.versions) == 0:
+			t.State, t.Detail = api.TrialFailed, cmp.Or(a.problem, errNoApp.Error())
+		default:
+			t.process, t.Version, a.unloaded = s.startingProcess(a), a.newest().id, false
+			a.reload = t.process
+		}
+	}
+}
+
+// startingProcess returns a process of the newest version that is not ready yet, and starts one if there is none.
+func (s *Server) startingProcess(a *app) *process {
+	for _, p := range slices.Backward(a.current(a.newest())) {
+		if !p.ready {
+			return p
+		}
+	}
+	return s.start(a, a.newest())
+}
+
+// withOutput returns the trial's state, with what the app has logged for it unless its process has started successfully.
+func (t *trial) withOutput() engine.Trial {
+	out, p := t.Trial, t.process
+	if p == nil || t.State == api.TrialReady {
+		return out
+	}
+	from := func(q *process, text string) bool { return strings.HasPrefix(text, fmt.Sprintf("[%d] ", q.number)) }
+	for _, line := range p.app.log.last(engine.MaxLogLines) {
+		// Leave out the processes that serve users. The lines of a build remain.
+		other := slices.ContainsFunc(p.app.processes, func(q *process) bool { return q != p && from(q, line.Text) })
+		if !other && (!line.Time.Before(t.asked) || from(p, line.Text)) {
+			out.Output = append(out.Output, line.Text)
+		}
+	}
+	out.Output = out.Output[max(0, len(out.Output)-trialOutput):]
+	return out
+}

@@ -1,0 +1,102 @@
+package main
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+)
+
+func trials(all ...api.Trial) api.List[api.Trial] {
+	for i := range all {
+		all[i].Node = api.Ref{Name: "bi-" + string(rune('1'+i))}
+	}
+	return api.List[api.Trial]{Items: all}
+}
+
+func appLines(from, to int) (l api.List[api.DocumentLine]) {
+	for i := from; i <= to; i++ {
+		at := commandtest.Ago(time.Duration(9-i) * time.Second)
+		l.Items = append(l.Items, api.DocumentLine{Time: at, Node: api.Ref{Name: "bi-1"}, Text: "[1] line " + string(rune('0'+i))})
+	}
+	return l
+}
+
+func (a *fakeAPI) fillApps() {
+	e := api.AppsEngine{Node: api.Ref{Name: "bi-1"}, Engine: "apps", Isolation: "files; missing: ports", Rules: []string{"files"}}
+	app := api.App{
+		Name: "sales", Document: "apps:sales", URL: "https://apps.example/sales/",
+		Deployments: []api.Deployment{{Revision: 800, At: commandtest.Ago(time.Hour), By: "token ci"}},
+		Nodes:       []api.AppNode{{AppsEngine: e, Version: "0a1b2c3d", Error: "version 9f did not start", Processes: 1, Users: 3}},
+	}
+	a.on("GET /v1/apps", api.Apps{Items: []api.App{app}, Engines: []api.AppsEngine{e}, Without: []api.Ref{{Name: "bi-3"}}})
+	a.on("GET /v1/apps/sales", app)
+	a.on("GET /v1/apps/sales/log", appLines(1, 3))
+	a.on("GET /v1/libraries/apps", api.Library{Name: "apps"})
+	a.on("GET /v1/libraries/apps/files", api.List[api.File]{})
+	a.on("POST /v1/libraries/apps/uploads", api.Upload{Content: "ab12", Size: 5})
+	a.on("POST /v1/apps/sales/deploy", api.PublishLine{Published: &api.Published{Files: 1, At: 812}})
+	a.on("POST /v1/apps/sales/rollback", api.PublishLine{Published: &api.Published{Files: 1, At: 813}})
+	a.on("POST /v1/apps/sales/trial",
+		trials(api.Trial{State: api.TrialWaiting, Detail: "the files have not arrived"}),
+		trials(api.Trial{State: api.TrialStarting, Output: []string{"Installed 3 packages"}}),
+		trials(api.Trial{State: api.TrialReady, Version: "0a1b2c3d"}, api.Trial{State: api.TrialSkipped, Detail: "the node is down"}))
+	a.on("GET /v1/apps/sales/secrets", api.List[api.Secret]{Items: []api.Secret{{Name: "PASSWORD", At: commandtest.Ago(time.Hour)}}})
+	a.on("PUT /v1/apps/sales/secrets/PASSWORD", api.Secret{Name: "PASSWORD"})
+	a.on("DELETE /v1/apps/sales/secrets/PASSWORD", api.Nothing{})
+}
+
+func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
+	dir, f, server := t.TempDir(), newFixture(t), newFakeAPI(t)
+	for name, text := range map[string]string{
+		"sales/app.R": "run()", "sales/.git/HEAD": "x", "bad/usher-app.yaml": "keep: many", "pw": "hunter2",
+	} {
+		name = filepath.Join(dir, name)
+		testkit.OK(t, os.MkdirAll(filepath.Dir(name), 0o700))
+		commandtest.PutFile(t, name, text, 0o600)
+	}
+	clock := commandtest.Now()
+	var text strings.Builder
+	run := func(line string, answers ...any) {
+		server.fill()
+		if len(answers) > 0 {
+			server.on(answers[0].(string), answers[1:]...)
+		}
+		text.WriteString(runCommand(t, f, server, strings.Fields(strings.ReplaceAll(line, "./", dir+"/"))...) + "\n")
+	}
+	const deploy, trial = "app deploy ./sales", "POST /v1/apps/sales/trial"
+	ready := api.Trial{State: api.TrialReady, Version: "0a1b2c3d"}
+	failed := api.Trial{State: api.TrialFailed, Detail: "exit status 1", Output: []string{"there is no package called \x1b[2Jx"}}
+	run(deploy)
+	run(deploy, trial, trials(ready, failed, failed))
+	run(deploy+" --output json", trial, trials(failed))
+	run(deploy, trial, refused(409, api.CodeConflict, "another deployment has changed app sales in the meantime", "repeat yours"))
+	run(deploy, "GET /v1/apps", api.Apps{Without: []api.Ref{{Name: "bi-1"}}})
+	run(deploy, "GET /v1/libraries/apps", refused(404, api.CodeNotFound, `there is no library "apps"`, ""))
+	server.on("PUT /v1/applications/apps", api.Application{Name: "apps"})
+	server.on("PUT /v1/libraries/apps", api.Library{Name: "apps"})
+	run(deploy + " --host apps.example")
+	run(deploy+" --host b.example", "GET /v1/applications/apps", api.Application{ApplicationSpec: api.ApplicationSpec{Hosts: []string{"a"}}})
+	for _, line := range []string{
+		"app deploy ./bad", "app deploy ./pw", deploy + " --name _x", deploy + " --https", "app rollback sales",
+		"token create ci --app sales", "token create ci --app *", "secret set PASSWORD --app sales --file ./pw",
+		"secret list --app sales", "secret remove PASSWORD --app sales --yes",
+	} {
+		run(line)
+	}
+	run("app log sales --follow --lines 2", "GET /v1/apps/sales/log", appLines(1, 3), appLines(2, 5), appLines(2, 5),
+		refused(http.StatusNotFound, api.CodeNotFound, "there is no app", ""))
+
+	// An engine that disappears during its trial is no success.
+	f.Now = func() time.Time { clock = clock.Add(time.Minute); return clock }
+	run("app rollback sales", trial, trials(ready, api.Trial{State: api.TrialStarting}), trials(ready))
+	varying := regexp.MustCompile(`"(id|changed)":"[^"]*"`)
+	commandtest.Golden(t, "app.txt", varying.ReplaceAllString(strings.ReplaceAll(text.String(), dir, "."), `"$1":"..."`))
+}

@@ -1,0 +1,163 @@
+// Package apps implements the commands with which an author deploys and examines an app.
+package apps
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
+)
+
+// Command returns usher app.
+func Command(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "app", Usage: "deploy Shiny, Streamlit and other apps, and read their logs",
+		Description: "A token from usher token create NAME --app APP allows all of these commands for one app.",
+		Subcommands: []*cli.Command{
+			{
+				Name: "deploy", Usage: "upload an app, start it on every node, and print its address", ArgsUsage: "DIR",
+				Description: "The directory replaces all of the app's files. If the app does not start, the exit code is 1, and the " +
+					"previous version keeps serving. Deploying the same files again restarts the app. For example:\n" +
+					"  usher app deploy ./sales\n  usher app deploy ./sales --host apps.example --https    # the cluster's first app",
+				Flags: append([]cli.Flag{
+					command.StringFlag("name", "APP", "the app's name (default: the directory's)"),
+					command.StringFlag("host", "HOST",
+						"for the first app: create the library and the application apps, with this host name"),
+					command.YesFlag(),
+				}, sessions.HTTPSFlags()...),
+				Action: p.Action(command.Exactly(1), deploy),
+			},
+			{Name: "list", Usage: "list the apps, and how each node isolates them", Action: p.Action(command.Exactly(0), list)},
+			{
+				Name: "log", Usage: "show the latest output of an app on all nodes", ArgsUsage: "APP",
+				Flags: []cli.Flag{
+					command.InRange(command.WithDefaultInt(command.IntFlag("lines", "number of lines, 1 to 1000"), 100), 1, api.MaxPage),
+					command.BoolFlag("follow", "keep printing new lines; with --output json, one object on each line"),
+				},
+				Action: p.Action(command.Exactly(1), log),
+			},
+			{
+				Name: "rollback", Usage: "undo an app's last deployment, and start the app", ArgsUsage: "APP",
+				Description: "A rollback is itself a deployment, so a second one undoes the first.",
+				Action:      p.Action(command.Exactly(1), rollback),
+			},
+		},
+	}
+}
+
+const enableAdvice = "run sudo usher service start --apps there"
+
+func list(c *command.Call) error {
+	l, err := command.Invoke(c, c.API.Apps)
+	if err != nil {
+		return err
+	}
+	return c.PrintState(l, l.Meta, func(o *output.Printer) {
+		var rows, engines [][]string
+		var failures []string
+		for _, a := range l.Items {
+			var versions []string
+			processes, users := 0, 0
+			for _, n := range a.Nodes {
+				if processes, users = processes+n.Processes, users+n.Users; n.Version != "" && !slices.Contains(versions, n.Version) {
+					versions = append(versions, n.Version)
+				}
+				if n.Error != "" {
+					failures = append(failures, fmt.Sprintf("%s on %s: %s", a.Name, output.NodeName(n.Node), n.Error))
+				}
+			}
+			d := a.Deployments[0]
+			rows = append(rows, []string{
+				a.Name, strings.Join(versions, " "), fmt.Sprint(processes), fmt.Sprint(users), c.RelativeTime(d.At), d.By, a.URL,
+			})
+		}
+		for _, e := range l.Engines {
+			engines = append(engines, []string{output.NodeName(e.Node), e.Isolation})
+		}
+		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "DEPLOYED", "BY", "ADDRESS"}, rows)
+		o.Line("")
+		o.Section([]string{"NODE", "ISOLATION"}, engines)
+		if len(l.Without) > 0 {
+			o.Line("%s", withoutEngine(l))
+		}
+		o.Warnings(failures)
+		o.Missing(l.Missing)
+	})
+}
+
+func withoutEngine(l api.Apps) string {
+	return "no engine for apps is running on " + output.NodeNames(l.Without, ", ") + "; to enable one, " + enableAdvice
+}
+
+func log(c *command.Call) error {
+	read := func(lines int) (api.List[api.DocumentLine], error) {
+		return command.Request(c, func(ctx context.Context) (api.List[api.DocumentLine], error) {
+			return c.API.AppLog(ctx, c.Arg(0), api.Page(lines, ""))
+		})
+	}
+	if c.CLI.Bool("follow") {
+		return follow(c, read)
+	}
+	l, err := read(c.CLI.Int("lines"))
+	if err != nil {
+		return err
+	}
+	return c.Print(l, func(o *output.Printer) {
+		for _, line := range l.Items {
+			o.Line("%s", logLine(line))
+		}
+		if len(l.Items) == 0 {
+			o.Line("%s has no output yet", c.Arg(0))
+		}
+		o.Missing(l.Missing)
+	})
+}
+
+func logLine(l api.DocumentLine) string {
+	return output.Time(l.Time) + " " + output.Printable(output.NodeName(l.Node)+"  "+l.Text)
+}
+
+// follow prints the last lines, and then new ones until the command is interrupted.
+func follow(c *command.Call, read func(lines int) (api.List[api.DocumentLine], error)) error {
+	var seen map[api.Ref]time.Time // by node, because their clocks differ
+	var missing []api.Ref
+	err := c.PollUntil(func(*command.Progress) (bool, error) {
+		l, err := read(api.MaxPage)
+		if err != nil {
+			return false, err
+		}
+		if len(l.Missing) > 0 && !slices.Equal(l.Missing, missing) {
+			fmt.Fprintf(c.Stderr, "warning: no response from %s\n", output.Printable(output.NodeNames(l.Missing, ", ")))
+		}
+		missing = l.Missing
+		fresh := slices.DeleteFunc(l.Items, func(line api.DocumentLine) bool { return !line.Time.After(seen[line.Node]) })
+		skip := 0
+		if seen == nil {
+			seen, skip = map[api.Ref]time.Time{}, len(fresh)-c.CLI.Int("lines")
+		} else if len(fresh) == api.MaxPage {
+			fmt.Fprintln(c.Stderr, "warning: the app prints so much that lines may be missing")
+		}
+		for i, line := range fresh {
+			if seen[line.Node] = line.Time; i < skip {
+				continue
+			} else if c.CLI.String("output") == command.FormatJSON {
+				err = c.EmitJSONLine(line)
+			} else {
+				_, err = fmt.Fprintln(c.Stdout, logLine(line))
+			}
+		}
+		return false, err
+	})
+	if c.Ctx.Err() != nil { // An interrupt is the regular end.
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,265 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/ushercluster/usher/agent/api"
+	engine "github.com/ushercluster/usher/agent/engine/apps"
+	"github.com/ushercluster/usher/agent/engine/presets"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/files"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
+)
+
+const (
+	// waitLimit is how long a trial may fail to begin. One that has begun is limited by the engine's timeouts for builds and starts.
+	waitLimit = 2 * time.Minute
+	// engineWait is how long the first deployment waits for an engine, which may have been started just before.
+	engineWait = 15 * time.Second
+
+	application = "apps" // also the name of its engines and its preset
+)
+
+func deploy(c *command.Call) error {
+	dir := c.Arg(0)
+	name, err := checkDir(dir, c.CLI.String("name"))
+	if err != nil {
+		return err
+	}
+	if c.CLI.IsSet("host") {
+		err = setUp(c, c.CLI.String("host"))
+	} else if c.CLI.IsSet("https") || c.CLI.IsSet("accept-terms") {
+		err = command.Usage("add --host HOST, or run usher application set "+application+" --https", "--https needs --host")
+	}
+	if err != nil {
+		return err
+	}
+	if err := checkEngines(c); err != nil {
+		return err
+	}
+	done, err := files.DeployDir(c, dir, name)
+	if command.IsCode(err, api.CodeNotFound) {
+		return command.Failed("for the first app, an administrator adds --host HOST", "%s", c.Explain(err).Error())
+	} else if err != nil {
+		return err
+	}
+	if done.Files == 0 {
+		fmt.Fprintf(c.Stderr, "%s already has these files\n", name)
+	}
+	return start(c, name, done.At)
+}
+
+// checkDir returns the name of the app in dir, after the checks that need no cluster.
+func checkDir(dir, name string) (string, error) {
+	whole, err := filepath.Abs(dir)
+	if err != nil {
+		return "", err
+	}
+	if info, err := os.Stat(dir); err != nil {
+		return "", files.Unreadable(err)
+	} else if !info.IsDir() {
+		return "", command.Usage("specify the directory that contains it", "%s is not a directory", dir)
+	}
+	name = norm.NFC.String(cmp.Or(name, filepath.Base(whole)))
+	if err := engine.CheckName(name); err != nil {
+		return "", command.Usage("choose a name with --name", "%w", err)
+	}
+	if err := engine.CheckSettings(os.DirFS(dir)); err != nil {
+		return "", command.Failed("correct the file; nothing was uploaded", "%s: %w", dir, err)
+	}
+	return name, nil
+}
+
+// setUp creates the application and the library of the apps, unless they exist.
+func setUp(c *command.Call, host string) error {
+	a, err := command.InvokeWith(c, c.API.Application, application)
+	spec, only := a.ApplicationSpec, api.IfMatch(a.Etag)
+	switch {
+	case command.IsCode(err, api.CodeNotFound):
+		spec, only = api.ApplicationSpec{
+			Hosts: []string{host}, Engines: []string{application}, Settings: sessions.DropNewSettings(c, presets.All()[application]),
+		}, api.IfAbsent()
+		presets.Move(api.ApplicationSpec{}, &spec, application)
+	case err != nil:
+		return command.WithNextStep(err, api.CodeDenied, "omit --host, which only an administrator needs, for the first app")
+	case !slices.Contains(a.Hosts, strings.ToLower(host)):
+		return command.Failed("omit --host, or change it with usher application set "+application+" --host HOST",
+			"the apps are already served at %s", strings.Join(a.Hosts, ", "))
+	}
+	https, err := sessions.AskHTTPS(c, &spec)
+	if err != nil {
+		return err
+	}
+	if a.Name == "" || c.CLI.IsSet("https") {
+		a, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Application, error) {
+			return c.API.PutApplication(ctx, application, spec, only, widen)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	_, err = command.Request(c, func(ctx context.Context) (api.Library, error) {
+		return c.API.PutLibrary(ctx, api.AppsLibrary, api.LibrarySpec{}, api.IfAbsent())
+	})
+	if err != nil && !command.IsCode(err, api.CodePrecondition) {
+		return err
+	}
+	a, err = https.Await(a)
+	for _, problem := range a.HostProblems {
+		fmt.Fprintln(c.Stderr, "warning: "+output.Printable(problem))
+	}
+	return err
+}
+
+// checkEngines fails if no node could start an app. The first deployment also names the nodes that cannot.
+func checkEngines(c *command.Call) error {
+	var l api.Apps
+	first, began := c.CLI.IsSet("host"), c.Now()
+	err := c.PollUntil(func(*command.Progress) (_ bool, err error) {
+		l, err = command.Invoke(c, c.API.Apps)
+		return len(l.Engines) > 0 || !first || c.Now().Sub(began) >= engineWait, err
+	})
+	switch {
+	case err != nil:
+		return err
+	case len(l.Engines) == 0:
+		return command.Failed("choose the nodes for apps, and "+enableAdvice+"; after an upgrade, restart usher-apps",
+			"no engine for apps is running on %s, so nothing was uploaded", output.NodeNames(slices.Concat(l.Without, l.Missing), ", "))
+	case len(l.Without) > 0 && first:
+		fmt.Fprintln(c.Stderr, output.Printable(withoutEngine(l)))
+	}
+	return nil
+}
+
+func rollback(c *command.Call) error {
+	a, err := command.InvokeWith(c, c.API.App, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	last := a.Deployments[0]
+	done, err := c.API.RollBackApp(c.Ctx, a.Name, last.Revision, nil)
+	if err != nil {
+		return err
+	}
+	if done.Files == 0 {
+		return command.Failed("deploy the earlier version from your own copy", "the last deployment of %s changed no file's content", a.Name)
+	}
+	fmt.Fprintf(c.Stderr, "undid the deployment of %s by %s\n", output.Time(last.At), output.Printable(last.By))
+	return start(c, a.Name, done.At)
+}
+
+// result is the JSON output of deploy and rollback.
+type result struct {
+	App      string      `json:"app"`
+	Revision uint64      `json:"revision"`
+	Started  bool        `json:"started"`
+	URL      string      `json:"url,omitempty"`
+	Nodes    []api.Trial `json:"nodes"`
+}
+
+// start starts a deployment on every node, and prints the result.
+func start(c *command.Call, name string, revision uint64) error {
+	trials, err := awaitTrials(c, name, api.TrialSpec{ID: rand.Text(), Revision: revision})
+	if err != nil {
+		return command.ExplainInterrupt(err, "the files are deployed, and the app continues to start",
+			"usher app log "+output.ShellQuote(name))
+	}
+	a, err := command.InvokeWith(c, c.API.App, name)
+	if err != nil {
+		return err
+	}
+	ready, failed := nodesIn(trials, api.TrialReady), nodesIn(trials, api.TrialFailed, api.TrialWaiting)
+	out := result{App: name, Revision: revision, Started: ready != "" && failed == "", URL: a.URL, Nodes: trials}
+	if err := c.Print(out, func(o *output.Printer) { printResult(o, out) }); err != nil || out.Started {
+		return err
+	}
+	quoted := output.ShellQuote(name)
+	next := "correct it and deploy again, or run usher app rollback " + quoted + "; usher app log " + quoted + " shows more"
+	if nodesIn(trials, api.TrialFailed) == "" {
+		next = "usher app list shows the nodes that run apps"
+	}
+	return command.Failed(next, "%s is deployed, but did not start on %s", name, cmp.Or(failed, "any node"))
+}
+
+// awaitTrials polls until each node has a result, or has been waiting for too long.
+func awaitTrials(c *command.Call, name string, spec api.TrialSpec) (trials []api.Trial, _ error) {
+	var nodes []api.Ref // of the engines that have responded
+	began := c.Now()
+	err := c.PollUntil(func(g *command.Progress) (bool, error) {
+		l, err := command.Request(c, func(ctx context.Context) (api.List[api.Trial], error) { return c.API.TryApp(ctx, name, spec) })
+		if err != nil {
+			return false, err
+		}
+		trials = l.Items
+		// An engine that stops during the trial is no longer listed. The app may be the cause, so that must not count as a success.
+		for _, n := range nodes {
+			if !slices.ContainsFunc(trials, func(t api.Trial) bool { return t.Node == n }) {
+				trials = append(trials, api.Trial{Node: n, State: api.TrialWaiting, Detail: "the engine has stopped"})
+			}
+		}
+		nodes = nodes[:0]
+		for _, t := range trials {
+			nodes = append(nodes, t.Node)
+		}
+		for _, t := range trials {
+			if t.State == api.TrialStarting {
+				g.Show("starting on %s%s", nodesIn(trials, t.State), lastLine(t))
+				began = c.Now()
+				return false, nil
+			}
+		}
+		i := slices.IndexFunc(trials, func(t api.Trial) bool { return t.State == api.TrialWaiting })
+		if i >= 0 {
+			g.Show("waiting for %s: %s", nodesIn(trials, api.TrialWaiting), trials[i].Detail)
+		}
+		return i < 0 || c.Now().Sub(began) >= waitLimit, nil
+	})
+	return trials, err
+}
+
+func lastLine(t api.Trial) string {
+	if len(t.Output) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(": %.60s", t.Output[len(t.Output)-1])
+}
+
+func nodesIn(trials []api.Trial, states ...string) string {
+	var nodes []api.Ref
+	for _, t := range trials {
+		if slices.Contains(states, t.State) {
+			nodes = append(nodes, t.Node)
+		}
+	}
+	return output.NodeNames(nodes, ", ")
+}
+
+func printResult(o *output.Printer, r result) {
+	shown := map[string]bool{} // Most failures are the same on all nodes, so print the output once for each reason.
+	for _, t := range r.Nodes {
+		o.Line("%s: %s", output.NodeName(t.Node), map[string]string{
+			api.TrialReady: "version " + t.Version + " has started", api.TrialFailed: "failed: " + t.Detail,
+			api.TrialSkipped: "not tested: " + t.Detail, api.TrialWaiting: "not started: " + t.Detail,
+		}[t.State])
+		if t.State == api.TrialFailed && !shown[t.Detail] {
+			shown[t.Detail] = true
+			for _, line := range t.Output {
+				o.Line("  %s", line)
+			}
+		}
+	}
+	if r.Started {
+		o.Line("%s", cmp.Or(r.URL, "to give the apps an address, deploy again with --host HOST"))
+	}
+}

@@ -116,10 +116,33 @@ func (a *Agent) checkEngineAddress(to netip.AddrPort, local bool) error {
 	}) {
 		return &reservedError{to, "the address of the apps engine or of another engine that runs documents"}
 	}
-	if text := to.String(); !local && slices.ContainsFunc(a.node.View().Nodes(), func(n *fsm.Node) bool {
-		return n.Addr == text || n.Door == text
+	v, text, port := a.node.View(), to.String(), int(to.Port())
+	secure, plain := v.HTTPSPorts()
+	if !local && slices.ContainsFunc(v.Nodes(), func(n *fsm.Node) bool {
+		return n.Addr == text || n.Door == text || (port == secure || port == plain) && doorHost(n) == to.Addr().String()
 	}) {
 		return &reservedError{to, "the door or cluster port of a node"}
+	}
+	return nil
+}
+
+func doorHost(n *fsm.Node) string {
+	host, _, _ := net.SplitHostPort(n.Door) // A node without a door has no host.
+	return host
+}
+
+// checkPortHasNoEngine returns an error if an application has an engine at a port of a node. checkEngineAddress would cut off that
+// engine as soon as the setting key gives the port to the doors.
+func checkPortHasNoEngine(v fsm.View, port int, key fsm.IntKey) error {
+	for _, a := range v.Applications() {
+		for _, text := range a.EngineURLs {
+			u, err := engine.ParseURL(text)
+			if err == nil && u.Port() == fmt.Sprint(port) &&
+				(engine.IsLoopback(u) || slices.ContainsFunc(v.Nodes(), func(n *fsm.Node) bool { return doorHost(n) == u.Hostname() })) {
+				return fmt.Errorf("nothing was changed, because the doors would need port %d, where application %s has its engine %s: "+
+					"move that engine, or choose another port with the setting %s", port, a.Name, text, key)
+			}
+		}
 	}
 	return nil
 }

@@ -100,6 +100,9 @@ func (p *httpsPorts) check(cmd fsm.Command) error {
 		if port == 0 || port == old[i] {
 			continue
 		}
+		if err := checkPortHasNoEngine(after, port, portSettings[i]); err != nil {
+			return err
+		}
 		ln, err := p.bind(context.Background(), port, portSettings[i])
 		if err != nil {
 			return fmt.Errorf("nothing was changed, because node %s cannot %w", p.Name(), err)

@@ -206,6 +206,8 @@ func TestUnusableEngineURLIsRefusedAndChangesNothing(t *testing.T) {
 			"port for HTTPS":               on("n1", "https://10.0.0.1"),
 			"is the cluster port":          on("n1", "http://n1:14747"),
 			"or cluster port of a node":    on("n1", "http://10.0.0.2:8080"),
+			"10.0.0.2:443 is the door":     on("n1", "https://10.0.0.2"),
+			"10.0.0.2:80 is the door":      on("n1", "http://10.0.0.2"),
 			":3900 is the address of the":  wikiAt("http://127.0.0.1:3900"),
 			"another engine that runs doc": on("n1", builtin.URL),
 		} {
@@ -237,6 +239,26 @@ func TestUnusableEngineURLIsRefusedAndChangesNothing(t *testing.T) {
 			t.Errorf("a cluster file with an engine that is down gives %+v and %v, want one widening and one warning", plan, err)
 		}
 	})
+}
+
+func TestHTTPSDoesNotTakeThePortOfAnEngineOnAnotherNode(t *testing.T) {
+	t.Parallel()
+	for url, node := range map[string]string{"http://127.0.0.1": "n2", "http://10.0.0.2:80": "n1"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(t, 2)
+			serveAt(t, c.Node(2).Host, ":80")
+			spec := wikiAt(url)
+			spec.EngineNodes = []string{node}
+			putWiki(c, spec)
+			time.Sleep(10 * time.Second) // The node reports its new engine.
+			spec.Settings = map[string]string{"door.https": "true"}
+			wantRefused(c, spec, api.CodeInvalid, "port 80, where application wiki has its engine "+url)
+
+			_, err := c.Node(1).API().SetSetting(t.Context(), "door.http_port", "0")
+			testkit.OK(t, err)
+			putWiki(c, spec)
+		})
+	}
 }
 
 func TestNodeThatJoinsLaterRefusesAnEngineURLThatNamesItsAdminAPI(t *testing.T) {

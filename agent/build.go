@@ -151,7 +151,7 @@ func (a *Agent) buildBackend(r *running) {
 	}
 	a.registry.MustRegister(r.load)
 	r.joins = &member.JoinHandler{Node: n, Network: a.opts.Network, Store: r.store, Vault: a.vault, Calls: a.calls, Central: r.central}
-	r.stats = newStatsKeeper(n, r.gossip, a.calls)
+	r.stats = newStatsKeeper(n, r.gossip, a.calls, r.door.AnsweredByApplication())
 	source := snapshot.Source{Node: n, FSM: r.state, Vault: a.vault, Version: a.opts.Version}
 	saveDir := cmp.Or(a.cfg.SnapshotDir, filepath.Join(a.cfg.DataDir, datadir.Snapshots))
 	confirm := func(ctx context.Context) error { _, err := r.store.Read(ctx); return err }

@@ -101,7 +101,7 @@ func registerGauges(registry prometheus.Registerer, n *node.Node, gossip *member
 				"or unreachable from the central node.",
 		}, func() float64 { return float64(countMissing(n.View().Nodes(), gossip.Peers())) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "usher_agent_alarm_test", Help: "1 while a test alert started by usher warning test is active.",
+			Name: "usher_agent_alarm_test", Help: "1 while a test warning started by usher warning test is active.",
 		}, func() float64 {
 			if n.View().AlarmTest(fsm.StampOf(n.Now())) == nil {
 				return 0
@@ -138,9 +138,9 @@ const (
 )
 
 // newStatsKeeper creates the component that collects this node's statistics.
-func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Client) *stats.Keeper {
+func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Client, answered *stats.Applications) *stats.Keeper {
 	return stats.NewKeeper(stats.Config{
-		Self: n.Self, Now: n.Now, Peers: gossip.Peers,
+		Self: n.Self, Now: n.Now, Peers: gossip.Peers, Applications: answered,
 		Members: func() (out []api.Ref) {
 			for _, row := range n.View().Nodes() {
 				out = append(out, api.Ref{ID: row.ID, Name: row.Name})

@@ -406,3 +406,9 @@ func applicationSettingLevel(key string) (uint32, bool) {
 	}
 	return 0, false
 }
+
+// IsApplicationSetting reports whether applications can override a setting at this binary's feature level.
+func IsApplicationSetting(key string) bool {
+	_, ok := applicationSettingLevel(key)
+	return ok
+}

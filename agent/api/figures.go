@@ -29,6 +29,10 @@ type Figures struct {
 
 	Absences []Absence `json:"absences,omitempty"` // outages that the responding node observed, by start time
 
+	// The statistics of an application are collected from all doors. These fields have the same meanings as in a List.
+	Missing   []Ref `json:"missing,omitempty"`
+	Gathering bool  `json:"gathering,omitempty"`
+
 	// OfNodes holds each node's peak number of sessions for every ten minutes up to now. It is sent only to agents that have just
 	// started.
 	OfNodes map[peer.ID][]int `json:"of_nodes,omitempty"`
@@ -75,12 +79,15 @@ type FiguresFilter struct {
 	Node  string   // name or ID
 	Since string   // start time: see ParseSince
 	Step  Duration // whole minutes up to 1h; counters are summed over a step, and other series give their maximum
+
+	// Application selects one application instead of a node. Only its requests, failures and response times are known.
+	Application string
 }
 
 // Figures returns the statistics of the last 24 hours. Every node has those of the cluster. A request for one node's statistics is
 // forwarded to that node.
 func (c *Client) Figures(ctx context.Context, f FiguresFilter, opts ...Option) (Figures, error) {
-	opts = append(opts[:len(opts):len(opts)], param("node", f.Node), param("since", f.Since))
+	opts = append(opts[:len(opts):len(opts)], param("node", f.Node), param("application", f.Application), param("since", f.Since))
 	if f.Step > 0 {
 		opts = append(opts, param("step", f.Step.String()))
 	}

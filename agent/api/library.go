@@ -50,6 +50,7 @@ type Library struct {
 	// Whole counts the replicas that have all files, and Behind counts the others. Both include replicas that FewCarriers omits.
 	Whole  int `json:"whole,omitempty"`
 	Behind int `json:"behind,omitempty"`
+	Down   int `json:"down,omitempty"` // how many of those in Behind are on unreachable nodes
 
 	// Deleted counts the deleted files whose past versions are kept. They count toward the cluster's limit on files.
 	Deleted int `json:"deleted,omitempty"`
@@ -102,9 +103,10 @@ const (
 // Carrier describes one node's replica of a library.
 type Carrier struct {
 	Node     Ref       `json:"node"`
-	Folder   string    `json:"folder"`   // "" if the node has no folder yet, or has not taken it over
-	Complete bool      `json:"complete"` // the node's last report said that it has all files
-	Missing  int       `json:"missing"`  // number of files missing in that report
+	Folder   string    `json:"folder"`         // "" if the node has no folder yet, or has not taken it over
+	Complete bool      `json:"complete"`       // the node is reachable, and its last report said that it has all files
+	Down     bool      `json:"down,omitempty"` // the node is unreachable
+	Missing  int       `json:"missing"`        // number of files missing in that report
 	Problem  string    `json:"problem,omitempty"`
 	Warning  string    `json:"warning,omitempty"` // files that are not published, out of date or set aside
 	At       time.Time `json:"at,omitzero"`       // time of the node's last report

@@ -35,7 +35,7 @@ func (s ReceiverSpec) Filters() string {
 // ReceiverChange is the body of PUT /v1/receivers/{name}.
 type ReceiverChange struct {
 	ReceiverSpec
-	// Address is a webhook's URL or an e-mail address. It is never returned. If it is absent, the stored one is kept.
+	// Address is a webhook's URL or an e-mail address. A URL is never returned. If it is absent, the stored one is kept.
 	Address string `json:"address,omitempty"`
 }
 
@@ -45,6 +45,7 @@ type Receiver struct {
 	Row
 	Name string `json:"name"`
 	ReceiverSpec
+	Email     string    `json:"email,omitempty"`    // the e-mail address; only for admins, and absent in lists
 	Waiting   int       `json:"waiting"`            // beginnings and ends that have not been delivered yet
 	Delivered time.Time `json:"delivered,omitzero"` // when it last accepted a message
 	Failure   string    `json:"failure,omitempty"`  // why the latest attempt failed

@@ -315,3 +315,28 @@ func TestRejectedMailPasswordIsRarelyRetried(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyAdminsSeeEmailAddressesAndNoOneSeesURLs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" })
+		n := c.Node(1)
+		token, err := n.API().CreateToken(t.Context(), api.TokenSpec{Name: "night", Role: "operator"})
+		testkit.OK(t, err)
+		operator, err := api.NewClient(api.ClientConfig{
+			Address: "http://" + n.Config.API.Listen, Dial: c.User.DialContext, Token: token.Secret,
+		})
+		testkit.OK(t, err)
+		defer operator.Close()
+		for address, want := range map[string]string{"ops@example.com": "ops@example.com", "https://hook.test/secret": ""} {
+			forAdmin, err := n.API().PutReceiver(t.Context(), "ops", api.ReceiverChange{Address: address})
+			testkit.OK(t, err)
+			forOperator, err := operator.Receiver(t.Context(), "ops")
+			testkit.OK(t, err)
+			if forAdmin.Email != want || forOperator.Email != "" {
+				t.Errorf("%s is shown as %q to an admin and %q to an operator, want %q and nothing",
+					address, forAdmin.Email, forOperator.Email, want)
+			}
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"net/http"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -51,5 +52,41 @@ func TestEveryNodeHasClusterWideStatistics(t *testing.T) {
 		c.Node(2).WaitReady()
 		time.Sleep(10 * time.Second)
 		expect("after a restart")
+	})
+}
+
+func TestStatisticsOfAnApplicationAddUpItsRequestsAtAllDoors(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3)
+		wiki := api.ApplicationSpec{Hosts: []string{"wiki.test"}, Engines: []string{"wiki"}}
+		_, err := c.Node(1).API().PutApplication(t.Context(), "wiki", wiki)
+		testkit.OK(t, err)
+		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute + 10*time.Second)))
+		minute := time.Now().Truncate(time.Minute).UTC()
+		for _, n := range c.Up() {
+			get(t, c.Browser(), n.Door()+"/doc/sales")
+			get(t, c.Browser(), n.Door()+"/doc/sales")
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.Door(), nil)
+			testkit.OK(t, err)
+			r.Host = "wiki.test" // It has no engine, so the request fails.
+			resp, err := c.Browser().Do(r)
+			testkit.OK(t, err)
+			testkit.OK(t, resp.Body.Close())
+		}
+		time.Sleep(time.Until(minute.Add(80 * time.Second)))
+		expect := func(application string, requests, failures, missing int) {
+			t.Helper()
+			filter := api.FiguresFilter{Application: application, Since: minute.Format(time.RFC3339)}
+			got, err := c.Node(1).API().Figures(t.Context(), filter)
+			testkit.OK(t, err)
+			if got.Requests[0] != requests || got.Failures[0] != failures || len(got.Missing) != missing {
+				t.Errorf("%s has %+v, want %d requests, %d failures and %d missing nodes", application, got, requests, failures, missing)
+			}
+		}
+		expect("default", 6, 0, 0)
+		expect("wiki", 3, 3, 0)
+		c.Node(3).Stop()
+		expect("wiki", 2, 2, 1)
 	})
 }

@@ -295,3 +295,18 @@ func TestNodeThatStopsReplicatingKeepsItsFiles(t *testing.T) {
 		}
 	})
 }
+
+func TestReplicaOnADeadNodeIsNotComplete(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3)
+		c.withLibrary("documents")
+		c.Node(3).Crash()
+		time.Sleep(time.Minute)
+		l, err := c.Node(1).API().Library(t.Context(), "documents")
+		testkit.OK(t, err)
+		if dead := l.Carriers[2]; dead.Complete || !dead.Down || dead.Problem == "" || l.Whole != 2 || l.Down != 1 {
+			t.Errorf("Library = %+v, want two complete replicas and one that is down", l)
+		}
+	})
+}

@@ -31,6 +31,7 @@ type metrics struct {
 	queries      prometheus.Histogram
 	seconds      prometheus.Histogram
 	total        totals
+	applications stats.Applications
 }
 
 // totals duplicates some counts for Door.Counters, because Prometheus counters cannot be read back.

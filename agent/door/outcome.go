@@ -40,6 +40,9 @@ type result struct {
 func (d *Door) recordResult(r *request, a *result) {
 	took := d.cfg.Now().Sub(r.began)
 	d.metrics.countResponse(a.status, took)
+	if a.status != http.StatusSwitchingProtocols { // the duration of a WebSocket is not a response time
+		d.metrics.applications.Record(r.set.Application.Name, took, a.status >= http.StatusInternalServerError)
+	}
 	if r.logged(a.status, a.broken) {
 		line := r.accessLine(a.engine, a.session)
 		line.code = a.code

@@ -45,7 +45,7 @@ func TestDoorPagesShowEscapedBranding(t *testing.T) {
 		"none": {branding.Look{}, nil},
 		"all": {branding.Look{Title: "Beispiel AG", Logo: logo, Colour: "#1a6b8c", Notice: "Hilfe: 4711"}, []string{
 			`<img src="` + logo + `" alt="">`, `<span lang="">Beispiel AG</span>`, " · Beispiel AG</title>",
-			"border-top: .5em solid #1a6b8c", `<p lang="">Hilfe: 4711</p>`,
+			"--site: #1a6b8c", `<p lang="">Hilfe: 4711</p>`,
 		}},
 		"hostile": {branding.Look{Title: "</title><script>alert(1)</script>", Notice: "<img src=x onerror=alert(1)>{{.}}",
 			Colour: "red}</style><script>"}, []string{

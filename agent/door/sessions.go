@@ -31,6 +31,9 @@ func (d *Door) Answered() stats.Count {
 	return stats.Count{Answers: d.metrics.total.answers.Times(), Failures: d.metrics.total.failures.Load()}
 }
 
+// AnsweredByApplication returns the counts of the responses to each application's users.
+func (d *Door) AnsweredByApplication() *stats.Applications { return &d.metrics.applications }
+
 // Counters reads the door's counters.
 func (d *Door) Counters() Counters {
 	t := &d.metrics.total

@@ -89,7 +89,7 @@ func paragraphs(n api.Notification, chat bool) []string {
 		out[i] = text
 	}
 	if n.Dropped > 0 {
-		out = append(out, fmt.Sprintf("Up to %d older alerts were dropped, because the queue was full.", n.Dropped))
+		out = append(out, fmt.Sprintf("Up to %d older warnings were dropped, because the queue was full.", n.Dropped))
 	}
 	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
 }

@@ -26,7 +26,7 @@ func (h *Service) Routes() []rest.Route {
 	const one = "/v1/receivers/{name}"
 	return []rest.Route{
 		rest.ListRoute("/v1/receivers", fsm.RoleViewer, "List the receivers of warnings", listReceivers, rest.WithFallback),
-		rest.ShowRoute(one, fsm.RoleViewer, "Show a receiver, without its address", showReceiver),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show a receiver, without its URL", h.showReceiver),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutReceiver, "Create or update a receiver", h.putReceiver, rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveReceiver, "Remove a receiver", removeReceiver, rest.WithCondition),
 		rest.InternalRoute(http.MethodGet, reportPath, "Show the warnings that only this node sees",
@@ -39,10 +39,16 @@ func listReceivers(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.R
 	return rest.ListOf(w, v.Receivers(), name, func(r *fsm.Receiver) api.Receiver { return receiverOf(v, r) }), nil
 }
 
-func showReceiver(c *rest.Call, v fsm.View) (api.Receiver, error) {
+func (h *Service) showReceiver(c *rest.Call, v fsm.View) (api.Receiver, error) {
 	name := c.Request.PathValue("name")
 	if r := v.Receiver(name); r != nil {
-		return receiverOf(v, r), nil
+		out := receiverOf(v, r)
+		// A webhook's URL is a credential, but an e-mail address is not, and a typing error in it must be visible.
+		if r.Format == api.ReceiverEmail && c.Caller.Role.Includes(fsm.RoleAdmin) {
+			address, _ := h.Open(fsm.ReceiverSecret(name)) // The rest is still useful on a node that cannot decrypt it.
+			out.Email = string(address)
+		}
+		return out, nil
 	}
 	p := rest.NotFound("there is no receiver %q", excerpt.Of(name, 64))
 	p.Next = "run usher warning receiver list to see the names"
@@ -83,7 +89,7 @@ func (h *Service) putReceiver(c *rest.Call, in api.ReceiverChange) (api.Receiver
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Receiver{}, err
 	}
-	return showReceiver(c, c.View)
+	return h.showReceiver(c, c.View)
 }
 
 // formatOf checks that a format suits the address, or derives it if it is empty. An empty address means that of old.

@@ -45,7 +45,7 @@ func (h *Service) attempt(ctx context.Context, v fsm.View, r *fsm.Receiver, l *l
 	if len(changes) == 1 && l.refusals+1 >= maxRefusals && refusesContent(err) {
 		n.Alerts[0] = substitute(n.Alerts[0], r.Name)
 		if h.send(ctx, v, r, string(address), n) == nil {
-			h.Log.Warn().Str("receiver", r.Name).Str("warning", changes[0].Warning).Msg("a receiver refuses an alert; sent a substitute")
+			h.Log.Warn().Str("receiver", r.Name).Str("warning", changes[0].Warning).Msg("a receiver refuses a warning; sent a substitute")
 			err = nil
 		}
 	}

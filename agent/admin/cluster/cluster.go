@@ -42,6 +42,7 @@ type Deps struct {
 type handlers struct {
 	Deps
 	snapshots fanout.Cache[api.SavedSnapshot]
+	figures   fanout.Cache[api.Figures]
 }
 
 // Routes returns the routes of this package.

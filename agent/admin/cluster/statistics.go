@@ -6,9 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -18,12 +21,15 @@ const maxStep = time.Hour
 
 func (h *handlers) statisticsRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/figures", fsm.RoleViewer, "Show per-minute statistics of the last 24 hours, for the cluster or one node",
+		rest.ReadRoute("/v1/figures", fsm.RoleViewer,
+			"Show per-minute statistics of the last 24 hours, for the cluster, a node or an application",
 			h.showStatistics, rest.WithFallback, rest.WithQuery("node", "name or ID of the node whose statistics to fetch"),
+			rest.WithQuery("application", "name of the application whose responses to collect from all doors"), fanout.WithSoon,
 			rest.WithQuery("since", "start time, in RFC 3339 format or as a duration before now, such as 2h"),
 			rest.WithQuery("step", "interval between values, such as 15m: whole minutes up to 1h, 1m by default")),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/figures", "Show the statistics of the last 24 hours", h.internalStatistics,
-			rest.WithQuery("own", ""), rest.WithQuery("nodes", ""), rest.WithQuery("since", ""), rest.WithQuery("step", "")),
+			rest.WithQuery("own", ""), rest.WithQuery("nodes", ""), rest.WithQuery("since", ""), rest.WithQuery("step", ""),
+			rest.WithQuery("application", "")),
 	}
 }
 
@@ -36,6 +42,9 @@ func (h *handlers) showStatistics(c *rest.Call) (api.Figures, error) {
 	v, err := c.Read()
 	if err != nil {
 		return api.Figures{}, err
+	}
+	if q.Application != "" {
+		return h.applicationStatistics(c, v, q)
 	}
 	if c.Param("node") == "" {
 		out := h.statistics(c, q)
@@ -57,6 +66,38 @@ func (h *handlers) showStatistics(c *rest.Call) (api.Figures, error) {
 		})
 	}
 	out.Node, out.Absences = &api.Ref{ID: n.ID, Name: n.Name}, h.absences(v, q.Since, n.ID)
+	return out, err
+}
+
+// applicationStatistics adds up what the doors of all reachable nodes have counted for an application.
+func (h *handlers) applicationStatistics(c *rest.Call, v fsm.View, q rpc.FiguresQuery) (api.Figures, error) {
+	switch {
+	case c.Param("node") != "":
+		return api.Figures{}, rest.InvalidParameter("node", c.Param("node"), "select either a node or an application")
+	case q.Application != fsm.DefaultApplication && v.Application(q.Application) == nil:
+		return api.Figures{}, rest.NotFound("there is no application %q", excerpt.Of(q.Application, 64))
+	}
+	var others, down []api.Ref
+	s := h.Overview.State(v)
+	for _, n := range v.Nodes() {
+		if !s.Alive(n.ID) {
+			down = append(down, rest.RefOf(v, n.ID))
+		} else if n.ID != c.Self() {
+			others = append(others, rest.RefOf(v, n.ID))
+		}
+	}
+	out := h.statistics(c, q)
+	own := out
+	l, err := h.figures.Get(c, func(c *rest.Call, partial *fanout.Progress[api.Figures]) api.List[api.Figures] {
+		query := func(ctx context.Context, n api.Ref) (api.Figures, error) { return c.Peers().Figures(ctx, n.ID, q) }
+		return fanout.Collect(c, others, partial, query, func(parts []api.Figures) api.List[api.Figures] {
+			return api.List[api.Figures]{Items: []api.Figures{stats.AddDoors(own, parts)}, Missing: slices.Clone(down)}
+		})
+	})
+	if len(l.Items) > 0 {
+		out = l.Items[0]
+	}
+	out.Missing, out.Gathering, out.Absences = l.Missing, l.Gathering, h.absences(v, q.Since, "")
 	return out, err
 }
 
@@ -89,7 +130,7 @@ func (h *handlers) internalStatistics(c *rest.Call, _ api.Nothing) (api.Figures,
 }
 
 func statisticsQuery(c *rest.Call) (rpc.FiguresQuery, error) {
-	var q rpc.FiguresQuery
+	q := rpc.FiguresQuery{Application: c.Param("application")}
 	var err error
 	if q.Since, err = c.SinceParam(); err != nil {
 		return q, err
@@ -106,6 +147,12 @@ func statisticsQuery(c *rest.Call) (rpc.FiguresQuery, error) {
 // statistics returns the statistics that this node has in memory.
 func (h *handlers) statistics(c *rest.Call, q rpc.FiguresQuery) api.Figures {
 	keeper := h.Statistics
+	if name := q.Application; name != "" {
+		if name == fsm.DefaultApplication {
+			name = ""
+		}
+		return keeper.OfApplication(name, q.Since, c.Now(), q.Step)
+	}
 	day := keeper.Cluster
 	if q.Own {
 		day = keeper.Own

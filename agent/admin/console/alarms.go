@@ -2,6 +2,7 @@ package console
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,7 +43,9 @@ func (v *request) alarm(w api.Warning) alarm {
 		details.Href = at("documents", w.Object.Name)
 	case "license":
 		details.Href = at("license")
-	case "application", "certificate":
+	case "application":
+		details.Href = at("applications", w.Object.Name)
+	case "certificate":
 		details.Href = at("applications")
 	case "library":
 		details.Href = at("libraries")
@@ -52,7 +55,7 @@ func (v *request) alarm(w api.Warning) alarm {
 		details.Href, details.Needs = at("access"), "admin"
 	}
 	var all []button
-	if details.Href != "" {
+	if details.Href != "" && details.Href != v.r.URL.EscapedPath() {
 		all = append(all, details)
 	}
 	if w.Event && w.Acknowledged == nil {
@@ -68,6 +71,11 @@ func (v *request) alarm(w api.Warning) alarm {
 		all = append(all, button{Name: v.T("Run again"), Href: at("tasks", w.Object.Name, "run"), Needs: "runner", Class: "main"})
 	}
 	a.Buttons = v.buttons(all...)
+	for _, b := range v.Advised(a.Step) {
+		if !slices.ContainsFunc(all, func(other button) bool { return other.Href == b.Href }) {
+			a.Buttons = append(a.Buttons, b)
+		}
+	}
 	return a
 }
 
@@ -107,7 +115,7 @@ func alarms(v *request) (*pageModel, error) {
 		Title: v.T("No problems"), Parts: []string{"alarms", "silent-alarms", "seen-alarms"}, Data: p,
 		Buttons: v.buttons(
 			button{Name: v.T("Receivers"), Href: at("alarms", "receivers"), Page: true},
-			button{Name: v.T("Send test alarm"), Href: at("test-alarms"), Needs: "operator"},
+			button{Name: v.T("Send test warning"), Href: at("test-alarms"), Needs: "operator"},
 		),
 	}
 	if len(p.Open) > 0 {
@@ -123,7 +131,7 @@ func alarms(v *request) (*pageModel, error) {
 func acknowledgeDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("alarm")
 	q := &dialog{
-		Title: v.T("Acknowledge this alarm?"), Text: []string{v.T("The alarm is cleared for everyone until it occurs again.")},
+		Title: v.T("Acknowledge this warning?"), Text: []string{v.T("The warning is cleared for everyone until it occurs again.")},
 		Fields:  []field{{Name: "note", Label: v.T("Note"), Hint: v.T("The data source was down")}},
 		Command: command("usher", "warning", "acknowledge", id), Do: v.T("Acknowledge"), Back: at("alarms"),
 	}
@@ -151,8 +159,8 @@ func (v *request) SilentFor(s *api.Silence) string {
 func silenceDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("alarm")
 	q := &dialog{
-		Title: v.T("Silence this alarm?"),
-		Text: []string{v.T("The alarm is hidden on all nodes and listed under Silenced. " +
+		Title: v.T("Silence this warning?"),
+		Text: []string{v.T("The warning is hidden on all nodes and listed under Silenced. " +
 			"Receivers are not notified of it.")},
 		Fields: []field{
 			{Name: "for", Label: v.T("Duration"), Kind: "select", Value: "8h", Options: []option{
@@ -185,7 +193,7 @@ func silence(v *request, form url.Values) (*pageModel, error) {
 func unsilenceDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("alarm")
 	return &dialog{
-		Title: v.T("Unsilence this alarm?"), Text: []string{v.T("The alarm will be visible to everyone again until it is resolved.")},
+		Title: v.T("Unsilence this warning?"), Text: []string{v.T("The warning will be visible to everyone again until it is resolved.")},
 		Command: command("usher", "warning", "silence", id, "--end"), Do: v.T("Unsilence"), Back: at("alarms"),
 	}, nil
 }
@@ -197,10 +205,11 @@ func unsilence(v *request, _ url.Values) (*pageModel, error) {
 
 func testAlarmsDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Send a test alarm?"),
+		Title: v.T("Send a test warning?"),
 		Text: []string{
-			v.T("This raises a test alarm for ten minutes. Recipients should be notified within minutes, so let them know beforehand."),
-			v.T("Every receiver is notified, whatever its filters. Prometheus sees the alarm too."),
+			v.T("This raises a test warning for ten minutes. " +
+				"Receivers should be notified within minutes, so let their readers know beforehand."),
+			v.T("Every receiver is notified, whatever its filters. Prometheus sees the warning too."),
 		},
 		Command: command("usher", "warning", "test"), Do: v.T("Start test"), Back: at("alarms"),
 	}, nil
@@ -215,12 +224,12 @@ func testAlarms(v *request, _ url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.Title, q.Do, q.CancelLabel = v.T("The test alarm is active until %s", v.When(got.Until)), v.T("Restart test"), v.T("Back")
-	q.Text = []string{v.T("Check that the recipients were notified.")}
+	q.Title, q.Do, q.CancelLabel = v.T("The test warning is active until %s", v.When(got.Until)), v.T("Restart test"), v.T("Back")
+	q.Text = []string{v.T("Check that the receivers were notified.")}
 	if r := got.MetricsRead; r != nil {
 		q.Preview = []string{v.T("The metrics of %s were last scraped at %s by %s.", got.Node.Name, v.Second(r.At), r.From)}
 	} else {
-		q.Preview = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the alarm.",
+		q.Preview = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the warning.",
 			got.Node.Name)}
 	}
 	for _, d := range got.Deliveries() {
@@ -235,8 +244,8 @@ func testAlarms(v *request, _ url.Values) (*pageModel, error) {
 
 func endTestDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title:   v.T("End the alarm test?"),
-		Text:    []string{v.T("If the recipients were not notified, check that Prometheus scrapes this cluster's metrics.")},
+		Title:   v.T("End the test warning?"),
+		Text:    []string{v.T("If the receivers were not notified, check that Prometheus scrapes this cluster's metrics.")},
 		Command: command("usher", "warning", "test", "--end"), Do: v.T("End test"), Back: at("alarms"),
 	}, nil
 }

@@ -32,7 +32,7 @@ func applications(v *request) (*pageModel, error) {
 		}
 		t.Rows = append(t.Rows, v.applicationRow(a, st))
 	}
-	certificates, err := doorCertificates(v)
+	certificates, err := doorCertificates(v, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -48,50 +48,62 @@ func applications(v *request) (*pageModel, error) {
 }
 
 func (v *request) applicationRow(a api.ApplicationSpec, st api.ApplicationStatus) row {
-	state := cell{Badge: badge{"on", "on", v.T("available")}}
-	switch {
-	case a.Maintenance != "":
-		state = cell{Badge: badge{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
-	case st.Engines == 0 && st.Name == fsm.DefaultApplication:
-		state = cell{Text: v.T("unused")}
-	case st.Healthy == 0:
-		state = cell{Badge: badge{"warn", "warn", v.T("unavailable")}}
-	}
-	access := map[string]string{
-		"open": v.T("everyone"), fsm.ToSignedIn: v.T("signed-in users"), fsm.AccessGranted: v.T("users with a grant"),
-	}
-	r := row{Name: st.Name, Cells: []cell{
+	return row{Name: st.Name, Href: at("applications", st.Name), Buttons: v.applicationButtons(st.Name, "quiet"), Cells: []cell{
 		{Text: strings.Join(a.Hosts, ", "), Href: st.URL},
 		{Text: strings.Join(a.Engines, ", "), More: v.T("%d of %d healthy", st.Healthy, st.Engines)},
-		{Text: access[st.Access]}, {Text: v.Number(st.Sessions), Href: at("sessions") + "?application=" + st.Name}, state,
+		{Text: v.AccessText(st.Access)}, {Text: v.Number(st.Sessions), Href: at("sessions") + "?application=" + st.Name},
+		v.applicationState(a, st),
 	}}
-	if st.Name != fsm.DefaultApplication {
-		r.Buttons = v.buttons(
-			button{Name: v.T("Maintenance"), Href: at("applications", st.Name, "maintenance"), Needs: "admin", Class: "quiet"},
-			button{Name: v.T("Edit"), Href: at("applications", st.Name, "edit"), Needs: "admin", Class: "quiet"},
-			button{Name: v.T("Delete"), Href: at("applications", st.Name, "delete"), Needs: "admin", Class: "quiet"},
-		)
-	}
-	return r
 }
 
-// presetFields returns the fields of a new application that are shortcuts for settings.
-func (v *request) presetFields() []field {
-	choice := func(name, label, unset string, values []string) field {
-		f := field{Name: name, Label: label, Kind: "select", Options: []option{{"", unset}}}
-		for _, value := range values {
-			f.Options = append(f.Options, option{value, value})
-		}
-		return f
+func (v *request) applicationState(a api.ApplicationSpec, st api.ApplicationStatus) cell {
+	switch {
+	case a.Maintenance != "":
+		return cell{Badge: badge{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
+	case st.Engines == 0 && st.Name == fsm.DefaultApplication:
+		return cell{Text: v.T("unused")}
+	case st.Healthy == 0:
+		return cell{Badge: badge{"warn", "warn", v.T("unavailable")}}
 	}
-	identity, _ := fsm.SchemaOf(string(fsm.EngineIdentity))
-	return []field{
-		choice("preset", v.T("Preset"), v.T("none"), presets.Names()),
-		choice("identity", v.T("Identity header for engines"), v.T("as in the preset or cluster"), identity.Values),
-	}
+	return cell{Badge: badge{"on", "on", v.T("available")}}
 }
 
-// presetSettings returns the settings that presetFields select.
+// AccessText says whom an application admits.
+func (v *request) AccessText(access string) string {
+	return map[string]string{
+		"open": v.T("everyone"), fsm.ToSignedIn: v.T("signed-in users"), fsm.AccessGranted: v.T("users with a grant"),
+	}[access]
+}
+
+func (v *request) applicationButtons(name, style string) []button {
+	if name == fsm.DefaultApplication {
+		return nil
+	}
+	return v.buttons(
+		button{Name: v.T("Maintenance"), Href: at("applications", name, "maintenance"), Needs: "admin", Class: style},
+		button{Name: v.T("Edit"), Href: at("applications", name, "edit"), Needs: "admin", Class: style},
+		button{Name: v.T("Delete"), Href: at("applications", name, "delete"), Needs: "admin", Class: style},
+	)
+}
+
+// choice returns a select field whose first option is the empty value.
+func choice(name, label, unset string, values []string) field {
+	f := field{Name: name, Label: label, Kind: "select", Options: []option{{"", unset}}}
+	for _, value := range values {
+		f.Options = append(f.Options, option{value, value})
+	}
+	return f
+}
+
+// checked returns the value of a check box.
+func checked(on bool) string {
+	if on {
+		return "yes"
+	}
+	return ""
+}
+
+// presetSettings returns the settings that the form of a new application selects.
 func (v *request) presetSettings(form url.Values) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, presets.DropNew(presets.All()[form.Get("preset")], func() uint32 {
@@ -104,105 +116,143 @@ func (v *request) presetSettings(form url.Values) map[string]string {
 	return out
 }
 
-// logoSetting holds an image encoded in thousands of characters, so the application form hides it and preserves its value.
-const logoSetting = "site.logo"
-
 func firstLine(text string) string {
 	line, _, _ := strings.Cut(text, "\n")
 	return line
 }
 
-func applicationDialog(v *request) (*dialog, error) {
-	q := &dialog{
-		Title: v.T("New application"), Command: command("usher", "application", "add", "NAME", "--host", "HOST", "--engines", "PATTERN"),
-		Do: v.T("Save"), Back: at("applications"),
-		Fields: []field{
-			{Name: "name", Label: v.T("Name"), Required: true},
-			{
-				Name: "hosts", Label: v.T("Hosts"), Hint: "app.example.com",
-				Help:     v.T("Host names, separated by commas. *.example.com matches all subdomains, and example.com/wiki/ only that path."),
-				Required: true,
-			},
-			{
-				Name: "engines", Label: v.T("Engines"), Hint: "grafana*", Help: v.T("Engine names. You can use the wildcards * and ?."),
-				Required: true,
-			},
-			{
-				Name: "settings", Label: v.T("Setting overrides"), Kind: "area", Rows: 4,
-				Help: v.T("One per line, e.g. session.idle_timeout=1h."),
-			},
-			{
-				Name: "request", Label: v.T("Request header overrides"), Kind: "area", Rows: 2,
-				Help: v.T("One per line, e.g. X-Tenant: sales. An empty value removes the header."),
-			},
-			{
-				Name: "answer", Label: v.T("Response header overrides"), Kind: "area", Rows: 2,
-				Help: v.T("Same format as above. Anyone with the viewer role can read these values."),
-			},
-			{Name: "seats", Label: v.T("Sessions use license seats"), Kind: "check"},
-		},
+func applicationDialog(v *request) (q *dialog, err error) {
+	q = &dialog{
+		Title: v.T("New application"), Do: v.T("Save"), Back: at("applications"),
+		Command: command("usher", "application", "add", "NAME", "--host", "HOST", "--engine", "URL"),
+		Fields:  []field{{Name: "name", Label: v.T("Name"), Hint: "wiki", Required: true}},
 	}
-	name := v.r.PathValue("application")
-	if name == "" {
-		q.Fields = slices.Insert(q.Fields, 3, v.presetFields()...)
-		return q, nil
+	identity, _ := fsm.SchemaOf(string(fsm.EngineIdentity))
+	shortcuts := []field{
+		choice("preset", v.T("Preset"), v.T("none"), presets.Names()),
+		choice("identity", v.T("Identity header for engines"), v.T("as in the preset or cluster"), identity.Values),
 	}
-	a, err := v.api.Application(v.ctx(), name)
-	if err != nil {
-		return nil, err
-	}
-	q.Command = command("usher", "application", "set", name, "--host", "HOST")
-	q.Title, q.Fields[0] = v.T("Edit %s", name), field{Name: "etag", Kind: "hidden", Value: a.Etag}
-	q.Fields[1].Value, q.Fields[2].Value = strings.Join(a.Hosts, ", "), strings.Join(a.Engines, ", ")
-	for _, key := range slices.Sorted(maps.Keys(a.Settings)) {
-		if key == logoSetting {
-			continue
+	var a api.Application
+	if name := v.r.PathValue("application"); name != "" {
+		if a, err = v.api.Application(v.ctx(), name); err != nil {
+			return nil, err
 		}
-		q.Fields[3].Value += key + "=" + a.Settings[key] + "\n"
+		q.Title, q.Command = v.T("Edit %s", name), command("usher", "application", "set", name, "--host", "HOST")
+		q.Back, q.Fields[0], shortcuts = at("applications", name), field{Name: "etag", Kind: "hidden", Value: a.Etag}, nil
 	}
-	q.Fields[4].Value, q.Fields[5].Value = headerLines(a.RequestHeaders), headerLines(a.AnswerHeaders)
-	if a.Seats {
-		q.Fields[6].Value = "yes"
-	}
+	q.Fields = append(q.Fields, field{
+		Name: "hosts", Label: v.T("Hosts"), Value: strings.Join(a.Hosts, ", "), Hint: "wiki.example.com", Required: true,
+		Help: v.T("Host names, separated by commas. *.example.com matches all subdomains, and example.com/wiki/ only that path."),
+	}, field{
+		Name: "urls", Label: v.T("Engine URL"), Value: strings.Join(a.EngineURLs, ", "), Hint: "http://127.0.0.1:3000",
+		Help: v.T("Where the application listens on each node. Separate several URLs with commas."),
+	})
+	q.Fields = slices.Concat(q.Fields, v.httpsFields(a), shortcuts, v.engineFields(a), v.headerFields(a))
 	return q, nil
 }
 
+// httpsFields returns the box for HTTPS, and the one for the terms of Let's Encrypt if the cluster has no CA yet. It returns none
+// while some nodes run a version without this setting.
+func (v *request) httpsFields(a api.Application) []field {
+	terms, err := v.api.Setting(v.ctx(), string(fsm.ACMEAcceptTerms))
+	if err != nil {
+		return nil
+	}
+	out := []field{{
+		Name: "https", Label: v.T("Serve it over HTTPS"), Kind: "check", Value: checked(a.Settings[string(fsm.DoorHTTPS)] == "true"),
+		Help: v.T("Every door opens the ports for HTTPS and HTTP, and the cluster obtains a certificate."),
+	}}
+	if ca, err := v.api.Setting(v.ctx(), "acme.directory"); err == nil && ca.Value == "" && terms.Value != "true" {
+		out = append(out, field{
+			Name: "terms", Label: v.T("Accept the terms of Let's Encrypt"), Kind: "check", More: &link{v.T("Terms"), fsm.LetsEncryptTerms},
+			Help: v.T("HTTPS needs this, unless you add a certificate of your own. The host names become public."),
+		})
+	}
+	return out
+}
+
+func (v *request) engineFields(a api.Application) []field {
+	return []field{
+		{Kind: "fold", Label: v.T("Nodes and existing engines")},
+		{
+			Name: "nodes", Label: v.T("Limit to nodes"), Value: strings.Join(a.EngineNodes, ", "), Offer: offerNodes, Many: true,
+			Help: v.T("By default, every node uses the URL. A URL of another machine needs exactly one node."),
+		},
+		{Name: "tags", Label: v.T("Limit to node tags"), Value: strings.Join(a.EngineTags, ", "), Offer: offerTags, Many: true},
+		{
+			Name: "engines", Label: v.T("Engines"), Value: strings.Join(a.Engines, ", "), Offer: offerEngines, Many: true,
+			Help: v.T("Engine names. You can use the wildcards * and ?."),
+		},
+		{Kind: "end"},
+	}
+}
+
+func (v *request) headerFields(a api.Application) []field {
+	return []field{
+		{Kind: "fold", Label: v.T("Advanced options")},
+		{
+			Name: "request", Label: v.T("Request header overrides"), Kind: "area", Rows: 2, Value: headerLines(a.RequestHeaders),
+			Help: v.T("One per line, e.g. X-Tenant: sales. An empty value removes the header."),
+		},
+		{
+			Name: "answer", Label: v.T("Response header overrides"), Kind: "area", Rows: 2, Value: headerLines(a.AnswerHeaders),
+			Help: v.T("Same format as above. Anyone with the viewer role can read these values."),
+		},
+		{Name: "seats", Label: v.T("Sessions use license seats"), Kind: "check", Value: checked(a.Seats)},
+		{Kind: "end"},
+	}
+}
+
 func putApplication(v *request, form url.Values) (*pageModel, error) {
-	name, spec := v.r.PathValue("application"), api.ApplicationSpec{}
-	only := api.IfAbsent()
-	if name == "" {
-		name = strings.TrimSpace(form.Get("name"))
-	} else {
-		// Start from the stored application, to preserve the fields that the form does not show.
-		a, err := v.api.Application(v.ctx(), name)
-		if err != nil {
-			return nil, err
-		}
-		spec, only = a.ApplicationSpec, api.IfMatch(form.Get("etag"))
-	}
-	logo, hasLogo := spec.Settings[logoSetting]
-	spec.Hosts, spec.Engines, spec.Seats = words(form.Get("hosts")), words(form.Get("engines")), form.Get("seats") != ""
-	spec.Settings = v.presetSettings(form)
-	if hasLogo {
-		spec.Settings[logoSetting] = logo
-	}
-	for _, line := range lines(form.Get("settings")) {
-		key, value, ok := strings.Cut(line, "=")
-		if !ok {
-			return nil, &fieldError{"settings", v.T("Use the format KEY=VALUE on each line.")}
-		}
-		spec.Settings[strings.TrimSpace(key)] = strings.TrimSpace(value)
-	}
-	presets.Move(api.ApplicationSpec{}, &spec, form.Get("preset"))
+	name, only := v.r.PathValue("application"), api.IfMatch(form.Get("etag"))
+	var was api.Application
 	var err error
+	if name == "" {
+		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
+	} else if was, err = v.api.Application(v.ctx(), name); err != nil {
+		return nil, err
+	}
+	spec, err := v.applicationSpec(was.ApplicationSpec, form)
+	if err != nil {
+		return nil, err
+	}
+	options := []api.Option{only}
+	if codes := accepted(form); len(codes) > 0 {
+		options = append(options, api.Accept(codes...))
+	}
+	if _, err = v.api.PutApplication(v.ctx(), name, spec, options...); err != nil {
+		return nil, err
+	}
+	if form.Get("https") != "" && form.Get("terms") != "" {
+		v.calls.key = "" // The key belongs to the first change, and this one can be repeated safely.
+		if _, err := v.api.SetSetting(v.ctx(), string(fsm.ACMEAcceptTerms), "true"); err != nil {
+			return v.warned(v.T("The application was saved, but the terms were not accepted"), at("applications", name), err.Error()), nil
+		}
+	}
+	return redirectTo(at("applications", name)), nil
+}
+
+// applicationSpec applies the submitted form to an application's definition, and preserves what the form does not show.
+func (v *request) applicationSpec(was api.ApplicationSpec, form url.Values) (spec api.ApplicationSpec, err error) {
+	spec = was
+	spec.Hosts, spec.Engines, spec.Seats = words(form.Get("hosts")), words(form.Get("engines")), form.Get("seats") != ""
+	spec.EngineURLs, spec.EngineNodes, spec.EngineTags = words(form.Get("urls")), words(form.Get("nodes")), words(form.Get("tags"))
+	if len(spec.EngineURLs)+len(spec.Engines) == 0 {
+		return spec, &fieldError{"urls", v.T("Enter a URL, or name existing engines below.")}
+	}
+	spec.Settings = v.presetSettings(form)
+	maps.Copy(spec.Settings, was.Settings)
+	if https := string(fsm.DoorHTTPS); form.Get("https") != "" {
+		spec.Settings[https] = "true"
+	} else if spec.Settings[https] == "true" {
+		delete(spec.Settings, https)
+	}
+	presets.Move(was, &spec, form.Get("preset"))
 	if spec.RequestHeaders, err = headers(v, form, "request"); err != nil {
-		return nil, err
+		return spec, err
 	}
-	if spec.AnswerHeaders, err = headers(v, form, "answer"); err != nil {
-		return nil, err
-	}
-	_, err = v.api.PutApplication(v.ctx(), name, spec, only)
-	return redirectTo(at("applications")), err
+	spec.AnswerHeaders, err = headers(v, form, "answer")
+	return spec, err
 }
 
 // headers parses a form field that contains one "Name: value" header per line.
@@ -238,7 +288,8 @@ func maintenanceDialog(v *request) (*dialog, error) {
 			{Name: "text", Label: v.T("Message (the first line is the heading)"), Kind: "area", Value: a.Maintenance},
 			{Name: "etag", Kind: "hidden", Value: a.Etag},
 		},
-		Command: command("usher", "application", "set", a.Name, "--maintenance", "TEXT"), Do: v.T("Save"), Back: at("applications"),
+		Command: command("usher", "application", "set", a.Name, "--maintenance", "TEXT"), Do: v.T("Save"),
+		Back: at("applications", a.Name),
 	}, nil
 }
 
@@ -247,9 +298,9 @@ func maintain(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.Maintenance = strings.TrimSpace(strings.ReplaceAll(form.Get("text"), "\r\n", "\n"))
+	a.Maintenance = edited(a.Maintenance, form.Get("text"))
 	_, err = v.api.PutApplication(v.ctx(), a.Name, a.ApplicationSpec, api.IfMatch(form.Get("etag")))
-	return redirectTo(at("applications")), err
+	return redirectTo(at("applications", a.Name)), err
 }
 
 func deleteApplicationDialog(v *request) (*dialog, error) {

@@ -3,6 +3,8 @@ package console
 import (
 	"cmp"
 	"net/url"
+	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -35,7 +37,7 @@ func audit(v *request) (*pageModel, error) {
 		Parts: []string{"audit-filter", "audit"}, Data: p,
 		Buttons: v.buttons(
 			v.signInLogButton(), button{Name: v.T("Verify"), Href: at("compare-audits"), Needs: "operator"},
-			button{Name: v.T("Download"), Href: "/v1/audit/export", Page: true},
+			button{Name: v.T("Download"), Href: "/v1/audit/export", Page: true, File: v.fileName("audit", ".jsonl")},
 		),
 	}, nil
 }
@@ -46,20 +48,33 @@ type auditText struct {
 	Href                 string // URL of the changed object; empty if it has no page or was deleted
 }
 
+// byteCount matches the size of a file in an audit entry.
+var byteCount = regexp.MustCompile(`\b\d{4,18} bytes`)
+
 // Change formats an audit entry. most limits the number of changed fields that are listed.
 func (v *request) Change(a api.Audit, most int) auditText {
-	out := auditText{Action: a.Action, Name: cmp.Or(a.Name, a.Target), Detail: a.Detail}
+	out := auditText{Action: cmp.Or(v.actionLabels()[a.Action], v.Words(a.Action)), Name: cmp.Or(a.Name, a.Target), Detail: a.Detail}
+	if isSize(a.Target) {
+		out.Detail = exactSize(a.Detail)
+	}
 	switch kind, did, _ := strings.Cut(a.Action, "."); {
+	case strings.TrimSuffix(out.Name, "s") == kind && (kind == "license" || kind == "setting"): // the label already says so
+		out.Name = ""
 	case out.Name == "" || did == "remove" || did == "delete":
 	case a.Action == "setting.set" || a.Action == "setting.unset":
 		out.Href = settingAt(a.Target)
 	case kind == "node" && a.Name != "":
 		out.Href = at("nodes", a.Name)
-	case a.Action == "task.put":
+	case kind == "task" && strings.HasPrefix(did, "put"):
 		out.Href = at("tasks", a.Target)
+	case a.Action == "application.put" && a.Code == "":
+		out.Href = at("applications", a.Target)
 	}
 	var parts []string
 	for _, c := range a.Changes[:min(most, len(a.Changes))] {
+		if isSize(cmp.Or(c.Field, a.Target)) {
+			c.Before, c.After = exactSize(c.Before), exactSize(c.After)
+		}
 		text := v.T("%s, now %s", c.Before, c.After)
 		switch {
 		case c.Before == "":
@@ -78,6 +93,10 @@ func (v *request) Change(a api.Audit, most int) auditText {
 	if len(parts) > 0 {
 		out.Detail = strings.Join(parts, "; ")
 	}
+	out.Detail = byteCount.ReplaceAllStringFunc(out.Detail, func(count string) string {
+		n, _ := strconv.ParseInt(strings.TrimSuffix(count, " bytes"), 10, 64) // the pattern admits only numbers that fit
+		return v.Size(n)
+	})
 	return out
 }
 

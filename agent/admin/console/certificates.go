@@ -8,13 +8,13 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// doorCertificates returns the table of the certificates that the doors share.
-func doorCertificates(v *request) (table, error) {
+// doorCertificates returns the table of the certificates that the doors share. If wanted is not nil, it selects the rows.
+func doorCertificates(v *request, wanted func(api.DoorCertificate) bool) (table, error) {
 	all, err := api.All(v.ctx(), v.api.Certificates)
 	t := table{
-		Title: v.T("Certificates"), Note: v.T("for doors with --door-tls cluster"), Of: v.T("Certificate"),
+		Title: v.T("Certificates"), Of: v.T("Certificate"),
 		Head:    []string{v.T("Hosts"), v.T("State"), v.T("Expires"), v.T("Next order")},
-		None:    v.T("No certificates. Add your own, or set acme.directory to obtain them automatically."),
+		None:    v.T("No certificates. Add your own, or turn on HTTPS for an application to obtain one automatically."),
 		Buttons: v.buttons(button{Name: v.T("Add certificate"), Href: at("new-certificate"), Needs: "admin"}),
 	}
 	states := map[string]badge{
@@ -23,6 +23,9 @@ func doorCertificates(v *request) (table, error) {
 		api.CertificateExpiring: {"warn", "warn", v.T("expires soon")}, api.CertificateExpired: {"bad", "warn", v.T("expired")},
 	}
 	for _, c := range all.Items {
+		if wanted != nil && !wanted(c) {
+			continue
+		}
 		t.Rows = append(t.Rows, row{
 			Name: c.Name, More: c.Issuer, Cells: []cell{
 				{Text: strings.Join(c.Hosts, ", ")}, {Badge: states[c.State], More: c.Error},

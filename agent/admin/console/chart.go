@@ -65,9 +65,9 @@ func runs(altText string, all []api.PastRun) template.HTML {
 
 func isFailure(state string) bool { return state == "failed" || state == "lost" || state == "missed" }
 
-// took draws the durations of recent runs over a band that marks the usual duration. altText describes the chart for screen
+// Durations draws the durations of recent runs over a band that marks the usual duration. altText describes the chart for screen
 // readers.
-func took(altText string, all []api.PastRun, usual time.Duration) template.HTML {
+func (v *request) Durations(altText string, all []api.PastRun, usual time.Duration) template.HTML {
 	const height = 72
 	longest := usual
 	for _, r := range all {
@@ -78,10 +78,11 @@ func took(altText string, all []api.PastRun, usual time.Duration) template.HTML 
 	}
 	high := func(d time.Duration) int { return int(d * (height - 6) / longest) }
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg class="chart" height="%d" role="img" aria-label="%s">`, height, template.HTMLEscapeString(altText))
+	fmt.Fprintf(&b, `<svg class="chart axis timed" height="%d" role="img" aria-label="%s">`, height, template.HTMLEscapeString(altText))
 	if usual > 0 {
 		fmt.Fprintf(&b, `<rect class="band" y="%d" width="100%%" height="%d"/>`, max(0, height-high(usual*5/4)), max(2, high(usual/2)))
 	}
+	b.WriteString(scaleLine(v.Took(longest), height-high(longest)) + scaleLine("0", height))
 	for i, r := range all {
 		class := "run"
 		if isFailure(r.State) {
@@ -120,6 +121,37 @@ func spread(altText string, counts []int) template.HTML {
 	return template.HTML(b.String() + "</svg>") //nolint:gosec // contains only numbers and escaped text
 }
 
+// scaleMargin is the space above the top of a lane's scale, in pixels.
+const scaleMargin = 12
+
+// scaleTop returns the upper end of the scale for values: the lowest of 1, 2, 3, 5, 10, 20 and so on that none of them exceeds.
+func scaleTop(values []int) int {
+	for power, peak := 1, slices.Max(values); ; power *= 10 {
+		for _, digit := range []int{1, 2, 3, 5} {
+			if digit*power >= peak {
+				return digit * power
+			}
+		}
+	}
+}
+
+// valueAxis draws a line at the top of a lane's scale, and labels both ends to the left of the lane.
+func (v *request) valueAxis(top, height int) string {
+	label := v.Number(top)
+	if top >= 1e6 {
+		label = v.Number(top/1e6) + "M"
+	} else if top >= 1e4 {
+		label = v.Number(top/1e3) + "k"
+	}
+	return scaleLine(label, scaleMargin-1) + fmt.Sprintf(`<text x="-5" y="%d" text-anchor="end">0</text>`, height-1)
+}
+
+// scaleLine draws a horizontal line with a label to the left of the chart.
+func scaleLine(label string, y int) string {
+	return fmt.Sprintf(`<line class="tick" x2="100%%" y1="%d" y2="%[1]d"/><text x="-5" y="%d" text-anchor="end">%s</text>`,
+		y, y+4, template.HTMLEscapeString(label))
+}
+
 // minSparklineValues is the minimum number of values in a sparkline. With fewer, it would look empty.
 const minSparklineValues = 5
 
@@ -135,13 +167,13 @@ func sparkline(values []int) template.HTML {
 	if known < minSparklineValues || slices.Max(values) <= 0 {
 		return ""
 	}
-	return template.HTML(`<svg class="mini" viewBox="0 0 1000 24" preserveAspectRatio="none" aria-hidden="true">` + area(values, height, height-2) + "</svg>") //nolint:gosec // contains only numbers
+	svg := `<svg class="mini" viewBox="0 0 1000 24" preserveAspectRatio="none" aria-hidden="true">`
+	return template.HTML(svg + area(values, slices.Max(values), height, height-2) + "</svg>") //nolint:gosec // contains only numbers
 }
 
-// area returns the SVG paths of an area chart, scaled so that the largest value has the height high. Unknown values leave gaps.
-func area(values []int, height, high int) string {
+// area returns the SVG paths of an area chart, scaled so that the value top has the height high. Unknown values leave gaps.
+func area(values []int, top, height, high int) string {
 	var b strings.Builder
-	top := max(1, slices.Max(values))
 	for i := 0; i < len(values); i++ {
 		first := i
 		var line strings.Builder

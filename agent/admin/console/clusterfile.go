@@ -79,6 +79,9 @@ func (v *request) planDialog(plan api.ClusterPlan, file []byte, form url.Values)
 func (v *request) describeClusterChange(c api.ClusterChange) string {
 	name, fields := c.Kind+"/"+c.Name, make([]string, len(c.Fields))
 	for i, f := range c.Fields {
+		if isSize(f.Field) || isSize(c.Name) {
+			f.Before, f.After = exactSize(f.Before), exactSize(f.After)
+		}
 		if fields[i] = f.Field + " " + f.After; c.Action == api.ChangeUpdate {
 			fields[i] = v.T("%s %s, now %s", f.Field, cmp.Or(f.Before, v.T("none")), cmp.Or(f.After, v.T("none")))
 		}

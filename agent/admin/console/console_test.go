@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -189,6 +190,13 @@ var views = []struct {
 	{"applications", "GET", "/console/applications", "", testCluster, 200},
 	{"certificate-add", "GET", "/console/new-certificate", "", testCluster, 200},
 	{"application-edit", "GET", "/console/applications/grafana/edit", "", testCluster, 200},
+	{"application", "GET", "/console/applications/grafana", "", testCluster, 200},
+	{"application-default", "GET", "/console/applications/default", "", viewer, 200},
+	{"application-add", "GET", "/console/new-application", "", testCluster, 200},
+	{"application-settings", "GET", "/console/applications/grafana/settings", "", testCluster, 200},
+	{"user-edit", "GET", "/console/users/ada/edit", "", testCluster, 200},
+	{"provider-use", "GET", "/console/providers/test/use", "", testCluster, 200},
+	{"upload", "GET", "/console/libraries/documents/upload?folder=2030", "", testCluster, 200},
 	{"portal", "GET", "/console/portal", "", testCluster, 200},
 	{"portal-edit", "GET", "/console/portal/sales/edit", "", testCluster, 200},
 	{"libraries", "GET", "/console/libraries", "", testCluster, 200},
@@ -279,7 +287,7 @@ func checkMarkup(t *testing.T, page string) {
 		}
 		for _, key := range []string{"href", "action"} {
 			if to, ok := at[key]; ok && !strings.HasPrefix(to, "/") && !strings.HasPrefix(to, "#") && to != "https://grafana.example/" &&
-				to != "https://apps.example/shop/" {
+				to != "https://apps.example/shop/" && to != fsm.LetsEncryptTerms {
 				t.Errorf("<%s %s=%q> points to another site, want a local URL", n.Data, key, to)
 			}
 		}

@@ -122,11 +122,11 @@ func tokenDialog(v *request) (*dialog, error) {
 			{Name: "role", Label: v.T("Role"), Kind: "select", Options: v.roles()},
 			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
 			{
-				Name: "documents", Label: v.T("Limit to documents"),
+				Name: "documents", Label: v.T("Limit to documents"), Offer: offerKeys, Many: true,
 				Help: v.T("Names separated by commas; you can use the wildcards * and ?. Leave empty for all."),
 			},
-			{Name: "tags", Label: v.T("Limit to node tags")},
-			{Name: "tasks", Label: v.T("Limit to tasks")},
+			{Name: "tags", Label: v.T("Limit to node tags"), Offer: offerTags, Many: true},
+			{Name: "tasks", Label: v.T("Limit to tasks"), Offer: offerTasks, Many: true},
 		},
 		Command: command("usher", "token", "create", "NAME", "--role", "viewer"),
 	}, nil

@@ -23,6 +23,7 @@ type change struct {
 type dialog struct {
 	Title       string
 	Text        []string // paragraphs that explain the consequences
+	Links       []link   // pages that the text mentions
 	Fields      []field
 	Command     string // the equivalent command line
 	Do          string // label of the submit button
@@ -32,8 +33,9 @@ type dialog struct {
 	Try         string   // label of the optional preview button, which submits the form with "try" set
 	Preview     []string // results of the preview
 
-	Key     string // idempotency key, so that a resubmitted form is applied only once
-	Problem *api.Problem
+	Key      string // idempotency key, so that a resubmitted form is applied only once
+	Problem  *api.Problem
+	Consents []field // check boxes with which the user accepts the problem; shown directly below it
 }
 
 // field is an input control in a form.
@@ -42,6 +44,9 @@ type field struct {
 	Kind               string // text, area, password, file, check, select or hidden
 	Hint, Help         string // the placeholder, and the help text below the field
 	Options            []option
+	More               *link // follows the help text of a check box
+	Offer              offer // the names that a text field suggests
+	Many               bool  // the field takes several files, or several names separated by commas
 	Code, Required     bool
 	Rows               int    // height of a text area; 0 means 6
 	Invalid            string // validation error
@@ -96,7 +101,12 @@ func (c *console) serveChange(ch change, role string) http.HandlerFunc {
 			})
 			return
 		}
-		form, err := readForm(w, r)
+		form, err := v.readForm(w)
+		_, refused := errors.AsType[*api.Problem](err)
+		if _, wrong := errors.AsType[*fieldError](err); refused || wrong { // only for uploads
+			v.showDialogError(w, ch, form, err)
+			return
+		}
 		if _, long := errors.AsType[*http.MaxBytesError](err); long {
 			v.fail(w, &api.Problem{
 				Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge,
@@ -130,16 +140,26 @@ func (c *console) serveChange(ch change, role string) http.HandlerFunc {
 	}
 }
 
-// readForm parses a form. It returns the contents of uploaded files as ordinary values.
+// readForm parses the form of a change.
+func (v *request) readForm(w http.ResponseWriter) (url.Values, error) {
+	if strings.HasSuffix(v.r.Pattern, root+uploadRoute) {
+		return v.readUploads(w)
+	}
+	return readForm(w, v.r)
+}
+
+// readForm parses a form. It returns the contents of uploaded files as ordinary values, and the text of other fields with LF.
 func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	if !strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/form-data") {
 		err := r.ParseForm()
+		useLF(r.PostForm)
 		return r.PostForm, err
 	}
 	if err := r.ParseMultipartForm(maxForm); err != nil {
 		return nil, err
 	}
+	useLF(r.PostForm)
 	for name, all := range r.MultipartForm.File {
 		f, err := all[0].Open()
 		if err != nil {
@@ -182,7 +202,7 @@ func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Val
 		return
 	default:
 		s.Code, q.Problem = p.Status, p
-		v.confirmWidening(q, form)
+		v.askConsent(q, form)
 		if p.MaybeDone {
 			q.Key = form.Get("key")
 		}
@@ -292,6 +312,23 @@ func (f field) fingerprint(value string) string {
 
 // withLF converts the CRLF line endings that browsers submit to LF.
 func withLF(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
+
+func useLF(form url.Values) {
+	for _, values := range form {
+		for i := range values {
+			values[i] = withLF(values[i])
+		}
+	}
+}
+
+// edited returns the trimmed text of a field. If that differs from the stored text only in line endings and surrounding space, it
+// returns the stored text, so that saving a form unchanged does not make an object differ from the cluster file.
+func edited(stored, sent string) string {
+	if sent = strings.TrimSpace(sent); sent != strings.TrimSpace(withLF(stored)) {
+		return sent
+	}
+	return stored
+}
 
 // etag returns the etag of the object that the form edits, and whether the form has one.
 func (q *dialog) etag() (string, bool) {

@@ -165,7 +165,7 @@ func describeDialog(v *request) (*dialog, error) {
 		Fields: []field{
 			{
 				Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("The document's name on the engines."),
-				Required: true,
+				Required: true, Offer: offerKeys,
 			},
 			{Name: "title", Label: v.T("Title"), Help: v.T("Shown to users instead of the document name.")},
 			{Name: "text", Label: v.T("Description")},

@@ -80,7 +80,7 @@ func grantDialog(v *request) (*dialog, error) {
 		Command: command("usher", "grant", "add", "--document", "PATTERN", "--to", "WHO"),
 		Fields: []field{
 			{
-				Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true,
+				Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Offer: offerDocuments,
 				Help: v.T("A document name. You can use the wildcards * and ?.") + " " + v.T("Enter * for the whole application."),
 			},
 			{
@@ -314,21 +314,4 @@ func (v *request) hostOf(application string) (string, error) {
 		return "", err
 	}
 	return strings.Replace(a.Hosts[0], "*", "any", 1), nil
-}
-
-// widenField is the check box with which the user agrees that a change widens access.
-const widenField = "widen"
-
-// confirmWidening adds the widenField check box to a form whose change was rejected because it widens access.
-func (v *request) confirmWidening(q *dialog, form url.Values) {
-	if q.Problem.Code != api.CodeWidensAccess {
-		return
-	}
-	q.Danger, q.Problem.Next = true, ""
-	for i, f := range q.Fields {
-		if f.Kind == "file" { // keep the upload, or the user would have to select the file again
-			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
-		}
-	}
-	q.Fields = append(q.Fields, field{Name: widenField, Kind: "check", Label: v.T("Make this change although it widens access")})
 }

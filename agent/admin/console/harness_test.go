@@ -389,6 +389,7 @@ func testRest() fakeAPI {
 			Scopes: []string{"email"}, NameClaim: "email",
 		},
 	}
+	ada := api.User{Row: api.Row{Etag: "2"}, Name: "ada", Groups: []string{"finance", hostile}, By: "local:root", At: ago(time.Hour)}
 	version := func(revision uint64, at time.Duration, deleted bool) api.File {
 		return api.File{
 			Library: "documents", Path: "2030/sales & more.qvw", Revision: revision, Size: 3 << 20, At: ago(at), By: "token:abcdefgh",
@@ -402,6 +403,17 @@ func testRest() fakeAPI {
 			}, Totals: &api.Totals{Rows: 2, All: 2, States: map[string]int{"default": 1, "grafana": 1}},
 		},
 		"GET /v1/grants/finance": grant,
+		"GET /v1/users":          api.List[api.User]{Items: []api.User{ada}},
+		"GET /v1/users/ada":      ada,
+		"GET /v1/engines": api.List[api.Engine]{
+			Items: append(testNode("bi1", 41, 0, 0).Engines, api.Engine{Name: "qvs", Node: bi2}),
+		},
+		"GET /v1/settings/export":            api.Settings{Settings: map[string]string{"log.level": "warn"}},
+		"GET /v1/settings/acme.accept_terms": api.Setting{Value: "false"},
+		"GET /v1/settings/acme.directory":    api.Setting{},
+		"GET /v1/license/file": api.LicenseFile{
+			LicenseSpec: api.LicenseSpec{Text: "SEATS\n", Serial: "1600 0123", Control: "42"},
+		},
 		"PUT /v1/grants/sales":   grant,
 		"GET /v1/providers/corp": provider,
 		"GET /v1/providers/staff": api.Provider{

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -54,7 +55,7 @@ func home(v *request) (*pageModel, error) {
 		}
 	}
 	var err error
-	if p.Day, err = v.loadChart("", p.Next); err != nil {
+	if p.Day, err = v.loadChart(api.FiguresFilter{}, p.Next); err != nil {
 		return nil, err
 	}
 	return &pageModel{Title: v.headline(), Lead: v.healthSummary(), Parts: []string{"home-todo", "day", "home"}, Data: p}, nil
@@ -67,12 +68,40 @@ func (v *request) headline() string {
 		needs = v.needs(n) + "."
 	}
 	if u := v.Cluster.NewUsers; u != nil && !u.Admitted {
+		if some := v.refusingApplications(); some != "" {
+			return some + " " + needs
+		}
 		if v.Cluster.Counts.Sessions == 0 {
 			return v.T("New sessions are being refused.") + " " + needs
 		}
 		return v.T("New sessions are being refused; open sessions continue.") + " " + needs
 	}
 	return v.T("The cluster is serving users.") + " " + needs
+}
+
+// refusingApplications returns a sentence that names the applications that refuse new sessions, or "" if no other one admits users.
+func (v *request) refusingApplications() string {
+	all, _ := v.api.ApplicationStatus(v.ctx()) // Without the list, the headline reports the worse case.
+	var refusing []string
+	others := false
+	for _, a := range all.Items {
+		// A door gossips only a text. It names each application that is affected, or none if the cause affects them all.
+		named := slices.ContainsFunc(v.Cluster.NewUsers.Refused, func(r api.Refusal) bool {
+			return strings.Contains(strings.ReplaceAll(r.Reason, ":", " "), "application "+a.Name+" ") ||
+				a.Name == fsm.DefaultApplication && strings.Contains(r.Reason, "the default application")
+		})
+		if named {
+			refusing = append(refusing, a.Name)
+		}
+		others = others || !named && a.Healthy > 0
+	}
+	switch {
+	case len(refusing) == 0 || !others:
+		return ""
+	case len(refusing) == 1:
+		return v.T("The application %s is refusing new sessions.", refusing[0])
+	}
+	return v.T("These applications are refusing new sessions: %s.", v.Some(refusing))
 }
 
 // needs returns the text for n problems. Small numbers are spelled out.
@@ -200,6 +229,9 @@ func noQuorumHome(v *request) (*pageModel, error) {
 	title := v.T("The cluster is serving users, but it is read-only.")
 	if u := v.Cluster.NewUsers; u != nil && !u.Admitted {
 		title = v.T("The cluster is read-only and is refusing new sessions.")
+		if some := v.refusingApplications(); some != "" {
+			title = v.T("The cluster is read-only.") + " " + some
+		}
 	}
 	return &pageModel{
 		Title: title, Lead: v.T("This is the last state known to %s, as of %s. "+

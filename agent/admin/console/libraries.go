@@ -24,7 +24,7 @@ func libraries(v *request) (*pageModel, error) {
 		Buttons: v.buttons(button{Name: v.T("New library"), Href: at("new-library"), Needs: "admin", Class: "main"}),
 	}
 	var out []table
-	behind, bare := 0, 0
+	behind, down, bare := 0, 0, 0
 	for _, l := range all.Items {
 		t := table{
 			Title: l.Name, Of: v.T("Node"), Head: []string{v.T("Replica"), v.T("Folder")},
@@ -45,18 +45,11 @@ func libraries(v *request) (*pageModel, error) {
 		}
 		slices.SortStableFunc(l.Carriers, func(a, b api.Carrier) int { return b2i(a.Complete) - b2i(b.Complete) })
 		t.Finder, behind = v.first(l.Whole+l.Behind), behind+l.Behind
-		bare += b2i(len(l.Carriers) == 0)
+		bare, down = bare+b2i(len(l.Carriers) == 0), down+l.Down
 		for _, c := range l.Carriers {
-			copied := badge{"", "ok", v.T("in sync")}
-			if !c.Complete {
-				copied = badge{"warn", "wait", v.Count(c.Missing, "1 file pending", "%s files pending")}
-			}
-			if c.Complete && c.Warning != "" {
-				copied = badge{"warn", "wait", v.T("needs attention")}
-			}
 			t.Rows = append(t.Rows, row{
 				Name: c.Node.Name, Href: at("nodes", c.Node.Name),
-				Cells: []cell{{Badge: copied, More: cmp.Or(c.Problem, c.Warning)}, {Text: c.Folder, Code: true}},
+				Cells: []cell{{Badge: v.replicaBadge(c), More: cmp.Or(c.Problem, c.Warning)}, {Text: c.Folder, Code: true}},
 			})
 		}
 		out = append(out, t)
@@ -69,10 +62,24 @@ func libraries(v *request) (*pageModel, error) {
 		s.Title = v.T("No libraries yet")
 	case bare > 0:
 		s.Title = v.Count(bare, "One library has no replicas", "%s libraries have no replicas")
+	case down > 0:
+		s.Title = v.Count(down, "One replica is unreachable", "%s replicas are unreachable")
 	case behind > 0:
 		s.Title = v.Count(behind, "One replica is out of sync", "%s replicas are out of sync")
 	}
 	return v.tables(s, out...), nil
+}
+
+func (v *request) replicaBadge(c api.Carrier) badge {
+	switch {
+	case c.Down:
+		return badge{"bad", "bad", v.T("unreachable")}
+	case c.Missing > 0:
+		return badge{"warn", "wait", v.Count(c.Missing, "1 file pending", "%s files pending")}
+	case !c.Complete || c.Warning != "":
+		return badge{"warn", "wait", v.T("needs attention")}
+	}
+	return badge{"", "ok", v.T("in sync")}
 }
 
 // readerOf returns the role that may download a library's files.
@@ -123,7 +130,7 @@ func libraryDialog(v *request) (*dialog, error) {
 			{Name: "least", Label: v.T("Minimum replicas required to write"), Kind: "number", Value: "1"},
 			{Name: "quota", Label: v.T("Quota (GiB)"), Kind: "number", Value: "0", Help: v.T("0 means unlimited.")},
 			{
-				Name: "tags", Label: v.T("Limit to node tags"),
+				Name: "tags", Label: v.T("Limit to node tags"), Offer: offerTags, Many: true,
 				Help: v.T("Separate tags with commas. Leave empty for all nodes with an engine."),
 			},
 			{Name: "ignore", Label: v.T("Ignored files"), Kind: "area", Rows: 3, Hint: "*.tmp", Help: v.T("One pattern per line.")},
@@ -249,7 +256,7 @@ func libraryPage(v *request) (*pageModel, error) {
 	f.States = nil
 	t := table{
 		Title: v.T("Files"), Of: v.T("Name"), Head: []string{v.T("Size"), v.T("Published"), v.T("By")}, Finder: f,
-		None: v.T("This folder is empty. To upload files, run usher file put."),
+		None: v.T("This folder is empty."),
 	}
 	if v.Query("search") != "" {
 		t.None = v.T("No matching files.")
@@ -272,6 +279,13 @@ func libraryPage(v *request) (*pageModel, error) {
 		show = button{Name: v.T("Hide deleted files"), Href: v.With("deleted", ""), Page: true}
 	}
 	s.Buttons = v.buttons(show, button{Name: v.T("Clean up"), Href: at("libraries", l.Name, "clean"), Needs: "admin"})
+	switch upload := at("libraries", l.Name, "upload") + "?" + (url.Values{"folder": {folder}}).Encode(); {
+	case l.Mode == fsm.ModeLogs:
+	case v.holds(l):
+		s.Buttons = append(s.Buttons, v.buttons(button{Name: v.T("Upload"), Href: upload, Needs: "author", Class: "main"})...)
+	default:
+		t.Note = v.T("%s has no replica; to upload or download, use the console of a node that has one", v.Me.Node.Name)
+	}
 	return v.tables(s, t), nil
 }
 

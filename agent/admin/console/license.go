@@ -46,7 +46,7 @@ func license(v *request) (*pageModel, error) {
 	if l.Standing != "none" {
 		buttons = []button{
 			{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license", Class: "main"},
-			{Name: v.T("Download"), Href: "/v1/license/file", Page: true},
+			{Name: v.T("Download"), Href: at("license.lef"), Page: true},
 			{Name: v.T("Remove"), Href: at("remove-license"), Needs: "license"},
 		}
 	}
@@ -246,6 +246,12 @@ func applyLicense(v *request, form url.Values) (*pageModel, error) {
 	return v.dialogModel(q), nil
 }
 
+// exportLicense returns the license file as a download.
+func exportLicense(v *request) (*pageModel, error) {
+	f, err := v.api.LicenseFile(v.ctx())
+	return &pageModel{File: v.fileName("license", ".lef"), Data: []byte(f.Text)}, err
+}
+
 func removeLicenseDialog(v *request) (*dialog, error) {
 	l, err := v.api.License(v.ctx())
 	if err != nil {
@@ -259,8 +265,14 @@ func removeLicenseDialog(v *request) (*dialog, error) {
 	if required.Value == "true" {
 		then = v.T("New sessions will be refused, because license.required is set.")
 	}
+	text := []string{then, v.T("Download the license file first if you might need it again.")}
+	if f, err := v.api.LicenseFile(v.ctx()); err != nil {
+		return nil, err
+	} else if f.Serial+f.Control != "" { // The file does not contain them.
+		text = append(text, v.T("Also note its serial number (%s) and control number (%s).", orDash(f.Serial), orDash(f.Control)))
+	}
 	return &dialog{
-		Title: v.T("Remove the license?"), Text: []string{then, v.T("Download the license file first if you might need it again.")},
+		Title: v.T("Remove the license?"), Text: text, Links: []link{{v.T("Download"), at("license.lef")}},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: l.Etag}},
 		Command: command("usher", "license", "remove"), Do: v.T("Remove"), Danger: true, Back: at("license"),
 	}, nil
@@ -294,7 +306,8 @@ func giveSeatDialog(v *request) (*dialog, error) {
 	return &dialog{
 		Title: v.T("Assign seat"), Command: command("usher", "license", "assign", "USER"), Do: v.T("Assign seat"), Back: at("license"),
 		Fields: []field{
-			{Name: "user", Label: v.T("User"), Required: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all (named seat)")},
+			{Name: "user", Label: v.T("User"), Required: true},
+			{Name: "document", Label: v.T("Document"), Hint: v.T("all (named seat)"), Offer: offerKeys},
 		},
 	}, nil
 }

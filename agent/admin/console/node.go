@@ -19,6 +19,8 @@ type nodePage struct {
 	Engines  []api.Engine // includes details from the node's agent, if it responds
 	Sessions []api.Session
 	Day      *day // nil if there are no statistics
+
+	uncounted string // says that the open connections of an inactive node are unknown, and why
 }
 
 func node(v *request) (*pageModel, error) {
@@ -26,12 +28,20 @@ func node(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
+	p := &nodePage{request: v, Node: n}
 	if n.State != peer.StateActive && n.Status == peer.StatusAlive {
-		if counted, err := v.api.Node(v.ctx(), string(n.ID), api.Counted()); err == nil {
-			n = counted
+		counted, err := v.api.Node(v.ctx(), string(n.ID), api.Counted())
+		if err == nil {
+			p.Node = counted
+		}
+		// Silence would look like a door without connections, which is the sign that a drained node may be stopped.
+		if err != nil || p.Node.Count == nil || p.Node.Count.Door == nil {
+			p.uncounted = v.T("The connections through its door could not be counted, so some may still be open.")
+		}
+		if err != nil {
+			p.uncounted += " " + sentence(err.Error())
 		}
 	}
-	p := &nodePage{request: v, Node: n}
 	for _, e := range n.Engines {
 		if own, err := v.api.Engine(v.ctx(), e.ID); err == nil {
 			e = own
@@ -46,7 +56,8 @@ func node(v *request) (*pageModel, error) {
 		p.Node.Load.Sessions = sessions.Totals.States[n.Name]
 	}
 	if !v.Scoped() && n.Status == peer.StatusAlive {
-		p.Day, _ = v.loadChart(n.Name, nil) // An error means that the node is unreachable, which the page already shows.
+		// An error means that the node is unreachable, which the page already shows.
+		p.Day, _ = v.loadChart(api.FiguresFilter{Node: n.Name}, nil)
 		if p.Day != nil {
 			// Show the same number of sessions as the page's summary, because the statistics lag by a minute or two.
 			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions)
@@ -81,6 +92,8 @@ func (p *nodePage) lead() string {
 		out = append(out, p.T("It is on standby and accepts no sessions until it is activated or another node fails."))
 	}
 	switch c := n.Count; {
+	case p.uncounted != "":
+		out = append(out, p.uncounted)
 	case c == nil || c.Door == nil:
 	case c.Door.Streams > 0:
 		out = append(out, p.Count(c.Door.Streams,
@@ -138,7 +151,7 @@ func editNodeDialog(v *request) (*dialog, error) {
 				Help: v.T("Order in which standby nodes take over, from 0 to 1000. The lowest number goes first."),
 			},
 			{
-				Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "),
+				Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "), Offer: offerTags, Many: true,
 				Help: v.T("Used by tasks and rules. Separate tags with commas. The tag site.NAME sets the site."),
 			},
 			{

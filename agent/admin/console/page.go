@@ -10,6 +10,9 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/ushercluster/usher/agent/api"
 )
@@ -43,6 +46,7 @@ type button struct {
 	Needs      string // the required role
 	Page       bool   // links to a page instead of opening a dialog, and changes nothing
 	Off        bool   // the action is currently unavailable
+	File       string // if set, the browser saves the page under this name
 }
 
 // buttons returns the buttons that the caller's role allows. Without a quorum, it disables those that make changes.
@@ -55,6 +59,17 @@ func (v *request) buttons(all ...button) []button {
 		}
 	}
 	return out
+}
+
+// fileName returns the name for a download, such as reports-audit-2027-03-16.jsonl.
+func (v *request) fileName(what, extension string) string {
+	cluster := strings.Map(func(r rune) rune {
+		if r >= utf8.RuneSelf || !unicode.IsLetter(r) && !unicode.IsDigit(r) {
+			return '-'
+		}
+		return r
+	}, v.Cluster.Cluster.Name)
+	return strings.TrimLeft(cluster+"-"+what, "-") + "-" + v.Now.In(v.Location).Format(time.DateOnly) + extension
 }
 
 // at returns the URL path under /console/ that consists of the given segments, each escaped.
@@ -70,7 +85,7 @@ func at(names ...string) string {
 
 func parseTemplates() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
-		"icon": icon, "at": at, "join": strings.Join, "meter": meter, "sparkline": sparkline, "runs": runs, "took": took,
+		"icon": icon, "at": at, "join": strings.Join, "meter": meter, "sparkline": sparkline, "runs": runs,
 	}).ParseFS(files, "pages/*.html"))
 }
 
@@ -133,7 +148,7 @@ func (v *request) show(w http.ResponseWriter, s *pageModel) {
 	}
 	if s.File != "" {
 		w.Header().Set("Content-Disposition", `attachment; filename="`+s.File+`"`)
-		write(w, v.r, http.StatusOK, "application/yaml", s.Data.([]byte))
+		write(w, v.r, http.StatusOK, "application/octet-stream", s.Data.([]byte))
 		return
 	}
 	f, err := v.render(s)
@@ -216,39 +231,39 @@ type entry struct {
 	Bad        bool
 }
 
+// menuGroup is a heading of the menu with its items.
+type menuGroup struct {
+	Name    string
+	Entries []entry
+}
+
 // Menu returns the menu items that the caller may see, in groups.
-func (v *request) Menu() [][]entry {
-	type place struct{ name, page, needs string }
-	groups := [][]place{
-		{{v.T("Home"), "", ""}, {v.T("Sessions"), "sessions", ""}, {v.T("Documents"), "documents", ""}, {v.T("Nodes"), "nodes", ""}, {v.T("Tasks"), "tasks", ""}},
-		{
-			{v.T("License"), "license", ""}, {v.T("Users"), "people", ""}, {v.T("Applications"), "applications", ""},
-			{v.T("Portal"), "portal", ""}, {v.T("Libraries"), "libraries", ""}, {v.T("Rules"), "rules", ""},
-			{v.T("Settings"), "settings", ""},
-		},
-		{
-			{v.T("Alarms"), "alarms", ""}, {v.T("Audit log"), "audit", "operator"}, {v.T("Credentials"), "access", "admin"},
-			{v.T("Resilience"), "safety", ""},
-		},
-	}
-	if v.Scoped() { // the API denies all other pages to a scoped token
-		groups = [][]place{groups[0][1:]}
-	}
+func (v *request) Menu() []menuGroup {
 	badges := v.badges()
 	here, _, _ := strings.Cut(strings.TrimPrefix(v.r.URL.Path, root), "/")
-	var out [][]entry
-	for _, g := range groups {
-		var all []entry
-		for _, p := range g {
-			if v.May(p.needs) {
+	type place struct{ name, page, needs string }
+	var out []menuGroup
+	group := func(name string, places ...place) {
+		g := menuGroup{Name: name}
+		for _, p := range places {
+			// The API denies all other pages to a scoped token.
+			if v.May(p.needs) && (!v.Scoped() || slices.Contains([]string{"sessions", "documents", "nodes", "tasks"}, p.page)) {
 				m := badges[p.page]
-				all = append(all, entry{p.name, root + p.page, p.page == here, m.Text, m.Class == "bad"})
+				g.Entries = append(g.Entries, entry{p.name, root + p.page, p.page == here, m.Text, m.Class == "bad"})
 			}
 		}
-		if len(all) > 0 {
-			out = append(out, all)
+		if len(g.Entries) > 0 {
+			out = append(out, g)
 		}
 	}
+	group(v.T("Activity"), place{v.T("Home"), "", ""}, place{v.T("Warnings"), "alarms", ""}, place{v.T("Sessions"), "sessions", ""},
+		place{v.T("Audit log"), "audit", "operator"})
+	group(v.T("Content"), place{v.T("Applications"), "applications", ""}, place{v.T("Documents"), "documents", ""},
+		place{v.T("Libraries"), "libraries", ""}, place{v.T("Portal"), "portal", ""}, place{v.T("Tasks"), "tasks", ""})
+	group(v.T("Access"), place{v.T("Users"), "people", ""}, place{v.T("Credentials"), "access", "admin"},
+		place{v.T("License"), "license", ""})
+	group(v.T("Cluster"), place{v.T("Nodes"), "nodes", ""}, place{v.T("Rules"), "rules", ""}, place{v.T("Settings"), "settings", ""},
+		place{v.T("Resilience"), "safety", ""})
 	return out
 }
 

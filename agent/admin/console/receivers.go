@@ -14,7 +14,7 @@ func receivers(v *request) (*pageModel, error) {
 	}
 	t := table{
 		Title: v.T("Webhooks and mailboxes"), Of: v.T("Name"), Head: []string{v.T("Filters"), v.T("Last delivery"), v.T("Undelivered")},
-		None:    v.T("No receivers. Add one to be notified when alarms begin and end."),
+		None:    v.T("No receivers. Add one to be notified when warnings begin and end."),
 		Buttons: v.buttons(button{Name: v.T("New receiver"), Href: at("new-receiver"), Needs: "admin", Class: "main"}),
 	}
 	for _, r := range all.Items {
@@ -32,20 +32,21 @@ func receivers(v *request) (*pageModel, error) {
 		})
 	}
 	return &pageModel{
-		Title: v.T("Receivers"), Up: &link{v.T("Alarms"), at("alarms")},
+		Title: v.T("Receivers"), Up: &link{v.T("Warnings"), at("alarms")},
 		Parts: []string{"tables"}, Data: &tablesPage{request: v, Tables: []table{t}},
-		Buttons: v.buttons(button{Name: v.T("Send test alarm"), Href: at("test-alarms"), Needs: "operator"}),
+		Buttons: v.buttons(button{Name: v.T("Send test warning"), Href: at("test-alarms"), Needs: "operator"}),
 	}, nil
 }
 
 func receiverDialog(v *request) (q *dialog, err error) {
 	q = &dialog{
 		Title: v.T("New receiver"), Do: v.T("Save"), Back: at("alarms", "receivers"),
-		Text:    []string{v.T("The address is stored encrypted and never shown. E-mail needs the settings smtp.server and smtp.from.")},
+		Text:    []string{v.T("A webhook's URL is stored encrypted and never shown again. E-mail needs these settings:")},
+		Links:   settingLinks("smtp.server", "smtp.from"),
 		Command: command("usher", "warning", "receiver", "add", "NAME", "--url", "URL"),
 		Fields:  []field{{Name: "name", Label: v.T("Name"), Required: true}},
 	}
-	address := field{Name: "address", Label: v.T("Webhook URL or e-mail address"), Kind: "password", Required: true}
+	address := field{Name: "address", Label: v.T("Webhook URL or e-mail address"), Required: true}
 	var r api.Receiver
 	if name := v.r.PathValue("receiver"); name != "" {
 		if r, err = v.api.Receiver(v.ctx(), name); err != nil {
@@ -53,7 +54,7 @@ func receiverDialog(v *request) (q *dialog, err error) {
 		}
 		q.Title, q.Command = v.T("Edit the receiver %s", name), command("usher", "warning", "receiver", "set", name, "--url", "URL")
 		q.Fields[0] = field{Name: "etag", Kind: "hidden", Value: r.Etag}
-		address.Required, address.Help = false, v.T("Leave empty to keep the address.")
+		address.Value, address.Required, address.Help = r.Email, false, v.T("Leave empty to keep the address.")
 	}
 	patterns := func(name, label, example string, all []string) field {
 		help := v.T("One pattern per line, such as %s. Leave empty for all.", example)
@@ -64,24 +65,27 @@ func receiverDialog(v *request) (q *dialog, err error) {
 			{"", v.T("derived from the address")}, {"json", "JSON"}, {"slack", "Slack"},
 			{"teams", "Teams"}, {"email", v.T("E-mail message")},
 		}},
-		field{Name: "severity", Label: v.T("Alarms"), Kind: "select", Value: r.Severity, Options: []option{
+		field{Name: "severity", Label: v.T("Warnings"), Kind: "select", Value: r.Severity, Options: []option{
 			{"", v.T("of any severity")}, {api.SeverityCritical, v.T("only critical ones")},
 		}},
-		patterns("codes", v.T("Alarm codes"), "task_failed", r.Codes),
+		patterns("codes", v.T("Warning codes"), "task_failed", r.Codes),
 		patterns("objects", v.T("Affected objects"), "task/sales-*", r.Objects),
 		field{Name: "ca", Label: v.T("Private CA (PEM)"), Kind: "area", Rows: 2, Value: r.CA},
 	)
 	return q, nil
 }
 
-func putReceiver(v *request, form url.Values) (*pageModel, error) {
+func putReceiver(v *request, form url.Values) (_ *pageModel, err error) {
 	name, condition := v.r.PathValue("receiver"), api.IfMatch(form.Get("etag"))
+	var was api.Receiver
 	if name == "" {
 		name, condition = strings.TrimSpace(form.Get("name")), api.IfAbsent()
+	} else if was, err = v.api.Receiver(v.ctx(), name); err != nil {
+		return nil, err
 	}
-	_, err := v.api.PutReceiver(v.ctx(), name, api.ReceiverChange{Address: form.Get("address"), ReceiverSpec: api.ReceiverSpec{
+	_, err = v.api.PutReceiver(v.ctx(), name, api.ReceiverChange{Address: form.Get("address"), ReceiverSpec: api.ReceiverSpec{
 		Format: form.Get("format"), Severity: form.Get("severity"), Codes: lines(form.Get("codes")), Objects: lines(form.Get("objects")),
-		CA: strings.TrimSpace(form.Get("ca")),
+		CA: edited(was.CA, form.Get("ca")),
 	}}, condition)
 	return redirectTo(at("alarms", "receivers")), err
 }
@@ -89,7 +93,7 @@ func putReceiver(v *request, form url.Values) (*pageModel, error) {
 func removeReceiverDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("receiver")
 	return &dialog{
-		Title: v.T("Remove the receiver %s?", name), Text: []string{v.T("Its address and its undelivered alarms are deleted.")},
+		Title: v.T("Remove the receiver %s?", name), Text: []string{v.T("Its address and its undelivered warnings are deleted.")},
 		Command: command("usher", "warning", "receiver", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("alarms", "receivers"),
 	}, nil
 }

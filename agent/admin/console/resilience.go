@@ -88,8 +88,10 @@ func (v *request) survives(libraries []api.Library) *pageModel {
 func (v *request) savedSnapshots() (table, error) {
 	t := table{
 		Title: v.T("Backups"), Note: v.T("for disaster recovery"), Of: v.T("Saved"), Head: []string{v.T("Node"), v.T("Size"), v.T("File")},
-		None:    v.T("No backups have been reported. Voters save one every day; also keep a copy outside the cluster."),
-		Buttons: v.buttons(button{Name: v.T("Download backup"), Href: "/v1/snapshot", Needs: "admin", Page: true}),
+		None: v.T("No backups have been reported. Voters save one every day; also keep a copy outside the cluster."),
+		Buttons: v.buttons(button{
+			Name: v.T("Download backup"), Href: "/v1/snapshot", Needs: "admin", Page: true, File: v.fileName("backup", ".usher-snapshot"),
+		}),
 	}
 	all, err := v.api.SavedSnapshots(v.ctx(), api.Page(pageSize, ""), api.Soon())
 	for _, s := range all.Items {
@@ -199,7 +201,7 @@ func examine(v *request, _ url.Values) (*pageModel, error) {
 	for _, c := range found.Checks {
 		t.Rows = append(t.Rows, row{
 			Name: c.Check, NeedsAttention: c.Verdict == api.VerdictFailed,
-			Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}},
+			Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}}, Buttons: v.Advised(c.Next),
 		})
 	}
 	s := &pageModel{Title: v.T("%s is healthy", name), Up: &link{name, at("nodes", name)}}

@@ -58,7 +58,7 @@ func ruleDialog(v *request) (*dialog, error) {
 				Options: []option{{api.RuleOpens, v.T("which engines accept new sessions")}, {api.RuleRuns, v.T("which nodes run tasks")}},
 			},
 			{
-				Name: "resource", Label: v.T("Applies to documents or tasks"), Value: "*", Code: true,
+				Name: "resource", Label: v.T("Applies to documents or tasks"), Value: "*", Code: true, Offer: offerKeys,
 				Help: v.T("You can use the wildcards * and ?."),
 			},
 			{
@@ -67,7 +67,7 @@ func ruleDialog(v *request) (*dialog, error) {
 			},
 			{Name: "priority", Label: v.T("Priority"), Kind: "number", Value: "100"},
 			{Name: "comment", Label: v.T("Comment")},
-			{Name: "document", Label: v.T("Document or task to test with"), Value: ""},
+			{Name: "document", Label: v.T("Document or task to test with"), Offer: offerKeys},
 			{Name: "user", Label: v.T("User to test with")},
 		},
 	}
@@ -99,11 +99,14 @@ func putRule(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 	name, only := v.r.PathValue("rule"), api.IfMatch(form.Get("etag"))
+	var was api.Rule
 	if name == "" {
 		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
+	} else if was, err = v.api.Rule(v.ctx(), name); err != nil {
+		return nil, err
 	}
 	_, err = v.api.PutRule(v.ctx(), name, api.RuleSpec{
-		Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")),
+		Action: form.Get("action"), Resource: form.Get("resource"), Condition: edited(was.Condition, form.Get("condition")),
 		Priority: &priority, Comment: form.Get("comment"),
 	}, only)
 	return redirectTo(at("rules")), err

@@ -186,7 +186,7 @@ func (f *finder) Text() string { return f.v.Query("search") }
 // Kept returns the query parameters that a new search preserves.
 func (f *finder) Kept() map[string]string {
 	out := map[string]string{}
-	for _, name := range []string{"sort", "state", "folder", "deleted", "application"} {
+	for _, name := range []string{"sort", "state", "folder", "deleted", "application", "period"} {
 		if value := f.v.Query(name); value != "" {
 			out[name] = value
 		}

@@ -1,11 +1,14 @@
 package console
 
 import (
-	"encoding/json"
 	"net/url"
+	"regexp"
+	"strconv"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/admin/clusterfile"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // settingsPage lists the settings and lets the user edit one inline.
@@ -47,7 +50,7 @@ func settings(v *request) (*pageModel, error) {
 			button{Name: v.T("Apply cluster file"), Href: at("apply-cluster"), Needs: "admin"},
 			button{Name: v.T("Download cluster file"), Href: at("cluster.yaml"), Needs: "admin", Page: true},
 			button{Name: v.T("Import"), Href: at("import-settings"), Needs: "admin"},
-			button{Name: v.T("Download"), Href: "/v1/settings/export", Page: true},
+			button{Name: v.T("Download"), Href: at("settings.yaml"), Page: true},
 		), Parts: []string{"finder", "settings"}, Data: p,
 	}, nil
 }
@@ -73,13 +76,54 @@ func settingAt(key string) string {
 	return at("settings") + "?" + url.Values{"open": {key}, "search": {key}}.Encode()
 }
 
-// SettingText formats a setting's value for display.
+// SettingText formats a setting's value for display. Except for an image, the API accepts the result as a value.
 func (v *request) SettingText(s api.Setting) string {
-	if s.Type != "picture" || s.Value == "" {
-		return s.Value
+	if s.Type == "picture" && s.Value != "" {
+		_, text, _ := strings.Cut(s.Value, ",")
+		return v.T("image, %s", v.Size(int64(len(text))*3/4))
 	}
-	_, text, _ := strings.Cut(s.Value, ",")
-	return v.T("image, %s", v.Size(int64(len(text))*3/4))
+	return v.ValueText(s, s.Value)
+}
+
+// ValueText formats a past or default value of a setting.
+func (v *request) ValueText(s api.Setting, value string) string {
+	if s.Type == "size" {
+		return exactSize(value)
+	}
+	return value
+}
+
+// exactSize writes a number of bytes in the largest unit that divides it, such as "1 GiB". It returns any other text unchanged.
+func exactSize(text string) string {
+	n, _ := strconv.ParseInt(text, 10, 64) // 0 if it is not a number
+	for _, unit := range []string{"KiB", "MiB", "GiB", "TiB"} {
+		if n <= 0 || n%1024 != 0 {
+			break
+		}
+		n /= 1024
+		text = strconv.FormatInt(n, 10) + " " + unit
+	}
+	return text
+}
+
+// isSize reports whether a setting, or a field in a list of changes, holds a number of bytes.
+func isSize(name string) bool {
+	spec, _ := fsm.SchemaOf(strings.TrimPrefix(name, "settings."))
+	return name == "quota" || spec.Type == fsm.TypeSize
+}
+
+// byteRange matches the limits in the description of a setting's valid values.
+var byteRange = regexp.MustCompile(`(?:(\d+) to )?(\d+) bytes`)
+
+// Accepts turns the API's description of valid values into a sentence with readable sizes.
+func (v *request) Accepts(text string) string {
+	return sentence(byteRange.ReplaceAllStringFunc(text, func(limits string) string {
+		found := byteRange.FindStringSubmatch(limits)
+		if exactSize(found[2]) == found[2] {
+			return limits
+		}
+		return strings.TrimPrefix(exactSize(found[1])+" to "+exactSize(found[2]), " to ")
+	}))
 }
 
 // SettingButtons returns the buttons that reset a setting or undo its last change.
@@ -89,7 +133,7 @@ func (p *settingsPage) SettingButtons(s api.Setting) []button {
 	}
 	name := p.T("Reset to default")
 	if s.Default != "" && len(s.Default) < 20 {
-		name = p.T("Reset to %s", s.Default)
+		name = p.T("Reset to %s", p.ValueText(s, s.Default))
 	}
 	all := []button{{Name: name, Href: at("settings", s.Key, "unset"), Needs: "admin"}}
 	if before := valueBefore(s, p.History); before != "" {
@@ -115,6 +159,9 @@ func valueBefore(s api.Setting, history []api.Audit) string {
 	return c.Before
 }
 
+// Multiline reports whether a value has line breaks, which a browser would remove from an input element.
+func (v *request) Multiline(value string) bool { return strings.Contains(value, "\n") }
+
 // SetCommand returns the command line that is equivalent to the setting's form.
 func (v *request) SetCommand(s api.Setting) string {
 	if s.Type == "secret" || s.Type == "picture" {
@@ -128,9 +175,12 @@ func setDialog(v *request) (*dialog, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := field{Name: "value", Label: v.T("New value"), Value: s.Value, Code: true, Help: sentence(s.Accepts)}
+	f := field{Name: "value", Label: v.T("New value"), Value: v.ValueText(s, s.Value), Code: true, Help: v.Accepts(s.Accepts)}
 	if value := v.Query("value"); value != "" { // a link from another page prefills the value
 		f.propose(value)
+	}
+	if v.Multiline(f.Value) {
+		f.Kind = "area"
 	}
 	if s.Type == "secret" {
 		f.Kind, f.Value = "password", ""
@@ -161,13 +211,17 @@ func (v *request) afterSetting(key string, warnings []string) *pageModel {
 	if len(warnings) == 0 {
 		return redirectTo(settingAt(key))
 	}
+	return v.warned(v.T("%s was changed, with warnings", key), settingAt(key), warnings...)
+}
+
+// warned returns the page that follows a change which has succeeded with warnings.
+func (v *request) warned(title, back string, warnings ...string) *pageModel {
 	for i, w := range warnings {
 		warnings[i] = sentence(w)
 	}
-	return &pageModel{
-		Title: v.T("%s was changed, with warnings", key), Lead: strings.Join(warnings, " "), Static: true,
-		Buttons: []button{{Name: v.T("Back"), Href: settingAt(key), Page: true}},
-	}
+	lead := strings.Join(warnings, " ")
+	buttons := append(v.Advised(lead), button{Name: v.T("Back"), Href: back, Page: true})
+	return &pageModel{Title: title, Lead: lead, Static: true, Buttons: buttons}
 }
 
 func unsetDialog(v *request) (*dialog, error) {
@@ -177,7 +231,7 @@ func unsetDialog(v *request) (*dialog, error) {
 	}
 	return &dialog{
 		Title:   v.T("Reset %s to its default?", s.Key),
-		Text:    []string{v.T("The current value is %q. The default is %q.", v.SettingText(s), s.Default)},
+		Text:    []string{v.T("The current value is %q. The default is %q.", v.SettingText(s), v.ValueText(s, s.Default))},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: s.Etag}},
 		Command: command("usher", "setting", "unset", s.Key), Do: v.T("Reset"), Back: at("settings"),
 	}, nil
@@ -193,6 +247,16 @@ func unset(v *request, form url.Values) (*pageModel, error) {
 	return v.afterSetting(key, s.Warnings), err
 }
 
+// exportSettings returns the output of usher setting export as a download.
+func exportSettings(v *request) (*pageModel, error) {
+	s, err := v.api.ExportSettings(v.ctx(), false)
+	if err != nil {
+		return nil, err
+	}
+	text, err := clusterfile.FormatSettings(s)
+	return &pageModel{File: v.fileName("settings", ".yaml"), Data: text}, err
+}
+
 func importDialog(v *request) (*dialog, error) {
 	return &dialog{
 		Title: v.T("Import settings"),
@@ -206,20 +270,16 @@ func importDialog(v *request) (*dialog, error) {
 }
 
 func importSettings(v *request, form url.Values) (*pageModel, error) {
-	var in api.Settings
-	if err := json.Unmarshal([]byte(form.Get("file")), &in); err != nil || len(in.Settings) == 0 {
-		return nil, &fieldError{"file", v.T("This is not a valid settings file. Use a file downloaded from the Settings page.")}
+	in, err := clusterfile.ParseSettings([]byte(form.Get("file")))
+	if err != nil {
+		return nil, &fieldError{"file", v.T("This is not a valid settings file: %s.", err.Error())}
 	}
-	in.Reset = form.Get("reset") != ""
+	if in.Reset = form.Get("reset") != ""; len(in.Settings) == 0 && !in.Reset { // the export of a cluster that has only defaults
+		return redirectTo(at("settings")), nil
+	}
 	out, err := v.api.ImportSettings(v.ctx(), in)
 	if len(out.Warnings) > 0 {
-		for i, w := range out.Warnings {
-			out.Warnings[i] = sentence(w)
-		}
-		return &pageModel{
-			Title: v.T("The settings were imported, with warnings"), Lead: strings.Join(out.Warnings, " "), Static: true,
-			Buttons: []button{{Name: v.T("Back"), Href: at("settings"), Page: true}},
-		}, nil
+		return v.warned(v.T("The settings were imported, with warnings"), at("settings"), out.Warnings...), nil
 	}
 	return redirectTo(at("settings") + "?state=changed"), err
 }

@@ -142,7 +142,8 @@ func TestAreaChartDrawsValuesNextToGaps(t *testing.T) {
 		`M500 8.5h4V20H500Z`:             {api.Unknown, 2, api.Unknown},
 		`M1000 8.5h-4V20H1000Z`:          {api.Unknown, api.Unknown, 2},
 	} {
-		if got := area(values, 20, 10); !strings.HasPrefix(got, `<path class="area" d="`+want+`"/>`) || strings.Count(got, "<path") != 2 {
+		got := area(values, 2, 20, 10)
+		if !strings.HasPrefix(got, `<path class="area" d="`+want+`"/>`) || strings.Count(got, "<path") != 2 {
 			t.Errorf("area(%v) = %s, want the path %s", values, got, want)
 		}
 	}

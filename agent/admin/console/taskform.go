@@ -64,7 +64,7 @@ func taskDialog(v *request) (*dialog, error) {
 				{doesProgram, v.T("run a program configured on the nodes")},
 			},
 		},
-		{Name: "what", Label: v.T("Document, URL or program"), Value: what, Required: true},
+		{Name: "what", Label: v.T("Document, URL or program"), Value: what, Required: true, Offer: offerDocuments},
 		{
 			Name: "cron", Label: v.T("Cron schedule (minute, hour, day, month, weekday)"), Value: t.Cron, Code: true, Hint: "0 3 * * 1-5",
 			Help: v.T("0 3 * * 1-5 is Monday to Friday at 03:00."),
@@ -75,7 +75,7 @@ func taskDialog(v *request) (*dialog, error) {
 			Name: "triggers", Label: v.T("Other triggers"), Kind: "area", Value: strings.Join(t.Triggers, "\n"), Hint: "after nightly",
 			Help: v.T("One per line, e.g. after nightly; after nightly failed; external."),
 		},
-		{Name: "tag", Label: v.T("Required node tag"), Value: t.Tag, Hint: v.T("any node")},
+		{Name: "tag", Label: v.T("Required node tag"), Value: t.Tag, Hint: v.T("any node"), Offer: offerTags},
 		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: "3"},
 		{Name: "timeout", Label: v.T("Timeout per attempt"), Value: timeout, Hint: "1h"},
 		{Name: "seen", Kind: "hidden"}, // digest of the schedule that the user has previewed
@@ -105,7 +105,7 @@ func (v *request) taskSpec(form url.Values) (api.TaskSpec, error) {
 		call.URL, t.HTTP = what, call
 		if form.Has("header") {
 			call.Method = strings.ToUpper(strings.TrimSpace(form.Get("method")))
-			if body := withLF(form.Get("body")); body != withLF(call.Body) {
+			if body := form.Get("body"); body != withLF(call.Body) {
 				call.Body = body
 			}
 			if call.Method == "" && call.Body != "" {

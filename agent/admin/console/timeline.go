@@ -14,17 +14,19 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// day is a chart of the last 24 hours. Its lanes are stacked on one time axis so that simultaneous events line up.
+// day is a chart of up to 24 hours. Its lanes are stacked on one time axis so that simultaneous events line up.
 type day struct {
-	Title   string
-	Summary string // description for screen readers
-	Steps   int
-	Step    int // length of one step, in minutes
-	From    int // start of the chart, in minutes after midnight
-	Share   int // percentage of the width that shows the past; the rest shows the future
-	Lanes   []lane
-	Axis    template.HTML
-	Table   string // URL of the same statistics as a table
+	Title    string
+	Summary  string // description for screen readers
+	Steps    int
+	Step     int // length of one step, in minutes
+	From     int // start of the chart, in minutes after midnight
+	Share    int // percentage of the width that shows the past; the rest shows the future
+	Lanes    []lane
+	Axis     template.HTML
+	Table    string // URL of the same statistics as a table
+	Periods  []chip
+	Gathered gathered // set for an application, whose statistics come from all doors
 
 	scale scale
 	due   []api.Task // tasks whose upcoming runs are drawn
@@ -41,14 +43,43 @@ type lane struct {
 // dayStep is the resolution of a chart, which gives 144 values per day.
 const dayStep = 10 * time.Minute
 
-// loadStatistics fetches 24 hours of statistics for a node, or for the cluster if node is empty. If only the last hour has data, it
-// returns that hour at one-minute resolution, so that the chart is not almost empty. The result is empty if the API has no
-// statistics.
-func (v *request) loadStatistics(node string) (api.Figures, error) {
-	f, err := v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Step: api.Duration(dayStep)})
-	before := f.Sessions[:max(0, len(f.Sessions)-int(time.Hour/dayStep))]
-	if err == nil && len(before) > 0 && slices.Max(before) == api.Unknown {
-		f, err = v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Since: "1h"})
+// period is a length of time that a chart can show.
+type period struct {
+	since        string // value of the query parameter period
+	label, title string
+	step         time.Duration
+}
+
+// periods returns the choices of a chart, shortest first. The nodes keep statistics for a day.
+func (v *request) periods() []period {
+	return []period{
+		{"1h", v.T("1 hour"), v.T("Last hour"), time.Minute}, {"6h", v.T("6 hours"), v.T("Last 6 hours"), 3 * time.Minute},
+		{"24h", v.T("24 hours"), v.T("Last 24 hours"), dayStep},
+	}
+}
+
+// loadStatistics fetches statistics for the period in the page's URL. The default is 24 hours, or the last hour if only that has
+// data, so that the chart is not almost empty. The result is empty if the API has no statistics.
+func (v *request) loadStatistics(of api.FiguresFilter) (f api.Figures, err error) {
+	all := v.periods()
+	load := func(p period) {
+		if of.Since, of.Step = p.since, api.Duration(p.step); p.step == dayStep {
+			of.Since = "" // all that the node has
+		}
+		if of.Application != "" {
+			f, err = v.api.Figures(v.ctx(), of, api.Soon())
+		} else {
+			f, err = v.api.Figures(v.ctx(), of)
+		}
+	}
+	if i := slices.IndexFunc(all, func(p period) bool { return p.since == v.Query("period") }); i >= 0 {
+		load(all[i])
+	} else {
+		load(all[len(all)-1])
+		before := f.Requests[:max(0, len(f.Requests)-int(time.Hour/dayStep))]
+		if err == nil && len(before) > 0 && slices.Max(before) == api.Unknown {
+			load(all[0])
+		}
 	}
 	if hasStatus(err, http.StatusNotFound) { // the node does not record statistics
 		return api.Figures{}, nil
@@ -56,48 +87,57 @@ func (v *request) loadStatistics(node string) (api.Figures, error) {
 	return f, err
 }
 
-// loadChart builds the chart for the cluster or a node, including the upcoming runs of the tasks in due. It returns nil if there are
-// no statistics.
-func (v *request) loadChart(node string, due []api.Task) (*day, error) {
-	f, err := v.loadStatistics(node)
+// loadChart builds the chart for the cluster, a node or an application, including the upcoming runs of the tasks in due. It returns
+// nil if there are no statistics.
+func (v *request) loadChart(of api.FiguresFilter, due []api.Task) (*day, error) {
+	f, err := v.loadStatistics(of)
 	if err != nil || len(f.Sessions) < 2 {
 		return nil, err
 	}
-	table := at("figures")
-	if node != "" {
-		table += "?node=" + node
+	d := v.newDay(f, at("figures"), due)
+	v.addFigures(d, f, of)
+	if of.Application != "" {
+		d.Table += "?application=" + of.Application
+		d.Gathered = gatheredOf(v, api.List[api.Figures]{Missing: f.Missing, Gathering: f.Gathering})
+		return d, nil
 	}
-	d := v.newDay(f, table, due)
-	v.addFigures(d, f)
-	return d, v.addRuns(d, f, node)
+	if of.Node != "" {
+		d.Table += "?node=" + of.Node
+	}
+	return d, v.addRuns(d, f, of.Node)
 }
 
 func (v *request) newDay(f api.Figures, table string, due []api.Task) *day {
 	s := v.scaleOf(f, len(due) > 0)
 	d := &day{
-		Title: v.T("Last 24 hours"), Summary: v.T("Statistics chart; use the arrow keys to move through time"), Steps: len(f.Sessions) - 1,
+		Summary: v.T("Statistics chart; use the arrow keys to move through time"), Steps: len(f.Sessions) - 1,
 		From: s.from.Hour()*60 + s.from.Minute(),
 		Step: int(f.Step.D() / time.Minute), Share: s.now / 10, Axis: s.axis(), Table: table, scale: s, due: due,
 	}
-	if f.Step.D() < dayStep {
-		d.Title = v.T("Last hour")
+	for _, p := range v.periods() {
+		d.Periods = append(d.Periods, chip{Name: p.label, Href: v.With("period", p.since), Here: p.step == f.Step.D()})
+		if p.step == f.Step.D() {
+			d.Title = p.title
+		}
 	}
 	return d
 }
 
-func (v *request) addFigures(d *day, f api.Figures) {
+func (v *request) addFigures(d *day, f api.Figures, of api.FiguresFilter) {
 	add := func(name, unit string, height int, values []int, shapes func([]int, int) string) {
-		if slices.Max(values) <= 0 && unit != "" { // omit lanes without data
+		if slices.Max(values) <= 0 && unit != "" && of.Application == "" { // omit lanes without data
 			return
 		}
 		text, now := steps(values)
 		altText := v.T("%s: peak %d%s, now %s%s", name, max(0, slices.Max(values)), unit, cmp.Or(now, "-"), unit)
-		d.Lanes = append(d.Lanes,
-			lane{Name: name, Now: now, Unit: unit, Values: text, Picture: d.scale.draw("img", altText, height, shapes(values, height))})
+		picture := d.scale.draw("img", altText, height, v.valueAxis(scaleTop(values), height)+shapes(values, height))
+		d.Lanes = append(d.Lanes, lane{Name: name, Now: now, Unit: unit, Values: text, Picture: picture})
 	}
 	curve := d.scale.curve
 	if f.Node == nil {
-		add(v.T("Users"), "", 80, f.Users, curve)
+		if of.Application == "" {
+			add(v.T("Users"), "", 80, f.Users, curve)
+		}
 		add(v.T("Requests"), v.T("/min"), 56, per(f.Requests, d.Step), curve)
 		add(v.T("Failed requests"), "", 56, f.Failures, d.scale.failures)
 		add(v.T("Latency (p95)"), " ms", 56, f.AnswerP95, curve)
@@ -135,8 +175,9 @@ func per(values []int, n int) []int {
 
 // figures builds the page that shows the chart's statistics as a table with one row per hour.
 func figures(v *request) (*pageModel, error) {
-	node := v.Query("node")
-	f, err := v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Step: api.Duration(time.Hour)})
+	node, application := v.Query("node"), v.Query("application")
+	v.calls.gathered = application != ""
+	f, err := v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Application: application, Step: api.Duration(time.Hour)})
 	if err != nil {
 		return nil, err
 	}
@@ -163,6 +204,13 @@ func figures(v *request) (*pageModel, error) {
 	s := &pageModel{Title: v.T("Last 24 hours"), Up: &link{v.T("Home"), root}}
 	if node != "" {
 		s.Title, s.Up = v.T("Last 24 hours on %s", node), &link{node, at("nodes", node)}
+	}
+	if application != "" { // only the three columns on responses are known
+		s.Up, t.Head = &link{application, at("applications", application)}, t.Head[2:5]
+		for i := range t.Rows {
+			t.Rows[i].Cells = t.Rows[i].Cells[2:5]
+		}
+		t.Gathered = gatheredOf(v, api.List[api.Figures]{Missing: f.Missing})
 	}
 	if len(f.Absences) == 0 {
 		return v.tables(s, t), nil
@@ -209,7 +257,7 @@ func (v *request) loadRunChart() (*day, error) {
 	if v.Scoped() { // a scoped token cannot read cluster-wide statistics
 		return nil, nil
 	}
-	f, err := v.loadStatistics("")
+	f, err := v.loadStatistics(api.FiguresFilter{})
 	if err != nil || len(f.Sessions) < 2 {
 		return nil, err
 	}
@@ -232,6 +280,9 @@ func (v *request) addRuns(d *day, f api.Figures, node string) error {
 	}
 	l.Values, l.Now = steps(f.Running)
 	l.Picture = v.drawRuns(v.T("Task runs in the last 24 hours: %s", l.Note), all.Runs, d)
+	if f.Step.D() < dayStep {
+		l.Note = v.T("in 24 hours: %s", l.Note)
+	}
 	d.Lanes = append(d.Lanes, l)
 	return nil
 }
@@ -343,6 +394,8 @@ func (v *request) scaleOf(f api.Figures, ahead bool) scale {
 	t, every := time.Date(s.from.Year(), s.from.Month(), s.from.Day(), s.from.Hour()/3*3, 0, 0, 0, v.Location), 3*time.Hour
 	if past <= time.Hour {
 		every = 10 * time.Minute
+	} else if past <= 6*time.Hour {
+		every = time.Hour
 	}
 	for ; !t.After(s.from.Add(s.length)); t = t.Add(every) {
 		if t.Before(s.from) {
@@ -414,17 +467,17 @@ func (s scale) draw(role, altText string, height int, shapes string) template.HT
 // curve draws values as an area chart. Unknown values leave gaps.
 func (s scale) curve(values []int, height int) string {
 	return fmt.Sprintf(`<svg width="%s%%" height="%[2]d" viewBox="0 0 1000 %[2]d" preserveAspectRatio="none">%s</svg>`,
-		tenths(s.now), height, area(values, height, height-8))
+		tenths(s.now), height, area(values, scaleTop(values), height, height-scaleMargin))
 }
 
 // failures draws a bar for each step with failed requests, as a single path. It also labels the latest node outage, which is the
 // most likely cause.
 func (s scale) failures(values []int, height int) string {
 	var bars strings.Builder
-	top, steps := slices.Max(values), max(1, len(values)-1)
+	top, steps := scaleTop(values), max(1, len(values)-1)
 	for i, n := range values {
 		if n > 0 {
-			fmt.Fprintf(&bars, "M%d %dh6V%dh-6z", min(i*1000/steps, 994), height-max(3, n*(height-16)/top), height)
+			fmt.Fprintf(&bars, "M%d %dh6V%dh-6z", min(i*1000/steps, 994), height-max(3, n*(height-scaleMargin)/top), height)
 		}
 	}
 	out := ""

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// people builds the Users page, which lists grants, recent denials, console roles and identity providers.
+// people builds the Users page, which lists grants, local users, identity providers, console roles and recent denials.
 func people(v *request) (*pageModel, error) {
 	granted, err := v.grants()
 	if err != nil {
@@ -21,7 +21,11 @@ func people(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	by, err := v.providers()
+	providers, err := v.api.Providers(v.ctx(), api.Page(api.MaxPage, ""))
+	if err != nil {
+		return nil, err
+	}
+	local, err := v.localUsers(providers.Items)
 	if err != nil {
 		return nil, err
 	}
@@ -31,10 +35,12 @@ func people(v *request) (*pageModel, error) {
 	}
 	return v.tables(&pageModel{
 		Title: v.T("Users"),
-		Lead: v.T("Users are authenticated by an identity provider or an upstream proxy, or are anonymous. " +
-			"See the setting user.source."),
-		Buttons: v.buttons(v.signInLogButton(), button{Name: v.T("Sign out user"), Href: at("sign-user-out"), Needs: "admin"}),
-	}, slices.Concat(granted, away, roles, []table{by})...), nil
+		Lead:  v.T("Users are authenticated by an identity provider or an upstream proxy, or are anonymous."),
+		Buttons: v.buttons(
+			button{Name: v.T("Source of users"), Href: at("settings", "user.source", "set"), Needs: "admin"},
+			v.signInLogButton(), button{Name: v.T("Sign out user"), Href: at("sign-user-out"), Needs: "admin"},
+		),
+	}, slices.Concat(granted, []table{local, v.providers(providers.Items)}, roles, away)...), nil
 }
 
 // administrators returns the table of console roles for users who sign in through single sign-on.
@@ -46,13 +52,14 @@ func (v *request) administrators() ([]table, error) {
 		return nil, nil
 	}
 	t := table{
-		Title: v.T("Roles"), Note: v.T("for console access with single sign-on"), Of: v.T("Setting"),
-		Head:    []string{v.T("Users and groups")},
+		Title: v.T("Roles"), Note: v.T("for console access with single sign-on"), Of: v.T("Users and groups"),
+		Head:    []string{v.T("Role")},
 		None:    v.T("No roles are assigned. Assign one to a group, e.g. group:bi-admins=admin."),
 		Buttons: v.buttons(button{Name: v.T("Edit roles"), Href: at("settings", key, "set"), Needs: "admin"}),
 	}
-	if s.Value != "" {
-		t.Rows = []row{{Name: key, Cells: []cell{{Text: strings.ReplaceAll(s.Value, ",", ", "), Code: true}}}}
+	for _, entry := range words(s.Value) {
+		i := strings.LastIndexByte(entry, '=') // a group's name may contain one too
+		t.Rows = append(t.Rows, row{Name: entry[:max(i, 0)], Cells: text(entry[i+1:])})
 	}
 	return []table{t}, err
 }
@@ -101,20 +108,20 @@ func signUserOut(v *request, form url.Values) (*pageModel, error) {
 }
 
 // providers returns the table of identity providers and their allowed users.
-func (v *request) providers() (table, error) {
+func (v *request) providers(all []api.Provider) table {
 	t := table{
 		Title: v.T("Identity providers"), Note: v.T("for user sign-in"), Of: v.T("Provider"),
 		Head:    []string{v.T("Address"), v.T("Allowed users"), v.T("State")},
 		None:    v.T("No identity providers. Add one so that users can sign in with their company account."),
 		Buttons: v.buttons(button{Name: v.T("Add provider"), Href: at("new-provider"), Needs: "admin"}),
 	}
-	all, err := v.api.Providers(v.ctx(), api.Page(api.MaxPage, ""))
-	for _, p := range all.Items {
-		state, use := cell{Text: v.T("not in use")},
-			[]button{{
-				Name: v.T("Activate"), Href: at("settings", "sign_in.provider", "set") + "?" + url.Values{"value": {p.Name}}.Encode(),
-				Needs: "admin", Class: "quiet",
-			}}
+	if !slices.ContainsFunc(all, func(p api.Provider) bool { return p.Kind == "local" }) {
+		t.Buttons = append(t.Buttons,
+			v.buttons(button{Name: v.T("Add provider for local users"), Href: at("new-local-provider"), Needs: "admin"})...)
+	}
+	for _, p := range all {
+		state := cell{Text: v.T("not in use")}
+		use := []button{{Name: v.T("Use for sign-in"), Href: at("providers", p.Name, "use"), Needs: "admin", Class: "quiet"}}
 		remove := []button{{Name: v.T("Remove"), Href: at("providers", p.Name, "remove"), Needs: "admin", Class: "quiet"}}
 		if p.InUse {
 			state, use, remove = cell{Badge: badge{"on", "on", v.T("in use")}}, nil, nil
@@ -134,7 +141,7 @@ func (v *request) providers() (table, error) {
 			}, edit, remove)...),
 		})
 	}
-	return t, err
+	return t
 }
 
 func providerDialog(v *request) (*dialog, error) {
@@ -169,6 +176,7 @@ func providerDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("provider")
 	if name == "" {
 		q.Text = []string{v.T("First register this cluster as a web application with the identity provider."), v.callback("")}
+		q.Links = settingLinks("sign_in.url")
 		return q, nil
 	}
 	p, err := v.api.Provider(v.ctx(), name)
@@ -298,6 +306,31 @@ func removeProviderDialog(v *request) (*dialog, error) {
 
 func removeProvider(v *request, _ url.Values) (*pageModel, error) {
 	return redirectTo(at("people")), v.api.RemoveProvider(v.ctx(), v.r.PathValue("provider"))
+}
+
+func useProviderDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("provider")
+	address, err := v.api.Setting(v.ctx(), "sign_in.url")
+	return &dialog{
+		Title: v.T("Require sign-in with %s?", name),
+		Text:  []string{v.T("The provider is tested first. If no one could sign in, nothing is changed.")},
+		Fields: []field{{
+			Name: "url", Label: v.T("Address at which users sign in"), Value: address.Value, Hint: "https://wiki.example.com",
+			Help: v.T("You can leave it empty if exactly one host has HTTPS."),
+		}},
+		Command: command("usher", "provider", "use", name), Do: v.T("Use for sign-in"), Back: at("people"),
+	}, err
+}
+
+func useProvider(v *request, form url.Values) (*pageModel, error) {
+	got, err := v.api.UseProvider(v.ctx(), v.r.PathValue("provider"), api.ProviderUse{URL: strings.TrimSpace(form.Get("url"))})
+	if err != nil {
+		return nil, err
+	}
+	if got.Callback != "" {
+		got.Warnings = append(got.Warnings, v.callback(got.Callback))
+	}
+	return v.warned(v.T("Users now sign in at %s", got.URL), at("people"), got.Warnings...), nil
 }
 
 func testProviderDialog(v *request) (*dialog, error) {

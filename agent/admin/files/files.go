@@ -2,7 +2,6 @@
 package files
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -210,8 +209,10 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 			texts = append(texts, w.Text)
 		}
 		n.Warning = strings.Join(texts, "; ")
-		if !alive[c.Node] && c.Complete < l.Latest {
-			n.Complete, n.Problem = false, cmp.Or(n.Problem, "the node is unreachable and lacks the latest changes")
+		if n.Down = !alive[c.Node]; n.Down { // The last report says nothing about the present.
+			if n.Complete, n.Problem = false, "the node is unreachable"; c.Complete < l.Latest {
+				n.Problem += " and lacks the latest changes"
+			}
 		}
 		out.Carriers = append(out.Carriers, n)
 	}
@@ -219,7 +220,7 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 		if library.Carries(l, n, false) && !reported[n.ID] {
 			soon := api.Carrier{Node: api.Ref{ID: n.ID, Name: n.Name}}
 			if !alive[n.ID] {
-				soon.Problem = "the node is unreachable"
+				soon.Down, soon.Problem = true, "the node is unreachable"
 			}
 			out.Carriers = append(out.Carriers, soon)
 		}
@@ -230,6 +231,9 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 			out.Whole++
 		} else {
 			out.Behind++
+		}
+		if out.Carriers[i].Down {
+			out.Down++
 		}
 	}
 	return out

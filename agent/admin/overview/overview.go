@@ -59,7 +59,7 @@ func (h *Service) Routes() []rest.Route {
 		rest.WriteRoute(http.MethodPost, "/v1/warnings/silence", fsm.KindSilenceWarning,
 			"Silence a warning for a period or until it is resolved, or end a silence", h.silenceWarning),
 		rest.WriteRoute(http.MethodPost, "/v1/warnings/test", fsm.KindTestAlarm,
-			"Raise a temporary test alarm, to check that notifications arrive", h.testAlarm, rest.WithOptionalBody),
+			"Raise a temporary test warning, to check that notifications arrive", h.testAlarm, rest.WithOptionalBody),
 	}
 }
 

@@ -124,7 +124,7 @@ func (s State) collectWarnings() []api.Warning {
 	}
 	if t := s.View.AlarmTest(s.Now); t != nil {
 		out = append(out, ClusterWarning(api.WarnTest, "",
-			"this is a test alarm that lasts until %s: everyone who receives alarms should be notified",
+			"this is a test warning that lasts until %s: every receiver should be notified",
 			t.Until.Time().Format(TimeFormat))...)
 		out[len(out)-1].Since = t.At.Time()
 	}
@@ -470,7 +470,7 @@ func silenceOf(s *fsm.Silence) *api.Silence {
 	return &api.Silence{By: s.By, At: s.At.Time(), Until: s.Until.Time(), Reason: s.Reason}
 }
 
-// testAlarmDuration is the default duration of a test alarm. It is long enough for Prometheus to scrape the node and for the alert to be
+// testAlarmDuration is the default duration of a test warning. It is long enough for Prometheus to scrape the node and for the alert to be
 // delivered.
 const testAlarmDuration = 10 * time.Minute
 

@@ -3,7 +3,7 @@ package locale
 // Glossary of the German console. Use the same word for a concept on all pages:
 //
 //	acknowledge    quittieren           provider       der Anbieter
-//	alarm          der Alarm            reload         neu laden
+//	warning        die Warnung          reload         neu laden
 //	application    die Anwendung        replica        das Replikat
 //	door           der Eingang          rule           die Regel
 //	down           offline              run            der Lauf
@@ -40,9 +40,7 @@ func germanConsole() map[string]string {
 		"1 session":                       "1 Sitzung",
 		"30 days":                         "30 Tage",
 		"Access denied":                   "Zugriff verweigert",
-		"Active alarms":                   "Aktive Alarme",
 		"Address":                         "Adresse",
-		"Alarms":                          "Alarme",
 		"All %d":                          "Alle %d",
 		"All %d voters are reachable.":    "Alle %d Voter sind erreichbar.",
 		"All %s engines are healthy.":     "Alle %s Engines sind betriebsbereit.",
@@ -224,5 +222,17 @@ func germanConsole() map[string]string {
 		"This needs the role %s, but you have the role %s.":                                                         "Dafür ist die Rolle %s nötig, Sie haben aber die Rolle %s.",
 		"This link signs you in as %s, with the role %s, on %s.":                                                    "Dieser Link meldet Sie als %s an, mit der Rolle %s, auf %s.",
 		"This node has no contact with a central node.":                                                             "Dieser Knoten hat keinen Kontakt zu einem zentralen Knoten.",
+		"24 hours":        "24 Stunden",
+		"6 hours":         "6 Stunden",
+		"Last 6 hours":    "Letzte 6 Stunden",
+		"Period":          "Zeitraum",
+		"in 24 hours: %s": "in 24 Stunden: %s",
+		"Active warnings": "Aktive Warnungen",
+		"Activity":        "Aktivität",
+		"Cluster":         "Cluster",
+		"Content":         "Inhalte",
+		"The application %s is refusing new sessions.":      "Die Anwendung %s lehnt neue Sitzungen ab.",
+		"These applications are refusing new sessions: %s.": "Diese Anwendungen lehnen neue Sitzungen ab: %s.",
+		"The cluster is read-only.":                         "Der Cluster ist schreibgeschützt.",
 	}
 }

@@ -174,6 +174,8 @@ type FiguresQuery struct {
 	Since time.Time
 	Step  time.Duration
 	Nodes bool // include each node's session counts
+
+	Application string // return only the responses of the node's door to this application's users
 }
 
 // Figures returns a node's statistics for the last day.
@@ -184,6 +186,9 @@ func (c *Client) Figures(ctx context.Context, node peer.ID, q FiguresQuery) (api
 	}
 	if q.Nodes {
 		values.Set("nodes", "true")
+	}
+	if q.Application != "" {
+		values.Set("application", q.Application)
 	}
 	if !q.Since.IsZero() {
 		values.Set("since", q.Since.Format(time.RFC3339))

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/ushercluster/usher/agent/base/look"
 	"github.com/ushercluster/usher/agent/door/branding"
 )
 
@@ -32,6 +33,9 @@ const ContentType = "text/html; charset=utf-8"
 var pageHTML string
 
 var pageTemplate = sync.OnceValue(func() *template.Template { return template.Must(template.New("page").Parse(pageHTML)) })
+
+// Style returns the style sheet of the door's pages.
+func Style() template.CSS { return template.CSS(look.Page()) } //nolint:gosec // embedded at build time
 
 // Page is a small HTML page that the door generates. It refers to no other files, not even an icon, because those requests would go
 // to an engine.
@@ -103,8 +107,9 @@ func (m Renderer) HTML(p *Page) []byte {
 	var b bytes.Buffer
 	if err := pageTemplate().Execute(&b, struct {
 		*Page
-		Look *branding.Look
-	}{p, m.Look}); err != nil { // not expected, because the template gets only plain values
+		Look  *branding.Look
+		Style template.CSS
+	}{p, m.Look, Style()}); err != nil { // not expected, because the template gets only plain values
 		return []byte(html.EscapeString(p.Heading + "\n" + p.Text))
 	}
 	return b.Bytes()

@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/base/look"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -132,6 +133,9 @@ func New() (*Portal, error) {
 	for page, into := range map[Page]*[]byte{Style: &p.style, Script: &p.script} {
 		if *into, err = files.ReadFile(string(page)); err != nil {
 			return nil, fmt.Errorf("read the portal's files: %w", err)
+		}
+		if page == Style {
+			*into = append([]byte(look.Base), *into...)
 		}
 		sum := sha256.Sum256(*into)
 		p.versions[page] = hex.EncodeToString(sum[:4])

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/base/look"
 )
 
 // pageHTML is the template of the engine's own pages, which look like those of the door.
@@ -15,13 +16,12 @@ const pageHTML = `<!doctype html>
 <html lang="%s">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width">
-<meta name="color-scheme" content="light dark">
 <link rel="icon" href="data:,">
 <title>%[2]s</title>
-<style>body { font: 16px/1.5 system-ui, sans-serif; max-width: 32em; margin: 4em auto; padding: 0 1em; overflow-wrap: anywhere }</style>
+<style>%[5]s</style>
 <h1>%[2]s</h1>
-<p>%s</p>
-%s
+<p>%[3]s</p>
+%[4]s
 </html>
 `
 
@@ -55,5 +55,5 @@ func writePage(w http.ResponseWriter, v *visit, why error) {
 	}
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(status)
-	fmt.Fprintf(w, pageHTML, l.Language, html.EscapeString(heading), html.EscapeString(text), foot)
+	fmt.Fprintf(w, pageHTML, l.Language, html.EscapeString(heading), html.EscapeString(text), foot, look.Page())
 }

@@ -1,6 +1,7 @@
 package stats
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -29,6 +30,8 @@ type Config struct {
 	Runs func(node peer.ID, began time.Time) Runs
 	// Others fetches the cluster's statistics from a few other nodes. The result is empty if none responds.
 	Others func(context.Context) []api.Figures
+	// Applications counts the responses of this node's door.
+	Applications *Applications
 }
 
 // Keeper aggregates load reports into the last day's statistics.
@@ -46,7 +49,10 @@ type Keeper struct {
 }
 
 // NewKeeper returns a Keeper without any history.
-func NewKeeper(cfg Config) *Keeper { return &Keeper{Cluster: new(Day), Own: new(Day), cfg: cfg} }
+func NewKeeper(cfg Config) *Keeper {
+	cfg.Applications = cmp.Or(cfg.Applications, new(Applications))
+	return &Keeper{Cluster: new(Day), Own: new(Day), cfg: cfg}
+}
 
 // Run records the statistics until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
@@ -78,6 +84,7 @@ func (k *Keeper) sample(now time.Time) {
 		k.Absences.Note(members, nodes, now)
 	}
 	if k.minute != minute {
+		k.cfg.Applications.endMinute(minute - 1)
 		// If the agent has just started or was suspended, it has no samples of the previous minute, so that minute is not recorded.
 		if k.before = k.lowest; k.minute != minute-1 {
 			k.done = minute - 1

@@ -95,6 +95,13 @@ function openDialog(address) {
   before?.abort();
 }
 
+// A browser suggests values for the whole field. In a list of names, each suggestion therefore repeats the names before it.
+document.addEventListener('input', ({ target }) => {
+  if (!target.matches('[data-many]')) return;
+  const before = target.value.match(/^(.*,\s*)?/)[0];
+  for (const o of target.list.options) o.value = before + (o.dataset.name ??= o.value);
+});
+
 // Submit only once on a double click. The second response would report a conflict, or replace a token that is shown only once.
 document.addEventListener('submit', event => {
   const form = event.target;

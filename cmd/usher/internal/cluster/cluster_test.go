@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/admin/clusterfile"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
@@ -77,10 +78,10 @@ func TestSettingChangesListsOnlyChangedWatchedKeys(t *testing.T) {
 
 // Values are taken as written, not as YAML would interpret them.
 func TestSettingImportKeepsValuesAsWritten(t *testing.T) {
-	s, err := parseSettings([]byte("settings: {a: 010, b: 2022-11-28, c: yes, d: '5', e: 1_000, f: 1.10, g: &x 0x1F, h: *x}"))
+	s, err := clusterfile.ParseSettings([]byte("settings: {a: 010, b: 2022-11-28, c: yes, d: '5', e: 1_000, f: 1.10, g: &x 0x1F, h: *x}"))
 	want := map[string]string{"a": "010", "b": "2022-11-28", "c": "yes", "d": "5", "e": "1_000", "f": "1.10", "g": "0x1F", "h": "0x1F"}
 	if diff := cmp.Diff(want, s.Settings); diff != "" || err != nil {
-		t.Errorf("parseSettings: %v (-want +got):\n%s", err, diff)
+		t.Errorf("ParseSettings: %v (-want +got):\n%s", err, diff)
 	}
 }
 
@@ -98,18 +99,18 @@ func TestSettingImportExplainsMalformedFiles(t *testing.T) {
 		"null":                         "the file is empty",
 		"settings: {}\nreset: true":    "",
 	} {
-		_, err := parseSettings([]byte(text))
+		_, err := clusterfile.ParseSettings([]byte(text))
 		if want == "" && err != nil ||
 			want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "type")) {
-			t.Errorf("parseSettings(%q) = %v, want %q without Go's types", text, err, want)
+			t.Errorf("ParseSettings(%q) = %v, want %q without Go's types", text, err, want)
 		}
 	}
 }
 
 func TestSettingImportAcceptsListsAndYes(t *testing.T) {
-	s, err := parseSettings([]byte("settings: {door.allow_networks: [10.0.0.0/8, 192.0.2.0/24], log.archive: Yes}"))
+	s, err := clusterfile.ParseSettings([]byte("settings: {door.allow_networks: [10.0.0.0/8, 192.0.2.0/24], log.archive: Yes}"))
 	if got := s.Settings; err != nil || got["door.allow_networks"] != "10.0.0.0/8,192.0.2.0/24" || got["log.archive"] != "true" {
-		t.Errorf("parseSettings = %v, %v; want a comma-separated list and true", got, err)
+		t.Errorf("ParseSettings = %v, %v; want a comma-separated list and true", got, err)
 	}
 }
 

@@ -23,7 +23,7 @@ func receiverCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "notify a webhook or mailbox when warnings begin and end", ArgsUsage: "NAME",
-				Description: "The address is stored encrypted and never shown. E-mail needs the settings smtp.server and smtp.from. " +
+				Description: "A URL is stored encrypted and never shown. E-mail needs the settings smtp.server and smtp.from. " +
 					"For example:\n  usher warning receiver add chat --url-file webhook.txt\n" +
 					"  usher warning receiver add sales --email bi@example.com --code task_failed --object 'sales-*'",
 				Flags: receiverFlags(), Action: p.Action(command.Exactly(1), receiverAdd),
@@ -112,8 +112,8 @@ func receiverSet(c *command.Call) error {
 
 func receiverPrint(c *command.Call, r api.Receiver) error {
 	return c.Print(r, func(o *output.Printer) {
-		o.Facts("receiver", r.Name, "format", r.Format, "filters", cmp.Or(r.Filters(), "none"), "failure", r.Failure)
-		o.Line("next: usher warning test sends it a test alert")
+		o.Facts("receiver", r.Name, "format", r.Format, "e-mail", r.Email, "filters", cmp.Or(r.Filters(), "none"), "failure", r.Failure)
+		o.Line("next: usher warning test sends it a test warning")
 	})
 }
 
@@ -129,7 +129,7 @@ func receiverRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Confirm("remove receiver %s with its address and its undelivered alerts (%d)", r.Name, r.Waiting); err != nil {
+	if err := c.Confirm("remove receiver %s with its address and its undelivered warnings (%d)", r.Name, r.Waiting); err != nil {
 		return err
 	}
 	return receivers(c).Delete(r.Name, r.Etag, r)

@@ -10,11 +10,9 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/ushercluster/usher/agent/admin/clusterfile"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -154,9 +152,9 @@ func settingExport(c *command.Call) error {
 	if s.Settings == nil {
 		s.Settings = map[string]string{}
 	}
-	text, err := yaml.Marshal(map[string]any{"settings": s.Settings})
+	text, err := clusterfile.FormatSettings(s)
 	if err != nil {
-		return fmt.Errorf("print settings: %w", err)
+		return err
 	}
 	return c.Print(s, func(o *output.Printer) { o.Write(text) })
 }
@@ -203,53 +201,9 @@ func readSettings(c *command.Call, path string) (api.Settings, error) {
 	if err != nil {
 		return api.Settings{}, err
 	}
-	s, err := parseSettings(text)
+	s, err := clusterfile.ParseSettings(text)
 	if err != nil {
 		return s, command.ImportError(path, "use the format of usher setting export", err)
-	}
-	return s, nil
-}
-
-// parseSettings parses the text of an exported settings file. It rejects an invalid structure, but takes the values as written, because
-// the cluster validates them.
-func parseSettings(text []byte) (api.Settings, error) {
-	s := api.Settings{Settings: map[string]string{}}
-	whole, err := yamlfile.Read(text)
-	if err != nil {
-		return s, err
-	}
-	if whole == nil {
-		return s, errors.New("the file is empty: an export without settings is {settings: {}}")
-	}
-	keys, err := yamlfile.Pairs(whole)
-	if err != nil {
-		return s, err
-	}
-	var settings *yaml.Node
-	for _, k := range keys {
-		switch k.Key {
-		case "settings":
-			settings = k.Value
-		case "reset", "warnings": // JSON output includes these keys; ignore them, because only --reset may cause a reset
-		default:
-			return s, fmt.Errorf("line %d: %.64q is not a key of an export: put settings under the key settings", k.Line, k.Key)
-		}
-	}
-	if settings == nil || settings.Kind != yaml.MappingNode { // it may be empty, but not missing
-		return s, errors.New("the key settings is missing, or is not a map")
-	}
-	values, err := yamlfile.Pairs(settings)
-	if err != nil {
-		return s, err
-	}
-	for _, v := range values {
-		if err := clusterfile.NormalizeSetting(v); err != nil {
-			return s, err
-		}
-		if v.Value.Kind != yaml.ScalarNode || yamlfile.IsNull(v.Value) {
-			return s, fmt.Errorf("line %d: %s needs one value", v.Line, v.Key)
-		}
-		s.Settings[v.Key] = v.Value.Value
 	}
 	return s, nil
 }

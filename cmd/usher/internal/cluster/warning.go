@@ -39,7 +39,7 @@ func warningCommand(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(1), warningSilence),
 			},
 			{
-				Name: "test", Usage: "raise a test alert to check that notifications arrive",
+				Name: "test", Usage: "raise a test warning to check that notifications arrive",
 				Description: "During the test, usher status shows a warning and the metric usher_agent_alarm_test is 1 on all nodes. " +
 					"Every receiver is notified, whatever its filters. The command waits up to ten seconds to report the deliveries. " +
 					"It fails if no receiver was reached, or if there is none and the node's metrics have not been scraped.",
@@ -129,7 +129,7 @@ func warningTest(c *command.Call) error {
 			o.Line("the test has ended")
 			return
 		}
-		o.Line("a test alert is active until %s; notifications should arrive within a few minutes", output.Time(t.Until))
+		o.Line("a test warning is active until %s; notifications should arrive within a few minutes", output.Time(t.Until))
 		for _, d := range t.Deliveries() {
 			if d.Delivered {
 				o.Line("delivered to %s", d.Receiver)
@@ -148,9 +148,10 @@ func warningTest(c *command.Call) error {
 	case err != nil, t.Until.IsZero(), slices.ContainsFunc(all, func(d api.Delivery) bool { return d.Delivered }):
 		return err
 	case len(all) > 0:
-		return command.Failed("run usher warning receiver list to follow the attempts", "the test alert has reached no receiver")
+		return command.Failed("run usher warning receiver list to follow the attempts", "the test warning has reached no receiver")
 	case t.MetricsRead == nil:
-		return command.Failed("add one with usher warning receiver add", "the test alert has reached nobody, because there is no receiver")
+		return command.Failed("add one with usher warning receiver add",
+			"the test warning has reached nobody, because there is no receiver")
 	}
 	return nil
 }

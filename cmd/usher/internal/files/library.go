@@ -205,7 +205,11 @@ func libraryList(c *command.Call) error {
 				complete++
 			}
 		}
-		return []string{l.Name, strconv.Itoa(l.Files), output.Bytes(uint64(l.Bytes)), fmt.Sprintf("%d of %d", complete, len(l.Carriers))}
+		copies := fmt.Sprintf("%d of %d", complete, len(l.Carriers))
+		if l.Down > 0 {
+			copies += fmt.Sprintf(", %d unreachable", l.Down)
+		}
+		return []string{l.Name, strconv.Itoa(l.Files), output.Bytes(uint64(l.Bytes)), copies}
 	})
 }
 

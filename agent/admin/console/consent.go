@@ -1,0 +1,47 @@
+package console
+
+import (
+	"net/url"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// The API refuses some changes until the caller accepts a risk. The form then returns with a check box for that risk.
+
+// widenField is the check box with which the user agrees that a change widens access.
+const widenField = "widen"
+
+// accepted returns the problems, other than wider access, whose boxes the user has checked.
+func accepted(form url.Values) (codes []api.Code) {
+	for _, code := range []api.Code{api.CodeEngineUnreachable, api.CodeExceedsLicense} {
+		if form.Get(string(code)) != "" {
+			codes = append(codes, code)
+		}
+	}
+	return codes
+}
+
+// askConsent adds the box for the problem with which a change was refused. It keeps the boxes that the user has checked before,
+// because the API reports one problem at a time.
+func (v *request) askConsent(q *dialog, form url.Values) {
+	for _, c := range []struct {
+		code        api.Code
+		name, label string
+	}{
+		{api.CodeEngineUnreachable, string(api.CodeEngineUnreachable), v.T("Save although no node can reach the engine")},
+		{api.CodeExceedsLicense, string(api.CodeExceedsLicense), v.T("Save although some nodes will go on standby")},
+		{api.CodeWidensAccess, widenField, v.T("Make this change although it widens access")},
+	} {
+		if q.Problem.Code == c.code {
+			q.Danger, q.Problem.Next = true, ""
+		} else if form.Get(c.name) == "" {
+			continue
+		}
+		q.Consents = append(q.Consents, field{Name: c.name, Kind: "check", Label: c.label, Value: form.Get(c.name)})
+	}
+	for i, f := range q.Fields {
+		if f.Kind == "file" && len(q.Consents) > 0 { // keep the upload, or the user would have to select the file again
+			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
+		}
+	}
+}

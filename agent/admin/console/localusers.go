@@ -1,0 +1,87 @@
+package console
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// localUsers returns the table of the users whose passwords the cluster checks itself.
+func (v *request) localUsers(providers []api.Provider) (table, error) {
+	all, err := api.All(v.ctx(), v.api.Users)
+	t := table{
+		Title: v.T("Local users"), Of: v.T("User"), Head: []string{v.T("Groups"), v.T("Changed by")},
+		None:    v.T("No local users. They sign in with a password, without an identity provider of your own."),
+		Buttons: v.buttons(button{Name: v.T("New user"), Href: at("new-user"), Needs: "admin"}),
+	}
+	if len(all.Items) > 0 && !slices.ContainsFunc(providers, func(p api.Provider) bool { return p.Kind == "local" && p.InUse }) {
+		t.Note = v.T("they cannot sign in until a provider for local users is in use")
+	}
+	for _, u := range all.Items {
+		t.Rows = append(t.Rows, row{
+			Name: u.Name, Cells: []cell{{Text: strings.Join(u.Groups, ", ")}, {Text: v.Who(u.By), More: v.When(u.At)}},
+			Buttons: v.buttons(
+				button{Name: v.T("Edit"), Href: at("users", u.Name, "edit"), Needs: "admin", Class: "quiet"},
+				button{Name: v.T("Remove"), Href: at("users", u.Name, "remove"), Needs: "admin", Class: "quiet"},
+			),
+		})
+	}
+	return v.narrow(t), err
+}
+
+func userDialog(v *request) (*dialog, error) {
+	q := &dialog{
+		Title: v.T("New user"), Command: command("usher", "user", "add", "NAME"), Do: v.T("Save"), Back: at("people"),
+		Fields: []field{
+			{Name: "name", Label: v.T("Name"), Required: true},
+			{Name: "password", Label: v.T("Password"), Kind: "password", Required: true},
+			{Name: "groups", Label: v.T("Groups"), Kind: "area", Help: v.T("One per line. Grants are checked against these groups.")},
+		},
+	}
+	name := v.r.PathValue("user")
+	if name == "" {
+		return q, nil
+	}
+	u, err := v.api.User(v.ctx(), name)
+	q.Title, q.Command = v.T("Edit %s", name), command("usher", "user", "set", name, "--group", "GROUP")
+	q.Fields[0], q.Fields[2].Value = field{Name: "etag", Kind: "hidden", Value: u.Etag}, strings.Join(u.Groups, "\n")
+	q.Fields[1].Required, q.Fields[1].Help = false, v.T("Leave empty to keep the password. A new one signs the user out.")
+	return q, err
+}
+
+func putUser(v *request, form url.Values) (*pageModel, error) {
+	name, only := v.r.PathValue("user"), api.IfMatch(form.Get("etag"))
+	if name == "" {
+		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
+	}
+	_, err := v.api.PutUser(v.ctx(), name, api.UserChange{Groups: lines(form.Get("groups")), Password: form.Get("password")}, only)
+	return redirectTo(at("people")), err
+}
+
+func removeUserDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("user")
+	return &dialog{
+		Title: v.T("Remove the user %s?", name), Text: []string{v.T("The user is signed out, and can no longer sign in.")},
+		Command: command("usher", "user", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("people"),
+	}, nil
+}
+
+func removeUser(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("people")), v.api.RemoveUser(v.ctx(), v.r.PathValue("user"))
+}
+
+func localProviderDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Add provider for local users"), Text: []string{v.T("While it is in use, local users sign in with their passwords.")},
+		Fields:  []field{{Name: "name", Label: v.T("Name"), Value: "local", Required: true}},
+		Command: command("usher", "provider", "add", "NAME", "--kind", "local"), Do: v.T("Save"), Back: at("people"),
+	}, nil
+}
+
+func addLocalProvider(v *request, form url.Values) (*pageModel, error) {
+	change := api.ProviderChange{ProviderSpec: api.ProviderSpec{Kind: "local"}}
+	_, err := v.api.PutProvider(v.ctx(), strings.TrimSpace(form.Get("name")), change, api.IfAbsent())
+	return redirectTo(at("people")), err
+}

@@ -40,7 +40,10 @@ func TestTrialStartsTheFilesThatAreInTheFolderNow(t *testing.T) {
 		w.wait(2 * time.Second)
 		w.equal("starts and running processes of an idle app", fmt.Sprint(w.starts.Load(), w.alive.Load()), "1 0")
 
-		// The engine has not noticed these changes when the trial is requested.
+		// The files change just after a scan, so the engine advances the trial once before it can scan again.
+		w.wait(2500 * time.Millisecond)
+		w.api("POST", "changed", "{}")
+		w.wait(time.Millisecond)
 		w.write("a/main", "exits")
 		w.has(w.try("a", "2"), "failed exit status 1", "there is no package", "!harmless")
 		w.has(w.get("ada", "/a/"), "one in")

@@ -23,7 +23,7 @@ const callOffset, archOffset = 0, 4
 // argument returns the offset of the lower half of an argument, on the little-endian processors that auditArch admits.
 func argument(n uint32) uint32 { return 16 + 8*n }
 
-func is(offset, value uint32) check    { return check{offset, unix.BPF_JEQ, value, true} }
+func isCall(number uint32) check       { return check{callOffset, unix.BPF_JEQ, number, true} }
 func isNot(offset, value uint32) check { return check{offset, unix.BPF_JEQ, value, false} }
 func hasBit(offset, bit uint32) check  { return check{offset, unix.BPF_JSET, bit, true} }
 
@@ -42,27 +42,27 @@ func deny(errno unix.Errno, checks ...check) (code []unix.SockFilter) {
 
 func filterCalls() error {
 	const x32 = 1 << 30
-	socket, family, protocol := is(callOffset, unix.SYS_SOCKET), argument(0), argument(2)
+	socket, family, protocol := isCall(unix.SYS_SOCKET), argument(0), argument(2)
 	code := slices.Concat(
 		// Other calling conventions have other numbers, and io_uring makes calls that no filter sees.
 		deny(unix.ENOSYS, isNot(archOffset, auditArch())),
 		deny(unix.ENOSYS, hasBit(callOffset, x32)),
-		deny(unix.ENOSYS, is(callOffset, unix.SYS_IO_URING_SETUP)),
+		deny(unix.ENOSYS, isCall(unix.SYS_IO_URING_SETUP)),
 		// MPTCP and SMC fall back to TCP, to which Landlock then does not apply its rules.
 		deny(unix.EAFNOSUPPORT, socket,
 			isNot(family, unix.AF_UNIX), isNot(family, unix.AF_NETLINK), isNot(family, unix.AF_INET), isNot(family, unix.AF_INET6)),
 		deny(unix.EPROTONOSUPPORT, socket, isNot(family, unix.AF_NETLINK),
 			isNot(protocol, 0), isNot(protocol, unix.IPPROTO_TCP), isNot(protocol, unix.IPPROTO_UDP), isNot(family, unix.AF_UNIX)),
 		// TCP Fast Open connects without a call of connect.
-		deny(unix.EOPNOTSUPP, is(callOffset, unix.SYS_SENDTO), hasBit(argument(3), unix.MSG_FASTOPEN)),
-		deny(unix.EOPNOTSUPP, is(callOffset, unix.SYS_SENDMSG), hasBit(argument(2), unix.MSG_FASTOPEN)),
-		deny(unix.EOPNOTSUPP, is(callOffset, unix.SYS_SENDMMSG), hasBit(argument(3), unix.MSG_FASTOPEN)),
+		deny(unix.EOPNOTSUPP, isCall(unix.SYS_SENDTO), hasBit(argument(3), unix.MSG_FASTOPEN)),
+		deny(unix.EOPNOTSUPP, isCall(unix.SYS_SENDMSG), hasBit(argument(2), unix.MSG_FASTOPEN)),
+		deny(unix.EOPNOTSUPP, isCall(unix.SYS_SENDMMSG), hasBit(argument(3), unix.MSG_FASTOPEN)),
 		// A limit on another process's CPU time makes the kernel kill it. The new limit is a pointer, so both halves are checked.
-		deny(unix.EPERM, is(callOffset, unix.SYS_PRLIMIT64), isNot(argument(0), 0), isNot(argument(2), 0)),
-		deny(unix.EPERM, is(callOffset, unix.SYS_PRLIMIT64), isNot(argument(0), 0), isNot(argument(2)+4, 0)),
+		deny(unix.EPERM, isCall(unix.SYS_PRLIMIT64), isNot(argument(0), 0), isNot(argument(2), 0)),
+		deny(unix.EPERM, isCall(unix.SYS_PRLIMIT64), isNot(argument(0), 0), isNot(argument(2)+4, 0)),
 		// All processes of a user share a key ring.
-		deny(unix.ENOSYS, is(callOffset, unix.SYS_KEYCTL)),
-		deny(unix.ENOSYS, is(callOffset, unix.SYS_ADD_KEY)),
+		deny(unix.ENOSYS, isCall(unix.SYS_KEYCTL)),
+		deny(unix.ENOSYS, isCall(unix.SYS_ADD_KEY)),
 		[]unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW}},
 	)
 	program := unix.SockFprog{Len: uint16(len(code)), Filter: &code[0]}

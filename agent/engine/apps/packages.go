@@ -62,9 +62,6 @@ type packages struct {
 // unbuilt reports whether a process of the version would have to wait for its packages.
 func (v *version) unbuilt() bool { return v.packages != nil && v.packages.builtFor == "" }
 
-// building reports whether the version's packages are being installed, or are about to be.
-func (v *version) building() bool { return v.unbuilt() && (v.failure == "" || v.packages.stop != nil) }
-
 // lockFile returns the file from which a version's packages are installed, and the interpreter to use. lock is empty if there is none.
 func (c *Config) lockFile(v *version) (lock, interpreter string) {
 	command := c.Kinds[v.Kind].Command

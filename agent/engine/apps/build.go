@@ -259,7 +259,7 @@ func (b *build) runSteps(ctx context.Context) error {
 		cmd.Args, cmd.Dir, cmd.Env = step.args, filepath.Join(k.dir, "source"), append(cmd.Env, variables...)
 		// The output goes only to the app's log, because it may show a mirror's password.
 		if err := b.o.system.run(ctx, cmd, b.out, o); err != nil {
-			failure := cmp.Or(step.failure, fmt.Sprintf("%s failed with %v; usher document log shows why", filepath.Base(tool), err))
+			failure := cmp.Or(step.failure, fmt.Sprintf("%s failed with %v; usher app log shows why", filepath.Base(tool), err))
 			return cmp.Or(context.Cause(ctx), b.checkDisk(false), errors.New(failure))
 		}
 	}

@@ -61,7 +61,7 @@ func (w *buildServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o s
 	case "--version":
 		fmt.Fprintf(out, "Python 3.%d.%d\n", w.minor.Load(), time.Now().Unix())
 		return nil
-	case "venv":
+	case "venv", "-I":
 		return nil
 	case "-e": // This R has no packages.
 		return errors.New("exit status 1")

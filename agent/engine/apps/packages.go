@@ -198,6 +198,13 @@ func (k *packages) version() *version {
 	return nil
 }
 
+// linkNodePackages puts the packages of the node's interpreter behind those of an environment, if that interpreter is in a virtual
+// environment itself. --system-site-packages adds only those of the installation that both are based on.
+const linkNodePackages = `import pathlib, sys, sysconfig
+if sys.prefix != sys.base_prefix:
+    link = pathlib.Path(sysconfig.get_path("purelib", vars={"base": sys.argv[1]}), "usher-node.pth")
+    link.write_text("import site; site.addsitedir(%a)\n" % sysconfig.get_path("purelib"))`
+
 // A step is one command of a build.
 type step struct {
 	args    []string
@@ -227,7 +234,10 @@ func (k *packages) steps(o buildOptions, interpreter, tool string) (steps []step
 		}, variables
 	}
 	// As in R, the node's packages remain visible, because many apps do not list their framework.
-	steps = []step{{args: []string{tool, "venv", "--quiet", "--no-project", "--system-site-packages", target}}}
+	steps = []step{
+		{args: []string{tool, "venv", "--quiet", "--no-project", "--system-site-packages", target}},
+		{[]string{interpreter, "-I", "-c", linkNodePackages, target}, "the node's packages cannot be added; usher app log shows why"},
+	}
 	list := requirementsFile
 	if k.lock == uvLock { // "uv sync" would download from the addresses in the lock file, and ignore the node's mirror.
 		list = filepath.Join(temp, requirementsFile)

@@ -12,10 +12,12 @@ import (
 	"net/http/httptest"
 	"os"
 	"path"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/sandbox"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -160,8 +162,29 @@ wheels = [{ url = "https://index.invalid/toy-1.0-py3-none-any.whl", hash = "sha2
 	w.has(w.awaitFailure(s, "a"), "packages of requirements.txt: uv failed", "no version of toy==9")
 	stopMirror()
 	w.write("b/requirements.txt", "toy==1.0")
-	w.has(w.awaitFailure(s, "b"), "uv failed", "Connection refused")
+	w.has(w.awaitFailure(s, "b"), "uv failed", "usher app log shows why", "Connection refused")
 	w.has(get("a")+get("b"), "toy 1.0", "toy 2.0")
+}
+
+func TestRealBuildKeepsThePackagesOfTheNodesVirtualEnvironmentBehindTheApps(t *testing.T) {
+	testtier.E2E(t, "needs uv and Shiny for Python")
+	needLandlock(t, sandbox.ABIFiles)
+	needProgram(t, "uv", "--version")
+	needProgram(t, "python3", "-c", "import shiny")
+	node := t.TempDir()
+	needProgram(t, "python3", "-m", "venv", "--without-pip", "--system-site-packages", node)
+	sites, _ := filepath.Glob(node + "/lib/python*/site-packages")
+	for _, module := range []string{"toy.py", "framework.py"} {
+		testkit.OK(t, os.WriteFile(filepath.Join(sites[0], module), []byte("version = 'of the node'"), 0o600))
+	}
+	t.Setenv("PATH", node+"/bin:"+os.Getenv("PATH"))
+	w := &testServer{T: t, o: Options{Dir: t.TempDir(), StateDir: t.TempDir()}}
+	w.write("a/requirements.txt", "toy==1.0", "a/app.py", `import framework, toy
+from shiny import App, ui
+app = App(ui.page_fluid(f"toy {toy.version}, framework {framework.version}"), None)`)
+	s, get, _ := w.serveMirror()
+	defer w.logOnFailure(s)
+	w.has(get("a"), "toy 1.0, framework of the node")
 }
 
 func TestRealRenvRestoresTheLockedVersionInIsolation(t *testing.T) {

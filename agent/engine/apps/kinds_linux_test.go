@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -78,6 +79,20 @@ func TestRealAppOfEachKindWorksInChromiumAndHidesItsErrors(t *testing.T) {
 	}
 }
 
+func TestRealVoilaOfTheNodeShowsANotebookThatHasItsOwnPackages(t *testing.T) {
+	testtier.E2E(t, "needs Chromium, uv and Voilà")
+	needProgram(t, "uv", "--version")
+	needProgram(t, "python3", "-c", "import voila, ipywidgets, ipykernel")
+	const toy = "toy-3.0-py3-none-any.whl"
+	const notebook = `{"nbformat": 4, "nbformat_minor": 4, "metadata": {"kernelspec": {"name": "python3", "display_name": "Python"}},
+ "cells": [{"cell_type": "code", "metadata": {}, "outputs": [], "execution_count": null,
+  "source": "import ipywidgets, toy; ipywidgets.Label('toy ' + toy.version)"}]}`
+	openRealApp(t, fstest.MapFS{
+		settingsFile: {Data: []byte("kind: voila")}, "index.ipynb": {Data: []byte(notebook)},
+		requirementsFile: {Data: []byte("./" + toy)}, toy: {Data: []byte(wheel("3.0"))},
+	}).openTab("toy 3.0")
+}
+
 // realApp is an engine with real processes, behind a stand-in for the door, and a browser. Its only app is at /bi/a/.
 type realApp struct {
 	*testServer
@@ -89,7 +104,7 @@ type realApp struct {
 func openRealApp(t *testing.T, files fs.FS) *realApp {
 	r := &realApp{testServer: &testServer{T: t, o: Options{Dir: t.TempDir(), Environ: append(os.Environ(), "HOME="+t.TempDir())}}}
 	var err error
-	r.o.Config, err = ParseConfig([]byte("{prefix: /bi, isolate: true, defaults: {start_timeout: 5m}}"))
+	r.o.Config, err = ParseConfig([]byte("{prefix: /bi, isolate: true, build: true, defaults: {start_timeout: 5m}}"))
 	testkit.OK(t, errors.Join(err, os.CopyFS(filepath.Join(r.o.Dir, "a"), files)))
 	r.write("a/version", "v1", "_shared/version.R", "shared <- 'shared'")
 	r.s, err = Open(r.o)

@@ -1,5 +1,6 @@
 # Starts an app as a server does. The arguments are the framework, the main file, the port and the app's public path.
 import importlib
+import json
 import os
 import pathlib
 import runpy
@@ -39,6 +40,17 @@ def run_command(*arguments: str) -> None:
     runpy.run_module(framework, run_name="__main__", alter_sys=True)
 
 
+def use_packages_in_jupyter() -> None:
+    """Makes Jupyter use the app's own packages in its kernels, and find the templates and extensions of the node's packages."""
+    own: str = tempfile.mkdtemp()
+    kernel: pathlib.Path = pathlib.Path(own, "kernels", "python3")  # The node's kernel of this name may run another Python.
+    kernel.mkdir(parents=True)
+    command: "list[str]" = [sys.executable, "-m", "ipykernel_launcher", "-f", "{connection_file}"]
+    (kernel / "kernel.json").write_text(json.dumps({"argv": command, "display_name": "Python 3", "language": "python"}))
+    shared: "list[str]" = [os.path.abspath(name + "/../../../share/jupyter") for name in sys.path if name.endswith("site-packages")]
+    os.environ["JUPYTER_PATH"] = os.pathsep.join(filter(None, [own, os.environ.get("JUPYTER_PATH"), *shared]))
+
+
 if framework == "dash":
     os.environ["DASH_REQUESTS_PATHNAME_PREFIX"] = prefix + "/"
     os.environ.update(HOST="127.0.0.1", PORT=port)  # Some versions prefer these to the arguments.
@@ -64,6 +76,8 @@ elif framework == "panel":
     os.environ.update(BOKEH_SECRET_KEY=secrets.token_hex(32), BOKEH_SIGN_SESSIONS="yes")
     run_command("serve", file, "--address=127.0.0.1", "--port=" + port, "--allow-websocket-origin=*", "--session-ids=signed")
 elif framework == "voila":
+    if os.environ.get("VIRTUAL_ENV"):
+        use_packages_in_jupyter()
     private: "list[str]" = []
     if sys.platform == "linux":
         # Any program could read a kernel's output from a TCP port. The path of a Unix socket must be short, as this alias is.

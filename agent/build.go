@@ -194,7 +194,8 @@ func (a *Agent) buildAdmin(r *running) {
 	}
 	r.admin = admin.New(admin.Config{
 		Backend: r.backend, Peers: a.calls, Hosts: apiHosts(cfg, a.advertise), SocketUser: a.socketUser(),
-		ValidateTask: run.Validate, ValidateSetting: r.validateSetting, ValidateRule: rules.Check,
+		ValidateTask: run.Validate, ValidateSetting: projected.ValidateSetting, ValidateRule: rules.Check,
+		CheckPorts: r.ports.check, CheckPortsBetween: r.ports.checkChange,
 		ValidateApplication: r.validateApplication, HostProblems: projected.HostProblems,
 		ValidateProvider: projection.ValidateProvider, TryProvider: projected.TryProvider, TryDirectory: projected.TryDirectory,
 		ProviderMetadata: projected.ProviderMetadata, HashPassword: r.passwords.Hash,

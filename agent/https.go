@@ -70,14 +70,6 @@ func (p *httpsPorts) bind(ctx context.Context, port int, key fsm.IntKey) (net.Li
 	return rawio.NewListener(ln)
 }
 
-func (r *running) validateSetting(key, value string) error {
-	err := r.projection.ValidateSetting(key, value)
-	if err != nil || key != string(fsm.DoorHTTPS) && !slices.Contains(portSettings[:], fsm.IntKey(key)) {
-		return err
-	}
-	return r.ports.check(&fsm.SetSetting{Key: key, Value: value})
-}
-
 func (r *running) validateApplication(a *fsm.Application) error {
 	if err := r.projection.ValidateApplication(a); err != nil || !a.HasSetting(string(fsm.DoorHTTPS)) {
 		return err
@@ -85,19 +77,24 @@ func (r *running) validateApplication(a *fsm.Application) error {
 	return r.ports.check(&fsm.PutApplication{Application: *a})
 }
 
-// check returns an error if a command would open a port that this node cannot bind. Other nodes can only warn afterward.
+// check is like checkChange, for the effect of one command.
 func (p *httpsPorts) check(cmd fsm.Command) error {
 	before := p.View()
 	after, rejection := before.Preview(cmd)
 	if rejection != nil {
 		return nil //nolint:nilerr // the state machine reports it
 	}
+	return p.checkChange(before, after)
+}
+
+// checkChange returns an error if a new state would open a port that this node cannot bind. Other nodes can only warn afterward.
+func (p *httpsPorts) checkChange(before, after fsm.View) error {
 	old, next := p.wanted(before), p.wanted(after)
 	if next != old && next[0] != 0 && next[0] == next[1] {
 		return fmt.Errorf("%s and %s would both be %d: choose two ports", fsm.DoorHTTPSPort, fsm.DoorHTTPPort, next[0])
 	}
 	for i, port := range next {
-		if port == 0 || port == old[i] {
+		if port == 0 || slices.Contains(old[:], port) { // The two ports may change places.
 			continue
 		}
 		if err := checkPortHasNoEngine(after, port, portSettings[i]); err != nil {

@@ -117,6 +117,9 @@ type Config struct {
 
 	// ValidateApplication checks the parts of an application that package fsm does not.
 	ValidateApplication func(*fsm.Application) error
+	// CheckPorts returns an error if a command would give the doors a port that is taken. CheckPortsBetween does so for a new state.
+	CheckPorts        func(fsm.Command) error
+	CheckPortsBetween func(before, after fsm.View) error
 	// TryEngines connects from this node to the URLs that an application is about to define as engines.
 	TryEngines func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult
 
@@ -223,7 +226,7 @@ func New(cfg Config) *Server {
 		notifier.Routes(),
 		cluster.Routes(cluster.Deps{
 			Overview: summary, Statistics: cfg.Figures, Debug: cfg.Debug, ValidateSetting: cfg.ValidateSetting, Seal: cfg.Seal,
-			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit, Files: cfg.Files,
+			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit, Files: cfg.Files, CheckPorts: cfg.CheckPorts,
 		}),
 		sessions.Routes(sessions.Deps{
 			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
@@ -238,7 +241,7 @@ func New(cfg Config) *Server {
 		files.Routes(files.Deps{Files: cfg.Files}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{
-			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask,
+			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask, CheckPorts: cfg.CheckPortsBetween,
 			Engines: sessions.EngineReviewer{Overview: summary, TryEngines: cfg.TryEngines},
 		}),
 		signIns.Routes(),

@@ -206,6 +206,40 @@ func TestHTTPSPortInUseIsRefusedHereAndReportedElsewhere(t *testing.T) {
 	})
 }
 
+func TestClusterFileImportAndResetDoNotTakeAPortInUse(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := New(t, 1).Node(1)
+		ctx, client := t.Context(), n.API()
+		serveAt(t, n.Host, ":443")
+		apply := func(file string) error {
+			_, err := client.ApplyCluster(ctx, api.ClusterApply{File: []byte(file)}, api.Widen(api.WidenAllow))
+			return err
+		}
+		refused := func(what string, err error, want string) {
+			t.Helper()
+			if secure, _ := n.Agent.View().HTTPSPorts(); !strings.Contains(fmt.Sprint(err), want) || secure == 443 {
+				t.Fatalf("%s: %v and the port %d, want the error %q and no change", what, err, secure, want)
+			}
+		}
+		const wiki = "applications:\n  wiki: {hosts: [wiki.example], engine_urls: ['http://127.0.0.1:3000'], settings: {door.https: 'true'}}\n"
+		const inUse = "cannot open port 443"
+		refused("apply an application", apply(wiki), inUse)
+		refused("apply a setting", apply("settings: {door.https: 'true'}\n"), inUse)
+		refused("apply an engine's port", apply("settings: {door.https_port: '3000'}\n"+wiki), "where application wiki has its engine")
+
+		_, err := client.ImportSettings(ctx, api.Settings{Settings: map[string]string{"door.https": "true", "door.https_port": "8443"}})
+		testkit.OK(t, err)
+		_, err = client.UnsetSetting(ctx, "door.https_port")
+		refused("unset", err, inUse)
+		_, err = client.ImportSettings(ctx, api.Settings{Settings: map[string]string{"door.https": "true"}, Reset: true})
+		refused("import with reset", err, inUse)
+
+		synctest.Wait() // The door opens its ports.
+		testkit.OK(t, apply("settings: {door.https_port: '80', door.http_port: '8443'}\n"+wiki))
+	})
+}
+
 func TestHTTPSPortsFollowTheNodesOwnDoor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -33,6 +33,7 @@ type Deps struct {
 	Statistics      *stats.Keeper
 	Debug           Debug
 	ValidateSetting func(key, value string) error
+	CheckPorts      func(fsm.Command) error
 	Seal            func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
 	SavedSnapshots  func() ([]api.SavedSnapshot, error)
 	ArchivedAudit   func(from, below uint64, each func(*fsm.Audit) error) error

@@ -23,7 +23,7 @@ func (h *handlers) settingRoutes() []rest.Route {
 		rest.ReadRoute("/v1/settings/{key}", fsm.RoleViewer, "Show a setting", showSetting, rest.WithTables(fsm.InSettings)),
 		rest.WriteRoute(http.MethodPut, "/v1/settings/{key}", fsm.KindSetSetting, "Change a setting", h.setSetting, rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, "/v1/settings/{key}", fsm.KindUnsetSetting, "Reset a setting to its default",
-			unsetSetting, rest.WithCondition),
+			h.unsetSetting, rest.WithCondition),
 		rest.ReadRoute("/v1/settings/{key}/history", fsm.RoleViewer, "List the changes to a setting, newest first",
 			settingHistory, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages),
 		rest.ReadRoute("/v1/settings-history", fsm.RoleViewer, "List the changes to all settings, newest first",
@@ -111,6 +111,15 @@ func (d Deps) CheckSetting(c *rest.Call, key, value string) error {
 	return c.CheckNoLockout(key, canon)
 }
 
+// proposeSettings checks the doors' ports for the command as a whole, because several settings decide them together.
+func (h *handlers) proposeSettings(c *rest.Call, cmd fsm.Command) error {
+	if err := h.CheckPorts(cmd); err != nil {
+		return rest.Invalid(err.Error(), "")
+	}
+	_, err := c.Propose(cmd)
+	return err
+}
+
 func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, error) {
 	spec, err := requestedSetting(c)
 	if err != nil {
@@ -122,7 +131,7 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 	if err := h.CheckSetting(c, spec.Key, in.Value); err != nil {
 		return api.Setting{}, err
 	}
-	if _, err := c.Propose(&fsm.SetSetting{Key: spec.Key, Value: in.Value, If: c.Condition.Match}); err != nil {
+	if err := h.proposeSettings(c, &fsm.SetSetting{Key: spec.Key, Value: in.Value, If: c.Condition.Match}); err != nil {
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
@@ -154,12 +163,12 @@ func (h *handlers) sealSetting(c *rest.Call, spec fsm.Spec, value string) (api.S
 	return settingOf(c.View, spec), nil
 }
 
-func unsetSetting(c *rest.Call, _ api.Nothing) (api.Setting, error) {
+func (h *handlers) unsetSetting(c *rest.Call, _ api.Nothing) (api.Setting, error) {
 	spec, err := requestedSetting(c)
 	if err != nil {
 		return api.Setting{}, err
 	}
-	if _, err := c.Propose(&fsm.UnsetSetting{Key: spec.Key, If: c.Condition.Match}); err != nil {
+	if err := h.proposeSettings(c, &fsm.UnsetSetting{Key: spec.Key, If: c.Condition.Match}); err != nil {
 		return api.Setting{}, err
 	}
 	return settingOf(c.View, spec), nil
@@ -216,7 +225,7 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 			}
 		}
 	}
-	if _, err := c.Propose(&fsm.ImportSettings{Pairs: rest.PairsOf(values), Reset: in.Reset}); err != nil {
+	if err := h.proposeSettings(c, &fsm.ImportSettings{Pairs: rest.PairsOf(values), Reset: in.Reset}); err != nil {
 		return api.Settings{}, err
 	}
 	out := exported(c.View, false)

@@ -26,6 +26,7 @@ type Deps struct {
 	Access       access.Deps
 	ValidateRule func(resource, condition string) error
 	ValidateTask func(fsm.Task) error
+	CheckPorts   func(before, after fsm.View) error
 	Engines      sessions.EngineReviewer
 }
 

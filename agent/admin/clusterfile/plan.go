@@ -64,6 +64,9 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 		return api.ClusterPlan{}, err
 	}
 	after := final.View()
+	if err := p.CheckPorts(p.before, after); err != nil {
+		return api.ClusterPlan{}, rest.Invalid(err.Error(), "")
+	}
 	review, err := p.Engines.Review(p.call, p.before, after)
 	if err != nil {
 		return api.ClusterPlan{}, err

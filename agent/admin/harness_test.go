@@ -96,6 +96,8 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 			}
 			return nil
 		},
+		CheckPorts:        func(fsm.Command) error { return nil },
+		CheckPortsBetween: func(_, _ fsm.View) error { return nil },
 		ValidateRule: func(resource, condition string) error {
 			if strings.Contains(condition, "moon") {
 				return markedError{}

@@ -135,6 +135,44 @@ func TestConcurrentRequestsMoveToTheSameEngine(t *testing.T) {
 	})
 }
 
+// A load balancer may spread a browser's requests over all doors, and each door chooses an engine for the lost session.
+func TestRequestsAtSeveralDoorsMoveToTheSameEngine(t *testing.T) {
+	for name, lose := range map[string]func(*testCluster, *node){
+		"the node is killed": (*testCluster).kill,
+		"the engine dies":    func(_ *testCluster, nd *node) { nd.engine.die() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 5, func(s *testCluster) {
+				s.change(func(set *Settings) { set.Place.FailAfter = 0 })
+				owner := s.nodes[4]
+				var browsers []*browser
+				for range 20 {
+					b := s.boundTo(owner)
+					defer b.closeConnections()
+					browsers = append(browsers, b)
+				}
+				lose(s, owner)
+				doors := s.others(owner)
+				served := make([][]string, len(browsers))
+				var wait sync.WaitGroup
+				for i, b := range browsers {
+					served[i] = make([]string, len(doors))
+					for j, at := range doors {
+						each := &browser{s: s, cookies: maps.Clone(b.cookies), client: b.client}
+						wait.Go(func() { served[i][j] = each.ok(at, "/part").seen.Engine })
+					}
+				}
+				wait.Wait()
+				for i, engines := range served {
+					if len(slices.Compact(slices.Clone(engines))) != 1 {
+						t.Errorf("the doors sent session %d to %v, want one engine", i, engines)
+					}
+				}
+			})
+		})
+	}
+}
+
 // If a fast-path request learns that its session has ended after another request has opened a replacement, it uses that
 // replacement.
 func TestLateRequestOfEndedSessionJoinsItsReplacement(t *testing.T) {

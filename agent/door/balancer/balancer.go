@@ -94,6 +94,7 @@ type Balancer struct {
 	ctx     context.Context
 	placer  *placer
 	batcher batcher
+	arbiter arbiter
 }
 
 // New returns a balancer whose calls to other agents end when ctx is done.
@@ -101,8 +102,11 @@ func New(ctx context.Context, cfg Config) *Balancer {
 	return &Balancer{cfg: cfg, ctx: ctx, placer: newPlacer(cfg.Rand)}
 }
 
-// Sweep forgets old placements and responses. The door calls it periodically.
-func (lb *Balancer) Sweep(now time.Time) { lb.placer.sweep(now) }
+// Sweep forgets old placements, responses and proposals. The door calls it periodically.
+func (lb *Balancer) Sweep(now time.Time) {
+	lb.placer.sweep(now)
+	lb.arbiter.sweep(now)
+}
 
 // Undo forgets the placement of a session that did not open.
 func (lb *Balancer) Undo(b Binding) { lb.placer.undo(b.Engine, b.Decided) }
@@ -175,11 +179,14 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 		return b, nil
 	}
 	var ok bool
-	if b.Engine, b.Decided, ok = lb.tryGroups(ctx, w, &f, engineGroups); ok {
-		return b, nil
+	if b.Engine, b.Decided, ok = lb.tryGroups(ctx, w, &f, engineGroups); !ok {
+		lb.cfg.OnPlace("refused")
+		return b, problemNoPlace(f.closed)
 	}
-	lb.cfg.OnPlace("refused")
-	return b, problemNoPlace(f.closed)
+	if w.Open == session.OpenMove {
+		b = lb.agree(ctx, w, &f, b)
+	}
+	return b, nil
 }
 
 // engineOfKey returns the first engine in the rendezvous order of a client key. An engine that refuses new sessions may still have
@@ -304,18 +311,20 @@ func (lb *Balancer) presumed(queried []placement.Candidate, late []peer.ID) []Re
 	return out
 }
 
-// releaseOthers cancels the session's reservations on the engines that were not chosen. It does not wait, because reservations
-// expire anyway.
+// releaseOthers cancels the session's reservations on the engines that were not chosen.
 func (lb *Balancer) releaseOthers(id session.ID, chosen peer.EngineID, answers []Response) {
 	for _, a := range answers {
-		node, name := a.Engine.Node(), a.Engine.Name()
-		switch {
-		case !a.OK || a.Engine == chosen:
-		case node == lb.cfg.Self:
-			lb.cfg.Owner.Release(id, name)
-		default:
-			r := Query{Session: id.String(), Engines: []string{name}, Release: true}
-			lb.sendQuery(node, &pendingQuery{Query: r, answered: make(chan []placement.Answer, 1)})
+		if a.OK && a.Engine != chosen {
+			lb.release(id, a.Engine)
 		}
 	}
+}
+
+// release cancels the session's reservation on an engine. It does not wait, because reservations expire anyway.
+func (lb *Balancer) release(id session.ID, e peer.EngineID) {
+	if e.Node() == lb.cfg.Self {
+		lb.cfg.Owner.Release(id, e.Name())
+		return
+	}
+	lb.sendQuery(e.Node(), newPendingQuery(Query{Session: id.String(), Engines: []string{e.Name()}, Release: true}))
 }

@@ -20,7 +20,7 @@ import (
 func TestQueriesAreBatchedIntoTwoConcurrentCalls(t *testing.T) {
 	var a batcher
 	const node = peer.ID("aaaaaaaaaaaaaaaa")
-	q := func() *pendingQuery { return &pendingQuery{answered: make(chan []placement.Answer, 1)} }
+	q := func() *pendingQuery { return newPendingQuery(Query{}) }
 	first := q()
 	if !a.enqueue(node, first) || !a.enqueue(node, q()) {
 		t.Fatal("enqueue = false for one of the first two queries, want a call for each")

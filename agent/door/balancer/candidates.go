@@ -33,6 +33,10 @@ func (f *candidateSet) empty() bool {
 	return !slices.ContainsFunc(f.in[:], func(cs []placement.Candidate) bool { return len(cs) > 0 })
 }
 
+func (f *candidateSet) contains(e peer.EngineID) bool {
+	return slices.ContainsFunc(slices.Concat(f.in[:]...), func(c placement.Candidate) bool { return c.Engine == e })
+}
+
 // candidates returns the engines that may take the session, or a problem if there are none.
 func (lb *Balancer) candidates(w Request) (candidateSet, *page.Problem) {
 	f, pr := lb.candidatesFor(w)

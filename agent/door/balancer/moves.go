@@ -65,7 +65,7 @@ func (ms *Moves) Follow(b Binding, lost func(peer.ID) bool) Binding {
 		if m == nil {
 			return b
 		}
-		<-m.done // wait for the move in progress, which the query timeout keeps short
+		<-m.done // wait for the move in progress, which the timeouts of its queries keep short
 		if m.problem != nil || m.nodeLost && !lost(b.Engine.Node()) && ms.forget(b, m) {
 			return b
 		}

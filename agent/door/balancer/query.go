@@ -47,11 +47,15 @@ type Query struct {
 	// Key asks whether the one named engine would refuse a session derived from a client key. The engine may already have that
 	// session.
 	Key bool `json:"key,omitempty"`
+	// Proposal asks the session's arbiter where the session moves. Such a query names no engines, so older agents ignore it.
+	Proposal *Proposal `json:"proposal,omitempty"`
 }
 
 type queryResponse struct {
 	Engines []offer `json:"engines"`
 	Refuses bool    `json:"refuses,omitempty"` // with Query.Key: the engine would refuse the session; older agents never set it
+
+	MovesTo peer.EngineID `json:"moves_to,omitempty"` // with Query.Proposal: the engine of the first proposal
 }
 
 // offer is a placement.Answer on the wire.
@@ -181,12 +185,15 @@ func (lb *Balancer) ServeQueries(from peer.ID, b QueryBatch) (ResponseBatch, err
 }
 
 func (lb *Balancer) serveQuery(from peer.ID, q Query) (queryResponse, error) {
-	if len(q.Engines) == 0 {
+	if len(q.Engines) == 0 && q.Proposal == nil {
 		return queryResponse{}, nil // an empty query only opens a connection
 	}
 	id, err := session.ParseID(q.Session)
 	if err != nil {
 		return queryResponse{}, err
+	}
+	if q.Proposal != nil {
+		return queryResponse{MovesTo: lb.arbiter.decide(id, *q.Proposal, lb.cfg.Now())}, nil
 	}
 	if len(q.Engines) > maxQueryEngines {
 		return queryResponse{}, fmt.Errorf("too many engines in one query: %d", len(q.Engines))
@@ -249,7 +256,11 @@ type queryQueue struct {
 // pendingQuery is a queued query. It receives nil if the call fails.
 type pendingQuery struct {
 	Query
-	answered chan []placement.Answer // has a buffer of one
+	answered chan *queryResponse // has a buffer of one
+}
+
+func newPendingQuery(q Query) *pendingQuery {
+	return &pendingQuery{Query: q, answered: make(chan *queryResponse, 1)}
 }
 
 // ErrNoResponse means that a query failed or got an invalid response.
@@ -294,14 +305,27 @@ func (a *batcher) nextBatch(node peer.ID) []*pendingQuery {
 // QueryNode sends a placement query to one agent and waits for the response until ctx is done. The call itself may continue; see
 // session.CallTimeout.
 func (lb *Balancer) QueryNode(ctx context.Context, node peer.ID, r Query) ([]placement.Answer, error) {
-	q := &pendingQuery{Query: r, answered: make(chan []placement.Answer, 1)}
+	resp, err := lb.query(ctx, node, r)
+	if err != nil {
+		return nil, err
+	}
+	as := make([]placement.Answer, 0, len(resp.Engines))
+	for _, o := range resp.Engines {
+		as = append(as, o.answer(node))
+	}
+	return as, nil
+}
+
+// query is like QueryNode, but returns the response as it arrived.
+func (lb *Balancer) query(ctx context.Context, node peer.ID, r Query) (*queryResponse, error) {
+	q := newPendingQuery(r)
 	lb.sendQuery(node, q)
 	select {
-	case as := <-q.answered:
-		if as == nil {
+	case resp := <-q.answered:
+		if resp == nil {
 			return nil, ErrNoResponse
 		}
-		return as, nil
+		return resp, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -338,10 +362,6 @@ func (lb *Balancer) sendBatch(node peer.ID, batch []*pendingQuery) {
 			q.answered <- nil
 			continue
 		}
-		as := make([]placement.Answer, 0, len(out.Answers[i].Engines))
-		for _, o := range out.Answers[i].Engines {
-			as = append(as, o.answer(node))
-		}
-		q.answered <- as
+		q.answered <- &out.Answers[i]
 	}
 }

@@ -32,7 +32,7 @@ type Leaf struct {
 // Order is the progress of ordering a certificate. It is replicated so that every door can respond to the challenge, and so that
 // a new leader keeps the backoff.
 type Order struct {
-	Challenge string // the type of the pending challenge, or else of the last one that succeeded
+	Challenge string // the type of the pending challenge, or else of the one with which the next order begins
 	Response  string // the key authorization (RFC 8555 8.1) while a challenge is pending; it is not secret
 	Failures  uint32 // consecutive failed orders
 	Error     string

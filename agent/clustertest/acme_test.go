@@ -41,6 +41,8 @@ type pebble struct {
 	hold    atomic.Pointer[chan struct{}]
 	held    chan struct{}
 	viaEdge atomic.Bool // validators connect to the edge instead of the doors
+	// If intercept is set, it receives each request first, and reports whether it has responded for the CA.
+	intercept atomic.Pointer[func(http.ResponseWriter, *http.Request) bool]
 }
 
 // challengePorts are the doors' ports by challenge type.
@@ -63,6 +65,9 @@ func newPebble(t *testing.T, nodes int, challenge string, life uint64, prepare .
 	handler := front.Handler()
 	p.root = authority.GetRootCert(0).Cert
 	root := c.serveDirectory(func(w http.ResponseWriter, r *http.Request) {
+		if f := p.intercept.Load(); f != nil && (*f)(w, r) {
+			return
+		}
 		p.preventReuse(r.URL.Path)
 		handler.ServeHTTP(w, r)
 		if _, id, ok := strings.Cut(w.Header().Get("Location"), "/my-account/"); ok {
@@ -234,6 +239,54 @@ func TestACMEIssuesAndRenewsCertificates(t *testing.T) {
 		}
 		p.checkAccount("new@example.com")
 	})
+}
+
+// refuseACME responds with one of ACME's problem types.
+func refuseACME(w http.ResponseWriter, status int, problem, retryAfter string) {
+	w.Header().Set("Content-Type", "application/problem+json")
+	if retryAfter != "" {
+		w.Header().Set("Retry-After", retryAfter)
+	}
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, `{"type": "urn:ietf:params:acme:error:`+problem+`", "detail": "not now"}`)
+}
+
+func TestACMEResumesWithTheChallengeThatALimitPrevented(t *testing.T) {
+	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
+	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
+	p := newPebble(t, 1, "http-01", 3600)
+	var allowed atomic.Int32 // orders
+	limit := func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path != "/order-plz" || allowed.Add(-1) >= 0 {
+			return false
+		}
+		refuseACME(w, http.StatusTooManyRequests, "rateLimited", "720")
+		return true
+	}
+	p.intercept.Store(&limit)
+	allowed.Store(1)
+	p.setACME("hosts", "bi.example")
+	p.awaitWarningText("certificate_failed/bi.example", "http-01: not now")
+	allowed.Store(1)
+	p.succeeds(p.Node(1).API().RenewCertificate(t.Context(), "bi.example"))
+	p.awaitLeaf("bi.example", p.root, nil)
+}
+
+func TestACMEOrderContinuesIfARepeatedRequestSucceeds(t *testing.T) {
+	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
+	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
+	p := newPebble(t, 1, "tls-alpn-01", 3600)
+	var refused atomic.Bool
+	once := func(w http.ResponseWriter, r *http.Request) bool {
+		if r.Method != http.MethodPost || refused.Swap(true) {
+			return false
+		}
+		refuseACME(w, http.StatusServiceUnavailable, "serverInternal", "7200")
+		return true
+	}
+	p.intercept.Store(&once)
+	p.setACME("hosts", "bi.example")
+	p.awaitLeaf("bi.example", p.root, nil)
 }
 
 func TestACMEOrdersSurviveLeaderCrashes(t *testing.T) {

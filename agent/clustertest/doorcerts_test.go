@@ -198,6 +198,32 @@ func TestACMERateLimitSurvivesLeaderCrash(t *testing.T) {
 	})
 }
 
+func TestACMEWaitsAsLongAsTheCARequests(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		status              int
+		problem, retryAfter string
+		want                time.Duration
+	}{
+		{http.StatusServiceUnavailable, "serverInternal", "7200", 2 * time.Hour},
+		{http.StatusBadRequest, "rateLimited", "7200", 2 * time.Hour},
+		{http.StatusServiceUnavailable, "serverInternal", "", 2 * time.Minute},
+		{http.StatusBadRequest, "malformed", "7200", 2 * time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(t, 1, sharedCertificates)
+			root := c.serveDirectory(func(w http.ResponseWriter, _ *http.Request) { refuseACME(w, tt.status, tt.problem, tt.retryAfter) })
+			c.setACME("root", root, "hosts", "bi.example", "directory", "https://ca/refusing")
+			c.awaitWarningText("certificate_failed/bi.example", tt.problem)
+			all, err := c.Node(1).API().Certificates(t.Context())
+			testkit.OK(t, err)
+			if got := time.Until(all.Items[0].NextOrder).Round(time.Minute); got != tt.want {
+				t.Errorf("after status %d, %s and Retry-After %q, the next order is in %v, want %v", tt.status, tt.problem, tt.retryAfter, got, tt.want)
+			}
+		})
+	}
+}
+
 func TestListenersServeInternalOrPFXCertificates(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

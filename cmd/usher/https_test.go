@@ -37,6 +37,7 @@ func TestHTTPSFlagAsksAboutTermsOnceAndAwaitsTheCertificate(t *testing.T) {
 		{"own certificate", add, "", "", []any{list("operator", "valid", "")}, []string{"exit 0", stored}, []string{consent, "ordering"}},
 		{"on hold", add + " --accept-terms", "", "cluster.hold", []any{pending}, []string{"exit 0", "cluster.hold is set"}, nil},
 		{"order fails", add, "", "acme.directory", []any{none, failed}, []string{"exit 1", "no such host", "port 80 is in use"}, []string{renewal}},
+		{"hint at limits", add, "", "acme.directory", []any{none, failed}, []string{"wait if the CA reports a limit"}, nil},
 		{"retry", "application set wiki --https", "", "acme.directory", []any{failed, pending, valid}, []string{"exit 0", renewal, issued}, nil},
 		{"off", "application set wiki --https=false", "", "", nil, []string{"exit 0", "PUT /v1/applications/wiki"}, []string{stored}},
 	} {

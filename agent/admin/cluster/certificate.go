@@ -67,7 +67,7 @@ func renewCertificate(c *rest.Call, _ api.Nothing) (none api.DoorCertificate, er
 		return p.Describe(&fsm.Certificate{Name: name, ACME: true}, c.Now()), nil
 	case row != nil && row.ACME && !p.Orders(name):
 		return none, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the cluster no longer orders certificates for "+name,
-			"check acme.directory and acme.hosts, and whether an added certificate covers the host")
+			"check acme.directory, acme.accept_terms, acme.hosts and --https, and whether an added certificate covers the host")
 	}
 	return changeCertificate(c, name, &fsm.RenewCertificate{Name: name})
 }

@@ -1,6 +1,7 @@
 package doorcerts
 
 import (
+	"bytes"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -8,8 +9,10 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -49,6 +52,7 @@ func (a *attempt) client() (*acme.Client, error) {
 		}
 	}
 	transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12, Time: a.Now}
+	var limitedURL string
 	send := func(r *http.Request) (*http.Response, error) {
 		if r.URL.Scheme != "https" {
 			return nil, errors.New("the CA named a URL without https")
@@ -57,16 +61,33 @@ func (a *attempt) client() (*acme.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		if resp.StatusCode == http.StatusTooManyRequests {
-			a.retryAfter = retryAfter(resp.Header.Get("Retry-After"), a.Now())
-		}
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
+		if limited(resp) {
+			a.retryAfter, limitedURL = retryAfter(resp.Header.Get("Retry-After"), a.Now()), r.URL.String()
+		} else if r.URL.String() == limitedURL { // acmez repeats a request after a 503, and this time the CA has handled it
+			a.retryAfter = 0
+		}
 		return resp, nil
 	}
 	return &acme.Client{
 		Directory: a.view.CA(), UserAgent: "usher", PollTimeout: pollTimeout,
 		HTTPClient: &http.Client{Transport: roundTripper(send), Timeout: requestTimeout},
 	}, nil
+}
+
+// limited reports whether a response tells the client to wait. RFC 8555 6.6 gives a rate limit a type, but no particular status,
+// so it reads the body of an error, and replaces it with a copy.
+func limited(resp *http.Response) bool {
+	if resp.StatusCode < http.StatusBadRequest {
+		return false
+	}
+	body, _ := io.ReadAll(resp.Body) // The request has failed anyway, and acmez reports what has arrived.
+	_ = resp.Body.Close()
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	var p acme.Problem
+	return resp.StatusCode == http.StatusTooManyRequests ||
+		resp.StatusCode == http.StatusServiceUnavailable && resp.Header.Get("Retry-After") != "" ||
+		json.Unmarshal(body, &p) == nil && p.Type == acme.ProblemTypeRateLimited
 }
 
 // retryAfter returns the positive delay that a Retry-After header requests in seconds or as a date.

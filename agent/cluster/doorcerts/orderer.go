@@ -84,6 +84,8 @@ func (o *Orderer) step(ctx context.Context, v fsm.View) (time.Duration, error) {
 		return 0, nil //nolint:nilerr // an interrupted order has not failed, and the next leader repeats it
 	}
 	failed := fsm.Order{Challenge: c.Order.Challenge, Failures: 1, Error: explain(err), Settings: p.settings}
+	// Begin the next order with the challenge that a limit prevented. Otherwise the failing one could use up every allowed order.
+	failed.Challenge = cmp.Or(a.prevented, failed.Challenge)
 	// The backoff starts over when a setting has changed, since that may have fixed the cause.
 	if c.Order.Settings == p.settings {
 		failed.Failures += c.Order.Failures
@@ -99,6 +101,12 @@ func explain(err error) string {
 	text := err.Error()
 	if p, ok := errors.AsType[acme.Problem](err); ok {
 		text = fmt.Sprintf("%s (%s)", p.Detail, strings.TrimPrefix(p.Type, acme.ProblemTypeNamespace))
+		if p.Type == acme.ProblemTypeUserActionRequired && p.Instance != "" { // for example, to accept new terms (RFC 8555 7.3.3)
+			text += ": visit " + p.Instance
+		}
+		for _, sub := range p.Subproblems {
+			text += ", " + explain(sub.Problem)
+		}
 	} else if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		text = "this node does not trust the certificate of acme.directory: set acme.root to its CA's root certificate"
 	}
@@ -114,10 +122,11 @@ type attempt struct {
 
 	key        []byte        // the certificate's key in PEM; nil until the CA has validated the host
 	retryAfter time.Duration // positive if the CA is limiting requests
+	prevented  string        // the type of challenge whose order met that limit
 }
 
-// run tries the challenge that worked last, and then the other one. acmez could do that too, but it begins with a random type and
-// reports only the last error.
+// run tries the challenge that the last order recorded, and then the other one. acmez could do that too, but it begins with a random
+// type and reports only the last error.
 func (a *attempt) run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
@@ -144,6 +153,9 @@ func (a *attempt) run(ctx context.Context) error {
 			return a.store(ctx, chains[0].ChainPEM)
 		}
 		failures = append(failures, challenge+": "+explain(cmp.Or(err, errors.New("the CA sent no certificate"))))
+		if a.retryAfter > 0 {
+			a.prevented = challenge
+		}
 		// Another type of challenge would not help if the host is validated already, the CA is limiting requests, or ctx has ended.
 		if a.key != nil || a.retryAfter > 0 || ctx.Err() != nil {
 			break

@@ -35,8 +35,9 @@ func certificateCommand(p *command.Program) *cli.Command {
 			},
 			{
 				Name: "remove", Usage: "delete a certificate and its key", ArgsUsage: "NAME",
-				Description: "The certificate is not revoked. If acme.directory is set, hosts that are in use get new certificates.",
-				Flags:       []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), certificateRemove),
+				Description: "The certificate is not revoked. If acme.directory or acme.accept_terms is set, hosts that are in use " +
+					"may get new certificates.",
+				Flags: []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), certificateRemove),
 			},
 		},
 	}

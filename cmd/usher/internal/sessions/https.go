@@ -146,8 +146,8 @@ func (h HTTPS) Await(a api.Application) (api.Application, error) {
 			fmt.Fprintln(c.Stderr, "warning: "+output.Printable(problem))
 		}
 		return a, command.Failed(
-			fmt.Sprintf("make sure that %s resolves to a door that the CA can reach on port 443 or 80, then run %s; to go back to plain "+
-				"HTTP, run %[2]s=false", host, again),
+			fmt.Sprintf("make sure that %s resolves to a door that the CA can reach on port 443 or 80, wait if the CA reports a limit, "+
+				"then run %s; to go back to plain HTTP, run %[2]s=false", host, again),
 			"application %s is stored, but the order of a certificate for %s failed: %s", a.Name, host, output.Printable(x.Error))
 	}
 	return a, nil

@@ -57,6 +57,7 @@ spec:
                 fieldRef: {fieldPath: status.podIP}
           ports:
             - {name: door, containerPort: 8080}
+            - {name: https, containerPort: 8443} # door.https_port; closed until an application has --https
             - {name: cluster, containerPort: 14747}
           startupProbe: # stops a rollout at the first pod whose own engine does not work
             httpGet: {path: "/usher/status?local", port: door}
@@ -109,7 +110,9 @@ kind: Service
 metadata: {name: usher}
 spec:
   selector: {app: usher}
-  ports: [{name: door, port: 80, targetPort: door}]
+  ports:
+    - {name: door, port: 80, targetPort: door}
+    - {name: https, port: 443, targetPort: https}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -112,6 +112,7 @@ func TestKubernetesExampleGuardsRolloutsAndBacksUp(t *testing.T) {
 	testkit.OK(t, err)
 	for _, want := range []string{
 		`startupProbe:.*\n.*"/usher/status\?local"`, `preStop:\s+sleep:`, `args: \[library, prepare\]`, `--snapshot-dir=/backup\n`,
+		`name: https, containerPort: 8443\b`, `port: 443, targetPort: https\b`,
 	} {
 		if !regexp.MustCompile(want).Match(text) {
 			t.Errorf("kubernetes.yaml has no match for %s, want one", want)

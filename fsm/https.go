@@ -58,9 +58,13 @@ func (v View) HTTPSHosts() (hosts []string) {
 	return sortedUnique(hosts)
 }
 
-// HTTPSOrigin returns the URL, without a path, of a host of an application with door.https. tlsPort is the port of a door that has TLS
-// of its own, or 0.
+// PublicPort returns the port at which users reach an application with door.https. tlsPort is the port of a door that has TLS of its
+// own, or 0.
+func (v View) PublicPort(a *Application, tlsPort int) string {
+	return strconv.Itoa(cmp.Or(int(DoorPublicPort.In(v.For(a))), tlsPort, int(DoorHTTPSPort.In(v))))
+}
+
+// HTTPSOrigin returns the URL, without a path, of a host of an application with door.https, at its PublicPort.
 func (v View) HTTPSOrigin(a *Application, host string, tlsPort int) string {
-	port := cmp.Or(int(DoorPublicPort.In(v.For(a))), tlsPort, int(DoorHTTPSPort.In(v)))
-	return "https://" + strings.TrimSuffix(host+":"+strconv.Itoa(port), ":443")
+	return "https://" + strings.TrimSuffix(host+":"+v.PublicPort(a, tlsPort), ":443")
 }

@@ -218,7 +218,8 @@ func TestACMEWaitsAsLongAsTheCARequests(t *testing.T) {
 			all, err := c.Node(1).API().Certificates(t.Context())
 			testkit.OK(t, err)
 			if got := time.Until(all.Items[0].NextOrder).Round(time.Minute); got != tt.want {
-				t.Errorf("after status %d, %s and Retry-After %q, the next order is in %v, want %v", tt.status, tt.problem, tt.retryAfter, got, tt.want)
+				t.Errorf("after status %d, %s and Retry-After %q, the next order is in %v, want %v",
+					tt.status, tt.problem, tt.retryAfter, got, tt.want)
 			}
 		})
 	}

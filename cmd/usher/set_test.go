@@ -102,6 +102,16 @@ func TestTaskSetDropsTheEngineOfAFormerReload(t *testing.T) {
 	}
 }
 
+// The cluster refuses this combination, which it can do only if it receives both.
+func TestTaskCommandsKeepAnEngineThatIsGivenWithAProgram(t *testing.T) {
+	for _, verb := range []string{"add", "set"} {
+		server, _, _ := setTask(t, api.TaskSpec{Document: "sales"}, verb, "t", "--engine", "e", "--program", "p", "--every", "1h")
+		if got := sentBody[api.TaskSpec](t, server); got.Engine != "e" || got.Program != "p" {
+			t.Errorf("task %s sent the engine %q and the program %q, want e and p", verb, got.Engine, got.Program)
+		}
+	}
+}
+
 func TestTaskCommandsWarnOfATimeoutThatDoesNotApply(t *testing.T) {
 	for args, want := range map[string]string{
 		"add t --program p --every 1h --timeout 2h":                      "use --attempt-timeout",

@@ -92,8 +92,8 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 	}
 	// Only a proxy or a door with its own TLS can serve a port that the settings do not name.
 	if u, err := url.Parse(fsm.SignInURL.In(v)); err == nil && u.Scheme == "https" && !doorTLS && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
-		given := "https://" + strings.TrimSuffix("host:"+cmp.Or(u.Port(), "443"), ":443")
-		if !slices.ContainsFunc(append(v.Applications(), nil), func(a *fsm.Application) bool { return v.HTTPSOrigin(a, "host", 0) == given }) {
+		port := cmp.Or(u.Port(), "443")
+		if !slices.ContainsFunc(append(v.Applications(), nil), func(a *fsm.Application) bool { return v.PublicPort(a, 0) == port }) {
 			return refuseUse("no door serves HTTPS on the port of "+u.String(),
 				"use --url "+v.HTTPSOrigin(nil, u.Hostname(), 0)+", or set door.public_port if users reach the doors on another port")
 		}

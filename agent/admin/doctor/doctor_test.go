@@ -192,6 +192,11 @@ func cases() []struct {
 		{"apps are isolated", func(f *Facts) {
 			f.Engines[0].Isolation = &engine.Isolation{On: true, Rules: []string{"files", "ports", "signals"}}
 		}},
+		{"apps can start services", func(f *Facts) {
+			f.Engines[0].Isolation = &engine.Isolation{
+				On: true, Rules: []string{"files", "ports", "signals"}, Missing: []string{engine.MissingServices},
+			}
+		}},
 		{"no engines", func(f *Facts) { f.Engines = []Engine{} }},
 		{"library", func(f *Facts) { f.Libraries = []Library{library()} }},
 		{"libraries with problems", func(f *Facts) {

@@ -141,7 +141,7 @@ func (w *Watcher) ScanAnnounced(ctx context.Context) (Scan, error) {
 	return w.compareAll(s, slices.Values(append(known, w.reported...)), began)
 }
 
-// Dismiss keeps partial scans from examining some of the last scan's changes again, unless the system announces them anew.
+// Dismiss keeps partial scans from examining some of the last scan's changes, unless the system reports them again.
 func (w *Watcher) Dismiss(which func(path string) bool) {
 	w.reported = slices.DeleteFunc(w.reported, which)
 }

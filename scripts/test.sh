@@ -24,6 +24,7 @@ proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
 address       all  the DNS server behind Unbound, and a floating address with keepalived
 edge          all  two edges in a DMZ, with a firewall, uploads, sign-in, and killed doors and edges
 applications  all  Jupyter, Shiny and Streamlit behind the doors
+frameworks    all  the apps engine with each kind of app in Chromium, and builds with uv and renv
 qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
@@ -31,7 +32,7 @@ monitoring    all  alerts to a real mail server, and the rules and the dashboard
 packages      all  builds for all platforms, the .deb and .rpm packages, and the reproducible build
 wine          all  the MSI, a Windows node in a Linux cluster, and the tests of Windows code, under Wine
 simulations   all  Raft, whole clusters, seats and the scheduler in fake time, with more seeds
-tests         all  all Go tests, including the slow and e2e tiers (Chromium, LDAP, Kerberos)
+tests         all  the other Go tests, including the slow and e2e tiers (Chromium, LDAP, Kerberos)
 mutants       all  seeded bugs, each of which a test must catch
 race-rest     all  the default tests of the other packages under the race detector
 install       -    installs the Debian packages that the other steps use; needs root
@@ -149,8 +150,18 @@ step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPri
 
 step_tests() {
   # shellcheck disable=SC2046 # import paths contain no spaces
-  USHER_TESTS=slow,e2e gotest $(go list ./... | grep -v /scripts/e2e/monitoring) # that package has its own step
+  USHER_TESTS=slow,e2e gotest $(go list ./... | grep -vE '/(scripts/e2e/monitoring|agent/engine/apps)$') # these have their own steps
   GOFLAGS="$GOFLAGS -tags=lab" gotest ./cmd/usher
+}
+
+step_frameworks() {
+  # shellcheck source=scripts/kit/debian.sh
+  source scripts/kit/debian.sh
+  local pins=scripts/e2e/applications/frameworks.txt name
+  name=frameworks-$(cksum <"$pins" | cut -d ' ' -f 1)
+  add_conda "$name" --file "$pins"
+  # The tests run python3 and Rscript, so the system's must not come first.
+  PATH=$cache/$name/bin:$PATH USHER_TESTS=slow,e2e gotest ./agent/engine/apps
 }
 
 step_simulations() {

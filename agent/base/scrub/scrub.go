@@ -66,11 +66,12 @@ func New(literals ...[]byte) *Scrubber {
 // secretNames matches the names of headers, fields, query parameters and flags whose values are secret.
 //
 //nolint:gosec // it holds names, no secret
-const secretNames = `(?:[\w-]*(?:password|passwd|secret|api[_-]?key|private[_-]?key|recovery[_-]?key|credential)[\w-]*|[\w-]*token|authorization|cookie|set-cookie)`
+const secretNames = `(?:[\w-]*(?:passw(?:or)?d|passphrase|secret|api[_-]?key|private[_-]?key|recovery[_-]?key|credential)[\w-]*` +
+	`|[\w-]*(?:token|pwd)|authorization|cookie|set-cookie)`
 
 func forms() []form {
 	f := func(re, to string, hints ...string) form { return form{regexp.MustCompile(re), to, hints} }
-	names := []string{"passw", "secret", "key", "credential", "token", "authorization", "cookie"}
+	names := []string{"pass", "pwd", "secret", "key", "credential", "token", "authorization", "cookie"}
 	return []form{
 		f(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)`, Mark, "-----begin"),
 		f(`\bush[a-z]_[A-Za-z0-9_-]+`, Mark, "ush"), // API and join tokens

@@ -29,6 +29,8 @@ func TestSecretsAreRecognizedByTheirForm(t *testing.T) {
 		{"json in json", `{"m":"{\"password\":\"abc\",\"n\":1}"}`, `{"m":"{\"password\":\"(secret)\",\"n\":1}"}`},
 		{"cookie", `{"Set-Cookie":"usher=abc"}`, `{"Set-Cookie":"(secret)"}`},
 		{"flag", "usher --api-key=abc --x=1", "usher --api-key=(secret) --x=1"},
+		{"connection string", "DSN=sales;UID=sa;PWD=abc failed", "DSN=sales;UID=sa;PWD=(secret) failed"},
+		{"passphrase", `{"key_passphrase":"a b"}`, `{"key_passphrase":"(secret)"}`},
 		{"path of a secret", "secret_file: /etc/usher/engine.secret", "secret_file: /etc/usher/engine.secret"},
 		{"pem", "a\n-----BEGIN EC PRIVATE KEY-----\nMIG\nxyz\n-----END EC PRIVATE KEY-----\nb", "a\n(secret)\nb"},
 		{"pem that was cut", "-----BEGIN PRIVATE KEY-----\nMIG", "(secret)"},
@@ -87,6 +89,7 @@ func FuzzHints(f *testing.F) {
 		f.Add(`"` + name + `": "abc"`)
 	}
 	for _, text := range []string{
+		"Pwd=a", "passphrase=a",
 		"-----BEGIN PRIVATE KEY-----a", "usha_b", "usher-license-key-a", "BASIC abcdefg", "Bearer abcdefg", "a://b@c", "a://b?c",
 	} {
 		f.Add(text)

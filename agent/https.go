@@ -33,6 +33,7 @@ type httpsPorts struct {
 	ownTLS   bool // the node configures TLS itself, and so opens no ports
 	status   atomic.Pointer[rpc.Ports]
 	unbound  atomic.Bool            // the last attempt to open the TLS port failed
+	lostHost atomic.Value           // string: a sign-in host whose HTTPS was turned off while this agent ran, or ""
 	covers   func(host string) bool // whether the door has a certificate for a host, or one is being ordered
 }
 
@@ -91,11 +92,30 @@ func (p *httpsPorts) refusal() string {
 			return "there is no certificate for " + host + ", and none is ordered (see usher cluster certificate add)"
 		}
 	}
-	// Without a certificate for the host, the cluster has never served it, and a proxy that is not listed as trusted may do so.
-	if host := projection.UnservedSignInHost(v); host != "" && !p.ownTLS && p.covers(host) {
+	if host, _ := p.lostHost.Load().(string); host != "" {
 		return "sign-in fails because HTTPS is off for " + host + " (see usher application set NAME --https)"
 	}
 	return ""
+}
+
+// checkSignInHost reports a sign-in host for which the doors do not serve HTTPS. served holds the hosts that had it in the previous
+// state. Only for those is a failure likely, because a proxy that is not listed as trusted may always have served the others.
+func (p *httpsPorts) checkSignInHost(v fsm.View, served []string) {
+	const about = "sign-in host"
+	host, lost := projection.UnservedSignInHost(v), ""
+	switch {
+	case host == "" || p.ownTLS || !p.direct(v):
+		p.Notices.Clear(about)
+	case slices.Contains(served, host) || p.lostHost.Load() == host:
+		p.Notices.Clear(about)
+		lost = host
+	case p.covers(host): // The certificate suggests that the doors served the host before this agent started.
+		p.Notices.Keep(about, "HTTPS is off for "+host+", so users can sign in only if a proxy serves it: list that proxy in "+
+			string(fsm.DoorTrustedNetworks)+", or run usher application set NAME --https", p.Now())
+	default:
+		p.Notices.Clear(about)
+	}
+	p.lostHost.Store(lost)
 }
 
 func (p *httpsPorts) bind(ctx context.Context, port int, key fsm.IntKey) (net.Listener, error) {
@@ -155,6 +175,7 @@ func (p *httpsPorts) run(ctx context.Context, opened <-chan struct{}, serve func
 	g := newGroup(ctx)
 	var ports [2]int
 	var stops [2]func()
+	var served []string
 	for g.ctx.Err() == nil {
 		v := p.View()
 		wanted, status := p.wanted(v), &rpc.Ports{Revision: v.Revision()}
@@ -182,15 +203,17 @@ func (p *httpsPorts) run(ctx context.Context, opened <-chan struct{}, serve func
 			p.Notices.Clear(about)
 		}
 		p.unbound.Store(ports[0] != wanted[0])
+		p.checkSignInHost(v, served)
+		served = v.HTTPSHosts()
 		p.status.Store(status)
 		p.await(g.ctx, v, len(status.Problems) > 0)
 	}
 	return g.stop()
 }
 
-// await blocks until the settings or applications differ from those in v, ctx ends, or it is time to retry.
+// await blocks until the settings, applications or certificates differ from those in v, ctx ends, or it is time to retry.
 func (p *httpsPorts) await(ctx context.Context, v fsm.View, retry bool) {
-	const tables = fsm.InSettings | fsm.InApplications
+	const tables = fsm.InSettings | fsm.InApplications | fsm.InCertificates
 	var again <-chan time.Time
 	if retry {
 		again = time.After(rebindEvery)

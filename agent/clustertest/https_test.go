@@ -253,6 +253,63 @@ func TestBrokenHTTPSIsCriticalAtEveryNode(t *testing.T) {
 	})
 }
 
+// This is the state of a cluster that was upgraded behind a proxy that door.trusted_networks lacks.
+func TestSignInHostThatNeverHadHTTPSIsOnlyANotice(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2, twoEngines(t))
+		n1 := c.Node(1)
+		c.putSite("wiki", "wiki.example")
+		set(t, n1, "door.trusted_networks", "10.9.9.0/24")
+		c.succeeds(n1.API().PutProvider(t.Context(), "own", api.ProviderChange{ProviderSpec: api.ProviderSpec{Kind: "local"}}))
+		c.succeeds(n1.API().PutUser(t.Context(), "ada", api.UserChange{Password: "ada's password"}))
+		c.succeeds(n1.API().UseProvider(t.Context(), "own", api.ProviderUse{URL: "https://wiki.example"}))
+		c.succeeds(n1.API().UnsetSetting(t.Context(), "door.trusted_networks"))
+		reports := func(when string, want ...string) {
+			t.Helper()
+			time.Sleep(10 * time.Second)
+			all, err := n1.API().Warnings(t.Context())
+			testkit.OK(t, err)
+			var got []string
+			for _, w := range all.Items {
+				if strings.Contains(w.Text, "HTTPS is off") {
+					got = append(got, w.Code+" "+w.Severity)
+				}
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("warnings that HTTPS is off %s = %q, want %q", when, got, want)
+			}
+		}
+		reports("without a certificate")
+		c.newVisitor(n1)
+		reports("with a certificate", "notice warning")
+		set(t, n1, "door.trusted_networks", "10.9.9.0/24")
+		reports("once the proxy is listed")
+	})
+}
+
+func TestFailedFirstOrderIsCriticalIfUsersNeedTheCertificate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2, twoEngines(t))
+		c.putSite("wiki", "wiki.example")
+		root := c.serveDirectory(http.NotFound)
+		c.setACME("root", root, "directory", "https://ca/absent")
+		reports := func(when, severity string) {
+			t.Helper()
+			c.Eventually(time.Minute, "a failed order with the severity "+severity+" "+when, func() bool {
+				all, _ := c.Node(2).API().Warnings(t.Context())
+				return slices.ContainsFunc(all.Items, func(w api.Warning) bool {
+					return w.ID == "certificate_failed/wiki.example" && w.Severity == severity
+				})
+			})
+		}
+		reports("while wiki uses plain HTTP", api.SeverityWarning)
+		c.putSite("wiki", "wiki.example", "door.https", "true")
+		reports("once wiki has door.https", api.SeverityCritical)
+	})
+}
+
 func TestDoorWithoutHTTPSPortFailsItsProbeOnlyIfAnotherDoorServes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -101,8 +101,12 @@ func CertificateWarnings(s overview.State) []api.Warning {
 			next = "see docs/operate/runbook.md#a-door-certificate-cannot-be-obtained"
 		}
 		if c.Error != "" {
-			out = append(out,
-				overview.NewWarning(api.WarnCertificateFailed, about, "cannot obtain a certificate for "+c.Name+": "+c.Error, next))
+			w := overview.NewWarning(api.WarnCertificateFailed, about, "cannot obtain a certificate for "+c.Name+": "+c.Error, next)
+			// acme.directory also orders certificates for hosts that still use plain HTTP, whose users are not affected.
+			if row.Leaf.Until == 0 && slices.Contains(s.View.HTTPSHosts(), c.Name) {
+				w.Severity = api.SeverityCritical
+			}
+			out = append(out, w)
 		}
 		if p.Expiring(row, now) {
 			w := overview.NewWarning(api.WarnCertificateEnds, about,

@@ -183,8 +183,9 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 		}
 		delete(settings, key)
 	}
+	before := s.Settings
 	s.Settings = settings
-	return nil
+	return confirmEndOfHTTPS(c, before, settings)
 }
 
 func applicationAdd(c *command.Call) error {

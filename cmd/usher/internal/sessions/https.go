@@ -43,7 +43,9 @@ func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (HTTPS, error) {
 			return HTTPS{}, command.Usage("add --https", "--accept-terms has no effect by itself")
 		}
 		if c.CLI.IsSet("https") {
-			return HTTPS{}, endHTTPS(c, spec)
+			before := maps.Clone(spec.Settings)
+			delete(spec.Settings, key)
+			return HTTPS{}, confirmEndOfHTTPS(c, before, spec.Settings)
 		}
 		return HTTPS{}, nil
 	}
@@ -84,14 +86,13 @@ func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (HTTPS, error) {
 	return h, c.Confirm("Let's Encrypt publishes the host names that it certifies. Accept its terms (%s)", fsm.LetsEncryptTerms)
 }
 
-// endHTTPS applies --https=false to spec. It asks first if the application's users sign in, which they can only do over HTTPS.
-func endHTTPS(c *command.Call, spec *api.ApplicationSpec) error {
-	had := spec.Settings[string(fsm.DoorHTTPS)] == "true"
-	if delete(spec.Settings, string(fsm.DoorHTTPS)); !had {
+// confirmEndOfHTTPS asks if a change to an application's settings turns HTTPS off although its users sign in, which requires HTTPS.
+func confirmEndOfHTTPS(c *command.Call, before, after map[string]string) error {
+	if key := string(fsm.DoorHTTPS); before[key] != "true" || after[key] == "true" || c.CLI.Bool("https") {
 		return nil
 	}
 	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
-	if err != nil || cmp.Or(spec.Settings[string(fsm.UserSource)], all.Settings[string(fsm.UserSource)]) != "sign-in" {
+	if err != nil || cmp.Or(after[string(fsm.UserSource)], all.Settings[string(fsm.UserSource)]) != "sign-in" {
 		return err
 	}
 	return c.Confirm("signing in requires HTTPS, so this locks the application's users out unless something else serves it. Continue")

@@ -305,6 +305,7 @@ func (a *app) end(p *process, why error, now time.Time) {
 	if p.ended != nil {
 		return
 	}
+	why = a.explainOverlap(p, why)
 	p.ended = why
 	p.stop(why)
 	a.processes = slices.DeleteFunc(a.processes, func(q *process) bool { return q == p })

@@ -257,6 +257,10 @@ func (b *build) runSteps(ctx context.Context) error {
 	for _, step := range steps {
 		cmd := b.o.Config.command(&process{app: &app{name: b.name}, version: b.version}, b.o.Environ)
 		cmd.Args, cmd.Dir, cmd.Env = step.args, filepath.Join(k.dir, "source"), append(cmd.Env, variables...)
+		// uv's own roots lack a company's CA, but are needed on a node without any. This comes first, so that the unit can override it.
+		if b.o.system.hasCertificates() {
+			cmd.Env = slices.Insert(cmd.Env, 0, "UV_SYSTEM_CERTS=true")
+		}
 		// The output goes only to the app's log, because it may show a mirror's password.
 		if err := b.o.system.run(ctx, cmd, b.out, o); err != nil {
 			failure := cmp.Or(step.failure, fmt.Sprintf("%s failed with %v; usher app log shows why", filepath.Base(tool), err))

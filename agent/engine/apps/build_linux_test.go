@@ -29,6 +29,7 @@ type buildServer struct {
 	builds, running atomic.Int32
 	minor           atomic.Int32 // of Python's version
 	offline, full   atomic.Bool
+	certificates    atomic.Bool // the system has some, including the CA of the mirror for "private"
 }
 
 func withBuildServer(t *testing.T, test func(w *buildServer)) {
@@ -56,6 +57,8 @@ func (w *buildServer) freeBytes(string) (uint64, error) {
 	return diskReserve, nil
 }
 
+func (w *buildServer) hasCertificates() bool { return w.certificates.Load() }
+
 func (w *buildServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o supervise.Options) error {
 	switch cmd.Args[1] {
 	case "--version":
@@ -78,6 +81,8 @@ func (w *buildServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o s
 	case string(list) == "broken" || w.offline.Load():
 		io.WriteString(out, "error: no solution at https://user:password@mirror\n")
 		return errors.New("exit status 2")
+	case slices.Contains(cmd.Environ(), "UV_SYSTEM_CERTS=true") != (string(list) == "private"):
+		return errors.New("unknown issuer")
 	case string(list) == "hangs":
 		takes = time.Hour
 	case string(list) == "large":
@@ -227,21 +232,40 @@ func TestEnvironmentsAreKeptForProcessesAndOneRollback(t *testing.T) {
 	})
 }
 
+func TestBuildTrustsTheSystemsCertificatesIfThereAreAny(t *testing.T) {
+	withBuildServer(t, func(w *buildServer) {
+		w.deploy("a/main", "one", "a/requirements.txt", "public")
+		w.has(w.try("a", "without certificates"), "ready")
+		w.certificates.Store(true)
+		w.deploy("a/requirements.txt", "private")
+		w.has(w.try("a", "with certificates"), "ready")
+		w.stop()
+		w.o.Environ = []string{"UV_SYSTEM_CERTS=false"}
+		w.open()
+		w.deploy("a/requirements.txt", "also public")
+		w.has(w.try("a", "overridden"), "ready")
+	})
+}
+
 func TestBuildGetsTheLockFileAndWhatItNames(t *testing.T) {
 	for _, tt := range []struct{ lock, text, want string }{
-		{requirementsFile, "shiny>=1 # via app.py\n", "requirements.txt"},
+		{requirementsFile, "shiny>=1 # via app.py\n", "requirements.txt uv.toml"},
 		{requirementsFile, "-r more/a.txt\n./wheels/x.whl; os_name == 'posix'\n-r ../../outside",
-			"more/a.txt more/b.txt requirements.txt wheels/x.whl"},
-		{requirementsFile, "--find-links=wheels\r\n-e ./lib[extra]\r\n", "lib/code.py requirements.txt wheels/x.whl"},
-		{requirementsFile, "-e .", "app.py lib/code.py more/a.txt more/b.txt pyproject.toml renv/cellar/p.tar.gz requirements.txt wheels/x.whl"},
-		{uvLock, `source = { virtual = "." }` + "\n" + `source = { editable = "lib" }`, "lib/code.py pyproject.toml uv.lock"},
-		{uvLock, `source = { registry = "wheels" }`, "pyproject.toml uv.lock wheels/x.whl"},
-		{renvLock, `{"RemoteUrl": "./lib", "Path": "more/a.txt"}`, "lib/code.py more/a.txt renv/cellar/p.tar.gz renv.lock"},
-		{renvLock, "{}", "renv/cellar/p.tar.gz renv.lock"},
+			"more/a.txt more/b.txt requirements.txt uv.toml wheels/x.whl"},
+		{requirementsFile, "--find-links=wheels\r\n-e ./lib[extra]\r\n", "lib/code.py requirements.txt uv.toml wheels/x.whl"},
+		{requirementsFile, "-e .",
+			"app.py lib/code.py more/a.txt more/b.txt pyproject.toml renv/cellar/p.tar.gz renv/local/q.tar.gz requirements.txt uv.toml wheels/x.whl"},
+		{requirementsFile, "\uFEFF./lib", "lib/code.py requirements.txt uv.toml"},
+		{requirementsFile, "\xff\xfel\x00i\x00b\x00\r\x00\n\x00", "lib/code.py requirements.txt uv.toml"},
+		{uvLock, `source = { virtual = "." }` + "\n" + `source = { editable = "lib" }`, "lib/code.py pyproject.toml uv.lock uv.toml"},
+		{uvLock, `source = { registry = "wheels" }`, "pyproject.toml uv.lock uv.toml wheels/x.whl"},
+		{renvLock, `{"RemoteUrl": "./lib", "Path": "more/a.txt"}`,
+			"lib/code.py more/a.txt renv/cellar/p.tar.gz renv/local/q.tar.gz renv.lock"},
+		{renvLock, "{}", "renv/cellar/p.tar.gz renv/local/q.tar.gz renv.lock"},
 	} {
 		w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 		w.write(tt.lock, tt.text, "app.py", "", "lib/code.py", "", "more/a.txt", "-c b.txt", "more/b.txt", "-r a.txt", "pyproject.toml", "",
-			"renv/cellar/p.tar.gz", "", "wheels/x.whl", "")
+			"renv/cellar/p.tar.gz", "", "renv/local/q.tar.gz", "", "uv.toml", "", "wheels/x.whl", "")
 		all, err := listFiles(w.o.Dir)
 		testkit.OK(w, err)
 		var got []string

@@ -93,6 +93,8 @@ func (w *testServer) landlock() (int, error) { return 9, nil }
 
 func (w *testServer) userID() int { return 1000 }
 
+func (w *testServer) hasCertificates() bool { return false }
+
 func (w *testServer) freeAddress(int) (string, error) {
 	return fmt.Sprint("10.0.0.1:", 1000+w.ports.Add(1)), nil
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/base/durable"
 )
 
@@ -93,7 +94,7 @@ var (
 	renvLockPath    = regexp.MustCompile(`"(?:Path|RemoteUrl)": *"([^"]{2,})"`)
 )
 
-// buildInputs returns the files that a build gets: the lock file, and the files and folders that it names.
+// buildInputs returns the files that a build gets: the lock file, the files and folders that it names, and the tool's own.
 func buildInputs(dir, lock string, all []file) []file {
 	roots := map[string]bool{}
 	var add func(name string, references *regexp.Regexp)
@@ -104,18 +105,23 @@ func buildInputs(dir, lock string, all []file) []file {
 		if roots[name] = true; references == nil {
 			return
 		}
-		text, _ := durable.ReadStart(filepath.Join(dir, name), 8*maxFileBytes) // A folder or a package's name has no text.
-		for _, m := range references.FindAllSubmatch(text, -1) {
+		raw, _ := durable.ReadStart(filepath.Join(dir, name), 8*maxFileBytes) // A folder or a package's name has no text.
+		text, _ := charset.Decode(raw)                                        // PowerShell writes UTF-16. The tool reports a damaged file.
+		for _, m := range references.FindAllStringSubmatch(text, -1) {
 			// An included file is relative to the file that includes it, and a package to the app's folder.
-			if option := strings.TrimLeft(string(m[0]), " \t"); regexp.MustCompile(`^(-[rc]|--requirement|--constraint)`).MatchString(option) {
-				add(path.Join(path.Dir(name), string(m[1])), references)
+			if option := strings.TrimLeft(m[0], " \t"); regexp.MustCompile(`^(-[rc]|--requirement|--constraint)`).MatchString(option) {
+				add(path.Join(path.Dir(name), m[1]), references)
 			} else {
-				add(path.Clean(string(m[1])), nil)
+				add(path.Clean(m[1]), nil)
 			}
 		}
 	}
 	add(lock, map[string]*regexp.Regexp{requirementsFile: requirementPath, uvLock: uvLockPath, renvLock: renvLockPath}[lock])
-	add(map[string]string{uvLock: "pyproject.toml", renvLock: "renv/cellar"}[lock], nil)
+	for _, name := range map[string][]string{
+		requirementsFile: {"uv.toml"}, uvLock: {"uv.toml", "pyproject.toml"}, renvLock: {"renv/cellar", "renv/local"},
+	}[lock] {
+		add(name, nil)
+	}
 	return slices.DeleteFunc(all, func(f file) bool {
 		name := f.path
 		for !roots[name] && name != "." {
@@ -229,6 +235,8 @@ func (k *packages) steps(o buildOptions, interpreter, tool string) (steps []step
 		if o.CRAN != "" { // renv has no setting that keeps it from looking up old versions in a public database before it asks the mirror.
 			restore = "headers <- getOption('renv.download.headers', function(url) NULL); options(renv.download.headers = function(url) " +
 				"if (grepl('//crandb.r-pkg.org/', url)) stop('not the mirror') else headers(url)); " + restore
+			// renv splits the variable at = and ;, which a password may contain. It takes the option as it is.
+			restore = "options(renv.config.repos.override = c(CRAN = Sys.getenv('RENV_CONFIG_REPOS_OVERRIDE'))); " + restore
 		}
 		return []step{
 			{[]string{tool, "-e", "invisible(loadNamespace('renv'))"}, "R on this node lacks the package renv; ask its administrator to install it"},

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/text/encoding/unicode"
+
 	"github.com/ushercluster/usher/agent/base/sandbox"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
@@ -89,7 +91,8 @@ func (w *testServer) serveMirror(rLibraries ...string) (s *Server, get func(app 
 	w.Cleanup(mirror.Close)
 	w.o.Environ = []string{"PATH=" + os.Getenv("PATH"), "PRIVATE=" + w.o.Dir,
 		"http_proxy=" + mirror.URL, "https_proxy=" + mirror.URL, "no_proxy=127.0.0.1"}
-	config := fmt.Sprintf(`isolate: true, build: true, packages: {pypi: "%s/simple", cran: %[1]q}`, mirror.URL)
+	config := fmt.Sprintf(`isolate: true, build: true, packages: {pypi: "%s/simple", cran: %q}`, mirror.URL,
+		strings.Replace(mirror.URL, "//", "//user:a;b=@", 1)) // renv must not split the password.
 	if len(rLibraries) > 0 {
 		w.o.Environ = append(w.o.Environ, "R_LIBS="+strings.Join(rLibraries, ":"))
 		config += `, access: {"*": {read: [` + strings.Join(rLibraries, ", ") + "]}}"
@@ -172,6 +175,13 @@ wheels = [{ filename = "toy-3.0-py3-none-any.whl", hash = "sha256:%x" }]`, sha25
 		"editable/uv.lock", head+"version = '3.0'\nsource = { editable = \"lib\" }",
 		"editable/lib/backend.py", backend, "editable/lib/toy-3.0-py3-none-any.whl", wheel("3.0"), "editable/lib/pyproject.toml",
 		"[project]\nname = 'toy'\nversion = '3.0'\n[build-system]\nrequires = []\nbuild-backend = 'backend'\nbackend-path = ['.']")
+	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("-r more.txt\r\n")
+	w.write("utf16/app.py", app, "utf16/requirements.txt", utf16, "utf16/more.txt", "toy==1.0",
+		"bom/app.py", app, "bom/requirements.txt", "\uFEFF-r more.txt", "bom/more.txt", "toy==1.0",
+		// The node's mirror wins over the default index in uv.toml, whose other settings apply.
+		"toml/app.py", app, "toml/requirements.txt", "toy", "toml/uv.toml",
+		"resolution = 'lowest'\n[[index]]\nurl = 'https://index.invalid/simple'\ndefault = true",
+		"piptoml/app.py", app, "piptoml/requirements.txt", "toy", "piptoml/uv.toml", "[pip]\nindex-url = 'https://index.invalid/simple'")
 	w.write("a/app.py", app, "a/requirements.txt", "toy==1.0", "b/app.py", app, "b/requirements.txt", "toy==2.0",
 		"c/app.py", app, "c/pyproject.toml", project, "c/uv.lock", lock,
 		"d/app.py", app, "d/requirements.txt", "-r more.txt",
@@ -182,6 +192,7 @@ wheels = [{ filename = "toy-3.0-py3-none-any.whl", hash = "sha256:%x" }]`, sha25
 	defer w.logOnFailure(s)
 	for name, want := range map[string]string{
 		"a": "1.0", "b": "2.0", "c": "1.0", "d": "3.0", "override": "1.0", "wheel": "3.0", "editable": "3.0", "flat": "3.0",
+		"utf16": "1.0", "bom": "1.0", "toml": "1.0", "piptoml": "2.0",
 	} {
 		w.has(get(name), "read-only toy "+want)
 	}
@@ -227,6 +238,7 @@ func TestRealRenvRestoresTheLockedVersionInIsolation(t *testing.T) {
   "renv": {"Package": "renv", "Version": "1.0.3", "Source": "Repository", "Repository": "CRAN"}}}`
 	w := &testServer{T: t, o: Options{Dir: t.TempDir(), StateDir: t.TempDir()}}
 	w.write("a/app.R", app, "a/renv.lock", lock, "garbled/app.R", app, "garbled/renv.lock", "<<<<<<< HEAD",
+		"cellar/app.R", app, "cellar/renv/local/toy_3.0.tar.gz", rPackage("3.0"), "cellar/renv.lock", strings.Replace(lock, `"1.0"`, `"3.0"`, 1),
 		"local/app.R", app, "local/pkgs/toy_3.0.tar.gz", rPackage("3.0"), "local/renv.lock",
 		strings.Replace(lock, `"1.0", "Source": "Repository", "Repository": "CRAN"`,
 			`"3.0", "Source": "Local", "RemoteType": "local", "RemoteUrl": "pkgs/toy_3.0.tar.gz"`, 1))
@@ -234,6 +246,7 @@ func TestRealRenvRestoresTheLockedVersionInIsolation(t *testing.T) {
 	defer w.logOnFailure(s)
 	w.has(get("a"), "toy 1.0 saw 0 files")
 	w.has(get("local"), "toy 3.0")
+	w.has(get("cellar"), "toy 3.0")
 	w.has(w.awaitFailure(s, "garbled"), "packages of renv.lock: Rscript failed", "renv.lock")
 	stopMirror()
 	w.write("a/renv.lock", strings.Replace(lock, `"1.0"`, `"2.0"`, 1))

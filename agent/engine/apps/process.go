@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -42,7 +43,8 @@ const (
 type system interface {
 	freeAddress(port int) (string, error) // port 0 means any
 	landlock() (abi int, err error)
-	userID() int // -1 on Windows
+	userID() int           // -1 on Windows
+	hasCertificates() bool // whether the system trusts any CA
 	freeBytes(dir string) (uint64, error)
 	memory() (free, total uint64) // both are 0 if they are unknown
 	dial(ctx context.Context, network, addr string) (net.Conn, error)
@@ -55,6 +57,11 @@ type localSystem struct{ meter.Trees }
 func (*localSystem) landlock() (int, error) { return sandbox.Version() }
 
 func (*localSystem) userID() int { return os.Geteuid() }
+
+func (*localSystem) hasCertificates() bool {
+	roots, err := x509.SystemCertPool()
+	return err == nil && !roots.Equal(x509.NewCertPool())
+}
 
 func (*localSystem) freeBytes(dir string) (uint64, error) {
 	u, err := disk.Usage(dir)

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 )
 
@@ -63,7 +64,8 @@ const (
 	TrialSkipped  = "skipped"
 )
 
-// TrialSpec is the body of POST /v1/apps/{app}/trial.
+// TrialSpec is the body of POST /v1/apps/{app}/trial. Without an ID, it starts nothing, and the state is TrialFailed on the nodes that
+// already know that the deployment fails.
 type TrialSpec struct {
 	ID       string `json:"id"`       // chosen by the caller; a request with a known ID starts nothing
 	Revision uint64 `json:"revision"` // the deployment to start; the request fails if it is not the newest
@@ -109,6 +111,26 @@ func (c *Client) DeployApp(ctx context.Context, name string, files []FileChange,
 // RollBackApp undoes an app's newest deployment, which must have the given revision. The result is a new deployment. tell may be nil.
 func (c *Client) RollBackApp(ctx context.Context, name string, revision uint64, tell func(FileProgress)) (Published, error) {
 	return c.publish(ctx, appPath(name)+"/rollback", Rollback{revision}, tell)
+}
+
+// UndoFailedDeployment rolls an app back if its newest deployment has failed on every node that can run it, and reports whether it did.
+// Call it just before DeployApp, so that a rollback of that deployment restores the files that worked. It ignores errors, because they
+// must not prevent a deployment.
+func (c *Client) UndoFailedDeployment(ctx context.Context, name string) bool {
+	query, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	a, err := c.App(query, name)
+	if err != nil || len(a.Deployments) < 2 {
+		return false
+	}
+	revision := a.Deployments[0].Revision
+	l, err := c.TryApp(query, name, TrialSpec{Revision: revision})
+	trials := slices.DeleteFunc(l.Items, func(t Trial) bool { return t.State == TrialSkipped })
+	if err != nil || len(trials) == 0 || slices.ContainsFunc(trials, func(t Trial) bool { return t.State != TrialFailed }) {
+		return false
+	}
+	done, err := c.RollBackApp(ctx, name, revision, nil)
+	return err == nil && done.Files > 0
 }
 
 // TryApp starts a deployment on every node that runs an engine for apps, and replaces the app's processes where that succeeds. It

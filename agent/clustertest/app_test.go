@@ -46,7 +46,11 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "log":
 		out = engine.DocumentLog{Lines: []engine.LogLine{{Time: time.Now(), Text: e.folder + "/" + r.FormValue("document")}}}
 	case "trial":
-		out = engine.Trial{State: api.TrialReady, Version: e.node.file("apps/sales/main")}
+		t := engine.Trial{State: api.TrialReady, Version: e.node.file("apps/sales/main")}
+		if strings.HasPrefix(t.Version, "broken") || t.Version == "fails-on-"+e.node.Name {
+			t.State = api.TrialFailed
+		}
+		out = t
 	case "secrets":
 		e.secrets = engine.Secrets{}
 		json.NewDecoder(r.Body).Decode(&e.secrets)
@@ -213,6 +217,32 @@ func TestAuthorDeploysTriesAndRollsBackOnlyHerApp(t *testing.T) {
 
 		s.Node(2).Crash()
 		s.equal("the trial without n2", s.try(third), "n1 ready one;n2 skipped ;")
+	})
+}
+
+func TestRollbackSkipsDeploymentsThatFailedOnAllNodes(t *testing.T) {
+	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
+		rollBackAfter := func(all ...string) string {
+			var revision uint64
+			for _, files := range all {
+				content := s.upload(s.sales, files)
+				s.sales.UndoFailedDeployment(t.Context(), "sales")
+				done, err := s.sales.DeployApp(t.Context(), "sales", content, nil)
+				testkit.OK(t, err)
+				revision = done.At
+				s.try(revision)
+			}
+			s.succeeds(s.sales.RollBackApp(t.Context(), "sales", revision, nil))
+			return s.folder("sales")
+		}
+		// These are more failures than a file has past versions.
+		s.equal("the folder after four failures", rollBackAfter("a=1 main=good", "b=1 main=broken1", "a=2 main=broken2", "main=broken3",
+			"main=broken3"), "a=1 main=good")
+		s.equal("the folder after a failure on one node", rollBackAfter("main=fails-on-n1", "main=broken"), "main=fails-on-n1")
+		s.Node(2).Crash()
+		s.Eventually(time.Minute, "the failure on the only running engine to be undone", func() bool {
+			return s.sales.UndoFailedDeployment(t.Context(), "sales")
+		})
 	})
 }
 

@@ -22,7 +22,7 @@ type AppsReport struct {
 // TrialRequest is the body of POST trial. The first request with an ID begins a trial start, and later ones return its state.
 type TrialRequest struct {
 	Document   string `json:"document"`
-	ID         string `json:"id"`
+	ID         string `json:"id"`          // see api.TrialSpec
 	SecretsTag string `json:"secrets_tag"` // the trial begins only once the engine has these secrets
 }
 

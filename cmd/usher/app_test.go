@@ -96,6 +96,12 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 
 	run("app rollback sales", trial, trials(api.Trial{State: api.TrialFailed, Detail: "exit status 1"}))
 
+	// A deployment that follows a failed one undoes it first.
+	server.fill()
+	server.on("GET /v1/apps/sales", api.App{Name: "sales", Deployments: []api.Deployment{{Revision: 800}, {Revision: 700}}})
+	server.on(trial, trials(failed))
+	text.WriteString(runCommand(t, f, server, "app", "deploy", dir+"/sales") + "\n")
+
 	// An engine that disappears during its trial is no success.
 	f.Now = func() time.Time { clock = clock.Add(time.Minute); return clock }
 	run("app rollback sales", trial, trials(ready, api.Trial{State: api.TrialStarting}), trials(ready))

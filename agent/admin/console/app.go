@@ -213,6 +213,7 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 		}
 		content[i].Content = up.Content
 	}
+	v.api.UndoFailedDeployment(v.ctx(), a.Name)
 	done, err := v.api.DeployApp(v.ctx(), a.Name, content, nil)
 	if err != nil {
 		return nil, err

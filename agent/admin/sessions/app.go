@@ -253,8 +253,8 @@ func (h *handlers) appLog(c *rest.Call, v fsm.View) (out api.List[api.DocumentLi
 }
 
 func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Trial], _ error) {
-	if in.ID == "" || len(in.ID) > 64 {
-		return out, rest.Invalid("id must have 1 to 64 bytes", "")
+	if len(in.ID) > 64 {
+		return out, rest.Invalid("id must have at most 64 bytes", "")
 	}
 	v, err := readDeployed(c, in.Revision)
 	if err != nil {

@@ -40,6 +40,9 @@ func (s *Server) postTrial(r *http.Request) any {
 		s.requestScan()
 		return engine.Trial{State: api.TrialWaiting, Detail: "the engine has not found the app's folder"}
 	}
+	if req.ID == "" {
+		return a.knownResult()
+	}
 	if i := slices.IndexFunc(a.trials, func(t *trial) bool { return t.id == req.ID }); i >= 0 {
 		return a.trials[i].withOutput()
 	}
@@ -50,6 +53,19 @@ func (s *Server) postTrial(r *http.Request) any {
 	a.trials = append(a.trials[max(0, len(a.trials)+1-maxTrials):], t)
 	s.requestScan()
 	return t.Trial
+}
+
+// knownResult reports, without a start, whether the files in the app's folder have failed. A version that has started once is the oldest
+// one, so its later failures do not count.
+func (a *app) knownResult() engine.Trial {
+	failure := a.problem
+	if len(a.versions) > 1 {
+		failure = cmp.Or(failure, a.newest().failure)
+	}
+	if failure == "" || a.updating {
+		return engine.Trial{State: api.TrialWaiting, Detail: "a request without an id starts nothing"}
+	}
+	return engine.Trial{State: api.TrialFailed, Detail: oneLine(failure, maxLine)}
 }
 
 // advanceTrials starts the processes of an app's trials, and records their results. The caller holds the lock.

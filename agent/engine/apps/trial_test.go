@@ -97,3 +97,30 @@ func TestSettingsAreCheckedWithoutTheNodesFile(t *testing.T) {
 		}
 	}
 }
+
+func TestTrialWithoutAnIDReportsOnlyFilesThatHaveNeverStarted(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		known := func(what, want string) {
+			w.Helper()
+			before := w.starts.Load()
+			w.equal("the state "+what, w.trial("a", "").State, want)
+			w.wait(5 * time.Second)
+			w.equal("starts "+what, w.starts.Load(), before)
+		}
+		w.deploy("a/main", "one")
+		w.has(w.try("a", "1"), "ready")
+		w.wait(5 * time.Second)
+		w.broken.Store(true)
+		w.has(w.try("a", "2"), "failed")
+		known("after a failed restart", api.TrialWaiting)
+		w.deploy("a/main", "two")
+		known("of an untested version", api.TrialWaiting)
+		w.has(w.try("a", "3"), "failed")
+		known("of a failed version", api.TrialFailed)
+		w.broken.Store(false)
+		w.has(w.try("a", "4"), "ready")
+		known("after a successful retry", api.TrialWaiting)
+		w.deploy("a/usher-app.yaml", "kind: unknown")
+		known("of files that are no app", api.TrialFailed)
+	})
+}

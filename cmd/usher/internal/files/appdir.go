@@ -1,6 +1,7 @@
 package files
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -46,6 +47,9 @@ func DeployDir(c *command.Call, dir, app string) (none api.Published, _ error) {
 	for _, f := range all {
 		f.path = strings.TrimPrefix(f.own, app+"/")
 		content = append(content, f.change().changes...)
+	}
+	if c.API.UndoFailedDeployment(c.Ctx, app) {
+		fmt.Fprintln(c.Stderr, "undid the failed deployment first, so that a rollback skips it")
 	}
 	m := newMeter(c.Program, "copying to other nodes:", len(content), 0)
 	defer m.done()

@@ -254,7 +254,8 @@ func TestBuildGetsTheLockFileAndWhatItNames(t *testing.T) {
 			"more/a.txt more/b.txt requirements.txt uv.toml wheels/x.whl"},
 		{requirementsFile, "--find-links=wheels\r\n-e ./lib[extra]\r\n", "lib/code.py requirements.txt uv.toml wheels/x.whl"},
 		{requirementsFile, "-e .",
-			"app.py lib/code.py more/a.txt more/b.txt pyproject.toml renv/cellar/p.tar.gz renv/local/q.tar.gz requirements.txt uv.toml wheels/x.whl"},
+			"app.py lib/code.py more/a.txt more/b.txt pyproject.toml renv/cellar/p.tar.gz renv/local/q.tar.gz " +
+				"requirements.txt uv.toml wheels/x.whl"},
 		{requirementsFile, "\uFEFF./lib", "lib/code.py requirements.txt uv.toml"},
 		{requirementsFile, "\xff\xfel\x00i\x00b\x00\r\x00\n\x00", "lib/code.py requirements.txt uv.toml"},
 		{uvLock, `source = { virtual = "." }` + "\n" + `source = { editable = "lib" }`, "lib/code.py pyproject.toml uv.lock uv.toml"},

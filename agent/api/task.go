@@ -137,7 +137,7 @@ type Occurrence struct {
 	Output  string    `json:"output,omitempty"`
 	History []Attempt `json:"history,omitempty"` // earlier attempts
 	Cancel  string    `json:"cancel,omitempty"`  // the reason for a requested or completed cancellation
-	Waits   string    `json:"waits,omitempty"`   // why a pending occurrence has not started; omitted in lists
+	Waits   string    `json:"waits,omitempty"`   // why it has not started, or cannot end; omitted in lists
 
 	Cause  string            `json:"cause,omitempty"`  // continuous, after, all-of or external; absent if scheduled or run manually
 	By     string            `json:"by,omitempty"`     // the run or the caller that started it

@@ -3,6 +3,8 @@ package clustertest
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -88,6 +91,68 @@ func TestTaskChainStopsAtUnpublishedFile(t *testing.T) {
 		}
 		w.Eventually(time.Minute, "the report", func() bool { return reports.Load() == 1 })
 	})
+}
+
+func TestChainWaitsForHeldBackDeletionsAndSaysSo(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		firstFails bool
+		wait       time.Duration
+		attempt    int
+	}{
+		"the first attempt":       {false, time.Minute, 1},
+		"a retry after the limit": {false, 9 * time.Minute, 2},
+		"a retry after a failure": {true, 3 * time.Minute, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var reports, loads atomic.Int64
+				w := newReloadCluster(t, 1, func(n *Node, q engine.ReloadRequest) error {
+					if q.Task == "report" {
+						reports.Add(1)
+						return nil
+					}
+					err := os.RemoveAll(filepath.Join(n.Config.Library.Dir, "documents", "parts"))
+					if loads.Add(1) == 1 && test.firstFails {
+						return errors.New("failed halfway")
+					}
+					return errors.Join(err, n.write("parts/all", "new"))
+				})
+				w.makeWritable(0)
+				client := w.Node(1).API()
+				for i := range 25 {
+					testkit.OK(t, w.Node(1).write(fmt.Sprint("parts/", i), "old"))
+				}
+				time.Sleep(20 * time.Second)
+				w.task("load", api.TaskSpec{Document: "a", Attempts: 2})
+				w.task("report", api.TaskSpec{Document: "b", Triggers: []string{"after load"}})
+				o, err := client.RunTask(t.Context(), "load")
+				testkit.OK(t, err)
+				time.Sleep(test.wait)
+
+				o, err = client.Occurrence(t.Context(), o.ID)
+				if err != nil || o.State != "started" || o.Attempt != test.attempt || reports.Load() != 0 {
+					t.Fatalf("attempt %d is %s (%v), with %d reports; want attempt %d waiting, and none", o.Attempt, o.State, err, reports.Load(),
+						test.attempt)
+				}
+				warnings, err := client.Warnings(t.Context())
+				testkit.OK(t, err)
+				texts := map[string]string{"the run": o.Waits, "the warning": fmt.Sprint(warnings.Items)}
+				if test.attempt > 1 && !test.firstFails {
+					texts["the failed attempt"] = o.History[0].Error
+				}
+				for what, text := range texts {
+					if !strings.Contains(text, "files are gone") || !strings.Contains(text, "library confirm") || !strings.Contains(text, "--writes") {
+						t.Errorf("%s says %q, want the deletions, library confirm and --writes", what, text)
+					}
+				}
+
+				testkit.OK(t, client.ConfirmFolder(t.Context(), "documents", api.ConfirmSpec{}))
+				w.Eventually(time.Minute, "the report", func() bool { return reports.Load() == 1 })
+			})
+		})
+	}
 }
 
 func TestReloadsAvoidEnginesWithoutCredentials(t *testing.T) {

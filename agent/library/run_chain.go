@@ -48,6 +48,7 @@ type unpublished struct {
 	since   time.Time // when the file was first seen in its current state
 	stat    folder.Stat
 	open    bool
+	deleted bool
 	sending bool   // it is being published, or waits for a worker
 	refused string // why the library rejects it
 	unfit   string // why the file cannot be published, regardless of the library's limits
@@ -57,7 +58,9 @@ type unpublished struct {
 func (w *watcher) noteScan(began time.Time) {
 	all := make(map[string]unpublished, len(w.seen))
 	for path, s := range w.seen {
-		u := unpublished{since: s.since, stat: s.Stat, open: s.open, sending: w.busy[path] || w.batches == maxBatches, unfit: s.withheld}
+		u := unpublished{
+			since: s.since, stat: s.Stat, open: s.open, deleted: s.Gone, sending: w.busy[path] || w.batches == maxBatches, unfit: s.withheld,
+		}
 		if s.badName {
 			u.unfit = s.refused
 		} else {
@@ -101,7 +104,7 @@ func (run *Run) Flush(ctx context.Context, hasDependents bool) (note string, err
 	var notes []string
 	for _, w := range run.watched {
 		chained := hasDependents && !w.r.isUnrelated(run.cfg.Task)
-		left, err := w.flush(ctx, ended, chained)
+		left, err := w.flush(ctx, run.cfg.Task, ended, chained)
 		if !chained {
 			continue
 		}
@@ -117,11 +120,18 @@ func (run *Run) Flush(ctx context.Context, hasDependents bool) (note string, err
 
 // flush is Flush for one folder. It cannot tell the run's changes from those of users, but a file that changes or stays open after
 // the run has ended belongs to another program.
-func (w watchedFolder) flush(ctx context.Context, ended time.Time, chained bool) (left tally, err error) {
+func (w watchedFolder) flush(ctx context.Context, task string, ended time.Time, chained bool) (left tally, err error) {
 	var awaited map[string]unpublished
+	heldBack := false // the run waits for deletions that need confirmation
+	defer func() {
+		if heldBack {
+			w.r.noteGoneDuring(task, false)
+		}
+	}()
 	for progress := ended; w.r.shared.Load(); {
 		w.r.mu.Lock()
-		now, scanned := w.r.changes.byPath, w.r.changes.scanned
+		now, scanned, gone := w.r.changes.byPath, w.r.changes.scanned, w.r.changes.gone
+		_, leftDeletions := w.r.changes.goneDuring[task]
 		w.r.mu.Unlock()
 		if !scanned.After(ended) {
 			w.r.requestScan()
@@ -129,10 +139,15 @@ func (w watchedFolder) flush(ctx context.Context, ended time.Time, chained bool)
 			awaited = maps.Clone(now)
 			w.r.runsMu.RLock()
 			// Wait only for changes made during the run, and not for declared output, which its run publishes itself.
-			maps.DeleteFunc(awaited, func(path string, u unpublished) bool { return u.since.Before(w.began) || w.r.isWritten(path, nil) })
+			// A retry cannot repeat the deletions that an earlier run left held back, so it waits for those too.
+			maps.DeleteFunc(awaited, func(path string, u unpublished) bool {
+				inherited := chained && leftDeletions && u.deleted
+				return u.since.Before(w.began) && !inherited || w.r.isWritten(path, nil)
+			})
 			w.r.runsMu.RUnlock()
 		}
 		var waiting, refused tally
+		deletes := false
 		for path, was := range awaited {
 			switch is, pending := now[path]; {
 			case !pending: // The change has been published or undone, so the wait for it is over.
@@ -144,6 +159,7 @@ func (w watchedFolder) flush(ctx context.Context, ended time.Time, chained bool)
 			case is.refused != "":
 				refused.add(path, is.refused)
 			default:
+				deletes = deletes || is.deleted
 				if waiting.add(path, ""); is.sending { // A publication in progress counts as progress, because it has its own timeout.
 					progress = time.Now()
 				}
@@ -151,12 +167,19 @@ func (w watchedFolder) flush(ctx context.Context, ended time.Time, chained bool)
 			}
 			delete(awaited, path)
 		}
+		if deletes && gone != nil {
+			heldBack = true
+			w.r.noteGoneDuring(task, chained)
+		}
 		switch {
 		case refused.files > 0 && chained:
 			return left, fmt.Errorf("%s; correct that, or add it to the library's --ignore", refused.text("not published"))
 		case awaited != nil && len(awaited) == 0:
 			return left, nil
 		case time.Since(progress) >= patience(chained):
+			if deletes && gone != nil {
+				return left, fmt.Errorf("%w%s", gone, writesAdvice)
+			}
 			what := "the folder was not scanned"
 			if awaited != nil {
 				what = waiting.text("not published")

@@ -1,6 +1,7 @@
 package library
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Deletions need an operator's confirmation if there are at least manyGone of them and they outnumber the remaining files.
@@ -18,11 +20,38 @@ const (
 )
 
 // GoneError means that so many files were deleted from the folder that an operator must confirm the deletion.
-type GoneError struct{ Gone, Files int }
+type GoneError struct {
+	Gone, Files int
+	Waiting     []string // tasks whose runs wait for the decision
+}
 
 func (e *GoneError) Error() string {
-	return fmt.Sprintf("%d of %d files are gone from the folder: run usher library confirm to delete them from the library too, or "+
+	text := fmt.Sprintf("%d of %d files are gone from the folder: run usher library confirm to delete them from the library too, or "+
 		"add --put-back to restore them", e.Gone, e.Files)
+	if len(e.Waiting) == 0 {
+		return text
+	}
+	for _, task := range e.Waiting { // The tasks come first, because a long warning is truncated.
+		text = waitPrefix(task) + text
+	}
+	return text + writesAdvice
+}
+
+const writesAdvice = "; a task that declares its files with --writes needs no confirmation"
+
+// waitPrefix marks a warning as the reason why a task's run waits. WaitReason finds it there, on any node.
+func waitPrefix(task string) string { return fmt.Sprintf("task %q waits: ", task) }
+
+// WaitReason returns the warning about the held-back deletions that keep a started run from ending, or "".
+func WaitReason(v fsm.View, o *fsm.Occurrence) string {
+	for _, l := range v.Libraries() {
+		for _, w := range cmp.Or(v.Carrier(l.ID(), o.Node), &fsm.Carrier{}).Warnings() {
+			if _, why, ok := strings.Cut(w.Text, waitPrefix(o.Task)); ok {
+				return "library " + l.Name + ": " + why
+			}
+		}
+	}
+	return ""
 }
 
 // Refused is a file in the folder that the library rejects, with the reason.
@@ -40,6 +69,7 @@ type changes struct {
 	lost        []string        // paths of deleted files whose deletion is not published yet
 	confirmed   map[string]bool // deletions that an operator has confirmed
 	putBack     []string        // deleted files that an operator wants restored
+	goneDuring  map[string]bool // tasks that were running when held-back deletions appeared; true while a chain waits for them
 
 	byPath  map[string]unpublished // replaced by each scan, and never modified
 	scanned time.Time              // when the last whole scan began
@@ -66,10 +96,33 @@ func (r *replica) setWatchProblem(err error) {
 func (r *replica) watchProblem() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.changes.gone != nil {
-		return r.changes.gone
+	if r.changes.gone == nil {
+		return r.changes.err
 	}
-	return r.changes.err
+	gone := *r.changes.gone
+	for _, task := range slices.Sorted(maps.Keys(r.changes.goneDuring)) {
+		if r.changes.goneDuring[task] {
+			gone.Waiting = append(gone.Waiting, task)
+		}
+	}
+	return &gone
+}
+
+// noteGoneDuring records that deletions from a run of task are held back, and whether its chain is waiting for them.
+func (r *replica) noteGoneDuring(task string, waits bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := &r.changes
+	if c.gone == nil {
+		return
+	}
+	if c.goneDuring == nil {
+		c.goneDuring = map[string]bool{}
+	}
+	if c.goneDuring[task] != waits {
+		r.notify()
+	}
+	c.goneDuring[task] = waits
 }
 
 // noteChanges updates r.changes after a scan and returns due without the deletions that need confirmation. rest is the number of
@@ -99,9 +152,11 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 	c.gone = nil
 	// Recently published deletions count too, or removing the files slowly would never need confirmation.
 	if n := len(c.lost) - len(c.confirmed) + deleted; len(c.lost) > len(c.confirmed) && n >= manyGone && n > rest {
-		c.gone = &GoneError{n, n + rest}
+		c.gone = &GoneError{Gone: n, Files: n + rest}
 		unconfirmed := func(s *pendingChange) bool { return s.Gone && !s.survives && !c.confirmed[s.Path] }
 		due = slices.DeleteFunc(due, func(group []*pendingChange) bool { return slices.ContainsFunc(group, unconfirmed) })
+	} else {
+		c.goneDuring = nil
 	}
 	if asked != (c.gone != nil) {
 		r.notify()

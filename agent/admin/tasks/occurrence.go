@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
@@ -162,6 +163,8 @@ func (h *handlers) occurrenceIn(c *rest.Call, v fsm.View, id fsm.OccurrenceID) (
 	out := occurrenceOf(v, row)
 	if t := v.Task(id.Task); t != nil && row.State == fsm.OccurrencePending {
 		out.Waits = h.WaitReason(v, t, row)
+	} else if row.State == fsm.OccurrenceStarted {
+		out.Waits = library.WaitReason(v, row)
 	}
 	return out, nil
 }

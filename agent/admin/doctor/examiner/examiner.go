@@ -190,11 +190,9 @@ func dialable(addr string) string {
 	if err != nil {
 		return addr
 	}
-	switch ip := net.ParseIP(host); {
-	case host == "", ip != nil && ip.IsUnspecified() && ip.To4() != nil:
+	// A listener on [::] accepts IPv4 too. The machine may have no ::1, and may not resolve localhost.
+	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
-	case ip != nil && ip.IsUnspecified():
-		host = "localhost"
 	}
 	return net.JoinHostPort(host, port)
 }

@@ -51,7 +51,7 @@ func (a *Agent) open(ctx context.Context) error {
 		return err
 	}
 	addresses := &addressWaiter{log: a.node.Log, interrupted: a.opts.Interrupted}
-	if err := a.openClusterPort(ctx, addresses); err != nil {
+	if err := a.openClusterPort(ctx, dir, addresses); err != nil {
 		return err
 	}
 	if err := a.listen(ctx, addresses); err != nil {
@@ -149,7 +149,7 @@ func (a *Agent) openCredentials(dir *pki.Dir) error {
 }
 
 // openClusterPort binds the cluster port, chooses its advertised address and creates the clients for other nodes.
-func (a *Agent) openClusterPort(ctx context.Context, addresses *addressWaiter) error {
+func (a *Agent) openClusterPort(ctx context.Context, dir *pki.Dir, addresses *addressWaiter) error {
 	n, cfg, o := a.node, a.cfg, a.opts
 	err := addresses.retry(func(bool) (err error) {
 		a.port, err = transport.Open(ctx, transport.Config{
@@ -165,6 +165,14 @@ func (a *Agent) openClusterPort(ctx context.Context, addresses *addressWaiter) e
 		return config.Permanent(err)
 	}
 	a.nodes = &member.Dialer{Node: n, Network: o.Network, Port: a.port, Advertise: a.advertise, Join: cfg.Cluster.Join}
+	joinedAt, others, err := dir.Contacts()
+	if err != nil { // Most nodes never need them.
+		n.Log.Warn().Err(err).Msg("cannot read the addresses that were saved when this node joined")
+	}
+	// The others already dial the address of the join. If that is wrong, gossip from this node would only hide that it has failed.
+	if a.advertise != joinedAt {
+		a.nodes.Saved = others
+	}
 	calls := rpc.NewClient(a.nodes.DialFunc(transport.ProtoAPI), n.View)
 	a.calls, a.guard.Calls = calls, calls
 	a.teardown.push("calls to other nodes", func() error { calls.Close(); return nil })

@@ -53,6 +53,42 @@ func TestSingleUseTokenAdmitsOneOfTwoConcurrentJoins(t *testing.T) {
 	})
 }
 
+// As with usher join, only the join knows an address of the cluster: the agent's configuration has none.
+func TestNodeThatJoinedWithAWrongAddressRecoversWhenItIsCorrected(t *testing.T) {
+	t.Parallel()
+	for name, wrong := range map[string]string{"unused": "10.0.0.99", "another node's": "10.0.0.2", "wrong port": "10.0.0.3:1"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := New(t, 2)
+				n := c.Add()
+				n.Config.Cluster.Advertise = wrong
+				joining := n.Config
+				joining.Cluster.Join = []string{c.Node(1).Host.IP()}
+				_, err := setup.Join(t.Context(), joining, setup.JoinOptions{Token: c.join, Network: n.Host})
+				testkit.OK(t, err)
+				n.Start()
+				time.Sleep(time.Minute)
+				for range 10 {
+					if s := statusAt(t, c.Node(1)); alarmIn(s, "node_failed/"+n.Name).ID == "" {
+						t.Fatalf("while the address is wrong, the cluster warns %q, want node_failed", s.Warnings)
+					}
+					time.Sleep(5 * time.Second)
+				}
+				n.Stop()
+
+				n.Config.Cluster.Advertise = n.Host.IP()
+				n.Start()
+				n.WaitReady()
+				c.Settle()
+				if got := c.Node(1).Agent.View().FindNode(n.Name).Addr; got != n.Config.Cluster.Bind {
+					t.Errorf("after the restart, the cluster has the address %s, want %s", got, n.Config.Cluster.Bind)
+				}
+			})
+		})
+	}
+}
+
 // A captured join request contains the token's secret. Once the token is used up, the request is valid only for the original
 // machine, whose private keys it does not contain.
 func TestReplayedJoinRequestAdmitsNoOtherMachine(t *testing.T) {

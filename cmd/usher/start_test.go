@@ -184,6 +184,16 @@ func TestFailedStartStillShowsTheWarningsOfTheJoin(t *testing.T) {
 	p.expect(t, "join --start 10.0.0.1", command.ExitFailed, "warning: the other nodes will not reach this one")
 }
 
+func TestStartWaitsUntilTheNodeHasTheState(t *testing.T) {
+	for _, line := range []string{"join --start 10.0.0.1", "service start"} {
+		p := newPackaged(t, "")
+		p.machine.has, p.machine.member = true, setup.Membership{OwnAddress: true}
+		empty, filled := api.Status{Node: ref(id1, "")}, api.Status{Node: ref(id1, "bi-1"), Counts: api.Counts{Nodes: 3, NodesAlive: 1}}
+		p.agent.on("GET /v1/status", empty, empty, filled)
+		p.expect(t, line, 0, "1 of 3 alive")
+	}
+}
+
 func TestRepeatedJoinNamesTheFlagsThatNeedARestart(t *testing.T) {
 	p := newPackaged(t, "")
 	p.machine.has, p.machine.member = true, setup.Membership{OwnAddress: true}

@@ -26,6 +26,7 @@ type Dialer struct {
 	Port      *transport.Port
 	Advertise string   // this node's address
 	Join      []string // addresses given with --join
+	Saved     []string // addresses of other nodes when this one joined, if its own has changed since
 
 	gossip   atomic.Pointer[membership.Membership]
 	mu       sync.Mutex
@@ -219,15 +220,19 @@ func (d *Dialer) DialGossip(ctx context.Context, to peer.ID, addr string, stream
 func (d *Dialer) GossipFailures(id peer.ID) consensus.FailedDials { return d.failuresOf(id).gossip }
 
 // Contacts returns the addresses that gossip keeps trying to join unless they belong to live members: those of all other nodes in
-// the node table, and those given with --join.
+// the node table, and those given with --join. Until the node has that table, the saved addresses take its place.
 func (d *Dialer) Contacts() []string {
 	var out []string
-	for _, n := range d.View().Nodes() {
+	nodes, more := d.View().Nodes(), d.Join
+	if len(nodes) == 0 {
+		more = slices.Concat(more, d.Saved)
+	}
+	for _, n := range nodes {
 		if n.ID != d.Self && n.Addr != "" {
 			out = append(out, n.Addr)
 		}
 	}
-	for _, c := range d.Join {
+	for _, c := range more {
 		if c = transport.WithPort(c); c != d.Advertise && !slices.Contains(out, c) {
 			out = append(out, c)
 		}

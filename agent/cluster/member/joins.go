@@ -65,8 +65,8 @@ func (j *JoinHandler) Admit(ctx context.Context, r pki.JoinRequest, remote net.A
 	}
 	if warning != nil {
 		answer.Warnings = append(answer.Warnings,
-			warning.Error()+": the other nodes will not reach this one; open the port, or if the address is wrong, remove this node, "+
-				"run usher leave --purge here, and join with the right --advertise")
+			warning.Error()+": the other nodes will not reach this one; open the port, or if the address is wrong, "+
+				"correct --advertise (cluster.advertise in the configuration file) and restart the agent")
 	}
 	j.Log.Info().Str(logs.Peer, string(r.NodeID)).Str(logs.NodeName, r.Name).Str(logs.Addr, r.Advertise).Msg("node joined")
 	return answer, nil

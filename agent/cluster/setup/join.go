@@ -141,6 +141,10 @@ func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer
 		}
 		return pki.JoinAnswer{}, err
 	}
+	// The agent may start without --join. If its address changes before it has the state, it must find the others itself.
+	if err := dir.SaveContacts(advertise, slices.Concat(cfg.Cluster.Join, answer.Contacts)); err != nil {
+		return pki.JoinAnswer{}, err
+	}
 	return answer, dir.Save(node)
 }
 

@@ -18,6 +18,7 @@ const (
 	Authorities  = "ca.pem"         // PEM: the CAs that the node trusts
 	SealKey      = "seal.key"       // PEM, PKCS #8
 	Pending      = "join.pending"   // JSON: the token ID and start time of a join in progress
+	Contacts     = "contacts"       // text, one address on each line: this node's at its join, then those of others
 	Raft         = "raft"           // log, vote and Raft's snapshots
 	Recovered    = "raft.recovered" // the state written by usher recover, until it is renamed to Raft
 	Cache        = "state.cache"
@@ -62,6 +63,8 @@ func Entries() []Entry {
 		{Name: SealKey, Holds: "the key with which this node decrypts the cluster's secrets", Lost: replace, Secret: true},
 		{Name: Raft, Holds: "Raft's log, snapshots and vote", Lost: replace},
 		{Name: Pending, Holds: "a join in progress", Lost: "create another join token", Secret: true},
+		{Name: Contacts, Holds: "the nodes' addresses when this one joined, in case its own changes before it has the state",
+			Lost: "in that case, start the agent with `--join`"},
 		{Name: Cache, Holds: "a copy of the state, which the door uses until there is a central node",
 			Lost: "the door responds with 503 until the node has caught up; the file is then written again"},
 		{Name: Archive, Holds: "audit rows and task runs that no longer fit in the replicated history, one JSON object per line",

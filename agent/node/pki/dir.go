@@ -232,11 +232,26 @@ func (d *Dir) replace(name string, content []byte) error {
 	return writeFile(d.path, name, content)
 }
 
+// SaveContacts stores the address with which this node has joined, and addresses of other nodes.
+func (d *Dir) SaveContacts(own string, others []string) error {
+	return writeFile(d.path, datadir.Contacts, []byte(own+"\n"+strings.Join(others, "\n")+"\n"))
+}
+
+// Contacts returns what SaveContacts stored, if anything.
+func (d *Dir) Contacts() (own string, others []string, err error) {
+	text, err := readFile(d.path, datadir.Contacts, false)
+	if errors.Is(err, fs.ErrNotExist) { // The node created its cluster, or joined with an earlier release.
+		return "", nil, nil
+	}
+	own, rest, _ := strings.Cut(string(text), "\n")
+	return own, strings.Fields(rest), err
+}
+
 // Purge removes the node files and nothing else. It removes the certificate first, so that even an
 // interrupted purge removes the identity.
 func (d *Dir) Purge() error {
 	for _, name := range []string{
-		datadir.Certificate, datadir.Pending, datadir.NodeKey, datadir.SealKey, datadir.Authorities, datadir.NodeID,
+		datadir.Certificate, datadir.Pending, datadir.NodeKey, datadir.SealKey, datadir.Authorities, datadir.NodeID, datadir.Contacts,
 	} {
 		if err := errors.Join(removeFile(d.path, name), removeFile(d.path, name+tempSuffix)); err != nil {
 			return fmt.Errorf("purge node files: %w", err)

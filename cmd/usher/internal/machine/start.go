@@ -190,7 +190,7 @@ func (s *starter) startUnits(ctx context.Context, g *command.Progress) error {
 	return nil
 }
 
-// await waits until the agent responds and the apps engine is healthy. A new node must also have a quorum.
+// await waits until the agent has the state and the apps engine is healthy. A new node must also have a quorum.
 func (s *starter) await(ctx context.Context, g *command.Progress) error {
 	client, err := api.NewClient(api.ClientConfig{Address: ipc.Address(s.cfg.API.Socket), UserAgent: "usher/" + s.Build.Version})
 	if err != nil {
@@ -236,6 +236,10 @@ func (s *starter) check(ctx context.Context, client *api.Client) (err error) {
 	// The status has the address that the door listens on, such as [::]:8080, which no one can open.
 	if self, err := client.Node(ctx, string(s.status.Node.ID), api.Stale()); err == nil {
 		s.status.Door = cmp.Or(self.Door, s.status.Door)
+	}
+	if s.status.Counts.Nodes == 0 { // The state would list at least this node.
+		return errors.New("the node has not received the cluster's state: the other nodes must be running and able to reach its cluster " +
+			"port; if its address is wrong, correct cluster.advertise in " + s.DefaultConfig + " and restart the service")
 	}
 	if s.isNew && !s.status.Quorum {
 		return errors.New("the node has no quorum")

@@ -166,6 +166,19 @@ func (s *authorCluster) try(revision uint64) (out string) {
 	return out
 }
 
+func TestIdleAppWithDataIsTriedOnOneNode(t *testing.T) {
+	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
+		s.withLibrary("app-data")
+		s.succeeds(s.admin.PutLibrary(t.Context(), "app-data", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*"}}))
+		s.succeeds(s.Node(1).putFile(t.Context(), "app-data", "sales/count", "1"))
+		revision := s.deploy(s.sales, "sales", "main=one")
+		s.equal("the folder", s.folder("sales"), "main=one")
+		if got := s.try(revision); got != "n1 ready one;n2 skipped ;" && got != "n1 skipped ;n2 ready one;" {
+			t.Errorf("the trial = %q, want it ready on one node and skipped on the other", got)
+		}
+	})
+}
+
 func TestAuthorDeploysTriesAndRollsBackOnlyHerApp(t *testing.T) {
 	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
 		ctx := t.Context()

@@ -38,6 +38,7 @@ type Deps struct {
 	HostProblems        func(fsm.View, *fsm.Application) []string
 	Inventory           *inventory.Inventory
 	Engines             func() []*engine.Engine
+	EnterHome           func(ctx context.Context, document string, open bool) (leave func(), err error)
 	TLSPort             int
 	Files               files.Files
 	Seal                func(name string, plain []byte) (keyID uint64, sealed []byte, err error)

@@ -24,6 +24,8 @@ const (
 	maxVersions  = 4
 )
 
+const killedText = "a process did not exit in time and was killed, so any data that it saves at exit is lost"
+
 // Reasons why a request gets no process, or why a process ends.
 var (
 	errNoApp    = errors.New("there is no such app")
@@ -55,6 +57,7 @@ type app struct {
 
 	launched    []*process // those whose program runs, including those that are stopping
 	interrupted bool       // launch has stopped a process that was ready, and no other is ready yet
+	killed      time.Time  // when a process of a single version was last killed because it did not exit
 
 	size        int64       // the memory of its largest process, when it last had one that was ready
 	blocks      []time.Time // when the last blocks ended
@@ -94,6 +97,8 @@ type process struct {
 	open     int // requests in progress
 	bytes    int64
 	seconds  float64 // CPU time at the last measurement
+
+	killAt time.Time // the end of its grace, if it did not exit at once; only the goroutine of Server.run uses it
 
 	probeNow   chan struct{} // see requestProbe
 	probed     time.Time     // when the first probe without a response was requested; zero if there is none
@@ -313,7 +318,7 @@ func (a *app) end(p *process, why error, now time.Time) {
 	switch v := p.version; {
 	case errors.Is(why, errUnused): // A regular stop is not a failure, so there is nothing to record.
 	case p.ready: // The process had started, so this is a crash, which is reported to its sessions.
-		if a.crashReport(now) == "" {
+		if now.Sub(a.crashed) >= crashWarning {
 			a.crashes = 0
 		}
 		a.crashes, a.crashed, a.crashCause, failure = a.crashes+1, now, why, why
@@ -333,9 +338,11 @@ func (a *app) end(p *process, why error, now time.Time) {
 	}
 }
 
-// crashReport describes the recent crashes. It returns "" if there are none.
+// crashReport describes the recent crashes, or a later kill, which outlasts the deployment that caused it. It returns "" if there are none.
 func (a *app) crashReport(now time.Time) string {
 	switch {
+	case now.Sub(a.killed) < crashWarning && a.killed.After(a.crashed):
+		return killedText
 	case a.crashes == 0 || now.Sub(a.crashed) >= crashWarning:
 		return ""
 	case a.crashes == 1:

@@ -129,8 +129,18 @@ func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o su
 		io.WriteString(out, "KeyError: harmless\n")
 		defer w.serve(cmd.Args[1], f)()
 	}
-	if <-f.ctx.Done(); f.code == "stops slowly" {
+	switch <-f.ctx.Done(); f.code {
+	case "stops slowly":
 		time.Sleep(time.Minute)
+	case "finishes its work", "ignores the signal":
+		time.Sleep(o.Grace)
+		more := o.Overdue(context.Cause(f.ctx))
+		killAt := time.Now().Add(more)
+		if done := time.Unix(0, f.busy.Load()); f.code == "finishes its work" && done.Before(killAt) {
+			killAt = done
+			io.WriteString(out, "saved\n")
+		}
+		time.Sleep(time.Until(killAt))
 	}
 	return context.Cause(f.ctx)
 }
@@ -166,6 +176,9 @@ func (f *fakeApp) sendChosenList(w http.ResponseWriter) bool {
 func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == engine.DefaultPrefix+"health" {
 		f.probes.Add(1)
+	}
+	if f.code == "finishes its work" {
+		_ = cadence.Sleep(r.Context(), time.Until(time.Unix(0, f.busy.Load())))
 	}
 	_ = cadence.Sleep(f.ctx, time.Until(time.Unix(0, f.busy.Load())))
 	switch path, stateful := r.URL.Path, strings.HasPrefix(f.code, "stateful"); {

@@ -25,6 +25,9 @@ local({
     }
   )
 
+  # Shiny does not end its open sessions when it is interrupted, so their onSessionEnded would not run. This precedes the app's onStop.
+  shiny::onStop(function() try(for (session in shiny:::appsByToken$values()) try(session$wsClosed())))
+
   options(shiny.sanitize.errors = !nzchar(Sys.getenv("USHER_APP_SHOW_ERRORS")))
   address <- list(host = "127.0.0.1", port = as.integer(port), launch.browser = FALSE)
   if (grepl("[.]rmd$", file, ignore.case = TRUE)) {

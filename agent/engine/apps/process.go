@@ -37,6 +37,7 @@ import (
 const (
 	exitGrace   = 20 * time.Second // enough for an app to save its data
 	failedGrace = 2 * time.Second  // replaces exitGrace for a process that has exceeded its memory limit, or did not start
+	busyGrace   = hungAfter        // replaces exitGrace for the only process of an app with data, if it is computing
 )
 
 // system runs programs. Tests replace it, so that they can use fake time.
@@ -146,6 +147,7 @@ func (s *Server) run(ctx context.Context, p *process) {
 		err = s.runProgram(ctx, p, cmd, out)
 		err = cmp.Or(err, errors.New("exit status 0"))
 		out.flush() // The output goes only to the app's log and not into err, because err reaches viewers, alerts and tasks.
+		s.reportKill(p, out)
 	}
 	if s.ctx.Err() != nil {
 		err = errUnused
@@ -184,10 +186,43 @@ func (s *Server) supervision(p *process, out *output) supervise.Options {
 			if !errors.Is(cause, errUnused) && !errors.Is(cause, context.Canceled) {
 				return 0
 			}
-			out.note(fmt.Sprintf("the process is still exiting, and is killed if that takes more than %s", exitGrace))
-			return exitGrace - failedGrace
+			grace := s.graceOf(p)
+			out.note(fmt.Sprintf("the process is still exiting, and is killed if that takes more than %s", grace))
+			p.killAt = time.Now().Add(grace - failedGrace)
+			return grace - failedGrace
 		},
 	}
+}
+
+// reportKill says so if a process has used up its grace. That is a warning only for an app that may save its data at exit.
+func (s *Server) reportKill(p *process, out *output) {
+	if p.killAt.IsZero() || time.Now().Before(p.killAt) {
+		return
+	}
+	out.note(killedText)
+	s.locked(func() {
+		if p.version.single && p.ready {
+			p.app.killed = time.Now()
+		}
+	})
+}
+
+// graceOf returns how long a process that has not exited at once may take. Python handles the signal only after its current computation.
+// A process that responds is ignoring the signal, and one that has closed its port may never exit, so neither keeps users waiting longer.
+func (s *Server) graceOf(p *process) time.Duration {
+	saves, wait := false, blockedAfter
+	s.locked(func() {
+		saves, wait = p.version.single && p.ready && !p.silent(time.Now(), hungAfter), wait+p.probeCost
+	})
+	if !saves {
+		return exitGrace
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), min(wait, exitGrace/2))
+	defer cancel()
+	if _, _, err := s.call(ctx, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil); errors.Is(err, context.DeadlineExceeded) {
+		return busyGrace
+	}
+	return exitGrace
 }
 
 // setUp gives a process its address and its own copy of the version, so that what it writes affects no other process.

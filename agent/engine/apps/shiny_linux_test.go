@@ -77,6 +77,32 @@ func TestRealShinyKeepsBookmarksAndRunsExitHooks(t *testing.T) {
 	}
 }
 
+func TestRealShinyInREndsOpenSessionsBeforeItsExitHook(t *testing.T) {
+	testtier.E2E(t, "needs Shiny for R")
+	if err := exec.CommandContext(t.Context(), "Rscript", "-e", "library(shiny)").Run(); err != nil {
+		t.Skipf("Rscript with Shiny: %v", err)
+	}
+	w := &testServer{T: t, o: Options{Dir: filepath.Join(t.TempDir(), "apps"), StateDir: t.TempDir()}}
+	w.o.Config, _ = ParseConfig(nil)
+	w.write("a/app.R", `library(shiny)
+result <- "the session has not ended"
+onStop(function() cat(result, file = Sys.getenv("EXIT_FILE")))
+shinyApp(fluidPage(), function(input, output, session) {
+  session$onSessionEnded(function() result <<- Sys.getenv("SHINY_PORT"))
+  session$sendCustomMessage("registered", TRUE)
+})`)
+	w.withShiny(func(url string) {
+		c, _, err := websocket.Dial(t.Context(), url+"websocket/", nil)
+		testkit.OK(w, err)
+		t.Cleanup(func() { c.CloseNow() })
+		testkit.OK(w, c.Write(t.Context(), websocket.MessageText, []byte(`{"method": "init", "data": {}}`)))
+		for message := []byte{}; !strings.Contains(string(message), "registered"); {
+			_, message, err = c.Read(t.Context())
+			testkit.OK(w, err)
+		}
+	})
+}
+
 // withShiny starts an engine, passes the URL of the app to use, stops the engine, and checks how the app has exited.
 func (w *testServer) withShiny(use func(url string)) {
 	exitFile := filepath.Join(w.TempDir(), "exit")

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coder/websocket"
+
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
@@ -68,6 +70,34 @@ func TestSingleAppReturnsToItsPreviousVersionAndStaysThere(t *testing.T) {
 		w.has(w.try("a", "1"), "failed", "start_timeout")
 		w.equal("starts beside another process", w.overlaps.Load(), 0)
 	})
+}
+
+func TestSingleAppFinishesItsComputationBeforeItSaves(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("finishes its work")
+		testkit.OK(w, w.socket("ada", "a").Write(w.Context(), websocket.MessageText, []byte("2m")))
+		w.deploy("a/main", "two")
+		w.has(w.get("ben", "/a/"), "two in process 2.")
+		w.has(w.api("GET", "log?document=a", ""), "saved", "!was killed")
+		w.has(w.api("GET", "documents", ""), "!was killed")
+	})
+}
+
+func TestKillOfASingleAppIsReportedAfterTheDeployment(t *testing.T) {
+	for code, downtime := range map[string]time.Duration{"ignores the signal": exitGrace, "finishes its work": busyGrace} {
+		withTestServer(t, func(w *testServer) {
+			if w.startSingle(code); downtime == busyGrace {
+				w.get("ada", "/a/block")
+			}
+			w.deploy("a/main", "two")
+			w.wait(downtime + 2*fakeStart)
+			w.has(w.page("ben", "/a/"), "two in process 2.")
+			w.has(w.api("GET", "log?document=a", ""), "was killed")
+			w.has(w.api("GET", "documents", ""), "was killed")
+			w.wait(crashWarning)
+			w.has(w.api("GET", "documents", ""), "!was killed")
+		})
+	}
 }
 
 func TestAppWithoutADataFolderKeepsItsPagesDuringADeployment(t *testing.T) {

@@ -149,8 +149,8 @@ type Config struct {
 
 	// Files gives access to this node's library replicas.
 	Files files.Files
-	// EnterHome makes this node the home of a document that needs one. See home.Homes.Enter.
-	EnterHome func(ctx context.Context, document string, open bool) (leave func(), err error)
+	// Homes finds and claims the homes of documents.
+	Homes sessions.Homes
 
 	// ArchivedAudit visits the audit rows in the revision range [from, below) that have moved from the state to this node's
 	// archive, oldest first.
@@ -233,7 +233,7 @@ func New(cfg Config) *Server {
 		sessions.Routes(sessions.Deps{
 			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
 			Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
-			ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, EnterHome: cfg.EnterHome,
+			ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
 		}),
 		tasks.Routes(tasks.Deps{
 			Overview: summary, Index: index, ValidateTask: cfg.ValidateTask, NextDue: cfg.NextDue, WaitReason: cfg.WaitReason,

@@ -171,8 +171,16 @@ func TestIdleAppWithDataIsTriedOnOneNode(t *testing.T) {
 		s.withLibrary("app-data")
 		s.succeeds(s.admin.PutLibrary(t.Context(), "app-data", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*"}}))
 		s.succeeds(s.Node(1).putFile(t.Context(), "app-data", "sales/count", "1"))
-		revision := s.deploy(s.sales, "sales", "main=one")
-		s.equal("the folder", s.folder("sales"), "main=one")
+		s.deploy(s.sales, "sales", "main=one")
+		s.deploy(s.sales, "sales", "main=fails-on-n1")
+		s.equal("the folder", s.folder("sales"), "main=fails-on-n1")
+		s.equal("undoing a failure that only its last home knows", s.sales.UndoFailedDeployment(t.Context(), "sales"), true)
+		l, err := s.admin.Library(t.Context(), "app-data")
+		testkit.OK(t, err)
+		s.equal("homes before a trial", len(l.Homes), 0)
+
+		revision := s.deploy(s.sales, "sales", "main=one new=n")
+		s.equal("the folder", s.folder("sales"), "main=one new=n")
 		if got := s.try(revision); got != "n1 ready one;n2 skipped ;" && got != "n1 skipped ;n2 ready one;" {
 			t.Errorf("the trial = %q, want it ready on one node and skipped on the other", got)
 		}

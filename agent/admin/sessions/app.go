@@ -127,18 +127,23 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 	if !h.Files.Installed(library, q.Trial.Revision, q.App+"/") {
 		return engine.Trial{State: api.TrialWaiting, Detail: "the files have not arrived; see usher library status " + api.AppsLibrary}
 	}
-	// An idle app has no home. Without a claim, it would start on all nodes, which would each write its data.
-	switch leave, err := h.EnterHome(ctx, q.App, false); {
-	case errors.Is(err, placement.ErrNoHomeHere):
-		return engine.Trial{State: api.TrialSkipped, Detail: "the node is drained, or does not have the app's current data"}
-	case err != nil:
-		return engine.Trial{State: api.TrialWaiting, Detail: "the app has no home yet"}
-	case leave != nil:
-		defer leave()
+	if q.Trial.ID != "" {
+		// An idle app has no home. Without a claim, it would start on all nodes, which would each write its data.
+		switch leave, err := h.Homes.Enter(ctx, q.App, false); {
+		case errors.Is(err, placement.ErrNoHomeHere):
+			return engine.Trial{State: api.TrialSkipped, Detail: "the node is drained, or does not have the app's current data"}
+		case err != nil:
+			return engine.Trial{State: api.TrialWaiting, Detail: "the app has no home yet"}
+		case leave != nil:
+			defer leave()
+		}
 	}
 	t, err := e.Try(ctx, engine.TrialRequest{Document: q.App, ID: q.Trial.ID, SecretsTag: secretsTag(v)})
 	if err != nil {
 		return engine.Trial{State: api.TrialWaiting, Detail: err.Error()}
+	}
+	if q.Trial.ID == "" && t.State != api.TrialFailed && h.Homes.Route(q.App) != nil { // Only its last home has tried the app.
+		return engine.Trial{State: api.TrialSkipped, Detail: "the app has not failed on this node"}
 	}
 	return t
 }

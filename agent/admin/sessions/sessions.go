@@ -23,6 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/inventory"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -38,10 +39,16 @@ type Deps struct {
 	HostProblems        func(fsm.View, *fsm.Application) []string
 	Inventory           *inventory.Inventory
 	Engines             func() []*engine.Engine
-	EnterHome           func(ctx context.Context, document string, open bool) (leave func(), err error)
+	Homes               Homes
 	TLSPort             int
 	Files               files.Files
 	Seal                func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
+}
+
+// Homes finds and claims the homes of documents. See home.Homes.
+type Homes interface {
+	Route(document string) *placement.Home
+	Enter(ctx context.Context, document string, open bool) (leave func(), err error)
 }
 
 type handlers struct {

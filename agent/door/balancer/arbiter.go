@@ -15,9 +15,9 @@ import (
 // A session that has lost its engine may have requests waiting at several doors, and each of them chooses a new engine. So every
 // door proposes its choice to the session's arbiter, an agent that all doors derive from the session ID. The first proposal wins.
 
-// arbiterTimeout limits the wait for an arbiter. It is longer than that of a placement query, because a late response can split a
-// session, and all sessions of a lost node move at once.
-const arbiterTimeout = 500 * time.Millisecond
+// arbiterTimeout limits the wait for an arbiter. It is much longer than that of a placement query, because a late response can split
+// a session, and the machines are busiest when all sessions of a lost node move at once.
+const arbiterTimeout = session.CallTimeout
 
 // Proposal is the engine that a door has chosen for a session that moves.
 type Proposal struct {

@@ -51,6 +51,10 @@ func TestDoorKeepsItsChoiceUnlessTheArbiterNamesAnotherCandidate(t *testing.T) {
 		{"another candidate", responds("c/app"), "c/app", 0},
 		{"an engine that is no candidate", responds("d/app"), "b/app", 0},
 		{"an older agent", responds(""), "b/app", 0},
+		{"an overloaded agent", func(ctx context.Context, out *ResponseBatch) error {
+			time.Sleep(1500 * time.Millisecond)
+			return responds("c/app")(ctx, out)
+		}, "c/app", 1500 * time.Millisecond},
 		{"a silent agent", func(ctx context.Context, _ *ResponseBatch) error { <-ctx.Done(); return ctx.Err() }, "b/app", arbiterTimeout},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -62,6 +66,7 @@ func TestDoorKeepsItsChoiceUnlessTheArbiterNamesAnotherCandidate(t *testing.T) {
 					Directory: func() *peers.Directory { return &peers.Directory{Engines: f.in[openEngines]} },
 				})
 				w := Request{Left: session.Move{From: "a/app"}, App: Application{Has: func(peer.EngineID) bool { return true }}}
+				defer time.Sleep(session.CallTimeout) // lets the release of the first choice end
 				began := time.Now()
 				if b := lb.agree(t.Context(), w, &f, Binding{Engine: "b/app"}); b.Engine != tt.want || time.Since(began) != tt.wait {
 					t.Errorf("agree returned %s after %v, want %s after %v", b.Engine, time.Since(began), tt.want, tt.wait)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // On a shared disk, a run reads what earlier runs wrote. Two waits give libraries the same property, even for files that no task
@@ -104,7 +105,7 @@ func (run *Run) Flush(ctx context.Context, hasDependents bool) (note string, err
 	var notes []string
 	for _, w := range run.watched {
 		chained := hasDependents && !w.r.isUnrelated(run.cfg.Task)
-		left, err := w.flush(ctx, run.cfg.Task, ended, chained)
+		left, err := w.flush(ctx, run.cfg, ended, chained)
 		if !chained {
 			continue
 		}
@@ -118,25 +119,35 @@ func (run *Run) Flush(ctx context.Context, hasDependents bool) (note string, err
 	return strings.Join(notes, "\n"), nil
 }
 
+// followsFailure reports whether the task's last run, or an earlier attempt of this one, has ended on a node without success.
+func (cfg RunConfig) followsFailure(node peer.ID) bool {
+	return slices.ContainsFunc(cfg.Earlier, func(o *fsm.Occurrence) bool {
+		ranThere := o.State.Terminal() && o.Node == node || slices.ContainsFunc(o.History, func(a fsm.Attempt) bool { return a.Node == node })
+		return ranThere && o.Task == cfg.Task && o.State != fsm.OccurrenceSucceeded
+	})
+}
+
 // flush is Flush for one folder. It cannot tell the run's changes from those of users, but a file that changes or stays open after
 // the run has ended belongs to another program.
-func (w watchedFolder) flush(ctx context.Context, task string, ended time.Time, chained bool) (left tally, err error) {
+func (w watchedFolder) flush(ctx context.Context, cfg RunConfig, ended time.Time, chained bool) (left tally, err error) {
 	var awaited map[string]unpublished
 	heldBack := false // the run waits for deletions that need confirmation
 	defer func() {
 		if heldBack {
-			w.r.noteGoneDuring(task, false)
+			w.r.noteGoneDuring(cfg.Task, false)
 		}
 	}()
 	for progress := ended; w.r.shared.Load(); {
 		w.r.mu.Lock()
 		now, scanned, gone := w.r.changes.byPath, w.r.changes.scanned, w.r.changes.gone
-		_, leftDeletions := w.r.changes.goneDuring[task]
+		_, leftDeletions := w.r.changes.goneDuring[cfg.Task]
 		w.r.mu.Unlock()
 		if !scanned.After(ended) {
 			w.r.requestScan()
 		} else if awaited == nil {
 			awaited = maps.Clone(now)
+			// goneDuring does not survive a restart, and lacks an attempt that was interrupted before a scan saw its deletions.
+			leftDeletions = leftDeletions || cfg.followsFailure(w.r.libs.cfg.Node.Self)
 			w.r.runsMu.RLock()
 			// Wait only for changes made during the run, and not for declared output, which its run publishes itself.
 			// A retry cannot repeat the deletions that an earlier run left held back, so it waits for those too.
@@ -169,7 +180,7 @@ func (w watchedFolder) flush(ctx context.Context, task string, ended time.Time, 
 		}
 		if deletes && gone != nil {
 			heldBack = true
-			w.r.noteGoneDuring(task, chained)
+			w.r.noteGoneDuring(cfg.Task, chained)
 		}
 		switch {
 		case refused.files > 0 && chained:

@@ -23,7 +23,10 @@ func TestLevel11CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.replaceCA(true)
 	r.engineURLs(false)
 	r.no(&SetSetting{Key: "session.idle_timeout", Value: "1d"})
+	r.addWholeFolder()
+	r.documentsInFolder("shop/state", "shop/a.csv")
 	r.toLevel(11)
+	r.documentsInFolder("shop", "shop")
 	r.engineURLs(true)
 	r.ok(&SetSetting{Key: "session.idle_timeout", Value: "1d"})
 	r.laterSettings(11)
@@ -85,5 +88,39 @@ func (r *recorder) engineURLs(supported bool) {
 		put("many", make([]string, MaxEngines+1)...),
 	} {
 		r.no(c)
+	}
+}
+
+// addWholeFolder adds a library in which every file has one writer, and makes a node the home of its folder shop.
+func (r *recorder) addWholeFolder() {
+	if all := r.f.View().Libraries(); len(all) == MaxLibraries {
+		r.ok(&RemoveLibrary{Name: all[MaxLibraries/2].Name})
+	}
+	r.ok(&PutOneWriterLibrary{PutLibrary{Name: "whole", Mode: ModeFolder, Copies: 1, Least: 1}, []string{"*"}})
+	l, n := r.f.View().Library("whole").ID(), r.f.View().Nodes()[0].ID
+	r.ok(&ReportCarrier{Node: n, Library: l, Disk: []byte("the disk of shop"), Folder: "/whole"},
+		&ClaimHome{HomeRequest{Node: n, Library: l, Document: "shop"}})
+	r.ok(r.foundInWhole(1, "shop/state", "shop/a.csv"))
+}
+
+func (r *recorder) foundInWhole(serial byte, paths ...string) *PublishFound {
+	l, n := r.f.View().Library("whole").ID(), r.f.View().Nodes()[0].ID
+	p := Publication{ID: PublicationID{111, serial}, Files: 2, Disks: r.disks(l)}
+	r.ok(&StageFiles{Node: n, Publication: p.ID, Library: l, Changes: []FileChange{put(paths[0], 1), put(paths[1], 2)}})
+	return &PublishFound{Node: n, Library: l, Publication: p}
+}
+
+// documentsInFolder checks the documents of a file without an extension and of a backup copy, and whether the folder's home may write them.
+func (r *recorder) documentsInFolder(ofPlain, ofCopy string) {
+	v := r.f.View()
+	for file, want := range map[string]string{"shop/state": ofPlain, "shop/a.csv.bak": ofCopy, "shop/a.csv": "shop"} {
+		if got := v.DocumentOf(v.Library("whole").ID(), file); got != want {
+			r.t.Errorf("DocumentOf(%s) = %q, want %q", file, got, want)
+		}
+	}
+	if ofCopy == "shop" {
+		r.ok(r.foundInWhole(3, "shop/state.old", "shop/a.csv.bak"))
+	} else {
+		r.no(r.foundInWhole(2, "shop/state.old", "shop/a.csv.bak"))
 	}
 }

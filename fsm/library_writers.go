@@ -1,10 +1,14 @@
 package fsm
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
 )
+
+// Below this level, shop/state and shop/a.csv.bak could have other homes than shop, whose engine writes them.
+const levelWholeFolders = 11
 
 // OneWriter lists the files of a library that only their document's home may change; see Home. A library without such files has no
 // row. The fields cannot be in Library, because nodes below feature level 10 also store that row.
@@ -33,7 +37,7 @@ func (v View) OneWriterPatterns(library uint64) []string {
 
 // DocumentOf returns the document that a file with one writer belongs to, or "" for any other file. The document is the file's path
 // without its extension, so sales.qvw.Shared belongs to sales.qvw. A file in a folder belongs to its top-level folder instead, unless the
-// library has a file or a home at the shortened path.
+// library has another file or a home at the shortened path. If that file has one writer too, both belong to the same document.
 func (v View) DocumentOf(library uint64, file string) string {
 	if !matchesAny(v.OneWriterPatterns(library), file) || matchesAny(v.LibraryByID(library).Ignore, file) ||
 		strings.HasPrefix(path.Base(file), OwnFolder) { // the placeholder of a directory
@@ -45,7 +49,13 @@ func (v View) DocumentOf(library uint64, file string) string {
 	if stem == "" || nested && v.FileInAnyCase(library, stem) == nil && v.Home(library, stem) == nil {
 		return top
 	}
-	return stem
+	if !nested || levelIn(v.txn) < levelWholeFolders {
+		return stem
+	}
+	if stem == file { // The file has no extension, so it has found itself.
+		return top
+	}
+	return cmp.Or(v.DocumentOf(library, stem), stem)
 }
 
 // matchesAny ignores case. Only * and ? are special, and they also match a slash.

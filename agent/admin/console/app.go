@@ -213,7 +213,10 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 		}
 		content[i].Content = up.Content
 	}
+	key := v.calls.key
+	v.calls.key = "" // The key belongs to the deployment, which would otherwise count as a repeat of this rollback.
 	v.api.UndoFailedDeployment(v.ctx(), a.Name)
+	v.calls.key = key
 	done, err := v.api.DeployApp(v.ctx(), a.Name, content, nil)
 	if err != nil {
 		return nil, err

@@ -106,15 +106,15 @@ func TestAppFormsReportAFailedStart(t *testing.T) {
 func TestZipUploadFirstUndoesAFailedDeployment(t *testing.T) {
 	calls := ""
 	record := func(r *http.Request) any {
-		calls += r.URL.Path + " "
+		calls += r.URL.Path + " key=" + r.Header.Get(api.HeaderIdempotency) + " "
 		return api.PublishLine{Published: &api.Published{Files: 1, At: 91}}
 	}
 	f := testCluster().with(fakeAPI{
 		"POST /v1/apps/shop/trial":  api.List[api.Trial]{Items: []api.Trial{{Node: ref("bi1"), State: api.TrialFailed}}},
 		"POST /v1/apps/shop/deploy": record, "POST /v1/apps/shop/rollback": record,
 	})
-	newPageClient().visit(t, f, http.MethodPost, at("apps", "shop", "upload"), zipForm(t, "app.R=a"))
-	if want := "/v1/apps/shop/rollback /v1/apps/shop/deploy "; calls != want {
+	newPageClient().visit(t, f, http.MethodPost, at("apps", "shop", "upload"), "key=k&"+zipForm(t, "app.R=a"))
+	if want := "/v1/apps/shop/rollback key= /v1/apps/shop/deploy key=k "; calls != want {
 		t.Errorf("the upload called %q, want %q", calls, want)
 	}
 }

@@ -121,17 +121,25 @@ func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o su
 		w.overlaps.Add(1)
 	}
 	defer w.alive.Add(-1)
+	closePort := func() {}
 	switch _ = cadence.Sleep(ctx, fakeStart); {
 	case f.code == "exits" || w.broken.Load():
 		io.WriteString(out, "Error in library(x) : \n  there is no package\nExecution halted")
 		return errors.New("exit status 1")
 	case f.code != "hangs":
 		io.WriteString(out, "KeyError: harmless\n")
-		defer w.serve(cmd.Args[1], f)()
+		closePort = w.serve(cmd.Args[1], f)
+		defer closePort()
 	}
 	switch <-f.ctx.Done(); f.code {
 	case "stops slowly":
 		time.Sleep(time.Minute)
+	case "waits for a thread":
+		closePort()
+		if time.Sleep(o.Grace); o.Overdue(context.Cause(f.ctx)) > time.Minute {
+			time.Sleep(time.Minute)
+			io.WriteString(out, "saved\n")
+		}
 	case "finishes its work", "ignores the signal":
 		time.Sleep(o.Grace)
 		more := o.Overdue(context.Cause(f.ctx))

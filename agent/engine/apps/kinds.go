@@ -37,6 +37,8 @@ var (
 	launchShiny string
 	//go:embed launch_python.py
 	launchPython string
+	//go:embed launch_uvicorn.py
+	launchUvicorn string
 )
 
 func standardKinds() map[string]kind {
@@ -49,11 +51,12 @@ func standardKinds() map[string]kind {
 	// The launcher is passed as an expression, because apps mistake Rscript's script for their own file.
 	shinyInR := words{"Rscript", "-e", "eval(parse('../launch_shiny.R'))", "{file}", "{port}"}
 	inPython := func(framework string, mains ...string) kind {
-		return kind{mains: mains, StopSignal: interrupt, Command: words{python, "-c", launchPython, framework, "{file}", "{port}", "{prefix}"}}
+		command := words{python, "-c", launchUvicorn + launchPython, framework, "{file}", "{port}", "{prefix}"}
+		return kind{mains: mains, StopSignal: interrupt, Command: command}
 	}
 	return map[string]kind{
 		"shiny-r": {File: []string{"app.R", "server.R"}, StopSignal: interrupt, Command: shinyInR},
-		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", launchShiny, "run",
+		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", launchUvicorn + launchShiny, "run",
 			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}},
 		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit",
 			Command: words{python, "-c", launchStreamlit, "run", "{file}",

@@ -70,6 +70,7 @@ elif framework == "fastapi":
     module: str = ".".join(pathlib.Path(file).with_suffix("").parts)  # as part of its package, so that relative imports work
     api: Any = find(vars(importlib.import_module(module)), starlette.applications.Starlette)
     api.debug = show_errors
+    limit_shutdown()
     uvicorn.run(api, host="127.0.0.1", port=int(port), root_path=prefix, log_level="warning")
 elif framework == "panel":
     # The page's token holds the request's headers. Unless it is signed, a user could put another name into it.

@@ -37,4 +37,5 @@ with contextlib.suppress(ImportError):  # Older versions have no bookmarks.
     set_global_save_dir_fn(save_dir)
     set_global_restore_dir_fn(restore_dir)
 importlib.import_module("shiny._app").SANITIZE_ERRORS = not os.environ.get("USHER_APP_SHOW_ERRORS")  # the default of each App
+limit_shutdown()
 runpy.run_module("shiny", run_name="__main__", alter_sys=True)

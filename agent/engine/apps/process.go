@@ -37,7 +37,7 @@ import (
 const (
 	exitGrace   = 20 * time.Second // enough for an app to save its data
 	failedGrace = 2 * time.Second  // replaces exitGrace for a process that has exceeded its memory limit, or did not start
-	busyGrace   = hungAfter        // replaces exitGrace for the only process of an app with data, if it is computing
+	busyGrace   = hungAfter        // replaces exitGrace for the only process of an app with data, unless it responds
 )
 
 // system runs programs. Tests replace it, so that they can use fake time.
@@ -207,8 +207,8 @@ func (s *Server) reportKill(p *process, out *output) {
 	})
 }
 
-// graceOf returns how long a process that has not exited at once may take. Python handles the signal only after its current computation.
-// A process that responds is ignoring the signal, and one that has closed its port may never exit, so neither keeps users waiting longer.
+// graceOf returns how long a process that has not exited at once may take. Python handles the signal only after its current computation,
+// or closes its port and waits for its threads. A process that responds is ignoring the signal, so it does not keep users waiting longer.
 func (s *Server) graceOf(p *process) time.Duration {
 	saves, wait := false, blockedAfter
 	s.locked(func() {
@@ -219,7 +219,7 @@ func (s *Server) graceOf(p *process) time.Duration {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), min(wait, exitGrace/2))
 	defer cancel()
-	if _, _, err := s.call(ctx, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil); errors.Is(err, context.DeadlineExceeded) {
+	if _, _, err := s.call(ctx, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil); err != nil {
 		return busyGrace
 	}
 	return exitGrace

@@ -3,6 +3,7 @@ package apps
 import (
 	"context"
 	"io"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -148,5 +149,40 @@ func (w *testServer) bookmark(url, name string) string {
 		if query := link.Find(message); query != nil {
 			return string(query)
 		}
+	}
+}
+
+func TestRealUvicornAppRunsItsExitHookDespiteARequestInProgress(t *testing.T) {
+	testtier.E2E(t, "needs Shiny for Python and FastAPI")
+	const common = `import asyncio, atexit, os, sys
+from starlette.responses import StreamingResponse
+port = os.environ.get("SHINY_PORT") or sys.orig_argv[-2]
+atexit.register(lambda: open(os.environ["EXIT_FILE"], "w").write(port))
+async def parts():
+    yield "first"
+    await asyncio.sleep(3600)
+def slow(request): return StreamingResponse(parts())
+`
+	for kind, tt := range map[string]struct{ module, code string }{
+		"fastapi": {"fastapi, uvicorn", `app = fastapi.FastAPI(); app.add_route("/slow", slow)`},
+		"shiny-python": {"shiny, starlette.routing", `app = shiny.App(shiny.ui.page_fluid(), None)
+app.starlette_app.routes.insert(0, starlette.routing.Route("/slow", slow))`},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			if err := exec.CommandContext(t.Context(), "python3", "-c", "import "+tt.module).Run(); err != nil {
+				t.Skipf("import %s: %v", tt.module, err)
+			}
+			w := &testServer{T: t, o: Options{Dir: filepath.Join(t.TempDir(), "apps"), StateDir: t.TempDir()}}
+			w.o.Config, _ = ParseConfig(nil)
+			w.write("a/"+settingsFile, "kind: "+kind, "a/app.py", common+"import "+tt.module+"\n"+tt.code)
+			w.withShiny(func(url string) {
+				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"slow", nil)
+				testkit.OK(w, err)
+				resp, err := w.client.Do(req)
+				testkit.OK(w, err)
+				t.Cleanup(func() { resp.Body.Close() })
+				w.equal("status of the stream", resp.StatusCode, http.StatusOK)
+			})
+		})
 	}
 }

@@ -3,6 +3,7 @@ package apps
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
@@ -83,6 +84,15 @@ func TestSingleAppFinishesItsComputationBeforeItSaves(t *testing.T) {
 	})
 }
 
+func TestSingleAppThatHasClosedItsPortGetsTimeToSave(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("waits for a thread")
+		w.deploy("a/main", "two")
+		w.has(w.get("ben", "/a/"), "two in process 2.")
+		w.has(w.api("GET", "log?document=a", ""), "saved", "!was killed")
+	})
+}
+
 func TestKillOfASingleAppIsReportedAfterTheDeployment(t *testing.T) {
 	for code, downtime := range map[string]time.Duration{"ignores the signal": exitGrace, "finishes its work": busyGrace} {
 		withTestServer(t, func(w *testServer) {
@@ -134,4 +144,16 @@ func TestFailedStartBesideTheOnlyProcessNamesTheWayAround(t *testing.T) {
 		w.has(w.try("a", "advised"), "ready")
 		w.equal("starts beside another process after following the advice", w.overlaps.Load(), 0)
 	})
+}
+
+func TestUnitWaitsLongerThanTheEngineWaitsForAnApp(t *testing.T) {
+	unit, err := os.ReadFile("../../../scripts/usher-apps.service")
+	testkit.OK(t, err)
+	limit := 90 * time.Second // systemd's default
+	if m := regexp.MustCompile(`(?m)^TimeoutStopSec=(\d+m)in`).FindSubmatch(unit); m != nil {
+		limit, _ = time.ParseDuration(string(m[1]))
+	}
+	if want := busyGrace + exitGrace; limit < want {
+		t.Errorf("systemd kills the apps %s after a stop, want at least %s", limit, want)
+	}
 }

@@ -542,6 +542,19 @@ func TestOnlyNodeLossExcusesFailuresAndMoves(t *testing.T) {
 	}
 }
 
+func TestOnlyACertainCrashHasTheShortLimitForMoves(t *testing.T) {
+	for kind, want := range map[LossKind]int{LossKilled: 1, LossPower: 1, LossPaused: 0, LossCut: 0, LossUnknown: 0} {
+		ops, in := good()
+		in.Nodes = append(in.Nodes, NodeState{Name: "n3"})
+		in.Limits.Move, in.Limits.MoveHung = 8000*ms, 40000*ms
+		in.Losses = []Loss{lost("n2", kind, 35, 0)}
+		v := find(t, Judge(append(ops, asked("1", "n1", "n2").to("n3").at(40, 10100)), in), VerdictMoves)
+		if v.Violations != want {
+			t.Errorf("a move 10 s after the loss %q: %+v, want %d violations", kind, v, want)
+		}
+	}
+}
+
 func TestLossesAreDerivedFromHistoryMarkers(t *testing.T) {
 	ops, in := good()
 	in.Losses = nil

@@ -175,7 +175,7 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 		return -1, "" // the node is still running, so its sessions need not move
 	}
 	limit := e.in.Limits.Move
-	if !l.is(LossKilled) {
+	if l.is(LossPaused, LossCut) { // This includes an unknown loss, such as a black hole, whose sessions may be held.
 		limit = e.in.Limits.MoveHung
 	}
 	if l.Kind == LossStarved {

@@ -2,9 +2,11 @@ package world
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 	"unsafe"
 
@@ -59,8 +61,17 @@ func (d *disk) format(ctx context.Context) error {
 	return run(ctx, "mkfs.ext4", "-q", "-F", "-m", "0", d.image)
 }
 
+// attach mounts the disk through a new loop device. Any mount namespace that another program has created since the last attach keeps
+// the old device, and with it the file system that lost power, which "mount -o loop" would use again.
 func (d *disk) attach(ctx context.Context) error {
-	return run(ctx, "mount", "-o", "loop", d.image, d.mount)
+	out, err := output(ctx, "", "losetup", "--find", "--show", d.image)
+	if err != nil {
+		return err
+	}
+	device := strings.TrimSpace(out)
+	err = run(ctx, "mount", device, d.mount)
+	// The kernel postpones this until the device is unmounted.
+	return errors.Join(err, run(context.WithoutCancel(ctx), "losetup", "--detach", device))
 }
 
 // detach unmounts the disk. It retries, because programs that the agent started may still be writing to it.

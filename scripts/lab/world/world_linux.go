@@ -61,7 +61,7 @@ func Missing() string {
 	if os.Geteuid() != 0 {
 		return "the laboratory needs root"
 	}
-	for _, tool := range []string{"ip", "nft", "nsenter", "mkfs.ext4", "mount", "umount"} {
+	for _, tool := range []string{"ip", "nft", "nsenter", "mkfs.ext4", "losetup", "mount", "umount"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			return tool + " is not installed"
 		}

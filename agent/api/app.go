@@ -64,8 +64,8 @@ const (
 	TrialSkipped  = "skipped"
 )
 
-// TrialSpec is the body of POST /v1/apps/{app}/trial. Without an ID, it starts nothing, and the state is TrialFailed on the nodes that
-// already know that the deployment fails.
+// TrialSpec is the body of POST /v1/apps/{app}/trial. Without an ID, it starts nothing, and the state is TrialFailed or TrialReady
+// on the nodes that already know the result.
 type TrialSpec struct {
 	ID       string `json:"id"`       // chosen by the caller; a request with a known ID starts nothing
 	Revision uint64 `json:"revision"` // the deployment to start; the request fails if it is not the newest

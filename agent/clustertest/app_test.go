@@ -49,6 +49,8 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		t := engine.Trial{State: api.TrialReady, Version: e.node.file("apps/sales/main")}
 		if strings.HasPrefix(t.Version, "broken") || t.Version == "fails-on-"+e.node.Name {
 			t.State = api.TrialFailed
+		} else if t.Version == "tried-on-n1" {
+			t.State = map[string]string{"n1": api.TrialFailed, "n2": api.TrialWaiting}[e.node.Name]
 		}
 		out = t
 	case "secrets":
@@ -174,6 +176,9 @@ func TestIdleAppWithDataIsTriedOnOneNode(t *testing.T) {
 		s.deploy(s.sales, "sales", "main=one")
 		s.deploy(s.sales, "sales", "main=fails-on-n1")
 		s.equal("the folder", s.folder("sales"), "main=fails-on-n1")
+		s.equal("undoing a deployment that has worked on another home", s.sales.UndoFailedDeployment(t.Context(), "sales"), false)
+		s.deploy(s.sales, "sales", "main=tried-on-n1")
+		s.equal("the folder", s.folder("sales"), "main=tried-on-n1")
 		s.equal("undoing a failure that only its last home knows", s.sales.UndoFailedDeployment(t.Context(), "sales"), true)
 		l, err := s.admin.Library(t.Context(), "app-data")
 		testkit.OK(t, err)

@@ -142,8 +142,8 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 	if err != nil {
 		return engine.Trial{State: api.TrialWaiting, Detail: err.Error()}
 	}
-	if q.Trial.ID == "" && t.State != api.TrialFailed && h.Homes.Route(q.App) != nil { // Only its last home has tried the app.
-		return engine.Trial{State: api.TrialSkipped, Detail: "the app has not failed on this node"}
+	if q.Trial.ID == "" && t.State == api.TrialWaiting && h.Homes.Route(q.App) != nil { // Only its homes have tried the app.
+		return engine.Trial{State: api.TrialSkipped, Detail: "the app has not been tried on this node"}
 	}
 	return t
 }

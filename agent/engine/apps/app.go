@@ -74,6 +74,7 @@ type version struct {
 	settings
 	packages *packages // nil if the version uses only what the node has
 	single   bool      // at its last start, it had max_processes: 1 and a folder for data
+	worked   bool      // one of its processes has become ready
 
 	failure  string // why the last start failed; empty if it did not
 	failures int    // consecutive failed starts
@@ -291,7 +292,7 @@ func (a *app) outdate(before int) {
 func (a *app) started(p *process) {
 	v := p.version
 	p.ready, v.failure, v.failures, v.retryAt = true, "", 0, time.Time{}
-	a.interrupted = false
+	a.interrupted, v.worked = false, true
 	replaces := a.versions[0] != v
 	// Drop the older versions. outdate then ends their processes that are still starting.
 	a.versions = a.versions[slices.Index(a.versions, v):]

@@ -55,17 +55,21 @@ func (s *Server) postTrial(r *http.Request) any {
 	return t.Trial
 }
 
-// knownResult reports, without a start, whether the files in the app's folder have failed. A version that has started once is the oldest
-// one, so its later failures do not count.
+// knownResult reports, without a start, whether the files in the app's folder have ever started or have only failed. A version that has
+// started once is the oldest one, so its later failures do not count.
 func (a *app) knownResult() engine.Trial {
 	failure := a.problem
 	if len(a.versions) > 1 {
 		failure = cmp.Or(failure, a.newest().failure)
 	}
-	if failure == "" || a.updating {
-		return engine.Trial{State: api.TrialWaiting, Detail: "a request without an id starts nothing"}
+	switch {
+	case a.updating:
+	case failure != "":
+		return engine.Trial{State: api.TrialFailed, Detail: oneLine(failure, maxLine)}
+	case len(a.versions) > 0 && a.newest().worked:
+		return engine.Trial{State: api.TrialReady}
 	}
-	return engine.Trial{State: api.TrialFailed, Detail: oneLine(failure, maxLine)}
+	return engine.Trial{State: api.TrialWaiting, Detail: "a request without an id starts nothing"}
 }
 
 // advanceTrials starts the processes of an app's trials, and records their results. The caller holds the lock.

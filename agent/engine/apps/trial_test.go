@@ -98,7 +98,7 @@ func TestSettingsAreCheckedWithoutTheNodesFile(t *testing.T) {
 	}
 }
 
-func TestTrialWithoutAnIDReportsOnlyFilesThatHaveNeverStarted(t *testing.T) {
+func TestTrialWithoutAnIDReportsWhetherTheFilesHaveEverStarted(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		known := func(what, want string) {
 			w.Helper()
@@ -112,14 +112,14 @@ func TestTrialWithoutAnIDReportsOnlyFilesThatHaveNeverStarted(t *testing.T) {
 		w.wait(5 * time.Second)
 		w.broken.Store(true)
 		w.has(w.try("a", "2"), "failed")
-		known("after a failed restart", api.TrialWaiting)
+		known("after a failed restart", api.TrialReady)
 		w.deploy("a/main", "two")
 		known("of an untested version", api.TrialWaiting)
 		w.has(w.try("a", "3"), "failed")
 		known("of a failed version", api.TrialFailed)
 		w.broken.Store(false)
 		w.has(w.try("a", "4"), "ready")
-		known("after a successful retry", api.TrialWaiting)
+		known("after a successful retry", api.TrialReady)
 		w.deploy("a/usher-app.yaml", "kind: unknown")
 		known("of files that are no app", api.TrialFailed)
 	})

@@ -51,6 +51,7 @@ type backend struct {
 	addrs      Addrs
 	doorDrain  lockedDoorDrain
 	keeps      func(v fsm.View, engine string) bool // see drainer.keeps
+	obstacle   func() string                        // see home.Homes.Obstacle
 	version    string
 	started    time.Time
 	ports      *httpsports.Ports
@@ -287,7 +288,7 @@ func (b *backend) Count() api.Count {
 			out.Sessions += e.Sessions
 		}
 	}
-	out.Door = b.countDoor()
+	out.Door, out.Obstacle = b.countDoor(), b.obstacle()
 	return out
 }
 

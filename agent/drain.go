@@ -32,6 +32,7 @@ type drainer struct {
 	directory func() *peers.Directory
 	countDoor func() *api.DoorCount
 	restart   *restart.Restarter
+	isStuck   func(document string) bool // see home.Homes.IsStuck
 }
 
 func (a *Agent) newDrainer(r *running) *drainer {
@@ -43,7 +44,7 @@ func (a *Agent) newDrainer(r *running) *drainer {
 			return len(r.store.Status().Voters) <= 2 || r.central.WhyNeeded(ctx, a.node.Self) == ""
 		},
 	}
-	r.backend.keeps = d.keeps
+	r.backend.keeps, r.backend.obstacle, d.isStuck = d.keeps, r.homes.Obstacle, r.homes.IsStuck
 	return d
 }
 
@@ -122,7 +123,9 @@ func (d *drainer) due() func(session.Info) bool {
 	if n.State == peer.StateDraining && n.StateUntil != 0 && !now.Before(n.StateUntil.Time()) {
 		d.restart.NoteDeadline()
 		kept := slices.DeleteFunc(slices.Clone(n.Engines), func(name string) bool { return !d.keeps(v, name) })
-		return func(s session.Info) bool { return !slices.Contains(kept, s.Engine.Name()) }
+		return func(s session.Info) bool {
+			return !slices.Contains(kept, s.Engine.Name()) && !slices.ContainsFunc(s.Documents, d.isStuck)
+		}
 	}
 	tabsOnly := slices.DeleteFunc(slices.Clone(n.Engines), func(name string) bool {
 		draining := n.State == peer.StateDraining || v.EngineWish(peer.MakeEngineID(d.Self, name)).State == peer.StateDraining

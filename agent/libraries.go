@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"os"
 	"path/filepath"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/library"
@@ -97,6 +99,24 @@ func (a *Agent) libraryConfig(gossip *membership.Membership) library.Config {
 		Alive:      func(id peer.ID) bool { return a.nodes.Peer(id).Status == peer.StatusAlive },
 		Changed:    func(name string, paths []string) { a.engines.FilesChanged(name, libraryFolder(cfg, name), paths) },
 		InUse:      func() []string { return documentsInUse(gossip.Peers()) },
+		AppData:    a.appDataLibrary,
 		Registerer: a.registry,
 	}
+}
+
+// appDataLibrary returns the name of the library in which this node's engine for apps keeps their data, or "" without such an engine.
+func (a *Agent) appDataLibrary() string {
+	for _, e := range a.engines.All() {
+		report := e.Status().Report
+		if report == nil || report.Apps == nil {
+			continue
+		}
+		for name, dir := range a.cfg.LibraryFolders() {
+			if dir == report.Apps.DataFolder {
+				return name
+			}
+		}
+		return filepath.Base(cmp.Or(report.Apps.DataFolder, api.AppDataLibrary)) // Earlier releases report no folder.
+	}
+	return ""
 }

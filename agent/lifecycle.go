@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/group"
@@ -40,8 +41,12 @@ const (
 	runStopTimeout = 8 * time.Second // for task runs to end; a program gets 5 s before it is killed
 )
 
-// stopGracefully lets requests and task runs finish, transfers leadership and leaves gossip.
-func (a *Agent) stopGracefully(r *running, work *group.Group) {
+// ErrRestart is a cause with which to cancel the context of Run if the agent is about to start again. Apps with data then keep running.
+var ErrRestart = errors.New("the agent restarts")
+
+// stopGracefully lets requests and task runs finish, hands over the apps with data unless the agent restarts, transfers leadership and
+// leaves gossip.
+func (a *Agent) stopGracefully(r *running, work *group.Group, restarts bool) {
 	log := a.node.Log
 	limit := a.cfg.Stop.Timeout
 	if limit <= 0 {
@@ -49,9 +54,14 @@ func (a *Agent) stopGracefully(r *running, work *group.Group) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
+	var apps sync.WaitGroup
+	if !restarts { // The machine may be shutting down, and nothing would then publish what the apps save at their exit.
+		apps.Go(func() { r.homes.Leave(ctx, func() bool { return r.store.Status().Quorum() }) })
+	}
 	if err := r.door.Shutdown(ctx); err != nil {
 		log.Warn().Err(err).Msg("some requests were aborted")
 	}
+	apps.Wait()
 	if r.store.Status().IsLeader {
 		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 		if err := r.central.Move(ctx, ""); err != nil {

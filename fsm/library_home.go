@@ -9,6 +9,9 @@ import (
 const (
 	levelHomes = 10
 
+	// LevelPauses is the feature level from which people can change the files of a paused home.
+	LevelPauses = 12
+
 	maxHomes     = 10_000
 	maxTakeovers = 20 // per library
 )
@@ -18,6 +21,7 @@ const (
 //
 //	none --claim--> held --release--> none
 //	                held --hand over--> moving --release--> held by Next
+//	                held --hand over to itself--> paused --claim--> held
 //	                held --LoseHomes--> lost --claim--> held, with a Takeover if the node is another
 type Home struct {
 	Meta
@@ -32,6 +36,10 @@ type Home struct {
 
 // IsAt reports whether a node holds the home, which may be nil.
 func (h *Home) IsAt(node peer.ID) bool { return h != nil && !h.Lost && h.Node == node }
+
+// IsPaused reports whether a home, which may be nil, has been handed over to its own node. The node does that once the document's files
+// are closed and published, and serves no request until it has claimed the home again.
+func (h *Home) IsPaused() bool { return h != nil && h.Next == h.Node }
 
 // Takeover records that a document continued from its published files, without what its lost home had written since.
 type Takeover struct {

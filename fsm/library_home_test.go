@@ -83,3 +83,21 @@ func FuzzOneWriterPattern(f *testing.F) {
 		}
 	})
 }
+
+// pausedHome uploads a file whose home is paused, which the state accepts only from level 12.
+func (r *recorder) pausedHome(raised bool) {
+	l := r.f.View().Library("whole").ID()
+	at := HomeRequest{Node: r.f.View().Carriers(l)[0].Node, Library: l, Document: "paused"}
+	r.ok(&PutOneWriterLibrary{PutLibrary{Name: "whole", Mode: ModeFolder, Copies: 1, Least: 1}, []string{"paused/*"}})
+	upload := &PublishFiles{"whole", Publication{ID: PublicationID{113}, Files: 1, Disks: r.disks(l)}}
+	r.ok(&StageFiles{Node: at.Node, Publication: upload.ID, Library: l, Changes: []FileChange{put("paused/a", 1)}})
+	at.Fence = r.ok(&ClaimHome{at}).Revision
+	r.no(upload)
+	if r.ok(&HandOverHome{at, at.Node}); raised {
+		r.ok(upload)
+	} else {
+		r.no(upload)
+		r.ok(&UnstageFiles{Node: at.Node, Publication: upload.ID})
+	}
+	r.ok(&PutLibrary{Name: "whole", Mode: ModeFolder, Copies: 1, Least: 1})
+}

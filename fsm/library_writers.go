@@ -114,7 +114,7 @@ func (w *OneWriter) auditFields() []auditField {
 }
 
 // checkWriters checks who may change files with one writer. Changes that a node found in its folder must have been staged while that node
-// was the document's home. People and tasks can change such files only while the files are not in use.
+// was the document's home. People and tasks can change such files only while the files are not in use, or their home is paused.
 func (t *tx) checkWriters(library uint64, id PublicationID, found bool) *Error {
 	v := viewOf(t.txn)
 	if v.OneWriter(library) == nil {
@@ -128,6 +128,7 @@ func (t *tx) checkWriters(library uint64, id PublicationID, found bool) *Error {
 			case document == "", found && c.Was != 0:
 			case found && (!h.IsAt(part.Node) || part.Created < h.Fence):
 				return refuse(CodeState, "only the current home of %s can publish %s", document, c.Path)
+			case !found && h.IsPaused() && levelIn(t.txn) >= LevelPauses:
 			case !found && h != nil && !h.Lost:
 				return refuse(CodeState, "%s is in use on node %s: end the sessions of %s, and try again in a minute",
 					c.Path, t.nodeName(h.Node), document)

@@ -16,7 +16,7 @@ race          ci   the default and cluster tiers of the concurrent core under th
 upgrade       ci   a rolling upgrade from the last release, and data that the first release stored
 smoke         ci   a demo of three processes, one of which is killed and restarted
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
-systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade and reboot
+systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, and apps with data
 printed       all  the commands of the README and of "Your first cluster", as printed, on three machines
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
 containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman
@@ -196,6 +196,7 @@ step_deployment() {
 step_systemd() {
   with 'linux root namespaces checkout debootstrap dpkg ip' ./scripts/e2e/systemd/run.sh
   with 'linux root namespaces checkout debootstrap dpkg ip curl' ./scripts/e2e/restart/run.sh
+  with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/appdata/run.sh
 }
 
 step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl openssl' ./scripts/e2e/printed/run.sh; }

@@ -151,6 +151,10 @@ type Config struct {
 	Files files.Files
 	// Homes finds and claims the homes of documents.
 	Homes sessions.Homes
+	// Pauses stops the apps on this node while their data is changed.
+	Pauses files.Pauses
+	// AppData returns the name of the library in which this node's apps keep their data, or "".
+	AppData func() string
 
 	// ArchivedAudit visits the audit rows in the revision range [from, below) that have moved from the state to this node's
 	// archive, oldest first.
@@ -240,7 +244,7 @@ func New(cfg Config) *Server {
 			TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Files: cfg.Files, Seal: cfg.Seal,
 		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
-		files.Routes(files.Deps{Files: cfg.Files}),
+		files.Routes(files.Deps{Files: cfg.Files, Pauses: cfg.Pauses, AppData: cfg.AppData}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{
 			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask, CheckPorts: cfg.CheckPortsBetween,

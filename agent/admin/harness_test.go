@@ -34,6 +34,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/inventory"
+	"github.com/ushercluster/usher/agent/library/home"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
@@ -66,6 +67,7 @@ func runStep(t *testing.T, name string, f func(*testing.T)) {
 func testConfig(t testing.TB, b *fakeBackend) Config {
 	return Config{
 		Backend: b, Files: newFakeFiles(t, b), Figures: stats.NewKeeper(stats.Config{Self: b.self}), Now: b.Now, Log: zerolog.Nop(),
+		Pauses:     home.New(nil, nil),
 		SocketUser: func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
 		ValidateTask: func(k fsm.Task) error {
 			if k.Cron == "bad" {

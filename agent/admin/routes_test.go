@@ -70,6 +70,8 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 		"POST /v1/apps/{app}/trial":         `{"id": "a", "revision": 1}`,
 		"PUT /v1/apps/{app}/secrets/{name}": `{"value": "x"}`,
 		"POST /v1/internal/apps":            `{}`,
+		"POST /v1/internal/pause":           `{"library": 1, "app": "2030", "resume": true}`,
+		"POST /v1/internal/app-data":        `{"name": "app-data"}`,
 
 		"POST /v1/warnings/acknowledge": `{"id": "task_failed/fails", "note": "the source was down"}`,
 		"POST /v1/warnings/silence":     `{"id": "task_failed/fails", "for": "1h"}`,
@@ -345,6 +347,8 @@ func accessTable() map[string]accessRule {
 		"PUT /v1/apps/{app}/secrets/{name}":    {role: admins},
 		"DELETE /v1/apps/{app}/secrets/{name}": {role: admins},
 		"POST /v1/internal/apps":               {peers: "server"},
+		"POST /v1/internal/pause":              {peers: "server"},
+		"POST /v1/internal/app-data":           {peers: "server"},
 
 		"GET /v1/central":       {role: anyone},
 		"POST /v1/central/move": {role: operators},

@@ -464,3 +464,6 @@ func (c *Client) stream(ctx context.Context, method, path, contentType string, b
 	}
 	return resp, nil
 }
+
+// AppDataLibrary is the name of the library in which apps keep their data, unless their nodes specify another one.
+const AppDataLibrary = "app-data"

@@ -65,6 +65,8 @@ type Count struct {
 	// Door describes the users who are connected through the node's door. It is nil if that node, or the responding one, runs a
 	// version below feature level 11.
 	Door *DoorCount `json:"door,omitempty"`
+	// Obstacle names an app that keeps serving on the draining node because its data cannot be published, and gives the reason.
+	Obstacle string `json:"obstacle,omitempty"`
 }
 
 // DoorCount describes the users who are connected through a node's door, to engines on any node. Stopping the node disconnects them.

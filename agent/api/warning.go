@@ -104,6 +104,7 @@ const (
 	WarnNodeSilent      = "node_silent" // a node has not responded recently
 	WarnEngineUnhealthy = "engine_unhealthy"
 	WarnDocumentFailed  = "document_failed"  // the newest version of a document cannot be served, or has crashed
+	WarnAppWrites       = "app_writes"       // an app writes files into its copy, and has not declared whether they must last
 	WarnEngineSaturated = "engine_saturated" // an engine has been saturated for at least half a minute
 	WarnCAWaits         = "ca_waits"         // the replacement of the certificate authority waits for a node
 	WarnTaskImpossible  = "task_impossible"
@@ -152,7 +153,7 @@ func WarningCodes() []string {
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
 		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld, WarnEngineFailing,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
-		WarnLibraryHomeLost, WarnLibraryScope,
+		WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites,
 	}
 }
 

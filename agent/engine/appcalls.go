@@ -17,6 +17,9 @@ import (
 type AppsReport struct {
 	Folder     string `json:"folder"`      // the directory of the apps
 	SecretsTag string `json:"secrets_tag"` // the tag of the last PUT secrets; empty after a start
+
+	DataFolder string   `json:"data_folder,omitempty"` // the directory of the apps' data
+	Kept       []string `json:"kept,omitempty"`        // the apps that should run even without users
 }
 
 // TrialRequest is the body of POST trial. The first request with an ID begins a trial start, and later ones return its state.

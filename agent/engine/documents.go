@@ -38,6 +38,8 @@ type ListedDocument struct {
 	Description string `json:"description,omitempty"`
 	Version     string `json:"version,omitempty"` // the version that new users get
 	Error       string `json:"error,omitempty"`   // why the newest version cannot be served, or has recently crashed
+
+	Discards bool `json:"discards,omitempty"` // from the engine for apps: the app writes files that it does not get back
 }
 
 // DocumentLog is the response to GET log.
@@ -79,7 +81,15 @@ func ParseDocumentList(b []byte) (*DocumentList, error) {
 // Hash identifies the list's content. It is never 0.
 func (l *DocumentList) Hash() uint64 {
 	h := fnv.New64a()
-	fmt.Fprintf(h, "%q", l.Documents)
+	// Agents of earlier releases must get the same hash, so that they accept this node's lists.
+	type released struct{ key, title, description, version, err string }
+	var all []released
+	for _, d := range l.Documents {
+		if all = append(all, released{d.Key, d.Title, d.Description, d.Version, d.Error}); d.Discards {
+			fmt.Fprintf(h, "%q", d.Key)
+		}
+	}
+	fmt.Fprintf(h, "%q", all)
 	return h.Sum64() | 1
 }
 
@@ -145,7 +155,7 @@ func (e *Engine) Log(ctx context.Context, document string, lines int) ([]LogLine
 	return last, nil
 }
 
-// UnloadRequest is the body of POST unload.
+// UnloadRequest is the body of POST unload, start and repair.
 type UnloadRequest struct {
 	Document string `json:"document"`
 }
@@ -163,12 +173,39 @@ func (e *Engine) Running() (keys []string) {
 // Unload asks an engine that lists its documents to close a document that has no sessions. It returns true if the engine responds that
 // the document is not closed yet. It returns false if the call fails, because the caller checks the document's files in any case.
 func (e *Engine) Unload(ctx context.Context, document string) (busy bool) {
+	return e.postDocument(ctx, "unload", document) == http.StatusConflict
+}
+
+// Apps returns the names of the apps, and those among them that should run even without users. ok is false unless this is usher's own
+// engine for apps.
+func (e *Engine) Apps() (all, kept []string, ok bool) {
+	s := e.Status()
+	if s.Report == nil || s.Report.Apps == nil {
+		return nil, nil, false
+	}
+	for _, d := range s.Listing.Documents {
+		all = append(all, d.Key)
+	}
+	if s.Health == peer.Healthy {
+		kept = s.Report.Apps.Kept
+	}
+	return all, kept, true
+}
+
+// Start makes the call POST start, after which an app whose home is this node starts the processes that it keeps.
+func (e *Engine) Start(ctx context.Context, app string) { e.postDocument(ctx, "start", app) }
+
+// Repair makes the call POST repair, after which the engine gives the agent's group access to all files in an app's data folder.
+func (e *Engine) Repair(ctx context.Context, app string) { e.postDocument(ctx, "repair", app) }
+
+// postDocument makes a call about a document, and returns its status, or 0 if it fails. The callers repeat such calls as necessary.
+func (e *Engine) postDocument(ctx context.Context, call, document string) int {
 	if s := e.Status(); s.Listing.Hash == 0 || s.Health != peer.Healthy {
-		return false
+		return 0
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	body, _ := json.Marshal(UnloadRequest{document}) // Encoding a string cannot fail.
-	resp, err := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + "unload", body: body, secret: true})
-	return err == nil && resp.status == http.StatusConflict
+	resp, _ := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + call, body: body, secret: true})
+	return resp.status
 }

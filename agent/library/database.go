@@ -8,8 +8,8 @@ import (
 	"github.com/ushercluster/usher/agent/library/folder"
 )
 
-// A database file is incomplete while its journal holds changes, so it is not published during that time. Package folder recognizes the
-// journals.
+// A database file is incomplete while its journal holds changes, so it is not published during that time, unless package folder
+// can merge the two.
 
 // withJournaled returns changes plus an entry for each database in which only the journal has changed, so that such a database gets a
 // warning like other unpublished changes. journaled holds the databases that have both a changed side file and changes in their journal,
@@ -20,7 +20,7 @@ func (w *watcher) withJournaled(changes []folder.Change) (all []folder.Change, j
 	for _, c := range changes {
 		path := folder.DatabaseOf(c.Path)
 		_, known := journaled[path]
-		if path == c.Path || known || !w.f.HasJournal(path) {
+		if path == c.Path || known || !w.f.HasJournal(path) || w.f.CanMerge(path) {
 			continue
 		}
 		journaled[path] = w.f.JournalStat(path)
@@ -42,11 +42,12 @@ func (w *watcher) markJournaled(journaled map[string]folder.Stat, now time.Time)
 		// A database that is ignored, already withheld, or deleted needs no reason to be withheld.
 		case s == nil, s.withheld != "", s.Gone && s.movedTo == "":
 		case s.Gone:
-			s.withheld = "it was renamed without its journal; rename the journal too"
+			s.withheld, s.stranded = "it was renamed without its journal; rename the journal too", true
 		case w.writers(path) == folder.SomeWriters:
 			s.withheld = "its journal has changes; a program must close the database"
 		default:
 			s.withheld = "its journal has changes; open and close it on that node, as sqlite3 FILE 'PRAGMA integrity_check' does"
+			s.stranded = true
 		}
 	}
 }

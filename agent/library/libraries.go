@@ -45,6 +45,8 @@ type Config struct {
 	Changed func(library string, paths []string)
 	// InUse returns the engines' names for the documents that have open sessions. Their files are downloaded first. It may be nil.
 	InUse func() []string
+	// AppData returns the name of the library in which the apps on this node keep their data, or "". It may be nil.
+	AppData func() string
 
 	Registerer prometheus.Registerer
 

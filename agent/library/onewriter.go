@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/doclock"
+	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -22,8 +24,11 @@ const (
 )
 
 // hasOneWriter reports whether a path is a file with one writer, or a side file of one.
-func (r *replica) hasOneWriter(path string) bool {
-	return r.libs.cfg.Node.View().DocumentOf(r.id, folder.DatabaseOf(path)) != ""
+func (r *replica) hasOneWriter(path string) bool { return r.documentOf(path) != "" }
+
+// documentOf returns the document of a file for which hasOneWriter is true, and otherwise "".
+func (r *replica) documentOf(path string) string {
+	return r.libs.cfg.Node.View().DocumentOf(r.id, folder.DatabaseOf(path))
 }
 
 // noteWritten records which files with one writer a scan has found changed.
@@ -45,8 +50,8 @@ func (w *watcher) noteWritten(v fsm.View, changes []folder.Change) {
 func (w *watcher) markWritten(v fsm.View) {
 	for path, s := range w.seen {
 		document := v.DocumentOf(w.r.id, path)
-		switch s.oneWriter, s.withheld = document != "", ""; {
-		case !s.oneWriter:
+		switch s.document, s.withheld, s.stranded = fsm.FoldPath(document), "", false; {
+		case document == "":
 		case s.NeedsHash() && !w.f.IsModified(path): // Any node may record that only the metadata has changed.
 		case !v.Home(w.r.id, document).IsAt(w.r.libs.cfg.Node.Self):
 			s.withheld = "this node is not the home of " + document
@@ -55,11 +60,16 @@ func (w *watcher) markWritten(v fsm.View) {
 }
 
 // paused reports whether a change to a file with one writer is ready to be published. The writing program may never close the file, so a
-// pause in its writes is enough. paused also records in s whether the file is open for writing.
+// pause in its writes is enough, and a write-ahead log needs none. paused also records in s whether the file is open for writing.
 func (s *pendingChange) paused(now time.Time, who folder.Writers) bool {
 	s.open = who == folder.SomeWriters
-	interval := min(max(time.Duration(s.Stat.Size/publishRate)*time.Second, writePause), maxUnstable)
-	return now.Sub(s.first) >= interval && (who == folder.NoWriters || now.Sub(s.since) >= writePause)
+	size := s.Stat.Size
+	if s.Merges { // Most of the database may be in its log.
+		size = max(size, s.Base.Size)
+	}
+	interval := min(max(time.Duration(size/publishRate)*time.Second, writePause), maxUnstable)
+	return s.hurried && who == folder.NoWriters ||
+		now.Sub(s.first) >= interval && (who == folder.NoWriters || s.Merges || now.Sub(s.since) >= writePause)
 }
 
 // commit returns the function that proposes the publication of the given local changes. If files with one writer were copied while they
@@ -67,7 +77,7 @@ func (s *pendingChange) paused(now time.Time, who folder.Writers) bool {
 func (w *watcher) commit(all []proposal) Commit {
 	var open []string
 	for _, p := range all {
-		if p.oneWriter && p.open && !p.file.Closed {
+		if p.document != "" && p.open && !p.file.Closed {
 			open = append(open, p.Path)
 		}
 	}
@@ -99,7 +109,8 @@ func (r *replica) revertForeign(f *folder.Folder) error {
 			continue
 		}
 		// follow replaces an outdated file anyway, and an open file must not be taken from its program.
-		if !r.isCurrent(f, v, path) || f.Writers(path) == folder.SomeWriters || !f.IsModified(path) {
+		inUse := f.Writers(path) == folder.SomeWriters || doclock.IsShared(r.dir, fsm.FoldPath(h.Document))
+		if !r.isCurrent(f, v, path) || inUse || !f.IsModified(path) {
 			continue
 		}
 		var err error
@@ -138,8 +149,8 @@ func (l *Libraries) Written(library uint64) (documents []string) {
 
 // Condition describes this node's copies of a document's files with one writer.
 type Condition struct {
-	Current bool // all copies are based on their latest versions
-	Settled bool // none of the current copies has a writer or unpublished changes
+	Current   bool   // all copies are based on their latest versions
+	Unsettled string // one of the current copies that has a writer or unpublished changes, or ""
 }
 
 // Inspect examines a document's files on the disk. It fails until the replica has caught up with the cluster after a start.
@@ -162,7 +173,7 @@ func (l *Libraries) Inspect(library uint64, document string) (Condition, error) 
 	}
 	r.reverting.Lock()
 	defer r.reverting.Unlock()
-	v, out := l.cfg.Node.View(), Condition{true, true}
+	v, out := l.cfg.Node.View(), Condition{Current: true}
 	for row := range v.FilesBelow(library, document, "") {
 		paths = append(paths, row.Path)
 	}
@@ -170,10 +181,11 @@ func (l *Libraries) Inspect(library uint64, document string) (Condition, error) 
 		switch {
 		// Skip the files of other documents, and side files, which are checked together with their databases.
 		case !strings.HasPrefix(fsm.FoldPath(path), folded), fsm.FoldPath(v.DocumentOf(library, path)) != folded, f.IsSideFile(path):
+		case glob.Generated(path) && v.File(library, path) == nil: // The watcher does not publish it.
 		case !r.isCurrent(f, v, path):
 			out.Current = false
 		case f.Writers(path) == folder.SomeWriters, f.IsModified(path):
-			out.Settled = false
+			out.Unsettled = path
 		}
 	}
 	return out, nil

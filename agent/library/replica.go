@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/doclock"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -61,6 +62,7 @@ type guardedState struct {
 	appliedChanged chan struct{}            // closed and replaced when the field applied changes, which wakes waitFor
 	uploads        map[content.ID]time.Time // content that must not be swept, and since when: see protect
 	changes        changes
+	times          map[string]documentTimes // by case-folded name
 
 	missing     map[string]*pending // versions that are not installed yet, by path
 	worthTrying bool                // missing has changed since the last attempt to install it
@@ -103,6 +105,7 @@ func newReplica(l *Libraries, row *fsm.Library, dir string) *replica {
 		runs:     map[uint64]*runFiles{}, holdsLogs: row.Mode == fsm.ModeLogs,
 		guardedState: guardedState{
 			appliedChanged: make(chan struct{}), uploads: map[content.ID]time.Time{}, missing: map[string]*pending{},
+			times: map[string]documentTimes{},
 		},
 		loop: loopState{recheckUntil: map[uint64]time.Time{}},
 	}
@@ -237,7 +240,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	l.mu.Unlock()
 	f, err := folder.Open(folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
-		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.space, OneWriter: r.hasOneWriter,
+		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.space, Document: r.documentOf, Escapes: r.escapes,
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
@@ -302,6 +305,9 @@ func (r *replica) update(ctx context.Context) error {
 			return err
 		}
 		r.setApplied(0)
+	}
+	if err := doclock.Enable(r.dir, v.OneWriter(r.id) != nil); err != nil {
+		return err
 	}
 	if err := r.bringBack(f); err != nil {
 		return err

@@ -69,12 +69,14 @@ func (w *watcher) noteScan(began time.Time) {
 		} else {
 			u.refused = s.refused
 		}
-		if !s.oneWriter { // Tasks must not write files with one writer, so no run waits for them.
+		if s.document == "" { // Tasks must not write files with one writer, so no run waits for them.
 			all[path] = u
 		}
 	}
 	for path, since := range w.skipped {
-		all[path] = unpublished{since: since, unfit: "it is not an ordinary file or directory that the agent's user can read"}
+		if !w.r.hasOneWriter(path) {
+			all[path] = unpublished{since: since, unfit: "it is not an ordinary file or directory that the agent's user can read"}
+		}
 	}
 	w.r.mu.Lock()
 	defer w.r.mu.Unlock()
@@ -100,6 +102,9 @@ func (run *Run) declares() bool {
 func (run *Run) watch(ctx context.Context, all []*replica) error {
 	for _, r := range all {
 		f := r.folder.Load()
+		if appData := run.libs.cfg.AppData; appData != nil && appData() == r.name { // What changes there is never a run's output.
+			continue
+		}
 		if f == nil || !r.shared.Load() || r.problem() != "" && r.synced.Load() != f {
 			continue
 		}

@@ -67,9 +67,11 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	r.mu.Lock()
 	unpublished, behind := r.changes.unpublished, r.behind(now)
 	r.mu.Unlock()
-	if err := r.watchProblem(); err != nil {
+	err := r.watchProblem()
+	if err != nil {
 		out = append(out, fsm.CarrierWarning{Code: api.WarnLibraryUnpublished, Text: err.Error()})
-	} else if unpublished.files > 0 {
+	}
+	if unpublished.why != "" || unpublished.files > 0 && err == nil { // A file without a reason of its own is explained by err.
 		out = append(out, fsm.CarrierWarning{Code: api.WarnLibraryUnpublished, Text: unpublished.text("not published")})
 	}
 	if behind.why != "" {

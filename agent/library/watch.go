@@ -94,8 +94,11 @@ type pendingChange struct {
 	movedTo  string // for a deletion, the path that the file seems to have been renamed to
 	survives bool   // the file at movedTo has the same size and time, so the deletion needs no confirmation
 
-	oneWriter bool
+	document  string // case-folded; empty unless the file has one writer
+	byProcess bool   // the document had a process when the change was made, so a deletion needs no confirmation
+	hurried   bool   // see Libraries.Hurry
 	withheld  string // why a database or a file with one writer cannot be published now
+	stranded  bool   // it is withheld for a journal that no program is going to apply
 
 	journal      folder.Stat // of a database whose journal has changes
 	journalSince time.Time   // when a scan first found the journal in that state
@@ -258,15 +261,15 @@ func (w *watcher) scan(whole bool) ([][]*pendingChange, error) {
 	if scan.Changes, err = w.dropIgnoredDeletions(v, scan.Changes, ignored); err != nil {
 		return nil, err
 	}
-	// A virtual environment has thousands of files that are never published. Files with one writer stay, because noteWritten needs them.
-	w.from.Dismiss(func(path string) bool { return glob.Generated(path) && ignored(path) && !w.r.hasOneWriter(path) })
+	// A virtual environment has thousands of files that are never published.
+	w.from.Dismiss(func(path string) bool { return glob.Generated(path) && ignored(path) })
 	changes, journaled := w.withJournaled(scan.Changes)
-	w.noteWritten(v, changes)
 	// Leave out ignored files. Also leave out side files, which belong to this machine's processes, and directory entries as long as older
 	// agents would write them as files.
 	changes = slices.DeleteFunc(changes, func(c folder.Change) bool {
 		return ignored(c.Path) || !c.Gone && (w.f.IsSideFile(c.Path) || !entries && folder.IsDirEntry(c.Path))
 	})
+	w.noteWritten(v, changes)
 	maps.DeleteFunc(scan.Skipped, func(path, _ string) bool {
 		return ignored(path) || ignored(path+"/")
 	})
@@ -274,6 +277,7 @@ func (w *watcher) scan(whole bool) ([][]*pendingChange, error) {
 	before := w.seen
 	w.seen = trackChanges(before, changes, now)
 	w.markWritten(v)
+	w.markProcesses(now)
 	w.markJournaled(journaled, now)
 	if scan.Whole {
 		w.markRuns(began, now)
@@ -290,6 +294,7 @@ func (w *watcher) scan(whole bool) ([][]*pendingChange, error) {
 	w.deleted = slices.DeleteFunc(w.deleted, func(at time.Time) bool { return now.Sub(at) > deletionWindow })
 	due := w.r.noteChanges(w.seen, scan.Rest, due(w.seen, now, w.writers), len(w.deleted))
 	w.r.noteUnpublished(w.seen, scan.Skipped, w.skipped)
+	w.noteDocuments(scan.Skipped, now)
 	w.showDenied(now)
 	var deletes bool
 	if scan.Whole {
@@ -386,10 +391,10 @@ func (s *pendingChange) lasted(now time.Time, writers func(path string) folder.W
 	switch {
 	case s.withheld != "", s.held, s.blocked != "", s.rejected, s.tries == 0 && now.Before(s.wasted.until):
 		return false
-	case s.oneWriter && !s.Gone:
+	case s.document != "" && !s.Gone:
 		return s.paused(now, writers(s.Path))
 	case s.Gone:
-		return s.scans > 1 && (lasted >= stableDeleted || s.movedTo != "" && lasted >= stableRenamed)
+		return s.scans > 1 && (s.hurried || lasted >= stableDeleted || s.movedTo != "" && lasted >= stableRenamed)
 	// Publish a log even while it is open, because it may never be closed, and any beginning of it is useful.
 	case long && folder.IsLog(s.Path):
 		return true

@@ -123,7 +123,7 @@ func (w *watcher) settle(b batch) {
 			s.tries++
 		// Count the deletion toward manyGone, so that deleting files one at a time needs confirmation too, unless a new file
 		// has taken its place.
-		case b.err == nil && s.Gone && !s.survives && !s.idle && !w.r.isConfirmed(s.Path):
+		case b.err == nil && s.Gone && !s.survives && !s.byProcess && !s.idle && !w.r.isConfirmed(s.Path):
 			if added[s.group]--; added[s.group] < 0 {
 				w.deleted = append(w.deleted, now)
 			}
@@ -372,6 +372,9 @@ func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
 		w.r.log.Warn().Err(why).Str("file", all[0].Path).Msg("the library rejected a file that a user put into the folder")
 		for _, p := range all {
 			p.result.refused = why.Error()
+		}
+		if why.Code == fsm.CodeExists { // Two new names differ only in case. Now that one is published, a whole scan may escape the other.
+			w.r.requestScan()
 		}
 		return nil
 	default:

@@ -43,7 +43,7 @@ type membership struct {
 
 // isAlone reports whether a change is never part of a set, because it has rules of its own.
 func (s *pendingChange) isAlone() bool {
-	return s.reserved || s.rejected || s.oneWriter || s.withheld != "" || folder.IsLog(s.Path)
+	return s.reserved || s.rejected || s.document != "" || s.withheld != "" || folder.IsLog(s.Path)
 }
 
 // isNew reports whether a change adds a file.

@@ -82,6 +82,8 @@ type changes struct {
 	windows  []*runWindow // runs that may write undeclared files, the oldest first
 	starting []*runFiles  // runs that wait for the publication of files that they will overwrite
 
+	documents map[string]Activity // by case-folded name
+
 	byPath  map[string]unpublished // replaced by each scan, and never modified
 	scanned time.Time              // when the last whole scan began
 }
@@ -145,12 +147,12 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 	c.scans++
 	c.pending, c.lost, c.replacing = nil, nil, nil
 	for path, s := range seen {
-		// Scans count only unchanged files as remaining. Those that a run replaces remain too, because it needs no confirmation.
-		if (!s.Gone || s.reserved) && !s.badName && !folder.IsDirEntry(path) {
+		// Scans count only unchanged files as remaining. Those that a run or an app deletes remain too, because they need no confirmation.
+		if (!s.Gone || s.reserved || s.byProcess) && !s.badName && !folder.IsDirEntry(path) {
 			rest++
 		}
 		switch {
-		case s.survives, s.Gone && s.reserved: // A file that was only renamed does not count as lost.
+		case s.survives, s.Gone && (s.reserved || s.byProcess): // A file that was only renamed does not count as lost.
 		case s.Gone:
 			c.lost = append(c.lost, path)
 		// This is not a pending change: after an upgrade every file is hashed once, and no run should wait for that.

@@ -86,7 +86,7 @@ own_cgroup() { echo "$(findmnt --first-only --noheadings --types cgroup2 --outpu
 # boot_systemd ROOT ARGUMENT... runs in new namespaces and becomes systemd. The kernel's settings are read-only, and only
 # harmless devices exist, as https://systemd.io/CONTAINER_INTERFACE describes.
 boot_systemd() {
-  mount --bind "$1" "$1"
+  mount --rbind "$1" "$1"
   cd "$1" || return
   mount -t proc proc proc
   mount --bind -o ro proc/sys proc/sys

@@ -23,7 +23,9 @@ import (
 
 // Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
 type Deps struct {
-	Files Files
+	Files   Files
+	Pauses  Pauses
+	AppData func() string
 }
 
 type handlers struct {
@@ -39,7 +41,7 @@ func Routes(d Deps) []rest.Route {
 			routes[i].RoleFor = roleForLogs
 		}
 	}
-	return append(routes, h.appRoutes()...)
+	return slices.Concat(routes, h.appRoutes(), h.appDataRoutes())
 }
 
 // roleForLogs returns the role that a request needs if it is for the library of archived logs: operator to read, and admin to make
@@ -463,14 +465,16 @@ func replicaWarnings(s overview.State, l *fsm.Library, c *fsm.Carrier) (out []ap
 	if why := c.Stopped(); why != "" && c.Node != s.Self && s.Alive(c.Node) {
 		all = append(all, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: "the replica is not being updated: " + why})
 	}
-	for _, reported := range all {
+	for i, reported := range all {
 		next := "run usher library status " + l.Name + " on " + node
 		if reported.Code == api.WarnLibrarySetAside {
 			next += ", copy what you need, and delete the files below " + c.Folder + "/" + fsm.OwnFolder + "/aside"
 		}
 		w := overview.NewWarning(reported.Code, api.WarningObject{Kind: "library", Name: l.Name},
 			fmt.Sprintf("library %s on node %s: %s", l.Name, node, reported.Text), next)
-		w.ID += "/" + node
+		if w.ID += "/" + node; i > 0 && all[i-1].Code == reported.Code {
+			w.ID += "/files"
+		}
 		out = append(out, w)
 	}
 	return out

@@ -187,8 +187,8 @@ func (h *handlers) deleteFile(c *rest.Call) {
 	c.Respond(&out, err)
 }
 
-// publish applies file changes on behalf of the caller.
-func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report func(library.Progress)) (api.Published, error) {
+// publishNow is publish without regard for apps.
+func (h *handlers) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report func(library.Progress)) (api.Published, error) {
 	for i := range changes {
 		if err := ignored(row, changes[i].Path); err != nil {
 			return api.Published{}, err

@@ -162,7 +162,7 @@ func (h *handlers) localLog(ctx context.Context, c *rest.Call, key string, limit
 	return out, nil
 }
 
-// Warnings returns the source of warnings about documents whose newest version an engine cannot serve.
+// Warnings returns the source of warnings about documents whose newest version an engine cannot serve, or whose files it discards.
 func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 	return func(s overview.State) (out []api.Warning) {
 		for key, d := range in.Current().Documents(s.View) {
@@ -170,6 +170,12 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 				text := fmt.Sprintf("document %s failed on node %s: %s", key, rest.RefOf(s.View, d.FailedOn).Name, d.Error)
 				about := api.WarningObject{Kind: "document", Name: key}
 				out = append(out, overview.NewWarning(api.WarnDocumentFailed, about, text, "see its output with usher document log"))
+			}
+			if d.DiscardsOn != "" {
+				text := fmt.Sprintf("app %s writes files beside its code, which its next process does not get; node %s keeps them for a week",
+					d.Name, rest.RefOf(s.View, d.DiscardsOn).Name)
+				out = append(out, overview.NewWarning(api.WarnAppWrites, api.WarningObject{Kind: "document", Name: key}, text,
+					"add the line data: true to its usher-app.yaml, or data: false if the files are disposable; usher app log lists them"))
 			}
 		}
 		slices.SortFunc(out, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })

@@ -44,7 +44,8 @@ type Options struct {
 }
 
 // Run runs cmd until it exits or ctx ends, and then ends all of its descendants. It copies their output to out, ignoring write
-// errors. It returns the program's error or the context's cause. cmd.Args[0] must be the program's path.
+// errors. It returns the program's error or the context's cause. cmd.Args[0] must be the program's path. On Linux, cmd.ExtraFiles
+// may have one file, which the program does not get, and which stays open until all descendants have ended, even if the caller dies.
 func Run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o Options) error {
 	if o.Sandbox != nil {
 		sandbox.Wrap(cmd, *o.Sandbox)

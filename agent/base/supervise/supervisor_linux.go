@@ -36,7 +36,7 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 	s := &exec.Cmd{
 		Path: "/proc/self/exe", // the running version, even if an upgrade has replaced the file
 		Args: append([]string{supervisorName}, cmd.Args...),
-		Dir:  cmd.Dir, Env: cmd.Env, Stdout: cmd.Stdout, Stderr: reporter,
+		Dir:  cmd.Dir, Env: cmd.Env, Stdout: cmd.Stdout, Stderr: reporter, ExtraFiles: cmd.ExtraFiles,
 		// Its own process group keeps the supervisor from receiving the terminal's signals, which are meant for the agent.
 		SysProcAttr: &syscall.SysProcAttr{Setpgid: true},
 	}
@@ -145,6 +145,7 @@ func startProgram(argv []string) (int, error) {
 	if err != nil && !errors.Is(err, unix.EINVAL) {
 		return 0, fmt.Errorf("give up CAP_NET_BIND_SERVICE: %w", err)
 	}
+	syscall.CloseOnExec(3) // The first extra file is for the supervisor alone.
 	null, err := os.Open(os.DevNull)
 	if err != nil {
 		return 0, err

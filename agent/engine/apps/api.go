@@ -36,7 +36,9 @@ func (s *Server) routes() http.Handler {
 		"GET " + prefix + "log":           s.getLog,
 		"POST " + prefix + "changed":      func(*http.Request) any { s.requestScan(); return nil },
 		"POST " + prefix + "reload":       s.postReload,
-		"POST " + prefix + "unload":       s.postUnload,
+		"POST " + prefix + "unload":       s.appCall(s.postUnload),
+		"POST " + prefix + "start":        s.appCall(s.postStart),
+		"POST " + prefix + "repair":       s.appCall(s.postRepair),
 		"POST " + prefix + "trial":        s.postTrial,
 		"POST " + prefix + "exit":         s.postExit,
 		"PUT " + prefix + "secrets":       s.putSecrets,
@@ -150,13 +152,16 @@ func (s *Server) getLoad(*http.Request) any {
 	r.ListTag = fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag}
+	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir()}
 	// Scale the load so that 95% is reported as saturated, as the process driver does.
 	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000))
 	for _, a := range s.apps {
 		d, users := engine.DocumentReport{Key: a.name, Processes: len(a.processes)}, a.users(time.Now())
 		for _, p := range a.processes {
 			d.Bytes, d.Users = d.Bytes+p.bytes, d.Users+users[p]
+		}
+		if v := a.candidate(); v != nil && v.Keep > 0 && len(r.Apps.Kept) < engine.MaxReportDocuments {
+			r.Apps.Kept = append(r.Apps.Kept, a.name)
 		}
 		if d.Processes > 0 {
 			r.Documents, r.Sessions = append(r.Documents, d), r.Sessions+d.Users
@@ -178,6 +183,7 @@ func (s *Server) documents() engine.DocumentList {
 		if v := a.candidate(); v != nil {
 			d.Title, d.Description, d.Version = oneLine(v.Title, maxText), oneLine(v.Description, maxText), v.id
 			d.Error = cmp.Or(d.Error, a.newest().failure, a.crashReport(time.Now()))
+			d.Discards = a.wrote && a.newest().Data == nil
 		}
 		if d.Error = oneLine(d.Error, maxText); !a.removed && len(list) < engine.MaxListedDocuments {
 			list = append(list, d)
@@ -196,22 +202,6 @@ func (s *Server) getLog(r *http.Request) any {
 		return unknownApp()
 	}
 	return engine.DocumentLog{Lines: a.log.last(n)}
-}
-
-// postUnload stops an app's processes, so that another node can write its data.
-func (s *Server) postUnload(r *http.Request) (result any) {
-	var req engine.UnloadRequest
-	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
-		return problem(http.StatusBadRequest, engine.CodeBadRequest, err.Error())
-	}
-	s.update(func() {
-		if a := s.document(req.Document); a == nil {
-			result = unknownApp()
-		} else if a.unload(time.Now()); a.alive > 0 {
-			result = problem(http.StatusConflict, engine.CodeFailed, "the app's processes have not exited yet")
-		}
-	})
-	return result
 }
 
 // postReload starts a process that replaces the app's other processes once it is ready.
@@ -270,7 +260,7 @@ func (s *Server) beginReload(a *app, fence uint64) (*process, any) {
 	case len(a.processes) > 0:
 	case a.newest().failure == "":
 		return nil, engine.ReloadResult{Message: "the app is not running, and will read its data when it starts"}
-	case a.unloaded: // Another node may be writing the app's data, so only a request can start it here.
+	case !s.mayStart(a): // Another node may be writing the app's data, so only a request can start it here.
 		a.newest().retryAt = time.Time{}
 		return nil, problem(http.StatusInternalServerError, engine.CodeFailed, a.newest().failure+"; its next user starts it again")
 	}

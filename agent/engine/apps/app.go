@@ -55,6 +55,11 @@ type app struct {
 	alive      int   // number of processes, including those that are stopping
 	unloaded   bool  // the agent has unloaded the app, so no process starts before the next request
 
+	locked    bool // the engine holds the app's lock
+	hasFolder bool // it has a data folder
+	repaired  bool // the agent has not been denied access to that folder since its last repair
+	wrote     bool // it has written files into a copy, which still exist
+
 	launched    []*process // those whose program runs, including those that are stopping
 	interrupted bool       // launch has stopped a process that was ready, and no other is ready yet
 	killed      time.Time  // when a process of a single version was last killed because it did not exit
@@ -87,6 +92,11 @@ type process struct {
 	number  int
 	secret  string // protects the process's API for session state
 	stop    context.CancelCauseFunc
+	dir     string // its own directory in processesDir
+
+	lacksFolder bool   // it has started without a data folder, and could not use one that is created later
+	kept        string // names the deployed files that it does not run with, because the app has changed them
+	wrote       bool   // it has written into its copy; only the scanner uses this
 
 	addr     string // does not change once the process is ready
 	port     int    // the port of addr, if the process is isolated
@@ -311,7 +321,6 @@ func (a *app) end(p *process, why error, now time.Time) {
 	if p.ended != nil {
 		return
 	}
-	why = a.explainOverlap(p, why)
 	p.ended = why
 	p.stop(why)
 	a.processes = slices.DeleteFunc(a.processes, func(q *process) bool { return q == p })
@@ -325,7 +334,8 @@ func (a *app) end(p *process, why error, now time.Time) {
 		a.crashes, a.crashed, a.crashCause, failure = a.crashes+1, now, why, why
 	default: // a failed start, which users see only if no earlier version can serve them
 		v.failure, v.retryAt = fmt.Sprintf("version %s did not start: %v", v.id, why), now.Add(firstRetry<<min(v.failures, 5))
-		if v.failures++; a.serving() == nil {
+		// The oldest version may be the one that has worked, so it gets another attempt if that is due.
+		if v.failures++; a.serving() == nil && (len(a.versions) == 0 || now.Before(a.versions[0].retryAt)) {
 			failure = errNoStart
 		} else if a.serving() == v && p != a.reload {
 			const text = "version %s runs, but another process did not start: %v; if it cannot run twice, set max_processes: 1"

@@ -60,6 +60,7 @@ type settings struct {
 	limits
 
 	ReadOnly []string `json:"read_only"` // patterns of the files that processes may share
+	Data     *bool    `json:"data"`      // whether the files that the app writes beside its code must last; nil if it does not say
 
 	static  bool   // the engine serves the files itself
 	lowered string // the values that the node's ceilings have changed
@@ -210,6 +211,9 @@ func (c *Config) parseSettings(text []byte) (settings, error) {
 	}
 	if _, err := glob.ParsePatterns(s.ReadOnly); err != nil {
 		return s, fmt.Errorf("read_only: %w", err)
+	}
+	if s.keepsData() {
+		s.MaxProcesses = 1
 	}
 	err := s.check(c)
 	c.Ceilings.apply(&s)

@@ -121,7 +121,7 @@ func TestKindsVariablesCombineWithAnEnvironment(t *testing.T) {
 // Without --one-writer, users on two nodes would overwrite each other's changes to an app's data files.
 func TestManualRecommendsOneWriterForAppData(t *testing.T) {
 	w := &testServer{T: t}
-	manual, err := os.ReadFile("../../../docs/serve/apps.md")
+	manual, err := os.ReadFile("../../../docs/reference/apps.md")
 	testkit.OK(w, err)
 	w.has(string(manual), "usher library add app-data --mode folder --one-writer '*'\n", "!omit `--one-writer`")
 }

@@ -231,7 +231,7 @@ func (s *Server) installation(dir string) []string {
 
 // runProgram runs the command of a process with its packages, under the node's rules.
 func (s *Server) runProgram(ctx context.Context, p *process, cmd *exec.Cmd, out *output) error {
-	o, programs, read := s.supervision(p, out), []string{cmd.Args[0]}, []string{filepath.Dir(cmd.Dir)}
+	o, programs, read := s.supervision(p, out), []string{cmd.Args[0]}, []string{p.dir}
 	// The rules derive from the node's programs, not from those in the packages, where a build can leave links to anything.
 	if k := p.version.packages; k != nil {
 		programs, read = append(programs, k.interpreter), append(read, k.dir)
@@ -244,9 +244,9 @@ func (s *Server) runProgram(ctx context.Context, p *process, cmd *exec.Cmd, out 
 		}
 		cmd.Env = append(cmd.Env, "HOME="+home)
 		// The process's directory itself is not writable, because the engine would follow a link that replaced the copy.
-		dir, r := filepath.Dir(cmd.Dir), o.Sandbox
+		r := o.Sandbox
 		r.Own, r.Read = p.port, append(r.Read, read...)
-		r.Write = append(r.Write, cmd.Dir, filepath.Join(dir, "tmp"), home, bookmarks, filepath.Join(s.dataDir(), p.app.name))
+		r.Write = append(r.Write, cmd.Dir, filepath.Join(p.dir, "tmp"), home, bookmarks, s.dataFolder(p.app))
 		r.Read = append(r.Read, s.sharedFolders()...)
 	}
 	if p.version.lowered != "" {

@@ -106,6 +106,7 @@ func (s *Server) start(a *app, v *version) *process {
 	ctx, stop := context.WithCancelCause(s.ctx)
 	s.serial++
 	p := &process{app: a, version: v, number: s.serial, secret: rand.Text(), stop: stop, probeNow: make(chan struct{}, 1)}
+	p.dir = filepath.Join(s.o.StateDir, processesDir, strconv.Itoa(p.number))
 	s.room -= a.size
 	p.used = a.used // A new process inherits the app's idle time, so that deployments do not keep an unused app running.
 	a.processes, a.alive = append(a.processes, p), a.alive+1
@@ -123,13 +124,12 @@ func (s *Server) run(ctx context.Context, p *process) {
 	log := s.o.Log.With().Str(logs.Document, p.app.name).Str("version", p.version.id).Int("process", p.number).Logger()
 	log.Info().Msg("starting a process")
 	out.note("starting version " + p.version.id)
-	dir := filepath.Join(s.o.StateDir, processesDir, strconv.Itoa(p.number))
-	defer s.remove(dir)
+	defer s.remove(p.dir)
 	defer s.releasePort(p)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	defer s.saveLog(p.app)
-	cmd, err := s.setUp(p, dir)
+	cmd, err := s.setUp(p)
 	if err == nil {
 		err = s.awaitPackages(ctx, p, out)
 	}
@@ -139,15 +139,19 @@ func (s *Server) run(ctx context.Context, p *process) {
 	if err == nil && !p.version.static {
 		err = s.awaitLaunch(ctx, p) // This comes last, so that a failure of the steps above stops no other process.
 	}
+	if err == nil && p.version.keepsData() {
+		err = s.installCode(ctx, p, out)
+	}
 	if p.version.static {
 		err = s.runStatic(ctx, p)
 	} else if err == nil {
-		defer noteDiscarded(cmd.Dir, out, log)()
+		defer s.noteWritten(p, out, log)
 		watcher.Go(func() { s.watch(ctx, p) })
 		err = s.runProgram(ctx, p, cmd, out)
 		err = cmp.Or(err, errors.New("exit status 0"))
 		out.flush() // The output goes only to the app's log and not into err, because err reaches viewers, alerts and tasks.
 		s.reportKill(p, out)
+		s.repair(p.app) // This comes before the lock is released, because the agent may then have to replace the files.
 	}
 	if s.ctx.Err() != nil {
 		err = errUnused
@@ -166,7 +170,7 @@ func (s *Server) run(ctx context.Context, p *process) {
 
 // awaitLaunch returns once the processes that p cannot run beside have exited, or p has been ended.
 func (s *Server) awaitLaunch(ctx context.Context, p *process) error {
-	single, saving := p.version.MaxProcesses == 1 && isDir(filepath.Join(s.dataDir(), p.app.name)), false
+	single, saving := p.version.keepsData() || p.version.MaxProcesses == 1 && isDir(s.dataFolder(p.app)), false
 	if s.locked(func() { p.version.single, saving = single, s.saving && len(p.app.launched) > 0 }); single && saving {
 		s.pollAll(ctx) // The sessions are about to lose their process.
 	}
@@ -225,12 +229,13 @@ func (s *Server) graceOf(p *process) time.Duration {
 	return exitGrace
 }
 
-// setUp gives a process its address and its own copy of the version, so that what it writes affects no other process.
-func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
+// setUp gives a process its address and, unless it runs in its data folder, its own copy of the version, so that what it writes affects
+// no other process.
+func (s *Server) setUp(p *process) (*exec.Cmd, error) {
 	if p.version.static {
 		return nil, nil
 	}
-	work, temp := filepath.Join(dir, "app"), filepath.Join(dir, "tmp")
+	work, temp := filepath.Join(p.dir, copyDir), filepath.Join(p.dir, "tmp")
 	if err := errors.Join(os.MkdirAll(temp, 0o700), s.copyVersion(p, work)); err != nil {
 		return nil, fmt.Errorf("copy the app: %w", err)
 	}
@@ -251,13 +256,32 @@ func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
 	}
 	cmd := s.o.Config.command(p, append(slices.Clone(s.o.Environ), "TMPDIR="+temp))
 	cmd.Dir = work
-	// The app's folder is not created here: in a library with one writer, it would tie all of the app's users to one node.
-	data := s.dataDir()
-	if _, err := os.Stat(data); err == nil || s.o.Config.Data != "" {
-		cmd.Env = append(cmd.Env, "USHER_APP_DATA="+filepath.Join(data, p.app.name))
-	}
-	s.prepareShiny(p, cmd, filepath.Join(data, p.app.name))
+	s.giveData(p, cmd)
+	s.prepareShiny(p, cmd, s.dataFolder(p.app))
 	return cmd, nil
+}
+
+// giveData tells a process where its data folder is, and gives its supervisor the app's lock, which then outlasts a killed engine. The
+// folder is not created here: in a library with one writer, it would tie all of the app's users to one node.
+func (s *Server) giveData(p *process, cmd *exec.Cmd) {
+	folder := s.dataFolder(p.app)
+	entries, _ := os.ReadDir(s.dataDir()) // The unit creates this directory even if there is no library.
+	known := len(entries) > 0 || s.o.Config.Data != "" || p.version.keepsData()
+	if known {
+		cmd.Env = append(cmd.Env, "USHER_APP_DATA="+folder)
+	}
+	if p.version.keepsData() {
+		cmd.Dir, cmd.Env = folder, append(cmd.Env, "PYTHONDONTWRITEBYTECODE=1")
+		for i, arg := range cmd.Args {
+			cmd.Args[i] = strings.ReplaceAll(arg, "'../launch_", "'"+filepath.ToSlash(p.dir)+"/launch_")
+		}
+	}
+	lacks := !p.version.keepsData() && !isDir(folder) && (s.isolated() || !known)
+	s.locked(func() {
+		if p.lacksFolder = lacks; s.locks != nil {
+			cmd.ExtraFiles = []*os.File{s.locks}
+		}
+	})
 }
 
 // command returns the arguments and variables of a process.
@@ -436,10 +460,11 @@ func (s *Server) adjust(a *app, now time.Time) {
 			p.requestProbe(now)
 		}
 	}
-	if v := a.wanted(now, s.room); v != nil && s.ctx.Err() == nil {
+	if v := a.wanted(now, s.room); v != nil && s.ctx.Err() == nil && s.mayStart(a) {
 		s.start(a, v)
 	}
-	if a.removed && a.alive == 0 { // If the app returns, it must know of a process that is still exiting.
+	s.settleLock(a)
+	if a.removed && a.alive == 0 && !a.locked { // If the app returns, it must know of a process that is still exiting.
 		delete(s.apps, a.name)
 	}
 }

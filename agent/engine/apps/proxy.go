@@ -161,9 +161,12 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	if !waited {
 		u.requests, u.single = min(u.requests+1, 2), false
 	}
-	v.session, u.failure, u.used, a.used, a.unloaded = u, nil, now, now, false
+	v.session, u.failure, u.used, a.used = u, nil, now, now
 	if failure != nil && (v.page || waited) {
 		return failure
+	}
+	if !s.enter(a) {
+		return errStarting
 	}
 	if err := s.assign(a, u, now); err != nil {
 		return err

@@ -36,6 +36,9 @@ type scanner struct {
 	folders  map[string]*folder
 	number   int // number of the last stored version
 	warnings map[string]bool
+
+	repairAt  time.Time // see repairData
+	writtenAt time.Time // when scanWritten has last run
 }
 
 // folder is what the last scan found in an app's folder.
@@ -117,9 +120,12 @@ func (c *scanner) run() {
 	for {
 		began := time.Now()
 		c.scan()
+		c.scanData()
 		c.sweep()
 		c.sweepPackages()
 		c.update(func() { c.scanned = began })
+		c.repairData()
+		c.scanWritten()
 		if cadence.Sleep(c.ctx, settleTime) != nil {
 			return
 		}

@@ -68,6 +68,7 @@ type Server struct {
 	saves    uint64    // the last number given to a session state
 	owner    int       // the ID of the agent's user, as last found by agentUser
 	saving   bool      // the agent has requested session states
+	locks    *os.File  // see package doclock; nil unless the library for data has files with one writer
 	load     float64   // the apps' share of the CPUs
 	room     int64     // see spareBytes
 }
@@ -134,6 +135,10 @@ func (s *Server) prepare() (err error) {
 	if err := s.prepareIsolation(); err != nil {
 		return err
 	}
+	left, _ := os.ReadDir(filepath.Join(o.StateDir, processesDir)) // It is empty unless the engine was killed.
+	for _, e := range left {
+		s.keepWritten(filepath.Join(o.StateDir, processesDir, e.Name()))
+	}
 	s.remove(filepath.Join(o.StateDir, processesDir))
 	return errors.Join(
 		os.MkdirAll(filepath.Join(o.StateDir, processesDir), 0o700),
@@ -165,6 +170,7 @@ func (s *Server) Close() error {
 	s.locked(s.cancel) // Once the lock is released, nothing starts a goroutine.
 	s.running.Wait()
 	s.transport.CloseIdleConnections()
+	_ = s.locks.Close() // It may be nil, and is only read.
 	if s.temporary {
 		return os.RemoveAll(s.o.StateDir)
 	}

@@ -160,15 +160,47 @@ func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
 	})
 }
 
-func TestFilesThatAnAppWroteIntoItsCopyAreLoggedWhenDiscarded(t *testing.T) {
+func TestFilesThatAnAppWroteIntoItsCopyAreKeptForAWeekWithAWarning(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
-		w.deploy("a/main", "v1", "a/votes.txt", "", "a/unchanged", "", "b/main", "v1")
+		kept := func() string {
+			all, _ := filepath.Glob(filepath.Join(w.o.StateDir, writtenDir, "*", "*", "*"))
+			return fmt.Sprint(all)
+		}
+		w.deploy("a/main", "v1", "a/votes.txt", "", "a/unchanged", "", "b/main", "v1", "b/"+settingsFile, "data: false", "c/main", "v1")
+		for _, path := range []string{"/a/write?name=votes.txt", "/a/write?name=new.csv", "/b/write?name=cache", "/c/write?name=Rplots.pdf"} {
+			w.get("ada", path)
+		}
+		w.wait(2 * writtenEvery)
+		w.equal("warnings while the processes run", strings.Count(w.api("GET", "documents", ""), "discards"), 1)
+		w.wait(16 * time.Minute)
+		w.has(w.api("GET", "log?document=a", ""), "data: true", writtenDir, ": new.csv, votes.txt\"")
+		w.has(w.api("GET", "log?document=b", ""), "discarding")
+		w.has(kept(), "new.csv", "votes.txt", "!unchanged", "!cache", "!Rplots")
+
+		w.stop()
+		time.Sleep(keepWrittenFor - time.Hour)
+		w.open()
+		w.wait(3 * time.Second)
+		w.has(w.api("GET", "documents", ""), "discards")
+		w.stop()
+		time.Sleep(2 * time.Hour)
+		w.open()
+		w.wait(3 * time.Second)
+		w.has(w.api("GET", "documents", "")+kept(), "!discards", "!votes")
+	})
+}
+
+func TestFilesThatAnAppWroteSurviveAKilledEngine(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "v1")
 		w.get("ada", "/a/write?name=votes.txt")
-		w.get("ada", "/a/write?name=new.csv")
-		w.get("ada", "/b/")
-		w.wait(time.Hour)
-		w.has(w.api("GET", "log?document=a", ""), "discarding", "USHER_APP_DATA", ": new.csv, votes.txt\"")
-		w.has(w.api("GET", "log?document=b", ""), "stopped", "!discarding")
+		processes, saved := filepath.Join(w.o.StateDir, processesDir), w.TempDir()
+		testkit.OK(w, os.Rename(filepath.Join(processes, "1"), filepath.Join(saved, "1")))
+		w.stop()
+		testkit.OK(w, os.Rename(filepath.Join(saved, "1"), filepath.Join(processes, "1")))
+		w.open()
+		kept, _ := filepath.Glob(filepath.Join(w.o.StateDir, writtenDir, "a", "*", "*"))
+		w.has(fmt.Sprint(kept), "votes.txt", "!main")
 	})
 }
 
@@ -386,7 +418,7 @@ func TestAppReceivesVerifiedUserAndItsVariables(t *testing.T) {
 		w.has(w.get("s", "/a/echo", "X-User", "forged", "X_user", "forged", "Connection", "Upgrade", "Upgrade", "h2c"),
 			"200", "!forged", "!h2c")
 		data := filepath.Join(w.o.Dir, "..", "app-data")
-		testkit.OK(w, os.Mkdir(data, 0o700))
+		testkit.OK(w, os.MkdirAll(filepath.Join(data, ".usher"), 0o700))
 		w.has(w.get("s", "/b/echo", headerCredentials, ada), "Who:[adä]", "USHER_APP_DATA="+filepath.Join(data, "b"))
 	})
 }

@@ -2,8 +2,6 @@ package apps
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 )
@@ -32,14 +30,4 @@ func (a *app) launch(p *process, now time.Time) bool {
 	}
 	a.launched = append(a.launched, p)
 	return true
-}
-
-// explainOverlap adds advice to the failed start of a process that may have needed a lock or port of another one. The engine cannot tell
-// that from a broken version, so it does not stop the other process to find out.
-func (a *app) explainOverlap(p *process, why error) error {
-	overlapped := len(a.launched) > 1 && slices.Contains(a.launched, p)
-	if !overlapped || p.ready || p.version.MaxProcesses != 1 || errors.Is(why, errUnused) || errors.Is(why, errMemory) {
-		return why
-	}
-	return fmt.Errorf("%w; if the app cannot run twice, give it a folder in the library app-data, so that its old process exits first", why)
 }

@@ -121,31 +121,6 @@ func TestAppWithoutADataFolderKeepsItsPagesDuringADeployment(t *testing.T) {
 	})
 }
 
-func TestFailedStartBesideTheOnlyProcessNamesTheWayAround(t *testing.T) {
-	const advice = "if the app cannot run twice, give it a folder in the library app-data"
-	withTestServer(t, func(w *testServer) {
-		w.deploy("a/main", "exits", "a/"+settingsFile, "max_processes: 1")
-		w.has(w.try("a", "idle"), "failed", "!"+advice)
-		w.deploy("a/main", "one")
-		c := w.socket("ada", "a")
-		w.deploy("a/main", "exits")
-		w.has(w.try("a", "beside"), "failed", advice)
-		w.has(w.api("GET", "documents", ""), advice)
-		w.deploy("a/"+settingsFile, "max_processes: 2")
-		w.has(w.try("a", "several"), "failed", "!"+advice)
-		w.echo(c)
-
-		w.deploy("a/main", "two", "a/"+settingsFile, "max_processes: 1")
-		w.has(w.try("a", "two"), "ready")
-		c.CloseNow()
-		w.wait(time.Minute)
-		testkit.OK(w, os.MkdirAll(filepath.Join(filepath.Dir(w.o.Dir), "app-data", "a"), 0o700))
-		w.overlaps.Store(0)
-		w.has(w.try("a", "advised"), "ready")
-		w.equal("starts beside another process after following the advice", w.overlaps.Load(), 0)
-	})
-}
-
 func TestUnitWaitsLongerThanTheEngineWaitsForAnApp(t *testing.T) {
 	unit, err := os.ReadFile("../../../scripts/usher-apps.service")
 	testkit.OK(t, err)

@@ -49,6 +49,9 @@ func (s *Server) postTrial(r *http.Request) any {
 	if req.SecretsTag != s.secrets.Tag {
 		return engine.Trial{State: api.TrialWaiting, Detail: "the engine has not received the current secrets"}
 	}
+	if !s.enter(a) {
+		return engine.Trial{State: api.TrialWaiting, Detail: "the agent is installing the app's data"}
+	}
 	t := &trial{id: req.ID, asked: time.Now(), Trial: engine.Trial{State: api.TrialStarting}}
 	a.trials = append(a.trials[max(0, len(a.trials)+1-maxTrials):], t)
 	s.requestScan()
@@ -78,10 +81,10 @@ func (s *Server) advanceTrials(a *app) {
 		switch p := t.process; {
 		case t.State != api.TrialStarting, p != nil && !p.ready && p.ended == nil:
 		case p != nil && p.ready:
-			t.State = api.TrialReady
+			t.State, t.Detail = api.TrialReady, p.kept
 		case p != nil && !errors.Is(p.ended, errUnused):
 			t.State, t.Detail = api.TrialFailed, oneLine(p.ended.Error(), maxLine)
-		case p != nil && a.unloaded:
+		case a.unloaded:
 			t.State, t.Detail = api.TrialSkipped, "the agent has stopped the app, so that another node can write its data"
 		// The trial has no process yet, or a reload or a changed secret has stopped it. Only a scan that began after the request is
 		// certain to have seen the caller's files.
@@ -89,7 +92,7 @@ func (s *Server) advanceTrials(a *app) {
 		case a.problem != "" || len(a.versions) == 0:
 			t.State, t.Detail = api.TrialFailed, cmp.Or(a.problem, errNoApp.Error())
 		default:
-			t.process, t.Version, a.unloaded = s.startingProcess(a), a.newest().id, false
+			t.process, t.Version = s.startingProcess(a), a.newest().id
 			a.reload = t.process
 		}
 	}

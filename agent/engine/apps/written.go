@@ -3,6 +3,7 @@ package apps
 import (
 	"cmp"
 	"embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,16 +13,31 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
-// This file handles a process's copy of the app, which is deleted when it stops.
+// This file handles a process's copy of the app, which is deleted when it stops. What the process has written there is kept for a while.
 
-const readOnlyDir = "read-only" // beside the copy
+// Entries of a process's directory.
+const (
+	copyDir     = "app"
+	readOnlyDir = "read-only"
+	copiedFile  = "copied.json"
+)
+
+const (
+	writtenDir      = "app-written" // in Options.StateDir; it has APP/TIME-PROCESS/PATH
+	writtenLayout   = "2006-01-02T15.04.05Z"
+	keepWrittenFor  = 7 * 24 * time.Hour
+	maxWrittenBytes = 1 << 30 // per app, besides the latest set
+	writtenEvery    = time.Minute
+)
 
 //go:embed launch_*.R
 var launchersInR embed.FS
@@ -36,7 +52,9 @@ func (s *Server) copyVersion(p *process, work string) error {
 	readOnly, _ := glob.ParsePatterns(p.version.ReadOnly) // parseSettings has validated them.
 	p.modified = map[int64]bool{}
 	for _, f := range files {
-		p.modified[f.ModTime().Unix()] = true
+		if p.modified[f.ModTime().Unix()] = true; p.version.keepsData() { // installCode copies the files later.
+			continue
+		}
 		from, to, mode := filepath.Join(p.version.dir, f.path), filepath.Join(work, f.path), 0o666|f.Mode()&0o100
 		if err := os.MkdirAll(filepath.Dir(to), 0o777); err != nil { //nolint:gosec // The app may copy it, with its mode, to its data.
 			return err
@@ -58,7 +76,7 @@ func (s *Server) copyVersion(p *process, work string) error {
 			p.app.log.add("usher: a shared folder is not available: " + oneLine(err.Error(), maxLine))
 		}
 	}
-	return nil
+	return recordCopy(p)
 }
 
 // canShare reports whether a process is unable to write to a file that share has given it. Root ignores a file's mode.
@@ -107,10 +125,11 @@ func (s *Server) prepareShiny(p *process, cmd *exec.Cmd, data string) {
 	kind, onNode := p.version.Kind, filepath.Join(s.o.StateDir, bookmarksDir, p.app.name)
 	cmd.Env = append(cmd.Env, "USHER_APP_BOOKMARKS="+onNode)
 	command := s.o.Config.Kinds[kind].Command
-	if slices.Equal(command, standardKinds()[kind].Command) || !strings.Contains(strings.ToLower(fmt.Sprint(kind, command)), "shiny") {
+	if p.version.keepsData() || slices.Equal(command, standardKinds()[kind].Command) ||
+		!strings.Contains(strings.ToLower(fmt.Sprint(kind, command)), "shiny") {
 		return
 	}
-	// Without a launcher, Shiny saves bookmarks in the app's directory. If the link fails, noteDiscarded reports them.
+	// Without a launcher, Shiny saves bookmarks in the app's directory. If the link fails, noteWritten reports them.
 	target := filepath.Join(data, name)
 	if _ = os.Mkdir(target, 0o770); !isDir(target) { //nolint:gosec // The agent's group must replicate it.
 		target = onNode
@@ -124,25 +143,122 @@ func isDir(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// noteDiscarded returns a function that logs the files in dir that have been written since this call.
-func noteDiscarded(dir string, out *output, log zerolog.Logger) func() {
-	before := map[string]file{}
-	files, _ := listFiles(dir) // After an error, the list is merely incomplete.
+// copied lists the files of a process's copy at its start.
+type copied struct {
+	App        string              `json:"app"`
+	Disposable bool                `json:"disposable"` // the app has data: false
+	Files      map[string][2]int64 `json:"files"`      // the size and modification time
+}
+
+func stampOf(f file) [2]int64 { return [2]int64{f.Size(), f.ModTime().UnixNano()} }
+
+// recordCopy writes copiedFile, so that even the next engine can tell what the process has written.
+func recordCopy(p *process) error {
+	files, err := listFiles(filepath.Join(p.dir, copyDir))
+	c := copied{p.app.name, p.version.Data != nil, map[string][2]int64{}}
 	for _, f := range files {
-		before[f.path] = f
+		c.Files[f.path] = stampOf(f)
 	}
-	return func() {
-		var written []string
-		files, _ := listFiles(dir)
+	return cmp.Or(err, os.WriteFile(filepath.Join(p.dir, copiedFile), encode(c), 0o600))
+}
+
+// writtenIn returns the files that the process with the given directory has written into its copy.
+func writtenIn(dir string) (c copied, written []string) {
+	text, err := os.ReadFile(filepath.Join(dir, copiedFile))
+	if err != nil || json.Unmarshal(text, &c) != nil {
+		return c, nil
+	}
+	files, _ := listFiles(filepath.Join(dir, copyDir)) // After an error, the list is merely incomplete.
+	for _, f := range files {
+		if c.Files[f.path] != stampOf(f) && f.path != "Rplots.pdf" { // R writes that for any plot without a device.
+			written = append(written, f.path)
+		}
+	}
+	return c, written
+}
+
+// keepWritten moves the files that a process has written to writtenDir. It returns them, and their new directory unless they are disposable.
+func (s *Server) keepWritten(dir string) (written []string, to string) {
+	c, written := writtenIn(dir)
+	if len(written) == 0 || c.Disposable {
+		return written, ""
+	}
+	unlock(dir)
+	all := filepath.Join(s.o.StateDir, writtenDir, c.App)
+	s.limitWritten(all)
+	to = filepath.Join(all, time.Now().UTC().Format(writtenLayout)+"-"+filepath.Base(dir))
+	var err error
+	for _, name := range written {
+		target := filepath.Join(to, name)
+		err = cmp.Or(os.MkdirAll(filepath.Dir(target), 0o700), os.Rename(filepath.Join(dir, copyDir, name), target), err)
+	}
+	if err != nil {
+		s.o.Log.Warn().Err(err).Str(logs.Document, c.App).Msg("cannot keep all files that a process wrote")
+	}
+	return written, to
+}
+
+// limitWritten deletes the oldest sets of an app's written files beyond maxWrittenBytes.
+func (s *Server) limitWritten(dir string) {
+	sets, _ := os.ReadDir(dir) // The directory may not exist.
+	var total int64
+	for _, set := range slices.Backward(sets) {
+		files, _ := listFiles(filepath.Join(dir, set.Name()))
 		for _, f := range files {
-			if old, ok := before[f.path]; !ok || !sameFiles([]file{old}, []file{f}) {
-				written = append(written, f.path)
+			total += f.Size()
+		}
+		if total > maxWrittenBytes {
+			s.o.Log.Warn().Str("folder", filepath.Join(dir, set.Name())).Msg("deleting files that an app wrote, because it has written too many")
+			s.remove(filepath.Join(dir, set.Name()))
+		}
+	}
+}
+
+// noteWritten keeps what a process that has exited has written into its copy, and says so.
+func (s *Server) noteWritten(p *process, out *output, log zerolog.Logger) {
+	switch written, to := s.keepWritten(p.dir); {
+	case to != "":
+		const text = "the next process does not get the files that this one wrote, unless you add data: true to %s; %s has them for a week: %s"
+		out.note(oneLine(fmt.Sprintf(text, settingsFile, to, strings.Join(written, ", ")), maxLine))
+		log.Warn().Int("files", len(written)).Str("folder", to).Msg("set aside the files that a process wrote into its copy of the app")
+		s.locked(func() { p.app.wrote = true })
+	case len(written) > 0:
+		out.note(oneLine("discarding what the process wrote into its copy of the app: "+strings.Join(written, ", "), maxLine))
+	}
+}
+
+// scanWritten deletes the written files that have been kept for long enough, and finds the apps that have others. It includes running
+// processes, so that the warning comes before their files are set aside.
+func (c *scanner) scanWritten() {
+	began := time.Now()
+	if began.Sub(c.writtenAt) < writtenEvery {
+		return
+	}
+	wrote, top := map[string]bool{}, filepath.Join(c.o.StateDir, writtenDir)
+	sets, _ := fs.Glob(os.DirFS(top), "*/*") // The pattern is valid.
+	for _, set := range sets {
+		app, name, _ := strings.Cut(set, "/")
+		if at, err := time.Parse(writtenLayout, name[:min(len(name), len(writtenLayout))]); err == nil && began.Sub(at) > keepWrittenFor {
+			c.remove(filepath.Join(top, set))
+		} else {
+			wrote[app] = true
+		}
+	}
+	var running []*process
+	c.locked(func() { running = c.processes() })
+	for _, p := range running {
+		if !p.wrote && !wrote[p.app.name] && p.version.Data == nil {
+			_, written := writtenIn(p.dir)
+			if p.wrote = len(written) > 0; p.wrote {
+				p.app.log.add(oneLine("usher: a process has written into its copy of the app: "+strings.Join(written, ", "), maxLine))
 			}
 		}
-		if len(written) > 0 {
-			const text = "discarding what the process wrote into its copy of the app; use USHER_APP_DATA for files that must last: "
-			out.note(oneLine(text+strings.Join(written, ", "), maxLine))
-			log.Warn().Int("files", len(written)).Msg("discarding the files that a process wrote; usher document log lists them")
-		}
+		wrote[p.app.name] = wrote[p.app.name] || p.wrote
 	}
+	c.locked(func() {
+		for name, a := range c.apps {
+			a.wrote = wrote[name]
+		}
+	})
+	c.writtenAt = began
 }

@@ -112,6 +112,7 @@ type Document struct {
 	Versions           []string // several while the engines differ
 	Error              string
 	FailedOn           peer.ID // one of the nodes that report Error
+	DiscardsOn         peer.ID // one of the nodes that report engine.ListedDocument.Discards
 }
 
 // Documents merges the lists by cluster-wide document key.
@@ -139,6 +140,9 @@ func (s *Snapshot) Documents(v fsm.View) map[string]Document {
 			}
 			if l.Error != "" {
 				d.Error, d.FailedOn = l.Error, id.Node()
+			}
+			if l.Discards {
+				d.DiscardsOn = id.Node()
 			}
 			out[key] = d
 		}

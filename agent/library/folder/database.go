@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// A database and its journal make sense only together. The main file is therefore never copied while a journal holds changes, and a
-// journal never stays next to another version, to which SQLite would apply it.
+// A database and its journal make sense only together. The main file is therefore never copied alone while a journal holds changes,
+// and a journal never stays next to another version, to which SQLite would apply it.
 
 // ErrJournal means that a database cannot be copied, because it is incomplete without its journal.
 var ErrJournal = errors.New("its journal has changes; a program must open and close the database")
@@ -50,7 +50,7 @@ func (f *Folder) isDatabase(name string) bool {
 		return true
 	}
 	head := f.head(name)
-	return head == "SQLite format 3\x00" || len(head) >= 12 && head[8:12] == "DUCK"
+	return head == sqliteMagic || len(head) >= 12 && head[8:12] == "DUCK"
 }
 
 // IsJournal reports whether a path is certainly a journal or the shared memory of a database. If the database is encrypted or gone,
@@ -108,7 +108,7 @@ func (f *Folder) journalOf(name string) string {
 }
 
 func (f *Folder) hasOneWriter(name string) bool {
-	return f.cfg.OneWriter != nil && f.cfg.OneWriter(name)
+	return f.cfg.Document != nil && f.cfg.Document(name) != ""
 }
 
 // Journaled reports whether a file outside a library is a database's journal (see IsJournal), and whether it is a database that is
@@ -155,14 +155,28 @@ func (f *Folder) Installed(name string) (File, error) {
 
 // IsModified reports whether a database or its journal may hold something that the installed version lacks.
 func (f *Folder) IsModified(name string) bool {
-	if f.HasJournal(name) && !f.IsGone(name) { // Check this first, because a checkpoint moves data from the journal to the file.
-		return true
-	}
 	had, err := f.idx.lookup([]string{name})
+	if f.HasJournal(name) && !f.IsGone(name) { // Check this first, because a checkpoint moves data from the journal to the file.
+		return err != nil || !f.isMergeOf(had[0])
+	}
 	if err == nil && had[0].Path == "" {
 		return !f.IsGone(name)
 	}
 	return err != nil || !f.untouched(had[0])
+}
+
+// IsDenied reports whether the agent may not read a file or its write-ahead log.
+func (f *Folder) IsDenied(name string) bool {
+	return slices.ContainsFunc([]string{name, name + walSuffix}, func(name string) bool {
+		if info, err := f.root.Lstat(name); err != nil || !info.Mode().IsRegular() {
+			return false
+		}
+		file, err := f.root.Open(name)
+		if err == nil {
+			file.Close()
+		}
+		return errors.Is(err, fs.ErrPermission)
+	})
 }
 
 // List returns the regular files in the directories that enter accepts.
@@ -171,10 +185,10 @@ func (f *Folder) List(enter func(dir string) bool) (names []string, err error) {
 		switch {
 		case err != nil:
 			return ignore(err, fs.ErrNotExist)
-		case d.IsDir() && name != "." && (name == own || !enter(name)):
+		case d.IsDir() && name != "." && (name == own || !enter(f.pathFromDisk(name))):
 			return fs.SkipDir
 		case d.Type().IsRegular():
-			names = append(names, name)
+			names = append(names, f.pathFromDisk(name))
 		}
 		return nil
 	})
@@ -206,6 +220,9 @@ func (r *putRun) clearJournal(e exchange) error {
 	f, name := r.f, e.Want.Path
 	if r.shared && f.Writers(name) == SomeWriters {
 		return errOpened
+	}
+	if removed, err := f.removeMerged(e.Had); removed || err != nil {
+		return err
 	}
 	if f.hasForeignJournal(e.Want, r.now) {
 		// Keep the main file as a past version before it is set aside, because it may be the only copy of that version.

@@ -5,6 +5,7 @@
 //	FOLDER/.usher/library           the marker, which names the library that owns the folder (JSON)
 //	              index.db          the installed versions, by path and by content (bbolt)
 //	              updating          the directories that are being updated; see Folder.MarkUpdating
+//	              locks             see package doclock
 //	              incoming/CONTENT  content that has been received but not installed yet
 //	              swap/N            the new file before an exchange, and the old file after it
 //	              past/CONTENT      past versions

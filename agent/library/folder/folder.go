@@ -51,11 +51,13 @@ type File struct {
 	Changed    time.Time `json:"changed"`
 	From       uint64    `json:"-"` // number of the disk that published it
 	Taken      Stat      `json:"-"` // the file's metadata when Take copied it
-	Closed     bool      `json:"-"` // TakeBusy kept all writers out during the copy
+	Closed     bool      `json:"-"` // no writer can have left the copy incomplete
 	Waits      bool      `json:"-"` // it is not installed, because a local program has a file open
 	Lacks      bool      `json:"-"` // it is not installed, because its content is missing
 	Held       bool      `json:"-"` // Put must not install it yet
 	Change     int       `json:"-"` // Put installs the versions with the same number together; 0 for a version on its own
+
+	merged *merge // set if Take has applied a write-ahead log
 }
 
 // Config identifies a folder and its library.
@@ -71,8 +73,11 @@ type Config struct {
 	Adopt bool
 	Now   func() time.Time
 	Log   zerolog.Logger
-	// OneWriter reports whether a file has one writer, so that it counts as a database whatever its name. It may be nil.
-	OneWriter func(path string) bool
+	// Document returns the document of a file with one writer, and "" for any other file. Such a file counts as a database whatever its
+	// name, and is not installed while an engine has the document's lock. It may be nil.
+	Document func(path string) string
+	// Escapes reports whether the library needs a name in one of its directories escaped. It may be nil.
+	Escapes func(dir, name string) bool
 	// Locked reports whether another program keeps a file from being replaced. If it is nil, Open uses the system's check, if any.
 	Locked func(path string) bool
 	// Writers checks whether a file is open for writing. If it is nil, Open uses WritersOf.
@@ -448,5 +453,5 @@ func (f *Folder) remove(name string) error {
 }
 
 func (f *Folder) syncDir(name string) error {
-	return durable.SyncDir(filepath.Join(f.cfg.Dir, filepath.FromSlash(name)))
+	return durable.SyncDir(filepath.Join(f.cfg.Dir, filepath.FromSlash(onDisk(name))))
 }

@@ -50,6 +50,8 @@ type record struct {
 	Seen    time.Time `json:"seen"`
 	Inode   uint64    `json:"inode,omitempty"`
 	Touched int64     `json:"touched,omitempty"`
+
+	Merged *merge `json:"merged,omitempty"` // replaces the metadata if the version includes a write-ahead log
 }
 
 // exchange is the journal entry for replacing one file with another.

@@ -97,7 +97,7 @@ func (r *putRun) prepareAll(change []*step) error {
 			for checked[dir] = true; !r.f.isFolder(dir); { // The nearest directory that exists must take the new one.
 				dir = path.Dir(dir)
 			}
-			if isReadOnly(filepath.Join(r.f.cfg.Dir, dir)) {
+			if isReadOnly(filepath.Join(r.f.cfg.Dir, onDisk(dir))) {
 				return s.fail(fmt.Errorf("%w: %s", fs.ErrPermission, r.f.AccessAdvice(dir)))
 			}
 		}
@@ -125,7 +125,7 @@ func (f *Folder) AccessAdvice(name string) string {
 	if runtime.GOOS == "windows" {
 		return "give the service's account the permission Modify"
 	}
-	return fmt.Sprintf("give its group access with chmod -R g+rwX %q", filepath.Join(f.cfg.Dir, name))
+	return fmt.Sprintf("give its group access with chmod -R g+rwX %q", filepath.Join(f.cfg.Dir, onDisk(name)))
 }
 
 // install installs a prepared change.
@@ -201,7 +201,7 @@ func (r *putRun) pass(steps []*step, move func(*step, keptDir) error) error {
 
 // takeOut applies a deletion by moving the file to swap.
 func (r *putRun) takeOut(s *step, dir keptDir) error {
-	f, base := r.f, path.Base(s.Want.Path)
+	f, base := r.f, baseOnDisk(s.Want.Path)
 	info, err := fs.FileInfo(nil), fs.ErrNotExist
 	if dir.root != nil {
 		info, err = dir.root.Lstat(base)
@@ -232,7 +232,7 @@ func (r *putRun) takeOut(s *step, dir keptDir) error {
 
 // bringIn swaps the new file with the one at its path.
 func (r *putRun) bringIn(s *step, dir keptDir) error {
-	f, base := r.f, path.Base(s.Want.Path)
+	f, base := r.f, baseOnDisk(s.Want.Path)
 	if !s.isFile() {
 		r.now, r.entries[path.Dir(s.Want.Path)] = append(r.now, recordOf(s.Want, dirStat())), true
 		return nil
@@ -372,7 +372,7 @@ func (r *putRun) makeFolders(dir string) error {
 		}
 	}
 	r.dirs[path.Dir(dir)] = true
-	return ignore(f.root.Mkdir(dir, 0o777), fs.ErrExist)
+	return ignore(f.root.Mkdir(onDisk(dir), 0o777), fs.ErrExist)
 }
 
 // prune removes the directories of the steps' files, and their parents, if they are empty.

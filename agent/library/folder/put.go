@@ -13,7 +13,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/doclock"
 	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // MaxPut is the number of versions that one call of Put should not exceed, unless they are one change.
@@ -42,7 +44,9 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	}
 	run := putRun{
 		f: f, shared: disk != 0, dirs: map[string]bool{swap: true, past: true}, users: map[content.ID]int{}, entries: map[string]bool{},
+		locks: map[string]func(){},
 	}
+	defer run.unlock()
 	if err := run.exchangeAll(run.plan(files, had)); err != nil {
 		return files, err
 	}
@@ -84,7 +88,7 @@ func (r *putRun) plan(files []File, had []record) (todo []exchange) {
 		}
 		// Leave a file for later if a program has it open. In a shared folder, the program may be writing it. On Windows, even a reader
 		// can block the exchange.
-		want.Waits = r.shared && f.inUse(want.Path, had[i]) || f.locked(want.Path)
+		want.Waits = r.shared && (f.inUse(want.Path, had[i]) || !r.lock(want.Path)) || f.locked(want.Path)
 		if want.Lacks = !want.Deleted && !f.Has(want.Content); want.Waits || want.Lacks {
 			r.left = append(r.left, want)
 		} else {
@@ -98,6 +102,27 @@ func (r *putRun) plan(files []File, had []record) (todo []exchange) {
 		}
 		return blocked[e.Change]
 	})
+}
+
+// lock takes the lock of a file's document until unlock, and returns false if an engine has it. A process that has read the old version
+// would otherwise overwrite the new one.
+func (r *putRun) lock(name string) bool {
+	if !r.f.hasOneWriter(name) {
+		return true
+	}
+	document := fsm.FoldPath(r.f.cfg.Document(name))
+	if _, tried := r.locks[document]; !tried {
+		r.locks[document] = doclock.Take(r.f.cfg.Dir, document)
+	}
+	return r.locks[document] != nil
+}
+
+func (r *putRun) unlock() {
+	for _, release := range r.locks {
+		if release != nil {
+			release()
+		}
+	}
 }
 
 // changesOf returns the changes that files belong to.
@@ -162,6 +187,7 @@ type putRun struct {
 	users   map[content.ID]int // number of files that still need each content
 	copies  []string           // new files in swap that were not synced
 	entries map[string]bool    // directories whose entries this call has added (true) or deleted (false)
+	locks   map[string]func()  // by document; see doclock.Take
 }
 
 // maxErrors limits how many errors one call of Put returns.
@@ -371,12 +397,12 @@ func (f *Folder) swapIn(name, to string, dir *os.File) (err error) {
 	from := f.root.kept[path.Dir(name)].file
 	for range 100 {
 		f.cfg.step()
-		err = moveNew(from, path.Base(name), dir, path.Base(to))
+		err = moveNew(from, path.Base(name), dir, baseOnDisk(to))
 		if !errors.Is(err, fs.ErrExist) {
 			break
 		}
 		f.cfg.step()
-		err = exchangeFiles(from, path.Base(name), dir, path.Base(to))
+		err = exchangeFiles(from, path.Base(name), dir, baseOnDisk(to))
 		if !errors.Is(err, fs.ErrNotExist) { // Retry if the target was deleted between the two calls.
 			break
 		}
@@ -406,7 +432,7 @@ func (f *Folder) swapInSteps(name, to string) error {
 func (f *Folder) linkIn(name, to string) error {
 	for range 100 {
 		f.cfg.step()
-		err := f.root.Link(name, to) // Unlike a rename, this never replaces a file.
+		err := f.root.Link(name, onDisk(to)) // Unlike a rename, this never replaces a file.
 		switch {
 		case err == nil:
 			return f.remove(name)

@@ -31,6 +31,10 @@ func statOf(info fs.FileInfo) Stat {
 
 // recordOf returns the record of a version that is on the disk with the given metadata.
 func recordOf(file File, s Stat) record {
+	if merged := file.merged; merged != nil {
+		file.merged = nil
+		return record{File: file, Seen: time.Unix(0, 0), Merged: merged}
+	}
 	return record{File: file, Seen: time.Unix(0, s.Changed), Inode: s.Inode, Touched: s.Touched}
 }
 
@@ -59,7 +63,9 @@ func (f *Folder) untouched(r record) bool {
 	switch {
 	case r.Deleted:
 		return errors.Is(err, fs.ErrNotExist) || notADirectory(err) || err == nil && info.IsDir()
-	case err != nil || !r.resembles(info):
+	case err == nil && r.Merged != nil && f.HasJournal(r.Path):
+		return f.isMergeOf(r)
+	case err != nil || r.Merged == nil && !r.resembles(info):
 		return false
 	case r.describes(info):
 		return true
@@ -92,7 +98,7 @@ func (f *Folder) read(name string) (record, error) {
 
 // Stats returns the metadata of all files in the folder by path, and the places that could not be examined.
 func (f *Folder) Stats(ctx context.Context) (map[string]Stat, Skipped, error) {
-	s := scan{files: map[string]Stat{}, skipped: Skipped{}, dirs: map[string]bool{}, enter: func(string) {}}
+	s := scan{files: map[string]Stat{}, skipped: Skipped{}, dirs: map[string]bool{}, enter: func(string) {}, pathOf: f.pathOf}
 	return s.files, s.skipped, s.walk(ctx, f.root.Root, ".")
 }
 
@@ -102,16 +108,22 @@ type scan struct {
 	dirs    map[string]bool // true if the directory is empty
 	skipped Skipped
 	enter   func(dir string) // called before a directory is listed
+	pathOf  func(dir, base string) string
 }
 
 // NotRegular is the reason that Skipped gives for a link, pipe, socket or device.
 const NotRegular = "only regular files are replicated, not links or special files"
 
+const deniedAdvice = "; give its group access with chmod -R g+rwX"
+
+// IsDenied reports whether a path was skipped because of its mode.
+func (o Skipped) IsDenied(name string) bool { return strings.HasSuffix(o[name], deniedAdvice) }
+
 // walk scans a directory. Unlike fs.WalkDir it enters directories whose names are not UTF-8: files that were moved there
 // must not look deleted.
 func (s *scan) walk(ctx context.Context, parent *os.Root, at string) error {
 	s.enter(at)
-	dir, err := parent.OpenRoot(path.Base(at))
+	dir, err := parent.OpenRoot(baseOnDisk(at))
 	if err != nil {
 		return err
 	}
@@ -126,14 +138,14 @@ func (s *scan) walk(ctx context.Context, parent *os.Root, at string) error {
 	}
 	s.dirs[at] = len(names) == 0
 	for _, base := range names {
-		s.visit(ctx, dir, path.Join(at, base))
+		s.visit(ctx, dir, s.pathOf(at, base))
 	}
 	return context.Cause(ctx)
 }
 
 // visit scans a path and everything below it. dir is the directory that contains it.
 func (s *scan) visit(ctx context.Context, dir *os.Root, name string) {
-	info, err := dir.Lstat(path.Base(name))
+	info, err := dir.Lstat(baseOnDisk(name))
 	switch {
 	case err != nil:
 	case info.Mode().IsRegular():
@@ -147,7 +159,7 @@ func (s *scan) visit(ctx context.Context, dir *os.Root, name string) {
 		s.skipped[name] = "it cannot be read: " + reason(err)
 	}
 	if errors.Is(err, fs.ErrPermission) && runtime.GOOS != "windows" {
-		s.skipped[name] += "; give its group access with chmod -R g+rwX"
+		s.skipped[name] += deniedAdvice
 	}
 }
 

@@ -79,7 +79,7 @@ func (f *Folder) Survey(ctx context.Context, matches func(File) bool) error {
 		case !d.Type().IsRegular():
 			return nil
 		}
-		r, err := f.examine(name)
+		r, err := f.examine(f.pathFromDisk(name))
 		switch {
 		case errors.Is(err, content.ErrChanged), errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist):
 			f.cfg.Log.Warn().Err(err).Msg("cannot read a file in the library's folder; it will be set aside if a version replaces it")

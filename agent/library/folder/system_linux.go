@@ -167,11 +167,14 @@ func (n notifier) prune() {
 }
 
 // take returns the paths that events have named since the last call of take or restart, and whether that list is complete.
-func (n notifier) take() (names []string, complete bool) {
+func (n notifier) take(pathOf func(dir, base string) string) (names []string, complete bool) {
 	n.drain()
 	for e := range n.named {
 		if dir, ok := n.dirs[e.watch]; ok { // Otherwise the directory has left the folder.
-			names = append(names, filepath.Join(dir, e.name))
+			if e.name != "" { // Otherwise the event concerns the directory itself.
+				dir = pathOf(dir, e.name)
+			}
+			names = append(names, dir)
 		}
 	}
 	complete = !n.named[entry{watch: lostEvents}]
@@ -182,7 +185,7 @@ func (n notifier) take() (names []string, complete bool) {
 // add watches a directory and reports whether that worked. Adding a directory again has no effect.
 func (n notifier) add(dir string) bool {
 	const events = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVE | unix.IN_MODIFY | unix.IN_ATTRIB | unix.IN_CLOSE_WRITE
-	watch, err := unix.InotifyAddWatch(n.fd, filepath.Join(n.top, dir), events|unix.IN_ONLYDIR)
+	watch, err := unix.InotifyAddWatch(n.fd, filepath.Join(n.top, onDisk(dir)), events|unix.IN_ONLYDIR)
 	if n.watches[dir] = int32(watch); err == nil {
 		n.dirs[int32(watch)] = dir
 	}
@@ -226,7 +229,7 @@ func (n notifier) note(events []byte) {
 
 // isUnclosed reports whether the events up to the last drain show a write to a file, but no close after it.
 func (n notifier) isUnclosed(name string) bool {
-	return n.unclosed[entry{n.watches[filepath.Dir(name)], filepath.Base(name)}]
+	return n.unclosed[entry{n.watches[filepath.Dir(name)], baseOnDisk(name)}]
 }
 
 func (n notifier) close() {

@@ -35,7 +35,7 @@ func (notifier) restart() {}
 
 func (notifier) prune() {}
 
-func (notifier) take() ([]string, bool) { return nil, false }
+func (notifier) take(func(dir, base string) string) ([]string, bool) { return nil, false }
 
 func (notifier) isUnclosed(string) bool { return false }
 

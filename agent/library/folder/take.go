@@ -27,6 +27,10 @@ func (f *Folder) takeCopy(ctx context.Context, name string, keep func(content.ID
 	if IsDirEntry(name) {
 		return File{Path: name, Content: content.New().ID(), Changed: f.cfg.Now(), Taken: dirStat()}, nil
 	}
+	if log, start := f.openLog(name); log != nil {
+		defer log.Close()
+		return f.takeMerged(ctx, name, log, start, keep)
+	}
 	from, err := f.root.Open(name)
 	if err != nil {
 		return File{}, asChanged(name, err)

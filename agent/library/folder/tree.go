@@ -35,7 +35,7 @@ func (t *tree) keep(dirs ...string) error {
 
 // openDir opens a directory. os.Root keeps symbolic links from escaping the folder.
 func (t *tree) openDir(dir string) (keptDir, error) {
-	root, err := t.OpenRoot(dir)
+	root, err := t.OpenRoot(onDisk(dir))
 	if err != nil {
 		return keptDir{}, err
 	}
@@ -68,7 +68,7 @@ func (t *tree) at(name string) (*os.Root, string) {
 	if dir, base := t.split(name); dir.root != nil {
 		return dir.root, base
 	}
-	return t.Root, name
+	return t.Root, onDisk(name)
 }
 
 func (t *tree) split(name string) (keptDir, string) {
@@ -120,7 +120,7 @@ func (t *tree) Rename(from, to string) error {
 			return err
 		}
 	}
-	return t.Root.Rename(from, to)
+	return t.Root.Rename(onDisk(from), onDisk(to))
 }
 
 // withPath replaces the path in a *fs.PathError with name, which is relative to the folder.

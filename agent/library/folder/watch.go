@@ -29,6 +29,8 @@ type Change struct {
 	Stat Stat // current metadata
 	Base File // the agreed version; its Path is empty if there is none
 	Was  Stat // metadata when Base was recorded
+	// Merges is true for a database that Take can copy at any time, together with its write-ahead log. Stat describes only the main file.
+	Merges bool
 }
 
 // NeedsHash reports whether only the file's bytes can tell if it has changed, for example after chown or a new hard link.
@@ -36,12 +38,12 @@ func (c Change) NeedsHash() bool { return c.alike() && c.Stat.Changed == c.Was.C
 
 // alike reports whether the file has the size and mode of the version that was agreed on.
 func (c Change) alike() bool {
-	return !c.Gone && c.Base.Path != "" && !c.Base.Deleted && c.Stat.Size == c.Base.Size && c.Stat.Executable == c.Base.Executable
+	return !c.Gone && !c.Merges && c.Base.Path != "" && !c.Base.Deleted && c.Stat.Size == c.Base.Size && c.Stat.Executable == c.Base.Executable
 }
 
 // Same reports whether two scans found the same change.
 func (c Change) Same(d Change) bool {
-	return c.Path == d.Path && c.Gone == d.Gone && c.Stat == d.Stat && c.Base.Revision == d.Base.Revision
+	return c.Path == d.Path && c.Gone == d.Gone && c.Stat == d.Stat && c.Merges == d.Merges && c.Base.Revision == d.Base.Revision
 }
 
 // Watcher finds local changes. It is not safe for concurrent use, and a folder can have only one at a time.
@@ -148,9 +150,17 @@ func (w *Watcher) Dismiss(which func(path string) bool) {
 }
 
 func (w *Watcher) newScan(files int) *scan {
-	return &scan{files: make(map[string]Stat, files), skipped: Skipped{}, dirs: map[string]bool{}, enter: func(dir string) {
-		w.notifies = w.events.add(dir) && w.notifies
-	}}
+	return &scan{files: make(map[string]Stat, files), skipped: Skipped{}, dirs: map[string]bool{}, pathOf: w.pathOf,
+		enter: func(dir string) { w.notifies = w.events.add(dir) && w.notifies }}
+}
+
+// pathOf is Folder.pathOf with a shortcut for the files that are known.
+func (w *Watcher) pathOf(dir, base string) string {
+	plain := path.Join(dir, base)
+	if _, known := w.agreed[plain]; known && unescape(base) == base {
+		return plain
+	}
+	return w.f.pathOf(dir, base)
 }
 
 // compareAll finds the changes among the files that s has found and the paths in expected. A path that s has not found is looked up
@@ -182,6 +192,7 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 			doubtful[path] = true
 		}
 	}
+	w.f.withDatabases(doubtful)
 	paths := make([]string, 0, len(doubtful))
 	for path := range doubtful {
 		if !out.Skipped.Hides(path) { // Skip paths that could not be examined.
@@ -206,6 +217,9 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 			out.Changes = append(out.Changes, c)
 		case c.Gone:
 			w.forget(path)
+		case c.Merges: // The metadata does not show when this file changes, so every whole scan must compare it.
+			w.remember(path, c.Was)
+			w.placed = append(w.placed, c.Base)
 		case c.Stat != (Stat{}): // The file matches its record, for example because Put has just installed it.
 			w.remember(path, c.Stat)
 			w.placed = append(w.placed, c.Base)
@@ -236,7 +250,9 @@ func (f *Folder) compare(name string, had record) (c Change, changed bool) {
 	case err != nil, !info.Mode().IsRegular():
 		return c, false
 	}
-	c.Stat = statOf(info)
+	if c.Stat, c.Merges = statOf(info), f.CanMerge(name); c.Merges {
+		return c, !f.isMergeOf(had)
+	}
 	return c, had.Path == "" || had.Deleted || !had.describes(info)
 }
 

@@ -29,7 +29,7 @@ func (s scope) covers(name string) bool {
 
 // announced returns the paths that events have named since the last scan. ok is false if only a whole scan can find the changes.
 func (w *Watcher) announced() (_ scope, ok bool) {
-	names, ok := w.events.take()
+	names, ok := w.events.take(w.pathOf)
 	in := scope{}
 	for _, name := range names {
 		in[name] = true
@@ -74,7 +74,7 @@ func (w *Watcher) walkPart(ctx context.Context, s *scan, in scope) (known []stri
 
 // visitSome examines some paths in the directory at, and checks whether that is empty.
 func (s *scan) visitSome(ctx context.Context, f *Folder, at string, names []string) error {
-	dir, err := f.root.OpenRoot(at)
+	dir, err := f.root.OpenRoot(onDisk(at))
 	if err != nil {
 		return err
 	}

@@ -36,8 +36,11 @@ type Homes struct {
 	files   *library.Libraries
 	checked atomic.Uint64 // a revision at which no library had files with one writer
 
-	mu    sync.Mutex
-	holds map[key]*hold
+	mu       sync.Mutex
+	holds    map[key]*hold
+	apps     map[key]app // as of the last step of Run
+	runsApps bool        // the node has an engine for apps
+	leaving  bool        // Leave has been called
 }
 
 // document is a document that needs a home.
@@ -58,6 +61,7 @@ type hold struct {
 	requests int       // number of requests in progress
 	used     time.Time // when the document last had a request or a session
 	moving   time.Time // when a handover was first seen
+	move
 }
 
 // serves reports whether this process may serve the document whose home is row. It may if it has claimed that home itself, and has then
@@ -144,7 +148,15 @@ func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func()
 	if !ok {
 		return nil, nil //nolint:nilnil // the document needs no home
 	}
-	if err := admits(v.Home(d.library, d.name), v.Node(h.node.Self), open, h.node.Now()); err != nil {
+	h.mu.Lock()
+	row, halts, stuck := v.Home(d.library, d.name), h.halts(d), h.obstacleOf(d) != ""
+	h.mu.Unlock()
+	if halts && row == nil {
+		return nil, placement.ErrNoHomeHere
+	} else if halts {
+		return nil, placement.ErrNotHome
+	}
+	if err := admits(row, v.Node(h.node.Self), open || stuck, h.node.Now()); err != nil {
 		return nil, err
 	}
 	if err := h.claim(ctx, d); err != nil {
@@ -153,7 +165,7 @@ func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	o := h.holdOf(d)
-	if o.changing || !o.serves(h.node.View().Home(d.library, d.name)) {
+	if row = h.node.View().Home(d.library, d.name); o.changing || !o.serves(row) || row.IsPaused() || h.halts(d) {
 		return nil, placement.ErrNotHome
 	}
 	o.requests++
@@ -230,6 +242,9 @@ func (h *Homes) HandOver(ctx context.Context, name string, to peer.ID) error {
 	}
 	if h.isActive(v) {
 		return errors.New("all sessions of " + d.name + " must be on its home node; to move them together, use usher node drain --move")
+	}
+	if h.IsStuck(name) {
+		return errors.New("app " + d.name + " cannot move, because its data cannot be published; see usher library status")
 	}
 	_, err := h.propose(ctx, &fsm.HandOverHome{HomeRequest: h.request(d, row), To: to})
 	return err

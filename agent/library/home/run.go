@@ -37,6 +37,12 @@ type Engine interface {
 	Running() []string
 	// Unload closes a document, and reports whether that is still in progress.
 	Unload(ctx context.Context, document string) (busy bool)
+	// Apps returns the documents, and those among them that should run even without users, if this is usher's own engine for apps.
+	Apps() (all, kept []string, ok bool)
+	// Start lets an app start the processes that it should have without users.
+	Start(ctx context.Context, app string)
+	// Repair gives the agent access to all files in an app's data folder.
+	Repair(ctx context.Context, app string)
 }
 
 // every calls step once a second while any library has files with one writer, until ctx ends.
@@ -61,9 +67,16 @@ func (h *Homes) every(ctx context.Context, step func(fsm.View)) error {
 // Run claims the homes of documents that are in use here, releases the others, and ends sessions that belong elsewhere, until ctx ends.
 func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Engine) error {
 	return h.every(ctx, func(v fsm.View) {
-		listed := time.Now()
-		for _, name := range sessions.Documents() {
+		listed, open := time.Now(), sessions.Documents()
+		for _, name := range open {
 			h.keep(ctx, sessions, name)
+		}
+		displace := func(d document) {
+			for _, name := range open {
+				if other, _ := locate(v, name); other.key() == d.key() {
+					sessions.Displace(ctx, name, false)
+				}
+			}
 		}
 		for _, l := range v.OneWriters() {
 			for _, name := range h.files.Written(l.Library) {
@@ -76,10 +89,12 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 		}) {
 			idle = keepForLeaving
 		}
-		draining, running := h.tendEngines(ctx, engines())
+		draining, running := h.tendEngines(ctx, engines(), displace)
 		for _, row := range v.HomesOn(h.node.Self) {
 			d := document{row.Library, row.Document}
-			h.review(ctx, d, listed.Add(-idle), draining, running[d.key()])
+			if h.renew(ctx, d, running[d.key()]) {
+				h.review(ctx, d, listed.Add(-idle), draining, displace)
+			}
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -89,18 +104,26 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 	})
 }
 
-// tendEngines unloads the documents whose home is another node, because an open file would not get its new versions. draining lists the
-// engines that are not active, or all engines if this node is not active. running is true for the documents that an active engine has
-// loaded.
-func (h *Homes) tendEngines(ctx context.Context, engines []Engine) (draining []Engine, running map[key]bool) {
-	running = map[key]bool{}
+// tendEngines tends the apps, and unloads the documents whose home is another node, because an open file would not get its new versions.
+// draining lists the engines that are not active, or all engines if this node is not active. running is true for the documents that an
+// active engine has loaded.
+func (h *Homes) tendEngines(ctx context.Context, engines []Engine, displace func(document)) (draining []Engine, running map[key]bool) {
+	running, apps, runsApps := map[key]bool{}, map[key]app{}, false
 	for _, e := range engines {
 		v := h.node.View()
 		stays := h.isActive(v) && v.EngineWish(peer.MakeEngineID(h.node.Self, e.Name())).State == peer.StateActive
 		if !stays {
 			draining = append(draining, e)
 		}
-		for _, name := range e.Running() {
+		if all, kept, ok := e.Apps(); ok {
+			runsApps = true
+			for _, name := range slices.Concat(h.pausedNames(), e.Running(), all) { // The engine no longer lists an app that was removed.
+				if d, ok := locate(v, name); ok {
+					apps[d.key()] = app{d, e, name, slices.Contains(kept, name), stays}
+				}
+			}
+		}
+		for _, name := range e.Running() { // Other engines, and those of earlier releases, take no lock.
 			v := h.node.View()
 			if d, ok := locate(v, name); ok {
 				running[d.key()] = running[d.key()] || stays
@@ -109,6 +132,12 @@ func (h *Homes) tendEngines(ctx context.Context, engines []Engine) (draining []E
 				}
 			}
 		}
+	}
+	h.mu.Lock()
+	h.apps, h.runsApps = apps, runsApps
+	h.mu.Unlock()
+	for _, a := range apps {
+		h.tendApp(ctx, a, displace)
 	}
 	return draining, running
 }
@@ -144,55 +173,96 @@ func (h *Homes) keep(ctx context.Context, sessions Sessions, name string) {
 	}
 }
 
-// review makes sure that this process has claimed a home that the state assigns to this node. It then releases the home if the document
-// has not been used since the given time and its files are closed and published.
-func (h *Homes) review(ctx context.Context, d document, since time.Time, draining []Engine, running bool) {
+// renew makes sure that this process has claimed a home that the state assigns to this node, and reports whether it has.
+func (h *Homes) renew(ctx context.Context, d document, running bool) bool {
 	v := h.node.View()
 	row := v.Home(d.library, d.name)
 	if row == nil || row.Node != h.node.Self {
-		return
+		return false
 	}
 	h.mu.Lock()
-	o := h.holdOf(d)
-	// This node is active again, so its drain was canceled. Force a new claim, which cancels the handover.
-	if row.Next != "" && h.isActive(v) {
+	o, paused := h.holdOf(d), row.IsPaused() && h.halts(d) && !h.leaving
+	// The drain or the pause is over, or the app cannot move. Force a new claim, which cancels the handover.
+	if row.Next != "" && !paused && (h.isActive(v) || row.IsPaused() || o.obstacle != "") {
 		o.claimed = 0
 	}
-	h.mu.Unlock()
-	if h.claim(ctx, d) != nil {
-		return
-	}
-	h.mu.Lock()
 	// A running app keeps the home in use even without users, because it may save data at its exit, which only the home can publish.
 	if running && o.ready {
 		o.used = time.Now()
 	}
-	inUse := o.changing || o.requests > 0 || o.used.After(since)
-	awaitsFiles := !o.ready && time.Since(o.used) < keepFor
-	if inUse || awaitsFiles || o.claimed != row.Fence {
+	h.mu.Unlock()
+	return !paused && h.claim(ctx, d) == nil
+}
+
+// review releases a home if its document has not been used since the given time and its files are closed and published. For an app
+// that must stop, it first ends the sessions.
+func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []Engine, displace func(document)) {
+	v, activity := h.node.View(), h.files.Observe(d.library, d.name)
+	row := v.Home(d.library, d.name)
+	h.mu.Lock()
+	o, halts := h.holdOf(d), h.halts(d)
+	a, isApp := h.apps[d.key()]
+	o.check(isApp && (halts || !a.stays), activity, cmp.Or(v.Node(h.node.Self), &fsm.Node{}).Modified)
+	switch {
+	case o.obstacle != "":
+		stop, halts = nil, false
+	case isApp && halts:
+		stop = []Engine{a.engine}
+	}
+	h.mu.Unlock()
+	if halts {
+		displace(d)
+	}
+	h.mu.Lock()
+	inUse := o.changing || o.requests > 0 || !halts && o.used.After(since) || activity.Locked && len(stop) == 0
+	awaitsFiles := !halts && !o.ready && time.Since(o.used) < keepFor
+	if inUse || awaitsFiles || row == nil || o.claimed != row.Fence {
 		h.mu.Unlock()
 		return
 	}
 	o.changing = true
+	ready, pauses := o.ready, halts && !h.leaving
 	h.mu.Unlock()
-	// Unload the document before the release, because an app may keep its database open for as long as it runs, or save its data only when
-	// it exits.
-	busy := slices.ContainsFunc(draining, func(e Engine) bool { return e.Unload(ctx, d.name) })
-	is, err := h.files.Inspect(d.library, d.name)
-	// A ready home is released only once its files are current. Just after this node has published a file, the file is not current yet,
-	// and Settled would miss further changes to it.
-	done := !busy && err == nil && is.Settled && (is.Current || !o.ready)
-	if done {
+	done := h.closeFiles(ctx, d, o, ready, stop)
+	if done && pauses {
+		_, _ = h.propose(ctx, &fsm.HandOverHome{HomeRequest: h.request(d, row), To: h.node.Self}) // On failure, it is retried in a second.
+	} else if done {
 		if _, err := h.propose(ctx, &fsm.ReleaseHome{HomeRequest: h.request(d, row)}); err == nil {
 			h.node.Log.Info().Str("document", d.name).Msg("this node is no longer the home of a document")
 		}
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// Forget the claim even if the release timed out, because the release may still take effect unless a new claim comes first.
+	// Forget the claim even if the command timed out, because it may still take effect unless a new claim comes first.
 	if o.changing = false; done {
 		o.claimed = 0
 	}
+}
+
+// closeFiles unloads a document from some engines, and reports whether its files are closed and published. An app may keep its database
+// open for as long as it runs, or save its data only when it exits. The caller has set o.changing, so no request can start the app.
+func (h *Homes) closeFiles(ctx context.Context, d document, o *hold, ready bool, stop []Engine) bool {
+	busy := slices.ContainsFunc(stop, func(e Engine) bool { return e.Unload(ctx, d.name) })
+	activity := h.files.Observe(d.library, d.name)
+	if busy || activity.Locked {
+		return false
+	}
+	is, err := h.files.Inspect(d.library, d.name)
+	// A ready home is released only once its files are current. Just after this node has published a file, the file is not current yet,
+	// and Unsettled would miss further changes to it.
+	if err == nil && is.Unsettled == "" && (is.Current || !ready) {
+		return true
+	}
+	h.mu.Lock()
+	_, isApp := h.apps[d.key()]
+	if isApp = isApp && len(stop) > 0; isApp {
+		o.await(cmp.Or(is.Unsettled, d.name), activity.Sending, time.Now())
+	}
+	h.mu.Unlock()
+	if isApp {
+		h.files.Hurry(d.library, d.name)
+	}
+	return false
 }
 
 // Lead runs on the leader until ctx ends. It marks as lost the homes of nodes that have been down, or have had no replica of the library,

@@ -5,6 +5,7 @@ if [ "$1" = purge ]; then
   rm -f /etc/usher/usher.yaml /etc/usher/edge.secret /etc/usher/edge.env
   rm -rf /var/lib/usher-apps
   rmdir /etc/usher 2>/dev/null || true
+  rmdir /srv/usher/app-data 2>/dev/null || true
   rmdir /srv/usher 2>/dev/null || true
   if [ -d /srv/usher ]; then echo "library files were kept in /srv/usher" >&2; fi
   if [ -d /var/lib/usher ]; then echo "the node's data was kept in /var/lib/usher" >&2; fi

@@ -165,7 +165,9 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	case n.Count.Revision < d.since:
 		return false, "has not started draining yet", nil
 	}
-	d.silent = 0
+	if d.silent = 0; n.Count.Obstacle != "" {
+		return false, "", obstacleError(n)
+	}
 	if n.Count.Sessions == 0 && n.Homes > 0 {
 		return false, "is draining: waiting until the files of " + output.Plural(n.Homes, "document") + " are closed and published", nil
 	}
@@ -174,6 +176,12 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 		return false, "is drained: waiting for the cluster to put it on " + string(d.then), nil
 	}
 	return empty, "is draining: " + leftText(n.Count.Sessions, n.Runs) + atDoor, nil
+}
+
+// obstacleError reports that a drain cannot finish.
+func obstacleError(n api.Node) error {
+	return command.Failed("correct that on "+n.Name+" and run the command again, or cancel the drain with usher node activate "+n.Name,
+		"%s is still draining, and the app keeps serving there: %s", n.Name, output.Printable(n.Count.Obstacle))
 }
 
 // engineID returns the ID of the engine that NODE and --engine select.

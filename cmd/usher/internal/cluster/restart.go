@@ -278,6 +278,9 @@ func awaitComeback(c *command.Call, n api.Node, label string, boot uint64, back 
 			if done, err := back(n); done || err != nil {
 				return done, err
 			}
+			if n.Count != nil && n.Count.Obstacle != "" {
+				return false, obstacleError(n)
+			}
 			if e := unhealthyEngine(n); n.Boot > boot && e != nil {
 				is = "has started, and is waiting for its engine " + e.Name
 			} else if n.Boot == boot && n.Count != nil {

@@ -28,7 +28,8 @@ func (h *Host) agentCommand() *cli.Command {
 		Name: "agent", Usage: "run this node's agent",
 		Description: "Every flag can also be set in the configuration file or the environment. Flags override the environment, and " +
 			"the environment overrides the file. If the machine is not a node yet, use --join to join a cluster. SIGTERM and " +
-			"SIGINT stop the agent after open requests have finished; a second signal stops it immediately. SIGHUP reloads the " +
+			"SIGINT stop the agent after open requests have finished, and SIGTERM also moves the apps with data to other nodes; " +
+			"a second signal stops it immediately. SIGHUP reloads the " +
 			"configuration, as usher node reload does, but stops an agent that runs in a terminal.",
 		Flags: append(command.ConfigFlags(), command.BoolFlag("print-config",
 			"print the effective configuration with the origin of each value, and exit"), demo,
@@ -204,8 +205,8 @@ type serveOptions struct {
 // serve runs the agent until it fails, a signal arrives or s.stop is closed. After a second signal, or if stopping takes longer
 // than s.stopTimeout, it returns without waiting for the agent.
 func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOptions) error {
-	ctx, cancel := context.WithCancel(parent)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(parent)
+	defer cancel(nil)
 	if _, set := p.Env("GOGC"); !set { // respect an explicit GOGC
 		defer tuneGC(func(percent int) { debug.SetGCPercent(percent) }).stop()
 	}
@@ -227,7 +228,7 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 	var signaledAt time.Time
 	stop := func() {
 		n.send("STOPPING=1")
-		cancel()
+		cancel(nil)
 		stopDeadline = time.After(s.stopTimeout)
 	}
 	for {
@@ -259,7 +260,9 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 				return command.Failed("", "stopped immediately by a second signal (%s)", sig)
 			}
 			s.log.Info().Str("signal", sig.String()).Msg("stopping; a second signal stops at once")
-			signaledAt = time.Now()
+			if signaledAt = time.Now(); sig == os.Interrupt { // The unit has RestartKillSignal=SIGINT.
+				cancel(agent.ErrRestart)
+			}
 			stop()
 		case <-s.stop:
 			s.stop = nil

@@ -129,6 +129,7 @@ func openApps(_ *command.Program, c *cli.Context, ln net.Listener, log zerolog.L
 	if err != nil {
 		return nil, command.Permanent("correct the file; docs/reference/apps.md#the-nodes-file describes it", "%w", err)
 	}
+	platform.ShareUmask() // Apps inherit it, and R applies it to the files that it copies, which the agent must be able to read.
 	s, err := apps.Open(apps.Options{
 		Dir: c.String("apps"), StateDir: c.String("state-dir"), SecretFile: c.String("secret-file"), Config: cfg, Environ: os.Environ(),
 		Port: ln.Addr().(*net.TCPAddr).Port, Log: logs.For(log, "apps"), Exit: exit,

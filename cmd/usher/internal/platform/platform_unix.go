@@ -14,6 +14,9 @@ import (
 // RestrictUmask makes new files private to this user, whatever mode a dependency requests. It returns the previous umask.
 func RestrictUmask() os.FileMode { return os.FileMode(syscall.Umask(0o077)) }
 
+// ShareUmask lets the group use new files, if their modes allow it.
+func ShareUmask() { syscall.Umask(0o007) }
+
 // StopSignals returns the signals that stop a command. SIGHUP, which a closing terminal sends, is excluded under nohup.
 func StopSignals() []os.Signal {
 	if signal.Ignored(syscall.SIGHUP) {

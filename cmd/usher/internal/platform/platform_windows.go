@@ -10,6 +10,9 @@ import (
 // RestrictUmask does nothing on Windows, where files inherit the directory's access control list.
 func RestrictUmask() os.FileMode { return 0 }
 
+// ShareUmask does nothing on Windows.
+func ShareUmask() {}
+
 // StopSignals returns the signals that stop a command.
 func StopSignals() []os.Signal { return []os.Signal{os.Interrupt, syscall.SIGTERM} }
 

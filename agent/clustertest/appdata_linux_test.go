@@ -1,0 +1,179 @@
+package clustertest
+
+import (
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/doclock"
+	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+// savingEngine imitates the engine for apps. Its app sales adds a letter to its list at each request, and saves the list at its exit.
+type savingEngine struct {
+	data string
+
+	mu    sync.Mutex
+	lock  *os.File // nil unless the app runs
+	list  string
+	exits int
+}
+
+func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	w.Header().Set("Content-Type", "application/json")
+	switch file := filepath.Join(e.data, "sales", "list"); strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix) {
+	case "load":
+		json.NewEncoder(w).Encode(engine.Report{Version: 1, ListTag: "1", Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data}})
+	case "documents":
+		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Discards: true}}})
+	case "/doc/sales":
+		if e.lock == nil {
+			e.lock, _ = os.Open(doclock.Path(e.data))
+			doclock.Share(e.lock, "SALES")
+			text, _ := os.ReadFile(file)
+			e.list = string(text)
+		}
+		e.list += "x"
+		w.Header().Set("List", e.list)
+	case "unload":
+		if e.lock != nil {
+			os.WriteFile(file, []byte(e.list), 0o600)
+			e.lock.Close()
+			e.lock, e.exits = nil, e.exits+1
+		}
+	}
+}
+
+// appDataCluster has the app sales, which its author has deployed with data: true.
+type appDataCluster struct {
+	*authorCluster
+	savers map[*Node]*savingEngine
+	user   browser
+}
+
+func withSavingApp(t *testing.T, test func(*testing.T, *appDataCluster)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &appDataCluster{authorCluster: new(authorCluster), savers: map[*Node]*savingEngine{}}
+		s.Cluster = New(t, 3, func(n *Node) {
+			s.savers[n] = &savingEngine{data: filepath.Join(n.Config.Library.Dir, api.AppDataLibrary)}
+			n.Config.Engines, n.Config.API.Listen = []string{"http://" + n.Host.IP() + ":9000"}, n.Host.IP()+":14748"
+			listen(t, n, n.Host.IP()+":9000", s.savers[n])
+		})
+		s.admin = s.Node(1).API()
+		s.withLibrary("apps")
+		s.succeeds(s.admin.SetSetting(t.Context(), "session.scope", "document"))
+		s.succeeds(s.admin.SetSetting(t.Context(), "door.document_patterns", "/doc/{document}"))
+		token, err := s.admin.CreateToken(t.Context(), api.TokenSpec{Name: "ci", Role: "author", Documents: []string{"apps/sales/*"}})
+		testkit.OK(t, err)
+		s.Settle()
+		s.sales, err = api.NewClient(api.ClientConfig{
+			Address: "http://" + s.besides(s.WaitCentral()).Config.API.Listen, Dial: s.User.DialContext, Token: token.Secret,
+		})
+		testkit.OK(t, err)
+		defer s.sales.Close()
+		s.deploy(s.sales, "sales", `main=one usher-app.yaml={"data":true}`)
+		s.Settle()
+		s.user = s.NewBrowser(nil)
+		s.user.client.Timeout = time.Minute
+		test(t, s)
+	})
+}
+
+func (s *appDataCluster) besides(n *Node) *Node {
+	if s.Up()[0] == n {
+		return s.Up()[1]
+	}
+	return s.Up()[0]
+}
+
+// add makes a request, and checks the list with which the app responds.
+func (s *appDataCluster) add(door *Node, want string) (home *Node) {
+	s.T.Helper()
+	if r := s.user.At(door).Get("/doc/sales"); r.header.Get("List") != want {
+		s.T.Fatalf("the app has the list %q (%v), want %q", r.header.Get("List"), r, want)
+	}
+	l, err := door.API().Library(s.T.Context(), api.AppDataLibrary)
+	testkit.OK(s.T, err)
+	for _, n := range s.Up() {
+		if n.Name == l.Homes[0].Node.Name {
+			home = n
+		}
+	}
+	time.Sleep(2 * time.Second)
+	return home
+}
+
+func TestDataOfARunningAppCanBeReplacedAndRemoved(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		other := s.besides(s.add(s.Node(1), "x"))
+		up, err := other.API().Upload(t.Context(), api.AppDataLibrary, strings.NewReader("restored"), 8)
+		testkit.OK(t, err)
+		// The condition held before the app saved its list.
+		restore := api.FileChange{Path: "sales/list", Content: up.Content, Size: up.Size, Etag: "*"}
+		s.succeeds(other.API().ChangeFiles(t.Context(), api.AppDataLibrary, []api.FileChange{restore}, nil))
+		versions, err := other.API().FileVersions(t.Context(), api.AppDataLibrary, "sales/list")
+		s.equal("versions, including the one saved at the exit", len(versions.Items), 2)
+		testkit.OK(t, err)
+		home := s.add(other, "restoredx")
+
+		removal := []api.FileChange{{Path: "sales/list", Delete: true}, {Path: "sales/.usher-directory", Delete: true}}
+		s.succeeds(home.API().ChangeFiles(t.Context(), api.AppDataLibrary, removal, nil))
+		s.add(other, "x")
+		_, err = os.Stat(filepath.Join(s.savers[home].data, "sales"))
+		testkit.OK(t, err)
+		warnings, err := other.API().Warnings(t.Context())
+		testkit.OK(t, err)
+		text, _ := json.Marshal(warnings)
+		if !strings.Contains(string(text), "data: true") || strings.Contains(string(text), api.WarnLibrarySetAside) {
+			t.Errorf("the warnings are %s, want the engine's about written files, and nothing set aside", text)
+		}
+	})
+}
+
+func TestStoppingAgentHandsOverWhatItsAppSavesAtExit(t *testing.T) {
+	withSavingApp(t, func(_ *testing.T, s *appDataCluster) {
+		home := s.add(s.Node(1), "x")
+		home.Stop()
+		time.Sleep(3 * time.Second)
+		s.add(s.besides(home), "xx")
+	})
+}
+
+func TestDrainKeepsServingAnAppWhoseDataCannotBePublished(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		home := s.add(s.Node(1), "x")
+		s.succeeds(s.admin.PutLibrary(t.Context(), api.AppDataLibrary, api.LibrarySpec{Mode: "folder", OneWriter: []string{"*"}, Quota: 9}))
+		large := filepath.Join(s.savers[home].data, "sales", "large")
+		testkit.OK(t, os.WriteFile(large, []byte("more than the quota"), 0o600))
+		time.Sleep(20 * time.Second)
+		s.succeeds(s.admin.Drain(t.Context(), home.Name, api.StateChange{Deadline: api.Duration(time.Second)}))
+		time.Sleep(5 * time.Second)
+		n, err := s.besides(home).API().Node(t.Context(), home.Name, api.Counted())
+		if err != nil || !strings.Contains(n.Count.Obstacle, `app sales cannot move, because "sales/large" is not published`) {
+			t.Errorf("the node has the count %+v, %v; want an obstacle that names the app and the file", n.Count, err)
+		}
+		if _, err := s.besides(home).putFile(t.Context(), api.AppDataLibrary, "sales/list", "y"); err == nil || !strings.Contains(err.Error(), "sales/large") {
+			t.Errorf("replacing a file: %v, want an error that names the unpublished one", err)
+		}
+		s.user = s.NewBrowser(nil)
+		s.add(s.besides(home), "xx")
+
+		testkit.OK(t, os.Remove(large))
+		time.Sleep(15 * time.Second)
+		if s.add(s.besides(home), "xxx") == home || s.savers[home].exits != 1 {
+			t.Errorf("the app is still on %s, or has exited %d times there; want it to move after one exit", home.Name, s.savers[home].exits)
+		}
+	})
+}

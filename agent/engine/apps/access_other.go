@@ -1,0 +1,6 @@
+//go:build !linux
+
+package apps
+
+// shareWithGroup does nothing, because only on Linux do the apps have a user of their own.
+func shareWithGroup(_, _ string) {}

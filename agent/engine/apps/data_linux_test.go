@@ -1,0 +1,151 @@
+package apps
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/doclock"
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+func (w *testServer) data(path ...string) string {
+	return filepath.Join(append([]string{filepath.Dir(w.o.Dir), "app-data"}, path...)...)
+}
+
+// addLibrary creates the library for data as the agent does, with a folder for app a.
+func (w *testServer) addLibrary() {
+	testkit.OK(w, os.MkdirAll(w.data(".usher"), 0o700))
+	testkit.OK(w, os.MkdirAll(w.data("a"), 0o770))
+	testkit.OK(w, doclock.Enable(w.data(), true))
+}
+
+func (w *testServer) wantLock(when string, want bool) {
+	w.Helper()
+	w.equal("the engine has the lock "+when, doclock.IsShared(w.data(), "A"), want)
+}
+
+func (w *testServer) wantData(pairs ...string) {
+	w.Helper()
+	for i := 0; i < len(pairs); i += 2 {
+		text, _ := os.ReadFile(w.data("a", pairs[i]))
+		w.equal(pairs[i], string(text), pairs[i+1])
+	}
+}
+
+func TestAppWithAHomeStartsOnlyForACallAndHasItsLockUntilItHasExited(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		w.deploy("a/main", "stops slowly", "a/"+settingsFile, "keep: 1", "b/main", "one", "b/"+settingsFile, "keep: 1")
+		w.wait(time.Minute)
+		w.equal("starts without a call, of the app without a data folder", w.starts.Load(), 1)
+		w.has(w.api("GET", "load", ""), `"kept":[`, `"a"`)
+		w.wantLock("before a call", false)
+
+		release := doclock.Take(w.data(), "A")
+		w.has(w.page("ada", "/a/"), "503")
+		w.api("POST", "start", `{"document": "a"}`)
+		w.wait(10 * time.Second)
+		w.equal("starts while the agent installs files", w.starts.Load(), 1)
+		release()
+		w.api("POST", "start", `{"document": "a"}`)
+		w.wantLock("at once after a call", true)
+		w.wait(10 * time.Second)
+		w.has(w.get("ada", "/a/"), "process 2.")
+
+		w.has(w.api("POST", "unload", `{"document": "a"}`), "409")
+		w.wait(50 * time.Second)
+		w.wantLock("while the process exits", true)
+		w.wait(time.Minute)
+		w.wantLock("after the exit", false)
+		w.has(w.api("POST", "reload", `{"document": "a", "timeout_seconds": 9}`), "not running")
+		w.equal("starts after the unload", w.starts.Load(), 2)
+	})
+}
+
+func TestIsolatedAppGetsANewProcessWhenItsDataFolderAppears(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.restartIsolated()
+		testkit.OK(w, os.Mkdir(w.data(), 0o700))
+		w.deploy("a/main", "one")
+		w.has(w.get("ada", "/a/echo"), "200", "!USHER_APP_DATA")
+		w.addLibrary()
+		w.wait(10 * time.Second)
+		w.has(w.get("ben", "/a/"), "process 2.")
+		w.wait(time.Minute)
+		w.has(w.get("ben", "/a/echo"), "USHER_APP_DATA")
+		w.equal("starts", w.starts.Load(), 2)
+	})
+}
+
+func TestDeploymentReplacesCodeInTheDataFolderButNothingThatTheAppHasChanged(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/users", "seed", "a/old/gone", "1", "a/old/used", "1", "a/seed.db", "1")
+		for _, name := range []string{"users", "old/used", "new.csv", "seed.db-wal"} {
+			w.get("ada", "/a/write?name="+name)
+		}
+		testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, "a", "old")))
+		w.deploy("a/main", "two", "a/users", "other seed", "a/new.csv", "written", "a/seed.db", "2")
+		w.has(w.try("a", "1"), "ready", ": seed.db, users")
+		w.has(w.get("ben", "/a/"), "two in")
+		w.wantData("main", "two", "users", "written", "old/gone", "", "old/used", "written", "new.csv", "written", "seed.db", "1")
+
+		// The author has deployed a copy of what the app wrote. That does not make it code.
+		testkit.OK(w, os.Remove(filepath.Join(w.o.Dir, "a", "new.csv")))
+		w.deploy("a/main", "exits")
+		w.has(w.try("a", "2"), "failed")
+		w.has(w.get("cleo", "/a/"), "two in")
+		w.wantData("main", "two", "new.csv", "written")
+		w.equal("starts beside another process", w.overlaps.Load(), 0)
+		w.has(w.api("GET", "documents", ""), "!discards")
+	})
+}
+
+func TestCopyOfCodeStaysInsideTheDataFolder(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		outside := w.TempDir()
+		testkit.OK(w, os.Symlink(outside, w.data("a", "www")))
+		testkit.OK(w, os.Symlink(filepath.Join(outside, "target"), w.data("a", copyingFile)))
+		testkit.OK(w, syscall.Mkfifo(w.data("a", deployedFile), 0o600))
+		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/www/page", "deployed")
+		w.has(w.try("a", "1"), "ready", "www/page")
+		left, _ := os.ReadDir(outside)
+		w.equal("files outside", len(left), 0)
+	})
+}
+
+func TestAppWithDataButNoFolderNamesTheFolder(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one", "a/"+settingsFile, "data: true")
+		w.has(w.try("a", "1"), "failed", w.data("a"))
+	})
+}
+
+func TestEngineGivesTheGroupAccessToAnAppsFilesWithoutFollowingLinks(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		w.deploy("a/main", "one")
+		w.get("ada", "/a/")
+		secret := filepath.Join(w.TempDir(), "secret")
+		for call, cause := range map[string]func(){
+			"repair": func() { w.api("POST", "repair", `{"document": "a"}`) },
+			"exit":   func() { w.api("POST", "unload", `{"document": "a"}`) },
+		} {
+			testkit.OK(w, os.Mkdir(w.data("a", call), 0o700))
+			testkit.OK(w, os.WriteFile(w.data("a", call, "pin"), nil, 0o400))
+			testkit.OK(w, os.WriteFile(secret, nil, 0o600))
+			testkit.OK(w, os.Symlink(secret, w.data("a", call, "link")))
+			w.get("ada", "/a/")
+			cause()
+			w.wait(3 * time.Second)
+			modes, _ := exec.Command("stat", "-c", "%a", w.data("a", call), w.data("a", call, "pin"), secret).Output()
+			w.equal("modes after the "+call, fmt.Sprintf("%q", modes), `"2770\n460\n600\n"`)
+		}
+	})
+}

@@ -1,0 +1,144 @@
+package library
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/doclock"
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// This file handles the documents that an engine runs as processes, and whose files with one writer are whatever those processes save.
+// See ADR 0096 and 0097.
+
+// escapeLevel is the feature level from which names are escaped. Older agents would install them under their escaped names.
+const escapeLevel = 12
+
+// escapes implements folder.Config.Escapes. Names are escaped only in a top-level directory in which all files have one writer.
+func (r *replica) escapes(dir, name string) bool {
+	v := r.libs.cfg.Node.View()
+	if !HasOneWriter(v, r.id, topOf(dir+"/")) || v.Cluster().FeatureLevel < escapeLevel {
+		return false
+	}
+	path := dir + "/" + name
+	other := spellingOf(v, r.id, path)
+	return checkName("dir/"+name) != nil || other != "" && other != path || spellingOf(v, r.id, dir+"/"+folder.Escape(name)) != ""
+}
+
+// HasOneWriter reports whether a library's patterns cover any file in a directory, whatever its name.
+func HasOneWriter(v fsm.View, library uint64, dir string) bool {
+	return v.DocumentOf(library, dir+"/any name") != ""
+}
+
+// spellingOf returns the file or directory of a library whose path differs from the given one at most in case, or "".
+func spellingOf(v fsm.View, library uint64, path string) string {
+	row := v.FileInAnyCase(library, path)
+	if _, there := row.Present(); there {
+		return row.Path
+	}
+	for row := range v.FilesBelow(library, path+"/", "") {
+		if _, there := row.Present(); there {
+			return strings.Join(strings.Split(row.Path, "/")[:strings.Count(path, "/")+1], "/")
+		}
+	}
+	return ""
+}
+
+// Activity describes what is happening to a document's files on this node. Unlike a Condition, it is cheap to get.
+type Activity struct {
+	Locked   bool   // an engine has the document's lock, because it runs a process
+	Awaited  bool   // a newer version cannot be installed until that process has exited
+	Denied   bool   // the agent may not read one of the files
+	Sending  bool   // a change is being published
+	Obstacle string // which change cannot be published and why, or ""
+}
+
+// documentTimes holds what package home has reported about a document.
+type documentTimes struct {
+	ran     time.Time // when it last had a process
+	hurried time.Time // see Hurry
+}
+
+// recently is how long documentTimes apply. It allows for a scan or two.
+const recently = 2 * scanMax
+
+// Observe returns a document's Activity. The document's home must call it every few seconds, because it also notes that a process runs.
+func (l *Libraries) Observe(library uint64, document string) Activity {
+	r, err := l.replicaOf(library)
+	if err != nil {
+		return Activity{}
+	}
+	key := fsm.FoldPath(document)
+	locked := doclock.IsShared(r.dir, key)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := r.changes.documents[key]
+	if out.Locked = locked; locked {
+		r.times[key] = documentTimes{ran: time.Now()}
+		for path, p := range r.missing {
+			out.Awaited = out.Awaited || p.Waits && fsm.FoldPath(r.documentOf(path)) == key
+		}
+	}
+	return out
+}
+
+// Hurry publishes the closed files of a document without the usual delays, because its process has exited and users are waiting.
+func (l *Libraries) Hurry(library uint64, document string) {
+	if r, err := l.replicaOf(library); err == nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		key := fsm.FoldPath(document)
+		r.times[key] = documentTimes{r.times[key].ran, time.Now()}
+		r.requestScan()
+	}
+}
+
+// markProcesses applies r.times to the changes.
+func (w *watcher) markProcesses(now time.Time) {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	for _, s := range w.seen {
+		times := w.r.times[s.document]
+		s.byProcess, s.hurried = s.byProcess || now.Sub(times.ran) < recently, now.Sub(times.hurried) < recently
+	}
+}
+
+// noteDocuments records the Activity of the documents that have unpublished changes.
+func (w *watcher) noteDocuments(skipped folder.Skipped, now time.Time) {
+	all, stuck := map[string]Activity{}, map[string]tally{}
+	note := func(document, path, why string, since time.Time, denied bool) {
+		all[document] = Activity{Denied: all[document].Denied || denied, Sending: all[document].Sending || w.busy[path]}
+		// Many refusals end by themselves, as when the engine repairs a mode.
+		if t := stuck[document]; why != "" && now.Sub(since) >= overdue {
+			t.add(path, why)
+			stuck[document] = t
+		}
+	}
+	for path, s := range w.seen {
+		if s.document == "" {
+			continue
+		}
+		why := s.refused
+		if s.stranded {
+			why = cmp.Or(why, s.withheld)
+		} else if s.guarded && w.r.watchProblem() != nil {
+			why = "its deletion waits for usher library confirm"
+		}
+		note(s.document, path, why, s.first, !s.Gone && w.f.IsDenied(path))
+	}
+	for path, why := range skipped {
+		if document := cmp.Or(w.r.documentOf(path), w.r.documentOf(path+"/any name")); document != "" && skipped.IsDenied(path) {
+			note(fsm.FoldPath(cmp.Or(topOf(path), path)), path, why, w.skipped[path], true)
+		}
+	}
+	for document, t := range stuck {
+		is := all[document]
+		is.Obstacle = t.text("not published")
+		all[document] = is
+	}
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	w.r.changes.documents = all
+}

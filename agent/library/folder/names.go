@@ -1,0 +1,83 @@
+package folder
+
+import (
+	"fmt"
+	"net/url"
+	"path"
+	"runtime"
+	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/norm"
+)
+
+// Apps choose names that a library cannot have, such as "10:30.csv", or "Photo.JPG" beside "photo.jpg". The library stores such a name
+// escaped, and a folder on Linux has the original. All paths in this package are the library's, until they reach the disk.
+
+// escapedPrefix begins an escaped name. It is so unusual that no file of an earlier release is mistaken for one.
+const escapedPrefix = "%esc%"
+
+// Escape returns a name that is valid on all systems unless it is too long, and differs from all other results in more than case.
+func Escape(name string) string {
+	out, composed := []byte(escapedPrefix), norm.NFC.IsNormalString(name)
+	for i, r := range name {
+		switch size := len(string(r)); {
+		case 'a' <= r && r <= 'z', '0' <= r && r <= '9', strings.ContainsRune("-_(),+=@", r), strings.ContainsRune(". ", r) && i < len(name)-1,
+			composed && unicode.Is(unicode.Lo, r): // a letter that has no case
+			out = append(out, string(r)...)
+		case !strings.HasPrefix(name[i:], string(r)): // The byte is not UTF-8.
+			out = fmt.Appendf(out, "%%%02X", name[i])
+		default:
+			for _, b := range []byte(name[i : i+size]) {
+				out = fmt.Appendf(out, "%%%02X", b)
+			}
+		}
+	}
+	return string(out)
+}
+
+// unescape reverses Escape. It returns any other name unchanged.
+func unescape(name string) string {
+	rest, ok := strings.CutPrefix(name, escapedPrefix)
+	original, err := url.PathUnescape(rest)
+	if !ok || err != nil || original == "" || original == "." || original == ".." || strings.ContainsAny(original, "/\x00") {
+		return name
+	}
+	return original
+}
+
+// onDisk converts a path of the library to the one in the folder. Top-level names are never escaped.
+func onDisk(name string) string {
+	if !strings.Contains(name, "/"+escapedPrefix) || runtime.GOOS != "linux" || strings.HasPrefix(name, own+"/") {
+		return name
+	}
+	parts := strings.Split(name, "/")
+	for i := 1; i < len(parts); i++ {
+		parts[i] = unescape(parts[i])
+	}
+	return strings.Join(parts, "/")
+}
+
+// baseOnDisk returns the last element of onDisk(name).
+func baseOnDisk(name string) string { return path.Base(onDisk(name)) }
+
+// pathOf returns the library's path for a name on the disk. dir is the library's path of its directory.
+func (f *Folder) pathOf(dir, base string) string {
+	if dir == "." || runtime.GOOS != "linux" {
+		return path.Join(dir, base)
+	}
+	database := DatabaseOf(base) // A side file must keep the name of its database.
+	if unescape(base) != base || f.cfg.Escapes != nil && (f.cfg.Escapes(dir, base) || database != base && f.cfg.Escapes(dir, database)) {
+		base = Escape(base)
+	}
+	return dir + "/" + base
+}
+
+// pathFromDisk reverses onDisk.
+func (f *Folder) pathFromDisk(name string) string {
+	out := "."
+	for base := range strings.SplitSeq(name, "/") {
+		out = f.pathOf(out, base)
+	}
+	return out
+}

@@ -1,0 +1,3 @@
+kind: fastapi
+data: true
+keep: 1

@@ -1,0 +1,240 @@
+#!/usr/bin/env bash
+# Checks that apps keep what they save, on three Debian machines with the shipped units: a Shiny form with uploads, a Streamlit app
+# with an open SQLite database, and a FastAPI app that saves at its exit. Users add entries during a deployment, a rollback, drains and
+# reboots. At the end, it reports what a power cut loses. It needs root, debootstrap, micromamba and a cgroup2 mount.
+#
+#   ./scripts/e2e/appdata/run.sh    with a binary built from this tree, or the one that USHER_BINARY names
+set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
+# shellcheck source=scripts/kit/debian.sh
+. "$(dirname "$0")/../../kit/debian.sh"
+cd "$(dirname "$0")/../../.."
+
+here=scripts/e2e/appdata
+apps=(form ledger notes)
+frameworks=/opt/frameworks # on the machines, because the units hide the home directories
+
+guest() { nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "${@:2}"; }
+says() { grep -q -- "$1" <<<"$(guest "${@:2}" 2>&1)"; }
+booted() { init[$1]=$(ps -o pid= --ppid "${outer[$1]}" | tr -d ' ') && [ "$(cat "/proc/${init[$1]}/comm")" = systemd ]; }
+healthy() { [ "$(guest "$1" usher node list --output json | grep -c '"health": "healthy"')" = 3 ]; }
+user() { "$work/frameworks/bin/python3" "$here/user.py" "$1" "$2" "$work/$2"; }
+saved() { [ "$(wc -l <"$work/$1")" -ge "$2" ]; }
+home_of() { guest 1 usher library status app-data | awk -v app="$1" '$1 == app { print substr($2, 2) }'; }
+process_of() { guest "$(home_of "$1")" usher app log "$1" | grep 'starting version' | tail -n 1; }
+
+show_logs() {
+  for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 25 -u usher -u usher-apps; done
+  guest 1 usher warning list
+  tail -n 20 "$work/errors"
+}
+
+make_image() {
+  local root=$work/image pins name
+  mapfile -t pins < <(grep -E '^(python|r-base|r-shiny|streamlit|fastapi)=' scripts/e2e/applications/frameworks.txt)
+  name=appdata-$(cksum <<<"${pins[*]}" | cut -d ' ' -f 1)
+  add_conda "$name" --relocate-prefix "$frameworks" "${pins[@]}"
+  chmod 755 "$cache/$name/" || die "cannot install the frameworks"
+  ln -s "$cache/$name" "$work/frameworks"
+  build_usher
+  copy_debian restart systemd,needrestart,libssl3 "$root"
+  mkdir "$root$frameworks"
+  cp -r "$binary" scripts/{install.sh,lib.sh,usher.service,usher-apps.service} "$here"/{form,ledger,notes} "$root/root"
+  mv "$root/root/${binary##*/}" "$root/root/binary"
+  printf '%s\n' 'isolate: true' "environments: {conda: {path: $frameworks/bin}}" 'defaults: {environment: conda}' >"$root/etc/usher-apps.yaml"
+  truncate --size 0 "$root"/etc/{machine-id,resolv.conf}
+}
+
+boot() {
+  hostname "n$2"
+  mount --bind -o ro "$1/frameworks/" "$1/n$2$frameworks"
+  boot_systemd "$1/n$2" --unit=multi-user.target
+}
+
+power_on() {
+  mkdir -p "$cgroup/n$1-$((++boots))"
+  (
+    echo "$BASHPID" >"$cgroup/n$1-$boots/cgroup.procs"
+    exec unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child "$self" --boot "$work" "$1"
+  ) &
+  outer[$1]=$!
+  expect "n$1 boots" soon booted "$1"
+  ip link add "v$boots" up master br0 type veth peer name eth0 address "02:00:00:00:00:0$1" netns "${init[$1]}"
+  nsenter --target "${init[$1]}" --net sh -c "ip address add 10.0.0.$1/24 dev eth0 && ip link set eth0 up"
+  expect "systemd responds" soon guest "$1" systemctl is-active basic.target
+}
+
+create_cluster() {
+  local n app
+  for n in 1 2 3; do
+    cp -a "$work/image" "$work/n$n"
+    echo "n$n" >"$work/n$n/etc/hostname"
+    power_on "$n"
+    expect "usher installs" guest "$n" /root/install.sh /root/binary
+  done
+  expect "usher init" guest 1 usher init --start --apps
+  for n in 2 3; do
+    guest 1 usher join-token create --quiet >"$work/n$n/root/token"
+    expect "n$n joins" guest "$n" usher join --start --apps --join-token-file /root/token 10.0.0.1
+  done
+  expect "there are three voters" soon says '"voters": 3' 1 usher status --output json
+  for app in "${apps[@]}"; do expect "$app is deployed" guest 1 usher app deploy "/root/$app" --host apps --yes; done
+}
+
+start_users() {
+  local app
+  users=()
+  for app in "${apps[@]}"; do
+    touch "$work/$app" "$work/$app.run"
+    user add "$app" 2>>"$work/errors" &
+    users+=($!)
+  done
+}
+
+stop_users() {
+  rm "$work"/*.run
+  wait "${users[@]}"
+}
+
+# await_entries [COUNT] waits until each app has confirmed some more entries.
+await_entries() {
+  local app
+  local -A before
+  for app in "${apps[@]}"; do before[$app]=$(wc -l <"$work/$app"); done
+  for app in "${apps[@]}"; do within 180 "$app saves entries" saved "$app" $((before[$app] + ${1:-3})); done
+}
+
+# with_users FUNCTION calls the function while users add entries, and then checks that none is missing.
+with_users() {
+  local app
+  step "$1"
+  start_users
+  await_entries
+  "$1"
+  await_entries
+  stop_users
+  for app in "${apps[@]}"; do
+    expect "$app has all entries" soon user check "$app"
+    tail -n 1 "$work/said"
+  done
+  expect "nothing is set aside, and no home was lost" fails says 'library_set_aside\|library_home_lost' 1 usher warning list
+}
+
+deployment() {
+  local app
+  echo 'seed,none' >>"$work/n1/root/form/responses.csv"
+  for app in "${apps[@]}"; do
+    echo "title: Second version" >>"$work/n1/root/$app/usher-app.yaml"
+    expect "$app is deployed again" guest 1 usher app deploy "/root/$app"
+  done
+  expect "the log names the file that was not replaced" says 'has changed.*responses.csv' 1 usher app log form
+}
+
+rollback() {
+  local app
+  for app in "${apps[@]}"; do expect "$app is rolled back" guest 1 usher app rollback "$app"; done
+}
+
+drains() {
+  local n
+  for n in 1 2 3; do
+    expect "n$n drains" guest 1 usher node drain "n$n" --deadline 2s
+    await_entries
+    expect "n$n is activated" guest 1 usher node activate "n$n"
+  done
+}
+
+# reboots drains no node, and keeps each one off until users have continued elsewhere.
+reboots() {
+  local n
+  for n in 1 2 3; do
+    guest "$n" systemctl reboot || true # it may end before it has responded
+    wait "${outer[$n]}" || true
+    await_entries
+    power_on "$n"
+    expect "n$n returns" retry 120 healthy "$n"
+  done
+}
+
+agent_restart() {
+  local before
+  before=$(process_of notes)
+  expect "the agent of the home restarts" guest "$(home_of notes)" systemctl restart usher
+  await_entries
+  expect "the app has kept its process" test "$(process_of notes)" = "$before"
+}
+
+restore() {
+  local revision
+  step restore
+  expect "the app notes saves" guest 1 usher app deploy /root/notes
+  sleep 10 # until the home has published the file
+  revision=$(date -u +%FT%TZ)
+  cp "$work/notes" "$work/notes.before"
+  start_users
+  await_entries
+  stop_users
+  expect "its data is removed while it runs" guest 1 usher file remove app-data/notes --recursive --yes
+  expect "and is gone" soon emptied
+  expect "its data is restored while it runs" guest 1 usher file restore app-data/notes --at "$revision" --yes
+  mv "$work/notes.before" "$work/notes"
+  expect "and is back" soon user check notes
+}
+
+emptied() { [[ $(user check notes) =~ \ ([0-9]+)\ of\ ([0-9]+) ]] && [ "${BASH_REMATCH[1]}" = "${BASH_REMATCH[2]}" ]; }
+
+# power_cut APP kills the app's home, and prints what the apps have lost.
+power_cut() {
+  local n app
+  step "power cut at the home of $1"
+  start_users
+  await_entries 25
+  n=$(home_of "$1")
+  kill -KILL "${outer[$n]}"
+  wait "${outer[$n]}" 2>/dev/null || true
+  await_entries
+  stop_users
+  for app in "${apps[@]}"; do
+    expect "$app responds" soon user forget "$app"
+    tail -n 1 "$work/said"
+  done
+  power_on "$n"
+  expect "n$n returns" retry 120 healthy "$n"
+}
+
+stop_all() {
+  rm -f "$work"/*.run
+  kill -KILL "${outer[@]}" || true # unshare then kills systemd, and with it the namespace
+  wait 2>/dev/null || true
+  soon find "$cgroup" -depth -type d -delete 2>/dev/null
+}
+
+inside() {
+  cgroup=$(own_cgroup)/appdata-test-$$ init=() outer=() boots=0
+  unset HTTP_PROXY HTTPS_PROXY ALL_PROXY http_proxy https_proxy all_proxy
+  trap 'stop_all 2>/dev/null' EXIT
+  touch "$work/errors"
+  ip link set lo up
+  ip link add br0 up address 02:00:00:00:00:fe type bridge
+  ip address add 10.0.0.254/24 dev br0
+  create_cluster
+  for event in deployment rollback drains reboots agent_restart; do with_users "$event"; done
+  restore
+  power_cut form
+  power_cut ledger
+}
+
+main() {
+  work=$(mktemp -d)
+  trap 'rm -rf --one-file-system "$work"' EXIT
+  make_image
+  unshare --net --mount "$self" --inside "$work"
+}
+
+case ${1:-} in
+  -h | --help) help ;;
+  --boot) boot "$2" "$3" ;;
+  --inside) work=$2 && inside ;;
+  *) main ;;
+esac

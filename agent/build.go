@@ -109,7 +109,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 	r.projection = projection.New(projection.Config{
 		Node: n, Gossip: r.gossip, Leader: r.store.Leader, Port: a.port, Egress: a.egress, Vault: a.vault, Ring: r.cookieKeys,
 		PassRing: r.passKeys, Engines: a.engines.All(), Level: a.opts.Level, Certificate: usersTLS.covers(), Passwords: r.passwords,
-		AwaitBoot: awaitBoot, Inventory: r.inventory, Shared: usersTLS.shared.Covers,
+		AwaitBoot: awaitBoot, Inventory: r.inventory, Shared: usersTLS.shared.Covers, TLSPort: r.ports.TLSPort(),
 	})
 	r.accesses = audit.New(accessConfig(n, a.cfg.DataDir))
 	r.seats = seats.New(seats.Config{

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"net/http"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -42,6 +43,8 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 		Self: n.Self, Users: a.listeners.door, Local: doorEngines(a.engines.List()), Redirect: a.listeners.redirect,
 		TLS: usersTLS.config(), HTTPS: usersTLS.serving(usersTLS.shared.Get), Challenge: usersTLS.shared.HTTPChallenge,
 		ProxyProtocol: a.cfg.Door.ProxyProtocol, Descriptors: maxOpenFiles(), DialEdge: a.egress.DialContext, HTTPSClosed: r.ports.Closed,
+		Roots:   usersTLS.shared.Roots,
+		Console: func(w http.ResponseWriter, req *http.Request, stop <-chan struct{}) { r.admin.ServeDoor(w, req, stop) },
 		Peers: door.Peers{
 			Listener:  a.port.Listen(transport.ProtoSession),
 			RejectNew: func() { a.port.RejectNew(transport.ProtoSession) },

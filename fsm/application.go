@@ -294,6 +294,7 @@ func (c *PutApplication) apply(t *tx) *Error {
 	}
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
 	t.put(tableApplications, &row)
+	t.delayHTTPS(old, &row)
 	return nil
 }
 

@@ -9,6 +9,10 @@ const (
 	maxOrderError       = 1 << 10
 )
 
+// RootPrefix begins the name of a Certificate that is a private CA, followed by its domain. Such a row has no hosts, so no door serves
+// it. Its Leaf describes the root, and its secret holds the intermediate's key and both certificates.
+const RootPrefix = "root:"
+
 // Certificate describes a certificate that all doors serve. Its chain and key are in the secret CertificateSecret(Name).
 type Certificate struct {
 	Meta
@@ -60,6 +64,14 @@ type PutCertificate struct {
 }
 
 func (*PutCertificate) kind() Kind { return KindPutCertificate }
+
+func (c *PutCertificate) level() uint32 {
+	if strings.HasPrefix(c.Name, RootPrefix) {
+		return LevelIntranet
+	}
+	return 0
+}
+
 func (c *PutCertificate) auditSummary() (string, string) {
 	return c.Name, clip(c.Leaf.Fingerprint, 64)
 }
@@ -89,6 +101,7 @@ func (t *tx) putCertificate(row Certificate, keyID uint64, sealed []byte) *Error
 	t.put(tableCertificates, &row)
 	if len(sealed) > 0 {
 		t.putSecret(secret, keyID, sealed)
+		t.setPendingHTTPS(DoorHTTPSPending.In(viewOf(t.txn)))
 	}
 	return nil
 }

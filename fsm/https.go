@@ -14,15 +14,74 @@ const (
 	LetsEncryptTerms = "https://letsencrypt.org/repository/"
 )
 
+// LevelIntranet is the feature level of private CAs, delayed redirects and the console's host.
+const LevelIntranet = 12
+
 // HTTPS reports whether an application is served only over HTTPS; nil is the default application. Other applications do not inherit
 // door.https from the cluster, so that adding an application does not by itself publish its host name.
 func (v View) HTTPS(a *Application) bool {
 	return DoorHTTPS.In(v.For(a)) && (a == nil || a.HasSetting(string(DoorHTTPS)))
 }
 
-// HTTPSPorts returns the ports that doors without TLS of their own open for the applications with door.https. 0 means none.
+// HTTPSPending reports whether an application with door.https is still served over plain HTTP, because it has never had certificates.
+func (v View) HTTPSPending(a *Application) bool {
+	return a != nil && v.HTTPS(a) && slices.Contains(DoorHTTPSPending.In(v), a.Name)
+}
+
+// delayHTTPS records whether the redirects of a changed application wait for its certificates. They wait only if the application was
+// served over plain HTTP until now, so HTTPS never falls back to cleartext. They do not wait if a proxy may have the certificate.
+func (t *tx) delayHTTPS(old, a *Application) {
+	v := viewOf(t.txn)
+	names := DoorHTTPSPending.In(v)
+	wasPlain := old != nil && (!v.HTTPS(old) || slices.Contains(names, a.Name))
+	proxied := len(DoorTrustedNetworks.In(v)) > 0 && v.CA() == ""
+	if names = slices.DeleteFunc(names, func(name string) bool { return name == a.Name }); wasPlain && !proxied {
+		names = append(names, a.Name)
+	}
+	t.setPendingHTTPS(names)
+}
+
+// setPendingHTTPS stores those of the named applications that have door.https and lack a certificate in door.https_pending.
+func (t *tx) setPendingHTTPS(names []string) {
+	if levelIn(t.txn) < LevelIntranet {
+		return
+	}
+	v := viewOf(t.txn)
+	names = slices.DeleteFunc(names, func(name string) bool {
+		a := v.Application(name)
+		return a == nil || !v.HTTPS(a) || !slices.ContainsFunc(a.HostNames(), func(host string) bool { return !v.HasCertificate(host, t.now) })
+	})
+	switch old, value := v.SettingRow(string(DoorHTTPSPending)), strings.Join(sortedUnique(names), ","); {
+	case value == "" && old != nil:
+		t.del(tableSettings, old)
+	case value != "" && (old == nil || old.Value != value):
+		t.putSetting(old, string(DoorHTTPSPending), value)
+	}
+}
+
+// HasCertificate reports whether the doors share a certificate for a lowercase host that has not expired.
+func (v View) HasCertificate(host string, now Stamp) bool {
+	_, parent, _ := strings.Cut(host, ".")
+	return slices.ContainsFunc(v.Certificates(), func(c *Certificate) bool {
+		return now < c.Leaf.Until && (slices.Contains(c.Leaf.Hosts, host) || slices.Contains(c.Leaf.Hosts, "*."+parent))
+	})
+}
+
+// ConsoleHost returns the lowercase host at which the doors serve the console and the admin API, or "".
+func (v View) ConsoleHost() string { return strings.ToLower(APIHost.In(v)) }
+
+// ConsoleOrigin returns the URL, without a path, of ConsoleHost, or "". For tlsPort, see PublicPort.
+func (v View) ConsoleOrigin(tlsPort int) string {
+	if v.ConsoleHost() == "" {
+		return ""
+	}
+	return v.HTTPSOrigin(nil, v.ConsoleHost(), tlsPort)
+}
+
+// HTTPSPorts returns the ports that doors without TLS of their own open for the console and the applications with door.https. 0 means
+// none.
 func (v View) HTTPSPorts() (secure, plain int) {
-	if !v.HTTPS(nil) && !slices.ContainsFunc(v.Applications(), v.HTTPS) {
+	if v.ConsoleHost() == "" && !v.HTTPS(nil) && !slices.ContainsFunc(v.Applications(), v.HTTPS) {
 		return 0, 0
 	}
 	return int(DoorHTTPSPort.In(v)), int(DoorHTTPPort.In(v))
@@ -36,11 +95,21 @@ func (v View) CA() string {
 	return LetsEncrypt
 }
 
-// HTTPSHosts returns the sorted, lowercase hosts of the applications with door.https, and those at which their users sign in.
-func (v View) HTTPSHosts() (hosts []string) {
+// HTTPSHosts returns the sorted, lowercase hosts of the console and the applications with door.https, and those at which their users
+// sign in.
+func (v View) HTTPSHosts() []string {
+	return sortedUnique(append(v.hostsOf(v.HTTPS), splitList(v.ConsoleHost())...))
+}
+
+// RedirectedHosts returns those of HTTPSHosts that users cannot do without: it leaves out the console and pending applications.
+func (v View) RedirectedHosts() []string {
+	return v.hostsOf(func(a *Application) bool { return v.HTTPS(a) && !v.HTTPSPending(a) })
+}
+
+func (v View) hostsOf(wanted func(*Application) bool) (hosts []string) {
 	for _, a := range append(v.Applications(), nil) {
 		switch {
-		case !v.HTTPS(a):
+		case !wanted(a):
 			continue
 		case a == nil:
 			hosts = slices.Concat(hosts, ACMEHosts.In(v), SignInHosts.In(v))

@@ -502,7 +502,9 @@ func metaOf(s *Setting) Meta {
 // IsState reports whether a setting records a temporary state of the cluster instead of its configuration. Exports, imports
 // and restores into a running cluster leave such settings alone.
 func IsState(key string) bool {
-	return slices.Contains([]string{string(SchedulerPause), SettingClosed, string(ClusterHold), string(ClusterAcceptSecret)}, key)
+	return slices.Contains([]string{
+		string(SchedulerPause), SettingClosed, string(ClusterHold), string(ClusterAcceptSecret), string(DoorHTTPSPending),
+	}, key)
 }
 
 // Networks parses the canonical value of a setting of type networks. It panics on invalid input.

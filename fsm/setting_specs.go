@@ -375,6 +375,12 @@ var laterSpecs = map[uint32][]Spec{
 		{"session.affinity", TypeDuration, "8h", 0, 2160 * hr, nil,
 			"How long after their last request users return to the engine of a session that has expired, and at least " +
 				"session.idle_timeout. Above 0s, this also applies to a restarted browser and to an identified user's other devices."},
+		{"api.host", TypeText, "", 0, 116, nil,
+			"Host name at which every door serves the console and the admin API over HTTPS. No application can use it. If it is empty, " +
+				"the doors serve neither."},
+		{"door.https_pending", TypeList, "", 0, 64 * kib, nil,
+			"Applications that stay on plain HTTP until their hosts have certificates. usher maintains this list when door.https is " +
+				"turned on; unset it to redirect their users now."},
 		{"door.pass_preflights", TypeBool, "false", 0, 0, nil,
 			"Pass CORS preflights to the engine without a sign-in or grant, because browsers send them without credentials. Only the " +
 				"status and the CORS headers of the response are returned."},

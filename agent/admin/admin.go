@@ -207,7 +207,7 @@ func New(cfg Config) *Server {
 		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index, AwaitTest: alerts.AwaitTest,
 		Warnings: []func(overview.State) []api.Warning{
 			index.Warnings, files.Warnings, access.Warnings, alerts.Warnings, cluster.CertificateWarnings,
-			sessions.Warnings(cfg.Inventory),
+			sessions.Warnings(cfg.Inventory), sessions.HTTPSWarnings(cfg.TLSPort),
 		},
 		LicenseWarnings: licenses.Warnings,
 	})
@@ -220,6 +220,7 @@ func New(cfg Config) *Server {
 	})
 	signIns := signin.New(signin.Deps{
 		ConsoleURL: cfg.ConsoleURL, FirstLink: cfg.FirstLink, ConsoleSealer: cfg.ConsoleSealer, UserSealer: cfg.UserSealer, Rand: cfg.Rand,
+		TLSPort: cfg.TLSPort,
 	})
 	accessDeps := access.Deps{
 		Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
@@ -233,6 +234,7 @@ func New(cfg Config) *Server {
 		cluster.Routes(cluster.Deps{
 			Overview: summary, Statistics: cfg.Figures, Debug: cfg.Debug, ValidateSetting: cfg.ValidateSetting, Seal: cfg.Seal,
 			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit, Files: cfg.Files, CheckPorts: cfg.CheckPorts,
+			Open: cfg.Open,
 		}),
 		sessions.Routes(sessions.Deps{
 			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,

@@ -238,6 +238,12 @@ func (r *testCluster) start(n *clusterNode) {
 	}
 	serve("tcp", ":14748", n.s.ServeTCP)
 	serve("unix", "/sock", n.s.ServeLocal)
+	serve("tcp", ":443", func(ctx context.Context, ln net.Listener) error {
+		door := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.s.ServeDoor(w, r, ctx.Done()) })}
+		context.AfterFunc(ctx, func() { _ = door.Close() })
+		_ = door.Serve(ln) // It ends with the test.
+		return nil
+	})
 	serve("tcp", ":14747", func(ctx context.Context, ln net.Listener) error { return n.s.ServePeers(ctx, ln, r.peerOf) })
 }
 
@@ -633,6 +639,12 @@ type request struct {
 	host                      string
 }
 
+// The listener that stands in for a node's door, and the host at which that serves the API.
+const (
+	originDoor  rest.Origin = "door"
+	consoleHost             = "admin.example"
+)
+
 // do sends a raw request to a node's listener: tcp, unix or peer.
 func (r *testCluster) do(ctx context.Context, id peer.ID, via rest.Origin, q request) reply {
 	r.t.Helper()
@@ -641,6 +653,8 @@ func (r *testCluster) do(ctx context.Context, id peer.ID, via rest.Origin, q req
 	switch via {
 	case originLoopback:
 		addr = "127.0.0.1:14748"
+	case originDoor:
+		addr, from = "127.0.0.1:443", node
 	case rest.OriginSocket:
 		network, addr, from = "unix", "/sock", node
 	case rest.OriginPeer:

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -132,6 +133,14 @@ func (r *testCluster) identities() []testCaller {
 			ids[i].via = rest.OriginTCP
 		}
 	}
+	// A door admits the same callers as the TCP listener, although its requests come from loopback here.
+	r.tr.Must(r.t, &fsm.SetSetting{Key: string(fsm.APIHost), Value: consoleHost})
+	for _, id := range ids {
+		if id.via == rest.OriginTCP && (id.role != "" || id.name == "no token" || id.name == "revoked token") {
+			id.name, id.via, id.host = id.name+" at a door", originDoor, cmp.Or(id.host, consoleHost)
+			ids = append(ids, id)
+		}
+	}
 	return ids
 }
 
@@ -152,7 +161,7 @@ func (n accessRule) expects(method string, id testCaller) string {
 		return "in"
 	case id.role == "":
 		return "unauthenticated"
-	case !slices.Contains(strings.Fields(n.role), id.role), id.scoped && !n.scoped, n.local && id.via == rest.OriginTCP:
+	case !slices.Contains(strings.Fields(n.role), id.role), id.scoped && !n.scoped, n.local && id.via != rest.OriginSocket:
 		return "denied"
 	}
 	return "in"
@@ -358,6 +367,11 @@ func accessTable() map[string]accessRule {
 		"POST /v1/audit/verify": {role: operators},
 		"GET /v1/ca":            {role: anyone},
 		"POST /v1/ca/rotate":    {role: admins},
+
+		"GET /v1/ca/doors":                {role: anyone},
+		"POST /v1/ca/doors/{name}":        {role: admins},
+		"POST /v1/ca/doors/{name}/rotate": {role: admins},
+		"POST /v1/internal/relay":         {peers: "server"},
 
 		"GET /v1/nodes":                    {role: anyone, scoped: true},
 		"GET /v1/nodes/{id}":               {role: anyone, scoped: true},

@@ -10,7 +10,7 @@ import (
 type DoorCertificate struct {
 	Meta
 	Name        string    `json:"name"`
-	Source      string    `json:"source"` // acme or operator
+	Source      string    `json:"source"` // acme, operator, private or root
 	State       string    `json:"state"`  // valid, pending, failed, expiring, expired or unused
 	Hosts       []string  `json:"hosts"`
 	Issuer      string    `json:"issuer,omitempty"`
@@ -18,7 +18,16 @@ type DoorCertificate struct {
 	Expires     time.Time `json:"expires,omitzero"`
 	NextOrder   time.Time `json:"next_order,omitzero"` // absent if no order is planned
 	Error       string    `json:"error,omitempty"`     // why the last order failed
+	Warnings    []string  `json:"warnings,omitempty"`  // only in the response to AddCertificate
 }
+
+// Sources of a certificate.
+const (
+	CertificateFromACME      = "acme"
+	CertificateFromOperator  = "operator"
+	CertificateFromPrivateCA = "private"
+	CertificateIsRoot        = "root" // the root of a private CA; Hosts holds its domain
+)
 
 // States of a certificate.
 const (
@@ -56,4 +65,40 @@ func (c *Client) RenewCertificate(ctx context.Context, name string, opts ...Opti
 func (c *Client) RemoveCertificate(ctx context.Context, name string, opts ...Option) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/certificates/"+segment(name), nil, opts)
 	return err
+}
+
+// PrivateCA is a CA of the cluster that certifies the doors for one domain and its subdomains.
+type PrivateCA struct {
+	Meta
+	Domain string       `json:"domain"`
+	Root   PrivateRoot  `json:"root"`
+	Next   *PrivateRoot `json:"next,omitempty"` // the root that will replace it, if a rotation has begun
+}
+
+// PrivateRoot is the certificate that users install to trust a PrivateCA.
+type PrivateRoot struct {
+	Fingerprint string    `json:"fingerprint"` // SHA-256, in hexadecimal
+	Expires     time.Time `json:"expires"`
+	PEM         string    `json:"pem"`
+}
+
+// PrivateCARotation is the body of POST /v1/ca/doors/{name}/rotate.
+type PrivateCARotation struct {
+	// SwitchTo is the fingerprint of PrivateCA.Next, to which the doors then switch. Without it, the request only prepares that root.
+	SwitchTo string `json:"switch_to,omitempty"`
+}
+
+// PrivateCAs lists the private CAs of the doors, sorted by domain.
+func (c *Client) PrivateCAs(ctx context.Context, opts ...Option) (List[PrivateCA], error) {
+	return get[List[PrivateCA]](ctx, c, "/v1/ca/doors", opts)
+}
+
+// CreatePrivateCA creates the private CA for a domain, unless it exists.
+func (c *Client) CreatePrivateCA(ctx context.Context, domain string, opts ...Option) (PrivateCA, error) {
+	return exchange[PrivateCA](ctx, c, http.MethodPost, "/v1/ca/doors/"+segment(domain), nil, opts)
+}
+
+// RotatePrivateCA performs one of the two steps that replace a private CA.
+func (c *Client) RotatePrivateCA(ctx context.Context, domain string, in PrivateCARotation, opts ...Option) (PrivateCA, error) {
+	return exchange[PrivateCA](ctx, c, http.MethodPost, "/v1/ca/doors/"+segment(domain)+"/rotate", in, opts)
 }

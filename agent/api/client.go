@@ -27,7 +27,8 @@ const (
 	// MaxAnswer is the maximum number of bytes that are read from a response.
 	MaxAnswer = 64 << 20
 
-	maxError = 64 << 10
+	maxError    = 64 << 10
+	dialTimeout = 9 * time.Second
 )
 
 // ErrUnreachable means that no admin API responded at the address. The request may or may not have arrived. The wrapping error has
@@ -80,6 +81,9 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	dial := cfg.Dial
 	if dial == nil {
 		dial = ipc.Dial
+	}
+	if cfg.Dial == nil && network == "tcp" { // The dialer divides this time among the host's addresses, so a dead node is skipped.
+		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
 	}
 	c.http.Transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

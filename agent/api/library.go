@@ -207,7 +207,7 @@ type PublishLine struct {
 	Problem   *Problem      `json:"problem,omitempty"`   // the last line, on failure
 }
 
-// Upload identifies uploaded content. A change can refer to it for one day, on the node that received the upload.
+// Upload identifies uploaded content. A change can refer to it for one day, while the node that received the upload is up.
 type Upload struct {
 	Meta
 	Content string `json:"content"`

@@ -143,6 +143,14 @@ const (
 	WarnGrantsNoEffect = "grants_no_effect" // the grants of an application are ignored, or one can never match
 )
 
+// Codes of warnings about HTTPS and the host at which users sign in.
+const (
+	WarnHTTPSPending      = "https_pending"       // an application stays on plain HTTP until it has certificates
+	WarnSignInUnreachable = "sign_in_unreachable" // an application requires sign-in, but its users cannot complete it
+	WarnSignInShared      = "sign_in_shared"      // the password form shares its host with apps, whose scripts can read it
+	WarnRootExposed       = "root_exposed"        // a removed node knows the key of a private CA
+)
+
 // WarningCodes returns the codes of all warnings.
 func WarningCodes() []string {
 	return []string{
@@ -154,6 +162,7 @@ func WarningCodes() []string {
 		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld, WarnEngineFailing,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 		WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites,
+		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed,
 	}
 }
 

@@ -306,7 +306,9 @@ func TestFailedFirstOrderIsCriticalIfUsersNeedTheCertificate(t *testing.T) {
 		}
 		reports("while wiki uses plain HTTP", api.SeverityWarning)
 		c.putSite("wiki", "wiki.example", "door.https", "true")
-		reports("once wiki has door.https", api.SeverityCritical)
+		reports("while its redirects wait", api.SeverityWarning)
+		c.succeeds(c.Node(1).API().UnsetSetting(t.Context(), "door.https_pending"))
+		reports("once its users are redirected", api.SeverityCritical)
 	})
 }
 

@@ -79,10 +79,12 @@ var testedElsewhere = map[string]func(*testing.T){
 	"acme.hosts":     TestACMERateLimitSurvivesLeaderCrash,
 	"acme.root":      TestACMEIssuesAndRenewsCertificates,
 
-	"acme.accept_terms": TestAcceptedTermsCoverOnlyHostsWithHTTPS,
-	"door.https":        TestHTTPSPortsOpenAndCloseWithTheirApplications,
-	"door.https_port":   TestHTTPSPortsOpenAndCloseWithTheirApplications,
-	"door.http_port":    TestHTTPSPortsOpenAndCloseWithTheirApplications,
+	"acme.accept_terms":  TestAcceptedTermsCoverOnlyHostsWithHTTPS,
+	"door.https":         TestHTTPSPortsOpenAndCloseWithTheirApplications,
+	"door.https_pending": TestRedirectsWaitForTheFirstCertificateOnly,
+	"api.host":           TestConsoleHostServesOnlyTheAPIAndOnlyOverHTTPS,
+	"door.https_port":    TestHTTPSPortsOpenAndCloseWithTheirApplications,
+	"door.http_port":     TestHTTPSPortsOpenAndCloseWithTheirApplications,
 
 	"egress.proxy":          TestOutgoingCallsUseTheProxy,
 	"egress.proxy_bypass":   TestOutgoingCallsUseTheProxy,

@@ -185,7 +185,7 @@ func (s *Settings) LookAt(host string) *branding.Look { return &s.ofHost(host).L
 // chooseApplication sets r.set to the settings of the requested application. One connection may carry requests for several
 // applications.
 func (r *request) chooseApplication() {
-	if r.set.applications == nil {
+	if r.set.applications == nil && r.set.console == nil {
 		return
 	}
 	host := r.client.host
@@ -198,7 +198,14 @@ func (r *request) chooseApplication() {
 			host = told
 		}
 	}
+	if c := r.set.console; c != nil && c.matches(host) {
+		r.set = c.set
+		return
+	}
 	all := r.set.applications
+	if all == nil {
+		return
+	}
 	if r.set = all.at(host); len(all.paths) == 0 {
 		return
 	}

@@ -3,10 +3,12 @@ package door
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -65,6 +67,12 @@ type Config struct {
 
 	// HTTPSClosed reports whether the door redirects users to a port that it cannot open. It may be nil.
 	HTTPSClosed func() bool
+
+	// Roots returns the roots of the private CA that certifies a host: none, the current one, or that and its successor. It may be nil.
+	Roots func(host string) []*x509.Certificate
+	// Console serves the console and the admin API. It is required only for Settings.AddConsole. The request has come over TLS, and its
+	// Host and RemoteAddr are the user's. Requests that wait for changes must end when stop is closed.
+	Console func(w http.ResponseWriter, r *http.Request, stop <-chan struct{})
 
 	// DialEdge connects to an edge. It is required only if Door.Edges is used.
 	DialEdge func(ctx context.Context, network, address string) (net.Conn, error)

@@ -50,11 +50,14 @@ func (r *request) reaches(application *Settings) bool {
 // neededByReached reports whether the request is for one of the door's pages that an application which the connection reaches has on
 // another application's host. That is the sign-in host, or a host of which the reached application has only a path.
 func (r *request) neededByReached() bool {
+	if r.atConsole() { // An edge must not serve even the sign-in pages of this host.
+		return false
+	}
 	if r.target == toStatus && r.conn.httpsOnly { // Load balancers check the port by its address.
 		return true
 	}
 	signsIn := r.target == toSignIn || r.target == toWorker
-	if r.set.applications == nil || !signsIn && r.target != toLeave && r.target != toLeft {
+	if r.set.applications == nil || !signsIn && r.target != toLeave && r.target != toLeft && r.target != toRoot {
 		return false
 	}
 	host := hostname.Normalize(string(r.client.host))

@@ -68,7 +68,9 @@ func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
 	} else {
 		c.Rest(r.keepAlive())
 	}
-	if done, f := d.tryFastPath(c, r); !done {
+	if r.target == toConsole && r.refused == nil {
+		c.Handle(q, d.serveConsole(r))
+	} else if done, f := d.tryFastPath(c, r); !done {
 		c.Handle(q, d.serveUser(r, f))
 	}
 }
@@ -205,6 +207,8 @@ func (x *exchange) serveOwnPage() bool {
 		x.redirectToPrefix()
 	case toHTTPS:
 		x.redirectToHTTPS()
+	case toRoot:
+		x.serveRoot()
 	case toServer:
 		x.reply.w.Header().Set("Allow", page.AllowedMethods)
 		x.reply.send(http.StatusOK, "text/plain; charset=utf-8", nil)

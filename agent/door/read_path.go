@@ -43,6 +43,8 @@ const (
 	toPortalPath // a redirect to the portal
 	toPrefix     // a redirect that adds a trailing slash
 	toHTTPS      // a redirect to HTTPS, or an ACME challenge
+	toRoot       // the root of a private CA, or the instructions for it
+	toConsole    // the console or the admin API
 	toNotFound   // a private path, or an unknown page under the door's own path
 )
 
@@ -51,6 +53,9 @@ const (
 func (d *Door) targetOf(r *request) target {
 	if r.Path[0] == '*' || r.lastHop { // "OPTIONS *", or OPTIONS with Max-Forwards: 0
 		return toServer
+	}
+	if r.atConsole() {
+		return r.consoleTarget()
 	}
 	if r.asksForKeysAtPrefix() {
 		return toKeys
@@ -101,6 +106,8 @@ func (d *Door) targetOf(r *request) target {
 		return toLeft
 	case bytes.EqualFold(word, []byte(keysWord)):
 		return toKeys
+	case isRootPage(word):
+		return toRoot
 	case r.set.Portal != nil && r.readPortalPage(word):
 		return toPortal
 	}

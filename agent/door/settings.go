@@ -71,6 +71,7 @@ type Settings struct {
 
 	Application  ApplicationSettings
 	applications *applications // nil when there is only the default one: see AddApplications
+	console      *consoleHost  // nil unless the doors serve the console: see AddConsole
 
 	// WebSocketOrigins lists the other hosts whose pages may open WebSockets.
 	WebSocketOrigins OriginSettings
@@ -81,6 +82,7 @@ type Settings struct {
 	HSTSSubdomains bool // add includeSubDomains
 	PublicPort     int  // the public TLS port for redirects; 0 derives it from the request
 	HTTPS          bool // redirect plain requests, and serve the application on the listeners of Door.ServePort
+	HTTPSPending   bool // with HTTPS: do not redirect the requests on the door's own port yet
 	HTTPSPort      int  // the port of the TLS listener among those
 	HTTP2          bool // offer HTTP/2 over TLS
 	ShowNode       bool // send the name of the engine's node in X-Usher-Node

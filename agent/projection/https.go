@@ -18,6 +18,11 @@ func SignInLacksHTTPS(v fsm.View, a *fsm.Application) bool {
 	return a != nil || !slices.Contains(v.HTTPSHosts(), s.Host())
 }
 
+// ServesSignInHost reports whether the ports for door.https serve the host at which an application's users sign in.
+func ServesSignInHost(v fsm.View, a *fsm.Application) bool {
+	return slices.Contains(v.HTTPSHosts(), signInOf(v.For(a), a).Host())
+}
+
 // UnservedSignInHost returns a host at which users must sign in although the ports for door.https do not serve it, or "".
 func UnservedSignInHost(v fsm.View) string {
 	for _, a := range append(v.Applications(), nil) {

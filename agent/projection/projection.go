@@ -68,6 +68,7 @@ type Config struct {
 	Certificate func(host string) bool
 	// Shared is like Certificate, for the cluster's certificates, with which a door without TLS serves the applications with door.https.
 	Shared    func(host string) bool
+	TLSPort   int              // the port of a door with TLS of its own, and otherwise 0
 	Passwords *password.Hasher // for local users
 	// AwaitBoot is the number of this start if the node has no cached state, and otherwise 0. Such a node replays the cluster's
 	// history, in which nodes and access rules are missing, so the door stays closed until the state records this start.
@@ -93,6 +94,7 @@ type Projection struct {
 
 	certificate func(host string) bool // Config.Certificate
 	shared      func(host string) bool // Config.Shared
+	tlsPort     int
 	passwords   *password.Hasher
 
 	directory  atomic.Pointer[peers.Directory]
@@ -146,7 +148,7 @@ func New(c Config) *Projection {
 		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault,
 		ring: c.Ring, passRing: c.PassRing,
 		engines: c.Engines, level: c.Level, certificate: c.Certificate, shared: c.Shared, passwords: c.Passwords,
-		inventory: c.Inventory, awaitBoot: c.AwaitBoot, opened: make(chan struct{}),
+		inventory: c.Inventory, awaitBoot: c.AwaitBoot, opened: make(chan struct{}), tlsPort: c.TLSPort,
 	}
 	if c.Level != nil {
 		p.startLevel = c.Level.Get()

@@ -57,6 +57,7 @@ func (p *Projection) allSettings(v fsm.View) (*door.Settings, error) {
 		others = append(others, own)
 	}
 	set.AddApplications(others, p.inputs.owners.name)
+	set.AddConsole(v.ConsoleHost())
 	return set, nil
 }
 
@@ -105,7 +106,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 	s := &door.Settings{
 		User: userField(v), Identity: identityHeaders(fsm.DoorIdentityHeaders.In(v)),
 		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v), Published: v.Published(a),
-		HTTPS: v.HTTPS(a), HTTPSPort: int(fsm.DoorHTTPSPort.In(v)),
+		HTTPS: v.HTTPS(a), HTTPSPending: v.HTTPSPending(a), HTTPSPort: int(fsm.DoorHTTPSPort.In(v)),
 		Session: door.SessionSettings{
 			Scope:            door.Scope(fsm.SessionScope.In(v)),
 			IdleTimeout:      fsm.SessionIdleTimeout.In(v),
@@ -312,7 +313,7 @@ func validateSetting(key, value string) error {
 		checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon),
 		checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon),
 		checkDriverSetting(key, canon), branding.Check(key, canon), mail.CheckSetting(key, canon),
-		checkACMESetting(key, canon), checkEdgeSetting(key, canon), checkDNSSetting(key, canon),
+		checkACMESetting(key, canon), checkEdgeSetting(key, canon), checkDNSSetting(key, canon), checkConsoleSetting(key, canon),
 	); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
@@ -426,6 +427,9 @@ func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
 				Code: fsm.CodeInvalid, Message: fmt.Sprintf("%.80q is a URL; specify only the host name, such as %.80s", host, strings.TrimSuffix(name, "/")),
 			}
 		}
+	}
+	if err := checkNotAtConsole(v, a); err != nil {
+		return err
 	}
 	for _, s := range a.Settings {
 		if err := ValidateSettingIn(v, s.Key, s.Value); err != nil {

@@ -121,7 +121,7 @@ func (p *Projection) gateSettings(v fsm.View, own *signin.Settings) *signin.Sett
 	if own == nil {
 		own = p.newSignIn(v, nil)
 	}
-	own.Consoles = consoles(v)
+	own.Consoles = p.consoles(v)
 	return own
 }
 

@@ -31,11 +31,14 @@ func extraHosts(v fsm.View, a *fsm.Application) []string {
 	return a.HostNames()
 }
 
-// consoles returns the addresses in sign_in.consoles, in lowercase and without a trailing slash.
-func consoles(v fsm.View) []string {
+// consoles returns the addresses in sign_in.consoles and that of api.host, in lowercase and without a trailing slash.
+func (p *Projection) consoles(v fsm.View) []string {
 	list := lowerAll(fsm.SignInConsoles.In(v))
 	for i, address := range list {
 		list[i] = strings.TrimSuffix(address, "/")
+	}
+	if origin := v.ConsoleOrigin(p.tlsPort); origin != "" {
+		list = append(list, origin)
 	}
 	return list
 }
@@ -97,6 +100,9 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 			out = append(out, fmt.Sprintf("browsers will refuse %s: the cluster has no certificate for it and orders none; add one with "+
 				"usher cluster certificate add, or use a public host name and set %s or %s", host, fsm.ACMEAcceptTerms, fsm.ACMEDirectory))
 		}
+	}
+	if p.certificate == nil && v.HTTPSPending(a) {
+		out = append(out, "users stay on plain HTTP until each host has a certificate")
 	}
 	if signsIn(v) && s.Frames != nil && strings.HasPrefix(s.URL, "http:") {
 		out = append(out,

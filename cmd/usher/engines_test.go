@@ -75,11 +75,11 @@ func TestApplicationListShowsApplicationsThatCannotServe(t *testing.T) {
 		Items: []api.Application{{Name: "down", EngineIDs: some}, {Name: "empty"}, {Name: "up", EngineIDs: some}},
 	})
 	server.on("GET /v1/application-status", api.List[api.ApplicationStatus]{Items: []api.ApplicationStatus{
-		{Name: "down", Engines: 1}, {Name: "empty"}, {Name: "up", Engines: 2, Healthy: 1}, {Name: "default"},
+		{Name: "down", Engines: 1, Access: "granted"}, {Name: "empty"}, {Name: "up", Engines: 2, Healthy: 1, Access: "open"}, {Name: "default"},
 	}})
 	f.Vars["USHER_ADDRESS"] = server.URL
 	_, out, _ := f.Do("application", "list")
-	const want = "down - - no healthy engine empty - - no engine up - - open default all others all others no engine"
+	const want = "down - - no healthy engine granted empty - - no engine - up - - available anyone default all others all others no engine -"
 	if got := strings.Join(strings.Fields(out), " "); !strings.HasSuffix(got, want) {
 		t.Errorf("application list prints\n%s\nwant the rows %q", out, want)
 	}

@@ -48,21 +48,12 @@ func TestHTTPSFlagAsksAboutTermsOnceAndAwaitsTheCertificate(t *testing.T) {
 		server.on("GET /v1/applications/wiki", wiki)
 		server.on("PUT /v1/applications/wiki", wiki)
 		server.on("GET /v1/settings/export", api.Settings{Settings: map[string]string{c.setting: "true"}})
+		server.on("GET /v1/settings/"+c.setting, api.Setting{Value: "true"})
 		server.on("GET /v1/certificates", c.certificates...)
 		server.on(consent, none)
 		server.on(renewal, none)
 		f.Terminal.In, f.Stdin = c.typed != "", strings.NewReader(c.typed)
-		got := runCommand(t, f, server, strings.Fields(c.line)...)
-		for _, part := range c.want {
-			if !strings.Contains(got, part) {
-				t.Errorf("%s:\n%s\nwant %q", c.name, got, part)
-			}
-		}
-		for _, part := range c.not {
-			if strings.Contains(got, part) {
-				t.Errorf("%s:\n%s\nwant no %q", c.name, got, part)
-			}
-		}
+		expectParts(t, c.name, runCommand(t, f, server, strings.Fields(c.line)...), c.want, c.not)
 	}
 }
 
@@ -93,5 +84,95 @@ func TestEndingHTTPSAsksIfUsersSignIn(t *testing.T) {
 				t.Errorf("%s with %+v: stored: %v, %s; want stored: %v, or else a question", off, tt, stored, said, tt.stored)
 			}
 		}
+	}
+}
+
+func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
+	const (
+		add, convert = "application add wiki --engines wiki --https --host ", "application set wiki --https"
+		created, put = "POST /v1/ca/doors/wiki.corp.internal", "PUT /v1/applications/wiki"
+	)
+	type certificates = api.List[api.DoorCertificate]
+	none, root := certificates{}, certificates{Items: []api.DoorCertificate{
+		{Name: "root:corp.internal", Source: "root", Hosts: []string{"corp.internal"}, Fingerprint: "0ld"},
+	}}
+	for _, c := range []struct {
+		name, line, typed string
+		before            certificates
+		want, not         []string
+	}{
+		{"new", add + "wiki.corp.internal", "", none, []string{"exit 0", created, put, "f1f2", "/usher/ca"}, []string{"Encrypt"}},
+		{"a root exists", convert, "", root, []string{"exit 0", put, "0ld"}, []string{"POST /v1/ca"}},
+		{"a new root in a script", convert, "", none, []string{"exit 1", created, "f1f2"}, []string{put}},
+		{"a new root, declined", convert, "n\n", none, []string{"exit 1", "[y/N]", "unchanged"}, []string{put}},
+		{"a new root, accepted", convert, "y\n", none, []string{"exit 0", put}, nil},
+		{"chosen domain", add + "wiki.corp.example --private-ca corp.example", "", none, []string{"exit 0", "doors/corp.example"}, nil},
+		{"foreign domain", add + "wiki.corp.example --private-ca other.example", "", none, []string{"exit 2"}, []string{"POST", put}},
+		{"older cluster", add + "wiki.lan", "", none, []string{"exit 1", "feature level 12"}, []string{put}},
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{Hosts: []string{"wiki.corp.internal"}}}
+		server.on("GET /v1/applications/wiki", wiki)
+		server.on("GET /v1/applications", none)
+		if c.line == convert {
+			server.on("GET /v1/applications", api.List[api.Application]{Items: []api.Application{wiki}})
+		}
+		server.on(put, wiki)
+		server.on("GET /v1/settings/export", api.Settings{})
+		server.on("GET /v1/certificates", c.before, certificates{Items: []api.DoorCertificate{
+			{Name: "wiki.corp.internal", Source: "private", State: "valid"}, {Name: "wiki.corp.example", Source: "private", State: "valid"},
+		}})
+		server.on(created, api.PrivateCA{Root: api.PrivateRoot{Fingerprint: "f1f2"}})
+		server.on("POST /v1/ca/doors/corp.example", api.PrivateCA{Root: api.PrivateRoot{Fingerprint: "f1f2"}})
+		f.Terminal.In, f.Stdin = c.typed != "", strings.NewReader(c.typed)
+		expectParts(t, c.name, runCommand(t, f, server, strings.Fields(c.line)...), c.want, c.not)
+	}
+}
+
+func expectParts(t *testing.T, name, got string, want, not []string) {
+	t.Helper()
+	for _, part := range want {
+		if !strings.Contains(got, part) {
+			t.Errorf("%s:\n%s\nwant %q", name, got, part)
+		}
+	}
+	for _, part := range not {
+		if strings.Contains(got, part) {
+			t.Errorf("%s:\n%s\nwant no %q", name, got, part)
+		}
+	}
+}
+
+func TestApplicationThatNeedsHTTPSAsksOnlyAtATerminal(t *testing.T) {
+	const https, consent = `"door.https":"true"`, "PUT /v1/settings/acme.accept_terms"
+	for typed, turnsOn := range map[string]bool{"": false, "n\n": false, "y\n": true} {
+		f, server := newFixture(t), newFakeAPI(t)
+		wiki := api.Application{Name: "wiki", NeedsHTTPS: true, ApplicationSpec: api.ApplicationSpec{Hosts: []string{"wiki.example"}}}
+		server.on("GET /v1/applications/wiki", wiki)
+		server.on("PUT /v1/applications/wiki", wiki)
+		server.on("GET /v1/settings/export", api.Settings{})
+		server.on("GET /v1/certificates", api.List[api.DoorCertificate]{Items: []api.DoorCertificate{{Name: "wiki.example", State: "valid"}}})
+		server.on(consent, struct{}{})
+		f.Terminal.In, f.Stdin = typed != "", strings.NewReader(typed)
+		want, not := []string{"exit 0"}, []string{https, consent}
+		if turnsOn {
+			want, not = append(want, not...), nil
+		}
+		expectParts(t, "typed "+typed, runCommand(t, f, server, strings.Fields("application add wiki --host wiki.example --engines wiki")...), want, not)
+	}
+}
+
+func TestRotatingTheDoorsCASwitchesOnlyAfterConfirmation(t *testing.T) {
+	const switched = `{"switch_to":"new"}`
+	for typed, switches := range map[string]bool{"": false, "n\n": false, "y\n": true} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.on("GET /v1/ca/doors", api.List[api.PrivateCA]{Items: []api.PrivateCA{{Domain: "bi.lan"}}})
+		server.on("POST /v1/ca/doors/bi.lan/rotate", api.PrivateCA{Domain: "bi.lan", Next: &api.PrivateRoot{Fingerprint: "new", PEM: "THE ROOT"}})
+		f.Terminal.In, f.Stdin = typed != "", strings.NewReader(typed)
+		want, not := []string{"THE ROOT", "exit 1"}, []string{switched}
+		if switches {
+			want, not = []string{"THE ROOT", "exit 0", switched}, nil
+		}
+		expectParts(t, "typed "+typed, runCommand(t, f, server, "ca", "rotate", "--doors"), want, not)
 	}
 }

@@ -25,8 +25,13 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	if _, err := providerIn(v, out.Name); err != nil {
 		return out, err
 	}
-	if out.URL = cmp.Or(in.URL, fsm.SignInURL.In(v)); out.URL == "" {
-		hosts := slices.DeleteFunc(v.HTTPSHosts(), func(host string) bool { return host[0] == '*' })
+	out.URL = cmp.Or(in.URL, fsm.SignInURL.In(v))
+	// No application's script runs at the console's host. But edges do not serve it, and the default application has no other host.
+	if out.URL == "" && !v.HTTPS(nil) && !slices.ContainsFunc(append(v.Applications(), nil), v.Published) {
+		out.URL = v.ConsoleOrigin(h.TLSPort)
+	}
+	if out.URL == "" {
+		hosts := slices.DeleteFunc(v.HTTPSHosts(), func(host string) bool { return host[0] == '*' || host == v.ConsoleHost() })
 		switch len(hosts) {
 		case 0:
 			return out, refuseUse("there is no HTTPS address at which users could sign in",
@@ -82,6 +87,9 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 		return refuseUse("there is no local user who could sign in", "add the first one with usher user add NAME")
 	}
 	for _, a := range v.Applications() {
+		if !doorTLS && v.HTTPSPending(a) && fsm.UserSource.In(v.For(a)) == "sign-in" {
+			return refuseUse("application "+a.Name+" is still waiting for its certificate", "see usher cluster certificate list")
+		}
 		if !doorTLS && projection.SignInLacksHTTPS(v, a) || len(projection.UnreachedHosts(v, a)) > 0 {
 			return refuseUse("no one could sign in to application "+a.Name+", which has no HTTPS address that fits sign_in.url",
 				fmt.Sprintf("run usher application set %s --https, or leave it open with --setting user.source=none", a.Name))
@@ -118,9 +126,10 @@ func signInWarnings(v fsm.View) (out []string) {
 			out = append(out, fmt.Sprintf("users do not sign in to application %s, because its own user.source is %s", name, source))
 		case v.Access(a) == "open":
 			out = append(out, fmt.Sprintf("application %s still admits anonymous users, because its sign_in.access is open", name))
-		case a == nil && len(fsm.SignInHosts.In(v)) == 0 && slices.ContainsFunc(v.Applications(), hasSignInHost):
+		case a == nil && len(fsm.SignInHosts.In(v)) == 0 &&
+			(slices.ContainsFunc(v.Applications(), hasSignInHost) || projection.SignsInAtConsole(v, nil)):
 			out = append(out, "the engines of application default have no address now, because sign_in.url belongs to another "+
-				"application; if users need them, add an application for them, or list a host in sign_in.hosts")
+				"application or the console; if users need them, add an application for them, or list a host in sign_in.hosts")
 		case nobody != "":
 			out = append(out, nobody+"; "+GrantAdvice(v, a))
 		case v.Access(a) == fsm.AccessGranted:

@@ -22,6 +22,12 @@ func (h *handlers) certificateRoutes() []rest.Route {
 		rest.WriteRoute(http.MethodPost, all, fsm.KindPutCertificate, "Give a certificate to all doors", h.addCertificate),
 		rest.WriteRoute(http.MethodPost, one+"/renew", fsm.KindRenewCertificate, "Order a certificate through ACME now", renewCertificate),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveCertificate, "Delete a certificate and its key", removeCertificate),
+		rest.ListRoute("/v1/ca/doors", fsm.RoleViewer, "List the private CAs that certify the doors, with their roots",
+			h.listPrivateCAs, rest.WithTables(fsm.InCertificates), rest.WithFallback),
+		rest.WriteRoute(http.MethodPost, "/v1/ca/doors/{name}", fsm.KindPutCertificate,
+			"Create a private CA for a domain, unless it exists", h.createPrivateCA),
+		rest.WriteRoute(http.MethodPost, "/v1/ca/doors/{name}/rotate", fsm.KindPutCertificate,
+			"Prepare a new root for a private CA, or switch to it", h.rotatePrivateCA, rest.WithOptionalBody),
 	}
 }
 
@@ -40,9 +46,11 @@ func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none a
 	if err != nil {
 		return none, err
 	}
-	// The name is the alphabetically first host, because CAs may reorder the hosts in a renewal. Asterisks are replaced, because
-	// shells expand them.
-	cmd := &fsm.PutCertificate{Name: strings.ReplaceAll(slices.Min(leaf.Hosts), "*", "_"), Leaf: leaf}
+	// The name is the alphabetically first host, because CAs may reorder the hosts in a renewal.
+	cmd := &fsm.PutCertificate{Name: doorcerts.RowName(slices.Min(leaf.Hosts)), Leaf: leaf}
+	if strings.HasPrefix(cmd.Name, fsm.RootPrefix) {
+		return none, rest.Invalid("the certificate's host name is malformed", "request a new certificate")
+	}
 	if old := v.Certificate(cmd.Name); old != nil && !in.Force {
 		if i := slices.IndexFunc(old.Leaf.Hosts, func(host string) bool { return !certs.Matches(leaf.Hosts, host) }); i >= 0 {
 			return none, rest.NewProblem(http.StatusConflict, api.CodeConflict,
@@ -50,10 +58,20 @@ func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none a
 				"to replace it anyway, use usher cluster certificate add --force")
 		}
 	}
+	former, _ := h.Open(fsm.CertificateSecret(cmd.Name)) // Usually there is none.
+	bundle, lacks, err := doorcerts.CompleteChain(bundle, former)
+	if err != nil {
+		return none, err
+	}
 	if cmd.KeyID, cmd.Sealed, err = h.Seal(fsm.CertificateSecret(cmd.Name), bundle); err != nil {
 		return none, err
 	}
-	return changeCertificate(c, cmd.Name, cmd)
+	out, err := changeCertificate(c, cmd.Name, cmd)
+	if lacks {
+		out.Warnings = []string{"the file has no intermediate certificate, so clients refuse it unless they trust " + leaf.Issuer +
+			" directly; if that is not a root, add the full chain"}
+	}
+	return out, err
 }
 
 func renewCertificate(c *rest.Call, _ api.Nothing) (none api.DoorCertificate, err error) {
@@ -100,10 +118,17 @@ func CertificateWarnings(s overview.State) []api.Warning {
 		if p.Orders(c.Name) {
 			next = "see docs/operate/runbook.md#a-door-certificate-cannot-be-obtained"
 		}
+		if c.Source == api.CertificateIsRoot {
+			next = "run usher ca rotate --doors, and give users the new root"
+			if n := doorcerts.ExposedTo(s.View, row); n != nil && row == doorcerts.RootFor(s.View, c.Hosts[0]) {
+				out = append(out, overview.NewWarning(api.WarnRootExposed, about,
+					"the removed node "+n.Name+" knows the key of the private CA for "+c.Hosts[0], "unless its disk was erased, "+next))
+			}
+		}
 		if c.Error != "" {
 			w := overview.NewWarning(api.WarnCertificateFailed, about, "cannot obtain a certificate for "+c.Name+": "+c.Error, next)
 			// acme.directory also orders certificates for hosts that still use plain HTTP, whose users are not affected.
-			if row.Leaf.Until == 0 && slices.Contains(s.View.HTTPSHosts(), c.Name) {
+			if row.Leaf.Until == 0 && slices.Contains(s.View.RedirectedHosts(), c.Name) {
 				w.Severity = api.SeverityCritical
 			}
 			out = append(out, w)

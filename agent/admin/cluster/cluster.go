@@ -35,6 +35,7 @@ type Deps struct {
 	ValidateSetting func(key, value string) error
 	CheckPorts      func(fsm.Command) error
 	Seal            func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
+	Open            func(name string) ([]byte, error)
 	SavedSnapshots  func() ([]api.SavedSnapshot, error)
 	ArchivedAudit   func(from, below uint64, each func(*fsm.Audit) error) error
 	Files           logarchive.Opener

@@ -41,7 +41,13 @@ func Routes(d Deps) []rest.Route {
 			routes[i].RoleFor = roleForLogs
 		}
 	}
-	return slices.Concat(routes, h.appRoutes(), h.appDataRoutes())
+	routes = slices.Concat(routes, h.appRoutes(), h.appDataRoutes())
+	for i := range routes {
+		if routes[i].Role == fsm.RoleAuthor { // These routes read or write the content of files.
+			routes[i].Elsewhere = otherReplicas
+		}
+	}
+	return routes
 }
 
 // roleForLogs returns the role that a request needs if it is for the library of archived logs: operator to read, and admin to make

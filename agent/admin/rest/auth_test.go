@@ -261,10 +261,10 @@ func TestOnlyListedNetworksAndLoopbackAreAllowed(t *testing.T) {
 		"127.0.0.9:1": true, "[::1]:1": true, "[::ffff:127.0.0.1]:1": true,
 		"192.0.3.7:1": false, "[2001:db9::1]:1": false, "@": false, "": false,
 	} {
-		if addressAllowed(office, remote) != want {
+		if addressAllowed(office, remote, false) != want {
 			t.Errorf("addressAllowed(%q) = %v, want %v", remote, !want, want)
 		}
-		if !addressAllowed(nil, remote) {
+		if !addressAllowed(nil, remote, false) {
 			t.Errorf("addressAllowed(%q) without a list = false, want true", remote)
 		}
 	}
@@ -278,7 +278,7 @@ func TestNetworkAllowedAllocatesNothing(t *testing.T) {
 	s := newTestServer(tr)
 	for _, remote := range []string{"192.0.2.7:1234", "[2001:db8::7]:1234"} {
 		if n := testing.AllocsPerRun(100, func() {
-			if !s.networkAllowed(remote) {
+			if !s.networkAllowed(remote, false) {
 				t.Errorf("networkAllowed(%s) = false, want true", remote)
 			}
 		}); n != 0 {

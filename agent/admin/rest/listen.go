@@ -78,7 +78,11 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, of listenerKind) er
 	base, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(ctx), stopKey{}, stopping.Done()))
 	defer cancel()
 	conns, g := newLimitedListener(ln), newRequestTracker()
-	base = context.WithValue(base, backgroundKey{}, func(work func(context.Context)) bool { return g.background(stopping, work) })
+	background := func(work func(context.Context)) bool { return g.background(stopping, work) }
+	base = context.WithValue(base, backgroundKey{}, background)
+	if of.fromPeers { // A door is no listener of this server, so it borrows from the one that every node has.
+		s.tasks.Store(&background)
+	}
 	hs := &http.Server{
 		Handler:           g.track(of.handler),
 		ReadHeaderTimeout: HeaderTimeout,

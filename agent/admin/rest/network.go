@@ -23,24 +23,24 @@ type allowedNetworks struct {
 	networks []netip.Prefix // empty allows all networks
 }
 
-// networkAllowed reports whether a client at host:port may use the TCP listener. Loopback always may,
-// so that a user of the machine itself can correct the setting.
-func (s *Server) networkAllowed(remote string) bool {
+// networkAllowed reports whether a client at host:port may use the TCP listener or a door. On the listener, loopback always may, so
+// that a user of the machine itself can correct the setting. At a door, loopback may be a proxy for anyone.
+func (s *Server) networkAllowed(remote string, atDoor bool) bool {
 	v := s.cfg.Backend.View()
 	a, at := s.allowedNetworks.Load(), v.LastChange(fsm.InSettings)
 	if a == nil || a.revision != at {
 		a = &allowedNetworks{at, fsm.APIAllowNetworks.In(v)}
 		s.allowedNetworks.Store(a)
 	}
-	return addressAllowed(a.networks, remote)
+	return addressAllowed(a.networks, remote, atDoor)
 }
 
 // networkAllowed reports whether the request's client is still in an allowed network.
 func (c *Call) networkAllowed() bool {
-	return c.Origin != OriginTCP || c.s.networkAllowed(c.Request.RemoteAddr)
+	return c.Origin != OriginTCP || c.s.networkAllowed(c.Request.RemoteAddr, c.AtDoor())
 }
 
-func addressAllowed(networks []netip.Prefix, remote string) bool {
+func addressAllowed(networks []netip.Prefix, remote string, atDoor bool) bool {
 	if len(networks) == 0 {
 		return true
 	}
@@ -49,12 +49,12 @@ func addressAllowed(networks []netip.Prefix, remote string) bool {
 		return false
 	}
 	addr := ap.Addr().Unmap().WithZone("")
-	return addr.IsLoopback() || slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(addr) })
+	return addr.IsLoopback() && !atDoor || slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
 // CheckNoLockout refuses a value that would lock out the caller who sets it.
 func (c *Call) CheckNoLockout(key, canon string) error {
-	if key != allowNetworksKey || c.Origin != OriginTCP || addressAllowed(fsm.Networks(canon), c.Request.RemoteAddr) {
+	if key != allowNetworksKey || c.Origin != OriginTCP || addressAllowed(fsm.Networks(canon), c.Request.RemoteAddr, c.AtDoor()) {
 		return nil
 	}
 	host, _, _ := net.SplitHostPort(c.Request.RemoteAddr)
@@ -72,7 +72,7 @@ type allowedListener struct {
 func (l allowedListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
-		if err != nil || l.s.networkAllowed(c.RemoteAddr().String()) {
+		if err != nil || l.s.networkAllowed(c.RemoteAddr().String(), false) {
 			return c, err
 		}
 		l.s.log.Debug().Stringer(logs.Addr, c.RemoteAddr()).Msg("closed a connection from outside " + allowNetworksKey)
@@ -137,11 +137,15 @@ func withSecurityHeaders(next http.Handler) http.Handler {
 // of other sites.
 func (s *Server) guardTCP(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// The allowed networks have changed since this connection was accepted, so close it without a response.
-		if !s.networkAllowed(r.RemoteAddr) {
+		door := atDoor(r)
+		switch allowed := s.networkAllowed(r.RemoteAddr, door); {
+		case !allowed && door:
+			s.refuseNetwork(w, r)
+			return
+		case !allowed: // The allowed networks have changed since this connection was accepted, so close it without a response.
 			panic(http.ErrAbortHandler)
 		}
-		if !s.hosts[hostOf(r.Host)] {
+		if !s.acceptsHost(hostOf(r.Host), door) {
 			s.refuseAddress(w, r, NewProblem(http.StatusMisdirectedRequest, api.CodeWrongHost,
 				"this admin API does not accept the host name "+excerpt.Of(r.Host, 128),
 				"use its address, or configure the name with --api-name"))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Route is one row of the route table. The mux, the authorization checks, the OpenAPI document and the tests all derive from that
@@ -27,6 +28,10 @@ type Route struct {
 	tables      fsm.Tables  // tables whose changes end a wait for ?index
 	Streams     bool        // the response is an endless stream, which has no deadline and its own metrics
 	query       []parameter // parameters in addition to the standard ones
+
+	// Elsewhere, if it is set, returns the nodes that can serve a request if this one cannot. A request that has come through a door is
+	// relayed to the first of them that accepts a connection.
+	Elsewhere func(*Call) []peer.ID
 
 	In, Out reflect.Type // types of the request and response bodies; nil if there is no JSON body
 	handle  func(*Call)  // writes the response
@@ -85,6 +90,9 @@ func WithoutAuth(r *Route) { r.Open = true }
 
 // WithLocalOnly restricts a route to callers on the agent's own machine.
 func WithLocalOnly(r *Route) { r.Local = true }
+
+// WithRelay sets Route.Elsewhere.
+func WithRelay(nodes func(*Call) []peer.ID) Option { return func(r *Route) { r.Elsewhere = nodes } }
 
 func withStream(r *Route) { r.Streams = true }
 
@@ -215,6 +223,7 @@ func ownRoutes() []Route {
 		RawRoute(http.MethodGet, "/v1/openapi.json", fsm.RoleViewer, "Download the OpenAPI description of this API", serveOpenAPI),
 		RawRoute(http.MethodGet, "/metrics", fsm.RoleViewer, "Read metrics in the Prometheus text format", serveMetrics),
 		InternalRoute(http.MethodPost, "/v1/internal/apply", "Propose commands at the leader", internalApply, withEdges),
+		relayRoute(),
 	}
 }
 

@@ -3,6 +3,7 @@
 //
 //	socket   operating system user ----+
 //	TCP      token or sign-in cookie --+--> route table --> role --> handler --> Backend
+//	door     the same, at api.host ----+        |
 //	peers    node certificate ---------+        |
 //	                                            +--> OpenAPI document, docs/reference/api.md, tests
 //
@@ -78,7 +79,8 @@ type Server struct {
 	metricsRead   atomic.Pointer[api.TokenUse] // the last scrape; nil if there has been none
 
 	socket, tcp, peers http.Handler
-	allowedNetworks    atomic.Pointer[allowedNetworks] // see networkAllowed
+	tasks              atomic.Pointer[func(func(context.Context)) bool] // starts the background work of requests at a door
+	allowedNetworks    atomic.Pointer[allowedNetworks]                  // see networkAllowed
 }
 
 // Limits on the size, number and duration of a server's requests.
@@ -199,7 +201,9 @@ func (s *Server) run(from Origin, rt *Route, w http.ResponseWriter, r *http.Requ
 	if r.ContentLength == 0 {
 		c.ClearReadDeadline()
 	}
-	rt.handle(c)
+	if !c.relay() {
+		rt.handle(c)
+	}
 }
 
 // recover logs a handler's panic as an error and closes the connection. net/http would log it only at debug level.
@@ -250,7 +254,7 @@ func (c *Call) admit() error {
 	if err := c.checkScope(); err != nil {
 		return err
 	}
-	if c.Route.Local && c.Origin == OriginTCP && !isLoopback(c.Request.RemoteAddr) {
+	if c.Route.Local && c.Origin == OriginTCP && (c.AtDoor() || !isLoopback(c.Request.RemoteAddr)) {
 		return NewProblem(http.StatusForbidden, api.CodeDenied, "this is only available on the agent's own machine",
 			"run the command there")
 	}

@@ -64,7 +64,7 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 	for _, a := range append(v.Applications(), nil) {
 		st := counts[access.ApplicationName(a)]
 		st.Name, st.Access, st.URL = access.ApplicationName(a), admitted(v, a), startPage(a, cmp.Or(fsm.SignInURL.In(v.For(a)), door))
-		if v.HTTPS(a) {
+		if v.HTTPS(a) && !v.HTTPSPending(a) {
 			st.URL = startPage(a, v.HTTPSOrigin(a, "host", h.TLSPort))
 		} else if port, _ := v.HTTPSPorts(); port != 0 && h.TLSPort == 0 && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
 			st.URL = startPage(a, door) // sign_in.url then names the port for door.https, which does not serve this application
@@ -109,6 +109,7 @@ func (h *handlers) application(c *rest.Call, v fsm.View, name string) (api.Appli
 	if err == nil {
 		row := v.Application(name)
 		a.HostProblems = append(h.HostProblems(v, row), h.portProblems(c, v, row)...)
+		a.NeedsHTTPS = h.needsHTTPS(v, row)
 		if why := grant.NobodyGranted(v, row); why != "" {
 			a.HostProblems = append(a.HostProblems, why+"; "+access.GrantAdvice(v, row))
 		}
@@ -196,6 +197,7 @@ func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.App
 		in.EngineURLs, in.EngineNodes, in.EngineTags = old.EngineURLs, old.EngineNodes, old.EngineTags
 	}
 	row := ApplicationRow(name, in)
+	h.addHTTPSForSignIn(v, &row, c.Now())
 	if err := h.ValidateApplication(&row); err != nil {
 		if advice, ok := errors.AsType[*api.Problem](err); ok {
 			return api.Application{}, rest.Invalid(err.Error(), advice.Next)

@@ -7,9 +7,12 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/fanout"
+	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -49,4 +52,68 @@ func (h *handlers) portProblems(c *rest.Call, v fsm.View, a *fsm.Application) (o
 	})
 	slices.Sort(out)
 	return out
+}
+
+// needsHTTPS reports whether no one can sign in to an application until it has door.https. That is certain only if the doors serve the
+// sign-in host, because otherwise a proxy that door.trusted_networks lacks may serve both.
+func (h *handlers) needsHTTPS(v fsm.View, a *fsm.Application) bool {
+	return h.TLSPort == 0 && projection.SignInLacksHTTPS(v, a) && projection.ServesSignInHost(v, a)
+}
+
+// addHTTPSForSignIn sets door.https in a changed application if the change makes its users depend on HTTPS, and all of its hosts can
+// get certificates. It does not overrule a caller who sets or removes door.https.
+func (h *handlers) addHTTPSForSignIn(v fsm.View, row *fsm.Application, now time.Time) {
+	const key = string(fsm.DoorHTTPS)
+	old := v.Application(row.Name)
+	if row.HasSetting(key) || old != nil && (v.HTTPS(old) || h.needsHTTPS(v, old)) {
+		return
+	}
+	after, err := v.Preview(&fsm.PutApplication{Application: *row})
+	if err != nil || after.Cluster().FeatureLevel < fsm.LevelIntranet {
+		return
+	}
+	a := after.Application(row.Name)
+	if h.needsHTTPS(after, a) && !slices.ContainsFunc(a.HostNames(), func(host string) bool { return !doorcerts.CanCertify(v, host, now) }) {
+		settings := rest.MapOf(row.Settings)
+		settings[key] = "true"
+		row.Settings = rest.PairsOf(settings)
+	}
+}
+
+// HTTPSWarnings returns a function that reports applications that wait for HTTPS or cannot be opened without it, and a password form
+// that apps can read. tlsPort is as in Deps.
+func HTTPSWarnings(tlsPort int) func(overview.State) []api.Warning {
+	return func(s overview.State) (out []api.Warning) {
+		v := s.View
+		for _, a := range v.Applications() {
+			warn := func(code string, critical bool, text, next string) {
+				w := overview.NewWarning(code, api.WarningObject{Kind: "application", Name: a.Name}, text, next)
+				if critical {
+					w.Severity = api.SeverityCritical
+				}
+				out = append(out, w)
+			}
+			turnOn := "run usher application set " + a.Name + " --https"
+			switch lacks := tlsPort == 0 && projection.SignInLacksHTTPS(v, a); {
+			case lacks && projection.ServesSignInHost(v, a):
+				warn(api.WarnSignInUnreachable, true, "no one can open application "+a.Name+", which requires sign-in but has no HTTPS", turnOn)
+			case lacks:
+				warn(api.WarnSignInUnreachable, false, "application "+a.Name+" requires sign-in, but no door serves it over HTTPS",
+					turnOn+"; if a proxy serves it, list that in "+string(fsm.DoorTrustedNetworks))
+			case v.Published(a) && projection.SignsInAtConsole(v, a):
+				warn(api.WarnSignInUnreachable, false, "users of application "+a.Name+" cannot sign in through an edge, because "+
+					"sign_in.url is the console's host", "choose another host with usher provider use NAME --url https://HOST")
+			}
+			if tlsPort == 0 && v.HTTPSPending(a) {
+				warn(api.WarnHTTPSPending, fsm.UserSource.In(v.For(a)) == "sign-in",
+					"application "+a.Name+" stays on plain HTTP until its hosts have certificates",
+					"usher cluster certificate list shows the orders; to give up, "+turnOn+"=false")
+			}
+			if host := projection.PasswordHostOfApps(v, a); host != "" {
+				warn(api.WarnSignInShared, false, "users enter their passwords at "+host+", where the scripts of apps can read them",
+					"run usher console --host NAME, and then usher provider use "+fsm.SignInProvider.In(v)+" --url https://NAME")
+			}
+		}
+		return out
+	}
 }

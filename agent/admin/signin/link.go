@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // signInLinks stores one-time links that sign a browser in as the link's creator:
@@ -81,10 +82,17 @@ func (l *signInLinks) find(code string, now time.Time, use bool) (who rest.Calle
 }
 
 func (h *Service) makeSignInLink(c *rest.Call, _ api.Nothing) (api.SignInLink, error) {
-	if h.ConsoleURL == "" {
+	v, origin, node := c.Backend().View(), h.ConsoleURL, ""
+	// A link to the doors names its node, because the browser may reach any of them.
+	if c.AtDoor() {
+		origin, node = "https://"+c.Request.Host, string(c.Self())+"."
+	} else if v.ConsoleHost() != "" && v.HasCertificate(v.ConsoleHost(), fsm.StampOf(c.Now())) {
+		origin, node = v.ConsoleOrigin(h.TLSPort), string(c.Self())+"."
+	}
+	if origin == "" {
 		return api.SignInLink{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"this node has no console, because its admin API listens only on the socket",
-			"give it an address with --api, or use another node")
+			"serve it at the doors with usher console --host NAME, or use another node")
 	}
 	if _, hasToken := rest.Bearer(c.Request.Header); c.Origin == rest.OriginTCP && !hasToken {
 		return api.SignInLink{}, rest.Invalid("a browser cannot create sign-in links", "use the command line")
@@ -97,11 +105,20 @@ func (h *Service) makeSignInLink(c *rest.Call, _ api.Nothing) (api.SignInLink, e
 	if _, err := io.ReadFull(h.Rand, b); err != nil {
 		return api.SignInLink{}, err
 	}
-	code, now := base64.RawURLEncoding.EncodeToString(b), c.Now()
+	code, now := node+base64.RawURLEncoding.EncodeToString(b), c.Now()
 	if !h.links.add(code, c.Caller, now) {
 		return api.SignInLink{}, rest.BusyProblem()
 	}
-	return api.SignInLink{URL: h.ConsoleURL + "/console/link/" + code, Expires: now.Add(LinkLifetime)}, nil
+	return api.SignInLink{URL: origin + "/console/link/" + code, Expires: now.Add(LinkLifetime)}, nil
+}
+
+// nodeOfLink returns the other node that holds the requested link, if there is one.
+func nodeOfLink(c *rest.Call) []peer.ID {
+	id, _, _ := strings.Cut(c.Request.PathValue("code"), ".")
+	if n := c.Backend().View().Node(peer.ID(id)); n != nil && n.ID != c.Self() {
+		return []peer.ID{n.ID}
+	}
+	return nil
 }
 
 func (h *Service) showSignInLink(c *rest.Call) (api.Whoami, error) { return h.followLink(c, false) }

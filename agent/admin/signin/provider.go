@@ -36,13 +36,14 @@ const (
 	MaxSignInTries   = 3                // ends the redirect loop of a browser that accepts no cookies
 )
 
-// consoleAddress returns the entry of sign_in.consoles that matches the request's host, or "" if users cannot sign in there.
-func consoleAddress(c *rest.Call, v fsm.View) string {
+// consoleAddress returns the address of api.host or the entry of sign_in.consoles that matches the request's host, or "" if users
+// cannot sign in there.
+func (h *Service) consoleAddress(c *rest.Call, v fsm.View) string {
 	if c.Origin != rest.OriginTCP || fsm.SignInProvider.In(v) == "" || fsm.SignInURL.In(v) == "" ||
 		fsm.TextKey(fsm.SignInRoles).In(v) == "" {
 		return ""
 	}
-	for _, address := range fsm.SignInConsoles.In(v) {
+	for _, address := range append(fsm.SignInConsoles.In(v), v.ConsoleOrigin(h.TLSPort)) {
 		address = strings.ToLower(strings.TrimSuffix(address, "/"))
 		if _, host, _ := strings.Cut(address, "://"); host == strings.ToLower(c.Request.Host) {
 			return address
@@ -52,10 +53,10 @@ func consoleAddress(c *rest.Call, v fsm.View) string {
 }
 
 // signInOffer reports which identity provider, if any, browsers can use at this address instead of a token.
-func signInOffer(c *rest.Call) (api.SignInOffer, error) {
+func (h *Service) signInOffer(c *rest.Call) (api.SignInOffer, error) {
 	v := c.Backend().View()
 	c.SetView(v)
-	if consoleAddress(c, v) == "" {
+	if h.consoleAddress(c, v) == "" {
 		return api.SignInOffer{}, nil
 	}
 	return api.SignInOffer{Provider: fsm.SignInProvider.In(v)}, nil
@@ -76,7 +77,7 @@ func (h *Service) beginUserSignIn(c *rest.Call) {
 // redirectToDoor redirects the browser to the door's sign-in host. After signing in, the browser returns to the console path to.
 func (h *Service) redirectToDoor(c *rest.Call, to string, tries byte) {
 	v := c.Backend().View()
-	address := consoleAddress(c, v)
+	address := h.consoleAddress(c, v)
 	if address == "" {
 		c.SignInPage(http.StatusNotFound,
 			"Sign-in with a company account is not enabled at this address. An administrator can add the address to sign_in.consoles.")
@@ -116,7 +117,7 @@ func signInSecret(c *rest.Call) []byte {
 
 func (h *Service) finishUserSignIn(c *rest.Call) {
 	v, now, text := c.Backend().View(), c.Now(), c.Param("answer")
-	address := consoleAddress(c, v)
+	address := h.consoleAddress(c, v)
 	if address == "" {
 		h.redirectToDoor(c, rest.ConsolePath, 1) // Without an address, redirectToDoor shows why sign-in is unavailable.
 		return

@@ -22,6 +22,7 @@ type Deps struct {
 	ConsoleSealer Sealer
 	UserSealer    *pass.Sealer
 	Rand          io.Reader
+	TLSPort       int
 }
 
 // Service issues and checks sign-ins. It is safe for concurrent use.
@@ -43,7 +44,7 @@ func (h *Service) Routes() []rest.Route {
 	finish, _, _ := strings.Cut(pass.ConsoleAnswerPath, "?")
 	return []rest.Route{
 		rest.ReadRoute("/v1/sign-in", "",
-			"Show the identity provider that browsers can use instead of a token", signInOffer, rest.WithoutAuth),
+			"Show the identity provider that browsers can use instead of a token", h.signInOffer, rest.WithoutAuth),
 		rest.ActionRoute(http.MethodPost, "/v1/sign-in", "",
 			"Sign in a browser with a token; the cookie expires after 8 hours, or 30 minutes of inactivity", h.signIn, rest.WithoutAuth),
 		rest.ActionRoute(http.MethodDelete, "/v1/sign-in", "", "Sign out this browser, or this terminal", h.signOut, rest.WithoutAuth),
@@ -51,9 +52,10 @@ func (h *Service) Routes() []rest.Route {
 			"Give a terminal the permissions of the browser's user for 8 hours: see usher login", h.grantTerminal),
 		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links", fsm.RoleViewer, "Create a one-time link that signs a browser in as the "+
 			"caller; it is valid for two minutes on this node", h.makeSignInLink, rest.WithScope, rest.WithCreated),
-		rest.ReadRoute("/v1/sign-in/links/{code}", "", "Show the identity that a sign-in link gives", h.showSignInLink, rest.WithoutAuth),
+		rest.ReadRoute("/v1/sign-in/links/{code}", "", "Show the identity that a sign-in link gives", h.showSignInLink, rest.WithoutAuth,
+			rest.WithRelay(nodeOfLink)),
 		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links/{code}", "",
-			"Sign in a browser with a link, which then becomes invalid", h.useSignInLink, rest.WithoutAuth),
+			"Sign in a browser with a link, which then becomes invalid", h.useSignInLink, rest.WithoutAuth, rest.WithRelay(nodeOfLink)),
 		rest.WebPageRoute(signInPath, h.beginUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("login", "")),
 		rest.WebPageRoute(finish, h.finishUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("login", "")),
 	}

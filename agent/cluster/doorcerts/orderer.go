@@ -70,15 +70,18 @@ func (o *Orderer) step(ctx context.Context, v fsm.View) (time.Duration, error) {
 			return 0, err
 		}
 	}
+	if p.newRoot != "" {
+		return 0, o.createRoot(ctx, v, p.newRoot)
+	}
 	c := p.next()
-	if c == nil || fsm.ClusterHold.In(v) {
+	if c == nil {
 		return checkEvery, nil
 	}
 	if wait := p.due(c).Time().Sub(now); wait > 0 {
 		return min(wait, checkEvery), nil
 	}
-	o.Log.Info().Str("host", c.Name).Str("directory", p.directory).Msg("ordering a door certificate")
-	a := &attempt{Orderer: o, view: v, host: c.Name, order: c.Order}
+	o.Log.Info().Str("host", c.Name).Str("directory", p.issuers[c.Name]).Msg("ordering a door certificate")
+	a := &attempt{Orderer: o, view: v, host: hostOf(c.Name), issuer: p.issuers[c.Name], order: c.Order}
 	err := a.run(ctx)
 	if err == nil || ctx.Err() != nil {
 		return 0, nil //nolint:nilerr // an interrupted order has not failed, and the next leader repeats it
@@ -116,9 +119,10 @@ func explain(err error) string {
 // attempt is one attempt to obtain a host's certificate. It implements acmez.Solver and acmez.CSRSource.
 type attempt struct {
 	*Orderer
-	view  fsm.View // the state from which the attempt reads its settings
-	host  string
-	order fsm.Order
+	view   fsm.View // the state from which the attempt reads its settings
+	host   string
+	issuer string // see Plan.issuers
+	order  fsm.Order
 
 	key        []byte        // the certificate's key in PEM; nil until the CA has validated the host
 	retryAfter time.Duration // positive if the CA is limiting requests
@@ -130,6 +134,9 @@ type attempt struct {
 func (a *attempt) run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
+	if isPrivate(a.issuer) {
+		return a.sign(ctx)
+	}
 	client, err := a.client()
 	if err != nil {
 		return err
@@ -198,12 +205,12 @@ func (a *attempt) store(ctx context.Context, chain []byte) error {
 	}
 	// Renew after two thirds of the remaining validity. Count from now, because a backdated certificate could otherwise be due on
 	// arrival.
-	leaf.Directory, leaf.Renew = a.view.CA(), fsm.StampOf(now).Add(leaf.Until.Time().Sub(now)/3*2)
-	secret, err := a.Vault.Seal(a.View(), fsm.CertificateSecret(a.host), bundle)
+	leaf.Directory, leaf.Renew = a.issuer, fsm.StampOf(now).Add(leaf.Until.Time().Sub(now)/3*2)
+	secret, err := a.Vault.Seal(a.View(), fsm.CertificateSecret(RowName(a.host)), bundle)
 	if err != nil {
 		return err
 	}
-	done := &fsm.RecordOrder{Host: a.host, Order: fsm.Order{Challenge: a.order.Challenge}, Leaf: leaf}
+	done := &fsm.RecordOrder{Host: RowName(a.host), Order: fsm.Order{Challenge: a.order.Challenge}, Leaf: leaf}
 	done.KeyID, done.Sealed = secret.KeyID, secret.Sealed
 	if _, err := a.Propose(ctx, done); err != nil {
 		return err

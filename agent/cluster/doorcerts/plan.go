@@ -1,5 +1,5 @@
 // Package doorcerts manages the certificates that all doors share. Operators add them, or the leader orders them through ACME
-// (RFC 8555).
+// (RFC 8555), or it signs them with a private CA of the cluster (see private.go).
 //
 //	Orderer (leader) --challenge, then the sealed certificate--> replicated state --> Server (every door)
 //	       |                                                                            ^
@@ -10,6 +10,7 @@ package doorcerts
 
 import (
 	"cmp"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -28,17 +29,17 @@ type Plan struct {
 	// Rows are sorted by name. They include an empty row for each host whose first order has not begun.
 	Rows []*fsm.Certificate
 
-	directory string          // empty if ACME is off
-	settings  uint64          // changes with every setting that could fix a failed order
-	needed    map[string]bool // hosts that ACME can certify and that no operator's certificate covers
-	withheld  map[string]bool // those of them that the CA must not learn of
+	issuers  map[string]string // by row name: an ACME directory, or the result of privateIssuer; absent if nothing is ordered
+	settings uint64            // changes with every setting that could fix a failed order
+	needed   map[string]bool   // by row name: hosts that a CA could certify and that no operator's certificate covers
+	held     bool              // cluster.hold is set
+	newRoot  string            // a domain for which the leader must create a private CA, or ""
 }
 
 // PlanOf returns the plan for a state.
 func PlanOf(v fsm.View) Plan {
-	p := Plan{Rows: v.Certificates(), directory: v.CA(), needed: map[string]bool{}, withheld: map[string]bool{}}
-	// A public CA publishes host names, so the consent to Let's Encrypt covers only the applications that ask for HTTPS.
-	all, secure := fsm.ACMEDirectory.In(v) != "", v.HTTPSHosts()
+	p := Plan{Rows: v.Certificates(), issuers: map[string]string{}, needed: map[string]bool{}, held: fsm.ClusterHold.In(v)}
+	secure := v.HTTPSHosts()
 	for _, s := range v.SettingRows() {
 		if strings.HasPrefix(s.Key, "acme.") || strings.HasPrefix(s.Key, "egress.") ||
 			s.Key == string(fsm.DoorHTTPSPort) || s.Key == string(fsm.DoorHTTPPort) {
@@ -47,22 +48,61 @@ func PlanOf(v fsm.View) Plan {
 	}
 	for _, host := range hostsIn(v) {
 		host = strings.ToLower(host)
+		name := RowName(host)
 		added := func(c *fsm.Certificate) bool { return !c.ACME && certs.Matches(c.Leaf.Hosts, host) }
-		if p.needed[host] || !certs.Orderable(host) || slices.ContainsFunc(p.Rows, added) {
+		if p.needed[name] || slices.ContainsFunc(p.Rows, added) {
 			continue
 		}
-		p.needed[host], p.withheld[host] = true, !all && !slices.Contains(secure, host)
-		if p.Orders(host) && v.Certificate(host) == nil && len(p.Rows) < fsm.MaxCertificates {
-			p.Rows = append(p.Rows, &fsm.Certificate{Name: host, ACME: true})
+		issuer := issuerOf(v, host, slices.Contains(secure, host))
+		if p.needed[name] = issuer != "" || certs.Orderable(host); issuer == "" {
+			continue
+		}
+		p.issuers[name] = issuer
+		// The shortest domain comes first, because its CA may cover the others.
+		if domain := PrivateDomain(host); issuer == privatePrefix && (p.newRoot == "" || len(domain) < len(p.newRoot)) {
+			p.newRoot = domain
+		}
+		if v.Certificate(name) == nil && len(p.Rows) < fsm.MaxCertificates {
+			p.Rows = append(p.Rows, &fsm.Certificate{Name: name, ACME: true})
 		}
 	}
 	slices.SortFunc(p.Rows, func(a, b *fsm.Certificate) int { return cmp.Compare(a.Name, b.Name) })
 	return p
 }
 
+// issuerOf returns who certifies a host that has no operator's certificate, or "". It returns privatePrefix alone for a private CA
+// that has yet to be created. secure means that the host is served over HTTPS.
+func issuerOf(v fsm.View, host string, secure bool) string {
+	root := RootFor(v, host)
+	switch {
+	case certs.Orderable(host) && fsm.ACMEDirectory.In(v) != "":
+		return v.CA()
+	case root != nil:
+		return privateIssuer(root)
+	case !secure: // A public CA publishes host names, so the consent to Let's Encrypt covers only the hosts that ask for HTTPS.
+		return ""
+	case PrivateDomain(host) != "" && v.Cluster() != nil && v.Cluster().FeatureLevel >= fsm.LevelIntranet:
+		return privatePrefix
+	case certs.Orderable(host):
+		return v.CA()
+	}
+	return ""
+}
+
+// CanCertify reports whether a lowercase host has a certificate, or would get one with door.https.
+func CanCertify(v fsm.View, host string, now time.Time) bool {
+	return v.HasCertificate(host, fsm.StampOf(now)) || issuerOf(v, host, true) != ""
+}
+
+// RowName returns the name of a host's certificate. An asterisk is replaced, because shells expand it.
+func RowName(host string) string { return strings.ReplaceAll(host, "*", "_") }
+
+// hostOf reverses RowName for a certificate that the cluster orders.
+func hostOf(name string) string { return strings.ReplaceAll(name, "_", "*") }
+
 // hostsIn returns the configured hosts at which users reach the doors, possibly with duplicates.
 func hostsIn(v fsm.View) []string {
-	hosts := slices.Concat(fsm.ACMEHosts.In(v), fsm.SignInHosts.In(v))
+	hosts := slices.Concat(fsm.ACMEHosts.In(v), fsm.SignInHosts.In(v), []string{v.ConsoleHost()})
 	signIns := []string{fsm.SignInURL.In(v)}
 	for _, a := range v.Applications() {
 		hosts, signIns = append(hosts, a.HostNames()...), append(signIns, fsm.SignInURL.In(v.For(a)))
@@ -75,14 +115,12 @@ func hostsIn(v fsm.View) []string {
 	return hosts
 }
 
-// Orders reports whether ACME keeps a certificate for host.
-func (p Plan) Orders(host string) bool {
-	return p.directory != "" && p.needed[host] && !p.withheld[host]
-}
+// Orders reports whether the cluster obtains and renews a certificate for host, which may also be given by its RowName.
+func (p Plan) Orders(host string) bool { return p.issuers[RowName(host)] != "" }
 
 // renewal returns the time from which c needs a new order. It is zero if c needs one regardless of its age.
 func (p Plan) renewal(c *fsm.Certificate) fsm.Stamp {
-	if c.Requested || c.Leaf.Directory != p.directory {
+	if c.Requested || c.Leaf.Directory != p.issuers[c.Name] {
 		return 0
 	}
 	return c.Leaf.Renew
@@ -100,6 +138,9 @@ func (p Plan) due(c *fsm.Certificate) fsm.Stamp {
 // next returns the certificate to order next, or nil.
 func (p Plan) next() (first *fsm.Certificate) {
 	for _, c := range p.Rows {
+		if p.held && !isPrivate(p.issuers[c.Name]) { // A private CA has no effect outside the cluster.
+			continue
+		}
 		if p.Orders(c.Name) && (first == nil || p.due(c) < p.due(first)) {
 			first = c
 		}
@@ -118,6 +159,9 @@ func (p Plan) obsolete(c *fsm.Certificate, now time.Time) bool {
 func (p Plan) inUse(c *fsm.Certificate, now time.Time) bool {
 	if c.ACME {
 		return p.needed[c.Name]
+	}
+	if Domain(c) != "" {
+		return slices.Contains(slices.Collect(maps.Values(p.issuers)), privateIssuer(c))
 	}
 	return slices.ContainsFunc(c.Leaf.Hosts, func(host string) bool {
 		served := choose(p.Rows, host, now)
@@ -139,6 +183,9 @@ func (p Plan) Ends(now time.Time) time.Time {
 // Expiring reports whether c is in use and has expired or is overdue for renewal.
 func (p Plan) Expiring(c *fsm.Certificate, now time.Time) bool {
 	l := c.Leaf
+	if Domain(c) != "" {
+		return l.Until.Time().Sub(now) < rootNotice && p.inUse(c, now)
+	}
 	if c.ACME && (l.Until == 0 || fsm.StampOf(now) < l.Renew+(l.Until-l.Renew)/4) {
 		// An ACME certificate is not overdue until a quarter of the time from its planned renewal to its expiry has passed. Otherwise
 		// certs.Overdue would always report the one-day certificates that private CAs issue.
@@ -150,11 +197,17 @@ func (p Plan) Expiring(c *fsm.Certificate, now time.Time) bool {
 // Describe returns c as the API shows it.
 func (p Plan) Describe(c *fsm.Certificate, now time.Time) api.DoorCertificate {
 	out := api.DoorCertificate{
-		Name: c.Name, Source: "operator", State: api.CertificateValid, Hosts: c.Leaf.Hosts, Issuer: c.Leaf.Issuer,
+		Name: c.Name, Source: api.CertificateFromOperator, State: api.CertificateValid, Hosts: c.Leaf.Hosts, Issuer: c.Leaf.Issuer,
 		Fingerprint: c.Leaf.Fingerprint, Expires: c.Leaf.Until.Time(),
 	}
 	if c.ACME {
-		out.Source, out.Hosts = "acme", []string{c.Name}
+		out.Source, out.Hosts = api.CertificateFromACME, []string{hostOf(c.Name)}
+	}
+	if isPrivate(cmp.Or(p.issuers[c.Name], c.Leaf.Directory)) {
+		out.Source = api.CertificateFromPrivateCA
+	}
+	if Domain(c) != "" {
+		out.Source, out.Hosts = api.CertificateIsRoot, []string{Domain(c)}
 	}
 	if p.Orders(c.Name) {
 		out.NextOrder = max(p.due(c), fsm.StampOf(now)).Time()

@@ -28,7 +28,7 @@ func TestPlanDecidesStateAndNextOrderOfCertificate(t *testing.T) {
 		{"overdue", func(*Plan, *row) {}, 19, 19, "expiring", false},
 		{"first order", func(_ *Plan, r *row) { r.Leaf = fsm.Leaf{} }, 1, 1, "pending", false},
 		{"requested", func(_ *Plan, r *row) { r.Requested = true }, 1, 1, "pending", false},
-		{"from staging to production", func(p *Plan, _ *row) { p.directory = "other" }, 1, 1, "pending", false},
+		{"from staging to production", func(p *Plan, _ *row) { p.issuers[host] = "other" }, 1, 1, "pending", false},
 		{"failed", func(_ *Plan, r *row) { r.Order = failed }, 17, 20, "failed", false},
 		{"a request failed", func(_ *Plan, r *row) { r.Order, r.Requested = failed, true }, 1, 20, "failed", false},
 		{"settings corrected", func(p *Plan, r *row) { r.Order, p.settings = failed, 1 }, 17, 17, "failed", false},
@@ -36,14 +36,16 @@ func TestPlanDecidesStateAndNextOrderOfCertificate(t *testing.T) {
 		{"host removed", func(p *Plan, r *row) { r.Order, p.needed = failed, nil }, 23, 0, "unused", false},
 		{"host removed and expired", func(p *Plan, _ *row) { p.needed = nil }, 25, 0, "unused", true},
 		{"mistyped host removed", func(p *Plan, r *row) { p.needed, r.Leaf = nil, fsm.Leaf{} }, 1, 0, "unused", true},
-		{"ACME off", func(p *Plan, _ *row) { p.directory = "" }, 25, 0, "expired", false},
+		{"ACME off", func(p *Plan, _ *row) { p.issuers = nil }, 25, 0, "expired", false},
 		{"an operator's", func(p *Plan, r *row) { p.needed, r.ACME = nil, false }, 25, 0, "expired", false},
 	} {
-		p := Plan{directory: "ca", needed: map[string]bool{host: true}}
+		p := Plan{issuers: map[string]string{host: "ca"}, needed: map[string]bool{host: true}}
 		leaf := fsm.Leaf{Hosts: []string{host}, From: hour(0), Renew: hour(16), Until: hour(24), Directory: "ca"}
 		r := &row{Name: host, ACME: true, Leaf: leaf}
 		p.Rows = []*row{r}
-		c.change(&p, r)
+		if c.change(&p, r); p.needed == nil {
+			p.issuers = nil
+		}
 		got, obsolete := p.Describe(r, hour(c.now).Time()), p.obsolete(r, hour(c.now).Time())
 		if got.State != c.state || got.NextOrder.Hour() != c.next || obsolete != c.obsolete {
 			t.Errorf("%s: state %s, next order at %v, obsolete %t, want %s, hour %d, %t",

@@ -1,6 +1,7 @@
 package doorcerts
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/ecdsa"
@@ -105,7 +106,7 @@ func (s *Server) open(v fsm.View, c *fsm.Certificate) (*tls.Certificate, error) 
 	return &pair, nil
 }
 
-// Covers reports whether host has a certificate or will get one through ACME.
+// Covers reports whether host has a certificate or will get one.
 func (s *Server) Covers(host string) bool {
 	v := s.View()
 	return choose(v.Certificates(), host, s.Now()) != nil || PlanOf(v).Orders(host)
@@ -145,11 +146,7 @@ func Parse(certFile, keyFile []byte, now time.Time) (fsm.Leaf, []byte, error) {
 	if err != nil {
 		return fsm.Leaf{}, nil, err
 	}
-	c, sum := pair.Leaf, sha256.Sum256(pair.Leaf.Raw)
-	leaf := fsm.Leaf{
-		Hosts: certs.NamesOf(c), Issuer: cmp.Or(c.Issuer.CommonName, c.Issuer.String()), Fingerprint: hex.EncodeToString(sum[:]),
-		From: fsm.StampOf(c.NotBefore), Until: fsm.StampOf(c.NotAfter),
-	}
+	c, leaf := pair.Leaf, factsOf(pair.Leaf)
 	switch {
 	case len(leaf.Hosts) == 0:
 		return leaf, nil, errors.New("the certificate has no subject alternative name, which browsers require: request a new one")
@@ -163,6 +160,30 @@ func Parse(certFile, keyFile []byte, now time.Time) (fsm.Leaf, []byte, error) {
 	}
 	bundle, err := keypair.Marshal(pair)
 	return leaf, bundle, err
+}
+
+func factsOf(c *x509.Certificate) fsm.Leaf {
+	sum := sha256.Sum256(c.Raw)
+	return fsm.Leaf{
+		Hosts: certs.NamesOf(c), Issuer: cmp.Or(c.Issuer.CommonName, c.Issuer.String()), Fingerprint: hex.EncodeToString(sum[:]),
+		From: fsm.StampOf(c.NotBefore), Until: fsm.StampOf(c.NotAfter),
+	}
+}
+
+// CompleteChain takes a result of Parse. If that has no intermediate, it adds those of the former certificate, provided that they fit.
+// lacks reports that the certificate is still alone although it is not self-signed.
+func CompleteChain(bundle, former []byte) (_ []byte, lacks bool, _ error) {
+	pair, err := tls.X509KeyPair(bundle, bundle)
+	if err != nil || len(pair.Certificate) > 1 || bytes.Equal(pair.Leaf.RawIssuer, pair.Leaf.RawSubject) {
+		return bundle, false, err
+	}
+	if old, err := tls.X509KeyPair(former, former); err == nil && len(old.Certificate) > 1 {
+		if issuer, err := x509.ParseCertificate(old.Certificate[1]); err == nil && pair.Leaf.CheckSignatureFrom(issuer) == nil {
+			pair.Certificate = append(pair.Certificate, old.Certificate[1:]...)
+		}
+	}
+	bundle, err = keypair.Marshal(pair)
+	return bundle, len(pair.Certificate) == 1, err
 }
 
 func forServers(c *x509.Certificate) bool {

@@ -97,6 +97,11 @@ func (c *Client) Call(ctx context.Context, node peer.ID, method, path string, in
 	return readResponse(resp, node, out)
 }
 
+// RoundTrip sends a request of any size to a node. The caller must close the response's body.
+func (c *Client) RoundTrip(ctx context.Context, node peer.ID, req *upstream.Request) (*upstream.Response, error) {
+	return c.pools.To(node).RoundTrip(ctx, req)
+}
+
 // bodyOf encodes a request body. A nil value means no body.
 func bodyOf(in any) (body []byte, contentType string, err error) {
 	switch in := in.(type) {

@@ -109,7 +109,7 @@ func (p *Ports) Refusal() string {
 	if p.unbound.Load() {
 		return fmt.Sprintf("port %d cannot be opened for HTTPS (see usher status on that node)", fsm.DoorHTTPSPort.In(v))
 	}
-	for _, host := range v.HTTPSHosts() {
+	for _, host := range v.RedirectedHosts() {
 		if !p.covers(host) {
 			return "there is no certificate for " + host + ", and none is ordered (see usher cluster certificate add)"
 		}
@@ -159,8 +159,12 @@ func (p *Ports) Check(cmd fsm.Command) error {
 	return p.CheckChange(before, after)
 }
 
-// CheckChange returns an error if a new state would open a port that this node cannot bind. Other nodes can only warn afterward.
+// CheckChange returns an error if a new state would open a port that this node cannot bind. Other nodes can only warn afterward. It
+// also applies projection.CheckConsoleHost.
 func (p *Ports) CheckChange(before, after fsm.View) error {
+	if err := projection.CheckConsoleHost(before, after); err != nil {
+		return err
+	}
 	old, next := p.wanted(before), p.wanted(after)
 	if next != old && next[0] != 0 && next[0] == next[1] {
 		return fmt.Errorf("%s and %s would both be %d: choose two ports", fsm.DoorHTTPSPort, fsm.DoorHTTPPort, next[0])

@@ -39,7 +39,7 @@ func deploy(c *command.Call) error {
 	}
 	if c.CLI.IsSet("host") {
 		err = setUp(c, c.CLI.String("host"))
-	} else if c.CLI.IsSet("https") || c.CLI.IsSet("accept-terms") {
+	} else if c.CLI.IsSet("https") || c.CLI.IsSet("accept-terms") || c.CLI.IsSet("private-ca") {
 		err = command.Usage("add --host HOST, or run usher application set "+application+" --https", "--https needs --host")
 	}
 	if err != nil {
@@ -115,6 +115,7 @@ func setUp(c *command.Call, host string) error {
 	if err != nil && !command.IsCode(err, api.CodePrecondition) {
 		return err
 	}
+	sessions.WarnIfOpen(c, application)
 	a, err = https.Await(a)
 	for _, problem := range a.HostProblems {
 		fmt.Fprintln(c.Stderr, "warning: "+output.Printable(problem))

@@ -93,6 +93,7 @@ func certificatePrint(c *command.Call, x api.DoorCertificate) error {
 	return c.Print(x, func(o *output.Printer) {
 		o.Facts("certificate", x.Name, "state", x.State, "hosts", strings.Join(x.Hosts, ", "), "issuer", x.Issuer,
 			"expires", c.RelativeTime(x.Expires), "served by", "all doors with --door-tls cluster, and others for applications with --https")
+		o.Warnings(x.Warnings)
 	})
 }
 

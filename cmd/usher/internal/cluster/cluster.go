@@ -34,7 +34,8 @@ func clusterCommand(p *command.Program) *cli.Command {
 				Description: "Install these on load balancers and other machines that must trust doors with --door-tls internal. The " +
 					"CA can certify only IP addresses and names in its own domain: door.CLUSTER-ID.usher for all doors, and " +
 					"NODE.door.CLUSTER-ID.usher for each one. It cannot certify other host names, so trusting it does not " +
-					"affect other sites.",
+					"affect other sites.\n\nWith --doors, it prints the roots that browsers need for private host names instead.",
+				Flags:  []cli.Flag{command.BoolFlag("doors", "print the roots of the private CAs that certify the doors' host names")},
 				Action: p.Action(command.Exactly(0), clusterCA),
 			},
 			certificateCommand(p),
@@ -64,6 +65,9 @@ type authority struct {
 }
 
 func clusterCA(c *command.Call) error {
+	if c.CLI.Bool("doors") {
+		return privateRoots(c)
+	}
 	row, err := command.Invoke(c, c.API.Cluster)
 	if err != nil {
 		return err
@@ -74,12 +78,16 @@ func clusterCA(c *command.Call) error {
 	out := authority{row.ID, transport.DoorName(row.ID), row.Fingerprints, row.Authorities}
 	return c.Print(out, func(o *output.Printer) {
 		for _, text := range row.Authorities {
-			// Print each line separately, because Printer.Line replaces line breaks in its arguments.
-			for line := range strings.Lines(strings.TrimSpace(text)) {
-				o.Line("%s", strings.TrimRight(line, "\r\n"))
-			}
+			printPEM(o, text)
 		}
 	})
+}
+
+// printPEM prints each line separately, because Printer.Line replaces line breaks in its arguments.
+func printPEM(o *output.Printer, text string) {
+	for line := range strings.Lines(strings.TrimSpace(text)) {
+		o.Line("%s", strings.TrimRight(line, "\r\n"))
+	}
 }
 
 func centralCommand(p *command.Program) *cli.Command {
@@ -135,8 +143,12 @@ func caCommand(p *command.Program) *cli.Command {
 					"trusting the new authority, gets a certificate from it, and stops trusting the old one. All nodes must be " +
 					"up; if one goes down, the rotation waits until it returns or is removed. All join tokens are revoked. " +
 					"So is the cluster secret: change it on all nodes, then run usher setting unset cluster.accept_secret. " +
-					"Clients that connect to doors with --door-tls internal need the new CA certificate (usher cluster ca).",
-				Flags:  []cli.Flag{command.DetachFlag(), command.YesFlag()},
+					"Clients that connect to doors with --door-tls internal need the new CA certificate (usher cluster ca).\n\n" +
+					"With --doors, it replaces the private CAs of the doors' host names instead. It prints the new roots, and switches " +
+					"to them when you confirm. If you decline, distribute them, and run the command again.",
+				Flags: []cli.Flag{
+					command.DetachFlag(), command.YesFlag(), command.BoolFlag("doors", "replace the private CAs that certify the doors' host names"),
+				},
 				Action: p.Action(command.Exactly(0), caRotate),
 			},
 		},
@@ -202,6 +214,9 @@ func caPhase(a api.Authority) string {
 const seeCA = "run usher ca show to see the rotation's progress and which nodes it is waiting for"
 
 func caRotate(c *command.Call) error {
+	if c.CLI.Bool("doors") {
+		return rotatePrivateCAs(c)
+	}
 	if err := c.Confirm("replace the cluster's certificate authority"); err != nil {
 		return err
 	}

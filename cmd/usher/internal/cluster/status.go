@@ -2,11 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"net/url"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -245,72 +240,4 @@ func printAbsences(o *output.Printer, all []api.Absence) {
 		rows = append(rows, []string{a.Node.Name, output.Time(a.From), lasted, how})
 	}
 	o.Table([]string{"AWAY", "FROM", "FOR", "WHY"}, rows)
-}
-
-func consoleCommand(p *command.Program) *cli.Command {
-	return &cli.Command{
-		Name: "console", Usage: "open the console in a browser, signed in as you",
-		Description: "Prints a single-use link that signs a browser in with your permissions, which come from your token or from the " +
-			"local socket. The link is valid for two minutes, only on the node that created it. It also works without a quorum.",
-		Flags:  []cli.Flag{command.BoolFlag("no-browser", "only print the link")},
-		Action: p.Action(command.Exactly(0), consoleRun),
-	}
-}
-
-func consoleRun(c *command.Call) error {
-	link, err := command.Invoke(c, c.API.MakeSignInLink)
-	if err != nil {
-		return err
-	}
-	_, remote := c.Env("SSH_CONNECTION")
-	opened := !remote && !c.CLI.Bool("no-browser") && c.CLI.String("output") != command.FormatJSON && openBrowser(c, link.URL) == nil
-	return c.Print(link, func(o *output.Printer) {
-		o.Line("%s", link.URL)
-		if opened {
-			o.Line("\nOpening the link in your browser. It can be used once, within two minutes.")
-			return
-		}
-		// This may be an SSH session even without the variable, which sudo removes.
-		o.Line("\nThe link can be used once, within two minutes. To open it on another machine, first run this there:\n\n  %s",
-			tunnel(link.URL))
-	})
-}
-
-// openBrowser opens a link in the user's browser. It passes the link in a private file, because other users can see a process's
-// arguments.
-func openBrowser(c *command.Call, link string) error {
-	opener := map[string][]string{
-		"linux": {"xdg-open"}, "darwin": {"open"}, "windows": {"rundll32", "url.dll,FileProtocolHandler"},
-	}[runtime.GOOS]
-	_, x := c.Env("DISPLAY")
-	_, wayland := c.Env("WAYLAND_DISPLAY")
-	_, sudo := c.Env("SUDO_USER") // under sudo, the browser would run as the wrong user
-	// On Linux without a display, as in an SSH session, there is no browser to open.
-	if opener == nil || sudo || runtime.GOOS == "linux" && !x && !wayland {
-		return exec.ErrNotFound
-	}
-	dir, err := os.UserCacheDir()
-	if err != nil {
-		return fmt.Errorf("find the cache directory for the link: %w", err)
-	}
-	dir = filepath.Join(dir, "usher")
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("create the cache directory for the link: %w", err)
-	}
-	file := filepath.Join(dir, "console.html")
-	if err := os.WriteFile(file, []byte(`<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url=`+link+`">`),
-		0o600); err != nil {
-		return fmt.Errorf("write the link: %w", err)
-	}
-	return exec.Command(opener[0], append(opener[1:], file)...).Start() //nolint:gosec // one of three programs, with our own file
-}
-
-// tunnel returns the ssh command with which another machine can reach the link's port on this one.
-func tunnel(link string) string {
-	host, _ := os.Hostname()
-	port := "14748"
-	if u, err := url.Parse(link); err == nil && u.Port() != "" {
-		port = u.Port()
-	}
-	return "ssh -L " + port + ":127.0.0.1:" + port + " " + host
 }

@@ -63,7 +63,11 @@ func (p *Program) client(ctx context.Context, c *cli.Context, address string, lo
 			token = l.Token
 		}
 	}
-	client, err := api.NewClient(api.ClientConfig{Address: address, Token: token, UserAgent: "usher/" + p.Build.Version})
+	root, err := p.SavedRoot(address)
+	if err != nil {
+		return nil, err
+	}
+	client, err := p.NewClient(address, token, root)
 	if err != nil {
 		return nil, NewFailure(ExitUsage, err, "set --address or USHER_ADDRESS to unix:/path, http://host:port or https://host:port")
 	}
@@ -188,7 +192,7 @@ func (p *Program) actionWith(connect func(context.Context, *cli.Context) (*api.C
 			return err
 		}
 		defer client.Close()
-		return do(&Call{Program: p, CLI: c, API: client, Ctx: ctx})
+		return ExplainConnection(do(&Call{Program: p, CLI: c, API: client, Ctx: ctx}), client.Address())
 	}
 }
 
@@ -379,11 +383,11 @@ func RequestGuarded[T any](c *Call, write func(context.Context, api.Option) (T, 
 type Login struct {
 	Address string    `json:"address"`
 	Token   string    `json:"token"`
-	Expires time.Time `json:"expires"`
+	Expires time.Time `json:"expires"` // zero for an API token that never expires
 }
 
 // IsValid reports whether the login has not expired yet.
-func (l *Login) IsValid(now time.Time) bool { return now.Before(l.Expires) }
+func (l *Login) IsValid(now time.Time) bool { return l.Expires.IsZero() || now.Before(l.Expires) }
 
 // LoginFile returns the path of this user's saved login, or "" if the user has no configuration directory.
 func (p *Program) LoginFile() string {

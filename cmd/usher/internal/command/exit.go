@@ -101,7 +101,8 @@ func (p *Program) Explain(err error) *Failure {
 			"only "+hint.Local().Superuser+" and the agent's user may use the agent's socket: use "+hint.Local().Privileged+
 				", or --address with a token in USHER_TOKEN")
 	case errors.Is(err, api.ErrUnreachable):
-		return NewFailure(ExitUnreachable, err, "is the agent running? start it with usher agent, or connect to another one with --address")
+		return NewFailure(ExitUnreachable, err,
+			"is the agent running? start it with usher agent, or connect to another one with --address or usher login")
 	case errors.Is(err, context.Canceled):
 		return NewFailure(ExitFailed, errors.New("interrupted"), "")
 	}

@@ -1,6 +1,7 @@
 package sessions
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -241,9 +242,15 @@ func applicationList(c *command.Call) error {
 		}
 		return "no healthy engine"
 	}
-	return command.PrintList(c, c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE"}, func(a api.Application) []string {
-		return []string{a.Name, strings.Join(a.Hosts, ", "), strings.Join(a.Engines, ", "), state(a)}
-	}, []string{fsm.DefaultApplication, "all others", "all others", state(api.Application{Name: fsm.DefaultApplication})})
+	row := func(a api.Application, hosts, engines string) []string {
+		access := statuses[a.Name].Access
+		return []string{a.Name, hosts, engines, state(a), cmp.Or(map[string]string{"open": "anyone"}[access], access)}
+	}
+	return command.PrintList(c, c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE", "ACCESS"},
+		func(a api.Application) []string {
+			return row(a, strings.Join(a.Hosts, ", "), strings.Join(a.Engines, ", "))
+		},
+		row(api.Application{Name: fsm.DefaultApplication}, "all others", "all others"))
 }
 
 // applicationStatuses returns the status of each application for output that people read. It is empty if the agent is too old to
@@ -266,7 +273,7 @@ func applicationState(a api.Application) string {
 	case len(a.EngineIDs) == 0 && a.Name != fsm.DefaultApplication:
 		return "no engine"
 	}
-	return "open"
+	return "available"
 }
 
 // identities returns the products whose identity header usher can send.

@@ -11,84 +11,72 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
 )
 
+const httpsKey = string(fsm.DoorHTTPS)
+
 // HTTPSFlags returns the flags that AskHTTPS reads.
 func HTTPSFlags() []cli.Flag {
-	return []cli.Flag{
+	return append([]cli.Flag{
 		command.BoolFlag("https", "get a certificate, and serve the application on port 443 of every door; --https=false ends this"),
-		command.BoolFlag("accept-terms", "with --https: accept the terms of Let's Encrypt without being asked"),
-	}
+	}, CertificateFlags("--https")...)
 }
 
 // HTTPS is what remains of --https once the application is stored. The zero value does nothing.
 type HTTPS struct {
-	c        *command.Call
-	hosts    []string // the hosts whose certificates ACME must provide
-	failed   []string // those of them whose last order has failed
-	accepted bool     // the user has just accepted the terms
-	held     bool     // the cluster makes no orders
+	Certificates
+	plain bool // the user has said nothing about HTTPS, and the application does not have it
 }
 
-// AskHTTPS applies --https to spec, whose hosts must be final, and asks about the CA's terms if they are needed and not yet accepted.
-// It changes nothing in the cluster.
-func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (HTTPS, error) {
-	const key = string(fsm.DoorHTTPS)
+// AskHTTPS applies --https to spec, whose hosts must be final, and asks what PrepareCertificates does. If users of a plain
+// application would need a new root, it asks about that too.
+func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (h HTTPS, err error) {
 	if !c.CLI.Bool("https") {
-		if c.CLI.IsSet("accept-terms") {
-			return HTTPS{}, command.Usage("add --https", "--accept-terms has no effect by itself")
+		for _, name := range []string{"accept-terms", "private-ca"} {
+			if c.CLI.IsSet(name) {
+				return h, command.Usage("add --https", "--%s has no effect by itself", name)
+			}
 		}
 		if c.CLI.IsSet("https") {
 			before := maps.Clone(spec.Settings)
-			delete(spec.Settings, key)
-			return HTTPS{}, confirmEndOfHTTPS(c, before, spec.Settings)
+			delete(spec.Settings, httpsKey)
+			return h, confirmEndOfHTTPS(c, before, spec.Settings)
 		}
-		return HTTPS{}, nil
-	}
-	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
-	if err != nil {
-		return HTTPS{}, err
-	}
-	have, err := command.ListAll(c, c.API.Certificates)
-	if err != nil {
-		return HTTPS{}, err
-	}
-	settings := map[string]string{}
-	maps.Copy(settings, spec.Settings)
-	settings[key], spec.Settings = "true", settings
-	h := HTTPS{c: c, held: all.Settings[string(fsm.ClusterHold)] == "true"}
-	for _, host := range hostNames(spec.Hosts) {
-		added := func(x api.DoorCertificate) bool { return x.Source != "acme" && certs.Matches(x.Hosts, host) }
-		if certs.Orderable(host) && !slices.ContainsFunc(have.Items, added) {
-			h.hosts = append(h.hosts, host)
-		}
-	}
-	for _, x := range have.Items {
-		if x.State == api.CertificateFailed && slices.Contains(h.hosts, x.Name) {
-			h.failed = append(h.failed, x.Name)
-		}
-	}
-	if len(h.hosts) == 0 || all.Settings[string(fsm.ACMEDirectory)] != "" || all.Settings[string(fsm.ACMEAcceptTerms)] == "true" {
+		h.c, h.plain = c, spec.Settings[httpsKey] == ""
 		return h, nil
 	}
-	h.accepted = true
-	switch {
-	case c.CLI.Bool("accept-terms"):
-		return h, nil
-	case !c.Terminal.In || c.CLI.Bool("yes"): // --yes is in many scripts for other reasons, so it does not enter into an agreement.
-		return h, command.Usage("add --accept-terms; or first set acme.directory to another CA, or run usher cluster certificate add",
-			"a certificate from Let's Encrypt requires accepting its terms (%s), and makes the host name public", fsm.LetsEncryptTerms)
+	spec.Settings = withHTTPS(spec.Settings)
+	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts)); err != nil || len(h.created) == 0 {
+		return h, err
 	}
-	return h, c.Confirm("Let's Encrypt publishes the host names that it certifies. Accept its terms (%s)", fsm.LetsEncryptTerms)
+	all, err := command.ListAll(c, c.API.Applications)
+	inUse := func(a api.Application) bool {
+		return slices.ContainsFunc(hostNames(a.Hosts), func(host string) bool { return slices.Contains(h.hosts, host) })
+	}
+	if err != nil || !slices.ContainsFunc(all.Items, inUse) {
+		return h, err
+	}
+	h.explainRoots()
+	h.roots = nil
+	if err := c.Confirm("browsers without this root will refuse the application. Switch to HTTPS now"); err != nil {
+		return h, command.Failed("once users have the root, run this again", "the application is unchanged")
+	}
+	return h, nil
+}
+
+func withHTTPS(settings map[string]string) map[string]string {
+	out := map[string]string{}
+	maps.Copy(out, settings)
+	out[httpsKey] = "true"
+	return out
 }
 
 // confirmEndOfHTTPS asks if a change to an application's settings turns HTTPS off although its users sign in, which requires HTTPS.
 func confirmEndOfHTTPS(c *command.Call, before, after map[string]string) error {
-	if key := string(fsm.DoorHTTPS); before[key] != "true" || after[key] == "true" || c.CLI.Bool("https") {
+	if before[httpsKey] != "true" || after[httpsKey] == "true" || c.CLI.Bool("https") {
 		return nil
 	}
 	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
@@ -106,67 +94,55 @@ func hostNames(hosts []string) []string {
 	return a.HostNames()
 }
 
-// Await records the consent, and shows progress until each host of the stored application a has a certificate or an order has failed.
-// It returns the application as it is then.
-func (h HTTPS) Await(a api.Application) (api.Application, error) {
+// Await shows progress until each host of the stored application a has a certificate or an order has failed. If sign-in needs HTTPS
+// although the user has not asked for it, it first takes care of that. It returns the application as it is then.
+func (h HTTPS) Await(a api.Application) (_ api.Application, err error) {
 	c := h.c
+	if h.plain {
+		if a, err = h.forSignIn(a); err != nil {
+			return a, err
+		}
+	}
 	if len(h.hosts) == 0 {
 		return a, nil
 	}
-	again := "usher application set " + a.Name + " --https"
-	err := c.Do(func(ctx context.Context) (err error) {
-		if h.accepted {
-			_, err = c.API.SetSetting(ctx, string(fsm.ACMEAcceptTerms), "true")
-		}
-		for _, host := range h.failed { // The cause may have been fixed, so do not wait for the backoff.
-			if err == nil {
-				_, err = c.API.RenewCertificate(ctx, host)
-			}
-		}
-		return err
-	})
-	if err == nil {
-		a, err = command.InvokeWith(c, c.API.Application, a.Name)
+	failure := h.AwaitCertificates("application "+a.Name, "usher application set "+a.Name+" --https")
+	now, err := command.InvokeWith(c, c.API.Application, a.Name)
+	if failure == nil {
+		return now, err
 	}
-	if err != nil {
-		return a, command.Failed("run "+again, "application %s is stored, but its certificate may not be ordered: %w", a.Name, err)
+	for _, problem := range now.HostProblems { // A port that is in use may be the cause.
+		fmt.Fprintln(c.Stderr, "warning: "+output.Printable(problem))
 	}
-	if h.held {
-		a.HostProblems = append(a.HostProblems, "no certificate is ordered while "+string(fsm.ClusterHold)+" is set")
-		return a, nil
-	}
-	for _, host := range h.hosts {
-		x, err := h.awaitOrder(host)
-		if err != nil {
-			return a, command.ExplainInterrupt(err, "the application is stored, and the order continues", "usher cluster certificate list")
-		}
-		if x.Error == "" {
-			continue
-		}
-		for _, problem := range a.HostProblems { // A port that is in use may be the cause.
-			fmt.Fprintln(c.Stderr, "warning: "+output.Printable(problem))
-		}
-		return a, command.Failed(
-			fmt.Sprintf("make sure that %s resolves to a door that the CA can reach on port 443 or 80, wait if the CA reports a limit, "+
-				"then run %s; to go back to plain HTTP, run %[2]s=false", host, again),
-			"application %s is stored, but the order of a certificate for %s failed: %s", a.Name, host, output.Printable(x.Error))
-	}
-	return a, nil
+	return a, failure
 }
 
-func (h HTTPS) awaitOrder(host string) (x api.DoorCertificate, err error) {
-	err = h.c.PollUntil(func(g *command.Progress) (bool, error) {
-		all, err := command.ListAll(h.c, h.c.API.Certificates)
-		i := slices.IndexFunc(all.Items, func(x api.DoorCertificate) bool { return x.Name == host })
-		if err != nil || i < 0 {
-			return true, cmp.Or(err, command.Failed("usher cluster certificate list", "the cluster orders no certificate for %s", host))
-		}
-		if x = all.Items[i]; x.State == api.CertificatePending {
-			g.Show("ordering a certificate for %s", host)
-		} else if x.Error == "" {
-			g.Show("%s has a certificate from %s", host, x.Issuer)
-		}
-		return x.State != api.CertificatePending, nil
+// forSignIn prepares for the certificates of an application to which the cluster has added HTTPS. If the cluster could not, it offers
+// Let's Encrypt at a terminal. Otherwise the application keeps its warning.
+func (h *HTTPS) forSignIn(a api.Application) (_ api.Application, err error) {
+	c, hosts := h.c, hostNames(a.Hosts)
+	switch {
+	case a.Settings[httpsKey] == "true":
+		fmt.Fprintln(c.Stderr, "HTTPS is turned on, because users sign in to this application")
+		h.Certificates, err = PrepareCertificates(c, hosts)
+		return a, err
+	case !a.NeedsHTTPS || !c.Terminal.In || c.CLI.Bool("yes"):
+		return a, nil
+	}
+	fmt.Fprintln(c.Stderr, "users sign in to this application, so no one can open it without HTTPS")
+	wanted, err := PrepareCertificates(c, hosts)
+	if err != nil || len(wanted.hosts) == 0 {
+		return a, nil //nolint:nilerr // the application is stored as asked, and its problems say what it lacks
+	}
+	h.Certificates, a.Settings = wanted, withHTTPS(a.Settings)
+	return command.Request(c, func(ctx context.Context) (api.Application, error) {
+		return c.API.PutApplication(ctx, a.Name, a.ApplicationSpec, api.IfMatch(a.Etag))
 	})
-	return x, err
+}
+
+// WarnIfOpen warns if anyone can use an application.
+func WarnIfOpen(c *command.Call, name string) {
+	if applicationStatuses(c)[name].Access == "open" {
+		fmt.Fprintf(c.Stderr, "warning: anyone who reaches the doors can use %s until you set up sign-in (usher provider --help)\n", name)
+	}
 }

@@ -1,0 +1,196 @@
+package sessions
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// CertificateFlags returns the flags that PrepareCertificates reads. with names the flag that they belong to.
+func CertificateFlags(with string) []cli.Flag {
+	return []cli.Flag{
+		command.BoolFlag("accept-terms", "with "+with+": accept the terms of Let's Encrypt without being asked"),
+		command.StringFlag("private-ca", "DOMAIN", "with "+with+": let the cluster certify this domain and its subdomains itself"),
+	}
+}
+
+// Certificates are the certificates that a change is about to need.
+type Certificates struct {
+	c        *command.Call
+	hosts    []string          // the hosts whose certificates the cluster must obtain
+	failed   []string          // those of them whose last order has failed
+	roots    map[string]string // for those that a private CA certifies: the fingerprint of its root
+	created  []string          // the domains of the private CAs that have just been created
+	accepted bool              // the user has just accepted the terms
+}
+
+// PrepareCertificates finds a CA for each of the lowercase hosts. It asks about the terms of Let's Encrypt if they are needed and not
+// yet accepted. Its only change to the cluster is to create private CAs, which affects no user.
+func PrepareCertificates(c *command.Call, hosts []string) (h Certificates, _ error) {
+	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
+	if err != nil {
+		return h, err
+	}
+	have, err := command.ListAll(c, c.API.Certificates)
+	if err != nil {
+		return h, err
+	}
+	h = Certificates{c: c, roots: map[string]string{}}
+	ownACME, public := all.Settings[string(fsm.ACMEDirectory)] != "", false
+	slices.SortStableFunc(hosts, func(a, b string) int { return len(a) - len(b) }) // The CA of one host may cover the others.
+	if err := checkPrivateCA(c, hosts, ownACME); err != nil {
+		return h, err
+	}
+	for _, host := range hosts {
+		added := func(x api.DoorCertificate) bool {
+			return x.Source == api.CertificateFromOperator && certs.Matches(x.Hosts, host)
+		}
+		if slices.ContainsFunc(have.Items, added) {
+			continue
+		}
+		if !ownACME || !certs.Orderable(host) {
+			if err := h.findRoot(&have.Items, host); err != nil {
+				return h, err
+			}
+		}
+		if h.roots[host] == "" && !certs.Orderable(host) {
+			continue
+		}
+		h.hosts, public = append(h.hosts, host), public || h.roots[host] == ""
+		if slices.ContainsFunc(have.Items, func(x api.DoorCertificate) bool { return x.Name == host && x.State == api.CertificateFailed }) {
+			h.failed = append(h.failed, host)
+		}
+	}
+	if h.accepted = public && !ownACME && all.Settings[string(fsm.ACMEAcceptTerms)] != "true"; !h.accepted || c.CLI.Bool("accept-terms") {
+		return h, nil
+	}
+	if !c.Terminal.In || c.CLI.Bool("yes") { // --yes is in many scripts for other reasons, so it does not enter into an agreement.
+		return h, command.Usage("add --accept-terms, or on an intranet --private-ca DOMAIN; or first set acme.directory to another CA, "+
+			"or run usher cluster certificate add",
+			"a certificate from Let's Encrypt requires accepting its terms (%s), and makes the host name public", fsm.LetsEncryptTerms)
+	}
+	return h, c.Confirm("Let's Encrypt publishes the host names that it certifies, and must reach them (on an intranet, use "+
+		"--private-ca DOMAIN). Accept its terms (%s)", fsm.LetsEncryptTerms)
+}
+
+func checkPrivateCA(c *command.Call, hosts []string, ownACME bool) error {
+	switch domain := strings.ToLower(c.CLI.String("private-ca")); {
+	case !c.CLI.IsSet("private-ca"):
+		return nil
+	case ownACME:
+		return command.Usage("omit --private-ca, or run usher setting unset acme.directory", "acme.directory takes precedence over a private CA")
+	case !slices.ContainsFunc(hosts, func(host string) bool { return doorcerts.Within(host, domain) }):
+		return command.Usage("give the host name, or a domain above it", "--private-ca %q covers none of: %s", domain, strings.Join(hosts, ", "))
+	}
+	return nil
+}
+
+// findRoot notes the private CA that will certify a host, if any. If it creates one, it adds that to have.
+func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error {
+	c, domain, fingerprint := h.c, "", ""
+	for _, x := range *have {
+		if x.Source == api.CertificateIsRoot && x.Name == doorcerts.RootName(x.Hosts[0]) && doorcerts.Within(host, x.Hosts[0]) &&
+			len(x.Hosts[0]) > len(domain) {
+			domain, fingerprint = x.Hosts[0], x.Fingerprint
+		}
+	}
+	wanted := strings.ToLower(c.CLI.String("private-ca"))
+	switch {
+	case wanted != "" && doorcerts.Within(host, wanted) && len(wanted) > len(domain):
+	case domain == "" && doorcerts.IsPrivateName(host):
+		wanted = strings.TrimPrefix(host, "*.")
+	default:
+		h.roots[host] = fingerprint
+		return nil
+	}
+	ca, err := command.InvokeWith(c, c.API.CreatePrivateCA, wanted)
+	if command.IsCode(err, api.CodeNotFound) || command.IsCode(err, api.Code(fsm.CodeFeature)) {
+		return command.Failed("upgrade the nodes that usher node list shows with an older version, or run usher cluster certificate add",
+			"nothing was changed, because %s needs a private CA, which needs feature level %d", host, fsm.LevelIntranet)
+	}
+	h.roots[host], h.created = ca.Root.Fingerprint, append(h.created, wanted)
+	*have = append(*have, api.DoorCertificate{
+		Name: doorcerts.RootName(wanted), Source: api.CertificateIsRoot, Hosts: []string{wanted}, Fingerprint: ca.Root.Fingerprint,
+	})
+	return err
+}
+
+// explainRoots says how users come to trust the hosts of private CAs.
+func (h Certificates) explainRoots() {
+	for _, host := range h.hosts {
+		if h.roots[host] != "" {
+			fmt.Fprintf(h.c.Stderr, "browsers trust %s once they have the root of the cluster's private CA, with the SHA-256 fingerprint\n  %s\n"+
+				"usher cluster ca --doors prints the root, and the page /usher/ca at that host tells users how to install it\n",
+				host, output.Printable(h.roots[host]))
+		}
+	}
+}
+
+// AwaitCertificates records the consent, and shows progress until each host has a certificate or an order has failed. stored names
+// what the caller has stored, and again is the command that repeats the orders.
+func (h Certificates) AwaitCertificates(stored, again string) error {
+	c := h.c
+	err := c.Do(func(ctx context.Context) (err error) {
+		if h.accepted {
+			_, err = c.API.SetSetting(ctx, string(fsm.ACMEAcceptTerms), "true")
+		}
+		for _, host := range h.failed { // The cause may have been fixed, so do not wait for the backoff.
+			if err == nil {
+				_, err = c.API.RenewCertificate(ctx, host)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return command.Failed("run "+again, "%s is stored, but its certificate may not be ordered: %w", stored, err)
+	}
+	for _, host := range h.hosts {
+		x, err := h.awaitOrder(host)
+		if err != nil {
+			return command.ExplainInterrupt(err, stored+" is stored, and the order continues", "usher cluster certificate list")
+		}
+		if x.Error != "" {
+			return command.Failed(fmt.Sprintf("make sure that %s resolves to a door that the CA can reach on port 443 or 80, wait if the "+
+				"CA reports a limit, then run %s; on an intranet, add --private-ca DOMAIN", host, again),
+				"%s is stored, but the order of a certificate for %s failed: %s", stored, host, output.Printable(x.Error))
+		}
+	}
+	h.explainRoots()
+	return nil
+}
+
+func (h Certificates) awaitOrder(host string) (x api.DoorCertificate, err error) {
+	err = h.c.PollUntil(func(g *command.Progress) (bool, error) {
+		all, err := command.ListAll(h.c, h.c.API.Certificates)
+		i := slices.IndexFunc(all.Items, func(x api.DoorCertificate) bool { return x.Name == doorcerts.RowName(host) })
+		if err != nil || i < 0 {
+			return true, cmp.Or(err, command.Failed("usher cluster certificate list", "the cluster orders no certificate for %s", host))
+		}
+		x = all.Items[i]
+		if x.State == api.CertificatePending && x.Source == api.CertificateFromACME {
+			// An error is ignored, because the next poll reports it.
+			if hold, _ := command.InvokeWith(h.c, h.c.API.Setting, string(fsm.ClusterHold)); hold.Value == "true" {
+				g.Show("no certificate is ordered for %s while %s is set", host, fsm.ClusterHold)
+				return true, nil
+			}
+		}
+		if x.State == api.CertificatePending {
+			g.Show("ordering a certificate for %s", host)
+		} else if x.Error == "" {
+			g.Show("%s has a certificate from %s", host, x.Issuer)
+		}
+		return x.State != api.CertificatePending, nil
+	})
+	return x, err
+}

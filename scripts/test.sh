@@ -17,7 +17,7 @@ upgrade       ci   a rolling upgrade from the last release, and data that the fi
 smoke         ci   a demo of three processes, one of which is killed and restarted
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, and apps with data
-printed       all  the commands of the README and of "Your first cluster", as printed, on three machines
+printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
 containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman
 lab           all  real agents under faults and rolling restarts
@@ -199,7 +199,7 @@ step_systemd() {
   with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/appdata/run.sh
 }
 
-step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl openssl' ./scripts/e2e/printed/run.sh; }
+step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl openssl chromium certutil' ./scripts/e2e/printed/run.sh; }
 
 step_vagrant() { with 'linux root namespaces debootstrap dpkg ip vagrant ssh socat curl' ./scripts/e2e/vagrant/run.sh; }
 

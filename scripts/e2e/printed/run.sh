@@ -1,15 +1,19 @@
 #!/usr/bin/env bash
-# Runs the commands of README.md and docs/start/first-cluster.md as they are printed, and compares the output that the pages show.
-# Each page gets three fresh Debian machines with systemd, n1 to n3, on a network without a route to the outside. It needs root,
-# debootstrap and a cgroup2 mount.
+# Runs the commands of the README and the guides as they are printed, and compares the output that the pages show. Each part gets three
+# fresh Debian machines with systemd, n1 to n3, on a network without a route to the outside. It needs root, debootstrap, Chromium,
+# certutil and a cgroup2 mount.
 #
 #   ./scripts/e2e/printed/run.sh            with a package built from the last commit
 #   ./scripts/e2e/printed/run.sh PACKAGE    with this one
 #
-# PAGES=readme or PAGES=first_cluster selects one page.
+# PAGES selects some of the parts:
+#
+#   guides     the first cluster, and then apps, sign-in, monitoring and backup on that cluster
+#   intranet   docs/start/intranet.md, without a CA, and with a fourth machine as the laptop
+#   readme     README.md
 #
 # A command runs in a terminal on n1, or where its comment says. The test does only what a reader must: it answers the questions,
-# and provides the application and the DNS records. Its one change is to set acme.directory, so that Pebble replaces Let's Encrypt.
+# and provides the applications and the DNS records. In the guides, it sets acme.directory, so that Pebble replaces Let's Encrypt.
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -32,7 +36,9 @@ start_machine() {
   echo "n$1" >"$root/etc/hostname"
   echo "127.0.1.1 n$1" | cat /etc/hosts - >"$root/etc/hosts"
   truncate --size 0 "$root"/etc/{machine-id,resolv.conf}
-  cp "$work"/usher_*.deb "$work/ca.pem" "$root/root"
+  cp "$work"/usher_*.deb "$root/root"
+  cp -r docs/examples/apps/shiny-r "$root/root/sales"
+  cp -r docs/examples/apps/shiny-r "$root/root/hello"
   cat >"$root/root/wiki.pl" <<'PERL'
 use IO::Socket::INET;
 $SIG{CHLD} = "IGNORE";
@@ -59,8 +65,12 @@ start_network() {
   ip link set lo up
   ip link add br0 up type bridge
   ip address add 10.0.0.254/24 dev br0
-  { echo '127.0.0.1 localhost' && printf '10.0.0.%d wiki.example.com\n' 1 2 3; } >"$work/hosts"
+  echo '127.0.0.1 localhost' >"$work/hosts"
+  printf '10.0.0.%d wiki.example.com apps.example admin.example.com apps.corp.internal admin.apps.corp.internal\n' 1 2 3 >>"$work/hosts"
   mount --bind "$work/hosts" /etc/hosts
+}
+
+start_pebble() {
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=pebble \
     -addext subjectAltName=IP:10.0.0.254 -keyout "$work/ca.key" -out "$work/ca.pem" 2>/dev/null
   cat >"$work/pebble.json" <<JSON
@@ -71,6 +81,23 @@ JSON
   started+=($!)
   expect "Pebble starts" soon curl -fsS --cacert "$work/ca.pem" -o "$work/roots.pem" https://10.0.0.254:15000/roots/0
   export CURL_CA_BUNDLE=$work/roots.pem
+  cp "$work/ca.pem" "$work/n1/root"
+}
+
+# browse URL TEXT prints the first page with that text to which ada gets from the URL, in a new Chromium.
+browse() { HOME=$work/reader "$work/browser" "$password" "$@"; }
+browser_shows() { browse "$1" "$2" >"$work/page" && cat "$work/page" && grep -qF "$2" "$work/page"; }
+
+# trust FILE makes the root in that file the only one that Chromium has been given.
+trust() {
+  rm -rf "$work/reader" && mkdir -p "$work/reader/.pki/nssdb"
+  certutil -N -d "sql:$work/reader/.pki/nssdb" --empty-password
+  certutil -A -d "sql:$work/reader/.pki/nssdb" -n usher -t C,, -i "$1"
+}
+
+# authorize_terminal opens the address that usher login has printed, and prints the code.
+authorize_terminal() {
+  browse "$(grep -o 'https://[^[:space:]]*login=[^[:space:]]*' "$work/screen")" 'Copy this code' | grep -oE '[A-Za-z0-9_-]{80,}' || echo
 }
 
 # answer prints what a reader types at each question on the screen, until the command has ended.
@@ -81,6 +108,7 @@ answer() {
     if [ "$size" != "$answered" ]; then
       case $(tail -n 1 "$work/screen") in
         *'[y/N] ' | *'[Y/n] ') echo y ;;
+        *'code from that page here: ') authorize_terminal ;;
         *token*': ') sleep 0.5 && echo "$token" ;; # usher turns the echo off after it has asked
         *password*': ') sleep 0.5 && echo "$password" ;;
       esac
@@ -100,6 +128,7 @@ type_on() {
   touch "$work/ended"
   wait $!
   token=$(grep -o -m 1 'ushj_[a-z0-9_]*' "$work/screen" || echo "$token")
+  recovery_key=$(grep -o -m 1 -E '([a-z2-7]{4,}-){6,}[a-z2-7]+' "$work/screen" || echo "$recovery_key")
   return "$code"
 }
 
@@ -116,14 +145,14 @@ types_and_shows() { type_on "$1" "$2" && shows "${@:3}"; }
 
 # run_command COMMAND OUTPUT... runs a command of the page wherever it belongs.
 run_command() {
-  local n machines=1 seen=''
+  local n machines=${on:-1} seen=''
   case $1 in
     *'# on each'*) machines='1 2 3' ;;
     *'# on n2 and n3'* | *'# on the other'*) machines='2 3' ;;
     *'# on n2'*) machines=2 ;;
     *'# on your own computer'*) machines=0 ;;
   esac
-  if [[ $1 == *' --https'* ]]; then
+  if [[ $1 == *' wiki --https' ]]; then
     expect "Pebble is trusted" guest 1 usher setting set acme.root --file /root/ca.pem
     expect "Pebble is the CA" guest 1 usher setting set acme.directory https://10.0.0.254:14000/dir
   fi
@@ -141,7 +170,8 @@ run_command() {
 # has prompts, its other lines are output.
 run_blocks() {
   local line lines command=()
-  mapfile -t lines < <(awk '/^```/ { inside = !inside; prompts = 0; next } !inside || !NF { next }
+  mapfile -t lines < <(awk '{ sub(/^ +```/, "```") } /^```/ { inside = !inside; text = /^```yaml/; prompts = 0; next }
+    !inside || text || !NF { next } !prompts { sub(/^ +/, "") }
     /^\$ / { prompts = 1; print; next } { print (prompts ? "  " : "$ ") $0 }')
   [ "${#lines[@]}" -gt 0 ] || fail "the page has no commands"
   for line in "${lines[@]}" '$ '; do
@@ -152,6 +182,20 @@ run_blocks() {
     command+=("${line:2}")
   done
 }
+
+# section PAGE HEADING prints a section of a page of the manual, without its subsections.
+section() { awk -v title="$2" '/^```/ { code = !code } /^#+ / && !code { inside = substr($0, index($0, " ") + 1) == title } inside' "docs/$1.md"; }
+
+# follow PAGE HEADING [SCRIPT] runs the commands of a section, after the sed script has made a reader's choices.
+follow() {
+  step "$1: $2"
+  run_blocks run_command < <(section "$1" "$2" | sed "${3:-}")
+}
+
+# start_apps follows the guide for apps as far as its first block, on each node. The image has the Debian package already.
+start_apps() { on='1 2 3' follow serve/apps 'Run your first app' '/^Then deploy/Q'; }
+
+quiet() { type_on 1 'sudo usher warning list' && shows 'nothing needs attention'; }
 
 # sign_in opens the application at one door, as the page asks the reader to.
 sign_in() {
@@ -164,6 +208,7 @@ sign_in() {
 
 first_cluster() {
   local n
+  start_pebble
   run_blocks run_command < <(sed '/^## Stop a node/,$d' docs/start/first-cluster.md)
   for n in 1 2 3; do expect "ada signs in at n$n" sign_in "$n"; done
   run_blocks run_command < <(sed -n '/^## Stop a node/,/^Reload the page/p' docs/start/first-cluster.md)
@@ -172,6 +217,69 @@ first_cluster() {
   done
   run_blocks run_command < <(sed '1,/^Reload the page/d' docs/start/first-cluster.md)
   run_command 'sudo usher status' 'nodes 3 of 3 alive'
+}
+
+# guides leaves out the sections that need an outside service or an example's data, and the commands that never end.
+guides() {
+  local n
+  first_cluster
+  trust "$work/roots.pem"
+  start_apps
+  follow serve/apps 'Run your first app' '1,/^Then deploy/{/^Then deploy/!d}; s/ --follow//'
+  follow serve/sign-in 'Set up' '/ add own /d; /user add ada/d; /--url/d' # the first guide has added both
+  follow serve/sign-in 'Local users' 's/--group finance/--group sales/'
+  expect "ada opens the app, although no command for it had --https" browser_shows http://apps.example/sales/ 'Hello, ada.'
+  follow serve/sign-in Grants
+  expect "and the wiki, with her grant" sign_in 2
+  follow serve/apps 'Let authors deploy'
+  follow serve/apps 'Deploy a new version' '/rollback/d'
+  follow operate/monitoring Monitoring '/receiver add/d'
+  follow operate/monitoring Prometheus
+  for n in 1 2 3; do
+    expect "n$n serves its metrics" soon curl -fsS --cacert "$work/n1/root/usher-ca.pem" \
+      -H "Authorization: Bearer $(cat "$work/n1/root/usher.token")" "https://10.0.0.$n:14748/metrics"
+  done
+  follow operate/monitoring 'Keep the logs of lost nodes'
+  follow operate/administration 'Reach the API from other machines' '/^usher /d'
+  expect "the console has its host" browser_shows https://admin.example.com/ 'Sign in'
+  follow operate/backup 'Schedule backups' '/systemctl edit/d'
+  guest 1 sh -ec 'mkdir -p /etc/systemd/system/usher.service.d
+    printf "[Service]\nReadWritePaths=/backup/usher\n" >/etc/systemd/system/usher.service.d/override.conf
+    echo "snapshot_dir: /backup/usher" >>/etc/usher/usher.yaml; systemctl daemon-reload; systemctl restart usher'
+  run_command 'sudo usher status' 'voters 3 of 3 reachable'
+  follow operate/backup 'Back up now' 's/documents/apps/g'
+  echo "$recovery_key" >"$work/n1/root/recovery.key"
+  follow operate/backup 'Test a backup'
+  expect "ada still opens the app" browser_shows https://apps.example/sales/ 'Hello, ada.'
+}
+
+intranet() {
+  local files
+  start_machine 4
+  expect "the laptop has only the binary" guest 4 sh -ec 'dpkg-deb -x /root/usher_*.deb /opt; cp /opt/usr/bin/usher /usr/bin'
+  follow start/first-cluster 'Form the cluster'
+  start_apps
+  files=$(cat "$work"/n[123]/etc/usher/usher.yaml)
+  follow start/intranet 'On a node'
+  expect "no node's file has changed" test "$files" = "$(cat "$work"/n[123]/etc/usher/usher.yaml)"
+  rm -rf "$work/reader"
+  expect "Chromium refuses the app without the root" browser_shows https://apps.corp.internal/hello/ ERR_CERT_AUTHORITY_INVALID
+  expect "the page for users has the same root" cmp "$work/n1/root/root.crt" <(curl -fsS http://apps.corp.internal/usher/ca.crt)
+  trust "$work/n1/root/root.crt"
+  expect "ada signs in and opens the app" browser_shows http://apps.corp.internal/hello/ 'Hello, ada.'
+  expect "and the console" browser_shows https://admin.apps.corp.internal/ 'No problems'
+  on=4 follow start/intranet 'On a laptop'
+  expect "her app is served" browser_shows https://apps.corp.internal/sales/ 'Hello, ada.'
+  on=4 run_command 'usher console' 'https://admin.apps.corp.internal/console/'
+  expect "there is no warning" soon quiet
+
+  step 'the first address of the name is lost'
+  ip link set v1 down
+  echo '# another version' >>"$work/n4/root/sales/app.R"
+  on=4 run_command 'usher status' 'nodes 2 of 3 alive'
+  on=4 run_command 'usher app deploy ./sales'
+  on=4 run_command 'usher file put sales/app.R apps/hello/app.R'
+  on=4 run_command 'usher logout'
 }
 
 # page_at PORT loads the demo's document into the screen, as text.
@@ -197,20 +305,20 @@ north_after() {
 
 # demo follows the README's section "Try it". The tests, which it also names, have their own step.
 demo() {
-  local section command node port other
-  section=$(sed -n '/^## Try it/,/^## Your/p' README.md)
-  command=$(grep -m 1 ' demo ' <<<"$section")
+  local text command node port other
+  text=$(sed -n '/^## Try it/,/^## Your/p' README.md)
+  command=$(grep -m 1 ' demo ' <<<"$text")
   TMPDIR=$work setsid bash -c "$command" >"$work/demo.log" 2>&1 &
   demo_group=$!
   expect "$command" retry 900 grep -q '^Ctrl-C' "$work/demo.log"
-  port=$(sed -nE 's,.*<http://127.0.0.1:([0-9]+)/doc/sales>.*,\1,p' <<<"$section")
+  port=$(sed -nE 's,.*<http://127.0.0.1:([0-9]+)/doc/sales>.*,\1,p' <<<"$text")
   expect "the page loads at port $port" page_at "$port"
   expect "North is selected" north_after "$port" '{"select":{"region":["North"]}}'
   node=$(sed -nE 's/^engine +builtin on (node-.).*/\1/p' "$work/screen")
   sleep 5 # the demo saves sessions every second, and no page shows when it has
   expect "the page's command kills $node" bash -c "$(grep -oE 'kill -9 [0-9]+' "$work/screen" || echo false)"
   port=$(sed -nE "s/^$node +http:[^:]*:([0-9]+) .*/\1/p" "$work/demo.log")
-  other=$(grep -oE '\b18[0-9]{3}\b' <<<"$section" | grep -vxF "$port" | tail -n 1)
+  other=$(grep -oE '\b18[0-9]{3}\b' <<<"$text" | grep -vxF "$port" | tail -n 1)
   expect "the page at port $other says what happened" soon page_shows "$other" "$node is down, and your session has survived."
   expect "North is still selected" north_after "$other" '{}'
 }
@@ -252,12 +360,24 @@ stop_all() {
 # inside FUNCTION runs in new namespaces, and calls the function once the machines are up.
 inside() {
   local n
-  cgroup=$(own_cgroup)/printed-test-$$ init=() started=() token='' user=(env -C /root)
+  cgroup=$(own_cgroup)/printed-test-$$ init=() started=() token='' recovery_key='' user=(env -C /root)
   unset HTTP_PROXY HTTPS_PROXY ALL_PROXY http_proxy https_proxy all_proxy "${!USHER_@}"
   trap 'stop_all 2>/dev/null' EXIT
   start_network
   for n in 1 2 3; do start_machine "$n"; done
   "$1"
+}
+
+# copy_image copies the machines' system to $work/image. It has Shiny, because they cannot reach Debian's archive.
+copy_image() {
+  local own=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/debian-bookworm-printed
+  if [ ! -d "$own" ]; then
+    copy_debian vagrant systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,ifupdown,procps,udev "$work/new" # shared with vagrant/run.sh
+    DEBIAN_FRONTEND=noninteractive chroot "$work/new" sh -ec 'apt-get -qq update
+      apt-get install -qq -y --no-install-recommends -o DPkg::Options::=--force-unsafe-io r-cran-shiny; apt-get clean' >/dev/null
+    mv "$work/new" "$own"
+  fi
+  cp -a "$own" "$work/image"
 }
 
 main() {
@@ -270,8 +390,9 @@ main() {
     cp "$1" "$work/usher_0_all.deb"
   fi
   go build -o "$work/pebble" github.com/letsencrypt/pebble/v2/cmd/pebble
-  copy_debian vagrant systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,ifupdown,procps,udev "$work/image" # shared with vagrant/run.sh
-  for page in ${PAGES:-first_cluster readme}; do
+  go build -o "$work/browser" ./scripts/e2e/printed
+  copy_image
+  for page in ${PAGES:-guides intranet readme}; do
     step "$page"
     unshare --net --mount "$self" --inside "$work" "$page"
   done

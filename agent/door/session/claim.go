@@ -139,7 +139,7 @@ func (c *Claim) adopts() bool { return c.Open == "" || c.Trace == TraceOpen }
 // begins reports whether the session that the claim would open has not existed before.
 func (c *Claim) begins() bool { return !c.adopts() && c.Open != OpenMove }
 
-// leavesTrace reports whether the session gets its trace as soon as it opens. Any other gets it with its second request.
+// leavesTrace reports whether the session gets its trace as soon as it opens. Any other gets it once it is used again.
 func (c *Claim) leavesTrace() bool {
 	return c.Trace != "" || !c.Transient() && !c.isGuest()
 }

@@ -73,11 +73,16 @@ func (e *LocalEngine) count() int {
 	return e.sessions
 }
 
-// addClosing adds n to the number of sessions whose lifetime is over, and returns the result.
-func (e *LocalEngine) addClosing(n int) int {
+// markClosing counts a session whose lifetime is over.
+func (e *LocalEngine) markClosing() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.closing += n
+	e.closing++
+}
+
+func (e *LocalEngine) countClosing() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	return e.closing
 }
 

@@ -416,7 +416,7 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 			if !r.closing {
 				over = append(over, r.sockets...)
 				t.expireTrace(r, now)
-				r.Engine.addClosing(1)
+				r.Engine.markClosing()
 			}
 			r.closing = true
 			last = append(last, r.ID)

@@ -89,7 +89,7 @@ func (o *Owner) isFull(e *LocalEngine) bool {
 func (o *Owner) limitFor(e *LocalEngine, trace TraceState) int {
 	limit := o.limit(e)
 	if limit > 0 && trace != "" {
-		limit += e.addClosing(0)
+		limit += e.countClosing()
 	}
 	return limit
 }

@@ -3,6 +3,7 @@ package serve
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"runtime/debug"
@@ -61,7 +62,7 @@ func (c *Conn) call(h http.Handler, w *writer, r *http.Request) (ok bool) {
 	defer func() {
 		if e := recover(); e != nil {
 			if err, is := e.(error); !is || !errors.Is(err, http.ErrAbortHandler) {
-				c.s.cfg.Log.Error().Func(logs.Notify("door panic")).Interface("panic", e).Bytes("stack", debug.Stack()).
+				c.s.cfg.Log.Error().Func(logs.Notify("door panic")).Str("panic", fmt.Sprint(e)).Bytes("stack", debug.Stack()).
 					Msg("handler panicked")
 			}
 			c.Cut()

@@ -463,6 +463,12 @@ func clip(s string, n int) string {
 // uploadLife is how long uploaded content is kept if it is not published.
 const uploadLife = 24 * time.Hour
 
+// sweepSoon makes the run goroutine sweep without waiting for the interval.
+func (r *replica) sweepSoon() {
+	r.sweepDue.Store(true)
+	r.notify()
+}
+
 // sweep periodically restores lost and overwritten files and removes content that no version refers to.
 func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 	now := r.libs.cfg.Node.Now()

@@ -35,6 +35,7 @@ type Run struct {
 	cfg     RunConfig
 	parts   []*runFiles
 	watched []watchedFolder
+	offered bool // its output has been offered to the other replicas
 }
 
 // runFiles is the part of a Run that concerns one library.
@@ -316,6 +317,7 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 	}
 	// Each library needs its own publication. The calls are nested, so that the innermost one commits all of them together.
 	published := false
+	run.offered = true
 	var publish func(ctx context.Context, left []*runFiles, all []fsm.RunFiles) (fsm.Result, error)
 	publish = func(ctx context.Context, left []*runFiles, all []fsm.RunFiles) (fsm.Result, error) {
 		if len(left) == 0 {
@@ -478,6 +480,10 @@ func (run *Run) end(revision uint64) {
 		}
 		for _, file := range p.taken {
 			p.r.release(file.Content)
+		}
+		// The output of a failed run may have filled the disk. If it was offered, a commit may still arrive, so it stays until the next sweep.
+		if !run.offered && len(p.writes) > 0 {
+			p.r.sweepSoon()
 		}
 	}
 	run.parts = nil

@@ -94,3 +94,23 @@ func TestFilesDeletedWhileIgnoredAreRestoredAfterward(t *testing.T) {
 		})
 	}
 }
+
+func TestOutputOfAFailedRunLeavesTheDiskAtOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		m := c.machine(1)
+		m.start(c)
+		c.awaitReplicas(1)
+		_, err := m.publish("a", "good")
+		testkit.OK(t, err)
+		run, err := m.beginRun(RunConfig{Writes: []string{"documents/*"}})
+		testkit.OK(t, err)
+		m.write("a", "a fragment")
+		run.Close(false)
+		time.Sleep(time.Second)
+		r, _ := m.replicaOf(c.library().ID())
+		if kept := r.folder.Load().Has(content.ID(sum("a fragment"))); kept || m.file("a") != "good" {
+			t.Errorf("the file holds %q, and the fragment is on the disk: %v; want only the good version", m.file("a"), kept)
+		}
+	})
+}

@@ -186,17 +186,26 @@ func joinSet(u unions[*pendingChange], set []*pendingChange) (ok bool) {
 	return !slices.ContainsFunc(set, func(s *pendingChange) bool { return s.tries > 0 })
 }
 
-// guardReplacement marks the held-back deletions and the changed files of the same kinds. It returns the paths of the latter.
+// guardReplacement marks the held-back deletions and the changed files that belong with them. It returns the paths of the latter.
 func guardReplacement(seen map[string]*pendingChange, lost []string) (others []string) {
-	kinds, renamed := map[string]bool{}, map[string]bool{}
+	type output struct {
+		dir string
+		run time.Time
+	}
+	kinds, outputs, renamed := map[string]bool{}, map[output]bool{}, map[string]bool{}
 	for _, path := range lost {
 		kinds[kindOf(path)], seen[path].guarded = true, true
+		// A run's other files in the directory, such as a manifest, describe the set. At the top level, they are more likely people's saves.
+		if run := seen[path].run; !run.IsZero() && topOf(path) != "" {
+			outputs[output{topOf(path), run}] = true
+		}
 	}
 	for _, s := range seen {
 		renamed[s.movedTo] = renamed[s.movedTo] || s.survives
 	}
 	for path, s := range seen {
-		if !s.Gone && kinds[kindOf(path)] && !renamed[path] && !s.isAlone() && !s.NeedsHash() && !folder.IsDirEntry(path) {
+		belongs := kinds[kindOf(path)] || outputs[output{topOf(path), s.run}]
+		if !s.Gone && belongs && !renamed[path] && !s.isAlone() && !s.NeedsHash() && !folder.IsDirEntry(path) {
 			s.guarded, others = true, append(others, path)
 		}
 	}

@@ -180,3 +180,28 @@ func TestPuttingBackFailsOnlyARunWhoseChangesItUndoes(t *testing.T) {
 		})
 	}
 }
+
+func TestPuttingBackARunsReplacementAlsoRestoresItsManifest(t *testing.T) {
+	files := []string{"d/manifest.json", "old"}
+	for i := range manyGone {
+		files = append(files, fmt.Sprintf("d/%d.csv", i), "old")
+	}
+	withSharedFolders(t, files, func(t *testing.T, a, b *machine) {
+		run, err := a.beginRun(RunConfig{})
+		testkit.OK(t, err)
+		a.write("d/new.csv", "of the run")
+		a.write("d/manifest.json", "of the run")
+		for i := range manyGone {
+			a.unlink(fmt.Sprintf("d/%d.csv", i))
+		}
+		sleepAndSettle(30 * time.Second)
+		testkit.OK(t, a.Confirm("documents", true))
+		if _, err := run.Flush(t.Context(), true, false); err == nil {
+			t.Error("Flush succeeded, want an error because the run's changes were undone")
+		}
+		sleepAndSettle(2 * time.Minute)
+		for _, m := range []*machine{a, b} {
+			m.wantFiles("d/manifest.json", "old", "d/0.csv", "old", "d/new.csv", "")
+		}
+	})
+}

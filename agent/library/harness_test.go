@@ -119,7 +119,8 @@ type machine struct {
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
-	dialed func(peer.ID, net.Conn) net.Conn // if set, wraps outgoing connections
+	dialed  func(peer.ID, net.Conn) net.Conn // if set, wraps outgoing connections
+	opening func(folder.Config)              // if set, it is called before the folder is opened
 
 	simulatesLocks bool // act like Windows, where the files in locks cannot be replaced
 	locks          sync.Map
@@ -181,6 +182,12 @@ func (m *machine) start(state node.State) {
 	})
 	testkit.OK(t, err)
 	m.cfg.space = m.space
+	if m.opening != nil {
+		m.openFolder = func(cfg folder.Config) (*folder.Folder, error) {
+			m.opening(cfg)
+			return folder.Open(cfg)
+		}
+	}
 	if m.deniesLeases {
 		m.cfg.writers = func(*os.File) folder.Writers { return folder.DeniedWriters }
 	}

@@ -61,6 +61,8 @@ type Libraries struct {
 	client  *client
 	metrics *metrics
 
+	openFolder func(folder.Config) (*folder.Folder, error) // tests replace it
+
 	mu       sync.Mutex
 	replicas map[uint64]*replica // by library ID
 	adopt    map[uint64]bool     // by library ID: an operator has confirmed that the refused folder may be used
@@ -72,7 +74,7 @@ type Libraries struct {
 // Open creates a Libraries and loads Config.Memory. Replication starts with Run.
 func Open(cfg Config) (*Libraries, error) {
 	l := &Libraries{
-		cfg: cfg, client: newClient(cfg.Dial), metrics: newMetrics(cfg.Registerer),
+		cfg: cfg, client: newClient(cfg.Dial), metrics: newMetrics(cfg.Registerer), openFolder: folder.Open,
 		replicas: map[uint64]*replica{}, disks: map[uint64]folder.Disk{}, adopt: map[uint64]bool{},
 	}
 	b, err := os.ReadFile(cfg.Memory)

@@ -238,7 +238,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	l.mu.Lock()
 	adopt := l.adopt[r.id]
 	l.mu.Unlock()
-	f, err := folder.Open(folder.Config{
+	f, err := r.openAndReport(ctx, folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
 		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.space, Document: r.documentOf, Escapes: r.escapes,
 	})
@@ -260,7 +260,32 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	return f, nil
 }
 
-var errSurvey = errors.New("the folder is being indexed, because its index was lost or it was just adopted")
+var (
+	errSurvey     = errors.New("the folder is being indexed, because its index was lost or it was just adopted")
+	errRecovering = errors.New("the agent is finishing a change that a crash has interrupted")
+)
+
+// openAndReport opens a folder. If that has a part of a change, it tells the cluster meanwhile, so that users and tasks go elsewhere.
+// The recovery does not wait for the report, which needs a quorum.
+func (r *replica) openAndReport(ctx context.Context, cfg folder.Config) (*folder.Folder, error) {
+	var reporting sync.WaitGroup
+	defer reporting.Wait() // The report uses r.loop, which the caller leaves alone until then.
+	cfg.Recovering = func() {
+		r.setProblem(errRecovering)
+		reporting.Go(func() {
+			if err := r.report(ctx); err != nil {
+				r.log.Debug().Err(err).Msg("cannot report the recovery to the cluster")
+			}
+		})
+	}
+	return r.libs.openFolder(cfg)
+}
+
+// isAwaited reports whether task runs wait for the replica. They skip one with a problem that may last.
+func (r *replica) isAwaited() bool {
+	why := r.problem()
+	return why == "" || why == errRecovering.Error()
+}
 
 // update brings the folder up to date with the cluster state.
 func (r *replica) update(ctx context.Context) error {

@@ -113,12 +113,12 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 // beginTimeout is how long a run waits for earlier publications to be installed, which is slow if they have many files.
 const beginTimeout = 5 * time.Minute
 
-// waitForAll waits until the replicas have applied a revision. It skips replicas that have a problem.
+// waitForAll waits until the replicas are open and have applied a revision. It skips replicas that have a problem.
 func waitForAll(ctx context.Context, all []*replica, revision uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, beginTimeout)
 	defer cancel()
 	for _, r := range all {
-		for r.folder.Load() != nil && r.problem() == "" {
+		for r.isAwaited() {
 			some, cancel := context.WithTimeout(ctx, stateTimeout)
 			err := r.waitFor(some, revision)
 			cancel()

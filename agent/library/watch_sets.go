@@ -46,6 +46,21 @@ func (s *pendingChange) isAlone() bool {
 	return s.reserved || s.rejected || s.document != "" || s.withheld != "" || folder.IsLog(s.Path)
 }
 
+// runOutput identifies what one run has changed in one top-level directory. It is held back whole, because a file of another kind, such
+// as a manifest, may describe the set.
+type runOutput struct {
+	dir string
+	run time.Time
+}
+
+// output returns false for a change outside runs, and for one outside all directories, which is more likely a person's save.
+func (s *pendingChange) output() (runOutput, bool) {
+	if s.run.IsZero() || topOf(s.Path) == "" {
+		return runOutput{}, false
+	}
+	return runOutput{topOf(s.Path), s.run}, true
+}
+
 // isNew reports whether a change adds a file.
 func (s *pendingChange) isNew() bool { return !s.Gone && (s.Base.Path == "" || s.Base.Deleted) }
 
@@ -155,8 +170,23 @@ func joinSets(u unions[*pendingChange], all []*pendingChange) {
 		}
 		sets[k] = append(sets[k], s)
 	}
+	blocked := map[runOutput]string{}
+	for _, set := range sets {
+		if bad := blockerOf(set); bad != nil {
+			if out, ok := bad.output(); ok {
+				blocked[out] = max(blocked[out], bad.Path)
+			}
+		}
+	}
 	var output []*pendingChange // of runs, in all sets that have no trouble
 	for _, set := range sets {
+		if blockerOf(set) == nil {
+			set = slices.DeleteFunc(set, func(s *pendingChange) bool {
+				out, _ := s.output()
+				s.blocked = blocked[out]
+				return s.blocked != ""
+			})
+		}
 		if joinSet(u, set) && slices.ContainsFunc(set, func(s *pendingChange) bool { return !s.run.IsZero() }) {
 			output = append(output, set...)
 		}
@@ -164,16 +194,23 @@ func joinSets(u unions[*pendingChange], all []*pendingChange) {
 	joinSet(u, output)
 }
 
-// joinSet joins changes unless they exceed one publication, or marks them as blocked if the latest run among them has written a name that
-// the library refuses. It reports whether they have no trouble.
-func joinSet(u unions[*pendingChange], set []*pendingChange) (ok bool) {
+// blockerOf returns a file that the latest run in a set has written with a name that the library refuses, or nil.
+func blockerOf(set []*pendingChange) *pendingChange {
 	var latest time.Time
 	for _, s := range set {
 		latest = later(latest, s.run)
 	}
 	if i := slices.IndexFunc(set, func(s *pendingChange) bool { return s.badName && !latest.IsZero() && s.run.Equal(latest) }); i >= 0 {
+		return set[i]
+	}
+	return nil
+}
+
+// joinSet joins changes unless they exceed one publication, or marks them as blocked. It reports whether they have no trouble.
+func joinSet(u unions[*pendingChange], set []*pendingChange) (ok bool) {
+	if bad := blockerOf(set); bad != nil {
 		for _, s := range set {
-			s.blocked = set[i].Path
+			s.blocked = bad.Path
 		}
 		return false
 	}
@@ -188,24 +225,19 @@ func joinSet(u unions[*pendingChange], set []*pendingChange) (ok bool) {
 
 // guardReplacement marks the held-back deletions and the changed files that belong with them. It returns the paths of the latter.
 func guardReplacement(seen map[string]*pendingChange, lost []string) (others []string) {
-	type output struct {
-		dir string
-		run time.Time
-	}
-	kinds, outputs, renamed := map[string]bool{}, map[output]bool{}, map[string]bool{}
+	kinds, outputs, renamed := map[string]bool{}, map[runOutput]bool{}, map[string]bool{}
 	for _, path := range lost {
 		kinds[kindOf(path)], seen[path].guarded = true, true
-		// A run's other files in the directory, such as a manifest, describe the set. At the top level, they are more likely people's saves.
-		if run := seen[path].run; !run.IsZero() && topOf(path) != "" {
-			outputs[output{topOf(path), run}] = true
+		if out, ok := seen[path].output(); ok {
+			outputs[out] = true
 		}
 	}
 	for _, s := range seen {
 		renamed[s.movedTo] = renamed[s.movedTo] || s.survives
 	}
 	for path, s := range seen {
-		belongs := kinds[kindOf(path)] || outputs[output{topOf(path), s.run}]
-		if !s.Gone && belongs && !renamed[path] && !s.isAlone() && !s.NeedsHash() && !folder.IsDirEntry(path) {
+		out, _ := s.output()
+		if !s.Gone && (kinds[kindOf(path)] || outputs[out]) && !renamed[path] && !s.isAlone() && !s.NeedsHash() && !folder.IsDirEntry(path) {
 			s.guarded, others = true, append(others, path)
 		}
 	}

@@ -205,3 +205,21 @@ func TestPuttingBackARunsReplacementAlsoRestoresItsManifest(t *testing.T) {
 		}
 	})
 }
+
+func TestInvalidNameHoldsBackARunsManifestUntilItIsCorrected(t *testing.T) {
+	withSharedFolders(t, []string{"d/manifest.json", "old", "d/old.csv", "old"}, func(t *testing.T, a, b *machine) {
+		run, err := a.beginRun(RunConfig{})
+		testkit.OK(t, err)
+		a.write("d/a:b.csv", "new rows")
+		a.write("d/manifest.json", "of the run")
+		a.unlink("d/old.csv")
+		if _, err := run.Flush(t.Context(), true, false); err == nil {
+			t.Error("Flush succeeded, want an error for the invalid name")
+		}
+		sleepAndSettle(2 * time.Minute)
+		b.wantFiles("d/manifest.json", "old", "d/old.csv", "old")
+		a.move("d/a:b.csv", "d/ab.csv")
+		sleepAndSettle(2 * time.Minute)
+		b.wantFiles("d/manifest.json", "of the run", "d/old.csv", "", "d/ab.csv", "new rows")
+	})
+}

@@ -78,6 +78,8 @@ type Config struct {
 	Document func(path string) string
 	// Escapes reports whether the library needs a name in one of its directories escaped. It may be nil.
 	Escapes func(dir, name string) bool
+	// Recovering is called before Open finishes a change that a crash has interrupted. It may be nil.
+	Recovering func()
 	// Locked reports whether another program keeps a file from being replaced. If it is nil, Open uses the system's check, if any.
 	Locked func(path string) bool
 	// Writers checks whether a file is open for writing. If it is nil, Open uses WritersOf.

@@ -63,8 +63,12 @@ func TestInterruptedChangeIsFinishedByTheNextStart(t *testing.T) {
 			b.root.Close()
 			b = &testFolder{t: t, dir: dir}
 			var err error
-			b.Folder, err = Open(Config{Dir: dir, Library: 7, Log: zerolog.Nop(), steps: steps})
+			announced := false
+			b.Folder, err = Open(Config{Dir: dir, Library: 7, Log: zerolog.Nop(), steps: steps, Recovering: func() { announced = true }})
 			testkit.OK(t, err)
+			if at == 2 && !announced || !crashed && announced {
+				t.Errorf("after step %d (crashed: %t), Open announced a recovery: %t; want that only for an unfinished change", at, crashed, announced)
+			}
 			if at == 1 { // The change had not been recorded yet.
 				b.want(setBefore()...)
 			} else {

@@ -21,6 +21,9 @@ func (f *Folder) recover() error {
 		return err
 	}
 	numbers := slices.Sorted(maps.Keys(begun))
+	if f.cfg.Recovering != nil && slices.ContainsFunc(numbers, func(n uint64) bool { return begun[n].Change != 0 }) {
+		f.cfg.Recovering()
+	}
 	var now []record
 	rest := map[string]File{} // by path, because a crash during an earlier recovery leaves two exchanges for a file
 	for _, n := range numbers {

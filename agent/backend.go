@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin"
@@ -56,6 +57,7 @@ type backend struct {
 	started    time.Time
 	ports      *httpsports.Ports
 	apiCerts   *certs.Store // nil if the API has no certificate files
+	forked     sync.Map     // the IDs of the nodes that NoteFork was called for
 }
 
 var _ admin.Backend = (*backend)(nil)
@@ -91,13 +93,31 @@ func (b *backend) Raft() admin.RaftStatus {
 	}
 }
 
+// NoteFork implements rest.Backend.
+func (b *backend) NoteFork(id peer.ID) {
+	b.Log.Error().Str(logs.Peer, string(id)).Msg("another node has committed changes that this node lacks")
+	b.forked.Store(id, true)
+}
+
+// forks returns a notice for each node that has reported a fork and has not been removed since.
+func (b *backend) forks() (out []node.Notice) {
+	for _, n := range b.View().Nodes() {
+		if _, ok := b.forked.Load(n.ID); ok {
+			out = append(out, node.Notice{About: "lost changes", Node: n.Name, Critical: true, Text: n.Name + " has stopped, because it has " +
+				"committed changes that the running nodes lack: most voters were reset to older copies of their disks. Do not remove it; " +
+				`follow "Machines were reset or cloned" in the runbook`})
+		}
+	}
+	return out
+}
+
 func (b *backend) Local() rpc.Local {
 	reported := b.Notices.All(b.Now())
 	out := rpc.Local{
 		Version: b.version, Started: b.started, Door: b.addrs.Door, API: b.addrs.API,
 		Engines: []rpc.LocalEngine{},
 		Notices: slices.Concat(reported, wrongClocks(b.View(), b.store.WrongClocks()), b.projection.BrokenRules(reported),
-			admin.DuplicateLicenseWarnings(b.View(), b.Now())),
+			admin.DuplicateLicenseWarnings(b.View(), b.Now()), b.forks()),
 	}
 	if ends := b.apiCerts.EndsSoon(); !ends.IsZero() {
 		out.Notices = append(out.Notices, node.Notice{About: "API certificate",

@@ -427,6 +427,8 @@ func (b *fakeBackend) LogEnd() (index, term uint64) { return 40, 3 }
 
 func (b *fakeBackend) CommittedEntry(uint64) disk.Fingerprint { return disk.Fingerprint{} }
 
+func (b *fakeBackend) NoteFork(peer.ID) {}
+
 func (b *fakeBackend) Raft() rest.RaftStatus {
 	leader, quorum := b.state()
 	s := rest.RaftStatus{

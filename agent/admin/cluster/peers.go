@@ -17,6 +17,7 @@ func (h *handlers) peerRoutes() []rest.Route {
 		rest.InternalRoute(http.MethodPost, "/v1/internal/join", "Admit a joining machine", internalJoin),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/dialback", "Try to reach a joining machine", internalDialBack),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/boot", "Show the caller's last recorded start", internalBoot),
+		rest.InternalRoute(http.MethodPost, "/v1/internal/fork", "Record that the caller has changes that this node lacks", internalFork),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/forget", "Remove the caller, which was rolled back, from Raft", internalForget),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/clock", "Read this node's wall clock", internalClock),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/reach", "Try a new connection to the caller", h.internalReach),
@@ -86,6 +87,11 @@ func internalBoot(c *rest.Call, _ api.Nothing) (rpc.Boot, error) {
 		out.Committed = c.Backend().CommittedEntry(index)
 	}
 	return out, nil
+}
+
+func internalFork(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	c.Backend().NoteFork(c.Caller.Peer)
+	return api.Nothing{}, nil
 }
 
 func internalForget(c *rest.Call, in rpc.ForgetRequest) (api.Nothing, error) {

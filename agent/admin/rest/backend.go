@@ -40,6 +40,8 @@ type Backend interface {
 	LogEnd() (index, term uint64)
 	// CommittedEntry identifies the newest entry up to index that this node knows to be committed.
 	CommittedEntry(index uint64) disk.Fingerprint
+	// NoteFork records that another node has stopped, because it has committed changes that this node lacks.
+	NoteFork(node peer.ID)
 	// Peers returns the nodes that gossip knows, including this one, with their load reports.
 	Peers() []peer.Peer
 	// Local returns the information that only this node has.

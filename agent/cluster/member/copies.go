@@ -62,6 +62,25 @@ func (g *RollbackGuard) compareHistories(records map[peer.ID]rpc.Boot) error {
 	return nil
 }
 
+// AnnounceFork tells other nodes if this one stops because of a fork. They would otherwise take it for failed, and advise removing the
+// only intact copy.
+func (g *RollbackGuard) AnnounceFork(ctx context.Context, cause error) {
+	if !errors.Is(cause, consensus.ErrForked) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*rollbackQueryTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, n := range witnesses(g.View().Nodes(), g.Self) {
+		wg.Go(func() {
+			if err := g.Calls.ReportFork(ctx, n.ID); err != nil {
+				g.Log.Debug().Err(err).Str(logs.Peer, string(n.ID)).Msg("cannot report the fork")
+			}
+		})
+	}
+	wg.Wait()
+}
+
 // announceRollback tells every node that calls this one that it was rolled back, until stop is called. Otherwise usher recover would
 // take its open port for a voter.
 func (g *RollbackGuard) announceRollback() (stop func()) {

@@ -39,6 +39,11 @@ func (c *Client) Boot(ctx context.Context, node peer.ID, committed uint64) (Boot
 	return out, err
 }
 
+// ReportFork tells another node that this one stops, because their committed entries differ.
+func (c *Client) ReportFork(ctx context.Context, node peer.ID) error {
+	return c.Call(ctx, node, http.MethodPost, "/v1/internal/fork", nil, new(api.Nothing))
+}
+
 // MoveCentral asks the leader to transfer leadership to the given voter, or to any voter if to is empty.
 func (c *Client) MoveCentral(ctx context.Context, leader, to peer.ID) error {
 	return c.Call(ctx, leader, http.MethodPost, "/v1/internal/move", MoveRequest{To: to, Token: credential(ctx)}, new(api.Nothing))

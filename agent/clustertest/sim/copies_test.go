@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -127,6 +128,9 @@ func (r *copiesRun) revert(others string) {
 // recoverOn does what the agents that have exited advise: it recovers the cluster on a node that was not reverted.
 func (r *copiesRun) recoverOn(intact []*clustertest.Node) {
 	forked := slices.ContainsFunc(r.nodes, func(n *clustertest.Node) bool { return errors.Is(r.exits[n], agent.ErrForked) })
+	if forked {
+		r.wantForkWarning()
+	}
 	for _, n := range r.Up() {
 		if forked || slices.Contains(intact, n) { // only the advice for a fork says to stop the other agents
 			n.Crash()
@@ -151,6 +155,19 @@ func (r *copiesRun) recoverOn(intact []*clustertest.Node) {
 			n.Crash()
 		}
 		n.Rejoin(survivor)
+	}
+}
+
+// wantForkWarning checks that the nodes that kept a quorum after a fork do not take the stopped one for an ordinary failure.
+func (r *copiesRun) wantForkWarning() {
+	central := r.Central()
+	if central == nil {
+		return
+	}
+	all, err := central.API().Warnings(r.t.Context())
+	testkit.OK(r.t, err)
+	if !slices.ContainsFunc(all.Items, func(w api.Warning) bool { return strings.Contains(w.Text, "changes that the running nodes lack") }) {
+		r.fail("the running nodes have the warnings %v, want one about the fork", all.Items)
 	}
 }
 

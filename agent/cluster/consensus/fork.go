@@ -3,6 +3,8 @@ package consensus
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/hashicorp/raft"
 
@@ -23,15 +25,50 @@ func (s *Store) checkHistory(request any) error {
 	if s.forked.Load() {
 		return ErrForked
 	}
+	if req, ok := request.(*raft.AppendEntriesRequest); ok {
+		s.handovers.note(req.Term, req.ID, s.cfg.Stores.Committed().Index)
+	}
 	term, index := s.contradiction(request)
 	// A deposed leader may lack committed entries. The term is read last, so it is at least the one in which they were committed.
 	if index == 0 || term < s.raft.CurrentTerm() {
 		return nil
 	}
-	s.forked.Store(true)
 	err := fmt.Errorf("%w: the central node's log differs at index %d", ErrForked, index)
-	s.cfg.Fatal(errors.Join(err, s.cfg.Stores.SetVerdict(disk.Forked)))
+	s.StopForked(err)
 	return err
+}
+
+// StopForked stops this node permanently. err must wrap ErrForked.
+func (s *Store) StopForked(err error) {
+	s.forked.Store(true)
+	s.cfg.Fatal(errors.Join(err, s.cfg.Stores.SetVerdict(disk.Forked)))
+}
+
+// handovers records how far this node had committed when each of its recent leaders first called. If both sides of a fork have used the
+// same term, a new leader appends to the other side's log without a conflict, and only the entries up to that point differ.
+type handovers struct {
+	mu        sync.Mutex
+	term      uint64
+	leader    string
+	committed []uint64
+}
+
+const maxHandovers = 8
+
+func (h *handovers) note(term uint64, leader []byte, committed uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if term != h.term || string(leader) != h.leader {
+		h.term, h.leader = term, string(leader)
+		h.committed = slices.Compact(append(h.committed[max(len(h.committed)+1-maxHandovers, 0):], committed))
+	}
+}
+
+// Handovers returns the indexes at which this node's log may differ from that of a leader that it has accepted.
+func (s *Store) Handovers() []uint64 {
+	s.handovers.mu.Lock()
+	defer s.handovers.mu.Unlock()
+	return slices.Clone(s.handovers.committed)
 }
 
 // contradiction returns the term of a request, and an index at which its sender's log contradicts our committed entries, or 0.

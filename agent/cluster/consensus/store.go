@@ -108,6 +108,7 @@ type Store struct {
 	crash        *crash.Detector
 	agreement    agreement
 	forked       atomic.Bool // see checkHistory
+	handovers    handovers
 	yieldedAt    atomic.Pointer[time.Time]
 	votersLock   chan struct{}   // held while the set of voters is being changed
 	removing     sync.Map        // peer.ID of a node being removed -> the term in which the removal began

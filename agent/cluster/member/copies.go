@@ -8,10 +8,12 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
@@ -54,9 +56,58 @@ func (g *RollbackGuard) checkOriginal(ctx context.Context, records map[peer.ID]r
 // node must then stay out, because it would either lose its own entries or win an election and erase the other node's.
 func (g *RollbackGuard) compareHistories(records map[peer.ID]rpc.Boot) error {
 	for id, b := range records {
-		if own := g.Stores.CommittedEntry(b.Committed.Index); own.Index == b.Committed.Index && own != b.Committed {
-			err := fmt.Errorf("%w: the log of %s differs at index %d", consensus.ErrForked, g.View().Node(id).Name, own.Index)
+		if err := g.compareEntry(id, b.Committed); err != nil {
 			return errors.Join(err, g.Stores.SetVerdict(disk.Forked))
+		}
+	}
+	return nil
+}
+
+func (g *RollbackGuard) compareEntry(id peer.ID, theirs disk.Fingerprint) error {
+	own, other := g.Stores.CommittedEntry(theirs.Index), g.View().Node(id)
+	if own.Index != theirs.Index || own == theirs || other == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: the log of %s differs at index %d", consensus.ErrForked, other.Name, own.Index)
+}
+
+const watchHistoriesEvery = 5 * time.Second
+
+// WatchHistories stops this node if its state differs from another's because their logs do. The warning about different states
+// would otherwise have the operator replace the node in the minority, which is the intact one.
+func (g *RollbackGuard) WatchHistories(ctx context.Context, store *consensus.Store) error {
+	compared := map[peer.ID]bool{}
+	for {
+		select {
+		case <-cadence.Next(watchHistoriesEvery):
+		case <-ctx.Done():
+			return nil
+		}
+		for _, d := range store.Differing() {
+			if compared[d.Node] {
+				continue
+			}
+			err := g.compareAt(ctx, d.Node, store.Handovers())
+			if errors.Is(err, consensus.ErrForked) {
+				store.StopForked(err)
+				return nil
+			}
+			compared[d.Node] = err == nil
+		}
+	}
+}
+
+// compareAt compares the committed entries at some indexes with another node's.
+func (g *RollbackGuard) compareAt(ctx context.Context, id peer.ID, indexes []uint64) error {
+	for _, index := range indexes {
+		ctx, cancel := context.WithTimeout(ctx, rollbackQueryTimeout)
+		b, err := g.Calls.Boot(ctx, id, index)
+		cancel()
+		if err == nil {
+			err = g.compareEntry(id, b.Committed)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil

@@ -434,12 +434,18 @@ func libraryConfirm(c *command.Call) error {
 	if err := c.Do(func(ctx context.Context) error { return c.API.ConfirmFolder(ctx, name, spec) }); err != nil {
 		return err
 	}
+	done := fmt.Sprintf("library %s uses %s", name, f.Folder)
+	if spec.PutBack {
+		done = fmt.Sprintf("restoring %s in %s; the files that replaced them are set aside", output.Plural(f.Gone, "file"), f.Folder)
+	} else if f.Gone > 0 {
+		done = fmt.Sprintf("deleting %s of library %s on all nodes", output.Plural(f.Gone, "file"), name)
+	}
 	for range int(foldersWait / time.Second) {
 		if f, err = command.Request(c, getFolder); err != nil {
 			return err
 		}
 		if f.Problem == "" {
-			return c.Print(f, func(o *output.Printer) { o.Line("library %s uses %s", name, f.Folder) })
+			return c.Print(f, func(o *output.Printer) { o.Line("%s", done) })
 		}
 		select {
 		case <-time.After(c.Poll):

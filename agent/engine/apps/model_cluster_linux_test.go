@@ -180,8 +180,11 @@ func (m *machine) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error)
 }
 
 func (m *machine) setCut(cut bool) {
-	if m.cut.Store(cut); cut {
-		m.c.net.Reset(m.host)
+	m.cut.Store(cut)
+	for _, other := range m.c.machines {
+		if cut && other != m {
+			m.c.net.Break(m.host, other.host)
+		}
 	}
 	m.c.replicate()
 }

@@ -50,10 +50,10 @@ type dataModel struct {
 }
 
 func TestAppLosesNoSavedEntry(t *testing.T) {
-	forSeeds(t, 6, 100, func(t *testing.T, r *rand.Rand) {
+	forSeeds(t, 8, 200, func(t *testing.T, r *rand.Rand) {
 		synctest.Test(t, func(t *testing.T) {
 			d := newDataModel(t, r)
-			for range 24 {
+			for range 14 {
 				d.step()
 				time.Sleep(time.Duration(r.IntN(2500)) * time.Millisecond)
 				d.checkPublished()

@@ -133,14 +133,17 @@ func (h *Homes) Obstacle() string {
 // Leave stops the apps whose home is this node, and waits until Run has published their files and released their homes. It returns early
 // if that is impossible. The node accepts no request for an app afterward.
 func (h *Homes) Leave(ctx context.Context, hasQuorum func() bool) {
+	h.mu.Lock()
+	h.leaving = true
+	h.mu.Unlock()
 	for {
-		h.mu.Lock()
-		h.leaving = true
 		waits := slices.ContainsFunc(h.node.View().HomesOn(h.node.Self), func(row *fsm.Home) bool {
-			d := document{row.Library, row.Document}
-			return h.halts(d) && h.obstacleOf(d) == ""
+			// An agent that has just started may not know its engine's apps yet.
+			d, locked := document{row.Library, row.Document}, h.files.Observe(row.Library, row.Document).Locked
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			return (h.halts(d) || locked) && h.obstacleOf(d) == ""
 		})
-		h.mu.Unlock()
 		if !waits || !hasQuorum() || cadence.Sleep(ctx, 100*time.Millisecond) != nil {
 			return
 		}

@@ -108,7 +108,9 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			st := local.Status()
 			e.FromCluster, e.Builtin = local.Config().FromCluster, local.Config().Builtin
 			if e.NoReload = st.NoReload; st.Health != peer.Dead {
-				e.ListHash = st.Listing.Hash
+				if e.ListHash = st.Listing.Hash; cmp.Or(v.Cluster(), &fsm.Cluster{}).FeatureLevel < engine.LevelDiscards {
+					e.ListHash = st.Listing.BaseHash
+				}
 			}
 			if keys := st.Report.Keys(peer.MaxDocuments); keys != nil {
 				e.Documents = keys

@@ -151,6 +151,16 @@ func TestStoppingAgentHandsOverWhatItsAppSavesAtExit(t *testing.T) {
 	})
 }
 
+func TestStoppingAgentPublishesTheSaveDespiteAFileThatCannotBePublished(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		home := s.add(s.Node(1), "x")
+		testkit.OK(t, os.WriteFile(filepath.Join(s.savers[home].data, "sales", strings.Repeat(":", 200)), []byte("x"), 0o600))
+		time.Sleep(20 * time.Second)
+		home.Stop()
+		s.equal("the list on another node", s.besides(home).file("app-data/sales/list"), "x")
+	})
+}
+
 func TestDrainKeepsServingAnAppWhoseDataCannotBePublished(t *testing.T) {
 	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
 		home := s.add(s.Node(1), "x")

@@ -80,15 +80,25 @@ func ParseDocumentList(b []byte) (*DocumentList, error) {
 
 // Hash identifies the list's content. It is never 0.
 func (l *DocumentList) Hash() uint64 {
+	if !slices.ContainsFunc(l.Documents, func(d ListedDocument) bool { return d.Discards }) {
+		return l.BaseHash()
+	}
 	h := fnv.New64a()
-	// Agents of earlier releases must get the same hash, so that they accept this node's lists.
+	fmt.Fprintf(h, "%#v", l.Documents)
+	return h.Sum64() | 1
+}
+
+// LevelDiscards is the feature level from which all agents know ListedDocument.Discards.
+const LevelDiscards = 12
+
+// BaseHash is Hash as the agents below LevelDiscards compute it. They reject a list that does not have the announced hash.
+func (l *DocumentList) BaseHash() uint64 {
 	type released struct{ key, title, description, version, err string }
 	var all []released
 	for _, d := range l.Documents {
-		if all = append(all, released{d.Key, d.Title, d.Description, d.Version, d.Error}); d.Discards {
-			fmt.Fprintf(h, "%q", d.Key)
-		}
+		all = append(all, released{d.Key, d.Title, d.Description, d.Version, d.Error})
 	}
+	h := fnv.New64a()
 	fmt.Fprintf(h, "%q", all)
 	return h.Sum64() | 1
 }
@@ -97,6 +107,7 @@ func (l *DocumentList) Hash() uint64 {
 type Listing struct {
 	Documents []ListedDocument // sorted by key; read-only
 	Hash      uint64           // see DocumentList.Hash
+	BaseHash  uint64           // see DocumentList.BaseHash
 
 	tag string
 }
@@ -116,7 +127,7 @@ func (e *Engine) refreshListing(ctx context.Context, tag string) error {
 		if err != nil {
 			return fmt.Errorf("list of documents: %w", err)
 		}
-		next = Listing{l.Documents, l.Hash(), tag}
+		next = Listing{l.Documents, l.Hash(), l.BaseHash(), tag}
 	}
 	e.updateLoad(func(l *loadState) { l.listing = next })
 	signal(e.changed)

@@ -31,13 +31,16 @@ func withApp(t *testing.T, level uint32, test func(t *testing.T, a, b *machine))
 	})
 }
 
+func (c *cluster) releaseHome() {
+	if h := c.View().Home(c.library().ID(), "app"); h != nil {
+		c.mustApply(&fsm.ReleaseHome{HomeRequest: fsm.HomeRequest{Node: h.Node, Library: h.Library, Document: "app", Fence: h.Fence}})
+	}
+}
+
 // claim moves the home of the folder app to this node.
 func (m *machine) claim() {
-	id := m.c.library().ID()
-	if h := m.c.View().Home(id, "app"); h != nil {
-		m.c.mustApply(&fsm.ReleaseHome{HomeRequest: fsm.HomeRequest{Node: h.Node, Library: id, Document: "app", Fence: h.Fence}})
-	}
-	m.c.mustApply(&fsm.ClaimHome{HomeRequest: fsm.HomeRequest{Node: idOfNode(m.i), Library: id, Document: "app"}})
+	m.c.releaseHome()
+	m.c.mustApply(&fsm.ClaimHome{HomeRequest: fsm.HomeRequest{Node: idOfNode(m.i), Library: m.c.library().ID(), Document: "app"}})
 }
 
 // runApp takes the lock as an engine does, and returns the function that releases it.
@@ -84,6 +87,31 @@ func TestNothingIsInstalledOrSetAsideWhileAProcessHasTheLock(t *testing.T) {
 		a.wantFiles("app/list", "two", "app/upload", "")
 		if got := slices.Sorted(slices.Values(a.aside())); !slices.Equal(got, []string{"app/list=stale", "app/upload=late"}) {
 			t.Errorf("%q is set aside, want both late writes", got)
+		}
+	})
+}
+
+func TestNoPartOfAStaleSaveIsPublished(t *testing.T) {
+	withApp(t, fsm.FeatureLevel, func(t *testing.T, a, b *machine) {
+		exit := a.runApp()
+		for _, name := range []string{"index", "rows", "old"} {
+			a.write("app/"+name, "one")
+		}
+		sleepAndSettle(5 * time.Second)
+		b.claim()
+		b.write("app/index", "two")
+		sleepAndSettle(10 * time.Second)
+		a.c.releaseHome()
+		a.write("app/index", "stale")
+		a.write("app/rows", "stale")
+		a.unlink("app/old")
+		exit()
+		sleepAndSettle(20 * time.Second)
+		for _, m := range []*machine{a, b} {
+			m.wantFiles("app/index", "two", "app/rows", "one", "app/old", "one")
+		}
+		if got := slices.Sorted(slices.Values(a.aside())); !slices.Equal(got, []string{"app/index=stale", "app/rows=stale"}) {
+			t.Errorf("%q is set aside, want the whole save", got)
 		}
 	})
 }
@@ -184,11 +212,13 @@ func TestOpenWALDatabaseIsPublishedAndItsLeftoverLogIsNoConflict(t *testing.T) {
 			if open.Close(); end == "checkpoint" {
 				a.write("app/a.db", last)
 				a.unlink("app/a.db-wal")
-				sleepAndSettle(5 * time.Second)
 			}
 			a.wantSettled()
 			if b.claim(); end == "unpublished commit" {
 				a.write("app/a.db-wal", log)
+			} else {
+				sleepAndSettle(2 * overdueOpen)
+				a.wantReport("")
 			}
 			b.write("app/a.db", "next")
 			sleepAndSettle(10 * time.Second)

@@ -279,6 +279,7 @@ func (r *replica) putNow(f *folder.Folder, put func([]folder.File) ([]folder.Fil
 		explained[file.Change] = file.Change != 0 && (explained[file.Change] || file.Waits || file.Lacks || file.Held)
 	}
 	r.notifyChanged(batch, left)
+	r.noteStale(files)
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()

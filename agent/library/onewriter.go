@@ -97,33 +97,57 @@ func (r *replica) writtenFiles() []string {
 	return r.changes.written
 }
 
-// revertForeign undoes local changes to closed files whose home is another node. It drops them from the index, so that follow sets them
-// aside and installs the published versions.
+// revertForeign undoes local changes to closed files whose home is another node, and all changes of a process that has had outdated data.
+// Publishing those to which no other node has made a change would mix two states of the data.
 func (r *replica) revertForeign(f *folder.Folder) error {
 	r.reverting.Lock()
 	defer r.reverting.Unlock()
 	v := r.libs.cfg.Node.View()
 	for _, path := range r.writtenFiles() {
 		h := v.Home(r.id, v.DocumentOf(r.id, path))
-		if h == nil || h.Node == r.libs.cfg.Node.Self {
+		if h != nil && h.Node != r.libs.cfg.Node.Self && !doclock.IsShared(r.dir, fsm.FoldPath(h.Document)) {
+			if err := r.revert(f, v, path); err != nil {
+				return err
+			}
+		}
+	}
+	for document := range r.stale {
+		if doclock.IsShared(r.dir, document) {
 			continue
 		}
-		// follow replaces an outdated file anyway, and an open file must not be taken from its program.
-		inUse := f.Writers(path) == folder.SomeWriters || doclock.IsShared(r.dir, fsm.FoldPath(h.Document))
-		if !r.isCurrent(f, v, path) || inUse || !f.IsModified(path) {
-			continue
-		}
-		var err error
-		if _, published := v.File(r.id, path).Present(); published {
-			err = r.reinstall(f, []string{path})
-		} else {
-			err = f.SetAsideDatabase(path)
+		paths, err := r.filesOf(f, document)
+		for _, path := range paths {
+			err = cmp.Or(err, r.revert(f, v, path))
 		}
 		if err != nil {
 			return err
 		}
+		delete(r.stale, document)
 	}
 	return nil
+}
+
+// revert drops a changed file from the index, so that follow sets it aside and installs the published version.
+func (r *replica) revert(f *folder.Folder, v fsm.View, path string) error {
+	// follow replaces an outdated file anyway, and an open file must not be taken from its program.
+	if !r.isCurrent(f, v, path) || f.Writers(path) == folder.SomeWriters || !f.IsModified(path) || f.Interrupted() {
+		return nil
+	}
+	if _, published := v.File(r.id, path).Present(); published {
+		return r.reinstall(f, []string{path})
+	}
+	return f.SetAsideDatabase(path)
+}
+
+// noteStale records the documents whose processes keep newer versions from being installed.
+func (r *replica) noteStale(left []folder.File) {
+	for _, file := range left {
+		if document := fsm.FoldPath(r.documentOf(file.Path)); file.Waits && document != "" && doclock.IsShared(r.dir, document) {
+			r.reverting.Lock()
+			r.stale[document] = true
+			r.reverting.Unlock()
+		}
+	}
 }
 
 // isCurrent reports whether a local file is the version that v lists, or a local change to that version.
@@ -159,36 +183,44 @@ func (l *Libraries) Inspect(library uint64, document string) (Condition, error) 
 	if err != nil {
 		return Condition{}, err
 	}
-	f, folded := r.synced.Load(), fsm.FoldPath(document)
+	f := r.synced.Load()
 	if f == nil || f != r.folder.Load() || !r.shared.Load() {
 		return Condition{}, ErrNotHere
 	}
-	// Enter only the directories above and below the document.
-	paths, err := f.List(func(dir string) bool {
-		dir = fsm.FoldPath(dir) + "/"
-		return strings.HasPrefix(folded, dir) || strings.HasPrefix(dir, folded+"/")
-	})
+	paths, err := r.filesOf(f, document)
 	if err != nil {
 		return Condition{}, err
 	}
 	r.reverting.Lock()
 	defer r.reverting.Unlock()
-	v, out := l.cfg.Node.View(), Condition{Current: true}
-	for row := range v.FilesBelow(library, document, "") {
-		paths = append(paths, row.Path)
-	}
-	for _, path := range slices.Compact(slices.Sorted(slices.Values(paths))) {
-		switch {
-		// Skip the files of other documents, and side files, which are checked together with their databases.
-		case !strings.HasPrefix(fsm.FoldPath(path), folded), fsm.FoldPath(v.DocumentOf(library, path)) != folded, f.IsSideFile(path):
-		case glob.Generated(path) && v.File(library, path) == nil: // The watcher does not publish it.
-		case !r.isCurrent(f, v, path):
+	v, out := l.cfg.Node.View(), Condition{Current: !r.stale[fsm.FoldPath(document)]}
+	for _, path := range paths {
+		if !r.isCurrent(f, v, path) {
 			out.Current = false
-		case f.Writers(path) == folder.SomeWriters, f.IsModified(path):
+		} else if f.Writers(path) == folder.SomeWriters || f.IsModified(path) {
 			out.Unsettled = path
 		}
 	}
 	return out, nil
+}
+
+// filesOf returns a document's files with one writer, on the disk and in the state. It leaves out side files, which belong to their
+// databases, and generated files that the watcher does not publish.
+func (r *replica) filesOf(f *folder.Folder, document string) ([]string, error) {
+	folded := fsm.FoldPath(document)
+	// Enter only the directories above and below the document.
+	paths, err := f.List(func(dir string) bool {
+		dir = fsm.FoldPath(dir) + "/"
+		return strings.HasPrefix(folded, dir) || strings.HasPrefix(dir, folded+"/")
+	})
+	v := r.libs.cfg.Node.View()
+	for row := range v.FilesBelow(r.id, document, "") {
+		paths = append(paths, row.Path)
+	}
+	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(paths))), func(path string) bool {
+		other := !strings.HasPrefix(fsm.FoldPath(path), folded) || fsm.FoldPath(v.DocumentOf(r.id, path)) != folded
+		return other || f.IsSideFile(path) || glob.Generated(path) && v.File(r.id, path) == nil
+	}), err
 }
 
 // MayHold guesses from the disk whether a library has files of a document. It serves a starting node, whose state lists no files yet.

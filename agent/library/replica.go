@@ -47,7 +47,8 @@ type replica struct {
 	runsMu sync.RWMutex
 	runs   map[uint64]*runFiles // active task runs, by fencing token
 
-	reverting sync.Mutex // keeps Inspect from approving a file that revertForeign is about to replace; locked before mu
+	reverting sync.Mutex      // keeps Inspect from approving a file that revertForeign is about to replace; locked before mu
+	stale     map[string]bool // guarded by reverting: the case-folded documents whose process has had outdated data
 
 	mu sync.Mutex
 	guardedState
@@ -102,7 +103,7 @@ func newReplica(l *Libraries, row *fsm.Library, dir string) *replica {
 		libs: l, id: row.ID(), born: row.At, name: row.Name, dir: dir, log: l.cfg.Node.Log.With().Str("library", row.Name).Logger(),
 		wake: make(chan struct{}, 1), wakeFetch: make(chan struct{}, 1), wakeWatch: make(chan struct{}, 1), done: make(chan struct{}),
 		fetching: make(chan struct{}, 1),
-		runs:     map[uint64]*runFiles{}, holdsLogs: row.Mode == fsm.ModeLogs,
+		runs:     map[uint64]*runFiles{}, holdsLogs: row.Mode == fsm.ModeLogs, stale: map[string]bool{},
 		guardedState: guardedState{
 			appliedChanged: make(chan struct{}), uploads: map[content.ID]time.Time{}, missing: map[string]*pending{},
 			times: map[string]documentTimes{},

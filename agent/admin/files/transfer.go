@@ -188,7 +188,7 @@ func (h *handlers) deleteFile(c *rest.Call) {
 }
 
 // publishNow is publish without regard for apps.
-func (h *handlers) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report func(library.Progress)) (api.Published, error) {
+func (h *handlers) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report progressFunc) (api.Published, error) {
 	for i := range changes {
 		if err := ignored(row, changes[i].Path); err != nil {
 			return api.Published{}, err

@@ -20,7 +20,7 @@ func Path(folder string) string { return filepath.Join(folder, ".usher", "locks"
 // Enable creates or removes the file.
 func Enable(folder string, on bool) error {
 	switch _, err := os.Lstat(Path(folder)); {
-	case !supported, on != errors.Is(err, fs.ErrNotExist):
+	case !Supported, on != errors.Is(err, fs.ErrNotExist):
 		return nil
 	case on:
 		// The engine's group needs only to read it. That does not allow an exclusive lock.

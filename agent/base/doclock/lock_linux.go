@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const supported = true
+// Supported is true if this system has the locks.
+const Supported = true
 
 // set returns false only for a conflict, so that apps also run on a file system without locks. The locks belong to the open file and not
 // to the process; see fcntl(2).

@@ -4,7 +4,8 @@ package doclock
 
 import "os"
 
-const supported = false
+// Supported is true if this system has the locks.
+const Supported = false
 
 func set(*os.File, int64, mode) bool { return true }
 

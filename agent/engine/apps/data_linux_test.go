@@ -120,10 +120,32 @@ func TestCopyOfCodeStaysInsideTheDataFolder(t *testing.T) {
 	})
 }
 
-func TestAppWithDataButNoFolderNamesTheFolder(t *testing.T) {
+func TestAppWithDataDoesNotRunOutsideALibrary(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one", "a/"+settingsFile, "data: true")
 		w.has(w.try("a", "1"), "failed", w.data("a"))
+		testkit.OK(w, os.MkdirAll(w.data("a"), 0o700))
+		w.has(w.try("a", "2"), "failed", "--one-writer")
+	})
+}
+
+func TestStartRepairsCodeThatACrashHasLostButNotWhatTheAppHasDeleted(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		w.deploy("a/main", "one", "a/"+settingsFile, "data: true")
+		w.get("ada", "/a/")
+		w.deploy("a/main", "two", "a/model", "new", "a/inbox", "seed")
+		w.has(w.try("a", "1"), "ready")
+		testkit.OK(w, os.Remove(w.data("a", "inbox")))
+		w.wait(20 * time.Minute)
+
+		testkit.OK(w, os.WriteFile(w.data("a", "main"), []byte("one"), 0o600))
+		testkit.OK(w, os.Remove(w.data("a", "model")))
+		w.has(w.get("ben", "/a/"), "two in")
+		w.has(w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`), "restarted")
+		w.wantData("model", "new", "inbox", "")
+		w.has(w.try("a", "2"), "ready")
+		w.wantData("inbox", "seed")
 	})
 }
 

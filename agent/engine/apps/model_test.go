@@ -70,7 +70,8 @@ func TestEngineRecoversFromAnyMixOfDeploymentsAndFailures(t *testing.T) {
 // randomStep does something to app a, and returns the code of its newest version.
 func (w *testServer) randomStep(r *rand.Rand, s story, step int, newest string) string {
 	user := fmt.Sprint("user", r.IntN(3))
-	action := []string{"good", "exits", "hangs", "page", "page", "crash", "trial", "secret", "unload", "reload", "restart", "outage", "idle"}[r.IntN(13)]
+	actions := strings.Fields("good exits hangs page page crash trial secret unload reload restart outage idle")
+	action := actions[r.IntN(len(actions))]
 	switch s.tell("%s", action); action {
 	case "good", "exits", "hangs":
 		if newest = action; action == "good" {

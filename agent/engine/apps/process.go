@@ -151,6 +151,9 @@ func (s *Server) run(ctx context.Context, p *process) {
 		err = cmp.Or(err, errors.New("exit status 0"))
 		out.flush() // The output goes only to the app's log and not into err, because err reaches viewers, alerts and tasks.
 		s.reportKill(p, out)
+		if p.version.keepsData() {
+			_ = noteDeleted(cmd.Dir) // After a failure, the deleted files come back.
+		}
 		s.repair(p.app) // This comes before the lock is released, because the agent may then have to replace the files.
 	}
 	if s.ctx.Err() != nil {

@@ -283,7 +283,9 @@ func (c *scanner) sweep() {
 }
 
 // listFiles returns the regular files that belong to the app in dir, in a fixed order.
-func listFiles(dir string) (files []file, err error) {
+func listFiles(dir string) ([]file, error) { return listUpTo(dir, maxAppFiles, maxAppBytes) }
+
+func listUpTo(dir string, maxFiles int, maxBytes int64) (files []file, err error) {
 	var total int64
 	err = fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
 		switch {
@@ -298,7 +300,7 @@ func listFiles(dir string) (files []file, err error) {
 		if err != nil {
 			return err
 		}
-		if total += info.Size(); total > maxAppBytes || len(files) == maxAppFiles {
+		if total += info.Size(); total > maxBytes || len(files) == maxFiles {
 			return fmt.Errorf("the app has more than %d files or %d GiB; move its data to another library", maxAppFiles, maxAppBytes>>30)
 		}
 		files = append(files, file{path, info})

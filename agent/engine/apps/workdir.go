@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/base/doclock"
 )
 
 // An app with data: true runs in its data folder, to which the engine copies the code between two processes. See ADR 0097.
@@ -32,7 +33,8 @@ const (
 
 // deployed records what has been copied to a data folder.
 type deployed struct {
-	Version string `json:"version"` // empty while a copy is in progress
+	Version string   `json:"version"`
+	Deleted []string `json:"deleted,omitempty"` // by the app; they come back only with a deployment
 	// Sums has the latest contents of each file. There are several, because after a crash of the home, the next one may have this record
 	// but an older file.
 	Sums map[string][]string `json:"sums"`
@@ -54,7 +56,7 @@ func treat(is, want string, earlier []string) treatment {
 	switch {
 	case is == want:
 		return leave
-	case is != "" && !slices.Contains(earlier, is):
+	case is == unknownSum, is != "" && !slices.Contains(earlier, is):
 		return keep
 	case want == "":
 		return remove
@@ -65,14 +67,18 @@ func treat(is, want string, earlier []string) treatment {
 // installCode brings the code in a process's data folder up to date. No other process of the app is running.
 func (s *Server) installCode(ctx context.Context, p *process, out *output) error {
 	dir := s.dataFolder(p.app)
-	for began := time.Now(); !isDir(dir); { // The deployment has created the folder, but it may not have reached this node.
+	var replicated, deploys bool
+	for began := time.Now(); !replicated || !isDir(dir); { // The deployment has created the folder, but it may not have reached this node.
 		if time.Since(began) >= folderWait || cadence.Sleep(ctx, 100*time.Millisecond) != nil {
-			return fmt.Errorf("the app has data: true, but %s does not exist; create that folder on one node", dir)
+			const text = "the app has data: true, but %s is not a folder of a library with --mode folder --one-writer '*'; create both"
+			return fmt.Errorf(text, dir)
 		}
+		s.locked(func() {
+			replicated = s.locks != nil || !doclock.Supported
+			deploys = slices.ContainsFunc(p.app.trials, func(t *trial) bool { return t.process == p })
+		})
 	}
-	var forced bool
-	s.locked(func() { forced = p == p.app.reload })
-	kept, err := copyCode(dir, p.version, forced)
+	kept, err := copyCode(dir, p.version, deploys)
 	if err != nil {
 		return fmt.Errorf("copy the app to its data folder: %w", err)
 	}
@@ -84,18 +90,14 @@ func (s *Server) installCode(ctx context.Context, p *process, out *output) error
 	return nil
 }
 
-// copyCode copies a version to dir, unless that has been done and forced is false. It returns the deployed files that it has not copied,
-// because the app has changed them. It stays within dir, whatever links the app has left there.
-func copyCode(dir string, v *version, forced bool) (kept []string, _ error) {
+// copyCode makes sure that dir has a version's files, and returns those that it does not have because the app has changed them. It compares
+// them even for the recorded version, because a crashed home may not have published them all. It follows no link out of dir.
+func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	record := readDeployed(root)
-	if record.Version == v.id && !forced {
-		return nil, nil
-	}
 	code, err := os.OpenRoot(v.dir)
 	if err != nil {
 		return nil, err
@@ -105,64 +107,89 @@ func copyCode(dir string, v *version, forced bool) (kept []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	want, todo, first := map[string]string{}, map[treatment][]string{}, len(record.Sums) == 0
+	record, want, todo := readDeployed(root), map[string]string{}, map[treatment][]string{}
+	if deploys || record.Version != v.id {
+		record.Version, record.Deleted = v.id, nil
+	}
 	for _, f := range slices.DeleteFunc(files, func(f file) bool { return f.path == deployedFile || f.path == copyingFile }) {
 		want[f.path] = sumOf(code, f.path)
 	}
 	for _, name := range names(record.Sums) { // Deletions come first, because they may free a name.
 		if want[name] == "" {
-			if treat(sumOf(root, name), "", record.Sums[name]) == remove {
+			if treat(stateOf(root, name), "", record.Sums[name]) == remove {
 				err = cmp.Or(err, root.Remove(name))
 			}
 			delete(record.Sums, name)
 		}
 	}
-	for _, name := range names(want) {
-		t := treat(sumOf(root, name), want[name], record.Sums[name])
-		// A file that the app has written stays the app's, even if its author has downloaded and deployed it.
-		if todo[t] = append(todo[t], name); t == replace || t == leave && first {
+	for _, name := range slices.DeleteFunc(names(want), func(name string) bool { return slices.Contains(record.Deleted, name) }) {
+		t := treat(stateOf(root, name), want[name], record.Sums[name])
+		// Only what is copied gets a sum. A file that the app has written stays the app's, even if its author downloads and deploys it.
+		if todo[t] = append(todo[t], name); t == replace {
 			earlier := slices.DeleteFunc(record.Sums[name], func(sum string) bool { return sum == want[name] })
 			record.Sums[name] = append(earlier[max(0, len(earlier)+1-keptSums):], want[name])
 		}
 	}
-	err = cmp.Or(err, deployed{Sums: record.Sums}.write(root))
+	err = cmp.Or(err, record.write(root))
 	for _, name := range todo[replace] {
 		if err == nil {
 			err = copyInto(root, code, name)
 		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	return todo[keep], deployed{v.id, record.Sums}.write(root)
+	return todo[keep], err
 }
 
-// sumOf identifies a file's content and its executable bit. It is empty if there is nothing to lose at that path, and never matches a
-// deployed file if the path has something other than a readable file, or a database whose journal may hold changes.
-func sumOf(root *os.Root, name string) string {
-	const other = "other"
+// noteDeleted records which deployed files a process has deleted from its data folder.
+func noteDeleted(dir string) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	record := readDeployed(root)
+	record.Deleted = slices.DeleteFunc(names(record.Sums), func(name string) bool {
+		_, err := root.Lstat(name)
+		return !errors.Is(err, fs.ErrNotExist)
+	})
+	return record.write(root)
+}
+
+// unknownSum stands for content that is not that of any deployed file.
+const unknownSum = "unknown"
+
+// stateOf returns the sum of a path in the data folder, or "" if there is nothing to lose there.
+func stateOf(root *os.Root, name string) string {
 	info, err := root.Lstat(name)
-	if errors.Is(err, fs.ErrNotExist) {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return ""
-	} else if err != nil || !info.Mode().IsRegular() {
-		if entries, err := fs.ReadDir(root.FS(), name); info != nil && info.IsDir() && err == nil && len(entries) == 0 {
+	case err == nil && info.IsDir():
+		if entries, err := fs.ReadDir(root.FS(), name); err == nil && len(entries) == 0 {
 			return ""
 		}
-		return other
-	}
-	for _, suffix := range []string{"-wal", "-journal", ".wal"} {
-		if side, err := root.Lstat(name + suffix); err == nil && side.Size() > 0 {
-			return other
+	case err == nil && info.Mode().IsRegular():
+		hasJournal := slices.ContainsFunc([]string{"-wal", "-journal", ".wal"}, func(suffix string) bool {
+			side, err := root.Lstat(name + suffix)
+			return err == nil && side.Size() > 0
+		})
+		if !hasJournal {
+			return sumOf(root, name)
 		}
 	}
+	return unknownSum
+}
+
+// sumOf identifies a file's content and its executable bit.
+func sumOf(root *os.Root, name string) string {
 	in, err := root.Open(name)
 	if err != nil {
-		return other
+		return unknownSum
 	}
 	defer in.Close()
 	sum := sha256.New()
-	if _, err := io.Copy(sum, in); err != nil {
-		return other
+	info, err := in.Stat()
+	if _, copyErr := io.Copy(sum, in); err != nil || copyErr != nil {
+		return unknownSum
 	}
 	return fmt.Sprintf("%.12x%o", sum.Sum(nil), info.Mode()&0o100>>6)
 }
@@ -182,6 +209,9 @@ func readDeployed(root *os.Root) deployed {
 }
 
 func (d deployed) write(root *os.Root) error {
+	if bytes.Equal(encode(d), encode(readDeployed(root))) {
+		return nil
+	}
 	return writeWhole(root, deployedFile, bytes.NewReader(encode(d)), 0o660, time.Time{})
 }
 

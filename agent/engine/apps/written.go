@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -168,7 +169,7 @@ func writtenIn(dir string) (c copied, written []string) {
 	if err != nil || json.Unmarshal(text, &c) != nil {
 		return c, nil
 	}
-	files, _ := listFiles(filepath.Join(dir, copyDir)) // After an error, the list is merely incomplete.
+	files, _ := listUpTo(filepath.Join(dir, copyDir), 10*maxAppFiles, math.MaxInt64) // After an error, the list is merely incomplete.
 	for _, f := range files {
 		if c.Files[f.path] != stampOf(f) && f.path != "Rplots.pdf" { // R writes that for any plot without a device.
 			written = append(written, f.path)
@@ -177,13 +178,13 @@ func writtenIn(dir string) (c copied, written []string) {
 	return c, written
 }
 
-// keepWritten moves the files that a process has written to writtenDir. It returns them, and their new directory unless they are disposable.
+// keepWritten moves the files that a process has written to writtenDir. It returns them, and their new directory, if any.
 func (s *Server) keepWritten(dir string) (written []string, to string) {
+	unlock(dir)
 	c, written := writtenIn(dir)
 	if len(written) == 0 || c.Disposable {
 		return written, ""
 	}
-	unlock(dir)
 	all := filepath.Join(s.o.StateDir, writtenDir, c.App)
 	s.limitWritten(all)
 	to = filepath.Join(all, time.Now().UTC().Format(writtenLayout)+"-"+filepath.Base(dir))
@@ -203,12 +204,12 @@ func (s *Server) limitWritten(dir string) {
 	sets, _ := os.ReadDir(dir) // The directory may not exist.
 	var total int64
 	for _, set := range slices.Backward(sets) {
-		files, _ := listFiles(filepath.Join(dir, set.Name()))
+		files, _ := listUpTo(filepath.Join(dir, set.Name()), maxAppFiles, math.MaxInt64)
 		for _, f := range files {
 			total += f.Size()
 		}
 		if total > maxWrittenBytes {
-			s.o.Log.Warn().Str("folder", filepath.Join(dir, set.Name())).Msg("deleting files that an app wrote, because it has written too many")
+			s.o.Log.Warn().Str("folder", filepath.Join(dir, set.Name())).Msg("deleting an app's oldest written files to save space")
 			s.remove(filepath.Join(dir, set.Name()))
 		}
 	}
@@ -218,7 +219,7 @@ func (s *Server) limitWritten(dir string) {
 func (s *Server) noteWritten(p *process, out *output, log zerolog.Logger) {
 	switch written, to := s.keepWritten(p.dir); {
 	case to != "":
-		const text = "the next process does not get the files that this one wrote, unless you add data: true to %s; %s has them for a week: %s"
+		const text = "add data: true to %s to keep the files that the app writes; %s has these for a week: %s"
 		out.note(oneLine(fmt.Sprintf(text, settingsFile, to, strings.Join(written, ", ")), maxLine))
 		log.Warn().Int("files", len(written)).Str("folder", to).Msg("set aside the files that a process wrote into its copy of the app")
 		s.locked(func() { p.app.wrote = true })

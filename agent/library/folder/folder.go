@@ -405,6 +405,9 @@ var errInterrupted = errors.New("the agent is shutting down")
 // Interrupt aborts the hashing and copying of files, so that Close does not have to wait for large ones.
 func (f *Folder) Interrupt() { f.interrupted.Store(true) }
 
+// Interrupted reports whether Interrupt has been called. A file that needs hashing then counts as modified.
+func (f *Folder) Interrupted() bool { return f.interrupted.Load() }
+
 // reader is an io.Reader that fails once Interrupt has been called.
 type reader struct {
 	io.Reader

@@ -22,8 +22,9 @@ func Escape(name string) string {
 	out, composed := []byte(escapedPrefix), norm.NFC.IsNormalString(name)
 	for i, r := range name {
 		switch size := len(string(r)); {
-		case 'a' <= r && r <= 'z', '0' <= r && r <= '9', strings.ContainsRune("-_(),+=@", r), strings.ContainsRune(". ", r) && i < len(name)-1,
-			composed && unicode.Is(unicode.Lo, r): // a letter that has no case
+		case 'a' <= r && r <= 'z', '0' <= r && r <= '9', strings.ContainsRune("-_(),+=@", r),
+			strings.ContainsRune(". ", r) && i < len(name)-1, // Windows allows neither at the end.
+			composed && unicode.Is(unicode.Lo, r):            // a letter that has no case
 			out = append(out, string(r)...)
 		case !strings.HasPrefix(name[i:], string(r)): // The byte is not UTF-8.
 			out = fmt.Appendf(out, "%%%02X", name[i])
@@ -40,7 +41,8 @@ func Escape(name string) string {
 func unescape(name string) string {
 	rest, ok := strings.CutPrefix(name, escapedPrefix)
 	original, err := url.PathUnescape(rest)
-	if !ok || err != nil || original == "" || original == "." || original == ".." || strings.ContainsAny(original, "/\x00") {
+	if !ok || err != nil || original == "" || original == "." || original == ".." || strings.ContainsAny(original, "/\x00") ||
+		Escape(original) != name {
 		return name
 	}
 	return original

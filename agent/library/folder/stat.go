@@ -71,6 +71,9 @@ func (f *Folder) untouched(r record) bool {
 		return true
 	}
 	is, err := f.read(r.Path)
+	if err == nil && r.Merged != nil { // If a checkpoint has made the file the version, its metadata can describe it from now on.
+		f.idx.agree([]record{is}) //nolint:errcheck // the file is only hashed again
+	}
 	return err == nil && is.is(r.File)
 }
 

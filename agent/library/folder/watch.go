@@ -38,7 +38,8 @@ func (c Change) NeedsHash() bool { return c.alike() && c.Stat.Changed == c.Was.C
 
 // alike reports whether the file has the size and mode of the version that was agreed on.
 func (c Change) alike() bool {
-	return !c.Gone && !c.Merges && c.Base.Path != "" && !c.Base.Deleted && c.Stat.Size == c.Base.Size && c.Stat.Executable == c.Base.Executable
+	agreed := c.Base.Path != "" && !c.Base.Deleted
+	return agreed && !c.Gone && !c.Merges && c.Stat.Size == c.Base.Size && c.Stat.Executable == c.Base.Executable
 }
 
 // Same reports whether two scans found the same change.

@@ -135,6 +135,9 @@ func (h *Homes) Obstacle() string {
 func (h *Homes) Leave(ctx context.Context, hasQuorum func() bool) {
 	h.mu.Lock()
 	h.leaving = true
+	for _, o := range h.holds {
+		o.move = move{}
+	}
 	h.mu.Unlock()
 	for {
 		waits := slices.ContainsFunc(h.node.View().HomesOn(h.node.Self), func(row *fsm.Home) bool {

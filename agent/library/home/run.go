@@ -202,6 +202,9 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []
 	h.mu.Lock()
 	o, halts := h.holdOf(d), h.halts(d)
 	a, isApp := h.apps[d.key()]
+	if h.leaving { // The app cannot go on serving, so publish all that can be.
+		activity.Obstacle = ""
+	}
 	o.check(isApp && (halts || !a.stays), activity, cmp.Or(v.Node(h.node.Self), &fsm.Node{}).Modified)
 	switch {
 	case o.obstacle != "":

@@ -25,7 +25,7 @@ home_of() { guest 1 usher library status app-data | awk -v app="$1" '$1 == app {
 process_of() { guest "$(home_of "$1")" usher app log "$1" | grep 'starting version' | tail -n 1; }
 
 show_logs() {
-  for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 25 -u usher -u usher-apps; done
+  for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -u usher -u usher-apps | grep '"document"\|"library"' | tail -n 20; done
   guest 1 usher warning list
   tail -n 20 "$work/errors"
 }
@@ -37,6 +37,7 @@ make_image() {
   add_conda "$name" --relocate-prefix "$frameworks" "${pins[@]}"
   chmod 755 "$cache/$name/" || die "cannot install the frameworks"
   ln -s "$cache/$name" "$work/frameworks"
+  # shellcheck disable=SC2119 # it needs no flags
   build_usher
   copy_debian restart systemd,needrestart,libssl3 "$root"
   mkdir "$root$frameworks"
@@ -150,7 +151,7 @@ reboots() {
   local n
   for n in 1 2 3; do
     guest "$n" systemctl reboot || true # it may end before it has responded
-    wait "${outer[$n]}" || true
+    wait "${outer[$n]}" 2>/dev/null || true
     await_entries
     power_on "$n"
     expect "n$n returns" retry 120 healthy "$n"

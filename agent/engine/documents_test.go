@@ -14,7 +14,7 @@ func TestParseDocumentListSortsShortensAndSkipsBadKeys(t *testing.T) {
 		{"key": "a", "later": 1, "title": "x` + strings.Repeat("ü", 200) + `"}]}`))
 	want := []ListedDocument{{Key: "a", Title: "x" + strings.Repeat("ü", 149)}, {Key: "b", Error: "one two"}}
 	if err != nil || !slices.Equal(l.Documents, want) {
-		t.Errorf("ParseDocumentList = %q, %v; want %q", l, err, want)
+		t.Errorf("ParseDocumentList = %+v, %v; want %+v", l, err, want)
 	}
 	for _, bad := range []string{"<html>", `{"documents": [` + strings.Repeat("{},", MaxListedDocuments) + `{}]}`} {
 		if _, err := ParseDocumentList([]byte(bad)); err == nil {
@@ -34,7 +34,7 @@ func FuzzParseDocumentList(f *testing.F) {
 		}
 		var received DocumentList
 		if sent, err := json.Marshal(l); err != nil || json.Unmarshal(sent, &received) != nil || received.Hash() != l.Hash() {
-			t.Errorf("after a round trip through JSON the list is %q, want the hash of %q", received, l)
+			t.Errorf("after a round trip through JSON the list is %+v, want the hash of %+v", received, l)
 		}
 	})
 }

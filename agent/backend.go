@@ -105,7 +105,7 @@ func (b *backend) forks() (out []node.Notice) {
 		if _, ok := b.forked.Load(n.ID); ok {
 			out = append(out, node.Notice{About: "lost changes", Node: n.Name, Critical: true, Text: n.Name + " has stopped, because it has " +
 				"committed changes that the running nodes lack: most voters were reset to older copies of their disks. Do not remove it; " +
-				`follow "Machines were reset or cloned" in the runbook`})
+				"see docs/operate/runbook.md#machines-were-reset-or-cloned"})
 		}
 	}
 	return out

@@ -16,6 +16,7 @@ type App struct {
 	Name        string       `json:"name"`
 	Document    string       `json:"document,omitempty"` // its name in grants and tasks, such as apps:sales
 	URL         string       `json:"url,omitempty"`      // absent if no engine is running, or its application has no host name
+	OwnHost     string       `json:"own_host,omitempty"` // the host name that the app has to itself
 	Deployments []Deployment `json:"deployments"`        // newest first; a list has only the newest
 	Nodes       []AppNode    `json:"nodes"`
 	Missing     []Ref        `json:"missing,omitempty"` // nodes that did not respond
@@ -26,6 +27,11 @@ type Deployment struct {
 	Revision uint64    `json:"revision"`
 	At       time.Time `json:"at"`
 	By       string    `json:"by"`
+
+	// The fields below are set only if the deployment is recorded, which needs feature level 12.
+	Number int       `json:"number,omitempty"`
+	Result string    `json:"result,omitempty"` // started or failed; absent if it has not been tried
+	Data   time.Time `json:"data,omitzero"`    // the time of the data that a rollback to it can restore; absent if there is none
 }
 
 // AppsEngine is a running engine for apps.
@@ -34,6 +40,9 @@ type AppsEngine struct {
 	Engine    string   `json:"engine"`
 	Isolation string   `json:"isolation"` // for people: the rules that apply and those that are missing, or "off"
 	Rules     []string `json:"rules"`     // the isolation rules that apply
+
+	StandardKinds bool `json:"standard_kinds,omitempty"` // it is known to recognize no other apps than those of the built-in kinds
+	OwnHosts      bool `json:"own_hosts,omitempty"`      // it can serve an app at a host of its own, which earlier releases cannot
 }
 
 // AppNode is the state of an app on one engine.
@@ -77,12 +86,22 @@ type Trial struct {
 	State   string   `json:"state"`
 	Version string   `json:"version,omitempty"`
 	Detail  string   `json:"detail,omitempty"` // why it is waiting, has failed or was skipped
-	Output  []string `json:"output,omitempty"` // the last lines of the build and the process, unless it is ready
+	Output  []string `json:"output,omitempty"` // the last lines of the build and the process, unless it is ready without a warning
+
+	Warning string `json:"warning,omitempty"` // the app is ready, but the check of a session has failed or has no result
 }
 
 // Rollback is the body of POST /v1/apps/{app}/rollback.
 type Rollback struct {
 	Revision uint64 `json:"revision"` // the deployment to undo; the request fails if it is not the newest
+
+	To   int  `json:"to,omitempty"`   // the number of the deployment to return to; by default the last other one that has not failed
+	Data bool `json:"data,omitempty"` // with To: also restore that deployment's data
+}
+
+// AppRemoval is the body of POST /v1/apps/{app}/remove.
+type AppRemoval struct {
+	KeepData bool `json:"keep_data,omitempty"`
 }
 
 func appPath(name string) string { return "/v1/apps/" + segment(name) }
@@ -110,7 +129,32 @@ func (c *Client) DeployApp(ctx context.Context, name string, files []FileChange,
 
 // RollBackApp undoes an app's newest deployment, which must have the given revision. The result is a new deployment. tell may be nil.
 func (c *Client) RollBackApp(ctx context.Context, name string, revision uint64, tell func(FileProgress)) (Published, error) {
-	return c.publish(ctx, appPath(name)+"/rollback", Rollback{revision}, tell)
+	return c.RollBackAppTo(ctx, name, Rollback{Revision: revision}, tell)
+}
+
+// RollBackAppTo is like RollBackApp, but can return to any recorded deployment, and restore its data.
+func (c *Client) RollBackAppTo(ctx context.Context, name string, to Rollback, tell func(FileProgress)) (Published, error) {
+	return c.publish(ctx, appPath(name)+"/rollback", to, tell)
+}
+
+// RemoveApp deletes an app's files and its data, but not its secrets. tell may be nil.
+func (c *Client) RemoveApp(ctx context.Context, name string, how AppRemoval, tell func(FileProgress)) (Published, error) {
+	return c.publish(ctx, appPath(name)+"/remove", how, tell)
+}
+
+// SettleDeployment makes sure that later rollbacks skip an app's newest deployment if it has failed. Call it just before DeployApp.
+// It has the result recorded or, if the cluster has no record of the app, calls UndoFailedDeployment and returns its result.
+func (c *Client) SettleDeployment(ctx context.Context, name string) (undone bool) {
+	query, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	switch a, err := c.App(query, name); {
+	case err != nil:
+	case a.Deployments[0].Number == 0:
+		return c.UndoFailedDeployment(ctx, name)
+	case a.Deployments[0].Result != "started": // The engines may have tried it since.
+		_, _ = c.TryApp(query, name, TrialSpec{Revision: a.Deployments[0].Revision}) // An error must not prevent the deployment.
+	}
+	return false
 }
 
 // UndoFailedDeployment rolls an app back if its newest deployment has failed on every node that can run it, and reports whether it did.

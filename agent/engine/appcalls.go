@@ -20,6 +20,9 @@ type AppsReport struct {
 
 	DataFolder string   `json:"data_folder,omitempty"` // the directory of the apps' data
 	Kept       []string `json:"kept,omitempty"`        // the apps that should run even without users
+
+	StandardKinds bool `json:"standard_kinds,omitempty"` // see api.AppsEngine
+	OwnHosts      bool `json:"own_hosts,omitempty"`      // likewise
 }
 
 // TrialRequest is the body of POST trial. The first request with an ID begins a trial start, and later ones return its state.
@@ -27,7 +30,13 @@ type TrialRequest struct {
 	Document   string `json:"document"`
 	ID         string `json:"id"`          // see api.TrialSpec
 	SecretsTag string `json:"secrets_tag"` // the trial begins only once the engine has these secrets
+
+	// Drop starts nothing. It makes the engine scan the app's folder and forget all earlier versions, and then gives TrialDropped.
+	Drop bool `json:"drop,omitempty"`
 }
+
+// TrialDropped is the state for a TrialRequest with Drop that has been carried out.
+const TrialDropped = "dropped"
 
 // Trial is the response to POST trial. Its fields are those of api.Trial.
 type Trial struct {
@@ -35,6 +44,7 @@ type Trial struct {
 	Version string   `json:"version,omitempty"`
 	Detail  string   `json:"detail,omitempty"`
 	Output  []string `json:"output,omitempty"`
+	Warning string   `json:"warning,omitempty"`
 }
 
 // Try makes the call POST trial. ctx must have a deadline.
@@ -57,6 +67,8 @@ const MaxSecretsBody = 8 << 20
 type Secrets struct {
 	Tag  string                `json:"tag"` // changes whenever a secret does
 	Apps map[string]AppSecrets `json:"apps"`
+
+	Hosts map[string]string `json:"hosts,omitempty"` // the host names of the apps that have their own, which are not secret
 }
 
 // AppSecrets holds one app's secrets, or the reason why it does not get them and therefore must not start.
@@ -112,7 +124,7 @@ func (e *Engine) putSecrets(ctx context.Context, conn net.Conn, s Secrets) error
 }
 
 func (s Secrets) withheld(why string) Secrets {
-	out := Secrets{Tag: s.Tag, Apps: map[string]AppSecrets{}}
+	out := Secrets{Tag: s.Tag, Apps: map[string]AppSecrets{}, Hosts: s.Hosts}
 	for app := range s.Apps {
 		out.Apps[app] = AppSecrets{Withheld: why}
 	}

@@ -22,11 +22,13 @@ type Exclusion int
 const (
 	Included Exclusion = iota
 	Listed             // an ignore file names it
-	Local              // it is a directory that only its author's tools need, and no ignore file mentions it
+	Local              // only its author's tools need it, and no ignore file mentions it
 )
 
 // Excluder decides which entries of a tree are uploaded. It is not safe for concurrent use.
 type Excluder struct {
+	IsLocal func(name string) bool // if set, it selects further entries as Local
+
 	tree  fs.FS
 	rules map[string][]ignoreRule // by the directory of their file
 }
@@ -56,6 +58,9 @@ func (e *Excluder) Check(name string, isDir bool) (Exclusion, error) {
 		} else if r != nil {
 			return Listed, nil
 		}
+	}
+	if e.IsLocal != nil && e.IsLocal(name) {
+		return Local, nil
 	}
 	if isDir && name != "." {
 		_, err := fs.Stat(e.tree, name+"/pyvenv.cfg") // A virtual environment can have any name.

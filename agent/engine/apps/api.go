@@ -153,6 +153,7 @@ func (s *Server) getLoad(*http.Request) any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir()}
+	r.Apps.StandardKinds, r.Apps.OwnHosts = !s.o.Config.recognizesMore, true
 	// Scale the load so that 95% is reported as saturated, as the process driver does.
 	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000))
 	for _, a := range s.apps {

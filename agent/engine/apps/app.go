@@ -81,6 +81,9 @@ type version struct {
 	single   bool      // at its last start, it had max_processes: 1 and a folder for data
 	worked   bool      // one of its processes has become ready
 
+	rejected     bool // a session has failed in it, and not in the version before it
+	sessionFails bool // it has started although a session has failed
+
 	failure  string // why the last start failed; empty if it did not
 	failures int    // consecutive failed starts
 	retryAt  time.Time
@@ -108,6 +111,10 @@ type process struct {
 	open     int // requests in progress
 	bytes    int64
 	seconds  float64 // CPU time at the last measurement
+
+	atRoot   bool     // its app had a host of its own when it started
+	warning  string   // about the check of its first session
+	compared *process // the process in which that check was repeated
 
 	killAt time.Time // the end of its grace, if it did not exit at once; only the goroutine of Server.run uses it
 

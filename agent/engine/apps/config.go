@@ -43,6 +43,8 @@ type Config struct {
 
 	Build    bool         `json:"build"`
 	Packages buildOptions `json:"packages"`
+
+	recognizesMore bool // the file's kinds may run folders that the standard ones would not
 }
 
 type environment struct {
@@ -62,8 +64,11 @@ type settings struct {
 	ReadOnly []string `json:"read_only"` // patterns of the files that processes may share
 	Data     *bool    `json:"data"`      // whether the files that the app writes beside its code must last; nil if it does not say
 
-	static  bool   // the engine serves the files itself
-	lowered string // the values that the node's ceilings have changed
+	CheckSession *bool `json:"check_session"` // nil means true, unless the app has data
+
+	directories []string // see Record
+	static      bool     // the engine serves the files itself
+	lowered     string   // the values that the node's ceilings have changed
 }
 
 // limits are the settings for which the node's file has defaults.
@@ -156,6 +161,7 @@ func ParseConfig(text []byte) (*Config, error) {
 	}
 	all := standardKinds()
 	for _, name := range names(c.Kinds) {
+		c.recognizesMore = c.recognizesMore || c.Kinds[name].File != nil || c.Kinds[name].Imports != "" || c.Kinds[name].Command != nil
 		k := c.Kinds[name].over(all[name])
 		if err := k.check(name); err != nil {
 			return nil, err
@@ -204,7 +210,7 @@ func (c *Config) parseSettings(text []byte) (settings, error) {
 	switch _, known := c.Kinds[s.Kind]; {
 	case s.Kind != "" && !known:
 		return s, fmt.Errorf("this node has no kind %.64q; use one of %q", s.Kind, names(c.Kinds))
-	case s.File != "" && (!filepath.IsLocal(s.File) || s.File[0] == '-'):
+	case s.File != "" && !isMainFile(s.File):
 		return s, fmt.Errorf("file %.64q must be a path inside the app's folder", s.File)
 	case !strings.HasPrefix(s.ReadyPath, "/"):
 		return s, errors.New("ready_path must begin with a slash")
@@ -220,6 +226,9 @@ func (c *Config) parseSettings(text []byte) (settings, error) {
 	return s, err
 }
 
+// isMainFile reports whether a path is inside an app's folder, and would not be taken for an option.
+func isMainFile(name string) bool { return filepath.IsLocal(name) && name[0] != '-' }
+
 // inspect returns the settings of the app in dir, including its kind and main file.
 func (c *Config) inspect(dir string) (s settings, err error) {
 	text, err := readFile(filepath.Join(dir, settingsFile))
@@ -229,12 +238,32 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 	if err != nil {
 		return s, fmt.Errorf("%s: %w", settingsFile, err)
 	}
-	files, _ := fs.Glob(os.DirFS(dir), "*") // the pattern is valid
+	folder := os.DirFS(dir)
+	files, _ := fs.Glob(folder, "*") // the pattern is valid
 	if slices.Contains(files, "usher-app.yml") {
 		return s, errors.New("usher-app.yml would be ignored; rename it to " + settingsFile)
 	}
+	r := readRecord(folder)
+	s.directories = r.Directories
+	found, err := c.identify(folder, files, s)
+	if _, known := c.Kinds[r.Kind]; errors.Is(err, errUnidentified) && known && r.matches(s) {
+		s.Kind, s.File = r.Kind, r.File
+		found, err = c.identify(folder, files, s)
+	}
+	if errors.Is(err, errUnidentified) {
+		if r, err = detect(folder, files, s); err == nil {
+			err = fmt.Errorf(`%w; add the lines "kind: %s" and "file: %s" to %s`, errUnidentified, r.Kind, r.File, settingsFile)
+		}
+	}
+	return found, err
+}
+
+var errUnidentified = errors.New("no app found")
+
+// identify completes s with the kind and main file that the names of a folder's top-level files and the node's kinds give it.
+func (c *Config) identify(folder fs.FS, files []string, s settings) (settings, error) {
 	script := cmp.Or(s.File, "app.py")
-	source, err := readFile(filepath.Join(dir, script))
+	source, err := readIn(folder, filepath.ToSlash(filepath.Clean(script)))
 	if errors.Is(err, fs.ErrNotExist) {
 		if script = ""; s.File != "" {
 			return s, fmt.Errorf("%s: the folder has no file %.64q", settingsFile, s.File)
@@ -242,15 +271,14 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 	}
 	if k := c.Kinds[s.Kind]; k.mains != nil {
 		if s.File = cmp.Or(s.File, k.mainFile(files)); s.File == "" && k.File == nil {
-			return s, fmt.Errorf("%s: the kind %s needs one file such as %s; set file to the main file", settingsFile, s.Kind, k.mains[0])
+			return s, errUnidentified
 		}
 	}
 	if s.File != "" {
 		files, script = []string{s.File}, s.File
 	}
 	if s.Kind, s.File = c.recognize(s.Kind, files, script, source); s.Kind == "" || s.File == "" {
-		return s, errors.New("no app found; add app.R, server.R, streamlit_app.py, or an app.py that imports shiny or streamlit, " +
-			"or set kind in " + settingsFile + " to one of " + strings.Join(names(c.Kinds), ", "))
+		return s, errUnidentified
 	}
 	s.static = len(c.Kinds[s.Kind].Command) == 0
 	return s, nil
@@ -271,8 +299,7 @@ func (c *Config) recognize(chosen string, files []string, script string, source 
 	}
 	for _, name := range kinds {
 		module := c.Kinds[name].Imports
-		imports, _ := regexp.Match(`(?m)^[\s\x{feff}]*(from +|import +([\w. ]+, *)*)`+regexp.QuoteMeta(module)+`\b`, source)
-		if imports && module != "" {
+		if module != "" && importOf(regexp.QuoteMeta(module), "").Match(source) {
 			return name, script
 		}
 	}

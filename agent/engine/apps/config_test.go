@@ -22,20 +22,21 @@ func TestInspectRecognizesAppKindAndValidatesSettings(t *testing.T) {
 		{"streamlit src/Home.py <nil>", "src/Home.py", "import streamlit", "app.R", "", settingsFile, "file: src/Home.py"},
 		{"shiny-python app.py <nil>", "app.py", "", settingsFile, "kind: shiny-python"},
 		{"no app found", "app.py", "import flask"},
-		{"no app found", settingsFile, "kind: streamlit"},
+		{`such as "file: NAME"`, settingsFile, "kind: streamlit"},
+		{`add the lines "kind: streamlit" and "file: Home.py"`, "Home.py", "import streamlit"},
 		{"rename it", "app.R", "", "usher-app.yml", ""},
 		{`no file "a.py"`, settingsFile, "file: a.py"},
 		{"inside the app's folder", settingsFile, "file: ../b/app.R"},
 		{`no kind "bokeh"`, settingsFile, "kind: bokeh"},
-		{"set kind in usher-app.yaml to one of dash, fastapi", "index.html", "", "plumber.R", "", "a.Rmd", "", "a.ipynb", ""},
+		{"could be several apps", "index.html", "", "plumber.R", "", "a.Rmd", "", "a.ipynb", ""},
 		{"no app found", "app.py", "import dash, fastapi, gradio, panel", settingsFile, "file: app.py"},
 		{"dash app.py <nil>", "app.py", "import shiny", "main.py", "", settingsFile, "kind: dash"},
 		{"fastapi api/v1.py <nil>", "api/v1.py", "", "main.py", "", settingsFile, "{kind: fastapi, file: api/v1.py}"},
 		{"plumber plumber.R <nil>", "plumber.R", "", "app.R", "", settingsFile, "kind: plumber"},
 		{"rmarkdown index.Rmd <nil>", "a.Rmd", "", "index.Rmd", "", settingsFile, "kind: rmarkdown"},
 		{"voila a.ipynb <nil>", "a.ipynb", "", "--b.ipynb", "", settingsFile, "kind: voila"},
-		{"set file to the main file", "a.ipynb", "", "b.ipynb", "", settingsFile, "kind: voila"},
-		{"such as index.html", "app.R", "", settingsFile, "kind: static"},
+		{`"file: a.ipynb" or "file: b.ipynb"`, "a.ipynb", "", "b.ipynb", "", settingsFile, "kind: voila"},
+		{"no main file of the kind static", "app.R", "", settingsFile, "kind: static"},
 		{`no environment "x"`, settingsFile, "environment: x"},
 		{`"command" is not known`, settingsFile, "command: sh"},
 		{"line 2: app.memory", settingsFile, "title: x\nmemory: 512"},
@@ -80,8 +81,8 @@ func TestExampleConfigInManualBuildsExpectedCommands(t *testing.T) {
 	c, err := ParseConfig([]byte(text))
 	testkit.OK(w, err)
 	for text, want := range map[string][]string{
-		"kind: streamlit":                       {"[/opt/streamlit/bin/python3 -c", "--server.port=1234", "PATH=/bin", "LANG=C.UTF-8", "!TOKEN"},
-		"{kind: flask, file: a.py}":             {"[python3 -m flask --app a.py run]", "FLASK_RUN_PORT=1234"},
+		"kind: streamlit":                       {"[/opt/streamlit/bin/python3 -c", "--server.port=1234", "PATH=/opt/streamlit/bin:/bin", "LANG=C.UTF-8", "!TOKEN"},
+		"{kind: node, file: a.js}":              {"[node a.js]", "PORT=1234"},
 		"{kind: shiny-r, environment: finance}": {"[/opt/finance/bin/Rscript", "PATH=/opt/finance/bin:/bin", "R_LIBS=/opt"},
 	} {
 		s, err := c.parseSettings([]byte(text))
@@ -94,7 +95,7 @@ func TestExampleConfigInManualBuildsExpectedCommands(t *testing.T) {
 }
 
 func TestKindInNodesFileKeepsItsMeaningIfItsNameIsBuiltIn(t *testing.T) {
-	for _, name := range []string{"dash", "fastapi", "gradio", "panel", "plumber", "rmarkdown", "static", "voila"} {
+	for _, name := range []string{"dash", "fastapi", "flask", "gradio", "panel", "plumber", "rmarkdown", "static", "voila"} {
 		w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 		c, err := ParseConfig([]byte("kinds: {" + name + ": {file: own, command: 'serve {port}'}}"))
 		testkit.OK(w, err)

@@ -40,6 +40,7 @@ type testServer struct {
 
 	ports, starts, alive atomic.Int32
 	broken               atomic.Bool   // if set, every process fails to start
+	pagesFail            atomic.Bool   // if set, every process returns 500 for its page
 	usedMemory           atomic.Uint64 // of the node's 16 GiB
 	probes               atomic.Int32
 	overlaps             atomic.Int32 // starts while another process was alive
@@ -113,7 +114,7 @@ func (w *testServer) Measure(context.Context, []int) map[int]meter.Usage {
 
 func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o supervise.Options) error {
 	code, _ := os.ReadFile(filepath.Join(cmd.Dir, "main"))
-	f := &fakeApp{cmd: cmd, code: string(code), pid: int(w.starts.Add(1)), probes: &w.probes}
+	f := &fakeApp{cmd: cmd, code: string(code), pid: int(w.starts.Add(1)), probes: &w.probes, pagesFail: &w.pagesFail}
 	f.ctx, f.exit = context.WithCancelCause(ctx)
 	defer f.exit(nil)
 	o.Started(f.pid)
@@ -165,6 +166,8 @@ type fakeApp struct {
 	states sync.Map
 	listed sync.Map
 	list   atomic.Value // see sendChosenList
+
+	pagesFail *atomic.Bool
 }
 
 // sendChosenList responds to GET sessions as an earlier request to /list has specified, and reports whether there was such a request.
@@ -190,6 +193,7 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	_ = cadence.Sleep(f.ctx, time.Until(time.Unix(0, f.busy.Load())))
 	switch path, stateful := r.URL.Path, strings.HasPrefix(f.code, "stateful"); {
+	case f.sessionPage(w, r):
 	case f.code == "500":
 		w.WriteHeader(500)
 	case f.code == "slow page" && path != "/calls":

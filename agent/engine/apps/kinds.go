@@ -39,6 +39,8 @@ var (
 	launchPython string
 	//go:embed launch_uvicorn.py
 	launchUvicorn string
+	//go:embed launch_guard.py
+	launchGuard string
 )
 
 func standardKinds() map[string]kind {
@@ -51,20 +53,21 @@ func standardKinds() map[string]kind {
 	// The launcher is passed as an expression, because apps mistake Rscript's script for their own file.
 	shinyInR := words{"Rscript", "-e", "eval(parse('../launch_shiny.R'))", "{file}", "{port}"}
 	inPython := func(framework string, mains ...string) kind {
-		command := words{python, "-c", launchUvicorn + launchPython, framework, "{file}", "{port}", "{prefix}"}
+		command := words{python, "-c", launchGuard + launchUvicorn + launchPython, framework, "{file}", "{port}", "{prefix}"}
 		return kind{mains: mains, StopSignal: interrupt, Command: command}
 	}
 	return map[string]kind{
 		"shiny-r": {File: []string{"app.R", "server.R"}, StopSignal: interrupt, Command: shinyInR},
-		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", launchUvicorn + launchShiny, "run",
+		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", launchGuard + launchUvicorn + launchShiny, "run",
 			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}},
 		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit",
-			Command: words{python, "-c", launchStreamlit, "run", "{file}",
+			Command: words{python, "-c", launchGuard + launchStreamlit, "run", "{file}",
 				"--server.address=127.0.0.1", "--server.port={port}", "--server.baseUrlPath=", "--server.headless=true",
 				"--server.fileWatcherType=none", "--browser.gatherUsageStats=false"}},
 
 		"dash":      inPython("dash", "app.py", "main.py"),
 		"fastapi":   inPython("fastapi", "app.py", "main.py"),
+		"flask":     inPython("flask", "wsgi.py", "app.py", "main.py"),
 		"gradio":    inPython("gradio", "app.py", "main.py"),
 		"panel":     inPython("panel", "app.py", "main.py"),
 		"voila":     inPython("voila", "index.ipynb", "*.ipynb"),

@@ -46,6 +46,7 @@ func TestRealAppOfEachKindWorksInChromiumAndHidesItsErrors(t *testing.T) {
 		{"streamlit", "import streamlit", "has encountered an error", true},
 		{"dash", "import dash", "", false},
 		{"fastapi", "import fastapi, uvicorn", "Internal Server Error", false},
+		{"flask", "import flask", "Internal Server Error", false},
 		{"gradio", "import gradio", "Error", false},
 		{"panel", "import panel", "", false},
 		{"plumber", "library(plumber)", "Internal server error", false},

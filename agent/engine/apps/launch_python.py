@@ -1,12 +1,14 @@
 # Starts an app as a server does. The arguments are the framework, the main file, the port and the app's public path.
 import importlib
 import json
+import logging
 import os
 import pathlib
 import runpy
 import secrets
 import sys
 import tempfile
+import urllib.parse
 from typing import Any, Callable
 
 framework, file, port, prefix = sys.argv[1:]
@@ -51,6 +53,46 @@ def use_packages_in_jupyter() -> None:
     os.environ["JUPYTER_PATH"] = os.pathsep.join(filter(None, [own, os.environ.get("JUPYTER_PATH"), *shared]))
 
 
+def import_script() -> "dict[str, Any]":
+    """Imports the script as part of its package, so that relative imports work, and returns its variables."""
+    return vars(importlib.import_module(".".join(part for part in pathlib.Path(file).with_suffix("").parts if part != "__init__")))
+
+
+def serve_flask(app: Any, *_: Any, **__: Any) -> None:
+    from werkzeug.serving import run_simple
+
+    def below_prefix(environ: "dict[str, Any]", respond: Any) -> Any:
+        environ["SCRIPT_NAME"] = urllib.parse.unquote(prefix, "latin-1")
+        environ["wsgi.url_scheme"] = environ.get("HTTP_X_FORWARDED_PROTO", "http")
+        return app(environ, respond)
+
+    if app.config["APPLICATION_ROOT"] == "/":  # This is the path of the session cookie, whose name all Flask apps share.
+        app.config["APPLICATION_ROOT"] = prefix or "/"
+    app.debug = False
+    logging.getLogger("werkzeug").setLevel(logging.WARNING)  # It would log each request.
+    run_simple("127.0.0.1", int(port), below_prefix, threaded=True)
+    sys.exit()
+
+
+def report_errors_in_panel() -> None:
+    """Fails the engine's check of a session if the script raises an error, which Bokeh only logs."""
+    from bokeh.application import Application
+
+    original: Callable[..., None] = Application.initialize_document
+
+    def initialize(app: Any, document: Any) -> None:
+        original(app, document)
+        headers: Any = getattr(getattr(document.session_context, "request", None), "headers", {})
+        if headers.get("User-Agent") == "usher-session-check":
+            for handler in app.handlers:
+                if handler.failed:
+                    raise RuntimeError(handler.error)
+
+    Application.initialize_document = initialize
+
+
+# Gradio calls one of these itself. They only report that it has started.
+require_engine(*["/gradio_api/startup-events", "/startup-events"] if framework == "gradio" else [])
 if framework == "dash":
     os.environ["DASH_REQUESTS_PATHNAME_PREFIX"] = prefix + "/"
     os.environ.update(HOST="127.0.0.1", PORT=port)  # Some versions prefer these to the arguments.
@@ -67,12 +109,22 @@ elif framework == "fastapi":
     import starlette.applications
     import uvicorn
 
-    module: str = ".".join(pathlib.Path(file).with_suffix("").parts)  # as part of its package, so that relative imports work
-    api: Any = find(vars(importlib.import_module(module)), starlette.applications.Starlette)
+    api: Any = find(import_script(), starlette.applications.Starlette)
     api.debug = show_errors
     limit_shutdown()
     uvicorn.run(api, host="127.0.0.1", port=int(port), root_path=prefix, log_level="warning")
+elif framework == "flask":
+    import flask
+
+    flask.Flask.run = serve_flask
+    # A script that starts its app often prepares a database first. Any other is written for "flask run" or gunicorn, which import it.
+    starts: bool = b"__main__" in script.read_bytes() and b".run(" in script.read_bytes() and script.name != "__init__.py"
+    variables: "dict[str, Any]" = runpy.run_path(str(script), run_name="__main__") if starts else import_script()
+    if "create_app" in variables and not any(isinstance(value, flask.Flask) for value in variables.values()):
+        variables = {"app": variables["create_app"]()}
+    serve_flask(find(variables, flask.Flask))
 elif framework == "panel":
+    report_errors_in_panel()
     # The page's token holds the request's headers. Unless it is signed, a user could put another name into it.
     os.environ.update(BOKEH_SECRET_KEY=secrets.token_hex(32), BOKEH_SIGN_SESSIONS="yes")
     run_command("serve", file, "--address=127.0.0.1", "--port=" + port, "--allow-websocket-origin=*", "--session-ids=signed")

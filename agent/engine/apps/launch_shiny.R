@@ -28,6 +28,17 @@ local({
   # Shiny does not end its open sessions when it is interrupted, so their onSessionEnded would not run. This precedes the app's onStop.
   shiny::onStop(function() try(for (session in shiny:::appsByToken$values()) try(session$wsClosed())))
 
+  # Apps that are written for a laptop call stopApp when a session ends. The engine's check of a session must not stop them.
+  try({
+    closed <- shiny:::ShinySession$public_methods$wsClosed
+    body(closed) <- bquote({
+      if (identical(self$request$HTTP_USER_AGENT, "usher-session-check") && isFALSE(.globals$stopped)) on.exit(.globals$stopped <- FALSE)
+      .(body(closed))
+    })
+    shiny:::ShinySession$set("public", "wsClosed", closed, overwrite = TRUE)
+  })
+
+  if (nzchar(Sys.getenv("USHER_APP_CALLER_SECRET"))) options(shiny.sharedSecret = Sys.getenv("USHER_APP_CALLER_SECRET"))
   options(shiny.sanitize.errors = !nzchar(Sys.getenv("USHER_APP_SHOW_ERRORS")))
   address <- list(host = "127.0.0.1", port = as.integer(port), launch.browser = FALSE)
   if (grepl("[.]rmd$", file, ignore.case = TRUE)) {

@@ -1,10 +1,12 @@
 # Starts a Shiny app as a server does. The arguments are those of "python -m shiny".
 import contextlib
+import functools
 import importlib
 import os
 import pathlib
 import runpy
 import sys
+from typing import Any
 
 data: "list[pathlib.Path]" = [pathlib.Path(os.environ["USHER_APP_DATA"], "shiny_bookmarks")] if "USHER_APP_DATA" in os.environ else []
 on_node: pathlib.Path = pathlib.Path(os.environ["USHER_APP_BOOKMARKS"])
@@ -28,6 +30,29 @@ def restore_dir(key: str) -> pathlib.Path:
     return next((place / key for place in [*data, on_node, deployed] if (place / key).is_dir()), on_node / key)
 
 
+def close_with_error(app_type: Any) -> None:
+    """Makes an error in the server function close the WebSocket with 1011, as in R. The engine's check of a session relies on that."""
+    original = app_type.__init__
+
+    @functools.wraps(original)
+    def create(app: Any, *arguments: Any, **options: Any) -> None:
+        original(app, *arguments, **options)
+        server = app.server
+
+        def run(inputs: Any, outputs: Any, session: Any) -> Any:
+            try:
+                return server(inputs, outputs, session)
+            except Exception:
+                with contextlib.suppress(AttributeError):
+                    close = session._conn.close
+                    session._conn.close = lambda _, reason: close(1011, reason)
+                raise
+
+        app.server = run
+
+    app_type.__init__ = create
+
+
 # Apps read SHINY_PORT to tell a server from a laptop. Shiny then leaves bookmarks to the server.
 os.environ["SHINY_PORT"] = next(word for word in sys.argv if word.startswith("--port="))[len("--port=") :]
 sys.path[0] = os.getcwd()  # as with -m
@@ -37,5 +62,7 @@ with contextlib.suppress(ImportError):  # Older versions have no bookmarks.
     set_global_save_dir_fn(save_dir)
     set_global_restore_dir_fn(restore_dir)
 importlib.import_module("shiny._app").SANITIZE_ERRORS = not os.environ.get("USHER_APP_SHOW_ERRORS")  # the default of each App
+close_with_error(importlib.import_module("shiny").App)
 limit_shutdown()
+require_engine()
 runpy.run_module("shiny", run_name="__main__", alter_sys=True)

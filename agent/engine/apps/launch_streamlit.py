@@ -36,4 +36,19 @@ if not os.environ.get("USHER_APP_SHOW_ERRORS"):
     # Older versions accept only true and false, and show a traceback with either.
     levels: bool = hasattr(config, "ShowErrorDetailsConfigOptions")
     os.environ["STREAMLIT_CLIENT_SHOW_ERROR_DETAILS"] = "none" if levels else "false"
+
+own: "dict[str, str]" = {name: os.environ[name] for name in os.environ.get("USHER_APP_SECRET_NAMES", "").split()}
+if own:  # Add the app's secrets to st.secrets. A secrets.toml would put them on the disk.
+    from streamlit.runtime.secrets import Secrets
+
+    parse = Secrets._parse
+
+    def with_own(secrets: Secrets, *arguments: object, **options: object) -> "dict[str, object]":
+        try:
+            return {**parse(secrets, *arguments, **options), **own}
+        except FileNotFoundError:
+            return dict(own)
+
+    Secrets._parse = with_own
+require_engine()
 runpy.run_module("streamlit", run_name="__main__", alter_sys=True)

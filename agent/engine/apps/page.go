@@ -43,6 +43,7 @@ func writePage(w http.ResponseWriter, v *visit, why error) {
 			heading = l.T("%s is busy", v.title)
 		}
 		h.Set("Retry-After", "1")
+		h.Set("X-Usher-Waiting", "1") // The door must not take this status for a failure of the engine.
 	case errors.Is(why, errNoStart):
 		heading = l.T("%s could not start", v.title)
 	case errors.Is(why, errMemory):

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -107,6 +106,7 @@ func (s *Server) start(a *app, v *version) *process {
 	s.serial++
 	p := &process{app: a, version: v, number: s.serial, secret: rand.Text(), stop: stop, probeNow: make(chan struct{}, 1)}
 	p.dir = filepath.Join(s.o.StateDir, processesDir, strconv.Itoa(p.number))
+	p.atRoot = s.secrets.Hosts[a.name] != ""
 	s.room -= a.size
 	p.used = a.used // A new process inherits the app's idle time, so that deployments do not keep an unused app running.
 	a.processes, a.alive = append(a.processes, p), a.alive+1
@@ -146,6 +146,7 @@ func (s *Server) run(ctx context.Context, p *process) {
 		err = s.runStatic(ctx, p)
 	} else if err == nil {
 		defer s.noteWritten(p, out, log)
+		s.prepareLaunch(p, cmd, out)
 		watcher.Go(func() { s.watch(ctx, p) })
 		err = s.runProgram(ctx, p, cmd, out)
 		err = cmp.Or(err, errors.New("exit status 0"))
@@ -292,7 +293,7 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 	v := p.version
 	k, e := c.Kinds[v.Kind], c.Environments[v.Environment]
 	_, port, _ := net.SplitHostPort(p.addr)
-	fill := strings.NewReplacer("{port}", port, "{file}", v.File, "{app}", p.app.name, "{prefix}", c.Prefix+"/"+url.PathEscape(p.app.name))
+	fill := strings.NewReplacer("{port}", port, "{file}", v.File, "{app}", p.app.name, "{prefix}", c.prefixOf(p))
 	// Later variables override earlier ones. Unless it is disabled, renv would download itself at every start.
 	cmd := &exec.Cmd{Env: []string{"LANG=C.UTF-8", "PYTHONUNBUFFERED=1", "RENV_CONFIG_AUTOLOADER_ENABLED=FALSE"}}
 	for _, word := range k.Command {
@@ -303,8 +304,8 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 	}
 	for _, variable := range inherited {
 		name, value, _ := strings.Cut(variable, "=")
-		if strings.EqualFold(name, "PATH") && e.Path != "" {
-			value = e.Path + string(os.PathListSeparator) + value
+		if dir := k.programDir(e); strings.EqualFold(name, "PATH") && dir != "" {
+			value = dir + string(os.PathListSeparator) + value
 		}
 		if !strings.HasPrefix(name, "USHER_") { // Leave out usher's own variables, because they may hold tokens.
 			cmd.Env = append(cmd.Env, name+"="+value)
@@ -325,7 +326,7 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 
 // watch waits until a process is ready, and then probes it until it ends.
 func (s *Server) watch(ctx context.Context, p *process) {
-	if err := s.awaitReady(ctx, p); err != nil {
+	if err := s.awaitSession(ctx, p); err != nil {
 		// Wait a moment before stopping the app, because it may log its error after it has responded.
 		if cadence.Sleep(ctx, 200*time.Millisecond) == nil {
 			s.update(func() { p.app.end(p, err, time.Now()) })
@@ -377,6 +378,7 @@ func (s *Server) call(ctx context.Context, p *process, method, target string, h 
 	if strings.HasPrefix(target, engine.DefaultPrefix+"sessions") {
 		req.Header.Set("Authorization", "Bearer "+p.secret)
 	}
+	s.authenticate(req.Header, p)
 	resp, err := s.transport.RoundTrip(req)
 	if err != nil {
 		return reply{}, nil, err

@@ -63,6 +63,30 @@ func readVisit(r *http.Request) (*visit, bool) {
 	return v, v.name != "" && !strings.Contains(path, ".well-known") && !strings.Contains(path, "/../")
 }
 
+// useOwnHost drops the prefix of a visit to the app's own host, where the door has added the app's name to the path. For another
+// host, it returns the address to redirect to, because the app's links would not work there, and other apps' scripts could call it.
+// host is empty if the app has none.
+func (v *visit) useOwnHost(host string) (redirect string) {
+	asked := url.URL{Host: cmp.Or(v.Header.Get("X-Forwarded-Host"), v.Host)}
+	if host != "" && strings.EqualFold(strings.TrimSuffix(asked.Hostname(), "."), host) {
+		v.prefix = ""
+	} else if host != "" { // All hosts lead to the same doors, so the scheme and the port stay.
+		return "//" + strings.TrimSuffix(host+":"+asked.Port(), ":") + cmp.Or(v.rest, "/") + strings.TrimSuffix("?"+v.URL.RawQuery, "?")
+	}
+	return ""
+}
+
+// hasPrefixedProcess reports whether a visit comes from a page that was opened before its app got a host of its own.
+func (s *Server) hasPrefixedProcess(v *visit) (has bool) {
+	s.locked(func() {
+		if a := s.apps[v.name]; a != nil {
+			u := a.sessions[v.Header.Get(headerSession)]
+			has = u != nil && u.process != nil && !u.process.atRoot
+		}
+	})
+	return has
+}
+
 func (v *visit) socket() bool { return strings.EqualFold(v.Header.Get("Upgrade"), "websocket") }
 
 // reload reports whether a browser is reloading a page.
@@ -77,10 +101,20 @@ func (v *visit) inside() bool {
 }
 
 func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
+	if s.fromStranger(r) {
+		http.Error(w, "This engine isolates its apps, so only the agent may call them.", http.StatusForbidden)
+		return
+	}
 	v, ok := readVisit(r)
+	var ownHost string
 	// Before the first scan, the apps are not known yet, so the request waits in acquire.
-	if s.locked(func() { ok = ok && (s.apps[v.name] != nil || s.scanned.IsZero()) }); !ok {
+	if s.locked(func() { ok, ownHost = ok && (s.apps[v.name] != nil || s.scanned.IsZero()), s.secrets.Hosts[v.name] }); !ok {
 		writePage(w, v, errNoApp)
+		return
+	}
+	if to := v.useOwnHost(ownHost); to != "" && (v.page || !s.hasPrefixedProcess(v)) {
+		w.Header().Set("Location", to)
+		w.WriteHeader(http.StatusTemporaryRedirect)
 		return
 	}
 	if v.rest == "" { // Redirect to the path with a trailing slash, because the apps' relative links need it.
@@ -124,6 +158,7 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 		Rewrite: func(p *httputil.ProxyRequest) {
 			v.rewrite(p.Out)
 			s.identify(p.Out.Header, v)
+			s.authenticate(p.Out.Header, v.process)
 		},
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { writePage(w, v, s.whyFailed(v, err)) },
 	}).ServeHTTP(assets, r)
@@ -262,7 +297,9 @@ func (v *visit) rewrite(out *http.Request) {
 	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", headerSession} {
 		out.Header[name] = v.Header[name]
 	}
-	out.Header.Set(headerPrefix, v.prefix)
+	if out.Header.Del(headerPrefix); v.prefix != "" {
+		out.Header.Set(headerPrefix, v.prefix)
+	}
 	// A file's time goes back in a rollback, so the browser's copy of a file from another version can be both newer and wrong.
 	if since, err := http.ParseTime(out.Header.Get("If-Modified-Since")); err == nil && !v.process.modified[since.Unix()] {
 		out.Header.Del("If-Modified-Since")
@@ -291,7 +328,7 @@ func (s *Server) identify(h http.Header, v *visit) {
 func (s *Server) rewriteLocation(resp *http.Response, v *visit) {
 	to, err := url.Parse(resp.Header.Get("Location"))
 	if err != nil || to.Host != "" && to.Host != v.Host && to.Host != resp.Request.URL.Host || !strings.HasPrefix(to.Path, "/") ||
-		strings.HasPrefix(to.EscapedPath(), v.prefix+"/") {
+		strings.HasPrefix(to.EscapedPath(), v.prefix+"/") && (v.prefix != "" || to.Host != resp.Request.URL.Host) {
 		return
 	}
 	// A complete URL of another app or of the door is meant as it is. Frameworks also send complete URLs to add a slash to the path.

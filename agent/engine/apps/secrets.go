@@ -54,6 +54,10 @@ func (s *Server) putSecrets(r *http.Request) any {
 				a.renew()
 				a.log.add("usher: the app's secrets have changed")
 			}
+			if (was.Hosts[name] == "") != (is.Hosts[name] == "") { // Some frameworks learn their path when they start.
+				a.renew()
+				a.log.add("usher: the app's address has changed")
+			}
 		}
 	})
 	if list := names(is.Apps); !slices.Equal(list, names(was.Apps)) {
@@ -93,6 +97,7 @@ func (s *Server) addSecrets(ctx context.Context, p *process, cmd *exec.Cmd, out 
 		cmd.Env = append(cmd.Env, name+"="+string(own.Variables[name]))
 		out.secrets = append(out.secrets, string(own.Variables[name]))
 	}
+	cmd.Env = append(cmd.Env, secretNames(own))
 	return nil
 }
 

@@ -44,6 +44,7 @@ func (r repeater) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	send := func(p *process) (*http.Response, error) {
 		out := req.Clone(req.Context())
+		r.authenticate(out.Header, p)
 		if out.URL.Host = p.addr; r.body != nil {
 			out.Body = io.NopCloser(io.NewSectionReader(r.body, 0, req.ContentLength))
 		}

@@ -2,10 +2,12 @@ package apps
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -33,6 +35,9 @@ func (s *Server) postTrial(r *http.Request) any {
 	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
 		return problem(http.StatusBadRequest, engine.CodeBadRequest, err.Error())
 	}
+	if req.Drop {
+		return s.dropVersions(r.Context(), req.Document)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a := s.apps[req.Document]
@@ -58,6 +63,25 @@ func (s *Server) postTrial(r *http.Request) any {
 	return t.Trial
 }
 
+// dropVersions leaves an app only the version that is in its folder now. The others must not run on data that is being restored, not
+// even while that one is being built, or if it fails.
+func (s *Server) dropVersions(ctx context.Context, name string) engine.Trial {
+	began := time.Now()
+	s.requestScan()
+	if !s.await(ctx, func() bool { return s.scanned.After(began) && (s.apps[name] == nil || !s.apps[name].updating) }) {
+		return engine.Trial{State: api.TrialWaiting}
+	}
+	s.update(func() {
+		if a := s.apps[name]; a != nil && len(a.versions) > 0 {
+			if a.versions = a.versions[len(a.versions)-1:]; a.problem != "" {
+				a.versions = nil
+			}
+			a.outdate(0)
+		}
+	})
+	return engine.Trial{State: engine.TrialDropped}
+}
+
 // knownResult reports, without a start, whether the files in the app's folder have ever started or have only failed. A version that has
 // started once is the oldest one, so its later failures do not count.
 func (a *app) knownResult() engine.Trial {
@@ -81,7 +105,7 @@ func (s *Server) advanceTrials(a *app) {
 		switch p := t.process; {
 		case t.State != api.TrialStarting, p != nil && !p.ready && p.ended == nil:
 		case p != nil && p.ready:
-			t.State, t.Detail = api.TrialReady, p.kept
+			t.State, t.Detail, t.Warning = api.TrialReady, p.kept, p.warning
 		case p != nil && !errors.Is(p.ended, errUnused):
 			t.State, t.Detail = api.TrialFailed, oneLine(p.ended.Error(), maxLine)
 		case a.unloaded:
@@ -108,19 +132,24 @@ func (s *Server) startingProcess(a *app) *process {
 	return s.start(a, a.newest())
 }
 
-// withOutput returns the trial's state, with what the app has logged for it unless its process has started successfully.
+var callInR = regexp.MustCompile(`^\[\d+\] +\d+: `)
+
+// withOutput returns the trial's state, with what the app has logged for it unless its process has started without a warning.
 func (t *trial) withOutput() engine.Trial {
 	out, p := t.Trial, t.process
-	if p == nil || t.State == api.TrialReady {
+	if p == nil || t.State == api.TrialReady && t.Warning == "" {
 		return out
 	}
 	from := func(q *process, text string) bool { return strings.HasPrefix(text, fmt.Sprintf("[%d] ", q.number)) }
 	for _, line := range p.app.log.last(engine.MaxLogLines) {
 		// Leave out the processes that serve users. The lines of a build remain.
 		other := slices.ContainsFunc(p.app.processes, func(q *process) bool { return q != p && from(q, line.Text) })
-		if !other && (!line.Time.Before(t.asked) || from(p, line.Text)) {
+		if other = other || p.compared != nil && from(p.compared, line.Text); !other && (!line.Time.Before(t.asked) || from(p, line.Text)) {
 			out.Output = append(out.Output, line.Text)
 		}
+	}
+	if len(out.Output) > trialOutput { // R prints the calls after the error, which they would displace.
+		out.Output = slices.DeleteFunc(out.Output, callInR.MatchString)
 	}
 	out.Output = out.Output[max(0, len(out.Output)-trialOutput):]
 	return out

@@ -1,0 +1,132 @@
+package apps
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+// readyElsewhere lets a fake app start although its page fails.
+const readyElsewhere = "ready_path: /count\n"
+
+func TestVersionWhoseSessionFailsDoesNotReplaceOneThatWorks(t *testing.T) {
+	for _, running := range []bool{false, true} {
+		withTestServer(t, func(w *testServer) {
+			w.deploy("a/main", "one", "a/"+settingsFile, readyElsewhere)
+			if running {
+				w.returning("ada", "/a/")
+			}
+			w.write("a/main", "page fails")
+			w.has(w.try("a", "1"), "failed a session fails, because GET / returns 500", "check_session: false")
+			w.has(w.get("ben", "/a/"), "200 one in")
+			w.has(w.api("GET", "documents", ""), "did not start: a session fails")
+
+			// The engine retries the version while the working one fails too.
+			w.pagesFail.Store(true)
+			w.wait(time.Minute)
+			w.pagesFail.Store(false)
+			w.has(w.get("eve", "/a/"), "200 one in")
+
+			w.write("a/"+settingsFile, readyElsewhere+"check_session: false")
+			w.has(w.try("a", "2"), "ready")
+			w.has(w.get("kim", "/a/"), "500")
+		})
+	}
+}
+
+func TestVersionWhoseSessionFailsIsDeployedIfNoneWorks(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		for i, code := range []string{"page fails", "page fails too"} {
+			w.write("a/main", code, "a/"+settingsFile, readyElsewhere)
+			id := fmt.Sprint(i)
+			w.has(w.try("a", id), "ready", "KeyError")
+			w.has(w.trial("a", id).Warning, "GET / returns 500", "no working version")
+			w.wait(10 * time.Second)
+			w.equal("processes of the idle app", w.alive.Load(), 0)
+		}
+		w.has(w.get("ada", "/a/"), "500 page fails too")
+	})
+}
+
+func TestSessionThatTakesTooLongOnlyWarns(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one", "a/"+settingsFile, readyElsewhere)
+		w.write("a/main", "page hangs")
+		w.has(w.try("a", "1"), "ready")
+		w.has(w.trial("a", "1").Warning, "did not finish within 1m")
+	})
+}
+
+func TestSessionOfAnAppWithDataIsCheckedOnlyOnRequest(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		testkit.OK(w, os.MkdirAll(filepath.Join(w.o.Dir, "../app-data/a"), 0o700))
+		deploy := func(id, code, settings string) string {
+			w.write("a/main", code, "a/"+settingsFile, readyElsewhere+"max_processes: 1\n"+settings)
+			return w.try("a", id) + w.trial("a", id).Warning
+		}
+		w.has(deploy("1", "page fails", ""), "ready", "!500")
+		w.has(deploy("2", "one", "check_session: true"), "ready", "!500")
+		w.has(deploy("3", "page fails", "check_session: true"), "failed a session fails")
+		w.has(w.get("ada", "/a/"), "200 one in")
+		w.equal("processes that ran at the same time", w.overlaps.Load(), 0)
+	})
+}
+
+// sessionPage responds for the fake apps whose page is not like their other paths, and reports whether it did.
+func (f *fakeApp) sessionPage(w http.ResponseWriter, r *http.Request) bool {
+	switch {
+	case r.URL.Path != "/":
+		return false
+	case f.code == "page hangs":
+		<-r.Context().Done()
+	case f.code == "page fails", f.code == "page fails too", f.pagesFail.Load():
+		http.Error(w, f.code, http.StatusInternalServerError)
+	default:
+		return false
+	}
+	return true
+}
+
+func TestAppWithItsOwnHostHasNoPrefixThereAndRedirectsPagesToIt(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.o.Config.Kinds["fake"] = kind{File: []string{"main"}, Command: words{"fake", "{port}"}, Variables: map[string]string{"ROOT": "{prefix}/"}}
+		w.deploy("a/main", "one")
+		w.has(w.returning("ada", "/a/echo"), "ROOT=/a/", "X-Forwarded-Prefix:[/a]")
+		body, _ := json.Marshal(engine.Secrets{Tag: "1", Hosts: map[string]string{"a": "own.example"}})
+		w.has(w.api("PUT", "secrets", string(body)), "204")
+		own := []string{"X-Forwarded-Host", "Own.example:8443"}
+		w.has(w.get("ben", "/a/echo", own...), "ROOT=/ ", "!X-Forwarded-Prefix")
+		w.has(w.get("ben", "/a/redirect?to=/next", own...), "200 /next")
+		w.has(w.page("eve", "/a/x%20y?z=1"), "307 //own.example:8443/x%20y?z=1")
+		w.has(w.page("eve", "/a"), "307 //own.example:8443/")
+		w.has(w.get("ben", "/a/count"), "307 //own.example:8443/count")
+		w.has(w.get("ada", "/a/count"), "in process 1.") // Open pages finish.
+	})
+}
+
+func TestOnlyIsolatedProcessesGetTheCallersSecret(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		w.has(w.get("ada", "/a/echo"), "!"+headerCaller, "!CALLER_SECRET")
+		w.stop()
+		w.o.Config.Isolate = true
+		w.open()
+		w.has(w.get("ada", "/a/echo", headerCaller, "forged"), headerCaller+":[", "USHER_APP_CALLER_SECRET=", "!forged")
+	})
+}
+
+func TestDroppedVersionsDoNotServeEvenIfTheNewestFails(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		w.write("a/main", "exits")
+		w.has(w.api("POST", "trial", `{"document": "a", "drop": true}`), engine.TrialDropped)
+		w.has(w.get("ada", "/a/"), "could not start")
+	})
+}

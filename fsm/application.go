@@ -55,13 +55,16 @@ func (a *Application) CodecDecodeSelf(d *codec.Decoder) {
 	d.MustDecode((*plain)(a))
 }
 
-// HostNames returns the application's distinct host names, without paths.
+// HostNames returns the application's distinct host names, without paths. Those of its documents come last.
 func (a *Application) HostNames() []string {
 	var out []string
 	for _, host := range a.Hosts {
 		if name, _, _ := strings.Cut(host, "/"); !slices.Contains(out, name) {
 			out = append(out, name)
 		}
+	}
+	for _, p := range a.DocumentHosts() {
+		out = append(out, p.Key)
 	}
 	return out
 }
@@ -312,8 +315,11 @@ func checkOverlap(txn *memdb.Txn, row *Application) *Error {
 		if err := cmp.Or(checkEngineNames(row, other), checkEngineNames(other, row)); err != nil {
 			return err
 		}
+		if err := cmp.Or(checkDocumentHosts(row, other), checkDocumentHosts(other, row)); err != nil {
+			return err
+		}
 	}
-	return nil
+	return checkDocumentHosts(row, row)
 }
 
 func common(a, b []string) (string, bool) {

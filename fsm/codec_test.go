@@ -124,6 +124,7 @@ func samples() []Command {
 		&SweepFiles{},
 		&AddLogLibrary{},
 		&PutExpiringLibrary{PutLibrary{Name: "data", Mode: ModeFolder, Copies: 2, Least: 1}, []string{"*.db"}, time.Hour},
+		&RecordDeployment{Node: "n", App: "sales", Revision: 3, Result: DeploymentStarted},
 		&ExpireFiles{Library: "data", Paths: []string{"a"}},
 		&PutOneWriterLibrary{PutLibrary{Name: "data", Mode: ModeFolder, Copies: 2, Least: 1}, []string{"*.db"}},
 		&PublishOpen{PublishFound{Node: "a", Library: 7}, []string{"shop.db"}},

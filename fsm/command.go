@@ -148,6 +148,8 @@ const (
 	KindDrainForRestart Kind = 150
 	KindEndRestart      Kind = 151
 
+	KindRecordDeployment Kind = 156
+
 	KindReplaceRecoveryKey Kind = 160
 
 	KindSetAppSecret Kind = 182
@@ -324,6 +326,8 @@ func kinds() map[Kind]info {
 
 		KindPutExpiringLibrary: {"library.put-expiring", levelHistory, ByOperator, RoleAdmin, func() Command { return new(PutExpiringLibrary) }},
 		KindExpireFiles:        {"file.expire", levelHistory, ByLeader, "", func() Command { return new(ExpireFiles) }},
+
+		KindRecordDeployment: {"app.record", levelDeployments, ByAgent, "", func() Command { return new(RecordDeployment) }},
 
 		KindPutReceiver:    {"receiver.put", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(PutReceiver) }},
 		KindRemoveReceiver: {"receiver.remove", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(RemoveReceiver) }},

@@ -450,6 +450,7 @@ func (c *RemoveLibrary) apply(t *tx) *Error {
 	}
 	t.del(tableLibraries, old)
 	t.putOneWriter(old.ID(), nil)
+	t.dropDeployments(old)
 	if row := get[*Retention](t.txn, tableRetention, bigEndian(old.ID())); row != nil {
 		t.del(tableRetention, row)
 	}

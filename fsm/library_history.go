@@ -113,7 +113,7 @@ func (c *ExpireFiles) apply(t *tx) *Error {
 	paths := slices.DeleteFunc(slices.Clone(c.Paths), func(path string) bool {
 		f := v.File(l.ID(), path)
 		is, there := f.Present()
-		return f == nil || there || is.At >= before
+		return f == nil || there || is.At >= before || v.isDeployed(l, f)
 	})
 	if len(paths) == 0 {
 		return refuse(CodeState, "none of these files of library %s has expired", l.Name)
@@ -138,7 +138,7 @@ func (v View) ExpiredFiles(now Stamp) *ExpireFiles {
 			if l.Rows == l.Files || is.At >= before || size > MaxCommandBytes/2 || len(c.Paths) == sweepSize {
 				break
 			}
-			if !there {
+			if !there && !v.isDeployed(l, f) {
 				c.Paths, size = append(c.Paths, f.Path), size+len(f.Path)+3
 			}
 		}

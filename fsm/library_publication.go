@@ -238,6 +238,7 @@ func (t *tx) putPublication(p checkedPublication, by string, fence uint64) {
 		t.del(tableStaged, part)
 	}
 	t.withoutChanges(func() { t.put(tableLibraries, p.library) })
+	t.recordDeployments(p, by)
 }
 
 func (t *tx) checkDisks(l *Library, disks []uint64) *Error {
@@ -443,7 +444,11 @@ func (t *tx) putVersion(p *checkedPublication, c *FileChange, by string, fence u
 	if levelIn(t.txn) >= levelHistory {
 		recordSuccession(all, row.Created)
 	}
-	row.Packed = packVersions(withLastConfirmed(withLastClosed(retainedVersions(all), all), all))
+	retained := withLastConfirmed(withLastClosed(retainedVersions(all), all), all)
+	for _, i := range viewOf(t.txn).checkpointed(l, c.Path, all) {
+		retained = withVersion(retained, all, i)
+	}
+	row.Packed = packVersions(retained)
 	t.put(tableFiles, row)
 }
 

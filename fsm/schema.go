@@ -49,6 +49,7 @@ const (
 	tableRetention        = "retention"
 	tableOneWriter        = "one_writer"
 	tableHomes            = "homes"
+	tableDeployments      = "deployments"
 
 	tableApplications = "applications"
 
@@ -207,6 +208,8 @@ func tables() []table {
 			"Planned restarts, with the state to which each node returns"},
 		{tableFormerNodes, 81, func() any { return new(FormerNode) }, func(r any) []byte { return []byte(r.(*FormerNode).Name) }, false, 0,
 			"Nodes that a recovery or a restore has removed, whose names pass on their configuration"},
+		{tableDeployments, 84, func() any { return new(Deployments) }, func(r any) []byte { return []byte(r.(*Deployments).App) }, false, 0,
+			"Each app's last five deployments, with their results and the revisions of their code and data"},
 	}
 }
 

@@ -113,6 +113,7 @@ const (
 	DoorClientKeyHeader          TextKey     = "door.client_key_header"
 	DoorClientKeyQuery           TextKey     = "door.client_key_query"
 	DoorCompress                 BoolKey     = "door.compress"
+	DoorDocumentHosts            ListKey     = "door.document_hosts"
 	DoorDocumentPatterns         ListKey     = "door.document_patterns"
 	DoorEngineCookies            TextKey     = "door.engine_cookies"
 	DoorHeadTimeout              DurationKey = "door.head_timeout"

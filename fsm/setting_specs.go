@@ -381,6 +381,9 @@ var laterSpecs = map[uint32][]Spec{
 		{"door.https_pending", TypeList, "", 0, 64 * kib, nil,
 			"Applications that stay on plain HTTP until their hosts have certificates. usher maintains this list when door.https is " +
 				"turned on; unset it to redirect their users now."},
+		{"door.document_hosts", TypeList, "", 0, 16 * kib, nil,
+			"Only for an application: host names that belong to one document each, such as sales.example=sales. The door passes " +
+				"/x at that host to the engines as /sales/x. usher app deploy --own-host sets this."},
 		{"door.pass_preflights", TypeBool, "false", 0, 0, nil,
 			"Pass CORS preflights to the engine without a sign-in or grant, because browsers send them without credentials. Only the " +
 				"status and the CORS headers of the response are returned."},
@@ -413,7 +416,7 @@ var applicationSettings = map[uint32][]string{
 		"edge.serves", "engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path", "session.save_every",
 	},
 	11: {"door.https", "session.hold"},
-	12: {"door.pass_preflights", "session.affinity"},
+	12: {"door.document_hosts", "door.pass_preflights", "session.affinity"},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

@@ -228,6 +228,11 @@ func New(cfg Config) *Server {
 		TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, Files: cfg.Files, NewProviderKey: cfg.NewProviderKey,
 		ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
 	}
+	sessionDeps := sessions.Deps{
+		Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
+		Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
+		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
+	}
 	routes := slices.Concat(
 		summary.Routes(),
 		notifier.Routes(),
@@ -236,17 +241,13 @@ func New(cfg Config) *Server {
 			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit, Files: cfg.Files, CheckPorts: cfg.CheckPorts,
 			Open: cfg.Open,
 		}),
-		sessions.Routes(sessions.Deps{
-			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
-			Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
-			ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
-		}),
+		sessions.Routes(sessionDeps),
 		tasks.Routes(tasks.Deps{
 			Overview: summary, Index: index, ValidateTask: cfg.ValidateTask, NextDue: cfg.NextDue, WaitReason: cfg.WaitReason,
 			TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Files: cfg.Files, Seal: cfg.Seal,
 		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
-		files.Routes(files.Deps{Files: cfg.Files, Pauses: cfg.Pauses, AppData: cfg.AppData}),
+		files.Routes(files.Deps{Files: cfg.Files, DropVersions: sessionDeps.DropVersions, Pauses: cfg.Pauses, AppData: cfg.AppData}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{
 			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask, CheckPorts: cfg.CheckPortsBetween,

@@ -68,6 +68,7 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 
 		"POST /v1/apps/{app}/deploy":        `{"changes": [{"path": "app.R", "from": "2030/jan.csv"}]}`,
 		"POST /v1/apps/{app}/rollback":      `{"revision": 1}`,
+		"POST /v1/apps/{app}/remove":        `{}`,
 		"POST /v1/apps/{app}/trial":         `{"id": "a", "revision": 1}`,
 		"PUT /v1/apps/{app}/secrets/{name}": `{"value": "x"}`,
 		"POST /v1/internal/apps":            `{}`,
@@ -352,6 +353,7 @@ func accessTable() map[string]accessRule {
 		"POST /v1/apps/{app}/trial":            {role: "operator author admin", scoped: true},
 		"POST /v1/apps/{app}/deploy":           {role: authors, scoped: true},
 		"POST /v1/apps/{app}/rollback":         {role: authors, scoped: true},
+		"POST /v1/apps/{app}/remove":           {role: authors, scoped: true},
 		"GET /v1/apps/{app}/secrets":           {role: admins},
 		"PUT /v1/apps/{app}/secrets/{name}":    {role: admins},
 		"DELETE /v1/apps/{app}/secrets/{name}": {role: admins},

@@ -29,12 +29,14 @@ type appsEngine struct {
 	mu        sync.Mutex
 	secrets   engine.Secrets
 	isolation *engine.Isolation
+	outdated  bool // it cannot drop versions
 }
 
 func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var out any
+	w.Header().Set("Engine-Got", r.RequestURI)
 	switch strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix) {
 	case "load":
 		out = engine.Report{
@@ -51,6 +53,10 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			t.State = api.TrialFailed
 		} else if t.Version == "tried-on-n1" {
 			t.State = map[string]string{"n1": api.TrialFailed, "n2": api.TrialWaiting}[e.node.Name]
+		}
+		var req engine.TrialRequest
+		if json.NewDecoder(r.Body).Decode(&req); req.Drop && !e.outdated {
+			t.State = engine.TrialDropped
 		}
 		out = t
 	case "secrets":

@@ -48,6 +48,7 @@ var testedElsewhere = map[string]func(*testing.T){
 	"log.archive":         TestLogsOutliveTheirNode,
 	"log.archive_keep":    TestArchivedLogsExpire,
 	"log.archive_size":    TestArchivedLogsExpire,
+	"door.document_hosts": TestOwnHostServesOneAppAtItsRootUnderItsGrants,
 	"node.replace_after":  TestStandbyReplacesNodeWhoseEngineIsDeadAfterTheSetTime,
 	"session.affinity":    TestUsersReturnToTheirEngineForTheAffinityTime,
 	"session.hold":        TestSessionsOfLostNodeMoveOnceAndWithinTimeLimit,

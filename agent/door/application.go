@@ -31,6 +31,8 @@ type ApplicationSettings struct {
 	Request     []HeaderChange // changes to request headers
 	Answer      []HeaderChange // changes to response headers
 
+	DocumentHosts map[string]string // further hosts, each with the path of its only document; see read_ownhost.go
+
 	prefix string        // prefix of the application's document keys
 	cookie string        // name of its session cookie
 	closed *page.Problem // the error page while the application is in maintenance
@@ -126,6 +128,9 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 			a.closed = problemMaintenance(a.Maintenance)
 		}
 		o.applications, all.named[a.Name] = all, o
+		for host := range a.DocumentHosts {
+			all.hosts[host] = o
+		}
 		for _, host := range a.Hosts {
 			if name, path, ok := strings.Cut(host, "/"); ok {
 				all.paths = append(all.paths, pathOfHost{name, "/" + path, o})
@@ -206,7 +211,8 @@ func (r *request) chooseApplication() {
 	if all == nil {
 		return
 	}
-	if r.set = all.at(host); len(all.paths) == 0 {
+	r.set = all.at(host)
+	if r.hostPath = r.set.Application.ownHostPath(host); len(all.paths) == 0 || r.hostPath != "" {
 		return
 	}
 	if p := all.pathAt(host, r.Path); p != nil {

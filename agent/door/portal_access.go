@@ -86,7 +86,7 @@ func (x *exchange) inGroup(group string) bool {
 // addressOf returns where this browser finds an application. origin is "" on the same host. Otherwise it keeps the request's scheme
 // and port, since all hosts lead to the same doors. ok is false if no host name is known.
 func (r *request) addressOf(to *Settings) (origin, prefix string, ok bool) {
-	if to == r.set {
+	if to == r.set && r.hostPath == "" { // A document's own host serves no other documents.
 		return "", r.mount, true
 	}
 	here, addresses := hostname.Normalize(string(r.client.host)), to.Application.Hosts
@@ -99,7 +99,7 @@ func (r *request) addressOf(to *Settings) (origin, prefix string, ok bool) {
 	for _, address := range addresses {
 		host, _, _ := strings.Cut(address, "/")
 		switch path := strings.TrimSuffix(address[len(host):], "/"); {
-		case r.set.ofHost(here+path) == to:
+		case r.hostPath == "" && r.set.ofHost(here+path) == to:
 			return "", path, true
 		case !ok && !strings.HasPrefix(host, "*") && r.set.ofHost(address) == to:
 			origin, prefix, ok = "//"+strings.TrimSuffix(host+":"+port, ":"), path, true

@@ -240,7 +240,9 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		return f
 	}
 	l.Responded(isNotFound(resp.Status))
-	l.RateEngine(c, resp.Status)
+	if resp.Header["X-Usher-Waiting"] == nil { // The engine's page for a document that is starting is neither a success nor a failure.
+		l.RateEngine(c, resp.Status)
+	}
 	conn.setPin(e.Pool, resp.Pinned)
 	if f := l.TakeSeat(ctx, c); f != nil {
 		_ = resp.Body.Close() // the response is discarded

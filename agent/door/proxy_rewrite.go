@@ -276,14 +276,6 @@ func (x *fastPath) appendRewritten(dst, name, value []byte, setsCookie bool) ([]
 
 const fieldPrefix = "X-Forwarded-Prefix"
 
-// wholePath returns the path including the stripped prefix.
-func (r *request) wholePath() []byte {
-	if r.prefix == nil {
-		return r.Path
-	}
-	return slices.Concat(r.prefix, r.Path)
-}
-
 // redirectToPrefix adds the trailing slash to the application's path. Without it, relative links would be wrong.
 func (x *exchange) redirectToPrefix() {
 	to := append(slices.Clone(x.req.prefix), '/')

@@ -38,10 +38,7 @@ func (x *exchange) signInRequest() signin.Request {
 // backPath returns the path and query to return to after signing in. It begins with a slash and is appended to a configured origin,
 // so it cannot lead to another site.
 func backPath(r *request) string {
-	b := r.Path
-	if r.prefix != nil {
-		b = slices.Concat(r.prefix, b)
-	}
+	b := r.wholePath()
 	if r.Query != nil {
 		b = append(append(append([]byte(nil), b...), '?'), r.Query...)
 	}

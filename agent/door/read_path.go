@@ -92,6 +92,10 @@ func (d *Door) targetOf(r *request) target {
 		if r.asksForWorker() {
 			return toWorker
 		}
+		if r.hostPath != "" {
+			r.addHostPath()
+			return toEngine
+		}
 		if r.set.Portal != nil {
 			return r.portalTarget(p)
 		}

@@ -45,6 +45,8 @@ type request struct {
 	plainPath     bool        // the path satisfies isPlain
 	prefix        []byte      // the prefix stripped from Path; see ApplicationSettings.StripPrefix
 	mount         string      // the application's path prefix, whether or not it is stripped
+	hostPath      string      // the path of the document that has the requested host to itself
+	publicPath    []byte      // Path before hostPath was added
 	page          portal.Page // with toPortal
 	signInPage    string      // with toSignIn: the result of signin.Route
 	formerPortal  bool        // the path is that of another product's portal, which an engine may serve

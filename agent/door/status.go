@@ -244,6 +244,9 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 		if p := a.pathAt([]byte(host), []byte(r.Path)); p != nil && set.Application.StripPrefix {
 			r.Path = r.Path[len(p.path)-1:]
 		}
+		if own := set.Application.ownHostPath([]byte(host)); own != "" {
+			r.Path = own + "/" + strings.TrimPrefix(r.Path, "/")
+		}
 		if prefix := set.Application.prefix; r.Document != "" && !strings.HasPrefix(r.Document, prefix) {
 			r.Document = prefix + r.Document
 		}

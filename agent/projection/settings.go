@@ -75,6 +75,7 @@ func (p *Projection) applicationSettings(v fsm.View, a *fsm.Application) (*door.
 	set.Application = door.ApplicationSettings{
 		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), Maintenance: a.Maintenance,
 		Request: append(compressionOff(v, a), headerChanges(a.Request)...), Answer: headerChanges(a.Answer),
+		DocumentHosts: documentHosts(a),
 	}
 	return set, nil
 }
@@ -314,6 +315,7 @@ func validateSetting(key, value string) error {
 		checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon),
 		checkDriverSetting(key, canon), branding.Check(key, canon), mail.CheckSetting(key, canon),
 		checkACMESetting(key, canon), checkEdgeSetting(key, canon), checkDNSSetting(key, canon), checkConsoleSetting(key, canon),
+		checkDocumentHostsSetting(key, canon),
 	); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
@@ -376,6 +378,9 @@ func validateSetting(key, value string) error {
 // ValidateSetting validates a setting's value, including checks that depend on the state. For example, it rejects a
 // cluster.allow_networks that would lock out one of the cluster's nodes.
 func (p *Projection) ValidateSetting(key, value string) error {
+	if key == string(fsm.DoorDocumentHosts) && value != "" {
+		return &fsm.Error{Code: fsm.CodeInvalid, Message: "only an application can have " + key + "; use usher app deploy --own-host"}
+	}
 	return ValidateSettingIn(p.View(), key, value)
 }
 

@@ -1,7 +1,6 @@
 package files
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
@@ -19,9 +18,11 @@ import (
 func (h *handlers) appRoutes() []rest.Route {
 	return []rest.Route{
 		fileRoute(http.MethodPost, "/v1/apps/{app}/deploy", "Replace all files of an app; streams the progress as JSON lines",
-			h.replaceApp(deployedFiles)),
-		fileRoute(http.MethodPost, "/v1/apps/{app}/rollback", "Undo an app's newest deployment; streams the progress as JSON lines",
-			h.replaceApp(rolledBackFiles)),
+			changeApp(h.deployApp)),
+		fileRoute(http.MethodPost, "/v1/apps/{app}/rollback", "Return to an earlier deployment of an app; streams the progress as JSON lines",
+			changeApp(h.rollBackApp)),
+		fileRoute(http.MethodPost, "/v1/apps/{app}/remove", "Delete an app's files and data; streams the progress as JSON lines",
+			changeApp(h.removeApp)),
 	}
 }
 
@@ -34,8 +35,9 @@ type appFolder struct {
 	newest  uint64      // the revision of the last change
 }
 
-func appFolderIn(v fsm.View, name string) appFolder {
-	f := appFolder{view: v, library: v.Library(api.AppsLibrary), name: name}
+// folderIn returns an app's folder in the library of its code or of its data.
+func folderIn(v fsm.View, library, name string) appFolder {
+	f := appFolder{view: v, library: v.Library(library), name: name}
 	if f.library == nil {
 		return f
 	}
@@ -43,6 +45,14 @@ func appFolderIn(v fsm.View, name string) appFolder {
 		if strings.HasPrefix(row.Path, name+"/") { // A folder with another capitalization is another app, with its own tokens.
 			f.rows, f.newest = append(f.rows, row), max(f.newest, row.Modified)
 		}
+	}
+	return f
+}
+
+func appFolderIn(v fsm.View, name string) appFolder {
+	f := folderIn(v, api.AppsLibrary, name)
+	if all := v.Deployments(name); len(all) > 0 { // Cleaning may have removed the files that the last change has deleted.
+		f.newest = all[0].Code.Revision
 	}
 	return f
 }
@@ -65,54 +75,56 @@ func isPresent(row *fsm.File) bool {
 	return there
 }
 
-// Deployments returns at most limit of the changes that the kept versions of an app's files record, newest first. It returns nil if
-// there is no such app.
-func Deployments(v fsm.View, app string, limit int) []api.Deployment {
-	rows, all := appFolderIn(v, app).rows, map[uint64]api.Deployment{}
-	if apps.CheckName(app) != nil || !slices.ContainsFunc(rows, isPresent) {
-		return nil
-	}
-	for _, row := range rows {
-		for _, x := range row.Versions() {
-			all[x.Revision] = api.Deployment{Revision: x.Revision, At: x.At.Time(), By: x.By}
-		}
-	}
-	out := slices.SortedFunc(maps.Values(all), func(a, b api.Deployment) int { return cmp.Compare(b.Revision, a.Revision) })
-	return out[:min(len(out), limit)]
-}
-
 // Overtaken returns the problem for a request that another change of the same app has overtaken.
 func Overtaken(app string) *api.Problem {
 	return rest.NewProblem(http.StatusConflict, api.CodeConflict, "another deployment has changed app "+app+" in the meantime",
 		"usher app list shows who made it; repeat yours if it should be the one that runs")
 }
 
-// replaceApp returns a handler that makes the result of content the only files of an app.
-func (h *handlers) replaceApp(content func(*rest.Call, appFolder) ([]fsm.FileChange, error)) func(*rest.Call) {
+// publication makes a change that has been checked.
+type publication = func(progressFunc) (api.Published, error)
+
+// changeApp returns a handler that streams the progress of what prepare returns.
+func changeApp(prepare func(*rest.Call, appFolder) (publication, error)) func(*rest.Call) {
 	return func(c *rest.Call) {
 		f, err := requestedApp(c)
-		var want []fsm.FileChange
+		var publish publication
 		if err == nil {
-			want, err = content(c, f)
+			publish, err = prepare(c, f)
 		}
 		if err != nil {
 			c.Fail(err)
 			return
 		}
-		streamPublication(c, func(report progressFunc) (api.Published, error) {
-			changes := f.changesTo(want)
-			if len(changes) == 0 {
-				return api.Published{At: f.newest, Nodes: []api.Ref{}}, nil
-			}
-			out, err := h.publish(c, f.library, f.guarded(changes), report)
-			// The conditions miss a change of other files by usher file put, and first deployments without a common file.
-			if err != nil && appFolderIn(c.Backend().View(), f.name).newest != f.newest && !c.ProblemOf(err).MaybeDone ||
-				err == nil && len(appFolderIn(c.View, f.name).changesTo(want)) > 0 {
-				return out, Overtaken(f.name)
-			}
-			return out, err
-		})
+		streamPublication(c, publish)
 	}
+}
+
+func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
+	want, err := deployedFiles(c, f)
+	return func(report progressFunc) (api.Published, error) { return h.replaceCode(c, f, want, false, report) }, err
+}
+
+// replaceCode makes want the only files of an app. With always, that is a deployment even if the app has these files already.
+func (h *handlers) replaceCode(c *rest.Call, f appFolder, want []fsm.FileChange, always bool, report progressFunc) (api.Published, error) {
+	changes := f.changesTo(want)
+	if len(changes) == 0 && !always {
+		return api.Published{At: f.newest, Nodes: []api.Ref{}}, nil
+	}
+	// If this is the first deployment to be recorded, a rollback must find the one before it. A conflict shows below.
+	if slices.ContainsFunc(f.rows, isPresent) {
+		err := RecordDeployment(c, f.view, fsm.RecordDeployment{App: f.name, Revision: f.newest})
+		if err != nil && c.ProblemOf(err).Code != api.CodeConflict {
+			return api.Published{}, err
+		}
+	}
+	out, err := h.publish(c, f.library, f.guarded(changes), report)
+	// The conditions miss a change of other files by usher file put, and first deployments without a common file.
+	if err != nil && appFolderIn(c.Backend().View(), f.name).newest != f.newest && !c.ProblemOf(err).MaybeDone ||
+		err == nil && len(appFolderIn(c.View, f.name).changesTo(want)) > 0 {
+		return out, Overtaken(f.name)
+	}
+	return out, err
 }
 
 func requestedApp(c *rest.Call) (none appFolder, _ error) {
@@ -150,17 +162,6 @@ func deployedFiles(c *rest.Call, f appFolder) (out []fsm.FileChange, _ error) {
 		out = append(out, change)
 	}
 	return out, nil
-}
-
-func rolledBackFiles(c *rest.Call, f appFolder) ([]fsm.FileChange, error) {
-	var in api.Rollback
-	if err := c.DecodeLarge(&in, rest.MaxBody); err != nil {
-		return nil, err
-	}
-	if in.Revision != f.newest {
-		return nil, Overtaken(f.name)
-	}
-	return f.previous()
 }
 
 // previous returns the files that the folder had before its newest change.

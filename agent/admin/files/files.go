@@ -26,6 +26,9 @@ type Deps struct {
 	Files   Files
 	Pauses  Pauses
 	AppData func() string
+
+	// DropVersions makes the engines forget the versions of an app from before a revision. It returns the running nodes that have not yet.
+	DropVersions func(c *rest.Call, app string, revision uint64) []api.Ref
 }
 
 type handlers struct {

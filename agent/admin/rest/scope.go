@@ -258,7 +258,8 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 		return nil
 	case *fsm.PublishFiles:
 		for _, change := range v.StagedChanges(c.ID) {
-			if !s.IncludesFile(c.Library, change.Path) {
+			app, _, _ := strings.Cut(change.Path, "/") // An app's author can restore and remove its data.
+			if !s.IncludesFile(c.Library, change.Path) && (c.Library != api.AppDataLibrary || !s.IncludesApp(app)) {
 				return OutOfScope(s, c.Library+"/"+excerpt.Of(change.Path, 256))
 			}
 		}

@@ -46,6 +46,7 @@ type appQuery struct {
 	App   string         `json:"app,omitempty"` // empty for all
 	Trial *api.TrialSpec `json:"trial,omitempty"`
 	Lines int            `json:"lines,omitempty"`
+	Drop  bool           `json:"drop,omitempty"` // see engine.TrialRequest
 }
 
 // engineApps is the response of one engine to an appQuery.
@@ -78,7 +79,8 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 		}
 		one := engineApps{AppsEngine: api.AppsEngine{
 			Node: rest.RefOf(v, c.Self()), Engine: e.Name(), Isolation: st.Report.Isolation.String(),
-			Rules: rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
+			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
+			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts,
 		}}
 		switch {
 		case q.Trial != nil:
@@ -117,7 +119,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 	v, library := c.Backend().View(), uint64(0)
 	for _, l := range v.Libraries() {
 		// What the app writes at its start or exit would be set aside on this node.
-		if home := v.Home(l.ID(), q.App); home != nil && home.Node != c.Self() && !home.Lost {
+		if home := v.Home(l.ID(), q.App); home != nil && home.Node != c.Self() && !home.Lost && !q.Drop {
 			return engine.Trial{State: api.TrialSkipped, Detail: "the app runs only on its home, " + rest.RefOf(v, home.Node).Name}
 		}
 		if l.Name == api.AppsLibrary {
@@ -138,7 +140,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 			defer leave()
 		}
 	}
-	t, err := e.Try(ctx, engine.TrialRequest{Document: q.App, ID: q.Trial.ID, SecretsTag: secretsTag(v)})
+	t, err := e.Try(ctx, engine.TrialRequest{Document: q.App, ID: q.Trial.ID, SecretsTag: secretsTag(v), Drop: q.Drop})
 	if err != nil {
 		return engine.Trial{State: api.TrialWaiting, Detail: err.Error()}
 	}
@@ -220,8 +222,21 @@ func describeApp(v fsm.View, a api.App, engines []engineApps, urls map[string]st
 		if start := urls[access.ApplicationName(owner)]; start != "" {
 			a.URL = strings.TrimSuffix(start, "/") + "/" + url.PathEscape(a.Name) + "/"
 		}
+		if a.OwnHost = ownHosts(owner)[a.Name]; a.OwnHost != "" {
+			a.URL = startPage(&fsm.Application{Hosts: []string{a.OwnHost}}, cmp.Or(a.URL, "http://"))
+		}
 	}
 	return a
+}
+
+// ownHosts returns the host names of an application's apps that have their own. a may be nil.
+func ownHosts(a *fsm.Application) map[string]string {
+	out := map[string]string{}
+	for _, p := range a.DocumentHosts() {
+		name, _ := url.PathUnescape(p.Value) // The setting has been validated.
+		out[name] = p.Key
+	}
+	return out
 }
 
 // requestedApp returns the name and the deployments of the app in the request path. An app outside the caller's scope is reported as
@@ -279,7 +294,9 @@ func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Tria
 	out.Items = []api.Trial{}
 	for _, e := range engines.Items {
 		t := e.Trial
-		out.Items = append(out.Items, api.Trial{Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output})
+		out.Items = append(out.Items, api.Trial{
+			Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output, Warning: t.Warning,
+		})
 	}
 	for _, n := range engines.Missing {
 		t := api.Trial{Node: n, State: api.TrialSkipped, Detail: "the node is down"}
@@ -289,8 +306,26 @@ func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Tria
 		out.Items = append(out.Items, t)
 	}
 	// Engines start whatever their folder holds, so the results are this deployment's only if it is still the newest.
-	_, err = readDeployed(c, in.Revision)
-	return out, err
+	if v, err = readDeployed(c, in.Revision); err != nil || resultOf(out.Items) == "" {
+		return out, err
+	}
+	return out, files.RecordDeployment(c, v, fsm.RecordDeployment{
+		App: c.Request.PathValue("app"), Revision: in.Revision, Result: resultOf(out.Items),
+	})
+}
+
+// resultOf returns the result of a deployment, or "" if its trials do not show one yet.
+func resultOf(trials []api.Trial) string {
+	some := func(state string) bool {
+		return slices.ContainsFunc(trials, func(t api.Trial) bool { return t.State == state && t.Warning == "" })
+	}
+	switch {
+	case some(api.TrialReady):
+		return fsm.DeploymentStarted
+	case some(api.TrialFailed) && !some(api.TrialWaiting) && !some(api.TrialStarting):
+		return fsm.DeploymentFailed
+	}
+	return ""
 }
 
 // readDeployed reads the state, and fails unless the requested app's newest deployment has the given revision.
@@ -304,4 +339,17 @@ func readDeployed(c *rest.Call, revision uint64) (fsm.View, error) {
 		err = files.Overtaken(a.Name)
 	}
 	return v, err
+}
+
+// DropVersions implements files.Deps.DropVersions.
+func (d Deps) DropVersions(c *rest.Call, app string, revision uint64) []api.Ref {
+	v := c.Backend().View()
+	l := (&handlers{Deps: d}).queryApps(c, v, appQuery{App: app, Trial: &api.TrialSpec{Revision: revision}, Drop: true})
+	late := slices.DeleteFunc(l.Missing, func(n api.Ref) bool { return !d.Overview.State(v).Alive(n.ID) })
+	for _, e := range l.Items {
+		if e.Trial.State != engine.TrialDropped {
+			late = append(late, e.Node)
+		}
+	}
+	return late
 }

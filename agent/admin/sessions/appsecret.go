@@ -68,11 +68,16 @@ func removeAppSecret(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	return api.Nothing{}, err
 }
 
-// secretsTag returns a value that changes with the secrets of apps, and reveals nothing about them.
+// secretsTag returns a value that changes with the secrets and the own hosts of apps, and reveals nothing about them.
 func secretsTag(v fsm.View) string {
 	h := sha256.New()
 	for _, s := range v.Secrets(fsm.AppSecrets) {
 		fmt.Fprintln(h, s.Name, s.Modified)
+	}
+	for _, a := range v.Applications() {
+		if hosts := a.DocumentHosts(); hosts != nil {
+			fmt.Fprintln(h, a.Engines, hosts)
+		}
 	}
 	return fmt.Sprintf("%.8x", h.Sum(nil))
 }
@@ -111,7 +116,7 @@ func (d Courier) Run(ctx context.Context) error {
 }
 
 func (d Courier) deliver(ctx context.Context, v fsm.View, e *engine.Engine) (authenticated bool, _ error) {
-	out := engine.Secrets{Tag: secretsTag(v), Apps: map[string]engine.AppSecrets{}}
+	out := engine.Secrets{Tag: secretsTag(v), Apps: map[string]engine.AppSecrets{}, Hosts: ownHosts(fsm.OwnerOf(v.Owners(), e.Name()))}
 	for _, s := range v.Secrets(fsm.AppSecrets) {
 		app, variable, _ := strings.Cut(strings.TrimPrefix(s.Name, fsm.AppSecrets), "/")
 		if out.Apps[app].Variables == nil {

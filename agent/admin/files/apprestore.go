@@ -1,0 +1,111 @@
+package files
+
+import (
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/library"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// This file has the requests that change both an app's code and its data. Whoever may replace the code can also change the data, so they
+// need no further scope.
+
+// engineWait is how long the engines get to notice that an app's code has changed.
+const engineWait = 30 * time.Second
+
+func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
+	var in api.Rollback
+	if err := c.DecodeLarge(&in, rest.MaxBody); err != nil {
+		return nil, err
+	}
+	if in.Revision != f.newest {
+		return nil, Overtaken(f.name)
+	}
+	code, err := f.rollBackTo(in.To)
+	if err != nil || !in.Data {
+		return func(report progressFunc) (api.Published, error) { return h.replaceCode(c, f, code, false, report) }, err
+	}
+	d, _ := f.deployment(in.To) // Without To, it has no data.
+	if d.Data.Files == 0 || h.appData() != api.AppDataLibrary {
+		return nil, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			"the deployment has no recorded data in library "+api.AppDataLibrary, "roll back without the data")
+	}
+	now := folderIn(f.view, api.AppDataLibrary, f.name)
+	if now.library == nil || !library.HasOneWriter(f.view, now.library.ID(), f.name) {
+		return nil, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			"app "+f.name+" cannot be stopped for a restore, because its data does not have one writer",
+			"an administrator runs usher library set "+api.AppDataLibrary+" --mode folder --one-writer '*'")
+	}
+	data, err := now.filesAt(d.Data)
+	if err == nil {
+		err = RecordDeployment(c, f.view, fsm.RecordDeployment{App: f.name, Revision: f.newest, Keep: in.To})
+	}
+	return func(report progressFunc) (api.Published, error) { return h.replaceAll(c, f, code, data, report) }, err
+}
+
+func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
+	var in api.AppRemoval
+	if err := c.DecodeLarge(&in, rest.MaxBody); err != nil {
+		return nil, err
+	}
+	// Data may be left of an app whose code is gone.
+	if !in.KeepData && slices.ContainsFunc(folderIn(f.view, h.appData(), f.name).rows, isPresent) {
+		if path := f.name + "/*"; h.appData() != api.AppDataLibrary && !c.Caller.Scope.IncludesFile(h.appData(), path) {
+			return nil, rest.OutOfScope(c.Caller.Scope, h.appData()+"/"+path)
+		}
+		return func(report progressFunc) (api.Published, error) { return h.replaceAll(c, f, nil, nil, report) }, nil
+	}
+	if !slices.ContainsFunc(f.rows, isPresent) {
+		p := rest.NotFound("there is no app %q", f.name)
+		p.Next = "run usher app list to see the names"
+		return nil, p
+	}
+	return func(report progressFunc) (api.Published, error) { return h.replaceCode(c, f, nil, false, report) }, nil
+}
+
+// replaceAll stops an app, and replaces first its code and then its data. The change of the code records the data that is about to go.
+func (h *handlers) replaceAll(c *rest.Call, f appFolder, code, data []fsm.FileChange, report progressFunc) (out api.Published, _ error) {
+	row := f.view.Library(h.appData())
+	err := h.whileStopped(c, row, []string{f.name}, func() (err error) {
+		if out, err = h.replaceCode(c, f, code, code != nil, report); err != nil {
+			return err
+		}
+		// A replaced version must not start on the restored data. A removal need not fail for that, because it leaves nothing to damage.
+		if err = h.dropEarlierVersions(c, f.name, out.At); err == nil || code == nil {
+			err = h.whileStopped(c, row, []string{f.name}, func() error { // An app that was idle may have started in the meantime.
+				for part := range slices.Chunk(folderIn(c.Backend().View(), row.Name, f.name).changesTo(data), fsm.MaxPublished) {
+					if _, err := h.publish(c, row, part, report); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+		}
+		if err != nil {
+			p := c.ProblemOf(err)
+			return rest.NewProblem(p.Status, p.Code, "the app's code was changed, but not all of its data: "+p.Detail, "repeat the command")
+		}
+		return nil
+	})
+	return out, err
+}
+
+// dropEarlierVersions waits until the running engines can start only the code that an app has from a revision on.
+func (h *handlers) dropEarlierVersions(c *rest.Call, app string, revision uint64) error {
+	defer c.RestartTimeout()
+	for began := time.Now(); ; {
+		c.RestartTimeout()
+		late := h.DropVersions(c, app, revision)
+		if len(late) == 0 {
+			return nil
+		} else if time.Since(began) >= engineWait || cadence.Sleep(c.Ctx, time.Second) != nil {
+			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
+				"the engine on "+late[0].Name+" has not received the code, or has not been restarted since an upgrade", "")
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package files
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/apps"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// The state records an app's deployments from feature level 12. Earlier ones are inferred from the histories of its files. See ADR 0099.
+
+// Deployments returns at most limit of an app's deployments, newest first. It returns nil if there is no such app.
+func Deployments(v fsm.View, app string, limit int) (out []api.Deployment) {
+	rows, recorded, inferred := appFolderIn(v, app).rows, v.Deployments(app), map[uint64]api.Deployment{}
+	if apps.CheckName(app) != nil || !slices.ContainsFunc(rows, isPresent) {
+		return nil
+	}
+	for _, d := range recorded {
+		one := api.Deployment{Number: d.Number, Revision: d.Code.Revision, At: d.Code.At.Time(), By: d.By, Result: d.Result}
+		if d.Data.Files > 0 {
+			one.Data = d.Data.At.Time()
+		}
+		out = append(out, one)
+	}
+	for _, row := range rows {
+		for _, x := range row.Versions() {
+			if n := len(out); n == 0 || n == out[0].Number && x.Revision < out[n-1].Revision { // No record has been dropped yet.
+				inferred[x.Revision] = api.Deployment{Revision: x.Revision, At: x.At.Time(), By: x.By}
+			}
+		}
+	}
+	out = append(out, slices.SortedFunc(maps.Values(inferred), func(a, b api.Deployment) int { return cmp.Compare(b.Revision, a.Revision) })...)
+	return out[:min(len(out), limit)]
+}
+
+// RecordDeployment proposes r in this node's name, unless the cluster cannot record deployments yet, or knows this already.
+func RecordDeployment(c *rest.Call, v fsm.View, r fsm.RecordDeployment) error {
+	all := v.Deployments(r.App)
+	known := len(all) > 0 && r.Keep == 0 && (r.Result == "" || all[0].Result == r.Result || all[0].Result == fsm.DeploymentStarted)
+	if known || v.Cluster().FeatureLevel < fsm.KindRecordDeployment.Level() {
+		return nil
+	}
+	r.Node = string(c.Self())
+	_, err := c.AwaitApplied(c.Backend().Apply(c.BoundedContext(), asNode(c.Self(), &r)))
+	return err
+}
+
+// rollBackTo returns the files of the recorded deployment with a number, or for 0, those that undo the newest deployment.
+func (f appFolder) rollBackTo(number int) ([]fsm.FileChange, error) {
+	all := f.view.Deployments(f.name)
+	if number != 0 {
+		d, err := f.deployment(number)
+		if err != nil {
+			return nil, err
+		}
+		return f.filesAt(d.Code)
+	}
+	if len(all) < 2 {
+		return f.previous()
+	}
+	for _, d := range all[1:] {
+		if want, err := f.filesAt(d.Code); d.Result != fsm.DeploymentFailed && (err != nil || len(f.changesTo(want)) > 0) {
+			return want, err
+		}
+	}
+	return f.filesAt(all[1].Code)
+}
+
+func (f appFolder) deployment(number int) (fsm.Deployment, error) {
+	for _, d := range f.view.Deployments(f.name) {
+		if d.Number == number {
+			return d, nil
+		}
+	}
+	p := rest.NotFound("app %s has no recorded deployment %d", f.name, number)
+	p.Next = "usher app show " + f.name + " lists the deployments that are kept"
+	return fsm.Deployment{}, p
+}
+
+// filesAt returns the files that the folder had at a checkpoint.
+func (f appFolder) filesAt(at fsm.Checkpoint) ([]fsm.FileChange, error) {
+	want := f.view.FilesAt(f.library, f.name, at.Revision)
+	if len(want) != at.Files {
+		return nil, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			fmt.Sprintf("%d of the files that %s had then have expired, or usher library clean has deleted them", at.Files-len(want), f.name),
+			"choose a later deployment, or use your own copy or a backup; nothing was changed")
+	}
+	return want, nil
+}

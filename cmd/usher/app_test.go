@@ -31,6 +31,7 @@ func appLines(from, to int) (l api.List[api.DocumentLine]) {
 
 func (a *fakeAPI) fillApps() {
 	e := api.AppsEngine{Node: api.Ref{Name: "bi-1"}, Engine: "apps", Isolation: "files; missing: ports", Rules: []string{"files"}}
+	e.StandardKinds, e.OwnHosts = true, true
 	app := api.App{
 		Name: "sales", Document: "apps:sales", URL: "https://apps.example/sales/",
 		Deployments: []api.Deployment{{Revision: 800, At: commandtest.Ago(time.Hour), By: "token ci"}},
@@ -44,6 +45,7 @@ func (a *fakeAPI) fillApps() {
 	a.on("POST /v1/libraries/apps/uploads", api.Upload{Content: "ab12", Size: 5})
 	a.on("POST /v1/apps/sales/deploy", api.PublishLine{Published: &api.Published{Files: 1, At: 812}})
 	a.on("POST /v1/apps/sales/rollback", api.PublishLine{Published: &api.Published{Files: 1, At: 813}})
+	a.on("POST /v1/apps/sales/remove", api.PublishLine{Published: &api.Published{Files: 1, At: 814}})
 	a.on("POST /v1/apps/sales/trial",
 		trials(api.Trial{State: api.TrialWaiting, Detail: "the files have not arrived"}),
 		trials(api.Trial{State: api.TrialStarting, Output: []string{"Installed 3 packages"}}),
@@ -57,6 +59,8 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	dir, f, server := t.TempDir(), newFixture(t), newFakeAPI(t)
 	for name, text := range map[string]string{
 		"sales/app.R": "run()", "sales/.git/HEAD": "x", "bad/usher-app.yaml": "keep: many", "pw": "hunter2",
+		"site/index.html": "hello", "two/a.py": "import streamlit", "two/b.py": "import streamlit",
+		"pages/Home.py": "import streamlit", "pages/.Rhistory": "x",
 	} {
 		name = filepath.Join(dir, name)
 		testkit.OK(t, os.MkdirAll(filepath.Dir(name), 0o700))
@@ -101,6 +105,29 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	server.on("GET /v1/apps/sales", api.App{Name: "sales", Deployments: []api.Deployment{{Revision: 800}, {Revision: 700}}})
 	server.on(trial, trials(failed))
 	text.WriteString(runCommand(t, f, server, "app", "deploy", dir+"/sales") + "\n")
+
+	run("app deploy ./site --name sales", "GET /v1/apps", api.Apps{Engines: []api.AppsEngine{{StandardKinds: true}}})
+	run("app deploy ./two --name sales", "GET /v1/apps", api.Apps{Engines: []api.AppsEngine{{StandardKinds: true}}})
+	run("app deploy ./site --name sales --yes", trial, trials(ready))
+	run("app deploy ./pages --name sales", trial, trials(api.Trial{
+		State: api.TrialReady, Version: "0a1b2c3d", Warning: "a session fails", Output: []string{"KeyError: 'user'"},
+	}))
+	run(deploy + " --own-host Sales.example")
+	server.on("GET /v1/whoami", api.Whoami{Role: "admin"})
+	server.on("GET /v1/applications/apps", api.Application{ApplicationSpec: api.ApplicationSpec{
+		Settings: map[string]string{"door.document_hosts": "hr.example=hr,old.example=sales"},
+	}})
+	text.WriteString(runCommand(t, f, server, "app", "deploy", dir+"/sales", "--own-host", "Sales.example") + "\n")
+	run(deploy + " --own-host https://sales.example")
+	recorded := api.App{Name: "sales", Deployments: []api.Deployment{
+		{Number: 7, Revision: 800, At: commandtest.Ago(time.Hour), By: "user:ada", Result: "failed"},
+		{Number: 6, Revision: 700, At: commandtest.Ago(9 * time.Hour), By: "user:ben", Result: "started", Data: commandtest.Ago(time.Hour)},
+	}}
+	for _, line := range []string{"show sales", "rollback sales --to 6", "rollback sales --to 5", "rollback sales --data",
+		"rollback sales --to 7 --data", "rollback sales --to 6 --data", "rollback sales --to 6 --data --yes",
+		"remove sales", "remove sales --yes", "remove sales --keep-data --yes"} {
+		run("app "+line, "GET /v1/apps/sales", recorded)
+	}
 
 	// An engine that disappears during its trial is no success.
 	f.Now = func() time.Time { clock = clock.Add(time.Minute); return clock }

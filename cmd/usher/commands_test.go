@@ -115,6 +115,8 @@ func commandLines(imports string) []commandLine {
 		{"session-close-page", []string{"session", "close", "e8de93a0"}},
 		{"document-list", []string{"document", "list"}},
 		{"app-list", []string{"app", "list"}},
+		{"app-show", []string{"app", "show", "sales"}},
+		{"app-remove", []string{"app", "remove", "sales", "--yes"}},
 		{"app-log", []string{"app", "log", "sales", "--lines", "5"}},
 		{"document-log", []string{"document", "log", "sales", "--lines", "5"}},
 		{"document-show", []string{"document", "show", "sales"}},

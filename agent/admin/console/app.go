@@ -2,6 +2,7 @@ package console
 
 import (
 	"archive/zip"
+	"bytes"
 	"cmp"
 	"crypto/rand"
 	"errors"
@@ -29,6 +30,47 @@ const (
 	maxZipBytes = 256 << 20
 )
 
+func listApps(v *request) (*pageModel, error) {
+	l, err := v.api.Apps(v.ctx())
+	if err != nil {
+		return nil, err
+	}
+	v.calls.gathered = true
+	t := table{
+		Title: v.T("Apps"), Of: v.T("App"), Head: []string{v.T("State"), v.T("Address"), v.T("Published")},
+		None: v.T("No app has been deployed yet. Deploy one with usher app deploy."),
+	}
+	for _, a := range l.Items {
+		var sum api.AppNode
+		for _, n := range a.Nodes {
+			sum.Processes, sum.Users, sum.Bytes, sum.Error = sum.Processes+n.Processes, sum.Users+n.Users, sum.Bytes+n.Bytes, cmp.Or(sum.Error, n.Error)
+		}
+		state, address, last := v.appState(sum), cell{Text: a.URL}, a.Deployments[0]
+		if len(a.Nodes) == 0 {
+			state = cell{Badge: badge{"bad", "bad", v.T("failed")}, More: v.T("No node runs an engine for apps.")}
+		}
+		if isWebAddress(a.URL) {
+			address.Href = a.URL
+		}
+		t.Rows = append(t.Rows, row{Name: a.Name, Href: at("apps", a.Name), Cells: []cell{state, address, {Text: v.When(last.At), More: v.Who(last.By)}}})
+	}
+	return v.tables(&pageModel{Title: v.T("Apps"), Lead: v.T("Shiny, Streamlit and other apps that usher starts when a user opens them.")}, t), nil
+}
+
+func isWebAddress(url string) bool {
+	return strings.HasPrefix(url, "http://") || strings.HasPrefix(url, "https://")
+}
+
+func (v *request) appState(n api.AppNode) cell {
+	switch {
+	case n.Error != "":
+		return cell{Badge: badge{"bad", "bad", v.T("failed")}, More: n.Error}
+	case n.Processes > 0:
+		return cell{Badge: badge{"on", "on", v.Running(api.Document{Processes: n.Processes, Users: n.Users, Bytes: n.Bytes})}}
+	}
+	return cell{Badge: badge{"", "off", v.T("starts on demand")}}
+}
+
 // appPage shows an app's state on each node, its deployments and its log.
 type appPage struct {
 	tablesPage
@@ -43,9 +85,8 @@ func showApp(v *request) (*pageModel, error) {
 	}
 	v.calls.gathered = true
 	p := &appPage{tablesPage: tablesPage{v, []table{v.appNodes(a), v.appDeployments(a)}}, ShowsLog: v.May("author") || v.May("operator")}
-	s := &pageModel{Title: a.Name, Lead: a.URL, Up: &link{v.T("Documents"), at("documents")}, Parts: []string{"app-log", "tables"}, Data: p}
-	web := strings.HasPrefix(a.URL, "http://") || strings.HasPrefix(a.URL, "https://")
-	all := []button{{Name: v.T("Open app"), Href: a.URL, Page: true, Off: !web}}
+	s := &pageModel{Title: a.Name, Lead: a.URL, Up: &link{v.T("Apps"), at("apps")}, Parts: []string{"app-log", "tables"}, Data: p}
+	all := []button{{Name: v.T("Open app"), Href: a.URL, Page: true, Off: !isWebAddress(a.URL)}}
 	if p.ShowsLog {
 		l, err := v.api.AppLog(v.ctx(), a.Name, api.Page(appLogLines, ""))
 		if err != nil {
@@ -66,15 +107,8 @@ func (v *request) appNodes(a api.App) table {
 		None: v.T("No node runs an engine for apps."),
 	}
 	for _, n := range a.Nodes {
-		state := cell{Badge: badge{"", "off", v.T("starts on demand")}}
-		if n.Processes > 0 {
-			state = cell{Badge: badge{"on", "on", v.Running(api.Document{Processes: n.Processes, Users: n.Users, Bytes: n.Bytes})}}
-		}
-		if n.Error != "" {
-			state = cell{Badge: badge{"bad", "bad", v.T("failed")}, More: n.Error}
-		}
 		t.Rows = append(t.Rows, row{
-			Key: n.Node.Name + "/" + n.Engine, Name: n.Node.Name, Cells: []cell{state, {Text: n.Version, Code: true}, {Text: n.Isolation}},
+			Key: n.Node.Name + "/" + n.Engine, Name: n.Node.Name, Cells: []cell{v.appState(n), {Text: n.Version, Code: true}, {Text: n.Isolation}},
 		})
 	}
 	for _, n := range a.Missing {
@@ -84,10 +118,17 @@ func (v *request) appNodes(a api.App) table {
 }
 
 func (v *request) appDeployments(a api.App) table {
-	t := table{Title: v.T("Deployments"), Of: v.T("Published"), Head: []string{v.T("By"), v.T("Revision")}}
-	for _, d := range a.Deployments {
-		revision := strconv.FormatUint(d.Revision, 10)
-		t.Rows = append(t.Rows, row{Key: revision, Name: v.When(d.At), Cells: text(v.Who(d.By), revision)})
+	t := table{Title: v.T("Deployments"), Of: v.T("Published"), Head: []string{v.T("Number"), v.T("By"), v.T("Result"), v.T("Revision")}}
+	results := map[string]badge{fsm.DeploymentStarted: {"on", "on", v.T("started")}, fsm.DeploymentFailed: {"bad", "bad", v.T("failed")}}
+	for i, d := range a.Deployments {
+		r := row{Key: strconv.FormatUint(d.Revision, 10), Name: v.When(d.At)}
+		if r.Cells = []cell{{}, {Text: v.Who(d.By)}, {Badge: results[d.Result]}, {Text: r.Key}}; d.Number != 0 {
+			r.Cells[0].Text = strconv.Itoa(d.Number)
+			r.Buttons = v.buttons(button{
+				Name: v.T("Return to this"), Href: at("apps", a.Name, "rollback") + "?to=" + r.Cells[0].Text, Needs: "author", Class: "quiet", Off: i == 0,
+			})
+		}
+		t.Rows = append(t.Rows, r)
 	}
 	return t
 }
@@ -127,19 +168,26 @@ func rollBackAppDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	last := a.Deployments[0]
-	return &dialog{
+	d := &dialog{
 		Title: v.T("Roll back %s?", a.Name), Do: v.T("Roll back"), Back: at("apps", a.Name),
-		Text: []string{v.T("This undoes the last deployment (%s, %s). A second rollback undoes the first.",
+		Text: []string{v.T("This undoes the last deployment (%s, %s). Deployments that have failed are skipped.",
 			v.When(last.At), v.Who(last.By))},
 		Fields:  []field{{Name: "revision", Kind: "hidden", Value: strconv.FormatUint(last.Revision, 10)}},
 		Command: command("usher", "app", "rollback", a.Name),
-	}, nil
+	}
+	if to, err := strconv.Atoi(v.r.FormValue("to")); err == nil {
+		d.Text = []string{v.T("This deploys the files of deployment %d again. The app's data stays as it is.", to)}
+		d.Fields = append(d.Fields, field{Name: "to", Kind: "hidden", Value: strconv.Itoa(to)})
+		d.Command = command("usher", "app", "rollback", a.Name, "--to", strconv.Itoa(to))
+	}
+	return d, nil
 }
 
 func rollBackApp(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("app")
 	revision, _ := strconv.ParseUint(form.Get("revision"), 10, 64) // The API refuses 0.
-	done, err := v.api.RollBackApp(v.ctx(), name, revision, nil)
+	to, _ := strconv.Atoi(form.Get("to"))                          // It is absent if the last deployment is undone.
+	done, err := v.api.RollBackAppTo(v.ctx(), name, api.Rollback{Revision: revision, To: to}, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +245,11 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	folder, content, err := v.readZip(form.Get("zip"))
+	folder, content, dirs, err := v.readZip(a.Name, form.Get("zip"))
+	var record []byte
+	if err == nil {
+		record, err = recordOf(a, folder, content, dirs)
+	}
 	if err != nil {
 		return nil, &fieldError{"zip", sentence(err.Error())}
 	}
@@ -213,9 +265,16 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 		}
 		content[i].Content = up.Content
 	}
+	if record != nil {
+		up, err := v.api.Upload(v.ctx(), api.AppsLibrary, bytes.NewReader(record), int64(len(record)))
+		if err != nil {
+			return nil, err
+		}
+		content = append(content, api.FileChange{Path: apps.RecordFile, Content: up.Content, Size: up.Size})
+	}
 	key := v.calls.key
 	v.calls.key = "" // The key belongs to the deployment, which would otherwise count as a repeat of this rollback.
-	v.api.UndoFailedDeployment(v.ctx(), a.Name)
+	v.api.SettleDeployment(v.ctx(), a.Name)
 	v.calls.key = key
 	done, err := v.api.DeployApp(v.ctx(), a.Name, content, nil)
 	if err != nil {
@@ -224,9 +283,26 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 	return v.startApp(a.Name, done.At)
 }
 
-// readZip returns the app's folder in a zip file, and the files that usher app deploy would take from it, without their content.
-func (v *request) readZip(data string) (folder fs.FS, content []api.FileChange, err error) {
-	refuse := func(text string) (fs.FS, []api.FileChange, error) { return nil, nil, errors.New(text) }
+// recordOf returns the content of apps.RecordFile for an upload, or nil. It fails if the app certainly cannot run.
+func recordOf(a api.App, folder fs.FS, content []api.FileChange, dirs []string) ([]byte, error) {
+	var files []string
+	for _, f := range content {
+		files = append(files, f.Path)
+	}
+	r, err := apps.Describe(folder, files, dirs)
+	if r.Unconfirmed {
+		r.Kind, r.File, err = "", "", errors.New(`to serve all files as they are, add the line "kind: static" to usher-app.yaml`)
+	}
+	if slices.ContainsFunc(a.Nodes, func(n api.AppNode) bool { return !n.StandardKinds }) {
+		err = nil
+	}
+	return r.Encode(), err
+}
+
+// readZip returns the app's folder in a zip file, and the files and directories that usher app deploy would take from it. The files
+// have no content yet.
+func (v *request) readZip(app, data string) (folder fs.FS, content []api.FileChange, dirs []string, err error) {
+	refuse := func(text string) (fs.FS, []api.FileChange, []string, error) { return nil, nil, nil, errors.New(text) }
 	z, err := zip.NewReader(strings.NewReader(data), int64(len(data)))
 	// Long names are refused before the first Open, which builds an entry for each of their folders.
 	if err != nil || slices.ContainsFunc(z.File, func(f *zip.File) bool {
@@ -244,14 +320,24 @@ func (v *request) readZip(data string) (folder fs.FS, content []api.FileChange, 
 	}
 	folder = appRoot(z)
 	excluder := glob.NewExcluder(folder)
+	excluder.IsLocal = func(path string) bool { // The app may need such a file if it has it already.
+		if !apps.IsPersonal(path) {
+			return false
+		}
+		f, err := v.api.FileVersions(v.ctx(), api.AppsLibrary, app+"/"+path)
+		return err != nil || len(f.Items) == 0 || f.Items[0].Deleted
+	}
 	err = fs.WalkDir(folder, ".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
 		why, err := excluder.Check(path, d.IsDir())
-		switch skip := why != glob.Included || path == macFolder || d.IsDir() && glob.Generated(path); {
+		switch skip := why != glob.Included || path == macFolder || path == apps.RecordFile || d.IsDir() && glob.Generated(path); {
 		case err == nil && skip && d.IsDir():
 			return fs.SkipDir
+		case err == nil && d.IsDir():
+			dirs = append(dirs, path)
+			return nil
 		case err != nil || skip || !d.Type().IsRegular():
 			return err
 		}
@@ -264,7 +350,7 @@ func (v *request) readZip(data string) (folder fs.FS, content []api.FileChange, 
 	if err == nil && len(content) == 0 {
 		return refuse(v.T("The zip file has no files."))
 	}
-	return folder, content, cmp.Or(err, apps.CheckSettings(folder))
+	return folder, content, dirs, cmp.Or(err, apps.CheckSettings(folder))
 }
 
 // macFolder holds the file attributes in a zip file that macOS has made.

@@ -17,7 +17,10 @@ import (
 func testApp() fakeAPI {
 	app := api.App{
 		Name: "shop", Document: "apps:shop", URL: "https://apps.example/shop/", Missing: []api.Ref{ref("bi3")},
-		Deployments: []api.Deployment{{Revision: 90, At: ago(time.Hour), By: "local root"}, {Revision: 80, At: ago(50 * time.Hour)}},
+		Deployments: []api.Deployment{
+			{Number: 2, Revision: 90, At: ago(time.Hour), By: "local root", Result: "failed"},
+			{Number: 1, Revision: 80, At: ago(50 * time.Hour), Result: "started"},
+		},
 		Nodes: []api.AppNode{
 			{AppsEngine: api.AppsEngine{Node: ref("bi1"), Isolation: "files"}, Version: "0a1b2c3d", Processes: 1, Users: 2, Bytes: 1 << 27},
 			{AppsEngine: api.AppsEngine{Node: ref("bi2"), Isolation: "off"}, Error: "version 0a1b2c3d did not start: exit status 1"},
@@ -64,6 +67,7 @@ func TestZipUploadDeploysTheAppsFilesWithinLimits(t *testing.T) {
 	for _, c := range []struct{ form, deployed, problem string }{
 		{zipForm(t, "app.R=a", `www\a.css=b`), "app.R www/a.css ", ""},
 		{zipForm(t, "s/app.R=a", "s/.git/HEAD=b", "s/x.log=c", "s/.usherignore=*.log", "__MACOSX/s/._app.R=d"), ".usherignore app.R ", ""},
+		{zipForm(t, "Home.py=import streamlit", ".Rhistory=a"), "Home.py .app-deployment.json ", ""},
 		{zipForm(t, "app.R=a", "../hr/app.R=b"), "", "invalid file name"},
 		{zipForm(t, "app.R=a", "usher-app.yaml=keep: many"), "", "usher-app.yaml"},
 		{zipForm(t, "app.R=a", "app.R=b"), "", "duplicate"},
@@ -111,6 +115,7 @@ func TestZipUploadFirstUndoesAFailedDeployment(t *testing.T) {
 	}
 	f := testCluster().with(fakeAPI{
 		"POST /v1/apps/shop/trial":  api.List[api.Trial]{Items: []api.Trial{{Node: ref("bi1"), State: api.TrialFailed}}},
+		"GET /v1/apps/shop":         api.App{Name: "shop", Deployments: []api.Deployment{{Revision: 90}, {Revision: 80}}},
 		"POST /v1/apps/shop/deploy": record, "POST /v1/apps/shop/rollback": record,
 	})
 	newPageClient().visit(t, f, http.MethodPost, at("apps", "shop", "upload"), "key=k&"+zipForm(t, "app.R=a"))

@@ -114,6 +114,7 @@ var views = []struct {
 }{
 	{"home", "GET", "/console/", "", testCluster, 200},
 	{"home-no-majority", "GET", "/console/", "", noQuorum, 200},
+	{"apps", "GET", "/console/apps", "", testCluster, 200},
 	{"app", "GET", "/console/apps/shop", "", testCluster, 200},
 	{"app-viewer", "GET", "/console/apps/shop", "", viewer, 200},
 	{"home-many", "GET", "/console/", "", manyNodes, 200},

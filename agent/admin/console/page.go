@@ -247,7 +247,7 @@ func (v *request) Menu() []menuGroup {
 		g := menuGroup{Name: name}
 		for _, p := range places {
 			// The API denies all other pages to a scoped token.
-			if v.May(p.needs) && (!v.Scoped() || slices.Contains([]string{"sessions", "documents", "nodes", "tasks"}, p.page)) {
+			if v.May(p.needs) && (!v.Scoped() || slices.Contains([]string{"sessions", "apps", "documents", "nodes", "tasks"}, p.page)) {
 				m := badges[p.page]
 				g.Entries = append(g.Entries, entry{p.name, root + p.page, p.page == here, m.Text, m.Class == "bad"})
 			}
@@ -258,8 +258,9 @@ func (v *request) Menu() []menuGroup {
 	}
 	group(v.T("Activity"), place{v.T("Home"), "", ""}, place{v.T("Warnings"), "alarms", ""}, place{v.T("Sessions"), "sessions", ""},
 		place{v.T("Audit log"), "audit", "operator"})
-	group(v.T("Content"), place{v.T("Applications"), "applications", ""}, place{v.T("Documents"), "documents", ""},
-		place{v.T("Libraries"), "libraries", ""}, place{v.T("Portal"), "portal", ""}, place{v.T("Tasks"), "tasks", ""})
+	group(v.T("Content"), place{v.T("Applications"), "applications", ""}, place{v.T("Apps"), "apps", ""},
+		place{v.T("Documents"), "documents", ""}, place{v.T("Libraries"), "libraries", ""},
+		place{v.T("Portal"), "portal", ""}, place{v.T("Tasks"), "tasks", ""})
 	group(v.T("Access"), place{v.T("Users"), "people", ""}, place{v.T("Credentials"), "access", "admin"},
 		place{v.T("License"), "license", ""})
 	group(v.T("Cluster"), place{v.T("Nodes"), "nodes", ""}, place{v.T("Rules"), "rules", ""}, place{v.T("Settings"), "settings", ""},

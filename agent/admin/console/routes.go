@@ -8,6 +8,7 @@ func pages() map[string]page {
 		"alarms/receivers":                 receivers,
 		"applications":                     applications,
 		"applications/{application}":       application,
+		"apps":                             listApps,
 		"apps/{app}":                       showApp,
 		"audit":                            audit,
 		"audit/access":                     accesses,

@@ -3,6 +3,11 @@ package locale
 // germanConsoleApp returns the translations for the console's page of an app.
 func germanConsoleApp() map[string]string {
 	return map[string]string{
+		"Apps":                       "Apps",
+		"App":                        "App",
+		"Number":                     "Nummer",
+		"started":                    "gestartet",
+		"Return to this":             "Hierher zurückkehren",
 		"Manage app":                 "App verwalten",
 		"Open app":                   "App öffnen",
 		"Restart":                    "Neu starten",
@@ -18,6 +23,12 @@ func germanConsoleApp() map[string]string {
 		"does not respond":           "antwortet nicht",
 		"Zip file":                   "ZIP-Datei",
 
+		"No app has been deployed yet. Deploy one with usher app deploy.": "Es wurde noch keine App bereitgestellt. " +
+			"Stellen Sie eine mit usher app deploy bereit.",
+		"Shiny, Streamlit and other apps that usher starts when a user opens them.": "Shiny-, Streamlit- und andere Apps, " +
+			"die usher startet, sobald ein Benutzer sie öffnet.",
+		"This deploys the files of deployment %d again. The app's data stays as it is.": "Die Dateien der Bereitstellung %d werden " +
+			"erneut bereitgestellt. Die Daten der App bleiben unverändert.",
 		"No node runs an engine for apps.": "Auf keinem Knoten läuft eine Engine für Apps.",
 		"The app's page shows its log.":    "Die Seite der App zeigt ihr Protokoll.",
 		"%s could not be stored: %s":       "%s konnte nicht gespeichert werden: %s",
@@ -29,8 +40,8 @@ func germanConsoleApp() map[string]string {
 
 		"New users get a new process once it is ready. Open pages keep theirs until they are reloaded.": "Neue Benutzer erhalten einen " +
 			"neuen Prozess, sobald er bereit ist. Geöffnete Seiten behalten ihren, bis sie neu geladen werden.",
-		"This undoes the last deployment (%s, %s). A second rollback undoes the first.": "Dies macht die letzte Bereitstellung " +
-			"rückgängig (%s, %s). Ein zweites Zurückrollen hebt das erste auf.",
+		"This undoes the last deployment (%s, %s). Deployments that have failed are skipped.": "Dies macht die letzte Bereitstellung " +
+			"rückgängig (%s, %s). Fehlgeschlagene Bereitstellungen werden übersprungen.",
 		"The files are deployed, but the app did not start on %s: %s": "Die Dateien sind bereitgestellt, aber die App ist auf %s " +
 			"nicht gestartet: %s",
 		"The content of the zip file replaces all files of the app. If it does not start, the previous version keeps serving.": "Der " +

@@ -24,18 +24,21 @@ func Command(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "deploy", Usage: "upload an app, start it on every node, and print its address", ArgsUsage: "DIR",
-				Description: "The directory replaces all of the app's files. If the app does not start, the exit code is 1, and the " +
-					"previous version keeps serving. Deploying the same files again restarts the app. For example:\n" +
+				Description: "The directory replaces all of the app's files. If the app does not start, or a session fails " +
+					"only in the new version, the exit code is 1, and the previous version keeps serving. " +
+					"Deploying the same files again restarts the app. For example:\n" +
 					"  usher app deploy ./sales\n  usher app deploy ./sales --host apps.example --https    # the cluster's first app",
 				Flags: append([]cli.Flag{
 					command.StringFlag("name", "APP", "the app's name (default: the directory's)"),
 					command.StringFlag("host", "HOST",
 						"for the first app: create the library and the application apps, with this host name"),
+					command.StringFlag("own-host", "HOST", `serve this app at the root of a host name of its own; "" ends that`),
 					command.YesFlag(),
 				}, sessions.HTTPSFlags()...),
 				Action: p.Action(command.Exactly(1), deploy),
 			},
 			{Name: "list", Usage: "list the apps, and how each node isolates them", Action: p.Action(command.Exactly(0), list)},
+			{Name: "show", Usage: "show an app's address and its deployments", ArgsUsage: "APP", Action: p.Action(command.Exactly(1), show)},
 			{
 				Name: "log", Usage: "show the latest output of an app on all nodes", ArgsUsage: "APP",
 				Flags: []cli.Flag{
@@ -45,9 +48,21 @@ func Command(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(1), log),
 			},
 			{
-				Name: "rollback", Usage: "undo an app's last deployment, and start the app", ArgsUsage: "APP",
-				Description: "A rollback is itself a deployment, so a second one undoes the first.",
-				Action:      p.Action(command.Exactly(1), rollback),
+				Name: "rollback", Usage: "return to an earlier deployment of an app, and start it", ArgsUsage: "APP",
+				Description: "Without --to, this undoes the last deployment, and skips those that have failed. A rollback is itself a " +
+					"deployment, so a second one undoes the first, unless that has replaced a failed one.",
+				Flags: []cli.Flag{
+					command.IntFlag("to", "the deployment's number, as usher app show lists it"),
+					command.BoolFlag("data", "with --to: also restore the data that the app had when that deployment was replaced"),
+					command.YesFlag(),
+				},
+				Action: p.Action(command.Exactly(1), rollback),
+			},
+			{
+				Name: "remove", Usage: "delete an app, its data and its secrets", ArgsUsage: "APP",
+				Description: "The libraries keep the past versions of the deleted files for a while; see usher file history.",
+				Flags:       []cli.Flag{command.BoolFlag("keep-data", "leave the app's folder in app-data"), command.YesFlag()},
+				Action:      p.Action(command.Exactly(1), remove),
 			},
 		},
 	}

@@ -45,10 +45,19 @@ func deploy(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := checkEngines(c); err != nil {
+	l, err := checkEngines(c)
+	if err == nil && c.CLI.IsSet("own-host") {
+		err = checkOwnHost(c, l.Engines)
+	}
+	if err == nil {
+		err = confirmReplacement(c, l.Items, name)
+	}
+	if err != nil {
 		return err
 	}
-	done, err := files.DeployDir(c, dir, name)
+	done, err := files.DeployDir(c, dir, name, func(files, dirs []string) (engine.Record, error) {
+		return describe(c, dir, files, dirs, l.Engines)
+	})
 	if command.IsCode(err, api.CodeNotFound) {
 		return command.Failed("for the first app, an administrator adds --host HOST", "%s", c.Explain(err).Error())
 	} else if err != nil {
@@ -57,7 +66,13 @@ func deploy(c *command.Call) error {
 	if done.Files == 0 {
 		fmt.Fprintf(c.Stderr, "%s already has these files\n", name)
 	}
-	return start(c, name, done.At, "correct it and deploy again, or run usher app rollback "+output.ShellQuote(name))
+	try := func() error {
+		return start(c, name, done.At, "correct it and deploy again, or run usher app rollback "+output.ShellQuote(name))
+	}
+	if c.CLI.IsSet("own-host") {
+		return startAtOwnHost(c, name, try)
+	}
+	return try()
 }
 
 // checkDir returns the name of the app in dir, after the checks that need no cluster.
@@ -123,9 +138,8 @@ func setUp(c *command.Call, host string) error {
 	return err
 }
 
-// checkEngines fails if no node could start an app. The first deployment also names the nodes that cannot.
-func checkEngines(c *command.Call) error {
-	var l api.Apps
+// checkEngines lists the apps, and fails if no node could start one. The first deployment also names the nodes that cannot.
+func checkEngines(c *command.Call) (l api.Apps, _ error) {
 	first, began := c.CLI.IsSet("host"), c.Now()
 	err := c.PollUntil(func(*command.Progress) (_ bool, err error) {
 		l, err = command.Invoke(c, c.API.Apps)
@@ -133,32 +147,14 @@ func checkEngines(c *command.Call) error {
 	})
 	switch {
 	case err != nil:
-		return err
+		return l, err
 	case len(l.Engines) == 0:
-		return command.Failed("choose the nodes for apps, and "+enableAdvice+"; after an upgrade, restart usher-apps",
+		return l, command.Failed("choose the nodes for apps, and "+enableAdvice+"; after an upgrade, restart usher-apps",
 			"no engine for apps is running on %s, so nothing was uploaded", output.NodeNames(slices.Concat(l.Without, l.Missing), ", "))
 	case len(l.Without) > 0 && first:
 		fmt.Fprintln(c.Stderr, output.Printable(withoutEngine(l)))
 	}
-	return nil
-}
-
-func rollback(c *command.Call) error {
-	a, err := command.InvokeWith(c, c.API.App, c.Arg(0))
-	if err != nil {
-		return err
-	}
-	last := a.Deployments[0]
-	done, err := c.API.RollBackApp(c.Ctx, a.Name, last.Revision, nil)
-	if err != nil {
-		return err
-	}
-	if done.Files == 0 {
-		return command.Failed("deploy the earlier version from your own copy", "the last deployment of %s changed no file's content", a.Name)
-	}
-	fmt.Fprintf(c.Stderr, "undid the deployment of %s by %s\n", output.Time(last.At), output.Printable(last.By))
-	// Another rollback would only return to the files that this one has replaced.
-	return start(c, a.Name, done.At, "deploy a working version from your own copy, because a rollback goes back only one step")
+	return l, nil
 }
 
 // result is the JSON output of deploy and rollback.
@@ -253,8 +249,13 @@ func printResult(o *output.Printer, r result) {
 			api.TrialReady: "version " + t.Version + " has started", api.TrialFailed: "failed: " + t.Detail,
 			api.TrialSkipped: "not tested: " + t.Detail, api.TrialWaiting: "not started: " + t.Detail,
 		}[t.State])
-		if t.State == api.TrialFailed && !shown[t.Detail] {
-			shown[t.Detail] = true
+		if t.State == api.TrialReady && t.Detail != "" {
+			o.Line("  %s", t.Detail)
+		}
+		if why := t.Detail + t.Warning; (t.State == api.TrialFailed || t.Warning != "") && !shown[why] {
+			if shown[why] = true; t.Warning != "" {
+				o.Line("warning: %s", t.Warning)
+			}
 			for _, line := range t.Output {
 				o.Line("  %s", line)
 			}

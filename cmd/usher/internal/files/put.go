@@ -19,6 +19,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -179,10 +180,13 @@ func putStream(c *command.Call, from io.Reader, to location, why string) error {
 }
 
 // planDir lists the files of a local directory, and says which it has skipped.
-func planDir(c *command.Call, source string, existing selection, l api.Library) (none uploadPlan, _ *walker, _ error) {
+func planDir(c *command.Call, source string, existing selection, l api.Library, isApp bool) (none uploadPlan, _ *walker, _ error) {
 	w := walker{
 		source: source, folder: existing.path, library: l, spelled: spellings{}, left: map[string]bool{},
 		seen: map[string]string{}, ignoredCounts: map[string]int{}, excluder: glob.NewExcluder(os.DirFS(source)),
+	}
+	if isApp {
+		w.excluder.IsLocal = apps.IsPersonal
 	}
 	for _, f := range existing.files {
 		w.keepsGenerated = w.keepsGenerated || glob.Generated(f.Path)
@@ -219,7 +223,7 @@ func planDir(c *command.Call, source string, existing selection, l api.Library) 
 
 // putDir uploads a local directory to a folder in a library.
 func putDir(c *command.Call, source string, existing selection, l api.Library) error {
-	p, w, err := planDir(c, source, existing, l)
+	p, w, err := planDir(c, source, existing, l, false)
 	if err != nil {
 		return err
 	}
@@ -274,6 +278,7 @@ type walker struct {
 	keepsGenerated bool      // the destination already has generated files, so the upload includes them
 
 	files         []localFile
+	dirs          []string          // relative to source
 	seen          map[string]string // local file names, by case-folded library path
 	left          map[string]bool   // case-folded paths of skipped entries, which --delete must keep
 	links         []string
@@ -312,6 +317,7 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		}
 		return nil
 	case d.IsDir():
+		w.dirs = append(w.dirs, norm.NFC.String(rel))
 		w.left[fsm.FoldPath(folder.DirEntryOf(own))] = true
 		return nil
 	}

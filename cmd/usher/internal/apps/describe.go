@@ -1,0 +1,64 @@
+package apps
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/ushercluster/usher/agent/api"
+	engine "github.com/ushercluster/usher/agent/engine/apps"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+// This file has what a deployment says and asks before it uploads anything.
+
+func warn(c *command.Call, text string) { fmt.Fprintln(c.Stderr, "warning: "+output.Printable(text)) }
+
+// describe detects the kind of the app in dir, and warns about its files.
+func describe(c *command.Call, dir string, files, dirs []string, engines []api.AppsEngine) (engine.Record, error) {
+	r, err := engine.Describe(os.DirFS(dir), files, dirs)
+	standard := !slices.ContainsFunc(engines, func(e api.AppsEngine) bool { return !e.StandardKinds })
+	switch {
+	case err != nil && standard:
+		return r, command.Failed("then deploy again; nothing was uploaded", "%s: %w", dir, err)
+	case err != nil: // A kind in the nodes' file may recognize the app. If none does, the engines give the same advice.
+	case r.Unconfirmed && !standard: // The folder may be an app of such a kind. If it is not, the engines name the line to add.
+		r.Kind, r.File = "", ""
+	case r.Unconfirmed && !c.CLI.Bool("yes") && !c.Terminal.In:
+		return r, command.Usage(`to serve all of its files as they are, add --yes, or the line "kind: static" to usher-app.yaml`,
+			"%s has an index.html, but no program; nothing was uploaded", dir)
+	case r.Unconfirmed:
+		if err := c.Confirm("%s has an index.html, but no program. Serve its %s as they are", dir, output.Plural(len(files), "file")); err != nil {
+			return r, err
+		}
+	}
+	if r.Kind != "" {
+		fmt.Fprintf(c.Stderr, "detected the kind %s, with the main file %s\n", r.Kind, output.Printable(r.File))
+	}
+	for _, text := range engine.Warnings(os.DirFS(dir), files) {
+		warn(c, text)
+	}
+	return r, nil
+}
+
+// confirmReplacement asks at a terminal, and otherwise warns, before a deployment replaces an app that someone else has deployed last.
+// Two authors may simply have chosen the same name.
+func confirmReplacement(c *command.Call, all []api.App, name string) error {
+	i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
+	if i < 0 {
+		return nil
+	}
+	me, err := command.Invoke(c, c.API.Whoami)
+	last := all[i].Deployments[0]
+	if err != nil || last.By == me.Kind+":"+me.ID {
+		return err
+	}
+	text := fmt.Sprintf("%s was last deployed by %s, at %s", name, cmp.Or(last.By, "someone else"), output.Time(last.At))
+	if c.Terminal.In && !c.CLI.Bool("yes") {
+		return c.Confirm("%s; --name chooses another name. Replace it", text)
+	}
+	warn(c, text+", and is being replaced")
+	return nil
+}

@@ -1,0 +1,76 @@
+package apps
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+func show(c *command.Call) error {
+	a, err := command.InvokeWith(c, c.API.App, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	return c.PrintState(a, a.Meta, func(o *output.Printer) {
+		var rows [][]string
+		for _, d := range a.Deployments {
+			row := []string{"", output.Time(d.At), d.By, cmp.Or(d.Result, "unknown"), ""}
+			if d.Number != 0 {
+				row[0] = strconv.Itoa(d.Number)
+			}
+			if !d.Data.IsZero() {
+				row[4] = output.Time(d.Data)
+			}
+			rows = append(rows, row)
+		}
+		o.Facts("app", a.Name, "address", a.URL)
+		o.Line("")
+		o.Table([]string{"NUMBER", "DEPLOYED", "BY", "RESULT", "DATA AS OF"}, rows)
+		o.Missing(a.Missing)
+	})
+}
+
+func rollback(c *command.Call) error {
+	a, err := command.InvokeWith(c, c.API.App, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	last, list := a.Deployments[0], "usher app show "+output.ShellQuote(a.Name)
+	spec := api.Rollback{Revision: last.Revision, To: c.CLI.Int("to"), Data: c.CLI.Bool("data")}
+	i := slices.IndexFunc(a.Deployments, func(d api.Deployment) bool { return d.Number == spec.To && d.Number != 0 })
+	switch {
+	case spec.Data && !c.CLI.IsSet("to"):
+		return command.Usage(list+" lists the numbers", "--data needs --to NUMBER")
+	case c.CLI.IsSet("to") && i < 0:
+		return command.Failed(list+" lists the numbers", "%s has no recorded deployment %d", a.Name, spec.To)
+	case spec.Data && a.Deployments[i].Data.IsZero():
+		return command.Failed("omit --data", "no data was recorded for deployment %d of %s; that happens when another one replaces it", spec.To, a.Name)
+	case spec.Data:
+		err = c.Confirm("stop %s, and replace its data with that of %s", a.Name, output.Time(a.Deployments[i].Data))
+	}
+	if err != nil {
+		return err
+	}
+	done, err := c.API.RollBackAppTo(c.Ctx, a.Name, spec, nil)
+	switch {
+	case err != nil:
+		return err
+	case spec.Data:
+		fmt.Fprintf(c.Stderr, "restored the files and the data of deployment %d; %s lists the data from before\n", spec.To, list)
+	case spec.To != 0:
+		fmt.Fprintf(c.Stderr, "restored the files of deployment %d\n", spec.To)
+	case done.Files == 0:
+		return command.Failed("deploy the earlier version from your own copy", "the last deployment of %s changed no file's content", a.Name)
+	default:
+		fmt.Fprintf(c.Stderr, "undid the deployment of %s by %s\n", output.Time(last.At), output.Printable(last.By))
+	}
+	if last.Number == 0 { // Another rollback would only return to the files that this one has replaced.
+		return start(c, a.Name, done.At, "deploy a working version from your own copy, because a rollback goes back only one step")
+	}
+	return start(c, a.Name, done.At, "choose another deployment with --to, from those that "+list+" lists")
+}

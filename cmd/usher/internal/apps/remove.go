@@ -1,0 +1,65 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+func remove(c *command.Call) error {
+	name, spec := c.Arg(0), api.AppRemoval{KeepData: c.CLI.Bool("keep-data")}
+	a, err := command.InvokeWith(c, c.API.App, name)
+	question := "remove app %s, with its data and its secrets"
+	switch {
+	case command.IsCode(err, api.CodeNotFound) && !spec.KeepData:
+		question = "there is no app %s. Delete any data, secrets and own host that are left of it"
+	case err != nil:
+		return err
+	case spec.KeepData:
+		question = "remove app %s, with its secrets"
+	}
+	if err := c.Confirm(question, name); err != nil {
+		return err
+	}
+	done, err := c.API.RemoveApp(c.Ctx, name, spec, nil)
+	// An administrator can still delete what an author's removal has left.
+	if err != nil && (a.Name != "" || !command.IsCode(err, api.CodeNotFound)) {
+		return err
+	}
+	missing := err != nil
+	switch err := removeSettings(c, name, a); {
+	case command.IsCode(err, api.CodeDenied) && missing:
+		return command.Failed("usher app list shows the apps", "there is no app %s", name)
+	case command.IsCode(err, api.CodeDenied):
+		warn(c, "only an administrator can delete the app's secrets and its own host, so a later app of this name would get any that it has")
+	case err != nil:
+		return fmt.Errorf("app %s is removed, but not its secrets or its own host: %w", name, err)
+	case missing:
+		return command.Failed("any secrets and own host of this name are deleted; usher app list shows the apps", "there is no app %s", name)
+	}
+	return c.Print(done, func(o *output.Printer) {
+		o.Line("app %s is removed; grants and tasks that name it stay", name)
+	})
+}
+
+// removeSettings deletes an app's secrets and its own host.
+func removeSettings(c *command.Call, name string, a api.App) error {
+	secrets, err := command.ListAll(c, func(ctx context.Context, page ...api.Option) (api.List[api.Secret], error) {
+		return c.API.AppSecrets(ctx, name, page...)
+	})
+	for _, s := range secrets.Items {
+		if err == nil {
+			err = c.Do(func(ctx context.Context) error { return c.API.RemoveAppSecret(ctx, name, s.Name) })
+		}
+	}
+	if err == nil && (a.OwnHost != "" || a.Name == "") {
+		if err = setOwnHost(c, api.App{Name: name, Document: cmp.Or(a.Document, application+":")}, ""); command.IsCode(err, api.CodeNotFound) {
+			return nil
+		}
+	}
+	return err
+}

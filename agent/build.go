@@ -131,7 +131,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 func (a *Agent) newHTTPSPorts(usersTLS *doorTLS) *httpsports.Ports {
 	c := httpsports.Config{
 		Node: a.node, Network: a.opts.Network, Listen: a.cfg.Door.Listen, Bound: a.listeners.door.Addr(),
-		OwnTLS: usersTLS.config() != nil, Covers: usersTLS.covers(),
+		OwnTLS: usersTLS.config() != nil, Covers: usersTLS.covers(), OwnCertificates: usersTLS.hasOwnCertificates(),
 	}
 	if c.Covers == nil {
 		c.Covers = usersTLS.shared.Covers

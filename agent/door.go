@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ecdsa"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"math"
 	"net"
@@ -43,7 +44,7 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 		Self: n.Self, Users: a.listeners.door, Local: doorEngines(a.engines.List()), Redirect: a.listeners.redirect,
 		TLS: usersTLS.config(), HTTPS: usersTLS.serving(usersTLS.shared.Get), Challenge: usersTLS.shared.HTTPChallenge,
 		ProxyProtocol: a.cfg.Door.ProxyProtocol, Descriptors: maxOpenFiles(), DialEdge: a.egress.DialContext, HTTPSClosed: r.ports.Closed,
-		Roots:   usersTLS.shared.Roots,
+		Roots:   usersTLS.roots,
 		Console: func(w http.ResponseWriter, req *http.Request, stop <-chan struct{}) { r.admin.ServeDoor(w, req, stop) },
 		Peers: door.Peers{
 			Listener:  a.port.Listen(transport.ProtoSession),
@@ -195,6 +196,17 @@ func (d *doorTLS) config() *tls.Config {
 		return nil
 	}
 	return d.serving(get)
+}
+
+// hasOwnCertificates reports whether the door serves TLS without the shared certificates.
+func (d *doorTLS) hasOwnCertificates() bool { return d.mode != config.TLSCluster && d.covers() != nil }
+
+// roots implements door.Config.Roots.
+func (d *doorTLS) roots(host string) []*x509.Certificate {
+	if d.hasOwnCertificates() {
+		return nil
+	}
+	return d.shared.Roots(host)
 }
 
 // serving returns a TLS configuration whose certificates come from get.

@@ -162,7 +162,8 @@ func (n accessRule) expects(method string, id testCaller) string {
 		return "in"
 	case id.role == "":
 		return "unauthenticated"
-	case !slices.Contains(strings.Fields(n.role), id.role), id.scoped && !n.scoped, n.local && id.via != rest.OriginSocket:
+	case !slices.Contains(strings.Fields(n.role), id.role), id.scoped && !n.scoped, n.local && id.via != rest.OriginSocket,
+		n.noDoor && id.via == originDoor:
 		return "denied"
 	}
 	return "in"
@@ -318,6 +319,7 @@ type accessRule struct {
 	role   string // the roles that may use it; "" for open and internal routes
 	scoped bool   // scoped tokens may use it too
 	local  bool   // it is available only on the agent's own machine
+	noDoor bool   // it is refused at a door
 	open   bool   // it needs no credentials
 	peers  string // only agents of these classes may use it
 }
@@ -504,7 +506,7 @@ func accessTable() map[string]accessRule {
 		"PUT /v1/libraries/{name}":                      {role: admins},
 		"DELETE /v1/libraries/{name}":                   {role: admins},
 		"POST /v1/libraries/{name}/clean":               {role: admins},
-		"POST /v1/libraries/{name}/confirm":             {role: admins},
+		"POST /v1/libraries/{name}/confirm":             {role: admins, noDoor: true},
 		"GET /v1/libraries/{name}/folder":               {role: operators},
 		"GET /v1/libraries/{name}/files":                {role: anyone, scoped: true},
 		"GET /v1/libraries/{name}/browse":               {role: anyone, scoped: true},
@@ -536,7 +538,7 @@ func accessTable() map[string]accessRule {
 		"GET /v1/sign-in/links/{code}":  {open: true}, // It is open because the link's code is the credential.
 		"POST /v1/sign-in/links/{code}": {open: true}, // It is open for the same reason.
 
-		"POST /v1/reload":          {role: admins},
+		"POST /v1/reload":          {role: admins, noDoor: true},
 		"POST /v1/doctor":          {role: operators},
 		"GET /v1/debug/config":     {role: admins, local: true},
 		"GET /v1/debug/machine":    {role: admins, local: true},

@@ -15,6 +15,7 @@ type DoorCertificate struct {
 	Hosts       []string  `json:"hosts"`
 	Issuer      string    `json:"issuer,omitempty"`
 	Fingerprint string    `json:"fingerprint,omitempty"` // SHA-256, in hexadecimal
+	Root        string    `json:"root,omitempty"`        // with the source private: the fingerprint of the root
 	Expires     time.Time `json:"expires,omitzero"`
 	NextOrder   time.Time `json:"next_order,omitzero"` // absent if no order is planned
 	Error       string    `json:"error,omitempty"`     // why the last order failed

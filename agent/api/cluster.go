@@ -120,11 +120,13 @@ type Status struct {
 	Counts   Counts     `json:"counts"`
 	Raft     Raft       `json:"raft"`
 	Door     string     `json:"door"` // host:port of the responding node's door
-	API      string     `json:"api"`  // TCP address of its admin API; "" if disabled
-	Edges    []Edge     `json:"edges,omitempty"`
-	NewUsers *NewUsers  `json:"new_users,omitempty"` // absent in responses from older versions
-	Warnings []string   `json:"warnings"`            // the warnings that are neither acknowledged nor silenced, as text
-	Alarms   []Warning  `json:"alarms,omitempty"`    // all warnings with details, including acknowledged ones
+	// OwnCertificates means that this door has certificates of its own, and does not use those that the doors share.
+	OwnCertificates bool      `json:"own_certificates,omitempty"`
+	API             string    `json:"api"` // TCP address of its admin API; "" if disabled
+	Edges           []Edge    `json:"edges,omitempty"`
+	NewUsers        *NewUsers `json:"new_users,omitempty"` // absent in responses from older versions
+	Warnings        []string  `json:"warnings"`            // the warnings that are neither acknowledged nor silenced, as text
+	Alarms          []Warning `json:"alarms,omitempty"`    // all warnings with details, including acknowledged ones
 
 	// NodesByCPU is a histogram of the live nodes' CPU usage, in ten buckets of 10% each. It is set only if the cluster has at
 	// least ManyNodes nodes.

@@ -119,6 +119,8 @@ type SignInLink struct {
 	Meta
 	URL     string    `json:"url"`
 	Expires time.Time `json:"expires"`
+	// LocalURL is the same link at the node's own port, if URL leads to the doors and the caller has used the socket.
+	LocalURL string `json:"local_url,omitempty"`
 }
 
 // LoginPrefix is the prefix of the tokens that usher login creates.

@@ -105,6 +105,25 @@ func TestConsoleHostServesOnlyTheAPIAndOnlyOverHTTPS(t *testing.T) {
 	})
 }
 
+// Laptops keep sending their credentials to a host that the console has left.
+func TestEnginesNeverReceiveTheAPIsTokens(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, func(n *Node) {
+			listen(t, n, "127.0.0.1:3000", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Location", r.Header.Get("Authorization"))
+			}))
+			n.Config.Engines = []string{"wiki=http://127.0.0.1:3000"}
+		})
+		v := c.newVisitor(c.Node(1))
+		for header, want := range map[string]string{c.bearer("admin"): "200", "bearer " + api.LoginPrefix + "a.b": "200", "Bearer own": "200 Bearer own"} {
+			if got := v.visit("http://admin.example:8080/v1/tasks", nil, "Authorization", header); got != want {
+				t.Errorf("the engine responds to %.12s with %q, want %q", header, got, want)
+			}
+		}
+	})
+}
+
 func TestEdgeServesNothingAtTheConsoleHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -72,6 +72,13 @@ func TestPrivateRootStaysValidThroughRenewalAndRestore(t *testing.T) {
 			}
 		}
 		works("at first")
+		c.succeeds(n.API().CreatePrivateCA(ctx, "corp.internal"))
+		c.putSite("early", "early.corp.internal", "door.https", "true")
+		early := n.privateCAs()[0].Root
+		c.succeeds(n.API().CreatePrivateCA(ctx, "early.corp.internal"))
+		n.privateCAs()
+		v.trust(early).expect("after a CA for a longer domain was added", "https://early.corp.internal/usher/status", "200")
+		v.trust(all[0].Root)
 
 		first := n.Agent.View().Certificate("wiki.corp.internal").Leaf
 		if left := first.Until.Time().Sub(first.Renew.Time()).Round(time.Hour); left != 30*24*time.Hour {

@@ -381,6 +381,8 @@ func (r *request) pagesSignIn() *signin.Settings {
 const (
 	tokenFieldName  = "x-usher-token"
 	userTokenPrefix = "ushd_"
+	apiTokenPrefix  = "usht_"
+	loginPrefix     = "ushl_"
 )
 
 // bearerToken returns the token in an Authorization header (RFC 6750 2.1), or nil for other schemes.
@@ -392,14 +394,15 @@ func bearerToken(value []byte) []byte {
 	return trimBlank(token)
 }
 
-// readAuthorization remembers header i if it may hold a token, and reports whether the cluster issued that token.
+// readAuthorization remembers header i if it may hold a token, and reports whether the cluster issued that token. That includes the
+// tokens of the admin API, which laptops still send to a host after the console has left it.
 func (r *request) readAuthorization(i int) bool {
 	token := bearerToken(r.Value(i))
 	ours := bytes.HasPrefix(token, []byte(userTokenPrefix))
 	if ours || len(token) > 0 && r.tokenField == 0 {
 		r.tokenField = i + 1
 	}
-	return ours
+	return ours || bytes.HasPrefix(token, []byte(apiTokenPrefix)) || bytes.HasPrefix(token, []byte(loginPrefix))
 }
 
 // byProgram reports whether a token identified the user.

@@ -54,7 +54,8 @@ func (x *exchange) serveRoot() {
 	}
 	links := []page.Link{{Text: l.T("Download the root certificate"), To: x.set.OwnPath + rootFile}}
 	if len(roots) > 1 {
-		lines = append(lines, l.T("This site will soon switch to a new root certificate. Install that one too. Its fingerprint is: %s", fingerprint(1)))
+		lines = append(lines,
+			l.T("This site will soon switch to a new root certificate. Install that one too. Its fingerprint is: %s", fingerprint(1)))
 		links = append(links, page.Link{Text: l.T("Download the new root certificate"), To: x.set.OwnPath + nextRootFile})
 	}
 	x.reply.show(&page.Page{Language: l.Language, Heading: l.T("Trust this site"), Text: strings.Join(lines, "\n"), Links: links})

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
 func TestHTTPSFlagAsksAboutTermsOnceAndAwaitsTheCertificate(t *testing.T) {
@@ -31,7 +32,7 @@ func TestHTTPSFlagAsksAboutTermsOnceAndAwaitsTheCertificate(t *testing.T) {
 		{"--yes is no consent", add + " --yes", "y\n", "", order, []string{"exit 2"}, []string{"PUT"}},
 		{"declined", add, "n\n", "", order, []string{"exit 1"}, []string{"PUT"}},
 		{"accepted", add, "y\n", "", order, []string{"exit 0", "[y/N]", stored, consent, "ordering a certificate", issued}, nil},
-		{"accepted by flag", add + " --accept-terms", "", "", order, []string{"exit 0", consent}, nil},
+		{"accepted by flag", add + " --accept-terms", "", "", order, []string{"exit 0", consent + ` {"value":"true"}` + "\nPUT /v1/app"}, nil},
 		{"accepted before", add, "", "acme.accept_terms", order, []string{"exit 0", issued}, []string{consent}},
 		{"another CA", add, "", "acme.directory", order, []string{"exit 0", issued}, []string{consent}},
 		{"own certificate", add, "", "", []any{list("operator", "valid", "")}, []string{"exit 0", stored}, []string{consent, "ordering"}},
@@ -96,6 +97,10 @@ func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
 	none, root := certificates{}, certificates{Items: []api.DoorCertificate{
 		{Name: "root:corp.internal", Source: "root", Hosts: []string{"corp.internal"}, Fingerprint: "0ld"},
 	}}
+	public := certificates{Items: append(root.Items[:1:1], api.DoorCertificate{
+		Name: "wiki.corp.internal", Source: "acme", Expires: commandtest.Now(), NextOrder: commandtest.Now(),
+	})}
+	const removed = "DELETE /v1/certificates/wiki.corp.internal"
 	for _, c := range []struct {
 		name, line, typed string
 		before            certificates
@@ -108,6 +113,9 @@ func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
 		{"a new root, accepted", convert, "y\n", none, []string{"exit 0", put}, nil},
 		{"chosen domain", add + "wiki.corp.example --private-ca corp.example", "", none, []string{"exit 0", "doors/corp.example"}, nil},
 		{"foreign domain", add + "wiki.corp.example --private-ca other.example", "", none, []string{"exit 2"}, []string{"POST", put}},
+		{"replacing, declined", convert + " --private-ca corp.internal", "n\n", public, []string{"exit 1"}, []string{put, "DELETE"}},
+		{"replacing", convert + " --private-ca corp.internal", "y\n", public, []string{"exit 0", removed}, nil},
+		{"not replacing", convert, "", public, []string{"exit 0"}, []string{"DELETE", "0ld"}},
 		{"older cluster", add + "wiki.lan", "", none, []string{"exit 1", "feature level 12"}, []string{put}},
 	} {
 		f, server := newFixture(t), newFakeAPI(t)
@@ -118,7 +126,8 @@ func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
 			server.on("GET /v1/applications", api.List[api.Application]{Items: []api.Application{wiki}})
 		}
 		server.on(put, wiki)
-		server.on("GET /v1/settings/export", api.Settings{})
+		server.on(removed, none)
+		server.on("GET /v1/settings/export", api.Settings{Settings: map[string]string{"acme.accept_terms": "true"}})
 		server.on("GET /v1/certificates", c.before, certificates{Items: []api.DoorCertificate{
 			{Name: "wiki.corp.internal", Source: "private", State: "valid"}, {Name: "wiki.corp.example", Source: "private", State: "valid"},
 		}})

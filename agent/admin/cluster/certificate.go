@@ -120,7 +120,7 @@ func CertificateWarnings(s overview.State) []api.Warning {
 		}
 		if c.Source == api.CertificateIsRoot {
 			next = "run usher ca rotate --doors, and give users the new root"
-			if n := doorcerts.ExposedTo(s.View, row); n != nil && row == doorcerts.RootFor(s.View, c.Hosts[0]) {
+			if n := doorcerts.ExposedTo(s.View, row); n != nil && row.Name == doorcerts.RootName(c.Hosts[0]) {
 				out = append(out, overview.NewWarning(api.WarnRootExposed, about,
 					"the removed node "+n.Name+" knows the key of the private CA for "+c.Hosts[0], "unless its disk was erased, "+next))
 			}

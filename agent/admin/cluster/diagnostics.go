@@ -49,7 +49,7 @@ type Debug struct {
 func (h *handlers) doctorRoutes() []rest.Route {
 	return []rest.Route{
 		rest.ActionRoute(http.MethodPost, "/v1/reload", fsm.RoleAdmin, "Apply the changes in this node's configuration file",
-			h.reloadConfig, rest.WithOptionalBody),
+			h.reloadConfig, rest.WithOptionalBody, rest.WithoutDoor),
 		rest.ActionRoute(http.MethodPost, "/v1/doctor", fsm.RoleOperator, "Check this node, its machine and its connections to other nodes",
 			h.runDoctor, rest.WithOptionalBody),
 		rest.ActionRoute(http.MethodPost, "/v1/nodes/{id}/doctor", fsm.RoleOperator,

@@ -97,7 +97,7 @@ func (h *handlers) libraryRoutes() []rest.Route {
 		rest.WriteRoute(http.MethodPost, one+"/clean", fsm.KindCleanFiles, "Delete old versions of files", cleanLibrary),
 		rest.ActionRoute(http.MethodPost, one+"/confirm", fsm.RoleAdmin,
 			"Confirm that this node may take over a folder, or that files missing from it may be deleted", h.confirmFolder,
-			rest.WithOptionalBody),
+			rest.WithOptionalBody, rest.WithoutDoor),
 		rest.ShowRoute(one+"/folder", fsm.RoleOperator, "Show the missing and set-aside files of this node's replica",
 			h.showFolder, rest.WithFallback),
 		rest.ReadRoute(one+"/files", fsm.RoleViewer, "List the files of a library", listFiles, rest.WithScope, rest.WithFallback,

@@ -87,8 +87,8 @@ func (c *Call) relay() bool {
 	header.Set(relayHeader, r.RemoteAddr+" "+r.Method+" "+r.URL.RequestURI())
 	req := &upstream.Request{
 		Method: http.MethodPost, Target: relayPath, Host: r.Host, Header: header, Once: true,
-		Body: steadyBody{r.Body, connection}, ContentLength: r.ContentLength, StopBody: func() { _ = connection.SetReadDeadline(time.Unix(1, 0)) },
-		HeadTimeout: relaySilence, AnswerIdle: relaySilence,
+		Body: steadyBody{r.Body, connection}, ContentLength: r.ContentLength, HeadTimeout: relaySilence, AnswerIdle: relaySilence,
+		StopBody: func() { _ = connection.SetReadDeadline(time.Unix(1, 0)) },
 	}
 	for i, node := range nodes {
 		resp, err := c.Peers().RoundTrip(c.Ctx, node, req)

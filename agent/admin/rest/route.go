@@ -46,6 +46,7 @@ type access struct {
 	edges    bool     // an internal route that nodes of class edge may use too
 	Local    bool     // on this machine only: on the socket, or over TCP from loopback
 
+	noDoor    bool // it changes the responding node, which a client of the doors cannot choose
 	operators bool // operators may use the route, although their role does not include Role
 	Scoped    bool // scoped tokens may use the route, because the handler respects their scope
 	// RoleFor, if it is set and returns a role for a request, replaces Role and closes the route to scoped tokens.
@@ -90,6 +91,9 @@ func WithoutAuth(r *Route) { r.Open = true }
 
 // WithLocalOnly restricts a route to callers on the agent's own machine.
 func WithLocalOnly(r *Route) { r.Local = true }
+
+// WithoutDoor refuses a route at the doors.
+func WithoutDoor(r *Route) { r.noDoor = true }
 
 // WithRelay sets Route.Elsewhere.
 func WithRelay(nodes func(*Call) []peer.ID) Option { return func(r *Route) { r.Elsewhere = nodes } }

@@ -254,7 +254,8 @@ func (c *Call) admit() error {
 	if err := c.checkScope(); err != nil {
 		return err
 	}
-	if c.Route.Local && c.Origin == OriginTCP && (c.AtDoor() || !isLoopback(c.Request.RemoteAddr)) {
+	remote := c.Origin == OriginTCP && (c.AtDoor() || !isLoopback(c.Request.RemoteAddr))
+	if c.Route.Local && remote || c.Route.noDoor && c.AtDoor() {
 		return NewProblem(http.StatusForbidden, api.CodeDenied, "this is only available on the agent's own machine",
 			"run the command there")
 	}

@@ -86,7 +86,7 @@ func (h *Service) makeSignInLink(c *rest.Call, _ api.Nothing) (api.SignInLink, e
 	// A link to the doors names its node, because the browser may reach any of them.
 	if c.AtDoor() {
 		origin, node = "https://"+c.Request.Host, string(c.Self())+"."
-	} else if v.ConsoleHost() != "" && v.HasCertificate(v.ConsoleHost(), fsm.StampOf(c.Now())) {
+	} else if c.Origin == rest.OriginSocket && v.ConsoleHost() != "" && v.HasCertificate(v.ConsoleHost(), fsm.StampOf(c.Now())) {
 		origin, node = v.ConsoleOrigin(h.TLSPort), string(c.Self())+"."
 	}
 	if origin == "" {
@@ -109,7 +109,11 @@ func (h *Service) makeSignInLink(c *rest.Call, _ api.Nothing) (api.SignInLink, e
 	if !h.links.add(code, c.Caller, now) {
 		return api.SignInLink{}, rest.BusyProblem()
 	}
-	return api.SignInLink{URL: origin + "/console/link/" + code, Expires: now.Add(LinkLifetime)}, nil
+	out := api.SignInLink{URL: origin + "/console/link/" + code, Expires: now.Add(LinkLifetime)}
+	if c.Origin == rest.OriginSocket && h.ConsoleURL != "" && origin != h.ConsoleURL {
+		out.LocalURL = h.ConsoleURL + "/console/link/" + code
+	}
+	return out, nil
 }
 
 // nodeOfLink returns the other node that holds the requested link, if there is one.

@@ -77,6 +77,8 @@ func issuerOf(v fsm.View, host string, secure bool) string {
 	switch {
 	case certs.Orderable(host) && fsm.ACMEDirectory.In(v) != "":
 		return v.CA()
+	case secure && v.CA() != "" && presentIssuer(v, host) == v.CA(): // A new private CA must not replace what browsers trust.
+		return v.CA()
 	case root != nil:
 		return privateIssuer(root)
 	case !secure: // A public CA publishes host names, so the consent to Let's Encrypt covers only the hosts that ask for HTTPS.
@@ -85,6 +87,14 @@ func issuerOf(v fsm.View, host string, secure bool) string {
 		return privatePrefix
 	case certs.Orderable(host):
 		return v.CA()
+	}
+	return ""
+}
+
+// presentIssuer returns who has issued the certificate that the cluster has obtained for a host, or "".
+func presentIssuer(v fsm.View, host string) string {
+	if c := v.Certificate(RowName(host)); c != nil {
+		return c.Leaf.Directory
 	}
 	return ""
 }
@@ -203,8 +213,8 @@ func (p Plan) Describe(c *fsm.Certificate, now time.Time) api.DoorCertificate {
 	if c.ACME {
 		out.Source, out.Hosts = api.CertificateFromACME, []string{hostOf(c.Name)}
 	}
-	if isPrivate(cmp.Or(p.issuers[c.Name], c.Leaf.Directory)) {
-		out.Source = api.CertificateFromPrivateCA
+	if root, ok := strings.CutPrefix(cmp.Or(p.issuers[c.Name], c.Leaf.Directory), privatePrefix); ok {
+		out.Source, out.Root = api.CertificateFromPrivateCA, root
 	}
 	if Domain(c) != "" {
 		out.Source, out.Hosts = api.CertificateIsRoot, []string{Domain(c)}

@@ -1,6 +1,7 @@
 package doorcerts
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/rand"
@@ -72,7 +73,8 @@ func CheckDomain(domain string) error {
 func IsPrivateName(host string) bool {
 	host = strings.TrimPrefix(host, "*.")
 	below := func(suffix string) bool { return Within(host, suffix) }
-	return certs.Orderable(host) && (!strings.Contains(host, ".") || slices.ContainsFunc([]string{"internal", "local", "lan", "corp", "home.arpa"}, below))
+	reserved := slices.ContainsFunc([]string{"internal", "local", "lan", "corp", "home.arpa"}, below)
+	return certs.Orderable(host) && (reserved || !strings.Contains(host, "."))
 }
 
 // PrivateDomain returns the domain of the CA that a lowercase host gets by default, or "" if it gets none.
@@ -87,17 +89,21 @@ func PrivateDomain(host string) string {
 // (RFC 5280 4.2.1.10).
 func Within(host, domain string) bool { return strings.HasSuffix("."+host, "."+domain) }
 
-// RootFor returns the private CA with the longest domain that can certify a lowercase host, or nil.
-func RootFor(v fsm.View, host string) *fsm.Certificate {
+// RootFor returns the private CA for a lowercase host, or nil. That is the one that has certified it so far, because users trust that
+// one, or else the one with the longest domain.
+func RootFor(v fsm.View, host string) (longest *fsm.Certificate) {
+	present := presentIssuer(v, host)
 	if host = strings.TrimPrefix(host, "*."); !certs.Orderable(host) {
 		return nil
 	}
 	for more := true; more; _, host, more = strings.Cut(host, ".") {
-		if root := v.Certificate(RootName(host)); root != nil {
+		root := v.Certificate(RootName(host))
+		if root != nil && privateIssuer(root) == present {
 			return root
 		}
+		longest = cmp.Or(longest, root)
 	}
-	return nil
+	return longest
 }
 
 // ExposedTo returns a node that was removed after it had received a private CA's key, or nil.

@@ -10,6 +10,8 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestOnlyPrivateNamesGetAPrivateCAByDefault(t *testing.T) {
@@ -106,4 +108,28 @@ func TestCertificateWithoutIntermediateKeepsTheFormerOneOrIsReported(t *testing.
 			t.Errorf("%s: %d certificates, reported: %t, %v; want %d, and a report if it is alone", name, len(pair.Certificate), lacks, err, c.length)
 		}
 	}
+}
+
+func TestNewPrivateCALeavesACertificateFromLetsEncryptAlone(t *testing.T) {
+	const host = "wiki.example.com"
+	v := viewAfter(t,
+		&fsm.SetSetting{Key: string(fsm.ACMEAcceptTerms), Value: "true"},
+		&fsm.PutCertificate{Name: RootName("example.com"), Leaf: fsm.Leaf{Fingerprint: "f1"}, KeyID: 1, Sealed: []byte("x")},
+		&fsm.RecordOrder{Host: host, Leaf: fsm.Leaf{Hosts: []string{host}, Directory: fsm.LetsEncrypt}, KeyID: 1, Sealed: []byte("x")},
+	)
+	for host, want := range map[string]string{host: fsm.LetsEncrypt, "new.example.com": "private:f1"} {
+		if got := issuerOf(v, host, true); got != want {
+			t.Errorf("issuerOf(%s) = %q, want %q", host, got, want)
+		}
+	}
+}
+
+// viewAfter returns the state of a new cluster after some commands.
+func viewAfter(t *testing.T, commands ...fsm.Command) fsm.View {
+	v, err := fsm.New(fsm.Options{}).View().Preview(append([]fsm.Command{&fsm.InitCluster{
+		UUID: "1", Name: "test", DataKey: fsm.DataKey{ID: 1},
+		Node: fsm.Node{ID: "aaaaaaaaaaaaaaaa", Name: "n1", Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel},
+	}}, commands...)...)
+	testkit.OK(t, err)
+	return v
 }

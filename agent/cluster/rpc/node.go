@@ -91,6 +91,8 @@ type Local struct {
 type Ports struct {
 	Revision uint64   `json:"revision"` // the state for which it was made
 	Problems []string `json:"problems,omitempty"`
+	// OwnCertificates means that the door does not use the shared certificates.
+	OwnCertificates bool `json:"own_certificates,omitempty"`
 }
 
 // LocalEngine is the status of an engine as seen by its own node.

@@ -31,18 +31,20 @@ var portSettings = [2]fsm.IntKey{fsm.DoorHTTPSPort, fsm.DoorHTTPPort}
 
 // Config describes the door that the ports belong to.
 type Config struct {
-	Node    *node.Node
-	Network transport.Network
-	Listen  string                 // the door's configured address
-	Bound   net.Addr               // the address of the door's listener
-	OwnTLS  bool                   // the node configures TLS itself
-	Covers  func(host string) bool // whether the door has a certificate for a host, or one is being ordered
+	Node            *node.Node
+	Network         transport.Network
+	Listen          string                 // the door's configured address
+	Bound           net.Addr               // the address of the door's listener
+	OwnTLS          bool                   // the node configures TLS itself
+	OwnCertificates bool                   // with OwnTLS: the door does not use the shared certificates
+	Covers          func(host string) bool // whether the door has a certificate for a host, or one is being ordered
 }
 
 // Status is the result of an attempt to open the ports.
 type Status struct {
-	Revision uint64 // the state for which it was made
-	Problems []string
+	Revision        uint64 // the state for which it was made
+	Problems        []string
+	OwnCertificates bool // see Config
 }
 
 // Ports opens and closes the ports as the replicated state changes. It is safe for concurrent use.
@@ -52,6 +54,7 @@ type Ports struct {
 	host     string // the door's address, which the ports inherit
 	doorPort int
 	ownTLS   bool // the node configures TLS itself, and so opens no ports
+	ownCerts bool // see Config.OwnCertificates
 	status   atomic.Pointer[Status]
 	unbound  atomic.Bool            // the last attempt to open the TLS port failed
 	lostHost atomic.Value           // string: a sign-in host whose HTTPS was turned off while this agent ran, or ""
@@ -60,7 +63,7 @@ type Ports struct {
 
 // New returns Ports that are closed until Run is called.
 func New(c Config) *Ports {
-	p := &Ports{node: c.Node, network: c.Network, ownTLS: c.OwnTLS, covers: c.Covers}
+	p := &Ports{node: c.Node, network: c.Network, ownTLS: c.OwnTLS, ownCerts: c.OwnCertificates, covers: c.Covers}
 	_, port, _ := net.SplitHostPort(c.Bound.String())
 	p.host, _, _ = net.SplitHostPort(c.Listen)
 	p.doorPort, _ = strconv.Atoi(port)
@@ -165,6 +168,9 @@ func (p *Ports) CheckChange(before, after fsm.View) error {
 	if err := projection.CheckConsoleHost(before, after); err != nil {
 		return err
 	}
+	if host := after.ConsoleHost(); host != before.ConsoleHost() && host != "" && p.ownCerts && p.direct(after) && !p.covers(host) {
+		return fmt.Errorf("the door of node %s serves its own certificates (--door-cert), and none of them is for %s", p.node.Name(), host)
+	}
 	old, next := p.wanted(before), p.wanted(after)
 	if next != old && next[0] != 0 && next[0] == next[1] {
 		return fmt.Errorf("%s and %s would both be %d: choose two ports", fsm.DoorHTTPSPort, fsm.DoorHTTPPort, next[0])
@@ -208,7 +214,7 @@ func (p *Ports) Run(ctx context.Context, opened <-chan struct{}, serve func(ln n
 	var served []string
 	for g.Context().Err() == nil {
 		v := p.node.View()
-		wanted, status := p.wanted(v), &Status{Revision: v.Revision()}
+		wanted, status := p.wanted(v), &Status{Revision: v.Revision(), OwnCertificates: p.ownCerts}
 		for i := range ports { // Close first, because the two ports may change places.
 			if ports[i] != 0 && ports[i] != wanted[i] {
 				stops[i]()

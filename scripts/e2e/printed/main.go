@@ -38,7 +38,8 @@ func main() {
 		os.Exit(2)
 	}
 	err := browser.Do(context.Background(), func(t browser.T) {
-		tab := browser.Start(t, "--no-proxy-server").Open("about:blank")
+		// Without rules, the names resolve as the hosts file says.
+		tab := browser.Start(t, "--no-proxy-server", "--host-resolver-rules=EXCLUDE *").Open("about:blank")
 		tab.Do("Page.navigate", map[string]any{"url": os.Args[2]}, nil)
 		text := ""
 		for end := time.Now().Add(3 * time.Minute); text == ""; time.Sleep(200 * time.Millisecond) {

@@ -230,10 +230,11 @@ guides() {
   follow serve/sign-in 'Local users' 's/--group finance/--group sales/'
   expect "ada opens the app, although no command for it had --https" browser_shows http://apps.example/sales/ 'Hello, ada.'
   follow serve/sign-in Grants
+  rm "$work/cookies2"
   expect "and the wiki, with her grant" sign_in 2
   follow serve/apps 'Let authors deploy'
   follow serve/apps 'Deploy a new version' '/rollback/d'
-  follow operate/monitoring Monitoring '/receiver add/d'
+  follow operate/monitoring Monitoring '/receiver add/d; /warning test/d'
   follow operate/monitoring Prometheus
   for n in 1 2 3; do
     expect "n$n serves its metrics" soon curl -fsS --cacert "$work/n1/root/usher-ca.pem" \
@@ -242,7 +243,7 @@ guides() {
   follow operate/monitoring 'Keep the logs of lost nodes'
   follow operate/administration 'Reach the API from other machines' '/^usher /d'
   expect "the console has its host" browser_shows https://admin.example.com/ 'Sign in'
-  follow operate/backup 'Schedule backups' '/systemctl edit/d'
+  follow operate/backup 'Schedule backups' '/systemctl edit/d; /^Name it in/Q'
   guest 1 sh -ec 'mkdir -p /etc/systemd/system/usher.service.d
     printf "[Service]\nReadWritePaths=/backup/usher\n" >/etc/systemd/system/usher.service.d/override.conf
     echo "snapshot_dir: /backup/usher" >>/etc/usher/usher.yaml; systemctl daemon-reload; systemctl restart usher'

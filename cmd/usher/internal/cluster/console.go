@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"net/url"
 	"os"
 	"strings"
@@ -62,6 +63,9 @@ func consoleRun(c *command.Call) error {
 				tunnel(link.URL))
 		default:
 			o.Line("\nThe link can be used once, within two minutes.")
+			if link.LocalURL != "" {
+				o.Line("If you cannot reach that host, run %s on your machine, and open\n\n  %s", tunnel(link.LocalURL), link.LocalURL)
+			}
 		}
 	})
 }
@@ -71,7 +75,16 @@ func consoleServe(c *command.Call, host string) error {
 	if !certs.Orderable(host) {
 		return command.Usage("write it like admin.corp.internal; usher setting unset api.host turns it off", "--host %q is not a host name", host)
 	}
-	https, err := sessions.PrepareCertificates(c, []string{host})
+	status, err := command.Invoke(c, c.API.Status)
+	if err != nil {
+		return err
+	}
+	hosts := []string{host}
+	if status.OwnCertificates {
+		hosts = nil
+		fmt.Fprintln(c.Stderr, "the doors serve their own certificates, so usher obtains none; they or your proxy must have one for "+host)
+	}
+	https, err := sessions.PrepareCertificates(c, hosts)
 	if err != nil {
 		return err
 	}
@@ -90,7 +103,8 @@ func consoleServe(c *command.Call, host string) error {
 	}
 	return c.Print(s, func(o *output.Printer) {
 		o.Line("every door serves the console and the API at %s", address)
-		o.Line("next: usher console prints a link that signs you in; on other machines, run usher login %s", strings.TrimPrefix(address, "https://"))
+		o.Line("next: usher console prints a link that signs you in; on other machines, run usher login %s",
+			strings.TrimPrefix(address, "https://"))
 	})
 }
 

@@ -50,7 +50,9 @@ func rotatePrivateCAs(c *command.Call) error {
 			if switching {
 				in.SwitchTo = ca.Next.Fingerprint
 			}
-			all.Items[i], err = command.Request(c, func(ctx context.Context) (api.PrivateCA, error) { return c.API.RotatePrivateCA(ctx, ca.Domain, in) })
+			all.Items[i], err = command.Request(c, func(ctx context.Context) (api.PrivateCA, error) {
+				return c.API.RotatePrivateCA(ctx, ca.Domain, in)
+			})
 			if err != nil {
 				return err
 			}

@@ -33,8 +33,8 @@ func (c *Call) OpenBrowser(link string) error {
 		return fmt.Errorf("create the cache directory for the link: %w", err)
 	}
 	file := filepath.Join(dir, "console.html")
-	if err := os.WriteFile(file, []byte(`<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url=`+html.EscapeString(link)+`">`),
-		0o600); err != nil {
+	page := `<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url=` + html.EscapeString(link) + `">`
+	if err := os.WriteFile(file, []byte(page), 0o600); err != nil {
 		return fmt.Errorf("write the link: %w", err)
 	}
 	return exec.Command(opener[0], append(opener[1:], file)...).Start() //nolint:gosec // one of three programs, with our own file

@@ -59,7 +59,7 @@ func (p *Program) client(ctx context.Context, c *cli.Context, address string, lo
 	if token == "" && !local && !IsSocket(address) {
 		if l, err := p.validLogin(); err != nil {
 			return nil, err
-		} else if l != nil && l.Address == strings.TrimSuffix(address, "/") {
+		} else if l != nil && strings.EqualFold(l.Address, strings.TrimSuffix(address, "/")) {
 			token = l.Token
 		}
 	}

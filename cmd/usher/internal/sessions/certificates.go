@@ -32,11 +32,11 @@ type Certificates struct {
 	failed   []string          // those of them whose last order has failed
 	roots    map[string]string // for those that a private CA certifies: the fingerprint of its root
 	created  []string          // the domains of the private CAs that have just been created
-	accepted bool              // the user has just accepted the terms
+	replaced []string          // the hosts whose certificates --private-ca replaces
 }
 
 // PrepareCertificates finds a CA for each of the lowercase hosts. It asks about the terms of Let's Encrypt if they are needed and not
-// yet accepted. Its only change to the cluster is to create private CAs, which affects no user.
+// yet accepted. It records that consent, and creates private CAs. Neither replaces a certificate.
 func PrepareCertificates(c *command.Call, hosts []string) (h Certificates, _ error) {
 	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
 	if err != nil {
@@ -63,6 +63,7 @@ func PrepareCertificates(c *command.Call, hosts []string) (h Certificates, _ err
 			if err := h.findRoot(&have.Items, host); err != nil {
 				return h, err
 			}
+			h.comparePresent(have.Items, host)
 		}
 		if h.roots[host] == "" && !certs.Orderable(host) {
 			continue
@@ -72,16 +73,37 @@ func PrepareCertificates(c *command.Call, hosts []string) (h Certificates, _ err
 			h.failed = append(h.failed, host)
 		}
 	}
-	if h.accepted = public && !ownACME && all.Settings[string(fsm.ACMEAcceptTerms)] != "true"; !h.accepted || c.CLI.Bool("accept-terms") {
+	if len(h.replaced) > 0 {
+		if err := c.Confirm("browsers will refuse %s unless they have the root that usher cluster ca --doors prints. Replace the present "+
+			"certificate", strings.Join(h.replaced, ", ")); err != nil {
+			return h, err
+		}
+	}
+	if !public || ownACME || all.Settings[string(fsm.ACMEAcceptTerms)] == "true" {
 		return h, nil
 	}
-	if !c.Terminal.In || c.CLI.Bool("yes") { // --yes is in many scripts for other reasons, so it does not enter into an agreement.
-		return h, command.Usage("add --accept-terms, or on an intranet --private-ca DOMAIN; or first set acme.directory to another CA, "+
+	return h, acceptTerms(c)
+}
+
+// acceptTerms obtains and records the consent to Let's Encrypt. That must precede door.https, whose redirects wait only if the
+// cluster can expect a certificate.
+func acceptTerms(c *command.Call) (err error) {
+	switch {
+	case c.CLI.Bool("accept-terms"):
+	case !c.Terminal.In || c.CLI.Bool("yes"): // --yes is in many scripts for other reasons, so it does not enter into an agreement.
+		err = command.Usage("add --accept-terms, or on an intranet --private-ca DOMAIN; or first set acme.directory to another CA, "+
 			"or run usher cluster certificate add",
 			"a certificate from Let's Encrypt requires accepting its terms (%s), and makes the host name public", fsm.LetsEncryptTerms)
+	default:
+		err = c.Confirm("Let's Encrypt publishes the host names that it certifies, and must reach them (on an intranet, use "+
+			"--private-ca DOMAIN). Accept its terms (%s)", fsm.LetsEncryptTerms)
 	}
-	return h, c.Confirm("Let's Encrypt publishes the host names that it certifies, and must reach them (on an intranet, use "+
-		"--private-ca DOMAIN). Accept its terms (%s)", fsm.LetsEncryptTerms)
+	if err == nil {
+		_, err = command.Request(c, func(ctx context.Context) (api.Setting, error) {
+			return c.API.SetSetting(ctx, string(fsm.ACMEAcceptTerms), "true")
+		})
+	}
+	return err
 }
 
 func checkPrivateCA(c *command.Call, hosts []string, ownACME bool) error {
@@ -126,6 +148,19 @@ func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error 
 	return err
 }
 
+// comparePresent handles a host that already has a certificate from another CA. The cluster keeps that CA unless --private-ca asks
+// for the change.
+func (h *Certificates) comparePresent(have []api.DoorCertificate, host string) {
+	i := slices.IndexFunc(have, func(x api.DoorCertificate) bool { return x.Name == doorcerts.RowName(host) && !x.Expires.IsZero() })
+	switch {
+	case i < 0 || have[i].Root == h.roots[host]:
+	case doorcerts.Within(host, strings.ToLower(h.c.CLI.String("private-ca"))):
+		h.replaced = append(h.replaced, host)
+	case have[i].Root != "" || !have[i].NextOrder.IsZero():
+		h.roots[host] = have[i].Root
+	}
+}
+
 // explainRoots says how users come to trust the hosts of private CAs.
 func (h Certificates) explainRoots() {
 	for _, host := range h.hosts {
@@ -137,13 +172,13 @@ func (h Certificates) explainRoots() {
 	}
 }
 
-// AwaitCertificates records the consent, and shows progress until each host has a certificate or an order has failed. stored names
+// AwaitCertificates shows progress until each host has a certificate or an order has failed. stored names
 // what the caller has stored, and again is the command that repeats the orders.
 func (h Certificates) AwaitCertificates(stored, again string) error {
 	c := h.c
 	err := c.Do(func(ctx context.Context) (err error) {
-		if h.accepted {
-			_, err = c.API.SetSetting(ctx, string(fsm.ACMEAcceptTerms), "true")
+		for _, host := range h.replaced {
+			err = cmp.Or(err, c.API.RemoveCertificate(ctx, doorcerts.RowName(host)))
 		}
 		for _, host := range h.failed { // The cause may have been fixed, so do not wait for the backoff.
 			if err == nil {
@@ -159,6 +194,9 @@ func (h Certificates) AwaitCertificates(stored, again string) error {
 		x, err := h.awaitOrder(host)
 		if err != nil {
 			return command.ExplainInterrupt(err, stored+" is stored, and the order continues", "usher cluster certificate list")
+		}
+		if x.Root != "" && h.roots != nil { // Another command may have created the root at the same moment.
+			h.roots[host] = x.Root
 		}
 		if x.Error != "" {
 			return command.Failed(fmt.Sprintf("make sure that %s resolves to a door that the CA can reach on port 443 or 80, wait if the "+

@@ -49,7 +49,7 @@ func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (h HTTPS, err error) {
 		return h, nil
 	}
 	spec.Settings = withHTTPS(spec.Settings)
-	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts)); err != nil || len(h.created) == 0 {
+	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts)); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
 		return h, err
 	}
 	all, err := command.ListAll(c, c.API.Applications)

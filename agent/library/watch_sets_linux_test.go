@@ -36,7 +36,7 @@ func TestHeldBackReplacementIsSetAsideIfAnotherNodeReplacesTheSet(t *testing.T) 
 		}
 		a.write("d/a.csv", "from a")
 		sleepAndSettle(time.Minute)
-		a.wantReport("1 new or changed files wait with them")
+		a.wantReport("1 other changes wait too")
 		b.change(append(deletions, "d/b.csv", "from b")...)
 		a.equals(b)
 		if got := fmt.Sprint(a.aside()); b.file("d/a.csv") != "" || got != "[d/a.csv=from a]" {

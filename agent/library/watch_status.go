@@ -32,7 +32,7 @@ func (e *GoneError) Error() string {
 	text := fmt.Sprintf("%d of %d files are gone from the folder: run usher library confirm to delete them from the library too, or "+
 		"add --put-back to restore them", e.Gone, e.Files)
 	if e.Others > 0 {
-		text += fmt.Sprintf("; %d new or changed files wait with them", e.Others)
+		text += fmt.Sprintf("; %d other changes wait too", e.Others)
 	}
 	if len(e.Waiting)+e.Others == 0 && !e.advises {
 		return text
@@ -43,7 +43,7 @@ func (e *GoneError) Error() string {
 	return text + writesAdvice
 }
 
-const writesAdvice = "; a task that declares its files with --writes needs no confirmation"
+const writesAdvice = "; a task with --writes needs no confirmation"
 
 // waitPrefix marks a warning as the reason why a task's run waits. WaitReason finds it there, on any node.
 func waitPrefix(task string) string { return fmt.Sprintf("task %q waits: ", task) }

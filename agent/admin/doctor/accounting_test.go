@@ -95,6 +95,7 @@ var errorAccounts = map[string]account{
 	"another node has formed a separate cluster and removed this node":  {notice: "disowned *"},
 	"a member says that this node was removed from the cluster":         {reason: "an operator has removed the node, and its agent exits"},
 	"the replicated state differs from another node's":                  {code: api.WarnStatesDiffer},
+	"another node has committed changes that this node lacks":           {notice: "lost changes"},
 	"cannot save a snapshot":                                            {notice: "snapshots"},
 	"cannot save a snapshot before raising the feature level":           {notice: "snapshot before upgrade"},
 	"requests are still running after the door has closed":              {reason: "the agent is exiting"},

@@ -175,6 +175,10 @@ func TestWrongClocksOnlyDelayTasks(t *testing.T) {
 					if off := c.WaitCentral().Agent.View().At().Sub(time.Now().Add(tt.right)); off.Abs() > time.Minute {
 						t.Errorf("the cluster's time is %v ahead, want at most a minute", off)
 					}
+					task, err := c.WaitCentral().API().Task(t.Context(), "t")
+					if err != nil || len(task.Next) == 0 || task.Next[0].Sub(time.Now().Add(tt.right)) > time.Minute {
+						t.Errorf("the task is next due at %v (%v), want within a minute", task.Next, err)
+					}
 					c.WaitSame()
 				})
 			})

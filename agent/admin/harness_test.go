@@ -641,11 +641,11 @@ type request struct {
 	host                      string
 }
 
-// The listener that stands in for a node's door, and the host at which that serves the API.
-const (
-	originDoor  rest.Origin = "door"
-	consoleHost             = "admin.example"
-)
+// originDoor is the listener that stands in for a node's door.
+const originDoor rest.Origin = "door"
+
+// consoleHost is the host at which the doors serve the API.
+const consoleHost = "admin.example"
 
 // do sends a raw request to a node's listener: tcp, unix or peer.
 func (r *testCluster) do(ctx context.Context, id peer.ID, via rest.Origin, q request) reply {

@@ -266,7 +266,7 @@ var (
 	errRecovering = errors.New("the agent is finishing a change that a crash has interrupted")
 )
 
-// openAndReport opens a folder. If that has a part of a change, it tells the cluster meanwhile, so that users and tasks go elsewhere.
+// openAndReport opens a folder. If a change is half installed, it reports that, so that users and tasks go elsewhere.
 // The recovery does not wait for the report, which needs a quorum.
 func (r *replica) openAndReport(ctx context.Context, cfg folder.Config) (*folder.Folder, error) {
 	var reporting sync.WaitGroup

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// This file has the requests that change both an app's code and its data. Whoever may replace the code can also change the data, so they
-// need no further scope.
+// This file has the requests that change both an app's code and its data. A caller who may replace the code can also change the
+// data, so the requests need no further scope.
 
 // engineWait is how long the engines get to notice that an app's code has changed.
 const engineWait = 30 * time.Second

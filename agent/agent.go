@@ -116,6 +116,8 @@ type Agent struct {
 	teardown teardown
 	ready    chan struct{}
 	stopping chan struct{} // closed when Run begins to stop
+
+	movingApps atomic.Bool // see MovesApps
 }
 
 // listeners holds the listeners that serve users and operators.

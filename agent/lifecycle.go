@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/group"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/library/home"
 )
 
 // teardown is a stack of named cleanup steps.
@@ -56,7 +57,7 @@ func (a *Agent) stopGracefully(r *running, work *group.Group, restarts bool) {
 	defer cancel()
 	var apps sync.WaitGroup
 	if !restarts { // The machine may be shutting down, and nothing would then publish what the apps save at their exit.
-		apps.Go(func() { r.homes.Leave(ctx, func() bool { return r.store.Status().Quorum() }) })
+		apps.Go(func() { a.moveApps(r, max(limit, home.StopWithin)) })
 	}
 	if err := r.door.Shutdown(ctx); err != nil {
 		log.Warn().Err(err).Msg("some requests were aborted")
@@ -78,6 +79,21 @@ func (a *Agent) stopGracefully(r *running, work *group.Group, restarts bool) {
 		log.Debug().Err(err).Msg("cannot notify the other nodes that this node is stopping")
 	}
 }
+
+// moveApps stops the apps whose home is this node, and waits until their data is published or limit has passed.
+func (a *Agent) moveApps(r *running, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	a.movingApps.Store(true)
+	context.AfterFunc(ctx, func() { a.movingApps.Store(false) }) // Leave may hang on a disk.
+	if left := r.homes.Leave(ctx, func() bool { return r.store.Status().Quorum() }); len(left) > 0 {
+		a.node.Log.Warn().Strs("apps", left).
+			Msg("cannot hand over apps with data; if another node takes them over, it lacks what they have not published")
+	}
+}
+
+// MovesApps reports whether a stopping agent is waiting for apps to save their data. That has its own time limit.
+func (a *Agent) MovesApps() bool { return a.movingApps.Load() }
 
 // stopImmediately stops a node that can no longer write, or must not. It closes the cluster port and the door first, so that other
 // nodes notice immediately and users go elsewhere. Closing the rest may block for as long as the disk hangs.

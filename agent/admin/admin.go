@@ -232,6 +232,7 @@ func New(cfg Config) *Server {
 		Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
 		Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
 		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
+		AppData: cfg.AppData,
 	}
 	routes := slices.Concat(
 		summary.Routes(),
@@ -247,7 +248,7 @@ func New(cfg Config) *Server {
 			TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Files: cfg.Files, Seal: cfg.Seal,
 		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
-		files.Routes(files.Deps{Files: cfg.Files, DropVersions: sessionDeps.DropVersions, Pauses: cfg.Pauses, AppData: cfg.AppData}),
+		files.Routes(files.Deps{Files: cfg.Files, DropVersions: sessionDeps.DropVersions, Pauses: cfg.Pauses, DataLibrary: sessionDeps.DataLibrary}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{
 			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask, CheckPorts: cfg.CheckPortsBetween,

@@ -94,6 +94,11 @@ type Trial struct {
 // Rollback is the body of POST /v1/apps/{app}/rollback.
 type Rollback struct {
 	Revision uint64 `json:"revision"` // the deployment to undo; the request fails if it is not the newest
+}
+
+// RollbackSpec is the longer form of that body, which needs feature level 12.
+type RollbackSpec struct {
+	Revision uint64 `json:"revision"` // as in Rollback
 
 	To   int  `json:"to,omitempty"`   // the number of the deployment to return to; by default the last other one that has not failed
 	Data bool `json:"data,omitempty"` // with To: also restore that deployment's data
@@ -129,11 +134,11 @@ func (c *Client) DeployApp(ctx context.Context, name string, files []FileChange,
 
 // RollBackApp undoes an app's newest deployment, which must have the given revision. The result is a new deployment. tell may be nil.
 func (c *Client) RollBackApp(ctx context.Context, name string, revision uint64, tell func(FileProgress)) (Published, error) {
-	return c.RollBackAppTo(ctx, name, Rollback{Revision: revision}, tell)
+	return c.RollBackAppTo(ctx, name, RollbackSpec{Revision: revision}, tell)
 }
 
 // RollBackAppTo is like RollBackApp, but can return to any recorded deployment, and restore its data.
-func (c *Client) RollBackAppTo(ctx context.Context, name string, to Rollback, tell func(FileProgress)) (Published, error) {
+func (c *Client) RollBackAppTo(ctx context.Context, name string, to RollbackSpec, tell func(FileProgress)) (Published, error) {
 	return c.publish(ctx, appPath(name)+"/rollback", to, tell)
 }
 

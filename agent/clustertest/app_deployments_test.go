@@ -23,7 +23,7 @@ func (s *authorCluster) deployments() (list string, newest uint64) {
 
 func (s *authorCluster) rollBackTo(number int, data bool) string {
 	_, newest := s.deployments()
-	_, err := s.sales.RollBackAppTo(s.T.Context(), "sales", api.Rollback{Revision: newest, To: number, Data: data}, nil)
+	_, err := s.sales.RollBackAppTo(s.T.Context(), "sales", api.RollbackSpec{Revision: newest, To: number, Data: data}, nil)
 	return problemCode(err)
 }
 
@@ -90,6 +90,47 @@ func TestAuthorRestoresTheDataOfADeploymentAndRemovesHerApp(t *testing.T) {
 		s.equal("the data after a removal", data(), "[  hr]")
 		_, err = s.sales.RemoveApp(ctx, "sales", api.AppRemoval{}, nil)
 		s.equal("removing it again", problemCode(err), api.CodeNotFound)
+	})
+}
+
+func TestRemovalStopsAnAppWithoutData(t *testing.T) {
+	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
+		s.deploy(s.sales, "sales", "main=one")
+		s.succeeds(s.sales.RemoveApp(t.Context(), "sales", api.AppRemoval{}, nil))
+		for _, e := range s.engines[:2] {
+			e.mu.Lock()
+			s.equal("whether the engine on "+e.node.Name+" was told to stop the app", e.drops > 0, true)
+			e.mu.Unlock()
+		}
+	})
+}
+
+func TestRemovalFindsACustomDataLibraryFromANodeWithoutAnEngine(t *testing.T) {
+	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
+		for _, e := range s.engines {
+			e.mu.Lock()
+			e.data, e.silent = "/srv/saved", e.node.Name == "n3"
+			e.mu.Unlock()
+		}
+		s.withLibrary("saved")
+		s.deploy(s.sales, "sales", "main=one")
+		s.succeeds(s.Node(1).putFile(t.Context(), "saved", "sales/db", "full"))
+		time.Sleep(time.Minute)
+		s.succeeds(s.Node(3).API().RemoveApp(t.Context(), "sales", api.AppRemoval{}, nil))
+		s.equal("the code and the data", s.folder("sales")+s.Node(2).file("saved/sales/db"), "")
+	})
+}
+
+func TestNameCannotBeUploadedBesideItsEscapedForm(t *testing.T) {
+	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
+		s.withLibrary("app-data")
+		s.succeeds(s.admin.PutLibrary(t.Context(), "app-data", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*"}}))
+		for _, tt := range [][2]string{
+			{"%esc%photo.jpg", ""}, {"photo.jpg", "conflict"}, {"Photo.jpg", ""}, {"%esc%photo.jpg", ""}, {"up/a", ""}, {"%esc%up/b", "conflict"},
+		} {
+			_, err := s.Node(1).putFile(t.Context(), "app-data", "sales/"+tt[0], "x")
+			s.equal("uploading "+tt[0], problemCode(err), tt[1])
+		}
 	})
 }
 

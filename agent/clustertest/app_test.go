@@ -30,6 +30,9 @@ type appsEngine struct {
 	secrets   engine.Secrets
 	isolation *engine.Isolation
 	outdated  bool // it cannot drop versions
+	drops     int
+	data      string // the folder for the apps' data
+	silent    bool   // it does not report that it runs apps
 }
 
 func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -39,10 +42,11 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Engine-Got", r.RequestURI)
 	switch strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix) {
 	case "load":
-		out = engine.Report{
-			Version: 1, LoadPermille: new(int), ListTag: "1", Isolation: e.isolation,
-			Apps: &engine.AppsReport{Folder: "/elsewhere/" + e.folder, SecretsTag: e.secrets.Tag},
+		report := engine.Report{Version: 1, LoadPermille: new(int), ListTag: "1", Isolation: e.isolation}
+		if !e.silent {
+			report.Apps = &engine.AppsReport{Folder: "/elsewhere/" + e.folder, SecretsTag: e.secrets.Tag, DataFolder: e.data}
 		}
+		out = report
 	case "documents":
 		out = engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Version: "v1"}, {Key: "hr", Version: "v2"}}}
 	case "log":
@@ -56,7 +60,7 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		var req engine.TrialRequest
 		if json.NewDecoder(r.Body).Decode(&req); req.Drop && !e.outdated {
-			t.State = engine.TrialDropped
+			t.State, e.drops = engine.TrialDropped, e.drops+1
 		}
 		out = t
 	case "secrets":

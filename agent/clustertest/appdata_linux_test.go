@@ -25,6 +25,7 @@ type savingEngine struct {
 	lock  *os.File // nil unless the app runs
 	list  string
 	exits int
+	until time.Time // the app does not exit before this time
 }
 
 func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -46,7 +47,7 @@ func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		e.list += "x"
 		w.Header().Set("List", e.list)
 	case "unload":
-		if e.lock != nil {
+		if e.lock != nil && !time.Now().Before(e.until) {
 			os.WriteFile(file, []byte(e.list), 0o600)
 			e.lock.Close()
 			e.lock, e.exits = nil, e.exits+1
@@ -145,6 +146,9 @@ func TestDataOfARunningAppCanBeReplacedAndRemoved(t *testing.T) {
 func TestStoppingAgentHandsOverWhatItsAppSavesAtExit(t *testing.T) {
 	withSavingApp(t, func(_ *testing.T, s *appDataCluster) {
 		home := s.add(s.Node(1), "x")
+		s.savers[home].mu.Lock()
+		s.savers[home].until = time.Now().Add(time.Minute) // longer than stop.timeout
+		s.savers[home].mu.Unlock()
 		home.Stop()
 		time.Sleep(3 * time.Second)
 		s.add(s.besides(home), "xx")

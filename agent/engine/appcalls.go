@@ -31,7 +31,8 @@ type TrialRequest struct {
 	ID         string `json:"id"`          // see api.TrialSpec
 	SecretsTag string `json:"secrets_tag"` // the trial begins only once the engine has these secrets
 
-	// Drop starts nothing. It makes the engine scan the app's folder and forget all earlier versions, and then gives TrialDropped.
+	// Drop starts nothing. It makes the engine scan the app's folder and forget all earlier versions, and gives TrialDropped once
+	// their processes have exited.
 	Drop bool `json:"drop,omitempty"`
 }
 

@@ -32,6 +32,17 @@ func HasOneWriter(v fsm.View, library uint64, dir string) bool {
 	return v.DocumentOf(library, dir+"/any name") != ""
 }
 
+// TwinOf returns the file or directory of a library that folders have under the same name as path or one of its parents, or "".
+func TwinOf(v fsm.View, library uint64, path string) string {
+	parts := strings.Split(path, "/")
+	for i := 1; i < len(parts) && HasOneWriter(v, library, parts[0]); i++ {
+		if twin := strings.Join(parts[:i], "/") + "/" + folder.Twin(parts[i]); spellingOf(v, library, twin) == twin {
+			return twin
+		}
+	}
+	return ""
+}
+
 // spellingOf returns the file or directory of a library whose path differs from the given one at most in case, or "".
 func spellingOf(v fsm.View, library uint64, path string) string {
 	row := v.FileInAnyCase(library, path)

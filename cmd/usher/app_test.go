@@ -113,11 +113,27 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 		State: api.TrialReady, Version: "0a1b2c3d", Warning: "a session fails", Output: []string{"KeyError: 'user'"},
 	}))
 	run(deploy + " --own-host Sales.example")
-	server.on("GET /v1/whoami", api.Whoami{Role: "admin"})
-	server.on("GET /v1/applications/apps", api.Application{ApplicationSpec: api.ApplicationSpec{
-		Settings: map[string]string{"door.document_hosts": "hr.example=hr,old.example=sales"},
-	}})
-	text.WriteString(runCommand(t, f, server, "app", "deploy", dir+"/sales", "--own-host", "Sales.example") + "\n")
+	ownHost := func(https, flags string, ordered ...api.DoorCertificate) {
+		apps := api.Application{Name: "apps", ApplicationSpec: api.ApplicationSpec{Hosts: []string{"apps.corp.internal"}, Engines: []string{"apps"},
+			Settings: map[string]string{"door.document_hosts": "hr.example=hr,old.example=sales", "door.https": https},
+		}}
+		type certificates = api.List[api.DoorCertificate]
+		server.fill()
+		server.on("GET /v1/whoami", api.Whoami{Role: "admin"})
+		server.on("GET /v1/cluster", api.Cluster{FeatureLevel: 12})
+		server.on("GET /v1/applications", api.List[api.Application]{Items: []api.Application{apps}})
+		server.on("GET /v1/applications/apps", apps)
+		server.on("GET /v1/certificates", certificates{}, certificates{Items: ordered})
+		server.on("POST /v1/ca/doors/sales.internal", api.PrivateCA{Root: api.PrivateRoot{Fingerprint: "AB:CD"}})
+		server.on("PUT /v1/settings/acme.accept_terms", api.Setting{})
+		text.WriteString(runCommand(t, f, server, strings.Fields("app deploy "+dir+"/sales --own-host "+flags)...) + "\n")
+	}
+	for _, host := range []string{"Sales.example", "HR.example", "apps.corp.internal"} {
+		ownHost("false", host)
+	}
+	ownHost("true", "sales.internal")
+	ownHost("true", "sales.internal --yes", api.DoorCertificate{Name: "sales.internal", Issuer: "usher"})
+	ownHost("true", "sales.example.org --accept-terms", api.DoorCertificate{Name: "sales.example.org", Error: "no such host"})
 	run(deploy + " --own-host https://sales.example")
 	recorded := api.App{Name: "sales", Deployments: []api.Deployment{
 		{Number: 7, Revision: 800, At: commandtest.Ago(time.Hour), By: "user:ada", Result: "failed"},

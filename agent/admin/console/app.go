@@ -187,7 +187,7 @@ func rollBackApp(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("app")
 	revision, _ := strconv.ParseUint(form.Get("revision"), 10, 64) // The API refuses 0.
 	to, _ := strconv.Atoi(form.Get("to"))                          // It is absent if the last deployment is undone.
-	done, err := v.api.RollBackAppTo(v.ctx(), name, api.Rollback{Revision: revision, To: to}, nil)
+	done, err := v.api.RollBackAppTo(v.ctx(), name, api.RollbackSpec{Revision: revision, To: to}, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -217,10 +217,7 @@ func (f appFolder) guarded(changes []fsm.FileChange) []fsm.FileChange {
 		changes = append(changes, *same)
 	}
 	for i := range changes {
-		changes[i].If = fsm.Absent
-		if row := f.view.File(f.library.ID(), changes[i].Path); isPresent(row) {
-			changes[i].If = fsm.Match(row.Modified)
-		}
+		changes[i].If = conditionOf(f.view, f.library.ID(), changes[i].Path)
 	}
 	return changes
 }

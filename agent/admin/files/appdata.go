@@ -32,7 +32,6 @@ const (
 	pausePath   = "/v1/internal/pause"
 	appDataPath = "/v1/internal/app-data"
 
-	stopWithin    = 6 * time.Minute // An app may take 5 minutes to save its data.
 	replicaWithin = 20 * time.Second
 	pollEvery     = 250 * time.Millisecond
 )
@@ -68,18 +67,13 @@ func (h *handlers) appDataRoutes() []rest.Route {
 	}
 }
 
-// appData returns the name of the library in which apps keep their data.
-func (h *handlers) appData() string {
-	if h.AppData == nil {
-		return api.AppDataLibrary
-	}
-	return cmp.Or(h.AppData(), api.AppDataLibrary)
-}
-
 // publish applies file changes on behalf of the caller. It prepares the data folders that they need, and stops the apps whose data they
 // change.
 func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report progressFunc) (out api.Published, _ error) {
-	before := c.Backend().View()
+	before, isData := c.Backend().View(), sync.OnceValue(func() bool { return row.Name == h.DataLibrary(c) })
+	if err := checkTwins(before, row, changes); err != nil {
+		return out, err
+	}
 	var names []string
 	for _, change := range changes {
 		app, file, _ := strings.Cut(change.Path, "/")
@@ -87,7 +81,7 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 			if err := h.prepareData(c, app, change.Content, change.Size); err != nil {
 				return out, err
 			}
-		} else if row.Name == h.appData() && library.HasOneWriter(before, row.ID(), app) {
+		} else if library.HasOneWriter(before, row.ID(), app) && isData() {
 			names = append(names, cmp.Or(before.DocumentOf(row.ID(), change.Path), app))
 		}
 	}
@@ -114,17 +108,32 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 	return out, err
 }
 
+// checkTwins refuses a path if the library has the same name in its escaped or its plain form, because a folder has one file for both.
+func checkTwins(v fsm.View, row *fsm.Library, changes []fsm.FileChange) error {
+	for _, change := range changes {
+		twin := library.TwinOf(v, row.ID(), change.Path)
+		deletes := func(c fsm.FileChange) bool { return c.Deleted && strings.HasPrefix(c.Path+"/", twin+"/") }
+		if twin != "" && !change.Deleted && !slices.ContainsFunc(changes, deletes) {
+			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
+				fmt.Sprintf("cannot write %.256q, because library %s has that name as %.256q", change.Path, row.Name, twin), "use that name")
+		}
+	}
+	return nil
+}
+
+// conditionOf returns the condition that a file is as it is in v.
+func conditionOf(v fsm.View, library uint64, path string) fsm.Match {
+	if row := v.File(library, path); isPresent(row) {
+		return fsm.Match(row.Modified)
+	}
+	return fsm.Absent
+}
+
 // rebase adapts changes that were meant for the state before an app was stopped to what the app has saved at its exit. The caller could
 // not have known those versions, and they stay in the files' histories.
 func rebase(changes []fsm.FileChange, before, after fsm.View, id uint64) (out []fsm.FileChange) {
-	condition := func(v fsm.View, path string) fsm.Match {
-		if row := v.File(id, path); isPresent(row) {
-			return fsm.Match(row.Modified)
-		}
-		return fsm.Absent
-	}
 	for _, change := range changes {
-		was, is := condition(before, change.Path), condition(after, change.Path)
+		was, is := conditionOf(before, id, change.Path), conditionOf(after, id, change.Path)
 		if change.If == was {
 			change.If = is
 		}
@@ -164,7 +173,7 @@ func (h *handlers) whileStopped(c *rest.Call, row *fsm.Library, names []string, 
 		} else if waiting == "" {
 			break
 		}
-		if cadence.Sleep(ctx, pollEvery) != nil || time.Since(began) > stopWithin {
+		if cadence.Sleep(ctx, pollEvery) != nil || time.Since(began) > home.StopWithin {
 			return rest.NewProblem(http.StatusConflict, api.CodeConflict, "nothing was changed, because app "+waiting+" has not stopped",
 				"see usher app log "+waiting+", and try again")
 		}
@@ -229,7 +238,7 @@ func (h *handlers) prepareData(c *rest.Call, app string, settings fsm.Content, s
 	}
 	ctx, cancel := context.WithTimeout(c.Ctx, replicaWithin)
 	defer cancel()
-	for name := h.appData(); ; {
+	for name := h.DataLibrary(c); ; {
 		v := c.Backend().View()
 		switch l := v.Library(name); {
 		case l == nil && c.Backend().Raft().Leader == c.Self():
@@ -264,7 +273,7 @@ func (h *handlers) makeFolder(ctx context.Context, c *rest.Call, id uint64, name
 func createAppData(c *rest.Call, in appDataRequest) (api.Nothing, error) {
 	code, err := libraryIn(c.Backend().View(), api.AppsLibrary)
 	if err == nil {
-		spec := api.LibrarySpec{Mode: fsm.ModeFolder, OneWriter: []string{"*"}, Tags: code.Nodes}
+		spec := api.LibrarySpec{Mode: fsm.ModeFolder, OneWriter: []string{"*"}, Ignore: []string{apps.TemporaryFiles}, Tags: code.Nodes}
 		_, err = c.Backend().Apply(c.Ctx, asNode(c.Self(), LibraryCommand(in.Name, spec, fsm.Absent)))
 	}
 	return api.Nothing{}, err

@@ -15,11 +15,13 @@ import (
 // This file has the requests that change both an app's code and its data. A caller who may replace the code can also change the
 // data, so the requests need no further scope.
 
-// engineWait is how long the engines get to notice that an app's code has changed.
-const engineWait = 30 * time.Second
+const (
+	engineWait = 40 * time.Second // for the engines to notice that an app's code has changed, and for its processes to exit
+	exitWait   = 10 * time.Second // for what an app without a home has saved at its exit to be published
+)
 
 func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
-	var in api.Rollback
+	var in api.RollbackSpec
 	if err := c.DecodeLarge(&in, rest.MaxBody); err != nil {
 		return nil, err
 	}
@@ -31,7 +33,7 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 		return func(report progressFunc) (api.Published, error) { return h.replaceCode(c, f, code, false, report) }, err
 	}
 	d, _ := f.deployment(in.To) // Without To, it has no data.
-	if d.Data.Files == 0 || h.appData() != api.AppDataLibrary {
+	if d.Data.Files == 0 || h.DataLibrary(c) != api.AppDataLibrary {
 		return nil, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"the deployment has no recorded data in library "+api.AppDataLibrary, "roll back without the data")
 	}
@@ -45,7 +47,9 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 	if err == nil {
 		err = RecordDeployment(c, f.view, fsm.RecordDeployment{App: f.name, Revision: f.newest, Keep: in.To})
 	}
-	return func(report progressFunc) (api.Published, error) { return h.replaceAll(c, f, code, data, report) }, err
+	return func(report progressFunc) (api.Published, error) {
+		return h.replaceAll(c, f, now.library, code, data, report)
+	}, err
 }
 
 func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
@@ -54,29 +58,41 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, err
 	}
 	// Data may be left of an app whose code is gone.
-	if !in.KeepData && slices.ContainsFunc(folderIn(f.view, h.appData(), f.name).rows, isPresent) {
-		if path := f.name + "/*"; h.appData() != api.AppDataLibrary && !c.Caller.Scope.IncludesFile(h.appData(), path) {
-			return nil, rest.OutOfScope(c.Caller.Scope, h.appData()+"/"+path)
+	if data := folderIn(f.view, h.DataLibrary(c), f.name); !in.KeepData && slices.ContainsFunc(data.rows, isPresent) {
+		if name, path := data.library.Name, f.name+"/*"; name != api.AppDataLibrary && !c.Caller.Scope.IncludesFile(name, path) {
+			return nil, rest.OutOfScope(c.Caller.Scope, name+"/"+path)
 		}
-		return func(report progressFunc) (api.Published, error) { return h.replaceAll(c, f, nil, nil, report) }, nil
+		return func(report progressFunc) (api.Published, error) {
+			return h.replaceAll(c, f, data.library, nil, nil, report)
+		}, nil
 	}
 	if !slices.ContainsFunc(f.rows, isPresent) {
 		p := rest.NotFound("there is no app %q", f.name)
 		p.Next = "run usher app list to see the names"
 		return nil, p
 	}
-	return func(report progressFunc) (api.Published, error) { return h.replaceCode(c, f, nil, false, report) }, nil
+	return func(report progressFunc) (api.Published, error) {
+		out, err := h.replaceCode(c, f, nil, false, report)
+		if err == nil {
+			_ = h.dropEarlierVersions(c, f.name, out.At) // An engine that has missed this stops the app after its last user.
+		}
+		return out, err
+	}, nil
 }
 
-// replaceAll stops an app, and replaces first its code and then its data. The change of the code records the data that is about to go.
-func (h *handlers) replaceAll(c *rest.Call, f appFolder, code, data []fsm.FileChange, report progressFunc) (out api.Published, _ error) {
-	row := f.view.Library(h.appData())
+// replaceAll stops an app, and replaces first its code and then its data in the library row. The change of the code records the data that
+// is about to go.
+func (h *handlers) replaceAll(c *rest.Call, f appFolder, row *fsm.Library, code, data []fsm.FileChange, report progressFunc) (api.Published, error) {
+	var out api.Published
 	err := h.whileStopped(c, row, []string{f.name}, func() (err error) {
 		if out, err = h.replaceCode(c, f, code, code != nil, report); err != nil {
 			return err
 		}
 		// A replaced version must not start on the restored data. A removal need not fail for that, because it leaves nothing to damage.
 		if err = h.dropEarlierVersions(c, f.name, out.At); err == nil || code == nil {
+			if !library.HasOneWriter(f.view, row.ID(), f.name) && cadence.Sleep(c.Ctx, exitWait) == nil {
+				c.RestartTimeout()
+			}
 			err = h.whileStopped(c, row, []string{f.name}, func() error { // An app that was idle may have started in the meantime.
 				for part := range slices.Chunk(folderIn(c.Backend().View(), row.Name, f.name).changesTo(data), fsm.MaxPublished) {
 					if _, err := h.publish(c, row, part, report); err != nil {
@@ -95,7 +111,7 @@ func (h *handlers) replaceAll(c *rest.Call, f appFolder, code, data []fsm.FileCh
 	return out, err
 }
 
-// dropEarlierVersions waits until the running engines can start only the code that an app has from a revision on.
+// dropEarlierVersions waits until the running engines run only the code that an app has from a revision on.
 func (h *handlers) dropEarlierVersions(c *rest.Call, app string, revision uint64) error {
 	defer c.RestartTimeout()
 	for began := time.Now(); ; {

@@ -23,11 +23,12 @@ import (
 
 // Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
 type Deps struct {
-	Files   Files
-	Pauses  Pauses
-	AppData func() string
+	Files  Files
+	Pauses Pauses
 
-	// DropVersions makes the engines forget the versions of an app from before a revision. It returns the running nodes that have not yet.
+	// DataLibrary returns the name of the library in which apps keep their data. It may query other nodes.
+	DataLibrary func(*rest.Call) string
+	// DropVersions makes the engines stop and forget an app's versions from before a revision. It returns the running nodes that have not.
 	DropVersions func(c *rest.Call, app string, revision uint64) []api.Ref
 }
 

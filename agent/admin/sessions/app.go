@@ -55,6 +55,7 @@ type engineApps struct {
 	Apps  map[string]api.AppNode `json:"apps,omitempty"`
 	Trial engine.Trial           `json:"trial"`
 	Log   []engine.LogLine       `json:"log,omitempty"`
+	Data  string                 `json:"data,omitempty"` // the library for the apps' data
 }
 
 // servesApps reports whether an engine is running and serves the library of apps. An engine for another folder may have apps with the
@@ -77,7 +78,7 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 		if !servesApps(v, c.Self(), st) {
 			continue
 		}
-		one := engineApps{AppsEngine: api.AppsEngine{
+		one := engineApps{Data: h.localDataLibrary(), AppsEngine: api.AppsEngine{
 			Node: rest.RefOf(v, c.Self()), Engine: e.Name(), Isolation: st.Report.Isolation.String(),
 			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
 			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts,
@@ -339,6 +340,24 @@ func readDeployed(c *rest.Call, revision uint64) (fsm.View, error) {
 		err = files.Overtaken(a.Name)
 	}
 	return v, err
+}
+
+func (d Deps) localDataLibrary() string {
+	if d.AppData == nil {
+		return ""
+	}
+	return d.AppData()
+}
+
+// DataLibrary implements files.Deps.DataLibrary. Only the engines know the name, so a node without one queries the others.
+func (d Deps) DataLibrary(c *rest.Call) string {
+	v, name := c.Backend().View(), d.localDataLibrary()
+	if name == "" && v.Library(api.AppsLibrary) != nil {
+		for _, e := range (&handlers{Deps: d}).queryApps(c, v, appQuery{}).Items {
+			name = cmp.Or(name, e.Data)
+		}
+	}
+	return cmp.Or(name, api.AppDataLibrary)
 }
 
 // DropVersions implements files.Deps.DropVersions.

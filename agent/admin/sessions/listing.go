@@ -172,7 +172,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 				out = append(out, overview.NewWarning(api.WarnDocumentFailed, about, text, "see its output with usher document log"))
 			}
 			if d.DiscardsOn != "" {
-				text := fmt.Sprintf("app %s writes files that its next process does not get; node %s keeps them for a week",
+				text := fmt.Sprintf("app %s writes files or bookmarks that are not replicated; node %s keeps the files for a week",
 					d.Name, rest.RefOf(s.View, d.DiscardsOn).Name)
 				out = append(out, overview.NewWarning(api.WarnAppWrites, api.WarningObject{Kind: "document", Name: key}, text,
 					"add the line data: true to its usher-app.yaml, or data: false if the files are disposable; usher app log lists them"))

@@ -40,6 +40,7 @@ type Deps struct {
 	Inventory           *inventory.Inventory
 	Engines             func() []*engine.Engine
 	Homes               Homes
+	AppData             func() string // may be nil
 	TLSPort             int
 	Files               files.Files
 	Seal                func(name string, plain []byte) (keyID uint64, sealed []byte, err error)

@@ -43,6 +43,7 @@ type app struct {
 
 	versions []*version // oldest first; those before the last one that started are dropped
 	problem  string     // why the folder's content is not the newest version
+	files    []file     // what the last scan has found in the folder
 	updating bool       // the folder has changed, and has not been copied yet
 	removed  bool       // the folder is gone
 
@@ -58,7 +59,7 @@ type app struct {
 	locked    bool // the engine holds the app's lock
 	hasFolder bool // it has a data folder
 	repaired  bool // the agent has not been denied access to that folder since its last repair
-	wrote     bool // it has written files into a copy, which still exist
+	wrote     bool // this node has files that it has written, which are not replicated
 
 	launched    []*process // those whose program runs, including those that are stopping
 	interrupted bool       // launch has stopped a process that was ready, and no other is ready yet
@@ -81,8 +82,7 @@ type version struct {
 	single   bool      // at its last start, it had max_processes: 1 and a folder for data
 	worked   bool      // one of its processes has become ready
 
-	rejected     bool // a session has failed in it, and not in the version before it
-	sessionFails bool // it has started although a session has failed
+	sessionFails bool // its last check of a session has failed; see failedSuffix
 
 	failure  string // why the last start failed; empty if it did not
 	failures int    // consecutive failed starts
@@ -99,6 +99,7 @@ type process struct {
 
 	lacksFolder bool   // it has started without a data folder, and could not use one that is created later
 	kept        string // names the deployed files that it does not run with, because the app has changed them
+	large       bool   // it has come close to its memory limit
 	wrote       bool   // it has written into its copy; only the scanner uses this
 
 	addr     string // does not change once the process is ready
@@ -356,12 +357,16 @@ func (a *app) end(p *process, why error, now time.Time) {
 	}
 }
 
-// crashReport describes the recent crashes, or a later kill, which outlasts the deployment that caused it. It returns "" if there are none.
+// crashReport describes the recent crashes, or a later kill, which outlasts the deployment that caused it, or else a process
+// that may soon be killed for its memory. It returns "" if there are none.
 func (a *app) crashReport(now time.Time) string {
 	switch {
 	case now.Sub(a.killed) < crashWarning && a.killed.After(a.crashed):
 		return killedText
 	case a.crashes == 0 || now.Sub(a.crashed) >= crashWarning:
+		if large := where(a.processes, func(p *process) bool { return p.large }); len(large) > 0 {
+			return "a process has reached 80% of its memory limit " + large[0].version.memoryAdvice()
+		}
 		return ""
 	case a.crashes == 1:
 		return fmt.Sprintf("a process crashed: %v", a.crashCause)

@@ -134,9 +134,10 @@ func TestStartRepairsCodeThatACrashHasLostButNotWhatTheAppHasDeleted(t *testing.
 		w.addLibrary()
 		w.deploy("a/main", "one", "a/"+settingsFile, "data: true")
 		w.get("ada", "/a/")
-		w.deploy("a/main", "two", "a/model", "new", "a/inbox", "seed")
+		w.deploy("a/main", "two", "a/model", "new", "a/inbox", "seed", "a/seed.db", "seed")
 		w.has(w.try("a", "1"), "ready")
 		testkit.OK(w, os.Remove(w.data("a", "inbox")))
+		testkit.OK(w, os.Rename(w.data("a", "seed.db"), w.data("a", "seed.db-wal")))
 		w.wait(20 * time.Minute)
 
 		testkit.OK(w, os.WriteFile(w.data("a", "main"), []byte("one"), 0o600))
@@ -145,7 +146,7 @@ func TestStartRepairsCodeThatACrashHasLostButNotWhatTheAppHasDeleted(t *testing.
 		w.has(w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`), "restarted")
 		w.wantData("model", "new", "inbox", "")
 		w.has(w.try("a", "2"), "ready")
-		w.wantData("inbox", "seed")
+		w.wantData("inbox", "seed", "seed.db", "seed", "seed.db-wal", "")
 	})
 }
 
@@ -171,3 +172,44 @@ func TestEngineGivesTheGroupAccessToAnAppsFilesWithoutFollowingLinks(t *testing.
 		}
 	})
 }
+
+func TestStartReplacesOtherUsersFilesAndDirectoriesWithEqualOnes(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		w.write("../app-data/a/list", "1", "../app-data/a/up/in/10:30\xff", "2", "../app-data/a/"+copyingFile+"/left", "3")
+		testkit.OK(w, os.Mkdir(w.data("a", "up", "empty"), 0o700))
+		testkit.OK(w, os.Symlink("../list", w.data("a", "up", "link")))
+		before := map[string]os.FileInfo{}
+		for _, name := range []string{"list", "up", "up/empty", "up/in", "up/in/10:30\xff"} {
+			before[name], _ = os.Stat(w.data("a", name))
+			old, err := os.Open(w.data("a", name)) // This keeps its inode from being reused.
+			testkit.OK(w, err)
+			defer old.Close()
+		}
+		check := func(replaced bool) {
+			for name, was := range before {
+				is, err := os.Stat(w.data("a", name))
+				testkit.OK(w, err)
+				w.equal("whether "+name+" is replaced", !os.SameFile(was, is), replaced)
+				w.equal("whether "+name+" has its time", is.IsDir() || is.ModTime().Equal(was.ModTime()), true)
+			}
+			w.wantData("list", "1", "up/link", "1", "up/in/10:30\xff", "2", copyingFile+"/left", "", copyingFile+"/link", "")
+		}
+		_, err := takeOwnership(w.data("a"), os.Geteuid())
+		testkit.OK(w, err)
+		check(false)
+
+		w.stop()
+		w.o.system = &otherUser{w}
+		w.open()
+		w.deploy("a/main", "one", "a/"+settingsFile, "data: true")
+		w.has(w.try("a", "1"), "ready")
+		w.has(w.api("GET", "log?document=a", ""), "!cannot set")
+		check(true)
+	})
+}
+
+// otherUser runs the engine as a user who owns none of the files.
+type otherUser struct{ *testServer }
+
+func (*otherUser) userID() int { return 1 << 30 }

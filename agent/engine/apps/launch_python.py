@@ -91,6 +91,23 @@ def report_errors_in_panel() -> None:
     Application.initialize_document = initialize
 
 
+def report_errors_in_voila() -> None:
+    """Begins a traceback with the sentence that the engine's check looks for. Voilà writes it only in place of a hidden traceback."""
+    from voila.execute import VoilaExecutor
+
+    original: Callable[..., Any] = VoilaExecutor.execute_cell
+
+    async def execute(executor: Any, cell: Any, *arguments: Any, **options: Any) -> Any:
+        try:
+            return await original(executor, cell, *arguments, **options)
+        finally:
+            for output in cell.get("outputs", []):
+                if output["output_type"] == "error":
+                    output["traceback"].insert(0, "There was an error when executing cell [%s]." % cell["execution_count"])
+
+    VoilaExecutor.execute_cell = execute
+
+
 # Gradio calls one of these itself. They only report that it has started.
 require_engine(*["/gradio_api/startup-events", "/startup-events"] if framework == "gradio" else [])
 if framework == "dash":
@@ -131,6 +148,8 @@ elif framework == "panel":
 elif framework == "voila":
     if os.environ.get("VIRTUAL_ENV"):
         use_packages_in_jupyter()
+    if show_errors:
+        report_errors_in_voila()
     private: "list[str]" = []
     if sys.platform == "linux":
         # Any program could read a kernel's output from a TCP port. The path of a Unix socket must be short, as this alias is.

@@ -66,7 +66,7 @@ func TestAppLosesNoSavedEntry(t *testing.T) {
 func newDataModel(t *testing.T, r *rand.Rand) *dataModel {
 	d := &dataModel{
 		story: story{t, time.Now()}, r: r, planned: r.IntN(3) == 0, atExit: r.IntN(3) > 0, exitDelay: time.Duration(r.IntN(4)*r.IntN(3)) * time.Second,
-		file: []string{"entries", "Saved at 10:30"}[r.IntN(2)], sets: map[fsm.Content][]string{},
+		file: []string{"entries", "Saved at 10:30", "saved/entries"}[r.IntN(3)], sets: map[fsm.Content][]string{},
 		settings: fmt.Sprintf("%s\nidle_timeout: 20s\nkeep: %d\n", []string{"max_processes: 1", "data: true"}[r.IntN(2)], r.IntN(2)),
 	}
 	t.Cleanup(d.tabs.Wait)
@@ -327,6 +327,9 @@ type dataSystem struct {
 	m *machine
 }
 
+// userID matches no owner, so that each start treats the data as if it came from another node.
+func (*dataSystem) userID() int { return 1 << 30 }
+
 // dataProcess is a process of the model's app.
 type dataProcess struct {
 	*dataSystem
@@ -385,7 +388,7 @@ func (p *dataProcess) save() {
 	id, _, _ := content.Sum(strings.NewReader(p.onDisk))
 	p.d.sets[fsm.Content(id)] = strings.Fields(p.onDisk)
 	p.d.promised = append(p.d.promised, lacking(p.d.promised, p.entries)...)
-	if err := os.WriteFile(p.name, []byte(p.onDisk), 0o600); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(p.name), 0o700), os.WriteFile(p.name, []byte(p.onDisk), 0o600)); err != nil {
 		p.Error(err)
 	}
 }

@@ -35,7 +35,7 @@ import (
 // How long a process may take to exit.
 const (
 	exitGrace   = 20 * time.Second // enough for an app to save its data
-	failedGrace = 2 * time.Second  // replaces exitGrace for a process that has exceeded its memory limit, or did not start
+	failedGrace = 2 * time.Second  // replaces exitGrace for a process that did not start, or has no data and exceeds its memory limit
 	busyGrace   = hungAfter        // replaces exitGrace for the only process of an app with data, unless it responds
 )
 
@@ -190,11 +190,14 @@ func (s *Server) supervision(p *process, out *output) supervise.Options {
 		Signal: syscall.Signal(s.o.Config.Kinds[p.version.Kind].StopSignal), Grace: failedGrace,
 		Started: func(pid int) { s.locked(func() { p.pid = pid }) },
 		Overdue: func(cause error) time.Duration {
-			// A process that has failed gets no extra time, because it may be filling the memory.
-			if !errors.Is(cause, errUnused) && !errors.Is(cause, context.Canceled) {
+			grace, saves := exitGrace, false
+			s.locked(func() { saves = p.version.single && p.ready })
+			// A process that has failed may be filling the memory, so it gets extra time only if it has data to save.
+			if errors.Is(cause, errUnused) || errors.Is(cause, context.Canceled) {
+				grace = s.graceOf(p)
+			} else if !saves {
 				return 0
 			}
-			grace := s.graceOf(p)
 			out.note(fmt.Sprintf("the process is still exiting, and is killed if that takes more than %s", grace))
 			p.killAt = time.Now().Add(grace - failedGrace)
 			return grace - failedGrace
@@ -441,16 +444,22 @@ func (a *app) account(usage map[int]meter.Usage, now time.Time) (seconds float64
 		if p.ready {
 			largest = max(largest, u.Bytes)
 		}
-		if p.bytes, p.seconds = u.Bytes, u.Seconds; p.bytes > int64(p.version.Memory) {
-			key := "memory in " + settingsFile
-			if strings.Contains(p.version.lowered, "memory") {
-				key = "ceilings.memory in the node's file"
-			}
-			a.end(p, fmt.Errorf("%w of %d MiB; raise %s", errMemory, p.version.Memory>>20, key), now)
+		p.bytes, p.seconds = u.Bytes, u.Seconds
+		if p.large = p.large || p.bytes > int64(p.version.Memory)/5*4; p.bytes > int64(p.version.Memory) {
+			a.end(p, fmt.Errorf("%w %s", errMemory, p.version.memoryAdvice()), now)
 		}
 	}
 	a.size = cmp.Or(largest, a.size)
 	return seconds
+}
+
+// memoryAdvice completes a sentence about the memory limit with its size and the way to raise it.
+func (s settings) memoryAdvice() string {
+	key := "memory in " + settingsFile
+	if strings.Contains(s.lowered, "memory") {
+		key = "ceilings.memory in the node's file"
+	}
+	return fmt.Sprintf("of %d MiB; raise %s", s.Memory>>20, key)
 }
 
 // adjust brings an app's processes in line with its users and settings. The caller holds the lock.

@@ -78,6 +78,8 @@ func TestProcessOverMemoryLimitGetsShortGracePeriod(t *testing.T) {
 	for cause, want := range map[error]time.Duration{errUnused: 20 * time.Second, errMemory: 2 * time.Second} {
 		(&testServer{T: t}).equal("time to exit after "+cause.Error(), o.Grace+o.Overdue(cause), want)
 	}
+	o = (&Server{o: Options{Config: &Config{}}}).supervision(&process{version: &version{single: true}, ready: true}, &output{log: &appLog{}})
+	(&testServer{T: t}).equal("time to save data after "+errMemory.Error(), o.Grace+o.Overdue(errMemory), 20*time.Second)
 }
 
 func TestShinyBookmarksSurviveRestartWithCustomCommand(t *testing.T) {
@@ -94,6 +96,8 @@ func TestShinyBookmarksSurviveRestartWithCustomCommand(t *testing.T) {
 			w.has(w.get("ada", "/a/file?name=shiny_bookmarks/1"), "200 written")
 			_, err := os.Stat(filepath.Join(data, "shiny_bookmarks", "1"))
 			w.equal("the bookmark is in the app's data", err == nil, replicated)
+			w.wait(2 * time.Minute)
+			w.has(w.api("GET", "documents", ""), map[bool]string{false: "discards", true: "!discards"}[replicated])
 		})
 	}
 }

@@ -67,6 +67,7 @@ func newScanner(s *Server) *scanner {
 		}
 		if set, err := s.o.Config.inspect(dir); err == nil {
 			if a, v := c.app(parts[2]), (&version{id: parts[1], dir: dir, settings: set}); c.findPackages(a, v) == nil {
+				v.recallSession(len(a.versions) > 0)
 				a.add(v)
 			}
 		}
@@ -207,6 +208,7 @@ func (c *scanner) examine(name string) bool {
 		err = c.deploy(a, f)
 	}
 	c.record(a, err)
+	c.locked(func() { a.files = c.folders[name].files })
 	return true
 }
 
@@ -267,7 +269,7 @@ func (c *scanner) sweep() {
 	c.locked(func() {
 		for _, a := range c.apps {
 			for _, v := range a.versions {
-				needed[v.dir] = true
+				needed[v.dir], needed[v.dir+failedSuffix] = true, true
 			}
 			for _, p := range a.processes {
 				needed[p.version.dir] = needed[p.version.dir] || p.version.static

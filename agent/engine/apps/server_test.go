@@ -342,6 +342,11 @@ func TestUserSeesErrorPageOnceAfterCrashOrMemoryLimit(t *testing.T) {
 		for _, user := range []string{"ada", "bob", "eve"} {
 			w.returning(user, "/a/")
 		}
+		for bytes, want := range []string{"!memory", "80% of its memory limit of 1024 MiB; raise memory"} {
+			w.usage.Store(1, meter.Usage{Bytes: int64(800+100*bytes) << 20})
+			w.wait(time.Second)
+			w.has(w.api("GET", "documents", ""), want)
+		}
 		w.usage.Store(1, meter.Usage{Bytes: 1<<30 + 1})
 		w.usage.Store(2, meter.Usage{Bytes: 1 << 30})
 		w.wait(time.Second)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +24,9 @@ const (
 	sessionTimeout = time.Minute
 	checkAgent     = "usher-session-check" // the User-Agent of that session, which the launchers know too
 	maxMessage     = 64 << 20
+
+	// failedSuffix, after the directory of a version, names an empty file that keeps its sessionFails across a restart of the engine.
+	failedSuffix = ".fails"
 )
 
 // errSession marks an explicit error of the app. Any other error only means that the check has no result.
@@ -38,7 +42,7 @@ func (s *Server) awaitSession(ctx context.Context, p *process) error {
 	s.locked(func() {
 		tried = slices.ContainsFunc(a.trials, func(t *trial) bool { return t.process == p })
 		replaces = len(a.versions) > 0 && a.versions[0] != v
-		rejected = replaces && v.rejected && a.versions[0].failure == ""
+		rejected = replaces && v.sessionFails && a.versions[0].failure == ""
 	})
 	if enabled := v.CheckSession == nil && !hasData || v.CheckSession != nil && *v.CheckSession; !enabled || !tried && !replaces {
 		return nil
@@ -49,15 +53,35 @@ func (s *Server) awaitSession(ctx context.Context, p *process) error {
 	case err == nil:
 	// The engine's own retries must not let a rejected version in merely because the working one has a bad moment.
 	case rejected && !tried, failed && s.previousWorks(ctx, p, hasData):
-		s.locked(func() { v.rejected = true })
+		s.noteSession(v, true)
 		return fmt.Errorf("%w; if the app needs a signed-in user, set check_session: false in %s", err, settingsFile)
 	case failed:
 		warning = err.Error() + "; it is deployed anyway, because there is no working version to keep"
 	default:
 		warning = "the check of a session has no result: " + oneLine(err.Error(), maxLine)
 	}
-	s.locked(func() { v.sessionFails, p.warning = failed, warning })
+	if ctx.Err() == nil {
+		s.noteSession(v, failed)
+		s.locked(func() { p.warning = warning })
+	}
 	return ctx.Err()
+}
+
+// noteSession records the result of a version's check. If the file cannot be changed, only a later engine lacks that result.
+func (s *Server) noteSession(v *version, fails bool) {
+	if s.locked(func() { v.sessionFails = fails }); fails {
+		_ = os.WriteFile(v.dir+failedSuffix, nil, 0o600)
+	} else {
+		_ = os.Remove(v.dir + failedSuffix)
+	}
+}
+
+// recallSession restores what noteSession has recorded about a stored version. replaces says whether the app has an older one.
+func (v *version) recallSession(replaces bool) {
+	_, err := os.Stat(v.dir + failedSuffix)
+	if v.sessionFails = err == nil; v.sessionFails && replaces {
+		v.failure = fmt.Sprintf("version %s did not start: %v", v.id, errSession)
+	}
 }
 
 // previousWorks reports whether p would replace a version in which a session does not fail. It starts that version if the app is idle,

@@ -60,6 +60,7 @@ FAULT
 st.stop()`, "/_stcore/stream"},
 		{"panel", "import panel", "app.py", "import panel\nFAULT\npanel.Row('a').servable()", "/app/ws"},
 		{"voila", "import voila, ipykernel", "a.ipynb", notebook, ""},
+		{"voila\nshow_errors: true", "import voila, ipykernel", "a.ipynb", notebook, ""},
 		{"dash", "import dash", "app.py", "import dash\napp = dash.Dash()\napp.layout = dash.html.P()", ""},
 		{"flask", "import flask", "app.py", "import flask\ndef create_app():\n    return flask.Flask('a')", ""},
 		{"fastapi", "import fastapi, uvicorn", "app.py", "import fastapi\napp = fastapi.FastAPI()", ""},
@@ -67,7 +68,7 @@ st.stop()`, "/_stcore/stream"},
 		{"plumber", "library(plumber)", "plumber.R", "#* @get /\n#* @preempt __first__\nfunction() 1\n", ""},
 	} {
 		t.Run(tt.kind, func(t *testing.T) {
-			command := standardKinds()[tt.kind].Command
+			command := standardKinds()[strings.Fields(tt.kind)[0]].Command
 			if err := exec.CommandContext(t.Context(), command[0], command[1], tt.needs).Run(); err != nil {
 				t.Skipf("%s: %v", tt.needs, err)
 			}

@@ -34,6 +34,16 @@ func TestVersionWhoseSessionFailsDoesNotReplaceOneThatWorks(t *testing.T) {
 			w.pagesFail.Store(false)
 			w.has(w.get("eve", "/a/"), "200 one in")
 
+			// The same happens after a restart of the engine.
+			w.stop()
+			w.pagesFail.Store(true)
+			w.open()
+			w.has(w.get("joe", "/a/count"), "200")
+			w.wait(time.Minute)
+			w.pagesFail.Store(false)
+			w.has(w.get("joe", "/a/"), "200 one in")
+			w.has(w.api("GET", "documents", ""), "did not start: a session fails")
+
 			w.write("a/"+settingsFile, readyElsewhere+"check_session: false")
 			w.has(w.try("a", "2"), "ready")
 			w.has(w.get("kim", "/a/"), "500")
@@ -51,7 +61,12 @@ func TestVersionWhoseSessionFailsIsDeployedIfNoneWorks(t *testing.T) {
 			w.wait(10 * time.Second)
 			w.equal("processes of the idle app", w.alive.Load(), 0)
 		}
+		w.has(w.trial("a", "").Warning, "a session fails")
+		w.stop()
+		w.open()
 		w.has(w.get("ada", "/a/"), "500 page fails too")
+		w.wait(5 * time.Second)
+		w.has(w.trial("a", "").Warning, "a session fails")
 	})
 }
 
@@ -128,5 +143,18 @@ func TestDroppedVersionsDoNotServeEvenIfTheNewestFails(t *testing.T) {
 		w.write("a/main", "exits")
 		w.has(w.api("POST", "trial", `{"document": "a", "drop": true}`), engine.TrialDropped)
 		w.has(w.get("ada", "/a/"), "could not start")
+	})
+}
+
+func TestDropStopsARemovedAppDespiteItsUsersAndWaitsForItsExit(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		const drop = `{"document": "a", "drop": true}`
+		w.deploy("a/main", "stops slowly")
+		w.echo(w.socket("ada", "a"))
+		testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, "a")))
+		w.has(w.api("POST", "trial", drop), "waiting")
+		w.wait(time.Minute)
+		w.has(w.api("POST", "trial", drop), engine.TrialDropped)
+		w.equal("processes", w.alive.Load(), 0)
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -38,6 +39,10 @@ func (s *Server) postTrial(r *http.Request) any {
 	if req.Drop {
 		return s.dropVersions(r.Context(), req.Document)
 	}
+	var files []file
+	if req.ID == "" && CheckName(req.Document) == nil {
+		files, _ = listFiles(filepath.Join(s.o.Dir, req.Document)) // The scanner meets the same error, and reports it.
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a := s.apps[req.Document]
@@ -46,7 +51,7 @@ func (s *Server) postTrial(r *http.Request) any {
 		return engine.Trial{State: api.TrialWaiting, Detail: "the engine has not found the app's folder"}
 	}
 	if req.ID == "" {
-		return a.knownResult()
+		return a.knownResult(files)
 	}
 	if i := slices.IndexFunc(a.trials, func(t *trial) bool { return t.id == req.ID }); i >= 0 {
 		return a.trials[i].withOutput()
@@ -63,36 +68,44 @@ func (s *Server) postTrial(r *http.Request) any {
 	return t.Trial
 }
 
-// dropVersions leaves an app only the version that is in its folder now. The others must not run on data that is being restored, not
-// even while that one is being built, or if it fails.
+// dropVersions leaves an app only the version that is in its folder now, if any, and stops the processes of the others. They must not
+// run on data that is being restored or removed, not even while that version is being built, or if it fails.
 func (s *Server) dropVersions(ctx context.Context, name string) engine.Trial {
 	began := time.Now()
 	s.requestScan()
 	if !s.await(ctx, func() bool { return s.scanned.After(began) && (s.apps[name] == nil || !s.apps[name].updating) }) {
 		return engine.Trial{State: api.TrialWaiting}
 	}
+	state := engine.TrialDropped
 	s.update(func() {
-		if a := s.apps[name]; a != nil && len(a.versions) > 0 {
-			if a.versions = a.versions[len(a.versions)-1:]; a.problem != "" {
-				a.versions = nil
-			}
-			a.outdate(0)
+		a := cmp.Or(s.apps[name], &app{})
+		if a.versions = a.versions[max(len(a.versions)-1, 0):]; a.problem != "" {
+			a.versions = nil
+		}
+		dropped := func(p *process) bool { return !slices.Contains(a.versions, p.version) }
+		for _, p := range where(a.processes, dropped) {
+			a.end(p, errUnused, time.Now())
+		}
+		if slices.ContainsFunc(a.launched, dropped) {
+			state = api.TrialWaiting
 		}
 	})
-	return engine.Trial{State: engine.TrialDropped}
+	return engine.Trial{State: state}
 }
 
-// knownResult reports, without a start, whether the files in the app's folder have ever started or have only failed. A version that has
-// started once is the oldest one, so its later failures do not count.
-func (a *app) knownResult() engine.Trial {
+// knownResult reports, without a start, whether the files that the app's folder has now have ever started or have only failed. A version
+// that has started once is the oldest one, so its later failures do not count.
+func (a *app) knownResult(files []file) engine.Trial {
 	failure := a.problem
 	if len(a.versions) > 1 {
 		failure = cmp.Or(failure, a.newest().failure)
 	}
 	switch {
-	case a.updating:
+	case a.updating || !sameFiles(a.files, files):
 	case failure != "":
 		return engine.Trial{State: api.TrialFailed, Detail: oneLine(failure, maxLine)}
+	case len(a.versions) > 0 && a.newest().worked && a.newest().sessionFails:
+		return engine.Trial{State: api.TrialReady, Warning: errSession.Error()}
 	case len(a.versions) > 0 && a.newest().worked:
 		return engine.Trial{State: api.TrialReady}
 	}

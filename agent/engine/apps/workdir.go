@@ -26,10 +26,13 @@ import (
 const (
 	deployedFile = ".deployed-by-usher" // in the data folder, so that it moves with the home
 	copyingFile  = ".copied-by-usher"
-	maxDeployed  = 64 << 20 // bytes
+	maxRecord    = 64 << 20 // bytes of deployedFile and copiedFile
 	keptSums     = 4
 	folderWait   = 30 * time.Second
 )
+
+// TemporaryFiles is the ignore pattern for what the engine puts into a data folder only for a moment.
+const TemporaryFiles = "*/" + copyingFile + "*"
 
 // deployed records what has been copied to a data folder.
 type deployed struct {
@@ -77,6 +80,10 @@ func (s *Server) installCode(ctx context.Context, p *process, out *output) error
 			replicated = s.locks != nil || !doclock.Supported
 			deploys = slices.ContainsFunc(p.app.trials, func(t *trial) bool { return t.process == p })
 		})
+	}
+	if left, err := takeOwnership(dir, s.o.system.userID()); left > 0 || err != nil {
+		why := cmp.Or(err, fmt.Errorf("copying %d more would delay the start", left))
+		out.note(oneLine("the app can write the files from other nodes, but cannot set the modes and times of all: "+why.Error(), maxLine))
 	}
 	kept, err := copyCode(dir, p.version, deploys)
 	if err != nil {
@@ -133,10 +140,26 @@ func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 	err = cmp.Or(err, record.write(root))
 	for _, name := range todo[replace] {
 		if err == nil {
-			err = copyInto(root, code, name)
+			err = cmp.Or(removeJournals(root, name, want), copyInto(root, code, name))
 		}
 	}
 	return todo[keep], err
+}
+
+// journalSuffixes are those of the files in which SQLite and DuckDB keep changes to a database.
+func journalSuffixes() []string { return []string{"-wal", "-journal", ".wal"} }
+
+// removeJournals removes what is left of a database that the app has deleted, because it would be applied to the deployed one. It spares
+// deployed files, and names without an extension, beside which an app may have written any "-journal".
+func removeJournals(root *os.Root, name string, deployed map[string]string) error {
+	for _, suffix := range journalSuffixes() {
+		if info, err := root.Lstat(name + suffix); err == nil && info.Mode().IsRegular() && deployed[name+suffix] == "" && path.Ext(name) != "" {
+			if err := root.Remove(name + suffix); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // noteDeleted records which deployed files a process has deleted from its data folder.
@@ -168,7 +191,7 @@ func stateOf(root *os.Root, name string) string {
 			return ""
 		}
 	case err == nil && info.Mode().IsRegular():
-		hasJournal := slices.ContainsFunc([]string{"-wal", "-journal", ".wal"}, func(suffix string) bool {
+		hasJournal := slices.ContainsFunc(journalSuffixes(), func(suffix string) bool {
 			side, err := root.Lstat(name + suffix)
 			return err == nil && side.Size() > 0
 		})
@@ -197,7 +220,7 @@ func sumOf(root *os.Root, name string) string {
 // readDeployed returns an empty record if the folder has no valid one. All files that differ then count as changed by the app.
 func readDeployed(root *os.Root) deployed {
 	var d deployed
-	if info, err := root.Lstat(deployedFile); err == nil && info.Mode().IsRegular() && info.Size() <= maxDeployed {
+	if info, err := root.Lstat(deployedFile); err == nil && info.Mode().IsRegular() && info.Size() <= maxRecord {
 		if text, err := root.ReadFile(deployedFile); err != nil || json.Unmarshal(text, &d) != nil {
 			d = deployed{}
 		}
@@ -215,6 +238,7 @@ func (d deployed) write(root *os.Root) error {
 	return writeWhole(root, deployedFile, bytes.NewReader(encode(d)), 0o660, time.Time{})
 }
 
+// copyInto replaces a file in root with a copy of the one in code, which may be the same directory.
 func copyInto(root, code *os.Root, name string) error {
 	in, err := code.Open(name)
 	if err != nil {
@@ -233,7 +257,7 @@ func copyInto(root, code *os.Root, name string) error {
 
 // writeWhole replaces a file durably, because a part of one would count as the app's change. The old file may belong to the agent.
 func writeWhole(root *os.Root, name string, from io.Reader, mode fs.FileMode, modified time.Time) error {
-	_ = root.Remove(copyingFile) // It is left only after a crash.
+	_ = root.RemoveAll(copyingFile) // It is left only after a crash.
 	to, err := root.OpenFile(copyingFile, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return err

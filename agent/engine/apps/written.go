@@ -18,6 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
@@ -165,7 +166,7 @@ func recordCopy(p *process) error {
 
 // writtenIn returns the files that the process with the given directory has written into its copy.
 func writtenIn(dir string) (c copied, written []string) {
-	text, err := os.ReadFile(filepath.Join(dir, copiedFile))
+	text, err := durable.ReadStart(filepath.Join(dir, copiedFile), maxRecord)
 	if err != nil || json.Unmarshal(text, &c) != nil {
 		return c, nil
 	}
@@ -228,8 +229,8 @@ func (s *Server) noteWritten(p *process, out *output, log zerolog.Logger) {
 	}
 }
 
-// scanWritten deletes the written files that have been kept for long enough, and finds the apps that have others. It includes running
-// processes, so that the warning comes before their files are set aside.
+// scanWritten deletes the written files that have been kept for long enough, and finds the apps that have others, or bookmarks
+// that only this node has. It includes running processes, so that the warning comes before their files are set aside.
 func (c *scanner) scanWritten() {
 	began := time.Now()
 	if began.Sub(c.writtenAt) < writtenEvery {
@@ -244,6 +245,10 @@ func (c *scanner) scanWritten() {
 		} else {
 			wrote[app] = true
 		}
+	}
+	for _, a := range c.allApps() { // Only this goroutine changes hasFolder.
+		bookmarks, _ := os.ReadDir(filepath.Join(c.o.StateDir, bookmarksDir, a.name)) // Most apps have no such directory.
+		wrote[a.name] = wrote[a.name] || len(bookmarks) > 0 && !a.hasFolder
 	}
 	var running []*process
 	c.locked(func() { running = c.processes() })

@@ -83,3 +83,11 @@ func (f *Folder) pathFromDisk(name string) string {
 	}
 	return out
 }
+
+// Twin returns the other name in a library that gives the same name on the disk: the plain form of an escaped name, or the reverse.
+func Twin(name string) string {
+	if plain := unescape(name); plain != name {
+		return plain
+	}
+	return Escape(name)
+}

@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/library"
-	"github.com/ushercluster/usher/fsm"
 )
 
 // An app is a document that usher's own engine runs as processes. The engine starts its first process only for a call that has passed
@@ -23,6 +21,10 @@ import (
 const (
 	publishWithin = 20 * time.Second // how long a stopped app's files may stay unpublished without an attempt to send them
 	pauseLasts    = 15 * time.Second // after the last call of Pause
+	quorumWithin  = 5 * time.Second  // how long Leave waits for an election
+
+	// StopWithin is enough for an app to exit, which may take 5 minutes, and for its files to be published.
+	StopWithin = 6 * time.Minute
 )
 
 // app is an app of a local engine that needs a home.
@@ -131,24 +133,30 @@ func (h *Homes) Obstacle() string {
 }
 
 // Leave stops the apps whose home is this node, and waits until Run has published their files and released their homes. It returns early
-// if that is impossible. The node accepts no request for an app afterward.
-func (h *Homes) Leave(ctx context.Context, hasQuorum func() bool) {
+// if that is impossible, with the apps that are left. The node accepts no request for an app afterward.
+func (h *Homes) Leave(ctx context.Context, hasQuorum func() bool) (left []string) {
 	h.mu.Lock()
 	h.leaving = true
 	for _, o := range h.holds {
 		o.move = move{}
 	}
 	h.mu.Unlock()
-	for {
-		waits := slices.ContainsFunc(h.node.View().HomesOn(h.node.Self), func(row *fsm.Home) bool {
+	for quorumAt := time.Now(); ; left = nil {
+		waits := false
+		for _, row := range h.node.View().HomesOn(h.node.Self) {
 			// An agent that has just started may not know its engine's apps yet.
 			d, locked := document{row.Library, row.Document}, h.files.Observe(row.Library, row.Document).Locked
 			h.mu.Lock()
-			defer h.mu.Unlock()
-			return (h.halts(d) || locked) && h.obstacleOf(d) == ""
-		})
-		if !waits || !hasQuorum() || cadence.Sleep(ctx, 100*time.Millisecond) != nil {
-			return
+			if h.halts(d) || locked {
+				left, waits = append(left, row.Document), waits || h.obstacleOf(d) == ""
+			}
+			h.mu.Unlock()
+		}
+		if hasQuorum() {
+			quorumAt = time.Now()
+		}
+		if !waits || time.Since(quorumAt) >= quorumWithin || cadence.Sleep(ctx, 100*time.Millisecond) != nil {
+			return left
 		}
 	}
 }

@@ -39,15 +39,16 @@ func deploy(c *command.Call) error {
 	}
 	if c.CLI.IsSet("host") {
 		err = setUp(c, c.CLI.String("host"))
-	} else if c.CLI.IsSet("https") || c.CLI.IsSet("accept-terms") || c.CLI.IsSet("private-ca") {
+	} else if c.CLI.IsSet("https") || !c.CLI.IsSet("own-host") && (c.CLI.IsSet("accept-terms") || c.CLI.IsSet("private-ca")) {
 		err = command.Usage("add --host HOST, or run usher application set "+application+" --https", "--https needs --host")
 	}
 	if err != nil {
 		return err
 	}
 	l, err := checkEngines(c)
+	var certificate *sessions.Certificates
 	if err == nil && c.CLI.IsSet("own-host") {
-		err = checkOwnHost(c, l.Engines)
+		certificate, err = prepareOwnHost(c, l, name)
 	}
 	if err == nil {
 		err = confirmReplacement(c, l.Items, name)
@@ -70,7 +71,7 @@ func deploy(c *command.Call) error {
 		return start(c, name, done.At, "correct it and deploy again, or run usher app rollback "+output.ShellQuote(name))
 	}
 	if c.CLI.IsSet("own-host") {
-		return startAtOwnHost(c, name, try)
+		return startAtOwnHost(c, name, certificate, try)
 	}
 	return try()
 }

@@ -41,7 +41,7 @@ func rollback(c *command.Call) error {
 		return err
 	}
 	last, list := a.Deployments[0], "usher app show "+output.ShellQuote(a.Name)
-	spec := api.Rollback{Revision: last.Revision, To: c.CLI.Int("to"), Data: c.CLI.Bool("data")}
+	spec := api.RollbackSpec{Revision: last.Revision, To: c.CLI.Int("to"), Data: c.CLI.Bool("data")}
 	i := slices.IndexFunc(a.Deployments, func(d api.Deployment) bool { return d.Number == spec.To && d.Number != 0 })
 	switch {
 	case spec.Data && !c.CLI.IsSet("to"):

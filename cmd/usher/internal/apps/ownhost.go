@@ -10,47 +10,96 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// checkOwnHost fails before a deployment if --own-host could certainly not be applied after it.
-func checkOwnHost(c *command.Call, engines []api.AppsEngine) error {
-	if i := slices.IndexFunc(engines, func(e api.AppsEngine) bool { return !e.OwnHosts }); i >= 0 && c.CLI.String("own-host") != "" {
+const hostsKey = string(fsm.DoorDocumentHosts)
+
+// prepareOwnHost fails before a deployment if --own-host could not be applied after it. If the apps have HTTPS, it finds a CA for the
+// host, and returns the certificate to wait for.
+func prepareOwnHost(c *command.Call, l api.Apps, name string) (*sessions.Certificates, error) {
+	host := strings.ToLower(c.CLI.String("own-host"))
+	if err := checkOwnHost(c, l.Engines, host); err != nil || host == "" {
+		return nil, err
+	}
+	all, err := command.ListAll(c, c.API.Applications)
+	if err != nil {
+		return nil, err
+	}
+	var rows []*fsm.Application
+	for _, a := range all.Items {
+		rows = append(rows, &fsm.Application{
+			Name: a.Name, Hosts: a.Hosts, Engines: a.Engines, Settings: []fsm.Pair{{Key: hostsKey, Value: a.Settings[hostsKey]}},
+		})
+	}
+	owner := fsm.OwnerOf(rows, l.Engines[0].Engine)
+	switch user := slices.IndexFunc(rows, func(a *fsm.Application) bool { return slices.Contains(a.HostNames(), host) }); {
+	case owner == nil:
+		return nil, errNoApplication()
+	case slices.Contains(owner.DocumentHosts(), fsm.Pair{Key: host, Value: url.PathEscape(name)}):
+		return nil, nil //nolint:nilnil // The app has this host already.
+	case user >= 0:
+		return nil, command.Failed("choose another host; usher application show "+rows[user].Name+" lists its hosts",
+			"application %s already uses %s, so nothing was uploaded", rows[user].Name, host)
+	case all.Items[slices.Index(rows, owner)].Settings[string(fsm.DoorHTTPS)] != "true":
+		return nil, nil //nolint:nilnil // It needs no certificate.
+	}
+	certificates, err := sessions.PrepareCertificates(c, []string{host})
+	if err == nil && slices.ContainsFunc(l.Items, func(a api.App) bool { return a.Name == name }) {
+		err = certificates.ConfirmNewRoot("app "+name, "Move it to "+host)
+	}
+	return &certificates, err
+}
+
+func errNoApplication() error {
+	return command.Failed("an administrator creates it with --host HOST", "--own-host needs an application for the apps")
+}
+
+// checkOwnHost checks the form of the host, the caller's role and the versions of the nodes.
+func checkOwnHost(c *command.Call, engines []api.AppsEngine, host string) error {
+	if i := slices.IndexFunc(engines, func(e api.AppsEngine) bool { return !e.OwnHosts }); i >= 0 && host != "" {
 		return command.Failed("upgrade that node, and restart usher-apps there", "the engine on %s is too old for --own-host", engines[i].Node.Name)
 	}
-	if host := c.CLI.String("own-host"); host != "" && (!fsm.ValidHost(host) || host[0] == '*') {
+	if host != "" && (!fsm.ValidHost(host) || host[0] == '*') {
 		return command.Usage("write it like sales.example, without a scheme, port or path", "--own-host: %.80q is not a host name", host)
 	}
-	me, err := command.Invoke(c, c.API.Whoami)
-	if err == nil && me.Role != string(fsm.RoleAdmin) {
+	if me, err := command.Invoke(c, c.API.Whoami); err != nil {
+		return err
+	} else if me.Role != string(fsm.RoleAdmin) {
 		return command.Failed("ask an administrator to add it once; later deployments keep the host", "--own-host needs the role admin")
+	}
+	cluster, err := command.Invoke(c, c.API.Cluster)
+	if err == nil && host != "" && cluster.FeatureLevel < fsm.KindRecordDeployment.Level() {
+		return command.Failed("upgrade the nodes that usher node list shows with an older version",
+			"--own-host needs feature level %d", fsm.KindRecordDeployment.Level())
 	}
 	return err
 }
 
 // setOwnHost gives a deployed app a host name of its own, or takes it away if host is empty.
 func setOwnHost(c *command.Call, app api.App, host string) error {
-	const key = string(fsm.DoorDocumentHosts)
 	owner, _, named := strings.Cut(app.Document, ":")
 	if !named {
-		return command.Failed("an administrator creates it with --host HOST", "--own-host needs an application for the apps")
+		return errNoApplication()
 	}
 	a, err := command.InvokeWith(c, c.API.Application, owner)
 	if err != nil {
 		return err
 	}
 	own := "=" + url.PathEscape(app.Name)
-	entries := slices.DeleteFunc(strings.Split(a.Settings[key], ","), func(e string) bool { return e == "" || strings.HasSuffix(e, own) })
+	entries := slices.DeleteFunc(strings.Split(a.Settings[hostsKey], ","), func(e string) bool { return e == "" || strings.HasSuffix(e, own) })
 	if host != "" {
 		entries = append(entries, strings.ToLower(host)+own)
 	}
-	settings := map[string]string{key: strings.Join(entries, ",")}
-	if settings[key] == a.Settings[key] {
+	settings := map[string]string{hostsKey: strings.Join(entries, ",")}
+	if settings[hostsKey] == a.Settings[hostsKey] {
 		return nil
 	}
-	delete(a.Settings, key)
+	delete(a.Settings, hostsKey)
 	if maps.Copy(settings, a.Settings); len(entries) == 0 {
-		delete(settings, key)
+		delete(settings, hostsKey)
 	}
 	a.Settings = settings
 	a, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Application, error) {
@@ -62,24 +111,33 @@ func setOwnHost(c *command.Call, app api.App, host string) error {
 	return err
 }
 
-// startAtOwnHost applies --own-host, and calls start. It does that even if the host is refused, because the files are deployed.
-func startAtOwnHost(c *command.Call, name string, start func() error) error {
+// startAtOwnHost applies --own-host, waits for its certificate if that is not nil, and calls start. It calls start even if the host
+// cannot be used, because the files are deployed.
+func startAtOwnHost(c *command.Call, name string, certificate *sessions.Certificates, start func() error) error {
 	host := c.CLI.String("own-host")
-	a, refused := command.InvokeWith(c, c.API.App, name)
-	if refused == nil {
-		refused = setOwnHost(c, a, host)
+	a, err := command.InvokeWith(c, c.API.App, name)
+	if err == nil {
+		err = setOwnHost(c, a, host)
 	}
-	err := start()
-	switch {
-	case refused != nil:
+	if err != nil {
 		warn(c, "the files are deployed, but "+name+" keeps its address")
-	case err != nil && !strings.EqualFold(host, a.OwnHost):
-		// The version that still serves must stay where its users find it.
+		return cmp.Or(start(), err)
+	}
+	undo := func() { // The version that serves must stay where its users can reach it.
 		if setOwnHost(c, a, a.OwnHost) == nil {
 			warn(c, name+" keeps its address")
 		} else {
 			warn(c, name+" has its new address anyway")
 		}
 	}
-	return cmp.Or(err, refused)
+	if certificate != nil {
+		if err := certificate.AwaitCertificates("the deployment", "usher app deploy --own-host "+output.ShellQuote(host)+" again"); err != nil {
+			undo()
+			return cmp.Or(start(), err)
+		}
+	}
+	if err = start(); err != nil && !strings.EqualFold(host, a.OwnHost) {
+		undo()
+	}
+	return err
 }

@@ -203,7 +203,7 @@ type serveOptions struct {
 }
 
 // serve runs the agent until it fails, a signal arrives or s.stop is closed. After a second signal, or if stopping takes longer
-// than s.stopTimeout, it returns without waiting for the agent.
+// than s.stopTimeout, it returns without waiting for the agent. That time begins only once the apps with data have been moved.
 func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOptions) error {
 	ctx, cancel := context.WithCancelCause(parent)
 	defer cancel(nil)
@@ -232,9 +232,18 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 		stopDeadline = time.After(s.stopTimeout)
 	}
 	for {
+		var extend <-chan time.Time
+		if stopDeadline != nil {
+			extend = time.After(time.Second)
+		}
 		select {
 		case err := <-ended:
 			return err
+		case <-extend:
+			if a.MovesApps() {
+				n.send("EXTEND_TIMEOUT_USEC=60000000")
+				stopDeadline = time.After(s.stopTimeout)
+			}
 		case <-stopDeadline:
 			return command.Failed("the log shows what it was waiting for", "the agent did not stop within %s", s.stopTimeout)
 		// The agent is stopping on its own. Apply the stop timeout to that too, because a disk may hang.

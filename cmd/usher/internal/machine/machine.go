@@ -84,6 +84,7 @@ type RunningAgent interface {
 	Reload(ctx context.Context) (api.ConfigReload, error)
 	Ready() <-chan struct{}
 	Stopping() <-chan struct{}
+	MovesApps() bool
 	ID() peer.ID
 	Addrs() agent.Addrs
 }

@@ -96,6 +96,17 @@ func TestServeStopsOnSignalAndLimitsTheWait(t *testing.T) {
 	}
 }
 
+func TestStopMayTakeLongerWhileAppsAreBeingMoved(t *testing.T) {
+	a := &commandtest.Agent{Hang: true}
+	a.Moving.Store(true)
+	err := serveIn(t, a, func(f *commandtest.Fixture, _ chan struct{}) {
+		f.Signal <- syscall.SIGTERM
+		time.Sleep(5 * time.Minute)
+		a.Release <- struct{}{}
+	})
+	testkit.OK(t, err)
+}
+
 func TestRunInterruptiblyAbandonsAHangingFunction(t *testing.T) {
 	why, own := errors.New("over"), errors.New("its own error")
 	tests := []struct {

@@ -59,12 +59,21 @@ func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (h HTTPS, err error) {
 	if err != nil || !slices.ContainsFunc(all.Items, inUse) {
 		return h, err
 	}
+	err = h.ConfirmNewRoot("the application", "Switch to HTTPS")
+	return h, err
+}
+
+// ConfirmNewRoot asks before a change to something that has users, if it needs a private CA that has just been created.
+func (h *Certificates) ConfirmNewRoot(subject, change string) error {
+	if len(h.created) == 0 || len(h.replaced) > 0 { // A replacement has been confirmed already.
+		return nil
+	}
 	h.explainRoots()
 	h.roots = nil
-	if err := c.Confirm("browsers without this root will refuse the application. Switch to HTTPS now"); err != nil {
-		return h, command.Failed("once users have the root, run this again", "the application is unchanged")
+	if err := h.c.Confirm("browsers without this root will refuse %s. %s now", subject, change); err != nil {
+		return command.Failed("once users have the root, run this again", "%s is unchanged", subject)
 	}
-	return h, nil
+	return nil
 }
 
 func withHTTPS(settings map[string]string) map[string]string {

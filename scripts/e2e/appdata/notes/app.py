@@ -11,6 +11,12 @@ app = FastAPI()
 saved: pathlib.Path = pathlib.Path("notes.txt")
 entries: list[str] = saved.read_text().split() if saved.exists() else []
 
+# Only the owner of a file or directory can do this, which the app must be on every node.
+pathlib.Path("starts").mkdir(exist_ok=True)
+pathlib.Path("starts/last").touch()
+for name in ["starts", "starts/last"]:
+    os.chmod(name, 0o770)
+
 
 @atexit.register
 def save() -> None:

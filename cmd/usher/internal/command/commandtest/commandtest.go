@@ -104,6 +104,7 @@ type Agent struct {
 	ReadyChan    chan struct{}
 	StoppingChan chan struct{}
 	Reloads      atomic.Int64
+	Moving       atomic.Bool
 	Hang         bool
 	Release      chan struct{} // closing it lets a hanging Run return
 	Err          error
@@ -130,6 +131,9 @@ func (r *Agent) Ready() <-chan struct{} { return r.ReadyChan }
 
 // Stopping returns StoppingChan.
 func (r *Agent) Stopping() <-chan struct{} { return r.StoppingChan }
+
+// MovesApps returns Moving.
+func (r *Agent) MovesApps() bool { return r.Moving.Load() }
 
 // ID returns a fixed node ID.
 func (r *Agent) ID() peer.ID { return "aaaaaaaaaaaaaaaa" }

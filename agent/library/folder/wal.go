@@ -136,10 +136,13 @@ func (f *Folder) isMergeOf(r record) bool {
 		return false
 	}
 	defer log.Close()
-	same := start.Header == r.Merged.Log.Header
-	if same {
-		same = readCommits(log, r.Merged.Log, func(walCommit) bool { same = false; return false }) == nil && same
+	endsThere := func(last walPosition) bool {
+		err := readCommits(log, last, func(c walCommit) bool { last = c.end; return last.Offset <= r.Merged.Log.Offset })
+		return err == nil && last == r.Merged.Log
 	}
+	// The first search finds a new transaction cheaply. The second finds a log that has lost frames in a power failure, which SQLite
+	// then continues under the same header.
+	same := start.Header == r.Merged.Log.Header && endsThere(r.Merged.Log) && endsThere(start)
 	info, err := f.root.Lstat(r.Path)
 	return same && err == nil && statOf(info) == r.Merged.Main
 }

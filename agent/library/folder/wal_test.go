@@ -113,3 +113,28 @@ func TestCopyOfDatabaseSurvivesCommitsButNotARestartOfItsLog(t *testing.T) {
 		}
 	}
 }
+
+func TestDatabaseCountsAsChangedUnlessItsLogEndsWhereItWasCopied(t *testing.T) {
+	w, log := newWALFolder(t), fixture(t, "little.wal")
+	w.setLog(log[:w.ends[2]])
+	file, err := w.Take(t.Context(), "a.db", func(content.ID) {})
+	testkit.OK(t, err)
+	hole := slices.Clone(log[:w.ends[2]])
+	clear(hole[w.ends[0]+walFrameSize:][:512])
+	hole[w.ends[0]+walFrameSize] = 0xff
+	for what, tt := range map[string]struct {
+		log  []byte
+		same bool
+	}{
+		"no change":                 {log[:w.ends[2]], true},
+		"an unfinished transaction": {log[:w.ends[3]-1], true},
+		"a further transaction":     {log, false},
+		"a lost tail":               {log[:w.ends[1]], false},
+		"a lost first page":         {hole, false},
+	} {
+		w.setLog(tt.log)
+		if same := w.isMergeOf(recordOf(file, file.Taken)); same != tt.same {
+			t.Errorf("with %s, the database counts as unchanged = %v, want %v", what, same, tt.same)
+		}
+	}
+}

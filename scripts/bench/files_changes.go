@@ -105,7 +105,7 @@ func changedFile(ctx context.Context, r *report.Run, rsync, sshd string, rounds,
 		otherTook, otherCPU := medians(theirs)
 		fact += fmt.Sprintf("; rsync sends %.1f MiB in %.2f s, processor %.2f s", report.Median(theirBytes), otherTook, otherCPU)
 		goals[0].Note = fmt.Sprintf("%.1f times rsync's bytes", sent/report.Median(theirBytes))
-		goals = append(goals, report.Goal{Name: name + ", of rsync's processor time", Value: cpu / otherCPU, Limit: 3})
+		goals = append(goals, report.Goal{Name: name + ", of rsync's processor time", Value: cpu / otherCPU, Limit: 1.5})
 	}
 	return fact, goals, nil
 }

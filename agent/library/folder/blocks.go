@@ -1,10 +1,12 @@
 package folder
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
 	"os"
+	"slices"
 
 	"github.com/ushercluster/usher/agent/library/content"
 )
@@ -84,6 +86,52 @@ func (in *Incoming) Reuse(ctx context.Context, base content.ID, want content.Blo
 		}
 	}
 	return nil
+}
+
+// copyBlocks begins the copy of a changed file of the given size with the whole blocks that its agreed version also has. A block that
+// equals the one in that version's sealed copy has a known hash, and comparing costs a fraction of hashing. The caller copies the rest.
+func (in *Incoming) copyBlocks(source io.Reader, name string, size int64) error {
+	if size <= content.BlockSize {
+		return nil
+	}
+	base, _ := in.f.Installed(name) //nolint:errcheck // without a base, every block is hashed
+	had := in.f.BlocksOf(base.Content)
+	old, info := in.f.openRegular(past + "/" + base.Content.String())
+	if old == nil {
+		return nil
+	}
+	defer old.Close()
+	if !isSealed(info) {
+		return nil
+	}
+	block, piece := make([]byte, content.BlockSize), make([]byte, bufferSize)
+	for i := range min(had.Len(), int(min(size, base.Size)/content.BlockSize)) {
+		_, err := io.ReadFull(source, block)
+		switch {
+		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+			return content.ErrChanged
+		case err != nil:
+		case hasAt(old, in.Offset(), block, piece):
+			err = in.writeBlock(block, had.At(i))
+		default:
+			_, err = in.Write(block)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasAt reports whether a file has the given bytes at an offset. It reads them into piece, and stops at the first difference.
+func hasAt(file io.ReaderAt, at int64, want, piece []byte) bool {
+	for part := range slices.Chunk(want, len(piece)) {
+		if _, err := file.ReadAt(piece[:len(part)], at); err != nil || !bytes.Equal(piece[:len(part)], part) {
+			return false
+		}
+		at += int64(len(part))
+	}
+	return true
 }
 
 // writeBlock is Write for a whole block whose hash is known.

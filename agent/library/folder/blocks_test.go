@@ -134,3 +134,33 @@ func TestBlockHashesAreSweptWithTheirVersion(t *testing.T) {
 		t.Errorf("after Sweep, the lists of hashes are %v, %v; want only that of the current version", left, err)
 	}
 }
+
+func TestCopyOfChangedFileIsNamedByItsOwnBytes(t *testing.T) {
+	old := blockText("ab")
+	lastByte := old[:2*content.BlockSize-1] + "x" + old[2*content.BlockSize:]
+	for name, tt := range map[string]struct {
+		stored string // the second copy of the agreed version
+		sealed bool
+		next   string
+	}{
+		"the last byte of a block has changed":         {old, true, lastByte},
+		"the file has shrunk":                          {old, true, blockText("a")},
+		"the file has grown":                           {old, true, blockText("abc")},
+		"the second copy is damaged":                   {blockText("?"), true, lastByte},
+		"a program has written to the second copy too": {lastByte, false, lastByte},
+	} {
+		b := open(t, t.TempDir())
+		b.put("file", old)
+		second := past + "/" + idOf(old).String()
+		if b.writeDirectly(second, tt.stored); tt.sealed {
+			b.seal(second)
+		}
+		b.writeDirectly("file", tt.next)
+		file, err := b.Take(t.Context(), "file", func(content.ID) {})
+		testkit.OK(t, err)
+		copied, _ := os.ReadFile(filepath.Join(b.dir, incoming, idOf(tt.next).String()))
+		if string(copied) != tt.next || file.Size != int64(len(tt.next)) || b.BlocksOf(file.Content) == nil {
+			t.Errorf("%s: Take = %+v with a copy of %d bytes, want the file's own ID, bytes and block hashes", name, file, len(copied))
+		}
+	}
+}

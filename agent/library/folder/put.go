@@ -268,7 +268,7 @@ func (r *putRun) prepare(name string, want File, spare bool) (record, error) {
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = f.copyContent(want.Content, name); err == nil && want.Size < syncAlone {
+		if err = f.copyArrived(want.Content, name); err == nil && want.Size < syncAlone {
 			r.copies = append(r.copies, name)
 		}
 	}
@@ -318,6 +318,17 @@ func (f *Folder) take(from, name string, id content.ID) error {
 // copyStep is the number of bytes copied between checks for Interrupt.
 const copyStep = 256 << 20
 
+// copyArrived is copyContent for a caller that holds f.mu. Content in incoming was verified when it arrived, and no program can have
+// changed it, so its copy is not hashed again.
+func (f *Folder) copyArrived(id content.ID, name string) error {
+	from, _ := f.openRegular(incoming + "/" + id.String())
+	if from == nil {
+		return f.copyContent(id, name)
+	}
+	defer from.Close()
+	return f.copyFile(from, content.ID{}, name)
+}
+
 // copyContent copies content from elsewhere in the folder to name. It verifies the copy, because another program may have changed
 // the source.
 func (f *Folder) copyContent(id content.ID, name string) error {
@@ -333,7 +344,7 @@ func (f *Folder) copyContent(id content.ID, name string) error {
 	return err
 }
 
-// copyFile copies an open file to name. It fails with ErrDamaged if the bytes are not the given content.
+// copyFile copies an open file to name. It fails with ErrDamaged if the bytes are not the given content, unless id is zero.
 func (f *Folder) copyFile(from *os.File, id content.ID, name string) error {
 	info, err := from.Stat()
 	if err != nil {
@@ -355,7 +366,7 @@ func (f *Folder) copyFile(from *os.File, id content.ID, name string) error {
 	if errors.Is(err, io.EOF) {
 		_, err = to.Seek(0, io.SeekStart)
 	}
-	if err == nil {
+	if err == nil && id != (content.ID{}) {
 		var is content.ID
 		if is, _, err = content.Sum(reader{to, f}); err == nil && is != id {
 			err = ErrDamaged

@@ -57,7 +57,10 @@ func (f *Folder) takeCopy(ctx context.Context, name string, keep func(content.ID
 	defer in.Close()
 	buffer := make([]byte, min(before.Size+1, bufferSize))
 	source := io.LimitReader(steadyReader{ctx, from, before, IsLog(name)}, before.Size)
-	if _, err := io.CopyBuffer(struct{ io.Writer }{in}, source, buffer); err != nil {
+	if err = in.copyBlocks(source, name, before.Size); err == nil {
+		_, err = io.CopyBuffer(struct{ io.Writer }{in}, source, buffer)
+	}
+	if err != nil {
 		return File{}, asChanged(name, err)
 	}
 	f.cfg.step()

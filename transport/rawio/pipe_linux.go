@@ -111,11 +111,16 @@ func (p *Pipe) drain(fd uintptr) (done bool) {
 	return true
 }
 
+// splice never blocks, so it does not tell the runtime, whose monitor thread would wake up for each call.
 func splice(from, to, n int) (int, error) {
+	const flags = unix.SPLICE_F_NONBLOCK | unix.SPLICE_F_MOVE
 	for {
-		moved, err := unix.Splice(from, nil, to, nil, n, unix.SPLICE_F_NONBLOCK|unix.SPLICE_F_MOVE)
-		if !errors.Is(err, syscall.EINTR) {
-			return int(max(moved, 0)), err
+		moved, _, e := syscall.RawSyscall6(unix.SYS_SPLICE, uintptr(from), 0, uintptr(to), 0, uintptr(n), flags)
+		if e == 0 {
+			return int(moved), nil
+		}
+		if e != syscall.EINTR {
+			return 0, e
 		}
 	}
 }

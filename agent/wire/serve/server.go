@@ -65,7 +65,7 @@ type Server struct {
 	empty     chan struct{} // closed when conns becomes empty; nil unless Shutdown is waiting
 	closed    bool
 	sweeping  bool
-	stop      chan struct{} // stops sweepLoop and idle workers
+	stop      chan struct{} // stops sweepLoop
 	workers   workers
 	running   sync.WaitGroup
 }
@@ -90,7 +90,7 @@ func New(answer func(*Conn, *http1.Request), cfg Config) *Server {
 	return &Server{
 		Answer: answer, cfg: cfg, idle: Ticks(cfg.Idle), head: Ticks(cfg.Head),
 		listeners: map[*net.Listener]struct{}{}, conns: map[*Conn]struct{}{}, stop: stop,
-		workers: workers{next: make(chan *Conn), stop: stop},
+		workers: workers{next: make(chan *Conn)},
 	}
 }
 
@@ -259,6 +259,7 @@ func (s *Server) Close() {
 	s.closed = true
 	if !s.isStopped() {
 		close(s.stop)
+		close(s.workers.next)
 	}
 	s.closeListeners()
 	s.mu.Unlock()
@@ -305,8 +306,7 @@ const maxIdleWorkers = 128
 // workers reuses goroutines for successive connections, so that they keep the stacks that they grew during a handshake and a first
 // request.
 type workers struct {
-	next chan *Conn
-	stop <-chan struct{}
+	next chan *Conn // closed by Server.Close
 
 	mu   sync.Mutex
 	idle int
@@ -327,11 +327,7 @@ func (w *workers) run(c *Conn) {
 		if !w.addIdle(+1) {
 			return
 		}
-		select {
-		case c = <-w.next:
-		case <-w.stop:
-			c = nil
-		}
+		c = <-w.next
 		w.addIdle(-1)
 	}
 }

@@ -141,7 +141,7 @@ var wanted = []struct {
 	haproxy, nginx float64
 }{
 	{getName, 1.05, 0.95}, {"post-1m", 1, 1}, {"get-64k", 0.65, 0.85}, {"get-10m", 0.75, 0.6}, {"websocket", 1, 0.9},
-	{"idle-websocket", 0.3, 0.07}, {"idle-websocket-tls", 1.5, 0.7}, {"new-connection", 1.2, 1},
+	{"idle-websocket", 0.3, 0.07}, {"idle-websocket-tls", 1.5, 0.7}, {"new-connection", 1.05, 1},
 	{"tls-handshake", 0.8, 0.95}, {"tls-keep-alive", 0.9, 0.95}, {"http2", 0.95, 1.15},
 }
 

@@ -47,6 +47,7 @@ const (
 	mib = 1 << 20
 
 	messageBytes = 100 // of a WebSocket message
+	memorySetup  = "memory"
 	linearGroup  = "linear"
 	fewName      = "linear-64"
 	manyName     = "linear-4000"
@@ -69,8 +70,8 @@ var works = [...]work{
 	{name: "chunked", kind: requests, path: "/chunked/16384", size: 16 * kib, setup: plain},
 	{name: "new-connection", kind: connections, path: "/bytes/1024", size: kib, setup: plain},
 	{name: "websocket", kind: messages, path: "/echo", setup: plain},
-	{name: "idle-websocket", kind: idle, path: "/echo", setup: proxySetup{Agents: 1, Own: "memory"}},
-	{name: "idle-websocket-tls", kind: idle, path: "/echo", setup: proxySetup{TLS: true, Agents: 1, Own: "memory"}},
+	{name: "idle-websocket", kind: idle, path: "/echo", setup: proxySetup{Agents: 1, Own: memorySetup}},
+	{name: "idle-websocket-tls", kind: idle, path: "/echo", setup: proxySetup{TLS: true, Agents: 1, Own: memorySetup}},
 	{name: "tls-handshake", kind: connections, path: "/bytes/1024", size: kib, setup: secret},
 	{name: "tls-keep-alive", kind: requests, path: "/bytes/1024", size: kib, setup: secret},
 	{name: "http2", kind: overH2, path: "/bytes/1024", size: kib, setup: secret},

@@ -239,6 +239,9 @@ func (c *Client) refusal(resp *http.Response) error {
 	if mt != ProblemType || err != nil || p.Code == "" {
 		return fmt.Errorf("%w at %s: a different service responded with %s", ErrUnreachable, c.where, resp.Status)
 	}
+	if resp.Header.Get("X-Usher-Error") != "" { // A door's own error pages are problem documents too.
+		return fmt.Errorf("%w at %s: a door responded instead: %.200q", ErrUnreachable, c.where, p.Title)
+	}
 	p.Revision = headerNumber(resp.Header, HeaderIndex)
 	p.RetryAfter = int(headerNumber(resp.Header, "Retry-After"))
 	return p

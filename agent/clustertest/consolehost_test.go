@@ -91,6 +91,16 @@ func TestConsoleHostServesOnlyTheAPIAndOnlyOverHTTPS(t *testing.T) {
 			t.Errorf("POST from an app's page: %s, want 403", got)
 		}
 
+		laptop, err := api.NewClient(api.ClientConfig{Address: atConsole, Token: strings.TrimPrefix(admin, "Bearer "), Transport: v.Transport})
+		testkit.OK(t, err)
+		refused("lock you out")(laptop.SetSetting(ctx, "door.allow_networks", "192.0.2.0/24"))
+		set(t, n, "door.allow_networks", "192.0.2.0/24")
+		c.Settle()
+		if _, err := laptop.Whoami(ctx); !errors.Is(err, api.ErrUnreachable) || !strings.Contains(err.Error(), "restricted") {
+			t.Errorf("the door's own refusal is returned as %v, want ErrUnreachable with the door's text", err)
+		}
+		c.succeeds(n.API().UnsetSetting(ctx, "door.allow_networks"))
+
 		set(t, n, "api.allow_networks", "192.0.2.0/24")
 		c.Settle()
 		expect("a forged address", tasks, "403", "X-Forwarded-For", "192.0.2.7")
@@ -196,6 +206,10 @@ func TestUsersSignInAtTheConsoleHostForAppsAndTheConsole(t *testing.T) {
 		if _, err := n.API().UnsetSetting(ctx, "api.host"); !strings.Contains(fmt.Sprint(err), "users sign in at admin.example") {
 			t.Errorf("unset api.host: %v, want a refusal, because users sign in there", err)
 		}
+		n.expectWarning("at the usual port", "sign_in_unreachable/wiki", "")
+		set(t, n, "door.https_port", "8443")
+		c.Settle()
+		n.expectWarning("after the port has changed", "sign_in_unreachable/wiki", api.SeverityWarning)
 	})
 }
 
@@ -204,7 +218,9 @@ func TestFilesAndLinksWorkThroughAnyDoor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		n, ctx := c.Node(1), t.Context()
-		v := c.newVisitor(n).rotating(c)
+		v, admin := c.newVisitor(n), c.bearer("admin")
+		atFirst := v.Transport.(*http.Transport).Clone()
+		v.rotating(c)
 		set(t, n, "api.host", "admin.example")
 		c.Node(2).tagForEdge("files")
 		c.Node(3).tagForEdge("files")
@@ -256,6 +272,14 @@ func TestFilesAndLinksWorkThroughAnyDoor(t *testing.T) {
 				t.Errorf("using a link ends at %s with %s, want the console", last, status)
 			}
 			v.expect("a used link", link.URL, "404", link.URL, "404")
+		}
+
+		c.Net.Isolate(c.Node(2).Host)
+		client, err := api.NewClient(api.ClientConfig{Address: atConsole, Token: strings.TrimPrefix(admin, "Bearer "), Transport: atFirst})
+		testkit.OK(t, err)
+		began := time.Now()
+		if _, err := client.Upload(ctx, "documents", strings.NewReader("a"), 1); time.Since(began) > time.Minute {
+			t.Errorf("an upload that n1 relays to a silent node ends after %s with %v, want at most a minute", time.Since(began), err)
 		}
 
 		c.Node(2).Crash()

@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"crypto/x509"
 	"fmt"
 	"net/http"
@@ -70,6 +71,13 @@ func TestPrivateRootStaysValidThroughRenewalAndRestore(t *testing.T) {
 			if _, body := c.fetchAt(v.door.Host.IP()+":80", "http://wiki.corp.internal/usher/ca.crt"); body != all[0].Root.PEM {
 				t.Errorf("%s: /usher/ca.crt is %q, want the root", when, body)
 			}
+			_, body := c.fetchAt(v.door.Host.IP()+":80", "http://wiki.corp.internal/usher/ca.cer")
+			if sum := fmt.Sprintf("%x", sha256.Sum256([]byte(body))); sum != all[0].Root.Fingerprint {
+				t.Errorf("%s: the hash of /usher/ca.cer is %s, want the fingerprint %s", when, sum, all[0].Root.Fingerprint)
+			}
+		}
+		if err := n.API().RemoveCertificate(ctx, "root:wiki.corp.internal"); !strings.Contains(fmt.Sprint(err), "users need root:") {
+			t.Errorf("removing the root that users trust: %v, want a refusal", err)
 		}
 		works("at first")
 		c.succeeds(n.API().CreatePrivateCA(ctx, "corp.internal"))
@@ -78,6 +86,7 @@ func TestPrivateRootStaysValidThroughRenewalAndRestore(t *testing.T) {
 		c.succeeds(n.API().CreatePrivateCA(ctx, "early.corp.internal"))
 		n.privateCAs()
 		v.trust(early).expect("after a CA for a longer domain was added", "https://early.corp.internal/usher/status", "200")
+		testkit.OK(t, n.API().RemoveCertificate(ctx, "root:early.corp.internal"))
 		v.trust(all[0].Root)
 
 		first := n.Agent.View().Certificate("wiki.corp.internal").Leaf

@@ -62,6 +62,13 @@ func SignsInAtConsole(v fsm.View, a *fsm.Application) bool {
 	return v.ConsoleHost() != "" && signsIn(v.For(a)) && signInOf(v.For(a), a).Host() == v.ConsoleHost()
 }
 
+// SignsInAtAnotherPort reports whether an application's users sign in at the console's host, but not at its port, as happens when
+// door.https_port changes. Behind a proxy, the doors cannot know the right port. For tlsPort, see fsm.View.PublicPort.
+func SignsInAtAnotherPort(v fsm.View, a *fsm.Application, tlsPort int) bool {
+	return SignsInAtConsole(v, a) && len(fsm.DoorTrustedNetworks.In(v)) == 0 &&
+		!strings.EqualFold(strings.TrimSuffix(signInOf(v.For(a), a).URL, ":443"), v.ConsoleOrigin(tlsPort))
+}
+
 // PasswordHostOfApps returns the host of the password form if it also serves the apps that authors deploy as application a, and
 // otherwise "".
 func PasswordHostOfApps(v fsm.View, a *fsm.Application) string {

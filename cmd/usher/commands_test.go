@@ -457,6 +457,15 @@ func apiErrors() []errorCase {
 			a.on("GET /v1/status", answer{status: 502, body: "nginx"})
 		}},
 		{"remove-not-asked", []string{"node", "remove", "bi-1"}, func(*fakeAPI) {}},
+		{"remove-with-unpublished-files", []string{"node", "remove", "bi-1"}, func(a *fakeAPI) {
+			on := func(node string) api.Warning {
+				return api.Warning{
+					ID: "library_unpublished/data/" + node, Code: api.WarnLibraryUnpublished, Object: api.WarningObject{Kind: "library", Name: "data"},
+					Text: "library data on node " + node + ": 2 files are not published",
+				}
+			}
+			a.on("GET /v1/warnings", api.List[api.Warning]{Items: []api.Warning{on("bi-1"), on("bi-10")}})
+		}},
 		{"remove-where-users-sign-in", []string{"node", "remove", "bi-1"}, func(a *fakeAPI) { a.on("GET /v1/settings/sign_in.provider", api.Setting{Value: "corp"}) }},
 		{"task-remove-not-asked", []string{"task", "remove", "nightly"}, func(*fakeAPI) {}},
 		{"leave-not-asked", []string{"leave"}, func(*fakeAPI) {}},

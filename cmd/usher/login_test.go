@@ -78,8 +78,10 @@ func TestLoginSendsNoCredentialBeforeTheRootIsTrusted(t *testing.T) {
 	expect("with --yes", "", "--yes", append(login, "--yes")...)
 	expect("declined", "n\n", first, login...)
 	expect("a wrong fingerprint", "y\n", "does not have that fingerprint", append(login, "--fingerprint", strings.Repeat("0", 64))...)
+	expect("a SHA-1 thumbprint", "y\n", "64 hexadecimal digits", append(login, "--fingerprint", strings.Repeat("0", 40))...)
 	expect("confirmed", "y\n", "", login...)
 	expect("the saved login", "", "", "whoami")
+	expect("the last address", "", "", "login", "--token-file", file)
 	if code, _, said := f.Do("logout"); code != 0 {
 		t.Fatalf("logout: exit %d, %s", code, said)
 	}
@@ -88,7 +90,7 @@ func TestLoginSendsNoCredentialBeforeTheRootIsTrusted(t *testing.T) {
 	second := s.certify(t, "127.0.0.1")
 	expect("a changed root", "", "run usher login", "whoami")
 	expect("a changed root", "y\n", "has changed", login...)
-	expect("its fingerprint", "", "", append(login, "--fingerprint", strings.ToUpper(second[:2]+":"+second[2:]))...)
+	expect("its fingerprint", "", "", append(login, "--fingerprint", "sha256 Fingerprint="+strings.ToUpper(second[:2]+":"+second[2:]))...)
 	expect("the new root", "", "", "whoami")
 }
 
@@ -98,5 +100,32 @@ func TestConsoleFromALaptopNamesTheClustersAddress(t *testing.T) {
 	f.saveLogin(t, `{"address": "`+fake.URL+`", "token": "ushl_x.y", "expires": "2031-01-01T00:00:00Z"}`)
 	if code, out, said := f.Do("console", "--no-browser"); code != 0 || out != fake.URL+"/console/\n" {
 		t.Errorf("console: exit %d, %s%s; want the console at the saved address", code, out, said)
+	}
+}
+
+func TestMovingTheConsoleFromALaptopSaysToLogInAgain(t *testing.T) {
+	f, fake := newFixture(t), newFakeAPI(t)
+	fake.on("GET /v1/status", api.Status{OwnCertificates: true})
+	fake.on("GET /v1/settings/export", api.Settings{})
+	fake.on("GET /v1/certificates", api.List[api.DoorCertificate]{})
+	fake.on("GET /v1/settings/api.host", api.Setting{Value: "127.0.0.1"})
+	fake.on("PUT /v1/settings/api.host", api.Setting{Value: "new.internal"})
+	f.saveLogin(t, `{"address": "`+fake.URL+`", "token": "ushl_x.y", "expires": "2031-01-01T00:00:00Z"}`)
+	if code, out, said := f.Do("console", "--host", "new.internal"); code != 0 || !strings.Contains(out, "logged in, run usher login new.internal:") {
+		t.Errorf("console --host: exit %d, %s%s; want the advice to log in at the new host", code, out, said)
+	}
+}
+
+func TestAddingAHostOutsideThePrivateCAsWarnsOfAnotherRoot(t *testing.T) {
+	f, fake := newFixture(t), newFakeAPI(t)
+	wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{Settings: map[string]string{"door.https": "true"}}}
+	fake.on("GET /v1/applications/wiki", wiki)
+	fake.on("PUT /v1/applications/wiki", wiki)
+	fake.on("GET /v1/certificates", api.List[api.DoorCertificate]{Items: []api.DoorCertificate{
+		{Name: "root:corp.internal", Source: api.CertificateIsRoot, Hosts: []string{"corp.internal"}},
+	}})
+	_, _, said := f.Do("application", "set", "wiki", "--host", "wiki.corp.internal", "--host", "wiki.lan", "--address", fake.URL)
+	if !strings.Contains(said, "no private CA covers wiki.lan,") || strings.Contains(said, "covers wiki.corp.internal") {
+		t.Errorf("application set says %q, want a warning about wiki.lan alone", said)
 	}
 }

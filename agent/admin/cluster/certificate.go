@@ -103,7 +103,16 @@ func changeCertificate(c *rest.Call, name string, cmd fsm.Command) (none api.Doo
 }
 
 func removeCertificate(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
-	_, err := c.Propose(&fsm.RemoveCertificate{Name: strings.ToLower(c.Request.PathValue("name"))})
+	name := strings.ToLower(c.Request.PathValue("name"))
+	v, err := c.Read()
+	if err != nil {
+		return api.Nothing{}, err
+	}
+	if host := doorcerts.DependentHost(v, name); host != "" {
+		return api.Nothing{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, "users need "+name+" to trust "+host,
+			"usher ca rotate --doors replaces a root; to do without it, first give that host another certificate")
+	}
+	_, err = c.Propose(&fsm.RemoveCertificate{Name: name})
 	return api.Nothing{}, err
 }
 

@@ -9,11 +9,15 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // The doors pass the requests for api.host to the handler of the TCP listener, so its checks apply to them too. Clients cannot choose
@@ -91,19 +95,39 @@ func (c *Call) relay() bool {
 		StopBody: func() { _ = connection.SetReadDeadline(time.Unix(1, 0)) },
 	}
 	for i, node := range nodes {
-		resp, err := c.Peers().RoundTrip(c.Ctx, node, req)
+		err := c.relayTo(node, req)
 		if _, notSent := errors.AsType[*upstream.NotSentError](err); notSent && i < len(nodes)-1 {
 			continue
 		}
 		if err != nil {
 			c.Fail(NewProblem(http.StatusBadGateway, api.CodeUnreachable, "this request needs node "+RefOf(c.Backend().View(), node).Name+
 				", which does not respond", "check whether it took effect, and try again"))
-		} else {
-			c.copyResponse(resp)
 		}
 		break
 	}
 	return true
+}
+
+// relayTo sends a node's response to the client. It gives up before relaySilence if gossip declares the node failed.
+func (c *Call) relayTo(node peer.ID, req *upstream.Request) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(c.Ctx)
+	defer cancel()
+	watching.Go(func() {
+		defer cancel()
+		failed := func(p peer.Peer) bool { return p.ID == node && p.Status == peer.StatusFailed }
+		for cadence.Sleep(ctx, time.Second) == nil {
+			if slices.ContainsFunc(c.Backend().Peers(), failed) {
+				return
+			}
+		}
+	})
+	resp, err := c.Peers().RoundTrip(ctx, node, req)
+	if err == nil {
+		c.copyResponse(resp)
+	}
+	return err
 }
 
 // steadyBody is a request body that times out only if the client stops sending.

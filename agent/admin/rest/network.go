@@ -54,11 +54,12 @@ func addressAllowed(networks []netip.Prefix, remote string, atDoor bool) bool {
 
 // CheckNoLockout refuses a value that would lock out the caller who sets it.
 func (c *Call) CheckNoLockout(key, canon string) error {
-	if key != allowNetworksKey || c.Origin != OriginTCP || addressAllowed(fsm.Networks(canon), c.Request.RemoteAddr, c.AtDoor()) {
+	guards := key == allowNetworksKey || key == string(fsm.DoorAllowNetworks) && c.AtDoor()
+	if !guards || c.Origin != OriginTCP || addressAllowed(fsm.Networks(canon), c.Request.RemoteAddr, c.AtDoor()) {
 		return nil
 	}
 	host, _, _ := net.SplitHostPort(c.Request.RemoteAddr)
-	return Invalid("setting "+allowNetworksKey+": "+canon+" would lock you out: you connect from "+host,
+	return Invalid("setting "+key+": "+canon+" would lock you out: you connect from "+host,
 		"add "+host+", or set it on a node itself, over its socket")
 }
 

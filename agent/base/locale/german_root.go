@@ -11,6 +11,8 @@ func germanRoot() map[string]string {
 			"Browser vertrauen dieser Website, sobald ihr Stammzertifikat installiert ist. Es gilt nur für %s und die Subdomains davon.",
 		"Download it, and ask your administrator whether the file's SHA-256 fingerprint is the right one. It should be: %s": "" +
 			"Laden Sie es herunter, und lassen Sie sich den SHA-256-Fingerabdruck der Datei von Ihrem Administrator bestätigen. Er sollte lauten: %s",
+		"To compute it, run Get-FileHash usher-ca.cer in PowerShell, or shasum -a 256 usher-ca.cer on macOS and Linux.": "" +
+			"Sie berechnen ihn in PowerShell mit Get-FileHash usher-ca.cer, unter macOS und Linux mit shasum -a 256 usher-ca.cer.",
 		"Windows: open the file, choose Install Certificate, and select the store Trusted Root Certification Authorities.": "" +
 			"Windows: Öffnen Sie die Datei, wählen Sie „Zertifikat installieren“ und den Speicher „Vertrauenswürdige Stammzertifizierungsstellen“.",
 		"macOS: open the file in Keychain Access, and set its trust to Always Trust.": "" +

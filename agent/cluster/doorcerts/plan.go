@@ -91,6 +91,22 @@ func issuerOf(v fsm.View, host string, secure bool) string {
 	return ""
 }
 
+// DependentHost returns a host with HTTPS that no existing CA would certify if the named private CA were removed, or "".
+func DependentHost(v fsm.View, name string) string {
+	root, p := v.Certificate(name), PlanOf(v)
+	if root == nil || name != RootName(Domain(root)) {
+		return ""
+	}
+	for _, host := range v.HTTPSHosts() {
+		otherRoot := func(c *fsm.Certificate) bool { return c.Name != name && c.Name == RootName(Domain(c)) && Within(host, Domain(c)) }
+		public := v.CA() != "" && certs.Orderable(host) && !IsPrivateName(host)
+		if p.issuers[RowName(host)] == privateIssuer(root) && !public && !slices.ContainsFunc(p.Rows, otherRoot) {
+			return host
+		}
+	}
+	return ""
+}
+
 // presentIssuer returns who has issued the certificate that the cluster has obtained for a host, or "".
 func presentIssuer(v fsm.View, host string) string {
 	if c := v.Certificate(RowName(host)); c != nil {
@@ -170,8 +186,9 @@ func (p Plan) inUse(c *fsm.Certificate, now time.Time) bool {
 	if c.ACME {
 		return p.needed[c.Name]
 	}
-	if Domain(c) != "" {
-		return slices.Contains(slices.Collect(maps.Values(p.issuers)), privateIssuer(c))
+	if Domain(c) != "" { // The doors serve a root's certificates until another CA has replaced them.
+		serves := func(row *fsm.Certificate) bool { return p.needed[row.Name] && row.Leaf.Directory == privateIssuer(c) }
+		return slices.Contains(slices.Collect(maps.Values(p.issuers)), privateIssuer(c)) || slices.ContainsFunc(p.Rows, serves)
 	}
 	return slices.ContainsFunc(c.Leaf.Hosts, func(host string) bool {
 		served := choose(p.Rows, host, now)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/ecdsa"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -59,7 +60,8 @@ func isPrivate(issuer string) bool { return strings.HasPrefix(issuer, privatePre
 
 // CheckDomain returns an error unless a private CA may be limited to a lowercase domain.
 func CheckDomain(domain string) error {
-	if !certs.Orderable(domain) || len(domain) > maxDomain {
+	malformed := func(label string) bool { return len(label) > 63 || strings.Trim(label, "-") != label } // RFC 5280 4.2.1.6
+	if !certs.Orderable(domain) || len(domain) > maxDomain || slices.ContainsFunc(strings.Split(domain, "."), malformed) {
 		return fmt.Errorf("%.64q is not a domain name such as corp.example.com", domain)
 	}
 	// The list's fallback makes every unknown single label a suffix, but no one can register names below those.
@@ -124,7 +126,7 @@ func NewRoot(domain string, now time.Time) (fsm.Leaf, []byte, error) {
 			Subject:   pkix.Name{CommonName: fmt.Sprintf("%.64s", "usher "+role+" "+id+" for "+domain)},
 			NotBefore: now.Add(-backdate), NotAfter: now.Add(rootLife),
 			IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-			// A type of name without a constraint is unrestricted (RFC 5280 4.2.1.10), so the other types get one too.
+			// A type of name without a constraint is unrestricted (RFC 5280 4.2.1.10), so the other types of addresses get one too.
 			PermittedDNSDomainsCritical: true, PermittedDNSDomains: []string{domain},
 			PermittedEmailAddresses: []string{"invalid"}, PermittedURIDomains: []string{"invalid"},
 			ExcludedIPRanges: []*net.IPNet{
@@ -155,6 +157,12 @@ func issue(template *x509.Certificate, issuer tls.Certificate) (tls.Certificate,
 	if err != nil {
 		return tls.Certificate{}, err
 	}
+	point, err := key.PublicKey.Bytes()
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	id := sha256.Sum256(point)
+	template.SubjectKeyId = id[:20] // Go adds one only for a CA, but RFC 5280 4.2.1.2 recommends it for all.
 	if issuer.Leaf == nil {
 		issuer.Leaf, issuer.PrivateKey = template, key
 	}
@@ -200,7 +208,8 @@ func (a *attempt) sign(ctx context.Context) error {
 	}
 	now := a.Now()
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "usher door"}, DNSNames: []string{a.host}, NotBefore: now.Add(-backdate), NotAfter: now.Add(privateLife),
+		Subject:  pkix.Name{Organization: []string{"usher"}, OrganizationalUnit: []string{fmt.Sprintf("%.64s", a.host)}},
+		DNSNames: []string{a.host}, NotBefore: now.Add(-backdate), NotAfter: now.Add(privateLife),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	if !now.Before(issuer.Leaf.NotAfter) {

@@ -233,7 +233,7 @@ guides() {
   rm "$work/cookies2"
   expect "and the wiki, with her grant" sign_in 2
   follow serve/apps 'Let authors deploy'
-  follow serve/apps 'Deploy a new version' '/rollback/d'
+  follow serve/apps 'Deploy a new version' '/rollback/d; / remove /d'
   follow operate/monitoring Monitoring '/receiver add/d; /warning test/d'
   follow operate/monitoring Prometheus
   for n in 1 2 3; do
@@ -280,7 +280,14 @@ intranet() {
   on=4 run_command 'usher status' 'nodes 2 of 3 alive'
   on=4 run_command 'usher app deploy ./sales'
   on=4 run_command 'usher file put sales/app.R apps/hello/app.R'
+
+  step 'the first address accepts connections, but its agent hangs'
+  ip link set v1 up
+  on=4 run_command 'usher status' 'nodes 3 of 3 alive'
+  guest 1 systemctl kill --kill-whom=main --signal=STOP usher
+  on=4 run_command 'usher whoami'
   on=4 run_command 'usher logout'
+  guest 1 systemctl kill --kill-whom=main --signal=KILL usher || true # the watchdog may have ended it
 }
 
 # page_at PORT loads the demo's document into the screen, as text.

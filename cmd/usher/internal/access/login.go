@@ -28,8 +28,9 @@ import (
 func loginCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "login", Usage: "connect this computer to a cluster, with your account or a token", ArgsUsage: "[ADDRESS]",
-		Description: "ADDRESS is the host name that usher console --host has set, or the URL of a node's admin API. Sign in with the browser, " +
-			"and paste the code that the page shows; that is valid for 8 hours. With --token-file, the command saves that token " +
+		Description: "ADDRESS is the host name that usher console --host has set, or the URL of a node's admin API. The default is that of " +
+			"the last login. Sign in with the browser, and paste the code that the page shows; that is valid for 8 hours. " +
+			"With --token-file, the command saves that token " +
 			"instead. Until you run usher logout, commands then go to ADDRESS with your permissions, unless you specify --address, " +
 			"USHER_ADDRESS or a token.\n\nIf this computer does not know the root of the certificate there, you must confirm its " +
 			"fingerprint. usher then trusts that root, and no other, for this address.",
@@ -49,7 +50,11 @@ func loginRun(p *command.Program, c *cli.Context) error {
 	if c.Args().Len() > 1 {
 		return command.Usage("usher login HOST", "usher login takes one address")
 	}
-	address, err := loginAddress(cmp.Or(c.Args().First(), p.Address(c)))
+	given := cmp.Or(c.Args().First(), p.Address(c))
+	if last, err := p.SavedLogin(); given == "" && err == nil && last != nil {
+		given = last.Address
+	}
+	address, err := loginAddress(given)
 	if err != nil {
 		return err
 	}
@@ -69,7 +74,14 @@ func loginRun(p *command.Program, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return finishLogin(call, address, token, root)
+	err = finishLogin(call, address, token, root)
+	if command.IsCode(err, api.CodeUnauthenticated) && strings.HasPrefix(token, api.LoginPrefix) {
+		return command.NewFailure(command.ExitDenied, errors.New("the pasted code is wrong, or has expired"), "run usher login again")
+	}
+	if value, _ := p.Env("USHER_TOKEN"); err == nil && value != "" {
+		fmt.Fprintln(p.Stderr, "warning: commands ignore this login while USHER_TOKEN is set")
+	}
+	return err
 }
 
 // loginAddress returns the URL for a host or address. It rejects one to which the token would be sent unencrypted over the network.

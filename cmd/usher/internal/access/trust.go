@@ -4,8 +4,10 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"strings"
 
@@ -24,6 +26,9 @@ func establishTrust(c *command.Call, address string) (root *x509.Certificate, of
 		}
 		defer client.Close()
 		return command.Invoke(c, client.SignInOffer)
+	}
+	if b, err := hex.DecodeString(givenFingerprint(c)); c.CLI.IsSet("fingerprint") && (err != nil || len(b) != sha256.Size) {
+		return nil, offer, command.Usage(askFingerprint, "--fingerprint must be a SHA-256 fingerprint, which has 64 hexadecimal digits")
 	}
 	saved, err := c.SavedRoot(address)
 	if err != nil {
@@ -71,21 +76,31 @@ func rootOf(chain []*x509.Certificate, address string, c *command.Call) (*x509.C
 	return root, nil
 }
 
+const askFingerprint = "an administrator gets the right one from usher cluster ca --doors, " +
+	"or for a node's own port from usher ca show --output json"
+
+// givenFingerprint returns the digits of --fingerprint, which may also be the whole line that openssl prints.
+func givenFingerprint(c *command.Call) string {
+	text := strings.NewReplacer(":", "", " ", "").Replace(strings.ToLower(c.CLI.String("fingerprint")))
+	return strings.TrimPrefix(strings.TrimPrefix(text, "sha256"), "fingerprint=")
+}
+
 // acceptRoot returns an error unless the user vouches for a root. A question is not enough to replace a saved one.
 func acceptRoot(c *command.Call, address string, root, saved *x509.Certificate) error {
-	const ask = "an administrator gets the right one from usher cluster ca --doors, or for a node's own port from usher ca show --output json"
 	fingerprint := fmt.Sprintf("%x", sha256.Sum256(root.Raw))
-	given := strings.TrimPrefix(strings.NewReplacer(":", "", " ", "").Replace(strings.ToLower(c.CLI.String("fingerprint"))), "sha256")
+	u, _ := url.Parse(address) // loginAddress has checked it
 	switch {
-	case given == fingerprint:
+	case givenFingerprint(c) == fingerprint:
 		return nil
+	case c.CLI.IsSet("fingerprint") && u.Port() == "" && net.ParseIP(u.Hostname()) != nil: // A door has no private CA for an address.
+		return command.Failed(command.FindHost, "the root of %s does not have that fingerprint", address)
 	case c.CLI.IsSet("fingerprint"):
-		return command.Failed(ask, "the root of %s does not have that fingerprint, so someone may be impersonating it", address)
+		return command.Failed(askFingerprint, "the root of %s does not have that fingerprint, so someone may be impersonating it", address)
 	case saved != nil:
-		return command.Failed("if the root was replaced, add --fingerprint; "+ask,
+		return command.Failed("if the root was replaced, add --fingerprint; "+askFingerprint,
 			"the root of %s has changed since you trusted it, so someone may be impersonating it", address)
 	case !c.Terminal.In:
-		return command.Usage("add --fingerprint; "+ask, "this computer does not know the root of %s", address)
+		return command.Usage("add --fingerprint; "+askFingerprint, "this computer does not know the root of %s", address)
 	}
 	fmt.Fprintf(c.Stderr, "This computer does not know the root of %s. Its SHA-256 fingerprint is\n\n  %s\n\n", address, fingerprint)
 	return c.Confirm("Is that the fingerprint that your administrator gave you")

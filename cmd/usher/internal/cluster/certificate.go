@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
 )
 
 func certificateCommand(p *command.Program) *cli.Command {
@@ -129,7 +130,11 @@ func certificateRenew(c *command.Call) error {
 }
 
 func certificateRemove(c *command.Call) error {
-	if err := c.Confirm("delete certificate %s and its key from all doors", c.Arg(0)); err != nil {
+	question := "delete certificate %s and its key from all doors"
+	if strings.HasPrefix(c.Arg(0), fsm.RootPrefix) {
+		question = "delete the private CA %s permanently; its hosts get certificates from another CA, which users must trust"
+	}
+	if err := c.Confirm(question, c.Arg(0)); err != nil {
 		return err
 	}
 	if err := c.Do(func(ctx context.Context) error { return c.API.RemoveCertificate(ctx, c.Arg(0)) }); err != nil {

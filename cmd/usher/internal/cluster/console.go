@@ -88,11 +88,24 @@ func consoleServe(c *command.Call, host string) error {
 	if err != nil {
 		return err
 	}
+	old, err := command.InvokeWith(c, c.API.Setting, string(fsm.APIHost))
+	if err != nil {
+		return err
+	}
 	s, err := command.Request(c, func(ctx context.Context) (api.Setting, error) {
 		return c.API.SetSetting(ctx, string(fsm.APIHost), host)
 	})
 	if err != nil {
 		return err
+	}
+	// The address that this command uses has just stopped serving the API, so it cannot wait for the certificate.
+	if u, err := url.Parse(c.API.Address()); err == nil && old.Value != "" &&
+		strings.EqualFold(u.Hostname(), old.Value) && !strings.EqualFold(old.Value, host) {
+		https.ExplainRoots()
+		return c.Print(s, func(o *output.Printer) {
+			o.Line("the console and the API have moved from %s to %s", old.Value, host)
+			o.Line("next: on every computer that has logged in, run usher login %s", strings.Replace(u.Host, u.Hostname(), host, 1))
+		})
 	}
 	if err := https.AwaitCertificates("the console's host", "usher console --host "+host); err != nil {
 		return err

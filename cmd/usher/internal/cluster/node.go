@@ -324,7 +324,7 @@ func nodeRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Confirm("%s%s", removalQuestion(n, c.CLI.Bool("force")), SignOutWarning(c)); err != nil {
+	if err := c.Confirm("%s%s", removalQuestion(n, c.CLI.Bool("force")), RemovalWarning(c, n.Name)); err != nil {
 		return err
 	}
 	err = c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(n.ID), c.CLI.Bool("force")) })
@@ -357,17 +357,27 @@ func removalQuestion(n api.Node, force bool) string {
 	return q
 }
 
-// SignOutWarning returns a warning that removing a node signs everyone out, for the confirmation question. It returns "" if sign-in is
-// not configured, or if the setting cannot be read.
-func SignOutWarning(c *command.Call) string {
+// RemovalWarning returns what the confirmation question adds about files and sign-ins. It leaves out what it cannot read.
+func RemovalWarning(c *command.Call, node string) (text string) {
 	if c.CLI.Bool("yes") {
 		return ""
 	}
-	s, _ := command.InvokeWith(c, c.API.Setting, "sign_in.provider", api.Stale())
-	if s.Value == "" {
-		return ""
+	all, _ := command.Invoke(c, c.API.Warnings, api.Stale())
+	for _, w := range all.Items {
+		if strandsFiles(w, node) {
+			text += "; the cluster will not get these files: " + output.Printable(w.Text)
+		}
 	}
-	return "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
+	if s, _ := command.InvokeWith(c, c.API.Setting, "sign_in.provider", api.Stale()); s.Value != "" {
+		text += "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
+	}
+	return text
+}
+
+// strandsFiles reports whether a warning is about files that only the given node has.
+func strandsFiles(w api.Warning, node string) bool {
+	return (w.Code == api.WarnLibraryUnpublished || w.Code == api.WarnLibrarySetAside) &&
+		strings.HasPrefix(w.ID+"/", w.Code+"/"+w.Object.Name+"/"+node+"/")
 }
 
 // noQuorumAdvice returns the next step if a node cannot be removed without a quorum.

@@ -63,6 +63,9 @@ func (p *Program) NewClient(address, token string, root *x509.Certificate) (*api
 		cfg.TLS = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
 		cfg.TLS.RootCAs.AddCert(root)
 	}
+	if strings.HasPrefix(address, "https:") {
+		cfg.Dial = dialHealthy(cfg)
+	}
 	return api.NewClient(cfg)
 }
 
@@ -76,9 +79,11 @@ func IsLocalAddress(address string) bool {
 	return u.Hostname() == "localhost" || u.Hostname() == "" || ip.IsLoopback() || ip.IsUnspecified()
 }
 
+// FindHost is the advice for an address that is not the admin API's.
+const FindHost = "use the console's host name, which an administrator sets with usher console --host NAME"
+
 // ExplainConnection adds advice to an error if it means that there is no usable admin API at an address.
 func ExplainConnection(err error, address string) error {
-	const findHost = "use the console's host name, which an administrator sets with usher console --host NAME"
 	if _, explained := errors.AsType[*Failure](err); explained || !errors.Is(err, api.ErrUnreachable) {
 		return err
 	}
@@ -87,10 +92,10 @@ func ExplainConnection(err error, address string) error {
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, unknownName := errors.AsType[*net.DNSError](err)
 	_, noResponse := errors.AsType[net.Error](err)
-	next := findHost
+	next := FindHost
 	switch {
 	case wrongName:
-		next = "the certificate is for another name: " + findHost + "; a node's own port with api.tls: internal needs its IP address"
+		next = "the certificate is for another name: " + FindHost + "; a node's own port with api.tls: internal needs its IP address"
 	case invalid:
 		next = "check this computer's clock; an administrator can check the certificate with usher cluster certificate list"
 	case untrusted:
@@ -100,9 +105,9 @@ func ExplainConnection(err error, address string) error {
 	case unknownName:
 		next = "check the host name, and whether this computer is on the network that knows it"
 	case noResponse:
-		next = "check the address and this computer's network; if the cluster is up, " + findHost
+		next = "check the address and this computer's network; if the cluster is up, " + FindHost
 	case strings.HasPrefix(address, "http:"):
-		next = "use https:// instead of http://, and replace the token if one was sent; " + findHost
+		next = "use https:// instead of http://, and replace the token if one was sent; " + FindHost
 	}
 	return NewFailure(ExitUnreachable, err, next)
 }

@@ -310,7 +310,7 @@ func (h *Host) leave(c *command.Call) error {
 		what = " and remove its files in " + cfg.DataDir
 	}
 	if err := c.Confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what,
-		cluster.SignOutWarning(c)); err != nil {
+		cluster.RemovalWarning(c, s.Node.Name)); err != nil {
 		return err
 	}
 	err = c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(s.Node.ID), c.CLI.Bool("force")) })

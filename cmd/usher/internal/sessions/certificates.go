@@ -161,8 +161,8 @@ func (h *Certificates) comparePresent(have []api.DoorCertificate, host string) {
 	}
 }
 
-// explainRoots says how users come to trust the hosts of private CAs.
-func (h Certificates) explainRoots() {
+// ExplainRoots says how users come to trust the hosts of private CAs.
+func (h Certificates) ExplainRoots() {
 	for _, host := range h.hosts {
 		if h.roots[host] != "" {
 			fmt.Fprintf(h.c.Stderr, "browsers trust %s once they have the root of the cluster's private CA, with the SHA-256 fingerprint\n  %s\n"+
@@ -204,7 +204,7 @@ func (h Certificates) AwaitCertificates(stored, again string) error {
 				"%s is stored, but the order of a certificate for %s failed: %s", stored, host, output.Printable(x.Error))
 		}
 	}
-	h.explainRoots()
+	h.ExplainRoots()
 	return nil
 }
 

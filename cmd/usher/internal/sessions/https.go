@@ -11,6 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -45,6 +47,9 @@ func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (h HTTPS, err error) {
 			delete(spec.Settings, httpsKey)
 			return h, confirmEndOfHTTPS(c, before, spec.Settings)
 		}
+		if spec.Settings[httpsKey] == "true" {
+			warnOfNewRoots(c, hostNames(spec.Hosts))
+		}
 		h.c, h.plain = c, spec.Settings[httpsKey] == ""
 		return h, nil
 	}
@@ -68,12 +73,29 @@ func (h *Certificates) ConfirmNewRoot(subject, change string) error {
 	if len(h.created) == 0 || len(h.replaced) > 0 { // A replacement has been confirmed already.
 		return nil
 	}
-	h.explainRoots()
+	h.ExplainRoots()
 	h.roots = nil
 	if err := h.c.Confirm("browsers without this root will refuse %s. %s now", subject, change); err != nil {
 		return command.Failed("once users have the root, run this again", "%s is unchanged", subject)
 	}
 	return nil
+}
+
+// warnOfNewRoots names the hosts for which a cluster with a private CA is about to create another one.
+func warnOfNewRoots(c *command.Call, hosts []string) {
+	if !slices.ContainsFunc(hosts, doorcerts.IsPrivateName) {
+		return
+	}
+	all, _ := command.ListAll(c, c.API.Certificates) // The change itself reports any error.
+	isRoot := func(x api.DoorCertificate) bool { return x.Source == api.CertificateIsRoot }
+	for _, host := range hosts {
+		covers := func(x api.DoorCertificate) bool {
+			return certs.Matches(x.Hosts, host) || isRoot(x) && doorcerts.Within(host, x.Hosts[0])
+		}
+		if doorcerts.IsPrivateName(host) && slices.ContainsFunc(all.Items, isRoot) && !slices.ContainsFunc(all.Items, covers) {
+			fmt.Fprintf(c.Stderr, "warning: no private CA covers %s, so its users need another root; usher cluster ca --doors prints it\n", host)
+		}
+	}
 }
 
 func withHTTPS(settings map[string]string) map[string]string {

@@ -102,7 +102,12 @@ type RollbackSpec struct {
 
 	To   int  `json:"to,omitempty"`   // the number of the deployment to return to; by default the last other one that has not failed
 	Data bool `json:"data,omitempty"` // with To: also restore that deployment's data
+
+	Detach bool `json:"detach,omitempty"` // roll back despite CodeDetachesData
 }
+
+// CodeDetachesData (409) refuses to replace an app that has data: true with a version that says nothing about data.
+const CodeDetachesData Code = "detaches_data"
 
 // AppRemoval is the body of POST /v1/apps/{app}/remove.
 type AppRemoval struct {

@@ -99,9 +99,12 @@ func TestRemovalStopsAnAppWithoutData(t *testing.T) {
 		s.succeeds(s.sales.RemoveApp(t.Context(), "sales", api.AppRemoval{}, nil))
 		for _, e := range s.engines[:2] {
 			e.mu.Lock()
-			s.equal("whether the engine on "+e.node.Name+" was told to stop the app", e.drops > 0, true)
+			s.equal("whether the engine on "+e.node.Name+" was told to stop the app", e.dropped, true)
 			e.mu.Unlock()
 		}
+		s.try(s.deploy(s.sales, "sales", "main=two"))
+		list, _ := s.deployments()
+		s.equal("the deployments of a later app of that name", list, "1 started;")
 	})
 }
 

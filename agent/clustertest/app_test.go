@@ -30,7 +30,7 @@ type appsEngine struct {
 	secrets   engine.Secrets
 	isolation *engine.Isolation
 	outdated  bool // it cannot drop versions
-	drops     int
+	dropped   bool
 	data      string // the folder for the apps' data
 	silent    bool   // it does not report that it runs apps
 }
@@ -59,8 +59,8 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			t.State = map[string]string{"n1": api.TrialFailed, "n2": api.TrialWaiting}[e.node.Name]
 		}
 		var req engine.TrialRequest
-		if json.NewDecoder(r.Body).Decode(&req); req.Drop && !e.outdated {
-			t.State, e.drops = engine.TrialDropped, e.drops+1
+		if json.NewDecoder(r.Body).Decode(&req); req.Scan && !e.outdated {
+			t.State, e.dropped = engine.TrialScanned, req.Drop
 		}
 		out = t
 	case "secrets":

@@ -37,6 +37,8 @@ func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(engine.Report{Version: 1, ListTag: "1", Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data}})
 	case "documents":
 		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Discards: true}}})
+	case "trial":
+		json.NewEncoder(w).Encode(engine.Trial{State: engine.TrialScanned})
 	case "/doc/sales":
 		if e.lock == nil {
 			e.lock, _ = os.Open(doclock.Path(e.data))
@@ -140,6 +142,31 @@ func TestDataOfARunningAppCanBeReplacedAndRemoved(t *testing.T) {
 		if !strings.Contains(string(text), "data: true") || strings.Contains(string(text), api.WarnLibrarySetAside) {
 			t.Errorf("the warnings are %s, want the engine's about written files, and nothing set aside", text)
 		}
+	})
+}
+
+func TestDeploymentRecordsAllThatTheAppHasSaved(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		s.add(s.Node(1), "x")
+		s.deploy(s.sales, "sales", `main=two usher-app.yaml={"data":true}`)
+		s.add(s.Node(1), "xx")
+		s.equal("a rollback with data", s.rollBackTo(1, true), "")
+		s.add(s.Node(1), "xx")
+	})
+}
+
+func TestAppLosesItsDataFolderOnlyOnRequest(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		for _, files := range []string{"main=two", `main=two usher-app.yaml={"title":"a"}`} {
+			_, err := s.sales.DeployApp(t.Context(), "sales", s.upload(s.sales, files), nil)
+			s.equal("deploying "+files, problemCode(err), api.CodeDetachesData)
+		}
+		for _, files := range []string{`main=two usher-app.yaml={"data":false}`, "main=three", `main=four usher-app.yaml={"data":true}`} {
+			s.deploy(s.sales, "sales", files)
+		}
+		s.equal("a rollback to a version without the line", s.rollBackTo(0, false), api.CodeDetachesData)
+		_, newest := s.deployments()
+		s.succeeds(s.sales.RollBackAppTo(t.Context(), "sales", api.RollbackSpec{Revision: newest, Detach: true}, nil))
 	})
 }
 

@@ -31,13 +31,14 @@ type TrialRequest struct {
 	ID         string `json:"id"`          // see api.TrialSpec
 	SecretsTag string `json:"secrets_tag"` // the trial begins only once the engine has these secrets
 
-	// Drop starts nothing. It makes the engine scan the app's folder and forget all earlier versions, and gives TrialDropped once
-	// their processes have exited.
+	// Scan starts nothing. It gives TrialScanned once the engine has the version that is in the app's folder now.
+	Scan bool `json:"scan,omitempty"`
+	// Drop, with Scan, also makes the engine forget all earlier versions, and waits until their processes have exited.
 	Drop bool `json:"drop,omitempty"`
 }
 
-// TrialDropped is the state for a TrialRequest with Drop that has been carried out.
-const TrialDropped = "dropped"
+// TrialScanned is the state for a TrialRequest with Scan that has been carried out.
+const TrialScanned = "scanned"
 
 // Trial is the response to POST trial. Its fields are those of api.Trial.
 type Trial struct {

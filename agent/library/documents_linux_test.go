@@ -119,6 +119,7 @@ func TestNoPartOfAStaleSaveIsPublished(t *testing.T) {
 func TestAppsNamesReachOtherNodesUnchanged(t *testing.T) {
 	names := []string{
 		"2030-01-01 10:30:00.csv", "photo.jpg", "Photo.JPG", "PHOTO.jpg", "ann/a", "Ann/a", "what?/con", "dot.", "é", "\xff", "%esc%%41", "A",
+		"trip", "trip-journal",
 	}
 	withApp(t, fsm.FeatureLevel, func(t *testing.T, a, b *machine) {
 		for round, home := range []*machine{a, b} {

@@ -145,6 +145,11 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 		run("app "+line, "GET /v1/apps/sales", recorded)
 	}
 
+	for _, line := range []string{"app rollback sales", "app rollback sales --yes"} {
+		run(line, "POST /v1/apps/sales/rollback", refused(409, api.CodeDetachesData, "", ""), api.PublishLine{Published: &api.Published{Files: 1}})
+	}
+	run("app rollback sales", trial, trials(ready, api.Trial{State: api.TrialWaiting}), trials(ready))
+
 	// An engine that disappears during its trial is no success.
 	f.Now = func() time.Time { clock = clock.Add(time.Minute); return clock }
 	run("app rollback sales", trial, trials(ready, api.Trial{State: api.TrialStarting}), trials(ready))

@@ -102,7 +102,12 @@ func changeApp(prepare func(*rest.Call, appFolder) (publication, error)) func(*r
 
 func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 	want, err := deployedFiles(c, f)
-	return func(report progressFunc) (api.Published, error) { return h.replaceCode(c, f, want, false, report) }, err
+	if err == nil && h.detaches(c, f, want) {
+		err = rest.NewProblem(http.StatusConflict, api.CodeDetachesData,
+			"nothing was deployed, because the new version lacks data: true, so app "+f.name+" would no longer see what it has saved",
+			"add that line to "+appSettings+", or the line data: false if that is intended")
+	}
+	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, err
 }
 
 // replaceCode makes want the only files of an app. With always, that is a deployment even if the app has these files already.
@@ -174,8 +179,7 @@ func (f appFolder) previous() (out []fsm.FileChange, _ error) {
 			kept, lost = kept || len(all) > 0, lost || len(all) == 0 && row.Created != f.newest
 		}
 		if len(all) > 0 && !all[0].Deleted {
-			x := all[0]
-			out = append(out, fsm.FileChange{Path: row.Path, Content: x.Content, Size: x.Size, Executable: x.Executable, Changed: x.Changed})
+			out = append(out, changeTo(row.Path, all[0]))
 		}
 	}
 	// Cleaning leaves no trace of a deleted file. It goes by time, so it has spared this change only if one of its past versions is left.
@@ -185,6 +189,10 @@ func (f appFolder) previous() (out []fsm.FileChange, _ error) {
 			"deploy the earlier version from your own copy")
 	}
 	return out, nil
+}
+
+func changeTo(path string, x fsm.Version) fsm.FileChange {
+	return fsm.FileChange{Path: path, Content: x.Content, Size: x.Size, Executable: x.Executable, Changed: x.Changed}
 }
 
 // changesTo returns the changes that leave exactly the wanted files in the folder.
@@ -210,7 +218,7 @@ func (f appFolder) guarded(changes []fsm.FileChange) []fsm.FileChange {
 	var same *fsm.FileChange
 	for _, row := range f.rows {
 		if x, there := row.Present(); there && (same == nil || x.Size < same.Size) && ignored(f.library, row.Path) == nil {
-			same = &fsm.FileChange{Path: row.Path, Content: x.Content, Size: x.Size, Executable: x.Executable, Changed: x.Changed}
+			same = new(changeTo(row.Path, x))
 		}
 	}
 	if same != nil && !slices.ContainsFunc(changes, func(c fsm.FileChange) bool { return c.Path == same.Path }) {

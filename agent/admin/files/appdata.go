@@ -78,7 +78,7 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 	for _, change := range changes {
 		app, file, _ := strings.Cut(change.Path, "/")
 		if row.Name == api.AppsLibrary && file == appSettings && !change.Deleted {
-			if err := h.prepareData(c, app, change.Content, change.Size); err != nil {
+			if err := h.prepareData(c, app, []fsm.FileChange{change}); err != nil {
 				return out, err
 			}
 		} else if library.HasOneWriter(before, row.ID(), app) && isData() {
@@ -94,11 +94,8 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 			return err
 		}
 		for _, app := range names { // The changes may have removed the folder of an app that still needs one.
-			if l := c.Backend().View().Library(api.AppsLibrary); l != nil {
-				if is, there := c.Backend().View().File(l.ID(), app+"/"+appSettings).Present(); there {
-					err = errors.Join(err, h.prepareData(c, app, is.Content, is.Size))
-				}
-			}
+			v := c.Backend().View()
+			err = errors.Join(err, h.prepareData(c, app, v.FilesAt(v.Library(api.AppsLibrary), app, v.Revision())))
 		}
 		if err != nil {
 			c.Log().Warn().Err(err).Msg("cannot create the data folder of an app again")
@@ -226,14 +223,24 @@ func (h *handlers) pauseHere(in pauseRequest) (out pauseState) {
 	return out
 }
 
-// prepareData creates an app's data folder, and the library for it, if the app's settings declare data.
-func (h *handlers) prepareData(c *rest.Call, app string, settings fsm.Content, size int64) error {
-	file, err := h.Files.Open(c.Ctx, c.Backend().View().Library(api.AppsLibrary).ID(), settings, size)
+// declaredData is apps.DeclaredData for an app with the given files.
+func (h *handlers) declaredData(c *rest.Call, app string, files []fsm.FileChange) (keeps, says bool) {
+	i := slices.IndexFunc(files, func(f fsm.FileChange) bool { return f.Path == app+"/"+appSettings })
+	if i < 0 || apps.CheckName(app) != nil {
+		return false, false
+	}
+	file, err := h.Files.Open(c.Ctx, c.Backend().View().Library(api.AppsLibrary).ID(), files[i].Content, files[i].Size)
 	if err != nil {
-		return nil //nolint:nilerr // The publication reports missing content, and the engine a missing folder.
+		return false, true // The publication reports missing content, and the engine a missing folder.
 	}
 	defer file.Close()
-	if text, _ := io.ReadAll(io.LimitReader(file, 4<<20)); apps.CheckName(app) != nil || !apps.DeclaresData(text) {
+	text, _ := io.ReadAll(io.LimitReader(file, 4<<20))
+	return apps.DeclaredData(text)
+}
+
+// prepareData creates an app's data folder, and the library for it, if the app's files declare data.
+func (h *handlers) prepareData(c *rest.Call, app string, files []fsm.FileChange) (err error) {
+	if keeps, _ := h.declaredData(c, app, files); !keeps {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.Ctx, replicaWithin)

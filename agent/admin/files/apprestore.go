@@ -16,7 +16,8 @@ import (
 // data, so the requests need no further scope.
 
 const (
-	engineWait = 40 * time.Second // for the engines to notice that an app's code has changed, and for its processes to exit
+	engineWait = 10 * time.Second // for the engines to notice that an app's code has changed
+	exitGrace  = 30 * time.Second // for its processes to exit
 	exitWait   = 10 * time.Second // for what an app without a home has saved at its exit to be published
 )
 
@@ -29,8 +30,13 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, Overtaken(f.name)
 	}
 	code, err := f.rollBackTo(in.To)
+	if err == nil && !in.Detach && h.detaches(c, f, code) {
+		err = rest.NewProblem(http.StatusConflict, api.CodeDetachesData,
+			"the earlier version lacks data: true, so app "+f.name+" would no longer see what it has saved",
+			"deploy those files with that line, or confirm with usher app rollback --yes")
+	}
 	if err != nil || !in.Data {
-		return func(report progressFunc) (api.Published, error) { return h.replaceCode(c, f, code, false, report) }, err
+		return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, code, report) }, err
 	}
 	d, _ := f.deployment(in.To) // Without To, it has no data.
 	if d.Data.Files == 0 || h.DataLibrary(c) != api.AppDataLibrary {
@@ -74,10 +80,41 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 	return func(report progressFunc) (api.Published, error) {
 		out, err := h.replaceCode(c, f, nil, false, report)
 		if err == nil {
-			_ = h.dropEarlierVersions(c, f.name, out.At) // An engine that has missed this stops the app after its last user.
+			_ = h.awaitEngines(c, f.name, out.At, true) // An engine that has missed this stops the app after its last user.
 		}
 		return out, err
 	}, nil
+}
+
+// switchCode is replaceCode for a deployment or rollback, which records the app's data as it is published at that moment. An app with
+// data: true has to stop for its new code anyway, so switchCode stops it first, and the record has all that it has saved.
+func (h *handlers) switchCode(c *rest.Call, f appFolder, want []fsm.FileChange, report progressFunc) (out api.Published, err error) {
+	var row *fsm.Library
+	if keeps, _ := h.declaredData(c, f.name, f.serving()); keeps && len(f.changesTo(want)) > 0 {
+		row = f.view.Library(h.DataLibrary(c))
+	}
+	if row != nil {
+		refused := h.whileStopped(c, row, []string{f.name}, func() error {
+			if out, err = h.replaceCode(c, f, want, false, report); err == nil && c.Backend().View().Home(row.ID(), f.name) != nil {
+				_ = h.awaitEngines(c, f.name, out.At, false) // Otherwise the previous version starts once more.
+			}
+			return nil
+		})
+		if refused == nil {
+			return out, err
+		}
+		// The new code may be what corrects that.
+		c.Log().Warn().Err(refused).Str("app", f.name).Msg("cannot stop an app for a deployment, so its recorded data is incomplete")
+		c.RestartTimeout()
+	}
+	return h.replaceCode(c, f, want, false, report)
+}
+
+// detaches reports whether an app has data: true, and would lose that to files that say nothing about data.
+func (h *handlers) detaches(c *rest.Call, f appFolder, want []fsm.FileChange) bool {
+	keeps, _ := h.declaredData(c, f.name, f.serving())
+	_, says := h.declaredData(c, f.name, want)
+	return keeps && !says
 }
 
 // replaceAll stops an app, and replaces first its code and then its data in the library row. The change of the code records the data that
@@ -89,7 +126,7 @@ func (h *handlers) replaceAll(c *rest.Call, f appFolder, row *fsm.Library, code,
 			return err
 		}
 		// A replaced version must not start on the restored data. A removal need not fail for that, because it leaves nothing to damage.
-		if err = h.dropEarlierVersions(c, f.name, out.At); err == nil || code == nil {
+		if err = h.awaitEngines(c, f.name, out.At, true); err == nil || code == nil {
 			if !library.HasOneWriter(f.view, row.ID(), f.name) && cadence.Sleep(c.Ctx, exitWait) == nil {
 				c.RestartTimeout()
 			}
@@ -111,15 +148,19 @@ func (h *handlers) replaceAll(c *rest.Call, f appFolder, row *fsm.Library, code,
 	return out, err
 }
 
-// dropEarlierVersions waits until the running engines run only the code that an app has from a revision on.
-func (h *handlers) dropEarlierVersions(c *rest.Call, app string, revision uint64) error {
+// awaitEngines waits until the running engines have the code that an app has from a revision on. With drop, they run no other.
+func (h *handlers) awaitEngines(c *rest.Call, app string, revision uint64, drop bool) error {
 	defer c.RestartTimeout()
+	limit := engineWait
+	if drop {
+		limit += exitGrace
+	}
 	for began := time.Now(); ; {
 		c.RestartTimeout()
-		late := h.DropVersions(c, app, revision)
+		late := h.ScanApp(c, app, revision, drop)
 		if len(late) == 0 {
 			return nil
-		} else if time.Since(began) >= engineWait || cadence.Sleep(c.Ctx, time.Second) != nil {
+		} else if time.Since(began) >= limit || cadence.Sleep(c.Ctx, time.Second) != nil {
 			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
 				"the engine on "+late[0].Name+" has not received the code, or has not been restarted since an upgrade", "")
 		}

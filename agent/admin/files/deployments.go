@@ -36,7 +36,12 @@ func Deployments(v fsm.View, app string, limit int) (out []api.Deployment) {
 		}
 	}
 	out = append(out, slices.SortedFunc(maps.Values(inferred), func(a, b api.Deployment) int { return cmp.Compare(b.Revision, a.Revision) })...)
-	return out[:min(len(out), limit)]
+	out = out[:min(len(out), limit)]
+	isRemoval := func(d api.Deployment) bool { return d.Number == 0 && v.FilesAt(v.Library(api.AppsLibrary), app, d.Revision) == nil }
+	if i := slices.IndexFunc(out, isRemoval); i > 0 { // What precedes it belongs to an earlier app of this name.
+		return out[:i]
+	}
+	return out
 }
 
 // RecordDeployment proposes r in this node's name, unless the cluster cannot record deployments yet, or knows this already.
@@ -70,6 +75,16 @@ func (f appFolder) rollBackTo(number int) ([]fsm.FileChange, error) {
 		}
 	}
 	return f.filesAt(all[1].Code)
+}
+
+// serving returns the files of the latest deployment that has not failed, or else the present ones.
+func (f appFolder) serving() []fsm.FileChange {
+	for _, d := range f.view.Deployments(f.name) {
+		if d.Result != fsm.DeploymentFailed {
+			return f.view.FilesAt(f.library, f.name, d.Code.Revision)
+		}
+	}
+	return f.view.FilesAt(f.library, f.name, f.view.Revision())
 }
 
 func (f appFolder) deployment(number int) (fsm.Deployment, error) {

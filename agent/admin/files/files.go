@@ -28,8 +28,9 @@ type Deps struct {
 
 	// DataLibrary returns the name of the library in which apps keep their data. It may query other nodes.
 	DataLibrary func(*rest.Call) string
-	// DropVersions makes the engines stop and forget an app's versions from before a revision. It returns the running nodes that have not.
-	DropVersions func(c *rest.Call, app string, revision uint64) []api.Ref
+	// ScanApp makes the engines take an app's files as of a revision and, with drop, stop and forget its earlier versions. It returns the
+	// running nodes that have not done that yet.
+	ScanApp func(c *rest.Call, app string, revision uint64, drop bool) []api.Ref
 }
 
 type handlers struct {

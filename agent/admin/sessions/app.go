@@ -46,7 +46,8 @@ type appQuery struct {
 	App   string         `json:"app,omitempty"` // empty for all
 	Trial *api.TrialSpec `json:"trial,omitempty"`
 	Lines int            `json:"lines,omitempty"`
-	Drop  bool           `json:"drop,omitempty"` // see engine.TrialRequest
+	Scan  bool           `json:"scan,omitempty"` // see engine.TrialRequest
+	Drop  bool           `json:"drop,omitempty"` // likewise
 }
 
 // engineApps is the response of one engine to an appQuery.
@@ -120,7 +121,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 	v, library := c.Backend().View(), uint64(0)
 	for _, l := range v.Libraries() {
 		// What the app writes at its start or exit would be set aside on this node.
-		if home := v.Home(l.ID(), q.App); home != nil && home.Node != c.Self() && !home.Lost && !q.Drop {
+		if home := v.Home(l.ID(), q.App); home != nil && home.Node != c.Self() && !home.Lost && !q.Scan {
 			return engine.Trial{State: api.TrialSkipped, Detail: "the app runs only on its home, " + rest.RefOf(v, home.Node).Name}
 		}
 		if l.Name == api.AppsLibrary {
@@ -141,7 +142,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 			defer leave()
 		}
 	}
-	t, err := e.Try(ctx, engine.TrialRequest{Document: q.App, ID: q.Trial.ID, SecretsTag: secretsTag(v), Drop: q.Drop})
+	t, err := e.Try(ctx, engine.TrialRequest{Document: q.App, ID: q.Trial.ID, SecretsTag: secretsTag(v), Scan: q.Scan, Drop: q.Drop})
 	if err != nil {
 		return engine.Trial{State: api.TrialWaiting, Detail: err.Error()}
 	}
@@ -360,13 +361,13 @@ func (d Deps) DataLibrary(c *rest.Call) string {
 	return cmp.Or(name, api.AppDataLibrary)
 }
 
-// DropVersions implements files.Deps.DropVersions.
-func (d Deps) DropVersions(c *rest.Call, app string, revision uint64) []api.Ref {
+// ScanApp implements files.Deps.ScanApp.
+func (d Deps) ScanApp(c *rest.Call, app string, revision uint64, drop bool) []api.Ref {
 	v := c.Backend().View()
-	l := (&handlers{Deps: d}).queryApps(c, v, appQuery{App: app, Trial: &api.TrialSpec{Revision: revision}, Drop: true})
+	l := (&handlers{Deps: d}).queryApps(c, v, appQuery{App: app, Trial: &api.TrialSpec{Revision: revision}, Scan: true, Drop: drop})
 	late := slices.DeleteFunc(l.Missing, func(n api.Ref) bool { return !d.Overview.State(v).Alive(n.ID) })
 	for _, e := range l.Items {
-		if e.Trial.State != engine.TrialDropped {
+		if e.Trial.State != engine.TrialScanned {
 			late = append(late, e.Node)
 		}
 	}

@@ -172,10 +172,11 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 				out = append(out, overview.NewWarning(api.WarnDocumentFailed, about, text, "see its output with usher document log"))
 			}
 			if d.DiscardsOn != "" {
-				text := fmt.Sprintf("app %s writes files or bookmarks that are not replicated; node %s keeps the files for a week",
+				text := fmt.Sprintf("app %s has written files or bookmarks that are not replicated; node %s keeps the files for a week",
 					d.Name, rest.RefOf(s.View, d.DiscardsOn).Name)
 				out = append(out, overview.NewWarning(api.WarnAppWrites, api.WarningObject{Kind: "document", Name: key}, text,
-					"add the line data: true to its usher-app.yaml, or data: false if the files are disposable; usher app log lists them"))
+					"add the line data: true to its usher-app.yaml and upload those that it needs to app-data, or add data: false if they "+
+						"are disposable; usher app log lists them"))
 			}
 		}
 		slices.SortFunc(out, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })

@@ -184,7 +184,7 @@ func (s *Server) documents() engine.DocumentList {
 		if v := a.candidate(); v != nil {
 			d.Title, d.Description, d.Version = oneLine(v.Title, maxText), oneLine(v.Description, maxText), v.id
 			d.Error = cmp.Or(d.Error, a.newest().failure, a.crashReport(time.Now()))
-			d.Discards = a.wrote && a.newest().Data == nil
+			d.Discards = a.wrote && (a.newest().Data == nil || *a.newest().Data) // With data: true, they are from before that line.
 		}
 		if d.Error = oneLine(d.Error, maxText); !a.removed && len(list) < engine.MaxListedDocuments {
 			list = append(list, d)

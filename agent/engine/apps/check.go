@@ -52,12 +52,21 @@ func CheckSettings(folder fs.FS) error {
 	return err
 }
 
-func settingsIn(folder fs.FS) (s settings, _ error) {
+// readSettings returns the text of an app's usher-app.yaml, which is empty if there is none.
+func readSettings(folder fs.FS) ([]byte, error) {
 	if _, err := fs.Stat(folder, "usher-app.yml"); err == nil {
-		return s, errors.New("usher-app.yml would be ignored; rename it to " + settingsFile)
+		return nil, errors.New("usher-app.yml would be ignored; rename it to " + settingsFile)
 	}
 	text, err := readIn(folder, settingsFile)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return text, err
+}
+
+func settingsIn(folder fs.FS) (s settings, _ error) {
+	text, err := readSettings(folder)
+	if err != nil {
 		return s, err
 	}
 	c := &Config{Defaults: limits{UsersPerProcess: 1, MaxProcesses: 256}}

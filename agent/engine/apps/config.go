@@ -231,18 +231,15 @@ func isMainFile(name string) bool { return filepath.IsLocal(name) && name[0] != 
 
 // inspect returns the settings of the app in dir, including its kind and main file.
 func (c *Config) inspect(dir string) (s settings, err error) {
-	text, err := readFile(filepath.Join(dir, settingsFile))
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		s, err = c.parseSettings(text)
-	}
+	folder := os.DirFS(dir)
+	text, err := readSettings(folder)
 	if err != nil {
+		return s, err
+	}
+	if s, err = c.parseSettings(text); err != nil {
 		return s, fmt.Errorf("%s: %w", settingsFile, err)
 	}
-	folder := os.DirFS(dir)
 	files, _ := fs.Glob(folder, "*") // the pattern is valid
-	if slices.Contains(files, "usher-app.yml") {
-		return s, errors.New("usher-app.yml would be ignored; rename it to " + settingsFile)
-	}
 	r := readRecord(folder)
 	s.directories = r.Directories
 	found, err := c.identify(folder, files, s)

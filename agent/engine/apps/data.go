@@ -2,6 +2,7 @@ package apps
 
 import (
 	"encoding/json"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -21,10 +22,11 @@ import (
 // keepsData reports whether an app runs in its data folder.
 func (s settings) keepsData() bool { return s.Data != nil && *s.Data && !s.static }
 
-// DeclaresData reports whether the text of a usher-app.yaml has data: true.
-func DeclaresData(text []byte) bool {
+// DeclaredData reports whether the text of a usher-app.yaml has data: true, and whether it has that key at all.
+func DeclaredData(text []byte) (keeps, says bool) {
 	var s settings
-	return decode(text, &s, "app") == nil && s.keepsData()
+	valid := decode(text, &s, "app") == nil
+	return valid && s.keepsData(), !valid || s.Data != nil // No engine runs an invalid version.
 }
 
 func (s *Server) dataFolder(a *app) string { return filepath.Join(s.dataDir(), a.name) }
@@ -122,11 +124,7 @@ func (c *scanner) scanData() {
 }
 
 func (s *Server) allApps() (all []*app) {
-	s.locked(func() {
-		for _, a := range s.apps {
-			all = append(all, a)
-		}
-	})
+	s.locked(func() { all = slices.Collect(maps.Values(s.apps)) })
 	return all
 }
 

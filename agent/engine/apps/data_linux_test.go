@@ -106,6 +106,18 @@ func TestDeploymentReplacesCodeInTheDataFolderButNothingThatTheAppHasChanged(t *
 	})
 }
 
+func TestWarningAboutWrittenFilesOutlastsTheLineThatKeepsLaterOnes(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		w.get("ada", "/a/write?name=responses")
+		w.addLibrary()
+		w.deploy("a/"+settingsFile, "data: true")
+		w.has(w.try("a", "1"), "ready")
+		w.wait(2 * time.Minute)
+		w.has(w.api("GET", "documents", ""), "discards")
+	})
+}
+
 func TestCopyOfCodeStaysInsideTheDataFolder(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.addLibrary()

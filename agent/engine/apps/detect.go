@@ -84,7 +84,7 @@ func detect(folder fs.FS, files []string, s settings) (Record, error) {
 
 var (
 	notMain     = regexp.MustCompile(`(?i)(^|/)(\.|tests?[/_.]|conftest\.py|readme\.)|_test\.py$|^(pages|docs|examples|renv|www|static)/`)
-	programFile = regexp.MustCompile(`(?i)\.(py|r|php|rb|jl)$|^(package\.json|server\.js)$`)
+	programFile = regexp.MustCompile(`(?i)\.(py|r|php|rb|jl|qmd)$|^(package\.json|server\.js)$`)
 
 	importedModule = regexp.MustCompile(`(?m)^\s*(?:from|import) +([\w.]+)`)
 

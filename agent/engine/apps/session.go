@@ -15,6 +15,8 @@ import (
 
 	"github.com/coder/websocket"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
 )
 
 // Many frameworks run an app's code only for a user, so a broken version starts like any other. The engine therefore opens one session
@@ -22,6 +24,7 @@ import (
 
 const (
 	sessionTimeout = time.Minute
+	crashWait      = 3 * time.Second
 	checkAgent     = "usher-session-check" // the User-Agent of that session, which the launchers know too
 	maxMessage     = 64 << 20
 
@@ -49,6 +52,13 @@ func (s *Server) awaitSession(ctx context.Context, p *process) error {
 	}
 	err := s.openSession(ctx, p)
 	failed, warning := errors.Is(err, errSession), ""
+	// A crash closes the connection a moment before it is noticed. It ends ctx, and counts as a failed start.
+	if err != nil && !failed && cadence.Sleep(ctx, crashWait) != nil {
+		if !errors.Is(context.Cause(ctx), errUnused) && s.ctx.Err() == nil {
+			a.log.add("usher: the process has ended in the check of a session, which check_session: false in " + settingsFile + " turns off")
+		}
+		return ctx.Err()
+	}
 	switch {
 	case err == nil:
 	// The engine's own retries must not let a rejected version in merely because the working one has a bad moment.

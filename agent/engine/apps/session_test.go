@@ -2,6 +2,7 @@ package apps
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -70,6 +71,15 @@ func TestVersionWhoseSessionFailsIsDeployedIfNoneWorks(t *testing.T) {
 	})
 }
 
+func TestVersionThatCrashesInItsSessionDoesNotReplaceOneThatWorks(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one", "a/"+settingsFile, readyElsewhere)
+		w.write("a/main", "page crashes")
+		w.has(w.try("a", "1"), "failed signal: segmentation fault", "check_session: false")
+		w.has(w.get("ada", "/a/"), "200 one in")
+	})
+}
+
 func TestSessionThatTakesTooLongOnlyWarns(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one", "a/"+settingsFile, readyElsewhere)
@@ -99,6 +109,9 @@ func (f *fakeApp) sessionPage(w http.ResponseWriter, r *http.Request) bool {
 	switch {
 	case r.URL.Path != "/":
 		return false
+	case f.code == "page crashes":
+		time.AfterFunc(time.Second, func() { f.exit(errors.New("signal: segmentation fault")) })
+		panic(http.ErrAbortHandler)
 	case f.code == "page hangs":
 		<-r.Context().Done()
 	case f.code == "page fails", f.code == "page fails too", f.pagesFail.Load():
@@ -141,20 +154,22 @@ func TestDroppedVersionsDoNotServeEvenIfTheNewestFails(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one")
 		w.write("a/main", "exits")
-		w.has(w.api("POST", "trial", `{"document": "a", "drop": true}`), engine.TrialDropped)
+		w.has(w.api("POST", "trial", `{"document": "a", "scan": true}`), engine.TrialScanned)
+		w.has(w.get("ben", "/a/"), "200 one in")
+		w.api("POST", "trial", `{"document": "a", "scan": true, "drop": true}`)
 		w.has(w.get("ada", "/a/"), "could not start")
 	})
 }
 
 func TestDropStopsARemovedAppDespiteItsUsersAndWaitsForItsExit(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
-		const drop = `{"document": "a", "drop": true}`
+		const drop = `{"document": "a", "scan": true, "drop": true}`
 		w.deploy("a/main", "stops slowly")
 		w.echo(w.socket("ada", "a"))
 		testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, "a")))
 		w.has(w.api("POST", "trial", drop), "waiting")
 		w.wait(time.Minute)
-		w.has(w.api("POST", "trial", drop), engine.TrialDropped)
+		w.has(w.api("POST", "trial", drop), engine.TrialScanned)
 		w.equal("processes", w.alive.Load(), 0)
 	})
 }

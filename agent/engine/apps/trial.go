@@ -36,8 +36,13 @@ func (s *Server) postTrial(r *http.Request) any {
 	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
 		return problem(http.StatusBadRequest, engine.CodeBadRequest, err.Error())
 	}
-	if req.Drop {
-		return s.dropVersions(r.Context(), req.Document)
+	switch {
+	case req.Scan && !s.awaitScan(r.Context(), req.Document):
+		return engine.Trial{State: api.TrialWaiting}
+	case req.Scan && req.Drop:
+		return s.dropVersions(req.Document)
+	case req.Scan:
+		return engine.Trial{State: engine.TrialScanned}
 	}
 	var files []file
 	if req.ID == "" && CheckName(req.Document) == nil {
@@ -68,15 +73,17 @@ func (s *Server) postTrial(r *http.Request) any {
 	return t.Trial
 }
 
-// dropVersions leaves an app only the version that is in its folder now, if any, and stops the processes of the others. They must not
-// run on data that is being restored or removed, not even while that version is being built, or if it fails.
-func (s *Server) dropVersions(ctx context.Context, name string) engine.Trial {
+// awaitScan waits until the scanner has copied what an app's folder has now. It returns false if ctx ends first.
+func (s *Server) awaitScan(ctx context.Context, name string) bool {
 	began := time.Now()
 	s.requestScan()
-	if !s.await(ctx, func() bool { return s.scanned.After(began) && (s.apps[name] == nil || !s.apps[name].updating) }) {
-		return engine.Trial{State: api.TrialWaiting}
-	}
-	state := engine.TrialDropped
+	return s.await(ctx, func() bool { return s.scanned.After(began) && (s.apps[name] == nil || !s.apps[name].updating) })
+}
+
+// dropVersions leaves an app only the version that is in its folder now, if any, and stops the processes of the others. They must not
+// run on data that is being restored or removed, not even while that version is being built, or if it fails.
+func (s *Server) dropVersions(name string) engine.Trial {
+	state := engine.TrialScanned
 	s.update(func() {
 		a := cmp.Or(s.apps[name], &app{})
 		if a.versions = a.versions[max(len(a.versions)-1, 0):]; a.problem != "" {

@@ -100,7 +100,7 @@ func (f *Folder) journalOf(name string) string {
 		switch {
 		case err != nil, !info.Mode().IsRegular(), info.Size() == 0:
 		case suffix == "-journal" && strings.HasPrefix(f.head(side), "\x00\x00\x00\x00\x00\x00\x00\x00"):
-		case f.hasOneWriter(name), f.IsJournal(side):
+		case f.hasOneWriter(name) && f.IsSideFile(side), f.IsJournal(side):
 			return side
 		}
 	}

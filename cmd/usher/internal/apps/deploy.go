@@ -192,24 +192,21 @@ func start(c *command.Call, name string, revision uint64, remedy string) error {
 
 // awaitTrials polls until each node has a result, or has been waiting for too long.
 func awaitTrials(c *command.Call, name string, spec api.TrialSpec) (trials []api.Trial, _ error) {
-	var nodes []api.Ref // of the engines that have responded
-	began := c.Now()
+	began, begun := c.Now(), map[api.Ref]bool{}
 	err := c.PollUntil(func(g *command.Progress) (bool, error) {
 		l, err := command.Request(c, func(ctx context.Context) (api.List[api.Trial], error) { return c.API.TryApp(ctx, name, spec) })
 		if err != nil {
 			return false, err
 		}
-		trials = l.Items
-		// An engine that stops during the trial is no longer listed. The app may be the cause, so that must not count as a success.
-		for _, n := range nodes {
-			if !slices.ContainsFunc(trials, func(t api.Trial) bool { return t.Node == n }) {
-				trials = append(trials, api.Trial{Node: n, State: api.TrialWaiting, Detail: "the engine has stopped"})
+		// An engine that stops is no longer listed. If it has begun its trial, the app may be the cause, so that is no success.
+		for _, was := range trials {
+			begun[was.Node] = begun[was.Node] || was.State != api.TrialWaiting && was.State != api.TrialSkipped
+			if !slices.ContainsFunc(l.Items, func(t api.Trial) bool { return t.Node == was.Node }) {
+				state := map[bool]string{true: api.TrialWaiting, false: api.TrialSkipped}[begun[was.Node]]
+				l.Items = append(l.Items, api.Trial{Node: was.Node, State: state, Detail: "the engine has stopped"})
 			}
 		}
-		nodes = nodes[:0]
-		for _, t := range trials {
-			nodes = append(nodes, t.Node)
-		}
+		trials = l.Items
 		for _, t := range trials {
 			if t.State == api.TrialStarting {
 				g.Show("starting on %s%s", nodesIn(trials, t.State), lastLine(t))

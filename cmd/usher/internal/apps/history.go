@@ -57,6 +57,12 @@ func rollback(c *command.Call) error {
 		return err
 	}
 	done, err := c.API.RollBackAppTo(c.Ctx, a.Name, spec, nil)
+	if spec.Detach = command.IsCode(err, api.CodeDetachesData); spec.Detach {
+		if err = c.Confirm("the earlier version lacks data: true, so %s will not see what it has saved. Roll back anyway", a.Name); err == nil {
+			warn(c, "what "+a.Name+" has saved stays in its data folder, and returns with the line data: true")
+			done, err = c.API.RollBackAppTo(c.Ctx, a.Name, spec, nil)
+		}
+	}
 	switch {
 	case err != nil:
 		return err

@@ -19,7 +19,7 @@ type metrics struct {
 	classes         [6]prometheus.Counter  // the counters in requests, indexed by the status's first digit; 0 is for no response
 	refused         *prometheus.CounterVec // by reason
 	placements      *prometheus.CounterVec // by result
-	ruledOut        *prometheus.CounterVec // by rule
+	ruledOut        *ruleCounters
 	failures        *prometheus.CounterVec // by kind
 	moves           prometheus.Counter
 	relays          prometheus.Counter
@@ -64,9 +64,11 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		requests:   vec("requests_total", "User requests, by response status class (1xx to 5xx, none).", "class"),
 		refused:    vec("refused_total", "Requests, cookies and connections that the door refused, by code.", "reason"),
 		placements: vec("placements_total", "Session placements, by result (asked, guessed, returned, refused, none).", "result"),
-		ruledOut:   vec("rules_refused_total", "Session placements for which a rule excluded all engines, by rule.", "rule"),
-		failures:   vec("upstream_errors_total", "Failed attempts to forward a request, by kind.", "kind"),
-		moves:      counter("moves_total", "Sessions that moved: their engine or node was lost, or an operator moved them."),
+		ruledOut: &ruleCounters{
+			CounterVec: vec("rules_refused_total", "Session placements for which a rule excluded all engines, by rule.", "rule"),
+		},
+		failures: vec("upstream_errors_total", "Failed attempts to forward a request, by kind.", "kind"),
+		moves:    counter("moves_total", "Sessions that moved: their engine or node was lost, or an operator moved them."),
 		silent: vec("silent_agents_total",
 			"Agents that did not respond for node.fail_after (unheard: another agent can reach it; gone: it cannot).", "standing"),
 		relays: counter("relays_total", "Requests sent to their owner through another agent."),
@@ -92,7 +94,7 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		Name: "usher_door_connections", Help: "User connections, including idle ones and WebSockets.",
 	}, func() float64 { return float64(d.conns.Count()) })
 	all := []prometheus.Collector{
-		m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
+		m.requests, m.refused, m.placements, m.ruledOut.CounterVec, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
 		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections, m.arbiterFailures,
 	}
 	for _, c := range append(all, d.recovery.Collectors()...) {

@@ -2,6 +2,7 @@ package library
 
 import (
 	"cmp"
+	"maps"
 	"strings"
 	"time"
 
@@ -106,7 +107,7 @@ func (l *Libraries) Hurry(library uint64, document string) {
 	}
 }
 
-// markProcesses applies r.times to the changes.
+// markProcesses applies r.times to the changes, and forgets the times that no longer apply.
 func (w *watcher) markProcesses(now time.Time) {
 	w.r.mu.Lock()
 	defer w.r.mu.Unlock()
@@ -114,6 +115,9 @@ func (w *watcher) markProcesses(now time.Time) {
 		times := w.r.times[s.document]
 		s.byProcess, s.hurried = s.byProcess || now.Sub(times.ran) < recently, now.Sub(times.hurried) < recently
 	}
+	maps.DeleteFunc(w.r.times, func(_ string, t documentTimes) bool {
+		return now.Sub(t.ran) >= recently && now.Sub(t.hurried) >= recently
+	})
 }
 
 // noteDocuments records the Activity of the documents that have unpublished changes.

@@ -113,6 +113,15 @@ func (l *reloadStats) record(a Attempt, fence uint64, o outcome, result string) 
 	c.Fence, c.Result = fence, result
 }
 
+// forget drops the totals of deleted documents.
+func (l *reloadStats) forget(documents []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, key := range documents {
+		delete(l.documents, key)
+	}
+}
+
 func (l *reloadStats) snapshot() (map[string]Reloads, []AttemptCount) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -248,6 +248,25 @@ func (l *loader) refresh(ctx context.Context) {
 	}
 }
 
+// forgetDeleted removes the documents that have no data, no file and no load in progress, and returns their keys.
+func (l *loader) forgetDeleted() (keys []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for key, d := range l.docs {
+		d.mu.Lock()
+		unused := d.table == nil && d.loading == nil && d.running == nil
+		d.mu.Unlock()
+		if !unused {
+			continue
+		}
+		if _, _, err := l.stat(key); errors.Is(err, ErrNoDocument) {
+			delete(l.docs, key)
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
 // startLoad returns d's table, or the error of the last load, or the load in progress, which it starts if needed.
 func (l *loader) startLoad(d *document, fresh bool) (*Table, *runningLoad, error) {
 	d.mu.Lock()

@@ -227,3 +227,16 @@ func TestDemoDocumentsAreDeterministicAndOverwriteNothing(t *testing.T) {
 		t.Error("WriteDemoDocuments overwrote a user's file, want it unchanged")
 	}
 }
+
+func TestDeletedLibraryDocumentsLeaveNothingBehind(t *testing.T) {
+	s, dir := newServer(t, map[string]string{"gone": people, "kept": people, "broken": "x\na,b\n"}, func(o *Options) { o.Library = true })
+	for _, key := range []string{"gone", "kept", "broken"} {
+		post(s, t.Context(), engine.ReloadRequest{Document: key, Fence: 1})
+	}
+	testkit.OK(t, os.Remove(filepath.Join(dir, "gone.csv")))
+	testkit.OK(t, os.Remove(filepath.Join(dir, "broken.csv")))
+	s.refresh(t.Context())
+	if counted, _ := s.reloads.snapshot(); len(s.loader.docs) != 1 || len(counted) != 1 || counted["kept"].Finished != 1 {
+		t.Errorf("the engine knows %d documents and has the counts %v, want only the document kept", len(s.loader.docs), counted)
+	}
+}

@@ -141,11 +141,17 @@ func (s *Server) serveChanged(w http.ResponseWriter, r *http.Request) {
 		s.writeProblem(w, engine.Problem{Status: http.StatusBadRequest, Code: engine.CodeBadRequest, Detail: err.Error()})
 		return
 	}
-	if filepath.Clean(c.Folder) == s.loader.dir && !s.life.start(s.loader.refresh) {
+	if filepath.Clean(c.Folder) == s.loader.dir && !s.life.start(s.refresh) {
 		s.writeError(w, "", errClosed)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
+}
+
+// refresh rereads the documents whose files were replaced, and forgets those that were deleted.
+func (s *Server) refresh(ctx context.Context) {
+	s.loader.refresh(ctx)
+	s.reloads.forget(s.loader.forgetDeleted())
 }
 
 // writeReloadError responds to a reload that did not succeed.

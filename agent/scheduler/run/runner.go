@@ -43,7 +43,7 @@ type Runner struct {
 	vault   *vault.Vault
 	calls   *Caller
 	outputs *output.Store
-	turns   sync.Map // a one-slot semaphore per engine and document, which serializes reloads
+	turns   turns
 
 	mu       sync.Mutex
 	engines  []*engine.Engine
@@ -202,14 +202,11 @@ func (r *Runner) reload(ctx context.Context, j scheduler.Job, out io.Writer) sch
 	if i < 0 {
 		return scheduler.Outcome{Err: fmt.Errorf("this node has no engine %q", j.Engine)}
 	}
-	entry, _ := r.turns.LoadOrStore([2]string{j.Engine, j.Document}, make(chan struct{}, 1))
-	turn, _ := entry.(chan struct{})
-	select {
-	case turn <- struct{}{}:
-		defer func() { <-turn }()
-	case <-ctx.Done():
-		return scheduler.Outcome{Err: context.Cause(ctx)}
+	endTurn, err := r.turns.take(ctx, j.Engine, j.Document)
+	if err != nil {
+		return scheduler.Outcome{Err: err}
 	}
+	defer endTurn()
 	values := map[string]string{}
 	for _, v := range j.Values {
 		values[v.Key] = v.Value

@@ -208,7 +208,7 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 	ctx, cancel := context.WithCancelCause(parent)
 	defer cancel(nil)
 	if _, set := p.Env("GOGC"); !set { // respect an explicit GOGC
-		defer tuneGC(func(percent int) { debug.SetGCPercent(percent) }).stop()
+		defer tuneGC(func(percent int) { debug.SetGCPercent(percent) }, debug.FreeOSMemory).stop()
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(ctx) }()

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
+	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -189,6 +191,25 @@ func TestCPUProfileRunsForTheRequestedSeconds(t *testing.T) {
 		if got.status != http.StatusBadRequest {
 			t.Errorf("GET /v1/debug/cpu?seconds=%s = %d, want 400", seconds, got.status)
 		}
+	}
+}
+
+func TestHeapProfileIsTakenAfterACollectionAndHasTwoFormats(t *testing.T) {
+	r := newTestCluster(t)
+	heap := func(format string) reply {
+		return r.do(t.Context(), n1, rest.OriginSocket, request{method: http.MethodGet, path: "/v1/debug/heap?format=" + format})
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	got := heap("pprof")
+	runtime.ReadMemStats(&after)
+	live, _ := strconv.Atoi(got.header.Get("X-Usher-Live-Heap"))
+	if !strings.HasPrefix(string(got.body), "\x1f\x8b") || live <= 0 || after.NumForcedGC == before.NumForcedGC {
+		t.Errorf("got %d %.20q, a live heap of %d and %d collections; want a gzip file and a size after a collection", got.status, got.body,
+			live, after.NumForcedGC-before.NumForcedGC)
+	}
+	if got := heap("svg"); got.status != http.StatusBadRequest {
+		t.Errorf("the format svg gets %d, want 400", got.status)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"io"
 	"math"
 	"net/http"
+	"runtime"
 	"runtime/pprof"
 	"slices"
 	"strconv"
@@ -72,7 +73,8 @@ func (h *handlers) debugRoutes() []rest.Route {
 		plain("machine", "Describe the process and its machine", h.debugMachine),
 		plain("logs", "Read the last lines of the log, one JSON object per line", h.debugLogs),
 		plain("goroutines", "Dump the stacks of all goroutines", h.debugGoroutines),
-		plain("heap", "Show a heap profile as text", h.debugHeap),
+		plain("heap", "Show a heap profile as text", h.debugHeap,
+			rest.WithQuery("format", "pprof for the binary format, which is much smaller; text by default")),
 		plain("cpu", "Record a CPU profile in pprof format", debugCPU,
 			rest.WithQuery("seconds", "how long to measure, 1 to 60, 1 by default")),
 	}
@@ -140,13 +142,33 @@ func (h *handlers) debugLogs(c *rest.Call) {
 
 func (h *handlers) debugGoroutines(c *rest.Call) { h.profile(c, "goroutine", 2) }
 
-func (h *handlers) debugHeap(c *rest.Call) { h.profile(c, "heap", 1) }
+// headerLiveHeap is the response header with the exact size of the live heap in bytes, of which a profile has only samples.
+const headerLiveHeap = "X-Usher-Live-Heap"
 
-// profile responds with a runtime profile in text format.
+// debugHeap collects the garbage first, because a profile shows the heap as of the last collection, which may be two minutes old.
+func (h *handlers) debugHeap(c *rest.Call) {
+	level, known := map[string]int{"": 1, "text": 1, "pprof": 0}[c.Param("format")]
+	if !known {
+		c.Fail(rest.InvalidParameter("format", c.Param("format"), "use text or pprof"))
+		return
+	}
+	runtime.GC()
+	runtime.GC() // the second one empties the pools of buffers
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	c.Writer.Header().Set(headerLiveHeap, strconv.FormatUint(stats.HeapAlloc, 10))
+	h.profile(c, "heap", level)
+}
+
+// profile responds with a runtime profile as text or, at level 0, in pprof format, which holds only function names and counts.
 func (h *handlers) profile(c *rest.Call, name string, level int) {
 	var b bytes.Buffer
 	if err := pprof.Lookup(name).WriteTo(&b, level); err != nil {
 		c.Fail(err)
+		return
+	}
+	if level == 0 {
+		c.Send(http.StatusOK, "application/octet-stream", b.Bytes())
 		return
 	}
 	h.sendScrubbed(c, plainText, b.Bytes())

@@ -13,9 +13,13 @@ Usage:
   bench.sh goals [PACKAGE...]
       the speed and memory goals of single packages: runs every Go benchmark named BenchmarkGoal* once, one package
       at a time; a few minutes. PACKAGE is a directory such as agent/door
-  bench.sh footprint [--idle DURATION] [--restarts N]
+  bench.sh footprint [--idle DURATION] [--restarts N] [--formed DURATION]
       what one idle agent costs: memory, processor, size of the binary, and the time from its start until it
-      knows a leader
+      knows a leader; and the memory of three idle agents a minute after they have formed a cluster. Two minutes
+  bench.sh endurance [--time DURATION] [--round DURATION] [--sessions N] [--profiles DIR]
+      whether three agents stay the same size while a busy day repeats with new names: live heap, goroutines,
+      descriptors, metric series and disk use after each round; 40 minutes. A busy machine only makes the rounds
+      fewer. --profiles keeps the heap profiles of all rounds, for go tool pprof -base
   bench.sh control [--time DURATION] [--rounds N] [--short] [--no-etcd]
       throughput, latency and CPU time of writes and reads of the replicated state on three agents, compared with
       etcd; six minutes, or four with --short, which measures only the cases that have a goal

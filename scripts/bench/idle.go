@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
@@ -122,12 +123,13 @@ func mean(all []float64) (sum float64) {
 }
 
 // footprint measures what one idle agent costs a machine: memory, CPU time, the size of its binary, and
-// how long a restarted node takes until it knows a leader.
+// how long a restarted node takes until it knows a leader. It also measures the memory of the agents in an idle cluster.
 func footprint(ctx context.Context, args []string, out, progress io.Writer) error {
-	var idle time.Duration
+	var idle, formed time.Duration
 	var restarts int
 	r, err := report.Parse(ctx, "footprint", args, out, progress, func(f *flag.FlagSet) {
 		f.DurationVar(&idle, "idle", 20*time.Second, "how long the agent idles while it is measured")
+		f.DurationVar(&formed, "formed", time.Minute, "how long after a cluster has formed its memory is measured")
 		f.IntVar(&restarts, "restarts", 5, "how often it is restarted")
 	})
 	if err != nil {
@@ -149,10 +151,10 @@ func footprint(ctx context.Context, args []string, out, progress io.Writer) erro
 			return err
 		}
 		processor = 100 * (to.servers - from.servers).Seconds() / to.at.Sub(from.at).Seconds()
-		if resident, err = memory(c.Agents[0].PID(), "VmRSS"); err != nil {
+		if resident, err = cluster.Memory(c.Agents[0].PID(), "VmRSS"); err != nil {
 			return err
 		}
-		if private, err = memory(c.Agents[0].PID(), "RssAnon"); err != nil {
+		if private, err = cluster.Memory(c.Agents[0].PID(), "RssAnon"); err != nil {
 			return err
 		}
 		for range restarts {
@@ -167,15 +169,40 @@ func footprint(ctx context.Context, args []string, out, progress io.Writer) erro
 	if err != nil {
 		return err
 	}
+	clustered, err := privateInCluster(ctx, r.Binary, formed)
+	if err != nil {
+		return err
+	}
 	return r.Finish(nil, nil,
 		report.Goal{Name: "memory (RSS), idle", Value: resident / 1e6, Limit: 50, Unit: " MB"},
 		report.Goal{Name: "private memory, idle", Value: private / 1e6, Limit: 20, Unit: " MB", Note: "without the pages of the binary"},
+		report.Goal{Name: "private memory, idle cluster", Value: slices.Max(clustered), Limit: 15, Unit: " MB",
+			Note: fmt.Sprintf("the most of %.1f, after %s", clustered, formed)},
 		report.Goal{Name: "processor, idle", Value: processor, Limit: 1, Unit: " %", Note: fmt.Sprintf("of one core, over %s", idle)},
 		report.Goal{Name: "binary", Value: float64(binary.Size()) / 1e6, Limit: 30, Unit: " MB",
 			Note: "built with -trimpath -ldflags=\"-s -w\""},
 		report.Goal{Name: "restart until a leader is known", Value: report.Median(took), Limit: 1, Unit: " s",
 			Note: fmt.Sprintf("median of %d", restarts)},
 	)
+}
+
+// privateInCluster returns the private memory in MB of three idle agents, some time after they have formed a cluster.
+func privateInCluster(ctx context.Context, binary string, after time.Duration) (all []float64, err error) {
+	cfg := cluster.Config{Binary: binary, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3)}
+	err = onCluster(ctx, cfg, func(c *cluster.Cluster) error {
+		if err := cadence.Sleep(ctx, after); err != nil {
+			return err
+		}
+		for _, a := range c.Agents {
+			private, err := cluster.Memory(a.PID(), "RssAnon")
+			if err != nil {
+				return err
+			}
+			all = append(all, private/1e6)
+		}
+		return nil
+	})
+	return all, err
 }
 
 // restart restarts the agent and returns the time from its start until it knows a leader.

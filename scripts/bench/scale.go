@@ -135,7 +135,7 @@ func usedSoFar(ctx context.Context, c *cluster.Cluster, seen map[string]string) 
 	var ports []string
 	for i, a := range c.Agents {
 		cpu, err := cluster.CPUTime(ctx, a.PID())
-		resident, lost := memory(a.PID(), "VmRSS")
+		resident, lost := cluster.Memory(a.PID(), "VmRSS")
 		if err := errors.Join(err, lost); err != nil {
 			return nil, fmt.Errorf("%s: %w", a.Name, err)
 		}

@@ -142,7 +142,7 @@ func (p *planner) rest(ctx context.Context, d time.Duration) (r resting, err err
 		return r, err
 	}
 	r.percent = 100 * (to.servers - from.servers).Seconds() / to.at.Sub(from.at).Seconds()
-	r.memory, err = memory(central[0], "VmRSS")
+	r.memory, err = cluster.Memory(central[0], "VmRSS")
 	return r, err
 }
 
@@ -210,7 +210,7 @@ func (p *planner) burst(ctx context.Context, tasks int) error {
 		return err
 	}
 	p.central = to.servers - from.servers
-	if p.memory, err = memory(central[0], "VmHWM"); err != nil {
+	if p.memory, err = cluster.Memory(central[0], "VmHWM"); err != nil {
 		return err
 	}
 	return p.history(ctx, tasks, due)
@@ -266,18 +266,4 @@ func schedulerFigures(found []scheduled, tasks int) ([]report.Table, []report.Go
 	}
 	slices.SortFunc(idle.Rows, func(a, b []string) int { return strings.Compare(a[0], b[0]) })
 	return []report.Table{due, idle}, goals
-}
-
-// memory returns a size from /proc/PID/status in bytes. VmRSS is the current resident memory, and VmHWM its peak.
-func memory(pid int, name string) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, fmt.Errorf("read the memory: %w", err)
-	}
-	_, rest, _ := strings.Cut(string(text), "\n"+name+":")
-	var kib float64
-	if _, err := fmt.Sscanf(rest, "%f kB", &kib); err != nil {
-		return 0, fmt.Errorf("read the memory of process %d: no %s", pid, name)
-	}
-	return kib * 1024, nil
 }

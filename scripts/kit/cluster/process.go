@@ -262,6 +262,20 @@ func CPUTime(ctx context.Context, pids ...int) (time.Duration, error) {
 	return time.Duration(sum * float64(time.Second)), nil
 }
 
+// Memory returns a size from /proc/PID/status in bytes. VmRSS is the current resident memory, and VmHWM its peak.
+func Memory(pid int, name string) (float64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, fmt.Errorf("read the memory: %w", err)
+	}
+	_, rest, _ := strings.Cut(string(text), "\n"+name+":")
+	var kib float64
+	if _, err := fmt.Sscanf(rest, "%f kB", &kib); err != nil {
+		return 0, fmt.Errorf("read the memory of process %d: no %s", pid, name)
+	}
+	return kib * 1024, nil
+}
+
 // These ports are below the ephemeral range (from 32768 on Linux). An ephemeral port could be taken by an outgoing connection
 // before the intended process listens on it.
 const firstPort, lastPort = 20_000, 32_767

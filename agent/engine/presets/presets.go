@@ -18,10 +18,6 @@ const (
 	settingDriver   = "engine.driver"
 	settingAffinity = "session.affinity"
 	settingHold     = "session.hold"
-	settingLife     = "session.max_life"
-
-	// pageLife is the longest session.max_life, for products that lose a page's work when its WebSocket closes.
-	pageLife = "720h"
 
 	sensePattern = "/sense/app/{document}"
 )
@@ -46,7 +42,7 @@ func All() map[string]map[string]string {
 	}
 	// An interpreter uses only one core, which its cgroup does not reveal, so the preset states it.
 	oneCore := func(settings map[string]string) map[string]string {
-		settings[settingCores], settings[settingLife] = "1", pageLife
+		settings[settingCores] = "1"
 		return settings
 	}
 	qlik := func(driver string, settings map[string]string) map[string]string {
@@ -61,7 +57,7 @@ func All() map[string]map[string]string {
 			"session.scope": "document", "placement.strategy": "loaded-document", "door.websocket_idle": "0s",
 			"engine.identity": "shiny", "portal.enabled": "true", "portal.at_root": "true", "portal.document_address": "/{document}/",
 			"portal.libraries": "", // the cluster's files are not apps
-			settingAffinity:    "0s", settingLife: pageLife,
+			settingAffinity:    "0s",
 		},
 		"grafana": preset("/api/health 200", "/d/{document}", "/d-solo/{document}", "/render/d/{document}", "/render/d-solo/{document}",
 			"/api/dashboards/uid/{document}", "/apis/dashboard.grafana.app/*/namespaces/*/dashboards/{document}"),

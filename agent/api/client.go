@@ -239,7 +239,8 @@ func (c *Client) refusal(resp *http.Response) error {
 	if mt != ProblemType || err != nil || p.Code == "" {
 		return fmt.Errorf("%w at %s: a different service responded with %s", ErrUnreachable, c.where, resp.Status)
 	}
-	if resp.Header.Get("X-Usher-Error") != "" { // A door's own error pages are problem documents too.
+	// A door's own error pages are problem documents too. Those that ask for a retry hold for the API as well.
+	if resp.Header.Get("X-Usher-Error") != "" && resp.Header.Get("Retry-After") == "" {
 		return fmt.Errorf("%w at %s: a door responded instead: %.200q", ErrUnreachable, c.where, p.Title)
 	}
 	p.Revision = headerNumber(resp.Header, HeaderIndex)

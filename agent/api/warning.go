@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -22,6 +23,12 @@ type Warning struct {
 	// Acknowledged is set if an operator has acknowledged the warning since the event happened.
 	Acknowledged *Acknowledgement `json:"acknowledged,omitempty"`
 	Silenced     *Silence         `json:"silenced,omitempty"` // set while the warning is silenced
+}
+
+// StrandsFilesOn reports whether the warning is about files that only the node with this name has.
+func (w Warning) StrandsFilesOn(node string) bool {
+	return (w.Code == WarnLibraryUnpublished || w.Code == WarnLibrarySetAside) &&
+		strings.HasPrefix(w.ID+"/", w.Code+"/"+w.Object.Name+"/"+node+"/")
 }
 
 // WarningObject is what a warning is about.

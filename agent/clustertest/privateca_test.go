@@ -76,8 +76,11 @@ func TestPrivateRootStaysValidThroughRenewalAndRestore(t *testing.T) {
 				t.Errorf("%s: the hash of /usher/ca.cer is %s, want the fingerprint %s", when, sum, all[0].Root.Fingerprint)
 			}
 		}
-		if err := n.API().RemoveCertificate(ctx, "root:wiki.corp.internal"); !strings.Contains(fmt.Sprint(err), "users need root:") {
-			t.Errorf("removing the root that users trust: %v, want a refusal", err)
+		for _, directory := range []string{"https://down.example/dir", ""} {
+			set(t, n, "acme.directory", directory)
+			if err := n.API().RemoveCertificate(ctx, "root:wiki.corp.internal"); !strings.Contains(fmt.Sprint(err), "users need root:") {
+				t.Errorf("removing the root that users trust, with acme.directory %q: %v, want a refusal", directory, err)
+			}
 		}
 		works("at first")
 		c.succeeds(n.API().CreatePrivateCA(ctx, "corp.internal"))

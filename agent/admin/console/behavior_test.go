@@ -228,3 +228,14 @@ func TestJoinCommandStartsTheService(t *testing.T) {
 		t.Errorf("creating a join token shows %s, want %q", got, want)
 	}
 }
+
+func TestRemovalOfANodeNamesTheFilesThatOnlyItHas(t *testing.T) {
+	on := func(node string) api.Warning {
+		return api.Warning{
+			ID: "library_set_aside/data/" + node, Code: api.WarnLibrarySetAside, Object: api.WarningObject{Kind: "library", Name: "data"},
+			Text: "files of " + node,
+		}
+	}
+	f := testCluster().with(fakeAPI{"GET /v1/warnings": api.List[api.Warning]{Items: []api.Warning{on("bi1"), on("bi2")}}})
+	expect(t, f, "nodes/bi2/remove", "will not get these files: files of bi2", "!these files: files of bi1")
+}

@@ -226,6 +226,12 @@ func removeNodeDialog(v *request) (*dialog, error) {
 			v.Count(s, "One open session will be lost. To avoid that, drain the node first.",
 				"%s open sessions will be lost. To avoid that, drain the node first."))
 	}
+	all, _ := v.api.Warnings(v.ctx(), api.Page(api.MaxPage, "")) // The node can be removed without them.
+	for _, w := range all.Items {
+		if w.StrandsFilesOn(n.Name) {
+			q.Text = append(q.Text, v.T("The cluster will not get these files: %s", w.Text))
+		}
+	}
 	if s, err := v.api.Setting(v.ctx(), "sign_in.provider"); err == nil && s.Value != "" {
 		q.Text = append(q.Text, v.T("All users must sign in again, because this node knows the sign-in keys."))
 	}

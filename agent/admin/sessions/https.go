@@ -102,7 +102,8 @@ func HTTPSWarnings(tlsPort int) func(overview.State) []api.Warning {
 					turnOn+"; if a proxy serves it, list that in "+string(fsm.DoorTrustedNetworks))
 			case projection.SignsInAtAnotherPort(v, a, tlsPort):
 				warn(api.WarnSignInUnreachable, false, "users of application "+a.Name+" are sent to another port than the console's to sign in",
-					"run usher provider use "+fsm.SignInProvider.In(v)+" --url "+v.ConsoleOrigin(tlsPort))
+					"run usher provider use "+fsm.SignInProvider.In(v)+" --url "+v.ConsoleOrigin(tlsPort)+
+						"; if that port is mapped to the console's, set door.public_port instead")
 			case v.Published(a) && projection.SignsInAtConsole(v, a):
 				warn(api.WarnSignInUnreachable, false, "users of application "+a.Name+" cannot sign in through an edge, because "+
 					"sign_in.url is the console's host", "choose another host with usher provider use NAME --url https://HOST")

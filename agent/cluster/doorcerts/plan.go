@@ -100,7 +100,9 @@ func DependentHost(v fsm.View, name string) string {
 	for _, host := range v.HTTPSHosts() {
 		otherRoot := func(c *fsm.Certificate) bool { return c.Name != name && c.Name == RootName(Domain(c)) && Within(host, Domain(c)) }
 		public := v.CA() != "" && certs.Orderable(host) && !IsPrivateName(host)
-		if p.issuers[RowName(host)] == privateIssuer(root) && !public && !slices.ContainsFunc(p.Rows, otherRoot) {
+		switch next := p.issuers[RowName(host)]; {
+		case next == privateIssuer(root) && !public && !slices.ContainsFunc(p.Rows, otherRoot),
+			next != "" && !isPrivate(next) && presentIssuer(v, host) == privateIssuer(root): // The other CA has issued nothing yet.
 			return host
 		}
 	}

@@ -120,6 +120,9 @@ func (in *Incoming) copyBlocks(source io.Reader, name string, size int64) error 
 			return err
 		}
 	}
+	if info, err := old.Stat(); err != nil || !isSealed(info) { // A program has written to the copy meanwhile.
+		return content.ErrChanged
+	}
 	return nil
 }
 

@@ -362,9 +362,9 @@ func RemovalWarning(c *command.Call, node string) (text string) {
 	if c.CLI.Bool("yes") {
 		return ""
 	}
-	all, _ := command.Invoke(c, c.API.Warnings, api.Stale())
+	all, _ := command.Invoke(c, c.API.Warnings, api.Stale(), api.Page(api.MaxPage, ""))
 	for _, w := range all.Items {
-		if strandsFiles(w, node) {
+		if w.StrandsFilesOn(node) {
 			text += "; the cluster will not get these files: " + output.Printable(w.Text)
 		}
 	}
@@ -372,12 +372,6 @@ func RemovalWarning(c *command.Call, node string) (text string) {
 		text += "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
 	}
 	return text
-}
-
-// strandsFiles reports whether a warning is about files that only the given node has.
-func strandsFiles(w api.Warning, node string) bool {
-	return (w.Code == api.WarnLibraryUnpublished || w.Code == api.WarnLibrarySetAside) &&
-		strings.HasPrefix(w.ID+"/", w.Code+"/"+w.Object.Name+"/"+node+"/")
 }
 
 // noQuorumAdvice returns the next step if a node cannot be removed without a quorum.

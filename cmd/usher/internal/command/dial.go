@@ -74,7 +74,7 @@ func chooseNode(ctx context.Context, all []string, probe func(context.Context, s
 			switch {
 			case r.health.Status == api.HealthOK:
 				return r.address
-			case r.err == nil, best == "" && !failed && ctx.Err() == nil: // An untrusted certificate, for example, is a response.
+			case r.health.Status == api.HealthNoQuorum, best == "" && !failed && ctx.Err() == nil: // An untrusted certificate, for example, is a response.
 				best = r.address
 			}
 		}

@@ -60,7 +60,7 @@ func (s *site) measure(ctx context.Context, round int, dir string) (sum sample, 
 // recordMakers matches the functions that allocate the records in the heap whose limits the manual states: the built-in engine's
 // sessions, the IDs of ended sessions, audit rows, and the results of commands.
 const recordMakers = `builtin\.\(\*sessions\)\.getOrCreate$|builtin\.\(\*session\)\.updateSelections$|session\.\(\*shard\)\.remember$|` +
-	`fsm\.\(\*FSM\)\.audit$|fsm\.\(\*resultMemory\)\.remember$`
+	`fsm\.\(\*FSM\)\.audit$|fsm\.\(\*tx\)\.addChanges$|fsm\.\(\*resultMemory\)\.remember$`
 
 // recordBytes returns the live bytes that recordMakers have allocated, according to heap profiles.
 func recordBytes(ctx context.Context, profiles []string) (n float64, err error) {

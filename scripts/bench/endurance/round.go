@@ -55,6 +55,7 @@ func (s *site) play(ctx context.Context, number, sessions int) error {
 		{"open a short session", sessions, crowd, r.shortSession},
 		{"use a client key", clientKeys, crowd, r.clientKey},
 		{"use a WebSocket", webSockets, crowd, r.webSocket},
+		{"save the sessions' states", 1, 1, r.awaitStates},
 		{"abort a download", aborts, crowd, r.abortDownload},
 		{"abort an upload", aborts, 1, r.abortUpload},
 		{"request unknown names", unknownNames, crowd, r.unknown},
@@ -145,6 +146,18 @@ func (r *round) deleteDocuments(ctx context.Context, _ int) error {
 			return fmt.Errorf("%s remain", left)
 		}
 		return err
+	})
+}
+
+// awaitStates waits until a node keeps the states of another's sessions.
+func (r *round) awaitStates(ctx context.Context, _ int) error {
+	return cluster.Until(ctx, within, "states are saved", func(ctx context.Context) error {
+		for _, a := range r.Agents {
+			if metrics, err := a.Client.Metrics(ctx); err != nil || cluster.Metric(metrics, "usher_recovery_kept_bytes") > 0 {
+				return err
+			}
+		}
+		return pause(ctx, errors.New("no node keeps any"))
 	})
 }
 

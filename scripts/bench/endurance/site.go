@@ -87,7 +87,7 @@ func (s *site) configure(ctx context.Context) error {
 	err := s.KnowUsers(ctx, "")
 	for key, value := range map[string]string{
 		"session.idle_timeout": "3s", "session.max_life": "10s", "session.affinity": "1m", "scheduler.history_total": "50",
-		"door.client_key_header": keyHeader, "door.show_node": "true",
+		"door.client_key_header": keyHeader, "door.show_node": "true", "session.save_every": "1s",
 	} {
 		_, failed := s.Agents[0].Client.SetSetting(ctx, key, value)
 		err = errors.Join(err, failed)

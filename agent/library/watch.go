@@ -219,6 +219,10 @@ func (w *watcher) step(asked bool) (pause time.Duration, err error) {
 			w.latest = time.Time{}
 			return 0, err
 		}
+		if w.pause > 0 && len(w.seen) == 0 && w.batches == 0 { // What could not be published has been undone or set aside.
+			w.pause = 0
+			w.r.setWatchProblem(nil)
+		}
 		if err := w.begin(due); err != nil {
 			return 0, err
 		}

@@ -289,7 +289,7 @@ func lacking(set, wanted []string) []string {
 	return slices.DeleteFunc(slices.Clone(wanted), func(entry string) bool { return slices.Contains(set, entry) })
 }
 
-// finish repairs everything, and checks that each entry is served or, after a failure, set aside.
+// finish repairs everything, and checks that each entry is served or, after a failure, set aside, and that no warning is left.
 func (d *dataModel) finish() {
 	for _, m := range d.machines {
 		d.repair(m)
@@ -297,11 +297,15 @@ func (d *dataModel) finish() {
 	}
 	d.deploy("good")
 	var lost []string
+	var problems string
 	for range 12 { // A process that has lost its home may still be exiting.
 		time.Sleep(5 * time.Second)
 		body, ok := d.ask(d.machines[0], "list", 5)
 		d.checkPublished()
+		problems = ""
 		for _, m := range d.machines {
+			status, _ := m.files.Status(d.library())
+			problems += status.Problem
 			aside := os.DirFS(filepath.Join(m.data, ".usher/aside"))
 			fs.WalkDir(aside, ".", func(name string, _ fs.DirEntry, _ error) error {
 				if text, err := fs.ReadFile(aside, name); err == nil && !d.planned {
@@ -313,11 +317,11 @@ func (d *dataModel) finish() {
 		d.mu.Lock()
 		lost = lacking(strings.Fields(body), d.promised)
 		d.mu.Unlock()
-		if ok && len(lost) == 0 {
+		if ok && len(lost) == 0 && problems == "" {
 			return
 		}
 	}
-	d.cluster.t.Errorf("lost: the app does not respond, or the entries %q are gone", lost)
+	d.cluster.t.Errorf("the app does not respond, or the entries %q are gone, or the nodes still report %q", lost, problems)
 }
 
 // dataSystem runs the model's app on one machine.

@@ -37,7 +37,9 @@ func Deployments(v fsm.View, app string, limit int) (out []api.Deployment) {
 	}
 	out = append(out, slices.SortedFunc(maps.Values(inferred), func(a, b api.Deployment) int { return cmp.Compare(b.Revision, a.Revision) })...)
 	out = out[:min(len(out), limit)]
-	isRemoval := func(d api.Deployment) bool { return d.Number == 0 && v.FilesAt(v.Library(api.AppsLibrary), app, d.Revision) == nil }
+	isRemoval := func(d api.Deployment) bool {
+		return d.Number == 0 && v.FilesAt(v.Library(api.AppsLibrary), app, d.Revision) == nil
+	}
 	if i := slices.IndexFunc(out, isRemoval); i > 0 { // What precedes it belongs to an earlier app of this name.
 		return out[:i]
 	}

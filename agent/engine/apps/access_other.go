@@ -6,4 +6,4 @@ package apps
 func shareWithGroup(_, _ string) {}
 
 // takeOwnership does nothing, for the same reason.
-func takeOwnership(string, int) (left int, _ error) { return 0, nil }
+func takeOwnership(string, int, int64) (left int, _ error) { return 0, nil }

@@ -207,9 +207,11 @@ func TestStartReplacesOtherUsersFilesAndDirectoriesWithEqualOnes(t *testing.T) {
 			}
 			w.wantData("list", "1", "up/link", "1", "up/in/10:30\xff", "2", copyingFile+"/left", "", copyingFile+"/link", "")
 		}
-		_, err := takeOwnership(w.data("a"), os.Geteuid())
+		_, err := takeOwnership(w.data("a"), os.Geteuid(), 9)
 		testkit.OK(w, err)
 		check(false)
+		left, err := takeOwnership(w.data("a"), 1<<30, 1)
+		w.equal("files beyond the limit", fmt.Sprint(left, err), "1 <nil>")
 
 		w.stop()
 		w.o.system = &otherUser{w}

@@ -3,6 +3,8 @@ package apps
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -17,64 +19,98 @@ import (
 // The agent owns what it has installed, and only a file's owner can set its mode or times, as Python's shutil.copy does. Neither service
 // may change an owner, so the engine replaces such files with copies. See ADR 0097.
 
-// These limits keep a large folder from delaying its app after a move. The next start continues the work.
 const (
-	ownWithin   = 5 * time.Second
-	maxOwnBytes = 256 << 20 // of one file
+	ownWithin  = 5 * time.Second // keeps a large folder from delaying its app after a move; the next start continues the work
+	syncSingly = 50              // more files are synced with the whole file system, which also waits for other programs' writes
 )
 
-// takeOwnership makes user, who runs this program, the owner of what is in a data folder, and returns how many entries it has left. Each
-// step is atomic, and changes no content. No other program may be writing to the folder.
-func takeOwnership(dir string, user int) (left int, _ error) {
+// takeOwnership makes user, who runs this program, the owner of what is in a data folder. It copies at most maxBytes, and returns how
+// many files it has left. Each step is atomic, and changes no content. No other program may be writing to the folder.
+func takeOwnership(dir string, user int, maxBytes int64) (left int, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return 0, err
 	}
 	defer root.Close()
-	_ = root.RemoveAll(copyingFile) // It is left only after a crash.
-	began, todo := time.Now(), foreignEntries(root, user)
-	for _, f := range todo {
-		switch {
-		case time.Since(began) >= ownWithin || f.Size() > maxOwnBytes:
-			left++
-		case f.IsDir():
-			err = cmp.Or(replaceDirectory(root, f.path), err)
-		default:
-			err = cmp.Or(copyInto(root, root, f.path), err)
-		}
+	top, err := root.Open(".")
+	if err != nil {
+		return 0, err
 	}
-	return left, err
+	defer top.Close()
+	_ = root.RemoveAll(copyingFile) // It is left only after a crash.
+	files, dirs := foreignEntries(root, user)
+	for _, name := range dirs {
+		err = cmp.Or(err, replaceDirectory(root, top, name), root.RemoveAll(copyingFile))
+	}
+	left, failure := replaceFiles(root, top, files, maxBytes)
+	return left, cmp.Or(err, failure, root.RemoveAll(copyingFile))
 }
 
-// foreignEntries returns the files that belong to other users, with the latest first because the app is likeliest to write those again,
-// and then the topmost such directories.
-func foreignEntries(root *os.Root, user int) []file {
-	var files, dirs []file
+// foreignEntries returns the files that belong to other users, the smallest first, and the topmost such directories.
+func foreignEntries(root *os.Root, user int) (files []file, dirs []string) {
 	_ = fs.WalkDir(root.FS(), ".", func(name string, _ fs.DirEntry, failed error) error {
 		switch info, err := root.Lstat(name); {
 		case failed != nil || err != nil || name == "." || int(info.Sys().(*syscall.Stat_t).Uid) == user:
 		case info.Mode().IsRegular():
 			files = append(files, file{name, info})
-		case info.IsDir() && (len(dirs) == 0 || !strings.HasPrefix(name, dirs[len(dirs)-1].path+"/")):
-			dirs = append(dirs, file{name, info})
+		case info.IsDir() && (len(dirs) == 0 || !strings.HasPrefix(name, dirs[len(dirs)-1]+"/")):
+			dirs = append(dirs, name)
 		}
 		return nil
 	})
-	slices.SortFunc(files, func(a, b file) int { return b.ModTime().Compare(a.ModTime()) })
-	return append(files, dirs...)
+	slices.SortFunc(files, func(a, b file) int { return cmp.Compare(a.Size(), b.Size()) })
+	return files, dirs
 }
 
-// replaceDirectory builds a tree of new directories with hard links to the files below name, and exchanges the two trees.
-func replaceDirectory(root *os.Root, name string) (err error) {
-	defer func() { err = errors.Join(err, root.RemoveAll(copyingFile)) }()
-	if err := linkTree(root, name, copyingFile); err != nil {
-		return err
+// replaceFiles copies files, syncs the copies, and only then renames them. top is the open root.
+func replaceFiles(root *os.Root, top *os.File, files []file, maxBytes int64) (left int, err error) {
+	if len(files) == 0 {
+		return 0, nil
 	}
-	top, err := root.Open(".")
+	copies, began := map[string]string{}, time.Now()
+	err = root.Mkdir(copyingFile, 0o770)
+	for i, f := range files {
+		if maxBytes -= f.Size(); maxBytes < 0 || time.Since(began) >= ownWithin {
+			break
+		}
+		name := fmt.Sprintf("%s/%d.tmp", copyingFile, i) // usher library add ignores such names.
+		failure := copyWithin(root, f, name, len(files) <= syncSingly)
+		if err = cmp.Or(err, failure); failure == nil {
+			copies[name] = f.path
+		}
+	}
+	if len(files) > syncSingly {
+		if err := unix.Syncfs(int(top.Fd())); err != nil {
+			return len(files), err
+		}
+	}
+	for from, to := range copies {
+		err = cmp.Or(err, root.Rename(from, to))
+	}
+	return len(files) - len(copies), err
+}
+
+func copyWithin(root *os.Root, f file, to string, sync bool) error {
+	in, err := root.Open(f.path)
 	if err != nil {
 		return err
 	}
-	defer top.Close()
+	defer in.Close()
+	out, err := root.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o660|f.Mode()&0o100)
+	if err != nil {
+		return err
+	}
+	if _, err = io.Copy(out, in); err == nil && sync {
+		err = out.Sync()
+	}
+	return errors.Join(err, out.Close(), root.Chtimes(to, f.ModTime(), f.ModTime()))
+}
+
+// replaceDirectory builds a tree of new directories with hard links to the files below name, and exchanges the two trees.
+func replaceDirectory(root *os.Root, top *os.File, name string) error {
+	if err := linkTree(root, name, copyingFile); err != nil {
+		return err
+	}
 	parent, err := root.Open(path.Dir(name))
 	if err != nil {
 		return err

@@ -26,7 +26,8 @@ import (
 const (
 	deployedFile = ".deployed-by-usher" // in the data folder, so that it moves with the home
 	copyingFile  = ".copied-by-usher"
-	maxRecord    = 64 << 20 // bytes of deployedFile and copiedFile
+	maxRecord    = 64 << 20  // bytes of deployedFile and copiedFile
+	maxOwnBytes  = 512 << 20 // that takeOwnership copies at one start
 	keptSums     = 4
 	folderWait   = 30 * time.Second
 )
@@ -81,8 +82,9 @@ func (s *Server) installCode(ctx context.Context, p *process, out *output) error
 			deploys = slices.ContainsFunc(p.app.trials, func(t *trial) bool { return t.process == p })
 		})
 	}
-	if left, err := takeOwnership(dir, s.o.system.userID()); left > 0 || err != nil {
-		why := cmp.Or(err, fmt.Errorf("copying %d more would delay the start", left))
+	free, _ := s.o.system.freeBytes(dir) // After an error, no file is copied.
+	if left, err := takeOwnership(dir, s.o.system.userID(), int64(min(free/4, maxOwnBytes))); left > 0 || err != nil {
+		why := cmp.Or(err, fmt.Errorf("copying %d more would take too much time or space", left))
 		out.note(oneLine("the app can write the files from other nodes, but cannot set the modes and times of all: "+why.Error(), maxLine))
 	}
 	kept, err := copyCode(dir, p.version, deploys)
@@ -238,7 +240,6 @@ func (d deployed) write(root *os.Root) error {
 	return writeWhole(root, deployedFile, bytes.NewReader(encode(d)), 0o660, time.Time{})
 }
 
-// copyInto replaces a file in root with a copy of the one in code, which may be the same directory.
 func copyInto(root, code *os.Root, name string) error {
 	in, err := code.Open(name)
 	if err != nil {

@@ -183,7 +183,8 @@ type Published struct {
 	Copies int    `json:"copies"` // the desired number of replicas; if Nodes has fewer, the rest are still behind
 	At     uint64 `json:"revision"`
 
-	Open []OpenFile `json:"open,omitempty"` // files that delay the change on their nodes
+	Open    []OpenFile `json:"open,omitempty"`    // files that delay the change on their nodes
+	Warning string     `json:"warning,omitempty"` // for a deployment or rollback: why the app's recorded data is incomplete
 }
 
 // OpenFile is a library file that another program holds open on a Windows node.

@@ -164,9 +164,35 @@ func TestAppLosesItsDataFolderOnlyOnRequest(t *testing.T) {
 		for _, files := range []string{`main=two usher-app.yaml={"data":false}`, "main=three", `main=four usher-app.yaml={"data":true}`} {
 			s.deploy(s.sales, "sales", files)
 		}
+		s.equal("a rollback to a version with data: false", s.rollBackTo(2, false), api.CodeDetachesData)
 		s.equal("a rollback to a version without the line", s.rollBackTo(0, false), api.CodeDetachesData)
 		_, newest := s.deployments()
 		s.succeeds(s.sales.RollBackAppTo(t.Context(), "sales", api.RollbackSpec{Revision: newest, Detach: true}, nil))
+	})
+}
+
+func TestDeploymentAfterARemovalStillNeedsTheLineForTheKeptData(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		s.succeeds(s.Node(1).putFile(t.Context(), api.AppDataLibrary, "sales/.deployed-by-usher", "{}"))
+		s.succeeds(s.sales.RemoveApp(t.Context(), "sales", api.AppRemoval{KeepData: true}, nil))
+		_, err := s.sales.DeployApp(t.Context(), "sales", s.upload(s.sales, "main=two"), nil)
+		s.equal("deploying without the line", problemCode(err), api.CodeDetachesData)
+	})
+}
+
+func TestDeploymentReportsProgressWhileItsAppExitsAndWarnsIfItDoesNot(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		home := s.add(s.Node(1), "x")
+		s.savers[home].mu.Lock()
+		s.savers[home].until = time.Now().Add(7 * time.Minute)
+		s.savers[home].mu.Unlock()
+		last, longest := time.Now(), time.Duration(0)
+		done, err := s.sales.DeployApp(t.Context(), "sales", s.upload(s.sales, `main=two usher-app.yaml={"data":true}`), func(api.FileProgress) {
+			last, longest = time.Now(), max(longest, time.Since(last))
+		})
+		if longest = max(longest, time.Since(last)); err != nil || longest > 20*time.Second || !strings.Contains(done.Warning, "could not be stopped") {
+			t.Errorf("DeployApp = %+v, %v after a silence of %s; want a warning, and progress at least every 20 s", done, err, longest)
+		}
 	})
 }
 

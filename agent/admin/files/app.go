@@ -102,7 +102,7 @@ func changeApp(prepare func(*rest.Call, appFolder) (publication, error)) func(*r
 
 func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 	want, err := deployedFiles(c, f)
-	if err == nil && h.detaches(c, f, want) {
+	if _, says := h.declaredData(c, f.name, want); err == nil && !says && h.hasData(c, f) {
 		err = rest.NewProblem(http.StatusConflict, api.CodeDetachesData,
 			"nothing was deployed, because the new version lacks data: true, so app "+f.name+" would no longer see what it has saved",
 			"add that line to "+appSettings+", or the line data: false if that is intended")

@@ -34,6 +34,7 @@ const (
 
 	replicaWithin = 20 * time.Second
 	pollEvery     = 250 * time.Millisecond
+	reportEvery   = 5 * time.Second
 )
 
 // Pauses stops the apps whose home is this node. See home.Homes.
@@ -86,7 +87,7 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 		}
 	}
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	err := h.whileStopped(c, row, names, func() (err error) {
+	err := h.whileStopped(c, row, names, report, func() (err error) {
 		if len(names) > 0 {
 			changes = rebase(changes, before, c.Backend().View(), row.ID())
 		}
@@ -146,7 +147,7 @@ type stoppedApp string
 
 // whileStopped stops those of some apps that have a home, waits until their data is published, and calls change. The apps' requests wait
 // until it returns. Calls can be nested.
-func (h *handlers) whileStopped(c *rest.Call, row *fsm.Library, names []string, change func() error) error {
+func (h *handlers) whileStopped(c *rest.Call, row *fsm.Library, names []string, report progressFunc, change func() error) error {
 	if v := c.Backend().View(); len(names) == 0 || v.Cluster().FeatureLevel < fsm.LevelPauses {
 		return change()
 	}
@@ -163,7 +164,11 @@ func (h *handlers) whileStopped(c *rest.Call, row *fsm.Library, names []string, 
 		renewal.Wait()
 		_, _ = h.pauseAll(context.WithoutCancel(ctx), c, row.ID(), names, true) // A pause also ends by itself.
 	}()
-	for began := time.Now(); ; {
+	for began, reported := time.Now(), time.Now(); ; {
+		if report != nil && time.Since(reported) >= reportEvery { // A response that stays silent for minutes would be cut.
+			report(library.Progress{})
+			reported = time.Now()
+		}
 		waiting, err := h.pauseAll(ctx, c, row.ID(), names, false)
 		if err != nil {
 			return err

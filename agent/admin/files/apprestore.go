@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -30,7 +31,8 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, Overtaken(f.name)
 	}
 	code, err := f.rollBackTo(in.To)
-	if err == nil && !in.Detach && h.detaches(c, f, code) {
+	// An earlier version's data: false predates the data, so it is no consent.
+	if keeps, _ := h.declaredData(c, f.name, code); err == nil && !in.Detach && !keeps && h.hasData(c, f) {
 		err = rest.NewProblem(http.StatusConflict, api.CodeDetachesData,
 			"the earlier version lacks data: true, so app "+f.name+" would no longer see what it has saved",
 			"deploy those files with that line, or confirm with usher app rollback --yes")
@@ -94,7 +96,7 @@ func (h *handlers) switchCode(c *rest.Call, f appFolder, want []fsm.FileChange, 
 		row = f.view.Library(h.DataLibrary(c))
 	}
 	if row != nil {
-		refused := h.whileStopped(c, row, []string{f.name}, func() error {
+		refused := h.whileStopped(c, row, []string{f.name}, report, func() error {
 			if out, err = h.replaceCode(c, f, want, false, report); err == nil && c.Backend().View().Home(row.ID(), f.name) != nil {
 				_ = h.awaitEngines(c, f.name, out.At, false) // Otherwise the previous version starts once more.
 			}
@@ -106,22 +108,30 @@ func (h *handlers) switchCode(c *rest.Call, f appFolder, want []fsm.FileChange, 
 		// The new code may be what corrects that.
 		c.Log().Warn().Err(refused).Str("app", f.name).Msg("cannot stop an app for a deployment, so its recorded data is incomplete")
 		c.RestartTimeout()
+		out, err = h.replaceCode(c, f, want, false, report)
+		out.Warning = "app " + f.name + " could not be stopped first, so a rollback with its data would lack what it has not published; " +
+			"see usher library status " + row.Name
+		return out, err
 	}
 	return h.replaceCode(c, f, want, false, report)
 }
 
-// detaches reports whether an app has data: true, and would lose that to files that say nothing about data.
-func (h *handlers) detaches(c *rest.Call, f appFolder, want []fsm.FileChange) bool {
-	keeps, _ := h.declaredData(c, f.name, f.serving())
-	_, says := h.declaredData(c, f.name, want)
-	return keeps && !says
+// hasData reports whether an app has data: true, or had that when it was removed without its data.
+func (h *handlers) hasData(c *rest.Call, f appFolder) bool {
+	serving := f.serving()
+	if len(serving) == 0 {
+		data := f.view.Library(h.DataLibrary(c))
+		return data != nil && isPresent(f.view.File(data.ID(), f.name+"/"+apps.DeployedFile))
+	}
+	keeps, _ := h.declaredData(c, f.name, serving)
+	return keeps
 }
 
 // replaceAll stops an app, and replaces first its code and then its data in the library row. The change of the code records the data that
 // is about to go.
 func (h *handlers) replaceAll(c *rest.Call, f appFolder, row *fsm.Library, code, data []fsm.FileChange, report progressFunc) (api.Published, error) {
 	var out api.Published
-	err := h.whileStopped(c, row, []string{f.name}, func() (err error) {
+	err := h.whileStopped(c, row, []string{f.name}, report, func() (err error) {
 		if out, err = h.replaceCode(c, f, code, code != nil, report); err != nil {
 			return err
 		}
@@ -130,7 +140,7 @@ func (h *handlers) replaceAll(c *rest.Call, f appFolder, row *fsm.Library, code,
 			if !library.HasOneWriter(f.view, row.ID(), f.name) && cadence.Sleep(c.Ctx, exitWait) == nil {
 				c.RestartTimeout()
 			}
-			err = h.whileStopped(c, row, []string{f.name}, func() error { // An app that was idle may have started in the meantime.
+			err = h.whileStopped(c, row, []string{f.name}, report, func() error { // An app that was idle may have started in the meantime.
 				for part := range slices.Chunk(folderIn(c.Backend().View(), row.Name, f.name).changesTo(data), fsm.MaxPublished) {
 					if _, err := h.publish(c, row, part, report); err != nil {
 						return err

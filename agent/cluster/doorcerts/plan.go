@@ -98,7 +98,9 @@ func DependentHost(v fsm.View, name string) string {
 		return ""
 	}
 	for _, host := range v.HTTPSHosts() {
-		otherRoot := func(c *fsm.Certificate) bool { return c.Name != name && c.Name == RootName(Domain(c)) && Within(host, Domain(c)) }
+		otherRoot := func(c *fsm.Certificate) bool {
+			return c.Name != name && c.Name == RootName(Domain(c)) && Within(host, Domain(c))
+		}
 		public := v.CA() != "" && certs.Orderable(host) && !IsPrivateName(host)
 		switch next := p.issuers[RowName(host)]; {
 		case next == privateIssuer(root) && !public && !slices.ContainsFunc(p.Rows, otherRoot),

@@ -124,7 +124,7 @@ func TestCopyOfCodeStaysInsideTheDataFolder(t *testing.T) {
 		outside := w.TempDir()
 		testkit.OK(w, os.Symlink(outside, w.data("a", "www")))
 		testkit.OK(w, os.Symlink(filepath.Join(outside, "target"), w.data("a", copyingFile)))
-		testkit.OK(w, syscall.Mkfifo(w.data("a", deployedFile), 0o600))
+		testkit.OK(w, syscall.Mkfifo(w.data("a", DeployedFile), 0o600))
 		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/www/page", "deployed")
 		w.has(w.try("a", "1"), "ready", "www/page")
 		left, _ := os.ReadDir(outside)

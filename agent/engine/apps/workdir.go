@@ -24,13 +24,15 @@ import (
 // An app with data: true runs in its data folder, to which the engine copies the code between two processes. See ADR 0097.
 
 const (
-	deployedFile = ".deployed-by-usher" // in the data folder, so that it moves with the home
-	copyingFile  = ".copied-by-usher"
-	maxRecord    = 64 << 20  // bytes of deployedFile and copiedFile
-	maxOwnBytes  = 512 << 20 // that takeOwnership copies at one start
-	keptSums     = 4
-	folderWait   = 30 * time.Second
+	copyingFile = ".copied-by-usher"
+	maxRecord   = 64 << 20  // bytes of DeployedFile and copiedFile
+	maxOwnBytes = 512 << 20 // that takeOwnership copies at one start
+	keptSums    = 4
+	folderWait  = 30 * time.Second
 )
+
+// DeployedFile records the code that was copied to the data folder of an app with data: true. It is there, so that it moves with the home.
+const DeployedFile = ".deployed-by-usher"
 
 // TemporaryFiles is the ignore pattern for what the engine puts into a data folder only for a moment.
 const TemporaryFiles = "*/" + copyingFile + "*"
@@ -120,7 +122,7 @@ func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 	if deploys || record.Version != v.id {
 		record.Version, record.Deleted = v.id, nil
 	}
-	for _, f := range slices.DeleteFunc(files, func(f file) bool { return f.path == deployedFile || f.path == copyingFile }) {
+	for _, f := range slices.DeleteFunc(files, func(f file) bool { return f.path == DeployedFile || f.path == copyingFile }) {
 		want[f.path] = sumOf(code, f.path)
 	}
 	for _, name := range names(record.Sums) { // Deletions come first, because they may free a name.
@@ -142,7 +144,10 @@ func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 	err = cmp.Or(err, record.write(root))
 	for _, name := range todo[replace] {
 		if err == nil {
-			err = cmp.Or(removeJournals(root, name, want), copyInto(root, code, name))
+			err = removeJournals(root, name, want)
+		}
+		if err == nil {
+			err = copyInto(root, code, name)
 		}
 	}
 	return todo[keep], err
@@ -222,8 +227,8 @@ func sumOf(root *os.Root, name string) string {
 // readDeployed returns an empty record if the folder has no valid one. All files that differ then count as changed by the app.
 func readDeployed(root *os.Root) deployed {
 	var d deployed
-	if info, err := root.Lstat(deployedFile); err == nil && info.Mode().IsRegular() && info.Size() <= maxRecord {
-		if text, err := root.ReadFile(deployedFile); err != nil || json.Unmarshal(text, &d) != nil {
+	if info, err := root.Lstat(DeployedFile); err == nil && info.Mode().IsRegular() && info.Size() <= maxRecord {
+		if text, err := root.ReadFile(DeployedFile); err != nil || json.Unmarshal(text, &d) != nil {
 			d = deployed{}
 		}
 	}
@@ -237,7 +242,7 @@ func (d deployed) write(root *os.Root) error {
 	if bytes.Equal(encode(d), encode(readDeployed(root))) {
 		return nil
 	}
-	return writeWhole(root, deployedFile, bytes.NewReader(encode(d)), 0o660, time.Time{})
+	return writeWhole(root, DeployedFile, bytes.NewReader(encode(d)), 0o660, time.Time{})
 }
 
 func copyInto(root, code *os.Root, name string) error {

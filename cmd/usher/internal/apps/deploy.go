@@ -64,6 +64,9 @@ func deploy(c *command.Call) error {
 	} else if err != nil {
 		return err
 	}
+	if done.Warning != "" {
+		warn(c, done.Warning)
+	}
 	if done.Files == 0 {
 		fmt.Fprintf(c.Stderr, "%s already has these files\n", name)
 	}

@@ -63,6 +63,9 @@ func rollback(c *command.Call) error {
 			done, err = c.API.RollBackAppTo(c.Ctx, a.Name, spec, nil)
 		}
 	}
+	if done.Warning != "" {
+		warn(c, done.Warning)
+	}
 	switch {
 	case err != nil:
 		return err

@@ -120,6 +120,14 @@ func TestExtraNetworksLetRenumberedClusterRegainItsQuorum(t *testing.T) {
 		}
 		restart("10.7.0.0/24")
 		c.Node(1).WaitReady()
+		c.Eventually(time.Minute, "the state has the new addresses", func() bool {
+			for _, n := range c.Node(1).Agent.View().Nodes() {
+				if !strings.HasPrefix(n.Addr, "10.7.0.") {
+					return false
+				}
+			}
+			return true
+		})
 		set(t, c.Node(1), "cluster.allow_networks", "10.7.0.0/24")
 	})
 }

@@ -186,9 +186,10 @@ func isLowerToken(s string) bool {
 
 // isValue reports whether s is a valid header value (RFC 9113 8.2.1).
 func isValue(s string) bool {
-	// Three vectorized searches are faster than one loop over a browser's long values.
-	if strings.IndexByte(s, '\r') >= 0 || strings.IndexByte(s, '\n') >= 0 || strings.IndexByte(s, 0) >= 0 {
-		return false
+	for i := range len(s) {
+		if c := s[i]; c <= '\r' && (c == '\r' || c == '\n' || c == 0) { // most bytes need only the first comparison
+			return false
+		}
 	}
 	return s == "" || !isBlank(s[0]) && !isBlank(s[len(s)-1])
 }

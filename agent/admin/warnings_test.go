@@ -335,3 +335,37 @@ func TestUnreadableScheduleIsAWarning(t *testing.T) {
 		}
 	})
 }
+
+func TestRunThatIsSkippedForAnOverlapIsAWarning(t *testing.T) {
+	const overlap = "overlap: the occurrence due earlier was still running"
+	for _, tt := range []struct {
+		name    string
+		every   time.Duration
+		reasons []string // of consecutive skipped runs
+		want    bool
+	}{
+		{"hourly", time.Hour, []string{"blackout", overlap}, true},
+		{"a later due time has passed", time.Hour, []string{overlap, "blackout"}, false},
+		{"polling", time.Minute, []string{overlap, overlap}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newTestCluster(t)
+			r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{
+				Name: "export", Document: "sales", Every: tt.every, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute,
+			}})
+			due := r.tr.FSM.View().Task("export").Cursor.Time()
+			for _, reason := range tt.reasons {
+				due = due.Add(tt.every)
+				r.tr.Advance(tt.every + time.Second)
+				r.tr.Must(t, &fsm.SkipOccurrence{
+					OccurrenceID: fsm.OccurrenceID{Task: "export", Due: fsm.StampOf(due)}, State: fsm.OccurrenceSkipped, Reason: reason,
+				})
+			}
+			all, err := r.client(n2, r.tok.Viewer).Warnings(t.Context())
+			testkit.OK(t, err)
+			if slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.ID == "task_skipped/export" }) != tt.want {
+				t.Errorf("%s: the warnings are %+v; want task_skipped among them: %v", tt.name, all.Items, tt.want)
+			}
+		})
+	}
+}

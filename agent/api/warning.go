@@ -115,7 +115,8 @@ const (
 	WarnEngineSaturated = "engine_saturated" // an engine has been saturated for at least half a minute
 	WarnCAWaits         = "ca_waits"         // the replacement of the certificate authority waits for a node
 	WarnTaskImpossible  = "task_impossible"
-	WarnTaskFailed      = "task_failed" // a task's last run failed
+	WarnTaskFailed      = "task_failed"  // a task's last run failed
+	WarnTaskSkipped     = "task_skipped" // a task's last due time was skipped, because its previous run had not ended
 	WarnSchedulePaused  = "schedule_paused"
 	WarnTasksHeld       = "tasks_held"
 	WarnVersionsDiffer  = "versions_differ"
@@ -168,7 +169,7 @@ func WarningCodes() []string {
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
 		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld, WarnEngineFailing,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
-		WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites,
+		WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
 		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed,
 	}
 }

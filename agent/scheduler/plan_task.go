@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/placement"
@@ -193,6 +194,11 @@ func (r *taskRound) findPlace() (fsm.Place, error) {
 		return fsm.Place{}, err
 	}
 	return r.pickPlace(r.task, nil)
+}
+
+// SkippedForOverlap reports whether planOverlap has skipped an occurrence.
+func SkippedForOverlap(o *fsm.Occurrence) bool {
+	return o.State == fsm.OccurrenceSkipped && strings.HasPrefix(o.Error, "overlap: ")
 }
 
 // planOverlap is planDue for a due time while o, an earlier occurrence, has not ended.

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -53,7 +55,43 @@ func (a *Index) Warnings(s overview.State) []api.Warning {
 		out = append(out, overview.ClusterWarning(api.WarnSchedulePaused, "usher task resume --all resumes them",
 			"all scheduled runs are paused: %s", why)...)
 	}
-	return append(out, a.heldTasksWarning(s)...)
+	return slices.Concat(out, skippedWarnings(s), a.heldTasksWarning(s))
+}
+
+// skippedWarnings names the tasks whose last due time was skipped for an overlap within the last day.
+func skippedWarnings(s overview.State) (out []api.Warning) {
+	for o := range s.View.EndedSince(s.Now.Time().Add(-dayOfRuns)) {
+		if scheduler.SkippedForOverlap(o) && overran(s.View, s.View.Task(o.Task)) == o {
+			w := overview.NewWarning(api.WarnTaskSkipped, api.WarningObject{Kind: "task", Name: o.Task},
+				fmt.Sprintf("the run of task %s that was due %s was skipped, because the previous one had not ended", o.Task,
+					o.Due.Time().Format(overview.TimeFormat)), "to let runs wait: usher task set "+shellWord(o.Task)+" --overlap queue-one")
+			w.Since = o.Ended.Time()
+			out = append(out, w)
+		}
+	}
+	return out
+}
+
+// pollingInterval is the interval below which a task is assumed to poll, so that its next run makes up for a skipped one.
+const pollingInterval = 15 * time.Minute
+
+// overran returns the task's latest scheduled occurrence if it was skipped because the task was still running, or else nil.
+func overran(v fsm.View, t *fsm.Task) (skipped *fsm.Occurrence) {
+	if t == nil || t.Paused || t.Overlap != fsm.OverlapSkip {
+		return nil
+	}
+	for o := range v.LatestOccurrences(t.Name) {
+		switch {
+		case o.Manual:
+		case skipped != nil && skipped.Due.Time().Sub(o.Due.Time()) < pollingInterval:
+			return nil
+		case skipped != nil, !scheduler.SkippedForOverlap(o):
+			return skipped
+		default:
+			skipped = o
+		}
+	}
+	return skipped
 }
 
 // heldTasksWarning returns a warning while any task that a restore has paused is still paused.

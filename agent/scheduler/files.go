@@ -44,7 +44,11 @@ type FileChanges interface {
 func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 	var out JobFiles
 	if files := v.TaskFiles(t.Name); files != nil {
-		out.Writes = files.Writes
+		for _, w := range files.Writes {
+			if out.Writes = append(out.Writes, w); namesFolder(v, w) {
+				out.Writes = append(out.Writes, strings.TrimSuffix(w, "/")+"/*")
+			}
+		}
 	}
 	if t.Document == "" {
 		return out
@@ -59,6 +63,23 @@ func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 		}
 	}
 	return out
+}
+
+// namesFolder reports whether a task's pattern may stand for a folder, as such a path does in usher file. Other patterns are not extended,
+// because their tasks would then seem to write the same files as unrelated ones.
+func namesFolder(v fsm.View, pattern string) bool {
+	name, folder, _ := strings.Cut(pattern, "/")
+	switch l := v.Library(name); {
+	case strings.HasSuffix(folder, "/"):
+		return true
+	case l == nil || strings.ContainsAny(folder, "*?"):
+		return false
+	default:
+		for range v.FilesBelow(l.ID(), folder+"/", "") {
+			return true
+		}
+		return v.File(l.ID(), folder) == nil && !strings.Contains(folder[strings.LastIndex(folder, "/")+1:], ".")
+	}
 }
 
 // isDependent reports whether the occurrence was triggered by the end of another task.

@@ -217,6 +217,8 @@ func TestTaskMayWriteItsDeclaredFilesOrByDefaultItsDocument(t *testing.T) {
 		{"on all places", fsm.Task{Document: "eu/Sales.qvw", Spread: fsm.SpreadAtOnce}, nil, false, JobFiles{Reads: []string{"docs"}}},
 		{"declared files", fsm.Task{Document: "eu/Sales.qvw"}, []string{"docs/*.qvd"}, false,
 			JobFiles{Writes: []string{"docs/*.qvd"}, Reads: []string{"docs"}}},
+		{"folders", fsm.Task{Action: fsm.ActionExec, Program: "p"}, []string{"docs/eu", "docs/new", "docs/new.csv", "docs/v1.2/"}, false,
+			JobFiles{Writes: []string{"docs/eu", "docs/eu/*", "docs/new", "docs/new/*", "docs/new.csv", "docs/v1.2/", "docs/v1.2/*"}}},
 		{"a program", fsm.Task{Action: fsm.ActionExec, Program: "p"}, nil, false, JobFiles{}},
 	} {
 		k := test.task

@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/fsm"
@@ -329,6 +331,40 @@ func TestPutSkipsDatabasesWhoseJournalHasChanges(t *testing.T) {
 		if code != command.ExitFailed || !strings.Contains(err, says) {
 			t.Errorf("put of %s: exit %d, %s; want a failure with %q", name, code, err, says)
 		}
+	}
+}
+
+func TestPutWarnsThatCopiesOfPrivateFilesAreReadable(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("by hand: Windows has no modes")
+	}
+	dir := writeFiles(t, t.TempDir(), map[string]string{"salaries.csv": "1", "menu.csv": "2"})
+	testkit.OK(t, os.Chmod(filepath.Join(dir, "salaries.csv"), 0o600))
+	testkit.OK(t, os.Chmod(filepath.Join(dir, "menu.csv"), 0o640))
+	code, _, err := newFakeLibrary(t, nil).run(newFixture(t), "file", "put", dir, "documents")
+	if code != 0 || !strings.Contains(err, "private files:\n  "+filepath.Join(dir, "salaries.csv")+"\n") {
+		t.Errorf("exit %d with %q, want 0 and a warning that lists only salaries.csv", code, err)
+	}
+}
+
+func TestPutNoticesAWriterThatHasPaused(t *testing.T) {
+	dir := writeFiles(t, t.TempDir(), map[string]string{"part.parquet": "half", "idle.sqlite": "whole"})
+	for _, name := range []string{"part.parquet", "idle.sqlite"} {
+		writer, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0)
+		testkit.OK(t, err)
+		t.Cleanup(func() { writer.Close() })
+		if runtime.GOOS != "linux" || folder.WritersOf(writer) != folder.SomeWriters {
+			t.Skip("by hand: this system does not report writers with leases")
+		}
+	}
+	l := newFakeLibrary(t, nil)
+	code, _, err := l.run(newFixture(t), "file", "put", dir, "documents")
+	if diff := cmp.Diff(map[string]string{"idle.sqlite": "whole"}, l.texts()); code != command.ExitIncomplete || diff != "" {
+		t.Errorf("put of the directory: exit %d, want it to be incomplete (-want +got):\n%s\n%s", code, diff, err)
+	}
+	code, _, err = l.run(newFixture(t), "file", "put", filepath.Join(dir, "part.parquet"), "documents")
+	if code != 0 || !strings.Contains(err, "may be incomplete") {
+		t.Errorf("put of the file: exit %d with %q, want 0 and a warning", code, err)
 	}
 }
 

@@ -111,6 +111,16 @@ func (f *Folder) hasOneWriter(name string) bool {
 	return f.cfg.Document != nil && f.cfg.Document(name) != ""
 }
 
+// IsDatabase reports whether a file outside a library has the extension or the header of a SQLite or DuckDB database.
+func IsDatabase(name string) bool {
+	root, err := os.OpenRoot(filepath.Dir(name))
+	if err != nil {
+		return false
+	}
+	defer root.Close()
+	return (&Folder{root: &tree{Root: root}}).isDatabase(filepath.Base(name))
+}
+
 // Journaled reports whether a file outside a library is a database's journal (see IsJournal), and whether it is a database that is
 // incomplete without its journal (see HasJournal). Both results are false if the file's directory cannot be read.
 func Journaled(name string) (isJournal, hasJournal bool) {

@@ -5,6 +5,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
+	"runtime"
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/content"
@@ -24,6 +26,7 @@ func (f *Folder) TakeBusy(ctx context.Context, name string, keep func(content.ID
 }
 
 func (f *Folder) takeCopy(ctx context.Context, name string, keep func(content.ID), busy bool) (File, error) {
+	f.share(name)
 	if IsDirEntry(name) {
 		return File{Path: name, Content: content.New().ID(), Changed: f.cfg.Now(), Taken: dirStat()}, nil
 	}
@@ -78,6 +81,38 @@ func (f *Folder) takeCopy(ctx context.Context, name string, keep func(content.ID
 		return File{}, err
 	}
 	return file, nil
+}
+
+// share gives the group the access to a file and its directories that it has on the other replicas. A task that moves its output from
+// mktemp would otherwise hide it from the engines of its own node. It cannot change what another user owns, and ignores that.
+func (f *Folder) share(name string) {
+	if info, err := f.root.Lstat(own); runtime.GOOS == "windows" || err != nil || info.Mode()&0o010 == 0 {
+		return // Only the agent's user can use this folder.
+	}
+	for ; name != "."; name = path.Dir(name) {
+		info, err := f.root.Lstat(name)
+		if err != nil || info.Mode()&0o040 != 0 || !info.IsDir() && !info.Mode().IsRegular() {
+			continue
+		}
+		if group := f.receivedGroupMode(); group != 0 {
+			// The group may execute what the owner may. chmod would clear a directory's setgid bit unless it is repeated.
+			_ = f.root.Chmod(name, info.Mode()&(fs.ModePerm|fs.ModeSetgid)|group|info.Mode()&0o100>>3)
+		}
+	}
+}
+
+// receivedGroupMode returns the group's permissions for the files that this folder receives, which its default ACL decides.
+func (f *Folder) receivedGroupMode() fs.FileMode {
+	in, err := f.Create(0)
+	if err != nil {
+		return 0
+	}
+	defer in.Close()
+	info, err := in.file.Stat()
+	if err != nil {
+		return 0
+	}
+	return info.Mode() & 0o060
 }
 
 // isStill reports whether a file has kept its metadata and has no journal. A log may have grown.

@@ -64,3 +64,25 @@ func TestDatabaseOpenedDuringPutIsNotReplaced(t *testing.T) {
 		t.Errorf("PutShared: left %+v, %v, and the file is %q; want it to wait and stay \"one\"", left, err, got)
 	}
 }
+
+func TestTakenFileGetsTheGroupAccessOfReceivedFiles(t *testing.T) {
+	b := open(t, t.TempDir())
+	b.put("received.csv", "one")
+	b.writeDirectly("staged/a.csv", "two")
+	modeOf := func(path string) os.FileMode {
+		info, err := os.Stat(filepath.Join(b.dir, path))
+		testkit.OK(t, err)
+		return info.Mode() & (os.ModeSetgid | 0o070)
+	}
+	group := modeOf("received.csv")
+	if group == 0 {
+		t.Skip("by hand: the umask excludes the group")
+	}
+	testkit.OK(t, os.Chmod(filepath.Join(b.dir, "staged/a.csv"), 0o600))
+	testkit.OK(t, os.Chmod(filepath.Join(b.dir, "staged"), os.ModeSetgid|0o700))
+	_, err := b.Take(t.Context(), "staged/a.csv", func(content.ID) {})
+	testkit.OK(t, err)
+	if file, dir := modeOf("staged/a.csv"), modeOf("staged"); file != group || dir != os.ModeSetgid|group|0o010 {
+		t.Errorf("the group's modes are %s and, for the directory, %s; want %s, and for the directory also search and setgid", file, dir, group)
+	}
+}

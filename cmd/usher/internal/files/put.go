@@ -41,13 +41,14 @@ type localFile struct {
 
 // uploadPlan describes the work of one usher file put command.
 type uploadPlan struct {
-	existing selection
-	library  api.Library
-	files    []localFile
-	dir      string     // the source directory, or "" for a single file, which is never skipped as busy
-	toDelete []api.File // files to delete from the library
-	ignored  []string   // local files that match the library's ignore patterns
-	renames  spellings  // the capitalization that the library's files get; nil if they keep theirs
+	existing  selection
+	library   api.Library
+	files     []localFile
+	dir       string     // the source directory, or "" for a single file, which is never skipped as busy
+	skipsOpen bool       // files that are open for writing count as busy
+	toDelete  []api.File // files to delete from the library
+	ignored   []string   // local files that match the library's ignore patterns
+	renames   spellings  // the capitalization that the library's files get; nil if they keep theirs
 }
 
 func filePut(c *command.Call) error {
@@ -109,26 +110,33 @@ func filePut(c *command.Call) error {
 	return putFiles(c, uploadPlan{existing: existing, library: l, files: []localFile{{name: source, path: to.path, info: info}}})
 }
 
-// warnOfPermissions warns if source, or anything below it, has its own NTFS permissions, because its copies will not have them.
+// warnOfPermissions warns if source, or anything below it, has its own NTFS permissions or a private mode, because its copies will not.
 func warnOfPermissions(c *command.Call, source string) {
-	if runtime.GOOS != "windows" {
-		return
-	}
 	var own []string
 	// Errors are ignored here, because the upload itself reports files that cannot be read.
 	_ = filepath.WalkDir(source, func(name string, _ fs.DirEntry, _ error) error {
 		if filepath.Base(name) == fsm.OwnFolder {
 			return fs.SkipDir
 		}
-		if folder.HasOwnAccess(name) {
-			own = append(own, name)
+		if folder.HasOwnAccess(name) || isPrivate(name) {
+			own = append(own, output.Printable(name))
 		}
 		return c.Ctx.Err()
 	})
+	advice := "every engine and app in the group usher can read the copies of these private files"
+	if runtime.GOOS == "windows" {
+		advice = "set those of these files and folders on each node"
+	}
 	if len(own) > 0 {
-		fmt.Fprintf(c.Stderr, "warning: libraries do not replicate permissions; set those of these files and folders on each node:\n  %s%s\n",
+		fmt.Fprintf(c.Stderr, "warning: libraries do not replicate permissions; %s:\n  %s%s\n", advice,
 			strings.Join(own[:min(len(own), MaxListed)], "\n  "), andMore(max(0, len(own)-MaxListed)))
 	}
+}
+
+// isPrivate reports whether only its owner can read a regular file.
+func isPrivate(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o044 == 0
 }
 
 func ignores(l api.Library, path string) bool { return library.Ignores(l.Ignore, path) }
@@ -218,7 +226,7 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 	if len(w.ignored) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because library %s ignores them: %s\n", existing.library, w.ignoredText())
 	}
-	return uploadPlan{existing: existing, library: l, files: w.files, dir: source, ignored: w.ignored}, &w, nil
+	return uploadPlan{existing: existing, library: l, files: w.files, dir: source, skipsOpen: !isApp, ignored: w.ignored}, &w, nil
 }
 
 // putDir uploads a local directory to a folder in a library.

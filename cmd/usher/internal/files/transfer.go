@@ -71,6 +71,14 @@ func (m *meter) show() {
 	}
 }
 
+// warn prints a warning on a line of its own.
+func (m *meter) warn(text string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.line.Done()
+	fmt.Fprintln(m.Stderr, "warning: "+text)
+}
+
 // done ends the status line.
 func (m *meter) done() {
 	m.mu.Lock()
@@ -177,7 +185,7 @@ func uploadAll(c *command.Call, p uploadPlan, files []*localFile) error {
 	return inParallel(c.Ctx, api.MaxTransfers, all, func(ctx context.Context, at **localFile) error {
 		defer m.add(1, 0)
 		f := *at
-		err := sendFile(ctx, c, p.existing.library, f, m)
+		err := sendFile(ctx, c, p, f, m)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
@@ -188,7 +196,7 @@ func uploadAll(c *command.Call, p uploadPlan, files []*localFile) error {
 	})
 }
 
-func sendFile(ctx context.Context, c *command.Call, library string, f *localFile, m *meter) error {
+func sendFile(ctx context.Context, c *command.Call, p uploadPlan, f *localFile, m *meter) error {
 	file, err := os.Open(f.name)
 	if err != nil {
 		return Unreadable(err)
@@ -197,12 +205,17 @@ func sendFile(ctx context.Context, c *command.Call, library string, f *localFile
 	if f.info, err = file.Stat(); err != nil { // the file may have changed since the directory was scanned
 		return Unreadable(err)
 	}
-	// Windows may not update a file's modification time until its writer closes it, so the check below is not enough there.
-	if runtime.GOOS == "windows" && !folder.IsLog(f.path) && folder.WritersOf(file) == folder.SomeWriters {
+	// The check of the modification time below misses a writer that pauses, and on Windows any that has not closed the file.
+	switch {
+	case folder.IsLog(f.path) || folder.WritersOf(file) != folder.SomeWriters:
+	case runtime.GOOS != "windows" && folder.IsDatabase(f.name): // Its journal shows whether it is complete.
+	case runtime.GOOS == "windows" || p.skipsOpen:
 		return command.Failed("try again when the file is closed; nothing was changed in the library", "%s: %w", f.name, errFileWritten)
+	default: // Scripts often upload a temporary file before they close it.
+		m.warn(output.Printable(f.name) + " is open for writing, so its copy may be incomplete")
 	}
 	body := &meteredFile{File: file, m: m}
-	f.sent, err = c.API.Upload(ctx, library, body, f.info.Size())
+	f.sent, err = c.API.Upload(ctx, p.existing.library, body, f.info.Size())
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

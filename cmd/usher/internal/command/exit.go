@@ -22,6 +22,7 @@ const (
 	ExitUnreachable = 4
 	ExitDenied      = 5
 	ExitIncomplete  = 6
+	ExitRestart     = 75 // EX_TEMPFAIL in sysexits(3): a service manager must start the process again
 	ExitPermanent   = 78 // EX_CONFIG in sysexits(3): a service manager must not restart the process
 )
 

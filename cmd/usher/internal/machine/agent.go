@@ -238,6 +238,9 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 		}
 		select {
 		case err := <-ended:
+			if err == nil && ctx.Err() == nil { // Nobody has asked it to stop, so this is a planned restart.
+				return plannedRestart()
+			}
 			return err
 		case <-extend:
 			if a.MovesApps() {

@@ -105,3 +105,9 @@ func (h *Host) RestartServices(ctx context.Context) error {
 	}
 	return h.Manage(ctx, "restart", "usher")
 }
+
+// plannedRestart returns the result of a process that exits for usher node restart. With status 0, a unit with Restart=on-failure would
+// leave it stopped.
+func plannedRestart() error {
+	return command.NewFailure(command.ExitRestart, errors.New("exiting for a planned restart"), "systemd starts the service again")
+}

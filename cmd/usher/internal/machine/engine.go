@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -96,14 +97,21 @@ func engineRun(p *command.Program, c *cli.Context) error {
 	}
 	defer ln.Close()
 	var exit func()
+	var restarts atomic.Bool
 	if underSystemd(p) {
-		exit = cancel
+		exit = func() {
+			restarts.Store(true)
+			cancel()
+		}
 	}
 	s, err := open(p, c, ln, log, exit)
 	if err != nil {
 		return err
 	}
-	return errors.Join(serveEngine(ctx, s, ln, log), s.Close())
+	if err = errors.Join(serveEngine(ctx, s, ln, log), s.Close()); err == nil && restarts.Load() {
+		return plannedRestart()
+	}
+	return err
 }
 
 type engineServer interface {

@@ -68,6 +68,7 @@ func TestServeStopsOnSignalAndLimitsTheWait(t *testing.T) {
 		{"signal", &commandtest.Agent{}, func(f *commandtest.Fixture, _ chan struct{}) { f.Signal <- syscall.SIGTERM }, ""},
 		{"error while stopping", &commandtest.Agent{Err: crash}, func(f *commandtest.Fixture, _ chan struct{}) { f.Signal <- syscall.SIGTERM }, "raft log failed"},
 		{"the demo ends", &commandtest.Agent{}, func(_ *commandtest.Fixture, over chan struct{}) { close(over) }, ""},
+		{"planned restart", &commandtest.Agent{Restarts: true}, func(*commandtest.Fixture, chan struct{}) {}, "planned restart"},
 		{"second signal", &commandtest.Agent{Hang: true}, func(f *commandtest.Fixture, _ chan struct{}) {
 			f.Signal <- syscall.SIGTERM
 			time.Sleep(time.Second)

@@ -66,8 +66,10 @@ func (h *Host) enterHome(c *cli.Context) {
 
 // logExit adds the reason for the agent's exit to a log file, which does not receive standard error.
 func (h *Host) logExit(log zerolog.Logger, err error) {
-	if err != nil {
-		f := h.Explain(err)
+	if err == nil {
+		return
+	}
+	if f := h.Explain(err); f.Code != command.ExitRestart {
 		log.WithLevel(zerolog.FatalLevel).Err(f).Str("next", f.Next).Int("code", f.Code).Msg("agent exits")
 	}
 }

@@ -105,6 +105,7 @@ type Agent struct {
 	StoppingChan chan struct{}
 	Reloads      atomic.Int64
 	Moving       atomic.Bool
+	Restarts     bool // Run returns at once, as for a planned restart
 	Hang         bool
 	Release      chan struct{} // closing it lets a hanging Run return
 	Err          error
@@ -113,6 +114,9 @@ type Agent struct {
 // Run closes Started and blocks until ctx is canceled. If Hang is set, it then waits for Release.
 func (r *Agent) Run(ctx context.Context) error {
 	close(r.Started)
+	if r.Restarts {
+		return nil
+	}
 	<-ctx.Done()
 	if r.Hang {
 		<-r.Release

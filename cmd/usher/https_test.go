@@ -100,6 +100,9 @@ func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
 	public := certificates{Items: append(root.Items[:1:1], api.DoorCertificate{
 		Name: "wiki.corp.internal", Source: "acme", Expires: commandtest.Now(), NextOrder: commandtest.Now(),
 	})}
+	narrow := certificates{Items: []api.DoorCertificate{
+		{Name: "root:wiki.corp.internal", Source: "root", Hosts: []string{"wiki.corp.internal"}, Fingerprint: "0ld"},
+	}}
 	const removed = "DELETE /v1/certificates/wiki.corp.internal"
 	for _, c := range []struct {
 		name, line, typed string
@@ -112,6 +115,8 @@ func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
 		{"a new root, declined", convert, "n\n", none, []string{"exit 1", "[y/N]", "unchanged"}, []string{put}},
 		{"a new root, accepted", convert, "y\n", none, []string{"exit 0", put}, nil},
 		{"chosen domain", add + "wiki.corp.example --private-ca corp.example", "", none, []string{"exit 0", "doors/corp.example"}, nil},
+		{"wider domain", "application set wiki --https --private-ca corp.internal", "", narrow,
+			[]string{"exit 0", "POST /v1/ca/doors/corp.internal", "f1f2", "remove root:wiki.corp.internal"}, []string{"DELETE"}},
 		{"foreign domain", add + "wiki.corp.example --private-ca other.example", "", none, []string{"exit 2"}, []string{"POST", put}},
 		{"replacing, declined", convert + " --private-ca corp.internal", "n\n", public, []string{"exit 1"}, []string{put, "DELETE"}},
 		{"replacing", convert + " --private-ca corp.internal", "y\n", public, []string{"exit 0", removed}, nil},
@@ -132,6 +137,7 @@ func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
 			{Name: "wiki.corp.internal", Source: "private", State: "valid"}, {Name: "wiki.corp.example", Source: "private", State: "valid"},
 		}})
 		server.on(created, api.PrivateCA{Root: api.PrivateRoot{Fingerprint: "f1f2"}})
+		server.on("POST /v1/ca/doors/corp.internal", api.PrivateCA{Root: api.PrivateRoot{Fingerprint: "f1f2"}})
 		server.on("POST /v1/ca/doors/corp.example", api.PrivateCA{Root: api.PrivateRoot{Fingerprint: "f1f2"}})
 		f.Terminal.In, f.Stdin = c.typed != "", strings.NewReader(c.typed)
 		expectParts(t, c.name, runCommand(t, f, server, strings.Fields(c.line)...), c.want, c.not)
@@ -183,5 +189,20 @@ func TestRotatingTheDoorsCASwitchesOnlyAfterConfirmation(t *testing.T) {
 			want, not = []string{"THE ROOT", "exit 0", switched}, nil
 		}
 		expectParts(t, "typed "+typed, runCommand(t, f, server, "ca", "rotate", "--doors"), want, not)
+	}
+}
+
+func TestRotatingTheDoorsCAStopsIfThePreparedRootWasReplaced(t *testing.T) {
+	for prepared, switches := range map[string]bool{"new": true, "present": true, "exposed": false} {
+		f, server := newFixture(t), newFakeAPI(t)
+		ca := api.PrivateCA{Domain: "bi.lan", Root: api.PrivateRoot{Fingerprint: "present"}, Next: &api.PrivateRoot{Fingerprint: prepared}}
+		server.on("GET /v1/ca/doors", api.List[api.PrivateCA]{Items: []api.PrivateCA{ca}})
+		ca.Next = &api.PrivateRoot{Fingerprint: "new", PEM: "THE ROOT"}
+		server.on("POST /v1/ca/doors/bi.lan/rotate", ca)
+		want, not := []string{"THE ROOT", "exit 1", "the root exposed that was prepared"}, []string{"switch_to"}
+		if switches {
+			want, not = []string{"exit 0", `{"switch_to":"new"}`}, nil
+		}
+		expectParts(t, "prepared "+prepared, runCommand(t, f, server, "ca", "rotate", "--doors", "--yes"), want, not)
 	}
 }

@@ -132,6 +132,9 @@ func CertificateWarnings(s overview.State) []api.Warning {
 			if n := doorcerts.ExposedTo(s.View, row); n != nil && row.Name == doorcerts.RootName(c.Hosts[0]) {
 				out = append(out, overview.NewWarning(api.WarnRootExposed, about,
 					"the removed node "+n.Name+" knows the key of the private CA for "+c.Hosts[0], "unless its disk was erased, "+next))
+			} else if n != nil {
+				out = append(out, overview.NewWarning(api.WarnRootExposed, about,
+					"the removed node "+n.Name+" knows the key of the next root for "+c.Hosts[0]+", so users must delete that root", next))
 			}
 		}
 		if c.Error != "" {

@@ -94,13 +94,17 @@ func Within(host, domain string) bool { return strings.HasSuffix("."+host, "."+d
 // RootFor returns the private CA for a lowercase host, or nil. That is the one that has certified it so far, because users trust that
 // one, or else the one with the longest domain.
 func RootFor(v fsm.View, host string) (longest *fsm.Certificate) {
-	present := presentIssuer(v, host)
+	present, row := presentIssuer(v, host), v.Certificate(RowName(host))
 	if host = strings.TrimPrefix(host, "*."); !certs.Orderable(host) {
 		return nil
 	}
 	for more := true; more; _, host, more = strings.Cut(host, ".") {
 		root := v.Certificate(RootName(host))
 		if root != nil && privateIssuer(root) == present {
+			return root
+		}
+		// After a rotation, only the name of the certificate's issuer still shows which CA it came from.
+		if root != nil && isPrivate(present) && strings.HasSuffix(row.Leaf.Issuer, " for "+host) {
 			return root
 		}
 		longest = cmp.Or(longest, root)
@@ -233,7 +237,7 @@ func (s *Server) Roots(host string) (out []*x509.Certificate) {
 		return nil
 	}
 	for _, c := range []*fsm.Certificate{row, v.Certificate(NextRootName(Domain(row)))} {
-		if c == nil {
+		if c == nil || c != row && ExposedTo(v, c) != nil { // Such a next root will never be used.
 			break
 		}
 		pair, err := s.open(v, c)

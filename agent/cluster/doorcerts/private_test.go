@@ -124,6 +124,19 @@ func TestNewPrivateCALeavesACertificateFromLetsEncryptAlone(t *testing.T) {
 	}
 }
 
+func TestHostKeepsItsPrivateCAThroughARotation(t *testing.T) {
+	const host = "apps.corp.internal"
+	leaf := fsm.Leaf{Hosts: []string{host}, Directory: "private:former", Issuer: "usher issuer ABCDEFGH for corp.internal"}
+	v := viewAfter(t,
+		&fsm.PutCertificate{Name: RootName("corp.internal"), Leaf: fsm.Leaf{Fingerprint: "wide"}, KeyID: 1, Sealed: []byte("x")},
+		&fsm.PutCertificate{Name: RootName(host), Leaf: fsm.Leaf{Fingerprint: "narrow"}, KeyID: 1, Sealed: []byte("x")},
+		&fsm.RecordOrder{Host: host, Leaf: leaf, KeyID: 1, Sealed: []byte("x")},
+	)
+	if got := issuerOf(v, host, true); got != "private:wide" {
+		t.Errorf("issuerOf(%s) = %q, want the successor of its CA, private:wide", host, got)
+	}
+}
+
 // viewAfter returns the state of a new cluster after some commands.
 func viewAfter(t *testing.T, commands ...fsm.Command) fsm.View {
 	v, err := fsm.New(fsm.Options{}).View().Preview(append([]fsm.Command{&fsm.InitCluster{

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -62,6 +63,7 @@ func rotatePrivateCAs(c *command.Call) error {
 		}
 		return nil
 	}
+	before := slices.Clone(all.Items)
 	if err := step(false); err != nil {
 		return err
 	}
@@ -72,6 +74,14 @@ func rotatePrivateCAs(c *command.Call) error {
 	})
 	if err != nil {
 		return err
+	}
+	for i, ca := range before {
+		// Users have the root of the earlier run, so not even --yes may switch to another.
+		if was := ca.Next; was != nil && was.Fingerprint != ca.Root.Fingerprint && was.Fingerprint != all.Items[i].Next.Fingerprint {
+			return command.Failed("have users delete that root and install the new one, then run this again",
+				"the doors keep their present root: a removed node knows the key of the root %s that was prepared for %s, so it was replaced",
+				was.Fingerprint, ca.Domain)
+		}
 	}
 	if err := c.Confirm("browsers refuse the doors unless they have the new root, which /usher/ca now offers. Switch to it now"); err != nil {
 		return command.Failed("once users have the new root, run this again; in a script, add --yes", "the doors keep their present root")

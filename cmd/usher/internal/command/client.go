@@ -192,7 +192,14 @@ func (p *Program) actionWith(connect func(context.Context, *cli.Context) (*api.C
 			return err
 		}
 		defer client.Close()
-		return ExplainConnection(do(&Call{Program: p, CLI: c, API: client, Ctx: ctx}), client.Address())
+		err = do(&Call{Program: p, CLI: c, API: client, Ctx: ctx})
+		if IsCode(err, api.CodeUnauthenticated) && !p.HasToken(c) {
+			// The API advises a token from a node, where an author has no account.
+			if l, _ := p.SavedLogin(); l != nil && l.Address == client.Address() && strings.HasPrefix(l.Token, api.LoginPrefix) {
+				return NewFailure(ExitDenied, fmt.Errorf("your login at %s is no longer valid", output.Printable(l.Address)), "usher login")
+			}
+		}
+		return ExplainConnection(err, client.Address())
 	}
 }
 

@@ -103,7 +103,7 @@ func ExplainConnection(err error, address string) error {
 	case IsLocalAddress(address):
 		return err
 	case unknownName:
-		next = "check the host name, and whether this computer is on the network that knows it"
+		next = "check the host name, and whether this computer is on the network that knows it; usher uses no proxy"
 	case noResponse:
 		next = "check the address and this computer's network; if the cluster is up, " + FindHost
 	case strings.HasPrefix(address, "http:"):

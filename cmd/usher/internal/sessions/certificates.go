@@ -130,6 +130,9 @@ func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error 
 	wanted := strings.ToLower(c.CLI.String("private-ca"))
 	switch {
 	case wanted != "" && doorcerts.Within(host, wanted) && len(wanted) > len(domain):
+	case wanted != "" && doorcerts.Within(host, wanted) && wanted != domain:
+		h.roots[host] = fingerprint
+		return prepareWiderRoot(c, host, domain, wanted)
 	case domain == "" && doorcerts.IsPrivateName(host):
 		wanted = strings.TrimPrefix(host, "*.")
 	default:
@@ -145,6 +148,28 @@ func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error 
 	*have = append(*have, api.DoorCertificate{
 		Name: doorcerts.RootName(wanted), Source: api.CertificateIsRoot, Hosts: []string{wanted}, Fingerprint: ca.Root.Fingerprint,
 	})
+	return err
+}
+
+// removeNewRoots removes the private CAs that were created for a change that has been refused, because later hosts would silently use
+// them. It keeps those that it has shown to the user, who may have passed them on.
+func (h *Certificates) removeNewRoots() {
+	for _, domain := range h.created {
+		if h.roots != nil {
+			_ = h.c.Do(func(ctx context.Context) error { return h.c.API.RemoveCertificate(ctx, doorcerts.RootName(domain)) })
+		}
+	}
+}
+
+// prepareWiderRoot creates the CA for a domain above that of a host's CA, and says how to move the host. Moving it at once would lock out
+// the users, who do not have the new root yet.
+func prepareWiderRoot(c *command.Call, host, present, wider string) error {
+	ca, err := command.InvokeWith(c, c.API.CreatePrivateCA, wider)
+	if err == nil {
+		fmt.Fprintln(c.Stderr, output.Printable(fmt.Sprintf("warning: %s keeps the CA for %s. Give users the root for %s, whose SHA-256 "+
+			"fingerprint is %s, from usher cluster ca --doors. Then run usher cluster certificate remove %s",
+			host, present, wider, ca.Root.Fingerprint, doorcerts.RootName(present))))
+	}
 	return err
 }
 

@@ -41,7 +41,7 @@ Location and user:
 Removing:
   --uninstall            stop the agent; remove the binary and the unit
   --purge                also remove the configuration, data, log and user;
-                         library files are kept
+                         library files and the files that apps wrote are kept
   --yes                  do not ask for confirmation
 
 Packages:
@@ -352,7 +352,12 @@ uninstall() {
   rmdir "$unit.d" 2>/dev/null || true # keeps drop-in files that this script did not create
   if systemd_here; then systemctl daemon-reload; fi
   if [ "$purge" = yes ]; then
-    rm -rf "$config_dir" "$data" "$apps_home" "$run" "$log"
+    rm -rf "$config_dir" "$data" "$run" "$log"
+    if [ -d "$apps_home" ]; then # Bookmarks and the files that apps wrote exist nowhere else.
+      find "$apps_home" -mindepth 1 -maxdepth 1 ! -name app-bookmarks ! -name app-written -exec rm -rf {} +
+      find "$apps_home" -depth -type d -empty -delete
+      [ ! -d "$apps_home" ] || say "the files that apps wrote were kept in $apps_home"
+    fi
     rmdir "$libraries" 2>/dev/null || [ ! -e "$libraries" ] || say "library files were kept in $libraries"
     remove_user
   fi

@@ -232,6 +232,9 @@ func removeNodeDialog(v *request) (*dialog, error) {
 			q.Text = append(q.Text, v.T("The cluster will not get these files: %s", w.Text))
 		}
 	}
+	if s, err := v.api.Setting(v.ctx(), "log.archive"); err == nil && s.Value == "false" {
+		q.Text = append(q.Text, v.T("The cluster will no longer show this node's access records."))
+	}
 	if s, err := v.api.Setting(v.ctx(), "sign_in.provider"); err == nil && s.Value != "" {
 		q.Text = append(q.Text, v.T("All users must sign in again, because this node knows the sign-in keys."))
 	}

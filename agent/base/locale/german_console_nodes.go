@@ -204,6 +204,7 @@ func germanConsoleNodes() map[string]string {
 		"%s open sessions will be lost. To avoid that, drain the node first.":                                                           "%s offene Sitzungen gehen verloren. Um das zu vermeiden, lassen Sie den Knoten zuerst auslaufen.",
 		"A library is a folder that is replicated across nodes.":                                                                        "Eine Bibliothek ist ein Ordner, der zwischen Knoten repliziert wird.",
 		"The cluster will not get these files: %s":                                                                                      "Der Cluster erhält diese Dateien nicht: %s",
+		"The cluster will no longer show this node's access records.":                                                                   "Der Cluster zeigt die Zugriffseinträge dieses Knotens dann nicht mehr.",
 		"All users must sign in again, because this node knows the sign-in keys.":                                                       "Alle Benutzer müssen sich neu anmelden, weil dieser Knoten die Anmeldeschlüssel kennt.",
 		"Checks on %s: %d failed, %d with warnings":                                                                                     "Prüfungen auf %s: %d fehlgeschlagen, %d mit Warnungen",
 		"Every node with an engine keeps a full replica in a local folder.":                                                             "Jeder Knoten mit einer Engine speichert ein vollständiges Replikat in einem lokalen Ordner.",

@@ -368,6 +368,9 @@ func RemovalWarning(c *command.Call, node string) (text string) {
 			text += "; the cluster will not get these files: " + output.Printable(w.Text)
 		}
 	}
+	if s, _ := command.InvokeWith(c, c.API.Setting, "log.archive", api.Stale()); s.Value == "false" {
+		text += "; usher audit access will no longer show its records"
+	}
 	if s, _ := command.InvokeWith(c, c.API.Setting, "sign_in.provider", api.Stale()); s.Value != "" {
 		text += "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
 	}

@@ -225,6 +225,9 @@ func applicationSet(c *command.Call) error {
 	if err := applicationSpec(c, &a.ApplicationSpec); err != nil {
 		return err
 	}
+	if err := confirmRemovedEngines(c, a.Name, a.ApplicationSpec); err != nil {
+		return err
+	}
 	return storeApplication(c, a.ApplicationSpec, func(all applicationResource, spec api.ApplicationSpec, _ applicationPrinter) error {
 		return all.Set(a.Name, a.Etag, spec, func(*command.Call, *api.ApplicationSpec) error { return nil })
 	})

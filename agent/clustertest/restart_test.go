@@ -186,3 +186,49 @@ func TestRestartWaitsOnlyForSessionsWhoseWorkItWouldEnd(t *testing.T) {
 		})
 	}
 }
+
+func TestRestartWaitsForSlowRequests(t *testing.T) {
+	t.Parallel()
+	for _, way := range [][2]int{{1, 2}, {2, 2}, {2, 1}} { // the nodes of the door and of the engine
+		synctest.Test(t, func(t *testing.T) {
+			c, _ := newRestartingCluster(t)
+			c.openOwnSessions()
+			user := c.own[c.Node(way[1]).Name].At(c.Node(way[0]))
+			user.client.Timeout = 2 * time.Minute
+			served := make(chan response)
+			go func() { served <- user.Get("/slow?ms=55000") }()
+			time.Sleep(3 * time.Second)
+			c.succeeds(c.Node(3).API().Restart(t.Context(), "n2", api.RestartSpec{Deadline: api.Duration(time.Hour)}))
+			began := time.Now()
+			if got := <-served; got.status != http.StatusOK || time.Since(began) > 55*time.Second {
+				t.Errorf("door and engine on %v: %v after %s, want 200 at the first attempt", way, got, time.Since(began))
+			}
+			if testkit.OK(t, c.Node(2).Ended()); time.Since(began) > 70*time.Second {
+				t.Errorf("door and engine on %v: n2 has exited after %s, want that soon after the request", way, time.Since(began))
+			}
+		})
+	}
+}
+
+func TestSlowRequestDuringAStopCostsOtherUsersNoWork(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := newRestartingCluster(t)
+		n1, n2 := c.Node(1), c.Node(2)
+		c.openOwnSessions()
+		user := c.own["n2"].At(n1)
+		user.client.Timeout = 2 * time.Minute
+		slow, other := make(chan response), make(chan response)
+		go func() { slow <- user.Get("/slow?ms=25000") }()
+		time.Sleep(time.Second)
+		go func() {
+			time.Sleep(2 * time.Second)
+			other <- user.Get("/")
+		}()
+		n2.Stop()
+		n2.Start()
+		if slow, other := <-slow, <-other; slow.status != http.StatusOK || other.status != http.StatusOK || other.echo.Node != "n2" {
+			t.Errorf("the slow request got %v, and the one that waited %v from %s; want 200 from n2", slow, other, other.echo.Node)
+		}
+	})
+}

@@ -88,6 +88,9 @@ func TestReturningUserGetsFormerEngineOnlyIfItMayServeThem(t *testing.T) {
 			defer s.mu.Unlock()
 			s.editDirectory = func(d *peers.Directory) { restarting(d, nd) }
 		}}, true},
+		"on a draining node, while the session is open": {steps{restart, func(s *testCluster, nd *node, _ *visitor) {
+			s.operator(nd, peer.StateDraining)
+		}}, true},
 		"on a busy engine": {steps{expire, func(_ *testCluster, nd *node, _ *visitor) {
 			nd.engine.set(func() { nd.engine.busy, nd.engine.health = true, peer.Unhealthy })
 		}}, true},
@@ -431,6 +434,26 @@ func TestKeysAreHashedForOneIdleTimeoutAfterTheUpgrade(t *testing.T) {
 			if got := (&visitor{key: key, program: true}).get(s, s.nodes[0]); got.engine != want {
 				t.Errorf("key %s got %v after the upgrade, want %s", key, got, want)
 			}
+		}
+	})
+}
+
+func TestIssuedKeyTakesPrecedenceOverTheCookie(t *testing.T) {
+	affinityBubble(t, 3, func(s *testCluster) {
+		one, other := &visitor{}, &visitor{}
+		s.settleOn(one, s.nodes[1])
+		s.settleOn(other, s.nodes[2])
+		for i, door := range s.nodes {
+			key := fmt.Sprint("issued", i)
+			want := one.send(s, door, http.MethodGet, "/init/"+key, nil)
+			if got := (&visitor{key: key, jar: maps.Clone(other.jar)}).get(s, s.nodes[0]); got != want {
+				t.Errorf("a key that was issued through %s got %v with another cookie, want %v", door.name, got, want)
+			}
+			one.key = ""
+		}
+		s.crowd(s.nodes[2])
+		if other.key = "unknown"; other.get(s, s.nodes[0]).engine != s.nodes[2].name {
+			t.Errorf("an unknown key got another engine, want that of the cookie, %s", s.nodes[2].name)
 		}
 	})
 }

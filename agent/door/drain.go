@@ -22,8 +22,18 @@ type draining struct {
 }
 
 // Streams counts the WebSockets, responses without a length and long transfers that this door carries for its users. It includes
-// the WebSockets that it relays between other doors.
-func (d *Door) Streams() int { return int(d.draining.streams.Load()) }
+// the WebSockets that it relays between other doors. If more requests have been waiting for an engine, here or on another node, it returns
+// their number, because they too would be cut. Call it every second, so that it finds them.
+func (d *Door) Streams() int {
+	slow := 0
+	for _, e := range d.owner.Engines() {
+		slow += e.Pool.Slow()
+	}
+	for _, pool := range d.peers.All() {
+		slow += pool.Slow()
+	}
+	return max(slow, int(d.draining.streams.Load())) // A long download may count as both.
+}
 
 // Pages counts the streams and WebSockets that would end if the agent exited now.
 func (d *Door) Pages() int { return d.Streams() + int(d.draining.owned.Load()) }

@@ -123,6 +123,8 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	// With a session per document, the engine's cookies must be renamed, which only the slow path does.
 	case set.Session.Scope != ScopeBrowser:
 		return balancer.Binding{}, false
+	case set.Session.learnsKeys():
+		return balancer.Binding{}, false
 	case d.moves.Any(): // The cookie may name an engine that the session has just left, and only the slow path follows moves.
 		return balancer.Binding{}, false
 	case set.private() && slices.ContainsFunc(set.Application.Answer, func(c HeaderChange) bool { return isForCaches([]byte(c.name)) }):
@@ -145,7 +147,7 @@ func bindingOf(t cookie.Token) balancer.Binding {
 // tryAgentFastPath is tryFastPath for requests from other agents.
 func (d *Door) tryAgentFastPath(c *serve.Conn, r *request) (done bool, f *session.Failure) {
 	id, ok := r.claim.bound()
-	if !ok || r.target != toEngine || !r.plain() || d.mayNeedHome(r.claim.document) {
+	if !ok || r.target != toEngine || !r.plain() || d.mayNeedHome(r.claim.document) || r.set.Session.learnsKeys() {
 		return false, nil
 	}
 	x := d.newFastPath(c, r)

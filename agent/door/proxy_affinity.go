@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -53,6 +54,9 @@ func (x *exchange) formerEngine(ctx context.Context, p previous, tried []peer.En
 		found, pr := x.d.balancer.Find(ctx, s)
 		// A cookie that names a link is forged: anyone can compute the name of a user's link.
 		if f := balancer.FormerOf(found); pr != nil || f.Engine != "" && found.Session == "" {
+			if pr == nil && s.Replace && found.Open {
+				f.Trace = session.TraceReplaced
+			}
 			return f, pr
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 // bind finds the session that the request belongs to: the cookie's, the client key's, or a new one.
 func (x *exchange) bind(ctx context.Context) (balancer.Binding, *page.Problem) {
-	if t, ok := x.cookies.current(); ok {
+	if t, ok := x.cookies.current(); ok && !x.hasIssuedKey() {
 		b := bindingOf(t)
 		// The entry door must check the cookie's user, because an owner does not know the session's user after a restart or during
 		// a move.
@@ -104,7 +104,7 @@ func (x *exchange) relocate(
 	switch {
 	case b.Keyed(): // another door may have placed the key already
 		return x.findKey(ctx, b.Key, tried)
-	case b.Trace == session.TraceExpired: // the former engine had no reservation, and other requests may have been sent there too
+	case b.Trace.Returns(): // the former engine had no reservation, and other requests may have been sent there too
 		return x.reopen(ctx, b, tried)
 	// Place these sessions without recording a move, because no other request needs to be redirected: a new session has no cookie yet, and
 	// a hash leads all its requests to the same engine anyway.

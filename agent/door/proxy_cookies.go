@@ -2,6 +2,8 @@ package door
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"net/http"
 	"slices"
 	"strconv"
@@ -240,6 +242,20 @@ const (
 
 // cookieTag returns the suffix that is added to the names of a session's engine cookies.
 func cookieTag(id session.ID) string { return string(tagMark) + id.Short() }
+
+// cookieTag returns the tag for the engine cookies of a request in the given session.
+//
+// If all engines run the same apps, an app's cookies are valid on each of them, and may hold the user's data or a lasting sign-in. They
+// then belong to the document and the user, and outlive the session. A session that an earlier release has begun keeps its own tag.
+func (x *exchange) cookieTag(id session.ID) string {
+	tag := cookieTag(id)
+	hasTag := func(line string) bool { return strings.Contains(line, tag) }
+	if !x.set.Session.LastingCookies || x.document == "" || slices.ContainsFunc(x.header["Cookie"], hasTag) {
+		return tag
+	}
+	sum := sha256.Sum256([]byte(x.document + "\x00" + x.user))
+	return string(tagMark) + hex.EncodeToString(sum[:tagLen/2])
+}
 
 // cutTag takes the tag off a cookie's name; ok is false when there is none.
 func cutTag(name string) (base, tag string, ok bool) {

@@ -224,6 +224,30 @@ func TestDocumentTabsKeepSeparateEngineCookies(t *testing.T) {
 	})
 }
 
+func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
+	bubble(t, 1, func(s *testCluster) {
+		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
+		b, nd := s.browser(), s.nodes[0]
+		defer b.closeConnections()
+		nd.engine.on(counter(nd))
+		visit := func(path, want, when string) {
+			t.Helper()
+			if got := strings.Fields(b.ok(nd, path).body)[1]; got != want {
+				t.Errorf("%s, the cookie of %s has been counted %s times, want %s", when, path, got, want)
+			}
+		}
+		visit("/doc/earlier/", "1", "at first")
+		s.change(func(c *Settings) { c.Session.LastingCookies = true })
+		visit("/doc/earlier/", "2", "after the upgrade")
+		visit("/doc/a/", "1", "at first")
+		for _, open := range nd.door.Sessions(nil) {
+			nd.door.CloseSession(open.ID)
+		}
+		visit("/doc/b/", "1", "in another app")
+		visit("/doc/a/", "2", "in a new session")
+	})
+}
+
 func TestEngineCookieDoesNotReachAnotherDocument(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })

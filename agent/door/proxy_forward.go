@@ -55,7 +55,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromEmbeddingPage()
 	var cookies *engineCookies // nil if engine cookies are not tagged
 	if x.set.Session.Scope == ScopeDocument {
-		cookies = readCookies(x.header["Cookie"], cookieTag(b.Session))
+		cookies = readCookies(x.header["Cookie"], x.cookieTag(b.Session))
 	}
 	served := x.d.nodeName(b.Engine.Node()) // look it up now: a removed node has no name later
 	x.reply.edit = func(h http.Header) {
@@ -71,7 +71,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 		if x.cookies.changed || x.set.private() {
 			keepFromSharedCaches(h)
 		}
-		if cookies != nil && x.cookies.changed {
+		if cookies != nil && x.cookies.changed && !x.set.Session.LastingCookies {
 			cookies.clearStale(h, x.cookies.lives, string(x.req.prefix), x.req.takesHostCookies(), maxCleared)
 		}
 		if x.set.ShowNode {
@@ -108,8 +108,12 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 		}
 		fastFailure = nil
 		// An agent that is stopping or starting may refuse requests but pass checks, so the request's own wait ends the hold too.
+		waited := x.d.cfg.Now().Sub(began)
+		if x.req.WebSocket { // These are refused for as long as the agent finishes slow requests.
+			waited -= peers.StopPatience
+		}
 		stopped := f != nil && f.Refusal == session.RefusedGone && x.awaitsRestart() &&
-			x.d.cfg.Now().Sub(began) < x.d.holdAt(x.engine, x.set, x.document).For
+			waited < x.d.holdAt(x.engine, x.set, x.document).For
 		if stopped {
 			f.Refusal = session.RefusedUnreachable
 		}

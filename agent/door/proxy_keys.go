@@ -41,6 +41,18 @@ func (x *exchange) clientKey() string {
 	return ""
 }
 
+// learnsKeys reports whether a response may issue a key. Only the slow path looks for that.
+func (s *SessionSettings) learnsKeys() bool {
+	return s.ClientKeyHeader != "" && !strings.EqualFold(s.ClientKeyHeader, "Authorization")
+}
+
+// hasIssuedKey reports whether the request has a key that only an engine can have issued. That takes precedence over a cookie, because a
+// client with one cookie jar may have sessions on several engines.
+func (x *exchange) hasIssuedKey() bool {
+	name := x.set.Session.ClientKeyHeader
+	return strings.EqualFold(name, "Mcp-Session-Id") && x.r.Header.Get(name) != "" && x.dir.HasTraces()
+}
+
 // programWithJWT reports whether a program has sent its user's JWT with user.source jwt. A proxy adds the same header to the requests of
 // browsers, which must each keep their own session, and all of which call themselves Mozilla.
 func (x *exchange) programWithJWT() bool {
@@ -93,7 +105,11 @@ func (x *exchange) findKey(ctx context.Context, key session.ID, tried []peer.Eng
 	if !ok {
 		return balancer.Binding{}, page.OwnerUnreachable
 	}
-	return x.d.balancer.PlaceKey(ctx, x.placeRequest(key, x.d.wall(), session.OpenKey, tried), x.search(tried), x.set.Session.IdleTimeout)
+	w := x.placeRequest(key, x.d.wall(), session.OpenKey, tried)
+	if t, ok := x.cookies.current(); ok && x.hasIssuedKey() { // An unknown key may have been issued before the doors learned keys.
+		w.Former.Engine = t.Engine
+	}
+	return x.d.balancer.PlaceKey(ctx, w, x.search(tried), x.set.Session.IdleTimeout)
 }
 
 // learnKey makes a key that the engine has issued in a response lead to the request's session. The owner calls it before it forwards the

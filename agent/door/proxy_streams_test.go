@@ -225,6 +225,31 @@ func TestWebSocketThatTheDoorEndsIsToldToReconnect(t *testing.T) {
 	}
 }
 
+func TestWebSocketKeepsItsSessionForTheLongerLifetime(t *testing.T) {
+	bubble(t, 3, func(s *testCluster) {
+		s.change(func(c *Settings) { c.Session.MaxLife, c.Session.SocketLife = time.Minute, 5*time.Minute })
+		b, owner := s.bound()
+		defer b.closeConnections()
+		id := owner.door.Sessions(nil)[0].ID
+		owner.engine.on(echo)
+		ws, _, err := b.dial(s.nodes[0], "/ws")
+		testkit.OK(t, err)
+		defer ws.CloseNow()
+		time.Sleep(4 * time.Minute)
+		ws.say(t, "hello")
+		owner.engine.on(nil)
+		b.ok(s.nodes[0], "/download")
+		if all := owner.door.Sessions(nil); len(all) != 1 || all[0].ID != id {
+			t.Errorf("after the usual lifetime, the sessions are %+v, want only %s", all, id)
+		}
+		select {
+		case <-ws.code:
+		case <-time.After(2 * time.Minute):
+			t.Error("the WebSocket is still open after the longer lifetime")
+		}
+	})
+}
+
 // During a shutdown, a busy WebSocket gets the grace period to finish, and no longer.
 func TestShutdownWaitsForWebSockets(t *testing.T) {
 	bubble(t, 1, func(s *testCluster) {

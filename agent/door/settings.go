@@ -104,12 +104,14 @@ type SessionSettings struct {
 	Scope       Scope
 	IdleTimeout time.Duration
 	MaxLife     time.Duration
+	SocketLife  time.Duration // replaces a shorter MaxLife while the session has a WebSocket
 	Affinity    time.Duration // how long after its last use a user returns to the engine of an ended session; at least IdleTimeout applies
 	SaveEvery   time.Duration // how often the states of sessions are saved; 0 for never
 	// IdleByDocument and LifeByDocument override IdleTimeout and MaxLife for some documents. The first match applies.
 	IdleByDocument []session.DocumentLimit
 	LifeByDocument []session.DocumentLimit
 	SameSite       http.SameSite
+	LastingCookies bool // see exchange.cookieTag
 	// ClientKeyHeader, if set, is the header that identifies the session of a client without cookies.
 	ClientKeyHeader string
 	// ClientKeyQuery, if set, is the query parameter to use if that header is missing.
@@ -168,7 +170,7 @@ func DefaultSettings() *Settings {
 func (s *Settings) limitsOf(engine string) session.Limits {
 	s = s.OfEngine(engine)
 	return session.Limits{
-		IdleTimeout: s.Session.IdleTimeout, MaxLife: s.Session.MaxLife,
+		IdleTimeout: s.Session.IdleTimeout, MaxLife: s.Session.MaxLife, SocketLife: s.Session.SocketLife,
 		IdleByDocument: s.Session.IdleByDocument, LifeByDocument: s.Session.LifeByDocument,
 		MaxSessions: s.Place.MaxSessionsPerEngine, FailAfter: s.Place.FailAfter, SignIn: s.SignIn != nil,
 		SaveEvery: s.Session.SaveEvery, Application: s.Application.Name,

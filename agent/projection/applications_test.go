@@ -265,3 +265,34 @@ func TestOnlyAnExplicitFalseTurnsOffTheCompressionOfApps(t *testing.T) {
 		}
 	}
 }
+
+func TestWebSocketsExtendOnlyTheDefaultLifetimeOfSessionsWithoutSeats(t *testing.T) {
+	life, required := fsm.Pair{Key: "session.max_life", Value: "24h"}, fsm.Pair{Key: string(fsm.LicenseRequired), Value: "true"}
+	for _, tt := range []struct {
+		cluster, own         []fsm.Pair
+		seats                bool
+		wantCluster, wantOwn bool
+	}{
+		{seats: true, wantCluster: true, wantOwn: true},
+		{cluster: []fsm.Pair{life}},
+		{cluster: []fsm.Pair{{Key: "session.max_life_by_document", Value: "Kiosk*=1h"}}},
+		{own: []fsm.Pair{life}, wantCluster: true},
+		{cluster: []fsm.Pair{required}, wantOwn: true},
+		{cluster: []fsm.Pair{required}, seats: true},
+	} {
+		commands := []fsm.Command{&fsm.PutApplication{Application: fsm.Application{
+			Name: "apps", Hosts: []string{"apps.example"}, Engines: []string{"apps"}, Settings: tt.own, Seats: tt.seats,
+		}}}
+		for _, s := range tt.cluster {
+			commands = append(commands, &fsm.SetSetting{Key: s.Key, Value: s.Value})
+		}
+		v := viewWith(t, commands...)
+		cluster, err := testProjection().allSettings(v)
+		testkit.OK(t, err)
+		own, err := testProjection().applicationSettings(v.For(v.Application("apps")), v.Application("apps"))
+		testkit.OK(t, err)
+		if cluster.Session.SocketLife > 0 != tt.wantCluster || own.Session.SocketLife > 0 != tt.wantOwn {
+			t.Errorf("%+v: sessions with a WebSocket last %s and %s", tt, cluster.Session.SocketLife, own.Session.SocketLife)
+		}
+	}
+}

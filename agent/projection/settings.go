@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/placement"
@@ -112,9 +113,11 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			Scope:            door.Scope(fsm.SessionScope.In(v)),
 			IdleTimeout:      fsm.SessionIdleTimeout.In(v),
 			MaxLife:          fsm.SessionMaxLife.In(v),
+			SocketLife:       socketLife(v, a),
 			Affinity:         fsm.SessionAffinity.In(v),
 			SaveEvery:        fsm.SessionSaveEvery.In(v),
 			SameSite:         sameSite(fsm.SessionSameSite.In(v)),
+			LastingCookies:   fsm.EngineHealthProbe.In(v) == presets.AppsProbe,
 			ClientKeyHeader:  fsm.DoorClientKeyHeader.In(v),
 			ClientKeyQuery:   fsm.DoorClientKeyQuery.In(v),
 			ClientKeyAddress: fsm.DoorClientKeyAddress.In(v),
@@ -527,6 +530,17 @@ func checkLicenseSetting(key, canon string) error {
 		}
 	}
 	return nil
+}
+
+// socketLife returns the lifetime of a session that has a WebSocket, or 0 if it is the usual one. Shiny and others keep the user's work
+// in that connection, so only an operator's own limit or the need to free a license seat may cut it.
+func socketLife(v fsm.View, a *fsm.Application) time.Duration {
+	const key, month = string(fsm.SessionMaxLife), 720 * time.Hour // the largest value of session.max_life
+	limited := a != nil && a.HasSetting(key) || v.SettingRow(key) != nil || len(fsm.SessionMaxLifeByDocument.In(v)) > 0
+	if limited || (a == nil || a.Seats) && (v.License() != nil || v.SeatsLimited()) {
+		return 0
+	}
+	return month
 }
 
 // LongestSession returns the maximum session lifetime across all applications and documents.

@@ -7,6 +7,7 @@
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -196,7 +197,7 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 	home := lb.restrictToHome(&w)
 	if lb.takesBack(w) {
 		lb.cfg.OnPlace("returned")
-		b.Engine, b.Trace = w.Former.Engine, session.TraceExpired
+		b.Engine, b.Trace = w.Former.Engine, cmp.Or(w.Former.Trace, session.TraceExpired)
 		return b, nil
 	}
 	// A document that has a home node leaves no choice between nodes.

@@ -42,6 +42,7 @@ type Former struct {
 	Engine peer.EngineID
 	// Yields means that a saturated or failing engine does not get the session. It is for a name that many people may share.
 	Yields bool
+	Trace  session.TraceState // session.TraceReplaced, or empty
 }
 
 // FormerOf returns the engine of a trace if it would take the user back. f may be nil.
@@ -193,8 +194,9 @@ func latest(a, b *session.Found, byUse bool) *session.Found {
 	return a
 }
 
-// PlaceKey returns the open session of the client key w.Session, or places a new one. s needs no name. A key that no owner knows is placed
-// by load, except for idle after the cluster has begun to use traces, because its session may predate its owner's first trace.
+// PlaceKey returns the open session of the client key w.Session, or places a new one. s needs no name. A key that no owner knows goes to
+// w.Former, or is placed by load, except for idle after the cluster has begun to use traces, because its session may predate its owner's
+// first trace.
 func (lb *Balancer) PlaceKey(ctx context.Context, w Request, s Search, idle time.Duration) (Binding, *page.Problem) {
 	key := w.Session
 	lb.keys.put(key, keySession{})
@@ -212,7 +214,9 @@ func (lb *Balancer) PlaceKey(ctx context.Context, w Request, s Search, idle time
 		return found.binding(key), nil
 	}
 	before := lb.untracedAt.Load()
-	w.Former, w.byLoad = FormerOf(f), before == 0 || lb.cfg.Now().UnixNano()-before > int64(idle)
+	if w.byLoad = before == 0 || lb.cfg.Now().UnixNano()-before > int64(idle); f != nil {
+		w.Former = FormerOf(f)
+	}
 	b, pr := lb.Place(ctx, w)
 	b.Key = key
 	return b, pr

@@ -45,6 +45,10 @@ func (dir *Directory) Hold(e peer.EngineID, setting time.Duration) Hold {
 // plannedHold is the shortest hold during usher node restart, when the agent is known to come back.
 const plannedHold = 25 * time.Second
 
+// StopPatience is how long an agent may say that it is stopping before the holds of its sessions begin. With the default stop.timeout, it
+// finishes other users' slow requests for up to 30 seconds.
+const StopPatience = 35 * time.Second
+
 // Outage is what the failed checks of an agent have established. During an outage, each session waits for the agent up to a time limit,
 // called its hold, because moving the session would lose the user's work. A hold expires only at a failed check. Neither the clock nor
 // gossip ends it, because the agent may be back already, and gossip notices that late.
@@ -81,6 +85,7 @@ type outage struct {
 	Outage
 	via       peer.ID       // with Relayed: the witness that can reach the agent
 	since     time.Time     // when the first failed check began; holds are measured from this time
+	stopping  time.Time     // when the agent first said that it stops
 	silentFor time.Duration // how long users had already waited at that time, which counts toward node.fail_after
 }
 
@@ -114,7 +119,8 @@ func (o outage) after(c check) outage {
 	if c.responded || reach == Reachable && c.heard.After(c.began) {
 		return outage{}
 	}
-	stopped := o.Stopped || upstream.Refused(c.err) || transport.IsAlert(c.err) || errors.Is(c.err, ErrAgentStopping)
+	stopping := transport.IsAlert(c.err) || errors.Is(c.err, ErrAgentStopping)
+	stopped := o.Stopped || upstream.Refused(c.err) || stopping
 	// The outage starts over when no witness reaches the agent any more, because its sessions were served through the witness until
 	// then.
 	if !o.exists() || o.Reach == Relayed && reach != Relayed {
@@ -124,6 +130,11 @@ func (o outage) after(c check) outage {
 	// If gossip declared the agent failed before this door's first check, the outage counts from then, or from the agent's last data.
 	if from := later(c.failedSince, c.heard); c.failed && reach == Unreachable && from.Before(o.since) {
 		o.since, o.silentFor = from, 0
+	}
+	if stopping && reach == Unreachable {
+		if o.stopping = cmp.Or(o.stopping, c.began); c.began.Sub(o.stopping) < StopPatience {
+			o.since = c.began
+		}
 	}
 	// The agent still sends data over open connections, so count the outage only from its last data.
 	if reach == Relayed && c.heard.After(o.since) {

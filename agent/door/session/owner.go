@@ -344,7 +344,7 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 	case c.Open == OpenMove, c.Open == "": // the session has moved or was adopted, so the engine may lack its latest state
 		fresh.expectState()
 	}
-	if c.Trace == TraceExpired {
+	if c.Trace.Returns() {
 		fresh.flags |= flagReturning
 	}
 	fresh.noteSignIn(c.SignIn)
@@ -379,8 +379,8 @@ func (o *Owner) closed(e *LocalEngine, trace TraceState) Refusal {
 		state = o.cfg.Assigned
 	}
 	health, _ := e.Health()
-	switch {
-	case state(e.ID) != peer.StateActive:
+	switch is := state(e.ID); {
+	case is != peer.StateActive && (is != peer.StateDraining || trace != TraceReplaced):
 		return RefusedDraining
 	case health == peer.Dead:
 		return RefusedDead

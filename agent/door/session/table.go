@@ -405,6 +405,9 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 				l.idle = time.Second
 			}
 		}
+		if len(r.sockets) > 0 && l.life > 0 && !r.closing {
+			l.life = max(l.life, cached.set.SocketLife)
+		}
 		tooOld, idle := l.life > 0 && now-r.created > int64(l.life), l.idle > 0 && now-r.seen > int64(l.idle)
 		switch {
 		case r.abandoned(now):

@@ -19,7 +19,13 @@ const (
 	TraceOpen TraceState = "open"
 	// TraceExpired opens a session on the engine of an earlier one.
 	TraceExpired TraceState = "expired"
+	// TraceReplaced is like TraceExpired for a browser that has lost the cookie of an open session. Even a draining engine takes it back,
+	// because the drain is waiting for that user.
+	TraceReplaced TraceState = "replaced"
 )
+
+// Returns reports whether the state opens a session on the engine of an earlier one.
+func (s TraceState) Returns() bool { return s == TraceExpired || s == TraceReplaced }
 
 // maxKeyed is the number of sessions with client keys beyond which the idle ones expire early. They keep their traces, so their
 // clients lose nothing, and clients that invent keys cannot fill the table.
@@ -57,7 +63,11 @@ func (o *Owner) Find(name affinity.Name, replace bool) *Found {
 	if replace && t.Open && o.isFull(e) {
 		o.table.expireIdle(name, o.cfg.Now().UnixNano())
 	}
-	f := &Found{Engine: e.ID, Opened: t.Opened, Used: o.wallTime(t.Used.UnixNano()).UnixNano(), Open: t.Open, Accepts: o.accepts(e)}
+	state := TraceExpired
+	if replace && t.Open {
+		state = TraceReplaced
+	}
+	f := &Found{Engine: e.ID, Opened: t.Opened, Used: o.wallTime(t.Used.UnixNano()).UnixNano(), Open: t.Open, Accepts: o.accepts(e, state)}
 	if t.Session != (ID{}) {
 		f.Session = ID(t.Session).String()
 	}
@@ -68,8 +78,8 @@ func (o *Owner) Find(name affinity.Name, replace bool) *Found {
 
 // accepts reports whether an engine would open a session for a user who returns to it. A busy engine does, because waiting is better
 // than losing the work. So does one that may be restarting.
-func (o *Owner) accepts(e *LocalEngine) bool {
-	switch reason := o.closed(e, TraceExpired); {
+func (o *Owner) accepts(e *LocalEngine, trace TraceState) bool {
+	switch reason := o.closed(e, trace); {
 	case reason == RefusedDead:
 		f := o.dead(e)
 		return f == nil || f.DeadFor < o.cfg.Limits(e.Name()).FailAfter

@@ -48,6 +48,8 @@ type conn struct {
 
 	exchange atomic.Uint32 // number of exchanges started; only the owner writes it
 	waited   uint32        // the exchange that Pool.CheckSilent found waiting; under Pool.mu
+	seen     uint32        // the exchange that Pool.Slow last found in progress; under Pool.mu
+	seenAt   time.Time     // when it first did; under Pool.mu
 	checked  bool          // Pool.CheckSilent has enabled fast keep-alive probes; under Pool.mu
 
 	idleSince time.Time

@@ -2,10 +2,12 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -39,6 +41,10 @@ func restartOlderAgent(c *command.Call, services Services, n api.Node, all []api
 		return err
 	}
 	last := !slices.ContainsFunc(all, func(o api.Node) bool { return o.ID != n.ID && o.Version != c.Build.Version })
+	if n.Load.Sessions > 0 {
+		fmt.Fprintf(c.Stderr, "warning: %s has %s. The old version moves those that remain at the deadline to other nodes, so their users "+
+			"lose what the engine holds, such as Jupyter's kernels\n", n.Name, output.Plural(n.Load.Sessions, "session"))
+	}
 	if err := c.Confirm("%s", restartQuestion([]api.Node{n}, all, last)); err != nil {
 		return err
 	}

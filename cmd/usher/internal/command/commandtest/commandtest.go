@@ -56,7 +56,8 @@ func NewFixture(t testing.TB) *Fixture {
 	f := &Fixture{Vars: map[string]string{}, Signal: make(chan os.Signal, 4)}
 	f.Program = &command.Program{
 		Stdin: strings.NewReader(""), Stdout: &f.Out, Stderr: &f.Err,
-		Env:   func(k string) (string, bool) { v, ok := f.Vars[k]; return v, ok },
+		// GOGC counts as set, so that no test tunes the collector. The runtime would call the tuner from outside a test's fake time.
+		Env:   func(k string) (string, bool) { v, ok := f.Vars[k]; return v, ok || k == "GOGC" },
 		Facts: config.Facts{UserDir: t.TempDir(), Hostname: "bi-1"},
 		Now:   Now, Signals: f.Signal, Executable: "/usr/bin/usher",
 		Build: command.Build{Version: "v0.1.0", Commit: "abc", Go: "go1.26", Platform: "test/test"}, Poll: time.Millisecond,

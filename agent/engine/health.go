@@ -1,10 +1,13 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
+	"syscall"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -19,6 +22,7 @@ const (
 	sawGoodProbe                  // the engine responded as expected
 	sawBadProbe                   // an unexpected response, or a closed connection
 	sawLateProbe                  // a timeout, although the engine accepts connections
+	sawSilence                    // a probe could not connect, and was not refused either
 )
 
 // healthState is the state machine of an engine's health. It is immutable: next returns the following state.
@@ -26,6 +30,8 @@ type healthState struct {
 	health   peer.Health
 	since    time.Time // when health last changed
 	busy     bool      // the last probe timed out; the engine may otherwise be fine
+	blocked  bool      // it has been unhealthy and busy since its last good probe
+	silent   time.Time // since when no connection has been accepted or refused; zero if one has
 	accepted time.Time // when the engine last accepted a connection
 	err      string    // why the last probe or dial failed; empty after a good probe
 	probed   bool      // at least one probe has finished
@@ -38,6 +44,10 @@ type healthState struct {
 // single one may be a full backlog, which some systems answer with a reset.
 const refusalsUntilDead = 2
 
+// silenceUntilDead is how long an engine on another machine may be unreachable before its sessions move. It exceeds session.hold,
+// because one agent's view is weaker evidence than that of the whole cluster.
+const silenceUntilDead = 20 * time.Second
+
 // NotProbed is Status.Err until the first probe has finished.
 const NotProbed = "not probed yet"
 
@@ -48,6 +58,9 @@ func newHealthState(now time.Time) healthState {
 
 // next returns the state after an observation. The package comment has the state diagram.
 func (m healthState) next(saw evidence, err string, now time.Time, t Timing) healthState {
+	if m.silent = cmp.Or(m.silent, now); saw != sawSilence {
+		m.silent = time.Time{}
+	}
 	switch saw {
 	case sawRefusal:
 		m.passes, m.err = 0, err
@@ -61,7 +74,7 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 			m = m.withHealth(peer.Unhealthy, now)
 		}
 	case sawGoodProbe:
-		m.fails, m.refusals, m.err, m.busy = 0, 0, "", false
+		m.fails, m.refusals, m.err, m.busy, m.blocked = 0, 0, "", false, false
 		m.passes = min(m.passes+1, t.PassThreshold)
 		// One good probe is enough if it is the first, so that an agent that has just started can take users at once.
 		if m.passes >= t.PassThreshold || !m.probed {
@@ -70,11 +83,16 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 			m = m.withHealth(peer.Unhealthy, now)
 		}
 		m.probed = true
-	case sawBadProbe, sawLateProbe:
+	case sawBadProbe, sawLateProbe, sawSilence:
 		m.passes, m.err, m.probed, m.busy = 0, err, true, saw == sawLateProbe
 		m.fails = min(m.fails+1, t.FailThreshold)
 		if m.fails >= t.FailThreshold && m.health == peer.Healthy {
 			m = m.withHealth(peer.Unhealthy, now)
+		}
+		// An engine that computes for minutes also falls silent, once the probes have filled its queue of connections.
+		m.blocked = m.blocked || m.busy && m.health == peer.Unhealthy
+		if saw == sawSilence && !m.blocked && now.Sub(m.silent) >= silenceUntilDead {
+			m = m.withHealth(peer.Dead, now)
 		}
 	}
 	return m
@@ -116,8 +134,11 @@ func (e *Engine) probe(ctx context.Context) {
 	e.metrics.probe(took, err == nil)
 	if err != nil {
 		saw := sawBadProbe
-		if errors.Is(err, errProbeTimeout) && e.acceptsConnections(start) {
+		switch late, accepts := errors.Is(err, errProbeTimeout), e.acceptsConnections(start); {
+		case late && accepts:
 			saw = sawLateProbe
+		case late, !accepts && (errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, os.ErrDeadlineExceeded)):
+			saw = sawSilence
 		}
 		e.observe(saw, err.Error())
 		return

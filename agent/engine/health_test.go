@@ -19,7 +19,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Each script is a sequence of observations: G is a good probe, B a bad probe, R a refused connection and C an accepted one.
+// Each script is a sequence of observations: G is a good probe, B a bad probe, R a refused connection and C an accepted one. L is a
+// late probe, and S a silent one.
 func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 	timing := DefaultTiming() // Three bad probes make an engine unhealthy, and two good ones make it healthy.
 	tests := map[string]struct {
@@ -48,6 +49,10 @@ func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 		"refusals before any probe":     {"RR", peer.Dead},
 		"dead at the start, then good":  {"RRBCG", peer.Unhealthy},
 		"unhealthy may die":             {"GBBBRR", peer.Dead},
+		"short silence":                 {"G" + strings.Repeat("S", 20), peer.Unhealthy},
+		"long silence":                  {"GL" + strings.Repeat("S", 21), peer.Dead},
+		"silence must last":             {"G" + strings.Repeat("SSSSSSSSSSSSC", 2), peer.Unhealthy},
+		"a busy one may fall silent":    {"GLLL" + strings.Repeat("S", 60), peer.Unhealthy},
 		"connections prove no health":   {"GBBBCCCCC", peer.Unhealthy},
 	}
 	for name, tc := range tests {
@@ -57,7 +62,7 @@ func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 			for i, c := range tc.script {
 				now = now.Add(time.Second)
 				before := m.health
-				saw := map[rune]evidence{'G': sawGoodProbe, 'B': sawBadProbe, 'R': sawRefusal, 'C': sawConnection}[c]
+				saw := map[rune]evidence{'G': sawGoodProbe, 'B': sawBadProbe, 'R': sawRefusal, 'C': sawConnection, 'L': sawLateProbe, 'S': sawSilence}[c]
 				m = m.next(saw, string(c), now, timing)
 				if changed := m.health != before; changed != m.since.Equal(now) {
 					t.Errorf("step %d at %v: the health changed: %t, and since is %v; want it to move only with a change",
@@ -221,7 +226,7 @@ func TestHangingEngineIsBusyButNotDead(t *testing.T) {
 	})
 }
 
-func TestUnreachableEngineIsNeitherDeadNorBusy(t *testing.T) {
+func TestUnreachableEngineIsNotBusyAndLaterDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		far := f.net.Host("far", "10.0.0.2")
@@ -239,11 +244,16 @@ func TestUnreachableEngineIsNeitherDeadNorBusy(t *testing.T) {
 		defer run(t, e)()
 		wantHealth(t, e, peer.Healthy)
 		f.net.Cut(f.host, far)
-		time.Sleep(time.Minute)
+		time.Sleep(silenceUntilDead)
 		wantHealth(t, e, peer.Unhealthy)
 		if e.Busy() {
 			t.Error("Busy = true for an unreachable engine, want false")
 		}
+		time.Sleep(10 * time.Second)
+		wantHealth(t, e, peer.Dead)
+		f.net.HealAll()
+		time.Sleep(10 * time.Second)
+		wantHealth(t, e, peer.Healthy)
 	})
 }
 

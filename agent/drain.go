@@ -33,10 +33,11 @@ type drainer struct {
 	countDoor func() *api.DoorCount
 	restart   *restart.Restarter
 	isStuck   func(document string) bool // see home.Homes.IsStuck
+	appData   func() string              // see Agent.appDataLibrary
 }
 
 func (a *Agent) newDrainer(r *running) *drainer {
-	d := &drainer{Node: a.node, door: r.door, directory: r.projection.Directory, countDoor: r.backend.countDoor}
+	d := &drainer{Node: a.node, door: r.door, directory: r.projection.Directory, countDoor: r.backend.countDoor, appData: a.appDataLibrary}
 	d.restart = &restart.Restarter{
 		Node: a.node, Boot: a.guard.Boot.Number, Binary: a.opts.Binary, File: filepath.Join(a.cfg.DataDir, datadir.LastRestart),
 		Ready: a.ready, Exit: make(chan struct{}), Engines: a.engines.All, Drained: d.drained, Pages: r.door.Pages,
@@ -97,10 +98,15 @@ func (d *drainer) drained(v fsm.View, revision uint64) bool {
 }
 
 // keeps reports whether the sessions of an engine outlast this node's drain. They do if only the agent restarts, and their users have
-// work in the engine. A node that is the home of documents must be emptied, so that it can hand them over.
+// work in the engine. A node that is the home of documents must be emptied, so that it can hand them over. The homes of apps concern only
+// the engine for apps.
 func (d *drainer) keeps(v fsm.View, name string) bool {
 	planned := v.Restart(d.Self)
-	if planned == nil || !planned.Exit || len(v.HomesOn(d.Self)) > 0 {
+	if planned == nil || !planned.Exit {
+		return false
+	}
+	data := v.Library(d.appData())
+	if slices.ContainsFunc(v.HomesOn(d.Self), func(h *fsm.Home) bool { return data == nil || h.Library != data.ID() }) {
 		return false
 	}
 	own := v.For(fsm.OwnerOf(v.Applications(), name))

@@ -72,6 +72,7 @@ func withSavingApp(t *testing.T, test func(*testing.T, *appDataCluster)) {
 		s.Cluster = New(t, 3, func(n *Node) {
 			s.savers[n] = &savingEngine{data: filepath.Join(n.Config.Library.Dir, api.AppDataLibrary)}
 			n.Config.Engines, n.Config.API.Listen = []string{"http://" + n.Host.IP() + ":9000"}, n.Host.IP()+":14748"
+			n.Binary = new(fakeBinary)
 			listen(t, n, n.Host.IP()+":9000", s.savers[n])
 		})
 		s.admin = s.Node(1).API()
@@ -116,6 +117,28 @@ func (s *appDataCluster) add(door *Node, want string) (home *Node) {
 	}
 	time.Sleep(2 * time.Second)
 	return home
+}
+
+func TestRestartOfAnAppsHomeKeepsTheSessionsOfOtherEngines(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		home := s.add(s.Node(1), "x")
+		other := s.besides(home)
+		listen(t, home, home.Host.IP()+":8888", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+		s.succeeds(s.admin.PutApplication(t.Context(), "lab", api.ApplicationSpec{
+			Hosts: []string{"lab.test"}, EngineURLs: []string{"http://" + home.Host.IP() + ":8888"}, EngineNodes: []string{home.Name},
+		}))
+		s.Settle()
+		time.Sleep(5 * time.Second)
+		user := s.NewBrowser(other).OnHost("lab.test")
+		s.equal("status", user.Get("/").status, http.StatusOK)
+		s.savers[home].mu.Lock()
+		s.savers[home].until = time.Now().Add(20 * time.Second)
+		s.savers[home].mu.Unlock()
+		s.succeeds(other.API().Restart(t.Context(), home.Name, api.RestartSpec{Deadline: api.Duration(5 * time.Second)}))
+		time.Sleep(10 * time.Second)
+		s.equal("status after the deadline, on the only engine", user.Get("/").status, http.StatusOK)
+		testkit.OK(t, home.Ended())
+	})
 }
 
 func TestDataOfARunningAppCanBeReplacedAndRemoved(t *testing.T) {

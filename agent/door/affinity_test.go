@@ -262,6 +262,7 @@ func TestCleartextCookieLeadsToTheEngineAfterHTTPSIsTurnedOn(t *testing.T) {
 
 func TestLastingCookieIsHiddenFromEnginesAndKeepsTheFastPath(t *testing.T) {
 	affinityBubble(t, 1, func(s *testCluster) {
+		s.change(func(c *Settings) { c.Session.ClientKeyHeader = "" })
 		v, nd := &visitor{}, s.nodes[0]
 		v.get(s, nd)
 		before := testutil.ToFloat64(nd.door.metrics.fastPath)

@@ -466,7 +466,10 @@ func apiErrors() []errorCase {
 			}
 			a.on("GET /v1/warnings", api.List[api.Warning]{Items: []api.Warning{on("bi-1"), on("bi-10")}})
 		}},
-		{"remove-where-users-sign-in", []string{"node", "remove", "bi-1"}, func(a *fakeAPI) { a.on("GET /v1/settings/sign_in.provider", api.Setting{Value: "corp"}) }},
+		{"remove-where-users-sign-in", []string{"node", "remove", "bi-1"}, func(a *fakeAPI) {
+			a.on("GET /v1/settings/sign_in.provider", api.Setting{Value: "corp"})
+			a.on("GET /v1/settings/log.archive", api.Setting{Value: "false"})
+		}},
 		{"task-remove-not-asked", []string{"task", "remove", "nightly"}, func(*fakeAPI) {}},
 		{"leave-not-asked", []string{"leave"}, func(*fakeAPI) {}},
 	}

@@ -126,3 +126,27 @@ func TestOlderAgentIsRestartedWithSystemctl(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainUntilRestartFailsIfTheRebootWouldDoHarm(t *testing.T) {
+	for want, prepare := range map[string]func(*restartingAPI){
+		"is drained after":        func(*restartingAPI) {},
+		"only 1 of the other 2":   func(r *restartingAPI) { r.nodes["b"].Status = peer.StatusFailed },
+		"would cost the quorum":   func(r *restartingAPI) { r.nodes["c"].Restart = &api.PlannedRestart{} },
+		"has restarted meanwhile": func(r *restartingAPI) { r.nodes["a"].Boot++ },
+	} {
+		f, r := newFixture(t), newRestartingAPI(t)
+		for _, n := range r.nodes {
+			n.Voter, n.Status = true, peer.StatusAlive
+		}
+		n := r.nodes["a"]
+		n.State, n.Count, n.Restart = peer.StateDraining, &api.Count{}, &api.PlannedRestart{Boot: n.Boot}
+		r.on("POST /v1/nodes/a/drain", *n)
+		prepare(r)
+		r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.FeatureLevel})
+		r.on("GET /v1/nodes/a", *n)
+		code, out, errs := f.Do("--address", r.URL, "node", "drain", "a", "--until-restart")
+		if !strings.Contains(out+errs, want) || code == 0 != (want == "is drained after") {
+			t.Errorf("exit %d with\n%s%s\nwant %q, and 0 only if the node may reboot", code, out, errs, want)
+		}
+	}
+}

@@ -75,7 +75,9 @@ func (r *Restarter) Run(ctx context.Context) error {
 				close(r.Exit)
 				return nil
 			}
-			checkAfter = r.Now().Add(checkEvery)
+			if now := r.View().Restart(r.Self); now != nil && now.Created == planned.Created { // Otherwise it was only planned again.
+				checkAfter = r.Now().Add(checkEvery)
+			}
 		}
 		if r.Binary != nil && r.Binary.Replaced() {
 			r.Notices.Set("outdated binary", "this node still runs the binary from before the last installation: run usher node restart --all",

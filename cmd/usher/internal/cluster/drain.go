@@ -51,6 +51,9 @@ func nodeDrain(c *command.Call) error {
 		return err
 	}
 	d, began, drained := drainProgress{since: n.Modified}, c.Now(), n.Name
+	if c.CLI.Bool("until-restart") {
+		d.planned = n.Restart
+	}
 	if after {
 		if d.then = n.StateThen; d.then == "" {
 			return command.Failed("upgrade usher on every node",
@@ -76,6 +79,11 @@ func nodeDrain(c *command.Call) error {
 	if err != nil {
 		return command.ExplainInterrupt(err, drained+" is still draining",
 			"usher node show "+drained+" shows the remaining sessions; usher node activate "+drained+" cancels the drain")
+	}
+	if d.planned != nil { // The reboot follows now.
+		if err := checkSpare(c, n); err != nil {
+			return err
+		}
 	}
 	is := ""
 	if n.State != peer.StateDraining { // on standby, either as requested or because another node has replaced it
@@ -121,10 +129,11 @@ func doorText(c *api.Count) string {
 // drainProgress tracks a drain across polls. It trusts only a session count that the draining node itself reported after it learned
 // of the drain. Load reports are ignored, because they may predate the drain or come from a lost node.
 type drainProgress struct {
-	since   uint64     // revision of the drain
-	then    peer.State // the state that follows the drain; "" for none
-	silent  int        // consecutive polls without a session count that the node made after it learned of the drain
-	overdue bool       // the deadline has passed: runs are no longer waited for
+	since   uint64              // revision of the drain
+	then    peer.State          // the state that follows the drain; "" for none
+	silent  int                 // consecutive polls without a session count that the node made after it learned of the drain
+	planned *api.PlannedRestart // the restart that --until-restart has announced
+	overdue bool                // the deadline has passed: runs are no longer waited for
 }
 
 // check reports whether the last session, run and stream have ended, and describes the progress.
@@ -134,6 +143,10 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	late := d.silent > maxSilentPolls
 	atDoor := doorText(n.Count)
 	switch {
+	// After a start, the node does not know its sessions yet, and is about to become active.
+	case d.planned != nil && (n.Boot > d.planned.Boot || isRestarting(n)):
+		return false, "", command.Failed("run the command again when it is active",
+			"%s is not drained, because its agent has restarted meanwhile, or is about to", n.Name)
 	// The node itself ends the drain, by entering the requested state after its last session.
 	case n.Modified > d.since && d.then != "" && n.State == d.then:
 		return true, "is drained", nil

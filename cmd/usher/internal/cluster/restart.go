@@ -309,6 +309,25 @@ func checkUntilRestart(c *command.Call) error {
 	return err
 }
 
+// checkSpare returns an error if a reboot of n would cost the cluster its quorum, given the voters that are down or about to restart.
+func checkSpare(c *command.Call, n api.Node) error {
+	all, err := command.ListAll(c, command.AllowStale(c.API.Nodes))
+	voters, left := 0, 0
+	for _, o := range all.Items {
+		if o.Voter {
+			voters++
+		}
+		if o.Voter && o.ID != n.ID && o.Status == peer.StatusAlive && o.Restart == nil {
+			left++
+		}
+	}
+	if err != nil || !n.Voter || voters <= 2 || left > voters/2 { // With two voters, every reboot costs the quorum.
+		return err
+	}
+	return command.Failed("run the command again when the others are back; usher node activate "+n.Name+" cancels the drain",
+		"%s is drained, but a reboot would cost the quorum: only %d of the other %d voters are up and not about to restart", n.Name, left, voters-1)
+}
+
 // thenText says what follows a node's drain.
 func thenText(n api.Node) string {
 	if n.Restart != nil {

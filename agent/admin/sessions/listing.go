@@ -176,7 +176,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 					d.Name, rest.RefOf(s.View, d.DiscardsOn).Name)
 				out = append(out, overview.NewWarning(api.WarnAppWrites, api.WarningObject{Kind: "document", Name: key}, text,
 					"add the line data: true to its usher-app.yaml and upload those that it needs to app-data, or add data: false if they "+
-						"are disposable; usher app log lists them"))
+						"are disposable; usher app log lists them, also those in HOME, which is never replicated"))
 			}
 		}
 		slices.SortFunc(out, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })

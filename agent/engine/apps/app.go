@@ -60,6 +60,7 @@ type app struct {
 	hasFolder bool // it has a data folder
 	repaired  bool // the agent has not been denied access to that folder since its last repair
 	wrote     bool // this node has files that it has written, which are not replicated
+	usesHome  bool // its log has named the data in its HOME; only the scanner uses this
 
 	launched    []*process // those whose program runs, including those that are stopping
 	interrupted bool       // launch has stopped a process that was ready, and no other is ready yet

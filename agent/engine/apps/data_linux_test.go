@@ -146,6 +146,8 @@ func TestStartRepairsCodeThatACrashHasLostButNotWhatTheAppHasDeleted(t *testing.
 		w.addLibrary()
 		w.deploy("a/main", "one", "a/"+settingsFile, "data: true")
 		w.get("ada", "/a/")
+		first, err := os.Stat(w.data("a", "main"))
+		testkit.OK(w, err)
 		w.deploy("a/main", "two", "a/model", "new", "a/inbox", "seed", "a/seed.db", "seed")
 		w.has(w.try("a", "1"), "ready")
 		testkit.OK(w, os.Remove(w.data("a", "inbox")))
@@ -153,12 +155,27 @@ func TestStartRepairsCodeThatACrashHasLostButNotWhatTheAppHasDeleted(t *testing.
 		w.wait(20 * time.Minute)
 
 		testkit.OK(w, os.WriteFile(w.data("a", "main"), []byte("one"), 0o600))
+		testkit.OK(w, os.Chtimes(w.data("a", "main"), time.Time{}, first.ModTime())) // as a replica has it
 		testkit.OK(w, os.Remove(w.data("a", "model")))
 		w.has(w.get("ben", "/a/"), "two in")
 		w.has(w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`), "restarted")
 		w.wantData("model", "new", "inbox", "")
 		w.has(w.try("a", "2"), "ready")
 		w.wantData("inbox", "seed", "seed.db", "seed", "seed.db-wal", "")
+	})
+}
+
+func TestStartKeepsASaveThatEqualsAnEarlierDeploymentAndUpdatesAFileMadeExecutable(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/todo", "[]", "a/tool", "old")
+		w.get("ada", "/a/")
+		testkit.OK(w, os.Chmod(w.data("a", "tool"), 0o770))
+		w.deploy("a/todo", "[example]", "a/tool", "new")
+		w.has(w.try("a", "1"), "ready")
+		testkit.OK(w, os.WriteFile(w.data("a", "todo"), []byte("[]"), 0o600))
+		w.has(w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`), "restarted")
+		w.wantData("todo", "[]", "tool", "new")
 	})
 }
 

@@ -102,6 +102,20 @@ func TestShinyBookmarksSurviveRestartWithCustomCommand(t *testing.T) {
 	}
 }
 
+func TestDataInTheHomeOfAnAppWithDataIsReported(t *testing.T) {
+	for name, want := range map[string]string{".cache/a": "!discards", ".local/share/pins/a": "discards", "notes.txt": "discards"} {
+		withTestServer(t, func(w *testServer) {
+			testkit.OK(w, os.MkdirAll(filepath.Join(w.o.Dir, "..", "app-data", "a"), 0o700))
+			w.deploy("a/main", "v1")
+			name = filepath.Join(w.o.StateDir, homesDir, "a", name)
+			testkit.OK(w, os.MkdirAll(filepath.Dir(name), 0o700))
+			testkit.OK(w, os.WriteFile(name, nil, 0o600))
+			w.wait(2 * time.Minute)
+			w.has(w.api("GET", "documents", ""), want)
+		})
+	}
+}
+
 func TestAgentUserIsInferredFromLibraryOwner(t *testing.T) {
 	t.Parallel()
 	w := &testServer{T: t, o: Options{Dir: t.TempDir()}}

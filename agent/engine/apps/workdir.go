@@ -14,6 +14,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -42,7 +43,7 @@ type deployed struct {
 	Version string   `json:"version"`
 	Deleted []string `json:"deleted,omitempty"` // by the app; they come back only with a deployment
 	// Sums has the latest contents of each file. There are several, because after a crash of the home, the next one may have this record
-	// but an older file.
+	// but an older file. A replaced one is followed by "@" and its modification time, because the app may later save the same content.
 	Sums map[string][]string `json:"sums"`
 }
 
@@ -59,10 +60,13 @@ const (
 // treat decides about a file. is and want are the sums of its present and new contents, and empty if there is no such file. earlier lists
 // what deployments have put there.
 func treat(is, want string, earlier []string) treatment {
+	content := func(sum string) string { return sum[:max(0, len(sum)-1)] } // without the executable bit
+	onlyMode := func(sum string) bool { return content(sum) == content(is) && content(is) != content(want) }
 	switch {
 	case is == want:
 		return leave
-	case is == unknownSum, is != "" && !slices.Contains(earlier, is):
+	// A file that the app has only made executable gets new content too.
+	case is == unknownSum, is != "" && !slices.Contains(earlier, is) && !slices.ContainsFunc(earlier, onlyMode):
 		return keep
 	case want == "":
 		return remove
@@ -127,17 +131,21 @@ func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 	}
 	for _, name := range names(record.Sums) { // Deletions come first, because they may free a name.
 		if want[name] == "" {
-			if treat(stateOf(root, name), "", record.Sums[name]) == remove {
+			if treat(stateOf(root, name), "", record.sumsFor(root, name)) == remove {
 				err = cmp.Or(err, root.Remove(name))
 			}
 			delete(record.Sums, name)
 		}
 	}
 	for _, name := range slices.DeleteFunc(names(want), func(name string) bool { return slices.Contains(record.Deleted, name) }) {
-		t := treat(stateOf(root, name), want[name], record.Sums[name])
+		is := stateOf(root, name)
+		t := treat(is, want[name], record.sumsFor(root, name))
 		// Only what is copied gets a sum. A file that the app has written stays the app's, even if its author downloads and deploys it.
 		if todo[t] = append(todo[t], name); t == replace {
 			earlier := slices.DeleteFunc(record.Sums[name], func(sum string) bool { return sum == want[name] })
+			if i := slices.Index(earlier, is); i >= 0 {
+				earlier[i] += "@" + modifiedAt(root, name)
+			}
 			record.Sums[name] = append(earlier[max(0, len(earlier)+1-keptSums):], want[name])
 		}
 	}
@@ -151,6 +159,25 @@ func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 		}
 	}
 	return todo[keep], err
+}
+
+// sumsFor returns the sums with which the file that is at a path now counts as deployed.
+func (d deployed) sumsFor(root *os.Root, name string) (sums []string) {
+	for _, entry := range d.Sums[name] {
+		if sum, at, replaced := strings.Cut(entry, "@"); !replaced || at == modifiedAt(root, name) {
+			sums = append(sums, sum)
+		}
+	}
+	return sums
+}
+
+// modifiedAt returns a file's modification time in Unix milliseconds, or "".
+func modifiedAt(root *os.Root, name string) string {
+	info, err := root.Lstat(name)
+	if err != nil {
+		return ""
+	}
+	return strconv.FormatInt(info.ModTime().UnixMilli(), 10)
 }
 
 // journalSuffixes are those of the files in which SQLite and DuckDB keep changes to a database.

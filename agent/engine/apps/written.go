@@ -249,6 +249,12 @@ func (c *scanner) scanWritten() {
 	for _, a := range c.allApps() { // Only this goroutine changes hasFolder.
 		bookmarks, _ := os.ReadDir(filepath.Join(c.o.StateDir, bookmarksDir, a.name)) // Most apps have no such directory.
 		wrote[a.name] = wrote[a.name] || len(bookmarks) > 0 && !a.hasFolder
+		if saved := savedIn(filepath.Join(c.o.StateDir, homesDir, a.name)); len(saved) > 0 && a.hasFolder {
+			if wrote[a.name] = true; !a.usesHome {
+				a.log.add(oneLine("usher: HOME is not replicated; save these in USHER_APP_DATA instead: "+strings.Join(saved, ", "), maxLine))
+			}
+			a.usesHome = true
+		}
 	}
 	var running []*process
 	c.locked(func() { running = c.processes() })
@@ -267,4 +273,13 @@ func (c *scanner) scanWritten() {
 		}
 	})
 	c.writtenAt = began
+}
+
+// savedIn returns the entries of an app's HOME that probably hold its data. Other hidden ones are usually caches and settings of libraries.
+func savedIn(home string) (saved []string) {
+	for _, pattern := range []string{"[^.]*", ".local/share/*"} {
+		found, _ := fs.Glob(os.DirFS(home), pattern) // The pattern is valid.
+		saved = append(saved, found...)
+	}
+	return slices.DeleteFunc(saved, func(name string) bool { return name == ".local/share/jupyter" })
 }

@@ -521,6 +521,22 @@ func TestNewKeysDoNotWaitForANodeWhoseHoldHasEnded(t *testing.T) {
 	}
 }
 
+func TestProgramReachesTheEngineOfItsUsersBrowser(t *testing.T) {
+	affinityBubble(t, 3, func(s *testCluster) {
+		s.change(func(c *Settings) { c.User = UserHeader("Authorization", false) })
+		engineOf := func(agent string) string {
+			b := s.browser()
+			defer b.closeConnections()
+			b.ok(s.nodes[0], "/", "Authorization", "Bearer ada", "User-Agent", agent)
+			return strings.Fields(b.ok(s.nodes[0], "/", "Authorization", "Bearer ada", "User-Agent", agent).body)[0]
+		}
+		want := engineOf("Mozilla/5.0")
+		if s.crowd(s.named(want)); engineOf("curl/8") != want {
+			t.Errorf("the program got another engine, want that of the browser, %s", want)
+		}
+	})
+}
+
 func TestProgramWithJWTKeepsOneSessionButBrowsersGetTheirOwn(t *testing.T) {
 	affinityBubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.User = UserHeader("Authorization", false) })

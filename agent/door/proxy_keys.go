@@ -18,6 +18,9 @@ import (
 // chosenKey begins a key that a client has sent, so that it never equals one that the door has made.
 const chosenKey = "client-key\x00"
 
+// programKey is the key of all programs that identify their user with a token.
+const programKey = "program"
+
 // clientKey returns the key that identifies the session of a client without cookies, or "".
 func (x *exchange) clientKey() string {
 	set, key := &x.set.Session, ""
@@ -31,7 +34,7 @@ func (x *exchange) clientKey() string {
 	case key != "" && strings.IndexByte(key, 0) < 0: // Ignore a key that contains NUL, because NUL separates the parts of the hash input.
 		return chosenKey + key
 	case x.req.byProgram(), x.programWithJWT(): // one constant key suffices, because sessionOfKey gives each user a separate session
-		return "program"
+		return programKey
 	// Use a separate prefix for edges, so that an edge cannot enter an inside client's session by claiming its address.
 	case set.ClientKeyAddress && x.req.conn.edge:
 		return "edge-address\x00" + string(x.req.client.addr.Text)
@@ -108,6 +111,8 @@ func (x *exchange) findKey(ctx context.Context, key session.ID, tried []peer.Eng
 	w := x.placeRequest(key, x.d.wall(), session.OpenKey, tried)
 	if t, ok := x.cookies.current(); ok && x.hasIssuedKey() { // An unknown key may have been issued before the doors learned keys.
 		w.Former.Engine = t.Engine
+	} else if x.clientKey() == programKey { // A user's program is like another device of theirs.
+		w.Former = x.engineOfUser(ctx, tried)
 	}
 	return x.d.balancer.PlaceKey(ctx, w, x.search(tried), x.set.Session.IdleTimeout)
 }

@@ -122,8 +122,9 @@ func TestPrivateRootStaysValidThroughRenewalAndRestore(t *testing.T) {
 func TestRemovalAdvisesANewRootThatTheRemovedNodeNeverKnew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const domain, exposed = "corp.example", "root_exposed/root:corp.example"
+		const domain = "corp.example"
 		c := New(t, 3, twoEngines(t))
+		exposed := "root_exposed/root:corp.example/" + c.Node(3).ID().Short()
 		n, ctx := c.Node(1), t.Context()
 		if _, err := n.API().CreatePrivateCA(ctx, "co.uk"); !strings.Contains(fmt.Sprint(err), "public suffix") {
 			t.Errorf("CreatePrivateCA(co.uk) = %v, want a refusal", err)
@@ -140,6 +141,7 @@ func TestRemovalAdvisesANewRootThatTheRemovedNodeNeverKnew(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		_ = c.Node(3).Ended() // A removed node ends with an error.
 		n.expectWarning("after the removal", exposed, api.SeverityWarning)
+		n.expectWarning("about the prepared root", strings.Replace(exposed, "root:", "root:next:", 1), api.SeverityWarning)
 		if _, err := rotate(early.Next.Fingerprint); err == nil {
 			t.Error("the doors switched to a root that the removed node knows")
 		}

@@ -129,12 +129,8 @@ func CertificateWarnings(s overview.State) []api.Warning {
 		}
 		if c.Source == api.CertificateIsRoot {
 			next = "run usher ca rotate --doors, and give users the new root"
-			if n := doorcerts.ExposedTo(s.View, row); n != nil && row.Name == doorcerts.RootName(c.Hosts[0]) {
-				out = append(out, overview.NewWarning(api.WarnRootExposed, about,
-					"the removed node "+n.Name+" knows the key of the private CA for "+c.Hosts[0], "unless its disk was erased, "+next))
-			} else if n != nil {
-				out = append(out, overview.NewWarning(api.WarnRootExposed, about,
-					"the removed node "+n.Name+" knows the key of the next root for "+c.Hosts[0]+", so users must delete that root", next))
+			if n := doorcerts.ExposedTo(s.View, row); n != nil {
+				out = append(out, exposedWarning(row, n, next))
 			}
 		}
 		if c.Error != "" {
@@ -155,4 +151,17 @@ func CertificateWarnings(s overview.State) []api.Warning {
 		}
 	}
 	return out
+}
+
+// exposedWarning has the node in its ID, so that a silence for a node whose disk was erased does not hide the next removal.
+func exposedWarning(root *fsm.Certificate, n *fsm.Removed, next string) api.Warning {
+	domain := doorcerts.Domain(root)
+	what := "the next root for " + domain + ", so users must delete that root"
+	if root.Name == doorcerts.RootName(domain) {
+		what, next = "the private CA for "+domain, "unless its disk was erased, "+next
+	}
+	w := overview.NewWarning(api.WarnRootExposed, api.WarningObject{Kind: "certificate", Name: root.Name},
+		"the removed node "+n.Name+" knows the key of "+what, next)
+	w.ID += "/" + n.ID.Short()
+	return w
 }

@@ -112,14 +112,14 @@ func RootFor(v fsm.View, host string) (longest *fsm.Certificate) {
 	return longest
 }
 
-// ExposedTo returns a node that was removed after it had received a private CA's key, or nil.
-func ExposedTo(v fsm.View, root *fsm.Certificate) *fsm.Removed {
+// ExposedTo returns the last node that was removed after it had received a private CA's key, or nil.
+func ExposedTo(v fsm.View, root *fsm.Certificate) (last *fsm.Removed) {
 	for _, n := range v.RemovedNodes() {
-		if n.Created > root.Modified {
-			return n
+		if n.Created > root.Modified && (last == nil || n.Created > last.Created) {
+			last = n
 		}
 	}
-	return nil
+	return last
 }
 
 // NewRoot creates a private CA. It returns the facts about the root, and the intermediate's key with both certificates to seal.

@@ -197,7 +197,7 @@ inside() {
   try tls "${flags[@]}" --door :8443 --door-cert "$work/cert.pem" --door-key "$work/key.pem" \
     --api :14748 --api-cert "$work/cert.pem" --api-key "$work/key.pem" --api-name bi.example \
     --engine "app=https://127.0.0.1:9" --engine-probe 'app=HEAD /healthz 200' --engine-process app=app.service \
-    --engine-tls-name app=app.example --engine-ignore-cluster \
+    --engine-tls-name app=app.example --engine-ignore-cluster --extra-network 192.0.2.0/24 \
     --engine-ca "$data/ca.pem" --engine-secret-file "$work/secret"
   # Fail if the help lists an option that was not tested above. --service is for Windows.
   if "$binary" agent --help | grep -oE '^  --[a-z-]+' | tr -d ' ' | sort -u | grep -vxF -e --print-config -e --service -f "$work/tried"; then

@@ -213,3 +213,49 @@ func TestRejoiningFolderSuppliesFilesAfterRecovery(t *testing.T) {
 		})
 	})
 }
+
+// Each restore uses revisions that the folder has already seen in the history before it.
+func TestFolderFollowsEachOfSeveralRestores(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1)
+		c.withLibrary("documents")
+		n, want := c.Node(1), map[string]string{}
+		put := func(path, text string) {
+			t.Helper()
+			want[path] = text
+			c.Eventually(time.Minute, "upload of "+path, func() bool {
+				_, err := n.putFile(t.Context(), "documents", path, text)
+				return err == nil
+			})
+			c.Eventually(time.Minute, "all files after "+path, func() bool {
+				all, err := n.API().Files(t.Context(), "documents")
+				return err == nil && len(all.Items) == len(want) && maps.Equal(n.folder(), want)
+			})
+		}
+		put("a", "first")
+		var backup bytes.Buffer
+		testkit.OK(t, n.API().Snapshot(t.Context(), &backup))
+		n.Crash()
+		yes := func(setup.Recovery) error { return nil }
+		_, err := setup.Recover(t.Context(), n.Config, setup.RecoverOptions{Network: n.Host, By: "root", Confirm: yes})
+		testkit.OK(t, err)
+		for i, history := range []string{"recovered", "restored", "again"} {
+			if i > 0 {
+				dir := n.Config.Library.Dir
+				n = c.Add()
+				n.Config.Library.Dir = dir
+				from := bytes.NewReader(backup.Bytes())
+				_, err := setup.Restore(t.Context(), n.Config, setup.RestoreOptions{From: from, Key: c.Recovery, By: "root", Now: time.Now})
+				testkit.OK(t, err)
+			}
+			n.Start()
+			n.WaitReady()
+			put(history, "new")
+			for _, text := range []string{"1", "2", "3"} {
+				put("a", history+text)
+			}
+			n.Crash()
+		}
+	})
+}

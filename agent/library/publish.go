@@ -546,8 +546,9 @@ func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileCha
 	// The file may have been deleted since the restore and its row purged, so it must not be brought back.
 	case is == nil && row.Cleaned > row.Restored:
 		return fsm.FileChange{}, superseded
-	// A user has published another version since the restore. Only republished versions have Was.
-	case is != nil && now.Revision > row.Restored && now.Was == 0 && !file.Deleted:
+	// A user has published another version since the restore. Only republished versions have Was. If it is equal, Folder.Follow has
+	// lost the order of the two versions, so this one may be the newer.
+	case is != nil && now.Revision > row.Restored && (now.Was == 0 || now.Was == file.Revision) && !file.Deleted:
 		return fsm.FileChange{}, superseded
 	// A user's version outranks the lost deletion, or another replica has republished a version that is at least as new.
 	case is != nil && now.Revision > row.Restored && (now.Was == 0 || now.Was >= file.Revision):

@@ -2,6 +2,8 @@ package library
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -353,17 +355,27 @@ func (r *replica) forget() {
 
 // catchUp ensures that this node's state is at least as new as the folder. After a restart the state comes from the last snapshot
 // until there is a leader, and a folder with a lost or outdated index cannot tell how new the state must be. So catchUp reports the
-// replica to the cluster, which is necessary anyway, and waits until the local state contains that report.
+// replica to the cluster, which is necessary anyway, and waits until the local state contains that report. Only then is it known which
+// history the cluster has, and so whether the revisions in the folder's index apply.
 func (r *replica) catchUp(ctx context.Context, f *folder.Folder) error {
 	if r.loop.registered == f {
 		return nil
 	}
+	saw := f.Newest()
 	res, err := r.sendReport(ctx, r.statusReport(f))
 	if err != nil {
 		return fmt.Errorf("register this replica with the cluster: %w", err)
 	}
-	if _, err := r.viewAt(ctx, res.Revision); err != nil {
+	v, err := r.viewAt(ctx, res.Revision)
+	if err != nil {
 		return err
+	}
+	if row := v.LibraryByID(r.id); row != nil {
+		id := sha256.Sum256(fmt.Append(nil, v.Cluster().UUID, " ", row.Restored)) // A recovery keeps the UUID.
+		h := folder.History{ID: binary.BigEndian.Uint64(id[:]), Until: row.Until, Restored: row.Restored, Reached: res.Revision}
+		if err := f.Follow(h, saw); err != nil {
+			return fmt.Errorf("record the cluster's history in the folder's index: %w", err)
+		}
 	}
 	r.loop.registered = f
 	return nil

@@ -41,6 +41,7 @@ var (
 	complete = []byte("complete") // all versions up to this revision are installed
 	shared   = []byte("shared")   // 1 if users may write to the folder
 	unknown  = []byte("unknown")  // isLost or isGiven if the folder may contain files without a record
+	history  = []byte("history")  // History.ID of the revisions in the index; older releases have not stored it
 )
 
 // record describes a file at the time when it was installed or discovered.

@@ -167,7 +167,7 @@ func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 		Queue:    fsm.SchedulerQueueLimit.In(view),
 		Parallel: int(fsm.SchedulerParallel.In(view)), Paused: paused, PausedAt: pausedAt,
 		Names: document.NamesIn(view), Files: fileInputOf(view),
-		Applications: view.Owners(), Wishes: view.EngineWishes(),
+		Applications: view.Owners(), Wishes: view.EngineWishes(), Restart: view.Restart,
 		Busy: map[string]bool{}, Claiming: map[peer.ID]int{},
 	}
 }

@@ -43,6 +43,7 @@ type input struct {
 
 	Applications []*fsm.Application
 	Wishes       fsm.EngineWishes
+	Restart      func(peer.ID) *fsm.Restart // a node's planned restart, or nil; the function may be nil too
 	// LastPaused is when the leader last saw a task paused, for tasks with open occurrences.
 	LastPaused map[string]time.Time
 	// BlockedBy returns the name of the rule that forbids a task on a node or engine, or "" if none does. It is nil if there are no
@@ -407,9 +408,23 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	return fsm.Place(place), err
 }
 
-// allPlaces returns every node or engine on which a task must run if it is spread across all of them.
+// allPlaces returns every node or engine on which a task must run if it is spread across all of them. A node in a planned restart
+// counts as what it is about to be again, so that its part of the run waits for it.
 func (p *planner) allPlaces(t *fsm.Task) ([]fsm.Place, error) {
-	all, err := placement.AllPlaces(p.requirements(t), p.workers)
+	workers := slices.Clone(p.workers)
+	for i := range workers {
+		w := &workers[i]
+		if p.Restart == nil || p.Restart(w.ID) == nil {
+			continue
+		}
+		w.State, w.Status, w.Load.Engines = p.Restart(w.ID).Then, peer.StatusAlive, slices.Clone(w.Load.Engines)
+		for k, e := range w.Load.Engines {
+			if e.Health != peer.Health(peer.StateDraining) {
+				w.Load.Engines[k].Health = peer.Healthy
+			}
+		}
+	}
+	all, err := placement.AllPlaces(p.requirements(t), workers)
 	out := make([]fsm.Place, 0, len(all))
 	for _, place := range all[:min(len(all), fsm.MaxPlaces)] {
 		out = append(out, fsm.Place(place))

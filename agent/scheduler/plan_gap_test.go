@@ -28,3 +28,26 @@ func TestCallOfLoopbackURLRunsBesideAnEngine(t *testing.T) {
 		{"with the tag of the node without an engine", call("http://localhost/", "witness"), []string{"claim t@10 attempt 1 on a/"}},
 	})
 }
+
+func TestSpreadRunWaitsForNodeInPlannedRestart(t *testing.T) {
+	spread := func(t *fsm.Task) { t.Spread = fsm.SpreadAtOnce }
+	restarts := func(then peer.State) func(*input) {
+		return func(in *input) {
+			drained(1)(in)
+			in.Restart = func(id peer.ID) *fsm.Restart { return map[peer.ID]*fsm.Restart{"b": {Then: then}}[id] }
+		}
+	}
+	due := func(change func(*input)) *roundBuilder { return roundAt(10).task("t", 0, spread).with(change) }
+	both, onlyA := []string{"spread t@10: a/builtin b/builtin"}, []string{"spread t@10: a/builtin"}
+	runPlans(t, []planCase{
+		{"it drains", due(restarts(peer.StateActive)), both},
+		{"it has exited", due(restarts(peer.StateActive)).with(func(in *input) { in.Peers[1].Status = peer.StatusLeft }), both},
+		{"its engine starts", due(restarts(peer.StateActive)).with(func(in *input) { in.Peers[1].Load.Engines[0].Health = "" }), both},
+		{"it returns to standby", due(restarts(peer.StateStandby)), onlyA},
+		{"it is only drained", due(drained(1)), onlyA},
+		{"its part waits", roundAt(11).task("t", 10, spread).with(restarts(peer.StateActive)).
+			open("t", 10, fsm.OccurrencePending, func(o *fsm.Occurrence) {
+				o.Of, o.Only, o.Attempt, o.Node = at(10), fsm.Place{Node: "b", Engine: "builtin"}, 0, ""
+			}), []string{"wake at 20s"}},
+	})
+}

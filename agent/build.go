@@ -145,7 +145,7 @@ func (a *Agent) openScheduler(r *running, changed <-chan struct{}) (err error) {
 	r.scheduler, err = scheduler.New(scheduler.Config{
 		Self: n.Self, Store: r.store, Peers: r.gossip.Peers, PeersChanged: changed, Run: a.runner.Run, Files: runFiles(r.files),
 		Rules: r.projection.TaskRules, Slots: a.runner.Slots, Programs: a.runner.Programs, StopTimeout: runStopTimeout,
-		Stopping: a.stopping, Now: r.store.Now, Log: n.Log, Registerer: a.registry,
+		Note: a.runner.Note, Stopping: a.stopping, Now: r.store.Now, Log: n.Log, Registerer: a.registry,
 	})
 	return err
 }

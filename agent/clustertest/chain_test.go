@@ -99,6 +99,19 @@ func TestTaskChainStopsAtUnpublishedFile(t *testing.T) {
 	})
 }
 
+func TestStoredOutputNamesFilesThatAreNotPublished(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newReloadCluster(t, 1, func(n *Node, _ engine.ReloadRequest) error { return n.write("undeclared.csv", "x") })
+		w.task("load", api.TaskSpec{Document: "elsewhere", Attempts: 1})
+		o := w.run("load")
+		out, err := w.Node(1).API().Output(t.Context(), o.ID, 0, 0)
+		if err != nil || !strings.Contains(out.Text, "usher: ") || !strings.Contains(out.Text, "undeclared.csv") {
+			t.Errorf("the output of a run that has %s = %q, %v; want a note that names the file", o.State, out.Text, err)
+		}
+	})
+}
+
 func TestChainWaitsForHeldBackDeletionsAndSaysSo(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -77,6 +77,9 @@ type Config struct {
 	// Several goroutines call it concurrently.
 	Run func(context.Context, Job) Outcome
 
+	// Note adds a remark about a job's files to the output that Run has stored. It may be nil.
+	Note func(j Job, text string)
+
 	// Files prepares this node's library replicas for a job, after the start is committed and before Run. It may return nil if
 	// there is nothing to prepare. Files itself may be nil.
 	Files func(context.Context, Job) (FileChanges, error)

@@ -300,10 +300,10 @@ func (j *job) launch(node context.Context, sent time.Time) (out Outcome, publish
 	note, err := files.Flush(ctx, out.Err == nil, hasDependents(j.cfg.Store.View(), j.Task))
 	if note != "" {
 		j.log.Warn().Str("files", note).Msg("dependent tasks may read older versions of files that changed during the run")
-		out.Output = note + "\n" + out.Output
+		out.Output = j.withNote(note, out.Output)
 	}
 	if err != nil {
-		out = out.unpublished(causeOf(ctx, err))
+		out = j.unpublished(out, causeOf(ctx, err))
 	}
 	if out.Err != nil {
 		return out, false
@@ -316,17 +316,26 @@ func (j *job) launch(node context.Context, sent time.Time) (out Outcome, publish
 		return res, err
 	})
 	if err != nil && !published {
-		out = out.unpublished(causeOf(ctx, err))
+		out = j.unpublished(out, causeOf(ctx, err))
 	}
 	return out, published
 }
 
 // unpublished returns the outcome of work that has succeeded, but whose files are not published. The output says why, because it would
 // otherwise show only a success.
-func (o Outcome) unpublished(err error) Outcome {
+func (j *job) unpublished(o Outcome, err error) Outcome {
 	var fault interface{ Permanent() bool }
-	o.Err, o.Permanent, o.Output = err, errors.As(err, &fault) && fault.Permanent(), err.Error()+"\n"+o.Output
+	o.Err, o.Permanent, o.Output = err, errors.As(err, &fault) && fault.Permanent(), j.withNote(err.Error(), o.Output)
 	return o
+}
+
+// withNote returns output with a note before it, for the occurrence's row. It also adds the note to the output that this node stores,
+// because that is what operators read.
+func (j *job) withNote(note, output string) string {
+	if j.cfg.Note != nil {
+		j.cfg.Note(j.Job, note)
+	}
+	return note + "\n" + output
 }
 
 // causeOf returns the cause of ctx if it has ended, which is more informative than the resulting error. Otherwise it returns err.
@@ -418,7 +427,7 @@ func (j *job) recordPublished(o Outcome, files []fsm.RunFiles) (fsm.Result, erro
 	const result = "succeeded"
 	output := truncateOutput(o.Output)
 	if few := replicationWarning(j.cfg.Store.View(), files); few != "" {
-		output = truncateOutput(few + "\n" + output)
+		output = truncateOutput(j.withNote(few, output))
 	}
 	res, err := j.proposeEnd(&fsm.PublishRun{
 		OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self, Rows: o.Rows, Took: o.Took, Output: output, Files: files,

@@ -64,6 +64,7 @@ func (w *Writer) newOutput(run fsm.OccurrenceID, a fsm.Attempt) (line []byte, ne
 	if err != nil {
 		return nil, finished, err
 	}
+	p.Done = p.Done && a.Ended != 0 // Until the attempt ends, the agent may add notes about its files.
 	for i := max(0, len(p.Text)-utf8.UTFMax); i < len(p.Text) && !p.Done; i++ {
 		if !utf8.FullRune(p.Text[i:]) { // Leave an incomplete last character for the next chunk, because JSON cannot hold it.
 			p.Text = p.Text[:i]

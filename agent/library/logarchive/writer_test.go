@@ -159,7 +159,7 @@ func TestTaskOutputIsReassembledFromChunks(t *testing.T) {
 		r.w.Output = func(_ uint64, from int64) (api.OutputPage, error) {
 			return api.OutputPage{Text: []byte(text[from:n]), From: from, Next: int64(n), Done: n == len(text)}, nil
 		}
-		line, next, err := r.w.newOutput(fsm.OccurrenceID{Task: o.Task}, fsm.Attempt{Fence: 1})
+		line, next, err := r.w.newOutput(fsm.OccurrenceID{Task: o.Task}, fsm.Attempt{Fence: 1, Ended: 1})
 		testkit.OK(t, errors.Join(err, r.w.spool.add(Tasks, r.w.hour(), line)))
 		if n != 5 { // For one chunk, simulate a crash before the position is saved.
 			r.w.read.Outputs[1] = next

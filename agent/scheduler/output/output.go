@@ -95,6 +95,26 @@ func (s *Store) Create(fence uint64) (*Tail, error) {
 	return t, nil
 }
 
+// Append adds text to the output of a run whose Tail is closed. The text begins on a new line.
+func (s *Store) Append(fence uint64, text string) error {
+	t := &Tail{store: s, fence: fence}
+	switch p, err := s.Read(fence, 0); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return err
+	default:
+		if len(p.Text) > 0 && p.Text[len(p.Text)-1] != '\n' {
+			text = "\n" + text
+		}
+		t.printed = p.Next
+		if t.file, err = os.OpenFile(s.path(fence), os.O_RDWR, 0); err != nil {
+			return fmt.Errorf("store output of run %d: %w", fence, err)
+		}
+	}
+	_, _ = io.WriteString(t, text) // Close reports the error.
+	return t.Close()
+}
+
 // make creates a run's file, and removes the oldest ones beyond the limit.
 func (s *Store) make(fence uint64) (*os.File, error) {
 	s.mu.Lock()

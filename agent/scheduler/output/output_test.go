@@ -257,3 +257,14 @@ func TestConcurrentReadersMissNoOutput(t *testing.T) {
 	}
 	all.Wait()
 }
+
+func TestAppendedTextBeginsOnANewLine(t *testing.T) {
+	s := open(t, t.TempDir(), 0)
+	for printed, want := range map[string]string{"": "note", "a": "a\nnote", "a\n": "a\nnote"} {
+		testkit.OK(t, create(t, s, 1, printed).Close())
+		testkit.OK(t, s.Append(1, "note"))
+		if p := read(t, s, 1, 0); string(p.Text) != want || !p.Done {
+			t.Errorf("the output after %q = %q, done = %t, want %q and done", printed, p.Text, p.Done, want)
+		}
+	}
+}

@@ -181,6 +181,13 @@ func (r *Runner) Run(ctx context.Context, j scheduler.Job) scheduler.Outcome {
 	return o
 }
 
+// Note adds usher's own remarks about a job to its stored output, after Run has returned.
+func (r *Runner) Note(j scheduler.Job, text string) {
+	if err := r.outputs.Append(j.Fence, "usher: "+strings.ReplaceAll(text, "\n", "\nusher: ")+"\n"); err != nil {
+		r.Log.Warn().Err(err).Str(logs.Task, j.Task).Msg("the stored output of a run is incomplete")
+	}
+}
+
 func (r *Runner) dispatch(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
 	switch j.Action {
 	case fsm.ActionHTTP:

@@ -168,14 +168,16 @@ func TestStartRepairsCodeThatACrashHasLostButNotWhatTheAppHasDeleted(t *testing.
 func TestStartKeepsASaveThatEqualsAnEarlierDeploymentAndUpdatesAFileMadeExecutable(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.addLibrary()
-		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/todo", "[]", "a/tool", "old")
+		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/todo", "[]", "a/used", "[]", "a/tool", "old")
 		w.get("ada", "/a/")
 		testkit.OK(w, os.Chmod(w.data("a", "tool"), 0o770))
-		w.deploy("a/todo", "[example]", "a/tool", "new")
+		testkit.OK(w, os.WriteFile(w.data("a", "used"), []byte("[mine]"), 0o600))
+		w.deploy("a/todo", "[example]", "a/used", "[example]", "a/tool", "new")
 		w.has(w.try("a", "1"), "ready")
 		testkit.OK(w, os.WriteFile(w.data("a", "todo"), []byte("[]"), 0o600))
+		testkit.OK(w, os.WriteFile(w.data("a", "used"), []byte("[]"), 0o600))
 		w.has(w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`), "restarted")
-		w.wantData("todo", "[]", "tool", "new")
+		w.wantData("todo", "[]", "used", "[]", "tool", "new")
 	})
 }
 

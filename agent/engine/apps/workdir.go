@@ -141,12 +141,12 @@ func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 		is := stateOf(root, name)
 		t := treat(is, want[name], record.sumsFor(root, name))
 		// Only what is copied gets a sum. A file that the app has written stays the app's, even if its author downloads and deploys it.
-		if todo[t] = append(todo[t], name); t == replace {
-			earlier := slices.DeleteFunc(record.Sums[name], func(sum string) bool { return sum == want[name] })
-			if i := slices.Index(earlier, is); i >= 0 {
-				earlier[i] += "@" + modifiedAt(root, name)
-			}
+		switch todo[t] = append(todo[t], name); {
+		case t == replace:
+			earlier := record.superseded(root, name, is)
 			record.Sums[name] = append(earlier[max(0, len(earlier)+1-keptSums):], want[name])
+		case t == keep && record.Sums[name] != nil: // The app may later save what an earlier version had.
+			record.Sums[name] = slices.DeleteFunc(record.Sums[name], func(sum string) bool { return sum != want[name] })
 		}
 	}
 	err = cmp.Or(err, record.write(root))
@@ -169,6 +169,19 @@ func (d deployed) sumsFor(root *os.Root, name string) (sums []string) {
 		}
 	}
 	return sums
+}
+
+// superseded returns the entries to keep of a file with the sum is that is about to be replaced. Each has a time.
+func (d deployed) superseded(root *os.Root, name, is string) (entries []string) {
+	for _, entry := range d.Sums[name] {
+		if entry == is {
+			entry += "@" + modifiedAt(root, name)
+		}
+		if strings.Contains(entry, "@") {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
 }
 
 // modifiedAt returns a file's modification time in Unix milliseconds, or "".

@@ -127,26 +127,37 @@ func TestOlderAgentIsRestartedWithSystemctl(t *testing.T) {
 	}
 }
 
-func TestDrainUntilRestartFailsIfTheRebootWouldDoHarm(t *testing.T) {
-	for want, prepare := range map[string]func(*restartingAPI){
-		"is drained after":        func(*restartingAPI) {},
-		"only 1 of the other 2":   func(r *restartingAPI) { r.nodes["b"].Status = peer.StatusFailed },
-		"would cost the quorum":   func(r *restartingAPI) { r.nodes["c"].Restart = &api.PlannedRestart{} },
-		"has restarted meanwhile": func(r *restartingAPI) { r.nodes["a"].Boot++ },
+func TestDrainUntilRestartEndsOnlyIfTheRebootDoesNoHarm(t *testing.T) {
+	list := func(nodes ...api.Node) any { return api.List[api.Node]{Items: nodes} }
+	voter := func(name string, status peer.Status, drained uint64) api.Node {
+		n := api.Node{ID: peer.ID(name), Name: name, Voter: true, Status: status}
+		if n.Modified = drained; drained > 0 {
+			n.State, n.Count, n.Restart = peer.StateDraining, &api.Count{Revision: drained}, &api.PlannedRestart{}
+		}
+		return n
+	}
+	const up = peer.StatusAlive
+	a, b, c := voter("a", up, 5), voter("b", up, 0), voter("c", up, 0)
+	restarted := a
+	restarted.Boot++
+	for _, tt := range []struct {
+		name  string
+		self  api.Node
+		lists []any
+		want  []string
+		not   []string
+	}{
+		{"all are up", a, []any{list(a, b, c)}, []string{"exit 0"}, []string{"quorum"}},
+		{"one is down", a, []any{list(a, b, voter("c", peer.StatusFailed, 0))}, []string{"exit 1", "only 1 of the other 2"}, []string{"POST"}},
+		{"one was drained later", a, []any{list(a, b, c), list(a, b, voter("c", up, 6))}, []string{"exit 0"}, []string{"quorum"}},
+		{"one was drained earlier", a, []any{list(a, b, c), list(a, b, voter("c", up, 4)), list(a, b, c)}, []string{"exit 0", "quorum"}, nil},
+		{"the agent has restarted", restarted, []any{list(a, b, c)}, []string{"exit 1", "has restarted meanwhile"}, nil},
 	} {
-		f, r := newFixture(t), newRestartingAPI(t)
-		for _, n := range r.nodes {
-			n.Voter, n.Status = true, peer.StatusAlive
-		}
-		n := r.nodes["a"]
-		n.State, n.Count, n.Restart = peer.StateDraining, &api.Count{}, &api.PlannedRestart{Boot: n.Boot}
-		r.on("POST /v1/nodes/a/drain", *n)
-		prepare(r)
-		r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.FeatureLevel})
-		r.on("GET /v1/nodes/a", *n)
-		code, out, errs := f.Do("--address", r.URL, "node", "drain", "a", "--until-restart")
-		if !strings.Contains(out+errs, want) || code == 0 != (want == "is drained after") {
-			t.Errorf("exit %d with\n%s%s\nwant %q, and 0 only if the node may reboot", code, out, errs, want)
-		}
+		f, server := newFixture(t), newFakeAPI(t)
+		server.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.FeatureLevel})
+		server.on("GET /v1/nodes", tt.lists...)
+		server.on("GET /v1/nodes/a", tt.self)
+		server.on("POST /v1/nodes/a/drain", a)
+		expectParts(t, tt.name, runCommand(t, f, server, "node", "drain", "a", "--until-restart"), tt.want, tt.not)
 	}
 }

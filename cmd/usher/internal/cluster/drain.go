@@ -67,6 +67,13 @@ func nodeDrain(c *command.Call) error {
 		deadline := c.CLI.Duration("deadline")
 		d.overdue = deadline > 0 && c.Now().Sub(began) >= deadline
 		over, is, err := d.check(n)
+		if over && d.planned != nil { // The reboot follows, and other nodes may have gone down during the drain.
+			var all api.List[api.Node]
+			all, err = command.ListAll(c, command.AllowStale(c.API.Nodes))
+			if why := whyNeeded(n, all.Items); why != "" {
+				over, is = false, "is drained, but "+why
+			}
+		}
 		if err == nil {
 			g.Show("%s %s, %s", n.Name, is, output.Duration(c.Now().Sub(began)))
 		}
@@ -79,11 +86,6 @@ func nodeDrain(c *command.Call) error {
 	if err != nil {
 		return command.ExplainInterrupt(err, drained+" is still draining",
 			"usher node show "+drained+" shows the remaining sessions; usher node activate "+drained+" cancels the drain")
-	}
-	if d.planned != nil { // The reboot follows now.
-		if err := checkSpare(c, n); err != nil {
-			return err
-		}
 	}
 	is := ""
 	if n.State != peer.StateDraining { // on standby, either as requested or because another node has replaced it

@@ -306,26 +306,47 @@ func checkUntilRestart(c *command.Call) error {
 	if err == nil && cluster.FeatureLevel < fsm.KindDrainForRestart.Level() {
 		return command.Failed("omit the flag, and run usher node activate after the restart", "--until-restart needs every node to be upgraded")
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return checkSpare(c)
 }
 
-// checkSpare returns an error if a reboot of n would cost the cluster its quorum, given the voters that are down or about to restart.
-func checkSpare(c *command.Call, n api.Node) error {
-	all, err := command.ListAll(c, command.AllowStale(c.API.Nodes))
+// whyNeeded says why a reboot of n would cost the cluster its quorum, or returns "". Among voters that have all been drained for a
+// restart, the first may go ahead.
+func whyNeeded(n api.Node, all []api.Node) string {
 	voters, left := 0, 0
-	for _, o := range all.Items {
+	for _, o := range all {
 		if o.Voter {
 			voters++
 		}
-		if o.Voter && o.ID != n.ID && o.Status == peer.StatusAlive && o.Restart == nil {
+		goesFirst := o.Restart != nil && (n.Restart == nil || o.Modified < n.Modified)
+		if o.Voter && o.ID != n.ID && o.Status == peer.StatusAlive && !goesFirst {
 			left++
 		}
 	}
-	if err != nil || !n.Voter || voters <= 2 || left > voters/2 { // With two voters, every reboot costs the quorum.
+	if !n.Voter || voters <= 2 || left > voters/2 { // With two voters, every reboot costs the quorum.
+		return ""
+	}
+	return fmt.Sprintf("a reboot of %s would cost the quorum: only %d of the other %d voters are up and not about to restart",
+		n.Name, left, voters-1)
+}
+
+// checkSpare returns an error if the cluster cannot do without the node that is about to be drained for a reboot.
+func checkSpare(c *command.Call) error {
+	name, err := nodeOrSelf(c)
+	if err != nil {
 		return err
 	}
-	return command.Failed("run the command again when the others are back; usher node activate "+n.Name+" cancels the drain",
-		"%s is drained, but a reboot would cost the quorum: only %d of the other %d voters are up and not about to restart", n.Name, left, voters-1)
+	n, err := command.InvokeWith(c, c.API.Node, name)
+	if err != nil {
+		return err
+	}
+	all, err := command.ListAll(c, c.API.Nodes)
+	if why := whyNeeded(n, all.Items); why != "" {
+		return command.Failed("run the command again when they are back; nothing was changed", "%s", why)
+	}
+	return err
 }
 
 // thenText says what follows a node's drain.

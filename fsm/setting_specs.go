@@ -127,7 +127,8 @@ var specs = []Spec{
 	{"session.idle_timeout_by_document", TypeList, "", 0, 2 * kib, nil,
 		"Overrides of session.idle_timeout, as PATTERN=DURATION with * and ?, such as Kiosk*=5m. The first pattern that matches a " +
 			"document applies. A session with several documents gets the longest timeout."},
-	{"session.max_life", TypeDuration, "24h", sec, 720 * hr, nil, "Maximum lifetime of a session, even if it is active."},
+	{"session.max_life", TypeDuration, "24h", sec, 720 * hr, nil,
+		"Maximum lifetime of a session, even if it is active. While this is unset, one with a WebSocket and no seat lasts up to 30 days."},
 	{"session.max_life_by_document", TypeList, "", 0, 2 * kib, nil,
 		"Overrides of session.max_life, as PATTERN=DURATION. They work like session.idle_timeout_by_document."},
 	{"session.same_site", TypeEnum, "lax", 0, 0, []string{"lax", "strict", "none"}, "SameSite attribute of the session cookie."},

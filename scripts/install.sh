@@ -354,7 +354,7 @@ uninstall() {
   if [ "$purge" = yes ]; then
     rm -rf "$config_dir" "$data" "$run" "$log"
     if [ -d "$apps_home" ]; then # Bookmarks and the files that apps wrote exist nowhere else.
-      find "$apps_home" -mindepth 1 -maxdepth 1 ! -name app-bookmarks ! -name app-written -exec rm -rf {} +
+      find "$apps_home" -mindepth 1 -maxdepth 1 ! -name app-bookmarks ! -name app-homes ! -name app-written -exec rm -rf {} +
       find "$apps_home" -depth -type d -empty -delete
       [ ! -d "$apps_home" ] || say "the files that apps wrote were kept in $apps_home"
     fi

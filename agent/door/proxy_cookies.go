@@ -246,11 +246,12 @@ func cookieTag(id session.ID) string { return string(tagMark) + id.Short() }
 // cookieTag returns the tag for the engine cookies of a request in the given session.
 //
 // If all engines run the same apps, an app's cookies are valid on each of them, and may hold the user's data or a lasting sign-in. They
-// then belong to the document and the user, and outlive the session. A session that an earlier release has begun keeps its own tag.
+// then belong to the document and the user, and outlive the session. Doors of earlier releases know only the session's tag, so
+// that applies until all are upgraded, and then for as long as the session has such a cookie.
 func (x *exchange) cookieTag(id session.ID) string {
 	tag := cookieTag(id)
 	hasTag := func(line string) bool { return strings.Contains(line, tag) }
-	if !x.set.Session.LastingCookies || x.document == "" || slices.ContainsFunc(x.header["Cookie"], hasTag) {
+	if !x.set.Session.LastingCookies || !x.directory().HasTraces() || x.document == "" || slices.ContainsFunc(x.header["Cookie"], hasTag) {
 		return tag
 	}
 	sum := sha256.Sum256([]byte(x.document + "\x00" + x.user))

@@ -226,7 +226,8 @@ func TestDocumentTabsKeepSeparateEngineCookies(t *testing.T) {
 
 func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 	bubble(t, 1, func(s *testCluster) {
-		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
+		s.level.Store(11)
+		s.change(func(c *Settings) { c.Session.Scope, c.Session.LastingCookies = ScopeDocument, true })
 		b, nd := s.browser(), s.nodes[0]
 		defer b.closeConnections()
 		nd.engine.on(counter(nd))
@@ -237,7 +238,8 @@ func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 			}
 		}
 		visit("/doc/earlier/", "1", "at first")
-		s.change(func(c *Settings) { c.Session.LastingCookies = true })
+		s.level.Store(12)
+		time.Sleep(time.Second)
 		visit("/doc/earlier/", "2", "after the upgrade")
 		visit("/doc/a/", "1", "at first")
 		for _, open := range nd.door.Sessions(nil) {

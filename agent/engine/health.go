@@ -30,7 +30,7 @@ type healthState struct {
 	health   peer.Health
 	since    time.Time // when health last changed
 	busy     bool      // the last probe timed out; the engine may otherwise be fine
-	blocked  bool      // it has been unhealthy and busy since its last good probe
+	blocked  bool      // it has been busy since its last good probe
 	silent   time.Time // since when no connection has been accepted or refused; zero if one has
 	accepted time.Time // when the engine last accepted a connection
 	err      string    // why the last probe or dial failed; empty after a good probe
@@ -90,7 +90,7 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 			m = m.withHealth(peer.Unhealthy, now)
 		}
 		// An engine that computes for minutes also falls silent, once the probes have filled its queue of connections.
-		m.blocked = m.blocked || m.busy && m.health == peer.Unhealthy
+		m.blocked = m.blocked || m.busy
 		if saw == sawSilence && !m.blocked && now.Sub(m.silent) >= silenceUntilDead {
 			m = m.withHealth(peer.Dead, now)
 		}

@@ -50,9 +50,9 @@ func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 		"dead at the start, then good":  {"RRBCG", peer.Unhealthy},
 		"unhealthy may die":             {"GBBBRR", peer.Dead},
 		"short silence":                 {"G" + strings.Repeat("S", 20), peer.Unhealthy},
-		"long silence":                  {"GL" + strings.Repeat("S", 21), peer.Dead},
+		"long silence":                  {"G" + strings.Repeat("S", 21), peer.Dead},
 		"silence must last":             {"G" + strings.Repeat("SSSSSSSSSSSSC", 2), peer.Unhealthy},
-		"a busy one may fall silent":    {"GLLL" + strings.Repeat("S", 60), peer.Unhealthy},
+		"a busy one may fall silent":    {"GL" + strings.Repeat("S", 60), peer.Unhealthy},
 		"connections prove no health":   {"GBBBCCCCC", peer.Unhealthy},
 	}
 	for name, tc := range tests {

@@ -545,9 +545,9 @@ func socketLife(v fsm.View, a *fsm.Application) time.Duration {
 
 // LongestSession returns the maximum session lifetime across all applications and documents.
 func LongestSession(v fsm.View) time.Duration {
-	longest := longestSession(v)
+	longest := max(longestSession(v), socketLife(v, nil))
 	for _, a := range v.Applications() {
-		longest = max(longest, longestSession(v.For(a)))
+		longest = max(longest, longestSession(v.For(a)), socketLife(v.For(a), a))
 	}
 	return longest
 }

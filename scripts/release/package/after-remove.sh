@@ -5,7 +5,7 @@ if [ "$1" = purge ]; then
   rm -f /etc/usher/usher.yaml /etc/usher/edge.secret /etc/usher/edge.env
   # Bookmarks and the files that apps wrote exist nowhere else.
   if [ -d /var/lib/usher-apps ]; then
-    find /var/lib/usher-apps -mindepth 1 -maxdepth 1 ! -name app-bookmarks ! -name app-written -exec rm -rf {} +
+    find /var/lib/usher-apps -mindepth 1 -maxdepth 1 ! -name app-bookmarks ! -name app-homes ! -name app-written -exec rm -rf {} +
     find /var/lib/usher-apps -depth -type d -empty -delete
   fi
   if [ -d /var/lib/usher-apps ]; then echo "the files that apps wrote were kept in /var/lib/usher-apps" >&2; fi

@@ -119,6 +119,20 @@ func (s *appDataCluster) add(door *Node, want string) (home *Node) {
 	return home
 }
 
+func TestHomeOfAnAppDoesNotBindAnotherApplicationsDocumentOfThatName(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		other := s.besides(s.add(s.Node(1), "x"))
+		listen(t, other, other.Host.IP()+":8888", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+		s.succeeds(s.admin.PutApplication(t.Context(), "lab", api.ApplicationSpec{
+			Hosts: []string{"lab.test"}, EngineURLs: []string{"http://" + other.Host.IP() + ":8888"}, EngineNodes: []string{other.Name},
+			Settings: map[string]string{"session.scope": "browser"},
+		}))
+		s.Settle()
+		time.Sleep(5 * time.Second)
+		s.equal("status on the only engine", s.NewBrowser(other).OnHost("lab.test").Get("/doc/sales").status, http.StatusOK)
+	})
+}
+
 func TestRestartOfAnAppsHomeKeepsTheSessionsOfOtherEngines(t *testing.T) {
 	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
 		home := s.add(s.Node(1), "x")

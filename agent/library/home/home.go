@@ -21,6 +21,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/placement"
@@ -100,9 +102,12 @@ func pathOf(name string) string {
 // locate finds a requested document in the libraries, under the name that View.DocumentOf gives its files. Names that no library knows
 // get no home, because users can request any name.
 func locate(v fsm.View, name string) (document, bool) {
-	name = pathOf(name)
+	key, name := name, pathOf(name)
 	top, _, _ := strings.Cut(name, "/")
 	for _, l := range v.OneWriters() {
+		if isForeignData(v, key, l.Library) {
+			continue
+		}
 		for _, file := range []string{name, name + ".qvw"} { // QlikView's links may omit the extension.
 			if row := v.FileInAnyCase(l.Library, file); row != nil {
 				return document{l.Library, cmp.Or(v.DocumentOf(l.Library, row.Path), row.Path)}, true
@@ -117,6 +122,18 @@ func locate(v fsm.View, name string) (document, bool) {
 		}
 	}
 	return document{}, false
+}
+
+// isForeignData reports whether a library holds the data of apps, and a document belongs to an application that cannot be serving them.
+// Its name may equal an app's only by chance, and following that app's home would take its user away from their work.
+func isForeignData(v fsm.View, key string, library uint64) bool {
+	name, _, named := strings.Cut(key, ":")
+	if !named || v.LibraryByID(library).Name != api.AppDataLibrary {
+		return false
+	}
+	a := v.Application(name)
+	return a != nil && fsm.SessionScope.In(v.For(a)) == "browser" && fsm.PlacementStrategy.In(v.For(a)) != "loaded-document" &&
+		fsm.EngineHealthProbe.In(v.For(a)) != presets.AppsProbe
 }
 
 // Route returns where a document's sessions belong, or nil if they can be anywhere.

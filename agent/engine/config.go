@@ -221,6 +221,7 @@ type Timing struct {
 	FailThreshold int           // bad probes in a row that make a healthy engine unhealthy
 	PassThreshold int           // good probes in a row that make it healthy again
 	FailAfter     time.Duration // how long an engine must be dead before its sessions move: Status.LostAt
+	Hold          time.Duration // session.hold; an unreachable engine is not dead before that
 }
 
 // DefaultTiming is used where Options leave Timing zero.
@@ -231,6 +232,7 @@ func DefaultTiming() Timing {
 		FailThreshold: int(fsm.EngineHealthFailures.Default()),
 		PassThreshold: int(fsm.EngineHealthPasses.Default()),
 		FailAfter:     fsm.EngineFailAfter.Default(),
+		Hold:          fsm.SessionHold.Default(),
 	}
 }
 

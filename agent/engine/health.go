@@ -30,7 +30,7 @@ type healthState struct {
 	health   peer.Health
 	since    time.Time // when health last changed
 	busy     bool      // the last probe timed out; the engine may otherwise be fine
-	blocked  bool      // it has been busy since its last good probe
+	blocked  bool      // it has been busy since its last good probe, or may have been before the first
 	silent   time.Time // since when no connection has been accepted or refused; zero if one has
 	accepted time.Time // when the engine last accepted a connection
 	err      string    // why the last probe or dial failed; empty after a good probe
@@ -44,8 +44,8 @@ type healthState struct {
 // single one may be a full backlog, which some systems answer with a reset.
 const refusalsUntilDead = 2
 
-// silenceUntilDead is how long an engine on another machine may be unreachable before its sessions move. It exceeds session.hold,
-// because one agent's view is weaker evidence than that of the whole cluster.
+// silenceUntilDead is how long an engine on another machine may be unreachable before its sessions move, unless Timing.Hold is
+// longer. It exceeds the default hold, because one agent's view is weaker evidence than that of the whole cluster.
 const silenceUntilDead = 20 * time.Second
 
 // NotProbed is Status.Err until the first probe has finished.
@@ -53,7 +53,7 @@ const NotProbed = "not probed yet"
 
 // newHealthState is the state before the first probe: the engine gets no sessions yet.
 func newHealthState(now time.Time) healthState {
-	return healthState{health: peer.Unhealthy, since: now, err: NotProbed}
+	return healthState{health: peer.Unhealthy, since: now, err: NotProbed, blocked: true}
 }
 
 // next returns the state after an observation. The package comment has the state diagram.
@@ -91,7 +91,7 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 		}
 		// An engine that computes for minutes also falls silent, once the probes have filled its queue of connections.
 		m.blocked = m.blocked || m.busy
-		if saw == sawSilence && !m.blocked && now.Sub(m.silent) >= silenceUntilDead {
+		if saw == sawSilence && !m.blocked && now.Sub(m.silent) >= max(silenceUntilDead, t.Hold) {
 			m = m.withHealth(peer.Dead, now)
 		}
 	}
@@ -168,7 +168,7 @@ func nextProbeShare(average float64, took, timeout time.Duration, err error) flo
 func permille(share float64) int { return int(share*1000 + 0.5) }
 
 // acceptsConnections reports whether the engine has accepted a connection since the given time, which shows that it is still running
-// although its probe timed out. It is always true for an engine on a loopback address, where only a full accept queue can delay a
+// although its probe timed out. It is always true for an engine on this machine, where only a full accept queue can delay a
 // connection.
 func (e *Engine) acceptsConnections(since time.Time) bool {
 	host := e.cfg.URL.Hostname()
@@ -177,7 +177,7 @@ func (e *Engine) acceptsConnections(since time.Time) bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return !e.state.accepted.Before(since)
+	return e.localAddr.IsValid() || !e.state.accepted.Before(since)
 }
 
 func (e *Engine) probeHealth(ctx context.Context, timeout time.Duration) error {

@@ -51,6 +51,7 @@ func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 		"unhealthy may die":             {"GBBBRR", peer.Dead},
 		"short silence":                 {"G" + strings.Repeat("S", 20), peer.Unhealthy},
 		"long silence":                  {"G" + strings.Repeat("S", 21), peer.Dead},
+		"silent from the start":         {strings.Repeat("S", 60), peer.Unhealthy},
 		"silence must last":             {"G" + strings.Repeat("SSSSSSSSSSSSC", 2), peer.Unhealthy},
 		"a busy one may fall silent":    {"GL" + strings.Repeat("S", 60), peer.Unhealthy},
 		"connections prove no health":   {"GBBBCCCCC", peer.Unhealthy},

@@ -279,6 +279,7 @@ func engineTiming(v fsm.View) engine.Timing {
 		FailThreshold: int(fsm.EngineHealthFailures.In(v)),
 		PassThreshold: int(fsm.EngineHealthPasses.In(v)),
 		FailAfter:     fsm.EngineFailAfter.In(v),
+		Hold:          fsm.SessionHold.In(v),
 	}
 }
 

@@ -213,13 +213,13 @@ func TestRestartWaitsForSlowRequests(t *testing.T) {
 func TestSlowRequestDuringAStopCostsOtherUsersNoWork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := newRestartingCluster(t)
+		c := newClusterWithEngines(t, 3, func(n *Node) { n.Config.Stop.Timeout = 2 * time.Minute })
 		n1, n2 := c.Node(1), c.Node(2)
 		c.openOwnSessions()
 		user := c.own["n2"].At(n1)
 		user.client.Timeout = 2 * time.Minute
 		slow, other := make(chan response), make(chan response)
-		go func() { slow <- user.Get("/slow?ms=25000") }()
+		go func() { slow <- user.Get("/slow?ms=55000") }()
 		time.Sleep(time.Second)
 		go func() {
 			time.Sleep(2 * time.Second)

@@ -105,7 +105,7 @@ func (x *exchange) awaitOwner(ctx context.Context, node peer.ID) *session.Failur
 	}
 	limit := time.NewTimer(x.longestWait(x.d.holdAt(x.engine, x.set, x.document).For))
 	defer limit.Stop()
-	for x.held() {
+	for extended := false; x.held(); {
 		var checked <-chan struct{}
 		var paused <-chan time.Time
 		if x.dir.Departed(node) { // only gossip ends this wait
@@ -117,7 +117,11 @@ func (x *exchange) awaitOwner(ctx context.Context, node peer.ID) *session.Failur
 		case <-checked:
 		case <-paused:
 		case <-limit.C:
-			return session.Refuse(session.RefusedUnreachable)
+			if extended || !x.d.peers.Stopping(node) {
+				return session.Refuse(session.RefusedUnreachable)
+			}
+			extended = true // The hold begins only once the agent has exited.
+			limit.Reset(x.set.Traffic.HeadTimeout)
 		case <-x.d.life.ctx.Done():
 			return session.Refuse(session.RefusedUnreachable)
 		case <-ctx.Done():

@@ -45,9 +45,9 @@ func (dir *Directory) Hold(e peer.EngineID, setting time.Duration) Hold {
 // plannedHold is the shortest hold during usher node restart, when the agent is known to come back.
 const plannedHold = 25 * time.Second
 
-// StopPatience is how long an agent may say that it is stopping before the holds of its sessions begin. With the default stop.timeout, it
-// finishes other users' slow requests for up to 30 seconds.
-const StopPatience = 35 * time.Second
+// StopPatience is how long an agent may say that it is stopping before the holds of its sessions begin. It finishes other users' slow
+// requests for up to its stop.timeout, which the doors do not know, so this only guards against an agent that never exits.
+const StopPatience = 15 * time.Minute
 
 // Outage is what the failed checks of an agent have established. During an outage, each session waits for the agent up to a time limit,
 // called its hold, because moving the session would lose the user's work. A hold expires only at a failed check. Neither the clock nor
@@ -184,6 +184,9 @@ func (ps *Set) Holds(dir *Directory, node peer.ID, h Hold) bool {
 	}
 	return dir.failed(node) && ps.cfg.Now().Sub(ps.To(node).Heard()) >= ps.cfg.FailAfter()
 }
+
+// Stopping reports whether a node has said during its present outage that it stops.
+func (ps *Set) Stopping(node peer.ID) bool { return !ps.state(node).stopping.IsZero() }
 
 // Absence returns the length of a node's last outage. The length is known while gossip does not consider the node alive, and afterward
 // if the node was put on standby meanwhile.

@@ -322,8 +322,8 @@ func (m *affinityModel) check(c *modelClient, visits []visit, now time.Time) {
 		}
 	}
 	certainlyNew := c.on == nil && !c.program || c.reopens || c.on != nil && (on != c.on || now.Sub(c.used) > 5*testIdle)
-	awaited := on == c.on && !c.program && now.Sub(c.used) <= 5*testIdle // a drain may be waiting for the browser's open session
-	if certainlyNew && (on == m.drained && !awaited || on == m.ruledOut) {
+	replaces := on == c.on && !c.program && now.Sub(c.used) <= 5*testIdle // the browser may replace a session that is still open
+	if certainlyNew && !replaces && (on == m.drained || on == m.ruledOut) {
 		m.t.Errorf("%s opened a session on %s, which takes no new ones", c.name, on.name)
 	}
 	if on != c.on || c.reopens || now.Sub(c.used) > 5*testIdle {

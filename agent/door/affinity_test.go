@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,8 +17,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -90,6 +93,13 @@ func TestReturningUserGetsFormerEngineOnlyIfItMayServeThem(t *testing.T) {
 		}}, true},
 		"on a draining node, while the session is open": {steps{restart, func(s *testCluster, nd *node, _ *visitor) {
 			s.operator(nd, peer.StateDraining)
+		}}, true},
+		"against a rule, while the session is open": {steps{restart, func(s *testCluster, nd *node, _ *visitor) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.narrow = func(_ balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+				return slices.DeleteFunc(cs, func(c placement.Candidate) bool { return c.Engine.Node() == nd.id }), "rule"
+			}
 		}}, true},
 		"on a busy engine": {steps{expire, func(_ *testCluster, nd *node, _ *visitor) {
 			nd.engine.set(func() { nd.engine.busy, nd.engine.health = true, peer.Unhealthy })

@@ -120,6 +120,7 @@ func (sc *sessionCookies) setLast(h http.Header, b balancer.Binding) {
 	name := affinity.OfSession(b.Session)
 	value := base64.RawURLEncoding.EncodeToString(slices.Concat(name[:], ownerHash(name, b.Engine.Node(), x.user)))
 	life := x.set.limitsOf(b.Engine.Name()).TraceLives().Link
+	life = max(life, set.SocketLife+set.Affinity)
 	h.Add("Set-Cookie", setCookieField(kind, sc.lastSameSite(), sc.lastName(), value, int(life/time.Second)))
 }
 

@@ -249,12 +249,21 @@ func cookieTag(id session.ID) string { return string(tagMark) + id.Short() }
 // then belong to the document and the user, and outlive the session. Doors of earlier releases know only the session's tag, so
 // that applies until all are upgraded, and then for as long as the session has such a cookie.
 func (x *exchange) cookieTag(id session.ID) string {
-	tag := cookieTag(id)
-	hasTag := func(line string) bool { return strings.Contains(line, tag) }
-	if !x.set.Session.LastingCookies || !x.directory().HasTraces() || x.document == "" || slices.ContainsFunc(x.header["Cookie"], hasTag) {
+	has := func(tag string) bool {
+		return slices.ContainsFunc(x.header["Cookie"], func(line string) bool { return strings.Contains(line, tag) })
+	}
+	if tag := cookieTag(id); !x.set.Session.LastingCookies || !x.directory().HasTraces() || x.document == "" || has(tag) {
 		return tag
 	}
-	sum := sha256.Sum256([]byte(x.document + "\x00" + x.user))
+	own, anonymous := lastingTag(x.document, x.user), lastingTag(x.document, "")
+	if x.set.SignIn == nil && !has(own) && has(anonymous) { // Users keep their session, too, when another system identifies them.
+		return anonymous
+	}
+	return own
+}
+
+func lastingTag(document, user string) string {
+	sum := sha256.Sum256([]byte(document + "\x00" + user))
 	return string(tagMark) + hex.EncodeToString(sum[:tagLen/2])
 }
 

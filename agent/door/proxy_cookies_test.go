@@ -231,9 +231,10 @@ func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 		b, nd := s.browser(), s.nodes[0]
 		defer b.closeConnections()
 		nd.engine.on(counter(nd))
-		visit := func(path, want, when string) {
+		s.byHeader()
+		visit := func(path, want, when string, header ...string) {
 			t.Helper()
-			if got := strings.Fields(b.ok(nd, path).body)[1]; got != want {
+			if got := strings.Fields(b.ok(nd, path, header...).body)[1]; got != want {
 				t.Errorf("%s, the cookie of %s has been counted %s times, want %s", when, path, got, want)
 			}
 		}
@@ -247,6 +248,10 @@ func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 		}
 		visit("/doc/b/", "1", "in another app")
 		visit("/doc/a/", "2", "in a new session")
+		visit("/doc/a/", "3", "after being identified", "X-Remote-User", "ada")
+		visit("/doc/c/", "1", "at first", "X-Remote-User", "ada")
+		visit("/doc/c/", "1", "for another user", "X-Remote-User", "ben")
+		visit("/doc/c/", "2", "for the first user again", "X-Remote-User", "ada")
 	})
 }
 

@@ -104,7 +104,7 @@ type SessionSettings struct {
 	Scope       Scope
 	IdleTimeout time.Duration
 	MaxLife     time.Duration
-	SocketLife  time.Duration // replaces a shorter MaxLife while the session has a WebSocket
+	SocketLife  time.Duration // replaces a shorter MaxLife once the session has had a WebSocket
 	Affinity    time.Duration // how long after its last use a user returns to the engine of an ended session; at least IdleTimeout applies
 	SaveEvery   time.Duration // how often the states of sessions are saved; 0 for never
 	// IdleByDocument and LifeByDocument override IdleTimeout and MaxLife for some documents. The first match applies.

@@ -64,7 +64,7 @@ func (lb *Balancer) takesBack(w Request) bool {
 		overloaded := c.Load.Usage.Saturated || c.Load.Usage.Failures == peer.FailuresConfirmed
 		return c.Engine != e || w.Former.Yields && overloaded
 	})
-	if len(cs) > 0 && lb.cfg.Rules != nil {
+	if len(cs) > 0 && lb.cfg.Rules != nil && w.Former.Trace != session.TraceReplaced { // Rules do not move an open session.
 		cs, _ = lb.cfg.Rules.Narrow(w.Filter, cs)
 	}
 	return len(cs) > 0

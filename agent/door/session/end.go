@@ -12,7 +12,7 @@ import (
 type Limits struct {
 	IdleTimeout, MaxLife           time.Duration   // 0 for no limit
 	IdleByDocument, LifeByDocument []DocumentLimit // overrides; the first match applies
-	SocketLife                     time.Duration   // replaces a shorter lifetime while the session has a WebSocket
+	SocketLife                     time.Duration   // replaces a shorter lifetime once the session has had a WebSocket
 	Affinity                       time.Duration   // how long the trace of an ended session applies, if that exceeds IdleTimeout
 	PerDocument                    bool            // a browser has a session for each document
 	MaxSessions                    int             // per engine; 0 for no limit

@@ -405,7 +405,7 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 				l.idle = time.Second
 			}
 		}
-		if len(r.sockets) > 0 && l.life > 0 && !r.closing {
+		if r.hadSocket && l.life > 0 && !r.closing { // A page may reconnect after a break.
 			l.life = max(l.life, cached.set.SocketLife)
 		}
 		tooOld, idle := l.life > 0 && now-r.created > int64(l.life), l.idle > 0 && now-r.seen > int64(l.idle)

@@ -232,3 +232,20 @@ func TestSlowRequestDuringAStopCostsOtherUsersNoWork(t *testing.T) {
 		}
 	})
 }
+
+func TestRestartOfAStandbyKeepsItsRemainingSessions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := newRestartingCluster(t)
+		n1, n2 := c.Node(1), c.Node(2)
+		c.openOwnSessions()
+		c.succeeds(n1.API().Standby(t.Context(), "n2", api.StateChange{}))
+		c.succeeds(n1.API().Restart(t.Context(), "n2", api.RestartSpec{Deadline: api.Duration(5 * time.Second)}))
+		testkit.OK(t, n2.Ended())
+		n2.Start()
+		awaitStates(c.Cluster, n1, 15*time.Second, "n1 active, n2 standby, n3 active")
+		if got := c.own["n2"].At(n1).Get("/"); got.echo.Node != "n2" {
+			t.Errorf("the user got %v from %s, want n2, which has their work", got, got.echo.Node)
+		}
+	})
+}

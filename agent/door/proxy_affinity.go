@@ -173,8 +173,10 @@ func (sc *sessionCookies) readLast(kind cookieKind) previous {
 // stateForReturning is like assignedState, but a node that drains only to restart its agent still takes back the users whose work it keeps.
 func (d *Door) stateForReturning(e peer.EngineID) peer.State {
 	dir := d.cfg.Directory()
-	if dir.KeepsWork(e) && dir.Nodes[d.cfg.Self].Restarting && d.settings().OfEngine(e.Name()).Session.Affinity > 0 {
-		return peer.StateActive
+	if dir.KeepsWork(e) && d.settings().OfEngine(e.Name()).Session.Affinity > 0 {
+		if self := dir.Nodes[d.cfg.Self]; self.Restarting && !self.ThenStandby {
+			return peer.StateActive
+		}
 	}
 	return d.assignedState(e)
 }

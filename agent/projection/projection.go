@@ -305,7 +305,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 			Replaced: replaced[n.Modified] == n.ID,
 		}
 		if r := v.Restart(n.ID); r != nil {
-			info.Restarting = r.Exit && r.Then == peer.StateActive
+			info.Restarting, info.ThenStandby = r.Exit && r.Then != peer.StateDraining, r.Then == peer.StateStandby
 		}
 		if n.State == peer.StateActive {
 			info.Replaces = replaced[n.Modified]

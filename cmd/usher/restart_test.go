@@ -80,6 +80,12 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 			r.on("GET /v1/status", api.Status{Quorum: true, Servers: api.Servers{Voters: 3, Reachable: 2}})
 		},
 			1, "only 2 of 3 voters", ""},
+		{"a --yes", func(r *restartingAPI) {
+			for _, n := range r.nodes {
+				n.Voter, n.Status = true, peer.StatusAlive
+			}
+			r.nodes["b"].Restart = &api.PlannedRestart{}
+		}, 1, "a planned restart: b", ""},
 		{"--all --yes", func(r *restartingAPI) { r.on("GET /v1/cluster", api.Cluster{FeatureLevel: 11}) }, 1, "restart --self on each node", ""},
 	} {
 		r := newRestartingAPI(t)
@@ -148,7 +154,7 @@ func TestDrainUntilRestartEndsOnlyIfTheRebootDoesNoHarm(t *testing.T) {
 		not   []string
 	}{
 		{"all are up", a, []any{list(a, b, c)}, []string{"exit 0"}, []string{"quorum"}},
-		{"one is down", a, []any{list(a, b, voter("c", peer.StatusFailed, 0))}, []string{"exit 1", "only 1 of the other 2"}, []string{"POST"}},
+		{"one is down", a, []any{list(a, b, voter("c", peer.StatusFailed, 0))}, []string{"exit 1", "a planned restart: c"}, []string{"POST"}},
 		{"one was drained later", a, []any{list(a, b, c), list(a, b, voter("c", up, 6))}, []string{"exit 0"}, []string{"quorum"}},
 		{"one was drained earlier", a, []any{list(a, b, c), list(a, b, voter("c", up, 4)), list(a, b, c)}, []string{"exit 0", "quorum"}, nil},
 		{"the agent has restarted", restarted, []any{list(a, b, c)}, []string{"exit 1", "has restarted meanwhile"}, nil},

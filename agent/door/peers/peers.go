@@ -59,18 +59,19 @@ const (
 
 // NodeInfo is what the door needs to know about a node.
 type NodeInfo struct {
-	Name       string
-	Status     peer.Status // according to gossip
-	Since      time.Time   // when gossip last changed Status, by Config.Wall
-	Replaces   peer.ID     // the node that went on standby when this one was activated, if neither has changed since
-	Restarting bool        // the node drains only for a restart of its agent
-	Replaced   bool        // the node is on standby only because the cluster considered it lost
-	State      peer.State  // set by operators or by the cluster
-	Addr       string
-	Site       string    // see fsm.Node.Site
-	Reported   time.Time // when its last load report arrived here
-	DoorDown   bool      // it reports that its door fails its own health check, or lacks its HTTPS port
-	AtEdge     bool      // it reports that its door is connected to an edge
+	Name        string
+	Status      peer.Status // according to gossip
+	Since       time.Time   // when gossip last changed Status, by Config.Wall
+	Replaces    peer.ID     // the node that went on standby when this one was activated, if neither has changed since
+	Restarting  bool        // the node drains only for a restart of its agent
+	ThenStandby bool        // it is on standby after that
+	Replaced    bool        // the node is on standby only because the cluster considered it lost
+	State       peer.State  // set by operators or by the cluster
+	Addr        string
+	Site        string    // see fsm.Node.Site
+	Reported    time.Time // when its last load report arrived here
+	DoorDown    bool      // it reports that its door fails its own health check, or lacks its HTTPS port
+	AtEdge      bool      // it reports that its door is connected to an edge
 }
 
 // Directory is an immutable snapshot of the cluster as this agent knows it.

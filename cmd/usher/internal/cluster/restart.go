@@ -227,6 +227,9 @@ func restartNode(c *command.Call, n api.Node, label string) (_ restarted, err er
 		if err := awaitVoters(c, label); err != nil {
 			return restarted{}, err
 		}
+		if err := checkSpare(c, n); err != nil { // Another voter may be about to reboot.
+			return restarted{}, err
+		}
 		id := string(n.ID)
 		n, err = command.Request(c, func(ctx context.Context) (api.Node, error) {
 			return c.API.Restart(ctx, id, api.RestartSpec{Deadline: restartDeadline(c)})
@@ -309,31 +312,6 @@ func checkUntilRestart(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return checkSpare(c)
-}
-
-// whyNeeded says why a reboot of n would cost the cluster its quorum, or returns "". Among voters that have all been drained for a
-// restart, the first may go ahead.
-func whyNeeded(n api.Node, all []api.Node) string {
-	voters, left := 0, 0
-	for _, o := range all {
-		if o.Voter {
-			voters++
-		}
-		goesFirst := o.Restart != nil && (n.Restart == nil || o.Modified < n.Modified)
-		if o.Voter && o.ID != n.ID && o.Status == peer.StatusAlive && !goesFirst {
-			left++
-		}
-	}
-	if !n.Voter || voters <= 2 || left > voters/2 { // With two voters, every reboot costs the quorum.
-		return ""
-	}
-	return fmt.Sprintf("a reboot of %s would cost the quorum: only %d of the other %d voters are up and not about to restart",
-		n.Name, left, voters-1)
-}
-
-// checkSpare returns an error if the cluster cannot do without the node that is about to be drained for a reboot.
-func checkSpare(c *command.Call) error {
 	name, err := nodeOrSelf(c)
 	if err != nil {
 		return err
@@ -342,9 +320,35 @@ func checkSpare(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	return checkSpare(c, n)
+}
+
+// whyNeeded says why a restart of n would cost the cluster its quorum, or returns "". Among voters that have all been drained for a
+// restart, the first may go ahead.
+func whyNeeded(n api.Node, all []api.Node) string {
+	var voters int
+	var away []string
+	for _, o := range all {
+		if o.Voter {
+			voters++
+		}
+		goesFirst := o.Restart != nil && (n.Restart == nil || o.Modified < n.Modified)
+		if o.Voter && o.ID != n.ID && (o.Status != peer.StatusAlive || goesFirst) {
+			away = append(away, o.Name)
+		}
+	}
+	if !n.Voter || voters <= 2 || voters-1-len(away) > voters/2 { // With two voters, every restart costs the quorum.
+		return ""
+	}
+	return "a restart of " + n.Name + " would cost the quorum, because these voters are down or have not finished a planned restart: " +
+		strings.Join(away, ", ")
+}
+
+// checkSpare returns an error if the cluster cannot do without a node that is about to be drained for a restart.
+func checkSpare(c *command.Call, n api.Node) error {
 	all, err := command.ListAll(c, c.API.Nodes)
 	if why := whyNeeded(n, all.Items); why != "" {
-		return command.Failed("run the command again when they are back; nothing was changed", "%s", why)
+		return command.Failed("run the command again when they are active; "+n.Name+" is unchanged", "%s", why)
 	}
 	return err
 }

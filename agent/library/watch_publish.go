@@ -78,6 +78,7 @@ func (w *watcher) begin(due [][]*pendingChange) error {
 			return nil
 		}
 		for _, s := range group {
+			w.f.ShareChange(&s.Change)
 			w.busy[s.Path], s.group, s.with, s.against = true, number, len(group), w.revision
 			b.all, b.work = append(b.all, s), append(b.work, *s)
 		}

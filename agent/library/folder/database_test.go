@@ -46,6 +46,7 @@ func TestCopyIsDeletedIfFileChangedWhileItWasCopied(t *testing.T) {
 	} {
 		b := open(t, t.TempDir())
 		b.writeDirectly(c.path, "one")
+		b.share(c.path) // This takes steps too, which are not part of the copy.
 		b.cfg.step = func() { b.writeDirectly(c.written, c.text) }
 		_, err := b.Take(t.Context(), c.path, func(content.ID) { t.Errorf("a write to %s: Take called keep, want no call", c.written) })
 		if left := b.stored(); !errors.Is(err, content.ErrChanged) || len(left) > 0 {

@@ -83,6 +83,18 @@ func (f *Folder) takeCopy(ctx context.Context, name string, keep func(content.ID
 	return file, nil
 }
 
+// ShareChange gives the group access to a changed file, as Take would, and updates c.Stat. The next scan would otherwise mistake the new
+// mode for another write.
+func (f *Folder) ShareChange(c *Change) {
+	if info, err := f.root.Lstat(c.Path); err != nil || info.Mode()&0o040 != 0 || statOf(info) != c.Stat {
+		return
+	}
+	f.share(c.Path)
+	if info, err := f.root.Lstat(c.Path); err == nil {
+		c.Stat.Touched = statOf(info).Touched
+	}
+}
+
 // share gives the group the access to a file and its directories that it has on the other replicas. A task that moves its output from
 // mktemp would otherwise hide it from the engines of its own node. It cannot change what another user owns, and ignores that.
 func (f *Folder) share(name string) {

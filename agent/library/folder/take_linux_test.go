@@ -33,6 +33,7 @@ func TestCopyingBusyFileDelaysWritersForALimitedTime(t *testing.T) {
 			writer, err := os.OpenFile(filepath.Join(b.dir, "a.db"), os.O_RDWR, 0)
 			testkit.OK(t, err)
 			time.AfterFunc(100*time.Millisecond, func() { writer.Close() })
+			b.share("a.db") // This takes steps too, which are not part of the copy.
 			var during, after bool
 			b.cfg.step = func() {
 				time.Sleep(c.takes)

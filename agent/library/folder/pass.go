@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/ushercluster/usher/agent/library/content"
@@ -42,10 +43,14 @@ func (s *step) isFile() bool { return !s.Want.Deleted && !IsDirEntry(s.Want.Path
 // exchangeAll records the exchanges in the index and carries them out. A change that fails is undone and does not stop the others. If
 // exchangeAll returns an error, it has changed nothing.
 func (r *putRun) exchangeAll(todo []exchange) error {
-	// Deletions come first, because they free their paths.
+	// Deletions come first, because they free their paths. Names such as _SUCCESS and _delta_log come last, because they tell readers that
+	// the other files are there.
 	rank := func(e exchange) int {
-		if e.Want.Deleted {
+		switch {
+		case e.Want.Deleted:
 			return 0
+		case strings.HasPrefix(path.Base(e.Want.Path), "_"), strings.HasPrefix(path.Base(path.Dir(e.Want.Path)), "_"):
+			return 2
 		}
 		return 1
 	}

@@ -169,3 +169,18 @@ func BenchmarkReplacement(b *testing.B) {
 		})
 	}
 }
+
+func TestMarkersAreInstalledAfterTheFilesThatTheyAnnounce(t *testing.T) {
+	dir := t.TempDir()
+	has := func(name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
+	}
+	b := openWith(t, Config{Dir: dir, step: func() {
+		if (has("d/_SUCCESS") || has("d/_log/1")) && !has("d/part") {
+			t.Error("a marker is in the folder before d/part")
+		}
+	}})
+	_, err := b.Put(b.change("d/_SUCCESS", "1", "d/_log/1", "2", "d/part", "3"))
+	testkit.OK(t, err)
+}

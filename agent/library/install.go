@@ -375,21 +375,29 @@ func (r *replica) wanted() (out []folder.File) {
 // putBackLost restores files that were deleted or overwritten in a folder that only usher should change.
 func (r *replica) putBackLost(ctx context.Context, f *folder.Folder) error {
 	lost, err := f.Lost(ctx)
+	now, _, unlisted := f.Stats(ctx)
 	r.runsMu.RLock()
 	defer r.runsMu.RUnlock()
 	v := r.libs.cfg.Node.View()
 	ignore := cmp.Or(v.LibraryByID(r.id), &fsm.Library{}).Ignore
 	var all []*pending
 	for path, is := range lost {
-		// What has changed during a run must stay until the run ends, which then fails for it.
-		during := slices.ContainsFunc(slices.Collect(maps.Values(r.runs)), func(p *runFiles) bool { return p.before[path] != is })
 		// A file with a newer version comes back with the rest of that change.
-		if row := v.File(r.id, path); row != nil && r.isCurrent(f, v, path) && !during && !r.isWritten(path, nil) &&
+		if row := v.File(r.id, path); row != nil && r.isCurrent(f, v, path) && !r.changedDuringRun(path, is) && !r.isWritten(path, nil) &&
 			(is == folder.Stat{} || !Ignores(ignore, path)) {
 			all = append(all, &pending{File: fileOf(row), floor: row.Modified - 1})
 			r.notify()
 		}
 	}
+	if unlisted == nil && !r.holdsLogs {
+		all = append(all, r.sweepForeign(f, v, now, all)...)
+	}
 	r.addPending(all, nil)
 	return err
+}
+
+// changedDuringRun reports whether a file has changed since an active run began. It must then stay until the run ends, which fails for
+// it. The caller holds r.runsMu.
+func (r *replica) changedDuringRun(path string, is folder.Stat) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(r.runs)), func(p *runFiles) bool { return p.before[path] != is })
 }

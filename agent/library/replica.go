@@ -85,6 +85,7 @@ type loopState struct {
 
 	aside   tally // files that were set aside, as counted at asideAt
 	asideAt time.Time
+	foreign []string // see sweepForeign; sorted
 
 	runsFolder   *folder.Folder // the folder that cleanUpRuns last checked, at runsAt
 	runsAt       time.Time

@@ -52,6 +52,8 @@ type runFiles struct {
 	before map[string]folder.Stat // set under replica.runsMu
 	kept   map[string]folder.File // versions that the run may overwrite
 	taken  map[string]folder.File // copies of the files that the run wrote
+
+	foreign map[string]bool // see foreignOutput
 }
 
 // BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
@@ -300,7 +302,10 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		if len(strays) > 0 {
 			continue
 		}
-		if changes[p], err = p.take(ctx, wrote); err != nil {
+		if p.foreign, err = p.foreignOutput(wrote); err != nil {
+			return err
+		}
+		if changes[p], err = p.take(ctx, append(wrote, slices.Sorted(maps.Keys(p.foreign))...)); err != nil {
 			return err
 		}
 		if len(changes[p]) > 0 {
@@ -516,6 +521,10 @@ func (p *runFiles) end(revision uint64) error {
 			return err
 		}
 		return p.finish(p.r.putShared(p.f), wrote, true)
+	}
+	// Take may have changed the modes of foreign files. Unless they are published, they stay, because they are not the run's to discard.
+	if wrote = slices.DeleteFunc(wrote, func(path string) bool { return p.foreign[path] }); revision > 0 {
+		wrote = slices.AppendSeq(wrote, maps.Keys(p.foreign))
 	}
 	if err := p.f.Note(wrote, p.taken); err != nil {
 		return err

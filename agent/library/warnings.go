@@ -74,6 +74,9 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	if unpublished.why != "" || unpublished.files > 0 && err == nil { // A file without a reason of its own is explained by err.
 		out = append(out, fsm.CarrierWarning{Code: api.WarnLibraryUnpublished, Text: unpublished.text("not published")})
 	}
+	if foreign := r.foreignFiles(f); foreign.files > 0 {
+		out = append(out, fsm.CarrierWarning{Code: api.WarnLibraryUnpublished, Text: foreign.text("not published")})
+	}
 	if behind.why != "" {
 		out = append(out, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: behind.text("out of date")})
 	}

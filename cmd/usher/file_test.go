@@ -418,6 +418,20 @@ func TestPutWithDeleteRenamesNamesThatDifferOnlyInCase(t *testing.T) {
 	}
 }
 
+func TestPutWithDeleteFailsIfAnotherUploadLeavesAMix(t *testing.T) {
+	l := newFakeLibrary(t, nil)
+	l.receiving = func(context.Context, string) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.put(api.FileChange{Path: "theirs", Content: l.keep("b")})
+	}
+	dir := writeFiles(t, t.TempDir(), map[string]string{"ours": "a"})
+	code, _, err := l.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes")
+	if code != 1 || !strings.Contains(err, "not match") {
+		t.Errorf("file put --delete: exit %d, %s; want a failure that says that the folder does not match", code, err)
+	}
+}
+
 func TestPutOfTooManyChangesRequiresTheInPartsFlag(t *testing.T) {
 	have := map[string]string{}
 	for i := range fsm.MaxPublished {

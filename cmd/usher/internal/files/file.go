@@ -83,7 +83,8 @@ func fileCommand(p *command.Program) *cli.Command {
 				Description: "For example:\n  usher file restore documents/sales.qvw@812\n  usher file restore documents/exports --at 12h\n" +
 					"usher file history shows the revisions and their times. With --at, name a library, folder or file without a revision. " +
 					"Files that were added since are deleted, and " +
-					"either all changes take effect, or none do. The versions that you replace can be restored later.",
+					"either all changes take effect, or none do. A restore adds a version, so it can push an older one out of the history: " +
+					"to inspect a version, download it instead.",
 				Flags: []cli.Flag{
 					command.StringFlag("at", "TIME", "the time to go back to (such as 2030-01-31T06:00:00Z), or how long ago it was (such as 24h)"),
 					dry(), command.YesFlag(),

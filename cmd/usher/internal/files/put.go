@@ -474,7 +474,11 @@ func putResult(c *command.Call, p uploadPlan, out changeResult) error {
 		}
 		out.Equal = p.equal(now)
 	}
-	if err := emitChanged(c, out); err != nil || len(busy) == 0 {
+	switch err := emitChanged(c, out); {
+	case err == nil && out.Equal != nil && out.Equal.overtaken && c.CLI.Bool("delete"):
+		return command.Failed("wait until the other upload or task has ended, and run the command again",
+			"%s does not match %s, because something else has changed it meanwhile", p.existing.location, p.dir)
+	case err != nil || len(busy) == 0:
 		return err
 	}
 	return command.NewFailure(command.ExitIncomplete, fmt.Errorf("%s skipped:%s", output.Plural(len(busy), "file"),
@@ -489,12 +493,14 @@ type comparison struct {
 	Bytes  int64  `json:"bytes"`
 	Differ int    `json:"differ"` // local files that are missing or different in the library
 	Others int    `json:"others"` // files that exist only in the library
+
+	overtaken bool // there is a difference that the upload's own plan does not explain
 }
 
 // equal compares the local files, as they were read, with the library's current files.
 func (p uploadPlan) equal(now selection) *comparison {
 	e := comparison{Place: p.existing.String(), Dir: p.dir}
-	existing := now.byPath()
+	existing, before := now.byPath(), p.existing.byPath()
 	for i := range p.files {
 		f := &p.files[i]
 		folded := fsm.FoldPath(f.path)
@@ -503,12 +509,14 @@ func (p uploadPlan) equal(now selection) *comparison {
 			e.Bytes += is.Size
 		} else {
 			e.Differ++
+			e.overtaken = e.overtaken || f.busy == "" && (is == nil || is.Content != f.sent.Content)
 		}
 		delete(existing, folded)
 	}
-	for _, f := range existing {
+	for folded, f := range existing {
 		if !ignores(p.library, f.Path) && !isDirectory(*f) {
 			e.Others++
+			e.overtaken = e.overtaken || before[folded] == nil
 		}
 	}
 	return &e

@@ -249,17 +249,29 @@ func cookieTag(id session.ID) string { return string(tagMark) + id.Short() }
 // then belong to the document and the user, and outlive the session. Doors of earlier releases know only the session's tag, so
 // that applies until all are upgraded, and then for as long as the session has such a cookie.
 func (x *exchange) cookieTag(id session.ID) string {
-	has := func(tag string) bool {
-		return slices.ContainsFunc(x.header["Cookie"], func(line string) bool { return strings.Contains(line, tag) })
-	}
-	if tag := cookieTag(id); !x.set.Session.LastingCookies || !x.directory().HasTraces() || x.document == "" || has(tag) {
+	tag := cookieTag(id)
+	inUse := slices.ContainsFunc(x.header["Cookie"], func(line string) bool { return strings.Contains(line, tag) })
+	if !x.set.Session.LastingCookies || !x.directory().HasTraces() || x.document == "" || inUse {
 		return tag
 	}
-	own, anonymous := lastingTag(x.document, x.user), lastingTag(x.document, "")
-	if x.set.SignIn == nil && !has(own) && has(anonymous) { // Users keep their session, too, when another system identifies them.
-		return anonymous
+	return lastingTag(x.document, x.user)
+}
+
+// cookieLines returns the request's Cookie headers. Users keep their session when another system identifies them, so they also inherit
+// an app's anonymous cookies that they have not replaced. What the app sets from then on gets only their own tag.
+func (x *exchange) cookieLines(tag string) []string {
+	lines := x.header["Cookie"]
+	if !x.set.Session.LastingCookies || x.user == "" || x.set.SignIn != nil || tag != lastingTag(x.document, x.user) {
+		return lines
 	}
-	return own
+	own, anonymous := readCookies(lines, tag).own, lastingTag(x.document, "")
+	for pair := range strings.SplitSeq(strings.Join(lines, ";"), ";") {
+		if _, base, t := pairName(pair); t == anonymous && !slices.Contains(own, base) {
+			_, value, _ := strings.Cut(pair, "=")
+			lines = append(slices.Clip(lines), base+tag+"="+value)
+		}
+	}
+	return lines
 }
 
 func lastingTag(document, user string) string {

@@ -249,6 +249,18 @@ func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 		visit("/doc/b/", "1", "in another app")
 		visit("/doc/a/", "2", "in a new session")
 		visit("/doc/a/", "3", "after being identified", "X-Remote-User", "ada")
+		nd.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			http.SetCookie(w, &http.Cookie{Name: "sid", Value: "signed-in-ada", Path: "/", HttpOnly: true})
+		})
+		b.ok(nd, "/doc/a/", "X-Remote-User", "ada")
+		nd.engine.on(nil)
+		for user, want := range map[string]bool{"ada": true, "ben": false} {
+			saw := strings.Join(b.ok(nd, "/doc/a/", "X-Remote-User", user).seen.Header["Cookie"], "; ")
+			if strings.Contains(saw, "signed-in-ada") != want || strings.Count(saw, "sid") != 1 {
+				t.Errorf("for %s, the app got the cookies %q, want one, which is the one that it set for ada: %t", user, saw, want)
+			}
+		}
+		nd.engine.on(counter(nd))
 		visit("/doc/c/", "1", "at first", "X-Remote-User", "ada")
 		visit("/doc/c/", "1", "for another user", "X-Remote-User", "ben")
 		visit("/doc/c/", "2", "for the first user again", "X-Remote-User", "ada")

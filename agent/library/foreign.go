@@ -30,7 +30,8 @@ func (r *replica) sweepForeign(f *folder.Folder, v fsm.View, now map[string]fold
 	type kind struct{ dir, extension string }
 	replaced, known := map[kind]bool{}, map[kind]bool{}
 	for _, p := range putBack {
-		if _, there := now[p.Path]; !there {
+		// Without another replica, the deleted file may never come back, and engines would have neither.
+		if _, there := now[p.Path]; !there && len(v.Carriers(r.id)) > 1 {
 			replaced[kind{path.Dir(p.Path), path.Ext(p.Path)}] = true
 		}
 	}

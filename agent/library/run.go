@@ -305,6 +305,9 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		if p.foreign, err = p.foreignOutput(wrote); err != nil {
 			return err
 		}
+		if len(wrote)+len(p.foreign) > fsm.MaxPublished { // They must not keep the run's own files from being published.
+			p.foreign = nil
+		}
 		if changes[p], err = p.take(ctx, append(wrote, slices.Sorted(maps.Keys(p.foreign))...)); err != nil {
 			return err
 		}
@@ -460,6 +463,9 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 			}
 		case there && p.f.IsGone(path):
 			c.Deleted = true
+		case p.foreign[path] && ctx.Err() == nil: // The run has not written it, and it may be another user's.
+			delete(p.foreign, path)
+			continue
 		default:
 			return nil, fmt.Errorf("copy the run's output: %w", err)
 		}

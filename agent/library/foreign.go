@@ -1,8 +1,10 @@
 package library
 
 import (
+	"cmp"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/library/folder"
@@ -23,9 +25,9 @@ func (r *replica) isForeign(f *folder.Folder, v fsm.View, name string) bool {
 		f.Writers(name) != folder.SomeWriters
 }
 
-// sweepForeign handles the foreign files that have the extension of a library file in the same top-level directory. If one is beside
-// such a file that is being put back, it has probably replaced that file, and sweepForeign returns a deletion that sets it aside. The
-// others cause a warning. now is the result of Folder.Stats. The caller holds r.runsMu.
+// sweepForeign handles the foreign files that have the extension of a library file in the same top-level directory, or that a task
+// declares. If one is beside a file with its extension that is being put back, it has probably replaced that file, and sweepForeign
+// returns a deletion that sets it aside. The others cause a warning. now is the result of Folder.Stats. The caller holds r.runsMu.
 func (r *replica) sweepForeign(f *folder.Folder, v fsm.View, now map[string]folder.Stat, putBack []*pending) (out []*pending) {
 	type kind struct{ dir, extension string }
 	replaced, known := map[kind]bool{}, map[kind]bool{}
@@ -41,9 +43,11 @@ func (r *replica) sweepForeign(f *folder.Folder, v fsm.View, now map[string]fold
 		}
 	}
 	r.loop.foreign = nil
+	declared := declaredIn(v, r.name) // A task that skips existing files would never publish those.
 	for name, is := range now {
 		switch {
-		case !known[kind{topOf(name), path.Ext(name)}], r.changedDuringRun(name, is), r.isWritten(name, nil), !r.isForeign(f, v, name):
+		case !known[kind{topOf(name), path.Ext(name)}] && !declared(name):
+		case r.changedDuringRun(name, is), r.isWritten(name, nil), !r.isForeign(f, v, name):
 		case replaced[kind{path.Dir(name), path.Ext(name)}]:
 			out = append(out, &pending{File: folder.File{Path: name, Revision: v.Revision(), Deleted: true}, floor: v.Revision()})
 		default:
@@ -58,32 +62,26 @@ func (r *replica) sweepForeign(f *folder.Folder, v fsm.View, now map[string]fold
 func (r *replica) foreignFiles(f *folder.Folder) tally {
 	for v := r.libs.cfg.Node.View(); len(r.loop.foreign) > 0 && !r.shared.Load(); r.loop.foreign = r.loop.foreign[1:] {
 		if name := r.loop.foreign[0]; r.isForeign(f, v, name) {
-			return tally{len(r.loop.foreign), name, "the library is not writable; use usher file put, a task's --writes, or --ignore"}
+			return tally{len(r.loop.foreign), name,
+				"the library is not writable; use usher file put or --ignore, or delete such files and let a task with --writes create them"}
 		}
 	}
 	return tally{}
 }
 
-// foreignOutput returns the foreign files that the run has declared and left unchanged. They are part of its output, because a program
-// that skips existing files would never write them again. What an unfinished run may have written since it began is left out.
-func (p *runFiles) foreignOutput(wrote []string) (map[string]bool, error) {
-	if p.r.shared.Load() { // The watcher has published such files before the run began.
-		return nil, nil
-	}
-	begun, err := p.f.BegunRuns()
-	delete(begun, p.fence)
-	v, out := p.r.libs.cfg.Node.View(), map[string]bool{}
-	for name := range p.before {
-		takes := p.mayWrite(name) && p.r.isForeign(p.f, v, name)
-		for fence, writes := range begun {
-			takes = takes && !((&runFiles{r: p.r, writes: writes}).mayWrite(name) && p.f.ModifiedDuring(fence, name))
-		}
-		if takes {
-			out[name] = true
+// declaredIn returns a function that reports whether a task declares a file of a library as its output.
+func declaredIn(v fsm.View, library string) func(name string) bool {
+	var patterns []string
+	for _, t := range v.Tasks() {
+		for _, w := range cmp.Or(v.TaskFiles(t.Name), &fsm.TaskFiles{}).Writes {
+			if pattern, ok := strings.CutPrefix(w, library+"/"); ok {
+				pattern = fsm.FoldPath(strings.TrimSuffix(pattern, "/"))
+				patterns = append(patterns, pattern, pattern+"/*")
+			}
 		}
 	}
-	for _, name := range wrote {
-		delete(out, name)
+	return func(name string) bool {
+		name = fsm.FoldPath(name)
+		return slices.ContainsFunc(patterns, func(pattern string) bool { return glob.Matches(pattern, name) })
 	}
-	return out, err
 }

@@ -1,8 +1,6 @@
 package library
 
 import (
-	"context"
-	"slices"
 	"testing"
 	"time"
 
@@ -56,30 +54,15 @@ func TestLocalPartOfADataSetCausesAWarningUntilItIsGone(t *testing.T) {
 	})
 }
 
-func TestRunPublishesDeclaredFilesThatWereAlreadyThere(t *testing.T) {
-	withPublishedFolders(t, func(t *testing.T, a, b *machine) {
-		a.write("set/earlier.csv", "earlier")
-		a.write("undeclared.csv", "other")
-		for _, refused := range []bool{true, false} {
-			sleepAndSettle(time.Second)
-			a.tick()
-			run, err := a.beginRun(RunConfig{Writes: []string{"documents/set/*"}})
-			testkit.OK(t, err)
-			err = run.Publish(t.Context(), func(ctx context.Context, all []fsm.RunFiles) (fsm.Result, error) {
-				if refused {
-					return fsm.Result{}, context.Canceled
-				}
-				return a.c.Apply(ctx, fsm.Proposal{Command: &fsm.PublishFiles{Library: "documents", Publication: all[0].Publication}})
-			})
-			if run.Close(false); (err != nil) != refused {
-				t.Fatalf("Publish = %v, want an error: %t", err, refused)
-			}
-			a.wantFile("set/earlier.csv", "earlier")
-		}
-		sleepAndSettle(3 * time.Second)
-		b.wantFiles("set/earlier.csv", "earlier", "set/old.csv", "old", "undeclared.csv", "")
-		if aside := slices.Concat(a.aside(), b.aside()); len(aside) > 0 {
-			t.Errorf("the files set aside are %q, want none", aside)
-		}
+func TestLocalFileThatATaskDeclaresCausesAWarning(t *testing.T) {
+	withPublishedFolders(t, func(t *testing.T, a, _ *machine) {
+		a.write("loaded/part.parquet", "earlier")
+		a.sweepNow()
+		a.wantReport("")
+		task := fsm.Task{Name: "load", Action: fsm.ActionExec, Program: "p", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}
+		_, err := a.c.Apply(t.Context(), fsm.Proposal{Command: &fsm.PutWritingTask{Task: task, Writes: []string{"documents/loaded"}}})
+		testkit.OK(t, err)
+		a.sweepNow()
+		a.wantReport(`"loaded/part.parquet" is not published`)
 	})
 }

@@ -52,8 +52,6 @@ type runFiles struct {
 	before map[string]folder.Stat // set under replica.runsMu
 	kept   map[string]folder.File // versions that the run may overwrite
 	taken  map[string]folder.File // copies of the files that the run wrote
-
-	foreign map[string]bool // see foreignOutput
 }
 
 // BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
@@ -302,13 +300,7 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		if len(strays) > 0 {
 			continue
 		}
-		if p.foreign, err = p.foreignOutput(wrote); err != nil {
-			return err
-		}
-		if len(wrote)+len(p.foreign) > fsm.MaxPublished { // They must not keep the run's own files from being published.
-			p.foreign = nil
-		}
-		if changes[p], err = p.take(ctx, append(wrote, slices.Sorted(maps.Keys(p.foreign))...)); err != nil {
+		if changes[p], err = p.take(ctx, wrote); err != nil {
 			return err
 		}
 		if len(changes[p]) > 0 {
@@ -463,9 +455,6 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 			}
 		case there && p.f.IsGone(path):
 			c.Deleted = true
-		case p.foreign[path] && ctx.Err() == nil: // The run has not written it, and it may be another user's.
-			delete(p.foreign, path)
-			continue
 		default:
 			return nil, fmt.Errorf("copy the run's output: %w", err)
 		}
@@ -527,10 +516,6 @@ func (p *runFiles) end(revision uint64) error {
 			return err
 		}
 		return p.finish(p.r.putShared(p.f), wrote, true)
-	}
-	// Take may have changed the modes of foreign files. Unless they are published, they stay, because they are not the run's to discard.
-	if wrote = slices.DeleteFunc(wrote, func(path string) bool { return p.foreign[path] }); revision > 0 {
-		wrote = slices.AppendSeq(wrote, maps.Keys(p.foreign))
 	}
 	if err := p.f.Note(wrote, p.taken); err != nil {
 		return err

@@ -377,7 +377,11 @@ func (r *putRun) makeFolders(dir string) error {
 		}
 	}
 	r.dirs[path.Dir(dir)] = true
-	return ignore(f.root.Mkdir(onDisk(dir), 0o777), fs.ErrExist)
+	err := f.root.Mkdir(onDisk(dir), 0o777)
+	if err == nil {
+		f.share(dir) // A parent that was moved in from elsewhere lacks the default ACL.
+	}
+	return ignore(err, fs.ErrExist)
 }
 
 // prune removes the directories of the steps' files, and their parents, if they are empty.

@@ -362,6 +362,10 @@ func TestPutNoticesAWriterThatHasPaused(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"idle.sqlite": "whole"}, l.texts()); code != command.ExitIncomplete || diff != "" {
 		t.Errorf("put of the directory: exit %d, want it to be incomplete (-want +got):\n%s\n%s", code, diff, err)
 	}
+	old := newFakeLibrary(t, map[string]string{"old.parquet": "old"})
+	if code, _, err = old.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes"); code != 1 || old.texts()["old.parquet"] == "" {
+		t.Errorf("put --delete: exit %d with %q, leaving %v; want 1 and no change", code, err, old.texts())
+	}
 	code, _, err = l.run(newFixture(t), "file", "put", filepath.Join(dir, "part.parquet"), "documents")
 	if code != 0 || !strings.Contains(err, "may be incomplete") {
 		t.Errorf("put of the file: exit %d with %q, want 0 and a warning", code, err)

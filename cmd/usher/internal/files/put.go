@@ -584,6 +584,8 @@ func (p uploadPlan) skipReason(err error) string {
 	// A single file is never skipped. An unreachable API also ends the command, although the socket's error can look like a file error.
 	case p.dir == "", errors.Is(err, api.ErrUnreachable):
 		return ""
+	case errors.Is(err, errFileWritten) && runtime.GOOS != "windows" && len(p.toDelete) > 0: // It may be what replaces the deleted files.
+		return ""
 	case errors.Is(err, folder.ErrJournal):
 		return folder.ErrJournal.Error()
 	case errors.Is(err, errFileChanged):

@@ -58,6 +58,7 @@ func TestNewDiskInstallsDocumentsInUseFirst(t *testing.T) {
 			}
 		}
 		late.opened = []string{"finance/used.qvw"}
+		c.net.SetDelay(10 * time.Millisecond) // Otherwise all files may arrive before the first is installed.
 		late.start(c)
 		c.eventually(time.Minute, "all files", func() bool { return late.file("old") != "" })
 		late.changes.Lock()

@@ -250,28 +250,31 @@ func cookieTag(id session.ID) string { return string(tagMark) + id.Short() }
 // that applies until all are upgraded, and then for as long as the session has such a cookie.
 func (x *exchange) cookieTag(id session.ID) string {
 	tag := cookieTag(id)
-	inUse := slices.ContainsFunc(x.header["Cookie"], func(line string) bool { return strings.Contains(line, tag) })
-	if !x.set.Session.LastingCookies || !x.directory().HasTraces() || x.document == "" || inUse {
+	hasTag := func(line string) bool { return strings.Contains(line, tag) }
+	if !x.set.Session.LastingCookies || !x.directory().HasTraces() || x.document == "" || slices.ContainsFunc(x.header["Cookie"], hasTag) {
 		return tag
 	}
 	return lastingTag(x.document, x.user)
 }
 
-// cookieLines returns the request's Cookie headers. Users keep their session when another system identifies them, so they also inherit
-// an app's anonymous cookies that they have not replaced. What the app sets from then on gets only their own tag.
-func (x *exchange) cookieLines(tag string) []string {
-	lines := x.header["Cookie"]
+// engineCookies reads the request's engine cookies for a session. Users keep their session when another system identifies them, so they
+// also inherit an app's anonymous cookies that they have not replaced. What the app sets from then on gets only their own tag.
+func (x *exchange) engineCookies(id session.ID) *engineCookies {
+	lines, tag := x.header["Cookie"], x.cookieTag(id)
+	e := readCookies(lines, tag)
 	if !x.set.Session.LastingCookies || x.user == "" || x.set.SignIn != nil || tag != lastingTag(x.document, x.user) {
-		return lines
+		return e
 	}
-	own, anonymous := readCookies(lines, tag).own, lastingTag(x.document, "")
+	anonymous, inherited := lastingTag(x.document, ""), []string(nil)
 	for pair := range strings.SplitSeq(strings.Join(lines, ";"), ";") {
-		if _, base, t := pairName(pair); t == anonymous && !slices.Contains(own, base) {
+		if _, base, t := pairName(pair); t == anonymous && !slices.Contains(e.own, base) {
 			_, value, _ := strings.Cut(pair, "=")
-			lines = append(slices.Clip(lines), base+tag+"="+value)
+			lines, inherited = append(slices.Clip(lines), base+tag+"="+value), append(inherited, base)
 		}
 	}
-	return lines
+	e = readCookies(lines, tag)
+	e.anonymous, e.inherited = anonymous, inherited
+	return e
 }
 
 func lastingTag(document, user string) string {
@@ -300,6 +303,9 @@ type engineCookies struct {
 	own   []string // untagged names of this session's cookies
 	plain []string // names of the cookies without a tag
 	other []string // tagged names of other sessions' cookies
+
+	anonymous string   // the tag of the cookies that the user may inherit, or ""
+	inherited []string // the names in own that the browser has sent only with that tag
 }
 
 // readCookies sorts the cookies of a request by their tag. A cookie with this session's tag gets its original name back and hides
@@ -375,6 +381,11 @@ func (e *engineCookies) rename(h http.Header, now time.Time) {
 		out = append(out, name+e.tag+"="+rest)
 		if c.isDeletion(now) && slices.Contains(e.plain, name) {
 			out = append(out, f) // also delete the untagged cookie, which predates document scope
+		}
+		// An anonymous cookie that stayed would undo a deletion, and would reach the browser's next user.
+		if slices.Contains(e.inherited, name) || c.isDeletion(now) && e.anonymous != "" && slices.Contains(e.other, name+e.anonymous) {
+			_, attributes, _ := strings.Cut(rest+";", ";")
+			out = append(out, name+e.anonymous+"=;"+attributes+" Max-Age=0") // The last Max-Age applies.
 		}
 	}
 	h["Set-Cookie"] = out

@@ -249,22 +249,50 @@ func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 		visit("/doc/b/", "1", "in another app")
 		visit("/doc/a/", "2", "in a new session")
 		visit("/doc/a/", "3", "after being identified", "X-Remote-User", "ada")
-		nd.engine.on(func(w http.ResponseWriter, _ *http.Request) {
-			http.SetCookie(w, &http.Cookie{Name: "sid", Value: "signed-in-ada", Path: "/", HttpOnly: true})
-		})
-		b.ok(nd, "/doc/a/", "X-Remote-User", "ada")
-		nd.engine.on(nil)
-		for user, want := range map[string]bool{"ada": true, "ben": false} {
-			saw := strings.Join(b.ok(nd, "/doc/a/", "X-Remote-User", user).seen.Header["Cookie"], "; ")
-			if strings.Contains(saw, "signed-in-ada") != want || strings.Count(saw, "sid") != 1 {
-				t.Errorf("for %s, the app got the cookies %q, want one, which is the one that it set for ada: %t", user, saw, want)
-			}
-		}
-		nd.engine.on(counter(nd))
 		visit("/doc/c/", "1", "at first", "X-Remote-User", "ada")
 		visit("/doc/c/", "1", "for another user", "X-Remote-User", "ben")
 		visit("/doc/c/", "2", "for the first user again", "X-Remote-User", "ada")
 	})
+}
+
+func TestAppCanReplaceOrDeleteTheAnonymousCookieOfAnIdentifiedUser(t *testing.T) {
+	type step struct{ user, sets string } // sets is the value, or "" to delete the cookie
+	for name, test := range map[string]struct {
+		steps    []step
+		ada, ben string
+	}{
+		"replaced":               {[]step{{"", "cart"}, {"ada", "ada"}}, "ada", ""},
+		"deleted":                {[]step{{"", "cart"}, {"ada", ""}}, "", ""},
+		"deleted beside hers":    {[]step{{"ada", "ada"}, {"", "cart"}, {"ada", ""}}, "", ""},
+		"renewed beside hers":    {[]step{{"ada", "ada"}, {"", "cart"}, {"ada", "again"}}, "again", "cart"},
+		"replaced, then deleted": {[]step{{"", "cart"}, {"ada", "ada"}, {"ada", ""}}, "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, func(s *testCluster) {
+				s.level.Store(12)
+				s.change(func(c *Settings) { c.Session.Scope, c.Session.LastingCookies = ScopeDocument, true })
+				s.byHeader()
+				b, nd := s.browser(), s.nodes[0]
+				defer b.closeConnections()
+				time.Sleep(time.Second)
+				for _, step := range test.steps {
+					c := http.Cookie{Name: "sid", Value: step.sets, Path: "/doc/a", HttpOnly: true, MaxAge: 3600}
+					if step.sets == "" {
+						c.MaxAge = -1
+					}
+					nd.engine.on(func(w http.ResponseWriter, _ *http.Request) { http.SetCookie(w, &c) })
+					b.ok(nd, "/doc/a/", "X-Remote-User", step.user)
+				}
+				nd.engine.on(nil)
+				for _, want := range []step{{"ada", test.ada}, {"ben", test.ben}} {
+					saw := strings.Join(b.ok(nd, "/doc/a/", "X-Remote-User", want.user).seen.Header["Cookie"], "; ")
+					if strings.TrimPrefix(saw, "sid=") != want.sets {
+						t.Errorf("for %s, the app got the cookies %q, want the value %q", want.user, saw, want.sets)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestEngineCookieDoesNotReachAnotherDocument(t *testing.T) {

@@ -55,8 +55,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromEmbeddingPage()
 	var cookies *engineCookies // nil if engine cookies are not tagged
 	if x.set.Session.Scope == ScopeDocument {
-		tag := x.cookieTag(b.Session)
-		cookies = readCookies(x.cookieLines(tag), tag)
+		cookies = x.engineCookies(b.Session)
 	}
 	served := x.d.nodeName(b.Engine.Node()) // look it up now: a removed node has no name later
 	x.reply.edit = func(h http.Header) {

@@ -22,8 +22,10 @@ type draining struct {
 }
 
 // Streams counts the WebSockets, responses without a length and long transfers that this door carries for its users. It includes
-// the WebSockets that it relays between other doors. If more requests have been waiting for an engine, here or on another node, it returns
-// their number, because they too would be cut. Call it every second, so that it finds them.
+// the WebSockets that it relays between other doors.
+//
+// A stop would also cut slow requests, so Streams returns their number if that is greater. A request is slow if an earlier call has
+// already found it in progress, so call Streams every second.
 func (d *Door) Streams() int {
 	slow := 0
 	for _, e := range d.owner.Engines() {

@@ -21,8 +21,8 @@
 // A busy engine is not dead: one that responds too late, with a server error or with
 // garbage gets no new sessions but keeps those it has. Refused connections, the
 // operating system's response when nothing listens, mean that it is dead. It takes two
-// refusals, 10 ms apart. So do 20 seconds without any response from its machine, unless
-// the engine was busy before.
+// refusals, 10 ms apart. An engine is also dead if its machine has not responded at all
+// for 20 seconds, unless the engine was busy before.
 //
 // The pure function [healthState.next] makes these decisions; the rest of the package does I/O.
 //

@@ -27,9 +27,10 @@ func testProjection() *Projection {
 func TestApplicationSettingsOverrideTheClusters(t *testing.T) {
 	v := viewWith(t,
 		&fsm.SetSetting{Key: "session.idle_timeout", Value: "10m"}, &fsm.SetSetting{Key: "door.head_timeout", Value: "2m"},
+		&fsm.SetSetting{Key: "session.max_life", Value: "24h"},
 		&fsm.PutApplication{Application: fsm.Application{
 			Name: "shiny", Hosts: []string{"shiny.example"}, Engines: []string{"shiny*"}, Maintenance: "Later.",
-			Settings: []fsm.Pair{{Key: "door.head_timeout", Value: "1m"}, {Key: "session.max_life", Value: "720h"}, {Key: "engine.health_timeout", Value: "9s"}},
+			Settings: []fsm.Pair{{Key: "door.head_timeout", Value: "1m"}, {Key: "session.max_life", Value: "100h"}, {Key: "engine.health_timeout", Value: "9s"}},
 		}})
 	shiny := v.Application("shiny")
 	got, err := testProjection().applicationSettings(v.For(shiny), shiny)
@@ -42,8 +43,8 @@ func TestApplicationSettingsOverrideTheClusters(t *testing.T) {
 	if err != nil || cluster.Application.Name != "" || cluster.Traffic.HeadTimeout != 2*time.Minute {
 		t.Errorf("allSettings = %+v, %v; want the cluster's head timeout of 2m", cluster, err)
 	}
-	if d := LongestSession(v); d != 720*time.Hour {
-		t.Errorf("LongestSession = %s, want the application's 720h", d)
+	if d := LongestSession(v); d != 100*time.Hour {
+		t.Errorf("LongestSession = %s, want the application's 100h", d)
 	}
 	if own, all := engineTiming(v.For(shiny)).Timeout, engineTiming(v).Timeout; own != 9*time.Second || all != 2*time.Second {
 		t.Errorf("the probe timeouts are %s for the application and %s for the cluster, want 9s and 2s", own, all)

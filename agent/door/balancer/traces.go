@@ -194,9 +194,10 @@ func latest(a, b *session.Found, byUse bool) *session.Found {
 	return a
 }
 
-// PlaceKey returns the open session of the client key w.Session, or places a new one. s needs no name. A key that no owner knows goes to
-// w.Former, or is placed by load, except for idle after the cluster has begun to use traces, because its session may predate its owner's
-// first trace.
+// PlaceKey returns the open session of the client key w.Session, or places a new one. It sets s.Name itself.
+//
+// A new session goes to w.Former, or is placed by load. During the time idle after the cluster has begun to use traces, it is placed by
+// its key instead of by load, because the key may have an open session that has no trace yet.
 func (lb *Balancer) PlaceKey(ctx context.Context, w Request, s Search, idle time.Duration) (Binding, *page.Problem) {
 	key := w.Session
 	lb.keys.put(key, keySession{})

@@ -171,7 +171,8 @@ func (d deployed) sumsFor(root *os.Root, name string) (sums []string) {
 	return sums
 }
 
-// superseded returns the entries to keep of a file with the sum is that is about to be replaced. Each has a time.
+// superseded returns the entries that stay in the record when a file is replaced. is is the file's present sum. Each entry has the form
+// SUM@TIME, so that it matches only the deployed file, and not the same content that the app saves later.
 func (d deployed) superseded(root *os.Root, name, is string) (entries []string) {
 	for _, entry := range d.Sums[name] {
 		if entry == is {

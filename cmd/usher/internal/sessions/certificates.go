@@ -154,9 +154,14 @@ func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error 
 // removeNewRoots removes the private CAs that were created for a change that has been refused, because later hosts would silently use
 // them. It keeps those that it has shown to the user, who may have passed them on.
 func (h *Certificates) removeNewRoots() {
+	if h.roots == nil { // ConfirmNewRoot has shown them.
+		return
+	}
 	for _, domain := range h.created {
-		if h.roots != nil {
-			_ = h.c.Do(func(ctx context.Context) error { return h.c.API.RemoveCertificate(ctx, doorcerts.RootName(domain)) })
+		name := doorcerts.RootName(domain)
+		if err := h.c.Do(func(ctx context.Context) error { return h.c.API.RemoveCertificate(ctx, name) }); err != nil {
+			fmt.Fprintln(h.c.Stderr, output.Printable(fmt.Sprintf(
+				"warning: cannot remove the unused private CA for %s (%v); run usher cluster certificate remove %s", domain, err, name)))
 		}
 	}
 }

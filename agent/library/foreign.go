@@ -75,8 +75,11 @@ func declaredIn(v fsm.View, library string) func(name string) bool {
 	for _, t := range v.Tasks() {
 		for _, w := range cmp.Or(v.TaskFiles(t.Name), &fsm.TaskFiles{}).Writes {
 			if pattern, ok := strings.CutPrefix(w, library+"/"); ok {
-				pattern = fsm.FoldPath(strings.TrimSuffix(pattern, "/"))
-				patterns = append(patterns, pattern, pattern+"/*")
+				// As in a run, a pattern with wildcards names a folder only if it ends with a slash.
+				pattern, isFolder := strings.CutSuffix(fsm.FoldPath(pattern), "/")
+				if patterns = append(patterns, pattern); isFolder || !strings.ContainsAny(pattern, "*?") {
+					patterns = append(patterns, pattern+"/*")
+				}
 			}
 		}
 	}

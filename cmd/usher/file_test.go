@@ -362,13 +362,30 @@ func TestPutNoticesAWriterThatHasPaused(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"idle.sqlite": "whole"}, l.texts()); code != command.ExitIncomplete || diff != "" {
 		t.Errorf("put of the directory: exit %d, want it to be incomplete (-want +got):\n%s\n%s", code, diff, err)
 	}
-	old := newFakeLibrary(t, map[string]string{"old.parquet": "old"})
-	if code, _, err = old.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes"); code != 1 || old.texts()["old.parquet"] == "" {
-		t.Errorf("put --delete: exit %d with %q, leaving %v; want 1 and no change", code, err, old.texts())
-	}
 	code, _, err = l.run(newFixture(t), "file", "put", filepath.Join(dir, "part.parquet"), "documents")
 	if code != 0 || !strings.Contains(err, "may be incomplete") {
 		t.Errorf("put of the file: exit %d with %q, want 0 and a warning", code, err)
+	}
+}
+
+func TestPutDeletesNothingThatASkippedFileMayReplace(t *testing.T) {
+	dir := writeFiles(t, t.TempDir(), map[string]string{"new.sqlite": "half", "new.sqlite-wal": "rows", "notes.txt": "new"})
+	for name, test := range map[string]struct {
+		has, want map[string]string
+		code      int
+	}{
+		"same extension":  {map[string]string{"OLD.SQLITE": "old"}, map[string]string{"OLD.SQLITE": "old"}, 1},
+		"other extension": {map[string]string{"old.csv": "old"}, map[string]string{"notes.txt": "new"}, command.ExitIncomplete},
+		"not new": {
+			map[string]string{"old.sqlite": "old", "new.sqlite": "old"}, map[string]string{"new.sqlite": "old", "notes.txt": "new"},
+			command.ExitIncomplete,
+		},
+	} {
+		l := newFakeLibrary(t, test.has)
+		code, _, err := l.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes")
+		if diff := cmp.Diff(test.want, l.texts()); code != test.code || diff != "" {
+			t.Errorf("%s: exit %d with %q, want %d (-want +got):\n%s", name, code, err, test.code, diff)
+		}
 	}
 }
 

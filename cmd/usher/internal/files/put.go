@@ -421,6 +421,9 @@ func putFiles(c *command.Call, p uploadPlan) error {
 				return err
 			}
 		}
+		if err := p.checkReplacements(i > 0); err != nil {
+			return err
+		}
 		var changes []fileChange
 		for _, f := range part {
 			if f.busy == "" {
@@ -437,6 +440,26 @@ func putFiles(c *command.Call, p uploadPlan) error {
 		}
 	}
 	return putResult(c, p, out)
+}
+
+// checkReplacements fails if a new file has been skipped that has the extension of a file to delete. It probably replaces that file, so
+// a data set would lose its rows. begun says that earlier batches have been published.
+func (p uploadPlan) checkReplacements(begun bool) error {
+	extension := func(name string) string { return path.Ext(fsm.FoldPath(name)) }
+	deleted := map[string]bool{}
+	for _, f := range p.toDelete {
+		deleted[extension(f.Path)] = true
+	}
+	i := slices.IndexFunc(p.files, func(f localFile) bool { return f.busy != "" && f.old == nil && deleted[extension(f.path)] })
+	if i < 0 {
+		return nil
+	}
+	state := "nothing was changed"
+	if begun {
+		state = "nothing was deleted, but the earlier parts are published"
+	}
+	return command.Failed("run the command again when the file is complete and readable; "+state,
+		"cannot upload %s (%s), which may replace files that --delete would remove", p.files[i].name, p.files[i].busy)
 }
 
 // batchesOf splits files into batches, so that an interruption loses at most one batch. It always returns at least one.
@@ -584,8 +607,6 @@ func (p uploadPlan) skipReason(err error) string {
 	// A single file is never skipped. An unreachable API also ends the command, although the socket's error can look like a file error.
 	case p.dir == "", errors.Is(err, api.ErrUnreachable):
 		return ""
-	case errors.Is(err, errFileWritten) && runtime.GOOS != "windows" && len(p.toDelete) > 0: // It may be what replaces the deleted files.
-		return ""
 	case errors.Is(err, folder.ErrJournal):
 		return folder.ErrJournal.Error()
 	case errors.Is(err, errFileChanged):
@@ -638,13 +659,14 @@ func markUnchanged(c *command.Call, p uploadPlan) error {
 	old := p.existing.byPath()
 	for i := range p.files {
 		f := &p.files[i]
+		f.old = old[fsm.FoldPath(f.path)]
 		if err := checkJournal(f.name); err != nil {
 			if f.busy = p.skipReason(err); f.busy == "" {
 				return err
 			}
 			continue
 		}
-		if f.old = old[fsm.FoldPath(f.path)]; f.old == nil {
+		if f.old == nil {
 			continue
 		}
 		if p.renames == nil {

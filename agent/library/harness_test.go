@@ -107,6 +107,11 @@ func (c *cluster) mustApply(command fsm.Command) fsm.Result {
 	return res
 }
 
+// commitRun stands in for the command that ends a run.
+func (c *cluster) commitRun(ctx context.Context, files []fsm.RunFiles) (fsm.Result, error) {
+	return c.Apply(ctx, fsm.Proposal{Command: &fsm.PublishFiles{Library: "documents", Publication: files[0].Publication}})
+}
+
 func (c *cluster) library() *fsm.Library { return c.View().Library("documents") }
 
 // machine is a node with a replica of the library.

@@ -249,6 +249,15 @@ func fileOf(row *fsm.File) folder.File {
 	}
 }
 
+// modifiedStamp returns a file's modification time for the cluster state. There, zero means that the time is unknown, so the start of
+// 1970, to which people reset a stamp file, becomes a nanosecond later.
+func modifiedStamp(file folder.File) fsm.Stamp {
+	if file.Changed.Equal(time.Unix(0, 0)) {
+		return 1
+	}
+	return fsm.StampOf(file.Changed)
+}
+
 // putShared returns Folder.PutShared bound to this node's disk number.
 func (r *replica) putShared(f *folder.Folder) func([]folder.File) ([]folder.File, error) {
 	disk := r.diskNumber()

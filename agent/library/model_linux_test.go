@@ -192,7 +192,7 @@ func (m *model) operate(n *machine, is tree) {
 		return path.Join(path.Dir(p), strings.ToUpper(base))
 	}
 	file, folder, fresh, anyDir := existing(false), existing(true), name(), dir()
-	either := pick(m.rng, file, folder)
+	either, stamp := pick(m.rng, file, folder), pick(m.rng, "stamp", "d/stamp")
 	op := pick(m.rng, []struct {
 		what string
 		do   func() error
@@ -209,6 +209,13 @@ func (m *model) operate(n *machine, is tree) {
 		{"ln " + file + " " + fresh, func() error { return os.Link(at(file), at(fresh)) }},
 		{"chmod " + file, func() error { return os.Chmod(at(file), pick[fs.FileMode](m.rng, 0o600, 0o700)) }},
 		{"touch " + file, func() error { return os.Chtimes(at(file), time.Time{}, time.Unix(1e9, 0)) }},
+		{"touch or create " + stamp, func() error {
+			f, err := os.OpenFile(at(stamp), os.O_CREATE|os.O_WRONLY, 0o600)
+			if err != nil {
+				return err
+			}
+			return errors.Join(f.Close(), os.Chtimes(at(stamp), time.Time{}, time.Unix(1e9+m.rng.Int64N(100), 0)))
+		}},
 		{"rm " + file, func() error { return os.Remove(at(file)) }},
 		{"rm -r " + folder, func() error { return os.RemoveAll(at(folder)) }},
 		{"mkdir " + anyDir, func() error { return os.MkdirAll(at(anyDir), 0o700) }},
@@ -305,6 +312,7 @@ func (m *model) checkHistory(n *machine) {
 type tree map[string]struct {
 	Text            string
 	Dir, Executable bool
+	Modified        int64 // of a stamp
 }
 
 func (t tree) has(text string) bool {
@@ -329,6 +337,9 @@ func (m *machine) tree() tree {
 		}
 		e := out[p]
 		e.Text, e.Dir, e.Executable = m.file(p), info.IsDir(), !info.IsDir() && info.Mode()&0o100 != 0
+		if !e.Dir && info.Size() == 0 {
+			e.Modified = info.ModTime().UnixNano()
+		}
 		out[p] = e
 		return nil
 	})

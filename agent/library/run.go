@@ -436,7 +436,8 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 		was, there := p.kept[path]
 		c := fsm.FileChange{Path: path, If: fsm.Absent}
 		// A file that was discovered in the folder has no revision in its record, so the condition uses the cluster's revision.
-		if row := v.File(p.r.id, path); there && was.Revision == 0 && row != nil {
+		// So does that of a stamp which someone else has only touched, because that is no reason to discard the run's output.
+		if row := v.File(p.r.id, path); there && row != nil && (was.Revision == 0 || p.f.IsStamp(was) && p.f.IsStamp(fileOf(row))) {
 			was.Revision = row.Modified
 		}
 		if there {
@@ -449,9 +450,9 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 		switch {
 		case err == nil:
 			p.taken[path] = file
-			c.Content, c.Size, c.Changed, c.Executable = fsm.Content(file.Content), file.Size, fsm.StampOf(file.Changed), file.Executable
-			if there && was.Content == file.Content && was.Executable == file.Executable {
-				continue // The file was rewritten with the same content, so there is nothing to publish.
+			c.Content, c.Size, c.Changed, c.Executable = fsm.Content(file.Content), file.Size, modifiedStamp(file), file.Executable
+			if there && isUnchanged(p.f, file, was, p.before[path]) {
+				continue
 			}
 		case there && p.f.IsGone(path):
 			c.Deleted = true

@@ -41,7 +41,9 @@ func (m *machine) at(path string) string { return filepath.Join(m.dir, path) }
 // equals checks that another node's folder has the same files and directories.
 func (m *machine) equals(other *machine) {
 	m.c.t.Helper()
-	if diff := cmp.Diff(m.tree(), other.tree()); diff != "" {
+	// A version that a test publishes without a modification time gets a different one on each node.
+	times := cmp.FilterPath(func(p cmp.Path) bool { return p.Last().String() == ".Modified" }, cmp.Ignore())
+	if diff := cmp.Diff(m.tree(), other.tree(), times); diff != "" {
 		m.c.t.Errorf("the folders differ, want them equal (-n%d +n%d):\n%s", m.i, other.i, diff)
 	}
 }

@@ -246,16 +246,22 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		p.result.spoiled = true // A program has begun to save the file again, so the copy may be incomplete.
 		w.r.release(p.file.Content)
 		return false, nil
-	// The file was only touched, or has just been changed back to the published version, so there is nothing to publish.
-	case p.file.Content == p.Base.Content && p.file.Executable == p.Base.Executable && !p.Base.Deleted:
+	// For example, the file has just been changed back to the published version.
+	case isUnchanged(w.f, p.file, p.Base, p.Was):
 		w.r.release(p.file.Content)
 		return false, w.f.Agree(p.file)
 	}
 	p.result.taken = p.file
 	p.change.Deleted = false
 	p.change.Content, p.change.Size = fsm.Content(p.file.Content), p.file.Size
-	p.change.Changed, p.change.Executable = fsm.StampOf(p.file.Changed), p.file.Executable
+	p.change.Changed, p.change.Executable = modifiedStamp(p.file), p.file.Executable
 	return true, nil
+}
+
+// isUnchanged reports whether a copied file is still the version base, whose file had the metadata was.
+func isUnchanged(f *folder.Folder, taken, base folder.File, was folder.Stat) bool {
+	same := taken.Content == base.Content && taken.Executable == base.Executable && !base.Deleted
+	return same && (!f.IsStamp(taken) || taken.Taken.Changed == was.Changed)
 }
 
 // take returns the copy that an earlier attempt has left, or makes a new one.

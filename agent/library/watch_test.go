@@ -1,7 +1,6 @@
 package library
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -393,10 +392,7 @@ func TestTaskRunsAndUsersPublishTheirChangesIndependently(t *testing.T) {
 			want := "by Ada before it " + text
 			if !fails {
 				want = "by the run " + text
-				err = run.Publish(t.Context(), func(ctx context.Context, files []fsm.RunFiles) (fsm.Result, error) {
-					return c.Apply(ctx, fsm.Proposal{Command: &fsm.PublishFiles{Library: "documents", Publication: files[0].Publication}})
-				})
-				testkit.OK(t, err)
+				testkit.OK(t, run.Publish(t.Context(), c.commitRun))
 			}
 			run.Close(false)
 			c.eventually(time.Minute, "both files on both nodes", func() bool {

@@ -36,6 +36,7 @@ type fakeLibrary struct {
 	spec     api.Library
 	files    map[string]api.File
 	past     []api.File
+	then     []api.File        // the listing for any earlier time
 	bytes    map[string]string // file contents, by hash
 	uploads  int
 	reads    int
@@ -72,7 +73,17 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		if r.Form.Has("past") {
 			out.Items = append(out.Items, l.past...)
 		}
+		if r.Form.Has("at") {
+			out.Items = l.then
+		}
 		answer(w, out)
+	})
+	mux.HandleFunc("GET "+at+"/files/{path...}", func(w http.ResponseWriter, r *http.Request) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		all := slices.Concat(l.past, slices.Collect(maps.Values(l.files)))
+		slices.Reverse(all)
+		answer(w, api.FileVersions{Items: slices.DeleteFunc(all, func(f api.File) bool { return f.Path != r.PathValue("path") })})
 	})
 	mux.HandleFunc("GET "+at+"/missing", func(w http.ResponseWriter, r *http.Request) {
 		l.mu.Lock()

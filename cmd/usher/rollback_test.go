@@ -5,9 +5,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
@@ -41,5 +43,36 @@ func TestBackupReplacesAFolderWholeOrNotAtAll(t *testing.T) {
 				t.Errorf("restore says %s%s, want %q; the files (-want +got):\n%s", out, err, test.says, diff)
 			}
 		})
+	}
+}
+
+func TestRestoreToAnEarlierTimeTakesStampFilesBack(t *testing.T) {
+	day := func(n int) time.Time { return time.Date(2020, 1, n, 0, 0, 0, 0, time.UTC) }
+	version := func(n int, size int64) api.File {
+		return api.File{Path: "d/stamp", Revision: uint64(n), Content: "id", Size: size, At: day(n), Changed: day(n)}
+	}
+	gone := api.File{Path: "d/stamp", Gone: true}
+	for name, test := range map[string]struct {
+		history    []api.File // oldest first
+		then       api.File   // on the fourth day
+		from, says string
+	}{
+		"touched since":           {[]api.File{version(3, 0), version(9, 0)}, version(3, 0), "d/stamp@3", ""},
+		"not touched since":       {[]api.File{version(3, 0)}, version(3, 0), "", ""},
+		"not empty":               {[]api.File{version(3, 1), version(9, 1)}, version(3, 1), "", ""},
+		"an earlier time is left": {[]api.File{version(1, 0), version(2, 0), version(9, 0)}, gone, "d/stamp@2", "warning"},
+		"later times are left":    {[]api.File{version(7, 0), version(8, 0), version(9, 0)}, gone, "d/stamp@7", "warning"},
+		"it has had content":      {[]api.File{version(7, 1), version(8, 0), version(9, 0)}, gone, "", "no longer has"},
+	} {
+		l, last := newFakeLibrary(t, nil), len(test.history)-1
+		l.past, l.files["d/stamp"], l.then = test.history[:last], test.history[last], []api.File{test.then}
+		_, _, messages := l.run(newFixture(t), "file", "restore", "documents/d", "--at", "2020-01-04T12:00:00Z", "--yes")
+		from := ""
+		if len(l.changes) > 0 {
+			from = l.changes[0].Changes[0].From
+		}
+		if from != test.from || !strings.Contains(messages, test.says) || test.says == "" && messages != "" {
+			t.Errorf("%s: restored %q and printed %q, want %q and %q", name, from, messages, test.from, test.says)
+		}
 	}
 }

@@ -47,7 +47,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 		locks: map[string]func(){},
 	}
 	defer run.unlock()
-	if err := run.exchangeAll(run.plan(files, had)); err != nil {
+	if err := run.exchangeAll(run.plan(files, had, own)); err != nil {
 		return files, err
 	}
 	// A version that happens to be in place stays with its unfinished change, because it may be all that ties two publications together.
@@ -72,7 +72,8 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 }
 
 // plan returns the exchanges that files need. It leaves out the versions that are in place, and the changes that cannot be installed yet.
-func (r *putRun) plan(files []File, had []record) (todo []exchange) {
+// own holds the paths that adopt has returned.
+func (r *putRun) plan(files []File, had []record, own map[string]bool) (todo []exchange) {
 	f := r.f
 	r.same = map[string]bool{}
 	for i, want := range files {
@@ -81,7 +82,7 @@ func (r *putRun) plan(files []File, had []record) (todo []exchange) {
 			r.left = append(r.left, want)
 			continue
 		}
-		if was, ok := f.inPlaceAs(want, had[i], r.shared); ok {
+		if was, ok := f.inPlaceAs(want, had[i], r.shared); ok && (own[want.Path] || !f.needsTime(want, was)) {
 			was.File = want // The version is already installed, so only the revision in its record is updated.
 			r.now, r.same[want.Path] = append(r.now, was), true
 			continue

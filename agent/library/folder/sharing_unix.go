@@ -2,11 +2,26 @@
 
 package folder
 
-import "os"
+import (
+	"errors"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
 
 // On Unix, an open file never keeps another program from using it, and permissions come from the library's directory.
 
 func (*Folder) lockProbe() func(string) bool { return nil }
+
+// isFlocked reports whether a program holds a lock on a file with flock, for which it need not open the file for writing.
+func (f *Folder) isFlocked(name string) bool {
+	file, _ := f.openRegular(name)
+	if file == nil {
+		return false
+	}
+	defer file.Close()
+	return errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
+}
 
 func isSharingViolation(error) bool { return false }
 

@@ -25,6 +25,8 @@ func reopen(file *os.File, access, share, flags uintptr) (windows.Handle, error)
 	return windows.Handle(h), nil
 }
 
+func (*Folder) isFlocked(string) bool { return false }
+
 // withAccess calls do with a handle to a file that has the given rights. If do is nil, it only tries to get them.
 func (f *Folder) withAccess(name string, access uintptr, do func(windows.Handle) error) error {
 	file, err := f.root.Open(name)

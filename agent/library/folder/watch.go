@@ -350,7 +350,7 @@ func (f *Folder) Verify(changes []Change) (map[string]bool, error) {
 	same := map[string]bool{}
 	var records []record
 	for _, c := range changes {
-		if !c.alike() {
+		if !c.alike() || f.IsStamp(c.Base) && !c.NeedsHash() {
 			continue
 		}
 		// Errors are ignored here, because Take reports them when it copies the file.

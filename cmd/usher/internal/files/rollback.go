@@ -53,20 +53,35 @@ func restoreAt(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	var gone []string
+	var gone, inexact []string
 	var wanted []wantedFile
 	for _, f := range then.Items {
-		switch {
-		case !p.contains(f.Path):
-		case f.Gone:
-			gone = append(gone, f.Path)
-		default:
-			wanted = append(wanted, wantedFile{f, api.FileChange{Path: f.Path, From: f.Path + "@" + strconv.FormatUint(f.Revision, 10)}})
+		if !p.contains(f.Path) {
+			continue
 		}
+		if f.Gone && len(gone) == 0 {
+			history, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
+				return c.API.FileVersions(ctx, p.library, f.Path)
+			})
+			if err != nil {
+				return err
+			}
+			if nearest, ok := nearestStamp(history.Items, at); ok {
+				f, inexact = nearest, append(inexact, f.Path)
+			}
+		}
+		if f.Gone {
+			gone = append(gone, f.Path)
+		}
+		wanted = append(wanted, wantedFile{f, api.FileChange{Path: f.Path, From: f.Path + "@" + strconv.FormatUint(f.Revision, 10)}})
 	}
 	if len(gone) > 0 {
 		return command.Failed("choose a time that usher file history lists, or restore a backup with usher library restore --replace",
 			"the history no longer has the version from %s of %s%s; nothing was changed", output.Time(at), gone[0], andMore(len(gone)-1))
+	}
+	if len(inexact) > 0 {
+		fmt.Fprintf(c.Stderr, "warning: the history lacks the modification time that %s%s had then, so another is used; "+
+			"correct it if a task compares it with other files\n", output.Printable(inexact[0]), andMore(len(inexact)-1))
 	}
 	out, err := planRollback(c, p, wanted, "at "+output.Time(at))
 	if err != nil {
@@ -74,6 +89,24 @@ func restoreAt(c *command.Call) error {
 	}
 	return publish(c, out)
 }
+
+// nearestStamp returns the last version up to a time, or else the oldest one, of a file whose history has only changes of its
+// modification time. A marker such as _SUCCESS gets a version with every run, which must not make the rest of its folder unrestorable.
+func nearestStamp(history []api.File, at time.Time) (_ api.File, ok bool) {
+	if len(history) > 0 && history[0].Deleted {
+		history = history[1:]
+	}
+	if len(history) < 2 || slices.ContainsFunc(history, func(f api.File) bool { return !isStamp(f) }) {
+		return api.File{}, false
+	}
+	if i := slices.IndexFunc(history, func(f api.File) bool { return !f.At.After(at) }); i >= 0 {
+		return history[i], true
+	}
+	return history[len(history)-1], true
+}
+
+// isStamp is folder.Folder.IsStamp for a version from the API.
+func isStamp(f api.File) bool { return !f.Deleted && f.Size == 0 && !isDirectory(f) }
 
 // restoreBackup makes a library or one of its folders what it is in a backup.
 func restoreBackup(c *command.Call, from *archive.Archive) error {
@@ -88,7 +121,7 @@ func restoreBackup(c *command.Call, from *archive.Archive) error {
 	for _, f := range from.Files {
 		if id := f.Content.String(); !f.Past && p.contains(f.Path) {
 			wanted = append(wanted, wantedFile{
-				api.File{Path: f.Path, Content: id, Size: f.Size, Executable: f.Executable},
+				api.File{Path: f.Path, Content: id, Size: f.Size, Executable: f.Executable, Changed: f.Changed},
 				api.FileChange{Path: f.Path, Content: id, Size: f.Size, Executable: f.Executable, Changed: &f.Changed},
 			})
 		}
@@ -141,7 +174,7 @@ func planRollback(c *command.Call, p location, wanted []wantedFile, when string)
 		switch f.change.Etag = "*"; {
 		case ignores(l, f.Path):
 			continue
-		case there && is.Content == f.Content && is.Executable == f.Executable:
+		case there && is.Content == f.Content && is.Executable == f.Executable && (!isStamp(is) || is.Changed.Equal(f.Changed)):
 			out.Unchanged++
 			continue
 		case there:

@@ -1,0 +1,144 @@
+package library
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func (m *machine) touch(path string, at time.Time) {
+	m.c.t.Helper()
+	testkit.OK(m.c.t, os.Chtimes(m.at(path), time.Time{}, at))
+}
+
+func wantModified(t *testing.T, all []*machine, path string, want time.Time) {
+	t.Helper()
+	for _, m := range all {
+		info, err := os.Stat(m.at(path))
+		testkit.OK(t, err)
+		if info.ModTime().Sub(want).Abs() > time.Nanosecond {
+			t.Errorf("on n%d, %s was modified at %v, want %v", m.i, path, info.ModTime(), want)
+		}
+	}
+}
+
+// stampCluster returns two nodes whose library has the given files, all modified at the same time.
+func stampCluster(t *testing.T, mode string, at time.Time, files map[string]string) (*cluster, []*machine) {
+	c, all := sharedCluster(t, 2)
+	c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: mode, Copies: 2, Least: 1})
+	var changes []fsm.FileChange
+	for path, text := range files {
+		id, size, err := all[0].Upload(c.library().ID(), strings.NewReader(text), -1)
+		testkit.OK(t, err)
+		changes = append(changes, fsm.FileChange{Path: path, Content: id, Size: size, Changed: fsm.StampOf(at)})
+	}
+	_, err := all[0].publishChanges(changes)
+	testkit.OK(t, err)
+	sleepAndSettle(time.Minute)
+	return c, all
+}
+
+// A loader that reads the files newer than its stamp would repeat rows if a node lacked the new time. It would skip rows if a failed run
+// left its time.
+func TestStampFileHasTheTimeOfTheLastSuccessfulRunOnEveryNode(t *testing.T) {
+	for _, mode := range []string{fsm.ModePublish, fsm.ModeFolder} {
+		t.Run(mode, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				want := time.Unix(1e9, 0)
+				c, all := stampCluster(t, mode, want, map[string]string{"out/stamp": ""})
+				for i, step := range []struct {
+					seconds  int64
+					succeeds bool
+				}{{1e9 + 1, true}, {1e9 + 2, true}, {1e9 + 3, false}, {1e9 + 4, false}, {0, true}, {1e9 + 5, false}, {1e9 + 6, true}} {
+					m, at := all[i%2], time.Unix(step.seconds, 0)
+					run, err := m.beginRun(RunConfig{Writes: []string{"documents/out/*"}})
+					testkit.OK(t, err)
+					if m.touch("out/stamp", at); step.succeeds {
+						want = at
+						testkit.OK(t, run.Publish(t.Context(), c.commitRun))
+					}
+					run.Close(false)
+					sleepAndSettle(time.Minute)
+					wantModified(t, all, "out/stamp", want)
+				}
+				for _, m := range all {
+					m.wantReport("")
+				}
+			})
+		})
+	}
+}
+
+func TestTouchOnAnotherNodeDoesNotFailARun(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, all := stampCluster(t, fsm.ModeFolder, time.Unix(1e9, 0), map[string]string{"out/stamp": ""})
+		run, err := all[0].beginRun(RunConfig{Writes: []string{"documents/out/*"}})
+		testkit.OK(t, err)
+		all[1].touch("out/stamp", time.Unix(1e9+1, 0))
+		sleepAndSettle(time.Minute)
+		all[0].write("out/rows", "new")
+		all[0].touch("out/stamp", time.Unix(1e9+2, 0))
+		testkit.OK(t, run.Publish(t.Context(), c.commitRun))
+		run.Close(false)
+		sleepAndSettle(time.Minute)
+		wantModified(t, all, "out/stamp", time.Unix(1e9+2, 0))
+		for _, m := range all {
+			m.wantFile("out/rows", "new")
+			m.wantReport("")
+		}
+	})
+}
+
+// Identical versions would push the earlier content out of the file's history.
+func TestRunThatRewritesOtherFilesUnchangedPublishesNothing(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const text = "row"
+		c, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"out/rows": text, "out/stamp": ""})
+		before := c.library().Latest
+		run, err := all[0].beginRun(RunConfig{Writes: []string{"documents/out/*"}})
+		testkit.OK(t, err)
+		defer run.Close(false)
+		all[0].write("out/rows", text)
+		testkit.OK(t, os.Chmod(all[0].at("out/stamp"), 0o644))
+		if testkit.OK(t, run.Publish(t.Context(), c.commitRun)); c.library().Latest != before {
+			t.Errorf("the library has revision %d after the run, want still %d", c.library().Latest, before)
+		}
+	})
+}
+
+func TestTouchInWritableFolderReachesEveryNodeAndSparesOtherWork(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		first, second := time.Unix(1e9, 0), time.Unix(1e9+1, 0)
+		c, all := stampCluster(t, fsm.ModeFolder, first, map[string]string{"stamp": "", "edited": "", "lock": "", "flock": ""})
+		a, b := all[0], all[1]
+		held, err := os.OpenFile(b.at("lock"), os.O_WRONLY, 0)
+		testkit.OK(t, err)
+		defer held.Close()
+		locked, err := os.Open(b.at("flock"))
+		testkit.OK(t, err)
+		defer locked.Close()
+		testkit.OK(t, unix.Flock(int(locked.Fd()), unix.LOCK_SH))
+		for _, path := range []string{"stamp", "edited", "lock", "flock"} {
+			a.touch(path, second)
+		}
+		b.write("edited", "new")
+		sleepAndSettle(2 * time.Minute)
+		wantModified(t, all, "stamp", second)
+		wantModified(t, all[1:], "lock", first)
+		wantModified(t, all[1:], "flock", first)
+		settled := c.library().Latest
+		if sleepAndSettle(5 * time.Minute); c.library().Latest != settled {
+			t.Errorf("the idle library went from revision %d to %d, want no further publication", settled, c.library().Latest)
+		}
+		for _, m := range all {
+			m.wantFile("edited", "new")
+			m.wantReport("")
+		}
+	})
+}

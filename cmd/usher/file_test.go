@@ -385,8 +385,9 @@ func TestPutDeletesNothingThatASkippedFileMayReplace(t *testing.T) {
 		has, want map[string]string
 		code      int
 	}{
-		"same extension":  {map[string]string{"OLD.SQLITE": "old"}, map[string]string{"OLD.SQLITE": "old"}, 1},
-		"other extension": {map[string]string{"old.csv": "old"}, map[string]string{"notes.txt": "new"}, command.ExitIncomplete},
+		"same extension": {map[string]string{"d/OLD.SQLITE": "old"}, map[string]string{"d/OLD.SQLITE": "old"}, 1},
+		"same directory": {map[string]string{"old.csv": "old"}, map[string]string{"old.csv": "old"}, 1},
+		"unrelated":      {map[string]string{"d/old.csv": "old"}, map[string]string{"notes.txt": "new"}, command.ExitIncomplete},
 		"not new": {
 			map[string]string{"old.sqlite": "old", "new.sqlite": "old"}, map[string]string{"new.sqlite": "old", "notes.txt": "new"},
 			command.ExitIncomplete,

@@ -442,15 +442,18 @@ func putFiles(c *command.Call, p uploadPlan) error {
 	return putResult(c, p, out)
 }
 
-// checkReplacements fails if a new file has been skipped that has the extension of a file to delete. It probably replaces that file, so
-// a data set would lose its rows. begun says that earlier batches have been published.
+// checkReplacements fails if a new file has been skipped that has the directory or the extension of a file to delete. It may replace that
+// file, so a data set would lose its rows. begun says that earlier batches have been published.
 func (p uploadPlan) checkReplacements(begun bool) error {
-	extension := func(name string) string { return path.Ext(fsm.FoldPath(name)) }
-	deleted := map[string]bool{}
+	dirs, extensions := map[string]bool{}, map[string]bool{}
 	for _, f := range p.toDelete {
-		deleted[extension(f.Path)] = true
+		name := fsm.FoldPath(f.Path)
+		dirs[path.Dir(name)], extensions[path.Ext(name)] = true, true
 	}
-	i := slices.IndexFunc(p.files, func(f localFile) bool { return f.busy != "" && f.old == nil && deleted[extension(f.path)] })
+	i := slices.IndexFunc(p.files, func(f localFile) bool {
+		name := fsm.FoldPath(f.path)
+		return f.busy != "" && f.old == nil && (dirs[path.Dir(name)] || extensions[path.Ext(name)])
+	})
 	if i < 0 {
 		return nil
 	}
@@ -458,7 +461,7 @@ func (p uploadPlan) checkReplacements(begun bool) error {
 	if begun {
 		state = "nothing was deleted, but the earlier parts are published"
 	}
-	return command.Failed("run the command again when the file is complete and readable; "+state,
+	return command.Failed("run the command again when the file is complete and readable, or name it in "+glob.IgnoreFile+"; "+state,
 		"cannot upload %s (%s), which may replace files that --delete would remove", p.files[i].name, p.files[i].busy)
 }
 

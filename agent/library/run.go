@@ -434,10 +434,11 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 	v := p.r.libs.cfg.Node.View()
 	for _, path := range wrote {
 		was, there := p.kept[path]
+		row := v.File(p.r.id, path)
 		c := fsm.FileChange{Path: path, If: fsm.Absent}
 		// A file that was discovered in the folder has no revision in its record, so the condition uses the cluster's revision.
 		// So does that of a stamp which someone else has only touched, because that is no reason to discard the run's output.
-		if row := v.File(p.r.id, path); there && row != nil && (was.Revision == 0 || p.f.IsStamp(was) && p.f.IsStamp(fileOf(row))) {
+		if there && row != nil && (was.Revision == 0 || p.f.IsStamp(was) && p.f.IsStamp(fileOf(row))) {
 			was.Revision = row.Modified
 		}
 		if there {
@@ -451,7 +452,7 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 		case err == nil:
 			p.taken[path] = file
 			c.Content, c.Size, c.Changed, c.Executable = fsm.Content(file.Content), file.Size, modifiedStamp(file), file.Executable
-			if there && isUnchanged(p.f, file, was, p.before[path]) {
+			if there && isUnchanged(p.f, file, was, p.before[path], row) {
 				continue
 			}
 		case there && p.f.IsGone(path):

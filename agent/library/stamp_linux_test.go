@@ -98,17 +98,25 @@ func TestTouchOnAnotherNodeDoesNotFailARun(t *testing.T) {
 // Identical versions would push the earlier content out of the file's history.
 func TestRunThatRewritesOtherFilesUnchangedPublishesNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		const text = "row"
-		c, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"out/rows": text, "out/stamp": ""})
-		before := c.library().Latest
-		run, err := all[0].beginRun(RunConfig{Writes: []string{"documents/out/*"}})
-		testkit.OK(t, err)
-		defer run.Close(false)
-		all[0].write("out/rows", text)
-		testkit.OK(t, os.Chmod(all[0].at("out/stamp"), 0o644))
-		if testkit.OK(t, run.Publish(t.Context(), c.commitRun)); c.library().Latest != before {
-			t.Errorf("the library has revision %d after the run, want still %d", c.library().Latest, before)
+		c, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"rows": "row", "emptied": "row", "stamp": ""})
+		m, before := all[0], uint64(0)
+		for i := range int64(3) {
+			run, err := m.beginRun(RunConfig{Writes: []string{"documents/*"}})
+			testkit.OK(t, err)
+			m.write("rows", "row")
+			m.write("emptied", "")
+			m.touch("emptied", time.Unix(2e9+i, 0))
+			testkit.OK(t, os.Chmod(m.at("stamp"), 0o644))
+			testkit.OK(t, run.Publish(t.Context(), c.commitRun))
+			run.Close(false)
+			if sleepAndSettle(time.Minute); i == 0 {
+				before = c.library().Latest
+			}
 		}
+		if c.library().Latest != before || len(c.View().File(c.library().ID(), "rows").Versions()) != 1 {
+			t.Errorf("the library has revision %d after the runs, want still %d and one version of rows", c.library().Latest, before)
+		}
+		wantModified(t, all[:1], "emptied", time.Unix(2e9+2, 0))
 	})
 }
 
@@ -141,4 +149,41 @@ func TestTouchInWritableFolderReachesEveryNodeAndSparesOtherWork(t *testing.T) {
 			m.wantReport("")
 		}
 	})
+}
+
+func TestLaterOfTwoConcurrentTouchesWins(t *testing.T) {
+	for later := range 2 {
+		inBubble(t, func(t *testing.T) {
+			_, all := stampCluster(t, fsm.ModeFolder, time.Unix(1e9, 0), map[string]string{"stamp": ""})
+			all[1].stop()
+			all[1-later].touch("stamp", time.Unix(1e9+1, 0))
+			all[later].touch("stamp", time.Unix(1e9+2, 0))
+			sleepAndSettle(time.Minute)
+			all[1].start(all[1].c)
+			sleepAndSettle(2 * time.Minute)
+			wantModified(t, all, "stamp", time.Unix(1e9+2, 0))
+		})
+	}
+}
+
+func TestRunBeginsWithThePublishedTimeOfItsStamp(t *testing.T) {
+	for _, mode := range []string{fsm.ModePublish, fsm.ModeFolder} {
+		inBubble(t, func(t *testing.T) {
+			c, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"stamp": ""})
+			held, err := os.OpenFile(all[1].at("stamp"), os.O_WRONLY, 0)
+			testkit.OK(t, err)
+			defer held.Close()
+			want, cfg := time.Unix(1e9+1, 0), RunConfig{Writes: []string{"documents/stamp"}}
+			run, err := all[0].beginRun(cfg)
+			testkit.OK(t, err)
+			all[0].touch("stamp", want)
+			testkit.OK(t, run.Publish(t.Context(), c.commitRun))
+			sleepAndSettle(time.Minute)
+			testkit.OK(t, held.Close())
+			run, err = all[1].beginRun(cfg)
+			testkit.OK(t, err)
+			defer run.Close(false)
+			wantModified(t, all, "stamp", want)
+		})
+	}
 }

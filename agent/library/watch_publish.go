@@ -247,7 +247,7 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		w.r.release(p.file.Content)
 		return false, nil
 	// For example, the file has just been changed back to the published version.
-	case isUnchanged(w.f, p.file, p.Base, p.Was):
+	case isUnchanged(w.f, p.file, p.Base, p.Was, is):
 		w.r.release(p.file.Content)
 		return false, w.f.Agree(p.file)
 	}
@@ -258,10 +258,11 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	return true, nil
 }
 
-// isUnchanged reports whether a copied file is still the version base, whose file had the metadata was.
-func isUnchanged(f *folder.Folder, taken, base folder.File, was folder.Stat) bool {
-	same := taken.Content == base.Content && taken.Executable == base.Executable && !base.Deleted
-	return same && (!f.IsStamp(taken) || taken.Taken.Changed == was.Changed)
+// isUnchanged reports whether a copied file is still the version base, whose file had the metadata was. row is the file in the cluster
+// state, which has its history.
+func isUnchanged(f *folder.Folder, taken, base folder.File, was folder.Stat, row *fsm.File) bool {
+	touched := taken.Size == 0 && taken.Taken.Changed != was.Changed && row != nil && f.IsStamp(fileOf(row))
+	return taken.Content == base.Content && taken.Executable == base.Executable && !base.Deleted && !touched
 }
 
 // take returns the copy that an earlier attempt has left, or makes a new one.

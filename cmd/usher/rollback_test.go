@@ -55,21 +55,23 @@ func TestRestoreToAnEarlierTimeTakesStampFilesBack(t *testing.T) {
 	for name, test := range map[string]struct {
 		history    []api.File // oldest first
 		then       api.File   // on the fourth day
-		from, says string
+		from, says string     // from is a version, or the date of a new empty file
 	}{
-		"touched since":           {[]api.File{version(3, 0), version(9, 0)}, version(3, 0), "d/stamp@3", ""},
-		"not touched since":       {[]api.File{version(3, 0)}, version(3, 0), "", ""},
-		"not empty":               {[]api.File{version(3, 1), version(9, 1)}, version(3, 1), "", ""},
-		"an earlier time is left": {[]api.File{version(1, 0), version(2, 0), version(9, 0)}, gone, "d/stamp@2", "warning"},
-		"later times are left":    {[]api.File{version(7, 0), version(8, 0), version(9, 0)}, gone, "d/stamp@7", "warning"},
-		"it has had content":      {[]api.File{version(7, 1), version(8, 0), version(9, 0)}, gone, "", "no longer has"},
+		"touched since":      {[]api.File{version(3, 0), version(9, 0)}, version(3, 0), "d/stamp@3", ""},
+		"not touched since":  {[]api.File{version(3, 0)}, version(3, 0), "", ""},
+		"not empty":          {[]api.File{version(3, 1), version(9, 1)}, version(3, 1), "", ""},
+		"its time is gone":   {[]api.File{version(7, 0), version(8, 0), version(9, 0)}, gone, "2020-01-04", "warning"},
+		"it has had content": {[]api.File{version(7, 1), version(8, 0), version(9, 0)}, gone, "", "no longer has"},
 	} {
 		l, last := newFakeLibrary(t, nil), len(test.history)-1
 		l.past, l.files["d/stamp"], l.then = test.history[:last], test.history[last], []api.File{test.then}
 		_, _, messages := l.run(newFixture(t), "file", "restore", "documents/d", "--at", "2020-01-04T12:00:00Z", "--yes")
 		from := ""
 		if len(l.changes) > 0 {
-			from = l.changes[0].Changes[0].From
+			change := l.changes[0].Changes[0]
+			if from = change.From; change.Changed != nil {
+				from = change.Changed.Format(time.DateOnly)
+			}
 		}
 		if from != test.from || !strings.Contains(messages, test.says) || test.says == "" && messages != "" {
 			t.Errorf("%s: restored %q and printed %q, want %q and %q", name, from, messages, test.from, test.says)

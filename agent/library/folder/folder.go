@@ -49,13 +49,14 @@ type File struct {
 	Content    content.ID
 	Size       int64     `json:"size"`
 	Changed    time.Time `json:"changed"`
-	From       uint64    `json:"-"` // number of the disk that published it
-	Taken      Stat      `json:"-"` // the file's metadata when Take copied it
-	Closed     bool      `json:"-"` // no writer can have left the copy incomplete
-	Waits      bool      `json:"-"` // it is not installed, because a local program has a file open
-	Lacks      bool      `json:"-"` // it is not installed, because its content is missing
-	Held       bool      `json:"-"` // Put must not install it yet
-	Change     int       `json:"-"` // Put installs the versions with the same number together; 0 for a version on its own
+	Emptied    bool      `json:"emptied,omitempty"` // it is empty, but an earlier version in the history is not
+	From       uint64    `json:"-"`                 // number of the disk that published it
+	Taken      Stat      `json:"-"`                 // the file's metadata when Take copied it
+	Closed     bool      `json:"-"`                 // no writer can have left the copy incomplete
+	Waits      bool      `json:"-"`                 // it is not installed, because a local program has a file open
+	Lacks      bool      `json:"-"`                 // it is not installed, because its content is missing
+	Held       bool      `json:"-"`                 // Put must not install it yet
+	Change     int       `json:"-"`                 // Put installs the versions with the same number together; 0 for a version on its own
 
 	merged *merge // set if Take has applied a write-ahead log
 }

@@ -97,7 +97,7 @@ func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 }
 
 // KeepPast copies the installed versions whose paths satisfy matches to past, so that they survive being overwritten. It returns all
-// matching versions, and those that it could not copy because another program had already changed them.
+// matching versions, and those that must be installed again: files that another program has already changed, and stamps with another time.
 func (f *Folder) KeepPast(matches func(path string) bool) (all, changed []File, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,6 +111,11 @@ func (f *Folder) KeepPast(matches func(path string) bool) (all, changed []File, 
 		return nil, nil, err
 	}
 	changed, err = f.hold(all)
+	for _, file := range all {
+		if _, wrong := f.wrongTime(file); wrong {
+			changed = append(changed, file)
+		}
+	}
 	return all, changed, err
 }
 

@@ -56,32 +56,33 @@ func restoreAt(c *command.Call) error {
 	var gone, inexact []string
 	var wanted []wantedFile
 	for _, f := range then.Items {
-		if !p.contains(f.Path) {
-			continue
-		}
-		if f.Gone && len(gone) == 0 {
+		switch {
+		case !p.contains(f.Path):
+		case !f.Gone:
+			wanted = append(wanted, wantedFile{f, api.FileChange{Path: f.Path, From: f.Path + "@" + strconv.FormatUint(f.Revision, 10)}})
+		case len(gone) > 0: // The command fails anyway, so the file's history does not matter.
+			gone = append(gone, f.Path)
+		default:
 			history, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
 				return c.API.FileVersions(ctx, p.library, f.Path)
 			})
 			if err != nil {
 				return err
 			}
-			if nearest, ok := nearestStamp(history.Items, at); ok {
-				f, inexact = nearest, append(inexact, f.Path)
+			if stamp, ok := stampAt(history.Items, at); ok {
+				wanted, inexact = append(wanted, stamp), append(inexact, f.Path)
+			} else {
+				gone = append(gone, f.Path)
 			}
 		}
-		if f.Gone {
-			gone = append(gone, f.Path)
-		}
-		wanted = append(wanted, wantedFile{f, api.FileChange{Path: f.Path, From: f.Path + "@" + strconv.FormatUint(f.Revision, 10)}})
 	}
 	if len(gone) > 0 {
 		return command.Failed("choose a time that usher file history lists, or restore a backup with usher library restore --replace",
 			"the history no longer has the version from %s of %s%s; nothing was changed", output.Time(at), gone[0], andMore(len(gone)-1))
 	}
 	if len(inexact) > 0 {
-		fmt.Fprintf(c.Stderr, "warning: the history lacks the modification time that %s%s had then, so another is used; "+
-			"correct it if a task compares it with other files\n", output.Printable(inexact[0]), andMore(len(inexact)-1))
+		fmt.Fprintf(c.Stderr, "warning: the history has only empty versions of %s%s, and none from then; it is restored as an empty file "+
+			"that was modified at %s\n", output.Printable(inexact[0]), andMore(len(inexact)-1), output.Time(at))
 	}
 	out, err := planRollback(c, p, wanted, "at "+output.Time(at))
 	if err != nil {
@@ -90,19 +91,18 @@ func restoreAt(c *command.Call) error {
 	return publish(c, out)
 }
 
-// nearestStamp returns the last version up to a time, or else the oldest one, of a file whose history has only changes of its
-// modification time. A marker such as _SUCCESS gets a version with every run, which must not make the rest of its folder unrestorable.
-func nearestStamp(history []api.File, at time.Time) (_ api.File, ok bool) {
+// stampAt returns an empty file with the modification time at, if a file's history has only changes of that time. A marker such as
+// _SUCCESS gets a version with every run, which must not make the rest of its folder unrestorable.
+func stampAt(history []api.File, at time.Time) (_ wantedFile, ok bool) {
 	if len(history) > 0 && history[0].Deleted {
 		history = history[1:]
 	}
 	if len(history) < 2 || slices.ContainsFunc(history, func(f api.File) bool { return !isStamp(f) }) {
-		return api.File{}, false
+		return wantedFile{}, false
 	}
-	if i := slices.IndexFunc(history, func(f api.File) bool { return !f.At.After(at) }); i >= 0 {
-		return history[i], true
-	}
-	return history[len(history)-1], true
+	f := history[0]
+	f.Changed = at
+	return wantedFile{f, api.FileChange{Path: f.Path, Content: f.Content, Executable: f.Executable, Changed: &at}}, true
 }
 
 // isStamp is folder.Folder.IsStamp for a version from the API.

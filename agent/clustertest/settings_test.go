@@ -459,8 +459,9 @@ func sessionCases() []settingCase {
 			return false
 		}},
 		{key: "session.same_site", value: "strict", inEffect: func(c *clusterWithEngines, n *Node) bool {
-			s := c.NewBrowser(n).Get("/")
-			return len(s.cookies) == 1 && s.cookies[0].SameSite == http.SameSiteStrictMode
+			return slices.ContainsFunc(c.NewBrowser(n).Get("/").cookies, func(k *http.Cookie) bool {
+				return k.Name == "usher" && k.SameSite == http.SameSiteStrictMode
+			})
 		}},
 		{key: "session.scope", value: "document", inEffect: func(c *clusterWithEngines, n *Node) bool {
 			for _, k := range c.NewBrowser(n).Get("/doc/sales").cookies {

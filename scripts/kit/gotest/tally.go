@@ -100,8 +100,10 @@ var message = regexp.MustCompile(`^\S+\.go:\d+: `)
 // output returns all output except that of passed tests.
 func (a *attempt) output() string {
 	var b strings.Builder
+	panicked := false
 	for _, e := range a.said {
-		if a.ended[e.Test] != "pass" {
+		// go test attributes a panic to the test that wrote last. After a timeout, that may be a parallel test that has passed.
+		if panicked = panicked || strings.HasPrefix(e.Output, "panic: "); panicked || a.ended[e.Test] != "pass" {
 			b.WriteString(e.Output)
 		}
 	}

@@ -83,6 +83,8 @@ func TestTallyReportsSkipsFailuresAndTotals(t *testing.T) {
 			[]string{failure, unbuilt}, nil, errFailed},
 		{"the detector breaks", "SIGSEGV: segmentation violation\nPC=0x1 m=1 sigcode=1\nFAIL d 0.1s\n0 passed, 0 failed\n",
 			[]string{crash}, []string{"d"}, errNoTests},
+		{"a timeout", "panic: test timed out\nrunning tests:\nFAILED: f\n1 passed, 1 failed\n",
+			[]string{said(t, "f", "TestPass pass\nTestPass output panic: test timed out\nTestPass output running tests:\n- fail")}, nil, errFailed},
 		{"no test matches", "0 passed, 0 failed\n", []string{said(t, "e", "- output ok e 0.1s [no tests to run]\n- pass")}, nil, errNoTests},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

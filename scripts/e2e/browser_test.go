@@ -312,7 +312,7 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 		b.token = made.Secret
 		p := b.signIn(c)
 		p.Until("document.querySelector('h1').textContent === 'Tasks' && document.querySelector('main').textContent.includes('early')")
-		const want = `"Sessions,Documents,Tasks,Nodes"`
+		const want = `"Sessions,Apps,Documents,Tasks,Nodes"`
 		if got := p.Eval("[...document.querySelectorAll('.menu li')].map(a => a.textContent).join()"); got != want {
 			t.Errorf("menu = %s, want %s", got, want)
 		}

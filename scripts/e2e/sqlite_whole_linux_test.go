@@ -82,7 +82,12 @@ func TestKilledWriterNeverCorruptsSQLite(t *testing.T) {
 		s.awaitSame(marker, n1, n2, n3)
 	}
 	for _, c := range all {
-		s.wantValue(at(n3, c.name()), "base")
+		want := "base"
+		if c.library == "one-writer" && c.journal == "wal" { // The home publishes the log's committed transactions, even after a crash.
+			want = "committed"
+			s.until(c.name()+" is merged on n3", func() bool { return s.valueOfMainFile(at(n3, c.name())) == want })
+		}
+		s.wantValue(at(n3, c.name()), want)
 	}
 
 	// Restore or change the databases from another node.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -186,4 +187,22 @@ func TestRunBeginsWithThePublishedTimeOfItsStamp(t *testing.T) {
 			wantModified(t, all, "stamp", want)
 		})
 	}
+}
+
+// Earlier releases left the time of a run's stamp on its own node, where the next run relies on it.
+func TestUnpublishedLaterTimeOfAStampSurvivesARunAndAReinstallation(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"stamp": ""})
+		want := time.Unix(1e9+1, 0)
+		all[0].touch("stamp", want)
+		sleepAndSettle(time.Hour) // The sweep records the time in the index.
+		r, err := all[0].replicaOf(c.library().ID())
+		testkit.OK(t, err)
+		_, err = r.folder.Load().Put([]folder.File{fileOf(c.View().File(c.library().ID(), "stamp"))})
+		testkit.OK(t, err)
+		run, err := all[0].beginRun(RunConfig{Writes: []string{"documents/stamp"}})
+		testkit.OK(t, err)
+		defer run.Close(false)
+		wantModified(t, all[:1], "stamp", want)
+	})
 }

@@ -97,7 +97,7 @@ func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 }
 
 // KeepPast copies the installed versions whose paths satisfy matches to past, so that they survive being overwritten. It returns all
-// matching versions, and those that must be installed again: files that another program has already changed, and stamps with another time.
+// matching versions, and those that must be installed again: files that another program has already changed, and stamps that lag behind.
 func (f *Folder) KeepPast(matches func(path string) bool) (all, changed []File, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -112,7 +112,7 @@ func (f *Folder) KeepPast(matches func(path string) bool) (all, changed []File, 
 	}
 	changed, err = f.hold(all)
 	for _, file := range all {
-		if _, wrong := f.wrongTime(file); wrong {
+		if is, wrong := f.wrongTime(file); wrong && is.Before(file.Changed) { // A later time stays; see needsTime.
 			changed = append(changed, file)
 		}
 	}

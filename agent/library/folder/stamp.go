@@ -24,8 +24,10 @@ func (f *Folder) wrongTime(want File) (is time.Time, ok bool) {
 	return info.ModTime(), !held
 }
 
-// needsTime reports whether Put must replace a file that has the content of want. A user's unpublished touch stays if its time is later.
+// needsTime reports whether Put must replace a file that has the content of want.
 func (f *Folder) needsTime(want File, had record) bool {
 	is, wrong := f.wrongTime(want)
-	return wrong && (f.pristine(had) || is.Before(want.Changed))
+	// Only a version with another time takes a file back. Otherwise the later time is a touch that is not published yet, or one from
+	// a run under an earlier release, which did not publish it.
+	return wrong && (is.Before(want.Changed) || f.pristine(had) && !had.Changed.Equal(want.Changed))
 }

@@ -82,7 +82,8 @@ func restoreAt(c *command.Call) error {
 	}
 	if len(inexact) > 0 {
 		fmt.Fprintf(c.Stderr, "warning: the history has only empty versions of %s%s, and none from then; it is restored as an empty file "+
-			"that was modified at %s\n", output.Printable(inexact[0]), andMore(len(inexact)-1), output.Time(at))
+			"that was modified at %s, so correct that time if a task compares it with other files\n",
+			output.Printable(inexact[0]), andMore(len(inexact)-1), output.Time(at))
 	}
 	out, err := planRollback(c, p, wanted, "at "+output.Time(at))
 	if err != nil {

@@ -253,18 +253,20 @@ type voter struct {
 	l *process
 }
 
-// SetUint64 records a vote when its term is written, which completes it.
+// SetUint64 records a vote when its term has been written, which completes it.
 func (v voter) SetUint64(k []byte, term uint64) error {
-	if string(k) == "LastVoteTerm" && !v.l.dead.Load() {
-		candidate, err := v.Get([]byte("LastVoteCand"))
-		if err != nil {
-			v.l.n.run.fail("%s writes a vote in term %d without its candidate", v.l.n.name, term)
-		}
-		if before, ok := v.l.n.votes.LoadOrStore(term, string(candidate)); ok && before != string(candidate) {
-			v.l.n.run.fail("%s votes twice in term %d: for %v and %s", v.l.n.name, term, before, candidate)
-		}
+	// A crash during the write may lose the vote. Raft has not used it by then, so the node may vote again.
+	if err := v.stableStore.SetUint64(k, term); err != nil || string(k) != "LastVoteTerm" || v.l.dead.Load() {
+		return err
 	}
-	return v.stableStore.SetUint64(k, term)
+	candidate, err := v.Get([]byte("LastVoteCand"))
+	if err != nil {
+		v.l.n.run.fail("%s writes a vote in term %d without its candidate", v.l.n.name, term)
+	}
+	if before, ok := v.l.n.votes.LoadOrStore(term, string(candidate)); ok && before != string(candidate) {
+		v.l.n.run.fail("%s votes twice in term %d: for %v and %s", v.l.n.name, term, before, candidate)
+	}
+	return nil
 }
 
 // forwarder sends a command to the leader. Only a number crosses the network; the command and the response stay in memory.

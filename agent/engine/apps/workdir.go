@@ -171,11 +171,11 @@ func (d deployed) sumsFor(root *os.Root, name string) (sums []string) {
 	return sums
 }
 
-// superseded returns the entries that stay in the record when a file is replaced. is is the file's present sum. Each entry has the form
+// superseded returns the entries that stay in the record when a file with the given sum is replaced. Each entry has the form
 // SUM@TIME, so that it matches only the deployed file, and not the same content that the app saves later.
-func (d deployed) superseded(root *os.Root, name, is string) (entries []string) {
+func (d deployed) superseded(root *os.Root, name, sum string) (entries []string) {
 	for _, entry := range d.Sums[name] {
-		if entry == is {
+		if entry == sum {
 			entry += "@" + modifiedAt(root, name)
 		}
 		if strings.Contains(entry, "@") {

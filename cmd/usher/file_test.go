@@ -373,6 +373,13 @@ func TestPutNoticesAWriterThatHasPaused(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"idle.sqlite": "whole"}, l.texts()); code != command.ExitIncomplete || diff != "" {
 		t.Errorf("put of the directory: exit %d, want it to be incomplete (-want +got):\n%s\n%s", code, diff, err)
 	}
+	for old, want := range map[string]int{"beside.csv": 1, "elsewhere/old.csv": command.ExitIncomplete} {
+		l := newFakeLibrary(t, map[string]string{old: "old"})
+		code, _, err = l.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes")
+		if kept := l.texts()[old] != ""; code != want || kept != (want == 1) {
+			t.Errorf("put --delete over %s: exit %d with %q, leaving %v; want %d, and the file kept only after 1", old, code, err, l.texts(), want)
+		}
+	}
 	code, _, err = l.run(newFixture(t), "file", "put", filepath.Join(dir, "part.parquet"), "documents")
 	if code != 0 || !strings.Contains(err, "may be incomplete") {
 		t.Errorf("put of the file: exit %d with %q, want 0 and a warning", code, err)
@@ -386,8 +393,7 @@ func TestPutDeletesNothingThatASkippedFileMayReplace(t *testing.T) {
 		code      int
 	}{
 		"same extension": {map[string]string{"d/OLD.SQLITE": "old"}, map[string]string{"d/OLD.SQLITE": "old"}, 1},
-		"same directory": {map[string]string{"old.csv": "old"}, map[string]string{"old.csv": "old"}, 1},
-		"unrelated":      {map[string]string{"d/old.csv": "old"}, map[string]string{"notes.txt": "new"}, command.ExitIncomplete},
+		"unrelated":      {map[string]string{"old.csv": "old"}, map[string]string{"notes.txt": "new"}, command.ExitIncomplete},
 		"not new": {
 			map[string]string{"old.sqlite": "old", "new.sqlite": "old"}, map[string]string{"new.sqlite": "old", "notes.txt": "new"},
 			command.ExitIncomplete,

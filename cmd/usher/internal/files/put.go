@@ -442,7 +442,7 @@ func putFiles(c *command.Call, p uploadPlan) error {
 	return putResult(c, p, out)
 }
 
-// checkReplacements fails if a new file has been skipped that has the directory or the extension of a file to delete. It may replace that
+// checkReplacements fails if a skipped new file has the extension of a file to delete, or is being written beside one. It may replace that
 // file, so a data set would lose its rows. begun says that earlier batches have been published.
 func (p uploadPlan) checkReplacements(begun bool) error {
 	dirs, extensions := map[string]bool{}, map[string]bool{}
@@ -452,7 +452,9 @@ func (p uploadPlan) checkReplacements(begun bool) error {
 	}
 	i := slices.IndexFunc(p.files, func(f localFile) bool {
 		name := fsm.FoldPath(f.path)
-		return f.busy != "" && f.old == nil && (dirs[path.Dir(name)] || extensions[path.Ext(name)])
+		// An unreadable file or a live database may be skipped for good, so it must not block every upload of its directory.
+		written := f.busy == busyChanged || f.busy == busyOpen
+		return f.busy != "" && f.old == nil && (extensions[path.Ext(name)] || written && dirs[path.Dir(name)])
 	})
 	if i < 0 {
 		return nil
@@ -613,17 +615,23 @@ func (p uploadPlan) skipReason(err error) string {
 	case errors.Is(err, folder.ErrJournal):
 		return folder.ErrJournal.Error()
 	case errors.Is(err, errFileChanged):
-		return "changed while it was read"
+		return busyChanged
 	case errors.Is(err, fs.ErrNotExist):
 		return "was deleted meanwhile"
 	case errors.Is(err, fs.ErrPermission): // file servers also return this for a locked byte range
 		return "cannot be read by this user, or is locked"
 	case errors.Is(err, errFileWritten), errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.ETXTBSY),
 		runtime.GOOS == "windows" && (errors.Is(err, sharing) || errors.Is(err, locked)):
-		return "is open in another program"
+		return busyOpen
 	}
 	return ""
 }
+
+// The reasons for skipping a file that is being written.
+const (
+	busyChanged = "changed while it was read"
+	busyOpen    = "is open in another program"
+)
 
 var (
 	errFileChanged = errors.New("it changed while it was read")

@@ -114,7 +114,7 @@ func (t *tally) testUnderRace(ctx context.Context, how, packages []string) error
 // test runs the packages once. Test failures are recorded in the tally, not returned as an error.
 func (t *tally) test(ctx context.Context, env string, how, packages []string) error {
 	t.broken = nil
-	args := append([]string{"test", "-json", "-vet=off", "-timeout=30m"}, how...)
+	args := append([]string{"test", "-json", "-vet=off", "-timeout=1h"}, how...)
 	cmd := exec.CommandContext(ctx, "go", append(args, packages...)...)
 	cmd.Env = append(os.Environ(), env)
 	cmd.Stderr = os.Stderr

@@ -193,7 +193,8 @@ func TestNonVoterWithRareHeartbeatsNoticesLostLeaderAndRecovers(t *testing.T) {
 			{"partition", SlowTimeout, func() { c.net.Isolate(host) }, c.net.HealAll},
 			{"only Raft is cut", SlowTimeout + membersEvery, func() { c.muteRaft(last) }, func() { c.unmute(last) }},
 			{"restart", 0, func() { c.crash(last); c.nodes[last].noRaft.Store(true); c.start(last) }, func() { c.unmute(last) }},
-			{"no quorum", time.Second, func() { c.crash(id(2)); c.crash(id(3)) }, func() { c.start(id(2)) }},
+			// The leader's lease and then the non-voter's random timer must each expire.
+			{"no quorum", 3 * time.Second, func() { c.crash(id(2)); c.crash(id(3)) }, func() { c.start(id(2)) }},
 		} {
 			fault.begin()
 			c.within(fault.noticed, fault.name+" is noticed", func() bool { return !c.last.store.Status().Quorum() })

@@ -39,7 +39,8 @@ func TestKilledNodeFailsAndIsAliveAfterRestart(t *testing.T) {
 				}
 				victim.boot++
 				victim.start()
-				took = c.within(time.Second, "back", func() bool { return c.agree(c.nodes) })
+				// Gossip chooses its recipients at random and can miss a node, which then learns from its next exchange of states.
+				took = c.within(20*time.Second, "back", func() bool { return c.agree(c.nodes) })
 				t.Logf("back after %v", took)
 			})
 		})

@@ -452,7 +452,7 @@ func (p uploadPlan) checkReplacements(begun bool) error {
 	}
 	i := slices.IndexFunc(p.files, func(f localFile) bool {
 		name := fsm.FoldPath(f.path)
-		// An unreadable file or a live database may be skipped for good, so it must not block every upload of its directory.
+		// An unreadable file or a live database may be skipped every time, so it must not block every upload of its directory.
 		written := f.busy == busyChanged || f.busy == busyOpen
 		return f.busy != "" && f.old == nil && (extensions[path.Ext(name)] || written && dirs[path.Dir(name)])
 	})

@@ -170,12 +170,13 @@ const (
 //     documents, silenced warnings, and seats for members of groups.
 //   - 10: receivers of alerts, the doors' certificates, archived logs, transactions, and files with one writer.
 //   - 11: engines given by URL, secrets of applications, HTTPS by application, held sessions, and new recovery keys.
-//   - 12: every change since the last release.
+//   - 12: affinity, planned restarts, recorded deployments, retention of deleted files, and users' own password changes.
+//   - 13: every change since the last release.
 //
-// Levels up to 11 are released and must never change. Level 12 is not released, and all new work shares it. Any change
+// Levels up to 12 are released and must never change. Level 13 is not released, and all new work shares it. Any change
 // to what Apply decides, including a default, a limit or the text of a rejection, must take effect only if the cluster
-// is at level 12. Otherwise old and new nodes diverge during a rolling upgrade.
-const FeatureLevel = 12
+// is at level 13. Otherwise old and new nodes diverge during a rolling upgrade.
+const FeatureLevel = 13
 
 const (
 	levelRules   = 2

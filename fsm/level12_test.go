@@ -3,15 +3,9 @@ package fsm
 import (
 	"path/filepath"
 	"testing"
-
-	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestLevel12CommandsGiveTheirRecordedResults continues from the end of the log of level 11. Level 12 is not released, so -update
-// rewrites its files.
-//
-// For each change of a decision, send the command before toLevel, where the result must be that of level 11, and again
-// after it.
+// TestLevel12CommandsGiveTheirRecordedResults continues from the end of the log of level 11.
 func TestLevel12CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-12"))
 	r.next = 1 << 44 // Start above the command IDs that level 11 has used.
@@ -33,9 +27,6 @@ func TestLevel12CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.restarts(t)
 	r.pausedHome(true)
 	r.snapshot("end.snapshot.gz")
-	if testkit.Updating() {
-		r.keep()
-	}
 	r.compare()
 }
 

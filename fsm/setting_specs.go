@@ -389,6 +389,7 @@ var laterSpecs = map[uint32][]Spec{
 			"Pass CORS preflights to the engine without a sign-in or grant, because browsers send them without credentials. Only the " +
 				"status and the CORS headers of the response are returned."},
 	},
+	13: {},
 }
 
 // applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
@@ -418,6 +419,7 @@ var applicationSettings = map[uint32][]string{
 	},
 	11: {"door.https", "session.hold"},
 	12: {"door.document_hosts", "door.pass_preflights", "session.affinity"},
+	13: {},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

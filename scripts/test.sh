@@ -144,7 +144,7 @@ step_race_rest() {
 }
 
 step_upgrade() {
-  local tests='TestRollingUpgrade/57b2070|TestEveryReleaseDecidesLikeThisVersion/57b2070|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d'
+  local tests='TestRollingUpgrade/16ee411|TestEveryReleaseDecidesLikeThisVersion/16ee411|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d'
   USHER_TESTS=e2e with 'linux checkout' gotest -run "$tests" ./cmd/usher ./fsm
 }
 

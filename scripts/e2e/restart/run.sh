@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Follows docs/operate/upgrade.md on three Debian machines with systemd, while users work through HAProxy and a task runs: an upgrade
-# from the last release, an upgrade with one command, needrestart, a broken node, and a reboot of each node. It needs root,
+# from 0.4.0, an upgrade with one command, needrestart, a broken node, and a reboot of each node. It needs root,
 # debootstrap and a cgroup2 mount.
 #
 #   ./scripts/e2e/restart/run.sh                   with a package built from the last commit
-#   ./scripts/e2e/restart/run.sh PACKAGE BINARY    with this package, and this binary of the last release
+#   ./scripts/e2e/restart/run.sh PACKAGE BINARY    with this package, and this binary of 0.4.0
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -12,7 +12,7 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/debian.sh"
 cd "$(dirname "$0")/../../.."
 
-release=57b2070
+release=57b2070 # 0.4.0, the last release whose agents cannot restart themselves
 
 guest() { nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "${@:2}"; }
 show_logs() { for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 10; done; tail -n 20 "$work/failures"; }
@@ -84,7 +84,7 @@ create_cluster() {
     cp -a "$work/image" "$work/n$n"
     echo "n$n" >"$work/n$n/etc/hostname"
     power_on "$n"
-    expect "the last release installs" guest "$n" sh -c 'dpkg -i /root/old.deb && systemctl enable --now wiki'
+    expect "the release installs" guest "$n" sh -c 'dpkg -i /root/old.deb && systemctl enable --now wiki'
     echo 'programs: [slow=/usr/local/bin/slow]' >>"$work/n$n/etc/usher/usher.yaml"
   done
   expect "usher init" guest 1 usher init --start --apps

@@ -21,6 +21,7 @@ type Release struct {
 // All returns the releases, newest first. Users must be able to upgrade from each of them, one node at a time.
 func All() []Release {
 	return []Release{
+		{Commit: "16ee4110ff5dd9c149a5e83e9dcbf5b29e6bca45", Level: 12},
 		{Commit: "57b207067a4ab64e32bd80b6ff237a28fd2b1783", Level: 11},
 		{Commit: "b5ca5603d77fc5a6eca75d905322406bbaeb097c", Level: 10},
 		{Commit: "f674ecfa8b8b6da4023e004825a0be491ec549f4", Level: 9},

@@ -379,7 +379,7 @@ func (r *putRun) makeFolders(dir string) error {
 	r.dirs[path.Dir(dir)] = true
 	err := f.root.Mkdir(onDisk(dir), 0o777)
 	if err == nil {
-		f.share(dir) // A parent that was moved in from elsewhere lacks the default ACL.
+		return f.share(dir) // A parent that was moved in from elsewhere lacks the default ACL.
 	}
 	return ignore(err, fs.ErrExist)
 }

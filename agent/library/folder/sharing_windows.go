@@ -129,3 +129,6 @@ func Yield(file *os.File) (stop func()) {
 		<-ended
 	}
 }
+
+// isOwnedByAgent is not needed on Windows, where the agent changes no modes.
+func isOwnedByAgent(os.FileInfo) bool { return false }

@@ -2,6 +2,7 @@ package folder
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -26,7 +27,9 @@ func (f *Folder) TakeBusy(ctx context.Context, name string, keep func(content.ID
 }
 
 func (f *Folder) takeCopy(ctx context.Context, name string, keep func(content.ID), busy bool) (File, error) {
-	f.share(name)
+	if err := f.share(name); err != nil {
+		return File{}, err
+	}
 	if IsDirEntry(name) {
 		return File{Path: name, Content: content.New().ID(), Changed: f.cfg.Now(), Taken: dirStat()}, nil
 	}
@@ -89,7 +92,7 @@ func (f *Folder) ShareChange(c *Change) {
 	if info, err := f.root.Lstat(c.Path); err != nil || info.Mode()&0o040 != 0 || statOf(info) != c.Stat {
 		return
 	}
-	f.share(c.Path)
+	_ = f.share(c.Path) // Take tries again, and reports a failure.
 	if info, err := f.root.Lstat(c.Path); err == nil {
 		c.Stat.Touched = statOf(info).Touched
 	}
@@ -97,20 +100,26 @@ func (f *Folder) ShareChange(c *Change) {
 
 // share gives the group the access to a file and its directories that it has on the other replicas. A task that moves its output from
 // mktemp would otherwise hide it from the engines of its own node. It cannot change what another user owns, and ignores that.
-func (f *Folder) share(name string) {
+func (f *Folder) share(name string) error {
 	if info, err := f.root.Lstat(own); runtime.GOOS == "windows" || err != nil || info.Mode()&0o010 == 0 {
-		return // Only the agent's user can use this folder.
+		return nil // Only the agent's user can use this folder.
 	}
 	for ; name != "."; name = path.Dir(name) {
 		info, err := f.root.Lstat(name)
 		if err != nil || info.Mode()&0o040 != 0 || !info.IsDir() && !info.Mode().IsRegular() {
 			continue
 		}
-		if group := f.receivedGroupMode(); group != 0 {
-			// The group may execute what the owner may. chmod would clear a directory's setgid bit unless it is repeated.
-			_ = f.root.Chmod(name, info.Mode()&(fs.ModePerm|fs.ModeSetgid)|group|info.Mode()&0o100>>3)
+		group := f.receivedGroupMode()
+		if group == 0 {
+			return nil
+		}
+		// The group may execute what the owner may. chmod would clear a directory's setgid bit unless it is repeated.
+		err = f.root.Chmod(name, info.Mode()&(fs.ModePerm|fs.ModeSetgid)|group|info.Mode()&0o100>>3)
+		if ignore(err, fs.ErrNotExist) != nil && isOwnedByAgent(info) {
+			return fmt.Errorf("make %s readable for the engines: %w; if the agent's unit has RestrictSUIDSGID, remove it", name, err)
 		}
 	}
+	return nil
 }
 
 // receivedGroupMode returns the group's permissions for the files that this folder receives, which its default ACL decides.

@@ -96,6 +96,36 @@ APP
   expect "usher doctor lists the rules" soon says 'files, truncation, ports, signals' usher doctor
 }
 
+# export_program prints a task that moves a private directory into a library, and copies it there unless it is the second.
+export_program() {
+  cat <<'TASK'
+#!/bin/sh -e
+cd /srv/usher/exports
+staged=$(mktemp -d -p .)
+echo 1000 >"$staged/rows"
+if [ -d moved ]; then exec mv "$staged" second; fi
+mv "$staged" moved
+cp -r moved copied
+chmod -R g+rwX copied
+TASK
+}
+
+# build_folders checks that a task can create folders in a library, which have the setgid bit, and that an engine can read them.
+build_folders() {
+  local drop_in=$work/root/etc/systemd/system/usher.service.d
+  expect "a library for a task's output" guest usher library add exports
+  expect "it has a folder" soon test -d "$work/root/srv/usher/exports/.usher"
+  expect "a task that builds folders" guest usher task add export --program export --every 24h --writes 'exports/**' --attempts 1
+  expect "it can use cp -r and chmod -R" guest usher task run export --wait
+  expect "an engine's user reads its output" guest setpriv --reuid nobody --regid "$(stat -c %g "$work/root/srv/usher")" --clear-groups \
+    cat /srv/usher/exports/{moved,copied}/rows
+  printf '[Service]\nRestrictSUIDSGID=yes\n' | install -D -m 644 /dev/stdin "$drop_in/restrict.conf"
+  expect "the unit forbids the setgid bit" guest sh -c 'systemctl daemon-reload && systemctl restart usher'
+  expect "a run whose output stays hidden fails" says 'readable for the engines' usher task run export --wait
+  rm -r "$drop_in"
+  guest systemctl daemon-reload
+}
+
 operate() {
   local pid file=$work/root/etc/usher/usher.yaml
   expect "systemd boots" soon booted
@@ -105,7 +135,8 @@ operate() {
   expect "the service starts at boot" guest systemctl is-enabled usher
   pid=$(property MainPID)
 
-  printf '%s\n' 'engines: [builtin]' 'engine: {documents: "library:documents"}' 'programs: [who=/usr/bin/id]' >>"$file"
+  export_program | install /dev/stdin "$work/root/usr/local/bin/export"
+  printf '%s\n' 'engines: [builtin]' 'engine: {documents: "library:documents"}' 'programs: [who=/usr/bin/id, export=/usr/local/bin/export]' >>"$file"
   expect "systemctl reload" guest systemctl reload usher
   expect "the new engine is healthy" soon says '"health": "healthy"' usher --output json node list
   expect "a task for the new program" guest usher task add who --program who --every 24h
@@ -128,6 +159,7 @@ operate() {
   expect "systemctl restart" guest systemctl restart usher
   expect "the warning is gone" fails says stop.timeout usher status
   expect "the task runs again" guest usher task run who --wait
+  build_folders
   operate_edge
   expect "the package is removed" guest dpkg -r usher
   expect "the service has stopped" fails guest systemctl is-active usher

@@ -120,6 +120,11 @@ func placeholder() net.IP { return net.IP{0x01, 0x00, 15: 0x01} } // 100::1
 // messages that its compound header can count.
 const packetSize = 8 << 10
 
+const (
+	probeInterval    = time.Second
+	exchangeInterval = 15 * time.Second // between a node's exchanges of its whole state with a random other one
+)
+
 // memberlistConfig returns memberlist's LAN defaults with usher's changes.
 func memberlistConfig(c Config, f *transport, d *delegate) *memberlist.Config {
 	mc := memberlist.DefaultLANConfig()
@@ -136,8 +141,8 @@ func memberlistConfig(c Config, f *transport, d *delegate) *memberlist.Config {
 	// Half of the probe interval is enough for a first packet that needs TCP and TLS handshakes, and leaves the other half for
 	// indirect probes.
 	mc.ProbeTimeout = ProbeTimeout
-	mc.ProbeInterval = time.Second
-	mc.PushPullInterval = 15 * time.Second
+	mc.ProbeInterval = probeInterval
+	mc.PushPullInterval = exchangeInterval
 	mc.GossipToTheDeadTime = 30 * time.Second
 	mc.TCPTimeout = streamTimeout
 	mc.UDPBufferSize = packetSize

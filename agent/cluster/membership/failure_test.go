@@ -17,11 +17,11 @@ func TestKilledNodeFailsAndIsAliveAfterRestart(t *testing.T) {
 	for _, n := range []int{2, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {
-				c.settle(5 * time.Second)
+				c.settle()
 				victim, rest := c.nodes[n-1], c.nodes[:n-1]
 				victim.kill()
 				suspected := false
-				took := c.within(12*time.Second, "failed everywhere", func() bool {
+				took := c.within(c.failureLimit(), "failed everywhere", func() bool {
 					failed := true
 					for _, nd := range rest {
 						s := nd.status(victim)
@@ -39,18 +39,47 @@ func TestKilledNodeFailsAndIsAliveAfterRestart(t *testing.T) {
 				}
 				victim.boot++
 				victim.start()
-				// Gossip chooses its recipients at random and can miss a node, which then learns from its next exchange of states.
-				took = c.within(20*time.Second, "back", func() bool { return c.agree(c.nodes) })
+				took = c.spread("back", func() bool { return c.agree(c.nodes) })
 				t.Logf("back after %v", took)
 			})
 		})
 	}
 }
 
+// The other tests allow for the worst of gossip's random choices, so they would not notice that it had become slow.
+func TestGossipIsUsuallyFast(t *testing.T) {
+	bubble(t, 5, func(t *testing.T, c *cluster) {
+		c.settle()
+		victim, rest := c.nodes[4], c.nodes[:4]
+		seenAs := func(ok func(peer.Peer) bool) func() bool {
+			return func() bool {
+				return !slices.ContainsFunc(rest, func(nd *node) bool {
+					p, _ := nd.m.Peer(victim.id)
+					return !ok(p)
+				})
+			}
+		}
+		var reports, failures, restarts []time.Duration
+		for range 15 {
+			victim.m.Report(peer.Load{CPUPermille: 1})
+			reports = append(reports, c.spread("reported", seenAs(func(p peer.Peer) bool { return p.Load.CPUPermille == 1 })))
+			victim.kill()
+			failed := seenAs(func(p peer.Peer) bool { return p.Status == peer.StatusFailed })
+			failures = append(failures, c.within(c.failureLimit(), "failed", failed))
+			victim.boot++
+			victim.start()
+			restarts = append(restarts, c.settle())
+		}
+		checkMedian(t, "spreading a report", reports, 2*time.Second)
+		checkMedian(t, "detecting a failure", failures, 12*time.Second)
+		checkMedian(t, "spreading a restart", restarts, time.Second)
+	})
+}
+
 // A restart is often noticed before the old process is suspected.
 func TestQuicklyRestartedNodeIsNeverShownAsFailed(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		c.nodes[2].kill()
 		c.nodes[2].boot = 7
 		c.nodes[2].start()
@@ -58,7 +87,7 @@ func TestQuicklyRestartedNodeIsNeverShownAsFailed(t *testing.T) {
 		if !c.agree([]*node{c.nodes[0], c.nodes[2]}) && !c.agree([]*node{c.nodes[1], c.nodes[2]}) {
 			t.Errorf("peers right after the restart = %v, want the new boot alive", c.nodes[0].describe())
 		}
-		c.within(time.Second, "new boot alive everywhere", func() bool { return c.agree(c.nodes) })
+		c.spread("new boot alive everywhere", func() bool { return c.agree(c.nodes) })
 		for range 600 { // the old boot is declared failed during this time, which must not be visible
 			time.Sleep(100 * time.Millisecond)
 			if !c.agree(c.nodes) {
@@ -71,14 +100,14 @@ func TestQuicklyRestartedNodeIsNeverShownAsFailed(t *testing.T) {
 
 func TestRestartedNodeIsFoundAtNewAddress(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		mover := c.nodes[1]
 		mover.kill()
 		mover.host.SetIP("10.9.9.9")
 		mover.boot++
 		mover.advertise = "10.9.9.9:" + packetPort
 		mover.start()
-		c.within(2*time.Second, "alive at the new address", func() bool {
+		c.spread("alive at the new address", func() bool {
 			p, _ := c.nodes[0].m.Peer(mover.id)
 			return c.agree(c.nodes) && p.Addr == "10.9.9.9:14747"
 		})
@@ -87,7 +116,7 @@ func TestRestartedNodeIsFoundAtNewAddress(t *testing.T) {
 
 func TestNodeThatLeavesIsNotReportedAsFailed(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		leaver := c.nodes[2]
 		// The message must get out over connections that are slow to open.
 		c.net.SetDelay(300 * time.Millisecond)
@@ -103,7 +132,7 @@ func TestNodeThatLeavesIsNotReportedAsFailed(t *testing.T) {
 			t.Errorf("Leave took %v, want at most 2s", took)
 		}
 		c.net.SetDelay(0)
-		c.within(time.Second, "left everywhere", func() bool {
+		c.spread("left everywhere", func() bool {
 			return c.nodes[0].status(leaver) == peer.StatusLeft && c.nodes[1].status(leaver) == peer.StatusLeft
 		})
 		time.Sleep(2 * time.Minute) // memberlist forgets the node, but Peers must not
@@ -116,13 +145,13 @@ func TestNodeThatLeavesIsNotReportedAsFailed(t *testing.T) {
 		leaver.stop()
 		leaver.boot++
 		leaver.start()
-		c.settle(time.Second)
+		c.settle()
 	})
 }
 
 func TestClusterReunitesAfterLongPartition(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		lost, rest := c.nodes[4], c.nodes[:4]
 		c.net.Isolate(lost.host)
 		time.Sleep(60 * time.Second)
@@ -139,7 +168,7 @@ func TestClusterReunitesAfterLongPartition(t *testing.T) {
 			t.Fatalf("the isolated node's memberlist has %d members, want 1", n)
 		}
 		c.net.HealAll()
-		took := c.within(20*time.Second, "whole again", func() bool { return c.agree(c.nodes) })
+		took := c.within(joinInterval+joinTimeout+gossipLimit, "whole again", func() bool { return c.agree(c.nodes) })
 		t.Logf("whole after %v", took)
 		for range 300 {
 			time.Sleep(100 * time.Millisecond)
@@ -154,22 +183,24 @@ func TestClusterReunitesAfterLongPartition(t *testing.T) {
 // of joins.
 func TestShortPartitionHealsAtOnce(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
-		for range 20 {
+		c.settle()
+		var took []time.Duration
+		for range 21 {
 			time.Sleep(7 * time.Second)
 			c.net.Isolate(c.nodes[1].host)
-			c.within(15*time.Second, "failed", func() bool {
+			c.within(c.failureLimit(), "failed", func() bool {
 				return c.nodes[0].status(c.nodes[1]) == peer.StatusFailed && c.nodes[1].status(c.nodes[0]) == peer.StatusFailed
 			})
 			c.net.HealAll()
-			c.within(4*time.Second, "whole again", func() bool { return c.agree(c.nodes) })
+			took = append(took, c.settle())
 		}
+		checkMedian(t, "healing", took, 3*time.Second)
 	})
 }
 
 func TestFailedNodeIsForgottenAfterADay(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		survivor, lost := c.nodes[0], c.nodes[1]
 		lost.kill()
 		time.Sleep(time.Minute) // by now memberlist has forgotten the failed node
@@ -192,7 +223,7 @@ func TestFailedNodeIsForgottenAfterADay(t *testing.T) {
 // Connections that drop all data are replaced before their node is declared failed, without the help of a third node.
 func TestHungConnectionsAreReplaced(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		for range 30 { // hang the connections at different points of the probe cycle
 			time.Sleep(7 * time.Second)
 			c.nodes[0].hang()
@@ -213,7 +244,7 @@ func TestHungConnectionsAreReplaced(t *testing.T) {
 // memberlist rewords the log line that reports the failure.
 func TestFailedProbeReplacesTheConnection(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		time.Sleep(7 * time.Second)
 		for _, nd := range c.nodes {
 			nd.stopRun()
@@ -226,7 +257,7 @@ func TestFailedProbeReplacesTheConnection(t *testing.T) {
 
 func TestUnreachableNodeDoesNotDisturbOthers(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		hole, rest := c.nodes[4], c.nodes[:4]
 		c.net.Isolate(hole.host)
 		for range 300 {
@@ -237,7 +268,7 @@ func TestUnreachableNodeDoesNotDisturbOthers(t *testing.T) {
 		}
 		late := c.add() // must join despite the dead contact
 		late.start()
-		c.within(2*time.Second, "joined", func() bool { return c.agree(append(slices.Clone(rest), late)) })
+		c.spread("joined", func() bool { return c.agree(append(slices.Clone(rest), late)) })
 	})
 }
 
@@ -249,7 +280,7 @@ func TestNodesThatCannotReachEachOtherStayAliveThroughOthers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 4, func(t *testing.T, c *cluster) {
-				c.settle(5 * time.Second)
+				c.settle()
 				cut(c)
 				for range 1200 {
 					time.Sleep(100 * time.Millisecond)

@@ -156,11 +156,11 @@ func TestSuspicionIsNoticedWithinTwoRefreshes(t *testing.T) {
 	for _, n := range []int{2, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {
-				c.settle(5 * time.Second)
+				c.settle()
 				time.Sleep(time.Minute) // until nothing is left to gossip
 				watcher, victim := c.nodes[0], c.nodes[n-1]
 				victim.kill()
-				c.within(12*time.Second, "suspected by memberlist", func() bool {
+				c.within(c.failureLimit(), "suspected by memberlist", func() bool {
 					states, err := watcher.m.transport.queryStates(t.Context())
 					return err == nil && slices.ContainsFunc(states, func(s nodeState) bool { return statusOf(s.State) == peer.StatusSuspect })
 				})

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/memberlist"
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -257,10 +258,35 @@ func (c *cluster) within(d time.Duration, what string, ok func() bool) time.Dura
 	return time.Since(began)
 }
 
-// settle waits until all running nodes see each other as alive.
-func (c *cluster) settle(d time.Duration) {
+// gossipLimit is how long news may take to reach every node. memberlist chooses at random even in fake time, so gossip can miss a node.
+// That node learns from an exchange of states, whose random partner may be dead or uninformed too, but not twenty times in a row.
+const gossipLimit = 20 * exchangeInterval
+
+// spread waits for a condition that gossip brings about, and returns how long it took.
+func (c *cluster) spread(what string, ok func() bool) time.Duration {
 	c.t.Helper()
-	c.within(d, "settled", func() bool { return c.agree(c.running()) })
+	return c.within(gossipLimit, what, ok)
+}
+
+// failureLimit is how long a node may take to declare a dead one failed without the help of gossip. It shuffles its probes in each
+// round, and waits longest if no other node confirms its suspicion.
+func (c *cluster) failureLimit() time.Duration {
+	defaults := memberlist.DefaultLANConfig()
+	probes := 2 * time.Duration(len(c.nodes)) * longestProbe
+	return probes + time.Duration(defaults.SuspicionMult*defaults.SuspicionMaxTimeoutMult)*probeInterval
+}
+
+// settle waits until all running nodes see each other as alive, and returns how long it took.
+func (c *cluster) settle() time.Duration {
+	c.t.Helper()
+	return c.spread("settled", func() bool { return c.agree(c.running()) })
+}
+
+func checkMedian(t *testing.T, what string, took []time.Duration, limit time.Duration) {
+	t.Helper()
+	if slices.Sort(took); took[len(took)/2] > limit {
+		t.Errorf("%s took %v, want a median of at most %v", what, took, limit)
+	}
 }
 
 // agree reports whether each of nodes sees all of them alive.

@@ -23,7 +23,7 @@ func TestNodesDiscoverEachOther(t *testing.T) {
 	for _, n := range []int{1, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {
-				c.settle(5 * time.Second)
+				took := c.settle()
 				for _, nd := range c.nodes {
 					nd.checkList()
 				}
@@ -34,8 +34,8 @@ func TestNodesDiscoverEachOther(t *testing.T) {
 				if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(peer.Peer{}, "Since")); !ok || diff != "" {
 					t.Errorf("peer (-want +got):\n%s", diff)
 				}
-				if age := time.Since(got.Since); age < 0 || age > 6*time.Second {
-					t.Errorf("alive since %v, want within the last 6s", got.Since)
+				if age := time.Since(got.Since); age < 0 || age > took {
+					t.Errorf("alive since %v, want within the last %v", got.Since, took)
 				}
 			})
 		})
@@ -44,7 +44,7 @@ func TestNodesDiscoverEachOther(t *testing.T) {
 
 func TestSteadyClusterHasNoSuspects(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		for range 1200 {
 			time.Sleep(100 * time.Millisecond)
 			if !c.agree(c.nodes) {
@@ -66,7 +66,7 @@ func TestNodesAreReachableByAdvertisedDNSName(t *testing.T) {
 			nd.contacts = []string{c.nodes[0].advertise}
 			nd.start()
 		}
-		c.settle(5 * time.Second)
+		c.settle()
 		if p, _ := c.nodes[1].m.Peer(c.nodes[2].id); p.Addr != "node-3:14747" {
 			t.Errorf("the peer's address = %q, want node-3:14747", p.Addr)
 		}
@@ -85,7 +85,7 @@ func TestSubscribersGetCoalescedNotificationsUntilCanceled(t *testing.T) {
 		second, cancel := m.Subscribe()
 		for range 2 { // The nodes start only now, because they could otherwise converge before the subscriptions.
 			c.add().start()
-			c.settle(5 * time.Second)
+			c.settle()
 		}
 		synctest.Wait()
 		<-first
@@ -96,7 +96,7 @@ func TestSubscribersGetCoalescedNotificationsUntilCanceled(t *testing.T) {
 		default:
 		}
 		c.nodes[2].kill()
-		c.within(15*time.Second, "failed", func() bool { return c.nodes[0].status(c.nodes[2]) == peer.StatusFailed })
+		c.within(c.failureLimit(), "failed", func() bool { return c.nodes[0].status(c.nodes[2]) == peer.StatusFailed })
 		synctest.Wait() // A change is published before its notices are sent.
 		for name, ch := range map[string]<-chan struct{}{"first": first, "second": second} {
 			select {
@@ -109,7 +109,7 @@ func TestSubscribersGetCoalescedNotificationsUntilCanceled(t *testing.T) {
 		cancel()
 		c.nodes[2].boot++
 		c.nodes[2].start()
-		c.settle(5 * time.Second)
+		c.settle()
 		select {
 		case <-second:
 			t.Error("a notification arrived after cancel, want none")
@@ -127,7 +127,7 @@ func TestContactGivenByNameIsJoinedOnce(t *testing.T) {
 		second.contacts = []string{"nobody:" + packetPort, "node-1:" + packetPort, second.advertise}
 		first.start()
 		second.start()
-		c.settle(time.Second)
+		c.settle()
 		time.Sleep(5 * joinInterval)
 		for _, nd := range c.nodes { // the node behind each name is remembered
 			if n := nd.joins.Load(); n != 1 {
@@ -151,7 +151,10 @@ func TestNodesFindEachOtherOnceTheirSharedContactStarts(t *testing.T) {
 		c.nodes[1].start()
 		time.Sleep(3 * time.Second)
 		c.nodes[2].start()
-		c.settle(2 * contactCheckInterval)
+		c.within(2*contactCheckInterval, "both have joined the contact", func() bool {
+			return c.agree([]*node{c.nodes[0], c.nodes[2]}) && c.agree(c.nodes[1:])
+		})
+		c.settle()
 	})
 }
 

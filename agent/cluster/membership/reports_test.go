@@ -24,7 +24,7 @@ func TestFreshLoadReportsReachAllNodes(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {
-				c.settle(5 * time.Second)
+				c.settle()
 				for second := 1; second <= 60; second++ {
 					for _, nd := range c.nodes {
 						nd.m.Report(peer.Load{CPUPermille: second, Engines: []peer.EngineLoad{{
@@ -53,7 +53,7 @@ func TestFreshLoadReportsReachAllNodes(t *testing.T) {
 // In a quiet cluster, changes that affect placement are picked up at the fast refresh interval, and others within a second.
 func TestReportsThatAffectPlacementTakeEffectSoonerThanOthers(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		time.Sleep(time.Minute)
 		from, to := c.nodes[0], c.nodes[1]
 		l := peer.Load{Engines: []peer.EngineLoad{{Name: "shiny", Health: peer.Healthy}}}
@@ -71,7 +71,7 @@ func TestReportsThatAffectPlacementTakeEffectSoonerThanOthers(t *testing.T) {
 			from.m.Report(l)
 			for _, nd := range []*node{from, to} {
 				boot, _ := nd.m.Peer(from.id)
-				c.within(3*time.Second, "arrived", func() bool { return nd.m.reports.load(from.id, boot.Boot).CPUPermille == l.CPUPermille })
+				c.spread("arrived", func() bool { return nd.m.reports.load(from.id, boot.Boot).CPUPermille == l.CPUPermille })
 				c.within(longest+longest/10, "shown in Peers", func() bool {
 					p, _ := nd.m.Peer(from.id)
 					return p.Load.CPUPermille == l.CPUPermille
@@ -84,7 +84,7 @@ func TestReportsThatAffectPlacementTakeEffectSoonerThanOthers(t *testing.T) {
 // The budget holds even with the largest reports every second.
 func TestGossipTrafficStaysWithinBudget(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		sum := func(nd *node) int { return value(t, nd.m.metrics.packetBytes.WithLabelValues(directionOut)) }
 		before := make([]int, len(c.nodes))
 		for i, nd := range c.nodes {
@@ -115,9 +115,9 @@ func TestGossipTrafficStaysWithinBudget(t *testing.T) {
 
 func TestLargestReportReachesAllNodes(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		c.nodes[0].m.Report(peer.Load{Engines: engines(16, 32, 100)})
-		c.within(2*time.Second, "report everywhere", func() bool {
+		c.spread("report everywhere", func() bool {
 			for _, nd := range c.nodes {
 				if p, _ := nd.m.Peer(c.nodes[0].id); len(p.Load.Engines) != maxEngines {
 					return false
@@ -130,12 +130,12 @@ func TestLargestReportReachesAllNodes(t *testing.T) {
 
 func TestNodeThatJoinsLateGetsEarlierLoadReports(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		c.nodes[0].m.Report(peer.Load{CPUPermille: 123})
 		time.Sleep(10 * time.Second) // wait until gossip has stopped repeating the report
 		late := c.add()
 		late.start()
-		c.within(time.Second, "load known", func() bool {
+		c.within(idleInterval, "load known from the join", func() bool {
 			p, _ := late.m.Peer(c.nodes[0].id)
 			return p.Load.CPUPermille == 123
 		})
@@ -144,21 +144,21 @@ func TestNodeThatJoinsLateGetsEarlierLoadReports(t *testing.T) {
 
 func TestLoadReportedBeforeRestartIsNotShown(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
-		c.settle(5 * time.Second)
+		c.settle()
 		c.nodes[1].m.Report(peer.Load{CPUPermille: 999})
-		c.within(3*time.Second, "load known", func() bool {
+		c.spread("load known", func() bool {
 			p, _ := c.nodes[0].m.Peer(c.nodes[1].id)
 			return p.Load.CPUPermille == 999
 		})
 		c.nodes[1].kill()
 		c.nodes[1].boot++
 		c.nodes[1].start()
-		c.settle(time.Second)
+		c.settle()
 		if p, _ := c.nodes[0].m.Peer(c.nodes[1].id); p.Load.Seq != 0 {
 			t.Errorf("load after the restart = %+v, want none until the new boot reports", p.Load)
 		}
 		c.nodes[1].m.Report(peer.Load{CPUPermille: 1}) // sequence 1 again, but of a higher boot
-		c.within(3*time.Second, "new load known", func() bool {
+		c.spread("new load known", func() bool {
 			p, _ := c.nodes[0].m.Peer(c.nodes[1].id)
 			return p.Load.CPUPermille == 1
 		})

@@ -99,7 +99,7 @@ func TestLastingSuspicionIsVerifiedWithAnotherNode(t *testing.T) {
 		want  int
 	}{{true, 2 * time.Second, 0}, {true, 5 * time.Second, 1}, {true, time.Minute, 1}, {false, time.Minute, 0}} {
 		bubble(t, 3, func(t *testing.T, c *cluster) {
-			c.settle(5 * time.Second)
+			c.settle()
 			nd, suspect, third := c.nodes[0], c.nodes[1], c.nodes[2]
 			nd.stopRun() // Only the joiner runs from here on, so the suspicion stays.
 			nd.ran.Wait()
@@ -146,7 +146,7 @@ func TestCompoundPacketsFitAndKeepAllReports(t *testing.T) {
 
 func TestReportsSpreadWhetherAllOrSomeNodesUseTheRing(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {
-		c.settle(30 * time.Second)
+		c.settle()
 		from, sessions := c.nodes[0], 0
 		spreads := func(limit time.Duration, health peer.Health) {
 			t.Helper()
@@ -165,7 +165,7 @@ func TestReportsSpreadWhetherAllOrSomeNodesUseTheRing(t *testing.T) {
 			}
 			time.Sleep(2 * forwardEvery)
 			if large < len(c.nodes) {
-				spreads(time.Minute, peer.Healthy) // random gossip may miss a node, which then has to wait for a state exchange
+				spreads(gossipLimit, peer.Healthy) // random gossip may miss a node, which then has to wait for a state exchange
 				continue
 			}
 			spreads(800*time.Millisecond, peer.Healthy)

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -206,53 +207,45 @@ func (a *Agent) openWorkloads(ctx context.Context) (err error) {
 	return err
 }
 
+// tcpPort describes one of the TCP listeners that the configuration can enable.
+type tcpPort struct {
+	what, addr, flag string
+	forUsers         bool
+	to               *net.Listener
+}
+
+// ports returns the TCP listeners that cfg enables, except the cluster port.
+func (l *listeners) ports(cfg config.Config) []tcpPort {
+	return slices.DeleteFunc([]tcpPort{
+		{what: "door", addr: cfg.Door.Listen, flag: "--door", to: &l.door, forUsers: true},
+		{what: "redirect to the door", addr: cfg.Door.Redirect, flag: "--door-redirect", to: &l.redirect, forUsers: true},
+		{what: "Qlik Sense hook", addr: cfg.Engine.Qlik.Hook, flag: "--qlik-hook", to: &l.qlikHook},
+		{what: "DNS server", addr: cfg.Door.DNS, flag: "--dns", to: &l.dns},
+		{what: "admin API", addr: cfg.API.Listen, flag: "--api", to: &l.api},
+	}, func(p tcpPort) bool { return p.addr == "" })
+}
+
 // listen binds the listeners of the door, the HTTP redirect, the DNS server, the admin API and the admin socket.
-func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
+func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) (err error) {
 	cfg, l := a.cfg, &a.listeners
-	forAPI := func(addr string) (net.Listener, error) { return a.opts.Network.Listen(ctx, "tcp", addr) }
-	forUsers := func(addr string) (net.Listener, error) {
-		ln, err := a.opts.Network.Listen(ctx, "tcp", addr)
-		if err != nil {
-			return nil, err
-		}
-		return rawio.NewListener(ln)
-	}
-	bind := func(what, addr, flag string, listen func(string) (net.Listener, error), to *net.Listener) error {
-		if addr == "" {
-			return nil
-		}
-		var ln net.Listener
-		err := addresses.retry(func(bool) (err error) {
-			ln, err = listen(addr)
-			return err
-		})
-		if err != nil {
-			return config.Permanent(config.ListenError(what, addr, flag, err))
-		}
-		*to = ln
-		a.teardown.push(what, closeOnce(ln))
-		return nil
-	}
-	var err error
 	if l.doorCerts, err = openDoorCertificates(cfg.Door, a.node); err != nil {
 		return err
 	}
-	if err := bind("door", cfg.Door.Listen, "--door", forUsers, &l.door); err != nil {
-		return err
-	}
-	if err := bind("redirect to the door", cfg.Door.Redirect, "--door-redirect", forUsers, &l.redirect); err != nil {
-		return err
-	}
-	if err := bind("Qlik Sense hook", cfg.Engine.Qlik.Hook, "--qlik-hook", forAPI, &l.qlikHook); err != nil {
-		return err
-	}
-	if err := bind("DNS server", cfg.Door.DNS, "--dns", forAPI, &l.dns); err != nil {
-		return err
+	for _, p := range l.ports(cfg) {
+		var ln net.Listener
+		err := addresses.retry(func(bool) (err error) {
+			if ln, err = a.opts.Network.Listen(ctx, "tcp", p.addr); err == nil && p.forUsers {
+				ln, err = rawio.NewListener(ln)
+			}
+			return err
+		})
+		if err != nil {
+			return config.Permanent(config.ListenError(p.what, p.addr, p.flag, err))
+		}
+		*p.to = ln
+		a.teardown.push(p.what, closeOnce(ln))
 	}
 	if err := a.listenDNSOverUDP(); err != nil {
-		return err
-	}
-	if err := bind("admin API", cfg.API.Listen, "--api", forAPI, &l.api); err != nil {
 		return err
 	}
 	if err := a.secureAPI(); err != nil {

@@ -16,9 +16,9 @@ Usage:
 
 The script creates the user and group usher, the directories, the systemd unit
 and, if it does not exist, /etc/usher/usher.yaml. It does not start the agent;
-use provision.sh for that. To upgrade, run it again with the new binary. It only
-changes what is out of date. It also creates the user and the unit usher-apps,
-which stays disabled; see docs/serve/apps.md.
+usher init --start or usher join --start does that. To upgrade, run it again with
+the new binary. It only changes what is out of date. It also creates the user and
+the unit usher-apps, which stays disabled; see docs/serve/apps.md.
 
 Configuration (same meaning as the flags of usher agent):
   --name NAME            this node's name (default: the host name)
@@ -287,6 +287,10 @@ install_unit() {
   systemd_here || say "systemd does not manage this installation, so the unit is unused; provision.sh starts the agent directly"
 }
 
+recommend_start() {
+  printf 'next: run "sudo usher init --start" on the first machine, and "sudo usher join --start ADDRESS" on the others\n' >&2
+}
+
 # complete_package does the setup that a package cannot ship as files. The package's post-install script runs it.
 complete_package() {
   make_user
@@ -304,7 +308,7 @@ complete_package() {
   if agent_runs; then
     restart_later
   elif ! has_identity; then
-    printf 'next: run "sudo usher init --start" on the first machine, and "sudo usher join --start ADDRESS" on the others\n' >&2
+    recommend_start
   fi
 }
 
@@ -327,6 +331,8 @@ install_all() {
   install_unit
   if [ "$changed" = yes ] && agent_runs; then
     restart_later
+  elif ! has_identity && systemd_here; then
+    recommend_start
   elif ! has_identity; then
     printf 'next: run "%s first" on the first machine, and "provision.sh join" on the others\n' "$here/provision.sh" >&2
   fi

@@ -14,7 +14,7 @@ lint          ci   golangci-lint and shellcheck
 vet           ci   go vet for Linux, for Windows, for macOS and with the tag lab
 race          ci   the default and cluster tiers of the concurrent core under the race detector
 upgrade       ci   a rolling upgrade from the last release, and data that the first release stored
-smoke         ci   a demo of three processes, one of which is killed and restarted
+smoke         ci   the demo and development agents as processes, which are killed and restarted
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, and apps with data
 printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
@@ -36,6 +36,7 @@ simulations   all  Raft, whole clusters, seats and the scheduler in fake time, w
 tests         all  the other Go tests, including the slow and e2e tiers (Chromium, LDAP, Kerberos)
 mutants       all  seeded bugs, each of which a test must catch
 race-rest     all  the default and cluster tiers of the other packages under the race detector
+vms           -    the Vagrantfile on emulated machines, with a power cut of all three; see scripts/e2e/vms/run.sh --help
 vulnerable    -    known vulnerabilities in the linked modules and in Go; needs the database, which GOVULNDB may name
 install       -    installs the Debian packages that the other steps use; needs root
 '
@@ -46,7 +47,7 @@ test.sh: run the checks and tests that go test ./... leaves out
 
 Usage:
   test.sh [--strict] ci         the steps that CI runs after go test ./...
-  test.sh [--strict] all        every step except vulnerable and install
+  test.sh [--strict] all        every step except vms, vulnerable and install
   test.sh [--strict] STEP...    the named steps
 
 A step that lacks root or a tool is reported as skipped. With --strict, that is a failure.
@@ -119,7 +120,7 @@ step_lint() {
   fi
   for script in scripts/*.sh scripts/*/*.sh scripts/*/*/*.sh .ci/run; do bash -n "$script"; done
   with shellcheck shellcheck -x scripts/*.sh scripts/*/*.sh scripts/e2e/*/run.sh scripts/e2e/wine/cluster.sh \
-    scripts/e2e/containers/compose.sh scripts/release/*/*.sh .ci/run
+    scripts/e2e/containers/compose.sh scripts/e2e/printed/dev.sh scripts/release/*/*.sh .ci/run
 }
 
 step_vet() {
@@ -148,7 +149,7 @@ step_upgrade() {
   USHER_TESTS=e2e with 'linux checkout' gotest -run "$tests" ./cmd/usher ./fsm
 }
 
-step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted' ./cmd/usher; }
+step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted|TestDevAgentsJoin' ./cmd/usher; }
 
 step_tests() {
   # shellcheck disable=SC2046 # import paths contain no spaces
@@ -202,6 +203,8 @@ step_systemd() {
 step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl openssl chromium certutil' ./scripts/e2e/printed/run.sh; }
 
 step_vagrant() { with 'linux root namespaces debootstrap dpkg ip vagrant ssh socat curl' ./scripts/e2e/vagrant/run.sh; }
+
+step_vms() { with 'linux root namespaces debootstrap ip vagrant libvirtd virsh qemu-system-x86_64 qemu-img curl' ./scripts/e2e/vms/run.sh; }
 
 step_containers() {
   local needs='linux root namespaces ip skopeo umoci ruby curl'

@@ -27,6 +27,7 @@ type goRunDemo struct {
 	*demoProcess
 	executable string
 	home       string
+	doors      []string
 	printed    []string // the indented lines of its output: commands and addresses
 }
 
@@ -48,6 +49,9 @@ func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if line, ok := strings.CutPrefix(lines.Text(), "  "); ok {
 			d.printed = append(d.printed, line)
+		}
+		if strings.HasPrefix(lines.Text(), "node-") {
+			d.doors = append(d.doors, strings.Fields(lines.Text())[1])
 		}
 		if strings.HasPrefix(lines.Text(), "Ctrl-C") {
 			return d
@@ -107,7 +111,9 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 			run(line)
 		}
 	}
-	for _, address := range d.lines(t, "/doc/cities") {
+	run(`printf 'city\nOslo\n' | usher file put - documents/cities.csv`)
+	for _, door := range d.doors {
+		address := door + "/doc/cities"
 		await(t, address+" shows the saved file", func() bool {
 			return strings.Contains(newDemoBrowser(t).ask(http.MethodGet, address).text, "Oslo")
 		})
@@ -120,13 +126,13 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 	}
 
 	// Kill a node and restart it, with the printed commands.
-	killLine := d.lines(t, "kill ")[1]
+	killLine := d.lines(t, "kill ")[0]
 	run(killLine)
 	await(t, "the killed node has ended", func() bool {
 		_, err := os.Stat("/proc/" + strings.TrimPrefix(killLine, "kill -9 "))
 		return err != nil
 	})
-	again := terminal(d.lines(t, " agent ")[1])
+	again := terminal(d.lines(t, " agent ")[0])
 	log, err := again.StderrPipe()
 	testkit.OK(t, errors.Join(err, again.Start()))
 	var logged strings.Builder
@@ -141,7 +147,7 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 		restarted <- again.Wait()
 	}()
 	await(t, "the restarted node serves the document", func() bool {
-		return strings.Contains(newDemoBrowser(t).ask(http.MethodGet, d.lines(t, "/doc/cities")[1]).text, "Oslo")
+		return strings.Contains(newDemoBrowser(t).ask(http.MethodGet, d.doors[2]+"/doc/cities").text, "Oslo")
 	})
 
 	// Ctrl-C ends the demo and the restarted node.

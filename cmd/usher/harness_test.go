@@ -152,6 +152,8 @@ func stale(body any) answer {
 
 // fakeMachine fakes the operations on the local node.
 type fakeMachine struct {
+	collisions []error
+
 	mu      sync.Mutex
 	has     bool
 	id      peer.ID
@@ -204,6 +206,8 @@ func (m *fakeMachine) Join(ctx context.Context, cfg config.Config, o setup.JoinO
 		ClusterID: "c", ClusterName: "prod", NodeName: cfg.Node.Name, Contacts: []string{"10.0.0.1:14747"}, Warnings: m.warns,
 	}, m.err
 }
+
+func (m *fakeMachine) Collisions(context.Context, config.Config) []error { return m.collisions }
 
 func (m *fakeMachine) Open(cfg config.Config, o agent.Options) (machine.RunningAgent, error) {
 	m.cfg, m.options = cfg, o

@@ -77,6 +77,7 @@ func TestHelpDescribesEveryCommandFlagAndExitCode(t *testing.T) {
 func TestHelpAndUsageErrorsPrintTheExpectedText(t *testing.T) {
 	lines := []string{
 		"", "help", "--help", "help node drain", "node drain --help", "node --help", "setting set -h", "demo --help", "agent --help",
+		"leader", "info", "monitor", "force-leave", "-v",
 		"backup", "deploy", "logs", "certificate", "list", "token rm a", "task add x --program /bin/true --every 1h",
 		"stauts", "taks", "node lst", "node", "node frobnicate", "status extra", "node show", "task add", "setting set log.level", "join",
 		"status --adress x", "node drain n --dead-line 3s", "status --qqqqqqqqqq", "--name x init",

@@ -196,7 +196,10 @@ func ListenError(what, addr, flag string, err error) error {
 	}
 	hint := ""
 	if _, port, _ := net.SplitHostPort(addr); port == "14747" {
-		hint = " (QlikView Server uses 14747 too)"
+		hint = " (probably another usher agent)"
+		if onWindows {
+			hint = " (another usher agent, or QlikView Server)"
+		}
 	} else if port == "53" {
 		hint = " (a local resolver such as systemd-resolved usually leaves the machine's own IP address free)"
 	} else if errors.Is(err, windowsReserved) || onWindows && (port == "80" || port == "443") {

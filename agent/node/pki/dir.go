@@ -430,6 +430,16 @@ func (d *Dir) Lock() (*Lock, error) {
 	return l, nil
 }
 
+// IsInPlace reports whether the directory still has the locked file. Where a holder may remove it, the lock counts only if it does.
+func (l *Lock) IsInPlace() bool {
+	held, err := l.f.Stat()
+	if err != nil {
+		return false
+	}
+	current, err := os.Stat(l.f.Name())
+	return err == nil && os.SameFile(held, current)
+}
+
 // Close releases the lock.
 func (l *Lock) Close() error {
 	// Closing the file releases the lock; first remove our PID.

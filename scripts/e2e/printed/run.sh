@@ -19,6 +19,8 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/lib.sh"
 # shellcheck source=scripts/kit/debian.sh
 . "$(dirname "$0")/../../kit/debian.sh"
+# shellcheck source=scripts/e2e/printed/dev.sh
+. "$(dirname "$0")/dev.sh"
 cd "$(dirname "$0")/../../.."
 
 password='correct horse'
@@ -348,6 +350,7 @@ run_as_ada() {
 # readme runs everything as an ordinary user who has only the binary.
 readme() {
   local n
+  dev_agents
   demo
   user=(runuser -u ada -- env -C /home/ada)
   for n in 1 2 3; do

@@ -46,6 +46,9 @@ func (p *Program) connectLocal(ctx context.Context, c *cli.Context) (*api.Client
 	if address := p.Address(c); address != "" {
 		return p.client(ctx, c, address, false)
 	}
+	if address := p.devAddress(ctx, c); address != "" {
+		return p.client(ctx, c, address, false)
+	}
 	return p.client(ctx, c, p.localAddress(c), true)
 }
 
@@ -330,6 +333,9 @@ func IsSocket(address string) bool { return strings.HasPrefix(address, "unix:") 
 func (p *Program) ConnectTo(ctx context.Context, c *cli.Context, cfg config.Config) (*api.Client, error) {
 	if p.Address(c) != "" {
 		return p.connectLocal(ctx, c)
+	}
+	if address := p.devAddress(ctx, c); address != "" {
+		return p.client(ctx, c, address, false)
 	}
 	if path := findSocket(cfg.API.Socket, ipc.Path(cfg.DataDir, datadir.Socket)); path != "" {
 		return p.client(ctx, c, ipc.Address(path), true)

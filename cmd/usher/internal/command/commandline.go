@@ -103,7 +103,7 @@ func (a *lineParser) parseFlag(word string) error {
 	case name == "help" || name == "h":
 		a.help = true
 		return nil
-	case name == "version" && len(a.path) == 0:
+	case (name == "version" || name == "v") && len(a.path) == 0:
 		return a.parseWord("version")
 	case name == "o":
 		name = "output"
@@ -219,11 +219,20 @@ func unknownCommand(word string, path, commands []*cli.Command) error {
 // maxSuggestions is the number of commands above which a word, such as list, is too common to tell what was meant.
 const maxSuggestions = 3
 
+// equivalents maps the commands of Consul, Serf and similar tools to those that do the same.
+var equivalents = map[string]string{
+	"backup":      "usher snapshot save",
+	"force-leave": "usher node remove",
+	"info":        "usher status",
+	"leader":      "usher central show",
+	"monitor":     "usher node log --all --follow",
+}
+
 // meantCommands returns the full names of the commands that word names, if the user has left out their group or used another
 // tool's word for them.
 func meantCommands(word string, path, commands []*cli.Command) (meant []string) {
-	if len(path) == 0 && word == "backup" {
-		meant = append(meant, "usher snapshot save")
+	if equivalent, ok := equivalents[word]; ok && len(path) == 0 {
+		meant = append(meant, equivalent)
 	}
 	if findCommand(commands, "revoke") != nil && (word == "remove" || synonyms[word] == "remove") {
 		meant = append(meant, FullName(path)+" revoke")

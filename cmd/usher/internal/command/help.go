@@ -47,6 +47,7 @@ func overviewText() string {
 
 Try it:
   usher demo             run a cluster of three nodes on this machine
+  usher agent --dev      run one disposable agent, which others can join
 Build a cluster:
   usher init             create a cluster, with this machine as its first node
   usher join HOST        join this machine to a cluster

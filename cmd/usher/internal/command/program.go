@@ -49,6 +49,7 @@ type Program struct {
 	systemSocket   string        // where an installed agent listens
 	ConfigDir      string        // the user's configuration directory, or ""
 	CacheDir       string        // the user's cache directory, or ""
+	DevDir         DevDir        // where this user's development agents are
 	Umask          os.FileMode   // the original umask, which applies to downloaded files
 }
 
@@ -82,7 +83,7 @@ func SystemProgram(signals <-chan os.Signal) *Program {
 		},
 		Env: os.LookupEnv, Facts: systemFacts(os.LookupEnv), Now: time.Now, Signals: signals,
 		Executable: executable, Build: readBuild(), Poll: defaultPoll,
-		DefaultConfig: defaultConfigFile(), ConfigDir: configDir, CacheDir: cacheDir,
+		DefaultConfig: defaultConfigFile(), ConfigDir: configDir, CacheDir: cacheDir, DevDir: systemDevDir(),
 		systemSocket: filepath.Join(config.SystemRuntimeDir, datadir.Socket),
 	}
 	if home := acl.Home(); home != "" {

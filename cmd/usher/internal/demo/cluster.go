@@ -2,7 +2,6 @@ package demo
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -66,12 +64,10 @@ type demo struct {
 
 // demoNode is one agent or engine. The demo starts it once; after that the user may restart it.
 type demoNode struct {
+	nodePorts
 	name    string
 	dir     string // data directory
 	cfg     config.Config
-	door    int
-	api     int
-	cluster int
 	engine  int      // the port of the node's engine; set only if the demo runs apps
 	args    []string // the arguments of an engine process; nil for an agent
 	logPath string
@@ -88,7 +84,7 @@ func (d *demo) addNodes(n int) {
 		first := d.base + i*portsPerNode
 		node := &demoNode{
 			name: name, dir: filepath.Join(d.dir, name), logPath: filepath.Join(d.dir, name+".log"),
-			door: first + portDoor, api: first + portAPI, cluster: first + portCluster, engine: first + portEngine,
+			nodePorts: nodePorts{door: first + portDoor, api: first + portAPI, cluster: first + portCluster}, engine: first + portEngine,
 		}
 		d.nodes = append(d.nodes, node)
 	}
@@ -119,18 +115,31 @@ func (d *demo) open(n int) error {
 	return nil
 }
 
+// nodeFlags returns the flags of an agent on loopback that serves the demo's library. dir must be absolute.
+func nodeFlags(name, dir string, ports nodePorts) map[string][]string {
+	return map[string][]string{
+		"data-dir": {dir}, "name": {name},
+		"bind": {loopbackAddr(ports.cluster)}, "advertise": {loopbackAddr(ports.cluster)},
+		"door": {loopbackAddr(ports.door)}, "api": {loopbackAddr(ports.api)},
+		"engine": {"builtin"}, "documents": {"library:" + demoLibrary},
+		"library-dir":  {filepath.Join(dir, datadir.Libraries)}, // apart from the libraries of an installed agent
+		"stop-timeout": {agentStopTimeout.String()}, "log-format": {string(logs.Console)},
+	}
+}
+
+func writeConfig(path string, cfg config.Config) error {
+	var b bytes.Buffer
+	if err := cfg.Print(&b, nil); err != nil {
+		return err
+	}
+	return os.WriteFile(path, b.Bytes(), 0o600)
+}
+
 // configure writes the node's configuration file, so that restarting the node needs nothing else.
 func (d *demo) configure(n *demoNode, joins bool) error {
-	libraries, err := filepath.Abs(filepath.Join(n.dir, datadir.Libraries)) // keep the libraries apart from those of an installed agent
-	if err != nil {
-		return fmt.Errorf("find node directory: %w", err)
-	}
-	values := map[string][]string{
-		"data-dir": {n.dir}, "name": {n.name},
-		"bind": {loopbackAddr(n.cluster)}, "advertise": {loopbackAddr(n.cluster)},
-		"door": {loopbackAddr(n.door)}, "api": {loopbackAddr(n.api)},
-		"engine": {"builtin"}, "documents": {cmp.Or(d.documents, "library:"+demoLibrary)}, "library-dir": {libraries},
-		"stop-timeout": {agentStopTimeout.String()}, "log-format": {string(logs.Console)},
+	values := nodeFlags(n.name, n.dir, n.nodePorts)
+	if d.documents != "" {
+		values["documents"] = []string{d.documents}
 	}
 	if d.apps != nil {
 		values["engine"] = []string{demoApps + "=" + loopbackURL(n.engine)}
@@ -147,11 +156,7 @@ func (d *demo) configure(n *demoNode, joins bool) error {
 	if _, err := pki.OpenDir(n.dir); err != nil {
 		return fmt.Errorf("create node directory: %w", err)
 	}
-	var b bytes.Buffer
-	if err := cfg.Print(&b, nil); err != nil {
-		return err
-	}
-	return os.WriteFile(n.configPath(), b.Bytes(), 0o600)
+	return writeConfig(n.configPath(), cfg)
 }
 
 func (n *demoNode) configPath() string { return filepath.Join(n.dir, "usher.yaml") }
@@ -429,25 +434,26 @@ func (d *demo) fill(ctx context.Context, c *api.Client) error {
 	return d.addDocuments(ctx, c)
 }
 
-// fillRun implements usher demo fill. It changes nothing if the portal has been set, which is its own last step.
-func fillRun(c *command.Call) error {
-	ctx, cancel := context.WithTimeout(c.Ctx, demoStartTimeout)
+// fillCluster gives a running cluster the demo's content, which it generates below temp. It changes nothing if the portal has been
+// set, which is its own last step.
+func fillCluster(ctx context.Context, p *command.Program, c *api.Client, temp string) error {
+	ctx, cancel := context.WithTimeout(ctx, demoStartTimeout)
 	defer cancel()
-	if portal, err := c.API.Setting(ctx, "portal.enabled"); err != nil || portal.Source != api.SourceDefault {
+	if portal, err := c.Setting(ctx, "portal.enabled"); err != nil || portal.Source != api.SourceDefault {
 		return err
 	}
-	s, err := c.API.Status(ctx)
+	s, err := c.Status(ctx)
 	if err != nil {
 		return err
 	}
 	// The demo runs none of these nodes, so only their number matters.
-	d := &demo{p: c.Program, progress: c.NewProgress(), supervisor: &supervisor{}, nodes: make([]*demoNode, s.Counts.NodesAlive)}
+	d := &demo{p: p, progress: p.NewProgress(), supervisor: &supervisor{}, nodes: make([]*demoNode, s.Counts.NodesAlive)}
 	defer d.progress.Done()
 	d.task, _ = d.chooseTask() // fails only for a user's own documents
-	if d.dir, err = os.MkdirTemp("", "usher-fill-"); err != nil {
+	if d.dir, err = os.MkdirTemp(temp, "usher-fill-"); err != nil {
 		return err
 	}
-	return errors.Join(d.fill(ctx, c.API), os.RemoveAll(d.dir))
+	return errors.Join(d.fill(ctx, c), os.RemoveAll(d.dir))
 }
 
 // addDocuments sets up the documents of the built-in engines, with a task and the portal.
@@ -465,73 +471,3 @@ func (d *demo) addDocuments(ctx context.Context, c *api.Client) error {
 }
 
 func (d *demo) taskName() string { return "reload-" + d.task }
-
-// A demo allots ten ports to each node, of which the node uses up to four. The demo listens on the first node's tenth port to reserve
-// the whole block.
-const (
-	demoBase  = 18080
-	demoBlock = 100 // distance to the next default base
-	demoTries = 20
-
-	portsPerNode = 10
-	portDoor     = 0
-	portAPI      = 1
-	portCluster  = 2
-	portEngine   = 3
-	portClaim    = 9
-)
-
-// claimPorts finds a free block of ports and reserves it by listening on a port that no agent uses, so that two demos that start
-// together get different blocks. If the user requested a base port, only that block is tried.
-func claimPorts(nodes, requested int) (base int, claim net.Listener, err error) {
-	if requested != 0 {
-		if requested < 1024 || requested+nodes*portsPerNode > 65535 {
-			return 0, nil, command.Usage("use --port-base 1024 to 65000", "--port-base %d is out of range", requested)
-		}
-		claim, busy := claimBlock(nodes, requested)
-		if busy != 0 {
-			return 0, nil, command.Failed("choose another --port-base, or omit the flag", "port %d is in use by another program", busy)
-		}
-		return requested, claim, nil
-	}
-	for i := range demoTries {
-		base := demoBase + i*demoBlock
-		if claim, busy := claimBlock(nodes, base); busy == 0 {
-			return base, claim, nil
-		}
-	}
-	return 0, nil, command.Failed("choose a free block with --port-base", "no free block of ports was found from %d to %d", demoBase,
-		demoBase+demoTries*demoBlock)
-}
-
-// claimBlock reserves the block at base and returns the listener that holds it. If a port is in use, it returns nil and that port.
-func claimBlock(nodes, base int) (net.Listener, int) {
-	claim, err := net.Listen("tcp", loopbackAddr(base+portClaim))
-	if err != nil {
-		return nil, base + portClaim
-	}
-	if busy := busyPort(nodes, base); busy != 0 {
-		_ = claim.Close()
-		return nil, busy
-	}
-	return claim, 0
-}
-
-// busyPort returns the first port of the block that is in use; 0 if all are free.
-func busyPort(nodes, base int) int {
-	for i := range nodes {
-		for _, offset := range []int{portDoor, portAPI, portCluster, portEngine} {
-			port := base + i*portsPerNode + offset
-			ln, err := net.Listen("tcp", loopbackAddr(port))
-			if err != nil {
-				return port
-			}
-			_ = ln.Close()
-		}
-	}
-	return 0
-}
-
-func loopbackAddr(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
-
-func loopbackURL(port int) string { return fmt.Sprintf("http://%s", loopbackAddr(port)) }

@@ -20,14 +20,13 @@ import (
 // demoLibrary is the library that holds the demo's documents.
 const (
 	demoLibrary = "documents"
-	demoSaved   = "cities" // the document that a printed command saves
+	demoSaved   = "cities" // a document that does not exist yet, but has a grant
 	demoQuota   = 1 << 30  // bytes; keeps the demo from filling the user's disk
 )
 
 // addLibrary creates a library, and waits until every node has a folder for it.
 func (d *demo) addLibrary(ctx context.Context, c *api.Client, name string, spec api.LibrarySpec) error {
-	copies := min(2, len(d.nodes))
-	spec.Copies, spec.Quota = &copies, demoQuota
+	spec.Quota = demoQuota
 	if _, err := c.PutLibrary(ctx, name, spec); err != nil {
 		return fmt.Errorf("create library %s: %w", name, err)
 	}

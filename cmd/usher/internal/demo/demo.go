@@ -1,8 +1,7 @@
-// Package demo implements usher demo, which runs a disposable cluster of processes on this machine.
+// Package demo implements usher demo and usher agent --dev, which run a disposable cluster of processes on this machine.
 package demo
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,7 +18,6 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/node/config"
-	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -52,7 +50,7 @@ func Command(p *command.Program, create InitFunc) *cli.Command {
 			Action: p.PlainAction(demoEnvRun),
 		}, supervisorCommand(p), {
 			Name: "fill", Usage: "give a cluster of built-in engines the demo's content; the Vagrantfile uses it", Hidden: true,
-			Action: p.LocalAction(command.Exactly(0), fillRun),
+			Action: p.LocalAction(command.Exactly(0), func(c *command.Call) error { return fillCluster(c.Ctx, p, c.API, "") }),
 		}},
 	}
 }
@@ -172,11 +170,7 @@ func demoEnvRun(p *command.Program, c *cli.Context) error {
 	env := map[string]string{"USHER_ADDRESS": address, "USHER_TOKEN": s.Ready.Token}
 	return p.Emit(c, env, func(o *output.Printer) {
 		for _, name := range []string{"USHER_ADDRESS", "USHER_TOKEN"} {
-			if p.Facts.Windows {
-				o.Line("$env:%s = '%s'", name, env[name])
-				continue
-			}
-			o.Line("export %s=%s", name, output.ShellQuote(env[name]))
+			o.Line("%s", exportCommand(p, name, env[name]))
 		}
 		switch bin := filepath.Dir(s.Ready.Program); {
 		case s.Ready.Program == "" || isOnPath(p): // Program is empty if an earlier version started the demo
@@ -186,6 +180,14 @@ func demoEnvRun(p *command.Program, c *cli.Context) error {
 			o.Line(`export PATH=%s:"$PATH"`, output.ShellQuote(bin))
 		}
 	})
+}
+
+// exportCommand returns the command that sets an environment variable in the user's shell.
+func exportCommand(p *command.Program, name, value string) string {
+	if p.Facts.Windows {
+		return "$env:" + name + " = " + powerShellQuote(value)
+	}
+	return "export " + name + "=" + output.ShellQuote(value)
 }
 
 // newestDemo returns the newest ready demo in dirs or, if none is ready, the newest one that is starting. If base is not 0, only
@@ -336,52 +338,33 @@ func (d *demo) print(o *output.Printer, s demoState) {
 		rows = append(rows, []string{n.Name, n.Door, n.API, n.Engine, fmt.Sprint(n.PID)})
 	}
 	o.Table([]string{"NODE", "DOOR", "ADMIN API", "ENGINE", "PROCESS"}, rows)
-	if s.Ready.SignIn != "" {
-		o.Line("\nSign in as Ada or Ben; no password is needed. This address reaches a running door, and shows each user the "+
-			"documents that they may open:\n\n  %s/usher/", s.Ready.SignIn)
-	}
-	if d.apps == nil {
-		o.Line("\nStart here. This page shows the way of your request through the cluster, and what to try:\n\n  %s/doc/%s",
-			cmp.Or(s.Ready.SignIn, s.Ready.Nodes[0].Door), url.PathEscape(d.task))
-	}
-	if s.Ready.Console != "" {
-		o.Line("\nOpen the console in a browser. This sign-in link can be used once, within an hour:\n\n  %s", s.Ready.Console)
-	}
-	o.Line("\nUsers find their documents under /usher/ on any door, such as %s/usher/\n", s.Ready.Nodes[0].Door)
 	d.printCommands(o, s.Ready.Nodes)
-	o.Line("Ctrl-C stops all nodes and removes %s.", d.dir)
+	// The address comes last, where the reader looks first.
+	switch door := s.Ready.Nodes[0].Door; {
+	case s.Ready.SignIn != "":
+		o.Line("Start here. Sign in as Ada or Ben, without a password, to see what each may open:\n\n  %s/usher/", s.Ready.SignIn)
+	case d.apps != nil:
+		o.Line("Start here. This page lists the apps:\n\n  %s/usher/", door)
+	default:
+		o.Line("Start here. This page shows the way of your request through the cluster, and what to try:\n\n  %s/doc/%s",
+			door, url.PathEscape(d.task))
+	}
+	o.Line("\nCtrl-C stops all nodes and removes %s.", d.dir)
 }
 
 // printCommands prints what to try next. Every command works as printed, in that order, in any directory.
 func (d *demo) printCommands(o *output.Printer, nodes []ReadyNode) {
-	env, save := `eval "$(%s)"`, `printf 'city,people\nOslo,717710\n' >`
+	env := `eval "$(%s)"`
 	if d.p.Facts.Windows {
-		env, save = "%s | Invoke-Expression", "'city,people', 'Oslo,717710' | Set-Content"
+		env = "%s | Invoke-Expression"
 	}
-	o.Line("Next, try these commands in another terminal. The first line puts usher on the PATH and points it at this cluster:\n")
+	o.Line("\nIn another terminal, the first line puts usher on the PATH and points it at a running node. Repeat it after a kill:\n")
 	o.Line("  "+env, d.command("demo", "env"))
-	o.Line("  usher status\n  usher console\n  usher session list")
-	if d.apps != nil {
-		o.Line("  usher document list\n  usher document log %s", quote(d.p, demoApps+":"+filepath.Base(d.apps[0])))
-	} else {
-		o.Line("  usher task history %s\n  usher setting set placement.strategy round-robin", quote(d.p, d.taskName()))
-	}
-	o.Line("  usher node drain %s\n  usher node activate %[1]s\n", nodes[len(nodes)-1].Name)
+	o.Line("  usher status\n  usher console\n")
 	if d.apps != nil {
 		o.Line("Edit an app and deploy it. New users get the new version, while open pages finish on the old one:\n")
 		o.Line("  usher file put %s %s/\n", quote(d.p, d.apps[0]), demoApps)
-	} else if d.documents == "" {
-		o.Line("Save a CSV file in one node's documents folder, then open it through any door. The file stays available if you kill " +
-			"that node.\n")
-		o.Line("  %s %s\n", save, quote(d.p, filepath.Join(d.dir, nodes[0].Name, datadir.Libraries, demoLibrary, demoSaved+".csv")))
-		for _, n := range nodes {
-			o.Line("  %s/doc/%s", n.Door, demoSaved)
-		}
-		o.Line("")
 	}
-	o.Line("Kill a node, watch the others take over, and restart it. A restarted node stays in the foreground of its terminal.")
-	o.Line("After you kill a node, run the demo env line again, so that usher connects to a running node:\n")
-	for _, n := range nodes {
-		o.Line("  %s %d\n  %s\n", killCommand(d.p), n.PID, n.Start)
-	}
+	last := nodes[len(nodes)-1]
+	o.Line("To kill %s and start it again:\n\n  %s %d\n  %s\n", last.Name, killCommand(d.p), last.PID, last.Start)
 }

@@ -35,15 +35,35 @@ func Describe(p *command.Program, dir, dataDir string) builtin.DemoFunc {
 		if err != nil {
 			return nil
 		}
-		defer c.Close()
-		ctx, cancel := context.WithTimeout(ctx, describeTimeout)
-		defer cancel()
-		members, err := c.Nodes(ctx, api.Stale()) // the page also works without a quorum
-		if err != nil {
-			return nil
-		}
-		return &builtin.Demo{Nodes: demoNodes(s.Ready.Nodes, members.Items), Kill: fmt.Sprintf("%s %d", killCommand(p), os.Getpid())}
+		return describeAt(ctx, p, c, func(members []api.Node) []builtin.DemoNode { return demoNodes(s.Ready.Nodes, members) })
 	}
+}
+
+// Describe is the builtin.DemoFunc of a development agent.
+func (d *DevAgent) Describe(ctx context.Context) *builtin.Demo {
+	c, err := d.dir.Client(d.name)
+	if err != nil {
+		return nil
+	}
+	return describeAt(ctx, d.p, c, func(members []api.Node) []builtin.DemoNode {
+		var started []ReadyNode
+		for _, m := range members {
+			started = append(started, ReadyNode{ID: m.ID, Door: "http://" + m.Door, Start: devJoinCommand})
+		}
+		return demoNodes(started, members)
+	})
+}
+
+// describeAt describes the cluster as the agent behind c sees it, and closes c.
+func describeAt(ctx context.Context, p *command.Program, c *api.Client, nodes func([]api.Node) []builtin.DemoNode) *builtin.Demo {
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	members, err := c.Nodes(ctx, api.Stale()) // the page also works without a quorum
+	if err != nil {
+		return nil
+	}
+	return &builtin.Demo{Nodes: nodes(members.Items), Kill: fmt.Sprintf("%s %d", killCommand(p), os.Getpid())}
 }
 
 // demoNodes returns the nodes that the demo has started, unless they have been removed from the cluster since.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
@@ -30,10 +32,17 @@ func (h *Host) agentCommand() *cli.Command {
 			"the environment overrides the file. If the machine is not a node yet, use --join to join a cluster. SIGTERM and " +
 			"SIGINT stop the agent after open requests have finished, and SIGTERM also moves the apps with data to other nodes; " +
 			"a second signal stops it immediately. SIGHUP reloads the " +
-			"configuration, as usher node reload does, but stops an agent that runs in a terminal.",
-		Flags: append(command.ConfigFlags(), command.BoolFlag("print-config",
-			"print the effective configuration with the origin of each value, and exit"), demo,
-			command.BoolFlag("service", "run under the Windows service manager; see usher service install")),
+			"configuration, as usher node reload does, but stops an agent that runs in a terminal. " +
+			"With --dev, the agent needs no setup. It uses a temporary directory, free ports on loopback and the built-in engine, and " +
+			"forms a cluster only with this user's other development agents. Ctrl-C removes it and its data.",
+		Flags: slices.Concat(
+			[]cli.Flag{command.BoolFlag("dev", "run a disposable development agent; add others with --dev --join 127.0.0.1")},
+			command.ConfigFlags(),
+			[]cli.Flag{
+				command.BoolFlag("print-config", "print the effective configuration with the origin of each value, and exit"), demo,
+				command.BoolFlag("service", "run under the Windows service manager; see usher service install"),
+			},
+		),
 		Action: h.agentAction,
 	}
 }
@@ -90,7 +99,11 @@ func (h *Host) agentRun(c *cli.Context) (err error) {
 			Demo:        demo.Describe(h.Program, c.String("demo"), cfg.DataDir),
 			Binary:      newBinary(h.Program),
 		}
-		return openWhenUnlocked(ctx, c.String("demo") != "", func() (RunningAgent, error) { return h.Node.Open(cfg, o) })
+		a, err := openWhenUnlocked(ctx, c.String("demo") != "", func() (RunningAgent, error) { return h.Node.Open(cfg, o) })
+		if isCollision(err) {
+			err = h.withCollisions(ctx, cfg, err)
+		}
+		return a, err
 	})
 	if err != nil {
 		return err
@@ -153,13 +166,23 @@ func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, flagged bool, l
 			"%s is missing: the node in this directory cannot run without it", lost)
 	}
 	if len(cfg.Cluster.Join) == 0 {
-		return command.Permanent("create a cluster with usher init, or join one with usher agent --join HOST",
+		return command.Permanent("create a cluster with usher init, or join one with usher agent --join HOST; "+devHint,
 			"there is no node in %s", cfg.DataDir)
 	}
-	if cfg.Cluster.SecretFile != "" {
-		return h.joinOrCreate(ctx, cfg, log, stdout)
+	ctx, cancel := h.UntilSignal(ctx)
+	defer cancel()
+	o := setup.JoinOptions{Now: h.Now, Progress: func(line string) { log.Info().Str("progress", line).Msg("joining") }}
+	if cfg.Cluster.SecretFile == "" {
+		o.Token, err = joinToken(ctx, h.Program, cfg)
 	}
-	answer, err := h.join(ctx, cfg, false, func(line string) { log.Info().Str("progress", line).Msg("joining") })
+	// An agent that joined and then failed to start would leave a member behind.
+	if err := h.withCollisions(ctx, cfg, err); err != nil {
+		return err
+	}
+	if cfg.Cluster.SecretFile != "" {
+		return h.joinOrCreate(ctx, cfg, o, log, stdout)
+	}
+	answer, err := h.Node.Join(ctx, cfg, o)
 	if err != nil {
 		return err
 	}

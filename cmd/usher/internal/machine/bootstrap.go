@@ -14,10 +14,7 @@ import (
 
 // joinOrCreate makes this machine a node by means of the cluster secret. stdout must not be queued, so that a failure to print a new
 // cluster's recovery key is noticed.
-func (h *Host) joinOrCreate(ctx context.Context, cfg config.Config, log zerolog.Logger, stdout io.Writer) (err error) {
-	ctx, cancel := h.UntilSignal(ctx)
-	defer cancel()
-	o := setup.JoinOptions{Now: h.Now, Progress: func(line string) { log.Info().Str("progress", line).Msg("joining") }}
+func (h *Host) joinOrCreate(ctx context.Context, cfg config.Config, o setup.JoinOptions, log zerolog.Logger, stdout io.Writer) (err error) {
 	if o.Token, err = h.Node.Discover(ctx, cfg, o); err != nil {
 		return err
 	}

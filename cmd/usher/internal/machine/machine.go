@@ -68,6 +68,8 @@ type Node interface {
 	Bootstrap(cfg config.Config, now func() time.Time, showKey func(string) error) (setup.InitResult, error)
 	Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error)
 	Discover(ctx context.Context, cfg config.Config, o setup.JoinOptions) (token string, err error)
+	// Collisions returns an error for the data directory and for each port that an agent could not have now.
+	Collisions(ctx context.Context, cfg config.Config) []error
 	Open(cfg config.Config, o agent.Options) (RunningAgent, error)
 	Restore(ctx context.Context, cfg config.Config, o setup.RestoreOptions) (setup.InitResult, error)
 	Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error)
@@ -123,6 +125,12 @@ func (m systemNode) Join(ctx context.Context, cfg config.Config, o setup.JoinOpt
 
 func (systemNode) Discover(ctx context.Context, cfg config.Config, o setup.JoinOptions) (string, error) {
 	return asOwner(cfg.DataDir, func() (string, error) { return setup.Discover(ctx, cfg, o) })
+}
+
+func (systemNode) Collisions(ctx context.Context, cfg config.Config) []error {
+	// The check creates the lock file. If that cannot be given to the owner, the join or start that follows reports it.
+	problems, _ := asOwner(cfg.DataDir, func() ([]error, error) { return agent.Collisions(ctx, cfg), nil })
+	return problems
 }
 
 func (m systemNode) Open(cfg config.Config, o agent.Options) (RunningAgent, error) {

@@ -100,7 +100,7 @@ func (h *Host) joinRun(c *cli.Context) error {
 
 func (h *Host) joinAsNew(c *cli.Context, cfg config.Config) (pki.JoinAnswer, error) {
 	g := h.NewProgress()
-	a, err := h.join(c.Context, cfg, h.Terminal.In, func(line string) {
+	a, err := h.join(c.Context, cfg, func(line string) {
 		g.Show("%s", line)
 		g.Done() // each cause of a failure is reported only once, so the next message must not replace it
 	})
@@ -141,12 +141,12 @@ func otherClusterError(cfg config.Config, m setup.Membership) error {
 		"%s belongs to another cluster than the node in %s, which is in cluster %s", what, cfg.DataDir, m.ClusterID)
 }
 
-// join reads the join token and joins the cluster. If ask is true, it asks for a token that was not given.
-func (h *Host) join(ctx context.Context, cfg config.Config, ask bool, report func(string)) (pki.JoinAnswer, error) {
+// join reads the join token and joins the cluster. At a terminal, it asks for a token that was not given.
+func (h *Host) join(ctx context.Context, cfg config.Config, report func(string)) (pki.JoinAnswer, error) {
 	ctx, cancel := h.UntilSignal(ctx)
 	defer cancel()
 	token, err := joinToken(ctx, h.Program, cfg)
-	if ask && errors.Is(err, errNoJoinToken) {
+	if h.Terminal.In && errors.Is(err, errNoJoinToken) {
 		token, err = h.AskSecret(ctx, "join token (not shown)")
 	}
 	if err != nil {

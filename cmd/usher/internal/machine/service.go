@@ -18,8 +18,11 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/service"
 )
 
-// agentAction runs the agent, directly or as a Windows service.
+// agentAction runs the agent, directly, for development, or as a Windows service.
 func (h *Host) agentAction(c *cli.Context) error {
+	if c.Bool("dev") {
+		return h.devRun(c)
+	}
 	if !c.Bool("service") {
 		return h.agentRun(c)
 	}

@@ -106,12 +106,12 @@ func (o *Printer) colorWord(word string) string {
 	}
 	color := ""
 	switch word {
-	case "alive", "active", "healthy", "valid", "succeeded", "yes":
+	case "alive", "active", "healthy", "valid", "succeeded":
 		color = green
 	case "draining", "standby", "suspect", "unhealthy", "unknown", "left", "used up", "paused", "pending", "claimed", "started",
 		"skipped", "cancelled":
 		color = yellow
-	case "failed", "dead", "lost", "missed", "expired", "revoked", "no":
+	case "failed", "dead", "lost", "missed", "expired", "revoked":
 		color = red
 	default:
 		return word

@@ -47,3 +47,6 @@ func OwnedByUs(info os.FileInfo) bool {
 
 // WritableByOthers reports whether users other than the owner may create files in a directory.
 func WritableByOthers(dir os.FileInfo) bool { return dir.Mode().Perm()&0o022 != 0 }
+
+// AccessibleByOthers reports whether users other than the owner have any permission for a file.
+func AccessibleByOthers(info os.FileInfo) bool { return info.Mode().Perm()&0o077 != 0 }

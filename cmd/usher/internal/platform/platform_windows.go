@@ -46,3 +46,6 @@ func OwnedByUs(os.FileInfo) bool { return true }
 
 // WritableByOthers always returns false, because each Windows user has a private temporary directory.
 func WritableByOthers(os.FileInfo) bool { return false }
+
+// AccessibleByOthers always returns false, for the same reason.
+func AccessibleByOthers(os.FileInfo) bool { return false }

@@ -87,7 +87,7 @@ func awaitRun(c *command.Call, o api.Occurrence, follow bool) (api.Occurrence, e
 		case o.Waits != "":
 			g.Show("%s is waiting: %s", o.Task, o.Waits)
 		case !follow:
-			g.Show("%s is %s%s, attempt %d", o.Task, o.State, onNode(o), o.Attempt)
+			g.Show("%s: %s%s, attempt %d", o.Task, o.State, onNode(o), o.Attempt)
 		}
 		return isTerminal(o), err
 	})

@@ -29,9 +29,10 @@ Usage:
   bench.sh scale [--nodes N,N|none] [--simulated N,N|none] [--settle DURATION] [--time DURATION]
       CPU time, memory, connections and traffic of the central node and the others in idle clusters of 3, 10 and 30
       agents, and of 100 nodes in fake time. Needs ss; --simulated 300 needs more than 10 GB of memory
-  bench.sh failover [--kills N] [--moves N] [--nodes N,N]
+  bench.sh failover [--kills N] [--moves N] [--nodes N,N] [--only losses|stalls] [--consul PATH]
       how long writes are unavailable when the leader is killed, stopped, cut off, or moved as planned;
-      half an hour. Cutting off needs root
+      and what works while all agents stall, beside Consul if it is installed (conda-forge has it);
+      35 minutes. Cutting off needs root
   bench.sh door [--rounds N] [--time DURATION] [--work NAME,...] [--connections N] [--sockets N]
       the door's CPU time per request and memory per WebSocket, compared with HAProxy, nginx and Caddy;
       half an hour on two cores

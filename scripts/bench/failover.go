@@ -55,11 +55,13 @@ type failing struct {
 // value or a later one.
 func failover(ctx context.Context, args []string, out, progress io.Writer) error {
 	var kills, moves int
-	var sizes string
+	var sizes, only, consul string
 	r, err := report.Parse(ctx, "failover", args, out, progress, func(f *flag.FlagSet) {
 		f.IntVar(&kills, "kills", 40, "number of times the leader is killed; it is stopped and cut off an eighth as often")
 		f.IntVar(&moves, "moves", 40, "how often the leadership is moved")
 		f.StringVar(&sizes, "nodes", "3,5", "sizes of the clusters")
+		f.StringVar(&only, "only", "", "run only one part: losses or stalls")
+		f.StringVar(&consul, "consul", "consul", "Consul binary to compare with during stalls; skipped if it is not installed")
 	})
 	if err != nil {
 		return err
@@ -67,6 +69,18 @@ func failover(ctx context.Context, args []string, out, progress io.Writer) error
 	nodes, err := report.Numbers(sizes, 3, 9)
 	if err != nil {
 		return err
+	}
+	if !slices.Contains([]string{"", "losses", "stalls"}, only) {
+		return fmt.Errorf("%w: --only must be losses or stalls", report.ErrUsage)
+	}
+	var slow stallResults
+	if only != "losses" {
+		if slow, err = stalls(ctx, r, consul); err != nil {
+			return err
+		}
+	}
+	if only == "stalls" {
+		return r.Finish(slow.facts, slow.tables, slow.goals...)
 	}
 	m := &failing{Run: r}
 	missing := world.Missing()
@@ -100,7 +114,7 @@ func failover(ctx context.Context, args []string, out, progress io.Writer) error
 		facts = append(facts, "SKIPPED: black holes: "+missing)
 	}
 	table, goals := m.figures()
-	return r.Finish(facts, []report.Table{table}, goals...)
+	return r.Finish(append(facts, slow.facts...), append(slow.tables, table), append(goals, slow.goals...)...)
 }
 
 // holes measures failover when the leader's network is disconnected, on a cluster in network namespaces.

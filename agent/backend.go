@@ -89,7 +89,7 @@ func (b *backend) Raft() admin.RaftStatus {
 	return admin.RaftStatus{
 		State: st.State, Leader: st.Leader, Term: st.Term, LastIndex: st.LastIndex, CommitIndex: st.CommitIndex,
 		AppliedIndex: st.AppliedIndex, Voters: st.Voters, Nonvoters: st.Nonvoters, Quorum: st.Quorum(),
-		LastContact: st.LastContact, Slow: st.Slow,
+		LastContact: st.LastContact, Slow: st.Slow, ExtraTime: b.store.ExtraTime(),
 	}
 }
 
@@ -125,6 +125,7 @@ func (b *backend) Local() rpc.Local {
 	}
 	out.Warnings, out.Ports = node.Texts(out.Notices), (*rpc.Ports)(b.ports.Status())
 	out.BackupDue, out.SavesNoLibraries = b.saver.Overdue(), b.saver.OpenFile == nil
+	out.Stalling = b.store.Stalling()
 	out.Refuses = b.newcomers.refused()
 	out.SignIn = b.projection.LastSignIn()
 	for _, d := range b.store.Differing() {

@@ -54,7 +54,8 @@ func (a *Agent) openConsensus(r *running, fail func(error)) (err error) {
 	r.store, err = consensus.Open(consensus.Config{
 		Self: n.Self, Stores: a.guard.Stores, FSM: r.state, Cache: filepath.Join(a.cfg.DataDir, datadir.Cache),
 		Listener: a.port.Listen(transport.ProtoRaft), Dial: a.nodes.DialFunc(transport.ProtoRaft),
-		Forward: a.calls, Election: a.cfg.Cluster.ElectionTimeout, Now: n.Now, Fatal: fail, Reachable: a.nodes.Reachable,
+		Election: a.cfg.Cluster.ElectionTimeout, FixedElection: a.cfg.Cluster.FixedElection,
+		Forward: a.calls, Now: n.Now, Fatal: fail, Reachable: a.nodes.Reachable,
 		Pulse: consensus.Pulse{
 			Boot: a.guard.Boot.Number, Listener: a.port.Listen(transport.ProtoPulse), Remote: remoteID,
 			Dial: a.nodes.DialFunc(transport.ProtoPulse), Refused: a.nodes.Refused,
@@ -79,7 +80,7 @@ func (a *Agent) openGossip(r *running) (err error) {
 	r.gossip, err = membership.Open(membership.Config{
 		Self: n.Self, Boot: a.guard.Boot.Number, Name: n.Name(), Version: a.opts.Version, Class: a.own.Identity.Class,
 		Advertise: a.advertise, Packets: a.port.Listen(transport.ProtoGossip), Streams: a.port.Listen(transport.ProtoGossipStream),
-		Dial: a.nodes.DialGossip, Contacts: a.nodes.Contacts, PeerOf: remoteID, Now: n.Now,
+		Dial: a.nodes.DialGossip, Contacts: a.nodes.Contacts, PeerOf: remoteID, Delayed: r.store.Delayed, Now: n.Now,
 		Large: func() bool { v := n.View(); return consensus.Large(v, len(v.Nodes())) },
 		Log:   logs.For(n.Log, "gossip"), Registerer: a.registry,
 	})

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs seeded simulations in fake time: of the replicated state alone (raft), whole clusters (cluster), license seats
-# (seats), reverted and cloned machines (copies), engines beside standby nodes (standby), or the scheduler.
+# (seats), reverted and cloned machines (copies), engines beside standby nodes (standby), stalling nodes (slow), or the scheduler.
 # agent/clustertest/sim/doc.go and agent/scheduler/soak_test.go describe the faults and the checks.
 #
 #   ./scripts/sim.sh                                both: 10,000 seeds of raft, 300 of cluster
@@ -24,7 +24,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 what=both seeds='' from=1 lasts='' jobs='' seed='' repeat=1 log=false operations=2000000 occurrences=100000
-case ${1:-} in raft | cluster | copies | standby | seats | scheduler) what=$1; shift ;; esac
+case ${1:-} in raft | slow | cluster | copies | standby | seats | scheduler) what=$1; shift ;; esac
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) help && exit ;;
@@ -47,7 +47,7 @@ done
 for n in "$from" "${seeds:-1}" "${jobs:-1}" "${seed:-1}" "$repeat" "$operations" "$occurrences"; do
   [[ $n =~ ^[1-9][0-9]*$ ]] || usage_error "$n is not a positive integer"
 done
-if [ "$what" = both ] && [ -n "$seed$seeds" ]; then usage_error "--seed and --seeds need a simulation: raft, cluster, copies, standby, seats or scheduler"; fi
+if [ "$what" = both ] && [ -n "$seed$seeds" ]; then usage_error "--seed and --seeds need a simulation: raft, slow, cluster, copies, standby, seats or scheduler"; fi
 
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
@@ -69,7 +69,7 @@ run() {
     USHER_TESTS=slow "$tmp/sim" -test.run '^TestSoak$' -test.v -test.timeout 2h -soak.seed "$2" -soak.occurrences "$occurrences"
     return
   fi
-  case $1 in cluster) test=TestCluster ;; copies) test=TestCopies ;; standby) test=TestStandby ;; seats) test=TestSeats ;; esac
+  case $1 in slow) test=TestSlow ;; cluster) test=TestCluster ;; copies) test=TestCopies ;; standby) test=TestStandby ;; seats) test=TestSeats ;; esac
   "$tmp/sim" -test.run "^$test\$" -test.v -test.parallel 1 -test.timeout "$4" -sim.from "$2" -sim.seeds "$3" -sim.for "$time" -sim.operations "$operations" "${@:5}"
 }
 
@@ -133,7 +133,7 @@ ok=0
 case $what in
   raft) many raft "${seeds:-10000}" 4 || ok=1 ;;
   cluster) many cluster "${seeds:-300}" 2 || ok=1 ;;
-  copies | standby) many "$what" "${seeds:-100}" 2 || ok=1 ;;
+  slow | copies | standby) many "$what" "${seeds:-100}" 2 || ok=1 ;;
   seats | scheduler) many "$what" "${seeds:-1}" 1 || ok=1 ;;
   both)
     many raft 10000 4 || ok=1

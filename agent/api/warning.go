@@ -109,6 +109,7 @@ const (
 	WarnStatesDiffer    = "states_differ"     // the replicated state differs between nodes
 	WarnNodeFailed      = "node_failed"
 	WarnNodeSilent      = "node_silent" // a node has not responded recently
+	WarnNodeSlow        = "node_slow"   // a node is running, but its agent stalls repeatedly
 	WarnEngineUnhealthy = "engine_unhealthy"
 	WarnDocumentFailed  = "document_failed"  // the newest version of a document cannot be served, or has crashed
 	WarnAppWrites       = "app_writes"       // an app writes files into its copy, and has not declared whether they must last
@@ -163,7 +164,7 @@ const (
 func WarningCodes() []string {
 	return []string{
 		WarnNewUsersRefused, WarnNoState, WarnNoQuorum, WarnElection, WarnQuorumAtRisk,
-		WarnSiteHoldsQuorum, WarnStatesDiffer, WarnNodeFailed,
+		WarnSiteHoldsQuorum, WarnStatesDiffer, WarnNodeFailed, WarnNodeSlow,
 		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnDocumentFailed, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,

@@ -36,6 +36,7 @@ import (
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/cluster/restart"
 	"github.com/ushercluster/usher/agent/cluster/setup"
@@ -370,11 +371,14 @@ func (c *Cluster) Central() *Node {
 	return nil
 }
 
+// electedWithin allows for two election timeouts that faults have lengthened, and for a series of split votes.
+const electedWithin = 4 * consensus.MaxElection
+
 // WaitCentral waits until a node other than those given leads.
 func (c *Cluster) WaitCentral(not ...*Node) *Node {
 	c.T.Helper()
 	var found *Node
-	c.Eventually(15*time.Second, "a central node", func() bool {
+	c.Eventually(electedWithin, "a central node", func() bool {
 		found = c.Central()
 		for _, n := range not {
 			if found == n {

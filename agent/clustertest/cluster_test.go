@@ -86,8 +86,9 @@ func TestWriteToSilentLeaderIsRetriedAtItsSuccessor(t *testing.T) {
 		c.Net.Isolate(central.Host)
 		began := time.Now()
 		set(t, other, "session.scope", "document")
-		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("a write that was forwarded to the silent leader took %v, want at most 3s", took)
+		// Elections take a random time. The limit only shows that the write did not wait for its call to time out.
+		if took, most := time.Since(began), 16*other.Config.Cluster.ElectionTimeout; took > most {
+			t.Errorf("a write that was forwarded to the silent leader took %v, want at most %v", took, most)
 		}
 	})
 }

@@ -175,7 +175,7 @@ func TestSurvivorRecoversAfterTwoOfThreeDisksAreLost(t *testing.T) {
 		}
 		survivor.Start()
 		survivor.WaitReady()
-		c.Eventually(5*time.Second, "a central node", func() bool { return survivor.Agent.Status().IsLeader })
+		c.Eventually(electedWithin, "a central node", func() bool { return survivor.Agent.Status().IsLeader })
 		v := survivor.Agent.View()
 		if fsm.SessionScope.In(v) != "document" || len(v.Nodes()) != 1 || len(v.RemovedNodes()) != 2 || v.Revision() <= r.Revision {
 			t.Errorf("scope %q, %d nodes, %d removed, revision %d after %d; want document, 1, 2 and a later revision",

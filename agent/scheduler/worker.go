@@ -370,20 +370,18 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 	// Abort the run from a timer, because that fires even while a renewal hangs.
 	abort := time.AfterFunc(fsm.LeaseAbort-time.Since(sent), func() { cancel(errLeaseExpired) })
 	defer abort.Stop()
-	pause := fsm.LeaseRenew - time.Since(sent)
+	pause := renewalPause(time.Since(sent))
 	for cadence.Sleep(ctx, pause) == nil {
 		at := time.Now()
-		try, done := context.WithTimeout(ctx, fsm.LeaseRenew)
-		_, err := j.apply(try, fsm.Proposal{
+		_, err := j.apply(ctx, fsm.Proposal{
 			Known:   j.cfg.Store.View().Revision(),
 			Command: &fsm.RenewOccurrence{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self},
 		})
-		done()
 		switch {
 		case err == nil:
 			j.metrics.renewals.WithLabelValues("ok").Inc()
 			abort.Reset(fsm.LeaseAbort - time.Since(at))
-			pause = fsm.LeaseRenew - time.Since(at)
+			pause = renewalPause(time.Since(at))
 		case refusal(err) != nil:
 			j.metrics.renewals.WithLabelValues("refused").Inc()
 			cancel(errLeaseLost)
@@ -396,6 +394,12 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 			pause = renewRetryDelay
 		}
 	}
+}
+
+// renewalPause returns the pause before the next renewal, given how long the last one took. After a slow renewal, the next one starts
+// early, so that it may take longer still.
+func renewalPause(took time.Duration) time.Duration {
+	return max(fsm.LeaseRenew-4*took, 0)
 }
 
 // recordEnd records the attempt's outcome. It retries until the command is committed or rejected, or the stop timeout expires.

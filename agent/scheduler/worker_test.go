@@ -487,6 +487,28 @@ func TestPartitionedWorkerAbortsBeforeRunIsReassigned(t *testing.T) {
 	})
 }
 
+func TestRunSurvivesSlowRenewals(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		for _, m := range c.nodes {
+			m.work = busyFor(90 * time.Second)
+		}
+		var renewals atomic.Int64
+		c.fault = func(_ peer.ID, cmd fsm.Command) fault {
+			if _, renew := cmd.(*fsm.RenewOccurrence); renew {
+				return fault{delay: []time.Duration{12 * time.Second, 4 * time.Second}[renewals.Add(1)%2]}
+			}
+			return fault{}
+		}
+		c.put(one("sales"))
+		c.lead(c.nodes[0])
+		time.Sleep(3 * time.Minute)
+		if o := c.only("sales"); o.State != fsm.OccurrenceSucceeded || o.Attempt != 1 {
+			t.Errorf("occurrence = %+v, want succeeded at attempt 1", o)
+		}
+	})
+}
+
 // Renewals are delayed before they are timestamped. The worker measures the lease from when it sent them, so a partitioned node
 // aborts correspondingly earlier.
 func TestLeaseIsMeasuredFromSendingOfRenewal(t *testing.T) {

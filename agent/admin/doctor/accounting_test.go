@@ -57,6 +57,7 @@ var checkAccounts = map[string]account{
 	"reach *":               {code: api.WarnNodeFailed},
 	"back()":                {code: api.WarnNodeFailed},
 	"clock":                 {notice: "clock"},
+	"stalls":                {code: api.WarnNodeSlow},
 	"quorum":                {code: api.WarnNoQuorum},
 	"site":                  {reason: setUpOnce},
 	"voters by site":        {code: api.WarnSiteHoldsQuorum},

@@ -27,6 +27,11 @@ func connections(f Facts) []api.Line {
 	for _, p := range f.Peers {
 		there, back := "reach "+p.Name, "reached by "+p.Name
 		tried := strings.Join(p.Addrs, ", ")
+		if failed := cmp.Or(p.Err, p.BackErr); failed != nil && slices.Contains(f.Stalling, p.Name) {
+			out = append(out, ok(there, "it is running, but stalls, and a test connection failed: %s", oneLine(failed)).As(api.VerdictWarning,
+				hint.SlowMachines(p.Name)))
+			continue
+		}
 		if p.Err != nil {
 			out = append(out, ok(there, "cannot connect to %s: %s", tried, oneLine(p.Err)).As(api.VerdictFailed,
 				"is "+p.Name+" running, and does the firewall allow connections from this node to its cluster port?"+portCommand(p.Addrs)))
@@ -36,6 +41,15 @@ func connections(f Facts) []api.Line {
 		out = append(out, p.back(f, back))
 	}
 	return out
+}
+
+// stalls returns a report line if any agent stalls.
+func stalls(f Facts) []api.Line {
+	if len(f.Stalling) == 0 {
+		return nil
+	}
+	return one(ok("stalls", "the agent stalls repeatedly on %s", strings.Join(f.Stalling, ", ")).As(api.VerdictWarning,
+		hint.SlowMachines(f.Stalling...)))
 }
 
 // portCommand suggests a shell command that tests the first address, or returns "" if there is no valid address.
@@ -138,12 +152,14 @@ func quorum(f Facts) []api.Line {
 	if r == nil {
 		return f.unknown(check)
 	}
-	reached := len(r.Voters) - len(r.Unreachable)
+	// A voter that stalls may miss a dial, but its pulses arrive.
+	unreachable := slices.DeleteFunc(slices.Clone(r.Unreachable), func(name string) bool { return slices.Contains(f.Stalling, name) })
+	reached := len(r.Voters) - len(unreachable)
 	servers := fmt.Sprintf("%d of %d voters reachable", reached, len(r.Voters))
 	switch {
 	// Without a reachable majority there is no quorum. Raft may still report one, because it notices slightly later than the dials.
 	case reached <= len(r.Voters)/2:
-		return one(ok(check, "no quorum: %s%s", servers, missing(r.Unreachable)).As(api.VerdictFailed,
+		return one(ok(check, "no quorum: %s%s", servers, missing(unreachable)).As(api.VerdictFailed,
 			"start the unreachable voters; if most voters and their disks are permanently lost, run usher recover on a remaining one"))
 	case !r.Quorum, r.Central == "":
 		return one(ok(check, "%s, but there is no central node", servers).As(api.VerdictFailed,
@@ -155,8 +171,8 @@ func quorum(f Facts) []api.Line {
 		}
 		return one(ok(check, "%s; %s is central, but %s", servers, r.Central, last).As(api.VerdictWarning,
 			"see the other checks that mention "+r.Central))
-	case len(r.Unreachable) > 0:
-		return one(ok(check, "%s%s; %s is central", servers, missing(r.Unreachable), r.Central).As(api.VerdictWarning,
+	case len(unreachable) > 0:
+		return one(ok(check, "%s%s; %s is central", servers, missing(unreachable), r.Central).As(api.VerdictWarning,
 			"start the unreachable voters; if one is permanently lost, run usher node remove NODE and join a replacement"))
 	case len(r.Voters) == 2:
 		return one(ok(check, "%s; %s is central; a cluster with two voters cannot tolerate a failure", servers,

@@ -136,6 +136,10 @@ func cases() []struct {
 			f.Peers[1] = Peer{Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Err: errDial}
 			f.Raft.Unreachable = []string{"n3"}
 		}},
+		{"peers stall", func(f *Facts) {
+			f.Peers[1] = Peer{Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Err: errDial}
+			f.Raft.Unreachable, f.Stalling = []string{"n2", "n3"}, []string{"n2", "n3"}
+		}},
 		{"no way back", func(f *Facts) { f.Peers[1].BackErr = errors.New("dial 10.0.0.1:14747: i/o timeout") }},
 		{"peer too old to be asked", func(f *Facts) {
 			f.Peers[1].QueryErr, f.Peers[1].Timed = errors.New("there is nothing at /v1/internal/reach"), false

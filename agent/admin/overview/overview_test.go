@@ -107,6 +107,22 @@ func TestUnresponsiveCentralNodeIsNotSuggestedForRemoval(t *testing.T) {
 	}
 }
 
+func TestStallingNodesAreNamedInsteadOfReportedAsDown(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	s := State{
+		View: tr.FSM.View(), Self: statetest.N1, Raft: rest.RaftStatus{Voters: []peer.ID{statetest.N1, statetest.N2, statetest.N3}},
+		Peers: PeersByID{
+			statetest.N2: {ID: statetest.N2, Status: peer.StatusSuspect}, statetest.N3: {ID: statetest.N3, Status: peer.StatusFailed},
+		},
+	}
+	s.Local.Stalling = []peer.ID{statetest.N2, statetest.N3}
+	w := fmt.Sprint(withLists(s).warnings())
+	if strings.Contains(w, "start ") || !strings.Contains(w, "node gamma is running, but its agent stalls") {
+		t.Errorf("the warnings are %s, want one that gamma stalls, and no advice to start a node", w)
+	}
+}
+
 func TestWarningNamesNodeBlockingCARotation(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -254,10 +255,10 @@ func (s State) quorumWarnings() []api.Warning {
 	// Gossip notices failures later than Raft and still sees a majority, so the text omits the number of reachable voters, which
 	// would mislead.
 	case !s.Raft.Quorum && reachable > voters/2:
-		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters),
+		return append(out, ClusterWarning(api.WarnNoQuorum, s.noQuorumAdvice(reachable, voters),
 			"this node has no contact with a central node; settings, tasks and tokens cannot be changed")...)
 	case !s.Raft.Quorum:
-		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters),
+		return append(out, ClusterWarning(api.WarnNoQuorum, s.noQuorumAdvice(reachable, voters),
 			"no quorum: %d of %d voters reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
 	case voters > 1 && reachable <= voters/2+1 && reachable < voters:
 		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "",
@@ -273,8 +274,20 @@ func (s State) quorumWarnings() []api.Warning {
 	return out
 }
 
-func noQuorumAdvice(reachable, voters int) string {
+func (s State) noQuorumAdvice(reachable, voters int) string {
+	var slow []string
+	running := 0
+	for _, id := range s.Raft.Voters {
+		if s.stalls(id) {
+			slow = append(slow, rest.RefOf(s.View, id).Name)
+		}
+		if s.stalls(id) || s.Alive(id) {
+			running++
+		}
+	}
 	switch {
+	case len(slow) > 0 && running > voters/2:
+		return hint.SlowMachines(slow...)
 	case reachable > voters/2:
 		return "if this persists, run usher doctor on another node to check that it can reach this one"
 	case reachable <= 1:
@@ -283,10 +296,18 @@ func noQuorumAdvice(reachable, voters int) string {
 	return ""
 }
 
+// stalls reports whether a node is running but stalls, so that it may seem to be down.
+func (s State) stalls(id peer.ID) bool {
+	return slices.Contains(s.Local.Stalling, id) && s.Peers.Of(id).Status != peer.StatusLeft
+}
+
 func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 	var out []api.Warning
 	for _, n := range nodes {
 		switch unreachable := slices.Contains(s.unreachable, n.ID); {
+		case s.stalls(n.ID):
+			out = append(out, NewWarning(api.WarnNodeSlow, nodeObject(n.Name),
+				"node "+n.Name+" is running, but its agent stalls repeatedly", hint.SlowMachines(n.Name)))
 		// This node has a quorum, so the central node's heartbeats still arrive. The central node is therefore running, and the
 		// usual advice to remove it would be wrong.
 		case n.Central && s.Raft.Quorum && (unreachable || n.Status == peer.StatusFailed || n.Status == peer.StatusSuspect):
@@ -458,7 +479,7 @@ func whyImpossible(v fsm.View, id string) string {
 	code, object, _ := strings.Cut(id, "/")
 	name, _, _ := strings.Cut(object, "/")
 	aboutNode := []string{api.WarnNodeFailed, api.WarnNodeSilent, api.WarnEngineUnhealthy, api.WarnEngineSaturated, api.WarnBackupOverdue,
-		api.WarnCAWaits, api.WarnNotice, api.WarnEngineFailing}
+		api.WarnCAWaits, api.WarnNotice, api.WarnEngineFailing, api.WarnNodeSlow}
 	switch {
 	case !slices.Contains(api.WarningCodes(), code):
 		return "its code is unknown"

@@ -92,7 +92,8 @@ type RaftStatus struct {
 	// LastContact is the time since this node last knew that it was up to date. It is zero on the leader, and negative if the node
 	// has never been up to date.
 	LastContact time.Duration
-	Slow        bool // see consensus.Status
+	ExtraTime   time.Duration // see consensus.Store.ExtraTime
+	Slow        bool          // see consensus.Status
 }
 
 // ContactWithin reports whether a leader has contacted this node within d. It allows for the pause between slow heartbeats.

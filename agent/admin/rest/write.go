@@ -225,7 +225,7 @@ func (c *Call) ContextWithCredential() context.Context {
 }
 
 // AwaitApplied takes the result and error of a proposal. If the proposal succeeded, it waits until this node's state includes the
-// change, and bases the response on that state. It fails if this node does not catch up within CatchUpTimeout.
+// change, and bases the response on that state. It fails if this node does not catch up in time.
 func (c *Call) AwaitApplied(r fsm.Result, err error) (fsm.Result, error) {
 	if err == nil {
 		err = r.Err()
@@ -235,7 +235,7 @@ func (c *Call) AwaitApplied(r fsm.Result, err error) (fsm.Result, error) {
 	}
 	v := c.s.cfg.Backend.View()
 	if v.Revision() < r.Revision {
-		ctx, cancel := context.WithTimeout(c.BoundedContext(), CatchUpTimeout)
+		ctx, cancel := context.WithTimeout(c.BoundedContext(), CatchUpTimeout+c.s.cfg.Backend.Raft().ExtraTime)
 		defer cancel()
 		v, err = c.WaitForRevision(ctx, r.Revision)
 	}

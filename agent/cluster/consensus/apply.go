@@ -35,7 +35,7 @@ var errMoving = errors.New("the central role is being moved")
 var ErrNotLeader = errors.New("not the leader")
 
 // Apply applies a command to the cluster's state and returns its result. It may be called on any node. It retries for up to ten
-// seconds with the same command ID, so the command is applied at most once.
+// seconds, plus ExtraTime, with the same command ID, so the command is applied at most once.
 //
 // The error is a *fsm.Error if the state machine rejected the command, or else ErrNoQuorum, ErrBusy, ErrDenied, ErrClosed,
 // ErrUnknown or the context's error. If an earlier attempt may have reached a leader, ErrUnknown is joined with the last error.
@@ -44,7 +44,7 @@ func (s *Store) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	if err := s.prepare(&p); err != nil {
 		return fsm.Result{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout+s.ExtraTime())
 	defer cancel()
 	return s.retry(ctx, p)
 }
@@ -91,7 +91,7 @@ func (s *Store) retry(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 			sent = sent || !errors.As(err, &not)
 			last = err
 		}
-		if time.Since(leaderless) >= leaderlessWait || !waitFor(ctx, changed, wait) {
+		if time.Since(leaderless) >= leaderlessWait+s.ExtraTime() || !waitFor(ctx, changed, wait) {
 			return fsm.Result{}, s.giveUpError(ctx, sent, last)
 		}
 		wait = min(2*wait, retryMax)

@@ -24,6 +24,8 @@ type elections struct {
 	terms []uint64
 	at    []time.Time
 	stood []string // one element per candidate and term
+	// polled holds the term of each node's last pre-vote. Only an election after a timeout begins with one.
+	polled map[string]uint64
 	// planned lists the terms of planned leadership transfers, which are not counted as elections.
 	planned []uint64
 }
@@ -43,9 +45,16 @@ func (e *elections) during(do func()) {
 // watch records the vote requests that a member receives, until its Raft shuts down.
 func (e *elections) watch(m *member) {
 	m.store.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
-		if req, ok := o.Data.(raft.RequestVoteRequest); ok && req.LeadershipTransfer {
-			e.mu.Lock()
-			defer e.mu.Unlock()
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		if req, ok := o.Data.(raft.RequestPreVoteRequest); ok {
+			if e.polled == nil {
+				e.polled = map[string]uint64{}
+			}
+			e.polled[string(req.ID)] = req.Term
+		}
+		// A candidate that tries again skips a term; see standAfter.
+		if req, ok := o.Data.(raft.RequestVoteRequest); ok && req.Term > e.polled[string(req.ID)]+1 {
 			if who := fmt.Sprintf("%s in %d", req.ID, req.Term); !slices.Contains(e.stood, who) {
 				e.stood = append(e.stood, who)
 			}
@@ -317,7 +326,7 @@ func TestQuickLeaderRestartIsDetectedByBootNumber(t *testing.T) {
 		c.crash(l.id)
 		c.start(l.id)
 		down := time.Since(began)
-		c.within(time.Second, "another term", func() bool { return c.leader("").store.Status().Term > term })
+		c.within(electedWithin, "another term", func() bool { return c.leader("").store.Status().Term > term })
 		t.Logf("a leader %v after the kill, %v of which it was down", time.Since(began), down)
 		if len(e.terms) != 1 || e.at[0].Sub(began) > 300*time.Millisecond {
 			t.Errorf("crash elections in terms %v, the first after %v, want one within 300ms", e.terms, e.at[0].Sub(began))

@@ -199,7 +199,8 @@ func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
-		l.slow.Store(int64(8 * time.Second))
+		const hang = 20 * DefaultElection // leaves time for many split votes
+		l.slow.Store(int64(hang))
 		began := time.Now()
 		go func() { _, _ = l.store.Apply(t.Context(), set("log.level", "debug")) }()
 		time.Sleep(50 * time.Millisecond)
@@ -208,8 +209,8 @@ func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 		if _, err := next.store.Apply(t.Context(), set("log.level", "warn")); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("the next write succeeded after %s, want at most 3s", took)
+		if took := time.Since(began); took >= hang {
+			t.Errorf("the next write succeeded after %s, want it while the disk still hangs", took)
 		}
 		time.Sleep(10 * time.Second)
 		c.agree()
@@ -374,7 +375,7 @@ func TestLogSizeStaysBoundedUnderContinuousWrites(t *testing.T) {
 		c.net.Isolate(c.hosts[away.id])
 		write(300)
 		c.net.HealHost(c.hosts[away.id])
-		c.within(5*time.Second, "the follower has caught up", func() bool { return away.store.View().Revision() == l.store.View().Revision() })
+		c.within(caughtUpWithin, "the follower has caught up", func() bool { return away.store.View().Revision() == l.store.View().Revision() })
 		write(100)
 		bounded()
 		c.agree()

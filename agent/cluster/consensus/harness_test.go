@@ -30,6 +30,16 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
+// Raft's timers are random even in fake time, so limits that wait for them allow for the worst case. Tests of speed assert a median.
+const (
+	// noticedWithin is how long a node may keep a silent leader, or lead without a majority: a timeout, and two until Raft checks it.
+	noticedWithin = 3 * DefaultElection
+	// electedWithin allows for two timeouts that faults have lengthened, and for a long series of split votes.
+	electedWithin = 2*MaxElection + 20*noticedWithin
+	// caughtUpWithin allows for a request that hangs, and for Raft's longest pause between retries, which is about as long.
+	caughtUpWithin = 2*rpcTimeout + noticedWithin
+)
+
 // group is a cluster of stores on an in-memory network. Commands are forwarded by direct calls.
 type group struct {
 	t     *testing.T
@@ -53,6 +63,7 @@ type member struct {
 	ln      *tracked
 	pulseLn net.Listener
 	boot    uint64
+	fixed   bool         // its FixedElection from the next start
 	ahead   atomic.Int64 // offset of its wall clock
 	fatal   atomic.Pointer[error]
 	live    atomic.Pointer[Store] // a copy of store for other goroutines; nil while stopped
@@ -165,10 +176,15 @@ func (c *group) start(i peer.ID) {
 	m.store, err = Open(Config{
 		Self: i, Stores: m.stores, FSM: m.fsm, Cache: filepath.Join(m.dir, "state.cache"), Listener: m.ln,
 		Dial: func(ctx context.Context, to peer.ID) (net.Conn, error) {
-			if m.noRaft.Load() || c.nodes[to].noRaft.Load() {
+			muted := func() bool { return m.noRaft.Load() || c.nodes[to].noRaft.Load() }
+			if muted() {
 				return nil, syscall.EHOSTUNREACH
 			}
-			return c.dial(ctx, i, to, ":14747")
+			conn, err := c.dial(ctx, i, to, ":14747")
+			if err == nil && muted() { // muteRaft was called during the dial
+				return nil, errors.Join(syscall.EHOSTUNREACH, conn.Close())
+			}
+			return conn, err
 		},
 		Pulse: Pulse{
 			Boot: m.boot, Listener: m.pulseLn, Remote: c.remote,
@@ -189,8 +205,8 @@ func (c *group) start(i peer.ID) {
 				return errors.Is(err, syscall.ECONNREFUSED)
 			},
 		},
-		LogBudget: c.budget,
-		Now:       c.clock(i), Forward: forwarder{c, i}, Fatal: func(err error) { m.fatal.Store(&err) }, Log: c.log(i),
+		LogBudget: c.budget, FixedElection: m.fixed,
+		Now: c.clock(i), Forward: forwarder{c, i}, Fatal: func(err error) { m.fatal.Store(&err) }, Log: c.log(i),
 	})
 	testkit.OK(c.t, err)
 	m.dead.Store(false)
@@ -291,7 +307,7 @@ func (c *group) agree() {
 // leader waits for a leader other than skip.
 func (c *group) leader(skip peer.ID) *member {
 	c.t.Helper()
-	for range 200 {
+	for began := time.Now(); time.Since(began) < electedWithin; {
 		for _, i := range c.ids {
 			if m := c.nodes[i]; i != skip && m.store != nil && m.store.Status().IsLeader {
 				return m
@@ -299,7 +315,7 @@ func (c *group) leader(skip peer.ID) *member {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	c.t.Fatal("no node became leader in ten seconds, want one")
+	c.t.Fatalf("no node became leader in %v, want one", electedWithin)
 	return nil
 }
 
@@ -552,7 +568,7 @@ func (w *load) one(ctx context.Context, s *Store, name string) {
 // next waits for the first acknowledgment after since, and returns how much later it came.
 func (w *load) next(since time.Time) time.Duration {
 	w.c.t.Helper()
-	for range 20_000 {
+	for range electedWithin / time.Millisecond {
 		w.mu.Lock()
 		i := slices.IndexFunc(w.at, func(t time.Time) bool { return t.After(since) })
 		if i >= 0 {
@@ -562,7 +578,7 @@ func (w *load) next(since time.Time) time.Duration {
 		w.mu.Unlock()
 		time.Sleep(time.Millisecond)
 	}
-	w.c.t.Fatal("no write was acknowledged in twenty seconds, want one")
+	w.c.t.Fatalf("no write was acknowledged in %v, want one", electedWithin)
 	return 0
 }
 

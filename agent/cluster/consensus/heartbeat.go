@@ -36,7 +36,7 @@ func (h *heartbeats) lastResponse(id raft.ServerID) time.Time {
 }
 
 // due returns the time of the first beat after the follower's last response. If the follower is unresponsive, that time is in the past,
-// so its heartbeats are not delayed and Raft retries at its own pace.
+// so its heartbeats are not delayed here.
 func (h *heartbeats) due(id raft.ServerID) time.Time {
 	last := h.lastResponse(id)
 	if last.IsZero() {
@@ -78,6 +78,16 @@ func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
 	return true
 }
 
+// awaitHeartbeatRetry waits after a heartbeat of the given term has failed, and reports whether to send it again. Raft would back off
+// for up to half of its own timeout, so a follower that returns would give up on its leader before the next heartbeat.
+func (s *Store) awaitHeartbeatRetry(id raft.ServerID, term uint64) bool {
+	t := s.term.now()
+	if t.ctx == nil || t.number != term || !waitFor(s.life, t.ctx.Done(), s.heartbeats.every) {
+		return false
+	}
+	return t.ctx.Err() == nil && s.isMember(peer.ID(id))
+}
+
 // heartbeatAnswered is called when a follower has responded to a heartbeat.
 func (s *Store) heartbeatAnswered(id raft.ServerID) { s.heartbeats.answered.Store(id, time.Now()) }
 
@@ -87,7 +97,10 @@ func (s *Store) prefetchHeartbeats(t term) {
 	for {
 		select {
 		case <-s.heartbeats.beating:
-			s.raft.VerifyLeader() // called only because it triggers heartbeats
+			// Raft sends heartbeats whenever its timeout is lowered. VerifyLeader would not do so on a cluster's only voter.
+			for _, timeout := range []time.Duration{s.raftTimeout() + 1, s.raftTimeout()} {
+				s.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.HeartbeatTimeout, rc.ElectionTimeout = timeout, timeout })
+			}
 		case <-t.ctx.Done():
 			return
 		case <-s.life.Done():
@@ -98,7 +111,7 @@ func (s *Store) prefetchHeartbeats(t term) {
 
 // answersHeartbeats reports whether a follower has responded to a heartbeat within the last election timeout.
 func (s *Store) answersHeartbeats(id raft.ServerID) bool {
-	return time.Since(s.heartbeats.lastResponse(id)) < s.cfg.Election
+	return time.Since(s.heartbeats.lastResponse(id)) < s.electionTimeout()
 }
 
 // repeatAfter is the longest time for which a redundant AppendEntries request is delayed.
@@ -213,7 +226,7 @@ func (s *Store) Unreachable(dials func(peer.ID) FailedDials) []peer.ID {
 			since = now
 		}
 		w.since[id] = since
-		limit := max(unreachableAfter, 2*s.cfg.Election)
+		limit := max(unreachableAfter, 2*s.electionTimeout())
 		if st.IsLeader && paces[id].Ours {
 			limit += SlowBeat // the node may receive heartbeats only at the slow pace
 		}

@@ -138,6 +138,9 @@ func (o *logOverlay) covers(index uint64) bool {
 
 // GetLog implements raft.LogStore.
 func (o *logOverlay) GetLog(index uint64, l *raft.Log) error {
+	if index == noEntry {
+		return raft.ErrTransportShutdown // see forgetLeader; this error does not get logged
+	}
 	if o.covers(index) {
 		*l = raft.Log{Index: index}
 		return nil

@@ -447,7 +447,7 @@ func TestNewLeadersLogContinuesFromInstalledSnapshot(t *testing.T) {
 			t.Fatal("InstallSnapshot was rejected, want success")
 		}
 		r.c.stand(r.m)
-		r.c.within(time.Second, "the node leads", func() bool { return r.m.store.Status().IsLeader })
+		r.c.within(electedWithin, "the node leads", func() bool { return r.m.store.Status().IsLeader })
 		if _, err := r.m.store.ReadHere(t.Context()); err != nil { // waits until the term's barrier is committed
 			t.Fatal(err)
 		}

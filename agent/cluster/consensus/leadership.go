@@ -195,6 +195,7 @@ func (s *Store) watchLeader() {
 		select {
 		case <-seen:
 			s.leaderChanged.wake()
+			s.timerChanged.wake()
 			s.membersChanged()
 		case <-s.stop:
 			return
@@ -212,7 +213,7 @@ func (s *Store) Handover(ctx context.Context, to peer.ID) error {
 		return err
 	}
 	defer s.holdProposals()()
-	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout+s.ExtraTime())
 	defer cancel()
 	// Wait for the proposals in flight. Otherwise the log would keep growing while the chosen node catches up.
 	for s.raftCalls.count() > 0 {
@@ -252,7 +253,7 @@ func (s *Store) transferTerm(ctx context.Context, t term, to peer.ID) error {
 	if err := s.pulse.Stand(to, t.number, end.Index); err != nil {
 		return fmt.Errorf("move central role: %w", err)
 	}
-	limit := time.NewTimer(s.cfg.Election)
+	limit := time.NewTimer(s.electionTimeout())
 	defer limit.Stop()
 	select {
 	case <-t.ctx.Done():
@@ -271,7 +272,7 @@ const handoverTimeout = time.Second
 // may arrive before its first heartbeat.
 func (s *Store) standOnRequest(from peer.ID, term, index uint64) {
 	s.spawn(func() {
-		ctx, cancel := s.whileOpen(s.cfg.Election)
+		ctx, cancel := s.whileOpen(s.electionTimeout())
 		defer cancel()
 		for {
 			changed := s.leaderChanged.listen()
@@ -279,12 +280,12 @@ func (s *Store) standOnRequest(from peer.ID, term, index uint64) {
 			if ok && from == leader && now == term && s.raft.LastIndex() >= index {
 				break
 			}
-			if leader != "" || now > term || !waitFor(ctx, changed, s.cfg.Election) {
+			if leader != "" || now > term || !waitFor(ctx, changed, s.electionTimeout()) {
 				s.log.Warn().Str(logs.Peer, string(from)).Uint64(logs.Term, term).Msg("ignoring a request to start an election")
 				return
 			}
 		}
-		if err := s.trans.stand(ctx, raft.ServerID(s.cfg.Self)); err != nil {
+		if err := s.standAfter(ctx, term); err != nil {
 			s.log.Warn().Err(err).Msg("cannot start an election")
 		}
 	})
@@ -338,5 +339,5 @@ func (s *Store) Yield() bool {
 
 func (s *Store) yielding() bool {
 	at := s.yieldedAt.Load()
-	return at != nil && time.Since(*at) < yieldElections*s.cfg.Election
+	return at != nil && time.Since(*at) < yieldElections*s.cfg.Election+2*s.ExtraTime()
 }

@@ -173,7 +173,7 @@ func (s *Store) removeVoter(ctx context.Context, id peer.ID, what string, call f
 		if reached > stay/2 || s.raft.State() != raft.Leader {
 			break
 		}
-		if time.Since(began) >= s.cfg.Election || !pause(ctx, retryFirst) { // retry, because a connection may still be opening
+		if time.Since(began) >= s.electionTimeout() || !pause(ctx, retryFirst) { // retry, because a connection may still be opening
 			return fmt.Errorf("%s: %w: %d of %d are reachable", what, ErrNoMajority, reached, stay)
 		}
 	}
@@ -197,7 +197,7 @@ func (s *Store) remainingVoters(id peer.ID) (reached, stay int) {
 // Answering returns how many of the given nodes respond right now; this node always counts. Gossip would notice a failure only
 // seconds later. Unresponsive nodes are retried for one election timeout, because their connections may still be opening.
 func (s *Store) Answering(ctx context.Context, ids []peer.ID) int {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Election)
+	ctx, cancel := context.WithTimeout(ctx, s.electionTimeout())
 	defer cancel()
 	var wg sync.WaitGroup
 	var answer atomic.Int64

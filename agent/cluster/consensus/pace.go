@@ -104,8 +104,9 @@ func (s *Store) repace() {
 	patient := large && links[leader].Theirs && !slices.Contains(voters, s.cfg.Self) && !s.trans.catchUp.active.Load() &&
 		time.Since(s.raft.LastContact()) < SlowTimeout
 	if s.pace.patient.Swap(patient) != patient {
-		timeout := s.leaderTimeout()
+		timeout := max(s.leaderTimeout(), s.raftTimeout())
 		s.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.HeartbeatTimeout, rc.ElectionTimeout = timeout, timeout })
+		s.timerChanged.wake()
 	}
 	agreed := map[peer.ID]bool{}
 	for id, link := range links {
@@ -141,13 +142,13 @@ func (s *Store) leaderTimeout() time.Duration {
 	if s.pace.patient.Load() {
 		return max(SlowTimeout, s.cfg.Election)
 	}
-	return s.cfg.Election
+	return s.electionTimeout()
 }
 
 // awaitFastPace returns once both this leader and the node are at the fast pace. If a slow node became a voter, the leader's lease
 // would depend on a delayed heartbeat, and the node would refuse to vote for SlowTimeout after the leader had failed.
 func (s *Store) awaitFastPace(ctx context.Context, id peer.ID) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*s.cfg.Election)
+	ctx, cancel := context.WithTimeout(ctx, 4*s.electionTimeout())
 	defer cancel()
 	s.pace.quicken(id)
 	for s.repace(); s.raft.State() == raft.Leader && s.pulse.Paces()[id] != (pulse.Pace{}); s.repace() {

@@ -150,7 +150,7 @@ func TestNonVoterReturnsToFastHeartbeatsBeforePromotion(t *testing.T) {
 	withTenNodes(t, 1, largeLevel, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
 			testkit.OK(t, c.l.store.AddVoter(t.Context(), c.last.id))
-			if timeout := c.last.store.raft.ReloadableConfig().HeartbeatTimeout; timeout != DefaultElection {
+			if timeout := c.last.store.leaderTimeout(); timeout != DefaultElection {
 				t.Errorf("the new voter's heartbeat timeout = %v, want DefaultElection", timeout)
 			}
 			c.wantSlow(c.last, false)
@@ -194,7 +194,7 @@ func TestNonVoterWithRareHeartbeatsNoticesLostLeaderAndRecovers(t *testing.T) {
 			{"only Raft is cut", SlowTimeout + membersEvery, func() { c.muteRaft(last) }, func() { c.unmute(last) }},
 			{"restart", 0, func() { c.crash(last); c.nodes[last].noRaft.Store(true); c.start(last) }, func() { c.unmute(last) }},
 			// The leader's lease and then the non-voter's random timer must each expire.
-			{"no quorum", 3 * time.Second, func() { c.crash(id(2)); c.crash(id(3)) }, func() { c.start(id(2)) }},
+			{"no quorum", 2 * noticedWithin, func() { c.crash(id(2)); c.crash(id(3)) }, func() { c.start(id(2)) }},
 		} {
 			fault.begin()
 			c.within(fault.noticed, fault.name+" is noticed", func() bool { return !c.last.store.Status().Quorum() })
@@ -203,7 +203,7 @@ func TestNonVoterWithRareHeartbeatsNoticesLostLeaderAndRecovers(t *testing.T) {
 			}
 			fault.end()
 			c.l = c.leader("")
-			c.within(2*time.Second, "recovery from "+fault.name, func() bool { return c.last.store.Status().Quorum() })
+			c.within(redialMax+noticedWithin, "recovery from "+fault.name, func() bool { return c.last.store.Status().Quorum() })
 			time.Sleep(rpcTimeout) // wait for Raft's retry backoff to end
 			c.wantSlow(c.last, true)
 		}

@@ -30,7 +30,7 @@ func (s *Store) newPulse() *pulse.Hub {
 		Self: s.cfg.Self, Boot: s.cfg.Pulse.Boot, Listener: s.cfg.Pulse.Listener, Remote: s.cfg.Pulse.Remote, Dial: s.cfg.Pulse.Dial,
 		Peers: s.otherMembers, Needed: s.pulseNeeded, State: s.pulseState, Now: s.cfg.Now,
 		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standOnRequest, Up: s.connected, Down: s.disconnected,
-		Restarted: s.crash.Restarted, Paced: s.pace.review, Behind: s.PushCommit,
+		Restarted: s.crash.Restarted, Paced: s.pace.review, Behind: s.PushCommit, ExtraTime: s.ExtraTime,
 		Log: logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
 	})
 }
@@ -95,7 +95,7 @@ func (s *Store) pulseState() pulse.State {
 	end, v := s.logEnd(), s.cfg.FSM.View()
 	return pulse.State{
 		Term: s.raft.CurrentTerm(), LastTerm: end.Term, LastIndex: end.Index,
-		Revision: v.Revision(), Chain: chainSum(v.ChainSum()), Whole: s.agreement.wholeSum(),
+		Revision: v.Revision(), Chain: chainSum(v.ChainSum()), Whole: s.agreement.wholeSum(), Stalls: s.stalls.recent().repeated,
 	}
 }
 
@@ -177,7 +177,7 @@ func (s *Store) Progress(ctx context.Context, id peer.ID) (uint64, error) {
 func (s *Store) following() (leader peer.ID, term uint64, ok bool) {
 	term = s.raft.CurrentTerm()
 	leader = s.Leader()
-	ok = leader != "" && leader != s.cfg.Self && s.raft.State() == raft.Follower && slices.Contains(s.voters(), s.cfg.Self)
+	ok = leader != "" && leader != s.cfg.Self && s.state() == raft.Follower && slices.Contains(s.voters(), s.cfg.Self)
 	return leader, term, ok
 }
 
@@ -230,8 +230,8 @@ func (n crashNode) Succeeded(leader peer.ID, term uint64) bool {
 
 // Stand implements crash.Node.
 func (n crashNode) Stand(ctx context.Context) error {
-	if n.s.raft.State() == raft.Candidate {
+	if n.s.state() == raft.Candidate {
 		return nil // Raft would not respond until the election ends
 	}
-	return n.s.trans.stand(ctx, raft.ServerID(n.s.cfg.Self))
+	return n.s.standAfter(ctx, n.Term())
 }

@@ -105,10 +105,9 @@ func (s *Store) sendCommit(id peer.ID) (lacks bool) {
 	if end == nil || s.raft.State() != raft.Leader || s.raft.CurrentTerm() != end.Term || !s.pulse.Alive(id) {
 		return false
 	}
-	self := []byte(s.cfg.Self)
 	var resp raft.AppendEntriesResponse
 	err := s.trans.NetworkTransport.AppendEntries(raft.ServerID(id), raft.ServerAddress(id), &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self},
+		RPCHeader: rpcHeader(s.cfg.Self),
 		Term:      end.Term, PrevLogEntry: end.Index, PrevLogTerm: end.Term, LeaderCommitIndex: end.Index,
 	}, &resp)
 	if err != nil {

@@ -80,7 +80,7 @@ func (s *Store) Read(ctx context.Context) (fsm.View, error) {
 			return v, nil
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout+s.ExtraTime())
 	defer cancel()
 	wait, leaderless := retryFirst, time.Now()
 	var last error
@@ -94,7 +94,7 @@ func (s *Store) Read(ctx context.Context) (fsm.View, error) {
 			}
 			last = err
 		}
-		if time.Since(leaderless) >= leaderlessWait || !waitFor(ctx, changed, wait) {
+		if time.Since(leaderless) >= leaderlessWait+s.ExtraTime() || !waitFor(ctx, changed, wait) {
 			return fsm.View{}, s.giveUpError(ctx, false, last)
 		}
 		wait = min(2*wait, retryMax)
@@ -107,7 +107,7 @@ func (s *Store) readFrom(ctx context.Context, leader peer.ID) (fsm.View, error) 
 		return s.ReadHere(ctx)
 	}
 	rev, err := s.reads.join(ctx, s.spawn, func() (uint64, error) {
-		ctx, cancel := s.whileOpen(s.cfg.Election)
+		ctx, cancel := s.whileOpen(s.electionTimeout())
 		defer cancel()
 		return s.pulse.ReadIndex(ctx, s.Leader())
 	})
@@ -152,7 +152,7 @@ func (s *Store) confirm() (uint64, error) {
 	if t.ctx == nil || !t.isReady() {
 		return 0, ErrNotLeader
 	}
-	ctx, cancel := s.whileOpen(s.cfg.Election)
+	ctx, cancel := s.whileOpen(s.electionTimeout())
 	defer cancel()
 	committed := s.raft.CommitIndex()
 	if err := s.pulse.ConfirmLeadership(ctx, s.voters(), t.number); err != nil {

@@ -41,8 +41,9 @@ type Config struct {
 	Forward  Forwarder
 	// Reachable reports whether gossip considers a node alive. It is used only for messages and may be nil.
 	Reachable func(peer.ID) bool
-	// Election is used as Raft's heartbeat, election and leader lease timeout.
-	Election time.Duration
+	// Election is the heartbeat, election and leader lease timeout. Delays lengthen it, unless FixedElection is set.
+	Election      time.Duration
+	FixedElection bool
 	// LogBudget is the log growth in bytes that triggers a snapshot. Zero means 64 MiB.
 	LogBudget  int64
 	Now        func() time.Time // nil means time.Now
@@ -65,9 +66,6 @@ type Pulse struct {
 
 // cachedEntries is the number of recent log entries kept in memory. Each takes at most 320 KiB.
 const cachedEntries = 128
-
-// DefaultElection is the default election timeout.
-const DefaultElection = 400 * time.Millisecond
 
 // Store is this node's replica of the cluster's state. It is safe for concurrent use.
 type Store struct {
@@ -103,6 +101,11 @@ type Store struct {
 	pulse        *pulse.Hub
 	lost         sync.Map // set of peer.IDs whose pulse connection has ended
 	heartbeats   *heartbeats
+	delays       delayRecord // all that lengthen the election timeout
+	stalls       delayRecord // those in which this process did not run
+	responses    sync.Map    // peer.ID -> time.Time of its last response to a Raft request
+	timerChanged broadcast   // the leader or the pace has changed
+	standing     sync.Mutex  // held by standAfter
 	pace         pace
 	watched      watchedMembers
 	crash        *crash.Detector
@@ -157,6 +160,7 @@ func Open(cfg Config) (*Store, error) {
 	s.wg.Go(s.compact)
 	s.wg.Go(s.keepPulse)
 	s.wg.Go(s.keepPace)
+	s.wg.Go(s.keepElectionTimer)
 	s.wg.Go(s.compareStates)
 	if cfg.Cache != "" {
 		s.wg.Go(s.keepCache)
@@ -172,7 +176,7 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	hl := logs.HCLog(s.log, raft.ErrTransportShutdown, raft.ErrRaftShutdown)
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(s.cfg.Self)
-	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = s.cfg.Election, s.cfg.Election, s.cfg.Election
+	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = s.raftTimeout(), s.raftTimeout(), s.raftTimeout()
 	rc.MaxAppendEntries = maxAppend
 	rc.NotifyCh = notify
 	rc.NoLegacyTelemetry = true
@@ -193,7 +197,7 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	}
 	s.trans.catchUp.done = func() {
 		s.reloadRaftConfig(func(rc *raft.ReloadableConfig) {
-			rc.HeartbeatTimeout, rc.ElectionTimeout = s.cfg.Election, s.cfg.Election
+			rc.HeartbeatTimeout, rc.ElectionTimeout = s.raftTimeout(), s.raftTimeout()
 		})
 	}
 	if s.trans.catchUp.active.Load() {
@@ -290,7 +294,7 @@ func (s Status) Quorum() bool { return s.Leader != "" }
 func (s *Store) Status() Status {
 	_, leader := s.raft.LeaderWithID()
 	st := Status{
-		Leader: peer.ID(leader), IsLeader: s.raft.State() == raft.Leader, State: stateName(s.raft.State()),
+		Leader: peer.ID(leader), IsLeader: s.raft.State() == raft.Leader, State: stateName(s.state()),
 		Term: s.raft.CurrentTerm(), LastIndex: s.raft.LastIndex(), CommitIndex: s.raft.CommitIndex(),
 		AppliedIndex: s.raft.AppliedIndex(), LastContact: -1,
 	}
@@ -317,7 +321,7 @@ func (s *Store) AwaitLeader(ctx context.Context) (Status, error) {
 		if st := s.Status(); st.Leader != "" {
 			return st, nil
 		}
-		if time.Since(began) >= leaderlessWait || !pause(ctx, retryFirst) {
+		if time.Since(began) >= leaderlessWait+s.ExtraTime() || !pause(ctx, retryFirst) {
 			return Status{}, s.giveUpError(ctx, false, nil)
 		}
 	}

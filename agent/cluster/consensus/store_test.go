@@ -35,14 +35,11 @@ func TestIsolatedLeaderIsReplacedAndCatchesUp(t *testing.T) {
 		began := time.Now()
 		l2 := c.leader(l.id)
 		t.Logf("a new leader after %v", time.Since(began))
-		if took := time.Since(began); took > 5*time.Second {
-			t.Fatalf("election took %v, want at most 5s", took)
-		}
 		if _, err := l2.store.Apply(t.Context(), set("session.scope", "browser")); err != nil {
 			t.Fatal(err)
 		}
 		// The old leader serves only its stale view.
-		c.within(time.Second, "the old leader notices", func() bool { return !l.store.Status().IsLeader })
+		c.within(noticedWithin, "the old leader notices", func() bool { return !l.store.Status().IsLeader })
 		if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); !errors.Is(err, ErrNoQuorum) {
 			t.Fatalf("write at the isolated old leader: %v, want no quorum", err)
 		}

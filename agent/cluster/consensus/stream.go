@@ -25,7 +25,7 @@ import (
 // node may have been added and elected while this node was down, so it is accepted unless this node is the leader or follows a
 // different one.
 func (s *Store) acceptsSender(from peer.ID) bool {
-	if slices.ContainsFunc(s.servers(), func(srv raft.Server) bool { return srv.ID == raft.ServerID(from) }) {
+	if s.isMember(from) {
 		return true
 	}
 	if !s.View().Removed(from) && (s.Leader() == from || !s.hasLeader()) {
@@ -33,6 +33,10 @@ func (s *Store) acceptsSender(from peer.ID) bool {
 	}
 	s.log.Debug().Str(logs.Peer, string(from)).Msg("ignoring a raft request from a node that is not a member")
 	return false
+}
+
+func (s *Store) isMember(id peer.ID) bool {
+	return slices.ContainsFunc(s.servers(), func(srv raft.Server) bool { return srv.ID == raft.ServerID(id) })
 }
 
 // hasLeader reports whether this node is the leader or has had contact with one within leaderTimeout.

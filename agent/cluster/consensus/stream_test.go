@@ -30,7 +30,7 @@ func TestReturningNodeAcceptsLeaderItDoesNotKnow(t *testing.T) {
 					testkit.OK(t, l.store.Remove(t.Context(), m.id))
 					c.stop(m.id)
 				}
-				c.within(5*time.Second, "the node knows three voters", func() bool { return len(gone.store.Status().Voters) == 3 })
+				c.within(caughtUpWithin, "the node knows three voters", func() bool { return len(gone.store.Status().Voters) == 3 })
 				away.begin(c, gone)
 				for _, m := range []*member{first, second} {
 					m.dir = t.TempDir()
@@ -39,7 +39,7 @@ func TestReturningNodeAcceptsLeaderItDoesNotKnow(t *testing.T) {
 				for _, m := range []*member{first, second} {
 					testkit.OK(t, l.store.AddVoter(t.Context(), m.id))
 				}
-				c.within(5*time.Second, "the new voters have caught up", func() bool {
+				c.within(caughtUpWithin, "the new voters have caught up", func() bool {
 					return first.store.Status().LastIndex == l.store.Status().LastIndex && !first.store.trans.catchUp.active.Load()
 				})
 				time.Sleep(time.Second)
@@ -55,7 +55,7 @@ func TestReturningNodeAcceptsLeaderItDoesNotKnow(t *testing.T) {
 				if _, err := first.store.Apply(t.Context(), put("second")); err != nil {
 					t.Fatal(err)
 				}
-				c.within(5*time.Second, "the node follows the new leader", func() bool {
+				c.within(caughtUpWithin, "the node follows the new leader", func() bool {
 					return gone.store.Leader() == first.id && gone.fsm.View().Hash() == first.fsm.View().Hash()
 				})
 			})

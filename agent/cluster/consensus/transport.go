@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -27,6 +28,12 @@ type transport struct {
 	log       *writeBehind
 	repeats   repeats
 	exclusive chan struct{} // held during operations that an election must not interrupt
+	logger    hclog.Logger
+	busy      atomic.Bool // a leader's request is being handled
+
+	// Only the pump uses these: the term of the last request from a leader, and when it was completed.
+	leaderTerm uint64
+	leaderSeen time.Time
 }
 
 // localNode is the part of the Store that the transport uses.
@@ -37,6 +44,12 @@ type localNode interface {
 	awaitReachable(raft.ServerID)
 	// awaitHeartbeat blocks until the next heartbeat is due. It returns false if the heartbeat must not be sent.
 	awaitHeartbeat(raft.ServerID) bool
+	// awaitHeartbeatRetry blocks until a failed heartbeat should be sent again. It returns false if it should not.
+	awaitHeartbeatRetry(id raft.ServerID, term uint64) bool
+	// responded is called when a node has responded to a request.
+	responded(id raft.ServerID, sent time.Time)
+	// leaderResumed is called with the time between two consecutive requests from a leader.
+	leaderResumed(silence time.Duration)
 	// awaitTurn blocks until a request other than a heartbeat is due.
 	awaitTurn(raft.ServerID, *raft.AppendEntriesRequest)
 	// restAfter is called when a follower has accepted such a request, and blocks until Raft should prepare the next one.
@@ -85,7 +98,7 @@ func newTransport(self peer.ID, stream raft.StreamLayer, log hclog.Logger, local
 	})
 	return &transport{
 		NetworkTransport: nt, self: raft.ServerAddress(self), consumer: make(chan raft.RPC), done: make(chan struct{}),
-		exclusive: make(chan struct{}, 1), local: local, catchUp: new(catchUp), log: entries,
+		exclusive: make(chan struct{}, 1), local: local, catchUp: new(catchUp), log: entries, logger: log,
 	}
 }
 
@@ -118,6 +131,16 @@ func (t *transport) pump(stop <-chan struct{}) {
 
 // deliver passes a request to Raft and sends Raft's response.
 func (t *transport) deliver(rpc raft.RPC, stop <-chan struct{}) {
+	if term := leaderTermOf(rpc.Command); term > 0 && term >= t.leaderTerm {
+		if term == t.leaderTerm {
+			t.local.leaderResumed(time.Since(t.leaderSeen))
+		}
+		t.busy.Store(true)
+		defer func() {
+			t.leaderTerm, t.leaderSeen = term, time.Now()
+			t.busy.Store(false)
+		}()
+	}
 	var resp raft.RPCResponse
 	if req, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok && t.local.hasIndex(req.LastLogIndex) {
 		resp = t.installOverLog(rpc, req, stop)
@@ -133,6 +156,17 @@ func (t *transport) deliver(rpc raft.RPC, stop <-chan struct{}) {
 		resp.Error = t.catchUp.afterAppend(req, resp.Response.(*raft.AppendEntriesResponse))
 	}
 	rpc.Respond(resp.Response, resp.Error)
+}
+
+// leaderTermOf returns the term of a request that only leaders send, and 0 for any other.
+func leaderTermOf(request any) uint64 {
+	switch req := request.(type) {
+	case *raft.AppendEntriesRequest:
+		return req.Term
+	case *raft.InstallSnapshotRequest:
+		return req.Term
+	}
+	return 0
 }
 
 // installOverLog makes Raft install a snapshot that replaces existing entries, and forget those entries before it can start an
@@ -213,14 +247,15 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress,
 	if heartbeat && !t.local.awaitHeartbeat(id) {
 		return raft.ErrTransportShutdown // skip the heartbeat with an error that does not get logged
 	}
-	if t.local.diskHangs() {
-		return errDiskHangs
+	for heartbeat {
+		err := t.call(id, func() error { return t.heartbeat(id, to, req, resp) })
+		if err == nil || !t.local.awaitHeartbeatRetry(id, req.Term) {
+			return err
+		}
+		t.logger.Warn("failed to heartbeat to", "peer", to, "error", err)
 	}
-	if t.local.yielding() {
-		return errYielding
-	}
-	if heartbeat {
-		return withFreshConn(func() error { return t.heartbeat(id, to, req, resp) })
+	if err := t.whySilent(); err != nil {
+		return err
 	}
 	t.local.awaitReachable(id)
 	t.local.awaitTurn(id, req)
@@ -235,6 +270,9 @@ func (t *transport) send(id raft.ServerID, to raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := t.NetworkTransport.AppendEntries(id, to, req, resp)
 	t.repeats.answered(id, req, err == nil && resp.Success)
+	if err == nil {
+		t.local.responded(id, time.Now()) // The time that entries take depends on their size, so it is not a delay.
+	}
 	if n := len(req.Entries); n > 0 && err == nil {
 		return t.log.awaitIndex(req.Entries[n-1].Index) // otherwise Raft could commit entries that are not on our disk yet
 	}
@@ -274,6 +312,15 @@ func (t *transport) stand(ctx context.Context, self raft.ServerID) error {
 	if t.catchUp.active.Load() {
 		return errCatchingUp
 	}
+	return t.inject(ctx, &raft.TimeoutNowRequest{RPCHeader: rpcHeader(peer.ID(self))})
+}
+
+func rpcHeader(from peer.ID) raft.RPCHeader {
+	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from), Addr: []byte(from)}
+}
+
+// inject passes a request from this node to its own Raft, and waits until Raft has handled it.
+func (t *transport) inject(ctx context.Context, request any) error {
 	select {
 	case t.exclusive <- struct{}{}:
 		defer func() { <-t.exclusive }()
@@ -281,8 +328,7 @@ func (t *transport) stand(ctx context.Context, self raft.ServerID) error {
 		return ctx.Err()
 	}
 	resp := make(chan raft.RPCResponse, 1)
-	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self), Addr: []byte(self)}
-	rpc := raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: header}, RespChan: resp}
+	rpc := raft.RPC{Command: request, RespChan: resp}
 	select {
 	case t.consumer <- rpc:
 	case <-ctx.Done():
@@ -299,25 +345,38 @@ func (t *transport) stand(ctx context.Context, self raft.ServerID) error {
 // RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest,
 	resp *raft.RequestVoteResponse) error {
-	return t.requestVote(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
+	return t.call(id, func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest,
 	resp *raft.RequestPreVoteResponse) error {
-	return t.requestVote(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
+	return t.call(id, func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
 }
 
-// requestVote sends a vote request unless this node's disk hangs. Raft keeps running during a hung background write, and could
-// otherwise become leader again.
-func (t *transport) requestVote(call func() error) error {
+// call sends a heartbeat or a vote request, and reports how long the response took.
+func (t *transport) call(id raft.ServerID, send func() error) error {
+	if err := t.whySilent(); err != nil {
+		return err
+	}
+	sent := time.Now()
+	if err := withFreshConn(send); err != nil {
+		return err
+	}
+	t.local.responded(id, sent)
+	return nil
+}
+
+// whySilent returns an error if this node must send no requests. Raft keeps running during a hung background write, and could
+// otherwise remain leader or become leader again.
+func (t *transport) whySilent() error {
 	if t.local.diskHangs() {
 		return errDiskHangs
 	}
 	if t.local.yielding() {
 		return errYielding
 	}
-	return withFreshConn(call)
+	return nil
 }
 
 // staleWithin is the time within which a call on a dead connection fails.

@@ -69,8 +69,8 @@ func (s *Store) await(ctx context.Context, call func() raft.Future) error {
 	}
 }
 
-// drainCalls rejects new calls and waits, for a limited time, for those in progress. A leader without a quorum steps down and fails
-// them within an election timeout.
+// drainCalls rejects new calls and waits, for a limited time, for those in progress. Raft's Shutdown fails those that remain
+// because there is no quorum.
 func (s *Store) drainCalls(c *callCount) {
 	c.close()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*s.cfg.Election)

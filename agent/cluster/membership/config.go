@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Config holds the parameters of Open. Contacts, Large, Now and Registerer may be nil.
+// Config holds the parameters of Open. Contacts, Large, Delayed, Now and Registerer may be nil.
 type Config struct {
 	Self    peer.ID
 	Boot    uint64 // the number of this start of the node; a higher one supersedes lower ones
@@ -43,6 +43,10 @@ type Config struct {
 	// Large reports whether the cluster is large, so that load reports travel along the ring. It is called at least once a second.
 	// Nodes may disagree for a while.
 	Large func() bool
+
+	// Delayed reports whether a node is known to be running, but may be too slow for gossip's probes. Such a node stays suspect
+	// instead of failing. It must not block.
+	Delayed func(peer.ID) bool
 
 	// PeerOf returns the authenticated identity of a connection's other end. It is called for connections from Packets and Streams,
 	// and for those that Dial returned. It may return false for the latter.
@@ -72,6 +76,9 @@ func (c *Config) check() error {
 	}
 	if c.Large == nil {
 		c.Large = func() bool { return false }
+	}
+	if c.Delayed == nil {
+		c.Delayed = func(peer.ID) bool { return false }
 	}
 	if c.Now == nil {
 		c.Now = time.Now

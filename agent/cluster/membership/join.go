@@ -142,7 +142,7 @@ func (j *joiner) isMember(contact string) bool {
 	if peers := j.m.peers.Load(); peers != j.indexed {
 		j.indexed, j.memberAddrs = peers, make(map[string]bool, len(*peers))
 		for _, p := range *peers {
-			if isMember(p) {
+			if j.isJoined(p) {
 				j.memberAddrs[p.Addr] = true
 			}
 		}
@@ -152,7 +152,13 @@ func (j *joiner) isMember(contact string) bool {
 
 func (j *joiner) alive(id peer.ID) bool {
 	p, ok := j.m.Peer(id)
-	return id == j.m.cfg.Self || ok && isMember(p)
+	return id == j.m.cfg.Self || ok && j.isJoined(p)
+}
+
+// isJoined reports whether memberlist is sure to know a peer. It may have forgotten one that keepSuspect holds.
+func (j *joiner) isJoined(p peer.Peer) bool {
+	mayBeHeld := p.Status == peer.StatusSuspect && j.m.cfg.Delayed(p.ID)
+	return isMember(p) && !mayBeHeld
 }
 
 func isMember(p peer.Peer) bool {

@@ -51,6 +51,18 @@ func smoothedStatus(old peer.Peer, is peer.Status, now time.Time) peer.Status {
 	return is
 }
 
+// keepSuspect undoes the step from suspect to failed in next for the peers that are only delayed.
+func keepSuspect(last, next []peer.Peer, delayed func(peer.ID) bool) {
+	for i, p := range next {
+		if p.Status != peer.StatusFailed {
+			continue
+		}
+		if old, _ := findPeer(last, p.ID); old.Status == peer.StatusSuspect && delayed(p.ID) {
+			next[i].Status, next[i].Since = old.Status, old.Since
+		}
+	}
+}
+
 // markMissing returns a copy of last in which every peer that has not left is marked as failed.
 func markMissing(last []peer.Peer) []peer.Peer {
 	faded := slices.Clone(last)

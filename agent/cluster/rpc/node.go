@@ -78,6 +78,7 @@ type Local struct {
 
 	Refuses   string     `json:"refuses,omitempty"`   // why the door refuses all new users
 	Differing []peer.ID  `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
+	Stalling  []peer.ID  `json:"-"`                   // see consensus.Store.Stalling
 	Count     *api.Count `json:"count,omitempty"`
 	BackupDue time.Time  `json:"backup_due,omitzero"` // set if the scheduled backup is overdue
 	// SavesNoLibraries means that the node has no snapshot_dir. Older agents omit this field, and are assumed to have a snapshot_dir.

@@ -1,6 +1,7 @@
 // Package sim injects seeded faults into clusters in fake time, and checks usher's guarantees. It contains only tests:
 //
 //	TestRaft     3 or 5 replicas of the state, with an in-memory network and disks
+//	TestSlow     the same, while all of them stall for minutes; writes and reads must keep succeeding
 //	TestCluster  whole clusters of production agents
 //	TestCopies   whole clusters whose machines are reverted to older images, or cloned
 //	TestStandby  whole clusters whose engines die beside standby nodes

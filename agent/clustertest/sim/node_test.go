@@ -22,6 +22,8 @@ import (
 
 // node is one machine, over all its starts.
 type node struct {
+	fixed bool // Raft's own timers decide, as with an explicit election timeout or in an older version
+
 	id   peer.ID
 	name string
 	host *memnet.Host
@@ -123,7 +125,8 @@ func (n *node) start() error {
 	n.boots++
 	var err error
 	l.store, err = consensus.Open(consensus.Config{
-		Self: n.id, Stores: disk.New(watched{logStore{n.disk}, n}, voter{stableStore{n.disk}, l}, snapStore{n.disk}), FSM: l.fsm,
+		FixedElection: n.fixed,
+		Self:          n.id, Stores: disk.New(watched{logStore{n.disk}, n}, voter{stableStore{n.disk}, l}, snapStore{n.disk}), FSM: l.fsm,
 		Listener: l.ports[0], Dial: l.dial(raftPort), Forward: forwarder{l}, LogBudget: n.run.budget,
 		Now:   func() time.Time { return time.Now().Add(time.Duration(n.ahead.Load() + n.run.later.Load())) },
 		Fatal: func(err error) { n.run.ended(l, err) },
@@ -328,7 +331,7 @@ func (f forwarder) Apply(ctx context.Context, to peer.ID, p fsm.Proposal) (fsm.R
 	return one.result, one.err
 }
 
-const forwardTimeout = 5 * time.Second
+const forwardTimeout = 10 * time.Second // as in package rpc
 
 // serve applies forwarded commands.
 func (l *process) serve() {

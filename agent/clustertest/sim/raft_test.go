@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -32,6 +33,7 @@ func TestRaft(t *testing.T) {
 	seeds(t, testtier.Size(count, 200), func(t *testing.T, seed uint64) {
 		r := newRaftRun(t, seed, "raft")
 		defer r.close()
+		r.fixed = []int{0, 0, 0, 1, 2}[seed%5]
 		r.open(3 + 2*int(seed%2))
 		r.play(faultDuration(40 * time.Second))
 		r.heal()
@@ -44,6 +46,7 @@ type raftRun struct {
 	*journal
 	t      *testing.T
 	lazy   bool
+	fixed  int   // the number of nodes whose election timeout is fixed
 	budget int64 // log bytes between snapshots
 	hashes int   // number of observations between state hashes
 	ctx    context.Context
@@ -92,6 +95,7 @@ func (r *raftRun) open(n int) {
 		d.lazy = r.lazy
 		r.nodes = append(r.nodes, &node{
 			id: peer.ID(strings.Repeat("a", 15) + string(rune('b'+i))), name: name, host: h, run: r, disk: d, restartMu: newChanMutex(),
+			fixed: i < r.fixed,
 		})
 	}
 	r.inject = newInjector(r.net, hosts, randomFor(r.seed, "network"))
@@ -165,7 +169,7 @@ func (r *raftRun) play(d time.Duration) {
 
 // The time limits after the last fault, for the first write and for equal states.
 const (
-	writeWithin = 10 * time.Second
+	writeWithin = 3 * consensus.MaxElection // faults lengthen the timeout, and the first election may fail
 	equalWithin = 30 * time.Second
 )
 

@@ -48,8 +48,9 @@ type Cluster struct {
 	ExtraNetworks []string // networks that may connect in addition to those in the setting cluster.allow_networks
 	Bootstrap     string   // name of the node that may create the cluster; "" for none
 
-	// ElectionTimeout is Raft's heartbeat, election and lease timeout.
+	// ElectionTimeout is the heartbeat, election and lease timeout. It grows on slow machines, unless FixedElection is set.
 	ElectionTimeout time.Duration
+	FixedElection   bool // the operator has set ElectionTimeout
 }
 
 // Values of Door.TLS and API.TLS.

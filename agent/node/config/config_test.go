@@ -191,6 +191,20 @@ func TestPrintShowsOriginsAndHidesPasswords(t *testing.T) {
 	}
 }
 
+func TestElectionTimeoutIsFixedOnlyIfItIsSet(t *testing.T) {
+	for text, want := range map[string]bool{"node: {name: a}": false, "cluster: {election_timeout: 400ms}": true} {
+		for range 2 { // The printed configuration must mean the same.
+			c, origins, err := Merge(load(t, text), Defaults(rootFacts()))
+			if testkit.OK(t, err); c.Cluster.FixedElection != want {
+				t.Errorf("FixedElection = %v, want %v, for:\n%s", !want, want, text)
+			}
+			var b bytes.Buffer
+			testkit.OK(t, c.Print(&b, origins))
+			text = b.String()
+		}
+	}
+}
+
 func TestPrintedConfigurationLoadsBackUnchanged(t *testing.T) {
 	flags := map[string][]string{}
 	for _, f := range Fields() {

@@ -55,6 +55,7 @@ func Merge(layers ...Layer) (Config, Origins, error) {
 		}
 	}
 	c.resolveSpecialValues(origins)
+	c.Cluster.FixedElection = origins["cluster.election_timeout"] != ""
 	return c, origins, problems.errOrNil()
 }
 

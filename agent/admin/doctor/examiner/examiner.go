@@ -144,6 +144,10 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	f.Sites = e.siteFacts(v)
 	f.Raft = e.raftFacts(v) // must follow the dials above, which detect unreachable nodes
 	f.WrongClocks = e.wrongClocks(v)
+	for _, id := range e.Store.Stalling() {
+		f.Stalling = append(f.Stalling, nameOf(v, id))
+	}
+	slices.Sort(f.Stalling)
 	return f
 }
 

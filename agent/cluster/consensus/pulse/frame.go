@@ -14,7 +14,7 @@ import (
 //	offset  size
 //	     0     1  version, 1
 //	     1     1  kind
-//	     2     1  flags          1: slow
+//	     2     1  flags          1: slow, 2: stalls
 //	     3     1  zero
 //	     4     8  term           of the sender
 //	    12     8  last log term
@@ -34,6 +34,7 @@ const (
 	frameVersion = 1
 	idSize       = 16
 	flagSlow     = 1
+	flagStalls   = 2
 )
 
 type kind byte
@@ -58,6 +59,7 @@ type State struct {
 	Revision  uint64
 	Chain     uint32 // checksum of all commands up to Revision; zero if not reported
 	Whole     Whole
+	Stalls    bool // the agent has stalled repeatedly; older versions never report it
 }
 
 // Whole is a checksum of the entire state at a revision. Only beat frames carry it.
@@ -79,6 +81,9 @@ func (f *frame) append(b []byte) []byte {
 	var flags byte
 	if f.slow {
 		flags = flagSlow
+	}
+	if f.Stalls {
+		flags |= flagStalls
 	}
 	b = append(b, frameVersion, byte(f.kind), flags, 0)
 	first, second := f.argTerm, f.argIndex
@@ -113,6 +118,7 @@ func (f *frame) parse(b []byte) error {
 		State: State{Term: u(4), LastTerm: u(12), LastIndex: u(20), Revision: u(28), Chain: binary.BigEndian.Uint32(b[92:])},
 		boot:  u(36), clock: int64(u(44)), nonce: u(52), argTerm: u(60), argIndex: u(68),
 	}
+	f.Stalls = b[2]&flagStalls != 0
 	if f.kind == kindBeat {
 		f.Whole, f.argTerm, f.argIndex = Whole{Revision: f.argIndex, Sum: f.argTerm}, 0, 0
 	}

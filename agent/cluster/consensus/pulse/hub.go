@@ -48,6 +48,8 @@ type Config struct {
 	Needed func() []peer.ID
 	State  func() State
 	Now    func() time.Time // the wall clock; nil means time.Now
+	// ExtraTime returns how much is currently added to all timeouts. It may be nil.
+	ExtraTime func() time.Duration
 
 	// Read confirms a linearizable read on the leader and returns the revision that the read must reflect. It may block until ctx
 	// ends. If it is nil, all reads are refused.
@@ -96,6 +98,9 @@ type Hub struct {
 func New(cfg Config) *Hub {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
+	}
+	if cfg.ExtraTime == nil {
+		cfg.ExtraTime = func() time.Duration { return 0 }
 	}
 	if cfg.Needed == nil {
 		cfg.Needed = cfg.Peers
@@ -240,7 +245,7 @@ func (h *Hub) forgetOthers(peers map[peer.ID]bool) {
 func (h *Hub) keepConnected(ctx context.Context, wg *sync.WaitGroup, id peer.ID) {
 	wait := redialFirst
 	for ctx.Err() == nil && slices.Contains(h.cfg.Needed(), id) {
-		dctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		dctx, cancel := context.WithTimeout(ctx, dialTimeout+h.cfg.ExtraTime())
 		c, err := h.cfg.Dial(dctx, id)
 		cancel()
 		established := false

@@ -136,7 +136,7 @@ func (h *Hub) write(ctx context.Context, l *link) {
 			next.slow = slow
 			buf = next.append(buf)
 		}
-		if l.conn.SetWriteDeadline(time.Now().Add(writeTimeout)) != nil {
+		if l.conn.SetWriteDeadline(time.Now().Add(writeTimeout+h.cfg.ExtraTime())) != nil {
 			return
 		}
 		if _, err := l.conn.Write(buf); err != nil {
@@ -162,7 +162,7 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 		// Set a deadline only if the next read may block. The deadline is longer if the peer's previous frame had the slow flag.
 		if in.Buffered() < frameSize {
 			_, lost := timing(f.slow)
-			if err := l.conn.SetReadDeadline(time.Now().Add(lost)); err != nil {
+			if err := l.conn.SetReadDeadline(time.Now().Add(lost + h.cfg.ExtraTime())); err != nil {
 				return err
 			}
 		}
@@ -258,7 +258,7 @@ func (h *Hub) confirm(ctx context.Context, wg *sync.WaitGroup, l *link, nonce, h
 	}
 	wg.Go(func() {
 		defer func() { <-h.reads }()
-		ctx, cancel := context.WithTimeout(ctx, readTimeout)
+		ctx, cancel := context.WithTimeout(ctx, readTimeout+h.cfg.ExtraTime())
 		defer cancel()
 		rev, err := h.cfg.Read(ctx)
 		if err != nil {

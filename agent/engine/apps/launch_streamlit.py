@@ -46,7 +46,9 @@ if own:  # Add the app's secrets to st.secrets. A secrets.toml would put them on
     def with_own(secrets: Secrets, *arguments: object, **options: object) -> "dict[str, object]":
         try:
             return {**parse(secrets, *arguments, **options), **own}
-        except FileNotFoundError:
+        except FileNotFoundError as error:
+            if error.__cause__ is not None:  # Streamlit reports a syntax error in secrets.toml with this class too.
+                raise
             return dict(own)
 
     Secrets._parse = with_own

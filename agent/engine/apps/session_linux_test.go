@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/coder/websocket"
@@ -101,6 +102,11 @@ st.stop()`, "/_stcore/stream"},
 			w.write("a/"+tt.file, strings.ReplaceAll(tt.code, "FAULT", "undefined_name"))
 			result, _ = tryReal(t, s, "2")
 			w.has(result.State+" "+result.Detail+strings.Join(result.Output, "\n"), "failed a session fails", "undefined_name")
+			if tt.kind == "streamlit" { // usher's own secrets must not hide an error in the app's file.
+				w.write("a/"+tt.file, strings.ReplaceAll(tt.code, "FAULT", "1"), "a/.streamlit/secrets.toml", "not TOML")
+				result, _ = tryReal(t, s, "3")
+				w.has(result.State+" "+result.Detail+strings.Join(result.Output, "\n"), "failed", "secrets.toml")
+			}
 		})
 	}
 }
@@ -130,5 +136,34 @@ func checkRefused(t *testing.T, addr, socket, secret string) {
 	}
 	if err == nil || errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a WebSocket with the secret %q gives %v, want it refused", secret, err)
+	}
+}
+
+func TestRealBuildOfAnIsolatedAppUsesTheEnginesProxy(t *testing.T) {
+	testtier.E2E(t, "needs uv")
+	if _, err := exec.LookPath("uv"); err != nil {
+		t.Skip(err)
+	}
+	var requested atomic.Value
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		requested.Store(r.Method + " " + r.Host)
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer proxy.Close()
+	environ := []string{"PATH=" + os.Getenv("PATH"), "HTTPS_PROXY=" + proxy.URL, "UV_HTTP_RETRIES=0"}
+	w := &testServer{T: t, o: Options{Dir: filepath.Join(t.TempDir(), "apps"), Environ: environ}}
+	var err error
+	w.o.Config, err = ParseConfig([]byte("{isolate: true, build: true, packages: {pypi: 'https://mirror.invalid/simple'}}"))
+	testkit.OK(t, err)
+	s, err := Open(w.o)
+	testkit.OK(t, err)
+	defer s.Close()
+	if !s.isolated() {
+		t.Skip("the kernel has no Landlock")
+	}
+	s.putSecrets(httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/", strings.NewReader(string(encode(engine.Secrets{Tag: "1"})))))
+	w.write("a/app.py", "import streamlit", "a/requirements.txt", "toy")
+	if result, _ := tryReal(t, s, "1"); requested.Load() != "CONNECT mirror.invalid:443" {
+		t.Errorf("the proxy has received %v, want a tunnel to the mirror; the trial gives %+v", requested.Load(), result)
 	}
 }

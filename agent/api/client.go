@@ -45,6 +45,8 @@ type ClientConfig struct {
 	TLS *tls.Config
 	// Dial opens connections, with the network "unix" or "tcp". A named pipe counts as "unix". It may be nil.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Proxy is as in http.Transport. If it returns a proxy, Dial is not used for that connection. It may be nil.
+	Proxy func(*http.Request) (*url.URL, error)
 	// Transport, if set, is used instead of Dial. It is meant for callers inside the agent's own process.
 	Transport http.RoundTripper
 	// UserAgent identifies the program. The default is "usher".
@@ -86,9 +88,13 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
 	}
 	c.http.Transport = &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {
+			if cfg.Proxy != nil && to != addr {
+				return (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", to)
+			}
 			return dial(ctx, network, addr)
 		},
+		Proxy:                  cfg.Proxy,
 		TLSClientConfig:        cfg.TLS,
 		TLSHandshakeTimeout:    10 * time.Second,
 		MaxResponseHeaderBytes: 64 << 10,

@@ -5,8 +5,13 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
+	"net/url"
+	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/net/http/httpproxy"
 
 	"github.com/ushercluster/usher/agent/api"
 )
@@ -15,6 +20,7 @@ const (
 	dialTimeout = 9 * time.Second
 	headStart   = 250 * time.Millisecond // of each address before the next one is tried too
 	probeTime   = 3 * time.Second
+	directTime  = 5 * time.Second // to connect before a proxy is used instead
 )
 
 // dialHealthy returns an api.ClientConfig.Dial for a host name that may lead to several nodes. It asks them for their health first,
@@ -42,6 +48,33 @@ func dialHealthy(cfg api.ClientConfig) func(ctx context.Context, network, addres
 		})
 		return dialer.DialContext(ctx, network, net.JoinHostPort(cmp.Or(best, host), port))
 	}
+}
+
+// fallbackProxy returns an api.ClientConfig.Proxy that follows HTTPS_PROXY and NO_PROXY, or nil if they name no proxy for address. It
+// uses the proxy only if dial fails, because many machines set one that cannot reach their cluster.
+func (p *Program) fallbackProxy(address string, dial func(network, address string) (net.Conn, error)) func(*http.Request) (*url.URL, error) {
+	variable := func(name string) string {
+		upper, _ := p.Env(name)
+		lower, _ := p.Env(strings.ToLower(name))
+		return cmp.Or(upper, lower)
+	}
+	u, err := url.Parse(address)
+	if err != nil { // api.NewClient reports that.
+		return nil
+	}
+	proxy, _ := (&httpproxy.Config{HTTPSProxy: variable("HTTPS_PROXY"), NoProxy: variable("NO_PROXY")}).ProxyFunc()(u)
+	if proxy == nil {
+		return nil
+	}
+	choose := sync.OnceValue(func() *url.URL {
+		conn, err := dial("tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
+		if err != nil {
+			return proxy
+		}
+		_ = conn.Close() // Nothing was sent.
+		return nil
+	})
+	return func(*http.Request) (*url.URL, error) { return choose(), nil }
 }
 
 // chooseNode returns the first address that proves healthy. Failing that, it returns one whose server can say what is wrong, or "".

@@ -3,7 +3,11 @@ package command
 import (
 	"context"
 	"crypto/tls"
+	"errors"
+	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestCommandsGoToAHealthyNodeOrElseToOneThatResponds(t *testing.T) {
@@ -45,5 +50,36 @@ func TestCommandsGoToAHealthyNodeOrElseToOneThatResponds(t *testing.T) {
 				t.Errorf("among %s, the choice is %q after %s, want %q after %s", tt.nodes, got, time.Since(began), tt.want, tt.after)
 			}
 		})
+	}
+}
+
+func TestProxyIsUsedOnlyIfTheDirectConnectionFails(t *testing.T) {
+	const address = "https://admin.example"
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodConnect && r.Host == "admin.example:443" {
+			w.WriteHeader(http.StatusTeapot)
+		}
+	}))
+	defer proxy.Close()
+	for _, c := range []struct {
+		noProxy string
+		direct  error
+		want    string
+	}{{"", net.ErrClosed, "teapot"}, {"", nil, "direct"}, {".example", net.ErrClosed, "direct"}} {
+		p := &Program{Env: func(key string) (string, bool) {
+			return map[string]string{"https_proxy": proxy.URL, "NO_PROXY": c.noProxy}[key], true
+		}}
+		client, err := api.NewClient(api.ClientConfig{
+			Address: address,
+			Dial:    func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("direct") },
+			Proxy: p.fallbackProxy(address, func(string, string) (net.Conn, error) {
+				conn, _ := net.Pipe()
+				return conn, c.direct
+			}),
+		})
+		testkit.OK(t, err)
+		if _, err := client.Health(t.Context()); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%+v: the request ends with %v, want %q", c, err, c.want)
+		}
 	}
 }

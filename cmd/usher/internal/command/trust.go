@@ -65,6 +65,7 @@ func (p *Program) NewClient(address, token string, root *x509.Certificate) (*api
 	}
 	if strings.HasPrefix(address, "https:") {
 		cfg.Dial = dialHealthy(cfg)
+		cfg.Proxy = p.fallbackProxy(address, (&net.Dialer{Timeout: directTime}).Dial)
 	}
 	return api.NewClient(cfg)
 }

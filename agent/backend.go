@@ -320,7 +320,7 @@ func (b *backend) Explain(host string, q api.RouteQuery) (api.RouteView, bool) {
 		return api.RouteView{}, false
 	}
 	out := api.RouteView{
-		Application: e.Application, Strategy: e.Strategy.Name(), Rules: append([]string{}, e.Rules...), Documents: e.Documents,
+		Application: e.Application, Strategy: e.Strategy.Name(), Rules: append([]string{}, e.Rules...), Path: e.Path,
 	}
 	for _, l := range e.Engines {
 		out.Engines = append(out.Engines, api.RouteEngine{

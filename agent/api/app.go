@@ -17,6 +17,7 @@ type App struct {
 	Document    string       `json:"document,omitempty"` // its name in grants and tasks, such as apps:sales
 	URL         string       `json:"url,omitempty"`      // absent if no engine is running, or its application has no host name
 	OwnHost     string       `json:"own_host,omitempty"` // the host name that the app has to itself
+	OpenTo      *Audience    `json:"open_to,omitempty"`  // absent if no engine is running
 	Deployments []Deployment `json:"deployments"`        // newest first; a list has only the newest
 	Nodes       []AppNode    `json:"nodes"`
 	Missing     []Ref        `json:"missing,omitempty"` // nodes that did not respond

@@ -79,6 +79,9 @@ type ApplicationStatus struct {
 	Engines  int    `json:"engines"`
 	Healthy  int    `json:"healthy"` // number of healthy engines
 	Sessions int    `json:"sessions"`
+
+	OpenTo *Audience `json:"open_to,omitempty"`
+	Unused bool      `json:"unused,omitempty"` // this is the default application, it has no engine, and another one exists
 }
 
 // ApplicationStatus lists the state of all applications, with the default one last.

@@ -46,3 +46,19 @@ func (c *Client) RemoveGrant(ctx context.Context, name string, opts ...Option) e
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/grants/"+segment(name), nil, opts)
 	return err
 }
+
+// Audience says who can open an application, a document or a path.
+type Audience struct {
+	Meta
+	To      []string   `json:"to"`                // as in GrantSpec; empty for no one
+	Also    [][]string `json:"also,omitempty"`    // a user must also match an entry of each of these lists, as for a reserved path
+	Varies  bool       `json:"varies,omitempty"`  // some of its documents or paths have grants of their own
+	Limited bool       `json:"limited,omitempty"` // a rule, door.allow_networks, maintenance or a forward-auth service may still refuse users
+}
+
+// Audience says who can open a document or a path of an application, or the application itself if both are empty. They are written as
+// in a grant.
+func (c *Client) Audience(ctx context.Context, application, document, path string, opts ...Option) (Audience, error) {
+	opts = append(opts, param("document", document), param("path", path))
+	return get[Audience](ctx, c, "/v1/applications/"+segment(application)+"/audience", opts)
+}

@@ -103,12 +103,13 @@ type Route struct {
 	RouteQuery
 	Networks []string      `json:"networks,omitempty"` // the allowed client networks; empty allows all
 	Grant    string        `json:"grant,omitempty"`    // the grant that gives the user access, if the application uses grants
-	Refused  string        `json:"refused,omitempty"`  // if no grant gives access, describes the one that is needed
+	Refused  string        `json:"refused,omitempty"`  // why the user has no access, such as the grant that is needed
 	Rules    []string      `json:"rules"`              // the rules that apply to the document; without any, all engines are allowed
 	Verdict  string        `json:"verdict"`
 	Engines  []RouteEngine `json:"engines"`
 
-	MoreEngines int `json:"more_engines,omitempty"` // number of engines omitted because of the option Page
+	Warnings    []string `json:"warnings,omitempty"`     // ways in which the query may differ from the real user
+	MoreEngines int      `json:"more_engines,omitempty"` // number of engines omitted because of the option Page
 }
 
 // RouteEngine describes one candidate engine in a Route, or a node that has no engine.
@@ -134,7 +135,8 @@ type RouteView struct {
 	Strategy    string
 	Rules       []string
 	Engines     []RouteEngine // eligible engines come first, starting with the best
-	Documents   []string      // the documents in the request path, normalized for matching grants
+	Documents   []string      // no longer set
+	Path        string        // the requested path as engines see it
 }
 
 // Rules lists the rules, sorted by name.

@@ -229,3 +229,54 @@ func TestApplicationThatRequiresSignInGetsHTTPSOrAWarning(t *testing.T) {
 		n.expectWarning("with the form at the console", "sign_in_shared/apps", "")
 	})
 }
+
+func TestHostKeepsItsCAThroughARotationDespiteALongDomain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, twoEngines(t))
+		n, ctx, domain := c.Node(1), t.Context(), strings.Repeat("d", 34)+".internal"
+		c.succeeds(n.API().CreatePrivateCA(ctx, domain))
+		c.putSite("wiki", "a.t."+domain, "door.https", "true")
+		n.privateCAs()
+		c.succeeds(n.API().CreatePrivateCA(ctx, "t."+domain))
+		ca, err := n.API().RotatePrivateCA(ctx, domain, api.PrivateCARotation{})
+		testkit.OK(t, err)
+		c.succeeds(n.API().RotatePrivateCA(ctx, domain, api.PrivateCARotation{SwitchTo: ca.Next.Fingerprint}))
+		n.privateCAs()
+		c.newVisitor(n).trust(*ca.Next).expect("after the rotation", "https://a.t."+domain+"/", "200")
+	})
+}
+
+func TestDownloadPageOffersTheRootOfTheSignInHost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, twoEngines(t))
+		n, ctx := c.Node(1), t.Context()
+		c.putSite("wiki", "wiki.corp.internal", "door.https", "true")
+		c.putSite("other", "other.corp.internal", "door.https", "true")
+		set(t, n, "api.host", "admin.corp.internal")
+		wiki := n.privateCAs()[2].Root
+		c.succeeds(n.API().PutProvider(ctx, "own", api.ProviderChange{ProviderSpec: api.ProviderSpec{Kind: "local"}}))
+		c.succeeds(n.API().PutUser(ctx, "ada", api.UserChange{Password: "a password"}))
+		c.succeeds(n.API().UseProvider(ctx, "own", api.ProviderUse{URL: "https://wiki.corp.internal"}))
+		c.Settle()
+		for host, want := range map[string]bool{"other": true, "admin": true, "wiki": false} {
+			_, page := c.fetchAt(n.Host.IP()+":80", "http://"+host+".corp.internal/usher/ca")
+			_, file := c.fetchAt(n.Host.IP()+":80", "http://"+host+".corp.internal/usher/ca-sign-in.crt")
+			if strings.Contains(page, "ca-sign-in.cer") != want || (file == wiki.PEM) != want {
+				t.Errorf("%s: the file is %.40q; want a second root, also on the page: %v", host, file, want)
+			}
+		}
+	})
+}
+
+func TestWildcardBelowASingleLabelGetsNoCertificate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, twoEngines(t))
+		a := c.putSite("wiki", "*.lan", "door.https", "true")
+		if all := c.Node(1).privateCAs(); len(all) > 0 || !strings.Contains(fmt.Sprint(a.HostProblems), "browsers will refuse") {
+			t.Errorf("there are %d private CAs and the problems %q, want no CA and a problem", len(all), a.HostProblems)
+		}
+	})
+}

@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -56,6 +57,17 @@ func TestDefaultApplicationWhoseNodeIsDownIsReportedAsAnOutage(t *testing.T) {
 		})
 		if status, _, code := ask(t, c, c.Node(1), "any.example", "/doc/sales"); status != http.StatusServiceUnavailable {
 			t.Errorf("GET at the default application: %d %s, want 503", status, code)
+		}
+	})
+}
+
+func TestPort80ExplainsAnUnknownHost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, twoEngines(t))
+		c.putSite("wiki", "wiki.corp.internal", "door.https", "true")
+		if status, page := c.fetchAt(c.Node(1).Host.IP()+":80", "http://wiki/"); !strings.Contains(page, "Check the host name") {
+			t.Errorf("GET http://wiki/: %d %s, want the advice to check the host name", status, page)
 		}
 	})
 }

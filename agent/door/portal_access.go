@@ -78,7 +78,7 @@ func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) 
 
 func (x *exchange) inGroup(group string) bool {
 	if k := x.req.signedIn; k != nil && k.pass != nil {
-		return k.pass.In(group)
+		return k.in(group)
 	}
 	return x.auth != nil && x.auth.in(group)
 }

@@ -213,6 +213,10 @@ func (x *exchange) serveOwnPage() bool {
 		x.reply.w.Header().Set("Allow", page.AllowedMethods)
 		x.reply.send(http.StatusOK, "text/plain; charset=utf-8", nil)
 	case toNotFound:
+		if x.req.conn.httpsOnly && !x.set.HTTPS { // An application that this port hides looks like any unknown host.
+			x.refuse(page.UnknownHost)
+			break
+		}
 		x.refuse(page.NotFound)
 	default:
 		return false

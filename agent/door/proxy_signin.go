@@ -97,7 +97,7 @@ func currentOf(k *knownPass, err error) (*signin.Current, error) {
 	if k == nil {
 		return nil, err
 	}
-	return &signin.Current{Pass: k.pass, Until: k.until, Recheck: k.recheck}, err
+	return &signin.Current{Pass: k.pass, Until: k.until, Recheck: k.recheck, Renew: k.renew}, err
 }
 
 func (x signInExchange) cookieKind(frame bool) cookieKind {
@@ -130,13 +130,13 @@ func (x signInExchange) HasEngines() bool {
 	return x.dir == nil || slices.ContainsFunc(x.dir.Engines, func(c placement.Candidate) bool { return x.set.has(c.Engine) })
 }
 
-// reportOpening reports the groups in the user's sign-in cookie to Config.Member before a session opens.
+// reportOpening reports a signed-in user's groups to Config.Member before a session opens.
 func (x *exchange) reportOpening() {
 	if x.d.cfg.Member == nil || x.req.sessionSignIn().ID == 0 {
 		return
 	}
 	if k, _ := x.d.passOf(x.req); k != nil {
-		x.d.signIn.ReportMembership(x.r.Context(), signin.Membership{User: k.pass.Name, In: k.pass.In, Opens: true})
+		x.d.signIn.ReportMembership(x.r.Context(), signin.Membership{User: k.pass.Name, In: k.in, Opens: true})
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -293,6 +294,7 @@ type grantCheck struct {
 	application string
 	holder      *grant.Holder // nil until the application has grants
 	access      grant.Request
+	outs        *pass.SignOuts // as of the last check; they include the groups of local users
 
 	// For the application's first grant:
 	in       func(group string) bool
@@ -335,7 +337,7 @@ func (r *request) readUncheckedAccess() bool {
 }
 
 // stillAllowed reports whether the current settings still allow the stream.
-func (a *admission) stillAllowed(set *Settings) bool {
+func (a *admission) stillAllowed(set *Settings, outs *pass.SignOuts) bool {
 	g, now := a.granted, set.OfEngine(a.engine) // use the engine's current application, which may have changed since the stream began
 	if g != nil && g.holder != nil {
 		now = set.named(g.application)
@@ -351,11 +353,12 @@ func (a *admission) stillAllowed(set *Settings) bool {
 		g.holder = now.Grants.Nobody()
 	case g.holder == nil:
 		g.holder = now.Grants.Holder(a.user, g.in)
-	case g.holder.Of() == now.Grants: // the grants have not changed since the last check
+	case g.holder.Of() == now.Grants && (a.pass == nil || g.outs == outs): // neither grants nor groups have changed since the last check
 		return true
 	default:
 		g.holder = g.holder.Under(now.Grants)
 	}
+	g.outs = outs
 	return g.holder.Judge(&g.access).By != ""
 }
 
@@ -395,9 +398,9 @@ func (l *admissions) remove(a *admission) {
 }
 
 // review ends the streams that the settings no longer allow, and those whose tokens have expired.
-func (l *admissions) review(set *Settings, now time.Time) {
+func (l *admissions) review(set *Settings, outs *pass.SignOuts, now time.Time) {
 	l.endIf(func(a *admission) bool {
-		return !a.stillAllowed(set) || !a.tokenEnds.IsZero() && !now.Before(a.tokenEnds)
+		return !a.stillAllowed(set, outs) || !a.tokenEnds.IsZero() && !now.Before(a.tokenEnds)
 	})
 }
 

@@ -20,11 +20,11 @@ import (
 
 const codeNotGranted = "not_granted"
 
-// authorize checks the request against the application's grants and records any denial in r.
-func (d *Door) authorize(r *request) {
+// authorize checks the request against the application's grants and records any denial in r. It returns the grants' answer.
+func (r *request) authorize() grant.Answer {
 	if !r.readAccess() {
 		r.refused = page.AmbiguousURL
-		return
+		return grant.Answer{}
 	}
 	known := len(r.user) > 0
 	switch {
@@ -32,7 +32,7 @@ func (d *Door) authorize(r *request) {
 	case known:
 		r.grants = r.conn.holder(r.set.Grants, r.user)
 	case r.refused != nil: // the request is refused or still awaits authentication, so there is no user to check yet
-		return
+		return grant.Answer{}
 	default:
 		r.grants = r.set.Grants.Nobody()
 	}
@@ -52,6 +52,7 @@ func (d *Door) authorize(r *request) {
 	default:
 		r.refused = r.notGranted(a)
 	}
+	return a
 }
 
 // holder returns the grants of a user identified by a header or token. Such users have no groups. The connection caches the last

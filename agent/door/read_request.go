@@ -153,7 +153,7 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 			r.readDocument()
 		}
 		if r.set.Grants != nil {
-			d.authorize(r)
+			r.authorize()
 		}
 	}
 	if r.set.Guard != nil {

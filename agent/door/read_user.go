@@ -162,6 +162,7 @@ type knownPass struct {
 	mark    *session.SignIn // the session's owner may retain this pointer
 	until   time.Time       // expiry, by the door's monotonic clock
 	recheck time.Time
+	renew   time.Time // see signin.Settings.Renewal
 	name    []byte
 	grants  grant.Holder // set if the application has grants
 	in      func(group string) bool
@@ -263,11 +264,12 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 		signIn: s, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(in.value), pass: p, name: []byte(p.Name),
 		mark:  &session.SignIn{ID: p.ID, Revision: p.Revision, Until: end.Unix(), Origin: p.Origin()},
 		until: now.Add(lenient.Expiry(p).Sub(wall)), strictUntil: now.Add(end.Sub(wall)), recheck: now.Add(s.Recheck - wall.Sub(p.At)),
+		renew: now.Add(s.Renewal(p).Sub(wall)),
 	}
 	if in.as == crossCookie {
 		k.forFrame(now, wall.Sub(handed))
 	}
-	k.noteGroups(r, p.In)
+	k.noteGroups(r, func(group string) bool { return d.signOuts().InGroup(p, group) }) // Open streams call this again later.
 	return k, nil
 }
 
@@ -307,7 +309,9 @@ func (d *Door) identifyByPass(r *request) *page.Problem {
 		if r.user, r.signedIn = k.name, k; r.set.Grants != nil {
 			r.grants = &k.grants
 		}
-		if !r.began.Before(k.recheck) && r.startsRecheck() {
+		rechecks := !r.began.Before(k.recheck) && r.startsRecheck()
+		renews := !r.began.Before(k.renew) && r.destination() == signin.ForPage
+		if rechecks || renews {
 			return page.SignInRequired
 		}
 		return nil
@@ -463,7 +467,7 @@ func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass,
 	until := d.cfg.Now().Add(p.Until.Sub(d.wall()))
 	k := &knownPass{
 		signIn: r.signIn, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(token),
-		name: []byte(p.User), until: until, recheck: until,
+		name: []byte(p.User), until: until, recheck: until, renew: until,
 		// The highest revision keeps the user's sign-outs from ending the sessions of the user's programs.
 		mark: &session.SignIn{ID: p.ID, Revision: math.MaxUint64, Until: p.Until.Unix()},
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -208,7 +207,7 @@ type Explanation struct {
 	Strategy    placement.Strategy
 	Rules       []string // the rules that apply to the document; if there are none, every engine is allowed
 	Engines     []ExplainedEngine
-	Documents   []string // the documents that the path names, normalized as for grants
+	Path        string // the requested path as engines see it
 }
 
 // ExplainedEngine is one engine as this door sees it.
@@ -241,7 +240,8 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 		if set = a.find(address); host == "" && a.named[name] != nil {
 			set = a.named[name]
 		}
-		if p := a.pathAt([]byte(host), []byte(r.Path)); p != nil && set.Application.StripPrefix {
+		host, _, _ = strings.Cut(host, "/")
+		if p := a.pathAt([]byte(host), []byte(r.Path)); p != nil && p.set == set && set.Application.StripPrefix {
 			r.Path = r.Path[len(p.path)-1:]
 		}
 		if own := set.Application.ownHostPath([]byte(host)); own != "" {
@@ -251,9 +251,10 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 			r.Document = prefix + r.Document
 		}
 	}
+	r = set.asRead(r)
 	out := Explanation{
 		Application: set.Application.Name, Strategy: placement.For(set.Place.Strategy, r.User, r.Document),
-		Documents: set.documentsIn(r.Path),
+		Path: r.Path,
 	}
 	all := d.balancer.Engines(dir, set.forBalancer(), r.Document)
 	// As in a real placement, slow start must not change where a user is mapped.
@@ -297,21 +298,6 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 		out.Engines = append(out.Engines, e)
 	}
 	return out, true
-}
-
-// documentsIn returns the documents that a grant check would find in a request target.
-func (s *Settings) documentsIn(address string) []string {
-	path, query, _ := strings.Cut(address, "?")
-	if path == "" || path[0] != '/' || !wellEscaped([]byte(path)) {
-		return nil
-	}
-	r := &request{Request: &http1.Request{Path: []byte(path), Query: []byte(query)}, set: s}
-	r.readAccess()
-	var out []string
-	for _, name := range r.access.Documents {
-		out = append(out, string(name))
-	}
-	return out
 }
 
 // alternatives counts the engines that could take a session that is opening on e.

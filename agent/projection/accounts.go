@@ -29,9 +29,6 @@ var (
 	_ signin.PasswordChanger = (*accounts)(nil)
 )
 
-// localPrefix is the prefix of local users' subjects. The subjects of directory users never start with it.
-const localPrefix = "own:"
-
 // openAccounts returns the accounts of a local or LDAP provider.
 func (p *Projection) openAccounts(v fsm.View, row *fsm.Provider) (*accounts, error) {
 	if row.Kind == fsm.ProviderLocal {
@@ -104,7 +101,7 @@ func (a *accounts) checkPassword(ctx context.Context, name string, row *fsm.User
 	subject, hash := account.Nobody(name), ""
 	if row != nil {
 		// Wrong guesses count against the password, so that a new one ends the lockout of a user who has forgotten the old one.
-		subject, hash = localPrefix+row.Name+" "+row.Hash, row.Hash
+		subject, hash = account.LocalPrefix+row.Name+" "+row.Hash, row.Hash
 	}
 	if err := try(subject); err != nil {
 		return err
@@ -121,13 +118,13 @@ func (a *accounts) checkPassword(ctx context.Context, name string, row *fsm.User
 
 // CanChangePassword implements signin.PasswordChanger.
 func (a *accounts) CanChangePassword(subject string) bool {
-	return (a.directory == nil || strings.HasPrefix(subject, localPrefix)) &&
+	return (a.directory == nil || strings.HasPrefix(subject, account.LocalPrefix)) &&
 		a.p.View().Cluster().FeatureLevel >= fsm.KindChangePassword.Level()
 }
 
 // ChangePassword implements signin.PasswordChanger.
 func (a *accounts) ChangePassword(ctx context.Context, subject, current, next string, try func(subject string) error) (uint64, error) {
-	row := a.p.View().User(strings.TrimPrefix(subject, localPrefix))
+	row := a.p.View().User(strings.TrimPrefix(subject, account.LocalPrefix))
 	if row == nil {
 		return 0, account.Fail(account.Wrong, "the local user was removed")
 	}
@@ -174,7 +171,7 @@ func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error
 
 // Again implements signin.Accounts.
 func (a *accounts) Again(ctx context.Context, subject string) (*account.User, error) {
-	name, own := strings.CutPrefix(subject, localPrefix)
+	name, own := strings.CutPrefix(subject, account.LocalPrefix)
 	switch {
 	case !own && a.directory != nil:
 		return a.unlessLocal(a.directory.Again(ctx, subject))
@@ -188,7 +185,7 @@ func (a *accounts) Again(ctx context.Context, subject string) (*account.User, er
 
 func userOf(row *fsm.User) *account.User {
 	return &account.User{
-		Subject: localPrefix + row.Name, Name: row.Name, Groups: row.Groups, By: account.Everybody,
+		Subject: account.LocalPrefix + row.Name, Name: row.Name, Groups: row.Groups, By: account.Everybody,
 		Claims: map[string]string{"preferred_username": row.Name},
 	}
 }

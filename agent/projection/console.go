@@ -72,9 +72,8 @@ func SignsInAtAnotherPort(v fsm.View, a *fsm.Application, tlsPort int) bool {
 // PasswordHostOfApps returns the host of the password form if it also serves the apps that authors deploy as application a, and
 // otherwise "".
 func PasswordHostOfApps(v fsm.View, a *fsm.Application) string {
-	p, host := v.Provider(fsm.SignInProvider.In(v)), signInOf(v.For(a), a).Host()
-	hasForm := p != nil && (p.Kind == fsm.ProviderLocal || p.Kind == fsm.ProviderLDAP)
-	if !hasForm || fsm.OwnerOf(v.Owners(), api.AppsLibrary) != a || host == v.ConsoleHost() || !certs.Matches(a.HostNames(), host) {
+	host := signInOf(v.For(a), a).Host()
+	if !grant.UsesPasswordForm(v) || fsm.OwnerOf(v.Owners(), api.AppsLibrary) != a || host == v.ConsoleHost() || !certs.Matches(a.HostNames(), host) {
 		return ""
 	}
 	return host

@@ -174,6 +174,12 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 			outs.Passes[tokenNumber(k)] = true
 		}
 	}
+	if grant.UsesPasswordForm(v) {
+		outs.Local = map[string]func(string) bool{}
+		for _, u := range v.Users() {
+			outs.Local[account.LocalPrefix+u.Name] = grant.MemberOf(u.Groups)
+		}
+	}
 	p.signOuts.Store(outs)
 }
 
@@ -284,11 +290,14 @@ func (p *Projection) grantsOf(v fsm.View, a *fsm.Application) *grant.Set {
 		name = a.Name
 	}
 	if in.application[name] == nil {
-		in.application[name] = grant.New(in.rows, name, grant.Names{
-			Document: in.names.Key, User: func(name string) string { return user.Canonical(name, in.ignoreCase) },
-		})
+		in.application[name] = grant.New(in.rows, name, grantNames(v))
 	}
 	return in.application[name]
+}
+
+func grantNames(v fsm.View) grant.Names {
+	ignoreCase := fsm.UserIgnoreCase.In(v)
+	return grant.Names{Document: document.NamesIn(v).Key, User: func(name string) string { return user.Canonical(name, ignoreCase) }}
 }
 
 func (in *grantInputs) groupsNamed() map[string]bool {

@@ -113,7 +113,7 @@ func grantOf(g *fsm.Grant) api.Grant {
 func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 	var out []string
 	a := v.Application(g.Application)
-	if why := withoutEffect(v, g); why != "" {
+	if why := withoutEffect(v, g, grant.DefaultUnused(v)); why != "" {
 		out = append(out, why)
 	}
 	toGroups := slices.ContainsFunc(g.To, func(to string) bool { return strings.HasPrefix(to, fsm.ToGroup) })
@@ -163,11 +163,12 @@ func Warnings(s overview.State) []api.Warning {
 		out = append(out, overview.NewWarning(code, object(name), l.Text, next))
 	}
 	warned := map[string]bool{}
+	defaultUnused := grant.DefaultUnused(s.View)
 	for _, g := range s.View.Grants() {
 		if warned[g.Application] {
 			continue
 		}
-		if why := withoutEffect(s.View, g); why != "" {
+		if why := withoutEffect(s.View, g, defaultUnused); why != "" {
 			warned[g.Application] = true
 			out = append(out, overview.NewWarning(api.WarnGrantsNoEffect, object(g.Application), why,
 				"correct that, or remove the grants: usher grant list"))
@@ -180,7 +181,16 @@ func Warnings(s overview.State) []api.Warning {
 }
 
 // withoutEffect explains why a grant has no effect. It returns "" if the grant is effective.
-func withoutEffect(v fsm.View, g *fsm.Grant) string {
+func withoutEffect(v fsm.View, g *fsm.Grant, defaultUnused bool) string {
+	inDefault := g.Application == fsm.DefaultApplication
+	named, _, isKey := strings.Cut(g.Document, ":")
+	isKey = isKey && v.Application(named) != nil
+	switch {
+	case isKey && (inDefault || named == g.Application):
+		return fmt.Sprintf("grant %s protects nothing: it needs --application %s, and a document without the prefix %[2]s:", g.Name, named)
+	case inDefault && defaultUnused:
+		return fmt.Sprintf("grant %s protects nothing: it belongs to application default, which has no engine", g.Name)
+	}
 	if access := v.Access(v.Application(g.Application)); access != fsm.AccessGranted {
 		return fmt.Sprintf("the grants of application %s are ignored, because its sign_in.access is %s", g.Application, access)
 	}

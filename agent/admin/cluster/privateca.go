@@ -105,7 +105,7 @@ func (h *handlers) rotatePrivateCA(c *rest.Call, in api.PrivateCARotation) (none
 		err = rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"that is not the next root of "+domain+", or a node was removed after it was prepared", "run usher ca rotate --doors again")
 	default:
-		err = h.switchRoot(c, domain, next)
+		err = h.switchRoot(c, v.Certificate(doorcerts.RootName(domain)), next)
 	}
 	if err != nil {
 		return none, err
@@ -113,10 +113,10 @@ func (h *handlers) rotatePrivateCA(c *rest.Call, in api.PrivateCARotation) (none
 	return h.privateCA(c.View, domain)
 }
 
-func (h *handlers) switchRoot(c *rest.Call, domain string, next *fsm.Certificate) error {
+func (h *handlers) switchRoot(c *rest.Call, old, next *fsm.Certificate) error {
 	bundle, err := h.Open(fsm.CertificateSecret(next.Name))
 	if err == nil {
-		err = h.putRoot(c, doorcerts.RootName(domain), next.Leaf, bundle)
+		err = h.putRoot(c, old.Name, doorcerts.Replacing(old, next), bundle)
 	}
 	if err != nil {
 		return err

@@ -12,7 +12,9 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -135,10 +137,38 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
-	if why := grant.NobodyGranted(c.View, nil); why != "" && spec.Key == access.SettingAccess {
-		out.Warnings = []string{why + "; " + access.GrantAdvice(c.View, nil)}
+	out.Warnings = unreachedWarnings(c.View, spec.Key)
+	if why := grant.NobodyGranted(c.View, nil); why != "" && spec.Key == access.SettingAccess && !grant.DefaultUnused(c.View) {
+		out.Warnings = append(out.Warnings, why+"; "+access.GrantAdvice(c.View, nil))
 	}
 	return out, nil
+}
+
+// unreachedWarnings names the applications in which the cluster's values of some settings do not apply.
+func unreachedWarnings(v fsm.View, keys ...string) (out []string) {
+	for _, key := range keys {
+		names := projection.Unreached(v, key)
+		if len(names) == 0 {
+			continue
+		}
+		text := key + " does not reach these applications: " + excerpt.List(names, 10, ", ")
+		if len(names) == len(v.Applications()) && grant.DefaultUnused(v) {
+			text += "; application default serves nothing, so it has no effect on users now"
+		}
+		if fsm.IsApplicationSetting(key) {
+			text += "; to change one, run usher application set " + names[0] + " --setting " + key + "=" + plainValue(fsm.TextKey(key).In(v))
+		}
+		out = append(out, text)
+	}
+	return out
+}
+
+// plainValue returns a value for a printed command, or a placeholder if some shell would need quotes.
+func plainValue(value string) string {
+	if strings.Trim(value, "abcdefghijklmnopqrstuvwxyz0123456789-./:") != "" {
+		return "VALUE"
+	}
+	return value
 }
 
 // sealSetting encrypts and stores a secret setting. Afterward, only the agents can read it.
@@ -171,7 +201,9 @@ func (h *handlers) unsetSetting(c *rest.Call, _ api.Nothing) (api.Setting, error
 	if err := h.proposeSettings(c, &fsm.UnsetSetting{Key: spec.Key, If: c.Condition.Match}); err != nil {
 		return api.Setting{}, err
 	}
-	return settingOf(c.View, spec), nil
+	out := settingOf(c.View, spec)
+	out.Warnings = unreachedWarnings(c.View, spec.Key)
+	return out, nil
 }
 
 func exportSettings(c *rest.Call) (api.Settings, error) {
@@ -229,7 +261,7 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 		return api.Settings{}, err
 	}
 	out := exported(c.View, false)
-	out.Warnings = warnings
+	out.Warnings = slices.Concat(warnings, unreachedWarnings(c.View, slices.Sorted(maps.Keys(values))...))
 	return out, nil
 }
 

@@ -37,7 +37,7 @@ func listApps(v *request) (*pageModel, error) {
 	}
 	v.calls.gathered = true
 	t := table{
-		Title: v.T("Apps"), Of: v.T("App"), Head: []string{v.T("State"), v.T("Address"), v.T("Published")},
+		Title: v.T("Apps"), Of: v.T("App"), Head: []string{v.T("State"), v.T("Address"), v.T("Access"), v.T("Published")},
 		None: v.T("No app has been deployed yet. Deploy one with usher app deploy."),
 	}
 	for _, a := range l.Items {
@@ -52,7 +52,9 @@ func listApps(v *request) (*pageModel, error) {
 		if isWebAddress(a.URL) {
 			address.Href = a.URL
 		}
-		t.Rows = append(t.Rows, row{Name: a.Name, Href: at("apps", a.Name), Cells: []cell{state, address, {Text: v.When(last.At), More: v.Who(last.By)}}})
+		t.Rows = append(t.Rows, row{Name: a.Name, Href: at("apps", a.Name), Cells: []cell{
+			state, address, {Text: v.AudienceText(a.OpenTo)}, {Text: v.When(last.At), More: v.Who(last.By)},
+		}})
 	}
 	return v.tables(&pageModel{Title: v.T("Apps"), Lead: v.T("Shiny, Streamlit and other apps that usher starts when a user opens them.")}, t), nil
 }

@@ -17,6 +17,7 @@ import (
 func testApp() fakeAPI {
 	app := api.App{
 		Name: "shop", Document: "apps:shop", URL: "https://apps.example/shop/", Missing: []api.Ref{ref("bi3")},
+		OpenTo: &api.Audience{To: []string{"group:<sales>"}, Also: [][]string{{"user:ada"}}},
 		Deployments: []api.Deployment{
 			{Number: 2, Revision: 90, At: ago(time.Hour), By: "local root", Result: "failed"},
 			{Number: 1, Revision: 80, At: ago(50 * time.Hour), Result: "started"},

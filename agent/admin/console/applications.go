@@ -51,7 +51,7 @@ func (v *request) applicationRow(a api.ApplicationSpec, st api.ApplicationStatus
 	return row{Name: st.Name, Href: at("applications", st.Name), Buttons: v.applicationButtons(st.Name, "quiet"), Cells: []cell{
 		{Text: strings.Join(a.Hosts, ", "), Href: st.URL},
 		{Text: strings.Join(a.Engines, ", "), More: v.T("%d of %d healthy", st.Healthy, st.Engines)},
-		{Text: v.AccessText(st.Access)}, {Text: v.Number(st.Sessions), Href: at("sessions") + "?application=" + st.Name},
+		{Text: v.AudienceText(st.OpenTo)}, {Text: v.Number(st.Sessions), Href: at("sessions") + "?application=" + st.Name},
 		v.applicationState(a, st),
 	}}
 }
@@ -66,13 +66,6 @@ func (v *request) applicationState(a api.ApplicationSpec, st api.ApplicationStat
 		return cell{Badge: badge{"warn", "warn", v.T("unavailable")}}
 	}
 	return cell{Badge: badge{"on", "on", v.T("available")}}
-}
-
-// AccessText says whom an application admits.
-func (v *request) AccessText(access string) string {
-	return map[string]string{
-		"open": v.T("everyone"), fsm.ToSignedIn: v.T("signed-in users"), fsm.AccessGranted: v.T("users with a grant"),
-	}[access]
 }
 
 func (v *request) applicationButtons(name, style string) []button {

@@ -303,6 +303,9 @@ func userTokens(v *request) (table, error) {
 }
 
 func userTokenDialog(v *request) (*dialog, error) {
+	known, err := v.knownApplications()
+	application := v.applicationField(known)
+	application.Required = true
 	return &dialog{
 		Title: v.T("New user token"),
 		Text:  []string{v.T("The token is shown only once. Until it expires, anyone who has it can access one application as this user.")},
@@ -310,18 +313,21 @@ func userTokenDialog(v *request) (*dialog, error) {
 		Fields: []field{
 			{Name: "user", Label: v.T("User"), Hint: "ada@corp.example", Required: true},
 			{Name: "groups", Label: v.T("Groups"), Help: v.T("One per line. Grants are checked against these groups."), Kind: "area"},
-			{Name: "application", Label: v.T("Application"), Value: "default", Required: true},
+			application,
 			{Name: "note", Label: v.T("Note")},
 			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
 		},
-		Command: command("usher", "user-token", "create", "USER"),
-	}, nil
+		Command: command("usher", "user-token", "create", "USER", "--application", "NAME"),
+	}, err
 }
 
 func newUserToken(v *request, form url.Values) (*pageModel, error) {
 	ttl, err := v.parseLifetime(form)
 	if err != nil {
 		return nil, err
+	}
+	if form.Has("application") && form.Get("application") == "" {
+		return nil, &fieldError{"application", v.T("This field is required.")}
 	}
 	t, err := v.api.CreateUserToken(v.ctx(), api.UserTokenSpec{
 		User: form.Get("user"), Groups: lines(form.Get("groups")), Application: strings.TrimSpace(form.Get("application")),

@@ -106,33 +106,16 @@ func grantDialog(v *request) (*dialog, error) {
 		q.Fields[3] = field{Name: "etag", Kind: "hidden", Value: g.Etag}
 		return q, nil
 	}
-	applications, err := v.applicationOptions()
-	if err != nil {
-		return nil, err
+	known, err := v.knownApplications()
+	if len(known.Named) > 0 {
+		q.Fields = append(q.Fields, v.applicationField(known))
 	}
-	if len(applications) > 1 {
-		q.Fields = append(q.Fields, field{
-			Name: "application", Label: v.T("Application"), Kind: "select",
-			Value: cmp.Or(v.Query("application"), fsm.DefaultApplication), Options: applications,
-		})
-	}
-	return q, nil
-}
-
-// applicationOptions returns all applications as options for a select field, starting with the default application.
-func (v *request) applicationOptions() ([]option, error) {
-	all, err := v.api.Applications(v.ctx(), api.Page(api.MaxPage, ""))
-	out := []option{{fsm.DefaultApplication, fsm.DefaultApplication}}
-	for _, a := range all.Items {
-		out = append(out, option{a.Name, a.Name})
-	}
-	return out, err
+	return q, err
 }
 
 func putGrant(v *request, form url.Values) (*pageModel, error) {
 	spec := api.GrantSpec{
-		Application: cmp.Or(form.Get("application"), fsm.DefaultApplication), Document: strings.TrimSpace(form.Get("document")),
-		Path: strings.TrimSpace(form.Get("path")), To: lines(form.Get("to")),
+		Document: strings.TrimSpace(form.Get("document")), Path: strings.TrimSpace(form.Get("path")), To: lines(form.Get("to")),
 	}
 	switch {
 	case (spec.Document == "") == (spec.Path == ""):
@@ -149,12 +132,20 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 		_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfMatch(form.Get("etag")))
 		return redirectTo(at("people", "grants", name)), err
 	}
+	known, err := v.knownApplications()
+	if err != nil {
+		return nil, err
+	}
+	spec.Application, spec.Document = known.Split(spec.Document, cmp.Or(form.Get("application"), v.applicationField(known).Value))
+	if spec.Application == "" {
+		return nil, &fieldError{"application", v.T("This field is required.")}
+	}
 	all, err := api.All(v.ctx(), v.api.Grants)
 	if err != nil {
 		return nil, err
 	}
 	if form.Get("sure") == "" && !slices.ContainsFunc(all.Items, func(g api.Grant) bool { return g.Application == spec.Application }) {
-		return v.firstGrant(spec, form)
+		return v.firstGrant(spec, form, known)
 	}
 	name := strings.TrimSpace(form.Get("name"))
 	if name == "" {
@@ -169,27 +160,20 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 }
 
 // firstGrant requests confirmation of an application's first grant, and lists the documents that will become inaccessible.
-func (v *request) firstGrant(spec api.GrantSpec, form url.Values) (*pageModel, error) {
+func (v *request) firstGrant(spec api.GrantSpec, form url.Values, known grant.Applications) (*pageModel, error) {
 	documents, err := api.All(v.ctx(), v.api.Documents)
 	if err != nil {
 		return nil, err
 	}
-	applications, err := v.applicationOptions()
-	if err != nil {
-		return nil, err
-	}
-	var keys, names []string
+	var keys []string
 	for _, d := range documents.Items {
 		keys = append(keys, d.Key)
-	}
-	for _, a := range applications[1:] {
-		names = append(names, a.Value)
 	}
 	q := &dialog{
 		Title: v.T("Restrict access to the application %s?", spec.Application), Do: v.T("Grant and restrict access"), Danger: true,
 		Back: at("people"),
 		Text: []string{v.T("This is the application's first grant. From now on, only users with a grant have access: %s.",
-			strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
+			strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, known.Named))},
 		Command: command(grantCommand(spec)...),
 		Fields:  []field{{Name: "sure", Kind: "hidden", Value: "yes"}},
 	}
@@ -253,7 +237,7 @@ func removeGrant(v *request, form url.Values) (*pageModel, error) {
 // checkAccessPage is the "Check access" page, which tests whether a user may open a document or path.
 type checkAccessPage struct {
 	*request
-	Applications []option
+	Application field
 }
 
 func checkAccess(v *request) (*pageModel, error) {
@@ -262,15 +246,22 @@ func checkAccess(v *request) (*pageModel, error) {
 		Title: v.T("Check access"), Lead: v.T("Enter a user, groups and a document to see which grant applies."),
 		Up: &link{v.T("Users"), at("people")}, Parts: []string{"may"}, Data: p,
 	}
-	var err error
-	if p.Applications, err = v.applicationOptions(); err != nil {
+	known, err := v.knownApplications()
+	if err != nil {
 		return nil, err
 	}
-	document, path := strings.TrimSpace(v.Query("document")), strings.TrimSpace(v.Query("path"))
-	if document+path == "" {
+	p.Application = v.applicationField(known)
+	application, document := known.Split(strings.TrimSpace(v.Query("document")), p.Application.Value)
+	path := strings.TrimSpace(v.Query("path"))
+	p.Application.Value = application
+	switch {
+	case document+path == "":
+		return s, nil
+	case application == "":
+		s.Title = v.T("Choose an application")
 		return s, nil
 	}
-	host, err := v.hostOf(v.Query("application"))
+	host, err := v.hostOf(application)
 	if err != nil {
 		return nil, err
 	}
@@ -282,6 +273,8 @@ func checkAccess(v *request) (*pageModel, error) {
 	}
 	who, what := cmp.Or(user, v.T("An anonymous user")), cmp.Or(document, path)
 	switch {
+	case known.DefaultUnused && r.Application == fsm.DefaultApplication:
+		s.Title, s.Lead = v.T("Choose an application"), sentence(r.Refused)
 	case r.Refused != "":
 		s.Title, s.Lead = v.T("%s may not open %s", who, what), sentence(r.Refused)
 		to := fsm.ToAnyone
@@ -300,6 +293,9 @@ func checkAccess(v *request) (*pageModel, error) {
 	default:
 		s.Title, s.Lead = v.T("%s may open %s", who, what),
 			v.T("No grant is needed: anyone with access to the application %s can open everything in it.", r.Application)
+	}
+	for _, warning := range r.Warnings {
+		s.Lead += " " + sentence(warning)
 	}
 	return s, nil
 }

@@ -507,8 +507,11 @@ func testRest() fakeAPI {
 			Node: bi1, Name: "state-7.snap", At: ago(5 * time.Hour), Size: 123456,
 		}}},
 		"GET /v1/application-status": api.List[api.ApplicationStatus]{Items: []api.ApplicationStatus{
-			{Name: "grafana", URL: "https://grafana.example/", Access: "granted", Engines: 3, Healthy: 2, Sessions: 41},
-			{Name: "default", Access: "open", Engines: 1},
+			{
+				Name: "grafana", URL: "https://grafana.example/", Access: "granted", Engines: 3, Healthy: 2, Sessions: 41,
+				OpenTo: &api.Audience{To: []string{"signed-in"}, Varies: true, Limited: true},
+			},
+			{Name: "default", Access: "open", Engines: 1, OpenTo: &api.Audience{To: []string{"anyone"}}},
 		}},
 		"GET /v1/applications":         api.List[api.Application]{Items: []api.Application{app}},
 		"GET /v1/certificates":         api.List[api.DoorCertificate]{Items: testCertificates()},

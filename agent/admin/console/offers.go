@@ -2,7 +2,6 @@ package console
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 )
@@ -49,12 +48,10 @@ func (v *request) Offered(o offer) []string {
 			out = append(out, d.Key)
 		}
 	case offerDocuments:
-		applications, _ := v.applicationOptions()
+		known, _ := v.knownApplications()
 		for _, key := range v.Offered(offerKeys) {
-			if prefix, name, ok := strings.Cut(key, ":"); ok && slices.Contains(applications, option{prefix, prefix}) {
-				key = name
-			}
-			out = append(out, key)
+			_, name := known.Split(key, "")
+			out = append(out, name)
 		}
 	}
 	slices.Sort(out)

@@ -105,11 +105,14 @@ func putRule(v *request, form url.Values) (*pageModel, error) {
 	} else if was, err = v.api.Rule(v.ctx(), name); err != nil {
 		return nil, err
 	}
-	_, err = v.api.PutRule(v.ctx(), name, api.RuleSpec{
+	rule, err := v.api.PutRule(v.ctx(), name, api.RuleSpec{
 		Action: form.Get("action"), Resource: form.Get("resource"), Condition: edited(was.Condition, form.Get("condition")),
 		Priority: &priority, Comment: form.Get("comment"),
 	}, only)
-	return redirectTo(at("rules")), err
+	if err != nil || rule.Action == api.RuleRuns {
+		return redirectTo(at("rules")), err
+	}
+	return v.afterDocumentChange(rule.Resource, at("rules")), nil
 }
 
 // tryRule previews which engines or nodes a rule would allow, without saving it.
@@ -197,8 +200,12 @@ func route(v *request) (*pageModel, error) {
 		}
 	}
 	p.All = len(p.Route.Engines) + p.Route.MoreEngines
+	lead := v.T("Simulated at the door of %s. No session is opened.", p.Route.Door.Name)
+	if p.Route.Refused != "" {
+		lead += " " + sentence(p.Route.Refused)
+	}
 	return &pageModel{
-		Title: title, Lead: v.T("Simulated at the door of %s. No session is opened.", p.Route.Door.Name),
+		Title: title, Lead: lead,
 		Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p,
 	}, nil
 }

@@ -165,7 +165,7 @@ func (v *request) addFigures(d *day, f api.Figures, of api.FiguresFilter) {
 	curve := d.scale.curve
 	if f.Node == nil {
 		if of.Application == "" {
-			add(v.T("Users"), "", 80, f.Users, curve)
+			add(v.T("Sessions"), "", 80, f.Sessions, curve)
 		}
 		add(v.T("Requests"), v.T("/min"), 56, per(f.Requests, d.Step), curve)
 		add(v.T("Failed requests"), "", 56, f.Failures, d.scale.failures)
@@ -213,8 +213,8 @@ func figures(v *request) (*pageModel, error) {
 	t := table{
 		Title: v.T("Hourly statistics"), Of: v.T("From"),
 		Head: []string{
-			v.T("Users"), v.T("Sessions"), v.T("Requests"), v.T("Failed requests"), v.T("Latency (p95)"), v.T("CPU"), v.T("Memory"),
-			v.T("Task runs"), v.T("Nodes"),
+			v.T("Users (sum of all nodes)"), v.T("Sessions"), v.T("Requests"), v.T("Failed requests"), v.T("Latency (p95)"), v.T("CPU"),
+			v.T("Memory"), v.T("Task runs"), v.T("Nodes"),
 		}, None: v.T("No data yet."),
 	}
 	known := func(values []int, i int, unit string) string {

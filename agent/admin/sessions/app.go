@@ -185,8 +185,10 @@ func (h *handlers) queryApps(c *rest.Call, v fsm.View, q appQuery) api.List[engi
 func (h *handlers) listApps(c *rest.Call, v fsm.View) (api.Apps, error) {
 	engines, urls := h.queryApps(c, v, appQuery{}), h.applicationURLs(c, v)
 	out := api.Apps{Items: []api.App{}, Engines: []api.AppsEngine{}, Without: []api.Ref{}, Missing: engines.Missing}
+	openTo := audiences(v)
 	for _, name := range rest.InScope(c.Caller.Scope, files.AppNames(v), c.Caller.Scope.IncludesApp) {
-		out.Items = append(out.Items, describeApp(v, api.App{Name: name, Deployments: files.Deployments(v, name, 1)}, engines.Items, urls))
+		a := api.App{Name: name, Deployments: files.Deployments(v, name, 1)}
+		out.Items = append(out.Items, describeApp(v, a, engines.Items, urls, openTo))
 	}
 	listed := slices.Clone(engines.Missing)
 	for _, e := range engines.Items {
@@ -211,7 +213,9 @@ func (h *handlers) applicationURLs(c *rest.Call, v fsm.View) map[string]string {
 	return out
 }
 
-func describeApp(v fsm.View, a api.App, engines []engineApps, urls map[string]string) api.App {
+func describeApp(v fsm.View, a api.App, engines []engineApps, urls map[string]string,
+	openTo func(*fsm.Application, string) *api.Audience,
+) api.App {
 	a.Nodes = []api.AppNode{}
 	for _, e := range engines {
 		n := e.Apps[a.Name]
@@ -221,6 +225,7 @@ func describeApp(v fsm.View, a api.App, engines []engineApps, urls map[string]st
 	if len(engines) > 0 {
 		owner := fsm.OwnerOf(v.Owners(), engines[0].Engine)
 		a.Document = rest.DocumentKey(v, owner.DocumentKey(a.Name))
+		a.OpenTo = openTo(owner, a.Name)
 		if start := urls[access.ApplicationName(owner)]; start != "" {
 			a.URL = strings.TrimSuffix(start, "/") + "/" + url.PathEscape(a.Name) + "/"
 		}
@@ -260,7 +265,7 @@ func (h *handlers) showApp(c *rest.Call, v fsm.View) (api.App, error) {
 	}
 	engines := h.queryApps(c, v, appQuery{App: a.Name})
 	a.Missing = engines.Missing
-	return describeApp(v, a, engines.Items, h.applicationURLs(c, v)), nil
+	return describeApp(v, a, engines.Items, h.applicationURLs(c, v), audiences(v)), nil
 }
 
 func (h *handlers) appLog(c *rest.Call, v fsm.View) (out api.List[api.DocumentLine], _ error) {

@@ -28,6 +28,9 @@ func (h *handlers) applicationRoutes() []rest.Route {
 		rest.ShowRoute(one, fsm.RoleViewer, "Show an application", h.showApplication, rest.WithTables(tables)),
 		rest.ShowRoute(one+"/user", fsm.RoleViewer, "Show the name under which an application's engines know a user", showAssertedUser,
 			rest.WithTables(fsm.InApplications|fsm.InSettings), rest.WithQuery("name", "the user's name, as doors know it")),
+		rest.ShowRoute(one+"/audience", fsm.RoleViewer, "Show who can open an application, or one of its documents or paths", showAudience,
+			rest.WithTables(tables|fsm.InGrants|fsm.InRules), rest.WithQuery("document", "a name or pattern, as in a grant"),
+			rest.WithQuery("path", "a path or pattern, as in a grant")),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication,
 			rest.WithCondition, rest.WithQuery("accept", "store it despite these problems: engine_unreachable, exceeds_license, or both")),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the "+
@@ -69,6 +72,8 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 		} else if port, _ := v.HTTPSPorts(); port != 0 && h.TLSPort == 0 && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
 			st.URL = startPage(a, door) // sign_in.url then names the port for door.https, which does not serve this application
 		}
+		st.OpenTo = audiences(v)(a, "")
+		st.Unused = a == nil && grant.DefaultUnused(v)
 		out.Items = append(out.Items, st)
 	}
 	return out, nil

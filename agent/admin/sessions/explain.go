@@ -10,7 +10,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -170,7 +169,9 @@ func (h *handlers) explainRoute(c *rest.Call) (api.Route, error) {
 	setVerdicts(&out, v, held.Engine)
 	explainSites(&out, v)
 	explainNetworks(&out, v)
-	explainGrants(&out, v, strings.Split(c.Param("groups"), "\n"), known.Documents)
+	if err := explainAccess(&out, v, known.Path, strings.FieldsFunc(c.Param("groups"), func(r rune) bool { return r == '\n' })); err != nil {
+		return api.Route{}, err
+	}
 	limitEngines(&out, limit)
 	return out, nil
 }
@@ -213,49 +214,4 @@ func explainNetworks(r *api.Route, v fsm.View) {
 		return
 	}
 	r.Verdict = fmt.Sprintf("refused: %s is not in an allowed network (door.allow_networks: %s)", r.Client, strings.Join(r.Networks, ", "))
-}
-
-// explainGrants adds to r the grant that gives the user access or, if there is none, the grant that would be needed. inPath lists
-// the documents that the request path refers to.
-func explainGrants(r *api.Route, v fsm.View, groups, inPath []string) {
-	a := v.Application(r.Application)
-	if v.Access(a) != fsm.AccessGranted {
-		return
-	}
-	names := grant.Names{
-		Document: func(name string) string { return rest.DocumentKey(v, name) }, User: func(name string) string {
-			return rest.CanonicalUser(v, name)
-		},
-	}
-	for i, name := range groups {
-		groups[i] = grant.Group(name)
-	}
-	q := &grant.Request{Path: []byte(grant.Key(names, r.Path))}
-	document := r.Document
-	if a != nil {
-		document = strings.TrimPrefix(document, a.DocumentKey(""))
-	}
-	if document != "" {
-		q.Documents = [][]byte{[]byte(grant.Key(names, document))}
-	}
-	for _, name := range inPath {
-		q.Documents = append(q.Documents, []byte(name))
-	}
-	who := grant.New(v.Grants(), r.Application, names).Holder(r.User, func(group string) bool { return slices.Contains(groups, group) })
-	answer := who.Judge(q)
-	if r.Grant = answer.By; r.Grant != "" {
-		return
-	}
-	needs := "any grant in the application (other than a path grant to anyone)"
-	switch {
-	case answer.Document != nil:
-		needs = "a grant for the document " + string(answer.Document)
-	case answer.Path:
-		needs = "a grant for the path " + r.Path
-	}
-	to := "to anyone, because the user is not signed in"
-	if r.User != "" {
-		to = "to user:" + r.User + ", to one of the user's groups, or to signed-in"
-	}
-	r.Refused = fmt.Sprintf("access requires %s, %s", needs, to)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -98,19 +99,28 @@ func (h *Service) signOut(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 		text = cookieValue(c)
 	}
 	setCookie(c, "")
+	// With usher's own form, end the account's sign-in at the doors, which would open the console again without a password. It outlasts
+	// the console's cookie, so that may have expired.
+	v := c.Backend().View()
+	if p := h.unsealUserCookie(text); p != nil && grant.UsesPasswordForm(v) {
+		name := rest.CanonicalUser(v, p.Name)
+		if !v.SignInEnded(p.Provider, name, p.Revision, p.ID) {
+			return api.Nothing{}, revokeSignIn(c, name, p.ID)
+		}
+	}
 	// Ignore why the cookie may be invalid. The sign-in of a user who has lost their role is revoked too, because they may get the
 	// role back.
-	who, _, _ := h.Check(c.Backend().View(), text, c.Now())
+	who, _, _ := h.Check(v, text, c.Now())
 	if user, ok := who.SignIn.(*userCookie); ok {
-		return api.Nothing{}, revokeSignIn(c, user)
+		return api.Nothing{}, revokeSignIn(c, user.Name, user.id)
 	}
 	return api.Nothing{}, nil
 }
 
 // revokeSignIn revokes one sign-in of a user. This node proposes the command in its own name.
-func revokeSignIn(c *rest.Call, p *userCookie) error {
+func revokeSignIn(c *rest.Call, user string, id uint64) error {
 	b := c.Backend()
-	cmd := &fsm.EndPass{Node: b.ID(), User: p.Name, Pass: p.id}
+	cmd := &fsm.EndPass{Node: b.ID(), User: user, Pass: id}
 	_, err := b.Apply(c.BoundedContext(), fsm.Proposal{
 		Known: b.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(b.ID()), Via: b.ID()}, Command: cmd,
 	})

@@ -63,13 +63,18 @@ func (h *Service) sealUserCookie(p *userCookie) (string, error) {
 	return userCookiePrefix + text, err
 }
 
-// openUserCookie decrypts and checks the value of a user's sign-in cookie.
-func (h *Service) openUserCookie(v fsm.View, text string, now time.Time) (who rest.Caller, why string) {
+// unsealUserCookie decrypts the value of a user's sign-in cookie without checking it. It returns nil for any other text.
+func (h *Service) unsealUserCookie(text string) *userCookie {
 	b, err := h.UserSealer.Open(pass.Console, strings.TrimPrefix(text, userCookiePrefix))
 	if err != nil {
-		return rest.Caller{}, notSignedIn
+		return nil
 	}
-	p := parseUserCookie(b)
+	return parseUserCookie(b)
+}
+
+// openUserCookie decrypts and checks the value of a user's sign-in cookie.
+func (h *Service) openUserCookie(v fsm.View, text string, now time.Time) (who rest.Caller, why string) {
+	p := h.unsealUserCookie(text)
 	if p == nil {
 		return rest.Caller{}, notSignedIn
 	}
@@ -127,8 +132,12 @@ func (p *userCookie) Recheck(who rest.Caller, v fsm.View, now time.Time) error {
 // entry wins a tie. If no entry matches, the role is "".
 func roleOf(v fsm.View, p *pass.Pass) (role fsm.Role, by string) {
 	all, _ := grant.Operators(fsm.TextKey(fsm.SignInRoles).In(v))
+	in := p.In
+	if local := grant.LocalUser(v, p.Subject); local != nil {
+		in = grant.MemberOf(local.Groups)
+	}
 	for _, o := range all {
-		matches := o.IsGroup && p.In(o.Name) || !o.IsGroup && rest.CanonicalUser(v, o.Name) == p.Name
+		matches := o.IsGroup && in(o.Name) || !o.IsGroup && rest.CanonicalUser(v, o.Name) == p.Name
 		if matches && (o.Provider == "" || o.Provider == p.Provider) && rank(o.Role) > rank(role) {
 			role, by = o.Role, o.Text
 		}

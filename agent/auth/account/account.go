@@ -19,6 +19,9 @@ type User struct {
 	Until   time.Time         // when the provider wants the sign-in to end; zero if it sets no limit
 }
 
+// LocalPrefix and a local user's name form that user's subject. The subjects of directory users never start with it.
+const LocalPrefix = "own:"
+
 // Login holds the random values that bind a provider's response to the browser that started the sign-in.
 type Login struct {
 	State           string // returned through the browser

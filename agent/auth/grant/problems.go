@@ -140,10 +140,7 @@ func NeverMatches(v fsm.View, g *fsm.Grant) string {
 func Closed(application, pattern string, keys, applications []string) []string {
 	var out []string
 	for _, key := range keys {
-		of, name := fsm.DefaultApplication, key
-		if before, rest, ok := strings.Cut(key, ":"); ok && slices.Contains(applications, before) {
-			of, name = before, rest
-		}
+		of, name := Applications{Named: applications}.Split(key, fsm.DefaultApplication)
 		if of == application && !matches(pattern, []byte(name), false) {
 			out = append(out, name)
 		}

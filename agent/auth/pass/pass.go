@@ -199,13 +199,23 @@ func Decode(b []byte) (*Pass, error) {
 	return p, nil
 }
 
-// SignOuts holds the cluster's sign-outs. It is immutable.
+// SignOuts holds what overrules sign-in cookies: the cluster's sign-outs, and the current groups of local users. It is immutable.
 type SignOuts struct {
 	All    uint64            // all sign-ins from before this revision have ended
 	Passes map[uint64]bool   // ended sign-ins, by Pass.ID
 	Users  map[string]uint64 // like All, by user name
 
 	Logouts map[uint64]uint64 // like All, for sign-outs by the provider, by a hash in Origin
+
+	Local map[string]func(group string) bool // replaces Pass.In, by Pass.Subject
+}
+
+// InGroup reports whether the user of a sign-in is in a group now. s may be nil.
+func (s *SignOuts) InGroup(p *Pass, group string) bool {
+	if s != nil && s.Local[p.Subject] != nil {
+		return s.Local[p.Subject](group)
+	}
+	return p.In(group)
 }
 
 // Ended reports whether a sign-in has been signed out. It returns false if s is nil.

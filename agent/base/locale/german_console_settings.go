@@ -13,13 +13,10 @@ func germanConsoleSettings() map[string]string {
 		"All sessions":                    "Alle Sitzungen",
 		"as in the preset or cluster":     "wie in der Vorlage oder im Cluster",
 		"changed":                         "geändert",
-		"everyone":                        "alle",
 		"Identity header for engines":     "Identitäts-Header für Engines",
 		"Preset":                          "Vorlage",
 		"Sessions of the application %s.": "Sitzungen der Anwendung %s.",
-		"signed-in users":                 "angemeldete Benutzer",
 		"unavailable":                     "nicht verfügbar",
-		"users with a grant":              "Benutzer mit Berechtigung",
 
 		"Add certificate":                       "Zertifikat hinzufügen",
 		"Certificate":                           "Zertifikat",

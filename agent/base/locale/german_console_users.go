@@ -3,6 +3,19 @@ package locale
 // germanConsoleUsers returns the translations for the console's pages on sign-in, users, sessions, seats and tokens.
 func germanConsoleUsers() map[string]string {
 	return map[string]string{
+		"no one":                   "niemand",
+		"anyone":                   "alle",
+		"every account":            "jedes Konto",
+		"%s, if also %s":           "%s, falls auch %s",
+		"Choose an application":    "Anwendung auswählen",
+		"The change has no effect": "Die Änderung hat keine Wirkung",
+		"Users (sum of all nodes)": "Benutzer (Summe aller Knoten)",
+
+		"%s (varies by document or path)":           "%s (je nach Dokument oder Pfad)",
+		"%s, unless a rule or setting refuses them": "%s, sofern keine Regel oder Einstellung sie abweist",
+		"The name %s refers to the application default, which has no engine. Write it as %s": "" +
+			"Der Name %s gehört zur Anwendung default, die keine Engine hat. Schreiben Sie ihn als %s",
+
 		"%d active":                "%d aktiv",
 		"%d allowed":               "%d erlaubt",
 		"%d of %d":                 "%d von %d",
@@ -162,7 +175,8 @@ func germanConsoleUsers() map[string]string {
 		"Session":                                  "Sitzung",
 		"Set secret":                               "Secret festlegen",
 		"Sign in from a new tab":                   "In einem neuen Tab anmelden",
-		"Sign in with %s":                          "Anmelden mit %s",
+		"Sign in with your account":                "Mit Ihrem Konto anmelden",
+		"Sign in with the token":                   "Mit dem Token anmelden",
 		"Sign out all browsers?":                   "Alle Browser abmelden?",
 		"Sign out user":                            "Benutzer abmelden",
 		"Signed":                                   "Signiert",

@@ -34,9 +34,10 @@ const (
 	privateLife = 90 * 24 * time.Hour
 	backdate    = time.Hour // for clients whose clocks are slow
 
-	maxDomain     = 100 // leaves room for the prefixes of a row's name
-	privatePrefix = "private:"
-	nextPrefix    = fsm.RootPrefix + "next:"
+	maxDomain      = 100 // leaves room for the prefixes of a row's name
+	privatePrefix  = "private:"
+	replacesPrefix = "replaces:"
+	nextPrefix     = fsm.RootPrefix + "next:"
 )
 
 // RootName returns the name of the row of a domain's private CA.
@@ -56,6 +57,13 @@ func Domain(c *fsm.Certificate) string {
 // privateIssuer identifies a private CA in fsm.Leaf.Directory, so that certificates are replaced together with their root.
 func privateIssuer(root *fsm.Certificate) string { return privatePrefix + root.Leaf.Fingerprint }
 
+// Replacing returns the facts about the next root for when it replaces old. They record old, so that its hosts move to this CA.
+func Replacing(old, next *fsm.Certificate) fsm.Leaf {
+	leaf := next.Leaf
+	leaf.Directory = replacesPrefix + privateIssuer(old)
+	return leaf
+}
+
 func isPrivate(issuer string) bool { return strings.HasPrefix(issuer, privatePrefix) }
 
 // CheckDomain returns an error unless a private CA may be limited to a lowercase domain.
@@ -66,7 +74,7 @@ func CheckDomain(domain string) error {
 	}
 	// The list's fallback makes every unknown single label a suffix, but no one can register names below those.
 	if suffix, icann := publicsuffix.PublicSuffix(domain); suffix == domain && (icann || strings.Contains(domain, ".")) {
-		return fmt.Errorf("%s is a public suffix, so its CA could certify other people's sites", domain)
+		return fmt.Errorf("%s is a public suffix on the internet, so its CA could certify other people's sites, such as example.%[1]s", domain)
 	}
 	return nil
 }
@@ -81,10 +89,25 @@ func IsPrivateName(host string) bool {
 
 // PrivateDomain returns the domain of the CA that a lowercase host gets by default, or "" if it gets none.
 func PrivateDomain(host string) string {
-	if domain := strings.TrimPrefix(host, "*."); IsPrivateName(host) && CheckDomain(domain) == nil {
+	if domain := strings.TrimPrefix(host, "*."); IsPrivateName(host) && !IsBareWildcard(host) && CheckDomain(domain) == nil {
 		return domain
 	}
 	return ""
+}
+
+// IsBareWildcard reports whether a host is a wildcard directly below a single label, such as *.lan. Browsers refuse its certificate.
+func IsBareWildcard(host string) bool {
+	return strings.HasPrefix(host, "*.") && strings.Count(host, ".") == 1
+}
+
+// SharedDomain returns the parent of a domain, for which one CA could also certify its siblings. It returns "" if the parent is a single
+// label or a public suffix, below which other people have sites too.
+func SharedDomain(domain string) string {
+	_, parent, _ := strings.Cut(domain, ".")
+	if !strings.Contains(parent, ".") || parent == "home.arpa" || CheckDomain(parent) != nil {
+		return ""
+	}
+	return parent
 }
 
 // Within reports whether a host satisfies the name constraint of a domain: it is the domain with zero or more labels in front
@@ -94,17 +117,16 @@ func Within(host, domain string) bool { return strings.HasSuffix("."+host, "."+d
 // RootFor returns the private CA for a lowercase host, or nil. That is the one that has certified it so far, because users trust that
 // one, or else the one with the longest domain.
 func RootFor(v fsm.View, host string) (longest *fsm.Certificate) {
-	present, row := presentIssuer(v, host), v.Certificate(RowName(host))
+	present := presentIssuer(v, host)
+	if IsBareWildcard(host) && present == "" { // Some programs accept a certificate from an earlier release, so that is still renewed.
+		return nil
+	}
 	if host = strings.TrimPrefix(host, "*."); !certs.Orderable(host) {
 		return nil
 	}
 	for more := true; more; _, host, more = strings.Cut(host, ".") {
 		root := v.Certificate(RootName(host))
-		if root != nil && privateIssuer(root) == present {
-			return root
-		}
-		// After a rotation, only the name of the certificate's issuer still shows which CA it came from.
-		if root != nil && isPrivate(present) && strings.HasSuffix(row.Leaf.Issuer, " for "+host) {
+		if root != nil && (privateIssuer(root) == present || root.Leaf.Directory == replacesPrefix+present) {
 			return root
 		}
 		longest = cmp.Or(longest, root)

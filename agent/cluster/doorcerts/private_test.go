@@ -126,9 +126,10 @@ func TestNewPrivateCALeavesACertificateFromLetsEncryptAlone(t *testing.T) {
 
 func TestHostKeepsItsPrivateCAThroughARotation(t *testing.T) {
 	const host = "apps.corp.internal"
-	leaf := fsm.Leaf{Hosts: []string{host}, Directory: "private:former", Issuer: "usher issuer ABCDEFGH for corp.internal"}
+	leaf := fsm.Leaf{Hosts: []string{host}, Directory: "private:former"}
+	wide := Replacing(&fsm.Certificate{Leaf: fsm.Leaf{Fingerprint: "former"}}, &fsm.Certificate{Leaf: fsm.Leaf{Fingerprint: "wide"}})
 	v := viewAfter(t,
-		&fsm.PutCertificate{Name: RootName("corp.internal"), Leaf: fsm.Leaf{Fingerprint: "wide"}, KeyID: 1, Sealed: []byte("x")},
+		&fsm.PutCertificate{Name: RootName("corp.internal"), Leaf: wide, KeyID: 1, Sealed: []byte("x")},
 		&fsm.PutCertificate{Name: RootName(host), Leaf: fsm.Leaf{Fingerprint: "narrow"}, KeyID: 1, Sealed: []byte("x")},
 		&fsm.RecordOrder{Host: host, Leaf: leaf, KeyID: 1, Sealed: []byte("x")},
 	)
@@ -145,4 +146,12 @@ func viewAfter(t *testing.T, commands ...fsm.Command) fsm.View {
 	}}, commands...)...)
 	testkit.OK(t, err)
 	return v
+}
+
+func TestSharedDomainIsNeverASingleLabelOrAPublicSuffix(t *testing.T) {
+	for domain, want := range map[string]string{"a.corp.internal": "corp.internal", "a.lan": "", "a": "", "a.home.arpa": "", "a.co.uk": ""} {
+		if got := SharedDomain(domain); got != want {
+			t.Errorf("SharedDomain(%q) = %q, want %q", domain, got, want)
+		}
+	}
 }

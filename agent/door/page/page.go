@@ -49,6 +49,7 @@ type Page struct {
 	Password  *PasswordForm // nil unless the page has a password form
 	Frame     *Frame        // nil unless the page signs in a frame
 	Foot      string
+	Script    template.JS // runs after the links exist; the sender must allow it in the page's policy
 }
 
 // Link is a link on a page.

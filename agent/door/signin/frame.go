@@ -198,7 +198,11 @@ func (x *flow) showWindow(answer string) {
 
 // sendScripted sends a page with a Content-Security-Policy that allows only its own script. policy holds further directives.
 func (x *flow) sendScripted(status int, p *page.Page, policy string) {
-	sum := sha256.Sum256([]byte(p.Frame.Script))
+	script := p.Script
+	if p.Frame != nil {
+		script = p.Frame.Script
+	}
+	sum := sha256.Sum256([]byte(script))
 	h := x.Header()
 	h.Set(page.HeaderCSP, x.Pages.Policy()+"; script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'; "+policy)
 	x.Send(status, page.ContentType, x.Pages.HTML(p))

@@ -2,6 +2,7 @@ package signin
 
 import (
 	"errors"
+	"net/http"
 	"net/url"
 	"slices"
 
@@ -138,11 +139,12 @@ func (x *flow) serveHostRequest(text string) {
 		x.refuse(page.UnknownKey)
 		return
 	}
-	if k == nil || !x.Began.Before(k.Recheck) { // the user must sign in, or is due for a recheck
+	mustSignIn := k == nil || x.needsRenewal(k)
+	if mustSignIn || !x.Began.Before(k.Recheck) {
 		question, err := ask.Encode()
 		pr := page.Internal
 		if err == nil {
-			pr = x.beginLogin(string(question), 1, k != nil)
+			pr = x.beginLogin(string(question), 1, !mustSignIn)
 		}
 		if pr == nil {
 			return
@@ -203,5 +205,9 @@ func (x *flow) refreshBack(back string) {
 		to = x.Settings.URL + x.OwnPath + pass.AskPath + text
 	}
 	x.Header().Set("Refresh", "0; url="+to)
-	x.Show(&page.Page{Heading: "You are signed in", Links: []page.Link{{Text: "Continue", To: to}}})
+	p := &page.Page{Heading: "You are signed in", Links: []page.Link{{Text: "Continue", To: to}}, Script: fragmentScript}
+	x.sendScripted(http.StatusOK, p, page.NoAncestors)
 }
+
+// fragmentScript keeps the #fragment of the requested link. Browsers carry it through redirects and forms, but not through a refresh.
+const fragmentScript = `if (location.hash) location.replace(document.links[0].href + location.hash)`

@@ -43,6 +43,14 @@ func (x *flow) challenge() bool {
 	known := x.User != ""
 	switch x.Dest {
 	case ForPage:
+		if k, _ := x.Current(); known && k != nil {
+			if x.needsRenewal(k) && x.signInAt(x.Return, 1, false) == nil {
+				return true
+			}
+			if x.Began.Before(k.Recheck) {
+				return false
+			}
+		}
 		pr := x.signInAt(x.Return, 1, known)
 		if pr == nil {
 			return true
@@ -71,6 +79,14 @@ func (x *flow) challenge() bool {
 		x.refuse(page.SignInRequired)
 	}
 	return true
+}
+
+// needsRenewal reports whether a signed-in user should enter the password again. Users continue while it cannot be checked.
+func (x *flow) needsRenewal(k *Current) bool {
+	if directory, ok := x.Settings.Accounts.(FaultReporter); ok && directory.Fault() != "" {
+		return false
+	}
+	return !x.Began.Before(k.Renew)
 }
 
 // reachProvider returns a problem if the provider cannot recheck a signed-in user now.

@@ -96,6 +96,15 @@ func (s *Settings) Expiry(p *pass.Pass) time.Time {
 	return end
 }
 
+// Renewal returns the time from which a page load asks for the password first, so that the page is not cut off soon after it has
+// opened. With an external provider, rechecks extend the sign-in instead.
+func (s *Settings) Renewal(p *pass.Pass) time.Time {
+	if s.Accounts == nil {
+		return p.End(s.Life)
+	}
+	return p.End(s.Life).Add(-s.Life / 3)
+}
+
 // Provider is an identity provider with its own sign-in page. redirect is the door's callback URL. For errors, see account.Error.
 //
 // Every Provider is also an AnsweringProvider or a PostingProvider.

@@ -202,6 +202,7 @@ type Current struct {
 	Pass    *pass.Pass
 	Until   time.Time // when it expires
 	Recheck time.Time // when a recheck is due
+	Renew   time.Time // see Settings.Renewal
 }
 
 // Exchange is the door's side of one request.

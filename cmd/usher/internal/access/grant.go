@@ -3,8 +3,6 @@ package access
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -13,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -25,7 +24,7 @@ func grantCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "let users open documents or paths", ArgsUsage: "[NAME]",
-				Description: "For example:\n  usher grant add --document 'Finance*' --to group:finance\n  usher grant add " +
+				Description: "For example:\n  usher grant add --application apps --document sales --to group:sales\n  usher grant add " +
 					"--application wiki --to group:staff\nWith --application and neither --document nor --path, the grant is for the " +
 					"whole application. Without NAME it is named after its documents, or after the application.",
 				Flags: append(grantFlags(), command.WithDefault(command.StringFlag("application", "NAME",
@@ -90,13 +89,15 @@ func grantAdd(c *command.Call) error {
 	}
 	switch {
 	case (spec.Document == "") == (spec.Path == ""):
-		return command.Usage("usher grant add --document 'Finance*' --to group:finance; for a whole application give only "+
+		return command.Usage("usher grant add --application apps --document sales --to group:sales; for a whole application give only "+
 			"--application NAME and --to", "a grant needs either --document or --path")
 	case len(spec.To) == 0:
 		return command.Usage("use --to group:NAME, --to user:NAME, --to signed-in or --to anyone",
 			"a grant needs --to, which says who gets access")
 	}
-	if err := confirmFirstGrant(c, spec); err != nil {
+	known := sessions.KnownApplications(c)
+	spec, err := confirmFirstGrant(c, spec, known)
+	if err != nil {
 		return err
 	}
 	names := []string{c.Arg(0)}
@@ -109,7 +110,7 @@ func grantAdd(c *command.Call) error {
 		})
 		switch {
 		case err == nil:
-			return grantPrint(c, g)
+			return grantAdded(c, g, known)
 		case !command.IsCode(err, api.CodePrecondition):
 			return err
 		}
@@ -117,62 +118,23 @@ func grantAdd(c *command.Call) error {
 	return command.Failed("change it with usher grant set, or choose another name", "there is already a grant %s", names[len(names)-1])
 }
 
-// confirmFirstGrant asks for confirmation before an application's first grant, which locks out everyone else. The question names
-// the documents that become inaccessible.
-func confirmFirstGrant(c *command.Call, spec api.GrantSpec) error {
-	if c.CLI.Bool("yes") {
-		return nil
-	}
-	all, err := command.ListAll(c, c.API.Grants)
-	if err != nil || slices.ContainsFunc(all.Items, func(g api.Grant) bool { return g.Application == spec.Application }) {
+// grantAdded prints a new grant, and who can now open what it was meant for. If it has missed that, it also prints the right command.
+func grantAdded(c *command.Call, g api.Grant, known grant.Applications) error {
+	if err := grantPrint(c, g); err != nil {
 		return err
 	}
-	applications, err := command.ListAll(c, c.API.Applications)
-	if err != nil {
-		return err
+	meant := meantGrants(c, g.GrantSpec, known)
+	if len(meant) == 0 {
+		return sessions.PrintAudience(c, g.Application, g.Document, g.Path)
 	}
-	source, err := command.Request(c, func(ctx context.Context) (api.Setting, error) { return c.API.Setting(ctx, "user.source") })
-	if err != nil {
-		return err
+	c.Warn("grant %s has no effect; run usher grant remove %[1]s, and name the application:", g.Name)
+	printCommands(c, meant)
+	for _, spec := range meant {
+		if err := sessions.PrintAudience(c, spec.Application, spec.Document, spec.Path); err != nil {
+			return err
+		}
 	}
-	if i := slices.IndexFunc(applications.Items, func(a api.Application) bool { return a.Name == spec.Application }); i >= 0 {
-		source.Value = cmp.Or(applications.Items[i].Settings["user.source"], source.Value)
-	}
-	switch {
-	case source.Value == "none" && !slices.Contains(spec.To, fsm.ToAnyone):
-		return c.Confirm("this is the first grant of application %s, which has no sign-in (user.source is none), so it locks "+
-			"everyone out until you run usher provider use. Continue", spec.Application)
-	case spec.Document == "*":
-		return c.Confirm("this is the first grant of application %s, so it denies access to everyone except %s. Continue",
-			spec.Application, strings.Join(spec.To, ", "))
-	}
-	documents, err := command.ListAll(c, c.API.Documents)
-	if err != nil {
-		return err
-	}
-	var keys, names []string
-	for _, d := range documents.Items {
-		keys = append(keys, d.Key)
-	}
-	for _, a := range applications.Items {
-		names = append(names, a.Name)
-	}
-	closed := grant.Closed(spec.Application, spec.Document, keys, names)
-	return c.Confirm("this is the first grant of application %s, so it denies access to everyone except %s. Until you add more "+
-		"grants, no one can open %s. Open connections to the application are closed once. Continue",
-		spec.Application, strings.Join(spec.To, ", "), closedText(closed))
-}
-
-// closedText lists up to ten document names for the confirmation question.
-func closedText(names []string) string {
-	const most = 10
-	switch {
-	case len(names) == 0:
-		return "other documents"
-	case len(names) > most:
-		return fmt.Sprintf("%s and %s more", strings.Join(names[:most], ", "), output.Plural(len(names)-most, "document"))
-	}
-	return "the documents " + strings.Join(names, ", ")
+	return nil
 }
 
 func grantList(c *command.Call) error {
@@ -188,7 +150,11 @@ func grantSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return all.Set(g.Name, g.Etag, g.GrantSpec, grantSpec)
+	if err := all.Set(g.Name, g.Etag, g.GrantSpec, grantSpec); err != nil {
+		return err
+	}
+	_ = grantSpec(c, &g.GrantSpec) // It has just succeeded on a copy.
+	return sessions.PrintAudience(c, g.Application, g.Document, g.Path)
 }
 
 func grantShow(c *command.Call) error { return grants(c).Show() }
@@ -216,5 +182,8 @@ func grantRemove(c *command.Call) error {
 	if err := c.Confirm("remove grant %s (%s to %s)", g.Name, cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")); err != nil {
 		return err
 	}
-	return all.Delete(g.Name, g.Etag, g)
+	if err := all.Delete(g.Name, g.Etag, g); err != nil {
+		return err
+	}
+	return sessions.PrintAudience(c, g.Application, g.Document, g.Path)
 }

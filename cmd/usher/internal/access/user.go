@@ -13,6 +13,8 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
+	"github.com/ushercluster/usher/fsm"
 )
 
 func userCommand(p *command.Program) *cli.Command {
@@ -30,7 +32,7 @@ func userCommand(p *command.Program) *cli.Command {
 			{
 				Name: "set", Usage: "change a local user's groups", ArgsUsage: "USER",
 				Description: "The groups that you specify replace the current ones; --group '' removes them all. The change takes " +
-					"effect after the interval sign_in.recheck.",
+					"effect within seconds, also for open pages, the console and terminals.",
 				Flags: []cli.Flag{groups}, Action: p.Action(command.Exactly(1), userSet),
 			},
 			{
@@ -172,6 +174,12 @@ func userRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	tokens, _ := command.ListAll(c, c.API.Tokens) // The user is removed, so an error only costs the hint.
+	for _, t := range tokens.Items {
+		if t.State == api.TokenValid && strings.EqualFold(t.Name, u.Name) {
+			c.Warn("the API token named %s stays valid; if it is this user's, run usher token revoke %s", t.Name, t.ID)
+		}
+	}
 	return c.Print(u, func(o *output.Printer) { o.Line("user %s is removed", u.Name) })
 }
 
@@ -206,7 +214,7 @@ func userSignOut(c *command.Call) error {
 const aboutUserTokens = "If users must sign in, a program can send this token as Authorization: Bearer to act as USER in one application. " +
 	"The identity provider is not consulted: the token has the groups that you specify until it expires or you revoke " +
 	"it. For example:\n" +
-	"  usher user-token create ada@corp.example --group finance --note 'nightly export' --ttl 30d"
+	"  usher user-token create ada@corp.example --application wiki --group finance --note 'nightly export' --ttl 30d"
 
 func userTokenCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
@@ -246,6 +254,11 @@ func userTokenCreate(c *command.Call) error {
 	t, err := command.InvokeWith(c, c.API.CreateUserToken, spec)
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher application list shows the names")
+	}
+	if known := sessions.KnownApplications(c); known.DefaultUnused && t.Application == fsm.DefaultApplication {
+		defer sessions.WarnOfDefault(c, known.Named, func(name string) string {
+			return "usher user-token create " + output.ShellQuote(t.User) + " --application " + name + c.RepeatFlags("group", "note", "ttl")
+		})
 	}
 	return command.EmitToken(c, t, t.ID, c.API.RevokeUserToken, func(o *output.Printer) {
 		o.Line("%s", t.Secret)

@@ -92,12 +92,13 @@ func list(c *command.Call) error {
 			d := a.Deployments[0]
 			rows = append(rows, []string{
 				a.Name, strings.Join(versions, " "), fmt.Sprint(processes), fmt.Sprint(users), c.RelativeTime(d.At), d.By, a.URL,
+				output.Audience(a.OpenTo),
 			})
 		}
 		for _, e := range l.Engines {
 			engines = append(engines, []string{output.NodeName(e.Node), e.Isolation})
 		}
-		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "DEPLOYED", "BY", "ADDRESS"}, rows)
+		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "DEPLOYED", "BY", "ADDRESS", "ACCESS"}, rows)
 		o.Line("")
 		o.Section([]string{"NODE", "ISOLATION"}, engines)
 		if len(l.Without) > 0 {

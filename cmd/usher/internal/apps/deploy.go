@@ -116,7 +116,7 @@ func setUp(c *command.Call, host string) error {
 		return command.Failed("omit --host, or change it with usher application set "+application+" --host HOST",
 			"the apps are already served at %s", strings.Join(a.Hosts, ", "))
 	}
-	https, err := sessions.AskHTTPS(c, &spec)
+	https, err := sessions.AskHTTPS(c, application, &spec)
 	if err != nil {
 		return err
 	}
@@ -163,11 +163,12 @@ func checkEngines(c *command.Call) (l api.Apps, _ error) {
 
 // result is the JSON output of deploy and rollback.
 type result struct {
-	App      string      `json:"app"`
-	Revision uint64      `json:"revision"`
-	Started  bool        `json:"started"`
-	URL      string      `json:"url,omitempty"`
-	Nodes    []api.Trial `json:"nodes"`
+	App      string        `json:"app"`
+	Revision uint64        `json:"revision"`
+	Started  bool          `json:"started"`
+	URL      string        `json:"url,omitempty"`
+	OpenTo   *api.Audience `json:"open_to,omitempty"`
+	Nodes    []api.Trial   `json:"nodes"`
 }
 
 // start starts a deployment on every node, and prints the result. remedy is the advice if the app fails.
@@ -182,15 +183,32 @@ func start(c *command.Call, name string, revision uint64, remedy string) error {
 		return err
 	}
 	ready, failed := nodesIn(trials, api.TrialReady), nodesIn(trials, api.TrialFailed, api.TrialWaiting)
-	out := result{App: name, Revision: revision, Started: ready != "" && failed == "", URL: a.URL, Nodes: trials}
-	if err := c.Print(out, func(o *output.Printer) { printResult(o, out) }); err != nil || out.Started {
+	out := result{App: name, Revision: revision, Started: ready != "" && failed == "", URL: a.URL, OpenTo: a.OpenTo, Nodes: trials}
+	if err := c.Print(out, func(o *output.Printer) { printResult(o, out) }); err != nil {
 		return err
+	}
+	if out.Started {
+		printAudience(c, a)
+		return nil
 	}
 	next := remedy + "; usher app log " + output.ShellQuote(name) + " shows more"
 	if nodesIn(trials, api.TrialFailed) == "" {
 		next = "usher app list shows the nodes that run apps"
 	}
 	return command.Failed(next, "%s is deployed, but did not start on %s", name, cmp.Or(failed, "any node"))
+}
+
+// printAudience says who can open an app. It uses standard error, because scripts take the last line of the output for the address.
+func printAudience(c *command.Call, a api.App) {
+	if a.OpenTo == nil || c.CLI.String("output") == command.FormatJSON {
+		return
+	}
+	text := "who can open " + a.Name + ": " + output.Audience(a.OpenTo)
+	if owner, _, named := strings.Cut(a.Document, ":"); named && len(a.OpenTo.To) == 0 {
+		text += "; an administrator admits users with usher grant add --application " + owner + " --document " + output.ShellQuote(a.Name) +
+			" --to group:NAME"
+	}
+	fmt.Fprintln(c.Stderr, output.Printable(text))
 }
 
 // awaitTrials polls until each node has a result, or has been waiting for too long.

@@ -28,7 +28,7 @@ func show(c *command.Call) error {
 			}
 			rows = append(rows, row)
 		}
-		o.Facts("app", a.Name, "address", a.URL)
+		o.Facts("app", a.Name, "address", a.URL, "access", output.Audience(a.OpenTo))
 		o.Line("")
 		o.Table([]string{"NUMBER", "DEPLOYED", "BY", "RESULT", "DATA AS OF"}, rows)
 		o.Missing(a.Missing)

@@ -35,18 +35,20 @@ func prepareOwnHost(c *command.Call, l api.Apps, name string) (*sessions.Certifi
 		})
 	}
 	owner := fsm.OwnerOf(rows, l.Engines[0].Engine)
+	hasHost := slices.Contains(owner.DocumentHosts(), fsm.Pair{Key: host, Value: url.PathEscape(name)})
 	switch user := slices.IndexFunc(rows, func(a *fsm.Application) bool { return slices.Contains(a.HostNames(), host) }); {
 	case owner == nil:
 		return nil, errNoApplication()
-	case slices.Contains(owner.DocumentHosts(), fsm.Pair{Key: host, Value: url.PathEscape(name)}):
-		return nil, nil //nolint:nilnil // The app has this host already.
-	case user >= 0:
+	case hasHost && !c.CLI.IsSet("private-ca"):
+		return nil, nil //nolint:nilnil // Nothing changes.
+	case !hasHost && user >= 0:
 		return nil, command.Failed("choose another host; usher application show "+rows[user].Name+" lists its hosts",
 			"application %s already uses %s, so nothing was uploaded", rows[user].Name, host)
 	case all.Items[slices.Index(rows, owner)].Settings[string(fsm.DoorHTTPS)] != "true":
 		return nil, nil //nolint:nilnil // It needs no certificate.
 	}
-	certificates, err := sessions.PrepareCertificates(c, []string{host})
+	again := "usher app deploy " + output.ShellQuote(c.Arg(0)) + c.RepeatFlags("name") + " --own-host " + host
+	certificates, err := sessions.PrepareCertificates(c, []string{host}, output.Printable(again))
 	if err == nil && slices.ContainsFunc(l.Items, func(a api.App) bool { return a.Name == name }) {
 		err = certificates.ConfirmNewRoot("app "+name, "Move it to "+host)
 	}
@@ -131,7 +133,7 @@ func startAtOwnHost(c *command.Call, name string, certificate *sessions.Certific
 		}
 	}
 	if certificate != nil {
-		if err := certificate.AwaitCertificates("the deployment", "usher app deploy --own-host "+output.ShellQuote(host)+" again"); err != nil {
+		if err := certificate.AwaitCertificates("the deployment"); err != nil {
 			undo()
 			return cmp.Or(start(), err)
 		}

@@ -84,7 +84,7 @@ func consoleServe(c *command.Call, host string) error {
 		hosts = nil
 		fmt.Fprintln(c.Stderr, "the doors serve their own certificates, so usher obtains none; they or your proxy must have one for "+host)
 	}
-	https, err := sessions.PrepareCertificates(c, hosts)
+	https, err := sessions.PrepareCertificates(c, hosts, "usher console --host "+host)
 	if err != nil {
 		return err
 	}
@@ -101,19 +101,21 @@ func consoleServe(c *command.Call, host string) error {
 	// The address that this command uses has just stopped serving the API, so it cannot wait for the certificate.
 	if u, err := url.Parse(c.API.Address()); err == nil && old.Value != "" &&
 		strings.EqualFold(u.Hostname(), old.Value) && !strings.EqualFold(old.Value, host) {
+		https.KeepRoots()
 		https.ExplainRoots()
 		return c.Print(s, func(o *output.Printer) {
 			o.Line("the console and the API have moved from %s to %s", old.Value, host)
 			o.Line("next: on every computer that has logged in, run usher login %s", strings.Replace(u.Host, u.Hostname(), host, 1))
 		})
 	}
-	if err := https.AwaitCertificates("the console's host", "usher console --host "+host); err != nil {
+	if err := https.AwaitCertificates("the console's host"); err != nil {
 		return err
 	}
 	address := "https://" + host
 	if link, err := command.Invoke(c, c.API.MakeSignInLink); err == nil && strings.HasPrefix(link.URL, address+":") { // it has the port
 		address, _, _ = strings.Cut(link.URL, "/console/")
 	}
+	sessions.WarnOfSignInHost(c, func(at string) bool { return at != host }, address)
 	return c.Print(s, func(o *output.Printer) {
 		o.Line("every door serves the console and the API at %s", address)
 		o.Line("next: usher console prints a link that signs you in; on other machines, run usher login %s",

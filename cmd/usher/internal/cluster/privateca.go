@@ -24,6 +24,10 @@ func privateRoots(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if len(all.Items) > 1 {
+		c.Warn("there are %d private CAs, and some tools import only the first root of a file; --private-ca DOMAIN lets hosts share one",
+			len(all.Items))
+	}
 	return c.Print(all, func(o *output.Printer) {
 		for _, ca := range all.Items {
 			printRoot(c, o, "root", ca.Domain, ca.Root)

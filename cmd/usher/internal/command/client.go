@@ -195,7 +195,12 @@ func (p *Program) actionWith(connect func(context.Context, *cli.Context) (*api.C
 			return err
 		}
 		defer client.Close()
-		err = do(&Call{Program: p, CLI: c, API: client, Ctx: ctx})
+		call := &Call{Program: p, CLI: c, API: client, Ctx: ctx}
+		err = do(call)
+		call.Ctx = context.WithoutCancel(ctx) // An interrupted command cleans up too, within --timeout.
+		for _, undo := range call.Undo {
+			undo()
+		}
 		if IsCode(err, api.CodeUnauthenticated) && !p.HasToken(c) {
 			// The API advises a token from a node, where an author has no account.
 			if l, _ := p.SavedLogin(); l != nil && l.Address == client.Address() && strings.HasPrefix(l.Token, api.LoginPrefix) {
@@ -212,6 +217,9 @@ type Call struct {
 	CLI *cli.Context
 	API *api.Client
 	Ctx context.Context // canceled by an interrupt
+
+	// Undo reverts the preparations for a change when the command ends. The command clears it once the change is stored.
+	Undo []func()
 }
 
 // withTimeout derives a context that expires after --timeout.

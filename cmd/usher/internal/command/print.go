@@ -232,3 +232,30 @@ func (p *Program) AskSecret(ctx context.Context, question string) (string, error
 	defer fmt.Fprintln(p.Stderr)
 	return p.Terminal.readSecret(ctx)
 }
+
+// Warn prints a warning on standard error, where it is also seen with --output json.
+func (c *Call) Warn(format string, args ...any) {
+	fmt.Fprintln(c.Stderr, "warning: "+output.Printable(fmt.Sprintf(format, args...)))
+}
+
+// RepeatFlags returns those of the named flags that were given, quoted for a shell. Each begins with a space.
+func (c *Call) RepeatFlags(names ...string) string {
+	var b strings.Builder
+	for _, name := range names {
+		if !c.CLI.IsSet(name) {
+			continue
+		}
+		separator := " "
+		if _, isSwitch := c.CLI.Value(name).(bool); isSwitch {
+			separator = "="
+		}
+		values := c.CLI.StringSlice(name)
+		if values == nil {
+			values = []string{c.CLI.String(name)}
+		}
+		for _, value := range values {
+			b.WriteString(" --" + name + separator + output.ShellQuote(value))
+		}
+	}
+	return b.String()
+}

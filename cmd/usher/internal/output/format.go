@@ -1,12 +1,15 @@
 package output
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Duration formats d in its two largest units, such as 3h12m.
@@ -147,4 +150,24 @@ func Bars(values []int) string {
 		b.WriteRune([]rune("▁▂▃▄▅▆▇█")[(n*7+highest-1)/highest])
 	}
 	return b.String()
+}
+
+// Audience says who can open something. It returns "" for nil, which older agents send.
+func Audience(a *api.Audience) string {
+	if a == nil {
+		return ""
+	}
+	first := excerpt.List(a.To, 10, ", ")
+	parts := []string{cmp.Or(map[string]string{"": "no one", fsm.ToSignedIn: "every account"}[first], first)}
+	for _, list := range a.Also {
+		parts = append(parts, excerpt.List(list, 10, " or "))
+	}
+	text := strings.Join(parts, ", if also ")
+	if a.Varies {
+		text += " (varies by document or path)"
+	}
+	if a.Limited && len(a.To) > 0 {
+		text += ", unless a rule or setting refuses them"
+	}
+	return text
 }

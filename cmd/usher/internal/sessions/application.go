@@ -204,7 +204,10 @@ func applicationAdd(c *command.Call) error {
 		if err != nil {
 			return err
 		}
-		return show(c, a)
+		if err := show(c, a); err != nil {
+			return err
+		}
+		return PrintAudience(c, name, "", "")
 	})
 }
 
@@ -222,6 +225,7 @@ func applicationSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	hosts := slices.Clone(a.Hosts)
 	if err := applicationSpec(c, &a.ApplicationSpec); err != nil {
 		return err
 	}
@@ -229,7 +233,11 @@ func applicationSet(c *command.Call) error {
 		return err
 	}
 	return storeApplication(c, a.ApplicationSpec, func(all applicationResource, spec api.ApplicationSpec, _ applicationPrinter) error {
-		return all.Set(a.Name, a.Etag, spec, func(*command.Call, *api.ApplicationSpec) error { return nil })
+		err := all.Set(a.Name, a.Etag, spec, func(*command.Call, *api.ApplicationSpec) error { return nil })
+		if err == nil {
+			warnOfLostHosts(c, hosts, spec.Hosts)
+		}
+		return err
 	})
 }
 
@@ -246,8 +254,9 @@ func applicationList(c *command.Call) error {
 		return "no healthy engine"
 	}
 	row := func(a api.Application, hosts, engines string) []string {
-		access := statuses[a.Name].Access
-		return []string{a.Name, hosts, engines, state(a), cmp.Or(map[string]string{"open": "anyone"}[access], access)}
+		s := statuses[a.Name]
+		older := cmp.Or(map[string]string{"open": fsm.ToAnyone}[s.Access], s.Access) // Older agents report only this.
+		return []string{a.Name, hosts, engines, state(a), cmp.Or(output.Audience(s.OpenTo), older)}
 	}
 	return command.PrintList(c, c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE", "ACCESS"},
 		func(a api.Application) []string {
@@ -384,6 +393,7 @@ func applicationRemove(c *command.Call) error {
 	if err := all.Delete(a.Name, a.Etag, a); err != nil {
 		return err
 	}
+	warnOfLostHosts(c, a.Hosts, nil)
 	// An error is ignored: the removal has already succeeded, and usher status shows the warning too.
 	warnings, _ := command.ListAll(c, c.API.Warnings)
 	for _, w := range warnings.Items {

@@ -28,6 +28,7 @@ func CertificateFlags(with string) []cli.Flag {
 // Certificates are the certificates that a change is about to need.
 type Certificates struct {
 	c        *command.Call
+	again    string            // the command that repeats the orders
 	hosts    []string          // the hosts whose certificates the cluster must obtain
 	failed   []string          // those of them whose last order has failed
 	roots    map[string]string // for those that a private CA certifies: the fingerprint of its root
@@ -36,8 +37,9 @@ type Certificates struct {
 }
 
 // PrepareCertificates finds a CA for each of the lowercase hosts. It asks about the terms of Let's Encrypt if they are needed and not
-// yet accepted. It records that consent, and creates private CAs. Neither replaces a certificate.
-func PrepareCertificates(c *command.Call, hosts []string) (h Certificates, _ error) {
+// yet accepted. It records that consent, and creates private CAs. Neither replaces a certificate. New CAs are removed when the
+// command ends, unless it has called AwaitCertificates or KeepRoots. again is the command that repeats the orders.
+func PrepareCertificates(c *command.Call, hosts []string, again string) (h Certificates, _ error) {
 	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
 	if err != nil {
 		return h, err
@@ -46,7 +48,7 @@ func PrepareCertificates(c *command.Call, hosts []string) (h Certificates, _ err
 	if err != nil {
 		return h, err
 	}
-	h = Certificates{c: c, roots: map[string]string{}}
+	h = Certificates{c: c, again: again, roots: map[string]string{}}
 	ownACME, public := all.Settings[string(fsm.ACMEDirectory)] != "", false
 	slices.SortStableFunc(hosts, func(a, b string) int { return len(a) - len(b) }) // The CA of one host may cover the others.
 	if err := checkPrivateCA(c, hosts, ownACME); err != nil {
@@ -76,6 +78,7 @@ func PrepareCertificates(c *command.Call, hosts []string) (h Certificates, _ err
 	if len(h.replaced) > 0 {
 		if err := c.Confirm("browsers will refuse %s unless they have the root that usher cluster ca --doors prints. Replace the present "+
 			"certificate", strings.Join(h.replaced, ", ")); err != nil {
+			h.KeepRoots() // The question has told the user to distribute them first.
 			return h, err
 		}
 	}
@@ -121,6 +124,10 @@ func checkPrivateCA(c *command.Call, hosts []string, ownACME bool) error {
 // findRoot notes the private CA that will certify a host, if any. If it creates one, it adds that to have.
 func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error {
 	c, domain, fingerprint := h.c, "", ""
+	if doorcerts.IsBareWildcard(host) && !isListed(*have, doorcerts.RowName(host)) {
+		c.Warn("%s gets no certificate, because browsers refuse a wildcard directly below a single label; use *.team%s", host, host[1:])
+		return nil
+	}
 	for _, x := range *have {
 		if x.Source == api.CertificateIsRoot && x.Name == doorcerts.RootName(x.Hosts[0]) && doorcerts.Within(host, x.Hosts[0]) &&
 			len(x.Hosts[0]) > len(domain) {
@@ -132,14 +139,14 @@ func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error 
 	case wanted != "" && doorcerts.Within(host, wanted) && len(wanted) > len(domain):
 	case wanted != "" && doorcerts.Within(host, wanted) && wanted != domain:
 		h.roots[host] = fingerprint
-		return prepareWiderRoot(c, host, domain, wanted)
+		return prepareWiderRoot(c, *have, host, domain, wanted)
 	case domain == "" && doorcerts.IsPrivateName(host):
 		wanted = strings.TrimPrefix(host, "*.")
 	default:
 		h.roots[host] = fingerprint
 		return nil
 	}
-	ca, err := command.InvokeWith(c, c.API.CreatePrivateCA, wanted)
+	ca, err := createRoot(c, *have, wanted)
 	if command.IsCode(err, api.CodeNotFound) || command.IsCode(err, api.Code(fsm.CodeFeature)) {
 		return command.Failed("upgrade the nodes that usher node list shows with an older version, or run usher cluster certificate add",
 			"nothing was changed, because %s needs a private CA, which needs feature level %d", host, fsm.LevelIntranet)
@@ -151,25 +158,35 @@ func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error 
 	return err
 }
 
-// removeNewRoots removes the private CAs that were created for a change that has been refused, because later hosts would silently use
-// them. It keeps those that it has shown to the user, who may have passed them on.
-func (h *Certificates) removeNewRoots() {
-	if h.roots == nil { // ConfirmNewRoot has shown them.
-		return
-	}
-	for _, domain := range h.created {
-		name := doorcerts.RootName(domain)
-		if err := h.c.Do(func(ctx context.Context) error { return h.c.API.RemoveCertificate(ctx, name) }); err != nil {
-			fmt.Fprintln(h.c.Stderr, output.Printable(fmt.Sprintf(
-				"warning: cannot remove the unused private CA for %s (%v); run usher cluster certificate remove %s", domain, err, name)))
-		}
-	}
+func isListed(have []api.DoorCertificate, name string) bool {
+	return slices.ContainsFunc(have, func(x api.DoorCertificate) bool { return x.Name == name })
 }
+
+// createRoot returns the private CA for a domain. A new one is removed if the change is refused, because later hosts would silently use it.
+func createRoot(c *command.Call, have []api.DoorCertificate, domain string) (api.PrivateCA, error) {
+	name := doorcerts.RootName(domain)
+	ca, err := command.InvokeWith(c, c.API.CreatePrivateCA, domain)
+	if err != nil || isListed(have, name) {
+		return ca, err
+	}
+	c.Undo = append(c.Undo, func() {
+		err := c.Do(func(ctx context.Context) error { return c.API.RemoveCertificate(ctx, name) })
+		if err == nil {
+			fmt.Fprintf(c.Stderr, "the new private CA for %s is removed again\n", domain)
+		} else if !command.IsCode(err, api.CodeNotFound) {
+			c.Warn("cannot remove the new private CA for %s (%v); if it is unused, run usher cluster certificate remove %s", domain, err, name)
+		}
+	})
+	return ca, nil
+}
+
+// KeepRoots keeps the new private CAs even if the command fails from now on.
+func (h Certificates) KeepRoots() { h.c.Undo = nil }
 
 // prepareWiderRoot creates the CA for a domain above that of a host's CA, and says how to move the host. Moving it at once would lock out
 // the users, who do not have the new root yet.
-func prepareWiderRoot(c *command.Call, host, present, wider string) error {
-	ca, err := command.InvokeWith(c, c.API.CreatePrivateCA, wider)
+func prepareWiderRoot(c *command.Call, have []api.DoorCertificate, host, present, wider string) error {
+	ca, err := createRoot(c, have, wider)
 	if err == nil {
 		fmt.Fprintln(c.Stderr, output.Printable(fmt.Sprintf("warning: %s keeps the CA for %s. Give users the root for %s, whose SHA-256 "+
 			"fingerprint is %s, from usher cluster ca --doors. Then run usher cluster certificate remove %s",
@@ -186,7 +203,7 @@ func (h *Certificates) comparePresent(have []api.DoorCertificate, host string) {
 	case i < 0 || have[i].Root == h.roots[host]:
 	case doorcerts.Within(host, strings.ToLower(h.c.CLI.String("private-ca"))):
 		h.replaced = append(h.replaced, host)
-	case have[i].Root != "" || !have[i].NextOrder.IsZero():
+	case !have[i].NextOrder.IsZero(): // Otherwise its CA no longer exists.
 		h.roots[host] = have[i].Root
 	}
 }
@@ -200,11 +217,21 @@ func (h Certificates) ExplainRoots() {
 				host, output.Printable(h.roots[host]))
 		}
 	}
+	if h.roots == nil || h.c.CLI.IsSet("private-ca") { // The roots have been explained, or the user has chosen the domain.
+		return
+	}
+	for _, domain := range h.created {
+		if shared := doorcerts.SharedDomain(domain); shared != "" {
+			fmt.Fprintf(h.c.Stderr, "the root can certify only %s and its subdomains; to give users one root, which can certify every name "+
+				"below %s, run\n  %s --private-ca %[2]s\n", domain, shared, h.again)
+		}
+	}
 }
 
 // AwaitCertificates shows progress until each host has a certificate or an order has failed. stored names
-// what the caller has stored, and again is the command that repeats the orders.
-func (h Certificates) AwaitCertificates(stored, again string) error {
+// what the caller has stored.
+func (h Certificates) AwaitCertificates(stored string) error {
+	h.KeepRoots()
 	c := h.c
 	err := c.Do(func(ctx context.Context) (err error) {
 		for _, host := range h.replaced {
@@ -218,7 +245,7 @@ func (h Certificates) AwaitCertificates(stored, again string) error {
 		return err
 	})
 	if err != nil {
-		return command.Failed("run "+again, "%s is stored, but its certificate may not be ordered: %w", stored, err)
+		return command.Failed("run "+h.again, "%s is stored, but its certificate may not be ordered: %w", stored, err)
 	}
 	for _, host := range h.hosts {
 		x, err := h.awaitOrder(host)
@@ -230,7 +257,7 @@ func (h Certificates) AwaitCertificates(stored, again string) error {
 		}
 		if x.Error != "" {
 			return command.Failed(fmt.Sprintf("make sure that %s resolves to a door that the CA can reach on port 443 or 80, wait if the "+
-				"CA reports a limit, then run %s; on an intranet, add --private-ca DOMAIN", host, again),
+				"CA reports a limit, then run %s; on an intranet, add --private-ca DOMAIN", host, h.again),
 				"%s is stored, but the order of a certificate for %s failed: %s", stored, host, output.Printable(x.Error))
 		}
 	}

@@ -132,7 +132,7 @@ func removes(s api.ApplicationSpec, e api.Engine, n api.Node) bool {
 func storeApplication(c *command.Call, spec api.ApplicationSpec,
 	store func(applicationResource, api.ApplicationSpec, applicationPrinter) error,
 ) error {
-	https, err := AskHTTPS(c, &spec)
+	https, err := AskHTTPS(c, c.Arg(0), &spec)
 	if err != nil {
 		return err
 	}
@@ -153,9 +153,6 @@ func storeApplication(c *command.Call, spec api.ApplicationSpec,
 	}
 	all := command.NewResource(c, "application", c.API.Application, put, c.API.RemoveApplication, show)
 	err = store(all, spec, show)
-	if command.IsCode(err, api.CodeEngineUnreachable) || command.IsCode(err, api.CodeInvalid) {
-		https.removeNewRoots()
-	}
 	switch p, ok := errors.AsType[*api.Problem](err); {
 	case ok && p.Code == api.CodeEngineUnreachable:
 		return command.Failed("nothing was changed; start the engine or correct the command, or add --force to store it anyway", "%s", p.Detail)

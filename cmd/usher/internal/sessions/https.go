@@ -35,7 +35,8 @@ type HTTPS struct {
 
 // AskHTTPS applies --https to spec, whose hosts must be final, and asks what PrepareCertificates does. If users of a plain
 // application would need a new root, it asks about that too.
-func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (h HTTPS, err error) {
+func AskHTTPS(c *command.Call, application string, spec *api.ApplicationSpec) (h HTTPS, err error) {
+	h.again = "usher application set " + output.ShellQuote(application) + " --https"
 	if !c.CLI.Bool("https") {
 		for _, name := range []string{"accept-terms", "private-ca"} {
 			if c.CLI.IsSet(name) {
@@ -54,7 +55,7 @@ func AskHTTPS(c *command.Call, spec *api.ApplicationSpec) (h HTTPS, err error) {
 		return h, nil
 	}
 	spec.Settings = withHTTPS(spec.Settings)
-	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts)); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
+	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts), h.again); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
 		return h, err
 	}
 	all, err := command.ListAll(c, c.API.Applications)
@@ -76,6 +77,7 @@ func (h *Certificates) ConfirmNewRoot(subject, change string) error {
 	h.ExplainRoots()
 	h.roots = nil
 	if err := h.c.Confirm("browsers without this root will refuse %s. %s now", subject, change); err != nil {
+		h.KeepRoots() // The change is postponed until the user has distributed them.
 		return command.Failed("once users have the root, run this again", "%s is unchanged", subject)
 	}
 	return nil
@@ -137,7 +139,7 @@ func (h HTTPS) Await(a api.Application) (_ api.Application, err error) {
 	if len(h.hosts) == 0 {
 		return a, nil
 	}
-	failure := h.AwaitCertificates("application "+a.Name, "usher application set "+a.Name+" --https")
+	failure := h.AwaitCertificates("application " + a.Name)
 	now, err := command.InvokeWith(c, c.API.Application, a.Name)
 	if failure == nil {
 		return now, err
@@ -155,13 +157,13 @@ func (h *HTTPS) forSignIn(a api.Application) (_ api.Application, err error) {
 	switch {
 	case a.Settings[httpsKey] == "true":
 		fmt.Fprintln(c.Stderr, "HTTPS is turned on, because users sign in to this application")
-		h.Certificates, err = PrepareCertificates(c, hosts)
+		h.Certificates, err = PrepareCertificates(c, hosts, h.again)
 		return a, err
 	case !a.NeedsHTTPS || !c.Terminal.In || c.CLI.Bool("yes"):
 		return a, nil
 	}
 	fmt.Fprintln(c.Stderr, "users sign in to this application, so no one can open it without HTTPS")
-	wanted, err := PrepareCertificates(c, hosts)
+	wanted, err := PrepareCertificates(c, hosts, h.again)
 	if err != nil || len(wanted.hosts) == 0 {
 		return a, nil //nolint:nilerr // the application is stored as asked, and its problems say what it lacks
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -25,7 +26,7 @@ func ruleCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "create a rule for new sessions or new runs of tasks", ArgsUsage: "[NAME]",
-				Description: "For example:\n  usher rule add --resource 'App_*' --condition 'node.is_central == false'\n  usher rule " +
+				Description: "For example:\n  usher rule add --resource 'apps:sales*' --condition 'node.is_central == false'\n  usher rule " +
 					"add batch --action run --resource 'nightly*' --condition \"'batch' in node.tags\"\nWithout NAME the rule is named " +
 					"after its resource.",
 				Flags:  append(ruleFlags(), command.BoolFlag("replace", "change the rule if it exists")),
@@ -150,6 +151,11 @@ func ruleShow(c *command.Call) error {
 }
 
 func rulePrint(c *command.Call, r api.Rule) error {
+	if r.Action != api.RuleRuns {
+		defer WarnOfDefault(c, KnownApplications(c).KeysInstead(r.Resource), func(key string) string {
+			return "usher rule set " + r.Name + " --resource " + key
+		})
+	}
 	return c.PrintState(r, r.Meta, func(o *output.Printer) {
 		o.Facts(
 			"rule", r.Name,
@@ -258,7 +264,7 @@ func routeCommand(p *command.Program) *cli.Command {
 			Flags: append([]cli.Flag{
 				command.StringFlag("session", "ID", "ID of an open session, or a prefix of the ID"),
 				command.StringFlag("host", "HOST", "host name of the request, which selects the application"),
-				command.RepeatedFlag("group", "GROUP", "group of the user, for applications with grants"),
+				command.RepeatedFlag("group", "GROUP", "group of the user, for grants (default: a local user's own groups)"),
 			}, requestFlags()...),
 			Action: p.Action(command.Exactly(0), routeExplain),
 		}},
@@ -281,6 +287,11 @@ func routeExplain(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if r.Application == fsm.DefaultApplication && r.Refused != "" {
+		defer WarnOfDefault(c, KnownApplications(c).KeysInstead(r.Document), func(key string) string {
+			return "usher route explain --document " + key + c.RepeatFlags("user", "group", "client", "path")
+		})
+	}
 	return c.PrintState(r, r.Meta, func(o *output.Printer) {
 		rules := "none applies: every engine is allowed"
 		if len(r.Rules) > 0 {
@@ -295,6 +306,7 @@ func routeExplain(c *command.Call) error {
 		}
 		head := []string{"NODE", "ENGINE", "VERDICT", "WHY", "SESSIONS", "WEIGHT", "SPARE", "SCORE", "LOADED", "LOAD"}
 		o.Table(output.WithColumn(head, rows, 2, "SITE", func(i int) string { return r.Engines[i].Site }))
+		o.Warnings(r.Warnings)
 	})
 }
 
@@ -315,7 +327,7 @@ func routeRow(e api.RouteEngine) []string {
 // requestFlags returns the flags that describe a hypothetical request.
 func requestFlags() []cli.Flag {
 	return []cli.Flag{
-		command.StringFlag("document", "DOCUMENT", "key of the requested document"),
+		command.StringFlag("document", "DOCUMENT", "key of the requested document, such as apps:sales"),
 		command.StringFlag("user", "USER", "name of the user"),
 		command.StringFlag("client", "ADDRESS", "address that the request comes from"),
 		command.StringFlag("path", "PATH", "path of the request"),

@@ -1,0 +1,71 @@
+package grant
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/fsm"
+)
+
+// Admitted returns whom Judge admits to q: the users who match an entry of each list. There is at least one list. Entries for which
+// exists returns false are left out.
+func (s *Set) Admitted(q *Request, exists func(to string) bool) [][]string {
+	var lists [][]string
+	require := func(applies func(*grant) bool) {
+		to := []string{}
+		for i := range s.all {
+			if applies(&s.all[i]) {
+				to = append(to, s.all[i].to...)
+			}
+		}
+		slices.Sort(to)
+		lists = append(lists, slices.DeleteFunc(slices.Compact(to), func(to string) bool { return !exists(to) }))
+	}
+	for _, name := range q.Documents {
+		require(func(g *grant) bool { return g.matchesDocument(trimSlashes(name)) })
+	}
+	if path := withoutSlash(q.Path); s.nobody.namesPath(path) {
+		require(func(g *grant) bool { return g.matchesPath(path, false) })
+	}
+	if len(lists) == 0 {
+		require(func(*grant) bool { return true })
+		lists[0] = slices.DeleteFunc(lists[0], func(to string) bool { return to == fsm.ToAnyone && s.nobody.any == "" })
+	}
+	return withoutImplied(lists)
+}
+
+// withoutImplied removes each sorted list that includes all users of another one.
+func withoutImplied(lists [][]string) (out [][]string) {
+	for _, list := range lists {
+		if !slices.ContainsFunc(out, func(kept []string) bool { return includes(list, kept) }) {
+			out = append(slices.DeleteFunc(out, func(kept []string) bool { return includes(kept, list) }), list)
+		}
+	}
+	return out
+}
+
+// includes reports whether a sorted list names all users of another one.
+func includes(list, other []string) bool {
+	has := func(to string) bool {
+		_, found := slices.BinarySearch(list, to)
+		return found
+	}
+	lacks := func(to string) bool { return !has(to) && (to == fsm.ToAnyone || !has(fsm.ToSignedIn)) }
+	return has(fsm.ToAnyone) || !slices.ContainsFunc(other, lacks)
+}
+
+// Varies reports whether a grant applies to only a part of what a pattern of documents or of paths matches. The other pattern is empty,
+// and both are normalized with Key.
+func (s *Set) Varies(document, path string) bool {
+	splits := func(whole, pattern string) bool {
+		wildcard := strings.IndexAny(whole, "*?")
+		return wildcard >= 0 && pattern != "" && canBeginWith(pattern, whole[:wildcard]) && !covers(pattern, whole)
+	}
+	if document == "*" {
+		path = "/*"
+	}
+	return slices.ContainsFunc(s.all, func(g grant) bool { return splits(document, g.document) || splits(path, g.path) })
+}
+
+// HasRules reports whether a rule can refuse users of an application. nil is the default application.
+func HasRules(v fsm.View, a *fsm.Application) bool { return len(policy{View: v, app: a}.rules()) > 0 }

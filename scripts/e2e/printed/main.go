@@ -1,5 +1,5 @@
 // Command printed is the reader's browser for run.sh. It opens a URL in Chromium, which trusts the roots in $HOME/.pki/nssdb, does
-// what a user would on the pages that follow, and prints the text of the last one:
+// what a user would on the pages that follow, and prints the text and the address of the last one:
 //
 //	printed PASSWORD URL TEXT
 //
@@ -20,7 +20,7 @@ import (
 // step acts once on each page, and returns the page's text if that is the last one.
 const step = `((password, wanted) => {
 	const one = selector => document.querySelector(selector), text = document.body?.innerText ?? '';
-	if (text.includes(wanted) || location.protocol == 'chrome-error:' && text.includes('ERR_')) return text;
+	if (text.includes(wanted) || location.protocol == 'chrome-error:' && text.includes('ERR_')) return text + '\n' + location.href;
 	if (window.acted || document.readyState != 'complete') return '';
 	if (one('[name=username]')) {
 		one('[name=username]').value = 'ada';

@@ -10,6 +10,7 @@
 #
 #   guides     the first cluster, and then apps, sign-in, monitoring and backup on that cluster
 #   intranet   docs/start/intranet.md, without a CA, and with a fourth machine as the laptop
+#   team       both starting guides in turn with one private root, and then every grant in the guides
 #   readme     README.md
 #
 # A command runs in a terminal on n1, or where its comment says. The test does only what a reader must: it answers the questions,
@@ -68,7 +69,7 @@ start_network() {
   ip link add br0 up type bridge
   ip address add 10.0.0.254/24 dev br0
   echo '127.0.0.1 localhost' >"$work/hosts"
-  printf '10.0.0.%d wiki.example.com apps.example admin.example.com apps.corp.internal admin.apps.corp.internal\n' 1 2 3 >>"$work/hosts"
+  printf '10.0.0.%d wiki.example.com apps.example admin.example.com apps.corp.internal admin.corp.internal wiki.corp.internal\n' 1 2 3 >>"$work/hosts"
   mount --bind "$work/hosts" /etc/hosts
 }
 
@@ -270,10 +271,10 @@ intranet() {
   expect "the page for users has the same root" cmp "$work/n1/root/root.crt" <(curl -fsS http://apps.corp.internal/usher/ca.crt)
   trust "$work/n1/root/root.crt"
   expect "ada signs in and opens the app" browser_shows http://apps.corp.internal/hello/ 'Hello, ada.'
-  expect "and the console" browser_shows https://admin.apps.corp.internal/ 'No problems'
+  expect "and the console" browser_shows https://admin.corp.internal/ 'No problems'
   on=4 follow start/intranet 'On a laptop'
   expect "her app is served" browser_shows https://apps.corp.internal/sales/ 'Hello, ada.'
-  on=4 run_command 'usher console' 'https://admin.apps.corp.internal/console/'
+  on=4 run_command 'usher console' 'https://admin.corp.internal/console/'
   expect "there is no warning" soon quiet
 
   step 'the first address of the name is lost'
@@ -290,6 +291,75 @@ intranet() {
   on=4 run_command 'usher whoami'
   on=4 run_command 'usher logout'
   guest 1 systemctl kill --kill-whom=main --signal=KILL usher || true # the watchdog may have ended it
+}
+
+# fetch_as USER ARGUMENT... loads a page with that user's cookies.
+fetch_as() { curl -sSL -m 60 -b "$work/jar-$1" -c "$work/jar-$1" -H 'Accept: text/html' -o "$work/page" "${@:2}"; }
+
+# gets USER URL RESULT succeeds if the request ends with that status, or at the password form for "password".
+gets() {
+  local end
+  end=$(fetch_as "$1" -w '%{http_code} %{url_effective}' "$2")
+  echo "$end"
+  [[ $end == "$3 $2" || $end == *"/sign-in/$3?"* ]]
+}
+
+# try_grant COMMAND runs a guide's example of a grant, and requests what it names as an admitted and as an excluded user.
+try_grant() {
+  local to=${1##*--to } url start
+  [[ $1 =~ --application\ ([a-z]+) ]] || fail "$1 names no application"
+  start=https://${BASH_REMATCH[1]}.corp.internal/
+  url=$start
+  if [[ ${1//\'/} =~ --(document |path /)([^ ]+) ]]; then url+=${BASH_REMATCH[2]/\*/2026}; fi
+  [[ $1 != *--document* ]] || url+=/
+  run_command "$1" "who can open ...: ${to/signed-in/every account}"
+  case $to in
+    group:*)
+      guest 1 usher user set ada --group "${to#group:}" >/dev/null
+      expect "a member opens $url" soon gets ada "$url" 200
+      expect "another user does not" soon gets eve "$url" 403
+      ;;
+    signed-in)
+      expect "any account opens $url" soon gets eve "$url" 200
+      expect "an anonymous user does not" gets anonymous "$url" password
+      ;;
+    anyone)
+      expect "an anonymous user opens $url" soon gets anonymous "$url" 200
+      expect "but not $start" gets anonymous "$start" password
+      ;;
+    *) fail "this test cannot try a grant to $to" ;;
+  esac
+}
+
+team() {
+  local flag name examples example
+  flag=$(grep -o -m 1 -- '--private-ca [a-z.]*' docs/start/first-cluster.md)
+  run_blocks run_command < <(sed "/^## Schedule a task/Q; s/wiki.example.com/wiki.corp.internal/g; s/wiki --https/& $flag/" docs/start/first-cluster.md)
+  start_apps
+  follow start/intranet 'On a node' '/ add own /d; /user add ada/d'
+  expect "there is one root" test "$(grep -c BEGIN "$work/n1/root/root.crt")" = 1
+  trust "$work/n1/root/root.crt"
+  export CURL_CA_BUNDLE=$work/n1/root/root.crt
+  expect "ada signs in to the wiki" browser_shows 'https://wiki.corp.internal/#!/page2' 'the wiki'
+  expect "and her link keeps its fragment" grep -xF 'https://wiki.corp.internal/#!/page2' "$work/page"
+  expect "she signs in to the app" browser_shows https://apps.corp.internal/hello/ 'Hello, ada.'
+  expect "and to the console" browser_shows https://admin.corp.internal/ 'No problems'
+
+  step 'every grant in the guides'
+  run_command 'sudo usher app deploy ./sales' 'who can open sales: every account'
+  run_command 'sudo usher app deploy ./sales --name finance2026'
+  run_command 'sudo usher user add eve'
+  for name in ada eve; do
+    fetch_as "$name" -H 'Origin: https://admin.corp.internal' -d "username=$name" --data-urlencode "password=$password" \
+      "$(fetch_as "$name" -w '%{url_effective}' https://wiki.corp.internal/)"
+  done
+  mapfile -t examples < <(grep -hE '^(\$ )?(sudo )?usher grant add ' docs/{start,serve,operate,qlik}/*.md)
+  for example in "${examples[@]}"; do try_grant "${example#\$ }"; done
+  follow serve/sign-in 'Check and change grants'
+  expect "the removed grant admits no one" shows 'who can open ...: no one'
+  expect "not even a member" soon gets ada https://apps.corp.internal/finance2026/ 403
+  run_command 'sudo usher grant add --document sales --to user:eve' 'who can open sales in application apps: group:sales, user:eve'
+  expect "there is no warning" soon quiet
 }
 
 # page_at PORT loads the demo's document into the screen, as text.
@@ -403,7 +473,7 @@ main() {
   go build -o "$work/pebble" github.com/letsencrypt/pebble/v2/cmd/pebble
   go build -o "$work/browser" ./scripts/e2e/printed
   copy_image
-  for page in ${PAGES:-guides intranet readme}; do
+  for page in ${PAGES:-guides intranet team readme}; do
     step "$page"
     unshare --net --mount "$self" --inside "$work" "$page"
   done

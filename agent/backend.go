@@ -51,8 +51,8 @@ type backend struct {
 	saver      *snapshot.Saver
 	addrs      Addrs
 	doorDrain  lockedDoorDrain
-	keeps      func(v fsm.View, engine string) bool // see drainer.keeps
-	obstacle   func() string                        // see home.Homes.Obstacle
+	awaited    func(fsm.View) int // see drainer.awaited
+	obstacle   func() string      // see home.Homes.Obstacle
 	version    string
 	started    time.Time
 	ports      *httpsports.Ports
@@ -304,10 +304,8 @@ func (b *backend) Count() api.Count {
 	if d := b.projection.Directory(); d != nil {
 		out.Revision = d.Revision
 	}
-	for _, e := range b.door.Loads() {
-		if !b.keeps(b.View(), e.Name) {
-			out.Sessions += e.Sessions
-		}
+	if out.Sessions = b.awaited(b.View()); out.Sessions == 0 {
+		out.Expired = b.door.ExpiredSessions()
 	}
 	out.Door, out.Obstacle = b.countDoor(), b.obstacle()
 	return out

@@ -55,7 +55,8 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 		},
 		Directory: r.projection.Directory, Settings: r.projection.Settings, Keys: r.cookieKeys.Keys, Rules: r.projection,
 		Identify: r.projection.Identify, Homes: r.homes,
-		PassKeys: r.passKeys.Keys, SignOuts: r.projection.SignOuts,
+		DrainAdmits: func(e peer.EngineID) bool { return r.drain.admits(e) },
+		PassKeys:    r.passKeys.Keys, SignOuts: r.projection.SignOuts,
 		SignOut: func(ctx context.Context, user string, pass uint64) error {
 			_, err := n.Propose(ctx, &fsm.EndPass{Node: n.Self, User: user, Pass: pass})
 			return err

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -15,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
-	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/presets"
+	"github.com/ushercluster/usher/agent/library/home"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm"
@@ -32,20 +33,21 @@ type drainer struct {
 	directory func() *peers.Directory
 	countDoor func() *api.DoorCount
 	restart   *restart.Restarter
-	isStuck   func(document string) bool // see home.Homes.IsStuck
-	appData   func() string              // see Agent.appDataLibrary
+	homes     *home.Homes
+
+	endedDrain atomic.Uint64 // the revision of the node's row when its drain last stopped waiting
 }
 
 func (a *Agent) newDrainer(r *running) *drainer {
-	d := &drainer{Node: a.node, door: r.door, directory: r.projection.Directory, countDoor: r.backend.countDoor, appData: a.appDataLibrary}
+	d := &drainer{Node: a.node, door: r.door, directory: r.projection.Directory, countDoor: r.backend.countDoor, homes: r.homes}
 	d.restart = &restart.Restarter{
 		Node: a.node, Boot: a.guard.Boot.Number, Binary: a.opts.Binary, File: filepath.Join(a.cfg.DataDir, datadir.LastRestart),
-		Ready: a.ready, Exit: make(chan struct{}), Engines: a.engines.All, Drained: d.drained, Pages: r.door.Pages,
+		Ready: a.ready, Exit: make(chan struct{}), Engines: a.engines.All, Drained: d.drained, Pages: r.door.Streams,
 		Spare: func(ctx context.Context) bool {
 			return len(r.store.Status().Voters) <= 2 || r.central.WhyNeeded(ctx, a.node.Self) == ""
 		},
 	}
-	r.backend.keeps, r.backend.obstacle, d.isStuck = d.keeps, r.homes.Obstacle, r.homes.IsStuck
+	r.backend.awaited, r.backend.obstacle = d.awaited, r.homes.Obstacle
 	return d
 }
 
@@ -53,6 +55,7 @@ func (a *Agent) newDrainer(r *running) *drainer {
 func (d *drainer) run(ctx context.Context) error {
 	for {
 		d.enforceDeadline(ctx)
+		d.stillWaits(d.View()) // notices the end of a drain, even if no user returns at that time
 		d.reportDrained(ctx)
 		select {
 		case <-cadence.Next(drainEvery):
@@ -93,25 +96,7 @@ func (d *drainer) drained(v fsm.View, revision uint64) bool {
 	if dir := d.directory(); v.Cached() || dir == nil || dir.Revision < revision {
 		return false
 	}
-	return d.countDoor().Wait == 0 && len(v.HomesOn(d.Self)) == 0 &&
-		!slices.ContainsFunc(d.door.Loads(), func(l peer.EngineLoad) bool { return l.Sessions > 0 && !d.keeps(v, l.Name) })
-}
-
-// keeps reports whether the sessions of an engine outlast this node's drain. They do if only the agent restarts, and their users have
-// work in the engine. A node that is the home of documents must be emptied, so that it can hand them over. The homes of apps concern only
-// the engine for apps.
-func (d *drainer) keeps(v fsm.View, name string) bool {
-	planned := v.Restart(d.Self)
-	if planned == nil || !planned.Exit {
-		return false
-	}
-	data := v.Library(d.appData())
-	if slices.ContainsFunc(v.HomesOn(d.Self), func(h *fsm.Home) bool { return data == nil || h.Library != data.ID() }) {
-		return false
-	}
-	own := v.For(fsm.OwnerOf(v.Applications(), name))
-	return fsm.SessionAffinity.In(own) > 0 && d.directory().Hold(peer.MakeEngineID(d.Self, name), fsm.SessionHold.In(own)).Restart &&
-		slices.ContainsFunc(d.restart.Engines(), func(e *engine.Engine) bool { return e.Name() == name && !e.RunsApps() })
+	return d.countDoor().Wait == 0 && len(v.HomesOn(d.Self)) == 0 && d.awaited(v) == 0
 }
 
 // closedTabAfter is how long a session must be idle after its last WebSocket before its tab counts as closed. It allows for a page that
@@ -126,24 +111,20 @@ func (d *drainer) due() func(session.Info) bool {
 	if planned := v.Restart(d.Self); n == nil || planned != nil && planned.Boot < d.restart.Boot { // the deadline was for the last start
 		return nil
 	}
-	if n.State == peer.StateDraining && n.StateUntil != 0 && !now.Before(n.StateUntil.Time()) {
+	if d.isOverdue(n) {
 		d.restart.NoteDeadline()
-		kept := slices.DeleteFunc(slices.Clone(n.Engines), func(name string) bool { return !d.keeps(v, name) })
-		return func(s session.Info) bool {
-			return !slices.Contains(kept, s.Engine.Name()) && !slices.ContainsFunc(s.Documents, d.isStuck)
-		}
+		return func(s session.Info) bool { return !d.keeps(v, s) && !slices.ContainsFunc(s.Documents, d.homes.IsStuck) }
 	}
 	tabsOnly := slices.DeleteFunc(slices.Clone(n.Engines), func(name string) bool {
 		draining := n.State == peer.StateDraining || v.EngineWish(peer.MakeEngineID(d.Self, name)).State == peer.StateDraining
-		return !draining || d.keeps(v, name) ||
-			!presets.WorkEndsWithTab(fsm.EngineHealthProbe.In(v.For(fsm.OwnerOf(applications, name))))
+		return !draining || !presets.KindOf(v.For(fsm.OwnerOf(applications, name))).WorkEndsWithTab()
 	})
 	if len(tabsOnly) == 0 {
 		return nil
 	}
 	return func(s session.Info) bool {
 		closed := s.HadSocket && s.WebSockets == 0 && s.InFlight == 0 && now.Sub(s.LastSeen) >= closedTabAfter
-		return closed && slices.Contains(tabsOnly, s.Engine.Name())
+		return closed && slices.Contains(tabsOnly, s.Engine.Name()) && !d.keeps(v, s)
 	}
 }
 
@@ -174,7 +155,7 @@ func (d *drainer) enforceDeadline(ctx context.Context) {
 	// busy holds the IDs of the sessions that an operator is moving. Closing them would erase their saved states, so they are left for
 	// the next call.
 	var busy sync.Map
-	for some := range slices.Chunk(d.door.Sessions(due), parallelMoves) {
+	for some := range slices.Chunk(d.sessions(due), parallelMoves) {
 		var moves sync.WaitGroup
 		for _, s := range some {
 			if state := d.door.SessionState(s); state != nil && state.Save != api.StateUnsupported {
@@ -191,7 +172,7 @@ func (d *drainer) enforceDeadline(ctx context.Context) {
 		}
 	}
 	ended := 0
-	for _, s := range d.door.Sessions(due) {
+	for _, s := range d.sessions(due) {
 		if _, moving := busy.Load(s.ID); !moving && d.door.CloseSession(s.ID) {
 			ended++
 		}

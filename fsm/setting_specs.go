@@ -178,7 +178,8 @@ var laterSpecs = map[uint32][]Spec{
 	8: {
 		{"engine.health_probe", TypeText, "", 0, 512, nil,
 			"Health probe for engines: tcp, or [METHOD] PATH [STATUS] [host=HOST]. If set, it overrides engine.health in the nodes' " +
-				"configuration."},
+				"configuration. Keep the path of the presets apps, shiny and streamlit: by it, drains know that closed tabs hold no " +
+				"work, and doors that the cookies of apps must outlast a session."},
 		{"engine.identity", TypeEnum, "none", 0, 0, []string{"none", "grafana", "grafana-jwt", "headers", "qliksense", "qlikview", "shiny"},
 			"How the user's identity is passed to engines: in the header that the named product expects, in engine.identity_headers " +
 				"(headers), or not at all (none). Only usher can send the selected headers."},

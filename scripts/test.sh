@@ -149,7 +149,9 @@ step_upgrade() {
   USHER_TESTS=e2e with 'linux checkout' gotest -run "$tests" ./cmd/usher ./fsm
 }
 
-step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted|TestDevAgentsJoin' ./cmd/usher; }
+step_smoke() {
+  USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted|TestDevAgentsJoinReplaceEachOtherAndCleanUp' ./cmd/usher
+}
 
 step_tests() {
   # shellcheck disable=SC2046 # import paths contain no spaces

@@ -60,16 +60,19 @@ const HiddenRun = "(hidden)"
 type Count struct {
 	Sessions int `json:"sessions"`
 	// Revision is the revision of the state that the node's door is using. If the node was drained at or before this revision, it
-	// opens no more sessions.
+	// opens sessions only for users who return while the drain still waits.
 	Revision uint64 `json:"revision"`
 	// Door describes the users who are connected through the node's door. It is nil if that node, or the responding one, runs a
 	// version below feature level 11.
 	Door *DoorCount `json:"door,omitempty"`
+	// Expired is the number of expired sessions whose users would still return to this node. It is set only if Sessions is 0.
+	Expired int `json:"expired,omitempty"`
 	// Obstacle names an app that keeps serving on the draining node because its data cannot be published, and gives the reason.
 	Obstacle string `json:"obstacle,omitempty"`
 }
 
-// DoorCount describes the users who are connected through a node's door, to engines on any node. Stopping the node disconnects them.
+// DoorCount describes the users who are connected through a node's door, or through any door to its engines. Stopping
+// the node disconnects them.
 type DoorCount struct {
 	Streams int `json:"streams"` // open WebSockets, responses without a length, and uploads and downloads from 1 MiB
 	// Wait is how much longer an operator's drain waits at most, for the streams to end and for load balancers, edges and DNS to

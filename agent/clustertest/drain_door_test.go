@@ -178,8 +178,9 @@ func TestDrainWaitsForStreamsThroughTheDoor(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, closers := newClusterWithStreams(t)
 				at, left := c.Node(2), len(closers)
-				if got := doorCount(t, c.Node(1), "n2"); got != (api.DoorCount{}) {
-					t.Errorf("the owner's door counts %+v, want nothing", got)
+				time.Sleep(3 * time.Second)
+				if got := doorCount(t, c.Node(1), "n2"); got != (api.DoorCount{Streams: left}) {
+					t.Errorf("the owner counts %+v, want the same %d streams", got, left)
 				}
 				change := api.StateChange{Deadline: api.Duration(tt.deadline), Then: peer.StateStandby}
 				if _, err := at.API().Drain(t.Context(), "n1", change); err != nil {

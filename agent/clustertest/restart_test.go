@@ -159,9 +159,9 @@ func TestDrainIgnoresClosedTabsOnlyIfTheirWorkIsGone(t *testing.T) {
 	}
 }
 
-func TestRestartWaitsOnlyForSessionsWhoseWorkItWouldEnd(t *testing.T) {
+func TestRestartHoldsSessionsInsteadOfWaitingForThem(t *testing.T) {
 	t.Parallel()
-	for affinity, wantKept := range map[string]bool{"8h": true, "0s": false} {
+	for _, affinity := range []string{"8h", "0s"} {
 		synctest.Test(t, func(t *testing.T) {
 			c, _ := newRestartingCluster(t)
 			n1, n2 := c.Node(1), c.Node(2)
@@ -172,15 +172,15 @@ func TestRestartWaitsOnlyForSessionsWhoseWorkItWouldEnd(t *testing.T) {
 			user.client.Timeout = time.Minute
 			c.succeeds(n1.API().Restart(t.Context(), "n2", api.RestartSpec{Deadline: api.Duration(40 * time.Second)}))
 			testkit.OK(t, n2.Ended())
-			if waited := time.Since(began) >= 40*time.Second; waited == wantKept {
-				t.Errorf("with an affinity of %s, the drain took %v, want it to wait for the deadline: %t", affinity, time.Since(began), !wantKept)
+			if took := time.Since(began); took >= 40*time.Second {
+				t.Errorf("with an affinity of %s, the drain took %v, want it not to wait for the deadline", affinity, took)
 			}
 			served := make(chan response)
 			go func() { served <- user.Get("/") }()
 			time.Sleep(15 * time.Second) // longer than session.hold
 			n2.Start()
-			if got := <-served; got.status != http.StatusOK || wantKept && got.echo.Node != "n2" {
-				t.Errorf("with an affinity of %s, the user got %v from %s, want 200, from n2 if it has their work", affinity, got, got.echo.Node)
+			if got := <-served; got.status != http.StatusOK || got.echo.Node != "n2" {
+				t.Errorf("with an affinity of %s, the user got %v from %s, want 200 from n2", affinity, got, got.echo.Node)
 			}
 			awaitStates(c.Cluster, n1, 15*time.Second, "n1 active, n2 active, n3 active")
 		})

@@ -167,8 +167,9 @@ type modelClient struct {
 	on           *node // where its work is; nil if any engine will do
 	session      string
 	opened, used time.Time
-	reopens      bool // its next request needs a new session
-	newDevice    bool // only its user's name leads to its work
+	reopens      bool        // its next request needs a new session
+	newDevice    bool        // only its user's name leads to its work
+	devices      []time.Time // when its user began to use each
 }
 
 type affinityModel struct {
@@ -295,6 +296,8 @@ func (m *affinityModel) mayChange(c *modelClient, at time.Time) string {
 		return "its engine takes no new sessions"
 	case c.newDevice && c.on == m.saturated:
 		return "its engine is saturated"
+	case c.newDevice && len(c.devices) >= 4 && time.Since(c.devices[len(c.devices)-4]) <= 2*testIdle:
+		return "its account has more devices than one person"
 	}
 	return ""
 }
@@ -354,6 +357,7 @@ func (m *affinityModel) changeDevice() {
 		if c.user != "" && m.some(c) {
 			m.note("%s changes its device", c.name)
 			c.jar, c.reopens, c.newDevice = nil, true, true
+			c.devices = append(c.devices, time.Now())
 		}
 	}
 	m.visitAll(m.nodes, func(c *modelClient) bool { return c.newDevice })

@@ -85,11 +85,12 @@ func TestReturningUserGetsFormerEngineOnlyIfItMayServeThem(t *testing.T) {
 			nd.engine.start(s.t)
 			nd.engine.setHealth(peer.Healthy)
 		}}, true},
-		"on a node that drains for a restart": {steps{expire, func(s *testCluster, nd *node, _ *visitor) {
-			restarting := setNode(func(n *peers.NodeInfo) { n.State, n.Restarting = peer.StateDraining, true })
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.editDirectory = func(d *peers.Directory) { restarting(d, nd) }
+		"while a drain waits": {steps{expire, func(s *testCluster, nd *node, _ *visitor) {
+			s.drainWaits.Store(true)
+			s.operator(nd, peer.StateDraining)
+		}}, true},
+		"on a full engine": {steps{expire, func(_ *testCluster, nd *node, _ *visitor) {
+			nd.engine.set(func() { nd.engine.max = 30 })
 		}}, true},
 		"on a draining node, while the session is open": {steps{restart, func(s *testCluster, nd *node, _ *visitor) {
 			s.operator(nd, peer.StateDraining)
@@ -113,13 +114,10 @@ func TestReturningUserGetsFormerEngineOnlyIfItMayServeThem(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}}, true},
 
-		"idle without affinity":   {steps{affinity(0), expire}, false},
-		"after the affinity time": {steps{func(*testCluster, *node, *visitor) { time.Sleep(testAffinity) }}, false},
-		"below level 12":          {steps{expire, func(s *testCluster, _ *node, _ *visitor) { s.level.Store(11) }}, false},
-		"on an unhealthy engine":  {steps{expire, func(_ *testCluster, nd *node, _ *visitor) { nd.engine.setHealth(peer.Unhealthy) }}, false},
-		"on a full engine": {steps{expire, func(_ *testCluster, nd *node, _ *visitor) {
-			nd.engine.set(func() { nd.engine.max = 30 })
-		}}, false},
+		"idle without affinity":    {steps{affinity(0), expire}, false},
+		"after the affinity time":  {steps{func(*testCluster, *node, *visitor) { time.Sleep(testAffinity) }}, false},
+		"below level 12":           {steps{expire, func(s *testCluster, _ *node, _ *visitor) { s.level.Store(11) }}, false},
+		"on an unhealthy engine":   {steps{expire, func(_ *testCluster, nd *node, _ *visitor) { nd.engine.setHealth(peer.Unhealthy) }}, false},
 		"while the engine is dead": {steps{expire, kill, restart}, false},
 		"on a drained node whose agent has restarted": {steps{expire, func(s *testCluster, nd *node, _ *visitor) {
 			s.operator(nd, peer.StateDraining)
@@ -562,4 +560,30 @@ func TestProgramWithJWTKeepsOneSessionButBrowsersGetTheirOwn(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestSharedAccountIsBalancedAfterItsFirstFewBrowsers(t *testing.T) {
+	for _, atOnce := range []bool{false, true} {
+		affinityBubble(t, 3, func(s *testCluster) {
+			s.change(func(c *Settings) { c.Session.IdleTimeout, c.Session.MaxLife = time.Hour, time.Hour })
+			s.net.SetDelay(time.Millisecond)
+			engines := make([]string, 60)
+			var browsers sync.WaitGroup
+			for i := range engines {
+				browsers.Go(func() { engines[i] = (&visitor{user: "kiosk"}).get(s, s.nodes[i%3]).engine })
+				if i < 4 || !atOnce {
+					time.Sleep(time.Second)
+				}
+			}
+			browsers.Wait()
+			if first := slices.Compact(slices.Clone(engines[:4])); len(first) != 1 {
+				t.Errorf("the first four devices reached %v, want one engine", first)
+			}
+			for _, nd := range s.nodes {
+				if n := len(nd.door.Sessions(nil)); n > 40 || !atOnce && n > 25 {
+					t.Errorf("at once = %t: %s has %d of the 60 browsers, want about a third", atOnce, nd.name, n)
+				}
+			}
+		})
+	}
 }

@@ -89,10 +89,14 @@ type Config struct {
 	SignOuts func() *pass.SignOuts // cheap, called per request; a new pointer after each change; nil if sign-in is off
 	SignOut  func(ctx context.Context, user string, pass uint64) error
 	LogOut   func(ctx context.Context, of uint64) error // of is an ID from pass.Origin; required for a LogoutProvider
-	Admit    session.Admit                              // nil admits every session
-	Over     session.Over                               // may be nil
-	Rules    balancer.Rules                             // nil allows every engine
-	Homes    Homes                                      // may be nil
+	// DrainAdmits reports whether a local engine that is draining still opens sessions for users who have no alternative: those who return
+	// to their work, and the new users of Directory.Irreplaceable. If it is nil, no engine does.
+	DrainAdmits func(peer.EngineID) bool
+
+	Admit session.Admit  // nil admits every session
+	Over  session.Over   // may be nil
+	Rules balancer.Rules // nil allows every engine
+	Homes Homes          // may be nil
 	// Member, if set, receives a user's groups. The user's request waits for it.
 	Member func(context.Context, signin.Membership) error
 	// Record, if set, receives an audit record when a user signs in, opens a document or is refused. It must not block.

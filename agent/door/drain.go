@@ -3,6 +3,8 @@ package door
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // probeLag is how long a load balancer or an edge may take to notice that it should avoid a door. HAProxy needs three failed probes,
@@ -15,17 +17,14 @@ const longTransfer = 1 << 20
 
 // draining holds what a drain of the node needs to know about the door.
 type draining struct {
-	streams    atomic.Int64  // the number of long-lived connections and transfers; see Door.Streams
-	owned      atomic.Int64  // the number of WebSockets that other doors have opened to local engines
+	streams    atomic.Int64  // the number of its users' responses without a length and long transfers
+	sockets    atomic.Int64  // the number of WebSockets, whichever door they came through
 	probed     atomic.Bool   // a load balancer has requested the status page with drainParameter
 	generation atomic.Uint32 // counts the calls of RetireConnections; older connections are closed after a request
 }
 
-// Streams counts the WebSockets, responses without a length and long transfers that this door carries for its users. It includes
-// the WebSockets that it relays between other doors.
-//
-// A stop would also cut slow requests, so Streams returns their number if that is greater. A request is slow if an earlier call has
-// already found it in progress, so call Streams every second.
+// Streams counts what would be cut if the agent exited now: the WebSockets, event streams, long transfers and slow requests at this door
+// and at the local engines. A request is slow if an earlier call has already found it in progress, so call Streams every second.
 func (d *Door) Streams() int {
 	slow := 0
 	for _, e := range d.owner.Engines() {
@@ -34,11 +33,20 @@ func (d *Door) Streams() int {
 	for _, pool := range d.peers.All() {
 		slow += pool.Slow()
 	}
-	return max(slow, int(d.draining.streams.Load())) // A long download may count as both.
+	return int(d.draining.sockets.Load()) + max(slow, int(d.draining.streams.Load())) // A long download may count as both.
 }
 
-// Pages counts the streams and WebSockets that would end if the agent exited now.
-func (d *Door) Pages() int { return d.Streams() + int(d.draining.owned.Load()) }
+// ExpiredSessions counts the expired sessions whose users would still return to the local engines.
+func (d *Door) ExpiredSessions() int { return d.traces.Expired() }
+
+// stateForReturning is like assignedState, for a user who returns to their work.
+func (d *Door) stateForReturning(e peer.EngineID) peer.State {
+	state := d.assignedState(e)
+	if state == peer.StateDraining && d.cfg.DrainAdmits != nil && d.cfg.DrainAdmits(e) {
+		return peer.StateActive
+	}
+	return state
+}
 
 // DivertLag returns how long load balancers and edges may keep sending new connections to this door after it has asked them to stop (see
 // Directory.Avoided).

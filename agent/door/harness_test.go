@@ -37,6 +37,8 @@ import (
 
 // testCluster is an in-memory cluster of doors, each with one engine. It runs in a synctest bubble, so time is fake.
 type testCluster struct {
+	drainWaits atomic.Bool // the result of Config.DrainAdmits
+
 	t     *testing.T
 	net   *memnet.Net
 	users *memnet.Host
@@ -183,10 +185,11 @@ func (s *testCluster) start(nd *node) {
 			},
 			Dial: dial(":14747"), Trunks: listen(trunkPort), DialTrunk: dial(trunkPort),
 		},
-		Local:     []session.Engine{nd.engine},
-		Directory: func() *peers.Directory { return s.directory(nd) },
-		Settings:  s.current,
-		Keys:      func() []Key { s.mu.Lock(); defer s.mu.Unlock(); return s.keys },
+		Local:       []session.Engine{nd.engine},
+		Directory:   func() *peers.Directory { return s.directory(nd) },
+		Settings:    s.current,
+		DrainAdmits: func(peer.EngineID) bool { return s.drainWaits.Load() },
+		Keys:        func() []Key { s.mu.Lock(); defer s.mu.Unlock(); return s.keys },
 		Admit: func(ctx context.Context, o session.Opening) error {
 			s.mu.Lock()
 			admit := s.admit

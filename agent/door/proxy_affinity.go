@@ -170,17 +170,6 @@ func (sc *sessionCookies) readLast(kind cookieKind) previous {
 	return previous{}
 }
 
-// stateForReturning is like assignedState, but a node that drains only to restart its agent still takes back the users whose work it keeps.
-func (d *Door) stateForReturning(e peer.EngineID) peer.State {
-	dir := d.cfg.Directory()
-	if dir.KeepsWork(e) && d.settings().OfEngine(e.Name()).Session.Affinity > 0 {
-		if self := dir.Nodes[d.cfg.Self]; self.Restarting && !self.ThenStandby {
-			return peer.StateActive
-		}
-	}
-	return d.assignedState(e)
-}
-
 // traceLives returns for how long the traces of a local engine apply.
 func (d *Door) traceLives(engine string) affinity.Lives {
 	set := d.settings()

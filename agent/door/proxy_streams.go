@@ -78,11 +78,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 func (ws *proxiedWebSocket) enter() {
 	ws.d.active.enter()
 	ws.d.metrics.websockets.Inc()
-	if ws.user || ws.lease == nil { // Streams counts the WebSocket at the entry door and at a relay, but not at the owner
-		ws.d.draining.streams.Add(1)
-	} else {
-		ws.d.draining.owned.Add(1)
-	}
+	ws.d.draining.sockets.Add(1)
 	if ws.user {
 		ws.d.metrics.inFlight.Inc()
 	}
@@ -114,11 +110,7 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 		ws.lease.End()
 	}
 	d.metrics.websockets.Dec()
-	if ws.user || ws.lease == nil {
-		d.draining.streams.Add(-1)
-	} else {
-		d.draining.owned.Add(-1)
-	}
+	d.draining.sockets.Add(-1)
 	if !errors.Is(err, tunnel.ErrClosed) {
 		d.recordTruncated(ws.engine, "answer_cut", err)
 	}

@@ -80,7 +80,7 @@ func assertionProblem(v fsm.View, application string) string {
 	case err != nil:
 		return err.Error()
 	// Report nothing for engines with the preset for apps, which configures an identity in advance in case users sign in later.
-	case fsm.EngineHealthProbe.In(v) == presets.AppsProbe:
+	case presets.KindOf(v) == presets.Apps:
 	case len(c.Headers) > 0 && fsm.UserSource.In(v) == "none":
 		return "user.source is none, so all users are anonymous"
 	}

@@ -305,7 +305,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 			Replaced: replaced[n.Modified] == n.ID,
 		}
 		if r := v.Restart(n.ID); r != nil {
-			info.Restarting, info.ThenStandby = r.Exit && r.Then != peer.StateDraining, r.Then == peer.StateStandby
+			info.Restarting = r.Exit && r.Then != peer.StateDraining
 		}
 		if n.State == peer.StateActive {
 			info.Replaces = replaced[n.Modified]
@@ -335,11 +335,34 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 	d.DefaultUnused = !slices.ContainsFunc(nodes, func(n *fsm.Node) bool {
 		return slices.ContainsFunc(n.Engines, func(engine string) bool { return owners.of(engine) == nil })
 	})
+	d.Irreplaceable = irreplaceableEngines(v, d, owners)
+	for i := range d.Engines {
+		if d.Irreplaceable[d.Engines[i].Engine] {
+			d.Engines[i].State = peer.StateActive
+		}
+	}
 	d.Avoided, d.BestAtEdges = compareDoors(nodes, d.Nodes, v.Node(self))
 	d.OtherDoorServes = slices.ContainsFunc(nodes, func(n *fsm.Node) bool {
 		return n.ID != self && !onLoopback(n) && doorRank(n, d.Nodes[n.ID], false) <= rankDrained
 	})
 	return d
+}
+
+// irreplaceableEngines returns the value of Directory.Irreplaceable.
+func irreplaceableEngines(v fsm.View, d *peers.Directory, owners *owners) map[peer.EngineID]bool {
+	out := map[peer.EngineID]bool{}
+	for i := range d.Engines {
+		e := d.Engines[i].Engine
+		returnsActive := d.Nodes[e.Node()].Restarting && v.Restart(e.Node()).Then == peer.StateActive
+		if !returnsActive || v.EngineWish(e).State != peer.StateActive {
+			continue
+		}
+		out[e] = !slices.ContainsFunc(d.Engines, func(other placement.Candidate) bool {
+			works := !peers.Gone(other.Status) && (other.Health == peer.Healthy || other.Busy)
+			return works && other.State == peer.StateActive && owners.of(other.Engine.Name()) == owners.of(e.Name())
+		})
+	}
+	return out
 }
 
 // applyOverride applies an operator's weight and drain state for one engine to its candidate.

@@ -117,7 +117,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			Affinity:         fsm.SessionAffinity.In(v),
 			SaveEvery:        fsm.SessionSaveEvery.In(v),
 			SameSite:         sameSite(fsm.SessionSameSite.In(v)),
-			LastingCookies:   fsm.EngineHealthProbe.In(v) == presets.AppsProbe,
+			LastingCookies:   presets.KindOf(v) == presets.Apps,
 			ClientKeyHeader:  fsm.DoorClientKeyHeader.In(v),
 			ClientKeyQuery:   fsm.DoorClientKeyQuery.In(v),
 			ClientKeyAddress: fsm.DoorClientKeyAddress.In(v),

@@ -74,6 +74,21 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 		{"--all --yes", func(*restartingAPI) {}, 0, "3 nodes restarted; 6 open pages disconnected", "abc"},
 		{"b --yes", func(*restartingAPI) {}, 0, "1 node restarted", "b"},
 		{"--all", func(*restartingAPI) {}, 2, "restart a, then b, then c, and raise the feature level", ""},
+		{"b", func(r *restartingAPI) {
+			wiki, lab := api.Engine{Application: "wiki", Health: peer.Healthy}, api.Engine{Application: "lab", Health: peer.Healthy}
+			r.nodes["a"].Engines, r.nodes["b"].Engines = []api.Engine{wiki}, []api.Engine{wiki, lab}
+		}, 2, "restart b, interrupting application lab, which only b serves", ""},
+		{"b --yes", func(r *restartingAPI) {
+			b, later, polls := r.nodes["b"], r.answers["GET /v1/nodes/b"], 0
+			b.Count = &api.Count{Door: &api.DoorCount{Streams: 1, Wait: 1}}
+			r.on("GET /v1/sessions", api.List[api.Session]{Items: []api.Session{{User: "ben"}, {User: "ada", Application: "lab", WebSockets: 1}}})
+			r.answers["GET /v1/nodes/b"] = func(q *http.Request) answer {
+				if polls++; polls <= 2 {
+					return answer{status: 200, body: b}
+				}
+				return later(q)
+			}
+		}, 0, "waiting for 1 open page at its door or engines (ada in lab)", "b"},
 		{"--all --yes", func(r *restartingAPI) { r.installed["c"].Problem = "unknown key" }, 1, "cannot restart c: unknown key", ""},
 		{"--all --yes", func(r *restartingAPI) { r.nodes["b"].Engines = []api.Engine{{Name: "wiki"}} }, 1, "wiki on b is not healthy", ""},
 		{"--all --yes", func(r *restartingAPI) {

@@ -373,15 +373,19 @@ func engineWarnings(n api.Node, load peer.Load) []api.Warning {
 					e.Name, n.Name),
 				"check the engine's log; to keep new users away, run usher node drain "+n.Name+" --engine "+e.Name))
 		}
+		// Only a person can tell a hung engine from one that is computing.
+		ifHung := "; if it is hung, move its users with usher node drain " + n.Name + " --engine " + e.Name + " --move"
 		switch {
 		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
-			out = append(out,
-				NewWarning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health),
-					"usher node show "+n.Name+" shows the result of the last health probe"))
+			next := "usher node show " + n.Name + " shows the result of the last health probe"
+			if reported.Busy {
+				next += ifHung
+			}
+			out = append(out, NewWarning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health), next))
 		case reported.Usage.Lasting:
 			cause, next := saturationText(reported.Usage.Signal)
-			if reported.Usage.Signal == peer.SignalProbe { // Only a person can tell a hung engine from one that is computing.
-				next += "; if it is hung, move its users with usher node drain " + n.Name + " --engine " + e.Name + " --move"
+			if reported.Usage.Signal == peer.SignalProbe {
+				next += ifHung
 			}
 			out = append(out, NewWarning(api.WarnEngineSaturated, object,
 				fmt.Sprintf("engine %s on node %s is saturated: %s", e.Name, n.Name, cause), next))

@@ -183,6 +183,33 @@ func (s *Store) Len() int {
 	return len(s.entries)
 }
 
+// Expired returns the number of traces of ended sessions that still apply, except for sessions with a single request.
+func (s *Store) Expired() (n int) {
+	now, lives := s.cfg.Now().UnixNano(), s.cachedLives()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.entries {
+		if e.isLink() || e.worth == UsedOnce {
+			continue
+		}
+		if is, ok := s.resolve(e, now, lives); ok && !is.open {
+			n++
+		}
+	}
+	return n
+}
+
+// cachedLives returns Config.Lives for one pass over all entries.
+func (s *Store) cachedLives() func(engine string) Lives {
+	lives := map[string]Lives{}
+	return func(engine string) Lives {
+		if _, ok := lives[engine]; !ok {
+			lives[engine] = s.cfg.Lives(engine)
+		}
+		return lives[engine]
+	}
+}
+
 // Prune removes lapsed traces, and evicts others if there are too many. Call it periodically.
 func (s *Store) Prune() {
 	now := s.cfg.Now()
@@ -192,13 +219,7 @@ func (s *Store) Prune() {
 		return
 	}
 	s.pruned, s.limit = now, MaxTraces
-	lives := map[string]Lives{}
-	cached := func(engine string) Lives {
-		if _, ok := lives[engine]; !ok {
-			lives[engine] = s.cfg.Lives(engine)
-		}
-		return lives[engine]
-	}
+	cached := s.cachedLives()
 	before := len(s.entries)
 	for name, e := range s.entries {
 		switch is, ok := s.resolve(e, now.UnixNano(), cached); {

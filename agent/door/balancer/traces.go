@@ -159,7 +159,7 @@ func (lb *Balancer) askOwners(
 			if asked--; r.err != nil || s.awaitsStart(r.found, lb.cfg.Now()) {
 				continue
 			}
-			if answered[r.node] = true; r.found != nil && s.App.Has(r.found.Engine) && !slices.Contains(s.Exclude, r.found.Engine) {
+			if answered[r.node] = true; s.mayFollow(r.found) {
 				best = latest(best, r.found, s.Hold == nil)
 			}
 		case <-grace.C:
@@ -169,6 +169,15 @@ func (lb *Balancer) askOwners(
 		}
 	}
 	return best
+}
+
+// mayFollow reports whether a trace can be the result of the search. f may be nil.
+func (s *Search) mayFollow(f *session.Found) bool {
+	if f == nil {
+		return false
+	}
+	sharedAccount := s.Hold == nil && f.Shared
+	return !sharedAccount && s.App.Has(f.Engine) && !slices.Contains(s.Exclude, f.Engine)
 }
 
 // awaitsStart reports whether the search must ask again for a trace whose owner is still starting. f may be nil.

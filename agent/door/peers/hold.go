@@ -35,11 +35,11 @@ type Hold struct {
 
 // Hold returns the hold of a session on an engine whose application has the given session.hold. dir may be nil.
 func (dir *Directory) Hold(e peer.EngineID, setting time.Duration) Hold {
-	h := Hold{For: max(setting, ShortestHold), Restart: setting > 0 && dir.KeepsWork(e)}
-	if h.Restart && dir.Nodes[e.Node()].Restarting {
-		h.For = max(h.For, plannedHold)
+	keepsWork := dir.KeepsWork(e)
+	if keepsWork && dir.Nodes[e.Node()].Restarting {
+		return Hold{For: max(setting, plannedHold), Restart: true}
 	}
-	return h
+	return Hold{For: max(setting, ShortestHold), Restart: setting > 0 && keepsWork}
 }
 
 // plannedHold is the shortest hold during usher node restart, when the agent is known to come back.

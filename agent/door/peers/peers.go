@@ -59,19 +59,18 @@ const (
 
 // NodeInfo is what the door needs to know about a node.
 type NodeInfo struct {
-	Name        string
-	Status      peer.Status // according to gossip
-	Since       time.Time   // when gossip last changed Status, by Config.Wall
-	Replaces    peer.ID     // the node that went on standby when this one was activated, if neither has changed since
-	Restarting  bool        // the node drains only for a restart of its agent
-	ThenStandby bool        // it is on standby after that
-	Replaced    bool        // the node is on standby only because the cluster considered it lost
-	State       peer.State  // set by operators or by the cluster
-	Addr        string
-	Site        string    // see fsm.Node.Site
-	Reported    time.Time // when its last load report arrived here
-	DoorDown    bool      // it reports that its door fails its own health check, or lacks its HTTPS port
-	AtEdge      bool      // it reports that its door is connected to an edge
+	Name       string
+	Status     peer.Status // according to gossip
+	Since      time.Time   // when gossip last changed Status, by Config.Wall
+	Replaces   peer.ID     // the node that went on standby when this one was activated, if neither has changed since
+	Restarting bool        // the node drains only for a restart of its agent
+	Replaced   bool        // the node is on standby only because the cluster considered it lost
+	State      peer.State  // set by operators or by the cluster
+	Addr       string
+	Site       string    // see fsm.Node.Site
+	Reported   time.Time // when its last load report arrived here
+	DoorDown   bool      // it reports that its door fails its own health check, or lacks its HTTPS port
+	AtEdge     bool      // it reports that its door is connected to an edge
 }
 
 // Directory is an immutable snapshot of the cluster as this agent knows it.
@@ -86,7 +85,10 @@ type Directory struct {
 	Documents map[peer.EngineID][]string
 	// Draining is the set of engines that are draining although their node is active. It may be nil.
 	Draining map[peer.EngineID]bool
-	Revision uint64
+	// Irreplaceable is the set of engines that take new users although their node drains for a restart, because no other node serves
+	// their application. Engines lists them as active. It may be nil.
+	Irreplaceable map[peer.EngineID]bool
+	Revision      uint64
 	// FeatureLevel is the newest set of features that every node supports; see fsm.FeatureLevel. The door uses a newer cookie format only
 	// once the level shows that all doors can read it. The level never decreases.
 	FeatureLevel uint32

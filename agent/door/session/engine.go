@@ -56,8 +56,8 @@ type LocalEngine struct {
 	limits   func(engine string) Limits
 
 	mu        sync.Mutex
-	sessions  int                      // rows in the table
-	closing   int                      // those of them whose lifetime is over
+	sessions  int // rows in the table
+	devices   devices
 	fresh     []freshRow               // recently opened sessions, oldest first
 	reserved  map[ID]int64             // expiry of each reservation, in Unix nanoseconds
 	documents map[string]*openDocument // documents by key
@@ -71,19 +71,6 @@ func (e *LocalEngine) count() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.sessions
-}
-
-// markClosing counts a session whose lifetime is over.
-func (e *LocalEngine) markClosing() {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.closing++
-}
-
-func (e *LocalEngine) countClosing() int {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.closing
 }
 
 // freshRow records a session that opened so recently that some responses to placement queries do not count it; see LocalEngine.settled.
@@ -149,6 +136,7 @@ func (e *LocalEngine) opened(r *Session, now int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.sessions++
+	e.devices.add(r, now)
 	delete(e.reserved, r.ID)
 	e.pruneFresh(now)
 	e.fresh = append(e.fresh, freshRow{r.ID, r.door, r.decided, now})
@@ -157,9 +145,8 @@ func (e *LocalEngine) opened(r *Session, now int64) {
 func (e *LocalEngine) ended(r *Session) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.sessions--; r.closing {
-		e.closing--
-	}
+	e.sessions--
+	e.devices.remove(r)
 	e.fresh = slices.DeleteFunc(e.fresh, func(f freshRow) bool { return f.id == r.ID })
 	for _, d := range r.documents {
 		h := e.documents[d]

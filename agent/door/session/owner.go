@@ -66,8 +66,8 @@ type Config struct {
 	Limits  func(engine string) Limits // the current limits of the engine's application
 	Circuit func() circuit.Settings
 	State   func(peer.EngineID) peer.State // combines the states of the engine and its node
-	// Assigned is like State for a returning user: it ignores a stop or a restart of the agent, and returns "" until the
-	// cluster is known.
+	// Assigned is like State for a returning user: it ignores a stop of the agent and a drain that still waits, and returns ""
+	// until the cluster is known.
 	Assigned func(peer.EngineID) peer.State
 	Traces   *affinity.Store
 	// UsesTraces reports whether the cluster's feature level lets traces decide anything. It may be nil.
@@ -317,8 +317,9 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		if reason != "" && (reason != RefusedUnhealthy || !e.Busy()) && (reason != RefusedDraining || !c.AtHome) {
 			return nil, Refuse(reason)
 		}
-		if !c.Transient() || c.Need != TransientNoSeat { // a monitor that needs no seat passes even a full engine
-			limit = o.limitFor(e, c.Trace)
+		// A full engine still takes a monitor that needs no seat, and a returning user, whose work it holds anyway.
+		if isMonitor := c.Transient() && c.Need == TransientNoSeat; !isMonitor && !c.Trace.Returns() {
+			limit = o.limit(e)
 		}
 	}
 	if !e.reserve(c.Session, limit, o.cfg.Now().UnixNano()) { // holds the session's place while Admit blocks
@@ -343,6 +344,9 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		fresh.flags = flagGuest
 	case c.Open == OpenMove, c.Open == "": // the session has moved or was adopted, so the engine may lack its latest state
 		fresh.expectState()
+	}
+	if c.User != "" && !fresh.keyed() && c.Trace != TraceReplaced { // The session that it replaces already counts.
+		fresh.deviceOf = keyOf(o.cfg.Limits(c.Engine).userLink(c.User, c.Document))
 	}
 	if c.Trace.Returns() {
 		fresh.flags |= flagReturning

@@ -46,6 +46,7 @@ type Session struct {
 	requests  uint64 // requests that the engine has served
 	addr      netip.Addr
 	user      string
+	deviceOf  userKey  // the user among whose devices it counts, or 0; the engine's lock guards it
 	signIn    *SignIn  // the sign-in that the user last used, or nil
 	documents []string // interned by the engine
 	opened    openedDocuments
@@ -419,7 +420,6 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 			if !r.closing {
 				over = append(over, r.sockets...)
 				t.expireTrace(r, now)
-				r.Engine.markClosing()
 			}
 			r.closing = true
 			last = append(last, r.ID)

@@ -39,6 +39,8 @@ type Found struct {
 	Used    int64         `json:"used"`              // Unix nanoseconds
 	Open    bool          `json:"open,omitempty"`
 	Accepts bool          `json:"accepts,omitempty"` // the engine would open a new session for the user
+	// Shared means that the name, if it is a user's, has too many devices on the engine to lead another one there.
+	Shared bool `json:"shared,omitempty"`
 	// Starting means that the owner cannot tell yet whether the engine would. The door must ask again.
 	Starting bool `json:"starting,omitempty"`
 }
@@ -49,7 +51,7 @@ type Starter interface {
 }
 
 // Find returns the trace with the given name, or nil. replace means that the session's browser has lost its cookie. If the session is
-// idle, it then expires rather than keep its own user out of a full engine.
+// idle, it then expires rather than give its user two places on a full engine.
 func (o *Owner) Find(name affinity.Name, replace bool) *Found {
 	t, ok := o.traces.Find(name)
 	incomplete := o.incomplete.Load() // before the engines, which are completed first
@@ -70,38 +72,30 @@ func (o *Owner) Find(name affinity.Name, replace bool) *Found {
 	f := &Found{Engine: e.ID, Opened: t.Opened, Used: o.wallTime(t.Used.UnixNano()).UnixNano(), Open: t.Open, Accepts: o.accepts(e, state)}
 	if t.Session != (ID{}) {
 		f.Session = ID(t.Session).String()
+		f.Shared = e.isShared(name, o.cfg.Now())
 	}
 	s, canTell := e.Engine.(Starter)
 	f.Starting = !f.Accepts && (o.cfg.Assigned(e.ID) == "" || canTell && s.Starting())
 	return f
 }
 
-// accepts reports whether an engine would open a session for a user who returns to it. A busy engine does, because waiting is better
-// than losing the work. So does one that may be restarting.
+// accepts reports whether an engine would open a session for a user who returns to it. A busy or full engine does, because waiting
+// is better than losing the work. So does one that may be restarting.
 func (o *Owner) accepts(e *LocalEngine, trace TraceState) bool {
 	switch reason := o.closed(e, trace); {
 	case reason == RefusedDead:
 		f := o.dead(e)
 		return f == nil || f.DeadFor < o.cfg.Limits(e.Name()).FailAfter
 	case reason == "" || reason == RefusedUnhealthy && e.Busy():
-		return !o.circuitOpen(e) && !o.isFull(e)
+		return !o.circuitOpen(e)
 	}
 	return false
 }
 
-// isFull reports whether an engine has no room for a returning user.
+// isFull reports whether an engine has no room for a new user.
 func (o *Owner) isFull(e *LocalEngine) bool {
-	limit := o.limitFor(e, TraceExpired)
-	return limit > 0 && e.count() >= limit
-}
-
-// limitFor is like limit, but gives returning users the places of the sessions that only wait for their last request to end.
-func (o *Owner) limitFor(e *LocalEngine, trace TraceState) int {
 	limit := o.limit(e)
-	if limit > 0 && trace != "" {
-		limit += e.countClosing()
-	}
-	return limit
+	return limit > 0 && e.count() >= limit
 }
 
 // expireIdle ends the session with the given trace, unless it has a request or a WebSocket.
@@ -228,10 +222,10 @@ func (t *table) linkUser(r *Session, set Limits) {
 		return
 	}
 	document := ""
-	if set.PerDocument && len(r.documents) > 0 {
+	if len(r.documents) > 0 {
 		document = r.documents[0]
 	}
-	t.traces.Link(affinity.OfUser(set.Application, document, r.user), r.ID, r.Engine.Name(), affinity.Identified)
+	t.traces.Link(set.userLink(r.user, document), r.ID, r.Engine.Name(), affinity.Identified)
 }
 
 // expireTrace records that a session has ended although its engine may still have the work.

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/placement"
@@ -131,7 +132,7 @@ func isForeignData(v fsm.View, key string, library uint64) bool {
 		return false
 	}
 	a := v.Application(name)
-	return a != nil && fsm.SessionScope.In(v.For(a)) == "browser" && fsm.PlacementStrategy.In(v.For(a)) != "loaded-document"
+	return a != nil && !presets.KindOf(v.For(a)).MayHaveAppData()
 }
 
 // Route returns where a document's sessions belong, or nil if they can be anywhere.

@@ -103,8 +103,8 @@ func (p *Pool) Busy() bool {
 	return p.silence.waiting.Load() > 0 || len(p.busyLocked()) > 0
 }
 
-// Slow counts the exchanges that a call at least a second ago has already found in progress, except for event streams, which browsers
-// reopen. Exchanges do not record when they begin, because that would cost every request a reading of the clock.
+// Slow counts the event streams, and the exchanges that a call at least a second ago has already found in progress. Exchanges do not
+// record when they begin, because that would cost every request a reading of the clock.
 func (p *Pool) Slow() (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -112,7 +112,8 @@ func (p *Pool) Slow() (n int) {
 	for _, c := range p.busyLocked() {
 		if exchange := c.exchange.Load(); c.seen != exchange {
 			c.seen, c.seenAt = exchange, now
-		} else if now.Sub(c.seenAt) >= time.Second && !c.stream.Load() {
+		}
+		if now.Sub(c.seenAt) >= time.Second || c.stream.Load() {
 			n++
 		}
 	}

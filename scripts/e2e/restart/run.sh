@@ -173,7 +173,7 @@ one_command() {
   expect "n3 becomes central, so that n1 restarts first" guest 1 usher central move n3
   curl -sN -o /dev/null -H 'Host: wiki' http://10.0.0.1:8080/stream &
   helpers+=($!)
-  expect "an interrupted command says what to do" says 'run the command again' 1 timeout -s INT 5 usher node restart --all --yes --deadline 15s
+  expect "an interrupted command says what to do" says 'continue with usher node restart n2' 1 timeout -s INT 5 usher node restart --all --yes --deadline 15s
   expect "usher node restart --all" guest 1 usher node restart --all --yes --deadline 15s
   grep 'disconnected' "$work/said"
   expect "it reports the open page" grep -q '3 nodes restarted; 1 open page' <<<"$(cat "$work/said")"

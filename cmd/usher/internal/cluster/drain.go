@@ -98,7 +98,11 @@ func nodeDrain(c *command.Call) error {
 		case n.Count.Door == nil:
 			o.Line("not counted: the WebSockets and streams through its door, because it or the responding node runs an older version")
 		case n.Count.Door.Streams > 0:
-			o.Line("still open: %s; stopping the node disconnects these users", streamsText(n.Count.Door.Streams))
+			o.Line("still connected: %s; stopping the node disconnects these users", streamsText(n.Count.Door.Streams))
+		}
+		if n.Count != nil && n.Count.Expired > 0 {
+			o.Line("absent: the users of %s may still have work there; if they return before it is active, they get another engine",
+				output.Plural(n.Count.Expired, "expired session"))
 		}
 		if len(n.Runs) > 0 {
 			o.Line("still running: %s", strings.Join(n.Runs, ", "))
@@ -115,7 +119,7 @@ func leftText(sessions int, runs []string) string {
 	return fmt.Sprintf("%s and %s left (%s)", output.Plural(sessions, "session"), output.Plural(len(runs), "run"), strings.Join(runs, ", "))
 }
 
-func streamsText(n int) string { return output.Plural(n, "connection") + " through its door" }
+func streamsText(n int) string { return output.Plural(n, "open page") + " at its door or engines" }
 
 // doorText describes what a drain waits for at the node's door, or returns "" if it does not wait there.
 func doorText(c *api.Count) string {

@@ -60,12 +60,7 @@ func nodeCommand(p *command.Program, services Services) *cli.Command {
 			restartCommand(p, services),
 			{
 				Name: "activate", Usage: "send new sessions to a node again", ArgsUsage: "NODE", Flags: []cli.Flag{reason, self, engine},
-				Action: p.Action(command.Between(0, 1), func(c *command.Call) error {
-					if c.CLI.IsSet("engine") {
-						return engineState(c, c.API.ActivateEngine)
-					}
-					return nodeState(c, c.API.Activate)
-				}),
+				Action: p.Action(command.Between(0, 1), nodeActivate),
 			},
 			{
 				Name: "standby", Usage: "put a node on standby until it is activated", ArgsUsage: "NODE", Flags: []cli.Flag{reason, self},
@@ -317,6 +312,19 @@ func nodeState(c *command.Call, set stateFunc) error {
 		return err
 	}
 	return c.Print(n, func(o *output.Printer) { o.Line("%s is %s", n.Name, string(n.State)) })
+}
+
+func nodeActivate(c *command.Call) (err error) {
+	if c.CLI.IsSet("engine") {
+		err = engineState(c, c.API.ActivateEngine)
+	} else {
+		err = nodeState(c, c.API.Activate)
+	}
+	if err == nil && c.CLI.String("output") != command.FormatJSON {
+		fmt.Fprintln(c.Stderr, "users who now work elsewhere stay there; to even them out, lower session.affinity for a night, or use "+
+			"usher session move: see docs/serve/sessions.md#even-out-the-users")
+	}
+	return err
 }
 
 func nodeRemove(c *command.Call) error {

@@ -25,14 +25,14 @@ const (
 func restartCommand(p *command.Program, services Services) *cli.Command {
 	return &cli.Command{
 		Name: "restart", Usage: "drain and restart a node, or all nodes in turn", ArgsUsage: "NODE",
-		Description: "The installed binary first checks each node's configuration. Each node then drains, waits for its task runs, " +
+		Description: "The installed binary first checks each node's configuration. Each node then drains, waits for its task runs and open pages, " +
 			"restarts its agent and its engine for apps, and returns to its previous state. The command stops at the first node " +
-			"that does not come back healthy. If it is interrupted, the current node still restarts; run it again for the rest. " +
+			"that does not come back healthy. If it is interrupted, the current node still restarts, and it names the rest. " +
 			"The agents must run under systemd.",
 		Flags: []cli.Flag{
 			command.BoolFlag("all", "instead of NODE, restart the nodes that run an outdated binary or, if none does, all nodes"),
 			command.BoolFlag("self", "instead of NODE, use the node that you are connected to, which is normally this machine"),
-			command.DurationInRange(command.DurationFlag("deadline", "how long each node waits for its sessions; 30m by default"), maxDrain),
+			command.DurationInRange(command.DurationFlag("deadline", "how long each node waits for its users; 30m by default"), maxDrain),
 			command.DurationInRange(command.DurationFlag("healthy-within", "how long each node may take to come back; 7m by default"), maxDrain),
 			command.YesFlag(),
 		},
@@ -96,11 +96,23 @@ func nodeRestart(c *command.Call, services Services) error {
 		r, err := restartNode(c, n, fmt.Sprintf("[%d/%d] %s", i+1, len(targets), n.Name))
 		if err != nil {
 			return command.ExplainInterrupt(err, n.Name+" may still restart",
-				"run the command again to continue; usher node activate "+n.Name+" cancels its restart")
+				howToContinue(targets, i)+"; usher node activate "+n.Name+" cancels its restart")
 		}
 		done = append(done, r)
 	}
 	return printRestarts(c, done)
+}
+
+// howToContinue says how to restart the nodes after targets[current]. Without a new binary, --all would begin with the first again.
+func howToContinue(targets []api.Node, current int) string {
+	var commands []string
+	for _, n := range targets[current+1:] {
+		commands = append(commands, "usher node restart "+n.Name)
+	}
+	if len(commands) == 0 {
+		return "no other node remains"
+	}
+	return "when it is back, continue with " + strings.Join(commands, " && ")
 }
 
 func printRestarts(c *command.Call, done []restarted) error {
@@ -190,14 +202,50 @@ func restartQuestion(targets, all []api.Node, rises bool) string {
 		names = append(names, n.Name)
 	}
 	question := "drain and restart " + strings.Join(names, ", then ")
-	serving := slices.DeleteFunc(slices.Clone(all), func(n api.Node) bool { return n.State != peer.StateActive || len(n.Engines) == 0 })
-	if len(serving) == 1 && slices.Contains(names, serving[0].Name) {
-		question += ", refusing new users while " + serving[0].Name + ", the only active node, drains and restarts"
+	for _, n := range targets {
+		if sole := soleApplications(n, all); len(sole) > 0 {
+			question += ", interrupting " + strings.Join(sole, " and ") + ", which only " + n.Name + " serves"
+		}
 	}
 	if rises {
 		question += ", and raise the feature level, after which no node can return to the old version"
 	}
 	return question
+}
+
+// soleApplications returns the applications that n serves, and no other active node does.
+func soleApplications(n api.Node, all []api.Node) (names []string) {
+	for _, e := range n.Engines {
+		serves := func(other api.Engine) bool { return other.Application == e.Application && other.Health == peer.Healthy }
+		replaced := slices.ContainsFunc(all, func(other api.Node) bool {
+			return other.ID != n.ID && other.State == peer.StateActive && slices.ContainsFunc(other.Engines, serves)
+		})
+		name := "application " + cmp.Or(e.Application, "default")
+		if n.State == peer.StateActive && !replaced && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// pagesText names some of the open pages that a restart waits for. It knows only those of the node's own engines.
+func pagesText(c *command.Call, n api.Node) string {
+	const named = 3
+	if door := n.Count.Door; door == nil || door.Wait == 0 || door.Streams == 0 {
+		return ""
+	}
+	// Without the list, the progress only lacks the names.
+	sessions, _ := command.InvokeWith(c, c.API.Sessions, api.SessionFilter{Node: string(n.ID)}, api.Stale())
+	var pages []string
+	for _, s := range sessions.Items {
+		if len(pages) < named && s.WebSockets+s.InFlight > 0 {
+			pages = append(pages, cmp.Or(s.User, s.Client)+" in "+s.Application)
+		}
+	}
+	if len(pages) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(pages, ", ") + ")"
 }
 
 // awaitVoters waits until all voters are reachable, so that the cluster keeps its quorum while one restarts.
@@ -287,7 +335,7 @@ func awaitComeback(c *command.Call, n api.Node, label string, boot uint64, back 
 			if e := unhealthyEngine(n); n.Boot > boot && e != nil {
 				is = "has started, and is waiting for its engine " + e.Name
 			} else if n.Boot == boot && n.Count != nil {
-				is, lastUp = "is draining: "+leftText(n.Count.Sessions, n.Runs)+doorText(n.Count), c.Now()
+				is, lastUp = "is draining: "+leftText(n.Count.Sessions, n.Runs)+doorText(n.Count)+pagesText(c, n), c.Now()
 			}
 		}
 		if c.Now().Sub(lastUp) >= limit {

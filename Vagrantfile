@@ -21,6 +21,7 @@ module Usher
   DOORS ||= NODES.keys.zip(8081..).to_h.freeze # the host's ports
   FIRST ||= NODES.keys.first
   INBOX ||= "/home/vagrant/usher" # mode 0700
+  PROVISION ||= "#{INBOX}/provision.sh --timeout 300" # three machines can make a laptop very slow
   SOURCE ||= __dir__
   ARCHITECTURES ||= { "x86_64" => "amd64", "aarch64" => "arm64" }.freeze
   # These providers would forward a port from all of the host's addresses, and the doors have no sign-in.
@@ -90,7 +91,7 @@ module Usher
         return machine.ui.info("the cluster continues when #{stopped.map(&:name).join(' or ')} is running")
       end
       fresh.each do |guest|
-        nodes.empty? ? guest.run("#{INBOX}/provision.sh first") : join(guest, nodes.first)
+        nodes.empty? ? guest.run("#{PROVISION} first") : join(guest, nodes.first)
         nodes << guest
       end
       finish(nodes) if last?
@@ -144,11 +145,11 @@ module Usher
         file.close
         guest.machine.communicate.upload(file.path, "#{INBOX}/join.token")
       end
-      guest.run("(trap 'rm #{INBOX}/join.token' EXIT; #{INBOX}/provision.sh join #{NODES[member.name]} --token-file #{INBOX}/join.token)")
+      guest.run("(trap 'rm #{INBOX}/join.token' EXIT; #{PROVISION} join #{NODES[member.name]} --token-file #{INBOX}/join.token)")
     end
 
     def finish(nodes) #: (Array[Guest]) -> void
-      nodes.first.output("#{INBOX}/provision.sh wait #{nodes.size} && usher demo fill")
+      nodes.first.output("#{PROVISION} wait #{nodes.size} && usher demo fill")
       doors = nodes.map(&:name).map do |name|
         UNFORWARDED.include?(machine.provider_name) ? "http://#{NODES[name]}:8080" : "http://127.0.0.1:#{DOORS[name]}"
       end

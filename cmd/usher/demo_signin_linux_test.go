@@ -15,7 +15,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
@@ -88,10 +87,6 @@ func TestDemoSignInWorksAsTheManualDescribes(t *testing.T) {
 			t.Errorf("the door %s led to %s, want the document as ada: %s", n.Door, p.address, p.text)
 		}
 	}
-	commandtest.PutFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, "documents", "cities.csv"), "city\nOslo\n", 0o600)
-	await(t, "Ada opens the document that the printed command saves", func() bool {
-		return strings.Contains(b.ask(http.MethodGet, ready.SignIn+"/doc/cities").text, "Oslo")
-	})
 	// Her session survives the loss of its door.
 	for _, n := range ready.Nodes {
 		if n.Name == first.row("door") {

@@ -80,19 +80,24 @@ func TestDevAgentsJoinReplaceEachOtherAndCleanUp(t *testing.T) {
 	third.shows("is ready")
 	f := newFixture(t)
 	f.DevDir = command.DevDir(filepath.Join(k.temp, filepath.Base(string(systemHost(nil).DevDir))))
-	hasVoters := func(count string, flags ...string) {
+	hasVoters := func(count string) {
 		t.Helper()
 		await(t, count+" voters are reachable", func() bool {
-			_, out, _ := f.Do(append(flags, "status")...)
+			_, out, _ := f.Do("status")
 			return strings.Contains(out, count+" reachable")
 		})
 	}
-	hasVoters("3 of 3", "--address", variable)
+	if _, out, _ := f.Do("--address", variable, "status"); !strings.Contains(out, "of 3 reachable") {
+		t.Fatalf("with three ready agents, the status is\n%s\nwant three voters", out)
+	}
 
 	// Successors restore a lost quorum, with either command.
 	first.kill()
 	third.shows(`dev-[23] is the elected central node`)
 	hasVoters("2 of 3")
+	if _, _, stderr := f.Do("--address", variable, "status"); !strings.Contains(stderr, "set USHER_ADDRESS to") {
+		t.Errorf("a command for the killed agent printed %s, want the address of a survivor", stderr)
+	}
 	second.kill()
 	for _, dead := range []**devTerminal{&first, &second} {
 		successor := k.startDev(t, (*dead).cmd.Args[3:]...)
@@ -125,6 +130,7 @@ func TestDevAgentsJoinReplaceEachOtherAndCleanUp(t *testing.T) {
 	first, second = k.startDev(t), k.startDev(t)
 	first.shows("is ready")
 	second.shows("is ready")
+	hasVoters("2 of 2")
 	interrupt(t, first, second)
 	k.nothingLeft(t)
 	if _, err := os.Stat(realDir); err == nil {

@@ -10,10 +10,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -129,4 +131,20 @@ func TestAgentReportsAllCollisionsAndDoesNotJoin(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestDevAgentThatIsInterruptedWhileItCreatesTheClusterDoesNotRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newDevFixture(t)
+		f.Now = sync.OnceValue(func() time.Time { // first called for the cluster's certificates
+			f.Signal <- os.Interrupt
+			synctest.Wait()
+			return commandtest.Now()
+		})
+		f.machine.err = errors.New("the agent was opened")
+		_, _, stderr := f.Do("agent", "--dev")
+		if _, err := os.Stat(string(f.DevDir)); err == nil || !strings.Contains(stderr, "interrupted") {
+			t.Errorf("the agent printed %s, want it interrupted, and its directory removed", stderr)
+		}
+	})
 }

@@ -102,6 +102,10 @@ func (p *Program) Explain(err error) *Failure {
 			"only "+hint.Local().Superuser+" and the agent's user may use the agent's socket: use "+hint.Local().Privileged+
 				", or --address with a token in USHER_TOKEN")
 	case errors.Is(err, api.ErrUnreachable):
+		if name := p.DevDir.Find(context.Background()); name != "" {
+			return NewFailure(ExitUnreachable, err,
+				"is that agent running? to use the development agent "+name+" instead, set USHER_ADDRESS to "+p.DevDir.Address(name))
+		}
 		return NewFailure(ExitUnreachable, err,
 			"is the agent running? start it with usher agent, or connect to another one with --address or usher login")
 	case errors.Is(err, context.Canceled):

@@ -20,8 +20,7 @@ import (
 // demoLibrary is the library that holds the demo's documents.
 const (
 	demoLibrary = "documents"
-	demoSaved   = "cities" // a document that does not exist yet, but has a grant
-	demoQuota   = 1 << 30  // bytes; keeps the demo from filling the user's disk
+	demoQuota   = 1 << 30 // bytes; keeps the demo from filling the user's disk
 )
 
 // addLibrary creates a library, and waits until every node has a folder for it.
@@ -105,7 +104,6 @@ func (d *demo) grantDocuments(ctx context.Context, c *api.Client) error {
 	for name, g := range map[string]api.GrantSpec{
 		demoFinance: {Document: demoFinance, To: []string{"group:finance"}},
 		d.task:      {Document: d.task, To: []string{"group:finance", "group:sales"}},
-		demoSaved:   {Document: demoSaved, To: []string{"signed-in"}},
 		"inventory": {Document: "inventory", To: []string{"signed-in"}},
 	} {
 		if _, err := c.PutGrant(ctx, name, g); err != nil {

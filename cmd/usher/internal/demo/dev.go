@@ -59,7 +59,7 @@ func OpenDevAgent(ctx context.Context, p *command.Program, c *cli.Context) (*Dev
 	if err == nil {
 		err = d.becomeMember(ctx)
 	}
-	if err != nil && ctx.Err() != nil {
+	if ctx.Err() != nil { // even after a success, because the signal has been consumed
 		err = context.Cause(ctx)
 	}
 	if err != nil {
@@ -172,18 +172,22 @@ func (d *DevAgent) join(ctx context.Context) error {
 
 // Announce must be called once the agent is ready. It gives a new cluster the demo's documents, and prints the agent's addresses.
 func (d *DevAgent) Announce(ctx context.Context) error {
+	c, err := d.dir.Client(d.name)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	awaitVoters(ctx, c)
 	if d.isFirst {
 		defer d.unlockDir()
-		c, err := d.dir.Client(d.name)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
 		quiet := *d.p
 		quiet.Stderr = io.Discard // A status line would garble the log.
 		if err := fillCluster(ctx, &quiet, c, d.dir.Home(d.name)); err != nil {
 			return err
 		}
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
 	}
 	variable := ""
 	if !d.isFound {
@@ -195,12 +199,25 @@ func (d *DevAgent) Announce(ctx context.Context) error {
 		"door", "http://"+d.Config.Door.Listen+"/doc/sales",
 		"cluster port", d.Config.Cluster.Bind,
 		"add an agent", devJoinCommand,
-		"commands need", variable,
+		"before commands, run", variable,
 		"list the agents", "usher members",
 		"the whole log", "usher node log "+d.name,
 	)
-	_, err := fmt.Fprintln(d.p.Stdout, o.String())
+	_, err = fmt.Fprintln(d.p.Stdout, o.String())
 	return err
+}
+
+// awaitVoters waits a while until the cluster has all the voters that it can have. Only then can it do without its first agent.
+func awaitVoters(ctx context.Context, c *api.Client) {
+	ctx, cancel := context.WithTimeout(ctx, votersTimeout)
+	defer cancel()
+	for {
+		s, err := c.Status(ctx, api.Stale())
+		complete := err == nil && s.Servers.Voters >= votersOf(s.Counts.Nodes)
+		if complete || pause(ctx) != nil {
+			return
+		}
+	}
 }
 
 const devJoinCommand = "usher agent --dev --join 127.0.0.1"
@@ -231,6 +248,7 @@ func (d *DevAgent) Leave(ctx context.Context) error {
 			return err
 		}
 	}
+	awaitVoters(ctx, c)
 	if err := c.RemoveNode(ctx, d.name, false); err != nil && !command.IsCode(err, api.CodeRemoved) {
 		return err
 	}

@@ -83,7 +83,7 @@ func memberEvents(before, after []api.Node) (events []string) {
 		addIf(before == nil, n.Name+" is a member")
 		addIf(before != nil && was.ID == "", n.Name+" has joined")
 		addIf(before != nil && n.Voter && !was.Voter, n.Name+" is now a voter")
-		addIf(became(peer.StatusSuspect), n.Name+" does not respond")
+		addIf(became(peer.StatusSuspect) && !wasDown, n.Name+" does not respond")
 		addIf(became(peer.StatusFailed), n.Name+" has failed")
 		addIf(became(peer.StatusLeft), n.Name+" has stopped")
 		addIf(became(peer.StatusAlive) && wasDown, n.Name+" is back")

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -17,7 +18,7 @@ const devHint = "to try one or several agents on this machine, use usher agent -
 // The first problem determines the exit code.
 func (h *Host) withCollisions(ctx context.Context, cfg config.Config, err error) error {
 	problems := h.Node.Collisions(ctx, cfg)
-	if len(problems) == 0 {
+	if len(problems) == 0 && !errors.Is(err, errNoJoinToken) {
 		return err
 	}
 	if err != nil && !isCollision(err) {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
+	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/urfave/cli/v2"
@@ -85,25 +85,28 @@ func (a *devAgent) Run(ctx context.Context) error {
 	if isRemoved(err) {
 		a.place.Removed()
 	} else if stays != nil {
-		a.log.Warn().Err(stays).Msg("cannot leave the cluster; the next development agent will take this one's place")
+		a.log.Info().Err(stays).Msg("the node was not removed") // The error may advise flags that only usher node remove has.
+		a.log.Warn().Msg("cannot leave the cluster, because too few agents respond; the next development agent will take this one's place")
 	}
 	return cmp.Or(errors.Join(failed, a.place.Close()), err)
 }
 
-// report logs the cluster's events, and announces the agent once it is ready. It returns when ctx is canceled or that fails.
+// report announces the agent once it is ready, and then logs the cluster's events until ctx is canceled. Before that, the agent replays
+// the cluster's history, whose events would mislead.
 func (a *devAgent) report(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var events sync.WaitGroup
-	defer events.Wait()
-	defer cancel()
-	events.Go(func() { a.place.LogEvents(ctx, a.log) })
-	select {
-	case <-a.Ready():
-		if err := a.place.Announce(ctx); err != nil && ctx.Err() == nil {
-			return err
+	const hintAfter = 5 * time.Second
+	for hint := time.After(hintAfter); ; {
+		select {
+		case <-hint:
+			a.log.Warn().Msg("waiting for a quorum; if other development agents were killed, start them again")
+		case <-a.Ready():
+			if err := a.place.Announce(ctx); err != nil && ctx.Err() == nil {
+				return err
+			}
+			a.place.LogEvents(ctx, a.log)
+			return nil
+		case <-ctx.Done():
+			return nil
 		}
-	case <-ctx.Done():
 	}
-	<-ctx.Done()
-	return nil
 }

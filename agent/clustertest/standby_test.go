@@ -228,3 +228,38 @@ func sessionOn(t *testing.T, c *Cluster, at *Node, want string) (node string, co
 	}
 	return node, cookies
 }
+
+func TestStandbyIsActivatedForEachApplicationAndTaggedTask(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterWithEngines(t, 3, func(n *Node) {
+			if n.Name == "n2" {
+				n.Config.Engines = append(n.Config.Engines, "wiki=http://127.0.0.1:3000")
+				listen(t, n, "127.0.0.1:3000", modelEngine(n))
+			}
+		}, withoutEngine("n1"))
+		at, ctx := c.Node(1), t.Context()
+		c.succeeds(at.API().PutApplication(ctx, "wiki", api.ApplicationSpec{Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}))
+		c.setStates("active", "active", "standby")
+		c.license("NUMBER_OF_CLUSTER_NODES;1")
+		c.engines["n2"].down()
+		time.Sleep(45 * time.Second)
+		awaitStates(c.Cluster, at, 0, "n1 active, n2 active, n3 standby")
+		if got := c.Central().statusWarnings(); !strings.Contains(got, "no active node can serve application default; n3 could") {
+			t.Errorf("at the license's limit, the warnings are %q, want one that names the application and the standby", got)
+		}
+		c.license("NUMBER_OF_CLUSTER_NODES;2")
+		awaitStates(c.Cluster, at, 10*time.Second, "n1 active, n2 active, n3 active")
+	})
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3)
+		at, ctx := c.Node(1), t.Context()
+		c.succeeds(at.API().UpdateNode(ctx, "n3", api.NodeUpdate{Tags: &[]string{"batch"}}))
+		c.succeeds(at.API().PutTask(ctx, "load", api.TaskSpec{Document: "sales", Tag: "batch", Every: api.Duration(24 * time.Hour)}))
+		c.setStates("standby", "active", "active")
+		c.Node(3).Crash()
+		awaitStates(c, at, time.Minute, "n1 active, n2 active, n3 standby (replaced)")
+		c.Node(3).Start()
+		awaitStates(c, at, time.Minute, "n1 active, n2 active, n3 active")
+	})
+}

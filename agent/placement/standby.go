@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/ushercluster/usher/fsm"
@@ -17,14 +18,11 @@ type EngineNode struct {
 	Waits      bool   // the cluster, not an operator, keeps it on standby; see fsm.Node.Waits
 	Reason     string // why State was set
 	Lost       bool
-	Restarting bool // stopped cleanly a moment ago: it may be back soon
-	Drained    bool // an operator drained it, and no session is left
-	Ready      bool // the node and at least one engine are healthy
-	Stable     bool // Ready for a while
-	Failed     bool // its agent runs, but it has had no healthy engine for too long
-	Proven     bool // Ready for as long as it takes a node to count as Failed
-	// Applications names those of its healthy engines. If it has Failed, it names those of all its engines.
-	Applications []string
+	Restarting bool             // stopped cleanly a moment ago: it may be back soon
+	Drained    bool             // an operator drained it, and no session is left
+	Ready      bool             // the node and at least one engine are healthy
+	Stable     bool             // Ready for a while
+	Duties     map[Duty]Ability // lacks those for which it is Unable
 }
 
 // StandbyChange is one change of the active nodes.
@@ -39,11 +37,13 @@ type StandbyChange struct {
 // order:
 //
 //   - Above the limit, lost nodes go on standby, and then the lowest-ranked nodes drain.
-//   - A lost or drained node is replaced by the highest-ranked standby node that is ready.
+//   - A lost or drained node is replaced by the highest-ranked standby node that is ready and has its applications.
 //   - A node whose engines have failed is replaced by the highest-ranked standby node whose own have stayed healthy.
+//   - A standby is activated for an application or task that no active node can serve; see Vacancies.
 //   - Spare license capacity goes to nodes that the cluster put on standby automatically. Without a license, the nodes
 //     that an earlier license kept on standby are activated.
-//   - With autoReturn, a returning node replaces the lowest-ranked active node if it outranks that node.
+//   - With autoReturn, a returning node replaces the lowest-ranked active node if it outranks that node, and nothing depends on that
+//     node alone.
 //
 // A node that an operator drained, and that was then replaced, is never activated automatically.
 func NextStandbyChange(nodes []EngineNode, limit int, autoReturn bool) (StandbyChange, bool) {
@@ -63,13 +63,18 @@ func NextStandbyChange(nodes []EngineNode, limit int, autoReturn bool) (StandbyC
 		last := Surplus(nodes, limit)[0]
 		return StandbyChange{Deactivate: last.ID, Drain: !last.Lost}, true
 	}
-	if s, ok := replaceLost(nodes, limit == 0 || active < limit); ok {
+	room := limit == 0 || active < limit
+	if s, ok := replaceLost(nodes, room); ok {
 		return s, true
 	}
-	if s, ok := replaceFailed(nodes); ok {
+	if s, ok := replaceFailed(nodes, room); ok {
 		return s, true
 	}
-	if s, ok := fillFreeSlot(nodes, active, limit); ok {
+	free := limit == 0 || takenSlots(nodes) < limit
+	if s, ok := fillVacancy(nodes, free); ok {
+		return s, true
+	}
+	if s, ok := fillFreeSlot(nodes, limit); ok && free {
 		return s, true
 	}
 	if autoReturn {
@@ -112,13 +117,16 @@ func Surplus(nodes []EngineNode, limit int) []EngineNode {
 // replaceLost returns the change that replaces a lost or drained node with a standby node, or false if no such change is possible. room
 // means that the license allows one more active node. Replacing a draining node needs room, because that node no longer counts as active.
 func replaceLost(nodes []EngineNode, room bool) (StandbyChange, bool) {
-	next := slices.IndexFunc(nodes, func(n EngineNode) bool { return n.Ready && n.spare() })
-	// Replacing an active node needs no room, because it gives up its own slot.
-	gone := slices.IndexFunc(nodes, func(n EngineNode) bool { return n.needsReplacement() && (room || n.active()) })
-	if next < 0 || gone < 0 {
-		return StandbyChange{}, false
+	for _, gone := range nodes {
+		// Replacing an active node needs no room, because it gives up its own slot.
+		if !gone.needsReplacement() || !room && !gone.active() {
+			continue
+		}
+		if next := successorOf(gone, nodes, Able, room); next >= 0 {
+			return StandbyChange{Activate: nodes[next].ID, Deactivate: gone.ID}, true
+		}
 	}
-	return StandbyChange{Activate: nodes[next].ID, Deactivate: nodes[gone].ID}, true
+	return StandbyChange{}, false
 }
 
 // spare reports whether the node may replace another. One that an operator drained may not, although it is on standby.
@@ -129,34 +137,35 @@ func (n EngineNode) spare() bool {
 // replaceFailed returns the change that replaces an active node whose engines have failed, or false if there is none. The standby must
 // have served one of that node's applications throughout. Otherwise an application that is broken everywhere would move to whichever
 // node recovers first.
-func replaceFailed(nodes []EngineNode) (StandbyChange, bool) {
+func replaceFailed(nodes []EngineNode, room bool) (StandbyChange, bool) {
 	for _, failed := range nodes {
-		if !failed.active() || !failed.Failed {
+		if !failed.active() || !failed.hasFailed() {
 			continue
 		}
-		needed := func(application string) bool { return slices.Contains(failed.Applications, application) }
-		for _, n := range nodes {
-			if n.Proven && n.spare() && slices.ContainsFunc(n.Applications, needed) {
-				return StandbyChange{Activate: n.ID, Deactivate: failed.ID}, true
-			}
+		if next := successorOf(failed, nodes, Proven, room); next >= 0 && isDispensable(failed, nodes[next], nodes, false) {
+			return StandbyChange{Activate: nodes[next].ID, Deactivate: failed.ID}, true
 		}
 	}
 	return StandbyChange{}, false
 }
 
-// fillFreeSlot returns the change that activates a waiting node if the license allows one more, or false if there is no such change.
-// Without a license (limit is 0), it activates only nodes that an earlier license kept on standby.
-func fillFreeSlot(nodes []EngineNode, active, limit int) (StandbyChange, bool) {
-	taken := active
+// takenSlots returns the number of the license's slots that are in use or reserved.
+func takenSlots(nodes []EngineNode) (taken int) {
 	for _, n := range nodes {
-		if n.drainedByOperator() && !n.needsReplacement() {
+		if n.active() || n.keepsPlace() {
 			taken++
 		}
 	}
+	return taken
+}
+
+// fillFreeSlot returns the change that would give a free slot of the license to a waiting node, or false if none waits. Without a license
+// (limit is 0), it activates only nodes that an earlier license kept on standby.
+func fillFreeSlot(nodes []EngineNode, limit int) (StandbyChange, bool) {
 	next := slices.IndexFunc(nodes, func(n EngineNode) bool {
 		return n.Ready && n.Waits && (limit > 0 || n.Reason == fsm.ReasonLicense)
 	})
-	if next < 0 || limit > 0 && taken >= limit {
+	if next < 0 {
 		return StandbyChange{}, false
 	}
 	return StandbyChange{Activate: nodes[next].ID}, true
@@ -170,6 +179,10 @@ func returnToPreferred(nodes []EngineNode) (StandbyChange, bool) {
 		last--
 	}
 	if first < 0 || first > last { // nodes is sorted by rank, so no waiting node outranks an active one
+		return StandbyChange{}, false
+	}
+	recovering := slices.Contains(slices.Collect(maps.Values(nodes[first].Duties)), Able) // One of its engines may crash again.
+	if recovering || !isDispensable(nodes[last], nodes[first], nodes, false) {
 		return StandbyChange{}, false
 	}
 	return StandbyChange{Activate: nodes[first].ID, Deactivate: nodes[last].ID, Drain: true}, true

@@ -17,8 +17,15 @@ func parseNodes(t *testing.T, text string) []EngineNode {
 	var out []EngineNode
 	for part := range strings.SplitSeq(text, ",") {
 		f := strings.Fields(part)
-		n := EngineNode{ID: peer.ID(f[0]), Name: f[0], State: peer.StateActive, Ready: true, Stable: true}
+		n := EngineNode{ID: peer.ID(f[0]), Name: f[0], State: peer.StateActive, Ready: true, Stable: true, Duties: map[Duty]Ability{}}
+		if !strings.Contains(part, "=") {
+			n.Duties[Duty{}] = Proven
+		}
 		for _, word := range f[1:] {
+			if d, ability := parseDuty(word); ability > 0 {
+				n.Duties[d] = ability
+				continue
+			}
 			switch word {
 			case "standby", "draining":
 				n.State = peer.State(word)
@@ -103,6 +110,7 @@ func TestNodesAreActivatedOrPutOnStandbyAfterFailuresAndLicenseChanges(t *testin
 		{"returns", "a standby replaced, b, c", 2, true, "+a for c, which drains"},
 		{"returns, without a license", "a standby replaced, b, c", 0, true, "+a for c, which drains"},
 		{"has only just returned", "a standby replaced fresh, b, c", 2, true, none},
+		{"one of its engines has only just returned", "a standby replaced x=able y=proven, b x=proven y=proven", 1, true, none},
 		{"returns with a lower rank", "a, b, c standby replaced", 2, true, none},
 		{"an operator keeps it on standby", "a standby, b, c", 2, true, none},
 	} {
@@ -193,6 +201,7 @@ func TestStandbyChangesSettleWithinLicenseAfterRandomEvents(t *testing.T) {
 			name := fmt.Sprint("n", i)
 			s.nodes = append(s.nodes, EngineNode{
 				ID: peer.ID(name), Name: name, Priority: rng.IntN(2), State: peer.StateActive, Ready: true, Stable: true,
+				Duties: map[Duty]Ability{{}: Proven},
 			})
 		}
 		var story []string

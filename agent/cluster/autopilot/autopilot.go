@@ -77,7 +77,7 @@ type Autopilot struct {
 	removedSince  map[peer.ID]time.Time // when each removed node was first found to be still in Raft
 	drainingSince map[peer.ID]time.Time // when each node was first seen draining
 	refusingSince map[peer.ID]time.Time // when each node's machine began to refuse connections
-	engines       map[peer.ID]engineHistory
+	engines       map[peer.ID]map[string]engineHistory
 	restartedAt   map[peer.ID]time.Time // when each node with a planned restart was first seen down or started again
 
 	reachChecked time.Time // when yieldIfUnreachable last queried the voters
@@ -93,7 +93,7 @@ func newAutopilot(c Config) *Autopilot {
 		Node: c.Node, store: c.Store, vault: c.Vault, nodes: c.Nodes, started: c.Started, longestSession: c.LongestSession,
 		savedAtLevel:  c.SavedAtLevel,
 		caughtUpSince: map[peer.ID]time.Time{}, removedSince: map[peer.ID]time.Time{}, drainingSince: map[peer.ID]time.Time{},
-		engines: map[peer.ID]engineHistory{}, restartedAt: map[peer.ID]time.Time{}, reach: c.Reach,
+		engines: map[peer.ID]map[string]engineHistory{}, restartedAt: map[peer.ID]time.Time{}, reach: c.Reach,
 	}
 }
 

@@ -247,8 +247,9 @@ func TestGossipStatusDecidesIfNodeIsLostOrReady(t *testing.T) {
 
 // TestStandbyDoesNotReplaceNodeThatStillResponds has two nodes that gossip considers lost, one of which still responds.
 func TestStandbyDoesNotReplaceNodeThatStillResponds(t *testing.T) {
-	active := placement.EngineNode{State: peer.StateActive, Lost: true}
+	active := placement.EngineNode{State: peer.StateActive, Lost: true, Duties: map[placement.Duty]placement.Ability{{}: placement.Unknown}}
 	a, b, c := active, active, placement.EngineNode{ID: "c", Name: "c", State: peer.StateStandby, Ready: true}
+	c.Duties = map[placement.Duty]placement.Ability{{}: placement.Proven}
 	a.ID, a.Name, b.ID, b.Name = "a", "a", "b", "b"
 	for _, tt := range []struct {
 		name  string

@@ -2,6 +2,7 @@ package autopilot
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -17,7 +18,7 @@ const (
 	plannedGrace = 10 * time.Minute
 )
 
-// engineHistory is what the leader has seen of the health of one node's engines in its term.
+// engineHistory is what the leader has seen of the health of one application's engines on one node, in its term.
 type engineHistory struct {
 	boot    uint64
 	healthy bool      // at least one engine is
@@ -49,37 +50,96 @@ func (h engineHistory) next(p peer.Peer, occupied bool, now time.Time) engineHis
 	return h
 }
 
-// assess sets the fields of n that depend on the history. after is the setting node.replace_after.
-func (h engineHistory) assess(n *placement.EngineNode, after time.Duration, now time.Time) {
+// ability returns how well the node serves the application. after is the setting node.replace_after.
+func (h engineHistory) ability(after time.Duration, now time.Time) placement.Ability {
 	lasted, starting := now.Sub(h.since), now.Sub(h.starts) < startGrace
-	n.Stable = n.Stable && lasted >= returnGrace
-	n.Proven = n.Ready && lasted >= after
-	n.Failed = after > 0 && !h.since.IsZero() && !h.healthy && lasted >= after && !starting
+	switch {
+	case h.since.IsZero():
+		return placement.Unknown
+	case h.healthy && lasted >= max(after, returnGrace):
+		return placement.Proven
+	case h.healthy && lasted >= returnGrace:
+		return placement.Stable
+	case h.healthy:
+		return placement.Able
+	case after > 0 && lasted >= after && !starting:
+		return placement.Failed
+	}
+	return placement.Unknown
 }
 
-// isOccupied reports whether a node's engines may be failing their probes for a good reason: one is busy with users or a task, or an
-// operator has drained them all.
+// isOccupied reports whether a node's engines may be failing their probes for a good reason: one is busy with users or a task.
 func isOccupied(v fsm.View, id peer.ID, l peer.Load) bool {
-	drained := 0
-	for _, e := range l.Engines {
-		if e.Health == peer.Unhealthy && e.Busy && (e.Sessions > 0 || e.InFlight > 0 || len(v.RunsOn(id)) > 0) {
-			return true
-		}
-		if e.Health != peer.Healthy && v.EngineWish(peer.MakeEngineID(id, e.Name)).State == peer.StateDraining {
-			drained++
-		}
-	}
-	return drained == len(l.Engines)
+	return slices.ContainsFunc(l.Engines, func(e peer.EngineLoad) bool {
+		slow := e.Health == peer.Unhealthy && e.Busy
+		return slow && (e.Sessions > 0 || e.InFlight > 0 || len(v.RunsOn(id)) > 0)
+	})
 }
 
-// applicationsOf returns the names of the applications of a node's healthy engines, or of all of them. The default application has "".
-func applicationsOf(applications []*fsm.Application, l peer.Load, all bool) (names []string) {
-	for _, e := range l.Engines {
-		if all || e.Health == peer.Healthy {
-			names = append(names, cmp.Or(fsm.OwnerOf(applications, e.Name), &fsm.Application{}).Name)
+// assess updates the histories of a node's applications, and sets the fields of out that depend on them.
+func (a *Autopilot) assess(v fsm.View, n *fsm.Node, p peer.Peer, out *placement.EngineNode, now time.Time) {
+	applications := v.Applications()
+	reports := map[string][]peer.EngineLoad{} // by application
+	for _, name := range n.Engines {
+		application := cmp.Or(fsm.OwnerOf(applications, name), &fsm.Application{}).Name
+		engines := reports[application]
+		e, reported := p.Load.Engine(name)
+		drained := v.EngineWish(peer.MakeEngineID(n.ID, name)).State == peer.StateDraining
+		if reported && !drained {
+			engines = append(engines, e)
+		}
+		reports[application] = engines
+	}
+	histories, best := map[string]engineHistory{}, placement.Unable
+	out.Duties = map[placement.Duty]placement.Ability{}
+	for application, engines := range reports {
+		p.Load.Engines = engines
+		histories[application] = a.engines[n.ID][application].next(p, isOccupied(v, n.ID, p.Load), now)
+		ability := histories[application].ability(fsm.NodeReplaceAfter.In(v), now)
+		if p.Status != peer.StatusAlive && ability >= placement.Able {
+			ability = placement.Unknown
+		}
+		out.Duties[placement.Duty{Application: application}] = ability
+		best = max(best, ability)
+	}
+	a.engines[n.ID] = histories
+	out.Stable = out.Stable && best >= placement.Stable
+}
+
+// taskDuties returns what the tasks need of a node, except for what a node without engines provides, which is never replaced.
+func (a *Autopilot) taskDuties(v fsm.View) map[placement.Duty]bool {
+	duties, nodes := map[placement.Duty]bool{}, v.Nodes()
+	if !slices.ContainsFunc(nodes, func(n *fsm.Node) bool { return n.State != peer.StateActive }) {
+		return nil // Without a standby, it is not worth reading all tasks.
+	}
+	for _, t := range v.Tasks() {
+		if !t.Paused && (t.Tag != "" || t.Program != "") {
+			duties[placement.Duty{Tag: t.Tag, Program: t.Program}] = true
 		}
 	}
-	return names
+	for _, n := range nodes {
+		if len(n.Engines) == 0 && n.State == peer.StateActive && a.nodes.Peer(n.ID).Status != peer.StatusFailed {
+			maps.DeleteFunc(duties, func(d placement.Duty, _ bool) bool { return canRun(n, d) })
+		}
+	}
+	return duties
+}
+
+func canRun(n *fsm.Node, d placement.Duty) bool {
+	hasTag := d.Tag == "" || slices.Contains(n.Tags, d.Tag)
+	hasProgram := d.Program == "" || slices.Contains(n.Programs, d.Program)
+	return hasTag && hasProgram
+}
+
+// taskAbility returns how well a node can run the tasks whose tag and program it has.
+func taskAbility(p peer.Peer, now time.Time) placement.Ability {
+	switch {
+	case p.Status != peer.StatusAlive:
+		return placement.Unknown
+	case now.Sub(p.Since) < returnGrace:
+		return placement.Able
+	}
+	return placement.Proven
 }
 
 // awayFor returns how long ago a node with a planned restart stopped, or 0 if it is still draining.

@@ -38,27 +38,16 @@ func TestEngineCountsAsFailedUnlessItIsBusyOrStarting(t *testing.T) {
 		for second := 0; second < 600 && got == never; second++ {
 			now, at := start.Add(time.Duration(second)*time.Second), min(second, len(tt.reports)-1)
 			p := peer.Peer{Status: peer.StatusAlive, Since: start.Add(-tt.agentUp), Load: peer.Load{Engines: tt.reports[at : at+1]}}
-			var n, disabled placement.EngineNode
 			h = h.next(p, isOccupied(v, "n", p.Load), now)
-			if h.assess(&disabled, 0, now); disabled.Failed {
+			if h.ability(0, now) == placement.Failed {
 				t.Fatalf("%s: the node has failed although node.replace_after is 0", tt.name)
 			}
-			if h.assess(&n, 30*time.Second, now); n.Failed {
+			if h.ability(30*time.Second, now) == placement.Failed {
 				got = second
 			}
 		}
 		if got != tt.want {
 			t.Errorf("%s: the node has failed in second %d, want %d", tt.name, got, tt.want)
-		}
-	}
-}
-
-func TestStandbyReplacesFailedNodeOnlyForTheSameApplication(t *testing.T) {
-	failed := placement.EngineNode{ID: "a", State: peer.StateActive, Failed: true, Applications: []string{"wiki"}}
-	for application, want := range map[string]bool{"wiki": true, "sales": false} {
-		standby := placement.EngineNode{ID: "b", State: peer.StateStandby, Ready: true, Proven: true, Applications: []string{application}}
-		if _, got := placement.NextStandbyChange([]placement.EngineNode{failed, standby}, 1, false); got != want {
-			t.Errorf("a standby for %s replaces a node for wiki: %t, want %t", application, got, want)
 		}
 	}
 }

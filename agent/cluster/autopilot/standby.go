@@ -3,6 +3,7 @@ package autopilot
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -39,7 +40,7 @@ const (
 // fillFromStandby makes the next change, if any, to the set of active nodes.
 func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, error) {
 	var nodes []placement.EngineNode
-	now, applications := a.Now(), view.Applications()
+	now, tasks := a.Now(), a.taskDuties(view)
 	a.probeUnreachable(ctx, view)
 	for _, n := range view.Nodes() {
 		if len(n.Engines) == 0 {
@@ -51,9 +52,12 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 			node.Lost = true
 		}
 		node.Drained = a.drained(view, n, p.Load, now)
-		a.engines[n.ID] = a.engines[n.ID].next(p, isOccupied(view, n.ID, p.Load), now)
-		a.engines[n.ID].assess(&node, fsm.NodeReplaceAfter.In(view), now)
-		node.Applications = applicationsOf(applications, p.Load, node.Failed)
+		a.assess(view, n, p, &node, now)
+		for d := range tasks {
+			if canRun(n, d) {
+				node.Duties[d] = taskAbility(p, now)
+			}
+		}
 		if r := view.Restart(n.ID); r != nil {
 			node = duringRestart(node, r, a.awayFor(n, r, p, now))
 		} else {
@@ -64,6 +68,7 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 	change, ok := nextStandbyChange(nodes, view.NodeLimit(fsm.StampOf(a.store.Now())), fsm.LicenseAutoReturn.In(view),
 		func(id peer.ID) bool { return a.responds(ctx, id) })
 	if !ok {
+		a.warnOfVacancy(nodes)
 		return false, nil
 	}
 	_, err := a.Propose(ctx, standbyCommand(change))
@@ -78,6 +83,19 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 	return true, err
 }
 
+// warnOfVacancy warns if only the license keeps a standby from serving what no active node can.
+func (a *Autopilot) warnOfVacancy(nodes []placement.EngineNode) {
+	const about = "standby needed"
+	vacancies := placement.Vacancies(nodes)
+	if len(vacancies) == 0 {
+		a.Notices.Clear(about)
+		return
+	}
+	v := vacancies[0]
+	a.Notices.Set(about, fmt.Sprintf("no active node can serve %s; %s could, but the license allows no more active nodes, and each of them "+
+		"is needed: extend the license, or run usher node standby for one of them", v.Duty, v.Standby.Name), a.Now())
+}
+
 // nextStandbyChange is like placement.NextStandbyChange, but never deactivates a supposedly lost node for which alive returns true.
 // It then looks for another change, so one false alarm does not block the replacement of another node. Each node is probed at most
 // once.
@@ -90,7 +108,10 @@ func nextStandbyChange(
 			return change, ok
 		}
 		n := &nodes[slices.IndexFunc(nodes, func(n placement.EngineNode) bool { return n.ID == change.Deactivate })]
-		n.Lost, n.Restarting, n.Drained, n.Failed = false, false, false, false
+		n.Lost, n.Restarting, n.Drained = false, false, false
+		for d := range n.Duties {
+			n.Duties[d] = placement.Unknown
+		}
 	}
 }
 

@@ -364,6 +364,7 @@ func TestStatusReportsApplicationsThatAdmitNoOne(t *testing.T) {
 			}
 			testkit.OK(t, c.change(ctx, s.api, api.Widen(api.WidenAllow)))
 			s.Settle()
+			s.Settle() // The reports that the first call has awaited may have been made before the change.
 			for _, n := range s.Up() {
 				client := n.API()
 				status, err := client.Status(ctx)

@@ -16,7 +16,6 @@ import (
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
-	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/library/home"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -35,7 +34,7 @@ type drainer struct {
 	restart   *restart.Restarter
 	homes     *home.Homes
 
-	endedDrain atomic.Uint64 // the revision of the node's row when its drain last stopped waiting
+	admitting atomic.Bool // the node was active before its drain, which has been waiting ever since
 }
 
 func (a *Agent) newDrainer(r *running) *drainer {
@@ -55,7 +54,7 @@ func (a *Agent) newDrainer(r *running) *drainer {
 func (d *drainer) run(ctx context.Context) error {
 	for {
 		d.enforceDeadline(ctx)
-		d.stillWaits(d.View()) // notices the end of a drain, even if no user returns at that time
+		d.stillWaits(d.View()) // notices an activation and the end of a drain, even if no user returns at that time
 		d.reportDrained(ctx)
 		select {
 		case <-cadence.Next(drainEvery):
@@ -117,7 +116,7 @@ func (d *drainer) due() func(session.Info) bool {
 	}
 	tabsOnly := slices.DeleteFunc(slices.Clone(n.Engines), func(name string) bool {
 		draining := n.State == peer.StateDraining || v.EngineWish(peer.MakeEngineID(d.Self, name)).State == peer.StateDraining
-		return !draining || !presets.KindOf(v.For(fsm.OwnerOf(applications, name))).WorkEndsWithTab()
+		return !draining || !v.For(fsm.OwnerOf(applications, name)).ApplicationKind().WorkEndsWithTab()
 	})
 	if len(tabsOnly) == 0 {
 		return nil

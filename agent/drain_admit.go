@@ -65,19 +65,22 @@ func (d *drainer) admits(id peer.EngineID) bool {
 	return isBack || d.keepsEngine(v, id.Name()) || d.stillWaits(v)
 }
 
-// stillWaits reports whether an operator's drain of this node waits for anything. Once it has not, it never does again, because the
-// operator may then stop the machine. The cluster's own drains do not count, because the license may need their node's place.
+// stillWaits reports whether an operator's drain of this node waits for anything. Once it has not, it does not again until the node has
+// been active, because the operator may then stop the machine. The cluster's own drains do not count, because the license may need their
+// node's place.
 func (d *drainer) stillWaits(v fsm.View) bool {
 	n := v.Node(d.Self)
-	if n == nil || n.State != peer.StateDraining || !n.DrainedByOperator() || d.endedDrain.Load() == n.Modified {
+	if n == nil || v.Cached() {
 		return false
 	}
-	complete := d.drained(v, n.Modified) && len(v.RunsOn(d.Self)) == 0
-	if complete || d.isOverdue(n) {
-		d.endedDrain.Store(n.Modified)
+	if n.State != peer.StateDraining || !n.DrainedByOperator() {
+		d.admitting.Store(n.State == peer.StateActive)
 		return false
 	}
-	return true
+	if complete := d.drained(v, n.Modified) && len(v.RunsOn(d.Self)) == 0; complete || d.isOverdue(n) {
+		d.admitting.Store(false)
+	}
+	return d.admitting.Load()
 }
 
 // isOverdue reports whether the deadline of the node's drain has passed.

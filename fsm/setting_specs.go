@@ -78,7 +78,8 @@ var specs = []Spec{
 	{"engine.health_passes", TypeInt, "2", 1, 100, nil,
 		"Number of consecutive successful health probes after which an engine is healthy again."},
 	{"engine.health_timeout", TypeDuration, "2s", 50 * ms, minute, nil, "Timeout of a health probe."},
-	{"engine.max_sessions", TypeInt, "0", 0, 1_000_000, nil, "Maximum number of sessions per engine. 0 means no limit."},
+	{"engine.max_sessions", TypeInt, "0", 0, 1_000_000, nil,
+		"Number of sessions at which an engine takes no new users. Those who return to their work still pass. 0 means no limit."},
 	{"license.aliases", TypeList, "", 0, 2 * kib, nil,
 		"Additional tags to recognize in license files, as TAG=KIND. KIND is named, document, session, usage, token or nodes. This " +
 			"affects only licenses that are applied afterward."},

@@ -214,6 +214,8 @@ func TestDrainTakesBackReturningUsersOnlyWhileItWaits(t *testing.T) {
 			}
 			ws, _ := c.NewBrowser(c.Node(2)).dialEcho() // A stream through its door must not reopen a drain that has ended.
 			defer ws.CloseNow()
+			c.succeeds(n1.API().UpdateNode(ctx, "n2", api.NodeUpdate{Tags: &[]string{"patched"}}))
+			time.Sleep(time.Second)
 			if got := late.Get("/").echo.Node; got != "n1" {
 				t.Errorf("after the drain of the %s, a returning user reached %s, want n1", what, got)
 			}

@@ -570,7 +570,11 @@ func TestSharedAccountIsBalancedAfterItsFirstFewBrowsers(t *testing.T) {
 			engines := make([]string, 60)
 			var browsers sync.WaitGroup
 			for i := range engines {
-				browsers.Go(func() { engines[i] = (&visitor{user: "kiosk"}).get(s, s.nodes[i%3]).engine })
+				browsers.Go(func() {
+					v := &visitor{user: "kiosk"}
+					v.get(s, s.nodes[i%3])
+					engines[i] = v.get(s, s.nodes[i%3]).engine
+				})
 				if i < 4 || !atOnce {
 					time.Sleep(time.Second)
 				}
@@ -580,10 +584,28 @@ func TestSharedAccountIsBalancedAfterItsFirstFewBrowsers(t *testing.T) {
 				t.Errorf("the first four devices reached %v, want one engine", first)
 			}
 			for _, nd := range s.nodes {
-				if n := len(nd.door.Sessions(nil)); n > 40 || !atOnce && n > 25 {
+				if n := len(nd.door.Sessions(nil)); n > 45 || !atOnce && n > 25 {
 					t.Errorf("at once = %t: %s has %d of the 60 browsers, want about a third", atOnce, nd.name, n)
 				}
 			}
 		})
 	}
+}
+
+func TestNameLeadsToItsEngineDespiteRequestsWithoutCookiesButNotIntoADrain(t *testing.T) {
+	affinityBubble(t, 3, func(s *testCluster) {
+		nd := s.nodes[1]
+		s.settleOn(&visitor{user: "ada"}, nd)
+		for range 12 {
+			if got := (&visitor{user: "ada"}).get(s, s.nodes[0]); got.engine != nd.name {
+				t.Fatalf("a request without a cookie got %v, want %s", got, nd.name)
+			}
+			time.Sleep(300 * time.Millisecond)
+		}
+		s.drainWaits.Store(true)
+		s.operator(nd, peer.StateDraining)
+		if got := (&visitor{user: "ada"}).get(s, s.nodes[0]); got.engine == nd.name {
+			t.Errorf("during a drain, a further browser got %v, want another engine", got)
+		}
+	})
 }

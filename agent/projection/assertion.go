@@ -9,7 +9,6 @@ import (
 	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -80,7 +79,7 @@ func assertionProblem(v fsm.View, application string) string {
 	case err != nil:
 		return err.Error()
 	// Report nothing for engines with the preset for apps, which configures an identity in advance in case users sign in later.
-	case presets.KindOf(v) == presets.Apps:
+	case v.ApplicationKind() == fsm.ServesApps:
 	case len(c.Headers) > 0 && fsm.UserSource.In(v) == "none":
 		return "user.source is none, so all users are anonymous"
 	}

@@ -21,7 +21,6 @@ import (
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
-	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/placement"
@@ -117,7 +116,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			Affinity:         fsm.SessionAffinity.In(v),
 			SaveEvery:        fsm.SessionSaveEvery.In(v),
 			SameSite:         sameSite(fsm.SessionSameSite.In(v)),
-			LastingCookies:   presets.KindOf(v) == presets.Apps,
+			LastingCookies:   v.ApplicationKind() == fsm.ServesApps,
 			ClientKeyHeader:  fsm.DoorClientKeyHeader.In(v),
 			ClientKeyQuery:   fsm.DoorClientKeyQuery.In(v),
 			ClientKeyAddress: fsm.DoorClientKeyAddress.In(v),

@@ -159,7 +159,7 @@ func (lb *Balancer) askOwners(
 			if asked--; r.err != nil || s.awaitsStart(r.found, lb.cfg.Now()) {
 				continue
 			}
-			if answered[r.node] = true; s.mayFollow(r.found) {
+			if answered[r.node] = true; s.mayFollow(dir, r.found) {
 				best = latest(best, r.found, s.Hold == nil)
 			}
 		case <-grace.C:
@@ -172,12 +172,18 @@ func (lb *Balancer) askOwners(
 }
 
 // mayFollow reports whether a trace can be the result of the search. f may be nil.
-func (s *Search) mayFollow(f *session.Found) bool {
-	if f == nil {
+func (s *Search) mayFollow(dir *peers.Directory, f *session.Found) bool {
+	if f == nil || !s.App.Has(f.Engine) || slices.Contains(s.Exclude, f.Engine) {
 		return false
 	}
-	sharedAccount := s.Hold == nil && f.Shared
-	return !sharedAccount && s.App.Has(f.Engine) && !slices.Contains(s.Exclude, f.Engine)
+	if forUser := s.Hold == nil; !forUser {
+		return true
+	}
+	// If each browser of a shared account followed the one before it, a drain would never end.
+	owner := dir.Nodes[f.Engine.Node()]
+	emptying := dir.Draining[f.Engine] || owner.State == peer.StateDraining && !owner.Restarting
+	prolongsDrain := f.Open && emptying
+	return !f.Shared && !prolongsDrain
 }
 
 // awaitsStart reports whether the search must ask again for a trace whose owner is still starting. f may be nil.

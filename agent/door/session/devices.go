@@ -10,11 +10,11 @@ import (
 // A user's name leads each new device to that user's engine. An account that many people share would thus fill one engine, so the name
 // stops doing that once it has more devices there than one person would.
 const (
+	// maxDevices counts only the sessions whose cookie has come back, because a client without one opens a session with each request.
 	maxDevices = 5
-	// A browser without a cookie opens a session with each request, so sessions that open this close together count as one device.
-	sameDevice = 100 * time.Millisecond
-	// Browsers that arrive together all search before any has a session, so searches are limited too.
-	maxSearches  = 2 * maxDevices
+	// maxOpened counts all sessions, and also the searches within searchWindow, because browsers that arrive together all search before any
+	// has a session.
+	maxOpened    = 16
 	searchWindow = 2 * time.Second
 )
 
@@ -38,34 +38,41 @@ type devices struct {
 	since    time.Time
 }
 
-type userDevices struct {
-	count  int
-	newest int64 // when it opened its session, in Unix nanoseconds
-}
+type userDevices struct{ opened, confirmed int }
 
-// add counts a session as a device, or else clears its deviceOf.
-func (d *devices) add(r *Session, now int64) {
-	if r.deviceOf == 0 {
-		return
-	}
-	known, ok := d.open[r.deviceOf]
-	if ok && time.Duration(now-known.newest) < sameDevice {
-		r.deviceOf = 0
+// add changes the counts of a user.
+func (d *devices) add(user userKey, change userDevices) {
+	if user == 0 {
 		return
 	}
 	if d.open == nil {
 		d.open = map[userKey]userDevices{}
 	}
-	d.open[r.deviceOf] = userDevices{count: known.count + 1, newest: now}
+	sum := d.open[user]
+	sum.opened += change.opened
+	sum.confirmed += change.confirmed
+	if d.open[user] = sum; sum.opened == 0 {
+		delete(d.open, user)
+	}
 }
 
+// confirmingRequest is the number of the request that shows that a session's client keeps cookies.
+const confirmingRequest = 2
+
+// confirmDevice must be called once, when a session that is in the table has served its confirmingRequest.
+func (e *LocalEngine) confirmDevice(r *Session) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.devices.add(r.deviceOf, userDevices{confirmed: 1})
+}
+
+// remove undoes the counts of a session that has ended.
 func (d *devices) remove(r *Session) {
-	known := d.open[r.deviceOf]
-	if known.count--; known.count > 0 {
-		d.open[r.deviceOf] = known
-	} else {
-		delete(d.open, r.deviceOf)
+	change := userDevices{opened: -1}
+	if r.requests >= confirmingRequest {
+		change.confirmed = -1
 	}
+	d.add(r.deviceOf, change)
 }
 
 // isShared counts a search for a user's link, and reports whether the account has too many devices on the engine to attract another.
@@ -78,5 +85,6 @@ func (e *LocalEngine) isShared(link affinity.Name, now time.Time) bool {
 		d.since = now
 	}
 	d.searches[user]++
-	return d.open[user].count >= maxDevices || d.searches[user] > maxSearches
+	has := d.open[user]
+	return has.confirmed >= maxDevices || has.opened >= maxOpened || d.searches[user] > maxOpened
 }

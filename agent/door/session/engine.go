@@ -136,7 +136,7 @@ func (e *LocalEngine) opened(r *Session, now int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.sessions++
-	e.devices.add(r, now)
+	e.devices.add(r.deviceOf, userDevices{opened: 1})
 	delete(e.reserved, r.ID)
 	e.pruneFresh(now)
 	e.fresh = append(e.fresh, freshRow{r.ID, r.door, r.decided, now})

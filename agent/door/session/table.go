@@ -46,7 +46,7 @@ type Session struct {
 	requests  uint64 // requests that the engine has served
 	addr      netip.Addr
 	user      string
-	deviceOf  userKey  // the user among whose devices it counts, or 0; the engine's lock guards it
+	deviceOf  userKey  // the user among whose devices it counts, or 0
 	signIn    *SignIn  // the sign-in that the user last used, or nil
 	documents []string // interned by the engine
 	opened    openedDocuments
@@ -240,6 +240,9 @@ func (t *table) Leave(r *Session, now int64, answered bool) {
 	if answered {
 		r.Engine.answered.Add(1)
 		r.requests++
+		if r.requests == confirmingRequest && r.deviceOf != 0 && s.rows[r.ID] == r {
+			r.Engine.confirmDevice(r)
+		}
 	}
 	if r.closing && r.inFlight == 0 && s.rows[r.ID] == r { // its lifetime ended while this last request ran
 		s.remove(r)

@@ -50,7 +50,7 @@ func All() map[string]map[string]string {
 		// For usher engine --apps. The engine itself responds to the probe, so no app can fail it. It also converts Shiny's identity
 		// header, which includes groups, for the other kinds of apps.
 		"apps": {
-			settingProbe: appsProbe, settingPatterns: "/{document}", "door.strip_prefix": "true",
+			settingProbe: fsm.AppsProbe, settingPatterns: "/{document}", "door.strip_prefix": "true",
 			"session.scope": "document", "placement.strategy": "loaded-document", "door.websocket_idle": "0s",
 			"engine.identity": "shiny", "portal.enabled": "true", "portal.at_root": "true", "portal.document_address": "/{document}/",
 			"portal.libraries": "", // the cluster's files are not apps
@@ -65,8 +65,8 @@ func All() map[string]map[string]string {
 		"qlikview": qlik("qlikview", preset("/QvAjaxZfc/QvsStatus.aspx 200", "?document={document}", "?view={document}")),
 		// The probe requests an unknown path, because that 404 comes from the thread that serves users. Requesting the page would
 		// run the application, and static files are served by another thread even while R is blocked.
-		"shiny":     oneCore(preset(shinyProbe)),
-		"streamlit": oneCore(preset(streamlitProbe + " 200")),
+		"shiny":     oneCore(preset(fsm.ShinyProbe)),
+		"streamlit": oneCore(preset(fsm.StreamlitProbe + " 200")),
 		"superset":  preset("/health 200", "/superset/dashboard/{document}"),
 	}
 }

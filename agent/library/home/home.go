@@ -22,7 +22,6 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/placement"
@@ -132,7 +131,7 @@ func isForeignData(v fsm.View, key string, library uint64) bool {
 		return false
 	}
 	a := v.Application(name)
-	return a != nil && !presets.KindOf(v.For(a)).MayHaveAppData()
+	return a != nil && !v.For(a).ApplicationKind().MayHaveAppData()
 }
 
 // Route returns where a document's sessions belong, or nil if they can be anywhere.

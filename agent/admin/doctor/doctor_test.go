@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -139,6 +140,10 @@ func cases() []struct {
 		{"peers stall", func(f *Facts) {
 			f.Peers[1] = Peer{Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Err: errDial}
 			f.Raft.Unreachable, f.Stalling = []string{"n2", "n3"}, []string{"n2", "n3"}
+		}},
+		{"this agent stalls", func(f *Facts) {
+			f.Stalling, f.SelfStalls = []string{"n1"}, true
+			f.Disk.Err, f.Sync.Median = context.DeadlineExceeded, time.Second
 		}},
 		{"no way back", func(f *Facts) { f.Peers[1].BackErr = errors.New("dial 10.0.0.1:14747: i/o timeout") }},
 		{"peer too old to be asked", func(f *Facts) {

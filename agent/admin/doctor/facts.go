@@ -33,7 +33,8 @@ type Facts struct {
 	Sites *Sites // nil if no node has a site tag
 	Peers []Peer // the other nodes
 	// Stalling names the nodes, including this one, that are running but stall repeatedly.
-	Stalling []string
+	Stalling   []string
+	SelfStalls bool // this node is among them
 	// WrongClocks lists the voters whose clocks deviate from the cluster's time.
 	WrongClocks []Clock
 	Versions    []Version // one for each node

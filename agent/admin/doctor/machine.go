@@ -1,6 +1,8 @@
 package doctor
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -8,12 +10,17 @@ import (
 	"github.com/ushercluster/usher/agent/base/hint"
 )
 
+// whileStalling replaces the result of a measurement that includes the agent's own stalls.
+const whileStalling = "cannot be measured while this agent stalls"
+
 func disk(f Facts) []api.Line {
 	const check = "disk space"
 	d := f.Disk
 	switch {
 	case d == nil:
 		return f.unknown(check)
+	case f.SelfStalls && errors.Is(d.Err, context.DeadlineExceeded):
+		return one(skipped(check, whileStalling))
 	case d.Err != nil:
 		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed, checkDisk(d.Path)))
 	}
@@ -42,6 +49,8 @@ func syncTime(f Facts) []api.Line {
 	switch {
 	case s == nil:
 		return f.unknown(check)
+	case f.SelfStalls && (errors.Is(s.Err, context.DeadlineExceeded) || s.Median > SyncWarning):
+		return one(skipped(check, whileStalling))
 	case s.Err != nil:
 		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed, checkDisk(s.Path)))
 	}

@@ -260,7 +260,7 @@ func (s State) quorumWarnings() []api.Warning {
 	case !s.Raft.Quorum:
 		return append(out, ClusterWarning(api.WarnNoQuorum, s.noQuorumAdvice(reachable, voters),
 			"no quorum: %d of %d voters reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
-	case voters > 1 && reachable <= voters/2+1 && reachable < voters:
+	case reachable == voters/2+1 && reachable < voters:
 		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "",
 			"%d of %d voters reachable: if one more fails, the cluster loses its quorum", reachable, voters)...)
 	case voters == 2 && s.reachableNonvoter() != "":

@@ -89,8 +89,8 @@ type RaftStatus struct {
 	Term, LastIndex, CommitIndex, AppliedIndex uint64
 	Voters, Nonvoters                          []peer.ID
 	Quorum                                     bool
-	// LastContact is the time since this node last knew that it was up to date. It is zero on the leader, and negative if the node
-	// has never been up to date.
+	// LastContact is the time since this node last knew that it was up to date. It is zero on a leader in contact with a majority, and
+	// negative if the node has never been up to date.
 	LastContact time.Duration
 	ExtraTime   time.Duration // see consensus.Store.ExtraTime
 	Slow        bool          // see consensus.Status

@@ -124,6 +124,17 @@ func (s *Store) majorityContact(voters []peer.ID, now time.Time) time.Time {
 	return times[len(times)/2]
 }
 
+// majoritySilence returns how long this leader has had no response from a majority, or 0 if that is within the shortest timeout. A leader
+// that waits longer may have been replaced, so its state is no longer known to be current.
+func (s *Store) majoritySilence() time.Duration {
+	now := time.Now()
+	silence := min(now.Sub(s.majorityContact(s.voters(), now)), s.electionTimeout())
+	if silence <= s.cfg.Election {
+		return 0
+	}
+	return silence
+}
+
 // responded is called when a node has responded to a Raft request that was sent at the given time.
 func (s *Store) responded(id raft.ServerID, sent time.Time) {
 	s.responses.Store(peer.ID(id), time.Now())
@@ -197,7 +208,11 @@ func (s *Store) standAfter(ctx context.Context, term uint64) error {
 	if err := s.trans.forgetLeader(ctx, 0); err != nil || s.raft.CurrentTerm() != term {
 		return err
 	}
-	if s.raft.State() == raft.Candidate {
+	state := s.raft.State()
+	if state == raft.Leader { // A late vote has won the term after all.
+		return nil
+	}
+	if state == raft.Candidate {
 		if err := s.trans.forgetLeader(ctx, term+1); err != nil {
 			return err
 		}

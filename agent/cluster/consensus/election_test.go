@@ -99,6 +99,9 @@ func TestStallsLengthenTheTimeoutUnlessItIsFixed(t *testing.T) {
 					t.Errorf("with %d fixed nodes, %s keeps its silent leader = %v, want %v", fixed, m.id, kept, !kept)
 				}
 			}
+			if age := l.store.Status().LastContact; fixed == 0 && age < 3*time.Second {
+				t.Errorf("the isolated leader's last contact was %v ago, want at least 3s", age)
+			}
 			c.leader(l.id)
 			c.net.HealAll()
 			c.within(repeatedDelayMemory+time.Second, "the timeout is short again", func() bool { return l.store.ExtraTime() == 0 })
@@ -132,7 +135,7 @@ func TestStallingNodeIsKnownToAllUntilItRecoversOrDies(t *testing.T) {
 		stall(slow)
 		want(2*time.Second, slow.id)
 		c.crash(slow.id)
-		want(stallsHeldFor)
+		want(time.Second)
 		if !strings.Contains(log.String(), "this agent stalled") {
 			t.Errorf("the log is %s, want it to mention the stall", log)
 		}

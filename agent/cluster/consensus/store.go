@@ -302,7 +302,7 @@ func (s *Store) Status() Status {
 		st.LastContact = time.Since(t)
 	}
 	if st.IsLeader {
-		st.LastContact = 0
+		st.LastContact = s.majoritySilence()
 	}
 	for _, srv := range s.servers() {
 		if srv.Suffrage == raft.Voter {

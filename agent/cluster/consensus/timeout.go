@@ -123,7 +123,8 @@ func (s *Store) noteLateTimer(d time.Duration) {
 func (s *Store) Stalling() []peer.ID {
 	out := slices.DeleteFunc(s.otherMembers(), func(id peer.ID) bool {
 		beat, _ := s.pulse.Latest(id)
-		return !beat.Stalls || s.cfg.Now().Sub(beat.Received) >= stallsHeldFor
+		running := s.pulse.Alive(id) && s.cfg.Now().Sub(beat.Received) < stallsHeldFor
+		return !running || !beat.Stalls
 	})
 	if s.stalls.recent().repeated {
 		out = append(out, s.cfg.Self)

@@ -146,6 +146,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	f.WrongClocks = e.wrongClocks(v)
 	for _, id := range e.Store.Stalling() {
 		f.Stalling = append(f.Stalling, nameOf(v, id))
+		f.SelfStalls = f.SelfStalls || id == e.Node.Self
 	}
 	slices.Sort(f.Stalling)
 	return f

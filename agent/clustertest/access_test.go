@@ -331,3 +331,27 @@ func TestPageAsksForThePasswordInTheLastThirdOfASignIn(t *testing.T) {
 		ada.expect("after the first sign-in's end", page, "200")
 	})
 }
+
+func TestOpenApplicationNeverAsksForThePasswordAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTeamCluster(t, "ada")
+		c.putSite("wiki", "wiki.example", "door.https", "true", "sign_in.access", "open")
+		set(t, c.Node(1), "sign_in.life", "6m")
+		time.Sleep(270 * time.Second)
+		c.users["ada"].expect("in the last third of the life", "https://wiki.example/", "200")
+	})
+}
+
+func TestSummaryOfAPathPatternNamesThoseWhomItAdmits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTeamCluster(t, "ada")
+		c.putSite("wiki", "wiki.example", "door.document_patterns", "/{document}", "sign_in.access", "granted")
+		client := c.Node(1).API()
+		c.succeeds(client.PutGrant(t.Context(), "all", api.GrantSpec{Application: "wiki", Path: "/*", To: []string{"group:staff"}}))
+		if got, err := client.Audience(t.Context(), "wiki", "", "/*"); err != nil || !slices.Equal(got.To, []string{"group:staff"}) {
+			t.Errorf("the audience of /* is %+v (%v), want group:staff", got, err)
+		}
+	})
+}

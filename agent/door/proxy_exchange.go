@@ -214,7 +214,9 @@ func (x *exchange) serveOwnPage() bool {
 		x.reply.send(http.StatusOK, "text/plain; charset=utf-8", nil)
 	case toNotFound:
 		if x.req.conn.httpsOnly && !x.set.HTTPS { // An application that this port hides looks like any unknown host.
-			x.refuse(page.UnknownHost)
+			hidden := *page.UnknownHost
+			hidden.Code = page.NotFound.Code // the released code
+			x.refuse(&hidden)
 			break
 		}
 		x.refuse(page.NotFound)

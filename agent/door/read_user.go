@@ -310,7 +310,7 @@ func (d *Door) identifyByPass(r *request) *page.Problem {
 			r.grants = &k.grants
 		}
 		rechecks := !r.began.Before(k.recheck) && r.startsRecheck()
-		renews := !r.began.Before(k.renew) && r.destination() == signin.ForPage
+		renews := !r.signIn.Open && !r.began.Before(k.renew) && r.destination() == signin.ForPage
 		if rechecks || renews {
 			return page.SignInRequired
 		}

@@ -240,6 +240,9 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 		if set = a.find(address); host == "" && a.named[name] != nil {
 			set = a.named[name]
 		}
+		if at := strings.IndexByte(host, '/'); at >= 0 && r.Path+r.Document == "" {
+			r.Path = host[at:]
+		}
 		host, _, _ = strings.Cut(host, "/")
 		if p := a.pathAt([]byte(host), []byte(r.Path)); p != nil && p.set == set && set.Application.StripPrefix {
 			r.Path = r.Path[len(p.path)-1:]

@@ -1,8 +1,10 @@
 package projection
 
 import (
+	"bytes"
 	"cmp"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -86,6 +88,12 @@ func (a *Access) Audience(document, path string) *api.Audience {
 	}
 	const stranger = "\x00" // No grant can name this user.
 	target := (&url.URL{Path: path}).EscapedPath()
+	// A wildcard in the place of a document would be judged as a document with that name, so judge the page above it instead.
+	isPattern := func(name []byte) bool { return bytes.ContainsAny(name, "*?") }
+	if at := strings.IndexAny(path, "*?"); at >= 0 && slices.ContainsFunc(a.Decide(target, "", stranger, nil).Access.Documents, isPattern) {
+		target = (&url.URL{Path: path[:at]}).EscapedPath()
+		out.Varies = true
+	}
 	switch d := a.Decide(target, document, stranger, nil); {
 	case a.Decide(target, document, "", nil).Refused == nil:
 		out.To = []string{fsm.ToAnyone}

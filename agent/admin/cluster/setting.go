@@ -155,7 +155,8 @@ func unreachedWarnings(v fsm.View, keys ...string) (out []string) {
 		if len(names) == len(v.Applications()) && grant.DefaultUnused(v) {
 			text += "; application default serves nothing, so it has no effect on users now"
 		}
-		if fsm.IsApplicationSetting(key) {
+		endsGrants := key == access.SettingAccess && v.Access(v.Application(names[0])) == fsm.AccessGranted
+		if fsm.IsApplicationSetting(key) && !endsGrants {
 			text += "; to change one, run usher application set " + names[0] + " --setting " + key + "=" + plainValue(fsm.TextKey(key).In(v))
 		}
 		out = append(out, text)

@@ -117,7 +117,7 @@ func Within(host, domain string) bool { return strings.HasSuffix("."+host, "."+d
 // RootFor returns the private CA for a lowercase host, or nil. That is the one that has certified it so far, because users trust that
 // one, or else the one with the longest domain.
 func RootFor(v fsm.View, host string) (longest *fsm.Certificate) {
-	present := presentIssuer(v, host)
+	present, row := presentIssuer(v, host), v.Certificate(RowName(host))
 	if IsBareWildcard(host) && present == "" { // Some programs accept a certificate from an earlier release, so that is still renewed.
 		return nil
 	}
@@ -127,6 +127,11 @@ func RootFor(v fsm.View, host string) (longest *fsm.Certificate) {
 	for more := true; more; _, host, more = strings.Cut(host, ".") {
 		root := v.Certificate(RootName(host))
 		if root != nil && (privateIssuer(root) == present || root.Leaf.Directory == replacesPrefix+present) {
+			return root
+		}
+		// A rotation by 0.5.0 does not record which root it replaces, so only the name of the certificate's issuer shows that.
+		unrecorded := root != nil && root.Leaf.Directory == "" && isPrivate(present)
+		if unrecorded && strings.HasSuffix(row.Leaf.Issuer, " for "+host) {
 			return root
 		}
 		longest = cmp.Or(longest, root)

@@ -44,7 +44,7 @@ func (x *flow) challenge() bool {
 	switch x.Dest {
 	case ForPage:
 		if k, _ := x.Current(); known && k != nil {
-			if x.needsRenewal(k) && x.signInAt(x.Return, 1, false) == nil {
+			if renews := !x.Settings.Open && x.needsRenewal(k); renews && x.signInAt(x.Return, 1, false) == nil {
 				return true
 			}
 			if x.Began.Before(k.Recheck) {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -86,7 +87,7 @@ func printApplications(o *output.Printer, all []api.ApplicationStatus) {
 	for _, a := range all {
 		if a.Name != fsm.DefaultApplication || a.Engines > 0 {
 			engines := fmt.Sprintf("%d/%d", a.Healthy, a.Engines)
-			rows = append(rows, []string{a.Name, addressOf(a, len(all)), a.Access, engines, fmt.Sprint(a.Sessions)})
+			rows = append(rows, []string{a.Name, addressOf(a, len(all)), cmp.Or(output.Audience(a.OpenTo), a.Access), engines, fmt.Sprint(a.Sessions)})
 		}
 	}
 	if len(rows) == 0 {

@@ -42,7 +42,7 @@ func PrintAudience(c *command.Call, application, document, path string) error {
 	}
 	what := "application " + application
 	if document == "*" {
-		what = "the documents of " + what
+		document = "" // Most applications have no documents, and their pages open with any grant.
 	} else if document+path != "" {
 		what = document + path + " in " + what
 	}

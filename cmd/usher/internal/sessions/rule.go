@@ -298,7 +298,7 @@ func routeExplain(c *command.Call) error {
 			rules = strings.Join(r.Rules, ", ")
 		}
 		o.Facts("door", output.NodeName(r.Door), "site", r.Site, "application", r.Application, "open to", strings.Join(r.Networks, ", "),
-			"granted by", r.Grant, "not granted", r.Refused, "strategy", r.Strategy, "rules", rules, "moved", moveText(c, r.Moved),
+			"granted by", r.Grant, "refused", r.Refused, "strategy", r.Strategy, "rules", rules, "moved", moveText(c, r.Moved),
 			"verdict", r.Verdict)
 		var rows [][]string
 		for _, e := range r.Engines {

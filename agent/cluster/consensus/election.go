@@ -145,9 +145,13 @@ func (s *Store) responded(id raft.ServerID, sent time.Time) {
 
 // leaderResumed is called with the time between two consecutive requests from the leader of a term.
 func (s *Store) leaderResumed(silence time.Duration) {
-	if !s.pace.patient.Load() {
-		s.noteDelay(silence - s.heartbeats.every)
+	if s.pace.patient.Load() {
+		return
 	}
+	if at := s.pace.switched.Load(); at != nil { // The silence at the slow pace was agreed, and is no delay.
+		silence = min(silence, time.Since(*at))
+	}
+	s.noteDelay(silence - s.heartbeats.every)
 }
 
 // campaign starts an election if a majority would vote for this node, and the given term still has no leader by then.

@@ -45,11 +45,12 @@ func Large(v fsm.View, nodes int) bool {
 
 // pace records with which nodes this node has agreed on the slow pace.
 type pace struct {
-	changed   chan struct{} // signals that repace is due; capacity 1
-	followers sync.Map      // peer.ID -> *slowFollower; empty unless this node is the leader
-	quickened sync.Map      // peer.ID -> time.Time of the last call of quicken
-	patient   atomic.Bool   // this node waits SlowTimeout for a silent leader
-	mu        sync.Mutex    // serializes repace
+	changed   chan struct{}             // signals that repace is due; capacity 1
+	followers sync.Map                  // peer.ID -> *slowFollower; empty unless this node is the leader
+	quickened sync.Map                  // peer.ID -> time.Time of the last call of quicken
+	patient   atomic.Bool               // this node waits SlowTimeout for a silent leader
+	switched  atomic.Pointer[time.Time] // when patient last changed; nil if it never has
+	mu        sync.Mutex                // serializes repace
 }
 
 // slowFollower is the leader's state for a non-voter that has agreed to less frequent heartbeats and entries (the slow pace).
@@ -103,7 +104,9 @@ func (s *Store) repace() {
 	// is older than SlowTimeout.
 	patient := large && links[leader].Theirs && !slices.Contains(voters, s.cfg.Self) && !s.trans.catchUp.active.Load() &&
 		time.Since(s.raft.LastContact()) < SlowTimeout
-	if s.pace.patient.Swap(patient) != patient {
+	if s.pace.patient.Load() != patient {
+		s.pace.switched.Store(new(time.Now()))
+		s.pace.patient.Store(patient)
 		timeout := max(s.leaderTimeout(), s.raftTimeout())
 		s.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.HeartbeatTimeout, rc.ElectionTimeout = timeout, timeout })
 		s.timerChanged.wake()

@@ -293,3 +293,13 @@ func TestNonvotersDoNotDisturbTheLeader(t *testing.T) {
 		})
 	}
 }
+
+func TestHeartbeatThatTheSlowPaceHasHeldBackIsNoDelay(t *testing.T) {
+	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+		c.l.store.pace.quicken(c.last.id)
+		c.within(SlowTimeout, "the fast pace returns", func() bool { return !c.last.store.pace.patient.Load() })
+		if c.last.store.leaderResumed(SlowBeat); c.last.store.ExtraTime() != 0 {
+			t.Errorf("the timeout has grown by %v, want it unchanged", c.last.store.ExtraTime())
+		}
+	})
+}

@@ -2,6 +2,7 @@
 Vagrant.configure("2") do |config|
   config.vm.box_check_update = false
   config.vm.boot_timeout = 900
+  config.ssh.connect_timeout = 180
   config.vm.provider :libvirt do |p|
     p.driver = "qemu"
     p.cpu_mode = "custom"

@@ -80,12 +80,23 @@ type ApplicationStatus struct {
 	Healthy  int    `json:"healthy"` // number of healthy engines
 	Sessions int    `json:"sessions"`
 
+	// Only Client.ApplicationAccess sets these fields.
 	OpenTo *Audience `json:"open_to,omitempty"`
 	Unused bool      `json:"unused,omitempty"` // this is the default application, it has no engine, and another one exists
 }
 
 // ApplicationStatus lists the state of all applications, with the default one last.
+// It leaves OpenTo and Unused unset, because programs compare the items with ==.
 func (c *Client) ApplicationStatus(ctx context.Context, opts ...Option) (List[ApplicationStatus], error) {
+	all, err := c.ApplicationAccess(ctx, opts...)
+	for i := range all.Items {
+		all.Items[i].OpenTo, all.Items[i].Unused = nil, false
+	}
+	return all, err
+}
+
+// ApplicationAccess is like ApplicationStatus, but also says who can open each application.
+func (c *Client) ApplicationAccess(ctx context.Context, opts ...Option) (List[ApplicationStatus], error) {
 	return get[List[ApplicationStatus]](ctx, c, "/v1/application-status", opts)
 }
 

@@ -174,7 +174,7 @@ func (c *teamCluster) includes(a api.Audience, user string) bool {
 
 // compareStartPages checks the list of applications against a request for each start page.
 func (c *teamCluster) compareStartPages(seed int) {
-	all, err := c.Node(1).API().ApplicationStatus(c.T.Context())
+	all, err := c.Node(1).API().ApplicationAccess(c.T.Context())
 	testkit.OK(c.T, err)
 	for _, a := range all.Items[:2] {
 		for user, v := range c.users {

@@ -29,7 +29,7 @@ func (v *request) AudienceText(a *api.Audience) string {
 }
 
 func (v *request) knownApplications() (grant.Applications, error) {
-	all, err := v.api.ApplicationStatus(v.ctx())
+	all, err := v.api.ApplicationAccess(v.ctx())
 	return grant.ApplicationsIn(all.Items), err
 }
 

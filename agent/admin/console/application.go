@@ -23,7 +23,7 @@ type applicationPage struct {
 func application(v *request) (*pageModel, error) {
 	name := v.r.PathValue("application")
 	p := &applicationPage{tablesPage: tablesPage{request: v}, Application: api.Application{Name: name}}
-	status, err := v.api.ApplicationStatus(v.ctx())
+	status, err := v.api.ApplicationAccess(v.ctx())
 	if err == nil && name != fsm.DefaultApplication {
 		p.Application, err = v.api.Application(v.ctx(), name)
 	}

@@ -17,7 +17,7 @@ func applications(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	status, err := v.api.ApplicationStatus(v.ctx())
+	status, err := v.api.ApplicationAccess(v.ctx())
 	if err != nil {
 		return nil, err
 	}

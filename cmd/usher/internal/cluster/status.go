@@ -44,7 +44,7 @@ func statusRun(c *command.Call) error {
 		}
 		// The status is useful without these, which an older agent or a limited token may not provide.
 		cluster, _ = command.Invoke(c, c.API.Cluster, api.Stale())
-		applications, _ = command.Invoke(c, c.API.ApplicationStatus, api.Stale())
+		applications, _ = command.Invoke(c, c.API.ApplicationAccess, api.Stale())
 	}
 	return c.Print(s, func(o *output.Printer) {
 		o.StaleNotice(s)

@@ -19,7 +19,7 @@ import (
 
 // KnownApplications returns the cluster's applications, or none if they cannot be read.
 func KnownApplications(c *command.Call) grant.Applications {
-	all, _ := command.Invoke(c, c.API.ApplicationStatus)
+	all, _ := command.Invoke(c, c.API.ApplicationAccess)
 	return grant.ApplicationsIn(all.Items)
 }
 

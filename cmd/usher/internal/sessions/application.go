@@ -270,7 +270,7 @@ func applicationList(c *command.Call) error {
 func applicationStatuses(c *command.Call) map[string]api.ApplicationStatus {
 	out := map[string]api.ApplicationStatus{}
 	if c.CLI.String("output") != command.FormatJSON {
-		l, _ := command.Invoke(c, c.API.ApplicationStatus)
+		l, _ := command.Invoke(c, c.API.ApplicationAccess)
 		for _, s := range l.Items {
 			out[s.Name] = s
 		}

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -123,6 +124,7 @@ func playRestartHistory(t *testing.T, seed uint64, planned bool) map[string]bool
 			if b.Get("/"); b.Get("/").echo.Node != "n2" {
 				t.Fatalf("the %s did not begin on n2", name)
 			}
+			b.session = b.Get("/").session()
 			users[name] = b
 			do(name, b)
 		}
@@ -132,13 +134,16 @@ func playRestartHistory(t *testing.T, seed uint64, planned bool) map[string]bool
 	time.Sleep(65 * time.Second)
 	begin("idle", func(string, browser) {})
 	pages := 0
+	var reconnects sync.WaitGroup
 	begin("watching", func(_ string, b browser) {
 		if seed%3 == 0 { // Without an open page, only the jobs delay the restart.
 			return
 		}
 		ws, _ := b.dialEcho()
-		ws.CloseRead(t.Context())
-		t.Cleanup(func() { _ = ws.CloseNow() })
+		reconnects.Go(func() { // as a page does as soon as its WebSocket closes
+			<-ws.CloseRead(t.Context()).Done()
+			b.Get("/")
+		})
 		pages++
 	})
 	jobs := make(chan bool, len(applications))
@@ -173,13 +178,17 @@ func playRestartHistory(t *testing.T, seed uint64, planned bool) map[string]bool
 	time.Sleep(time.Second)
 	n2.Start()
 	n2.WaitReady()
+	reconnects.Wait()
 	awaitStates(c, n1, time.Minute, "n1 active, n2 active, n3 active")
 	c.Settle()
 	if got, err := n1.API().Installation(t.Context(), "n2"); planned && (err != nil || got.Disconnected != pages) {
 		t.Errorf("the restart counted %d disconnected pages (%v), want %d", got.Disconnected, err, pages)
 	}
 	for name, b := range users {
-		outcomes["the "+name+" reaches their work"] = hasWork(name) && b.Get("/").echo.Node == "n2"
+		got := b.Get("/")
+		outcomes["the "+name+" reaches their work"] = hasWork(name) && got.echo.Node == "n2"
+		// A new session would often be placed on n2 too, because that is then the least loaded.
+		outcomes["the "+name+" keeps their session"] = got.session() == b.session
 	}
 	return outcomes
 }

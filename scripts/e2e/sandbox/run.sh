@@ -199,8 +199,8 @@ inside() {
     --engine "app=https://127.0.0.1:9" --engine-probe 'app=HEAD /healthz 200' --engine-process app=app.service \
     --engine-tls-name app=app.example --engine-ignore-cluster --extra-network 192.0.2.0/24 \
     --engine-ca "$data/ca.pem" --engine-secret-file "$work/secret"
-  # Fail if the help lists an option that was not tested above. --service is for Windows.
-  if "$binary" agent --help | grep -oE '^  --[a-z-]+' | tr -d ' ' | sort -u | grep -vxF -e --print-config -e --service -f "$work/tried"; then
+  # Fail if the help lists an option that was not tested above. --service is for Windows, and --dev never runs as a service.
+  if "$binary" agent --help | grep -oE '^  --[a-z-]+' | tr -d ' ' | sort -u | grep -vxF -e --print-config -e --service -e --dev -f "$work/tried"; then
     die "these options were not tried: add them"
   fi
 }

@@ -74,7 +74,8 @@ func successorOf(gone EngineNode, nodes []EngineNode, least Ability, room bool) 
 				hasAll = hasAll && n.Duties[d] != Unable
 			}
 		}
-		if fits := servesOne && (hasAll || !room); fits && able > most {
+		hasEnough := hasAll || !room
+		if servesOne && hasEnough && able > most {
 			best, most = i, able
 		}
 	}
@@ -130,7 +131,8 @@ func Vacancies(nodes []EngineNode) (out []Vacancy) {
 			// Without the proof, an application that is broken everywhere would move to whichever node recovers first.
 			broken := best[d] == Failed && n.Duties[d] == Proven
 			// An operator's standby only stands in for another node. Otherwise usher node standby would be undone at once.
-			if wanted := n.Waits || owed[d]; wanted && (abandoned || broken) {
+			wanted := n.Waits || owed[d]
+			if wanted && (abandoned || broken) {
 				out = append(out, Vacancy{d, n})
 			}
 		}

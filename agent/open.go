@@ -175,9 +175,11 @@ func (a *Agent) openClusterPort(ctx context.Context, dir *pki.Dir, addresses *ad
 	if err != nil { // Most nodes never need them.
 		n.Log.Warn().Err(err).Msg("cannot read the addresses that were saved when this node joined")
 	}
+	// The cached state may still be set aside as rolled back. If this node's copy has run elsewhere, the others then dial only that.
+	a.nodes.Saved = a.nodes.Contacts()
 	// The others already dial the address of the join. If that is wrong, gossip from this node would only hide that it has failed.
 	if a.advertise != joinedAt {
-		a.nodes.Saved = others
+		a.nodes.Saved = append(a.nodes.Saved, others...)
 	}
 	calls := rpc.NewClient(a.nodes.DialFunc(transport.ProtoAPI), n.View)
 	a.calls, a.guard.Calls, a.guard.Port = calls, calls, a.port

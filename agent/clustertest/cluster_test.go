@@ -466,21 +466,34 @@ func TestCentralRoleMovesOnRequestAtAnyNode(t *testing.T) {
 
 func TestNodeWithRolledBackDataDirectoryCatchesUp(t *testing.T) {
 	t.Parallel()
+	t.Run("in place", func(t *testing.T) { rollBackNode(t, 3, false) })
+	t.Run("after an abandoned move", func(t *testing.T) { rollBackNode(t, 3, true) })
+	t.Run("after an abandoned move of the first node", func(t *testing.T) { rollBackNode(t, 1, true) })
+}
+
+func rollBackNode(t *testing.T, number int, moves bool) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		n := c.Node(3)
+		n := c.Node(number)
+		original := n.Host.IP()
+		n.Config.Cluster.Join = nil
 		time.Sleep(12 * time.Second)
 
 		// Copy the data directory, and then make a change that the copy lacks.
 		n.Stop()
 		saved := t.TempDir()
 		testkit.OK(t, os.CopyFS(saved, os.DirFS(n.Config.DataDir)))
+		if moves {
+			n.moveTo("10.0.5.1")
+		}
 		n.Start()
 		n.WaitReady()
 		set(t, n, "session.scope", "document")
 
 		// Put the copy back. CopyFS widens the permissions, so they are restored too.
 		n.Stop()
+		n.moveTo(original)
 		testkit.OK(t, os.RemoveAll(n.Config.DataDir))
 		testkit.OK(t, os.CopyFS(n.Config.DataDir, os.DirFS(saved)))
 		err := filepath.WalkDir(n.Config.DataDir, func(path string, d fs.DirEntry, err error) error {

@@ -29,7 +29,7 @@ type Dialer struct {
 	Port      *transport.Port
 	Advertise string   // this node's address
 	Join      []string // addresses given with --join
-	Saved     []string // addresses of other nodes when this one joined, if its own has changed since
+	Saved     []string // addresses of other nodes, for as long as this one has no state
 
 	gossip   atomic.Pointer[membership.Membership]
 	mu       sync.Mutex

@@ -38,7 +38,7 @@ func Fields() []Field {
 func nodeFields() []Field {
 	return []Field{
 		{Key: "data_dir", Flag: "data-dir", Env: "USHER_DATA_DIR", Value: "DIR",
-			Help:    "directory for the node's identity, Raft log and caches",
+			Help:    "directory for the node's identity, Raft log and caches; under systemd, add another one to ReadWritePaths",
 			pointer: func(c *Config) any { return &c.DataDir }},
 		{Key: "snapshot_dir", Flag: "snapshot-dir", Env: "USHER_SNAPSHOT_DIR", Value: "DIR",
 			Help:    "directory for the node's automatic snapshots; by default snapshots/ in the data directory",

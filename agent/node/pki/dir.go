@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/acl"
@@ -42,7 +43,7 @@ func OpenDir(path string) (*Dir, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := makeDir(path); err != nil {
-			return nil, fmt.Errorf("create data directory: %w", err)
+			return nil, fmt.Errorf("create data directory: %w", explainReadOnly(err, path))
 		}
 	case err != nil:
 		return nil, fmt.Errorf("open data directory: %w", err)
@@ -50,7 +51,7 @@ func OpenDir(path string) (*Dir, error) {
 		return nil, fmt.Errorf("open data directory: %s is not a directory", path)
 	case othersHaveAccess(info.Mode()):
 		if err := restrictEmptyDir(path, info.Mode()); err != nil {
-			return nil, fmt.Errorf("open data directory: %w", err)
+			return nil, fmt.Errorf("open data directory: %w", explainReadOnly(err, path))
 		}
 	default:
 		if err := restrictByList(path); err != nil {
@@ -412,7 +413,7 @@ func (d *Dir) Lock() (*Lock, error) {
 	path := d.file(datadir.Lock)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("lock data directory: %w", err)
+		return nil, fmt.Errorf("lock data directory: %w", explainReadOnly(err, d.path))
 	}
 	if err := tryLock(f); err != nil {
 		pid := readPID(f)
@@ -467,4 +468,12 @@ func readPID(f *os.File) int {
 		return 0
 	}
 	return pid
+}
+
+// explainReadOnly adds the usual remedy to the error of a read-only file system, which is how systemd's sandbox appears to the agent.
+func explainReadOnly(err error, dir string) error {
+	if !errors.Is(err, syscall.EROFS) {
+		return err
+	}
+	return fmt.Errorf("%w; under systemd, the directory must exist, and the unit needs ReadWritePaths=%s (systemctl edit usher)", err, dir)
 }

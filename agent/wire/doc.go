@@ -8,5 +8,6 @@
 //   - trunk: multiplexes many connections between two agents over one
 //   - tunnel: relays WebSockets
 //   - gzipped: the headers of responses that a proxy compresses
+//   - resume: Shiny sessions that outlast their page's connection
 //   - wiretest: a corpus of malformed requests, for tests
 package wire

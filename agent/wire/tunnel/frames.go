@@ -54,6 +54,9 @@ func (s *frameScanner) opcode() byte { return s.first & 0x0f }
 // control reports whether the current frame is a control frame.
 func (s *frameScanner) control() bool { return s.first&0x08 != 0 }
 
+// heartbeat reports whether the current frame is an empty one from the server, whose frames have no mask.
+func (s *frameScanner) heartbeat() bool { return s.got != 1 && s.second == 0 }
+
 // scan consumes bytes from p up to the next event and returns their number. masked says whether frames must be masked: a client's
 // must be, and a server's must not (RFC 6455 5.1).
 func (s *frameScanner) scan(p []byte, masked bool) (n int, ev frameEvent, err error) {

@@ -571,3 +571,24 @@ func TestCloseDeadlineOnlyMovesEarlier(t *testing.T) {
 		t.Errorf("after a half-close the deadline is %v, want %v", time.Unix(0, f.finishBy), now.Add(linger))
 	}
 }
+
+// responseTimes is an Observer.
+type responseTimes chan time.Duration
+
+func (c responseTimes) Replied(_, asked, now int64) { c <- time.Duration(now - asked) }
+
+func TestEmptyMessageFromTheEngineIsNoReply(t *testing.T) {
+	times := make(responseTimes, 2)
+	inMemory(t, Config{Observer: times}, func(r *memoryTunnel) {
+		r.send(r.browser, clientText)
+		r.expect(r.engine, clientText)
+		for _, message := range [][]byte{frame(false, 0x81, nil), serverText} {
+			time.Sleep(time.Second)
+			r.send(r.engine, message)
+			r.expect(r.browser, message)
+		}
+		if got := <-times; got != 2*time.Second {
+			r.Errorf("the response time is %s, want 2s", got)
+		}
+	})
+}

@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/library/home"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/wire/resume"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -41,7 +42,7 @@ func (a *Agent) newDrainer(r *running) *drainer {
 	d := &drainer{Node: a.node, door: r.door, directory: r.projection.Directory, countDoor: r.backend.countDoor, homes: r.homes}
 	d.restart = &restart.Restarter{
 		Node: a.node, Boot: a.guard.Boot.Number, Binary: a.opts.Binary, File: filepath.Join(a.cfg.DataDir, datadir.LastRestart),
-		Ready: a.ready, Exit: make(chan struct{}), Engines: a.engines.All, Drained: d.drained, Pages: r.door.Streams,
+		Ready: a.ready, Exit: make(chan struct{}), Engines: a.engines.All, Drained: d.drained, Pages: r.backend.streamsToCut,
 		Spare: func(ctx context.Context) bool {
 			return len(r.store.Status().Voters) <= 2 || r.central.WhyNeeded(ctx, a.node.Self) == ""
 		},
@@ -95,12 +96,12 @@ func (d *drainer) drained(v fsm.View, revision uint64) bool {
 	if dir := d.directory(); v.Cached() || dir == nil || dir.Revision < revision {
 		return false
 	}
-	return d.countDoor().Wait == 0 && len(v.HomesOn(d.Self)) == 0 && d.awaited(v) == 0
+	return d.countDoor().Wait == 0 && d.homes.MustMove(v) == 0 && d.awaited(v) == 0
 }
 
 // closedTabAfter is how long a session must be idle after its last WebSocket before its tab counts as closed. It allows for a page that
 // reconnects.
-const closedTabAfter = 2 * time.Minute
+const closedTabAfter = resume.Grace
 
 // due returns a function that reports whether the drain must end a session now, or nil if nothing is draining. That is so after the
 // deadline, and for a closed tab of an application that keeps no work without one.

@@ -16,7 +16,8 @@ func (d *drainer) keepsEngine(v fsm.View, name string) bool {
 	if planned := v.Restart(d.Self); planned == nil || !planned.Exit {
 		return false
 	}
-	restartsToo := slices.ContainsFunc(d.restart.Engines(), func(e *engine.Engine) bool { return e.Name() == name && e.RunsApps() })
+	runsApps := slices.ContainsFunc(d.restart.Engines(), func(e *engine.Engine) bool { return e.Name() == name && e.RunsApps() })
+	restartsToo := runsApps && !v.KeepsApps(d.Self)
 	return !restartsToo && d.directory().KeepsWork(peer.MakeEngineID(d.Self, name))
 }
 
@@ -24,7 +25,7 @@ func (d *drainer) keepsEngine(v fsm.View, name string) bool {
 func (d *drainer) keeps(v fsm.View, s session.Info) bool {
 	return d.keepsEngine(v, s.Engine.Name()) && !slices.ContainsFunc(s.Documents, func(document string) bool {
 		home := d.homes.Route(document)
-		return home != nil && home.Node == d.Self
+		return home != nil && home.Node == d.Self && !d.homes.Stays(document)
 	})
 }
 
@@ -34,7 +35,7 @@ func (d *drainer) awaited(v fsm.View) (n int) {
 		switch {
 		case !d.keepsEngine(v, l.Name):
 			n += l.Sessions
-		case len(v.HomesOn(d.Self)) > 0:
+		case d.homes.MustMove(v) > 0:
 			n += len(d.sessions(func(s session.Info) bool { return s.Engine.Name() == l.Name && !d.keeps(v, s) }))
 		}
 	}

@@ -82,6 +82,14 @@ func (b *backend) countDoor() *api.DoorCount {
 	if d.advance(v.Node(b.Self), dir != nil && dir.Avoided, lag, now) {
 		b.door.RetireConnections()
 	}
-	streams := b.door.Streams()
+	streams := b.streamsToCut()
 	return &api.DoorCount{Streams: streams, Wait: api.Duration(d.wait(streams, now))}
+}
+
+// streamsToCut counts the pages and transfers that would end if this node's drain were complete now.
+func (b *backend) streamsToCut() int {
+	if b.View().KeepsApps(b.Self) {
+		return max(b.door.Streams()-b.door.ResumableStreams(), 0)
+	}
+	return b.door.Streams()
 }

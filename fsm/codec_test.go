@@ -53,6 +53,7 @@ func samples() []Command {
 		&DrainNode{ID: "i", If: 1, Until: 2, Reason: "r", Then: peer.StateStandby},
 		&EndDrain{ID: "i", Drain: 3},
 		&DrainForRestart{ID: "i", If: 1, Until: 2, Reason: "r", Exit: true},
+		&RestartAgent{ID: "i", If: 1, Until: 2, Reason: "r"},
 		&EndRestart{ID: "i", Restart: 3},
 		&RemoveNode{ID: "i"},
 		&RenameCluster{Name: "n"},

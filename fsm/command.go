@@ -147,6 +147,7 @@ const (
 
 	KindDrainForRestart Kind = 150
 	KindEndRestart      Kind = 151
+	KindRestartAgent    Kind = 152
 
 	KindRecordDeployment Kind = 156
 
@@ -350,6 +351,7 @@ func kinds() map[Kind]info {
 
 		KindDrainForRestart: {"node.restart", levelRestarts, ByOperator, RoleOperator, func() Command { return new(DrainForRestart) }},
 		KindEndRestart:      {"node.restarted", levelRestarts, ByAgent, "", func() Command { return new(EndRestart) }},
+		KindRestartAgent:    {"node.restart-agent", levelKeepApps, ByOperator, RoleOperator, func() Command { return new(RestartAgent) }},
 
 		KindReplaceRecoveryKey: {"recovery-key.replace", levelRecoveryKey, ByOperator, RoleAdmin,
 			func() Command { return new(ReplaceRecoveryKey) }},

@@ -20,6 +20,7 @@ func TestLevel13CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.laterSettings(13)
 	r.toLevel(13)
 	r.laterSettings(13)
+	r.restartOfAgent()
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {
 		r.keep()

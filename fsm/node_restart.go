@@ -1,9 +1,16 @@
 package fsm
 
-import "github.com/ushercluster/usher/fsm/peer"
+import (
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
 
 // levelRestarts is the feature level that added planned restarts and former nodes.
 const levelRestarts = 12
+
+// levelKeepApps is the feature level that added restarts of the agent alone.
+const levelKeepApps = 13
 
 // Restart records that a node is draining for a restart. The row exists until the node has started again and its engines are healthy,
 // or until its state is set in another way.
@@ -14,6 +21,23 @@ type Restart struct {
 	Then   peer.State // the state to which the node returns
 	Reason string     // the reason for that state
 	Exit   bool       // the agent exits once it is drained, and its supervisor starts it again
+
+	KeepApps bool // the engine for apps keeps running, with its sessions and homes
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (r *Restart) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, r, "Exit") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (r *Restart) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Restart
+	d.MustDecode((*plain)(r))
+}
+
+// KeepsApps reports whether a node drains for a restart during which its apps keep running.
+func (v View) KeepsApps(id peer.ID) bool {
+	r := v.Restart(id)
+	return r != nil && r.KeepApps
 }
 
 // Restart returns the planned restart of a node, or nil.
@@ -36,7 +60,9 @@ func (c *DrainForRestart) auditSummary() (string, string) {
 	return string(c.ID), "draining until its next start"
 }
 
-func (c *DrainForRestart) apply(t *tx) *Error {
+func (c *DrainForRestart) apply(t *tx) *Error { return c.plan(t, false) }
+
+func (c *DrainForRestart) plan(t *tx, keepApps bool) *Error {
 	old := get[*Node](t.txn, tableNodes, string(c.ID))
 	if old == nil {
 		return t.noNode(string(c.ID))
@@ -47,7 +73,7 @@ func (c *DrainForRestart) apply(t *tx) *Error {
 			return refuse(CodeConflict, "node %s is still restarting: wait for it, or end that with: usher node activate %s", name, name)
 		}
 	}
-	row := &Restart{Meta: t.fresh(), ID: c.ID, Boot: old.Boot, Then: old.State, Reason: old.StateReason, Exit: c.Exit}
+	row := &Restart{Meta: t.fresh(), ID: c.ID, Boot: old.Boot, Then: old.State, Reason: old.StateReason, Exit: c.Exit, KeepApps: keepApps}
 	if earlier := get[*Restart](t.txn, tableRestarts, string(c.ID)); earlier != nil {
 		row.Then, row.Reason = earlier.Then, earlier.Reason
 	} else if d := get[*Drain](t.txn, tableDrains, string(c.ID)); d != nil {
@@ -59,6 +85,24 @@ func (c *DrainForRestart) apply(t *tx) *Error {
 	}
 	t.put(tableRestarts, row)
 	return nil
+}
+
+// RestartAgent is like DrainForRestart with Exit, but the node's apps keep running.
+type RestartAgent struct {
+	ID     peer.ID
+	If     Match
+	Until  Stamp
+	Reason string
+}
+
+func (*RestartAgent) kind() Kind { return KindRestartAgent }
+func (c *RestartAgent) auditSummary() (string, string) {
+	return string(c.ID), "draining, then restart; its apps keep running"
+}
+
+func (c *RestartAgent) apply(t *tx) *Error {
+	drain := DrainForRestart{ID: c.ID, If: c.If, Until: c.Until, Reason: c.Reason, Exit: true}
+	return drain.plan(t, true)
 }
 
 // EndRestart is sent by a node that has started again and whose engines are healthy. Restart is the revision that planned the restart,

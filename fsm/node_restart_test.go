@@ -24,3 +24,15 @@ func (r *recorder) restarts(t *testing.T) {
 		t.Error("a restart is still planned after the node's state was set, want it canceled")
 	}
 }
+
+// restartOfAgent plans a restart that keeps the apps, and replaces it with one that does not.
+func (r *recorder) restartOfAgent() {
+	id := r.f.View().Nodes()[0].ID
+	r.no(&RestartAgent{ID: "unknown"})
+	r.ok(&RestartAgent{ID: id, Reason: "upgrade"})
+	kept := r.f.View().KeepsApps(id)
+	if r.ok(&DrainForRestart{ID: id, Exit: true}); !kept || r.f.View().KeepsApps(id) {
+		r.t.Error("want the apps to be kept only while the latest plan says so")
+	}
+	r.ok(&RestartAgent{ID: id})
+}

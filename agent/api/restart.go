@@ -16,6 +16,7 @@ type PlannedRestart struct {
 	Boot      uint64     `json:"boot"`      // the node has restarted once Node.Boot is higher
 	Then      peer.State `json:"then"`      // the state to which it returns
 	Automatic bool       `json:"automatic"` // the agent exits when it is drained
+	KeepApps  bool       `json:"keep_apps,omitempty"`
 }
 
 // RestartSpec is the body of POST /v1/nodes/{id}/restart.
@@ -23,6 +24,8 @@ type RestartSpec struct {
 	// Deadline is how long the drain waits for sessions to end. Zero means DefaultRestartDeadline. Task runs are always waited for.
 	Deadline Duration `json:"deadline,omitzero"`
 	Reason   string   `json:"reason,omitempty"`
+	// KeepApps restarts only the agent. The engine for apps restarts when it next has no users.
+	KeepApps bool `json:"keep_apps,omitempty"`
 }
 
 // Installation describes the binary that a restart of a node would start.

@@ -21,11 +21,12 @@ import (
 type savingEngine struct {
 	data string
 
-	mu    sync.Mutex
-	lock  *os.File // nil unless the app runs
-	list  string
-	exits int
-	until time.Time // the app does not exit before this time
+	mu       sync.Mutex
+	lock     *os.File // nil unless the app runs
+	list     string
+	exits    int
+	retiring string
+	until    time.Time // the app does not exit before this time
 }
 
 func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -34,7 +35,7 @@ func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	switch file := filepath.Join(e.data, "sales", "list"); strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix) {
 	case "load":
-		json.NewEncoder(w).Encode(engine.Report{Version: 1, ListTag: "1", Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data}})
+		json.NewEncoder(w).Encode(engine.Report{Version: 1, ListTag: "1", Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data, Retiring: e.retiring}})
 	case "documents":
 		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Discards: true}}})
 	case "trial":
@@ -48,6 +49,11 @@ func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		e.list += "x"
 		w.Header().Set("List", e.list)
+	case "/doc/sales/websocket/":
+		serveLink(w, r)
+	case "retire":
+		e.retiring = "v1"
+		w.WriteHeader(http.StatusNoContent)
 	case "unload":
 		if e.lock != nil && !time.Now().Before(e.until) {
 			os.WriteFile(file, []byte(e.list), 0o600)

@@ -19,9 +19,19 @@ const longTransfer = 1 << 20
 type draining struct {
 	streams    atomic.Int64  // the number of its users' responses without a length and long transfers
 	sockets    atomic.Int64  // the number of WebSockets, whichever door they came through
+	resumable  atomic.Int64  // how many of them their pages can replace
 	probed     atomic.Bool   // a load balancer has requested the status page with drainParameter
 	generation atomic.Uint32 // counts the calls of RetireConnections; older connections are closed after a request
 }
+
+func (d *draining) countSocket(resumable bool, change int64) {
+	if d.sockets.Add(change); resumable {
+		d.resumable.Add(change)
+	}
+}
+
+// ResumableStreams returns how many of Streams would continue after a restart of the agent, if their apps kept running.
+func (d *Door) ResumableStreams() int { return int(d.draining.resumable.Load()) }
 
 // Streams counts what would be cut if the agent exited now: the WebSockets, event streams, long transfers and slow requests at this door
 // and at the local engines. A request is slow if an earlier call has already found it in progress, so call Streams every second.

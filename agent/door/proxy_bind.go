@@ -35,6 +35,9 @@ func (x *exchange) bind(ctx context.Context) (balancer.Binding, *page.Problem) {
 
 // open places a new session for a browser that has none.
 func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+	if x.resumes() {
+		return balancer.Binding{}, page.PageEnded
+	}
 	former, pr := x.formerEngine(ctx, x.cookies.previous(), tried)
 	if pr != nil {
 		return balancer.Binding{}, pr
@@ -75,6 +78,9 @@ func (x *exchange) openBeside(ctx context.Context, other balancer.Binding, tried
 
 // reopen replaces a session that has ended. All requests with the old cookie get the same new session.
 func (x *exchange) reopen(ctx context.Context, over balancer.Binding, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+	if x.resumes() {
+		return over, page.PageEnded
+	}
 	if over.Keyed() {
 		return x.findKey(ctx, over.Key, tried)
 	}
@@ -102,6 +108,8 @@ func (x *exchange) relocate(
 	ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID,
 ) (balancer.Binding, *page.Problem) {
 	switch {
+	case x.resumes():
+		return b, x.refuseResume(b.Engine, why)
 	case b.Keyed(): // another door may have placed the key already
 		return x.findKey(ctx, b.Key, tried)
 	case b.Trace.Returns(): // the former engine had no reservation, and other requests may have been sent there too

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/wire/h2"
+	"github.com/ushercluster/usher/agent/wire/resume"
 	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -29,6 +30,7 @@ type proxiedWebSocket struct {
 	document  string         // the session's document; set only if the engine is remote
 	lease     *session.Lease // nil unless the engine is local
 	user      bool           // the request is a user's, not another agent's
+	resumable bool           // its page can replace it
 	began     time.Time
 	line      *accessLine // nil if the request is not logged
 	warn      func()      // called shortly before the idle timeout; may be nil
@@ -65,6 +67,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	if hold := p.req.set.hold(); hold > time.Minute/2 {
 		patience = max(patience, 2*hold)
 	}
+	g.resumable = resp.Header[resume.Header] != nil
 	g.enter()
 	d.tunnels.Start(tunnel.Config{
 		Client: cc, Server: resp.Conn, ClientBuffered: early, ServerBuffered: slices.Clone(resp.Buffered),
@@ -78,7 +81,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 func (ws *proxiedWebSocket) enter() {
 	ws.d.active.enter()
 	ws.d.metrics.websockets.Inc()
-	ws.d.draining.sockets.Add(1)
+	ws.d.draining.countSocket(ws.resumable, 1)
 	if ws.user {
 		ws.d.metrics.inFlight.Inc()
 	}
@@ -93,8 +96,8 @@ func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
 		ws.admission.end = func() { w.Shutdown(session.CloseServiceRestart, session.CloseGrace) }
 		ws.d.admissions.add(ws.admission)
 	}
-	if ws.lease != nil && !ws.d.owner.Attach(ws.lease.Session, w) {
-		w.Shutdown(session.CloseServiceRestart, session.CloseGrace)
+	if ws.lease != nil && !ws.d.owner.Attach(ws.lease.Session, ws.forSession()) {
+		ws.forSession().Shutdown(session.CloseServiceRestart, session.CloseGrace)
 	}
 }
 
@@ -106,11 +109,11 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	d.sockets.remove(ws.w)
 	d.admissions.remove(ws.admission)
 	if ws.lease != nil {
-		d.owner.Detach(ws.lease.Session, ws.w)
+		d.owner.Detach(ws.lease.Session, ws.forSession())
 		ws.lease.End()
 	}
 	d.metrics.websockets.Dec()
-	d.draining.sockets.Add(-1)
+	d.draining.countSocket(ws.resumable, -1)
 	if !errors.Is(err, tunnel.ErrClosed) {
 		d.recordTruncated(ws.engine, "answer_cut", err)
 	}

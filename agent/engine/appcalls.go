@@ -23,6 +23,8 @@ type AppsReport struct {
 
 	StandardKinds bool `json:"standard_kinds,omitempty"` // see api.AppsEngine
 	OwnHosts      bool `json:"own_hosts,omitempty"`      // likewise
+
+	Retiring string `json:"retiring,omitempty"` // after POST retire, the engine's version
 }
 
 // TrialRequest is the body of POST trial. The first request with an ID begins a trial start, and later ones return its state.
@@ -149,8 +151,21 @@ func (e *Engine) RunsApps() bool {
 }
 
 // Exit makes the call POST exit, after which the engine stops its apps and systemd starts it again. ctx must have a deadline.
-func (e *Engine) Exit(ctx context.Context) error {
-	resp, err := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + "exit", secret: true})
+func (e *Engine) Exit(ctx context.Context) error { return e.order(ctx, "exit") }
+
+// Retire is like Exit, but the engine waits until it has no users.
+func (e *Engine) Retire(ctx context.Context) error { return e.order(ctx, "retire") }
+
+// Retiring returns the version of an engine that waits to exit, or "".
+func (e *Engine) Retiring() string {
+	if report := e.Status().Report; report != nil && report.Apps != nil {
+		return report.Apps.Retiring
+	}
+	return ""
+}
+
+func (e *Engine) order(ctx context.Context, call string) error {
+	resp, err := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + call, secret: true})
 	if err == nil && resp.status != http.StatusNoContent {
 		err = fmt.Errorf("the engine returned status %d", resp.status)
 	}

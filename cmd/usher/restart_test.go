@@ -72,6 +72,12 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 		said, want string
 	}{
 		{"--all --yes", func(*restartingAPI) {}, 0, "3 nodes restarted; 6 open pages disconnected", "abc"},
+		{"--all --keep-apps --yes", func(*restartingAPI) {}, 1, "omit the flag for this upgrade", ""},
+		{"--all --keep-apps --yes", func(r *restartingAPI) { // b is already draining without the flag
+			r.on("GET /v1/cluster", api.Cluster{FeatureLevel: 13})
+			r.nodes["b"].Restart = &api.PlannedRestart{Boot: 1, Automatic: true}
+			r.nodes["b"].Boot = 1
+		}, 0, "3 nodes restarted", "bac"},
 		{"b --yes", func(*restartingAPI) {}, 0, "1 node restarted", "b"},
 		{"--all", func(*restartingAPI) {}, 2, "restart a, then b, then c, and raise the feature level", ""},
 		{"b", func(r *restartingAPI) {

@@ -63,8 +63,10 @@ func (h *handlers) restartNode(c *rest.Call, in api.RestartSpec) (api.Node, erro
 			"correct that, or drain the node and restart its agent yourself")
 	}
 	c.RestartTimeout()
-	return h.changeNode(c, n.ID, &fsm.DrainForRestart{
-		ID: n.ID, If: c.Condition.Match, Reason: cmp.Or(in.Reason, "restart"), Exit: true,
-		Until: fsm.StampOf(c.Now().Add(cmp.Or(in.Deadline.D(), api.DefaultRestartDeadline))),
-	})
+	reason := cmp.Or(in.Reason, "restart")
+	until := fsm.StampOf(c.Now().Add(cmp.Or(in.Deadline.D(), api.DefaultRestartDeadline)))
+	if in.KeepApps {
+		return h.changeNode(c, n.ID, &fsm.RestartAgent{ID: n.ID, If: c.Condition.Match, Until: until, Reason: reason})
+	}
+	return h.changeNode(c, n.ID, &fsm.DrainForRestart{ID: n.ID, If: c.Condition.Match, Until: until, Reason: reason, Exit: true})
 }

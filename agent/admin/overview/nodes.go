@@ -40,7 +40,7 @@ func nodeOf(s *State, n *fsm.Node, rules engineRules) api.Node {
 			out.StateThen = d.Then
 		}
 		if r := s.View.Restart(n.ID); r != nil {
-			out.Restart = &api.PlannedRestart{Boot: r.Boot, Then: r.Then, Automatic: r.Exit}
+			out.Restart = &api.PlannedRestart{Boot: r.Boot, Then: r.Then, Automatic: r.Exit, KeepApps: r.KeepApps}
 		}
 	}
 	if p := s.Peers[n.ID]; p != nil {

@@ -10,6 +10,10 @@ func germanApps() map[string]string {
 		"App not found":      "App nicht gefunden",
 		"Open the app again": "App erneut öffnen",
 
+		"Reconnecting…":                  "Die Verbindung wird wiederhergestellt …",
+		"This page's session has ended.": "Die Sitzung dieser Seite ist beendet.",
+		"Reload and start over":          "Neu laden und von vorn beginnen",
+
 		"The app will open as soon as it is ready.":          "Die App öffnet sich, sobald sie bereit ist.",
 		"There is no app at this address.":                   "Unter dieser Adresse gibt es keine App.",
 		"The app used more memory than it is allowed.":       "Die App hat mehr Arbeitsspeicher belegt als erlaubt.",

@@ -2,6 +2,8 @@
 //
 //	DrainForRestart --> drained --> the engine for apps exits, then the agent --> systemd starts both --> engines healthy --> EndRestart
 //
+// With fsm.Restart.KeepApps, the engine for apps exits later, when it has no users.
+//
 // Each step follows from the replicated state, so the restart completes even if the command that requested it has ended. See ADR 0093.
 package restart
 
@@ -11,6 +13,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -47,6 +50,8 @@ type Restarter struct {
 	// Spare reports whether the other voters would have a quorum without this node, or cannot ever have one.
 	Spare func(context.Context) bool
 
+	keepsApps atomic.Bool
+
 	mu      sync.Mutex
 	overdue uint64 // the revision of the last restart whose deadline has passed
 	pages   int    // the pages that were open then
@@ -79,10 +84,7 @@ func (r *Restarter) Run(ctx context.Context) error {
 				checkAfter = r.Now().Add(checkEvery)
 			}
 		}
-		if r.Binary != nil && r.Binary.Replaced() {
-			r.Notices.Set("outdated binary", "this node still runs the binary from before the last installation: run usher node restart --all",
-				r.Now())
-		}
+		r.noteOutdated()
 		select {
 		case <-cadence.Next(stepEvery):
 		case <-ctx.Done():
@@ -90,6 +92,23 @@ func (r *Restarter) Run(ctx context.Context) error {
 		}
 	}
 }
+
+// noteOutdated warns of the processes that still wait for a restart.
+func (r *Restarter) noteOutdated() {
+	if r.Binary != nil && r.Binary.Replaced() {
+		r.Notices.Set("outdated binary",
+			"this node still runs the binary from before the last installation: run usher node restart --all --keep-apps", r.Now())
+	}
+	for _, e := range r.Engines() {
+		if version := e.Retiring(); version != "" {
+			const text = "engine %s still runs version %.64s, and restarts when it has no users: to restart it sooner, run usher node restart"
+			r.Notices.Set("outdated engine "+e.Name(), fmt.Sprintf(text, e.Name(), version), r.Now())
+		}
+	}
+}
+
+// KeepsApps reports whether the agent is exiting for a restart during which its apps keep running.
+func (r *Restarter) KeepsApps() bool { return r.keepsApps.Load() }
 
 // finish returns the node to its previous state once its engines are healthy, except for those that an operator has drained.
 func (r *Restarter) finish(ctx context.Context, v fsm.View, planned *fsm.Restart) {
@@ -124,9 +143,13 @@ func (r *Restarter) prepareExit(ctx context.Context, planned *fsm.Restart) bool 
 	if err := os.WriteFile(r.File, fmt.Appendf(nil, "%d %d\n", r.Boot, r.disconnected(planned)), 0o600); err != nil {
 		r.Log.Warn().Err(err).Msg("cannot record how many pages the restart disconnects")
 	}
+	exit := (*engine.Engine).Exit
+	if r.keepsApps.Store(planned.KeepApps); planned.KeepApps {
+		exit = (*engine.Engine).Retire
+	}
 	for _, e := range slices.DeleteFunc(r.Engines(), func(e *engine.Engine) bool { return !e.RunsApps() }) {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		if err := e.Exit(ctx); err != nil {
+		if err := exit(e, ctx); err != nil {
 			r.Log.Warn().Err(err).Str(logs.Engine, e.Name()).Msg("the engine for apps keeps running; restart it yourself")
 		}
 		cancel()

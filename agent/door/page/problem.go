@@ -112,6 +112,11 @@ var (
 		Status: http.StatusServiceUnavailable, Code: "engine_unreachable",
 		Title: "The engine is not accepting connections. Please try again.", RetryAfter: 2 * time.Second,
 	}
+	PageEnded       = &Problem{Status: http.StatusGone, Code: "page_ended", Title: "This page's session has ended."}
+	PageUnreachable = &Problem{
+		Status: http.StatusServiceUnavailable, Code: "page_unreachable",
+		Title: "The machine that hosts your session is unreachable. Please try again.", RetryAfter: 1 * time.Second,
+	}
 	OwnerUnreachable = &Problem{
 		Status: http.StatusServiceUnavailable, Code: "owner_unreachable",
 		Title: "The machine that hosts your session is unreachable. Please try again.", RetryAfter: 1 * time.Second,

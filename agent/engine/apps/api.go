@@ -41,6 +41,7 @@ func (s *Server) routes() http.Handler {
 		"POST " + prefix + "repair":       s.appCall(s.postRepair),
 		"POST " + prefix + "trial":        s.postTrial,
 		"POST " + prefix + "exit":         s.postExit,
+		"POST " + prefix + "retire":       s.postRetire,
 		"PUT " + prefix + "secrets":       s.putSecrets,
 		"GET " + prefix + "sessions":      s.getSessions,
 		"PUT " + prefix + "sessions/{id}": s.putSession,
@@ -65,15 +66,6 @@ func (s *Server) routes() http.Handler {
 		})
 	}
 	return mux
-}
-
-func (s *Server) postExit(*http.Request) any {
-	if s.o.Exit == nil {
-		return problem(http.StatusConflict, engine.CodeNotOffered, "systemd does not manage this engine, so nothing would start it again")
-	}
-	s.o.Log.Info().Msg("exiting for a planned restart")
-	s.o.Exit()
-	return nil
 }
 
 // agentUser returns the ID of the agent's user, who owns the library's .usher directory. It remembers the last owner that it found,
@@ -154,6 +146,9 @@ func (s *Server) getLoad(*http.Request) any {
 	defer s.mu.Unlock()
 	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir()}
 	r.Apps.StandardKinds, r.Apps.OwnHosts = !s.o.Config.recognizesMore, true
+	if s.retiring {
+		r.Apps.Retiring = s.o.Version
+	}
 	// Scale the load so that 95% is reported as saturated, as the process driver does.
 	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000))
 	for _, a := range s.apps {

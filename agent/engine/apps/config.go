@@ -65,6 +65,7 @@ type settings struct {
 	Data     *bool    `json:"data"`      // whether the files that the app writes beside its code must last; nil if it does not say
 
 	CheckSession *bool `json:"check_session"` // nil means true, unless the app has data
+	Resume       *bool `json:"resume"`        // nil means true
 
 	directories []string // see Record
 	static      bool     // the engine serves the files itself

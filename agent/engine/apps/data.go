@@ -79,6 +79,7 @@ func (s *Server) appCall(act func(*app) any) apiCall {
 
 // postUnload stops an app's processes, so that the agent can publish or replace its data.
 func (s *Server) postUnload(a *app) any {
+	s.pages.EndDetached(a.name)
 	a.unload(time.Now())
 	if s.adjust(a, time.Now()); a.alive > 0 {
 		return problem(http.StatusConflict, engine.CodeFailed, "the app's processes have not exited yet")

@@ -214,7 +214,7 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.ServeFile(w, r, filepath.Join(f.cmd.Dir, "main"))
 	case path == "/asset":
 		serveAsset(w, r)
-	case path == "/ws":
+	case path == "/ws", path == "/websocket/":
 		if c, err := websocket.Accept(w, r, nil); err == nil {
 			// Echo each message. One that is a duration also blocks the app for that long.
 			for kind, text, err := c.Read(f.ctx); err == nil; kind, text, err = c.Read(f.ctx) {

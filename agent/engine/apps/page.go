@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/base/look"
+	"github.com/ushercluster/usher/agent/wire/resume"
 )
 
 // pageHTML is the template of the engine's own pages, which look like those of the door.
@@ -57,4 +58,12 @@ func writePage(w http.ResponseWriter, v *visit, why error) {
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(status)
 	fmt.Fprintf(w, pageHTML, l.Language, html.EscapeString(heading), html.EscapeString(text), foot, look.Page())
+}
+
+// resumeTexts returns the notices of a page that has lost its connection.
+func resumeTexts(v *visit) resume.Texts {
+	l := locale.InLanguageOf(v.Request, time.Now())
+	return resume.Texts{
+		Reconnecting: l.T("Reconnecting…"), Ended: l.T("This page's session has ended."), Reload: l.T("Reload and start over"),
+	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/wire/resume"
 )
 
 const (
@@ -106,6 +107,11 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	v, ok := readVisit(r)
+	asked, mayResume := resume.Parse(r.URL)
+	if asked.ID != "" { // A resume never chooses or starts a process.
+		s.pages.Resume(w, r, v.owner(), asked)
+		return
+	}
 	var ownHost string
 	// Before the first scan, the apps are not known yet, so the request waits in acquire.
 	if s.locked(func() { ok, ownHost = ok && (s.apps[v.name] != nil || s.scanned.IsZero()), s.secrets.Hosts[v.name] }); !ok {
@@ -143,6 +149,15 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.restore(v)
+	if mayResume && v.socket() && v.process.version.resumes() {
+		s.holdPage(w, v)
+	} else {
+		s.forward(w, assets, v)
+	}
+}
+
+// forward passes a visit on to its process, and the response to assets, which wraps w.
+func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 	// ReverseProxy is safe here, because the door has already rejected or removed the unsafe parts of a request that ReverseProxy would
 	// forward.
 	(&httputil.ReverseProxy{
@@ -152,16 +167,24 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 			v.limitCaching(resp.Header)
 			if conn, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {
 				resp.Body = watchedSocket{conn, v.process}
+			} else if v.getsResumeScript() {
+				return resume.AppendScript(resp, v.Request)
 			}
 			return nil
 		},
-		Rewrite: func(p *httputil.ProxyRequest) {
-			v.rewrite(p.Out)
-			s.identify(p.Out.Header, v)
-			s.authenticate(p.Out.Header, v.process)
-		},
+		Rewrite:      func(p *httputil.ProxyRequest) { s.address(p.Out, v) },
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { writePage(w, v, s.whyFailed(v, err)) },
-	}).ServeHTTP(assets, r)
+	}).ServeHTTP(assets, v.Request)
+}
+
+// address turns a copy of the visit's request into the request for its process.
+func (s *Server) address(out *http.Request, v *visit) {
+	v.rewrite(out)
+	s.identify(out.Header, v)
+	s.authenticate(out.Header, v.process)
+	if v.getsResumeScript() {
+		resume.RequestWhole(out.Header)
+	}
 }
 
 // acquire waits until the visit's process can respond. If it succeeds, the caller must call release.
@@ -318,10 +341,16 @@ func (s *Server) identify(h http.Header, v *visit) {
 	maps.DeleteFunc(h, func(key string, _ []string) bool {
 		return strings.EqualFold(strings.ReplaceAll(key, "_", "-"), strings.ReplaceAll(name, "_", "-"))
 	})
-	var credentials struct{ User string }
-	if json.Unmarshal([]byte(v.Header.Get(headerCredentials)), &credentials) == nil && credentials.User != "" {
-		h.Set(name, credentials.User)
+	if user := v.user(); user != "" {
+		h.Set(name, user)
 	}
+}
+
+// user returns the name that the door has sent, or "".
+func (v *visit) user() string {
+	var credentials struct{ User string }
+	_ = json.Unmarshal([]byte(v.Header.Get(headerCredentials)), &credentials) // An anonymous user has no such header.
+	return credentials.User
 }
 
 // rewriteLocation keeps redirects inside the app's path, because the app does not know its prefix.

@@ -21,6 +21,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/wire/resume"
 )
 
 // Options configures a Server.
@@ -32,7 +33,10 @@ type Options struct {
 	Config     *Config
 	Environ    []string // the variables that apps inherit
 	Log        zerolog.Logger
-	Exit       func() // begins to end the process; nil if nothing would start it again
+	Version    string // of usher
+
+	Exit        func()       // begins to end the process; nil if nothing would start it again
+	CheckConfig func() error // reads the node's file again; required with Exit
 
 	system system // nil for this machine
 }
@@ -51,6 +55,10 @@ type Server struct {
 	cancel    context.CancelFunc
 	running   sync.WaitGroup
 
+	pages    resume.Pages
+	pagesCtx context.Context // outlasts the processes, so that a stop signal does not interrupt the end of a session
+	endPages context.CancelFunc
+
 	isolation *engine.Isolation
 	abi       int      // the version of Landlock, if apps are isolated
 	ports     sync.Map // has a key for each port that an isolated process may use
@@ -67,6 +75,7 @@ type Server struct {
 	serial   int       // the last number given to a process
 	saves    uint64    // the last number given to a session state
 	owner    int       // the ID of the agent's user, as last found by agentUser
+	retiring bool      // see postRetire
 	saving   bool      // the agent has requested session states
 	locks    *os.File  // see package doclock; nil unless the library for data has files with one writer
 	load     float64   // the apps' share of the CPUs
@@ -104,6 +113,7 @@ func Open(o Options) (*Server, error) {
 	}
 	s.api = s.routes()
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.pagesCtx, s.endPages = context.WithCancel(context.Background())
 	scanner := newScanner(s)
 	s.running.Go(scanner.run)
 	s.running.Go(s.maintain)
@@ -169,6 +179,7 @@ func (s *Server) remove(dir string) {
 func (s *Server) Close() error {
 	s.locked(s.cancel) // Once the lock is released, nothing starts a goroutine.
 	s.running.Wait()
+	s.endPages()
 	s.transport.CloseIdleConnections()
 	_ = s.locks.Close() // It may be nil, and is only read.
 	if s.temporary {

@@ -190,9 +190,7 @@ func (c checker) get(ctx context.Context, path string) ([]byte, error) {
 // converse opens a WebSocket, sends one message, and passes the replies to result until that is done.
 func (c checker) converse(ctx context.Context, path string, as websocket.MessageType, send string, result func([]byte) (bool, error)) error {
 	//nolint:bodyclose // Dial closes it.
-	conn, _, err := websocket.Dial(ctx, "ws://"+c.p.addr+path, &websocket.DialOptions{HTTPClient: &http.Client{
-		Transport: c, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}})
+	conn, _, err := websocket.Dial(ctx, "ws://"+c.p.addr+path, &websocket.DialOptions{HTTPClient: withoutRedirects(c)})
 	if err != nil {
 		return err
 	}

@@ -171,7 +171,7 @@ func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func()
 	} else if halts {
 		return nil, placement.ErrNotHome
 	}
-	if err := admits(row, v.Node(h.node.Self), open || stuck, h.node.Now()); err != nil {
+	if err := admits(row, v.Node(h.node.Self), open || stuck || h.stays(v, d), h.node.Now()); err != nil {
 		return nil, err
 	}
 	if err := h.claim(ctx, d); err != nil {

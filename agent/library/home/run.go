@@ -111,7 +111,7 @@ func (h *Homes) tendEngines(ctx context.Context, engines []Engine, displace func
 	running, apps, runsApps := map[key]bool{}, map[key]app{}, false
 	for _, e := range engines {
 		v := h.node.View()
-		stays := h.isActive(v) && v.EngineWish(peer.MakeEngineID(h.node.Self, e.Name())).State == peer.StateActive
+		stays := (h.isActive(v) || h.keepsRunning(v, e)) && v.EngineWish(peer.MakeEngineID(h.node.Self, e.Name())).State == peer.StateActive
 		if !stays {
 			draining = append(draining, e)
 		}

@@ -32,6 +32,7 @@ func restartCommand(p *command.Program, services Services) *cli.Command {
 		Flags: []cli.Flag{
 			command.BoolFlag("all", "instead of NODE, restart the nodes that run an outdated binary or, if none does, all nodes"),
 			command.BoolFlag("self", "instead of NODE, use the node that you are connected to, which is normally this machine"),
+			command.BoolFlag("keep-apps", "keep deployed apps and their Shiny pages running; their engine restarts when it has no users"),
 			command.DurationInRange(command.DurationFlag("deadline", "how long each node waits for its users; 30m by default"), maxDrain),
 			command.DurationInRange(command.DurationFlag("healthy-within", "how long each node may take to come back; 7m by default"), maxDrain),
 			command.YesFlag(),
@@ -76,6 +77,10 @@ func nodeRestart(c *command.Call, services Services) error {
 	if err != nil {
 		return err
 	}
+	if c.CLI.Bool("keep-apps") && cluster.FeatureLevel < fsm.KindRestartAgent.Level() {
+		return command.Failed("omit the flag for this upgrade; nothing was restarted",
+			"some nodes run a version that cannot keep its apps (feature level %d)", cluster.FeatureLevel)
+	}
 	// The level rises with the last node's restart, so an interrupted command may have to be completed at the higher one.
 	if cluster.FeatureLevel < fsm.KindDrainForRestart.Level() || one.Self && interruptedRestart(one) {
 		if !one.Self {
@@ -96,18 +101,22 @@ func nodeRestart(c *command.Call, services Services) error {
 		r, err := restartNode(c, n, fmt.Sprintf("[%d/%d] %s", i+1, len(targets), n.Name))
 		if err != nil {
 			return command.ExplainInterrupt(err, n.Name+" may still restart",
-				howToContinue(targets, i)+"; usher node activate "+n.Name+" cancels its restart")
+				howToContinue(targets[i+1:], c.CLI.Bool("keep-apps"))+"; usher node activate "+n.Name+" cancels its restart")
 		}
 		done = append(done, r)
 	}
 	return printRestarts(c, done)
 }
 
-// howToContinue says how to restart the nodes after targets[current]. Without a new binary, --all would begin with the first again.
-func howToContinue(targets []api.Node, current int) string {
+// howToContinue says how to restart the remaining nodes. Without a new binary, --all would begin with the first again.
+func howToContinue(remaining []api.Node, keepApps bool) string {
+	restart := "usher node restart "
+	if keepApps {
+		restart += "--keep-apps "
+	}
 	var commands []string
-	for _, n := range targets[current+1:] {
-		commands = append(commands, "usher node restart "+n.Name)
+	for _, n := range remaining {
+		commands = append(commands, restart+n.Name)
 	}
 	if len(commands) == 0 {
 		return "no other node remains"
@@ -271,7 +280,11 @@ func restartDeadline(c *command.Call) api.Duration {
 
 // restartNode restarts a node, or continues to watch its restart, until it has returned to its previous state.
 func restartNode(c *command.Call, n api.Node, label string) (_ restarted, err error) {
-	if !isRestarting(n) {
+	keepApps := c.CLI.Bool("keep-apps")
+	stillDrains := isRestarting(n) && n.Boot == n.Restart.Boot
+	// An operator who has forgotten the flag interrupts the command, and repeats it with the flag.
+	addsFlag := stillDrains && keepApps && !n.Restart.KeepApps
+	if !isRestarting(n) || addsFlag {
 		if err := awaitVoters(c, label); err != nil {
 			return restarted{}, err
 		}
@@ -280,7 +293,7 @@ func restartNode(c *command.Call, n api.Node, label string) (_ restarted, err er
 		}
 		id := string(n.ID)
 		n, err = command.Request(c, func(ctx context.Context) (api.Node, error) {
-			return c.API.Restart(ctx, id, api.RestartSpec{Deadline: restartDeadline(c)})
+			return c.API.Restart(ctx, id, api.RestartSpec{Deadline: restartDeadline(c), KeepApps: keepApps})
 		})
 		if err != nil {
 			return restarted{}, err

@@ -129,18 +129,27 @@ func openBuiltin(p *command.Program, c *cli.Context, _ net.Listener, log zerolog
 	return s, nil
 }
 
-func openApps(_ *command.Program, c *cli.Context, ln net.Listener, log zerolog.Logger, exit func()) (engineServer, error) {
+func readAppsConfig(c *cli.Context) (*apps.Config, error) {
 	cfg, err := apps.ReadConfig(cmp.Or(c.String("apps-config"), appsConfig))
 	if errors.Is(err, fs.ErrNotExist) && c.String("apps-config") == "" {
-		cfg, err = apps.ParseConfig(nil)
+		return apps.ParseConfig(nil)
 	}
+	return cfg, err
+}
+
+func openApps(p *command.Program, c *cli.Context, ln net.Listener, log zerolog.Logger, exit func()) (engineServer, error) {
+	cfg, err := readAppsConfig(c)
 	if err != nil {
 		return nil, command.Permanent("correct the file; docs/reference/apps.md#the-nodes-file describes it", "%w", err)
 	}
 	platform.ShareUmask() // Apps inherit it, and R applies it to the files that it copies, which the agent must be able to read.
 	s, err := apps.Open(apps.Options{
 		Dir: c.String("apps"), StateDir: c.String("state-dir"), SecretFile: c.String("secret-file"), Config: cfg, Environ: os.Environ(),
-		Port: ln.Addr().(*net.TCPAddr).Port, Log: logs.For(log, "apps"), Exit: exit,
+		Port: ln.Addr().(*net.TCPAddr).Port, Log: logs.For(log, "apps"), Version: p.Build.Version, Exit: exit,
+		CheckConfig: func() error {
+			_, err := readAppsConfig(c)
+			return err
+		},
 	})
 	if err != nil {
 		return nil, command.Permanent("check --apps, --state-dir and --secret-file", "%w", err)

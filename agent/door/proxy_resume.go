@@ -1,0 +1,45 @@
+package door
+
+import (
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/resume"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// A page of a deployed Shiny app can replace its WebSocket; see package resume. Only its own engine can take it back, so its attempts
+// never open or move a session.
+
+// resumes reports whether the request is such an attempt.
+func (x *exchange) resumes() bool {
+	asked, _ := resume.Parse(x.r.URL)
+	return asked.ID != ""
+}
+
+// refuseResume returns the response to an attempt whose session would otherwise move away from e, for the reason why.
+func (x *exchange) refuseResume(e peer.EngineID, why session.Refusal) *page.Problem {
+	home := x.d.homeOf(x.document)
+	homeHasMoved := home != nil && home.Node != "" && home.Node != e.Node()
+	if homeHasMoved || why == session.RefusedNotHere {
+		return page.PageEnded
+	}
+	return page.PageUnreachable
+}
+
+// finalSocket is a resumable WebSocket as its session sees it. When the session closes it, the page and the app's session end too.
+type finalSocket struct{ session.Socket }
+
+func (s finalSocket) Shutdown(_ uint16, grace time.Duration) {
+	const goingAway = 1001
+	s.Socket.Shutdown(goingAway, grace)
+}
+
+// forSession returns the WebSocket as its session must close it.
+func (ws *proxiedWebSocket) forSession() session.Socket {
+	if ws.resumable {
+		return finalSocket{ws.w}
+	}
+	return ws.w
+}

@@ -54,7 +54,8 @@ Usage:
       python3 with Shiny and Streamlit, and Rscript with Shiny, from PATH. --r measures R instead of Python
       cases: page (bytes of a first visit), spare (the user after a full process), newcomer (a user who arrives
              during a computation), blocked (30 users, 3 of whom compute), copy (a start with 500 MB of data),
-             idle (CPU time with 45 processes)
+             idle (CPU time with 45 processes), resume (the cost of resumable pages, compared with resume: false,
+             or with the earlier build that --against BINARY names)
   bench.sh abuse [--only 'slow-*,ping'] [--for DURATION] [--count N]
       how HTTP/2 floods, compression bombs and slow clients affect normal users and the agent's memory; half an hour
   bench.sh console [--nodes N] [--tasks N] [--late N] [--pages N] [--time DURATION] [--profile FILE]

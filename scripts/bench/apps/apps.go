@@ -50,6 +50,7 @@ type bench struct {
 	warmUp, time, stay time.Duration
 	seed               uint64
 	megabytes          int
+	against            string
 
 	tables []report.Table
 	goals  []report.Goal
@@ -69,6 +70,7 @@ var cases = []benchCase{
 	// Only isolation keeps root from writing to a shared file. The ports are below those of cluster.FreePorts.
 	{name: "copy", measure: (*bench).copies, nodeFile: "isolate: true\nports: 19000-19999\n"},
 	{name: "idle", measure: (*bench).idle},
+	{name: "resume", measure: (*bench).resume},
 }
 
 // Run runs the benchmark. Each case has its own agent and engine.
@@ -83,6 +85,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		f.DurationVar(&b.time, "time", 90*time.Second, "blocked: how long the measurement takes")
 		f.DurationVar(&b.stay, "stay", time.Minute, "blocked: the average time after which a new user replaces one")
 		f.Uint64Var(&b.seed, "seed", 1, "blocked: selects the times at which users act")
+		f.StringVar(&b.against, "against", "", "resume: an earlier build of usher to compare with")
 		f.IntVar(&b.megabytes, "megabytes", 500, "copy: the size of the app's data")
 	})
 	if err != nil {

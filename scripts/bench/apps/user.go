@@ -41,6 +41,8 @@ type user struct {
 	answers chan string // closed when the WebSocket has failed
 	failure error       // why it has failed; set before answers is closed
 	asked   int
+	pageID  string // from the greeting of an engine that resumes pages
+	got     int    // the number of the app's messages
 }
 
 func newUser(t target) *user {
@@ -132,20 +134,33 @@ func (u *user) open(ctx context.Context) (time.Duration, error) {
 	if _, _, err := u.load(ctx); err != nil {
 		return 0, err
 	}
-	socket, _, err := websocket.Dial(ctx, u.page.String()+"websocket/", &websocket.DialOptions{
+	err := u.begin(ctx)
+	return time.Since(began), err
+}
+
+// connect opens the page's WebSocket as the script for resuming does. Other servers ignore its query.
+func (u *user) connect(ctx context.Context, query string) error {
+	socket, _, err := websocket.Dial(ctx, u.page.String()+"websocket/?usher-resume="+query, &websocket.DialOptions{
 		HTTPClient: u.client, HTTPHeader: http.Header{"Origin": {"http://" + host}},
 	})
 	if err != nil {
-		return 0, err
+		return err
 	}
 	u.socket, u.answers = socket, make(chan string, 1)
 	u.reader.Go(func() { u.read(context.WithoutCancel(ctx)) })
-	err = u.exchange(ctx, "init", "0 0", map[string]any{
+	return nil
+}
+
+// begin opens a Shiny session, and waits for its first output.
+func (u *user) begin(ctx context.Context) error {
+	if err := u.connect(ctx, "new"); err != nil {
+		return err
+	}
+	return u.exchange(ctx, "init", "0 0", map[string]any{
 		"unused": 5, ".clientdata_output_answer_hidden": false, ".clientdata_pixelratio": 1, ".clientdata_singletons": "",
 		".clientdata_url_protocol": "http:", ".clientdata_url_hostname": host, ".clientdata_url_port": "",
 		".clientdata_url_pathname": u.page.Path, ".clientdata_url_search": "", ".clientdata_url_hash": "", ".clientdata_url_hash_initial": "",
 	})
-	return time.Since(began), err
 }
 
 // read receives the app's answers. It runs between questions too, because the server closes a WebSocket that ignores its pings.
@@ -156,6 +171,11 @@ func (u *user) read(ctx context.Context) {
 		if _, text, u.failure = u.socket.Read(ctx); u.failure != nil {
 			return
 		}
+		if control, ok := bytes.CutPrefix(text, []byte("usher:")); ok || len(text) == 0 {
+			_ = json.Unmarshal(control, &struct{ ID *string }{&u.pageID}) // Only a greeting has one.
+			continue
+		}
+		u.got++
 		var message struct{ Values struct{ Answer string } }
 		if json.Unmarshal(text, &message) == nil && message.Values.Answer != "" { // R sends an empty list if there are no values.
 			u.answers <- message.Values.Answer // There is room, because each question has one answer.

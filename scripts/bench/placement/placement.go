@@ -39,13 +39,13 @@ type benchmark struct {
 	haproxy, libraries string
 	warmUp, length     time.Duration
 
-	waits     map[string]*[balancerCount]durations // by scenario, with all seeds pooled
+	waits     map[string][][balancerCount]durations // by scenario and seed
 	driverSet atomic.Bool
 }
 
 // Run is bench.sh placement. It returns report.ErrMissed if usher misses a goal.
 func Run(ctx context.Context, args []string, out, progress io.Writer) (err error) {
-	b := &benchmark{waits: map[string]*[balancerCount]durations{}}
+	b := &benchmark{waits: map[string][][balancerCount]durations{}}
 	var seeds, rate int
 	var only string
 	if b.Run, err = report.Parse(ctx, "placement", args, out, progress, func(f *flag.FlagSet) {
@@ -70,7 +70,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	}
 	var trials []trial
 	for _, s := range chosen {
-		b.waits[s.name] = new([balancerCount]durations)
+		b.waits[s.name] = make([][balancerCount]durations, seeds)
 		for seed := 1; seed <= seeds; seed++ {
 			trials = append(trials, trial{s, seed})
 		}
@@ -90,15 +90,47 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	if b.driverSet.Load() {
 		settings = "usher has default settings, except for engine.driver usher"
 	}
-	table, goals := results(chosen, b.waits, worst)
+	table, goals := results(chosen, b.pooled(), worst)
 	err = b.Finish([]string{
 		fmt.Sprintf("seeds pooled: %d, each measured for %s after a warm-up of %s; no request failed", seeds, b.length, b.warmUp),
 		settings, "in the worst batch, " + worst.String(),
-	}, []report.Table{table}, goals...)
+	}, []report.Table{table, b.spread(chosen)}, goals...)
 	if err == nil && worst.tooBusy() {
 		return errors.New("the machine was too busy for a verdict; stop other work, or lower --rate")
 	}
 	return err
+}
+
+// pooled returns the waits of each scenario, with all seeds together.
+func (b *benchmark) pooled() map[string]*[balancerCount]durations {
+	out := map[string]*[balancerCount]durations{}
+	for name, seeds := range b.waits {
+		out[name] = new([balancerCount]durations)
+		for seed := range seeds {
+			for i := range balancerCount {
+				out[name][i].all = append(out[name][i].all, seeds[seed][i].all...)
+			}
+		}
+	}
+	return out
+}
+
+// spread shows how the ratio at p95 varies between seeds.
+func (b *benchmark) spread(chosen []scenario) report.Table {
+	table := report.Table{Left: 1, Head: []string{"p95 of each seed, usher / better leastconn", "mean", "range"}}
+	for _, s := range chosen {
+		var ratios []float64
+		var mean float64
+		for seed := range b.waits[s.name] {
+			w := &b.waits[s.name][seed]
+			ratio := float64(w[usher].percentile(95)) / float64(min(w[leastconn].percentile(95), w[leastconnSingle].percentile(95)))
+			ratios = append(ratios, ratio)
+			mean += ratio / float64(len(b.waits[s.name]))
+		}
+		extremes := fmt.Sprintf("%.2f to %.2f", slices.Min(ratios), slices.Max(ratios))
+		table.Rows = append(table.Rows, []string{s.name, fmt.Sprintf("%.2f", mean), extremes})
+	}
+	return table
 }
 
 // choose returns the scenarios in a comma-separated list, or all of them if the list is empty.
@@ -155,7 +187,7 @@ func (b *benchmark) runBatch(ctx context.Context, trials []trial) (c conditions,
 	for _, s := range deployments {
 		for _, u := range schedule(s.scenario, s.seed, w.to) {
 			start(s, func() error {
-				return play(ctx, u, s.websocket, s.doors[u.door%len(s.doors)], w, &b.waits[s.name][s.balancer], &late)
+				return play(ctx, u, s.websocket, s.doors[u.door%len(s.doors)], w, &b.waits[s.name][s.seed-1][s.balancer], &late)
 			})
 		}
 	}

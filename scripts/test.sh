@@ -17,6 +17,7 @@ upgrade       ci   a rolling upgrade from the last release, and data that the fi
 smoke         ci   the demo and development agents as processes, which are killed and restarted
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, and apps with data
+pages         all  open pages in Chromium survive lost connections, lost agents and an upgrade, on three machines
 printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
 containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman
@@ -201,6 +202,8 @@ step_systemd() {
   with 'linux root namespaces checkout debootstrap dpkg ip curl' ./scripts/e2e/restart/run.sh
   with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/appdata/run.sh
 }
+
+step_pages() { with 'linux root namespaces debootstrap ip micromamba chromium' ./scripts/e2e/pages/run.sh; }
 
 step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl openssl chromium certutil' ./scripts/e2e/printed/run.sh; }
 

@@ -9,15 +9,13 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/lib.sh"
 # shellcheck source=scripts/kit/debian.sh
 . "$(dirname "$0")/../../kit/debian.sh"
+# shellcheck source=scripts/kit/machines.sh
+. "$(dirname "$0")/../../kit/machines.sh"
 cd "$(dirname "$0")/../../.."
 
 here=scripts/e2e/appdata
 apps=(form ledger notes)
-frameworks=/opt/frameworks # on the machines, because the units hide the home directories
 
-guest() { nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "${@:2}"; }
-says() { grep -q -- "$1" <<<"$(guest "${@:2}" 2>&1)"; }
-booted() { init[$1]=$(ps -o pid= --ppid "${outer[$1]}" | tr -d ' ') && [ "$(cat "/proc/${init[$1]}/comm")" = systemd ]; }
 healthy() { [ "$(guest "$1" usher node list --output json | grep -c '"health": "healthy"')" = 3 ]; }
 user() { "$work/frameworks/bin/python3" "$here/user.py" "$1" "$2" "$work/$2"; }
 saved() { [ "$(wc -l <"$work/$1")" -ge "$2" ]; }
@@ -28,59 +26,6 @@ show_logs() {
   for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -u usher -u usher-apps | grep '"document"\|"library"' | tail -n 20; done
   guest 1 usher warning list
   tail -n 20 "$work/errors"
-}
-
-make_image() {
-  local root=$work/image pins name
-  mapfile -t pins < <(grep -E '^(python|r-base|r-shiny|streamlit|fastapi)=' scripts/e2e/applications/frameworks.txt)
-  name=appdata-$(cksum <<<"${pins[*]}" | cut -d ' ' -f 1)
-  add_conda "$name" --relocate-prefix "$frameworks" "${pins[@]}"
-  chmod 755 "$cache/$name/" || die "cannot install the frameworks"
-  ln -s "$cache/$name" "$work/frameworks"
-  # shellcheck disable=SC2119 # it needs no flags
-  build_usher
-  copy_debian restart systemd,needrestart,libssl3 "$root"
-  mkdir "$root$frameworks"
-  cp -r "$binary" scripts/{install.sh,lib.sh,usher.service,usher-apps.service} "$here"/{form,ledger,notes} "$root/root"
-  mv "$root/root/${binary##*/}" "$root/root/binary"
-  printf '%s\n' 'isolate: true' "environments: {conda: {path: $frameworks/bin}}" 'defaults: {environment: conda}' >"$root/etc/usher-apps.yaml"
-  truncate --size 0 "$root"/etc/{machine-id,resolv.conf}
-}
-
-boot() {
-  hostname "n$2"
-  mount --bind -o ro "$1/frameworks/" "$1/n$2$frameworks"
-  boot_systemd "$1/n$2" --unit=multi-user.target
-}
-
-power_on() {
-  mkdir -p "$cgroup/n$1-$((++boots))"
-  (
-    echo "$BASHPID" >"$cgroup/n$1-$boots/cgroup.procs"
-    exec unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child "$self" --boot "$work" "$1"
-  ) &
-  outer[$1]=$!
-  expect "n$1 boots" soon booted "$1"
-  ip link add "v$boots" up master br0 type veth peer name eth0 address "02:00:00:00:00:0$1" netns "${init[$1]}"
-  nsenter --target "${init[$1]}" --net sh -c "ip address add 10.0.0.$1/24 dev eth0 && ip link set eth0 up"
-  expect "systemd responds" soon guest "$1" systemctl is-active basic.target
-}
-
-create_cluster() {
-  local n app
-  for n in 1 2 3; do
-    cp -a "$work/image" "$work/n$n"
-    echo "n$n" >"$work/n$n/etc/hostname"
-    power_on "$n"
-    expect "usher installs" guest "$n" /root/install.sh /root/binary
-  done
-  expect "usher init" guest 1 usher init --start --apps
-  for n in 2 3; do
-    guest 1 usher join-token create --quiet >"$work/n$n/root/token"
-    expect "n$n joins" guest "$n" usher join --start --apps --join-token-file /root/token 10.0.0.1
-  done
-  expect "there are three voters" soon says '"voters": 3' 1 usher status --output json
-  for app in "${apps[@]}"; do expect "$app is deployed" guest 1 usher app deploy "/root/$app" --host apps --yes; done
 }
 
 start_users() {
@@ -206,20 +151,14 @@ power_cut() {
 
 stop_all() {
   rm -f "$work"/*.run
-  kill -KILL "${outer[@]}" || true # unshare then kills systemd, and with it the namespace
-  wait 2>/dev/null || true
-  soon find "$cgroup" -depth -type d -delete 2>/dev/null
+  power_off_all
 }
 
 inside() {
-  cgroup=$(own_cgroup)/appdata-test-$$ init=() outer=() boots=0
-  unset HTTP_PROXY HTTPS_PROXY ALL_PROXY http_proxy https_proxy all_proxy
   trap 'stop_all 2>/dev/null' EXIT
   touch "$work/errors"
-  ip link set lo up
-  ip link add br0 up address 02:00:00:00:00:fe type bridge
-  ip address add 10.0.0.254/24 dev br0
   create_cluster
+  for app in "${apps[@]}"; do expect "$app is deployed" guest 1 usher app deploy "/root/$app" --host apps --yes; done
   for event in deployment rollback drains reboots agent_restart; do with_users "$event"; done
   restore
   power_cut form
@@ -229,7 +168,7 @@ inside() {
 main() {
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
-  make_image
+  make_image "$here"/{form,ledger,notes}
   unshare --net --mount "$self" --inside "$work"
 }
 

@@ -40,9 +40,20 @@ func (t *Tab) hear(e event) {
 }
 
 // Open opens a blank tab.
-func (b *Browser) Open() (*Tab, error) {
+func (b *Browser) Open() (*Tab, error) { return b.open(map[string]any{"url": "about:blank"}) }
+
+// OpenPrivate opens a blank tab that shares no cookies or connections with the others.
+func (b *Browser) OpenPrivate() (*Tab, error) {
+	var own struct{ BrowserContextID string }
+	if err := b.Do("Target.createBrowserContext", nil, &own); err != nil {
+		return nil, err
+	}
+	return b.open(map[string]any{"url": "about:blank", "browserContextId": own.BrowserContextID})
+}
+
+func (b *Browser) open(options map[string]any) (*Tab, error) {
 	var target struct{ TargetID string }
-	if err := b.Do("Target.createTarget", map[string]any{"url": "about:blank"}, &target); err != nil {
+	if err := b.Do("Target.createTarget", options, &target); err != nil {
 		return nil, err
 	}
 	var to struct{ SessionID string }

@@ -25,7 +25,7 @@ import (
 const (
 	MaxLibraries    = 64
 	MaxFiles        = 100_000 // across all libraries, including deleted files that still have past versions
-	MaxPublished    = 10_000  // changes per publication
+	MaxPublished    = 10_000  // changes per publication, not counting touches
 	MaxCopies       = 16      // copies that a publication can wait for
 	MaxPathBytes    = 1_024
 	maxPathDepth    = 64
@@ -103,6 +103,9 @@ type Version struct {
 	Provisional bool  // a run that has not succeeded may have written it
 	Until       Stamp // when the next version was published; zero if that is not recorded
 	Born        Stamp // in the current version, when the file's first one was published; zero if that is not recorded
+
+	// From feature level 13:
+	Since uint64 // for a touch, the revision that brought its content; otherwise zero
 }
 
 // Carrier is the status of one node's replica of a library, as reported by that node.
@@ -153,6 +156,30 @@ func (c *Carrier) Warnings() (out []CarrierWarning) {
 		for line := range strings.Lines(lines) {
 			code, text, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 			out = append(out, CarrierWarning{code, text})
+		}
+	}
+	return out
+}
+
+// Warns reports whether the replica has reported a warning with the given code.
+func (c *Carrier) Warns(code string) bool {
+	return slices.ContainsFunc(c.Warnings(), func(w CarrierWarning) bool { return w.Code == code })
+}
+
+// IsStuck reports whether the replica cannot install some changes, so that its engines may read outdated files.
+func (c *Carrier) IsStuck() bool {
+	const behind = "library_behind" // api.WarnLibraryBehind
+	return c.Stopped() != "" || c.Missing > 0 && c.Warns(behind)
+}
+
+// StuckNodes returns the nodes that have a stuck replica of a library that engines read.
+func (v View) StuckNodes() map[peer.ID]bool {
+	out := map[peer.ID]bool{}
+	for _, l := range v.Libraries() {
+		for _, c := range v.Carriers(l.ID()) {
+			if l.Mode != ModeLogs && c.IsStuck() {
+				out[c.Node] = true
+			}
 		}
 	}
 	return out

@@ -150,14 +150,14 @@ func (v View) ExpiredFiles(now Stamp) *ExpireFiles {
 }
 
 // VersionAt returns the version that was current at a time. It is a deletion if the file did not exist then. known is false if the
-// history no longer shows that.
+// history no longer shows that. If it lacks only a touch, the result is an earlier version with that content, whose Until has passed.
 func (f *File) VersionAt(at Stamp) (_ Version, known bool) {
 	all := f.Versions()
 	i := slices.IndexFunc(all, func(v Version) bool { return v.At <= at })
 	switch {
 	case i < 0:
 		return Version{Deleted: true}, all[len(all)-1].Revision == f.Created || all[0].Born > at
-	case i <= newestPast:
+	case i <= newestPast, all[i-1].Continues(all[i].Revision):
 		return all[i], true
 	case all[i].Until != 0:
 		return all[i], at < all[i].Until

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -39,20 +40,20 @@ func (c *StageFiles) apply(t *tx) *Error {
 			return err
 		}
 	}
-	parts, files := stagedOf(t.txn, c.Publication), len(c.Changes)
+	parts, files := stagedOf(t.txn, c.Publication), t.countStaged(c.Changes)
 	for _, p := range parts {
 		if p.Library != c.Library || p.Node != c.Node {
 			return refuse(CodeExists, "the publication is another's")
 		}
 		if p.Part != c.Part {
-			files += len(p.Changes)
+			files += t.countStaged(p.Changes)
 		}
 	}
 	if c.Part < 0 || c.Part > len(parts) {
 		return refuse(CodeInvalid, "part %d of a publication comes after %d", c.Part, len(parts))
 	}
-	if files > MaxPublished {
-		return refuse(CodeLimit, "%d changes cannot take effect together: at most %d", files, MaxPublished)
+	if err := checkCount(files); err != nil {
+		return err
 	}
 	if c.Part == len(parts) && count(t.txn, tableStaged) >= maxStagedParts {
 		return refuse(CodeLimit, "too many publications are on their way: try again later")
@@ -231,13 +232,17 @@ func (t *tx) checkPublication(l *Library, p Publication) (checkedPublication, *E
 
 // putPublication writes a validated publication. fence is the fencing token of the run that produced it, or 0.
 func (t *tx) putPublication(p checkedPublication, by string, fence uint64) {
+	var edits []FileChange
 	for i := range p.changes {
-		t.putVersion(&p, &p.changes[i], by, fence)
+		if touch := t.putVersion(&p, &p.changes[i], by, fence); !touch {
+			edits = append(edits, p.changes[i])
+		}
 	}
 	for _, part := range p.parts {
 		t.del(tableStaged, part)
 	}
 	t.withoutChanges(func() { t.put(tableLibraries, p.library) })
+	p.changes = edits // A touch must not displace a deployment.
 	t.recordDeployments(p, by)
 }
 
@@ -260,6 +265,7 @@ func (t *tx) checkDisks(l *Library, disks []uint64) *Error {
 // checkChanges returns an error for the first invalid change. It also updates the totals in l.
 func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
 	after := map[string]*FileChange{} // by folded path
+	edits := 0
 	for i := range changes {
 		c := &changes[i]
 		key := FoldPath(c.Path)
@@ -270,8 +276,11 @@ func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
 			return refuse(CodeInvalid, "%s is changed twice", c.Path)
 		}
 		after[key] = c
+		if !t.isTouch(c, old) {
+			edits++
+		}
 		if before == nil {
-			if err := checkReplaced(c, old, exists); err != nil {
+			if err := checkReplaced(c, old); err != nil {
 				return err
 			}
 			if exists {
@@ -287,6 +296,9 @@ func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
 			l.Bytes += c.Size
 		}
 	}
+	if err := checkCount(edits); err != nil {
+		return err
+	}
 	folders := folderCheck{t: t, l: l, after: after, spelled: map[string]string{}, below: map[string]*File{}}
 	for i := range changes {
 		if !changes[i].Deleted {
@@ -299,13 +311,14 @@ func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
 }
 
 // checkReplaced checks that the existing file is the one that the publisher expects to replace.
-func checkReplaced(c *FileChange, old *File, exists bool) *Error {
+func checkReplaced(c *FileChange, old *File) *Error {
+	is, exists := old.Present()
 	switch {
 	case exists && old.Path != c.Path:
 		return refuse(CodeExists, "%s is there as %s: Windows takes both for one file", c.Path, old.Path)
 	case c.Deleted && !exists:
 		return refuse(CodeNotFound, "there is no file %s", c.Path)
-	case c.If == 0:
+	case c.If == 0, is.Since != 0 && is.Continues(uint64(c.If)):
 		return nil
 	}
 	var m Meta
@@ -412,8 +425,8 @@ func sameFolders(a, b string, n int) bool {
 	return true
 }
 
-// putVersion writes a validated change.
-func (t *tx) putVersion(p *checkedPublication, c *FileChange, by string, fence uint64) {
+// putVersion writes a validated change, and reports whether it is a touch.
+func (t *tx) putVersion(p *checkedPublication, c *FileChange, by string, fence uint64) (touch bool) {
 	l := p.library
 	v := Version{
 		Revision: t.rev, Deleted: c.Deleted, Executable: c.Executable, Content: c.Content, Size: c.Size, Changed: c.Changed,
@@ -423,6 +436,11 @@ func (t *tx) putVersion(p *checkedPublication, c *FileChange, by string, fence u
 	all := []Version{v}
 	if old := get[*File](t.txn, tableFiles, fileKey(l.ID(), c.Path)); old != nil {
 		past := old.Versions()
+		if touch = t.isTouch(c, old); touch { // What is known about the content still applies.
+			all[0].Since = past[0].Origin()
+			all[0].Provisional = past[0].Provisional
+			all[0].Was = cmp.Or(c.Was, past[0].Was)
+		}
 		// The same publication has deleted the file to change its capitalization. That deletion is not kept as a version.
 		if past[0].Revision == t.rev {
 			past = past[1:]
@@ -439,23 +457,28 @@ func (t *tx) putVersion(p *checkedPublication, c *FileChange, by string, fence u
 	}
 	if l.Mode == ModeLogs {
 		t.putOnlyVersion(l, row, v)
-		return
+		return false
 	}
 	if levelIn(t.txn) >= levelHistory {
 		recordSuccession(all, row.Created)
 	}
-	retained := withLastConfirmed(withLastClosed(retainedVersions(all), all), all)
+	retain := retainedVersions
+	if levelIn(t.txn) >= LevelTrees {
+		retain = retainedContents
+	}
+	retained := withLastConfirmed(withLastClosed(retain(all), all), all)
 	for _, i := range viewOf(t.txn).checkpointed(l, c.Path, all) {
 		retained = withVersion(retained, all, i)
 	}
 	row.Packed = packVersions(retained)
 	t.put(tableFiles, row)
+	return touch
 }
 
 // Libraries have many files with several versions each, so a file's versions are packed into one byte slice. Each is:
 //
 //	flags(1) revision(uvarint) [content(32) size(uvarint) changed(varint)] at(varint) by(bytes)
-//	[fence(uvarint)] [was(uvarint)] [until(varint)] [born(varint)] disks(count, uvarints)
+//	[fence(uvarint)] [was(uvarint)] [until(varint)] [born(varint)] [sinceMark since(uvarint)] disks(count, uvarints)
 const (
 	versionDeleted = 1 << iota
 	versionExecutable
@@ -466,6 +489,9 @@ const (
 	versionUntil
 	versionBorn
 )
+
+// sinceMark announces Version.Since, for which no flag is left. It cannot be a count of disks, which is at most MaxCopies.
+const sinceMark = 0x7f
 
 func packVersions(all []Version) []byte {
 	var b []byte
@@ -509,6 +535,9 @@ func (v *Version) append(b []byte) []byte {
 			b = binary.AppendVarint(b, int64(at))
 		}
 	}
+	if v.Since != 0 {
+		b = binary.AppendUvarint(append(b, sinceMark), v.Since)
+	}
 	b = binary.AppendUvarint(b, uint64(len(v.Disks)))
 	for _, d := range v.Disks {
 		b = binary.AppendUvarint(b, d)
@@ -550,7 +579,12 @@ func (r *reader) version() (v Version) {
 	if flags[0]&versionBorn != 0 {
 		v.Born = Stamp(r.varint())
 	}
-	for n := r.uvarint(); n > 0 && !r.bad; n-- {
+	n := r.uvarint()
+	if n == sinceMark {
+		v.Since = r.uvarint()
+		n = r.uvarint()
+	}
+	for ; n > 0 && !r.bad; n-- {
 		v.Disks = append(v.Disks, r.uvarint())
 	}
 	return v

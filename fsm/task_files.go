@@ -21,7 +21,7 @@ import (
 type TaskFiles struct {
 	Meta
 	Task   string
-	Writes []string // LIBRARY/PATTERN, sorted; empty means the task's document
+	Writes []string // LIBRARY/PATTERN, sorted, or only WritesNothing; empty means the task's document
 
 	Due       Stamp  // due time of the latest run that published files
 	Revision  uint64 // revision of that publication
@@ -41,6 +41,43 @@ func (v View) TaskFiles(task string) *TaskFiles {
 	return get[*TaskFiles](v.txn, tableTaskFiles, task)
 }
 
+// WritesNothing, as a task's only pattern, declares that it writes no files in libraries. It needs LevelTrees.
+const WritesNothing = "none"
+
+func writesNothing(writes []string) bool { return slices.Equal(writes, []string{WritesNothing}) }
+
+// DeclaredFiles returns the files that a task declares, each as LIBRARY/PATTERN, with a further pattern for the files of each folder.
+// declares is false if the task does not say what it writes.
+func (v View) DeclaredFiles(task string) (patterns []string, declares bool) {
+	files := v.TaskFiles(task)
+	if files == nil || writesNothing(files.Writes) {
+		return nil, files != nil
+	}
+	for _, w := range files.Writes {
+		if patterns = append(patterns, w); v.namesFolder(w) {
+			patterns = append(patterns, strings.TrimSuffix(w, "/")+"/*")
+		}
+	}
+	return patterns, len(patterns) > 0
+}
+
+// namesFolder reports whether a task's pattern may stand for a folder, as such a path does in usher file. Other patterns are not extended,
+// because their tasks would then seem to write the same files as unrelated ones.
+func (v View) namesFolder(pattern string) bool {
+	name, folder, _ := strings.Cut(pattern, "/")
+	switch l := v.Library(name); {
+	case strings.HasSuffix(folder, "/"):
+		return true
+	case l == nil || strings.ContainsAny(folder, "*?"):
+		return false
+	default:
+		for range v.FilesBelow(l.ID(), folder+"/", "") {
+			return true
+		}
+		return v.File(l.ID(), folder) == nil && !strings.Contains(folder[strings.LastIndex(folder, "/")+1:], ".")
+	}
+}
+
 // Limits on the files that a task writes.
 const (
 	maxWrites       = 32
@@ -49,7 +86,7 @@ const (
 
 // CheckWrites validates the file patterns that a task writes. It performs only the checks that do not depend on the state.
 func CheckWrites(k *Task, writes []string) error {
-	if err := checkWrites(k, writes); err != nil {
+	if err := checkWrites(k, writes); err != nil && !writesNothing(writes) {
 		return err
 	}
 	return nil
@@ -93,6 +130,9 @@ func (c *PutWritingTask) auditSummary() (string, string) {
 func (c *PutWritingTask) apply(t *tx) *Error {
 	if err := checkTask(&c.Task); err != nil {
 		return err
+	}
+	if writesNothing(c.Writes) && levelIn(t.txn) >= LevelTrees {
+		return t.putTask(&c.Task, c.If, c.Writes)
 	}
 	if err := checkWrites(&c.Task, c.Writes); err != nil {
 		return err

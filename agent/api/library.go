@@ -136,6 +136,8 @@ type File struct {
 
 	// Gone is set only with AsOf. The version from that time is no longer kept, so only Library and Path are valid.
 	Gone bool `json:"gone,omitempty"`
+	// TimeGone is set in such a listing if the history has the content from then, but only with an earlier modification time.
+	TimeGone bool `json:"time_gone,omitempty"`
 }
 
 // Entry is a file or a subfolder in a library folder. A subfolder's entry summarizes all files below it.

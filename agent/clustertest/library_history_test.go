@@ -53,3 +53,25 @@ func TestLibraryIsListedAsItWasUntilItsDeletedFilesExpire(t *testing.T) {
 		}
 	})
 }
+
+func TestListingForAnEarlierTimeSaysIfOnlyTheModificationTimeIsGone(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1)
+		c.withLibrary("documents")
+		var times []time.Time
+		for range 5 {
+			_, err := c.Node(1).putFile(t.Context(), "documents", "rows", "same")
+			testkit.OK(t, err)
+			time.Sleep(time.Second)
+			times = append(times, time.Now().Add(-time.Second/2))
+		}
+		for i, at := range times {
+			all, err := c.Node(1).API().Files(t.Context(), "documents", api.AsOf(at))
+			testkit.OK(t, err)
+			if f := all.Items[0]; f.Gone || f.TimeGone != (i == 1) {
+				t.Errorf("after save %d, the file was %+v; want its content, and TimeGone only for the second", i+1, f)
+			}
+		}
+	})
+}

@@ -163,7 +163,7 @@ func TestBlockTransferResumesInTheMiddleOfABlockAfterARestart(t *testing.T) {
 	})
 }
 
-func TestLargeFileThatWasOnlyTouchedIsRecordedWithoutAPublication(t *testing.T) {
+func TestLargeFileThatWasOnlyTouchedLeavesNoCopy(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 1)
 		m := all[0]
@@ -177,9 +177,10 @@ func TestLargeFileThatWasOnlyTouchedIsRecordedWithoutAPublication(t *testing.T) 
 		copies, err := os.ReadDir(filepath.Join(m.dir, ".usher/incoming"))
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if len(r.changes.pending) > 0 || c.library().Latest != before || len(copies) > 0 || err != nil {
-			t.Errorf("after touch, %q is pending, the revision is %d and incoming has %v, %v; want nothing, %d and nothing",
-				r.changes.pending, c.library().Latest, copies, err, before)
+		is, _ := c.View().File(r.id, "file").Present()
+		if len(r.changes.pending) > 0 || is.Since != before || len(copies) > 0 || err != nil {
+			t.Errorf("after touch, %q is pending, the content is from revision %d and incoming has %v, %v; want nothing, %d and nothing",
+				r.changes.pending, is.Since, copies, err, before)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func TestDownloadSurvivesCorruptFilesAndStalls(t *testing.T) {
 		time.Sleep(time.Minute)
 		m.wantFiles("one", "", "two", "", "lar", "")
 		const want = `[{library_behind 4 files are out of date, such as "two": it cannot be fetched from any other node}]`
-		if own := c.View().Carrier(c.library().ID(), idOfNode(1)); fmt.Sprint(own.Warnings()) != want || !IsStuck(own) {
+		if own := c.View().Carrier(c.library().ID(), idOfNode(1)); fmt.Sprint(own.Warnings()) != want || !own.IsStuck() {
 			t.Errorf("the replica reports %+v, want it stuck with %s", own, want)
 		}
 		s.mu.Lock()

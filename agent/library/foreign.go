@@ -1,7 +1,6 @@
 package library
 
 import (
-	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -46,7 +45,7 @@ func (r *replica) sweepForeign(f *folder.Folder, v fsm.View, now map[string]fold
 	declared := declaredIn(v, r.name) // A task that skips existing files would never publish those.
 	for name, is := range now {
 		switch {
-		case !known[kind{topOf(name), path.Ext(name)}] && !declared(name):
+		case !known[kind{topOf(name), path.Ext(name)}] && !matchesAny(declared, name):
 		case r.changedDuringRun(name, is), r.isWritten(name, nil), !r.isForeign(f, v, name):
 		case replaced[kind{path.Dir(name), path.Ext(name)}]:
 			out = append(out, &pending{File: folder.File{Path: name, Revision: v.Revision(), Deleted: true}, floor: v.Revision()})
@@ -69,22 +68,21 @@ func (r *replica) foreignFiles(f *folder.Folder) tally {
 	return tally{}
 }
 
-// declaredIn returns a function that reports whether a task declares a file of a library as its output.
-func declaredIn(v fsm.View, library string) func(name string) bool {
-	var patterns []string
+// declaredIn returns the case-folded patterns of the files in a library that tasks declare as their output.
+func declaredIn(v fsm.View, library string) (patterns []string) {
 	for _, t := range v.Tasks() {
-		for _, w := range cmp.Or(v.TaskFiles(t.Name), &fsm.TaskFiles{}).Writes {
+		declared, _ := v.DeclaredFiles(t.Name)
+		for _, w := range declared {
 			if pattern, ok := strings.CutPrefix(w, library+"/"); ok {
-				// As in a run, a pattern with wildcards names a folder only if it ends with a slash.
-				pattern, isFolder := strings.CutSuffix(fsm.FoldPath(pattern), "/")
-				if patterns = append(patterns, pattern); isFolder || !strings.ContainsAny(pattern, "*?") {
-					patterns = append(patterns, pattern+"/*")
-				}
+				patterns = append(patterns, fsm.FoldPath(pattern))
 			}
 		}
 	}
-	return func(name string) bool {
-		name = fsm.FoldPath(name)
-		return slices.ContainsFunc(patterns, func(pattern string) bool { return glob.Matches(pattern, name) })
-	}
+	return patterns
+}
+
+// matchesAny reports whether a path matches one of some case-folded patterns.
+func matchesAny(patterns []string, name string) bool {
+	name = fsm.FoldPath(name)
+	return slices.ContainsFunc(patterns, func(pattern string) bool { return glob.Matches(pattern, name) })
 }

@@ -246,7 +246,7 @@ func fileOf(row *fsm.File) folder.File {
 	emptied := !v.Deleted && v.Size == 0 && slices.ContainsFunc(row.Versions(), func(v fsm.Version) bool { return v.Size > 0 })
 	return folder.File{
 		Path: row.Path, Revision: v.Revision, Deleted: v.Deleted, Executable: v.Executable, Emptied: emptied,
-		Content: content.ID(v.Content), Size: v.Size, Changed: v.Changed.Time(), From: from,
+		Content: content.ID(v.Content), Size: v.Size, Changed: v.Changed.Time(), From: from, Since: v.Since,
 	}
 }
 
@@ -281,6 +281,7 @@ func (r *replica) putNow(f *folder.Folder, put func([]folder.File) ([]folder.Fil
 	if len(batch) == 0 {
 		return
 	}
+	edits := slices.DeleteFunc(slices.Clone(batch), func(file folder.File) bool { return bringsOnlyTime(f, file) })
 	files, err := put(batch)
 	left, locked, size, explained := map[string]folder.File{}, map[string]bool{}, map[int]int{}, map[int]bool{}
 	for _, file := range files {
@@ -288,7 +289,7 @@ func (r *replica) putNow(f *folder.Folder, put func([]folder.File) ([]folder.Fil
 		size[file.Change]++
 		explained[file.Change] = file.Change != 0 && (explained[file.Change] || file.Waits || file.Lacks || file.Held)
 	}
-	r.notifyChanged(batch, left)
+	r.notifyChanged(edits, left)
 	r.noteStale(files)
 	now := time.Now()
 	r.mu.Lock()
@@ -321,6 +322,19 @@ func (r *replica) putNow(f *folder.Folder, put func([]folder.File) ([]folder.Fil
 	if err != nil {
 		r.installErr = err
 	}
+}
+
+// bringsOnlyTime reports whether a version is a touch of content that this node's engines have been notified of.
+func bringsOnlyTime(f *folder.Folder, file folder.File) bool {
+	if file.Since == 0 {
+		return false
+	}
+	had, err := f.Installed(file.Path)
+	if err != nil || had.Revision < file.Since || had.Content != file.Content {
+		return false
+	}
+	isRepair := had.Revision == file.Revision && f.IsModified(file.Path)
+	return !isRepair
 }
 
 // notifyChanged calls Config.Changed with the files of batch that were installed.
@@ -385,7 +399,7 @@ func (r *replica) wanted() (out []folder.File) {
 // putBackLost restores files that were deleted or overwritten in a folder that only usher should change.
 func (r *replica) putBackLost(ctx context.Context, f *folder.Folder) error {
 	lost, err := f.Lost(ctx)
-	now, _, unlisted := f.Stats(ctx)
+	now, unlisted := f.Stats(ctx)
 	r.runsMu.RLock()
 	defer r.runsMu.RUnlock()
 	v := r.libs.cfg.Node.View()
@@ -400,7 +414,7 @@ func (r *replica) putBackLost(ctx context.Context, f *folder.Folder) error {
 		}
 	}
 	if unlisted == nil && !r.holdsLogs {
-		all = append(all, r.sweepForeign(f, v, now, all)...)
+		all = append(all, r.sweepForeign(f, v, now.Files, all)...)
 	}
 	r.addPending(all, nil)
 	return err
@@ -409,5 +423,5 @@ func (r *replica) putBackLost(ctx context.Context, f *folder.Folder) error {
 // changedDuringRun reports whether a file has changed since an active run began. It must then stay until the run ends, which fails for
 // it. The caller holds r.runsMu.
 func (r *replica) changedDuringRun(path string, is folder.Stat) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(r.runs)), func(p *runFiles) bool { return p.before[path] != is })
+	return slices.ContainsFunc(slices.Collect(maps.Values(r.runs)), func(p *runFiles) bool { return p.before.Files[path] != is })
 }

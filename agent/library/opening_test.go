@@ -27,7 +27,7 @@ func TestRunsAndUsersAvoidAFolderThatIsStillOpening(t *testing.T) {
 			}
 			m.start(c)
 			time.Sleep(time.Second)
-			if stuck := StuckNodes(c.View())[idOfNode(1)]; stuck != recovers {
+			if stuck := c.View().StuckNodes()[idOfNode(1)]; stuck != recovers {
 				t.Errorf("the node counts as stuck: %t, want that only during a recovery (%t)", stuck, recovers)
 			}
 			run, err := m.beginRun(RunConfig{})
@@ -38,7 +38,7 @@ func TestRunsAndUsersAvoidAFolderThatIsStillOpening(t *testing.T) {
 			if run != nil {
 				run.Close(false)
 			}
-			c.eventually(time.Minute, "end of the recovery", func() bool { return len(StuckNodes(c.View())) == 0 })
+			c.eventually(time.Minute, "end of the recovery", func() bool { return len(c.View().StuckNodes()) == 0 })
 		})
 	}
 }

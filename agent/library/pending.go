@@ -7,10 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // A replica installs all files of a publication or none. The state has only the latest version of each file, so a publication that is
@@ -105,22 +103,4 @@ func topOf(path string) string {
 		return ""
 	}
 	return dir
-}
-
-// IsStuck reports whether a replica has reported that it cannot install some changes, so that its engines may read outdated files.
-func IsStuck(c *fsm.Carrier) bool {
-	return c.Stopped() != "" || c.Missing > 0 && Warns(c, api.WarnLibraryBehind)
-}
-
-// StuckNodes returns the nodes that have a stuck replica of a library that engines read.
-func StuckNodes(v fsm.View) map[peer.ID]bool {
-	out := map[peer.ID]bool{}
-	for _, l := range v.Libraries() {
-		for _, c := range v.Carriers(l.ID()) {
-			if l.Mode != fsm.ModeLogs && IsStuck(c) {
-				out[c.Node] = true
-			}
-		}
-	}
-	return out
 }

@@ -245,6 +245,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	f, err := r.openAndReport(ctx, folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
 		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.space, Document: r.documentOf, Escapes: r.escapes,
+		AllTimes: func() bool { return atTreesLevel(l.cfg.Node.View()) }, Reclaim: l.reclaim,
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
@@ -511,6 +512,9 @@ func (r *replica) sweepSoon() {
 // sweep periodically restores lost and overwritten files and removes content that no version refers to.
 func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 	now := r.libs.cfg.Node.Now()
+	if !f.HasRoomForSpares() {
+		r.dropSpares(f, nil)
+	}
 	if !r.sweepDue.Swap(false) && now.Sub(r.loop.sweptAt) < sweepEvery {
 		return nil
 	}
@@ -520,6 +524,7 @@ func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 		if err := r.putBackLost(ctx, f); err != nil {
 			return err
 		}
+		r.dropSpares(f, declaredIn(r.libs.cfg.Node.View(), r.name))
 	}
 	_, err := f.Sweep(func(unneeded map[content.ID]bool) {
 		v := r.libs.cfg.Node.View() // Read under Sweep's lock, so it includes every publication that Keep has confirmed.

@@ -1,6 +1,7 @@
 package library
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,11 +32,12 @@ type RunConfig struct {
 
 // Run tracks the files of a task run. It is not safe for concurrent use.
 type Run struct {
-	libs    *Libraries
-	cfg     RunConfig
-	parts   []*runFiles
-	watched []watchedFolder
-	offered bool // its output has been offered to the other replicas
+	libs      *Libraries
+	cfg       RunConfig
+	parts     []*runFiles
+	watched   []watchedFolder
+	offered   bool // its output has been offered to the other replicas
+	succeeded bool // its output, if it has any, is published
 }
 
 // runFiles is the part of a Run that concerns one library.
@@ -49,9 +51,11 @@ type runFiles struct {
 	// The task names neither the library nor a document in it. Changes may be any program's, so they are reported and never reverted.
 	implicit bool
 
-	before map[string]folder.Stat // set under replica.runsMu
+	before folder.Listing         // set under replica.runsMu
 	kept   map[string]folder.File // versions that the run may overwrite
 	taken  map[string]folder.File // copies of the files that the run wrote
+	open   []string               // see leaveOpenFiles
+	dirs   []fsm.FileChange       // the directory entries that the run publishes
 }
 
 // BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
@@ -176,7 +180,7 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 			return err
 		}
 	}
-	before, _, err := f.Stats(ctx)
+	before, err := f.Stats(ctx)
 	r.runsMu.Lock()
 	defer r.runsMu.Unlock()
 	p.before = before
@@ -212,8 +216,7 @@ func (r *replica) isWritten(path string, but *runFiles) bool {
 // mayWrite reports whether the run's patterns match path. It is false for files with one writer, because a failed run would undo what
 // users have written to them meanwhile.
 func (p *runFiles) mayWrite(path string) bool {
-	folded := fsm.FoldPath(path)
-	return slices.ContainsFunc(p.writes, func(w string) bool { return glob.Matches(w, folded) }) && !p.r.hasOneWriter(path)
+	return matchesAny(p.writes, path) && !p.r.hasOneWriter(path)
 }
 
 // keep saves a copy of each file that the run may write. A file that was changed locally is restored, provided that some node has
@@ -225,7 +228,9 @@ func (p *runFiles) keep(ctx context.Context) error {
 		}
 	}
 	all, changed, err := p.f.KeepPast(p.mayWrite)
-	if err != nil {
+	if errors.As(err, new(*folder.SpaceError)) {
+		return fmt.Errorf("%w; a run needs a copy of each file that it declares, so a narrower --writes needs less", err)
+	} else if err != nil {
 		return err
 	}
 	p.kept = map[string]folder.File{}
@@ -240,7 +245,10 @@ func (p *runFiles) keep(ctx context.Context) error {
 			p.r.log.Warn().Err(err).Str("file", file.Path).Msg("cannot restore a locally changed file before a run writes it")
 		}
 	}
-	return nil
+	if len(changed) > 0 { // Restoring a file has used up its copy.
+		_, _, err = p.f.KeepPast(p.mayWrite)
+	}
+	return err
 }
 
 func (p *runFiles) putBack(file folder.File) {
@@ -286,9 +294,9 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		if p.implicit { // Flush has checked it.
 			continue
 		}
-		wrote, strays, skipped, err := p.changed(ctx)
+		wrote, strays, now, err := p.changed(ctx)
 		if err == nil {
-			err = p.checkVisible(skipped)
+			err = p.checkVisible(now)
 		}
 		if err != nil {
 			return err
@@ -300,10 +308,13 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		if len(strays) > 0 {
 			continue
 		}
-		if changes[p], err = p.take(ctx, wrote); err != nil {
+		if changes[p], err = p.take(ctx, wrote, now); err != nil {
 			return err
 		}
-		if len(changes[p]) > 0 {
+		if p.dirs, err = p.dirChanges(wrote, now); err != nil {
+			return err
+		}
+		if changes[p] = append(changes[p], p.dirs...); len(changes[p]) > 0 {
 			changed = append(changed, p)
 		}
 	}
@@ -313,16 +324,16 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		return stray
 	}
 	if len(changed) == 0 {
+		run.succeeded = true
 		return nil
 	}
 	// Each library needs its own publication. The calls are nested, so that the innermost one commits all of them together.
-	published := false
 	run.offered = true
 	var publish func(ctx context.Context, left []*runFiles, all []fsm.RunFiles) (fsm.Result, error)
 	publish = func(ctx context.Context, left []*runFiles, all []fsm.RunFiles) (fsm.Result, error) {
 		if len(left) == 0 {
 			res, err := commit(ctx, all)
-			if published = err == nil; published {
+			if run.succeeded = err == nil; run.succeeded {
 				run.end(res.Revision)
 			}
 			return res, err
@@ -332,51 +343,30 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		}, nil)
 		return fsm.Result{Revision: out.Revision}, err
 	}
-	if _, err := publish(ctx, changed, nil); !published {
+	if _, err := publish(ctx, changed, nil); !run.succeeded {
 		return err
 	}
 	return nil
 }
 
-// checkVisible fails if the run may have written files that the agent cannot read, because the run would otherwise succeed without
-// publishing them. If a skipped path matches the run's patterns only through a wildcard, it is an error only if the path has changed
-// during the run or holds files of the library.
-func (p *runFiles) checkVisible(skipped folder.Skipped) error {
-	for _, path := range slices.Sorted(maps.Keys(skipped)) {
-		folded, place := fsm.FoldPath(path), folder.Skipped{path: skipped[path]}
-		named := slices.ContainsFunc(p.writes, func(w string) bool { return strings.HasPrefix(w+"/", folded+"/") })
-		matched := p.mayWrite(path) || slices.ContainsFunc(p.writes, func(w string) bool { return glob.Overlap(w, folded+"/*") })
-		hides := skipped[path] != folder.NotRegular && slices.ContainsFunc(slices.Collect(maps.Keys(p.kept)), place.Hides)
-		if named || matched && (p.f.ModifiedDuring(p.fence, path) || hides) {
-			return fmt.Errorf("cannot publish what the run wrote to %s/%s (%s): "+
-				"it must be an ordinary file or directory that the agent's user can read", p.r.name, path, skipped[path])
-		}
+// changed returns the files that the run was allowed to change and did, those that it changed without permission, and the
+// folder's listing, without the skipped paths that are ignored.
+func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, now folder.Listing, err error) {
+	if now, err = p.f.Stats(ctx); err != nil {
+		return nil, nil, now, err
 	}
-	return nil
-}
-
-// changed returns the files that the run was allowed to change and did, those that it changed without permission, and the paths
-// that could not be examined and are not ignored.
-func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, skipped folder.Skipped, err error) {
-	now, skipped, err := p.f.Stats(ctx)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	paths := journalsAsDatabases(p.f, slices.DeleteFunc(differences(p.before, now), skipped.Hides))
+	paths := journalsAsDatabases(p.f, slices.DeleteFunc(differences(p.before.Files, now.Files), now.Skipped.Hides))
 	shared := p.r.shared.Load()
-	var ignore []string
-	if row := p.r.libs.cfg.Node.View().LibraryByID(p.r.id); row != nil {
-		ignore = row.Ignore
-	}
+	ignore := p.ignored()
 	p.r.runsMu.RLock() // With the lock, another run's files are either still reserved or already installed.
 	defer p.r.runsMu.RUnlock()
 	untouched, err := p.f.Untouched(paths) // Untouched paths differ from p.before only because a version was installed during the run.
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, nil, now, err
 	}
 	for _, path := range paths {
 		switch {
-		case untouched[path], Ignores(ignore, path), p.r.isWritten(path, p):
+		case untouched[path], Ignores(ignore, path), p.r.isWritten(path, p), slices.Contains(p.open, path):
 		// In a shared folder, a change that the run has not declared counts as a user's, and is left to the watcher.
 		case shared && (!p.mayWrite(path) || p.f.IsSideFile(path)):
 		case p.mayWrite(path):
@@ -387,8 +377,13 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, skipped
 			strays = append(strays, path)
 		}
 	}
-	maps.DeleteFunc(skipped, func(path, _ string) bool { return Ignores(ignore, path) || Ignores(ignore, path+"/") })
-	return wrote, strays, skipped, nil
+	maps.DeleteFunc(now.Skipped, func(path, _ string) bool { return Ignores(ignore, path) || Ignores(ignore, path+"/") })
+	return wrote, strays, now, nil
+}
+
+// ignored returns the library's ignore patterns.
+func (p *runFiles) ignored() []string {
+	return cmp.Or(p.r.libs.cfg.Node.View().LibraryByID(p.r.id), &fsm.Library{}).Ignore
 }
 
 // wasTemporary reports whether a file is gone and was never installed, such as another task's temporary file.
@@ -429,7 +424,7 @@ func (p *runFiles) concurrentTasks() []string {
 
 // take copies the files that the run wrote and returns the changes to publish. Each change is conditional on the version that the
 // run started with, so it cannot overwrite a concurrent publication.
-func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, error) {
+func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing) ([]fsm.FileChange, error) {
 	var out []fsm.FileChange
 	v := p.r.libs.cfg.Node.View()
 	for _, path := range wrote {
@@ -437,29 +432,33 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 		row := v.File(p.r.id, path)
 		c := fsm.FileChange{Path: path, If: fsm.Absent}
 		// A file that was discovered in the folder has no revision in its record, so the condition uses the cluster's revision.
-		// So does that of a stamp which someone else has only touched, because that is no reason to discard the run's output.
-		if there && row != nil && (was.Revision == 0 || p.f.IsStamp(was) && p.f.IsStamp(fileOf(row))) {
+		// So does that of a file which someone else has only touched, because that is no reason to discard the run's output.
+		onlyTouched := row != nil && p.f.TracksTime(was) && sameContent(was, fileOf(row))
+		if discovered := there && row != nil && was.Revision == 0; discovered || onlyTouched {
 			was.Revision = row.Modified
 		}
 		if there {
 			c.If = fsm.Match(was.Revision)
 		}
-		if err := checkName(path); err != nil && !there && (p.r.shared.Load() || fsm.CheckPath(path) != nil) {
-			return nil, unfitError{fmt.Errorf("%q cannot be published: %w", p.r.name+"/"+path, err)}
+		if _, isFile := now.Files[path]; !isFile {
+			if c.Deleted = true; there {
+				out = append(out, c)
+			}
+			continue
+		}
+		if err := p.checkName(path); err != nil && !there {
+			return nil, err
 		}
 		file, err := p.f.Take(ctx, path, p.r.protect)
-		switch {
-		case err == nil:
-			p.taken[path] = file
-			c.Content, c.Size, c.Changed, c.Executable = fsm.Content(file.Content), file.Size, modifiedStamp(file), file.Executable
-			if there && isUnchanged(p.f, file, was, p.before[path], row) {
-				continue
-			}
-		case there && p.f.IsGone(path):
-			c.Deleted = true
-		default:
+		if err != nil {
 			return nil, fmt.Errorf("copy the run's output: %w", err)
 		}
+		p.taken[path] = file
+		overtaken := sameContent(file, was) && outdated(was, row) // A time alone yields to another's change.
+		if overtaken || isUnchanged(p.f, file, withHistory(was, row), p.before.Files[path]) {
+			continue
+		}
+		c.Content, c.Size, c.Changed, c.Executable = fsm.Content(file.Content), file.Size, modifiedStamp(file), file.Executable
 		out = append(out, c)
 	}
 	return out, nil
@@ -477,11 +476,14 @@ func (run *Run) Close(later bool) {
 // end makes the run's files match the cluster state at revision or later. Revision 0 means that nothing was published.
 func (run *Run) end(revision uint64) {
 	for _, p := range run.parts {
-		if err := p.end(revision); err != nil {
+		if err := p.end(revision, run.succeeded); err != nil {
 			p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot clean up the files of a run yet") // cleanUpRuns tries again
 		}
 		for _, file := range p.taken {
 			p.r.release(file.Content)
+		}
+		if len(p.writes) > 0 && !run.declares() { // A reload replaces its whole document, so a spare would save little.
+			p.r.dropSpares(p.f, declaredIn(run.libs.cfg.Node.View(), p.r.name))
 		}
 		// The output of a failed run may have filled the disk. If it was offered, a commit may still arrive, so it stays until the next sweep.
 		if !run.offered && len(p.writes) > 0 {
@@ -494,35 +496,75 @@ func (run *Run) end(revision uint64) {
 // endTimeout limits the time for finding the files that a run has changed.
 const endTimeout = time.Minute
 
-func (p *runFiles) end(revision uint64) error {
+func (p *runFiles) end(revision uint64, succeeded bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), endTimeout)
 	defer cancel()
 	defer p.r.removeRun(p)
 	if _, err := p.r.viewAt(ctx, revision); err != nil {
 		return err
 	}
-	if p.before == nil || p.implicit { // There is no output to keep or revert. Without before, the engine has not started the run.
+	if p.before.Files == nil || p.implicit { // There is no output to keep or revert. Without before, the engine has not started the run.
 		return p.finish(p.f.Put, nil, true)
+	}
+	if !succeeded {
+		return p.undo(ctx)
 	}
 	wrote, strays, _, err := p.changed(ctx)
 	if err != nil {
 		return err
 	}
-	if p.r.shared.Load() {
-		// In a shared folder, the run's changes cannot be told from those of users. After a failure, the changed files are
-		// therefore set aside. After a success, anything that users saved over the run's output is published as a separate change.
-		if revision == 0 {
-			return p.finish(p.putOver, wrote, true)
-		}
+	var entries []string
+	for _, c := range p.dirs {
+		entries = append(entries, c.Path)
+	}
+	if p.r.shared.Load() { // Anything that users saved over the run's output is published as a separate change.
 		if err := p.f.Propose(slices.Collect(maps.Values(p.taken))); err != nil {
 			return err
 		}
-		return p.finish(p.r.putShared(p.f), wrote, true)
+		return p.finish(p.r.putShared(p.f), slices.Concat(wrote, entries), true)
+	}
+	if err := errors.Join(p.f.Note(wrote, p.taken), p.f.KeepTaken(p.taken)); err != nil {
+		return err
+	}
+	return p.finish(p.f.Put, slices.Concat(wrote, strays, entries), true)
+}
+
+// undo ends a run that has failed.
+func (p *runFiles) undo(ctx context.Context) error {
+	p.open = nil // The writer may be the run's own engine.
+	entries, err := p.undoTree(ctx)
+	if err != nil {
+		return err
+	}
+	wrote, strays, _, err := p.changed(ctx)
+	if err != nil {
+		return err
+	}
+	if p.r.shared.Load() { // The run's changes cannot be told from those of users, so the changed files are set aside.
+		return p.finish(p.withEarlierTimes(p.putOver), slices.Concat(wrote, entries), true)
 	}
 	if err := p.f.Note(wrote, p.taken); err != nil {
 		return err
 	}
-	return p.finish(p.f.Put, slices.Concat(wrote, strays), revision > 0)
+	return p.finish(p.withEarlierTimes(p.f.Put), slices.Concat(wrote, strays, entries), false)
+}
+
+// putFunc installs versions, as Folder.Put does.
+type putFunc = func([]folder.File) ([]folder.File, error)
+
+// withEarlierTimes makes put restore the times from before the run. A release that did not publish times may have left later ones than
+// those of the versions, and a cleanup by age must not find these files older than they were.
+func (p *runFiles) withEarlierTimes(put putFunc) putFunc {
+	return func(files []folder.File) ([]folder.File, error) {
+		for i, file := range files {
+			was := time.Unix(0, p.before.Files[file.Path].Changed)
+			isRestored := !file.Changed.IsZero() && p.kept[file.Path].Revision == file.Revision
+			if isRestored && was.After(file.Changed) {
+				files[i].Changed = was
+			}
+		}
+		return put(files)
+	}
 }
 
 // putOver installs versions over the output of a failed run. In a shared folder, files that it cannot replace are dropped from the
@@ -557,13 +599,16 @@ func (r *replica) removeRun(p *runFiles) {
 // versionAfter returns the version that a path gets when the run ends. If the current one is part of another node's change that is not
 // installed yet, it is the one from before the run. The caller holds r.mu.
 func (p *runFiles) versionAfter(v fsm.View, path string, disk uint64) (_ folder.File, ok bool) {
-	if later := p.r.missing[path]; later != nil && len(later.links) > 0 && later.From != disk {
+	row, later := v.File(p.r.id, path), p.r.missing[path]
+	isAwaited := later != nil && len(later.links) > 0 && later.From != disk
+	isOwn := row != nil && row.Modified > p.fence && fileOf(row).From == disk // The run has published over another node's touch.
+	if isAwaited && !isOwn {
 		if was, ok := p.kept[path]; ok {
 			return was, true
 		}
 		return folder.File{Path: path, Deleted: true}, p.mayWrite(path)
 	}
-	if row := v.File(p.r.id, path); row != nil {
+	if row != nil {
 		return fileOf(row), true
 	}
 	return folder.File{Path: path, Revision: v.Revision(), Deleted: true}, true
@@ -571,7 +616,7 @@ func (p *runFiles) versionAfter(v fsm.View, path string, disk uint64) (_ folder.
 
 // finish unregisters the run and installs the cluster's versions of paths. The local files that these versions replace are set aside,
 // unless Folder.Note has recorded them. If last is set, the run's record is deleted, so that its files are not checked again.
-func (p *runFiles) finish(put func([]folder.File) ([]folder.File, error), paths []string, last bool) error {
+func (p *runFiles) finish(put putFunc, paths []string, last bool) error {
 	r := p.r
 	r.runsMu.Lock()
 	defer r.runsMu.Unlock()
@@ -586,18 +631,16 @@ func (p *runFiles) finish(put func([]folder.File) ([]folder.File, error), paths 
 		}
 	}
 	r.mu.Unlock()
-	for some := range slices.Chunk(batch, folder.MaxPut) {
-		r.putNow(p.f, put, some)
+	for _, step := range p.inSteps(batch) {
+		for some := range slices.Chunk(step, folder.MaxPut) {
+			r.putNow(p.f, put, some)
+		}
 	}
 	if !last {
 		_, _, err := p.f.KeepPast(p.mayWrite)
 		return err
 	}
-	if r.shared.Load() { // A shared folder keeps the spare copies, because users may overwrite the files at any time; see Watcher.Hold.
-		return p.f.EndRun(p.fence)
-	}
-	spare := slices.Concat(batch, slices.Collect(maps.Values(p.kept)), slices.Collect(maps.Values(p.taken)))
-	return errors.Join(p.f.DropSpare(spare), p.f.EndRun(p.fence))
+	return p.f.EndRun(p.fence)
 }
 
 // An engine may keep writing after its run has failed or this agent has stopped, so the files of such runs are rechecked for a
@@ -637,10 +680,11 @@ func (r *replica) cleanUpRuns(ctx context.Context, f *folder.Folder) error {
 // cleanUp makes the files that an unfinished run was allowed to write match the cluster state. Unlike end, it does not need to know what
 // the folder held before the run. last is passed to finish.
 func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
-	there, _, err := p.f.Stats(ctx)
+	listing, err := p.f.Stats(ctx)
 	if err != nil {
 		return err
 	}
+	there := listing.Files
 	v := p.r.libs.cfg.Node.View()
 	p.kept = map[string]folder.File{}
 	var wrote []string
@@ -674,7 +718,7 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 	}
 	// Note lets the files be discarded. A shared folder skips it, because a user may have written them, so they must be set aside.
 	if !p.r.shared.Load() {
-		if err := p.f.Note(wrote, nil); err != nil {
+		if err := p.f.Note(slices.DeleteFunc(slices.Clone(wrote), folder.IsDirEntry), nil); err != nil {
 			return err
 		}
 	}
@@ -693,10 +737,7 @@ func (p *runFiles) unindexedOutput(there map[string]folder.Stat) ([]string, erro
 	if err != nil {
 		return nil, err
 	}
-	var ignore []string
-	if row := p.r.libs.cfg.Node.View().LibraryByID(p.r.id); row != nil {
-		ignore = row.Ignore
-	}
+	ignore := p.ignored()
 	var out []string
 	for path, is := range there {
 		made := is.Changed >= began.UnixNano() || p.r.shared.Load() && checkName(path) == nil

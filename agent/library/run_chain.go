@@ -166,7 +166,10 @@ func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note 
 		}
 	}
 	for _, p := range run.parts {
-		if !succeeded || !p.implicit || p.before == nil {
+		if succeeded {
+			notes = append(notes, p.leaveOpenFiles()...)
+		}
+		if !succeeded || !p.implicit || p.before.Files == nil {
 			continue
 		}
 		if err := p.checkUnchanged(ctx); err != nil && hasDependents {
@@ -176,6 +179,29 @@ func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note 
 		}
 	}
 	return strings.Join(notes, "\n"), nil
+}
+
+// leaveOpenFiles leaves to the watcher the declared files in a shared folder that are still open for writing, such as a person's upload,
+// and returns a note about them. That excludes files that the task names exactly, and logs and databases, which are usable while open.
+func (p *runFiles) leaveOpenFiles() (notes []string) {
+	p.r.mu.Lock()
+	changed := p.r.changes.byPath
+	p.r.mu.Unlock()
+	var left tally
+	for path, is := range changed {
+		isOutput := is.unfit == "" && p.mayWrite(path) // Opening a pipe would block.
+		if !isOutput || slices.Contains(p.writes, fsm.FoldPath(path)) || p.f.IsUsableWhileOpen(path) {
+			continue
+		}
+		if p.f.Writers(path) == folder.SomeWriters {
+			p.open = append(p.open, path)
+			left.add(path, "a program is still writing it")
+		}
+	}
+	if left.files == 0 {
+		return nil
+	}
+	return []string{"library " + p.r.name + ": " + left.text("not published")}
 }
 
 // checkUnchanged returns an error if files have changed during the run in a library that does not publish them. A file that is still
@@ -302,7 +328,7 @@ func (w watchedFolder) flush(ctx context.Context, cfg RunConfig, strict bool) (l
 			heldBack = true
 			w.r.noteGoneDuring(cfg.Task, strict)
 		}
-		const advice = "; correct that, add it to the library's --ignore, or declare the task's files with --writes"
+		const advice = "; correct that, add it to the library's --ignore, or declare the task's files with --writes, or --writes none"
 		switch {
 		case s.unfit.files > 0:
 			return left, unfitError{errors.New(s.unfit.text("not published") + advice)}

@@ -2,7 +2,10 @@ package library
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -32,4 +35,23 @@ func WithCleanAdvice(full error, v fsm.View, library uint64) error {
 		return full
 	}
 	return fmt.Errorf("%w; usher library clean %s --older 0s would free up to %d bytes", full, row.Name, bytes)
+}
+
+// dropSpares frees the copies that runs have left for later runs, except those of the files that match the patterns in keep.
+func (r *replica) dropSpares(f *folder.Folder, keep []string) {
+	if err := f.DropSpares(keep); err != nil {
+		r.log.Debug().Err(err).Msg("cannot remove the copies that runs have left")
+	}
+}
+
+// reclaim implements folder.Config.Reclaim. It covers all libraries, because they usually share a disk.
+func (l *Libraries) reclaim() {
+	l.mu.Lock()
+	all := slices.Collect(maps.Values(l.replicas))
+	l.mu.Unlock()
+	for _, r := range all {
+		if f := r.folder.Load(); f != nil {
+			r.dropSpares(f, nil)
+		}
+	}
 }

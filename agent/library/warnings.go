@@ -29,6 +29,11 @@ const (
 	sharedLevel = 10
 )
 
+func atTreesLevel(v fsm.View) bool {
+	c := v.Cluster()
+	return c != nil && c.FeatureLevel >= fsm.LevelTrees
+}
+
 func atSharedLevel(v fsm.View) bool {
 	c := v.Cluster()
 	return c != nil && c.FeatureLevel >= sharedLevel
@@ -144,11 +149,6 @@ func (r *replica) showWarnings(all []fsm.CarrierWarning, reported bool) {
 	n.Notices.Keep(r.watchNotice(), fmt.Sprintf("library %s: %s", r.name, strings.Join(texts, "; ")), n.Now())
 }
 
-// Warns reports whether a replica has reported a warning with the given code.
-func Warns(c *fsm.Carrier, code string) bool {
-	return slices.ContainsFunc(c.Warnings(), func(w fsm.CarrierWarning) bool { return w.Code == code })
-}
-
 func sameCodes(a, b []fsm.CarrierWarning) bool {
 	return slices.EqualFunc(a, b, func(a, b fsm.CarrierWarning) bool { return a.Code == b.Code })
 }
@@ -164,7 +164,7 @@ func (l *Libraries) SetAside(ctx context.Context, library uint64, path string) m
 	defer cancel()
 	out := map[peer.ID][]folder.Aside{l.cfg.Node.Self: r.setAside(path)}
 	for _, c := range l.cfg.Node.View().Carriers(library) {
-		if !Warns(c, api.WarnLibrarySetAside) || c.Node == l.cfg.Node.Self || !l.cfg.Alive(c.Node) {
+		if !c.Warns(api.WarnLibrarySetAside) || c.Node == l.cfg.Node.Self || !l.cfg.Alive(c.Node) {
 			continue
 		}
 		var some []folder.Aside

@@ -282,6 +282,7 @@ func (w *watcher) scan(whole bool) ([][]*pendingChange, error) {
 	w.seen = trackChanges(before, changes, now)
 	w.markWritten(v)
 	w.markProcesses(now)
+	w.markLogs()
 	w.markJournaled(journaled, now)
 	if scan.Whole {
 		w.markRuns(began, now)
@@ -357,7 +358,7 @@ func trackChanges(before map[string]*pendingChange, found []folder.Change, now t
 		if s == nil || !s.Same(c) {
 			// A file that keeps changing keeps its age and its backoff, so that maxUnstable can apply.
 			first, wasted := now, waste{}
-			if s != nil && s.Gone == c.Gone && s.Base.Revision == c.Base.Revision {
+			if s != nil && s.Gone == c.Gone && s.Base.Origin() == c.Base.Origin() {
 				first, wasted = s.first, s.wasted
 			}
 			s = &pendingChange{Change: c, first: first, since: now, wasted: wasted}
@@ -365,6 +366,7 @@ func trackChanges(before map[string]*pendingChange, found []folder.Change, now t
 				s.badName, s.refused = true, why.Error()
 			}
 		}
+		s.Change = c // Another node may have touched its base.
 		s.scans++
 		after[c.Path] = s
 	}

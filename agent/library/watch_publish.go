@@ -143,8 +143,10 @@ func (w *watcher) settle(b batch) {
 func (w *watcher) publish(all []pendingChange) ([]result, error) {
 	results := make([]result, len(all))
 	var changes []folder.Change
+	v := w.r.libs.cfg.Node.View()
 	for i := range all {
 		results[i].taken = all[i].taken
+		all[i].Base = withHistory(all[i].Base, v.File(w.r.id, all[i].Path))
 		// A large file with a new modification time has probably changed, so it is hashed only once, while it is copied. After a refusal,
 		// for example for lack of space, hashing it in place may still show that there is nothing to publish.
 		if all[i].Stat.Size <= content.BlockSize || all[i].NeedsHash() || all[i].tries > 0 {
@@ -156,7 +158,7 @@ func (w *watcher) publish(all []pendingChange) ([]result, error) {
 			w.r.release(results[i].taken.Content)
 		}
 	}()
-	same, err := w.f.Verify(changes)
+	same, touched, err := w.f.Verify(changes)
 	if err != nil {
 		return results, err
 	}
@@ -165,6 +167,9 @@ func (w *watcher) publish(all []pendingChange) ([]result, error) {
 	for i := range all {
 		if same[all[i].Path] {
 			continue
+		}
+		if file, ok := touched[all[i].Path]; ok {
+			results[i].taken = file
 		}
 		p := proposal{pendingChange: &all[i], result: &results[i]}
 		ok, err := w.propose(&p)
@@ -247,9 +252,14 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		w.r.release(p.file.Content)
 		return false, nil
 	// For example, the file has just been changed back to the published version.
-	case isUnchanged(w.f, p.file, p.Base, p.Was, is):
+	case isUnchanged(w.f, p.file, p.Base, p.Was):
 		w.r.release(p.file.Content)
 		return false, w.f.Agree(p.file)
+	// Two nodes have touched the file. Installing the other's version shows which time is later.
+	case is != nil && is.Modified != p.Base.Revision && sameContent(p.file, p.Base):
+		w.r.release(p.file.Content)
+		p.result.idle = true
+		return false, nil
 	}
 	p.result.taken = p.file
 	p.change.Deleted = false
@@ -258,11 +268,20 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	return true, nil
 }
 
-// isUnchanged reports whether a copied file is still the version base, whose file had the metadata was. row is the file in the cluster
-// state, which has its history.
-func isUnchanged(f *folder.Folder, taken, base folder.File, was folder.Stat, row *fsm.File) bool {
-	touched := taken.Size == 0 && taken.Taken.Changed != was.Changed && row != nil && f.IsStamp(fileOf(row))
-	return taken.Content == base.Content && taken.Executable == base.Executable && !base.Deleted && !touched
+// isUnchanged reports whether a copied file is still the version base, whose file had the metadata was.
+func isUnchanged(f *folder.Folder, taken, base folder.File, was folder.Stat) bool {
+	return sameContent(taken, base) && !f.IsTouched(base, was, taken.Taken)
+}
+
+// withHistory sets Emptied in a version from the index, where releases before feature level 12 have not recorded it. row may be nil.
+func withHistory(base folder.File, row *fsm.File) folder.File {
+	base.Emptied = row == nil || fileOf(row).Emptied
+	return base
+}
+
+// sameContent reports whether a file differs from a version at most in its time.
+func sameContent(file, base folder.File) bool {
+	return file.Content == base.Content && file.Executable == base.Executable && !base.Deleted
 }
 
 // take returns the copy that an earlier attempt has left, or makes a new one.
@@ -297,11 +316,14 @@ func checkName(path string) error {
 	return nil
 }
 
-// outdated reports whether the cluster's version of a file has changed since base. If so, it wins over the local change.
+// outdated reports whether the cluster's version of a file has changed since base in more than its time. If so, it wins over the local
+// change.
 func outdated(base folder.File, row *fsm.File) bool {
 	is, there := row.Present()
 	had := base.Path != "" && !base.Deleted
-	return there != had || there && is.Revision != base.Revision
+	onlyTouched := is.Continues(base.Revision) && is.Content == fsm.Content(base.Content)
+	replaced := is.Revision != base.Revision && !onlyTouched
+	return there != had || there && replaced
 }
 
 // release undoes protect, so that the content can be swept unless a version refers to it.

@@ -38,12 +38,24 @@ type membership struct {
 	foreign  bool      // no run that has ended waits for it
 	guarded  bool      // it is part of a replacement that has needed confirmation
 	blocked  string    // a file of its set whose name the library refuses
+	liveLog  bool      // it is a log that is open for writing, or has only grown
 	rejected bool      // it is about to be set aside
 }
 
 // isAlone reports whether a change is never part of a set, because it has rules of its own.
 func (s *pendingChange) isAlone() bool {
-	return s.reserved || s.rejected || s.document != "" || s.withheld != "" || folder.IsLog(s.Path)
+	isExcluded := s.reserved || s.rejected || s.withheld != ""
+	return isExcluded || s.document != "" || s.liveLog
+}
+
+// markLogs tells logs from the parts of a data set that are only named like them.
+func (w *watcher) markLogs() {
+	for path, s := range w.seen {
+		if !s.Gone && folder.IsLog(path) {
+			grown := !s.isNew() && s.Stat.Inode == s.Was.Inode && s.Stat.Size > s.Was.Size
+			s.liveLog = grown || w.writers(path) == folder.SomeWriters
+		}
+	}
 }
 
 // runOutput identifies what one run has changed in one top-level directory. It is held back whole, because a file of another kind, such
@@ -273,7 +285,7 @@ func (w *watcher) overtaken(v fsm.View, before map[string]*pendingChange) (delet
 			continue
 		}
 		kind, row := kindOf(path), v.File(w.r.id, path)
-		if row == nil || fileOf(row).From == disk || fileOf(row).Revision <= s.Base.Revision {
+		if row == nil || fileOf(row).From == disk || fileOf(row).Origin() <= s.Base.Revision {
 			lead[kind]--
 			continue
 		}
@@ -286,7 +298,8 @@ func (w *watcher) overtaken(v fsm.View, before map[string]*pendingChange) (delet
 	for kind, revision := range deleted {
 		for row := range v.FilesSince(w.r.id, revision-1) {
 			is := fileOf(row)
-			added[kind] = added[kind] || !is.Deleted && is.From != disk && kindOf(row.Path) == kind
+			isTheirs := !is.Deleted && is.From != disk && is.Origin() >= revision
+			added[kind] = added[kind] || isTheirs && kindOf(row.Path) == kind
 		}
 	}
 	return deleted, added

@@ -46,7 +46,7 @@ func TestHeldBackReplacementIsSetAsideIfAnotherNodeReplacesTheSet(t *testing.T) 
 }
 
 func TestSavesWaitOnlyBrieflyForARunThatDeclaresNoFiles(t *testing.T) {
-	withSharedFolders(t, []string{"docs/a", "old", "next/b", "old"}, func(t *testing.T, a, b *machine) {
+	withSharedFolders(t, []string{"docs/a", "old", "next/b", "old", "out/run.log", "li"}, func(t *testing.T, a, b *machine) {
 		run, err := a.beginRun(RunConfig{})
 		testkit.OK(t, err)
 		defer run.Close(false)

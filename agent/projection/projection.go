@@ -35,7 +35,6 @@ import (
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/inventory"
-	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/agent/placement"
@@ -273,7 +272,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 	for _, w := range v.EngineWishes() {
 		wishes[w.ID] = w
 	}
-	site, nodes, stuck := v.Node(self).Site(), v.Nodes(), library.StuckNodes(v)
+	site, nodes, stuck := v.Node(self).Site(), v.Nodes(), v.StuckNodes()
 	// replaced holds the replaced nodes by the revision of their last change. One command changes both a node and its replacement,
 	// so that revision links the two.
 	replaced := map[uint64]peer.ID{}

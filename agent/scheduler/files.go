@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/base/glob"
-	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
@@ -42,18 +41,12 @@ type FileChanges interface {
 // filesOf returns the files that a task's runs may change: those that the task declares, or else its document if that is in a
 // library. A task that runs on all nodes or engines may change none, because each would produce its own version.
 func filesOf(v fsm.View, t *fsm.Task) JobFiles {
-	var out JobFiles
-	if files := v.TaskFiles(t.Name); files != nil {
-		for _, w := range files.Writes {
-			if out.Writes = append(out.Writes, w); namesFolder(v, w) {
-				out.Writes = append(out.Writes, strings.TrimSuffix(w, "/")+"/*")
-			}
-		}
-	}
+	declared, declares := v.DeclaredFiles(t.Name)
+	out := JobFiles{Writes: declared}
 	if t.Document == "" {
 		return out
 	}
-	own := len(out.Writes) == 0 && t.Spread == fsm.SpreadOne
+	own := !declares && t.Spread == fsm.SpreadOne
 	for _, l := range v.Libraries() {
 		if path := documentFile(v, l, t.Document); path != "" && l.Mode != fsm.ModeLogs {
 			out.Reads = append(out.Reads, l.Name)
@@ -63,23 +56,6 @@ func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 		}
 	}
 	return out
-}
-
-// namesFolder reports whether a task's pattern may stand for a folder, as such a path does in usher file. Other patterns are not extended,
-// because their tasks would then seem to write the same files as unrelated ones.
-func namesFolder(v fsm.View, pattern string) bool {
-	name, folder, _ := strings.Cut(pattern, "/")
-	switch l := v.Library(name); {
-	case strings.HasSuffix(folder, "/"):
-		return true
-	case l == nil || strings.ContainsAny(folder, "*?"):
-		return false
-	default:
-		for range v.FilesBelow(l.ID(), folder+"/", "") {
-			return true
-		}
-		return v.File(l.ID(), folder) == nil && !strings.Contains(folder[strings.LastIndex(folder, "/")+1:], ".")
-	}
 }
 
 // isDependent reports whether the occurrence was triggered by the end of another task.
@@ -227,7 +203,7 @@ func fileInputOf(v fsm.View) *fileInput {
 		return nil
 	}
 	in := &fileInput{Wrote: v.TaskFiles, Writes: func(t *fsm.Task) []string { return filesOf(v, t).Writes }}
-	in.Stuck = slices.Sorted(maps.Keys(library.StuckNodes(v)))
+	in.Stuck = slices.Sorted(maps.Keys(v.StuckNodes()))
 	in.Lacks = func(t *fsm.Task, c *fsm.Carrier) string { return lackedFile(v, t, c) }
 	for _, l := range all {
 		in.Libraries = append(in.Libraries, libraryReplicas{l.ID(), l.Name, v.Carriers(l.ID()), l.Mode == fsm.ModeLogs})
@@ -309,7 +285,7 @@ func (p *planner) nodesWithoutFiles(t *fsm.Task, o *fsm.Occurrence) (lack []peer
 			without(l, "a replica of library "+l.Name+" that is healthy", func(c *fsm.Carrier) bool { return c.Stopped() == "" })
 		}
 		for _, c := range l.Carriers {
-			if t.Action == fsm.ActionHTTP || !slices.Contains(p.Files.Stuck, c.Node) || !library.IsStuck(c) {
+			if t.Action == fsm.ActionHTTP || !slices.Contains(p.Files.Stuck, c.Node) || !c.IsStuck() {
 				continue
 			}
 			if path := p.Files.Lacks(t, c); path != "" {

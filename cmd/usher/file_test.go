@@ -411,6 +411,7 @@ func TestPutSkipsGeneratedDirectories(t *testing.T) {
 	own := map[string]string{"app.py": "new", "renv/activate.R": "r", "library/a": "a", "my.venv/a": "a"}
 	all := map[string]string{".venv/bin/x": "new", "renv/library/a": "a", "lib/__pycache__/a.pyc": "a"}
 	maps.Copy(all, own)
+	own["lib/.usher-directory"] = ""
 	dir := writeFiles(t, t.TempDir(), all)
 	for existing, want := range map[string]map[string]string{"app.py": own, ".venv/bin/x": all} {
 		l := newFakeLibrary(t, map[string]string{existing: "old"})
@@ -541,6 +542,36 @@ func TestDirectoryPlaceholdersAreNotTreatedAsFiles(t *testing.T) {
 	delete(have, "inbox/.usher-directory")
 	if _, out, err := l.run(f, "file", "put", dir, "documents", "--delete", "--yes"); !cmp.Equal(l.texts(), have) {
 		t.Errorf("file put --delete left %v, want the placeholder of inbox removed: %s%s", l.texts(), out, err)
+	}
+}
+
+func TestPutKeepsEmptyDirectories(t *testing.T) {
+	f, l, dir := newFixture(t), newFakeLibrary(t, map[string]string{"emptied/a": "one", "full/a": "one"}), t.TempDir()
+	for _, name := range []string{"emptied", "full", "new/deep"} {
+		testkit.OK(t, os.MkdirAll(filepath.Join(dir, name), 0o755))
+	}
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "full", "a"), []byte("one"), 0o644))
+	want := map[string]string{"full/a": "one", "emptied/.usher-directory": "", "new/deep/.usher-directory": ""}
+	for range 2 {
+		if _, out, err := l.run(f, "file", "put", dir, "documents", "--delete", "--yes"); !cmp.Equal(l.texts(), want) || len(l.changes) != 1 {
+			t.Errorf("file put left %v in %d changes, want %v in one: %s%s", l.texts(), len(l.changes), want, out, err)
+		}
+	}
+}
+
+func TestGetRestoresEscapedNamesAndPutRecognizesThem(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux allows all names")
+	}
+	have := map[string]string{"app/%esc%10%3A30.csv": "one", "app/%esc%%41/x": "two", "app/a/x": "three", "app/%esc%.%2E/x": "four"}
+	f, l, dir := newFixture(t), newFakeLibrary(t, have), t.TempDir()
+	_, out, err := l.run(f, "file", "get", "documents/app", dir)
+	want := map[string]string{"10:30.csv": "one", "A/x": "two", "a/x": "three", "%esc%.%2E/x": "four"}
+	if got := readFiles(t, dir); !cmp.Equal(got, want) {
+		t.Errorf("file get wrote %v, want %v: %s%s", got, want, out, err)
+	}
+	if code, out, err := l.run(f, "file", "put", dir, "documents/app", "--delete"); code != 0 || len(l.changes) > 0 {
+		t.Errorf("file put of the same files: exit %d, %s%s; want exit 0 and no change", code, out, err)
 	}
 }
 

@@ -46,12 +46,14 @@ func TestBackupReplacesAFolderWholeOrNotAtAll(t *testing.T) {
 	}
 }
 
-func TestRestoreToAnEarlierTimeTakesStampFilesBack(t *testing.T) {
+func TestRestoreToAnEarlierTimeTakesTimesBack(t *testing.T) {
 	day := func(n int) time.Time { return time.Date(2020, 1, n, 0, 0, 0, 0, time.UTC) }
 	version := func(n int, size int64) api.File {
 		return api.File{Path: "d/stamp", Revision: uint64(n), Content: "id", Size: size, At: day(n), Changed: day(n)}
 	}
 	gone := api.File{Path: "d/stamp", Gone: true}
+	inexact := version(1, 1)
+	inexact.TimeGone = true
 	for name, test := range map[string]struct {
 		history    []api.File // oldest first
 		then       api.File   // on the fourth day
@@ -59,7 +61,8 @@ func TestRestoreToAnEarlierTimeTakesStampFilesBack(t *testing.T) {
 	}{
 		"touched since":      {[]api.File{version(3, 0), version(9, 0)}, version(3, 0), "d/stamp@3", ""},
 		"not touched since":  {[]api.File{version(3, 0)}, version(3, 0), "", ""},
-		"not empty":          {[]api.File{version(3, 1), version(9, 1)}, version(3, 1), "", ""},
+		"not empty":          {[]api.File{version(3, 1), version(9, 1)}, version(3, 1), "d/stamp@3", ""},
+		"its touch is gone":  {[]api.File{version(1, 1), version(9, 1)}, inexact, "2020-01-04", "warning"},
 		"its time is gone":   {[]api.File{version(7, 0), version(8, 0), version(9, 0)}, gone, "2020-01-04", "warning"},
 		"it has had content": {[]api.File{version(7, 1), version(8, 0), version(9, 0)}, gone, "", "no longer has"},
 	} {

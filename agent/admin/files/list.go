@@ -89,7 +89,9 @@ func listedVersions(v fsm.View, row *fsm.Library, f *fsm.File, at time.Time, pas
 		case !known:
 			return []api.File{{Library: row.Name, Path: f.Path, Gone: true, Nodes: []api.Ref{}}}
 		case !version.Deleted:
-			return []api.File{fileOf(v, row, f, version)}
+			then := fileOf(v, row, f, version)
+			then.TimeGone = version.Until != 0 && version.Until <= fsm.StampOf(at)
+			return []api.File{then}
 		}
 		return nil
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -181,7 +180,7 @@ func (h *Service) health(c *rest.Call) (api.Health, error) {
 func (s State) unpublishedFolders() (n int) {
 	for _, l := range s.View.Libraries() {
 		for _, c := range s.View.Carriers(l.ID()) {
-			if library.Warns(c, api.WarnLibraryUnpublished) || l.Mode == fsm.ModeFolder && c.Stopped() != "" {
+			if c.Warns(api.WarnLibraryUnpublished) || l.Mode == fsm.ModeFolder && c.Stopped() != "" {
 				n++
 			}
 		}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/doclock"
+	"github.com/ushercluster/usher/agent/base/journal"
 )
 
 // An app with data: true runs in its data folder, to which the engine copies the code between two processes. See ADR 0097.
@@ -194,13 +195,10 @@ func modifiedAt(root *os.Root, name string) string {
 	return strconv.FormatInt(info.ModTime().UnixMilli(), 10)
 }
 
-// journalSuffixes are those of the files in which SQLite and DuckDB keep changes to a database.
-func journalSuffixes() []string { return []string{"-wal", "-journal", ".wal"} }
-
 // removeJournals removes what is left of a database that the app has deleted, because it would be applied to the deployed one. It spares
 // deployed files, and names without an extension, beside which an app may have written any "-journal".
 func removeJournals(root *os.Root, name string, deployed map[string]string) error {
-	for _, suffix := range journalSuffixes() {
+	for _, suffix := range journal.Suffixes() {
 		if info, err := root.Lstat(name + suffix); err == nil && info.Mode().IsRegular() && deployed[name+suffix] == "" && path.Ext(name) != "" {
 			if err := root.Remove(name + suffix); err != nil {
 				return err
@@ -239,10 +237,7 @@ func stateOf(root *os.Root, name string) string {
 			return ""
 		}
 	case err == nil && info.Mode().IsRegular():
-		hasJournal := slices.ContainsFunc(journalSuffixes(), func(suffix string) bool {
-			side, err := root.Lstat(name + suffix)
-			return err == nil && side.Size() > 0
-		})
+		hasJournal := slices.ContainsFunc(journal.Suffixes(), func(suffix string) bool { return journal.HasChanges(root, name+suffix) })
 		if !hasJournal {
 			return sumOf(root, name)
 		}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/csv"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -127,6 +129,16 @@ func TestLoadReportsPositionOfMalformedCSV(t *testing.T) {
 				t.Errorf("Load = %v, want line %d, column %d and %q", ce, tc.line, tc.column, tc.reason)
 			}
 		})
+	}
+}
+
+func TestLoadFileChecksTheSizeBeforeItParses(t *testing.T) {
+	f, err := os.Create(filepath.Join(t.TempDir(), "zeros.csv"))
+	testkit.OK(t, err)
+	defer f.Close()
+	testkit.OK(t, f.Truncate(8*mib))
+	if _, err := LoadFile(t.Context(), f, 4*mib); !errors.Is(err, errTooBig) {
+		t.Errorf("LoadFile of a malformed file over the limit = %v, want errTooBig", err)
 	}
 }
 

@@ -429,6 +429,9 @@ func LoadFile(ctx context.Context, f *os.File, limit int64) (*Table, error) {
 
 // loadFile implements LoadFile, given the file's earlier Stat result, a clock and a progress reporter.
 func loadFile(ctx context.Context, f *os.File, before fs.FileInfo, limit int64, now func() time.Time, p *progress) (*Table, error) {
+	if before.Size() > limit {
+		return nil, fmt.Errorf("%w: at most %d bytes", errTooBig, limit)
+	}
 	t, err := load(ctx, f, limit, p)
 	if err != nil {
 		return nil, err

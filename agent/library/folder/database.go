@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/agent/base/journal"
 )
 
 // A database and its journal make sense only together. The main file is therefore never copied alone while a journal holds changes,
@@ -78,6 +80,11 @@ func (f *Folder) IsSideFile(name string) bool {
 	return err == nil && info.Mode().IsRegular() && (path.Ext(database) != "" || info.Size() == 0)
 }
 
+// IsUsableWhileOpen reports whether a file is a log, or belongs to a database, whose journal shows whether it is complete.
+func (f *Folder) IsUsableWhileOpen(name string) bool {
+	return IsLog(name) || f.isDatabase(DatabaseOf(name))
+}
+
 // HasJournal reports whether a database is incomplete without its journal or write-ahead log.
 func (f *Folder) HasJournal(name string) bool { return f.journalOf(name) != "" }
 
@@ -91,15 +98,11 @@ func (f *Folder) JournalStat(name string) Stat {
 	return Stat{Size: info.Size(), Changed: info.ModTime().UnixNano()}
 }
 
-// journalOf returns the side file that holds changes to a database, or "". In the modes TRUNCATE and PERSIST, SQLite ends a
-// transaction by emptying the journal or by zeroing its header.
+// journalOf returns the side file that holds changes to a database, or "".
 func (f *Folder) journalOf(name string) string {
-	for _, suffix := range []string{"-wal", ".wal", "-journal"} {
-		side := name + suffix
-		info, err := f.root.Lstat(side)
-		switch {
-		case err != nil, !info.Mode().IsRegular(), info.Size() == 0:
-		case suffix == "-journal" && strings.HasPrefix(f.head(side), "\x00\x00\x00\x00\x00\x00\x00\x00"):
+	for _, suffix := range journal.Suffixes() {
+		switch side := name + suffix; {
+		case !journal.HasChanges(f.root, side):
 		case f.hasOneWriter(name) && f.IsSideFile(side), f.IsJournal(side):
 			return side
 		}

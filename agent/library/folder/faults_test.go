@@ -495,7 +495,7 @@ func TestIndexWithoutInodesIsUpgradedByHashing(t *testing.T) {
 	var examine Scan
 	for range 2 {
 		if examine, err = w.Scan(t.Context()); err == nil {
-			_, err = b.Verify(examine.Changes)
+			_, _, err = b.Verify(examine.Changes)
 		}
 		testkit.OK(t, err)
 	}

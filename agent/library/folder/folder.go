@@ -49,7 +49,8 @@ type File struct {
 	Content    content.ID
 	Size       int64     `json:"size"`
 	Changed    time.Time `json:"changed"`
-	Emptied    bool      `json:"emptied,omitempty"` // it is empty, but an earlier version in the history is not
+	Emptied    bool      `json:"emptied,omitempty"` // it is empty, but an earlier version is not; matters only without Config.AllTimes
+	Since      uint64    `json:"since,omitempty"`   // see fsm.Version
 	From       uint64    `json:"-"`                 // number of the disk that published it
 	Taken      Stat      `json:"-"`                 // the file's metadata when Take copied it
 	Closed     bool      `json:"-"`                 // no writer can have left the copy incomplete
@@ -79,6 +80,11 @@ type Config struct {
 	Document func(path string) string
 	// Escapes reports whether the library needs a name in one of its directories escaped. It may be nil.
 	Escapes func(dir, name string) bool
+	// AllTimes reports whether the cluster replicates the new times of all files, and not only of those that have always been empty.
+	// It may be nil.
+	AllTimes func() bool
+	// Reclaim is called before a write is refused for lack of space. It may call DropSpares of any folder, and may be nil.
+	Reclaim func()
 	// Recovering is called before Open finishes a change that a crash has interrupted. It may be nil.
 	Recovering func()
 	// Locked reports whether another program keeps a file from being replaced. If it is nil, Open uses the system's check, if any.
@@ -128,6 +134,9 @@ type Folder struct {
 
 	moving sync.RWMutex          // held while a file is renamed; guards moved
 	moved  map[content.ID]record // content that Put has moved but not yet recorded in the index
+
+	sparing  sync.Mutex // keeps a run from beginning during DropSpares; locked after mu and before moving
+	noSpares bool       // guarded by sparing: DropSpares has left none, and no run has ended since
 
 	interrupted atomic.Bool
 

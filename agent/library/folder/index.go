@@ -329,7 +329,7 @@ func (x *index) end(numbers []uint64, now []record) error {
 			}
 		}
 		for _, r := range now {
-			if err := errors.Join(put(t, r), dropProposals(t, r.Path)); err != nil {
+			if err := errors.Join(dropProposals(t, r.File), put(t, r)); err != nil {
 				return err
 			}
 		}
@@ -373,9 +373,14 @@ func (x *index) withdraw(all []File) error {
 	})
 }
 
-// dropProposals deletes all proposals for a path. It is called when a version is installed there.
-func dropProposals(t *bbolt.Tx, path string) error {
-	b, begin := t.Bucket(bucketProposed), []byte(path+"\x00")
+// dropProposals deletes the proposals that can no longer take effect, before the record of a newly installed version is stored. Those
+// with other contents survive a touch.
+func dropProposals(t *bbolt.Tx, file File) error {
+	b, begin := t.Bucket(bucketProposed), []byte(file.Path+"\x00")
+	var had record
+	if file.Since != 0 && json.Unmarshal(t.Bucket(bucketFiles).Get([]byte(file.Path)), &had) == nil && had.Origin() == file.Since {
+		begin = []byte(proposalKey(file))
+	}
 	var old [][]byte
 	c := b.Cursor()
 	for k, _ := c.Seek(begin); bytes.HasPrefix(k, begin); k, _ = c.Next() {

@@ -60,6 +60,9 @@ func onDisk(name string) string {
 	return strings.Join(parts, "/")
 }
 
+// OnDisk returns the path that a library's file has in a folder on this system.
+func OnDisk(name string) string { return onDisk(name) }
+
 // baseOnDisk returns the last element of onDisk(name).
 func baseOnDisk(name string) string { return path.Base(onDisk(name)) }
 

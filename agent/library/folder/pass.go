@@ -141,6 +141,9 @@ func (r *putRun) install(change []*step) error {
 		if r.shared && f.Writers(name) == SomeWriters { // Preparing the change may have taken long.
 			return s.fail(errOpened)
 		}
+		if r.shared && r.timed[name] && !f.pristine(s.Had) { // A time alone must not displace a save.
+			return s.fail(errOpened)
+		}
 		s.database = f.isDatabase(name) || f.hasOneWriter(name) || f.HasJournal(name)
 	}
 	kept := slices.IndexFunc(change, func(s *step) bool { return !s.Want.Deleted })

@@ -44,7 +44,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	}
 	run := putRun{
 		f: f, shared: disk != 0, dirs: map[string]bool{swap: true, past: true}, users: map[content.ID]int{}, entries: map[string]bool{},
-		locks: map[string]func(){},
+		locks: map[string]func(){}, timed: map[string]bool{},
 	}
 	defer run.unlock()
 	if err := run.exchangeAll(run.plan(files, had, own)); err != nil {
@@ -60,6 +60,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 		}
 		return waits
 	})
+	run.setTimes()
 	err = errors.Join(run.errs[:min(len(run.errs), maxErrors)]...)
 	if e := run.settle(); e != nil {
 		return files, errors.Join(err, e) // The versions may be installed, but the index has not recorded them.
@@ -82,7 +83,13 @@ func (r *putRun) plan(files []File, had []record, own map[string]bool) (todo []e
 			r.left = append(r.left, want)
 			continue
 		}
-		if was, ok := f.inPlaceAs(want, had[i], r.shared); ok && (own[want.Path] || !f.needsTime(want, was)) {
+		was, inPlace := f.inPlaceAs(want, had[i], r.shared)
+		if inPlace && !own[want.Path] {
+			if was, r.timed[want.Path] = f.needsTime(want, was); r.timed[want.Path] {
+				had[i], inPlace = was, f.canSetTime(want.Path)
+			}
+		}
+		if inPlace {
 			was.File = want // The version is already installed, so only the revision in its record is updated.
 			r.now, r.same[want.Path] = append(r.now, was), true
 			continue
@@ -146,8 +153,9 @@ func (f *Folder) adopt(files []File, had []record, disk uint64) (map[string]bool
 	own := map[string]bool{}
 	proposed, err := f.idx.lookupIn(bucketProposed, keys)
 	for i := range proposed {
-		if files[i].From == disk && proposed[i].is(files[i]) {
-			had[i], own[files[i].Path] = proposed[i], true
+		// Another disk may have touched the file before this one has recorded its own publication.
+		if isOwn := files[i].From == disk; (isOwn || files[i].Since > had[i].Revision) && proposed[i].is(files[i]) {
+			had[i], own[files[i].Path] = proposed[i], isOwn
 		}
 	}
 	return own, err
@@ -180,6 +188,7 @@ type putRun struct {
 	numbers []uint64        // the exchanges that have ended
 	now     []record        // versions installed so far
 	same    map[string]bool // paths whose versions were in place from the start
+	timed   map[string]bool // paths that lack only the time of their versions
 	left    []File          // versions that are not installed
 	back    []File          // the previous versions of the files that a failed change has replaced
 	errs    []error
@@ -207,7 +216,7 @@ func (r *putRun) settle() error {
 		err = nil
 		for dir := range r.dirs {
 			// A missing directory is not an error, because it was removed with its last file.
-			if e := r.f.syncDir(dir); !errors.Is(e, fs.ErrNotExist) {
+			if e := r.f.syncDir(dir); !errors.Is(e, fs.ErrNotExist) && !notADirectory(e) {
 				err = errors.Join(err, e)
 			}
 		}

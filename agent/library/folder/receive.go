@@ -416,7 +416,7 @@ func (f *Folder) stillHas(id content.ID, d found) bool {
 	case d.was.Size >= syncAlone:
 		now := recordOf(d.was.File, statOf(d.info))
 		now.Executable = statOf(d.info).Executable
-		err = f.idx.agree([]record{now})
+		err = f.agree([]record{now})
 	}
 	if err != nil {
 		f.cfg.Log.Debug().Err(err).Str("file", d.was.Path).Msg("cannot update the index; the file will be hashed again")
@@ -427,7 +427,12 @@ func (f *Folder) stillHas(id content.ID, d found) bool {
 
 // checkSpace returns a *SpaceError if writing size more bytes would leave the disk nearly full.
 func (f *Folder) checkSpace(size int64) error {
-	if room := f.FreeSpace(); size > room {
+	room := f.FreeSpace()
+	if size > room && f.cfg.Reclaim != nil {
+		f.cfg.Reclaim()
+		room = f.FreeSpace()
+	}
+	if size > room {
 		return &SpaceError{f.cfg.Dir, size, room}
 	}
 	return nil

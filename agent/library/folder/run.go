@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/content"
@@ -14,13 +16,15 @@ import (
 
 // A task run writes directly to the files in the folder. Until it ends, the file runs/FENCE lists the patterns that it may write.
 //
-//	BeginRun, KeepPast -> the engine writes -> Take -> (published, or not) -> Note, Put -> DropSpare, EndRun
+//	BeginRun, KeepPast -> the engine writes -> Take -> (published, or not) -> Note, Put -> KeepTaken, EndRun
 //
 // That file survives a crash, so the next agent to open the folder can restore the matching files from the cluster state.
 const runs = own + "/runs"
 
-// BeginRun durably records which files a run may write. Call it before the run starts. The patterns are opaque to this package.
+// BeginRun durably records which files a run may write. Call it before the run starts. The patterns are case-folded.
 func (f *Folder) BeginRun(fence uint64, patterns []string) error {
+	f.sparing.Lock()
+	defer f.sparing.Unlock()
 	b, err := json.Marshal(patterns)
 	if err != nil {
 		return err
@@ -33,6 +37,9 @@ func (f *Folder) BeginRun(fence uint64, patterns []string) error {
 
 // EndRun deletes the record that BeginRun made.
 func (f *Folder) EndRun(fence uint64) error {
+	f.sparing.Lock()
+	defer f.sparing.Unlock()
+	f.noSpares = false
 	if err := f.remove(runName(fence)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -75,13 +82,6 @@ func (f *Folder) BegunRuns() (map[uint64][]string, error) {
 	return out, err
 }
 
-// ModifiedDuring reports whether a file or directory has been modified since BeginRun noted a run.
-func (f *Folder) ModifiedDuring(fence uint64, name string) bool {
-	began, err := f.RunBegan(fence)
-	info, statErr := f.root.Lstat(name)
-	return err != nil || statErr != nil || !info.ModTime().Before(began)
-}
-
 // Untouched returns the paths that still match the index: the installed file is unchanged, or the deleted file is still absent.
 func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 	f.mu.Lock()
@@ -96,27 +96,37 @@ func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 	return out, err
 }
 
-// KeepPast copies the installed versions whose paths satisfy matches to past, so that they survive being overwritten. It returns all
-// matching versions, and those that must be installed again: files that another program has already changed, and stamps that lag behind.
+// KeepPast copies the installed versions whose paths satisfy matches to past, so that they survive being overwritten. It reuses the copies
+// of earlier runs. It returns all matching versions, and those that must be installed again, because another program has changed them or
+// their time lags behind.
 func (f *Folder) KeepPast(matches func(path string) bool) (all, changed []File, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	var files []File
+	shared := f.Shared() // Then a changed file is a user's save.
 	err = f.idx.each("", func(r record) bool {
-		if !r.Deleted && !IsDirEntry(r.Path) && matches(r.Path) {
-			all = append(all, r.File)
+		if r.Deleted || !matches(r.Path) {
+			return true
+		}
+		intact := shared || f.untouched(r)
+		if !intact {
+			_, intact = f.withContent(r)
+		}
+		if _, lags := f.needsTime(r.File, r); lags || !intact {
+			changed = append(changed, r.File)
+		}
+		if all = append(all, r.File); !IsDirEntry(r.Path) {
+			files = append(files, r.File)
 		}
 		return true
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	changed, err = f.hold(all)
-	for _, file := range all {
-		if is, wrong := f.wrongTime(file); wrong && is.Before(file.Changed) { // A later time stays; see needsTime.
-			changed = append(changed, file)
-		}
-	}
-	return all, changed, err
+	lost, err := f.hold(files)
+	changed = append(changed, lost...)
+	slices.SortFunc(changed, func(a, b File) int { return strings.Compare(a.Path, b.Path) })
+	return all, slices.Compact(changed), err
 }
 
 // hold copies installed versions to past. It returns those that another program has already changed.
@@ -169,7 +179,7 @@ func (f *Folder) Note(paths []string, known map[string]File) error {
 		r := record{File: known[name]}
 		info, err := f.root.Lstat(name)
 		switch {
-		case errors.Is(err, fs.ErrNotExist) || notADirectory(err):
+		case errors.Is(err, fs.ErrNotExist), notADirectory(err), err == nil && info.IsDir():
 			r = record{File: File{Path: name, Deleted: true}}
 		case err != nil:
 			return err
@@ -188,32 +198,15 @@ func (f *Folder) Note(paths []string, known map[string]File) error {
 	return f.idx.end(nil, now)
 }
 
-// DropSpare removes the extra copies that KeepPast and Take made of versions that are now installed.
-func (f *Folder) DropSpare(files []File) error {
+// Discard sets aside the links and special files of a failed run, and removes those of its directories that are empty.
+func (f *Folder) Discard(special, dirs []string) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	paths := make([]string, len(files))
-	for i := range files {
-		paths[i] = files[i].Path
+	for _, name := range special {
+		err = errors.Join(err, ignore(f.setAside(name, name), fs.ErrNotExist))
 	}
-	had, err := f.idx.lookup(paths)
-	if err != nil {
-		return err
-	}
-	for i, file := range files {
-		if had[i].Content != file.Content || had[i].Deleted || !f.untouched(had[i]) {
-			continue
-		}
-		if err := f.syncFile(file.Path); err != nil { // Keep the copy if the installed file may not be durable.
-			continue
-		}
-		f.moving.Lock()
-		for _, name := range []string{incoming + "/" + file.Content.String(), past + "/" + file.Content.String()} {
-			if e := f.remove(name); !errors.Is(e, fs.ErrNotExist) {
-				err = errors.Join(err, e)
-			}
-		}
-		f.moving.Unlock()
+	for _, dir := range slices.Backward(slices.Sorted(slices.Values(dirs))) {
+		f.removeFolder(dir)
 	}
 	return err
 }

@@ -44,8 +44,8 @@ func TestRunOutputIsAcceptedOrReverted(t *testing.T) {
 		if err != nil || len(kept) != 2 || len(changed) != 0 {
 			t.Fatalf("KeepPast = %v, %v, %v; want two files, neither changed", kept, changed, err)
 		}
-		before, _, err := b.Stats(t.Context())
-		if err != nil || len(before) != 3 {
+		before, err := b.Stats(t.Context())
+		if err != nil || len(before.Files) != 3 {
 			t.Fatalf("Stats = %v, %v; want three files", before, err)
 		}
 		b.writeDirectly("sales.qvw", "new")
@@ -70,7 +70,7 @@ func TestRunOutputIsAcceptedOrReverted(t *testing.T) {
 		if left, err := b.Put(then); err != nil || len(left) > 0 {
 			t.Fatalf("Put = %v, %v; want nothing left", left, err)
 		}
-		testkit.OK(t, errors.Join(b.DropSpare(append(kept, taken["sales.qvw"], taken["sub/s.qvd"])), b.EndRun(9)))
+		testkit.OK(t, errors.Join(b.KeepTaken(taken), b.EndRun(9), b.DropSpares(nil)))
 		stored := b.stored("old", "same", "other", "new", "data")
 		if published {
 			b.want("sales.qvw", "new", "sub/s.qvd", "data", "same.qvw", "same", "other.qvw", "other")
@@ -112,5 +112,32 @@ func TestSavingFilesBeforeRunReportsThoseAlreadyOverwritten(t *testing.T) {
 	all, changed, err := b.KeepPast(func(string) bool { return true })
 	if err != nil || len(all) != 2 || len(changed) != 1 || changed[0].Path != "a" {
 		t.Errorf("KeepPast = %v, %v, %v; want two files, of which a has changed", all, changed, err)
+	}
+}
+
+// A user saves twice, and another node touches the file before or after the first save is published.
+func TestTouchDoesNotMakeAFolderForgetItsOwnPublication(t *testing.T) {
+	const self, other = 1, 2
+	for _, touchesFirst := range []bool{true, false} {
+		b := open(t, t.TempDir())
+		b.put("a", "old")
+		touch, err := b.Installed("a")
+		testkit.OK(t, err)
+		b.writeDirectly("a", "first")
+		saved, err := b.Take(t.Context(), "a", func(content.ID) {})
+		testkit.OK(t, errors.Join(err, b.Propose([]File{saved})))
+		b.writeDirectly("a", "second")
+		touch.Since, touch.Revision, touch.From = touch.Revision, 100, other
+		saved.Revision, saved.From = 101, self
+		arrivals := []File{touch, saved}
+		if !touchesFirst {
+			saved.Since, saved.From = 100, other
+			arrivals = []File{saved}
+		}
+		for _, file := range arrivals {
+			_, err := b.PutShared([]File{file}, self)
+			testkit.OK(t, err)
+		}
+		b.want("a", "second")
 	}
 }

@@ -99,10 +99,34 @@ func (f *Folder) read(name string) (record, error) {
 	return recordOf(File{Path: name, Content: id, Size: s.Size, Changed: time.Unix(0, s.Changed), Executable: s.Executable}, s), nil
 }
 
-// Stats returns the metadata of all files in the folder by path, and the places that could not be examined.
-func (f *Folder) Stats(ctx context.Context) (map[string]Stat, Skipped, error) {
+// Listing is what a folder holds, by path.
+type Listing struct {
+	Files   map[string]Stat
+	Dirs    map[string]bool // true if the directory is empty
+	Skipped Skipped
+	Unfit   map[string]Stat // the metadata of the skipped paths
+}
+
+// HasDir reports whether a directory is listed.
+func (l Listing) HasDir(dir string) bool {
+	_, ok := l.Dirs[dir]
+	return ok
+}
+
+// Stats lists the folder.
+func (f *Folder) Stats(ctx context.Context) (Listing, error) {
 	s := scan{files: map[string]Stat{}, skipped: Skipped{}, dirs: map[string]bool{}, enter: func(string) {}, pathOf: f.pathOf}
-	return s.files, s.skipped, s.walk(ctx, f.root.Root, ".")
+	if err := s.walk(ctx, f.root.Root, "."); err != nil {
+		return Listing{}, err
+	}
+	delete(s.dirs, ".")
+	out := Listing{s.files, s.dirs, s.skipped, map[string]Stat{}}
+	for name := range s.skipped {
+		if info, err := f.root.Lstat(name); err == nil {
+			out.Unfit[name] = statOf(info)
+		}
+	}
+	return out, nil
 }
 
 // scan is one pass over the folder.

@@ -143,6 +143,6 @@ func (f *Folder) Lost(ctx context.Context) (map[string]Stat, error) {
 		}
 		return ctx.Err() == nil
 	})
-	f.idx.agree(touched) //nolint:errcheck // the files are only hashed again, and a full disk must not stop the sweep that follows
+	f.agree(touched) //nolint:errcheck // the files are only hashed again, and a full disk must not stop the sweep that follows
 	return lost, err
 }

@@ -44,7 +44,7 @@ func (c Change) alike() bool {
 
 // Same reports whether two scans found the same change.
 func (c Change) Same(d Change) bool {
-	return c.Path == d.Path && c.Gone == d.Gone && c.Stat == d.Stat && c.Merges == d.Merges && c.Base.Revision == d.Base.Revision
+	return c.Path == d.Path && c.Gone == d.Gone && c.Stat == d.Stat && c.Merges == d.Merges && c.Base.Origin() == d.Base.Origin()
 }
 
 // Watcher finds local changes. It is not safe for concurrent use, and a folder can have only one at a time.
@@ -345,20 +345,25 @@ func (f *Folder) syncOthers(names []string) error {
 // Withdraw undoes Propose for files that will never be published.
 func (f *Folder) Withdraw(files []File) error { return f.idx.withdraw(files) }
 
-// Verify hashes the changed files that may still be the agreed versions. It records those that are, and returns their paths.
-func (f *Folder) Verify(changes []Change) (map[string]bool, error) {
-	same := map[string]bool{}
+// Verify hashes the changed files that may still be the agreed versions. It records those that are, and returns their paths. For those
+// that have only a new time, it returns what Take would, so that they need no copy.
+func (f *Folder) Verify(changes []Change) (same map[string]bool, touched map[string]File, _ error) {
+	same, touched = map[string]bool{}, map[string]File{}
 	var records []record
 	for _, c := range changes {
-		if !c.alike() || f.IsStamp(c.Base) && !c.NeedsHash() {
+		if !c.alike() {
 			continue
 		}
-		// Errors are ignored here, because Take reports them when it copies the file.
-		if is, err := f.read(c.Path); err == nil && is.is(c.Base) {
+		switch is, err := f.read(c.Path); {
+		case err != nil || !is.is(c.Base): // Take reports errors when it copies the file.
+		case f.IsTouched(c.Base, c.Was, is.stat()):
+			is.Taken = is.stat()
+			touched[c.Path] = is.File
+		default:
 			same[c.Path], records = true, append(records, is)
 		}
 	}
-	return same, f.idx.agree(records)
+	return same, touched, f.idx.agree(records)
 }
 
 // Agree records that a file which Take has copied is still the agreed version. It does nothing if the content differs.

@@ -196,6 +196,7 @@ type fileChange struct {
 	From string `json:"from,omitempty"` // where a file is copied or moved from
 
 	changes []api.FileChange
+	touch   bool // it changes only the modification time
 }
 
 // changeResult is the JSON output of the commands that change files in a library.
@@ -232,14 +233,18 @@ func applyBatch(c *command.Call, out *changeResult, all []fileChange) error {
 	if out.DryRun = c.CLI.Bool("dry-run"); out.DryRun || len(all) == 0 {
 		return nil
 	}
-	var changes []api.FileChange
+	var changes, touches []api.FileChange
 	for _, ch := range all {
-		changes = append(changes, ch.changes...)
+		if ch.touch {
+			touches = append(touches, ch.changes...)
+		} else {
+			changes = append(changes, ch.changes...)
+		}
 	}
 	if err := checkCount(c, len(changes)); err != nil {
 		return err
 	}
-	for part := range slices.Chunk(changes, fsm.MaxPublished) {
+	for part := range slices.Chunk(append(changes, touches...), fsm.MaxPublished) { // Times that do not fit follow in further parts.
 		done, err := changeFiles(c, out.Library, part)
 		if err != nil {
 			return err

@@ -50,7 +50,7 @@ func fileGet(c *command.Call) error {
 	if target == "-" {
 		return getStream(c, from)
 	}
-	name := path.Base(from.path)
+	name := path.Base(folder.OnDisk(from.path))
 	if from.path == "" {
 		name = from.library
 	}
@@ -140,7 +140,7 @@ func planDownloads(c *command.Call, from selection, target string) (downloadResu
 	for _, f := range from.files {
 		one := download{Path: f.Path, File: target, Size: f.Size, version: f}
 		if from.folder {
-			rel, err := filepath.Localize(from.relative(f))
+			rel, err := filepath.Localize(localName(f.Path, from.relative(f)))
 			if err != nil {
 				return out, command.Failed("download it on another operating system", "%s is not a valid file name on this system", f.Path)
 			}
@@ -155,6 +155,12 @@ func planDownloads(c *command.Call, from selection, target string) (downloadResu
 	out.Files, err = skipIdentical(c, all)
 	out.Unchanged = len(all) - len(out.Files)
 	return out, err
+}
+
+// localName returns rel, which is the end of a library's path, with the original names where the library has escaped them.
+func localName(whole, rel string) string {
+	names := strings.Split(folder.OnDisk(whole), "/")
+	return path.Join(names[len(names)-1-strings.Count(rel, "/"):]...)
 }
 
 // pathOnDisk joins dir and rel, using the Unicode form of any name that already exists on disk. macOS writes names in decomposed

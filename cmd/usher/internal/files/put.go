@@ -44,11 +44,12 @@ type uploadPlan struct {
 	existing  selection
 	library   api.Library
 	files     []localFile
-	dir       string     // the source directory, or "" for a single file, which is never skipped as busy
-	skipsOpen bool       // files that are open for writing count as busy
-	toDelete  []api.File // files to delete from the library
-	ignored   []string   // local files that match the library's ignore patterns
-	renames   spellings  // the capitalization that the library's files get; nil if they keep theirs
+	dir       string       // the source directory, or "" for a single file, which is never skipped as busy
+	skipsOpen bool         // files that are open for writing count as busy
+	dirs      []fileChange // entries for empty directories
+	toDelete  []api.File   // files to delete from the library
+	ignored   []string     // local files that match the library's ignore patterns
+	renames   spellings    // the capitalization that the library's files get; nil if they keep theirs
 }
 
 func filePut(c *command.Call) error {
@@ -249,6 +250,7 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 			" --recursive",
 			"%s is empty, so %s would lose all of its files (%d): is it mounted?", source, existing.location, len(p.toDelete))
 	}
+	p.planEmptyDirs(c, w)
 	return putFiles(c, p)
 }
 
@@ -307,7 +309,7 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		}
 		return Unreadable(err)
 	}
-	own := path.Join(w.folder, norm.NFC.String(rel))
+	own := w.pathOf(rel)
 	to, folded := w.spelled.of(own), fsm.FoldPath(own)
 	why, err := w.excluder.Check(rel, d.IsDir())
 	switch {
@@ -398,7 +400,7 @@ func putFiles(c *command.Call, p uploadPlan) error {
 			out.Unchanged++
 		}
 	}
-	if err := checkCount(c, len(send)+len(p.toDelete)); err != nil {
+	if err := checkCount(c, len(send)+len(p.dirs)+len(p.toDelete)); err != nil {
 		return err
 	}
 	if err := checkQuota(p.library, send, p.toDelete); err != nil {
@@ -424,18 +426,19 @@ func putFiles(c *command.Call, p uploadPlan) error {
 		if err := p.checkReplacements(i > 0); err != nil {
 			return err
 		}
-		var changes []fileChange
+		var changes, dirs []fileChange
 		for _, f := range part {
 			if f.busy == "" {
 				changes = append(changes, f.change())
 			}
 		}
 		if i == len(parts)-1 {
+			dirs = p.dirs
 			for _, f := range p.toDelete {
 				changes = append(changes, deletion(f))
 			}
 		}
-		if err := applyBatch(c, &out, withRenames(changes, p.existing.files, p.renames)); err != nil {
+		if err := applyWithDirs(c, &out, withRenames(changes, p.existing.files, p.renames), dirs); err != nil {
 			return err
 		}
 	}

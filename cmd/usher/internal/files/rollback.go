@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -58,6 +59,9 @@ func restoreAt(c *command.Call) error {
 	for _, f := range then.Items {
 		switch {
 		case !p.contains(f.Path):
+		case f.TimeGone && !isDirectory(f):
+			wanted = append(wanted, withTime(f, at))
+			inexact = append(inexact, f.Path)
 		case !f.Gone:
 			wanted = append(wanted, wantedFile{f, api.FileChange{Path: f.Path, From: f.Path + "@" + strconv.FormatUint(f.Revision, 10)}})
 		case len(gone) > 0: // The command fails anyway, so the file's history does not matter.
@@ -81,8 +85,8 @@ func restoreAt(c *command.Call) error {
 			"the history no longer has the version from %s of %s%s; nothing was changed", output.Time(at), gone[0], andMore(len(gone)-1))
 	}
 	if len(inexact) > 0 {
-		fmt.Fprintf(c.Stderr, "warning: the history has only empty versions of %s%s, and none from then; it is restored as an empty file "+
-			"that was modified at %s, so correct that time if a task compares it with other files\n",
+		fmt.Fprintf(c.Stderr, "warning: the history no longer has the modification time of %s%s from then; it is restored as "+
+			"modified at %s, so correct that time if a task compares it with other files\n",
 			output.Printable(inexact[0]), andMore(len(inexact)-1), output.Time(at))
 	}
 	out, err := planRollback(c, p, wanted, "at "+output.Time(at))
@@ -92,22 +96,23 @@ func restoreAt(c *command.Call) error {
 	return publish(c, out)
 }
 
-// stampAt returns an empty file with the modification time at, if a file's history has only changes of that time. A marker such as
-// _SUCCESS gets a version with every run, which must not make the rest of its folder unrestorable.
+// stampAt returns an empty file with the modification time at, if a file's history has only changes of that time. Below feature level 13,
+// each touch of a marker such as _SUCCESS displaced a version, which must not make the rest of its folder unrestorable.
 func stampAt(history []api.File, at time.Time) (_ wantedFile, ok bool) {
 	if len(history) > 0 && history[0].Deleted {
 		history = history[1:]
 	}
-	if len(history) < 2 || slices.ContainsFunc(history, func(f api.File) bool { return !isStamp(f) }) {
+	if len(history) < 2 || slices.ContainsFunc(history, func(f api.File) bool { return f.Deleted || f.Size > 0 }) {
 		return wantedFile{}, false
 	}
-	f := history[0]
-	f.Changed = at
-	return wantedFile{f, api.FileChange{Path: f.Path, Content: f.Content, Executable: f.Executable, Changed: &at}}, true
+	return withTime(history[0], at), true
 }
 
-// isStamp is folder.Folder.IsStamp for a version from the API.
-func isStamp(f api.File) bool { return !f.Deleted && f.Size == 0 && !isDirectory(f) }
+// withTime returns a version's content with another modification time.
+func withTime(f api.File, at time.Time) wantedFile {
+	f.Changed = at
+	return wantedFile{f, api.FileChange{Path: f.Path, Content: f.Content, Size: f.Size, Executable: f.Executable, Changed: &at}}
+}
 
 // restoreBackup makes a library or one of its folders what it is in a backup.
 func restoreBackup(c *command.Call, from *archive.Archive) error {
@@ -168,18 +173,28 @@ func planRollback(c *command.Call, p location, wanted []wantedFile, when string)
 	for _, f := range all {
 		now[f.Path] = f
 	}
+	allTimes := sync.OnceValue(func() bool { return supportsTrees(c) }) // Otherwise a time would displace a past version.
+	touches := 0
 	for _, f := range wanted {
 		is, there := now[f.Path]
 		delete(now, f.Path)
 		ch := fileChange{Does: changeAdd, Path: f.Path, Size: f.Size, From: f.change.From}
+		same := there && is.Content == f.Content && is.Executable == f.Executable
+		otherTime := !isDirectory(is) && !f.Changed.IsZero() && !is.Changed.Equal(f.Changed)
+		if same && otherTime {
+			ch.touch = is.Size == 0 || allTimes()
+		}
 		switch f.change.Etag = "*"; {
 		case ignores(l, f.Path):
 			continue
-		case there && is.Content == f.Content && is.Executable == f.Executable && (!isStamp(is) || is.Changed.Equal(f.Changed)):
+		case same && !ch.touch:
 			out.Unchanged++
 			continue
 		case there:
 			ch.Does, f.change.Etag = changeReplace, is.Etag
+		}
+		if ch.touch {
+			touches++
 		}
 		ch.changes = []api.FileChange{f.change}
 		out.Changes = append(out.Changes, ch)
@@ -189,7 +204,8 @@ func planRollback(c *command.Call, p location, wanted []wantedFile, when string)
 			out.Changes = append(out.Changes, deletion(f))
 		}
 	}
-	if err := checkCount(c, len(out.Changes)); err != nil || len(out.Changes) == 0 || c.CLI.Bool("dry-run") || c.CLI.Bool("yes") {
+	asks := len(out.Changes) > 0 && !c.CLI.Bool("dry-run") && !c.CLI.Bool("yes")
+	if err := checkCount(c, len(out.Changes)-touches); err != nil || !asks {
 		return out, err
 	}
 	for _, ch := range out.Changes[:min(len(out.Changes), MaxListed)] {

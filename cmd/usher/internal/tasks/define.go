@@ -26,7 +26,7 @@ func taskFlags() []cli.Flag {
 	return []cli.Flag{
 		command.StringFlag("document", "DOCUMENT", "name of the document to reload, at most 128 bytes"),
 		command.RepeatedFlag("writes", "LIBRARY/PATH",
-			"library file that the task writes, with the wildcards * and ? (default: the document, if it is in a library)"),
+			"library file that the task writes, with the wildcards * and ?, or none (default: the document, if it is in a library)"),
 		command.StringFlag("url", "URL", "URL to call instead of reloading a document"),
 		command.StringFlag("method", "METHOD", "HTTP method (default GET, or POST with --body)"),
 		command.RepeatedFlag("header", "NAME:VALUE", "HTTP header; ${secret:NAME} is replaced with a secret from usher secret set"),

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -31,7 +32,11 @@ func wantModified(t *testing.T, all []*machine, path string, want time.Time) {
 
 // stampCluster returns two nodes whose library has the given files, all modified at the same time.
 func stampCluster(t *testing.T, mode string, at time.Time, files map[string]string) (*cluster, []*machine) {
-	c, all := sharedCluster(t, 2)
+	return stampClusterAt(t, fsm.FeatureLevel, mode, at, files)
+}
+
+func stampClusterAt(t *testing.T, level uint32, mode string, at time.Time, files map[string]string) (*cluster, []*machine) {
+	c, all := sharedClusterAt(t, 2, level)
 	c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: mode, Copies: 2, Least: 1})
 	var changes []fsm.FileChange
 	for path, text := range files {
@@ -97,9 +102,9 @@ func TestTouchOnAnotherNodeDoesNotFailARun(t *testing.T) {
 }
 
 // Identical versions would push the earlier content out of the file's history.
-func TestRunThatRewritesOtherFilesUnchangedPublishesNothing(t *testing.T) {
+func TestRunThatRewritesOtherFilesUnchangedPublishesNothingAtLevel12(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"rows": "row", "emptied": "row", "stamp": ""})
+		c, all := stampClusterAt(t, 12, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"rows": "row", "emptied": "row", "stamp": ""})
 		m, before := all[0], uint64(0)
 		for i := range int64(3) {
 			run, err := m.beginRun(RunConfig{Writes: []string{"documents/*"}})
@@ -204,5 +209,118 @@ func TestUnpublishedLaterTimeOfAStampSurvivesARunAndAReinstallation(t *testing.T
 		testkit.OK(t, err)
 		defer run.Close(false)
 		wantModified(t, all[:1], "stamp", want)
+	})
+}
+
+func TestUpgradeNeitherPublishesNorTakesBackTheTimesOfLevel12(t *testing.T) {
+	forBothModes(t, func(t *testing.T, mode string) {
+		first, second, third := time.Unix(1e9, 0), time.Unix(1e9+1, 0), time.Unix(1e9+2, 0)
+		c, all := stampClusterAt(t, 12, mode, first, map[string]string{"out/rows": "row", "out/stamp": ""})
+		a := all[0]
+		testkit.OK(t, a.runTask("out/*", func() { a.touch("out/rows", second); a.touch("out/stamp", second) }))
+		wantModified(t, all, "out/stamp", second)
+		before := c.library().Latest
+		for _, m := range all {
+			m.stop()
+			m.start(c)
+			c.mustApply(&fsm.ReportNode{ID: idOfNode(m.i), Addr: ipOf(m.i) + ":14747", FeatureLevel: fsm.LevelTrees})
+		}
+		c.mustApply(&fsm.RaiseFeatureLevel{To: fsm.LevelTrees})
+		sleepAndSettle(time.Minute)
+		testkit.OK(t, a.runTask("out/*", func() {}))
+		a.failTask("out/*", func() { a.touch("out/rows", third) })
+		if a.sweepNow(); c.library().Latest != before {
+			t.Errorf("the library has revision %d after the upgrade, want still %d", c.library().Latest, before)
+		}
+		wantModified(t, all[:1], "out/rows", second)
+		testkit.OK(t, a.runTask("out/*", func() { a.touch("out/rows", third) }))
+		wantModified(t, all, "out/rows", third)
+	})
+}
+
+func TestTouchNeitherNotifiesEnginesNorReplacesTheFile(t *testing.T) {
+	forBothModes(t, func(t *testing.T, mode string) {
+		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"rows": "row"})
+		before, _ := os.Stat(all[1].at("rows"))
+		for _, m := range all {
+			m.onChange.Store(new(func() { t.Errorf("n%d has notified its engines", m.i) }))
+		}
+		testkit.OK(t, all[0].runTask("rows", func() { all[0].touch("rows", time.Unix(2e9, 0)) }))
+		wantModified(t, all, "rows", time.Unix(2e9, 0))
+		if after, _ := os.Stat(all[1].at("rows")); !os.SameFile(before, after) {
+			t.Error("the other node has replaced the file, want only its time set")
+		}
+	})
+}
+
+func TestTouchReachesAFileWithAnotherLinkAndSparesThatLink(t *testing.T) {
+	forBothModes(t, func(t *testing.T, mode string) {
+		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"rows": "row"})
+		testkit.OK(t, os.Link(all[1].at("rows"), all[1].at("../backup")))
+		testkit.OK(t, all[0].runTask("rows", func() { all[0].touch("rows", time.Unix(2e9, 0)) }))
+		wantModified(t, all, "rows", time.Unix(2e9, 0))
+		wantModified(t, all[1:], "../backup", time.Unix(1e9, 0))
+		all[1].wantReport("")
+	})
+}
+
+func TestRunsTouchYieldsToAnotherChange(t *testing.T) {
+	forBothModes(t, func(t *testing.T, mode string) {
+		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"edited": "old", "deleted": "old"})
+		a := all[0]
+		testkit.OK(t, a.runTask("*", func() {
+			a.write("edited", "old")
+			a.write("deleted", "old")
+			a.write("output", "rows")
+			all[1].change("edited", "new", "deleted", "")
+		}))
+		for _, m := range all {
+			m.wantFiles("edited", "new", "deleted", "", "output", "rows")
+			m.wantReport("")
+		}
+	})
+}
+
+func TestSavesAndDeletionsWinAgainstContinualTouches(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		_, all := stampCluster(t, fsm.ModeFolder, time.Unix(1e9, 0), map[string]string{"edited": "old", "deleted": "old"})
+		a, b := all[0], all[1]
+		b.stop()
+		b.write("edited", "new")
+		b.unlink("deleted")
+		for i := range int64(20) {
+			for _, name := range []string{"edited", "deleted"} {
+				os.Chtimes(a.at(name), time.Time{}, time.Unix(4e9+i, 0))
+			}
+			if sleepAndSettle(3 * time.Second); i == 5 {
+				b.start(b.c)
+			}
+		}
+		for _, m := range all {
+			m.wantFiles("edited", "new", "deleted", "")
+		}
+		sleepAndSettle(time.Minute)
+		wantModified(t, all, "edited", time.Unix(4e9+19, 0))
+		a.wantReport("")
+		b.wantReport("")
+	})
+}
+
+func TestRestoredStateGetsLostTimesBackAndNoTouchOutranksLostContent(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"rows": "old"})
+		restored := *c.library()
+		restored.Until, restored.Restored = restored.Latest, restored.Latest+2
+		check := func(text string, want restoreStatus) {
+			t.Helper()
+			lost := folder.File{Path: "rows", Revision: restored.Until + 1, Content: content.ID(sum(text)), Changed: time.Unix(2e9, 0)}
+			if _, got := newerThanState(c.View(), &restored, lost); got != want {
+				t.Errorf("a lost version with the %s content has the status %d, want %d", text, got, want)
+			}
+		}
+		check("old", lostInRestore)
+		testkit.OK(t, all[0].runTask("rows", func() { all[0].touch("rows", time.Unix(3e9, 0)) }))
+		check("old", known)
+		check("new", lostInRestore)
 	})
 }

@@ -198,7 +198,7 @@ step_deployment() {
 }
 
 step_systemd() {
-  with 'linux root namespaces checkout debootstrap dpkg ip' ./scripts/e2e/systemd/run.sh
+  with 'linux root namespaces checkout debootstrap dpkg ip jq micromamba' ./scripts/e2e/systemd/run.sh
   with 'linux root namespaces checkout debootstrap dpkg ip curl' ./scripts/e2e/restart/run.sh
   with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/appdata/run.sh
 }

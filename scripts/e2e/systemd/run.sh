@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the Debian package under a real systemd, through installation, reloads, a program task, a crash, a restart and
-# removal. It boots a fresh Debian in its own namespaces and cgroup, and needs root, debootstrap and a cgroup2 mount.
+# Tests the Debian package under a real systemd, through installation, reloads, program tasks, a crash, a restart and
+# removal. It boots a fresh Debian in its own namespaces and cgroup, and needs root, debootstrap, jq, micromamba and a cgroup2 mount.
 #
 #   ./scripts/e2e/systemd/run.sh            with a package built from the last commit
 #   ./scripts/e2e/systemd/run.sh PACKAGE    with this one
@@ -126,6 +126,55 @@ build_folders() {
   guest systemctl daemon-reload
 }
 
+# join_second starts the node "second" under a copy of the shipped unit, in which only the paths differ.
+join_second() {
+  sed -E 's#(/etc/|/srv/|Directory=)usher#\1second#' scripts/usher.service >"$work/root/etc/systemd/system/second.service"
+  install -D -m 644 /dev/stdin "$work/root/etc/second/usher.yaml" <<'FILE'
+data_dir: /var/lib/second
+node: {name: second}
+cluster: {bind: ":24747", join: [10.0.0.1], join_token_file: /etc/second/token}
+door: {listen: ":28080"}
+api: {listen: "off", socket: /run/second/usher.sock}
+engines: [builtin]
+engine: {documents: "library:documents"}
+library: {dir: /srv/second}
+programs: [publish=/opt/jobs.sh /srv/second/publish, folder=/opt/jobs.sh /srv/second/folder]
+FILE
+  guest usher --output json join-token create | jq -r .token | guest install -o usher -m 600 /dev/stdin /etc/second/token
+  expect "a directory for a second node's libraries" guest usher library prepare /srv/second --group usher
+  expect "that node joins" guest systemctl start second
+}
+
+# as_engine COMMAND... runs a command as the user of the engine for apps.
+as_engine() { guest setpriv --reuid usher-apps --regid "$(stat -c %g "$work/root/srv/usher")" --clear-groups "$@"; }
+run_on() { guest usher task run "$1" --node "$2" --wait || { guest usher task output "$1" && false; }; }
+has_results() { as_engine /opt/jobs.sh "$1" report | diff "$work/wanted" -; }
+
+# compare_jobs runs jobs.sh on a plain directory, and as tasks on alternating nodes in both modes of a library.
+compare_jobs() {
+  local mode night nodes
+  install scripts/e2e/systemd/jobs.sh "$work/root/opt/jobs.sh"
+  guest sh -c 'mkdir -p /opt/plain /opt/source/empty /opt/source/eu && cd /opt/source && echo 1 >eu/rows && zip -qr ../source.zip .'
+  sed -i '/^programs:/s|]|, publish=/opt/jobs.sh /srv/usher/publish, folder=/opt/jobs.sh /srv/usher/folder]|' "$work/root/etc/usher/usher.yaml"
+  expect "the agent gets the jobs" guest systemctl restart usher
+  nodes=(second "$(guest usher --output json node list | jq -r '.items[0].name')")
+  join_second
+  for mode in publish folder; do
+    expect "a library in the mode $mode" guest usher library add "$mode" --mode "$mode"
+    expect "a task for the jobs" guest usher task add "$mode" --program "$mode" --every 24h --writes "$mode/out" --attempts 1
+  done
+  for night in 1 2 3 4; do
+    guest /opt/jobs.sh /opt/plain
+    guest /opt/jobs.sh /opt/plain report >"$work/wanted"
+    for mode in publish folder; do
+      expect "night $night runs in the mode $mode" run_on "$mode" "${nodes[night % 2]}"
+      expect "the first node has the results of one directory" soon has_results "/srv/usher/$mode"
+      expect "so has the second" soon has_results "/srv/second/$mode"
+    done
+  done
+  guest systemctl stop second
+}
+
 operate() {
   local pid file=$work/root/etc/usher/usher.yaml
   expect "systemd boots" soon booted
@@ -160,6 +209,7 @@ operate() {
   expect "the warning is gone" fails says stop.timeout usher status
   expect "the task runs again" guest usher task run who --wait
   build_folders
+  compare_jobs
   operate_edge
   expect "the package is removed" guest dpkg -r usher
   expect "the service has stopped" fails guest systemctl is-active usher
@@ -199,7 +249,10 @@ main() {
   cgroup=$(own_cgroup)/systemd-test-$$
   work=$(mktemp -d)
   trap cleanup EXIT
-  copy_debian systemd systemd "$work/root"
+  copy_debian jobs systemd,make,rsync,zip,unzip "$work/root"
+  add_conda duckdb duckdb-cli
+  cp -a "$cache/duckdb/." "$work/root/opt/duckdb"
+  chmod 755 "$work/root/opt/duckdb"
   if [ $# -eq 0 ]; then
     scripts/release.sh --target "linux/$(dpkg --print-architecture)" --out "$work" >/dev/null
     set -- "$work"/*.deb

@@ -88,7 +88,9 @@
 
     /** @param {Event} event */
     emit(event) {
-      Reflect.get(this, 'on' + event.type)?.call(this, event);
+      /** @type {unknown} */
+      const handler = Reflect.get(this, 'on' + event.type);
+      if (typeof handler === 'function') handler.call(this, event);
       this.dispatchEvent(event);
     }
 

@@ -136,8 +136,12 @@ func (t *trial) endings() {
 	pages := t.openOnFirst()
 	forced := pages[1]
 	forced.do("Shiny.shinyapp.$allowReconnect = 'force'")
+	const session = "Shiny.shinyapp.config.sessionId"
+	before := forced.do(session)
 	t.shell("ip link set v1 nomaster") // n1 leaves the bridge.
-	forced.until("!" + state + ".startsWith('n1') && !" + notice + " && !" + gray)
+	forced.until(session + " !== " + before + " && !" + notice + " && !" + gray)
+	forced.do("press()")
+	forced.until("echoes.length === 1")
 	t.passed("a page with allowReconnect continues on another node")
 	pages[0].want(notice, `"reconnecting"`)
 	pages[0].do("document.querySelector('#usher-notice button').click()")

@@ -89,13 +89,13 @@ func TestPageEndsWithItsSessionOrItsGrant(t *testing.T) {
 		door := s.besides(home)
 		closed := s.openPage(door)
 		s.succeeds(s.admin.Drain(t.Context(), home.Name, api.StateChange{Deadline: api.Duration(time.Second)}))
-		s.equal("the close code at a drain's deadline", <-closed, websocket.StatusGoingAway)
+		s.equal("the close code at a drain's deadline", <-closed, websocket.StatusNormalClosure)
 		s.equal("a resume of the ended session", s.user.At(door).Get(resumePath).status, http.StatusGone)
 
 		s.add(door, "xx")
 		closed = s.openPage(door)
 		s.succeeds(s.admin.PutGrant(t.Context(), "other", api.GrantSpec{Document: "other", To: []string{"anyone"}}))
-		<-closed
+		s.equal("the close code without a grant", <-closed, websocket.StatusNormalClosure)
 		s.equal("a resume without a grant", s.user.At(door).Get(resumePath).status, http.StatusForbidden)
 	})
 }

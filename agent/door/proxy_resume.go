@@ -6,6 +6,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/resume"
+	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -28,16 +29,15 @@ func (x *exchange) refuseResume(e peer.EngineID, why session.Refusal) *page.Prob
 	return page.PageUnreachable
 }
 
-// finalSocket is a resumable WebSocket as its session sees it. When the session closes it, the page and the app's session end too.
+// finalSocket is a resumable WebSocket whose shutdown also ends its page and the app's session.
 type finalSocket struct{ session.Socket }
 
 func (s finalSocket) Shutdown(_ uint16, grace time.Duration) {
-	const goingAway = 1001
-	s.Socket.Shutdown(goingAway, grace)
+	s.Socket.Shutdown(tunnel.CloseNormal, grace)
 }
 
-// forSession returns the WebSocket as its session must close it.
-func (ws *proxiedWebSocket) forSession() session.Socket {
+// final returns the WebSocket as it must be closed when its session or its user's access ends.
+func (ws *proxiedWebSocket) final() session.Socket {
 	if ws.resumable {
 		return finalSocket{ws.w}
 	}

@@ -72,7 +72,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	d.tunnels.Start(tunnel.Config{
 		Client: cc, Server: resp.Conn, ClientBuffered: early, ServerBuffered: slices.Clone(resp.Buffered),
 		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave, Observer: observer,
-		Patience: patience,
+		Patience: patience, Resumable: g.resumable,
 	}, func(w *tunnel.Tunnel) { g.open(w, node) })
 	return nil
 }
@@ -93,11 +93,11 @@ func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
 	ws.w = w
 	ws.d.sockets.add(w, socketTarget{node, ws.engine, ws.document})
 	if ws.admission != nil {
-		ws.admission.end = func() { w.Shutdown(session.CloseServiceRestart, session.CloseGrace) }
+		ws.admission.end = func() { ws.final().Shutdown(session.CloseServiceRestart, session.CloseGrace) }
 		ws.d.admissions.add(ws.admission)
 	}
-	if ws.lease != nil && !ws.d.owner.Attach(ws.lease.Session, ws.forSession()) {
-		ws.forSession().Shutdown(session.CloseServiceRestart, session.CloseGrace)
+	if ws.lease != nil && !ws.d.owner.Attach(ws.lease.Session, ws.final()) {
+		ws.final().Shutdown(session.CloseServiceRestart, session.CloseGrace)
 	}
 }
 
@@ -109,7 +109,7 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	d.sockets.remove(ws.w)
 	d.admissions.remove(ws.admission)
 	if ws.lease != nil {
-		d.owner.Detach(ws.lease.Session, ws.forSession())
+		d.owner.Detach(ws.lease.Session, ws.final())
 		ws.lease.End()
 	}
 	d.metrics.websockets.Dec()

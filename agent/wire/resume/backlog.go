@@ -82,3 +82,25 @@ func (b *backlog) makeRoom(linked bool) bool {
 	}
 	return !b.isFull()
 }
+
+// receipts tells from the echoes of a link's heartbeats which pieces have arrived. It follows one heartbeat at a time, so that it needs
+// no memory for a page that echoes none.
+type receipts struct {
+	beats, echoes int
+	followed      int // the number of a heartbeat
+	sent          int // the number of pieces before it
+}
+
+func (r *receipts) beat(sent int) {
+	if r.beats++; r.echoes >= r.followed {
+		r.followed, r.sent = r.beats, sent
+	}
+}
+
+// echo returns the number of pieces that an echo confirms, or 0.
+func (r *receipts) echo() int {
+	if r.echoes++; r.echoes == r.followed {
+		return r.sent
+	}
+	return 0
+}

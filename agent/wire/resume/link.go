@@ -14,7 +14,8 @@ import (
 // link is one of a page's WebSockets to the engine.
 type link struct {
 	*websocket.Conn
-	wire wire
+	wire     wire
+	receipts receipts // the page's lock guards it
 }
 
 // wire is the connection below a link. It records a failed read, because the WebSocket library reports a connection that ends within a

@@ -57,7 +57,7 @@ func (p *page) run(first *link) {
 	}
 	p.update(func() {
 		if l := p.link; l != nil {
-			running.Go(func() { _ = l.Close(websocket.StatusGoingAway, "") })
+			running.Go(func() { _ = l.Close(websocket.StatusNormalClosure, "") })
 		}
 		p.link = nil
 		p.expiry.Stop()
@@ -131,22 +131,23 @@ func (p *page) serve(l *link, got int) {
 	greeting := control{ID: p.id, Grace: Grace.Milliseconds(), Texts: p.Texts}
 	p.update(func() { greeting.Got = p.got })
 
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { p.writeLink(l, greeting.encode()) })
-	running.Go(func() { p.confirm(ctx, l) })
-	if code := websocket.CloseStatus(p.readLink(l, toApp)); code == websocket.StatusNormalClosure || code == websocket.StatusGoingAway {
+	var writer sync.WaitGroup
+	writer.Go(func() { p.writeLink(l, greeting.encode()) })
+	if websocket.CloseStatus(p.readLink(l, toApp)) == websocket.StatusNormalClosure {
 		p.end()
 	}
-	cancel()
 	p.detach(l)
-	running.Wait()
+	writer.Wait()
 }
 
 func (p *page) readLink(l *link, toApp *appWriter) error {
 	return readPieces(l.Conn, func(next piece) error {
 		if l.wire.broken.Load() {
 			return io.ErrUnexpectedEOF
+		}
+		if next.isWhole() && len(next.data) == 0 {
+			p.update(func() { p.backlog.forget(l.receipts.echo()) })
+			return nil
 		}
 		p.Received()
 		complete := toApp.write(next)
@@ -188,28 +189,13 @@ func (p *page) awaitMessage(l *link) (m message, last bool) {
 	return message{}, true
 }
 
-// beat returns an acknowledgment if one is due, and otherwise a heartbeat. The caller holds the lock.
+// beat returns a heartbeat, with an acknowledgment if one is due. The caller holds the lock.
 func (p *page) beat() message {
 	p.beatDue = false
+	p.link.receipts.beat(p.backlog.sent)
 	if p.acknowledged == p.got || time.Since(p.asked) < replyWithin {
 		return message{kind: websocket.MessageText}
 	}
 	p.acknowledged = p.got
 	return control{Got: p.got}.encode()
-}
-
-// confirm drops the pieces that a pong has acknowledged. It lags by one round, because a browser responds before its script has seen
-// the preceding messages.
-func (p *page) confirm(ctx context.Context, l *link) {
-	for arrived := 0; cadence.Sleep(ctx, beatEvery) == nil; {
-		p.mu.Lock()
-		sent := p.backlog.sent
-		// The library closes a connection on which a ping has to wait, so send none while pieces are waiting.
-		due := p.backlog.first < sent && !p.backlog.hasUnsent()
-		p.mu.Unlock()
-		if due && l.Ping(ctx) == nil {
-			p.update(func() { p.backlog.forget(arrived) })
-			arrived = sent
-		}
-	}
 }

@@ -46,14 +46,17 @@ func (ps *Pages) Hold(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	p.run(l)
 }
 
-// Resume makes r the link of a held page, and returns when that link has closed. A request without an upgrade only asks whether
-// the page exists, because browsers do not tell a script why a WebSocket was refused.
+// Resume makes r the link of a held page, and returns when that link has closed. A GET without an upgrade only asks whether
+// the page exists, because browsers do not tell a script why a WebSocket was refused. A POST ends the page.
 func (ps *Pages) Resume(w http.ResponseWriter, r *http.Request, by Owner, asked Request) {
 	found, _ := ps.all.Load(asked.ID)
 	w.Header().Set("Cache-Control", "no-store")
 	switch p, known := found.(*page); {
 	case !known || p.Owner != by || p.ctx.Err() != nil:
 		w.WriteHeader(http.StatusGone)
+	case r.Method == http.MethodPost:
+		p.end()
+		w.WriteHeader(http.StatusNoContent)
 	case r.Header.Get("Upgrade") == "":
 		w.WriteHeader(http.StatusNoContent)
 	default:

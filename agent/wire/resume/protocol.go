@@ -7,17 +7,17 @@
 // The first link is websocket/?usher-resume=new, and later ones are websocket/?usher-resume=ID&got=N. Each end counts what it receives,
 // keeps what it has sent until that is acknowledged, and repeats what the other lacks on a new link.
 //
-// The script sends only Shiny's messages, because doors take every message for the user's activity. The browser's pongs are its
-// acknowledgments. The engine sends:
+// The engine sends:
 //
 //	usher:{"id", "got", "grace", "texts"}   the greeting, first on every link
-//	usher:{"got"}                           an acknowledgment
+//	usher:{"got"}                           a heartbeat that acknowledges messages
 //	usher:{"end"}                           the app's close code, after its last message
 //	an empty message                        a heartbeat
 //	any other text                          a piece that is a whole message of the app
 //	a binary message                        any other piece; its last byte is a marker
 //
-// See ADR 0103.
+// The script sends Shiny's messages unchanged, and echoes each heartbeat with an empty message, which acknowledges all before it. Only
+// the close code 1000 ends a page, because proxies send 1001 when they reload. See ADR 0103.
 package resume
 
 import (

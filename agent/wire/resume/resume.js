@@ -11,7 +11,7 @@
   if (!shiny || shiny.createSocket) return;
 
   const controlPrefix = 'usher:', continues = 0, endsText = 1;
-  const normal = 1000, goingAway = 1001, abnormal = 1006, replaced = 4000; // close codes
+  const normal = 1000, abnormal = 1006, replaced = 4000; // close codes
   const refusals = [0, 401, 403, 404, 410]; // 0 is a redirect, such as to a sign-in
   const maxKept = 4 << 20;
   const silence = 11000, firstAttempt = 2000, probeTimeout = 5000, retryEvery = 500, noticeAfter = 1500; // milliseconds
@@ -30,6 +30,7 @@
     notice.dataset.state = state;
     notice.setAttribute('role', 'alert');
     notice.style.cssText = 'position:fixed;top:0;left:50%;transform:translateX(-50%);z-index:100000;padding:6px 14px;' +
+      'width:max-content;max-width:100%;box-sizing:border-box;' +
       'border-radius:0 0 6px 6px;background:#333;color:#fff;font:14px/1.5 system-ui,sans-serif';
     button.style.cssText = 'margin-left:1em;border:0;background:none;color:inherit;font:inherit;text-decoration:underline;cursor:pointer';
     button.textContent = texts.reload;
@@ -61,14 +62,18 @@
       this.lostAt = 0; // when the gap began, or 0
       this.timer = 0; // for the next attempt, or for a silent link
       this.noticeTimer = 0;
-      this.close = () => this.finish(normal);
+      this.close = () => {
+        // The browser may already have closed the link, with a code that is not final.
+        if (this.greeting) navigator.sendBeacon(this.address());
+        this.finish(normal);
+      };
       addEventListener('pagehide', this.close);
       this.connect();
     }
 
     /** @param {Data} data */
     send(data) {
-      if (this.readyState !== WebSocket.OPEN) return;
+      if (this.readyState !== WebSocket.OPEN || size(data) === 0) return; // An empty message would pass for an echo.
       this.kept.push(data);
       this.keptSize += size(data);
       if (!this.lostAt) {
@@ -134,7 +139,7 @@
       if (!this.greeting) return this.emit(new MessageEvent('message', {data}));
       if (this.lostAt) return this.end(abnormal); // An older engine has opened a new session.
       this.watch(silence);
-      if (data === '') return;
+      if (data === '') return this.link?.send('');
       this.received++;
       const message = typeof data === 'string' ? data : this.assemble(new Uint8Array(data));
       if (message !== null) this.emit(new MessageEvent('message', {data: message}));
@@ -158,6 +163,7 @@
     control(message) {
       if (message.end) return this.end(message.end);
       if (message.id) this.greeting = message;
+      else this.link?.send('');
       this.watch(silence);
       this.forget(message.got);
       if (!this.lostAt) return;
@@ -172,7 +178,7 @@
     /** Handles the end of a link, or a failed attempt. @param {number} code */
     lose(code) {
       const greeting = this.greeting;
-      if (!greeting || code === normal || code === goingAway) return this.end(code);
+      if (!greeting || code === normal) return this.end(code);
       this.detach(replaced);
       if (!this.lostAt) {
         this.lostAt = Date.now();

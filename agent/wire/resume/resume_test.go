@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"slices"
 	"strings"
@@ -130,6 +131,7 @@ type tab struct {
 	id        string
 	got       int
 	last      control
+	frozen    bool // its script echoes nothing
 	partial   []byte
 	messages  []message
 }
@@ -169,6 +171,9 @@ func (b *tab) read() error {
 	kind, data, err := b.link.Read(context.Background())
 	if err != nil {
 		return err
+	}
+	if isBeat := len(data) == 0 || bytes.HasPrefix(data, []byte(controlPrefix+`{"got"`)); isBeat && !b.frozen {
+		go send(b.link, message{kind: websocket.MessageText})
 	}
 	return b.decode(message{kind, data})
 }
@@ -227,6 +232,7 @@ func TestEveryMessageArrivesOnceAndInOrderDespiteCuts(t *testing.T) {
 			withSite(t, func(t *testing.T, s *site) {
 				rng := rand.New(rand.NewPCG(seed, 0))
 				inputs, outputs, b := randomMessages(rng), randomMessages(rng), s.open()
+				inputs = slices.DeleteFunc(inputs, func(m message) bool { return len(m.data) == 0 })
 				var arrived []message
 				var app sync.WaitGroup
 				app.Go(func() { send(b.app, outputs...) })
@@ -246,7 +252,7 @@ func TestEveryMessageArrivesOnceAndInOrderDespiteCuts(t *testing.T) {
 				b.exchange(cut{read: unlimited, write: unlimited}, inputs, len(outputs))
 				app.Wait()
 				if !sameMessages(arrived, inputs) || !sameMessages(b.messages, outputs) {
-					t.Errorf("the app got %d messages and the page %d, want the same 40 that were sent", len(arrived), len(b.messages))
+					t.Errorf("the app got %d messages and the page %d, want those that were sent", len(arrived), len(b.messages))
 				}
 			})
 		})
@@ -270,7 +276,7 @@ func (b *tab) exchange(at cut, inputs []message, outputs int) {
 }
 
 func TestPageEndsOnlyAtAFinalCodeOrAfterItsGrace(t *testing.T) {
-	for code, want := range map[websocket.StatusCode]time.Duration{1000: 0, 1001: 0, 1012: Grace, 4000: Grace} {
+	for code, want := range map[websocket.StatusCode]time.Duration{1000: 0, 1001: Grace, 1012: Grace, 4000: Grace} {
 		withSite(t, func(t *testing.T, s *site) {
 			b := s.open()
 			b.drop()
@@ -357,6 +363,25 @@ func TestAcknowledgmentsFreeMemoryAndDoNotPassForReplies(t *testing.T) {
 		}
 		if kept := s.pages.bytes.Load(); kept != 0 {
 			t.Errorf("%d bytes are kept for an idle page, want 0", kept)
+		}
+	})
+}
+
+func TestFrozenTabResumesWhereItsScriptStoppedAndCanEndWithoutALink(t *testing.T) {
+	withSite(t, func(t *testing.T, s *site) {
+		b := s.open()
+		b.frozen = true
+		b.output(10)
+		for range 100 { // The browser goes on reading.
+			testkit.OK(t, b.read())
+		}
+		if b.got = 0; !b.resumes() {
+			t.Error("the page cannot resume, want its output to be kept until its script has it")
+		}
+		b.drop()
+		s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodPost, b.address(0), nil))
+		if b.resumes() {
+			t.Error("the page resumes after its POST, want it to have ended")
 		}
 	})
 }

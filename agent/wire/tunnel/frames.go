@@ -54,8 +54,11 @@ func (s *frameScanner) opcode() byte { return s.first & 0x0f }
 // control reports whether the current frame is a control frame.
 func (s *frameScanner) control() bool { return s.first&0x08 != 0 }
 
-// heartbeat reports whether the current frame is an empty one from the server, whose frames have no mask.
-func (s *frameScanner) heartbeat() bool { return s.got != 1 && s.second == 0 }
+// nearlyEmpty reports whether the current frame is no longer than an empty message, which compression turns into a few bytes.
+func (s *frameScanner) nearlyEmpty() bool {
+	const longest = 4
+	return s.got == 1 || s.second&^maskBit <= longest // After the first byte, the length is not known yet.
+}
 
 // scan consumes bytes from p up to the next event and returns their number. masked says whether frames must be masked: a client's
 // must be, and a server's must not (RFC 6455 5.1).

@@ -74,7 +74,7 @@ func (l *lane) forward(p []byte) error {
 			return fmt.Errorf("frame from %s: %w", l.name(l.fromClient), err)
 		}
 		at += n
-		if !l.scan.control() && !l.scan.heartbeat() { // neither activity of the user nor a reply to it
+		if heartbeat := l.t.resumable && l.scan.nearlyEmpty(); !heartbeat && !l.scan.control() { // activity of the user, or a reply
 			l.t.noteData(l.fromClient, now)
 		}
 		if l.held != nil {

@@ -2,6 +2,9 @@ package tunnel
 
 import "time"
 
+// CloseNormal is the close code of a WebSocket that has served its purpose.
+const CloseNormal = 1000
+
 const (
 	closeGoingAway = 1001
 	minSilence     = time.Minute     // how long a client may be silent, unless Config.Patience or three ping intervals are longer

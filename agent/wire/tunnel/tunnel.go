@@ -35,6 +35,9 @@ type Config struct {
 	// Patience is how long an end may accept no data, or may take to close after the other end has. It is at least 30 s.
 	Patience time.Duration
 
+	// Resumable says that the ends follow package resume: empty messages are heartbeats, and only CloseNormal ends the page.
+	Resumable bool
+
 	// Warn, if set, is called once per idle period when the idle timeout is near. It runs in a goroutine of the group.
 	Warn func()
 	// End is called once, in a goroutine of the group, after the tunnel has ended and both connections are closed. The error is nil
@@ -74,12 +77,13 @@ type Tunnel struct {
 
 	marker       [8]byte       // in the payload of our pings
 	pings        atomic.Uint32 // number of pings written or about to be
-	shutdownDone bool          // takeShutdown has returned shutdown; guarded by mu
-	lastRead     atomic.Int64  // when the client last sent anything, in Unix nanoseconds
-	user         atomic.Int64  // when the client last sent message data
-	unanswered   atomic.Int64  // time of the first ping since lastRead; 0 if none
-	requestAt    atomic.Int64  // time of the client's latest message if it has no reply yet; otherwise 0
-	replied      int64         // time of the last reply; only the lane to the client uses it
+	resumable    bool
+	shutdownDone bool         // takeShutdown has returned shutdown; guarded by mu
+	lastRead     atomic.Int64 // when the client last sent anything, in Unix nanoseconds
+	user         atomic.Int64 // when the client last sent message data
+	unanswered   atomic.Int64 // time of the first ping since lastRead; 0 if none
+	requestAt    atomic.Int64 // time of the client's latest message if it has no reply yet; otherwise 0
+	replied      int64        // time of the last reply; only the lane to the client uses it
 
 	mu       sync.Mutex
 	shutdown *closing // arguments of the first call of Shutdown
@@ -92,7 +96,7 @@ type closing struct {
 }
 
 func newTunnel(cfg *Config, now func() time.Time) *Tunnel {
-	t := &Tunnel{now: now, end: cfg.End, observer: cfg.Observer, lifecycle: newLifecycle(cfg)}
+	t := &Tunnel{now: now, end: cfg.End, observer: cfg.Observer, resumable: cfg.Resumable, lifecycle: newLifecycle(cfg)}
 	t.up = lane{t: t, fromClient: true}
 	t.down = lane{t: t}
 	_, _ = rand.Read(t.marker[:]) // never fails
@@ -183,7 +187,11 @@ func (t *Tunnel) step() (next time.Time, over bool) {
 		case warnIdle:
 			t.warn()
 		case closeIdle:
-			t.sendClose(closeGoingAway)
+			if t.resumable {
+				t.sendClose(CloseNormal)
+			} else {
+				t.sendClose(closeGoingAway)
+			}
 		case wait:
 			return next, false
 		}

@@ -577,18 +577,22 @@ type responseTimes chan time.Duration
 
 func (c responseTimes) Replied(_, asked, now int64) { c <- time.Duration(now - asked) }
 
-func TestEmptyMessageFromTheEngineIsNoReply(t *testing.T) {
+func TestHeartbeatsOfAResumablePageAreNeitherActivityNorReplies(t *testing.T) {
 	times := make(responseTimes, 2)
-	inMemory(t, Config{Observer: times}, func(r *memoryTunnel) {
+	inMemory(t, Config{Observer: times, Resumable: true, IdleTimeout: time.Minute}, func(r *memoryTunnel) {
 		r.send(r.browser, clientText)
 		r.expect(r.engine, clientText)
 		for _, message := range [][]byte{frame(false, 0x81, nil), serverText} {
 			time.Sleep(time.Second)
 			r.send(r.engine, message)
 			r.expect(r.browser, message)
+			r.send(r.browser, frame(true, 0xc1, []byte{2, 0})) // empty, and compressed
 		}
 		if got := <-times; got != 2*time.Second {
 			r.Errorf("the response time is %s, want 2s", got)
+		}
+		if _, code := r.next(r.browser, false); binary.BigEndian.Uint16(code) != CloseNormal || time.Since(r.began) != time.Minute {
+			r.Errorf("the tunnel has closed with % x after %s, want 1000 after its idle timeout", code, time.Since(r.began))
 		}
 	})
 }

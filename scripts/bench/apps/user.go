@@ -173,6 +173,9 @@ func (u *user) read(ctx context.Context) {
 		}
 		if control, ok := bytes.CutPrefix(text, []byte("usher:")); ok || len(text) == 0 {
 			_ = json.Unmarshal(control, &struct{ ID *string }{&u.pageID}) // Only a greeting has one.
+			if !bytes.Contains(control, []byte(u.pageID)) {
+				_ = u.socket.Write(ctx, websocket.MessageText, nil) // The next read notices a failure.
+			}
 			continue
 		}
 		u.got++

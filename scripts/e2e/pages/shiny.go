@@ -101,6 +101,12 @@ func (t *trial) loseConnections(pages []tab) {
 	press(pages[:2], "1000, 24000")
 	t.survive(pages, "an output of 72 MB")
 
+	press(pages[:1], "1000, 1000")
+	t.must(pages[0].Do("Page.setWebLifecycleState", map[string]string{"state": "frozen"}, nil))
+	t.pause(20 * time.Second)
+	t.must(pages[0].Do("Page.setWebLifecycleState", map[string]string{"state": "active"}, nil))
+	t.survive(pages, "an output for a frozen tab")
+
 	t.shell("ip address delete 10.0.0.254/24 dev br0; ip address add 10.0.0.253/24 dev br0")
 	t.survive(pages, "a silent connection and a new address")
 

@@ -512,7 +512,7 @@ func (r *replica) sweepSoon() {
 // sweep periodically restores lost and overwritten files and removes content that no version refers to.
 func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 	now := r.libs.cfg.Node.Now()
-	if !f.HasRoomForSpares() {
+	if !f.HasRoomForSpares(r.loop.row.Bytes) {
 		r.dropSpares(f, nil)
 	}
 	if !r.sweepDue.Swap(false) && now.Sub(r.loop.sweptAt) < sweepEvery {

@@ -164,12 +164,15 @@ func (m *machine) spareOf(text string) os.FileInfo {
 	return info
 }
 
+// nearlyFull leaves ten bytes beyond the reserve of a disk of 100 GiB.
+const nearlyFull = 2<<30 + 10
+
 // withSpare runs a test on a single node, after a run that has declared out/archive. free is the free space of its disk of 100 GiB.
 func withSpare(t *testing.T, test func(t *testing.T, m *machine, free *atomic.Int64)) {
 	inBubble(t, func(t *testing.T) {
 		c, free := newCluster(t, 1), new(atomic.Int64)
 		m := c.machine(1)
-		free.Store(50 << 30)
+		free.Store(10 << 30)
 		m.space = func(string) (int64, int64, error) { return free.Load(), 100 << 30, nil }
 		m.start(c)
 		c.awaitReplicas(1)
@@ -192,7 +195,7 @@ func TestRepeatedRunReusesCopiesAndIsUndoneWithoutAnotherNode(t *testing.T) {
 		m.write("out/archive", "junk")
 		m.failTask("out", func() {
 			m.wantFiles("out/archive", "rows")
-			free.Store(10 << 30)
+			free.Store(nearlyFull)
 			m.sweepNow()
 			m.write("out/archive", "half")
 			m.unlink("out/log")
@@ -203,7 +206,7 @@ func TestRepeatedRunReusesCopiesAndIsUndoneWithoutAnotherNode(t *testing.T) {
 
 func TestCopiesForLaterRunsGiveWay(t *testing.T) {
 	for name, event := range map[string]func(*machine, *atomic.Int64){
-		"the disk fills":        func(_ *machine, free *atomic.Int64) { free.Store(10 << 30); sleepAndSettle(2 * retryEvery) },
+		"the disk fills":        func(_ *machine, free *atomic.Int64) { free.Store(nearlyFull); sleepAndSettle(2 * retryEvery) },
 		"an upload needs space": func(m *machine, _ *atomic.Int64) { m.Upload(m.c.library().ID(), strings.NewReader(""), 60<<30) },
 		"the task is removed":   func(m *machine, _ *atomic.Int64) { m.c.mustApply(&fsm.RemoveTask{Name: "t"}); m.sweepNow() },
 	} {

@@ -115,6 +115,9 @@ func (t *tx) restartWaits(to Stamp) {
 		case row.State == OccurrenceClaimed:
 			row.Claimed = to
 		case row.State == OccurrenceStarted:
+			if row.Retry != 0 { // The lease keeps its extension.
+				row.Retry += to - row.Renewed
+			}
 			row.Started, row.Renewed = min(row.Started, to), to
 		// A continuous task's pause is stored as the next due time, so move that time and keep the rest of the pause.
 		case row.Cause == CauseContinuous && row.Attempt == 0 && row.Due > t.now:

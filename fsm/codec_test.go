@@ -125,6 +125,7 @@ func samples() []Command {
 		&SweepFiles{},
 		&AddLogLibrary{},
 		&PutExpiringLibrary{PutLibrary{Name: "data", Mode: ModeFolder, Copies: 2, Least: 1}, []string{"*.db"}, time.Hour},
+		&ExtendLease{OccurrenceID: id, Fence: 1, Node: "n", By: 2},
 		&RecordDeployment{Node: "n", App: "sales", Revision: 3, Result: DeploymentStarted},
 		&ExpireFiles{Library: "data", Paths: []string{"a"}},
 		&PutOneWriterLibrary{PutLibrary{Name: "data", Mode: ModeFolder, Copies: 2, Least: 1}, []string{"*.db"}},

@@ -151,6 +151,8 @@ const (
 
 	KindRecordDeployment Kind = 156
 
+	KindExtendLease Kind = 158
+
 	KindReplaceRecoveryKey Kind = 160
 
 	KindSetAppSecret Kind = 182
@@ -330,6 +332,8 @@ func kinds() map[Kind]info {
 		KindExpireFiles:        {"file.expire", levelHistory, ByLeader, "", func() Command { return new(ExpireFiles) }},
 
 		KindRecordDeployment: {"app.record", levelDeployments, ByAgent, "", func() Command { return new(RecordDeployment) }},
+
+		KindExtendLease: {"occurrence.extend", levelLongLeases, ByAgent, "", func() Command { return new(ExtendLease) }},
 
 		KindPutReceiver:    {"receiver.put", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(PutReceiver) }},
 		KindRemoveReceiver: {"receiver.remove", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(RemoveReceiver) }},

@@ -9,6 +9,9 @@ import (
 // From this feature level, the state records the deployments of apps, and keeps the files that a rollback to one of them needs.
 const levelDeployments = 12
 
+// From this feature level, a deployment that serves in place of failed ones gets the data of that time too.
+const levelServedData = 13
+
 const (
 	// The libraries that have a folder for each app.
 	appsLibrary, appDataLibrary = "apps", "app-data"
@@ -38,7 +41,7 @@ type Deployment struct {
 	By     string
 	Result string
 	Code   Checkpoint
-	Data   Checkpoint // from when the next deployment was made; zero for the newest
+	Data   Checkpoint // from when it last served or, if it has failed, from when it was made; zero for the newest
 }
 
 // Checkpoint is a folder as it was at a revision. The histories of its files keep their versions of that revision.
@@ -122,16 +125,21 @@ func (t *tx) recordDeployments(p checkedPublication, by string) {
 		if d.Code.Files == 0 {
 			t.del(tableDeployments, old)
 		} else {
-			t.put(tableDeployments, &Deployments{Meta: t.changed(old.Meta), App: app, All: old.followedBy(d, t.checkpoint(appDataLibrary, app))})
+			kept := old.followedBy(d, t.checkpoint(appDataLibrary, app), levelIn(t.txn))
+			t.put(tableDeployments, &Deployments{Meta: t.changed(old.Meta), App: app, All: kept})
 		}
 	}
 }
 
 // followedBy returns the deployments to keep once d has been made. Failed ones never displace the one that is still serving.
-func (r *Deployments) followedBy(d Deployment, data Checkpoint) []Deployment {
+func (r *Deployments) followedBy(d Deployment, data Checkpoint, level uint32) []Deployment {
 	all := append([]Deployment{d}, r.All...)
 	all[1].Data = data
 	serving := 1 + slices.IndexFunc(r.All, func(d Deployment) bool { return d.Result != DeploymentFailed })
+	// The failed one takes the earlier data, which it may have damaged. Data that is about to be restored must keep its number.
+	if level >= levelServedData && serving > 1 && all[serving].Number != r.Keep {
+		all[1].Data, all[serving].Data = all[serving].Data, data
+	}
 	for i := len(all) - 1; len(all) > keptDeployments; i-- {
 		if i != serving && all[i].Number != r.Keep {
 			all = slices.Delete(all, i, i+1)

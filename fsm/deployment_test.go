@@ -34,8 +34,10 @@ func (r *recorder) deployments(raised bool) {
 // appHistory has the libraries of the apps and of their data.
 type appHistory struct{ *history }
 
-func newAppHistory(t *testing.T) appHistory {
-	h := appHistory{newHistory(t, levelDeployments)}
+func newAppHistory(t *testing.T) appHistory { return newAppHistoryAt(t, levelDeployments) }
+
+func newAppHistoryAt(t *testing.T, level uint32) appHistory {
+	h := appHistory{newHistory(t, level)}
 	for i, name := range []string{appsLibrary, appDataLibrary} {
 		h.must(&PutLibrary{Name: name, Copies: 1, Least: 1})
 		h.must(&ReportCarrier{Node: nodeID(1), Library: h.f.View().Library(name).ID(), Disk: diskID('2' + byte(i)), Folder: "/" + name})

@@ -54,7 +54,7 @@ type Occurrence struct {
 	Started Stamp
 	Renewed Stamp // last acknowledged renewal of the lease
 	Ended   Stamp
-	Retry   Stamp // earliest time at which a pending occurrence can be claimed
+	Retry   Stamp // earliest time at which a pending occurrence can be claimed; for a started one, the end of ExtendLease's extension
 	Rows    int64
 	Took    time.Duration // duration of the work in the last attempt
 	Error   string
@@ -324,11 +324,13 @@ func (c *LoseOccurrence) apply(t *tx) *Error {
 	if !running || old.Fence != c.Fence {
 		return refuse(CodeConflict, "task %s: the occurrence is %s under fence %d", c.Task, old.State, old.Fence)
 	}
-	if old.State == OccurrenceStarted && t.now < old.Renewed.Add(LeaseLost) {
+	member := get[*Node](t.txn, tableNodes, string(old.Node)) != nil
+	if old.State == OccurrenceStarted && t.now < old.LostAt(member) {
 		return refuse(CodeState, "task %s: the attempt's lease has not run out", c.Task)
 	}
 	row := *old
 	row.Modified = t.rev
+	row.Retry = 0
 	t.retryOrEnd(&row, OccurrenceLost, clip(c.Reason, MaxOutputBytes), false)
 	return nil
 }
@@ -371,7 +373,7 @@ func (c *SkipOccurrence) apply(t *tx) *Error {
 	return nil
 }
 
-// checkFence returns a copy of the occurrence if it has the given fencing token, node and state.
+// checkFence returns a copy of the occurrence if it has the given fencing token, node and state. The copy's lease has no extension.
 func (t *tx) checkFence(id OccurrenceID, fence uint64, node peer.ID, state OccurrenceState) (*Occurrence, *Error) {
 	old := t.occurrence(id.Task, id.Due)
 	if old == nil {
@@ -383,6 +385,7 @@ func (t *tx) checkFence(id OccurrenceID, fence uint64, node peer.ID, state Occur
 	}
 	row := *old
 	row.Modified = t.rev
+	row.Retry = 0
 	return &row, nil
 }
 

@@ -204,6 +204,7 @@ const (
 	SchedulerHistoryAge          DurationKey = "scheduler.history_age"
 	SchedulerHistoryTotal        IntKey      = "scheduler.history_total"
 	SchedulerParallel            IntKey      = "scheduler.parallel"
+	SchedulerParallelCommands    IntKey      = "scheduler.parallel_commands"
 	SchedulerPause               TextKey     = "scheduler.pause"
 	SchedulerQueueLimit          DurationKey = "scheduler.queue_limit"
 	SessionAffinity              DurationKey = "session.affinity"

@@ -119,7 +119,8 @@ var specs = []Spec{
 		"Finished runs older than this move to the archive files. 0s means no age limit."},
 	{"scheduler.history_total", TypeInt, "50000", 1, 1_000_000, nil, "Number of finished runs kept across all tasks."},
 	{"scheduler.parallel", TypeInt, "0", 0, 1024, nil,
-		"Maximum number of tasks that run on one node at a time. 0 means the number of cores minus two, but at least one."},
+		"Maximum number of tasks that run on one node at a time. 0 means the number of cores minus two, but at least one, " +
+			"in addition to scheduler.parallel_commands."},
 	{"scheduler.pause", TypeText, "", 0, 256, nil,
 		"Set this to a reason to pause all task schedules. Runs that fall due during the pause are not made up later."},
 	{"scheduler.queue_limit", TypeDuration, "30m", minute, 720 * hr, nil,
@@ -391,7 +392,14 @@ var laterSpecs = map[uint32][]Spec{
 			"Pass CORS preflights to the engine without a sign-in or grant, because browsers send them without credentials. Only the " +
 				"status and the CORS headers of the response are returned."},
 	},
-	13: {},
+	13: {
+		{"scheduler.parallel_commands", TypeInt, "0", 0, 1024, nil,
+			"Maximum number of programs and URL calls that run on one node at a time, besides its reloads. With 0, or if " +
+				"scheduler.parallel is above 0, all tasks share that limit. New clusters start with 64."},
+		{"scheduler.queue_limit", TypeDuration, "720h", minute, 720 * hr, nil,
+			"How long a run may wait while all eligible nodes are busy before it is recorded as missed. By default, only the task's " +
+				"catch-up limits the wait."},
+	},
 }
 
 // applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of

@@ -115,6 +115,9 @@ func checkWrites(k *Task, writes []string) *Error {
 	return nil
 }
 
+// From this feature level, a task cannot declare files with one writer. Before, each of its runs failed.
+const levelOneWriterTasks = 13
+
 // PutWritingTask is like PutTask, for a task that writes files other than its document.
 type PutWritingTask struct {
 	Task   Task // as in PutTask
@@ -138,8 +141,15 @@ func (c *PutWritingTask) apply(t *tx) *Error {
 		return err
 	}
 	for _, w := range c.Writes {
-		if library, _, _ := strings.Cut(w, "/"); get[*Library](t.txn, tableLibraries, library) == nil {
+		library, pattern, _ := strings.Cut(w, "/")
+		l := get[*Library](t.txn, tableLibraries, library)
+		if l == nil {
 			return refuse(CodeInvalid, "task %s writes %s, and there is no library %q: make that first", c.Task.Name, clip(w, 128), library)
+		}
+		publishes := c.Task.Action != ActionHTTP
+		if publishes && levelIn(t.txn) >= levelOneWriterTasks && viewOf(t.txn).DocumentOf(l.ID(), pattern) != "" {
+			return refuse(CodeInvalid, "task %s cannot write %s, because only the home of its app or document may: use another library",
+				c.Task.Name, clip(w, 128))
 		}
 	}
 	return t.putTask(&c.Task, c.If, c.Writes)

@@ -439,13 +439,17 @@ func TestTasksCannotDeclareWritesToSingleWriterFiles(t *testing.T) {
 		w := newReloadCluster(t, 1, func(n *Node, _ engine.ReloadRequest) error {
 			return errors.Join(n.write("sales.db", "a user's row"), n.write("sales.qvd", "half"), errors.New("the source is down"))
 		})
-		_, err := w.Node(1).API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		w.Settle()
+		client := w.Node(1).API()
 		for pattern, want := range map[string]string{"*": "status 500", "*.db": "has one writer", "Sales.db": "has one writer"} {
-			w.task("load", api.TaskSpec{Document: "sales", Attempts: 1, Writes: []string{"documents/" + pattern}})
+			// The task is older than the library's pattern, so only its run can fail.
+			w.succeeds(client.PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.other"}}))
+			spec := api.TaskSpec{Document: "sales", Attempts: 1, Writes: []string{"documents/" + pattern}, Triggers: []string{"external"}}
+			w.task("load", spec)
+			w.succeeds(client.PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}}))
+			w.Settle()
+			if _, err := client.PutTask(t.Context(), "new", spec); (err == nil) != (pattern == "*") {
+				t.Errorf("adding a task that writes %s: %v, want an error unless it also matches other files", pattern, err)
+			}
 			if o := w.run("load"); o.State != "failed" || !strings.Contains(o.Error, want) {
 				t.Errorf("a run that writes %s: %+v, want a failure with %q", pattern, o, want)
 			}

@@ -2,7 +2,10 @@ package clustertest
 
 import (
 	"bytes"
+	"fmt"
+	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -171,5 +174,48 @@ func TestRestorePausesTasksThatMayHaveRunSinceSnapshot(t *testing.T) {
 		c.succeeds(client.ResumeTask(ctx, "mail"))
 		time.Sleep(5 * time.Second)
 		expect(false, "later", "mail")
+	})
+}
+
+func TestRunSurvivesARebootOfTheOtherOfTwoNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2, func(n *Node) { n.Delay = func(string) time.Duration { return 2 * time.Minute } })
+		c.WaitVoters(2)
+		client := c.Node(2).API()
+		c.succeeds(client.PutTask(t.Context(), "long", api.TaskSpec{Document: "sales", Triggers: []string{"external"}}))
+		o, err := client.RunTaskOn(t.Context(), "long", "n2", nil)
+		testkit.OK(t, err)
+		time.Sleep(3 * time.Second)
+		c.Node(1).Stop()
+		time.Sleep(90 * time.Second)
+		c.Node(1).Start()
+		time.Sleep(40 * time.Second)
+		if o, err = client.Occurrence(t.Context(), o.ID); err != nil || o.State != "succeeded" || o.Attempt != 1 {
+			t.Errorf("the run is %s at attempt %d, %v; want a success of the first", o.State, o.Attempt, err)
+		}
+	})
+}
+
+func TestNewClusterCallsURLsSideBySideAndExplainsTheirTimeouts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1)
+		address, client := c.Node(1).Host.IP()+":8888", c.Node(1).API()
+		listen(t, c.Node(1), address, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+		for i := range 65 {
+			c.succeeds(client.PutTask(t.Context(), fmt.Sprint("t", i), api.TaskSpec{
+				HTTP: &api.HTTPCall{URL: "http://" + address}, Triggers: []string{"external"}, Attempts: 1, Timeout: api.Duration(20 * time.Second),
+			}))
+			c.succeeds(client.RunTask(t.Context(), fmt.Sprint("t", i)))
+		}
+		time.Sleep(25 * time.Second)
+		failed, err := client.Occurrences(t.Context(), api.OccurrenceFilter{State: "failed"})
+		if testkit.OK(t, err); len(failed.Items) != 64 {
+			t.Fatalf("%d calls have timed out together, want 64", len(failed.Items))
+		}
+		if text := failed.Items[0].Error; !strings.Contains(text, "--attempts 1") {
+			t.Errorf("the error is %q, want it to name --attempts 1", text)
+		}
 	})
 }

@@ -39,7 +39,7 @@ type Worker struct {
 	Status  peer.Status
 	Tags    []string
 	Running int // tasks that are claimed or started there
-	Slots   int // maximum of Running
+	Slots   int // the limit that the node derives from its cores
 	Load    peer.Load
 
 	Programs []string // programs that the node offers, sorted

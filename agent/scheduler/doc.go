@@ -22,6 +22,7 @@
 // the leader waits for fsm.LeaseLost after the timestamp of that renewal. The difference is the
 // time in which the worker must stop before another one may start. It covers clocks that run at
 // different speeds, but not a process that is paused for longer: that is what the fence is for.
+// A node that every quorum includes extends both times to the attempt's timeout (fsm.ExtendLease).
 //
 // A run writes library files in its node's folders (Config.Files). They take effect with the command that ends the run,
 // which is then PublishRun instead of Finish; otherwise they are reverted. Runs that may write the same file exclude each

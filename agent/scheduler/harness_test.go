@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,6 +47,8 @@ type cluster struct {
 	first map[fsm.CommandID]struct{} // commands that were sent at least once
 	leads context.CancelFunc
 	led   chan struct{}
+
+	lagging bool // nodes propose commands while they catch up, so checkKnown does not apply
 }
 
 // fault is what happens to one command.
@@ -73,6 +76,8 @@ type member struct {
 	work    func(context.Context, Job) Outcome
 	files   func(Job) FileChanges // nil: there are no libraries
 	ahead   time.Duration         // offset of the node's wall clock
+
+	inEveryQuorum atomic.Bool // what the node believes
 
 	programs []string
 	reg      *prometheus.Registry
@@ -144,6 +149,7 @@ func (m *member) start() {
 	s, err := New(Config{
 		Self: m.id, Store: m, Run: m.run, Log: zerolog.Nop(), Peers: m.c.peers, PeersChanged: m.changed,
 		Registerer: m.reg, Programs: func() []string { return programs }, Now: func() time.Time { return time.Now().Add(m.ahead) },
+		InEveryQuorum: m.inEveryQuorum.Load,
 		Files: func(_ context.Context, j Job) (FileChanges, error) {
 			if m.files == nil {
 				return nil, nil
@@ -478,7 +484,7 @@ func (c *cluster) checkKnown(m *member, p fsm.Proposal) {
 		return
 	}
 	c.first[p.ID] = struct{}{}
-	if now := m.f.View().Revision(); p.Known+3 < now {
+	if now := m.f.View().Revision(); p.Known+3 < now && !c.lagging {
 		c.t.Errorf("%T carries revision %d at its first try, want the current one, %d", p.Command, p.Known, now)
 	}
 }

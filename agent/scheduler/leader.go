@@ -11,7 +11,6 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 const (
@@ -159,16 +158,16 @@ func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 	paused, pausedAt := pauseOfAll(view)
 	return input{
 		Tasks: view.Tasks(), Open: view.OpenOccurrences(), Nodes: view.Nodes(),
-		Recorded: func(id fsm.OccurrenceID) bool { return view.Occurrence(id) != nil },
-		Times:    days.get,
-		Ended:    func(task string) time.Time { return lastEnd(view.Occurrences(task)) },
-		Cancels:  view.Cluster() != nil && view.Cluster().FeatureLevel >= fsm.KindCancelOccurrence.Level(),
-		Now:      now,
-		Queue:    fsm.SchedulerQueueLimit.In(view),
-		Parallel: int(fsm.SchedulerParallel.In(view)), Paused: paused, PausedAt: pausedAt,
+		Recorded:   func(id fsm.OccurrenceID) bool { return view.Occurrence(id) != nil },
+		Times:      days.get,
+		Ended:      func(task string) time.Time { return lastEnd(view.Occurrences(task)) },
+		Cancels:    view.Cluster() != nil && view.Cluster().FeatureLevel >= fsm.KindCancelOccurrence.Level(),
+		Now:        now,
+		Queue:      fsm.SchedulerQueueLimit.In(view),
+		slotLimits: slotLimitsIn(view), Paused: paused, PausedAt: pausedAt,
 		Names: document.NamesIn(view), Files: fileInputOf(view),
 		Applications: view.Owners(), Wishes: view.EngineWishes(), Restart: view.Restart,
-		Busy: map[string]bool{}, Claiming: map[peer.ID]int{},
+		Busy: map[string]bool{}, Claiming: map[fsm.Place]int{},
 	}
 }
 
@@ -194,7 +193,7 @@ func (l *leader) input(view fsm.View) input {
 		in.Budget -= len(b.Commands)
 		for _, c := range b.Commands {
 			if claim, ok := c.(*fsm.ClaimOccurrence); ok {
-				in.Claiming[claim.Node]++
+				in.Claiming[fsm.Place{Node: claim.Node, Engine: claim.Engine}]++
 			}
 		}
 	}

@@ -429,7 +429,7 @@ func (o *outage) work() time.Time {
 			continue
 		}
 		d := plan(input{
-			Tasks: v.Tasks(), Open: open, Nodes: v.Nodes(), Now: o.now, Parallel: 20, Budget: maxRound,
+			Tasks: v.Tasks(), Open: open, Nodes: v.Nodes(), Now: o.now, slotLimits: slotLimits{Parallel: 20}, Budget: maxRound,
 			Peers: []peer.Peer{{ID: v.Nodes()[0].ID, Status: peer.StatusAlive,
 				Load: peer.Load{Engines: []peer.EngineLoad{{Name: "builtin", Health: peer.Healthy}}}}},
 			Recorded: func(id fsm.OccurrenceID) bool { return v.Occurrence(id) != nil },

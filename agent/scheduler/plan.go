@@ -25,6 +25,7 @@ const (
 
 // input is everything that a round depends on.
 type input struct {
+	slotLimits
 	Tasks []*fsm.Task       // sorted by name
 	Open  []*fsm.Occurrence // not terminal, sorted by task and due time
 	Nodes []*fsm.Node
@@ -51,13 +52,12 @@ type input struct {
 	BlockedBy func(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) string
 
 	Now      time.Time
-	Parallel int             // maximum concurrent attempts per node; 0 uses each node's own limit
-	Queue    time.Duration   // how long a run may wait for a busy node
-	Busy     map[string]bool // tasks with commands in flight, which are skipped
-	Claiming map[peer.ID]int // for each node, the claims that are proposed but not applied yet
-	Budget   int             // maximum number of commands
-	Resume   string          // the task to begin with, or the next one if it is gone
-	Waited   []string        // tasks that found no node in the last round, in the order in which they will get one
+	Queue    time.Duration     // how long a run may wait for a busy node
+	Busy     map[string]bool   // tasks with commands in flight, which are skipped
+	Claiming map[fsm.Place]int // for each place, the claims that are proposed but not applied yet
+	Budget   int               // maximum number of commands
+	Resume   string            // the task to begin with, or the next one if it is gone
+	Waited   []string          // tasks that found no node in the last round, in the order in which they will get one
 }
 
 // times is a task's schedule.
@@ -105,17 +105,17 @@ func plan(in input) decision {
 
 func newPlanner(in input) *planner {
 	p := &planner{
-		input: in, open: map[string][]*fsm.Occurrence{}, running: map[peer.ID]int{},
+		input: in, open: map[string][]*fsm.Occurrence{}, running: map[peer.ID]slotUse{},
 		status: map[peer.ID]peer.Status{}, nodes: map[peer.ID]*fsm.Node{}, busy: map[placementClass]bool{},
 	}
 	for _, o := range in.Open {
 		p.open[o.Task] = append(p.open[o.Task], o)
 		if o.State != fsm.OccurrencePending {
-			p.running[o.Node]++
+			p.running[o.Node] = p.running[o.Node].plus(1, o.Engine)
 		}
 	}
-	for node, n := range in.Claiming {
-		p.running[node] += n
+	for at, n := range in.Claiming {
+		p.running[at.Node] = p.running[at.Node].plus(n, at.Engine)
 	}
 	p.buildWorkers()
 	return p
@@ -126,7 +126,7 @@ type planner struct {
 	input
 	out     decision
 	open    map[string][]*fsm.Occurrence // by task
-	running map[peer.ID]int              // attempts, including those that this round claims
+	running map[peer.ID]slotUse          // attempts, including those that this round claims
 	status  map[peer.ID]peer.Status
 	workers []placement.Worker
 	nodes   map[peer.ID]*fsm.Node
@@ -171,7 +171,7 @@ func (p *planner) buildWorkers() {
 	for _, n := range p.Nodes {
 		w := placement.Worker{
 			ID: n.ID, Name: n.Name, Class: n.Class, State: n.State, Status: peer.StatusUnknown,
-			Tags: n.Tags, Programs: n.Programs, Slots: Slots(p.Parallel, n),
+			Tags: n.Tags, Programs: n.Programs, Slots: n.Slots,
 		}
 		if g := peers[n.ID]; g != nil {
 			w.Status, w.Load = g.Status, g.Load
@@ -186,15 +186,6 @@ func (p *planner) buildWorkers() {
 		p.status[n.ID], p.nodes[n.ID] = w.Status, n
 		p.workers = append(p.workers, w)
 	}
-}
-
-// Slots returns how many tasks a node runs concurrently: the setting scheduler.parallel if it is positive, or else the node's own
-// limit.
-func Slots(parallel int, n *fsm.Node) int {
-	if parallel > 0 {
-		return parallel
-	}
-	return max(1, n.Slots)
 }
 
 // wakeAt requests another round at t, if that is in the future.
@@ -234,11 +225,11 @@ func (p *planner) loseExpired() {
 
 // expiry returns when an attempt counts as lost, and why.
 func (p *planner) expiry(o *fsm.Occurrence) (time.Time, string) {
+	status, member := p.status[o.Node]
 	if o.State == fsm.OccurrenceStarted {
-		return o.Renewed.Add(fsm.LeaseLost).Time(), fmt.Sprintf("node %s did not renew its lease for %s", p.name(o.Node), fsm.LeaseLost)
+		return o.LostAt(member).Time(), fmt.Sprintf("node %s did not renew its lease for %s", p.name(o.Node), fsm.LeaseLost)
 	}
 	// The attempt is claimed but not started. If its node is gone, it is lost at once.
-	status, member := p.status[o.Node]
 	switch {
 	case !member:
 		return time.Time{}, fmt.Sprintf("node %s was removed before the run started", o.Node.Short())
@@ -322,9 +313,6 @@ func (p *planner) order() []queuedTask {
 	return all
 }
 
-// errBusy means that every node that can run a task is full.
-var errBusy = errors.New("all eligible nodes are busy; see scheduler.parallel")
-
 // requirements returns what a task needs from a node.
 func (p *planner) requirements(t *fsm.Task) placement.TaskNeeds {
 	n := placement.TaskNeeds{
@@ -350,13 +338,14 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	if o != nil && o.Only != (fsm.Place{}) { // the run is pinned to one node or engine
 		need.Only, need.Engine = o.Only.Node, o.Only.Engine
 	} else if p.busy[classOf(t)] {
-		return fsm.Place{}, errBusy
+		return fsm.Place{}, p.busyError(t)
 	}
 	lack = p.withStuckNodes(t, need, lack)
 	need.Exclude = lack
 	free := make([]placement.Worker, 0, len(p.workers))
 	for _, w := range p.workers {
-		if w.Running = p.running[w.ID]; w.Running < w.Slots {
+		if used := p.running[w.ID]; p.allows(t, used, w.Slots) {
+			w.Running = used.total()
 			free = append(free, w)
 		}
 	}
@@ -390,7 +379,7 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	// suits.
 	if err != nil && len(free) < len(p.workers) {
 		if _, err = placement.PickPlace(need, p.workers); err == nil { // if this fails too, its error says what the nodes lack
-			err = errBusy
+			err = p.busyError(t)
 			// Remember that the whole class is busy only if no rule, pin or missing file was involved, because those differ between
 			// tasks.
 			if p.input.BlockedBy == nil && need.Only == "" && len(lack) == 0 {

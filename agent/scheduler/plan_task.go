@@ -307,7 +307,7 @@ func (r *taskRound) claim(due fsm.Stamp, attempt int, at fsm.Place) {
 	if r.full() {
 		return
 	}
-	r.running[at.Node]++
+	r.running[at.Node] = r.running[at.Node].plus(1, at.Engine)
 	if r.writing != nil {
 		r.writing = append(r.writing, r.task)
 	}
@@ -455,7 +455,7 @@ func (r *taskRound) inWindow() bool {
 	return until.After(r.Now)
 }
 
-// maxWait returns how long a run waits for a node. The wait is shorter if the nodes are busy than if none is suitable.
+// maxWait returns how long a run waits for a node. scheduler.queue_limit can shorten the wait for busy nodes.
 func (r *taskRound) maxWait(err error, most time.Duration) time.Duration {
 	if errors.Is(err, errBusy) {
 		return min(r.Queue, most)
@@ -490,7 +490,7 @@ func (r *taskRound) assign(due fsm.Stamp, o *fsm.Occurrence) error {
 // nodes, because another run would only lengthen the queue.
 func (r *taskRound) spreadPlaces() ([]fsm.Place, error) {
 	if r.partWaits {
-		return nil, errBusy
+		return nil, r.busyError(r.task)
 	}
 	return r.allPlaces(r.task)
 }

@@ -28,7 +28,7 @@ type roundBuilder struct {
 // roundAt returns a cluster with the healthy, active nodes a and b, at the given number of seconds after epoch.
 func roundAt(seconds int) *roundBuilder {
 	s := &roundBuilder{in: input{
-		Now: at(seconds).Time(), Parallel: 2, Queue: time.Hour, Budget: maxRound,
+		Now: at(seconds).Time(), slotLimits: slotLimits{Parallel: 2}, Queue: time.Hour, Budget: maxRound,
 		Times:    func(t *fsm.Task) times { return newScheduleCache().get(t) },
 		Recorded: func(fsm.OccurrenceID) bool { return false },
 		Ended:    func(string) time.Time { return time.Time{} },
@@ -144,7 +144,7 @@ func TestPlanClaimsDueRunsOnEligibleNodes(t *testing.T) {
 		}},
 		{"command in flight", roundAt(10).task("t", 0).with(func(in *input) { in.Busy = map[string]bool{"t": true} }), nil},
 		{"claims in flight occupy slots", roundAt(10).task("t", 0).
-			with(func(in *input) { in.Claiming = map[peer.ID]int{"a": 1} }), []string{
+			with(func(in *input) { in.Claiming = map[fsm.Place]int{{Node: "a"}: 1} }), []string{
 			"claim t@10 attempt 1 on b/builtin",
 		}},
 		{"not on an application's engine", roundAt(10).task("t", 0, func(t *fsm.Task) { t.Action = fsm.ActionReload }).
@@ -333,7 +333,7 @@ func BenchmarkPlan(b *testing.B) {
 				s.task(fmt.Sprintf("t%05d", i), 0)
 			}
 			s.in.Times = newScheduleCache().get
-			s.in.Claiming = map[peer.ID]int{"a": c.busy, "b": c.busy}
+			s.in.Claiming = map[fsm.Place]int{{Node: "a"}: c.busy, {Node: "b"}: c.busy}
 			b.ReportAllocs()
 			for b.Loop() {
 				d := plan(s.in)
@@ -424,7 +424,7 @@ func TestPlanHandlesBlockedPartsOfSpreadRuns(t *testing.T) {
 	cancels := func(t *fsm.Task) { spread(t); t.Overlap = fsm.OverlapCancel }
 	allows := func(t *fsm.Task) { spread(t); t.Overlap = fsm.OverlapAllow }
 	goneB := func(in *input) { in.Peers[1].Status = peer.StatusFailed }
-	busy := func(in *input) { in.Claiming = map[peer.ID]int{"a": 2, "b": 2} }
+	busy := func(in *input) { in.Claiming = map[fsm.Place]int{{Node: "a"}: 2, {Node: "b"}: 2} }
 	runPlans(t, []planCase{
 		{"for an engine, and the task needs none any more", roundAt(12).task("t", 10, program).
 			open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")), []string{
@@ -462,7 +462,7 @@ func TestTimeBlockedDoesNotCountAsWaitingForNode(t *testing.T) {
 	made := func(cause fsm.Cause) func(*fsm.Occurrence) {
 		return func(o *fsm.Occurrence) { o.Manual, o.Cause, o.Attempt, o.Node = true, cause, 0, "" }
 	}
-	busy := func(in *input) { in.Claiming = map[peer.ID]int{"a": 2, "b": 2} }
+	busy := func(in *input) { in.Claiming = map[fsm.Place]int{{Node: "a"}: 2, {Node: "b"}: 2} }
 	events := func(t *fsm.Task) { t.Every, t.Triggers = 0, triggers("after x") }
 	// The blackout window lasts from second 60 to second 360.
 	quiet := func(t *fsm.Task) { events(t); t.NotWhile = windows("1 0 * * * for 5m") }
@@ -472,7 +472,7 @@ func TestTimeBlockedDoesNotCountAsWaitingForNode(t *testing.T) {
 		return func(in *input) { in.Ended = func(string) time.Time { return at(s).Time() } }
 	}
 	missed := func(due int) string {
-		return fmt.Sprintf("missed t@%d: attempt 1: %s for 1m0s", due, errBusy)
+		return fmt.Sprintf("missed t@%d: attempt 1: %s for 1m0s", due, errBusyTasks)
 	}
 	runPlans(t, []planCase{
 		{"made in a window", roundAt(361).task("t", 0, quiet).with(busy).open("t", 100, fsm.OccurrencePending, made(fsm.CauseAfter)),
@@ -575,7 +575,7 @@ func TestPlanRespectsSpreadingOfferedProgramsRulesAndRunLimits(t *testing.T) {
 			return ""
 		}
 	}
-	busyA := func(in *input) { in.Parallel = 1; in.Claiming = map[peer.ID]int{"a": 1} }
+	busyA := func(in *input) { in.Parallel = 1; in.Claiming = map[fsm.Place]int{{Node: "a"}: 1} }
 	runPlans(t, []planCase{
 		{"on every place", roundAt(10).task("t", 0, spread), []string{"spread t@10: a/builtin b/builtin"}},
 		{"on every place that may run it", roundAt(10).task("t", 0, spread).with(onlyA), []string{"spread t@10: a/builtin"}},
@@ -602,9 +602,9 @@ func TestPlanRespectsSpreadingOfferedProgramsRulesAndRunLimits(t *testing.T) {
 		{"busy for too long", roundAt(15).task("t", 0).with(func(in *input) {
 			in.Queue = 5 * time.Second
 			in.Parallel = 1
-			in.Claiming = map[peer.ID]int{"a": 1, "b": 1}
+			in.Claiming = map[fsm.Place]int{{Node: "a"}: 1, {Node: "b"}: 1}
 		}), []string{
-			"missed t@10: " + errBusy.Error() + " for 5s", "wake at 20s",
+			"missed t@10: " + errBusyTasks.Error() + " for 5s", "wake at 20s",
 		}},
 	})
 }

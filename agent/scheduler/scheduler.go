@@ -70,8 +70,12 @@ type Config struct {
 	// assign before it learns that the list has changed.
 	Programs func() []string // nil means none
 
-	// Slots is how many jobs this node runs at a time unless the setting scheduler.parallel says otherwise; zero: one.
+	// Slots is this node's own limit of concurrent jobs, which slotLimits combines with the settings; zero: one.
 	Slots int
+
+	// InEveryQuorum reports whether the cluster can decide nothing without this node. Its jobs then get extended leases. A wrong
+	// result only delays their retry after a failure. It may be nil.
+	InEveryQuorum func() bool
 
 	// Run does the work of a job. It must return soon after its context ends; the attempt counts as running until then.
 	// Several goroutines call it concurrently.

@@ -89,7 +89,8 @@ func (w *worker) waitForJobs(end context.CancelFunc) error {
 func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 	mine := view.RunsOn(w.cfg.Self)
 	slices.SortFunc(mine, func(a, b *fsm.Occurrence) int { return cmp.Compare(a.Fence, b.Fence) })
-	free := Slots(int(fsm.SchedulerParallel.In(view)), &fsm.Node{Slots: w.cfg.Slots}) - w.forgetEnded(mine)
+	limits := slotLimitsIn(view)
+	used := w.forgetEnded(mine)
 	for _, o := range mine {
 		if j := w.jobs[o.Fence]; j != nil {
 			if o.Cancel != "" {
@@ -102,8 +103,8 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 		// The attempt is started, but this process has no job for it. An earlier process left it behind, so abandon it.
 		case o.State == fsm.OccurrenceStarted:
 			w.startJob(ctx, w.newJob(view, o, task), func(j *job, _ context.Context) jobState { return j.abandon() })
-		case task != nil && free > 0 && w.mayStart(view, task, o):
-			free--
+		case task != nil && limits.allows(task, used, w.cfg.Slots) && w.mayStart(view, task, o):
+			used = used.plus(1, o.Engine)
 			w.startJob(ctx, w.newJob(view, o, task), (*job).run)
 		}
 	}
@@ -134,18 +135,18 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 
 // forgetEnded removes jobs that have ended and whose attempts are over in the view. It returns how many are
 // running.
-func (w *worker) forgetEnded(mine []*fsm.Occurrence) int {
+func (w *worker) forgetEnded(mine []*fsm.Occurrence) slotUse {
 	held := make(map[uint64]fsm.OccurrenceState, len(mine))
 	for _, o := range mine {
 		held[o.Fence] = o.State
 	}
-	running := 0
+	var running slotUse
 	for fence, j := range w.jobs {
 		if j.state == jobRunning {
 			select {
 			case j.state = <-j.ended:
 			default:
-				running++
+				running = running.plus(1, j.Engine)
 				continue
 			}
 		}
@@ -206,6 +207,8 @@ const (
 	maxRetryDelay = 5 * time.Second
 	// renewRetryDelay follows a renewal that failed.
 	renewRetryDelay = time.Second
+	// extendAfter is when a lease is first extended. It spares short runs a command.
+	extendAfter = time.Second
 )
 
 // job is an attempt that this process handles.
@@ -365,22 +368,37 @@ func (j *job) work(ctx context.Context, endLease func()) Outcome {
 }
 
 // renewLease renews the lease until ctx ends. It cancels the work when the last acknowledged renewal
-// was sent fsm.LeaseAbort ago, or when the lease is lost.
+// was sent fsm.LeaseAbort ago, plus its extension, or when the lease is lost.
 func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, sent time.Time) {
 	// Abort the run from a timer, because that fires even while a renewal hangs.
-	abort := time.AfterFunc(fsm.LeaseAbort-time.Since(sent), func() { cancel(errLeaseExpired) })
+	deadline := sent.Add(fsm.LeaseAbort)
+	abort := time.AfterFunc(time.Until(deadline), func() { cancel(errLeaseExpired) })
 	defer abort.Stop()
 	pause := renewalPause(time.Since(sent))
+	extends := j.mayExtend()
+	if extends {
+		pause = min(pause, extendAfter)
+	}
 	for cadence.Sleep(ctx, pause) == nil {
 		at := time.Now()
-		_, err := j.apply(ctx, fsm.Proposal{
-			Known:   j.cfg.Store.View().Revision(),
-			Command: &fsm.RenewOccurrence{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self},
-		})
+		lasts := fsm.LeaseAbort
+		var renewal fsm.Command = &fsm.RenewOccurrence{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self}
+		// An extension never follows a plain renewal, because that might arrive late and end it.
+		if extends = extends && j.mayExtend(); extends {
+			rest := max(j.Timeout-at.Sub(sent), 0)
+			renewal = &fsm.ExtendLease{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self, By: rest}
+			lasts += rest
+		}
+		if at.Add(lasts).Before(deadline) { // A shorter lease may take effect even if it is not acknowledged.
+			deadline = at.Add(lasts)
+			abort.Reset(time.Until(deadline))
+		}
+		_, err := j.apply(ctx, fsm.Proposal{Known: j.cfg.Store.View().Revision(), Command: renewal})
 		switch {
 		case err == nil:
 			j.metrics.renewals.WithLabelValues("ok").Inc()
-			abort.Reset(fsm.LeaseAbort - time.Since(at))
+			deadline = at.Add(lasts)
+			abort.Reset(time.Until(deadline))
 			pause = renewalPause(time.Since(at))
 		case refusal(err) != nil:
 			j.metrics.renewals.WithLabelValues("refused").Inc()
@@ -394,6 +412,12 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 			pause = renewRetryDelay
 		}
 	}
+}
+
+// mayExtend reports whether the job should survive a loss of the quorum, because no other node could take it over then.
+func (j *job) mayExtend() bool {
+	supported := j.cfg.Store.View().Cluster().FeatureLevel >= fsm.KindExtendLease.Level()
+	return supported && j.cfg.InEveryQuorum != nil && j.cfg.InEveryQuorum()
 }
 
 // renewalPause returns the pause before the next renewal, given how long the last one took. After a slow renewal, the next one starts

@@ -107,6 +107,7 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 			}
 			r.nodes["b"].Restart = &api.PlannedRestart{}
 		}, 1, "a planned restart: b", ""},
+		{"a --yes", func(r *restartingAPI) { r.nodes["a"].Voter, r.nodes["b"].Voter = true, true }, 0, "no quorum while a is down", "a"},
 		{"--all --yes", func(r *restartingAPI) { r.on("GET /v1/cluster", api.Cluster{FeatureLevel: 11}) }, 1, "restart --self on each node", ""},
 	} {
 		r := newRestartingAPI(t)

@@ -186,8 +186,11 @@ func occurrenceOf(v fsm.View, o *fsm.Occurrence) api.Occurrence {
 		Row: rest.RowOf(o.Meta), ID: fsm.OccurrenceID{Task: o.Task, Due: o.Due}.String(),
 		Task: o.Task, Due: o.Due.Time(), Manual: o.Manual, State: string(o.State), Attempt: o.Attempt,
 		Fence: o.Fence, Engine: o.Engine, Asked: o.Created.Time(), Claimed: o.Claimed.Time(),
-		Started: o.Started.Time(), Renewed: o.Renewed.Time(), Ended: o.Ended.Time(), Retry: o.Retry.Time(),
+		Started: o.Started.Time(), Renewed: o.Renewed.Time(), Ended: o.Ended.Time(),
 		Rows: o.Rows, Took: api.Duration(o.Took), Error: o.DisplayError(), Output: o.Output, Cancel: o.Cancel,
+	}
+	if o.State != fsm.OccurrenceStarted {
+		out.Retry = o.Retry.Time()
 	}
 	if o.Node != "" {
 		ref := rest.RefOf(v, o.Node)

@@ -218,6 +218,12 @@ func (s *Store) Answering(ctx context.Context, ids []peer.ID) int {
 	return int(answer.Load())
 }
 
+// InEveryQuorum reports whether this node is a voter among at most two members. A third counts even without a vote, because the
+// leader could promote it without this node's knowledge.
+func (s *Store) InEveryQuorum() bool {
+	return len(s.servers()) <= 2 && slices.Contains(s.voters(), s.cfg.Self)
+}
+
 // lockVoters serializes changes to the set of voters. The lock is held until release is called.
 func (s *Store) lockVoters(ctx context.Context) (release func(), err error) {
 	select {

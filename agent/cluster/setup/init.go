@@ -236,10 +236,12 @@ func (f *newCluster) write(dataDir string, dir *pki.Dir, state *fsm.Snapshot) er
 	return dir.Save(f.identity)
 }
 
-// firstSettings returns the settings that a new cluster gets instead of their defaults. Those defaults are less secure, and exist
-// only for compatibility with clusters that predate the settings.
+// firstSettings returns the settings that a new cluster gets instead of their defaults. Those defaults exist only for
+// compatibility with clusters that predate the settings.
 func firstSettings() *fsm.ImportSettings {
-	return &fsm.ImportSettings{Pairs: []fsm.Pair{{Key: "door.identity_headers"}, {Key: "door.websocket_origins"}}}
+	return &fsm.ImportSettings{Pairs: []fsm.Pair{
+		{Key: "door.identity_headers"}, {Key: "door.websocket_origins"}, {Key: string(fsm.SchedulerParallelCommands), Value: "64"},
+	}}
 }
 
 // firstState applies the first commands to an empty state.

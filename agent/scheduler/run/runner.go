@@ -49,7 +49,7 @@ type Runner struct {
 	engines  []*engine.Engine
 	programs []Program // sorted by name
 
-	// Slots is the number of concurrent runs on this node, unless scheduler.parallel overrides it. It leaves two cores for the
+	// Slots is the number of concurrent reloads on this node, unless scheduler.parallel overrides it. It leaves two cores for the
 	// engines' users and the agent.
 	Slots int
 }
@@ -306,6 +306,9 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 // withTaskTimeout applies the task's attempt timeout to ctx, with a cause that names the timeout.
 func withTaskTimeout(ctx context.Context, j scheduler.Job) (context.Context, context.CancelFunc) {
 	cause := fmt.Errorf("it took longer than %s, the task's attempt-timeout", api.Duration(j.Timeout))
+	if j.Action == fsm.ActionHTTP {
+		cause = fmt.Errorf("%w; the server may still be working, so set --attempts 1 if calls must not overlap", cause)
+	}
 	return context.WithTimeoutCause(ctx, j.Timeout, cause)
 }
 

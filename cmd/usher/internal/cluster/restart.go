@@ -405,11 +405,17 @@ func whyNeeded(n api.Node, all []api.Node) string {
 		strings.Join(away, ", ")
 }
 
-// checkSpare returns an error if the cluster cannot do without a node that is about to be drained for a restart.
+// checkSpare returns an error if the cluster cannot do without a node that is about to be drained for a restart. With two
+// voters, waiting would not help, so it only warns.
 func checkSpare(c *command.Call, n api.Node) error {
 	all, err := command.ListAll(c, c.API.Nodes)
 	if why := whyNeeded(n, all.Items); why != "" {
 		return command.Failed("run the command again when they are active; "+n.Name+" is unchanged", "%s", why)
+	}
+	voters := slices.DeleteFunc(slices.Clone(all.Items), func(o api.Node) bool { return !o.Voter })
+	if n.Voter && len(voters) <= 2 && len(all.Items) > 1 {
+		fmt.Fprintf(c.Stderr, "warning: the cluster has no quorum while %s is down, so no task starts and nothing can be changed; "+
+			"a third voter prevents that\n", n.Name)
 	}
 	return err
 }

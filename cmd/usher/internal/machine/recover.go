@@ -139,6 +139,9 @@ func printRecovery(o *output.Printer, p *command.Program, r setup.Recovery) {
 	o.Line("")
 	o.Table([]string{"OTHER SERVER", "ADDRESS", "ROLE", "ANSWERS", "SEEN"}, rows)
 	o.Line("\nWhat was acknowledged after revision %d, and came only to servers that are lost, is lost.", r.Revision)
+	if len(r.Others) > 0 {
+		o.Line("A node that is only cut off may still be running tasks, which this node will start again. Stop its agent first.")
+	}
 	if r.Verdict == disk.Outdated {
 		o.Line("This node's data directory was rolled back. If any node's was not, recover on that node instead.")
 	}

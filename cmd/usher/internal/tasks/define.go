@@ -91,6 +91,10 @@ func taskAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if spec.HTTP != nil && !c.CLI.IsSet("attempts") {
+		fmt.Fprintln(c.Stderr, "note: a call that times out or is interrupted is repeated, although the server may still be working; "+
+			"--attempts 1 prevents that")
+	}
 	if spec.Document != "" { // Only check that an engine is available. Whether it supports reloads is unknown until the task runs.
 		p, err := command.InvokeWith(c, c.API.PreviewTask, spec)
 		if err == nil && len(p.Nodes) == 0 {

@@ -1,0 +1,104 @@
+package scheduler
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func TestRunOutlivesALostQuorumOnlyOnANodeInEveryQuorum(t *testing.T) {
+	for name, tt := range map[string]struct {
+		level          uint32
+		atStart, later bool
+		attempts       int
+	}{
+		"in every quorum":    {fsm.FeatureLevel, true, true, 1},
+		"one of three":       {fsm.FeatureLevel, false, false, 2},
+		"a third node joins": {fsm.FeatureLevel, true, false, 2},
+		"during an upgrade":  {12, true, true, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				c := newClusterAt(t, 2, tt.level)
+				m := c.nodes[0]
+				m.work = busyFor(10 * time.Minute)
+				m.inEveryQuorum.Store(tt.atStart)
+				c.put(one("sales"))
+				c.lead(c.nodes[1])
+				time.Sleep(5 * time.Second)
+				c.rest()
+				m.reach(false)
+				m.inEveryQuorum.Store(tt.later)
+				time.Sleep(5 * time.Minute)
+				c.lead(c.nodes[1]) // The leader plans before the worker can renew.
+				time.Sleep(5 * time.Second)
+				m.reach(true)
+				time.Sleep(20 * time.Minute)
+				if o := c.only("sales"); o.State != fsm.OccurrenceSucceeded || o.Attempt != tt.attempts {
+					t.Errorf("the run is %s after %d attempts, want a success after %d", o.State, o.Attempt, tt.attempts)
+				}
+				c.check()
+			})
+		})
+	}
+}
+
+// The cluster always has a quorum without the worker here, so every belief to the contrary is wrong, as after an unnoticed change of voters.
+func TestNoRunOverlapsItselfWhateverNodesBelieveAboutTheQuorum(t *testing.T) {
+	for seed := range testtier.Size[uint64](10, 300) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			bubble(t, func(t *testing.T) { simulateLeases(t, seed) })
+		})
+	}
+}
+
+func simulateLeases(t *testing.T, seed uint64) {
+	c := newCluster(t, 3)
+	c.lagging = true
+	r, faults := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 2))
+	var delayed []fsm.Command // renewals that their sender has given up, but that may still arrive
+	c.fault = func(_ peer.ID, cmd fsm.Command) fault {
+		f := either(faults, fault{}, fault{}, fault{}, fault{}, fault{delay: 4 * time.Second}, fault{lost: true}, fault{lostAck: true})
+		if kind := fsm.KindOf(cmd); f.lost && (kind == fsm.KindExtendLease || kind == fsm.KindRenewOccurrence) {
+			delayed = append(delayed, cmd)
+		}
+		return f
+	}
+	for _, m := range c.nodes {
+		m.work = func(ctx context.Context, j Job) Outcome {
+			defer time.Sleep(5 * time.Second) // A program may take this long to exit.
+			return busyFor(time.Duration(1+j.Fence%12)*time.Minute)(ctx, j)
+		}
+	}
+	c.put(every("sales", time.Minute))
+	c.lead(c.nodes[2])
+	for range 300 {
+		m := c.nodes[r.IntN(2)]
+		switch r.IntN(6) {
+		case 0, 1:
+			m.inEveryQuorum.Store(r.IntN(3) > 0)
+		case 2, 3:
+			m.reach(r.IntN(2) > 0)
+		case 4:
+			c.lead(either(r, m, c.nodes[2], c.nodes[2]))
+		case 5:
+			c.mu.Lock()
+			arriving := delayed
+			delayed = nil
+			c.mu.Unlock()
+			for _, cmd := range arriving {
+				c.do(cmd)
+			}
+		}
+		time.Sleep(time.Duration(r.IntN(20_000)) * time.Millisecond)
+	}
+	c.close()
+	time.Sleep(time.Minute)
+	c.check()
+}

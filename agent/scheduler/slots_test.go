@@ -1,0 +1,56 @@
+package scheduler
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/fsm"
+)
+
+func TestSecondTaskWaitsForALongOneOnlyIfTheyShareASlot(t *testing.T) {
+	for _, tt := range []struct {
+		level                 uint32
+		tasks, settings, want string
+	}{
+		{13, "call call", "parallel_commands=64", "0s"},
+		{13, "reload call", "parallel_commands=1", "0s"},
+		{13, "call reload", "parallel_commands=1", "0s"},
+		{13, "reload reload", "parallel_commands=64", "31m0s"},
+		{13, "call call", "parallel_commands=1", "31m0s"},
+		{13, "reload call", "parallel_commands=64 parallel=1", "31m0s"},
+		{13, "call call", "", "31m0s"},
+		{13, "call call", "queue_limit=30m", "see scheduler.parallel_commands for 30m0s"},
+		{13, "call call", "queue_limit=30m parallel=1", "see scheduler.parallel for 30m0s"},
+		{12, "reload reload", "", "see scheduler.parallel for 30m0s"},
+	} {
+		t.Run(tt.tasks+" "+tt.settings, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				c := newClusterAt(t, 1, tt.level)
+				c.nodes[0].work = busyFor(32 * time.Minute)
+				for setting := range strings.FieldsSeq(tt.settings) {
+					key, value, _ := strings.Cut(setting, "=")
+					c.must(&fsm.SetSetting{Key: "scheduler." + key, Value: value})
+				}
+				c.lead(c.nodes[0])
+				for i, action := range strings.Fields(tt.tasks) {
+					task := one([]string{"first", "second"}[i])
+					if task.CatchUp = 12 * time.Hour; action == "call" {
+						task.Document, task.Action, task.Call = "", fsm.ActionHTTP, fsm.Call{Method: "GET", URL: "http://app.test/"}
+					}
+					c.put(task)
+					time.Sleep(time.Minute)
+				}
+				time.Sleep(35 * time.Minute)
+				o := c.only("second")
+				got := strings.TrimPrefix(o.Error, errBusy.Error()+"; ")
+				if o.Started != 0 {
+					got = time.Duration(o.Started - o.Due).Round(time.Second).String()
+				}
+				if got != tt.want {
+					t.Errorf("the second task's wait or error is %q, want %q", got, tt.want)
+				}
+			})
+		})
+	}
+}

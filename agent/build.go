@@ -174,6 +174,7 @@ func (a *Agent) buildBackend(r *running) {
 	// be lost with that disk.
 	if a.cfg.SnapshotDir != "" {
 		r.saver.OpenFile, r.saver.MountFile = r.files.Open, filepath.Join(a.cfg.DataDir, datadir.SnapshotDisk)
+		r.saver.Unpublished = r.files.Unpublished
 	}
 	r.logs = logarchive.NewWriter(logarchive.Config{
 		Node: n, Files: r.files, Dir: filepath.Join(a.cfg.DataDir, datadir.Logs), Ring: a.opts.Ring, Output: a.runner.Output,

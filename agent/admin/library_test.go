@@ -117,6 +117,8 @@ func (f *fakeFiles) Missing(_ context.Context, _ uint64, all []fsm.Content) (map
 	return out, f.silent, f.err
 }
 
+func (f *fakeFiles) Unpublished(context.Context, uint64) ([]string, []peer.ID) { return nil, nil }
+
 func (f *fakeFiles) SetAside(context.Context, uint64, string) map[peer.ID][]folder.Aside {
 	return f.aside
 }

@@ -335,6 +335,12 @@ func (c *Client) MissingFiles(ctx context.Context, library string, opts ...Optio
 	return get[List[File]](ctx, c, "/v1/libraries/"+segment(library)+"/missing", opts)
 }
 
+// UnpublishedFiles lists the paths that have changes in a replica's folder which the library lacks, up to 1,000 for each replica.
+// List.Missing names the replicas that did not respond.
+func (c *Client) UnpublishedFiles(ctx context.Context, library string, opts ...Option) (List[string], error) {
+	return get[List[string]](ctx, c, "/v1/libraries/"+segment(library)+"/unpublished", opts)
+}
+
 // FileVersions returns a file's versions, newest first.
 func (c *Client) FileVersions(ctx context.Context, library, path string, opts ...Option) (FileVersions, error) {
 	return get[FileVersions](ctx, c, "/v1/libraries/"+segment(library)+"/files/"+filePath(path), opts)

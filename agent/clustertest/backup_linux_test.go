@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -11,7 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/library/archive"
 )
 
 // TestLoweringSnapshotRetentionFreesAFullDisk checks that old backups are pruned even if no new snapshot fits.
@@ -99,4 +102,33 @@ func oneMiBDisk(t *testing.T) string {
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }) // If this fails, so does the removal of dir.
 	return dir
+}
+
+func TestBackupNamesFilesWithUnpublishedChangesOnAnotherNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2, func(n *Node) { n.Config.SnapshotDir = t.TempDir() })
+		n := c.Node(1)
+		c.succeeds(n.API().PutLibrary(t.Context(), "data", api.LibrarySpec{Mode: "folder"}))
+		time.Sleep(10 * time.Second)
+		dir := filepath.Join(c.Node(2).Config.Library.Dir, "data")
+		for _, name := range []string{"closed.csv", "rows.duckdb", "rows.duckdb.wal"} {
+			testkit.OK(t, os.WriteFile(filepath.Join(dir, name), []byte("checksumDUCK and some rows"), 0o600))
+		}
+		open, err := os.OpenFile(filepath.Join(dir, "rows.duckdb"), os.O_RDWR, 0)
+		testkit.OK(t, err)
+		defer open.Close()
+		time.Sleep(30 * time.Second)
+		paths, err := n.API().UnpublishedFiles(t.Context(), "data")
+		if err != nil || !slices.Equal(paths.Items, []string{"rows.duckdb"}) || len(paths.Missing) > 0 {
+			t.Errorf("UnpublishedFiles = %+v, %v; want only the database", paths, err)
+		}
+		set(t, n, "snapshot.interval", "1m")
+		time.Sleep(130 * time.Second)
+		saved, _ := filepath.Glob(filepath.Join(n.Config.SnapshotDir, "libraries/data/*Z"))
+		backup, err := archive.Open(saved[len(saved)-1])
+		if testkit.OK(t, err); !slices.Equal(backup.Unpublished, []string{"rows.duckdb"}) {
+			t.Errorf("the manifest lists %q as unpublished, want the database", backup.Unpublished)
+		}
+	})
 }

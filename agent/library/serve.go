@@ -29,6 +29,7 @@ import (
 //	POST /contents/LIBRARY      takes [ID ...] of small files; returns a 4-byte length and the content for each
 //	POST /missing/LIBRARY       takes [ID ...]; returns the IDs that this node lacks
 //	GET  /aside/LIBRARY?path=P  returns the versions of that file that were set aside
+//	GET  /unpublished/LIBRARY   returns the paths with changes that are not published
 //	POST /offer                 takes a staged publication; returns JSON lines with the progress and finally the result
 
 // Limits and constants of the protocol.
@@ -69,6 +70,7 @@ func (l *Libraries) Serve(ctx context.Context) error {
 	mux.HandleFunc("POST /contents/{library}", l.serveContents)
 	mux.HandleFunc("POST /missing/{library}", l.serveMissing)
 	mux.HandleFunc("GET /aside/{library}", l.serveAside)
+	mux.HandleFunc("GET /unpublished/{library}", l.serveUnpublished)
 	mux.HandleFunc("POST /offer", l.serveOffer)
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()

@@ -67,6 +67,7 @@ type Refused struct{ Path, Why string }
 type changes struct {
 	scans       int
 	pending     []string // files that are not published yet
+	differing   []string // up to maxMissing files that a backup would lack, including refused and withheld ones
 	written     []string // changed files with one writer
 	refused     []Refused
 	unpublished tally // changes that are overdue or refused
@@ -185,6 +186,7 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder.Skipped, since map[string]time.Time) {
 	var refused []Refused
 	var late tally
+	differing := slices.Collect(maps.Keys(skipped))
 	for path, why := range skipped {
 		if refused = append(refused, Refused{path, why}); time.Since(since[path]) >= overdue {
 			late.add(path, why)
@@ -206,6 +208,9 @@ func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder
 		}
 		// Do not warn of skipped changes, the old name of a renamed file, or a file that has probably only been touched.
 		counts := s.withheld != "" || !s.idle && s.movedTo == "" && (s.refused != "" || !s.NeedsHash())
+		if counts && !folder.IsDirEntry(path) {
+			differing = append(differing, path)
+		}
 		if counts && time.Since(later(s.first, s.heldAt)) >= limit {
 			late.add(path, why)
 		}
@@ -213,6 +218,7 @@ func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder
 	slices.SortFunc(refused, func(a, b Refused) int { return strings.Compare(a.Path, b.Path) })
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.changes.differing = differing[:min(len(differing), maxMissing)]
 	r.changes.refused, r.changes.unpublished = refused[:min(len(refused), maxMissing)], late
 }
 

@@ -85,6 +85,9 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		slices.Reverse(all)
 		answer(w, api.FileVersions{Items: slices.DeleteFunc(all, func(f api.File) bool { return f.Path != r.PathValue("path") })})
 	})
+	mux.HandleFunc("GET "+at+"/unpublished", func(w http.ResponseWriter, _ *http.Request) {
+		answer(w, api.List[string]{Items: []string{"open.duckdb"}})
+	})
 	mux.HandleFunc("GET "+at+"/missing", func(w http.ResponseWriter, r *http.Request) {
 		l.mu.Lock()
 		defer l.mu.Unlock()

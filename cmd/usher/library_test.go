@@ -87,6 +87,16 @@ func TestBackupCopiesOnlyWhatHasChanged(t *testing.T) {
 	}
 }
 
+func TestBackupNamesUnpublishedChanges(t *testing.T) {
+	l, dir := newFakeLibrary(t, map[string]string{"a.csv": "a"}), t.TempDir()
+	l.spec.Mode = "folder"
+	code, _, said := l.run(newFixture(t), "library", "backup", "documents", dir)
+	manifest, _ := os.ReadFile(filepath.Join(dir, "manifest.json"))
+	if code != 0 || !strings.Contains(said, "open.duckdb") || !strings.Contains(string(manifest), "open.duckdb") {
+		t.Errorf("exit %d, %s, manifest %s; want exit 0, and open.duckdb in both", code, said, manifest)
+	}
+}
+
 func TestFailedBackupKeepsThePreviousOneAndResumes(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "b.csv": "b"})
 	dir := t.TempDir()

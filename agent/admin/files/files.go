@@ -80,6 +80,7 @@ type Files interface {
 	Installed(library, revision uint64, prefix string) bool
 	Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error)
 	SetAside(ctx context.Context, library uint64, path string) map[peer.ID][]folder.Aside
+	Unpublished(ctx context.Context, library uint64) (paths []string, silent []peer.ID)
 }
 
 func (h *handlers) libraryRoutes() []rest.Route {
@@ -112,6 +113,8 @@ func (h *handlers) libraryRoutes() []rest.Route {
 				"path of the folder; a search also covers all subfolders"), rest.WithQuery("deleted", "include deleted files")),
 		rest.ReadRoute(one+"/missing", fsm.RoleViewer, "List the file versions whose content is on no reachable node", h.listMissingFiles,
 			rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithPages, rest.WithQuery("past", "include old versions")),
+		rest.ShowRoute(one+"/unpublished", fsm.RoleAuthor, "List the files with changes that a replica has not published",
+			h.listUnpublished, rest.WithScope, rest.WithFallback),
 		rest.ShowRoute(one+"/files/{path...}", fsm.RoleViewer, "List the versions of a file, newest first",
 			h.showFile, rest.WithScope, rest.WithFallback, rest.WithTables(tables)),
 		fileRoute(http.MethodGet, one+"/content/{path...}", "Download a file",
@@ -133,6 +136,16 @@ func fileRoute(method, pattern, summary string, handle func(*rest.Call), as ...r
 		r.Kind = fsm.KindPublishFiles
 	}
 	return r
+}
+
+func (h *handlers) listUnpublished(c *rest.Call, v fsm.View) (api.List[string], error) {
+	row, err := libraryIn(v, c.Request.PathValue("name"))
+	if err != nil {
+		return api.List[string]{}, err
+	}
+	paths, silent := h.Files.Unpublished(c.BoundedContext(), row.ID())
+	paths = slices.DeleteFunc(paths, func(path string) bool { return !c.Caller.Scope.IncludesFile(row.Name, path) })
+	return api.List[string]{Items: rest.NonNil(paths), Missing: rest.RefsOf(v, silent)}, nil
 }
 
 func listLibraries(c *rest.Call) (api.List[api.Library], error) {

@@ -127,6 +127,9 @@ func (s *Saver) saveLibrary(ctx context.Context, v fsm.View, l *fsm.Library, at 
 			m.Files = append(m.Files, f)
 		}
 	}
+	if s.Unpublished != nil {
+		m.Unpublished, _ = s.Unpublished(ctx, l.ID()) // A node that is down has its own warning.
+	}
 	keep := int(fsm.SnapshotKeep.In(v))
 	// Prune before saving, so that lowering snapshot.keep frees a full disk.
 	if err := errors.Join(backups.sweep(), backups.prune(keep, s.Now())); err != nil {
@@ -138,6 +141,9 @@ func (s *Saver) saveLibrary(ctx context.Context, v fsm.View, l *fsm.Library, at 
 	}
 	if err != nil {
 		return errors.Join(err, backups.sweep())
+	}
+	if len(m.Unpublished) > 0 {
+		s.Log.Warn().Str("directory", dir).Int("files", len(m.Unpublished)).Msg("a backup lacks unpublished changes; see its manifest.json")
 	}
 	s.nextFill = time.Time{}
 	s.Log.Info().Str("directory", dir).Int("files", len(m.Files)).Msg("library backup saved and verified")

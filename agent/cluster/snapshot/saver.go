@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/backup"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Every node saves snapshots automatically, so any one surviving disk is enough for a restore. snapshot.interval sets how often,
@@ -39,6 +40,8 @@ type Saver struct {
 	*node.Node
 	// OpenFile opens the content of a library file. If it is set before Run, libraries are saved with each snapshot.
 	OpenFile func(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error)
+	// Unpublished returns the files whose latest changes a backup would lack. It may be nil.
+	Unpublished func(ctx context.Context, library uint64) (paths []string, silent []peer.ID)
 	// MountFile records the disk that has the directory. If it is set before Run, nothing is saved while that disk is not mounted.
 	MountFile string
 

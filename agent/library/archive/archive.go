@@ -65,6 +65,8 @@ type Manifest struct {
 	Files    []File    `json:"files"`
 	// Missing lists the paths whose current version could not be read. Files may have an older version of them.
 	Missing []string `json:"missing,omitempty"`
+	// Unpublished lists the paths that had newer changes in a node's folder, such as an open database.
+	Unpublished []string `json:"unpublished,omitempty"`
 }
 
 // Archive is an open backup directory. It is not safe for concurrent use.

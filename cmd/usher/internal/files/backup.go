@@ -45,7 +45,8 @@ type backupResult struct {
 	CopiedBytes int64  `json:"copied_bytes"`
 	Lacking     int    `json:"lacking,omitempty"` // past versions that no node has
 
-	Missing []string `json:"missing,omitempty"` // paths whose current version no node has
+	Missing     []string `json:"missing,omitempty"`     // paths whose current version no node has
+	Unpublished []string `json:"unpublished,omitempty"` // paths with newer changes in a node's folder
 }
 
 func libraryBackup(c *command.Call) error {
@@ -72,7 +73,7 @@ func libraryBackup(c *command.Call) error {
 	if err := confirmReplacing(c, to, l, max(l.Revision, l.Latest), files); err != nil {
 		return err
 	}
-	out := backupResult{Library: name, Directory: dir}
+	out := backupResult{Library: name, Directory: dir, Unpublished: warnOfUnpublished(c, l)}
 	for try, someLost := 1, false; ; try++ {
 		files, err = downloadToBackup(c, &out, to, files, someLost)
 		if err == nil {
@@ -96,6 +97,7 @@ func libraryBackup(c *command.Call) error {
 		out.Files, out.Bytes = out.Files+1, out.Bytes+f.Size
 	}
 	list.Missing = out.Missing
+	list.Unpublished = out.Unpublished
 	for _, path := range out.Missing {
 		// The backup's older version may be the last copy of the file, so keep it.
 		if older, ok := to.Current(path); ok && to.Has(older) {
@@ -117,6 +119,21 @@ func libraryBackup(c *command.Call) error {
 	}
 	return command.NewFailure(command.ExitIncomplete,
 		fmt.Errorf("incomplete: no reachable node has %q%s", out.Missing[0], andMore(len(out.Missing)-1)), "run usher library status "+name)
+}
+
+// warnOfUnpublished names and returns the files whose latest changes a backup will lack. A failure must not prevent the backup.
+func warnOfUnpublished(c *command.Call, l api.Library) []string {
+	if l.Mode != fsm.ModeFolder {
+		return nil
+	}
+	paths, err := command.InvokeWith(c, c.API.UnpublishedFiles, l.Name)
+	if err != nil || len(paths.Missing) > 0 {
+		fmt.Fprintln(c.Stderr, "warning: not all nodes could be checked for unpublished changes; see usher library status "+l.Name)
+	}
+	for _, path := range paths.Items {
+		fmt.Fprintf(c.Stderr, "warning: the backup lacks the unpublished changes of %q\n", path)
+	}
+	return paths.Items
 }
 
 // notInLibrary returns an error if dir is inside a library's folder, where a backup would be replicated to all nodes.

@@ -90,6 +90,9 @@ type Trial struct {
 	Output  []string `json:"output,omitempty"` // the last lines of the build and the process, unless it is ready without a warning
 
 	Warning string `json:"warning,omitempty"` // the app is ready, but the check of a session has failed or has no result
+
+	// Written lists the node's folders with files that an app without data: true has saved. Only a trial without an ID has it.
+	Written []string `json:"written,omitempty"`
 }
 
 // Rollback is the body of POST /v1/apps/{app}/rollback.

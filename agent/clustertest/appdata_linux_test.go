@@ -27,6 +27,9 @@ type savingEngine struct {
 	exits    int
 	retiring string
 	until    time.Time // the app does not exit before this time
+
+	unfit   bool   // the app does not start
+	failure string // the error of its last start
 }
 
 func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -35,12 +38,19 @@ func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	switch file := filepath.Join(e.data, "sales", "list"); strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix) {
 	case "load":
-		json.NewEncoder(w).Encode(engine.Report{Version: 1, ListTag: "1", Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data, Retiring: e.retiring}})
+		json.NewEncoder(w).Encode(engine.Report{
+			Version: 1, ListTag: "1" + e.failure, Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data, Retiring: e.retiring},
+		})
 	case "documents":
-		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Discards: true}}})
+		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Discards: true, Error: e.failure}}})
 	case "trial":
 		json.NewEncoder(w).Encode(engine.Trial{State: engine.TrialScanned})
 	case "/doc/sales":
+		if e.failure = ""; e.unfit {
+			e.failure = "failed"
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
 		if e.lock == nil {
 			e.lock, _ = os.Open(doclock.Path(e.data))
 			doclock.Share(e.lock, "SALES")

@@ -49,6 +49,7 @@ type Trial struct {
 	Detail  string   `json:"detail,omitempty"`
 	Output  []string `json:"output,omitempty"`
 	Warning string   `json:"warning,omitempty"`
+	Written []string `json:"written,omitempty"`
 }
 
 // Try makes the call POST trial. ctx must have a deadline.

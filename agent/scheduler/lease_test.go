@@ -49,7 +49,7 @@ func TestRunOutlivesALostQuorumOnlyOnANodeInEveryQuorum(t *testing.T) {
 	}
 }
 
-// The cluster always has a quorum without the worker here, so every belief to the contrary is wrong, as after an unnoticed change of voters.
+// The cluster always has a quorum without the worker here, so any other belief is wrong, as after an unnoticed change of voters.
 func TestNoRunOverlapsItselfWhateverNodesBelieveAboutTheQuorum(t *testing.T) {
 	for seed := range testtier.Size[uint64](10, 300) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -135,7 +135,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 		// An idle app has no home. Without a claim, it would start on all nodes, which would each write its data.
 		switch leave, err := h.Homes.Enter(ctx, q.App, false); {
 		case errors.Is(err, placement.ErrNoHomeHere):
-			return engine.Trial{State: api.TrialSkipped, Detail: "the node is drained, or does not have the app's current data"}
+			return engine.Trial{State: api.TrialSkipped, Detail: "the node is drained, lacks the app's current data, or cannot start it"}
 		case err != nil:
 			return engine.Trial{State: api.TrialWaiting, Detail: "the app has no home yet"}
 		case leave != nil:
@@ -147,7 +147,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 		return engine.Trial{State: api.TrialWaiting, Detail: err.Error()}
 	}
 	if q.Trial.ID == "" && t.State == api.TrialWaiting && h.Homes.Route(q.App) != nil { // Only its homes have tried the app.
-		return engine.Trial{State: api.TrialSkipped, Detail: "the app has not been tried on this node"}
+		return engine.Trial{State: api.TrialSkipped, Detail: "the app has not been tried on this node", Written: t.Written}
 	}
 	return t
 }
@@ -302,7 +302,7 @@ func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Tria
 	for _, e := range engines.Items {
 		t := e.Trial
 		out.Items = append(out.Items, api.Trial{
-			Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output, Warning: t.Warning,
+			Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output, Warning: t.Warning, Written: t.Written,
 		})
 	}
 	for _, n := range engines.Missing {

@@ -18,5 +18,8 @@ func germanApps() map[string]string {
 		"There is no app at this address.":                   "Unter dieser Adresse gibt es keine App.",
 		"The app used more memory than it is allowed.":       "Die App hat mehr Arbeitsspeicher belegt als erlaubt.",
 		"Your administrator can find the reason in its log.": "Ihr Administrator findet den Grund im Protokoll der App.",
+
+		"If a link in an app led here, your administrator can deploy that app with --own-host.": "Falls ein Link in einer App " +
+			"hierher geführt hat, kann Ihr Administrator diese App mit --own-host bereitstellen.",
 	}
 }

@@ -181,6 +181,9 @@ func (s *Server) documents() engine.DocumentList {
 			d.Error = cmp.Or(d.Error, a.newest().failure, a.crashReport(time.Now()))
 			d.Discards = a.wrote && (a.newest().Data == nil || *a.newest().Data) // With data: true, they are from before that line.
 		}
+		if a.hasFolder && a.cannotStart(time.Now()) {
+			d.Version = ""
+		}
 		if d.Error = oneLine(d.Error, maxText); !a.removed && len(list) < engine.MaxListedDocuments {
 			list = append(list, d)
 		}

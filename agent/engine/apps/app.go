@@ -21,6 +21,7 @@ const (
 	forgetAfter  = time.Hour        // an unused session is forgotten after this time, or after idle_timeout if that is longer
 	firstRetry   = 10 * time.Second // pause after a failed start; it doubles up to 32 times this value
 	crashWarning = time.Hour        // a crash is reported for this long
+	failedFor    = 10 * time.Minute // how long after its retry was due a failed start still counts for cannotStart
 	maxVersions  = 4
 )
 
@@ -231,6 +232,12 @@ func (a *app) candidate() *version {
 		return v
 	}
 	return slices.MinFunc(a.versions, func(x, y *version) int { return x.retryAt.Compare(y.retryAt) })
+}
+
+// cannotStart reports whether all versions have failed, one of them recently. An app with data then moves to another node. The result
+// expires, because the cause may be gone, and only the app's home can find that out.
+func (a *app) cannotStart(now time.Time) bool {
+	return a.serving() == nil && slices.ContainsFunc(a.versions, func(v *version) bool { return now.Sub(v.retryAt) < failedFor })
 }
 
 // wanted returns a version to start without a request, or nil: a new version of a running app, or one that lacks warm processes or

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -64,6 +65,12 @@ func readSettings(folder fs.FS) ([]byte, error) {
 	return text, err
 }
 
+// KeepsData reports whether the app in a folder has data: true.
+func KeepsData(folder fs.FS) bool {
+	s, err := settingsIn(folder)
+	return err == nil && s.keepsData()
+}
+
 func settingsIn(folder fs.FS) (s settings, _ error) {
 	text, err := readSettings(folder)
 	if err != nil {
@@ -113,6 +120,10 @@ func Warnings(folder fs.FS, files []string) (warnings []string) {
 		if has(name) && !has(requirementsFile) && !has(uvLock) && (name != "pyproject.toml" || bytes.Contains(project, []byte("dependencies"))) {
 			warnings = append(warnings, "the packages in "+name+" are not installed; list them in "+requirementsFile+" or "+uvLock)
 		}
+	}
+	if manifest, _ := readIn(folder, "manifest.json"); has("manifest.json") && !json.Valid(manifest) {
+		warnings = append(warnings, "manifest.json is not valid JSON, so it does not choose the main file; "+
+			"check it for a byte order mark or a trailing comma")
 	}
 	if has(".python-version") {
 		warnings = append(warnings, ".python-version has no effect; the app gets the node's Python, or that of its environment in "+settingsFile)

@@ -246,3 +246,61 @@ func TestStartReplacesOtherUsersFilesAndDirectoriesWithEqualOnes(t *testing.T) {
 type otherUser struct{ *testServer }
 
 func (*otherUser) userID() int { return 1 << 30 }
+
+func TestAppWithDataListsNoVersionForAWhileAfterAllHaveFailed(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		w.deploy("a/main", "exits", "a/"+settingsFile, "data: true")
+		w.has(w.try("a", "1"), "failed")
+		w.has(w.api("GET", "documents", ""), `!"version"`, "did not start")
+		w.wait(failedFor + time.Minute)
+		w.has(w.api("GET", "documents", ""), `"version"`, "did not start")
+	})
+}
+
+func TestCodeThatWasUploadedWithTheDataIsUpdatedAndTheDataStays(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		for _, name := range []string{"main", "style.css", "old.py", "rows.csv"} {
+			w.write("../app-data/a/"+name, "one", "a/"+name, "one")
+		}
+		w.deploy("a/"+settingsFile, "data: true")
+		w.has(w.try("a", "1"), "ready")
+		testkit.OK(w, os.Remove(filepath.Join(w.o.Dir, "a", "old.py")))
+		testkit.OK(w, os.Remove(filepath.Join(w.o.Dir, "a", "rows.csv")))
+		w.deploy("a/main", "two", "a/style.css", "two")
+		w.has(w.try("a", "2"), "ready", "!kept")
+		w.wantData("main", "two", "style.css", "two", "old.py", "", "rows.csv", "one")
+	})
+}
+
+func TestDeploymentFailsIfItWouldRunOtherSourceCode(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.addLibrary()
+		w.deploy("a/main", "one", "a/util.py", "one", "a/"+settingsFile, "data: true")
+		w.get("ada", "/a/write?name=util.py")
+		w.has(w.try("a", "restart"), "ready")
+		w.deploy("a/main", "two", "a/util.py", "two")
+		w.has(w.try("a", "1"), "failed", "usher file remove", ": util.py")
+		w.has(w.get("ben", "/a/"), "one in")
+		testkit.OK(w, os.Remove(w.data("a", "util.py")))
+		w.has(w.try("a", "2"), "ready")
+		w.wantData("main", "two", "util.py", "two")
+	})
+}
+
+func TestEngineNamesTheFoldersThatAnAppWouldLeaveBehind(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		known := func() string { return w.api("POST", "trial", `{"document": "a"}`) }
+		w.deploy("a/main", "one")
+		w.get("ada", "/a/")
+		w.has(known(), "!written")
+		w.get("ada", "/a/write?name=responses")
+		w.has(known(), "/app-written/a/*-1")
+		w.wait(20 * time.Minute)
+		w.has(known(), "/app-written/a/2000", `Z-1"`, "!*")
+		w.addLibrary()
+		w.deploy("a/"+settingsFile, "data: true")
+		w.has(known(), "!written")
+	})
+}

@@ -96,6 +96,19 @@ func (c *cluster) machine(id peer.ID) *machine { return c.machines[id[0]-'a'] }
 
 func (c *cluster) library() uint64 { return c.View().Library("app-data").ID() }
 
+// serving implements home.Serving for the only app.
+func (c *cluster) serving(string) map[peer.EngineID]bool {
+	out := map[peer.EngineID]bool{}
+	for _, m := range c.machines {
+		if e := m.listing.Load(); e != nil && m.reachable() {
+			for _, d := range e.Status().Listing.Documents {
+				out[peer.MakeEngineID(m.id, "apps")] = d.Version != "" || d.Error == ""
+			}
+		}
+	}
+	return out
+}
+
 // View implements node.State.
 func (c *cluster) View() fsm.View { return c.state.View() }
 
@@ -148,12 +161,14 @@ type machine struct {
 
 	apps     *testServer
 	engineUp bool
+	unfit    atomic.Bool // no process starts
 	killed   atomic.Bool // the engine's processes end without saving
 
 	files     *library.Libraries
 	homes     *home.Homes
 	engine    *engine.Engine
 	stopAgent func()
+	listing   atomic.Pointer[engine.Engine] // engine, for other machines
 
 	mu      sync.Mutex
 	used    time.Time // when the door last had a request; it has a session for some time after that
@@ -236,9 +251,10 @@ func (m *machine) startAgent() {
 	testkit.OK(t, err)
 	homes, engines := home.New(n, m.files), []home.Engine{m.engine}
 	m.homes = homes
+	m.listing.Store(m.engine)
 	m.Displace(t.Context(), "", false)
 	stop := runAll(t, m.files.Run, m.files.Serve, m.engine.Run, func(ctx context.Context) error {
-		return homes.Run(ctx, m, func() []home.Engine { return engines })
+		return homes.Run(ctx, m, func() []home.Engine { return engines }, m.c.serving)
 	})
 	m.stopAgent = sync.OnceFunc(func() {
 		m.up.Store(false)

@@ -63,6 +63,29 @@ func TestAppLosesNoSavedEntry(t *testing.T) {
 	})
 }
 
+func TestAppFindsTheOnlyNodeOnWhichItStarts(t *testing.T) {
+	forSeeds(t, 2, 30, func(t *testing.T, r *rand.Rand) {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDataModel(t, r)
+			d.planned = true
+			d.add(d.machines[0])
+			fit := d.machine(d.View().Home(d.library(), "a").Node)
+			for _, m := range d.machines {
+				m.unfit.Store(m != fit)
+			}
+			d.must(&fsm.SetNodeState{ID: fit.id, State: peer.StateDraining, Until: fsm.StampOf(time.Now().Add(time.Millisecond))})
+			fit.Displace(t.Context(), "", false)
+			time.Sleep(20 * time.Second)
+			if _, ok := d.ask(fit, "list", 5+r.IntN(20)); ok {
+				t.Fatal("the app responds although it can start on no active node")
+			}
+			d.must(&fsm.SetNodeState{ID: fit.id, State: peer.StateActive})
+			d.add(fit)
+			d.finish()
+		})
+	})
+}
+
 func newDataModel(t *testing.T, r *rand.Rand) *dataModel {
 	d := &dataModel{
 		story: story{t, time.Now()}, r: r, planned: r.IntN(3) == 0, atExit: r.IntN(3) > 0, exitDelay: time.Duration(r.IntN(4)*r.IntN(3)) * time.Second,
@@ -347,7 +370,7 @@ func (s *dataSystem) run(ctx context.Context, cmd *exec.Cmd, _ io.Writer, o supe
 		s.Errorf("overlap: %s has two processes", s.m.name)
 	}
 	defer s.alive.Add(-1)
-	if code, _ := os.ReadFile(filepath.Join(cmd.Dir, "main")); string(code) != "good" {
+	if code, _ := os.ReadFile(filepath.Join(cmd.Dir, "main")); string(code) != "good" || s.m.unfit.Load() {
 		return errors.New("exit status 1")
 	}
 	p := &dataProcess{dataSystem: s, name: filepath.Join(s.m.data, "a", s.d.file)}

@@ -38,6 +38,9 @@ func writePage(w http.ResponseWriter, v *visit, why error) {
 	switch {
 	case errors.Is(why, errNoApp):
 		status, heading, text, foot = http.StatusNotFound, l.T("App not found"), l.T("There is no app at this address."), ""
+		if v.Referer() != "" {
+			text += " " + l.T("If a link in an app led here, your administrator can deploy that app with --own-host.")
+		}
 	case errors.Is(why, errStarting), errors.Is(why, errBusy):
 		status, text, foot = http.StatusServiceUnavailable, l.T("The app will open as soon as it is ready."), reloadHTML
 		if heading = l.T("Starting %s", v.title); errors.Is(why, errBusy) {

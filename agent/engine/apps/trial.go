@@ -45,8 +45,10 @@ func (s *Server) postTrial(r *http.Request) any {
 		return engine.Trial{State: engine.TrialScanned}
 	}
 	var files []file
+	var written []string
 	if req.ID == "" && CheckName(req.Document) == nil {
 		files, _ = listFiles(filepath.Join(s.o.Dir, req.Document)) // The scanner meets the same error, and reports it.
+		written = s.writtenFolders(req.Document)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +58,9 @@ func (s *Server) postTrial(r *http.Request) any {
 		return engine.Trial{State: api.TrialWaiting, Detail: "the engine has not found the app's folder"}
 	}
 	if req.ID == "" {
-		return a.knownResult(files)
+		result := a.knownResult(files)
+		result.Written = written
+		return result
 	}
 	if i := slices.IndexFunc(a.trials, func(t *trial) bool { return t.id == req.ID }); i >= 0 {
 		return a.trials[i].withOutput()

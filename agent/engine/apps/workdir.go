@@ -43,6 +43,9 @@ const TemporaryFiles = "*/" + copyingFile + "*"
 type deployed struct {
 	Version string   `json:"version"`
 	Deleted []string `json:"deleted,omitempty"` // by the app; they come back only with a deployment
+	// Uploaded lists the files that were there before the first deployment, and equal to its own. They may be data, so a later
+	// deployment that lacks them does not delete them.
+	Uploaded map[string]bool `json:"uploaded,omitempty"`
 	// Sums has the latest contents of each file. There are several, because after a crash of the home, the next one may have this record
 	// but an older file. A replaced one is followed by "@" and its modification time, because the app may later save the same content.
 	Sums map[string][]string `json:"sums"`
@@ -78,7 +81,7 @@ func treat(is, want string, earlier []string) treatment {
 // installCode brings the code in a process's data folder up to date. No other process of the app is running.
 func (s *Server) installCode(ctx context.Context, p *process, out *output) error {
 	dir := s.dataFolder(p.app)
-	var replicated, deploys bool
+	var replicated, deploys, newest bool
 	for began := time.Now(); !replicated || !isDir(dir); { // The deployment has created the folder, but it may not have reached this node.
 		if time.Since(began) >= folderWait || cadence.Sleep(ctx, 100*time.Millisecond) != nil {
 			const text = "the app has data: true, but %s is not a folder of a library with --mode folder --one-writer '*'; create both"
@@ -87,6 +90,7 @@ func (s *Server) installCode(ctx context.Context, p *process, out *output) error
 		s.locked(func() {
 			replicated = s.locks != nil || !doclock.Supported
 			deploys = slices.ContainsFunc(p.app.trials, func(t *trial) bool { return t.process == p })
+			newest = len(p.app.versions) > 0 && p.app.newest() == p.version
 		})
 	}
 	free, _ := s.o.system.freeBytes(dir) // After an error, no file is copied.
@@ -94,7 +98,7 @@ func (s *Server) installCode(ctx context.Context, p *process, out *output) error
 		why := cmp.Or(err, fmt.Errorf("copying %d more would take too much time or space", left))
 		out.note(oneLine("the app can write the files from other nodes, but cannot set the modes and times of all: "+why.Error(), maxLine))
 	}
-	kept, err := copyCode(dir, p.version, deploys)
+	kept, err := copyCode(dir, p.version, deploys, newest)
 	if err != nil {
 		return fmt.Errorf("copy the app to its data folder: %w", err)
 	}
@@ -108,7 +112,8 @@ func (s *Server) installCode(ctx context.Context, p *process, out *output) error
 
 // copyCode makes sure that dir has a version's files, and returns those that it does not have because the app has changed them. It compares
 // them even for the recorded version, because a crashed home may not have published them all. It follows no link out of dir.
-func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
+// The app's newest version is refused at its first copy if it would run with other source code.
+func copyCode(dir string, v *version, deploys, newest bool) (kept []string, _ error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, err
@@ -124,18 +129,27 @@ func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 		return nil, err
 	}
 	record, want, todo := readDeployed(root), map[string]string{}, map[treatment][]string{}
-	if deploys || record.Version != v.id {
-		record.Version, record.Deleted = v.id, nil
-	}
 	for _, f := range slices.DeleteFunc(files, func(f file) bool { return f.path == DeployedFile || f.path == copyingFile }) {
 		want[f.path] = sumOf(code, f.path)
 	}
+	if record.Version == "" {
+		record.adopt(root, v, want)
+	}
+	if newest && record.Version != v.id {
+		if err := record.checkSources(root, v, want); err != nil {
+			return nil, err
+		}
+	}
+	if deploys || record.Version != v.id {
+		record.Version, record.Deleted = v.id, nil
+	}
 	for _, name := range names(record.Sums) { // Deletions come first, because they may free a name.
 		if want[name] == "" {
-			if treat(stateOf(root, name), "", record.sumsFor(root, name)) == remove {
+			if !record.Uploaded[name] && treat(stateOf(root, name), "", record.sumsFor(root, name)) == remove {
 				err = cmp.Or(err, root.Remove(name))
 			}
 			delete(record.Sums, name)
+			delete(record.Uploaded, name)
 		}
 	}
 	for _, name := range slices.DeleteFunc(names(want), func(name string) bool { return slices.Contains(record.Deleted, name) }) {
@@ -160,6 +174,37 @@ func copyCode(dir string, v *version, deploys bool) (kept []string, _ error) {
 		}
 	}
 	return todo[keep], err
+}
+
+// isSource reports whether one of a version's files is certainly code, and not data.
+func (v *version) isSource(name string) bool {
+	return name == path.Clean(v.File) || programFile.MatchString(name)
+}
+
+// adopt counts the files that equal those of the first deployment as deployed, because an app's code is often uploaded with its data.
+func (d *deployed) adopt(root *os.Root, v *version, want map[string]string) {
+	d.Uploaded = map[string]bool{}
+	for name, sum := range want {
+		if sum != unknownSum && stateOf(root, name) == sum {
+			d.Sums[name] = []string{sum}
+			d.Uploaded[name] = !v.isSource(name)
+		}
+	}
+}
+
+// checkSources returns an error if the data folder would keep other source code than a version has.
+func (d deployed) checkSources(root *os.Root, v *version, want map[string]string) error {
+	var kept []string
+	for _, name := range slices.DeleteFunc(names(want), func(name string) bool { return !v.isSource(name) }) {
+		if is := stateOf(root, name); is != unknownSum && treat(is, want[name], d.sumsFor(root, name)) == keep {
+			kept = append(kept, name)
+		}
+	}
+	if len(kept) == 0 {
+		return nil
+	}
+	return fmt.Errorf("it has other source code, which was uploaded or which the app wrote; remove these files from it with "+
+		"usher file remove, or leave them out of the deployment: %s", strings.Join(kept, ", "))
 }
 
 // sumsFor returns the sums with which the file that is at a path now counts as deployed.

@@ -200,6 +200,33 @@ func (s *Server) keepWritten(dir string) (written []string, to string) {
 	return written, to
 }
 
+// writtenFolders returns the folders with files that an app has saved, and would not find once it has data: true. For a running process,
+// it gives the pattern of the folder that keepWritten will create. It returns nil if the app has that line already.
+func (s *Server) writtenFolders(name string) (folders []string) {
+	var running []*process
+	var v *version
+	s.locked(func() {
+		if a := s.apps[name]; a != nil {
+			v = a.candidate()
+			running = slices.Clone(a.launched)
+		}
+	})
+	if v == nil || v.keepsData() {
+		return nil
+	}
+	all := filepath.Join(s.o.StateDir, writtenDir, name)
+	sets, _ := os.ReadDir(all) // The directory may not exist.
+	for _, set := range sets {
+		folders = append(folders, filepath.Join(all, set.Name()))
+	}
+	for _, p := range running {
+		if c, written := writtenIn(p.dir); len(written) > 0 && !c.Disposable {
+			folders = append(folders, filepath.Join(all, "*-"+filepath.Base(p.dir)))
+		}
+	}
+	return folders
+}
+
 // limitWritten deletes the oldest sets of an app's written files beyond maxWrittenBytes.
 func (s *Server) limitWritten(dir string) {
 	sets, _ := os.ReadDir(dir) // The directory may not exist.

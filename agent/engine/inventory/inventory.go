@@ -149,3 +149,16 @@ func (s *Snapshot) Documents(v fsm.View) map[string]Document {
 	}
 	return out
 }
+
+// Serving returns the engines that list a document under the given key. An engine's value is false if it has an error, and no version
+// for new users.
+func (s *Snapshot) Serving(key string) map[peer.EngineID]bool {
+	out := map[peer.EngineID]bool{}
+	for id, hash := range cmp.Or(s, &Snapshot{}).hashes {
+		list := s.lists[hash].Documents
+		if i, ok := slices.BinarySearchFunc(list, key, func(d engine.ListedDocument, k string) int { return cmp.Compare(d.Key, k) }); ok {
+			out[id] = list[i].Version != "" || list[i].Error == ""
+		}
+	}
+	return out
+}

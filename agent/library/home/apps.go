@@ -34,6 +34,8 @@ type app struct {
 	listed string // its name in the engine
 	keeps  bool   // it should run even without users
 	stays  bool   // its node and engine are active
+
+	betterElsewhere bool // see isBetterElsewhere
 }
 
 // move is the progress of stopping an app for a drain, a stop of the agent or a pause. Homes.mu guards it.
@@ -51,7 +53,7 @@ func (h *Homes) tendApp(ctx context.Context, a app, displace func(document)) {
 	if is.Denied {
 		a.engine.Repair(ctx, a.listed)
 	}
-	switch elsewhere := row != nil && row.Node != h.node.Self && !row.Lost; {
+	switch elsewhere := h.isElsewhere(row); {
 	case is.Awaited: // The process has outdated data. What it saves at its exit is set aside.
 		h.mu.Lock()
 		h.holdOf(a.document).ready = false

@@ -39,9 +39,10 @@ type Homes struct {
 
 	mu       sync.Mutex
 	holds    map[key]*hold
-	apps     map[key]app // as of the last step of Run
-	runsApps bool        // the node has an engine for apps
-	leaving  bool        // Leave has been called
+	apps     map[key]app       // as of the last step of Run
+	runsApps bool              // the node has an engine for apps
+	refused  map[key]time.Time // see noteRefusal
+	leaving  bool              // Leave has been called
 }
 
 // document is a document that needs a home.
@@ -71,7 +72,7 @@ func (o *hold) serves(row *fsm.Home) bool { return row != nil && o.ready && o.cl
 
 // New returns the Homes of a node.
 func New(n *node.Node, files *library.Libraries) *Homes {
-	return &Homes{node: n, files: files, holds: map[key]*hold{}}
+	return &Homes{node: n, files: files, holds: map[key]*hold{}, refused: map[key]time.Time{}}
 }
 
 // holdOf returns a document's hold, creating it if necessary. The caller holds h.mu.
@@ -165,8 +166,15 @@ func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func()
 	}
 	h.mu.Lock()
 	row, halts, stuck := v.Home(d.library, d.name), h.halts(d), h.obstacleOf(d) != ""
+	vacant := row == nil || row.Lost
+	if h.givesWay(d) && !stuck {
+		halts = true
+		if vacant {
+			h.noteRefusal(d)
+		}
+	}
 	h.mu.Unlock()
-	if halts && row == nil {
+	if halts && vacant {
 		return nil, placement.ErrNoHomeHere
 	} else if halts {
 		return nil, placement.ErrNotHome

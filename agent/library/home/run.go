@@ -65,7 +65,7 @@ func (h *Homes) every(ctx context.Context, step func(fsm.View)) error {
 }
 
 // Run claims the homes of documents that are in use here, releases the others, and ends sessions that belong elsewhere, until ctx ends.
-func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Engine) error {
+func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Engine, serving Serving) error {
 	return h.every(ctx, func(v fsm.View) {
 		listed, open := time.Now(), sessions.Documents()
 		for _, name := range open {
@@ -89,7 +89,7 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 		}) {
 			idle = keepForLeaving
 		}
-		draining, running := h.tendEngines(ctx, engines(), displace)
+		draining, running := h.tendEngines(ctx, engines(), serving, displace)
 		for _, row := range v.HomesOn(h.node.Self) {
 			d := document{row.Library, row.Document}
 			if h.renew(ctx, d, running[d.key()]) {
@@ -98,6 +98,7 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
+		h.forgetRefusals()
 		maps.DeleteFunc(h.holds, func(k key, o *hold) bool {
 			return !o.changing && o.requests == 0 && !h.node.View().Home(k.library, k.name).IsAt(h.node.Self)
 		})
@@ -107,11 +108,14 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 // tendEngines tends the apps, and unloads the documents whose home is another node, because an open file would not get its new versions.
 // draining lists the engines that are not active, or all engines if this node is not active. running is true for the documents that an
 // active engine has loaded.
-func (h *Homes) tendEngines(ctx context.Context, engines []Engine, displace func(document)) (draining []Engine, running map[key]bool) {
+func (h *Homes) tendEngines(
+	ctx context.Context, engines []Engine, serving Serving, displace func(document),
+) (draining []Engine, running map[key]bool) {
 	running, apps, runsApps := map[key]bool{}, map[key]app{}, false
 	for _, e := range engines {
 		v := h.node.View()
-		stays := (h.isActive(v) || h.keepsRunning(v, e)) && v.EngineWish(peer.MakeEngineID(h.node.Self, e.Name())).State == peer.StateActive
+		id := peer.MakeEngineID(h.node.Self, e.Name())
+		stays := (h.isActive(v) || h.keepsRunning(v, e)) && v.EngineWish(id).State == peer.StateActive
 		if !stays {
 			draining = append(draining, e)
 		}
@@ -119,7 +123,7 @@ func (h *Homes) tendEngines(ctx context.Context, engines []Engine, displace func
 			runsApps = true
 			for _, name := range slices.Concat(h.pausedNames(), e.Running(), all) { // The engine no longer lists an app that was removed.
 				if d, ok := locate(v, name); ok {
-					apps[d.key()] = app{d, e, name, slices.Contains(kept, name), stays}
+					apps[d.key()] = app{d, e, name, slices.Contains(kept, name), stays, isBetterElsewhere(v, d.library, id, serving(name))}
 				}
 			}
 		}
@@ -127,7 +131,7 @@ func (h *Homes) tendEngines(ctx context.Context, engines []Engine, displace func
 			v := h.node.View()
 			if d, ok := locate(v, name); ok {
 				running[d.key()] = running[d.key()] || stays
-				if row := v.Home(d.library, d.name); row != nil && row.Node != h.node.Self && !row.Lost {
+				if h.isElsewhere(v.Home(d.library, d.name)) {
 					e.Unload(ctx, name)
 				}
 			}
@@ -200,7 +204,8 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []
 	v, activity := h.node.View(), h.files.Observe(d.library, d.name)
 	row := v.Home(d.library, d.name)
 	h.mu.Lock()
-	o, halts := h.holdOf(d), h.halts(d)
+	o := h.holdOf(d)
+	halts := h.halts(d) || h.givesWay(d)
 	a, isApp := h.apps[d.key()]
 	if h.leaving { // The app cannot go on serving, so publish all that can be.
 		activity.Obstacle = ""
@@ -224,7 +229,8 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []
 		return
 	}
 	o.changing = true
-	ready, pauses := o.ready, halts && !h.leaving
+	ready := o.ready
+	pauses := halts && h.halts(d) && !h.leaving
 	h.mu.Unlock()
 	done := h.closeFiles(ctx, d, o, ready, stop)
 	if done && pauses {

@@ -53,6 +53,9 @@ func deploy(c *command.Call) error {
 	if err == nil {
 		err = confirmReplacement(c, l.Items, name)
 	}
+	if err == nil {
+		err = confirmNewData(c, l.Items, dir, name)
+	}
 	if err != nil {
 		return err
 	}
@@ -75,6 +78,9 @@ func deploy(c *command.Call) error {
 	}
 	if c.CLI.IsSet("own-host") {
 		return startAtOwnHost(c, name, certificate, try)
+	}
+	if !slices.ContainsFunc(l.Items, func(a api.App) bool { return a.Name == name }) {
+		fmt.Fprintln(c.Stderr, "note: if the app's links begin with a slash, it needs --own-host HOST")
 	}
 	return try()
 }
@@ -142,7 +148,7 @@ func setUp(c *command.Call, host string) error {
 	return err
 }
 
-// checkEngines lists the apps, and fails if no node could start one. The first deployment also names the nodes that cannot.
+// checkEngines lists the apps, and fails if no node could start one. It also names the nodes that cannot.
 func checkEngines(c *command.Call) (l api.Apps, _ error) {
 	first, began := c.CLI.IsSet("host"), c.Now()
 	err := c.PollUntil(func(*command.Progress) (_ bool, err error) {
@@ -155,7 +161,7 @@ func checkEngines(c *command.Call) (l api.Apps, _ error) {
 	case len(l.Engines) == 0:
 		return l, command.Failed("choose the nodes for apps, and "+enableAdvice+"; after an upgrade, restart usher-apps",
 			"no engine for apps is running on %s, so nothing was uploaded", output.NodeNames(slices.Concat(l.Without, l.Missing), ", "))
-	case len(l.Without) > 0 && first:
+	case len(l.Without) > 0:
 		fmt.Fprintln(c.Stderr, output.Printable(withoutEngine(l)))
 	}
 	return l, nil

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"slices"
@@ -61,4 +62,28 @@ func confirmReplacement(c *command.Call, all []api.App, name string) error {
 	}
 	warn(c, text+", and is being replaced")
 	return nil
+}
+
+// confirmNewData asks before a deployment adds data: true to an app that has saved files, because its data folder will not have them.
+func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
+	i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
+	if i < 0 || !engine.KeepsData(os.DirFS(dir)) {
+		return nil
+	}
+	trials, err := command.Request(c, func(ctx context.Context) (api.List[api.Trial], error) {
+		return c.API.TryApp(ctx, name, api.TrialSpec{Revision: all[i].Deployments[0].Revision}) // Without an ID, this starts nothing.
+	})
+	if err != nil || !slices.ContainsFunc(trials.Items, func(t api.Trial) bool { return len(t.Written) > 0 }) {
+		return err
+	}
+	warn(c, "with data: true, "+name+" starts without the files that it has saved so far. These folders keep them for a week; "+
+		"those with * appear when the app stops:")
+	for _, t := range trials.Items {
+		for _, folder := range t.Written {
+			fmt.Fprintln(c.Stderr, output.Printable("  "+output.NodeName(t.Node)+": "+folder))
+		}
+	}
+	fmt.Fprintf(c.Stderr, "to continue with one of them, an administrator runs this on its node, before users save more: "+
+		"usher file put FOLDER %s\n", output.ShellQuote(api.AppDataLibrary+"/"+name))
+	return c.Confirm("deploy %s without these files", name)
 }

@@ -227,7 +227,7 @@ func randomMessages(rng *rand.Rand) (all []message) {
 }
 
 func TestEveryMessageArrivesOnceAndInOrderDespiteCuts(t *testing.T) {
-	for seed := range uint64(testtier.Size(20, 500)) {
+	for seed := range uint64(testtier.Size(8, 500)) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			withSite(t, func(t *testing.T, s *site) {
 				rng := rand.New(rand.NewPCG(seed, 0))

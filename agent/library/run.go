@@ -532,6 +532,7 @@ func (p *runFiles) end(revision uint64, succeeded bool) error {
 // undo ends a run that has failed.
 func (p *runFiles) undo(ctx context.Context) error {
 	p.open = nil // The writer may be the run's own engine.
+	defer p.restoreDirs()
 	entries, err := p.undoTree(ctx)
 	if err != nil {
 		return err

@@ -146,7 +146,7 @@ func (p *runFiles) undoTree(ctx context.Context) (entries []string, _ error) {
 	var special, dirs []string
 	for name, why := range now.Skipped {
 		isNew := why == folder.NotRegular && p.before.Skipped[name] == ""
-		if isNew && p.mayWrite(name) {
+		if isNew && p.reaches(name) {
 			special = append(special, name)
 			delete(now.Skipped, name)
 		}
@@ -161,6 +161,19 @@ func (p *runFiles) undoTree(ctx context.Context) (entries []string, _ error) {
 		p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot set aside a link that a failed run has made")
 	}
 	return p.removedEntries(v, now), nil
+}
+
+// restoreDirs brings back the empty directories that the undoing of a run has removed, because they have no entry in the library yet.
+func (p *runFiles) restoreDirs() {
+	v := p.r.libs.cfg.Node.View()
+	for dir, empty := range p.before.Dirs {
+		if !empty || !p.reaches(dir) || p.isListed(v, folder.DirEntryOf(dir)) {
+			continue
+		}
+		if err := p.f.RestoreDir(dir); err != nil {
+			p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot restore an empty directory after a failed run")
+		}
+	}
 }
 
 // inSteps orders the versions that end a run. New directory entries come first, so that deleting a directory's last file does not remove

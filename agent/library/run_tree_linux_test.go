@@ -106,6 +106,20 @@ func TestWhatCannotBeReplicatedFailsEveryRunWithItsName(t *testing.T) {
 	}
 }
 
+func TestFailedRunLeavesNoLinkBesideItsPatternAndKeepsAnUnpublishedDirectory(t *testing.T) {
+	forBothModes(t, func(t *testing.T, mode string) {
+		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"out/a.csv": "row"})
+		a := all[0]
+		testkit.OK(t, os.Mkdir(a.at("out/archive"), 0o755))
+		before := treeAt(t, a.dir)
+		a.failTask("out/*.csv", func() {
+			a.write("out/archive/b.csv", "row")
+			os.Symlink("archive", a.at("out/latest"))
+		})
+		wantTrees(t, all[:1], before)
+	})
+}
+
 func TestRunLeavesAnOpenUploadToTheWatcher(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		_, all := stampCluster(t, fsm.ModeFolder, time.Unix(1e9, 0), map[string]string{"in/a": "old"})

@@ -85,6 +85,9 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		slices.Reverse(all)
 		answer(w, api.FileVersions{Items: slices.DeleteFunc(all, func(f api.File) bool { return f.Path != r.PathValue("path") })})
 	})
+	mux.HandleFunc("GET /v1/tasks", func(w http.ResponseWriter, _ *http.Request) {
+		answer(w, json.RawMessage(`{"items": [{"writes": ["documents/out/"]}]}`))
+	})
 	mux.HandleFunc("GET "+at+"/unpublished", func(w http.ResponseWriter, _ *http.Request) {
 		answer(w, api.List[string]{Items: []string{"open.duckdb"}})
 	})
@@ -558,6 +561,19 @@ func TestPutKeepsEmptyDirectories(t *testing.T) {
 	for range 2 {
 		if _, out, err := l.run(f, "file", "put", dir, "documents", "--delete", "--yes"); !cmp.Equal(l.texts(), want) || len(l.changes) != 1 {
 			t.Errorf("file put left %v in %d changes, want %v in one: %s%s", l.texts(), len(l.changes), want, out, err)
+		}
+	}
+}
+
+func TestDirectoryOfATaskOutlastsItsLastFile(t *testing.T) {
+	for line, want := range map[string]bool{
+		"remove documents/out/archive/a": true, "move documents/out/archive/a documents/b": true,
+		"remove documents/out/archive --recursive --yes": false, "remove documents/other/a": false,
+	} {
+		l := newFakeLibrary(t, map[string]string{"out/archive/a": "one", "other/a": "two"})
+		code, out, err := l.run(newFixture(t), strings.Fields("file "+line)...)
+		if code != 0 || strings.Contains(fmt.Sprint(l.texts()), ".usher-directory") != want {
+			t.Errorf("file %s left %v, want an empty directory: %t\n%s%s", line, l.texts(), want, out, err)
 		}
 	}
 }

@@ -211,6 +211,16 @@ func (f *Folder) Discard(special, dirs []string) (err error) {
 	return err
 }
 
+// RestoreDir creates a directory, unless a file has taken its place or that of a parent.
+func (f *Folder) RestoreDir(dir string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, err := f.root.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
+		return (&putRun{f: f, dirs: map[string]bool{}}).makeFolders(dir)
+	}
+	return nil
+}
+
 func (f *Folder) syncFile(name string) error {
 	file, err := f.root.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {

@@ -26,11 +26,11 @@ func (f *Folder) KeepTaken(taken map[string]File) error {
 	return errors.Join(f.syncOthers(slices.Collect(maps.Keys(taken))), f.StorePast(ids))
 }
 
-// HasRoomForSpares reports whether a fifth of the disk is free, or so much more than the library's size in bytes that its spares hardly
+// HasRoomForSpares reports whether half of the disk is free, or so much more than the library's size in bytes that its spares hardly
 // matter. Other programs cannot ask for the space that spares use.
 func (f *Folder) HasRoomForSpares(size int64) bool {
 	free, total, err := f.cfg.Space(f.cfg.Dir)
-	return err != nil || free >= total/5 || f.FreeSpace()/4 >= size
+	return err != nil || free >= total/2 || f.FreeSpace()/4 >= size
 }
 
 // DropSpares removes the spares, except those of unfinished runs and of the files that match the case-folded patterns in keep. A shared

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -82,9 +83,7 @@ func fileCommand(p *command.Program) *cli.Command {
 				ArgsUsage: "LIBRARY/PATH@REVISION",
 				Description: "For example:\n  usher file restore documents/sales.qvw@812\n  usher file restore documents/exports --at 12h\n" +
 					"usher file history shows the revisions and their times. With --at, name a library, folder or file without a revision. " +
-					"Files that were added since are deleted, and " +
-					"either all changes take effect, or none do. A restore adds a version, so it can push an older one out of the history: " +
-					"to inspect a version, download it instead.",
+					"Files that were added since are deleted, and either all changes take effect, or none do.",
 				Flags: []cli.Flag{
 					command.StringFlag("at", "TIME", "the time to go back to (such as 2030-01-31T06:00:00Z), or how long ago it was (such as 24h)"),
 					dry(), command.YesFlag(),
@@ -321,14 +320,19 @@ func printWouldChange(o *output.Printer, out changeResult) {
 func (f changeResult) counts(added, replaced, moved, deleted string) string {
 	var parts []string
 	for _, k := range [][2]string{{changeAdd, added}, {changeReplace, replaced}, {changeMove, moved}, {changeDelete, deleted}} {
-		n := 0
+		files, folders := 0, 0
 		for _, ch := range f.Changes {
-			if ch.Does == k[0] {
-				n++
+			if ch.Does == k[0] && folder.IsDirEntry(ch.Path) {
+				folders++
+			} else if ch.Does == k[0] {
+				files++
 			}
 		}
-		if n > 0 {
-			parts = append(parts, output.Plural(n, "file")+" "+k[1])
+		if files > 0 {
+			parts = append(parts, output.Plural(files, "file")+" "+k[1])
+		}
+		if folders > 0 {
+			parts = append(parts, output.Plural(folders, "folder")+" "+k[1])
 		}
 	}
 	if f.Unchanged > 0 {
@@ -413,6 +417,9 @@ func copyFiles(c *command.Call, move bool) error {
 		}
 		out.Changes = append(out.Changes, fileChange{Does: does, Path: target, Size: f.Size, From: source, changes: changes})
 	}
+	if move && !from.folder {
+		return publishKeepingDirs(c, out, []string{from.path})
+	}
 	return publish(c, out)
 }
 
@@ -447,6 +454,7 @@ func fileRestore(c *command.Call) error {
 func fileRemove(c *command.Call) error {
 	out, folders := changeResult{}, 0
 	seen := map[string]bool{}
+	var named []string
 	for _, text := range c.CLI.Args().Slice() {
 		p, err := parseLocation(text)
 		if err != nil {
@@ -469,6 +477,8 @@ func fileRemove(c *command.Call) error {
 				return command.Usage("add --recursive to delete it with its "+output.Plural(len(f.files), "file"),
 					"%s is a folder", f.location)
 			}
+		} else {
+			named = append(named, f.path)
 		}
 		for _, file := range f.files {
 			if !seen[file.Path] {
@@ -486,5 +496,5 @@ func fileRemove(c *command.Call) error {
 			return err
 		}
 	}
-	return publish(c, out)
+	return publishKeepingDirs(c, out, named)
 }

@@ -61,11 +61,15 @@ func (p uploadPlan) emptyDirs(w *walker) (out []fileChange, invalid []string) {
 			invalid = append(invalid, dir)
 		default:
 			after.add(entry)
-			change := api.FileChange{Path: entry, Content: content.New().ID().String()}
-			out = append(out, fileChange{Does: changeAdd, Path: entry, changes: []api.FileChange{change}})
+			out = append(out, newDirectory(dir))
 		}
 	}
 	return out, invalid
+}
+
+func newDirectory(dir string) fileChange {
+	entry := api.FileChange{Path: folder.DirEntryOf(dir), Content: content.New().ID().String()}
+	return fileChange{Does: changeAdd, Path: entry.Path, changes: []api.FileChange{entry}}
 }
 
 // planEmptyDirs sets p.dirs, and says which directories it has skipped.

@@ -147,7 +147,7 @@ func (a *Agent) openScheduler(r *running, changed <-chan struct{}) (err error) {
 		Self: n.Self, Store: r.store, Peers: r.gossip.Peers, PeersChanged: changed, Run: a.runner.Run, Files: runFiles(r.files),
 		Rules: r.projection.TaskRules, Slots: a.runner.Slots, Programs: a.runner.Programs, StopTimeout: runStopTimeout,
 		Note: a.runner.Note, Stopping: a.stopping, Now: r.store.Now, Log: n.Log, Registerer: a.registry,
-		InEveryQuorum: r.store.InEveryQuorum,
+		InEveryQuorum: r.store.InEveryQuorum, HasQuorum: func() bool { return r.store.Status().Quorum() },
 	})
 	return err
 }

@@ -41,7 +41,7 @@ func (v View) TaskFiles(task string) *TaskFiles {
 	return get[*TaskFiles](v.txn, tableTaskFiles, task)
 }
 
-// WritesNothing, as a task's only pattern, declares that it writes no files in libraries. It needs LevelTrees.
+// WritesNothing is the only pattern of a task that writes no files in libraries. It needs LevelTrees.
 const WritesNothing = "none"
 
 func writesNothing(writes []string) bool { return slices.Equal(writes, []string{WritesNothing}) }

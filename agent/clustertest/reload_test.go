@@ -254,3 +254,21 @@ func TestReloadOnCrashingNodePublishesAllOrNothing(t *testing.T) {
 		t.Logf("%d of 6 runs had published when their nodes died", published)
 	})
 }
+
+func TestRunThatEndsWhileTheOtherOfTwoNodesIsDownPublishesLater(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newReloadCluster(t, 2, func(n *Node, _ engine.ReloadRequest) error {
+			time.Sleep(20 * time.Second)
+			return n.write("out.qvd", "new")
+		})
+		client := w.Node(1).API()
+		w.task("load", api.TaskSpec{Document: "report", Writes: []string{"documents/out.qvd"}, Attempts: 1})
+		w.succeeds(client.RunTaskOn(t.Context(), "load", "n2", nil))
+		time.Sleep(5 * time.Second)
+		w.Node(1).Stop()
+		time.Sleep(90 * time.Second)
+		w.Node(1).Start()
+		w.awaitFile("out.qvd", "new")
+	})
+}

@@ -149,7 +149,7 @@ func (m *member) start() {
 	s, err := New(Config{
 		Self: m.id, Store: m, Run: m.run, Log: zerolog.Nop(), Peers: m.c.peers, PeersChanged: m.changed,
 		Registerer: m.reg, Programs: func() []string { return programs }, Now: func() time.Time { return time.Now().Add(m.ahead) },
-		InEveryQuorum: m.inEveryQuorum.Load,
+		InEveryQuorum: m.inEveryQuorum.Load, HasQuorum: func() bool { return true },
 		Files: func(_ context.Context, j Job) (FileChanges, error) {
 			if m.files == nil {
 				return nil, nil

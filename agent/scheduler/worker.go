@@ -298,7 +298,9 @@ func (j *job) launch(node context.Context, sent time.Time) (out Outcome, publish
 		return j.work(ctx, endLease), false
 	}
 	defer func() { files.Close(errors.Is(context.Cause(ctx), errStopped)) }()
-	out = j.work(ctx, endLease)
+	if out = j.work(ctx, endLease); out.Err == nil {
+		j.awaitQuorum(ctx)
+	}
 	// A failed run is flushed too. Otherwise its files could be published after its retry's have been written, and displace them.
 	note, err := files.Flush(ctx, out.Err == nil, hasDependents(j.cfg.Store.View(), j.Task))
 	if note != "" {
@@ -418,6 +420,15 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 func (j *job) mayExtend() bool {
 	supported := j.cfg.Store.View().Cluster().FeatureLevel >= fsm.KindExtendLease.Level()
 	return supported && j.cfg.InEveryQuorum != nil && j.cfg.InEveryQuorum()
+}
+
+// awaitQuorum keeps the output of a job that has outlived the quorum until it can be published. The lease ends ctx.
+func (j *job) awaitQuorum(ctx context.Context) {
+	for j.mayExtend() && !j.cfg.HasQuorum() {
+		if cadence.Sleep(ctx, renewRetryDelay) != nil {
+			return
+		}
+	}
 }
 
 // renewalPause returns the pause before the next renewal, given how long the last one took. After a slow renewal, the next one starts

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -21,7 +22,7 @@ func (l *Libraries) Unpublished(ctx context.Context, library uint64) (paths []st
 		return nil, nil
 	}
 	if r, err := l.replicaOf(library); err == nil {
-		paths = r.unpublishedPaths()
+		paths = r.unpublishedPaths(ctx)
 	}
 	for _, c := range v.Carriers(library) {
 		if c.Node == l.cfg.Node.Self {
@@ -39,7 +40,15 @@ func (l *Libraries) Unpublished(ctx context.Context, library uint64) (paths []st
 	return slices.Compact(paths), silent
 }
 
-func (r *replica) unpublishedPaths() []string {
+// unpublishedPaths first waits briefly for a new scan.
+func (r *replica) unpublishedPaths(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	for asked := time.Now(); !r.scannedAfter(asked); {
+		if cadence.Sleep(ctx, 20*time.Millisecond) != nil {
+			break
+		}
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.changes.differing)
@@ -48,6 +57,6 @@ func (r *replica) unpublishedPaths() []string {
 func (l *Libraries) serveUnpublished(w http.ResponseWriter, r *http.Request) {
 	library, _ := strconv.ParseUint(r.PathValue("library"), 10, 64) // admit refuses an invalid number.
 	if c, ok := l.admit(w, r, library); ok {
-		_ = json.NewEncoder(w).Encode(c.unpublishedPaths()) // The client detects a truncated response.
+		_ = json.NewEncoder(w).Encode(c.unpublishedPaths(r.Context())) // The client detects a truncated response.
 	}
 }

@@ -32,7 +32,9 @@ func (s *appDataCluster) openPage(door *Node) <-chan websocket.StatusCode {
 	testkit.OK(s.T, err)
 	closed := make(chan websocket.StatusCode, 1)
 	go func() {
-		_, _, err := ws.Read(s.T.Context())
+		ctx, cancel := context.WithTimeout(s.T.Context(), 2*time.Minute)
+		defer cancel()
+		_, _, err := ws.Read(ctx)
 		closed <- websocket.CloseStatus(err)
 	}()
 	return closed

@@ -37,6 +37,8 @@ type TrialRequest struct {
 	Scan bool `json:"scan,omitempty"`
 	// Drop, with Scan, also makes the engine forget all earlier versions, and waits until their processes have exited.
 	Drop bool `json:"drop,omitempty"`
+	// Elsewhere, instead of ID, names a trial that this node skips. Earlier failures then no longer keep the app away from it.
+	Elsewhere string `json:"elsewhere,omitempty"`
 }
 
 // TrialScanned is the state for a TrialRequest with Scan that has been carried out.

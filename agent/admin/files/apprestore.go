@@ -30,7 +30,7 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 	if in.Revision != f.newest {
 		return nil, Overtaken(f.name)
 	}
-	code, err := f.rollBackTo(in.To)
+	code, err := f.rollBackTo(codeFor(in, f.view.Deployments(f.name)))
 	// An earlier version's data: false predates the data, so it is no consent.
 	if keeps, _ := h.declaredData(c, f.name, code); err == nil && !in.Detach && !keeps && h.hasData(c, f) {
 		err = rest.NewProblem(http.StatusConflict, api.CodeDetachesData,
@@ -175,4 +175,19 @@ func (h *handlers) awaitEngines(c *rest.Call, app string, revision uint64, drop 
 				"the engine on "+late[0].Name+" has not received the code, or has not been restarted since an upgrade", "")
 		}
 	}
+}
+
+// codeFor returns the deployment whose files a rollback restores. The data of a failed deployment goes with the code that was serving,
+// because the failed code could damage it again.
+func codeFor(in api.RollbackSpec, all []fsm.Deployment) int {
+	i := slices.IndexFunc(all, func(d fsm.Deployment) bool { return d.Number == in.To })
+	if i < 0 || !in.Data {
+		return in.To
+	}
+	for _, d := range all[i:] {
+		if d.Result != fsm.DeploymentFailed {
+			return d.Number
+		}
+	}
+	return in.To
 }

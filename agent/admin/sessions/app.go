@@ -119,10 +119,16 @@ func appStates(st engine.Status, only string) map[string]api.AppNode {
 
 func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engine, q appQuery) engine.Trial {
 	v, library := c.Backend().View(), uint64(0)
+	skip := func(why string) engine.Trial {
+		if q.Trial.ID != "" { // The author may be deploying again because this node has been repaired.
+			_, _ = e.Try(ctx, engine.TrialRequest{Document: q.App, Elsewhere: q.Trial.ID}) // Otherwise, its failure expires later.
+		}
+		return engine.Trial{State: api.TrialSkipped, Detail: why}
+	}
 	for _, l := range v.Libraries() {
 		// What the app writes at its start or exit would be set aside on this node.
 		if home := v.Home(l.ID(), q.App); home != nil && home.Node != c.Self() && !home.Lost && !q.Scan {
-			return engine.Trial{State: api.TrialSkipped, Detail: "the app runs only on its home, " + rest.RefOf(v, home.Node).Name}
+			return skip("the app runs only on its home, " + rest.RefOf(v, home.Node).Name)
 		}
 		if l.Name == api.AppsLibrary {
 			library = l.ID()
@@ -135,7 +141,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 		// An idle app has no home. Without a claim, it would start on all nodes, which would each write its data.
 		switch leave, err := h.Homes.Enter(ctx, q.App, false); {
 		case errors.Is(err, placement.ErrNoHomeHere):
-			return engine.Trial{State: api.TrialSkipped, Detail: "the node is drained, lacks the app's current data, or cannot start it"}
+			return skip("the node is drained, lacks the app's current data, or cannot start it")
 		case err != nil:
 			return engine.Trial{State: api.TrialWaiting, Detail: "the app has no home yet"}
 		case leave != nil:

@@ -71,9 +71,10 @@ type app struct {
 	blocks      []time.Time // when the last blocks ended
 	spreadUntil time.Time   // until when it counts as often blocked
 
-	fence  uint64   // the highest fencing token of any reload; reloads with a lower one are refused
-	reload *process // the process that the last reload started
-	trials []*trial
+	fence   uint64   // the highest fencing token of any reload; reloads with a lower one are refused
+	reload  *process // the process that the last reload started
+	trials  []*trial
+	skipped string // the ID of the last trial that ran elsewhere
 }
 
 // version is a complete copy of an app's folder. The copy, its id and its settings never change.

@@ -255,6 +255,12 @@ func TestAppWithDataListsNoVersionForAWhileAfterAllHaveFailed(t *testing.T) {
 		w.has(w.api("GET", "documents", ""), `!"version"`, "did not start")
 		w.wait(failedFor + time.Minute)
 		w.has(w.api("GET", "documents", ""), `"version"`, "did not start")
+
+		w.has(w.try("a", "2"), "failed")
+		w.api("POST", "trial", `{"document": "a", "elsewhere": "2"}`)
+		w.has(w.api("GET", "documents", ""), `!"version"`)
+		w.api("POST", "trial", `{"document": "a", "elsewhere": "3"}`)
+		w.has(w.api("GET", "documents", ""), `"version"`)
 	})
 }
 

@@ -37,6 +37,9 @@ func (s *Server) postTrial(r *http.Request) any {
 		return problem(http.StatusBadRequest, engine.CodeBadRequest, err.Error())
 	}
 	switch {
+	case req.Elsewhere != "":
+		s.locked(func() { cmp.Or(s.apps[req.Document], &app{}).skipTrial(req.Elsewhere) })
+		return engine.Trial{State: api.TrialSkipped}
 	case req.Scan && !s.awaitScan(r.Context(), req.Document):
 		return engine.Trial{State: api.TrialWaiting}
 	case req.Scan && req.Drop:
@@ -75,6 +78,17 @@ func (s *Server) postTrial(r *http.Request) any {
 	a.trials = append(a.trials[max(0, len(a.trials)+1-maxTrials):], t)
 	s.requestScan()
 	return t.Trial
+}
+
+// skipTrial makes the app's retries due, and so ends cannotStart. It does so once for each trial, and not for one that has failed here.
+func (a *app) skipTrial(id string) {
+	if a.skipped == id || slices.ContainsFunc(a.trials, func(t *trial) bool { return t.id == id }) {
+		return
+	}
+	a.skipped = id
+	for _, v := range a.versions {
+		v.retryAt = time.Time{}
+	}
 }
 
 // awaitScan waits until the scanner has copied what an app's folder has now. It returns false if ctx ends first.

@@ -51,6 +51,7 @@ func rollback(c *command.Call) error {
 	case spec.Data && a.Deployments[i].Data.IsZero():
 		return command.Failed("omit --data", "no data was recorded for deployment %d of %s; that happens when another one replaces it", spec.To, a.Name)
 	case spec.Data:
+		noteEarlierData(c, a.Deployments, i)
 		err = c.Confirm("stop %s, and replace its data with that of %s", a.Name, output.Time(a.Deployments[i].Data))
 	}
 	if err != nil {
@@ -70,7 +71,8 @@ func rollback(c *command.Call) error {
 	case err != nil:
 		return err
 	case spec.Data:
-		fmt.Fprintf(c.Stderr, "restored the files and the data of deployment %d; %s lists the data from before\n", spec.To, list)
+		fmt.Fprintf(c.Stderr, "restored the data of deployment %d, with the files that served it; %s lists the data from before\n",
+			spec.To, list)
 	case spec.To != 0:
 		fmt.Fprintf(c.Stderr, "restored the files of deployment %d\n", spec.To)
 	case done.Files == 0:
@@ -82,4 +84,14 @@ func rollback(c *command.Call) error {
 		return start(c, a.Name, done.At, "deploy a working version from your own copy, because a rollback goes back only one step")
 	}
 	return start(c, a.Name, done.At, "choose another deployment with --to, from those that "+list+" lists")
+}
+
+// noteEarlierData points to the data from before a failed deployment, which may have damaged that of all[i].
+func noteEarlierData(c *command.Call, all []api.Deployment, i int) {
+	if i == 0 {
+		return
+	}
+	if next := all[i-1]; !next.Data.IsZero() && next.Data.Before(all[i].Data) {
+		warn(c, fmt.Sprintf("this data is from after the failed deployment %d; --to %[1]d --data restores that from before it", next.Number))
+	}
 }

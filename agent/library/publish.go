@@ -542,18 +542,20 @@ func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileCha
 	sameContent := there && now.Content == fsm.Content(file.Content)
 	isOlder := now.Revision <= row.Restored || now.Was != 0 && now.Was < file.Revision
 	lacksTime := isOlder && now.Changed != modifiedStamp(file) && atTreesLevel(v)
+	needsTouch := sameContent && lacksTime && is.Path == file.Path
 	// A user's touch since the restore does not count, because it must not outrank lost content.
 	changedSince := now.Origin() > row.Restored || now.Revision > row.Restored && now.Was != 0
+	orderIsUnknown := now.Was == 0 || now.Was == file.Revision
 	switch {
 	// The state already agrees with this disk.
-	case !there && file.Deleted, sameContent && !(lacksTime && is.Path == file.Path):
+	case !there && file.Deleted, sameContent && !needsTouch:
 		return fsm.FileChange{}, known
 	// The file may have been deleted since the restore and its row purged, so it must not be brought back.
 	case is == nil && row.Cleaned > row.Restored:
 		return fsm.FileChange{}, superseded
 	// A user has published another version since the restore. Only republished versions have Was. If it is equal, Folder.Follow has
 	// lost the order of the two versions, so this one may be the newer.
-	case changedSince && (now.Was == 0 || now.Was == file.Revision) && !file.Deleted:
+	case changedSince && orderIsUnknown && !file.Deleted:
 		return fsm.FileChange{}, superseded
 	// A user's version outranks the lost deletion, or another replica has republished a version that is at least as new.
 	case changedSince && (now.Was == 0 || now.Was >= file.Revision):

@@ -434,7 +434,8 @@ func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing)
 		// A file that was discovered in the folder has no revision in its record, so the condition uses the cluster's revision.
 		// So does that of a file which someone else has only touched, because that is no reason to discard the run's output.
 		onlyTouched := row != nil && p.f.TracksTime(was) && sameContent(was, fileOf(row))
-		if discovered := there && row != nil && was.Revision == 0; discovered || onlyTouched {
+		discovered := there && row != nil && was.Revision == 0
+		if discovered || onlyTouched {
 			was.Revision = row.Modified
 		}
 		if there {

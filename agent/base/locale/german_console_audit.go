@@ -24,6 +24,7 @@ func germanConsoleAudit() map[string]string {
 		"Delete task":                  "Aufgabe löschen",
 		"Drain node":                   "Knoten auslaufen lassen",
 		"Restart node":                 "Knoten neu starten",
+		"Restart agent, keep apps":     "Agent neu starten, Apps weiterlaufen lassen",
 		"Edit node":                    "Knoten bearbeiten",
 		"Issue API token":              "API-Token ausstellen",
 		"Pause or resume task":         "Aufgabe anhalten oder fortsetzen",

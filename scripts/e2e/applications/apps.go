@@ -370,7 +370,7 @@ func (a *appsTrial) killUnchanged(ctx context.Context) (all string, err error) {
 		}
 		said, err := a.kill(ctx, u.name, func() error {
 			if u.reload {
-				return errors.Join(a.act(u.name, "", shinyGray), a.reload(u.name, u.after))
+				return errors.Join(a.act(u.name, "", `document.querySelector("#usher-notice button")`), a.reload(u.name, u.after))
 			}
 			if u.click {
 				return errors.Join(a.act(u.name, "", reconnected+" && "+canRoll), a.act(u.name, clickRoll, showsText(u.after)))

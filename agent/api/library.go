@@ -169,6 +169,9 @@ type FileChange struct {
 	Executable bool       `json:"executable,omitempty"`
 	Changed    *time.Time `json:"changed,omitempty"` // modification time; defaults to now
 	Etag       string     `json:"etag,omitempty"`    // the etag that the file must have; "*" if it must not exist
+
+	// KeepDirectory applies to a deletion. If a task declares the file, its directory stays even if it becomes empty.
+	KeepDirectory bool `json:"keep_directory,omitempty"`
 }
 
 // FileChanges is the body of POST /v1/libraries/{name}/changes. The changes are applied atomically.

@@ -272,3 +272,33 @@ func TestRunThatEndsWhileTheOtherOfTwoNodesIsDownPublishesLater(t *testing.T) {
 		w.awaitFile("out.qvd", "new")
 	})
 }
+
+func TestDirectoryOfATaskOutlastsItsLastFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newReloadCluster(t, 2, nil)
+		w.task("load", api.TaskSpec{Document: "sales.qvw", Writes: []string{"documents/out/"}})
+		for _, tt := range []struct {
+			dir        string
+			keep, want bool
+		}{{"out/archive", true, true}, {"out/removed", false, false}, {"undeclared", true, false}} {
+			var changes []api.FileChange
+			for _, name := range []string{tt.dir + "/a", tt.dir + "/b"} {
+				_, err := w.Node(1).putFile(t.Context(), "documents", name, "row")
+				testkit.OK(t, err)
+				w.awaitFile(name, "row")
+				changes = append(changes, api.FileChange{Path: name, Delete: true, KeepDirectory: tt.keep})
+			}
+			if done, err := w.Node(2).API().ChangeFiles(t.Context(), "documents", changes, nil); err != nil || done.Files != 2 {
+				t.Fatalf("deleting the files of %s returned %+v, %v; want 2 files", tt.dir, done, err)
+			}
+			w.awaitFile(tt.dir+"/b", "")
+			synctest.Wait()
+			for _, n := range w.Up() {
+				if _, err := os.Stat(filepath.Join(n.Config.Library.Dir, "documents", tt.dir)); (err == nil) != tt.want {
+					t.Errorf("%s on %s: %v; want it to exist: %t", tt.dir, n.Name, err, tt.want)
+				}
+			}
+		}
+	})
+}

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/base/glob"
-	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -104,7 +103,7 @@ func (p *runFiles) dirChanges(wrote []string, now folder.Listing) (out []fsm.Fil
 				return nil, err
 			}
 			implied.add(entry)
-			out = append(out, fsm.FileChange{Path: entry, Content: fsm.Content(content.New().ID()), Changed: fsm.StampOf(p.r.libs.cfg.Node.Now())})
+			out = append(out, dirEntry(dir, p.r.libs.cfg.Node.Now()))
 		}
 	}
 	return out, nil

@@ -43,6 +43,7 @@ type fakeLibrary struct {
 	changes  []api.FileChanges
 	revision uint64
 	open     []api.OpenFile // the open files that the response to each publication lists
+	released bool           // the agent does not know the field keep_directory
 
 	receiving func(context.Context, string) // called after each upload; the context is canceled when the client disconnects
 	sends     func(text string) string      // transforms a file's contents before they are downloaded
@@ -84,9 +85,6 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		all := slices.Concat(l.past, slices.Collect(maps.Values(l.files)))
 		slices.Reverse(all)
 		answer(w, api.FileVersions{Items: slices.DeleteFunc(all, func(f api.File) bool { return f.Path != r.PathValue("path") })})
-	})
-	mux.HandleFunc("GET /v1/tasks", func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, json.RawMessage(`{"items": [{"writes": ["documents/out/"]}]}`))
 	})
 	mux.HandleFunc("GET "+at+"/unpublished", func(w http.ResponseWriter, _ *http.Request) {
 		answer(w, api.List[string]{Items: []string{"open.duckdb"}})
@@ -131,6 +129,10 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		defer l.mu.Unlock()
 		var in api.FileChanges
 		if err := json.NewDecoder(r.Body).Decode(&in); err != nil {
+			return
+		}
+		if l.released && in.Changes[0].KeepDirectory {
+			answer(w, api.PublishLine{Problem: &api.Problem{Code: api.CodeInvalid, Detail: "there is no field changes.keep_directory here"}})
 			return
 		}
 		l.changes = append(l.changes, in)
@@ -565,15 +567,22 @@ func TestPutKeepsEmptyDirectories(t *testing.T) {
 	}
 }
 
-func TestDirectoryOfATaskOutlastsItsLastFile(t *testing.T) {
-	for line, want := range map[string]bool{
-		"remove documents/out/archive/a": true, "move documents/out/archive/a documents/b": true,
-		"remove documents/out/archive --recursive --yes": false, "remove documents/other/a": false,
+func TestRemovingAFileAsksToKeepItsDirectory(t *testing.T) {
+	for _, tt := range []struct {
+		line           string
+		released, want bool
+	}{
+		{line: "remove documents/out/a", want: true},
+		{line: "move documents/out/a documents/b", want: true},
+		{line: "remove documents/out --recursive --yes"},
+		{line: "move documents/out documents/b"},
+		{line: "remove documents/out/a", released: true},
 	} {
-		l := newFakeLibrary(t, map[string]string{"out/archive/a": "one", "other/a": "two"})
-		code, out, err := l.run(newFixture(t), strings.Fields("file "+line)...)
-		if code != 0 || strings.Contains(fmt.Sprint(l.texts()), ".usher-directory") != want {
-			t.Errorf("file %s left %v, want an empty directory: %t\n%s%s", line, l.texts(), want, out, err)
+		l := newFakeLibrary(t, map[string]string{"out/a": "one"})
+		l.released = tt.released
+		code, out, err := l.run(newFixture(t), strings.Fields("file "+tt.line)...)
+		if code != 0 || slices.ContainsFunc(l.changes[0].Changes, func(c api.FileChange) bool { return c.KeepDirectory }) != tt.want {
+			t.Errorf("file %s sent %+v, want success and keep_directory: %t\n%s%s", tt.line, l.changes, tt.want, out, err)
 		}
 	}
 }

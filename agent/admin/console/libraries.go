@@ -428,7 +428,7 @@ func deleteFileDialog(v *request) (*dialog, error) {
 }
 
 func deleteFile(v *request, _ url.Values) (*pageModel, error) {
-	return v.changeFile(api.FileChange{Path: v.r.PathValue("file"), Delete: true})
+	return v.changeFile(api.FileChange{Path: v.r.PathValue("file"), Delete: true, KeepDirectory: true})
 }
 
 func (v *request) changeFile(change api.FileChange) (*pageModel, error) {

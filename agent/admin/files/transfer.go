@@ -183,8 +183,20 @@ func (h *handlers) deleteFile(c *rest.Call) {
 		c.Fail(err)
 		return
 	}
-	out, err := h.publish(c, row, []fsm.FileChange{{Path: path, Deleted: true, If: c.Condition.Match}}, nil)
+	out, err := h.publishKeeping(c, row, []fsm.FileChange{{Path: path, Deleted: true, If: c.Condition.Match}}, []string{path}, nil)
 	c.Respond(&out, err)
+}
+
+// publishKeeping is like publish, but keeps the directories of the named files if tasks write there.
+func (h *handlers) publishKeeping(
+	c *rest.Call, row *fsm.Library, changes []fsm.FileChange, named []string, report progressFunc,
+) (api.Published, error) {
+	entries := library.EntriesToKeep(c.Backend().View(), row, changes, named, c.Now())
+	out, err := h.publish(c, row, append(entries, changes...), report)
+	if err == nil {
+		out.Files -= len(entries)
+	}
+	return out, err
 }
 
 // publishNow is publish without regard for apps.
@@ -235,12 +247,18 @@ func (h *handlers) changeFiles(c *rest.Call) {
 		c.Fail(err)
 		return
 	}
+	var named []string
+	for i, change := range in.Changes {
+		if change.Delete && change.KeepDirectory {
+			named = append(named, changes[i].Path)
+		}
+	}
 	if !lines {
-		out, err := h.publish(c, row, changes, nil)
+		out, err := h.publishKeeping(c, row, changes, named, nil)
 		c.Respond(&out, err)
 		return
 	}
-	streamPublication(c, func(report progressFunc) (api.Published, error) { return h.publish(c, row, changes, report) })
+	streamPublication(c, func(report progressFunc) (api.Published, error) { return h.publishKeeping(c, row, changes, named, report) })
 }
 
 // maxChangesBody is large enough for fsm.MaxPublished changes.

@@ -291,6 +291,12 @@ func printPublished(o *output.Printer, out changeResult) {
 func changeFiles(c *command.Call, library string, changes []api.FileChange) (api.Published, error) {
 	m := newMeter(c.Program, "copying to other nodes:", len(changes), 0)
 	done, err := c.API.ChangeFiles(c.Ctx, library, changes, m.set)
+	if command.IsCode(err, api.CodeInvalid) && strings.Contains(err.Error(), "keep_directory") { // An older agent rejects the field.
+		for i := range changes {
+			changes[i].KeepDirectory = false
+		}
+		done, err = c.API.ChangeFiles(c.Ctx, library, changes, m.set)
+	}
 	m.done()
 	if c.Ctx.Err() != nil {
 		return done, command.Failed("usher file list "+library+" shows whether they did",
@@ -358,6 +364,13 @@ func deletion(f api.File) fileChange {
 	return fileChange{Does: changeDelete, Path: f.Path, Size: f.Size, changes: []api.FileChange{{Path: f.Path, Delete: true, Etag: f.Etag}}}
 }
 
+// removal returns the deletion of a selected file. As with rm and mv, naming a file does not take its directory away.
+func (f selection) removal(file api.File) fileChange {
+	change := deletion(file)
+	change.changes[0].KeepDirectory = !f.folder
+	return change
+}
+
 func fileCopy(c *command.Call) error { return copyFiles(c, false) }
 
 func fileMove(c *command.Call) error { return copyFiles(c, true) }
@@ -413,12 +426,9 @@ func copyFiles(c *command.Call, move bool) error {
 		}
 		changes := []api.FileChange{{Path: target, From: source}}
 		if move {
-			does, changes = changeMove, append(changes, deletion(f).changes...)
+			does, changes = changeMove, append(changes, from.removal(f).changes...)
 		}
 		out.Changes = append(out.Changes, fileChange{Does: does, Path: target, Size: f.Size, From: source, changes: changes})
-	}
-	if move && !from.folder {
-		return publishKeepingDirs(c, out, []string{from.path})
 	}
 	return publish(c, out)
 }
@@ -454,7 +464,6 @@ func fileRestore(c *command.Call) error {
 func fileRemove(c *command.Call) error {
 	out, folders := changeResult{}, 0
 	seen := map[string]bool{}
-	var named []string
 	for _, text := range c.CLI.Args().Slice() {
 		p, err := parseLocation(text)
 		if err != nil {
@@ -477,13 +486,11 @@ func fileRemove(c *command.Call) error {
 				return command.Usage("add --recursive to delete it with its "+output.Plural(len(f.files), "file"),
 					"%s is a folder", f.location)
 			}
-		} else {
-			named = append(named, f.path)
 		}
 		for _, file := range f.files {
 			if !seen[file.Path] {
 				seen[file.Path] = true
-				out.Changes = append(out.Changes, deletion(file))
+				out.Changes = append(out.Changes, f.removal(file))
 			}
 		}
 	}
@@ -496,5 +503,5 @@ func fileRemove(c *command.Call) error {
 			return err
 		}
 	}
-	return publishKeepingDirs(c, out, named)
+	return publish(c, out)
 }

@@ -35,7 +35,7 @@ func hourlyTask() Task {
 }
 
 func TestExtendedLeaseEndsEarlyOnlyByARenewalOrARemoval(t *testing.T) {
-	for event, lasts := range map[string]time.Duration{"none": time.Hour, "clock": time.Hour, "renewal": 0, "removal": 0} {
+	for event, lasts := range map[string]time.Duration{"none": time.Hour, "clock": time.Hour, "renewal": 0, "removal": LeaseGrace} {
 		h, n := newHistory(t, levelLongLeases), node(2)
 		n.FeatureLevel = levelLongLeases
 		h.must(&AdmitNode{TokenID: "join", Node: n})

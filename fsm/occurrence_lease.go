@@ -11,6 +11,9 @@ const (
 	maxExtension    = 7 * 24 * time.Hour // the longest timeout of an attempt
 )
 
+// LeaseGrace is the least by which a worker extends a lease, so that its run survives a brief outage of the network. See ADR 0107.
+const LeaseGrace = time.Minute
+
 // ExtendLease is like RenewOccurrence, but the lease lasts longer, so that the attempt survives a loss of the quorum. A later
 // RenewOccurrence ends the extension. See ADR 0105.
 type ExtendLease struct {
@@ -40,10 +43,11 @@ func (c *ExtendLease) apply(t *tx) *Error {
 }
 
 // LostAt returns the time from which a started attempt may be declared lost. member says whether its node is still in the cluster;
-// an extension ends with the node's removal.
+// its removal shortens an extension to LeaseGrace.
 func (o *Occurrence) LostAt(member bool) Stamp {
-	if member {
-		return max(o.Renewed, o.Retry).Add(LeaseLost)
+	end := max(o.Renewed, o.Retry)
+	if !member {
+		end = min(end, o.Renewed.Add(LeaseGrace))
 	}
-	return o.Renewed.Add(LeaseLost)
+	return end.Add(LeaseLost)
 }

@@ -3,6 +3,7 @@ package door
 import (
 	"context"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"strings"
 	"sync"
@@ -48,6 +49,42 @@ func TestRequestsAreHeldForASilentOwner(t *testing.T) {
 				}
 				within(t, began, 9*time.Second, 10*time.Second)
 			})
+		})
+	}
+}
+
+// The links return one after the other, as the ports of a switch do.
+func TestNetworkOutageOfUpToAMinuteMovesNoSession(t *testing.T) {
+	for seed := range uint64(12) {
+		bubble(t, 3, func(s *testCluster) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			upTo := func(d time.Duration) time.Duration { return time.Duration(r.Int64N(int64(d))) }
+			b, owner := s.bound()
+			defer b.closeConnections()
+			length, lag := 12*time.Second+upTo(45*time.Second), upTo(5*time.Second)
+			for _, nd := range s.nodes[1:] {
+				s.net.Isolate(nd.host)
+				time.AfterFunc(2*time.Second+upTo(8*time.Second), func() { s.gossip(nd, peer.StatusFailed) })
+			}
+			var healed sync.WaitGroup
+			healed.Go(func() {
+				time.Sleep(length)
+				s.net.HealAll()
+				s.net.Isolate(owner.host)
+				for _, nd := range s.nodes[1:] {
+					if nd != owner {
+						s.gossip(nd, peer.StatusAlive)
+					}
+				}
+				time.Sleep(lag)
+				s.net.HealAll()
+			})
+			time.Sleep(upTo(length / 2))
+			_, _ = b.do(s.nodes[0], http.MethodGet, "/", "") // This request may time out.
+			healed.Wait()
+			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
+				t.Errorf("seed %d: after an outage of %s, the session is on %s, want %s", seed, length, a.seen.Engine, owner.name)
+			}
 		})
 	}
 }

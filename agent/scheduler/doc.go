@@ -22,7 +22,8 @@
 // the leader waits for fsm.LeaseLost after the timestamp of that renewal. The difference is the
 // time in which the worker must stop before another one may start. It covers clocks that run at
 // different speeds, but not a process that is paused for longer: that is what the fence is for.
-// A node that every quorum includes extends both times to the attempt's timeout (fsm.ExtendLease).
+// From feature level 13, each renewal is an fsm.ExtendLease, which adds fsm.LeaseGrace to both times.
+// A node that every quorum includes extends them to the attempt's timeout.
 //
 // A run writes library files in its node's folders (Config.Files). They take effect with the command that ends the run,
 // which is then PublishRun instead of Finish; otherwise they are reverted. Runs that may write the same file exclude each

@@ -49,6 +49,26 @@ func TestRunOutlivesALostQuorumOnlyOnANodeInEveryQuorum(t *testing.T) {
 	}
 }
 
+func TestRunSurvivesAMinuteWithoutAQuorum(t *testing.T) {
+	for _, begins := range []time.Duration{12 * time.Second, 19 * time.Second, 4*time.Minute + 30*time.Second} {
+		bubble(t, func(t *testing.T) {
+			c := newCluster(t, 3)
+			c.nodes[0].work = busyFor(5 * time.Minute)
+			c.put(one("sales"))
+			c.lead(c.nodes[2])
+			time.Sleep(begins)
+			c.nodes[0].reach(false)
+			time.Sleep(time.Minute)
+			c.nodes[0].reach(true)
+			time.Sleep(10 * time.Minute)
+			if o := c.only("sales"); o.State != fsm.OccurrenceSucceeded || o.Attempt != 1 {
+				t.Errorf("with an outage after %s, the run is %s at attempt %d, want a success at the first", begins, o.State, o.Attempt)
+			}
+			c.check()
+		})
+	}
+}
+
 // The cluster always has a quorum without the worker here, so any other belief is wrong, as after an unnoticed change of voters.
 func TestNoRunOverlapsItselfWhateverNodesBelieveAboutTheQuorum(t *testing.T) {
 	for seed := range testtier.Size[uint64](10, 300) {

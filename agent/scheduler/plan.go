@@ -227,7 +227,8 @@ func (p *planner) loseExpired() {
 func (p *planner) expiry(o *fsm.Occurrence) (time.Time, string) {
 	status, member := p.status[o.Node]
 	if o.State == fsm.OccurrenceStarted {
-		return o.LostAt(member).Time(), fmt.Sprintf("node %s did not renew its lease for %s", p.name(o.Node), fsm.LeaseLost)
+		at := o.LostAt(member).Time()
+		return at, fmt.Sprintf("node %s did not renew its lease for %s", p.name(o.Node), at.Sub(o.Renewed.Time()).Round(time.Second))
 	}
 	// The attempt is claimed but not started. If its node is gone, it is lost at once.
 	switch {

@@ -76,7 +76,7 @@ type Config struct {
 	// InEveryQuorum reports whether the cluster can decide nothing without this node. Its jobs then get extended leases. A wrong
 	// result only delays their retry after a failure. It may be nil.
 	InEveryQuorum func() bool
-	// HasQuorum reports whether the cluster has a leader. It is required with InEveryQuorum.
+	// HasQuorum reports whether the cluster has a leader. It may be nil.
 	HasQuorum func() bool
 
 	// Run does the work of a job. It must return soon after its context ends; the attempt counts as running until then.

@@ -165,7 +165,7 @@ func (s *soak) committed(c fsm.Command, _ fsm.Result) {
 			s.errorf("%s: fence %d was started twice, want once", id, c.Fence)
 		}
 		s.started[c.Fence] = time.Now()
-	case *fsm.RenewOccurrence:
+	case *fsm.ExtendLease:
 		id = c.OccurrenceID
 	case *fsm.FinishOccurrence:
 		id = c.OccurrenceID

@@ -190,7 +190,7 @@ func (w *worker) startJob(ctx context.Context, j *job, work func(*job, context.C
 // Causes that end a job's context.
 var (
 	errStopped      = errors.New("the node was stopped")
-	errLeaseExpired = errors.New("the lease could not be renewed for " + fsm.LeaseAbort.String())
+	errLeaseExpired = errors.New("the lease could not be renewed in time")
 	errLeaseLost    = errors.New("the lease was lost")
 	errTimeout      = errors.New("the run took longer than the task's timeout")
 	errCanceled     = errors.New("it was cancelled")
@@ -377,19 +377,23 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 	abort := time.AfterFunc(time.Until(deadline), func() { cancel(errLeaseExpired) })
 	defer abort.Stop()
 	pause := renewalPause(time.Since(sent))
+	// A longer lease never follows a shorter one, because the shorter one's renewal might arrive late and end it.
 	extends := j.mayExtend()
-	if extends {
+	toTimeout := extends && j.inEveryQuorum()
+	if toTimeout {
 		pause = min(pause, extendAfter)
 	}
 	for cadence.Sleep(ctx, pause) == nil {
 		at := time.Now()
 		lasts := fsm.LeaseAbort
 		var renewal fsm.Command = &fsm.RenewOccurrence{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self}
-		// An extension never follows a plain renewal, because that might arrive late and end it.
-		if extends = extends && j.mayExtend(); extends {
-			rest := max(j.Timeout-at.Sub(sent), 0)
-			renewal = &fsm.ExtendLease{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self, By: rest}
-			lasts += rest
+		if extends {
+			by := fsm.LeaseGrace
+			if toTimeout = toTimeout && j.inEveryQuorum(); toTimeout {
+				by = max(by, j.Timeout-at.Sub(sent))
+			}
+			renewal = &fsm.ExtendLease{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self, By: by}
+			lasts += by
 		}
 		if at.Add(lasts).Before(deadline) { // A shorter lease may take effect even if it is not acknowledged.
 			deadline = at.Add(lasts)
@@ -416,15 +420,17 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 	}
 }
 
-// mayExtend reports whether the job should survive a loss of the quorum, because no other node could take it over then.
+// mayExtend reports whether all nodes respect the extension of a lease.
 func (j *job) mayExtend() bool {
-	supported := j.cfg.Store.View().Cluster().FeatureLevel >= fsm.KindExtendLease.Level()
-	return supported && j.cfg.InEveryQuorum != nil && j.cfg.InEveryQuorum()
+	return j.cfg.Store.View().Cluster().FeatureLevel >= fsm.KindExtendLease.Level()
 }
+
+// inEveryQuorum reports whether the job should survive any loss of the quorum, because no other node could take it over then.
+func (j *job) inEveryQuorum() bool { return j.cfg.InEveryQuorum != nil && j.cfg.InEveryQuorum() }
 
 // awaitQuorum keeps the output of a job that has outlived the quorum until it can be published. The lease ends ctx.
 func (j *job) awaitQuorum(ctx context.Context) {
-	for j.mayExtend() && !j.cfg.HasQuorum() {
+	for j.cfg.HasQuorum != nil && !j.cfg.HasQuorum() {
 		if cadence.Sleep(ctx, renewRetryDelay) != nil {
 			return
 		}

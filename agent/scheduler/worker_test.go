@@ -453,7 +453,9 @@ func TestCrashedWorkersRunMovesAfterLeaseExpires(t *testing.T) {
 	})
 }
 
-// A node is cut off while it runs something: it aborts 20 s after it sent the last
+const renewalLasts = fsm.LeaseAbort + fsm.LeaseGrace
+
+// A node is cut off while it runs something: it aborts 80 s after it sent the last
 // renewal that was acknowledged, long before the attempt is given to another.
 func TestPartitionedWorkerAbortsBeforeRunIsReassigned(t *testing.T) {
 	bubble(t, func(t *testing.T) {
@@ -467,16 +469,16 @@ func TestPartitionedWorkerAbortsBeforeRunIsReassigned(t *testing.T) {
 		lone := c.nodes[0]
 		renewed := c.only("sales").Renewed.Time()
 		lone.reach(false)
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Minute)
 		runs := c.launches("sales")
 		if len(runs) != 2 || runs[0].node != lone.id || runs[1].node == lone.id {
 			t.Fatalf("launches = %+v, want one on the partitioned node and then one elsewhere", runs)
 		}
-		if d := runs[0].end.Sub(renewed); d > fsm.LeaseAbort || d < fsm.LeaseAbort-time.Second {
-			t.Errorf("aborted %s after the last renewal, want %s", d, fsm.LeaseAbort)
+		if d := runs[0].end.Sub(renewed); d > renewalLasts || d < renewalLasts-time.Second {
+			t.Errorf("aborted %s after the last renewal, want %s", d, renewalLasts)
 		}
-		if d := runs[1].begin.Sub(renewed); d < fsm.LeaseLost {
-			t.Errorf("the next attempt began %s after the last renewal of this one, want at least fsm.LeaseLost", d)
+		if d := runs[1].begin.Sub(renewed); d < fsm.LeaseLost+fsm.LeaseGrace {
+			t.Errorf("the next attempt began %s after the last renewal of this one, want it after the lease", d)
 		}
 		lone.reach(true)
 		time.Sleep(15 * time.Minute)
@@ -495,7 +497,7 @@ func TestRunSurvivesSlowRenewals(t *testing.T) {
 		}
 		var renewals atomic.Int64
 		c.fault = func(_ peer.ID, cmd fsm.Command) fault {
-			if _, renew := cmd.(*fsm.RenewOccurrence); renew {
+			if _, renew := cmd.(*fsm.ExtendLease); renew {
 				return fault{delay: []time.Duration{12 * time.Second, 4 * time.Second}[renewals.Add(1)%2]}
 			}
 			return fault{}
@@ -519,7 +521,7 @@ func TestLeaseIsMeasuredFromSendingOfRenewal(t *testing.T) {
 			m.work = busyFor(10 * time.Minute)
 		}
 		c.fault = func(_ peer.ID, cmd fsm.Command) fault {
-			if _, renew := cmd.(*fsm.RenewOccurrence); renew {
+			if _, renew := cmd.(*fsm.ExtendLease); renew {
 				return fault{delay: delay}
 			}
 			return fault{}
@@ -529,10 +531,10 @@ func TestLeaseIsMeasuredFromSendingOfRenewal(t *testing.T) {
 		time.Sleep(time.Minute)
 		renewed := c.only("sales").Renewed.Time()
 		c.nodes[0].reach(false)
-		time.Sleep(30 * time.Second)
+		time.Sleep(90 * time.Second)
 		l := c.launches("sales")[0]
-		if d := l.end.Sub(renewed.Add(-delay)); l.end.IsZero() || d > fsm.LeaseAbort {
-			t.Errorf("aborted %s after the last renewal was sent, want %s", d, fsm.LeaseAbort)
+		if d := l.end.Sub(renewed.Add(-delay)); l.end.IsZero() || d > renewalLasts {
+			t.Errorf("aborted %s after the last renewal was sent, want %s", d, renewalLasts)
 		}
 	})
 }
@@ -549,7 +551,7 @@ func TestRunIsAbortedIfLeaseRenewalIsRefused(t *testing.T) {
 		c.lead(c.nodes[0])
 		time.Sleep(12 * time.Second)
 		c.mu.Lock()
-		c.skew = time.Minute
+		c.skew = 2 * time.Minute
 		c.mu.Unlock()
 		o := c.only("sales")
 		c.must(&fsm.LoseOccurrence{OccurrenceID: o.ID(), Fence: o.Fence, Reason: "the clock was moved"})
@@ -576,7 +578,7 @@ func TestRunIsAbortedIfLeaseRenewalsAreNotAcknowledged(t *testing.T) {
 		task.Attempts = 1
 		c.put(task)
 		c.fault = func(_ peer.ID, cmd fsm.Command) fault {
-			_, renew := cmd.(*fsm.RenewOccurrence)
+			_, renew := cmd.(*fsm.ExtendLease)
 			return fault{lostAck: renew}
 		}
 		c.lead(c.nodes[0])

@@ -16,6 +16,8 @@ import (
 const (
 	// relayedGrace is the minimum time that a WebSocket stays open while this door cannot reach the session's node, but a witness can.
 	relayedGrace = 30 * time.Second
+	// cutOffPatience is how long a door that reaches no other agent blames the network before the holds of their sessions begin.
+	cutOffPatience = time.Minute
 	// forever exceeds every hold.
 	forever = time.Duration(math.MaxInt64)
 	// ShortestHold is the hold of a session that moves as soon as its node has been silent for node.fail_after. A hold of 0 is reserved
@@ -86,6 +88,8 @@ type outage struct {
 	via       peer.ID       // with Relayed: the witness that can reach the agent
 	since     time.Time     // when the first failed check began; holds are measured from this time
 	stopping  time.Time     // when the agent first said that it stops
+	first     time.Time     // like since, but never postponed
+	cutOff    time.Time     // when this door last blamed the network
 	silentFor time.Duration // how long users had already waited at that time, which counts toward node.fail_after
 }
 
@@ -103,6 +107,7 @@ type check struct {
 	stalled      bool      // this door was paused or short of CPU time during the check
 	failed       bool      // gossip considers the agent failed
 	failedSince  time.Time
+	hasWitness   bool // a witness should have responded; see expectsWitness
 }
 
 // after returns the outage after another check.
@@ -125,7 +130,7 @@ func (o outage) after(c check) outage {
 	// then.
 	if !o.exists() || o.Reach == Relayed && reach != Relayed {
 		quiet, _, _ := checkTimeouts(c.failAfter)
-		o = outage{since: c.began, silentFor: min(c.waited, quiet)}
+		o = outage{since: c.began, first: c.began, silentFor: min(c.waited, quiet)}
 	}
 	// If gossip declared the agent failed before this door's first check, the outage counts from then, or from the agent's last data.
 	if from := later(c.failedSince, c.heard); c.failed && reach == Unreachable && from.Before(o.since) {
@@ -136,6 +141,13 @@ func (o outage) after(c check) outage {
 			o.since = c.began
 		}
 	}
+	// If the witnesses are silent too, the network has probably failed, and gossip only repeats this door's own observation. The outage
+	// then grows no further than node.fail_after, which still lets new users and sessions without a hold go elsewhere.
+	alone := c.hasWitness && len(c.reports) == 0 && !stopped
+	if alone && c.began.Sub(o.first) < cutOffPatience {
+		o.cutOff = c.ended
+	}
+	o.since = later(o.since, o.cutOff.Add(-c.failAfter))
 	// The agent still sends data over open connections, so count the outage only from its last data.
 	if reach == Relayed && c.heard.After(o.since) {
 		o.since, o.silentFor = c.heard, 0
@@ -145,6 +157,18 @@ func (o outage) after(c check) outage {
 		o.For = 0
 	}
 	return o
+}
+
+// expectsWitness reports whether a third node was running until recently, and so could have probed the agent id for the door self.
+func (dir *Directory) expectsWitness(self, id peer.ID, now time.Time) bool {
+	for other, n := range dir.Nodes {
+		recent := n.Status == peer.StatusFailed && now.Sub(n.Since) < cutOffPatience
+		running := n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect || recent
+		if running && other != self && other != id {
+			return true
+		}
+	}
+	return false
 }
 
 func later(a, b time.Time) time.Time {

@@ -33,6 +33,14 @@ func TestEachCheckStartsExtendsOrEndsAnOutage(t *testing.T) {
 		"heard since it failed": {
 			outage{}, check{failed: true, failedSince: at(2), heard: at(7)}, Outage{Unreachable, 3 * time.Second, false},
 		},
+		"cut off": {
+			outage{since: at(0), first: at(0)}, check{failed: true, hasWitness: true, failAfter: time.Second},
+			Outage{Unreachable, time.Second, false},
+		},
+		"the last survivor": {
+			outage{since: at(0), first: at(-60), cutOff: at(0)}, check{failed: true, hasWitness: true},
+			Outage{Unreachable, 10 * time.Second, false},
+		},
 		"this door stalled":           {silent, check{reports: no, stalled: true}, silent.Outage},
 		"a witness reached it so far": {relayed, check{reports: no}, Outage{Unreachable, time.Second, false}},
 		"still relayed":               {relayed, check{reports: yes}, Outage{Relayed, 10 * time.Second, false}},

@@ -274,6 +274,7 @@ func (ps *Set) runCheck(id peer.ID) {
 	if dir.failed(id) {
 		c.failed, c.failedSince = true, c.ended.Add(-ps.cfg.Wall().Sub(dir.Nodes[id].Since))
 	}
+	c.hasWitness = dir != nil && dir.expectsWitness(ps.cfg.Self, id, ps.cfg.Wall())
 	o := last.after(c)
 	if ps.ctx.Err() != nil || dir != nil && dir.Departed(id) {
 		o = outage{}

@@ -174,9 +174,12 @@ func (u *session) leaves(reload, inside bool, now time.Time) bool {
 	if u.process == nil {
 		return false
 	}
-	// A new tab moves the session only if the other tabs have WebSockets, by which their process can still be found.
-	fresh := reload || !u.active(now) || u.process.version.static || u.socket && (u.open == 0 || !inside)
-	return u.process.outdated && fresh || u.process.silent(now, hungAfter)
+	// A new tab moves the session if the other tabs have WebSockets, by which their process can still be found, or nothing in progress.
+	newTab := !inside && (u.socket || u.open == 0)
+	closed := !u.active(now) || u.socket && u.open == 0
+	fresh := reload || newTab || closed
+	replaced := u.process.outdated && (fresh || u.process.version.static)
+	return replaced || u.process.silent(now, hungAfter)
 }
 
 func (p *process) silent(now time.Time, d time.Duration) bool {

@@ -40,13 +40,15 @@ func TestNewTabGetsNewVersionWhileOldTabKeepsItsDownloadsAndUploads(t *testing.T
 	}
 }
 
-func TestPageWithoutWebSocketGetsNewVersionWhenReloaded(t *testing.T) {
+func TestPageWithoutWebSocketGetsNewVersionWhenReloadedOrOpenedAgain(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1")
+		w.returning("ben", "/a/")
 		w.returning("ada", "/a/")
 		w.deploy("a/main", "v2")
 		w.wait(time.Minute)
-		w.has(w.page("ada", "/a/"), "v1")
+		w.has(w.page("ben", "/a/"), "v2")
+		w.has(w.page("ada", "/a/", "Referer", "https://apps.example:8443/a/"), "v1")
 		w.has(w.page("ada", "/a/", "Cache-Control", "max-age=0"), "v2")
 	})
 }

@@ -146,7 +146,8 @@ func (r *replica) scannedAfter(at time.Time) bool {
 
 // Flush waits until the undeclared changes that were made to this node's shared folders during the run are published. Call it when
 // the work has ended. If the work has succeeded and the task declares no files, it fails unless they are published. note names the files
-// that it did not wait for. Changes to libraries that are not writable are an error only if the task has dependents.
+// that it did not wait for, or the copy of a failed run's logs.
+// Changes to libraries that are not writable are an error only if the task has dependents.
 func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note string, err error) {
 	defer run.unwatch()
 	ended, strict := time.Now(), succeeded && !run.declares()
@@ -168,6 +169,8 @@ func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note 
 	for _, p := range run.parts {
 		if succeeded {
 			notes = append(notes, p.leaveOpenFiles()...)
+		} else {
+			notes = append(notes, p.saveLogs(ctx)...)
 		}
 		if !succeeded || !p.implicit || p.before.Files == nil {
 			continue
@@ -179,6 +182,26 @@ func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note 
 		}
 	}
 	return strings.Join(notes, "\n"), nil
+}
+
+// saveLogs keeps the ends of a failed run's logs, which may be the only record of its error, and returns a note about them. They do not
+// go into the run's output, because more people can read that than the library.
+func (p *runFiles) saveLogs(ctx context.Context) (notes []string) {
+	if p.implicit || p.before.Files == nil { // Nothing is rolled back.
+		return nil
+	}
+	var saved string
+	wrote, _, _, err := p.changed(ctx)
+	if err == nil {
+		saved, err = p.f.SaveLogs(p.task, wrote)
+	}
+	if err != nil && ctx.Err() == nil {
+		p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot save the logs of a failed run")
+	}
+	if err != nil || saved == "" {
+		return nil
+	}
+	return []string{"the run's logs are rolled back; their last lines are in " + saved + " on its node"}
 }
 
 // leaveOpenFiles leaves to the watcher the declared files in a shared folder that are still open for writing, such as a person's upload,

@@ -120,6 +120,28 @@ func TestFailedRunLeavesNoLinkBesideItsPatternAndKeepsAnUnpublishedDirectory(t *
 	})
 }
 
+func TestFailedRunKeepsTheEndOfItsLogAndSaysWhere(t *testing.T) {
+	forBothModes(t, func(t *testing.T, mode string) {
+		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"out/job.log": "started"})
+		a, before := all[0], treeAt(t, all[0].dir)
+		for _, cause := range []string{"the database refused", "no input"} {
+			run := a.beginTask("out/")
+			a.write("out/job.log", strings.Repeat("row\n", 50_000)+cause)
+			a.write("out/rows.csv", "half")
+			note, err := run.Flush(t.Context(), false, false)
+			testkit.OK(t, err)
+			run.Close(false)
+			sleepAndSettle(30 * time.Second)
+			_, where, _ := strings.Cut(strings.TrimSuffix(note, " on its node"), " are in ")
+			saved, err := os.ReadFile(where)
+			if !strings.HasSuffix(string(saved), cause) || len(saved) > 65<<10 {
+				t.Errorf("the note %q leads to %d bytes, %v; want the last 64 KiB, ending with %q", note, len(saved), err, cause)
+			}
+			wantTrees(t, all, before)
+		}
+	})
+}
+
 func TestRunLeavesAnOpenUploadToTheWatcher(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		_, all := stampCluster(t, fsm.ModeFolder, time.Unix(1e9, 0), map[string]string{"in/a": "old"})

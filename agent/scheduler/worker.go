@@ -304,7 +304,9 @@ func (j *job) launch(node context.Context, sent time.Time) (out Outcome, publish
 	// A failed run is flushed too. Otherwise its files could be published after its retry's have been written, and displace them.
 	note, err := files.Flush(ctx, out.Err == nil, hasDependents(j.cfg.Store.View(), j.Task))
 	if note != "" {
-		j.log.Warn().Str("files", note).Msg("dependent tasks may read older versions of files that changed during the run")
+		if out.Err == nil {
+			j.log.Warn().Str("files", note).Msg("dependent tasks may read older versions of files that changed during the run")
+		}
 		out.Output = j.withNote(note, out.Output)
 	}
 	if err != nil {

@@ -306,7 +306,10 @@ func (h *handlers) previewTask(c *rest.Call, in api.TaskSpec) (api.TaskPreview, 
 
 // runTaskOn requests a run on a specific node. For a reload, it picks the least busy eligible engine on that node.
 func (h *handlers) runTaskOn(c *rest.Call, in api.Run) (api.Occurrence, error) {
-	v := c.Backend().View()
+	v, err := c.Read() // The task may just have been added at another node.
+	if err != nil {
+		return api.Occurrence{}, err
+	}
 	n, err := rest.FindNode(v, in.Node)
 	if err != nil {
 		return api.Occurrence{}, err

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/url"
 	"path/filepath"
 )
@@ -39,8 +38,5 @@ func (f *Folder) SaveLogs(task string, wrote []string) (string, error) {
 		return "", nil
 	}
 	to := own + "/failed-" + url.QueryEscape(task) + ".log"
-	if err := ignore(f.root.Remove(to), fs.ErrNotExist); err != nil {
-		return "", err
-	}
 	return filepath.Join(f.Dir(), to), f.writeSynced(to, text.Bytes())
 }

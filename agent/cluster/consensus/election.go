@@ -30,6 +30,7 @@ type electionTimer struct {
 	seen     tenure
 	since    time.Time // when the timeout was last restarted
 	campaign time.Time // when the next pre-vote is due; zero if none is planned
+	giveWay  time.Time // when giveWayIfSlow acts; zero if it has no reason
 }
 
 // tenure is the part of Raft's state that the timeout applies to.
@@ -70,7 +71,7 @@ func (t *electionTimer) check(now time.Time) time.Time {
 	leader, voters := s.Leader(), s.voters()
 	is := tenure{term: term, leader: leader, voters: len(voters)}
 	if is.restartsTimeout(t.seen) {
-		t.since = now
+		t.since, t.giveWay = now, time.Time{}
 	}
 	t.seen = is
 	next := now.Add(s.cfg.Election)
@@ -83,6 +84,7 @@ func (t *electionTimer) check(now time.Time) time.Time {
 		signal(s.heartbeats.beating) // Raft's own timers would start heartbeats too late, such as the first ones of a term.
 		next = now.Add(s.heartbeats.lastBeatWithin(s.heartbeats.every, now))
 		contact = s.majorityContact(voters, now)
+		t.giveWayIfSlow(voters, now)
 	case s.trans.catchUp.active.Load(), busy: // While Raft handles one request, heartbeats wait behind it.
 		return next
 	case s.pace.patient.Load(): // repace ends the slow pace if the leader is silent.

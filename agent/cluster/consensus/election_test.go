@@ -109,6 +109,20 @@ func TestStallsLengthenTheTimeoutUnlessItIsFixed(t *testing.T) {
 	}
 }
 
+func TestStallingLeaderGivesWayOnlyToASteadyMajority(t *testing.T) {
+	for stalling, moves := range []bool{false, true, false, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c, l := settled(t, 3)
+			defer c.stopAll()
+			stall(append([]*member{l}, c.others(l)...)[:stalling]...)
+			time.Sleep(3 * giveWayAfter)
+			if moved := c.leader("").id != l.id; moved != moves {
+				t.Errorf("with %d stalling voters, the leadership has moved: %t, want %t", stalling, moved, moves)
+			}
+		})
+	}
+}
+
 func TestStallingNodeIsKnownToAllUntilItRecoversOrDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)

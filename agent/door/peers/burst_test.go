@@ -23,7 +23,7 @@ func newBurstSet(t *testing.T, dial func(context.Context) (net.Conn, error)) *Se
 	t.Helper()
 	dir := &Directory{Nodes: map[peer.ID]NodeInfo{"owner": {Status: peer.StatusAlive}, "witness": {Status: peer.StatusAlive}}}
 	ps := New(t.Context(), Config{
-		Self: "self", Now: time.Now,
+		Self: "self", Now: time.Now, Wall: time.Now,
 		Dial: func(ctx context.Context, to peer.ID) (net.Conn, error) {
 			if to == "owner" {
 				return dial(ctx)

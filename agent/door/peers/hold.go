@@ -16,8 +16,8 @@ import (
 const (
 	// relayedGrace is the minimum time that a WebSocket stays open while this door cannot reach the session's node, but a witness can.
 	relayedGrace = 30 * time.Second
-	// cutOffPatience is how long a door that reaches no other agent blames the network before the holds of their sessions begin.
-	cutOffPatience = time.Minute
+	// excusePatience is how long a failed network or a slow agent can postpone the holds of its sessions; see check.excusedAt.
+	excusePatience = time.Minute
 	// forever exceeds every hold.
 	forever = time.Duration(math.MaxInt64)
 	// ShortestHold is the hold of a session that moves as soon as its node has been silent for node.fail_after. A hold of 0 is reserved
@@ -89,7 +89,7 @@ type outage struct {
 	since     time.Time     // when the first failed check began; holds are measured from this time
 	stopping  time.Time     // when the agent first said that it stops
 	first     time.Time     // like since, but never postponed
-	cutOff    time.Time     // when this door last blamed the network
+	excused   time.Time     // see check.excusedAt
 	silentFor time.Duration // how long users had already waited at that time, which counts toward node.fail_after
 }
 
@@ -141,13 +141,12 @@ func (o outage) after(c check) outage {
 			o.since = c.began
 		}
 	}
-	// If the witnesses are silent too, the network has probably failed, and gossip only repeats this door's own observation. The outage
-	// then grows no further than node.fail_after, which still lets new users and sessions without a hold go elsewhere.
-	alone := c.hasWitness && len(c.reports) == 0 && !stopped
-	if alone && c.began.Sub(o.first) < cutOffPatience {
-		o.cutOff = c.ended
+	// While the agent is excused, the outage grows no further than node.fail_after, which still lets new users and sessions without a
+	// hold go elsewhere.
+	if at := c.excusedAt(); !stopped && at.Sub(o.first) < excusePatience {
+		o.excused = later(o.excused, at)
 	}
-	o.since = later(o.since, o.cutOff.Add(-c.failAfter))
+	o.since = later(o.since, o.excused.Add(-c.failAfter))
 	// The agent still sends data over open connections, so count the outage only from its last data.
 	if reach == Relayed && c.heard.After(o.since) {
 		o.since, o.silentFor = c.heard, 0
@@ -159,10 +158,19 @@ func (o outage) after(c check) outage {
 	return o
 }
 
+// excusedAt returns the last time at which the failure of a check did not suggest that the agent is lost.
+func (c check) excusedAt() time.Time {
+	// If the witnesses are silent too, the network has probably failed, and gossip only repeats this door's own observation.
+	if c.hasWitness && len(c.reports) == 0 {
+		return c.ended
+	}
+	return c.heard // An agent that still sends data is only slow.
+}
+
 // expectsWitness reports whether a third node was running until recently, and so could have probed the agent id for the door self.
 func (dir *Directory) expectsWitness(self, id peer.ID, now time.Time) bool {
 	for other, n := range dir.Nodes {
-		recent := n.Status == peer.StatusFailed && now.Sub(n.Since) < cutOffPatience
+		recent := n.Status == peer.StatusFailed && now.Sub(n.Since) < excusePatience
 		running := n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect || recent
 		if running && other != self && other != id {
 			return true

@@ -37,8 +37,11 @@ func TestEachCheckStartsExtendsOrEndsAnOutage(t *testing.T) {
 			outage{since: at(0), first: at(0)}, check{failed: true, hasWitness: true, failAfter: time.Second},
 			Outage{Unreachable, time.Second, false},
 		},
+		"slow, but sends data": {
+			outage{since: at(0), first: at(0)}, check{reports: no, heard: at(7)}, Outage{Unreachable, 3 * time.Second, false},
+		},
 		"the last survivor": {
-			outage{since: at(0), first: at(-60), cutOff: at(0)}, check{failed: true, hasWitness: true},
+			outage{since: at(0), first: at(-60), excused: at(0)}, check{failed: true, hasWitness: true},
 			Outage{Unreachable, 10 * time.Second, false},
 		},
 		"this door stalled":           {silent, check{reports: no, stalled: true}, silent.Outage},

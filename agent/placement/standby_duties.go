@@ -144,9 +144,12 @@ func Vacancies(nodes []EngineNode) (out []Vacancy) {
 // more active node.
 func fillVacancy(nodes []EngineNode, room bool) (StandbyChange, bool) {
 	for _, v := range Vacancies(nodes) {
-		// Swap with a node that has failed at the duty, so that identical nodes keep their number. Without room, any node may give way,
-		// and users then come before tasks.
-		candidates := slices.DeleteFunc(Surplus(nodes, 0), func(n EngineNode) bool { return room && n.Duties[v.Duty] != Failed })
+		// Swap with a node that has failed at the duty, so that identical nodes keep their number, unless that would take the users of its
+		// other applications away from their work. Without room, any node may give way, and users then come before tasks.
+		candidates := slices.DeleteFunc(Surplus(nodes, 0), func(n EngineNode) bool {
+			useless := n.Duties[v.Duty] == Failed && n.hasFailed()
+			return room && !useless
+		})
 		for _, n := range candidates {
 			if isDispensable(n, v.Standby, nodes, !room && v.Duty.isApplication()) {
 				return StandbyChange{Activate: v.Standby.ID, Deactivate: n.ID, Drain: !n.Lost}, true

@@ -36,7 +36,8 @@ func TestStandbysOfUnequalNodesAreChosenByWhatTheyServe(t *testing.T) {
 		{"a standby replaced x=stable #t=stable, b x=proven", 0, "+a"},
 		{"a standby replaced x=able #t=able, b x=proven", 0, "-"},
 		{"a standby replaced x=stable y=stable, b x=proven", 1, "+a for b, which drains"},
-		{"a x=failed y=proven, b standby x=proven y=proven", 0, "+b for a, which drains"},
+		{"a x=failed y=proven, b standby x=proven y=proven", 0, "+b"},
+		{"a x=failed y=proven, b standby x=proven y=proven", 1, "+b for a, which drains"},
 		{"a x=failed y=proven, b standby x=stable y=proven", 0, "-"},
 		{"a x=failed y=proven, b standby emptied x=proven y=proven", 0, "-"},
 		{"a x=failed y=proven, b standby x=proven", 0, "+b"},
@@ -114,11 +115,9 @@ func TestClusterWithStandbysServesNoLessThanWithout(t *testing.T) {
 		}
 		for range 12 {
 			n, lost, broken := &with.nodes[rng.IntN(len(with.nodes))], rng.IntN(4) == 0, Duty{}
-			if rng.IntN(3) == 0 {
+			if rng.IntN(3) == 0 && seed%8 != 0 {
 				broken = duties[rng.IntN(3)]
-				if identical { // If different applications fail on different nodes, serving all of them takes more nodes.
-					broken = duties[0]
-				}
+				identical = false // An application that fails beside healthy ones can take another node.
 			}
 			n.set(lost, broken)
 			story = append(story, fmt.Sprintf("%s: lost %t, broken %q", n.Name, lost, broken.Application))
@@ -129,6 +128,10 @@ func TestClusterWithStandbysServesNoLessThanWithout(t *testing.T) {
 				}
 				before := with.served()
 				story = append(story, "  "+c.String())
+				displaces := slices.ContainsFunc(with.nodes, func(n EngineNode) bool { return n.ID == c.Deactivate && n.Ready })
+				if displaces && !licensed && !autoReturn {
+					fail("a node with a healthy application is taken from its users")
+				}
 				with.do(c)
 				maps.DeleteFunc(before, func(d Duty, _ bool) bool { return !d.isApplication() || with.served()[d] })
 				if len(before) > 0 || changes > 3*len(with.nodes) {

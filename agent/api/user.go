@@ -20,6 +20,9 @@ type User struct {
 	Groups []string  `json:"groups,omitempty"`
 	By     string    `json:"by"`
 	At     time.Time `json:"at,omitzero"`
+
+	// NamedIn lists what gives access to this name, as "grant NAME" or "sign_in.roles". These outlast the user. It is omitted in lists.
+	NamedIn []string `json:"named_in,omitempty"`
 }
 
 // Users lists the local users, sorted by name.

@@ -355,3 +355,22 @@ func TestSummaryOfAPathPatternNamesThoseWhomItAdmits(t *testing.T) {
 		}
 	})
 }
+
+func TestAPIPointsOutInheritedAccessAndListsInOneName(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterWithEngines(t, 1)
+		client, ctx := c.Node(1).API(), t.Context()
+		for to, want := range map[string]bool{"group:a,group:b": true, "group:cn=a,dc=b": false} {
+			g, err := client.PutGrant(ctx, "hr", api.GrantSpec{Document: "*", To: []string{"user:eve", to}})
+			if err != nil || strings.Contains(fmt.Sprint(g.Warnings), "not a list") != want {
+				t.Errorf("a grant to %s returned %q, %v; want a warning about lists: %t", to, g.Warnings, err, want)
+			}
+		}
+		for name, want := range map[string][]string{"eve": {"grant hr"}, "ben": nil} {
+			if u, err := client.PutUser(ctx, name, api.UserChange{Password: "a password"}); err != nil || !slices.Equal(u.NamedIn, want) {
+				t.Errorf("the new user %s is named in %q, %v; want %q", name, u.NamedIn, err, want)
+			}
+		}
+	})
+}

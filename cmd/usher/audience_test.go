@@ -75,6 +75,7 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 		"grant add w --application wiki --path /a --to anyone --yes": "who can open /a in application wiki: " + staff,
 		"application add wiki --host wiki.example --engines wiki":    "who can open application wiki: " + staff,
 		"application add wiki --host *.lan --engines wiki --https":   "*.lan gets no certificate",
+		"user add eve --password-file testdata/password.txt":         "eve already has access through grant hr",
 
 		"grant remove w --yes":                  staff,
 		"application list":                      staff,
@@ -83,6 +84,8 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 		"catalogue set x --title $a --hidden":   "usher catalogue set wiki:x --title '$a' --hidden=true",
 		"route explain --user ada":              "usher route explain --document apps:x --user ada",
 		"user-token create ada --group a":       "usher user-token create ada --application wiki --group a",
+		"user remove eve --yes":                 "a new user named eve would get access through grant hr",
+		"user set eve --group a,b":              "for several, repeat --group",
 		"user remove ada --yes":                 "usher token revoke t1",
 		"application remove wiki --yes":         "users still sign in at https://wiki.example",
 		"application set wiki --host b.example": "users still sign in at https://wiki.example",
@@ -92,6 +95,9 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.fillTeam()
 		server.on("GET /v1/apps/sales", api.App{Name: "sales", Document: "apps:sales", OpenTo: &api.Audience{}, Deployments: []api.Deployment{{}}})
+		for _, method := range []string{"GET", "PUT", "DELETE"} {
+			server.on(method+" /v1/users/eve", api.User{Row: api.Row{Etag: "1"}, Name: "eve", NamedIn: []string{"grant hr"}})
+		}
 		server.on("PUT /v1/rules/r", api.Rule{Name: "r", Resource: "F*"})
 		server.on("PUT /v1/catalogue/x", api.CatalogueEntry{Document: "x"})
 		server.on("GET /v1/route", api.Route{Application: "default", Refused: "unused", RouteQuery: api.RouteQuery{Document: "x"}})

@@ -116,6 +116,9 @@ func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 	if why := withoutEffect(v, g, grant.DefaultUnused(v)); why != "" {
 		out = append(out, why)
 	}
+	if i := slices.IndexFunc(g.To, grant.LooksLikeList); i >= 0 {
+		out = append(out, fmt.Sprintf("%q is one name, not a list: to admit several, repeat --to, or use one line for each", g.To[i]))
+	}
 	toGroups := slices.ContainsFunc(g.To, func(to string) bool { return strings.HasPrefix(to, fsm.ToGroup) })
 	switch source := fsm.UserSource.In(v.For(a)); {
 	case source == "none" && !slices.Equal(g.To, []string{fsm.ToAnyone}):

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
@@ -37,7 +38,9 @@ func showUser(c *rest.Call, v fsm.View) (api.User, error) {
 
 func userIn(v fsm.View, name string) (api.User, error) {
 	if row := v.User(name); row != nil {
-		return userOf(row), nil
+		out := userOf(row)
+		out.NamedIn = grant.NamedIn(v, name)
+		return out, nil
 	}
 	p := rest.NotFound("there is no local user %q", excerpt.Of(name, 64))
 	p.Next = "run usher user list to see the names"

@@ -390,6 +390,7 @@ func testRest() fakeAPI {
 		},
 	}
 	ada := api.User{Row: api.Row{Etag: "2"}, Name: "ada", Groups: []string{"finance", hostile}, By: "local:root", At: ago(time.Hour)}
+	ada.NamedIn = []string{"grant finance"}
 	version := func(revision uint64, at time.Duration, deleted bool) api.File {
 		return api.File{
 			Library: "documents", Path: "2030/sales & more.qvw", Revision: revision, Size: 3 << 20, At: ago(at), By: "token:abcdefgh",

@@ -62,10 +62,15 @@ func putUser(v *request, form url.Values) (*pageModel, error) {
 
 func removeUserDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("user")
+	text := []string{v.T("The user is signed out, and can no longer sign in.")}
+	u, err := v.api.User(v.ctx(), name)
+	if len(u.NamedIn) > 0 {
+		text = append(text, v.T("A new user of this name gets its access, unless you edit: %s", strings.Join(u.NamedIn, ", ")))
+	}
 	return &dialog{
-		Title: v.T("Remove the user %s?", name), Text: []string{v.T("The user is signed out, and can no longer sign in.")},
+		Title: v.T("Remove the user %s?", name), Text: text,
 		Command: command("usher", "user", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("people"),
-	}, nil
+	}, err
 }
 
 func removeUser(v *request, _ url.Values) (*pageModel, error) {

@@ -237,3 +237,8 @@ func roleNames() string {
 	}
 	return strings.Join(names, ", ")
 }
+
+// LooksLikeList reports whether a name was probably meant as several. Commas are valid, because distinguished names have them.
+func LooksLikeList(name string) bool {
+	return strings.Contains(name, ",") && !strings.Contains(name, "=")
+}

@@ -339,6 +339,7 @@ func germanConsoleUsers() map[string]string {
 		"Require sign-in with %s?": "Anmeldung mit %s verlangen?",
 		"Source of users":          "Quelle der Benutzer",
 		"The provider is tested first. If no one could sign in, nothing is changed.": "Der Anbieter wird zuerst getestet. Falls sich niemand anmelden könnte, wird nichts geändert.",
+		"A new user of this name gets its access, unless you edit: %s":               "Ein neuer Benutzer dieses Namens erbt den Zugriff, außer Sie ändern: %s",
 		"The user is signed out, and can no longer sign in.":                         "Der Benutzer wird abgemeldet und kann sich nicht mehr anmelden.",
 		"Use for sign-in": "Zur Anmeldung verwenden",
 		"Users are authenticated by an identity provider or an upstream proxy, or are anonymous.": "Benutzer werden von einem Identitätsanbieter oder einem vorgelagerten Proxy authentifiziert oder sind anonym.",

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/password"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -92,6 +93,9 @@ func readPassword(c *command.Call) (string, error) {
 func userGroups(c *command.Call) []string {
 	var groups []string
 	for _, g := range c.CLI.StringSlice("group") {
+		if grant.LooksLikeList(g) {
+			c.Warn("%q is one group, not a list: for several, repeat --group", g)
+		}
 		if g != "" {
 			groups = append(groups, g)
 		}
@@ -111,6 +115,9 @@ func userAdd(c *command.Call) error {
 		return command.Failed("change the password with usher user password "+c.Arg(0), "there is already a user %s", c.Arg(0))
 	} else if err != nil {
 		return err
+	}
+	if len(u.NamedIn) > 0 {
+		c.Warn("the name %s already has access through %s; check that this is meant for the new user", u.Name, strings.Join(u.NamedIn, ", "))
 	}
 	return userPrint(c, u)
 }
@@ -173,6 +180,10 @@ func userRemove(c *command.Call) error {
 	})
 	if err != nil {
 		return err
+	}
+	if len(u.NamedIn) > 0 {
+		c.Warn("a new user named %s would get access through %s; remove the name with usher grant set, grant remove or setting set",
+			u.Name, strings.Join(u.NamedIn, ", "))
 	}
 	tokens, _ := command.ListAll(c, c.API.Tokens) // The user is removed, so an error only costs the hint.
 	for _, t := range tokens.Items {

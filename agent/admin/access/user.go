@@ -21,7 +21,7 @@ func (h *handlers) userRoutes() []rest.Route {
 	const one = "/v1/users/{user}"
 	return []rest.Route{
 		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns)),
-		rest.ShowRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings|fsm.InGrants)),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser, "Create or update a local user; a new password signs the user out", h.putUser,
 			rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove and sign out a local user", removeUser, rest.WithCondition),

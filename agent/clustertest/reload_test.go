@@ -276,8 +276,20 @@ func TestRunThatEndsWhileTheOtherOfTwoNodesIsDownPublishesLater(t *testing.T) {
 func TestDirectoryOfATaskOutlastsItsLastFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newReloadCluster(t, 2, nil)
+		w := &reloadCluster{Cluster: New(t, 2, func(n *Node) {
+			newFakeEngine(t, n)
+			n.Config.API.Listen = n.Host.IP()+":14748"
+		})}
+		w.withLibrary("documents")
 		w.task("load", api.TaskSpec{Document: "sales.qvw", Writes: []string{"documents/out/"}})
+		token, err := w.Node(1).API().CreateToken(t.Context(), api.TokenSpec{Name: "ci", Role: "author", Documents: []string{"documents/*/?"}})
+		testkit.OK(t, err)
+		w.Settle()
+		author, err := api.NewClient(api.ClientConfig{
+			Address: "http://" + w.Node(2).Config.API.Listen, Dial: w.User.DialContext, Token: token.Secret,
+		})
+		testkit.OK(t, err)
+		defer author.Close()
 		for _, tt := range []struct {
 			dir        string
 			keep, want bool
@@ -289,7 +301,7 @@ func TestDirectoryOfATaskOutlastsItsLastFile(t *testing.T) {
 				w.awaitFile(name, "row")
 				changes = append(changes, api.FileChange{Path: name, Delete: true, KeepDirectory: tt.keep})
 			}
-			if done, err := w.Node(2).API().ChangeFiles(t.Context(), "documents", changes, nil); err != nil || done.Files != 2 {
+			if done, err := author.ChangeFiles(t.Context(), "documents", changes, nil); err != nil || done.Files != 2 {
 				t.Fatalf("deleting the files of %s returned %+v, %v; want 2 files", tt.dir, done, err)
 			}
 			w.awaitFile(tt.dir+"/b", "")

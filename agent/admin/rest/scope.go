@@ -3,12 +3,14 @@ package rest
 import (
 	"fmt"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -257,15 +259,29 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 		}
 		return nil
 	case *fsm.PublishFiles:
-		for _, change := range v.StagedChanges(c.ID) {
-			app, _, _ := strings.Cut(change.Path, "/") // An app's author can restore and remove its data.
-			if !s.IncludesFile(c.Library, change.Path) && (c.Library != api.AppDataLibrary || !s.IncludesApp(app)) {
-				return OutOfScope(s, c.Library+"/"+excerpt.Of(change.Path, 256))
-			}
-		}
-		return nil
+		return checkFiles(s, c.Library, v.StagedChanges(c.ID))
 	}
 	return OutOfScope(s, fsm.KindOf(cmd).String())
+}
+
+// checkFiles returns a problem if one of the changes to a library is out of scope. A token that may delete a file may also keep its
+// directory.
+func checkFiles(s *Scope, library string, changes []fsm.FileChange) *api.Problem {
+	keeps := map[string]bool{}
+	for _, change := range changes {
+		if change.Deleted {
+			keeps[fsm.FoldPath(folder.DirEntryOf(path.Dir(change.Path)))] = true
+		}
+	}
+	for _, change := range changes {
+		app, _, _ := strings.Cut(change.Path, "/")
+		isOwnData := library == api.AppDataLibrary && s.IncludesApp(app) // An app's author can restore and remove its data.
+		isKept := !change.Deleted && keeps[fsm.FoldPath(change.Path)]
+		if !s.IncludesFile(library, change.Path) && !isOwnData && !isKept {
+			return OutOfScope(s, library+"/"+excerpt.Of(change.Path, 256))
+		}
+	}
+	return nil
 }
 
 // OutOfScope returns the problem for an object or action outside the token's scope.

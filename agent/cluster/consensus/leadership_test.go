@@ -144,9 +144,8 @@ func TestHandoverWaitsForFirstEntryOfCurrentTerm(t *testing.T) {
 // overall timeout.
 func TestHandoverToNonVoterFailsAfterElectionTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTrio(t)
+		c, l := settled(t, 3) // Demote needs the pulses, which can begin after the first election.
 		defer c.stopAll()
-		l := c.leader("")
 		none := c.others(l)[0]
 		testkit.OK(t, l.store.Demote(t.Context(), none.id))
 		time.Sleep(2 * time.Second)

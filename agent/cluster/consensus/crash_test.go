@@ -160,10 +160,8 @@ func TestHungLeaderIsReplacedOnlyAfterTimeout(t *testing.T) {
 
 func TestNonVoterTakesNoPartInCrashDetection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newGroup(t, 4)
+		c, l := settled(t, 4)
 		defer c.stopAll()
-		c.net.SetDelay(time.Millisecond)
-		l := c.leader("")
 		follower := c.others(l)[0]
 		testkit.OK(t, l.store.Demote(t.Context(), follower.id))
 		time.Sleep(2 * time.Second)

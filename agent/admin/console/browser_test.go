@@ -221,7 +221,7 @@ func TestScriptUpdatesPagesWithoutLosingUserInput(t *testing.T) {
 			at := p.Eval("document.querySelector('.when').textContent")
 			f := testCluster()
 			day := f["GET /v1/figures"].(api.Figures)
-			day.Users[len(day.Users)-1] = 4321
+			day.Sessions[len(day.Sessions)-1] = 4321
 			c.setCluster(f)
 			p.Until("document.querySelector('.lane').dataset.values.endsWith(' 4321')")
 			if got := p.Eval("document.querySelector('.when').textContent"); got != at || at == `"now"` {

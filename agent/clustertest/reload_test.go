@@ -278,7 +278,7 @@ func TestDirectoryOfATaskOutlastsItsLastFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &reloadCluster{Cluster: New(t, 2, func(n *Node) {
 			newFakeEngine(t, n)
-			n.Config.API.Listen = n.Host.IP()+":14748"
+			n.Config.API.Listen = n.Host.IP() + ":14748"
 		})}
 		w.withLibrary("documents")
 		w.task("load", api.TaskSpec{Document: "sales.qvw", Writes: []string{"documents/out/"}})

@@ -258,7 +258,9 @@ func (h *handlers) changeFiles(c *rest.Call) {
 		c.Respond(&out, err)
 		return
 	}
-	streamPublication(c, func(report progressFunc) (api.Published, error) { return h.publishKeeping(c, row, changes, named, report) })
+	streamPublication(c, func(report progressFunc) (api.Published, error) {
+		return h.publishKeeping(c, row, changes, named, report)
+	})
 }
 
 // maxChangesBody is large enough for fsm.MaxPublished changes.

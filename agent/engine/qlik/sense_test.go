@@ -82,6 +82,7 @@ func reply(text string) http.HandlerFunc {
 		case text == "hang":
 			_ = http.NewResponseController(w).Flush()
 			<-r.Context().Done()
+			panic(http.ErrAbortHandler) // Returning would complete the response, which the closing client could still read.
 		case text == "close":
 			panic(http.ErrAbortHandler)
 		case text == "huge":

@@ -255,7 +255,7 @@ type stableStore struct{ d *memoryDisk }
 
 func (s stableStore) Set(k, v []byte) error {
 	key, val := string(k), bytes.Clone(v)
-	if key == markKey {
+	if key == markKey || key == "usher/committed" { // The marker writes both with its mutex held.
 		s.d.atOnce(func(c *content) { c.stable[key] = val })
 	} else {
 		s.d.apply(func(c *content) { c.stable[key] = val })

@@ -116,7 +116,7 @@ type Attempt struct {
 // The revision of the claim is the fencing token. Work is launched only after Start is committed, and Start succeeds only for the
 // current claim. Each attempt therefore starts at most once, however often the leader changes.
 
-// Timing of the lease of a started attempt.
+// Timing of the lease of a started attempt. An ExtendLease adds its extension to both limits.
 const (
 	LeaseRenew = 10 * time.Second // how often the worker renews the lease
 	LeaseAbort = 20 * time.Second // the worker aborts this long after it sent the last acknowledged renewal

@@ -73,7 +73,7 @@ func (x *exchange) awaitsRestart() bool {
 }
 
 // longestWait returns how long a request waits for an owner at most. Reachability checks normally end the hold earlier. The limit is
-// for a door that is so short of CPU time that its checks are ignored.
+// for a hold that is postponed (ADR 0107), and for a door that is so short of CPU time that its checks are ignored.
 func (x *exchange) longestWait(hold time.Duration) time.Duration {
 	return hold + 3*x.set.Place.NodeFailAfter + ownerGrace
 }

@@ -24,7 +24,7 @@ import (
 //	No response in the other three quarters, or in up to twice that time if other data arrives:
 //	  a witness reaches it        Relayed       requests are relayed through the witness
 //	  no witness reaches it       Unreachable   new sessions go elsewhere, and its own are held; see Outage
-//	  no witness responded        Reachable     its sessions are held until gossip confirms the failure
+//	  no witness responded        Reachable     its sessions are held until gossip confirms the failure, or longer; see check.excusedAt
 //
 // Data on other connections extends the wait because an overloaded agent may be late with one response, for example when all
 // WebSockets of another door reconnect at once. The extension is limited

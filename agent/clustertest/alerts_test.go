@@ -149,9 +149,15 @@ func TestQuorumLossSendsOneAlertAtStartAndOneAtEnd(t *testing.T) {
 
 		// All nodes restart, and the end of the outage is delivered too.
 		nodes[1].Crash() // Now no running node remembers the outage; it is recorded only on disk.
-		for _, n := range nodes {
-			n.Start()
-		}
+		// The two senders meet before the quorum returns. A leader that found only the first one's record would rightly notify
+		// the late receiver again.
+		nodes[0].Start()
+		nodes[1].Start()
+		time.Sleep(10 * time.Second)
+		nodes[2].Start()
+		c.WaitCentral()
+		nodes[3].Start()
+		nodes[4].Start()
 		down.down.Store(false)
 		time.Sleep(2 * time.Minute)
 		for _, p := range []*webhook{up, late, down} {

@@ -170,6 +170,11 @@ func TestNonVoterTakesNoPartInCrashDetection(t *testing.T) {
 			m.refused = func(peer.ID) bool { said <- m.id; return false }
 		}
 		follower.refused = func(peer.ID) bool { said <- follower.id; return true }
+		// Watch from before the crash. An ordinary election whose pre-vote was missed would count as one of crash detection.
+		var e elections
+		for _, m := range c.others(follower) {
+			e.watch(m)
+		}
 		crashed := make(chan struct{})
 		go func() { c.crash(l.id); close(crashed) }()
 		time.Sleep(300 * time.Millisecond)
@@ -183,15 +188,13 @@ func TestNonVoterTakesNoPartInCrashDetection(t *testing.T) {
 		if tried == 0 {
 			t.Fatal("no node probed the leader's port, want the voters to")
 		}
-		var e elections
-		for _, m := range c.others(follower) {
-			e.watch(m)
-		}
 		leader, term := l.id, follower.store.raft.CurrentTerm()
 		for _, from := range c.others(follower) {
 			follower.store.crashStated(from.id, leader, term, pulse.State{})
 		}
 		time.Sleep(10 * time.Millisecond)
+		e.mu.Lock()
+		defer e.mu.Unlock()
 		if len(e.stood) > 0 {
 			t.Errorf("crash detection made %v candidates, want none", e.stood)
 		}

@@ -2,8 +2,6 @@ package fsm
 
 import "strings"
 
-const levelAppSecrets = 11
-
 // AppSecrets is the prefix of the names under which the secrets of apps are stored.
 const AppSecrets = "app/"
 

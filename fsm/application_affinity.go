@@ -5,9 +5,6 @@ import (
 	"strings"
 )
 
-// LevelAffinity is the feature level that added session.affinity.
-const LevelAffinity = 12
-
 // presetAffinities recognizes the applications that were made from a preset before LevelAffinity, by a part of a setting that a path
 // prefix does not change. It belongs to that level, so it must not follow later changes to the presets.
 var presetAffinities = []struct{ key, part, affinity, hold string }{

@@ -7,9 +7,6 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// LevelEngineURLs is the feature level from which applications can define engines.
-const LevelEngineURLs = 11
-
 // MaxEngines is the number of engines that one node can have.
 const MaxEngines = 16
 

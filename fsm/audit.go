@@ -100,10 +100,6 @@ func (j journal) find(rev uint64) int {
 	return i
 }
 
-// AuditLevel is the feature level at which the fields of audit rows last changed. Digests from nodes with different values of it
-// cannot be compared.
-const AuditLevel = 5
-
 // AuditDigest summarizes a range of one node's audit rows, for comparison with other nodes.
 type AuditDigest struct {
 	Since uint64 // the node has all rows from this revision on; 0 if it has never dropped a row

@@ -58,12 +58,6 @@ func (v View) Credential(id peer.ID) *Credential {
 // MaxRoots is the maximum number of CAs trusted at the same time.
 const MaxRoots = 2
 
-// levelRotation is the feature level from which replacing the CA revokes join tokens.
-const levelRotation = 10
-
-// levelSecretRevoked is the feature level from which replacing the CA turns off cluster.accept_secret.
-const levelSecretRevoked = 11
-
 // revokeJoinTokens revokes all join tokens. Only the joiner checks the CA that a token names, so a token that has leaked
 // would otherwise still admit a node. Expired and used-up ones are included, because they allow a join to be repeated.
 func (t *tx) revokeJoinTokens() {

@@ -88,10 +88,7 @@ func (c *RenameCluster) apply(t *tx) *Error {
 	return nil
 }
 
-const (
-	levelRecoveryKey   = 11
-	recoveryPublicSize = 32
-)
+const recoveryPublicSize = 32
 
 // RecoveryKeyID returns the ID of the recovery key with the given public half. It is not a secret.
 func RecoveryKeyID(public []byte) string {

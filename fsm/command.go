@@ -158,54 +158,6 @@ const (
 	KindSetAppSecret Kind = 182
 )
 
-// FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
-// nodes support it. The levels added the following:
-//
-//   - 2: rules, and drains with a state that follows them.
-//   - 3: scoped tokens, rotation of CAs and data keys, sealed settings, and audit rows with addresses and changes.
-//   - 4: licenses and seats.
-//   - 5: canceled runs, triggers, actions other than reloading, task secrets, and rules for running tasks.
-//   - 6: settings by level, a clock that can be set, results by key, acknowledged warnings, arbitrary task names, and
-//     merging of seats when the spelling of names changes.
-//   - 7: libraries.
-//   - 8: applications.
-//   - 9: sign-in, grants, draining of single engines, moving of sessions, placement of tasks, the catalogue of
-//     documents, silenced warnings, and seats for members of groups.
-//   - 10: receivers of alerts, the doors' certificates, archived logs, transactions, and files with one writer.
-//   - 11: engines given by URL, secrets of applications, HTTPS by application, held sessions, and new recovery keys.
-//   - 12: affinity, planned restarts, recorded deployments, retention of deleted files, and users' own password changes.
-//   - 13: every change since the last release.
-//
-// Levels up to 12 are released and must never change. Level 13 is not released, and all new work shares it. Any change
-// to what Apply decides, including a default, a limit or the text of a rejection, must take effect only if the cluster
-// is at level 13. Otherwise old and new nodes diverge during a rolling upgrade.
-const FeatureLevel = 13
-
-const (
-	levelRules   = 2
-	levelAccess  = 3
-	levelLicense = 4
-	levelRuns    = 5
-	levelClock   = 6
-	levelWarning = 6
-	levelNames   = 6
-
-	levelSpelling = 6
-
-	levelLibraries = 7
-
-	levelApplications = 8
-
-	levelSignIn  = 9
-	levelEngines = 9
-	levelSilence = 9
-	levelPortal  = 9
-
-	levelAlerts = 10
-
-	levelCertificates = 10
-)
-
 // Proposer specifies who may propose a kind of command.
 type Proposer uint8
 

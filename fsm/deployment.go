@@ -6,12 +6,6 @@ import (
 	"strings"
 )
 
-// From this feature level, the state records the deployments of apps, and keeps the files that a rollback to one of them needs.
-const levelDeployments = 12
-
-// From this feature level, a deployment that serves in place of failed ones gets the data of that time too.
-const levelServedData = 13
-
 const (
 	// The libraries that have a folder for each app.
 	appsLibrary, appDataLibrary = "apps", "app-data"

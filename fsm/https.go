@@ -14,9 +14,6 @@ const (
 	LetsEncryptTerms = "https://letsencrypt.org/repository/"
 )
 
-// LevelIntranet is the feature level of private CAs, delayed redirects and the console's host.
-const LevelIntranet = 12
-
 // HTTPS reports whether an application is served only over HTTPS; nil is the default application. Other applications do not inherit
 // door.https from the cluster, so that adding an application does not by itself publish its host name.
 func (v View) HTTPS(a *Application) bool {

@@ -8,9 +8,6 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// levelHistory is the feature level from which deleted files expire, and histories record what a restore to an earlier time needs.
-const levelHistory = 12
-
 // DefaultKeepDeleted is how long a new library keeps the past versions of deleted files.
 const DefaultKeepDeleted = 30 * 24 * time.Hour
 

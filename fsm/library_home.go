@@ -7,11 +7,6 @@ import (
 )
 
 const (
-	levelHomes = 10
-
-	// LevelPauses is the feature level from which people can change the files of a paused home.
-	LevelPauses = 12
-
 	maxHomes     = 10_000
 	maxTakeovers = 20 // per library
 )

@@ -1,8 +1,6 @@
 package fsm
 
 const (
-	levelLogArchive = 10
-
 	// LogLibrary is the name of the library in which nodes archive their logs.
 	LogLibrary = "usher-logs"
 	// ModeLogs is the mode of that library, and of no other. Nodes publish its files, which have no past versions.

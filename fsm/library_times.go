@@ -8,9 +8,6 @@ import (
 // A touch is a version that differs from the one before only in its modification time. Conflicts, limits and the retention of contents
 // are decided as if it had not happened. See ADR 0104.
 
-// LevelTrees is the feature level from which a new modification time is a change of any file, and runs publish their directories.
-const LevelTrees = 13
-
 // Origin returns the revision from which the file has had this version's content.
 func (v Version) Origin() uint64 { return cmp.Or(v.Since, v.Revision) }
 

@@ -7,9 +7,6 @@ import (
 	"strings"
 )
 
-// Below this level, shop/state and shop/a.csv.bak could have other homes than shop, whose engine writes them.
-const levelWholeFolders = 11
-
 // OneWriter lists the files of a library that only their document's home may change; see Home. A library without such files has no
 // row. The fields cannot be in Library, because nodes below feature level 10 also store that row.
 type OneWriter struct {

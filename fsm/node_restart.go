@@ -6,12 +6,6 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// levelRestarts is the feature level that added planned restarts and former nodes.
-const levelRestarts = 12
-
-// levelKeepApps is the feature level that added restarts of the agent alone.
-const levelKeepApps = 13
-
 // Restart records that a node is draining for a restart. The row exists until the node has started again and its engines are healthy,
 // or until its state is set in another way.
 type Restart struct {

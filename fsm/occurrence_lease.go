@@ -6,10 +6,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-const (
-	levelLongLeases = 13
-	maxExtension    = 7 * 24 * time.Hour // the longest timeout of an attempt
-)
+const maxExtension = 7 * 24 * time.Hour // the longest timeout of an attempt
 
 // LeaseGrace is the least by which a worker extends a lease, so that its run survives a brief outage of the network. See ADR 0107.
 const LeaseGrace = time.Minute

@@ -107,9 +107,6 @@ func (m *resultMemory) reindex(current uint64) {
 // WithKey is a flag bit in Item.Known. It means that the command's ID is derived from an Idempotency-Key.
 const WithKey uint64 = 1 << 63
 
-// LevelKeys is the feature level that introduced WithKey.
-const LevelKeys = levelClock
-
 // MaxKeyed is how many commands with a key are remembered.
 const MaxKeyed = 1 << 16
 

@@ -373,9 +373,6 @@ func (c *TakeSeat) apply(t *tx) *Error {
 	return nil
 }
 
-// LevelRoaming is the feature level from which a named seat can follow its session to another address.
-const LevelRoaming = 10
-
 // roam records the new address of a session on a named seat, and returns the session's current row.
 func (t *tx) roam(old *Seat, machine string) *Seat {
 	if old.Kind != SeatNamed || levelIn(t.txn) < LevelRoaming {

@@ -261,9 +261,6 @@ func (l settingList) find(key string) (Spec, bool) {
 	return Spec{}, false
 }
 
-// levelDays is the feature level from which a setting's duration may be written in days.
-const levelDays = 11
-
 // canonicalAt is like canonical, but also accepts days from levelDays on.
 func (s Spec) canonicalAt(level uint32, v string) (string, error) {
 	v = strings.TrimSpace(v)

@@ -279,10 +279,6 @@ func checkLists(k *Task) *Error {
 	return nil
 }
 
-// levelSchedules is the feature level from which changing Task.NotWhile restarts the schedule, and a failed run withdraws the
-// task's earlier success from all-of triggers.
-const levelSchedules = 10
-
 // PutTask creates or updates a task. The scheduler validates the cron expression and the time zone before the command is proposed,
 // because the state must not depend on the version of a parser or of the time zone database.
 type PutTask struct {

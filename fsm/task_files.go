@@ -115,9 +115,6 @@ func checkWrites(k *Task, writes []string) *Error {
 	return nil
 }
 
-// From this feature level, a task cannot declare files with one writer. Before, each of its runs failed.
-const levelOneWriterTasks = 13
-
 // PutWritingTask is like PutTask, for a task that writes files other than its document.
 type PutWritingTask struct {
 	Task   Task // as in PutTask

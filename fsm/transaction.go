@@ -18,8 +18,6 @@ import (
 // Raft entry, so no view or snapshot has only some of them.
 
 const (
-	levelTransactions = 10
-
 	transactionPartBytes = 60 << 10
 	maxTransactionParts  = 1_024 // across all transactions
 	transactionStagedFor = 10 * time.Minute

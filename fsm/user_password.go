@@ -2,8 +2,6 @@ package fsm
 
 import "github.com/ushercluster/usher/fsm/peer"
 
-const levelOwnPassword = 12
-
 // ChangePassword stores the password that a local user has chosen, and ends all of the user's sign-ins.
 type ChangePassword struct {
 	Node peer.ID // the node whose door has checked the current password

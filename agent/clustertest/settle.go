@@ -113,7 +113,7 @@ func (c *Cluster) latest(ctx context.Context) (fsm.View, error) {
 // checkKeys returns an error if the central node has yet to make a key that doors need, or to share it with a node.
 // It does that in periodic steps, some time after the change that calls for the key.
 func (c *Cluster) checkKeys(v fsm.View) error {
-	if level := v.Cluster().FeatureLevel; level < fsm.FeatureLevel {
+	if level := v.FeatureLevel(); level < fsm.FeatureLevel {
 		return fmt.Errorf("the feature level is still %d", level)
 	}
 	for _, key := range v.DataKeys() {

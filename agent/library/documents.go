@@ -20,7 +20,7 @@ const escapeLevel = 12
 // escapes implements folder.Config.Escapes. Names are escaped only in a top-level directory in which all files have one writer.
 func (r *replica) escapes(dir, name string) bool {
 	v := r.libs.cfg.Node.View()
-	if !HasOneWriter(v, r.id, topOf(dir+"/")) || v.Cluster().FeatureLevel < escapeLevel {
+	if !HasOneWriter(v, r.id, topOf(dir+"/")) || v.FeatureLevel() < escapeLevel {
 		return false
 	}
 	path := dir + "/" + name

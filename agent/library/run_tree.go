@@ -78,7 +78,7 @@ func (p *runFiles) dirChanges(wrote []string, now folder.Listing) (out []fsm.Fil
 	for _, entry := range p.removedEntries(v, now) {
 		out = append(out, fsm.FileChange{Path: entry, Deleted: true})
 	}
-	if !atTreesLevel(v) { // The runs of older agents could not remove an entry again.
+	if v.FeatureLevel() < fsm.LevelTrees { // The runs of older agents could not remove an entry again.
 		return out, nil
 	}
 	implied, used := parents{}, parents{}

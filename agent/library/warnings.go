@@ -29,14 +29,8 @@ const (
 	sharedLevel = 10
 )
 
-func atTreesLevel(v fsm.View) bool {
-	c := v.Cluster()
-	return c != nil && c.FeatureLevel >= fsm.LevelTrees
-}
-
 func atSharedLevel(v fsm.View) bool {
-	c := v.Cluster()
-	return c != nil && c.FeatureLevel >= sharedLevel
+	return v.FeatureLevel() >= sharedLevel
 }
 
 // tally counts files for a warning, and keeps one as an example.

@@ -119,7 +119,7 @@ func (a *accounts) checkPassword(ctx context.Context, name string, row *fsm.User
 // CanChangePassword implements signin.PasswordChanger.
 func (a *accounts) CanChangePassword(subject string) bool {
 	return (a.directory == nil || strings.HasPrefix(subject, account.LocalPrefix)) &&
-		a.p.View().Cluster().FeatureLevel >= fsm.KindChangePassword.Level()
+		a.p.View().FeatureLevel() >= fsm.KindChangePassword.Level()
 }
 
 // ChangePassword implements signin.PasswordChanger.

@@ -11,9 +11,9 @@ import (
 
 // ValidateEngineURLs checks what can be known about an application's engine URLs without asking the nodes.
 func ValidateEngineURLs(v fsm.View, a *fsm.Application) error {
-	if len(a.EngineURLs) > 0 && levelOf(v) < fsm.LevelEngineURLs {
+	if len(a.EngineURLs) > 0 && v.FeatureLevel() < fsm.LevelEngineURLs {
 		return fmt.Errorf("engine URLs need feature level %d, but the cluster is at level %d: upgrade usher on every node first",
-			fsm.LevelEngineURLs, levelOf(v))
+			fsm.LevelEngineURLs, v.FeatureLevel())
 	}
 	guard, seen := egress.New(nil), map[string]bool{}
 	guard.Allow(fsm.EgressAllowNetworks.In(v))

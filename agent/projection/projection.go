@@ -266,7 +266,7 @@ func (p *Projection) refresh(v fsm.View) {
 func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) *peers.Directory {
 	d := &peers.Directory{
 		Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(),
-		FeatureLevel: v.Cluster().FeatureLevel, Stale: v.Cached(), Builtin: map[peer.EngineID]bool{},
+		FeatureLevel: v.FeatureLevel(), Stale: v.Cached(), Builtin: map[peer.EngineID]bool{},
 	}
 	wishes := map[peer.EngineID]*fsm.EngineWish{}
 	for _, w := range v.EngineWishes() {

@@ -15,14 +15,6 @@ const noticeSenseScope = "sessions of Qlik Sense"
 // would send Qlik Sense different cookies for one browser.
 const levelSenseScope = 11
 
-// levelOf returns the cluster's feature level, or 0 if there is no cluster yet.
-func levelOf(v fsm.View) uint32 {
-	if c := v.Cluster(); c != nil {
-		return c.FeatureLevel
-	}
-	return 0
-}
-
 func isSense(v fsm.View) bool {
 	return presets.IsSense(fsm.EngineDriver.In(v), fsm.DoorDocumentPatterns.In(v)...)
 }
@@ -31,7 +23,7 @@ func isSense(v fsm.View) bool {
 // normally overrides session.scope. This applies to Qlik Sense, which allows a user only five sessions, and ties each WebSocket to a
 // token that is fetched from a URL without an app. One session is enough, because Sense's proxy reaches all engines, and usher's
 // load-balancing hook places each app. v must be the application's view.
-func keepsOneSession(v fsm.View) bool { return isSense(v) && levelOf(v) >= levelSenseScope }
+func keepsOneSession(v fsm.View) bool { return isSense(v) && v.FeatureLevel() >= levelSenseScope }
 
 // senseWarning returns a warning for the first application that gives each Qlik Sense app its own session.
 func senseWarning(v fsm.View) []Warning {

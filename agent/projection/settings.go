@@ -399,7 +399,7 @@ func ValidateSettingIn(v fsm.View, key, value string) error {
 		}
 	}
 	// Every door parses these lists itself, and doors below level 11 do not understand days.
-	if c := v.Cluster(); c != nil && c.FeatureLevel < 11 && strings.HasSuffix(key, "_by_document") && limitInDays.MatchString(value) {
+	if v.FeatureLevel() < 11 && strings.HasSuffix(key, "_by_document") && limitInDays.MatchString(value) {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: use hours instead of days until every node is upgraded", key)}
 	}
 	if key != allowNetworks {
@@ -478,11 +478,11 @@ const noticeSettings = "settings"
 func (p *Projection) applySettings(v fsm.View) {
 	rows, applications, providers := v.SettingRows(), v.Applications(), v.Providers()
 	if p.inputs.applied && slices.Equal(rows, p.inputs.settings) && slices.Equal(applications, p.inputs.applications) &&
-		slices.Equal(providers, p.inputs.providers) && levelOf(v) == p.inputs.level &&
+		slices.Equal(providers, p.inputs.providers) && v.FeatureLevel() == p.inputs.level &&
 		slices.Equal(v.Grants(), p.inputs.grants.rows) && slices.Equal(v.SeatGroups(), p.inputs.grants.seats) {
 		return
 	}
-	p.inputs.settings, p.inputs.applications, p.inputs.level, p.inputs.applied = rows, applications, levelOf(v), true
+	p.inputs.settings, p.inputs.applications, p.inputs.level, p.inputs.applied = rows, applications, v.FeatureLevel(), true
 	p.port.Allow(fsm.ClusterAllowNetworks.In(v))
 	p.applyEgress(v)
 	p.applyUser(v) // must be done before the door starts reading a new header or cookie

@@ -161,7 +161,7 @@ func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 		Recorded:   func(id fsm.OccurrenceID) bool { return view.Occurrence(id) != nil },
 		Times:      days.get,
 		Ended:      func(task string) time.Time { return lastEnd(view.Occurrences(task)) },
-		Cancels:    view.Cluster() != nil && view.Cluster().FeatureLevel >= fsm.KindCancelOccurrence.Level(),
+		Cancels:    view.FeatureLevel() >= fsm.KindCancelOccurrence.Level(),
 		Now:        now,
 		Queue:      fsm.SchedulerQueueLimit.In(view),
 		slotLimits: slotLimitsIn(view), Paused: paused, PausedAt: pausedAt,

@@ -127,7 +127,7 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence {
 		return false
 	}
-	if why, since := pauseOfAll(v); pauseHolds(t, o, why != "", since) && v.Cluster().FeatureLevel >= levelPauses {
+	if why, since := pauseOfAll(v); pauseHolds(t, o, why != "", since) && v.FeatureLevel() >= levelPauses {
 		return false
 	}
 	return t.Program == "" || w.cfg.Programs != nil && slices.Contains(w.cfg.Programs(), t.Program)
@@ -424,7 +424,7 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 
 // mayExtend reports whether all nodes respect the extension of a lease.
 func (j *job) mayExtend() bool {
-	return j.cfg.Store.View().Cluster().FeatureLevel >= fsm.KindExtendLease.Level()
+	return j.cfg.Store.View().FeatureLevel() >= fsm.KindExtendLease.Level()
 }
 
 // inEveryQuorum reports whether the job should survive any loss of the quorum, because no other node could take it over then.

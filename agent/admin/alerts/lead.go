@@ -87,7 +87,7 @@ func sightings(s overview.State, reports map[string]report, open map[string]*fsm
 	out := map[string]sighting{}
 	add := func(w api.Warning, witness string) {
 		a := alertOf(w)
-		a.Key, a.Witness = keyOf(w, s.View.Cluster().FeatureLevel, open), witness
+		a.Key, a.Witness = keyOf(w, s.View.FeatureLevel(), open), witness
 		muted := w.Acknowledged != nil || s.View.Silence(w.ID, s.Now) != nil
 		out[a.Key] = sighting{a, (w.Event || w.Code == api.WarnTest) && a.Since != 0, muted}
 	}

@@ -156,7 +156,7 @@ func putProvider(p *planner, name string, in providerEntry) error {
 
 func libraryOf(v fsm.View, l *fsm.Library) any {
 	var keep *api.Duration
-	if v.Cluster().FeatureLevel >= fsm.KindPutExpiringLibrary.Level() { // Even 0 is listed, because a new library has another default.
+	if v.FeatureLevel() >= fsm.KindPutExpiringLibrary.Level() { // Even 0 is listed, because a new library has another default.
 		keep = new(api.Duration(v.Retention(l).KeepDeleted))
 	}
 	return api.LibrarySpec{

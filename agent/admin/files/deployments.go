@@ -50,7 +50,7 @@ func Deployments(v fsm.View, app string, limit int) (out []api.Deployment) {
 func RecordDeployment(c *rest.Call, v fsm.View, r fsm.RecordDeployment) error {
 	all := v.Deployments(r.App)
 	known := len(all) > 0 && r.Keep == 0 && (r.Result == "" || all[0].Result == r.Result || all[0].Result == fsm.DeploymentStarted)
-	if known || v.Cluster().FeatureLevel < fsm.KindRecordDeployment.Level() {
+	if known || v.FeatureLevel() < fsm.KindRecordDeployment.Level() {
 		return nil
 	}
 	r.Node = string(c.Self())

@@ -167,7 +167,7 @@ func (c *Call) Proposal(cmd fsm.Command) (fsm.Proposal, error) {
 	// The actor is part of the ID, so that one caller's key never returns another caller's result.
 	sum := sha256.Sum256([]byte(p.Actor.String() + "\x00" + key))
 	copy(p.ID[:], sum[:])
-	if cluster := v.Cluster(); cluster != nil && cluster.FeatureLevel >= fsm.LevelKeys {
+	if v.FeatureLevel() >= fsm.LevelKeys {
 		p.Known |= fsm.WithKey
 	}
 	return p, nil

@@ -269,7 +269,7 @@ func (a *Autopilot) raiseLevel(ctx context.Context, view fsm.View) (bool, error)
 			level = min(level, n.FeatureLevel)
 		}
 	}
-	if current := view.Cluster().FeatureLevel; level <= current || !a.savedAtLevel(current) {
+	if current := view.FeatureLevel(); level <= current || !a.savedAtLevel(current) {
 		return false, nil
 	}
 	_, err := a.Propose(ctx, &fsm.RaiseFeatureLevel{To: level})
@@ -302,7 +302,7 @@ const mergeEvery = 10 * time.Second
 // change of user.ignore_case or document.ignore_case, or from a version that normalized names less strictly.
 func (a *Autopilot) mergeSeats(ctx context.Context, view fsm.View) (bool, error) {
 	changed := view.LastChange(fsm.InSeats | fsm.InSettings)
-	if view.Cluster().FeatureLevel < fsm.KindMergeSeats.Level() || changed <= a.seatsMerged || a.Now().Sub(a.seatsChecked) < mergeEvery {
+	if view.FeatureLevel() < fsm.KindMergeSeats.Level() || changed <= a.seatsMerged || a.Now().Sub(a.seatsChecked) < mergeEvery {
 		return false, nil
 	}
 	a.seatsChecked = a.Now()

@@ -219,8 +219,7 @@ func (s *Store) stamped(n clockReading) time.Time {
 
 // setsClock reports whether the cluster's feature level allows the SetClock command.
 func (s *Store) setsClock() bool {
-	c := s.View().Cluster()
-	return c != nil && c.FeatureLevel >= fsm.KindSetClock.Level()
+	return s.View().FeatureLevel() >= fsm.KindSetClock.Level()
 }
 
 // Now returns the cluster's time. The leader schedules its work by this time, whatever its own clock shows.

@@ -45,7 +45,7 @@ func (s *Store) steadierVoter(voters []peer.ID) peer.ID {
 		beat, _ := s.pulse.Latest(id)
 		return id == s.cfg.Self || beat.Stalls || s.cfg.Now().Sub(beat.Received) >= stallsHeldFor
 	})
-	if c := s.View().Cluster(); c == nil || c.FeatureLevel < levelStalls || len(steady) <= len(voters)/2 {
+	if s.View().FeatureLevel() < levelStalls || len(steady) <= len(voters)/2 {
 		return ""
 	}
 	return steady[0]

@@ -40,7 +40,7 @@ const (
 
 // Large reports whether a cluster with the given state and number of nodes uses the protocols for large clusters.
 func Large(v fsm.View, nodes int) bool {
-	return nodes >= largeFrom && v.Cluster() != nil && v.Cluster().FeatureLevel >= largeLevel
+	return nodes >= largeFrom && v.FeatureLevel() >= largeLevel
 }
 
 // pace records with which nodes this node has agreed on the slow pace.

@@ -192,7 +192,7 @@ func (c *Certificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
 
 // report records this node's certificate and trusted CAs in the replicated state, unless they are recorded already.
 func (c *Certificate) report(ctx context.Context, v fsm.View) {
-	if v.Cluster().FeatureLevel < fsm.KindReportCredential.Level() {
+	if v.FeatureLevel() < fsm.KindReportCredential.Level() {
 		return
 	}
 	leaf, err := c.Identity.Leaf()

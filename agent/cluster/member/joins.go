@@ -149,7 +149,7 @@ func (j *JoinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time)
 			Next: "set the clock, preferably with NTP, and join again",
 		}
 	}
-	if level := view.Cluster().FeatureLevel; r.FeatureLevel < level {
+	if level := view.FeatureLevel(); r.FeatureLevel < level {
 		return &pki.JoinError{
 			Code:    pki.JoinUpgrade,
 			Message: fmt.Sprintf("the cluster is at feature level %d, but this usher supports only level %d", level, r.FeatureLevel),

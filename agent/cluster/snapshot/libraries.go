@@ -27,7 +27,7 @@ const librariesLevel = 10
 
 // libraries returns the libraries that this node backs up.
 func (s *Saver) libraries(v fsm.View) []*fsm.Library {
-	if s.OpenFile == nil || v.Cluster().FeatureLevel < librariesLevel {
+	if s.OpenFile == nil || v.FeatureLevel() < librariesLevel {
 		return nil
 	}
 	var out []*fsm.Library

@@ -275,7 +275,7 @@ func sameMachine(a, b string) bool {
 
 // followSessions moves named seats to the addresses that their sessions have moved to.
 func (a *Allocator) followSessions(ctx context.Context, v fsm.View, open map[fsm.SessionID]Session) {
-	if c := v.Cluster(); c == nil || c.FeatureLevel < fsm.LevelRoaming || !fsm.LicenseOneMachine.In(v) {
+	if v.FeatureLevel() < fsm.LevelRoaming || !fsm.LicenseOneMachine.In(v) {
 		return
 	}
 	for id, s := range open {

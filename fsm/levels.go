@@ -1,0 +1,70 @@
+package fsm
+
+// FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
+// nodes support it.
+//
+// Levels up to 12 are released and must never change. Level 13 is not released, and all new work shares it. Any change
+// to what Apply decides, including a default, a limit or the text of a rejection, must take effect only if the cluster
+// is at level 13. Otherwise old and new nodes diverge during a rolling upgrade.
+const FeatureLevel = 13
+
+// Each constant is the first feature level that has a feature. laterSpecs lists the levels of settings. A change that only affects
+// what agents send to each other has its constant beside that protocol.
+const (
+	levelRules = 2 // rules, and drains with a state that follows them
+
+	levelAccess = 3 // scoped tokens, rotation of CAs and data keys, sealed settings, and audit rows with addresses and changes
+
+	levelLicense = 4 // licenses and seats
+
+	levelRuns  = 5 // canceled runs, triggers, actions other than reloading, task secrets, and rules for running tasks
+	AuditLevel = 5 // the fields of audit rows last changed; digests of nodes that differ in this value cannot be compared
+
+	levelClock    = 6 // a clock that can be set
+	LevelKeys     = 6 // results are remembered by Idempotency-Key; see WithKey
+	levelWarning  = 6 // acknowledged warnings
+	levelNames    = 6 // arbitrary task names
+	levelSpelling = 6 // seats are merged when the spelling of names changes
+
+	levelLibraries = 7 // libraries
+
+	levelApplications = 8 // applications
+
+	levelSignIn  = 9 // sign-in and grants
+	levelEngines = 9 // draining of single engines, moving of sessions, and placement of tasks
+	levelSilence = 9 // silenced warnings
+	levelPortal  = 9 // the catalogue of documents, and seats for members of groups
+
+	levelAlerts       = 10 // receivers of alerts
+	levelCertificates = 10 // the doors' certificates
+	levelLogArchive   = 10 // archived logs
+	levelTransactions = 10 // transactions
+	levelHomes        = 10 // files with one writer
+	levelRotation     = 10 // replacing the CA revokes join tokens
+	LevelRoaming      = 10 // a named seat can follow its session to another address
+	levelSchedules    = 10 // changing Task.NotWhile restarts the schedule, and a failed run withdraws an earlier success from all-of triggers
+
+	LevelEngineURLs    = 11 // applications can define engines
+	levelAppSecrets    = 11 // secrets of applications
+	levelRecoveryKey   = 11 // the recovery key can be replaced
+	levelSecretRevoked = 11 // replacing the CA turns off cluster.accept_secret
+	levelWholeFolders  = 11 // shop/state and shop/a.csv.bak have the same home as shop, whose engine writes them
+	levelDays          = 11 // a setting's duration may be written in days
+
+	LevelAffinity    = 12 // session.affinity
+	LevelIntranet    = 12 // private CAs, delayed redirects and the console's host
+	LevelPauses      = 12 // people can change the files of a paused home
+	levelRestarts    = 12 // planned restarts and former nodes
+	levelDeployments = 12 // deployments of apps are recorded, and the files that a rollback needs are kept
+	levelHistory     = 12 // deleted files expire, and histories record what a restore to an earlier time needs
+	levelOwnPassword = 12 // users can change their own password
+
+	LevelTrees          = 13 // a new modification time is a change of any file, and runs publish their directories
+	levelKeepApps       = 13 // restarts of the agent alone
+	levelLongLeases     = 13 // a run's lease can be extended
+	levelOneWriterTasks = 13 // a task cannot declare files with one writer; before, each of its runs failed
+	levelServedData     = 13 // a deployment that serves in place of failed ones gets the data of that time too
+)
+
+// FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.
+func (v View) FeatureLevel() uint32 { return levelIn(v.txn) }

@@ -146,7 +146,7 @@ step_race_rest() {
 }
 
 step_upgrade() {
-  local tests='TestRollingUpgrade/16ee411|TestEveryReleaseDecidesLikeThisVersion/16ee411|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d'
+  local tests='TestRollingUpgrade/2cc78eb|TestEveryReleaseDecidesLikeThisVersion/2cc78eb|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d'
   USHER_TESTS=e2e with 'linux checkout' gotest -run "$tests" ./cmd/usher ./fsm
 }
 

@@ -1,0 +1,28 @@
+package fsm
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+// TestLevel14CommandsGiveTheirRecordedResults continues from the end of the log of level 13. Level 14 is not released, so -update
+// rewrites its files.
+//
+// For each change of a decision, send the command before toLevel, where the result must be that of level 13, and again
+// after it.
+func TestLevel14CommandsGiveTheirRecordedResults(t *testing.T) {
+	r := newRecorder(t, filepath.Join("testdata", "level-14"))
+	r.next = 1 << 52 // Start above the command IDs that level 13 has used.
+	r.restore("../level-13/end.snapshot.gz")
+	r.now = r.f.View().At()
+	r.laterSettings(14)
+	r.toLevel(14)
+	r.laterSettings(14)
+	r.snapshot("end.snapshot.gz")
+	if testkit.Updating() {
+		r.keep()
+	}
+	r.compare()
+}

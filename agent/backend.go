@@ -23,6 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node"
@@ -229,7 +230,7 @@ func moveOf(d *session.Departure) *api.Move {
 
 func (b *backend) CloseSession(id string) bool {
 	sid, err := session.ParseID(id)
-	return err == nil && b.door.CloseSession(sid)
+	return err == nil && b.door.CloseSession(sid, ending.Closed)
 }
 
 // MoveSession implements admin.Backend.
@@ -242,7 +243,7 @@ func (b *backend) MoveSession(ctx context.Context, id string, m rpc.SessionMove)
 		out.To, err = b.door.ChooseMove(ctx, sid, m.Among)
 	default:
 		var open door.Interrupted
-		open, err = b.door.MoveSession(ctx, sid, m.Among[0])
+		open, err = b.door.MoveSession(ctx, sid, m.Among[0], ending.Moved)
 		out.To, out.WebSockets, out.Requests = m.Among[0], open.WebSockets, open.Requests
 	}
 	var stays *door.NotMovedError

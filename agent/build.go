@@ -30,6 +30,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/library/logarchive"
@@ -118,7 +119,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 		Apply:    func(ctx context.Context, c fsm.Command) error { _, err := n.Propose(ctx, c); return err },
 		Sessions: func() []seats.Session { return seatedSessions(r.door, n.View()) },
 		Open:     func(id fsm.SessionID) bool { return r.door.HasSession(session.ID(id)) },
-		End:      func(id fsm.SessionID) { r.door.CloseSession(session.ID(id)) },
+		End:      func(id fsm.SessionID) { r.door.CloseSession(session.ID(id), ending.NoPass) },
 		Now:      n.Now, Log: logs.For(n.Log, "seats"), Registerer: a.registry,
 	})
 	r.door, err = door.Open(a.doorConfig(r, usersTLS))

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/restart"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/library/home"
@@ -103,29 +104,29 @@ func (d *drainer) drained(v fsm.View, revision uint64) bool {
 // reconnects.
 const closedTabAfter = resume.Grace
 
-// due returns a function that reports whether the drain must end a session now, or nil if nothing is draining. That is so after the
-// deadline, and for a closed tab of an application that keeps no work without one.
-func (d *drainer) due() func(session.Info) bool {
+// due returns a function that reports whether the drain must end a session now, or nil if nothing is draining, and why. That is so
+// after the deadline, and for a closed tab of an application that keeps no work without one.
+func (d *drainer) due() (func(session.Info) bool, ending.Reason) {
 	v, now := d.View(), d.Now()
 	n, applications := v.Node(d.Self), v.Applications()
 	if planned := v.Restart(d.Self); n == nil || planned != nil && planned.Boot < d.restart.Boot { // the deadline was for the last start
-		return nil
+		return nil, 0
 	}
 	if d.isOverdue(n) {
 		d.restart.NoteDeadline()
-		return func(s session.Info) bool { return !d.keeps(v, s) && !slices.ContainsFunc(s.Documents, d.homes.IsStuck) }
+		return func(s session.Info) bool { return !d.keeps(v, s) && !slices.ContainsFunc(s.Documents, d.homes.IsStuck) }, ending.Drained
 	}
 	tabsOnly := slices.DeleteFunc(slices.Clone(n.Engines), func(name string) bool {
 		draining := n.State == peer.StateDraining || v.EngineWish(peer.MakeEngineID(d.Self, name)).State == peer.StateDraining
 		return !draining || !v.For(fsm.OwnerOf(applications, name)).ApplicationKind().WorkEndsWithTab()
 	})
 	if len(tabsOnly) == 0 {
-		return nil
+		return nil, 0
 	}
 	return func(s session.Info) bool {
 		closed := s.HadSocket && s.WebSockets == 0 && s.InFlight == 0 && now.Sub(s.LastSeen) >= closedTabAfter
 		return closed && slices.Contains(tabsOnly, s.Engine.Name()) && !d.keeps(v, s)
-	}
+	}, ending.TabClosed
 }
 
 // parallelMoves limits how many sessions move at a time after a drain's deadline.
@@ -133,10 +134,10 @@ const parallelMoves = 16
 
 // move tries to move a session to another engine, and logs any failure. It returns true only if the move was refused because the session
 // is already being moved.
-func (d *drainer) move(ctx context.Context, id session.ID) (busy bool) {
+func (d *drainer) move(ctx context.Context, id session.ID, why ending.Reason) (busy bool) {
 	to, err := d.door.ChooseMove(ctx, id, nil)
 	if err == nil {
-		_, err = d.door.MoveSession(ctx, id, to)
+		_, err = d.door.MoveSession(ctx, id, to, why)
 	}
 	if err != nil {
 		d.Log.Info().Str(logs.Session, id.Short()).Err(err).Msg("cannot move a session at the drain's deadline")
@@ -148,7 +149,7 @@ func (d *drainer) move(ctx context.Context, id session.ID) (busy bool) {
 // enforceDeadline closes the sessions that are due. Their users' next requests open sessions on other nodes.
 // Sessions that can take their state along are moved instead.
 func (d *drainer) enforceDeadline(ctx context.Context) {
-	due := d.due()
+	due, why := d.due()
 	if due == nil {
 		return
 	}
@@ -160,20 +161,20 @@ func (d *drainer) enforceDeadline(ctx context.Context) {
 		for _, s := range some {
 			if state := d.door.SessionState(s); state != nil && state.Save != api.StateUnsupported {
 				moves.Go(func() {
-					if d.move(ctx, s.ID) {
+					if d.move(ctx, s.ID, why) {
 						busy.Store(s.ID, nil)
 					}
 				})
 			}
 		}
 		moves.Wait()
-		if due = d.due(); ctx.Err() != nil || due == nil {
+		if due, why = d.due(); ctx.Err() != nil || due == nil {
 			return
 		}
 	}
 	ended := 0
 	for _, s := range d.sessions(due) {
-		if _, moving := busy.Load(s.ID); !moving && d.door.CloseSession(s.ID) {
+		if _, moving := busy.Load(s.ID); !moving && d.door.CloseSession(s.ID, why) {
 			ended++
 		}
 	}

@@ -192,7 +192,7 @@ func (a *Agent) openWorkloads(ctx context.Context) (err error) {
 	n, cfg, o := a.node, a.cfg, a.opts
 	a.egress = egress.New(o.Network)
 	a.engines = local.NewSet(local.Options{
-		Node: n, Network: o.Network, Dial: a.egress.DialContext, ReloadDelay: o.ReloadDelay, Registerer: a.registry, Processes: o.Processes,
+		Node: n, Network: o.Network, Dial: a.egress.DialKnown, ReloadDelay: o.ReloadDelay, Registerer: a.registry, Processes: o.Processes,
 		Demo:         o.Demo,
 		OwnAddresses: a.ownAddresses, LibraryFolder: libraryFolder,
 	})

@@ -60,19 +60,18 @@ var specs = []Spec{
 	{"door.websocket_idle_warning", TypeDuration, "0s", 0, hr, nil,
 		"Log and count an idle WebSocket this long before door.websocket_idle closes it. 0s disables this."},
 	{"door.websocket_ping", TypeDuration, "20s", sec, 10 * minute, nil,
-		"Interval between pings on users' WebSockets. A connection is closed if it is silent for three intervals, and at least for " +
-			"one minute and for door.head_timeout."},
+		"Interval between pings on users' WebSockets. They keep idle connections open, and clients need not respond."},
 	{"egress.allow_networks", TypeNetworks, "", 0, 2 * kib, nil,
 		"Link-local and cloud metadata networks that usher may connect to, for example to reach engines or JWT keys. Such addresses " +
 			"are otherwise blocked."},
 	{"engine.circuit_failures", TypeInt, "5", 0, 1000, nil,
-		"An engine gets no new sessions after it fails to respond to this many consecutive requests from more than one session. 0 " +
-			"disables this circuit breaker."},
+		"An engine gets no new sessions after it fails to respond to this many consecutive requests, unless one client or path is at " +
+			"fault. 0 disables this circuit breaker."},
 	{"engine.circuit_pause", TypeDuration, "5s", 100 * ms, 10 * minute, nil,
 		"How long the circuit breaker waits before one request tries the engine again. The pause doubles after each failure, up to " +
 			"one minute."},
 	{"engine.fail_after", TypeDuration, "5s", 0, 5 * minute, nil,
-		"How long an engine must be dead before its sessions move to another engine."},
+		"How long an engine must be dead before its sessions move to another engine. Their requests wait meanwhile."},
 	{"engine.health_failures", TypeInt, "3", 1, 100, nil, "Number of consecutive failed health probes after which an engine is unhealthy."},
 	{"engine.health_interval", TypeDuration, "2s", 100 * ms, 5 * minute, nil, "Interval between health probes."},
 	{"engine.health_passes", TypeInt, "2", 1, 100, nil,

@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -448,7 +449,7 @@ func (m *affinityModel) closeSession() {
 	nd := c.on
 	for _, s := range nd.door.Sessions(func(s session.Info) bool { return m.holders[s.ID.Short()] == c.name }) {
 		m.note("%s is closed", c.name)
-		nd.door.CloseSession(s.ID)
+		nd.door.CloseSession(s.ID, ending.Closed)
 		c.on = nil
 	}
 }

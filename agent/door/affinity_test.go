@@ -12,12 +12,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -133,7 +135,7 @@ func TestReturningUserGetsFormerEngineOnlyIfItMayServeThem(t *testing.T) {
 		}}, false},
 		"after an operator has closed the session": {steps{func(_ *testCluster, nd *node, _ *visitor) {
 			for _, open := range nd.door.Sessions(nil) {
-				nd.door.CloseSession(open.ID)
+				nd.door.CloseSession(open.ID, ending.Closed)
 			}
 		}}, false},
 	} {
@@ -493,6 +495,7 @@ func TestKnownKeyCostsNoQuery(t *testing.T) {
 	affinityBubble(t, 3, func(s *testCluster) {
 		v := &visitor{key: "k", program: true}
 		s.settleOn(v, s.nodes[1])
+		synctest.Wait() // A query may still be on its way to a node whose response was not needed.
 		var queries atomic.Int32
 		count := agentsFunc(func(inner http.Handler, w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == peers.QueryPath {

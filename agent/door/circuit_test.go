@@ -39,14 +39,15 @@ func (s *testCluster) only(nd *node) {
 	}
 }
 
-// severalAt opens n sessions on a node's engine through a door.
+// severalAt opens n sessions of different clients on a node's engine through a door.
 func (s *testCluster) severalAt(at, nd *node, n int) []*browser {
 	s.t.Helper()
 	s.only(nd)
 	defer s.only(nil)
 	var out []*browser
 	for range n {
-		b := s.browser()
+		s.clients++
+		b := s.browserAt(s.net.Host(fmt.Sprint("client", s.clients), fmt.Sprint("10.9.1.", s.clients)))
 		b.ok(at, "/")
 		b.ok(at, "/") // now the door has cached the cookie for this connection
 		out = append(out, b)
@@ -75,6 +76,18 @@ func hang(_ http.ResponseWriter, r *http.Request) {
 }
 
 func drop(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+
+// failOn returns a handler that passes the paths with a prefix to fail, and serves all others.
+func failOn(prefix string, fail http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, prefix) {
+			fail(w, r)
+		}
+	}
+}
+
+// work returns a different path for each number.
+func work(i int) string { return fmt.Sprint("/work/", i) }
 
 // onEveryPath runs f for each combination of fast or slow path and local or remote engine.
 func onEveryPath(t *testing.T, f func(s *testCluster, at, owner *node)) {
@@ -107,7 +120,7 @@ func TestCircuitOfHangingEngineOpensAndRecovers(t *testing.T) {
 		owner.engine.on(hang)
 		seen := owner.engine.requests()
 		for i := range 5 {
-			if a, err := bs[i%2].do(at, http.MethodPost, "/work", "x"); err != nil || a.status != http.StatusGatewayTimeout {
+			if a, err := bs[i%2].do(at, http.MethodPost, work(i), "x"); err != nil || a.status != http.StatusGatewayTimeout {
 				t.Fatalf("request %d: %d %s, %v, want 504", i, a.status, a.code, err)
 			}
 		}
@@ -172,7 +185,7 @@ func TestEngineThatDropsConnectionsKeepsSessionsButGetsNoNewOnes(t *testing.T) {
 		owner.engine.on(drop)
 		seen := owner.engine.requests()
 		for i := range 7 {
-			if a, err := bs[i%2].do(at, http.MethodPost, "/work", "x"); err != nil || a.status != http.StatusBadGateway ||
+			if a, err := bs[i%2].do(at, http.MethodPost, work(i), "x"); err != nil || a.status != http.StatusBadGateway ||
 				a.code != "connection_lost" {
 				t.Fatalf("request %d: %d %s, %v, want 502 connection_lost", i, a.status, a.code, err)
 			}
@@ -195,6 +208,46 @@ func TestEngineThatDropsConnectionsKeepsSessionsButGetsNoNewOnes(t *testing.T) {
 	})
 }
 
+// All new users may share an address, and ask for the same page. The agent's own request then shows that the engine is at fault.
+func TestEngineThatFailsEverythingIsAvoidedEvenWithOneClientAndPath(t *testing.T) {
+	for _, fail := range []http.HandlerFunc{drop, hang} {
+		onEveryPath(t, func(s *testCluster, at, owner *node) {
+			b := s.severalAt(at, owner, 1)[0]
+			defer b.closeConnections()
+			owner.engine.on(fail)
+			for range 5 {
+				_, _ = b.do(at, http.MethodPost, "/", "x")
+			}
+			time.Sleep(4 * time.Second) // for the timeout of that request
+			if st := owner.circuit(); st.State != circuit.Open {
+				t.Fatalf("the circuit = %+v, want it open", st)
+			}
+			newcomers(s, at, owner)
+		})
+	}
+}
+
+func TestPathThatCrashesDoesNotKeepARecoveredEngineOutOfService(t *testing.T) {
+	bubble(t, 1, func(s *testCluster) {
+		nd := s.nodes[0]
+		bs := s.severalAt(nd, nd, 2)
+		nd.engine.on(drop)
+		for i := range 5 {
+			_, _ = bs[i%2].do(nd, http.MethodPost, work(i), "x")
+			bs[i%2].closeConnections()
+		}
+		nd.engine.on(failOn("/work", drop))
+		time.Sleep(nd.circuit().Wait)
+		b := s.browser()
+		defer b.closeConnections()
+		_, _ = b.do(nd, http.MethodPost, "/work", "x")
+		synctest.Wait()
+		if st := nd.circuit(); st.State != circuit.Closed || st.Opens != 2 {
+			t.Errorf("the circuit after a probe for that path = %+v, want it reopened once and then closed", st)
+		}
+	})
+}
+
 func TestCircuitCountsOnlyConsecutiveFailures(t *testing.T) {
 	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -202,7 +255,7 @@ func TestCircuitCountsOnlyConsecutiveFailures(t *testing.T) {
 		for range 3 {
 			owner.engine.on(drop)
 			for i := range 4 {
-				if a, err := bs[i%2].do(at, http.MethodPost, "/work", "x"); err != nil || a.status != http.StatusBadGateway {
+				if a, err := bs[i%2].do(at, http.MethodPost, work(i), "x"); err != nil || a.status != http.StatusBadGateway {
 					t.Fatalf("POST to a failing engine = %d %s, %v; want 502", a.status, a.code, err)
 				}
 			}
@@ -226,7 +279,7 @@ func TestOpenCircuitRefusesNewSessions(t *testing.T) {
 		bs := s.severalAt(nd, nd, 2)
 		nd.engine.on(hang)
 		for i := range 5 {
-			bs[i%2].get(nd, "/")
+			bs[i%2].get(nd, work(i))
 			bs[i%2].closeConnections()
 		}
 		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); a.OK || a.Reason != placement.CircuitOpen {
@@ -254,7 +307,7 @@ func TestHalfOpenCircuitAllowsOneProbe(t *testing.T) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
 		for i := range 5 {
-			bs[i%2].get(at, "/")
+			bs[i%2].get(at, work(i))
 		}
 		time.Sleep(owner.circuit().Wait)
 		if st := owner.circuit(); st.State != circuit.HalfOpen {
@@ -288,8 +341,14 @@ func TestCircuitIgnoresErrorResponsesAndClientFaults(t *testing.T) {
 		handle http.HandlerFunc
 		send   func(s *testCluster, at *node, bs []*browser, i int)
 	}{
-		"one session alone": {drop, func(_ *testCluster, at *node, bs []*browser, _ int) { _, _ = bs[0].do(at, http.MethodPost, "/", "x") }},
-		"answers of 503":    {fail, func(_ *testCluster, at *node, bs []*browser, i int) { bs[i%2].get(at, "/") }},
+		"one client alone": {failOn("/work", drop), func(_ *testCluster, at *node, bs []*browser, i int) {
+			_, _ = bs[0].do(at, http.MethodPost, work(i), "x")
+		}},
+		"one path that crashes": {failOn("/work", drop), func(_ *testCluster, at *node, bs []*browser, i int) {
+			_, _ = bs[i%2].do(at, http.MethodPost, fmt.Sprint("/work?n=", i), "x")
+		}},
+		"one path that hangs": {failOn("/work", hang), func(_ *testCluster, at *node, bs []*browser, i int) { bs[i%2].get(at, "/work") }},
+		"answers of 503":      {fail, func(_ *testCluster, at *node, bs []*browser, i int) { bs[i%2].get(at, "/") }},
 		"clients that leave": {hang, func(_ *testCluster, at *node, bs []*browser, i int) {
 			ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 			defer cancel()
@@ -333,11 +392,11 @@ func TestCircuitIsResetWhenEngineDies(t *testing.T) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
 		for i := range 5 {
-			bs[i%2].get(at, "/")
+			bs[i%2].get(at, work(i))
 		}
 		owner.engine.die()
-		if a := bs[0].get(at, "/"); a.code != "engine_dead" {
-			t.Errorf("GET of a dead engine = %d %s, want engine_dead", a.status, a.code)
+		if a := bs[0].ok(at, "/"); a.seen.Engine == owner.name {
+			t.Error("the session of a dead engine stayed, want it moved")
 		}
 		owner.engine.on(nil)
 		owner.engine.start(t)
@@ -356,7 +415,7 @@ func TestClientKeyAvoidsEngineWithOpenCircuit(t *testing.T) {
 		bs := s.severalAt(at, owner, 2)
 		owner.engine.on(hang)
 		for i := range 5 {
-			bs[i%2].get(at, "/")
+			bs[i%2].get(at, work(i))
 		}
 		s.change(func(set *Settings) { set.Session.ClientKeyHeader = "X-Key" })
 		for i := range 8 {

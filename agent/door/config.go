@@ -99,7 +99,8 @@ type Config struct {
 	Homes Homes          // may be nil
 	// Member, if set, receives a user's groups. The user's request waits for it.
 	Member func(context.Context, signin.Membership) error
-	// Record, if set, receives an audit record when a user signs in, opens a document or is refused. It must not block.
+	// Record, if set, receives an audit record when a user signs in, opens a document, is refused or loses something open. It must
+	// not block.
 	Record  func(audit.Record)
 	Portal  *PortalSource // required if Settings.Portal is set
 	Private []string      // path prefixes that are never forwarded, in addition to /.well-known/usher/

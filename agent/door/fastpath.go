@@ -75,6 +75,7 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 	x := d.newFastPath(c, r)
 	defer x.free()
 	x.binding, x.node = b, b.Engine.Node()
+	d.noteToken(r, b.Session, x.node)
 	if r.set.ShowNode {
 		// Look the name up now, because the node may be removed from the cluster before the response arrives.
 		x.nodeName = d.nodeName(x.node)

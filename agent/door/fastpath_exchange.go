@@ -61,14 +61,14 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 		x.c.Detach(0)
 		done := x.failed(w, err, true)
 		if f := x.failure; f != nil {
-			x.recordOutcome(f.Outcome())
+			x.recordOutcome(f.Outcome(), x.r.source())
 			if x.row != nil {
 				x.d.reportEngine(x.engine.ID, f.Err)
 			}
 		}
 		return done
 	}
-	x.recordOutcome(circuit.Answered)
+	x.recordOutcome(circuit.Answered, circuit.Source{})
 	// Only another agent may refuse a request, so the same response from a local engine is not treated as a refusal.
 	if x.row == nil && refuses(resp) {
 		return x.refused(w, resp)
@@ -78,10 +78,10 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 }
 
 // recordOutcome reports the outcome to the circuit breaker if the engine is local.
-func (x *fastPath) recordOutcome(out circuit.Outcome) {
+func (x *fastPath) recordOutcome(out circuit.Outcome, who circuit.Source) {
 	if x.row != nil {
 		x.replied = out == circuit.Answered
-		x.d.owner.RecordOutcome(x.engine, x.permit, x.row.ID, out)
+		x.d.owner.RecordOutcome(x.engine, x.permit, who, out)
 	}
 }
 
@@ -239,8 +239,7 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 		if upstream.EventStream(x.r.Method, kind) {
 			w.Streams()
 			if x.r.conn.agent == "" {
-				stream = x.r.admit(x.binding.Engine.Name(), w.Cut)
-				x.d.admissions.add(stream)
+				stream = x.d.openStream(x.r, x.party(), w.Cut)
 			}
 		}
 	}
@@ -248,13 +247,13 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 	b := x.appendResponseHead(x.out[:0], resp)
 	x.out = x.appendFraming(b, resp, form)
 	err := x.copy(w, form)
-	x.d.admissions.remove(stream)
 	if !x.c.Detach(serve.Ticks(x.r.set.Traffic.BodyIdle)) && err == nil {
 		err = errCutShort
 	}
 	if x.c.Late() {
 		err = x.late()
 	}
+	x.d.closeStream(stream, err) // before w is released, because the stream may cut it until then
 	// Release the upstream connection before writing the last bytes, because the client may be slow.
 	if err == nil && keep && len(w.Reader().Buffered()) == 0 {
 		w.Return()

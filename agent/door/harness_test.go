@@ -45,6 +45,8 @@ type testCluster struct {
 	nodes []*node
 	keys  []Key
 
+	clients int // the number of hosts that severalAt has created
+
 	mu           sync.Mutex
 	settings     *Settings
 	narrow       func(balancer.FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none

@@ -21,6 +21,7 @@ type metrics struct {
 	placements      *prometheus.CounterVec // by result
 	ruledOut        *ruleCounters
 	failures        *prometheus.CounterVec // by kind
+	endings         *prometheus.CounterVec // by reason and kind
 	moves           prometheus.Counter
 	relays          prometheus.Counter
 	arbiterFailures prometheus.Counter
@@ -69,6 +70,9 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		},
 		failures: vec("upstream_errors_total", "Failed attempts to forward a request, by kind.", "kind"),
 		moves:    counter("moves_total", "Sessions that moved: their engine or node was lost, or an operator moved them."),
+		endings: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "usher_door_endings_total", Help: "What the door has ended, by reason and kind (session, move, websocket, stream).",
+		}, []string{"reason", "kind"}),
 		silent: vec("silent_agents_total",
 			"Agents that did not respond for node.fail_after (unheard: another agent can reach it; gone: it cannot).", "standing"),
 		relays: counter("relays_total", "Requests sent to their owner through another agent."),
@@ -95,7 +99,7 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 	}, func() float64 { return float64(d.conns.Count()) })
 	all := []prometheus.Collector{
 		m.requests, m.refused, m.placements, m.ruledOut.CounterVec, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
-		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections, m.arbiterFailures,
+		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections, m.arbiterFailures, m.endings,
 	}
 	for _, c := range append(all, d.recovery.Collectors()...) {
 		if err := reg.Register(c); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -71,7 +72,7 @@ func (d *Door) ChooseMove(ctx context.Context, id session.ID, among []peer.Engin
 // MoveSession moves a local session to another engine, which opens it before anything is closed here. The session's WebSockets and
 // event streams are ended so that the browser reconnects, and other requests get closeTimeout to finish. Both the old and the new
 // cookie then lead to the new engine. If the session has a state, its connections are closed first, so that the state is final.
-func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID) (Interrupted, error) {
+func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID, why ending.Reason) (Interrupted, error) {
 	attempt := session.MoveAttempt(d.attempts.Add(1))
 	if _, another := d.moving.LoadOrStore(id, attempt); another {
 		return Interrupted{}, &NotMovedError{Text: "the session is already being moved", Busy: true}
@@ -91,7 +92,7 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 	}
 	// Depart may close the session's WebSockets, so count them first.
 	before, _ := d.owner.Lookup(id)
-	release, err := d.recovery.Depart(ctx, r, to.Node())
+	release, err := d.recovery.Depart(ctx, r, to.Node(), why)
 	defer release()
 	if err != nil {
 		return Interrupted{}, notMoved("%s", err)
@@ -104,12 +105,14 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 		}
 		return Interrupted{}, notMoved("%s", d.balancer.DescribeRefusal(to, f))
 	}
-	open, requests, ok := d.owner.HandOver(r, to)
+	open, requests, ok := d.owner.HandOver(r, to, why)
 	if !ok {
 		_ = d.endAt(ctx, to.Node(), []session.ID{id}, false) // on failure, the session expires there when it is idle
 		return Interrupted{}, &NotMovedError{Text: "the session ended during the move", Gone: true}
 	}
-	d.recordMove(balancer.Binding{Session: id, Engine: r.Engine.ID}, balancer.Binding{Engine: to}, session.MovedOnRequest)
+	from := session.Ending{Party: *c.Party(d.cfg.Self), What: session.EndedByMove, Why: why, Quiet: !before.HadSocket && requests == 0}
+	from.Engine = r.Engine.ID
+	d.recordMove(from, to, session.MovedOnRequest)
 	return Interrupted{max(open, before.WebSockets), requests}, nil
 }
 

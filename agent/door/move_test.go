@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -32,7 +33,7 @@ func (s *testCluster) moveOnRequest(from *node, among ...*node) (peer.EngineID, 
 	id := from.door.Sessions(nil)[0].ID
 	to, err := from.door.ChooseMove(context.Background(), id, engines)
 	if err == nil {
-		_, err = from.door.MoveSession(context.Background(), id, to)
+		_, err = from.door.MoveSession(context.Background(), id, to, ending.Moved)
 	}
 	return to, err
 }
@@ -73,7 +74,7 @@ func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 			if err != nil || to == owner.engine.id {
 				t.Fatalf("moved to %q: %v, want another engine", to, err)
 			}
-			if code := <-ws.code; code != session.CloseServiceRestart {
+			if code := <-ws.code; code != closeServiceRestart {
 				t.Errorf("the WebSocket was closed with %d, want 1012", code)
 			}
 			// Both cookies lead to the new engine through every door.
@@ -184,7 +185,7 @@ func TestOnlyOneConcurrentMoveSucceeds(t *testing.T) {
 			var moved []string
 			for _, to := range s.others(owner) {
 				wait.Go(func() {
-					if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id); err == nil {
+					if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id, ending.Moved); err == nil {
 						mu.Lock()
 						defer mu.Unlock()
 						moved = append(moved, to.name)
@@ -199,7 +200,7 @@ func TestOnlyOneConcurrentMoveSucceeds(t *testing.T) {
 			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != moved[0] {
 				t.Errorf("the user comes to %s, want %s", a.seen.Engine, moved[0])
 			}
-			s.named(moved[0]).door.CloseSession(id)
+			s.named(moved[0]).door.CloseSession(id, ending.Closed)
 			b.closeConnections()
 		}
 	})
@@ -228,7 +229,7 @@ func TestOldCookieFindsSessionAfterManyMoves(t *testing.T) {
 		if got := s.owners(id); !slices.Equal(got, []string{at.name}) {
 			t.Errorf("the session is on %v, want %s", got, at.name)
 		}
-		at.door.CloseSession(id)
+		at.door.CloseSession(id, ending.Closed)
 		if a := old.ok(s.nodes[0], "/"); strings.HasPrefix(id.String(), a.seen.Header.Get(fieldSession)) || len(s.owners(id)) > 0 {
 			t.Errorf("after the session ended the engine saw %+v, want a new session", a.seen)
 		}
@@ -253,7 +254,7 @@ func TestSessionStaysIfMoveTargetIsUnreachable(t *testing.T) {
 				to := s.others(owner)[1]
 				id := owner.door.Sessions(nil)[0].ID
 				happens(s, owner, to)
-				if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id); err == nil {
+				if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id, ending.Moved); err == nil {
 					t.Fatal("MoveSession succeeded, want an error")
 				}
 				if a := b.ok(s.others(to)[0], "/"); a.seen.Engine != owner.name {
@@ -264,7 +265,7 @@ func TestSessionStaysIfMoveTargetIsUnreachable(t *testing.T) {
 				if got := s.owners(id); !slices.Equal(got, []string{owner.name}) {
 					t.Errorf("the session is on %v, want %s", got, owner.name)
 				}
-				if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id); err != nil {
+				if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id, ending.Moved); err != nil {
 					t.Errorf("MoveSession after the network recovered = %v, want nil", err)
 				}
 			})
@@ -309,7 +310,7 @@ func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
 				case a != b && rng.IntN(12) == 0:
 					s.net.Break(a.host, b.host)
 				case a != u.at && rng.IntN(4) == 0:
-					if _, err := u.at.door.MoveSession(context.Background(), u.id, a.engine.id); err == nil {
+					if _, err := u.at.door.MoveSession(context.Background(), u.id, a.engine.id, ending.Moved); err == nil {
 						u.at = a
 						moved++
 					}
@@ -373,7 +374,7 @@ func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 			}
 		}
 		everywhere(owner)
-		if _, err := owner.door.MoveSession(context.Background(), c.Session, first.engine.id); err != nil {
+		if _, err := owner.door.MoveSession(context.Background(), c.Session, first.engine.id, ending.Moved); err != nil {
 			t.Fatal(err)
 		}
 		everywhere(first)
@@ -456,11 +457,11 @@ func TestSessionMovesBetweenEnginesOfOneNode(t *testing.T) {
 		owner.engine.on(nil)
 		was := owner.door.Sessions(nil)[0]
 		other := peer.MakeEngineID(owner.id, map[string]string{"one": "two", "two": "one"}[was.Engine.Name()])
-		open, err := owner.door.MoveSession(context.Background(), was.ID, other)
+		open, err := owner.door.MoveSession(context.Background(), was.ID, other, ending.Moved)
 		if err != nil || open.WebSockets != 1 {
 			t.Fatalf("MoveSession = %+v, %v; want one interrupted WebSocket", open, err)
 		}
-		if code := <-ws.code; code != session.CloseServiceRestart {
+		if code := <-ws.code; code != closeServiceRestart {
 			t.Errorf("the WebSocket was closed with %d, want 1012", code)
 		}
 		for _, who := range []*browser{old, b, old.late()} {

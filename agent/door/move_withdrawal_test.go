@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -54,7 +55,7 @@ func (s *testCluster) moveIntoACut(from, to *node, patience time.Duration, cut f
 	cut()
 	defer time.AfterFunc(patience, cancel).Stop()
 	id := from.door.Sessions(nil)[0].ID
-	if _, err := from.door.MoveSession(ctx, id, to.engine.id); err == nil {
+	if _, err := from.door.MoveSession(ctx, id, to.engine.id, ending.Moved); err == nil {
 		s.t.Fatal("MoveSession succeeded during the partition, want an error")
 	}
 	return id

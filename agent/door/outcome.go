@@ -7,7 +7,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/logs"
-	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -103,6 +102,7 @@ func (d *Door) recordBroken(p *reply, engine peer.EngineID, err error) {
 	if err == nil {
 		return
 	}
+	p.cause = err
 	kind := "answer_cut"
 	var c *clientError
 	if errors.As(err, &c) || p.r.Context().Err() != nil {
@@ -130,12 +130,13 @@ func (d *Door) recordTruncated(engine peer.EngineID, kind string, err error) {
 	d.log.Debug().Str(logs.Engine, string(engine)).Str("kind", kind).Str("setting", exceededTimeout(err)).Err(err).Msg("response truncated")
 }
 
-// recordMove counts and logs a session's move to another engine.
-func (d *Door) recordMove(from, to balancer.Binding, why placement.Reason) {
+// recordMove counts, logs and reports a session's move to another engine.
+func (d *Door) recordMove(from session.Ending, to peer.EngineID, why placement.Reason) {
+	d.reportEnding(from)
 	d.metrics.moves.Inc()
 	d.metrics.total.moves.Add(1)
 	d.log.Info().Str(logs.Session, from.Session.Short()).Str(fieldLogFrom, string(from.Engine)).
-		Str(logs.Engine, string(to.Engine)).Str("reason", string(why)).Msg("session moves")
+		Str(logs.Engine, string(to)).Str("reason", string(why)).Msg("session moves")
 }
 
 // Names of the timeout settings that end an idle request.

@@ -13,7 +13,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/peers"
-	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -374,7 +373,7 @@ func TestWebSocketClosesWhenOwnerGoesSilent(t *testing.T) {
 		}
 		s.net.Isolate(owner.host)
 		began := time.Now()
-		if code := <-ws.code; code != session.CloseServiceRestart {
+		if code := <-ws.code; code != closeServiceRestart {
 			t.Errorf("close code %d, want 1012", code)
 		}
 		within(t, began, time.Second, 1500*time.Millisecond)
@@ -395,7 +394,7 @@ func TestWebSocketOnBrokenLinkClosesAfterGracePeriodAndIsRelayed(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		s.net.Cut(s.nodes[0].host, owner.host)
 		began := time.Now()
-		if code := <-first.code; code != session.CloseServiceRestart {
+		if code := <-first.code; code != closeServiceRestart {
 			t.Errorf("close code %d, want 1012", code)
 		}
 		within(t, began, 30*time.Second, 32*time.Second)
@@ -450,7 +449,7 @@ func TestLateProbeResponseDoesNotCloseActiveWebSocket(t *testing.T) {
 		for {
 			select {
 			case code := <-ws.code:
-				if code != session.CloseServiceRestart {
+				if code != closeServiceRestart {
 					t.Errorf("close code %d, want 1012", code)
 				}
 				within(t, began, 1500*time.Millisecond, 2500*time.Millisecond)
@@ -506,7 +505,7 @@ func TestSilenceIsTimedFromOwnersLastByte(t *testing.T) {
 			time.Sleep(phase)
 			s.net.Isolate(owner.host)
 			began := time.Now()
-			if code := <-ws.code; code != session.CloseServiceRestart {
+			if code := <-ws.code; code != closeServiceRestart {
 				t.Errorf("close code %d, want 1012", code)
 			}
 			within(t, began, 700*time.Millisecond, 1500*time.Millisecond)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -40,7 +41,7 @@ func TestEngineReportedFullIsStillQueried(t *testing.T) {
 			t.Errorf("a new user of full engines gets %d %q, want 503 with 3 full and Retry-After", a.status, a.body)
 		}
 		for i, nd := range s.nodes {
-			nd.door.CloseSession(nd.door.Sessions(nil)[0].ID)
+			nd.door.CloseSession(nd.door.Sessions(nil)[0].ID, ending.Closed)
 			if a := open(s.nodes[(i+1)%3]); a.status != http.StatusOK || len(nd.door.Sessions(nil)) != 1 {
 				t.Errorf("a session of %s ended, and a newcomer gets %d %s, want the free slot", nd.name, a.status, a.code)
 			}

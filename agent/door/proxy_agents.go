@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/recovery"
@@ -70,6 +71,8 @@ func (d *Door) serveAgent(req *request, fastFailure *session.Failure) http.Handl
 			})
 		case r.URL.Path == endPath:
 			serveControl(p, d.serveEnd)
+		case r.URL.Path == renewPath:
+			serveControl(p, d.serveRenew)
 		case r.URL.Path == recovery.KeepPath:
 			serveControl(p, d.recovery.ServeKeep)
 		case r.URL.Path == recovery.FindPath:
@@ -167,7 +170,8 @@ func (d *Door) relay(p *reply) *session.Failure {
 		defer resp.Pinned.Close()
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
-		d.recordBroken(p, engine, d.tunnel(p, resp, 0, node, &proxiedWebSocket{engine: engine, document: document}))
+		c, _ := p.req.claim.claim(p.req.conn.agent) // The owner has accepted the claim.
+		d.recordBroken(p, engine, d.tunnel(p, resp, 0, node, &proxiedWebSocket{of: c.Party(node)}))
 		return nil
 	}
 	d.recordBroken(p, engine, p.sendResponse(resp))
@@ -221,7 +225,7 @@ func serveControl[In, Out any](p *reply, f func(In) (Out, error)) {
 
 type endRequest struct {
 	Sessions []string `json:"sessions"`
-	SignOut  bool     `json:"sign_out,omitempty"` // see session.Owner.SignOut
+	SignOut  bool     `json:"sign_out,omitempty"` // the user has signed out, rather than left
 }
 
 type endResponse struct {
@@ -237,12 +241,16 @@ func (d *Door) serveEnd(q endRequest) (endResponse, error) {
 	if len(q.Sessions) > maxEnds {
 		return a, errors.New("too many sessions in one call")
 	}
+	why := ending.Left
+	if q.SignOut {
+		why = ending.SignedOut
+	}
 	for _, s := range q.Sessions {
 		id, err := session.ParseID(s)
 		if err != nil {
 			return a, err
 		}
-		if q.SignOut && d.owner.SignOut(id) || !q.SignOut && d.owner.End(id) {
+		if d.owner.End(id, why) {
 			a.Ended++
 		}
 	}
@@ -267,6 +275,7 @@ func (d *Door) endAt(ctx context.Context, node peer.ID, ids []session.ID, signOu
 
 // Paths of the control calls between agents. Users cannot reach them, because the door refuses all paths under peers.PathPrefix.
 const (
-	endPath  = peers.PathPrefix + "/end"
-	takePath = peers.PathPrefix + "/take"
+	endPath   = peers.PathPrefix + "/end"
+	renewPath = peers.PathPrefix + "/renew"
+	takePath  = peers.PathPrefix + "/take"
 )

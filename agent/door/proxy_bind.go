@@ -127,7 +127,8 @@ func (x *exchange) relocate(
 		// Ignore this request's cancellation, because the session's other requests wait for the same placement.
 		to, pr := x.d.balancer.Place(context.WithoutCancel(ctx), w)
 		if pr == nil {
-			x.d.recordMove(b, to, w.Left.Why)
+			from := session.Ending{Party: *x.party(), What: session.EndedByMove, Why: why.Ending()}
+			x.d.recordMove(from, to.Engine, w.Left.Why)
 		}
 		return to, pr
 	})

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/door/ending"
 )
 
 const (
@@ -244,7 +246,7 @@ func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 		visit("/doc/earlier/", "2", "after the upgrade")
 		visit("/doc/a/", "1", "at first")
 		for _, open := range nd.door.Sessions(nil) {
-			nd.door.CloseSession(open.ID)
+			nd.door.CloseSession(open.ID, ending.Closed)
 		}
 		visit("/doc/b/", "1", "in another app")
 		visit("/doc/a/", "2", "in a new session")

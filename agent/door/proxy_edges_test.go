@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/wiretest"
@@ -208,7 +209,9 @@ func TestIdleStreamTimeoutIsLoggedWithItsSetting(t *testing.T) {
 // A response without a length may never end. It delays neither a stop nor the end of its session for long, and a drain waits for it.
 func TestOpenEndedResponseEndsWithSessionOrShutdown(t *testing.T) {
 	for name, end := range map[string]func(s *testCluster, at, owner *node){
-		"session closed":    func(_ *testCluster, _, owner *node) { owner.door.CloseSession(owner.door.Sessions(nil)[0].ID) },
+		"session closed": func(_ *testCluster, _, owner *node) {
+			owner.door.CloseSession(owner.door.Sessions(nil)[0].ID, ending.Closed)
+		},
 		"session too old":   func(s *testCluster, _, _ *node) { s.change(func(c *Settings) { c.Session.MaxLife = time.Second }) },
 		"user's door stops": func(_ *testCluster, at, _ *node) { go func() { _ = at.door.Shutdown(context.Background()) }() },
 		"owner stops":       func(_ *testCluster, _, owner *node) { go func() { _ = owner.door.Shutdown(context.Background()) }() },

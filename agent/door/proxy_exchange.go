@@ -97,7 +97,7 @@ func (d *Door) serveUser(req *request, fastFailure *session.Failure) http.Handle
 			if g.user, g.began = true, req.began; req.logged(x.reply.status, false) {
 				g.line = req.accessLine(x.engine, x.session)
 			}
-			g.warn, g.admission = x.idleWarning(), req.admit(x.engine.Name(), nil)
+			g.warn, g.admission = x.idleWarning(), req.admit(g.of)
 		}
 		x.run(fastFailure)
 		if p := x.reply; !p.handedOver {
@@ -271,7 +271,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 	defer done()
 	if x.r.Method == http.MethodGet { // only GET requests get event streams
 		ctx, x.cancel = context.WithCancel(ctx)
-		defer func() { x.d.admissions.remove(x.stream); x.cancel() }()
+		defer func() { x.d.closeStream(x.stream, x.reply.cause); x.cancel() }()
 	}
 	b, pr := x.bind(ctx)
 	var tried []peer.EngineID
@@ -295,7 +295,8 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 			continue
 		}
 		x.engine, x.session = b.Engine, b.Session
-		f := x.awaitHome(ctx, b, x.try(ctx, b, fastFailure))
+		x.d.noteToken(x.req, b.Session, b.Engine.Node())
+		f := x.awaitEngine(ctx, b, x.awaitHome(ctx, b, x.try(ctx, b, fastFailure)))
 		if fastFailure = nil; f == nil {
 			return
 		}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -186,7 +187,7 @@ func TestLateRequestOfEndedSessionJoinsItsReplacement(t *testing.T) {
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: app.example.test\r\nCookie: %s=%s\r\nContent-Length: 2\r\n\r\n", cookieName,
 			b.cookies[cookieName])
 		time.Sleep(10 * time.Millisecond) // let the door read the headers and start waiting for the body
-		owner.door.CloseSession(owner.door.Sessions(nil)[0].ID)
+		owner.door.CloseSession(owner.door.Sessions(nil)[0].ID, ending.Closed)
 		next := b.ok(at, "/").seen.Header.Get(fieldSession)
 		fmt.Fprint(c, "hi")
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -234,17 +235,10 @@ func TestSessionLeavesDeadEngineAfterFailureTimeout(t *testing.T) {
 		defer b.closeConnections()
 		was := maps.Clone(b.cookies)
 		owner.engine.die()
-		a := b.get(s.nodes[0], "/")
-		if a.status != http.StatusServiceUnavailable || a.code != "engine_dead" || retryAfter(a) != 5 {
-			t.Errorf("at once: %d %s, retry after %d, want 503 engine_dead and 5", a.status, a.code, retryAfter(a))
-		}
-		time.Sleep(3 * time.Second)
-		if a = b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable || retryAfter(a) != 2 {
-			t.Errorf("after 3 s: %d %s, retry after %d, want 503 and 2", a.status, a.code, retryAfter(a))
-		}
-		time.Sleep(2500 * time.Millisecond)
-		if a = b.ok(s.nodes[0], "/"); a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
-			t.Errorf("after fail_after: %+v, want another engine, with Moved-From", a.seen)
+		began := time.Now()
+		a := b.ok(s.nodes[0], "/")
+		if took := time.Since(began); took != 5*time.Second || a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
+			t.Errorf("after %v: %+v, want another engine after 5s, with Moved-From", took, a.seen)
 		}
 		// A late request with the old cookie follows the move, although the old engine is back.
 		owner.engine.start(t)
@@ -264,8 +258,9 @@ func TestSessionLeavesDeadEngineAfterFailureTimeout(t *testing.T) {
 func TestRefusedConnectionMarksEngineDead(t *testing.T) {
 	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		owner.engine.stop()
+		at.door.heldBytes.Store(maxHeldBytes)
 		if a := b.get(at, "/"); a.code != "engine_dead" || retryAfter(a) != 5 {
-			t.Errorf("GET in its session = %d %s, Retry-After %d; want engine_dead and 5", a.status, a.code, retryAfter(a))
+			t.Errorf("GET without room to wait = %d %s, Retry-After %d; want engine_dead and 5", a.status, a.code, retryAfter(a))
 		}
 		// A new session has no work to lose, so it goes elsewhere immediately.
 		owner.engine.setHealth(peer.Healthy)
@@ -306,19 +301,21 @@ func TestOwnerAlsoRefusesPrivatePathsOfItsEngines(t *testing.T) {
 	})
 }
 
-func TestSessionStaysIfEngineRestartsInTime(t *testing.T) {
-	bubble(t, 3, func(s *testCluster) {
-		b, owner := s.bound()
-		defer b.closeConnections()
-		owner.engine.die()
-		if a := b.get(s.nodes[0], "/"); a.code != "engine_dead" {
-			t.Fatalf("GET of a dead engine = %d %s, want engine_dead", a.status, a.code)
-		}
-		time.Sleep(2 * time.Second)
-		owner.engine.start(t)
-		owner.engine.setHealth(peer.Healthy)
-		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
-			t.Errorf("the session moved to %s, want it to stay", a.seen.Engine)
+func TestRequestsWaitForAnEngineThatRestartsInTime(t *testing.T) {
+	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
+		for _, body := range []string{"", "small", strings.Repeat("x", 1<<20)} {
+			owner.engine.die()
+			time.AfterFunc(4*time.Second, func() {
+				owner.engine.start(t)
+				owner.engine.setHealth(peer.Healthy)
+			})
+			a, err := b.do(at, http.MethodPost, "/", body)
+			served := a.status == http.StatusOK && a.seen.Engine == owner.name && a.seen.Body == body
+			// A large body is streamed to a remote owner, so it cannot be sent again.
+			if refused := len(body) == 1<<20 && at != owner; !served && !refused {
+				t.Errorf("POST of %d bytes = %d %s from %q, %v; want 200 from the same engine", len(body), a.status, a.code, a.seen.Engine, err)
+			}
+			time.Sleep(5 * time.Second)
 		}
 	})
 }

@@ -78,8 +78,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 			h[fieldNode] = []string{served}
 		}
 		if x.cancel != nil && isStream(x.req.Method, h) {
-			x.stream = x.req.admit(b.Engine.Name(), x.cancel)
-			x.d.admissions.add(x.stream)
+			x.stream = x.d.openStream(x.req, x.party(), x.cancel)
 		}
 	}
 	q := x.d.request(x.reply, x.header, x.body)
@@ -240,7 +239,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		if !p.clientFailed() {
 			d.reportEngine(e.ID, err)
 		}
-		l.Fail(p.outcome(f), f.Sent)
+		l.Fail(p.outcome(f), p.req.source(), f.Sent)
 		return f
 	}
 	l.Responded(isNotFound(resp.Status))
@@ -261,7 +260,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		s.rewriteOwn(resp.Header, p.req.ownAddressOf(e))
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
-		if err := d.tunnel(p, resp, ping, d.cfg.Self, &proxiedWebSocket{engine: e.ID, lease: l}); err != nil {
+		if err := d.tunnel(p, resp, ping, d.cfg.Self, &proxiedWebSocket{of: c.Party(d.cfg.Self), lease: l}); err != nil {
 			l.End()
 			d.recordBroken(p, e.ID, err)
 		}
@@ -300,7 +299,7 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 		resp.Header[page.HeaderError] = code
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
-		err := x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine, document: x.document})
+		err := x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{of: x.party()})
 		x.d.recordBroken(x.reply, x.engine, err)
 		return nil
 	}

@@ -5,12 +5,14 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Limits on the memory of requests that wait in the door for a silent node. Further requests get 503, and their sessions stay.
+// Limits on the memory of requests that wait in the door for a node or an engine. Further requests get 503, and their sessions stay.
 const (
 	maxHeldBytes = 256 << 20
 	heldOverhead = 32 << 10 // memory per request, for its goroutine and buffers
@@ -45,8 +47,8 @@ func (d *Door) sentHold(set *Settings, document string) time.Duration {
 func (d *Door) closeOverdueSockets(node peer.ID, o peers.Outage) {
 	set := d.settings()
 	session.CloseSockets(d.sockets.of(func(to socketTarget) bool {
-		return to.node == node && o.EndsWebSocket(d.holdAt(to.engine, set.OfEngine(to.engine.Name()), to.document).For)
-	}), session.CloseServiceRestart)
+		return to.node == node && o.EndsWebSocket(d.holdAt(to.Engine, set.OfEngine(to.Engine.Name()), to.Document).For)
+	}), ending.NodeLost)
 }
 
 // lost reports whether the request's session must leave its engine's node. A new session has no work to lose, so it is not held.
@@ -129,6 +131,31 @@ func (x *exchange) awaitOwner(ctx context.Context, node peer.ID) *session.Failur
 		}
 	}
 	return nil
+}
+
+// enginePause is the pause between two attempts to reach an engine that may be restarting.
+const enginePause = 250 * time.Millisecond
+
+// awaitEngine repeats an attempt that failed with f while the session waits for its dead engine to restart. It returns the last failure.
+func (x *exchange) awaitEngine(ctx context.Context, b balancer.Binding, f *session.Failure) *session.Failure {
+	failAfter := x.set.Place.FailAfter
+	mayRestart := func() bool {
+		return f != nil && f.Refusal == session.RefusedDead && f.DeadFor < failAfter && !b.Opening() && x.replayable(f)
+	}
+	if !mayRestart() {
+		return f
+	}
+	end, hasRoom := x.beginWait()
+	defer end()
+	// The request needs a limit of its own, because an engine that keeps crashing is never dead for long.
+	until := x.d.cfg.Now().Add(failAfter + enginePause)
+	for hasRoom && mayRestart() && x.d.cfg.Now().Before(until) && !x.d.sockets.isClosing() {
+		if !pause(ctx, enginePause) {
+			return &session.Failure{ClientGone: true, Err: context.Cause(ctx)}
+		}
+		f = x.awaitHome(ctx, b, x.try(ctx, b, nil))
+	}
+	return f
 }
 
 // heldSize estimates the memory of a waiting request.

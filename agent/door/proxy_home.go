@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -118,11 +119,11 @@ func (d *Door) Displace(ctx context.Context, document string, move bool) {
 		// happen, so move the session on even if move is false.
 		if move || s.Moved != nil && s.Requests == 0 {
 			if to, err := d.ChooseMove(ctx, s.ID, nil); err == nil {
-				_, _ = d.MoveSession(ctx, s.ID, to) // if the move fails, the session is closed below
+				_, _ = d.MoveSession(ctx, s.ID, to, ending.HomeMoved) // if the move fails, the session is closed below
 			}
 		}
 		if _, moving := d.moving.Load(s.ID); !moving && d.owner.Has(s.ID) {
-			d.CloseSession(s.ID)
+			d.CloseSession(s.ID, ending.HomeMoved)
 		}
 	}
 }

@@ -39,10 +39,10 @@ func (d *Door) restoreState(ctx context.Context, l *session.Lease, c session.Cla
 	}
 	switch err := d.recovery.Restore(ctx, l.Session, c, set.userFields(h)); {
 	case errors.Is(err, recovery.ErrOtherUser):
-		l.Fail(circuit.Unclear, false)
+		l.Fail(circuit.Unclear, circuit.Source{}, false)
 		return session.Refuse(session.RefusedOtherUser)
 	case err != nil:
-		l.Fail(circuit.Unclear, true) // the session stays, because the restore continues
+		l.Fail(circuit.Unclear, circuit.Source{}, true) // the session stays, because the restore continues
 		return &session.Failure{ClientGone: true, Err: err}
 	}
 	return nil

@@ -41,6 +41,7 @@ type reply struct {
 	buffers     *copyBuffers
 	hsts        string        // value of Strict-Transport-Security; "" for none
 	cookies     []string      // Set-Cookie values from the forward authentication service
+	cause       error         // why the response was truncated
 	streams     *atomic.Int64 // see Door.Streams; nil for a request that is already counted or comes from another door
 	// handOver, if set, makes a WebSocket responsible for counting and logging the request.
 	handOver func(*proxiedWebSocket)

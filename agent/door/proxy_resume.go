@@ -1,12 +1,9 @@
 package door
 
 import (
-	"time"
-
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/resume"
-	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -27,19 +24,4 @@ func (x *exchange) refuseResume(e peer.EngineID, why session.Refusal) *page.Prob
 		return page.PageEnded
 	}
 	return page.PageUnreachable
-}
-
-// finalSocket is a resumable WebSocket whose shutdown also ends its page and the app's session.
-type finalSocket struct{ session.Socket }
-
-func (s finalSocket) Shutdown(_ uint16, grace time.Duration) {
-	s.Socket.Shutdown(tunnel.CloseNormal, grace)
-}
-
-// final returns the WebSocket as it must be closed when its session or its user's access ends.
-func (ws *proxiedWebSocket) final() session.Socket {
-	if ws.resumable {
-		return finalSocket{ws.w}
-	}
-	return ws.w
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -149,7 +150,12 @@ func (d *Door) endSignIns() {
 	}
 	// End the streams here too, because d.owner.EndSignIns does not find a stream that the engine begins after its session was
 	// closed.
-	d.admissions.endIf(func(a *admission) bool { return a.pass != nil && a.pass.SignedOut(outs, a.user) })
+	d.admissions.endIf(func(a *admission) ending.Reason {
+		if a.pass != nil && a.pass.SignedOut(outs, a.User) {
+			return a.pass.WhySignedOut(outs)
+		}
+		return 0
+	})
 	browsers := d.owner.EndSignIns(outs)
 	// On other hosts, the browser may have a sign-in cookie from an earlier provider session, which the logout does not name.
 	for id, user := range browsers {
@@ -171,10 +177,15 @@ func (d *Door) endSignedOutUsers() {
 		return
 	}
 	set, signedOut := d.settings(), func(user string) bool { return outs.Users[user] > before.Users[user] }
-	d.admissions.endIf(func(a *admission) bool { return a.pass == nil && signedOut(a.user) })
+	d.admissions.endIf(func(a *admission) ending.Reason {
+		if a.pass == nil && signedOut(a.User) {
+			return ending.SignedOut
+		}
+		return 0
+	})
 	for _, s := range d.owner.List(func(s session.Info) bool { return signedOut(s.User) }) {
 		if set.OfEngine(s.Engine.Name()).SignIn == nil {
-			d.owner.SignOut(s.ID)
+			d.owner.End(s.ID, ending.SignedOut)
 		}
 	}
 }

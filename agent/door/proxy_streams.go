@@ -4,13 +4,16 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
+	"net/netip"
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -26,8 +29,8 @@ import (
 type proxiedWebSocket struct {
 	d         *Door
 	w         *tunnel.Tunnel
-	engine    peer.EngineID
-	document  string         // the session's document; set only if the engine is remote
+	of        *session.Party
+	ended     atomic.Bool    // End has been called, or the WebSocket has closed
 	lease     *session.Lease // nil unless the engine is local
 	user      bool           // the request is a user's, not another agent's
 	resumable bool           // its page can replace it
@@ -91,13 +94,42 @@ func (ws *proxiedWebSocket) enter() {
 // If the session has already ended, open starts closing the WebSocket.
 func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
 	ws.w = w
-	ws.d.sockets.add(w, socketTarget{node, ws.engine, ws.document})
+	ws.d.sockets.add(ws, socketTarget{node, ws.of})
 	if ws.admission != nil {
-		ws.admission.end = func() { ws.final().Shutdown(session.CloseServiceRestart, session.CloseGrace) }
+		ws.admission.end = ws.End
 		ws.d.admissions.add(ws.admission)
 	}
-	if ws.lease != nil && !ws.d.owner.Attach(ws.lease.Session, ws.final()) {
-		ws.final().Shutdown(session.CloseServiceRestart, session.CloseGrace)
+	if ws.lease == nil {
+		return
+	}
+	if over := ws.d.owner.Attach(ws.lease.Session, ws); over != 0 {
+		ws.End(over)
+	}
+}
+
+const (
+	// closeServiceRestart is the close code that tells a WebSocket's client to reconnect (IANA's registry). A stopping door uses it too,
+	// because clients such as JupyterLab take 1001, "going away", as final.
+	closeServiceRestart = 1012
+	// closeGrace is how long a WebSocket gets to finish its current frame.
+	closeGrace = 5 * time.Second
+)
+
+// End implements session.Socket.
+func (ws *proxiedWebSocket) End(why ending.Reason) {
+	ws.report(why)
+	// If only the connection is lost, a resumable page replaces it. Otherwise the page and the app's session must end too.
+	if mayResume := why == ending.AgentStopped || why == ending.NodeLost; ws.resumable && !mayResume {
+		ws.w.Shutdown(tunnel.CloseNormal, closeGrace)
+	} else {
+		ws.w.Shutdown(closeServiceRestart, closeGrace)
+	}
+}
+
+// report reports the first reason for the WebSocket's end, unless that is 0.
+func (ws *proxiedWebSocket) report(why ending.Reason) {
+	if already := ws.ended.Swap(true); !already && why != 0 {
+		ws.d.reportEnding(session.Ending{Party: *ws.of, What: session.EndedWebSocket, Why: why})
 	}
 }
 
@@ -106,16 +138,17 @@ func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
 func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	d := ws.d
 	defer d.active.leave()
-	d.sockets.remove(ws.w)
+	ws.report(endingOf(err))
+	d.sockets.remove(ws)
 	d.admissions.remove(ws.admission)
 	if ws.lease != nil {
-		d.owner.Detach(ws.lease.Session, ws.final())
+		d.owner.Detach(ws.lease.Session, ws)
 		ws.lease.End()
 	}
 	d.metrics.websockets.Dec()
 	d.draining.countSocket(ws.resumable, -1)
 	if !errors.Is(err, tunnel.ErrClosed) {
-		d.recordTruncated(ws.engine, "answer_cut", err)
+		d.recordTruncated(ws.of.Engine, "answer_cut", err)
 	}
 	if !ws.user {
 		return
@@ -189,9 +222,8 @@ func appendSwitch(b []byte, h http.Header) []byte {
 
 // socketTarget says where a WebSocket leads.
 type socketTarget struct {
-	node     peer.ID // the engine's node, or a relay
-	engine   peer.EngineID
-	document string
+	node peer.ID // the engine's node, or a relay
+	*session.Party
 }
 
 // sockets are the open WebSockets of a door.
@@ -213,7 +245,7 @@ func (s *sockets) add(w session.Socket, to socketTarget) {
 	closing := s.closing
 	s.mu.Unlock()
 	if closing {
-		w.Shutdown(session.CloseServiceRestart, session.CloseGrace)
+		w.End(ending.AgentStopped)
 	}
 }
 
@@ -256,12 +288,12 @@ func (s *sockets) of(pick func(socketTarget) bool) []session.Socket {
 	return out
 }
 
-// stop shuts down all current and future WebSockets with session.CloseServiceRestart.
+// stop shuts down all current and future WebSockets.
 func (s *sockets) stop() {
 	s.mu.Lock()
 	s.closing = true
 	s.mu.Unlock()
-	session.CloseSockets(s.of(func(socketTarget) bool { return true }), session.CloseServiceRestart)
+	session.CloseSockets(s.of(func(socketTarget) bool { return true }), ending.AgentStopped)
 }
 
 // isClosing reports whether stop has been called.
@@ -274,14 +306,13 @@ func (s *sockets) isClosing() bool {
 // admission records why a user's open WebSocket or event stream was allowed. The door ends the stream if it would now be refused
 // because of changed grants, a new sign-in requirement, a sign-out or an expired token.
 type admission struct {
-	engine    string // engine name
-	edge      bool   // the user came through an edge
-	unsigned  bool   // the user is not signed in and did not have to be
-	user      string
-	pass      *session.SignIn // nil if the user has no sign-in cookie
-	tokenEnds time.Time       // see request.tokenEnds
-	granted   *grantCheck     // nil if it is unclear what the stream accesses
-	end       func()          // ends the stream; does not block
+	*session.Party
+	edge      bool                // the user came through an edge
+	unsigned  bool                // the user is not signed in and did not have to be
+	pass      *session.SignIn     // nil if the user has no sign-in cookie
+	tokenEnds time.Time           // see request.tokenEnds; a newer token extends it
+	granted   *grantCheck         // nil if it is unclear what the stream accesses
+	end       func(ending.Reason) // ends the stream; does not block
 }
 
 // grantCheck holds the inputs of a grant check, so that the check can be repeated.
@@ -297,12 +328,9 @@ type grantCheck struct {
 	names    document.Names
 }
 
-// admit returns the admission for a request that has become a stream.
-func (r *request) admit(engine string, end func()) *admission {
-	a := &admission{
-		engine: engine, edge: r.conn.edge, unsigned: r.signedIn == nil && !r.set.needsSignIn(), user: string(r.user),
-		tokenEnds: r.tokenEnds, end: end,
-	}
+// admit returns the admission for a request that has become a stream. The caller must set its end.
+func (r *request) admit(of *session.Party) *admission {
+	a := &admission{Party: of, edge: r.conn.edge, unsigned: r.signedIn == nil && !r.set.needsSignIn(), tokenEnds: r.tokenEnds}
 	in := r.inGroup
 	if k := r.signedIn; k != nil {
 		a.pass, in = k.mark, k.in
@@ -333,7 +361,7 @@ func (r *request) readUncheckedAccess() bool {
 
 // stillAllowed reports whether the current settings still allow the stream.
 func (a *admission) stillAllowed(set *Settings, outs *pass.SignOuts) bool {
-	g, now := a.granted, set.OfEngine(a.engine) // use the engine's current application, which may have changed since the stream began
+	g, now := a.granted, set.OfEngine(a.Engine.Name()) // The engine's application may have changed since the stream began.
 	if g != nil && g.holder != nil {
 		now = set.named(g.application)
 	}
@@ -344,10 +372,10 @@ func (a *admission) stillAllowed(set *Settings, outs *pass.SignOuts) bool {
 		return !a.unsigned || !now.needsSignIn()
 	case g == nil, g.holder == nil && !a.meansTheSameIn(now): // The stream cannot be checked. An authorized client reconnects.
 		return false
-	case g.holder == nil && a.user == "":
+	case g.holder == nil && a.User == "":
 		g.holder = now.Grants.Nobody()
 	case g.holder == nil:
-		g.holder = now.Grants.Holder(a.user, g.in)
+		g.holder = now.Grants.Holder(a.User, g.in)
 	case g.holder.Of() == now.Grants && (a.pass == nil || g.outs == outs): // neither grants nor groups have changed since the last check
 		return true
 	default:
@@ -359,7 +387,7 @@ func (a *admission) stillAllowed(set *Settings, outs *pass.SignOuts) bool {
 
 // meansTheSameIn reports whether the recorded user and documents are still what the settings would find in the stream's request.
 func (a *admission) meansTheSameIn(now *Settings) bool {
-	g, sameSource := a.granted, a.user == "" || (a.pass != nil) == (now.SignIn != nil)
+	g, sameSource := a.granted, a.User == "" || (a.pass != nil) == (now.SignIn != nil)
 	return sameSource && g.application == now.Application.Name && g.names == now.Session.Names &&
 		reflect.DeepEqual(g.patterns, now.Session.Documents)
 }
@@ -382,32 +410,48 @@ func (l *admissions) add(a *admission) {
 	l.open[a] = struct{}{}
 }
 
-// remove takes a, which may be nil, out of the set. It never runs concurrently with a.end.
-func (l *admissions) remove(a *admission) {
+// remove takes a, which may be nil, out of the set, and reports whether it was there. It never runs concurrently with a.end.
+func (l *admissions) remove(a *admission) (wasOpen bool) {
 	if a == nil {
-		return
+		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	_, wasOpen = l.open[a]
 	delete(l.open, a)
+	return wasOpen
 }
 
 // review ends the streams that the settings no longer allow, and those whose tokens have expired.
 func (l *admissions) review(set *Settings, outs *pass.SignOuts, now time.Time) {
-	l.endIf(func(a *admission) bool {
-		return !a.stillAllowed(set, outs) || !a.tokenEnds.IsZero() && !now.Before(a.tokenEnds)
+	l.endIf(func(a *admission) ending.Reason {
+		switch {
+		case !a.stillAllowed(set, outs):
+			return ending.AccessRemoved
+		case !a.tokenEnds.IsZero() && !now.Before(a.tokenEnds):
+			return ending.TokenExpired
+		}
+		return 0
 	})
 }
 
-func (l *admissions) endIf(isOver func(*admission) bool) {
+// each calls f with every stream, under the lock that guards their fields.
+func (l *admissions) each(f func(*admission)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for a := range l.open {
-		if isOver(a) {
-			a.end()
+		f(a)
+	}
+}
+
+// endIf ends the streams for which whyOver returns a reason.
+func (l *admissions) endIf(whyOver func(*admission) ending.Reason) {
+	l.each(func(a *admission) {
+		if why := whyOver(a); why != 0 {
+			a.end(why)
 			delete(l.open, a)
 		}
-	}
+	})
 }
 
 // named returns the settings of the named application, or nil if it does not exist.
@@ -448,6 +492,8 @@ func (s *Settings) all() []*Settings {
 func (d *Door) endResponses(now time.Time) {
 	d.owner.EndOverdue(now)
 	if d.sockets.isClosing() {
+		d.owner.EndConnections(ending.AgentStopped, func(string, netip.Addr) bool { return true })
+		// Also end the streams that began after their session had ended.
 		for _, e := range d.owner.Engines() {
 			e.Pool.End(func(_ uint64, stream bool) bool { return stream })
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testkit"
-	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -188,7 +188,7 @@ func TestWebSocketThatTheDoorEndsIsToldToReconnect(t *testing.T) {
 		{"the door stops", func(s *testCluster, _ *node) { go s.nodes[0].door.Shutdown(context.Background()) }, 1012},
 		{"the owner stops", func(_ *testCluster, owner *node) { go owner.door.Shutdown(context.Background()) }, 1012},
 		{"the session is closed", func(_ *testCluster, owner *node) {
-			owner.door.CloseSession(owner.door.Sessions(nil)[0].ID)
+			owner.door.CloseSession(owner.door.Sessions(nil)[0].ID, ending.Closed)
 		}, 1012},
 		{"the session's life is over", func(s *testCluster, _ *node) {
 			s.change(func(c *Settings) { c.Session.MaxLife = 10 * time.Minute })
@@ -270,7 +270,7 @@ func TestShutdownWaitsForWebSockets(t *testing.T) {
 		if err := s.nodes[0].door.Shutdown(context.Background()); err != nil {
 			t.Error(err)
 		}
-		if took := time.Since(began); took < time.Second || took > session.CloseGrace+time.Second {
+		if took := time.Since(began); took < time.Second || took > closeGrace+time.Second {
 			t.Errorf("the shutdown took %s, want between 1s and the grace period for an unanswered close", took)
 		}
 	})
@@ -327,7 +327,7 @@ func TestEndlessResponsesEndWithSessionOrShutdown(t *testing.T) {
 	}{
 		{"session closed", func(_ *testCluster, _, owner *node) {
 			for _, i := range owner.door.Sessions(nil) {
-				owner.door.CloseSession(i.ID)
+				owner.door.CloseSession(i.ID, ending.Closed)
 			}
 		}, map[string]time.Duration{"/events": 0, "/picture": 0, "/log": closeTimeout + sweepEvery}},
 		{"session too old", func(s *testCluster, _, _ *node) {
@@ -398,7 +398,7 @@ func TestResponseFinishesAfterItsSessionCloses(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		owner.door.CloseSession(id)
+		owner.door.CloseSession(id, ending.Closed)
 		for range 2 {
 			if a := <-answers; a != "begin, end" {
 				t.Errorf("the response is %q, want it complete", a)
@@ -409,7 +409,8 @@ func TestResponseFinishesAfterItsSessionCloses(t *testing.T) {
 
 // An EventSource gives up permanently after a 503, but reconnects if the connection closes without a response.
 func TestEventSourceIsDisconnectedInsteadOfGetting503(t *testing.T) {
-	localAndRemote(t, func(t *testing.T, _ *testCluster, b *browser, at, owner *node) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
+		s.only(owner)
 		owner.engine.die()
 		if a := b.get(at, "/"); a.status != http.StatusServiceUnavailable {
 			t.Errorf("a page: %d, want 503", a.status)
@@ -575,8 +576,7 @@ func TestAnonymousStreamsEndWhenSignInBecomesRequired(t *testing.T) {
 	}
 }
 
-// A stopping engine refuses connections, so its sessions are dropped, but it may keep serving open streams. Those must not outlive
-// a sign-out.
+// A stopping engine refuses connections, but it may keep serving open streams. Those must not outlive a sign-out.
 func TestSignOutEndsStreamsOfAStoppingEngine(t *testing.T) {
 	signInBubble(t, 1, func(s *signInCluster) {
 		b, nd := s.browser(), s.nodes[0]

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
@@ -210,7 +211,7 @@ func (d *Door) endDeniedNetworks() {
 	if !slices.ContainsFunc(set.all(), func(own *Settings) bool { return len(own.AllowNetworks) > 0 }) {
 		return
 	}
-	d.owner.EndConnections(func(engine string, client netip.Addr) bool {
+	d.owner.EndConnections(ending.NetworkDenied, func(engine string, client netip.Addr) bool {
 		allowed := set.OfEngine(engine).AllowNetworks
 		return len(allowed) > 0 && client.IsValid() && !inNetworks(client, allowed)
 	})

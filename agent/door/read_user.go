@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/subtle"
 	"errors"
-	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -468,8 +467,7 @@ func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass,
 	k := &knownPass{
 		signIn: r.signIn, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(token),
 		name: []byte(p.User), until: until, recheck: until, renew: until,
-		// The highest revision keeps the user's sign-outs from ending the sessions of the user's programs.
-		mark: &session.SignIn{ID: p.ID, Revision: math.MaxUint64, Until: p.Until.Unix()},
+		mark: &session.SignIn{ID: p.ID, Revision: session.ProgramRevision, Until: p.Until.Unix()},
 	}
 	k.verified = r.began
 	k.noteGroups(r, func(group string) bool { return slices.Contains(p.Groups, group) })

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -38,6 +39,8 @@ type clientConn struct {
 	streams streams            // HTTP/2 only
 
 	releaseSlot func() // releases the connection's slot in the connection limits; nil if it has none
+
+	notedToken atomic.Uint64 // see Door.noteToken
 
 	mu           sync.Mutex      // needed because HTTP/2 requests run concurrently
 	cookies      *cookieLine     // HTTP/1.x only; not guarded by mu, because those requests are sequential

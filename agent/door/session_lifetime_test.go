@@ -96,7 +96,7 @@ func TestSessionsSurviveClockChangeOnOwner(t *testing.T) {
 				}
 				owner.engine.on(nil)
 				// Simulate a restart of the owner while its clock is wrong.
-				owner.door.owner.Drop(owner.door.owner.Engines()["app"])
+				owner.door.owner.Evict(owner.door.owner.Engines()["app"])
 				for range 5 {
 					if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
 						t.Errorf("served by %s, not by its own engine", a.seen.Engine)

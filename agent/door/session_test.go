@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -384,7 +385,7 @@ func TestClosedSessionIsNotRevivedByItsCookie(t *testing.T) {
 		b, owner := s.bound()
 		defer b.closeConnections()
 		id := owner.door.Sessions(nil)[0].ID
-		if !owner.door.CloseSession(id) || owner.door.CloseSession(id) {
+		if !owner.door.CloseSession(id, ending.Closed) || owner.door.CloseSession(id, ending.Closed) {
 			t.Error("CloseSession twice did not return true and then false")
 		}
 		was := b.cookies[cookieName]

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/node/stats"
@@ -45,7 +46,7 @@ func (d *Door) Counters() Counters {
 
 // CloseSession ends a local session and reports whether it existed. Its WebSockets and event streams are closed, other requests get
 // closeTimeout to finish, and its cookie then opens a new session.
-func (d *Door) CloseSession(id session.ID) bool { return d.owner.End(id) }
+func (d *Door) CloseSession(id session.ID, why ending.Reason) bool { return d.owner.End(id, why) }
 
 // Sessions returns the local sessions that keep accepts, oldest first. A nil keep accepts all. keep must not call the door.
 func (d *Door) Sessions(keep func(session.Info) bool) []session.Info { return d.owner.List(keep) }

@@ -24,6 +24,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
@@ -378,7 +379,7 @@ func TestReplacementSessionIsNotSharedBetweenUsers(t *testing.T) {
 		defer ada.closeConnections()
 		defer mallory.closeConnections()
 		s.signIn(mallory, "mallory")
-		nd.door.CloseSession(nd.door.Sessions(nil)[0].ID)
+		nd.door.CloseSession(nd.door.Sessions(nil)[0].ID, ending.Closed)
 		s.signIn(ada, "ada")
 		ada.cookies[cookieName] = mallory.cookies[cookieName]
 		hers := ada.ok(nd, "/").seen.Header.Get(fieldSession)

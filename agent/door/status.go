@@ -41,6 +41,7 @@ type statusPage struct {
 // remove all doors and cut off the users who have sessions.
 func (d *Door) readStatus() (statusPage, int) {
 	p := statusPage{Status: "ok", Node: d.nodeName(d.cfg.Self)}
+	needsEngine := true
 	if dir := d.cfg.Directory(); dir != nil {
 		p.Stale = dir.Stale
 		set := d.settings()
@@ -55,11 +56,12 @@ func (d *Door) readStatus() (statusPage, int) {
 			}
 		}
 		p.Engines, p.Open, p.Note = len(all), balancer.CountOpen(all), set.availability(all, true)
+		needsEngine = !set.allInMaintenance(all)
 	}
 	switch {
 	case !d.life.serving.Load():
 		p.Status = "stopping"
-	case p.Healthy+p.Busy == 0:
+	case p.Healthy+p.Busy == 0 && needsEngine:
 		p.Status = "no_engine"
 	case d.settings().areUnusable(): // the door refuses all users, even those who have a session
 		p.Status = "not_ready"
@@ -70,6 +72,20 @@ func (d *Door) readStatus() (statusPage, int) {
 		return p, http.StatusOK
 	}
 	return p, http.StatusServiceUnavailable
+}
+
+// allInMaintenance reports whether the door has only maintenance pages to serve. The default application has no such page, so it must
+// have no engines.
+func (s *Settings) allInMaintenance(engines []placement.Candidate) bool {
+	if s.applications == nil {
+		return false
+	}
+	for _, a := range s.applications.named {
+		if a.Application.Maintenance == "" {
+			return false
+		}
+	}
+	return len(s.applications.fallback.own(slices.Clone(engines))) == 0
 }
 
 // Down reports whether the status page returns 503, regardless of a drain, or would do so if another door served. The result must not

@@ -91,11 +91,23 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 		}
 		// An engine that computes for minutes also falls silent, once the probes have filled its queue of connections.
 		m.blocked = m.blocked || m.busy
-		if saw == sawSilence && !m.blocked && now.Sub(m.silent) >= max(silenceUntilDead, t.Hold) {
+		if !m.blocked && m.longSilent(now, t) {
 			m = m.withHealth(peer.Dead, now)
 		}
 	}
 	return m
+}
+
+// longSilent reports whether the engine's machine has been unreachable for so long that it counts as gone.
+func (m healthState) longSilent(now time.Time, t Timing) bool {
+	return !m.silent.IsZero() && now.Sub(m.silent) >= max(silenceUntilDead, t.Hold)
+}
+
+// Silent reports whether the engine's machine has been unreachable for long. A dead engine that is not silent refuses connections.
+func (e *Engine) Silent() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.longSilent(e.now(), e.timing)
 }
 
 func (m healthState) withHealth(h peer.Health, now time.Time) healthState {

@@ -276,7 +276,7 @@ func TestWebSocketsExtendOnlyTheDefaultLifetimeOfSessionsWithoutSeats(t *testing
 	}{
 		{seats: true, wantCluster: true, wantOwn: true},
 		{cluster: []fsm.Pair{life}},
-		{cluster: []fsm.Pair{{Key: "session.max_life_by_document", Value: "Kiosk*=1h"}}},
+		{cluster: []fsm.Pair{{Key: "session.max_life_by_document", Value: "Kiosk*=1h"}}, wantCluster: true, wantOwn: true},
 		{own: []fsm.Pair{life}, wantCluster: true},
 		{cluster: []fsm.Pair{required}, wantOwn: true},
 		{cluster: []fsm.Pair{required}, seats: true},

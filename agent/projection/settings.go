@@ -536,7 +536,7 @@ func checkLicenseSetting(key, canon string) error {
 // in that connection, so only an operator's own limit or the need to free a license seat may cut it.
 func socketLife(v fsm.View, a *fsm.Application) time.Duration {
 	const key, month = string(fsm.SessionMaxLife), 720 * time.Hour // the largest value of session.max_life
-	limited := a != nil && a.HasSetting(key) || v.SettingRow(key) != nil || len(fsm.SessionMaxLifeByDocument.In(v)) > 0
+	limited := a != nil && a.HasSetting(key) || v.SettingRow(key) != nil
 	if limited || (a == nil || a.Seats) && (v.License() != nil || v.SeatsLimited()) {
 		return 0
 	}

@@ -14,6 +14,8 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -22,11 +24,11 @@ import (
 func (h *handlers) accessLogRoutes() []rest.Route {
 	return []rest.Route{
 		rest.ReadRoute("/v1/audit/access", fsm.RoleOperator,
-			"List sign-ins, opened documents and denied requests at all doors, newest first", h.listAccesses, rest.WithFallback,
-			rest.WithPages, fanout.WithSoon, rest.WithQuery("since",
+			"List sign-ins, opened documents, denied requests and endings at all doors, newest first", h.listAccesses,
+			rest.WithFallback, rest.WithPages, fanout.WithSoon, rest.WithQuery("since",
 				"start time, in RFC 3339 format or as a duration before now, such as 720h"),
 			rest.WithQuery("until", "end time (exclusive), in the same formats as since"),
-			rest.WithQuery("kind", "only opened, signed-in, refused or lost"), rest.WithQuery("user", "only this user"),
+			rest.WithQuery("kind", "only opened, signed-in, refused, ended or lost"), rest.WithQuery("user", "only this user"),
 			rest.WithQuery("document", "only this document; a trailing * matches a prefix")),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/access", "Search this node's access log", h.internalAccesses,
 			rest.WithQuery("since", ""), rest.WithQuery("before", ""), rest.WithQuery("kind", ""), rest.WithQuery("user", ""),
@@ -254,7 +256,7 @@ func accessQuery(c *rest.Call) (q record.Query, err error) {
 		return q, err
 	}
 	if q.Kind, err = record.CheckKind(c.Param("kind")); err != nil {
-		return q, rest.InvalidParameter("kind", c.Param("kind"), "use opened, signed-in, refused or lost")
+		return q, rest.InvalidParameter("kind", c.Param("kind"), "use opened, signed-in, refused, ended or lost")
 	}
 	q.User, q.Document = c.Param("user"), c.Param("document")
 	return q, nil
@@ -268,10 +270,14 @@ func foundAccesses(found record.Found, err error) (api.FoundAccesses, error) {
 	}
 	out := api.FoundAccesses{Items: make([]api.Access, 0, len(found.Records)), Reached: found.Reached}
 	for _, r := range found.Records {
-		out.Items = append(out.Items, api.Access{
+		a := api.Access{
 			At: r.At, Kind: string(r.Kind), User: r.User, Document: r.Document, Application: cmp.Or(r.Application, fsm.DefaultApplication),
 			Client: r.Client, Session: r.Session, Reason: r.Reason,
-		})
+		}
+		if r.Kind == record.Ended {
+			a.Explanation = ending.Text(r.Reason, locale.Locale{})
+		}
+		out.Items = append(out.Items, a)
 	}
 	return out, nil
 }

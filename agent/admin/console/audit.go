@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/door/ending"
 )
 
 // auditPage shows the audit log.
@@ -187,7 +188,7 @@ func accesses(v *request) (*pageModel, error) {
 		p.More = v.With("before", l.Next)
 	}
 	return &pageModel{
-		Title: v.T("Sign-in log"), Lead: v.T("Sign-ins, opened documents and denied requests at all doors, newest first."),
+		Title: v.T("Sign-in log"), Lead: v.T("Sign-ins, opened documents, denied requests and disconnections at all doors, newest first."),
 		Up:     &link{v.T("Audit log"), at("audit")},
 		Static: !l.Gathering && !l.Renewing, Parts: []string{"accesses"}, Data: p,
 	}, nil
@@ -200,7 +201,7 @@ func (v *request) signInLogButton() button {
 // Kinds returns the choices for the event filter.
 func (p *accessesPage) Kinds() []option {
 	all := []option{{"", p.T("All")}}
-	for _, kind := range []string{api.AccessSignedIn, api.AccessOpened, api.AccessRefused} {
+	for _, kind := range []string{api.AccessSignedIn, api.AccessOpened, api.AccessRefused, api.AccessEnded} {
 		all = append(all, option{kind, p.KindBadge(kind).Text})
 	}
 	return all
@@ -215,6 +216,16 @@ func (p *accessesPage) KindBadge(kind string) badge {
 		return badge{"", "ok", p.T("opened")}
 	case api.AccessRefused:
 		return badge{"warn", "warn", p.T("denied")}
+	case api.AccessEnded:
+		return badge{"warn", "warn", p.T("disconnected")}
 	}
 	return badge{"warn", "warn", p.word(kind)}
+}
+
+// Why returns the reason of an event.
+func (p *accessesPage) Why(a api.Access) string {
+	if a.Kind == api.AccessEnded {
+		return ending.Text(a.Reason, p.Locale)
+	}
+	return a.Reason
 }

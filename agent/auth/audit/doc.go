@@ -1,4 +1,4 @@
-// Package audit records the sign-ins, opened documents and denied requests on this node, in one file per day.
+// Package audit records the sign-ins, opened documents, denied requests and endings on this node, in one file per day.
 //
 //	door ── Add ──► queue ── at most once a second ──► 2030-01-02.jsonl ──► Find ──► admin API of any node
 //
@@ -10,5 +10,5 @@
 // timestamp can serve as a cursor.
 //
 // A flood of requests cannot push out older records. One day may use an eighth of the space, and further records are only counted.
-// A record of kind Lost says how many are missing.
+// A record of kind Lost says how many are missing. Endings are recorded only while half of the day's space is free.
 package audit

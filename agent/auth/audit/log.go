@@ -28,6 +28,8 @@ const (
 	maxQueue = 10_000
 	// One day's file may use 1/shareOfDay of the total space.
 	shareOfDay = 8
+	// Records of kind Ended are accepted only while less than 1/shareOfEnded of the queue and of the day's space is used.
+	shareOfEnded = 2
 )
 
 // Limits are the retention limits.
@@ -70,7 +72,7 @@ func New(cfg Config) *Log {
 func (l *Log) Add(r Record) {
 	r.At = l.cfg.Now()
 	l.mu.Lock()
-	if len(l.queue) < maxQueue {
+	if int64(len(l.queue)) < r.Kind.share(maxQueue) {
 		l.queue = append(l.queue, r)
 	} else {
 		l.lost++
@@ -80,6 +82,15 @@ func (l *Log) Add(r Record) {
 	case l.wake <- struct{}{}:
 	default:
 	}
+}
+
+// share returns how much of a queue or file may be in use when a record of this kind is added. A failure can end the work of all users
+// at once, and those records must leave room for the others.
+func (k Kind) share(room int64) int64 {
+	if k == Ended {
+		return room / shareOfEnded
+	}
+	return room
 }
 
 // Run writes queued records until ctx is canceled, and then flushes the queue. It reports disk errors and continues.
@@ -168,7 +179,8 @@ func count(rows []Record) int {
 	return n
 }
 
-// append appends records to one day's file, without letting it grow beyond most bytes.
+// append appends records to one day's file, without letting it grow beyond most bytes. written includes the records of kind Ended
+// that exceed their share, which it counts as lost.
 func (l *Log) append(day string, rows []Record, most int64) (written int, err error) {
 	f, err := l.open(day)
 	if err != nil {
@@ -176,10 +188,14 @@ func (l *Log) append(day string, rows []Record, most int64) (written int, err er
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	var b []byte
-	last := l.last
+	last, skipped := l.last, 0
 	for _, r := range rows {
 		if l.size+int64(len(b)) >= most {
 			break
+		}
+		if l.size+int64(len(b)) >= r.Kind.share(most) {
+			written, skipped = written+1, skipped+1
+			continue
 		}
 		// Find needs strictly increasing times, even if the clock has been set back.
 		if at, err := time.Parse(timeForm, last); err == nil && !r.At.After(at) {
@@ -197,10 +213,7 @@ func (l *Log) append(day string, rows []Record, most int64) (written int, err er
 		last = r.At.UTC().Format(timeForm)
 		written++
 	}
-	if len(b) == 0 {
-		return 0, nil
-	}
-	if _, err = f.WriteAt(b, l.size); err == nil {
+	if _, err = f.WriteAt(b, l.size); err == nil && len(b) > 0 {
 		err = f.Sync()
 	}
 	if err != nil { // Truncate a partial write, so that the file holds only complete records.
@@ -208,6 +221,9 @@ func (l *Log) append(day string, rows []Record, most int64) (written int, err er
 		return 0, errors.Join(err, f.Truncate(l.size))
 	}
 	l.size, l.last = l.size+int64(len(b)), last
+	l.mu.Lock()
+	l.lost += skipped
+	l.mu.Unlock()
 	return written, nil
 }
 
@@ -324,5 +340,5 @@ func CheckKind(text string) (Kind, error) {
 	if k := Kind(text); text == "" || slices.Contains(Kinds(), k) {
 		return k, nil
 	}
-	return "", fmt.Errorf("%.64q is not a kind of record: use opened, signed-in, refused or lost", text)
+	return "", fmt.Errorf("%.64q is not a kind of record: use opened, signed-in, refused, ended or lost", text)
 }

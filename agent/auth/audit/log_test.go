@@ -277,3 +277,25 @@ func TestQueueIsBounded(t *testing.T) {
 		}
 	})
 }
+
+func TestMassEndingLeavesRoomForSignIns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := startLog(t, t.TempDir())
+		defer l.stop()
+		for range 2 * maxQueue {
+			l.Add(Record{Kind: Ended, User: "many", Reason: "node-lost"})
+		}
+		l.Add(Record{Kind: SignedIn, User: "ada"})
+		l.open("ben", "Sales")
+		l.open("eve", "Sales")
+		found, err := l.Find(Query{Most: 3 * maxQueue})
+		testkit.OK(t, err)
+		events := map[Kind]int{}
+		for _, r := range found.Records {
+			events[r.Kind] += count([]Record{r})
+		}
+		if events[SignedIn] != 1 || events[Opened] != 2 || events[Ended] == 0 || events[Ended]+events[Lost] != 2*maxQueue {
+			t.Errorf("the log has %v, want 1 sign-in, 2 openings, some endings, and the other endings counted as lost", events)
+		}
+	})
+}

@@ -18,11 +18,12 @@ const (
 	Opened   Kind = "opened"    // a session opened a document for the first time
 	SignedIn Kind = "signed-in" // a user signed in through a provider
 	Refused  Kind = "refused"   // a sign-in, or access to a document or application, was denied
+	Ended    Kind = "ended"     // a door ended or moved something that a user had open
 	Lost     Kind = "lost"      // records were dropped; Reason holds their number
 )
 
 // Kinds returns all kinds.
-func Kinds() []Kind { return []Kind{Opened, SignedIn, Refused, Lost} }
+func Kinds() []Kind { return []Kind{Opened, SignedIn, Refused, Ended, Lost} }
 
 // Record is one event on this node.
 type Record struct {
@@ -33,7 +34,7 @@ type Record struct {
 	Application string    `json:"application,omitempty"`
 	Client      string    `json:"client,omitempty"`  // the user's address
 	Session     string    `json:"session,omitempty"` // short form of the session ID
-	Reason      string    `json:"reason,omitempty"`  // why access was denied, or what allowed the sign-in
+	Reason      string    `json:"reason,omitempty"`  // why access was denied or something ended, or what allowed the sign-in
 }
 
 // maxText limits the length in bytes of the fields that clients control.

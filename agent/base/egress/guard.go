@@ -26,13 +26,14 @@ type Network interface {
 // Guard is a dialer that refuses forbidden addresses. It is safe for concurrent use.
 type Guard struct {
 	nw      Network
+	known   knownNames
 	allowed atomic.Pointer[[]netip.Prefix]
 	proxy   atomic.Pointer[Proxy]
 }
 
 // New returns a Guard that has no exceptions and no proxy yet.
 func New(nw Network) *Guard {
-	g := &Guard{nw: nw}
+	g := &Guard{nw: nw, known: knownNames{servers: nw}}
 	g.Allow(nil)
 	g.UseProxy(Proxy{})
 	return g
@@ -81,6 +82,16 @@ func (g *Guard) check(host string, a netip.Addr) error {
 // DialContext is like net.Dialer.DialContext for TCP. It resolves a name once and tries the allowed addresses in order. It returns
 // the error for the first address tried, or a *ForbiddenError if none is allowed.
 func (g *Guard) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	return g.dial(ctx, network, addr, g.nw)
+}
+
+// DialKnown is like DialContext, but uses a name's last addresses while the name servers fail. It is meant for the few names that the
+// configuration contains.
+func (g *Guard) DialKnown(ctx context.Context, network, addr string) (net.Conn, error) {
+	return g.dial(ctx, network, addr, &g.known)
+}
+
+func (g *Guard) dial(ctx context.Context, network, addr string, names resolver) (net.Conn, error) {
 	if network != "tcp" {
 		return nil, net.UnknownNetworkError(network)
 	}
@@ -94,7 +105,7 @@ func (g *Guard) DialContext(ctx context.Context, network, addr string) (net.Conn
 		}
 		return g.nw.DialContext(ctx, network, addr)
 	}
-	good, err := g.lookUp(ctx, host)
+	good, err := g.lookUp(ctx, host, names)
 	if err != nil {
 		return nil, err
 	}
@@ -115,8 +126,8 @@ func (g *Guard) DialContext(ctx context.Context, network, addr string) (net.Conn
 }
 
 // lookUp returns the allowed addresses of a name, or an error if there are none.
-func (g *Guard) lookUp(ctx context.Context, host string) ([]string, error) {
-	found, err := g.nw.LookupHost(ctx, host)
+func (g *Guard) lookUp(ctx context.Context, host string, names resolver) ([]string, error) {
+	found, err := names.LookupHost(ctx, host)
 	if err != nil {
 		return nil, err
 	}

@@ -213,7 +213,7 @@ func germanConsole() map[string]string {
 		"If they are permanently lost, recover one remaining voter as a single-node cluster:":                       "Wenn sie dauerhaft ausgefallen sind, stellen Sie einen verbliebenen Voter als Ein-Knoten-Cluster wieder her:",
 		"New sessions are being refused; open sessions continue.":                                                   "Neue Sitzungen werden abgelehnt; offene laufen weiter.",
 		"Only %d of %d voters are reachable. A quorum requires %d.":                                                 "Nur %d von %d Votern sind erreichbar. Das Quorum erfordert %d.",
-		"Sign-ins, opened documents and denied requests at all doors, newest first.":                                "Anmeldungen, geöffnete Dokumente und abgelehnte Anfragen an allen Eingängen, neueste zuerst.",
+		"Sign-ins, opened documents, denied requests and disconnections at all doors, newest first.":                "Anmeldungen, geöffnete Dokumente, abgelehnte Anfragen und Trennungen an allen Eingängen, neueste zuerst.",
 		"Statistics chart; use the arrow keys to move through time":                                                 "Statistikdiagramm; wählen Sie den Zeitpunkt mit den Pfeiltasten",
 		"The change may or may not have been applied. Submit it again: it will not be applied twice.":               "Es ist unklar, ob die Änderung übernommen wurde. Senden Sie sie erneut: Sie wird nicht doppelt ausgeführt.",
 		"The cluster is read-only and is refusing new sessions.":                                                    "Der Cluster ist schreibgeschützt und lehnt neue Sitzungen ab.",

@@ -35,7 +35,7 @@ func TestGermanCatalogMatchesTheTextsInUse(t *testing.T) {
 	de := catalogues["de"]
 	for _, pattern := range []string{
 		"locale.go", "../../engine/apps/page.go", "../../door/*.go", problemFile, "../../door/signin/*.go", "../../door/portal/*.go",
-		"../../door/portal/*.html", "../../admin/console/*.go", "../../admin/console/pages/*.html",
+		"../../door/portal/*.html", "../../door/ending/*.go", "../../admin/console/*.go", "../../admin/console/pages/*.html",
 	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {

@@ -26,6 +26,9 @@ const (
 	Opened
 	Reopened // a probe failed
 	Recovered
+	// Doubted means that enough requests have failed, but one client or one path may be at fault. The circuit stays closed, and the
+	// caller should send a request of its own.
+	Doubted
 )
 
 // Circuit is the circuit breaker of one engine. The zero value is closed and ready to use. It is safe for concurrent use. All times
@@ -82,7 +85,7 @@ func (c *Circuit) UnchangedByAnswer(t Permit) bool {
 }
 
 // Done records how a request ended, and takes its permit back.
-func (c *Circuit) Done(t Permit, o Outcome, who Session, now time.Time, s Settings) Change {
+func (c *Circuit) Done(t Permit, o Outcome, who Source, now time.Time, s Settings) Change {
 	// The outcome says nothing about the engine, and the request was not a probe, so nothing changes.
 	if t.probe == 0 && o == Unclear {
 		return None
@@ -91,7 +94,9 @@ func (c *Circuit) Done(t Permit, o Outcome, who Session, now time.Time, s Settin
 	defer c.mu.Unlock()
 	was := c.m
 	c.set(was.done(t, o, who, now, rand.Float64(), s))
-	switch {
+	switch failed := c.m.streak.n; {
+	case s.Failures > 0 && failed > was.streak.n && failed%s.Failures == 0:
+		return Doubted
 	case c.m.epoch == was.epoch:
 		return None
 	case !c.m.tripped:

@@ -2,6 +2,7 @@ package circuit
 
 import (
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -10,6 +11,9 @@ import (
 var settings = Settings{Failures: 3, Pause: 5 * time.Second}
 
 const second = time.Second
+
+// source returns a source whose client and path both differ from those of any other number.
+func source(n byte) Source { return Source{Client: string(rune(n)), Path: "/" + string(rune(n))} }
 
 // drive runs a script against a machine. Each request ends in the second in which it began.
 //
@@ -34,7 +38,7 @@ func drive(t *testing.T, script string, s Settings) (m machine, refused string) 
 			continue
 		}
 		o := map[byte]Outcome{'L': Lost, 'T': Late, '.': Answered, '?': Unclear}[script[i]]
-		m = m.done(permit, o, Session{c | 0x20}, now, 0.5, s)
+		m = m.done(permit, o, source(c|0x20), now, 0.5, s)
 	}
 	return m, refused
 }
@@ -83,6 +87,27 @@ func TestBreakerOpensAfterFailuresAndClosesAfterResponse(t *testing.T) {
 	}
 }
 
+func TestFailuresOfOneClientOrPathOnlyRaiseDoubt(t *testing.T) {
+	for name, from := range map[string]func(n string) Source{
+		"one client": func(n string) Source { return Source{"ada", "/" + n} },
+		"one path":   func(n string) Source { return Source{n, "/crash"} },
+	} {
+		var c Circuit
+		var got []Change
+		fail := func(who Source) {
+			permit, _ := c.Closed()
+			got = append(got, c.Done(permit, Lost, who, time.Unix(1000, 0), settings))
+		}
+		for _, n := range "abcdef" {
+			fail(from(string(n)))
+		}
+		fail(Source{})
+		if want := []Change{None, None, Doubted, None, None, Doubted, Opened}; !slices.Equal(got, want) {
+			t.Errorf("%s: six failures and one of the agent's own request cause %v, want %v", name, got, want)
+		}
+	}
+}
+
 func TestDisabledBreakerRefusesNothing(t *testing.T) {
 	if m, _ := drive(t, "aLbLaTbTaLbLaTbT", Settings{Pause: second}); m.tripped {
 		t.Error("a disabled breaker opened after eight failures, want it closed")
@@ -110,13 +135,13 @@ func TestSlowProbeIsReplacedAfterOnePause(t *testing.T) {
 	if wait > 0 || next.probe == first.probe {
 		t.Fatalf("enter one pause later = %+v, %v; want a new probe and no wait", next, wait)
 	}
-	if n := m.done(first, Late, Session{1}, now.Add(5*second), 0, settings); n != m {
+	if n := m.done(first, Late, source(1), now.Add(5*second), 0, settings); n != m {
 		t.Error("the failure of a replaced probe changed the state, want it ignored")
 	}
-	if n := m.done(first, Answered, Session{1}, now.Add(5*second), 0, settings); n.tripped {
+	if n := m.done(first, Answered, source(1), now.Add(5*second), 0, settings); n.tripped {
 		t.Error("the response to a replaced probe left the circuit open, want it closed")
 	}
-	if n := m.done(next, Late, Session{1}, now.Add(5*second), 0, settings); n.epoch == m.epoch {
+	if n := m.done(next, Late, source(1), now.Add(5*second), 0, settings); n.epoch == m.epoch {
 		t.Error("the failure of the second probe was ignored, want the circuit reopened")
 	}
 }
@@ -127,13 +152,13 @@ func TestOutcomesOfRequestsBegunBeforeAStateChangeAreIgnored(t *testing.T) {
 	var m machine
 	m, old, _ := m.enter(true, now, settings)
 	for range 5 {
-		m = m.done(old, Late, Session{1}, now, 0.5, settings)
-		m = m.done(old, Late, Session{2}, now, 0.5, settings)
+		m = m.done(old, Late, source(1), now, 0.5, settings)
+		m = m.done(old, Late, source(2), now, 0.5, settings)
 	}
 	if m.pause != 1 || !m.tripped {
 		t.Errorf("after ten timeouts of one epoch: open %v, pause number %d; want true, 1", m.tripped, m.pause)
 	}
-	if n := m.done(old, Answered, Session{1}, now, 0.5, settings); n != m {
+	if n := m.done(old, Answered, source(1), now, 0.5, settings); n != m {
 		t.Error("the response to an earlier request changed the state, want it ignored")
 	}
 }
@@ -186,7 +211,7 @@ func FuzzMachine(f *testing.F) {
 				i := int(b>>5) % len(under)
 				permit, o := under[i], Outcome(b>>2&3)
 				under = append(under[:i], under[i+1:]...)
-				m = m.done(permit, o, Session{b >> 4 & 1}, now, float64(b)/256, settings)
+				m = m.done(permit, o, source(b>>4&1), now, float64(b)/256, settings)
 				checkDone(t, before, m, permit, o, now)
 			}
 		}
@@ -242,7 +267,7 @@ func TestLockFreeChecksAgreeWithBreakerState(t *testing.T) {
 	}
 	fail := func(who byte) Change {
 		permit, _ := c.Enter(true, now, settings)
-		return c.Done(permit, Late, Session{who}, now, settings)
+		return c.Done(permit, Late, source(who), now, settings)
 	}
 	permit, _ := c.Closed()
 	if !c.UnchangedByAnswer(permit) {
@@ -279,7 +304,7 @@ func TestLockFreeChecksAgreeWithBreakerState(t *testing.T) {
 	fail(2)
 	now = now.Add(c.Status(now, settings).Wait)
 	probe, _ := c.Enter(false, now, settings)
-	if got := c.Done(probe, Answered, Session{9}, now, settings); got != Recovered {
+	if got := c.Done(probe, Answered, source(9), now, settings); got != Recovered {
 		t.Errorf("Done of a successful probe = %v, want Recovered", got)
 	}
 	closed(true)
@@ -296,7 +321,7 @@ func TestConcurrentRequestsCauseNoDataRace(t *testing.T) {
 				at := now.Add(time.Duration(n) * second)
 				permit, w := c.Enter(n%3 > 0, at, settings)
 				if w == 0 {
-					c.Done(permit, Outcome(rng.IntN(4)), Session{byte(i)}, at, settings)
+					c.Done(permit, Outcome(rng.IntN(4)), source(byte(i)), at, settings)
 				}
 				c.Opens(at, settings)
 			}

@@ -1,6 +1,6 @@
 // Package circuit implements a circuit breaker that keeps requests away from an unresponsive engine.
 //
-//	          consecutive failures in more than one session
+//	          consecutive failures of several clients and paths
 //	Closed ----------------------------------------------> Open <----+
 //	  ^                                                     |        |
 //	  |                                       a pause, with |        | the probe failed:
@@ -11,7 +11,8 @@
 // Unlike the health checks in package engine, the breaker observes real requests. A request fails if the connection or the response
 // headers time out (Late), or if the connection closes before the headers (Lost). A response with any status is a success. Refused
 // connections are ignored, because two of them mark the engine as dead, which is handled separately. So are errors that the client
-// may have caused (Unclear). Failures in a single session are not enough, because its requests may be at fault.
+// may have caused (Unclear). Failures of a single client or path are not enough, because those requests may be at
+// fault. The owner then sends a request of its own, whose outcome counts like that of another client for another path.
 //
 // While the circuit is open, no new session opens. Requests of existing sessions are refused only if they would each wait for a
 // timeout. If the engine fails quickly, they still go through. The breaker never moves a session or retries a request.

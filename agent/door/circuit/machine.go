@@ -22,8 +22,11 @@ const (
 	Late                    // the connection or the headers timed out
 )
 
-// Session identifies the session of a request.
-type Session [16]byte
+// Source says who sent a request, and for what. The zero value stands for the agent's own request; see Doubted.
+type Source struct {
+	Client string // the user or, for an anonymous one, the address
+	Path   string // without the query
+}
 
 // Permit allows one request to the engine. Return it to Circuit.Done with the outcome.
 type Permit struct {
@@ -46,16 +49,17 @@ type machine struct {
 
 // failures counts the consecutive failures since the last response.
 type failures struct {
-	n, late int
-	first   Session
-	several bool // more than one session was affected
+	n, late        int
+	first          Source
+	clients, paths bool // more than one of them was affected
 }
 
-func (f failures) add(o Outcome, who Session) failures {
+func (f failures) add(o Outcome, who Source) failures {
 	if f.n == 0 {
 		f.first = who
 	}
-	f.several = f.several || who != f.first
+	f.clients = f.clients || who.Client != f.first.Client
+	f.paths = f.paths || who.Path != f.first.Path
 	f.n++
 	if o == Late {
 		f.late++
@@ -96,7 +100,7 @@ func (m machine) enter(bound bool, now time.Time, s Settings) (machine, Permit, 
 }
 
 // done records an outcome. r is a random number in [0, 1) for the jitter of the pause.
-func (m machine) done(t Permit, o Outcome, who Session, now time.Time, r float64, s Settings) machine {
+func (m machine) done(t Permit, o Outcome, who Source, now time.Time, r float64, s Settings) machine {
 	failed := o == Lost || o == Late
 	current := t.probe != 0 && t.probe == m.probes && !m.probed.IsZero() // this request is the running probe
 	switch {
@@ -108,7 +112,7 @@ func (m machine) done(t Permit, o Outcome, who Session, now time.Time, r float64
 		m.streak = failures{}
 	case failed && !m.tripped:
 		m.streak = m.streak.add(o, who)
-		if s.Failures > 0 && m.streak.n >= s.Failures && m.streak.several {
+		if s.Failures > 0 && m.streak.n >= s.Failures && m.streak.clients && m.streak.paths {
 			return m.opened(2*m.streak.late > m.streak.n, now, r, s) // refuse open sessions too if most failures were timeouts
 		}
 	case failed && current:

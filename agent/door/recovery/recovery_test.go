@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/affinity"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -210,10 +211,10 @@ func (m *machine) write(state string) {
 // move moves ada's session as an operator does.
 func (m *machine) move(to *machine) error {
 	r, c, _ := m.service.cfg.Owner.PrepareMove(ada().Session)
-	release, err := m.service.Depart(m.w.Context(), r, to.id)
+	release, err := m.service.Depart(m.w.Context(), r, to.id, ending.Moved)
 	defer release()
 	if c.Engine, c.Attempt = "app", 1; err == nil && to.service.cfg.Owner.Take(m.w.Context(), c) == nil {
-		m.service.cfg.Owner.HandOver(r, peer.MakeEngineID(to.id, "app"))
+		m.service.cfg.Owner.HandOver(r, peer.MakeEngineID(to.id, "app"), ending.Moved)
 	}
 	return err
 }
@@ -552,7 +553,7 @@ func TestPlannedMoveCarriesTheLatestState(t *testing.T) {
 			e.want(moved(a, 1), "2", api.StateRestored)
 			w.run(confirmAfter)
 			e.request(ada())
-			g.service.cfg.Owner.End(ada().Session) // simulate the expiry of the unused copy of the session on g
+			g.service.cfg.Owner.End(ada().Session, ending.Moved) // simulate the expiry of the unused copy of the session on g
 			w.run(2 * time.Second)
 			e.down = true
 			b.want(moved(e, 2), "2", api.StateRestored)
@@ -625,7 +626,7 @@ func TestUnusableStateIsNotRestored(t *testing.T) {
 		},
 		"discarded": func(w *fakeCluster, a, _, _ *machine) { a.write(""); w.run(time.Second); w.wantErased() },
 		"ended": func(w *fakeCluster, a, _, _ *machine) {
-			a.service.cfg.Owner.End(ada().Session)
+			a.service.cfg.Owner.End(ada().Session, ending.Moved)
 			w.run(time.Second)
 			w.wantErased()
 		},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -363,7 +364,7 @@ func (s *Service) retire(t *tracked) {
 
 // Depart pauses the requests of a session that is about to move, and sends the session's latest state to the new node. The caller must
 // call release after the move, even if Depart returns an error. An error means that the move would lose the user's work.
-func (s *Service) Depart(ctx context.Context, r *session.Session, to peer.ID) (release func(), err error) {
+func (s *Service) Depart(ctx context.Context, r *session.Session, to peer.ID, why ending.Reason) (release func(), err error) {
 	s.mu.Lock()
 	t := s.track(r)
 	stateless := t == nil || t.record == nil && t.source.problem == api.StateUnsupported
@@ -373,7 +374,7 @@ func (s *Service) Depart(ctx context.Context, r *session.Session, to peer.ID) (r
 	}
 	finish, cancel := context.WithTimeout(ctx, finishTimeout)
 	defer cancel()
-	release = s.cfg.Owner.Hold(finish, r)
+	release = s.cfg.Owner.Hold(finish, r, why)
 	if health, _ := r.Engine.Health(); health == peer.Healthy { // otherwise the last saved state is the best there is
 		err = s.poll(ctx, t.source)
 	}

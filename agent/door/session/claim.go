@@ -7,11 +7,13 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"math"
 	"net/netip"
 	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -180,6 +182,18 @@ const SignInLen = 40
 func (m *SignIn) SignedOut(outs *pass.SignOuts, user string) bool {
 	return outs.Ended(m.ID, user, m.Revision) || outs.LoggedOut(m.Origin, m.Revision)
 }
+
+// WhySignedOut returns the reason for which a sign-in has ended, if SignedOut reports that it has.
+func (m *SignIn) WhySignedOut(outs *pass.SignOuts) ending.Reason {
+	if m.Revision < outs.All {
+		return ending.ProviderChanged
+	}
+	return ending.SignedOut
+}
+
+// ProgramRevision is the SignIn.Revision of a program's token. It is the highest, so that a user's sign-outs do not end the sessions of
+// the user's programs.
+const ProgramRevision = math.MaxUint64
 
 // Bytes returns the encoding that agents exchange.
 func (m SignIn) Bytes() (b [SignInLen]byte) {

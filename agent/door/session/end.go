@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/ending"
 )
 
 // Limits are the settings of an application that apply to its sessions.
 type Limits struct {
 	IdleTimeout, MaxLife           time.Duration   // 0 for no limit
 	IdleByDocument, LifeByDocument []DocumentLimit // overrides; the first match applies
-	SocketLife                     time.Duration   // replaces a shorter lifetime once the session has had a WebSocket
+	SocketLife                     time.Duration   // replaces a shorter MaxLife once the session has had a WebSocket
 	Affinity                       time.Duration   // how long the trace of an ended session applies, if that exceeds IdleTimeout
 	PerDocument                    bool            // a browser has a session for each document
 	MaxSessions                    int             // per engine; 0 for no limit
@@ -39,19 +40,29 @@ func (l Limits) cached() *sessionLimits {
 }
 
 // sessionLimit holds the idle timeout and the lifetime of a session. 0 means no limit.
-type sessionLimit struct{ idle, life time.Duration }
+type sessionLimit struct {
+	idle, life time.Duration
+	socketLife time.Duration // replaces life once the session has had a WebSocket
+}
+
+// usual returns the limits of a document that has none of its own.
+func (l *Limits) usual() sessionLimit {
+	if l.MaxLife == 0 {
+		return sessionLimit{idle: l.IdleTimeout}
+	}
+	return sessionLimit{l.IdleTimeout, l.MaxLife, max(l.MaxLife, l.SocketLife)}
+}
 
 // of returns the limits for a session with the given documents. It uses the longest of their limits, so that one document's limit
 // does not end the work on another.
 func (l *sessionLimits) of(documents []string) sessionLimit {
-	usual := sessionLimit{l.set.IdleTimeout, l.set.MaxLife}
 	if len(documents) == 0 || len(l.set.IdleByDocument)+len(l.set.LifeByDocument) == 0 {
-		return usual
+		return l.set.usual()
 	}
 	longest := l.forDocument(documents[0])
 	for _, d := range documents[1:] {
 		other := l.forDocument(d)
-		longest = sessionLimit{longer(longest.idle, other.idle), longer(longest.life, other.life)}
+		longest = sessionLimit{longer(longest.idle, other.idle), longer(longest.life, other.life), longer(longest.socketLife, other.socketLife)}
 	}
 	return longest
 }
@@ -60,8 +71,11 @@ func (l *sessionLimits) forDocument(document string) sessionLimit {
 	if k, ok := l.known[document]; ok {
 		return k
 	}
+	usual := l.set.usual()
 	k := sessionLimit{
-		pickLimit(l.set.IdleByDocument, document, l.set.IdleTimeout), pickLimit(l.set.LifeByDocument, document, l.set.MaxLife),
+		idle:       pickLimit(l.set.IdleByDocument, document, usual.idle),
+		life:       pickLimit(l.set.LifeByDocument, document, usual.life),
+		socketLife: pickLimit(l.set.LifeByDocument, document, usual.socketLife),
 	}
 	l.known[document] = k
 	return k
@@ -86,114 +100,103 @@ func longer(a, b time.Duration) time.Duration {
 }
 
 // Expire ends the sessions that have reached their idle timeout or lifetime, with their WebSockets and event streams.
-func (o *Owner) Expire(now time.Time) {
-	open, inUse := o.table.sweep(now.UnixNano(), o.cfg.Limits)
-	CloseSockets(open, CloseServiceRestart)
-	o.endStreams(inUse)
-}
+func (o *Owner) Expire(now time.Time) { o.disconnect(o.table.sweep(now.UnixNano(), o.cfg.Limits)) }
 
 // End ends a local session and reports whether it existed. Its WebSockets and event streams are closed, other requests get
-// FinishTimeout to finish, and its cookie then opens a new session.
-func (o *Owner) End(id ID) bool { return o.end(id, false) }
-
-// SignOut is like End, but the session's user returns to its engine after signing in again.
-func (o *Owner) SignOut(id ID) bool { return o.end(id, true) }
-
-func (o *Owner) end(id ID, keepTrace bool) bool {
-	r, open, requests := o.table.end(id, keepTrace, o.cfg.Now().UnixNano())
-	if r == nil {
-		return false
-	}
-	o.interrupt(r, open, requests)
-	return true
+// FinishTimeout to finish, and its cookie then opens a new session. A user who was signed out returns to the same engine.
+func (o *Owner) End(id ID, why ending.Reason) bool {
+	open, existed := o.table.end(id, why, o.cfg.Now().UnixNano())
+	o.interrupt(open)
+	return existed
 }
 
 // interrupt ends the WebSockets and event streams of a removed session, and sets a deadline for its other requests.
-func (o *Owner) interrupt(r *Session, open []Socket, requests int) {
-	CloseSockets(open, CloseServiceRestart)
-	if requests > 0 {
-		r.Engine.Pool.End(func(session uint64, stream bool) bool { return stream && session == r.ID.Tag() })
-		o.closing.add(r, o.cfg.Now().Add(FinishTimeout))
+func (o *Owner) interrupt(open []cut) {
+	o.disconnect(open)
+	for _, c := range open {
+		if c.requests > 0 {
+			o.closing.add(c.row, o.cfg.Now().Add(FinishTimeout))
+		}
 	}
 }
 
-// DropDead drops the sessions of engines that have been dead for engine.fail_after, whose users are
-// now sent elsewhere. It ends their WebSockets and event streams.
+// Remote is an Engine that may run on another machine.
+type Remote interface {
+	// Silent reports whether connections to the engine are neither accepted nor refused.
+	Silent() bool
+}
+
+// DropDead drops the sessions of engines that have been dead for engine.fail_after, whose users are now sent elsewhere.
+//
+// An engine that refuses connections may only have stopped listening, to let its users finish. Sessions that have something open there
+// therefore stay. If the process has exited, its machine closes those connections.
 func (o *Owner) DropDead() {
 	for _, e := range o.Engines() {
-		if f := o.dead(e); f != nil && f.DeadFor >= o.cfg.Limits(e.Name()).FailAfter {
-			o.Evict(e)
+		if f := o.dead(e); f == nil || f.DeadFor < o.cfg.Limits(e.Name()).FailAfter {
+			continue
 		}
+		remote, canTell := e.Engine.(Remote)
+		machineIsGone := canTell && remote.Silent()
+		o.disconnect(o.table.drop(e, ending.EngineDead, !machineIsGone))
 	}
 }
 
-// Evict drops the sessions of an engine, so that they can continue elsewhere, and ends their WebSockets and event streams.
-func (o *Owner) Evict(e *LocalEngine) {
-	over := o.table.Drop(e)
-	// A stopping engine may keep its streams open, and a sign-out could no longer find them.
-	e.Pool.End(func(_ uint64, stream bool) bool { return stream })
-	CloseSockets(over, CloseServiceRestart)
-}
+// Evict drops the sessions of a removed engine, so that they can continue elsewhere, and ends their WebSockets and event streams.
+func (o *Owner) Evict(e *LocalEngine) { o.disconnect(o.table.drop(e, ending.EngineRemoved, false)) }
 
 // EndConnections ends the WebSockets and event streams of the sessions that isOver selects. The sessions stay open.
-func (o *Owner) EndConnections(isOver func(engine string, client netip.Addr) bool) {
-	var over []ID
-	var open []Socket
+func (o *Owner) EndConnections(why ending.Reason, isOver func(engine string, client netip.Addr) bool) {
+	var open []cut
 	o.table.each(func(r *Session) {
-		if r.inFlight > 0 && isOver(r.Engine.Name(), r.addr) {
-			over, open = append(over, r.ID), append(open, r.sockets...)
+		if r.inUse() && isOver(r.Engine.Name(), r.addr) {
+			open = append(open, r.cuts(why)...)
 		}
 	})
-	CloseSockets(open, CloseServiceRestart)
-	o.endStreams(over)
+	o.disconnect(open)
 }
 
 // EndSignIns ends the sessions of users who have signed out. For expired sign-ins, it ends only the WebSockets and event streams.
 // It returns the sign-ins that a provider's logout has ended but whose IDs are not revoked yet, with their user names.
 func (o *Owner) EndSignIns(outs *pass.SignOuts) map[uint64]string {
 	now := o.cfg.Wall().Unix()
-	var out, old []ID
-	var open []Socket
+	var open []cut
+	out := map[ID]ending.Reason{}
 	browsers := map[uint64]string{} // user names by sign-in ID
 	o.table.each(func(r *Session) {
-		switch {
-		case r.signIn == nil:
-		case r.signIn.SignedOut(outs, r.user):
-			out = append(out, r.ID)
+		switch m := r.signIn; {
+		case m == nil:
+		case m.SignedOut(outs, r.user):
+			out[r.ID] = m.WhySignedOut(outs)
 			// The provider has logged out this particular browser, but the cookie's ID is not revoked yet.
-			if m := r.signIn; outs.LoggedOut(pass.Origin{Session: m.Origin.Session}, m.Revision) && !outs.Ended(m.ID, r.user, m.Revision) {
+			if outs.LoggedOut(pass.Origin{Session: m.Origin.Session}, m.Revision) && !outs.Ended(m.ID, r.user, m.Revision) {
 				browsers[m.ID] = r.user
 			}
-		case now >= r.signIn.Until && r.inFlight > 0:
-			old, open = append(old, r.ID), append(open, r.sockets...)
+		case now < m.Until:
+		case m.Revision != ProgramRevision:
+			open = append(open, r.cuts(ending.SignInExpired)...)
+		case now >= r.tokenEnds:
+			open = append(open, r.cuts(ending.TokenExpired)...)
 		}
 	})
-	for _, id := range out {
-		o.SignOut(id)
+	for id, why := range out {
+		o.End(id, why)
 	}
-	CloseSockets(open, CloseServiceRestart)
-	o.endStreams(old)
+	o.disconnect(open)
 	return browsers
 }
 
-// endStreams ends the event streams of the given local sessions.
-func (o *Owner) endStreams(of []ID) {
-	if len(of) == 0 {
-		return
+// RenewToken records that a request of the session had a token of user that expires at ends, in Unix seconds. It returns the latest
+// expiry that the session has seen, or 0 if the user has no such session here.
+func (t *table) RenewToken(id ID, user string, ends int64) int64 {
+	s := t.shard(id)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.rows[id]
+	if r == nil || r.user != user {
+		return 0
 	}
-	sessions := tags(of)
-	for _, e := range o.Engines() {
-		e.Pool.End(func(session uint64, stream bool) bool { return stream && sessions[session] })
-	}
-}
-
-// tags returns the set of tags that the engine connections of the sessions carry.
-func tags(of []ID) map[uint64]bool {
-	out := make(map[uint64]bool, len(of))
-	for _, id := range of {
-		out[id.Tag()] = true
-	}
-	return out
+	r.tokenEnds = max(r.tokenEnds, ends)
+	return r.tokenEnds
 }
 
 // FinishTimeout is how long the requests of an ended session get to finish.
@@ -250,23 +253,4 @@ func (l *closingSessions) unfinished(e *LocalEngine, t *table) (n int) {
 		s.mu.Unlock()
 	}
 	return n
-}
-
-// Socket is an open WebSocket that can be told to close.
-type Socket interface {
-	Shutdown(code uint16, grace time.Duration)
-}
-
-// CloseServiceRestart is the close code that tells a WebSocket's client to reconnect (IANA's registry). A stopping door uses it too,
-// because clients such as JupyterLab take 1001, "going away", as final.
-const CloseServiceRestart = 1012
-
-// CloseGrace is how long a WebSocket gets to finish its current frame.
-const CloseGrace = 5 * time.Second
-
-// CloseSockets starts closing the WebSockets with the given close code.
-func CloseSockets(all []Socket, code uint16) {
-	for _, w := range all {
-		w.Shutdown(code, CloseGrace)
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -55,6 +56,21 @@ func (r Refusal) Cause() placement.Reason {
 		return placement.Full
 	}
 	return placement.NodeLost
+}
+
+// Ending is like Cause, for the record of the move.
+func (r Refusal) Ending() ending.Reason {
+	switch r {
+	case RefusedNotHere:
+		return ending.EngineRemoved
+	case RefusedDead:
+		return ending.EngineDead
+	case RefusedUnhealthy, RefusedDraining, RefusedFull, RefusedBusy:
+		return ending.EngineUnavailable
+	case RefusedNotHome, RefusedNoHome:
+		return ending.HomeMoved
+	}
+	return ending.NodeLost
 }
 
 // NoSeat is an error from Admit whose text is shown to the user. The text of other errors is not shown.

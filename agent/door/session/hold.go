@@ -2,8 +2,9 @@ package session
 
 import (
 	"context"
-	"slices"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/ending"
 )
 
 // flags holds the rare conditions of a session in one byte.
@@ -92,21 +93,20 @@ func (e *LocalEngine) Recovers() bool { return e.limits != nil && e.limits(e.Nam
 
 // Hold makes the new requests of a session wait until release is called, and ends its WebSockets and event streams. It returns when
 // no request is in progress or ctx is done. Calls for the same session must not overlap.
-func (o *Owner) Hold(ctx context.Context, r *Session) (release func()) {
+func (o *Owner) Hold(ctx context.Context, r *Session, why ending.Reason) (release func()) {
 	released := make(chan struct{})
 	o.holds.Store(r, released)
 	o.table.setFlag(r, flagHeld, true)
 	// Poll until the requests have ended, so that Leave need not signal anything on every request.
 	for s := o.table.shard(r.ID); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		s.mu.Lock()
-		open, inFlight := slices.Clone(r.sockets), r.inFlight
+		open := r.cuts(why)
 		s.mu.Unlock()
-		if inFlight == 0 {
+		if len(open) == 0 {
 			break
 		}
 		// Close WebSockets in every round, because a request in progress may still become one.
-		CloseSockets(open, CloseServiceRestart)
-		o.endStreams([]ID{r.ID})
+		o.disconnect(open)
 	}
 	return func() {
 		o.table.setFlag(r, flagHeld, false)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -156,12 +157,13 @@ func (o *Owner) Take(ctx context.Context, c Claim) *Failure {
 
 // HandOver removes a session that the engine to has taken, and interrupts its connections as End does. It returns how many
 // WebSockets and other requests were open, or false if the session has ended or moved elsewhere meanwhile.
-func (o *Owner) HandOver(r *Session, to peer.EngineID) (webSockets, requests int, ok bool) {
-	open, requests, ok := o.table.handOver(r, to)
-	if ok {
-		o.interrupt(r, open, requests)
+func (o *Owner) HandOver(r *Session, to peer.EngineID, why ending.Reason) (webSockets, requests int, ok bool) {
+	open, ok := o.table.handOver(r, to, why)
+	o.interrupt(open)
+	for _, c := range open {
+		webSockets, requests = webSockets+len(c.sockets), requests+c.requests
 	}
-	return len(open), requests, ok
+	return webSockets, requests, ok
 }
 
 // location identifies a session on one particular engine.
@@ -246,9 +248,9 @@ func (t *table) IsOn(id ID, e *LocalEngine) bool {
 	return r != nil && r.Engine == e
 }
 
-// handOver removes a session that another engine has taken over. It returns the session's WebSockets and the number of its other
-// requests in progress, or false if the session has ended or moved elsewhere meanwhile.
-func (t *table) handOver(r *Session, to peer.EngineID) (open []Socket, requests int, ok bool) {
+// handOver removes a session that another engine has taken over. It returns what the session has open, or false if it has ended or
+// moved elsewhere meanwhile.
+func (t *table) handOver(r *Session, to peer.EngineID, why ending.Reason) (open []cut, ok bool) {
 	s, at := t.shard(r.ID), location{r.ID, r.Engine}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -258,9 +260,10 @@ func (t *table) handOver(r *Session, to peer.EngineID) (open []Socket, requests 
 		s.moved.add(at, successor{to, r.moves})
 		// The session is no longer in the table. That is a success only if table.open has moved it to the target, a local engine.
 	} else if s.moved.of(at, 0) != to {
-		return nil, 0, false
+		return nil, false
 	}
-	return slices.Clone(r.sockets), int(r.inFlight) - len(r.sockets), true
+	r.why = why
+	return r.cuts(why), true
 }
 
 // MoveAttempt numbers an agent's attempts to move a session for an operator. Later attempts have greater numbers. 0 means none.

@@ -57,7 +57,7 @@ type Admit func(context.Context, Opening) error
 // call the door.
 type Over func(id ID, engine peer.EngineID, unused bool)
 
-// Config configures an Owner. Admit and Over may be nil. All functions must be safe for concurrent use.
+// Config configures an Owner. Admit, Over, Ended and Doubt may be nil. All functions must be safe for concurrent use.
 type Config struct {
 	Self    peer.ID
 	Engines []Engine
@@ -78,6 +78,10 @@ type Config struct {
 
 	Admit Admit
 	Over  Over
+	// Ended is called when the owner ends a session or an event stream. Like Over, it may be called under a lock.
+	Ended func(Ending)
+	// Doubt is called if an engine's failures may be the fault of their requests; see circuit.Doubted. It must not block.
+	Doubt func(*LocalEngine)
 
 	Now  func() time.Time // a monotonic clock
 	Wall func() time.Time // the wall clock, for the times in Info
@@ -100,6 +104,9 @@ type Owner struct {
 func NewOwner(cfg Config) *Owner {
 	o := &Owner{table: newTable(cfg.Over, cfg.Traces), cfg: cfg}
 	o.table.signOuts, o.table.usesTraces = cfg.SignOuts, cfg.UsesTraces
+	if cfg.Ended != nil {
+		o.table.report = cfg.Ended
+	}
 	o.engines.Store(&map[string]*LocalEngine{})
 	o.SetEngines(cfg.Engines)
 	return o
@@ -158,7 +165,7 @@ func (l *Lease) Responded(notFound bool) {
 	if l.opened && !l.Transient { // only now, so that a request for a missing page does not replace the user's link
 		l.o.linkUser(l.Session)
 	}
-	l.o.RecordOutcome(l.Engine, l.permit, l.Session.ID, circuit.Answered)
+	l.o.RecordOutcome(l.Engine, l.permit, circuit.Source{}, circuit.Answered)
 }
 
 // TakeSeat takes the session's seat if that was deferred until the engine's response. On failure it ends the lease.
@@ -174,8 +181,8 @@ func (l *Lease) TakeSeat(ctx context.Context, c Claim) *Failure {
 }
 
 // Fail ends the lease of a request that got no response. sent means that the engine may have seen the request.
-func (l *Lease) Fail(out circuit.Outcome, sent bool) {
-	if l.o.RecordOutcome(l.Engine, l.permit, l.Session.ID, out); sent {
+func (l *Lease) Fail(out circuit.Outcome, who circuit.Source, sent bool) {
+	if l.o.RecordOutcome(l.Engine, l.permit, who, out); sent {
 		l.End()
 	} else {
 		l.cancel()
@@ -245,7 +252,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 		o.table.Leave(r, now, false)
 	case f == nil && opened:
 		if r, f = o.open(ctx, e, c); f != nil { // return the permit, because the engine was not contacted
-			e.Circuit.Done(permit, circuit.Unclear, circuit.Session(c.Session), o.cfg.Now(), o.cfg.Circuit())
+			e.Circuit.Done(permit, circuit.Unclear, circuit.Source{}, o.cfg.Now(), o.cfg.Circuit())
 		}
 	}
 	if f != nil {
@@ -300,11 +307,13 @@ func (o *Owner) dead(e *LocalEngine) *Failure {
 // and registers the request with it.
 func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *Failure) {
 	// The session began on another engine or before this agent started, so check its user and its age, which only the claim states.
+	var tooOld, hadSocket bool
 	if c.Open != OpenNew && c.Open != OpenKey {
+		tooOld, hadSocket = o.judgeAge(c)
 		switch {
 		case o.cfg.Limits(c.Engine).SignIn && c.Session != c.Session.OwnedBy(c.User):
 			return nil, Refuse(RefusedOtherUser)
-		case o.tooOld(c):
+		case tooOld:
 			return nil, Refuse(RefusedEnded)
 		}
 	}
@@ -332,7 +341,7 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 	now := o.cfg.Now().UnixNano()
 	fresh := &Session{
 		ID: c.Session, Engine: e, door: c.From, decided: c.Decided, created: now - int64(c.Age), seen: now, addr: c.Client,
-		user: strings.Clone(c.User), adopted: c.adopts(),
+		user: strings.Clone(c.User), adopted: c.adopts(), hadSocket: hadSocket,
 	}
 	fresh.choice = o.choose(e.ID, c.Open, c.Document)
 	switch {
@@ -365,15 +374,22 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 	return r, nil
 }
 
-// tooOld reports whether the claimed age exceeds the session's lifetime. The age depends on the clocks of two doors, either of
-// which may be wrong, so it is used only for sessions that this owner does not know.
-func (o *Owner) tooOld(c Claim) bool {
-	set := o.cfg.Limits(c.Engine)
-	life := set.MaxLife
+// judgeAge reports whether the claimed age exceeds the session's lifetime, or is possible only for a session that has had a WebSocket.
+// The age depends on the clocks of two doors, either of which may be wrong, so it is used only for sessions that this owner does not know.
+func (o *Owner) judgeAge(c Claim) (tooOld, hadSocket bool) {
+	var documents []string
 	if c.Document != "" {
-		life = pickLimit(set.LifeByDocument, c.Document, life)
+		documents = []string{c.Document}
 	}
-	return life > 0 && c.Age > life
+	limit := o.cfg.Limits(c.Engine).cached().of(documents)
+	if limit.life == 0 || c.Age <= limit.life {
+		return false, false
+	}
+	// Without a move or an open trace, the cookie may also be that of a session that ended long ago.
+	trace, found := o.traces.Find(affinity.OfSession(c.Session))
+	wasOpen := c.Open == OpenMove || found && trace.Open
+	hadSocket = wasOpen && c.Age <= limit.socketLife
+	return !hadSocket, hadSocket
 }
 
 // closed returns why an engine refuses new sessions, or "" if it accepts them.
@@ -490,7 +506,7 @@ func (o *Owner) circuitOpen(e *LocalEngine) bool {
 }
 
 // RecordOutcome reports the outcome of a permitted request to the engine's circuit breaker.
-func (o *Owner) RecordOutcome(e *LocalEngine, t circuit.Permit, who ID, out circuit.Outcome) {
+func (o *Owner) RecordOutcome(e *LocalEngine, t circuit.Permit, who circuit.Source, out circuit.Outcome) {
 	if out == circuit.Answered && e.Circuit.UnchangedByAnswer(t) { // the usual case takes no lock
 		return
 	}
@@ -498,8 +514,12 @@ func (o *Owner) RecordOutcome(e *LocalEngine, t circuit.Permit, who ID, out circ
 		out = circuit.Unclear
 	}
 	now, set := o.cfg.Now(), o.cfg.Circuit()
-	change := e.Circuit.Done(t, out, circuit.Session(who), now, set)
-	if change == circuit.None {
+	change := e.Circuit.Done(t, out, who, now, set)
+	// A single request for a path that crashes must not keep an engine out of service either.
+	if doubtful := change == circuit.Doubted || change == circuit.Reopened && out == circuit.Lost; doubtful && o.cfg.Doubt != nil {
+		o.cfg.Doubt(e)
+	}
+	if change == circuit.None || change == circuit.Doubted {
 		return
 	}
 	st := e.Circuit.Status(now, set)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -57,10 +58,10 @@ func TestEndCallbackIsCalledForEndedButNotMovedSessions(t *testing.T) {
 	tb.cancel(open(1), true)  // this session never began
 	tb.cancel(open(2), false) // this session was moving here, and continues elsewhere
 	tb.Leave(open(3), now.UnixNano(), true)
-	tb.end(ID{3}, false, 0)
-	tb.end(ID{3}, false, 0)
+	tb.end(ID{3}, ending.Closed, 0)
+	tb.end(ID{3}, ending.Closed, 0)
 	tb.Leave(open(4), now.UnixNano(), true)
-	tb.Drop(e)
+	tb.drop(e, ending.EngineDead, false)
 	tb.Leave(open(5), now.UnixNano(), true)
 	old := open(6)
 	limitsOf := func(string) Limits { return Limits{IdleTimeout: time.Minute, MaxLife: time.Hour} }
@@ -112,7 +113,7 @@ func TestOwnerAdmitsByCapacityStateAndHealth(t *testing.T) {
 		{"unhealthy: a new one", nil, 6, OpenNew, RefusedUnhealthy},
 		{"dead: an open session", func() { stub.health = peer.Dead }, 1, "", RefusedDead},
 		{"recovered: an open session", func() { stub.health = peer.Healthy }, 1, "", "served"},
-		{"ended: its cookie", func() { o.table.end(ID{1}, false, 0) }, 1, "", RefusedEnded},
+		{"ended: its cookie", func() { o.table.end(ID{1}, ending.Closed, 0) }, 1, "", RefusedEnded},
 		{"ended: reopened by its key", nil, 1, OpenKey, "served"},
 	}
 	for _, s := range steps {
@@ -205,7 +206,7 @@ func TestDocumentsPerSessionAreLimitedAndForgottenWithTheSession(t *testing.T) {
 	if e.documents["shared"] == nil || e.documents["shared"].sessions != 3 {
 		t.Errorf("the shared document is %+v, want 3 sessions", e.documents["shared"])
 	}
-	tb.Drop(e)
+	tb.drop(e, ending.EngineDead, false)
 	if len(e.documents) != 0 || e.sessions != 0 {
 		t.Errorf("after Drop, %d documents and %d sessions remain, want none", len(e.documents), e.sessions)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/affinity"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -42,8 +43,10 @@ type Session struct {
 	adopted   bool   // it was open before this agent started
 	hadSocket bool   // it has had a WebSocket
 	flags     flags
-	moves     uint16 // the move count when it arrived
-	requests  uint64 // requests that the engine has served
+	why       ending.Reason // why it has ended, or 0
+	moves     uint16        // the move count when it arrived
+	requests  uint64        // requests that the engine has served
+	tokenEnds int64         // see RenewToken
 	addr      netip.Addr
 	user      string
 	deviceOf  userKey  // the user among whose devices it counts, or 0
@@ -52,12 +55,14 @@ type Session struct {
 	opened    openedDocuments
 	sockets   []Socket // open WebSockets, each of which is in flight too
 	origin    *origin  // nil: it has not moved
+	former    *Session // its stay on a dead local engine, if it still had something open there when it moved
 }
 
 // table holds the sessions of all local engines.
 type table struct {
 	shards     [tableShards]shard
-	over       Over                  // may be nil
+	over       Over // may be nil
+	report     func(Ending)
 	signOuts   func() *pass.SignOuts // may be nil
 	traces     *affinity.Store
 	usesTraces func() bool // may be nil
@@ -76,7 +81,7 @@ type shard struct {
 }
 
 func newTable(over Over, traces *affinity.Store) *table {
-	t := &table{over: over, traces: traces}
+	t := &table{over: over, report: func(Ending) {}, traces: traces}
 	for i := range t.shards {
 		t.shards[i].rows = map[ID]*Session{}
 		t.shards[i].ended = map[ID]int64{}
@@ -212,6 +217,9 @@ func (t *table) open(fresh *Session, c *Claim, now int64) (r *Session, to peer.E
 	}
 	if old != nil {
 		s.remove(old)
+		if old.inUse() && !c.byOperator() {
+			fresh.former = old
+		}
 		if fresh.left() == (Move{old.Engine.ID, MovedOnRequest}) { // an operator moves it between two local engines
 			s.moved.add(location{old.ID, old.Engine}, successor{fresh.Engine.ID, old.moves})
 		}
@@ -245,13 +253,14 @@ func (t *table) Leave(r *Session, now int64, answered bool) {
 		}
 	}
 	if r.closing && r.inFlight == 0 && s.rows[r.ID] == r { // its lifetime ended while this last request ran
-		s.remove(r)
-		t.ended(s, r)
+		t.ended(s, r, ending.MaxLife)
 	}
 }
 
-// ended records that a session has ended permanently.
-func (t *table) ended(s *shard, r *Session) {
+// ended removes a session that has ended permanently.
+func (t *table) ended(s *shard, r *Session, why ending.Reason) {
+	s.remove(r)
+	t.reportEnd(r, why)
 	r.flags |= flagEnded
 	s.remember(r.ID, 0)
 	if t.over != nil {
@@ -304,21 +313,18 @@ func (r *Session) abandoned(now int64) bool {
 	return r.flags&flagOnTrial != 0 && r.requests <= 1 && r.inFlight == 0 && now-r.seen > int64(cookieWait)
 }
 
-// Drop removes the sessions of a dead engine and returns their WebSockets. The sessions may be reopened.
-func (t *table) Drop(e *LocalEngine) []Socket {
-	var over []Socket
-	for i := range t.shards {
-		s := &t.shards[i]
-		s.mu.Lock()
-		for _, r := range s.rows {
-			if r.Engine == e {
-				over = append(over, r.sockets...)
-				s.remove(r)
-			}
+// drop removes the sessions of a dead or removed engine, except those in use if spare is true. It returns what the removed sessions have
+// open. They may be reopened.
+func (t *table) drop(e *LocalEngine, why ending.Reason, spare bool) (open []cut) {
+	t.each(func(r *Session) {
+		if r.Engine != e || spare && r.inUse() {
+			return
 		}
-		s.mu.Unlock()
-	}
-	return over
+		t.shard(r.ID).remove(r)
+		t.reportEnd(r, why)
+		open = append(open, r.cuts(why)...)
+	})
+	return open
 }
 
 // Note records a request's document and client address in its session.
@@ -335,18 +341,18 @@ func (t *table) Note(r *Session, document string, addr netip.Addr) {
 	r.documents = append(r.documents, r.Engine.addDocument(document))
 }
 
-// Attach adds a WebSocket to a session. It returns false if the session is over.
-func (t *table) Attach(r *Session, w Socket) bool {
+// Attach adds a WebSocket to a session. If the session is over, it returns why, and otherwise 0.
+func (t *table) Attach(r *Session, w Socket) (over ending.Reason) {
 	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.closing || s.rows[r.ID] != r {
-		return false
+		return cmp.Or(r.why, ending.Moved)
 	}
 	r.sockets = append(r.sockets, w)
 	r.hadSocket = true
 	r.Engine.inFlight.Add(-1) // an idle WebSocket does not count as load
-	return true
+	return 0
 }
 
 // Detach removes a WebSocket from its session.
@@ -360,13 +366,13 @@ func (t *table) Detach(r *Session, w Socket) {
 	}
 }
 
-// end removes a session immediately, or returns nil if it does not exist. It returns the session's WebSockets and the number of its
-// other requests in progress, which the caller must end.
-func (t *table) end(id ID, keepTrace bool, now int64) (r *Session, open []Socket, requests int) {
+// end removes a session immediately. It returns what the session has open, which the caller must end.
+func (t *table) end(id ID, why ending.Reason, now int64) (open []cut, existed bool) {
 	s := t.shard(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r = s.rows[id]; !keepTrace {
+	r := s.rows[id]
+	if keepTrace := why == ending.SignedOut || why == ending.ProviderChanged; !keepTrace {
 		t.deleteTrace(id)
 		if r != nil && r.user != "" {
 			t.unlinked.Store(r.user, nil)
@@ -376,16 +382,15 @@ func (t *table) end(id ID, keepTrace bool, now int64) (r *Session, open []Socket
 	}
 	if r == nil {
 		s.remember(id, 0) // so that its cookie cannot make this agent adopt it later
-		return nil, nil, 0
+		return nil, false
 	}
-	s.remove(r)
-	t.ended(s, r)
-	return r, slices.Clone(r.sockets), int(r.inFlight) - len(r.sockets)
+	t.ended(s, r, why)
+	return r.cuts(why), true
 }
 
-// sweep removes the sessions that have reached their idle timeout or lifetime. It returns the WebSockets and IDs of expired
-// sessions that are still in use.
-func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []Socket, last []ID) {
+// sweep removes the sessions that have reached their idle timeout or lifetime. It returns what expired sessions still have
+// open.
+func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (open []cut) {
 	byEngine, crowded := map[*LocalEngine]*sessionLimits{}, t.keyed > maxKeyed
 	unlinked := t.takeUnlinked()
 	t.keyed = 0
@@ -409,34 +414,38 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 				l.idle = time.Second
 			}
 		}
-		if r.hadSocket && l.life > 0 && !r.closing { // A page may reconnect after a break.
-			l.life = max(l.life, cached.set.SocketLife)
+		if r.hadSocket && !r.closing { // A page may reconnect after a break.
+			l.life = l.socketLife
 		}
 		tooOld, idle := l.life > 0 && now-r.created > int64(l.life), l.idle > 0 && now-r.seen > int64(l.idle)
 		switch {
 		case r.abandoned(now):
 			t.discard(s, r)
+			t.reportEnd(r, ending.Idle)
 			if t.expireTrace(r, now); l.idle > 0 {
 				s.remember(r.ID, r.seen+int64(l.idle)) // until then its cookie may still revive it
 			}
 		case tooOld && r.inFlight > 0: // Leave removes it after its last request
 			if !r.closing {
-				over = append(over, r.sockets...)
+				t.reportEnd(r, ending.MaxLife)
 				t.expireTrace(r, now)
 			}
 			r.closing = true
-			last = append(last, r.ID)
-		case tooOld || idle && r.inFlight == 0:
-			s.remove(r)
+			open = append(open, r.cuts(ending.MaxLife)...)
+		case idle && !r.inUse():
+			t.ended(s, r, ending.Idle)
 			t.expireTrace(r, now)
-			t.ended(s, r)
+		case tooOld:
+			t.ended(s, r, ending.MaxLife)
+			t.expireTrace(r, now)
+			open = append(open, r.cuts(ending.MaxLife)...)
 		case unlinked[r.user] && !r.closing:
 			t.linkUser(r, cached.set)
 		default:
 			t.refreshTrace(r, cached.set, now, cached.set.refreshEvery())
 		}
 	})
-	return over, last
+	return open
 }
 
 // remove takes r out of the shard and of its engine's counts.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/affinity"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -123,7 +124,7 @@ func heapInUse() int64 {
 func TestOnlyNewestEndedSessionsAreRemembered(t *testing.T) {
 	tb := newTestTable(nil)
 	for i := range 3 * maxEnded {
-		tb.end(ID{0, byte(i), byte(i >> 8)}, false, 0)
+		tb.end(ID{0, byte(i), byte(i >> 8)}, ending.Closed, 0)
 	}
 	s := tb.shard(ID{})
 	if len(s.ended) != maxEnded || len(s.order) != maxEnded {
@@ -192,7 +193,7 @@ func TestReportedCountLeavesOutRecentSessions(t *testing.T) {
 			t.Errorf("%s: settled = %d, want %d", c.name, got, c.want)
 		}
 	}
-	tb.end(ID{4}, false, 0)
+	tb.end(ID{4}, ending.Closed, 0)
 	if got, _ := e.settled("a", 1999, 100*sec+lag/2); got != 2 {
 		t.Errorf("after one of them ended: %d, want 2", got)
 	}
@@ -227,7 +228,7 @@ func TestSessionGetsLongestTimeoutOfItsDocuments(t *testing.T) {
 		{"sales kiosk1 kitchen", time.Hour, 24 * time.Hour},
 	} {
 		for range 2 { // first computed, then cached
-			if got := set.cached().of(strings.Fields(c.documents)); got != (sessionLimit{c.idle, c.life}) {
+			if got := set.cached().of(strings.Fields(c.documents)); got != (sessionLimit{c.idle, c.life, c.life}) {
 				t.Errorf("%q: %v, want %v and %v", c.documents, got, c.idle, c.life)
 			}
 		}
@@ -238,6 +239,17 @@ func TestSessionGetsLongestTimeoutOfItsDocuments(t *testing.T) {
 	}
 	if got := never.cached().of([]string{"a1"}); got.life != time.Hour {
 		t.Errorf("limits of the document alone = %v, want a lifetime of 1h", got)
+	}
+}
+
+func TestLifetimeOfADocumentDoesNotShortenOtherPages(t *testing.T) {
+	const month = 720 * time.Hour
+	isKiosk := func(document string) bool { return document == "kiosk" }
+	set := &Limits{MaxLife: 24 * time.Hour, SocketLife: month, LifeByDocument: []DocumentLimit{{isKiosk, time.Hour}}}
+	for documents, want := range map[string]time.Duration{"": month, "sales": month, "kiosk": time.Hour, "kiosk sales": month} {
+		if got := set.cached().of(strings.Fields(documents)).socketLife; got != want {
+			t.Errorf("a session with a WebSocket and the documents %q lasts %v, want %v", documents, got, want)
+		}
 	}
 }
 

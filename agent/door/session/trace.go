@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/affinity"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -101,10 +102,9 @@ func (o *Owner) isFull(e *LocalEngine) bool {
 // expireIdle ends the session with the given trace, unless it has a request or a WebSocket.
 func (t *table) expireIdle(name affinity.Name, now int64) {
 	t.each(func(r *Session) {
-		if s := t.shard(r.ID); r.inFlight == 0 && affinity.OfSession(r.ID) == name {
-			s.remove(r)
+		if s := t.shard(r.ID); !r.inUse() && affinity.OfSession(r.ID) == name {
+			t.ended(s, r, ending.Idle)
 			t.expireTrace(r, now)
-			t.ended(s, r)
 		}
 	})
 }

@@ -36,6 +36,9 @@ func (h *Handle) MaxSessions() int { return h.current.Load().MaxSessions() }
 // HostHeader implements session.Engine.
 func (h *Handle) HostHeader() string { return h.current.Load().HostHeader() }
 
+// Silent implements session.Remote.
+func (h *Handle) Silent() bool { return h.current.Load().Silent() }
+
 // Starting implements session.Starter.
 func (h *Handle) Starting() bool { return h.current.Load().Status().Err == engine.NotProbed }
 

@@ -28,6 +28,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/coder/websocket"
 )
@@ -115,7 +116,8 @@ func (p piece) encode() message {
 	looksLikeOurs := len(p.data) == 0 || bytes.HasPrefix(p.data, []byte(controlPrefix))
 	marker := endsBinary
 	switch {
-	case isText && p.isWhole() && !looksLikeOurs:
+	// Browsers drop a connection whose text is not UTF-8, and Shiny for R sends such text. The script decodes binary pieces leniently.
+	case isText && p.isWhole() && !looksLikeOurs && utf8.Valid(p.data):
 		return p.message
 	case !p.last:
 		marker = continues

@@ -13,7 +13,7 @@
   const controlPrefix = 'usher:', continues = 0, endsText = 1;
   const normal = 1000, abnormal = 1006, replaced = 4000; // close codes
   const refusals = [0, 401, 403, 404, 410]; // 0 is a redirect, such as to a sign-in
-  const maxKept = 4 << 20;
+  const maxKept = 4 << 20, maxRepeats = 8;
   const silence = 11000, firstAttempt = 2000, probeTimeout = 5000, retryEvery = 500, noticeAfter = 1500; // milliseconds
 
   /** @type {(data: Data) => number} */
@@ -60,6 +60,9 @@
       this.sent = 0;
       this.received = 0;
       this.lostAt = 0; // when the gap began, or 0
+      this.greetedAt = 0;
+      this.lostAfter = -1; // the number of pieces that had arrived when the last gap began
+      this.repeats = 0; // how many links in a row have failed at once, and at the same piece
       this.timer = 0; // for the next attempt, or for a silent link
       this.noticeTimer = 0;
       this.close = () => {
@@ -162,8 +165,12 @@
     /** @param {Control} message */
     control(message) {
       if (message.end) return this.end(message.end);
-      if (message.id) this.greeting = message;
-      else this.link?.send('');
+      if (message.id) {
+        this.greeting = message;
+        this.greetedAt = Date.now();
+      } else {
+        this.link?.send('');
+      }
       this.watch(silence);
       this.forget(message.got);
       if (!this.lostAt) return;
@@ -181,9 +188,15 @@
       if (!greeting || code === normal) return this.end(code);
       this.detach(replaced);
       if (!this.lostAt) {
+        // Something on the way may refuse one piece, such as a proxy with a size limit. No further link would get past it.
+        const failsAgain = this.received === this.lostAfter && Date.now() - this.greetedAt < firstAttempt;
+        this.repeats = failsAgain ? this.repeats + 1 : 0;
+        if (this.repeats >= maxRepeats) return this.end(abnormal);
+        this.lostAfter = this.received;
         this.lostAt = Date.now();
         this.noticeTimer = setTimeout(() => showNotice('reconnecting', greeting.texts), noticeAfter);
-        this.connect(firstAttempt);
+        if (failsAgain) this.schedule(retryEvery * 2 ** (this.repeats - 1), () => this.connect());
+        else this.connect(firstAttempt);
       } else if (Date.now() - this.lostAt > greeting.grace) {
         this.end(abnormal);
       } else {

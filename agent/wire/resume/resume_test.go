@@ -386,6 +386,14 @@ func TestFrozenTabResumesWhereItsScriptStoppedAndCanEndWithoutALink(t *testing.T
 	})
 }
 
+// Browsers drop a connection on which they receive such text.
+func TestTextThatIsNotUTF8TravelsAsABinaryPiece(t *testing.T) {
+	got := piece{message: message{websocket.MessageText, []byte("M\xfcller")}, last: true}.encode()
+	if want := append([]byte("M\xfcller"), endsText); got.kind != websocket.MessageBinary || !bytes.Equal(got.data, want) {
+		t.Errorf("the piece is %v %q, want binary %q", got.kind, got.data, want)
+	}
+}
+
 func TestScriptIsAppendedToShinysOwnAndRevalidated(t *testing.T) {
 	for path, want := range map[string]bool{
 		"/a/shiny-javascript-1.14.0/shiny.min.js": true, "/a/lib/shiny-1.4.0/shiny.js": true, "/a/shared/shiny.js": true,

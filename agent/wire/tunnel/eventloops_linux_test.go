@@ -164,18 +164,17 @@ func TestTLSConnectionsAreNotPolled(t *testing.T) {
 	}
 }
 
-func TestConnectionsThatAreNotPingedGetTCPKeepAlive(t *testing.T) {
+func TestKernelWatchesBothConnections(t *testing.T) {
 	g := Open(nil)
 	defer g.Close()
 	for _, ping := range []time.Duration{0, time.Hour} {
 		_, client := sockets(t)
 		server, _ := sockets(t)
 		g.Start(Config{Client: countingWrapper{wrapped{client}, new(atomic.Int32)}, Server: wrapped{server}, Ping: ping}, nil)
-		for nc, want := range map[net.Conn]bool{server: true, client: ping == 0} {
+		for _, nc := range []net.Conn{server, client} {
 			timeout, probes := option(t, nc, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT), option(t, nc, unix.IPPROTO_TCP, unix.TCP_KEEPCNT)
-			if got := timeout == 60_000 && probes == 3 && option(t, nc, unix.SOL_SOCKET, unix.SO_KEEPALIVE) != 0; got != want {
-				t.Errorf("ping %v, client %t: a timeout of %d ms and %d probes; want it watched: %t",
-					ping, nc == client, timeout, probes, want)
+			if timeout != 60_000 || probes != 3 || option(t, nc, unix.SOL_SOCKET, unix.SO_KEEPALIVE) == 0 {
+				t.Errorf("ping %v, client %t: a timeout of %d ms and %d probes; want 60000 and 3", ping, nc == client, timeout, probes)
 			}
 		}
 	}

@@ -48,9 +48,7 @@ func (g *Group) Start(cfg Config, note func(*Tunnel)) {
 	// no data, as a paused engine does.
 	timeout := max(userTimeout, cfg.Patience)
 	keepAlive(cfg.Server, timeout)
-	if cfg.Ping == 0 { // Without pings, only the kernel can notice that the client is gone.
-		keepAlive(plain(cfg.Client), timeout)
-	}
+	keepAlive(plain(cfg.Client), timeout)
 	t := newTunnel(&cfg, g.now)
 	if warn := cfg.Warn; warn != nil {
 		t.warn = func() { g.running.Go(warn) } // The tunnel is still counted in running, so Close waits for this too.

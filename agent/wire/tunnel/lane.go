@@ -58,7 +58,6 @@ func (l *lane) forward(p []byte) error {
 	now := l.t.now().UnixNano()
 	if l.fromClient { // any byte shows that the client is alive
 		l.t.lastRead.Store(now)
-		l.t.unanswered.Store(0)
 	}
 	from := 0 // p[from:at] has been scanned and not written
 	for at := 0; (at < len(p) || l.scan.due()) && !l.sawClose.Load(); {
@@ -168,7 +167,6 @@ func (l *lane) serve() error {
 		payload := append([]byte(nil), l.t.marker[:]...)
 		payload = binary.BigEndian.AppendUint32(payload, l.t.pings.Add(1))
 		b = appendFrame(b, opPing, payload, nil)
-		l.t.unanswered.CompareAndSwap(0, l.t.now().UnixNano())
 	}
 	code := l.wantClose.Load()
 	if code != 0 {
@@ -220,14 +218,8 @@ func (l *lane) writeFailed(err error) error {
 func (l *lane) countBytes(n int) {
 	if l.fromClient {
 		l.t.counters.BytesToServer.Add(int64(n))
-		return
-	}
-	// A ping waits behind the data that a slow client has yet to read. The timeout for the pong therefore restarts after each chunkSize
-	// bytes that the client accepts. A vanished client still times out, because it accepts only what fits into the buffers.
-	if total := l.t.counters.BytesToClient.Add(int64(n)); total%chunkSize < int64(n) {
-		if since := l.t.unanswered.Load(); since != 0 {
-			l.t.unanswered.CompareAndSwap(since, l.t.now().UnixNano())
-		}
+	} else {
+		l.t.counters.BytesToClient.Add(int64(n))
 	}
 }
 

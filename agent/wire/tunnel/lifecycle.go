@@ -7,7 +7,6 @@ const CloseNormal = 1000
 
 const (
 	closeGoingAway = 1001
-	minSilence     = time.Minute     // how long a client may be silent, unless Config.Patience or three ping intervals are longer
 	idleGrace      = 5 * time.Second // for both ends to acknowledge the close of an idle tunnel
 	linger         = 2 * time.Second // for data still in transit after one end has followed our request to close
 )
@@ -16,7 +15,6 @@ const (
 type activity struct {
 	lastRead     time.Time // when the client last sent anything
 	user         time.Time // when the client last sent message data
-	unanswered   time.Time // time of the first ping since the client last sent anything; zero if none
 	clientClosed bool      // the client has sent a close frame
 	serverClosed bool      // the engine has sent a close frame
 	halfClosed   bool      // one end has closed its side of the connection
@@ -38,7 +36,6 @@ const (
 // lifecycle decides when to ping, warn or close, based on a tunnel's activity and the time. It does no I/O.
 type lifecycle struct {
 	ping, idle time.Duration
-	silence    time.Duration // how long pings may be unanswered
 	patience   time.Duration // how long an end may make no progress
 	warn       time.Duration // how long before the idle timeout to warn; 0 for never
 
@@ -53,9 +50,7 @@ type lifecycle struct {
 }
 
 func newLifecycle(cfg *Config) lifecycle {
-	// The silence is counted from the first ping, which is sent after one interval, so that interval is subtracted from the limit.
-	silence := max(2*cfg.Ping, max(minSilence, cfg.Patience)-cfg.Ping)
-	f := lifecycle{ping: cfg.Ping, silence: silence, patience: cfg.Patience, idle: cfg.IdleTimeout}
+	f := lifecycle{ping: cfg.Ping, patience: cfg.Patience, idle: cfg.IdleTimeout}
 	if cfg.Warn != nil && cfg.WarnBefore < cfg.IdleTimeout {
 		f.warn = cfg.WarnBefore
 	}
@@ -118,10 +113,6 @@ func (l *lifecycle) nextOpen(v activity, now time.Time) (action, time.Time) {
 			next = at
 		}
 		return false
-	}
-	if !v.unanswered.IsZero() && due(v.unanswered.Add(l.silence)) {
-		l.err = ErrSilent
-		return isOver, now
 	}
 	if l.idle > 0 && due(v.user.Add(l.idle)) {
 		l.close(closing{closeGoingAway, idleGrace}, ErrIdle, ErrIdle, now)

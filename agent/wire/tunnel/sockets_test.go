@@ -274,7 +274,7 @@ func TestUnacknowledgedShutdownEndsAfterGracePeriod(t *testing.T) {
 	})
 }
 
-func TestUnansweredPingEndsTunnelOnSockets(t *testing.T) {
+func TestTunnelOnSocketsPingsButNeedsNoPong(t *testing.T) {
 	onSockets(t, Config{Ping: 20 * time.Second}, func(f *socketTunnel) {
 		f.send(f.engine, serverText)
 		f.expect(f.browser, serverText) // The forwarded frame shows that the tunnel has started.
@@ -289,12 +289,11 @@ func TestUnansweredPingEndsTunnelOnSockets(t *testing.T) {
 		f.clock.pass(21 * time.Second)
 		f.nudge()
 		f.expect(f.browser, []byte{0x89})
-		f.clock.pass(41 * time.Second)
+		f.clock.pass(time.Hour)
 		f.nudge()
-		f.ended()
-		if !errors.Is(f.err, ErrSilent) {
-			f.Errorf("the tunnel ended with %v, want ErrSilent", f.err)
-		}
+		f.expect(f.browser, head[1:2])
+		f.send(f.browser, clientText)
+		f.expect(f.engine, clientText)
 	})
 }
 

@@ -15,7 +15,6 @@ import (
 // end broke the framing.
 var (
 	ErrIdle   = errors.New("the client sent no message within the idle timeout")
-	ErrSilent = errors.New("the client does not respond to pings")
 	ErrGrace  = errors.New("aborted at the end of the grace period")
 	ErrClosed = errors.New("aborted because all tunnels were closed")
 )
@@ -26,8 +25,8 @@ type Config struct {
 	ClientBuffered []byte   // already read from Client after the request; not modified
 	ServerBuffered []byte   // already read from Server after the response; not modified
 
-	// Ping is the interval for pinging a silent client, or 0 for no pings. The tunnel ends after three intervals of silence, but
-	// not before a minute or Patience.
+	// Ping is the interval for pinging a silent client, or 0 for no pings. The client need not respond, because many
+	// libraries do so only while their program reads. If its machine is gone, TCP fails to deliver the pings.
 	Ping        time.Duration
 	IdleTimeout time.Duration // maximum time without a message from the client; 0 for no limit
 	// WarnBefore is how long before the idle timeout Warn is called. It is ignored unless it lies between 0 and IdleTimeout.
@@ -41,7 +40,7 @@ type Config struct {
 	// Warn, if set, is called once per idle period when the idle timeout is near. It runs in a goroutine of the group.
 	Warn func()
 	// End is called once, in a goroutine of the group, after the tunnel has ended and both connections are closed. The error is nil
-	// after an orderly close or an acknowledged Shutdown. Otherwise it is ErrIdle, ErrSilent, ErrGrace, ErrClosed, a *FrameError or
+	// after an orderly close or an acknowledged Shutdown. Otherwise it is ErrIdle, ErrGrace, ErrClosed, a *FrameError or
 	// a socket error.
 	End func(Stats, error)
 	// Observer, if set, receives the engine's response times.
@@ -81,7 +80,6 @@ type Tunnel struct {
 	shutdownDone bool         // takeShutdown has returned shutdown; guarded by mu
 	lastRead     atomic.Int64 // when the client last sent anything, in Unix nanoseconds
 	user         atomic.Int64 // when the client last sent message data
-	unanswered   atomic.Int64 // time of the first ping since lastRead; 0 if none
 	requestAt    atomic.Int64 // time of the client's latest message if it has no reply yet; otherwise 0
 	replied      int64        // time of the last reply; only the lane to the client uses it
 
@@ -247,9 +245,6 @@ func (t *Tunnel) activity() activity {
 		forwarded: t.counters.BytesToServer.Load() + t.counters.BytesToClient.Load()}
 	for _, l := range [2]*lane{&t.up, &t.down} {
 		v.abandoned = v.abandoned || l.over && !l.sawClose.Load() && t.opposite(l).failure.Load() != nil
-	}
-	if u := t.unanswered.Load(); u != 0 {
-		v.unanswered = time.Unix(0, u)
 	}
 	return v
 }

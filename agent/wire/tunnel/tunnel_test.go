@@ -237,12 +237,15 @@ func TestTunnelPingsBetweenFrames(t *testing.T) {
 	})
 }
 
-func TestClientThatIgnoresPingsIsDisconnected(t *testing.T) {
-	for ping, want := range map[time.Duration]time.Duration{
-		time.Second: time.Minute, 20 * time.Second: time.Minute, 30 * time.Second: 90 * time.Second,
-	} {
-		inMemory(t, Config{Ping: ping}, func(r *memoryTunnel) { r.ends(ErrSilent, want) })
-	}
+// Python's websocket-client, for example, responds to pings only while its program reads.
+func TestClientThatIgnoresPingsStaysConnected(t *testing.T) {
+	inMemory(t, Config{Ping: 30 * time.Second}, func(r *memoryTunnel) {
+		time.Sleep(2 * time.Hour)
+		r.send(r.browser, clientText)
+		r.expect(r.engine, clientText)
+		r.send(r.engine, serverText)
+		r.expectData(r.browser, serverText)
+	})
 }
 
 func TestOnlyClientMessagesResetIdleTimeout(t *testing.T) {
@@ -458,10 +461,6 @@ func (r *memoryTunnel) expectData(c net.Conn, want []byte) {
 	}
 }
 
-func TestConfiguredTimeoutExtendsAllowedSilence(t *testing.T) {
-	inMemory(t, Config{Ping: 20 * time.Second, Patience: 5 * time.Minute}, func(r *memoryTunnel) { r.ends(ErrSilent, 5*time.Minute) })
-}
-
 // A client that is far behind sees each ping late, and must not count as silent while it reads.
 func TestSlowlyReadingClientIsNotDisconnectedForLatePongs(t *testing.T) {
 	inMemory(t, Config{Ping: 20 * time.Second}, func(r *memoryTunnel) {
@@ -521,8 +520,6 @@ func TestLifecycleChoosesNextActionAndWakeTime(t *testing.T) {
 		{"ping", lifecycle{ping: 30 * time.Second}, fresh, 30, "ping 30 <nil>"},
 		{"not again at once", lifecycle{ping: 30 * time.Second, pinged: at(30).UnixNano()}, fresh, 40, "wait 60 <nil>"},
 		{"data since the last ping", lifecycle{ping: 30 * time.Second, pinged: at(30).UnixNano()}, activity{lastRead: at(35), user: t0}, 40, "wait 65 <nil>"},
-		{"unanswered", lifecycle{silence: time.Minute}, activity{lastRead: t0, user: t0, unanswered: at(30)}, 89, "wait 90 <nil>"},
-		{"silent", lifecycle{silence: time.Minute}, activity{lastRead: t0, user: t0, unanswered: at(30)}, 90, "over 90 " + ErrSilent.Error()},
 		{"idle later", lifecycle{idle: time.Minute, ping: 30 * time.Second, pinged: at(59).UnixNano()}, fresh, 59, "wait 60 <nil>"},
 		{"idle", lifecycle{idle: time.Minute, ping: 30 * time.Second}, fresh, 60, "close idle 60 " + ErrIdle.Error()},
 		{"pongs do not reset the idle timeout", lifecycle{idle: time.Minute}, activity{lastRead: at(59), user: t0}, 60, "close idle 60 " + ErrIdle.Error()},

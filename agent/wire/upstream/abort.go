@@ -198,16 +198,21 @@ const (
 //
 // An open-ended response (see OpenEnded) also counts as a stream, but it may be about to finish. It is aborted only once endGrace
 // has passed since it was first picked and it is slower than downloadRate, so call End repeatedly.
-func (p *Pool) End(pick func(session uint64, stream bool) bool) {
+//
+// End returns the session of each exchange that this call has aborted.
+func (p *Pool) End(pick func(session uint64, stream bool) bool) (ended []uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.live {
 		s, stream := c.session.Load(), c.stream.Load()
 		if (s != 0 || stream) && pick(s, stream) || c.downloadUntil.Load() != 0 && pick(s, true) && c.graceIsOver(p.cfg.Now()) {
-			c.ended.Store(true)
+			if !c.ended.Swap(true) {
+				ended = append(ended, s)
+			}
 			c.abort()
 		}
 	}
+	return ended
 }
 
 // abort closes the socket of a busy connection. It bypasses TLS, whose shutdown blocks for five seconds if the send buffer is full.

@@ -37,7 +37,7 @@ func auditCommand(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(0), auditExport),
 			},
 			{
-				Name: "access", Usage: "show who signed in, opened documents or was denied access",
+				Name: "access", Usage: "show who signed in, opened documents, was denied access or was disconnected",
 				Description: "For example, to export the last 30 days to a spreadsheet:\n" +
 					"  usher audit access --document 'Finance*' --since 30d --output csv >finance.csv\n" +
 					fmt.Sprintf("Without --limit, a table shows the latest %d entries, and JSON and CSV contain all of them. The "+
@@ -45,7 +45,7 @@ func auditCommand(p *command.Program) *cli.Command {
 				Flags: []cli.Flag{
 					command.StringFlag("user", "NAME", "only this user"),
 					command.StringFlag("document", "DOCUMENT", "only this document; a trailing * matches all names with that prefix"),
-					command.StringFlag("kind", "KIND", "only this kind of event: opened, signed-in, refused or lost"),
+					command.StringFlag("kind", "KIND", "only this kind of event: opened, signed-in, refused, ended or lost"),
 					timeFlag(p, "since",
 						"only events since this time (such as 2030-01-02T03:04:05Z) or this long ago (such as 2h or 30d)"),
 					timeFlag(p, "until", "only events before this time, in the same format as --since"),
@@ -252,7 +252,11 @@ func auditAccess(c *command.Call) error {
 		err = c.PrintState(l, l.Meta, func(o *output.Printer) {
 			var rows [][]string
 			for _, a := range l.Items {
-				rows = append(rows, []string{output.Time(a.At), a.Kind, a.User, a.Document, a.Client, output.NodeName(a.Node), a.Reason})
+				reason := a.Reason
+				if a.Explanation != "" {
+					reason += ": " + a.Explanation
+				}
+				rows = append(rows, []string{output.Time(a.At), a.Kind, a.User, a.Document, a.Client, output.NodeName(a.Node), reason})
 			}
 			o.Table([]string{"AT", "WHAT", "USER", "DOCUMENT", "FROM", "DOOR", "REASON"}, rows)
 			if l.Next != "" {

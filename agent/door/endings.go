@@ -1,0 +1,96 @@
+package door
+
+import (
+	"errors"
+	"os"
+	"syscall"
+
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/door/ending"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/tunnel"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+)
+
+// The door that ends something reports it: the user's door if access ends or the owner is lost, and the owner if the session ends.
+
+// reportEnding counts an ending, and records it unless it is quiet or repeats one of the last minute. A page with several connections
+// thus gets one record. It may be called under the lock of a session, so it must not call the owner.
+func (d *Door) reportEnding(e session.Ending) {
+	why := e.Why.String()
+	d.metrics.endings.WithLabelValues(why, string(e.What)).Inc()
+	if e.Quiet || d.cfg.Record == nil {
+		return
+	}
+	if isNew, _ := d.recorded.See(e.Session.Short()+why, d.cfg.Now()); !isNew {
+		return
+	}
+	a := audit.Record{
+		Kind: audit.Ended, User: e.User, Document: e.Document, Application: d.settings().OfEngine(e.Engine.Name()).Application.Name,
+		Session: e.Session.Short(), Reason: why,
+	}
+	if e.Client.IsValid() {
+		a.Client = e.Client.String()
+	}
+	d.cfg.Record(a)
+}
+
+// endingOf returns the reason if err means that this door has given up a WebSocket or a stream. It returns 0 if an end has disconnected.
+func endingOf(err error) ending.Reason {
+	_, badFrame := errors.AsType[*tunnel.FrameError](err)
+	_, silentEngine := errors.AsType[*upstream.TimeoutError](err)
+	switch {
+	case errors.Is(err, tunnel.ErrIdle):
+		return ending.WebSocketIdle
+	case errors.Is(err, tunnel.ErrClosed):
+		return ending.AgentStopped
+	case badFrame:
+		return ending.BadFrame
+	case silentEngine:
+		return ending.StreamIdle
+	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, syscall.ETIMEDOUT):
+		return ending.Stalled
+	}
+	return 0
+}
+
+// openStream registers a user's request whose response is an event stream. abort must end it without blocking. The caller must call
+// closeStream.
+func (d *Door) openStream(r *request, of *session.Party, abort func()) *admission {
+	a := r.admit(of)
+	a.end = func(why ending.Reason) {
+		d.reportEnding(session.Ending{Party: *of, What: session.EndedStream, Why: why})
+		abort()
+	}
+	d.admissions.add(a)
+	return a
+}
+
+// closeStream unregisters an event stream that has ended with err, and reports the ending if it was this door's. a may be nil.
+func (d *Door) closeStream(a *admission, err error) {
+	if wasOpen := d.admissions.remove(a); !wasOpen || err == nil {
+		return
+	}
+	why, node, dir := endingOf(err), a.Engine.Node(), d.cfg.Directory()
+	switch {
+	case isClientError(err), node == d.cfg.Self, dir == nil: // The owner reports what it ends.
+	case d.sockets.isClosing():
+		why = ending.AgentStopped
+	case d.peers.IsLost(dir, node):
+		why = ending.NodeLost
+	}
+	if why != 0 {
+		d.reportEnding(session.Ending{Party: *a.Party, What: session.EndedStream, Why: why})
+	}
+}
+
+// party returns whose request this is.
+func (x *exchange) party() *session.Party {
+	return &session.Party{Session: x.session, Engine: x.engine, User: x.user, Document: x.document, Client: x.req.client.addr.IP}
+}
+
+// party returns whose request this is. It may be called only on the entry door.
+func (x *fastPath) party() *session.Party {
+	r, b := x.r, &x.binding
+	return &session.Party{Session: b.Session, Engine: b.Engine, User: string(r.user), Document: string(r.document), Client: r.client.addr.IP}
+}

@@ -1,0 +1,46 @@
+package door
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+)
+
+// testPath is what the agent requests from an engine to see whether it responds at all. Any status will do, and users cannot request it.
+const testPath = "/.well-known/usher/alive"
+
+// source describes a failed request to the engine's circuit breaker.
+func (r *request) source() circuit.Source {
+	user, addr := r.user, r.client.addr
+	if r.conn.agent != "" {
+		user, addr = r.claim.user, session.ClientAddr{Text: r.claim.client}
+	}
+	return circuit.Source{Client: cmp.Or(string(user), clientaddr.Key(addr.Parse()).String()), Path: string(r.Path)}
+}
+
+// testEngine sends a request to an engine in the background, and reports the outcome to its circuit breaker. That tells an engine that
+// fails every request from one that fails only those of one client or for one path.
+func (d *Door) testEngine(e *session.LocalEngine) {
+	if _, running := d.testing.LoadOrStore(e, nil); running {
+		return
+	}
+	permit, _ := e.Circuit.Closed()
+	d.spawn(func() {
+		resp, err := e.Pool.RoundTrip(d.life.ctx, &upstream.Request{
+			Method: http.MethodGet, Target: testPath, Host: cmp.Or(e.HostHeader(), e.Host()), Header: http.Header{},
+			HeadTimeout: d.settings().OfEngine(e.Name()).Traffic.HeadTimeout,
+		})
+		outcome := circuit.Answered
+		if err != nil {
+			outcome = session.Diagnose(d.life.ctx, err).Outcome()
+		} else {
+			_ = resp.Body.Close() // The body does not matter.
+		}
+		d.testing.Delete(e)
+		d.owner.RecordOutcome(e, permit, circuit.Source{}, outcome)
+	})
+}

@@ -2,7 +2,8 @@ package fsm
 
 import "strings"
 
-// ApplicationKind is what an application serves, as far as usher treats that differently. No command depends on it.
+// ApplicationKind is what an application serves, as far as usher treats that differently.
+// ReportNode depends on ServesApps, so a change of how that is recognized needs a feature level.
 type ApplicationKind int
 
 // The kinds of applications.

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/hashicorp/go-memdb"
+	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
 // Limits on grants.
@@ -32,6 +33,12 @@ const (
 	ToGroup    = "group:"
 )
 
+// Values of Grant.Reach.
+const (
+	ReachPath        = "path"        // the grant opens only its paths
+	ReachApplication = "application" // it also opens the addresses that name no document and no granted path
+)
+
 // Grant gives users access to documents or paths of an application.
 type Grant struct {
 	Meta
@@ -42,6 +49,18 @@ type Grant struct {
 	To          []string // who gets access, sorted
 	By          string   // the actor that wrote the row
 	At          Stamp
+
+	// From feature level 14:
+	Reach string // only with Path; "" acts like ReachApplication, but no operator has chosen that
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (g *Grant) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, g, "At") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (g *Grant) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Grant
+	d.MustDecode((*plain)(g))
 }
 
 // Grant returns a grant by name, or nil.
@@ -78,9 +97,19 @@ func (c *PutGrant) auditSummary() (string, string) {
 		cmp.Or(g.Application, DefaultApplication), g.what(), strings.Join(g.To, ",")), 256)
 }
 
+func (c *PutGrant) level() uint32 {
+	if c.Grant.Reach != "" {
+		return LevelReach
+	}
+	return 0
+}
+
 func (g *Grant) what() string {
-	if g.Document != "" {
+	switch {
+	case g.Document != "":
 		return "document " + g.Document
+	case g.Reach != "":
+		return "path " + g.Path + ", reach " + g.Reach
 	}
 	return "path " + g.Path
 }
@@ -135,6 +164,10 @@ func (g *Grant) check() *Error {
 	case encodedCharacter.MatchString(g.Document + g.Path): // the door rejects such names, so the grant would protect nothing
 		return refuse(CodeInvalid, "grant %s: %q: write names as they read, and not as browsers encode them: a space in place of %%20",
 			g.Name, clip(g.Document+g.Path, 64))
+	case g.Reach != "" && g.Reach != ReachPath && g.Reach != ReachApplication:
+		return refuse(CodeInvalid, "grant %s: %q is not a reach: use %s or %s", g.Name, clip(g.Reach, 64), ReachPath, ReachApplication)
+	case g.Reach != "" && g.Path == "":
+		return refuse(CodeInvalid, "grant %s: only a grant for paths has a reach: leave it out", g.Name)
 	case len(g.To) == 0 || len(g.To) > maxGranted:
 		return refuse(CodeInvalid, "grant %s: say to whom, by 1 to %d entries", g.Name, maxGranted)
 	}
@@ -182,7 +215,9 @@ func (t *tx) setAccess(a *Application, access string) {
 }
 
 func (g *Grant) auditFields() []auditField {
-	return []auditField{{"application", g.Application}, {"document", g.Document}, {"path", g.Path}, {"to", strings.Join(g.To, ",")}}
+	return []auditField{
+		{"application", g.Application}, {"document", g.Document}, {"path", g.Path}, {"to", strings.Join(g.To, ",")}, {"reach", g.Reach},
+	}
 }
 
 var _ auditedRow = (*Grant)(nil)

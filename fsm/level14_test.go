@@ -18,7 +18,11 @@ func TestLevel14CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.restore("../level-13/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.laterSettings(14)
+	r.reaches(false)
+	r.firstAppsEngine(false)
 	r.toLevel(14)
+	r.reaches(true)
+	r.firstAppsEngine(true)
 	r.laterSettings(14)
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {

@@ -64,6 +64,9 @@ const (
 	levelLongLeases     = 13 // a run's lease can be extended
 	levelOneWriterTasks = 13 // a task cannot declare files with one writer; before, each of its runs failed
 	levelServedData     = 13 // a deployment that serves in place of failed ones gets the data of that time too
+
+	LevelReach      = 14 // a grant for paths records what else it opens
+	levelAppsClosed = 14 // a cluster's first engine for apps is closed until an application claims it
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

@@ -237,6 +237,9 @@ func (c *ReportNode) apply(t *tx) *Error {
 	if row.Serves() && len(old.Engines) == 0 && t.checkNodeLimit(&row, nil) != nil {
 		row.State, row.StateReason = peer.StateStandby, ReasonLicense
 	}
+	if slices.Contains(row.Engines, AppsEngine) && !slices.Contains(old.Engines, AppsEngine) {
+		t.closeFirstAppsEngine()
+	}
 	t.put(tableNodes, &row)
 	return nil
 }

@@ -171,6 +171,7 @@ const (
 	EngineIdentity               TextKey     = "engine.identity"
 	EngineIdentityCertificate    IntKey      = "engine.identity_certificate"
 	EngineIdentityDomains        ListKey     = "engine.identity_domains"
+	EngineIdentityGroups         ListKey     = "engine.identity_groups"
 	EngineIdentityHeaders        ListKey     = "engine.identity_headers"
 	EngineIdentityName           TextKey     = "engine.identity_name"
 	EngineLoadMetric             TextKey     = "engine.load_metric"

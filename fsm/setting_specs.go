@@ -399,7 +399,11 @@ var laterSpecs = map[uint32][]Spec{
 			"How long a run may wait while all eligible nodes are busy before it is recorded as missed. By default, only the task's " +
 				"catch-up limits the wait."},
 	},
-	14: {},
+	14: {
+		{"engine.identity_groups", TypeList, "", 0, 2 * kib, nil,
+			"Groups whose members the engines are told of, besides those that the application's grants name. Applies if " +
+				"engine.identity passes groups."},
+	},
 }
 
 // applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
@@ -430,7 +434,7 @@ var applicationSettings = map[uint32][]string{
 	11: {"door.https", "session.hold"},
 	12: {"door.document_hosts", "door.pass_preflights", "session.affinity"},
 	13: {},
-	14: {},
+	14: {"engine.identity_groups"},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

@@ -12,6 +12,20 @@ type GrantSpec struct {
 	Document    string   `json:"document,omitempty"`    // pattern of document names, with * and ?
 	Path        string   `json:"path,omitempty"`        // pattern of paths, as an alternative to Document
 	To          []string `json:"to"`                    // user:NAME, group:NAME, signed-in or anyone
+
+	// Reach says what a grant for paths opens: "path" for only these paths, or "application" for also the addresses that name no
+	// document and no granted path. If a request omits it, an existing grant for paths keeps its reach, and a new one gets "path". Grants
+	// from before feature level 14, and those of a cluster file that omits it, have none, which acts like "application".
+	Reach string `json:"reach,omitempty"`
+}
+
+// AccessChange says who gains and who loses access to some addresses of an application. If Document and Path are empty, these are the
+// addresses that name no document and no granted path. A user who matches an entry can be unaffected because of another grant.
+type AccessChange struct {
+	Document string   `json:"document,omitempty"` // a pattern; * is the whole application
+	Path     string   `json:"path,omitempty"`     // a pattern
+	Admits   []string `json:"admits,omitempty"`   // entries as in GrantSpec.To
+	Refuses  []string `json:"refuses,omitempty"`
 }
 
 // Grant lets users open some documents or paths of an application.
@@ -23,6 +37,9 @@ type Grant struct {
 	By       string    `json:"by"`
 	At       time.Time `json:"at,omitzero"`
 	Warnings []string  `json:"warnings,omitempty"` // ways in which the grant has less effect than expected; omitted in lists
+
+	Changes   []AccessChange `json:"changes,omitempty"`    // what the request has changed; only in the response to a PUT
+	IfRemoved []AccessChange `json:"if_removed,omitempty"` // what removing the grant would change; only in the response to a GET of one
 }
 
 // Grants lists the grants, sorted by name.

@@ -59,6 +59,9 @@ type Provider struct {
 	Warnings  []string  `json:"warnings,omitempty"` // settings that probably keep users from signing in
 	By        string    `json:"by"`
 	At        time.Time `json:"at,omitzero"`
+
+	// LocalUsers names the local users who can sign in, whatever Allow says. It is set for a local provider and for a directory in use.
+	LocalUsers []string `json:"local_users,omitempty"`
 }
 
 // ProviderTestUser is the optional body of POST /v1/providers/{name}/test. It names a user to look up in a directory.

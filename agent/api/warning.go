@@ -33,7 +33,8 @@ func (w Warning) StrandsFilesOn(node string) bool {
 
 // WarningObject is what a warning is about.
 type WarningObject struct {
-	Kind string `json:"kind"` // cluster, node, engine, edge, document, task, library, application, certificate, receiver, license or token
+	// Kind is cluster, node, engine, edge, document, task, library, application, grant, certificate, receiver, license or token.
+	Kind string `json:"kind"`
 	Name string `json:"name,omitempty"`
 }
 
@@ -150,6 +151,8 @@ const (
 	WarnNoEngine       = "no_engine"        // the patterns of an application match no engine
 	WarnEnginesClosed  = "engines_closed"   // the setting engine.closed keeps all users from some engines
 	WarnGrantsNoEffect = "grants_no_effect" // the grants of an application are ignored, or one can never match
+	WarnGrantReach     = "grant_reach"      // a grant for paths also opens other addresses, and no operator has confirmed that
+	WarnPublicOnly     = "public_only"      // an application's grants open only public paths, so users are refused everywhere else
 )
 
 // Codes of warnings about HTTPS and the host at which users sign in.
@@ -171,7 +174,7 @@ func WarningCodes() []string {
 		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld, WarnEngineFailing,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 		WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
-		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed,
+		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed, WarnGrantReach, WarnPublicOnly,
 	}
 }
 

@@ -96,6 +96,7 @@ func (c *teamCluster) shuffle(r *rand.Rand) map[string]string {
 		g := api.GrantSpec{Application: pick("default", "wiki", "wiki", "other", "other"), Document: pick("*", "sales", "s*", "Plan 1", "", "")}
 		if g.Document == "" {
 			g.Path = pick("/doc/sales", "/doc/*", "/sub/doc/s*", "/doc/Plan 1/*", "/hook")
+			g.Reach = pick("path", "application")
 		}
 		for range 1 + r.IntN(2) {
 			g.To = append(g.To, pick("anyone", "signed-in", "user:ada", "user:ben", "group:staff", "group:staff", "group:board", "group:Board"))

@@ -40,7 +40,7 @@ func AccessTo(v fsm.View, a *fsm.Application) (*Access, error) {
 		set.SignIn = signInOf(v, a)
 	}
 	if v.Access(a) == fsm.AccessGranted {
-		set.Grants = grant.New(v.Grants(), name, grantNames(v))
+		set.Grants = grant.New(v.Grants(), name, grant.NamesIn(v))
 	}
 	bySetting := closed || usesForwardAuth(v) || len(set.AllowNetworks) > 0
 	return &Access{
@@ -81,7 +81,7 @@ func (a *Access) Audience(document, path string) *api.Audience {
 	if a.Unused {
 		return out
 	}
-	if names := grantNames(a.v); a.set.Grants != nil && document+path == "" {
+	if names := grant.NamesIn(a.v); a.set.Grants != nil && document+path == "" {
 		out.Varies = a.set.Grants.Varies("*", "")
 	} else if a.set.Grants != nil {
 		out.Varies = a.set.Grants.Varies(grant.Key(names, document), grant.Key(names, path))

@@ -43,9 +43,12 @@ func (p *Projection) assertionSettings(v fsm.View, application string) door.Asse
 	if !w.Signs() {
 		s = s.Lasting()
 	}
-	if c.TellsGroups() { // pass only the groups that this application's grants name; the engine has no need to know others
-		own := slices.DeleteFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application != application })
-		s = s.WithGroups(slices.Sorted(maps.Keys(grant.Groups(own))))
+	if c.TellsGroups() { // Engines derive roles from groups, so pass only those that an operator has named for this application.
+		own := grant.Groups(slices.DeleteFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application != application }))
+		for _, name := range fsm.EngineIdentityGroups.In(v) {
+			own[grant.Group(name)] = true
+		}
+		s = s.WithGroups(slices.Sorted(maps.Keys(own)))
 	}
 	return s
 }

@@ -258,20 +258,22 @@ type grantInputs struct {
 	ignoreCase  bool   // whether user names are compared without regard to case
 	operators   string // a value of grant.SettingRoles
 	seats       []*fsm.SeatGroup
+	identity    []string // see identityGroups
 	application map[string]*grant.Set
-	groups      map[string]bool // groups named by grants, sign_in.roles or seat groups
+	groups      map[string]bool // groups named by grants, sign_in.roles, seat groups or engine.identity_groups
 }
 
 // readGrants updates the cached grants if their inputs have changed.
 func (p *Projection) readGrants(v fsm.View) {
 	now := grantInputs{
 		rows: v.Grants(), names: document.NamesIn(v), ignoreCase: fsm.UserIgnoreCase.In(v),
-		operators: fsm.TextKey(fsm.SignInRoles).In(v), seats: v.SeatGroups(),
+		operators: fsm.TextKey(fsm.SignInRoles).In(v), seats: v.SeatGroups(), identity: identityGroups(v),
 	}
 	if old := &p.inputs.grants; old.application != nil && slices.Equal(old.rows, now.rows) &&
 		old.names == now.names && old.ignoreCase == now.ignoreCase {
-		if old.operators != now.operators || !slices.Equal(old.seats, now.seats) { // Only the named groups change, not the compiled sets.
-			old.operators, old.seats, old.groups = now.operators, now.seats, now.groupsNamed()
+		sameGroups := old.operators == now.operators && slices.Equal(old.seats, now.seats) && slices.Equal(old.identity, now.identity)
+		if !sameGroups { // Only the named groups change, not the compiled sets.
+			old.operators, old.seats, old.identity, old.groups = now.operators, now.seats, now.identity, now.groupsNamed()
 		}
 		return
 	}
@@ -290,14 +292,17 @@ func (p *Projection) grantsOf(v fsm.View, a *fsm.Application) *grant.Set {
 		name = a.Name
 	}
 	if in.application[name] == nil {
-		in.application[name] = grant.New(in.rows, name, grantNames(v))
+		in.application[name] = grant.New(in.rows, name, grant.NamesIn(v))
 	}
 	return in.application[name]
 }
 
-func grantNames(v fsm.View) grant.Names {
-	ignoreCase := fsm.UserIgnoreCase.In(v)
-	return grant.Names{Document: document.NamesIn(v).Key, User: func(name string) string { return user.Canonical(name, ignoreCase) }}
+// identityGroups returns the groups that engine.identity_groups names, in any application.
+func identityGroups(v fsm.View) (out []string) {
+	for _, a := range append(v.Applications(), nil) {
+		out = append(out, fsm.EngineIdentityGroups.In(v.For(a))...)
+	}
+	return out
 }
 
 func (in *grantInputs) groupsNamed() map[string]bool {
@@ -310,6 +315,9 @@ func (in *grantInputs) groupsNamed() map[string]bool {
 	}
 	for _, g := range in.seats {
 		out[g.Group] = true
+	}
+	for _, name := range in.identity {
+		out[grant.Group(name)] = true
 	}
 	return out
 }

@@ -218,6 +218,7 @@ func commandLines(imports string) []commandLine {
 		{"user-token-revoke", []string{"user-token", "revoke", "k7qm2xwa"}},
 		{"grant-add", []string{"grant", "add", "--document", "Finance*", "--to", "group:finance", "--to", "user:ada"}},
 		{"grant-set", []string{"grant", "set", "finance", "--to", "signed-in"}},
+		{"grant-set-reach", []string{"grant", "set", "finance", "--path", "/finance/*", "--reach", "application"}},
 		{"grant-list", []string{"grant", "list"}},
 		{"grant-list-search", []string{"grant", "list", "--search", "Finance2026"}},
 		{"grant-show", []string{"grant", "show", "finance"}},

@@ -785,8 +785,12 @@ func (a *fakeAPI) fillGrants() {
 	}
 	a.on("GET /v1/grants", api.List[api.Grant]{Items: []api.Grant{finance, wiki}})
 	finance.Warnings = []string{"application default signs nobody in"}
-	a.on("GET /v1/grants/finance", finance)
-	a.on("PUT /v1/grants/finance", finance)
+	stored, changed := finance, finance
+	stored.IfRemoved = []api.AccessChange{{Document: "Finance*", Refuses: finance.To}}
+	changed.Changes = []api.AccessChange{{Document: "Finance*", Admits: finance.To}, {Document: "*", Refuses: []string{"signed-in"}},
+		{Admits: []string{"user:ada"}}}
+	a.on("GET /v1/grants/finance", stored)
+	a.on("PUT /v1/grants/finance", changed)
 	a.on("DELETE /v1/grants/finance", struct{}{})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/kerberos"
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/base/excerpt"
@@ -70,6 +71,9 @@ func providerOf(v fsm.View, p *fsm.Provider) api.Provider {
 		Row: rest.RowOf(p.Meta), Name: p.Name, By: p.By, At: p.At.Time(), HasSecret: v.Secret(fsm.ProviderSecret(p.Name)) != nil,
 		HasKeytab: v.Secret(fsm.ProviderKeytab(p.Name)) != nil, InUse: fsm.SignInProvider.In(v) == p.Name,
 		ProviderSpec: ProviderSpec(p),
+	}
+	if out.InUse || p.Kind == fsm.ProviderLocal {
+		out.LocalUsers = grant.LocalUsers(v)
 	}
 	if p.Kind == fsm.ProviderOIDC {
 		out.Warnings = oidc.ScopeWarnings(oidc.Config{Scopes: p.Scopes, NameClaim: p.NameClaim, Allow: p.Allow})
@@ -223,7 +227,18 @@ func (d Deps) sealKeytab(c *rest.Call, cmd *fsm.PutProvider, in api.ProviderChan
 }
 
 func removeProvider(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
-	_, err := c.Propose(&fsm.RemoveProvider{Name: c.Request.PathValue("name"), If: c.Condition.Match})
+	cmd := &fsm.RemoveProvider{Name: c.Request.PathValue("name"), If: c.Condition.Match}
+	before, err := c.Read()
+	if err != nil {
+		return api.Nothing{}, err
+	}
+	if after, rejection := before.Preview(cmd); rejection == nil { // Otherwise the state machine reports and audits the rejection.
+		if err := grant.CheckLocalProvider(before, after); err != nil {
+			return api.Nothing{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, err.Error(),
+				"remove them first with usher user remove NAME, or keep the provider")
+		}
+	}
+	_, err = c.Propose(cmd)
 	return api.Nothing{}, err
 }
 

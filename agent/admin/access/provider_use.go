@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -70,7 +71,8 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	if hasOwnPage(after.Provider(out.Name).Kind) {
 		out.Callback = test.Callback
 	}
-	if out.Warnings = append(test.HostProblems, signInWarnings(after)...); len(cmd.Pairs) > 0 {
+	out.Warnings = slices.Concat(test.HostProblems, localUserWarnings(v, after), signInWarnings(after))
+	if len(cmd.Pairs) > 0 {
 		c.RestartTimeout()
 		_, err = c.Propose(cmd)
 	}
@@ -109,6 +111,19 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 	return nil
 }
 
+// localUserWarnings says what the provider of the second state means for the local users, unless it is their own.
+func localUserWarnings(before, after fsm.View) []string {
+	could, can := grant.LocalUsers(before), grant.LocalUsers(after)
+	switch {
+	case len(can) > 0 && after.Provider(fsm.SignInProvider.In(after)).Kind == fsm.ProviderLDAP:
+		return []string{"these local users can still sign in, whatever the provider allows, and the directory's users of the same names " +
+			"cannot: " + excerpt.List(can, 20, ", ") + "; remove an account with usher user remove NAME"}
+	case len(can) == 0 && len(could) > 0:
+		return []string{"these local users can no longer sign in: " + excerpt.List(could, 20, ", ")}
+	}
+	return nil
+}
+
 // signInWarnings names the applications that sign-in does not protect, or that signed-in users cannot open.
 func signInWarnings(v fsm.View) (out []string) {
 	all, owners := v.Applications(), v.Owners()
@@ -132,6 +147,8 @@ func signInWarnings(v fsm.View) (out []string) {
 				"application or the console; if users need them, add an application for them, or list a host in sign_in.hosts")
 		case nobody != "":
 			out = append(out, nobody+"; "+GrantAdvice(v, a))
+		case grant.PublicOnly(v, a) != "":
+			out = append(out, grant.PublicOnly(v, a)+"; "+publicOnlyAdvice(v, a))
 		case v.Access(a) == fsm.AccessGranted:
 			out = append(out, fmt.Sprintf("signing in is not enough for application %s: a user needs a grant (usher grant list)", name))
 		}

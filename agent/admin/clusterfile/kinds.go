@@ -281,11 +281,13 @@ func putUser(p *planner, name string, in userEntry) error {
 }
 
 func grantOf(_ fsm.View, g *fsm.Grant) any {
-	return api.GrantSpec{Application: g.Application, Document: g.Document, Path: g.Path, To: g.To}
+	return api.GrantSpec{Application: g.Application, Document: g.Document, Path: g.Path, To: g.To, Reach: g.Reach}
 }
 
 func putGrant(p *planner, name string, in api.GrantSpec) error {
-	return p.do(&fsm.PutGrant{Grant: fsm.Grant{Name: name, Application: in.Application, Document: in.Document, Path: in.Path, To: in.To}})
+	return p.do(&fsm.PutGrant{Grant: fsm.Grant{
+		Name: name, Application: in.Application, Document: in.Document, Path: in.Path, To: in.To, Reach: in.Reach,
+	}})
 }
 
 func ruleOf(_ fsm.View, r *fsm.Rule) any {

@@ -11,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -67,6 +68,9 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 	if err := p.CheckPorts(p.before, after); err != nil {
 		return api.ClusterPlan{}, rest.Invalid(err.Error(), "")
 	}
+	if err := grant.CheckLocalProvider(p.before, after); err != nil {
+		return api.ClusterPlan{}, rest.Invalid(err.Error(), "keep the provider in the file, or remove these users too")
+	}
 	review, err := p.Engines.Review(p.call, p.before, after)
 	if err != nil {
 		return api.ClusterPlan{}, err
@@ -75,6 +79,7 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 		p.warn("%s", doubt.Detail)
 	}
 	p.warnOfLockouts(after)
+	p.warnOfGrants(after)
 	p.warnOfUnusedSecrets()
 	return api.ClusterPlan{
 		Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Widens: grant.Widened(p.before, after), Warnings: p.warnings,
@@ -238,6 +243,19 @@ func (p *planner) warnOfLockouts(after fsm.View) {
 		}
 		if !slices.ContainsFunc(known, func(old grant.Lockout) bool { return old.Text == l.Text }) {
 			p.warn("after these changes, %s", l.Text)
+		}
+	}
+}
+
+// warnOfGrants warns of grants that will open more, or less, than they seem to.
+func (p *planner) warnOfGrants(after fsm.View) {
+	for _, o := range grant.Overreaches(after) {
+		p.warn("%s; give it reach: path or reach: application", o.Text)
+	}
+	for _, a := range append(after.Applications(), nil) {
+		before := p.before.Application(access.ApplicationName(a))
+		if why := grant.PublicOnly(after, a); why != "" && why != grant.PublicOnly(p.before, before) {
+			p.warn("after these changes, %s", why)
 		}
 	}
 }

@@ -2,6 +2,8 @@ package console
 
 import (
 	"cmp"
+	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -26,6 +28,41 @@ func (v *request) AudienceText(a *api.Audience) string {
 		text = v.T("%s, unless a rule or setting refuses them", text)
 	}
 	return text
+}
+
+// changesText describes whom a change of a grant admits and refuses, with a sentence for each.
+func (v *request) changesText(changes []api.AccessChange) (out []string) {
+	who := func(entries []string) string {
+		var names []string
+		for _, to := range entries {
+			names = append(names, v.AudienceText(&api.Audience{To: []string{to}}))
+		}
+		return strings.Join(names, ", ")
+	}
+	for _, c := range changes {
+		place := cmp.Or(c.Document+c.Path, v.T("every address that names no document and no granted path"))
+		if c.Document == "*" {
+			place = v.T("the whole application")
+		}
+		if len(c.Admits) > 0 {
+			out = append(out, v.T("This opens %s to: %s.", place, who(c.Admits)))
+		}
+		if len(c.Refuses) > 0 {
+			out = append(out, v.T("This closes %s, unless another grant applies, to: %s.", place, who(c.Refuses)))
+		}
+	}
+	return out
+}
+
+// refuseLists returns an error for a field if one of its names was probably meant as several. Stored names are accepted, so that they do
+// not block other changes.
+func (v *request) refuseLists(name string, entered, stored []string) error {
+	for _, one := range entered {
+		if grant.LooksLikeList(one) && !slices.Contains(stored, one) {
+			return &fieldError{name, v.T("%s would be one name. Enter each name on its own line, without commas.", one)}
+		}
+	}
+	return nil
 }
 
 func (v *request) knownApplications() (grant.Applications, error) {

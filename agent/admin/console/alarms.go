@@ -45,6 +45,8 @@ func (v *request) alarm(w api.Warning) alarm {
 		details.Href = at("license")
 	case "application":
 		details.Href = at("applications", w.Object.Name)
+	case "grant":
+		details.Href = at("people", "grants", w.Object.Name)
 	case "certificate":
 		details.Href = at("applications")
 	case "library":

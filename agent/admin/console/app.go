@@ -86,7 +86,7 @@ func showApp(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	v.calls.gathered = true
-	p := &appPage{tablesPage: tablesPage{v, []table{v.appNodes(a), v.appDeployments(a)}}, ShowsLog: v.May("author") || v.May("operator")}
+	p := &appPage{tablesPage: tablesPage{v, []table{v.appAccess(a), v.appNodes(a), v.appDeployments(a)}}, ShowsLog: v.May("author") || v.May("operator")}
 	s := &pageModel{Title: a.Name, Lead: a.URL, Up: &link{v.T("Apps"), at("apps")}, Parts: []string{"app-log", "tables"}, Data: p}
 	all := []button{{Name: v.T("Open app"), Href: a.URL, Page: true, Off: !isWebAddress(a.URL)}}
 	if p.ShowsLog {
@@ -101,6 +101,24 @@ func showApp(v *request) (*pageModel, error) {
 		button{Name: v.T("Upload new version"), Href: at("apps", a.Name, "upload"), Needs: "author", Class: "main"},
 	)...)
 	return s, nil
+}
+
+// appAccess says who can open an app, and leads to its grants.
+func (v *request) appAccess(a api.App) table {
+	application, _, named := strings.Cut(a.Document, ":")
+	if !named {
+		application = fsm.DefaultApplication
+	}
+	return table{
+		Title: v.T("Access"), None: v.T("Who can open it: %s.", cmp.Or(v.AudienceText(a.OpenTo), v.T("no one"))),
+		Buttons: v.buttons(
+			button{Name: v.T("Grants"), Href: at("people") + "?" + url.Values{"search": {a.Name}}.Encode(), Page: true, Needs: "admin"},
+			button{
+				Name: v.T("Grant access"), Needs: "admin",
+				Href: at("new-grant") + "?" + url.Values{"application": {application}, "document": {a.Name}}.Encode(),
+			},
+		),
+	}
 }
 
 func (v *request) appNodes(a api.App) table {

@@ -329,6 +329,9 @@ func newUserToken(v *request, form url.Values) (*pageModel, error) {
 	if form.Has("application") && form.Get("application") == "" {
 		return nil, &fieldError{"application", v.T("This field is required.")}
 	}
+	if err := v.refuseLists("groups", lines(form.Get("groups")), nil); err != nil {
+		return nil, err
+	}
 	t, err := v.api.CreateUserToken(v.ctx(), api.UserTokenSpec{
 		User: form.Get("user"), Groups: lines(form.Get("groups")), Application: strings.TrimSpace(form.Get("application")),
 		Note: strings.TrimSpace(form.Get("note")), TTL: ttl,

@@ -38,9 +38,13 @@ func (v *request) grants() ([]table, error) {
 		t.None = v.T("No matching grants.")
 	}
 	for _, g := range all {
+		what := cell{Text: cmp.Or(g.Document, g.Path), Code: true}
+		if grant.OpensOtherPaths(g.GrantSpec) {
+			what.More = v.T("and every address that names no document and no granted path")
+		}
 		t.Rows = append(t.Rows, row{
 			Name: g.Name, Href: at("people", "grants", g.Name),
-			Cells:   []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}},
+			Cells:   []cell{what, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}},
 			Buttons: v.grantButtons(g, "quiet"),
 		})
 	}
@@ -65,10 +69,21 @@ func showGrant(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
+	lead := []string{v.T("Application: %s. Last changed by %s, %s.", g.Application, v.Who(g.By), v.When(g.At))}
+	document := g.Document
+	if document == "*" {
+		document = ""
+	}
+	audience, err := v.api.Audience(v.ctx(), g.Application, document, g.Path)
+	if err == nil { // A warning reports settings that the doors cannot use.
+		lead = append(lead, v.T("Who can open it: %s.", v.AudienceText(&audience)))
+	}
+	if grant.OpensOtherPaths(g.GrantSpec) || document != "" {
+		lead = append(lead, v.T("The grant also opens every address that names no document and no granted path."))
+	}
 	return &pageModel{
-		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
-		Lead:  v.T("Application: %s. Last changed by %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
-		Up:    &link{v.T("Users"), at("people")}, Buttons: v.grantButtons(g, ""),
+		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")), Lead: strings.Join(lead, " "),
+		Up: &link{v.T("Users"), at("people")}, Buttons: v.grantButtons(g, ""),
 		Parts: []string{"grant"}, Data: &grantPage{v, g.Warnings},
 	}, nil
 }
@@ -80,8 +95,8 @@ func grantDialog(v *request) (*dialog, error) {
 		Command: command("usher", "grant", "add", "--document", "PATTERN", "--to", "WHO"),
 		Fields: []field{
 			{
-				Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Offer: offerDocuments,
-				Help: v.T("A document name. You can use the wildcards * and ?.") + " " + v.T("Enter * for the whole application."),
+				Name: "document", Label: v.T("Apps or documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Offer: offerDocuments,
+				Help: v.T("The name of an app or a document. You can use the wildcards * and ?.") + " " + v.T("Enter * for the whole application."),
 			},
 			{
 				Name: "path", Label: v.T("Paths (instead of documents)"), Value: v.Query("path"), Hint: "/reports/*", Code: true,
@@ -104,13 +119,45 @@ func grantDialog(v *request) (*dialog, error) {
 		q.Text = []string{v.T("Users who lose access to an open document are disconnected from it within two seconds.")}
 		q.Fields[0].Value, q.Fields[1].Value, q.Fields[2].Value = g.Document, g.Path, strings.Join(g.To, "\n")
 		q.Fields[3] = field{Name: "etag", Kind: "hidden", Value: g.Etag}
+		q.Fields = slices.Insert(q.Fields, 2, v.reachField(g.GrantSpec)...)
 		return q, nil
 	}
+	q.Fields = slices.Insert(q.Fields, 2, v.reachField(api.GrantSpec{})...)
 	known, err := v.knownApplications()
 	if len(known.Named) > 0 {
 		q.Fields = append(q.Fields, v.applicationField(known))
 	}
 	return q, err
+}
+
+// reachField returns the field for the reach of a grant, unless the cluster cannot record one yet.
+func (v *request) reachField(g api.GrantSpec) []field {
+	cluster, err := v.api.Cluster(v.ctx())
+	if err != nil || cluster.FeatureLevel < fsm.LevelReach { // Without the field, the API chooses the reach.
+		return nil
+	}
+	f := field{Name: "reach", Label: v.T("A grant for paths opens"), Kind: "select", Value: g.Reach, Options: []option{
+		{fsm.ReachPath, v.T("only these paths")}, {fsm.ReachApplication, v.T("also the addresses that no grant names, such as shared images")},
+	}}
+	if g.Path != "" && g.Reach == "" { // Saving another change must not confirm a reach that no one has chosen.
+		f.Options = append(f.Options, option{"", v.T("also the addresses that no grant names (not confirmed)")})
+	} else if f.Value == "" {
+		f.Value = fsm.ReachPath
+	}
+	return []field{f}
+}
+
+// saveGrant stores a grant, and leads to its page. If the change has affected users beyond what the grant names, it says so first.
+func (v *request) saveGrant(name string, spec api.GrantSpec, only api.Option) (*pageModel, error) {
+	g, err := v.api.PutGrant(v.ctx(), name, spec, only)
+	back := at("people", "grants", name)
+	surprises := func(c api.AccessChange) bool {
+		return len(c.Refuses) > 0 || c.Document != g.Document || c.Path != g.Path
+	}
+	if err != nil || !slices.ContainsFunc(g.Changes, surprises) {
+		return redirectTo(back), err
+	}
+	return v.warned(v.T("The grant %s is saved", g.Name), back, append(v.changesText(g.Changes), g.Warnings...)...), nil
 }
 
 func putGrant(v *request, form url.Values) (*pageModel, error) {
@@ -122,15 +169,22 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 		return nil, &fieldError{"document", v.T("Enter either documents or paths, but not both.")}
 	case len(spec.To) == 0:
 		return nil, &fieldError{"to", v.T("Enter at least one user or group.")}
+	case spec.Path != "":
+		spec.Reach = form.Get("reach")
 	}
 	if name := v.r.PathValue("grant"); name != "" {
 		g, err := v.api.Grant(v.ctx(), name)
 		if err != nil {
 			return nil, err
 		}
+		if err := v.refuseLists("to", spec.To, g.To); err != nil {
+			return nil, err
+		}
 		spec.Application = g.Application
-		_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfMatch(form.Get("etag")))
-		return redirectTo(at("people", "grants", name)), err
+		return v.saveGrant(name, spec, api.IfMatch(form.Get("etag")))
+	}
+	if err := v.refuseLists("to", spec.To, nil); err != nil {
+		return nil, err
 	}
 	known, err := v.knownApplications()
 	if err != nil {
@@ -155,8 +209,7 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 		}
 		name = names[max(0, slices.IndexFunc(names, free))]
 	}
-	_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfAbsent())
-	return redirectTo(at("people", "grants", name)), err
+	return v.saveGrant(name, spec, api.IfAbsent())
 }
 
 // firstGrant requests confirmation of an application's first grant, and lists the documents that will become inaccessible.
@@ -177,7 +230,11 @@ func (v *request) firstGrant(spec api.GrantSpec, form url.Values, known grant.Ap
 		Command: command(grantCommand(spec)...),
 		Fields:  []field{{Name: "sure", Kind: "hidden", Value: "yes"}},
 	}
-	for _, name := range []string{"document", "path", "to", "name", "application"} {
+	if spec.Path != "" && slices.Equal(spec.To, []string{fsm.ToAnyone}) {
+		q.Text = []string{v.T("This is the application's first grant. Until you add a grant for its users, they are refused at all "+
+			"addresses except %s.", spec.Path)}
+	}
+	for _, name := range []string{"document", "path", "reach", "to", "name", "application"} {
 		q.Fields = append(q.Fields, field{Name: name, Kind: "hidden", Value: form.Get(name)})
 	}
 	return v.dialogModel(q), nil
@@ -207,6 +264,9 @@ func grantCommand(spec api.GrantSpec) []string {
 			out = append(out, f[0], f[1])
 		}
 	}
+	if spec.Reach == fsm.ReachApplication {
+		out = append(out, "--reach", spec.Reach)
+	}
 	for _, to := range spec.To {
 		out = append(out, "--to", to)
 	}
@@ -220,11 +280,11 @@ func removeGrantDialog(v *request) (*dialog, error) {
 	}
 	return &dialog{
 		Title: v.T("Revoke access to %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
-		Text: []string{
+		Text: append(v.changesText(g.IfRemoved),
 			v.T("These users lose access within two seconds, even to open documents, unless another grant applies."),
 			v.T("The application %s remains restricted to users with a grant. "+
 				"To lift the restriction, change sign_in.access.", g.Application),
-		},
+		),
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: g.Etag}},
 		Command: command("usher", "grant", "remove", g.Name), Do: v.T("Remove"), Danger: true, Back: at("people"),
 	}, nil
@@ -232,82 +292,4 @@ func removeGrantDialog(v *request) (*dialog, error) {
 
 func removeGrant(v *request, form url.Values) (*pageModel, error) {
 	return redirectTo(at("people")), v.api.RemoveGrant(v.ctx(), v.r.PathValue("grant"), api.IfMatch(form.Get("etag")))
-}
-
-// checkAccessPage is the "Check access" page, which tests whether a user may open a document or path.
-type checkAccessPage struct {
-	*request
-	Application field
-}
-
-func checkAccess(v *request) (*pageModel, error) {
-	p := &checkAccessPage{request: v}
-	s := &pageModel{
-		Title: v.T("Check access"), Lead: v.T("Enter a user, groups and a document to see which grant applies."),
-		Up: &link{v.T("Users"), at("people")}, Parts: []string{"may"}, Data: p,
-	}
-	known, err := v.knownApplications()
-	if err != nil {
-		return nil, err
-	}
-	p.Application = v.applicationField(known)
-	application, document := known.Split(strings.TrimSpace(v.Query("document")), p.Application.Value)
-	path := strings.TrimSpace(v.Query("path"))
-	p.Application.Value = application
-	switch {
-	case document+path == "":
-		return s, nil
-	case application == "":
-		s.Title = v.T("Choose an application")
-		return s, nil
-	}
-	host, err := v.hostOf(application)
-	if err != nil {
-		return nil, err
-	}
-	user := strings.TrimSpace(v.Query("user"))
-	r, err := v.api.ExplainRoute(v.ctx(), api.RouteQuery{Document: document, Path: path, User: user}, "", api.AtHost(host),
-		api.InGroups(lines(v.Query("groups"))...))
-	if err != nil {
-		return nil, err
-	}
-	who, what := cmp.Or(user, v.T("An anonymous user")), cmp.Or(document, path)
-	switch {
-	case known.DefaultUnused && r.Application == fsm.DefaultApplication:
-		s.Title, s.Lead = v.T("Choose an application"), sentence(r.Refused)
-	case r.Refused != "":
-		s.Title, s.Lead = v.T("%s may not open %s", who, what), sentence(r.Refused)
-		to := fsm.ToAnyone
-		if user != "" {
-			to = fsm.ToUser + user
-		}
-		s.Buttons = v.buttons(button{
-			Name: v.T("Grant access"),
-			Href: at("new-grant") + "?" +
-				url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin",
-			Class: "main",
-		})
-	case r.Grant != "":
-		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("Allowed by the grant %s.", r.Grant)
-		s.Buttons = v.buttons(button{Name: v.T("View grant"), Href: at("people", "grants", r.Grant), Page: true})
-	default:
-		s.Title, s.Lead = v.T("%s may open %s", who, what),
-			v.T("No grant is needed: anyone with access to the application %s can open everything in it.", r.Application)
-	}
-	for _, warning := range r.Warnings {
-		s.Lead += " " + sentence(warning)
-	}
-	return s, nil
-}
-
-// hostOf returns a host name that is routed to the application, or "" for the default application.
-func (v *request) hostOf(application string) (string, error) {
-	if application == "" || application == fsm.DefaultApplication {
-		return "", nil
-	}
-	a, err := v.api.Application(v.ctx(), application)
-	if err != nil || len(a.Hosts) == 0 {
-		return "", err
-	}
-	return strings.Replace(a.Hosts[0], "*", "any", 1), nil
 }

@@ -1,11 +1,14 @@
 package console
 
 import (
+	"cmp"
 	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // localUsers returns the table of the users whose passwords the cluster checks itself.
@@ -16,7 +19,10 @@ func (v *request) localUsers(providers []api.Provider) (table, error) {
 		None:    v.T("No local users. They sign in with a password, without an identity provider of your own."),
 		Buttons: v.buttons(button{Name: v.T("New user"), Href: at("new-user"), Needs: "admin"}),
 	}
-	if len(all.Items) > 0 && !slices.ContainsFunc(providers, func(p api.Provider) bool { return p.Kind == "local" && p.InUse }) {
+	hasPasswordForm := func(p api.Provider) bool {
+		return p.InUse && (p.Kind == fsm.ProviderLocal || p.Kind == fsm.ProviderLDAP)
+	}
+	if len(all.Items) > 0 && !slices.ContainsFunc(providers, hasPasswordForm) {
 		t.Note = v.T("they cannot sign in until a provider for local users is in use")
 	}
 	for _, u := range all.Items {
@@ -56,7 +62,12 @@ func putUser(v *request, form url.Values) (*pageModel, error) {
 	if name == "" {
 		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
 	}
-	_, err := v.api.PutUser(v.ctx(), name, api.UserChange{Groups: lines(form.Get("groups")), Password: form.Get("password")}, only)
+	groups := lines(form.Get("groups"))
+	stored, _ := v.api.User(v.ctx(), name) // A new user has none.
+	if err := v.refuseLists("groups", groups, stored.Groups); err != nil {
+		return nil, err
+	}
+	_, err := v.api.PutUser(v.ctx(), name, api.UserChange{Groups: groups, Password: form.Get("password")}, only)
 	return redirectTo(at("people")), err
 }
 
@@ -67,10 +78,23 @@ func removeUserDialog(v *request) (*dialog, error) {
 	if len(u.NamedIn) > 0 {
 		text = append(text, v.T("A new user of this name gets its access, unless you edit: %s", strings.Join(u.NamedIn, ", ")))
 	}
+	tokens, tokensErr := api.All(v.ctx(), v.api.Tokens)
+	userTokens, userTokensErr := api.All(v.ctx(), v.api.UserTokens)
+	own, ofPrograms := grant.TokensOf(u.Name, tokens.Items, userTokens.Items)
+	var names []string
+	for _, t := range own {
+		names = append(names, t.Name+" ("+t.ID+")")
+	}
+	for _, t := range ofPrograms {
+		names = append(names, t.User+" ("+t.ID+")")
+	}
+	if len(names) > 0 {
+		text = append(text, v.T("The user may hold these tokens, which stay valid until you revoke them: %s", strings.Join(names, ", ")))
+	}
 	return &dialog{
 		Title: v.T("Remove the user %s?", name), Text: text,
 		Command: command("usher", "user", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("people"),
-	}, err
+	}, cmp.Or(err, tokensErr, userTokensErr)
 }
 
 func removeUser(v *request, _ url.Values) (*pageModel, error) {

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // people builds the Users page, which lists grants, local users, identity providers, console roles and recent denials.
@@ -135,6 +137,12 @@ func (v *request) providers(all []api.Provider) table {
 		allow := cell{Text: strings.Join(p.Allow, ", ")}
 		if slices.Contains(p.Allow, "everybody") {
 			allow.More = v.T("anyone with an account at this provider")
+		}
+		switch users := excerpt.List(p.LocalUsers, 5, ", "); {
+		case users != "" && p.Kind == fsm.ProviderLDAP:
+			state.More = v.T("These local users can sign in too: %s", users)
+		case users != "" && !p.InUse:
+			state.More = v.T("Its users can still sign in.")
 		}
 		edit := []button{{Name: v.T("Edit"), Href: at("providers", p.Name, "edit"), Needs: "admin", Class: "quiet"}}
 		if p.Kind == "local" { // the local provider has nothing to edit

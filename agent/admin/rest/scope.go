@@ -274,10 +274,8 @@ func checkFiles(s *Scope, library string, changes []fsm.FileChange) *api.Problem
 		}
 	}
 	for _, change := range changes {
-		app, _, _ := strings.Cut(change.Path, "/")
-		isOwnData := library == api.AppDataLibrary && s.IncludesApp(app) // An app's author can restore and remove its data.
 		isKept := !change.Deleted && keeps[fsm.FoldPath(change.Path)]
-		if !s.IncludesFile(library, change.Path) && !isOwnData && !isKept {
+		if !s.IncludesFile(library, change.Path) && !isKept {
 			return OutOfScope(s, library+"/"+excerpt.Of(change.Path, 256))
 		}
 	}
@@ -311,7 +309,14 @@ func matchesAny(patterns []string, text string) bool {
 
 // IncludesFile reports whether a file is in scope. The token's document patterns are matched against LIBRARY/PATH.
 func (s *Scope) IncludesFile(library, path string) bool {
-	return s == nil || len(s.Tags)+len(s.Tasks) == 0 && matchesAny(s.Documents, library+"/"+path)
+	app, _, _ := strings.Cut(path, "/")
+	switch {
+	case s == nil:
+		return true
+	case library == api.AppDataLibrary && s.Role.Includes(fsm.RoleAuthor) && s.IncludesApp(app):
+		return true // An app's author can download, restore and remove its data.
+	}
+	return len(s.Tags)+len(s.Tasks) == 0 && matchesAny(s.Documents, library+"/"+path)
 }
 
 // IncludesApp reports whether an app is in scope. That depends on its files, because a token that can replace them can also make the

@@ -255,3 +255,16 @@ func TestLeaderOnlyCommandsCannotBeForwarded(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnAuthorsScopeIncludesTheDataOfItsApp(t *testing.T) {
+	for _, c := range []struct {
+		role fsm.Role
+		path string
+		want bool
+	}{{fsm.RoleAuthor, "survey/a.csv", true}, {fsm.RoleAuthor, "other/a.csv", false}, {fsm.RoleViewer, "survey/a.csv", false}} {
+		s := &Scope{Role: c.role, Documents: []string{"apps/survey/*"}}
+		if got := s.IncludesFile(api.AppDataLibrary, c.path); got != c.want {
+			t.Errorf("for the role %s, IncludesFile(%s) = %v, want %v", c.role, c.path, got, c.want)
+		}
+	}
+}

@@ -83,7 +83,8 @@ func groupsOf(v fsm.View, user string, given []string) (groups, warnings []strin
 	local := grant.LocalUser(v, account.LocalPrefix+user)
 	switch {
 	case local == nil && len(given) == 0:
-		return nil, []string{fmt.Sprintf("%.64q is not a local user, and was checked without groups", user)}
+		return nil, []string{fmt.Sprintf("%.64q is not a local user, and was checked without groups; the door compares the name as "+
+			"the provider spells it, which usher audit access --kind signed-in shows", user)}
 	case local == nil:
 		return given, nil
 	case len(given) > 0:
@@ -94,7 +95,7 @@ func groupsOf(v fsm.View, user string, given []string) (groups, warnings []strin
 
 // missingGrant describes the grant that would admit a refused user.
 func missingGrant(d door.Decision, user string, identified bool) string {
-	needs := "any grant in the application (other than a path grant to anyone)"
+	needs := "a grant for this path, for the whole application, or for any document"
 	switch {
 	case d.Document != nil:
 		needs = "a grant for the document " + string(d.Document)

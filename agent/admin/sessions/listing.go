@@ -7,7 +7,9 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
+	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
@@ -162,10 +164,18 @@ func (h *handlers) localLog(ctx context.Context, c *rest.Call, key string, limit
 	return out, nil
 }
 
-// Warnings returns the source of warnings about documents whose newest version an engine cannot serve, or whose files it discards.
+const unclaimedAdvice = "remove the apps that must not be published from the nodes' folders; usher app deploy DIR --host HOST then " +
+	"opens the engine, as does usher setting unset " + fsm.SettingClosed
+
+// Warnings returns the source of warnings about documents that a closed engine holds, whose newest version an engine cannot serve, or
+// whose files it discards.
 func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 	return func(s overview.State) (out []api.Warning) {
+		var unclaimed []string
 		for key, d := range in.Current().Documents(s.View) {
+			if strings.HasPrefix(key, fsm.ClosedEngines+":") && s.View.BeforeFirstApp(fsm.AppsEngine) {
+				unclaimed = append(unclaimed, d.Name)
+			}
 			if d.Error != "" {
 				text := fmt.Sprintf("document %s failed on node %s: %s", key, rest.RefOf(s.View, d.FailedOn).Name, d.Error)
 				about := api.WarningObject{Kind: "document", Name: key}
@@ -178,6 +188,12 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 					"add the line data: true to its usher-app.yaml and upload those that it needs to app-data, or add data: false if they "+
 						"are disposable; usher app log lists them, also those in HOME, which is never replicated"))
 			}
+		}
+		slices.Sort(unclaimed)
+		if len(unclaimed) > 0 && access.ClosedEngines(s) == "" { // Otherwise there is a warning about closed engines already.
+			out = append(out, overview.ClusterWarning(api.WarnEnginesClosed, unclaimedAdvice,
+				"engine %s serves no one, because no application has claimed it, but its folder holds these apps: %s", fsm.AppsEngine,
+				excerpt.List(unclaimed, 10, ", "))...)
 		}
 		slices.SortFunc(out, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })
 		return out

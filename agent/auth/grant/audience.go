@@ -28,8 +28,7 @@ func (s *Set) Admitted(q *Request, exists func(to string) bool) [][]string {
 		require(func(g *grant) bool { return g.matchesPath(path, false) })
 	}
 	if len(lists) == 0 {
-		require(func(*grant) bool { return true })
-		lists[0] = slices.DeleteFunc(lists[0], func(to string) bool { return to == fsm.ToAnyone && s.nobody.any == "" })
+		lists = append(lists, slices.DeleteFunc(append([]string{}, s.unnamed(nil)...), func(to string) bool { return !exists(to) }))
 	}
 	return withoutImplied(lists)
 }

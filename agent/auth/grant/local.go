@@ -1,10 +1,12 @@
 package grant
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -12,6 +14,29 @@ import (
 func UsesPasswordForm(v fsm.View) bool {
 	p := v.Provider(fsm.SignInProvider.In(v))
 	return p != nil && (p.Kind == fsm.ProviderLocal || p.Kind == fsm.ProviderLDAP)
+}
+
+// LocalUsers returns the names of the local users who can sign in.
+func LocalUsers(v fsm.View) (names []string) {
+	if !UsesPasswordForm(v) {
+		return nil
+	}
+	for _, u := range v.Users() {
+		names = append(names, u.Name)
+	}
+	return names
+}
+
+// CheckLocalProvider returns an error if a change removes the last local provider although local users can still sign in beside a
+// directory. An operator would take the removal for the end of their access.
+func CheckLocalProvider(before, after fsm.View) error {
+	isLocal := func(p *fsm.Provider) bool { return p.Kind == fsm.ProviderLocal }
+	removed := slices.ContainsFunc(before.Providers(), isLocal) && !slices.ContainsFunc(after.Providers(), isLocal)
+	if names := LocalUsers(after); removed && len(names) > 0 {
+		return fmt.Errorf("cannot remove the provider for local users, because they could still sign in beside the directory of "+
+			"provider %s: %s", fsm.SignInProvider.In(after), excerpt.List(names, 10, ", "))
+	}
+	return nil
 }
 
 // LocalUser returns the local user whom the subject of a sign-in names, or nil. An external provider's subject names none, whatever

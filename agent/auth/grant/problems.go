@@ -47,6 +47,17 @@ func NobodyGranted(v fsm.View, a *fsm.Application) string {
 	return ""
 }
 
+// PublicOnly explains that the grants of application a open only some public paths. It returns "" if they open more, or do not apply.
+func PublicOnly(v fsm.View, a *fsm.Application) string {
+	if v.Access(a) != fsm.AccessGranted {
+		return ""
+	}
+	if p := policyOf(v, a); len(p.grants) > 0 && p.onlyPublicPaths() {
+		return fmt.Sprintf("application %s refuses every user except at its public paths, because it has no other grant", p.name)
+	}
+	return ""
+}
+
 // BypassText explains what happens in the applications that Bypassed returns.
 const BypassText = "users who come through an edge are anonymous and are admitted, because they bypass the proxy that " + settingSource +
 	" relies on, and no grant is required"
@@ -100,7 +111,7 @@ func Lockouts(v fsm.View) []Lockout {
 
 // Refusal explains why the configuration refuses every user of some application. It returns "" if it does not.
 func Refusal(v fsm.View) string {
-	if has := served(v); len(has) == 1 && has[fsm.ClosedEngines] {
+	if has := served(v); len(has) == 1 && has[fsm.ClosedEngines] && len(slices.DeleteFunc(Engines(v), v.BeforeFirstApp)) > 0 {
 		return "all engines are closed by " + fsm.SettingClosed
 	}
 	var texts []string

@@ -30,7 +30,15 @@ type grant struct {
 	literal        int    // length of the prefix of document that has no wildcards
 	document, path string // patterns; one of them is empty
 	folder         string // path without its trailing /*; "" if it has none
+	shown          string // the pattern as it was written
+	reach          string // see fsm.Grant
 	to             []string
+}
+
+// opensUnnamed reports whether the grant opens the addresses that name no document and no granted path. inPerson is false for a user who
+// has the grant only because it is for anyone: a public path, such as a webhook, must not open the rest of the application.
+func (g *grant) opensUnnamed(inPerson bool) bool {
+	return g.document != "" || inPerson && g.reach != fsm.ReachPath
 }
 
 // New compiles the grants of one application.
@@ -42,7 +50,7 @@ func New(rows []*fsm.Grant, application string, names Names) *Set {
 		}
 		g := grant{
 			name: row.Name, document: strings.TrimLeft(Key(names, row.Document), "/"),
-			path: withoutSlash(Key(names, row.Path)), to: make([]string, len(row.To)),
+			path: withoutSlash(Key(names, row.Path)), shown: row.Document + row.Path, reach: row.Reach, to: make([]string, len(row.To)),
 		}
 		g.literal = strings.IndexAny(g.document+"*", "*?")
 		g.folder, _ = strings.CutSuffix(g.path, "/*")
@@ -140,8 +148,7 @@ func (s *Set) Holder(user string, in func(group string) bool) *Holder {
 		} else {
 			h.more[i-ownBits] = true
 		}
-		// A path that is granted to anyone, such as a webhook, must not open the rest of the application.
-		if h.any == "" && (inPerson || g.document != "") {
+		if h.any == "" && g.opensUnnamed(inPerson) {
 			h.any = g.name
 		}
 	}

@@ -124,8 +124,9 @@ func moreNetworks(before, after []string) bool {
 }
 
 // Widened lists the ways in which the second state may admit requests that the first one refuses. If in doubt, it reports a widening.
-// New grants and new grantees are not reported, because admitting users is their purpose. It sets Widening.Named only for changes that
-// can never be a side effect. For settings that is left to the caller, which knows the settings that its request names.
+// New grants and new grantees are reported only if they open more than they name, because admitting users is their purpose. It sets
+// Widening.Named only for changes that can never be a side effect. For settings that is left to the caller, which knows the settings that
+// its request names.
 func Widened(before, after fsm.View) []api.Widening {
 	out := loosened(clusterLimits(), policyOf(before, nil), policyOf(after, nil))
 	var causes []api.Widening
@@ -221,7 +222,7 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	case p.granted() && p.name != next.name:
 		out = append(out, api.Widening{Text: "other grants apply there"})
 	case p.granted():
-		out = append(out, p.unfencedPaths(next)...)
+		out = slices.Concat(out, p.unfencedPaths(next), p.reachedBy(next))
 	}
 	switch {
 	case p.name == next.name && next.guardsDocuments():
@@ -316,7 +317,7 @@ func (p policy) unseenDocuments(next policy) []api.Widening {
 	return out
 }
 
-// unfencedPaths finds paths that would no longer be covered by a grant. A user with any grant could then open them.
+// unfencedPaths finds paths that would no longer be covered by a grant, and that other users could then open.
 func (p policy) unfencedPaths(next policy) []api.Widening {
 	kept := map[string]bool{} // Nearly all paths are kept, so this avoids comparing every pair of grants.
 	for _, g := range next.grants {
@@ -330,10 +331,10 @@ func (p policy) unfencedPaths(next policy) []api.Widening {
 		if g.Path == "" || slices.Contains(g.To, fsm.ToAnyone) || NeverMatches(p.View, g) != "" {
 			continue
 		}
-		others := func(other *fsm.Grant) bool { return gains(g.To, other.To) }
+		others := func(other *fsm.Grant) bool { return other.Reach != fsm.ReachPath && gains(g.To, other.To) }
 		if slices.ContainsFunc(p.movedTo(next, g.Path), unfenced) && slices.ContainsFunc(next.grants, others) {
 			out = append(out, api.Widening{
-				Text: fmt.Sprintf("grant %s no longer reserves %s, so users with any other grant can open it", g.Name, g.Path),
+				Text: fmt.Sprintf("grant %s no longer reserves %s, so users with other grants can open it", g.Name, g.Path),
 			})
 		}
 	}
@@ -351,6 +352,8 @@ func handedOver(before, after fsm.View, engine string) (api.Widening, bool) {
 	from, to := policyOf(before, fsm.OwnerOf(before.Owners(), engine)), policyOf(after, fsm.OwnerOf(after.Owners(), engine))
 	switch {
 	case from.name == to.name || to.name == fsm.ClosedEngines:
+		return api.Widening{}, false
+	case from.name == fsm.ClosedEngines && to.app != nil && before.BeforeFirstApp(engine):
 		return api.Widening{}, false
 	case from.name == fsm.ClosedEngines:
 		text := fmt.Sprintf("engine %s is closed, and opens to the users of application %s", engine, to.name)

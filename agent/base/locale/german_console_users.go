@@ -16,6 +16,36 @@ func germanConsoleUsers() map[string]string {
 		"The name %s refers to the application default, which has no engine. Write it as %s": "" +
 			"Der Name %s gehört zur Anwendung default, die keine Engine hat. Schreiben Sie ihn als %s",
 
+		"Apps or documents":            "Apps oder Dokumente",
+		"A grant for paths opens":      "Eine Berechtigung für Pfade öffnet",
+		"only these paths":             "nur diese Pfade",
+		"the whole application":        "die ganze Anwendung",
+		"Who can open it: %s.":         "Zugriff haben: %s.",
+		"The grant %s is saved":        "Die Berechtigung %s ist gespeichert",
+		"This opens %s to: %s.":        "Das öffnet %s für: %s.",
+		"Its users can still sign in.": "Seine Benutzer können sich weiterhin anmelden.",
+
+		"These local users can sign in too: %s":                    "Auch diese lokalen Benutzer können sich anmelden: %s",
+		"This closes %s, unless another grant applies, to: %s.":    "Das sperrt %s, sofern keine andere Berechtigung gilt, für: %s.",
+		"every address that names no document and no granted path": "jede Adresse, die kein Dokument und keinen freigegebenen Pfad nennt",
+		"and every address that names no document and no granted path": "" +
+			"und jede Adresse, die kein Dokument und keinen freigegebenen Pfad nennt",
+		"The grant also opens every address that names no document and no granted path.": "" +
+			"Die Berechtigung öffnet auch jede Adresse, die kein Dokument und keinen freigegebenen Pfad nennt.",
+		"also the addresses that no grant names, such as shared images": "" +
+			"auch die Adressen, die keine Berechtigung nennt, etwa gemeinsame Bilder",
+		"also the addresses that no grant names (not confirmed)": "" +
+			"auch die Adressen, die keine Berechtigung nennt (nicht bestätigt)",
+		"The name of an app or a document. You can use the wildcards * and ?.": "" +
+			"Der Name einer App oder eines Dokuments. Sie können die Platzhalter * und ? verwenden.",
+		"%s would be one name. Enter each name on its own line, without commas.": "" +
+			"%s wäre ein einziger Name. Geben Sie jeden Namen in einer eigenen Zeile und ohne Kommas ein.",
+		"The user may hold these tokens, which stay valid until you revoke them: %s": "" +
+			"Der Benutzer besitzt möglicherweise diese Token, die gültig bleiben, bis Sie sie widerrufen: %s",
+		"This is the application's first grant. Until you add a grant for its users, they are refused at all addresses except %s.": "" +
+			"Dies ist die erste Berechtigung der Anwendung. Bis Sie eine Berechtigung für ihre Benutzer hinzufügen, werden diese an allen " +
+			"Adressen außer %s abgewiesen.",
+
 		"%d active":                "%d aktiv",
 		"%d allowed":               "%d erlaubt",
 		"%d of %d":                 "%d von %d",
@@ -227,7 +257,6 @@ func germanConsoleUsers() map[string]string {
 		"%d seats: %d used, %d pending release, %d free":                                                                                                                                      "%d Plätze: %d belegt, %d vor der Freigabe, %d frei",
 		"%s checks that the provider accepts this cluster's configuration. The test does not sign in any user.":                                                                               "%s prüft, ob der Anbieter die Konfiguration dieses Clusters akzeptiert. Dabei wird kein Benutzer angemeldet.",
 		"%s will be signed out of the console and all applications in every browser. Unsaved work will be lost.":                                                                              "%s wird in jedem Browser abgemeldet, auch von allen Anwendungen. Was dort nicht gespeichert ist, geht verloren.",
-		"A document name. You can use the wildcards * and ?.":                                                                                                                                 "Ein Dokumentname. Die Platzhalter * und ? sind erlaubt.",
 		"All browsers that signed in with the token %s will be signed out, including this one. The token remains valid.":                                                                      "Jeder Browser, der sich mit dem Token %s angemeldet hat, wird abgemeldet, auch dieser. Das Token bleibt.",
 		"All clients that use this token lose access immediately, including browsers that signed in with it.":                                                                                 "Alle Clients mit diesem Token verlieren sofort den Zugriff, auch damit angemeldete Browser.",
 		"All of the user's sessions end within two seconds, and unsaved work is lost. The identity provider may sign the user in again without a password, so disable the account there too.": "Alle Sitzungen des Benutzers enden binnen zwei Sekunden; ungespeicherte Änderungen gehen verloren. Der Identitätsanbieter kann ihn ohne Passwort wieder anmelden: Sperren Sie das Konto auch dort.",

@@ -173,7 +173,8 @@ func Open(cfg Config) (*Store, error) {
 
 // openRaft assembles the log, the transport and the state machine, and starts Raft on them.
 func (s *Store) openRaft(notify chan<- bool) error {
-	hl := logs.HCLog(s.log, raft.ErrTransportShutdown, raft.ErrRaftShutdown)
+	// A missing entry is normal for a node that joins, which then gets a snapshot. Where it is not, Raft panics with that error.
+	hl := logs.HCLog(s.log, raft.ErrTransportShutdown, raft.ErrRaftShutdown, raft.ErrLogNotFound)
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(s.cfg.Self)
 	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = s.raftTimeout(), s.raftTimeout(), s.raftTimeout()

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/engine"
@@ -48,6 +49,9 @@ func (s *Server) prepareLaunch(p *process, cmd *exec.Cmd, out *output) {
 			out.note("cannot create an empty directory of the app: " + oneLine(err.Error(), maxLine))
 		}
 	}
+	if err := overrideRenviron(root, p, cmd, out); err != nil {
+		out.note("the app's .Renviron may override its secrets: " + oneLine(err.Error(), maxLine))
+	}
 }
 
 // prefixOf returns the public path of a process's app, escaped and without a trailing slash.
@@ -68,5 +72,17 @@ func (k kind) programDir(e environment) string {
 
 // secretNames returns the variable from which a launcher learns which other variables are the app's secrets.
 func secretNames(own engine.AppSecrets) string {
-	return "USHER_APP_SECRET_NAMES=" + strings.Join(names(own.Variables), " ")
+	return secretNamesPrefix + strings.Join(names(own.Variables), " ")
+}
+
+const secretNamesPrefix = "USHER_APP_SECRET_NAMES=" //nolint:gosec // a name, not a secret
+
+// secretNamesIn returns the names that secretNames has put into an environment.
+func secretNamesIn(env []string) []string {
+	for _, variable := range slices.Backward(env) {
+		if list, ok := strings.CutPrefix(variable, secretNamesPrefix); ok {
+			return strings.Fields(list)
+		}
+	}
+	return nil
 }

@@ -50,6 +50,8 @@ if own:  # Add the app's secrets to st.secrets. A secrets.toml would put them on
             if error.__cause__ is not None:  # Streamlit reports a syntax error in secrets.toml with this class too.
                 raise
             return dict(own)
+        finally:
+            os.environ.update(own)  # Streamlit copies the values of secrets.toml into the environment.
 
     Secrets._parse = with_own
 require_engine()

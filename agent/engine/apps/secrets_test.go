@@ -89,3 +89,19 @@ func TestLogHidesOverlappingAndCutSecrets(t *testing.T) {
 		}
 	}
 }
+
+func TestSecretTakesPrecedenceOverRenviron(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.restartIsolated()
+		w.deploy("a/main", "one", "a/.Renviron", "HOST=db\n PASSWORD = old\nPASSWORD_HINT=kept\n")
+		w.giveSecret("new")
+		w.has(w.get("ada", "/a/echo"), "R_ENVIRON_USER=")
+		copies, _ := filepath.Glob(filepath.Join(w.o.StateDir, processesDir, "*", "Renviron"))
+		if len(copies) != 1 {
+			t.Fatalf("the copies of .Renviron are %q, want one", copies)
+		}
+		if got, err := os.ReadFile(copies[0]); string(got) != "HOST=db\nPASSWORD_HINT=kept\n" {
+			t.Errorf("R reads %q (%v), want the file without the secret's line", got, err)
+		}
+	})
+}

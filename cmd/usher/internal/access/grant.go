@@ -58,6 +58,8 @@ func grantFlags() []cli.Flag {
 	return []cli.Flag{
 		command.StringFlag("document", "PATTERN", "document names, with the wildcards * and ?"),
 		command.StringFlag("path", "PATTERN", "paths instead of documents, such as /reports/*"),
+		command.StringFlag("reach", "REACH", "what a grant with --path opens: path for only these paths, as new grants do, or application "+
+			"for also the addresses that name no document and no granted path, such as shared scripts and images"),
 		command.RepeatedFlag("to", "WHO", "who gets access: user:NAME, group:NAME, signed-in, or anyone"),
 	}
 }
@@ -70,6 +72,17 @@ func grants(c *command.Call) command.Resource[api.Grant, api.GrantSpec] {
 func grantSpec(c *command.Call, s *api.GrantSpec) error {
 	if c.CLI.IsSet("document") || c.CLI.IsSet("path") {
 		s.Document, s.Path = c.CLI.String("document"), c.CLI.String("path")
+	}
+	switch reach := c.CLI.String("reach"); {
+	case !c.CLI.IsSet("reach") && s.Path == "":
+		s.Reach = ""
+	case !c.CLI.IsSet("reach"):
+	case reach != fsm.ReachPath && reach != fsm.ReachApplication:
+		return command.Usage("use --reach path or --reach application", "--reach: invalid value %q", reach)
+	case s.Path == "":
+		return command.Usage("omit --reach, or give --path", "only a grant for paths has a reach")
+	default:
+		s.Reach = reach
 	}
 	if c.CLI.IsSet("to") {
 		s.To = c.CLI.StringSlice("to")
@@ -105,8 +118,8 @@ func grantAdd(c *command.Call) error {
 		names = peer.NamesAfter(spec.Document+spec.Path, cmp.Or(spec.Application, fsm.DefaultApplication))
 	}
 	for _, name := range names {
-		g, err := command.Request(c, func(ctx context.Context) (api.Grant, error) {
-			return c.API.PutGrant(ctx, name, spec, api.IfAbsent())
+		g, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Grant, error) {
+			return c.API.PutGrant(ctx, name, spec, api.IfAbsent(), widen)
 		})
 		switch {
 		case err == nil:
@@ -125,7 +138,7 @@ func grantAdded(c *command.Call, g api.Grant, known grant.Applications) error {
 	}
 	meant := meantGrants(c, g.GrantSpec, known)
 	if len(meant) == 0 {
-		return sessions.PrintAudience(c, g.Application, g.Document, g.Path)
+		return printSummary(c, g, g.Changes)
 	}
 	c.Warn("grant %s has no effect; run usher grant remove %[1]s, and name the application:", g.Name)
 	printCommands(c, meant)
@@ -140,21 +153,26 @@ func grantAdded(c *command.Call, g api.Grant, known grant.Applications) error {
 func grantList(c *command.Call) error {
 	return command.PrintList(c, command.WithSearch(c, c.API.Grants), []string{"GRANT", "APPLICATION", "DOCUMENT OR PATH", "TO"},
 		func(g api.Grant) []string {
-			return []string{g.Name, g.Application, cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")}
+			what := cmp.Or(g.Document, g.Path)
+			if grant.OpensOtherPaths(g.GrantSpec) {
+				what += " and unnamed addresses"
+			}
+			return []string{g.Name, g.Application, what, strings.Join(g.To, ", ")}
 		})
 }
 
 func grantSet(c *command.Call) error {
-	all := grants(c)
+	all := command.NewResource(c, "grant", c.API.Grant, c.API.PutGrant, c.API.RemoveGrant, func(c *command.Call, g api.Grant) error {
+		if err := grantPrint(c, g); err != nil {
+			return err
+		}
+		return printSummary(c, g, g.Changes)
+	})
 	g, err := all.Fetch()
 	if err != nil {
 		return err
 	}
-	if err := all.Set(g.Name, g.Etag, g.GrantSpec, grantSpec); err != nil {
-		return err
-	}
-	_ = grantSpec(c, &g.GrantSpec) // It has just succeeded on a copy.
-	return sessions.PrintAudience(c, g.Application, g.Document, g.Path)
+	return all.Set(g.Name, g.Etag, g.GrantSpec, grantSpec)
 }
 
 func grantShow(c *command.Call) error { return grants(c).Show() }
@@ -166,6 +184,7 @@ func grantPrint(c *command.Call, g api.Grant) error {
 			"application", g.Application,
 			"document", g.Document,
 			"path", g.Path,
+			"reach", g.Reach,
 			"to", strings.Join(g.To, ", "),
 			"changed", c.RelativeTime(g.At)+" by "+g.By,
 		)
@@ -185,5 +204,5 @@ func grantRemove(c *command.Call) error {
 	if err := all.Delete(g.Name, g.Etag, g); err != nil {
 		return err
 	}
-	return sessions.PrintAudience(c, g.Application, g.Document, g.Path)
+	return printSummary(c, g, g.IfRemoved)
 }

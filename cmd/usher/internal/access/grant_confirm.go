@@ -89,7 +89,7 @@ func printCommands(c *command.Call, all []api.GrantSpec) {
 		if spec.Path != "" {
 			what = " --path " + output.ShellQuote(spec.Path)
 		}
-		line := add + " --application " + spec.Application + what + c.RepeatFlags("to")
+		line := add + " --application " + spec.Application + what + c.RepeatFlags("reach", "to")
 		fmt.Fprintln(c.Stderr, "  "+output.Printable(line))
 	}
 }
@@ -108,9 +108,18 @@ func firstGrantEffect(c *command.Call, spec api.GrantSpec) (string, error) {
 		source.Value = cmp.Or(applications.Items[i].Settings["user.source"], source.Value)
 	}
 	denies := "so it denies access to everyone except " + strings.Join(spec.To, ", ")
+	if slices.Contains(spec.To, fsm.ToAnyone) {
+		denies = "so it closes what no grant names"
+	}
 	switch {
 	case source.Value == "none" && !slices.Contains(spec.To, fsm.ToAnyone):
 		return "which has no sign-in (user.source is none), so it locks everyone out until you run usher provider use", nil
+	case spec.Path != "" && slices.Equal(spec.To, []string{fsm.ToAnyone}):
+		return "so it refuses every user at all addresses except " + spec.Path + ", until you add a grant for the users", nil
+	case spec.Path != "" && spec.Reach != fsm.ReachApplication:
+		return denies + ", who can open " + spec.Path + ". Until you add more grants, everything else is closed", nil
+	case slices.Contains(spec.To, fsm.ToAnyone) && spec.Document == "*":
+		return "so it admits anyone, even without a sign-in", nil
 	case spec.Document == "*":
 		return denies, nil
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -205,8 +206,14 @@ func providerSet(c *command.Call) error {
 
 func providerList(c *command.Call) error {
 	return command.PrintList(c, c.API.Providers, []string{"PROVIDER", "ISSUER", "ALLOWS", "IN USE"}, func(p api.Provider) []string {
-		return []string{p.Name, cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL,
-			"local users"), strings.Join(p.Allow, ", "), output.YesNo(p.InUse)}
+		allows, inUse := strings.Join(p.Allow, ", "), output.YesNo(p.InUse)
+		switch users := excerpt.List(p.LocalUsers, 5, ", "); {
+		case users != "" && p.Kind == ldapKind:
+			allows += ", and the local users " + users
+		case users != "" && !p.InUse:
+			inUse = "no, but its users can sign in"
+		}
+		return []string{p.Name, cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL, "local users"), allows, inUse}
 	})
 }
 
@@ -215,7 +222,8 @@ func providerShow(c *command.Call) error { return providers(c).Show() }
 func providerPrint(c *command.Call, p api.Provider) error {
 	if p.Kind == localKind {
 		return c.PrintState(p, p.Meta, func(o *output.Printer) {
-			o.Facts("provider", p.Name, "in use", output.YesNo(p.InUse), "has", "local users", "changed", c.RelativeTime(p.At)+" by "+p.By)
+			o.Facts("provider", p.Name, "in use", output.YesNo(p.InUse), "has", "local users",
+				"can sign in", excerpt.List(p.LocalUsers, 20, ", "), "changed", c.RelativeTime(p.At)+" by "+p.By)
 		})
 	}
 	if p.Kind == ldapKind {
@@ -227,6 +235,7 @@ func providerPrint(c *command.Call, p api.Provider) error {
 				"searches as", cmp.Or(p.BindName, "nobody"),
 				"password", output.YesNo(p.HasSecret),
 				"allows", strings.Join(p.Allow, ", "),
+				"also local users", excerpt.List(p.LocalUsers, 20, ", "),
 				"users below", cmp.Or(p.BaseDN, "detected from the directory"),
 				"finds them by", cmp.Or(p.Filter, "their user name"),
 				"name from", cmp.Or(p.NameClaim, "sAMAccountName or uid"),

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -185,13 +186,26 @@ func userRemove(c *command.Call) error {
 		c.Warn("a new user named %s would get access through %s; remove the name with usher grant set, grant remove or setting set",
 			u.Name, strings.Join(u.NamedIn, ", "))
 	}
-	tokens, _ := command.ListAll(c, c.API.Tokens) // The user is removed, so an error only costs the hint.
-	for _, t := range tokens.Items {
-		if t.State == api.TokenValid && strings.EqualFold(t.Name, u.Name) {
-			c.Warn("the API token named %s stays valid; if it is this user's, run usher token revoke %s", t.Name, t.ID)
-		}
-	}
+	warnOfTokens(c, u.Name)
 	return c.Print(u, func(o *output.Printer) { o.Line("user %s is removed", u.Name) })
+}
+
+// warnOfTokens lists the tokens that a removed user may still hold.
+func warnOfTokens(c *command.Call, user string) {
+	tokens, err := command.ListAll(c, c.API.Tokens)
+	userTokens, userErr := command.ListAll(c, c.API.UserTokens)
+	if err := cmp.Or(err, userErr); err != nil {
+		c.Warn("cannot tell which tokens %s still holds (%v); check usher token list and usher user-token list", user, err)
+	}
+	own, ofPrograms := grant.TokensOf(user, tokens.Items, userTokens.Items)
+	for _, t := range own {
+		c.Warn("the API token %s (role %s, created by %s) stays valid; if %s holds it, run usher token revoke %s", t.Name, t.Role, t.By,
+			user, t.ID)
+	}
+	for _, t := range ofPrograms {
+		c.Warn("a token for programs of %s (created by %s) stays valid; if %s holds it, run usher user-token revoke %s", t.User, t.By,
+			user, t.ID)
+	}
 }
 
 func userSignOut(c *command.Call) error {

@@ -68,7 +68,13 @@ func Command(p *command.Program) *cli.Command {
 	}
 }
 
-const enableAdvice = "run sudo usher service start --apps there"
+// enableAdvice says how to run apps on the nodes that have no engine for them.
+func enableAdvice(nodes []api.Ref) string {
+	if slices.ContainsFunc(nodes, func(n api.Ref) bool { return slices.Contains(command.DevNames(), n.Name) }) {
+		return "run usher demo --apps instead, because development agents run no apps"
+	}
+	return "run sudo usher service start --apps there"
+}
 
 func list(c *command.Call) error {
 	l, err := command.Invoke(c, c.API.Apps)
@@ -110,7 +116,7 @@ func list(c *command.Call) error {
 }
 
 func withoutEngine(l api.Apps) string {
-	return "no engine for apps is running on " + output.NodeNames(l.Without, ", ") + "; to enable one, " + enableAdvice
+	return "no engine for apps is running on " + output.NodeNames(l.Without, ", ") + "; to enable one, " + enableAdvice(l.Without)
 }
 
 func log(c *command.Call) error {

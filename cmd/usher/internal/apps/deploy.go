@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/files"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
+	"github.com/ushercluster/usher/fsm"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 	// engineWait is how long the first deployment waits for an engine, which may have been started just before.
 	engineWait = 15 * time.Second
 
-	application = "apps" // also the name of its engines and its preset
+	application = fsm.AppsEngine // also the name of its engines and its preset
 )
 
 func deploy(c *command.Call) error {
@@ -159,7 +160,7 @@ func checkEngines(c *command.Call) (l api.Apps, _ error) {
 	case err != nil:
 		return l, err
 	case len(l.Engines) == 0:
-		return l, command.Failed("choose the nodes for apps, and "+enableAdvice+"; after an upgrade, restart usher-apps",
+		return l, command.Failed("choose the nodes for apps, and "+enableAdvice(l.Without)+"; after an upgrade, restart usher-apps",
 			"no engine for apps is running on %s, so nothing was uploaded", output.NodeNames(slices.Concat(l.Without, l.Missing), ", "))
 	case len(l.Without) > 0:
 		fmt.Fprintln(c.Stderr, output.Printable(withoutEngine(l)))

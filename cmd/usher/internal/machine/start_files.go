@@ -17,10 +17,11 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/fsm"
 )
 
 const (
-	appsEngine = "apps"
+	appsEngine = fsm.AppsEngine
 	appsEntry  = appsEngine + "=http://" + appsListen
 )
 

@@ -297,9 +297,13 @@ func routeExplain(c *command.Call) error {
 		if len(r.Rules) > 0 {
 			rules = strings.Join(r.Rules, ", ")
 		}
+		verdict := r.Verdict
+		if r.Refused != "" && !strings.HasPrefix(verdict, "refused") {
+			verdict = "refused; if the request were admitted: " + verdict
+		}
 		o.Facts("door", output.NodeName(r.Door), "site", r.Site, "application", r.Application, "open to", strings.Join(r.Networks, ", "),
 			"granted by", r.Grant, "refused", r.Refused, "strategy", r.Strategy, "rules", rules, "moved", moveText(c, r.Moved),
-			"verdict", r.Verdict)
+			"verdict", verdict)
 		var rows [][]string
 		for _, e := range r.Engines {
 			rows = append(rows, routeRow(e))

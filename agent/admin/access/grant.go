@@ -1,0 +1,117 @@
+package access
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func grantRoutes() []rest.Route {
+	const one = "/v1/grants/{name}"
+	return []rest.Route{
+		rest.FindRoute("/v1/grants", fsm.RoleViewer, "List the grants, which give users access to documents and paths",
+			listGrants, rest.WithTables(fsm.InGrants), rest.WithFind("name", "application")),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show a grant", showGrant, rest.WithTables(fsm.InGrants|fsm.InApplications|fsm.InSettings)),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutGrant,
+			"Create or update a grant; after an application's first grant, only users with a grant have access", putGrant,
+			rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveGrant, "Remove a grant, and end the access that depends on it", removeGrant,
+			rest.WithCondition),
+	}
+}
+
+func listGrants(_ *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Grant], error) {
+	return rest.Find(q, v.Grants(), grantFinder(strings.Join(q.Words, " ")), grantOf)
+}
+
+// grantFinder searches grants. A search for a document's name also finds the grants whose patterns match that name.
+func grantFinder(searched string) rest.Finder[*fsm.Grant] {
+	isWho := strings.HasPrefix(searched, fsm.ToUser) || strings.HasPrefix(searched, fsm.ToGroup)
+	return rest.Finder[*fsm.Grant]{
+		Key: func(g *fsm.Grant) string { return g.Name },
+		Text: func(g *fsm.Grant) string {
+			text := strings.Join(append([]string{g.Name, g.Application, g.Document, g.Path}, g.To...), "\n")
+			if !isWho && glob.Matches(strings.ToLower(g.Document+g.Path), searched) {
+				text += "\n" + searched
+			}
+			return text
+		},
+		States: func(g *fsm.Grant, in func(string)) { in(g.Application) },
+		Columns: map[string]func(*fsm.Grant) string{"name": func(g *fsm.Grant) string { return g.Name },
+			"application": func(g *fsm.Grant) string { return g.Application }},
+	}
+}
+
+func showGrant(c *rest.Call, v fsm.View) (api.Grant, error) {
+	out, err := grantIn(v, c.Request.PathValue("name"))
+	if err != nil {
+		return out, err
+	}
+	without, err := v.Preview(&fsm.RemoveGrant{Name: out.Name})
+	if err == nil {
+		out.IfRemoved = grant.ChangesIn(v, without, out.Application)
+	}
+	return out, err
+}
+
+func grantIn(v fsm.View, name string) (api.Grant, error) {
+	row := v.Grant(name)
+	if row == nil {
+		p := rest.NotFound("there is no grant %q", excerpt.Of(name, 64))
+		p.Next = "run usher grant list to see the names"
+		return api.Grant{}, p
+	}
+	out := grantOf(row)
+	out.Warnings = grantWarnings(v, row)
+	return out, nil
+}
+
+func grantOf(g *fsm.Grant) api.Grant {
+	return api.Grant{
+		Row: rest.RowOf(g.Meta), Name: g.Name, By: g.By, At: g.At.Time(),
+		GrantSpec: api.GrantSpec{Application: g.Application, Document: g.Document, Path: g.Path, To: g.To, Reach: g.Reach},
+	}
+}
+
+func putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
+	name := c.Request.PathValue("name")
+	before, err := c.Read()
+	if err != nil {
+		return api.Grant{}, err
+	}
+	row := fsm.Grant{Name: name, Application: in.Application, Document: in.Document, Path: in.Path, To: in.To, Reach: in.Reach}
+	if row.Reach == "" && row.Path != "" {
+		row.Reach = defaultReach(before, name)
+	}
+	if _, err := c.Propose(&fsm.PutGrant{Grant: row, If: c.Condition.Match}); err != nil {
+		return api.Grant{}, err
+	}
+	out, err := grantIn(c.View, name)
+	if err == nil {
+		out.Changes = grant.ChangesIn(before, c.View, out.Application)
+	}
+	return out, err
+}
+
+// defaultReach returns the reach of a grant for paths whose request names none. Older programs do not know the field, so it must keep
+// its stored value.
+func defaultReach(v fsm.View, name string) string {
+	switch old := v.Grant(name); {
+	case old != nil && old.Path != "":
+		return old.Reach
+	case v.FeatureLevel() < fsm.LevelReach:
+		return ""
+	}
+	return fsm.ReachPath
+}
+
+func removeGrant(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	_, err := c.Propose(&fsm.RemoveGrant{Name: c.Request.PathValue("name"), If: c.Condition.Match})
+	return api.Nothing{}, err
+}

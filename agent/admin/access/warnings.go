@@ -1,0 +1,210 @@
+package access
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/files"
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// grantWarnings describes the ways in which a grant has another effect than an operator might expect.
+func grantWarnings(v fsm.View, g *fsm.Grant) []string {
+	var out []string
+	a := v.Application(g.Application)
+	if why := withoutEffect(v, g, grant.DefaultUnused(v)); why != "" {
+		out = append(out, why)
+	}
+	if i := slices.IndexFunc(g.To, grant.LooksLikeList); i >= 0 {
+		out = append(out, fmt.Sprintf("%q is one name, not a list: to admit several, repeat --to, or use one line for each", g.To[i]))
+	}
+	toGroups := slices.ContainsFunc(g.To, func(to string) bool { return strings.HasPrefix(to, fsm.ToGroup) })
+	switch source := fsm.UserSource.In(v.For(a)); {
+	case source == "none" && !slices.Equal(g.To, []string{fsm.ToAnyone}):
+		out = append(out,
+			fmt.Sprintf("application %s has no sign-in, because its user.source is none: only grants to anyone give access", g.Application))
+	case (source == "header" || source == "jwt") && toGroups:
+		out = append(out, fmt.Sprintf("users of application %s have no groups, because its user.source is %s", g.Application, source))
+	}
+	// Every address of a deployed app names it.
+	if g.Document != "" && g.Document != "*" && v.For(a).ApplicationKind() != fsm.ServesApps {
+		out = append(out, "this grant protects only requests that name the document: if pages load its data from other paths, add "+
+			"grants for those paths too")
+	}
+	if why := grant.PublicOnly(v, a); why != "" {
+		out = append(out, why+"; "+publicOnlyAdvice(v, a))
+	}
+	for _, o := range grant.Overreaches(v) {
+		if o.Grant == g.Name {
+			out = append(out, o.Text+"; "+o.Next)
+		}
+	}
+	return slices.Concat(out, unmatchedPattern(v.For(a), g), unmatchedNames(v.For(a), g))
+}
+
+// unmatchedPattern points out an app that does not exist, and a folder whose pages the grant misses. v must be the application's view.
+func unmatchedPattern(v fsm.View, g *fsm.Grant) []string {
+	isPattern, isFile := strings.ContainsAny(g.Path, "*?"), path.Ext(g.Path) != ""
+	isPublic := slices.Contains(g.To, fsm.ToAnyone) // A webhook or a probe usually is a single address.
+	if g.Path != "" && !isPattern && !isFile && !isPublic {
+		return []string{fmt.Sprintf("%s matches only this one address, and not the pages below it; for a folder, use the path %s/*",
+			g.Path, strings.TrimSuffix(g.Path, "/"))}
+	}
+	if g.Document == "" || g.Document == "*" || v.ApplicationKind() != fsm.ServesApps {
+		return nil
+	}
+	names, apps := grant.NamesIn(v), files.AppNames(v)
+	pattern := strings.Trim(grant.Key(names, g.Document), "/")
+	if slices.ContainsFunc(apps, func(app string) bool { return glob.Matches(pattern, grant.Key(names, app)) }) {
+		return nil
+	}
+	return []string{g.Document + " matches no deployed app" + otherSpelling(apps, g.Document)}
+}
+
+// unmatchedNames points out users and groups that do not exist. usher knows that only if all users are local. v must be the
+// application's view.
+func unmatchedNames(v fsm.View, g *fsm.Grant) (out []string) {
+	provider := v.Provider(fsm.SignInProvider.In(v))
+	onlyLocal := provider != nil && provider.Kind == fsm.ProviderLocal && fsm.UserSource.In(v) == "sign-in" && !fsm.SignInJWT.In(v)
+	if !onlyLocal {
+		return nil
+	}
+	names := grant.NamesIn(v)
+	var users, groups []string
+	for _, u := range v.Users() {
+		users, groups = append(users, names.User(u.Name)), append(groups, u.Groups...)
+	}
+	for _, t := range v.UserTokens() {
+		if t.Application == g.Application && t.Revoked == 0 {
+			users, groups = append(users, names.User(t.User)), append(groups, t.Groups...)
+		}
+	}
+	exists := grant.MemberOf(groups)
+	for _, to := range g.To {
+		if name, ok := strings.CutPrefix(to, fsm.ToUser); ok && !slices.Contains(users, names.User(name)) {
+			out = append(out, to+" matches no local user"+otherSpelling(users, name))
+		}
+		if name, ok := strings.CutPrefix(to, fsm.ToGroup); ok && !exists(grant.Group(name)) {
+			out = append(out, to+" matches no local user; usher user list shows the groups")
+		}
+	}
+	return out
+}
+
+// otherSpelling returns a question that names the one of known that differs from name only in case, or "".
+func otherSpelling(known []string, name string) string {
+	if i := slices.IndexFunc(known, func(other string) bool { return strings.EqualFold(other, name) }); i >= 0 {
+		return "; did you mean " + known[i] + "?"
+	}
+	return ""
+}
+
+func publicOnlyAdvice(v fsm.View, a *fsm.Application) string {
+	to := fsm.ToSignedIn
+	if fsm.UserSource.In(v.For(a)) == "none" {
+		to = fsm.ToAnyone
+	}
+	return "to admit them, run usher grant add --application " + ApplicationName(a) + " --to " + to
+}
+
+// SettingAccess is the setting that determines whether an application requires grants.
+const SettingAccess = "sign_in.access"
+
+// GrantAdvice returns advice for an application whose grants give no user access.
+func GrantAdvice(v fsm.View, a *fsm.Application) string {
+	if slices.ContainsFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application == ApplicationName(a) }) {
+		return "set user.source so that the door can identify users: see docs/serve/sign-in.md"
+	}
+	if a == nil {
+		return "give users access with usher grant add, or with usher setting set " + SettingAccess + " signed-in"
+	}
+	return fmt.Sprintf("give users access with usher grant add --application %s, or with usher application set %[1]s "+
+		"--setting %s=signed-in", a.Name, SettingAccess)
+}
+
+// Warnings warns about applications that no user can access, grants without effect, and closed engines.
+func Warnings(s overview.State) []api.Warning {
+	object := func(name string) api.WarningObject { return api.WarningObject{Kind: "application", Name: name} }
+	var out []api.Warning
+	for _, l := range grant.Lockouts(s.View) {
+		name := ApplicationName(l.Application)
+		code, next := api.WarnNobodyGranted, GrantAdvice(s.View, l.Application)
+		if l.NoEngine {
+			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+
+				name+" --engines PATTERN"
+			if len(l.Application.EngineURLs) > 0 {
+				next = "select a node that has neither --engine none nor --engine-ignore-cluster: usher application set " + name + " --node NAME"
+			}
+		}
+		out = append(out, overview.NewWarning(code, object(name), l.Text, next))
+	}
+	warned := map[string]bool{}
+	defaultUnused := grant.DefaultUnused(s.View)
+	for _, g := range s.View.Grants() {
+		if warned[g.Application] {
+			continue
+		}
+		if why := withoutEffect(s.View, g, defaultUnused); why != "" {
+			warned[g.Application] = true
+			out = append(out, overview.NewWarning(api.WarnGrantsNoEffect, object(g.Application), why,
+				"correct that, or remove the grants: usher grant list"))
+		}
+	}
+	for _, a := range append(s.View.Applications(), nil) {
+		if why := grant.PublicOnly(s.View, a); why != "" && !warned[ApplicationName(a)] {
+			out = append(out, overview.NewWarning(api.WarnPublicOnly, object(ApplicationName(a)), why, publicOnlyAdvice(s.View, a)))
+		}
+	}
+	for _, o := range grant.Overreaches(s.View) {
+		out = append(out, overview.NewWarning(api.WarnGrantReach, api.WarningObject{Kind: "grant", Name: o.Grant}, o.Text, o.Next))
+	}
+	if why := ClosedEngines(s); why != "" {
+		out = append(out, overview.ClusterWarning(api.WarnEnginesClosed, ClosedAdvice, "%s", why)...)
+	}
+	return out
+}
+
+// withoutEffect explains why a grant has no effect. It returns "" if the grant is effective.
+func withoutEffect(v fsm.View, g *fsm.Grant, defaultUnused bool) string {
+	inDefault := g.Application == fsm.DefaultApplication
+	named, _, isKey := strings.Cut(g.Document, ":")
+	isKey = isKey && v.Application(named) != nil
+	switch {
+	case isKey && (inDefault || named == g.Application):
+		return fmt.Sprintf("grant %s protects nothing: it needs --application %s, and a document without the prefix %[2]s:", g.Name, named)
+	case inDefault && defaultUnused:
+		return fmt.Sprintf("grant %s protects nothing: it belongs to application default, which has no engine", g.Name)
+	}
+	if access := v.Access(v.Application(g.Application)); access != fsm.AccessGranted {
+		return fmt.Sprintf("the grants of application %s are ignored, because its sign_in.access is %s", g.Application, access)
+	}
+	return grant.NeverMatches(v, g)
+}
+
+// ClosedAdvice says what to do about closed engines.
+const ClosedAdvice = "assign them to an application, or open them to the default application: usher setting unset " + fsm.SettingClosed
+
+// ClosedEngines returns a message that lists the engines closed to all users, or "" if there are none.
+func ClosedEngines(s overview.State) string {
+	var closed []string
+	for _, n := range s.Nodes() {
+		for _, e := range n.Engines {
+			// An engine that an application defined is closed only for the moment that its node needs to remove it.
+			ending := e.Origin == api.OriginCluster || e.Health == "" && s.Alive(n.ID)
+			if e.Application == fsm.ClosedEngines && !ending && !s.View.BeforeFirstApp(e.Name) {
+				closed = append(closed, e.Name)
+			}
+		}
+	}
+	if len(closed) == 0 {
+		return ""
+	}
+	slices.Sort(closed)
+	return "these engines are closed to all users: " + strings.Join(slices.Compact(closed), ", ")
+}

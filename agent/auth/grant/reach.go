@@ -1,0 +1,148 @@
+package grant
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/user"
+	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// This file finds grants that open more than they name.
+
+// NamesIn returns how an application normalizes names. v must be the application's view.
+func NamesIn(v fsm.View) Names {
+	ignoreCase := fsm.UserIgnoreCase.In(v)
+	return Names{Document: document.NamesIn(v).Key, User: func(name string) string { return user.Canonical(name, ignoreCase) }}
+}
+
+// set returns the grants that describe whom the policy admits, even if it requires none.
+func (p policy) set() *Set {
+	switch {
+	case p.granted():
+		return New(p.grants, p.name, NamesIn(p.View))
+	case p.needsUser():
+		return Open(fsm.ToSignedIn)
+	}
+	return Open(fsm.ToAnyone)
+}
+
+// ChangesIn lists how the access to an application differs between two states; see Changes.
+func ChangesIn(before, after fsm.View, application string) []api.AccessChange {
+	old, next := policyOf(before, before.Application(application)), policyOf(after, after.Application(application))
+	return Changes(old.set(), next.set(), len(next.DocumentPatterns(next.app)) > 0)
+}
+
+// OpensOtherPaths reports whether a grant for paths also opens the addresses that name no document and no granted path.
+func OpensOtherPaths(spec api.GrantSpec) bool {
+	g := grant{path: spec.Path, reach: spec.Reach, to: spec.To}
+	return len(g.unnamed()) > 0 && spec.Path != ""
+}
+
+// Overreach is a path grant without a recorded reach that admits users to more than their other grants do.
+type Overreach struct {
+	Grant, Application string
+	Text, Next         string
+}
+
+// Overreaches returns all grants that are an Overreach. Below feature level 14 it returns none, because they cannot be changed yet.
+func Overreaches(v fsm.View) (out []Overreach) {
+	undecided := map[string]bool{}
+	for _, g := range v.Grants() {
+		undecided[g.Application] = undecided[g.Application] || g.Path != "" && g.Reach == ""
+	}
+	for _, a := range append([]*fsm.Application{nil}, v.Applications()...) {
+		name := fsm.DefaultApplication
+		if a != nil {
+			name = a.Name
+		}
+		if undecided[name] && v.FeatureLevel() >= fsm.LevelReach {
+			out = append(out, policyOf(v, a).overreaches()...)
+		}
+	}
+	return out
+}
+
+func (p policy) overreaches() (out []Overreach) {
+	if p.grantsAllPaths() { // There are no other addresses.
+		return nil
+	}
+	s := p.set()
+	// Two undecided grants to the same group must not excuse each other.
+	intended := s.unnamed(func(g *grant) bool { return g.path == "" || g.reach != "" })
+	for i := range s.all {
+		g := &s.all[i]
+		more := outside(g.unnamed(), intended)
+		if len(more) == 0 {
+			continue
+		}
+		out = append(out, Overreach{
+			Grant: g.name, Application: p.name,
+			Text: fmt.Sprintf("grant %s names only %s, but also admits %s to every address of application %s that names no document "+
+				"and no granted path", g.name, g.shown, excerpt.List(more, 10, ", "), p.name),
+			Next: fmt.Sprintf("to narrow it, run usher grant set %s --reach path; to confirm it, run usher grant set %[1]s --reach "+
+				"application; in a cluster file, give the grant that reach", g.name),
+		})
+	}
+	return out
+}
+
+// grantsAllPaths reports whether the grants name every path of the application.
+func (p policy) grantsAllPaths() bool {
+	for _, prefix := range p.Prefixes(p.app) {
+		if !slices.ContainsFunc(p.grants, func(g *fsm.Grant) bool { return g.Path != "" && covers(g.Path, prefix+"/*") }) {
+			return false
+		}
+	}
+	return true
+}
+
+// onlyPublicPaths reports whether the grants open some paths to anyone, and all else to no one.
+func (p policy) onlyPublicPaths() bool {
+	admitsUsers := func(g *fsm.Grant) bool { return g.Path == "" || !slices.Equal(g.To, []string{fsm.ToAnyone}) }
+	return !slices.ContainsFunc(p.grants, admitsUsers) && !p.grantsAllPaths()
+}
+
+// reachedBy finds the grants of the next policy that open more than an operator would expect from their patterns.
+func (p policy) reachedBy(next policy) (out []api.Widening) {
+	var changed []*fsm.Grant
+	for _, g := range next.grants {
+		if p.Grant(g.Name) != g {
+			changed = append(changed, g)
+		}
+	}
+	if len(changed) == 0 || next.grantsAllPaths() {
+		return nil
+	}
+	reserved := slices.ContainsFunc(p.grants, func(g *fsm.Grant) bool { return g.Document == "*" })
+	after := next.set()
+	// Those who get the whole application by the same change are admitted on purpose.
+	intended := slices.Concat(p.set().unnamed(nil), after.unnamed(func(g *grant) bool { return g.document == "*" }))
+	for _, g := range changed {
+		more := outside(after.unnamed(func(own *grant) bool { return own.name == g.Name }), intended)
+		who, old := excerpt.List(more, 10, ", "), p.Grant(g.Name)
+		switch {
+		case len(more) == 0:
+		case g.Document != "" && reserved && !next.describesDocuments():
+			out = append(out, api.Widening{Text: fmt.Sprintf("grant %s admits %s to every address that names no document, which may be "+
+				"all of them, because the application has no %s of its own; to open only some pages, grant their paths",
+				g.Name, who, settingPatterns)})
+		case g.Path != "" && g.Reach == "" && old != nil && old.Reach == fsm.ReachPath:
+			out = append(out, api.Widening{Text: fmt.Sprintf("grant %s no longer has the reach path, so it admits %s to other paths too",
+				g.Name, who)})
+		}
+	}
+	return out
+}
+
+// describesDocuments reports whether an operator or a preset has said which addresses name documents. Every preset sets the patterns.
+func (p policy) describesDocuments() bool {
+	if p.app != nil {
+		return p.app.HasSetting(settingPatterns)
+	}
+	return p.SettingRow(settingPatterns) != nil || strings.HasPrefix(fsm.EngineDriver.In(p.View), "qlik")
+}

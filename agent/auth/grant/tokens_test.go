@@ -1,0 +1,33 @@
+package grant
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+func TestTokensOfAUserIncludeThoseThatTheirTokensCreated(t *testing.T) {
+	token := func(id, name, by, state string, born int64) api.Token {
+		return api.Token{ID: id, Name: name, By: by, State: state, Born: time.Unix(born, 0)}
+	}
+	own, ofPrograms := TokensOf("eve", []api.Token{
+		token("grandchild", "ci2", "token:revoked", api.TokenValid, 3), token("revoked", "old", "user:own/eve", api.TokenRevoked, 1),
+		token("child", "ci", "user:corp/eve", api.TokenValid, 2), token("named", "Eve", "local:root", api.TokenValid, 4),
+		token("other", "ci", "user:own/steve", api.TokenValid, 5),
+	}, []api.UserToken{
+		{ID: "made", User: "ben", By: "token:child", State: api.TokenValid}, {ID: "as", User: "eve", By: "local:root", State: api.TokenValid},
+		{ID: "unrelated", User: "ben", By: "token:other", State: api.TokenValid},
+	})
+	var got []string
+	for _, k := range own {
+		got = append(got, k.ID)
+	}
+	for _, k := range ofPrograms {
+		got = append(got, k.ID)
+	}
+	if want := []string{"child", "grandchild", "named", "made", "as"}; !slices.Equal(got, want) {
+		t.Errorf("TokensOf(eve) = %q, want %q", got, want)
+	}
+}

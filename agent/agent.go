@@ -64,6 +64,8 @@ type Options struct {
 	ReloadDelay func(document string) time.Duration
 	// Demo describes the cluster of usher demo to the built-in engine's pages. It is nil elsewhere.
 	Demo builtin.DemoFunc
+	// DiskDelay is called within each write to the Raft log, so that tests can stall the disk. It may be nil.
+	DiskDelay func()
 	// LogBudget sets consensus.Config.LogBudget. It is for lab experiments.
 	LogBudget int64
 }

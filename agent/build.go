@@ -52,6 +52,7 @@ import (
 func (a *Agent) openConsensus(r *running, fail func(error)) (err error) {
 	n := a.node
 	r.state = fsm.New(fsm.Options{OnEvict: a.archive.Add, OnHalt: func(err error) { fail(config.Permanent(err)) }})
+	a.guard.Stores.Delay = a.opts.DiskDelay
 	r.store, err = consensus.Open(consensus.Config{
 		Self: n.Self, Stores: a.guard.Stores, FSM: r.state, Cache: filepath.Join(a.cfg.DataDir, datadir.Cache),
 		Listener: a.port.Listen(transport.ProtoRaft), Dial: a.nodes.DialFunc(transport.ProtoRaft),

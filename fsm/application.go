@@ -298,6 +298,7 @@ func (c *PutApplication) apply(t *tx) *Error {
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
 	t.put(tableApplications, &row)
 	t.delayHTTPS(old, &row)
+	t.forgetReplacedEngines(old, &row)
 	return nil
 }
 
@@ -464,6 +465,7 @@ func (c *RemoveApplication) apply(t *tx) *Error {
 		return err
 	}
 	t.del(tableApplications, old)
+	t.forgetReplacedEngines(old, nil)
 	t.revokeUserTokens(func(k *UserToken) bool { return k.Application == c.Name })
 	for _, g := range grantsIn(t.txn) {
 		if g.Application == c.Name {

@@ -99,3 +99,16 @@ func checkEngineNames(a, other *Application) *Error {
 	}
 	return nil
 }
+
+// forgetReplacedEngines deletes the drains and weights of the engines whose URLs an application has dropped, because another URL may get
+// their names. Either version may be nil.
+func (t *tx) forgetReplacedEngines(old, next *Application) {
+	if levelIn(t.txn) < levelReplacedEngines {
+		return
+	}
+	for _, e := range all[*EngineWish](t.txn, tableEngines) {
+		if url := old.EngineURL(e.ID.Name()); url != "" && url != next.EngineURL(e.ID.Name()) {
+			t.del(tableEngines, e)
+		}
+	}
+}

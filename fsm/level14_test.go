@@ -20,9 +20,13 @@ func TestLevel14CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.laterSettings(14)
 	r.reaches(false)
 	r.firstAppsEngine(false)
+	r.harmlessChanges(false)
+	r.replacedEngines(false)
 	r.toLevel(14)
 	r.reaches(true)
 	r.firstAppsEngine(true)
+	r.harmlessChanges(true)
+	r.replacedEngines(true)
 	r.laterSettings(14)
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {

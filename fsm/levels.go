@@ -65,8 +65,10 @@ const (
 	levelOneWriterTasks = 13 // a task cannot declare files with one writer; before, each of its runs failed
 	levelServedData     = 13 // a deployment that serves in place of failed ones gets the data of that time too
 
-	LevelReach      = 14 // a grant for paths records what else it opens
-	levelAppsClosed = 14 // a cluster's first engine for apps is closed until an application claims it
+	LevelReach           = 14 // a grant for paths records what else it opens
+	levelAppsClosed      = 14 // a cluster's first engine for apps is closed until an application claims it
+	levelKeepSignIns     = 14 // a wider allow list, or the same sign_in.provider, signs no one out
+	levelReplacedEngines = 14 // an engine's drain and weight end when its application drops its URL
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

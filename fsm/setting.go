@@ -399,6 +399,10 @@ func (c *SetSetting) apply(t *tx) *Error {
 	if err != nil {
 		return err
 	}
+	// The revision of this row ends all earlier sign-ins, so it must change only with the value.
+	if repeats := c.Key == signInProvider && old != nil && old.Value == canon; repeats && levelIn(t.txn) >= levelKeepSignIns {
+		return nil
+	}
 	t.putSetting(old, c.Key, canon)
 	return nil
 }

@@ -120,7 +120,7 @@ func (v View) LoggedOut(at uint64, of ...uint64) bool {
 }
 
 // SignInEnded reports whether a user's sign-in is no longer valid, because the user was signed out, the provider was replaced, or
-// the provider now admits different users. at is the revision at which the provider authenticated the user. passes are the sign-in
+// the provider now admits fewer or other users. at is the revision at which the provider authenticated the user. passes are the sign-in
 // cookie IDs under which the sign-in may have been revoked.
 func (v View) SignInEnded(provider, user string, at uint64, passes ...uint64) bool {
 	row := v.Provider(provider)
@@ -218,7 +218,7 @@ func (c *PutProvider) apply(t *tx) *Error {
 		return err
 	}
 	row.Since = t.rev
-	if old != nil && old.admitsSameUsers(&row) {
+	if old != nil && old.namesSameUsers(&row) && row.admitsAllOf(old, levelIn(t.txn)) {
 		row.Since = old.Since
 	}
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
@@ -234,10 +234,19 @@ func (c *PutProvider) apply(t *tx) *Error {
 	return nil
 }
 
-// admitsSameUsers reports whether both providers admit the same users under the same names.
-func (p *Provider) admitsSameUsers(o *Provider) bool {
+// admitsAllOf reports whether p's allow list certainly admits everyone whom old's does.
+func (p *Provider) admitsAllOf(old *Provider, level uint32) bool {
+	if level < levelKeepSignIns {
+		return slices.Equal(p.Allow, old.Allow)
+	}
+	isDropped := func(entry string) bool { return !slices.Contains(p.Allow, entry) }
+	return !isDropped("everybody") || !slices.ContainsFunc(old.Allow, isDropped)
+}
+
+// namesSameUsers reports whether both providers know the same users under the same names.
+func (p *Provider) namesSameUsers(o *Provider) bool {
 	return p.Kind == o.Kind && p.Issuer == o.Issuer && p.ClientID == o.ClientID &&
-		p.NameClaim == o.NameClaim && p.GroupsClaim == o.GroupsClaim && slices.Equal(p.Allow, o.Allow) &&
+		p.NameClaim == o.NameClaim && p.GroupsClaim == o.GroupsClaim &&
 		p.Directory.findsSameUsers(&o.Directory) && p.Metadata.URL == o.Metadata.URL
 }
 

@@ -258,7 +258,7 @@ func New(cfg Config) *Server {
 	)
 	server := rest.New(rest.Config{
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
-		Console: cfg.Console, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
+		Console: cfg.Console, Endings: sessionDeps.Endings, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
 	}, routes)
 	return &Server{server, summary, notifier, sessions.Courier{Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Log: cfg.Log}}
 }

@@ -51,6 +51,8 @@ type ClientConfig struct {
 	Transport http.RoundTripper
 	// UserAgent identifies the program. The default is "usher".
 	UserAgent string
+	// Announce, if set, is called with a warning before a change that ends open pages is made; see HeaderAnnounce.
+	Announce func(warning string)
 }
 
 // Client calls the admin API. It is safe for concurrent use. Errors are a
@@ -61,6 +63,8 @@ type Client struct {
 	token string
 	agent string
 	http  *http.Client
+
+	announce *func(string) // a pointer, so that clients stay comparable
 }
 
 // NewClient validates the address and returns a client. It does not connect until the first call.
@@ -74,6 +78,9 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 		// Do not follow redirects, which could send the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
+	if cfg.Announce != nil {
+		c.announce = &cfg.Announce
+	}
 	if c.agent == "" {
 		c.agent = "usher"
 	}
@@ -143,6 +150,20 @@ func (c *Client) call(ctx context.Context, method, path string, in any, out Answ
 		ctx, cancel = context.WithTimeout(ctx, CallTimeout+q.wait)
 		defer cancel()
 	}
+	if c.announce != nil && method != http.MethodGet {
+		q.header.Set(HeaderAnnounce, "true")
+		err := c.callOnce(ctx, method, path, in, out, q)
+		p, refused := errors.AsType[*Problem](err)
+		if !refused || p.Code != CodeEndsPages {
+			return err
+		}
+		(*c.announce)(p.Detail)
+		q = newQuery(opts)
+	}
+	return c.callOnce(ctx, method, path, in, out, q)
+}
+
+func (c *Client) callOnce(ctx context.Context, method, path string, in any, out Answer, q query) error {
 	resp, err := c.send(ctx, method, path, in, q)
 	if err != nil {
 		return err

@@ -87,6 +87,10 @@ type Node struct {
 	Machine atomic.Pointer[agent.Machine]
 	// DiskUsed is how many bytes are in use on the node's disk of 100 GiB. It may be set at any time.
 	DiskUsed atomic.Uint64
+	// DiskStall is how many nanoseconds the next write to the Raft log takes. It may be set at any time.
+	DiskStall atomic.Int64
+	// LookupsHang makes the agent's DNS lookups time out. It may be set at any time.
+	LookupsHang atomic.Bool
 
 	cancel context.CancelFunc
 	done   chan error
@@ -242,13 +246,14 @@ func (n *Node) Start() {
 	n.c.T.Helper()
 	log, level := n.logger()
 	a, err := agent.New(n.Config, agent.Options{
-		Network: n.Host, Log: log.With().Str("test_node", n.Name).Logger(), Level: level, Version: "test",
+		Network: nodeNetwork{n.Host, &n.LookupsHang}, Log: log.With().Str("test_node", n.Name).Logger(), Level: level, Version: "test",
 		Machine: func() agent.Machine {
 			if m := n.Machine.Load(); m != nil {
 				return *m
 			}
 			return agent.Machine{Cores: 6, CPUPermille: 100, MemFreeBytes: 8 << 30, MemTotalBytes: 16 << 30}
 		},
+		DiskDelay:   func() { time.Sleep(time.Duration(n.DiskStall.Swap(0))) },
 		DiskUsage:   func(string) (free, total uint64) { return 100<<30 - n.DiskUsed.Load(), 100 << 30 },
 		SocketUser:  func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
 		ReloadDelay: n.Delay, Ring: n.Ring, AccessOut: n.Access, Now: n.Now, Processes: n.Processes, Binary: n.Binary,
@@ -260,6 +265,19 @@ func (n *Node) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.Agent, n.cancel, n.done = a, cancel, make(chan error, 1)
 	go func() { n.done <- a.Run(ctx) }()
+}
+
+// nodeNetwork is a node's network, whose name servers can fail.
+type nodeNetwork struct {
+	*memnet.Host
+	lookupsHang *atomic.Bool
+}
+
+func (n nodeNetwork) LookupHost(ctx context.Context, host string) ([]string, error) {
+	if n.lookupsHang.Load() {
+		<-ctx.Done()
+	}
+	return n.Host.LookupHost(ctx, host)
 }
 
 // ring returns Ring as an io.Writer, avoiding a non-nil interface that holds a nil pointer.

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -381,4 +382,19 @@ func TestStatusNeedsNoEngineWhileEveryApplicationIsInMaintenance(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestExpiredSignInIsRecorded(t *testing.T) {
+	signInBubble(t, 1, func(s *signInCluster) {
+		var got endings
+		nd, b := s.nodes[0], s.browser()
+		defer b.closeConnections()
+		got.configure(nd, &nd.door.cfg)
+		s.changeSignIn(func(in *signin.Settings) { in.Life = 5 * time.Minute })
+		s.signIn(b, "ada")
+		ended := s.openOne(b, nd, nd, "/ws")
+		if time.Sleep(6 * time.Minute); !ended() || !slices.Equal(got.reasons(), []string{"ada sign-in-expired"}) {
+			t.Errorf("the WebSocket has ended: %t, with the records %q; want sign-in-expired", ended(), got.reasons())
+		}
+	})
 }

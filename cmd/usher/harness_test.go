@@ -479,6 +479,7 @@ func (a *fakeAPI) fillNode() {
 	a.on("GET /v1/audit/access", api.List[api.Access]{Items: []api.Access{
 		{At: commandtest.Ago(time.Minute), Kind: api.AccessRefused, User: "ben", Document: "=finance", Application: "default", Client: "10.9.0.2", Reason: "not_granted", Node: ref(id1, "bi-1")},
 		{At: commandtest.Ago(time.Hour), Kind: api.AccessOpened, User: "ada", Document: "sales", Application: "default", Client: "10.9.0.1", Session: "0102030405060708", Node: ref(id2, "bi-2")},
+		{At: commandtest.Ago(2 * time.Hour), Kind: api.AccessEnded, User: "ada", Application: "default", Reason: "agent-stopped", Explanation: "The agent stopped.", Node: ref(id2, "bi-2")},
 	}})
 	a.on("GET /v1/turned-away", api.List[api.TurnedAway]{Items: []api.TurnedAway{
 		{User: "ada", Document: "sales", Reason: "No license seat is available for this session.", Count: 3, First: commandtest.Ago(2 * time.Hour), Last: commandtest.Ago(time.Minute), Node: ref(id1, "bi-1")},

@@ -459,6 +459,7 @@ func testRest() fakeAPI {
 				At: ago(time.Hour), Kind: api.AccessOpened, User: "ada", Document: "sales",
 				Application: "grafana", Client: "10.31.4.19", Node: bi1,
 			},
+			{At: ago(2 * time.Hour), Kind: api.AccessEnded, User: "ada", Reason: "token-expired", Node: bi1},
 		}},
 		"GET /v1/seats/days": api.List[api.SeatDay]{Items: []api.SeatDay{
 			{Day: "2027-03-15", Kind: "named", Taken: 58}, {Day: "2027-03-15", Kind: "document", Taken: 9},

@@ -38,6 +38,7 @@ type Call struct {
 
 	values            url.Values // the parsed query, cached on first use
 	indexDone         bool       // the request has already waited for ?index, which it does only once
+	announced         bool       // see announce
 	holdsResponseSlot bool       // the request counts toward MaxResponding
 
 	View      fsm.View // the state that the response is based on, once it has been read

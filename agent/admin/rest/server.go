@@ -56,6 +56,7 @@ type Config struct {
 	SocketUser func(net.Conn) (name string, role fsm.Role, err error)
 	Metrics    http.Handler
 	Console    func(api http.Handler) http.Handler
+	Endings    func(*Call, fsm.View, []fsm.Command) api.Endings // predicts what commands end; may be nil
 	Now        func() time.Time
 	Log        zerolog.Logger
 	Registerer prometheus.Registerer

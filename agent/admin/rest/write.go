@@ -188,6 +188,9 @@ func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) {
 	if err == nil {
 		err = c.guardAccess(cmd)
 	}
+	if err == nil {
+		err = c.announce(cmd)
+	}
 	if err != nil {
 		return fsm.Result{}, err
 	}
@@ -200,6 +203,9 @@ func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) {
 // change.
 func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []api.Widening) error {
 	if err := refuseWidening(widens, nil, cmp.Or(c.Request.Header.Get(api.HeaderWiden), api.WidenNever)); err != nil {
+		return err
+	}
+	if err := c.announce(commands...); err != nil {
 		return err
 	}
 	stages, commit, err := fsm.NewTransaction(v.ConfigurationVersion(), commands)
@@ -325,6 +331,9 @@ func (c *Call) guardAccess(cmd fsm.Command) error {
 		}
 	}
 	if err := refuseWidening(grant.Widened(before, after), named, consent); err != nil || closing == nil {
+		return err
+	}
+	if err := c.announce(cmd); err != nil {
 		return err
 	}
 	// Close the engines first, so that they are never exposed. Closing has no effect while the application still owns those engines.

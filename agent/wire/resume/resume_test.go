@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -391,6 +392,15 @@ func TestTextThatIsNotUTF8TravelsAsABinaryPiece(t *testing.T) {
 	got := piece{message: message{websocket.MessageText, []byte("M\xfcller")}, last: true}.encode()
 	if want := append([]byte("M\xfcller"), endsText); got.kind != websocket.MessageBinary || !bytes.Equal(got.data, want) {
 		t.Errorf("the piece is %v %q, want binary %q", got.kind, got.data, want)
+	}
+}
+
+func TestScriptGivesUpOnlyIfLinksKeepFailingAtOnce(t *testing.T) {
+	testtier.E2E(t, "it runs Node.js")
+	for lasts, want := range map[string]string{"5": "9 links, notice ended\n", "4000": "35 links, notice none\n"} {
+		if got, err := exec.CommandContext(t.Context(), "node", "testdata/failing-links.js", lasts).CombinedOutput(); string(got) != want {
+			t.Errorf("with links that last %s ms: %q, %v; want %q", lasts, got, err, want)
+		}
 	}
 }
 

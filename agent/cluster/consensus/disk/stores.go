@@ -18,6 +18,7 @@ import (
 // Stores are Raft's log, its stable store and its snapshots. Close closes what Open opened.
 type Stores struct {
 	Logs      raft.LogStore
+	Delay     func() // if set, a Log calls it within each write; only tests set it
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
 	Close     func() error

@@ -74,7 +74,12 @@ func (w *Log) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l}) }
 func (w *Log) StoreLogs(ls []*raft.Log) error {
 	now := time.Now()
 	w.began.Store(&now)
-	err := w.guard("write raft log", func() error { return w.LogStore.StoreLogs(ls) })
+	err := w.guard("write raft log", func() error {
+		if w.stores.Delay != nil {
+			w.stores.Delay()
+		}
+		return w.LogStore.StoreLogs(ls)
+	})
 	w.began.Store(nil)
 	if err == nil && len(ls) > 0 {
 		last := ls[len(ls)-1]

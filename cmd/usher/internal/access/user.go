@@ -173,6 +173,7 @@ func userRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	c.AnnounceEnding(api.SessionFilter{User: u.Name}, false)
 	if err := c.Confirm("remove user %s and sign them out (their unsaved work will be lost)", u.Name); err != nil {
 		return err
 	}
@@ -209,11 +210,12 @@ func warnOfTokens(c *command.Call, user string) {
 }
 
 func userSignOut(c *command.Call) error {
+	// The sign-out must not depend on the list, which only serves to report what ends.
+	open, listErr := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{User: c.Arg(0)}))
+	c.AnnounceEndingOf(open.Items, false)
 	if err := c.Confirm("sign out user %s (their unsaved work will be lost)", c.Arg(0)); err != nil {
 		return err
 	}
-	// The sign-out must not depend on the list, which only serves to report the result.
-	open, listErr := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{User: c.Arg(0)}))
 	err := c.Do(func(ctx context.Context) error { return c.API.SignOutUser(ctx, c.Arg(0)) })
 	if err != nil {
 		return err

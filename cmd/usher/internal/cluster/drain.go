@@ -225,15 +225,21 @@ func engineState(c *command.Call, set func(context.Context, peer.EngineID, api.S
 
 // engineDrain drains one engine, and waits until its sessions and reloads have ended.
 func engineDrain(c *command.Call, mover *sessionMover) error {
-	if c.CLI.IsSet("deadline") || c.CLI.Bool("then-standby") || c.CLI.Bool("until-restart") {
-		return command.Usage("omit either --engine or these flags", "--deadline, --then-standby and --until-restart apply only to whole nodes")
-	}
-	if c.CLI.Bool("detach") {
+	deadline := c.CLI.Duration("deadline")
+	switch {
+	case c.CLI.Bool("then-standby") || c.CLI.Bool("until-restart"):
+		return command.Usage("omit either --engine or these flags", "--then-standby and --until-restart apply only to whole nodes")
+	case c.CLI.Bool("detach") && deadline > 0:
+		return command.Usage("omit --detach or --deadline", "the deadline of one engine applies only while the command waits")
+	case c.CLI.Bool("detach"):
 		return engineState(c, c.API.DrainEngine)
 	}
 	id, err := engineID(c)
 	if err != nil {
 		return err
+	}
+	if node, _, _ := strings.Cut(string(id), "/"); deadline > 0 {
+		c.AnnounceEnding(api.SessionFilter{Node: node, Engine: c.CLI.String("engine")}, true)
 	}
 	e, err := command.Request(c, func(ctx context.Context) (api.Engine, error) {
 		return c.API.DrainEngine(ctx, id, api.StateChange{Reason: c.CLI.String("reason")})
@@ -252,7 +258,12 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 		}
 		g.Show("%s is draining: %s, %s", what, leftText(e.Sessions, e.Runs), output.Duration(c.Now().Sub(began)))
 		polls++
-		return e.Sessions == 0 && len(e.Runs) == 0 && polls >= settledPolls, mover.moveAll(g)
+		overdue := deadline > 0 && c.Now().Sub(began) >= deadline
+		over := e.Sessions == 0 && (len(e.Runs) == 0 || overdue) && polls >= settledPolls
+		if overdue && !over {
+			return false, endSessions(c, e.ID)
+		}
+		return over, mover.moveAll(g)
 	})
 	if err != nil {
 		return command.ExplainInterrupt(err, what+" is still draining",
@@ -261,6 +272,29 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 	return c.Print(e, func(o *output.Printer) {
 		o.Line("%s is drained after %s: no session is left", what, output.Duration(c.Now().Sub(began).Round(time.Second)))
 	})
+}
+
+// endSessions does for one engine what an agent does at its node's deadline: it moves the sessions whose state can be saved, and closes
+// the others.
+func endSessions(c *command.Call, engine peer.EngineID) error {
+	l, err := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{Engine: string(engine)}))
+	if err != nil {
+		return err
+	}
+	for _, s := range l.Items {
+		err := c.Do(func(ctx context.Context) error {
+			if s.State != nil && s.State.Save != api.StateUnsupported {
+				if _, err := c.API.MoveSession(ctx, s.ID, api.SessionMove{From: engine}); err == nil {
+					return nil
+				}
+			}
+			return c.API.CloseSession(ctx, s.ID)
+		})
+		if err != nil && !command.IsCode(err, api.CodeNotFound) {
+			return err
+		}
+	}
+	return nil
 }
 
 // settledPolls is the minimum number of polls before an engine without sessions is considered drained. Doors and load reports take

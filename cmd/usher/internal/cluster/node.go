@@ -332,6 +332,9 @@ func nodeRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if n.Status == peer.StatusAlive {
+		c.AnnounceEnding(api.SessionFilter{Node: string(n.ID)}, false)
+	}
 	if err := c.Confirm("%s%s", removalQuestion(n, c.CLI.Bool("force")), RemovalWarning(c, n.Name)); err != nil {
 		return err
 	}

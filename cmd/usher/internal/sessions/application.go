@@ -381,6 +381,7 @@ func applicationRemove(c *command.Call) error {
 		return err
 	}
 	warnOfCatalogue(c, a.Name)
+	c.AnnounceEnding(api.SessionFilter{Application: a.Name}, len(a.EngineURLs) == 0)
 	question := fmt.Sprintf("remove application %s and return %s and its %s to the default application (protected engines stay closed)",
 		a.Name, strings.Join(a.Hosts, ", "), output.Plural(len(a.EngineIDs), "engine"))
 	if len(a.EngineURLs) > 0 {

@@ -220,6 +220,9 @@ func sessionClose(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if s, err := command.InvokeWith(c, c.API.Session, id); err == nil { // Closing the session reports any error too.
+		c.AnnounceEndingOf([]api.Session{s}, false)
+	}
 	err = c.Do(func(ctx context.Context) error { return c.API.CloseSession(ctx, id) })
 	if err != nil {
 		return err

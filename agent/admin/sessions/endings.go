@@ -1,0 +1,177 @@
+package sessions
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// This file predicts which open pages a change will end, from the state before and after it. The doors make the real decision.
+
+// threat selects the sessions whose pages a change ends.
+type threat struct {
+	hits    func(api.Session) bool
+	certain bool // false if it depends on what only the user's door knows, such as the user's groups
+}
+
+// Endings implements rest.Config.Endings. It asks the nodes for their sessions only if the commands can end any.
+func (d Deps) Endings(c *rest.Call, before fsm.View, commands []fsm.Command) (out api.Endings) {
+	threats := threatsOf(before, commands, c.Now())
+	if len(threats) == 0 {
+		return out
+	}
+	h, nodes := &handlers{Deps: d}, d.Overview.State(before).SessionNodes()
+	q := sessionQuery{FindRequest: rest.FindRequest{PageRequest: rest.PageRequest{Limit: api.MaxPage}}}
+	for {
+		part := h.gather(c, before, nodes, q)
+		countEndings(&out, threats, part.Items)
+		if part.Next == "" || len(part.Items) == 0 {
+			return out
+		}
+		q.After = rest.SortKey(q.FindRequest, sessionFinder(), part.Items[len(part.Items)-1])
+	}
+}
+
+// countEndings adds the pages of the sessions that any threat hits.
+func countEndings(sum *api.Endings, threats []threat, sessions []api.Session) {
+	for _, s := range sessions {
+		pages := s.OpenPages()
+		if pages == 0 || !slices.ContainsFunc(threats, func(t threat) bool { return t.hits(s) }) {
+			continue
+		}
+		sum.Pages += pages
+		sum.AtMost = sum.AtMost || !slices.ContainsFunc(threats, func(t threat) bool { return t.certain && t.hits(s) })
+	}
+}
+
+// threatsOf returns the ways in which the commands end open pages. It returns none if they will be rejected.
+func threatsOf(before fsm.View, commands []fsm.Command, now time.Time) (all []threat) {
+	var after fsm.View
+	var err error
+	switch cmd := commands[0].(type) {
+	case *fsm.SetNodeState:
+		return deadlineThreats(cmd.ID, cmd.Until)
+	case *fsm.DrainNode:
+		return deadlineThreats(cmd.ID, cmd.Until)
+	case *fsm.ImportSettings:
+		after, err = before.Preview(cmd)
+	default:
+		if !slices.ContainsFunc(commands, concernsUsers) {
+			return nil
+		}
+		draft := before.Draft()
+		err = draft.Finish(commands)
+		after = draft.View()
+	}
+	if err != nil {
+		return nil
+	}
+	for _, a := range append(slices.Clone(before.Applications()), nil) {
+		name := fsm.DefaultApplication
+		if a != nil {
+			name = a.Name
+		}
+		own := slices.Concat(signOutThreats(before, after, a), engineThreats(after, a), accessThreats(before, after, name, now))
+		for _, t := range own {
+			all = append(all, threat{func(s api.Session) bool {
+				return cmp.Or(s.Application, fsm.DefaultApplication) == name && t.hits(s)
+			}, t.certain})
+		}
+	}
+	return all
+}
+
+func concernsUsers(cmd fsm.Command) bool {
+	switch cmd.(type) {
+	case *fsm.SetSetting, *fsm.UnsetSetting, *fsm.PutApplication, *fsm.RemoveApplication, *fsm.PutProvider, *fsm.PutGrant,
+		*fsm.RemoveGrant, *fsm.PutUser, *fsm.RemoveUser, *fsm.UpdateNode:
+		return true
+	}
+	return false
+}
+
+// deadlineThreats covers a drain. Its users may leave before the deadline.
+func deadlineThreats(node peer.ID, deadline fsm.Stamp) []threat {
+	if deadline == 0 {
+		return nil
+	}
+	return []threat{{func(s api.Session) bool { return s.Node.ID == node }, false}}
+}
+
+// signOutThreats covers the sign-ins that end at an application, which is nil for the default one.
+func signOutThreats(before, after fsm.View, a *fsm.Application) []threat {
+	provider, now := fsm.SignInProvider.In(before), before.Revision()
+	ends := func(user string) bool {
+		return after.SignInEnded(provider, user, now) && !before.SignInEnded(provider, user, now)
+	}
+	endsAny := ends("") || slices.ContainsFunc(after.SignOuts(), func(s *fsm.SignOuts) bool { return s.Before > now })
+	if !endsAny || fsm.UserSource.In(before.For(a)) != "sign-in" {
+		return nil
+	}
+	return []threat{{func(s api.Session) bool { return s.User != "" && ends(s.User) }, true}}
+}
+
+// engineThreats covers the engines that an application defines, if they go or get another URL.
+func engineThreats(after fsm.View, a *fsm.Application) (all []threat) {
+	if a == nil {
+		return nil
+	}
+	next := after.Application(a.Name)
+	for _, n := range after.Nodes() {
+		for _, name := range a.EngineNames {
+			stays := next.EngineURL(name) == a.EngineURL(name) && next.Selects(n)
+			if id := peer.MakeEngineID(n.ID, name); !stays && slices.Contains(n.Engines, name) {
+				all = append(all, threat{func(s api.Session) bool { return s.Engine == id }, true})
+			}
+		}
+	}
+	return all
+}
+
+// accessThreats covers the networks, grants and lifetime of an application.
+func accessThreats(before, after fsm.View, application string, now time.Time) (all []threat) {
+	a := before.Application(application)
+	old, next := before.For(a), after.For(after.Application(application))
+	if allowed := fsm.DoorAllowNetworks.In(next); len(allowed) > 0 && !slices.Equal(allowed, fsm.DoorAllowNetworks.In(old)) {
+		all = append(all, threat{func(s api.Session) bool {
+			client, err := netip.ParseAddr(s.Client)
+			return err == nil && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(client) })
+		}, true})
+	}
+	// Setting a lifetime also ends the longer one of sessions with a WebSocket. Some documents may have their own.
+	key := string(fsm.SessionMaxLife)
+	isSet := func(v fsm.View) bool {
+		own := v.Application(application)
+		return v.SettingRow(key) != nil || own != nil && own.HasSetting(key)
+	}
+	if life := fsm.SessionMaxLife.In(next); isSet(after) && (!isSet(before) || life < fsm.SessionMaxLife.In(old)) {
+		all = append(all, threat{func(s api.Session) bool { return now.Sub(s.Created) > life }, false})
+	}
+	for _, change := range grant.ChangesIn(before, after, application) {
+		for _, to := range change.Refuses {
+			all = append(all, refusalThreat(a, change.Document, to))
+		}
+	}
+	return all
+}
+
+// refusalThreat covers an entry of a grant that loses the documents of a pattern, or some addresses if the pattern is "".
+func refusalThreat(a *fsm.Application, pattern, to string) threat {
+	matches := func(document string) bool {
+		return glob.Matches(strings.ToLower(a.DocumentKey(pattern)), strings.ToLower(document))
+	}
+	return threat{func(s api.Session) bool {
+		user, namesUser := strings.CutPrefix(to, fsm.ToUser)
+		isUser := to == fsm.ToAnyone || s.User != "" && (!namesUser || user == s.User)
+		return isUser && (pattern == "" || pattern == "*" || slices.ContainsFunc(s.Documents, matches))
+	}, false}
+}

@@ -1,0 +1,29 @@
+package api
+
+import "fmt"
+
+// HeaderAnnounce, with any value, makes the API refuse a change that would end open pages, so that the caller can say so first.
+const HeaderAnnounce = "X-Usher-Announce"
+
+// CodeEndsPages (409) means that a request with HeaderAnnounce would end open pages. Nothing was changed.
+const CodeEndsPages Code = "ends_pages"
+
+// Endings says how many open pages a change ends.
+type Endings struct {
+	Pages  int
+	AtMost bool // some of them may stay
+}
+
+func (e Endings) String() string {
+	verb, noun := "ends", "open pages"
+	if e.Pages == 1 {
+		noun = "open page"
+	}
+	if e.AtMost {
+		verb = "may end"
+	}
+	return fmt.Sprintf("this %s %d %s; unsaved work there will be lost", verb, e.Pages, noun)
+}
+
+// OpenPages estimates how many pages the session has open: one for each WebSocket, or else one if it has a stream or another request.
+func (s Session) OpenPages() int { return max(s.WebSockets, min(s.InFlight, 1)) }

@@ -1,0 +1,34 @@
+package command
+
+import (
+	"fmt"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+// announce warns that a change is about to end open pages. It implements api.ClientConfig.Announce.
+func (p *Program) announce(text string) {
+	if !p.announced {
+		fmt.Fprintln(p.Stderr, "warning: "+output.Printable(text))
+	}
+}
+
+// AnnounceEnding warns that the command will end the open pages of some sessions. The API announces most changes itself, but only when
+// it receives them, so a command that asks a question must call this first. If the sessions cannot be listed, the command goes on.
+func (c *Call) AnnounceEnding(f api.SessionFilter, atMost bool) {
+	l, _ := ListAll(c, WithFilter(c.API.Sessions, f))
+	c.AnnounceEndingOf(l.Items, atMost)
+}
+
+// AnnounceEndingOf is like AnnounceEnding for sessions that the caller has fetched.
+func (c *Call) AnnounceEndingOf(sessions []api.Session, atMost bool) {
+	ends := api.Endings{AtMost: atMost}
+	for _, s := range sessions {
+		ends.Pages += s.OpenPages()
+	}
+	if ends.Pages > 0 {
+		c.announce(ends.String())
+		c.announced = true
+	}
+}

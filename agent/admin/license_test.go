@@ -303,6 +303,17 @@ func testQlikSenseLicenseLimitsSeatsButNotNodes(t *testing.T) {
 	}
 }
 
+func TestLicenseCheckIgnoresSessionsThatTakeNoSeats(t *testing.T) {
+	runInBubble(t, "all engines belong to an application without seats", func(t *testing.T) {
+		r := newTestCluster(t)
+		r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{Name: "wiki", Hosts: []string{"wiki.example"}, Engines: []string{"*"}}})
+		check, err := r.client(n1, r.tok.Admin).CheckLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;1"})
+		if err != nil || len(check.Losses) > 0 {
+			t.Errorf("the losses are %q (%v), want none", check.Losses, err)
+		}
+	})
+}
+
 func TestCheckingAndApplyingALicenseBothReportWhatStopsWorking(t *testing.T) {
 	const has = "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nSESSION_CALS;5\n"
 	for _, tt := range []struct {

@@ -263,3 +263,19 @@ func TestStandbyIsActivatedForEachApplicationAndTaggedTask(t *testing.T) {
 		awaitStates(c, at, time.Minute, "n1 active, n2 active, n3 active")
 	})
 }
+
+func TestStandbyDoesNotDisplaceANodeThatARuleNeeds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3)
+		at, ctx := c.Node(1), t.Context()
+		c.succeeds(at.API().UpdateNode(ctx, "n3", api.NodeUpdate{Tags: &[]string{"finance"}}))
+		c.succeeds(at.API().PutRule(ctx, "finance", api.RuleSpec{Resource: "finance*", Condition: "'finance' in node.tags"}))
+		c.setStates("active", "standby", "active")
+		c.Node(3).Crash()
+		time.Sleep(time.Minute)
+		c.Node(3).Start()
+		c.Settle()
+		awaitStates(c, at, 0, "n1 active, n2 standby, n3 active")
+	})
+}

@@ -23,6 +23,7 @@ type EngineNode struct {
 	Ready      bool             // the node and at least one engine are healthy
 	Stable     bool             // Ready for a while
 	Duties     map[Duty]Ability // lacks those for which it is Unable
+	Traits     string           // see TraitsOf
 }
 
 // StandbyChange is one change of the active nodes.
@@ -78,7 +79,7 @@ func NextStandbyChange(nodes []EngineNode, limit int, autoReturn bool) (StandbyC
 		return s, true
 	}
 	if autoReturn {
-		return returnToPreferred(nodes)
+		return returnToPreferred(nodes, room)
 	}
 	return StandbyChange{}, false
 }
@@ -172,7 +173,7 @@ func fillFreeSlot(nodes []EngineNode, limit int) (StandbyChange, bool) {
 }
 
 // returnToPreferred replaces the lowest-ranked active node with the highest-ranked stable waiting node, if that node outranks it.
-func returnToPreferred(nodes []EngineNode) (StandbyChange, bool) {
+func returnToPreferred(nodes []EngineNode, room bool) (StandbyChange, bool) {
 	first := slices.IndexFunc(nodes, func(n EngineNode) bool { return n.Stable && n.Waits })
 	last := len(nodes) - 1
 	for last >= 0 && !nodes[last].active() {
@@ -182,7 +183,8 @@ func returnToPreferred(nodes []EngineNode) (StandbyChange, bool) {
 		return StandbyChange{}, false
 	}
 	recovering := slices.Contains(slices.Collect(maps.Values(nodes[first].Duties)), Able) // One of its engines may crash again.
-	if recovering || !isDispensable(nodes[last], nodes[first], nodes, false) {
+	ruleMayNeedIt := room && nodes[last].Traits != nodes[first].Traits
+	if recovering || ruleMayNeedIt || !isDispensable(nodes[last], nodes[first], nodes, false) {
 		return StandbyChange{}, false
 	}
 	return StandbyChange{Activate: nodes[first].ID, Deactivate: nodes[last].ID, Drain: true}, true

@@ -4,7 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Duty is something that only some nodes can do: serve an application, or run the tasks that need a tag or a program.
@@ -38,6 +42,27 @@ const (
 	Proven                 // and has been for node.replace_after
 )
 
+var (
+	// nodeOperands matches the operands of a rule's condition that can tell one node from another.
+	nodeOperands  = regexp.MustCompile(`\bnode\b(\.\w+)?|\bengine\.id\b`)
+	passingTraits = []string{"node.is_central", "node.state", "node.cpu", "node.memory_free"}
+)
+
+// TraitsOf returns a text that is equal for two nodes only if no rule can need one of them instead of the other.
+func TraitsOf(n *fsm.Node, rules []*fsm.Rule) (traits string) {
+	for _, r := range rules {
+		for _, operand := range nodeOperands.FindAllString(r.Condition, -1) {
+			switch {
+			case operand == "node.tags":
+				traits = strings.Join(n.Tags, ",")
+			case !slices.Contains(passingTraits, operand):
+				return string(n.ID)
+			}
+		}
+	}
+	return traits
+}
+
 // keepsPlace reports whether the node is active, or is being drained by an operator who may activate it again.
 func (n EngineNode) keepsPlace() bool {
 	return (n.active() || n.drainedByOperator()) && !n.needsReplacement()
@@ -56,8 +81,8 @@ func (n EngineNode) hasFailed() (failed bool) {
 }
 
 // successorOf returns the index of the standby that should take the place of a lost, drained or failed node, or -1. It needs the ability
-// least for one of that node's applications. That node returns on standby, so it also needs engines of all the others, unless the
-// license has no room for both. The standby that can do the most wins.
+// least for one of that node's applications. That node returns on standby, so it also needs engines of all the others, and
+// the same traits, unless the license has no room for both. The standby that can do the most wins.
 func successorOf(gone EngineNode, nodes []EngineNode, least Ability, room bool) int {
 	best, most := -1, -1
 	for i, n := range nodes {
@@ -74,7 +99,8 @@ func successorOf(gone EngineNode, nodes []EngineNode, least Ability, room bool) 
 				hasAll = hasAll && n.Duties[d] != Unable
 			}
 		}
-		hasEnough := hasAll || !room
+		ruleMayNeedIt := gone.active() && n.Traits != gone.Traits // A drained node returns only if an operator says so.
+		hasEnough := hasAll && !ruleMayNeedIt || !room
 		if servesOne && hasEnough && able > most {
 			best, most = i, able
 		}
@@ -147,7 +173,7 @@ func fillVacancy(nodes []EngineNode, room bool) (StandbyChange, bool) {
 		// Swap with a node that has failed at the duty, so that identical nodes keep their number, unless that would take the users of its
 		// other applications away from their work. Without room, any node may give way, and users then come before tasks.
 		candidates := slices.DeleteFunc(Surplus(nodes, 0), func(n EngineNode) bool {
-			useless := n.Duties[v.Duty] == Failed && n.hasFailed()
+			useless := n.Duties[v.Duty] == Failed && n.hasFailed() && n.Traits == v.Standby.Traits
 			return room && !useless
 		})
 		for _, n := range candidates {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -48,9 +49,28 @@ func TestStandbysOfUnequalNodesAreChosenByWhatTheyServe(t *testing.T) {
 		{"a standby x=proven, b standby replaced x=proven", 0, "+b"},
 		{"a standby x=proven, b standby replaced lost x=unknown", 0, "-"},
 		{"a x=proven, b standby y=proven", 0, "-"},
+		{"a special lost x=unknown, b standby x=proven, c x=proven", 0, "-"},
+		{"a special lost x=unknown, b standby x=proven, c x=proven", 2, "+b for a"},
+		{"a special lost x=unknown, b standby x=proven", 0, "+b"},
+		{"a special sick x=failed, b standby x=proven", 0, "+b"},
+		{"a special lost x=unknown, b standby x=proven, c special standby x=proven", 0, "+c for a"},
 	} {
 		if got, _ := NextStandbyChange(parseNodes(t, c.nodes), c.limit, false); got.String() != c.want {
 			t.Errorf("NextStandbyChange(%s) with the limit %d = %v, want %s", c.nodes, c.limit, got, c.want)
+		}
+	}
+}
+
+func TestTraitsOfNodesDifferOnlyIfARuleCanTellThemApart(t *testing.T) {
+	finance, alike, plain := &fsm.Node{ID: "a", Tags: []string{"finance"}}, &fsm.Node{ID: "b", Tags: []string{"finance"}}, &fsm.Node{ID: "c"}
+	for condition, want := range map[string][2]bool{
+		"user.name == 'ada'": {true, true}, "node.cpu < 0.8": {true, true}, "'finance' in node.tags": {true, false},
+		"'finance' in node.tags && node.name != 'n1'": {false, false}, "node['name'] == 'n1'": {false, false},
+	} {
+		rules := []*fsm.Rule{{Condition: condition}}
+		got := [2]bool{TraitsOf(finance, rules) == TraitsOf(alike, rules), TraitsOf(finance, rules) == TraitsOf(plain, rules)}
+		if got != want {
+			t.Errorf("under %s, a node equals one with its tags, and one without: %v, want %v", condition, got, want)
 		}
 	}
 }

@@ -37,6 +37,8 @@ func parseNodes(t *testing.T, text string) []EngineNode {
 				n.Reason = fsm.ReasonDrained
 			case "lost", "away", "sick":
 				n.Ready, n.Stable, n.Lost, n.Restarting = false, false, word == "lost", word == "away"
+			case "special":
+				n.Traits = word
 			case "fresh":
 				n.Stable = false
 			case "drained":

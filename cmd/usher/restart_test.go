@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -95,6 +97,11 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 				return later(q)
 			}
 		}, 0, "waiting for 1 open page at its door or engines (ada in lab)", "b"},
+		{"--all --yes", func(r *restartingAPI) {
+			r.answers["POST /v1/nodes/b/installation"] = func(*http.Request) answer {
+				return answer{status: http.StatusBadGateway, body: &api.Problem{Status: 502, Code: api.CodeUnreachable, Detail: "no response"}}
+			}
+		}, 4, "usher node remove b", ""},
 		{"--all --yes", func(r *restartingAPI) { r.installed["c"].Problem = "unknown key" }, 1, "cannot restart c: unknown key", ""},
 		{"--all --yes", func(r *restartingAPI) { r.nodes["b"].Engines = []api.Engine{{Name: "wiki"}} }, 1, "wiki on b is not healthy", ""},
 		{"--all --yes", func(r *restartingAPI) {
@@ -115,6 +122,45 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 		if code, said, got := r.run(newFixture(t), tt.flags); code != tt.code || !strings.Contains(said, tt.said) || got != tt.want {
 			t.Errorf("node restart %s exited with %d, restarted %q and said\n%s\nwant %d, %q and %q", tt.flags, code, got, said,
 				tt.code, tt.want, tt.said)
+		}
+	}
+}
+
+func TestTotalDeadlineIsSharedByTheNodesThatRemain(t *testing.T) {
+	for _, tt := range []struct {
+		flags string
+		took  []time.Duration // by each node
+		want  string
+	}{
+		{"--total 30m", []time.Duration{0, 0, 0}, "[10m0s 15m0s 30m0s]"},
+		{"--total 30m", []time.Duration{12 * time.Minute, time.Hour, 0}, "[10m0s 9m0s 1s]"},
+		{"--total 30m --deadline 12m", []time.Duration{0, 0, 0}, "[10m0s 12m0s 12m0s]"},
+	} {
+		r, f, now := newRestartingAPI(t), newFixture(t), commandtest.Now()
+		var mu sync.Mutex
+		f.Now = func() time.Time {
+			mu.Lock()
+			defer mu.Unlock()
+			return now
+		}
+		for i, name := range []string{"a", "b", "c"} {
+			route := "POST /v1/nodes/" + name + "/restart"
+			restart := r.answers[route]
+			r.answers[route] = func(q *http.Request) answer {
+				mu.Lock()
+				defer mu.Unlock()
+				now = now.Add(tt.took[i])
+				return restart(q)
+			}
+		}
+		code, _, said := f.Do(strings.Fields("--address " + r.URL + " node restart --all --yes " + tt.flags)...)
+		var got []time.Duration
+		for _, m := range regexp.MustCompile(`"deadline":"(\w+)"`).FindAllStringSubmatch(r.requests(), -1) {
+			d, _ := time.ParseDuration(m[1])
+			got = append(got, d)
+		}
+		if code != 0 || fmt.Sprint(got) != tt.want {
+			t.Errorf("with %s and nodes that take %v, the deadlines are %v, want %s; exit code %d: %s", tt.flags, tt.took, got, tt.want, code, said)
 		}
 	}
 }
@@ -187,5 +233,15 @@ func TestDrainUntilRestartEndsOnlyIfTheRebootDoesNoHarm(t *testing.T) {
 		server.on("GET /v1/nodes/a", tt.self)
 		server.on("POST /v1/nodes/a/drain", a)
 		expectParts(t, tt.name, runCommand(t, f, server, "node", "drain", "a", "--until-restart"), tt.want, tt.not)
+	}
+}
+
+func TestStatusPrintsTheSeverityOfEachWarning(t *testing.T) {
+	r := newRestartingAPI(t)
+	alarms := []api.Warning{{Severity: api.SeverityCritical, Text: "no quorum"}, {Severity: api.SeverityWarning, Text: "a slow node"}}
+	r.on("GET /v1/status", api.Status{Alarms: alarms, Warnings: []string{alarms[0].String(), alarms[1].String()}})
+	_, out, _ := newFixture(t).Do("--address", r.URL, "status")
+	if want := "\ncritical warning: no quorum\nwarning: a slow node\n"; !strings.HasSuffix(out, want) {
+		t.Errorf("usher status printed\n%s\nwant it to end with%s", out, want)
 	}
 }

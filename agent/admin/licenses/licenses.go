@@ -358,10 +358,23 @@ func licenseLosses(s overview.State, next *fsm.License) []string {
 			out = append(out, fmt.Sprintf("%s: the license no longer has any", k.Counted(had.Of(k))))
 		}
 	}
-	if open := s.Counts().Sessions; !had.Seats && open > total {
+	if open := sessionsWithSeats(s); !had.Seats && open > total {
 		out = append(out, fmt.Sprintf("sessions will need seats: %d sessions are open, and the license has %d", open, total))
 	}
 	return out
+}
+
+// sessionsWithSeats counts the open sessions that would take a seat.
+func sessionsWithSeats(s overview.State) (open int) {
+	for _, n := range s.Nodes() {
+		isLost := n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect // Its sessions have moved.
+		for _, e := range n.Engines {
+			if !isLost && s.View.TakesSeats(e.Name) {
+				open += e.Sessions
+			}
+		}
+	}
+	return open
 }
 
 // The timeout and polling interval of awaitOthers.

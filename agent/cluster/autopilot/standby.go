@@ -40,7 +40,7 @@ const (
 // fillFromStandby makes the next change, if any, to the set of active nodes.
 func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, error) {
 	var nodes []placement.EngineNode
-	now, tasks := a.Now(), a.taskDuties(view)
+	now, tasks, rules := a.Now(), a.taskDuties(view), view.Rules()
 	a.probeUnreachable(ctx, view)
 	for _, n := range view.Nodes() {
 		if len(n.Engines) == 0 {
@@ -63,6 +63,7 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 		} else {
 			delete(a.restartedAt, n.ID)
 		}
+		node.Traits = placement.TraitsOf(n, rules)
 		nodes = append(nodes, node)
 	}
 	change, ok := nextStandbyChange(nodes, view.NodeLimit(fsm.StampOf(a.store.Now())), fsm.LicenseAutoReturn.In(view),

@@ -24,16 +24,18 @@ func TestOnlyRepeatedDelaysAreRememberedForLong(t *testing.T) {
 		"one, recent":      {[]delay{{s, 0}}, 4 * s, s},
 		"one, forgotten":   {[]delay{{s, 0}}, 5 * s, 0},
 		"one, seen twice":  {[]delay{{s, 0}, {s, s / 10}}, 6 * s, 0},
+		"one and its echo": {[]delay{{2 * s, 0}, {s, 3 * s / 2}, {s, 3 * s}}, 8 * s, 0},
+		"lasting":          {[]delay{{s, 0}, {s, 2 * s}, {s, 4 * s}}, 60 * s, s},
 		"two, far apart":   {[]delay{{s, 0}, {s, 10 * s}}, 15 * s, 0},
-		"two":              {[]delay{{2 * s, 0}, {s, 3 * s}}, 62 * s, 2 * s},
-		"two, forgotten":   {[]delay{{2 * s, 0}, {s, 3 * s}}, 63 * s, 0},
-		"then a short one": {[]delay{{2 * s, 0}, {s, 3 * s}, {s / 4, 60 * s}}, 63 * s, 0},
+		"two":              {[]delay{{2 * s, 0}, {s, 4 * s}}, 63 * s, 2 * s},
+		"two, forgotten":   {[]delay{{2 * s, 0}, {s, 4 * s}}, 64 * s, 0},
+		"then a short one": {[]delay{{2 * s, 0}, {s, 4 * s}, {s / 4, 60 * s}}, 64 * s, 0},
 		"a suspension":     {[]delay{{time.Hour, 0}}, 0, MaxElection / delayFactor},
 	} {
 		var d delays
 		origin := time.Unix(1e9, 0)
 		for _, one := range tt.delays {
-			d = d.with(one.length, origin.Add(one.ends))
+			d = d.with(one.length, origin.Add(one.ends), outageEcho)
 		}
 		if got := d.at(origin.Add(tt.at)).longest; got != tt.want {
 			t.Errorf("%s: the longest delay at %v = %v, want %v", name, tt.at, got, tt.want)
@@ -80,6 +82,35 @@ func TestSilentLeaderIsReplacedQuicklyInHealthyCluster(t *testing.T) {
 			}
 			if slices.Sort(took); took[len(took)/2] > most {
 				t.Errorf("with %d fixed nodes, elections took %v, want at most %v at the median", fixed, took, most)
+			}
+		})
+	}
+}
+
+func TestOneBriefOutageDoesNotSlowDownTheNextFailover(t *testing.T) {
+	for _, later := range []time.Duration{0, 10 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			c, _ := settled(t, 3)
+			defer c.stopAll()
+			var took []time.Duration
+			for range 9 {
+				// TCP delivers what has waited for two seconds, on each connection at the time of its next retransmission.
+				for _, delay := range []time.Duration{2 * time.Second, DefaultElection} {
+					for _, m := range c.others(nil) {
+						m.store.noteDelay(delay)
+					}
+					time.Sleep(time.Second)
+				}
+				time.Sleep(later)
+				l, began := c.leader(""), time.Now()
+				c.net.Isolate(c.hosts[l.id])
+				c.leader(l.id)
+				took = append(took, time.Since(began))
+				c.net.HealAll()
+				time.Sleep(2 * singleDelayMemory)
+			}
+			if slices.Sort(took); took[len(took)/2] > 2*DefaultElection {
+				t.Errorf("%v after an outage, elections took %v, want at most %v at the median", later, took, 2*DefaultElection)
 			}
 		})
 	}

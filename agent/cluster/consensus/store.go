@@ -101,8 +101,9 @@ type Store struct {
 	pulse        *pulse.Hub
 	lost         sync.Map // set of peer.IDs whose pulse connection has ended
 	heartbeats   *heartbeats
-	delays       delayRecord // all that lengthen the election timeout
-	stalls       delayRecord // those in which this process did not run
+	delays       delayRecord // late messages
+	pauses       delayRecord // late timers of this process
+	stalls       delayRecord // those of the pauses that are reported to operators
 	responses    sync.Map    // peer.ID -> time.Time of its last response to a Raft request
 	timerChanged broadcast   // the leader or the pace has changed
 	standing     sync.Mutex  // held by standAfter

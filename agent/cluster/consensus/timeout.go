@@ -21,6 +21,8 @@ const (
 	// A single delay, such as the migration of a virtual machine, says little about the future, and is soon forgotten.
 	singleDelayMemory   = 5 * time.Second
 	repeatedDelayMemory = time.Minute
+	// outageEcho is how long one outage of the network can go on causing delays, because each connection recovers at its own time.
+	outageEcho = 3 * time.Second
 
 	minStall      = 400 * time.Millisecond // shorter stalls are not reported to operators
 	stallsHeldFor = 15 * time.Second       // how long another node's report of stalls shows that it is running
@@ -29,6 +31,7 @@ const (
 // delays summarizes recent delays. The zero value means that there were none.
 type delays struct {
 	longest  time.Duration
+	first    time.Time // when the earliest one ended
 	ended    time.Time // when the latest one ended
 	repeated bool
 }
@@ -45,17 +48,19 @@ func (d delays) at(now time.Time) delays {
 	return d
 }
 
-// with returns the summary after a delay that has ended now.
-func (d delays) with(delay time.Duration, now time.Time) delays {
+// with returns the summary after a delay that has ended now. Delays that begin within echo after the first has ended have the same cause.
+func (d delays) with(delay time.Duration, now time.Time, echo time.Duration) delays {
 	began := now.Add(-delay)
 	d = d.at(began)
 	delay = min(delay, MaxElection/delayFactor)
 	if delay < d.longest/delayFactor { // Short delays must not keep a long one in memory.
 		return d
 	}
-	// One stall delays several things at once, so overlapping delays count as one.
-	another := d.longest > 0 && !began.Before(d.ended)
-	return delays{longest: max(d.longest, delay), ended: now, repeated: d.repeated || another}
+	if d.longest == 0 {
+		return delays{longest: delay, first: now, ended: now}
+	}
+	another := began.Sub(d.first) >= echo
+	return delays{longest: max(d.longest, delay), first: d.first, ended: now, repeated: d.repeated || another}
 }
 
 // delayRecord holds delays, and is safe for concurrent use. The zero value is ready to use.
@@ -64,10 +69,10 @@ type delayRecord struct {
 	last delays
 }
 
-func (r *delayRecord) add(delay time.Duration) {
+func (r *delayRecord) add(delay, echo time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last = r.last.with(delay, time.Now())
+	r.last = r.last.with(delay, time.Now(), echo)
 }
 
 func (r *delayRecord) recent() delays {
@@ -81,7 +86,12 @@ func (s *Store) electionTimeout() time.Duration {
 	if s.cfg.FixedElection {
 		return s.cfg.Election
 	}
-	return max(s.cfg.Election, delayFactor*s.delays.recent().longest)
+	longest := s.pauses.recent().longest
+	// One outage says nothing about the next, and waiting longer after it would only slow down a failover.
+	if network := s.delays.recent(); network.repeated {
+		longest = max(longest, network.longest)
+	}
+	return max(s.cfg.Election, delayFactor*longest)
 }
 
 // raftTimeout returns Raft's own heartbeat, election and lease timeout. Unless it is fixed, it is well beyond electionTimeout, so that
@@ -99,23 +109,25 @@ func (s *Store) ExtraTime() time.Duration { return s.electionTimeout() - s.cfg.E
 // minDelay returns the shortest delay that matters, because it comes close to causing an election.
 func (s *Store) minDelay() time.Duration { return s.cfg.Election / 2 }
 
-// noteDelay records that something has just happened d later than it should have.
+// noteDelay records that a message has just arrived d later than it should have.
 func (s *Store) noteDelay(d time.Duration) {
 	if d >= s.minDelay() {
-		s.delays.add(d)
+		s.delays.add(d, outageEcho)
 	}
 }
 
 // noteLateTimer records that a timer has just fired late by d, which means that this process did not run.
 func (s *Store) noteLateTimer(d time.Duration) {
-	s.noteDelay(d)
+	if d >= s.minDelay() {
+		s.pauses.add(d, 0)
+	}
 	if d < minStall {
 		return
 	}
 	if !s.stalls.recent().repeated {
 		s.log.Warn().Dur("at_least", d).Msg("this agent stalled: its machine was paused, or is short of CPU time or memory")
 	}
-	s.stalls.add(d)
+	s.stalls.add(d, 0)
 }
 
 // Stalling returns the nodes that are running but have stalled repeatedly within about a minute. It covers this node and those with
@@ -135,5 +147,5 @@ func (s *Store) Stalling() []peer.ID {
 // Delayed reports whether a node still sends pulses, and delays on either side explain why it misses short deadlines.
 func (s *Store) Delayed(id peer.ID) bool {
 	beat, _ := s.pulse.Latest(id)
-	return s.pulse.Alive(id) && (beat.Stalls || s.delays.recent().repeated)
+	return s.pulse.Alive(id) && (beat.Stalls || s.pauses.recent().repeated || s.delays.recent().repeated)
 }

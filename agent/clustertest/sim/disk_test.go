@@ -54,7 +54,7 @@ type content struct {
 const (
 	diskTakes = 2 * time.Millisecond
 	lazyLag   = time.Second
-	hangs     = 11 * time.Second // how long a hung disk blocks, which is longer than a node tolerates
+	hangs     = 11 * time.Second // how long a hung disk blocks, which a node must outlast
 )
 
 func newDisk(rng *rand.Rand) *memoryDisk {

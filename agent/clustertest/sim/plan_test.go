@@ -67,7 +67,7 @@ func raftFaults() []faultKind {
 		{"crash-loop", 3, 0, 0, between(2, 6)},                      // crashes the current leader size times
 		{"restart", 3, 1, 2 * time.Second, none},                    // restarts a node gracefully
 		{"slow-disk", 4, 1, 10 * time.Second, between(10, 400)},     // each disk write takes size ms
-		{"hung-disk", 1, 1, 0, none},                                // the disk hangs for longer than the node tolerates
+		{"hung-disk", 1, 1, 0, none},                                // the disk hangs, as in a failover of shared storage
 		{"failed-sync", 2, 1, 0, none},                              // one write of the log fails
 		{"move", 6, 2, 0, none},                                     // transfers leadership to the second node
 		{"demote", 3, 1, 6 * time.Second, none},                     // demotes a voter, and promotes it again later

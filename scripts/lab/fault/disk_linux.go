@@ -135,9 +135,9 @@ func (f *hangingDisk) Heal(ctx context.Context) error {
 
 // These limits describe how an agent reacts to a hanging disk.
 const (
-	givesUpAfter = 9 * time.Second // the agent gives up after 10 s, but measures that time coarsely
-	saysWithin   = time.Second     // time to log that decision once the disk is thawed
-	endsWithin   = 8 * time.Second // a graceful stop may take five seconds
+	givesUpAfter = 119 * time.Second // the agent gives up after two minutes, but measures that time coarsely
+	saysWithin   = time.Second       // time to log that decision once the disk is thawed
+	endsWithin   = 8 * time.Second   // a graceful stop may take five seconds
 )
 
 // ended waits for the agent to exit, if its log shows that it has given up on its disk.

@@ -14,10 +14,11 @@ import (
 )
 
 // Time limits of the disk watchdog. A leader whose disk hangs keeps its followers waiting (raft#503). After diskSlow it stops
-// sending heartbeats, so that another leader is elected, and after diskHung its process exits.
+// sending heartbeats, so that another leader is elected, and after diskHung its process exits. The exit cuts every connection of the door,
+// which needs no disk, so diskHung must outlast a failover of shared storage, which stalls all nodes at once.
 const (
 	diskSlow = time.Second
-	diskHung = 10 * time.Second
+	diskHung = 2 * time.Minute
 )
 
 // Log wraps a log store with a watchdog. It warns about slow writes, and stops the process if a write hangs or any operation fails.

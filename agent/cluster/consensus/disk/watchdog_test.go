@@ -26,7 +26,7 @@ func TestDiskErrorEndsTheProcess(t *testing.T) {
 func TestHangingDiskEndsTheProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fatal atomic.Bool
-		w := &Log{LogStore: hanging{time.Minute}, log: zerolog.Nop(), fatal: func(error) { fatal.Store(true) }}
+		w := &Log{LogStore: hanging{diskHung + time.Minute}, log: zerolog.Nop(), fatal: func(error) { fatal.Store(true) }}
 		go func() { _ = w.StoreLogs(nil) }()
 		time.Sleep(diskHung - time.Second)
 		if fatal.Load() {

@@ -34,6 +34,8 @@ func restartCommand(p *command.Program, services Services) *cli.Command {
 			command.BoolFlag("self", "instead of NODE, use the node that you are connected to, which is normally this machine"),
 			command.BoolFlag("keep-apps", "keep deployed apps and their Shiny pages running; their engine restarts when it has no users"),
 			command.DurationInRange(command.DurationFlag("deadline", "how long each node waits for its users; 30m by default"), maxDrain),
+			command.DurationInRange(command.DurationFlag("total", "how long all nodes together wait for their users; each gets an equal "+
+				"share of the time that is left"), maxDrain),
 			command.DurationInRange(command.DurationFlag("healthy-within", "how long each node may take to come back; 7m by default"), maxDrain),
 			command.YesFlag(),
 		},
@@ -97,8 +99,10 @@ func nodeRestart(c *command.Call, services Services) error {
 		return err
 	}
 	var done []restarted
+	began := c.Now()
 	for i, n := range targets {
-		r, err := restartNode(c, n, fmt.Sprintf("[%d/%d] %s", i+1, len(targets), n.Name))
+		deadline := func() api.Duration { return restartDeadline(c, c.Now().Sub(began), len(targets)-i) }
+		r, err := restartNode(c, n, deadline, fmt.Sprintf("[%d/%d] %s", i+1, len(targets), n.Name))
 		if err != nil {
 			return command.ExplainInterrupt(err, n.Name+" may still restart",
 				howToContinue(targets[i+1:], c.CLI.Bool("keep-apps"))+"; usher node activate "+n.Name+" cancels its restart")
@@ -155,6 +159,9 @@ func planRestarts(c *command.Call, nodes []api.Node, only peer.ID, level uint32)
 		case isRestarting(n): // an earlier call has checked it, and it may be down now
 			targets, outdated, anyOutdated = append(targets, n), append(outdated, n), anyOutdated || installed.Outdated
 			continue
+		case command.IsCode(err, api.CodeUnreachable) && n.Status != peer.StatusAlive:
+			return nil, false, command.NewFailure(command.ExitUnreachable, err,
+				"start it, or run usher node remove "+n.Name+" if its machine is gone; nothing was restarted")
 		case err != nil:
 			return nil, false, err
 		case installed.Problem != "":
@@ -274,12 +281,20 @@ func awaitVoters(c *command.Call, label string) error {
 	})
 }
 
-func restartDeadline(c *command.Call) api.Duration {
-	return api.Duration(cmp.Or(c.CLI.Duration("deadline"), api.DefaultRestartDeadline))
+// restartDeadline returns how long the next node waits for its users, if the command has run for the time spent, and that node is the first
+// of remaining.
+func restartDeadline(c *command.Call, spent time.Duration, remaining int) api.Duration {
+	each, total := c.CLI.Duration("deadline"), c.CLI.Duration("total")
+	if total == 0 {
+		return api.Duration(cmp.Or(each, api.DefaultRestartDeadline))
+	}
+	// The API takes zero for its default.
+	share := max(((total - spent) / time.Duration(remaining)).Truncate(time.Second), time.Second)
+	return api.Duration(min(share, cmp.Or(each, share)))
 }
 
 // restartNode restarts a node, or continues to watch its restart, until it has returned to its previous state.
-func restartNode(c *command.Call, n api.Node, label string) (_ restarted, err error) {
+func restartNode(c *command.Call, n api.Node, deadline func() api.Duration, label string) (_ restarted, err error) {
 	keepApps := c.CLI.Bool("keep-apps")
 	stillDrains := isRestarting(n) && n.Boot == n.Restart.Boot
 	// An operator who has forgotten the flag interrupts the command, and repeats it with the flag.
@@ -293,7 +308,7 @@ func restartNode(c *command.Call, n api.Node, label string) (_ restarted, err er
 		}
 		id := string(n.ID)
 		n, err = command.Request(c, func(ctx context.Context) (api.Node, error) {
-			return c.API.Restart(ctx, id, api.RestartSpec{Deadline: restartDeadline(c), KeepApps: keepApps})
+			return c.API.Restart(ctx, id, api.RestartSpec{Deadline: deadline(), KeepApps: keepApps})
 		})
 		if err != nil {
 			return restarted{}, err

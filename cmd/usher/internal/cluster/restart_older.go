@@ -85,7 +85,7 @@ func restartOlderAgent(c *command.Call, services Services, n api.Node, all []api
 // drainOlderAgent drains a node and waits for it. pages is the number of streams through its door that were open at the deadline.
 func drainOlderAgent(c *command.Call, before api.Node, reason string) (n api.Node, pages int, err error) {
 	n, err = command.Request(c, func(ctx context.Context) (api.Node, error) {
-		return c.API.Drain(ctx, string(before.ID), api.StateChange{Reason: reason, Deadline: restartDeadline(c)})
+		return c.API.Drain(ctx, string(before.ID), api.StateChange{Reason: reason, Deadline: restartDeadline(c, 0, 1)})
 	})
 	if err != nil {
 		return before, 0, err

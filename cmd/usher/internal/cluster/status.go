@@ -66,8 +66,23 @@ func statusRun(c *command.Call) error {
 		printSites(o, s.Sites)
 		printNodes(o, nodes.Items, false)
 		printEdges(o, s.Edges)
-		o.Warnings(s.Warnings)
+		printWarnings(o, s)
 	})
+}
+
+// printWarnings prints the status's warnings with their severity.
+func printWarnings(o *output.Printer, s api.Status) {
+	critical := map[string]bool{}
+	for _, w := range s.Alarms {
+		critical[w.String()] = w.Severity == api.SeverityCritical
+	}
+	for _, text := range s.Warnings {
+		if critical[text] {
+			o.Line("critical warning: %s", text)
+		} else {
+			o.Line("warning: %s", text)
+		}
+	}
 }
 
 // featureLevel describes the cluster's feature level while it is below this program's, which is the case until an upgrade is

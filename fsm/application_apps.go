@@ -11,7 +11,8 @@ const AppsEngine = "apps"
 // BeforeFirstApp reports whether engine is the engine for apps in a cluster that has never deployed one. That engine is closed as a
 // precaution, so it needs no operator's attention, and an application may claim it without consent.
 func (v View) BeforeFirstApp(engine string) bool {
-	return engine == AppsEngine && v.Library(appsLibrary) == nil
+	l := v.Library(appsLibrary)
+	return engine == AppsEngine && (l == nil || l.Rows == 0)
 }
 
 // closeFirstAppsEngine closes the engine for apps when the first node reports it, unless the cluster is prepared for it. Its folder may

@@ -314,8 +314,8 @@ complete_package() {
 
 restart_later() {
   say "the agent is still running the previous binary"
-  printf 'next: install this version on every node, then run "sudo usher node restart --all --keep-apps" once;\n' >&2
-  printf '      omit --keep-apps if the nodes still run 0.5.0 or older\n' >&2
+  printf 'next: install this version on every node, then run "sudo usher node restart --all --total 30m" once;\n' >&2
+  printf '      add --keep-apps if the nodes run 0.6.0 or later\n' >&2
 }
 
 install_all() {

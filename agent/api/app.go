@@ -44,6 +44,9 @@ type AppsEngine struct {
 
 	StandardKinds bool `json:"standard_kinds,omitempty"` // it is known to recognize no other apps than those of the built-in kinds
 	OwnHosts      bool `json:"own_hosts,omitempty"`      // it can serve an app at a host of its own, which earlier releases cannot
+
+	// Unclaimed names some of the apps in the engine's folder, as text, while the engine is closed and no app has been deployed.
+	Unclaimed string `json:"unclaimed,omitempty"`
 }
 
 // AppNode is the state of an app on one engine.

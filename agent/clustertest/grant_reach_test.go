@@ -148,8 +148,9 @@ func TestClusterFileWithoutAReachKeepsTheOldOneAndWarns(t *testing.T) {
 		file := api.ClusterApply{File: []byte("grants:\n  partners: {application: wiki, path: /partners/*, to: [group:partners]}\n" +
 			"  inner: {application: wiki, path: /inner/*, to: [group:staff]}\n")}
 		plan, err := n.API().ApplyCluster(t.Context(), file)
-		if err != nil || !strings.Contains(fmt.Sprint(plan.Warnings), "also admits group:partners") {
-			t.Fatalf("applying the file gives the warnings %q and the error %v, want a warning about the partners", plan.Warnings, err)
+		if err != nil || !strings.Contains(fmt.Sprint(plan.Warnings), "also admits group:partners") ||
+			!strings.Contains(fmt.Sprint(plan.Warnings), "at /partners/*, unless a grant admits them: group:staff") {
+			t.Fatalf("applying the file gives the warnings %q and the error %v, want what the partners gain and the staff loses", plan.Warnings, err)
 		}
 		c.Settle()
 		ben.expect("without a reach", "https://wiki.example/salaries", "200")
@@ -169,12 +170,20 @@ func TestDocumentGrantNeedsConsentIfItOpensAReservedApplication(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newWikiWithPartners(t)
+		expectRefusal := func(when string) {
+			holidays := api.GrantSpec{Application: "wiki", Document: "holidays", To: []string{"anyone"}}
+			if _, err := c.Node(1).API().PutGrant(t.Context(), "holidays", holidays); !strings.Contains(fmt.Sprint(err), "widens access") {
+				t.Fatalf("%s, a public document gives %v, want a refusal because it widens access", when, err)
+			}
+		}
+		expectRefusal("with sign-in alone")
+		c.grantWiki("pages", api.GrantSpec{Path: "/pages/*", To: []string{"group:staff"}})
+		expectRefusal("with a reserved path")
 		c.grantWiki("staff", api.GrantSpec{Document: "*", To: []string{"group:staff"}})
 		c.grantWiki("plan", api.GrantSpec{Document: "plan", To: []string{"group:staff"}})
-		holidays := api.GrantSpec{Application: "wiki", Document: "holidays", To: []string{"anyone"}}
-		if _, err := c.Node(1).API().PutGrant(t.Context(), "holidays", holidays); !strings.Contains(fmt.Sprint(err), "widens access") {
-			t.Errorf("a public document gives %v, want a refusal because it widens access", err)
-		}
+		expectRefusal("with a grant for the whole application")
+		c.putSite("wiki", "wiki.example", "door.https", "true", "door.document_patterns", "", "sign_in.access", "granted")
+		expectRefusal("with empty patterns")
 		c.putSite("wiki", "wiki.example", "door.https", "true", "door.document_patterns", "/doc/{document}", "sign_in.access", "granted")
 		page := c.consolePage("new-grant", url.Values{"application": {"wiki"}, "document": {"holidays"}, "to": {"anyone"}})
 		if want := "This opens every address that names no document and no granted path to: anyone."; !strings.Contains(page, want) {

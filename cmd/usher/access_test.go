@@ -239,7 +239,8 @@ func TestFirstGrantAsksForConfirmation(t *testing.T) {
 		code       int
 		asks       string // the expected question, or "" for none
 	}{
-		{"sign-in", "n\n", nil, command.ExitFailed, "everyone except group:a. Until you add more grants, no one can open the documents sales."},
+		{"sign-in", "n\n", nil, command.ExitFailed, "except group:a, who can also open every address that names no document. Until you add more grants, no one " +
+			"can open the documents sales."},
 		{"sign-in", "y\n", nil, command.ExitDone, "first grant of application default"},
 		{"sign-in", "", []string{"--yes"}, command.ExitDone, ""},
 		{"none", "n\n", nil, command.ExitFailed, "locks everyone out"},

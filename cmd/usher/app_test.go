@@ -86,6 +86,7 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	run(deploy, "GET /v1/libraries/apps", refused(404, api.CodeNotFound, `there is no library "apps"`, ""))
 	server.on("PUT /v1/applications/apps", api.Application{Name: "apps"})
 	server.on("PUT /v1/libraries/apps", api.Library{Name: "apps"})
+	run(deploy+" --host apps.example", "GET /v1/apps", api.Apps{Engines: []api.AppsEngine{{Node: api.Ref{Name: "bi-1"}, Unclaimed: "payroll"}}})
 	run(deploy + " --host apps.example")
 	run(deploy+" --host b.example", "GET /v1/applications/apps", api.Application{ApplicationSpec: api.ApplicationSpec{Hosts: []string{"a"}}})
 	for _, line := range []string{

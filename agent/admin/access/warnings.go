@@ -45,11 +45,18 @@ func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 			out = append(out, o.Text+"; "+o.Next)
 		}
 	}
-	return slices.Concat(out, unmatchedPattern(v.For(a), g), unmatchedNames(v.For(a), g))
+	return append(out, Unmatched(v, g, v)...)
+}
+
+// Unmatched points out the names in a grant that match nothing in the state v. The apps are read from withFiles, because a draft of a
+// state lacks them.
+func Unmatched(v fsm.View, g *fsm.Grant, withFiles fsm.View) []string {
+	v = v.For(v.Application(g.Application))
+	return append(unmatchedPattern(v, g, withFiles), unmatchedNames(v, g)...)
 }
 
 // unmatchedPattern points out an app that does not exist, and a folder whose pages the grant misses. v must be the application's view.
-func unmatchedPattern(v fsm.View, g *fsm.Grant) []string {
+func unmatchedPattern(v fsm.View, g *fsm.Grant, withFiles fsm.View) []string {
 	isPattern, isFile := strings.ContainsAny(g.Path, "*?"), path.Ext(g.Path) != ""
 	isPublic := slices.Contains(g.To, fsm.ToAnyone) // A webhook or a probe usually is a single address.
 	if g.Path != "" && !isPattern && !isFile && !isPublic {
@@ -59,7 +66,7 @@ func unmatchedPattern(v fsm.View, g *fsm.Grant) []string {
 	if g.Document == "" || g.Document == "*" || v.ApplicationKind() != fsm.ServesApps {
 		return nil
 	}
-	names, apps := grant.NamesIn(v), files.AppNames(v)
+	names, apps := grant.NamesIn(v), files.AppNames(withFiles)
 	pattern := strings.Trim(grant.Key(names, g.Document), "/")
 	if slices.ContainsFunc(apps, func(app string) bool { return glob.Matches(pattern, grant.Key(names, app)) }) {
 		return nil

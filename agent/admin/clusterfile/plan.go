@@ -252,10 +252,34 @@ func (p *planner) warnOfGrants(after fsm.View) {
 	for _, o := range grant.Overreaches(after) {
 		p.warn("%s; give it reach: path or reach: application", o.Text)
 	}
+	for _, g := range after.Grants() {
+		if old := p.before.Grant(g.Name); old == nil || old.Modified != g.Modified {
+			for _, why := range access.Unmatched(after, g, p.before) {
+				p.warn("grant %s: %s", g.Name, why)
+			}
+		}
+	}
 	for _, a := range append(after.Applications(), nil) {
-		before := p.before.Application(access.ApplicationName(a))
+		name := access.ApplicationName(a)
+		before := p.before.Application(name)
 		if why := grant.PublicOnly(after, a); why != "" && why != grant.PublicOnly(p.before, before) {
 			p.warn("after these changes, %s", why)
+		}
+		if hasGrants(p.before, name) && hasGrants(after, name) { // The plan shows a first grant as a change of sign_in.access.
+			p.warnOfSideEffects(name, grant.ChangesIn(p.before, after, name))
+		}
+	}
+}
+
+// warnOfSideEffects names the changes of access that the changed grants do not show: losses, and gains at addresses that they do not name.
+func (p *planner) warnOfSideEffects(application string, changes []api.AccessChange) {
+	for _, c := range changes {
+		place := cmp.Or(c.Document+c.Path, "every address that names no document and no granted path")
+		if len(c.Refuses) > 0 {
+			p.warn("application %s will refuse these at %s, unless a grant admits them: %s", application, place, strings.Join(c.Refuses, ", "))
+		}
+		if len(c.Admits) > 0 && c.Document+c.Path == "" {
+			p.warn("application %s will admit these to %s: %s", application, place, strings.Join(c.Admits, ", "))
 		}
 	}
 }

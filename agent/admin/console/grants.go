@@ -230,7 +230,10 @@ func (v *request) firstGrant(spec api.GrantSpec, form url.Values, known grant.Ap
 		Command: command(grantCommand(spec)...),
 		Fields:  []field{{Name: "sure", Kind: "hidden", Value: "yes"}},
 	}
-	if spec.Path != "" && slices.Equal(spec.To, []string{fsm.ToAnyone}) {
+	switch {
+	case spec.Document != "" && spec.Document != "*", grant.OpensOtherPaths(spec):
+		q.Text = append(q.Text, v.T("The grant also opens every address that names no document and no granted path."))
+	case spec.Path != "" && slices.Contains(spec.To, fsm.ToAnyone):
 		q.Text = []string{v.T("This is the application's first grant. Until you add a grant for its users, they are refused at all "+
 			"addresses except %s.", spec.Path)}
 	}
@@ -245,7 +248,7 @@ func (v *request) closes(documents []string) string {
 	const most = 10
 	switch more := len(documents) - most; {
 	case len(documents) == 0:
-		return v.T("Until you add more grants, no one can open anything else in this application. Open connections are interrupted once.")
+		return v.T("Until you add more grants, no one can open other documents in this application. Open connections are interrupted once.")
 	case more > 0:
 		return v.T("Until you add more grants, no one can open these documents: %s, and %s more. "+
 			"Open connections are interrupted once.", strings.Join(documents[:most], ", "), v.Number(more))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 	"path/filepath"
@@ -84,6 +85,9 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
 			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts,
 		}}
+		if owner := fsm.OwnerOf(v.Owners(), e.Name()); owner != nil && owner.Name == fsm.ClosedEngines && v.BeforeFirstApp(e.Name()) {
+			one.Unclaimed = excerpt.List(slices.Sorted(maps.Keys(appStates(st, ""))), 10, ", ")
+		}
 		switch {
 		case q.Trial != nil:
 			one.Trial = h.localTrial(ctx, c, e, q)

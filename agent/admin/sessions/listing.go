@@ -164,8 +164,8 @@ func (h *handlers) localLog(ctx context.Context, c *rest.Call, key string, limit
 	return out, nil
 }
 
-const unclaimedAdvice = "remove the apps that must not be published from the nodes' folders; usher app deploy DIR --host HOST then " +
-	"opens the engine, as does usher setting unset " + fsm.SettingClosed
+const unclaimedAdvice = "empty that folder on each node, and deploy the apps again; or, to serve them as they are to the users of " +
+	"application default, run usher setting unset " + fsm.SettingClosed
 
 // Warnings returns the source of warnings about documents that a closed engine holds, whose newest version an engine cannot serve, or
 // whose files it discards.

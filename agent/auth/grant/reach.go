@@ -103,7 +103,10 @@ func (p policy) grantsAllPaths() bool {
 
 // onlyPublicPaths reports whether the grants open some paths to anyone, and all else to no one.
 func (p policy) onlyPublicPaths() bool {
-	admitsUsers := func(g *fsm.Grant) bool { return g.Path == "" || !slices.Equal(g.To, []string{fsm.ToAnyone}) }
+	admitsUsers := func(g *fsm.Grant) bool {
+		isPublic := g.Path != "" && slices.Contains(g.To, fsm.ToAnyone)
+		return !isPublic || OpensOtherPaths(api.GrantSpec{Path: g.Path, To: g.To, Reach: g.Reach})
+	}
 	return !slices.ContainsFunc(p.grants, admitsUsers) && !p.grantsAllPaths()
 }
 
@@ -118,8 +121,7 @@ func (p policy) reachedBy(next policy) (out []api.Widening) {
 	if len(changed) == 0 || next.grantsAllPaths() {
 		return nil
 	}
-	reserved := slices.ContainsFunc(p.grants, func(g *fsm.Grant) bool { return g.Document == "*" })
-	after := next.set()
+	reserved, after := p.isReserved(), next.set()
 	// Those who get the whole application by the same change are admitted on purpose.
 	intended := slices.Concat(p.set().unnamed(nil), after.unnamed(func(g *grant) bool { return g.document == "*" }))
 	for _, g := range changed {
@@ -129,7 +131,7 @@ func (p policy) reachedBy(next policy) (out []api.Widening) {
 		case len(more) == 0:
 		case g.Document != "" && reserved && !next.describesDocuments():
 			out = append(out, api.Widening{Text: fmt.Sprintf("grant %s admits %s to every address that names no document, which may be "+
-				"all of them, because the application has no %s of its own; to open only some pages, grant their paths",
+				"all of them, because no %s is set for the application; to open only some pages, grant their paths",
 				g.Name, who, settingPatterns)})
 		case g.Path != "" && g.Reach == "" && old != nil && old.Reach == fsm.ReachPath:
 			out = append(out, api.Widening{Text: fmt.Sprintf("grant %s no longer has the reach path, so it admits %s to other paths too",
@@ -139,9 +141,22 @@ func (p policy) reachedBy(next policy) (out []api.Widening) {
 	return out
 }
 
-// describesDocuments reports whether an operator or a preset has said which addresses name documents. Every preset sets the patterns.
+// isReserved reports whether the application's pages are kept for some users as a whole or by their paths, rather than shared out by
+// document.
+func (p policy) isReserved() bool {
+	has := func(is func(*fsm.Grant) bool) bool { return slices.ContainsFunc(p.grants, is) }
+	whole := has(func(g *fsm.Grant) bool { return g.Document == "*" })
+	byDocument := has(func(g *fsm.Grant) bool { return g.Document != "" })
+	byPath := has(func(g *fsm.Grant) bool { return g.Path != "" })
+	return !p.granted() || whole || byPath && !byDocument
+}
+
+// describesDocuments reports whether an operator or a preset has said which addresses name documents.
 func (p policy) describesDocuments() bool {
-	if p.app != nil {
+	switch {
+	case len(p.DocumentPatterns(p.app)) == 0:
+		return false
+	case p.app != nil:
 		return p.app.HasSetting(settingPatterns)
 	}
 	return p.SettingRow(settingPatterns) != nil || strings.HasPrefix(fsm.EngineDriver.In(p.View), "qlik")

@@ -222,7 +222,10 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	case p.granted() && p.name != next.name:
 		out = append(out, api.Widening{Text: "other grants apply there"})
 	case p.granted():
-		out = slices.Concat(out, p.unfencedPaths(next), p.reachedBy(next))
+		out = append(out, p.unfencedPaths(next)...)
+	}
+	if p.name == next.name && next.granted() {
+		out = append(out, p.reachedBy(next)...)
 	}
 	switch {
 	case p.name == next.name && next.guardsDocuments():

@@ -26,6 +26,7 @@ tasks:
 grants:
   sales: {application: hr, document: "*", to: [user:ada, group:staff]}
   reports: {path: /reports/*, to: signed-in}
+  forms: {path: /forms/*, to: signed-in, reach: path}
 settings:
   sign_in.provider: own
   sign_in.access: open

@@ -413,7 +413,7 @@ run_as_ada() {
   [[ $command != *'# on the other'* ]] || machines='2 3'
   for n in $machines; do
     guest "$n" "${user[@]}" bash -c "$command" >"$work/n$n.log" 2>&1
-    expect "n$n\$ $1" soon grep -q 'agent started' "$work/n$n.log"
+    expect "n$n\$ $1" soon guest "$n" grep -q 'agent started' /home/ada/usher.log
   done
 }
 

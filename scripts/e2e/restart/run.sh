@@ -174,7 +174,7 @@ one_command() {
   curl -sN -o /dev/null -H 'Host: wiki' http://10.0.0.1:8080/stream &
   helpers+=($!)
   expect "an interrupted command says what to do" says 'continue with usher node restart n2' 1 timeout -s INT 5 usher node restart --all --yes --deadline 15s
-  expect "usher node restart --all" guest 1 usher node restart --all --yes --deadline 15s
+  expect "usher node restart --all" guest 1 usher node restart --all --yes --total 5m --deadline 15s
   grep 'disconnected' "$work/said"
   expect "it reports the open page" grep -q '3 nodes restarted; 1 open page' <<<"$(cat "$work/said")"
   for n in $before; do expect "the process $n is gone" fails grep -qw "$n" <(pids 2); done

@@ -108,20 +108,24 @@ func firstGrantEffect(c *command.Call, spec api.GrantSpec) (string, error) {
 		source.Value = cmp.Or(applications.Items[i].Settings["user.source"], source.Value)
 	}
 	denies := "so it denies access to everyone except " + strings.Join(spec.To, ", ")
-	if slices.Contains(spec.To, fsm.ToAnyone) {
-		denies = "so it closes what no grant names"
-	}
+	reached := spec
+	reached.Reach = cmp.Or(spec.Reach, fsm.ReachPath)
+	isPublic := slices.Contains(spec.To, fsm.ToAnyone)
 	switch {
-	case source.Value == "none" && !slices.Contains(spec.To, fsm.ToAnyone):
+	case source.Value == "none" && !isPublic:
 		return "which has no sign-in (user.source is none), so it locks everyone out until you run usher provider use", nil
-	case spec.Path != "" && slices.Equal(spec.To, []string{fsm.ToAnyone}):
+	case spec.Path != "" && isPublic && !grant.OpensOtherPaths(reached):
 		return "so it refuses every user at all addresses except " + spec.Path + ", until you add a grant for the users", nil
 	case spec.Path != "" && spec.Reach != fsm.ReachApplication:
 		return denies + ", who can open " + spec.Path + ". Until you add more grants, everything else is closed", nil
-	case slices.Contains(spec.To, fsm.ToAnyone) && spec.Document == "*":
+	case isPublic && spec.Document == "*":
 		return "so it admits anyone, even without a sign-in", nil
 	case spec.Document == "*":
 		return denies, nil
+	case isPublic && spec.Document != "":
+		denies = "so it opens the document, and every address that names no document, to anyone"
+	default:
+		denies += ", who can also open every address that names no document"
 	}
 	documents, err := command.ListAll(c, c.API.Documents)
 	if err != nil {

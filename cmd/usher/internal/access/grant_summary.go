@@ -24,7 +24,7 @@ func printSummary(c *command.Call, g api.Grant, changes []api.AccessChange) erro
 				o.Line("newly admitted to %s: %s", placeText(change), entriesText(change.Admits))
 			}
 			if len(change.Refuses) > 0 {
-				o.Line("now refused at %s, unless another grant admits them: %s", placeText(change), entriesText(change.Refuses))
+				o.Line("now refused at %s, unless a grant admits them: %s", placeText(change), entriesText(change.Refuses))
 			}
 		}
 	})
@@ -44,8 +44,13 @@ func placeText(change api.AccessChange) string {
 // entriesText lists all entries, because a summary that omits one would hide who is affected.
 func entriesText(entries []string) string {
 	entries = slices.Clone(entries)
-	if i := slices.Index(entries, fsm.ToSignedIn); i >= 0 {
-		entries[i] = "every account"
+	for i, to := range entries {
+		switch to {
+		case fsm.ToSignedIn:
+			entries[i] = "every account"
+		case fsm.ToAnyone:
+			entries[i] = "anonymous users and every account"
+		}
 	}
 	return strings.Join(entries, ", ")
 }

@@ -68,12 +68,13 @@ func Command(p *command.Program) *cli.Command {
 	}
 }
 
-// enableAdvice says how to run apps on the nodes that have no engine for them.
-func enableAdvice(nodes []api.Ref) string {
-	if slices.ContainsFunc(nodes, func(n api.Ref) bool { return slices.Contains(command.DevNames(), n.Name) }) {
-		return "run usher demo --apps instead, because development agents run no apps"
-	}
-	return "run sudo usher service start --apps there"
+const (
+	enableAdvice = "run sudo usher service start --apps there"
+	devAdvice    = "development agents run no apps, so try them with usher demo --apps"
+)
+
+func areDevAgents(nodes []api.Ref) bool {
+	return slices.ContainsFunc(nodes, func(n api.Ref) bool { return slices.Contains(command.DevNames(), n.Name) })
 }
 
 func list(c *command.Call) error {
@@ -116,7 +117,10 @@ func list(c *command.Call) error {
 }
 
 func withoutEngine(l api.Apps) string {
-	return "no engine for apps is running on " + output.NodeNames(l.Without, ", ") + "; to enable one, " + enableAdvice(l.Without)
+	if areDevAgents(l.Without) {
+		return devAdvice
+	}
+	return "no engine for apps is running on " + output.NodeNames(l.Without, ", ") + "; to enable one, " + enableAdvice
 }
 
 func log(c *command.Call) error {

@@ -123,6 +123,11 @@ func setUp(c *command.Call, host string) error {
 		return command.Failed("omit --host, or change it with usher application set "+application+" --host HOST",
 			"the apps are already served at %s", strings.Join(a.Hosts, ", "))
 	}
+	if a.Name == "" {
+		if err := checkUnclaimed(c); err != nil {
+			return err
+		}
+	}
 	https, err := sessions.AskHTTPS(c, application, &spec)
 	if err != nil {
 		return err
@@ -149,18 +154,41 @@ func setUp(c *command.Call, host string) error {
 	return err
 }
 
-// checkEngines lists the apps, and fails if no node could start one. It also names the nodes that cannot.
-func checkEngines(c *command.Call) (l api.Apps, _ error) {
+// checkUnclaimed fails if the folder of a closed engine holds apps. The new application would publish them without their earlier grants.
+func checkUnclaimed(c *command.Call) error {
+	l, err := awaitEngines(c)
+	for _, e := range l.Engines {
+		if e.Unclaimed != "" {
+			return command.Failed("empty the folder for apps there, including its .usher, and deploy each app again; nothing was changed",
+				"the folder for apps on %s holds apps that this cluster has not deployed, and they would be published: %s",
+				output.NodeName(e.Node), e.Unclaimed)
+		}
+	}
+	return err
+}
+
+// awaitEngines lists the apps. Before the first deployment, it waits briefly for an engine.
+func awaitEngines(c *command.Call) (l api.Apps, _ error) {
 	first, began := c.CLI.IsSet("host"), c.Now()
 	err := c.PollUntil(func(*command.Progress) (_ bool, err error) {
 		l, err = command.Invoke(c, c.API.Apps)
 		return len(l.Engines) > 0 || !first || c.Now().Sub(began) >= engineWait, err
 	})
+	return l, err
+}
+
+// checkEngines lists the apps, and fails if no node could start one. It also names the nodes that cannot.
+func checkEngines(c *command.Call) (api.Apps, error) {
+	l, err := awaitEngines(c)
 	switch {
 	case err != nil:
 		return l, err
 	case len(l.Engines) == 0:
-		return l, command.Failed("choose the nodes for apps, and "+enableAdvice(l.Without)+"; after an upgrade, restart usher-apps",
+		next := "choose the nodes for apps, and " + enableAdvice + "; after an upgrade, restart usher-apps"
+		if areDevAgents(l.Without) {
+			next = devAdvice
+		}
+		return l, command.Failed(next,
 			"no engine for apps is running on %s, so nothing was uploaded", output.NodeNames(slices.Concat(l.Without, l.Missing), ", "))
 	case len(l.Without) > 0:
 		fmt.Fprintln(c.Stderr, output.Printable(withoutEngine(l)))
